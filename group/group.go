@@ -2,7 +2,7 @@
 // connections of the hosts' VIP processes (headgate-vip). Each feature has its own topic.
 //
 // A message is one line of JSON, to which later releases can add fields, followed by an optional binary body.
-// docs/design/0045-one-group.md describes what the daemons exchange.
+// docs/design/host-group.md describes what the daemons exchange.
 package group
 
 import (

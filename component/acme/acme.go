@@ -2,7 +2,7 @@
 // certificate after each build of the proxy's configuration. The certificates enter later builds as synthetic Secrets.
 //
 // Each name has a record with its certificate and the state of its order. The records are replicated among the gateway hosts of a
-// group, so that one host orders a certificate and all hosts serve it. See docs/design/0040-acme.md.
+// group, so that one host orders a certificate and all hosts serve it. See docs/design/acme.md.
 package acme
 
 import (

@@ -1,7 +1,7 @@
 // Package proxyupdate makes an update of nginx, OpenSSL, LuaJIT or a Lua library take effect. The daemon compares the files that the
 // proxy has loaded with the files on disk. If they differ, it waits until the package manager has finished and no other gateway host
 // is upgrading. It then tests the new nginx in a temporary instance, and switches to it. `headgate proxy upgrade` runs the test and
-// the switch on demand. See docs/design/0063-proxy-updates.md.
+// the switch on demand. See docs/design/proxy-updates.md.
 package proxyupdate
 
 import (

@@ -1,6 +1,6 @@
 // Package edgepolicy parses EdgePolicies and the references to them, and combines the policies that apply to a route.
 //
-// An EdgePolicy is headgate's custom resource for features such as authentication and caching (docs/design/0030-policies.md).
+// An EdgePolicy is headgate's custom resource for features such as authentication and caching (docs/design/policies.md).
 // Each feature is a "block" of the spec, and is implemented by a package below gateway/filter. A "check" is a block that can reject a
 // request. This package does no I/O.
 package edgepolicy

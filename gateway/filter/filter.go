@@ -1,6 +1,6 @@
 // Package filter defines the interface of a filter: a feature that works on requests or responses, such as CORS or authentication.
 // Each filter is a package below this one, which turns annotations or policies into the settings for its Lua handler. filter/all
-// lists the filters, and docs/design/0010-steps.md explains the design. Filters do no I/O.
+// lists the filters, and docs/design/filters.md explains the design. Filters do no I/O.
 package filter
 
 import (
@@ -58,7 +58,7 @@ type Hasher interface {
 	HashesPasswords() bool
 }
 
-// Access says whether a kind of filter is a "check", which can deny a client access (docs/design/0025-protection.md).
+// Access says whether a kind of filter is a "check", which can deny a client access (docs/design/protection.md).
 type Access uint8
 
 // The zero value is the strictest, so that a forgotten field fails closed.

@@ -11,7 +11,7 @@ import (
 )
 
 // hostTLS holds the validated settings of the virtual hosts that have their own client certificates or ciphers.
-// Each combination of settings gets its own server block. See docs/design/0011-tls-of-one-host.md.
+// Each combination of settings gets its own server block. See docs/design/per-host-tls.md.
 type hostTLS struct {
 	servers []tlsServer
 	// hosts are the names of each server.

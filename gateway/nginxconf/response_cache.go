@@ -8,7 +8,7 @@ import (
 )
 
 // The response cache is divided into zones of equal size. nginx limits the size of each zone, and Lua assigns zones to namespaces.
-// filter/cache/zones.lua must use the same number and names. See docs/design/0034-cache.md.
+// filter/cache/zones.lua must use the same number and names. See docs/design/cache.md.
 const (
 	cacheZones        = 64
 	defaultCacheSpace = 4 << 30

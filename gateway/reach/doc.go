@@ -8,5 +8,5 @@
 //   - Table.Choose picks the load-balancing targets of one backend: pods or NodePorts.
 //   - A ServiceMonitor decides from probes whether a NetworkPolicy blocks a Service.
 //
-// docs/design/0008-reaching-pods.md explains the design.
+// docs/design/reaching-pods.md explains the design.
 package reach

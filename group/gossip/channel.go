@@ -11,7 +11,7 @@ import (
 	"headgate/internal/pinnedkey"
 )
 
-// Edge hosts talk to each other with HTTP/1.1 over mutual TLS 1.3 on the gossip port (docs/design/0047-host-channel.md). This file has
+// Edge hosts talk to each other with HTTP/1.1 over mutual TLS 1.3 on the gossip port (docs/design/host-channel.md). This file has
 // both sides of the handshake. There is no CA: each host derives its TLS key from the group's shared secret.
 //
 // Each side puts a greeting, with its host name, group name and key ID, into the subject of its certificate. It checks the peer's key

@@ -17,7 +17,7 @@ import (
 // configuration file is invalid, processes fall back to the last accepted configuration. But the daemon writes that copy, so the VIP
 // process must not take addresses and hook commands from it.
 // Instead, root saves a second copy next to the configuration file, where the daemon cannot write
-// (docs/design/0052-last-accepted-configuration.md).
+// (docs/design/last-accepted-configuration.md).
 
 // RootCopyPath is the path of that copy: /etc/headgate/.headgate.yaml.accepted for the default file.
 func (l Loader) RootCopyPath() string {

@@ -4,7 +4,7 @@ import "strings"
 
 // proxyTier selects the tests whose results depend on the version and build of nginx. `make test-proxy` runs them with the nginx
 // binary in HEADGATE_TEST_PROXY. headgate's Lua code writes to some of nginx's internal structures, and
-// docs/design/0027-nginx-structures.md lists the test that covers each write.
+// docs/design/nginx-structures.md lists the test that covers each write.
 func proxyTier() tier {
 	jobs := []job{
 		{pkg: "test/integration/proxies"},

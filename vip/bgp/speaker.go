@@ -3,7 +3,7 @@
 //
 // The package only sends routes. It listens on no port, and discards the routes of its peers without parsing them. These routes
 // therefore never reach the kernel or another peer, and use no memory. The gobgp library encodes and validates the messages.
-// docs/design/0041-bgp.md explains why gobgp's server is not used.
+// docs/design/bgp.md explains why gobgp's server is not used.
 package bgp
 
 import (

@@ -53,7 +53,7 @@ const (
 )
 
 // ringRules writes the chains of the tunnel's table. All of them can be saved with "nft list ruleset", and loaded before the tunnel exists.
-// docs/design/0032-rehashing.md follows a packet through them.
+// docs/design/ecmp-rehashing.md follows a packet through them.
 type ringRules struct {
 	family
 	*layout

@@ -3,7 +3,7 @@
 //
 // All hosts choose the node by hashing the flow. When the set of nodes changes, existing flows get "pins" that keep them on their
 // nodes, and the hosts share these pins. The package runs in the VIP process, and vip/nat writes the kernel's rules. See
-// docs/design/0043-direct-return.md.
+// docs/design/direct-server-return.md.
 package dsr
 
 import (

@@ -1,6 +1,6 @@
 // Package grade defines the health grade of a gateway host, and the facts (observed problems) that lower it. The daemon and the VIP
 // process detect the facts. vip/speaker moves virtual IP addresses to hosts with a better grade, and the commands, metrics and
-// dashboard display the grade. See docs/design/0051-health-grade.md.
+// dashboard display the grade. See docs/design/health-grade.md.
 package grade
 
 import (

@@ -1,6 +1,6 @@
 // Package pathprobe tests the path that client packets take with direct server return. A probe goes to the hardware address of a
 // Kubernetes node, with the service address as its IP destination. It never completes a TCP handshake, so the application does not see
-// it. vip/dsr chooses what to probe and interprets the results; docs/design/0043-direct-return.md explains the method.
+// it. vip/dsr chooses what to probe and interprets the results; docs/design/direct-server-return.md explains the method.
 package pathprobe
 
 import (

@@ -1,6 +1,6 @@
 // Package replica stores this host's copy of the ACME data that all gateway hosts share: accounts, certificates, and the state of
 // orders. Merging copies gives the same result in any order, so the hosts converge without coordination (see
-// docs/design/0040-acme.md). Package acme decides what to order.
+// docs/design/acme.md). Package acme decides what to order.
 package replica
 
 import (

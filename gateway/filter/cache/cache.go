@@ -1,5 +1,5 @@
 // Package cache implements the EdgePolicy block "cache", which stores a route's responses on the disk of each host
-// (docs/design/0034-cache.md).
+// (docs/design/cache.md).
 package cache
 
 import (

@@ -1,6 +1,6 @@
 // Package snippet is the filter for annotations that contain nginx configuration, such as configuration-snippet, and for the
 // headgate.io annotations that replace them. Their text never reaches nginx.conf. Instead, gateway/snippet translates it to
-// a "program" of rules, which the proxy interprets (docs/design/0012-snippets.md).
+// a "program" of rules, which the proxy interprets (docs/design/snippets.md).
 //
 // The translation depends on all other annotations, so gateway/translate/ingress runs it and then calls New.
 package snippet

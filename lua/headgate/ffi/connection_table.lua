@@ -3,7 +3,7 @@
 -- A request is assigned to an account, which is a number that stands for a Service. The number is
 -- stored in the log structure of the request's connection. nginx shares that structure with every
 -- connection that it opens for the request, so those belong to the same account, and nothing has
--- to be cleaned up when the request ends. See docs/design/0049-overload.md.
+-- to be cleaned up when the request ends. See docs/design/overload.md.
 --
 -- This function is also copied to the Lua state of reclaim.lua, so it has no upvalues and no ngx.
 -- @param shape the layout of the table in this nginx build, which is measured when the worker starts:

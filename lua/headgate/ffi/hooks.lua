@@ -1,6 +1,6 @@
 --- C callbacks that extend a "try", which is one attempt by nginx to send a request to a backend (a "peer"). They add three
 -- things that no nginx phase offers: a deadline, a check of the status before the response is forwarded, and per-request TLS
--- settings for a new connection. See docs/design/0023-backends.md.
+-- settings for a new connection. See docs/design/route-backends.md.
 --
 -- native.lua copies this function to a separate Lua state, so it can use neither upvalues nor ngx.
 -- `interface` holds the shared C declarations. `exports` points to the headgate_hooks struct that receives the callbacks.

@@ -1,4 +1,4 @@
---- Serves ACME challenges (docs/design/0040-acme.md). For HTTP-01, nginx responds with the tokens that the daemon has sent it.
+--- Serves ACME challenges (docs/design/acme.md). For HTTP-01, nginx responds with the tokens that the daemon has sent it.
 -- For TLS-ALPN-01, nginx hands the connection over to the daemon.
 local normalize_name = require("headgate.http.text").server_name
 local span = require "headgate.ffi.span"

@@ -1,6 +1,6 @@
 --- Serves cleartext HTTP/2 (h2c) and HTTP/1.1 on the same port with nginx before 1.25.1. Those versions treat the HTTP/2 preface
 -- as a bad request. The error page of that request moves the client's socket to a new connection in the same worker.
--- See docs/design/0024-h2c.md.
+-- See docs/design/h2c.md.
 local connection = require "headgate.ffi.h2c"
 
 local _M = {}

@@ -1,5 +1,5 @@
 --- Finds the Gateway API listener for a local address, port and hostname (model.Gateways in Go). It also finds the Ingress class
--- for which a local address is reserved (model.Classes). docs/design/0021-listeners.md has the rules.
+-- for which a local address is reserved (model.Classes). docs/design/gateway-listeners.md has the rules.
 --
 -- A "port" is a table that describes one address and port number. Its main fields are:
 --   listeners  listener IDs by hostname; the key "" stands for the listener without a hostname

@@ -1,6 +1,6 @@
 --- Implements TLS passthrough. When a ClientHello names a passthrough host, nginx passes the client's socket and the ClientHello to
 -- headgate's stream process (a TCP relay), before it has sent anything to the client.
--- See docs/design/0016-the-stream-process.md, and sync/stream/relay/passthrough.go for the message format.
+-- See docs/design/stream-process.md, and sync/stream/relay/passthrough.go for the message format.
 local normalize_name = require("headgate.http.text").server_name
 local may_pass_through = require("headgate.route.protection.reserved").passes
 

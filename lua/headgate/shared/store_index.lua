@@ -1,5 +1,5 @@
 --- Records which namespace owns each entry of the store (store.lua), and decides whether a
--- namespace may have more. docs/design/0048-finite-resources.md explains the design.
+-- namespace may have more. docs/design/finite-resources.md explains the design.
 --
 -- An "account" is the entries of one kind in one namespace, such as "rates/shop". The index is a
 -- shared dict with one list for each account, and one item in that list for each entry. nginx does

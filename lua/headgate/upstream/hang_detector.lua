@@ -1,4 +1,4 @@
---- Ejects peers (endpoints) that accept connections but no longer respond (docs/design/0050-balancing.md).
+--- Ejects peers (endpoints) that accept connections but no longer respond (docs/design/load-balancing.md).
 --
 -- A request without a response proves nothing: it may be a long poll, or its client may have left
 -- on purpose. So it only makes its peer a suspect, and the suspect gets a probe (probe.lua). The

@@ -15,7 +15,7 @@ import (
 func TestOnlyCommandsPrint(t *testing.T) {
 	// These two files are exempt, because they interact with the user while a command runs. The first asks the questions of `headgate
 	// init`, and the second reports each object that `headgate bootstrap` applies.
-	const interactive = "ops/setup/ask.go ops/clustersetup/cluster.go"
+	const interactive = "ops/setup/terminal.go ops/clustersetup/cluster.go"
 	mustNotPrint := func(path string) bool {
 		return isGo(path) && !strings.HasSuffix(path, "_test.go") && !inAnyFolder(path, interactive) &&
 			inAnyFolder(path, "daemon ops component sync api group config vip gateway internal")

@@ -89,7 +89,7 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 	switch {
 	case name == "": // no Ingress names this host, so the Gateway's listener gets it
 		// An Ingress wildcard matches only one label. But if a protected Ingress loses its wildcard to the Gateway, names with several
-		// labels may fail closed too (docs/design/0025-protection.md).
+		// labels may fail closed too (docs/design/protection.md).
 		for i := range byRoute {
 			for _, lost := range where(s.routeIngresses(gw.hosts[0], path), func(c choice) bool { return c.object != nil }) {
 				byRoute[i].losers = append(byRoute[i].losers, loser{choice: lost})

@@ -20,7 +20,7 @@ import (
 )
 
 // attacher applies EdgePolicies to the paths and TCP or UDP streams of one version of an object, such as an Ingress or HTTPRoute. If a
-// policy cannot be applied, the path is "closed": it rejects all requests. See docs/design/0030-policies.md.
+// policy cannot be applied, the path is "closed": it rejects all requests. See docs/design/policies.md.
 type attacher struct {
 	*Stage
 	version *versions.Version

@@ -4,5 +4,5 @@
 // never be asked for. Such a case is called a gap. FindGaps finds the gaps of one host, and says which requests must fail closed.
 // The package also compares the access checks of routes, and enforces path delegation (the "delegate" field of an EdgePolicy).
 //
-// It keeps no state. The stages attach and conflict call it. docs/design/0025-protection.md explains the rule.
+// It keeps no state. The stages attach and conflict call it. docs/design/protection.md explains the rule.
 package protection

@@ -1,6 +1,6 @@
 // Package oidc implements the EdgePolicy authentication method "oidc": browsers log in at an OpenID Connect provider, and keep
 // their session in an encrypted cookie. This package only validates and resolves the settings, and does no I/O.
-// The login flow itself runs in the proxy (docs/design/0033-login.md).
+// The login flow itself runs in the proxy (docs/design/login.md).
 package oidc
 
 import (

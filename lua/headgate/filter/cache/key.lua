@@ -1,5 +1,5 @@
 --- Builds the response cache key for a request `r`, or decides that the request must bypass the cache. Two requests get the same key
--- only if the backend would receive equivalent requests from the same user. docs/design/0034-cache.md explains the design.
+-- only if the backend would receive equivalent requests from the same user. docs/design/cache.md explains the design.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
