@@ -35,7 +35,7 @@ func (c Cluster) Share() snapshot.Share {
 	case c.Standby:
 		return snapshot.Share{Standby: true}
 	case c.Weight != nil:
-		return snapshot.Share{Weight: uint16(*c.Weight)} //nolint:gosec // Load has checked the range
+		return snapshot.Share{Weight: uint16(*c.Weight)} // Load has checked the range
 	case c.Home:
 		return snapshot.Share{Weight: MaxClusterWeight}
 	}

@@ -48,7 +48,7 @@ func folderOf(key string, field func(*Config) *string, file string, overrides []
 
 // foldersIn reads runtimeDir and stateDir from a file. If the file is not valid YAML, it parses only the lines of these two keys.
 func foldersIn(file string) Config {
-	text, err := os.ReadFile(file) //nolint:gosec // the administrator's file
+	text, err := os.ReadFile(file)
 	if err != nil {
 		return Config{}
 	}

@@ -37,7 +37,7 @@ func setGCPercent(percent int) {
 
 // gcPercentFor returns the GC percentage for a live heap of the given size in bytes, after the initial load.
 func gcPercentFor(live uint64) int {
-	return max(minGCPercent, int(100*minHeapGrowth/max(live, smallestHeap))) //nolint:gosec // 800 at most
+	return max(minGCPercent, int(100*minHeapGrowth/max(live, smallestHeap)))
 }
 
 // tuneGC waits for the initial load, and returns its unused memory to the operating system.

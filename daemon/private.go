@@ -74,7 +74,7 @@ func runPrivately(
 		return fmt.Errorf("make a folder: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // nginx workers run as another user
+	if err := os.Chmod(dir, 0o755); err != nil { // nginx workers run as another user
 		return fmt.Errorf("open the folder to nginx: %w", err)
 	}
 	c.Kubeconfig = ""

@@ -289,7 +289,7 @@ func TestDeadSocket(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.(*net.UnixListener).SetUnlinkOnClose(false) //nolint:forcetypeassert // made just above
+	l.(*net.UnixListener).SetUnlinkOnClose(false)
 	_ = l.Close()
 	if err := os.WriteFile(filepath.Join(dir, "admin", "daemon.lock"), []byte("999999999999\n"), 0o600); err != nil {
 		t.Fatal(err)

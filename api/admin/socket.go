@@ -37,13 +37,13 @@ type Socket struct{ socket *socket.Socket }
 func Open(ctx context.Context, runtimeDir string) (*Socket, error) {
 	path := SocketPath(runtimeDir)
 	dir := filepath.Dir(path)
-	if err := os.MkdirAll(runtimeDir, 0o755); err != nil { //nolint:gosec // nginx's workers run as another user and must traverse it
+	if err := os.MkdirAll(runtimeDir, 0o755); err != nil { // nginx's workers run as another user and must traverse it
 		return nil, fmt.Errorf("runtimeDir: the folder %s cannot be made: %w: write the path of a folder that this user may make and write", runtimeDir, err)
 	}
 	if err := os.Mkdir(dir, 0o750); err != nil && !errors.Is(err, fs.ErrExist) {
 		return nil, fmt.Errorf("make the folder of the admin socket: %w", err)
 	}
-	if err := os.Chmod(dir, 0o750); err != nil { //nolint:gosec // the group of the folder may ask for the status
+	if err := os.Chmod(dir, 0o750); err != nil { // the group of the folder may ask for the status
 		return nil, fmt.Errorf("protect the folder of the admin socket: %w", err)
 	}
 	s, err := socket.Open(ctx, path, lockPath(path))

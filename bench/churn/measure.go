@@ -76,7 +76,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 	servers, serversCtx := errgroup.WithContext(ctx)
 	defer func() { cancel(); _ = servers.Wait() }() // The backends stop with ctx and never return an error.
 	if err := cluster.ServeBackends(serversCtx, servers); err != nil {
-		return measurements{}, err //nolint:wrapcheck // the error already has context
+		return measurements{}, err
 	}
 	b, err := setUp(ctx, s, opts)
 	if err != nil {
@@ -104,29 +104,29 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) {
 	c, err := cluster.Start(ctx, s, cluster.Config{Binary: opts.testcluster, Priority: stage.IdlePriority})
 	if err != nil {
-		return nil, err //nolint:wrapcheck // the error already has context
+		return nil, err
 	}
 	b := &testbed{
 		opts: opts, cluster: c, size: maxEndpoints, swapped: make([]bool, opts.upstreams), stale: newStaleDetector(maxEndpoints),
-		random: rand.New(rand.NewPCG(opts.seed, 0)), //nolint:gosec // only picks the Service to change
+		random: rand.New(rand.NewPCG(opts.seed, 0)), // only picks the Service to change
 	}
 	err = cluster.ForEachParallel(ctx, opts.upstreams, func(ctx context.Context, i int) error {
 		if err := c.CreateService(ctx, serviceName(i), b.endpointsOf(i)...); err != nil {
-			return err //nolint:wrapcheck // the error already has context
+			return err
 		}
-		return c.CreateIngress(ctx, cluster.Ingress(serviceName(i), serviceName(i), "/")) //nolint:wrapcheck // the error already has context
+		return c.CreateIngress(ctx, cluster.Ingress(serviceName(i), serviceName(i), "/"))
 	})
 	if err != nil {
 		return nil, fmt.Errorf("fill the cluster: %w", err)
 	}
 	if err := c.CreateService(ctx, mainService, mainEndpoints(maxEndpoints)...); err != nil {
-		return nil, err //nolint:wrapcheck // the error already has context
+		return nil, err
 	}
 	if err := c.CreateIngress(ctx, cluster.Ingress(mainService, mainService, "/")); err != nil {
-		return nil, err //nolint:wrapcheck // the error already has context
+		return nil, err
 	}
 	if err := c.CreateUnwatched(ctx); err != nil {
-		return nil, err //nolint:wrapcheck // the error already has context
+		return nil, err
 	}
 	b.gateway, err = edge.Start(ctx, s, edge.Config{
 		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: gatewayAddress, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
@@ -137,7 +137,7 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 		return nil
 	})
 	if err != nil {
-		return nil, err //nolint:wrapcheck // the error already has context
+		return nil, err
 	}
 	b.nginx, err = startNginx(ctx, s, b)
 	return b, err
@@ -196,19 +196,19 @@ func (b *testbed) runRound(ctx context.Context, results *measurements) error {
 func (b *testbed) churnCluster(ctx context.Context, results *measurements) error {
 	before, err := stage.ProcessCPU(b.gateway.PID())
 	if err != nil {
-		return err //nolint:wrapcheck // the error already has context
+		return err
 	}
 	if err := b.churn(ctx, b.changeCluster); err != nil {
 		return err
 	}
 	after, err := stage.ProcessCPU(b.gateway.PID())
 	results.daemonCPU += after - before
-	return err //nolint:wrapcheck // the error already has context
+	return err
 }
 
 func (b *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, results *measurements) error {
 	if err := stage.Wait(ctx, cooldown); err != nil {
-		return err //nolint:wrapcheck // only fails when interrupted
+		return err
 	}
 	generator.Cut() // Discard the requests of the cooldown.
 	err := b.churn(ctx, b.writeUnwatched)
@@ -218,11 +218,11 @@ func (b *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, r
 
 func (b *testbed) runQuietAndChurnPhases(ctx context.Context, generator *load.Generator, stats *proxyStats, churn func(context.Context) error) error {
 	if err := stage.Wait(ctx, cooldown); err != nil {
-		return err //nolint:wrapcheck // only fails when interrupted
+		return err
 	}
 	generator.Cut() // Discard the requests of the cooldown.
 	if err := stage.Wait(ctx, b.opts.phaseDuration); err != nil {
-		return err //nolint:wrapcheck // only fails when interrupted
+		return err
 	}
 	stats.quiet.Add(generator.Cut())
 	err := churn(ctx)
@@ -239,7 +239,7 @@ func (b *testbed) churn(ctx context.Context, apply func(context.Context, change)
 			return b.checkPace(n, time.Since(start))
 		}
 		if err := stage.Wait(ctx, time.Until(due)); err != nil {
-			return err //nolint:wrapcheck // only fails when interrupted
+			return err
 		}
 		b.maxLag = max(b.maxLag, time.Since(due))
 		kind := swapEndpoints
@@ -268,20 +268,20 @@ func (b *testbed) changeCluster(ctx context.Context, kind change) error {
 	if kind == swapEndpoints {
 		i := b.random.IntN(b.opts.upstreams)
 		b.swapped[i] = !b.swapped[i]
-		return b.cluster.SetEndpoints(ctx, serviceName(i), b.endpointsOf(i)...) //nolint:wrapcheck // the error already has context
+		return b.cluster.SetEndpoints(ctx, serviceName(i), b.endpointsOf(i)...)
 	}
 	b.size = minEndpoints + maxEndpoints - b.size // toggle between the two sizes
 	endpoints := mainEndpoints(b.size)
 	b.stale.markActive(endpoints)
 	if err := b.cluster.SetEndpoints(ctx, mainService, endpoints...); err != nil {
-		return err //nolint:wrapcheck // the error already has context
+		return err
 	}
 	return b.awaitEndpoints(ctx, endpoints)
 }
 
 func (b *testbed) writeUnwatched(ctx context.Context, _ change) error {
 	b.writes++
-	return b.cluster.WriteUnwatched(ctx, b.writes) //nolint:wrapcheck // the error already has context
+	return b.cluster.WriteUnwatched(ctx, b.writes)
 }
 
 // awaitEndpoints waits until the proxy has applied the resize. Any later request to a removed endpoint counts as stale.
@@ -298,7 +298,7 @@ func (b *testbed) awaitEndpoints(ctx context.Context, endpoints []string) error 
 			return fmt.Errorf("the proxy holds %v and not %v after %s: %w", inProxy, endpoints, timeout, err)
 		}
 		if err := stage.Wait(ctx, pollInterval); err != nil {
-			return err //nolint:wrapcheck // only fails when interrupted
+			return err
 		}
 	}
 }

@@ -50,7 +50,7 @@ http {
 func startNginx(ctx context.Context, s *stage.Stage, b *testbed) (*nginx, error) {
 	dir, err := s.Folder("nginx")
 	if err != nil {
-		return nil, err //nolint:wrapcheck // the error already has context
+		return nil, err
 	}
 	n := &nginx{testbed: b, configFile: filepath.Join(dir, "nginx.conf"), size: maxEndpoints, swapped: make([]bool, b.opts.upstreams)}
 	if err := n.writeConfig(); err != nil {
@@ -58,9 +58,9 @@ func startNginx(ctx context.Context, s *stage.Stage, b *testbed) (*nginx, error)
 	}
 	n.process, err = s.Start(ctx, "nginx", nil, "nginx", "-p", dir, "-c", n.configFile, "-e", "stderr")
 	if err != nil {
-		return nil, err //nolint:wrapcheck // the error already has context
+		return nil, err
 	}
-	return n, n.process.Await(ctx, 30*time.Second, stage.Listens(nginxAddress)) //nolint:wrapcheck // the error already has context
+	return n, n.process.Await(ctx, 30*time.Second, stage.Listens(nginxAddress))
 }
 
 func (n *nginx) writeConfig() error {

@@ -61,7 +61,7 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		},
 	}
 	if err := heading.Write(out); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
 	var table figure.Table
 	table.Row("proxy", "stretch", "requests", "failed", "p50 ms", "p99", "p99.9", "max", "p99 ratio", "p99.9 ratio")
@@ -76,7 +76,7 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		table.Row(append(latencyRow(proxy.name, "churn", &proxy.churn), fmt.Sprintf("%.2f", churnRatio(proxy.proxyStats, 0.99)), fmt.Sprintf("%.2f", churnRatio(proxy.proxyStats, 0.999)))...)
 	}
 	if err := table.Write(out); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
 	perChange := figure.Milliseconds(results.daemonCPU / time.Duration(max(1, results.changes)))
 	summary := fmt.Sprintf("\nCPU time of the daemon a change: %.1f ms\nrequests to an endpoint after the acknowledgement that it had gone: %d %s\n", perChange, results.stale, results.staleFirst)
@@ -86,9 +86,9 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		}
 	}
 	if _, err := io.WriteString(out, summary+"\n"); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
-	return figure.Result(out, result{ //nolint:wrapcheck // a write error needs no context
+	return figure.Result(out, result{
 		Errors: results.headgate.churn.Failed + results.headgate.quiet.Failed + results.headgate.busy.Failed, Stale: results.stale,
 		P99Ratio: churnRatio(&results.headgate, 0.99), P999Ratio: churnRatio(&results.headgate, 0.999),
 		Busy:      ratios{latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.99), latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.999)},

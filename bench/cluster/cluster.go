@@ -123,7 +123,7 @@ func ForEachParallel(ctx context.Context, n int, f func(ctx context.Context, i i
 		}
 		g.Go(func() error { return f(ctx, i) })
 	}
-	return g.Wait() //nolint:wrapcheck // the error already has context
+	return g.Wait()
 }
 
 // CreateService creates a Service and its EndpointSlice. The API server rejects loopback endpoints, so use addresses from EndpointIP.

@@ -87,5 +87,5 @@ func backendRequests(ctx context.Context) (int, error) {
 	if len(words) <= requestsIndex {
 		return 0, fmt.Errorf("the status of the backend is %q", status)
 	}
-	return strconv.Atoi(words[requestsIndex]) //nolint:wrapcheck // the error quotes the input
+	return strconv.Atoi(words[requestsIndex])
 }

@@ -77,7 +77,7 @@ func (c *instructionCounter) sendCommand(ctx context.Context, words ...string) e
 	ctx, cancel := context.WithTimeout(ctx, waitTimeout)
 	defer cancel()
 	arguments := append([]string{c.vgdbPrefixFlag(), fmt.Sprint("--pid=", pids[0])}, words...)
-	if out, err := exec.CommandContext(ctx, "vgdb", arguments...).CombinedOutput(); err != nil { //nolint:gosec // our own arguments
+	if out, err := exec.CommandContext(ctx, "vgdb", arguments...).CombinedOutput(); err != nil {
 		return fmt.Errorf("vgdb %s: %w\n%s", words[0], err, out)
 	}
 	return nil

@@ -40,7 +40,7 @@ func (f feature) hasDirectives() bool { return f.nginx != directives{} }
 
 const (
 	// The user "bench" with the password "password".
-	passwordFile  = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n" //nolint:gosec // a dummy password
+	passwordFile  = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n"
 	secondService = "http://s1.default.svc"
 	// modSecurityModule is the path at which Debian installs the module.
 	modSecurityModule = "/usr/lib/nginx/modules/ngx_http_modsecurity_module.so"

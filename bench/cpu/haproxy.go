@@ -165,7 +165,7 @@ func haproxyRouting(s site, files stringMap) string {
 // receiveLog acts as a syslog daemon and writes HAProxy's access log to a file, which HAProxy cannot do itself. Its CPU time is not
 // counted. It stops when HAProxy exits. Errors while copying are ignored, because the benchmark checks the access log later.
 func receiveLog(ctx context.Context, path string) error {
-	file, err := os.Create(path) //nolint:gosec // in the benchmark's own folder
+	file, err := os.Create(path) // in the benchmark's own folder
 	if err != nil {
 		return err
 	}

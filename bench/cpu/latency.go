@@ -27,7 +27,7 @@ func measureLatency(ctx context.Context, sides [2]side, duration time.Duration) 
 	err := stage.Wait(ctx, duration)
 	l := &latencyComparison{base: generators[0].Stop(), candidate: generators[1].Stop()}
 	if err != nil {
-		return nil, err //nolint:wrapcheck // only fails when interrupted
+		return nil, err
 	}
 	for _, s := range []*headload.Segment{l.base, l.candidate} {
 		if s.Failed > 0 {

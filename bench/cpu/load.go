@@ -109,7 +109,7 @@ func (l loadPattern) inParallel(clients, stepsPerClient int) loadPattern {
 			}
 		}
 		if err := g.Wait(); err != nil {
-			return loadResult{}, err //nolint:wrapcheck // the error already has context
+			return loadResult{}, err
 		}
 		all := slices.Concat(times...)
 		// Wait briefly, because the server finishes its part of the last handshakes after the clients do.
@@ -124,7 +124,7 @@ func handshake(ctx context.Context, target side) error {
 		return fmt.Errorf("dial: %w", err)
 	}
 	defer func() { _ = raw.Close() }()
-	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: target.site.host(0), MinVersion: tls.VersionTLS13}) //nolint:gosec // the benchmark's own certificate
+	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: target.site.host(0), MinVersion: tls.VersionTLS13})
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return fmt.Errorf("handshake: %w", err)
 	}

@@ -159,7 +159,7 @@ func awaitAccessLogLine(ctx context.Context, target side, pattern *regexp.Regexp
 	for {
 		text, err := os.ReadFile(target.worker.accessLog)
 		if err != nil || pattern.Match(text) {
-			return err //nolint:wrapcheck // it names the file
+			return err
 		}
 		if stage.Wait(ctx, stage.PollInterval) != nil {
 			return fmt.Errorf("no line has all fields: %.600s", text)

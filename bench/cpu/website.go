@@ -112,7 +112,7 @@ func visitorLoad() loadPattern {
 				}
 				g.Go(func() error { return visit(ctx, clients, target.sent.Add(1)) })
 			}
-			return g.Wait() //nolint:wrapcheck // the error already has context
+			return g.Wait()
 		}, func() {}
 	}
 	return loadPattern{connect: connect, requestsPerStep: visitors * pageViews * len(pageRequests()), warmUpSteps: 3, countedSteps: 2}.inParallel(1, 1)
@@ -146,7 +146,7 @@ func visit(ctx context.Context, clients [lanes]client, visitID int64) error {
 			})
 		}
 		if err := g.Wait(); err != nil {
-			return err //nolint:wrapcheck // the error already has context
+			return err
 		}
 	}
 	return nil

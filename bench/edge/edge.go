@@ -210,7 +210,7 @@ func (g *Gateway) runtimeDir() string { return filepath.Join(g.dir, "run") }
 func (g *Gateway) Status(ctx context.Context) (admin.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
-	return admin.FetchStatus(ctx, g.runtimeDir()) //nolint:wrapcheck // the error already has context
+	return admin.FetchStatus(ctx, g.runtimeDir())
 }
 
 // Endpoints returns the IP addresses that nginx currently has for an upstream such as "default/web/80".

@@ -69,7 +69,7 @@ func (h Heading) Write(w io.Writer) error {
 		lines = append(lines, "          "+note)
 	}
 	_, err := io.WriteString(w, strings.Join(lines, "\n")+"\n\n")
-	return err //nolint:wrapcheck // a write error needs no context
+	return err
 }
 
 // Table is a text table whose columns are aligned with spaces.
@@ -83,10 +83,10 @@ func (t *Table) Write(w io.Writer) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for _, row := range t.rows {
 		if _, err := fmt.Fprintln(tw, strings.Join(row, "\t")); err != nil {
-			return err //nolint:wrapcheck // a write error needs no context
+			return err
 		}
 	}
-	return tw.Flush() //nolint:wrapcheck // a write error needs no context
+	return tw.Flush()
 }
 
 // Result prints the machine-readable last line of a report: "RESULT", followed by the value as JSON.
@@ -96,5 +96,5 @@ func Result(w io.Writer, value any) error {
 		return fmt.Errorf("encode the result: %w", err)
 	}
 	_, err = fmt.Fprintf(w, "RESULT %s\n", text)
-	return err //nolint:wrapcheck // a write error needs no context
+	return err
 }

@@ -86,7 +86,7 @@ func (c Config) transport() *http.Transport {
 			}
 			return (&net.Dialer{Timeout: c.ConnectTimeout}).DialContext(ctx, network, to)
 		},
-		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the hostnames and certificates only exist for tests
+		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true}, // the hostnames and certificates only exist for tests
 		MaxIdleConnsPerHost: c.Workers, DisableCompression: true,
 	}
 }

@@ -125,7 +125,7 @@ type hostInHeader struct{ http.RoundTripper }
 func (h hostInHeader) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Host, r.URL.Host = r.URL.Host, "edge"
-	return h.RoundTripper.RoundTrip(r) //nolint:wrapcheck // http.Client adds the context
+	return h.RoundTripper.RoundTrip(r)
 }
 
 func (g *Generator) runWorker(ctx context.Context, client *http.Client) {

@@ -43,7 +43,7 @@ func startCluster(ctx context.Context, s *stage.Stage, binary string) (*growingC
 	if err != nil {
 		return nil, fmt.Errorf("make the services: %w", err)
 	}
-	return b, c.CreateService(ctx, probedService, b.endpointA) //nolint:wrapcheck // the error already has context
+	return b, c.CreateService(ctx, probedService, b.endpointA)
 }
 
 // growTo adds Ingresses until the cluster has at least the given number of routes. The first Ingress leads to the probed Service.
@@ -51,7 +51,7 @@ func (c *growingCluster) growTo(ctx context.Context, routes int) error {
 	existingIngresses := c.routes / cluster.PathsPerIngress
 	newIngresses := (routes - c.routes + cluster.PathsPerIngress - 1) / cluster.PathsPerIngress
 	c.routes += newIngresses * cluster.PathsPerIngress
-	return cluster.ForEachParallel(ctx, newIngresses, func(ctx context.Context, i int) error { //nolint:wrapcheck // the error already has context
+	return cluster.ForEachParallel(ctx, newIngresses, func(ctx context.Context, i int) error {
 		n := existingIngresses + i
 		service := fmt.Sprintf("s%d", n%serviceCount)
 		if n == 0 {

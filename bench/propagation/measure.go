@@ -111,7 +111,7 @@ func startTestbed(ctx context.Context, s *stage.Stage, opts options, c *growingC
 	if err != nil {
 		return nil, err
 	}
-	return &testbed{opts: opts, cluster: c, gateway: g, probes: probes, currentEndpoint: c.endpointA, random: rand.New(rand.NewPCG(opts.seed, 0))}, nil //nolint:gosec // only picks the lengths of pauses
+	return &testbed{opts: opts, cluster: c, gateway: g, probes: probes, currentEndpoint: c.endpointA, random: rand.New(rand.NewPCG(opts.seed, 0))}, nil // only picks the lengths of pauses
 }
 
 // servesRoutes returns a status check that passes when exactly that many routes are served, with no problems or pending changes.
@@ -186,7 +186,7 @@ func (b *testbed) timeChanges(ctx context.Context, results *measurements, makeCh
 		timing, err := makeChange(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return timings, ctx.Err() //nolint:wrapcheck // only fails when interrupted
+			return timings, ctx.Err()
 		case timing.writeErr != nil:
 			return timings, timing.writeErr
 		case err != nil:
@@ -271,7 +271,7 @@ func (b *testbed) timeChange(ctx context.Context, host string, write func(contex
 func (b *testbed) deleteAddedIngresses(ctx context.Context) error {
 	count := b.addedIngresses
 	b.addedIngresses = 0
-	return cluster.ForEachParallel(ctx, count, func(ctx context.Context, i int) error { //nolint:wrapcheck // the error already has context
+	return cluster.ForEachParallel(ctx, count, func(ctx context.Context, i int) error {
 		return b.cluster.DeleteIngress(ctx, fmt.Sprintf("new-%d", i))
 	})
 }

@@ -65,7 +65,7 @@ func (p *probe) get(target string) (response, error) {
 func readResponse(r *bufio.Reader) (response, error) {
 	status, err := r.ReadSlice('\n')
 	if err != nil {
-		return response{}, err //nolint:wrapcheck // the caller adds context
+		return response{}, err
 	}
 	fields := bytes.Fields(status)
 	if len(fields) < 2 {
@@ -79,7 +79,7 @@ func readResponse(r *bufio.Reader) (response, error) {
 	for {
 		line, err := r.ReadSlice('\n')
 		if err != nil {
-			return response{}, err //nolint:wrapcheck // the caller adds context
+			return response{}, err
 		}
 		name, value, isHeader := bytes.Cut(bytes.TrimSpace(line), []byte(":"))
 		if !isHeader {
@@ -95,7 +95,7 @@ func readResponse(r *bufio.Reader) (response, error) {
 	for read := 0; read < length; {
 		n, err := r.Read(body[read:])
 		if err != nil {
-			return response{}, err //nolint:wrapcheck // the caller adds context
+			return response{}, err
 		}
 		read += n
 	}

@@ -71,11 +71,11 @@ func report(ctx context.Context, out io.Writer, opts options, all []measurements
 			line += fmt.Sprintf("; first error: %v", results.firstErr)
 		}
 		if _, err := io.WriteString(out, line); err != nil {
-			return err //nolint:wrapcheck // a write error needs no context
+			return err
 		}
 	}
 	if _, err := io.WriteString(out, "\n\n"); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
 	return figure.Result(out, summary)
 }

@@ -63,7 +63,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) ([]*eventResult,
 	servers, serversCtx := errgroup.WithContext(ctx)
 	defer func() { cancel(); _ = servers.Wait() }() // The backends stop with ctx and never return an error.
 	if err := cluster.ServeBackends(serversCtx, servers); err != nil {
-		return nil, err //nolint:wrapcheck // the error already has context
+		return nil, err
 	}
 	b, err := setUp(ctx, s, opts)
 	if err != nil {
@@ -91,7 +91,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) ([]*eventResult,
 func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) {
 	folder, err := s.Folder("manifests")
 	if err != nil {
-		return nil, err //nolint:wrapcheck // the error already has context
+		return nil, err
 	}
 	b := &testbed{opts: opts, folder: folder, routes: hostCount}
 	if err := b.writeManifest("site.yaml", initialManifests()); err != nil {
@@ -101,7 +101,7 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 		Name: "edge", Binary: opts.headgate, Manifests: folder, HTTP: address, HTTPS: "127.0.0.1:8443",
 		Workers: runtime.NumCPU(), KeepProxy: true,
 	}, b.checkAllRoutesServed)
-	return b, err //nolint:wrapcheck // the error already has context
+	return b, err
 }
 
 func (b *testbed) checkAllRoutesServed(status admin.Status) error {
@@ -128,16 +128,16 @@ func (b *testbed) measureEvent(ctx context.Context, generator *load.Generator, e
 	const leadTime = 200 * time.Millisecond
 	generator.Cut() // Discard earlier requests.
 	if err := stage.Wait(ctx, leadTime); err != nil {
-		return nil, err //nolint:wrapcheck // only fails when interrupted
+		return nil, err
 	}
 	if err := e.trigger(ctx); err != nil {
 		return nil, err
 	}
 	if err := b.gateway.Await(ctx, b.checkAllRoutesServed); err != nil {
-		return nil, err //nolint:wrapcheck // the error already has context
+		return nil, err
 	}
 	if err := stage.Wait(ctx, b.opts.observeAfter); err != nil {
-		return nil, err //nolint:wrapcheck // only fails when interrupted
+		return nil, err
 	}
 	return generator.Cut(), nil
 }
@@ -146,13 +146,13 @@ func (b *testbed) measureEvent(ctx context.Context, generator *load.Generator, e
 func (b *testbed) nginxPIDs(ctx context.Context) (int, []int, error) {
 	status, err := b.gateway.Status(ctx)
 	if err != nil {
-		return 0, nil, err //nolint:wrapcheck // the error already has context
+		return 0, nil, err
 	}
 	if status.Proxy.MasterPID == 0 {
 		return 0, nil, errors.New("the daemon names no master")
 	}
 	workers, err := netns.Children(status.Proxy.MasterPID)
-	return status.Proxy.MasterPID, workers, err //nolint:wrapcheck // the error already has context
+	return status.Proxy.MasterPID, workers, err
 }
 
 func (b *testbed) killProxy(ctx context.Context) error {
@@ -196,7 +196,7 @@ func (b *testbed) awaitNewMaster(ctx context.Context, oldMaster int) error {
 		}
 		return nil
 	})
-	return err //nolint:wrapcheck // the error already has context
+	return err
 }
 
 func (b *testbed) restartDaemon(ctx context.Context, sig syscall.Signal) error {
@@ -207,14 +207,14 @@ func (b *testbed) restartDaemon(ctx context.Context, sig syscall.Signal) error {
 func (b *testbed) triggerReload(ctx context.Context) error {
 	before, err := b.gateway.Status(ctx)
 	if err != nil {
-		return err //nolint:wrapcheck // the error already has context
+		return err
 	}
 	n := b.routes - hostCount
 	b.routes++
 	if err := b.writeManifest(fmt.Sprintf("more-%d.yaml", n), ingressThatForcesReload(n)); err != nil {
 		return err
 	}
-	return b.gateway.Await(ctx, func(status admin.Status) error { //nolint:wrapcheck // the error already has context
+	return b.gateway.Await(ctx, func(status admin.Status) error {
 		if edge.Reloads(status) == edge.Reloads(before) {
 			return errors.New("nginx was not reloaded")
 		}

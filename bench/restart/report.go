@@ -28,7 +28,7 @@ func report(ctx context.Context, out io.Writer, opts options, all []*eventResult
 		},
 	}
 	if err := heading.Write(out); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
 	var table figure.Table
 	table.Row("event", "requests", "failed", "gap ms min", "median", "max", "p99 ms", "max ms", "first failure")
@@ -50,10 +50,10 @@ func report(ctx context.Context, out io.Writer, opts options, all []*eventResult
 			ms(sum.Latency(0.99)), ms(sum.Latency(1)), sum.FirstFailure)
 	}
 	if err := table.Write(out); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
 	if _, err := io.WriteString(out, "\n"); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
-	return figure.Result(out, result) //nolint:wrapcheck // a write error needs no context
+	return figure.Result(out, result)
 }

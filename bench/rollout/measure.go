@@ -47,7 +47,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 		Binary: opts.testcluster, Flags: []string{"--pods", "--image", imagePrefix + "*=" + self},
 	})
 	if err != nil {
-		return measurements{}, err //nolint:wrapcheck // the error already has context
+		return measurements{}, err
 	}
 	if err := deploy(ctx, c, opts); err != nil {
 		return measurements{}, err
@@ -61,7 +61,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 		return nil
 	})
 	if err != nil {
-		return measurements{}, err //nolint:wrapcheck // the error already has context
+		return measurements{}, err
 	}
 	return rollOutUnderLoad(ctx, c, gateway, opts)
 }
@@ -70,7 +70,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 func rollOutUnderLoad(ctx context.Context, c *cluster.Cluster, gateway *edge.Gateway, opts options) (measurements, error) {
 	before, err := gateway.Status(ctx)
 	if err != nil {
-		return measurements{}, err //nolint:wrapcheck // the error already has context
+		return measurements{}, err
 	}
 	generator := load.Start(ctx, load.Config{
 		Address: address, Rate: opts.rate, URL: func(int64) string { return "http://" + appName + ".test/" },
@@ -88,7 +88,7 @@ func rollOutUnderLoad(ctx context.Context, c *cluster.Cluster, gateway *edge.Gat
 	}
 	after, err := gateway.Status(ctx)
 	results.reloads = edge.Reloads(after) - edge.Reloads(before)
-	return results, err //nolint:wrapcheck // the error already has context
+	return results, err
 }
 
 // deploy creates the Deployment, its Service and an Ingress, and waits for the pods.
@@ -125,11 +125,11 @@ func rollOut(ctx context.Context, c *cluster.Cluster, opts options, version int)
 	if err := retry.RetryOnConflict(retry.DefaultRetry, func() error {
 		deployment, err := deployments.Get(ctx, appName, metav1.GetOptions{})
 		if err != nil {
-			return err //nolint:wrapcheck // reported below
+			return err
 		}
 		deployment.Spec.Template.Spec.Containers[0].Image = fmt.Sprintf("%s%d", imagePrefix, version)
 		_, err = deployments.Update(ctx, deployment, metav1.UpdateOptions{})
-		return err //nolint:wrapcheck // reported below
+		return err
 	}); err != nil {
 		return fmt.Errorf("change the deployment: %w", err)
 	}
@@ -153,7 +153,7 @@ func awaitRollout(ctx context.Context, c *cluster.Cluster, opts options) error {
 			return fmt.Errorf("the rollout did not end within %s: %d updated, %d available, %d in all", rolloutTimeout, s.UpdatedReplicas, s.AvailableReplicas, s.Replicas)
 		}
 		if err := stage.Wait(ctx, pollInterval); err != nil {
-			return err //nolint:wrapcheck // only fails when interrupted
+			return err
 		}
 	}
 }

@@ -27,7 +27,7 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		},
 	}
 	if err := heading.Write(out); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
 	summary := result{Requests: results.Requests, Errors: results.Failed, PerMillion: figure.Round(float64(results.Failed)/float64(results.Requests)*1e6, 2)}
 	var table figure.Table
@@ -35,14 +35,14 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 	latencyCell := func(q float64) string { return fmt.Sprintf("%.2f", figure.Milliseconds(results.Latency(q))) }
 	table.Row(fmt.Sprint(results.rollouts), fmt.Sprint(summary.Requests), fmt.Sprint(summary.Errors), fmt.Sprint(summary.PerMillion), fmt.Sprint(results.reloads), latencyCell(0.5), latencyCell(0.99), latencyCell(0.999), latencyCell(1))
 	if err := table.Write(out); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
 	footer := "\n"
 	if results.FirstFailure != "" {
 		footer = "\nfirst error: " + results.FirstFailure + "\n\n"
 	}
 	if _, err := io.WriteString(out, footer); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
-	return figure.Result(out, summary) //nolint:wrapcheck // a write error needs no context
+	return figure.Result(out, summary)
 }

@@ -49,24 +49,24 @@ func cpuPerChange(ctx context.Context, gateway *edge.Gateway, results *measureme
 	defer resume()
 	status, err := gateway.Status(ctx)
 	if err != nil {
-		return 0, err //nolint:wrapcheck // the error already has context
+		return 0, err
 	}
 	before, err := stage.ProcessCPU(gateway.PID())
 	if err != nil {
-		return 0, err //nolint:wrapcheck // the error already has context
+		return 0, err
 	}
 	for i := range changes {
 		if err := change(i); err != nil {
 			return 0, err
 		}
 		if err := stage.Wait(ctx, pause); err != nil {
-			return 0, err //nolint:wrapcheck // only fails when interrupted
+			return 0, err
 		}
 	}
 	// Read the CPU time before requesting the status, because that request costs as much as dozens of changes.
 	after, err := stage.ProcessCPU(gateway.PID())
 	if err != nil {
-		return 0, err //nolint:wrapcheck // the error already has context
+		return 0, err
 	}
 	var pushes uint64
 	if err := gateway.Await(ctx, func(now admin.Status) error {
@@ -80,9 +80,9 @@ func cpuPerChange(ctx context.Context, gateway *edge.Gateway, results *measureme
 		}
 		return pending
 	}); err != nil {
-		return 0, err //nolint:wrapcheck // the error already has context
+		return 0, err
 	}
-	return (after - before) / time.Duration(pushes), err //nolint:gosec,wrapcheck // the count is small; the error has context
+	return (after - before) / time.Duration(pushes), err
 }
 
 // changeIngressPath gives the last path of the i-th Ingress a new, unique value.
@@ -115,20 +115,20 @@ func (s *growingCluster) churn(ctx context.Context) error {
 		backend, turn := s.generation%s.serviceCount(), s.generation
 		g.Go(func() error { return s.SetEndpoints(ctx, serviceName(backend), endpointsOf(backend, turn)...) })
 	}
-	return g.Wait() //nolint:wrapcheck // the error already has context
+	return g.Wait()
 }
 
 // addAndDeleteIngress creates an Ingress, and deletes it once it is served. A deletion makes the nginx workers scan all of their state.
 func addAndDeleteIngress(ctx context.Context, gateway *edge.Gateway, site *growingCluster, results *measurements) error {
 	const name = "passing"
 	if err := site.CreateIngress(ctx, cluster.Ingress(name, serviceName(0), "/")); err != nil {
-		return err //nolint:wrapcheck // the error already has context
+		return err
 	}
 	if err := gateway.Await(ctx, servesRoutes(results.routes+1)); err != nil {
-		return err //nolint:wrapcheck // the error already has context
+		return err
 	}
 	if err := site.DeleteIngress(ctx, name); err != nil {
-		return err //nolint:wrapcheck // the error already has context
+		return err
 	}
-	return gateway.Await(ctx, servesRoutes(results.routes)) //nolint:wrapcheck // the error already has context
+	return gateway.Await(ctx, servesRoutes(results.routes))
 }

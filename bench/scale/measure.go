@@ -59,7 +59,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults,
 	servers, serversCtx := errgroup.WithContext(ctx)
 	defer func() { cancel(); _ = servers.Wait() }() // The backends stop with ctx and never return an error.
 	if err := cluster.ServeBackends(serversCtx, servers); err != nil {
-		return all, err //nolint:wrapcheck // the error already has context
+		return all, err
 	}
 	usual, tenfold := opts.sizes()
 	steps := []step{warmUpAllHosts, measureIngressChanges, measureEndpointChanges, measureStallsDuringChurn, measureMemory, measureMemoryWithFewHosts, measureFullBuild, measureColdStart}
@@ -82,7 +82,7 @@ func measureSite(ctx context.Context, s *stage.Stage, opts options, siteShape sh
 	}
 	c, err := cluster.Start(ctx, s, cluster.Config{Binary: opts.testcluster})
 	if err != nil {
-		return nil, err //nolint:wrapcheck // the error already has context
+		return nil, err
 	}
 	site := &growingCluster{Cluster: c, shape: siteShape}
 	var all []measurements
@@ -96,7 +96,7 @@ func measureSite(ctx context.Context, s *stage.Stage, opts options, siteShape sh
 		}
 		all = append(all, results)
 	}
-	return all, c.Destroy(ctx) //nolint:wrapcheck // the error already has context
+	return all, c.Destroy(ctx)
 }
 
 // measureSize starts a new gateway, and runs the steps at the cluster's current size.
@@ -107,14 +107,14 @@ func measureSize(ctx context.Context, s *stage.Stage, opts options, site *growin
 		HTTP: httpAddress, HTTPS: httpsAddress, Workers: 1, KeepProxy: true, ReadyTimeout: readyTimeout,
 	})
 	if err != nil {
-		return results, err //nolint:wrapcheck // the error already has context
+		return results, err
 	}
 	for _, step := range append([]step{measureFirstLoad}, steps...) {
 		if err := step(ctx, gateway, site, opts, &results); err != nil {
 			return results, err
 		}
 	}
-	return results, gateway.Stop(ctx) //nolint:wrapcheck // the error already has context
+	return results, gateway.Stop(ctx)
 }
 
 // measureFirstLoad starts the gateway without any stored state.
@@ -123,7 +123,7 @@ func measureFirstLoad(ctx context.Context, gateway *edge.Gateway, _ *growingClus
 		start := time.Now()
 		defer func() { results.firstLoad = time.Since(start) }()
 		if err := gateway.Run(ctx); err != nil {
-			return err //nolint:wrapcheck // the error already has context
+			return err
 		}
 		return gateway.Await(ctx, servesRoutes(results.routes))
 	})
@@ -166,7 +166,7 @@ func warmUpHosts(ctx context.Context, site *growingCluster, hostCount int) error
 			g.Go(func() error { return handshake(ctx, ingressName(i)+".test") })
 		}
 	}
-	return g.Wait() //nolint:wrapcheck // the error already has context
+	return g.Wait()
 }
 
 func requestHost(ctx context.Context, client *http.Client, name string) error {
@@ -187,7 +187,7 @@ func requestHost(ctx context.Context, client *http.Client, name string) error {
 }
 
 func handshake(ctx context.Context, name string) error {
-	dialer := &tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true, ServerName: name}} //nolint:gosec // the benchmark's own certificate
+	dialer := &tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true, ServerName: name}}
 	conn, err := dialer.DialContext(ctx, "tcp", httpsAddress)
 	if err != nil {
 		return fmt.Errorf("handshake for %s: %w", name, err)
@@ -213,16 +213,16 @@ func restartDaemon(ctx context.Context, gateway *edge.Gateway, results *measurem
 	if err := errors.Join(gateway.Kill(ctx, syscall.SIGTERM), gateway.Run(ctx)); err != nil {
 		return err
 	}
-	return gateway.Await(ctx, servesRoutes(results.routes)) //nolint:wrapcheck // the error already has context
+	return gateway.Await(ctx, servesRoutes(results.routes))
 }
 
 // measureColdStart simulates a host that boots while the API server does not respond.
 func measureColdStart(ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements) error {
 	if err := gateway.KillAll(ctx); err != nil {
-		return err //nolint:wrapcheck // the error already has context
+		return err
 	}
 	if err := site.Pause(); err != nil {
-		return err //nolint:wrapcheck // the error already has context
+		return err
 	}
 	start := time.Now()
 	if err := gateway.Run(ctx); err != nil {
@@ -249,7 +249,7 @@ func awaitFirstResponse(ctx context.Context, name string) error {
 			return err
 		}
 		if err := stage.Wait(ctx, pollInterval); err != nil {
-			return err //nolint:wrapcheck // only fails when interrupted
+			return err
 		}
 	}
 }

@@ -143,5 +143,5 @@ func writeTable(out io.Writer, site string, rows []row, sizes []measurements) er
 		}
 	}
 	table.Row()
-	return table.Write(out) //nolint:wrapcheck // a write error needs no context
+	return table.Write(out)
 }

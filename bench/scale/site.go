@@ -43,7 +43,7 @@ func (s *growingCluster) serviceCount() int { return s.ingresses / s.perService 
 func (s *growingCluster) growTo(ctx context.Context, ingresses int) error {
 	from := s.ingresses
 	s.ingresses = ingresses
-	return cluster.ForEachParallel(ctx, ingresses-from, func(ctx context.Context, i int) error { //nolint:wrapcheck // the error already has context
+	return cluster.ForEachParallel(ctx, ingresses-from, func(ctx context.Context, i int) error {
 		return s.addIngress(ctx, from+i)
 	})
 }
@@ -53,7 +53,7 @@ func (s *growingCluster) addIngress(ctx context.Context, i int) error {
 	backend := i / s.perService
 	if i%s.perService == 0 {
 		if err := s.CreateService(ctx, serviceName(backend), endpointsOf(backend, 0)...); err != nil {
-			return err //nolint:wrapcheck // the error already has context
+			return err
 		}
 	}
 	ingress := cluster.Ingress(ingressName(i), serviceName(backend), cluster.FivePaths()...)
@@ -69,7 +69,7 @@ func (s *growingCluster) addIngress(ctx context.Context, i int) error {
 	}
 	// Without this annotation, hosts with a certificate would redirect HTTP requests, which would then never reach a backend.
 	ingress.Annotations = map[string]string{"nginx.ingress.kubernetes.io/ssl-redirect": "false"}
-	return s.CreateIngress(ctx, ingress) //nolint:wrapcheck // the error already has context
+	return s.CreateIngress(ctx, ingress)
 }
 
 // endpointsOf returns the endpoints of a Service. Each generation shifts the addresses by one, which replaces one endpoint.

@@ -191,7 +191,7 @@ func (p *pair) dialTLS(ctx context.Context, name string) (*tls.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn := tls.Client(raw, &tls.Config{ServerName: name, InsecureSkipVerify: true}) //nolint:gosec // the certificates are self-signed
+	conn := tls.Client(raw, &tls.Config{ServerName: name, InsecureSkipVerify: true})
 	return conn, conn.HandshakeContext(ctx)
 }
 

@@ -56,7 +56,7 @@ func Isolate(ctx context.Context, policy CorePolicy) (int, error) {
 		return 0, fmt.Errorf("set the niceness: %w", err)
 	}
 	const setup = `ip link set lo up && ip route add local 10.244.0.0/16 dev lo && exec "$0" "$@"`
-	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", setup, self}, os.Args[1:]...)...) //nolint:gosec // runs this same program
+	cmd := exec.CommandContext(ctx, "/bin/sh", append([]string{"-c", setup, self}, os.Args[1:]...)...)
 	cmd.Env = append(os.Environ(), isolatedVariable+"="+strconv.Itoa(measured))
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	// With its own session, the child gets Ctrl-C only once, through this process, and does not share the priority of the user's shell.
@@ -145,7 +145,7 @@ func machineCoreCount() int {
 
 // readProcField returns the value of the first line "name: value" in a file.
 func readProcField(path, name string) string {
-	b, err := os.ReadFile(path) //nolint:gosec // a file of /proc
+	b, err := os.ReadFile(path)
 	if err != nil {
 		return "unknown"
 	}
@@ -158,7 +158,7 @@ func readProcField(path, name string) string {
 }
 
 func readFirstWord(path string) string {
-	b, err := os.ReadFile(path) //nolint:gosec // a file of /proc
+	b, err := os.ReadFile(path)
 	if fields := strings.Fields(string(b)); err == nil && len(fields) > 0 {
 		return fields[0]
 	}

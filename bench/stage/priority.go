@@ -76,15 +76,15 @@ func setPriorityOfThreads(pid int, priority Priority) (changed bool, err error) 
 func setThreadPriority(id int, priority Priority) (changed bool, err error) {
 	attr, err := unix.SchedGetAttr(id, 0)
 	if err != nil || attr.Policy != unix.SCHED_NORMAL {
-		return false, err //nolint:wrapcheck // the caller adds context
+		return false, err
 	}
 	hasShortSlice := attr.Runtime == uint64(highPrioritySlice)
-	if attr.Nice == int32(priority) && (attr.Runtime == 0 || hasShortSlice == (priority == HighPriority)) { //nolint:gosec // −20 to 19
+	if attr.Nice == int32(priority) && (attr.Runtime == 0 || hasShortSlice == (priority == HighPriority)) {
 		return false, nil
 	}
-	attr.Nice, attr.Runtime = int32(priority), 0 //nolint:gosec // −20 to 19; a runtime of 0 selects the default slice
+	attr.Nice, attr.Runtime = int32(priority), 0 // −20 to 19; a runtime of 0 selects the default slice
 	if priority == HighPriority {
 		attr.Runtime = uint64(highPrioritySlice)
 	}
-	return true, unix.SchedSetAttr(id, attr, 0) //nolint:wrapcheck // the caller adds context
+	return true, unix.SchedSetAttr(id, attr, 0)
 }

@@ -129,7 +129,7 @@ func Versions(ctx context.Context, programs ...[]string) string {
 	var list []string
 	for _, argv := range programs {
 		firstLine := "unknown"
-		if out, err := exec.CommandContext(ctx, argv[0], argv[1:]...).CombinedOutput(); err == nil { //nolint:gosec // the benchmark's own list
+		if out, err := exec.CommandContext(ctx, argv[0], argv[1:]...).CombinedOutput(); err == nil {
 			firstLine, _, _ = strings.Cut(strings.TrimPrefix(string(out), "nginx version: "), "\n")
 		}
 		list = append(list, strings.TrimSpace(firstLine))

@@ -35,7 +35,7 @@ func New() (*Stage, error) {
 	if err != nil {
 		return nil, fmt.Errorf("make a folder: %w", err)
 	}
-	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // nginx's workers run as another user
+	if err := os.Chmod(dir, 0o755); err != nil { // nginx's workers run as another user
 		return nil, fmt.Errorf("open the folder: %w", err)
 	}
 	return &Stage{Dir: dir}, nil
@@ -54,7 +54,7 @@ func (s *Stage) Close() error {
 // Folder creates a subfolder of Dir, and returns its path.
 func (s *Stage) Folder(name string) (string, error) {
 	path := filepath.Join(s.Dir, name)
-	if err := os.MkdirAll(path, 0o755); err != nil { //nolint:gosec // nginx's workers run as another user
+	if err := os.MkdirAll(path, 0o755); err != nil { // nginx's workers run as another user
 		return "", fmt.Errorf("make a folder: %w", err)
 	}
 	return path, nil
@@ -79,13 +79,13 @@ func (s *Stage) Start(ctx context.Context, name string, detachedPIDs func() []in
 
 // StartWithPriority is like Start, with a chosen CPU priority.
 func (s *Stage) StartWithPriority(ctx context.Context, priority Priority, name string, detachedPIDs func() []int, argv ...string) (*Process, error) {
-	log, err := os.OpenFile(filepath.Join(s.Dir, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644) //nolint:gosec // no secret in it
+	log, err := os.OpenFile(filepath.Join(s.Dir, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("open the log of %s: %w", name, err)
 	}
 	defer func() { _ = log.Close() }()
 	// Canceling ctx must not kill the process, because Close stops the processes in a defined order.
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), argv[0], argv[1:]...) //nolint:gosec // argv is the benchmark's own
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), argv[0], argv[1:]...) // argv is the benchmark's own
 	cmd.Stdout, cmd.Stderr = log, log
 	// Setsid keeps Ctrl-C away from the child. It also makes comparisons fair: the kernel divides CPU time by session (autogroup), and
 	// headgate's nginx has its own session. A proxy in the benchmark's session would get less time and work in larger batches.
@@ -118,7 +118,7 @@ func (p *Process) Kill(ctx context.Context, sig syscall.Signal) error {
 	case <-p.done:
 		return nil
 	case <-ctx.Done():
-		return ctx.Err() //nolint:wrapcheck // only fails when interrupted
+		return ctx.Err()
 	case <-time.After(exitTimeout):
 		return fmt.Errorf("%s did not end within %s of %s", p.name, exitTimeout, sig)
 	}
@@ -216,6 +216,6 @@ func Listens(address string) func(context.Context) error {
 		if err != nil {
 			return fmt.Errorf("dial: %w", err)
 		}
-		return conn.Close() //nolint:wrapcheck // never fails on loopback
+		return conn.Close()
 	}
 }

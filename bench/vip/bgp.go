@@ -148,7 +148,7 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 func reportBGP(out io.Writer, f *measurements, result map[string]any) error {
 	for _, s := range f.withBGP {
 		if _, err := fmt.Fprintf(out, "open connections that survived planned_stop   %s %s\n", s.name, formatSurvivors(s)); err != nil {
-			return err //nolint:wrapcheck // a write error needs no context
+			return err
 		}
 		result[s.name+"_flows_survived"] = survivalRate(s)
 	}
@@ -162,5 +162,5 @@ func reportBGP(out io.Writer, f *measurements, result map[string]any) error {
 		table.Row(fmt.Sprint(g.Hosts), fmt.Sprintf("%.2f–%.2f", g.Least, g.Most), fmt.Sprint(g.IdleCPU), fmt.Sprint(g.LoadedCPU),
 			fmt.Sprint(g.IdlePackets), fmt.Sprint(g.IdleKbit), fmt.Sprint(g.PerConnection), fmt.Sprintf("%d of %d", g.Failed, g.Connections))
 	}
-	return table.Write(out) //nolint:wrapcheck // the error already has context
+	return table.Write(out)
 }

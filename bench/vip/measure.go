@@ -282,7 +282,7 @@ func (r *eventRunner) runEvent(t testing.TB, e event) {
 	}
 	r.discardAttempts(t)
 	// Wait for a random time, so that faults hit different points of the heartbeat interval.
-	pause(t, rand.N(200*time.Millisecond)) //nolint:gosec // only jitter
+	pause(t, rand.N(200*time.Millisecond))
 	began := time.Now()
 	e.fault(t)
 	r.observe(t, e.key, began, e.minDuration)

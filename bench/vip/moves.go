@@ -111,4 +111,4 @@ func (m *moveResults) moveVIP(t testing.TB, lab *viplab.Lab, kernel *viplab.Addr
 	return next
 }
 
-func randomBelow[N int | time.Duration](below N) N { return rand.N(below) } //nolint:gosec // not a secret
+func randomBelow[N int | time.Duration](below N) N { return rand.N(below) }

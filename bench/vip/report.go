@@ -64,7 +64,7 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 		},
 	}
 	if err := heading.Write(out); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
 	var table figure.Table
 	table.Row("event", "by", "failed", "IPv4 ms", "IPv6 ms", "dual ms", "not over")
@@ -91,7 +91,7 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 		}
 	}
 	if err := table.Write(out); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
 	result["takeover_1000_ms"] = figure.SpreadOf(measured.takeovers).Rounded(1)
 	result["takeover_1000_others_ms"] = figure.SpreadOf(measured.bystander.taken.longest).Rounded(1)
@@ -110,7 +110,7 @@ under %d CPU hogs for %s                       moves: %d; verdicts against livin
 
 `, formatSurvivors(measured.headgate), formatSurvivors(measured.keepalived), measured.moves, formatSpread(measured.takeovers), &measured.bystander.taken, &measured.bystander.back, &measured.bystander.quiet,
 		formatSpread(measured.starts), measured.flaps, opts.load.hogs, opts.load.duration, measured.falseFailovers, measured.falseDetections); err != nil {
-		return err //nolint:wrapcheck // a write error needs no context
+		return err
 	}
 	if err := reportStaleness(out, measured.stale, result); err != nil {
 		return err
@@ -121,7 +121,7 @@ under %d CPU hogs for %s                       moves: %d; verdicts against livin
 	if err := reportLimits(out, measured, result); err != nil {
 		return err
 	}
-	return figure.Result(out, result) //nolint:wrapcheck // a write error needs no context
+	return figure.Result(out, result)
 }
 
 func milliseconds(list []time.Duration) []float64 {

@@ -138,5 +138,5 @@ func reportStaleness(out io.Writer, s staleResults, result map[string]any) error
 	result["stale_host"] = outageSummary{Failed: s.failed, Min: outage.Min, Median: outage.Median, Max: outage.Max}
 	_, err := fmt.Fprintf(out, "stale_host: the owner loses the API server, and the pod moves: served again after %s ms, %d failed\n\n",
 		formatSpread(s.outages), s.failed)
-	return err //nolint:wrapcheck // a write error needs no context
+	return err
 }

@@ -106,7 +106,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (results measure
 	for _, kind := range results.series {
 		kind.withoutWebhook = results.timeWrites(ctx, opts, kind, func(err error) bool { return err == nil })
 	}
-	install := exec.CommandContext(ctx, opts.headgate, "webhook", "install", "--kubeconfig", c.Kubeconfig, "--config", os.DevNull, //nolint:gosec // the binary to measure
+	install := exec.CommandContext(ctx, opts.headgate, "webhook", "install", "--kubeconfig", c.Kubeconfig, "--config", os.DevNull,
 		"--set", "webhook.secret=default/headgate-webhook", "--address", webhookAddress, "--failure-policy", "Fail", "--wait", "1m")
 	if out, err := install.CombinedOutput(); err != nil {
 		return results, fmt.Errorf("register the webhook: %w: %s", err, out)

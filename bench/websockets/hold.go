@@ -74,7 +74,6 @@ func (s batch) openWebSocket(ctx context.Context, message []byte, retained chan<
 	}
 	retained <- conn
 	if s.TLS {
-		//nolint:gosec // the hostnames have no real certificates
 		conn = tls.Client(conn, &tls.Config{ServerName: host, InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}})
 	}
 	if err := load.Upgrade(conn, host); err != nil {

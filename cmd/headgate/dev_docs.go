@@ -21,11 +21,11 @@ the metrics. Each comes from the list that the code itself uses, so the two cann
 		Example: "  headgate dev docs --out docs/reference",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := os.MkdirAll(out, 0o755); err != nil { //nolint:gosec // the documentation is public
+			if err := os.MkdirAll(out, 0o755); err != nil {
 				return fmt.Errorf("make the folder of the pages: %w", err)
 			}
 			for name, text := range reference.Pages(cmd.Root()) {
-				if err := os.WriteFile(filepath.Join(out, name), []byte(text), 0o644); err != nil { //nolint:gosec // the documentation is public
+				if err := os.WriteFile(filepath.Join(out, name), []byte(text), 0o644); err != nil {
 					return fmt.Errorf("write a page: %w", err)
 				}
 			}

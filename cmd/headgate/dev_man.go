@@ -27,7 +27,7 @@ zsh/vendor-completions and fish/vendor_completions.d. The pages carry the date o
 
 func writeManPagesAndCompletions(root *cobra.Command, out string) error {
 	pages := filepath.Join(out, "man", "man1")
-	if err := os.MkdirAll(pages, 0o755); err != nil { //nolint:gosec // the documentation is public
+	if err := os.MkdirAll(pages, 0o755); err != nil {
 		return fmt.Errorf("make the folder of the pages: %w", err)
 	}
 	root.DisableAutoGenTag = true
@@ -49,7 +49,7 @@ func writeManPagesAndCompletions(root *cobra.Command, out string) error {
 		{"fish/vendor_completions.d/headgate.fish", func(f string) error { return root.GenFishCompletionFile(f, true) }},
 	} {
 		path := filepath.Join(out, shell.file)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // the documentation is public
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return fmt.Errorf("make the folder of the completions: %w", err)
 		}
 		if err := shell.write(path); err != nil {

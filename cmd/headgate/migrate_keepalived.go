@@ -105,8 +105,8 @@ func (i *keepalivedFlags) options() (keepalived.Options, error) {
 
 // writeNewFile creates a file, and fails if it already exists. If writing fails, it removes the file again.
 func writeNewFile(name string, text []byte) error {
-	const mode = 0o644                                                   // it holds no secret
-	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode) //nolint:gosec // the administrator's file
+	const mode = 0o644 // it holds no secret
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
 	if err != nil {
 		return err
 	}

@@ -154,7 +154,7 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 	if f.out == "" {
 		_, err = cmd.OutOrStdout().Write(text)
 	} else {
-		err = os.WriteFile(f.out, text, 0o644) //nolint:gosec // nothing in it is secret
+		err = os.WriteFile(f.out, text, 0o644) // nothing in it is secret
 	}
 	if err != nil {
 		return failed(fmt.Errorf("write the roles: %w", err))

@@ -90,11 +90,11 @@ func writeRendered(cmd *cobra.Command, rendered render.Output, outDir string, fo
 }
 
 func writeRenderedFiles(rendered render.Output, outDir string) error {
-	if err := os.MkdirAll(outDir, 0o755); err != nil { //nolint:gosec // secrets are redacted
+	if err := os.MkdirAll(outDir, 0o755); err != nil {
 		return fmt.Errorf("make the folder: %w", err)
 	}
 	for name, text := range map[string][]byte{"nginx.conf": []byte(rendered.NginxConf), "state.json": rendered.State} {
-		if err := os.WriteFile(filepath.Join(outDir, name), text, 0o644); err != nil { //nolint:gosec // secrets are redacted
+		if err := os.WriteFile(filepath.Join(outDir, name), text, 0o644); err != nil {
 			return fmt.Errorf("write: %w", err)
 		}
 	}

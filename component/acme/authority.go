@@ -86,7 +86,7 @@ func (a *authority) loadRoots(caFile string) error {
 
 // ReadRoots reads the PEM file of root certificates that the setting acme.caFile names.
 func ReadRoots(path string) (*x509.CertPool, error) {
-	text, err := os.ReadFile(path) //nolint:gosec // the administrator's file
+	text, err := os.ReadFile(path)
 	if err == nil {
 		text, err = textfile.PEM(text)
 	}

@@ -118,7 +118,7 @@ func listenForHandshakes(path string) (*net.UnixListener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("listen for TLS-ALPN-01: %w", err)
 	}
-	if err := os.Chmod(path, 0o666); err != nil { //nolint:gosec // see above
+	if err := os.Chmod(path, 0o666); err != nil {
 		return nil, errors.Join(fmt.Errorf("open the socket of TLS-ALPN-01 to the proxy: %w", err), listener.Close())
 	}
 	return listener, nil
@@ -176,7 +176,7 @@ func receiveConnection(proxyConn *net.UnixConn) (client net.Conn, hello []byte) 
 	}
 	descriptors, _ := unix.ParseUnixRights(&rights[0])
 	for _, fd := range descriptors {
-		file := os.NewFile(uintptr(fd), "client") //nolint:gosec // a descriptor is not negative
+		file := os.NewFile(uintptr(fd), "client") // a descriptor is not negative
 		client, _ = net.FileConn(file)
 		_ = file.Close() // client has a copy
 	}

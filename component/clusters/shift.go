@@ -145,7 +145,7 @@ func (s Shift) divide(before Shares) (Shares, error) {
 }
 
 func weighted(percent int) snapshot.Share {
-	return snapshot.Share{Weight: uint16(percent)} //nolint:gosec // Shift.check allows 0 to 100
+	return snapshot.Share{Weight: uint16(percent)} // Shift.check allows 0 to 100
 }
 
 // unknownNamespace returns an error message if no routed Service is in the shift's namespace. A shift with a misspelt namespace would

@@ -134,7 +134,7 @@ func (s *Server) clientCAs() (*x509.CertPool, error) {
 	if path == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(path) //nolint:gosec // the administrator names it
+	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("webhook.clientCA: %w", err)
 	}

@@ -50,7 +50,7 @@ func configuredVIPs(c config.Config) (vips []speaker.VIP) {
 	plan := c.BGPPlan()
 	for _, g := range c.VIP.All() {
 		v := speaker.VIP{
-			Name: g.Name, Priority: uint8(g.Priority), NoPreempt: g.NoPreempt, //nolint:gosec // 1–254, validated
+			Name: g.Name, Priority: uint8(g.Priority), NoPreempt: g.NoPreempt,
 			PreemptDelay: time.Duration(g.PreemptDelay), Mode: modeOf(g.Mode(plan)), Independent: c.VIP.IsControlPlane(g),
 		}
 		for _, text := range g.Addresses {

@@ -94,7 +94,7 @@ func (p *Process) release(ctx context.Context, args vipclient.Order) (string, er
 // drain moves all VIPs to other hosts. A marker file keeps the host drained across restarts.
 func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) {
 	before := p.groupStatus()
-	if err := os.WriteFile(p.paths.Drained, nil, 0o640); err != nil { //nolint:gosec // the file is empty
+	if err := os.WriteFile(p.paths.Drained, nil, 0o640); err != nil {
 		return "", fmt.Errorf("note that the host is drained: %w", err)
 	}
 	if err := p.speaker.Drain(ctx); err != nil {

@@ -165,7 +165,7 @@ func (k *drainer) onTransition(t speaker.Transition) {
 	k.mu.Unlock()
 	delete(k.takeoverIDs, t.VIP)
 	if t.To == speaker.Active && t.Reason == speaker.HandedOver {
-		k.takeoverIDs[t.VIP] = rand.Uint32() | 1 //nolint:gosec // only needs to be new and nonzero
+		k.takeoverIDs[t.VIP] = rand.Uint32() | 1 // only needs to be new and nonzero
 	}
 	switch {
 	case k.flows == nil, len(k.addresses(t.VIP)) == 0:
@@ -421,7 +421,7 @@ func drainAfterCrash(c config.Config, log *slog.Logger) error {
 	defer set.Close()
 	held, err := set.Held()
 	if err != nil || len(held) == 0 {
-		return err //nolint:wrapcheck // the error has context
+		return err
 	}
 	f, err := drain.New(drain.Config{StateFile: p.Flows, Interfaces: c.OnLink().Interfaces(), Log: log})
 	if err != nil {
@@ -432,5 +432,5 @@ func drainAfterCrash(c config.Config, log *slog.Logger) error {
 	for _, a := range held {
 		vips = append(vips, a.IP)
 	}
-	return f.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), crashGrace))) //nolint:wrapcheck // the error has context
+	return f.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), crashGrace)))
 }

@@ -118,7 +118,7 @@ func demote(realtime *unix.SchedAttr) {
 //go:norace
 func demoteFor(threads []int, low, realtime *unix.SchedAttr, pause *unix.Timespec) {
 	setScheduling(threads, low)
-	_, _, _ = syscall.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(pause)), 0, 0) //nolint:gosec // a system call
+	_, _, _ = syscall.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(pause)), 0, 0)
 	setScheduling(threads, realtime)
 }
 
@@ -126,7 +126,7 @@ func demoteFor(threads []int, low, realtime *unix.SchedAttr, pause *unix.Timespe
 //go:norace
 func setScheduling(threads []int, attr *unix.SchedAttr) {
 	for _, id := range threads {
-		_, _, _ = syscall.RawSyscall(unix.SYS_SCHED_SETATTR, uintptr(id), uintptr(unsafe.Pointer(attr)), 0) //nolint:gosec // the thread may have ended
+		_, _, _ = syscall.RawSyscall(unix.SYS_SCHED_SETATTR, uintptr(id), uintptr(unsafe.Pointer(attr)), 0) // the thread may have ended
 	}
 }
 

@@ -111,7 +111,7 @@ func (h *hooks) call(ctx context.Context, t speaker.Transition) {
 
 // runProgram runs a program of the administrator, without a shell. When ctx ends, it kills the program and all its children.
 func runProgram(ctx context.Context, argv []string) (outputTail, error) {
-	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...) //nolint:gosec // the administrator's program
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return unix.Kill(-cmd.Process.Pid, unix.SIGKILL) }
 	cmd.WaitDelay = time.Second

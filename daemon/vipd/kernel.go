@@ -86,7 +86,7 @@ func (k *kernel) updateMarker(lifetime time.Duration) {
 	}
 	var err error
 	if keep {
-		err = os.WriteFile(k.markerFile, nil, 0o640) //nolint:gosec // the file is empty
+		err = os.WriteFile(k.markerFile, nil, 0o640)
 	} else {
 		err = statefile.Remove(k.markerFile)
 	}

@@ -173,7 +173,7 @@ func (p *Process) openMembers() error {
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(p.config.StateDir, 0o755); err != nil { //nolint:gosec // the daemon's folder, too; the keyring is 0600
+	if err := os.MkdirAll(p.config.StateDir, 0o755); err != nil { // the daemon's folder, too; the keyring is 0600
 		return fmt.Errorf("stateDir: %w", err)
 	}
 	keys := &keys{}

@@ -304,7 +304,7 @@ func TestHooks(t *testing.T) {
 	dir := t.TempDir()
 	out := filepath.Join(dir, "told")
 	script := filepath.Join(dir, "hook")
-	if err := os.WriteFile(script, []byte("#!/bin/sh\nprintf '%s|' \"$@\" >> "+out+"\necho >> "+out+"\n"), 0o700); err != nil { //nolint:gosec // the script must be executable
+	if err := os.WriteFile(script, []byte("#!/bin/sh\nprintf '%s|' \"$@\" >> "+out+"\necho >> "+out+"\n"), 0o700); err != nil { // the script must be executable
 		t.Fatal(err)
 	}
 	h := newHooks([]string{script, "first; rm"}, slog.New(slog.DiscardHandler))

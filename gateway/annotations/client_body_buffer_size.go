@@ -17,7 +17,7 @@ func clientBodyBufferSize() Annotation {
 		Lenient:    true,
 		ClampToMax: true,
 		Parse: sizeParser(kib, maxBodyBuffer, func(v *Values, n int64) {
-			v.proxying().BodyBuffer = uint16(divideRoundingUp(n, kib)) //nolint:gosec // at most 16384
+			v.proxying().BodyBuffer = uint16(divideRoundingUp(n, kib))
 		}),
 	}
 }

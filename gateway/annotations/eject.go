@@ -43,7 +43,7 @@ func ejectFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse: Number(1, maxEjectFailures, func(v *Values, n int) {
-			v.balancing().EjectFailures = uint16(n) //nolint:gosec // at most 1000
+			v.balancing().EjectFailures = uint16(n)
 		}),
 		NoEffectReason: requiresEjection,
 	}, {

@@ -140,7 +140,7 @@ func healthCheckFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse: Number(1, maxCheckCount, func(v *Values, n int) {
-			v.ensureHealthCheck().Rise = uint8(n) //nolint:gosec // at most 100
+			v.ensureHealthCheck().Rise = uint8(n)
 		}),
 		NoEffectReason: requiresHealthCheck,
 	}, {
@@ -152,7 +152,7 @@ func healthCheckFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse: Number(1, maxCheckCount, func(v *Values, n int) {
-			v.ensureHealthCheck().Fall = uint8(n) //nolint:gosec // at most 100
+			v.ensureHealthCheck().Fall = uint8(n)
 		}),
 		NoEffectReason: requiresHealthCheck,
 	}, {
@@ -219,5 +219,5 @@ func parseStatus(s string) (uint16, error) {
 	if err == nil && (n < 100 || n > 599) {
 		return 0, strconv.ErrRange
 	}
-	return uint16(n), err //nolint:wrapcheck // the caller writes its own message
+	return uint16(n), err
 }

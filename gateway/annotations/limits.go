@@ -25,7 +25,7 @@ func limitFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse: Number(1, maxRequestsPerPeer, func(v *Values, n int) {
-			v.balancing().Limits.PeerRequests = uint32(n) //nolint:gosec // in range
+			v.balancing().Limits.PeerRequests = uint32(n)
 		}),
 	}, {
 		Name:    "queue",
@@ -36,7 +36,7 @@ func limitFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse: Number(0, maxQueueLength, func(v *Values, n int) {
-			v.balancing().Limits.Queue = uint32(n) //nolint:gosec // in range
+			v.balancing().Limits.Queue = uint32(n)
 		}),
 		NoEffectReason: func(v *Values) string {
 			if v.Balancing.Limits.PeerRequests == 0 {
@@ -68,7 +68,7 @@ func limitFamily() []Annotation {
 		Risk:    Low,
 		Scope:   Service,
 		Parse: Number(1, maxServiceRequests, func(v *Values, n int) {
-			v.balancing().Limits.Requests = uint32(n) //nolint:gosec // in range
+			v.balancing().Limits.Requests = uint32(n)
 		}),
 	}, {
 		Name:    "slow-start",

@@ -17,11 +17,11 @@ func Number[S any](low, high int, set func(*S, int)) func(string, *S) error {
 		case errors.Is(err, strconv.ErrRange): // too large: reported as a rangeError below
 		case err != nil:
 			return fmt.Errorf("%s is not a whole number; write one from %d to %d", problem.Quote(value), low, high)
-		case n >= uint64(low) && n <= uint64(high): //nolint:gosec // not below 0
-			set(into, int(n)) //nolint:gosec // at most high
+		case n >= uint64(low) && n <= uint64(high):
+			set(into, int(n))
 			return nil
 		}
-		return rangeError{value, "a whole number", strconv.Itoa(low), strconv.Itoa(high), n > uint64(high)} //nolint:gosec // not below 0
+		return rangeError{value, "a whole number", strconv.Itoa(low), strconv.Itoa(high), n > uint64(high)}
 	}
 }
 

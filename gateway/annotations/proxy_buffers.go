@@ -56,7 +56,7 @@ func bufferFamily() []Annotation {
 		Lenient:    true,
 		ClampToMax: true,
 		Parse: sizeParser(kib, maxBufferBytes, func(v *Values, n int64) {
-			v.proxying().BufferSize = uint16(divideRoundingUp(n, kib)) //nolint:gosec // at most 1024
+			v.proxying().BufferSize = uint16(divideRoundingUp(n, kib))
 		}),
 		CheckConflict: func(v *Values) error {
 			size, number := buffersOf(v.Proxying)
@@ -77,7 +77,7 @@ func bufferFamily() []Annotation {
 		Lenient:    true,
 		ClampToMax: true,
 		Parse: Number(minBuffers, maxBuffers, func(v *Values, n int) {
-			v.proxying().Buffers = uint16(n) //nolint:gosec // at most 256
+			v.proxying().Buffers = uint16(n)
 		}),
 	}, {
 		Name: "proxy-busy-buffers-size",
@@ -90,7 +90,7 @@ func bufferFamily() []Annotation {
 		Scope:   Paths,
 		Lenient: true,
 		Parse: sizeParser(kib, maxConnectionBufferBytes, func(v *Values, n int64) {
-			v.proxying().BusyBuffers = uint16(divideRoundingUp(n, kib)) //nolint:gosec // at most 16384
+			v.proxying().BusyBuffers = uint16(divideRoundingUp(n, kib))
 		}),
 		CheckConflict: func(v *Values) error {
 			if v.Proxying == nil || v.Proxying.BusyBuffers == 0 {
@@ -117,7 +117,7 @@ func bufferFamily() []Annotation {
 		Parse: sizeParser(0, maxTempBytes, func(v *Values, n int64) {
 			v.proxying().MaxTempFile = noTemporaryFile
 			if n > 0 {
-				v.proxying().MaxTempFile = int32(divideRoundingUp(n, mib)) //nolint:gosec // at most 2^20
+				v.proxying().MaxTempFile = int32(divideRoundingUp(n, mib))
 			}
 		}),
 	}, {

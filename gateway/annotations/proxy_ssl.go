@@ -79,7 +79,7 @@ func proxySSLFamily() []Annotation {
 		Scope:   Paths,
 		Lenient: true,
 		Parse: Number(1, MaxVerifyDepth, func(v *Values, n int) {
-			v.peerTLS().Depth = uint8(n) //nolint:gosec // at most 100
+			v.peerTLS().Depth = uint8(n)
 		}),
 		NoEffectReason: requiresProxySSLSecret,
 	}, {

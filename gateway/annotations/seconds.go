@@ -40,7 +40,7 @@ func parseSeconds(value string, low, high time.Duration) (time.Duration, error) 
 func parseDuration(value string) (time.Duration, error) {
 	if strings.Trim(value, "0123456789") == "" {
 		n, err := strconv.ParseUint(value, 10, 32)
-		return time.Duration(n) * time.Second, err //nolint:gosec,wrapcheck // 32 bits of seconds fit; the caller writes its own message
+		return time.Duration(n) * time.Second, err
 	}
 	d, err := time.ParseDuration(value)
 	if err != nil || strings.HasPrefix(value, "-") || strings.HasPrefix(value, "+") {

@@ -51,12 +51,12 @@ func parseSize(value string) (int64, error) {
 	}
 	n, err := strconv.ParseUint(digits, 10, 63)
 	if err != nil {
-		return 0, err //nolint:wrapcheck // the caller writes its own message
+		return 0, err
 	}
-	if int64(n) > math.MaxInt64/unit { //nolint:gosec // 63 bits
+	if int64(n) > math.MaxInt64/unit {
 		return 0, strconv.ErrRange
 	}
-	return int64(n) * unit, nil //nolint:gosec // 63 bits
+	return int64(n) * unit, nil
 }
 
 // sizeValues describes the values that sizeParser accepts, for the manual.

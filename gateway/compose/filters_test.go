@@ -28,7 +28,7 @@ func withAnnotations(in *snapshot.Ingress, pairs ...string) *snapshot.Ingress {
 // mixedCluster returns n Ingresses with a realistic mix of annotations. Each has up to three features, with values that are unique to
 // it, and at most one common proxy setting.
 func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
-	s, random := snapshotWithHosts(n), rand.New(rand.NewPCG(1, 2)) //nolint:gosec // the same cluster each time
+	s, random := snapshotWithHosts(n), rand.New(rand.NewPCG(1, 2)) // the same cluster each time
 	for i, in := range s.Ingresses {
 		unique, service := strconv.Itoa(i+1), fmt.Sprintf("http://%s.%s.svc", in.Name, in.Namespace)
 		features := [][]string{

@@ -36,7 +36,7 @@ func entryBytes(keyLength, valueLength int) int64 {
 	if n > slabLargestBytes {
 		return int64((n + SlabPageBytes - 1) / SlabPageBytes * SlabPageBytes)
 	}
-	return int64(max(slabLeastBytes, 1<<bits.Len(uint(n-1)))) //nolint:gosec // n is at least the header
+	return int64(max(slabLeastBytes, 1<<bits.Len(uint(n-1)))) // n is at least the header
 }
 
 // Checksum computes the same checksum of a dict's contents as lua/headgate/control/checksum.lua. It is the sum of the CRC-32 of each

@@ -295,8 +295,8 @@ func (g *Gossip) advertisedAddress(ctx context.Context, t *transport) (netip.Add
 		if err != nil {
 			continue
 		}
-		ip := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap() //nolint:forcetypeassert // the network is udp
-		_ = conn.Close()                                                // nothing was sent
+		ip := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+		_ = conn.Close() // nothing was sent
 		return netip.AddrPortFrom(ip, port), nil
 	}
 	return netip.AddrPort{}, fmt.Errorf("bind %s: no member shows which address of this host the others reach: write the address instead", g.cfg.Bind)

@@ -80,7 +80,7 @@ func find(root string, wanted func(name string, uid int) bool) (a Account, ok bo
 // readColonFile parses a file like /etc/passwd. It skips lines with fewer than four fields.
 func readColonFile(name string) [][]string {
 	const minFields = 4
-	text, err := os.ReadFile(name) //nolint:gosec // only the passwd and group files are read
+	text, err := os.ReadFile(name) // only the passwd and group files are read
 	if err != nil {
 		return nil
 	}
@@ -95,7 +95,7 @@ func readColonFile(name string) [][]string {
 
 // Credential returns the credentials for starting a process as the account.
 func (a Account) Credential() *syscall.Credential {
-	return &syscall.Credential{Uid: uint32(a.UID), Gid: uint32(a.GID), Groups: a.Groups} //nolint:gosec // user and group IDs fit in 32 bits
+	return &syscall.Credential{Uid: uint32(a.UID), Gid: uint32(a.GID), Groups: a.Groups} // user and group IDs fit in 32 bits
 }
 
 // WithFileAccess runs f with the account's file permissions instead of root's (see "Effect of user ID changes on capabilities" in
@@ -152,7 +152,7 @@ func ReadAsFolderOwner(path string) (text []byte, err error) {
 }
 
 func readRegular(path string) ([]byte, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // the caller chooses the path
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // the caller chooses the path
 	if err != nil {
 		return nil, err
 	}
@@ -189,7 +189,6 @@ func (a Account) setThreadGroups() error {
 	if len(a.Groups) > 0 {
 		first = &a.Groups[0]
 	}
-	//nolint:gosec // the system call needs a pointer to the group IDs
 	if _, _, errno := unix.RawSyscall(unix.SYS_SETGROUPS, uintptr(len(a.Groups)), uintptr(unsafe.Pointer(first)), 0); errno != 0 {
 		return fmt.Errorf("take the groups of %s: %w", a.Name, errno)
 	}

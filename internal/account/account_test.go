@@ -80,7 +80,7 @@ func TestFilesAreReadWithTheRightsOfTheAccount(t *testing.T) {
 	requireRoot(t)
 	dir := t.TempDir()
 	for d := dir; d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
-		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // the account must be able to traverse the folder
+		if err := os.Chmod(d, 0o755); err != nil { // the account must be able to traverse the folder
 			t.Fatal(err)
 		}
 	}

@@ -40,7 +40,7 @@ func List(folder, suffix string) ([]string, error) {
 // Read returns at most the first limit bytes of a regular file.
 func Read(path string, limit int64) ([]byte, error) {
 	// Without O_NONBLOCK, opening a FIFO would wait for a writer.
-	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) //nolint:gosec // the administrator chooses the path
+	file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // the administrator chooses the path
 	if err != nil {
 		return nil, userFacingError(err)
 	}

@@ -27,7 +27,7 @@ func TestQuote(t *testing.T) {
 func TestQuoteRoundTripsThroughAShell(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		text := rapid.StringMatching(`[ -~\n\täöü✓]{0,20}`).Draw(t, "text")
-		out, err := exec.Command("sh", "-c", "printf %s. "+Quote(text)).Output() //nolint:gosec // passing random text to a shell is the point of the test
+		out, err := exec.Command("sh", "-c", "printf %s. "+Quote(text)).Output() // passing random text to a shell is the point of the test
 		if got, _ := strings.CutSuffix(string(out), "."); err != nil || got != text {
 			t.Fatalf("%q came back as %q, %v", text, got, err)
 		}

@@ -18,7 +18,7 @@ func serveAsRoot(t *testing.T, h http.HandlerFunc) (paths socketPaths, stop func
 	needs.OrSkip(t, needs.Root()) // only root can connect as another user
 	paths = newSocketPaths(t)
 	for d := filepath.Dir(paths.socket); d != "/" && d != os.TempDir(); d = filepath.Dir(d) {
-		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // other users must reach the socket
+		if err := os.Chmod(d, 0o755); err != nil { // other users must reach the socket
 			t.Fatal(err)
 		}
 	}

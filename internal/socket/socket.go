@@ -33,11 +33,11 @@ func (e *HeldError) Error() string { return fmt.Sprintf("PID %s holds %s", e.PID
 // Never delete the file, because two processes could then each lock a different file of the same name.
 // It returns a *HeldError if another process has the lock, and wraps fs.ErrNotExist if the folder is missing.
 func AcquireLock(path string) (*os.File, error) {
-	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o640) //nolint:gosec // the group may read the PID
+	lock, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o640) // the group may read the PID
 	if err != nil {
 		return nil, fmt.Errorf("open the lock: %w", err)
 	}
-	if err := lockExclusively(int(lock.Fd())); err != nil { //nolint:gosec // a file descriptor fits
+	if err := lockExclusively(int(lock.Fd())); err != nil {
 		pid := readPID(lock)
 		_ = lock.Close()
 		if errors.Is(err, unix.EWOULDBLOCK) {
@@ -86,14 +86,14 @@ func readPID(lock *os.File) string {
 // Holder returns the PID of the process that holds the lock, or "" if the lock is free or unreadable.
 func Holder(path string) string {
 	// O_NONBLOCK keeps the call from hanging if the path is a FIFO.
-	lock, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // headgate's own lock file
+	lock, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return ""
 	}
 	defer func() { _ = lock.Close() }()
 
 	// Test for an exclusive lock by trying a shared lock. If that succeeds, closing the file releases it again.
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_SH|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) { //nolint:gosec // a file descriptor fits
+	if err := unix.Flock(int(lock.Fd()), unix.LOCK_SH|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
 		return ""
 	}
 	return readPID(lock)
@@ -119,7 +119,7 @@ func Open(ctx context.Context, path, lockPath string) (*Socket, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("listen on the socket: %w", err), lock.Close())
 	}
-	if err := os.Chmod(path, 0o660); err != nil { //nolint:gosec // the folder's permissions restrict access
+	if err := os.Chmod(path, 0o660); err != nil { // the folder's permissions restrict access
 		return nil, errors.Join(fmt.Errorf("protect the socket: %w", err), listener.Close(), lock.Close())
 	}
 	return &Socket{lock, listener}, nil

@@ -97,7 +97,7 @@ func TestOpenReplacesStaleFiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.(*net.UnixListener).SetUnlinkOnClose(false) //nolint:forcetypeassert // made just above
+	l.(*net.UnixListener).SetUnlinkOnClose(false)
 	_ = l.Close()
 	if err := os.WriteFile(p.lock, []byte("999999999999\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -24,7 +24,7 @@ func ReadKeepalived(name string, input io.Reader) (keepalived.Source, error) {
 		if !info.Mode().IsRegular() {
 			return keepalived.Source{}, fmt.Errorf("%s is not a file: give a keepalived.conf", name)
 		}
-		f, err := os.Open(name) //nolint:gosec // the administrator's file
+		f, err := os.Open(name)
 		if err != nil {
 			return keepalived.Source{}, fmt.Errorf("read what to import: %w", err)
 		}

@@ -69,7 +69,7 @@ func (c ClosingCauses) routesWithNewCauses(earlier ClosingCauses) (routes []stri
 
 // readLastRun returns the zero value for a folder without a usable record. All its files then count as edited, and are backed up.
 func readLastRun(folder string) lastRun {
-	text, _ := os.ReadFile(filepath.Join(folder, lastRunFile)) //nolint:gosec // the user's own folder
+	text, _ := os.ReadFile(filepath.Join(folder, lastRunFile))
 	last, _ := statefile.JSON[lastRun](text)
 	return last
 }
@@ -81,7 +81,7 @@ func digestOf(content []byte) string {
 
 // editedContent returns the content of a file. edited is true if the file exists and differs from the output of the last run.
 func (l lastRun) editedContent(folder, name string) (content []byte, edited bool) {
-	content, err := os.ReadFile(filepath.Join(folder, name)) //nolint:gosec // the user's own folder
+	content, err := os.ReadFile(filepath.Join(folder, name))
 	return content, !os.IsNotExist(err) && digestOf(content) != l.Digests[name]
 }
 

@@ -180,7 +180,7 @@ func (g *collector) readAsDaemonUser(read func() ([]byte, error)) (text []byte, 
 
 // readFile reads up to maxFileBytes. O_NONBLOCK keeps it from hanging on a FIFO.
 func readFile(path string) ([]byte, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // the path is fixed or comes from the configuration
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // the path is fixed or comes from the configuration
 	if err != nil {
 		return nil, err
 	}
@@ -190,7 +190,7 @@ func readFile(path string) ([]byte, error) {
 
 // readLogTail reads the end of a log.
 func readLogTail(path string) ([]byte, error) {
-	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) //nolint:gosec // the path comes from the configuration
+	f, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0) // the path comes from the configuration
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, errNotApplicable
 	}

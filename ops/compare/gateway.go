@@ -45,7 +45,7 @@ func connect(ctx context.Context, a Address, schemes []string, timeout time.Dura
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 				return dialer.DialContext(ctx, "tcp", remote)
 			},
-			TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // certificates are compared, not trusted
+			TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // certificates are compared, not trusted
 			TLSHandshakeTimeout:    timeout,
 			MaxIdleConns:           2 * workers,
 			MaxIdleConnsPerHost:    workers,

@@ -41,7 +41,7 @@ func (r *checker) readAsDaemon(path string) ([]byte, error) {
 	if daemon, ok := r.daemonAccount(); ok {
 		return daemon.ReadFile(path)
 	}
-	return os.ReadFile(path) //nolint:gosec // the path is one of headgate's own files
+	return os.ReadFile(path) // the path is one of headgate's own files
 }
 
 // proxyPID returns the PID from nginx's PID file, or 0 if the file is missing, invalid or names another program.

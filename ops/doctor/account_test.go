@@ -38,7 +38,7 @@ func createOwnedFile(t *testing.T, name string, mode fs.FileMode, uid, gid int) 
 	t.Helper()
 	dir := t.TempDir()
 	for d := dir; d != os.TempDir() && d != "/"; d = filepath.Dir(d) {
-		if err := os.Chmod(d, 0o755); err != nil { //nolint:gosec // other users must be able to reach the file
+		if err := os.Chmod(d, 0o755); err != nil { // other users must be able to reach the file
 			t.Fatal(err)
 		}
 	}
@@ -108,7 +108,7 @@ func TestAccessCheckFallsBackToCurrentUser(t *testing.T) {
 	managed.Config.Proxy.Mode = config.Managed
 	managed.checkSecretFile(file, "credentials")
 	expectFindings(t, managed)
-	if err := os.Chmod(file, 0o644); err != nil { //nolint:gosec // the check must detect this mode
+	if err := os.Chmod(file, 0o644); err != nil { // the check must detect this mode
 		t.Fatal(err)
 	}
 	withoutAccount.checkSecretFile(file, "credentials")
@@ -207,11 +207,11 @@ func TestFoldersThatNginxCannotWriteTo(t *testing.T) {
 	r.Config.RuntimeDir = filepath.Dir(createOwnedFile(t, "x", 0o644, 0, 0))
 	body := filepath.Join(r.Config.RuntimeDir, "temp", "client_body")
 	for _, dir := range []string{filepath.Join(r.Config.RuntimeDir, "proxy"), body} {
-		if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // the daemon's user must be able to enter
+		if err := os.MkdirAll(dir, 0o755); err != nil { // the daemon's user must be able to enter
 			t.Fatal(err)
 		}
 	}
-	if err := os.WriteFile(filepath.Join(r.Config.RuntimeDir, "proxy", "nginx.pid"), []byte("700\n"), 0o644); err != nil { //nolint:gosec // as nginx does
+	if err := os.WriteFile(filepath.Join(r.Config.RuntimeDir, "proxy", "nginx.pid"), []byte("700\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	setModeAndOwner(t, body, 0o700, 4714, 4714)

@@ -147,7 +147,7 @@ func (r *checker) checkDiskSpace(path string) {
 		r.warn("", "the space left in %s is not known: %v", path, err)
 		return
 	}
-	free := config.Size(s.Bavail) * config.Size(s.Bsize) //nolint:gosec // a disk has less than 2^63 bytes
+	free := config.Size(s.Bavail) * config.Size(s.Bsize) // a disk has less than 2^63 bytes
 	wanted := logCopies * r.Config.Proxy.StateMemory
 	mib := func(n config.Size) int64 { return int64(n / config.MiB) }
 	switch {

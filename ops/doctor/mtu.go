@@ -135,7 +135,7 @@ func openPinger(to netip.Addr) (*pinger, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("forbid fragments: %w", err), conn.Close())
 	}
-	return &pinger{conn: conn, to: to, id: uint16(os.Getpid())}, nil //nolint:gosec // any 16 bits do
+	return &pinger{conn: conn, to: to, id: uint16(os.Getpid())}, nil
 }
 
 // ping reports whether a packet of this total size gets a reply. A packet that exceeds the interface's MTU counts as unanswered.

@@ -66,7 +66,7 @@ func readyPods(s *discoveryv1.EndpointSlice) []pod {
 	if portIndex < 0 {
 		return nil
 	}
-	number := uint16(*s.Ports[portIndex].Port) //nolint:gosec // the range was checked above
+	number := uint16(*s.Ports[portIndex].Port) // the range was checked above
 	var list []pod
 	for _, e := range s.Endpoints {
 		if e.Conditions.Ready != nil && !*e.Conditions.Ready || len(e.Addresses) == 0 {

@@ -50,7 +50,7 @@ func runsAsBinary(a account.Account, path string) bool {
 	if accessAs(a, path, unix.X_OK) != nil {
 		return false
 	}
-	file, err := os.Open(path) //nolint:gosec // the administrator's program
+	file, err := os.Open(path)
 	if err != nil {
 		return false
 	}

@@ -58,7 +58,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // rejected as invalid or the client has disconnected.
 func waitForDelay(w http.ResponseWriter, r *http.Request) bool {
 	ms, err := strconv.ParseUint(r.URL.Query().Get("ms"), 10, 32)
-	delay := time.Duration(ms) * time.Millisecond //nolint:gosec // 32 bits of milliseconds fit
+	delay := time.Duration(ms) * time.Millisecond // 32 bits of milliseconds fit
 	if err != nil || delay > maxDelay {
 		http.Error(w, "write /delay?ms=N with a number from 0 to 60000", http.StatusBadRequest)
 		return false

@@ -2,7 +2,7 @@ package echo
 
 import (
 	"bufio"
-	"crypto/sha1" //nolint:gosec // RFC 6455 asks for SHA-1; it protects nothing
+	"crypto/sha1" // RFC 6455 asks for SHA-1; it protects nothing
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
@@ -33,7 +33,7 @@ var errInvalidFrame = errors.New("a frame that no client may send")
 
 // computeAcceptKey returns the value of Sec-WebSocket-Accept for a client's Sec-WebSocket-Key.
 func computeAcceptKey(key string) string {
-	sum := sha1.Sum([]byte(key + acceptGUID)) //nolint:gosec // RFC 6455 requires SHA-1
+	sum := sha1.Sum([]byte(key + acceptGUID))
 	return base64.StdEncoding.EncodeToString(sum[:])
 }
 
@@ -123,9 +123,9 @@ func writeFrame(to io.Writer, head byte, payload []byte) error {
 	case n < 126:
 		frame = append(frame, byte(n))
 	case n <= 0xFFFF:
-		frame = binary.BigEndian.AppendUint16(append(frame, 126), uint16(n)) //nolint:gosec // compared just before
+		frame = binary.BigEndian.AppendUint16(append(frame, 126), uint16(n))
 	default:
-		frame = binary.BigEndian.AppendUint64(append(frame, 127), uint64(n)) //nolint:gosec // a length is not negative
+		frame = binary.BigEndian.AppendUint64(append(frame, 127), uint64(n)) // a length is not negative
 	}
 	if _, err := to.Write(append(frame, payload...)); err != nil {
 		return fmt.Errorf("write frame: %w", err)

@@ -34,7 +34,7 @@ func ReadFiles(stdin io.Reader, args []string) ([]File, error) {
 				f.Name = Stdin
 				f.Content, err = io.ReadAll(stdin)
 			} else {
-				f.Content, err = os.ReadFile(name) //nolint:gosec // the user names it
+				f.Content, err = os.ReadFile(name)
 			}
 			if err != nil {
 				return nil, err

@@ -35,7 +35,7 @@ func setTimeSlice(slice time.Duration) error {
 	if err != nil {
 		return fmt.Errorf("read the scheduler's settings: %w", err)
 	}
-	attr.Runtime = uint64(slice) //nolint:gosec // a positive constant
+	attr.Runtime = uint64(slice)
 	if err := unix.SchedSetAttr(0, attr, 0); err != nil {
 		return fmt.Errorf("set the time slice: %w", err)
 	}

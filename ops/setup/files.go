@@ -43,7 +43,7 @@ const unixGroup = "headgate"
 // CheckOverwrite returns ErrExists if the configuration at path must not be overwritten. A file without settings, such as the file
 // that the package installs, may always be replaced.
 func CheckOverwrite(path string, policy OverwritePolicy) error {
-	text, err := os.ReadFile(path) //nolint:gosec // the administrator's file
+	text, err := os.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), err == nil && policy == Replace:
 		return nil
@@ -75,10 +75,10 @@ func WriteWithBackup(path string, text []byte, mode fs.FileMode) (backup string,
 // writeFile writes a file atomically, unless it has that content already. If the file exists with other content, the policy decides:
 // Replace backs it up first, and KeepExisting returns ErrExists.
 func writeFile(path string, text []byte, mode fs.FileMode, policy OverwritePolicy) (backup string, err error) {
-	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // secret files have their own mode
+	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { // secret files have their own mode
 		return "", fmt.Errorf("make the folder: %w", err)
 	}
-	old, err := os.ReadFile(path) //nolint:gosec // the administrator's file
+	old, err := os.ReadFile(path)
 	switch {
 	case err == nil && bytes.Equal(old, text):
 		return "", nil
@@ -105,7 +105,7 @@ func writeBackup(path string, text []byte) (string, error) {
 		if n > 0 {
 			name += "." + strconv.Itoa(n)
 		}
-		f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, secretMode) //nolint:gosec // beside the administrator's file
+		f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, secretMode)
 		if errors.Is(err, fs.ErrExist) {
 			continue
 		}
@@ -160,7 +160,7 @@ func InstallSecret(path string, secret gossip.Secret, policy OverwritePolicy) er
 	case policy != Replace:
 		return fmt.Errorf("%s %w, and holds another secret than the join string: give --force to replace it (a copy is kept beside it)", path, ErrExists)
 	}
-	old, err := os.ReadFile(path) //nolint:gosec // the administrator's file
+	old, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("read the old secret: %w", err)
 	}
@@ -174,7 +174,7 @@ func InstallSecret(path string, secret gossip.Secret, policy OverwritePolicy) er
 }
 
 func writeGossipSecret(path string, secret gossip.Secret) error {
-	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { //nolint:gosec // the secret file has its own, stricter mode
+	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { // the secret file has its own, stricter mode
 		return fmt.Errorf("make the folder: %w", err)
 	}
 	if err := gossip.WriteSecretFile(path, secret); err != nil {

@@ -28,7 +28,7 @@ func IsTerminal(r io.Reader) bool {
 	if !ok {
 		return false
 	}
-	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS) //nolint:gosec // a file descriptor fits in an int
+	_, err := unix.IoctlGetTermios(int(f.Fd()), unix.TCGETS) // a file descriptor fits in an int
 	return err == nil
 }
 

@@ -113,8 +113,8 @@ func Settings(c config.Config) model.Settings {
 			IncludeSubdomains: c.HSTS.IncludeSubdomains, Preload: c.HSTS.Preload,
 		},
 		ClientBodyTimeout:     time.Duration(c.ClientBodyTimeout),
-		RedirectPort:          uint16(c.Publish.HTTPSPort), //nolint:gosec // config keeps it within 1–65535
-		HTTPPort:              uint16(c.Publish.HTTPPort),  //nolint:gosec // likewise
+		RedirectPort:          uint16(c.Publish.HTTPSPort), // config keeps it within 1–65535
+		HTTPPort:              uint16(c.Publish.HTTPPort),
 		NoTLSRedirectPrefixes: c.NoTLSRedirectLocations,
 		GuardLoosePaths:       c.GuardLoosePaths,
 		RequestMetrics:        c.Metrics.CountsRequests(),
@@ -170,7 +170,7 @@ func upstreamDefaults(c config.Config) compose.Defaults {
 		return result
 	}
 	if upstreams.EjectFailures != builtIn.EjectFailures {
-		result.Ejection.Failures = uint16(upstreams.EjectFailures) //nolint:gosec // config keeps it within 1–1000
+		result.Ejection.Failures = uint16(upstreams.EjectFailures) // config keeps it within 1–1000
 	}
 	if upstreams.EjectTime != builtIn.EjectTime || upstreams.EjectMaxTime != builtIn.EjectMaxTime {
 		result.Ejection.Base = time.Duration(upstreams.EjectTime)

@@ -223,7 +223,7 @@ func OpenFilesLimit(c config.Config) int {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		return 0
 	}
-	return int(min(uint64(WantedFiles(c)), limit.Max)) //nolint:gosec // config keeps it positive, and the wanted number fits
+	return int(min(uint64(WantedFiles(c)), limit.Max)) // config keeps it positive, and the wanted number fits
 }
 
 // WantedFiles returns how many file descriptors a fully loaded worker needs. Each connection needs two: client and upstream.

@@ -71,7 +71,7 @@ func BenchmarkOneIngress(b *testing.B) {
 	}
 	b.ReportMetric(float64((processCPU(b)-before).Microseconds())/1000/float64(n), "cpu-ms/op")
 	b.ReportMetric(float64(memory.HeapAlloc)/(1<<20), "live-MiB")
-	if got := loop.nextStatus.Pushes - pushes; got != uint64(n) { //nolint:gosec // counts up
+	if got := loop.nextStatus.Pushes - pushes; got != uint64(n) {
 		b.Fatalf("%d pushes for %d changes", got, n)
 	}
 }
@@ -298,7 +298,7 @@ func numberedEndpointSlice(service snapshot.Key, i int) *snapshot.EndpointSlice 
 		Ports: []snapshot.EndpointPort{{Name: "http", Number: 8080, Protocol: "TCP"}},
 	}
 	for e := range scaleEndpointsPerService {
-		address := netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), byte(e + 1)}) //nolint:gosec // the conversions split i into bytes
+		address := netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), byte(e + 1)}) // the conversions split i into bytes
 		s.Endpoints = append(s.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{address}, Ready: true, Serving: true})
 	}
 	return s

@@ -130,7 +130,7 @@ func parseNetlinkError(data []byte) error {
 	if len(data) < 4 {
 		return unix.EBADMSG
 	}
-	if number := int32(binary.NativeEndian.Uint32(data)); number != 0 { //nolint:gosec // the kernel's field is signed
+	if number := int32(binary.NativeEndian.Uint32(data)); number != 0 { // the kernel's field is signed
 		return unix.Errno(-number)
 	}
 	return nil
@@ -147,7 +147,7 @@ func addressRequest(messageType, flags int, a *netlink.Addr) *nl.NetlinkRequest 
 	}
 	bits, _ := a.Mask.Size()
 	head := nl.NewIfAddrmsg(family)
-	head.Index, head.Prefixlen, head.Scope = uint32(a.LinkIndex), uint8(bits), uint8(a.Scope) //nolint:gosec // the values fit these fields
+	head.Index, head.Prefixlen, head.Scope = uint32(a.LinkIndex), uint8(bits), uint8(a.Scope) // the values fit these fields
 	r.AddData(head)
 	r.AddData(nl.NewRtAttr(unix.IFA_LOCAL, ip))
 	r.AddData(nl.NewRtAttr(unix.IFA_ADDRESS, ip))
@@ -156,10 +156,10 @@ func addressRequest(messageType, flags int, a *netlink.Addr) *nl.NetlinkRequest 
 		r.AddData(nl.NewRtAttr(unix.IFA_BROADCAST, broadcast))
 	}
 	if a.Flags != 0 {
-		r.AddData(nl.NewRtAttr(unix.IFA_FLAGS, binary.NativeEndian.AppendUint32(nil, uint32(a.Flags)))) //nolint:gosec // the flags fit in 32 bits
+		r.AddData(nl.NewRtAttr(unix.IFA_FLAGS, binary.NativeEndian.AppendUint32(nil, uint32(a.Flags)))) // the flags fit in 32 bits
 	}
 	if a.ValidLft > 0 {
-		//nolint:gosec,misspell // maxLifetime keeps the values within 32 bits, and the field names come from the kernel
+		//nolint:misspell // maxLifetime keeps the values within 32 bits, and the field names come from the kernel
 		life := nl.IfaCacheInfo{IfaCacheinfo: unix.IfaCacheinfo{Valid: uint32(a.ValidLft), Prefered: uint32(a.PreferedLft)}}
 		r.AddData(nl.NewRtAttr(unix.IFA_CACHEINFO, life.Serialize()))
 	}
@@ -174,9 +174,9 @@ func routeQuery(ip netip.Addr, index int) *nl.NetlinkRequest {
 	if ip.Is6() {
 		family = unix.AF_INET6
 	}
-	r.AddData(&nl.RtMsg{RtMsg: unix.RtMsg{Family: uint8(family), Dst_len: uint8(ip.BitLen())}}) //nolint:gosec // both fit in a byte
+	r.AddData(&nl.RtMsg{RtMsg: unix.RtMsg{Family: uint8(family), Dst_len: uint8(ip.BitLen())}}) // both fit in a byte
 	r.AddData(nl.NewRtAttr(unix.RTA_DST, ip.AsSlice()))
-	r.AddData(nl.NewRtAttr(unix.RTA_OIF, binary.NativeEndian.AppendUint32(nil, uint32(index)))) //nolint:gosec // an index fits in 32 bits
+	r.AddData(nl.NewRtAttr(unix.RTA_OIF, binary.NativeEndian.AppendUint32(nil, uint32(index)))) // an index fits in 32 bits
 	return r
 }
 

@@ -103,7 +103,7 @@ func placeholderAddress(hardware net.HardwareAddr) netip.Addr {
 	_, _ = h.Write(hardware) // documented never to fail
 	const reserved, usable = 256, 1<<16 - 2*256
 	n := reserved + h.Sum32()%usable
-	return netip.AddrFrom4([4]byte{169, 254, byte(n >> 8), byte(n)}) //nolint:gosec // splits n into two bytes
+	return netip.AddrFrom4([4]byte{169, 254, byte(n >> 8), byte(n)}) // splits n into two bytes
 }
 
 // vipSubnet is the subnet of a VIP, on the interface with the given index.
@@ -182,14 +182,14 @@ func (s *Set) Recheck() { s.notify() }
 func (n vipSubnet) routeRequest(source netip.Addr) *nl.NetlinkRequest {
 	r := nl.NewNetlinkRequest(unix.RTM_NEWROUTE, unix.NLM_F_CREATE|unix.NLM_F_REPLACE)
 	m := nl.NewRtMsg()
-	m.Scope, m.Family, m.Dst_len = unix.RT_SCOPE_LINK, unix.AF_INET, uint8(n.prefix.Bits()) //nolint:gosec // ≤ 128
+	m.Scope, m.Family, m.Dst_len = unix.RT_SCOPE_LINK, unix.AF_INET, uint8(n.prefix.Bits())
 	if source.Is6() {
 		m.Scope = unix.RT_SCOPE_UNIVERSE
 		m.Family = unix.AF_INET6
 	}
 	r.AddData(m)
 	r.AddData(nl.NewRtAttr(unix.RTA_DST, n.prefix.Addr().AsSlice()))
-	r.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(n.index)))) //nolint:gosec // an index fits in 32 bits
+	r.AddData(nl.NewRtAttr(unix.RTA_OIF, nl.Uint32Attr(uint32(n.index)))) // an index fits in 32 bits
 	r.AddData(nl.NewRtAttr(unix.RTA_PRIORITY, nl.Uint32Attr(subnetRouteMetric)))
 	if source.Is4() {
 		r.AddData(nl.NewRtAttr(unix.RTA_PREFSRC, source.AsSlice()))

@@ -93,7 +93,7 @@ func (l *spreadRegistry) prune(listed map[conntrack.Key]bool, listingStart time.
 func timeoutOf(f conntrack.Flow) time.Duration { return time.Duration(f.TimeoutSeconds) * time.Second }
 
 func withTimeout(f conntrack.Flow, d time.Duration) conntrack.Flow {
-	f.TimeoutSeconds = uint32(max(d, time.Second) / time.Second) //nolint:gosec // days at most
+	f.TimeoutSeconds = uint32(max(d, time.Second) / time.Second)
 	return f
 }
 

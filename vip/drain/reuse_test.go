@@ -339,7 +339,7 @@ func writeOldFormatTable(n network, linkIndex int) error {
 		Table: conn.AddTable(&nftables.Table{Family: n.table, Name: "headgate_flows"}), Name: "old_owner",
 		IsMap: true, HasTimeout: true, KeyType: key, DataType: value,
 	}
-	target := binary.NativeEndian.AppendUint32(n.oldOwner.Addr().AsSlice(), uint32(linkIndex)) //nolint:gosec // small
+	target := binary.NativeEndian.AppendUint32(n.oldOwner.Addr().AsSlice(), uint32(linkIndex))
 	if err := conn.AddSet(owners, []nftables.SetElement{{Key: n.vip.AsSlice(), Val: target, Timeout: drainTime}}); err != nil {
 		return err
 	}
@@ -354,7 +354,7 @@ func (l *lab) responseToUnknownACK() byte {
 	const clientPort, ack, flagsOffset = 0xf000, 0x10, 13
 	header := []byte{clientPort >> 8, 0, port >> 8, port & 0xff, 0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, ack, 1, 0, 0, 0, 0, 0}
 	// Compute the TCP checksum over the pseudo-header and the header.
-	sum := uint32(unix.IPPROTO_TCP + len(header)) //nolint:gosec // small
+	sum := uint32(unix.IPPROTO_TCP + len(header))
 	for _, part := range [][]byte{l.net.client.Addr().AsSlice(), l.net.vip.AsSlice(), header} {
 		for i := 0; i < len(part); i += 2 {
 			sum += uint32(part[i])<<8 | uint32(part[i+1])
@@ -362,7 +362,7 @@ func (l *lab) responseToUnknownACK() byte {
 	}
 	sum = sum>>16 + sum&0xffff
 	sum += sum >> 16
-	binary.BigEndian.PutUint16(header[16:], ^uint16(sum)) //nolint:gosec // the carry is added
+	binary.BigEndian.PutUint16(header[16:], ^uint16(sum))
 	var responseFlags byte
 	err := l.client.Do(func() error {
 		kind := "ip4:tcp"

@@ -79,7 +79,7 @@ func (t target) encode() []byte {
 	limit := byte(MaxHops + 1)
 	copies := byte(0)
 	if t.ring.Hosts > 0 {
-		limit = byte(t.ring.Hosts + 1) //nolint:gosec // at most MaxHosts
+		limit = byte(t.ring.Hosts + 1)
 	}
 	if t.ring.Copies {
 		copies = copyHopsOffset + limit

@@ -14,7 +14,7 @@ type Shares []string
 // Ports returns the inclusive port range of the host at an index.
 func (s Shares) Ports(index int) (lowest, highest uint16) {
 	const portCount = math.MaxUint16 + 1 - LowestPort
-	return uint16(LowestPort + portCount*index/len(s)), uint16(LowestPort + portCount*(index+1)/len(s) - 1) //nolint:gosec // at most MaxUint16
+	return uint16(LowestPort + portCount*index/len(s)), uint16(LowestPort + portCount*(index+1)/len(s) - 1)
 }
 
 // Home returns the name of the host whose range contains port, or "" if port is below LowestPort.

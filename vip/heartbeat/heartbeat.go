@@ -174,7 +174,7 @@ func New(cfg Config) (*Detector, error) {
 
 // Address is where the detector listens.
 func (d *Detector) Address() netip.AddrPort {
-	return d.listener.Addr().(*net.TCPAddr).AddrPort() //nolint:forcetypeassert // a TCP listener always has a TCP address
+	return d.listener.Addr().(*net.TCPAddr).AddrPort()
 }
 
 // Close closes the listeners of a Detector that is not run.

@@ -62,7 +62,7 @@ type session struct {
 
 // newSession wraps a TCP connection. On error, it closes the connection.
 func newSession(conn net.Conn) (*session, error) {
-	raw, err := rawio.New(conn.(*net.TCPConn)) //nolint:forcetypeassert // all callers pass a TCP connection
+	raw, err := rawio.New(conn.(*net.TCPConn))
 	if err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}

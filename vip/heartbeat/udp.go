@@ -22,12 +22,12 @@ func (d *Detector) listen() error {
 	if err != nil {
 		return explainListenError(fmt.Errorf("listen for sessions on %s: %w", address, err))
 	}
-	d.listener = tcp.(*net.TCPListener) //nolint:forcetypeassert // the network is "tcp"
+	d.listener = tcp.(*net.TCPListener)
 	udp, err := lc.ListenPacket(ctx, "udp", d.Address().String())
 	if err != nil {
 		return explainListenError(errors.Join(fmt.Errorf("listen for UDP heartbeats on %s: %w", d.Address(), err), tcp.Close()))
 	}
-	d.udp = udp.(*net.UDPConn) //nolint:forcetypeassert // the network is "udp"
+	d.udp = udp.(*net.UDPConn)
 	if d.datagrams, err = rawio.New(d.udp); err != nil {
 		return errors.Join(err, d.Close())
 	}

@@ -107,7 +107,7 @@ func (m *message) records() []request {
 	if !m.Graded {
 		return m.Requests
 	}
-	r := request{Nonce: uint32(m.Level), VIP: gradeRecord, To: m.Facts} //nolint:gosec // a level is 0 to 3
+	r := request{Nonce: uint32(m.Level), VIP: gradeRecord, To: m.Facts} // a level is 0 to 3
 	if m.HoldsBack {
 		r.Nonce |= gradeHoldsBack
 	}
@@ -266,7 +266,7 @@ func (m *message) successors() []uint32 {
 }
 
 func (e entry) appendTo(b []byte, successors []uint32) []byte {
-	bits := byte(e.Claim) | byte(1+slices.Index(successors, e.Offered))<<entrySuccessorShift //nolint:gosec // at most maxSuccessors
+	bits := byte(e.Claim) | byte(1+slices.Index(successors, e.Offered))<<entrySuccessorShift
 	if e.Able {
 		bits |= entryAble
 	}
@@ -364,7 +364,7 @@ func (r *reader) entry(successors []uint32) entry {
 		e.Offered = successors[number-1]
 	}
 	e.Priority = r.byte()
-	e.Term = uint32(r.uvarint(1<<32 - 1)) //nolint:gosec // bounded by the argument
+	e.Term = uint32(r.uvarint(1<<32 - 1))
 	return e
 }
 

@@ -57,7 +57,7 @@ func (e eventQueue) Less(i, j int) bool {
 	return e[i].at < e[j].at || e[i].at == e[j].at && e[i].serial < e[j].serial
 }
 func (e eventQueue) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
-func (e *eventQueue) Push(x any)   { *e = append(*e, x.(event)) } //nolint:forcetypeassert // only events are pushed
+func (e *eventQueue) Push(x any)   { *e = append(*e, x.(event)) }
 func (e *eventQueue) Pop() any {
 	last := (*e)[len(*e)-1]
 	*e = (*e)[:len(*e)-1]
@@ -106,7 +106,7 @@ func (w *simulation) chance(p float64) bool { return p > 0 && w.rand.Float64() <
 func (w *simulation) run(d time.Duration) {
 	end := w.now + d
 	for len(w.queue) > 0 && w.queue[0].at <= end {
-		e := heap.Pop(&w.queue).(event) //nolint:forcetypeassert // only events are pushed
+		e := heap.Pop(&w.queue).(event)
 		w.now = e.at
 		e.do()
 		w.checkInvariants()

@@ -34,7 +34,7 @@ func (h hook) run(ctx context.Context, verb string, r Record) error {
 // command prepares a program that changes DNS. The program inherits only the environment variables that it needs to reach an API. When
 // ctx ends, its whole process group is killed, so that a child such as curl cannot change the zone later.
 func command(ctx context.Context, program string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, program, args...) //nolint:gosec // the administrator's program; no argument is parsed by a shell
+	cmd := exec.CommandContext(ctx, program, args...) // the administrator's program; no argument is parsed by a shell
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
 	for _, name := range append(proxyVariables(), "NO_PROXY", "no_proxy", "SSL_CERT_FILE", "SSL_CERT_DIR") {
 		if value, isSet := os.LookupEnv(name); isSet {

@@ -22,7 +22,7 @@ const ttl = 60
 
 // ReadCredential reads a file that holds a single token or key. Surrounding whitespace is ignored.
 func ReadCredential(path string) (string, error) {
-	text, err := os.ReadFile(path) //nolint:gosec // the administrator's file
+	text, err := os.ReadFile(path)
 	if err == nil {
 		text, err = textfile.Decode(text)
 	}

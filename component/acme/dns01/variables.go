@@ -45,7 +45,7 @@ func ReadVariables(path string) ([]Variable, error) {
 	if path == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(path) //nolint:gosec // the administrator's file
+	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the credentials: %w", err)
 	}

@@ -278,12 +278,12 @@ func (p *probe) nextDelay() time.Duration {
 	if p.checkCount == 1 && p.policy.Interval > maxFirstDelay {
 		return randomDelay(p.policy.Interval)
 	}
-	return time.Duration(float64(p.policy.Interval) * (1 - jitter + 2*jitter*rand.Float64())) //nolint:gosec // only jitter
+	return time.Duration(float64(p.policy.Interval) * (1 - jitter + 2*jitter*rand.Float64()))
 }
 
 // randomDelay returns a random duration between 0 and limit.
 func randomDelay(limit time.Duration) time.Duration {
-	return time.Duration(rand.Int64N(int64(limit) + 1)) //nolint:gosec // only jitter
+	return time.Duration(rand.Int64N(int64(limit) + 1))
 }
 
 // lacksResources reports whether a check failed because this host lacks descriptors, ports or memory. It logs each shortage once.

@@ -71,7 +71,7 @@ func newPolicy(c model.HealthCheck) (*policy, error) {
 // endpoint works and sends no secrets. It prefers plain X25519, which costs a third as much as Go's default hybrid key exchange.
 func UnverifiedTLS() *tls.Config {
 	return &tls.Config{
-		InsecureSkipVerify: true, MinVersion: tls.VersionTLS12, //nolint:gosec // see above
+		InsecureSkipVerify: true, MinVersion: tls.VersionTLS12,
 		CurvePreferences: []tls.CurveID{tls.X25519, tls.CurveP256, tls.CurveP384},
 	}
 }

@@ -56,7 +56,7 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	child := exec.CommandContext(t.Context(), os.Args[0]) //nolint:gosec // runs this test binary
+	child := exec.CommandContext(t.Context(), os.Args[0])
 	child.Env = append(os.Environ(), roleVariable+"=checker", "HEADGATE_TEST_HEALTH_ADDRESS="+server.Listener.Addr().String())
 	out, err := child.StdoutPipe()
 	if err != nil {
@@ -147,7 +147,7 @@ func BenchmarkTenThousandPeers(b *testing.B) {
 }
 
 func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
-	child := exec.CommandContext(b.Context(), os.Args[0]) //nolint:gosec // runs this test binary
+	child := exec.CommandContext(b.Context(), os.Args[0])
 	child.Env = append(os.Environ(), roleVariable+"=server", "HEADGATE_TEST_HEALTH_ADDRESS=0.0.0.0:0")
 	stderr, err := child.StderrPipe()
 	if err != nil {

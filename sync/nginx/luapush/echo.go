@@ -36,7 +36,7 @@ func (c *Client) Echo(ctx context.Context) (*Echo, error) {
 	if err != nil {
 		return nil, wrapUnreachable(err)
 	}
-	raw, err := rawio.New(conn.(*net.UnixConn)) //nolint:forcetypeassert // Dial opens a Unix socket
+	raw, err := rawio.New(conn.(*net.UnixConn))
 	if err == nil {
 		err = raw.Send([]byte(echoRequest))
 	}

@@ -189,7 +189,7 @@ func (p Probe) roundTrip(ctx context.Context, conn net.Conn, head string) (Probe
 	}
 	if p.TLS {
 		// Do not verify the certificate. The goal is only to report which certificate the proxy presents.
-		tlsConn := tls.Client(conn, &tls.Config{ServerName: p.ServerName, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}) //nolint:gosec // see above
+		tlsConn := tls.Client(conn, &tls.Config{ServerName: p.ServerName, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12})
 		if err := tlsConn.HandshakeContext(ctx); err != nil {
 			return result, fmt.Errorf("TLS handshake: %w", err)
 		}

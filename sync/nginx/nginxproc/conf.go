@@ -102,7 +102,7 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 		flags = append(flags, pidArgument(pid)...)
 		defer func() { _ = statefile.Remove(pid) }() // a leftover empty file is no reason to refuse a configuration
 	}
-	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(tested, flags...)...) //nolint:gosec // the administrator's own binary
+	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(tested, flags...)...)
 	cmd.Env = nginxEnv()
 	cmd.SysProcAttr = processAttributes(p.cfg.RunAs)
 	out, err := cmd.CombinedOutput()

@@ -178,7 +178,7 @@ func parseVersion(text string) (buildInfo, error) {
 func readBuildInfo(ctx context.Context, binary string, credential *syscall.Credential) (buildInfo, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, binary, "-V") //nolint:gosec // the administrator's own binary
+	cmd := exec.CommandContext(ctx, binary, "-V")
 	cmd.Env = nginxEnv()
 	cmd.SysProcAttr = processAttributes(credential)
 	out, err := cmd.CombinedOutput()

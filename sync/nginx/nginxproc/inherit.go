@@ -94,7 +94,7 @@ func (l *inheritedSockets) copyFrom(worker process, seen map[string]bool) error 
 		}
 		seen[address] = true
 		// The file description is shared with a worker that still accepts, so it must stay non-blocking. os.File does not change that.
-		l.files = append(l.files, os.NewFile(uintptr(copied), address)) //nolint:gosec // a descriptor
+		l.files = append(l.files, os.NewFile(uintptr(copied), address))
 	}
 	return nil
 }
@@ -111,9 +111,9 @@ func listeningAddressOf(fd int) string {
 	}
 	switch a := address.(type) {
 	case *unix.SockaddrInet4:
-		return netip.AddrPortFrom(netip.AddrFrom4(a.Addr), uint16(a.Port)).String() //nolint:gosec // a port
+		return netip.AddrPortFrom(netip.AddrFrom4(a.Addr), uint16(a.Port)).String()
 	case *unix.SockaddrInet6:
-		return netip.AddrPortFrom(netip.AddrFrom16(a.Addr), uint16(a.Port)).String() //nolint:gosec // a port
+		return netip.AddrPortFrom(netip.AddrFrom16(a.Addr), uint16(a.Port)).String()
 	case *unix.SockaddrUnix:
 		return "unix:" + a.Name
 	}

@@ -135,7 +135,7 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 	}
 	defer func() { _ = out.Close() }() // nginx has its own copy of the descriptor
 	logs := p.openTails(p.configuredAddresses())
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, p.arguments(p.cfg.Conf)...) //nolint:gosec // the administrator's own binary
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, p.arguments(p.cfg.Conf)...)
 	cmd.Env = append(nginxEnv(), inherited.environment()...)
 	cmd.ExtraFiles = inherited.files
 	cmd.Dir = p.cfg.Prefix
@@ -339,7 +339,7 @@ func (t *logTails) text() string {
 	const maxBytes = 2048
 	var lines []string
 	for i, path := range t.paths {
-		f, err := os.Open(path) //nolint:gosec // the administrator's own path
+		f, err := os.Open(path)
 		if err != nil {
 			continue
 		}

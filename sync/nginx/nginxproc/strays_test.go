@@ -121,7 +121,7 @@ func TestStartingWorkerIsNotAdoptedAsMaster(t *testing.T) {
 	c := env.conf("one", "", "")
 	c.Text = []byte(strings.Replace(string(c.Text), "init_worker_by_lua_block { ", "init_worker_by_lua_block { "+env.pauseLua(), 1))
 	master := env.startUnsupervised(c)
-	if err := os.Chmod(env.dir, 0o777); err != nil { //nolint:gosec // under root, the workers run as the user "nobody"
+	if err := os.Chmod(env.dir, 0o777); err != nil { // under root, the workers run as the user "nobody"
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(env.path("hold"), nil, confMode); err != nil {

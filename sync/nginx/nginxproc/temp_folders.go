@@ -19,7 +19,7 @@ const swapPrefix = ".aside-"
 // The wrong owner comes from nginx -t, which creates the temporary folders for the calling user, or for "nobody" under root.
 // The workers could not write to them, so each request with a body larger than the buffer would get 500.
 func EnsureOwnedFolders(dir string) (repaired []string, err error) {
-	if err := os.MkdirAll(dir, 0o770); err != nil { //nolint:gosec // the daemon's nginx -t makes folders in it
+	if err := os.MkdirAll(dir, 0o770); err != nil { // the daemon's nginx -t makes folders in it
 		return nil, fmt.Errorf("make the folder of temporary files: %w", err)
 	}
 	foreign, err := EntriesNotOwnedBy(dir, os.Geteuid())

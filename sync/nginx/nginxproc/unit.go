@@ -112,7 +112,7 @@ func containsProcess(list []process, wanted process) bool {
 // not daemonize, and the result is the master.
 func (p *Proxy) startDetached(ctx context.Context, inherited *inheritedSockets) (process, error) {
 	arguments := p.arguments(p.cfg.Conf, pidArgument(p.cfg.PIDFile)...)
-	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, arguments...) //nolint:gosec // the administrator's own binary
+	cmd := exec.CommandContext(context.WithoutCancel(ctx), p.cfg.Binary, arguments...)
 	cmd.Env = append(nginxEnv(), inherited.environment()...)
 	cmd.ExtraFiles = inherited.files
 	cmd.Dir = p.cfg.Prefix

@@ -237,7 +237,7 @@ func TestChangedBinaryNeedsARestart(t *testing.T) {
 	other := env.path("other-nginx")
 	content, err := os.ReadFile(env.installation.Binary)
 	if err == nil {
-		err = os.WriteFile(other, content, 0o700) //nolint:gosec // a program
+		err = os.WriteFile(other, content, 0o700)
 	}
 	if err != nil {
 		t.Fatal(err)

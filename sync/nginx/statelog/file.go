@@ -15,7 +15,7 @@ func openLog(path string) (*os.File, error) {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if errors.Is(err, unix.EROFS) || errors.Is(err, os.ErrPermission) {
 		// Read the file even if it cannot be written. The first write then fails and is reported.
-		f, err = os.Open(path) //nolint:gosec // the administrator's own path
+		f, err = os.Open(path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open the state log: %w", err)

@@ -112,7 +112,7 @@ func loadKubeconfig(config Config) (loadedKubeconfig, error) {
 // ReadKubeconfig parses a kubeconfig and makes its paths absolute. Unlike clientcmd, it never quotes the file in errors, which could
 // leak credentials.
 func ReadKubeconfig(path string) (*api.Config, error) {
-	raw, err := os.ReadFile(path) //nolint:gosec // the administrator's file
+	raw, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}

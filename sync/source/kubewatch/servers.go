@@ -49,7 +49,7 @@ func ListServers(ctx context.Context, client kubernetes.Interface) ([]netip.Addr
 			for _, endpoint := range slice.Endpoints {
 				for _, text := range endpoint.Addresses {
 					if address, err := netip.ParseAddr(text); err == nil {
-						servers = append(servers, netip.AddrPortFrom(address, uint16(*port.Port))) //nolint:gosec // validated by the API server
+						servers = append(servers, netip.AddrPortFrom(address, uint16(*port.Port))) // validated by the API server
 					}
 				}
 			}

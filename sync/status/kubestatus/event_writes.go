@@ -157,7 +157,7 @@ func (w *Writer) createEvent(ctx context.Context, event *eventsv1.Event) (stored
 // refreshEvent updates an Event's count and time, which restarts its TTL.
 func (w *Writer) refreshEvent(ctx context.Context, event *eventsv1.Event, count int) (storedEvent, error) {
 	stored, err := w.patchEvent(ctx, event, map[string]any{
-		"series": eventsv1.EventSeries{Count: int32(min(count, 1<<20)), LastObservedTime: metav1.NowMicro()}, //nolint:gosec // bounded
+		"series": eventsv1.EventSeries{Count: int32(min(count, 1<<20)), LastObservedTime: metav1.NowMicro()},
 	})
 	if apierrors.IsForbidden(err) {
 		return w.createPeriodicEvent(ctx, event, err)

@@ -154,7 +154,7 @@ func (c *commandValidator) helpFor(words []string) string {
 	if text, cached := c.help[key]; cached {
 		return text
 	}
-	out, err := exec.CommandContext(c.t.Context(), binary, append(slices.Clone(words), "--help")...).CombinedOutput() //nolint:gosec // the binary under test
+	out, err := exec.CommandContext(c.t.Context(), binary, append(slices.Clone(words), "--help")...).CombinedOutput()
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		c.t.Fatal(err)
@@ -250,7 +250,7 @@ func validateConfig(t *testing.T, text string) (string, error) {
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.CommandContext(context.WithoutCancel(t.Context()), binary, "rbac", "--config", file).CombinedOutput() //nolint:gosec // the binary under test
+	out, err := exec.CommandContext(context.WithoutCancel(t.Context()), binary, "rbac", "--config", file).CombinedOutput()
 	return string(out), err
 }
 

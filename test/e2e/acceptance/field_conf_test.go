@@ -142,7 +142,7 @@ func TestAccessLogWithoutReferer(t *testing.T) {
 	line := regexp.MustCompile(`(?m)^127\.0\.0\.1 - - \[[^\]]+\] "GET /page HTTP/1\.1" 200 \d+ "-" "me" `)
 	var text []byte
 	g.await("the request is in the log", func() bool {
-		text, _ = os.ReadFile(path) //nolint:gosec // the test's own file
+		text, _ = os.ReadFile(path)
 		return line.Match(text)
 	}, &text)
 	if strings.Contains(string(text), "s3cret") {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/http/fcgi" //nolint:gosec // G504 concerns Go before 1.6.3
+	"net/http/fcgi" // G504 concerns Go before 1.6.3
 	"strings"
 	"testing"
 

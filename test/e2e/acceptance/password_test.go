@@ -1,7 +1,7 @@
 package acceptance
 
 import (
-	"crypto/md5" //nolint:gosec // digest authentication
+	"crypto/md5"
 	"encoding/base64"
 	"fmt"
 	"regexp"
@@ -118,7 +118,7 @@ func TestLastGoodVersionAndAuth(t *testing.T) {
 
 func TestDigestAuth(t *testing.T) {
 	t.Parallel()
-	sum := func(parts ...string) string { return fmt.Sprintf("%x", md5.Sum([]byte(strings.Join(parts, ":")))) } //nolint:gosec // RFC 7616
+	sum := func(parts ...string) string { return fmt.Sprintf("%x", md5.Sum([]byte(strings.Join(parts, ":")))) }
 	g := startGateway(t, "")
 	g.apply(join(g.service("echo"), usersSecret("users", "auth", "ann:Staff:"+sum("ann", "Staff", "secret")),
 		echoIngress("digest", "auth-type", "digest", "auth-secret", "users", "auth-realm", "Staff")))

@@ -91,7 +91,7 @@ func (w rawTargetTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	} else {
 		r.URL.Opaque = w.target
 	}
-	return w.RoundTripper.RoundTrip(r) //nolint:wrapcheck // a transport passes errors on
+	return w.RoundTripper.RoundTrip(r)
 }
 
 func (s *pathFixture) portOf(host string) int {

@@ -59,7 +59,7 @@ func (p *testProxy) sendRawHTTP1(path string, headers []hpack.HeaderField) strin
 
 // sendRawHTTP2 is like sendRawHTTP1, but uses HTTP/2 frames, in which a header value can contain any byte.
 func (p *testProxy) sendRawHTTP2(path string, headers []hpack.HeaderField) (body string) {
-	conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true}) //nolint:gosec // the default certificate
+	conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true})
 	product.Must(p.t, err)
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))

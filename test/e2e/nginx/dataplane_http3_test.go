@@ -43,7 +43,7 @@ func startHTTP3Proxy(t *testing.T, settings model.Settings, hosts ...*model.Host
 // quicClient returns a new HTTP/3 transport that connects to the proxy.
 func (p *testProxy) quicClient() http.RoundTripper {
 	transport := &http3.Transport{
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // the test looks at the certificate itself
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, // the test looks at the certificate itself
 		Dial: func(ctx context.Context, _ string, t *tls.Config, q *quic.Config) (*quic.Conn, error) {
 			return quic.DialAddr(ctx, p.https.String(), t, q)
 		},

@@ -61,7 +61,7 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 	text, err := os.ReadFile(loaderPath)
 	product.Must(t, err)
 	text = append(fmt.Appendf(nil, traceAbortLogger, vmdefPaths[0], abortLogPath), text...)
-	if err := os.WriteFile(loaderPath, text, 0o644); err != nil { //nolint:gosec // nginx reads it
+	if err := os.WriteFile(loaderPath, text, 0o644); err != nil {
 		t.Fatal(err)
 	}
 	harmfulAbort := regexp.MustCompile(`(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S* (?:blacklisted at .*|leaving loop in root trace at a built-in)$`)

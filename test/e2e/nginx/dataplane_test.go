@@ -504,7 +504,7 @@ func TestTLSVersions(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t, defaultSettings())
 	for version, want := range map[uint16]bool{tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true} {
-		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{ //nolint:gosec // the test is about versions
+		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{ // the test is about versions
 			InsecureSkipVerify: true, MinVersion: version, MaxVersion: version,
 		})
 		if (err == nil) != want {

@@ -139,7 +139,7 @@ func createSupportBundle(t *testing.T, g *product.Gateway) map[string]string {
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the bundle: %v, %v", info, err)
 	}
-	f, err := os.Open(archivePath) //nolint:gosec // the test chose this path
+	f, err := os.Open(archivePath) // the test chose this path
 	product.Must(t, err)
 	defer func() { _ = f.Close() }()
 	zipped, err := gzip.NewReader(f)

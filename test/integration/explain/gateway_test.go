@@ -82,7 +82,7 @@ func (g *gateway) send(ctx context.Context, r request) (observedResponse, error)
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	if r.tls {
-		secure := tls.Client(conn, &tls.Config{ServerName: r.sni, InsecureSkipVerify: true}) //nolint:gosec // only the subject matters
+		secure := tls.Client(conn, &tls.Config{ServerName: r.sni, InsecureSkipVerify: true})
 		if err := secure.HandshakeContext(ctx); err != nil {
 			return observed, err
 		}

@@ -166,7 +166,7 @@ func (g *gateway) dialHTTP2(sni string) (*rawHTTP2Client, error) {
 		return nil, err
 	}
 	_ = raw.SetDeadline(time.Now().Add(10 * time.Second))
-	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: sni, NextProtos: []string{"h2"}}) //nolint:gosec // the certificate does not matter here
+	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: sni, NextProtos: []string{"h2"}}) // the certificate does not matter here
 	if err := conn.Handshake(); err != nil {
 		_ = raw.Close()
 		return nil, err

@@ -230,7 +230,7 @@ func (o trafficFuzzer) runClientConnection(g *gateway) error {
 			_, _ = io.WriteString(raw, "\x16\x03\x01"+o.randomBytes(600)) // a TLS record header, followed by noise
 			return nil
 		}
-		client := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: o.pick("one.test", "tls.test", "nobody.test"), NextProtos: []string{o.pick("h2", "http/1.1")}}) //nolint:gosec // the certificate does not matter here
+		client := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: o.pick("one.test", "tls.test", "nobody.test"), NextProtos: []string{o.pick("h2", "http/1.1")}}) // the certificate does not matter here
 		if client.Handshake() != nil {
 			return nil // the short deadline can expire on a busy machine; the test checks the gateway's health separately
 		}
@@ -287,7 +287,7 @@ func (o trafficFuzzer) sendHTTP2Frames(conn net.Conn) {
 		case 6:
 			err = c.framer.WriteSettings(http2.Setting{ID: http2.SettingID(o.IntN(12)), Val: o.Uint32()})
 		default:
-			err = c.framer.WriteRawFrame(http2.FrameType(o.IntN(12)), http2.Flags(o.IntN(256)), o.Uint32N(8), []byte(o.randomBytes(100))) //nolint:gosec // at most 255
+			err = c.framer.WriteRawFrame(http2.FrameType(o.IntN(12)), http2.Flags(o.IntN(256)), o.Uint32N(8), []byte(o.randomBytes(100)))
 		}
 		if err != nil {
 			return

@@ -32,7 +32,7 @@ func (h *Host) Run(t testing.TB, name string, argv ...string) *Process {
 		h.LogDir = t.TempDir()
 	}
 	p := &Process{logPath: filepath.Join(h.LogDir, name+".log"), ended: make(chan struct{})}
-	out, err := os.OpenFile(p.logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644) //nolint:gosec // no secret in it
+	out, err := os.OpenFile(p.logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func (h *Host) Run(t testing.TB, name string, argv ...string) *Process {
 	if info, err := out.Stat(); err == nil {
 		p.logStart = int(info.Size())
 	}
-	p.cmd = exec.Command(argv[0], argv[1:]...) //nolint:gosec,noctx // ended by signals
+	p.cmd = exec.Command(argv[0], argv[1:]...) //nolint:noctx // ended by signals
 	p.cmd.Stdout, p.cmd.Stderr = out, out
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	// kube-proxy and flannel end when this pipe closes, so they do not outlive a test that is killed.

@@ -49,7 +49,7 @@ func ErrorLogs(dir string) string {
 		if err != nil || entry.IsDir() || !strings.Contains(entry.Name(), "error") || filepath.Ext(path) == ".lua" {
 			return nil //nolint:nilerr // a folder may disappear while nginx stops
 		}
-		text, err := os.ReadFile(path) //nolint:gosec // the test's own folder
+		text, err := os.ReadFile(path)
 		if err != nil {
 			return nil //nolint:nilerr // a log may disappear while nginx stops
 		}

@@ -17,7 +17,7 @@ const firstPort, portCount = 20_000, 12_000
 func FreeAddress(tb testing.TB) string {
 	tb.Helper()
 	for {
-		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(firstPort+rand.IntN(portCount))) //nolint:gosec // not a secret
+		address := net.JoinHostPort("127.0.0.1", strconv.Itoa(firstPort+rand.IntN(portCount)))
 
 		// An abstract Unix socket serves as the lock. It is unique within the network namespace, and is released when the process exits.
 		lock, err := net.Listen("unix", "@headgate-test-"+address) //nolint:noctx // returns at once

@@ -80,7 +80,7 @@ func (k *AddressWatcher) registerHost(h *Host, id int) error {
 		return err
 	}
 	defer func() { _ = handle.Close() }() // nothing was written
-	k.hosts[int32(id)] = h.Name           //nolint:gosec // a few hosts
+	k.hosts[int32(id)] = h.Name
 	return k.namespace.Netlink().SetNetNsIdByFd(int(handle.Fd()), id)
 }
 
@@ -145,7 +145,7 @@ func senderNamespaceID(control []byte) int32 {
 	}
 	for _, m := range messages {
 		if m.Header.Level == unix.SOL_NETLINK && m.Header.Type == unix.NETLINK_LISTEN_ALL_NSID && len(m.Data) >= 4 {
-			return int32(binary.NativeEndian.Uint32(m.Data)) //nolint:gosec // the kernel's value is signed
+			return int32(binary.NativeEndian.Uint32(m.Data)) // the kernel's value is signed
 		}
 	}
 	return 0

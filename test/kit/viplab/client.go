@@ -201,7 +201,7 @@ func (c *Client) startAttempt(now time.Time) error {
 		c.abort(conn, err.Error())
 		return nil
 	}
-	event := unix.EpollEvent{Events: unix.EPOLLOUT, Fd: int32(fd)} //nolint:gosec // a file descriptor fits
+	event := unix.EpollEvent{Events: unix.EPOLLOUT, Fd: int32(fd)}
 	if err := unix.EpollCtl(c.epoll, unix.EPOLL_CTL_ADD, fd, &event); err != nil {
 		return fmt.Errorf("epoll: %w", err)
 	}
@@ -241,7 +241,7 @@ func (c *Client) send(conn *connection) {
 		return
 	}
 	conn.sent = true
-	event := unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(conn.fd)} //nolint:gosec // a file descriptor fits
+	event := unix.EpollEvent{Events: unix.EPOLLIN, Fd: int32(conn.fd)}
 	if err := unix.EpollCtl(c.epoll, unix.EPOLL_CTL_MOD, conn.fd, &event); err != nil {
 		c.abort(conn, "epoll: "+err.Error())
 	}

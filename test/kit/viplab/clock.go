@@ -105,7 +105,7 @@ func setClock(pid int, offset time.Duration) (err error) {
 			return err
 		}
 	}
-	seconds := binary.LittleEndian.AppendUint64(nil, uint64(int64(offset/time.Second))) //nolint:gosec // two's complement is meant
+	seconds := binary.LittleEndian.AppendUint64(nil, uint64(int64(offset/time.Second)))
 	return write(patchStart+len(clockPatchMarker), seconds)
 }
 
@@ -164,7 +164,7 @@ func installClockPatch(image []byte, patchStart int, write func(position int, da
 		entry := 0
 		for _, s := range symbols {
 			if s.Name == name {
-				entry = int(s.Value) //nolint:gosec // within the image
+				entry = int(s.Value)
 			}
 		}
 		if entry == 0 {
@@ -186,7 +186,7 @@ func installClockPatch(image []byte, patchStart int, write func(position int, da
 func appendRel32(code []byte, position, target int) []byte {
 	const addressSize = 4 // bytes
 	end := position + len(code) + addressSize
-	return binary.LittleEndian.AppendUint32(bytes.Clone(code), uint32(int32(target-end))) //nolint:gosec // two's complement is meant
+	return binary.LittleEndian.AppendUint32(bytes.Clone(code), uint32(int32(target-end)))
 }
 
 // clockFunctions returns amd64 machine code for the three vDSO functions that read the wall clock. Each makes the system call and adds

@@ -47,7 +47,7 @@ func newHost(t testing.TB, l *Lab, name string, number int) *Host {
 	h := &Host{Host: labhost.NewEdge(t, name), GossipName: name, Number: number, Key: l.keyFile, lab: l, dir: filepath.Join(l.dir, name)}
 	h.LogDir = h.dir
 	l.connect(t, h.Namespace, number)
-	if err := os.MkdirAll(h.dir, 0o755); err != nil { //nolint:gosec // nginx's workers run as another user
+	if err := os.MkdirAll(h.dir, 0o755); err != nil { // nginx's workers run as another user
 		t.Fatal(err)
 	}
 	if l.config.Proxy != nil {
@@ -149,7 +149,7 @@ func (h *Host) Command(t testing.TB, arguments ...string) (string, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.Context()), WaitTimeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, h.lab.config.Binary, append(arguments, "--config", h.configPath())...) //nolint:gosec // the binary under test
+	cmd := exec.CommandContext(ctx, h.lab.config.Binary, append(arguments, "--config", h.configPath())...)
 	var out []byte
 	err := h.Namespace.Do(func() (err error) {
 		out, err = cmd.CombinedOutput()

@@ -34,7 +34,7 @@ func GenerateProxy(t testing.TB, binary string) *Proxy {
 	t.Helper()
 	dir := shortTempDir(t)
 	manifests := filepath.Join(dir, "manifests")
-	if err := os.Mkdir(manifests, 0o755); err != nil { //nolint:gosec // no secret in it
+	if err := os.Mkdir(manifests, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	file := filepath.Join(dir, "headgate.yaml")
@@ -118,7 +118,7 @@ func (p *Proxy) copyTo(t testing.TB, dir string) {
 		if !entry.Type().IsRegular() || strings.HasSuffix(path, ".pid") {
 			return nil
 		}
-		text, err := os.ReadFile(path) //nolint:gosec // a file that the lab has created
+		text, err := os.ReadFile(path) // a file that the lab has created
 		if err != nil {
 			return err
 		}
@@ -162,7 +162,7 @@ func (h *Host) SpawnProxy(t testing.TB) {
 	const script = `cd "$0"; "$@" & echo $! > master.pid; until [ -S run/proxy/control.sock ]; do sleep 0.01; done`
 	h.proxy = h.Run(t, "proxy", append([]string{"/bin/sh", "-c", script, h.dir}, command...)...)
 	h.proxy.Wait(t)
-	text, err := os.ReadFile(pidFile) //nolint:gosec // a file that the lab has created
+	text, err := os.ReadFile(pidFile) // a file that the lab has created
 	if err == nil {
 		h.masterPID, err = strconv.Atoi(strings.TrimSpace(string(text)))
 	}

@@ -77,7 +77,7 @@ func NewRouter(t testing.TB, software Software) *Router {
 func NewRouterIn(t testing.TB, software Software, n *netns.Namespace) *Router {
 	t.Helper()
 	dir := shortTempDir(t)
-	if err := os.Chmod(dir, 0o777); err != nil { //nolint:gosec // FRR runs as its own user
+	if err := os.Chmod(dir, 0o777); err != nil { // FRR runs as its own user
 		t.Fatal(err)
 	}
 	machine := &labhost.Host{Name: string(software), Namespace: n, LogDir: dir}
@@ -128,7 +128,7 @@ func (r *Router) writeConfig(t testing.TB, daemon, text string) string {
 	t.Helper()
 	var filled strings.Builder
 	err := template.Must(template.New(daemon).Parse(text)).Execute(&filled, r)
-	if err := errors.Join(err, os.WriteFile(r.path(daemon+".conf"), []byte(filled.String()), 0o644)); err != nil { //nolint:gosec // FRR's user reads it
+	if err := errors.Join(err, os.WriteFile(r.path(daemon+".conf"), []byte(filled.String()), 0o644)); err != nil {
 		t.Fatal(err)
 	}
 	return r.path(daemon + ".conf")
@@ -210,7 +210,7 @@ func (r *Router) Show(t testing.TB, prefix netip.Prefix) string {
 		argv = []string{"/usr/sbin/bgpctl", "-s", r.path(openBGPDSocket), "show", "rib", "detail", prefix.String()}
 	}
 	// Ignore the exit code, because the command also fails if the prefix is simply unknown.
-	out, _ := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput() //nolint:gosec // a command of the test
+	out, _ := exec.CommandContext(t.Context(), argv[0], argv[1:]...).CombinedOutput() // a command of the test
 	return string(out)
 }
 

@@ -97,7 +97,7 @@ func newControlNode(t *testing.T, hosts ...string) *controlNode {
 func (s *controlNode) installFakeSystemctl() {
 	s.t.Helper()
 	bin := filepath.Join(s.dir, "bin")
-	if err := os.Mkdir(bin, 0o755); err != nil { //nolint:gosec // a folder of programs
+	if err := os.Mkdir(bin, 0o755); err != nil {
 		s.t.Fatal(err)
 	}
 	script := `#!/bin/sh
@@ -110,7 +110,7 @@ case "$1" in
   show) printf 'LoadState=loaded\nActiveState=active\nSubState=running\n' ;;
 esac
 `
-	if err := os.WriteFile(filepath.Join(bin, "systemctl"), []byte(script), 0o755); err != nil { //nolint:gosec // a program
+	if err := os.WriteFile(filepath.Join(bin, "systemctl"), []byte(script), 0o755); err != nil {
 		s.t.Fatal(err)
 	}
 }
@@ -140,7 +140,7 @@ func (s *controlNode) runPlaybook(playbook string, arguments ...string) playbook
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	cmd := exec.CommandContext(s.t.Context(), filepath.Join(s.binDir, "ansible-playbook"), append([]string{"-i", "inventory.yml", "-e", string(vars), playbook}, arguments...)...) //nolint:gosec // the test chooses the arguments
+	cmd := exec.CommandContext(s.t.Context(), filepath.Join(s.binDir, "ansible-playbook"), append([]string{"-i", "inventory.yml", "-e", string(vars), playbook}, arguments...)...) // the test chooses the arguments
 	cmd.Dir = s.dir
 	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+s.dir, "ANSIBLE_HOME="+filepath.Join(s.dir, "home"), "HOME="+s.dir,
 		"ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "ANSIBLE_LOCALHOST_WARNING=0", "PATH="+filepath.Join(s.dir, "bin")+":"+s.binDir+":"+os.Getenv("PATH"))

@@ -47,7 +47,7 @@ func newProductionInventory(t *testing.T) *controlNode {
 		node.vars[key] = value
 	}
 	for _, h := range node.hosts {
-		if err := os.Mkdir(filepath.Join(node.dir, h), 0o755); err != nil { //nolint:gosec // the same mode as /etc/headgate
+		if err := os.Mkdir(filepath.Join(node.dir, h), 0o755); err != nil { // the same mode as /etc/headgate
 			t.Fatal(err)
 		}
 	}
@@ -128,12 +128,12 @@ func TestTheRoleBalancesAControlPlaneBeforeItExists(t *testing.T) {
 func (s *controlNode) assertConfigValid(host string) {
 	s.t.Helper()
 	file := filepath.Join(s.dir, host, "headgate.yaml")
-	if out, err := exec.CommandContext(s.t.Context(), binary, "rbac", "--config", file).CombinedOutput(); err != nil { //nolint:gosec // runs the binary under test
+	if out, err := exec.CommandContext(s.t.Context(), binary, "rbac", "--config", file).CombinedOutput(); err != nil { // runs the binary under test
 		s.t.Errorf("%v\n%s", err, out)
 	}
 	// The command contacts the configured API server and name servers, so it gets an empty network namespace.
 	isolated := []string{"--user", "--map-current-user", "--net", binary, "check", "--config", file, "-o", "json"}
-	out, err := exec.CommandContext(s.t.Context(), "unshare", isolated...).Output() //nolint:gosec // runs the binary under test
+	out, err := exec.CommandContext(s.t.Context(), "unshare", isolated...).Output() // runs the binary under test
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) {
 		s.t.Fatal(err)
@@ -192,7 +192,7 @@ func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 		}
 	}
 	applyChange("a key that the daemon can reload", "maxBodySize", "9MiB", "")
-	if out, err := exec.CommandContext(t.Context(), binary, "reload", "--dry-run", "--config", file).CombinedOutput(); err != nil || string(out) != "nothing changed\n" { //nolint:gosec // runs the binary under test
+	if out, err := exec.CommandContext(t.Context(), binary, "reload", "--dry-run", "--config", file).CombinedOutput(); err != nil || string(out) != "nothing changed\n" { // runs the binary under test
 		t.Errorf("the role did not reload the daemon: %v\n%s", err, out)
 	}
 	applyChange("a key that the daemon reads only at startup", "metrics", map[string]any{"listen": product.FreeAddress(t)}, "headgate")
@@ -225,7 +225,7 @@ func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 func (s *controlNode) configureLocalDaemon() (set func(key string, value any)) {
 	s.t.Helper()
 	manifests := filepath.Join(s.dir, "manifests")
-	if err := os.Mkdir(manifests, 0o755); err != nil { //nolint:gosec // no secret in it
+	if err := os.Mkdir(manifests, 0o755); err != nil {
 		s.t.Fatal(err)
 	}
 	shortDir, err := os.MkdirTemp("", "ha") // t.TempDir is too long for the paths of unix sockets
@@ -233,7 +233,7 @@ func (s *controlNode) configureLocalDaemon() (set func(key string, value any)) {
 		s.t.Fatal(err)
 	}
 	s.t.Cleanup(func() { _ = os.RemoveAll(shortDir) })
-	if err := os.Chmod(shortDir, 0o711); err != nil { //nolint:gosec // nginx's workers run as another user and must traverse it
+	if err := os.Chmod(shortDir, 0o711); err != nil { // nginx's workers run as another user and must traverse it
 		s.t.Fatal(err)
 	}
 	s.vars["edge_api_server"] = ""
@@ -251,7 +251,7 @@ func (s *controlNode) configureLocalDaemon() (set func(key string, value any)) {
 func (s *controlNode) runDaemon(file string) {
 	s.t.Helper()
 	var log bytes.Buffer
-	daemon := exec.Command(binary, "run", "--config", file) //nolint:gosec // stopped by SIGTERM below, so that it stops nginx too
+	daemon := exec.Command(binary, "run", "--config", file) // stopped by SIGTERM below, so that it stops nginx too
 	daemon.Stdout, daemon.Stderr = &log, &log
 	if err := daemon.Start(); err != nil {
 		s.t.Fatal(err)
@@ -286,7 +286,7 @@ func TestRoleExplainsInvalidVariables(t *testing.T) {
 		hosts = append(hosts, name)
 	}
 	node := newControlNode(t, hosts...)
-	if err := os.Mkdir(filepath.Join(node.dir, "host_vars"), 0o755); err != nil { //nolint:gosec // nothing secret
+	if err := os.Mkdir(filepath.Join(node.dir, "host_vars"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	for name, c := range cases {

@@ -159,7 +159,7 @@ func (c *controlNode) mustRunPlaybook(t *testing.T, arguments ...string) string 
 // runPlaybook runs a playbook with --diff and -vvv, so that a leaked secret would appear in the output.
 func (c *controlNode) runPlaybook(t *testing.T, arguments ...string) (string, error) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), filepath.Join(c.binDir, "ansible-playbook"), append([]string{"-i", "inventory.json", "--vault-password-file", "password", "--diff", "-vvv"}, arguments...)...) //nolint:gosec // the test chooses the arguments
+	cmd := exec.CommandContext(t.Context(), filepath.Join(c.binDir, "ansible-playbook"), append([]string{"-i", "inventory.json", "--vault-password-file", "password", "--diff", "-vvv"}, arguments...)...) // the test chooses the arguments
 	cmd.Dir = c.dir
 	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+c.dir, "ANSIBLE_HOME="+filepath.Join(c.dir, "home"), "HOME="+c.dir, "ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "PATH="+c.binDir+":"+os.Getenv("PATH"),
 		"ANSIBLE_SSH_ARGS=-F none -i "+filepath.Join(c.dir, "id")+" -o UserKnownHostsFile="+filepath.Join(c.dir, "known")+" -o ControlMaster=auto -o ControlPersist=20s")
@@ -272,7 +272,7 @@ func filesContaining(t *testing.T, dir, text string) (found []string) {
 		if err != nil || !entry.Type().IsRegular() {
 			return err
 		}
-		content, err := os.ReadFile(path) //nolint:gosec // a host's log
+		content, err := os.ReadFile(path)
 		if bytes.Contains(content, []byte(text)) {
 			found = append(found, path)
 		}

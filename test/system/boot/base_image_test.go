@@ -61,7 +61,7 @@ func cachedFolder(name string, inputs []string, fill func(dir string) error) (st
 		return "", err
 	}
 	defer func() { _ = os.RemoveAll(tempDir) }()
-	if err := os.Chmod(tempDir, 0o755); err != nil { //nolint:gosec // the root folder of a system
+	if err := os.Chmod(tempDir, 0o755); err != nil { // the root folder of a system
 		return "", err
 	}
 	if err := fill(tempDir); err != nil {

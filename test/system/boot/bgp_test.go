@@ -253,7 +253,7 @@ func openWebSocket(t *testing.T) (probe func() error) {
 
 // openHTTP3 opens a QUIC connection. The returned function sends a request over it, and never reconnects.
 func openHTTP3(t *testing.T) (probe func() error) {
-	config := &tls.Config{ServerName: hostName, NextProtos: []string{http3.NextProtoH3}, InsecureSkipVerify: true} //nolint:gosec // the default certificate
+	config := &tls.Config{ServerName: hostName, NextProtos: []string{http3.NextProtoH3}, InsecureSkipVerify: true}
 	conn, err := quic.DialAddr(t.Context(), net.JoinHostPort(sharedAddress, "443"), config, &quic.Config{KeepAlivePeriod: time.Second})
 	product.Must(t, err)
 	t.Cleanup(func() { _ = conn.CloseWithError(0, "") })

@@ -65,7 +65,7 @@ func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*t
 	dir := filepath.Join(l.dir, name)
 	h := &host{name: name, address: fmt.Sprintf("10.77.0.%d", lastOctet), root: filepath.Join(dir, "root"), console: filepath.Join(dir, "console")}
 	for _, d := range []string{h.root, filepath.Join(dir, "upper"), filepath.Join(dir, "work")} {
-		if err := os.MkdirAll(d, 0o755); err != nil { //nolint:gosec // root folders of systems
+		if err := os.MkdirAll(d, 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -113,7 +113,7 @@ func (h *host) makeCgroups(t *testing.T) {
 	}
 	for _, r := range roots {
 		dir := filepath.Join(r, fmt.Sprintf("headgate-boot-%d-%s", os.Getpid(), h.name))
-		if err := os.Mkdir(dir, 0o755); err != nil { //nolint:gosec // the usual mode of a cgroup
+		if err := os.Mkdir(dir, 0o755); err != nil { // the usual mode of a cgroup
 			t.Fatal(err)
 		}
 		h.cgroups = append(h.cgroups, dir)
@@ -139,10 +139,10 @@ func (h *host) path(name string) string { return filepath.Join(h.root, name) }
 // write puts a file on the host.
 func (h *host) write(t *testing.T, name, content string) {
 	t.Helper()
-	if err := os.MkdirAll(filepath.Dir(h.path(name)), 0o755); err != nil { //nolint:gosec // a system's folders
+	if err := os.MkdirAll(filepath.Dir(h.path(name)), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(h.path(name), []byte(content), 0o644); err != nil { //nolint:gosec // a system's files
+	if err := os.WriteFile(h.path(name), []byte(content), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -159,7 +159,7 @@ func (h *host) read(t *testing.T, name string) string {
 // boot starts the host and waits until systemd has started everything.
 func (h *host) boot(t *testing.T, l lab) {
 	t.Helper()
-	console, err := os.OpenFile(h.console, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644) //nolint:gosec // the console log is not secret
+	console, err := os.OpenFile(h.console, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644) // the console log is not secret
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -174,7 +174,7 @@ func (h *host) boot(t *testing.T, l lab) {
 		// headgate uses pidfd_getfd to pass nginx's listening sockets from a killed master to the next one. Real hosts allow this system
 		// call, but nspawn blocks it by default.
 		"--system-call-filter=pidfd_getfd")
-	h.nspawn = exec.CommandContext(context.WithoutCancel(t.Context()), "bash", arguments...) //nolint:gosec // the test builds the arguments
+	h.nspawn = exec.CommandContext(context.WithoutCancel(t.Context()), "bash", arguments...) // the test builds the arguments
 	h.nspawn.Env = append(os.Environ(), "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1")
 	h.nspawn.Stdout, h.nspawn.Stderr = console, console
 	h.nspawn.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
@@ -237,7 +237,7 @@ func (h *host) runTo(ctx context.Context, w io.Writer, command ...string) error 
 	}
 	arguments := append([]string{"-t", strconv.Itoa(pid), "-m", "-u", "-i", "-n", "-p", "-C", "-r", "-w", "--",
 		"systemd-run", "--quiet", "--pipe", "--wait", "--collect", "--"}, command...)
-	cmd := exec.CommandContext(ctx, "nsenter", arguments...) //nolint:gosec // the commands are the tests' own
+	cmd := exec.CommandContext(ctx, "nsenter", arguments...) // the commands are the tests' own
 	cmd.Stdout, cmd.Stderr = w, w
 	return cmd.Run()
 }

@@ -164,7 +164,7 @@ func (l lab) prepare(ctx context.Context) error {
 		return fmt.Errorf("packaging/version.sh: %w", err)
 	}
 	newVersion = strings.TrimSpace(string(version))
-	if err := os.Mkdir(l.repository(), 0o755); err != nil { //nolint:gosec // the packages are not secret
+	if err := os.Mkdir(l.repository(), 0o755); err != nil { // the packages are not secret
 		return err
 	}
 	var builds errgroup.Group
@@ -184,7 +184,7 @@ func (l lab) prepare(ctx context.Context) error {
 
 // shell runs a bash script on the test machine. If the script fails, the error contains its output.
 func shell(ctx context.Context, dir, script string, arguments ...string) error {
-	cmd := exec.CommandContext(ctx, "bash", append([]string{"-euo", "pipefail", "-c", script, "bash"}, arguments...)...) //nolint:gosec // the scripts are ours
+	cmd := exec.CommandContext(ctx, "bash", append([]string{"-euo", "pipefail", "-c", script, "bash"}, arguments...)...)
 	cmd.Dir = dir
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out

@@ -75,7 +75,7 @@ func TestMaintainerScriptsAreShort(t *testing.T) {
 		if lines := bytes.Count(text, []byte("\n")); lines > maxLines {
 			t.Errorf("%s has %d lines, at most %d are wanted", name, lines, maxLines)
 		}
-		if out, err := exec.CommandContext(t.Context(), "shellcheck", "--shell=sh", "--severity=warning", name).CombinedOutput(); err != nil { //nolint:gosec // our own files
+		if out, err := exec.CommandContext(t.Context(), "shellcheck", "--shell=sh", "--severity=warning", name).CombinedOutput(); err != nil {
 			t.Errorf("shellcheck: %v\n%s", err, out)
 		}
 	}

@@ -235,7 +235,7 @@ func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	assertLines(t, edge1.runDoctor(t, "gossip"), "fail 10.9.0.12 says that it is host … with the key …, and ours is "+secret.ID()+" -> copy gossip.keyFile")
-	if err := os.Chmod(key, 0o644); err != nil { //nolint:gosec // doctor must report this mode
+	if err := os.Chmod(key, 0o644); err != nil { // doctor must report this mode
 		t.Fatal(err)
 	}
 	assertLines(t, edge1.runDoctor(t, "gossip"), "fail …has mode 0644, so that others can read")

@@ -215,7 +215,7 @@ func testForgedHeartbeats(t *testing.T, proxy *viplab.Proxy) {
 		for i, f := range frames[:50] {
 			forged := append([]byte(nil), f...)
 			if i%2 == 1 { // modify every second frame, which invalidates its authentication code
-				binary.BigEndian.PutUint32(forged[len(forged)/2:], uint32(i)) //nolint:gosec // i is below 50
+				binary.BigEndian.PutUint32(forged[len(forged)/2:], uint32(i))
 			}
 			if err := socket.Send(forged); err != nil && !errors.Is(err, unix.ENOBUFS) {
 				t.Fatal(err)

@@ -59,7 +59,7 @@ func (u *upstreamBuild) addPeersOfClusters(covering []*snapshot.Cluster) {
 		share := c.ShareIn(u.service.Namespace)
 		clusters.Shares = append(clusters.Shares, model.ClusterShare{Name: c.Name, Weight: share.Weight, Standby: share.Standby})
 		parts[i] = u.buildPart(c)
-		u.joinPart(parts[i], uint8(i), share) //nolint:gosec // there are at most eight clusters
+		u.joinPart(parts[i], uint8(i), share) // there are at most eight clusters
 	}
 	// Two clusters may list the same external server. distinctPeers keeps the first, so put the cluster with the higher weight first.
 	slices.SortStableFunc(u.peers, func(a, b model.Peer) int {

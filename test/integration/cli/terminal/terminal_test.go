@@ -55,8 +55,8 @@ func openTerminal(t *testing.T) (master, slave *os.File) {
 	number := 0
 	var numberErr, unlockErr error
 	err = conn.Control(func(fd uintptr) {
-		number, numberErr = unix.IoctlGetInt(int(fd), unix.TIOCGPTN)     //nolint:gosec // a file descriptor fits in an int
-		unlockErr = unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0) //nolint:gosec // a file descriptor fits in an int
+		number, numberErr = unix.IoctlGetInt(int(fd), unix.TIOCGPTN)     // a file descriptor fits in an int
+		unlockErr = unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0) // a file descriptor fits in an int
 	})
 	product.Must(t, errors.Join(err, numberErr, unlockErr))
 	if slave, err = os.OpenFile("/dev/pts/"+strconv.Itoa(number), os.O_RDWR|unix.O_NOCTTY, 0); err != nil {
@@ -70,7 +70,7 @@ func startSession(t *testing.T, host *netns.Namespace, home string, args ...stri
 	t.Helper()
 	master, slave := openTerminal(t)
 	s := &session{t: t, master: master}
-	s.cmd = exec.CommandContext(t.Context(), product.Binary(), args...) //nolint:gosec // runs the binary under test
+	s.cmd = exec.CommandContext(t.Context(), product.Binary(), args...) // runs the binary under test
 	s.cmd.Env = append(os.Environ(), "HOME="+home)
 	s.cmd.Dir = home
 	s.cmd.Stdin, s.cmd.Stderr, s.cmd.Stdout = slave, slave, &s.stdout

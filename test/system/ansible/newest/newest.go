@@ -80,7 +80,7 @@ func isInstalled(dir string) bool {
 // install installs ansible-core into dir. A file lock keeps concurrent test processes apart.
 // Installing into a temporary folder and renaming it would not work, because the installed scripts contain their folder's path.
 func install(ctx context.Context, micromamba, dir string) error {
-	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil { //nolint:gosec // the folder holds only public programs
+	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil { // the folder holds only public programs
 		return err
 	}
 	lock, err := os.OpenFile(dir+".lock", os.O_CREATE|os.O_RDWR, 0o600)
@@ -88,13 +88,13 @@ func install(ctx context.Context, micromamba, dir string) error {
 		return err
 	}
 	defer func() { _ = lock.Close() }()                                                  // closing releases the lock
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil || isInstalled(dir) { //nolint:gosec // a file descriptor fits into an int
+	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil || isInstalled(dir) { // a file descriptor fits into an int
 		return err
 	}
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(ctx, micromamba, "create", "--yes", "--quiet", "--prefix", dir, "--override-channels", "--channel", "conda-forge", packageSpec).CombinedOutput() //nolint:gosec // no argument comes from user input
+	out, err := exec.CommandContext(ctx, micromamba, "create", "--yes", "--quiet", "--prefix", dir, "--override-channels", "--channel", "conda-forge", packageSpec).CombinedOutput() // no argument comes from user input
 	if err != nil {
 		return fmt.Errorf("install %s: %w\n%s", packageSpec, err, out)
 	}
