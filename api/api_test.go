@@ -110,7 +110,8 @@ func TestStreamResumesOrResets(t *testing.T) {
 func TestStreamsShareAPolledValueAndAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int32
-		s := NewServer([]Operation{Poll("late", "", time.Second, func(context.Context) (bool, error) { return calls.Add(1) > 5, nil })}, NewEvents(), nil)
+		s := NewServer([]Operation{Poll("late", "", time.Second, func(context.Context) (bool, error) { return calls.Add(1) > 5, nil })},
+			NewEvents(), nil)
 		for range maxStreams {
 			go func() {
 				if text := readEventStream(t, s, "", 0); strings.Count(text, "event: late") != 2 {

@@ -59,7 +59,9 @@ func inputOf(t reflect.Type) Input {
 		}
 		for _, location := range []string{inPath, inQuery, inHeader} {
 			if name := field.Tag.Get(location); name != "" {
-				input.Parameters = append(input.Parameters, Parameter{Name: name, In: location, Doc: field.Tag.Get("doc"), Type: field.Type, fieldIndex: field.Index})
+				input.Parameters = append(input.Parameters, Parameter{
+					Name: name, In: location, Doc: field.Tag.Get("doc"), Type: field.Type, fieldIndex: field.Index,
+				})
 			}
 		}
 	}

@@ -108,7 +108,8 @@ func (o Operation) authorizeAndParse(r *http.Request, caller Caller, in reflect.
 	case caller.Role.includes(o.RequiredRole):
 		return err
 	case caller.Role == Anonymous:
-		return Errorf(http.StatusUnauthorized, "no valid credentials: open the link that `headgate dashboard` prints, or send \"Authorization: Bearer TOKEN\" with a token from `headgate token create`")
+		return Errorf(http.StatusUnauthorized, "no valid credentials: open the link that `headgate dashboard` prints, "+
+			"or send \"Authorization: Bearer TOKEN\" with a token from `headgate token create`")
 	case o.RequiredRole == Local:
 		return Errorf(http.StatusForbidden, "%s is served on the admin socket only: run the command on the host", o.ID)
 	}

@@ -51,7 +51,8 @@ func TestACMEValidation(t *testing.T) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}
-	if _, err := Load(writeConfigFile(t, `acme: {email: "Ops <ops@example.com>"}`), nil, SourceOptional); err == nil || !strings.Contains(err.Error(), "acme.email") {
+	if _, err := Load(writeConfigFile(t, `acme: {email: "Ops <ops@example.com>"}`), nil, SourceOptional); err == nil ||
+		!strings.Contains(err.Error(), "acme.email") {
 		t.Errorf("an address with a name: %v", err)
 	}
 }

@@ -71,7 +71,9 @@ func (v *checker) validateGateways(c *Config) {
 				v.fail(addressKey, "%s belongs to an entry of ingressClasses: give the Gateway another address", address)
 			case g.Exclusive && c.Publishes(address):
 				v.fail(addressKey, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address", address)
-			case !g.Exclusive && slices.ContainsFunc(c.Gateways, func(o Gateway) bool { return o.Exclusive && slices.Contains(o.Addresses, address) }):
+			case !g.Exclusive && slices.ContainsFunc(c.Gateways, func(o Gateway) bool {
+				return o.Exclusive && slices.Contains(o.Addresses, address)
+			}):
 				v.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
 			case c.isOwnAddress(address): // valid
 			// Any other address would have to come from a load balancer pool. Such an address is only served once it is in the Gateway's
@@ -122,8 +124,9 @@ func (v *checker) validatePolicyAttachments(c *Config, listKey string, list []De
 		case len(p.Namespaces) > 0:
 			v.fail(key+".targets", "targets and namespaces cannot be combined: write two entries")
 		}
-		v.requireEachMatches(key+".targets", p.Targets, targetPattern, "a target: write Kind/namespace/name for an Ingress, Service, HTTPRoute, GRPCRoute, "+
-			"Gateway or ListenerSet (the last four may end in #section), or GatewayClass/name; for an Ingress class, use ingressClasses")
+		v.requireEachMatches(key+".targets", p.Targets, targetPattern,
+			"a target: write Kind/namespace/name for an Ingress, Service, HTTPRoute, GRPCRoute, "+
+				"Gateway or ListenerSet (the last four may end in #section), or GatewayClass/name; for an Ingress class, use ingressClasses")
 		for k, r := range p.Replaces {
 			v.validateReplaced(c, fmt.Sprintf("%s.replaces[%d]", key, k), r)
 		}

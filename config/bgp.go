@@ -103,16 +103,20 @@ func (p BGPPeer) address() netip.Addr {
 func (p BGPPeer) toPeer(section BGP) bgpconfig.Peer {
 	peer := bgpconfig.Peer{
 		Name: p.name(), Address: netip.AddrPortFrom(p.address(), uint16(cmp.Or(p.Port, bgpconfig.DefaultPort))),
-		ASN: uint32(p.ASN), LocalASN: uint32(cmp.Or(p.LocalASN, section.ASN)), Hosts: p.Hosts, RouterID: addrOrZero(section.RouterID), Source: addrOrZero(p.Source),
+		ASN: uint32(p.ASN), LocalASN: uint32(cmp.Or(p.LocalASN, section.ASN)), Hosts: p.Hosts, RouterID: addrOrZero(section.RouterID),
+		Source:   addrOrZero(p.Source),
 		Multihop: p.Multihop, HoldTime: cmp.Or(time.Duration(p.HoldTime), bgpconfig.DefaultHoldTime), HoldTimeIsDefault: p.HoldTime == 0,
-		PasswordFile: p.PasswordFile, AO: bgpconfig.AO{Algorithm: p.TCPAO.Algorithm, SendID: uint8(p.TCPAO.SendID), ReceiveID: uint8(p.TCPAO.ReceiveID)},
+		PasswordFile: p.PasswordFile,
+		AO:           bgpconfig.AO{Algorithm: p.TCPAO.Algorithm, SendID: uint8(p.TCPAO.SendID), ReceiveID: uint8(p.TCPAO.ReceiveID)},
 	}
 	for _, f := range p.Families {
 		peer.Families = append(peer.Families, bgpconfig.Family(f))
 	}
 	if p.BFD {
 		interval := cmp.Or(time.Duration(p.BFDInterval), bgpconfig.DefaultBFDInterval)
-		peer.BFD = bgpconfig.BFD{Transmit: interval, Receive: interval, Multiplier: uint8(cmp.Or(p.BFDMultiplier, bgpconfig.DefaultBFDMultiplier))}
+		peer.BFD = bgpconfig.BFD{
+			Transmit: interval, Receive: interval, Multiplier: uint8(cmp.Or(p.BFDMultiplier, bgpconfig.DefaultBFDMultiplier)),
+		}
 	}
 	return peer
 }
@@ -155,7 +159,8 @@ func (a BGPAdvertisement) toAdvertisement(c *Config) bgpconfig.Advertisement {
 		}
 	}
 	ad := bgpconfig.Advertisement{
-		Ranges: bgpconfig.Join(ranges), From: a.mode(), Length4: a.AggregationLength, Length6: a.AggregationLengthV6, Peers: a.Peers, Hosts: a.Hosts,
+		Ranges: bgpconfig.Join(ranges), From: a.mode(), Length4: a.AggregationLength, Length6: a.AggregationLengthV6,
+		Peers: a.Peers, Hosts: a.Hosts,
 		Attributes: bgpconfig.Attributes{Prepend: a.Prepend},
 	}
 	if a.LocalPref != nil {

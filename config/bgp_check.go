@@ -28,7 +28,8 @@ func (v *checker) validateBGP(c *Config) {
 		}
 		for j, earlier := range b.Peers[:i] {
 			// A peer without a list of hosts applies to every edge host.
-			sharesHost := len(p.Hosts) == 0 || len(earlier.Hosts) == 0 || slices.ContainsFunc(p.Hosts, func(h string) bool { return slices.Contains(earlier.Hosts, h) })
+			sharesHost := len(p.Hosts) == 0 || len(earlier.Hosts) == 0 ||
+				slices.ContainsFunc(p.Hosts, func(h string) bool { return slices.Contains(earlier.Hosts, h) })
 			if sharesHost && (earlier.name() == p.name() || earlier.address() == p.address() && earlier.Source == p.Source) {
 				v.fail(key, "bgp.peers[%d] has the same name or address: keep one, or give them different hosts", j)
 			}
@@ -79,7 +80,8 @@ func (v *checker) validateBGPPeer(key string, p BGPPeer) {
 	case !address.IsValid() || address.IsUnspecified() || address.IsMulticast():
 		v.fail(key+".address", "%q is not the address of a router: write one such as 192.0.2.1 or 2001:db8::1", p.Address)
 	case linkLocal != interfaceName.MatchString(address.Zone()):
-		v.fail(key+".address", "%q: a link-local IPv6 address needs an interface, and no other takes one: write one such as fe80::1%%eth0", p.Address)
+		v.fail(key+".address", "%q: a link-local IPv6 address needs an interface, and no other takes one: write one such as fe80::1%%eth0",
+			p.Address)
 	}
 	if source := addrOrZero(p.Source); p.Source != "" && (!source.IsValid() || source.IsUnspecified() || source.Is4() != address.Is4()) {
 		v.fail(key+".source", "%q is not an address of the peer's family: write one of this host, or remove the key", p.Source)

@@ -33,14 +33,16 @@ bgp:
 	}
 	plan := c.BGPPlan()
 	for text, want := range map[string]bgpconfig.Mode{
-		"192.0.2.10": bgpconfig.ARP, "2001:db8::10": bgpconfig.Owner, "192.0.2.12": bgpconfig.Owner, "198.51.100.7": bgpconfig.All, "192.0.2.20": bgpconfig.ARP,
+		"192.0.2.10": bgpconfig.ARP, "2001:db8::10": bgpconfig.Owner, "192.0.2.12": bgpconfig.Owner, "198.51.100.7": bgpconfig.All,
+		"192.0.2.20": bgpconfig.ARP,
 	} {
 		if got := plan.Mode(netip.MustParseAddr(text)); got != want {
 			t.Errorf("%s: mode %q, want %q", text, got, want)
 		}
 	}
 	edge1Peers, edge2Peers := plan.PeersOf("edge1"), plan.PeersOf("edge2")
-	if len(edge1Peers) != 1 || edge1Peers[0].LocalASN != 4200000000 || edge1Peers[0].BFD != (bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3}) ||
+	if len(edge1Peers) != 1 || edge1Peers[0].LocalASN != 4200000000 ||
+		edge1Peers[0].BFD != (bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3}) ||
 		len(edge2Peers) != 1 || edge2Peers[0].LocalASN != 64513 || edge2Peers[0].Address.String() != "[fe80::1%eth0]:179" {
 		t.Errorf("peers: %+v, %+v", edge1Peers, edge2Peers)
 	}

@@ -19,7 +19,8 @@ func (c Config) Changes(next Config) []Key {
 		// A key can change without a new value, if it is set to its default in one file and left out of the other. This matters when an
 		// ingress-nginx ConfigMap may set the keys that the file leaves out (Written), and for the few keys whose implicit default has
 		// exceptions (IsExplicitDefault).
-		presenceChanged := c.Written != nil && next.Written != nil && k.Change == ByReload && contains(c.Written, k.Name) != contains(next.Written, k.Name)
+		presenceChanged := c.Written != nil && next.Written != nil && k.Change == ByReload &&
+			contains(c.Written, k.Name) != contains(next.Written, k.Name)
 		presenceChanged = presenceChanged || c.IsExplicitDefault(k.Name) != next.IsExplicitDefault(k.Name)
 		if presenceChanged || !reflect.DeepEqual(fieldByKey(&c, k.Name).Interface(), fieldByKey(&next, k.Name).Interface()) {
 			changed = append(changed, k)

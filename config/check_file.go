@@ -105,7 +105,9 @@ func (l *loader) checkSection(node *yaml.Node, wantType reflect.Type, key string
 		fieldType, known := fields[name.Value]
 		switch {
 		case name.Kind != yaml.ScalarNode || !known:
-			errs = append(errs, &FieldError{Place: place, Key: fullKey, Message: "unknown key" + suggestKey(fullKey, suggestionCandidates(wantType, key))})
+			errs = append(errs, &FieldError{
+				Place: place, Key: fullKey, Message: "unknown key" + suggestKey(fullKey, suggestionCandidates(wantType, key)),
+			})
 			continue
 		case firstLine[name.Value] > 0:
 			l.hasDuplicate = true

@@ -59,9 +59,14 @@ func TestGoodValues(t *testing.T) {
 		{"proxy: {mode: managed, stopWithDaemon: true}", func(c *Config) { c.Proxy.Mode, c.Proxy.StopWithDaemon = Managed, true }},
 		{"proxy: {binary: /usr/sbin/nginx}", func(c *Config) { c.Proxy.Binary = "/usr/sbin/nginx" }},
 		{"proxy: {modules: [/a/ndk.so, /a/lua.so]}", func(c *Config) { c.Proxy.Modules = []string{"/a/ndk.so", "/a/lua.so"} }},
-		{"proxy: {luaPath: \"/a/?.lua;/b/?.lua\", luaCPath: \"/c/?.so\"}", func(c *Config) { c.Proxy.LuaPath, c.Proxy.LuaCPath = "/a/?.lua;/b/?.lua", "/c/?.so" }},
+		{
+			"proxy: {luaPath: \"/a/?.lua;/b/?.lua\", luaCPath: \"/c/?.so\"}",
+			func(c *Config) { c.Proxy.LuaPath, c.Proxy.LuaCPath = "/a/?.lua;/b/?.lua", "/c/?.so" },
+		},
 		{"proxy: {user: www-data}", func(c *Config) { c.Proxy.User = "www-data" }},
-		{"proxy: {workerProcesses: 4, workerConnections: 1024}", func(c *Config) { c.Proxy.WorkerProcesses, c.Proxy.WorkerConnections = 4, 1024 }},
+		{
+			"proxy: {workerProcesses: 4, workerConnections: 1024}", func(c *Config) { c.Proxy.WorkerProcesses, c.Proxy.WorkerConnections = 4, 1024 },
+		},
 		{"proxy: {stateMemory: 64MiB}", func(c *Config) { c.Proxy.StateMemory = 64 * MiB }},
 		{`trustedProxies: [10.0.0.0/8, "2001:db8::/32"]`, func(c *Config) {
 			c.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("2001:db8::/32")}
@@ -72,7 +77,10 @@ func TestGoodValues(t *testing.T) {
 		{"ingressClasses: [{name: internal, addresses: [10.0.0.10]}]", func(c *Config) {
 			c.IngressClasses = []IngressClass{{Name: "internal", Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.10")}}}
 		}},
-		{"policies: [{use: a/b, namespaces: [team-*]}]", func(c *Config) { c.Policies = []DefaultPolicy{{Use: "a/b", Namespaces: []string{"team-*"}}} }},
+		{
+			"policies: [{use: a/b, namespaces: [team-*]}]",
+			func(c *Config) { c.Policies = []DefaultPolicy{{Use: "a/b", Namespaces: []string{"team-*"}}} },
+		},
 		{"errorBackend: a/b", func(c *Config) { c.ErrorBackend = "a/b" }},
 		{"sslRedirect: false", func(c *Config) { c.SSLRedirect = false }},
 		{"globalAuth: {url: 'http://a.test/'}", func(c *Config) { c.GlobalAuth.URL = "http://a.test/" }},
@@ -165,7 +173,10 @@ func TestBadValues(t *testing.T) {
 		{"a: b: c", "F:1: not YAML: mapping values are not allowed in this context"},
 		{"manifests: [m]\nproxy:\n\tmode: managed\n", "F:3: not YAML: found character that cannot start any token; indent with spaces, not tabs"},
 		{"stateDir: /s\nproxy: {mode: managed\nlog: {}\n", "F:2: not YAML: did not find expected ',' or '}'"},
-		{"stateDir: /s\rvip: {notify: [*hunter2]}", "F:2: not YAML: an alias has no complete anchor before it: put a value that begins with * into quotes"},
+		{
+			"stateDir: /s\rvip: {notify: [*hunter2]}",
+			"F:2: not YAML: an alias has no complete anchor before it: put a value that begins with * into quotes",
+		},
 		{"vip: {notify: /bin/page --token hunter2}", "F:1: vip.notify: text where a list is expected: write its entries in [ ]"},
 		{"#\x00\n\x00a\x00:\x00 \x00[\x00", "F:2: not YAML: did not find expected node content"}, // UTF-16
 		{"\xff\xfea\x00:", "F:1: not YAML: it is binary data, UTF-32 or damaged UTF-16: save it as UTF-8 text"},
@@ -183,24 +194,55 @@ func TestBadValues(t *testing.T) {
 		{"namespaces: [Shop]", `F:1: namespaces[0]: "Shop" is not a namespace: write a DNS label such as shop`},
 		{"ingressClass: \"\"", `F:1: ingressClass: "" is not a class name: write letters, digits, '-', '_' and '.', such as headgate`},
 		{"controllerNames: []", "F:1: controllerNames: the list is empty: write [headgate.io/ingress] or leave out the key"},
-		{"controllerNames: [headgate]", `F:1: controllerNames[0]: "headgate" is not a controller name: write domain/path, such as headgate.io/ingress`},
-		{"annotationsPrefix: a.io/", `F:1: annotationsPrefix: "a.io/" is not a DNS name: write one without a slash, such as nginx.ingress.kubernetes.io`},
+		{
+			"controllerNames: [headgate]",
+			`F:1: controllerNames[0]: "headgate" is not a controller name: write domain/path, such as headgate.io/ingress`,
+		},
+		{
+			"annotationsPrefix: a.io/",
+			`F:1: annotationsPrefix: "a.io/" is not a DNS name: write one without a slash, such as nginx.ingress.kubernetes.io`,
+		},
 		{"sslRedirect: \"yes\"", `F:1: sslRedirect: text where true or false is expected`},
 		{"listeners: {http: [], https: []}", "F:1: listeners: both lists are empty: write at least one address, such as http: [\"0.0.0.0:80\"]"},
-		{"listeners: {http: [], h2c: true}", "F:1: listeners.h2c: it is HTTP/2 on the http listeners, and listeners.http is empty: write an address there, or h2c: false"},
-		{"listeners: {https: [], http3: true}", "F:1: listeners.http3: HTTP/3 is served where https is, and listeners.https is empty: write an address there, or http3: false"},
+		{
+			"listeners: {http: [], h2c: true}",
+			"F:1: listeners.h2c: it is HTTP/2 on the http listeners, and listeners.http is empty: write an address there, or h2c: false",
+		},
+		{
+			"listeners: {https: [], http3: true}",
+			"F:1: listeners.http3: HTTP/3 is served where https is, and listeners.https is empty: write an address there, or http3: false",
+		},
 		{"listeners: {http: [\":80\"]}", `F:1: listeners.http[0]: ":80" lacks the address: write 0.0.0.0:80 for IPv4, [::]:80 for IPv6`},
-		{"listeners: {http: [\"localhost:80\"]}", `F:1: listeners.http[0]: "localhost:80" is not address:port: write one such as 0.0.0.0:80 or [::]:80`},
-		{"listeners: {http: [\"127.0.0.1:70000\"]}", `F:1: listeners.http[0]: "127.0.0.1:70000" is not address:port: write one such as 0.0.0.0:80 or [::]:80`},
+		{
+			"listeners: {http: [\"localhost:80\"]}",
+			`F:1: listeners.http[0]: "localhost:80" is not address:port: write one such as 0.0.0.0:80 or [::]:80`,
+		},
+		{
+			"listeners: {http: [\"127.0.0.1:70000\"]}",
+			`F:1: listeners.http[0]: "127.0.0.1:70000" is not address:port: write one such as 0.0.0.0:80 or [::]:80`,
+		},
 		{"listeners: {http: [127.0.0.1]}", "F:1: listeners.http[0]: 127.0.0.1 lacks a port from 1 to 65535: write 127.0.0.1:8080"},
 		{"listeners: {http: [\"0.0.0.0:443\"]}", "F:1: listeners.https[0]: 0.0.0.0:443 is already in listeners.http[0]: keep one"},
 		{"listeners: {http: [\"[fe80::1%eth0]:80\"]}", `F:1: listeners.http[0]: "[fe80::1%eth0]:80" has a zone: write an address without %`},
 		{"proxy: {mode: auto}", `F:1: proxy.mode: "auto" is not known: write external or managed`},
 		{"proxy: {stopWithDaemon: true}", "F:1: proxy.stopWithDaemon: true needs proxy.mode managed: an external proxy is stopped by systemd"},
-		{"proxy: {binary: nginx}", `F:1: proxy.binary: "nginx" is not an absolute path of letters, digits and ._+-: write one such as /usr/sbin/nginx`},
-		{"proxy: {modules: [\"/a;b.so\"]}", `F:1: proxy.modules[0]: "/a;b.so" is not an absolute path of letters, digits and ._+-: write one such as /usr/lib/nginx/modules/ndk_http_module.so`},
-		{"proxy: {luaPath: \"/a b\"}", `F:1: proxy.luaPath: "/a b" is not a Lua search path: write patterns such as /usr/share/lua/5.1/?.lua, with ';' between them`},
-		{"proxy: {luaCPath: \"/a'\"}", `F:1: proxy.luaCPath: "/a'" is not a Lua search path: write patterns such as /usr/share/lua/5.1/?.lua, with ';' between them`},
+		{
+			"proxy: {binary: nginx}",
+			`F:1: proxy.binary: "nginx" is not an absolute path of letters, digits and ._+-: write one such as /usr/sbin/nginx`,
+		},
+		{
+			"proxy: {modules: [\"/a;b.so\"]}",
+			`F:1: proxy.modules[0]: "/a;b.so" is not an absolute path of letters, digits and ._+-: ` +
+				`write one such as /usr/lib/nginx/modules/ndk_http_module.so`,
+		},
+		{
+			"proxy: {luaPath: \"/a b\"}",
+			`F:1: proxy.luaPath: "/a b" is not a Lua search path: write patterns such as /usr/share/lua/5.1/?.lua, with ';' between them`,
+		},
+		{
+			"proxy: {luaCPath: \"/a'\"}",
+			`F:1: proxy.luaCPath: "/a'" is not a Lua search path: write patterns such as /usr/share/lua/5.1/?.lua, with ';' between them`,
+		},
 		{"proxy: {user: \"a b\"}", `F:1: proxy.user: "a b" is not a user name: write one such as www-data`},
 		{"proxy: {workerProcesses: auto}", `F:1: proxy.workerProcesses: text where a whole number is expected`},
 		{"proxy: {workerProcesses: -1}", "F:1: proxy.workerProcesses: -1 is out of range: write a value from 0 to 1024"},
@@ -208,32 +250,60 @@ func TestBadValues(t *testing.T) {
 		{"proxy: {stateMemory: 32MB}", `F:1: proxy.stateMemory: "32MB" is not a size: write a whole number and KiB, MiB or GiB, such as 32MiB`},
 		{"proxy: {stateMemory: 33554432}", `F:1: proxy.stateMemory: a number where a size such as 32MiB is expected`},
 		{"proxy: {stateMemory: 1KiB}", "F:1: proxy.stateMemory: 1KiB is out of range: write a value from 1MiB to 16GiB"},
-		{"trustedProxies:\n- 10.0.0.0/8\n- 10.0.0.1/8", `F:3: trustedProxies[1]: "10.0.0.1/8" has bits beyond its length: write 10.0.0.0/8 for the network, or 10.0.0.1/32 for the address`},
-		{"trustedProxies: [10.0.0.1]", `F:1: trustedProxies[0]: "10.0.0.1" is an address: write 10.0.0.1/32 for this one, or a network such as 10.0.0.0/8`},
+		{
+			"trustedProxies:\n- 10.0.0.0/8\n- 10.0.0.1/8",
+			`F:3: trustedProxies[1]: "10.0.0.1/8" has bits beyond its length: write 10.0.0.0/8 for the network, or 10.0.0.1/32 for the address`,
+		},
+		{
+			"trustedProxies: [10.0.0.1]",
+			`F:1: trustedProxies[0]: "10.0.0.1" is an address: write 10.0.0.1/32 for this one, or a network such as 10.0.0.0/8`,
+		},
 		{"trustedProxies: [all]", `F:1: trustedProxies[0]: "all" is not a CIDR: write one such as 10.0.0.0/8 or 2001:db8::/32`},
-		{"trustedProxies: [\"::ffff:10.0.0.0/104\"]", `F:1: trustedProxies[0]: "::ffff:10.0.0.0/104" mixes IPv4 and IPv6: write the IPv4 network`},
+		{
+			"trustedProxies: [\"::ffff:10.0.0.0/104\"]", `F:1: trustedProxies[0]: "::ffff:10.0.0.0/104" mixes IPv4 and IPv6: write the IPv4 network`,
+		},
 		{"useForwardedHeaders: 1", `F:1: useForwardedHeaders: a number where true or false is expected`},
 		{"errorBackend: x", `F:1: errorBackend: "x" is not the name of a Service: write namespace/name`},
 		{"globalAuth: {url: 'http://a..b/'}", `F:1: globalAuth.url: "a..b" is not a valid host; write a DNS name or an address`},
-		{"noTLSRedirectLocations: [x]", `F:1: noTLSRedirectLocations[0]: "x" is not a path prefix: write one that begins with '/' and has no spaces`},
+		{
+			"noTLSRedirectLocations: [x]",
+			`F:1: noTLSRedirectLocations[0]: "x" is not a path prefix: write one that begins with '/' and has no spaces`,
+		},
 		{"hsts: {maxAge: 31536000}", `F:1: hsts.maxAge: a number where a duration such as 20ms or 60s is expected`},
 		{"hsts: {maxAge: 1500ms}", "F:1: hsts.maxAge: 1.5s is not in whole seconds (RFC 6797): write one such as 31536000s"},
 		{"hsts: {maxAge: -1s}", `F:1: hsts.maxAge: "-1s" is not a duration: write a number and ms, s, m or h, such as 20ms`},
 		{"defaultCertificate: tls", `F:1: defaultCertificate: "tls" does not name a Secret: write namespace/name`},
 		{"maxBodySize: 1m", `F:1: maxBodySize: "1m" is not a size: write a whole number and KiB, MiB or GiB, such as 32MiB`},
-		{"publish: {addresses: [\"a:80\"]}", `F:1: publish.addresses[0]: "a:80" is not an IP address or a DNS name in lower case, without a port: write one such as 192.0.2.10`},
-		{"publish: {addresses: [0.0.0.0]}", `F:1: publish.addresses[0]: "0.0.0.0" is not an address that clients can reach: write the one they use`},
+		{
+			"publish: {addresses: [\"a:80\"]}",
+			`F:1: publish.addresses[0]: "a:80" is not an IP address or a DNS name in lower case, without a port: write one such as 192.0.2.10`,
+		},
+		{
+			"publish: {addresses: [0.0.0.0]}",
+			`F:1: publish.addresses[0]: "0.0.0.0" is not an address that clients can reach: write the one they use`,
+		},
 		{"publish: {httpsPort: 0}", "F:1: publish.httpsPort: 0 is out of range: write a value from 1 to 65535"},
 		{"upstreams: {allow: [x]}", `F:1: upstreams.allow[0]: "x" is not a CIDR: write one such as 10.0.0.0/8 or 2001:db8::/32`},
-		{"upstreams: {loadBalance: ip_hash}", `F:1: upstreams.loadBalance: "ip_hash" is not known: write round_robin or least_conn or p2c or ewma or random`},
+		{
+			"upstreams: {loadBalance: ip_hash}",
+			`F:1: upstreams.loadBalance: "ip_hash" is not known: write round_robin or least_conn or p2c or ewma or random`,
+		},
 		{"upstreams: {readTimeout: 0s}", "F:1: upstreams.readTimeout: 0s is out of range: write a value from 1ms to 2073600s"},
-		{"upstreams: {nextUpstream: sometimes}", `F:1: upstreams.nextUpstream: "sometimes" is not a valid condition; write words such as "error timeout http_502", or "off"`},
+		{
+			"upstreams: {nextUpstream: sometimes}",
+			`F:1: upstreams.nextUpstream: "sometimes" is not a valid condition; write words such as "error timeout http_502", or "off"`,
+		},
 		{"upstreams: {nextUpstreamTries: 101}", "F:1: upstreams.nextUpstreamTries: 101 is out of range: write a value from 0 to 100"},
-		{"upstreams: {retryBudget: lots}", `F:1: upstreams.retryBudget: "lots" is not a valid budget; write a percentage from "1%" to "100%", or "off"`},
+		{
+			"upstreams: {retryBudget: lots}",
+			`F:1: upstreams.retryBudget: "lots" is not a valid budget; write a percentage from "1%" to "100%", or "off"`,
+		},
 		{"upstreams: {ejectTime: 10m}", "F:1: upstreams.ejectMaxTime: 300s is out of range: write a value from 600s to 86400s"},
 		{"status: {leaseNamespace: \"\"}", `F:1: status.leaseNamespace: "" is not a namespace: write a DNS label such as headgate-system`},
 		{"status: {leaseName: A}", `F:1: status.leaseName: "A" is not a name of a Lease: write a DNS name such as edge-status`},
-		{"dns: {servers: [ns.example.com]}", `F:1: dns.servers[0]: "ns.example.com" is not address:port: write one such as 0.0.0.0:80 or [::]:80`},
+		{
+			"dns: {servers: [ns.example.com]}", `F:1: dns.servers[0]: "ns.example.com" is not address:port: write one such as 0.0.0.0:80 or [::]:80`,
+		},
 		{"healthChecks: {concurrency: 0}", "F:1: healthChecks.concurrency: 0 is out of range: write a value from 1 to 65536"},
 		{"lossGuard: {share: 101}", "F:1: lossGuard.share: 101 is out of range: write a value from 1 to 100"},
 		{"lossGuard: {minimum: 0}", "F:1: lossGuard.minimum: 0 is out of range: write a value from 1 to 1000000"},
@@ -241,17 +311,28 @@ func TestBadValues(t *testing.T) {
 		{"lossGuard: {hold: 1h}", "F:1: lossGuard.hold: 3600s is out of range: write a value from 1s to 600s"},
 		{"lossGuard: {maxAge: 1s}", "F:1: lossGuard.maxAge: 1s is out of range: write a value from 60s to 31536000s"},
 		{"metrics: {listen: \":9790\"}", `F:1: metrics.listen: ":9790" is not address:port: write 127.0.0.1:9790, or "" to turn metrics off`},
-		{"metrics: {listen: \"0.0.0.0:9790\"}", "F:1: metrics.listen: 0.0.0.0:9790 is not a loopback address: write 127.0.0.1:9790; to scrape from elsewhere, set metrics.remote.listen"},
+		{
+			"metrics: {listen: \"0.0.0.0:9790\"}",
+			"F:1: metrics.listen: 0.0.0.0:9790 is not a loopback address: write 127.0.0.1:9790; to scrape from elsewhere, set metrics.remote.listen",
+		},
 		{"stateDir: var", `F:1: stateDir: "var" is not an absolute path of letters, digits and ._+-: write one such as /var/lib/headgate`},
-		{"stateDir: /x/\nruntimeDir: /x", "F:2: runtimeDir: it is the same folder as stateDir: write another; one survives a reboot, the other must not"},
+		{
+			"stateDir: /x/\nruntimeDir: /x",
+			"F:2: runtimeDir: it is the same folder as stateDir: write another; one survives a reboot, the other must not",
+		},
 		{"stateDir: /", "F:1: stateDir: the root folder cannot be used: write a folder of its own"},
-		{"runtimeDir: /" + strings.Repeat("r", 80), "F:1: runtimeDir: the path has 81 bytes, and the sockets in it leave room for 80: write a shorter one"},
+		{
+			"runtimeDir: /" + strings.Repeat("r", 80),
+			"F:1: runtimeDir: the path has 81 bytes, and the sockets in it leave room for 80: write a shorter one",
+		},
 		{"log: {level: verbose}", `F:1: log.level: "verbose" is not known: write debug or info or warn or error`},
 		{"log: {format: xml}", `F:1: log.format: "xml" is not known: write text or json or journal`},
 		{"reconcile: {window: 2s, maxDelay: 5s}", "F:1: reconcile.window: 2s is out of range: write a value from 1ms to 1s"},
 		{"reconcile: {window: 0s}", "F:1: reconcile.window: 0s is out of range: write a value from 1ms to 1s"},
 		{"reconcile: {maxDelay: 1ms}", "F:1: reconcile.maxDelay: 1ms is out of range: write a value from 20ms to 10s"},
-		{"sslRedirect: 1\nhttps: x", "F:1: sslRedirect: a number where true or false is expected\nF:2: https: unknown key: write listeners.https"},
+		{
+			"sslRedirect: 1\nhttps: x", "F:1: sslRedirect: a number where true or false is expected\nF:2: https: unknown key: write listeners.https",
+		},
 	} {
 		t.Run(c.yaml, func(t *testing.T) {
 			file := writeConfigFile(t, c.yaml)
@@ -300,13 +381,27 @@ func TestErrorsNameTheVariableOrFlag(t *testing.T) {
 	for name, c := range map[string]struct {
 		env, key, value, want string
 	}{
-		"bad variable":     {env: "HEADGATE_PROXY_MODE", value: "auto", want: `HEADGATE_PROXY_MODE: proxy.mode: "auto" is not known: write external or managed`},
-		"number":           {env: "HEADGATE_PROXY_WORKERPROCESSES", value: "", want: `HEADGATE_PROXY_WORKERPROCESSES: proxy.workerProcesses: "" is not a number: write a whole number`},
-		"boolean":          {env: "HEADGATE_SSLREDIRECT", value: "yes", want: `HEADGATE_SSLREDIRECT: sslRedirect: "yes" is neither true nor false`},
-		"entry of a list":  {env: "HEADGATE_TRUSTEDPROXIES", value: "10.0.0.0/8,x", want: `HEADGATE_TRUSTEDPROXIES: trustedProxies[1]: "x" is not a CIDR: write one such as 10.0.0.0/8 or 2001:db8::/32`},
-		"unknown variable": {env: "HEADGATE_PROXYMODE", value: "x", want: "environment: HEADGATE_PROXYMODE: unknown variable: did you mean HEADGATE_PROXY_MODE?"},
-		"flag":             {key: "log.level", value: "loud", want: `--set: log.level: "loud" is not known: write debug or info or warn or error`},
-		"unknown --set":    {key: "proxy", value: "x", want: "--set: proxy: unknown key: 'headgate help keys' lists the keys"},
+		"bad variable": {
+			env: "HEADGATE_PROXY_MODE", value: "auto", want: `HEADGATE_PROXY_MODE: proxy.mode: "auto" is not known: write external or managed`,
+		},
+		"number": {
+			env: "HEADGATE_PROXY_WORKERPROCESSES", value: "",
+			want: `HEADGATE_PROXY_WORKERPROCESSES: proxy.workerProcesses: "" is not a number: write a whole number`,
+		},
+		"boolean": {
+			env: "HEADGATE_SSLREDIRECT", value: "yes", want: `HEADGATE_SSLREDIRECT: sslRedirect: "yes" is neither true nor false`,
+		},
+		"entry of a list": {
+			env: "HEADGATE_TRUSTEDPROXIES", value: "10.0.0.0/8,x",
+			want: `HEADGATE_TRUSTEDPROXIES: trustedProxies[1]: "x" is not a CIDR: write one such as 10.0.0.0/8 or 2001:db8::/32`,
+		},
+		"unknown variable": {
+			env: "HEADGATE_PROXYMODE", value: "x", want: "environment: HEADGATE_PROXYMODE: unknown variable: did you mean HEADGATE_PROXY_MODE?",
+		},
+		"flag": {
+			key: "log.level", value: "loud", want: `--set: log.level: "loud" is not known: write debug or info or warn or error`,
+		},
+		"unknown --set": {key: "proxy", value: "x", want: "--set: proxy: unknown key: 'headgate help keys' lists the keys"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var overrides []Override
@@ -328,12 +423,14 @@ func TestSources(t *testing.T) {
 	if _, err := Load(missing, nil, SourceRequired); err == nil || !strings.Contains(err.Error(), "does not exist: create it") {
 		t.Errorf("missing --config: %v", err)
 	}
-	if _, err := Load(writeConfigFile(t, ""), nil, SourceRequired); err == nil || !strings.Contains(err.Error(), "no source of objects: write \"kubeconfig: FILE\"") {
+	if _, err := Load(writeConfigFile(t, ""), nil, SourceRequired); err == nil ||
+		!strings.Contains(err.Error(), "no source of objects: write \"kubeconfig: FILE\"") {
 		t.Errorf("neither: %v", err)
 	}
 	both := writeConfigFile(t, "kubeconfig: /k\nmanifests: [/m]")
 	_, err := Load(both, nil, SourceRequired)
-	want := both + ":2: manifests: kubeconfig is set as well, and there is one source only: remove kubeconfig (" + both + ":1) or manifests (" + both + ":2)"
+	want := both + ":2: manifests: kubeconfig is set as well, and there is one source only: remove kubeconfig (" + both +
+		":1) or manifests (" + both + ":2)"
 	if err == nil || err.Error() != want {
 		t.Errorf("both: %v\nwant: %s", err, want)
 	}
@@ -348,7 +445,8 @@ func TestSources(t *testing.T) {
 		// headgate is installed on this machine, so the remaining cases would read its real configuration.
 		t.Skipf("%s exists on this machine: the rest needs it to be missing", DefaultFile)
 	}
-	if _, err := Load("", nil, SourceRequired); err == nil || !strings.Contains(err.Error(), DefaultFile+" does not exist: give --kubeconfig") {
+	if _, err := Load("", nil, SourceRequired); err == nil ||
+		!strings.Contains(err.Error(), DefaultFile+" does not exist: give --kubeconfig") {
 		t.Errorf("no default file, no source: %v", err)
 	}
 	if _, err := Load("", []Override{{"--manifests", "manifests", []string{"/m"}}}, SourceRequired); err != nil {
@@ -540,7 +638,8 @@ func TestRuntimeDirIsFoundInAnInvalidFile(t *testing.T) {
 	if got, found := RuntimeDirOf("", nil); got != "/run/headgate" || !found {
 		t.Errorf("no file: %q, %v", got, found)
 	}
-	if got, found := StateDirOf(writeConfigFile(t, "stateDir: /srv/state\nruntimeDir: /run/x\ntypo: 1\n"), nil); got != "/srv/state" || !found {
+	if got, found := StateDirOf(writeConfigFile(t, "stateDir: /srv/state\nruntimeDir: /run/x\ntypo: 1\n"), nil); got != "/srv/state" ||
+		!found {
 		t.Errorf("stateDir: %q, %v", got, found)
 	}
 	if got, found := StateDirOf("", []Override{{Flag: "--state-dir", Key: "stateDir", Value: "relative"}}); found {

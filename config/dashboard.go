@@ -64,7 +64,8 @@ func (v *checker) validateDashboard(d *Dashboard) {
 	case err != nil:
 		v.fail("dashboard.listen", "%q is not address:port: write 127.0.0.1:9792, or \"\" to turn the dashboard off", d.Listen)
 	case !a.Addr().IsLoopback():
-		v.fail("dashboard.listen", "%s is not a loopback address: write 127.0.0.1:%d; from elsewhere use ssh -L, or publish it with dashboard.url", d.Listen, a.Port())
+		v.fail("dashboard.listen",
+			"%s is not a loopback address: write 127.0.0.1:%d; from elsewhere use ssh -L, or publish it with dashboard.url", d.Listen, a.Port())
 	}
 	if d.URL != "" {
 		// Use the form that browsers send in the Origin header: lower case, without a trailing slash or the default port.

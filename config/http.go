@@ -190,7 +190,8 @@ func setSharedDefaults(c *Config) {
 	c.TLS.SessionTimeout = Duration(defaults.TLS.SessionTimeout)
 	c.TLS.BufferSize = Size(defaults.TLS.BufferBytes)
 	c.UpstreamKeepAlive = KeepAlive{
-		Connections: defaults.Pool.Connections, Requests: defaults.Pool.Requests, Time: Duration(defaults.Pool.Time), Timeout: Duration(defaults.Pool.Timeout),
+		Connections: defaults.Pool.Connections, Requests: defaults.Pool.Requests, Time: Duration(defaults.Pool.Time),
+		Timeout: Duration(defaults.Pool.Timeout),
 	}
 	c.Gzip.Types = strings.Fields(compressedTypes)
 	c.Brotli.Types = strings.Fields(compressedTypes)
@@ -244,7 +245,8 @@ func checkRequestHeader(line string) error {
 		return fmt.Errorf("the value of header %s is too long; write at most %d bytes", h.Name, maxLength)
 	// Uses matches the start of a variable, which is stored as "${name}". The "}" makes it match the whole name.
 	case h.Value.Uses("uri}") || h.Value.Uses("document_uri}") || h.Value.Uses("remote_user}") || h.Value.Uses("ssl_server_name}"):
-		return fmt.Errorf("header %s: a client can put line breaks into $uri, $remote_user and $ssl_server_name; write $request_uri or $host", h.Name)
+		return fmt.Errorf("header %s: a client can put line breaks into $uri, $remote_user and $ssl_server_name; write $request_uri or $host",
+			h.Name)
 	}
 	return checkHeaderName(h.Name)
 }

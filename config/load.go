@@ -240,7 +240,13 @@ func (l *loader) originOf(key string) string {
 func (l *loader) checkSource(c *Config) []*FieldError {
 	switch {
 	case c.Standalone && (c.Kubeconfig != "" || len(c.Manifests)+len(c.Namespaces) > 0):
-		return []*FieldError{{Key: "standalone", Message: "kubeconfig, manifests or namespaces is set as well: remove standalone; headgate apply also works beside a cluster or a folder"}}
+		return []*FieldError{
+			{
+				Key: "standalone",
+				Message: "kubeconfig, manifests or namespaces is set as well: remove standalone; " +
+					"headgate apply also works beside a cluster or a folder",
+			},
+		}
 	case c.Standalone:
 	case c.Kubeconfig != "" && len(c.Manifests) > 0:
 		return []*FieldError{{Key: "manifests", Message: "kubeconfig is set as well, and there is one source only: remove kubeconfig (" +
@@ -251,8 +257,10 @@ func (l *loader) checkSource(c *Config) []*FieldError {
 		return []*FieldError{{Key: "kubeconfig", Message: "no source of objects, and " + l.file +
 			" does not exist: give --kubeconfig FILE for a cluster or --manifests DIR for a folder, or --standalone for headgate apply alone"}}
 	case c.Kubeconfig == "" && len(c.Manifests) == 0:
-		return []*FieldError{{Key: "kubeconfig", Message: "no source of objects: write \"kubeconfig: FILE\" for a cluster or \"manifests: [DIR]\" for a folder in " +
-			l.file + ", or give --kubeconfig or --manifests; for headgate apply alone write \"standalone: true\""}}
+		return []*FieldError{
+			{Key: "kubeconfig", Message: "no source of objects: write \"kubeconfig: FILE\" for a cluster or \"manifests: [DIR]\" for a folder in " +
+				l.file + ", or give --kubeconfig or --manifests; for headgate apply alone write \"standalone: true\""},
+		}
 	}
 	return nil
 }

@@ -63,7 +63,8 @@ func (v *checker) validateMetrics(m *Metrics) {
 		return
 	}
 	if !a.Addr().IsLoopback() {
-		v.fail("metrics.listen", "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen", m.Listen, a.Port())
+		v.fail("metrics.listen", "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen",
+			m.Listen, a.Port())
 	}
 }
 
@@ -71,7 +72,9 @@ func (v *checker) validateRemoteMetrics(c *Config) {
 	const prefix = "metrics.remote."
 	remote := c.Metrics.Remote
 	// Each pair is a key and its value.
-	for _, file := range [][2]string{{"certificateFile", remote.CertificateFile}, {"keyFile", remote.KeyFile}, {"clientCAFile", remote.ClientCAFile}} {
+	for _, file := range [][2]string{
+		{"certificateFile", remote.CertificateFile}, {"keyFile", remote.KeyFile}, {"clientCAFile", remote.ClientCAFile},
+	} {
 		if file[1] != "" {
 			v.requireMatch(prefix+file[0], file[1], safePath, "an absolute path: write one of letters, digits and / . _ + -")
 		}
@@ -83,9 +86,11 @@ func (v *checker) validateRemoteMetrics(c *Config) {
 	switch {
 	case remote.Listen == "":
 	case address.Port() == 0:
-		v.fail(prefix+"listen", "%q is not address:port: write an address of this host, such as 192.0.2.11:9789, or 0.0.0.0:9789 for all", remote.Listen)
+		v.fail(prefix+"listen", "%q is not address:port: write an address of this host, such as 192.0.2.11:9789, or 0.0.0.0:9789 for all",
+			remote.Listen)
 	case len(remote.Allow) == 0:
-		v.fail(prefix+"listen", "metrics.remote.allow is empty, so nobody could connect: write there the networks of Prometheus, such as [10.0.0.0/24]")
+		v.fail(prefix+"listen",
+			"metrics.remote.allow is empty, so nobody could connect: write there the networks of Prometheus, such as [10.0.0.0/24]")
 	case c.conflictsWithListener(address):
 		v.fail(prefix+"listen", "the configuration uses port %d for something else: write another one, such as 9789", address.Port())
 	}

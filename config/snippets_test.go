@@ -13,7 +13,8 @@ func TestWrongGlobalSnippetIsRefused(t *testing.T) {
 	if err := os.WriteFile(file, []byte("globalSnippets: {server: deny all}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Load(file, nil, SourceOptional); err == nil || !strings.Contains(err.Error(), "globalSnippets.server") || !strings.Contains(err.Error(), `add ";"`) {
+	if _, err := Load(file, nil, SourceOptional); err == nil || !strings.Contains(err.Error(), "globalSnippets.server") ||
+		!strings.Contains(err.Error(), `add ";"`) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -81,8 +81,9 @@ func (t Tracing) Sampling() model.Tracing {
 	}
 	percent, _ := strconv.ParseFloat(strings.TrimSuffix(t.Share, "%"), 64) // validate has checked it
 	return model.Tracing{
-		Enabled: true, AllRoutes: t.AllRoutes, TrustIncoming: t.TrustIncoming, ParentBased: t.ParentBased, PropagateUnsampled: t.PropagateUnsampled,
-		PerMillion: int(math.Round(percent * 1e4)), Errors: t.Errors, Slow: time.Duration(t.Slow), MaxPerSecond: t.MaxPerSecond,
+		Enabled: true, AllRoutes: t.AllRoutes, TrustIncoming: t.TrustIncoming, ParentBased: t.ParentBased,
+		PropagateUnsampled: t.PropagateUnsampled,
+		PerMillion:         int(math.Round(percent * 1e4)), Errors: t.Errors, Slow: time.Duration(t.Slow), MaxPerSecond: t.MaxPerSecond,
 	}
 }
 

@@ -7,7 +7,9 @@ import (
 
 func TestTracingIsChecked(t *testing.T) {
 	// All these endpoints are invalid. "hush" is a secret, which the error must not reveal.
-	for _, endpoint := range []string{"collector:4318", "grpc://collector", "http://", "http://a:70000", "https://a:hush@b", "https://a/?key=hush"} {
+	for _, endpoint := range []string{
+		"collector:4318", "grpc://collector", "http://", "http://a:70000", "https://a:hush@b", "https://a/?key=hush",
+	} {
 		c := Default()
 		c.Tracing.Endpoint = endpoint
 		if err := c.Check(); err == nil || !strings.Contains(err.Error(), "tracing.endpoint") || strings.Contains(err.Error(), "hush") {
@@ -16,7 +18,9 @@ func TestTracingIsChecked(t *testing.T) {
 	}
 	// Each percentage maps to the expected number of sampled requests per million.
 	const refused = -1
-	for share, want := range map[string]int{"0%": 0, "0.0001%": 1, "0.29%": 2900, "100%": 1e6, "0.01": refused, "101%": refused, "-1%": refused} {
+	for share, want := range map[string]int{
+		"0%": 0, "0.0001%": 1, "0.29%": 2900, "100%": 1e6, "0.01": refused, "101%": refused, "-1%": refused,
+	} {
 		c := Default()
 		c.Tracing.Endpoint, c.Tracing.Share = "http://[::1]:4318", share
 		got := c.Tracing.Sampling().PerMillion

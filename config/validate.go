@@ -148,7 +148,8 @@ func (v *checker) validateControllerIdentity(c *Config) {
 	if len(c.ControllerNames) == 0 {
 		v.fail("controllerNames", "the list is empty: write [headgate.io/ingress] or leave out the key")
 	}
-	v.requireMatch("annotationsPrefix", c.AnnotationsPrefix, dnsName, "a DNS name: write one without a slash, such as nginx.ingress.kubernetes.io")
+	v.requireMatch("annotationsPrefix", c.AnnotationsPrefix, dnsName,
+		"a DNS name: write one without a slash, such as nginx.ingress.kubernetes.io")
 }
 
 func (v *checker) validateListeners(l *Listeners) {
@@ -184,7 +185,8 @@ func (h Host) checkSupported(c *Config) []*FieldError {
 	check := func(key string, list []netip.AddrPort) {
 		for i, a := range list {
 			if h.NoIPv6 && a.Addr().Is6() {
-				v.fail(fmt.Sprintf("%s[%d]", key, i), "%s is IPv6, which this host's kernel does not have: remove it, or boot without ipv6.disable=1", a)
+				v.fail(fmt.Sprintf("%s[%d]", key, i), "%s is IPv6, which this host's kernel does not have: remove it, or boot without ipv6.disable=1",
+					a)
 			}
 		}
 	}
@@ -200,7 +202,8 @@ func (v *checker) validateProxy(p *Proxy) {
 	if p.Binary != "" {
 		v.requireMatch("proxy.binary", p.Binary, safePath, "an absolute path of letters, digits and ._+-: write one such as /usr/sbin/nginx")
 	}
-	v.requireEachMatches("proxy.modules", p.Modules, safePath, "an absolute path of letters, digits and ._+-: write one such as /usr/lib/nginx/modules/ndk_http_module.so")
+	v.requireEachMatches("proxy.modules", p.Modules, safePath,
+		"an absolute path of letters, digits and ._+-: write one such as /usr/lib/nginx/modules/ndk_http_module.so")
 	const search = "a Lua search path: write patterns such as /usr/share/lua/5.1/?.lua, with ';' between them"
 	if p.LuaPath != "" {
 		v.requireMatch("proxy.luaPath", p.LuaPath, luaSearch, search)
@@ -211,16 +214,19 @@ func (v *checker) validateProxy(p *Proxy) {
 	if p.User != "" {
 		v.requireMatch("proxy.user", p.User, userName, "a user name: write one such as www-data")
 	}
-	v.requireMatch("proxy.includeDir", p.IncludeDir, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/nginx")
+	v.requireMatch("proxy.includeDir", p.IncludeDir, safePath,
+		"an absolute path of letters, digits and ._+-: write one such as /etc/headgate/nginx")
 }
 
 func (v *checker) validateRouteSettings(c *Config) {
-	v.requireEachMatches("noTLSRedirectLocations", c.NoTLSRedirectLocations, urlPath, "a path prefix: write one that begins with '/' and has no spaces")
+	v.requireEachMatches("noTLSRedirectLocations", c.NoTLSRedirectLocations, urlPath,
+		"a path prefix: write one that begins with '/' and has no spaces")
 	requireInRange(v, "hsts.maxAge", c.HSTS.MaxAge, 0, Duration(315360000*time.Second)) // ten years
 	if time.Duration(c.HSTS.MaxAge)%time.Second != 0 {
 		v.fail("hsts.maxAge", "%s is not in whole seconds (RFC 6797): write one such as 31536000s", c.HSTS.MaxAge)
 	}
-	v.requireEachMatches("allowedResponseHeaders", c.AllowedResponseHeaders, responseHeader, "a header name: write letters, digits, '-' and '_'")
+	v.requireEachMatches("allowedResponseHeaders", c.AllowedResponseHeaders, responseHeader,
+		"a header name: write letters, digits, '-' and '_'")
 	v.requireEachMatches("sharedConfigMaps", c.SharedConfigMaps, objectKey, "the name of a ConfigMap: write namespace/name")
 	v.validatePolicies(c.Policies)
 	v.validatePolicyAttachments(c, "policies", c.Policies)
@@ -286,21 +292,24 @@ func (v *checker) validateLossGuard(g *LossGuard) {
 
 func (v *checker) validateAccessLog(a *AccessLog) {
 	if a.Path != "" {
-		v.requireMatch("accessLog.path", a.Path, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/log/headgate/access.log")
+		v.requireMatch("accessLog.path", a.Path, safePath,
+			"an absolute path of letters, digits and ._+-: write one such as /var/log/headgate/access.log")
 	}
 }
 
 func (v *checker) validateDirectories(c *Config) {
 	v.requireMatch("pluginDir", c.PluginDir, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/plugins")
 	if c.GeoIPDatabase != "" {
-		v.requireMatch("geoipDatabase", c.GeoIPDatabase, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/lib/GeoIP/GeoLite2-Country.mmdb")
+		v.requireMatch("geoipDatabase", c.GeoIPDatabase, safePath,
+			"an absolute path of letters, digits and ._+-: write one such as /var/lib/GeoIP/GeoLite2-Country.mmdb")
 	}
 	for _, d := range []struct{ key, path string }{{"stateDir", c.StateDir}, {"runtimeDir", c.RuntimeDir}} {
 		v.requireMatch(d.key, d.path, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/lib/headgate")
 	}
 	c.StateDir, c.RuntimeDir = filepath.Clean(c.StateDir), filepath.Clean(c.RuntimeDir)
 	if len(c.RuntimeDir) > maxRuntimeDir {
-		v.fail("runtimeDir", "the path has %d bytes, and the sockets in it leave room for %d: write a shorter one", len(c.RuntimeDir), maxRuntimeDir)
+		v.fail("runtimeDir", "the path has %d bytes, and the sockets in it leave room for %d: write a shorter one",
+			len(c.RuntimeDir), maxRuntimeDir)
 	}
 	for _, d := range []struct{ key, path string }{{"stateDir", c.StateDir}, {"runtimeDir", c.RuntimeDir}} {
 		if d.path == "/" {

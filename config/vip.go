@@ -233,9 +233,11 @@ func ParseVIP(text string) (netip.Prefix, error) {
 	case !a.IsGlobalUnicast() || p.Bits() == 0:
 		return netip.Prefix{}, fmt.Errorf("%q cannot be a VIP: write a unicast address that clients reach, such as 192.0.2.10", text)
 	case a == p.Masked().Addr() && p.Bits() < a.BitLen()-1:
-		return netip.Prefix{}, fmt.Errorf("%q is the address of the network itself: write one of a host in it, such as %s/%d", text, a.Next(), p.Bits())
+		return netip.Prefix{}, fmt.Errorf("%q is the address of the network itself: write one of a host in it, such as %s/%d",
+			text, a.Next(), p.Bits())
 	case a.Is4() && p.Bits() < a.BitLen()-1 && !p.Contains(a.Next()):
-		return netip.Prefix{}, fmt.Errorf("%q is the broadcast address of its network: write one of a host in it, such as %s/%d", text, a.Prev(), p.Bits())
+		return netip.Prefix{}, fmt.Errorf("%q is the broadcast address of its network: write one of a host in it, such as %s/%d",
+			text, a.Prev(), p.Bits())
 	}
 	return p, nil
 }
@@ -274,7 +276,8 @@ func (v *checker) validateGossip(g *Gossip) {
 			v.fail(key, "%q is listed twice: keep one", member)
 		}
 	}
-	v.requireMatch("gossip.keyFile", g.KeyFile, safePath, "an absolute path of letters, digits and ._+-: write one such as /etc/headgate/gossip.key")
+	v.requireMatch("gossip.keyFile", g.KeyFile, safePath,
+		"an absolute path of letters, digits and ._+-: write one such as /etc/headgate/gossip.key")
 }
 
 func (v *checker) requirePort(key string, a netip.AddrPort, suggestedPort uint16) {
@@ -296,7 +299,8 @@ func (v *checker) validateVIP(c *Config) {
 		v.fail("vip.snat", "%q is unknown: write auto, vip or host", section.SNAT)
 	}
 	if len(section.Notify) > 0 {
-		v.requireMatch("vip.notify[0]", section.Notify[0], safePath, "an absolute path of letters, digits and ._+-: write the program first, such as /usr/local/bin/vip-changed")
+		v.requireMatch("vip.notify[0]", section.Notify[0], safePath,
+			"an absolute path of letters, digits and ._+-: write the program first, such as /usr/local/bin/vip-changed")
 	}
 	v.validateVIPHook(c)
 	v.requireLoopback("vip.metricsListen", section.MetricsListen, 9791)
@@ -376,7 +380,9 @@ func (v *checker) validateVIPGroups(section *VIP) {
 func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 	all := section.All()
 	if len(all) > maxVIPs {
-		v.fail("vip.addresses", "%d VIPs are too many, at most %d have an owner of their own: write a group of addresses that move together into vip.groups", len(all), maxVIPs)
+		v.fail("vip.addresses",
+			"%d VIPs are too many, at most %d have an owner of their own: write a group of addresses that move together into vip.groups",
+			len(all), maxVIPs)
 	}
 	keyByName := map[string]string{}
 	keyByAddress := map[netip.Addr]string{}

@@ -56,7 +56,8 @@ func (v *checker) validateWebhook(c *Config) {
 	samePort := func(l netip.AddrPort) bool { return l.Port() == a.Port() }
 	switch {
 	case !ok || a.Port() == 0:
-		v.fail("webhook.listen", "%q is not address:port: write a VIP and a port, such as 192.0.2.10:9443, or \"\" to turn the webhook off", w.Listen)
+		v.fail("webhook.listen", "%q is not address:port: write a VIP and a port, such as 192.0.2.10:9443, or \"\" to turn the webhook off",
+			w.Listen)
 	case slices.ContainsFunc(slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS), samePort):
 		v.fail("webhook.listen", "the proxy listens on port %d: write another port, such as 9443", a.Port())
 	}

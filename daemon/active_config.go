@@ -38,7 +38,9 @@ func newConfigTranslator(env *environment, plane *dataPlane, listener *dashboard
 func (ct *configTranslator) translate(c config.Config, includeFiles includedFiles) *activeConfig {
 	machine := ct.env.machine
 	machine.OpenFiles = assemble.OpenFilesLimit(c)
-	active := &activeConfig{config: c, options: assemble.BuildOptions(c), layout: assemble.Layout(c, ct.env.paths, machine), included: includeFiles}
+	active := &activeConfig{
+		config: c, options: assemble.BuildOptions(c), layout: assemble.Layout(c, ct.env.paths, machine), included: includeFiles,
+	}
 	active.layout.Private = ct.env.private
 	active.layout.Includes = includeFiles.Files
 	if ct.env.listens { // the temporary gateway of `headgate plugin test`

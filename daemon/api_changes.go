@@ -37,9 +37,10 @@ type levelInput struct {
 // changeOperations returns the API operations that change the host's state, such as moving a virtual IP (VIP) or reloading.
 func (srv *apiServer) changeOperations() []api.Operation {
 	return []api.Operation{
-		api.Write("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
-			return srv.sendVIPCommand(ctx, "drain", vipclient.Order{})
-		}),
+		api.Write("drain", "POST /drain", "Move all VIPs away from this host. It does not wait for open connections.",
+			func(ctx context.Context, _ api.None) (vipclient.Done, error) {
+				return srv.sendVIPCommand(ctx, "drain", vipclient.Order{})
+			}),
 		api.Write("undrain", "POST /undrain", "Let this host take VIPs again.", func(ctx context.Context, _ api.None) (vipclient.Done, error) {
 			return srv.sendVIPCommand(ctx, "undrain", vipclient.Order{})
 		}),
@@ -49,31 +50,36 @@ func (srv *apiServer) changeOperations() []api.Operation {
 			}
 			return srv.sendVIPCommand(ctx, "move", vipclient.Order{VIP: in.VIP, Host: in.Body.Host})
 		}),
-		api.Write("releaseVIP", "POST /vips/{vip}/release", "Give a VIP up on this host.", func(ctx context.Context, in vipInput) (vipclient.Done, error) {
-			return srv.sendVIPCommand(ctx, "release", vipclient.Order{VIP: in.VIP})
-		}),
-		api.Write("accept", "POST /accept", "Accept a loss that the loss guard holds back.", func(context.Context, api.None) (admin.Acceptance, error) {
-			accepted, err := srv.accept()
-			return accepted, withStatus(http.StatusConflict, err)
-		}),
-		api.Read("previewReload", "GET /reload", "What a reload would change.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
-			r, err := srv.reloader.Preview(ctx)
-			return r.Normal(), withStatus(http.StatusConflict, err)
-		}).WithRole(api.Admin), // Only for administrators, because errors quote the configuration file.
-		api.Write("reload", "POST /reload", "Read the configuration file again.", func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
-			r, err := srv.reloader.Reload(ctx)
-			return r.Normal(), withStatus(http.StatusConflict, err)
-		}),
+		api.Write("releaseVIP", "POST /vips/{vip}/release", "Give a VIP up on this host.",
+			func(ctx context.Context, in vipInput) (vipclient.Done, error) {
+				return srv.sendVIPCommand(ctx, "release", vipclient.Order{VIP: in.VIP})
+			}),
+		api.Write("accept", "POST /accept", "Accept a loss that the loss guard holds back.",
+			func(context.Context, api.None) (admin.Acceptance, error) {
+				accepted, err := srv.accept()
+				return accepted, withStatus(http.StatusConflict, err)
+			}),
+		api.Read("previewReload", "GET /reload", "What a reload would change.",
+			func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
+				r, err := srv.reloader.Preview(ctx)
+				return r.Normal(), withStatus(http.StatusConflict, err)
+			}).WithRole(api.Admin), // Only for administrators, because errors quote the configuration file.
+		api.Write("reload", "POST /reload", "Read the configuration file again.",
+			func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
+				r, err := srv.reloader.Reload(ctx)
+				return r.Normal(), withStatus(http.StatusConflict, err)
+			}),
 		api.Read("getLogLevel", "GET /log-level", "The log level.", func(ctx context.Context, in processInput) (loglevel.Answer, error) {
 			return srv.logLevel(ctx, in, "")
 		}),
-		api.Write("setLogLevel", "PUT /log-level", "Set the log level until the next reload or restart.", func(ctx context.Context, in levelInput) (loglevel.Answer, error) {
-			level, err := loglevel.Parse(string(in.Body.Level))
-			if err != nil {
-				return loglevel.Answer{}, withStatus(http.StatusBadRequest, err)
-			}
-			return srv.logLevel(ctx, in.processInput, level)
-		}),
+		api.Write("setLogLevel", "PUT /log-level", "Set the log level until the next reload or restart.",
+			func(ctx context.Context, in levelInput) (loglevel.Answer, error) {
+				level, err := loglevel.Parse(string(in.Body.Level))
+				if err != nil {
+					return loglevel.Answer{}, withStatus(http.StatusBadRequest, err)
+				}
+				return srv.logLevel(ctx, in.processInput, level)
+			}),
 	}
 }
 

@@ -24,7 +24,8 @@ type gatewaysPage struct {
 func (srv *apiServer) listGateways(_ context.Context, in gatewaysQuery) (gatewaysPage, error) {
 	result := srv.syncer.loop.Status().Result
 	if result == nil {
-		return gatewaysPage{}, api.Errorf(http.StatusServiceUnavailable, "the daemon has not read the source yet; Gateways are served as they were: see headgate status")
+		return gatewaysPage{}, api.Errorf(http.StatusServiceUnavailable,
+			"the daemon has not read the source yet; Gateways are served as they were: see headgate status")
 	}
 	page := api.Narrow(in.Narrowing, gateways.Of(result, in.Query).Gateways, func(g gateways.Gateway) string {
 		return g.Name + " " + g.Class + " " + string(g.State)

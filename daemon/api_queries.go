@@ -20,9 +20,10 @@ import (
 // queryOperations returns the read-only API operations. Each responds with the JSON that the matching command prints with -o json.
 func (srv *apiServer) queryOperations() []api.Operation {
 	return []api.Operation{
-		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.", func(ctx context.Context, _ api.None) (admin.Status, error) {
-			return srv.reporter.withFailures(ctx, srv.reporter.status).Normal(), nil
-		}),
+		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.",
+			func(ctx context.Context, _ api.None) (admin.Status, error) {
+				return srv.reporter.withFailures(ctx, srv.reporter.status).Normal(), nil
+			}),
 		api.Read("listProblems", "GET /problems", "What is wrong with objects.", srv.listProblems),
 		api.Read("listPeers", "GET /peers", "All upstreams, as `headgate backends`.", srv.listPeers),
 		api.Read("getPeers", "GET /peers/{upstream...}", "The endpoints of one upstream, as `headgate backends UPSTREAM`.", srv.getPeers),
@@ -30,23 +31,27 @@ func (srv *apiServer) queryOperations() []api.Operation {
 			report, err := srv.syncer.reachReport()
 			return report, withStatus(http.StatusServiceUnavailable, err)
 		}),
-		api.Read("getVIPs", "GET /vips", "The VIPs and their hosts, as `headgate vip status`.", func(ctx context.Context, _ api.None) (vipclient.Status, error) {
-			status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(srv.env.config))
-			return status, withStatus(http.StatusServiceUnavailable, err)
-		}),
-		api.Read("getBGP", "GET /bgp", "The BGP sessions and routes, as `headgate bgp status`.", func(ctx context.Context, _ api.None) (vipclient.BGP, error) {
-			status, err := vipclient.FetchBGP(ctx, vipclient.PathsOf(srv.env.config))
-			return status, withStatus(http.StatusServiceUnavailable, err)
-		}),
-		api.Read("getGossip", "GET /gossip", "The members of the group, as `headgate gossip status`.", func(ctx context.Context, _ api.None) (gossip.Status, error) {
-			status, err := gossip.FetchStatus(ctx, vipclient.PathsOf(srv.env.config).Socket)
-			return status, withStatus(http.StatusServiceUnavailable, err)
-		}),
+		api.Read("getVIPs", "GET /vips", "The VIPs and their hosts, as `headgate vip status`.",
+			func(ctx context.Context, _ api.None) (vipclient.Status, error) {
+				status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(srv.env.config))
+				return status, withStatus(http.StatusServiceUnavailable, err)
+			}),
+		api.Read("getBGP", "GET /bgp", "The BGP sessions and routes, as `headgate bgp status`.",
+			func(ctx context.Context, _ api.None) (vipclient.BGP, error) {
+				status, err := vipclient.FetchBGP(ctx, vipclient.PathsOf(srv.env.config))
+				return status, withStatus(http.StatusServiceUnavailable, err)
+			}),
+		api.Read("getGossip", "GET /gossip", "The members of the group, as `headgate gossip status`.",
+			func(ctx context.Context, _ api.None) (gossip.Status, error) {
+				status, err := gossip.FetchStatus(ctx, vipclient.PathsOf(srv.env.config).Socket)
+				return status, withStatus(http.StatusServiceUnavailable, err)
+			}),
 		api.Read("explain", "POST /explain", "The way of a request, as `headgate explain`.", srv.explainRequest),
-		api.Poll("revision", "The desired revision and the one that the proxy serves.", time.Second/2, func(context.Context) (admin.Revision, error) {
-			s := srv.syncer.loop.Status()
-			return admin.Revision{Desired: s.Desired, Applied: s.Applied}, nil
-		}),
+		api.Poll("revision", "The desired revision and the one that the proxy serves.", time.Second/2,
+			func(context.Context) (admin.Revision, error) {
+				s := srv.syncer.loop.Status()
+				return admin.Revision{Desired: s.Desired, Applied: s.Applied}, nil
+			}),
 	}
 }
 

@@ -179,6 +179,7 @@ func (ct *configTranslator) previewConfigMaps(ctx context.Context, inputs *snaps
 	result := ct.applyConfigMap(ctx, active, inputs)
 	next := ct.translate(result.Config, active.included)
 	return diff.EffectiveSettings{
-		Options: diff.Options{Options: next.options}, Layout: next.layout, Problems: result.Problems, Changed: changedKeys(active.config, next.config),
+		Options: diff.Options{Options: next.options}, Layout: next.layout, Problems: result.Problems,
+		Changed: changedKeys(active.config, next.config),
 	}, nil
 }

@@ -47,7 +47,8 @@ func listenForDashboard(ctx context.Context, c config.Config, log *slog.Logger) 
 	}
 	for _, other := range others {
 		if address.Port() != 0 && other.Port() == address.Port() && (other == address || other.Addr().IsUnspecified()) {
-			return dashboard.Disabled("the configuration uses " + other.String() + " for something else: write another dashboard.listen and restart the daemon")
+			return dashboard.Disabled(
+				"the configuration uses " + other.String() + " for something else: write another dashboard.listen and restart the daemon")
 		}
 	}
 	return dashboard.Listen(ctx, c.Dashboard.Listen, log)

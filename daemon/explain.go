@@ -39,7 +39,8 @@ func (s *explainService) Peers(ctx context.Context, upstream string) (json.RawMe
 func (s *explainService) explainRequest(ctx context.Context, request explain.Question) (explain.Explanation, error) {
 	options, loopStatus := s.active().options, s.status()
 	return explain.Explain(ctx, request, s, explain.DaemonState{
-		Listeners: options.Listeners, Opened: loopStatus.Opened, Settings: options.Settings, Result: loopStatus.Result, Snapshot: loopStatus.Objects, Now: time.Now(), Observe: s.observe,
+		Listeners: options.Listeners, Opened: loopStatus.Opened, Settings: options.Settings, Result: loopStatus.Result,
+		Snapshot: loopStatus.Objects, Now: time.Now(), Observe: s.observe,
 		History: s.history,
 	})
 }

@@ -43,7 +43,9 @@ func (ct *configTranslator) loadIncludesForReload(ctx context.Context, next conf
 func (ct *configTranslator) newTrial(c config.Config) includes.Validator {
 	return includes.Validator{
 		Dir: c.Proxy.IncludeDir, Layout: assemble.Layout(c, ct.env.paths, ct.env.machine), Test: ct.plane.proxy.Test,
-		Model: &model.Model{Settings: assemble.Settings(c), Listeners: assemble.EffectiveListeners(assemble.Listeners(c), ct.env.machine.Features)},
+		Model: &model.Model{
+			Settings: assemble.Settings(c), Listeners: assemble.EffectiveListeners(assemble.Listeners(c), ct.env.machine.Features),
+		},
 	}
 }
 

@@ -48,7 +48,8 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "host: %v", err)
 	}
 	return overview.Of(overview.Facts{
-		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: srv.plane.groupStatus(ctx), Traffic: srv.telemetry.traffic.Traffic(routeCount),
+		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: srv.plane.groupStatus(ctx),
+		Traffic:      srv.telemetry.traffic.Traffic(routeCount),
 		GroupTraffic: groupTraffic, Closed: srv.reporter.whyClosed, Upstreams: srv.syncer.upstreams(), Leases: srv.syncer.leases(),
 	}), nil
 }

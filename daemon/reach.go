@@ -32,7 +32,8 @@ func (b *loopBuilder) planReachability(result *compose.Result, objects *snapshot
 func (sy *syncer) reachReport() (reach.Report, error) {
 	result := sy.loop.Status().Result
 	if result == nil {
-		return reach.Report{}, errors.New("the daemon has not read the source and probed the pods yet; routes and endpoints stay as they were: see headgate status")
+		return reach.Report{},
+			errors.New("the daemon has not read the source and probed the pods yet; routes and endpoints stay as they were: see headgate status")
 	}
 	report := sy.inputs.reachability.Report()
 	report.Services = result.Services()

@@ -97,7 +97,9 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	}
 	includeFiles := rl.translator.loadIncludesForReload(ctx, next)
 	report := rl.classifyChanges(next, includeFiles)
-	before, active, err := rl.reconfigureLoop(ctx, includeFiles, func(file config.Config) config.Config { return configAfterReload(file, next) })
+	before, active, err := rl.reconfigureLoop(ctx, includeFiles, func(file config.Config) config.Config {
+		return configAfterReload(file, next)
+	})
 	switch {
 	case errors.Is(err, reconcile.ErrPending):
 		report.Pending = err.Error()

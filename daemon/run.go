@@ -113,7 +113,8 @@ func (d *daemon) run(ctx context.Context) error {
 	shutdown.StartStage(first, g, endSecond, d.syncer.loop.Run, d.reloader.watchGeoIPDatabase, d.telemetry.meterTraffic,
 		d.reporter.notifySystemd, d.syncer.tuneGC, d.reporter.writeTrafficEvents, d.reporter.watchProcesses,
 		d.reporter.closeIdleConnectionsAfterHandover, d.components.all.Runner(component.StopFirst))
-	shutdown.StartStage(second, g, endThird, d.telemetry.traces.Run, d.inputs.source.runStatusWriter, d.components.all.Runner(component.StopBeforeSources))
+	shutdown.StartStage(second, g, endThird, d.telemetry.traces.Run, d.inputs.source.runStatusWriter,
+		d.components.all.Runner(component.StopBeforeSources))
 	shutdown.StartStage(third, g, endFourth, d.inputs.source.run, d.inputs.guard.Run, d.syncer.objects.Run,
 		d.components.all.Runner(component.StopWithSources), d.inputs.resolver.Run, d.inputs.issuers.Run, d.inputs.checker.Run,
 		d.inputs.reachability.Run, d.plane.kernel.Run, d.plane.stateLog.Run, d.inputs.lastGood.Run)

@@ -36,7 +36,8 @@ type servicesPage struct {
 func (srv *apiServer) listServices(ctx context.Context, in api.Narrowing) (servicesPage, error) {
 	list, err := srv.reporter.services(ctx)
 	page := api.Narrow(in, list.Services, func(s services.Service) string {
-		return fmt.Sprintf("%s %s/%s %s %d/%s %s %s %s %s", s.Kind, s.Namespace, s.Name, s.Address, s.Port, s.Protocol, s.ServerName, s.Pool, s.Way, s.State)
+		return fmt.Sprintf("%s %s/%s %s %d/%s %s %s %s %s",
+			s.Kind, s.Namespace, s.Name, s.Address, s.Port, s.Protocol, s.ServerName, s.Pool, s.Way, s.State)
 	})
 	list.Services = page.Items
 	return servicesPage{list, page.Total, page.Next}, err
@@ -47,7 +48,8 @@ func (rp *reporter) services(ctx context.Context) (services.List, error) {
 	loopStatus := rp.syncer.loop.Status()
 	result := loopStatus.Result
 	if result == nil {
-		return services.List{}, api.Errorf(http.StatusServiceUnavailable, "the daemon has not read the source yet; services stay as they were: see headgate status")
+		return services.List{}, api.Errorf(http.StatusServiceUnavailable,
+			"the daemon has not read the source yet; services stay as they were: see headgate status")
 	}
 	if rp.inputs.source.conflicts != nil {
 		result = result.WithProblems(rp.inputs.source.conflicts())
@@ -110,8 +112,9 @@ func (f *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string
 		return nil, f.kernelErr.Error()
 	case stream.InKernel() && inKernel:
 		return &services.Traffic{
-			Active: kernel.Active, Unprotected: kernel.Unprotected, Connections: kernel.Connections, ReceivedBytes: kernel.BytesIn, SentBytes: kernel.BytesOut,
-			Drops: kernel.Denied + kernel.Refused, Denied: kernel.Denied,
+			Active: kernel.Active, Unprotected: kernel.Unprotected, Connections: kernel.Connections, ReceivedBytes: kernel.BytesIn,
+			SentBytes: kernel.BytesOut,
+			Drops:     kernel.Denied + kernel.Refused, Denied: kernel.Denied,
 		}, kernel.Error
 	case stream.InKernel():
 		return nil, "the kernel does not have it yet"
@@ -122,7 +125,8 @@ func (f *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string
 	}
 	// Include the kernel's denials, because it checks the source ranges before a connection reaches the process.
 	return &services.Traffic{
-		Active: uint64(process.Active), Unprotected: uint64(process.Active), Connections: process.Connections, ReceivedBytes: process.BytesIn, SentBytes: process.BytesOut,
-		Drops: kernel.Denied + process.Denied + process.Failed, Denied: kernel.Denied + process.Denied,
+		Active: uint64(process.Active), Unprotected: uint64(process.Active), Connections: process.Connections, ReceivedBytes: process.BytesIn,
+		SentBytes: process.BytesOut,
+		Drops:     kernel.Denied + process.Denied + process.Failed, Denied: kernel.Denied + process.Denied,
 	}, cmp.Or(process.Error, kernel.Error)
 }

@@ -191,7 +191,8 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	addPendingIf(!rp.env.private && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
 	own := rp.statusAt(loop)
 	s := rp.withProcesses(context.WithoutCancel(ctx), own)
-	addPendingIf(own.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale, "the VIP process does not know yet that this host is current")
+	addPendingIf(own.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale,
+		"the VIP process does not know yet that this host is current")
 	s.Pending = pending
 	return s
 }
@@ -223,6 +224,7 @@ func (rp *reporter) configMapStatus() *admin.ConfigMap {
 		return nil
 	}
 	return &admin.ConfigMap{
-		Name: rp.env.config.Compat.IngressNginx.ConfigMap, Keys: active.configMap.Applied, Settings: changedKeys(active.configMap.file, active.config),
+		Name: rp.env.config.Compat.IngressNginx.ConfigMap, Keys: active.configMap.Applied,
+		Settings: changedKeys(active.configMap.file, active.config),
 	}
 }

@@ -130,7 +130,8 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 		sy.outline.Store(nil)
 		sy.history.RecordPorts(time.Now(), pass.Result.Model.Streams)
 		sy.components.all.AfterSync(component.Sync{
-			Started: pass.Started, Config: &active.config, Options: &active.options, Objects: pass.Objects, Result: pass.Result, Classless: lastGood.Classless,
+			Started: pass.Started, Config: &active.config, Options: &active.options, Objects: pass.Objects, Result: pass.Result,
+			Classless: lastGood.Classless,
 		})
 		gateways := gatewayapi.StatusesOf(pass.Result.Report)
 		sy.inputs.source.programmed.Set(programmed.Applied{Statuses: gateways, Leases: pass.Result.Leases, VIPs: active.options.VIPs})

@@ -32,7 +32,9 @@ func (tm *telemetry) openTracing(loop func() reconcile.Status) {
 	tm.metrics.SetExemplars(admin.Exemplars{
 		Enabled: func() bool { t := settings(); return t.Endpoint != "" && t.Exemplars },
 		Find: func(labels map[string]string, bucket int) (admin.Exemplar, bool) {
-			route := traffic.RouteKey{Host: labels["host"], Kind: labels["kind"], Object: labels["ingress"], Service: labels["service"], Port: labels["port"]}
+			route := traffic.RouteKey{
+				Host: labels["host"], Kind: labels["kind"], Object: labels["ingress"], Service: labels["service"], Port: labels["port"],
+			}
 			e, found := tm.traces.Exemplar(route, bucket)
 			return admin.Exemplar(e), found
 		},

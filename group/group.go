@@ -55,7 +55,9 @@ func decode[Head any](text []byte) (m Message[Head], err error) {
 }
 
 // SendMessage sends a request to a host, and returns the response of that host's Handler. The response's Error becomes the returned error.
-func SendMessage[Response, Request any](ctx context.Context, channel Channel, host string, request Message[Request]) (Message[Response], error) {
+func SendMessage[Response, Request any](
+	ctx context.Context, channel Channel, host string, request Message[Request],
+) (Message[Response], error) {
 	text, err := request.encode()
 	if err == nil {
 		text, err = channel.Ask(ctx, host, text)

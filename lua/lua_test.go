@@ -94,7 +94,8 @@ func TestEveryFileCompiles(t *testing.T) {
 // Only headgate/ffi may depend on the memory layout of nginx's C structs. Other files must neither use the struct
 // declarations, nor declare a struct in an ffi.cdef block that mentions an ngx_ symbol.
 func TestOnlyFFIFolderUsesNginxStructs(t *testing.T) {
-	structUse := regexp.MustCompile(`ffi\.structures|\bheadgate_(request|connection|socket|event|cleanup) *\*|cast\(\w+, (o\.)?get_request\(\)\)[.\[]`)
+	structUse := regexp.MustCompile(
+		`ffi\.structures|\bheadgate_(request|connection|socket|event|cleanup) *\*|cast\(\w+, (o\.)?get_request\(\)\)[.\[]`)
 	cdefBlock := regexp.MustCompile(`(?s)cdef[ ,(][^\[\n]*\[\[.*?\]\]`)
 	for _, f := range embeddedFiles() {
 		if strings.HasPrefix(f.name, "headgate/ffi/") {

@@ -83,7 +83,10 @@ func brokenStatus() Status {
 	s.Proxy.Workers[1].Errors = []string{"host/shop.example: bad JSON"}
 	s.StateLog.Error = "no space left on device"
 	s.VIPProcess, s.StreamProcess = &Process{PID: 43, Version: "v1.2.2"}, &Process{Error: "it is not running"}
-	s.Health = Health{Up: 5, Down: 3, Unknown: 1, AllDown: []string{"shop/web/80"}, Running: 2, LateMs: 1500, Succeeded: 100, Failed: 20, Void: 1, WentDown: 4, CameUp: 1}
+	s.Health = Health{
+		Up: 5, Down: 3, Unknown: 1, AllDown: []string{"shop/web/80"}, Running: 2, LateMs: 1500, Succeeded: 100, Failed: 20, Void: 1,
+		WentDown: 4, CameUp: 1,
+	}
 	s.LossGuard = LossGuard{
 		Held: &Held{
 			Since: testTime().Add(-time.Minute), Until: testTime().Add(9 * time.Minute), Why: "a watch broke off",
@@ -96,7 +99,10 @@ func brokenStatus() Status {
 }
 
 func sampleStatuses() map[string]Status {
-	starting := Status{Version: "v1.2.3", PID: 42, Started: testTime(), Time: testTime(), Source: Source{Kind: "manifests", Detail: "/m"}, Proxy: Proxy{Mode: "managed"}}
+	starting := Status{
+		Version: "v1.2.3", PID: 42, Started: testTime(), Time: testTime(), Source: Source{Kind: "manifests", Detail: "/m"},
+		Proxy: Proxy{Mode: "managed"},
+	}
 	return map[string]Status{"healthy": healthyStatus(), "broken": brokenStatus(), "starting": starting}
 }
 
@@ -137,10 +143,13 @@ func TestDegraded(t *testing.T) {
 		change func(*Status)
 		want   string
 	}{
-		"nothing":   {func(*Status) {}, ""},
-		"problems":  {func(s *Status) { s.Problems = append(s.Problems, Problem{}) }, ""},
-		"unsynced":  {func(s *Status) { s.Source.Synced = false }, "the source has not been read completely yet"},
-		"no source": {func(s *Status) { s.Source.Synced, s.Source.Healthy, s.Source.Error = false, false, "no such folder" }, "not been read completely yet: no such folder"},
+		"nothing":  {func(*Status) {}, ""},
+		"problems": {func(s *Status) { s.Problems = append(s.Problems, Problem{}) }, ""},
+		"unsynced": {func(s *Status) { s.Source.Synced = false }, "the source has not been read completely yet"},
+		"no source": {
+			func(s *Status) { s.Source.Synced, s.Source.Healthy, s.Source.Error = false, false, "no such folder" },
+			"not been read completely yet: no such folder",
+		},
 		"unhealthy": {func(s *Status) { s.Source.Healthy = false }, "cannot be read since 2026-11-29T02:00:00Z: unknown"},
 		"last good": {func(s *Status) { s.LastKnownGood = true }, "last known good"},
 		"proxy":     {func(s *Status) { s.Proxy.Reachable = false }, "does not answer: unknown"},
@@ -247,7 +256,8 @@ func TestCall(t *testing.T) {
 	if got, err := callExplain(dir, "good"); err != nil || got != "good" {
 		t.Errorf("%q, %v", got, err)
 	}
-	if err := Call(t.Context(), dir, Request{Method: http.MethodPost, Path: "/other", Alias: "/v1/explain", Body: "good"}, new(string)); err != nil {
+	if err := Call(t.Context(), dir, Request{Method: http.MethodPost, Path: "/other", Alias: "/v1/explain", Body: "good"},
+		new(string)); err != nil {
 		t.Errorf("by its alias: %v", err)
 	}
 	if _, err := callExplain(dir, "bad"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no; question") {
@@ -444,7 +454,9 @@ func TestMetricsAreLintedAndDocumented(t *testing.T) {
 func TestCertificateSeriesAreBounded(t *testing.T) {
 	s := healthyStatus()
 	for i := range maxCertificates + 50 {
-		s.Certificates = append(s.Certificates, Certificate{ID: fmt.Sprintf("many/c%d", i), NotAfter: testTime().Add(time.Duration(i) * time.Hour)})
+		s.Certificates = append(s.Certificates, Certificate{
+			ID: fmt.Sprintf("many/c%d", i), NotAfter: testTime().Add(time.Duration(i) * time.Hour),
+		})
 	}
 	text := scrape(t, s)
 	if n := strings.Count(text, "\nheadgate_build_certificate_expiry_timestamp_seconds{"); n != maxCertificates {
@@ -464,13 +476,15 @@ func TestFetchApplied(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() {
-		ended <- socket.Serve(ctx, Handlers{Status: healthyStatus, Routes: map[string]http.Handler{"GET /v1/applied": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if pointer := r.URL.Query().Get("pointer"); pointer == "host/a b&c" {
-				http.Error(w, "busy\nindeed", http.StatusServiceUnavailable)
-				return
-			}
-			_, _ = w.Write([]byte(r.URL.String()))
-		})}})
+		ended <- socket.Serve(ctx, Handlers{
+			Status: healthyStatus, Routes: map[string]http.Handler{"GET /v1/applied": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if pointer := r.URL.Query().Get("pointer"); pointer == "host/a b&c" {
+					http.Error(w, "busy\nindeed", http.StatusServiceUnavailable)
+					return
+				}
+				_, _ = w.Write([]byte(r.URL.String()))
+			})},
+		})
 	}()
 	t.Cleanup(func() {
 		cancel()

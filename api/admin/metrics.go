@@ -36,7 +36,9 @@ type Metrics struct {
 
 // NewMetrics creates the metrics in a new registry. status is called on each scrape.
 func NewMetrics(status func() Status) *Metrics {
-	m := &Metrics{registry: prometheus.NewRegistry(), buildDurations: metric.NewBuckets(0.0005, 13), pushDurations: metric.NewBuckets(0.0002, 14)}
+	m := &Metrics{
+		registry: prometheus.NewRegistry(), buildDurations: metric.NewBuckets(0.0005, 13), pushDurations: metric.NewBuckets(0.0002, 14),
+	}
 	m.registry.MustRegister(
 		durationMetrics().Collector(func() *Metrics { return m }),
 		statusMetrics().Collector(func() Status { return status().Normal() }),

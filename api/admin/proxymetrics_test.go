@@ -92,7 +92,8 @@ func TestLargeProxyMetrics(t *testing.T) {
 		if err != nil || !unchanged || res.Uncompressed == plain || expfmt.ResponseFormat(res.Header).FormatType() != expfmt.TypeTextPlain {
 			t.Fatalf("%v; whole: %t, compressed: %t, %v", err, unchanged, res.Uncompressed, res.Header)
 		}
-		if !strings.Contains(daemonMetricsText, "\nheadgate_proxy_up 1\n") || !strings.Contains(daemonMetricsText, "\nheadgate_reconcile_ready 1\n") {
+		if !strings.Contains(daemonMetricsText, "\nheadgate_proxy_up 1\n") ||
+			!strings.Contains(daemonMetricsText, "\nheadgate_reconcile_ready 1\n") {
 			t.Errorf("the daemon's metrics are missing:\n%s", daemonMetricsText)
 		}
 	}

@@ -37,7 +37,8 @@ func (s Status) sourceConditions() (list health.List) {
 		if !s.Time.Before(credential.Expires) {
 			verb = "expired"
 		}
-		list.Add(health.CredentialExpiring, "this host needs a new kubeconfig: the %s %s at %s", credential.Kind, verb, formatTime(credential.Expires))
+		list.Add(health.CredentialExpiring, "this host needs a new kubeconfig: the %s %s at %s",
+			credential.Kind, verb, formatTime(credential.Expires))
 	}
 	return list
 }

@@ -385,7 +385,9 @@ func (s Status) Normal() Status {
 	if s.Proxy.Workers == nil {
 		s.Proxy.Workers = []Worker{}
 	}
-	s.Certificates = slices.SortedStableFunc(slices.Values(s.Certificates), func(a, b Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
+	s.Certificates = slices.SortedStableFunc(slices.Values(s.Certificates), func(a, b Certificate) int {
+		return a.NotAfter.Compare(b.NotAfter)
+	})
 	return s
 }
 

@@ -82,7 +82,8 @@ func (x Exemplars) attach(families []*dto.MetricFamily) {
 			for i, bucket := range series.GetHistogram().GetBucket() {
 				if exemplar, found := x.Find(labels, i); found {
 					bucket.Exemplar = &dto.Exemplar{
-						Label: []*dto.LabelPair{{Name: new("trace_id"), Value: new(exemplar.TraceID)}}, Value: new(exemplar.Seconds), Timestamp: timestamppb.New(exemplar.Time),
+						Label: []*dto.LabelPair{{Name: new("trace_id"), Value: new(exemplar.TraceID)}}, Value: new(exemplar.Seconds),
+						Timestamp: timestamppb.New(exemplar.Time),
 					}
 				}
 			}

@@ -72,7 +72,9 @@ func TestWeakTokensInvalidRequestsAndDamagedFileAreRejected(t *testing.T) {
 	}
 	token, _ := keyring.CreateToken(TokenRequest{"ci", Grant{Role: api.Admin}}, "root")
 	// A duplicate name, an invalid name, a role that tokens cannot have, and a negative lifetime.
-	for _, r := range []TokenRequest{{"ci", Grant{Role: api.Admin}}, {"a b", Grant{Role: api.Admin}}, {"x", Grant{Role: api.Local}}, {"x", Grant{api.Admin, -1}}} {
+	for _, r := range []TokenRequest{
+		{"ci", Grant{Role: api.Admin}}, {"a b", Grant{Role: api.Admin}}, {"x", Grant{Role: api.Local}}, {"x", Grant{api.Admin, -1}},
+	} {
 		if _, err := keyring.CreateToken(r, "root"); err == nil {
 			t.Errorf("%+v is accepted", r)
 		}

@@ -32,7 +32,8 @@ func hasName(name string) func(entry) bool { return func(e entry) bool { return 
 // CreateToken issues an API token and saves its hash. issuer is the name of the user who requested it.
 func (k *Keyring) CreateToken(r TokenRequest, issuer string) (Issued, error) {
 	if !tokenName.MatchString(r.Name) {
-		return Issued{}, api.Errorf(http.StatusBadRequest, "%q is not a name for a token: write lower-case letters, digits and '-', such as terraform", r.Name)
+		return Issued{}, api.Errorf(http.StatusBadRequest,
+			"%q is not a name for a token: write lower-case letters, digits and '-', such as terraform", r.Name)
 	}
 	if err := r.validate(Token); err != nil {
 		return Issued{}, err
@@ -72,7 +73,8 @@ func (k *Keyring) Revoke(name string) (Credential, error) {
 	index := slices.IndexFunc(k.issued, hasName(name))
 	switch {
 	case index < 0 && slices.ContainsFunc(k.configured, hasName(name)):
-		return Credential{}, api.Errorf(http.StatusConflict, "the token %s is in the configuration: remove it from dashboard.tokens and run `headgate reload`", name)
+		return Credential{}, api.Errorf(http.StatusConflict,
+			"the token %s is in the configuration: remove it from dashboard.tokens and run `headgate reload`", name)
 	case index < 0:
 		return Credential{}, api.Errorf(http.StatusNotFound, "there is no token or session %q: see `headgate token list`", name)
 	}

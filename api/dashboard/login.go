@@ -39,15 +39,18 @@ func (s *Site) Operations() []api.Operation {
 		api.Read("logIn", "POST /session", "Log a browser in with a token.", s.logIn).WithRole(api.Anonymous),
 		api.Read("logOut", "DELETE /session", "End the session of this browser.", s.logOut),
 		api.Write("createLink", "POST /links", "Make a one-time link to the dashboard.", s.createLink).WithRole(api.Local),
-		api.Write("createToken", "POST /tokens", "Make a token.", func(ctx context.Context, in struct{ Body auth.TokenRequest }) (auth.Issued, error) {
-			return s.Keyring.CreateToken(in.Body, api.ExchangeOf(ctx).Caller.Name)
-		}).WithRole(api.Local),
-		api.Read("listTokens", "GET /tokens", "Tokens and sessions, without their secrets.", func(_ context.Context, in api.Paging) (api.Page[auth.Credential], error) {
-			return api.Paginate(in, s.Keyring.List(), auth.Credential.Who), nil
-		}).WithRole(api.Local),
-		api.Write("revokeToken", "DELETE /tokens/{name}", "End a token or a session.", func(_ context.Context, in nameInput) (auth.Credential, error) {
-			return s.Keyring.Revoke(in.Name)
-		}).WithRole(api.Local),
+		api.Write("createToken", "POST /tokens", "Make a token.",
+			func(ctx context.Context, in struct{ Body auth.TokenRequest }) (auth.Issued, error) {
+				return s.Keyring.CreateToken(in.Body, api.ExchangeOf(ctx).Caller.Name)
+			}).WithRole(api.Local),
+		api.Read("listTokens", "GET /tokens", "Tokens and sessions, without their secrets.",
+			func(_ context.Context, in api.Paging) (api.Page[auth.Credential], error) {
+				return api.Paginate(in, s.Keyring.List(), auth.Credential.Who), nil
+			}).WithRole(api.Local),
+		api.Write("revokeToken", "DELETE /tokens/{name}", "End a token or a session.",
+			func(_ context.Context, in nameInput) (auth.Credential, error) {
+				return s.Keyring.Revoke(in.Name)
+			}).WithRole(api.Local),
 	}
 }
 
@@ -87,7 +90,8 @@ func (s *Site) serveLoginLink(w http.ResponseWriter, r *http.Request) {
 func (s *Site) logIn(ctx context.Context, in loginInput) (api.Caller, error) {
 	session, ok := s.Keyring.LogIn(in.Body.Token)
 	if !ok {
-		return api.Caller{}, api.Errorf(http.StatusUnauthorized, "the token is not valid on this host, or only for metrics: see `headgate token list`")
+		return api.Caller{}, api.Errorf(http.StatusUnauthorized,
+			"the token is not valid on this host, or only for metrics: see `headgate token list`")
 	}
 	exchange := api.ExchangeOf(ctx)
 	return s.startBrowserSession(ctx, exchange.Header, exchange.Request, session), nil

@@ -16,7 +16,8 @@ import (
 )
 
 // contentSecurityPolicy lets the page use only its own files and API, and forbids inline scripts and styles.
-const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; font-src 'self'; manifest-src 'self'; " +
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; " +
+	"font-src 'self'; manifest-src 'self'; " +
 	"img-src 'self' data:; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 
 // transferTimeout limits the time for reading a request body and for sending a static file.
@@ -53,7 +54,9 @@ func (s *Site) Handler() http.Handler {
 		}
 		switch ownOrigin, requestOrigin := s.targetOrigin(r), r.Header.Get("Origin"); {
 		case ownOrigin == "":
-			api.WriteError(w, api.Errorf(http.StatusForbidden, "the dashboard is not served under this name: use localhost or 127.0.0.1, or https and the name in dashboard.url"))
+			api.WriteError(w,
+				api.Errorf(http.StatusForbidden,
+					"the dashboard is not served under this name: use localhost or 127.0.0.1, or https and the name in dashboard.url"))
 		case requestOrigin != "" && requestOrigin != ownOrigin:
 			api.WriteError(w, crossOriginError())
 		default:
@@ -63,7 +66,8 @@ func (s *Site) Handler() http.Handler {
 }
 
 func crossOriginError() error {
-	return api.Errorf(http.StatusForbidden, "the request does not come from the dashboard's own page: a program sends a token, and no Origin header")
+	return api.Errorf(http.StatusForbidden,
+		"the request does not come from the dashboard's own page: a program sends a token, and no Origin header")
 }
 
 // targetOrigin returns the origin to which a request was sent. To prevent DNS rebinding, it returns "" unless the Host header names

@@ -120,11 +120,14 @@ func GetOrSet(ctx context.Context, path string, wanted config.LogLevel) (config.
 		method = http.MethodPut
 		body = `{"level":"` + string(wanted) + `"}`
 	}
-	status, text, err := socket.Call(ctx, socket.Request{Socket: path, Method: method, Path: Path, Body: strings.NewReader(body), Timeout: timeout, Most: maxBodyBytes})
+	status, text, err := socket.Call(ctx, socket.Request{
+		Socket: path, Method: method, Path: Path, Body: strings.NewReader(body), Timeout: timeout, Most: maxBodyBytes,
+	})
 	var response Answer
 	switch {
 	case err != nil:
-		return "", fmt.Errorf("%w on %s: %s", ErrUnreachable, path, socket.DescribeError(err, "it does not run, or it has another runtimeDir (give --config or --runtime-dir)"))
+		return "", fmt.Errorf("%w on %s: %s",
+			ErrUnreachable, path, socket.DescribeError(err, "it does not run, or it has another runtimeDir (give --config or --runtime-dir)"))
 	case status == http.StatusNotFound:
 		return "", fmt.Errorf("%w: the process is of a version whose level is fixed; restart it with this one", ErrRefused)
 	case status != http.StatusOK:

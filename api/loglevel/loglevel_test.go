@@ -52,7 +52,8 @@ func TestTheLevelIsShownAndSet(t *testing.T) {
 	if n := strings.Count(out.String(), "the log level is set at run time"); n != 3 {
 		t.Errorf("%d changes were logged, want 3:\n%s", n, out)
 	}
-	if _, err := GetOrSet(t.Context(), socket, "loud"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), `"loud" is not a log level: write debug`) {
+	if _, err := GetOrSet(t.Context(), socket, "loud"); !errors.Is(err, ErrRefused) ||
+		!strings.Contains(err.Error(), `"loud" is not a log level: write debug`) {
 		t.Errorf("an unknown level: %v", err)
 	}
 	if level.Level() != slog.LevelInfo {
@@ -61,7 +62,8 @@ func TestTheLevelIsShownAndSet(t *testing.T) {
 }
 
 func TestMissingOldOrForeignServer(t *testing.T) {
-	if _, err := GetOrSet(t.Context(), filepath.Join(t.TempDir(), "none.sock"), ""); !errors.Is(err, ErrUnreachable) || !strings.Contains(err.Error(), "it does not run") {
+	if _, err := GetOrSet(t.Context(), filepath.Join(t.TempDir(), "none.sock"), ""); !errors.Is(err, ErrUnreachable) ||
+		!strings.Contains(err.Error(), "it does not run") {
 		t.Errorf("no socket: %v", err)
 	}
 	if _, err := GetOrSet(t.Context(), serveOnSocket(t, http.NotFoundHandler()), config.Debug); !errors.Is(err, ErrRefused) {
@@ -85,7 +87,8 @@ func TestHandlerRejectsInvalidRequests(t *testing.T) {
 	} {
 		level := new(slog.LevelVar)
 		w := httptest.NewRecorder()
-		Handler(level, slog.New(slog.DiscardHandler)).ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), c.method, Path, strings.NewReader(c.body)))
+		Handler(level, slog.New(slog.DiscardHandler)).ServeHTTP(w,
+			httptest.NewRequestWithContext(t.Context(), c.method, Path, strings.NewReader(c.body)))
 		if w.Code != c.code || level.Level() != slog.LevelInfo {
 			t.Errorf("%s %s: %d, level %v", c.method, c.body, w.Code, level.Level())
 		}

@@ -29,16 +29,37 @@ type Family struct {
 func Families() []Family {
 	return []Family{
 		{prefix + "requests", "counter", "Answered requests, by host, namespace, ingress, service, method and status.", "requests_total"},
-		{prefix + "request_duration_seconds_bucket", "counter", "Requests by their duration, without method and status.", "request_duration_seconds_bucket"},
-		{prefix + "request_duration_seconds_sum", "counter", "Duration of all requests, without method and status.", "request_duration_seconds_sum"},
+		{
+			prefix + "request_duration_seconds_bucket", "counter", "Requests by their duration, without method and status.",
+			"request_duration_seconds_bucket",
+		},
+		{
+			prefix + "request_duration_seconds_sum", "counter", "Duration of all requests, without method and status.",
+			"request_duration_seconds_sum",
+		},
 		{prefix + "request_duration_seconds_count", "counter", "Answered requests, with method and status.", "requests_total"},
-		{prefix + "response_duration_seconds_bucket", "counter", "Answers of endpoints by their duration, without method and status.", "upstream_duration_seconds_bucket"},
-		{prefix + "response_duration_seconds_sum", "counter", "Duration of all answers of endpoints, without method and status.", "upstream_duration_seconds_sum"},
-		{prefix + "response_duration_seconds_count", "counter", "Answers of endpoints, without method and status.", "upstream_duration_seconds_count"},
+		{
+			prefix + "response_duration_seconds_bucket", "counter", "Answers of endpoints by their duration, without method and status.",
+			"upstream_duration_seconds_bucket",
+		},
+		{
+			prefix + "response_duration_seconds_sum", "counter", "Duration of all answers of endpoints, without method and status.",
+			"upstream_duration_seconds_sum",
+		},
+		{
+			prefix + "response_duration_seconds_count", "counter", "Answers of endpoints, without method and status.",
+			"upstream_duration_seconds_count",
+		},
 		{prefix + "request_size_sum", "counter", "Bytes of requests, with their headers.", "received_bytes_total"},
-		{prefix + "request_size_count", "counter", "Answered requests, without method, status and tunnels (101).", "request_duration_seconds_count"},
+		{
+			prefix + "request_size_count", "counter", "Answered requests, without method, status and tunnels (101).",
+			"request_duration_seconds_count",
+		},
 		{prefix + "response_size_sum", "counter", "Bytes of answers, with their headers.", "sent_bytes_total"},
-		{prefix + "response_size_count", "counter", "Answered requests, without method, status and tunnels (101).", "request_duration_seconds_count"},
+		{
+			prefix + "response_size_count", "counter", "Answered requests, without method, status and tunnels (101).",
+			"request_duration_seconds_count",
+		},
 		{prefix + "nginx_process_connections", "gauge", "Connections of clients, by state.", ""},
 		{prefix + "nginx_process_num_procs", "gauge", "Processes of nginx.", ""},
 		{prefix + "nginx_process_resident_memory_bytes", "gauge", "Resident memory of all processes of nginx.", ""},
@@ -46,8 +67,14 @@ func Families() []Family {
 		{prefix + "success", "counter", "Reloads of nginx; one with two reasons counts twice.", ""},
 		{prefix + "config_hash", "gauge", "A hash of the generation of nginx.conf that is served.", ""},
 		{prefix + "config_last_reload_successful", "gauge", "0 if the last reload of nginx failed.", ""},
-		{prefix + "config_last_reload_successful_timestamp_seconds", "gauge", "Unix time of the last reload, or of the daemon's start; left out if that reload failed.", ""},
-		{prefix + "ssl_expire_time_seconds", "gauge", "When the certificate of a host expires, in Unix time, by host, namespace and secret_name.", ""},
+		{
+			prefix + "config_last_reload_successful_timestamp_seconds",
+			"gauge", "Unix time of the last reload, or of the daemon's start; left out if that reload failed.", "",
+		},
+		{
+			prefix + "ssl_expire_time_seconds",
+			"gauge", "When the certificate of a host expires, in Unix time, by host, namespace and secret_name.", "",
+		},
 	}
 }
 
@@ -170,6 +197,7 @@ func (e exposition) addCertificateExpiry(m *model.Model) {
 		}
 		seen[u] = true
 		namespace, name, _ := strings.Cut(string(c.ID), "/")
-		e.add("ssl_expire_time_seconds", float64(c.NotAfter.Unix()), label("host", string(h.Name)), label("namespace", namespace), label("secret_name", name))
+		e.add("ssl_expire_time_seconds", float64(c.NotAfter.Unix()), label("host", string(h.Name)), label("namespace", namespace),
+			label("secret_name", name))
 	}
 }

@@ -56,7 +56,8 @@ headgate_proxy_workers 2
 `
 	served := &model.Model{
 		Hosts: []*model.Host{
-			{Name: "a.test", Certificate: "shop/tls"}, {Name: "a.test", Certificate: "shop/tls"}, {Name: "b.test"}, {Name: "c.test", Certificate: "shop/broken"},
+			{Name: "a.test", Certificate: "shop/tls"}, {Name: "a.test", Certificate: "shop/tls"}, {Name: "b.test"},
+			{Name: "c.test", Certificate: "shop/broken"},
 		},
 		Certificates: []*model.Certificate{{ID: "shop/tls", NotAfter: time.Unix(2e9, 0)}, {ID: "shop/broken", Keep: true}},
 	}
@@ -80,7 +81,8 @@ ssl_expire_time_seconds{…,host="a.test",namespace="shop",secret_name="tls"} 20
 func TestAFailedReloadAndTheProcesses(t *testing.T) {
 	status := admin.Status{LastReload: &admin.Reload{Error: "refused"}, Proxy: admin.Proxy{Reachable: true, MasterPID: os.Getpid()}}
 	got := translate(t, "", status, new(model.Model))
-	if !strings.Contains(got, "config_last_reload_successful{…} 0\n") || strings.Contains(got, "timestamp") || !strings.Contains(got, "num_procs{…} 1\n") {
+	if !strings.Contains(got, "config_last_reload_successful{…} 0\n") || strings.Contains(got, "timestamp") ||
+		!strings.Contains(got, "num_procs{…} 1\n") {
 		t.Error(got)
 	}
 }

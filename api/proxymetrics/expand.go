@@ -82,7 +82,8 @@ func (r *Route) Write(w *Writer, metric, name string, labels RouteLabels) {
 	case "requests_total":
 		for _, c := range r.requests {
 			method, status, _ := strings.Cut(c.name, "/")
-			w.Sample(name, c.count, labels.BeforeMethod, `,method="`, method, `"`, labels.BeforeReason, labels.BeforeStatus, `,status="`, status, `"`)
+			w.Sample(name, c.count, labels.BeforeMethod, `,method="`, method, `"`, labels.BeforeReason, labels.BeforeStatus,
+				`,status="`, status, `"`)
 		}
 	case "failures_total":
 		for _, c := range r.failures {

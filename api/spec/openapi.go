@@ -27,10 +27,15 @@ func OpenAPI(operations []api.Operation) ([]byte, error) {
 		}
 		paths[path][strings.ToLower(o.Method)] = schemas.describeOperation(o)
 	}
-	errorResponse := object{"description": "What went wrong, and what to do.", "content": content("application/json", schemas.schemaOf(reflect.TypeFor[api.Error]()))}
+	errorResponse := object{
+		"description": "What went wrong, and what to do.", "content": content("application/json", schemas.schemaOf(reflect.TypeFor[api.Error]())),
+	}
 	text, err := json.MarshalIndent(object{
-		"openapi":  "3.0.3",
-		"info":     object{"title": "headgate", "version": "1", "description": "The API of one edge host. Fields and operations are only ever added. x-events lists the data of the server-sent events."},
+		"openapi": "3.0.3",
+		"info": object{
+			"title": "headgate", "version": "1",
+			"description": "The API of one edge host. Fields and operations are only ever added. x-events lists the data of the server-sent events.",
+		},
 		"servers":  []object{{"url": api.Prefix}},
 		"security": []object{{"token": []string{}}},
 		"paths":    paths,
@@ -67,7 +72,9 @@ func (r registry) describeOperation(o api.Operation) object {
 	}
 	var parameters []object
 	for _, p := range o.Input.Parameters {
-		parameters = append(parameters, object{"name": p.Name, "in": p.In, "description": p.Doc, "required": p.In == "path", "schema": r.schemaOf(p.Type)})
+		parameters = append(parameters, object{
+			"name": p.Name, "in": p.In, "description": p.Doc, "required": p.In == "path", "schema": r.schemaOf(p.Type),
+		})
 	}
 	if parameters != nil {
 		out["parameters"] = parameters

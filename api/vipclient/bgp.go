@@ -42,7 +42,8 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 		running[v.Name] = v.Mode
 	}
 	for _, configured := range c.VIP.All() {
-		if wanted, actual := configured.Mode(plan), running[configured.Name]; (wanted == bgpconfig.All) != (actual == speaker.ByAll) || (wanted == bgpconfig.Owner) != (actual == speaker.ByOwner) {
+		wanted, actual := configured.Mode(plan), running[configured.Name]
+		if (wanted == bgpconfig.All) != (actual == speaker.ByAll) || (wanted == bgpconfig.Owner) != (actual == speaker.ByOwner) {
 			return "the VIP process does not announce " + configured.Name + " as bgp.advertisements says", restart
 		}
 		delete(running, configured.Name)

@@ -36,7 +36,9 @@ func TestUnappliedBGP(t *testing.T) {
 	} {
 		file := config.Default()
 		file.VIP.Groups = []config.VIPGroup{{Name: "web", Addresses: []string{"192.0.2.10"}}}
-		file.BGP = config.BGP{ASN: 1, Peers: []config.BGPPeer{{Name: "tor", Address: "10.0.0.1", ASN: 2}}, Advertisements: []config.BGPAdvertisement{c.configured}}
+		file.BGP = config.BGP{
+			ASN: 1, Peers: []config.BGPPeer{{Name: "tor", Address: "10.0.0.1", ASN: 2}}, Advertisements: []config.BGPAdvertisement{c.configured},
+		}
 		if difference, fix := c.running.UnappliedBGP(file); fix != c.wantFix {
 			t.Errorf("%s: %q and %q, want %q", name, difference, fix, c.wantFix)
 		}

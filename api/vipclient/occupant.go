@@ -33,9 +33,11 @@ func (s Status) describeOccupant(mac string) string {
 		return fmt.Sprintf("the machine with hardware address %s answers for it: remove the address there", mac)
 	}
 	if host := s.EdgeHostAt(mac); host != "" {
-		return fmt.Sprintf("the edge host %q (hardware address %s) answers for it, but is not a member: leave the address there, and see 'headgate doctor'", host, mac)
+		return fmt.Sprintf("the edge host %q (hardware address %s) answers for it, but is not a member: leave the address there, "+
+			"and see 'headgate doctor'", host, mac)
 	}
-	return fmt.Sprintf("the machine with hardware address %s answers for it, and may be an edge host that is not heard: see 'headgate doctor'", mac)
+	return fmt.Sprintf(
+		"the machine with hardware address %s answers for it, and may be an edge host that is not heard: see 'headgate doctor'", mac)
 }
 
 // OccupiedAddresses returns the Service addresses that other machines are using, grouped by the MAC address of the machine.

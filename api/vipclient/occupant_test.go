@@ -20,12 +20,15 @@ func TestOccupantAdviceNeverTargetsAnEdgeHost(t *testing.T) {
 		rejectedSenders []heartbeat.RejectedSender
 		want            string
 	}{
-		"a single host":                  {nil, nil, nil, removeAdvice},
-		"all hosts are heard":            {inGroup, []speaker.MemberStatus{{Alive: true}}, nil, removeAdvice},
-		"its heartbeats are rejected":    {inGroup, nil, rejectedFromB, `the edge host "b"`},
-		"without heartbeats":             {inGroup, nil, nil, "may be an edge host"},
-		"a member is silent":             {inGroup, []speaker.MemberStatus{{}}, nil, "may be an edge host"},
-		"a third host has the wrong key": {&gossip.Status{Conditions: []gossip.Condition{{Kind: gossip.WrongKey}}}, []speaker.MemberStatus{{Alive: true}}, rejectedFromB, `the edge host "b"`},
+		"a single host":               {nil, nil, nil, removeAdvice},
+		"all hosts are heard":         {inGroup, []speaker.MemberStatus{{Alive: true}}, nil, removeAdvice},
+		"its heartbeats are rejected": {inGroup, nil, rejectedFromB, `the edge host "b"`},
+		"without heartbeats":          {inGroup, nil, nil, "may be an edge host"},
+		"a member is silent":          {inGroup, []speaker.MemberStatus{{}}, nil, "may be an edge host"},
+		"a third host has the wrong key": {
+			&gossip.Status{Conditions: []gossip.Condition{{Kind: gossip.WrongKey}}}, []speaker.MemberStatus{{Alive: true}},
+			rejectedFromB, `the edge host "b"`,
+		},
 	} {
 		s := Status{Status: speaker.Status{Members: c.members}, Gossip: c.gossip, Strangers: c.rejectedSenders}
 		if got := s.describeOccupant(mac); !strings.Contains(got, c.want) || strings.Contains(got, removeAdvice) != (c.want == removeAdvice) {

@@ -187,7 +187,9 @@ func (b *testbed) runRound(ctx context.Context, results *measurements) error {
 		return err
 	}
 	generator = load.Start(ctx, load.Config{Address: nginxAddress, Rate: b.opts.rate, URL: b.url})
-	err = b.runQuietAndChurnPhases(ctx, generator, &results.nginx, func(ctx context.Context) error { return b.churn(ctx, b.nginx.applyChange) })
+	err = b.runQuietAndChurnPhases(ctx, generator, &results.nginx, func(ctx context.Context) error {
+		return b.churn(ctx, b.nginx.applyChange)
+	})
 	generator.Stop()
 	return err
 }
@@ -216,7 +218,9 @@ func (b *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, r
 	return err
 }
 
-func (b *testbed) runQuietAndChurnPhases(ctx context.Context, generator *load.Generator, stats *proxyStats, churn func(context.Context) error) error {
+func (b *testbed) runQuietAndChurnPhases(
+	ctx context.Context, generator *load.Generator, stats *proxyStats, churn func(context.Context) error,
+) error {
 	if err := stage.Wait(ctx, cooldown); err != nil {
 		return err
 	}

@@ -86,7 +86,8 @@ func (n *nginx) writeService(b *strings.Builder, name string, peers []string) {
 	for _, p := range peers {
 		fmt.Fprintf(b, "        server %s:%d;\n", p, cluster.BackendPort)
 	}
-	fmt.Fprintf(b, "    }\n    server {\n        listen %s;\n        server_name %s.test;\n        location / { proxy_pass http://%s; }\n    }\n",
+	fmt.Fprintf(b,
+		"    }\n    server {\n        listen %s;\n        server_name %s.test;\n        location / { proxy_pass http://%s; }\n    }\n",
 		nginxAddress, name, name)
 }
 

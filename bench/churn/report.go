@@ -52,11 +52,15 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		Command: stage.Command("bench-churn"), Machine: stage.Machine(),
 		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
-			fmt.Sprintf("%d rounds; %.0f requests a second, half to a service that goes between %d and %d endpoints every second; of %d others one changes every %s", opts.rounds, opts.rate, minEndpoints, maxEndpoints, opts.upstreams, changeInterval),
-			fmt.Sprintf("headgate: each change in a real API server, %d in all, %d reloads; nginx: its file is written and reloaded once a second", results.changes, results.reloads),
+			fmt.Sprintf("%d rounds; %.0f requests a second, half to a service that goes between %d and %d endpoints every second; "+
+				"of %d others one changes every %s", opts.rounds, opts.rate, minEndpoints, maxEndpoints, opts.upstreams, changeInterval),
+			fmt.Sprintf("headgate: each change in a real API server, %d in all, %d reloads; nginx: its file is written and reloaded once a second",
+				results.changes, results.reloads),
 			"busy: as many writes of objects that headgate does not watch, so that the same cores have the same API server to serve",
-			"the API server stands for another machine: it runs where nobody else wants the core; the daemon's share of a contested core is a tenth of the proxy's, as by their units",
-			fmt.Sprintf("changes and writes began %s after they were due at most; a stretch that takes a tenth longer than it should is an error", results.maxLag.Round(time.Millisecond)),
+			"the API server stands for another machine: it runs where nobody else wants the core; the daemon's share of a contested core is a " +
+				"tenth of the proxy's, as by their units",
+			fmt.Sprintf("changes and writes began %s after they were due at most; a stretch that takes a tenth longer than it should is an error",
+				results.maxLag.Round(time.Millisecond)),
 			"latency counts from when a request was due; budgets: 0 errors, 0 stale, p99 ≤ 1.2 and p99.9 ≤ 2 times the quiet stretches",
 		},
 	}
@@ -71,15 +75,19 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 	}{{"headgate", &results.headgate}, {"nginx reloaded", &results.nginx}} {
 		table.Row(append(latencyRow(proxy.name, "quiet", &proxy.quiet), "–", "–")...)
 		if proxy.busy.Requests > 0 {
-			table.Row(append(latencyRow(proxy.name, "busy API server", &proxy.busy), fmt.Sprintf("%.2f", latencyRatio(&proxy.quiet, &proxy.busy, 0.99)), fmt.Sprintf("%.2f", latencyRatio(&proxy.quiet, &proxy.busy, 0.999)))...)
+			table.Row(append(latencyRow(proxy.name, "busy API server", &proxy.busy), fmt.Sprintf("%.2f",
+				latencyRatio(&proxy.quiet, &proxy.busy, 0.99)), fmt.Sprintf("%.2f", latencyRatio(&proxy.quiet, &proxy.busy, 0.999)))...)
 		}
-		table.Row(append(latencyRow(proxy.name, "churn", &proxy.churn), fmt.Sprintf("%.2f", churnRatio(proxy.proxyStats, 0.99)), fmt.Sprintf("%.2f", churnRatio(proxy.proxyStats, 0.999)))...)
+		table.Row(append(latencyRow(proxy.name, "churn", &proxy.churn), fmt.Sprintf("%.2f", churnRatio(proxy.proxyStats, 0.99)),
+			fmt.Sprintf("%.2f", churnRatio(proxy.proxyStats, 0.999)))...)
 	}
 	if err := table.Write(out); err != nil {
 		return err
 	}
 	perChange := figure.Milliseconds(results.daemonCPU / time.Duration(max(1, results.changes)))
-	summary := fmt.Sprintf("\nCPU time of the daemon a change: %.1f ms\nrequests to an endpoint after the acknowledgement that it had gone: %d %s\n", perChange, results.stale, results.staleFirst)
+	summary := fmt.Sprintf(
+		"\nCPU time of the daemon a change: %.1f ms\nrequests to an endpoint after the acknowledgement that it had gone: %d %s\n",
+		perChange, results.stale, results.staleFirst)
 	for name, r := range map[string]*proxyStats{"headgate": &results.headgate, "nginx": &results.nginx} {
 		if first := r.churn.FirstFailure + r.quiet.FirstFailure + r.busy.FirstFailure; first != "" {
 			summary += fmt.Sprintf("%s, first failure: %s\n", name, first)
@@ -91,13 +99,21 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 	return figure.Result(out, result{
 		Errors: results.headgate.churn.Failed + results.headgate.quiet.Failed + results.headgate.busy.Failed, Stale: results.stale,
 		P99Ratio: churnRatio(&results.headgate, 0.99), P999Ratio: churnRatio(&results.headgate, 0.999),
-		Busy:      ratios{latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.99), latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.999)},
+		Busy: ratios{
+			latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.99),
+			latencyRatio(&results.headgate.busy, &results.headgate.churn, 0.999),
+		},
 		DaemonCPU: perChange,
-		Nginx:     nginxResult{results.nginx.churn.Failed + results.nginx.quiet.Failed, churnRatio(&results.nginx, 0.99), churnRatio(&results.nginx, 0.999)},
+		Nginx: nginxResult{
+			results.nginx.churn.Failed + results.nginx.quiet.Failed, churnRatio(&results.nginx, 0.99), churnRatio(&results.nginx, 0.999),
+		},
 	})
 }
 
 func latencyRow(name, phase string, s *load.Segment) []string {
 	ms := func(d time.Duration) string { return fmt.Sprintf("%.2f", figure.Milliseconds(d)) }
-	return []string{name, phase, fmt.Sprint(s.Requests), fmt.Sprint(s.Failed), ms(s.Latency(0.5)), ms(s.Latency(0.99)), ms(s.Latency(0.999)), ms(s.Latency(1))}
+	return []string{
+		name, phase, fmt.Sprint(s.Requests), fmt.Sprint(s.Failed), ms(s.Latency(0.5)), ms(s.Latency(0.99)),
+		ms(s.Latency(0.999)), ms(s.Latency(1)),
+	}
 }

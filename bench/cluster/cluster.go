@@ -136,7 +136,8 @@ func (c *Cluster) CreateService(ctx context.Context, name string, endpoints ...s
 	if _, err := c.Client.CoreV1().Services(Namespace).Create(ctx, service, metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create service %s: %w", name, err)
 	}
-	if _, err := c.Client.DiscoveryV1().EndpointSlices(Namespace).Create(ctx, endpointSlice(name, endpoints...), metav1.CreateOptions{}); err != nil {
+	if _, err := c.Client.DiscoveryV1().EndpointSlices(Namespace).Create(ctx, endpointSlice(name, endpoints...),
+		metav1.CreateOptions{}); err != nil {
 		return fmt.Errorf("create the endpoints of %s: %w", name, err)
 	}
 	return nil
@@ -144,7 +145,8 @@ func (c *Cluster) CreateService(ctx context.Context, name string, endpoints ...s
 
 // SetEndpoints replaces the endpoints of a Service.
 func (c *Cluster) SetEndpoints(ctx context.Context, service string, endpoints ...string) error {
-	if _, err := c.Client.DiscoveryV1().EndpointSlices(Namespace).Update(ctx, endpointSlice(service, endpoints...), metav1.UpdateOptions{}); err != nil {
+	_, err := c.Client.DiscoveryV1().EndpointSlices(Namespace).Update(ctx, endpointSlice(service, endpoints...), metav1.UpdateOptions{})
+	if err != nil {
 		return fmt.Errorf("update the endpoints of %s: %w", service, err)
 	}
 	return nil

@@ -28,10 +28,12 @@ func (c *Cluster) InstallGateway(ctx context.Context, crdDir string, port uint16
 			return err
 		}
 	}
-	if err := c.createObject(ctx, gatewayAPI+"gatewayclasses", "GatewayClass", "headgate", `"controllerName": "headgate.io/ingress"`); err != nil {
+	if err := c.createObject(ctx, gatewayAPI+"gatewayclasses",
+		"GatewayClass", "headgate", `"controllerName": "headgate.io/ingress"`); err != nil {
 		return err
 	}
-	return c.createObject(ctx, namespacedGatewayAPI+"gateways", "Gateway", "edge", `"gatewayClassName": "headgate", `+listenersJSON(port, hostname))
+	return c.createObject(ctx, namespacedGatewayAPI+"gateways",
+		"Gateway", "edge", `"gatewayClassName": "headgate", `+listenersJSON(port, hostname))
 }
 
 // installCRD creates a CRD from a file, and waits until the API server serves the resource at apiPath.

@@ -34,7 +34,8 @@ func main() {
 }
 
 func measure(ctx context.Context, _ *stage.Stage, opts options) (pairs []*pair, err error) {
-	err = stage.RunWithTB(ctx, func(t testing.TB) { pairs = runEvents(t, opts) }) //nolint:contextcheck // the lab takes its context from the test
+	//nolint:contextcheck // the lab takes its context from the test
+	err = stage.RunWithTB(ctx, func(t testing.TB) { pairs = runEvents(t, opts) })
 	return pairs, err
 }
 
@@ -57,7 +58,9 @@ func report(ctx context.Context, out io.Writer, opts options, pairs []*pair) err
 		table.Row(title, cell(pairs[0].result), cell(pairs[1].result), budget)
 	}
 	table.Row("event", pairs[0].name, pairs[1].name, "budget")
-	addRow("an edge host dies: watches that survive", "all", func(r result) string { return fmt.Sprint(r.WatchesSurvived, " of ", opts.rounds) })
+	addRow("an edge host dies: watches that survive", "all", func(r result) string {
+		return fmt.Sprint(r.WatchesSurvived, " of ", opts.rounds)
+	})
 	addRow("rolling restart: failed requests", "0", func(r result) string { return fmt.Sprint(r.RestartFailed, " of ", r.RestartRequests) })
 	addRow("a server dies: left after, s (min/median/max)", "3", func(r result) string {
 		spread := figure.SpreadOf(r.DeadServerSeconds)

@@ -66,11 +66,12 @@ func headgatePair(t testing.TB, cluster *kubelab.Cluster, vip, binary string) *p
 	key := gossip.NewSecret().Reveal()
 	for _, lastOctet := range []int{11, 12} {
 		dir := product.PublicDir(t)
-		p.addHost(t, lastOctet, dir, fmt.Sprintf("%[1]q vip run --config headgate.yaml & %[1]q run --config headgate.yaml", binary), map[string]string{
-			"headgate.yaml": fmt.Sprintf(headgateConfig, dir, lastOctet, kubelab.Address(11), kubelab.Address(12), vip, strings.Join(nodes, ", ")),
-			"kubeconfig":    cluster.Kubeconfig(),
-			"gossip.key":    key,
-		})
+		p.addHost(t, lastOctet, dir, fmt.Sprintf("%[1]q vip run --config headgate.yaml & %[1]q run --config headgate.yaml", binary),
+			map[string]string{
+				"headgate.yaml": fmt.Sprintf(headgateConfig, dir, lastOctet, kubelab.Address(11), kubelab.Address(12), vip, strings.Join(nodes, ", ")),
+				"kubeconfig":    cluster.Kubeconfig(),
+				"gossip.key":    key,
+			})
 	}
 	return p
 }

@@ -14,7 +14,9 @@ import (
 // callgrindCommand returns the command prefix that runs a proxy under callgrind, to count its CPU instructions. A side is one of the
 // two compared proxies. Instrumentation is off at first, which makes the start and the warm-up much faster.
 func (a side) callgrindCommand() []string {
-	return []string{"valgrind", "--tool=callgrind", "--quiet", "--instr-atstart=no", "--callgrind-out-file=" + a.profilePath(), a.vgdbPrefixFlag()}
+	return []string{
+		"valgrind", "--tool=callgrind", "--quiet", "--instr-atstart=no", "--callgrind-out-file=" + a.profilePath(), a.vgdbPrefixFlag(),
+	}
 }
 
 func (a side) profilePath() string { return filepath.Join(a.stage.Dir, a.name+".callgrind") }

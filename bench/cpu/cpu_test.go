@@ -35,8 +35,10 @@ func TestParseWrkOutput(t *testing.T) {
 // The requests that two proxies forward must compare equal despite header order, case, request ID and port.
 // A missing header or another value must still be detected.
 func TestNormalizeRequest(t *testing.T) {
-	nginx := "GET /headers HTTP/1.1\r\nHost: h0.test\r\nX-Request-ID: 0123456789abcdef0123456789abcdef\r\nX-Forwarded-Port: 8000\r\nX-Real-IP: 127.0.0.1\r\n\r\n"
-	other := "GET /headers HTTP/1.1\r\nx-real-ip: 127.0.0.1\r\nhost: h0.test\r\nx-request-id: 01234567-89ab-cdef-0123-456789abcdef\r\nx-forwarded-port: 8001\r\n\r\n"
+	nginx := "GET /headers HTTP/1.1\r\nHost: h0.test\r\nX-Request-ID: 0123456789abcdef0123456789abcdef\r\nX-Forwarded-Port: 8000\r\n" +
+		"X-Real-IP: 127.0.0.1\r\n\r\n"
+	other := "GET /headers HTTP/1.1\r\nx-real-ip: 127.0.0.1\r\nhost: h0.test\r\nx-request-id: 01234567-89ab-cdef-0123-456789abcdef\r\n" +
+		"x-forwarded-port: 8001\r\n\r\n"
 	if a, b := normalizeRequest(nginx), normalizeRequest(other); !slices.Equal(a, b) {
 		t.Errorf("equivalent requests differ after normalization:\n%q\n%q", a, b)
 	}
@@ -73,11 +75,13 @@ func TestSiteGeneratesMatchingManifestsAndNginxConfig(t *testing.T) {
 	for _, item := range list.Items {
 		kinds[item.Kind]++
 	}
-	if kinds["Ingress"] != 250 || kinds["Service"] != 250 || kinds["EndpointSlice"] != 250 || kinds["IngressClass"] != 1 || kinds["Secret"] != 0 {
+	if kinds["Ingress"] != 250 || kinds["Service"] != 250 || kinds["EndpointSlice"] != 250 ||
+		kinds["IngressClass"] != 1 || kinds["Secret"] != 0 {
 		t.Errorf("manifests hold %v", kinds)
 	}
 	conf := s.nginxServers("127.0.0.1:1")
-	if servers, upstreams, peers := strings.Count(conf, "server_name "), strings.Count(conf, "upstream s"), strings.Count(conf, "server 10.244."); servers != 250 || upstreams != 250 || peers != 1000 {
+	if servers, upstreams, peers := strings.Count(conf, "server_name "), strings.Count(conf, "upstream s"), strings.Count(conf,
+		"server 10.244."); servers != 250 || upstreams != 250 || peers != 1000 {
 		t.Errorf("static nginx has %d servers, %d upstreams, %d peers", servers, upstreams, peers)
 	}
 }
@@ -94,12 +98,16 @@ func TestResultKeys(t *testing.T) {
 		want    []string
 	}{
 		{"CPU time", options{}, timed, []string{
-			`"static_1":{"min":1,"median":2,"max":3}`, `"static_1000":null`, `"static_10000":null`, `"haproxy_1":null`, `"metrics_1":null`, `"upstreams_250":null`,
+			`"static_1":{"min":1,"median":2,"max":3}`, `"static_1000":null`, `"static_10000":null`, `"haproxy_1":null`, `"metrics_1":null`,
+			`"upstreams_250":null`,
 			`"tls_handshake":null`, `"tls_keepalive":null`, `"http2":null`, `"latency_1":null`,
 			`"answer_16k_haproxy":null`, `"answer_128k_haproxy":null`, `"long_path":null`, `"site_haproxy":null`, `"site_nginx":null`,
 		}},
 		{"features", options{features: true}, timed, []string{`"static_1":null`, `"features":{"static_1":{"min":1,"median":2,"max":3}}`}},
-		{"instructions", options{instructions: true}, counted, []string{`"static_1":null`, `"instructions":{"static_1":{"base":200,"candidate":300,"ratio":1.5}}`}},
+		{
+			"instructions", options{instructions: true}, counted,
+			[]string{`"static_1":null`, `"instructions":{"static_1":{"base":200,"candidate":300,"ratio":1.5}}`},
+		},
 	} {
 		var b strings.Builder
 		if err := figure.Result(&b, jsonSummary(c.plan, []rowResult{c.outcome})); err != nil {
@@ -133,7 +141,8 @@ func TestOptionsSelectRows(t *testing.T) {
 	} {
 		rows, err := c.plan.selectedRows()
 		keys := keysOf(rows)
-		if missing := without(strings.Fields(c.has), keys); err != nil || len(missing) > 0 || len(without(keys, strings.Fields(c.lacks))) != len(keys) {
+		missing := without(strings.Fields(c.has), keys)
+		if err != nil || len(missing) > 0 || len(without(keys, strings.Fields(c.lacks))) != len(keys) {
 			t.Errorf("%+v runs %q (%v), want %s and not %s", c.plan, keys, err, c.has, c.lacks)
 		}
 		if len(slices.Compact(slices.Sorted(slices.Values(keys)))) != len(keys) {

@@ -80,40 +80,56 @@ const authLocation = `location = /ask {
 func features() []feature {
 	list := []feature{
 		{key: "none", title: "control: no annotation"},
-		{key: "tracing", title: "tracing, 1 % sampled", config: []string{fmt.Sprintf("tracing: {endpoint: 'http://127.0.0.1:%d', share: 1%%}", backendPort)}},
-		{key: "redirect", title: "permanent-redirect (no backend is asked)", annotations: stringMap{"permanent-redirect": "https://new.test$request_uri"}},
 		{
-			key: "cors", title: "CORS with a list of origins", annotations: stringMap{"enable-cors": "true", "cors-allow-origin": "https://app.test"},
-			nginx: directives{http: "map $http_origin $allowed_origin { https://app.test $http_origin; }", location: corsDirectives},
+			key: "tracing", title: "tracing, 1 % sampled",
+			config: []string{fmt.Sprintf("tracing: {endpoint: 'http://127.0.0.1:%d', share: 1%%}", backendPort)},
+		},
+		{
+			key: "redirect", title: "permanent-redirect (no backend is asked)",
+			annotations: stringMap{"permanent-redirect": "https://new.test$request_uri"},
+		},
+		{
+			key: "cors", title: "CORS with a list of origins",
+			annotations: stringMap{"enable-cors": "true", "cors-allow-origin": "https://app.test"},
+			nginx:       directives{http: "map $http_origin $allowed_origin { https://app.test $http_origin; }", location: corsDirectives},
 		},
 		{
 			key: "headers", title: "custom-headers, two", annotations: stringMap{"custom-headers": "headers"},
 			nginx: directives{location: "add_header X-Frame-Options DENY always; add_header Referrer-Policy no-referrer always;"},
 		},
 		{
-			key: "prefix", title: "rewrite-target and x-forwarded-prefix", annotations: stringMap{"rewrite-target": "/app", "x-forwarded-prefix": "/shop"},
-			nginx: directives{location: `rewrite "(?i)/" /app break;`, header: "X-Forwarded-Prefix /shop"},
+			key: "prefix", title: "rewrite-target and x-forwarded-prefix",
+			annotations: stringMap{"rewrite-target": "/app", "x-forwarded-prefix": "/shop"},
+			nginx:       directives{location: `rewrite "(?i)/" /app break;`, header: "X-Forwarded-Prefix /shop"},
 		},
 		{key: "cookies", title: "proxy-cookie-path, responses without cookies", annotations: stringMap{"proxy-cookie-path": "/ /shop/"}},
-		{key: "errors", title: "custom-http-errors and default-backend, no errors", annotations: stringMap{"custom-http-errors": "404", "default-backend": "s1"}},
+		{
+			key: "errors", title: "custom-http-errors and default-backend, no errors",
+			annotations: stringMap{"custom-http-errors": "404", "default-backend": "s1"},
+		},
 		{
 			key: "basic_auth", title: "basic authentication", annotations: stringMap{"auth-type": "basic", "auth-secret": "users"}, budget: 1.00,
 			nginx: directives{location: "auth_basic bench; auth_basic_user_file users;", header: `Authorization ""`},
 		},
 		{
-			key: "auth_url", title: "auth-url, asked for each request", annotations: stringMap{"auth-url": secondService + "/auth"}, makesSubrequest: true, budget: 1.40,
+			key: "auth_url", title: "auth-url, asked for each request", annotations: stringMap{"auth-url": secondService + "/auth"},
+			makesSubrequest: true, budget: 1.40,
 			nginx: directives{server: fmt.Sprintf(authLocation, ""), location: "auth_request /ask;"},
 		},
 		{
-			key: "auth_cached", title: "auth-url, cached", annotations: stringMap{"auth-url": secondService + "/auth", "auth-cache-key": "$http_authorization"}, budget: 1.00,
+			key: "auth_cached", title: "auth-url, cached",
+			annotations: stringMap{"auth-url": secondService + "/auth", "auth-cache-key": "$http_authorization"}, budget: 1.00,
 			nginx: directives{
 				http: "proxy_cache_path cache keys_zone=verdicts:1m;", location: "auth_request /ask;",
-				server: fmt.Sprintf(authLocation, "proxy_buffering on; proxy_cache verdicts; proxy_cache_key $http_authorization; proxy_cache_valid 200 5m;"),
+				server: fmt.Sprintf(authLocation,
+					"proxy_buffering on; proxy_cache verdicts; proxy_cache_key $http_authorization; proxy_cache_valid 200 5m;"),
 			},
 		},
 		{
 			key: "limit_rps", title: "limit-rps, not reached", annotations: stringMap{"limit-rps": "1000000"},
-			nginx: directives{http: "limit_req_zone $binary_remote_addr zone=clients:1m rate=1000000r/s;", location: "limit_req zone=clients burst=5000000 nodelay;"},
+			nginx: directives{
+				http: "limit_req_zone $binary_remote_addr zone=clients:1m rate=1000000r/s;", location: "limit_req zone=clients burst=5000000 nodelay;",
+			},
 		},
 		{key: "limit_connections", title: "limit-connections, not reached", annotations: stringMap{"limit-connections": "10000"}},
 		{
@@ -121,14 +137,18 @@ func features() []feature {
 			nginx: directives{http: "split_clients $kept_request_id $chosen { 50% s1; * s0; }", upstreamName: "$chosen"},
 		},
 		{
-			key: "mirror", title: "mirror-target", annotations: stringMap{"mirror-target": secondService + "$request_uri"}, makesSubrequest: true, budget: 1.00,
+			key: "mirror", title: "mirror-target", annotations: stringMap{"mirror-target": secondService + "$request_uri"},
+			makesSubrequest: true, budget: 1.00,
 			nginx: directives{server: "location = /copy { internal; proxy_pass http://s1$request_uri; }", location: "mirror /copy;"},
 		},
-		{key: "auth_tls", title: "client certificates, HTTP/2 over kept connections", annotations: stringMap{"auth-tls-secret": "tls"}, tls: true},
+		{
+			key: "auth_tls", title: "client certificates, HTTP/2 over kept connections", annotations: stringMap{"auth-tls-secret": "tls"}, tls: true,
+		},
 	}
 	if exists(modSecurityModule) {
 		list = append(list, feature{
-			key: "modsecurity", title: "ModSecurity with the core rules", annotations: stringMap{"enable-modsecurity": "true", "enable-owasp-core-rules": "true"},
+			key: "modsecurity", title: "ModSecurity with the core rules",
+			annotations: stringMap{"enable-modsecurity": "true", "enable-owasp-core-rules": "true"},
 		})
 	}
 	return list
@@ -143,7 +163,10 @@ func siteWith(f *feature) site {
 func directiveRows() (rows []row) {
 	for _, f := range features() {
 		if f.hasDirectives() {
-			rows = append(rows, row{key: f.key + "_nginx", title: f.title, site: siteWith(&f), base: startStaticNginx, candidate: startHeadgate, load: keepAliveLoad(), budget: f.budget})
+			rows = append(rows, row{
+				key: f.key + "_nginx", title: f.title, site: siteWith(&f), base: startStaticNginx, candidate: startHeadgate,
+				load: keepAliveLoad(), budget: f.budget,
+			})
 		}
 	}
 	return rows

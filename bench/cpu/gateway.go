@@ -15,24 +15,35 @@ func gatewayRows() []row {
 		return startHeadgate(ctx, target)
 	}
 	return []row{
-		{key: "httproute_1", title: "HTTPRoute, 1 host", site: siteWithOneUpstream(1), base: startHeadgate, candidate: startWithHTTPRoutes, load: keepAliveLoad(), budget: 1.03, quick: true},
-		{key: "httproute_5000", title: "HTTPRoutes, 5,000 hosts", site: siteWithOneUpstream(5000), base: startHeadgate, candidate: startWithHTTPRoutes, load: keepAliveLoad(), budget: 1.03, quick: true},
+		{
+			key: "httproute_1", title: "HTTPRoute, 1 host", site: siteWithOneUpstream(1), base: startHeadgate, candidate: startWithHTTPRoutes,
+			load: keepAliveLoad(), budget: 1.03, quick: true,
+		},
+		{
+			key: "httproute_5000", title: "HTTPRoutes, 5,000 hosts", site: siteWithOneUpstream(5000), base: startHeadgate,
+			candidate: startWithHTTPRoutes, load: keepAliveLoad(), budget: 1.03, quick: true,
+		},
 	}
 }
 
 // httpRoutes returns the Gateway API manifests of the site: a GatewayClass, a Gateway, and one HTTPRoute for each hostname.
 func (s site) httpRoutes() []object {
 	items := []object{
-		{"apiVersion": gatewayVersion, "kind": "GatewayClass", "metadata": object{"name": "headgate"}, "spec": object{"controllerName": "headgate.io/ingress"}},
+		{
+			"apiVersion": gatewayVersion, "kind": "GatewayClass", "metadata": object{"name": "headgate"},
+			"spec": object{"controllerName": "headgate.io/ingress"},
+		},
 		{"apiVersion": gatewayVersion, "kind": "Gateway", "metadata": objectMeta("edge"), "spec": object{
 			"gatewayClassName": "headgate", "listeners": []object{{"name": "http", "protocol": "HTTP", "port": s.gatewayPort}},
 		}},
 	}
 	for i := range s.hosts {
-		items = append(items, object{"apiVersion": gatewayVersion, "kind": "HTTPRoute", "metadata": objectMeta(fmt.Sprintf("h%d", i)), "spec": object{
-			"parentRefs": []object{{"name": "edge"}}, "hostnames": []string{s.host(i)},
-			"rules": []object{{"backendRefs": []object{{"name": fmt.Sprintf("s%d", i%s.upstreams), "port": 80}}}},
-		}})
+		items = append(items, object{
+			"apiVersion": gatewayVersion, "kind": "HTTPRoute", "metadata": objectMeta(fmt.Sprintf("h%d", i)), "spec": object{
+				"parentRefs": []object{{"name": "edge"}}, "hostnames": []string{s.host(i)},
+				"rules": []object{{"backendRefs": []object{{"name": fmt.Sprintf("s%d", i%s.upstreams), "port": 80}}}},
+			},
+		})
 	}
 	return items
 }

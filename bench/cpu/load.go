@@ -113,7 +113,9 @@ func (l loadPattern) inParallel(clients, stepsPerClient int) loadPattern {
 		}
 		all := slices.Concat(times...)
 		// Wait briefly, because the server finishes its part of the last handshakes after the clients do.
-		return loadResult{len(all) * l.requestsPerStep, figure.Percentile(all, 0.5), figure.Percentile(all, 0.99)}, stage.Wait(ctx, 10*time.Millisecond)
+		return loadResult{
+			len(all) * l.requestsPerStep, figure.Percentile(all, 0.5), figure.Percentile(all, 0.99),
+		}, stage.Wait(ctx, 10*time.Millisecond)
 	}
 	return l
 }

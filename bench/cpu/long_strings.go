@@ -27,7 +27,8 @@ func longStringRows() (rows []row) {
 			return siteWithRequests(nil, []route{{known, exact, 1}}, request{path: known}, request{path: value})
 		}},
 		{"regex", "paths, on a regex", func(value string) site {
-			return siteWithRequests(&feature{annotations: stringMap{"use-regex": "true"}}, []route{{"/files/[a-z/]*[0-9]+", regex, 1}}, request{path: value})
+			return siteWithRequests(&feature{annotations: stringMap{"use-regex": "true"}}, []route{{"/files/[a-z/]*[0-9]+", regex, 1}},
+				request{path: value})
 		}},
 		{"header", "headers", func(value string) site { return siteWithHeaders(nil, "Authorization: Bearer "+value) }},
 		{"cookie", "cookies", func(value string) site { return siteWithHeaders(nil, "Cookie: session="+value) }},
@@ -77,9 +78,14 @@ func canaryBy(kind, name, nginxVariable string) *feature {
 // cookieAffinity returns the session affinity feature. headgate accepts a short cookie, but replaces a long cookie with a new value.
 // The directives make static nginx do the same.
 func cookieAffinity(cookie string) *feature {
-	f := &feature{annotations: stringMap{"affinity": "cookie", "session-cookie-name": "route"}, nginx: directives{upstream: "hash $cookie_route consistent;"}}
+	f := &feature{
+		annotations: stringMap{"affinity": "cookie", "session-cookie-name": "route"},
+		nginx:       directives{upstream: "hash $cookie_route consistent;"},
+	}
 	if cookie == longValue() {
-		f.nginx = directives{upstream: "hash $kept_request_id consistent;", location: `add_header Set-Cookie "route=$kept_request_id; Path=/; HttpOnly";`}
+		f.nginx = directives{
+			upstream: "hash $kept_request_id consistent;", location: `add_header Set-Cookie "route=$kept_request_id; Path=/; HttpOnly";`,
+		}
 	}
 	return f
 }

@@ -52,7 +52,9 @@ func main() {
 	if opts.quick {
 		opts.pairs, opts.latencyDuration = 1, 2*time.Second
 	}
-	nginx := stage.Binary{Flag: "nginx", Default: "/usr/sbin/nginx", Usage: "the `binary` of nginx or OpenResty, for both sides", Path: &opts.nginx}
+	nginx := stage.Binary{
+		Flag: "nginx", Default: "/usr/sbin/nginx", Usage: "the `binary` of nginx or OpenResty, for both sides", Path: &opts.nginx,
+	}
 	release := stage.Binary{Flag: "release", Default: "bin/headgate-0.4", Usage: "the `binary` of release 0.4", Path: &opts.release}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-cpu", CorePolicy: stage.ReserveLastCore, Binaries: []stage.Binary{stage.Headgate(&opts.binary), nginx, release},
@@ -68,7 +70,8 @@ func main() {
 			flags.IntVar(&opts.seconds, "seconds", opts.seconds, "length of a pair")
 			flags.IntVar(&opts.starts, "starts", opts.starts, "how often the proxies of a row are started anew: many for differences below 3 %")
 			flags.IntVar(&opts.connections, "connections", opts.connections, "connections of one side")
-			flags.DurationVar(&opts.latencyDuration, "latency", opts.latencyDuration, "how long latency is measured after the row metrics_1; 0 leaves it out")
+			flags.DurationVar(&opts.latencyDuration, "latency", opts.latencyDuration,
+				"how long latency is measured after the row metrics_1; 0 leaves it out")
 		},
 		Prepare: func(ctx context.Context) error { return downloadHAProxy3(ctx, opts) },
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {

@@ -39,8 +39,13 @@ func (s site) manifests() ([]byte, error) {
 	}
 	if s.hasFeatures() {
 		items = append(items,
-			object{"apiVersion": "v1", "kind": "ConfigMap", "metadata": objectMeta("headers"), "data": object{"X-Frame-Options": "DENY", "Referrer-Policy": "no-referrer"}},
-			object{"apiVersion": "v1", "kind": "Secret", "metadata": objectMeta("users"), "type": "Opaque", "data": object{"auth": []byte(passwordFile)}},
+			object{
+				"apiVersion": "v1", "kind": "ConfigMap", "metadata": objectMeta("headers"),
+				"data": object{"X-Frame-Options": "DENY", "Referrer-Policy": "no-referrer"},
+			},
+			object{
+				"apiVersion": "v1", "kind": "Secret", "metadata": objectMeta("users"), "type": "Opaque", "data": object{"auth": []byte(passwordFile)},
+			},
 		)
 	}
 	items = append(items, s.feature.policyObjects()...)
@@ -74,7 +79,9 @@ func (s site) serviceObjects(upstream int) []object {
 		endpoints[i] = object{"addresses": []string{s.endpointIP(upstream, i)}}
 	}
 	sliceMeta := objectMeta(name)
-	sliceMeta["labels"] = object{"kubernetes.io/service-name": name, "endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io"}
+	sliceMeta["labels"] = object{
+		"kubernetes.io/service-name": name, "endpointslice.kubernetes.io/managed-by": "endpointslice-controller.k8s.io",
+	}
 	return []object{
 		{
 			"apiVersion": "v1", "kind": "Service", "metadata": objectMeta(name),

@@ -13,8 +13,10 @@ func policyFeatures() []feature {
 	publicKey, token := signedToken()
 	return []feature{
 		{
-			key: "jwt", title: "a remembered JWT", policy: `{"authenticate": [{"jwt": {"issuer": "https://id.example.com", "audiences": ["shop"], "secret": "issuer"}}]}`,
-			objects: []object{opaqueSecret("issuer", stringMap{"keys.json": publicKey})}, headers: []string{"Authorization: Bearer " + token}, budget: 1.15,
+			key: "jwt", title: "a remembered JWT",
+			policy:  `{"authenticate": [{"jwt": {"issuer": "https://id.example.com", "audiences": ["shop"], "secret": "issuer"}}]}`,
+			objects: []object{opaqueSecret("issuer", stringMap{"keys.json": publicKey})}, headers: []string{"Authorization: Bearer " + token},
+			budget: 1.15,
 		},
 		{
 			key: "api_key", title: "an API key of 10,000", policy: `{"authenticate": [{"apiKey": {"secret": "consumers"}}]}`,
@@ -33,7 +35,8 @@ func policyFeatures() []feature {
 			headers: []string{"X-Tenant: acme"}, changedHeaders: []string{"X-Org"}, budget: 1.15,
 		},
 		{
-			key: "plugin_loop", title: "a plugin with a loop, under its budget", policy: `{"plugins": [{"name": "bench", "config": {"tenants": ["a", "acme"]}}]}`,
+			key: "plugin_loop", title: "a plugin with a loop, under its budget",
+			policy: `{"plugins": [{"name": "bench", "config": {"tenants": ["a", "acme"]}}]}`,
 			plugin: `return { access = function(r, config)
 				local asked = r:header("X-Tenant")
 				for _, tenant in ipairs(config.tenants) do
@@ -88,14 +91,19 @@ func (f *feature) policyObjects() []object {
 	if f == nil || f.policy == "" {
 		return nil
 	}
-	policy := object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": objectMeta(policyName), "spec": json.RawMessage(f.policy)}
+	policy := object{
+		"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": objectMeta(policyName), "spec": json.RawMessage(f.policy),
+	}
 	return append([]object{policy}, f.objects...)
 }
 
 // policyRows returns one comparison per feature: headgate with the policy (candidate) against headgate without it (base).
 func policyRows() (rows []row) {
 	for _, f := range policyFeatures() {
-		r := row{key: "policy_" + f.key, title: f.title + " / no policy", site: siteWithHeaders(nil, f.headers...), base: startHeadgate, load: keepAliveLoad(), budget: f.budget}
+		r := row{
+			key: "policy_" + f.key, title: f.title + " / no policy", site: siteWithHeaders(nil, f.headers...), base: startHeadgate,
+			load: keepAliveLoad(), budget: f.budget,
+		}
 		r.candidate = func(ctx context.Context, target side) (worker, error) {
 			target.site.feature = &f
 			return startHeadgate(ctx, target)

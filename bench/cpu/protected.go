@@ -19,7 +19,8 @@ func protectedRow(id *tlsIdentity) row {
 		loggedIn.requests[i].headers = withCookie(r.headers, cookie)
 	}
 	return row{
-		key: "site_protected", title: "a web site with login, rate limit and headers / without", site: loggedIn, load: visitorLoadWithLongWarmUp(),
+		key: "site_protected", title: "a web site with login, rate limit and headers / without", site: loggedIn,
+		load: visitorLoadWithLongWarmUp(),
 		base: startHeadgate, budget: 1.25,
 		candidate: func(ctx context.Context, target side) (worker, error) {
 			target.site.feature = &protection

@@ -67,10 +67,12 @@ func report(ctx context.Context, out io.Writer, opts options, results []rowResul
 		if o.latency == nil {
 			continue
 		}
-		addRow(&latencyTable, fmt.Sprintf("latency at %d requests a second on each side, from when a request was due", fixedRate), "static ms", "its ms", "ratio")
+		addRow(&latencyTable, fmt.Sprintf("latency at %d requests a second on each side, from when a request was due", fixedRate),
+			"static ms", "its ms", "ratio")
 		for _, q := range []float64{50, 99, 99.9} {
 			base, candidate, ratio := o.latency.quantile(q / 100)
-			addRow(&latencyTable, fmt.Sprint(o.title, ", p", q), fmt.Sprint(figure.Milliseconds(base)), fmt.Sprint(figure.Milliseconds(candidate)), fmt.Sprintf("%.2f", ratio))
+			addRow(&latencyTable, fmt.Sprint(o.title, ", p", q), fmt.Sprint(figure.Milliseconds(base)), fmt.Sprint(figure.Milliseconds(candidate)),
+				fmt.Sprintf("%.2f", ratio))
 		}
 	}
 	err := heading(ctx, opts).Write(out)
@@ -138,16 +140,23 @@ func heading(ctx context.Context, opts options) figure.Heading {
 	if opts.gateway {
 		h.Command = stage.Command("bench-gateway")
 	} else if !opts.features {
-		h.Notes = []string{"unless a row says otherwise: headgate as packaged / static nginx, 1 KiB answers, the same request headers at the backend, no access log"}
+		h.Notes = []string{
+			"unless a row says otherwise: headgate as packaged / static nginx, 1 KiB answers, " +
+				"the same request headers at the backend, no access log",
+		}
 	}
 	if opts.instructions {
-		h.Notes = append(h.Notes, fmt.Sprintf("instructions of the worker in user space per request, after each of %d starts; one request at a time, no periodic timers", opts.starts))
+		h.Notes = append(h.Notes,
+			fmt.Sprintf("instructions of the worker in user space per request, after each of %d starts; one request at a time, no periodic timers",
+				opts.starts))
 		return h
 	}
 	measured, others, _ := stage.Cores() // This has already succeeded during the measurement.
 	h.Notes = append(h.Notes,
-		fmt.Sprintf("ratio: CPU time of the worker a request, of the pair that ran at the same time on core %d; load, backend and daemons on cores %v", measured, others),
-		fmt.Sprintf("%d × %d pairs of %d s, %d connections a side; TLS 1.3 with ECDSA P-256", opts.starts, opts.pairs, opts.seconds, opts.connections),
+		fmt.Sprintf("ratio: CPU time of the worker a request, of the pair that ran at the same time on core %d; load, "+
+			"backend and daemons on cores %v", measured, others),
+		fmt.Sprintf("%d × %d pairs of %d s, %d connections a side; TLS 1.3 with ECDSA P-256",
+			opts.starts, opts.pairs, opts.seconds, opts.connections),
 		"latency is that of a closed loop at full load, both sides on one core; for the web site, that of a round of visits",
 	)
 	for _, program := range optionalPrograms() {
@@ -242,7 +251,8 @@ func (o rowResult) timeCells() []string {
 		}
 		cpu = append(cpu, fmt.Sprintf("%.2f", median(func(c cost) time.Duration { return c.cpu }).Seconds()*1e6))
 		latencies = append(latencies, fmt.Sprintf("%.2f / %.2f",
-			figure.Milliseconds(median(func(c cost) time.Duration { return c.p50 })), figure.Milliseconds(median(func(c cost) time.Duration { return c.p99 }))))
+			figure.Milliseconds(median(func(c cost) time.Duration { return c.p50 })),
+			figure.Milliseconds(median(func(c cost) time.Duration { return c.p99 }))))
 	}
 	return append(cpu, latencies...)
 }

@@ -51,7 +51,10 @@ func defaultRows(id *tlsIdentity) []row {
 	oneHostTLS.tls = id
 	keepAlive := keepAliveLoad()
 	rows := []row{
-		{key: "control", title: "static nginx / a copy of itself", site: oneHost, base: startStaticNginx, candidate: startStaticNginx, load: keepAlive},
+		{
+			key: "control", title: "static nginx / a copy of itself", site: oneHost, base: startStaticNginx,
+			candidate: startStaticNginx, load: keepAlive,
+		},
 		webSiteRow(id, "site_haproxy", "tuned HAProxy", startTunedHAProxy, 1.00),
 		webSiteRow(id, haproxy3Row, "tuned HAProxy of Debian 13", startTunedHAProxy3, 1.00),
 		webSiteRow(id, "site_nginx", "tuned nginx", startTunedNginx, 0),
@@ -59,13 +62,22 @@ func defaultRows(id *tlsIdentity) []row {
 		webSiteRow(id, "site_caddy", "tuned Caddy", startCaddy, 0).requireProgram("caddy"),
 		mixedRow(id),
 		protectedRow(id),
-		{key: "metrics_1", title: "1 host", site: oneHost, base: startStaticNginx, candidate: startHeadgate, load: keepAlive, budget: 1.10, quick: true},
+		{
+			key: "metrics_1", title: "1 host", site: oneHost, base: startStaticNginx, candidate: startHeadgate, load: keepAlive,
+			budget: 1.10, quick: true,
+		},
 		{
 			key: "workers_32", title: "1 host, 32 workers on each side", site: site{hosts: 1, upstreams: 1, endpoints: 4, workers: 32},
 			base: startStaticNginx, candidate: startHeadgate, load: longKeepAliveLoad(),
 		},
-		{key: "instructions_1", title: "1 host, instructions", site: oneHost, base: startStaticNginx, candidate: startHeadgate, load: keepAlive, budget: 1.10, unit: ratioOfInstructions},
-		{key: "static_1", title: "1 host, metrics off", site: oneHost, base: startStaticNginx, candidate: startBareHeadgate, load: keepAlive, budget: 1.05, quick: true},
+		{
+			key: "instructions_1", title: "1 host, instructions", site: oneHost, base: startStaticNginx, candidate: startHeadgate, load: keepAlive,
+			budget: 1.10, unit: ratioOfInstructions,
+		},
+		{
+			key: "static_1", title: "1 host, metrics off", site: oneHost, base: startStaticNginx, candidate: startBareHeadgate, load: keepAlive,
+			budget: 1.05, quick: true,
+		},
 		{
 			key: "static_1000", title: "1,000 hosts, metrics off", site: siteWithOneUpstream(1000),
 			base: startStaticNginx, candidate: startBareHeadgate, load: keepAlive, quick: true,
@@ -82,18 +94,35 @@ func defaultRows(id *tlsIdentity) []row {
 			key: "tls_keepalive", title: "https over kept connections, metrics off", site: oneHostTLS,
 			base: startStaticNginx, candidate: startBareHeadgate, load: longKeepAliveLoad(), quick: true,
 		},
-		{key: "http2", title: "HTTP/2 over kept connections, metrics off", site: oneHostTLS, base: startStaticNginx, candidate: startBareHeadgate, load: http2Load(), quick: true},
-		{key: "tls_handshake", title: "TLS handshakes, metrics off", site: oneHostTLS, base: startStaticNginx, candidate: startBareHeadgate, load: handshakeLoad(), budget: 1.05, quick: true},
+		{
+			key: "http2", title: "HTTP/2 over kept connections, metrics off", site: oneHostTLS, base: startStaticNginx,
+			candidate: startBareHeadgate, load: http2Load(), quick: true,
+		},
+		{
+			key: "tls_handshake", title: "TLS handshakes, metrics off", site: oneHostTLS, base: startStaticNginx, candidate: startBareHeadgate,
+			load: handshakeLoad(), budget: 1.05, quick: true,
+		},
 	}
 	return slices.Concat(rows, largeResponseRows(), longStringRows(), directiveRows(), policyRows(), []row{
 		{
 			key: "unused_feature", title: "more instructions when other hosts have features", site: oneHost,
 			base: startHeadgate, candidate: startWithUnusedFeatures, load: keepAlive, unit: extraInstructions, starts: 3,
 		},
-		{key: "haproxy_1", title: "HAProxy, 1 host", site: oneHost, base: startStaticNginx, candidate: startHAProxy, load: keepAlive, quick: true},
-		{key: "traefik_1", title: "Traefik, 1 host", site: oneHost, base: startStaticNginx, candidate: startTraefik, load: keepAlive, program: "traefik", quick: true},
-		{key: "traefik_1000", title: "Traefik, 1,000 hosts", site: siteWithOneUpstream(1000), base: startStaticNginx, candidate: startTraefik, load: keepAlive, program: "traefik"},
-		{key: "caddy_1", title: "Caddy, 1 host", site: oneHost, base: startStaticNginx, candidate: startCaddy, load: keepAlive, program: "caddy", quick: true},
+		{
+			key: "haproxy_1", title: "HAProxy, 1 host", site: oneHost, base: startStaticNginx, candidate: startHAProxy, load: keepAlive, quick: true,
+		},
+		{
+			key: "traefik_1", title: "Traefik, 1 host", site: oneHost, base: startStaticNginx, candidate: startTraefik, load: keepAlive,
+			program: "traefik", quick: true,
+		},
+		{
+			key: "traefik_1000", title: "Traefik, 1,000 hosts", site: siteWithOneUpstream(1000), base: startStaticNginx, candidate: startTraefik,
+			load: keepAlive, program: "traefik",
+		},
+		{
+			key: "caddy_1", title: "Caddy, 1 host", site: oneHost, base: startStaticNginx, candidate: startCaddy, load: keepAlive,
+			program: "caddy", quick: true,
+		},
 	})
 }
 
@@ -116,7 +145,10 @@ func largeResponseRows() (rows []row) {
 		s.requests = []request{{path: "/file", size: kib << 10}}
 		key, what := fmt.Sprintf("answer_%dk", kib), fmt.Sprintf("answers of %d KiB", kib)
 		rows = append(rows,
-			row{key: key + "_haproxy", title: what + " / HAProxy", site: s, base: startHAProxy, candidate: startHeadgate, load: keepAliveLoad(), budget: 0.95, quick: true},
+			row{
+				key: key + "_haproxy", title: what + " / HAProxy", site: s, base: startHAProxy, candidate: startHeadgate, load: keepAliveLoad(),
+				budget: 0.95, quick: true,
+			},
 			row{key: key + "_nginx", title: what, site: s, base: startStaticNginx, candidate: startHeadgate, load: keepAliveLoad(), budget: 1.05},
 		)
 	}

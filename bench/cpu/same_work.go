@@ -72,7 +72,10 @@ func observe(ctx context.Context, c client, r request) ([]string, error) {
 		seen["answer "+line] = true
 	}
 	// Ask the backend to echo the request. The spoofed headers show whether both proxies sanitize them in the same way.
-	echoed := request{path: r.path, headers: slices.Concat(r.headers, []string{echoHeader, "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Host: other.test", "Proxy: evil"})}
+	echoed := request{
+		path:    r.path,
+		headers: slices.Concat(r.headers, []string{echoHeader, "X-Forwarded-For: 192.0.2.1", "X-Forwarded-Host: other.test", "Proxy: evil"}),
+	}
 	times := 1
 	if f := c.site.feature; f != nil && f.canary {
 		times = 40 // enough to reach both upstreams if the canary gets half of the requests

@@ -48,7 +48,10 @@ func compareScrapes(ctx context.Context, opts options, config edge.Config, recor
 			return w, keepAliveLoad().runSteps(ctx, target, scrapedHosts) // Send one request per host to create its series.
 		}
 	}
-	r := row{site: site{hosts: scrapedHosts, upstreams: scrapedHosts / 2, endpoints: 2}, base: starterFor(opts.release), candidate: starterFor(opts.binary)}
+	r := row{
+		site: site{hosts: scrapedHosts, upstreams: scrapedHosts / 2, endpoints: 2}, base: starterFor(opts.release),
+		candidate: starterFor(opts.binary),
+	}
 	return r.withProxies(ctx, opts, func(release, ours side) error {
 		if err := stage.Wait(ctx, 2*time.Second); err != nil { // a worker publishes its counts once a second
 			return err

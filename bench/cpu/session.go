@@ -26,7 +26,8 @@ func sessionCookie(scheme string) string {
 func sessionFeature() feature {
 	login := benchLogin()
 	return feature{
-		key: "session", title: "a session of a login", policy: `{"authenticate": [{"oidc": {"issuer": "` + login.Issuer + `", "secret": "sso"}}]}`,
+		key: "session", title: "a session of a login",
+		policy: `{"authenticate": [{"oidc": {"issuer": "` + login.Issuer + `", "secret": "sso"}}]}`,
 		objects: []object{
 			opaqueSecret("sso", stringMap{"clientID": login.ClientID, "clientSecret": login.ClientSecret}),
 			{"apiVersion": "v1", "kind": "Service", "metadata": objectMeta("id"), "spec": object{"ports": []object{{"port": 80}}}},

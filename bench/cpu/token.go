@@ -13,7 +13,8 @@ import (
 func signedToken() (keys, token string) {
 	key := jose.JSONWebKey{Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), KeyID: "bench"}
 	public := must(key.Public().MarshalJSON())
-	claims := fmt.Appendf(nil, `{"iss":"https://id.example.com","aud":"shop","sub":"ann","exp":4102444800,"scope":%q}`, strings.Repeat("orders:read ", 34))
+	claims := fmt.Appendf(nil, `{"iss":"https://id.example.com","aud":"shop","sub":"ann","exp":4102444800,"scope":%q}`,
+		strings.Repeat("orders:read ", 34))
 	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.EdDSA, Key: key}, nil))
 	return `{"keys": [` + string(public) + `]}`, must(must(signer.Sign(claims)).CompactSerialize())
 }

@@ -106,7 +106,8 @@ func startCaddy(ctx context.Context, target side) (worker, error) {
 	if err != nil {
 		return worker{}, err
 	}
-	return startOnOneCore(ctx, target, "env", "XDG_DATA_HOME="+target.stage.Dir, "XDG_CONFIG_HOME="+target.stage.Dir, "caddy", "run", "--config", file)
+	return startOnOneCore(ctx, target, "env", "XDG_DATA_HOME="+target.stage.Dir, "XDG_CONFIG_HOME="+target.stage.Dir,
+		"caddy", "run", "--config", file)
 }
 
 func caddyRoutes(s site) (routes []object) {

@@ -33,7 +33,8 @@ func pageRequests() []request {
 	const kib = 1 << 10
 	document := browserHeaders("document", "text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8")
 	style, script, font := browserHeaders("style", "text/css,*/*;q=0.1"), browserHeaders("script", "*/*"), browserHeaders("font", "*/*")
-	image, data := browserHeaders("image", "image/avif,image/webp,image/apng,image/svg+xml,image/*,*/*;q=0.8"), browserHeaders("empty", "application/json")
+	image, data := browserHeaders("image", "image/avif,image/webp,image/apng,image/svg+xml,image/*,*/*;q=0.8"),
+		browserHeaders("empty", "application/json")
 	cached := func(headers []string) []string {
 		return slices.Concat(headers, []string{`If-None-Match: "65f1c2a7-3e1b"`})
 	}
@@ -115,7 +116,9 @@ func visitorLoad() loadPattern {
 			return g.Wait()
 		}, func() {}
 	}
-	return loadPattern{connect: connect, requestsPerStep: visitors * pageViews * len(pageRequests()), warmUpSteps: 3, countedSteps: 2}.inParallel(1, 1)
+	return loadPattern{
+		connect: connect, requestsPerStep: visitors * pageViews * len(pageRequests()), warmUpSteps: 3, countedSteps: 2,
+	}.inParallel(1, 1)
 }
 
 // visitorLoadWithLongWarmUp is for routes with features such as a login. LuaJIT only compiles their code after thousands of requests.

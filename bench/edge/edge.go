@@ -120,7 +120,8 @@ func (g *Gateway) configPath() string { return filepath.Join(g.dir, "headgate.ya
 func (g *Gateway) Run(ctx context.Context) (err error) {
 	// The stage calls this during cleanup to find the nginx processes. ctx may be canceled by then.
 	detachedProcesses := func() []int { return g.proxyProcesses(context.WithoutCancel(ctx)) }
-	g.process, err = g.stage.StartWithPriority(ctx, daemonPriority, g.config.Name, detachedProcesses, g.config.Binary, "run", "--config", g.configPath())
+	g.process, err = g.stage.StartWithPriority(ctx, daemonPriority, g.config.Name, detachedProcesses, g.config.Binary,
+		"run", "--config", g.configPath())
 	if err == nil {
 		go g.Scraper.Run(g.process.WhileRunning(ctx))
 	}
@@ -194,7 +195,8 @@ func (g *Gateway) configYAML() []byte {
 	lines := []string{
 		source,
 		fmt.Sprintf("listeners: {http: [%q], https: [%q]}", g.config.HTTP, g.config.HTTPS),
-		fmt.Sprintf("proxy: {mode: managed, binary: %q, stopWithDaemon: %t, workerProcesses: %d}", g.config.Proxy, !g.config.KeepProxy, g.config.Workers),
+		fmt.Sprintf("proxy: {mode: managed, binary: %q, stopWithDaemon: %t, workerProcesses: %d}",
+			g.config.Proxy, !g.config.KeepProxy, g.config.Workers),
 		"status: {enabled: false}",
 		fmt.Sprintf("metrics: {listen: %q, requests: %t, ingressNginx: %t}",
 			g.config.Metrics, g.config.MetricsOfRequests != Off, g.config.IngressNginxMetrics),
@@ -234,9 +236,11 @@ func (g *Gateway) Endpoints(ctx context.Context, upstream string) ([]string, err
 
 // QueryProxy sends a GET request to nginx's control socket, and decodes the JSON response.
 func (g *Gateway) QueryProxy(ctx context.Context, path string, response any) error {
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(g.runtimeDir(), "proxy", "control.sock"))
-	}}}
+	client := &http.Client{
+		Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(g.runtimeDir(), "proxy", "control.sock"))
+		}},
+	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://proxy"+path, nil)
 	if err != nil {
 		return fmt.Errorf("ask the proxy: %w", err)

@@ -22,7 +22,8 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 		Notes: []string{
 			fmt.Sprintf("two hosts with one VIP, one Ingress from a folder and %d workers each; the host that uses more CPU time is shown",
 				idleWorkers),
-			fmt.Sprintf("%d windows of %s, the first %s after the last change; a wake-up is a voluntary context switch", opts.windows, opts.window, opts.settle),
+			fmt.Sprintf("%d windows of %s, the first %s after the last change; a wake-up is a voluntary context switch",
+				opts.windows, opts.window, opts.settle),
 			fmt.Sprintf("budget: %.1f %% of a core for all units", cpuBudgetPercent),
 		},
 	}
@@ -34,7 +35,8 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 	result := map[string]float64{}
 	addRow := func(name, key string, c cost) {
 		percent, wakeUps := figure.SpreadOf(c.percent).Rounded(2), figure.SpreadOf(c.wakeUps).Rounded(0)
-		table.Row(name, fmt.Sprintf("%.2f", percent.Min), fmt.Sprintf("%.2f", percent.Median), fmt.Sprintf("%.2f", percent.Max), fmt.Sprint(wakeUps.Median))
+		table.Row(name, fmt.Sprintf("%.2f", percent.Min), fmt.Sprintf("%.2f", percent.Median), fmt.Sprintf("%.2f", percent.Max),
+			fmt.Sprint(wakeUps.Median))
 		result[key+"_percent"], result[key+"_wakeups"] = percent.Median, wakeUps.Median
 	}
 	ingressOnly := busiestHost(results.ingressOnly)

@@ -169,7 +169,10 @@ func (l *cpuLab) measureUsage(fwd forwarder, work workload, scale float64) usage
 	if err := l.client.Do(func() error { return work.run(fwd.address, int(scale*float64(work.amount))) }); err != nil {
 		l.Fatalf("%s through %s: %v", work.name, fwd.address, err)
 	}
-	return usage{(cpuTime(l.sharedPIDs) - sharedBefore).Seconds() / scale, (cpuTime(fwd.pids) - ownBefore).Seconds() / scale, time.Since(began).Seconds() / scale}
+	return usage{
+		(cpuTime(l.sharedPIDs) - sharedBefore).Seconds() / scale, (cpuTime(fwd.pids) - ownBefore).Seconds() / scale,
+		time.Since(began).Seconds() / scale,
+	}
 }
 
 // report prints the added CPU time of each forwarder, followed by ratios to the best user-space proxy.
@@ -206,7 +209,8 @@ func (l *cpuLab) report(forwarders []forwarder, rounds int, added func(way, work
 	addRow("process / nginx stream", func(work workload) string {
 		return fmt.Sprintf("%.2f", added("process", work.key).Median/added("nginx_stream", work.key).Median)
 	})
-	_, err := fmt.Fprintf(l.out, "CPU seconds that the edge adds to a direct connection; all on one core, median of %d rounds (min to max)\n", rounds)
+	_, err := fmt.Fprintf(l.out,
+		"CPU seconds that the edge adds to a direct connection; all on one core, median of %d rounds (min to max)\n", rounds)
 	l.must(err)
 	l.must(table.Write(l.out))
 }

@@ -120,7 +120,10 @@ func (l *cpuLab) streamModel(address netip.AddrPort) *model.Model {
 }
 
 func (l *cpuLab) headgateCommand(dir, process string) []string {
-	return []string{l.headgate, process, "run", "--config", l.writeFile(dir, "headgate.yaml", "{stateDir: %q, runtimeDir: %q}", dir, filepath.Join(dir, "run"))}
+	return []string{
+		l.headgate, process,
+		"run", "--config", l.writeFile(dir, "headgate.yaml", "{stateDir: %q, runtimeDir: %q}", dir, filepath.Join(dir, "run")),
+	}
 }
 
 // kernelCommand runs headgate's VIP process, which programs the kernel. The benchmark takes the daemon's role and sends it the rules.

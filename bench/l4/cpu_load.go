@@ -38,7 +38,10 @@ func workloads() []workload {
 			}
 			return err
 		}},
-		{"cpu_pingpong", "10,000 ping-pongs", 10_000, func(to netip.AddrPort, n int) error { return exchangeMessages(to, n, messageBytes, buffer) }},
+		{
+			"cpu_pingpong", "10,000 ping-pongs", 10_000,
+			func(to netip.AddrPort, n int) error { return exchangeMessages(to, n, messageBytes, buffer) },
+		},
 	}
 }
 

@@ -60,6 +60,8 @@ func measureUpdates(ctx context.Context, b *bench) error {
 	}
 	fullLoad, removal := figure.SpreadOf(fullLoadMs), figure.SpreadOf(removalMs)
 	b.result["full_ms"], b.result["delta_ms"] = fullLoad.Median, removal.Median
-	_, err = fmt.Fprintf(b.out, "\n%d services of 10 pods: all loaded in %.0f ms (at most %.0f), one pod removed in %.1f ms (at most %.1f)\n", serviceCount, fullLoad.Median, fullLoad.Max, removal.Median, removal.Max)
+	_, err = fmt.Fprintf(b.out,
+		"\n%d services of 10 pods: all loaded in %.0f ms (at most %.0f), one pod removed in %.1f ms (at most %.1f)\n",
+		serviceCount, fullLoad.Median, fullLoad.Max, removal.Median, removal.Max)
 	return err
 }

@@ -111,7 +111,8 @@ func TestClientsCountRequestsInFlightAtTheEnd(t *testing.T) {
 	}))
 	t.Cleanup(server.Close)
 	generator := StartClients(ctx, Config{
-		Address: server.Listener.Addr().String(), Rate: 200, Workers: 1, Timeout: time.Minute, URL: func(int64) string { return "http://a.test/" },
+		Address: server.Listener.Addr().String(), Rate: 200, Workers: 1, Timeout: time.Minute,
+		URL: func(int64) string { return "http://a.test/" },
 	})
 	<-ctx.Done()
 	if segment := generator.Stop(); len(segment.Failures) != 1 || segment.Failures[0].Status != http.StatusBadGateway {

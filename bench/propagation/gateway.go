@@ -65,7 +65,8 @@ func measureGateway(ctx context.Context, s *stage.Stage, opts options) ([]layout
 	if err := c.InstallGateway(ctx, opts.gateway.crdDir, gatewayPort(), layouts()[0].listenerHostname); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(c.CreateService(ctx, "other", c.endpointB), c.CreateRoute(ctx, routeName(0), probedService), c.createRoutes(ctx, 1, opts.gateway.routes-1)); err != nil {
+	if err := errors.Join(c.CreateService(ctx, "other", c.endpointB), c.CreateRoute(ctx, routeName(0), probedService),
+		c.createRoutes(ctx, 1, opts.gateway.routes-1)); err != nil {
 		return nil, err
 	}
 	b, err := startTestbed(ctx, s, opts, c, "127.0.0.1:8001", opts.gateway.routes)
@@ -100,7 +101,9 @@ func (b *testbed) measureLayout(ctx context.Context, results *layoutResults) err
 		return err
 	}
 	stop := b.startRouteTraffic(ctx, results, steadyRate)
-	results.changed, err = b.timeChanges(ctx, &results.measurements, func(ctx context.Context) (changeTiming, error) { return b.switchRouteBackend(ctx, target) })
+	results.changed, err = b.timeChanges(ctx, &results.measurements, func(ctx context.Context) (changeTiming, error) {
+		return b.switchRouteBackend(ctx, target)
+	})
 	if stop(); err != nil {
 		return err
 	}
@@ -146,7 +149,9 @@ func (b *testbed) measureChurn(ctx context.Context, results *layoutResults) erro
 		return err
 	}
 	results.attach, start = time.Since(start), time.Now()
-	err := cluster.ForEachParallel(ctx, p.churned, func(ctx context.Context, i int) error { return b.cluster.RemoveRoute(ctx, routeName(p.routes+i)) })
+	err := cluster.ForEachParallel(ctx, p.churned, func(ctx context.Context, i int) error {
+		return b.cluster.RemoveRoute(ctx, routeName(p.routes+i))
+	})
 	err = errors.Join(err, b.awaitRoutes(ctx, p.routes))
 	results.detach = time.Since(start)
 	return err

@@ -28,20 +28,25 @@ type gatewayResult struct {
 
 func reportGateway(ctx context.Context, out io.Writer, opts options, all []layoutResults) error {
 	heading := figure.Heading{
-		Command: stage.Command("bench-gateway"), Machine: stage.Machine(), Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
+		Command: stage.Command("bench-gateway"), Machine: stage.Machine(),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
 			"from before the write to a real kube-apiserver (with etcd, on this machine) until the last worker served it, asked every ms",
-			fmt.Sprintf("HTTPRoutes with one rule; %d requests a second beside changes, %d while routes come and go; no status is written", steadyRate, churnRate),
+			fmt.Sprintf("HTTPRoutes with one rule; %d requests a second beside changes, %d while routes come and go; no status is written",
+				steadyRate, churnRate),
 		},
 	}
-	summary := gatewayResult{Routes: opts.gateway.routes, Churned: opts.gateway.churned, Changed: map[string]percentiles{}, API: map[string]percentiles{}}
+	summary := gatewayResult{
+		Routes: opts.gateway.routes, Churned: opts.gateway.churned, Changed: map[string]percentiles{}, API: map[string]percentiles{},
+	}
 	var table figure.Table
 	table.Row("routes", "changed route", "min ms", "p50", "p99", "max", "API answer p50", "after it p50/p99", "budget", "events", "errors")
 	var lines string
 	for _, results := range all {
 		table.Row(tableRow(summary.Routes, results.title, results.changed)...)
 		summary.Changed[results.key], summary.API[results.key] = percentilesOf(results.changed.served), percentilesOf(results.changed.api)
-		summary.Requests, summary.Reloads, summary.Errors = summary.Requests+results.requests, summary.Reloads+results.reloads, summary.Errors+results.changed.errors+int(results.failed)
+		summary.Requests, summary.Reloads, summary.Errors = summary.Requests+results.requests, summary.Reloads+results.reloads, summary.Errors+
+			results.changed.errors+int(results.failed)
 		lines += fmt.Sprintf("\n%s: %d more attached in %.1f s and detached in %.1f s; %d reloads, %d requests of which %d failed",
 			results.title, summary.Churned, results.attach.Seconds(), results.detach.Seconds(), results.reloads, results.requests, results.failed)
 		if results.firstErr != nil {

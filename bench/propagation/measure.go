@@ -95,7 +95,9 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 }
 
 // startTestbed starts headgate, waits until it serves the given number of routes, and connects to each nginx worker.
-func startTestbed(ctx context.Context, s *stage.Stage, opts options, c *growingCluster, ingressAddress string, routes int) (*testbed, error) {
+func startTestbed(
+	ctx context.Context, s *stage.Stage, opts options, c *growingCluster, ingressAddress string, routes int,
+) (*testbed, error) {
 	workers := runtime.NumCPU()
 	g, err := edge.Start(ctx, s, edge.Config{
 		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: ingressAddress, HTTPS: "127.0.0.1:8443", Workers: workers,
@@ -111,14 +113,18 @@ func startTestbed(ctx context.Context, s *stage.Stage, opts options, c *growingC
 	if err != nil {
 		return nil, err
 	}
-	return &testbed{opts: opts, cluster: c, gateway: g, probes: probes, currentEndpoint: c.endpointA, random: rand.New(rand.NewPCG(opts.seed, 0))}, nil // only picks the lengths of pauses
+	// only picks the lengths of pauses
+	return &testbed{
+		opts: opts, cluster: c, gateway: g, probes: probes, currentEndpoint: c.endpointA, random: rand.New(rand.NewPCG(opts.seed, 0)),
+	}, nil
 }
 
 // servesRoutes returns a status check that passes when exactly that many routes are served, with no problems or pending changes.
 func servesRoutes(routes int) func(admin.Status) error {
 	return func(s admin.Status) error {
 		if s.Counts.Routes != routes || len(s.Problems) > 0 || s.Revision.Applied != s.Revision.Desired {
-			return fmt.Errorf("%d of %d routes, %d problems, revision %d of %d", s.Counts.Routes, routes, len(s.Problems), s.Revision.Applied, s.Revision.Desired)
+			return fmt.Errorf("%d of %d routes, %d problems, revision %d of %d",
+				s.Counts.Routes, routes, len(s.Problems), s.Revision.Applied, s.Revision.Desired)
 		}
 		return nil
 	}
@@ -174,7 +180,9 @@ func (b *testbed) awaitRoutes(ctx context.Context, routes int) error {
 }
 
 // timeChanges calls makeChange repeatedly, with pauses, and collects the timings.
-func (b *testbed) timeChanges(ctx context.Context, results *measurements, makeChange func(context.Context) (changeTiming, error)) (series, error) {
+func (b *testbed) timeChanges(
+	ctx context.Context, results *measurements, makeChange func(context.Context) (changeTiming, error),
+) (series, error) {
 	timings := series{}
 	for range b.opts.events {
 		if err := stage.Wait(ctx, shortestGap+time.Duration(b.random.Int64N(int64(longestGap-shortestGap)))); err != nil {
@@ -248,7 +256,9 @@ func (b *testbed) addIngress(ctx context.Context) (changeTiming, error) {
 }
 
 // timeChange calls write, and then polls each worker until its response satisfies isNew. Earlier responses must satisfy isOld.
-func (b *testbed) timeChange(ctx context.Context, host string, write func(context.Context) error, isOld, isNew func(response) bool) (changeTiming, error) {
+func (b *testbed) timeChange(
+	ctx context.Context, host string, write func(context.Context) error, isOld, isNew func(response) bool,
+) (changeTiming, error) {
 	timing := changeTiming{}
 	served := make([]time.Time, len(b.probes))
 	errs := make([]error, len(b.probes)+1)

@@ -57,14 +57,16 @@ func measurePolicies(ctx context.Context, s *stage.Stage, opts options) ([]polic
 	var results policyMeasurements
 	stop := b.startBackgroundTraffic(ctx, &results.measurements)
 	// Turn maintenance mode on and off in policy 0.
-	results.policy, err = b.timeChanges(ctx, &results.measurements, b.toggleAccess(0, http.StatusServiceUnavailable, func(ctx context.Context, n int) error {
-		return c.PatchPolicy(ctx, "p0", `"maintenance": `+[]string{"null", "{}"}[n%2])
-	}))
+	results.policy, err = b.timeChanges(ctx, &results.measurements,
+		b.toggleAccess(0, http.StatusServiceUnavailable, func(ctx context.Context, n int) error {
+			return c.PatchPolicy(ctx, "p0", `"maintenance": `+[]string{"null", "{}"}[n%2])
+		}))
 	if err == nil {
 		// In the Secret of policy 1, replace the first consumer's key with an unused key, and restore it.
-		results.consumer, err = b.timeChanges(ctx, &results.measurements, b.toggleAccess(1, http.StatusUnauthorized, func(ctx context.Context, n int) error {
-			return c.PatchSecret(ctx, "keys1", "c0", consumerKey(1, n%2*consumersPerSecret))
-		}))
+		results.consumer, err = b.timeChanges(ctx, &results.measurements,
+			b.toggleAccess(1, http.StatusUnauthorized, func(ctx context.Context, n int) error {
+				return c.PatchSecret(ctx, "keys1", "c0", consumerKey(1, n%2*consumersPerSecret))
+			}))
 	}
 	stop()
 	after, statusErr := b.gateway.Status(ctx)
@@ -84,13 +86,16 @@ func (c *growingCluster) createPolicies(ctx context.Context) error {
 		name := fmt.Sprint("p", i)
 		ingress := cluster.Ingress(name, probedService, cluster.FivePaths()...)
 		ingress.Annotations = map[string]string{"headgate.io/policies": name}
-		return errors.Join(c.CreatePolicy(ctx, name, fmt.Sprintf(`"authenticate": [{"apiKey": {"secret": "keys%d"}}]`, i%secretCount)), c.CreateIngress(ctx, ingress))
+		return errors.Join(c.CreatePolicy(ctx, name, fmt.Sprintf(`"authenticate": [{"apiKey": {"secret": "keys%d"}}]`, i%secretCount)),
+			c.CreateIngress(ctx, ingress))
 	}))
 }
 
 // toggleAccess returns a function that makes and times one change per call. After write with an odd n, the policy's first consumer
 // must get deniedStatus. After an even n, it must get 200 again.
-func (b *testbed) toggleAccess(policy, deniedStatus int, write func(ctx context.Context, n int) error) func(context.Context) (changeTiming, error) {
+func (b *testbed) toggleAccess(
+	policy, deniedStatus int, write func(ctx context.Context, n int) error,
+) func(context.Context) (changeTiming, error) {
 	n, statuses := 0, []int{http.StatusOK, deniedStatus}
 	// The probe writes this string into its Host header, so the line break adds a second header.
 	target := fmt.Sprintf("p%d.test\r\nX-Api-Key: %s", policy, consumerKey(policy, 0))
@@ -115,10 +120,12 @@ type policyResult struct {
 
 func reportPolicies(ctx context.Context, out io.Writer, opts options, all []policyMeasurements) error {
 	heading := figure.Heading{
-		Command: stage.Command("bench-policies"), Machine: stage.Machine(), Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
+		Command: stage.Command("bench-policies"), Machine: stage.Machine(),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
 			"from before the write to a real kube-apiserver (with etcd, on this machine) until the last worker served it, asked every ms",
-			fmt.Sprintf("each policy has an Ingress with %d paths, and one of %d Secrets with %d API keys", cluster.PathsPerIngress, secretCount, consumersPerSecret),
+			fmt.Sprintf("each policy has an Ingress with %d paths, and one of %d Secrets with %d API keys",
+				cluster.PathsPerIngress, secretCount, consumersPerSecret),
 		},
 	}
 	results := all[0]
@@ -135,7 +142,8 @@ func reportPolicies(ctx context.Context, out io.Writer, opts options, all []poli
 	}
 	_, err := io.WriteString(out, line+"\n\n")
 	return errors.Join(err, figure.Result(out, policyResult{
-		Policies: policyCount, Consumers: secretCount * consumersPerSecret, Policy: percentilesOf(results.policy.served), Consumer: percentilesOf(results.consumer.served),
-		Reloads: results.reloads, Errors: results.policy.errors + results.consumer.errors + int(results.failed),
+		Policies: policyCount, Consumers: secretCount * consumersPerSecret, Policy: percentilesOf(results.policy.served),
+		Consumer: percentilesOf(results.consumer.served),
+		Reloads:  results.reloads, Errors: results.policy.errors + results.consumer.errors + int(results.failed),
 	}))
 }

@@ -62,7 +62,10 @@ func TestCheckAcceptedBy(t *testing.T) {
 func TestResultKeys(t *testing.T) {
 	var b strings.Builder
 	ms := time.Millisecond
-	r := result{Routes: 10000, Endpoint: percentilesOf([]time.Duration{2 * ms, 3 * ms, 4 * ms}), Ingress: percentilesOf([]time.Duration{5 * ms}), Reloads: 1, Errors: 2}
+	r := result{
+		Routes: 10000, Endpoint: percentilesOf([]time.Duration{2 * ms, 3 * ms, 4 * ms}), Ingress: percentilesOf([]time.Duration{5 * ms}),
+		Reloads: 1, Errors: 2,
+	}
 	r.EndpointAfter = percentilesOf([]time.Duration{ms})
 	r.IngressAfter = percentilesOf([]time.Duration{2 * ms})
 	if err := figure.Result(&b, r); err != nil {

@@ -40,10 +40,12 @@ const budgetP50, budgetP99 = 8, 50
 
 func report(ctx context.Context, out io.Writer, opts options, all []measurements) error {
 	heading := figure.Heading{
-		Command: stage.Command("bench-propagation"), Machine: stage.Machine(), Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
+		Command: stage.Command("bench-propagation"), Machine: stage.Machine(),
+		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
 			"from before the write to a real kube-apiserver (with etcd, on this machine) until the last worker served it, asked every ms",
-			fmt.Sprintf("%d events of each kind, one at a time; Ingresses of one host with %d paths, %d services with %d endpoints", opts.events, cluster.PathsPerIngress, serviceCount, endpointsPerService),
+			fmt.Sprintf("%d events of each kind, one at a time; Ingresses of one host with %d paths, %d services with %d endpoints",
+				opts.events, cluster.PathsPerIngress, serviceCount, endpointsPerService),
 			"errors: events that were not served or answered wrongly, and failures of steady requests beside them",
 		},
 	}
@@ -56,7 +58,8 @@ func report(ctx context.Context, out io.Writer, opts options, all []measurements
 	for _, results := range all {
 		table.Row(tableRow(results.routes, "endpoint change", results.endpoint)...)
 		table.Row(tableRow(results.routes, "new Ingress", results.ingress)...)
-		summary.Routes, summary.Endpoint, summary.Ingress = results.routes, percentilesOf(results.endpoint.served), percentilesOf(results.ingress.served)
+		summary.Routes, summary.Endpoint, summary.Ingress = results.routes, percentilesOf(results.endpoint.served),
+			percentilesOf(results.ingress.served)
 		summary.EndpointAfter = percentilesOf(results.endpoint.afterResponse())
 		summary.IngressAfter = percentilesOf(results.ingress.afterResponse())
 		summary.Reloads += results.reloads
@@ -66,7 +69,8 @@ func report(ctx context.Context, out io.Writer, opts options, all []measurements
 		return err
 	}
 	for _, results := range all {
-		line := fmt.Sprintf("\n%d routes: %d reloads, %d steady requests of which %d failed", results.routes, results.reloads, results.requests, results.failed)
+		line := fmt.Sprintf("\n%d routes: %d reloads, %d steady requests of which %d failed",
+			results.routes, results.reloads, results.requests, results.failed)
 		if results.firstErr != nil {
 			line += fmt.Sprintf("; first error: %v", results.firstErr)
 		}
@@ -103,7 +107,8 @@ func tableRowWithBudget(routes int, kind string, s series, maxP50, maxP99 float6
 	number := func(ms float64) string { return fmt.Sprintf("%.1f", ms) }
 	return []string{
 		fmt.Sprint(routes), kind, number(figure.Milliseconds(figure.Percentile(s.served, 0))), number(total.P50), number(total.P99),
-		number(figure.Milliseconds(figure.Percentile(s.served, 1))), number(percentilesOf(s.api).P50), number(after.P50) + " / " + number(after.P99), limit,
+		number(figure.Milliseconds(figure.Percentile(s.served, 1))), number(percentilesOf(s.api).P50),
+		number(after.P50) + " / " + number(after.P99), limit,
 		fmt.Sprint(len(s.served) + s.errors), fmt.Sprint(s.errors),
 	}
 }

@@ -36,7 +36,8 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 		Command: stage.Command("bench-reach"), Machine: stage.Machine(),
 		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
-			fmt.Sprintf("3 nodes with kube-proxy and flannel (VXLAN), one pod each; %d clients send up to %d requests a second; each event %d times", clients, rate, opts.repeats),
+			fmt.Sprintf("3 nodes with kube-proxy and flannel (VXLAN), one pod each; %d clients send up to %d requests a second; "+
+				"each event %d times", clients, rate, opts.repeats),
 			"seconds: from the event until `headgate reach` shows the new peers; it is asked every 0.2 s",
 		},
 	}
@@ -55,7 +56,8 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	if err := table.Write(out); err != nil {
 		return err
 	}
-	if _, err := fmt.Fprintf(out, "\nplanning %d nodes and %d endpoints, median ms: from scratch %.1f, one endpoint %.2f, one node %.2f; %d routes, %d needless changes\n\n",
+	if _, err := fmt.Fprintf(out, "\nplanning %d nodes and %d endpoints, median ms: from scratch %.1f, one endpoint %.2f, one node %.2f; "+
+		"%d routes, %d needless changes\n\n",
 		planning.Nodes, planning.Endpoints, results.planning.FullMs.Median, results.planning.EndpointMs.Median, results.planning.NodeMs.Median,
 		results.planning.Routes, results.planning.Churn); err != nil {
 		return err

@@ -44,7 +44,8 @@ func main() {
 		opts.repeats = 3
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-regex", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)}, Run: stage.MeasureAndReport(&opts, measure, report),
+		Name: "bench-regex", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
+		Run: stage.MeasureAndReport(&opts, measure, report),
 	}.Main())
 }
 
@@ -82,7 +83,9 @@ func startGateway(ctx context.Context, s *stage.Stage, opts options) (*edge.Gate
 	if err := os.WriteFile(filepath.Join(dir, "site.yaml"), []byte(manifests()), 0o600); err != nil {
 		return nil, fmt.Errorf("write the manifests: %w", err)
 	}
-	c := edge.Config{Name: "edge", Binary: opts.headgate, Manifests: dir, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: 1, Proxy: opts.nginx}
+	c := edge.Config{
+		Name: "edge", Binary: opts.headgate, Manifests: dir, HTTP: address, HTTPS: "127.0.0.1:8443", Workers: 1, Proxy: opts.nginx,
+	}
 	return edge.Start(ctx, s, c, func(status admin.Status) error {
 		if len(status.Problems) > 0 || len(status.Degraded()) > 0 {
 			return fmt.Errorf("the site is not served: %v %v", status.Problems, status.Degraded())
@@ -117,7 +120,8 @@ func report(ctx context.Context, out io.Writer, opts options, rows []caseResult)
 	table.Row("case", "status", "ms min", "median", "max")
 	result, longest := map[string]float64{}, 0.0
 	for _, r := range rows {
-		table.Row(strings.ReplaceAll(r.key, "_", " "), fmt.Sprint(r.status), fmt.Sprint(r.stallMs.Min), fmt.Sprint(r.stallMs.Median), fmt.Sprint(r.stallMs.Max))
+		table.Row(strings.ReplaceAll(r.key, "_", " "), fmt.Sprint(r.status), fmt.Sprint(r.stallMs.Min), fmt.Sprint(r.stallMs.Median),
+			fmt.Sprint(r.stallMs.Max))
 		result[r.key+"_ms"], longest = r.stallMs.Max, max(longest, r.stallMs.Max)
 	}
 	result["regex_hold_ms"] = longest

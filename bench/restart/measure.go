@@ -53,7 +53,10 @@ func (b *testbed) events() []event {
 		{"master_kill", "kill -9 of nginx's master alone", b.killMaster},
 		{"worker_kill", "kill -9 of one worker", b.killWorker},
 		{"daemon_restart", "restart of the daemon", func(ctx context.Context) error { return b.restartDaemon(ctx, syscall.SIGTERM) }},
-		{"daemon_kill", "kill -9 of the daemon, and its restart", func(ctx context.Context) error { return b.restartDaemon(ctx, syscall.SIGKILL) }},
+		{
+			"daemon_kill", "kill -9 of the daemon, and its restart",
+			func(ctx context.Context) error { return b.restartDaemon(ctx, syscall.SIGKILL) },
+		},
 		{"reload", "reload for a new profile", b.triggerReload},
 	}
 }

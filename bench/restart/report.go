@@ -22,8 +22,10 @@ func report(ctx context.Context, out io.Writer, opts options, all []*eventResult
 		Command: stage.Command("bench-restart"), Machine: stage.Machine(),
 		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
-			fmt.Sprintf("%.0f requests a second over kept connections to %d hosts; each event %d times; looked at from 0.2 s before it until %s after the gateway is whole again", opts.rate, hostCount, opts.repeats, opts.observeAfter),
-			"failed: what an HTTP client tells its caller (it repeats a GET whose kept connection was closed before any answer); gap: the longest time without a good answer",
+			fmt.Sprintf("%.0f requests a second over kept connections to %d hosts; each event %d times; "+
+				"looked at from 0.2 s before it until %s after the gateway is whole again", opts.rate, hostCount, opts.repeats, opts.observeAfter),
+			"failed: what an HTTP client tells its caller (it repeats a GET whose kept connection was closed before any answer); gap: " +
+				"the longest time without a good answer",
 			"latency counts from when a request was due",
 		},
 	}

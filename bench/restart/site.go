@@ -49,5 +49,6 @@ func initialManifests() string {
 // reload nginx.
 func ingressThatForcesReload(n int) string {
 	const firstBufferCount = 5
-	return fmt.Sprintf(ingressManifest, fmt.Sprintf("more-%d", n), fmt.Sprintf(`, nginx.ingress.kubernetes.io/proxy-buffers-number: "%d"`, firstBufferCount+n))
+	return fmt.Sprintf(ingressManifest, fmt.Sprintf("more-%d", n),
+		fmt.Sprintf(`, nginx.ingress.kubernetes.io/proxy-buffers-number: "%d"`, firstBufferCount+n))
 }

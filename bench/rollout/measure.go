@@ -96,7 +96,9 @@ func deploy(ctx context.Context, c *cluster.Cluster, opts options) error {
 	labels := map[string]string{"app": appName}
 	service := &corev1.Service{
 		ObjectMeta: metav1.ObjectMeta{Name: appName},
-		Spec:       corev1.ServiceSpec{Selector: labels, Ports: []corev1.ServicePort{{Name: "http", Port: 80, TargetPort: intstr.FromInt32(cluster.BackendPort)}}},
+		Spec: corev1.ServiceSpec{
+			Selector: labels, Ports: []corev1.ServicePort{{Name: "http", Port: 80, TargetPort: intstr.FromInt32(cluster.BackendPort)}},
+		},
 	}
 	deployment := &appsv1.Deployment{
 		ObjectMeta: metav1.ObjectMeta{Name: appName},
@@ -146,11 +148,13 @@ func awaitRollout(ctx context.Context, c *cluster.Cluster, opts options) error {
 			return fmt.Errorf("read the deployment: %w", err)
 		}
 		s := d.Status
-		if s.ObservedGeneration == d.Generation && s.UpdatedReplicas == opts.replicas && s.AvailableReplicas == opts.replicas && s.Replicas == opts.replicas {
+		if s.ObservedGeneration == d.Generation && s.UpdatedReplicas == opts.replicas && s.AvailableReplicas == opts.replicas &&
+			s.Replicas == opts.replicas {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("the rollout did not end within %s: %d updated, %d available, %d in all", rolloutTimeout, s.UpdatedReplicas, s.AvailableReplicas, s.Replicas)
+			return fmt.Errorf("the rollout did not end within %s: %d updated, %d available, %d in all",
+				rolloutTimeout, s.UpdatedReplicas, s.AvailableReplicas, s.Replicas)
 		}
 		if err := stage.Wait(ctx, pollInterval); err != nil {
 			return err

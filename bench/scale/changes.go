@@ -25,26 +25,35 @@ const (
 )
 
 // measureIngressChanges measures the daemon's CPU time per changed Ingress.
-func measureIngressChanges(ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements) (err error) {
-	results.ingressChangeCPU, err = cpuPerChange(ctx, gateway, results, opts.changes, 100*time.Millisecond, func(i int) error { return changeIngressPath(ctx, site, i) })
+func measureIngressChanges(
+	ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements,
+) (err error) {
+	results.ingressChangeCPU, err = cpuPerChange(ctx, gateway, results, opts.changes, 100*time.Millisecond, func(i int) error {
+		return changeIngressPath(ctx, site, i)
+	})
 	return err
 }
 
 // measureEndpointChanges measures the daemon's CPU time per replaced endpoint.
-func measureEndpointChanges(ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements) (err error) {
-	results.endpointChangeCPU, err = cpuPerChange(ctx, gateway, results, endpointChangesFactor*opts.changes, 30*time.Millisecond, func(i int) error {
-		backend := i % site.serviceCount()
-		if backend == 0 {
-			site.generation++
-		}
-		return site.SetEndpoints(ctx, serviceName(backend), endpointsOf(backend, site.generation)...)
-	})
+func measureEndpointChanges(
+	ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements,
+) (err error) {
+	results.endpointChangeCPU, err = cpuPerChange(ctx, gateway, results, endpointChangesFactor*opts.changes,
+		30*time.Millisecond, func(i int) error {
+			backend := i % site.serviceCount()
+			if backend == 0 {
+				site.generation++
+			}
+			return site.SetEndpoints(ctx, serviceName(backend), endpointsOf(backend, site.generation)...)
+		})
 	return err
 }
 
 // cpuPerChange makes changes one at a time, and returns the daemon's average CPU time per change. pause must exceed the daemon's
 // batching window. On a busy machine, two changes may still be batched, so the time is divided by the number of pushes to nginx.
-func cpuPerChange(ctx context.Context, gateway *edge.Gateway, results *measurements, changes int, pause time.Duration, change func(int) error) (time.Duration, error) {
+func cpuPerChange(
+	ctx context.Context, gateway *edge.Gateway, results *measurements, changes int, pause time.Duration, change func(int) error,
+) (time.Duration, error) {
 	resume := gateway.Scraper.Pause() // The CPU time of a metrics scrape would be counted too.
 	defer resume()
 	status, err := gateway.Status(ctx)

@@ -62,7 +62,10 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (all allResults,
 		return all, err
 	}
 	usual, tenfold := opts.sizes()
-	steps := []step{warmUpAllHosts, measureIngressChanges, measureEndpointChanges, measureStallsDuringChurn, measureMemory, measureMemoryWithFewHosts, measureFullBuild, measureColdStart}
+	steps := []step{
+		warmUpAllHosts, measureIngressChanges, measureEndpointChanges, measureStallsDuringChurn, measureMemory, measureMemoryWithFewHosts,
+		measureFullBuild, measureColdStart,
+	}
 	if opts.memoryOnly {
 		steps = []step{warmUpAllHosts, measureStallsDuringChurn, awaitSweep, measureMemory, measureMemoryWithFewHosts}
 	}
@@ -101,7 +104,9 @@ func measureSite(ctx context.Context, s *stage.Stage, opts options, siteShape sh
 
 // measureSize starts a new gateway, and runs the steps at the cluster's current size.
 func measureSize(ctx context.Context, s *stage.Stage, opts options, site *growingCluster, steps []step) (measurements, error) {
-	results := measurements{ingresses: site.ingresses, routes: site.ingresses * cluster.PathsPerIngress, endpoints: site.serviceCount() * endpointsPerService}
+	results := measurements{
+		ingresses: site.ingresses, routes: site.ingresses * cluster.PathsPerIngress, endpoints: site.serviceCount() * endpointsPerService,
+	}
 	gateway, err := edge.New(s, edge.Config{
 		Name: fmt.Sprintf("edge%d-%d", site.perService, site.ingresses), Binary: opts.headgate, Kubeconfig: site.Kubeconfig,
 		HTTP: httpAddress, HTTPS: httpsAddress, Workers: 1, KeepProxy: true, ReadyTimeout: readyTimeout,
@@ -137,7 +142,8 @@ func measureFirstLoad(ctx context.Context, gateway *edge.Gateway, _ *growingClus
 func servesRoutes(routes int) func(admin.Status) error {
 	return func(s admin.Status) error {
 		if s.Counts.Routes != routes || len(s.Problems) > 0 || s.Revision.Applied != s.Revision.Desired || s.LastKnownGood {
-			return fmt.Errorf("%d of %d routes, %d problems, revision %d of %d", s.Counts.Routes, routes, len(s.Problems), s.Revision.Applied, s.Revision.Desired)
+			return fmt.Errorf("%d of %d routes, %d problems, revision %d of %d",
+				s.Counts.Routes, routes, len(s.Problems), s.Revision.Applied, s.Revision.Desired)
 		}
 		return nil
 	}

@@ -39,7 +39,9 @@ func measureMemory(ctx context.Context, gateway *edge.Gateway, site *growingClus
 
 // measureMemoryWithFewHosts measures a fresh worker that gets requests for only fewHosts hostnames.
 // That worker still has to report and sweep the metrics of all hostnames.
-func measureMemoryWithFewHosts(ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements) (err error) {
+func measureMemoryWithFewHosts(
+	ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements,
+) (err error) {
 	if site.ingresses <= fewHosts {
 		results.workerWithFewHosts = results.worker
 		return nil

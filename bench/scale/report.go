@@ -84,8 +84,10 @@ func report(ctx context.Context, out io.Writer, opts options, all allResults) er
 			"shared: what of the worker's resident memory others have, too: nginx's zones, libraries, and what all workers have from the master",
 			"build: the first of a restarted daemon; changed: CPU time of the whole daemon for one change, with client-go",
 			"cold start: daemon and proxy killed, API server stopped; from the start of the daemon to the first answer",
-			fmt.Sprintf("stall: most CPU time of the worker between two turns of its event loop, in %s with %d changed upstreams a second", churnTime, changesPerSecond),
-			fmt.Sprintf("tenfold: changes, scrape and full push meet %d requests a second; no cost may grow faster than the routes", requestsPerSecond),
+			fmt.Sprintf("stall: most CPU time of the worker between two turns of its event loop, in %s with %d changed upstreams a second",
+				churnTime, changesPerSecond),
+			fmt.Sprintf("tenfold: changes, scrape and full push meet %d requests a second; no cost may grow faster than the routes",
+				requestsPerSecond),
 			"budgets are for 50,000 routes of the usual site, and 100,000 of the tenfold one",
 		},
 	}

@@ -36,7 +36,8 @@ func measureStallsUnderLoad(ctx context.Context, gateway *edge.Gateway, site *gr
 		}),
 		results.pushing.Watch(ctx, gateway, func() error {
 			// A new default timeout affects every host, so the restarted daemon has to push all of them.
-			return errors.Join(gateway.Configure("upstreams: {readTimeout: 61s}"), restartDaemon(ctx, gateway, results), stage.Wait(ctx, 2*time.Second))
+			return errors.Join(gateway.Configure("upstreams: {readTimeout: 61s}"), restartDaemon(ctx, gateway, results),
+				stage.Wait(ctx, 2*time.Second))
 		}),
 	)
 	if sent := requests.Stop(); err == nil && sent.Failed > 0 {

@@ -71,7 +71,8 @@ func startClients(t testing.TB, p *pair, s *site, rateFactor float64) *clients {
 		stats := c.addStats(kind.name)
 		config := load.Config{
 			Address: vipAddress(kind.port), TLSAddress: vipAddress(kind.port), Dial: dialFrom(p.client), Timeout: waitTimeout,
-			Rate: kind.rate * rateFactor, Workers: 8, URL: kind.url, OnResponse: func(response load.Response) { stats.record(t, validateResponse(response)) },
+			Rate: kind.rate * rateFactor, Workers: 8, URL: kind.url,
+			OnResponse: func(response load.Response) { stats.record(t, validateResponse(response)) },
 			Wrap: func(transport *http.Transport) http.RoundTripper {
 				transport.ForceAttemptHTTP2, transport.IdleConnTimeout = kind.name == "HTTP/2", waitTimeout
 				return browser{transport}

@@ -31,7 +31,8 @@ func main() {
 		opts.duration, opts.moves, opts.reloads = 18*time.Second, 1, 1
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
-		Name: "bench-soak", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate), stage.Testcluster(&opts.testcluster)},
+		Name: "bench-soak", CorePolicy: stage.ShareAllCores,
+		Binaries: []stage.Binary{stage.Headgate(&opts.headgate), stage.Testcluster(&opts.testcluster)},
 		Flags: func(flags *flag.FlagSet) {
 			flags.DurationVar(&opts.duration, "for", opts.duration, "`time` under load")
 			flags.Float64Var(&opts.load, "load", opts.load, "`factor` for the rates of all clients")

@@ -131,7 +131,9 @@ func (h *host) processes(t testing.TB) map[string]int {
 	if s.StreamProcess == nil || !h.vip.Running() || s.Proxy.Restarts > 0 {
 		t.Fatalf("a process of %s has ended:\n%s", h.Name, h.Tail())
 	}
-	all := map[string]int{"daemon": s.PID, "VIP process": h.vip.PID(), "stream process": s.StreamProcess.PID, "nginx master": s.Proxy.MasterPID}
+	all := map[string]int{
+		"daemon": s.PID, "VIP process": h.vip.PID(), "stream process": s.StreamProcess.PID, "nginx master": s.Proxy.MasterPID,
+	}
 	serving := slices.DeleteFunc(labhost.Children(s.Proxy.MasterPID), func(pid int) bool {
 		title, _ := process.ByPID(pid).CommandLine() // This is empty if the process has exited.
 		return title != "nginx: worker process"

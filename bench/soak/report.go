@@ -31,7 +31,9 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}),
 		Notes: []string{
 			fmt.Sprintf("%s of load; a client repeats a request only if its kept connection was closed before any answer", opts.duration),
-			fmt.Sprintf("memory: resident without files, mean of the first and of the last %s of the last %s; only host b is reloaded in that time", opts.window(), opts.duration*2/3),
+			fmt.Sprintf(
+				"memory: resident without files, mean of the first and of the last %s of the last %s; only host b is reloaded in that time",
+				opts.window(), opts.duration*2/3),
 		},
 	}
 	summary := result{Minutes: figure.Round(opts.duration.Minutes(), 1), Events: results.events, Growth: map[string]float64{}}
@@ -48,7 +50,8 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	memory.Row("process", "first MiB", "last MiB", "growth % (budget 2)", "replaced")
 	for _, g := range results.memory {
 		percent := figure.Round(g.percent(), 2)
-		memory.Row(g.process, fmt.Sprintf("%.2f", g.before/(1<<20)), fmt.Sprintf("%.2f", g.after/(1<<20)), fmt.Sprintf("%+.2f", percent), fmt.Sprint(g.pids-1))
+		memory.Row(g.process, fmt.Sprintf("%.2f", g.before/(1<<20)), fmt.Sprintf("%.2f", g.after/(1<<20)),
+			fmt.Sprintf("%+.2f", percent), fmt.Sprint(g.pids-1))
 		summary.Growth[g.process], summary.MaxGrowth = percent, max(summary.MaxGrowth, percent)
 	}
 	errs := []error{heading.Write(out)}

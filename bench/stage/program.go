@@ -30,7 +30,8 @@ type Program struct {
 // MeasureAndReport returns a Program.Run function that calls measure, and passes its results to report.
 // opts is a pointer, because the flags are only parsed into it later.
 func MeasureAndReport[Options, Results any](
-	opts *Options, measure func(context.Context, *Stage, Options) (Results, error), report func(context.Context, io.Writer, Options, Results) error,
+	opts *Options, measure func(context.Context, *Stage, Options) (Results, error),
+	report func(context.Context, io.Writer, Options, Results) error,
 ) func(context.Context, *Stage, io.Writer) error {
 	return func(ctx context.Context, s *Stage, out io.Writer) error {
 		results, err := measure(ctx, s, *opts)

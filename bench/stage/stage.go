@@ -78,7 +78,9 @@ func (s *Stage) Start(ctx context.Context, name string, detachedPIDs func() []in
 }
 
 // StartWithPriority is like Start, with a chosen CPU priority.
-func (s *Stage) StartWithPriority(ctx context.Context, priority Priority, name string, detachedPIDs func() []int, argv ...string) (*Process, error) {
+func (s *Stage) StartWithPriority(
+	ctx context.Context, priority Priority, name string, detachedPIDs func() []int, argv ...string,
+) (*Process, error) {
 	log, err := os.OpenFile(filepath.Join(s.Dir, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, fmt.Errorf("open the log of %s: %w", name, err)

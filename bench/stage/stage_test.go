@@ -143,7 +143,8 @@ func TestMemoryOfSeparatesPrivateAndSharedMappings(t *testing.T) {
 	if grown := afterPrivate.Own - start.Own; grown < size || grown > 2*size || afterPrivate.Zones != start.Zones {
 		t.Errorf("private pages: %+v became %+v", start, afterPrivate)
 	}
-	if grown := afterShared.Own - afterPrivate.Own; afterShared.Zones-afterPrivate.Zones != size || grown > size/2 || afterShared.Resident() < 2*size {
+	if grown := afterShared.Own - afterPrivate.Own; afterShared.Zones-afterPrivate.Zones != size || grown > size/2 ||
+		afterShared.Resident() < 2*size {
 		t.Errorf("shared pages: %+v became %+v", afterPrivate, afterShared)
 	}
 	if _, err := stage.MemoryOf(1 << 30); err == nil {

@@ -29,7 +29,8 @@ func startHeadgate(t testing.TB, backend *pod) *proxy {
 	product.Must(t, err)
 	gateway := product.NewGateway(t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"], http3: %t}
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}`, nginx.Features.HTTP3))
-	gateway.Write("site.yaml", product.RouteGateway(), product.TLSSecret("tls, namespace: edge", product.Issue(t, nil, "edge", "*.route.test")),
+	gateway.Write("site.yaml", product.RouteGateway(),
+		product.TLSSecret("tls, namespace: edge", product.Issue(t, nil, "edge", "*.route.test")),
 		product.Route{Kind: "HTTPRoute", Namespace: "files"}.Manifest(), product.Service{Name: "web", Namespace: "files"}.At(backend.address),
 		product.Route{Kind: "GRPCRoute", Namespace: "grpc"}.Manifest(), product.Service{Name: "web", Namespace: "grpc"}.At(backend.address))
 	gateway.Start()

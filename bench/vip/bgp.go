@@ -138,7 +138,8 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 	return groupResult{
 		Hosts: size, Connections: damage.Attempts, Failed: damage.Failed,
 		Least: figure.Round(slices.Min(shares)*float64(size)/total, 2), Most: figure.Round(slices.Max(shares)*float64(size)/total, 2),
-		IdleCPU: figure.Round(100*(idle.cpuSeconds-begin.cpuSeconds)/idleFor, 2), LoadedCPU: figure.Round(100*(loaded.cpuSeconds-idle.cpuSeconds)/loadedFor, 2),
+		IdleCPU:     figure.Round(100*(idle.cpuSeconds-begin.cpuSeconds)/idleFor, 2),
+		LoadedCPU:   figure.Round(100*(loaded.cpuSeconds-idle.cpuSeconds)/loadedFor, 2),
 		IdlePackets: figure.Round(idlePackets, 0), IdleKbit: figure.Round((idle.kilobit-begin.kilobit)/idleFor, 0),
 		PerConnection: figure.Round((loaded.packets-idle.packets-idlePackets*loadedFor)/total, 1),
 	}

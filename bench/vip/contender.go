@@ -165,7 +165,8 @@ func (k *keepalived) Settled(t testing.TB) {
 		late := time.Now().After(deadline)
 		for h, p := range k.running {
 			if late || !p.Running() {
-				t.Fatalf("keepalived's first host alone should have the VIP; now %v and %v have its addresses; %s says:\n%s", ipv4Holders, ipv6Holders, h.Name, p.Tail())
+				t.Fatalf("keepalived's first host alone should have the VIP; now %v and %v have its addresses; %s says:\n%s",
+					ipv4Holders, ipv6Holders, h.Name, p.Tail())
 			}
 		}
 	}

@@ -145,7 +145,9 @@ const defaultHogs = 8
 // measureUnderStress runs two healthy hosts under CPU contention, and counts VIP moves and false failure detections.
 func (b *bench) measureUnderStress(t testing.TB) {
 	t.Helper()
-	lab := viplab.New(t, viplab.Config{Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
+	lab := viplab.New(t, viplab.Config{
+		Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true"),
+	})
 	kernel := lab.Watch(t)
 	lab.Start(t)
 	if b.opts.load.quota > 0 {

@@ -105,7 +105,9 @@ func (g *limitedGroup) measure() limitAccuracy {
 func (g *limitedGroup) measureRate(clientIP string, perSecond int) rateAccuracy {
 	admitted := g.send("rate", clientIP, perSecond, rateSeconds)
 	// A single host would admit groupRate requests per second, plus an initial burst of the same size.
-	return rateAccuracy{ratio(admitted[0], 2*groupRate), ratio(sum(admitted[1:]), (rateSeconds-1)*groupRate), ratio(sum(admitted), (rateSeconds+1)*groupRate)}
+	return rateAccuracy{
+		ratio(admitted[0], 2*groupRate), ratio(sum(admitted[1:]), (rateSeconds-1)*groupRate), ratio(sum(admitted), (rateSeconds+1)*groupRate),
+	}
 }
 
 // measureQuotaSync uses a tenth of the quota, and returns the fraction of that usage that every host knows of one second later.
@@ -173,7 +175,9 @@ func reportLimits(out io.Writer, f *measurements, result map[string]any) error {
 		return nil
 	}
 	result["group_limits"] = f.limits
-	if _, err := fmt.Fprintf(out, "\nlimits of a group, relative to one host; of a rate of %d a second: the first second / the next %d / all\n", groupRate, rateSeconds-1); err != nil {
+	_, err := fmt.Fprintf(out, "\nlimits of a group, relative to one host; of a rate of %d a second: the first second / the next %d / all\n",
+		groupRate, rateSeconds-1)
+	if err != nil {
 		return err
 	}
 	var table figure.Table

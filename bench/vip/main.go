@@ -53,11 +53,13 @@ func (p *options) setSizes(text string) error {
 
 func main() {
 	opts := options{
-		repeats: 7, keepalivedRepeats: 7, longPause: 10 * time.Second, load: cpuStress{duration: time.Minute, hogs: defaultHogs}, flows: 50, starts: 7, takeovers: 7, moves: 20, keepalived: true,
+		repeats: 7, keepalivedRepeats: 7, longPause: 10 * time.Second, load: cpuStress{duration: time.Minute, hogs: defaultHogs}, flows: 50,
+		starts: 7, takeovers: 7, moves: 20, keepalived: true,
 		router: string(viplab.FRR), sizes: []int{2, 4, 8, speaker.MaxHosts}, groupTime: 15 * time.Second,
 	}
 	if stage.Quick() {
-		opts.repeats, opts.keepalivedRepeats, opts.longPause, opts.load.duration, opts.starts, opts.takeovers = 1, 1, 2500*time.Millisecond, 2*time.Second, 1, 1
+		opts.repeats, opts.keepalivedRepeats, opts.longPause, opts.load.duration, opts.starts, opts.takeovers = 1, 1,
+			2500*time.Millisecond, 2*time.Second, 1, 1
 		opts.sizes, opts.groupTime = []int{4}, time.Second
 		opts.moves = 0 // The load of that part would disturb the parts that run in parallel.
 	}

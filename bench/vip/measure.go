@@ -90,7 +90,10 @@ func (b *bench) runParts(t testing.TB) {
 	for _, part := range []struct {
 		key string
 		do  func(testing.TB)
-	}{{"cluster_start", b.measureClusterStarts}, {"takeover_1000", b.measureTakeovers}, {"planned_moves", b.measurePlannedMoves}, {"stale_host", b.measureStaleHost}} {
+	}{
+		{"cluster_start", b.measureClusterStarts}, {"takeover_1000", b.measureTakeovers}, {"planned_moves", b.measurePlannedMoves},
+		{"stale_host", b.measureStaleHost},
+	} {
 		if b.wanted.MatchString(part.key) {
 			parts = append(parts, part.do)
 		}
@@ -228,20 +231,30 @@ func (r *eventRunner) events() []event {
 	startProxy := func(t testing.TB) { owner.StartProxy(t) }
 	return []event{
 		{key: controlEvent, minDuration: time.Second, fault: func(testing.TB) {}, repair: func(testing.TB) {}},
-		{key: "planned_stop", minDuration: minObservation, fault: func(t testing.TB) { c.Stop(t, owner) }, repair: start, failbackKey: "preferred_returns"},
+		{
+			key: "planned_stop", minDuration: minObservation, fault: func(t testing.TB) { c.Stop(t, owner) }, repair: start,
+			failbackKey: "preferred_returns",
+		},
 		{key: "kill_daemon", slow: true, minDuration: deadTime, fault: func(t testing.TB) { c.Kill(t, owner) }, repair: r.restart},
-		{key: "kill_both", minDuration: minObservation, fault: func(t testing.TB) { c.KillBoth(t, owner) }, repair: func(t testing.TB) { startProxy(t); r.restart(t) }},
+		{
+			key: "kill_both", minDuration: minObservation, fault: func(t testing.TB) { c.KillBoth(t, owner) },
+			repair: func(t testing.TB) { startProxy(t); r.restart(t) },
+		},
 		{
 			key: "link_down", slow: true, minDuration: minObservation, fault: func(t testing.TB) { r.unplug(t, owner) }, repair: func(t testing.TB) {
 				r.lab.LAN.Plug(t, owner.Namespace, viplab.Interface)
 			},
 		},
 		{
-			key: "silent_cut", slow: true, minDuration: minObservation, fault: func(t testing.TB) { r.lab.LAN.Cut(t, owner.Namespace, viplab.Interface) },
+			key: "silent_cut", slow: true, minDuration: minObservation,
+			fault:  func(t testing.TB) { r.lab.LAN.Cut(t, owner.Namespace, viplab.Interface) },
 			repair: func(t testing.TB) { r.lab.LAN.Heal(t, owner.Namespace, viplab.Interface) }, failbackKey: "heal",
 		},
 		{key: "proxy_dead", slow: true, minDuration: minObservation, fault: func(t testing.TB) { owner.KillProxy(t) }, repair: startProxy},
-		{key: "proxy_hung", slow: true, minDuration: minObservation, fault: func(t testing.TB) { owner.FreezeProxy(t) }, repair: func(t testing.TB) { owner.ThawProxy(t) }},
+		{
+			key: "proxy_hung", slow: true, minDuration: minObservation, fault: func(t testing.TB) { owner.FreezeProxy(t) },
+			repair: func(t testing.TB) { owner.ThawProxy(t) },
+		},
 		{
 			key: "partition", slow: true, minDuration: partitionTime,
 			fault: func(t testing.TB) { firewalls = viplab.BlockBoth(t, owner, standby, c.Talk()) },
@@ -252,7 +265,10 @@ func (r *eventRunner) events() []event {
 				}
 			},
 		},
-		{key: "sigstop", slow: true, minDuration: r.opts.longPause, fault: func(t testing.TB) { c.Freeze(t, owner) }, repair: func(t testing.TB) { c.Thaw(t, owner) }},
+		{
+			key: "sigstop", slow: true, minDuration: r.opts.longPause, fault: func(t testing.TB) { c.Freeze(t, owner) },
+			repair: func(t testing.TB) { c.Thaw(t, owner) },
+		},
 	}
 }
 
@@ -331,7 +347,8 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 	o.ipv4, o.ipv6 = append(o.ipv4, ipv4), append(o.ipv6, ipv6)
 	t.Logf("%s/%s: IPv4 %s; IPv6 %s", r.results.name, key, ipv4, ipv6)
 	if !r.results.bgp { // With BGP, all hosts always have the address.
-		o.splitBrain = append(o.splitBrain, max(r.kernel.Ownership(t, viplab.Web4(), began).LongestOverlap, r.kernel.Ownership(t, viplab.Web6(), began).LongestOverlap))
+		o.splitBrain = append(o.splitBrain,
+			max(r.kernel.Ownership(t, viplab.Web4(), began).LongestOverlap, r.kernel.Ownership(t, viplab.Web6(), began).LongestOverlap))
 	}
 	if ipv4.Lasting || ipv6.Lasting {
 		o.unfinished++

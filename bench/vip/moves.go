@@ -34,7 +34,8 @@ func (m moveResults) String() string {
 	if m.Moves == 0 {
 		return "not measured"
 	}
-	return fmt.Sprintf("%d (%d by restarts), %d upgrades of nginx: %d of %d requests failed, the slowest took %.0f ms; times without an owner: %d",
+	return fmt.Sprintf(
+		"%d (%d by restarts), %d upgrades of nginx: %d of %d requests failed, the slowest took %.0f ms; times without an owner: %d",
 		m.Moves, m.Restarts, m.Upgrades, m.Failed, m.Requests, m.Longest, m.Gaps)
 }
 

@@ -55,8 +55,10 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 		Command: stage.Command("bench-vip"), Machine: stage.Machine(),
 		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}, []string{"/usr/sbin/keepalived", "-v"}),
 		Notes: []string{
-			fmt.Sprintf("each event %d times (keepalived %d); a new connection each 1 ms by IPv4 and 2 ms by IPv6, 300 ms for each", opts.repeats, opts.keepalivedRepeats),
-			"outage: from the first failure to the first success after the last one, min/median/max in ms; dual: the longest time in which both hosts had the address",
+			fmt.Sprintf("each event %d times (keepalived %d); a new connection each 1 ms by IPv4 and 2 ms by IPv6, 300 ms for each",
+				opts.repeats, opts.keepalivedRepeats),
+			"outage: from the first failure to the first success after the last one, min/median/max in ms; dual: " +
+				"the longest time in which both hosts had the address",
 			fmt.Sprintf("keepalived: advert_int %g, a script each second; its outages are looked at for %s and then count as they are",
 				opts.advertInterval.Seconds(), maxObservation),
 			fmt.Sprintf("bgp_all, bgp_owner: both hosts or the owner announce the VIP to a router (%s), with BFD at 50 ms × 3", opts.router),
@@ -87,7 +89,8 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 			default:
 				nested[o.key] = n
 			}
-			table.Row(o.key, s.name, fmt.Sprint(n.Failed), formatOutages(o.ipv4), formatOutages(o.ipv6), formatSpread(milliseconds(o.splitBrain)), fmt.Sprint(o.unfinished))
+			table.Row(o.key, s.name, fmt.Sprint(n.Failed), formatOutages(o.ipv4), formatOutages(o.ipv6), formatSpread(milliseconds(o.splitBrain)),
+				fmt.Sprint(o.unfinished))
 		}
 	}
 	if err := table.Write(out); err != nil {
@@ -108,8 +111,10 @@ planned moves among 3 hosts                   %s
 3 hosts started at once, first owner          %s ms; moves after that: %d
 under %d CPU hogs for %s                       moves: %d; verdicts against living hosts: %d
 
-`, formatSurvivors(measured.headgate), formatSurvivors(measured.keepalived), measured.moves, formatSpread(measured.takeovers), &measured.bystander.taken, &measured.bystander.back, &measured.bystander.quiet,
-		formatSpread(measured.starts), measured.flaps, opts.load.hogs, opts.load.duration, measured.falseFailovers, measured.falseDetections); err != nil {
+`, formatSurvivors(measured.headgate), formatSurvivors(measured.keepalived), measured.moves, formatSpread(measured.takeovers),
+		&measured.bystander.taken, &measured.bystander.back, &measured.bystander.quiet,
+		formatSpread(measured.starts), measured.flaps, opts.load.hogs, opts.load.duration, measured.falseFailovers,
+		measured.falseDetections); err != nil {
 		return err
 	}
 	if err := reportStaleness(out, measured.stale, result); err != nil {

@@ -92,7 +92,8 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (results measure
 	}
 	settings := fmt.Sprintf("webhook: {listen: %q, secret: default/headgate-webhook}", webhookAddress)
 	_, err = edge.Start(ctx, s, edge.Config{
-		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: "127.0.0.1:8000", HTTPS: "127.0.0.1:8443", Workers: 1, ExtraYAML: []string{settings},
+		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: "127.0.0.1:8000", HTTPS: "127.0.0.1:8443", Workers: 1,
+		ExtraYAML: []string{settings},
 	}, func(s admin.Status) error {
 		if want := opts.ingresses * cluster.PathsPerIngress; s.Counts.Routes != want {
 			return fmt.Errorf("%d of %d routes", s.Counts.Routes, want)
@@ -198,10 +199,13 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 			budget += " MISSED"
 		}
 		number := func(q float64) string { return fmt.Sprintf("%.1f", quantileMs(s.withWebhook, q)) }
-		table.Row(s.name, number(0), number(0.5), number(0.99), number(1), fmt.Sprintf("%.1f / %.1f", quantileMs(s.withoutWebhook, 0.5), quantileMs(s.withoutWebhook, 0.99)), budget)
+		table.Row(s.name, number(0), number(0.5), number(0.99), number(1),
+			fmt.Sprintf("%.1f / %.1f", quantileMs(s.withoutWebhook, 0.5), quantileMs(s.withoutWebhook, 0.99)), budget)
 	}
 	if err := table.Write(out); err != nil {
 		return err
 	}
-	return figure.Result(out, result{opts.ingresses, quantileMs(all.withWebhook, 0.5), quantileMs(all.withWebhook, 0.99), quantileMs(all.withoutWebhook, 0.99), results.errors})
+	return figure.Result(out, result{
+		opts.ingresses, quantileMs(all.withWebhook, 0.5), quantileMs(all.withWebhook, 0.99), quantileMs(all.withoutWebhook, 0.99), results.errors,
+	})
 }

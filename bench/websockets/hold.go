@@ -47,7 +47,9 @@ func holdWebSockets(ctx context.Context, batchJSON string) error {
 		}))
 	}()
 	message := make([]byte, s.Message)
-	if err := cluster.ForEachParallel(ctx, s.Sockets, func(ctx context.Context, _ int) error { return s.openWebSocket(ctx, message, retained) }); err != nil {
+	if err := cluster.ForEachParallel(ctx, s.Sockets, func(ctx context.Context, _ int) error {
+		return s.openWebSocket(ctx, message, retained)
+	}); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintln(os.Stdout, allIdle)

@@ -170,7 +170,8 @@ manifest needs one of them. 'headgate rollback' brings the manifest back.` + exi
 			if err != nil {
 				return err
 			}
-			return flags.send(cmd, admin.Request{Method: http.MethodDelete, Path: path}, url.Values{"purge": {strconv.FormatBool(purge)}, "ignoreNotFound": {strconv.FormatBool(ignoreNotFound)}})
+			return flags.send(cmd, admin.Request{Method: http.MethodDelete, Path: path},
+				url.Values{"purge": {strconv.FormatBool(purge)}, "ignoreNotFound": {strconv.FormatBool(ignoreNotFound)}})
 		},
 	}
 	cmd.Flags().VarP(&file, "filename", "f", "take NAME from the name of this `file`")

@@ -41,9 +41,10 @@ with the reason.` + certificateExitCodes,
 		Reason string `json:"reason"`
 	})
 	revoke := certificateCommand(body, &cobra.Command{
-		Use:     "revoke NAME",
-		Short:   "Revoke the certificate of a name, and order another one",
-		Long:    "revoke has the CA revoke a certificate from ACME. If an object still asks for the name, it gets a new certificate with a new key.",
+		Use:   "revoke NAME",
+		Short: "Revoke the certificate of a name, and order another one",
+		Long: "revoke has the CA revoke a certificate from ACME. If an object still asks for the name, " +
+			"it gets a new certificate with a new key.",
 		Example: "  headgate certificates revoke shop.example.com --reason keyCompromise",
 	})
 	revoke.Flags().StringVar(&body.Reason, "reason", "unspecified", "unspecified, keyCompromise, superseded or cessationOfOperation")

@@ -66,9 +66,10 @@ with dashboard.url.` + exitCodesOfCalls,
 				return err
 			}
 			host, _ := os.Hostname() // used only in the advice that is printed with the link
-			return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: "/links", Body: grant}, func(w io.Writer, l dashboard.Link) error {
-				return errors.Join(linePrinter("%s", l.URL)(w), text.LinkAdvice(cmd.ErrOrStderr(), l, host))
-			})
+			return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: "/links", Body: grant},
+				func(w io.Writer, l dashboard.Link) error {
+					return errors.Join(linePrinter("%s", l.URL)(w), text.LinkAdvice(cmd.ErrOrStderr(), l, host))
+				})
 		},
 	}
 	flags.addTo(cmd, "`time` until the session ends")

@@ -144,7 +144,9 @@ Exit codes:
 }
 
 // runKeyRotation sends the rotation request and prints the result. It also prints the result after a failure, to show what each host did.
-func runKeyRotation(cmd *cobra.Command, socket string, sendRequest func(context.Context, string) (gossip.Rotation, error), format outputFormat) error {
+func runKeyRotation(
+	cmd *cobra.Command, socket string, sendRequest func(context.Context, string) (gossip.Rotation, error), format outputFormat,
+) error {
 	rotation, err := sendRequest(cmd.Context(), socket)
 	if errors.Is(err, gossip.ErrUnreachable) {
 		return &exitError{exitUnreachable, err}

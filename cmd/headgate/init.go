@@ -37,7 +37,8 @@ type setupFlags struct {
 func (f *setupFlags) addTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.config, "config", config.DefaultFile, "configuration `file` to write; the other files go into the same folder")
-	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with the credentials of the cluster to read; a copy is made unless it is in the folder of the configuration")
+	flags.StringVar(&f.kubeconfig,
+		"kubeconfig", "", "`file` with the credentials of the cluster to read; a copy is made unless it is in the folder of the configuration")
 	flags.StringVar(&f.access.Server, "api-server", "", "`URL` of the API server, instead of a kubeconfig; with --token-file and --ca")
 	flags.StringVar(&f.access.TokenFile, "token-file", "", "`file` with the token of the ServiceAccount; it is read again when it changes")
 	flags.StringVar(&f.access.CA, "ca", "", "`file` with the CA of the API server, in PEM")
@@ -45,7 +46,8 @@ func (f *setupFlags) addTo(cmd *cobra.Command) {
 	flags.BoolVar(&f.standalone, "standalone", false, "read neither a cluster nor a folder: serve what 'headgate apply' stores")
 	flags.StringVar(&f.iface, "interface", "", "`interface` that carries the VIPs (default the one in whose network they are)")
 	flags.StringVar(&f.address, "address", "", "`address` by which the other hosts reach this one (default that of the interface)")
-	flags.StringSliceVar(&f.routers.Addresses, "bgp-peer", nil, "`address` of a router to which this host announces the VIPs by BGP; may be given several times")
+	flags.StringSliceVar(&f.routers.Addresses, "bgp-peer", nil,
+		"`address` of a router to which this host announces the VIPs by BGP; may be given several times")
 	flags.IntVar(&f.routers.PeerASN, "bgp-peer-asn", 0, "AS `number` of the routers")
 	flags.IntVar(&f.routers.ASN, "bgp-asn", 0, "AS `number` of this host")
 	flags.StringVar(&f.acmeEmail, "acme-email", "",
@@ -104,7 +106,8 @@ func (f *setupFlags) prepareKubeconfig() (path string, content []byte, err error
 		}
 	}
 	if sourceCount > 1 {
-		return "", nil, errors.New("there is one source only: give --kubeconfig, or --api-server with --token-file and --ca, or --manifests, or --standalone")
+		return "", nil,
+			errors.New("there is one source only: give --kubeconfig, or --api-server with --token-file and --ca, or --manifests, or --standalone")
 	}
 	if path, err = f.pathInConfigDir("kubeconfig"); err != nil {
 		return "", nil, err

@@ -96,7 +96,8 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 		return usageError(err)
 	}
 	// These addresses lie in the host's own network, and so reveal which interface to use.
-	neighbours := setup.InterfaceHints(setup.WithControlPlane(config.VIP{Addresses: invitation.Addresses, Groups: invitation.Groups}, invitation.ControlPlane), invitation.BGP)
+	neighbours := setup.InterfaceHints(setup.WithControlPlane(config.VIP{Addresses: invitation.Addresses, Groups: invitation.Groups},
+		invitation.ControlPlane), invitation.BGP)
 	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
 		t := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
 		if invitation.ControlPlane == nil { // otherwise the cluster may not exist yet
@@ -233,6 +234,7 @@ func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
 			return s, nil
 		}
 	}
-	return gossip.Secret{}, fmt.Errorf("the running VIP process uses the key %s, which is neither in %s nor in %s: restart it, or see headgate gossip status",
-		status.Keys[0], paths.Keyring, c.Gossip.KeyFile)
+	return gossip.Secret{},
+		fmt.Errorf("the running VIP process uses the key %s, which is neither in %s nor in %s: restart it, or see headgate gossip status",
+			status.Keys[0], paths.Keyring, c.Gossip.KeyFile)
 }

@@ -60,7 +60,8 @@ Exit codes:
 			case wanted == "":
 				err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Path: "/log-level"}, &response)
 			default:
-				err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPut, Path: "/log-level", Body: loglevel.Answer{Level: wanted}}, &response)
+				err = admin.Call(cmd.Context(), c.RuntimeDir,
+					admin.Request{Method: http.MethodPut, Path: "/log-level", Body: loglevel.Answer{Level: wanted}}, &response)
 			}
 			switch {
 			case errors.Is(err, loglevel.ErrRefused):

@@ -35,7 +35,8 @@ func (f *migrationFlags) addTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with the credentials of the cluster to read")
 	flags.StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects in files that name none")
-	flags.StringArrayVar(&f.set, "set", nil, "add a key to headgate.yaml as `key=value`, with lists separated by commas; may be given several times")
+	flags.StringArrayVar(&f.set, "set", nil,
+		"add a key to headgate.yaml as `key=value`, with lists separated by commas; may be given several times")
 	flags.StringVar(&f.out, "out", "headgate-migration", "`folder` to write to")
 	flags.BoolVar(&f.force, "force", false, "replace the files in that folder, and keep a backup of each that you have edited")
 	flags.StringSliceVar(&f.accept, "accept", nil, "treat the cause with this `ID` in the report as harmless; may be given several times")

@@ -45,7 +45,8 @@ Exit codes:
 		RunE: f.run,
 	}
 	addConfigFlags(cmd, "kubeconfig", "namespaces")
-	cmd.Flags().StringVar(&f.Class, "class", "", "translate only Ingresses of these `classes`, separated by commas; "+ingresses.NoClass+" stands for none")
+	cmd.Flags().StringVar(&f.Class,
+		"class", "", "translate only Ingresses of these `classes`, separated by commas; "+ingresses.NoClass+" stands for none")
 	cmd.Flags().StringVar(&f.gateway, "gateway", "default/headgate", "`namespace/name` of the Gateway")
 	cmd.Flags().StringVar(&f.GatewayClass, "gateway-class", "headgate", "`name` of its GatewayClass")
 	addOutputFlag(cmd, &f.output)

@@ -45,8 +45,10 @@ Exit codes:
 	flags := cmd.Flags()
 	flags.StringVar(&flagValues.out, "out", "", "new `file` to write to, instead of standard output")
 	flags.BoolVar(&flagValues.include, "include", false, "read the files that are included, too")
-	flags.StringVar(&flagValues.configID, "config-id", "", "`id` whose lines (@id) are read, as keepalived's -i (default the host name up to its first dot)")
-	flags.StringArrayVar(&flagValues.members, "member", nil, "`address` of a host, this one or another; may be given several times (default those that the file names)")
+	flags.StringVar(&flagValues.configID,
+		"config-id", "", "`id` whose lines (@id) are read, as keepalived's -i (default the host name up to its first dot)")
+	flags.StringArrayVar(&flagValues.members, "member", nil,
+		"`address` of a host, this one or another; may be given several times (default those that the file names)")
 	acceptFormerFlags(cmd)
 	return cmd
 }

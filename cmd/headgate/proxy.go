@@ -56,7 +56,8 @@ func openProxy(cmd *cobra.Command) (*proxyunit.Proxy, error) {
 		return nil, err
 	}
 	if c.Proxy.Mode != config.External {
-		return nil, usageError(fmt.Errorf("proxy.mode is %s: the daemon runs nginx; write external, or nothing, for %s to do it", c.Proxy.Mode, assemble.ProxyUnit))
+		return nil, usageError(fmt.Errorf("proxy.mode is %s: the daemon runs nginx; write external, or nothing, for %s to do it",
+			c.Proxy.Mode, assemble.ProxyUnit))
 	}
 	log, _, err := newLogger(c.Log, cmd.ErrOrStderr())
 	if err != nil {

@@ -102,7 +102,8 @@ Start with 'headgate init'. 'headgate help keys' lists the keys of the configura
 	}
 	addGroup("Set up", newBootstrap(), newInit(), newJoin(), newRBAC(), newCRD(), newWebhook(),
 		newScrapeConfig(), newCheck(), newDoctor(), newMigrate(), newCompare())
-	addGroup("Inspect", newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(), newCertificates(), newSupportBundle(), newVersion())
+	addGroup("Inspect", newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(),
+		newCertificates(), newSupportBundle(), newVersion())
 	addGroup("Operate", newReload(), newDrain(), newUndrain(), newVIP(), newBGP(), newGossip(), newAccept(), newLogLevel(), newToken(),
 		newClusters(), newBackup(), newRestore())
 	addGroup("Manifests", newLint(), newApply(), newGet(), newDelete(), newRollback(), newDiff(), newRender(), newPlugin())

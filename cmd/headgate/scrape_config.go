@@ -39,19 +39,25 @@ a Secret with the key token, or with tls.crt and tls.key.
 	addConfigFlags(cmd, "runtime-dir")
 	flags := cmd.Flags()
 	flags.StringVar(&f.format, "format", "operator", "`format`: operator, prometheus or certificate")
-	flags.StringVar(&f.Address, "address", "", "IP `address` or DNS name at which Prometheus reaches this host (default: that of metrics.remote.listen)")
+	flags.StringVar(&f.Address,
+		"address", "", "IP `address` or DNS name at which Prometheus reaches this host (default: that of metrics.remote.listen)")
 	flags.StringVar(&f.Namespace, "namespace", "monitoring", "`namespace` of the objects and of the Secret")
-	flags.StringToStringVar(&f.Labels, "label", nil, "label of the objects as `key=value`, for the scrapeConfigSelector of Prometheus; may be given several times")
-	flags.StringVar(&f.Credentials, "credentials", "headgate-metrics", "`name` of the Secret, or of the files NAME.token, NAME.crt and NAME.key")
+	flags.StringToStringVar(&f.Labels, "label", nil,
+		"label of the objects as `key=value`, for the scrapeConfigSelector of Prometheus; may be given several times")
+	flags.StringVar(&f.Credentials,
+		"credentials", "headgate-metrics", "`name` of the Secret, or of the files NAME.token, NAME.crt and NAME.key")
 	flags.BoolVar(&f.ClientCertificate, "client-certificate", false, "authenticate with a client certificate instead of a token")
-	flags.StringVar(&f.caFile, "ca-file", "", "PEM `file` with the authority of metrics.remote.certificateFile (default: the last certificate of that chain)")
-	flags.BoolVar(&f.KeepNamespace, "keep-namespace", false, "with metrics.ingressNginx: do not rename the label namespace to exported_namespace")
+	flags.StringVar(&f.caFile,
+		"ca-file", "", "PEM `file` with the authority of metrics.remote.certificateFile (default: the last certificate of that chain)")
+	flags.BoolVar(&f.KeepNamespace, "keep-namespace", false,
+		"with metrics.ingressNginx: do not rename the label namespace to exported_namespace")
 	return cmd
 }
 
 func (f *scrapeFlags) run(cmd *cobra.Command) error {
 	write := map[string]func(*scrapeconfig.Scrape) ([]byte, error){
-		"operator": (*scrapeconfig.Scrape).Operator, "prometheus": (*scrapeconfig.Scrape).Prometheus, "certificate": (*scrapeconfig.Scrape).Certificate,
+		"operator": (*scrapeconfig.Scrape).Operator, "prometheus": (*scrapeconfig.Scrape).Prometheus,
+		"certificate": (*scrapeconfig.Scrape).Certificate,
 	}[f.format]
 	if write == nil {
 		return usageError(fmt.Errorf("--format %q: write operator, prometheus or certificate", f.format))
@@ -68,7 +74,8 @@ func (f *scrapeFlags) run(cmd *cobra.Command) error {
 		return usageError(err)
 	}
 	if scrape.Pinned() {
-		cmd.PrintErrln("headgate: Prometheus will trust only the current certificate of this host: give --ca-file, so that it accepts a renewed one")
+		cmd.PrintErrln(
+			"headgate: Prometheus will trust only the current certificate of this host: give --ca-file, so that it accepts a renewed one")
 	}
 	text, err := write(scrape)
 	if err == nil {

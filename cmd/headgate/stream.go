@@ -73,7 +73,8 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	const maxEventLoops = 16
 	paths := assemble.PathsOf(c)
 	config := relay.Config{
-		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxEventLoops), MaxConnections: relay.Capacity(), Log: log.With("component", "relay"),
+		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxEventLoops), MaxConnections: relay.Capacity(),
+		Log:     log.With("component", "relay"),
 		TLSArgs: []string{"stream", "tls"}, Version: version,
 		Ready: func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports a missing notification itself
 	}

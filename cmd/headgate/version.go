@@ -25,7 +25,8 @@ state that it pushes. A proxy that runs other Lua files is reloaded once when th
 		Example: "  headgate version\n  headgate version -o json",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return printAs(cmd.OutOrStdout(), output, versions(), linePrinter("headgate %s (%s, Lua %s, schema %d)", version, runtime.Version(), lua.Build(), luastate.Schema))
+			return printAs(cmd.OutOrStdout(), output, versions(),
+				linePrinter("headgate %s (%s, Lua %s, schema %d)", version, runtime.Version(), lua.Build(), luastate.Schema))
 		},
 	}
 	addOutputFlag(cmd, &output)

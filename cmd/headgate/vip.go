@@ -97,7 +97,8 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	acceptedconfig.LogRefused(log, fileErr)
 	if c.VIP.Realtime && c.SharesAddresses() {
 		if err := vipd.EnableRealtime(); err != nil {
-			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, or write vip.realtime: false", "err", err)
+			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, "+
+				"or write vip.realtime: false", "err", err)
 		}
 	}
 	process, err := vipd.New(cmd.Context(), c, version, log)
@@ -155,7 +156,8 @@ Exit codes:
 				return &exitError{exitUnreachable, err}
 			}
 			if status.StartedWithoutVIPs(c) {
-				restartNeeded := health.New(health.VIPRestartNeeded, "the VIP process was started before a VIP was configured: systemctl restart headgate-vip")
+				restartNeeded := health.New(health.VIPRestartNeeded,
+					"the VIP process was started before a VIP was configured: systemctl restart headgate-vip")
 				status.Conditions = append(status.AllConditions(), restartNeeded)
 				status.Degraded = status.Conditions.Messages()
 			}

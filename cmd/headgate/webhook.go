@@ -60,7 +60,8 @@ func (f *webhookFlags) setUpCommand(cmd *cobra.Command, run func(*cobra.Command,
 		return run(cmd, c)
 	}
 	addConfigFlags(cmd)
-	cmd.Flags().StringVar(&f.kubeconfig, "kubeconfig", "", "`file` with an administrator's credentials (default $KUBECONFIG or ~/.kube/config)")
+	cmd.Flags().StringVar(&f.kubeconfig,
+		"kubeconfig", "", "`file` with an administrator's credentials (default $KUBECONFIG or ~/.kube/config)")
 	return cmd
 }
 
@@ -96,7 +97,8 @@ controller. install sets Fail only after the webhook has responded.
   headgate webhook install --address edge.example.com:9443 --failure-policy Fail
   headgate webhook install --print | kubectl apply -f -`,
 	}, f.install)
-	cmd.Flags().StringVar(&f.address, "address", "", "`host:port` at which the API server calls (default webhook.listen, or the first VIP with its port)")
+	cmd.Flags().StringVar(&f.address,
+		"address", "", "`host:port` at which the API server calls (default webhook.listen, or the first VIP with its port)")
 	cmd.Flags().StringVar(&f.policy, "failure-policy", "", "`policy` while the webhook does not answer: Ignore (the default) or Fail")
 	cmd.Flags().BoolVar(&f.print, "print", false, "print the objects as YAML instead of storing them")
 	return f.addProbeFlags(cmd, 15*time.Second)
@@ -158,7 +160,8 @@ func (f *webhookFlags) newKeys(c config.Config) (*webhook.Keys, error) {
 		address = listen.String()
 	}
 	if webhook.CheckAddress(address) != nil {
-		return nil, usageError(errors.New("the configuration does not say where the API server can call: give --address, such as 192.0.2.10:9443"))
+		return nil,
+			usageError(errors.New("the configuration does not say where the API server can call: give --address, such as 192.0.2.10:9443"))
 	}
 	keys, err := webhook.NewKeys(address, time.Now())
 	return keys, failed(err)

@@ -203,7 +203,8 @@ func (c *challenges) completeHandshake(ctx context.Context, client net.Conn, hel
 			if challenge.Type != acme.ChallengeTypeTLSALPN01 {
 				return nil, errors.New("the name has no challenge")
 			}
-			return acmez.TLSALPN01ChallengeCert(acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: name}, KeyAuthorization: challenge.KeyAuthorization})
+			return acmez.TLSALPN01ChallengeCert(
+				acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: name}, KeyAuthorization: challenge.KeyAuthorization})
 		},
 	})
 	_ = server.HandshakeContext(ctx) // the CA reports a failure in the result of the order

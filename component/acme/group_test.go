@@ -71,7 +71,9 @@ const theCA, anotherCA = "https://ca.test", "https://another.test"
 // The setting acme.ca is changed on one host after the other. Meanwhile, the hosts must not keep replacing each other's certificates
 // or cancelling each other's backoff. Host b, which started an hour ago, may only override what host a did before that start.
 func TestHostsWithDifferentCAs(t *testing.T) {
-	failed := &replica.Record{Name: "a.test", State: replica.State{Writer: "a", Started: issuedAt, FailedCA: theCA, RetryAt: issuedAt.Add(60 * day)}}
+	failed := &replica.Record{
+		Name: "a.test", State: replica.State{Writer: "a", Started: issuedAt, FailedCA: theCA, RetryAt: issuedAt.Add(60 * day)},
+	}
 	for what, r := range map[string]*replica.Record{"certificate": issuedRecord(t, replica.State{}), "backoff": failed} {
 		_, b := newHostPair(t, theCA, anotherCA)
 		if b.isDue(r, issuedAt.Add(30*time.Minute)) {

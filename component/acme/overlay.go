@@ -124,7 +124,8 @@ func (m *Manager) publish() {
 			continue
 		}
 		key := claim.IssuedKey(model.HostName(r.Name))
-		if at, found := slices.BinarySearchFunc(o.issued, key, compareSecret); found && bytes.Equal(o.issued[at].Data["tls.crt"], r.Issued.Chain) {
+		at, found := slices.BinarySearchFunc(o.issued, key, compareSecret)
+		if found && bytes.Equal(o.issued[at].Data["tls.crt"], r.Issued.Chain) {
 			issued = append(issued, o.issued[at])
 			continue
 		}

@@ -155,7 +155,8 @@ func (s *scheduler) countCertificates(now time.Time) domainQuota {
 	}
 	quota := domainQuota{
 		limit: rateLimit{tokens: perWeek, refill: domainPeriod / time.Duration(perWeek)}, now: now, isNew: s.isNewToCA,
-		fullAt: map[string]time.Time{}, issued: map[domainAndNamespace]int{}, ordered: map[string]tally{}, orderedBy: map[domainAndNamespace]tally{},
+		fullAt: map[string]time.Time{}, issued: map[domainAndNamespace]int{}, ordered: map[string]tally{},
+		orderedBy: map[domainAndNamespace]tally{},
 	}
 	var issued []*replica.Record
 	for _, r := range s.store.All() {

@@ -76,7 +76,8 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 		alreadyInWindow := state.RenewAt.Equal(renewAt) || !state.RenewAt.Before(window.Start) && !state.RenewAt.After(window.End)
 		// Change nothing if the certificate has been replaced meanwhile or is being replaced. Also keep a renewal time for this certificate
 		// that the administrator has forced, or that already lies in the CA's window.
-		if r.Issued.Number != polled.Issued.Number || state.Ordering != "" || state.RenewFor == r.Issued.Number && (state.Forced || alreadyInWindow) {
+		if r.Issued.Number != polled.Issued.Number || state.Ordering != "" ||
+			state.RenewFor == r.Issued.Number && (state.Forced || alreadyInWindow) {
 			return errUnchanged
 		}
 		state.RenewAt = renewAt

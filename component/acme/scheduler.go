@@ -190,10 +190,12 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 	ordered := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
 	switch {
 	// Wait during an order or a backoff. A backoff no longer applies once this host has switched to another CA.
-	case s.isBeingOrdered(r), now.Before(state.RetryAt) && (state.FailedCA == ca || !s.group.hasNewerCASetting(state.Writer, now.Sub(state.Started))):
+	case s.isBeingOrdered(r), now.Before(state.RetryAt) &&
+		(state.FailedCA == ca || !s.group.hasNewerCASetting(state.Writer, now.Sub(state.Started))):
 		return false
 	// Order at once if there is no certificate, if a renewal was forced, or if this host has switched to another CA.
-	case leaf == nil, state.Forced && state.RenewFor == r.Issued.Number, s.comesFromOtherCA(r) && s.group.hasNewerCASetting(r.Issued.By, now.Sub(ordered)):
+	case leaf == nil, state.Forced && state.RenewFor == r.Issued.Number, s.comesFromOtherCA(r) &&
+		s.group.hasNewerCASetting(r.Issued.By, now.Sub(ordered)):
 		return true
 	}
 	renewAt := renewalTime(r)

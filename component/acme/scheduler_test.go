@@ -26,7 +26,8 @@ func issuedRecord(t *testing.T, state replica.State) *replica.Record {
 	template := &x509.Certificate{DNSNames: []string{"a.test"}, NotBefore: issuedAt, NotAfter: issuedAt.Add(90 * day)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	r, parseErr := replica.Parse((&replica.Record{Name: "a.test", State: state, Issued: replica.Issued{
-		Number: issuedAt.Unix(), By: "a", CA: "https://ca.test", Key: keyPEM, Chain: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
+		Number: issuedAt.Unix(), By: "a", CA: "https://ca.test", Key: keyPEM,
+		Chain: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
 	}}).Encode())
 	if err = errors.Join(err, parseErr); err != nil {
 		t.Fatal(err)
@@ -45,17 +46,40 @@ func TestWhenACertificateIsDue(t *testing.T) {
 	}{
 		{name: "after two thirds of the lifetime", aIsReachable: true, want: 60 * day},
 		{name: "12 hours later if a is unreachable and may renew too", want: 60*day + 12*time.Hour},
-		{name: "that delay is at most half of the remaining time", state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(90*day - 2*time.Hour)}, want: 90*day - time.Hour},
-		{name: "at the time that the CA suggests", aIsReachable: true, state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(10 * day)}, want: 10 * day},
-		{name: "the time for an earlier certificate is ignored", aIsReachable: true, state: replica.State{RenewFor: certificateNumber - 1, RenewAt: issuedAt, Forced: true}, want: 60 * day},
-		{name: "a suggested time in the past causes no loop", aIsReachable: true, state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(-day)}, want: minRenewalAge},
-		{name: "after the backoff of a failure", aIsReachable: true, state: replica.State{RetryAt: issuedAt.Add(61 * day), FailedCA: "https://ca.test"}, want: 61 * day},
-		{name: "a new CA ends the backoff", ca: "staging", aIsReachable: true, state: replica.State{RetryAt: issuedAt.Add(day), FailedCA: "https://ca.test"}},
+		{
+			name:  "that delay is at most half of the remaining time",
+			state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(90*day - 2*time.Hour)}, want: 90*day - time.Hour,
+		},
+		{
+			name: "at the time that the CA suggests", aIsReachable: true,
+			state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(10 * day)}, want: 10 * day,
+		},
+		{
+			name: "the time for an earlier certificate is ignored", aIsReachable: true,
+			state: replica.State{RenewFor: certificateNumber - 1, RenewAt: issuedAt, Forced: true}, want: 60 * day,
+		},
+		{
+			name: "a suggested time in the past causes no loop", aIsReachable: true,
+			state: replica.State{RenewFor: certificateNumber, RenewAt: issuedAt.Add(-day)}, want: minRenewalAge,
+		},
+		{
+			name: "after the backoff of a failure", aIsReachable: true,
+			state: replica.State{RetryAt: issuedAt.Add(61 * day), FailedCA: "https://ca.test"}, want: 61 * day,
+		},
+		{
+			name: "a new CA ends the backoff", ca: "staging", aIsReachable: true,
+			state: replica.State{RetryAt: issuedAt.Add(day), FailedCA: "https://ca.test"},
+		},
 		{name: "the order of an unreachable host is taken over", state: replica.State{RenewFor: certificateNumber, Forced: true, Ordering: "a"}},
 		{name: "never while a is ordering", aIsReachable: true, state: replica.State{Ordering: "a"}, want: -1},
 	} {
 		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: struct{ Group }{}}
-		s := &scheduler{Manager: &Manager{cfg: cfg, group: &group{host: "b", startedAt: time.Now(), known: map[string]*member{"a": {reachable: c.aIsReachable, agrees: c.aIsReachable}}}}, locks: map[string]seenLock{}}
+		s := &scheduler{
+			Manager: &Manager{
+				cfg:   cfg,
+				group: &group{host: "b", startedAt: time.Now(), known: map[string]*member{"a": {reachable: c.aIsReachable, agrees: c.aIsReachable}}},
+			}, locks: map[string]seenLock{},
+		}
 		r := issuedRecord(t, c.state)
 		r.State.Started, r.State.Writer = issuedAt, "a"
 		switch {

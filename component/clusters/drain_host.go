@@ -88,7 +88,9 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 }
 
 // countSockets counts the busy and the idle sockets to the given addresses. They belong to nginx and to the TCP and UDP proxy.
-func (m *Manager) countSockets(ctx context.Context, h *HostDrain, served *model.Model, name string, addresses map[netip.AddrPort]bool) error {
+func (m *Manager) countSockets(
+	ctx context.Context, h *HostDrain, served *model.Model, name string, addresses map[netip.AddrPort]bool,
+) error {
 	activity, err := m.host.Proxy.ClusterActivity(ctx, name)
 	if err != nil {
 		return fmt.Errorf("ask the proxy: %w", err)

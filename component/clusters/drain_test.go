@@ -40,7 +40,9 @@ func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 // Waiting for a cluster to drain is pointless while it still gets new traffic. The home cluster, which defines the routes, also keeps
 // the traffic of Services that only it serves. The key is a part of the expected reason, or "" for none.
 func TestClustersThatNeverDrain(t *testing.T) {
-	login := &reach.Backend{BackendSettings: reach.BackendSettings{Service: snapshot.Key{Namespace: "auth", Name: "login"}}, Endpoints: []reach.Endpoint{{}}}
+	login := &reach.Backend{
+		BackendSettings: reach.BackendSettings{Service: snapshot.Key{Namespace: "auth", Name: "login"}}, Endpoints: []reach.Endpoint{{}},
+	}
 	r := &compose.Result{Model: &model.Model{}, Backends: sorted.Of(login)}
 	for want, cluster := range map[string]*snapshot.Cluster{
 		"":                                {Share: snapshot.Share{Standby: true}},

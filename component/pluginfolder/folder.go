@@ -76,7 +76,9 @@ func (f *folder) pathOf(name string) string { return filepath.Join(f.path, name+
 func (f *folder) scan(ctx context.Context) {
 	files, err := adminfile.List(f.path, pluginfile.Extension)
 	if f.fault = nil; err != nil {
-		f.fault = &snapshot.Fault{Origin: f.path, Message: fmt.Sprintf("the folder of plugins is not read: %v; the plugins stay as they were", err)}
+		f.fault = &snapshot.Fault{
+			Origin: f.path, Message: fmt.Sprintf("the folder of plugins is not read: %v; the plugins stay as they were", err),
+		}
 		return
 	}
 	found := map[string]bool{}
@@ -121,7 +123,9 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 
 // hasUntested reports whether a new version still has to be tested by the proxy.
 func (f *folder) hasUntested() bool {
-	return slices.ContainsFunc(slices.Collect(maps.Values(f.files)), func(plugin *pluginState) bool { return plugin.newest != nil && plugin.newest != plugin.good })
+	return slices.ContainsFunc(slices.Collect(maps.Values(f.files)), func(plugin *pluginState) bool {
+		return plugin.newest != nil && plugin.newest != plugin.good
+	})
 }
 
 func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault) {

@@ -36,8 +36,9 @@ const (
 
 var (
 	errNetwork     = errors.New("the address is not in metrics.remote.allow")
-	errCredentials = errors.New("no valid credentials: send \"Authorization: Bearer TOKEN\" with a token from `headgate token create NAME --role metrics`, " +
-		"or a client certificate of metrics.remote.clientCAFile")
+	errCredentials = errors.New(
+		"no valid credentials: send \"Authorization: Bearer TOKEN\" with a token from `headgate token create NAME --role metrics`, " +
+			"or a client certificate of metrics.remote.clientCAFile")
 )
 
 // Server serves GET /metrics. All exported fields are required.
@@ -100,7 +101,9 @@ func (l allowList) Accept() (net.Conn, error) {
 
 func (s *Server) allows(client string) bool {
 	a, err := netip.ParseAddrPort(client)
-	return err == nil && slices.ContainsFunc(s.Settings().Allow, func(p netip.Prefix) bool { return p.Contains(a.Addr().Unmap().WithZone("")) })
+	return err == nil && slices.ContainsFunc(s.Settings().Allow, func(p netip.Prefix) bool {
+		return p.Contains(a.Addr().Unmap().WithZone(""))
+	})
 }
 
 // requireAuth rejects unauthorized requests. The reason why a client certificate is invalid goes only to the log, not to the client.

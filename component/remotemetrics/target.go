@@ -25,7 +25,8 @@ type Target struct {
 // Describe returns the fields of the Target that follow from the settings. It fails if the listener is off or its files are unusable.
 func Describe(r config.RemoteMetrics) (Target, error) {
 	if r.Listen == "" {
-		return Target{}, errors.New("metrics are served on loopback only: set metrics.remote.listen and metrics.remote.allow, and restart the daemon")
+		return Target{},
+			errors.New("metrics are served on loopback only: set metrics.remote.listen and metrics.remote.allow, and restart the daemon")
 	}
 	pair, err := loadKeyPair(r)
 	if err == nil && r.ClientCAFile != "" {

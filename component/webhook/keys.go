@@ -60,7 +60,8 @@ func CheckAddress(address string) error {
 	number, _ := strconv.ParseUint(port, 10, 17) // an invalid port yields 0 or a number above 65535
 	ip := net.ParseIP(host)
 	if err != nil || number == 0 || number > 65535 || ip.IsUnspecified() || ip == nil && !hostName.MatchString(host) {
-		return fmt.Errorf("%q is no address that the API server could call: write a VIP or its DNS name with the port, such as 192.0.2.10:9443", address)
+		return fmt.Errorf("%q is no address that the API server could call: write a VIP or its DNS name with the port, such as 192.0.2.10:9443",
+			address)
 	}
 	return nil
 }
@@ -95,8 +96,9 @@ func (k *Keys) generations() []Generation { return []Generation{k.Previous, k.Cu
 // Rotate drops the oldest generation and adds a new one.
 func (k *Keys) Rotate(now time.Time) error {
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "headgate webhook CA " + rand.Text()[:8]}, NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(caLifetimeYears, 0, 0),
-		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
+		Subject: pkix.Name{CommonName: "headgate webhook CA " + rand.Text()[:8]}, NotBefore: now.Add(-clockSkew),
+		NotAfter: now.AddDate(caLifetimeYears, 0, 0),
+		IsCA:     true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

@@ -35,7 +35,9 @@ func (k *Keys) Secret(name snapshot.Key) *corev1.Secret {
 // Registration returns the object that makes the API server call the webhook for creates and updates. It covers the given namespaces,
 // or all namespaces if the list is empty. Deletes and status updates are left out, so that an unreachable webhook can never block
 // them.
-func (k *Keys) Registration(name string, namespaces []string, policy admissionregistrationv1.FailurePolicyType) *admissionregistrationv1.ValidatingWebhookConfiguration {
+func (k *Keys) Registration(
+	name string, namespaces []string, policy admissionregistrationv1.FailurePolicyType,
+) *admissionregistrationv1.ValidatingWebhookConfiguration {
 	hook := admissionregistrationv1.ValidatingWebhook{
 		Name:          "validate.headgate.io",
 		ClientConfig:  admissionregistrationv1.WebhookClientConfig{URL: new("https://" + k.Address + k.Current.Path), CABundle: k.caBundle()},

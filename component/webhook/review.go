@@ -77,8 +77,11 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	switch {
 	case len(refusals) > 0:
 		response.Allowed = false
-		response.Result = &metav1.Status{Status: metav1.StatusFailure, Code: http.StatusBadRequest, Reason: metav1.StatusReasonBadRequest, Message: strings.Join(refusals, "\n")}
-		s.config.Log.Info("the webhook refused an object", "kind", kind.Name, "object", change.New.Metadata().String(), "user", r.UserInfo.Username, "reason", refusals[0])
+		response.Result = &metav1.Status{
+			Status: metav1.StatusFailure, Code: http.StatusBadRequest, Reason: metav1.StatusReasonBadRequest, Message: strings.Join(refusals, "\n"),
+		}
+		s.config.Log.Info("the webhook refused an object", "kind", kind.Name, "object", change.New.Metadata().String(),
+			"user", r.UserInfo.Username, "reason", refusals[0])
 		return response, refused
 	case len(warnings) > 0:
 		return response, warned

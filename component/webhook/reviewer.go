@@ -75,7 +75,9 @@ func (c *reviewer) run(ctx context.Context) error {
 func (c *reviewer) rebuild(ctx context.Context, p *Pass) {
 	if p.Options != c.options {
 		c.options = p.Options
-		c.validator = admission.New(admission.Config{Options: *p.Options, StrictPathTypes: p.StrictPathTypes, Proxy: c.config.Proxy, Lookup: c.config.Lookup})
+		c.validator = admission.New(admission.Config{
+			Options: *p.Options, StrictPathTypes: p.StrictPathTypes, Proxy: c.config.Proxy, Lookup: c.config.Lookup,
+		})
 	}
 	c.state.Own, c.state.APIServers = c.config.Addresses()
 	c.refreshObjects(p)

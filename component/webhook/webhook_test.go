@@ -68,7 +68,8 @@ func (h *host) tryCall(k *Keys, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if _, err := must(x509.ParseCertificate(certificate.Certificate[0])).Verify(x509.VerifyOptions{Roots: roots, DNSName: "192.0.2.10", CurrentTime: now}); err != nil {
+	if _, err := must(x509.ParseCertificate(certificate.Certificate[0])).
+		Verify(x509.VerifyOptions{Roots: roots, DNSName: "192.0.2.10", CurrentTime: now}); err != nil {
 		return err
 	}
 	if status, _ := h.post(*client.URL, ingressRequest(admissionv1.Delete, "")); status != http.StatusOK {
@@ -79,7 +80,8 @@ func (h *host) tryCall(k *Keys, now time.Time) error {
 
 func (h *host) post(url string, r *admissionv1.AdmissionRequest) (int, *admissionv1.AdmissionResponse) {
 	recorder := httptest.NewRecorder()
-	h.handleRequest(recorder, httptest.NewRequest(http.MethodPost, url, bytes.NewReader(must(json.Marshal(admissionv1.AdmissionReview{Request: r})))))
+	h.handleRequest(recorder,
+		httptest.NewRequest(http.MethodPost, url, bytes.NewReader(must(json.Marshal(admissionv1.AdmissionReview{Request: r})))))
 	var review admissionv1.AdmissionReview
 	_ = json.Unmarshal(recorder.Body.Bytes(), &review) // not JSON after an error
 	return recorder.Code, review.Response
@@ -88,7 +90,8 @@ func (h *host) post(url string, r *admissionv1.AdmissionRequest) (int, *admissio
 // ingressRequest returns an admission request for an Ingress in which the given ingress-nginx annotation has an invalid value.
 func ingressRequest(operation admissionv1.Operation, annotation string) *admissionv1.AdmissionRequest {
 	r := &admissionv1.AdmissionRequest{
-		UID: "1", Operation: operation, Namespace: "shop", Name: "web", Kind: metav1.GroupVersionKind{Group: "networking.k8s.io", Version: "v1", Kind: "Ingress"},
+		UID: "1", Operation: operation, Namespace: "shop", Name: "web",
+		Kind: metav1.GroupVersionKind{Group: "networking.k8s.io", Version: "v1", Kind: "Ingress"},
 	}
 	r.Object.Raw = fmt.Appendf(nil, `{"metadata": {"name": "web", "annotations": {"nginx.ingress.kubernetes.io/%s": "non\nsense"}},
 		"spec": {"ingressClassName": "us", "rules": [{"host": "shop.test"}]}}`, annotation)
@@ -153,7 +156,8 @@ func TestWhatIsNeverRefused(t *testing.T) {
 	h := newHost(t, Config{Namespaces: []string{"shop"}})
 	h.syncWithSecret(secretOf(keys))
 	const broken = "whitelist-source-range"
-	if _, response := h.post(keys.Current.Path, ingressRequest(admissionv1.Create, broken)); response.Allowed || response.UID != "1" || !strings.HasPrefix(response.Result.Message, "InvalidAnnotation: annotation ") {
+	if _, response := h.post(keys.Current.Path, ingressRequest(admissionv1.Create, broken)); response.Allowed || response.UID != "1" ||
+		!strings.HasPrefix(response.Result.Message, "InvalidAnnotation: annotation ") {
 		t.Fatalf("%+v", response)
 	}
 	for name, edit := range map[string]func(*admissionv1.AdmissionRequest){
@@ -189,7 +193,8 @@ func TestTheProbeIsAnsweredInAnyNamespace(t *testing.T) {
 	h.syncWithSecret(secretOf(keys))
 	r := ingressRequest(admissionv1.Create, "whitelist-source-range")
 	r.Namespace, r.Name, r.DryRun = "default", ProbeName, new(true)
-	if _, response := h.post("https://"+keys.Address+keys.Current.Path, r); !response.Allowed || len(response.Warnings) != 1 || response.Warnings[0] != ProbeResponse+keys.Address {
+	_, response := h.post("https://"+keys.Address+keys.Current.Path, r)
+	if !response.Allowed || len(response.Warnings) != 1 || response.Warnings[0] != ProbeResponse+keys.Address {
 		t.Errorf("%+v", response)
 	}
 }
@@ -202,7 +207,8 @@ func TestADryRunListsTheChecks(t *testing.T) {
 	h.world.Spec("EdgePolicy platform/office", "shareWith: [shop]", "clients: {allow: [192.0.2.0/24]}", "except: [{path: /secret}]")
 	h.world.Spec("EdgePolicy shop/works", "maintenance: {}", "except: [{path: /healthz}]")
 	h.syncWithSecret(secretOf(keys))
-	const want = "Checks: shop.test/: clients of EdgePolicy platform/office, except some requests | maintenance of EdgePolicy shop/works, except /healthz"
+	const want = "Checks: shop.test/: clients of EdgePolicy platform/office, except some requests | maintenance of EdgePolicy shop/works, " +
+		"except /healthz"
 	for _, c := range []struct {
 		policies, want string
 		dry            bool

@@ -65,15 +65,19 @@ func (r *applier) warnAboutSurprises() {
 	}
 	warnIf("use-forwarded-headers", c.UseForwardedHeaders && c.Listeners.ProxyProtocol, problem.DoubtfulInput,
 		"does not change the client's address while the PROXY protocol is on: the address is that of the PROXY header")
-	warnIf(logFormatUpstream, c.AccessLog.Path == "", problem.UnusedSetting, "has no effect because there is no access log; set accessLog.path in headgate.yaml")
+	warnIf(logFormatUpstream, c.AccessLog.Path == "", problem.UnusedSetting,
+		"has no effect because there is no access log; set accessLog.path in headgate.yaml")
 	_, blanked := blankVariables(values[logFormatUpstream])
 	warnIf(logFormatUpstream, len(blanked) > 0, problem.DoubtfulInput,
 		`logs "-" for `+strings.Join(blanked, ", ")+": credentials and bodies are never logged, and there is no GeoIP or OpenTracing module")
 	warnIf("custom-http-errors", c.ErrorBackend == "", problem.DoubtfulInput,
-		"sends plain pages for Ingresses without default-backend; write the Service of ingress-nginx's --default-backend-service into errorBackend in headgate.yaml")
-	warnIf("modsecurity-snippet", strings.TrimSpace(engineOrComment.ReplaceAllString(values["modsecurity-snippet"], "")) != "", problem.UnusedSetting,
+		"sends plain pages for Ingresses without default-backend; write the Service of ingress-nginx's --default-backend-service into "+
+			"errorBackend in headgate.yaml")
+	warnIf("modsecurity-snippet", strings.TrimSpace(engineOrComment.ReplaceAllString(values["modsecurity-snippet"], "")) != "",
+		problem.UnusedSetting,
 		"has no effect but for SecRuleEngine: its rules and exclusions do not run; put them into /etc/modsecurity/crs on the edge hosts")
-	warnIf("enable-opentelemetry", c.Tracing.AllRoutes && c.Tracing.Endpoint == "", problem.UnusedSetting, "has no effect because otlp-collector-host is not set")
+	warnIf("enable-opentelemetry", c.Tracing.AllRoutes && c.Tracing.Endpoint == "", problem.UnusedSetting,
+		"has no effect because otlp-collector-host is not set")
 }
 
 // checkSnippetKeepsPathsOpen returns an error if a global snippet of nginx directives would make every path fail closed.
@@ -81,7 +85,9 @@ func (r *applier) warnAboutSurprises() {
 // Keys are processed alphabetically, so http-snippet is already known by then.
 func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) error {
 	snippets := snippet.Global{HTTP: others["http-snippet"]}
-	target := map[string]*string{"http-snippet": &snippets.HTTP, "server-snippet": &snippets.Server, "location-snippet": &snippets.Location}[key]
+	target := map[string]*string{
+		"http-snippet": &snippets.HTTP, "server-snippet": &snippets.Server, "location-snippet": &snippets.Location,
+	}[key]
 	if target == nil {
 		return nil
 	}

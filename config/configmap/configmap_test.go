@@ -193,17 +193,20 @@ func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 	c := baseConfig()
 	c.StateDir, c.Compat.IngressNginx.TCPServices = t.TempDir(), "edge/tcp"
 	tcp := snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "tcp"}}
-	unreadable := snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Unreadable: "forbidden"}, &snapshot.ConfigMap{Meta: tcp, Unreadable: "forbidden"})
+	unreadable := snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Unreadable: "forbidden"},
+		&snapshot.ConfigMap{Meta: tcp, Unreadable: "forbidden"})
 	if Apply(c, unreadable, Kept{}, nil).Unknown == "" {
 		t.Error("a ConfigMap that was never read counts as known")
 	}
-	first := Apply(c, snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: data{"block-cidrs": "::1"}}, &snapshot.ConfigMap{Meta: tcp, Data: data{"25": "a/b:25"}}), Kept{}, nil)
+	first := Apply(c, snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: data{"block-cidrs": "::1"}},
+		&snapshot.ConfigMap{Meta: tcp, Data: data{"25": "a/b:25"}}), Kept{}, nil)
 	if err := first.Kept.Save(c.StateDir); err != nil {
 		t.Fatal(err)
 	}
 	kept, err := Load(c)
 	result := Apply(c, unreadable, Restore(c, kept).Kept, nil)
-	if err != nil || result.Unknown != "" || len(result.Config.Block.CIDRs) != 1 || result.Kept.Complete(unreadable).ConfigMap(tcp.Key).Data["25"] == "" {
+	if err != nil || result.Unknown != "" || len(result.Config.Block.CIDRs) != 1 ||
+		result.Kept.Complete(unreadable).ConfigMap(tcp.Key).Data["25"] == "" {
 		t.Errorf("%v: %+v", err, result.Kept)
 	}
 	expectProblem(t, result, "its last values apply")
@@ -218,9 +221,13 @@ func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 
 func TestInvalidLogFormatAndHeaderValuesAreReported(t *testing.T) {
 	expectProblem(t, applyData(data{logFormatUpstream: "$status $nothing"}, Kept{}), "is not a supported variable")
-	for value, wantMessage := range map[string]string{"$uri": "line breaks", "a\nB: c": "control character", "$ssl_client_s_dn": "another host"} {
+	for value, wantMessage := range map[string]string{
+		"$uri": "line breaks", "a\nB: c": "control character", "$ssl_client_s_dn": "another host",
+	} {
 		headers := &snapshot.ConfigMap{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "headers"}}, Data: data{"A": value}}
-		expectProblem(t, Apply(baseConfig(), snapshotOf(headers, &snapshot.ConfigMap{Meta: configMapMeta, Data: data{proxySetHeaders: "edge/headers"}}), Kept{}, nil), wantMessage)
+		expectProblem(t,
+			Apply(baseConfig(), snapshotOf(headers, &snapshot.ConfigMap{Meta: configMapMeta, Data: data{proxySetHeaders: "edge/headers"}}),
+				Kept{}, nil), wantMessage)
 	}
 }
 

@@ -88,11 +88,14 @@ func accessKeys() []Key {
 		mapKey("global-auth-always-set-cookie", "globalAuth.alwaysSetCookie", toBool),
 		mapKey("limit-req-status-code", "limitReqStatusCode", verbatim),
 		mapKey("limit-conn-status-code", "limitConnStatusCode", verbatim),
-		mapKey("enable-modsecurity", "ingressDefaults.enableModSecurity", toBool).withNote("Needs the module's package. It only logs, unless modsecurity.block is on."),
+		mapKey("enable-modsecurity", "ingressDefaults.enableModSecurity", toBool).
+			withNote("Needs the module's package. It only logs, unless modsecurity.block is on."),
 		mapKey("enable-owasp-modsecurity-crs", "ingressDefaults.enableOWASPCoreRules", toBool),
-		mapKey("modsecurity-snippet", "modsecurity.block", toModSecurityBlock).withNote("Only SecRuleEngine is read; put rules into /etc/modsecurity/crs on the edge hosts."),
+		mapKey("modsecurity-snippet", "modsecurity.block", toModSecurityBlock).
+			withNote("Only SecRuleEngine is read; put rules into /etc/modsecurity/crs on the edge hosts."),
 		mapKey("allow-snippet-annotations", "snippets", boolTo("translate", "ignore")).
-			withNote(`Without the key, snippets are translated. With "false", an Ingress is served without its snippets, or closed if they restrict access.`),
+			withNote(`Without the key, snippets are translated. With "false", an Ingress is served without its snippets, `+
+				`or closed if they restrict access.`),
 		mapKey("http-snippet", "globalSnippets.http", verbatim).withNote(snippetNote),
 		mapKey("server-snippet", "globalSnippets.server", verbatim).withNote(snippetNote),
 		mapKey("location-snippet", "globalSnippets.location", verbatim).withNote(snippetNote),
@@ -101,12 +104,15 @@ func accessKeys() []Key {
 
 func clientKeys() []Key {
 	return slices.Concat(testedBy("TestConfigMapClientAddress",
-		mapKey("use-proxy-protocol", "listeners.proxyProtocol", toBool).withNote("The PROXY header names the client even with use-forwarded-headers."),
-		mapKey("use-forwarded-headers", "useForwardedHeaders", toBool).withNote("Scheme, host and port are believed only from proxy-real-ip-cidr, too."),
+		mapKey("use-proxy-protocol", "listeners.proxyProtocol", toBool).
+			withNote("The PROXY header names the client even with use-forwarded-headers."),
+		mapKey("use-forwarded-headers", "useForwardedHeaders", toBool).
+			withNote("Scheme, host and port are believed only from proxy-real-ip-cidr, too."),
 		mapKey(proxyRealIPCIDR, "trustedProxies", toNetworks).restricts(allowList),
 		mapKey("enable-real-ip", "headers.realIP", toBool),
 		mapKey("forwarded-for-header", "headers.forwardedFor", verbatim),
-		mapKey("compute-full-forwarded-for", "headers.fullForwardedFor", toBool).withNote("Only the list of a trusted proxy is continued, and only for backends."),
+		mapKey("compute-full-forwarded-for", "headers.fullForwardedFor", toBool).
+			withNote("Only the list of a trusted proxy is continued, and only for backends."),
 	), testedBy("TestConfigMapCompression",
 		mapKey("use-gzip", "gzip.enabled", toBool),
 		mapKey("gzip-level", "gzip.level", verbatim),
@@ -137,14 +143,16 @@ func headerKeys() []Key {
 		mapKey("large-client-header-buffers", "http.largeHeaderBuffers http.largeHeaderBufferSize", toCountAndSize),
 		mapKey("enable-underscores-in-headers", "headers.underscores", toBool).withNote(lookalikeNote),
 		mapKey(addHeaders, "headers.response", toLines).withNote("The named ConfigMap is watched, too."),
-		mapKey(proxySetHeaders, "headers.request", toLines).withNote("The named ConfigMap is watched, too. A header that headgate sets itself is replaced, not sent twice."),
+		mapKey(proxySetHeaders, "headers.request", toLines).
+			withNote("The named ConfigMap is watched, too. A header that headgate sets itself is replaced, not sent twice."),
 		mapKey("hide-headers", "headers.hide", toList),
 		mapKey("global-allowed-response-headers", "allowedResponseHeaders", toList),
 		mapKey("proxy-add-original-uri-header", "headers.originalURI", toBool),
 		mapKey("generate-request-id", "headers.generateRequestID", toBool).withNote("The access log has an ID in any case."),
 	), testedBy(directiveTest,
 		mapKey("ignore-invalid-headers", "headers.ignoreInvalid", toBool).withNote(lookalikeNote),
-		mapKey("server-tokens", "headers.serverTokens", toBool).withNote(`"false" leaves "Server: nginx"; add Server to hide-headers to remove it.`),
+		mapKey("server-tokens", "headers.serverTokens", toBool).
+			withNote(`"false" leaves "Server: nginx"; add Server to hide-headers to remove it.`),
 		mapKey("allow-backend-server-header", "headers.backendServer", toBool),
 	))
 }
@@ -221,7 +229,8 @@ func backendKeys() []Key {
 
 func logKeys() []Key {
 	return slices.Concat(testedBy("TestConfigMapAccessLog",
-		mapKey(logFormatUpstream, "accessLog.template", toLogFormat).withNote(`Needs accessLog.path. Credentials, bodies and GeoIP variables are logged as "-".`),
+		mapKey(logFormatUpstream, "accessLog.template", toLogFormat).
+			withNote(`Needs accessLog.path. Credentials, bodies and GeoIP variables are logged as "-".`),
 		mapKey("log-format-escape-json", "accessLog.escape", boolTo("json", "")),
 		mapKey("skip-access-log-urls", "accessLog.skip", toPatterns),
 	), testedBy(settingTest,
@@ -248,13 +257,19 @@ func logKeys() []Key {
 func ignoredKeys() []Key {
 	var keys []Key
 	for _, group := range []struct{ names, reason string }{
-		{"access-log-path http-access-log-path stream-access-log-path access-log-params", "the cluster may not choose files of the edge host; set accessLog.path in headgate.yaml"},
+		{
+			"access-log-path http-access-log-path stream-access-log-path access-log-params",
+			"the cluster may not choose files of the edge host; set accessLog.path in headgate.yaml",
+		},
 		{"error-log-path error-log-level debug-connections", "the proxy logs its errors to the journal of its unit, at level notice"},
 		{"enable-syslog syslog-host syslog-port", "logs stay on the edge host; have its syslog daemon forward the journal and accessLog.path"},
 		{"enable-access-log-for-default-backend", "requests that match no Ingress are always logged"},
 		{"enable-auth-access-log", "requests to authentication servers are never logged"},
 		{"allow-cross-namespace-resources", "Secrets never cross namespaces; list ConfigMaps that may in sharedConfigMaps in headgate.yaml"},
-		{"annotations-risk-level annotation-value-word-blocklist", "annotations and paths are parsed and never pasted into nginx.conf; forbid unwanted ones with an admission policy"},
+		{
+			"annotations-risk-level annotation-value-word-blocklist",
+			"annotations and paths are parsed and never pasted into nginx.conf; forbid unwanted ones with an admission policy",
+		},
 		{"bind-address bind-address-ipv4 bind-address-ipv6 disable-ipv6", "addresses belong to each edge host; set listeners in headgate.yaml"},
 		{"disable-ipv6-dns", "the daemon resolves names, not nginx"},
 		{"default-type", "the proxy serves no files, and leaves the Content-Type of backends alone"},
@@ -263,8 +278,11 @@ func ignoredKeys() []Key {
 		{"max-worker-open-files", "the limit follows from max-worker-connections"},
 		{"worker-cpu-affinity", "the cores belong to each edge host; set CPUAffinity in a drop-in of headgate-proxy.service"},
 		{"lua-shared-dicts", "the memory for routes and certificates grows by itself (proxy.stateMemory)"},
-		{"map-hash-bucket-size proxy-headers-hash-bucket-size proxy-headers-hash-max-size server-name-hash-bucket-size server-name-hash-max-size " +
-			"variables-hash-bucket-size variables-hash-max-size", "headgate sizes the hash tables of nginx itself"},
+		{
+			"map-hash-bucket-size proxy-headers-hash-bucket-size proxy-headers-hash-max-size server-name-hash-bucket-size " +
+				"server-name-hash-max-size " +
+				"variables-hash-bucket-size variables-hash-max-size", "headgate sizes the hash tables of nginx itself",
+		},
 		{"http2-max-field-size http2-max-header-size", "nginx has replaced it by large-client-header-buffers"},
 		{"http2-max-requests", "nginx has replaced it by keep-alive-requests"},
 		{"grpc-buffer-size-kb", "proxy-buffer-size also applies to gRPC"},
@@ -283,12 +301,19 @@ func ignoredKeys() []Key {
 		{"main-snippet", "the cluster may not configure the processes of the edge host; see the keys under proxy in headgate.yaml"},
 		{"stream-snippet", "ports are opened by Services and by compat.ingressNginx.tcpServices and udpServices"},
 		{"log-format-stream disable-stream-access-log", "a TCP or UDP port is logged if its Service asks for it, in one fixed format"},
-		{"proxy-stream-timeout proxy-stream-next-upstream proxy-stream-next-upstream-timeout proxy-stream-next-upstream-tries proxy-stream-responses",
-			"TCP and UDP are not forwarded by nginx; annotations of the Service turn retries on"},
+		{
+			"proxy-stream-timeout proxy-stream-next-upstream proxy-stream-next-upstream-timeout proxy-stream-next-upstream-tries " +
+				"proxy-stream-responses",
+			"TCP and UDP are not forwarded by nginx; annotations of the Service turn retries on",
+		},
 		{"opentelemetry-config", "the daemon exports spans, not a module of nginx; see the keys under tracing in headgate.yaml"},
-		{"jaeger-baggage-header jaeger-collector-host jaeger-collector-port jaeger-debug-header jaeger-endpoint jaeger-propagation-format jaeger-sampler-host " +
-			"jaeger-sampler-param jaeger-sampler-port jaeger-sampler-type jaeger-service-name jaeger-trace-baggage-header-prefix jaeger-trace-context-header-name",
-			"ingress-nginx has dropped it, too; Jaeger accepts OTLP (otlp-collector-host)"},
+		{
+			"jaeger-baggage-header jaeger-collector-host jaeger-collector-port jaeger-debug-header jaeger-endpoint " +
+				"jaeger-propagation-format jaeger-sampler-host " +
+				"jaeger-sampler-param jaeger-sampler-port jaeger-sampler-type jaeger-service-name jaeger-trace-baggage-header-prefix " +
+				"jaeger-trace-context-header-name",
+			"ingress-nginx has dropped it, too; Jaeger accepts OTLP (otlp-collector-host)",
+		},
 	} {
 		for name := range strings.FieldsSeq(group.names) {
 			keys = append(keys, Key{Name: name, Note: group.reason})

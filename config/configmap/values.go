@@ -80,7 +80,8 @@ func toLines(value string, _ map[string]string) ([]string, error) {
 func toNetworks(value string, _ map[string]string) ([]string, error) {
 	entries := splitWords(value)
 	if len(entries) == 0 {
-		return nil, errors.New("the list has no entry; write networks such as 10.0.0.0/8, or remove the key; without a list, no client is kept out by it")
+		return nil,
+			errors.New("the list has no entry; write networks such as 10.0.0.0/8, or remove the key; without a list, no client is kept out by it")
 	}
 	for i, entry := range entries {
 		prefix, err := netip.ParsePrefix(entry)

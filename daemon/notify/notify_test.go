@@ -29,7 +29,10 @@ func TestRunSendsEachStateChangeOnce(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() {
-			ended <- Run(ctx, func() admin.Status { return *status.Load() }, noHeartbeats, func(m string) error { sent = append(sent, m); return nil })
+			ended <- Run(ctx, func() admin.Status { return *status.Load() }, noHeartbeats, func(m string) error {
+				sent = append(sent, m)
+				return nil
+			})
 		}()
 		time.Sleep(10 * interval) // synctest's fake clock makes these sleeps instant.
 		good := readyStatus()
@@ -87,7 +90,8 @@ func TestTheLastKnownGoodStateIsReady(t *testing.T) {
 	cancel()
 	var sent []string
 	status := func() admin.Status { return admin.Status{LastKnownGood: true} }
-	if err := Run(ctx, status, noHeartbeats, func(m string) error { sent = append(sent, m); return nil }); err != nil || !slices.Contains(sent, "READY=1") {
+	err := Run(ctx, status, noHeartbeats, func(m string) error { sent = append(sent, m); return nil })
+	if err != nil || !slices.Contains(sent, "READY=1") {
 		t.Errorf("sent %q, %v", sent, err)
 	}
 }

@@ -38,8 +38,11 @@ type routers struct {
 
 func (p *Process) openRouters() {
 	p.bgp = bgp.New(p.host, p.log.With("component", "bgp"))
-	r := &routers{host: p.host, bgp: p.bgp, configured: configuredVIPs(p.config), alone: p.expectedMembers() == 0, changed: make(chan struct{}, 1)}
-	r.loopback = newLoopback(p.paths.Loopback, time.Duration(p.config.VIP.KeepFlows)+longLifetime, p.log.With("component", "addr"), p.throttle.yield, r.signalChange)
+	r := &routers{
+		host: p.host, bgp: p.bgp, configured: configuredVIPs(p.config), alone: p.expectedMembers() == 0, changed: make(chan struct{}, 1),
+	}
+	r.loopback = newLoopback(p.paths.Loopback, time.Duration(p.config.VIP.KeepFlows)+longLifetime, p.log.With("component", "addr"),
+		p.throttle.yield, r.signalChange)
 	r.resumed = r.loopback.existed()
 	r.kernelOnly.Store(new(map[netip.Addr]bool))
 	r.setPlan(p.config.BGPPlan())

@@ -29,7 +29,9 @@ func (p *Process) bgpStatus(now time.Time) bgpconfig.Status {
 func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
 	now := time.Now()
 	s := p.bgpStatus(now)
-	response := vipclient.BGP{Host: p.host, Time: now, Problems: append([]string{}, s.Problems()...), Sessions: s.Sessions, Routes: []bgpconfig.Route{}}
+	response := vipclient.BGP{
+		Host: p.host, Time: now, Problems: append([]string{}, s.Problems()...), Sessions: s.Sessions, Routes: []bgpconfig.Route{},
+	}
 	if p.bgp != nil {
 		response.Routes = append(response.Routes, p.bgp.Routes()...)
 		response.AddsToARP = slices.ContainsFunc(p.routers.plan.Load().Advertisements, func(ad bgpconfig.Advertisement) bool {

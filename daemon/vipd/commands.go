@@ -26,7 +26,9 @@ const maxCommandBytes = 4096
 func (p *Process) commandHandler(execute func(context.Context, vipclient.Order) (string, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if p.speaker == nil {
-			socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process was started without a VIP: configure one, then restart headgate-vip"})
+			socket.WriteJSON(w, http.StatusConflict, vipclient.Done{
+				Error: "the VIP process was started without a VIP: configure one, then restart headgate-vip",
+			})
 			return
 		}
 		var order vipclient.Order
@@ -56,7 +58,8 @@ func (p *Process) move(ctx context.Context, args vipclient.Order) (string, error
 		return v != nil && string(v.Owner) == args.Host
 	}
 	if !p.awaitStatus(ctx, owned) {
-		return "", fmt.Errorf("%s did not take %s over within %s: 'headgate vip status' there may say why", args.Host, args.VIP, vipclient.MoveTimeout)
+		return "", fmt.Errorf("%s did not take %s over within %s: 'headgate vip status' there may say why",
+			args.Host, args.VIP, vipclient.MoveTimeout)
 	}
 	return fmt.Sprintf("%s is at %s", args.VIP, args.Host), nil
 }
@@ -113,7 +116,8 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 		}
 		return "drained: this host owns no VIP" + notes, nil
 	}
-	return "", fmt.Errorf("drained, but %s is still here after %s: no other host took it", strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
+	return "", fmt.Errorf("drained, but %s is still here after %s: no other host took it",
+		strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
 }
 
 // hasLeft reports whether this host no longer gets new connections for the VIP.

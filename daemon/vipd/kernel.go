@@ -37,7 +37,8 @@ type kernel struct {
 func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, log *slog.Logger) *kernel {
 	k := &kernel{
 		addresses: addresses, markerFile: markerFile, longLifetime: longLifetime, log: log,
-		ipv4: map[string]bool{}, bareVIPs: map[string]netip.Addr{}, muteReasons: map[string]string{}, muteStates: map[string]muteState{}, recheckTimer: time.AfterFunc(muteRecheckInterval, addresses.Recheck),
+		ipv4: map[string]bool{}, bareVIPs: map[string]netip.Addr{}, muteReasons: map[string]string{}, muteStates: map[string]muteState{},
+		recheckTimer: time.AfterFunc(muteRecheckInterval, addresses.Recheck),
 	}
 	k.recheckTimer.Stop()
 	for _, g := range vips {

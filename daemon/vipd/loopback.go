@@ -36,7 +36,9 @@ type loopback struct {
 const loopbackRefresh = 5 * time.Second
 
 func newLoopback(stateFile string, lifetime time.Duration, log *slog.Logger, yield, changed func()) *loopback {
-	l := &loopback{config: addr.Config{StateFile: stateFile, Log: log, Yield: yield}, lifetime: lifetime, changed: changed, opened: make(chan struct{})}
+	l := &loopback{
+		config: addr.Config{StateFile: stateFile, Log: log, Yield: yield}, lifetime: lifetime, changed: changed, opened: make(chan struct{}),
+	}
 	l.failures.Store(new(map[netip.Addr]string))
 	return l
 }

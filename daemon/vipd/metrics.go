@@ -17,7 +17,8 @@ import (
 
 func newMetricsRegistry(status func() vipclient.Status) *prometheus.Registry {
 	r := prometheus.NewRegistry()
-	r.MustRegister(vipmetrics.Collector(status), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	r.MustRegister(vipmetrics.Collector(status), collectors.NewGoCollector(),
+		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r
 }
 

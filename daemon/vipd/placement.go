@@ -270,7 +270,9 @@ func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
 	}
 	kept := *s
 	kept.Peers = slices.DeleteFunc(slices.Clone(s.Peers), isForbidden)
-	return &kept, fmt.Errorf("the endpoint %s is left out: the kernel forwards only to routable addresses of the same family outside the edge hosts", s.Peers[at].Address)
+	return &kept,
+		fmt.Errorf("the endpoint %s is left out: the kernel forwards only to routable addresses of the same family outside the edge hosts",
+			s.Peers[at].Address)
 }
 
 // openVIPs returns the VIPs on which wildcard listeners (0.0.0.0 and ::) are reachable: all except the VIP of the Kubernetes API.

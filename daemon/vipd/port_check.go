@@ -53,7 +53,8 @@ func (p *Process) checkPorts(ctx context.Context, report *vipclient.PortCheck) {
 	var outbound sync.WaitGroup
 	defer outbound.Wait()
 	outbound.Go(func() {
-		_ = connectInBatches(pendingAttempts(report.Outbound), p.host, report.Began, func(batch []netip.AddrPort) ([]vipclient.Outcome, error) { // never fails
+		// never fails
+		_ = connectInBatches(pendingAttempts(report.Outbound), p.host, report.Began, func(batch []netip.AddrPort) ([]vipclient.Outcome, error) {
 			return connectAll(ctx, batch, targets, p.throttle.yield), nil
 		})
 	})
@@ -87,7 +88,9 @@ func pendingAttempts(all []vipclient.Attempt) (list []*vipclient.Attempt) {
 
 // connectInBatches calls connect for batches of attempts, records the outcomes in them, and returns the first error. from is the name
 // of the connecting host.
-func connectInBatches(attempts []*vipclient.Attempt, from string, began time.Time, connect func([]netip.AddrPort) ([]vipclient.Outcome, error)) error {
+func connectInBatches(
+	attempts []*vipclient.Attempt, from string, began time.Time, connect func([]netip.AddrPort) ([]vipclient.Outcome, error),
+) error {
 	var batches errgroup.Group
 	batches.SetLimit(maxConcurrentBatches)
 	for batch := range slices.Chunk(attempts, batchSize) {

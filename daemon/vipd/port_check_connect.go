@@ -46,7 +46,9 @@ func (p *Process) handleConnectQuery(ctx context.Context, request []byte) ([]byt
 }
 
 // connectAll opens TCP connections to all addresses concurrently, closes them without sending data, and returns one outcome each.
-func connectAll(ctx context.Context, addresses []netip.AddrPort, targets map[netip.AddrPort]portTarget, throttle func()) []vipclient.Outcome {
+func connectAll(
+	ctx context.Context, addresses []netip.AddrPort, targets map[netip.AddrPort]portTarget, throttle func(),
+) []vipclient.Outcome {
 	var localNetworks []netip.Prefix
 	own, _ := net.InterfaceAddrs() // after an error, no port of a VIP is reported as closed
 	for _, a := range own {

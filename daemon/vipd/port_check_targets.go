@@ -44,7 +44,9 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			addresses = state.openVIPs()
 		}
 		for _, a := range addresses {
-			t := portTarget{vipclient.Target{Address: netip.AddrPortFrom(a, addrPort.Port()), Use: vipclient.InProcess, Host: owners[state.vipOf[a]]}, service}
+			t := portTarget{
+				vipclient.Target{Address: netip.AddrPortFrom(a, addrPort.Port()), Use: vipclient.InProcess, Host: owners[state.vipOf[a]]}, service,
+			}
 			if service != nil && !service.Local {
 				t.Use = vipclient.InKernel
 			}

@@ -83,7 +83,8 @@ type Process struct {
 }
 
 // ErrNoVIP means that the configuration has no VIP.
-var ErrNoVIP = errors.New("no VIP is configured: write vip.interface and vip.addresses, such as vip: {interface: eth0, addresses: [192.0.2.10]}")
+var ErrNoVIP = errors.New(
+	"no VIP is configured: write vip.interface and vip.addresses, such as vip: {interface: eth0, addresses: [192.0.2.10]}")
 
 // New creates all parts and opens their sockets, but does not take any VIP yet. On an error, it closes them again.
 // If the process should have real-time priority, call EnableRealtime first, because the heartbeat defaults depend on it.
@@ -120,7 +121,8 @@ func (p *Process) open(ctx context.Context) error {
 	p.prepareMetrics()
 	onLink := p.config.OnLink()
 	p.faults = p.applySysctls(onLink.Interfaces())
-	if p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Yield: p.throttle.yield}); err != nil {
+	p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Yield: p.throttle.yield})
+	if err != nil {
 		return fmt.Errorf("addresses of the VIPs: %w", err)
 	}
 	p.wire = newWire(p.log.With("component", "wire"), p.throttle.yield)
@@ -200,7 +202,8 @@ func (p *Process) openMembers() error {
 		links = v.Interfaces()
 	}
 	p.detector, err = heartbeat.New(heartbeat.Config{
-		Host: p.host, Keys: keys.forLabel(heartbeatLabel), Listen: listen, Interfaces: links, Interval: time.Duration(v.Heartbeat), Misses: v.Misses,
+		Host: p.host, Keys: keys.forLabel(heartbeatLabel), Listen: listen, Interfaces: links,
+		Interval: time.Duration(v.Heartbeat), Misses: v.Misses,
 		Log: p.log.With("component", "detect"),
 	})
 	if err != nil {

@@ -213,8 +213,8 @@ const (
 	starved                   // The workers are waiting for a CPU or a disk.
 )
 
-// diagnose reads the workers' states (proc_pid_stat(5)). If they sleep, it also reads the length of the run queue (proc_loadavg(5)), because on
-// a busy machine a woken worker may not have run yet.
+// diagnose reads the workers' states (proc_pid_stat(5)). If they sleep, it also reads the length of the run queue (proc_loadavg(5)),
+// because on a busy machine a woken worker may not have run yet.
 func diagnose(pids []int) stallCause {
 	asleep := false
 	for _, pid := range pids {

@@ -43,7 +43,8 @@ func (p *Process) openRehash() {
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		r.waiting.Store(!p.routers.alone)
 		r.tunnel = drain.NewTunnel(drain.TunnelConfig{
-			Host: p.host, Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), OnRingChange: r.setShares, Log: p.log.With("component", "flows"),
+			Host: p.host, Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), OnRingChange: r.setShares,
+			Log: p.log.With("component", "flows"),
 		})
 	}
 	p.rehash = r
@@ -129,7 +130,9 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	if !r.waiting.Load() {
 		return true
 	}
-	initializing := slices.ContainsFunc(r.p.speaker.Status().VIPs, func(v speaker.VIPStatus) bool { return v.Mode.BGP() && v.State == speaker.Init })
+	initializing := slices.ContainsFunc(r.p.speaker.Status().VIPs, func(v speaker.VIPStatus) bool {
+		return v.Mode.BGP() && v.State == speaker.Init
+	})
 	if (initializing || !r.prepared()) && time.Now().Before(deadline) {
 		return false
 	}
@@ -199,7 +202,9 @@ func (r *rehash) problems() (list []string) {
 		if slices.ContainsFunc(r.p.speaker.Status().VIPs, func(v speaker.VIPStatus) bool {
 			return slices.ContainsFunc(v.Servers, func(s speaker.Server) bool { return string(s.Host) == host })
 		}) {
-			list = append(list, fmt.Sprintf("the tunnel to %s does not answer, so connections are cut when routers move them: open UDP port %d between the hosts", host, r.tunnel.Listen.Port()))
+			list = append(list,
+				fmt.Sprintf("the tunnel to %s does not answer, so connections are cut when routers move them: open UDP port %d between the hosts",
+					host, r.tunnel.Listen.Port()))
 		}
 	}
 	for _, host := range s.FullSizeLost {

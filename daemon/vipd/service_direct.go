@@ -81,7 +81,8 @@ func (s *services) reapply(ctx context.Context) {
 func (s *services) adaptDirect(state *serviceState) {
 	state.admitted = maps.Clone(state.services)
 	s.rules.SetPins(s.direct.Adapt(state.services, func(service *forward.Service) dsr.Place {
-		return dsr.Place{Interface: state.interfaces[service.Address.Addr()], Obstacle: s.directObstacle(state, service), Networks: s.site.Networks}
+		return dsr.Place{Interface: state.interfaces[service.Address.Addr()], Obstacle: s.directObstacle(state,
+			service), Networks: s.site.Networks}
 	}))
 }
 
@@ -103,9 +104,11 @@ func (s *services) directObstacle(state *serviceState, service *forward.Service)
 		case state.own[node]:
 			return fmt.Sprintf("the node %s is an edge host: run the pods on other nodes", node)
 		case nodeNetwork < 0:
-			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts", node, s.p.host)
+			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts",
+				node, s.p.host)
 		case serviceNetwork >= 0 && s.site.Networks[serviceNetwork].Interface != s.site.Networks[nodeNetwork].Interface:
-			return fmt.Sprintf("on edge host %s, the node %s is behind %s and the address on %s, so the node's answers would take another way: use an address in the network of the nodes",
+			return fmt.Sprintf("on edge host %s, the node %s is behind %s and the address on %s, so the node's answers would take another way: "+
+				"use an address in the network of the nodes",
 				s.p.host, node, s.site.Networks[nodeNetwork].Interface, s.site.Networks[serviceNetwork].Interface)
 		}
 	}

@@ -49,7 +49,8 @@ func removeServices(paths vipclient.Paths) error {
 		return err
 	}
 	defer table.Close()
-	err = errors.Join(rules.Apply(nil, &nat.Network{Links: links}), table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool { return f.Peer != f.Service }))
+	err = errors.Join(rules.Apply(nil, &nat.Network{Links: links}),
+		table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool { return f.Peer != f.Service }))
 	if err != nil {
 		return err
 	}

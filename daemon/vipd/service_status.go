@@ -25,7 +25,10 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	}
 	state := s.served.Load()
 	counters := s.counters.Load()
-	status := &vipclient.Services{InKernel: state.countInKernel(), Addresses: len(state.network.Pooled), Totals: counters.totals, Flushes: state.flushes, Pinned: s.direct.PinCount(), Problems: state.problems()}
+	status := &vipclient.Services{
+		InKernel: state.countInKernel(), Addresses: len(state.network.Pooled), Totals: counters.totals, Flushes: state.flushes,
+		Pinned: s.direct.PinCount(), Problems: state.problems(),
+	}
 	addWarning := func(format string, args ...any) {
 		status.Problems = append(status.Problems, fmt.Sprintf(format, args...))
 		status.Conditions.Add(health.ForwardingIncomplete, format, args...)
@@ -66,7 +69,8 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	}
 	for _, h := range status.Copies.Hosts {
 		if h.Error != "" {
-			addWarning("connections are not copied to %s, so a failover would cut some (%s): open TCP port %d there, and run this release", h.Host, h.Error, s.copier.Listen.Port())
+			addWarning("connections are not copied to %s, so a failover would cut some (%s): open TCP port %d there, and run this release",
+				h.Host, h.Error, s.copier.Listen.Port())
 		}
 	}
 	return status
@@ -103,7 +107,8 @@ func (s *services) Figures() (map[forward.Key]forward.Stats, error) {
 		}
 	}
 	for key := range state.desired.Services {
-		if err := cmp.Or(state.err, state.faults[key], occupied[key.Address.Addr().String()], s.blockedHere(state, key)); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
+		//nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
+		if err := cmp.Or(state.err, state.faults[key], occupied[key.Address.Addr().String()], s.blockedHere(state, key)); err != nil {
 			stats := all[key]
 			stats.Error = err.Error()
 			all[key] = stats

@@ -94,7 +94,8 @@ func (p *Process) openServices(ctx context.Context) {
 	s.counters.Store(new(counters))
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		s.copier = conntracksync.New(conntracksync.Config{
-			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Yield: p.throttle.yield, Log: p.log.With("component", "flowsync"),
+			Listen: netip.AddrPortFrom(p.gossip.Address().Addr(), uint16(port)), Edge: s, Yield: p.throttle.yield,
+			Log:  p.log.With("component", "flowsync"),
 			Host: p.host, Spread: s.isECMP, Home: p.rehash.ownerOfPort,
 		})
 	}
@@ -359,7 +360,8 @@ func (s *services) checkTables(ctx context.Context) {
 	if !s.rules.Intact() {
 		s.flushes++
 		s.reconcile(ctx, nil)
-		s.log.Warn("somebody removed the nftables rules of the services; they are back, without counters and session affinity: let the firewall flush only its own tables", "table", nat.TableName)
+		s.log.Warn("somebody removed the nftables rules of the services; they are back, without counters and session affinity: "+
+			"let the firewall flush only its own tables", "table", nat.TableName)
 	}
 }
 

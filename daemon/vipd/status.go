@@ -76,10 +76,15 @@ func (p *Process) status() vipclient.Status {
 // groupStatus returns the part of the status that describes the VIPs and the other hosts. Its lists start empty rather than nil, so
 // that they are encoded as [] in JSON.
 func (p *Process) groupStatus() vipclient.Status {
-	s := vipclient.Status{Detectors: []heartbeat.MemberStatus{}, Strangers: []heartbeat.RejectedSender{}, Flows: []vipclient.Flow{}, Counts: []vipclient.Count{}, Degraded: []string{}}
+	s := vipclient.Status{
+		Detectors: []heartbeat.MemberStatus{}, Strangers: []heartbeat.RejectedSender{}, Flows: []vipclient.Flow{},
+		Counts: []vipclient.Count{}, Degraded: []string{},
+	}
 	if p.speaker == nil { // no VIP is configured
 		s.RoutesOnly = true
-		s.Status = speaker.Status{Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Members: []speaker.MemberStatus{}, Recent: []speaker.Transition{}}
+		s.Status = speaker.Status{
+			Host: election.Host(p.host), VIPs: []speaker.VIPStatus{}, Members: []speaker.MemberStatus{}, Recent: []speaker.Transition{},
+		}
 		return s
 	}
 	s.Status = p.speaker.Status()

@@ -78,5 +78,6 @@ func readClock(clock int32) time.Duration {
 // rawSleep sleeps without telling Go's scheduler, which would run other goroutines on this core meanwhile.
 func rawSleep(d time.Duration) {
 	t := unix.NsecToTimespec(int64(d))
-	_, _, _ = unix.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&t)), 0, 0) // the pointer is valid, and an interrupted sleep is harmless
+	// the pointer is valid, and an interrupted sleep is harmless
+	_, _, _ = unix.RawSyscall(unix.SYS_NANOSLEEP, uintptr(unsafe.Pointer(&t)), 0, 0)
 }

@@ -51,14 +51,26 @@ func healthyStatus() vipclient.Status {
 			Host: "edge1", Ready: true, Health: "the proxy serves a complete revision",
 			VIPs: []speaker.VIPStatus{
 				{
-					Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Active, Owner: "edge1", Term: 3, Since: now.Add(-time.Minute),
+					Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Active, Owner: "edge1", Term: 3,
+					Since:  now.Add(-time.Minute),
 					Reason: speaker.OwnerCrashed, Priority: 100, Able: true, Wants: "serves it", Moves: 2,
-					Views: []speaker.View{{Host: "edge1", Claim: "active", Able: true, Priority: 100, Term: 3}, {Host: "edge2", Claim: "none", Able: true, Priority: 90, Term: 3}},
+					Views: []speaker.View{
+						{Host: "edge1", Claim: "active", Able: true, Priority: 100, Term: 3},
+						{Host: "edge2", Claim: "none", Able: true, Priority: 90, Term: 3},
+					},
 				},
-				{Name: "web", Addresses: []string{"192.0.2.11/32 eth0", "2001:db8::11/128 eth0"}, State: speaker.Backup, Owner: "edge2", Term: 1, Since: now.Add(-time.Hour), Reason: speaker.Started, Priority: 100, Able: true, Wants: "stands by"},
+				{
+					Name: "web", Addresses: []string{"192.0.2.11/32 eth0", "2001:db8::11/128 eth0"}, State: speaker.Backup, Owner: "edge2", Term: 1,
+					Since: now.Add(-time.Hour), Reason: speaker.Started, Priority: 100, Able: true, Wants: "stands by",
+				},
 			},
 			Members: []speaker.MemberStatus{{Host: "edge2", Alive: true, Since: now.Add(-time.Hour), Ready: true}},
-			Recent:  []speaker.Transition{{VIP: "192.0.2.10", From: speaker.Backup, To: speaker.Active, Term: 3, Reason: speaker.OwnerCrashed, Member: "edge2", Detail: "its session ended", At: now.Add(-time.Minute)}},
+			Recent: []speaker.Transition{
+				{
+					VIP: "192.0.2.10", From: speaker.Backup, To: speaker.Active, Term: 3, Reason: speaker.OwnerCrashed, Member: "edge2",
+					Detail: "its session ended", At: now.Add(-time.Minute),
+				},
+			},
 		},
 		Detectors: []heartbeat.MemberStatus{{
 			Host: "edge2", Address: netip.MustParseAddrPort("10.0.0.12:7947"), Verdict: heartbeat.Up, VerdictName: "up", Crashes: 1,
@@ -78,15 +90,23 @@ func brokenStatus() vipclient.Status {
 	s.Ready, s.Health = false, "the proxy says nothing for 100ms"
 	s.Draining, s.Stopping, s.Lasting = true, true, true
 	s.Stalls = 2
-	s.VIPs[0] = speaker.VIPStatus{Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Backup, Reason: speaker.Started, Priority: 100, Since: fixedTime(), Occupant: "aa:00:00:00:00:01", Wants: "refuses to take it", Released: true, Why: "eth0 is down or does not exist", Conflicts: 4, Rival: "aa:00:00:00:00:01"}
+	s.VIPs[0] = speaker.VIPStatus{
+		Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Backup, Reason: speaker.Started, Priority: 100,
+		Since: fixedTime(), Occupant: "aa:00:00:00:00:01", Wants: "refuses to take it", Released: true, Why: "eth0 is down or does not exist",
+		Conflicts: 4, Rival: "aa:00:00:00:00:01",
+	}
 	s.VIPs[1].Owner, s.VIPs[1].Wants, s.VIPs[1].Manual = "", "waits for the proxy", true
 	s.Members = []speaker.MemberStatus{
-		{Host: "edge2", Reason: "nothing for 150ms\nVIP fake", Since: fixedTime().Add(-time.Second), Crashed: true, Draining: true, Leaving: true},
+		{
+			Host: "edge2", Reason: "nothing for 150ms\nVIP fake", Since: fixedTime().Add(-time.Second), Crashed: true, Draining: true, Leaving: true,
+		},
 		{Host: "edge3", Alive: true, Since: fixedTime().Add(-time.Second)}, {Host: "edge4", Alive: true, Ready: true, Error: "version 2"},
 	}
 	s.Detectors[0].Detectors[0].Lost = true
 	s.Detectors = append(s.Detectors, heartbeat.MemberStatus{Host: "edge9", Address: netip.MustParseAddrPort("10.0.0.19:7947")})
-	s.Strangers = []heartbeat.RejectedSender{{Detector: heartbeat.UDP, From: "10.0.0.99:1", Count: 3, Last: fixedTime(), Reason: "made with a key that this host does not have"}}
+	s.Strangers = []heartbeat.RejectedSender{
+		{Detector: heartbeat.UDP, From: "10.0.0.99:1", Count: 3, Last: fixedTime(), Reason: "made with a key that this host does not have"},
+	}
 	s.Gossip.Clash = "another host is called edge1"
 	s.Gossip.Conditions = []gossip.Condition{{Kind: gossip.WrongKey, Peer: "10.0.0.12", Message: "it has another key"}}
 	s.Diagnose()
@@ -140,7 +160,8 @@ func TestMetrics(t *testing.T) {
 		}
 	}
 	for _, want := range []string{
-		`headgate_vip_conflicts_total{vip="192.0.2.10"} 4`, `headgate_vip_transitions_total{reason="owner-crashed",state="active",vip="192.0.2.10"} 2`,
+		`headgate_vip_conflicts_total{vip="192.0.2.10"} 4`,
+		`headgate_vip_transitions_total{reason="owner-crashed",state="active",vip="192.0.2.10"} 2`,
 		`headgate_vip_proxy_ready 0`, `headgate_vip_owned{vip="web"} 0`, `headgate_vip_peer_alive{peer="edge3"} 1`, `headgate_vip_stalls_total 2`,
 		`headgate_detect_deaths_total{peer="edge2",verdict="crashed"} 1`, `headgate_detect_lost{detector="session",peer="edge2"} 1`,
 		`headgate_bgp_session_up{peer="tor"} 1`, `headgate_bgp_bfd_up{peer="tor"} 0`,
@@ -201,7 +222,11 @@ func startTestProcess(t *testing.T) config.Config {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Process{bgp: bgp.New("edge1", slog.New(slog.DiscardHandler)), routes: new(noderoutes.Reconciler), host: "edge1", version: "v1", log: slog.New(slog.DiscardHandler), paths: paths, socket: s, transitionCounts: newTransitionCounts(), flows: newDrainer(c, "edge1", "", nil, nil), health: make(chan speaker.Health)}
+	p := &Process{
+		bgp: bgp.New("edge1", slog.New(slog.DiscardHandler)), routes: new(noderoutes.Reconciler), host: "edge1", version: "v1",
+		log: slog.New(slog.DiscardHandler), paths: paths, socket: s, transitionCounts: newTransitionCounts(),
+		flows: newDrainer(c, "edge1", "", nil, nil), health: make(chan speaker.Health),
+	}
 	host := &fakeHost{}
 	p.speaker, err = speaker.New(speaker.Config{
 		Host: "edge1", Kernel: host, Wire: host, Publisher: host, Log: p.log, Health: p.health, Observe: p.transitionCounts.count,
@@ -240,10 +265,16 @@ func TestCommands(t *testing.T) {
 		wantErr error
 	}{
 		{"move", vipclient.Order{VIP: "192.0.2.10", Host: "edge1"}, "192.0.2.10 is at edge1", nil},
-		{"move", vipclient.Order{VIP: "web", Host: "edge2"}, `not done: web cannot be moved to edge2: no host of that name is known: write one of ["edge1"]`, vipclient.ErrRefused},
+		{
+			"move", vipclient.Order{VIP: "web", Host: "edge2"},
+			`not done: web cannot be moved to edge2: no host of that name is known: write one of ["edge1"]`, vipclient.ErrRefused,
+		},
 		{"move", vipclient.Order{VIP: "x", Host: "edge1"}, `not done: no VIP is called "x": write one of ["web"]`, vipclient.ErrRefused},
 		{"drain", vipclient.Order{}, "drained, but no other host can serve web: it stays here until one can", nil},
-		{"move", vipclient.Order{VIP: "web", Host: "edge1"}, "not done: web cannot be moved to edge1: it is draining: undrain it first", vipclient.ErrRefused},
+		{
+			"move", vipclient.Order{VIP: "web", Host: "edge1"}, "not done: web cannot be moved to edge1: it is draining: undrain it first",
+			vipclient.ErrRefused,
+		},
 		{"undrain", vipclient.Order{}, "undrained: this host takes VIPs again", nil},
 		{"release", vipclient.Order{VIP: "web"}, "web is released; no other host can serve it", nil},
 	} {
@@ -259,7 +290,8 @@ func TestCommands(t *testing.T) {
 		t.Errorf("the drain marker file still exists: %v", err)
 	}
 	// While the process runs, its lock keeps out both a second process and Cleanup.
-	if _, err := openSocket(t.Context(), paths); !errors.Is(err, ErrRunning) || !strings.Contains(err.Error(), fmt.Sprintf("PID %d holds", os.Getpid())) {
+	if _, err := openSocket(t.Context(), paths); !errors.Is(err, ErrRunning) ||
+		!strings.Contains(err.Error(), fmt.Sprintf("PID %d holds", os.Getpid())) {
 		t.Errorf("a second process: %v", err)
 	}
 	if _, err := Cleanup(c, slog.New(slog.DiscardHandler)); !errors.Is(err, ErrRunning) {
@@ -270,7 +302,8 @@ func TestCommands(t *testing.T) {
 func TestStatusAndCleanupWithoutARunningProcess(t *testing.T) {
 	c := config.Default()
 	c.RuntimeDir = t.TempDir()
-	if _, err := vipclient.FetchStatus(t.Context(), vipclient.PathsOf(c)); !errors.Is(err, vipclient.ErrUnreachable) || !strings.Contains(err.Error(), "'headgate vip run' does not run") {
+	if _, err := vipclient.FetchStatus(t.Context(), vipclient.PathsOf(c)); !errors.Is(err, vipclient.ErrUnreachable) ||
+		!strings.Contains(err.Error(), "'headgate vip run' does not run") {
 		t.Error(err)
 	}
 	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || !strings.Contains(text, "nothing to clean up") {
@@ -304,7 +337,8 @@ func TestHooks(t *testing.T) {
 	dir := t.TempDir()
 	out := filepath.Join(dir, "told")
 	script := filepath.Join(dir, "hook")
-	if err := os.WriteFile(script, []byte("#!/bin/sh\nprintf '%s|' \"$@\" >> "+out+"\necho >> "+out+"\n"), 0o700); err != nil { // the script must be executable
+	// the script must be executable
+	if err := os.WriteFile(script, []byte("#!/bin/sh\nprintf '%s|' \"$@\" >> "+out+"\necho >> "+out+"\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
 	h := newHooks([]string{script, "first; rm"}, slog.New(slog.DiscardHandler))
@@ -363,7 +397,8 @@ func TestHooksThatFail(t *testing.T) {
 func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 	var log bytes.Buffer
 	finishedMarker := filepath.Join(t.TempDir(), "late")
-	h := newHooks([]string{"/bin/sh", "-c", "yes | head -c 1000000; sleep 100 & sleep 100; touch \"$0\"", finishedMarker}, slog.New(slog.NewTextHandler(&log, nil)))
+	h := newHooks([]string{"/bin/sh", "-c", "yes | head -c 1000000; sleep 100 & sleep 100; touch \"$0\"", finishedMarker},
+		slog.New(slog.NewTextHandler(&log, nil)))
 	h.grace = 300 * time.Millisecond
 	const changes = 3
 	for range changes {
@@ -377,7 +412,8 @@ func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 	if _, err := os.Stat(finishedMarker); err == nil {
 		t.Error("the process waited for the hook")
 	}
-	if text := log.String(); strings.Count(text, "vip.notify failed") != 1 || strings.Count(text, "a change is not reported") != changes-1 || len(text) > 4096 {
+	text := log.String()
+	if strings.Count(text, "vip.notify failed") != 1 || strings.Count(text, "a change is not reported") != changes-1 || len(text) > 4096 {
 		t.Errorf("the log says:\n%.4096s", text)
 	}
 }
@@ -386,7 +422,8 @@ func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 func TestParseMember(t *testing.T) {
 	gossipAddress := netip.MustParseAddrPort("10.0.0.2:7946")
 	for meta, want := range map[string]string{
-		"": "10.0.0.2:7947 []", "vip=7000": "10.0.0.2:7000 []", "vip=x": "10.0.0.2:7947 []", "vip=": "10.0.0.2:7947 []", "vip=0": "10.0.0.2:7947 []",
+		"": "10.0.0.2:7947 []", "vip=7000": "10.0.0.2:7000 []", "vip=x": "10.0.0.2:7947 []", "vip=": "10.0.0.2:7947 []",
+		"vip=0":                               "10.0.0.2:7947 []",
 		"vip=7947 192.0.2.1 fe80::1 nonsense": "10.0.0.2:7947 [192.0.2.1 fe80::1]", "other": "10.0.0.2:7947 []",
 	} {
 		m := parseMember(gossip.Member{Name: "edge2", Address: gossipAddress, Meta: []byte(meta)}, 7947)

@@ -61,7 +61,10 @@ type openFailure struct {
 const reopenDelay = 500 * time.Millisecond
 
 func newWire(log *slog.Logger, throttle func()) *wire {
-	return &wire{log: log, throttle: throttle, conflicts: make(chan speaker.Conflict), closed: make(chan struct{}), links: map[linkKey]link{}, openFailures: map[linkKey]openFailure{}}
+	return &wire{
+		log: log, throttle: throttle, conflicts: make(chan speaker.Conflict), closed: make(chan struct{}), links: map[linkKey]link{},
+		openFailures: map[linkKey]openFailure{},
+	}
 }
 
 // openEarly opens the packet sockets before any heartbeat connection exists, which speeds up the failover after a crash. Other hosts

@@ -34,7 +34,8 @@ const (
 
 // Kinds lists the Kubernetes kinds that this package validates.
 func Kinds() []string {
-	return slices.Concat([]string{ingress.Kind, gatewayapi.KindGateway, gatewayapi.KindListenerSet}, gatewayapi.RouteKinds(), []string{snapshot.KindEdgePolicy})
+	return slices.Concat([]string{ingress.Kind, gatewayapi.KindGateway, gatewayapi.KindListenerSet}, gatewayapi.RouteKinds(),
+		[]string{snapshot.KindEdgePolicy})
 }
 
 // Proxy runs the checks that need a real nginx.
@@ -138,7 +139,9 @@ func (j *Validator) Review(ctx context.Context, state State, change Change, now 
 
 // trialBuild builds the state with the given version of an object, or without the object if it is nil.
 // It repeats the build until all new regular expressions, referenced objects and nginx settings have been checked.
-func (j *Validator) trialBuild(ctx context.Context, state State, kind snapshot.Kind, key snapshot.Key, object snapshot.Object, now time.Time) (*compose.Result, Verdict) {
+func (j *Validator) trialBuild(
+	ctx context.Context, state State, kind snapshot.Kind, key snapshot.Key, object snapshot.Object, now time.Time,
+) (*compose.Result, Verdict) {
 	var verdict Verdict
 	var result *compose.Result
 	objects := state.Objects
@@ -232,7 +235,9 @@ func referencesOf(result *compose.Result, object snapshot.Object) references {
 
 // fetchUnwatched fetches the referenced objects that are not watched yet, and returns a copy of the snapshot that includes them.
 // It returns nil if it found nothing new. lookedUp records the lookups so far, so that none is repeated.
-func (j *Validator) fetchUnwatched(ctx context.Context, s *snapshot.Snapshot, served *compose.Result, refs references, lookedUp map[objectID]bool) (completed *snapshot.Snapshot) {
+func (j *Validator) fetchUnwatched(
+	ctx context.Context, s *snapshot.Snapshot, served *compose.Result, refs references, lookedUp map[objectID]bool,
+) (completed *snapshot.Snapshot) {
 	if j.config.Lookup == nil {
 		return nil
 	}

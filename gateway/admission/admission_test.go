@@ -84,7 +84,8 @@ func newFixture(t *testing.T) *fixture {
 func ingress(annotations, host string, paths ...string) string {
 	var list []string
 	for _, path := range paths {
-		list = append(list, fmt.Sprintf("{path: %q, pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}", path))
+		list = append(list,
+			fmt.Sprintf("{path: %q, pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}", path))
 	}
 	if annotations != "" {
 		annotations = "nginx.ingress.kubernetes.io/" + strings.ReplaceAll(annotations, ", ", ", nginx.ingress.kubernetes.io/")
@@ -210,7 +211,8 @@ func TestGatewayAPI(t *testing.T) {
 		f.expect("HTTPRoute shop/new", testCase[0], testCase[1:]...)
 	}
 	httpsGateway := func(class, certificateRef, extraFields string) string {
-		return "spec: {gatewayClassName: " + class + ", listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{" + certificateRef + "}]}}]" + extraFields + "}"
+		return "spec: {gatewayClassName: " + class + ", listeners: [{name: a, port: 443, protocol: HTTPS, tls: {certificateRefs: [{" +
+			certificateRef + "}]}}]" + extraFields + "}"
 	}
 	f.expect("Gateway shop/new", httpsGateway("us", "name: later", ""), "warn InvalidCertificateRef")
 	f.expect("Gateway shop/new", httpsGateway("us", "name: later, kind: Bucket", ""), "refuse InvalidCertificateRef")
@@ -227,7 +229,8 @@ func TestGatewayAPI(t *testing.T) {
 	f.expect("Gateway shop/edge", "spec: {gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP, hostname: other.test}]}",
 		"warn NoMatchingListenerHostname HTTPRoute shop/old")
 	// An invalid edit is rejected, although the route's last valid rules could still be served.
-	f.expect("HTTPRoute shop/old", route("a.shop.test", "matches: [{path: {type: RegularExpression, value: '/(?<)'}}], "+web), "refuse InvalidRegex")
+	f.expect("HTTPRoute shop/old", route("a.shop.test", "matches: [{path: {type: RegularExpression, value: '/(?<)'}}], "+web),
+		"refuse InvalidRegex")
 }
 
 // Apply stores a broken Ingress without admission. Later edits only get a warning for the existing problem, but are rejected if they
@@ -279,7 +282,8 @@ func TestUnwatchedSecretsAreFetchedAndValidated(t *testing.T) {
 func TestACertificateInASecretOfTypeOpaque(t *testing.T) {
 	f := newFixture(t)
 	f.unwatched["Secret shop/generic"] = &snapshot.Secret{
-		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "generic"}}, Type: "Opaque", Data: snapshot.SecretData{"tls.crt": []byte("nonsense")},
+		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "generic"}}, Type: "Opaque",
+		Data: snapshot.SecretData{"tls.crt": []byte("nonsense")},
 	}
 	withTLS := strings.Replace(ingress("", "new.test", "/"), "rules:", "tls: [{hosts: [new.test], secretName: generic}], rules:", 1)
 	f.expect("Ingress shop/new", withTLS, "warn InvalidCertificate", "warn InvalidCertificate Secret shop/generic")

@@ -57,7 +57,8 @@ func GuessRegexes(patterns []string) map[string]string {
 		errorByPattern[pattern] = ""
 		_, err := syntax.Parse(pattern, syntax.Perl)
 		syntaxErr, _ := errors.AsType[*syntax.Error](err)
-		if syntaxErr != nil && slices.Contains([]syntax.ErrorCode{syntax.ErrMissingParen, syntax.ErrUnexpectedParen, syntax.ErrMissingBracket}, syntaxErr.Code) {
+		if syntaxErr != nil &&
+			slices.Contains([]syntax.ErrorCode{syntax.ErrMissingParen, syntax.ErrUnexpectedParen, syntax.ErrMissingBracket}, syntaxErr.Code) {
 			errorByPattern[pattern] = string(syntaxErr.Code)
 		}
 	}
@@ -68,7 +69,8 @@ func GuessRegexes(patterns []string) map[string]string {
 // It returns the error message for each rejected item, keyed by profile name or server ID.
 func (j *Validator) testSettings(ctx context.Context, m *model.Model, verdict *Verdict) map[string]string {
 	untested := &model.Model{
-		Settings: m.Settings, Identities: m.Identities, FastCGI: m.FastCGI, Profiles: []model.Profile{}, HostTLS: model.HostTLS{Hosts: m.HostTLS.Hosts},
+		Settings: m.Settings, Identities: m.Identities, FastCGI: m.FastCGI, Profiles: []model.Profile{},
+		HostTLS: model.HostTLS{Hosts: m.HostTLS.Hosts},
 	}
 	for _, p := range m.Profiles {
 		if !j.testedProfiles[p] && !isDefaultVariant(p, m.Settings.DefaultProfile) {

@@ -153,9 +153,11 @@ func (j *Validator) pathTypeProblems(build *compose.Result, object snapshot.Obje
 				continue
 			}
 			problems = append(problems, problem.Problem{
-				Object: problem.ObjectOf(ingress.Kind, &in.Meta), Field: fmt.Sprintf("spec.rules[%d].http.paths[%d].path", i, k), Reason: problem.InvalidPath,
-				Message: fmt.Sprintf("path %s cannot be used with pathType %s, which admits only letters, digits and \"/._-\" (strict-validate-path-type); "+
-					"write pathType: ImplementationSpecific", problem.Quote(p.Path), *p.PathType),
+				Object: problem.ObjectOf(ingress.Kind, &in.Meta), Field: fmt.Sprintf("spec.rules[%d].http.paths[%d].path", i, k),
+				Reason: problem.InvalidPath,
+				Message: fmt.Sprintf(
+					"path %s cannot be used with pathType %s, which admits only letters, digits and \"/._-\" (strict-validate-path-type); "+
+						"write pathType: ImplementationSpecific", problem.Quote(p.Path), *p.PathType),
 			})
 		}
 	}

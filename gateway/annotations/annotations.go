@@ -114,7 +114,8 @@ func OfRouting() []Annotation {
 		useRegex(),
 		whitelist(),
 	}
-	return slices.Concat(list, aliasFamily(), obsoleteFamily(), redirectFamily(), cipherFamily(), nextUpstreamFamily(), hashFamily(), sessionCookieFamily(), timeoutFamily(),
+	return slices.Concat(list, aliasFamily(), obsoleteFamily(), redirectFamily(), cipherFamily(), nextUpstreamFamily(), hashFamily(),
+		sessionCookieFamily(), timeoutFamily(),
 		proxySSLFamily(), bufferFamily(), affinityFamily())
 }
 
@@ -239,7 +240,8 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 	allValid := true
 	for fullName, value := range annotations {
 		// These annotations are parsed elsewhere.
-		if r.isTyped(fullName) || fullName == snapshot.IgnoreForeign || fullName == claim.ACMEAnnotation && r.typed != nil || fullName == snapshot.PoliciesAnnotation && r.typed != nil {
+		if r.isTyped(fullName) || fullName == snapshot.IgnoreForeign || fullName == claim.ACMEAnnotation && r.typed != nil ||
+			fullName == snapshot.PoliciesAnnotation && r.typed != nil {
 			continue
 		}
 		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
@@ -248,7 +250,8 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 				faults = append(faults, f)
 				allValid = allValid && f.Kind != Invalid
 			}
-		} else if reason := r.ignoredReason(annotation, annotations); reason != "" && annotation.ImpliesRestriction && strings.TrimSpace(value) != "" {
+		} else if reason := r.ignoredReason(annotation, annotations); reason != "" && annotation.ImpliesRestriction &&
+			strings.TrimSpace(value) != "" {
 			faults, allValid = append(faults, Fault{Name: fullName, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
 				"annotation %s: %s is not set; add it, or remove this one to open the paths to everybody", fullName, annotation.Needs)}), false
 		} else if reason != "" {
@@ -258,7 +261,9 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 			faults = append(faults, f)
 			allValid = allValid && f.Kind != Invalid
 		} else if annotation.Skipped != nil && annotation.Skipped(&values) != "" {
-			faults = append(faults, Fault{Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", fullName, annotation.Skipped(&values))})
+			faults = append(faults, Fault{
+				Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", fullName, annotation.Skipped(&values)),
+			})
 		}
 	}
 	if allValid {
@@ -268,7 +273,8 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 	return values, faults
 }
 
-// ignoredReason explains why an annotation that depends on another one (see Needs) is ignored. It returns "" if the annotation must be parsed.
+// ignoredReason explains why an annotation that depends on another one (see Needs) is ignored.
+// It returns "" if the annotation must be parsed.
 func (r *Reader) ignoredReason(annotation Annotation, annotations map[string]string) string {
 	if annotation.Needs == "" {
 		return ""
@@ -319,7 +325,8 @@ func (r *Reader) checkCombinations(annotations map[string]string, values *Values
 func (r *Reader) AccessFingerprint(annotations map[string]string) string {
 	var guards []string
 	for fullName, value := range annotations {
-		if name, hasPrefix := strings.CutPrefix(fullName, r.prefix); hasPrefix && r.known[name].Guards && r.ignoredReason(r.known[name], annotations) == "" && !strings.HasSuffix(name, "-source-range") {
+		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
+		if hasPrefix && r.known[name].Guards && r.ignoredReason(r.known[name], annotations) == "" && !strings.HasSuffix(name, "-source-range") {
 			guards = append(guards, name+strconv.Quote(value))
 		}
 	}

@@ -73,8 +73,9 @@ func ejectFamily() []Annotation {
 		Parse:          Seconds(minEjectTime, maxEjectTime, func(v *Values, d time.Duration) { v.balancing().EjectTime = d }),
 		NoEffectReason: requiresEjection,
 	}, {
-		Name:    "eject-max-time",
-		Doc:     "Longest ejection of an endpoint. Each ejection is extended by up to a fifth, so that endpoints that failed together do not return together.",
+		Name: "eject-max-time",
+		Doc: "Longest ejection of an endpoint. Each ejection is extended by up to a fifth, " +
+			"so that endpoints that failed together do not return together.",
 		Values:  TimeValues(minEjectTime, maxEjectMaxTime),
 		Default: "the setting upstreams.ejectMaxTime (300s), or eject-time where that is longer",
 		Example: "120s",
@@ -83,7 +84,8 @@ func ejectFamily() []Annotation {
 		Parse:   Seconds(minEjectTime, maxEjectMaxTime, func(v *Values, d time.Duration) { v.balancing().EjectMaxTime = d }),
 		CheckConflict: func(v *Values) error {
 			if first := v.Balancing.EjectTime; first > v.Balancing.EjectMaxTime {
-				return fmt.Errorf("%s is less than eject-time, %s; write at least as much", units.FormatDuration(v.Balancing.EjectMaxTime), units.FormatDuration(first))
+				return fmt.Errorf("%s is less than eject-time, %s; write at least as much",
+					units.FormatDuration(v.Balancing.EjectMaxTime), units.FormatDuration(first))
 			}
 			return nil
 		},

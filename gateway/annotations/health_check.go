@@ -69,9 +69,10 @@ func healthCheck() Annotation {
 // healthCheckFamily declares the Service annotations that configure the health checks.
 func healthCheckFamily() []Annotation {
 	return []Annotation{{
-		Name:    "health-check-path",
-		Doc:     "Path that health-check requests.",
-		Values:  fmt.Sprintf("a path with or without query that begins with \"/\", without spaces and control bytes; at most %d bytes", maxCheckPathBytes),
+		Name: "health-check-path",
+		Doc:  "Path that health-check requests.",
+		Values: fmt.Sprintf("a path with or without query that begins with \"/\", without spaces and control bytes; at most %d bytes",
+			maxCheckPathBytes),
 		Default: "/",
 		Example: "/healthz",
 		Risk:    Low,

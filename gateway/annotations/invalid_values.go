@@ -39,7 +39,9 @@ func (r *Reader) handleParseError(a Annotation, err error, annotations map[strin
 	fullName := r.prefix + a.Name
 	var outOfRange rangeError
 	if a.ClampToMax && errors.As(err, &outOfRange) && outOfRange.tooLarge && a.Parse(outOfRange.high, into) == nil {
-		return Fault{Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %v; until then %s is used", fullName, err, outOfRange.high)}
+		return Fault{
+			Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %v; until then %s is used", fullName, err, outOfRange.high),
+		}
 	}
 	empty := a.Scope != Service && strings.TrimSpace(annotations[fullName]) == "" // manifest templates often produce empty values
 	unused := strings.HasPrefix(a.Name, "proxy-ssl-") && annotations[r.prefix+"proxy-ssl-secret"] == ""
@@ -52,7 +54,9 @@ func (r *Reader) handleParseError(a Annotation, err error, annotations map[strin
 }
 
 func (a Of[S]) invalidFault(fullName string, err error) Fault {
-	return Fault{Name: fullName, Kind: Invalid, Closes: a.Guards, Message: "annotation " + fullName + ": " + withExample(err.Error(), a.Example)}
+	return Fault{
+		Name: fullName, Kind: Invalid, Closes: a.Guards, Message: "annotation " + fullName + ": " + withExample(err.Error(), a.Example),
+	}
 }
 
 // genericAmount matches the generic example at the end of an error about a size or duration, for example ` such as "8m"`.

@@ -24,7 +24,8 @@ func TestInvalidValuesFallBackToTheDefaultOrMaximum(t *testing.T) {
 		{"affinity-mode", "sticky", ""}, {"session-cookie-max-age", "2d", ""}, {"upstream-hash-by-subset-size", "0", ""},
 		{"canary-by-cookie", "a=b", ""}, {"proxy-ssl-verify", "false", ""}, {"limit-rps", "10r/s", ""}, {"limit-connections", "-1", ""},
 
-		{"rewrite-target", "", ""}, {"limit-rps", "", ""}, {"permanent-redirect", "", ""}, {"upstream-vhost", " ", ""}, {"canary-by-header-value", "", ""},
+		{"rewrite-target", "", ""}, {"limit-rps", "", ""}, {"permanent-redirect", "", ""}, {"upstream-vhost", " ", ""},
+		{"canary-by-header-value", "", ""},
 
 		{"proxy-connect-timeout", "86400", "1h"}, {"proxy-read-timeout", "99999999999", "576h"}, {"proxy-body-size", "9999g", "1024g"},
 		{"client-body-buffer-size", "100m", "16m"}, {"proxy-buffer-size", "10m", "1m"}, {"proxy-next-upstream-tries", "999", "100"},
@@ -48,7 +49,8 @@ func TestInvalidValuesFallBackToTheDefaultOrMaximum(t *testing.T) {
 func TestSecurityAnnotationsNeverFallBackToTheDefault(t *testing.T) {
 	const prefix = annotations.DefaultPrefix + "/"
 	for name, value := range map[string]string{
-		"auth-url": "", "auth-type": " ", "auth-tls-secret": "", "allowlist-source-range": "", "enable-modsecurity": "on", "use-regex": "yes", "proxy-ssl-verify": "true",
+		"auth-url": "", "auth-type": " ", "auth-tls-secret": "", "allowlist-source-range": "", "enable-modsecurity": "on", "use-regex": "yes",
+		"proxy-ssl-verify": "true",
 	} {
 		_, faults := all.NewReader("").Read(map[string]string{prefix + name: value, prefix + "proxy-ssl-secret": "peers"})
 		if len(faults) != 1 || faults[0].Kind != annotations.Invalid {
@@ -58,7 +60,9 @@ func TestSecurityAnnotationsNeverFallBackToTheDefault(t *testing.T) {
 }
 
 func TestWhitespaceAroundValuesIsIgnored(t *testing.T) {
-	for name, value := range map[string]string{"backend-protocol": "HTTPS", "proxy-body-size": "8m", "rewrite-target": "/$1", "default-backend": "sorry"} {
+	for name, value := range map[string]string{
+		"backend-protocol": "HTTPS", "proxy-body-size": "8m", "rewrite-target": "/$1", "default-backend": "sorry",
+	} {
 		want, _ := readOne(name, value)
 		if got, faults := readOne(name, " "+value+"\n"); faults != nil || !cmp.Equal(want, got) {
 			t.Errorf("%s: faults %+v, values (-want +got):\n%s", name, faults, cmp.Diff(want, got))
@@ -71,7 +75,8 @@ func TestErrorsDoNotQuotePastedSecrets(t *testing.T) {
 	const prefix = annotations.DefaultPrefix + "/"
 	for name, value := range map[string]string{
 		"custom-headers": "X-Key: hunter2", "auth-proxy-set-headers": "X-Key: hunter2", "auth-response-headers": "X-Key: hunter2",
-		"auth-secret": "ann:hunter2", "auth-tls-secret": "hunter2 AA==", "auth-type": "Basic hunter2", "auth-snippet": "proxy_set_header X-Key a;hunter2;",
+		"auth-secret": "ann:hunter2", "auth-tls-secret": "hunter2 AA==", "auth-type": "Basic hunter2",
+		"auth-snippet": "proxy_set_header X-Key a;hunter2;",
 	} {
 		in := map[string]string{prefix + "auth-url": "http://auth.test/", prefix + "auth-type": "basic", prefix + "auth-secret": "users"}
 		in[prefix+name] = value

@@ -60,8 +60,9 @@ func limitFamily() []Annotation {
 			return ""
 		},
 	}, {
-		Name:    "max-requests",
-		Doc:     "Maximum number of requests in flight to all endpoints of the Service together, from this host (circuit breaker). Further ones get 503.",
+		Name: "max-requests",
+		Doc: "Maximum number of requests in flight to all endpoints of the Service together, " +
+			"from this host (circuit breaker). Further ones get 503.",
 		Values:  NumberValues(1, maxServiceRequests),
 		Default: "no limit",
 		Example: "1000",

@@ -3,7 +3,8 @@ package annotations
 import "headgate/gateway/model"
 
 // algorithmValues documents the allowed values of load-balance, on both Ingresses and Services.
-const algorithmValues = `"round_robin" (in turn, by weight), "least_conn" (fewest requests in flight), "p2c" (the less loaded of two random ones), ` +
+const algorithmValues = `"round_robin" (in turn, by weight), "least_conn" (fewest requests in flight), ` +
+	`"p2c" (the less loaded of two random ones), ` +
 	`"ewma" (the faster of two random ones, by response time) or "random"`
 
 func algorithms() []string {

@@ -65,13 +65,15 @@ func (r *Reader) readers() []*Reader {
 func (r *Reader) misspelledRestriction(fullName string, annotations map[string]string) string {
 	// The name starts after the last slash, or else after a dot or backslash that was typed instead of the slash.
 	nameStart := cmp.Or(strings.LastIndexByte(fullName, '/')+1, strings.LastIndexAny(fullName, `.\`)+1)
-	if len(fullName) > 2*maxNameBytes || strings.TrimSpace(annotations[fullName]) == "" || !r.resemblesOwnPrefix(strings.ToLower(fullName[:nameStart])) {
+	if len(fullName) > 2*maxNameBytes || strings.TrimSpace(annotations[fullName]) == "" ||
+		!r.resemblesOwnPrefix(strings.ToLower(fullName[:nameStart])) {
 		return ""
 	}
 	name := strings.ToLower(strings.ReplaceAll(strings.TrimSpace(fullName[nameStart:]), "_", "-"))
 	for _, reader := range r.readers() {
 		intended := reader.closestName(name)
-		if a := reader.known[intended]; a.Guards && a.Needs == "" && spelling.Distance(name, intended) <= 1 && annotations[reader.prefix+intended] == "" {
+		a := reader.known[intended]
+		if a.Guards && a.Needs == "" && spelling.Distance(name, intended) <= 1 && annotations[reader.prefix+intended] == "" {
 			return reader.prefix + intended
 		}
 	}

@@ -98,7 +98,8 @@ func ParseNextUpstream(value string) (model.RetryOn, bool, error) {
 		case word == "off":
 			return 0, false, errors.New(`"off" stands beside other conditions; write it alone, or leave it out`)
 		case bit == 0:
-			return 0, false, fmt.Errorf("%s is not a valid condition; write words such as \"error timeout http_502\", or \"off\"", problem.Quote(word))
+			return 0, false, fmt.Errorf("%s is not a valid condition; write words such as \"error timeout http_502\", or \"off\"",
+				problem.Quote(word))
 		}
 		retryOn |= bit
 	}

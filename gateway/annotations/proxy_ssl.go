@@ -19,7 +19,8 @@ const maxSecretNameBytes = 253
 // As in ingress-nginx, all of these annotations require proxy-ssl-secret.
 func requiresProxySSLSecret(v *Values) string {
 	if v.PeerTLS.Secret == "" {
-		return "there is no proxy-ssl-secret, and as in ingress-nginx all of proxy-ssl-… counts only with it; name a Secret with ca.crt or tls.crt and tls.key"
+		return "there is no proxy-ssl-secret, and as in ingress-nginx all of proxy-ssl-… counts only with it; " +
+			"name a Secret with ca.crt or tls.crt and tls.key"
 	}
 	return requiresTLSBackend(v)
 }
@@ -39,7 +40,8 @@ func proxySSLFamily() []Annotation {
 			"authorities that verify the certificates of endpoints (ca.crt), or both. Without it the other proxy-ssl-… annotations have " +
 			"no effect, as in ingress-nginx. If the Secret is missing or broken, its last good version is used; if there is none, the " +
 			"paths return 503.",
-		Values:  "namespace/name or name of a Secret, of type kubernetes.io/tls or Opaque (as kubectl create secret generic makes it); at most 600 of the latter are read for all namespaces",
+		Values: "namespace/name or name of a Secret, of type kubernetes.io/tls or Opaque (as kubectl create secret generic makes it); " +
+			"at most 600 of the latter are read for all namespaces",
 		Default: "no client certificate, no verification",
 		Example: "shop/backend-tls",
 		Risk:    Medium,

@@ -3,8 +3,9 @@ package annotations
 // redirectFamily declares the Ingress annotations that change the format of the Location header in headgate's redirects.
 func redirectFamily() []Annotation {
 	return []Annotation{{
-		Name:   "relative-redirects",
-		Doc:    "Leaves scheme and host out of the Location where app-root, permanent-redirect, temporal-redirect or proxy-redirect-to is a path.",
+		Name: "relative-redirects",
+		Doc: "Leaves scheme and host out of the Location where app-root, permanent-redirect, " +
+			"temporal-redirect or proxy-redirect-to is a path.",
 		Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Paths, Lenient: true,
 		Parse: Boolean(func(v *Values, on bool) { v.RelativeRedirects = on }),
 	}, {

@@ -20,8 +20,10 @@ func TestParseRemoteURL(t *testing.T) {
 	}
 	// Invalid URLs. The word "hidden" stands for a secret, which the error must not quote.
 	for _, value := range []string{
-		"a.example", "ftp://a/", "http://", "http://./", "http://a..b/", "http://*.a/", "http://a:0/", "http://a:65536/", "http://[1]/", "http://unix:/x",
-		"http://ann:hidden@a/", "http://a/?token=hidden#x", "http://a/ b", "http://a/\r\nX: y", "http://$arg_to/", "http://a$http_x", "http://a/$", "http://a/${host",
+		"a.example", "ftp://a/", "http://", "http://./", "http://a..b/", "http://*.a/", "http://a:0/", "http://a:65536/",
+		"http://[1]/", "http://unix:/x",
+		"http://ann:hidden@a/", "http://a/?token=hidden#x", "http://a/ b", "http://a/\r\nX: y", "http://$arg_to/", "http://a$http_x",
+		"http://a/$", "http://a/${host",
 	} {
 		if got, err := ParseRemoteURL(value); err == nil || strings.Contains(err.Error(), "hidden") {
 			t.Errorf("%q: %v, %v; want an error without credentials", value, got, err)

@@ -12,8 +12,9 @@ import (
 // retryBudget declares the Service annotation that limits retries to a percentage of the requests.
 func retryBudget() Annotation {
 	return Annotation{
-		Name:    "retry-budget",
-		Doc:     "Maximum number of retries per hundred requests, so that retries cannot multiply an overload. A few per second are always allowed.",
+		Name: "retry-budget",
+		Doc: "Maximum number of retries per hundred requests, so that retries cannot multiply an overload. " +
+			"A few per second are always allowed.",
 		Values:  `a percentage from "1%" to "100%", or "off" for no bound`,
 		Default: "the setting upstreams.retryBudget (20%)",
 		Example: "10%",
@@ -36,7 +37,8 @@ func ParseRetryBudget(value string) (model.RetryBudget, error) {
 	}
 	n, err := strconv.ParseUint(strings.TrimSuffix(value, "%"), 10, 8)
 	if err != nil || n < 1 || n > 100 {
-		return model.RetryBudget{}, fmt.Errorf("%s is not a valid budget; write a percentage from \"1%%\" to \"100%%\", or \"off\"", problem.Quote(value))
+		return model.RetryBudget{}, fmt.Errorf("%s is not a valid budget; write a percentage from \"1%%\" to \"100%%\", or \"off\"",
+			problem.Quote(value))
 	}
 	return model.RetryBudget{Percent: uint8(n)}, nil
 }

@@ -26,7 +26,8 @@ func rewriteTarget() Annotation {
 			"path. The path is then a regular expression, with everything that use-regex implies, unless it equals the target. Text " +
 			"after a \"?\" becomes the query, in front of the request's own. If the value is a URL instead of a path, clients are " +
 			"redirected there (302).",
-		Values: fmt.Sprintf("a path that begins with \"/\" or with a capture group, or http:// or https://, a host and a path; only a URL may contain variables such as $host and $request_uri; at most %d bytes and %d parts",
+		Values: fmt.Sprintf("a path that begins with \"/\" or with a capture group, or http:// or https://, a host and a path; "+
+			"only a URL may contain variables such as $host and $request_uri; at most %d bytes and %d parts",
 			maxRewriteBytes, maxRewriteParts),
 		Default: "the path stays",
 		Example: "/$2",
@@ -52,8 +53,9 @@ func rewriteTarget() Annotation {
 var (
 	namedVariable = regexp.MustCompile(`\$\{?[a-z]`)
 	// The text after the host must begin with "/", so that a crafted link cannot extend the hostname and redirect to another site.
-	urlWithVariables = regexp.MustCompile(`^(https?|\$scheme)://([A-Za-z0-9.-]|\$(host|http_host|server_name)\b)+(:[0-9]+)?((/|\$(request_)?uri\b)[^ #]*)?$`)
-	withQuery        = regexp.MustCompile(`\$\{(request_uri|args|query_string)\}`)
+	urlWithVariables = regexp.MustCompile(
+		`^(https?|\$scheme)://([A-Za-z0-9.-]|\$(host|http_host|server_name)\b)+(:[0-9]+)?((/|\$(request_)?uri\b)[^ #]*)?$`)
+	withQuery = regexp.MustCompile(`\$\{(request_uri|args|query_string)\}`)
 )
 
 // parseRewriteURL parses a redirect URL with variables. As in nginx, the client's query is appended unless the URL ends in "?".
@@ -112,7 +114,8 @@ func ParseRewriteTarget(s string) ([]model.RewritePart, error) {
 		return nil, fmt.Errorf("the value has %d parts; write at most %d", len(parts), maxRewriteParts)
 	}
 	if parts[0].Group == 0 && parts[0].Literal[0] != '/' {
-		return nil, fmt.Errorf("%s is not a path; begin it with \"/\" or a capture group, or write a URL that begins with https:// and a host", problem.Quote(redact.URL(s)))
+		return nil, fmt.Errorf("%s is not a path; begin it with \"/\" or a capture group, or write a URL that begins with https:// and a host",
+			problem.Quote(redact.URL(s)))
 	}
 	return parts, nil
 }

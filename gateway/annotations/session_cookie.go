@@ -38,8 +38,9 @@ func sessionCookieFamily() []Annotation {
 		},
 		NoEffectReason: requiresAffinity,
 	}, {
-		Name:    "session-cookie-path",
-		Doc:     "Path attribute of the cookie of affinity. A regular expression cannot be used in a cookie: for such paths the default is \"/\".",
+		Name: "session-cookie-path",
+		Doc: "Path attribute of the cookie of affinity. A regular expression cannot be used in a cookie: " +
+			"for such paths the default is \"/\".",
 		Values:  fmt.Sprintf("a path that begins with \"/\", without spaces, \";\" and control bytes; at most %d bytes", maxCookiePathBytes),
 		Default: "the path of the rule",
 		Example: "/shop",

@@ -108,7 +108,8 @@ func ParseNetwork(text string) (netip.Prefix, error) {
 	}
 	a, err := netip.ParseAddr(text)
 	if err != nil || a.Zone() != "" {
-		return netip.Prefix{}, fmt.Errorf("%s is neither a network nor an address; write such as 10.0.0.0/8 or 192.0.2.7, with commas between them", problem.Quote(text))
+		return netip.Prefix{}, fmt.Errorf(
+			"%s is neither a network nor an address; write such as 10.0.0.0/8 or 192.0.2.7, with commas between them", problem.Quote(text))
 	}
 	return netip.PrefixFrom(a, a.BitLen()), nil
 }

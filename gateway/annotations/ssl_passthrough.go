@@ -4,7 +4,8 @@ package annotations
 func sslPassthrough() Annotation {
 	return Annotation{
 		Name: "ssl-passthrough",
-		Doc: "Sends TLS connections for the hosts of the Ingress, by their server name and without decrypting them, to the backend of the path /. " +
+		Doc: "Sends TLS connections for the hosts of the Ingress, by their server name and without decrypting them, " +
+			"to the backend of the path /. " +
 			"Source ranges apply to the connections. With authentication on the host, it is refused and TLS ends at the gateway. " +
 			"Other paths and annotations apply to plain HTTP only.",
 		Values:  BooleanValues,

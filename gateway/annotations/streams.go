@@ -19,18 +19,27 @@ const DirectReturn = ServicePrefix + "/direct-return"
 
 // streamFamily declares the annotations for Services whose ports are forwarded as plain TCP or UDP ("streams").
 func streamFamily() []Annotation {
-	const proxiedNote = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. HTTP and UDP are not affected."
+	const proxiedNote = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. " +
+		"HTTP and UDP are not affected."
 	versions := []string{"off", "v1", "v2"}
 	booleanAnnotation := func(name, doc string, set func(*Values, bool)) Annotation {
-		return Annotation{Name: name, Doc: doc + proxiedNote, Values: BooleanValues, Default: "false", Example: "true", Risk: Low, Scope: Service, Parse: Boolean(set)}
+		return Annotation{
+			Name: name, Doc: doc + proxiedNote, Values: BooleanValues, Default: "false", Example: "true", Risk: Low,
+			Scope: Service, Parse: Boolean(set),
+		}
 	}
 	return []Annotation{
 		booleanAnnotation("accept-proxy-protocol", "Expects a PROXY protocol header, v1 or v2, on each TCP connection to the load balancer. "+
 			"Limit who may send one with spec.loadBalancerSourceRanges.", func(v *Values, on bool) { v.balancing().Stream.AcceptProxy = on }),
-		booleanAnnotation("access-log", "Logs each TCP connection, if there is an access log.", func(v *Values, on bool) { v.balancing().Stream.AccessLog = on }),
-		booleanAnnotation("retry-connect", "Tries another pod when a TCP connection cannot be made.", func(v *Values, on bool) { v.balancing().Stream.Retry = on }),
+		booleanAnnotation("access-log", "Logs each TCP connection, if there is an access log.", func(v *Values, on bool) {
+			v.balancing().Stream.AccessLog = on
+		}),
+		booleanAnnotation("retry-connect", "Tries another pod when a TCP connection cannot be made.", func(v *Values, on bool) {
+			v.balancing().Stream.Retry = on
+		}),
 		{
-			Name: "direct-return", Doc: "Hands the packets of a load balancer with externalTrafficPolicy: Local to the nodes unchanged, so that its pods see " +
+			Name: "direct-return",
+			Doc: "Hands the packets of a load balancer with externalTrafficPolicy: Local to the nodes unchanged, so that its pods see " +
 				"the addresses of clients. With true, also on an address that it shares with ports that have no direct return.",
 			Values: BooleanValues, Default: "loadBalancer.directReturn", Example: "true", Risk: Low, Scope: Service,
 			Parse: Boolean(func(v *Values, on bool) {

@@ -32,9 +32,11 @@ func hashVariables() []string {
 func hashFamily() []Annotation {
 	return []Annotation{{
 		Name: "upstream-hash-by",
-		Doc: "Picks the endpoint by a consistent hash of the request. Requests with the same value reach the same endpoint; when endpoints come or " +
+		Doc: "Picks the endpoint by a consistent hash of the request. Requests with the same value reach the same endpoint; " +
+			"when endpoints come or " +
 			"go, only their share moves. nginx variables, written $name or ${name}, can be combined with each other and with text. If " +
-			"all of them are empty, the request gets any endpoint. With compat.ingressNginx.sameEndpoints, it gets the one that ingress-nginx picks.",
+			"all of them are empty, the request gets any endpoint. With compat.ingressNginx.sameEndpoints, " +
+			"it gets the one that ingress-nginx picks.",
 		Values: fmt.Sprintf("text with at least one of $%s, $http_NAME, $cookie_NAME or $arg_NAME; at most %d bytes and %d parts",
 			strings.Join(hashVariables(), ", $"), maxHashBytes, maxHashParts),
 		Default: "load-balance picks the endpoint",
@@ -139,7 +141,8 @@ func cutVariable(s string) (model.HashPart, string, error) {
 			return model.HashPart{}, "", fmt.Errorf("%s lacks the closing brace; write ${name}", problem.Quote("$"+s))
 		}
 		if strings.IndexFunc(name, endsVariableName) >= 0 {
-			return model.HashPart{}, "", fmt.Errorf("%s is not a variable; write letters, digits and \"_\" between the braces", problem.Quote("${"+name+"}"))
+			return model.HashPart{}, "", fmt.Errorf("%s is not a variable; write letters, digits and \"_\" between the braces",
+				problem.Quote("${"+name+"}"))
 		}
 	} else if i := strings.IndexFunc(s, endsVariableName); i >= 0 {
 		name = s[:i]

@@ -28,10 +28,14 @@ func TestValidAndInvalidValues(t *testing.T) {
 		invalid map[string]string // maps each value to a text that its error must contain
 	}{
 		"allowlist-source-range": {
-			[]string{"10.0.0.0/8", "0.0.0.0/0,::/0", " 10.1.2.3/8 , 192.0.2.7,\n::1, ::ffff:10.0.0.0/104", strings.Repeat("10.0.0.1,", 4999) + "10.0.0.1"},
+			[]string{
+				"10.0.0.0/8", "0.0.0.0/0,::/0", " 10.1.2.3/8 , 192.0.2.7,\n::1, ::ffff:10.0.0.0/104", strings.Repeat("10.0.0.1,", 4999) + "10.0.0.1",
+			},
 			map[string]string{
-				"10.0.0.0/8,": "comma", ",": "comma", " ": "10.0.0.0/8", "10.0.0.0/33": "neither", "10.0.0.0/8 11.0.0.0/8": "commas", "10.0.0/8": "neither", "fe80::1%eth0": "neither",
-				"10.0.0.0/8,example.com": "example.com", "all": "neither", "10.0.0.0/-1": "neither", "010.0.0.1": "neither", strings.Repeat("10.0.0.1,", 5000) + "10.0.0.1": "at most 5000",
+				"10.0.0.0/8,": "comma", ",": "comma", " ": "10.0.0.0/8", "10.0.0.0/33": "neither", "10.0.0.0/8 11.0.0.0/8": "commas",
+				"10.0.0/8": "neither", "fe80::1%eth0": "neither",
+				"10.0.0.0/8,example.com": "example.com", "all": "neither", "10.0.0.0/-1": "neither", "010.0.0.1": "neither",
+				strings.Repeat("10.0.0.1,", 5000) + "10.0.0.1": "at most 5000",
 			},
 		},
 		"whitelist-source-range": {[]string{"10.0.0.0/8"}, map[string]string{"10.0.0.0/8;": "neither"}},
@@ -41,23 +45,42 @@ func TestValidAndInvalidValues(t *testing.T) {
 		"backend-protocol": {
 			[]string{"HTTP", "https", "Grpc", "GRPCS", "FCGI", "auto_http"}, map[string]string{"AJP": `"FCGI"`},
 		},
-		"client-body-buffer-size": {[]string{"1k", "8192", "16m"}, map[string]string{"1023": "1k", "17m": "16m", "8": "1k", "8b": "whole number", "0": "1k"}},
+		"client-body-buffer-size": {
+			[]string{"1k", "8192", "16m"}, map[string]string{"1023": "1k", "17m": "16m", "8": "1k", "8b": "whole number", "0": "1k"},
+		},
 		"upstream-vhost": {
-			[]string{"a", "Shop.Internal:8080", "my_app", "10.0.0.1", "$service_name.$namespace.svc", "${service_name}-x:$service_port", "$ingress_name", "$host", "${host}:8080", "$http_host"},
-			map[string]string{"$remote_addr": "$service_name", "$hosts": "$host", "$host:$server_port": "$service_port", "$": "$service_name", "${namespace": "$service_name", "$namespaces": "$service_name", "a b": "letters", "http://a": "1 to 65535", "a:": "1 to 65535", "a.": "dot", "a\r\nb": "letters", "$service_port:x": "1 to 65535"},
+			[]string{
+				"a", "Shop.Internal:8080", "my_app", "10.0.0.1", "$service_name.$namespace.svc", "${service_name}-x:$service_port", "$ingress_name",
+				"$host", "${host}:8080", "$http_host",
+			},
+			map[string]string{
+				"$remote_addr": "$service_name", "$hosts": "$host", "$host:$server_port": "$service_port", "$": "$service_name",
+				"${namespace": "$service_name", "$namespaces": "$service_name", "a b": "letters", "http://a": "1 to 65535", "a:": "1 to 65535",
+				"a.": "dot", "a\r\nb": "letters", "$service_port:x": "1 to 65535",
+			},
 		},
 		"rewrite-target": {
-			[]string{"/", "/$2", "$1", "https://new.example", "https://new.example/$1?from=$2", "http://10.0.0.1:8080/x", "https://a/$host", "$scheme://a/"},
+			[]string{
+				"/", "/$2", "$1", "https://new.example", "https://new.example/$1?from=$2", "http://10.0.0.1:8080/x", "https://a/$host", "$scheme://a/",
+			},
 			map[string]string{
-				"https://": "names no host", "https://$1/x": "names no host", "https://a$1/": "names no host", "https://a b/": "names no host", "https://a:x/": "names no host",
-				"https://user@a/": "names no host", "https://a?b": "names no host", "https://a/$nothing": "supported variable", "https://$host$1": "names no host", "HTTPS://a/": "begin it with", "$scheme://$arg_to/": "capture group",
+				"https://": "names no host", "https://$1/x": "names no host", "https://a$1/": "names no host", "https://a b/": "names no host",
+				"https://a:x/":    "names no host",
+				"https://user@a/": "names no host", "https://a?b": "names no host", "https://a/$nothing": "supported variable",
+				"https://$host$1": "names no host", "HTTPS://a/": "begin it with", "$scheme://$arg_to/": "capture group",
 				"ftp://a/": "begin it with", "//a/\r\n": "control byte", "https://a/\nx": "control byte",
 			},
 		},
 		"enable-access-log": {[]string{"true", "false", "0"}, map[string]string{"on": "true"}},
 		"fastcgi-index":     {[]string{"index.php", "a-b_c.d"}, map[string]string{"a/b": "index.php", "a b": "index.php", "$x": "index.php"}},
 		"load-balance":      {[]string{"round_robin", "least_conn", "p2c", "ewma", "random"}, map[string]string{"chash": "ewma", "EWMA": "ewma"}},
-		"proxy-body-size":   {[]string{"0", "1", "1k", "8M", "1g", "1024g"}, map[string]string{"1t": "8m", "-1": "8m", "1025g": "1024g", "9223372036854775807k": "1024g", "9223372036854775808": "1024g", "-0": "8m", "+1": "8m", "١k": "8m", "1.5m": "8m"}},
+		"proxy-body-size": {
+			[]string{"0", "1", "1k", "8M", "1g", "1024g"},
+			map[string]string{
+				"1t": "8m", "-1": "8m", "1025g": "1024g", "9223372036854775807k": "1024g", "9223372036854775808": "1024g", "-0": "8m", "+1": "8m",
+				"١k": "8m", "1.5m": "8m",
+			},
+		},
 		"proxy-buffer-size": {[]string{"1k", "4096", "1m"}, map[string]string{"1023": "1k", "1025k": "1m", "k": "whole number"}},
 		"proxy-buffering":   {[]string{"on", "off"}, map[string]string{"true": `"on"`}},
 
@@ -67,44 +90,83 @@ func TestValidAndInvalidValues(t *testing.T) {
 		"proxy-http-version":          {[]string{"1.0", "1.1"}, map[string]string{"2": "1.1", "1": "1.1"}},
 		"proxy-max-temp-file-size":    {[]string{"0", "1", "1024g"}, map[string]string{"x": "8m", "1025g": "1024g"}},
 		"proxy-next-upstream-timeout": {[]string{"0", "1h"}, map[string]string{"-1": "seconds", "3601": "1h"}},
-		"proxy-next-upstream-tries":   {[]string{"0", "100"}, map[string]string{"-1": "0", "101": "100", "-0": "0", "+1": "0", "99999999999999999999": "out of range", "1\n": "0", "1\x00": "0"}},
-		"proxy-read-timeout":          {[]string{"2073600", "576h", "5000000000ns"}, map[string]string{"2073601": "576h", "99999999999": "576h", "-0": "seconds", "+5": "seconds", "-0s": "seconds", "9223372036854775807s": "seconds", "1e9": "seconds", "NaN": "seconds", "٥": "seconds"}},
-		"proxy-send-timeout":          {[]string{"60", "1m30s"}, map[string]string{"never": "seconds"}},
-		"proxy-request-buffering":     {[]string{"on", "off"}, map[string]string{"no": `"off"`}},
-		"proxy-ssl-ciphers":           {[]string{"DEFAULT", "HIGH:!aNULL", "DEFAULT:@SECLEVEL=0"}, map[string]string{"a b": "HIGH", "a;b": "HIGH"}},
-		"proxy-ssl-name":              {[]string{"a.example", "A"}, map[string]string{"*.a": "one host", "10.0.0.1": "DNS name", "$host": "letters"}},
-		"proxy-ssl-protocols":         {[]string{"TLSv1.2", "TLSv1.3 TLSv1"}, map[string]string{"SSLv3": "TLSv1.2", "TLSv1.2,TLSv1.3": "TLSv1.2", " ": "TLSv1.2"}},
-		"proxy-ssl-secret":            {[]string{"a/b.c", "b", "1-2"}, map[string]string{"a/b/c": "namespace/name", "A/b": "namespace/name", "/b": "namespace/name", "-b": "namespace/name", strings.Repeat("a", 254): "namespace/name"}},
-		"proxy-ssl-server-name":       {[]string{"on"}, map[string]string{"true": `"on"`}},
-		"proxy-ssl-verify":            {[]string{"on", "off"}, map[string]string{"optional": `"on"`}},
-		"proxy-ssl-verify-depth":      {[]string{"1", "100"}, map[string]string{"0": "1", "101": "100"}},
-		"service-upstream":            {[]string{"true"}, map[string]string{"ClusterIP": "true"}},
+		"proxy-next-upstream-tries": {
+			[]string{"0", "100"},
+			map[string]string{"-1": "0", "101": "100", "-0": "0", "+1": "0", "99999999999999999999": "out of range", "1\n": "0", "1\x00": "0"},
+		},
+		"proxy-read-timeout": {
+			[]string{"2073600", "576h", "5000000000ns"},
+			map[string]string{
+				"2073601": "576h", "99999999999": "576h", "-0": "seconds", "+5": "seconds", "-0s": "seconds", "9223372036854775807s": "seconds",
+				"1e9": "seconds", "NaN": "seconds", "٥": "seconds",
+			},
+		},
+		"proxy-send-timeout":      {[]string{"60", "1m30s"}, map[string]string{"never": "seconds"}},
+		"proxy-request-buffering": {[]string{"on", "off"}, map[string]string{"no": `"off"`}},
+		"proxy-ssl-ciphers": {
+			[]string{"DEFAULT", "HIGH:!aNULL", "DEFAULT:@SECLEVEL=0"}, map[string]string{"a b": "HIGH", "a;b": "HIGH"},
+		},
+		"proxy-ssl-name": {
+			[]string{"a.example", "A"}, map[string]string{"*.a": "one host", "10.0.0.1": "DNS name", "$host": "letters"},
+		},
+		"proxy-ssl-protocols": {
+			[]string{"TLSv1.2", "TLSv1.3 TLSv1"}, map[string]string{"SSLv3": "TLSv1.2", "TLSv1.2,TLSv1.3": "TLSv1.2", " ": "TLSv1.2"},
+		},
+		"proxy-ssl-secret": {
+			[]string{"a/b.c", "b", "1-2"},
+			map[string]string{
+				"a/b/c": "namespace/name", "A/b": "namespace/name", "/b": "namespace/name", "-b": "namespace/name",
+				strings.Repeat("a", 254): "namespace/name",
+			},
+		},
+		"proxy-ssl-server-name":  {[]string{"on"}, map[string]string{"true": `"on"`}},
+		"proxy-ssl-verify":       {[]string{"on", "off"}, map[string]string{"optional": `"on"`}},
+		"proxy-ssl-verify-depth": {[]string{"1", "100"}, map[string]string{"0": "1", "101": "100"}},
+		"service-upstream":       {[]string{"true"}, map[string]string{"ClusterIP": "true"}},
 
 		"session-cookie-change-on-failure":         {[]string{"true"}, map[string]string{"on": "true"}},
 		"session-cookie-conditional-samesite-none": {[]string{"true"}, map[string]string{"on": "true"}},
-		"session-cookie-domain":                    {[]string{"example.com", ".Example.com"}, map[string]string{"*.a": "one host", "a;b": "letters", ".": "empty"}},
-		"session-cookie-expires":                   {[]string{"1", "315360000"}, map[string]string{"0": "1", "-1": "1", "315360001": "315360000", "1h": "whole number"}},
-		"session-cookie-max-age":                   {[]string{"1"}, map[string]string{"0": "1"}},
-		"session-cookie-name":                      {[]string{"a", "A_-.~!#%&'*+^`0", strings.Repeat("n", 128)}, map[string]string{"a;": "letters", "a=b": "letters", "ä": "letters", "a\n": "letters", strings.Repeat("n", 129): "128"}},
-		"session-cookie-path":                      {[]string{"/", "/a/b%20"}, map[string]string{"a": `"/"`, "/a;b": "percent", "/a\r\nb": "percent", "/é": "percent", "/" + strings.Repeat("p", 1024): "1024"}},
-		"session-cookie-samesite":                  {[]string{"None", "lax", "STRICT"}, map[string]string{"no": "Lax"}},
-		"session-cookie-secure":                    {[]string{"true", "false"}, map[string]string{"auto": "true"}},
-		"upstream-hash-by-subset":                  {[]string{"true"}, map[string]string{"3": "true"}},
-		"upstream-hash-by-subset-size":             {[]string{"1", "1000"}, map[string]string{"0": "1", "1001": "1000"}},
+		"session-cookie-domain": {
+			[]string{"example.com", ".Example.com"}, map[string]string{"*.a": "one host", "a;b": "letters", ".": "empty"},
+		},
+		"session-cookie-expires": {
+			[]string{"1", "315360000"}, map[string]string{"0": "1", "-1": "1", "315360001": "315360000", "1h": "whole number"},
+		},
+		"session-cookie-max-age": {[]string{"1"}, map[string]string{"0": "1"}},
+		"session-cookie-name": {
+			[]string{"a", "A_-.~!#%&'*+^`0", strings.Repeat("n", 128)},
+			map[string]string{"a;": "letters", "a=b": "letters", "ä": "letters", "a\n": "letters", strings.Repeat("n", 129): "128"},
+		},
+		"session-cookie-path": {
+			[]string{"/", "/a/b%20"},
+			map[string]string{"a": `"/"`, "/a;b": "percent", "/a\r\nb": "percent", "/é": "percent", "/" + strings.Repeat("p", 1024): "1024"},
+		},
+		"session-cookie-samesite":      {[]string{"None", "lax", "STRICT"}, map[string]string{"no": "Lax"}},
+		"session-cookie-secure":        {[]string{"true", "false"}, map[string]string{"auto": "true"}},
+		"upstream-hash-by-subset":      {[]string{"true"}, map[string]string{"3": "true"}},
+		"upstream-hash-by-subset-size": {[]string{"1", "1000"}, map[string]string{"0": "1", "1001": "1000"}},
 
-		"headgate.io/eject":                 {[]string{"on", "off"}, map[string]string{"false": `"off"`}},
-		"headgate.io/eject-failures":        {[]string{"1", "1000"}, map[string]string{"0": "1", "1001": "1000"}},
-		"headgate.io/eject-max-time":        {[]string{"100ms", "24h"}, map[string]string{"25h": "24h"}},
-		"headgate.io/eject-statuses":        {[]string{"400", "502,503 599"}, map[string]string{"399": "400", "600": "599", ",": "empty", "5xx": "400"}},
+		"headgate.io/eject":          {[]string{"on", "off"}, map[string]string{"false": `"off"`}},
+		"headgate.io/eject-failures": {[]string{"1", "1000"}, map[string]string{"0": "1", "1001": "1000"}},
+		"headgate.io/eject-max-time": {[]string{"100ms", "24h"}, map[string]string{"25h": "24h"}},
+		"headgate.io/eject-statuses": {
+			[]string{"400", "502,503 599"}, map[string]string{"399": "400", "600": "599", ",": "empty", "5xx": "400"},
+		},
 		"headgate.io/eject-time":            {[]string{"100ms", "1h"}, map[string]string{"99ms": "100ms"}},
 		"headgate.io/health-check":          {[]string{"http", "https", "tcp"}, map[string]string{"grpc": "tcp"}},
 		"headgate.io/health-check-fall":     {[]string{"1", "100"}, map[string]string{"0": "1"}},
 		"headgate.io/health-check-host":     {[]string{"a.example"}, map[string]string{"*.a": "one host", "a\r\nb": "letters"}},
 		"headgate.io/health-check-interval": {[]string{"1", "1h"}, map[string]string{"999ms": "1s"}},
-		"headgate.io/health-check-path":     {[]string{"/", "/a?b=c"}, map[string]string{"a": `"/"`, "/a b": "percent", "/a#b": "percent", "/\r\n": "percent", "/" + strings.Repeat("p", 1024): "1024"}},
-		"headgate.io/health-check-rise":     {[]string{"1", "100"}, map[string]string{"101": "100"}},
+		"headgate.io/health-check-path": {
+			[]string{"/", "/a?b=c"},
+			map[string]string{"a": `"/"`, "/a b": "percent", "/a#b": "percent", "/\r\n": "percent", "/" + strings.Repeat("p", 1024): "1024"},
+		},
+		"headgate.io/health-check-rise": {[]string{"1", "100"}, map[string]string{"101": "100"}},
 		"headgate.io/health-check-status": {
-			[]string{"200", "100-599", "200-299, 404"}, map[string]string{"99": "100", "300-200": "100", "600": "599", ", ": "empty", strings.Repeat("200,", 17): "at most 16", "2xx": "200-299"},
+			[]string{"200", "100-599", "200-299, 404"},
+			map[string]string{
+				"99": "100", "300-200": "100", "600": "599", ", ": "empty", strings.Repeat("200,", 17): "at most 16", "2xx": "200-299",
+			},
 		},
 		"headgate.io/health-check-timeout":  {[]string{"50ms", "1m"}, map[string]string{"49ms": "50ms"}},
 		"headgate.io/load-balance":          {[]string{"p2c"}, map[string]string{"sticky": "ewma"}},
@@ -201,17 +263,23 @@ func FuzzParseHashBy(f *testing.F) {
 
 func TestParseNextUpstream(t *testing.T) {
 	for in, want := range map[string]model.RetryOn{
-		"error": model.RetryError, "error timeout": model.RetryError | model.RetryTimeout, " http_429  http_404 http_403 ": model.Retry429 | model.Retry404 | model.Retry403,
-		"off": model.RetryNever, "invalid_header http_500 http_502 http_503 http_504": model.RetryInvalidHeader | model.Retry500 | model.Retry502 | model.Retry503 | model.Retry504,
+		"error": model.RetryError, "error timeout": model.RetryError | model.RetryTimeout,
+		" http_429  http_404 http_403 ": model.Retry429 | model.Retry404 | model.Retry403,
+		"off":                           model.RetryNever,
+		"invalid_header http_500 http_502 http_503 http_504": model.RetryInvalidHeader | model.Retry500 | model.Retry502 |
+			model.Retry503 | model.Retry504,
 	} {
 		if got, nonIdempotent, err := annotations.ParseNextUpstream(in); got != want || nonIdempotent || err != nil {
 			t.Errorf("%q: %b, %v, %v; want %b", in, got, nonIdempotent, err, want)
 		}
 	}
-	if on, nonIdempotent, err := annotations.ParseNextUpstream("non_idempotent error"); on != model.RetryError || !nonIdempotent || err != nil {
+	if on, nonIdempotent, err := annotations.ParseNextUpstream("non_idempotent error"); on != model.RetryError ||
+		!nonIdempotent || err != nil {
 		t.Errorf("non_idempotent: %b, %v, %v", on, nonIdempotent, err)
 	}
-	for in, hint := range map[string]string{"": "empty", "off off": "alone", "error off": "alone", "http_200": "not a valid condition", "non_idempotent": "when"} {
+	for in, hint := range map[string]string{
+		"": "empty", "off off": "alone", "error off": "alone", "http_200": "not a valid condition", "non_idempotent": "when",
+	} {
 		if _, _, err := annotations.ParseNextUpstream(in); err == nil || !strings.Contains(err.Error(), hint) {
 			t.Errorf("%q: error %v, want one with %q", in, err, hint)
 		}
@@ -240,21 +308,44 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 		faults map[string]annotations.FaultKind
 		hint   string // a text that each fault's message must contain
 	}{
-		"busy buffers of the default":       {set{"proxy-busy-buffers-size": "12k"}, nil, ""},
-		"busy buffers above all but one":    {set{"proxy-busy-buffers-size": "97k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid}, "from 32k to 96k"},
-		"busy buffers below one":            {set{"proxy-buffer-size": "8k", "proxy-busy-buffers-size": "4k"}, nil, ""},
-		"too much memory":                   {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "257"}, map[string]annotations.FaultKind{"proxy-buffers-number": annotations.Defaulted}, "256"},
-		"as much memory as there may be":    {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "256"}, nil, ""},
-		"cookie without affinity":           {set{"session-cookie-name": "x"}, map[string]annotations.FaultKind{"session-cookie-name": annotations.Idle}, "affinity"},
-		"cookie with affinity":              {set{"session-cookie-name": "x", "affinity": "cookie"}, nil, ""},
-		"conditional none without none":     {set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "true"}, map[string]annotations.FaultKind{"session-cookie-conditional-samesite-none": annotations.Idle}, "None"},
+		"busy buffers of the default": {set{"proxy-busy-buffers-size": "12k"}, nil, ""},
+		"busy buffers above all but one": {
+			set{"proxy-busy-buffers-size": "97k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid},
+			"from 32k to 96k",
+		},
+		"busy buffers below one": {set{"proxy-buffer-size": "8k", "proxy-busy-buffers-size": "4k"}, nil, ""},
+		"too much memory": {
+			set{"proxy-buffer-size": "64k", "proxy-buffers-number": "257"},
+			map[string]annotations.FaultKind{"proxy-buffers-number": annotations.Defaulted}, "256",
+		},
+		"as much memory as there may be": {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "256"}, nil, ""},
+		"cookie without affinity": {
+			set{"session-cookie-name": "x"}, map[string]annotations.FaultKind{"session-cookie-name": annotations.Idle}, "affinity",
+		},
+		"cookie with affinity": {set{"session-cookie-name": "x", "affinity": "cookie"}, nil, ""},
+		"conditional none without none": {
+			set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "true"},
+			map[string]annotations.FaultKind{"session-cookie-conditional-samesite-none": annotations.Idle}, "None",
+		},
 		"conditional none off without none": {set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "false"}, nil, ""},
-		"http version of gRPC":              {set{"backend-protocol": "GRPC", "proxy-http-version": "1.0"}, map[string]annotations.FaultKind{"proxy-http-version": annotations.Idle}, "HTTP"},
-		"verify without secret":             {set{"backend-protocol": "HTTPS", "proxy-ssl-verify": "on"}, map[string]annotations.FaultKind{"proxy-ssl-verify": annotations.Idle}, "proxy-ssl-secret"},
-		"secret without TLS":                {set{"backend-protocol": "GRPC", "proxy-ssl-secret": "x"}, map[string]annotations.FaultKind{"proxy-ssl-secret": annotations.Idle}, "GRPCS"},
-		"secret with TLS":                   {set{"backend-protocol": "GRPCS", "proxy-ssl-secret": "x", "proxy-ssl-name": "y"}, nil, ""},
+		"http version of gRPC": {
+			set{"backend-protocol": "GRPC", "proxy-http-version": "1.0"}, map[string]annotations.FaultKind{"proxy-http-version": annotations.Idle},
+			"HTTP",
+		},
+		"verify without secret": {
+			set{"backend-protocol": "HTTPS", "proxy-ssl-verify": "on"}, map[string]annotations.FaultKind{"proxy-ssl-verify": annotations.Idle},
+			"proxy-ssl-secret",
+		},
+		"secret without TLS": {
+			set{"backend-protocol": "GRPC", "proxy-ssl-secret": "x"}, map[string]annotations.FaultKind{"proxy-ssl-secret": annotations.Idle},
+			"GRPCS",
+		},
+		"secret with TLS": {set{"backend-protocol": "GRPCS", "proxy-ssl-secret": "x", "proxy-ssl-name": "y"}, nil, ""},
 		// An invalid affinity falls back to the default, which is no affinity. So the cookie's name has no effect.
-		"cookie beside a broken affinity": {set{"session-cookie-name": "x", "affinity": "ip"}, map[string]annotations.FaultKind{"affinity": annotations.Defaulted, "session-cookie-name": annotations.Idle}, "cookie"},
+		"cookie beside a broken affinity": {
+			set{"session-cookie-name": "x", "affinity": "ip"},
+			map[string]annotations.FaultKind{"affinity": annotations.Defaulted, "session-cookie-name": annotations.Idle}, "cookie",
+		},
 	} {
 		in := map[string]string{}
 		for k, v := range test.in {
@@ -283,7 +374,9 @@ func TestServiceReader(t *testing.T) {
 		"nginx.ingress.kubernetes.io/load-balance": "wrong",
 	})
 	off := false
-	want := annotations.Values{Settings: claim.Settings{Balancing: &claim.Balancing{Algorithm: model.PowerOfTwo, Eject: &off, SlowStart: 30 * time.Second}}}
+	want := annotations.Values{
+		Settings: claim.Settings{Balancing: &claim.Balancing{Algorithm: model.PowerOfTwo, Eject: &off, SlowStart: 30 * time.Second}},
+	}
 	if diff := cmp.Diff(want, values); diff != "" {
 		t.Errorf("values (-want +got):\n%s", diff)
 	}
@@ -299,11 +392,13 @@ func TestServiceAnnotationOnAnIngress(t *testing.T) {
 	if diff := cmp.Diff(annotations.Values{}, values); diff != "" {
 		t.Errorf("values (-want +got):\n%s", diff)
 	}
-	if len(faults) != 1 || faults[0].Name != "headgate.io/eject" || faults[0].Kind != annotations.Idle || !strings.Contains(faults[0].Message, "on the Service") {
+	if len(faults) != 1 || faults[0].Name != "headgate.io/eject" || faults[0].Kind != annotations.Idle ||
+		!strings.Contains(faults[0].Message, "on the Service") {
 		t.Errorf("faults %+v", faults)
 	}
 	// If the administrator configures headgate.io as the prefix for Ingresses, the same names are valid Ingress annotations.
-	if _, faults := all.NewReader("headgate.io").Read(map[string]string{"headgate.io/load-balance": "ewma", "headgate.io/deny-paths": "/a"}); len(faults) > 0 {
+	if _, faults := all.NewReader("headgate.io").
+		Read(map[string]string{"headgate.io/load-balance": "ewma", "headgate.io/deny-paths": "/a"}); len(faults) > 0 {
 		t.Errorf("under a prefix of Ingresses: %+v", faults)
 	}
 }

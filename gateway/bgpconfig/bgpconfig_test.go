@@ -31,7 +31,10 @@ func TestJoinSortsAndMergesRanges(t *testing.T) {
 func TestModesAndRoutes(t *testing.T) {
 	plan := Plan{Advertisements: []Advertisement{
 		{Ranges: parseRanges("192.0.2.1-192.0.2.1"), From: Owner, Attributes: Attributes{Communities: []Community{"2:2"}, MED: new(uint32(0))}},
-		{Ranges: parseRanges("192.0.2.1-192.0.2.9"), From: All, Peers: []string{"a"}, Attributes: Attributes{Communities: []Community{"1:1"}, MED: new(uint32(5))}},
+		{
+			Ranges: parseRanges("192.0.2.1-192.0.2.9"), From: All, Peers: []string{"a"},
+			Attributes: Attributes{Communities: []Community{"1:1"}, MED: new(uint32(5))},
+		},
 		{Ranges: parseRanges("192.0.2.1-192.0.2.9", "2001:db8::1-2001:db8::9"), From: All, Length4: 28, Length6: 64, Hosts: []string{"edge1"}},
 	}}
 	var served []netip.Addr

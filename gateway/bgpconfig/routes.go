@@ -184,7 +184,8 @@ func ParseCommunity(text string) (Community, error) {
 	case len(n) == 2 && !large:
 		return Community(fmt.Sprintf("%d:%d", n[0], n[1])), nil
 	}
-	return "", fmt.Errorf("%.60q is not a community: write two numbers up to 65535 (64512:100), three for a large one (64512:1:100), or a name such as no-export", text)
+	return "", fmt.Errorf("%.60q is not a community: write two numbers up to 65535 (64512:100), three for a large one (64512:1:100), "+
+		"or a name such as no-export", text)
 }
 
 // Numbers returns the two or three parts, or nil if the community is invalid.

@@ -70,7 +70,8 @@ func (s Session) Problem() string {
 	case s.Unsent != "":
 		return s.Unsent
 	case s.BFD != "" && s.BFD != "up":
-		return "BFD is not up, so the router notices the death of this host only after the hold time: turn BFD on for this neighbor on the router, " +
+		return "BFD is not up, so the router notices the death of this host only after the hold time: " +
+			"turn BFD on for this neighbor on the router, " +
 			"and allow UDP port 3784 (multihop: 4784) in both directions"
 	}
 	return ""

@@ -61,10 +61,12 @@ func (a ACME) ParseAnnotation(c *Claim, annotations map[string]string) ACMEPrefe
 	wanted, err := strconv.ParseBool(strings.TrimSpace(text))
 	switch {
 	case err != nil:
-		c.Problems = append(c.Problems, c.Warning(ACMEField, problem.CertificateNotIssued, problem.Quote(text)+` is not valid; write "true" or "false"`))
+		c.Problems = append(c.Problems,
+			c.Warning(ACMEField, problem.CertificateNotIssued, problem.Quote(text)+` is not valid; write "true" or "false"`))
 		return ACMEIneffective
 	case wanted && !a.On:
-		c.Problems = append(c.Problems, c.Warning(ACMEField, problem.CertificateNotIssued, "ACME is off; ask the administrator to set acme.email in headgate.yaml"))
+		c.Problems = append(c.Problems,
+			c.Warning(ACMEField, problem.CertificateNotIssued, "ACME is off; ask the administrator to set acme.email in headgate.yaml"))
 		return ACMEIneffective
 	case wanted:
 		return ACMEWanted
@@ -93,7 +95,8 @@ func (a ACME) NameFor(host model.HostName) (name model.HostName, why string) {
 	case host == model.AnyHost:
 		return "", "no certificate can be ordered without a host name; write one"
 	case host.Wildcard():
-		return "", fmt.Sprintf("no certificate is ordered for %s; write the names of the hosts, or ask the administrator to add it to acme.wildcards", host)
+		return "", fmt.Sprintf(
+			"no certificate is ordered for %s; write the names of the hosts, or ask the administrator to add it to acme.wildcards", host)
 	}
 	return host, ""
 }

@@ -55,7 +55,8 @@ type Exempter interface {
 // ProtectsAny reports whether the claim asks for any check.
 func (c *Claim) ProtectsAny() bool {
 	return slices.ContainsFunc(c.Hosts, func(h Host) bool {
-		return len(h.Policies) > 0 || h.Fallback != nil && c.Protects(h.Fallback) || slices.ContainsFunc(h.Paths, func(p Path) bool { return c.Protects(&p) })
+		return len(h.Policies) > 0 || h.Fallback != nil && c.Protects(h.Fallback) ||
+			slices.ContainsFunc(h.Paths, func(p Path) bool { return c.Protects(&p) })
 	})
 }
 

@@ -73,7 +73,10 @@ func TestConfiguredDefaultsApplyUnlessOverridden(t *testing.T) {
 		Settings: model.Settings{DefaultProfile: model.Profile{RetryOn: model.RetryError, RetryNonIdempotent: true}},
 	}
 	m := New(options).Build(snapshotWithOneService(map[string]string{"headgate.io/eject-max-time": "30s"}, map[string]map[string]string{
-		"usual": nil, "own": {"load-balance": "round_robin", "proxy-next-upstream": "timeout", "proxy-next-upstream-timeout": "0", "proxy-connect-timeout": "1"},
+		"usual": nil,
+		"own": {
+			"load-balance": "round_robin", "proxy-next-upstream": "timeout", "proxy-next-upstream-timeout": "0", "proxy-connect-timeout": "1",
+		},
 	}), testNow).Model
 
 	route, gotUpstream := routeAndUpstream(t, m, "usual")
@@ -97,7 +100,8 @@ func TestConfiguredDefaultsApplyUnlessOverridden(t *testing.T) {
 	if gotUpstream.Algorithm != model.RoundRobin || !strings.HasPrefix(string(gotUpstream.ID), "n/s/80#") {
 		t.Errorf("upstream %+v", gotUpstream)
 	}
-	if route.Timeouts.Connect != time.Second || route.Retry != (model.Retry{Tries: 7}) || route.Profile.RetryOn != model.RetryTimeout || route.Profile.RetryNonIdempotent {
+	if route.Timeouts.Connect != time.Second || route.Retry != (model.Retry{Tries: 7}) || route.Profile.RetryOn != model.RetryTimeout ||
+		route.Profile.RetryNonIdempotent {
 		t.Errorf("route %+v", route)
 	}
 }
@@ -113,10 +117,13 @@ func TestEjectTimes(t *testing.T) {
 		"nothing said":                      {nil, configuredBase, configuredMax},
 		"a longest below the configured":    {map[string]string{"headgate.io/eject-max-time": "2s"}, 2 * time.Second, 2 * time.Second},
 		"a first time above the configured": {map[string]string{"headgate.io/eject-time": "10m"}, 10 * time.Minute, 10 * time.Minute},
-		"both":                              {map[string]string{"headgate.io/eject-time": "1s", "headgate.io/eject-max-time": "1s"}, time.Second, time.Second},
+		"both": {
+			map[string]string{"headgate.io/eject-time": "1s", "headgate.io/eject-max-time": "1s"}, time.Second, time.Second,
+		},
 	} {
 		options := Options{Sources: ourIngresses(), Defaults: Defaults{Ejection: model.Ejection{Base: configuredBase, Max: configuredMax}}}
-		_, gotUpstream := routeAndUpstream(t, New(options).Build(snapshotWithOneService(c.service, map[string]map[string]string{"one": nil}), testNow).Model, "one")
+		_, gotUpstream := routeAndUpstream(t,
+			New(options).Build(snapshotWithOneService(c.service, map[string]map[string]string{"one": nil}), testNow).Model, "one")
 		if gotUpstream.Ejection.Base != c.base || gotUpstream.Ejection.Max != c.max {
 			t.Errorf("%s: %s, at most %s; want %s, at most %s", name, gotUpstream.Ejection.Base, gotUpstream.Ejection.Max, c.base, c.max)
 		}
@@ -127,7 +134,8 @@ func TestEjectTimes(t *testing.T) {
 // settings of the Service or the defaults change. Ingresses with equal balancing settings, here "one" and "two", share an upstream.
 func TestUpstreamKeepsItsName(t *testing.T) {
 	ingresses := map[string]map[string]string{
-		"usual": nil, "one": {"affinity": "cookie"}, "two": {"affinity": "cookie", "proxy-read-timeout": "9"}, "three": {"affinity": "cookie", "session-cookie-name": "x"},
+		"usual": nil, "one": {"affinity": "cookie"}, "two": {"affinity": "cookie", "proxy-read-timeout": "9"},
+		"three": {"affinity": "cookie", "session-cookie-name": "x"},
 	}
 	names := func(service map[string]string, d Defaults) []model.UpstreamID {
 		m := New(Options{Sources: ourIngresses(), Defaults: d}).Build(snapshotWithOneService(service, ingresses), testNow).Model

@@ -104,7 +104,9 @@ func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 	touched.EndpointSlices = s.EndpointSlices.With(appSlice(key, 7, 2))
 	// Replace two objects by equal copies, as a resync with the API server does. Only upstream 7 has really changed.
 	touched.Ingresses = withReplaced(s.Ingresses, 3, appIngress(s.Ingresses[3].Key, 3, "/path/%d"))
-	touched.Services = withReplaced(s.Services, 4, &snapshot.Service{Meta: s.Services[4].Meta, Type: s.Services[4].Type, Ports: s.Services[4].Ports})
+	touched.Services = withReplaced(s.Services, 4, &snapshot.Service{
+		Meta: s.Services[4].Meta, Type: s.Services[4].Type, Ports: s.Services[4].Ports,
+	})
 	second := b.Build(&touched, composetest.Now())
 
 	if !slices.Equal(first.Model.Hosts, second.Model.Hosts) {
@@ -147,7 +149,8 @@ func TestRejectProfile(t *testing.T) {
 			t.Errorf("route %s is served with a rejected profile", route.Match.Path.Value)
 		}
 	}
-	if len(r.Problems) != 5 || r.Problems[0].Reason != problem.ConfigRejected || !strings.Contains(r.Problems[0].Message, `unknown directive "x"`) {
+	if len(r.Problems) != 5 || r.Problems[0].Reason != problem.ConfigRejected ||
+		!strings.Contains(r.Problems[0].Message, `unknown directive "x"`) {
 		t.Errorf("problems %v", r.Problems)
 	}
 	if r.Model.Upstreams.Len() != 0 {
@@ -204,7 +207,8 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		return s
 	}
 	service := func(uid, algorithm string) string {
-		return fmt.Sprintf("kind: Service\nmetadata: {namespace: ns, name: s, uid: %s, annotations: {headgate.io/load-balance: %s}}\nspec: {ports: [{port: 443}]}\n---\n", uid, algorithm)
+		return fmt.Sprintf("kind: Service\nmetadata: {namespace: ns, name: s, uid: %s, annotations: {headgate.io/load-balance: %s}}\n"+
+			"spec: {ports: [{port: 443}]}\n---\n", uid, algorithm)
 	}
 	const certificate = "kind: TestCertificate\nmetadata: {namespace: ns, name: peers}\ndnsNames: [peer.example]\n"
 	const garbage = "kind: Secret\ntype: Opaque\nmetadata: {namespace: ns, name: peers}\ndata: {tls.crt: Z2FyYmFnZQ==}\n"
@@ -246,7 +250,8 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	}
 	restarted := compose.New(composetest.Defaults())
 	restarted.Remember(kept)
-	if r := buildWithRegexes(restarted, snapshotWith(service("u2", "best")+certificate)); r.Model.Upstreams.Slice()[0].Algorithm == model.PowerOfTwo {
+	if r := buildWithRegexes(restarted,
+		snapshotWith(service("u2", "best")+certificate)); r.Model.Upstreams.Slice()[0].Algorithm == model.PowerOfTwo {
 		t.Error("another Service of the name inherits the annotations of its predecessor")
 	}
 	if r := buildWithRegexes(restarted, &snapshot.Snapshot{}); len(restarted.LastGood().PeerSecrets) != 0 || len(r.PeerSecrets) != 0 {

@@ -135,7 +135,8 @@ func FuzzParseCertificate(f *testing.F) {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	s := tlsSecret("c", key, time.Hour, time.Hour, "a.example")
 	f.Add(s.Data["tls.crt"], s.Data["tls.key"])
-	f.Add([]byte("-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n"), []byte("-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"))
+	f.Add([]byte("-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n"),
+		[]byte("-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"))
 	f.Add([]byte(nil), []byte(nil))
 	f.Fuzz(func(t *testing.T, crt, key []byte) {
 		c, err := certs.Parse(&snapshot.Secret{Type: core.TLSSecretType, Data: snapshot.SecretData{"tls.crt": crt, "tls.key": key}})

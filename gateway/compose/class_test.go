@@ -61,12 +61,25 @@ func TestTheDefaultClass(t *testing.T) {
 		problems          int    // expected number of ClassMissing warnings
 		suggestedClass    string
 	}{
-		"ours":                          {classes: []*snapshot.IngressClass{ours}, want: "manifest"},
-		"ours, one served before":       {classes: []*snapshot.IngressClass{ours}, servedBefore: []snapshot.Key{old}, want: "manifest old", problems: 1, suggestedClass: "edge"},
-		"ours, one served by a host":    {classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{Served: []snapshot.Key{old}}, want: "manifest old", problems: 1, suggestedClass: "edge"},
-		"ours, all served by a host":    {classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{All: true}, want: "manifest old older", problems: 2, suggestedClass: "edge"},
-		"two of ours":                   {classes: []*snapshot.IngressClass{ours, younger}, servedBefore: []snapshot.Key{old}, want: "manifest old", problems: 1, suggestedClass: "edge2"},
-		"somebody else's":               {classes: []*snapshot.IngressClass{theirs}, servedBefore: []snapshot.Key{old}, sharedRecord: &snapshot.Classless{All: true}},
+		"ours": {classes: []*snapshot.IngressClass{ours}, want: "manifest"},
+		"ours, one served before": {
+			classes: []*snapshot.IngressClass{ours}, servedBefore: []snapshot.Key{old}, want: "manifest old", problems: 1, suggestedClass: "edge",
+		},
+		"ours, one served by a host": {
+			classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{Served: []snapshot.Key{old}}, want: "manifest old",
+			problems: 1, suggestedClass: "edge",
+		},
+		"ours, all served by a host": {
+			classes: []*snapshot.IngressClass{ours}, sharedRecord: &snapshot.Classless{All: true}, want: "manifest old older", problems: 2,
+			suggestedClass: "edge",
+		},
+		"two of ours": {
+			classes: []*snapshot.IngressClass{ours, younger}, servedBefore: []snapshot.Key{old}, want: "manifest old", problems: 1,
+			suggestedClass: "edge2",
+		},
+		"somebody else's": {
+			classes: []*snapshot.IngressClass{theirs}, servedBefore: []snapshot.Key{old}, sharedRecord: &snapshot.Classless{All: true},
+		},
 		"none":                          {servedBefore: []snapshot.Key{old}, want: "old", problems: 1, suggestedClass: "headgate"},
 		"somebody else's, all are ours": {classes: []*snapshot.IngressClass{theirs}, watchWithoutClass: true, want: "manifest old older"},
 	} {
@@ -100,7 +113,9 @@ func TestClasslessIngressStaysServed(t *testing.T) {
 	b := compose.New(composetest.Defaults())
 	old := withoutClass("old", "1")
 	b.Remember(compose.Kept{Kept: snapshot.Kept{Classless: []snapshot.Key{old.Key}}})
-	allClasses := []*snapshot.IngressClass{defaultIngressClass("edge", "headgate.io/ingress"), {Meta: snapshot.Meta{Key: snapshot.Key{Name: "other"}}, Controller: "other"}}
+	allClasses := []*snapshot.IngressClass{
+		defaultIngressClass("edge", "headgate.io/ingress"), {Meta: snapshot.Meta{Key: snapshot.Key{Name: "other"}}, Controller: "other"},
+	}
 	expectServed := func(step, want string, classes []*snapshot.IngressClass, ingresses ...*snapshot.Ingress) {
 		t.Helper()
 		r := b.Build(&snapshot.Snapshot{Ingresses: ingresses, IngressClasses: classes}, time.Unix(1, 0))

@@ -18,7 +18,8 @@ import (
 // rejects all requests.
 //
 // teamPaths is the policy that most tests use. For example, it gives /blog to the namespace a, but /blog/pay to the namespace pay.
-const teamPaths = "delegate: [{host: x.example, paths: {/blog: [a], /blog/pay: [pay], /shop: [a*], /pkg.Blog: [a]}}, {host: '*.example', paths: {/: [a]}}]"
+const teamPaths = "delegate: [{host: x.example, paths: {/blog: [a], /blog/pay: [pay], /shop: [a*], /pkg.Blog: [a]}}, {host: " +
+	"'*.example', paths: {/: [a]}}]"
 
 // newDelegatedWorld returns a test cluster with the EdgePolicy p/paths, and a Gateway that references the given policies and admits
 // routes from all namespaces.
@@ -106,7 +107,9 @@ func TestOnlyTheOwnerOfAllPathsTakesAWholeHost(t *testing.T) {
 	w := newDelegatedWorld(t, "")
 	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "p", Name: "paths"}}}
 	w.putIngress("a/i", "/blog", "")
-	w.putWithPolicies("Ingress a/alias", "", "ingressClassName: headgate, rules: [{host: y.example, http: {paths: [{path: /y, pathType: Prefix, backend: "+appPort+"}]}}]", "server-alias: x.example")
+	w.putWithPolicies("Ingress a/alias",
+		"", "ingressClassName: headgate, rules: [{host: y.example, http: {paths: [{path: /y, pathType: Prefix, backend: "+appPort+"}]}}]",
+		"server-alias: x.example")
 	w.Spec("TLSRoute a/t", "parentRefs: [{name: edge, namespace: p}]", "hostnames: [x.example]", "rules: [{"+toApp+"}]")
 	w.expectRoutes("/y")
 	w.expectProblems("an Ingress needs the whole host", "a TLSRoute needs the whole host")
@@ -154,14 +157,17 @@ func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testin
 		{"anybody's Gateway", "headgate-system", "x.example", "a", false},
 	} {
 		w := newDelegatedWorld(t, "paths")
-		w.Options.OwnNamespace, w.Options.Addresses.Pools = c.headgateNamespace, nil // without a pool, the Gateway shares the address of Ingresses
-		w.Spec("Ingress "+c.ingressNamespace+"/old", "ingressClassName: headgate", "rules: [{host: "+c.ingressHost+", http: {paths: [{path: /, pathType: Prefix, backend: "+appPort+"}]}}]")
+		// without a pool, the Gateway shares the address of Ingresses
+		w.Options.OwnNamespace, w.Options.Addresses.Pools = c.headgateNamespace, nil
+		w.Spec("Ingress "+c.ingressNamespace+"/old", "ingressClassName: headgate",
+			"rules: [{host: "+c.ingressHost+", http: {paths: [{path: /, pathType: Prefix, backend: "+appPort+"}]}}]")
 		w.putTeamRoute("HTTPRoute pay/r", "x.example", "{path: {value: /blog/pay}}")
 		expectRouteKeepsHost := func(step string, want bool) {
 			t.Helper()
 			r := w.Build()
 			got := slices.ContainsFunc(r.Model.Gateways.Ports, func(p *model.Port) bool { return p.Kept["x.example"] != "" })
-			if problems := string(composetest.Problems(r)); got != want || want && c.ingressHost == "x.example" && !strings.Contains(problems, "an Ingress needs the whole host") {
+			problems := string(composetest.Problems(r))
+			if got != want || want && c.ingressHost == "x.example" && !strings.Contains(problems, "an Ingress needs the whole host") {
 				t.Errorf("%s, %s: the route keeps its host: %t\n%s", c.name, step, got, problems)
 			}
 		}

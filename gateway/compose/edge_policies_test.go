@@ -49,16 +49,19 @@ func (w policyWorld) putWithPolicies(name, policies, spec string, annotations ..
 }
 
 func (w policyWorld) putIngress(name, path, policies string, annotations ...string) {
-	w.putWithPolicies("Ingress "+name, policies, "ingressClassName: headgate, rules: [{host: x.example, http: {paths: [{path: "+path+", pathType: Prefix, backend: "+appPort+"}]}}]", annotations...)
+	w.putWithPolicies("Ingress "+name, policies, "ingressClassName: headgate, rules: [{host: x.example, http: {paths: [{path: "+path+
+		", pathType: Prefix, backend: "+appPort+"}]}}]", annotations...)
 }
 
 func (w policyWorld) putGateway(policies string) {
-	w.putWithPolicies("Gateway a/edge", policies, "gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}, {name: tcp, port: 25, protocol: TCP}]")
+	w.putWithPolicies("Gateway a/edge", policies,
+		"gatewayClassName: us, listeners: [{name: web, port: 80, protocol: HTTP}, {name: tcp, port: 25, protocol: TCP}]")
 }
 
 // policyRule returns an HTTPRoute rule that references a policy.
 func policyRule(path, policy string) string {
-	return "{matches: [{path: {value: " + path + "}}], filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: " + policy + "}}], " + toApp + "}"
+	return "{matches: [{path: {value: " + path +
+		"}}], filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: " + policy + "}}], " + toApp + "}"
 }
 
 // expectRoutes builds the model and expects one line for each route. A line has the path, followed by "closed" or by each filter with
@@ -78,7 +81,8 @@ func (w policyWorld) expectRoutes(want ...string) *compose.Result {
 				words = append(words, word)
 			}
 			slices.Sort(words)
-			got = append(got, strings.TrimSpace(route.Match.Path.Value+" "+filter.Either(route.Unavailable != "", "closed", strings.Join(words, " "))))
+			got = append(got,
+				strings.TrimSpace(route.Match.Path.Value+" "+filter.Either(route.Unavailable != "", "closed", strings.Join(words, " "))))
 		}
 	}
 	if slices.Sort(got); !slices.Equal(got, want) {
@@ -104,16 +108,20 @@ func (w policyWorld) expectProblems(texts ...string) {
 // only the most specific circuit breaker does.
 func TestAllChecksApplyAndTheMostSpecificBlockWins(t *testing.T) {
 	w := newPolicyWorld(t)
-	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "p", Name: "base"}}, {Use: snapshot.Key{Namespace: "p", Name: "gone"}, Namespaces: []string{"b*"}}}
+	w.Options.Policies = []edgepolicy.Default{
+		{Use: snapshot.Key{Namespace: "p", Name: "base"}}, {Use: snapshot.Key{Namespace: "p", Name: "gone"}, Namespaces: []string{"b*"}},
+	}
 	w.Spec("EdgePolicy p/base", officeOnly, "breaker: {pause: 1m}")
 	for _, name := range []string{"edge", "route", "rule"} {
 		w.Spec("EdgePolicy a/"+name, officeOnly, "breaker: {pause: 1m}")
 	}
 	w.putGateway("edge")
-	w.putWithPolicies("HTTPRoute a/r", "route", "parentRefs: [{name: edge}], rules: ["+policyRule("/again", "edge")+", "+policyRule("/own", "rule")+", {"+toApp+"}]")
+	w.putWithPolicies("HTTPRoute a/r",
+		"route", "parentRefs: [{name: edge}], rules: ["+policyRule("/again", "edge")+", "+policyRule("/own", "rule")+", {"+toApp+"}]")
 	w.putIngress("a/i", "/ingress", "")
 	const outer = " clients:p/base:a/edge:a/route"
-	r := w.expectRoutes("/ breaker:a/route"+outer, "/again breaker:a/edge"+outer, "/ingress breaker:p/base clients:p/base", "/own breaker:a/rule"+outer+":a/rule")
+	r := w.expectRoutes("/ breaker:a/route"+outer, "/again breaker:a/edge"+outer, "/ingress breaker:p/base clients:p/base",
+		"/own breaker:a/rule"+outer+":a/rule")
 	var users []int
 	for _, status := range r.Policies {
 		users = append(users, status.Users)
@@ -221,7 +229,9 @@ func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
 }
 
 func TestAMisspelledAnnotationCloses(t *testing.T) {
-	for _, name := range []string{"headgate.io/policy", "Headgate.io/Policies", "hedgate.io/policies", "headgate.io/edge-policies", "nginx.ingress.kubernetes.io/policies"} {
+	for _, name := range []string{
+		"headgate.io/policy", "Headgate.io/Policies", "hedgate.io/policies", "headgate.io/edge-policies", "nginx.ingress.kubernetes.io/policies",
+	} {
 		w := newPolicyWorld(t)
 		w.Apply("Ingress a/i", "{metadata: {annotations: {"+name+": p}}, spec: {ingressClassName: headgate, defaultBackend: "+appPort+"}}")
 		w.expectRoutes("/ closed")

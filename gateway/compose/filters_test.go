@@ -34,7 +34,8 @@ func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
 		features := [][]string{
 			{"enable-cors", "true", "cors-allow-origin", "https://" + unique + ".example"}, {"custom-headers", in.Name},
 			{"app-root", "/" + unique}, {"permanent-redirect", "https://" + unique + ".example"}, {"from-to-www-redirect", "true"},
-			{"server-alias", "alias-" + unique + ".example"}, {"proxy-cookie-path", "/ /" + unique}, {"rewrite-target", "/" + unique, "x-forwarded-prefix", "/" + unique},
+			{"server-alias", "alias-" + unique + ".example"}, {"proxy-cookie-path", "/ /" + unique},
+			{"rewrite-target", "/" + unique, "x-forwarded-prefix", "/" + unique},
 			{"default-backend", in.Name, "custom-http-errors", []string{"404", "502,503,504", "404,500,503"}[i%3]},
 			{"auth-url", service + "/auth"}, {"auth-type", "basic", "auth-secret", in.Name}, {"limit-rps", unique, "limit-connections", unique},
 			{"mirror-target", service + "$request_uri"}, {"allowlist-source-range", fmt.Sprintf("10.%d.%d.0/24", i/256, i%256)},

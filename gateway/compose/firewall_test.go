@@ -36,7 +36,9 @@ func TestFirewallPackages(t *testing.T) {
 
 	// Enabling the core rules needs an nginx reload. The path must fail closed while that reload is postponed.
 	before := buildIngresses(newBuilder(allInstalled), newIngress("a/site", 1, prefixPath, "/", "enable-modsecurity", "true"))
-	waiting, _ := plan.Postpone(buildIngresses(newBuilder(allInstalled), inspected).Model, before.Model, func(p model.Profile) bool { return p.Firewall.CoreRules })
+	waiting, _ := plan.Postpone(buildIngresses(newBuilder(allInstalled), inspected).Model, before.Model, func(p model.Profile) bool {
+		return p.Firewall.CoreRules
+	})
 	if got := servedBy(&Result{Model: waiting}, "/"); got != "503" {
 		t.Errorf("while required rules wait for a reload: %s", got)
 	}

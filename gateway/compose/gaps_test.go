@@ -37,8 +37,10 @@ func worldWithSharedPorts(extraGatewaySpec ...string) *composetest.World {
 	for _, namespace := range []string{"a", "b"} {
 		w.Spec("Service "+namespace+"/web", "ports: [{port: 80}]")
 	}
-	w.Spec("Gateway a/edge", append(extraGatewaySpec, "gatewayClassName: us", "listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}, "+
-		"{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}]")...)
+	w.Spec("Gateway a/edge",
+		append(extraGatewaySpec, "gatewayClassName: us",
+			"listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}, "+
+				"{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}]")...)
 	return w
 }
 
@@ -47,8 +49,9 @@ func putIngress(w *composetest.World, name, annotations, host string, paths ...s
 	for _, path := range paths {
 		list = append(list, fmt.Sprintf("{path: %q, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}", path))
 	}
-	w.Apply("Ingress "+name, fmt.Sprintf("metadata: {annotations: {kubernetes.io/ingress.class: headgate, %s}}\nspec: {rules: [{host: %q, http: {paths: [%s]}}]}",
-		annotations, host, strings.Join(list, ", ")))
+	w.Apply("Ingress "+name,
+		fmt.Sprintf("metadata: {annotations: {kubernetes.io/ingress.class: headgate, %s}}\nspec: {rules: [{host: %q, http: {paths: [%s]}}]}",
+			annotations, host, strings.Join(list, ", ")))
 }
 
 func putRoute(w *composetest.World, name, filters, host, path string) {
@@ -132,7 +135,8 @@ func TestADraftOfAGatewayWithdrawsNamespaces(t *testing.T) {
 		w := worldWithSharedPorts()
 		w.Origin = "site.yaml:1"
 		gateway := func(from string) snapshot.Object {
-			return w.Spec("Gateway a/edge", "gatewayClassName: us", "listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: "+from+"}}}]")
+			return w.Spec("Gateway a/edge", "gatewayClassName: us",
+				"listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: "+from+"}}}]")
 		}
 		draft := gateway(c.draft)
 		gateway(c.lastGood).Metadata().Draft = draft

@@ -72,17 +72,29 @@ func TestWhereASolverIsServed(t *testing.T) {
 		"of the Gateway's namespace": {[][2]string{plain, solver("edge")}, "http exact, 80", false},
 		"of another namespace":       {[][2]string{plain, solver("other")}, "80", true},
 		"older than the route":       {[][2]string{solver("shop"), plain}, "http exact, 80", false},
-		"of an older cert-manager":   {[][2]string{plain, ingress("shop/solver", "shop.example", challenge, "ImplementationSpecific")}, "http exact, 80", false},
-		"beside a redirect for all":  {[][2]string{route("edge/all", "http", "", ""), secure, solver("shop")}, "http exact, 80, 443", false},
-		"beside a wildcard":          {[][2]string{route("shop/wide", "http", "'*.example'", ""), solver("shop")}, "http exact, 80", false},
-		"of a less specific route":   {[][2]string{route("other/wide", "http", "'*.example'", ""), plain, solver("other")}, "80", true},
-		"for a path that a rule has": {[][2]string{route("shop/own", "http", "shop.example", "path: {type: Exact, value: "+challenge+"}"), solver("edge")}, "80", false},
-		"without a token":            {[][2]string{plain, ingress("shop/solver", "shop.example", "/.well-known/acme-challenge", "Prefix")}, "80", true},
-		"beside another Ingress":     {[][2]string{plain, solver("shop"), ingress("shop/site", "shop.example", "/", "Prefix")}, "http exact, 80", true},
-		"below a wildcard Ingress":   {[][2]string{route("shop/all", "http", "", ""), ingress("shop/site", "*.example", "/", "Prefix"), solver("shop")}, "http exact", false},
-		"below an older wildcard":    {[][2]string{ingress("shop/site", "*.example", "/", "Prefix"), plain, solver("shop")}, "http exact", true},
-		"below a younger wildcard":   {[][2]string{plain, ingress("shop/site", "*.example", "/", "Prefix"), solver("shop")}, "http exact, 80", false},
-		"without a route":            {[][2]string{solver("edge")}, "", false},
+		"of an older cert-manager": {
+			[][2]string{plain, ingress("shop/solver", "shop.example", challenge, "ImplementationSpecific")}, "http exact, 80", false,
+		},
+		"beside a redirect for all": {[][2]string{route("edge/all", "http", "", ""), secure, solver("shop")}, "http exact, 80, 443", false},
+		"beside a wildcard":         {[][2]string{route("shop/wide", "http", "'*.example'", ""), solver("shop")}, "http exact, 80", false},
+		"of a less specific route":  {[][2]string{route("other/wide", "http", "'*.example'", ""), plain, solver("other")}, "80", true},
+		"for a path that a rule has": {
+			[][2]string{route("shop/own", "http", "shop.example", "path: {type: Exact, value: "+challenge+"}"), solver("edge")}, "80", false,
+		},
+		"without a token": {
+			[][2]string{plain, ingress("shop/solver", "shop.example", "/.well-known/acme-challenge", "Prefix")}, "80", true,
+		},
+		"beside another Ingress": {
+			[][2]string{plain, solver("shop"), ingress("shop/site", "shop.example", "/", "Prefix")}, "http exact, 80", true,
+		},
+		"below a wildcard Ingress": {
+			[][2]string{route("shop/all", "http", "", ""), ingress("shop/site", "*.example", "/", "Prefix"), solver("shop")}, "http exact", false,
+		},
+		"below an older wildcard": {[][2]string{ingress("shop/site", "*.example", "/", "Prefix"), plain, solver("shop")}, "http exact", true},
+		"below a younger wildcard": {
+			[][2]string{plain, ingress("shop/site", "*.example", "/", "Prefix"), solver("shop")}, "http exact, 80", false,
+		},
+		"without a route": {[][2]string{solver("edge")}, "", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := solverWorld()
@@ -116,19 +128,22 @@ func TestSolverDoesNotExposeAProtectedAlias(t *testing.T) {
 	}
 	route := func(host string) func(*composetest.World) {
 		return func(w *composetest.World) {
-			w.Spec("HTTPRoute shop/open", "parentRefs: [{name: edge, namespace: edge, sectionName: http}], hostnames: ['"+host+"'], rules: [{backendRefs: [{name: app, port: 80}]}]")
+			w.Spec("HTTPRoute shop/open", "parentRefs: [{name: edge, namespace: edge, sectionName: http}], hostnames: ['"+host+
+				"'], rules: [{backendRefs: [{name: app, port: 80}]}]")
 		}
 	}
 	for name, steps := range map[string][]func(*composetest.World){
-		"a younger route": {site, route("shop.example")}, "an older route": {route("shop.example"), site}, "a wildcard route": {route("*.example"), site},
+		"a younger route": {site, route("shop.example")}, "an older route": {route("shop.example"), site},
+		"a wildcard route": {route("*.example"), site},
 	} {
 		w := solverWorld()
 		for _, step := range steps {
 			step(w)
 			w.Build()
 		}
-		w.Spec("Ingress shop/solver", "ingressClassName: headgate, rules: [{host: shop.example, http: {paths: [{path: /.well-known/acme-challenge/t, "+
-			"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]")
+		w.Spec("Ingress shop/solver",
+			"ingressClassName: headgate, rules: [{host: shop.example, http: {paths: [{path: /.well-known/acme-challenge/t, "+
+				"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]")
 		m := w.Build().Model
 		gatewayOwnsHost := strings.HasSuffix(describeSolverPlacement(m), "80")
 		for _, h := range m.Hosts {

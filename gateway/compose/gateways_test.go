@@ -21,7 +21,8 @@ func putGateway(w *composetest.World, name, address string, listeners ...string)
 	if address != "" {
 		address = "{value: " + address + "}"
 	}
-	return w.Spec("Gateway "+name, "gatewayClassName: us", "addresses: ["+address+"]", "listeners: ["+strings.Join(listeners, ", ")+"]").(*snapshot.Gateway)
+	return w.Spec("Gateway "+name, "gatewayClassName: us", "addresses: ["+address+"]",
+		"listeners: ["+strings.Join(listeners, ", ")+"]").(*snapshot.Gateway)
 }
 
 // wantPorts builds the model and expects three kinds of lines, in this order:
@@ -139,7 +140,8 @@ func TestANamespaceOpensALimitedNumberOfPorts(t *testing.T) {
 	putGateway(w, "b/late", "", "{name: web, port: 2000, protocol: HTTP}")
 	r := w.Build()
 	// Expect the configured listener, the limit of 64 listeners for the namespace a, and one for b. Six Gateways exceed the limit.
-	if l := r.Model.Listeners; len(l) != 1+64+1 || len(r.Problems) != 6 || !slices.ContainsFunc(l, func(l model.Listener) bool { return l.OpenedBy == "b" }) {
+	l := r.Model.Listeners
+	if len(l) != 1+64+1 || len(r.Problems) != 6 || !slices.ContainsFunc(l, func(l model.Listener) bool { return l.OpenedBy == "b" }) {
 		t.Errorf("%d listeners\n%s", len(l), composetest.Problems(r))
 	}
 }
@@ -148,7 +150,8 @@ func TestANamespaceOpensALimitedNumberOfPorts(t *testing.T) {
 func TestKubernetesPortsAreReservedOnANode(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.OwnAddresses, w.Options.Addresses.Pools = []netip.Addr{netip.MustParseAddr("192.0.2.2")}, nil
-	putGateway(w, "a/edge", "", "{name: api, port: 6443, protocol: HTTP}", "{name: etcd, port: 2379, protocol: TCP}", "{name: udp, port: 10250, protocol: UDP}")
+	putGateway(w, "a/edge", "", "{name: api, port: 6443, protocol: HTTP}", "{name: etcd, port: 2379, protocol: TCP}",
+		"{name: udp, port: 10250, protocol: UDP}")
 	const port = "0.0.0.0:6443 shared=false map[(any host):a/edge/api]"
 	wantPorts(t, w, port, "listen 0.0.0.0:6443 proxy=false")
 	w.Put("Node edge", &snapshot.Node{InternalIPs: w.Options.OwnAddresses})

@@ -17,7 +17,9 @@ import (
 // snapshotWithHealthCheck returns a Service with an active health check and three pods. The last pod is terminating.
 func snapshotWithHealthCheck() *snapshot.Snapshot {
 	class, kind := "c", networkingv1.PathTypePrefix
-	backend := networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: "s", Port: networkingv1.ServiceBackendPort{Number: 80}}}
+	backend := networkingv1.IngressBackend{
+		Service: &networkingv1.IngressServiceBackend{Name: "s", Port: networkingv1.ServiceBackendPort{Number: 80}},
+	}
 	return &snapshot.Snapshot{
 		IngressClasses: []*snapshot.IngressClass{{Meta: snapshot.Meta{Key: snapshot.Key{Name: "c"}}, Controller: "us"}},
 		Ingresses: []*snapshot.Ingress{{

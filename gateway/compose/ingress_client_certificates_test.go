@@ -23,7 +23,10 @@ func TestClientCertificatesApplyToTheWholeHost(t *testing.T) {
 		in.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{"h.example"}}}
 		return in
 	}
-	options := Options{Sources: []claim.Source{ingress.Source{IngressClass: "us", SSLRedirect: true}}, Settings: model.Settings{NoTLSRedirectPrefixes: []string{"/.well-known/acme-challenge"}}}
+	options := Options{
+		Sources:  []claim.Source{ingress.Source{IngressClass: "us", SSLRedirect: true}},
+		Settings: model.Settings{NoTLSRedirectPrefixes: []string{"/.well-known/acme-challenge"}},
+	}
 	for name, c := range map[string]struct {
 		annotations []string // annotations of the Ingress a/api
 		wantRoot    string   // the Ingress that must serve "/", or "503"
@@ -35,7 +38,8 @@ func TestClientCertificatesApplyToTheWholeHost(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := buildIngresses(New(options),
 				newIngress("b/older", 9, prefixPath, "/older"), withTLS(newIngress("a/site", 5, prefixPath, "/")),
-				newIngress("a/clear", 5, prefixPath, "/clear", "ssl-redirect", "false"), newIngress("a/solver", 1, exactPath, "/.well-known/acme-challenge/x"),
+				newIngress("a/clear", 5, prefixPath, "/clear", "ssl-redirect", "false"),
+				newIngress("a/solver", 1, exactPath, "/.well-known/acme-challenge/x"),
 				newIngress("a/api", 3, prefixPath, "/api", c.annotations...))
 			for path, want := range map[string]string{
 				"/api": "503", "/": c.wantRoot, "/clear": "a/clear", "/.well-known/acme-challenge/x": "a/solver", "/older": "b/older",
@@ -45,7 +49,8 @@ func TestClientCertificatesApplyToTheWholeHost(t *testing.T) {
 				}
 			}
 			reported := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool {
-				return p.Object.Name == "site" && p.Reason == problem.HostConflict && strings.Contains(p.Message, `Ingress a/api has host "h.example" ask all clients`)
+				return p.Object.Name == "site" && p.Reason == problem.HostConflict &&
+					strings.Contains(p.Message, `Ingress a/api has host "h.example" ask all clients`)
 			})
 			if reported != (c.wantRoot == "503") {
 				t.Errorf("conflict reported on a/site: %t; %v", reported, r.Problems)

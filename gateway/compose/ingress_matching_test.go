@@ -53,7 +53,9 @@ func matchRoute(h *model.Host, path string) *model.Route {
 func newIngress(name string, ageHours int, pathType networkingv1.PathType, path string, annotations ...string) *snapshot.Ingress {
 	namespace, short, _ := strings.Cut(name, "/")
 	in := &snapshot.Ingress{
-		Meta:        snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: short}, Created: testNow.Add(-time.Duration(ageHours) * time.Hour)},
+		Meta: snapshot.Meta{
+			Key: snapshot.Key{Namespace: namespace, Name: short}, Created: testNow.Add(-time.Duration(ageHours) * time.Hour),
+		},
 		Annotations: map[string]string{"kubernetes.io/ingress.class": "us"},
 	}
 	for i := 0; i+1 < len(annotations); i += 2 {
@@ -121,7 +123,9 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 		want      map[string]string // request path -> result of servedBy
 	}{
 		"access control that is not served": {
-			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/(admin|internal)(/|$)(.*)", "use-regex", "true", authURL, missingService)},
+			[]*snapshot.Ingress{
+				site, newIngress("a/admin", 1, prefixPath, "/(admin|internal)(/|$)(.*)", "use-regex", "true", authURL, missingService),
+			},
 			map[string]string{"/admin/users": "503", "/ADMIN": "503", "/internal": "503", "/other": "a/site", "/administrator": "a/site"},
 		},
 		"a regex by rewrite-target": {
@@ -134,30 +138,42 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 		},
 		"another Ingress turns the host": {
 			[]*snapshot.Ingress{
-				site, newIngress("a/admin", 8, prefixPath, "/admin", authURL, missingService), newIngress("a/exact", 8, exactPath, "/secret", authURL, missingService),
+				site, newIngress("a/admin", 8, prefixPath, "/admin", authURL, missingService),
+				newIngress("a/exact", 8, exactPath, "/secret", authURL, missingService),
 				newIngress("a/api", 1, prefixPath, "/api/(.*)", "use-regex", "true"),
 			},
 			map[string]string{"/admin/x": "503", "/ADMIN": "503", "/administrator": "503", "/secret/x": "503", "/api/x": "a/api"},
 		},
 		"special characters beside the regex of another Ingress": {
 			[]*snapshot.Ingress{
-				newIngress("a/site", 9, prefixPath, "/", "use-regex", "true"), newIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", authURL, missingService),
-				newIngress("a/data", 1, prefixPath, "/data/$batch"), newIngress("a/c", 1, prefixPath, "/c(++"), newIngress("a/v", 1, prefixPath, "/v[0-9]+/x"),
+				newIngress("a/site", 9, prefixPath, "/", "use-regex", "true"),
+				newIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", authURL, missingService),
+				newIngress("a/data", 1, prefixPath, "/data/$batch"), newIngress("a/c", 1, prefixPath, "/c(++"),
+				newIngress("a/v", 1, prefixPath, "/v[0-9]+/x"),
 			},
 			map[string]string{
-				"/admin/users": "503", "/ADMIN": "503", "/administrator": "a/site", "/data/$batch": "a/data", "/c(++/x": "a/c", "/v1/x": "a/v", "/": "a/site",
+				"/admin/users": "503", "/ADMIN": "503", "/administrator": "a/site", "/data/$batch": "a/data", "/c(++/x": "a/c",
+				"/v1/x": "a/v", "/": "a/site",
 			},
 		},
 		"a list beside the rewrite of another Ingress": {
-			[]*snapshot.Ingress{newIngress("a/site", 9, prefixPath, "/(.*)", "rewrite-target", "/$1"), newIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8")},
+			[]*snapshot.Ingress{
+				newIngress("a/site", 9, prefixPath, "/(.*)", "rewrite-target", "/$1"),
+				newIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8"),
+			},
 			map[string]string{"/admin/users": "a/admin", "/x": "a/site"},
 		},
 		"a path that is too long": {
-			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin/("+strings.Repeat("x|", 3000)+"y)", "use-regex", "true", authURL, missingService)},
+			[]*snapshot.Ingress{
+				site, newIngress("a/admin", 1, prefixPath, "/admin/("+strings.Repeat("x|", 3000)+"y)", "use-regex", "true", authURL, missingService),
+			},
 			map[string]string{"/admin/x": "503", "/other": "a/site"},
 		},
 		"a path with a line feed": {
-			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin\n", "allowlist-source-range", "10.0.0.0/8"), newIngress("a/open", 1, prefixPath, "/open\n")},
+			[]*snapshot.Ingress{
+				site, newIngress("a/admin", 1, prefixPath, "/admin\n", "allowlist-source-range", "10.0.0.0/8"),
+				newIngress("a/open", 1, prefixPath, "/open\n"),
+			},
 			map[string]string{"/admin/x": "503", "/admin": "503", "/other": "a/site", "/open": "a/site"},
 		},
 		"an Exact path beside the closed Prefix": {
@@ -177,8 +193,10 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			map[string]string{"/": "a/site", "/x": "a/site", "/shop/x": "a/shop", "/shop": "a/shop"},
 		},
 		"garbage of a stranger among regexes": {
-			[]*snapshot.Ingress{newIngress("a/shop", 8, prefixPath, "/shop", "use-regex", "true"), newIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true"),
-				newIngress("a/site", 0, prefixPath, "/")},
+			[]*snapshot.Ingress{
+				newIngress("a/shop", 8, prefixPath, "/shop", "use-regex", "true"), newIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true"),
+				newIngress("a/site", 0, prefixPath, "/"),
+			},
 			map[string]string{"/": "a/site", "/x": "a/site", "/shop/x": "a/shop", "/shop": "a/shop"},
 		},
 	} {
@@ -198,8 +216,12 @@ func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
 	b := New(Options{Sources: ourIngresses()})
 	b.LearnRegexes(map[string]string{"/(.*)": ""})
 	r := b.Build(&snapshot.Snapshot{Ingresses: []*snapshot.Ingress{
-		newIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8"), newIngress("a/site", 9, prefixPath, "/(.*)", "use-regex", "true"),
-	}, Services: []*snapshot.Service{{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "a", Name: "s"}}, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}}}}, testNow)
+		newIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8"),
+		newIngress("a/site", 9, prefixPath, "/(.*)", "use-regex", "true"),
+	},
+		Services: []*snapshot.Service{
+			{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "a", Name: "s"}}, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}},
+		}}, testNow)
 	if got := servedBy(r, "/admin/x") + " " + servedBy(r, "/x"); got != "503 a/site" || !slices.Contains(r.UnknownRegexes, "/admin.*") {
 		t.Errorf("GET /admin/x and /x: %s, want 503 a/site; the proxy is asked about %q", got, r.UnknownRegexes)
 	}
@@ -270,21 +292,26 @@ func TestRegexOfAnotherNamespaceCannotTakeOlderPaths(t *testing.T) {
 // This property test builds random Ingresses. If a request gets 503 from one Ingress alone, then it must also fail when all are built
 // together, unless a route with higher precedence serves it.
 func TestClosedIsNeverOpen(t *testing.T) {
-	paths := []string{"/", "/a", "/a/", "/A/b", "/a/b", "/b", "/ab", "/a(/|$)(.*)", "/(a|b)(/|$)(.*)", "/a/[a-z]+", "/.*", "/(", "/a/(", "/a/b(x"}
+	paths := []string{
+		"/", "/a", "/a/", "/A/b", "/a/b", "/b", "/ab", "/a(/|$)(.*)", "/(a|b)(/|$)(.*)", "/a/[a-z]+", "/.*", "/(", "/a/(", "/a/b(x",
+	}
 	requests := []string{"/", "/a", "/A", "/a/", "/a/b", "/A/B", "/a/b/c", "/ab", "/b", "/b/c", "/x"}
 	rapid.Check(t, func(t *rapid.T) {
 		var list []*snapshot.Ingress
 		for i := range rapid.IntRange(1, 5).Draw(t, "ingresses") {
 			annotations := rapid.SampledFrom([][]string{
 				nil, nil, {"use-regex", "true"}, {"use-regex", "true"}, {"auth-url", "http://missing.a.svc/"},
-				{"use-regex", "true", "auth-url", "http://missing.a.svc/"}, {"use-regex", "true", "auth-url", "invalid"}, {"auth-url", "invalid"}, {"rewrite-target", "/$1", "load-balance", "2"},
+				{"use-regex", "true", "auth-url", "http://missing.a.svc/"}, {"use-regex", "true", "auth-url", "invalid"}, {"auth-url", "invalid"},
+				{"rewrite-target", "/$1", "load-balance", "2"},
 			}).Draw(t, "annotations")
 			list = append(list, newIngress(fmt.Sprintf("%s/i%d", pick(t, "namespace", "a", "a", "b"), i), rapid.IntRange(0, 3).Draw(t, "age"),
 				pick(t, "type", exactPath, prefixPath), pick(t, "path", paths...), annotations...))
 		}
 		all := buildIngresses(New(Options{Sources: ourIngresses()}), list...)
 		for _, closed := range list {
-			if slices.ContainsFunc(all.Problems, func(p problem.Problem) bool { return p.Object.Name == closed.Name && p.Reason == problem.PathConflict }) {
+			if slices.ContainsFunc(all.Problems, func(p problem.Problem) bool {
+				return p.Object.Name == closed.Name && p.Reason == problem.PathConflict
+			}) {
 				continue // An older Ingress has the same path.
 			}
 			alone := buildIngresses(New(Options{Sources: ourIngresses()}), closed)
@@ -319,7 +346,8 @@ func hasPrecedence(open, closed *snapshot.Ingress, path string) bool {
 		(older || *closedPath.PathType == exactPath && !strings.EqualFold(closedPath.Path, path))
 	olderInOtherNamespace := older && open.Namespace != closed.Namespace
 	// A regex with unbalanced parentheses counts only with the length of its literal prefix.
-	beatsInvalidRegex := len(openPath.Path) >= len(urlmatch.LiteralPrefix(closedPath.Path)) && strings.Count(closedPath.Path, "(") > strings.Count(closedPath.Path, ")")
+	beatsInvalidRegex := len(openPath.Path) >= len(urlmatch.LiteralPrefix(closedPath.Path)) &&
+		strings.Count(closedPath.Path, "(") > strings.Count(closedPath.Path, ")")
 	return exactMatch || longer || winsSamePath || olderInOtherNamespace || beatsInvalidRegex
 }
 

@@ -46,7 +46,8 @@ func (w compatWorld) putIngress(key, host, path, backend, tls string, annotation
 	}
 	w.Apply("Ingress "+key, fmt.Sprintf(`{metadata: {annotations: {%s}}, spec: {tls: [%s], rules: [{host: %q, http: {paths: [
 		{path: %q, pathType: Prefix, backend: {service: {name: %s, port: {%s: %s}}}}]}}]}}`,
-		strings.Join(append([]string{"kubernetes.io/ingress.class: headgate"}, annotations...), ", nginx.ingress.kubernetes.io/"), tls, host, path, service, field, port))
+		strings.Join(append([]string{"kubernetes.io/ingress.class: headgate"}, annotations...), ", nginx.ingress.kubernetes.io/"), tls, host,
+		path, service, field, port))
 }
 
 func (w compatWorld) putCertificate(key, secretType string, names ...string) {
@@ -99,7 +100,9 @@ func (w compatWorld) setDNSResult(resolution snapshot.Resolution) {
 
 func TestBackendMayNameTargetPort(t *testing.T) {
 	w := newCompatWorld(t)
-	for port, want := range map[string]string{"8080": "10.244.0.1:8080", "ops": "10.244.0.1:9090", "9090": "PortNotFound", "other": "PortNotFound"} {
+	for port, want := range map[string]string{
+		"8080": "10.244.0.1:8080", "ops": "10.244.0.1:9090", "9090": "PortNotFound", "other": "PortNotFound",
+	} {
 		w.putIngress("t/a", "h.test", "/", "web:"+port, "")
 		w.expectEndpoints(port, want)
 	}
@@ -311,7 +314,8 @@ func TestErrorPagesBehindAnExternalName(t *testing.T) {
 		w.Spec("Service t/alias", "type: ExternalName", "externalName: "+name, "ports: [{port: 80}]")
 	}
 	putSite := func(backend, pages string) {
-		w.putIngress("t/a", "h.test", "/", backend, "", "whitelist-source-range: 192.0.2.0/24", "custom-http-errors: '403'", "default-backend: "+pages)
+		w.putIngress("t/a", "h.test", "/", backend, "", "whitelist-source-range: 192.0.2.0/24", "custom-http-errors: '403'",
+			"default-backend: "+pages)
 	}
 	expectGuarded := func(step string, want bool) {
 		t.Helper()

@@ -16,7 +16,8 @@ func TestMemoryDoesNotGrowWithSnippetTimesPaths(t *testing.T) {
 	for i := range 1900 {
 		fmt.Fprintf(&snippet, "deny 10.%d.%d.1;\n", i/250, i%250)
 	}
-	in := withHostAndPaths(annotatedIngress("n", "big", 2020, "configuration-snippet", snippet.String()), "a.example", longPaths("/p", 1000, 10)...)
+	in := withHostAndPaths(annotatedIngress("n", "big", 2020, "configuration-snippet", snippet.String()),
+		"a.example", longPaths("/p", 1000, 10)...)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	r := New(Options{Sources: ourIngresses()}).Build(snapshotWithIngresses(in), testNow)
@@ -36,7 +37,8 @@ func TestAliasesShareTheirRoutes(t *testing.T) {
 		aliases = append(aliases, fmt.Sprintf("alias%d.example", i))
 	}
 	const paths = 50
-	in := withHostAndPaths(annotatedIngress("n", "big", 2020, "server-alias", strings.Join(aliases, ",")), "a.example", longPaths("/p", paths, 10)...)
+	in := withHostAndPaths(annotatedIngress("n", "big", 2020, "server-alias", strings.Join(aliases, ",")),
+		"a.example", longPaths("/p", paths, 10)...)
 	r := New(Options{Sources: ourIngresses()}).Build(snapshotWithIngresses(in), testNow)
 	routes := map[*model.Route]bool{}
 	for _, host := range r.Model.Hosts {

@@ -23,7 +23,8 @@ import (
 func annotatedIngress(namespace, name string, year int, annotations ...string) *snapshot.Ingress {
 	class, prefix := "us", networkingv1.PathTypePrefix
 	in := &snapshot.Ingress{
-		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Created: time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)}, Annotations: map[string]string{},
+		Meta:        snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Created: time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)},
+		Annotations: map[string]string{},
 	}
 	for i := 0; i < len(annotations); i += 2 {
 		in.Annotations["nginx.ingress.kubernetes.io/"+annotations[i]] = annotations[i+1]
@@ -74,10 +75,12 @@ func servedAndRejected(r *Result) (served, rejected string) {
 // served once a profile becomes free.
 func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	const size = "proxy-buffer-size"
-	a, b, c := annotatedIngress("n", "a", 2020, size, "64k"), annotatedIngress("n", "b", 2021, size, "96k"), annotatedIngress("n", "c", 2022, size, "128k")
+	a, b, c := annotatedIngress("n", "a", 2020, size, "64k"), annotatedIngress("n", "b", 2021, size, "96k"),
+		annotatedIngress("n", "c", 2022, size, "128k")
 	sameAsA, otherNamespace := annotatedIngress("n", "d", 2023, size, "64k"), annotatedIngress("m", "e", 2023, size, "128k")
 	// These settings do not count towards the limit.
-	bodySizeOnly, commonSettings := annotatedIngress("n", "f", 2023, "proxy-body-size", "8m"), annotatedIngress("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
+	bodySizeOnly, commonSettings := annotatedIngress("n", "f", 2023, "proxy-body-size", "8m"), annotatedIngress("n", "g", 2023,
+		"proxy-read-timeout", "9", size, "16k")
 	old := annotatedIngress("n", "z", 2010, size, "256k")
 	builder := New(Options{Sources: ourIngresses(), DefaultMaxBodyBytes: 1 << 20})
 	builder.state.NamespaceProfiles = 2
@@ -107,10 +110,12 @@ func TestTotalProfileLimitIsSharedFairly(t *testing.T) {
 	for i := range 5 {
 		all = append(all, annotatedIngress("n", fmt.Sprint("i", i), 2001+i, "proxy-buffer-size", fmt.Sprintf("%dk", 96+i)))
 	}
-	if served, rejected := servedAndRejected(builder.Build(snapshotWithIngresses(all...), testNow)); served != "i0 i1 i2 shop" || rejected != "i3 i4" {
+	if served, rejected := servedAndRejected(builder.Build(snapshotWithIngresses(all...), testNow)); served != "i0 i1 i2 shop" ||
+		rejected != "i3 i4" {
 		t.Errorf("served %q, rejected %q", served, rejected)
 	}
-	if served, rejected := servedAndRejected(builder.Build(snapshotWithIngresses(all[1:]...), testNow)); served != "i0 i1 i2 i3" || rejected != "i4" {
+	if served, rejected := servedAndRejected(builder.Build(snapshotWithIngresses(all[1:]...), testNow)); served != "i0 i1 i2 i3" ||
+		rejected != "i4" {
 		t.Errorf("alone: served %q, rejected %q", served, rejected)
 	}
 }
@@ -138,7 +143,8 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 	r := builder.Build(s, testNow)
 	served, rejected := servedAndRejected(r)
 	if len(strings.Fields(served)) != 3 || len(strings.Fields(rejected)) != 2 || len(r.Model.Identities) != 3 || len(r.Model.Profiles) != 3 {
-		t.Errorf("served %q, rejected %q, %d identities, %d profiles, want three of each; problems %v", served, rejected, len(r.Model.Identities), len(r.Model.Profiles), r.Problems)
+		t.Errorf("served %q, rejected %q, %d identities, %d profiles, want three of each; problems %v",
+			served, rejected, len(r.Model.Identities), len(r.Model.Profiles), r.Problems)
 	}
 }
 
@@ -147,7 +153,8 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 func TestManyProfilesCostLittle(t *testing.T) {
 	var all []*snapshot.Ingress
 	for i := range 3000 {
-		all = append(all, annotatedIngress("n", fmt.Sprintf("i%04d", i), 2020+i%3, "proxy-buffer-size", fmt.Sprintf("%dk", 33+i%900), "proxy-buffers-number", fmt.Sprint(2+i/900)))
+		all = append(all, annotatedIngress("n", fmt.Sprintf("i%04d", i), 2020+i%3, "proxy-buffer-size", fmt.Sprintf("%dk", 33+i%900),
+			"proxy-buffers-number", fmt.Sprint(2+i/900)))
 	}
 	good := annotatedIngress("m", "good", 2026, "proxy-buffering", "on")
 	builder := New(Options{Sources: ourIngresses()})
@@ -165,7 +172,10 @@ func TestManyProfilesCostLittle(t *testing.T) {
 	}
 
 	countAllocations := func(ingresses []*snapshot.Ingress) (fullBuild, change float64) {
-		worlds := []*snapshot.Snapshot{snapshotWithIngresses(append(slices.Clone(ingresses), good)...), snapshotWithIngresses(append(slices.Clone(ingresses), annotatedIngress("m", "good", 2026))...)}
+		worlds := []*snapshot.Snapshot{
+			snapshotWithIngresses(append(slices.Clone(ingresses), good)...),
+			snapshotWithIngresses(append(slices.Clone(ingresses), annotatedIngress("m", "good", 2026))...),
+		}
 		// Unchanged objects must keep their pointers.
 		worlds[1].Services, worlds[1].IngressClasses = worlds[0].Services, worlds[0].IngressClasses
 		fullBuild = testing.AllocsPerRun(1, func() { New(builder.state.Options).Build(worlds[0], testNow) })

@@ -135,7 +135,9 @@ func (w *world) randomizeHealth(t *rapid.T, checks []*Check) {
 	for _, c := range checks {
 		for _, p := range c.Peers {
 			if rapid.IntRange(0, 2).Draw(t, "down") == 0 {
-				verdicts = append(verdicts, snapshot.Verdict{Upstream: string(c.Upstream), Address: p.Address, Down: rapid.IntRange(0, 4).Draw(t, "verdict") > 0})
+				verdicts = append(verdicts, snapshot.Verdict{
+					Upstream: string(c.Upstream), Address: p.Address, Down: rapid.IntRange(0, 4).Draw(t, "verdict") > 0,
+				})
 			}
 		}
 	}
@@ -168,9 +170,11 @@ func randomIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 		{"force-ssl-redirect", "true"}, {"load-balance", "perhaps"}, {"unknown", "x"}, {"enable-cors", "true"},
 		{"server-alias", "b.example, c.example"}, {"server-alias", "www.a.example"}, {"from-to-www-redirect", "true"}, {"app-root", "/x"},
 		{"default-backend", "t"}, {"custom-http-errors", "404"}, {"permanent-redirect", "/z"},
-		{"affinity", "cookie"}, {"load-balance", "ewma"}, {"load-balance", "round_robin"}, {"upstream-hash-by", "$host"}, {"service-upstream", "true"},
+		{"affinity", "cookie"}, {"load-balance", "ewma"}, {"load-balance", "round_robin"}, {"upstream-hash-by", "$host"},
+		{"service-upstream", "true"},
 		{"proxy-read-timeout", "9"}, {"proxy-body-size", "20m"}, {"proxy-buffering", "on"}, {"backend-protocol", "HTTPS"},
-		{"backend-protocol", "FCGI"}, {"fastcgi-index", "i.php"}, {"backend-protocol", "HTTPS"}, {"proxy-ssl-secret", "c"}, {"proxy-ssl-secret", "d"},
+		{"backend-protocol", "FCGI"}, {"fastcgi-index", "i.php"}, {"backend-protocol", "HTTPS"}, {"proxy-ssl-secret", "c"},
+		{"proxy-ssl-secret", "d"},
 		{"proxy-ssl-secret", "n/c"}, {"proxy-ssl-verify", "on"}, {"ssl-passthrough", "true"}, {"ssl-passthrough", "true"},
 	}), 0, 4).Draw(t, "annotations") { // About one annotation in thirty is invalid.
 		in.Annotations["nginx.ingress.kubernetes.io/"+a[0]] = a[1]
@@ -244,7 +248,9 @@ func randomEndpointSlice(t *rapid.T, key snapshot.Key) *snapshot.EndpointSlice {
 	}
 	for range rapid.IntRange(0, 3).Draw(t, "endpoints") {
 		s.Endpoints = append(s.Endpoints, snapshot.Endpoint{
-			Addresses:   []netip.Addr{pick(t, "address", netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("127.0.0.1"))},
+			Addresses: []netip.Addr{
+				pick(t, "address", netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("127.0.0.1")),
+			},
 			Ready:       rapid.Bool().Draw(t, "ready"),
 			Serving:     rapid.Bool().Draw(t, "serving"),
 			Terminating: rapid.Bool().Draw(t, "terminating"),
@@ -258,10 +264,11 @@ func randomEndpointSlice(t *rapid.T, key snapshot.Key) *snapshot.EndpointSlice {
 func TestIncrementalEqualsFromScratch(t *testing.T) {
 	certificates, acme := testCertificates(), claim.ACME{On: true, Namespaces: []string{"m"}}
 	options := Options{
-		Sources: []claim.Source{ingress.Source{IngressClass: "us", ControllerNames: []string{"us"}, SSLRedirect: true, ACME: acme}}, DefaultMaxBodyBytes: 1 << 20,
-		ACME:      acme,
-		Settings:  model.Settings{DefaultCertificate: "n/c"},
-		Listeners: []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:443"), Scheme: model.HTTPS}},
+		Sources:             []claim.Source{ingress.Source{IngressClass: "us", ControllerNames: []string{"us"}, SSLRedirect: true, ACME: acme}},
+		DefaultMaxBodyBytes: 1 << 20,
+		ACME:                acme,
+		Settings:            model.Settings{DefaultCertificate: "n/c"},
+		Listeners:           []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:443"), Scheme: model.HTTPS}},
 		ProfileName: func(p model.Profile) string {
 			if p == (model.Profile{}) {
 				return "p"

@@ -48,9 +48,15 @@ func TestEndpointAddressDependsOnReachability(t *testing.T) {
 		{"auto", plain + ", sessionAffinity: ClientIP", reach.Up, "route 10.244.1.2:80 0s", ""},
 		{"auto", nodePort, reach.Down, "nodeport 10.50.0.11:30080 1s", ""},
 		{"auto", plain, reach.Down, "route 10.244.1.2:80 1s", "NetworkPolicies), or give the Service the type NodePort"},
-		{"auto", plain + ", type: LoadBalancer, allocateLoadBalancerNodePorts: false", reach.Down, "route 10.244.1.2:80 1s", "allocateLoadBalancerNodePorts"},
+		{
+			"auto", plain + ", type: LoadBalancer, allocateLoadBalancerNodePorts: false", reach.Down, "route 10.244.1.2:80 1s",
+			"allocateLoadBalancerNodePorts",
+		},
 		{"pod", nodePort, reach.Down, "route 10.244.1.2:80 1s", "headgate.io/reach: auto"},
-		{"nodeport", nodePort + ", externalTrafficPolicy: Local, healthCheckNodePort: 31000", reach.Up, "nodeport 10.50.0.11:30080 1s 31000/healthz", ""},
+		{
+			"nodeport", nodePort + ", externalTrafficPolicy: Local, healthCheckNodePort: 31000", reach.Up,
+			"nodeport 10.50.0.11:30080 1s 31000/healthz", "",
+		},
 		{"nodeport", plain, reach.Up, "route 10.244.1.2:80 1s", "port 80 has none"},
 		{"service", plain, reach.Down, "service 10.96.0.9:80 1s", ""},
 		{"service", plain + ", sessionAffinity: ClientIP", reach.Up, "service 10.96.0.9:80 1s", ""},

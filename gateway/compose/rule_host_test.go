@@ -37,10 +37,13 @@ func newRouteFixture(tb testing.TB) *routeFixture {
 	fixture.options.Listeners = []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}}
 	class, gateway := &snapshot.GatewayClass{Meta: routeMeta("", "headgate")}, &snapshot.Gateway{Meta: routeMeta("shop", "edge")}
 	fixture.decode(`controllerName: test`, &class.Spec)
-	fixture.decode(`gatewayClassName: headgate, listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]`, &gateway.Spec)
+	fixture.decode(`gatewayClassName: headgate, listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: `+
+		`{from: All}}}]`, &gateway.Spec)
 	fixture.snapshot.GatewayClasses, fixture.snapshot.Gateways = []*snapshot.GatewayClass{class}, []*snapshot.Gateway{gateway}
 	for _, meta := range []snapshot.Meta{routeMeta("blog", "a"), routeMeta("blog", "b"), routeMeta("shop", "a"), routeMeta("shop", "b")} {
-		fixture.snapshot.Services = append(fixture.snapshot.Services, &snapshot.Service{Meta: meta, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}})
+		fixture.snapshot.Services = append(fixture.snapshot.Services, &snapshot.Service{
+			Meta: meta, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}},
+		})
 	}
 	return fixture
 }
@@ -92,9 +95,12 @@ func (b *routeFixture) build(builder *compose.Builder) *compose.Result {
 func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 	fixture, random := newRouteFixture(t), rand.New(rand.NewPCG(1, 2))
 	change := func() {
-		backends := []string{"{name: a, port: 80}", "{name: gone, port: 80}", "{name: a, port: 80}, {name: b, port: 80, weight: 3}"}[random.IntN(3)]
-		fixture.put(fixture.newRoute("shop", fmt.Sprint("r", random.IntN(300)), fmt.Sprintf(`rules: [{matches: [{path: {type: %s, value: /p%d}}], backendRefs: [%s]}]`,
-			[]string{"Exact", "PathPrefix", "RegularExpression"}[random.IntN(3)], random.IntN(150), backends)))
+		backends := []string{
+			"{name: a, port: 80}", "{name: gone, port: 80}", "{name: a, port: 80}, {name: b, port: 80, weight: 3}",
+		}[random.IntN(3)]
+		fixture.put(fixture.newRoute("shop", fmt.Sprint("r", random.IntN(300)),
+			fmt.Sprintf(`rules: [{matches: [{path: {type: %s, value: /p%d}}], backendRefs: [%s]}]`,
+				[]string{"Exact", "PathPrefix", "RegularExpression"}[random.IntN(3)], random.IntN(150), backends)))
 	}
 	for range 400 {
 		change()
@@ -113,11 +119,13 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		got, want := fixture.build(builder), fixture.build(compose.New(fixture.options))
 		state := encoder.Encode(got.Model)
 		same := func(x, y *luastate.Object) bool { return x.Pointer == y.Pointer && x.Hash == y.Hash }
-		if !slices.EqualFunc(state.Objects(), luastate.NewEncoder().Encode(want.Model).Objects(), same) || !slices.Equal(got.Problems, want.Problems) {
+		if !slices.EqualFunc(state.Objects(), luastate.NewEncoder().Encode(want.Model).Objects(), same) ||
+			!slices.Equal(got.Problems, want.Problems) {
 			t.Fatalf("step %d differs from a build from scratch:\n%s", step, cmp.Diff(string(composetest.Dump(want)), string(composetest.Dump(got))))
 		}
 		// At most 4+1 objects may be new: the host, the rule's old page, its new page (which may split in two), and the global settings.
-		if fresh := slices.DeleteFunc(slices.Clone(state.Objects()), func(o *luastate.Object) bool { return slices.Contains(last.Objects(), o) }); len(fresh) > 4+1 {
+		fresh := slices.DeleteFunc(slices.Clone(state.Objects()), func(o *luastate.Object) bool { return slices.Contains(last.Objects(), o) })
+		if len(fresh) > 4+1 {
 			t.Errorf("step %d: beside the settings, %d objects were encoded again", step, len(fresh)-1)
 		}
 		if step == 0 {
@@ -153,7 +161,8 @@ func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
 	fixture := newRouteFixture(t)
 	for i := range 20 {
 		match := fmt.Sprintf(`{path: {value: /r%02d}, headers: [{name: a, type: RegularExpression, value: x+}]},`, i)
-		fixture.put(fixture.newRoute("blog", fmt.Sprintf("r%02d", i), `rules: [{matches: [`+strings.Repeat(match, 64)+`], backendRefs: [{name: a, port: 80}]}]`))
+		fixture.put(fixture.newRoute("blog", fmt.Sprintf("r%02d", i),
+			`rules: [{matches: [`+strings.Repeat(match, 64)+`], backendRefs: [{name: a, port: 80}]}]`))
 	}
 	fixture.put(fixture.newRoute("shop", "modest", `rules: [{backendRefs: [{name: a, port: 80}]}]`))
 	r := fixture.build(compose.New(fixture.options))
@@ -187,7 +196,8 @@ func TestGlobalRestrictionsApplyToHTTPRoutes(t *testing.T) {
 	r := m.Hosts[0].Routes[0]
 	_, auth := model.FilterOf[basicauth.Filter](r.Filters)
 	_, rules := model.FilterOf[snippet.Filter](r.Filters)
-	if !auth || !rules || !r.Profile.Firewall.Enabled || len(m.Clients) != 1 || r.Clients != m.Clients[0].ID || r.MaxBodyBytes != 5<<20 || len(r.Inline) > 0 {
+	if !auth || !rules || !r.Profile.Firewall.Enabled || len(m.Clients) != 1 || r.Clients != m.Clients[0].ID ||
+		r.MaxBodyBytes != 5<<20 || len(r.Inline) > 0 {
 		t.Errorf("the route is %+v", r)
 	}
 }
@@ -198,7 +208,8 @@ func BenchmarkOneOf5000HTTPRoutes(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			fixture := newRouteFixture(b)
 			route := func(i int, service string) *snapshot.HTTPRoute {
-				return fixture.newRoute("shop", fmt.Sprint("r", i), fmt.Sprintf(hosts+`rules: [{matches: [{path: {value: /p%[1]d}}], backendRefs: [{name: %s, port: 80}]}]`, i, service))
+				return fixture.newRoute("shop", fmt.Sprint("r", i),
+					fmt.Sprintf(hosts+`rules: [{matches: [{path: {value: /p%[1]d}}], backendRefs: [{name: %s, port: 80}]}]`, i, service))
 			}
 			for i := range 5000 {
 				fixture.put(route(i, "a"))

@@ -41,8 +41,11 @@ func largestRoutes() map[string]largestRoute {
 		"conditions": {filters: "[]", match: "method: GET, headers: " + values + ", queryParams: " + values},
 		"regexes":    {filters: "[]", match: "headers: " + listOf(4, "{name: v#, type: RegularExpression, value: 'a+#'}")},
 		"mirrors":    {filters: listOf(16, "{type: RequestMirror, requestMirror: {backendRef: {name: b, port: 80}}}")},
-		"headers": {filters: fmt.Sprintf("[{type: RequestHeaderModifier, requestHeaderModifier: {set: %s}}, {type: ResponseHeaderModifier, responseHeaderModifier: {set: %[1]s}}]",
-			listOf(16, "{name: v#, value: "+strings.Repeat("x", 100)+"}"))},
+		"headers": {
+			filters: fmt.Sprintf("[{type: RequestHeaderModifier, requestHeaderModifier: {set: %s}}, {type: ResponseHeaderModifier, "+
+				"responseHeaderModifier: {set: %[1]s}}]",
+				listOf(16, "{name: v#, value: "+strings.Repeat("x", 100)+"}")),
+		},
 	}
 	all := map[string]largestRoute{}
 	for name, r := range contents {
@@ -60,7 +63,8 @@ func (l largestRoute) newFixture(tb testing.TB) *routeFixture {
 	fixture.snapshot.Gateways = nil
 	for i := range l.gateways {
 		g := &snapshot.Gateway{Meta: routeMeta("shop", fmt.Sprintf("g%d", i))}
-		fixture.decode("gatewayClassName: headgate, listeners: "+listOf(l.listeners, fmt.Sprintf("{name: l#, port: 2#%02d, protocol: HTTP}", i)), &g.Spec)
+		fixture.decode(
+			"gatewayClassName: headgate, listeners: "+listOf(l.listeners, fmt.Sprintf("{name: l#, port: 2#%02d, protocol: HTTP}", i)), &g.Spec)
 		fixture.snapshot.Gateways = append(fixture.snapshot.Gateways, g)
 	}
 	fixture.snapshot.Gateways = snapshot.SortedBy(fixture.snapshot.Gateways, func(g *snapshot.Gateway) snapshot.Key { return g.Key })
@@ -71,7 +75,8 @@ func (l largestRoute) newFixture(tb testing.TB) *routeFixture {
 func (l largestRoute) newRoute(fixture *routeFixture, service string) *snapshot.HTTPRoute {
 	rules := make([]string, 16)
 	for i := range rules {
-		rules[i] = fmt.Sprintf("{matches: %s, filters: %s, backendRefs: %s}", listOf(l.matches, fmt.Sprintf("{path: {value: /r%d/m#}, %s}", i, l.match)),
+		rules[i] = fmt.Sprintf("{matches: %s, filters: %s, backendRefs: %s}",
+			listOf(l.matches, fmt.Sprintf("{path: {value: /r%d/m#}, %s}", i, l.match)),
 			l.filters, listOf(l.backends, fmt.Sprintf("{name: %s, port: 80, weight: 1#, filters: %s}", service, l.filters)))
 	}
 	r := &snapshot.HTTPRoute{Meta: routeMeta("shop", "largest")}
@@ -147,7 +152,8 @@ func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
 			for i, host := range got.Model.Hosts {
 				checkHostDecodes(t, state, i, host)
 			}
-			if all, apart := countEncodedRoutes(t, got.Model.Hosts), got.Model.Hosts; all != countEncodedRoutes(t, apart[:1])+countEncodedRoutes(t, apart[1:]) {
+			all, apart := countEncodedRoutes(t, got.Model.Hosts), got.Model.Hosts
+			if all != countEncodedRoutes(t, apart[:1])+countEncodedRoutes(t, apart[1:]) {
 				t.Errorf("%d matches, step %d: the %d routes of the state are not the sum of its hosts", matches, step, all)
 			}
 		}

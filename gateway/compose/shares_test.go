@@ -102,22 +102,33 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 		minServed       int // how many paths of the greedy namespace must be served
 	}{
 		"long paths": {
-			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "old", 2020), host, "/old"), withHostAndPaths(annotatedIngress("n", "young", 2021), host, longPaths("/a", 900, 1400)...)},
+			[]*snapshot.Ingress{
+				withHostAndPaths(annotatedIngress("n", "old", 2020), host, "/old"),
+				withHostAndPaths(annotatedIngress("n", "young", 2021), host, longPaths("/a", 900, 1400)...),
+			},
 			longPaths("/a", 900, 1400), 400,
 		},
 		"many paths": {
-			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "old", 2020), host, "/old"), withHostAndPaths(annotatedIngress("n", "young", 2021), host, longPaths("/a", 30_000, 40)...)},
+			[]*snapshot.Ingress{
+				withHostAndPaths(annotatedIngress("n", "old", 2020), host, "/old"),
+				withHostAndPaths(annotatedIngress("n", "young", 2021), host, longPaths("/a", 30_000, 40)...),
+			},
 			longPaths("/a", 30_000, 40), 10_000,
 		},
 		"regular expressions": {
-			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "old", 2020, "use-regex", "true"), host, longPaths("/a", 900, 1800)...)}, longPaths("/a", 900, 1800), 100,
+			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "old", 2020, "use-regex", "true"), host, longPaths("/a", 900, 1800)...)},
+			longPaths("/a", 900, 1800), 100,
 		},
 		"long targets of rewriting": {
-			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "young", 2021, "rewrite-target", "/"+strings.Repeat(`"`, 2000)), host, longPaths("/a", 1200, 1200)...)},
+			[]*snapshot.Ingress{
+				withHostAndPaths(annotatedIngress("n", "young", 2021, "rewrite-target", "/"+strings.Repeat(`"`, 2000)), host,
+					longPaths("/a", 1200, 1200)...),
+			},
 			longPaths("/a", 1200, 1200), 200,
 		},
 		"paths of cookies": {
-			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "young", 2021, "affinity", "cookie"), host, longPaths("/a", 400, 3000)...)}, longPaths("/a", 400, 3000), 50,
+			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "young", 2021, "affinity", "cookie"), host, longPaths("/a", 400, 3000)...)},
+			longPaths("/a", 400, 3000), 50,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -234,7 +245,8 @@ func TestSlowRegexesAreLimited(t *testing.T) {
 	}
 	builder := New(Options{Sources: ourIngresses()})
 	world := snapshotWithIngresses(
-		withHostAndPaths(annotatedIngress("n", "slow", 2001, "use-regex", "true"), "h.example", greedy...), withHostAndPaths(annotatedIngress("n", "quick", 2000, "use-regex", "true"), "h.example", quick...),
+		withHostAndPaths(annotatedIngress("n", "slow", 2001, "use-regex", "true"), "h.example", greedy...),
+		withHostAndPaths(annotatedIngress("n", "quick", 2000, "use-regex", "true"), "h.example", quick...),
 		withHostAndPaths(annotatedIngress("m", "shop", 2026, "use-regex", "true"), "h.example", `/shop/(.)\1`),
 	)
 	r := buildAcceptingRegexes(builder, world)
@@ -280,7 +292,8 @@ func TestProxyMemoryIsSharedFairly(t *testing.T) {
 	r := builder.Build(snapshotWithIngresses(all...), testNow)
 	served, _ := servedAndRejected(r)
 	reported := objectsWithProblem(r, problem.TooManyPaths)
-	if !strings.Contains(served, "shop") || !strings.Contains(served, "i00") || strings.Contains(served, "i39") || !strings.Contains(reported, "n/i39") ||
+	if !strings.Contains(served, "shop") || !strings.Contains(served, "i00") || strings.Contains(served, "i39") ||
+		!strings.Contains(reported, "n/i39") ||
 		len(strings.Fields(served))+len(strings.Fields(reported)) != len(all) {
 		t.Errorf("served %q, told %q", served, reported)
 	}
@@ -324,10 +337,12 @@ func TestEndpointLimitIsSharedFairly(t *testing.T) {
 	builder := New(Options{Sources: ourIngresses()})
 	builder.state.TotalPeers = 106
 	r := builder.Build(newSnapshot(50, "$host", "$request_uri", "$remote_addr", "$host$request_uri"), testNow)
-	if got, reported := endpointCounts(r), objectsWithProblem(r, problem.TooManyEndpoints); got != "3 25 25 25 25" || reported != "n/s" && reported != "n/s n/s n/s n/s" {
+	got, reported := endpointCounts(r), objectsWithProblem(r, problem.TooManyEndpoints)
+	if got != "3 25 25 25 25" || reported != "n/s" && reported != "n/s n/s n/s n/s" {
 		t.Errorf("peers %s, told %q", got, reported)
 	}
-	if r = builder.Build(newSnapshot(50, "$host", "$request_uri"), testNow); endpointCounts(r) != "3 50 50" || objectsWithProblem(r, problem.TooManyEndpoints) != "" {
+	r = builder.Build(newSnapshot(50, "$host", "$request_uri"), testNow)
+	if endpointCounts(r) != "3 50 50" || objectsWithProblem(r, problem.TooManyEndpoints) != "" {
 		t.Errorf("there is room again: peers %s, told %q", endpointCounts(r), objectsWithProblem(r, problem.TooManyEndpoints))
 	}
 	// A single huge upstream is truncated so that it fits into one record, but still fills most of it.

@@ -91,7 +91,8 @@ func readExemptClients(block *filter.Block, entries []string) *model.IPAllowList
 func readHost(block *filter.Block, text string) string {
 	name, err := model.ParseHostName(strings.ToLower(text))
 	if err != nil {
-		block.Refuse(".host", `%s is not a host name; write one such as "shop.example.com" or "*.example.com", without a port`, problem.Quote(text))
+		block.Refuse(".host", `%s is not a host name; write one such as "shop.example.com" or "*.example.com", without a port`,
+			problem.Quote(text))
 	}
 	return string(name)
 }
@@ -102,7 +103,9 @@ func readPrefix(block *filter.Block, field, text string) string {
 	clean := strings.TrimSuffix(text, "/")
 	if !strings.HasPrefix(text, "/") || clean == "/" || clean != "" && path.Clean(clean) != clean ||
 		strings.ContainsAny(clean, `*?#%;\`) || strings.ContainsFunc(clean, unicode.IsControl) {
-		block.Refuse(field, `%s is not a plain path; write one such as "/healthz", without wildcards, escapes or a query: it covers all paths below it`, problem.Quote(text))
+		block.Refuse(field,
+			`%s is not a plain path; write one such as "/healthz", without wildcards, escapes or a query: it covers all paths below it`,
+			problem.Quote(text))
 	}
 	return clean
 }
@@ -118,7 +121,8 @@ func rejectEmptyExceptionFields(block *filter.Block, rawExcept any) {
 		}
 		for _, name := range []string{"host", "path"} {
 			if fields[name] == "" {
-				block.At(".except[%d]", i).Refuse("."+name, "the text is empty; write a %s, or remove the field to let the entry cover every %[1]s", name)
+				block.At(".except[%d]", i).Refuse("."+name, "the text is empty; write a %s, or remove the field to let the entry cover every %[1]s",
+					name)
 			}
 		}
 	}

@@ -25,7 +25,8 @@ func TestExceptionWithInvalidClientsIsRejected(t *testing.T) {
 }
 
 func TestExceptionWithClientsDoesNotExemptOtherClients(t *testing.T) {
-	policy := readPolicy(`{"maintenance": {}, "except": [{"clients": ["10.0.0.0/8"]}, {"clients": ["192.0.2.7"], "path": "/a", "methods": ["get"]}]}`)
+	policy := readPolicy(
+		`{"maintenance": {}, "except": [{"clients": ["10.0.0.0/8"]}, {"clients": ["192.0.2.7"], "path": "/a", "methods": ["get"]}]}`)
 	if got := (filter.Origin{Except: policy.Exceptions}).Exceptions(); got != "from 10.0.0.0/8; GET /a from 192.0.2.7" {
 		t.Errorf("the exceptions are described as %q", got)
 	}

@@ -122,7 +122,9 @@ func refuseTargets(block *filter.Block, spec map[string]any) {
 	for _, name := range []string{"targetRef", "targetRefs", "targetSelectors"} {
 		if hasField(spec, name) {
 			block.Unknown = true
-			block.Refuse("."+name, "a policy has no targets; remove the field, and name the policy in the annotation %s of the Ingress, route or Gateway", snapshot.PoliciesAnnotation)
+			block.Refuse("."+name,
+				"a policy has no targets; remove the field, and name the policy in the annotation %s of the Ingress, route or Gateway",
+				snapshot.PoliciesAnnotation)
 			delete(spec, name)
 		}
 	}

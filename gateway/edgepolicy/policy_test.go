@@ -21,9 +21,10 @@ func readPolicy(spec string) *Policy {
 // The table maps an invalid spec to a part of the expected message.
 func TestInvalidTopLevelFieldsAreRejected(t *testing.T) {
 	for spec, want := range map[string]string{
-		`null`:                                                                "spec: the policy is empty",
-		`["maintenance"]`:                                                     "spec: the policy is empty",
-		`{"Maintenance": {}}`:                                                 `spec.Maintenance: the field is unknown; did you mean "maintenance"?`,
+		`null`:            "spec: the policy is empty",
+		`["maintenance"]`: "spec: the policy is empty",
+		`{"Maintenance": {}}`: `spec.Maintenance: the field is unknown; ` +
+			`did you mean "maintenance"?`,
 		`{"shareWith": ["a/b"]}`:                                              `spec.shareWith[0]: "a/b" is not a namespace`,
 		`{"except": [{}]}`:                                                    "spec.except[0]: the entry would let every request through",
 		`{"except": [{"path": "/"}]}`:                                         "would let every request through",
@@ -72,7 +73,8 @@ func TestParsePoliciesAnnotation(t *testing.T) {
 		strings.Repeat("a,", 16) + "a": "?", // more than the limit of 16 policies
 	} {
 		var got []string
-		for _, ref := range RefsFromAnnotations(claim.Key{Kind: "Ingress", Key: snapshot.Key{Namespace: "shop"}}, map[string]string{snapshot.PoliciesAnnotation: list}) {
+		for _, ref := range RefsFromAnnotations(claim.Key{Kind: "Ingress", Key: snapshot.Key{Namespace: "shop"}},
+			map[string]string{snapshot.PoliciesAnnotation: list}) {
 			got = append(got, filter.Either(ref.Invalid == "", ref.String(), "?"))
 		}
 		if strings.Join(got, " ") != want {

@@ -46,7 +46,9 @@ func RefsFromAnnotations(referrer claim.Key, objectAnnotations map[string]string
 	}
 	field := annotations.Field(snapshot.PoliciesAnnotation)
 	if n := strings.Count(list, ",") + 1; n > maxRefs {
-		return append(refs, claim.PolicyRef{By: referrer, Field: field, Invalid: fmt.Sprintf("the annotation names %d policies; write at most %d", n, maxRefs)})
+		return append(refs, claim.PolicyRef{
+			By: referrer, Field: field, Invalid: fmt.Sprintf("the annotation names %d policies; write at most %d", n, maxRefs),
+		})
 	}
 	for text := range strings.SplitSeq(list, ",") {
 		refs = append(refs, ParseRef(referrer, field, strings.TrimSpace(text)))
@@ -56,7 +58,9 @@ func RefsFromAnnotations(referrer claim.Key, objectAnnotations map[string]string
 
 // MisplacedRef returns an invalid reference for an object that has the policies annotation outside of metadata.annotations.
 func MisplacedRef(referrer claim.Key, field string) claim.PolicyRef {
-	return claim.PolicyRef{By: referrer, Field: field, Invalid: snapshot.PoliciesAnnotation + " has no effect here; move it to metadata.annotations"}
+	return claim.PolicyRef{
+		By: referrer, Field: field, Invalid: snapshot.PoliciesAnnotation + " has no effect here; move it to metadata.annotations",
+	}
 }
 
 // Misspelled reports whether an annotation name is probably a misspelling of snapshot.PoliciesAnnotation.

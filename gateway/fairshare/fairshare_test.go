@@ -72,7 +72,8 @@ func TestPropertyDivideIsFairAndWithinCapacity(t *testing.T) {
 		for range rapid.IntRange(1, 30).Draw(t, "items") {
 			size := rapid.Int64Range(0, 50).Draw(t, "size")
 			items = append(items, Item{
-				Owner: rapid.SampledFrom([]string{"a", "b", "c", "d"}).Draw(t, "owner"), Size: size, ClosedSize: rapid.Int64Range(0, size).Draw(t, "closed"),
+				Owner: rapid.SampledFrom([]string{"a", "b", "c", "d"}).Draw(t, "owner"), Size: size,
+				ClosedSize: rapid.Int64Range(0, size).Draw(t, "closed"),
 			})
 		}
 		capacity := rapid.Int64Range(0, 500).Draw(t, "room")

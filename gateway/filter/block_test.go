@@ -36,7 +36,9 @@ func sampleKind(got *[]sampleSpec) filter.Kind {
 func TestBlockIsDecodedWithItsDefaults(t *testing.T) {
 	var got []sampleSpec
 	read := blocktest.Read(t, sampleKind(&got), `[{secret: s, claims: {a: [b]}, config: {x: [1, null]}}]`)
-	want := []sampleSpec{{Secret: "s", Per: "second", Count: 3, Claims: map[string][]string{"a": {"b"}}, Config: json.RawMessage(`{"x":[1,null]}`)}}
+	want := []sampleSpec{
+		{Secret: "s", Per: "second", Count: 3, Claims: map[string][]string{"a": {"b"}}, Config: json.RawMessage(`{"x":[1,null]}`)},
+	}
 	if read.Invalid || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\n%s", got, blocktest.Texts(read.Problems))
 	}

@@ -31,7 +31,8 @@ func NewReader(prefix string) *Reader {
 func (r *Reader) Read(object claim.Key, objectAnnotations map[string]string) []Finding {
 	var findings []Finding
 	for name, value := range objectAnnotations {
-		if f, found := r.classify(object.Kind, name, value); found && (object.Kind != "Ingress" || !r.hasEnforcedEquivalent(name, objectAnnotations)) {
+		f, found := r.classify(object.Kind, name, value)
+		if found && (object.Kind != "Ingress" || !r.hasEnforcedEquivalent(name, objectAnnotations)) {
 			f.On, f.Field = object, annotations.Field(name)
 			f.Annotation, f.Value = name, value
 			findings = append(findings, f)
@@ -74,7 +75,8 @@ func describeAnnotation(name, product string) string {
 // classify returns the finding for one annotation on an object of the given kind. It returns false if the annotation is unrelated to
 // access control, is turned off by its value, or is enforced by headgate.
 func (r *Reader) classify(kind, name, value string) (Finding, bool) {
-	if strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress" && snippetRestrictsAccess(snippet.Ingress{Annotations: map[string]string{name: value}}) {
+	if strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress" &&
+		snippetRestrictsAccess(snippet.Ingress{Annotations: map[string]string{name: value}}) {
 		return Finding{Description: describeAnnotation(name, "for Ingresses only")}, true
 	}
 	for i := range r.products {
@@ -120,9 +122,10 @@ func (r *Reader) hasEnforcedEquivalent(name string, objectAnnotations map[string
 }
 
 func isAllowlist(name string) bool {
-	return slices.ContainsFunc([]string{"allowlist", "allow-list", "whitelist", "inbound-cidrs", "load-balancer-source-ranges"}, func(word string) bool {
-		return strings.Contains(name, word)
-	})
+	return slices.ContainsFunc([]string{"allowlist", "allow-list", "whitelist", "inbound-cidrs", "load-balancer-source-ranges"},
+		func(word string) bool {
+			return strings.Contains(name, word)
+		})
 }
 
 // allowsEveryone reports whether the value turns the annotation off, as an allow-list with 0.0.0.0/0 does.
@@ -137,13 +140,16 @@ func allowsEveryone(name, value string) bool {
 	case strings.HasSuffix(name, "/auth-type"):
 		return strings.EqualFold(value, "none")
 	}
-	return (strings.Contains(name, "/enable-") || strings.HasSuffix(name, "-enable") || strings.HasSuffix(name, "_user")) && strings.EqualFold(value, "false")
+	return (strings.Contains(name, "/enable-") || strings.HasSuffix(name, "-enable") || strings.HasSuffix(name, "_user")) &&
+		strings.EqualFold(value, "false")
 }
 
 // isPublic reports whether a value selects a public load balancer, or a Traefik entry point that is usually public, such as "web".
 func isPublic(value string) bool {
 	public := strings.Fields("false external internet-facing loadbalancer web websecure http https")
-	return slices.ContainsFunc(strings.Split(strings.ToLower(value), ","), func(word string) bool { return slices.Contains(public, strings.TrimSpace(word)) })
+	return slices.ContainsFunc(strings.Split(strings.ToLower(value), ","), func(word string) bool {
+		return slices.Contains(public, strings.TrimSpace(word))
+	})
 }
 
 // asSnippet wraps raw nginx configuration from an annotation as a server snippet or a location snippet, depending on the name.

@@ -23,7 +23,8 @@ const (
  spec: {targetRefs: [{kind: HTTPRoute, name: web}], authorization: {defaultAction: Allow}}}`
 	ingressRouteWithLogin = `{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {namespace: shop, name: admin},
  spec: {routes: [{match: 'Host("web.test")', middlewares: [{name: login@file}]}]}}`
-	clientAuthTLSOption = `{apiVersion: traefik.io/v1alpha1, kind: TLSOption, metadata: {namespace: shop, name: default}, spec: {clientAuth: {}}}`
+	clientAuthTLSOption = `{apiVersion: traefik.io/v1alpha1, kind: TLSOption, metadata: {namespace: shop, name: ` +
+		`default}, spec: {clientAuth: {}}}`
 )
 
 func snapshotFromYAML(t *testing.T, documents ...string) *snapshot.Snapshot {
@@ -133,7 +134,8 @@ func TestUnconvertedObjectAffectsOnlyItsOwnNamespace(t *testing.T) {
 	// The administrator can also declare in headgate.yaml that the object has been replaced.
 	s := snapshotFromYAML(t, ingressRouteWithLogin)
 	confirmed := claim.Replaced{Object: keyOf("IngressRoute/shop/admin"), Fingerprint: NewObjects(s).Fingerprint("IngressRoute/shop/admin")}
-	if refs := DetectEdits(s, NewObjects(s), []edgepolicy.Default{{Replaces: []claim.Replaced{confirmed}}}).FailClosedRefs(adopted); refs != nil {
+	if refs := DetectEdits(s, NewObjects(s), []edgepolicy.Default{{Replaces: []claim.Replaced{confirmed}}}).
+		FailClosedRefs(adopted); refs != nil {
 		t.Errorf("an IngressRoute that the configuration confirms closes its host: %v", refs)
 	}
 }

@@ -116,11 +116,14 @@ func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	}
 	switch f.Effect {
 	case Harmless:
-		return affected.Warning(field, problem.Unsupported, subject+" has no effect in headgate; it restricts no access, so requests are served without it")
+		return affected.Warning(field, problem.Unsupported,
+			subject+" has no effect in headgate; it restricts no access, so requests are served without it")
 	case MayExpose:
-		return affected.Warning(field, problem.Unsupported, subject+" has no effect in headgate, so whoever reaches the gateway reaches the backend; to keep it private, "+alternative)
+		return affected.Warning(field, problem.Unsupported,
+			subject+" has no effect in headgate, so whoever reaches the gateway reaches the backend; to keep it private, "+alternative)
 	case RiskAccepted:
-		return affected.Warning(field, problem.Unsupported, subject+" may restrict access and is not enforced; that risk was accepted, so requests are served without it")
+		return affected.Warning(field, problem.Unsupported,
+			subject+" may restrict access and is not enforced; that risk was accepted, so requests are served without it")
 	default:
 	}
 	if f.Advice != "" {

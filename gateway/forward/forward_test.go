@@ -16,7 +16,10 @@ var addrPort, prefix = netip.MustParseAddrPort, netip.MustParsePrefix
 // Each round removes the best remaining endpoint (peer). The plan falls back from the healthy peer to the draining peer, and then to
 // the peer that is down. It never uses the IPv6 peer for an IPv4 port.
 func TestPlanPrefersHealthyPeers(t *testing.T) {
-	peers := []model.Peer{{Address: addrPort("10.0.0.1:80")}, {Address: addrPort("10.0.0.2:80"), Draining: true}, {Address: addrPort("10.0.0.3:80"), Down: true}, {Address: addrPort("[fd00::1]:80")}}
+	peers := []model.Peer{
+		{Address: addrPort("10.0.0.1:80")}, {Address: addrPort("10.0.0.2:80"), Draining: true}, {Address: addrPort("10.0.0.3:80"), Down: true},
+		{Address: addrPort("[fd00::1]:80")},
+	}
 	key := Key{addrPort("192.0.2.1:80"), model.TCP}
 	for i, want := range []string{"[{10.0.0.1:80 1}]", "[{10.0.0.2:80 1}]", "[{10.0.0.3:80 1}]", "[]"} {
 		s := Plan(&model.Model{
@@ -42,11 +45,15 @@ func TestPlanIncludesLocalPortsOnlyIfTheyNeedKernelRules(t *testing.T) {
 		{model.Stream{Address: addrPort("192.0.2.100:25")}, "false []"},
 		{model.Stream{Address: addrPort("0.0.0.0:443"), ServerName: "a", Sources: []netip.Prefix{}}, ""},
 		{model.Stream{Address: addrPort("0.0.0.0:25"), Sources: []netip.Prefix{prefix("::/0")}}, "true []"},
-		{model.Stream{Address: addrPort("0.0.0.0:25"), Sources: []netip.Prefix{prefix("10.1.0.0/16"), prefix("10.2.3.4/8")}}, "true [10.0.0.0/8]"},
+		{
+			model.Stream{Address: addrPort("0.0.0.0:25"), Sources: []netip.Prefix{prefix("10.1.0.0/16"), prefix("10.2.3.4/8")}}, "true [10.0.0.0/8]",
+		},
 	} {
 		c.stream.Retry = true // The kernel cannot retry, so a local process must serve the port.
 		got := ""
-		m := &model.Model{Streams: []*model.Stream{&c.stream}, ServiceAddresses: []model.ServiceAddress{{Address: addrPort("192.0.2.1:1").Addr()}}}
+		m := &model.Model{
+			Streams: []*model.Stream{&c.stream}, ServiceAddresses: []model.ServiceAddress{{Address: addrPort("192.0.2.1:1").Addr()}},
+		}
 		for _, s := range Plan(m, netip.MustParseAddr("192.0.2.100")).Services {
 			got = fmt.Sprint(s.Restricted, s.Sources)
 		}

@@ -31,7 +31,9 @@ func TestSlotsAreDividedByBackendWeightNotByPodCount(t *testing.T) {
 	}
 	baseWeights := [4]uint32{69, 1, 10, 20}
 	// want is the number of slots that {are empty, lead to "a", lead to "b"}. The pods' ports, 1 and 2, serve as the index.
-	for weights, want := range map[[4]uint32][3]int{baseWeights: {306, 704, 11}, {1_000_000, 1, 1, 1}: {2, 1018, 1}, {1, 1, 1, 1_000_000}: {1019, 1, 1}} {
+	for weights, want := range map[[4]uint32][3]int{
+		baseWeights: {306, 704, 11}, {1_000_000, 1, 1, 1}: {2, 1018, 1}, {1, 1, 1, 1_000_000}: {1019, 1, 1},
+	} {
 		service, byPort := plan(100, weights), [3]int{}
 		for _, peer := range service.Slots() {
 			byPort[peer.Port()]++

@@ -16,13 +16,15 @@ import (
 // choose selects one IP address per IP family for a Service or Gateway, without reserving them. The error tells the user how to fix it.
 func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
 	if len(req.held) == 0 && a.PerNamespace > 0 && len(a.holdersByNamespace[req.Meta.Namespace]) >= a.PerNamespace {
-		return nil, fmt.Errorf("namespace %s has %d load balancers already; remove one, or have the administrator raise loadBalancer.perNamespace",
-			req.Meta.Namespace, a.PerNamespace)
+		return nil,
+			fmt.Errorf("namespace %s has %d load balancers already; remove one, or have the administrator raise loadBalancer.perNamespace",
+				req.Meta.Namespace, a.PerNamespace)
 	}
 	spec := req.Addresses
 	for _, wanted := range spec.Wanted {
 		if family := snapshot.FamilyOf(wanted); !slices.Contains(spec.Families, family) {
-			return nil, fmt.Errorf("%s is an %s address, and the %s has only %s; ask for an address of that family", wanted, family, req.Kind, spec.Families[0])
+			return nil, fmt.Errorf("%s is an %s address, and the %s has only %s; ask for an address of that family",
+				wanted, family, req.Kind, spec.Families[0])
 		}
 	}
 	var chosen []model.ServiceAddress
@@ -92,7 +94,8 @@ func (a *allocator) chooseWanted(req *request, wanted netip.Addr) (model.Service
 	pool := a.poolOf(wanted)
 	switch name := req.Addresses.Pool; {
 	case pool == nil:
-		return model.ServiceAddress{}, fmt.Errorf("%s is in no pool; ask for an address of a pool, or have the administrator add it to loadBalancer.pools", wanted)
+		return model.ServiceAddress{},
+			fmt.Errorf("%s is in no pool; ask for an address of a pool, or have the administrator add it to loadBalancer.pools", wanted)
 	case name != "" && name != pool.Name:
 		return model.ServiceAddress{}, fmt.Errorf("%s is in pool %s, not in %s; ask for the address or for the pool", wanted, pool.Name, name)
 	}
@@ -113,7 +116,8 @@ func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Po
 		}
 		names = append(names, pool.Name)
 	}
-	return model.ServiceAddress{}, fmt.Errorf("no %s address is free in pool %s; share an address, or have the administrator add some", family, strings.Join(names, ", "))
+	return model.ServiceAddress{}, fmt.Errorf("no %s address is free in pool %s; share an address, or have the administrator add some",
+		family, strings.Join(names, ", "))
 }
 
 // longestUnused returns the first free address that has never been used, or else the address that was released longest ago.
@@ -161,7 +165,8 @@ func (a *allocator) poolsFor(req *request, family snapshot.Family) ([]*Pool, err
 	case name != "":
 		return nil, fmt.Errorf("there is no pool %s with %s addresses; name one that `headgate services` lists", name, family)
 	}
-	return nil, fmt.Errorf("no pool assigns %s addresses automatically; ask for a pool or an address, or have the administrator add to loadBalancer.pools", family)
+	return nil, fmt.Errorf(
+		"no pool assigns %s addresses automatically; ask for a pool or an address, or have the administrator add to loadBalancer.pools", family)
 }
 
 // checkPoolAccess returns an error if the pool is restricted to other namespaces or labels.
@@ -200,7 +205,8 @@ func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 	}
 	for _, s := range req.Streams {
 		if other := a.ports[port{address, s.Port, s.Transport}]; other != nil && other != req {
-			return fmt.Errorf("port %d/%s of %s belongs to %s; write another port, or ask for another address", s.Port, s.Transport, address, other.Key())
+			return fmt.Errorf("port %d/%s of %s belongs to %s; write another port, or ask for another address",
+				s.Port, s.Transport, address, other.Key())
 		}
 	}
 	return nil

@@ -51,7 +51,8 @@ func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) Meta
 func (m *MetalLB) Outdated(old, next *snapshot.Snapshot) bool {
 	return !slices.Equal(old.IPAddressPools, next.IPAddressPools) || !slices.Equal(old.L2Advertisements, next.L2Advertisements) ||
 		!slices.Equal(old.BGPPeers, next.BGPPeers) || !slices.Equal(old.BGPAdvertisements, next.BGPAdvertisements) ||
-		!slices.Equal(old.BFDProfiles, next.BFDProfiles) || !slices.Equal(old.Communities, next.Communities) || !slices.Equal(old.Unread, next.Unread) ||
+		!slices.Equal(old.BFDProfiles, next.BFDProfiles) || !slices.Equal(old.Communities, next.Communities) ||
+		!slices.Equal(old.Unread, next.Unread) ||
 		old.SecretGrants != next.SecretGrants ||
 		slices.ContainsFunc(m.Secrets, func(key snapshot.Key) bool { return findSecret(old, key) != findSecret(next, key) })
 }
@@ -81,7 +82,10 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 	}
 	if len(advertised) == 0 {
 		remedy := "add one"
-		if at := slices.IndexFunc(m.objects.Unread, func(u snapshot.Unread) bool { return u.Kind == "BGPAdvertisement" && u.Cause == snapshot.Forbidden }); at >= 0 {
+		at := slices.IndexFunc(m.objects.Unread, func(u snapshot.Unread) bool {
+			return u.Kind == "BGPAdvertisement" && u.Cause == snapshot.Forbidden
+		})
+		if at >= 0 {
 			remedy = m.objects.Unread[at].Message
 		}
 		return errors.New("no L2Advertisement or usable BGPAdvertisement selects it: " + remedy)

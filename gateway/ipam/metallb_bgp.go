@@ -20,7 +20,9 @@ import (
 // An invalid advertisement is skipped entirely. Applying only a part could be unsafe: without its community, a route might leak.
 //
 // arpSelectors holds the Service selectors of the pool's L2Advertisements. If there are any, BGP is used in addition to ARP.
-func (m *MetalLB) convertBGPAdvertisements(ipPool *snapshot.IPAddressPool, pool *Pool, arpSelectors []string) (converted []bgpconfig.Advertisement, serviceSelectors []string) {
+func (m *MetalLB) convertBGPAdvertisements(
+	ipPool *snapshot.IPAddressPool, pool *Pool, arpSelectors []string,
+) (converted []bgpconfig.Advertisement, serviceSelectors []string) {
 	// OnlyDraft means that the object has never had a valid version.
 	selecting := slices.DeleteFunc(slices.Clone(m.objects.BGPAdvertisements), func(a *snapshot.BGPAdvertisement) bool {
 		return a.OnlyDraft() || !selectsPool(&a.Meta, a.PoolSelection, ipPool)
@@ -33,7 +35,8 @@ func (m *MetalLB) convertBGPAdvertisements(ipPool *snapshot.IPAddressPool, pool 
 	for _, source := range selecting {
 		ad, err := m.convertAdvertisement(source, pool)
 		if converted != nil && !slices.Equal(serviceSelectors, selectorsOrMatchAll(source.ServiceSelectors)) {
-			err = errors.New("spec.serviceSelectors differ from those of another BGPAdvertisement of the pool: give these Services a pool of their own")
+			err = errors.New(
+				"spec.serviceSelectors differ from those of another BGPAdvertisement of the pool: give these Services a pool of their own")
 		}
 		if !selectsAll(selectorsOrMatchAll(source.ServiceSelectors), arpSelectors) {
 			err = errors.New("spec.serviceSelectors leave out Services of the pool's L2Advertisement, which would get routes, too: " +
@@ -58,7 +61,9 @@ func selectsAll(selectors, others []string) bool {
 }
 
 func (m *MetalLB) convertAdvertisement(source *snapshot.BGPAdvertisement, pool *Pool) (bgpconfig.Advertisement, error) {
-	ad := bgpconfig.Advertisement{From: bgpconfig.All, Length4: *cmp.Or(source.Length4, new(32)), Length6: *cmp.Or(source.Length6, new(128)), Peers: source.Peers}
+	ad := bgpconfig.Advertisement{
+		From: bgpconfig.All, Length4: *cmp.Or(source.Length4, new(32)), Length6: *cmp.Or(source.Length6, new(128)), Peers: source.Peers,
+	}
 	var ranges []bgpconfig.Range
 	for _, r := range pool.Ranges {
 		ranges = append(ranges, bgpconfig.Range(r))
@@ -110,7 +115,8 @@ func (m *MetalLB) addPeers(namespace string) {
 		if err == nil {
 			peer.Password, err = m.resolvePassword(source)
 		}
-		if at := slices.IndexFunc(m.Peering.Peers, func(p bgpconfig.Peer) bool { return p.Address.Addr() == peer.Address.Addr() }); err == nil && at >= 0 {
+		at := slices.IndexFunc(m.Peering.Peers, func(p bgpconfig.Peer) bool { return p.Address.Addr() == peer.Address.Addr() })
+		if err == nil && at >= 0 {
 			err = fmt.Errorf("BGPPeer %s has the same spec.peerAddress or spec.interface: keep one", m.Peering.Peers[at].Name)
 		}
 		if err != nil {
@@ -131,7 +137,8 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 		address = bgpconfig.UnnumberedAddress(source.Interface)
 	}
 	peer := bgpconfig.Peer{
-		Name: source.Name, Address: netip.AddrPortFrom(address, cmp.Or(source.Port, bgpconfig.DefaultPort)), ASN: source.ASN, LocalASN: source.LocalASN,
+		Name: source.Name, Address: netip.AddrPortFrom(address, cmp.Or(source.Port, bgpconfig.DefaultPort)), ASN: source.ASN,
+		LocalASN: source.LocalASN,
 		HoldTime: cmp.Or(source.HoldTime, bgpconfig.DefaultHoldTime), HoldTimeIsDefault: source.HoldTime == 0,
 	}
 	if source.DynamicASN == "internal" {
@@ -154,7 +161,8 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 	case source.Interface != "" && !interfaceName.MatchString(source.Interface):
 		return peer, fmt.Errorf("spec.interface %s is not the name of an interface: write one such as eth0", problem.Quote(source.Interface))
 	case source.Interface == "" && address.Is6() && address.IsLinkLocalUnicast():
-		return peer, fmt.Errorf("spec.peerAddress %s does not say which link it is on: write spec.interface instead", problem.Quote(source.Address))
+		return peer, fmt.Errorf("spec.peerAddress %s does not say which link it is on: write spec.interface instead",
+			problem.Quote(source.Address))
 	case !address.IsGlobalUnicast() && !address.IsLinkLocalUnicast(): // hosting providers put their routers into 169.254.0.0/16
 		return peer, fmt.Errorf("spec.peerAddress %s is not the address of a router: write one such as 192.0.2.1", problem.Quote(source.Address))
 	case peer.LocalASN == 0 || peer.ASN == 0 && source.DynamicASN != "external":
@@ -175,8 +183,10 @@ func (m *MetalLB) resolveBFDProfile(source *snapshot.BGPPeer) (bgpconfig.BFD, er
 		return bgpconfig.BFD{}, fmt.Errorf("spec.bfdProfile: there is no BFDProfile %s: create it", problem.Quote(source.BFDProfile))
 	}
 	profile := m.objects.BFDProfiles[at]
-	if min(profile.Transmit, profile.Receive) < 10*time.Millisecond || max(profile.Transmit, profile.Receive) > time.Minute || profile.Multiplier < 2 || profile.Multiplier > 255 {
-		return bgpconfig.BFD{}, fmt.Errorf("BFDProfile %s is out of range: write intervals of 10 to 60000, and a detectMultiplier of 2 to 255", profile.Name)
+	if min(profile.Transmit, profile.Receive) < 10*time.Millisecond || max(profile.Transmit, profile.Receive) > time.Minute ||
+		profile.Multiplier < 2 || profile.Multiplier > 255 {
+		return bgpconfig.BFD{}, fmt.Errorf("BFDProfile %s is out of range: write intervals of 10 to 60000, and a detectMultiplier of 2 to 255",
+			profile.Name)
 	}
 	return bgpconfig.BFD{Transmit: profile.Transmit, Receive: profile.Receive, Multiplier: uint8(profile.Multiplier)}, nil
 }
@@ -192,7 +202,8 @@ func (m *MetalLB) resolvePassword(source *snapshot.BGPPeer) (bgpconfig.Password,
 			return "", fmt.Errorf("spec.passwordSecret: %s", problem.ForbiddenSecret(grants, key))
 		}
 		if secret == nil || secret.Type != "kubernetes.io/basic-auth" || len(secret.Data[snapshot.PasswordKey]) == 0 {
-			return "", fmt.Errorf("spec.passwordSecret: there is no Secret %s of type kubernetes.io/basic-auth with the key password: create it", problem.Quote(key.Name))
+			return "", fmt.Errorf("spec.passwordSecret: there is no Secret %s of type kubernetes.io/basic-auth with the key password: create it",
+				problem.Quote(key.Name))
 		}
 		data = secret.Data
 	}

@@ -114,7 +114,8 @@ func ParseRange(text string) (Range, error) {
 	if prefix, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
 		r = Range(model.RangeOf(prefix.Masked()))
 	} else if errors.Join(firstErr, lastErr) != nil {
-		return Range{}, fmt.Errorf("%s is not a range of addresses: write one such as 192.0.2.16/28 or 192.0.2.20-192.0.2.29", problem.Quote(text))
+		return Range{}, fmt.Errorf("%s is not a range of addresses: write one such as 192.0.2.16/28 or 192.0.2.20-192.0.2.29",
+			problem.Quote(text))
 	}
 	usable := func(a netip.Addr) bool { return a.IsGlobalUnicast() && !a.Is4In6() && a.Zone() == "" }
 	switch {
@@ -123,7 +124,8 @@ func ParseRange(text string) (Range, error) {
 	case r.Last.Less(r.First):
 		return Range{}, fmt.Errorf("%s ends before it begins: write %s", problem.Quote(text), Range{r.Last, r.First})
 	case !usable(r.First) || !usable(r.Last):
-		return Range{}, fmt.Errorf("%s holds addresses that hosts cannot share: write unicast addresses of the edge hosts' network", problem.Quote(text))
+		return Range{}, fmt.Errorf("%s holds addresses that hosts cannot share: write unicast addresses of the edge hosts' network",
+			problem.Quote(text))
 	}
 	return r, nil
 }

@@ -63,7 +63,8 @@ func TestFromPEMReadsPublicKeysAndCertificates(t *testing.T) {
 	public, private, _ := ed25519.GenerateKey(nil)
 	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
 	keys, err := FromPEM(slices.Concat(
-		pemBlock("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(rsaKey(2048)))), pemBlock("RSA PUBLIC KEY", x509.MarshalPKCS1PublicKey(rsaKey(4096))),
+		pemBlock("PUBLIC KEY", must(x509.MarshalPKIXPublicKey(rsaKey(2048)))),
+		pemBlock("RSA PUBLIC KEY", x509.MarshalPKCS1PublicKey(rsaKey(4096))),
 		pemBlock("CERTIFICATE", must(x509.CreateCertificate(rand.Reader, template, template, public, private))),
 	))
 	if want := []string{":RSA", ":RSA", ":OKPEd25519"}; err != nil || !slices.Equal(describeKeys(keys), want) {

@@ -14,9 +14,12 @@ import (
 // describeHost turns the JSON that nginx gets for an Ingress host into human-readable settings. The first part describes the host,
 // and each further part describes one path. Most settings are named after the annotations that set them.
 func describeHost(object fields, refs References) []Part {
-	h := hostReader{routes: read[[]fields](object, fieldRoutes), described: map[int]filter.Settings{}, seen: map[string]bool{}, references: refs}
+	h := hostReader{
+		routes: read[[]fields](object, fieldRoutes), described: map[int]filter.Settings{}, seen: map[string]bool{}, references: refs,
+	}
 	h.parts = []Part{{Settings: filter.Settings{}.Add("Strict-Transport-Security", filter.OnOff(read[bool](object, fieldHSTS)), "off")}}
-	h.parts[0].Settings = filter.Settings(h.parts[0].Settings).Add("ssl-passthrough", strconv.FormatBool(read[bool](object, fieldPassthrough)), "false")
+	h.parts[0].Settings = filter.Settings(h.parts[0].Settings).Add("ssl-passthrough",
+		strconv.FormatBool(read[bool](object, fieldPassthrough)), "false")
 	// "elder" holds the paths that are older than the host's regexes. A regex outranks them only if its literal prefix is longer.
 	elder := read[fields](object, fieldElder)
 	for _, paths := range []fields{object, elder} {
@@ -28,7 +31,10 @@ func describeHost(object fields, refs References) []Part {
 		var pattern string
 		var routeNumber int
 		if len(regex) >= 2 && json.Unmarshal(regex[0], &pattern) == nil && json.Unmarshal(regex[1], &routeNumber) == nil {
-			h.addPath(Part{Name: "path regex " + pattern, Settings: filter.Settings{}.Add("goes before prefixes shorter than", elementAt(literalPrefixes, i), ""), Ordered: true}, routeNumber)
+			h.addPath(Part{
+				Name:     "path regex " + pattern,
+				Settings: filter.Settings{}.Add("goes before prefixes shorter than", elementAt(literalPrefixes, i), ""), Ordered: true,
+			}, routeNumber)
 		}
 	}
 	if rest := read[fields](object, fieldRest); rest != nil {
@@ -151,7 +157,9 @@ func describePolicy(text string) filter.Settings {
 		}
 	}
 	var settings filter.Settings
-	for i, name := range []string{"proxy-connect-timeout", "proxy-send-timeout", "proxy-read-timeout", "proxy-next-upstream-tries", "proxy-next-upstream-timeout"} {
+	for i, name := range []string{
+		"proxy-connect-timeout", "proxy-send-timeout", "proxy-read-timeout", "proxy-next-upstream-tries", "proxy-next-upstream-timeout",
+	} {
 		if name == "proxy-next-upstream-tries" {
 			settings = settings.Add(name, strconv.FormatInt(values[i], 10), strconv.FormatInt(defaults[i], 10))
 		} else {

@@ -52,7 +52,9 @@ func TestDescribeMalformedBodies(t *testing.T) {
 			}
 		}
 		// Fields with wrong types or out-of-range values must not cause a panic.
-		Describe(pointer, []byte(`{"routes":[7],"exact":{"/":1,"/a":9},"regex":[[1]],"peers":[1],"ipv4":[3,1],"ipv6":["zz","00"],"cookie":1,"key":"plain"}`), References{})
+		Describe(pointer,
+			[]byte(`{"routes":[7],"exact":{"/":1,"/a":9},"regex":[[1]],"peers":[1],"ipv4":[3,1],"ipv6":["zz","00"],"cookie":1,"key":"plain"}`),
+			References{})
 	}
 	key := Describe("cert/a", []byte(`{"key":"very secret"}`), References{})
 	if text := fmt.Sprint(key); strings.Contains(text, "very") {

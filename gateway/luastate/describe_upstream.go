@@ -42,7 +42,8 @@ func describeUpstream(upstream fields) []Part {
 		share = "off"
 	}
 	settings = settings.Add("headgate.io/retry-budget", share, strconv.Itoa(defaultBudget)+"%")
-	settings = settings.Add("retries a second that are always allowed", strconv.FormatInt(readOr[int64](budget, fieldMin, defaultRetries), 10), strconv.Itoa(defaultRetries))
+	settings = settings.Add("retries a second that are always allowed",
+		strconv.FormatInt(readOr[int64](budget, fieldMin, defaultRetries), 10), strconv.Itoa(defaultRetries))
 	settings = settings.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](upstream, fieldSlowStartMs)), "0s")
 	settings = settings.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](upstream, fieldReconnectMs)))
 	settings = settings.Derived("endpoints in reserve", strconv.FormatBool(read[bool](upstream, fieldReserve)))
@@ -106,15 +107,19 @@ func describeCookie(upstream fields) filter.Settings {
 func describeLimits(limits fields) filter.Settings {
 	settings := filter.Settings{}.Add("headgate.io/max-requests-per-peer", filter.Number(read[int64](limits, fieldPeer), ""), "")
 	settings = settings.Add("headgate.io/queue", filter.Number(read[int64](limits, fieldQueue), "0"), "0")
-	settings = settings.Add("headgate.io/queue-timeout", filter.Milliseconds(readOr(limits, fieldQueueMs, defaultQueue.Milliseconds())), timeText(defaultQueue))
+	settings = settings.Add("headgate.io/queue-timeout", filter.Milliseconds(readOr(limits, fieldQueueMs, defaultQueue.Milliseconds())),
+		timeText(defaultQueue))
 	return settings.Add("headgate.io/max-requests", filter.Number(read[int64](limits, fieldRequests), ""), "")
 }
 
 func describeEjection(ejection fields) filter.Settings {
 	settings := filter.Settings{}.Add("headgate.io/eject", filter.OnOff(!read[bool](ejection, fieldOff)), "on")
-	settings = settings.Add("headgate.io/eject-failures", strconv.FormatInt(readOr[int64](ejection, fieldFailures, defaultEjectFailures), 10), strconv.Itoa(defaultEjectFailures))
-	settings = settings.Add("headgate.io/eject-time", filter.Milliseconds(readOr(ejection, fieldBaseMs, defaultEjectBase.Milliseconds())), timeText(defaultEjectBase))
-	settings = settings.Add("headgate.io/eject-max-time", filter.Milliseconds(readOr(ejection, fieldMaxMs, defaultEjectMax.Milliseconds())), timeText(defaultEjectMax))
+	settings = settings.Add("headgate.io/eject-failures",
+		strconv.FormatInt(readOr[int64](ejection, fieldFailures, defaultEjectFailures), 10), strconv.Itoa(defaultEjectFailures))
+	settings = settings.Add("headgate.io/eject-time", filter.Milliseconds(readOr(ejection, fieldBaseMs, defaultEjectBase.Milliseconds())),
+		timeText(defaultEjectBase))
+	settings = settings.Add("headgate.io/eject-max-time", filter.Milliseconds(readOr(ejection, fieldMaxMs, defaultEjectMax.Milliseconds())),
+		timeText(defaultEjectMax))
 	var statuses []string
 	for _, status := range read[[]int](ejection, fieldStatuses) {
 		statuses = append(statuses, strconv.Itoa(status))

@@ -131,11 +131,13 @@ func describeGateways(pointer string, f fields) []Part {
 	var settings filter.Settings
 	switch {
 	case strings.HasPrefix(pointer, AuthoritiesPointer):
-		settings = settings.Add("certificates in caCertificateRefs", filter.Number(int64(strings.Count(read[string](f, fieldPEM), "-----BEGIN")), ""), "")
+		settings = settings.Add("certificates in caCertificateRefs",
+			filter.Number(int64(strings.Count(read[string](f, fieldPEM), "-----BEGIN")), ""), "")
 	case strings.HasPrefix(pointer, ListenerPointer):
 		settings = describeListener(f)
 	case strings.HasPrefix(pointer, PortPointer):
-		settings = settings.Add("TLS", filter.OnOff(read[bool](f, fieldTLS)), "off").Add("shared with Ingresses", filter.OnOff(read[bool](f, fieldShared)), "off").
+		settings = settings.Add("TLS", filter.OnOff(read[bool](f, fieldTLS)), "off").Add("shared with Ingresses",
+			filter.OnOff(read[bool](f, fieldShared)), "off").
 			Derived("listeners of protocol TLS", filter.OnOff(read[bool](f, fieldStream)))
 		listeners := read[map[model.HostName]string](f, fieldListeners)
 		for _, name := range slices.Sorted(maps.Keys(listeners)) {

@@ -54,7 +54,8 @@ func TestEncodedJSON(t *testing.T) {
 	}{
 		"paths": {
 			&model.Host{Name: "a.test", Routes: []*model.Route{
-				newTestRoute(model.PathExact, "/foo"), newTestRoute(model.PathPrefix, "/foo/bar/"), newTestRoute(model.PathPrefix, "/foo/bar"), newTestRoute(model.PathPrefix, "/"),
+				newTestRoute(model.PathExact, "/foo"), newTestRoute(model.PathPrefix, "/foo/bar/"), newTestRoute(model.PathPrefix, "/foo/bar"),
+				newTestRoute(model.PathPrefix, "/"),
 			}},
 			`{"name":"a.test","exact":{"/foo":1},"prefix":{"":1,"/foo/bar":1},"lengths":[8,0],"routes":[` +
 				`{"backends":["d/a/80"],` + source + `}]}`,
@@ -66,7 +67,8 @@ func TestEncodedJSON(t *testing.T) {
 		"everything a route can say": {
 			&model.Host{Name: "", Routes: []*model.Route{tuned}},
 			`{"name":"","exact":{"/x":1},"routes":[{"backends":["d/a/80","d/b/80"],"weights":[1,3],"redirect":{"status":308,"keepSlash":true},` +
-				`"rewrite":["/new/",2],"policy":"1000,60000,90000,2,1500,1","profile":"` + tuned.Profile.Name() + `","pool":"headgate_https_0123456789ab",` +
+				`"rewrite":["/new/",2],"policy":"1000,60000,90000,2,1500,1","profile":"` + tuned.Profile.Name() +
+				`","pool":"headgate_https_0123456789ab",` +
 				`"maxBody":5242880,"cookiePath":"/x","noLog":true,` + source + `}]}`,
 		},
 		"unavailable": {
@@ -87,13 +89,19 @@ func TestEncodedJSON(t *testing.T) {
 	}
 	// Each key is the JSON that is expected for the upstream.
 	upstreams := map[string]*model.Upstream{
-		`{"peers":["10.0.0.1:80","[2001:db8::1]:80"]}`: {Algorithm: model.RoundRobin, Peers: []model.Peer{newTestPeer("10.0.0.1:80", 1), newTestPeer("[2001:db8::1]:80", 1)}},
-		`{"peers":["10.0.0.1:80"],"weights":[5]}`:      {Peers: []model.Peer{newTestPeer("[::ffff:10.0.0.1]:80", 5)}},
-		`{"peers":[],"draining":["10.0.0.1:80"]}`:      {Peers: []model.Peer{{Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 2, Draining: true}}},
-		`{"algorithm":"ewma","peers":[]}`:              {Algorithm: "ewma"},
+		`{"peers":["10.0.0.1:80","[2001:db8::1]:80"]}`: {
+			Algorithm: model.RoundRobin, Peers: []model.Peer{newTestPeer("10.0.0.1:80", 1), newTestPeer("[2001:db8::1]:80", 1)},
+		},
+		`{"peers":["10.0.0.1:80"],"weights":[5]}`: {Peers: []model.Peer{newTestPeer("[::ffff:10.0.0.1]:80", 5)}},
+		`{"peers":[],"draining":["10.0.0.1:80"]}`: {
+			Peers: []model.Peer{{Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 2, Draining: true}},
+		},
+		`{"algorithm":"ewma","peers":[]}`: {Algorithm: "ewma"},
 		`{"algorithm":"chash","hash":[["variable","request_uri"],["literal","-"],["header","x-user"]],"subset":3,"peers":[]}`: {
 			Algorithm: model.ConsistentHash, Subset: 3,
-			Hash: []model.HashPart{{Kind: model.HashVariable, Name: "request_uri"}, {Kind: model.HashLiteral, Name: "-"}, {Kind: model.HashHeader, Name: "x-user"}},
+			Hash: []model.HashPart{
+				{Kind: model.HashVariable, Name: "request_uri"}, {Kind: model.HashLiteral, Name: "-"}, {Kind: model.HashHeader, Name: "x-user"},
+			},
 		},
 		`{"cookie":{},"clientIP":10800,"peers":[]}`: {Cookie: &model.Cookie{}, ClientIP: 3 * time.Hour},
 		`{"cookie":{"name":"c","persistent":true,"key":"k","path":"/p","domain":"a.test","expires":172800,"maxAge":60,"sameSite":"None",` +
@@ -148,7 +156,10 @@ func TestJSONWriterEscapesControlsAndKeepsInvalidUTF8(t *testing.T) {
 func testModel(hosts int) *model.Model {
 	m := &model.Model{Settings: model.Settings{RedirectPort: 443}}
 	for i := range hosts {
-		h := &model.Host{Name: model.HostName(fmt.Sprintf("h%d.test", i)), TLS: true, Certificate: "d/c", Routes: []*model.Route{newTestRoute(model.PathPrefix, "/")}}
+		h := &model.Host{
+			Name: model.HostName(fmt.Sprintf("h%d.test", i)), TLS: true, Certificate: "d/c",
+			Routes: []*model.Route{newTestRoute(model.PathPrefix, "/")},
+		}
 		m.Hosts = append(m.Hosts, h)
 	}
 	m.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{newTestPeer("10.0.0.1:80", 1)}})
@@ -178,7 +189,9 @@ func TestEncode(t *testing.T) {
 }
 
 func TestHasReferences(t *testing.T) {
-	for pointer, want := range map[string]bool{"host/a": true, "host/": true, "sni/a": true, "upstream/host/sni": false, "cert/a": false, "setting/global": false} {
+	for pointer, want := range map[string]bool{
+		"host/a": true, "host/": true, "sni/a": true, "upstream/host/sni": false, "cert/a": false, "setting/global": false,
+	} {
 		if HasReferences(pointer) != want {
 			t.Errorf("%s", pointer)
 		}
@@ -288,7 +301,9 @@ func TestCachedEncoderMatchesFreshEncoder(t *testing.T) {
 					Regex: rapid.Bool().Draw(t, "regex"), Routes: []*model.Route{{Unavailable: "x", MaxBodyBytes: rapid.Int64Range(0, 2).Draw(t, "body")}},
 				}
 				upstreams[n] = &model.Upstream{ID: model.UpstreamID(fmt.Sprintf("u%d", n)), Subset: rapid.IntRange(0, 2).Draw(t, "subset")}
-				certificates[n] = &model.Certificate{ID: model.CertificateID(fmt.Sprintf("d/c%d", n)), Keep: rapid.Bool().Draw(t, "keep"), Key: model.Secret("key")}
+				certificates[n] = &model.Certificate{
+					ID: model.CertificateID(fmt.Sprintf("d/c%d", n)), Keep: rapid.Bool().Draw(t, "keep"), Key: model.Secret("key"),
+				}
 				gone := rapid.IntRange(0, 90).Draw(t, "gone")
 				delete(hosts, gone)
 				delete(upstreams, gone)
@@ -345,10 +360,13 @@ func TestEncoderLeavesEarlierModelsAlone(t *testing.T) {
 func TestOlderLuaKeepsRoutesClosed(t *testing.T) {
 	clients := model.NewIPAllowList([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, nil)
 	route := &model.Route{
-		Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}}, Backends: []model.Backend{{Upstream: "ns/s/80", Weight: 1}},
-		Clients: clients.ID, Profile: model.Profile{Buffering: true}, Source: model.Source{Kind: "Ingress", Namespace: "ns", Name: "i"},
+		Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},
+		Backends: []model.Backend{{Upstream: "ns/s/80", Weight: 1}},
+		Clients:  clients.ID, Profile: model.Profile{Buffering: true}, Source: model.Source{Kind: "Ingress", Namespace: "ns", Name: "i"},
 	}
-	state := NewEncoder().Encode(&model.Model{Hosts: []*model.Host{{Name: "h", Routes: []*model.Route{route}}}, Clients: []*model.IPAllowList{clients}})
+	state := NewEncoder().Encode(&model.Model{
+		Hosts: []*model.Host{{Name: "h", Routes: []*model.Route{route}}}, Clients: []*model.IPAllowList{clients},
+	})
 	var pointers []string
 	for _, o := range state.Objects() {
 		pointers = append(pointers, o.Pointer)
@@ -360,7 +378,8 @@ func TestOlderLuaKeepsRoutesClosed(t *testing.T) {
 	if err := json.Unmarshal(state.Objects()[0].Body, &host); err != nil {
 		t.Fatal(err)
 	}
-	if got := slices.Sorted(maps.Keys(host.Routes[0])); host.Routes[0]["unavailable"] != true || !slices.Equal(got, []string{"guarded", "source", "unavailable"}) {
+	got := slices.Sorted(maps.Keys(host.Routes[0]))
+	if host.Routes[0]["unavailable"] != true || !slices.Equal(got, []string{"guarded", "source", "unavailable"}) {
 		t.Errorf("an older worker reads %v", host.Routes[0])
 	}
 }

@@ -89,7 +89,10 @@ func outlineRoute(path model.PathMatch, f fields) *model.Route {
 	}
 	r := &model.Route{
 		Match: model.Match{Path: path}, Clients: read[model.IPAllowListID](f, fieldClients),
-		Source: model.Source{Kind: elementAt(source, 0), Namespace: elementAt(source, 1), Name: elementAt(source, 2), Service: elementAt(source, 3), Port: elementAt(source, 4)},
+		Source: model.Source{
+			Kind: elementAt(source, 0), Namespace: elementAt(source, 1), Name: elementAt(source, 2), Service: elementAt(source, 3),
+			Port: elementAt(source, 4),
+		},
 	}
 	if read[bool](f, fieldUnavailable) {
 		r.Unavailable = "it was unavailable in the last known good state"

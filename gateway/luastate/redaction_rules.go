@@ -67,7 +67,9 @@ func routeRule() redactionRule {
 	const plainFields = "backends clients origin policy profile pool cookiePath peerHost traceName source"
 	wrappedRoute := objectRule(plainFields, redactionRules{"rewrite": redactRewrite, "steps": objectRule("", filterRedactionRules())})
 	closings := matchRule("host source", redactionRules{"except": matchRule("", nil)})
-	return objectRule(plainFields, redactionRules{"rewrite": redactRewrite, "guarded": wrappedRoute, "stepped": wrappedRoute, "closings": closings})
+	return objectRule(plainFields, redactionRules{
+		"rewrite": redactRewrite, "guarded": wrappedRoute, "stepped": wrappedRoute, "closings": closings,
+	})
 }
 
 func filterRedactionRules() redactionRules {
@@ -86,7 +88,10 @@ func ruleForType(t reflect.Type) redactionRule {
 	if t.Kind() != reflect.Struct {
 		return hideStrings
 	}
-	byTag := redactionRules{"plain": showStrings, "url": redactURLs, "value": redactHeaderValues, "headers": nameValueRule(0, 1), "edits": nameValueRule(1, 2), "hash": hashSecretKey, "nothing": hideWholeValue}
+	byTag := redactionRules{
+		"plain": showStrings, "url": redactURLs, "value": redactHeaderValues, "headers": nameValueRule(0, 1), "edits": nameValueRule(1, 2),
+		"hash": hashSecretKey, "nothing": hideWholeValue,
+	}
 	byName := redactionRules{}
 	for _, f := range filter.Fields(t) {
 		if byName[f.Name] = byTag[f.Show]; byName[f.Name] == nil {

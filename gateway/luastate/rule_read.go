@@ -85,7 +85,8 @@ func describeRuleHost(host fields, refs References) []Part {
 		if r.variant.Number > 0 {
 			weight = strconv.FormatUint(uint64(r.variant.Weight), 10)
 		}
-		settings := filter.Settings(describeRoute(r.route, refs)).Add("weight", weight, "").Add("stands in for a broken match", filter.OnOff(r.match.Vague), "off")
+		settings := filter.Settings(describeRoute(r.route, refs)).Add("weight", weight, "").Add("stands in for a broken match",
+			filter.OnOff(r.match.Vague), "off")
 		settings = settings.Add("delegated to other namespaces", strings.Join(r.yields, ", "), "")
 		for i := range settings {
 			if s := &settings[i]; s.Name == "proxy-body-size" {

@@ -34,7 +34,8 @@ func TestStatesShareUnchangedChunks(t *testing.T) {
 		if !reflect.DeepEqual(next, NewEncoder().Encode(m)) || !slices.Equal(before, last.Objects()) {
 			t.Fatalf("turn %d: the state differs from a fresh one, or the last one has changed", turn)
 		}
-		if newChunks := slices.DeleteFunc(slices.Clone(next.chunks), func(r *chunk) bool { return slices.Contains(last.chunks, r) }); len(newChunks) > maxNewChunks {
+		newChunks := slices.DeleteFunc(slices.Clone(next.chunks), func(r *chunk) bool { return slices.Contains(last.chunks, r) })
+		if len(newChunks) > maxNewChunks {
 			t.Errorf("turn %d: %d new chunks, want at most %d", turn, len(newChunks), maxNewChunks)
 		}
 		// EachChange must report exactly the edited upstream.

@@ -28,8 +28,9 @@ func ParseCiphers(s string) (string, error) {
 	}
 	for word := range strings.SplitSeq(s, ":") {
 		if !cipherWord.MatchString(word) {
-			return "", fmt.Errorf("%w: %.40q is not a valid part of one; write words of letters, digits, \"-\", \"_\" and \"+\" with \":\" between them, "+
-				"such as HIGH:!aNULL", ErrCiphers, word)
+			return "", fmt.Errorf(
+				"%w: %.40q is not a valid part of one; write words of letters, digits, \"-\", \"_\" and \"+\" with \":\" between them, "+
+					"such as HIGH:!aNULL", ErrCiphers, word)
 		}
 	}
 	return s, nil

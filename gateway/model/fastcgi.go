@@ -43,7 +43,8 @@ func ParseFastCGIParam(name, value string) (FastCGIParam, error) {
 	}
 	for _, written := range templateVariable.FindAllString(value, -1) {
 		if !slices.Contains(FastCGIVariables(), strings.Trim(written, "${}")) {
-			return FastCGIParam{}, fmt.Errorf("%w: %s: %s is not a variable that may be used; write one of $%s", ErrFastCGI, name, QuoteVariable(written),
+			return FastCGIParam{}, fmt.Errorf("%w: %s: %s is not a variable that may be used; write one of $%s",
+				ErrFastCGI, name, QuoteVariable(written),
 				strings.Join(FastCGIVariables(), ", $"))
 		}
 	}

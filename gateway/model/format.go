@@ -37,8 +37,9 @@ func renamedVariables() map[string]string {
 	return map[string]string{
 		"req_id": "headgate_request_id", "request_id": "hg_id", "server_name": "host", "the_real_ip": "remote_addr",
 		"proxy_upstream_name": "headgate_upstream", "proxy_host": "headgate_upstream", "proxy_alternative_upstream_name": "headgate_empty",
-		"best_http_host": "headgate_best_host", "pass_access_scheme": "headgate_scheme", "pass_port": "headgate_port", "pass_server_port": "headgate_port",
-		"namespace": RouteVariable + "namespace", "ingress_name": RouteVariable + "name", "service_name": RouteVariable + "service",
+		"best_http_host": "headgate_best_host", "pass_access_scheme": "headgate_scheme", "pass_port": "headgate_port",
+		"pass_server_port": "headgate_port",
+		"namespace":        RouteVariable + "namespace", "ingress_name": RouteVariable + "name", "service_name": RouteVariable + "service",
 		"service_port": RouteVariable + "port", "location_path": RouteVariable + "path",
 		"full_x_forwarded_for": "headgate_forwarded_for", "literal_dollar": "headgate_dollar",
 		"opentelemetry_trace_id": "headgate_sent_trace", "opentelemetry_span_id": "headgate_sent_span",
@@ -73,7 +74,8 @@ func ParseFormat(text string) (Format, error) {
 			return "${" + ours + "}"
 		}
 		if err == nil && !formatFamily.MatchString(name) && !slices.Contains(native, name) {
-			err = fmt.Errorf("%s is not a supported variable; write one that the page ingress-nginx-compatibility lists, or $literal_dollar for the sign", QuoteVariable(written))
+			err = fmt.Errorf("%s is not a supported variable; write one that the page ingress-nginx-compatibility lists, "+
+				"or $literal_dollar for the sign", QuoteVariable(written))
 		}
 		return "${" + name + "}"
 	})

@@ -54,7 +54,9 @@ func TestCovers(t *testing.T) {
 }
 
 func FuzzParseHostName(f *testing.F) {
-	for _, s := range []string{"", "a.example", "*.A.example", "10.0.0.1", "a..b", "a_b", "*", "a.example.", "a\nb", "\u017f.example", "\u212a.example"} {
+	for _, s := range []string{
+		"", "a.example", "*.A.example", "10.0.0.1", "a..b", "a_b", "*", "a.example.", "a\nb", "\u017f.example", "\u212a.example",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

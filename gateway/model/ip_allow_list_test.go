@@ -28,9 +28,13 @@ func TestIPAllowListContains(t *testing.T) {
 		"everybody by name":  {"0.0.0.0/0 ::/0", "-", "0.0.0.0 255.255.255.255 :: ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff", ""},
 		"one family":         {"0.0.0.0/0", "-", "1.2.3.4 ::ffff:1.2.3.4", "::1 2001:db8::1"},
 		"the other family":   {"::/0", "-", "::1", "1.2.3.4 ::ffff:1.2.3.4"},
-		"the ends":           {"10.0.0.0/8 192.0.2.7/32", "-", "10.0.0.0 10.255.255.255 192.0.2.7", "9.255.255.255 11.0.0.0 192.0.2.6 192.0.2.8 ::a00:1"},
-		"deny goes before":   {"18.0.0.0/8", "18.1.0.0/16 56.0.0.0/8", "18.0.255.255 18.2.0.0 18.4.0.1", "18.1.0.0 18.1.255.255 10.10.10.10 56.0.0.1"},
-		"deny alone":         {"-", "18.1.0.0/16", "18.0.0.1 ::1", "18.1.2.3 ::ffff:18.1.2.3"},
+		"the ends": {
+			"10.0.0.0/8 192.0.2.7/32", "-", "10.0.0.0 10.255.255.255 192.0.2.7", "9.255.255.255 11.0.0.0 192.0.2.6 192.0.2.8 ::a00:1",
+		},
+		"deny goes before": {
+			"18.0.0.0/8", "18.1.0.0/16 56.0.0.0/8", "18.0.255.255 18.2.0.0 18.4.0.1", "18.1.0.0 18.1.255.255 10.10.10.10 56.0.0.1",
+		},
+		"deny alone": {"-", "18.1.0.0/16", "18.0.0.1 ::1", "18.1.2.3 ::ffff:18.1.2.3"},
 		"networks that overlap and touch": {
 			"10.0.0.0/25 10.0.0.128/25 10.0.0.64/26 10.0.1.0/24", "-", "10.0.0.0 10.0.0.127 10.0.0.128 10.0.1.255", "10.0.2.0 9.255.255.255",
 		},
@@ -38,7 +42,9 @@ func TestIPAllowListContains(t *testing.T) {
 		"IPv4 as IPv6":     {"::ffff:10.0.0.0/104", "-", "10.1.2.3", "11.0.0.0 ::1"},
 		"nobody":           {"", "-", "", "0.0.0.0 127.0.0.1 ::1"},
 		"all denied":       {"10.0.0.0/8", "0.0.0.0/0 ::/0", "", "10.0.0.1 ::1"},
-		"odd lengths":      {"10.32.0.0/11 2001:db8:8000::/33", "-", "10.63.255.255 2001:db8:ffff::", "10.64.0.0 10.31.255.255 2001:db8:7fff:ffff::"},
+		"odd lengths": {
+			"10.32.0.0/11 2001:db8:8000::/33", "-", "10.63.255.255 2001:db8:ffff::", "10.64.0.0 10.31.255.255 2001:db8:7fff:ffff::",
+		},
 	} {
 		list := model.NewIPAllowList(parseCIDRs(c.allow), parseCIDRs(c.deny))
 		for a := range strings.FieldsSeq(c.admitted) {
@@ -67,7 +73,8 @@ func TestIPAllowListIDAndIntersect(t *testing.T) {
 		t.Error("two lists share an ID")
 	}
 	both := list.Intersect(model.NewIPAllowList(nil, parseCIDRs("10.1.0.0/16")))
-	if both.Contains(netip.MustParseAddr("10.1.0.1")) || !both.Contains(netip.MustParseAddr("10.2.0.1")) || both.Contains(netip.MustParseAddr("1.1.1.1")) {
+	if both.Contains(netip.MustParseAddr("10.1.0.1")) || !both.Contains(netip.MustParseAddr("10.2.0.1")) ||
+		both.Contains(netip.MustParseAddr("1.1.1.1")) {
 		t.Errorf("wrong intersection: %+v", both)
 	}
 	var everybody *model.IPAllowList

@@ -73,7 +73,9 @@ func TestJoins(t *testing.T) {
 
 // The router skips a regex if the path lacks its literal prefix. That is safe only if every matching path has the prefix.
 func TestEveryMatchHasTheLiteralPrefix(t *testing.T) {
-	pieces := []string{"/", "a", "B", ".", `\.`, "(", ")", "(?:", "|", "[", "]", "^", "[^", "?", "*", "+", "{2}", `\d`, `\(`, `\|`, `\]`, "-", "$"}
+	pieces := []string{
+		"/", "a", "B", ".", `\.`, "(", ")", "(?:", "|", "[", "]", "^", "[^", "?", "*", "+", "{2}", `\d`, `\(`, `\|`, `\]`, "-", "$",
+	}
 	paths := rapid.SliceOfN(rapid.SampledFrom([]string{"/", "a", "A", "b", ".", "(", "|", "]", "1"}), 0, 6)
 	rapid.Check(t, func(t *rapid.T) {
 		pattern := "/" + strings.Join(rapid.SliceOfN(rapid.SampledFrom(pieces), 0, 9).Draw(t, "pattern"), "")

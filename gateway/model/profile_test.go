@@ -8,7 +8,8 @@ import (
 
 func TestParseCiphers(t *testing.T) {
 	for _, good := range []string{
-		"DEFAULT", "HIGH:!aNULL:!MD5", "ECDHE+AESGCM", "ECDHE-RSA-AES128-GCM-SHA256:DHE-RSA-AES128-SHA", "-RC4:+kDHE", "ALL:@STRENGTH", "DEFAULT:@SECLEVEL=0", strings.Repeat("A", 2048),
+		"DEFAULT", "HIGH:!aNULL:!MD5", "ECDHE+AESGCM", "ECDHE-RSA-AES128-GCM-SHA256:DHE-RSA-AES128-SHA", "-RC4:+kDHE", "ALL:@STRENGTH",
+		"DEFAULT:@SECLEVEL=0", strings.Repeat("A", 2048),
 	} {
 		if got, err := ParseCiphers(good); err != nil || got != good {
 			t.Errorf("%q: %q, %v", good, got, err)
@@ -16,7 +17,8 @@ func TestParseCiphers(t *testing.T) {
 	}
 	// These lists are malformed, contain nginx syntax, or exceed the limit of 2,048 bytes.
 	for _, bad := range []string{
-		"", ":", "A::B", "A:", "HIGH;", "HIGH}", "a b", "$x", `"`, "'", "\\", "A\n", "@X", "@SECLEVEL=9", "!", "A+", "+", "é", strings.Repeat("A", 2049),
+		"", ":", "A::B", "A:", "HIGH;", "HIGH}", "a b", "$x", `"`, "'", "\\", "A\n", "@X", "@SECLEVEL=9", "!", "A+", "+", "é",
+		strings.Repeat("A", 2049),
 	} {
 		if got, err := ParseCiphers(bad); !errors.Is(err, ErrCiphers) || got != "" {
 			t.Errorf("%q: %q, %v", bad, got, err)
@@ -54,7 +56,8 @@ func TestParseFastCGIParam(t *testing.T) {
 	// Each pair of name and value must be rejected.
 	for _, c := range [][2]string{
 		{"", "x"}, {"a", "x"}, {"1A", "x"}, {"A B", "x"}, {"A;", "x"}, {strings.Repeat("A", 200), "x"},
-		{"A", "a$b"}, {"A", "$"}, {"A", "$http_authorization"}, {"A", "${uri"}, {"A", "/$uri$http_cookie"}, {"A", "a\nb"}, {"A", "a\x00"}, {"A", "a\x7f"}, {"A", "\xff"},
+		{"A", "a$b"}, {"A", "$"}, {"A", "$http_authorization"}, {"A", "${uri"}, {"A", "/$uri$http_cookie"}, {"A", "a\nb"}, {"A", "a\x00"},
+		{"A", "a\x7f"}, {"A", "\xff"},
 		{"A", strings.Repeat("x", 5000)},
 	} {
 		if got, err := ParseFastCGIParam(c[0], c[1]); !errors.Is(err, ErrFastCGI) || got != (FastCGIParam{}) {

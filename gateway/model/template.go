@@ -39,8 +39,10 @@ func QuoteVariable(written string) string {
 // ingress-nginx.
 func TemplateVariables() []string {
 	return []string{
-		"args", "best_http_host", "escaped_request_uri", "host", "ingress_name", "is_args", "namespace", "pass_access_scheme", "query_string", "remote_addr", "remote_user",
-		"req_id", "request_id", "request_method", "request_uri", "scheme", "server_name", "server_port", "service_name", "service_port", "ssl_client_fingerprint",
+		"args", "best_http_host", "escaped_request_uri", "host", "ingress_name", "is_args", "namespace", "pass_access_scheme", "query_string",
+		"remote_addr", "remote_user",
+		"req_id", "request_id", "request_method", "request_uri", "scheme", "server_name", "server_port", "service_name", "service_port",
+		"ssl_client_fingerprint",
 		"ssl_client_i_dn", "ssl_client_s_dn", "ssl_client_serial", "ssl_client_verify", "uri",
 	}
 }
@@ -56,7 +58,8 @@ func ParseTemplate(text string, extraVariables ...string) (Template, error) {
 	var err error
 	out := templateVariable.ReplaceAllStringFunc(text, func(written string) string {
 		name := strings.ToLower(strings.Trim(written, "${}"))
-		if err == nil && !namedVariable.MatchString(name) && !slices.Contains(TemplateVariables(), name) && !slices.Contains(extraVariables, name) {
+		if err == nil && !namedVariable.MatchString(name) && !slices.Contains(TemplateVariables(), name) &&
+			!slices.Contains(extraVariables, name) {
 			err = fmt.Errorf("%s is not a supported variable; write $http_NAME, $cookie_NAME, $arg_NAME or one of $%s",
 				QuoteVariable(written), strings.Join(TemplateVariables(), ", $"))
 		}

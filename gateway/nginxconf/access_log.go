@@ -91,7 +91,8 @@ func writeJSONFormat(w *writer) {
 		`log_format headgate escape=json '{"time":"$time_iso8601","requestID":"$headgate_request_id","remoteAddress":"$remote_addr",'`,
 		`    '"remoteUser":"$headgate_user","refusal":"$headgate_refusal","reason":"$headgate_reason",'`,
 		`    '"scheme":"$scheme","protocol":"$server_protocol","tls":"$ssl_protocol","method":"$request_method",'`,
-		`    '"host":"$host","path":"$headgate_logged_uri","status":$headgate_logged_status,"requestBytes":$request_length,"sentBytes":$bytes_sent,'`,
+		`    '"host":"$host","path":"$headgate_logged_uri","status":$headgate_logged_status,"requestBytes":$request_length,`+
+			`"sentBytes":$bytes_sent,'`,
 		`    '"bodyBytes":$body_bytes_sent,"seconds":$request_time,"referer":"$headgate_logged_referer","userAgent":"$http_user_agent",'`,
 		`    '"upstream":"$headgate_upstream","upstreamAddress":"$upstream_addr","upstreamStatus":"$upstream_status",'`,
 		`    '"upstreamSeconds":"$upstream_response_time","upstreamBytes":"$upstream_response_length"}';`,

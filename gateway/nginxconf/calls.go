@@ -34,5 +34,6 @@ func (c conf) writeCallsServer(w *writer) {
 
 // writeLargerHeaderBuffers raises the header limits of an internal server, because the gateway may have made the request longer.
 func (c conf) writeLargerHeaderBuffers(w *writer) {
-	w.directive("large_client_header_buffers", number(max(4, c.http.LargeHeaderBuffers)), formatSize(max(64<<10, 2*c.http.LargeHeaderBufferBytes)))
+	w.directive("large_client_header_buffers", number(max(4, c.http.LargeHeaderBuffers)),
+		formatSize(max(64<<10, 2*c.http.LargeHeaderBufferBytes)))
 }

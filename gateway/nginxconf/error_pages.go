@@ -63,7 +63,8 @@ func (c conf) writeErrorLocations(w *writer) {
 		w.block(func() {
 			w.block(func() { w.directive("headgate.error_page(", number(status), literal(")")) }, "rewrite_by_lua_block")
 			c.writeResponsePhases(w)
-			for _, h := range append(c.peerHeaders(), header{"Connection", none}, header{"Content-Length", none}, header{"Transfer-Encoding", none}) {
+			for _, h := range append(c.peerHeaders(), header{"Connection", none}, header{"Content-Length", none},
+				header{"Transfer-Encoding", none}) {
 				w.directive("proxy_set_header", h.name, h.value)
 			}
 			w.lines("proxy_pass_request_body off;", "proxy_buffering off;", "proxy_pass http://$hg_pool;")

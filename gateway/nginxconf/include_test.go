@@ -36,12 +36,17 @@ func caseWithFilters() goldenCase {
 	tuning := model.Tuning{Headers: true, Replace: true, BodySeconds: 5, SendSeconds: 5, Gzip: model.ToggleOn, SkippedRules: "1-1 "}
 	routes := []*model.Route{
 		routeWithProfile(model.Profile{Steps: true, Cache: true, Buffering: true}),
-		routeWithProfile(model.Profile{Steps: true, Supervised: true, BodyFilter: true, ErrorPages: model.NewStatuses([]int{404}), InterceptErrors: true}),
+		routeWithProfile(model.Profile{
+			Steps: true, Supervised: true, BodyFilter: true, ErrorPages: model.NewStatuses([]int{404}), InterceptErrors: true,
+		}),
 		routeWithProfile(model.Profile{Steps: true, Tuning: tuning, Firewall: model.Firewall{Enabled: true}}),
 	}
 	return goldenCase{
-		name:   "filters",
-		model:  model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}, Hosts: []*model.Host{{Name: "a.test", Routes: routes}}},
+		name: "filters",
+		model: model.Model{
+			Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")},
+			Hosts: []*model.Host{{Name: "a.test", Routes: routes}},
+		},
 		layout: func(l *Layout) { l.ModSecurity = "/usr/lib/nginx/modules/ngx_http_modsecurity_module.so" },
 	}
 }

@@ -182,7 +182,10 @@ type conf struct {
 
 // check validates the layout, and converts it into values that are safe to write into nginx.conf.
 func (l Layout) check(m *model.Model) (conf, error) {
-	c := conf{daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, inGroup: l.InGroup && !l.Private, http2Directive: l.HTTP2Directive, noThreads: l.NoThreads}
+	c := conf{
+		daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, inGroup: l.InGroup && !l.Private, http2Directive: l.HTTP2Directive,
+		noThreads: l.NoThreads,
+	}
 	c.explicitRetries = l.ExplicitRetries
 	c.caPaths = l.CAPaths
 	var errs []error
@@ -204,7 +207,9 @@ func (l Layout) check(m *model.Model) (conf, error) {
 	setPath("TempDir", l.TempDir, &c.tempDir)
 	setPath("LuaDir", l.LuaDir, &c.luaDir)
 	setPath("ControlSocket", l.ControlSocket, &c.control)
-	for i, to := range []*path{&c.unavailable, &c.unavailableHTTP2, &c.unavailableTLS, &c.explainHTTP, &c.explainHTTPS, &c.explained, &c.retry, &c.calls} {
+	for i, to := range []*path{
+		&c.unavailable, &c.unavailableHTTP2, &c.unavailableTLS, &c.explainHTTP, &c.explainHTTPS, &c.explained, &c.retry, &c.calls,
+	} {
 		setPath("ControlSocket", l.Sockets()[i+1], to)
 	}
 	c.stderr = l.ErrorLog == "stderr"

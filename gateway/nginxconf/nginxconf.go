@@ -93,7 +93,10 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	// Search with the quotes, because a path may also contain 16 zeros, but never a quote.
 	text = bytes.Replace(text, []byte(`"`+generationMark+`"`), []byte(`"`+generation+`"`), 1)
 
-	config := Config{Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: c.logPhase, Passthrough: c.passthrough, Globals: c.hashGlobalSettings()}
+	config := Config{
+		Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: c.logPhase, Passthrough: c.passthrough,
+		Globals: c.hashGlobalSettings(),
+	}
 	for _, p := range c.profiles {
 		w := &writer{}
 		c.writeProfileLocation(w, p)

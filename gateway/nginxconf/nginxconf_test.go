@@ -83,15 +83,19 @@ func goldenCases() []goldenCase {
 		{name: "http2-directive", model: model.Model{Settings: testSettings(), Listeners: standard[2:3]}, layout: func(l *Layout) {
 			l.HTTP2Directive, l.Modules = true, nil
 		}},
-		{name: "http3", model: model.Model{Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443", "[::]:8443")}, layout: func(l *Layout) {
-			l.HTTP2Directive, l.HTTP3, l.Modules = true, true, nil
-		}},
+		{
+			name: "http3", model: model.Model{Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443", "[::]:8443")},
+			layout: func(l *Layout) {
+				l.HTTP2Directive, l.HTTP3, l.Modules = true, true, nil
+			},
+		},
 		{name: "forwarded", model: model.Model{Settings: trusting, Listeners: standard[:1]}},
 		{
 			name: "profiles",
 			model: model.Model{Settings: tuned, Listeners: []model.Listener{httpListener("0.0.0.0:80")}, Hosts: []*model.Host{{
 				Name: "a.test", Routes: []*model.Route{
-					routeWithProfile(model.Profile{}), routeWithProfile(tuned.DefaultProfile), routeWithProfile(model.Profile{RequestUnbuffered: true, BodyClass: model.BodyUnlimited}),
+					routeWithProfile(model.Profile{}), routeWithProfile(tuned.DefaultProfile),
+					routeWithProfile(model.Profile{RequestUnbuffered: true, BodyClass: model.BodyUnlimited}),
 					routeWithProfile(model.Profile{}), routeWithProfile(model.Profile{BodyClass: model.Body256M, RetryNonIdempotent: true}),
 				},
 			}}},
@@ -152,7 +156,9 @@ func protocolModel(s model.Settings) model.Model {
 		{Protocol: model.ProtocolGRPCS, Identity: "abcdef012345"},
 		{Protocol: model.ProtocolHTTPS, Identity: "abcdef012345"},
 		{Protocol: model.ProtocolFastCGI},
-		{Protocol: model.ProtocolFastCGI, FastCGI: "cdef01234567", Buffering: true, RetryOn: model.RetryTimeout | model.Retry502 | model.Retry503},
+		{
+			Protocol: model.ProtocolFastCGI, FastCGI: "cdef01234567", Buffering: true, RetryOn: model.RetryTimeout | model.Retry502 | model.Retry503,
+		},
 	} {
 		h.Routes = append(h.Routes, routeWithProfile(p))
 	}
@@ -163,7 +169,8 @@ func protocolModel(s model.Settings) model.Model {
 // bufferModel has extreme buffer sizes and retry conditions.
 func bufferModel() model.Model {
 	h := &model.Host{Name: "a.test"}
-	all := model.RetryError | model.RetryTimeout | model.RetryInvalidHeader | model.Retry500 | model.Retry502 | model.Retry503 | model.Retry504 |
+	all := model.RetryError | model.RetryTimeout | model.RetryInvalidHeader | model.Retry500 | model.Retry502 |
+		model.Retry503 | model.Retry504 |
 		model.Retry403 | model.Retry404 | model.Retry429
 	for _, p := range []model.Profile{
 		{Buffering: true, BufferSize: 8, Buffers: 4, BusyBuffers: 16, MaxTempFile: 64, RetryOn: all, RetryNonIdempotent: true},
@@ -223,7 +230,9 @@ func TestNothingFromObjectsIsWritten(t *testing.T) {
 		s.DefaultCertificate = model.CertificateID(evil("d/c"))
 		return &model.Model{
 			Settings: s, Listeners: []model.Listener{httpListener("127.0.0.1:80")},
-			Hosts:        []*model.Host{{Name: model.HostName(evil("a.test")), Routes: []*model.Route{r}, Certificate: model.CertificateID(evil("d/c"))}},
+			Hosts: []*model.Host{
+				{Name: model.HostName(evil("a.test")), Routes: []*model.Route{r}, Certificate: model.CertificateID(evil("d/c"))},
+			},
 			Upstreams:    sorted.Of(&model.Upstream{ID: model.UpstreamID(evil("d/a/80")), Algorithm: model.Algorithm(evil("round_robin"))}),
 			Certificates: []*model.Certificate{{ID: model.CertificateID(evil("d/c")), Key: model.Secret(evil("key"))}},
 		}
@@ -233,7 +242,8 @@ func TestNothingFromObjectsIsWritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, evil := range []string{
-		"; } } server { listen 1; }", "\n}\nload_module /tmp/x.so;\n", "${host}$1", `"'\`, "#", "{{.}}", "\x00\x7f\xff", "*/", "`id`", "{ content_by_lua_block { } }",
+		"; } } server { listen 1; }", "\n}\nload_module /tmp/x.so;\n", "${host}$1", `"'\`, "#", "{{.}}", "\x00\x7f\xff", "*/", "`id`",
+		"{ content_by_lua_block { } }",
 	} {
 		got, err := Render(build(func(s string) string { return s + evil }), testLayout())
 		if err != nil {
@@ -286,8 +296,11 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 		"an upstream that does not": {change: func(m *model.Model, _ *Layout) {
 			m.Upstreams = sorted.Of(&model.Upstream{Ejection: model.Ejection{Off: true}})
 		}},
-		"counting":        {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.RequestMetrics = true }},
-		"HSTS":            {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.HSTS.Preload = true; m.Listeners[0].Scheme = model.HTTPS }, listeners: true},
+		"counting": {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.RequestMetrics = true }},
+		"HSTS": {
+			text: true, globals: true,
+			change: func(m *model.Model, _ *Layout) { m.Settings.HSTS.Preload = true; m.Listeners[0].Scheme = model.HTTPS }, listeners: true,
+		},
 		"more workers":    {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.WorkerProcesses = 7 }},
 		"another log":     {text: true, globals: true, change: func(_ *model.Model, l *Layout) { l.AccessLog = "/var/log/a" }},
 		"default profile": {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.DefaultProfile.Buffering = true }},
@@ -356,11 +369,16 @@ func TestRefusedProfiles(t *testing.T) {
 		"a name that is none": {profile: https, identity: with(func(i *model.Identity) { i.Name = "a b" }), want: "name"},
 		"ciphers":             {profile: https, identity: with(func(i *model.Identity) { i.Ciphers = "A;B" }), want: "cipher"},
 		"a version":           {profile: https, identity: with(func(i *model.Identity) { i.Protocols = []string{"SSLv3"} }), want: "TLSv1.2"},
-		"an ID":               {profile: model.Profile{Protocol: model.ProtocolGRPCS, Identity: "../x"}, identity: with(func(i *model.Identity) { i.ID = "../x" }), want: "hash"},
-		"missing parameters":  {profile: fcgi, want: "are missing"},
-		"a parameter":         {profile: fcgi, fastcgi: &model.FastCGI{ID: "0123456789ab", Params: []model.FastCGIParam{{Name: "A", Value: "$x"}}}, want: "variable"},
-		"TCP":                 {profile: model.Profile{Protocol: model.ProtocolTCP}, want: "tcp"},
-		"no protocol":         {profile: model.Profile{Protocol: "http; evil"}, want: "evil"},
+		"an ID": {
+			profile: model.Profile{Protocol: model.ProtocolGRPCS, Identity: "../x"}, identity: with(func(i *model.Identity) { i.ID = "../x" }),
+			want: "hash",
+		},
+		"missing parameters": {profile: fcgi, want: "are missing"},
+		"a parameter": {
+			profile: fcgi, fastcgi: &model.FastCGI{ID: "0123456789ab", Params: []model.FastCGIParam{{Name: "A", Value: "$x"}}}, want: "variable",
+		},
+		"TCP":         {profile: model.Profile{Protocol: model.ProtocolTCP}, want: "tcp"},
+		"no protocol": {profile: model.Profile{Protocol: "http; evil"}, want: "evil"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := &model.Model{Settings: testSettings(), Hosts: []*model.Host{{Name: "a.test", Routes: []*model.Route{routeWithProfile(c.profile)}}}}
@@ -527,7 +545,8 @@ func TestListenersOfOlderProxies(t *testing.T) {
 			t.Fatal(err)
 		}
 		text := string(got.Text)
-		if !slices.Equal(got.Listeners, c.want) || strings.Count(text, "http2 on;") != c.directives || strings.Contains(text, " quic") != c.http3 {
+		if !slices.Equal(got.Listeners, c.want) || strings.Count(text, "http2 on;") != c.directives ||
+			strings.Contains(text, " quic") != c.http3 {
 			t.Errorf("%+v: listeners %q, %d times http2 on", c, got.Listeners, strings.Count(text, "http2 on;"))
 		}
 	}
@@ -537,7 +556,9 @@ func TestThreadPoolOnlyWithThreadsAndSteps(t *testing.T) {
 	for _, c := range []struct{ threads, steps bool }{{true, true}, {true, false}, {false, true}} {
 		l := testLayout()
 		l.NoThreads = !c.threads
-		m := &model.Model{Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443"), Profiles: []model.Profile{{Buffering: true, Steps: c.steps}}}
+		m := &model.Model{
+			Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443"), Profiles: []model.Profile{{Buffering: true, Steps: c.steps}},
+		}
 		got, err := Render(m, l)
 		if has := strings.Contains(string(got.Text), "thread_pool"); err != nil || has != (c.threads && c.steps) {
 			t.Errorf("%+v: thread_pool: %t, error %v", c, has, err)

@@ -192,7 +192,8 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 // setsOwnHeaders reports whether the profile's location sets request headers itself, and so inherits none from the server.
 // Lua must then remove the headers that only trusted proxies may send (forwarding.lua).
 func (p profile) setsOwnHeaders() bool {
-	return p.PeerHost || p.Steps || p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS || p.Protocol == model.ProtocolFastCGI
+	return p.PeerHost || p.Steps || p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS ||
+		p.Protocol == model.ProtocolFastCGI
 }
 
 // pool returns the name of the profile's upstream block. A dedicated pool is a constant, which saves nginx a lookup per request.
@@ -276,7 +277,8 @@ func writeRetryConditions(w *writer, module literal, p profile) {
 	}{
 		{model.RetryError, "error", true}, {model.RetryTimeout, "timeout", true}, {model.RetryInvalidHeader, "invalid_header", true},
 		{model.Retry500, "http_500", true}, {model.Retry502, "http_502", false}, {model.Retry503, "http_503", true},
-		{model.Retry504, "http_504", false}, {model.Retry403, "http_403", true}, {model.Retry404, "http_404", true}, {model.Retry429, "http_429", true},
+		{model.Retry504, "http_504", false}, {model.Retry403, "http_403", true}, {model.Retry404, "http_404", true},
+		{model.Retry429, "http_429", true},
 	} {
 		if on&c.bit != 0 && (c.fastCGI || module != "fastcgi") {
 			conditions = append(conditions, c.word)
@@ -304,7 +306,8 @@ func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 	} else {
 		writeMaxBodySize(w, p.BodyClass)
 	}
-	if pause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute); p.Streams() && pause > c.bodyTimeout() && p.Tuning.BodySeconds == 0 {
+	pause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute)
+	if p.Streams() && pause > c.bodyTimeout() && p.Tuning.BodySeconds == 0 {
 		w.directive("client_body_timeout", join{seconds(pause), literal("s")})
 	}
 	if size := cmp.Or(number(p.BodyBuffer), defaultBodyKiB); size != defaultBodyKiB {

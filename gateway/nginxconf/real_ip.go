@@ -67,14 +67,16 @@ func (c conf) declareTrustVariables(w *writer) {
 		w.lines(`map "" $headgate_trusted { default 0; }`, `map "" $headgate_explain_trusted { default 0; }`)
 	}
 	if c.appendsForwardedFor() {
-		w.lines(`map $headgate_trusted$http_x_forwarded_for $headgate_forwarded_for { default $remote_addr; "~^1." "$http_x_forwarded_for, ` + c.headerSenderVariable() + `"; }`)
+		w.lines(`map $headgate_trusted$http_x_forwarded_for $headgate_forwarded_for { default $remote_addr; "~^1." "$http_x_forwarded_for, ` +
+			c.headerSenderVariable() + `"; }`)
 	}
 	if !c.proxyProtocol {
 		return
 	}
 	c.declareTrustedFlag(w, "$realip_remote_addr", "$headgate_balancer")
 	w.lines(
-		`map $headgate_balancer$proxy_protocol_server_port $headgate_own_port { default $headgate_listener_port; "~^1." $proxy_protocol_server_port; }`,
+		`map $headgate_balancer$proxy_protocol_server_port $headgate_own_port { default $headgate_listener_port; `+
+			`"~^1." $proxy_protocol_server_port; }`,
 		`# As in ingress-nginx: a load balancer that was reached on port 443 has ended TLS.`,
 		`map $headgate_balancer:$proxy_protocol_server_port $headgate_own_scheme { default $scheme; 1:443 https; }`,
 	)

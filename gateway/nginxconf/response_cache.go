@@ -57,7 +57,8 @@ func (c conf) writeCacheZones(w *writer) {
 	keys := min(max(size/diskPerKeyByte>>10, minKeysKiB), maxKeysKiB)
 	for i, folder := range CacheFolders() {
 		zone := folder + strings.Repeat("_", i%zoneLengths)
-		w.directive("proxy_cache_path", path{c.tempDir.text + "/" + folder}, join{literal("keys_zone="), name(zone), literal(":"), keys, literal("k")},
+		w.directive("proxy_cache_path", path{c.tempDir.text + "/" + folder},
+			join{literal("keys_zone="), name(zone), literal(":"), keys, literal("k")},
 			join{literal("max_size="), size}, literal("min_free=256m inactive=7d use_temp_path=off"))
 	}
 	w.lines(

@@ -12,7 +12,9 @@ const maxAuthorities = 300
 // ParseCABundle validates the CA certificates in the ca.crt entry of a Secret or ConfigMap, and returns them re-encoded as PEM.
 // It accepts weak keys and signatures, which would be rejected in a server's certificate chain.
 func ParseCABundle(data []byte) ([]byte, error) {
-	return parseCABundle(data, certListRules{maxCount: maxAuthorities, adviceIfTooLong: "only those that the backend's certificates come from"})
+	return parseCABundle(data, certListRules{
+		maxCount: maxAuthorities, adviceIfTooLong: "only those that the backend's certificates come from",
+	})
 }
 
 // ParseLenientCABundle is like ParseCABundle, but accepts any number of certificates, and other PEM labels such as "TRUSTED

@@ -87,7 +87,9 @@ func parseChain(data []byte) ([]*x509.Certificate, error) {
 	case len(data) > maxChainBytes:
 		return nil, fmt.Errorf("has %d bytes; write at most %d", len(data), maxChainBytes)
 	}
-	chain, err := certListRules{maxCount: maxChainLength, adviceIfEmpty: expectedContent, adviceIfTooLong: "the leaf and its intermediates only"}.parse(data)
+	chain, err := certListRules{
+		maxCount: maxChainLength, adviceIfEmpty: expectedContent, adviceIfTooLong: "the leaf and its intermediates only",
+	}.parse(data)
 	for i, c := range chain {
 		if err := checkStrength(c); err != nil {
 			return nil, fmt.Errorf("holds a certificate (number %d) that OpenSSL refuses: %w", i+1, err)

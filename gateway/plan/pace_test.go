@@ -71,14 +71,19 @@ func TestPostpone(t *testing.T) {
 	route := func(path string, p model.Profile, backend string) *model.Route {
 		return &model.Route{
 			Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path}}, Profile: p, MaxBodyBytes: int64(len(backend)),
-			Backends: []model.Backend{{Upstream: model.UpstreamID(backend), Weight: 1}}, Source: model.Source{Kind: "Ingress", Namespace: "n", Name: "i"},
+			Backends: []model.Backend{{Upstream: model.UpstreamID(backend), Weight: 1}},
+			Source:   model.Source{Kind: "Ingress", Namespace: "n", Name: "i"},
 		}
 	}
 	newModel := func(profiles []model.Profile, routes ...*model.Route) *model.Model {
-		return &model.Model{Profiles: profiles, Hosts: []*model.Host{{Name: "a.test", Routes: []*model.Route{route("/", standard, "x")}}, {Name: "h.test", Routes: routes}}}
+		return &model.Model{
+			Profiles: profiles,
+			Hosts:    []*model.Host{{Name: "a.test", Routes: []*model.Route{route("/", standard, "x")}}, {Name: "h.test", Routes: routes}},
+		}
 	}
 	before := newModel(nil, route("/tuned", previous, "old"), route("/secure", standard, "old"))
-	m := newModel([]model.Profile{previous, fresh, https}, route("/tuned", fresh, "newer"), route("/secure", https, "newer"), route("/fresh", fresh, "newer"), route("/usual", standard, "newer"))
+	m := newModel([]model.Profile{previous, fresh, https}, route("/tuned", fresh, "newer"), route("/secure", https, "newer"),
+		route("/fresh", fresh, "newer"), route("/usual", standard, "newer"))
 	if got := fmt.Sprint(NamespacesNeedingReload(m, lacks)); got != "[n]" {
 		t.Errorf("the namespaces that need a reload are %s", got)
 	}
@@ -108,8 +113,11 @@ func TestPostponedBackendTLSFailsClosed(t *testing.T) {
 	newModel := func(p model.Profile) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p, Filters: []model.Filter{delivery.Filter{}}}}}}}
 	}
-	for _, previous := range []model.Profile{{}, {Steps: true}, {Steps: true, Supervised: true}, {Protocol: model.ProtocolHTTPS, Steps: true}} {
-		if next, _ := Postpone(newModel(secured), newModel(previous), func(p model.Profile) bool { return p == secured }); next.Hosts[0].Routes[0].Unavailable == "" {
+	for _, previous := range []model.Profile{
+		{}, {Steps: true}, {Steps: true, Supervised: true}, {Protocol: model.ProtocolHTTPS, Steps: true},
+	} {
+		next, _ := Postpone(newModel(secured), newModel(previous), func(p model.Profile) bool { return p == secured })
+		if next.Hosts[0].Routes[0].Unavailable == "" {
 			t.Errorf("it is served with %+v", previous)
 		}
 	}
@@ -121,7 +129,8 @@ func TestPostponedBodyFilterFailsClosed(t *testing.T) {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p}}}}}
 	}
 	wanted := model.Profile{Steps: true, BodyFilter: true}
-	if next, _ := Postpone(newModel(wanted), newModel(model.Profile{Steps: true}), func(p model.Profile) bool { return p == wanted }); next.Hosts[0].Routes[0].Unavailable == "" {
+	next, _ := Postpone(newModel(wanted), newModel(model.Profile{Steps: true}), func(p model.Profile) bool { return p == wanted })
+	if next.Hosts[0].Routes[0].Unavailable == "" {
 		t.Error("it is served without its phase")
 	}
 }

@@ -116,7 +116,8 @@ func reloadReasons(applied Applied, desired Desired, size int64) []Reason {
 	add(FirstStart, unknown)
 	add(LuaVersion, applied.LuaBuild != "" && (applied.LuaBuild != desired.LuaBuild || applied.Schema != luastate.Schema))
 	if !unknown {
-		add(Listener, !slices.Equal(applied.Config.Listeners, desired.Config.Listeners) || desired.Config.Passthrough && !applied.Config.Passthrough)
+		add(Listener, !slices.Equal(applied.Config.Listeners, desired.Config.Listeners) ||
+			desired.Config.Passthrough && !applied.Config.Passthrough)
 		profile, identity := newProfiles(applied.Config, desired.Config)
 		add(NewProfile, profile || desired.Config.Limited && !applied.Config.Limited)
 		add(NewIdentity, identity)

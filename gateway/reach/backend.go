@@ -60,7 +60,8 @@ func (e Endpoint) Compare(o Endpoint) int {
 
 // Equal reports whether two backends, which may be nil, have the same content.
 func (b *Backend) Equal(o *Backend) bool {
-	return b == o || b != nil && o != nil && b.BackendSettings == o.BackendSettings && b.NeedsCompanion == o.NeedsCompanion && b.HomeOnly == o.HomeOnly &&
+	return b == o || b != nil && o != nil && b.BackendSettings == o.BackendSettings && b.NeedsCompanion == o.NeedsCompanion &&
+		b.HomeOnly == o.HomeOnly &&
 		slices.Equal(b.Endpoints, o.Endpoints)
 }
 

@@ -119,7 +119,8 @@ func (n PodNetwork) equal(o PodNetwork) bool {
 	return n.Overlaps == o.Overlaps && slices.Equal(n.Blocks, o.Blocks)
 }
 
-// isAmbiguous reports whether another cluster might answer at the address of a pod. Such an address is never used, not even as a last resort.
+// isAmbiguous reports whether another cluster might answer at the address of a pod.
+// Such an address is never used, not even as a last resort.
 func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	a := pod.Address.Addr()
 	n := t.Nodes[pod.Node]

@@ -181,7 +181,9 @@ func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
 	server := netip.MustParseAddrPort("10.245.1.9:80")
 	for name, useServer := range map[string]func(*world){
 		"endpoint": func(w *world) {
-			w.others = append(w.others, &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: "bank/old/80"}, Endpoints: []reach.Endpoint{{Address: server}}})
+			w.others = append(w.others, &reach.Backend{
+				BackendSettings: reach.BackendSettings{Upstream: "bank/old/80"}, Endpoints: []reach.Endpoint{{Address: server}},
+			})
 		},
 		"URL": func(w *world) {
 			w.Upstreams = sorted.Of(&model.Upstream{ID: "bank/auth/80", Peers: []model.Peer{{Address: server}}})

@@ -32,8 +32,8 @@ func (p *Planner) setRoutes(podPath *podPath, next []Route) {
 	p.unsettled = true
 }
 
-// adoptInstalledRoutes takes over the routes that are installed when the daemon starts. Only the VIP process, which installs the routes, knows all of
-// them. So this is repeated until that process responds.
+// adoptInstalledRoutes takes over the routes that are installed when the daemon starts. Only the VIP process, which installs the routes,
+// knows all of them. So this is repeated until that process responds.
 func (p *Planner) adoptInstalledRoutes() {
 	if p.adopted {
 		return

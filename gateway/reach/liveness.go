@@ -166,9 +166,11 @@ func (s *NodeState) anyUp() bool {
 	return slices.Contains(s.NodePorts[:], Up) || slices.ContainsFunc(s.Pods, func(span PrefixState) bool { return span.State == Up })
 }
 
-// isHeldByFreeze reports whether a lost node keeps its last good state because of a freeze. A node that died before the mass failure does not.
+// isHeldByFreeze reports whether a lost node keeps its last good state because of a freeze.
+// A node that died before the mass failure does not.
 func (p *Planner) isHeldByFreeze(n *node) bool {
-	return p.freezeReason != "" && n.lastGood != nil && n.object.Ready && n.lostSince.After(p.frozenSince.Add(-lossWindow-p.in.Options.ProbeInterval))
+	return p.freezeReason != "" && n.lastGood != nil && n.object.Ready &&
+		n.lostSince.After(p.frozenSince.Add(-lossWindow-p.in.Options.ProbeInterval))
 }
 
 // stateToPublish returns the state of a node that is published in the Table.
@@ -192,7 +194,8 @@ func (p *Planner) unreachablePrefixes() []netip.Prefix {
 		for i := range n.paths {
 			podPath := &n.paths[i]
 			for k := range podPath.destinations {
-				if d := &podPath.destinations[k]; podPath.state == Down && d.refused == "" && d.blocker == "" && (!d.outsideBlocks || len(list) < maxRoutes/2) {
+				d := &podPath.destinations[k]
+				if podPath.state == Down && d.refused == "" && d.blocker == "" && (!d.outsideBlocks || len(list) < maxRoutes/2) {
 					list = append(list, d.to)
 				}
 			}

@@ -264,7 +264,8 @@ func (p *Planner) endpointsNeedingNodePort(n *node, f family, pods *NodeState) [
 	return endpoints
 }
 
-// endpointsInCluster returns the endpoints of one cluster. This matters because the same NodePort leads to a different Service in each cluster.
+// endpointsInCluster returns the endpoints of one cluster. This matters because the same NodePort leads to a different Service in each
+// cluster.
 func endpointsInCluster(c *cluster, endpoints []nodeEndpoint) []nodeEndpoint {
 	return slices.DeleteFunc(slices.Clone(endpoints), func(u nodeEndpoint) bool { return u.settings.Cluster != c.qualifier })
 }
@@ -286,7 +287,8 @@ func (p *Planner) findSpares() bool {
 		for f := range families {
 			hasPods := n.nodePortChecks[f].active() || len(n.managedPath(f).destinations)+len(n.hostRoutedPath(f).destinations) > 0
 			if hasPods && n.state.NodePorts[f] == Down && !n.dead && len(endpointsInCluster(n.cluster, ports[f])) < MaxProbeTargets {
-				ports[f] = append(ports[f], slices.DeleteFunc(p.endpointsNeedingNodePort(n, f, n.state), func(u nodeEndpoint) bool { return u.settings.Local })...)
+				ports[f] = append(ports[f],
+					slices.DeleteFunc(p.endpointsNeedingNodePort(n, f, n.state), func(u nodeEndpoint) bool { return u.settings.Local })...)
 			}
 		}
 	}

@@ -246,7 +246,8 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 	}
 	state := p.evaluateCheck(c)
 	// On the default route, resets alone are no proof of success, because a firewall may send them.
-	if state == Up && !c.connected && path.way == WayDefault && !path.hostWorked && (!c.udpOnly || p.canRoute(n, path) && p.routeIsLikely(n, path)) {
+	if state == Up && !c.connected && path.way == WayDefault && !path.hostWorked &&
+		(!c.udpOnly || p.canRoute(n, path) && p.routeIsLikely(n, path)) {
 		return Down
 	}
 	return state
@@ -263,7 +264,8 @@ func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 		if first {
 			path.state = Pending
 		}
-	case path.hasOwnRoutes() && !path.ownWorked && (path.way == WayVXLAN && !path.rejects() || path.hostWorked || p.evidence[n.hostRouteKey(path)] == Up):
+	case path.hasOwnRoutes() && !path.ownWorked &&
+		(path.way == WayVXLAN && !path.rejects() || path.hostWorked || p.evidence[n.hostRouteKey(path)] == Up):
 		// The routes did not help, and would mask a recovery of the host's own route. They never carried a request, so remove them without
 		// draining.
 		routes := path.routes

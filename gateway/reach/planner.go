@@ -230,7 +230,9 @@ func (p *Planner) buildDesired() *Desired {
 }
 
 func (n *node) checks() [3 * families]*probeCheck {
-	return [...]*probeCheck{&n.paths[0].check, &n.paths[1].check, &n.paths[2].check, &n.paths[3].check, &n.nodePortChecks[ipv4], &n.nodePortChecks[ipv6]}
+	return [...]*probeCheck{
+		&n.paths[0].check, &n.paths[1].check, &n.paths[2].check, &n.paths[3].check, &n.nodePortChecks[ipv4], &n.nodePortChecks[ipv6],
+	}
 }
 
 func (p *Planner) probeTargets() map[ProbeKey][]netip.AddrPort {

@@ -48,7 +48,8 @@ func TestADefaultRouteThatWorksIsEnough(t *testing.T) {
 func TestRoutesMadeByHand(t *testing.T) {
 	w := newWorld(t)
 	w.Host.Routes = []reach.ForeignRoute{
-		{To: cidr("10.244.1.0/24"), Via: ip("10.50.0.11")}, {To: cidr("10.244.2.0/24"), Via: ip("10.50.0.99")}, {To: cidr("10.0.0.0/8"), Via: ip("10.50.0.1")},
+		{To: cidr("10.244.1.0/24"), Via: ip("10.50.0.11")}, {To: cidr("10.244.2.0/24"), Via: ip("10.50.0.99")},
+		{To: cidr("10.0.0.0/8"), Via: ip("10.50.0.1")},
 	}
 	w.expect("3.0/24>13", "1.2 3.2")
 	w.expectWay("n1", reach.WayExisting, "pods answer")
@@ -249,7 +250,9 @@ func behindARouter(t *testing.T) *world {
 	w := newWorld(t)
 	w.Host, w.web.NodePort = hostOnSubnet(60), 30000
 	for i, n := range w.cluster.Nodes {
-		n.Flannel = &snapshot.FlannelNode{Backend: "vxlan", IPv4: snapshot.FlannelEnd{PublicIP: n.InternalIPs[0], VNI: 1, MAC: [6]byte{0xa2, 5: byte(i)}}}
+		n.Flannel = &snapshot.FlannelNode{
+			Backend: "vxlan", IPv4: snapshot.FlannelEnd{PublicIP: n.InternalIPs[0], VNI: 1, MAC: [6]byte{0xa2, 5: byte(i)}},
+		}
 	}
 	return w
 }
@@ -370,14 +373,16 @@ func TestADualStackPodIsOnePeer(t *testing.T) {
 // Each case gives n3 a dangerous pod CIDR, and names a part of the expected problem message.
 func TestRefusedBlocks(t *testing.T) {
 	for block, why := range map[string]string{
-		"0.0.0.0/0": "larger than", "10.50.9.0/24": "connected", "127.0.0.0/24": "reserved", "169.254.0.0/24": "reserved", "fe80::/64": "reserved",
+		"0.0.0.0/0": "larger than", "10.50.9.0/24": "connected", "127.0.0.0/24": "reserved", "169.254.0.0/24": "reserved",
+		"fe80::/64":    "reserved",
 		"10.53.0.0/24": "name server", "10.1.0.0/24": "virtual address", "10.2.0.0/24": "API server", "10.3.0.0/24": "an edge host",
 		"10.4.0.0/16": "upstreams.deny", "10.244.1.0/25": "older node n1", "172.16.0.0/24": "reach.podCIDRs",
 	} {
 		w := newWorld(t)
 		w.Options.PodCIDRs = []netip.Prefix{cidr("10.0.0.0/8")}
 		w.Deny = reach.NewDenyList(reach.Config{
-			VIPs: []netip.Addr{ip("10.1.0.1")}, APIServers: []netip.Addr{ip("10.2.0.1")}, Edge: []netip.Addr{ip("10.3.0.1")}, Deny: []netip.Prefix{cidr("10.4.4.0/24")},
+			VIPs: []netip.Addr{ip("10.1.0.1")}, APIServers: []netip.Addr{ip("10.2.0.1")}, Edge: []netip.Addr{ip("10.3.0.1")},
+			Deny: []netip.Prefix{cidr("10.4.4.0/24")},
 		})
 		w.cluster.Nodes[2].PodCIDRs = []netip.Prefix{netip.MustParsePrefix(block)}
 		w.removePods("n3")

@@ -181,7 +181,8 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 	s := &n.sites[path.family]
 	r := NodeReport{
 		Node: n.object.Name, Family: path.family.String(), Address: s.address, Neighbour: p.in.Observed.Neighbours[s.neighbour],
-		Why: p.explainState(n, path), BlocksFrom: n.blocksFrom, Probes: path.check.result.Attempts, NodePortProbes: n.nodePortChecks[path.family].result.Attempts,
+		Why: p.explainState(n, path), BlocksFrom: n.blocksFrom, Probes: path.check.result.Attempts,
+		NodePortProbes: n.nodePortChecks[path.family].result.Attempts,
 	}
 	r.Way, r.State = n.effectiveWay(path)
 	for _, d := range path.destinations {
@@ -263,8 +264,9 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 	case s.route.direct():
 		return "a route through the node did not help"
 	}
-	return fmt.Sprintf("no replies came through flannel's VXLAN, which needs UDP port %d open, rp_filter other than 1, and no stateful firewall on the way; "+
-		"reach.vxlanPort must be flannel's port, which is 8472 by default and 4789 on Talos", p.in.Options.VXLANPort)
+	return fmt.Sprintf(
+		"no replies came through flannel's VXLAN, which needs UDP port %d open, rp_filter other than 1, and no stateful firewall on the way; "+
+			"reach.vxlanPort must be flannel's port, which is 8472 by default and 4789 on Talos", p.in.Options.VXLANPort)
 }
 
 // Describe says how the final peers of an upstream are reached.

@@ -26,7 +26,9 @@ func (p *Planner) newRouteGuard() *routeGuard {
 	host := &p.in.Host
 	list := p.in.Deny
 	g := &routeGuard{list: list, podCIDRs: normalizePrefixes(p.in.Options.PodCIDRs)}
-	for _, reserved := range []string{"0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32", "::/8", "fe80::/10", "ff00::/8"} {
+	for _, reserved := range []string{
+		"0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32", "::/8", "fe80::/10", "ff00::/8",
+	} {
 		g.networks = append(g.networks, netip.MustParsePrefix(reserved))
 	}
 	for _, n := range host.Networks {

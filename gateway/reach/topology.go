@@ -117,7 +117,8 @@ func (p *Planner) readClusterNodes(c *cluster) {
 	}
 }
 
-// pickNodeAddresses picks the addresses of a node. A node without a usable address is ignored: its endpoints are used without routes or probes.
+// pickNodeAddresses picks the addresses of a node. A node without a usable address is ignored: its endpoints are used without routes or
+// probes.
 func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	object := n.object
 	switch {
@@ -128,7 +129,8 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	case object.OVN != nil:
 		cniAddresses = object.OVN.Addresses
 	}
-	n.addresses = slices.DeleteFunc(slices.Concat(object.InternalIPs, cniAddresses, object.ExternalIPs), func(a netip.Addr) bool { return !a.IsValid() })
+	n.addresses = slices.DeleteFunc(slices.Concat(object.InternalIPs, cniAddresses, object.ExternalIPs),
+		func(a netip.Addr) bool { return !a.IsValid() })
 	n.sites = [families]site{}
 	n.ignored = "the node has no address"
 	var usable []netip.Addr

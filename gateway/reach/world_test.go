@@ -45,10 +45,14 @@ type world struct {
 }
 
 func newWorld(t *testing.T) *world {
-	w := &world{t: t, planner: reach.NewPlanner(), drops: noTraffic, rejects: noTraffic, web: reach.Backend{BackendSettings: reach.BackendSettings{Upstream: "shop/web/80"}}}
+	w := &world{
+		t: t, planner: reach.NewPlanner(), drops: noTraffic, rejects: noTraffic,
+		web: reach.Backend{BackendSettings: reach.BackendSettings{Upstream: "shop/web/80"}},
+	}
 	w.Input = reach.Input{
 		Options: reach.Options{Routes: true, VXLAN: true, VXLANPort: 8472, WatchNodes: true, ProbeInterval: 10 * time.Second, Drain: time.Minute},
-		Deny:    reach.NewDenyList(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), Host: hostOnSubnet(50), Applied: true, Now: time.Unix(1e9, 0),
+		Deny:    reach.NewDenyList(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), Host: hostOnSubnet(50), Applied: true,
+		Now: time.Unix(1e9, 0),
 	}
 	for i := 1; i <= 3; i++ {
 		w.cluster.Nodes = append(w.cluster.Nodes, numberedNode(i))

@@ -40,11 +40,13 @@ func WithoutDigests(text string) string { return digestPattern.ReplaceAllLiteral
 
 var (
 	// harmlessName matches the headers, query parameters and FastCGI parameters that hold no credentials.
-	harmlessName = regexp.MustCompile(`^(accept(-encoding|-language)?|cache-control|connection|content-(disposition|language|type)|expires|host|origin|pragma|server|vary|` +
-		`access-control-(allow-(credentials|headers|methods|origin)|expose-headers|max-age)|content-security-policy|cross-origin-(embedder|opener|resource)-policy|` +
-		`(permissions|referrer)-policy|strict-transport-security|x-(content-type-options|frame-options|robots-tag|xss-protection)|` +
-		`x-forwarded-(host|port|prefix|proto|scheme)|(x-)?((api-)?version|canary|env|environment)|lang|page|` +
-		`document-root|redirect-status|script-(filename|name))$`)
+	harmlessName = regexp.MustCompile(
+		`^(accept(-encoding|-language)?|cache-control|connection|content-(disposition|language|type)|expires|host|origin|pragma|server|vary|` +
+			`access-control-(allow-(credentials|headers|methods|origin)|expose-headers|max-age)|content-security-policy|cross-origin-(embedder|` +
+			`opener|resource)-policy|` +
+			`(permissions|referrer)-policy|strict-transport-security|x-(content-type-options|frame-options|robots-tag|xss-protection)|` +
+			`x-forwarded-(host|port|prefix|proto|scheme)|(x-)?((api-)?version|canary|env|environment)|lang|page|` +
+			`document-root|redirect-status|script-(filename|name))$`)
 	// harmlessValue matches flags such as "true" or "off", and values that only consist of variables, such as "${scheme}://${host}".
 	harmlessValue = regexp.MustCompile(`^(|0|1|true|false|on|off|always|never|([:/?|, -]*\$\{\w+\})+)$`)
 	// userinfo captures the scheme and the credentials in "https://user:password@". The password may contain "/", unless only digits

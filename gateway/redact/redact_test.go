@@ -5,7 +5,10 @@ import "testing"
 func TestOnlyHarmlessPartsAreShown(t *testing.T) {
 	hide := Hider(Blank)
 	for _, c := range []struct{ got, want string }{
-		{URL("https://ann:p/w@a.test/b?key=k&page=2&token&rd=${scheme}://${host}"), "https://[redacted]@a.test/b?key=[redacted]&page=2&[redacted]&rd=${scheme}://${host}"},
+		{
+			URL("https://ann:p/w@a.test/b?key=k&page=2&token&rd=${scheme}://${host}"),
+			"https://[redacted]@a.test/b?key=[redacted]&page=2&[redacted]&rd=${scheme}://${host}",
+		},
 		{URL("https://a.test:8443/users/@ann"), "https://a.test:8443/users/@ann"},
 		{URL("https://a.test/#access_token=k"), "https://a.test/#access_token=[redacted]"},
 		{URL("https://ann:p#w@a.test/?page=2#k"), "https://[redacted]@a.test/?page=2#[redacted]"},

@@ -50,7 +50,9 @@ func Checks(route *model.Route) (checks []Check) {
 		// A filter can combine several policies, and has one origin for each of them.
 		origins := filter.Origins(route.Filters[i])
 		for _, o := range origins {
-			checks = append(checks, Check{Name: cmp.Or(kind.Policy.Name, kind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions()})
+			checks = append(checks, Check{
+				Name: cmp.Or(kind.Policy.Name, kind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions(),
+			})
 		}
 		if len(origins) == 0 && kind.Policy.Name == "" {
 			checks = append(checks, Check{Name: kind.Name(), Kind: route.Source.Kind, Object: SourceName(route)})
@@ -95,7 +97,8 @@ func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths 
 			}
 			p := CheckedPath{
 				Kind: route.Source.Kind, Object: SourceName(route), Checks: append([]Check{}, Checks(route)...), Closed: route.Unavailable,
-				Path: strings.TrimSpace(cmp.Or(string(host.Name), "*") + cmp.Or(route.Match.Path.Value, "/") + " " + redact.Hider(redact.Blank).Conditions(route.Match.When).String()),
+				Path: strings.TrimSpace(cmp.Or(string(host.Name), "*") + cmp.Or(route.Match.Path.Value, "/") + " " +
+					redact.Hider(redact.Blank).Conditions(route.Match.When).String()),
 			}
 			if p.Closed != "" {
 				p.Checks = declaredChecks(built.Policies, route.Policies, checksByPolicy)

@@ -28,8 +28,12 @@ type BackendTLSPolicyV1alpha2 struct {
 func fromBackendTLSPolicyV1alpha2(in *BackendTLSPolicyV1alpha2) *BackendTLSPolicy {
 	target := &in.Spec.TargetRef
 	tls := &in.Spec.TLS
-	return &BackendTLSPolicy{Meta: specMeta(&in.ObjectMeta), V1alpha2: true, TargetNamespace: target.Namespace, Spec: gatewayv1.BackendTLSPolicySpec{
-		TargetRefs: []gatewayv1.LocalPolicyTargetReferenceWithSectionName{target.LocalPolicyTargetReferenceWithSectionName},
-		Validation: gatewayv1.BackendTLSPolicyValidation{CACertificateRefs: tls.CACertRefs, WellKnownCACertificates: tls.WellKnownCACerts, Hostname: tls.Hostname},
-	}}
+	return &BackendTLSPolicy{
+		Meta: specMeta(&in.ObjectMeta), V1alpha2: true, TargetNamespace: target.Namespace, Spec: gatewayv1.BackendTLSPolicySpec{
+			TargetRefs: []gatewayv1.LocalPolicyTargetReferenceWithSectionName{target.LocalPolicyTargetReferenceWithSectionName},
+			Validation: gatewayv1.BackendTLSPolicyValidation{
+				CACertificateRefs: tls.CACertRefs, WellKnownCACertificates: tls.WellKnownCACerts, Hostname: tls.Hostname,
+			},
+		},
+	}
 }

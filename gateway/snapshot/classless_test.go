@@ -21,11 +21,15 @@ func TestFromLease(t *testing.T) {
 		want        Classless
 		hasWeb      bool
 	}{
-		"a former release runs":       {renewed: time.Second, want: Classless{All: true}, hasWeb: true},
-		"a former release ran once":   {renewed: 48 * time.Hour},
-		"none":                        {renewed: time.Second, annotations: map[string]string{ClasslessAnnotation: ""}},
-		"some":                        {annotations: map[string]string{ClasslessAnnotation: "shop/web shop/api"}, want: Classless{Served: []Key{api, web}}, hasWeb: true},
-		"what nobody of us has noted": {annotations: map[string]string{ClasslessAnnotation: "web /  shop/api\n"}, want: Classless{Served: []Key{{}, api}}},
+		"a former release runs":     {renewed: time.Second, want: Classless{All: true}, hasWeb: true},
+		"a former release ran once": {renewed: 48 * time.Hour},
+		"none":                      {renewed: time.Second, annotations: map[string]string{ClasslessAnnotation: ""}},
+		"some": {
+			annotations: map[string]string{ClasslessAnnotation: "shop/web shop/api"}, want: Classless{Served: []Key{api, web}}, hasWeb: true,
+		},
+		"what nobody of us has noted": {
+			annotations: map[string]string{ClasslessAnnotation: "web /  shop/api\n"}, want: Classless{Served: []Key{{}, api}},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: c.annotations}}
@@ -56,7 +60,8 @@ func TestClasslessTextRoundTrip(t *testing.T) {
 		if len(text) > maxClasslessBytes || (omitted > 0) != (n == len(keys)) {
 			t.Errorf("%d keys: %d bytes, %d left", n, len(text), omitted)
 		}
-		got := FromLease(&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{ClasslessAnnotation: text}}}, time.Time{})
+		got := FromLease(&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{ClasslessAnnotation: text}}},
+			time.Time{})
 		if !slices.Equal(got.Served, keys[:n-omitted]) {
 			t.Errorf("%d keys: %d are read again", n, len(got.Served))
 		}

@@ -90,7 +90,8 @@ spec: {controller: headgate.io/ingress}
 
 func TestFromService(t *testing.T) {
 	for text, want := range map[string]*snapshot.Service{
-		`{metadata: {name: s}, spec: {clusterIPs: [10.0.0.1, "fd00::1"], ports: [{name: web, port: 80, targetPort: http}, {port: 53, targetPort: 5353, protocol: UDP, nodePort: 30053}]}}`: {
+		`{metadata: {name: s}, spec: {clusterIPs: [10.0.0.1, "fd00::1"], ports: [{name: web, port: 80, targetPort: http}, {port: 53, ` +
+			`targetPort: 5353, protocol: UDP, nodePort: 30053}]}}`: {
 			Type: snapshot.ServiceClusterIP, ClusterIPs: []netip.Addr{netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")},
 			Ports: []snapshot.ServicePort{
 				{Name: "web", Number: 80, TargetName: "http", Protocol: "TCP"},
@@ -102,9 +103,11 @@ func TestFromService(t *testing.T) {
 		},
 		`{metadata: {name: s}, spec: {clusterIP: None, clusterIPs: [None], type: ClusterIP}}`: {Type: snapshot.ServiceClusterIP},
 		`{metadata: {name: s}, spec: {type: LoadBalancer, ports: [{port: 70000}, {port: -1}]}}`: {
-			Type: snapshot.ServiceLoadBalancer, LoadBalancer: &snapshot.LoadBalancer{}, Ports: []snapshot.ServicePort{{Protocol: "TCP"}, {Protocol: "TCP"}},
+			Type: snapshot.ServiceLoadBalancer, LoadBalancer: &snapshot.LoadBalancer{},
+			Ports: []snapshot.ServicePort{{Protocol: "TCP"}, {Protocol: "TCP"}},
 		},
-		`{metadata: {name: s}, spec: {type: LoadBalancer, ipFamilies: [IPv6, IPv4], externalTrafficPolicy: Local, healthCheckNodePort: 31000, allocateLoadBalancerNodePorts: false}}`: {
+		`{metadata: {name: s}, spec: {type: LoadBalancer, ipFamilies: [IPv6, IPv4], externalTrafficPolicy: Local, healthCheckNodePort: 31000, ` +
+			`allocateLoadBalancerNodePorts: false}}`: {
 			Type: snapshot.ServiceLoadBalancer, LoadBalancer: &snapshot.LoadBalancer{}, Families: []snapshot.Family{snapshot.IPv6, snapshot.IPv4},
 			LocalTraffic: true, HealthCheckNodePort: 31000, NoNodePorts: true,
 		},

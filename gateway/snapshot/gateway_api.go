@@ -182,7 +182,9 @@ func gatewayKinds() []Kind {
 
 // UsesGateways reports whether a GatewayClass names one of the controllers.
 func (s *Snapshot) UsesGateways(controllers ...string) bool {
-	return slices.ContainsFunc(s.GatewayClasses, func(c *GatewayClass) bool { return slices.Contains(controllers, string(c.Spec.ControllerName)) })
+	return slices.ContainsFunc(s.GatewayClasses, func(c *GatewayClass) bool {
+		return slices.Contains(controllers, string(c.Spec.ControllerName))
+	})
 }
 
 func fromGateway(in *gatewayv1.Gateway) *Gateway {

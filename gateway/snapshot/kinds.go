@@ -35,8 +35,9 @@ func listKinds() []Kind {
 	}, {
 		Name: "Secret", Version: "v1", Resource: "secrets", Namespaced: true,
 		Selector: "type=kubernetes.io/tls", // keeps other Secrets, such as Helm releases, out of memory
-		Why:      "Certificates, keys and passwords. Only those of type kubernetes.io/tls, and of type Opaque those that are named, are asked for; RBAC cannot say so.",
-		List:     listOf(infallible(FromSecret), func(s *Snapshot) *[]*Secret { return &s.Secrets }),
+		Why: "Certificates, keys and passwords. Only those of type kubernetes.io/tls, and of type Opaque those that are named, " +
+			"are asked for; RBAC cannot say so.",
+		List: listOf(infallible(FromSecret), func(s *Snapshot) *[]*Secret { return &s.Secrets }),
 	}, {
 		Name: "ConfigMap", Version: "v1", Resource: "configmaps", Namespaced: true, Feature: NamedConfigMaps, ByName: true,
 		Why:  "Headers and FastCGI parameters. Only those that annotations name are asked for; RBAC cannot say so.",
@@ -65,17 +66,20 @@ func listKinds() []Kind {
 		Why:  "Labels of namespaces, for address pools and Gateways that select by them.",
 		List: listOf(infallible(fromNamespace), func(s *Snapshot) *[]*Namespace { return &s.Namespaces }),
 	}, {
-		Name: "IPAddressPool", Group: "metallb.io", Version: "v1beta1", Resource: "ipaddresspools", Namespaced: true, Custom: true, Feature: MetalLBPools,
-		Why:  "The address pools of MetalLB, for Services of type LoadBalancer.",
-		List: listOf(fromIPAddressPool, func(s *Snapshot) *[]*IPAddressPool { return &s.IPAddressPools }),
+		Name: "IPAddressPool", Group: "metallb.io", Version: "v1beta1", Resource: "ipaddresspools", Namespaced: true, Custom: true,
+		Feature: MetalLBPools,
+		Why:     "The address pools of MetalLB, for Services of type LoadBalancer.",
+		List:    listOf(fromIPAddressPool, func(s *Snapshot) *[]*IPAddressPool { return &s.IPAddressPools }),
 	}, {
-		Name: "L2Advertisement", Group: "metallb.io", Version: "v1beta1", Resource: "l2advertisements", Namespaced: true, Custom: true, Feature: MetalLBPools,
-		Why:  "Which pools of MetalLB are announced on the local network.",
-		List: listOf(fromL2Advertisement, func(s *Snapshot) *[]*L2Advertisement { return &s.L2Advertisements }),
+		Name: "L2Advertisement", Group: "metallb.io", Version: "v1beta1", Resource: "l2advertisements", Namespaced: true, Custom: true,
+		Feature: MetalLBPools,
+		Why:     "Which pools of MetalLB are announced on the local network.",
+		List:    listOf(fromL2Advertisement, func(s *Snapshot) *[]*L2Advertisement { return &s.L2Advertisements }),
 	}, {
-		Name: KindEdgePolicy, Group: PolicyGroup, Version: PolicyVersion, Resource: "edgepolicies", Namespaced: true, Custom: true, Feature: EdgePolicies,
-		Why:  "Authentication, limits, caching and plugins, for the objects that name a policy.",
-		List: listOf(fromEdgePolicy, func(s *Snapshot) *[]*EdgePolicy { return &s.EdgePolicies }),
+		Name: KindEdgePolicy, Group: PolicyGroup, Version: PolicyVersion, Resource: "edgepolicies", Namespaced: true, Custom: true,
+		Feature: EdgePolicies,
+		Why:     "Authentication, limits, caching and plugins, for the objects that name a policy.",
+		List:    listOf(fromEdgePolicy, func(s *Snapshot) *[]*EdgePolicy { return &s.EdgePolicies }),
 	}}, slices.Concat(metalLBKinds(), gatewayKinds(), foreignFilterKinds())...)
 }
 

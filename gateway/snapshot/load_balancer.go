@@ -27,7 +27,9 @@ const (
 // MetalLB's, and then Cilium's. They apply to Services and Gateways.
 func AddressAnnotations(name string) []string {
 	ciliumName := map[string]string{"address-pool": "pool", "allow-shared-ip": "sharing-key", "loadBalancerIPs": "ips"}[name]
-	return []string{ServicePrefix + name, MetalLBPrefix + name, OldMetalLBPrefix + name, ciliumPrefix + ciliumName, oldCiliumPrefix + ciliumName}
+	return []string{
+		ServicePrefix + name, MetalLBPrefix + name, OldMetalLBPrefix + name, ciliumPrefix + ciliumName, oldCiliumPrefix + ciliumName,
+	}
 }
 
 // LoadBalancer holds the fields that only a Service of type LoadBalancer has. Its strings are not validated.
@@ -78,9 +80,11 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 	}
 	policy := valueOrZero(in.Spec.IPFamilyPolicy)
 	out := &LoadBalancer{
-		Class: intern(valueOrZero(in.Spec.LoadBalancerClass)), IP: in.Spec.LoadBalancerIP, SourceRanges: slices.Clone(in.Spec.LoadBalancerSourceRanges),
-		DualStack: policy != "" && policy != corev1.IPFamilyPolicySingleStack, RequireDualStack: policy == corev1.IPFamilyPolicyRequireDualStack,
-		Labels: maps.Clone(in.Labels), Annotations: maps.Clone(in.Annotations),
+		Class: intern(valueOrZero(in.Spec.LoadBalancerClass)), IP: in.Spec.LoadBalancerIP,
+		SourceRanges:     slices.Clone(in.Spec.LoadBalancerSourceRanges),
+		DualStack:        policy != "" && policy != corev1.IPFamilyPolicySingleStack,
+		RequireDualStack: policy == corev1.IPFamilyPolicyRequireDualStack,
+		Labels:           maps.Clone(in.Labels), Annotations: maps.Clone(in.Annotations),
 	}
 	maps.DeleteFunc(out.Annotations, func(name, _ string) bool {
 		prefixes := []string{MetalLBPrefix, OldMetalLBPrefix, ciliumPrefix, oldCiliumPrefix}

@@ -49,7 +49,8 @@ status:
   - {type: InternalIP, address: "::ffff:10.0.0.1"}
   - {type: InternalIP, address: "fe80::1%eth0"}
   - {type: ExternalIP, address: 192.0.2.1}`, &snapshot.Node{
-			InternalIPs: addresses("10.0.0.1"), ExternalIPs: addresses("192.0.2.1"), PodCIDRs: prefixes("10.244.1.0/24", "fd00:244::/64"), Ready: true,
+			InternalIPs: addresses("10.0.0.1"), ExternalIPs: addresses("192.0.2.1"), PodCIDRs: prefixes("10.244.1.0/24", "fd00:244::/64"),
+			Ready: true,
 		}},
 		{"Node", `status: {conditions: [{type: Ready, status: Unknown}]}`, &snapshot.Node{}},
 		{"Node", `metadata: {labels: {node.kubernetes.io/exclude-from-external-load-balancers: ""}}`, &snapshot.Node{Excluded: true}},
@@ -64,7 +65,10 @@ status:
 		{"Node", flannel(`{"VtepMAC":"00:00:00:00:00:00"}`), noTunnel},
 		{"Node", flannel(`{"VtepMAC":"ff:ff:ff:ff:ff:ff"}`), noTunnel},
 		{"Node", flannel(`{"VNI":16777216,"VtepMAC":"02:00:00:00:00:0a"}`), noTunnel},
-		{"Node", `metadata: {annotations: {projectcalico.org/IPv4Address: 10.0.0.1/24}}`, &snapshot.Node{Calico: &snapshot.CalicoNode{Addresses: addresses("10.0.0.1")}}},
+		{
+			"Node", `metadata: {annotations: {projectcalico.org/IPv4Address: 10.0.0.1/24}}`,
+			&snapshot.Node{Calico: &snapshot.CalicoNode{Addresses: addresses("10.0.0.1")}},
+		},
 		{"Node", `
 metadata:
   annotations:
@@ -72,9 +76,15 @@ metadata:
     k8s.ovn.org/node-primary-ifaddr: '{"ipv4":"10.0.0.1/24","ipv6":"fd00::1/64"}'`, &snapshot.Node{
 			OVN: &snapshot.OVNNode{Addresses: []netip.Addr{v4, v6}, Subnets: prefixes("10.128.0.0/23")},
 		}},
-		{"Node", `metadata: {annotations: {k8s.ovn.org/node-subnets: '{"default":"10.128.0.0/23"}'}}`, &snapshot.Node{OVN: &snapshot.OVNNode{Subnets: prefixes("10.128.0.0/23")}}},
+		{
+			"Node", `metadata: {annotations: {k8s.ovn.org/node-subnets: '{"default":"10.128.0.0/23"}'}}`,
+			&snapshot.Node{OVN: &snapshot.OVNNode{Subnets: prefixes("10.128.0.0/23")}},
+		},
 
-		{"BlockAffinity", `spec: {node: n1, cidr: 10.1.0.0/26, state: confirmed, deleted: "false"}`, &snapshot.BlockAffinity{Node: "n1", CIDR: prefixes("10.1.0.0/26")[0]}},
+		{
+			"BlockAffinity", `spec: {node: n1, cidr: 10.1.0.0/26, state: confirmed, deleted: "false"}`,
+			&snapshot.BlockAffinity{Node: "n1", CIDR: prefixes("10.1.0.0/26")[0]},
+		},
 		{"BlockAffinity", `spec: {node: n1, cidr: 10.1.0.0/26, state: confirmed, deleted: "true"}`, nil},
 		{"BlockAffinity", `spec: {node: n1, cidr: 10.1.0.0/26, state: confirmed, deleted: true}`, nil},
 		{"BlockAffinity", `spec: {node: n1, cidr: 10.1.0.0/26, state: pending}`, nil},

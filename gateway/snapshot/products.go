@@ -48,12 +48,14 @@ func Products() []Product { return append(ingressControllers(), gatewayControlle
 
 func ingressControllers() []Product {
 	words := strings.Fields
-	haproxyIngress := words("allowlist-source-range whitelist-source-range denylist-source-range auth-secret auth-url auth-tls-secret oauth waf config-backend")
+	haproxyIngress := words(
+		"allowlist-source-range whitelist-source-range denylist-source-range auth-secret auth-url auth-tls-secret oauth waf config-backend")
 	return []Product{{
 		Name: IngressNginx, Prefixes: words("nginx.ingress.kubernetes.io/ ingress.kubernetes.io/"),
-		Annotations: words("allowlist-source-range whitelist-source-range denylist-source-range auth-type auth-secret auth-url auth-tls-secret auth-tls-match-cn enable-modsecurity modsecurity-snippet"),
-		Warnings:    words("permanent-redirect temporal-redirect"),
-		Snippets:    words("configuration-snippet server-snippet"),
+		Annotations: words("allowlist-source-range whitelist-source-range denylist-source-range auth-type auth-secret auth-url " +
+			"auth-tls-secret auth-tls-match-cn enable-modsecurity modsecurity-snippet"),
+		Warnings: words("permanent-redirect temporal-redirect"),
+		Snippets: words("configuration-snippet server-snippet"),
 	}, {
 		Name: "Kong", Prefixes: words("konghq.com/"),
 		Annotations: words("plugins methods headers.* override"), ServiceAnnotations: words("plugins"), Filters: kongFilters(),
@@ -62,8 +64,9 @@ func ingressControllers() []Product {
 		Annotations: words("plugins.konghq.com configuration.konghq.com"), ServiceAnnotations: words("plugins.konghq.com"),
 	}, {
 		Name: "Traefik", Prefixes: words("traefik.ingress.kubernetes.io/"),
-		Annotations: words("router.middlewares router.tls.options whitelist-source-range auth-type auth-secret auth-url"), ServiceAnnotations: words("service.middlewares"),
-		Warnings: words("router.entrypoints frontend-entry-points"), Filters: traefikFilters(),
+		Annotations:        words("router.middlewares router.tls.options whitelist-source-range auth-type auth-secret auth-url"),
+		ServiceAnnotations: words("service.middlewares"),
+		Warnings:           words("router.entrypoints frontend-entry-points"), Filters: traefikFilters(),
 	}, {
 		Name: "NGINX Ingress Controller", Prefixes: words("nginx.org/ nginx.com/ appprotect.f5.com/"),
 		Annotations: words("policies basic-auth-secret jwt-key app-protect-enable"), Snippets: words("location-snippets server-snippets"),
@@ -81,7 +84,8 @@ func ingressControllers() []Product {
 		Name: "OpenShift", Prefixes: words("haproxy.router.openshift.io/"), Annotations: words("ip_allowlist ip_whitelist"),
 	}, {
 		Name: "APISIX", Prefixes: words("k8s.apisix.apache.org/"),
-		Annotations: words("allowlist-source-range blocklist-source-range auth-type auth-uri plugin-config-name http-allow-methods http-block-methods"),
+		Annotations: words(
+			"allowlist-source-range blocklist-source-range auth-type auth-uri plugin-config-name http-allow-methods http-block-methods"),
 	}, {
 		Name: "Pomerium", Prefixes: words("ingress.pomerium.io/"), Annotations: words("policy allowed_* allow_any_authenticated_user"),
 	}, {
@@ -90,7 +94,8 @@ func ingressControllers() []Product {
 		Name: "Kubernetes", Prefixes: words("service.beta.kubernetes.io/"), Annotations: words("load-balancer-source-ranges"),
 		Warnings: words("aws-load-balancer-internal aws-load-balancer-scheme azure-load-balancer-internal openstack-internal-load-balancer"),
 	}, {
-		Name: "Higress", Prefixes: words("higress.io/"), Annotations: words("whitelist-source-range blacklist-source-range auth-type auth-secret auth-tls-secret"),
+		Name: "Higress", Prefixes: words("higress.io/"),
+		Annotations: words("whitelist-source-range blacklist-source-range auth-type auth-secret auth-tls-secret"),
 	}, {
 		Name: "Azure Application Gateway", Prefixes: words("appgw.ingress.kubernetes.io/"),
 		Annotations: words("waf-policy-for-path"), Warnings: words("use-private-ip"),
@@ -98,7 +103,8 @@ func ingressControllers() []Product {
 }
 
 func gatewayControllers() []Product {
-	const envoy, istio, kgateway, fabric = "gateway.envoyproxy.io/v1alpha1", "security.istio.io/v1", "gateway.kgateway.dev/v1alpha1", "gateway.nginx.org/v1alpha1"
+	const envoy, istio, kgateway, fabric = "gateway.envoyproxy.io/v1alpha1", "security.istio.io/v1", "gateway.kgateway.dev/v1alpha1",
+		"gateway.nginx.org/v1alpha1"
 	kind := func(apiVersion, name, resource string, restricts func(map[string]any) bool) PolicyKind {
 		return PolicyKind{APIVersion: apiVersion, Kind: name, Resource: resource, restricts: restricts}
 	}
@@ -128,7 +134,8 @@ func gatewayControllers() []Product {
 			kind(kgateway, "TrafficPolicy", "trafficpolicies", hasFieldsOtherThan(
 				"autoHostRewrite buffer compression cors faultInjection headerModifiers rateLimit retry timeouts tracing transformation urlRewrite")),
 			kind(kgateway, "ListenerPolicy", "listenerpolicies", mentions("clientcertificatevalidation rbac")),
-			kind("agentgateway.dev/v1alpha1", "AgentgatewayPolicy", "agentgatewaypolicies", mentions("authentication authorization csrf extauth extproc directresponse")),
+			kind("agentgateway.dev/v1alpha1", "AgentgatewayPolicy", "agentgatewaypolicies",
+				mentions("authentication authorization csrf extauth extproc directresponse")),
 		},
 	}, {
 		Name: "Gloo Gateway", Policies: []PolicyKind{
@@ -167,9 +174,10 @@ func gatewayControllers() []Product {
 		},
 	}, {
 		Name: "AWS", Prefixes: []string{"alb.ingress.kubernetes.io/"},
-		Annotations: strings.Fields("auth-type inbound-cidrs mutual-authentication security-groups wafv2-acl-arn"), ServiceAnnotations: []string{"auth-type"},
-		Warnings: []string{"scheme"},
-		Policies: []PolicyKind{kind("application-networking.k8s.aws/v1alpha1", "IAMAuthPolicy", "iamauthpolicies", alwaysRestricts)},
+		Annotations:        strings.Fields("auth-type inbound-cidrs mutual-authentication security-groups wafv2-acl-arn"),
+		ServiceAnnotations: []string{"auth-type"},
+		Warnings:           []string{"scheme"},
+		Policies:           []PolicyKind{kind("application-networking.k8s.aws/v1alpha1", "IAMAuthPolicy", "iamauthpolicies", alwaysRestricts)},
 	}}
 }
 

@@ -40,7 +40,9 @@ func addressRule(text, value string) (model.AddressRule, error) {
 		format = "6%x"
 		ranges = clients.IPv6
 	}
-	return model.AddressRule{First: fmt.Sprintf(format, ranges[0].First.AsSlice()), Last: fmt.Sprintf(format, ranges[0].Last.AsSlice()), Value: value}, nil
+	return model.AddressRule{
+		First: fmt.Sprintf(format, ranges[0].First.AsSlice()), Last: fmt.Sprintf(format, ranges[0].Last.AsSlice()), Value: value,
+	}, nil
 }
 
 func (b block) allowOrDeny(d directive) error {
@@ -49,7 +51,8 @@ func (b block) allowOrDeny(d directive) error {
 		return err
 	}
 	if b.in.Allowlist && b.level <= inPaths {
-		return remark("as in ingress-nginx it has no effect, because allowlist-source-range decides first; write the address there or in denylist-source-range")
+		return remark("as in ingress-nginx it has no effect, because allowlist-source-range decides first; " +
+			"write the address there or in denylist-source-range")
 	}
 	b.scope.Access = append(b.scope.Access, rule)
 	b.summarize("%s %s", d.Name, d.Args[0])
@@ -103,7 +106,8 @@ func parseNumber(text string, lowest, highest int) (int, error) {
 // limitOf looks up the zone that a limit_req or limit_conn names, and returns a limit with that zone's key.
 func (b block) limitOf(d directive, name string) (limit model.Limit, zone directive, err error) {
 	if zone = b.zones[name]; zone.Name != d.Name+"_zone" {
-		return limit, zone, fmt.Errorf("zone %.40q is not defined; write the annotation limit-rps or limit-connections, or add %s_zone", name, d.Name)
+		return limit, zone, fmt.Errorf("zone %.40q is not defined; write the annotation limit-rps or limit-connections, or add %s_zone",
+			name, d.Name)
 	}
 	if len(b.scope.Rates)+len(b.scope.InFlight) == maxLimits {
 		return limit, zone, fmt.Errorf("there are too many limits; write at most %d", maxLimits)

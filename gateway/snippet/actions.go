@@ -145,7 +145,8 @@ func (b block) rewrite(d directive) error {
 }
 
 // nonSecretVariable matches the variables that are never compared with a secret. In all other conditions, the summary hides the operand.
-var nonSecretVariable = regexp.MustCompile(`^\$(host|http_host|scheme|uri|request_method|remote_addr|http_x_forwarded_proto|http_origin|http_user_agent)$`)
+var nonSecretVariable = regexp.MustCompile(
+	`^\$(host|http_host|scheme|uri|request_method|remote_addr|http_x_forwarded_proto|http_origin|http_user_agent)$`)
 
 func (b block) ifDirective(d directive) error {
 	words := withoutParentheses(d.Args)
@@ -160,7 +161,9 @@ func (b block) ifDirective(d directive) error {
 	action.Normalized = action.Value == "${request_uri}" && slices.ContainsFunc(d.Block, restricts)
 	b.inner(inIf, action.Then, "if "+strings.Join(words, " ")).translateAll(d.Block)
 	b.addAction(action)
-	if s := action.Then; b.level == inServer && len(s.Add)+len(s.Set)+len(s.Input)+len(s.Expires)+len(s.Target) > 0 && !slices.ContainsFunc(d.Block, named("return")) {
+	s := action.Then
+	if b.level == inServer && len(s.Add)+len(s.Set)+len(s.Input)+len(s.Expires)+len(s.Target) > 0 &&
+		!slices.ContainsFunc(d.Block, named("return")) {
 		return errors.New(`in server-snippet it can change headers only together with "return"; move it to configuration-snippet`)
 	}
 	return nil

@@ -23,7 +23,8 @@ func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 			continue
 		}
 		if d.Name != "proxy_set_header" || len(d.Args) != 2 || d.HasBlock {
-			return nil, fmt.Errorf("%s cannot be translated; write only proxy_set_header with a name, a value and a semicolon", describeDirective(d, false))
+			return nil, fmt.Errorf("%s cannot be translated; write only proxy_set_header with a name, a value and a semicolon",
+				describeDirective(d, false))
 		}
 		header, err := model.ParseTemplateHeader(d.Args[0], strings.ReplaceAll(d.Args[1], "$proxy_add_x_forwarded_for", "$remote_addr"))
 		if err != nil {
@@ -38,7 +39,8 @@ func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 // auth_request_set, which has no effect there.
 func ineffectiveInAuth(d directive) bool {
 	switch d.Name + " " + strings.Join(d.Args, " ") {
-	case "proxy_set_header Content-Length ", "proxy_pass_request_body off", "access_log off", "proxy_ssl_verify off", "proxy_ssl_server_name on":
+	case "proxy_set_header Content-Length ", "proxy_pass_request_body off", "access_log off", "proxy_ssl_verify off",
+		"proxy_ssl_server_name on":
 		return !d.HasBlock
 	}
 	return d.Name == "auth_request_set" && len(d.Args) == 2 && !d.HasBlock

@@ -141,9 +141,11 @@ func (b block) location(d directive) error {
 	b.scope.Locations = append(b.scope.Locations, loc)
 	switch {
 	case b.isOutsideIngress(loc):
-		return remark("it lies outside the paths of this Ingress, and a snippet affects only those, or for the oldest Ingress of a host also what no rule matches; add the path, or move the location to the Ingress that has it")
+		return remark("it lies outside the paths of this Ingress, and a snippet affects only those, " +
+			"or for the oldest Ingress of a host also what no rule matches; add the path, or move the location to the Ingress that has it")
 	case loc.Proxies && !incomplete && !slices.ContainsFunc(d.Block, named("proxy_pass")):
-		return remark(`the backend gets the requests that it admits, while ingress-nginx answers 404; add "proxy_pass http://upstream_balancer;" or "return 404;" to say which is meant`)
+		return remark(`the backend gets the requests that it admits, while ingress-nginx answers 404; ` +
+			`add "proxy_pass http://upstream_balancer;" or "return 404;" to say which is meant`)
 	}
 	return nil
 }
@@ -158,14 +160,16 @@ func answersAll(list []directive) bool {
 
 // expectsBackend reports whether a directive would be pointless in a location that answers 404.
 func expectsBackend(d directive) bool {
-	return !slices.Contains([]string{"location", "access_log", "log_not_found", "internal", "rewrite", "set", "break", "default_type", "error_page"}, d.Name)
+	return !slices.Contains(
+		[]string{"location", "access_log", "log_not_found", "internal", "rewrite", "set", "break", "default_type", "error_page"}, d.Name)
 }
 
 // isOutsideIngress reports whether a location's path is outside of all paths of the Ingress.
 func (b block) isOutsideIngress(loc model.Location) bool {
-	return loc.Match != "~" && loc.Match != "@" && !loc.Internal && b.in.Paths != nil && !slices.ContainsFunc(b.in.Paths, func(own string) bool {
-		return strings.HasPrefix(loc.Path, strings.TrimSuffix(own, "/"))
-	})
+	return loc.Match != "~" && loc.Match != "@" && !loc.Internal && b.in.Paths != nil &&
+		!slices.ContainsFunc(b.in.Paths, func(own string) bool {
+			return strings.HasPrefix(loc.Path, strings.TrimSuffix(own, "/"))
+		})
 }
 
 func (b block) parseLocationMatch(args []string) (loc model.Location, err error) {

@@ -33,29 +33,44 @@ func skipDirective(block, directive) error { return nil }
 func requestKinds() []directiveKind {
 	const inLocations = inPaths | inLocation
 	return []directiveKind{
-		{"if", "(CONDITION) { … }", 1, 5, inServer | inLocations, "No tests of files. A ban on $request_uri also matches the decoded path.", block.ifDirective},
+		{
+			"if", "(CONDITION) { … }", 1, 5, inServer | inLocations, "No tests of files. A ban on $request_uri also matches the decoded path.",
+			block.ifDirective,
+		},
 		{"location", "[MODIFIER] PATH { … }", 1, 2, inServer | inLocations,
-			"Only within the paths of its Ingress, and also where these are regular expressions. One that sets headers or admits clients passes requests to the backend.", block.location},
+			"Only within the paths of its Ingress, and also where these are regular expressions. One that sets headers or admits clients passes " +
+				"requests to the backend.", block.location},
 		{"set", "$name VALUE", 2, 2, inScript, "Annotations cannot read the variable. Those of ingress-nginx itself cannot be set.", block.set},
 		{"set_escape_uri", "$name [VALUE]", 1, 2, inScript, "", block.set},
 		{"return", "STATUS [TEXT]", 1, 2, inScript, "", block.returnDirective},
 		{"rewrite", "REGEX TARGET [FLAG]", 2, 3, inScript, "A new path that belongs to another namespace gets 404.", block.rewrite},
 		{"break", "alone", 0, 0, inScript, "", block.breakDirective},
-		{"proxy_pass", "http://upstream_balancer", 1, 1, inLocations | inIf, "Only to upstream_balancer, the backend of the path.", block.proxyPass},
+		{
+			"proxy_pass", "http://upstream_balancer", 1, 1, inLocations | inIf, "Only to upstream_balancer, the backend of the path.",
+			block.proxyPass,
+		},
 		{"try_files", "FILES =STATUS", 2, many, inScript,
-			`Only in a location and with a status from 400, which it answers: the gateway has no files. For a single-page application write "` + singlePageAppAdvice + `".`, block.tryFiles},
+			`Only in a location and with a status from 400, which it answers: the gateway has no files. For a single-page application write "` +
+				singlePageAppAdvice + `".`, block.tryFiles},
 		{"proxy_set_header grpc_set_header", "NAME VALUE", 2, 2, inBlocks,
-			"Replaces Host and X-Forwarded-* instead of sending a second line. The gateway alone sets Connection and Upgrade.", block.proxySetHeader},
+			"Replaces Host and X-Forwarded-* instead of sending a second line. The gateway alone sets Connection and Upgrade.",
+			block.proxySetHeader},
 		{"more_set_input_headers more_clear_input_headers", `"NAME: VALUE"`, 1, many, anywhere, "", block.moreHeaders},
 		{"auth_request_set", "$name VALUE", 2, 2, inBlocks, "", block.authRequestSet},
 		{"allow deny", "ADDRESS", 1, 1, anywhere | inLimitExcept, "Also valid within if.", block.allowOrDeny},
 		{"limit_except", "METHODS { … }", 1, many, inLocations, "", block.limitExcept},
 		{"internal", "alone", 0, 0, inLocations, "", block.internal},
-		{"limit_req", "zone=NAME [burst=N] [nodelay]", 1, 3, inBlocks, "Each namespace has its own counters. A request that would wait over a minute is refused.", block.limitReq},
+		{
+			"limit_req", "zone=NAME [burst=N] [nodelay]", 1, 3, inBlocks,
+			"Each namespace has its own counters. A request that would wait over a minute is refused.", block.limitReq,
+		},
 		{"limit_conn", "ZONE NUMBER", 2, 2, inBlocks, "Each namespace has its own counters.", block.limitConn},
 		{"limit_req_status limit_conn_status", "STATUS", 1, 1, inBlocks, "", block.limitStatus},
 		// The following definitions are translated when a limit or a variable refers to them.
-		{"limit_req_zone limit_conn_zone", "KEY zone=NAME:SIZE [rate=RATE]", 2, 3, inBlocks, "Also valid in annotations. The size is ignored.", skipDirective},
+		{
+			"limit_req_zone limit_conn_zone", "KEY zone=NAME:SIZE [rate=RATE]", 2, 3, inBlocks, "Also valid in annotations. The size is ignored.",
+			skipDirective,
+		},
 		{"map geo", "VALUE $name { … }", 1, 2, inBlocks, "Also valid in annotations. No include, volatile, ranges or proxy.", skipDirective},
 	}
 }
@@ -65,7 +80,10 @@ func responseKinds() []directiveKind {
 		return directiveKind{name, "on|off", 1, 1, anywhere, "", routeWide(toggle(title, set))}
 	}
 	return []directiveKind{
-		{"add_header", "NAME VALUE [always]", 2, 3, anywhere, "Content-Type and Strict-Transport-Security are replaced, not sent twice.", block.addHeader},
+		{
+			"add_header", "NAME VALUE [always]", 2, 3, anywhere, "Content-Type and Strict-Transport-Security are replaced, not sent twice.",
+			block.addHeader,
+		},
 		{"more_set_headers more_clear_headers", `"NAME: VALUE"`, 1, many, anywhere, "", block.moreHeaders},
 		{"proxy_hide_header grpc_hide_header fastcgi_hide_header", "NAME", 1, 1, inBlocks, "", block.hideHeader},
 		{"proxy_pass_header", "NAME", 1, 1, inBlocks, "", block.passHeader},
@@ -74,7 +92,8 @@ func responseKinds() []directiveKind {
 		{"proxy_cookie_flags", "COOKIE FLAGS", 1, 4, inBlocks, "", block.cookieFlags},
 		{"proxy_redirect", "FROM TO", 1, 2, inBlocks, "One prefix; no regular expression.", routeWide(block.proxyRedirect)},
 		{"error_page", "STATUSES [=STATUS] TARGET", 2, many, anywhere,
-			"Statuses from 400. A page of another Ingress must be in the same namespace, with a plain HTTP backend and no access control.", block.errorPage},
+			"Statuses from 400. A page of another Ingress must be in the same namespace, with a plain HTTP backend and no access control.",
+			block.errorPage},
 		{"sub_filter", "TEXT REPLACEMENT", 2, 2, inBlocks, "At most 16.", block.subFilter},
 		{"sub_filter_types", "TYPES", 1, many, inBlocks, "", block.subFilterTypes},
 		{"gzip_types gzip_proxied", "WORDS", 1, many, inBlocks, "About 60 common media types, or *.", routeWide(block.gzipWords)},
@@ -95,7 +114,10 @@ func responseKinds() []directiveKind {
 func settingKinds() []directiveKind {
 	return []directiveKind{
 		{"client_body_timeout send_timeout", "TIME", 1, 1, inBlocks, "At most a day.", routeWide(block.clientTimeout)},
-		{"proxy_buffers", "NUMBER SIZE", 2, 2, inBlocks, "The size is that of proxy_buffer_size, if that is set. Otherwise it also limits the headers of a response.", routeWide(block.buffers)},
+		{
+			"proxy_buffers", "NUMBER SIZE", 2, 2, inBlocks,
+			"The size is that of proxy_buffer_size, if that is set. Otherwise it also limits the headers of a response.", routeWide(block.buffers),
+		},
 		sameAsAnnotation("satisfy", "satisfy", "satisfy"),
 		sameAsAnnotation("client_max_body_size", "proxy-body-size", "request body limit"),
 		sameAsAnnotation("client_body_buffer_size", "client-body-buffer-size", "request body buffer"),
@@ -147,40 +169,60 @@ var kindsByName = sync.OnceValue(func() map[string]directiveKind { //nolint:goch
 	return byName
 })
 
-// unsupportedDirective holds the advice for unsupported directives. Names may have wildcards. An error of type harmlessError means that the route
-// is safe to serve without the directive.
+// unsupportedDirective holds the advice for unsupported directives. Names may have wildcards. An error of type harmlessError means that
+// the route is safe to serve without the directive.
 type unsupportedDirective struct {
 	names string
 	why   error
 }
 
 func unsupportedDirectives() []unsupportedDirective {
-	const listener = "it concerns the whole listener; ask the administrator, who can set it in headgate.yaml or in the ConfigMap of ingress-nginx"
+	const listener = "it concerns the whole listener; ask the administrator, " +
+		"who can set it in headgate.yaml or in the ConfigMap of ingress-nginx"
 	return []unsupportedDirective{
 		{"client_header_buffer_size large_client_header_buffers http2_max_*", harmlessError(listener + " (large-client-header-buffers)")},
 		{"client_header_timeout keepalive_* ssl_protocols ssl_session_* ssl_stapling* brotli* resolver*", harmlessError(listener)},
 		{"underscores_in_headers ignore_invalid_headers", errors.New(listener + " (enable-underscores-in-headers, ignore-invalid-headers)")},
 		{"merge_slashes", errors.New("paths are always matched with merged slashes, and the backend gets them as they came; remove it")},
-		{"set_real_ip_from real_ip_*", errors.New("only the administrator decides what a client's address is; ask for trustedProxies and useForwardedHeaders in headgate.yaml")},
-		{"*_by_lua* lua_* js_* perl*", errors.New("code is never run; write if, set and more_set_headers, or the annotation auth-url to decide about access")},
+		{
+			"set_real_ip_from real_ip_*",
+			errors.New("only the administrator decides what a client's address is; ask for trustedProxies and useForwardedHeaders in headgate.yaml"),
+		},
+		{
+			"*_by_lua* lua_* js_* perl*",
+			errors.New("code is never run; write if, set and more_set_headers, or the annotation auth-url to decide about access"),
+		},
 		{"auth_basic*", errors.New("it names a file of the gateway; write the annotations auth-type and auth-secret")},
 		{"auth_request", errors.New("a snippet cannot send requests; write the annotation auth-url")},
 		{"ssl_verify_* ssl_client_certificate ssl_crl", errors.New("it needs a file of the gateway; write the annotation auth-tls-secret")},
 		{"ssl_ciphers ssl_prefer_server_ciphers", harmlessError("it concerns the whole host; write the annotation ssl-ciphers")},
-		{"proxy_ssl_certificate* proxy_ssl_trusted_certificate", errors.New("it names a file of the gateway; write the annotation proxy-ssl-secret")},
+		{
+			"proxy_ssl_certificate* proxy_ssl_trusted_certificate",
+			errors.New("it names a file of the gateway; write the annotation proxy-ssl-secret"),
+		},
 		{"modsecurity*", errors.New("rules are not taken from here; write the annotations enable-modsecurity and modsecurity-snippet")},
 		{"valid_referers", errors.New("it is not translated; write an if on $http_referer")},
-		{"index fastcgi_buffer* fastcgi_busy_buffers_size fastcgi_*_timeout", harmlessError("the gateway serves no files, and buffers and time-outs are those of the proxy-* annotations; remove it")},
+		{
+			"index fastcgi_buffer* fastcgi_busy_buffers_size fastcgi_*_timeout",
+			harmlessError("the gateway serves no files, and buffers and time-outs are those of the proxy-* annotations; remove it"),
+		},
 		{"root alias autoindex types fastcgi_*", errors.New("the gateway serves no files; serve them from a pod, or write return with a text")},
 		{"include", errors.New("files of the gateway are not read; write their directives into the snippet")},
 		{"proxy_cache* proxy_ignore_headers", harmlessError("write the block cache of an EdgePolicy instead")},
 		{"mirror*", harmlessError("a snippet cannot send requests; write the annotation mirror-target")},
 		{"limit_rate*", harmlessError("it is not translated; write the annotations limit-rate and limit-rate-after")},
-		{"error_log rewrite_log log_format", harmlessError("the administrator sets up the logs; run headgate explain to see how a request is routed")},
+		{
+			"error_log rewrite_log log_format",
+			harmlessError("the administrator sets up the logs; run headgate explain to see how a request is routed"),
+		},
 		{"charset*", harmlessError("it is not translated; write more_set_headers with a Content-Type")},
 		{"opentracing* opentelemetry*", harmlessError("the administrator sets up tracing; remove it")},
 		{"server_name", errors.New("a snippet cannot add hosts; write the annotation server-alias")},
-		{"server listen upstream", harmlessError("a snippet cannot add servers; write listeners in headgate.yaml, and the annotation force-ssl-redirect for a redirect to https")},
+		{
+			"server listen upstream",
+			harmlessError(
+				"a snippet cannot add servers; write listeners in headgate.yaml, and the annotation force-ssl-redirect for a redirect to https"),
+		},
 		{"load_module env thread_pool worker_*", harmlessError("it concerns the nginx process; see the proxy settings of headgate.yaml")},
 	}
 }

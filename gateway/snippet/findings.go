@@ -82,8 +82,9 @@ var (
 		`ssl_(verify_client|client_certificate|crl|reject_handshake)|(proxy|grpc)_ssl_verify|js_(access|content)|perl|Sec(Rule|Action)|` +
 		`modsecurity(_rules.*)?|(auth_|secure_link|app_protect|(access|rewrite|server_rewrite|content)_by_lua).*|.*(waf|jwt|oidc).*)$`)
 	// routingCondition matches conditions on the requested resource, as opposed to the client.
-	routingCondition = regexp.MustCompile(`^[( ]*\$(host|http_host|server_name|server_port|scheme|https|uri|request_uri|request_method|is_args|` +
-		`http_x_forwarded_(proto|port|host)|http_accept\w*|http_origin|http_user_agent)\b`)
+	routingCondition = regexp.MustCompile(
+		`^[( ]*\$(host|http_host|server_name|server_port|scheme|https|uri|request_uri|request_method|is_args|` +
+			`http_x_forwarded_(proto|port|host)|http_accept\w*|http_origin|http_user_agent)\b`)
 	harmlessReturn = regexp.MustCompile(`^([23]\d\d$|https?://|\$scheme)`)
 )
 
@@ -97,7 +98,8 @@ func restricts(d directive) bool {
 	case d.Name == "if" && !routingCondition.MatchString(strings.Join(d.Args, " ")) && slices.ContainsFunc(d.Block, diverts):
 		return true // such as a redirect to a login page
 	}
-	return accessDirective.MatchString(strings.TrimFunc(d.Name, notASCII)) && !slices.Equal(d.Args, []string{"off"}) || swallowedDirective(d) != "" ||
+	return accessDirective.MatchString(strings.TrimFunc(d.Name, notASCII)) && !slices.Equal(d.Args, []string{"off"}) ||
+		swallowedDirective(d) != "" ||
 		strings.Contains(d.Lua, "ngx.exit") || slices.ContainsFunc(d.Block, restricts)
 }
 
@@ -110,8 +112,8 @@ func diverts(d directive) bool {
 
 var swallowedName = regexp.MustCompile(`^(deny|return|limit_(except|req|conn)|auth_(basic|request)|access_by_lua\w*|include)$`)
 
-// swallowedDirective detects a missing semicolon that has turned an access rule into arguments, as in "add_header A b deny all;". It returns
-// the name of that rule, or "".
+// swallowedDirective detects a missing semicolon that has turned an access rule into arguments, as in "add_header A b deny all;". It
+// returns the name of that rule, or "".
 func swallowedDirective(d directive) string {
 	if d.Name == "if" {
 		return ""
@@ -124,7 +126,8 @@ func swallowedDirective(d directive) string {
 	return ""
 }
 
-var splitCookie = regexp.MustCompile(`^(ifngx\.var\.\w+~=""thenngx\.header\["Set-Cookie"\]="[\w-]+="\.\.ngx\.var\.\w+\.\.ngx\.var\.auth_cookie:match\("\(;\.\*\)"\)end)+$`)
+var splitCookie = regexp.MustCompile(
+	`^(ifngx\.var\.\w+~=""thenngx\.header\["Set-Cookie"\]="[\w-]+="\.\.ngx\.var\.\w+\.\.ngx\.var\.auth_cookie:match\("\(;\.\*\)"\)end)+$`)
 
 // passesSplitCookie recognizes the Lua code that oauth2-proxy's documentation recommends for session cookies that are split into
 // parts. It can be ignored, because headgate passes on all cookies from auth-url anyway.

@@ -24,8 +24,10 @@ func (x *translation) recordForgeableHeader(variable string) {
 	if x.forgeable == nil {
 		x.forgeable = map[string]failure{}
 	}
-	x.forgeable[name] = failure{src: x.src, err: remark(fmt.Sprintf("line %d: directive %q reads the header %s, which clients can forge or leave out; "+
-		"restrict access by $remote_addr, $host or auth-url instead", x.at.Line, x.at.Name, name))}
+	x.forgeable[name] = failure{
+		src: x.src, err: remark(fmt.Sprintf("line %d: directive %q reads the header %s, which clients can forge or leave out; "+
+			"restrict access by $remote_addr, $host or auth-url instead", x.at.Line, x.at.Name, name)),
+	}
 }
 
 // reportForgeable adds the recorded warnings to the result, but only if the snippet restricts access.

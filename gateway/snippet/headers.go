@@ -19,9 +19,11 @@ var (
 	// reservedHeader matches the headers that only the gateway may set, because they delimit messages or prevent request loops.
 	reservedHeader = regexp.MustCompile(`(?i)^(connection|content[-_]length|transfer[-_]encoding|upgrade|expect|keep-alive|cdn-loop|proxy)$`)
 	// redundantHeader matches the arguments of a proxy_set_header that only repeats a header that the gateway sends anyway.
-	redundantHeader = regexp.MustCompile(`(?i)^((upgrade|connection) .*|(proxy|expect|keep-alive) |(host|x-forwarded-host) \$(host|http_host|best_http_host)|` +
-		`x-(real-ip|forwarded-for) \$remote_addr|x-forwarded-for \$proxy_add_x_forwarded_for|x-request-id \$req_id|` +
-		`x-(forwarded-proto|forwarded-scheme|scheme) \$(pass_access_)?scheme|x-forwarded-port \$(server|pass)_port|content-length \$content_length)$`)
+	redundantHeader = regexp.MustCompile(
+		`(?i)^((upgrade|connection) .*|(proxy|expect|keep-alive) |(host|x-forwarded-host) \$(host|http_host|best_http_host)|` +
+			`x-(real-ip|forwarded-for) \$remote_addr|x-forwarded-for \$proxy_add_x_forwarded_for|x-request-id \$req_id|` +
+			`x-(forwarded-proto|forwarded-scheme|scheme) \$(pass_access_)?scheme|x-forwarded-port ` +
+			`\$(server|pass)_port|content-length \$content_length)$`)
 )
 
 func (b block) headerRule(name, value string) (model.HeaderRule, error) {

@@ -19,10 +19,12 @@ var (
 	passingRule  = regexp.MustCompile(`["',]\s*(pass|allow|ctl:rule(remove\w+|engine=(off|detectiononly)))\b`)
 	blockingRule = regexp.MustCompile(`["',]\s*(deny|drop|block|redirect|proxy|ctl:ruleengine=on)\b|anomaly_score\w*=\+`)
 	chainedRule  = regexp.MustCompile(`["',]\s*chain\b`)
-	engineOption = regexp.MustCompile(`^sec(audit|debug|status|request|response|pcre|tmp|data|upload|argument|unicode|collection|marker|ruleremove|ruleupdatetarget)`)
+	engineOption = regexp.MustCompile(
+		`^sec(audit|debug|status|request|response|pcre|tmp|data|upload|argument|unicode|collection|marker|ruleremove|ruleupdatetarget)`)
 )
 
-// parseModSecurity parses ModSecurity's syntax into directives with lower-case arguments. Continued lines and chained rules become one directive.
+// parseModSecurity parses ModSecurity's syntax into directives with lower-case arguments.
+// Continued lines and chained rules become one directive.
 func parseModSecurity(text string) []directive {
 	var list []directive
 	continued, chained := false, false
@@ -81,7 +83,8 @@ func (x *translation) readModSecurity() {
 }
 
 func (b block) secDirective(d directive) error {
-	const customRulesAdvice = "rules of an Ingress are not run; write SecRuleRemoveById to turn a rule off, or headgate.io/require-headers and headgate.io/deny-paths to refuse requests"
+	const customRulesAdvice = "rules of an Ingress are not run; write SecRuleRemoveById to turn a rule off, " +
+		"or headgate.io/require-headers and headgate.io/deny-paths to refuse requests"
 	name := strings.ToLower(d.Name)
 	text := strings.Join(d.Args, " ")
 	switch value := strings.Trim(text, `"'`); {

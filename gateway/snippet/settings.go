@@ -22,7 +22,8 @@ var timePart = regexp.MustCompile(`^(\d{1,10})(ms|[smhdwMy]|$) *`)
 func parseTime(text string) (time.Duration, error) {
 	const maxDuration = 68 * 365 * day // about 2^31 seconds
 	units := map[string]time.Duration{
-		"ms": time.Millisecond, "": time.Second, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day, "M": 30 * day, "y": 365 * day,
+		"ms": time.Millisecond, "": time.Second, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day,
+		"M": 30 * day, "y": 365 * day,
 	}
 	var total time.Duration
 	for rest := text; timePart.MatchString(rest); {
@@ -69,29 +70,32 @@ var flagsInPath = regexp.MustCompile(`^/ /(; *[\w=]+){1,3};?$`)
 
 // sameAsAnnotation describes directives that are equivalent to an annotation. title names the setting in the summary.
 func sameAsAnnotation(names, annotation, title string) directiveKind {
-	return directiveKind{names, "VALUE", 1, many, anywhere, "As the annotation " + annotation + ", which takes precedence.", routeWide(func(b block, d directive) error {
-		value := strings.Join(d.Args, " ")
-		switch {
-		case strings.HasSuffix(d.Name, "_timeout"):
-			duration, err := parseTime(value)
-			if err != nil {
-				return err
+	return directiveKind{
+		names, "VALUE", 1, many, anywhere, "As the annotation " + annotation + ", which takes precedence.",
+		routeWide(func(b block, d directive) error {
+			value := strings.Join(d.Args, " ")
+			switch {
+			case strings.HasSuffix(d.Name, "_timeout"):
+				duration, err := parseTime(value)
+				if err != nil {
+					return err
+				}
+				value = duration.String()
+			case annotation == "proxy-next-upstream" && value != "off":
+				value = strings.Join(slices.Compact(slices.Sorted(strings.FieldsSeq("error timeout "+value))), " ")
+			case annotation == "proxy-ssl-verify" && value == "off":
+				return nil
+			case annotation == "proxy-ssl-verify" && (!b.in.PeerSecret || value != "on"):
+				return errors.New(`it needs "on" and certificate authorities; name their Secret in the annotation proxy-ssl-secret`)
+			case annotation == "proxy-cookie-path" && flagsInPath.MatchString(value):
+				return b.cookieFlags(directive{Args: strings.Fields("~" + strings.ReplaceAll(strings.TrimPrefix(value, "/ /"), ";", " "))})
+			case annotation == "satisfy" && value != "any" && value != "all":
+				return errors.New("the value is wrong; write any or all")
 			}
-			value = duration.String()
-		case annotation == "proxy-next-upstream" && value != "off":
-			value = strings.Join(slices.Compact(slices.Sorted(strings.FieldsSeq("error timeout "+value))), " ")
-		case annotation == "proxy-ssl-verify" && value == "off":
+			b.addSetting(d, annotation, value, title)
 			return nil
-		case annotation == "proxy-ssl-verify" && (!b.in.PeerSecret || value != "on"):
-			return errors.New(`it needs "on" and certificate authorities; name their Secret in the annotation proxy-ssl-secret`)
-		case annotation == "proxy-cookie-path" && flagsInPath.MatchString(value):
-			return b.cookieFlags(directive{Args: strings.Fields("~" + strings.ReplaceAll(strings.TrimPrefix(value, "/ /"), ";", " "))})
-		case annotation == "satisfy" && value != "any" && value != "all":
-			return errors.New("the value is wrong; write any or all")
-		}
-		b.addSetting(d, annotation, value, title)
-		return nil
-	})}
+		}),
+	}
 }
 
 func (b block) buffers(d directive) error {

@@ -115,7 +115,8 @@ func (g Global) Patterns() []string {
 }
 
 // StreamAdvice says what to write instead of a stream-snippet.
-const StreamAdvice = "a snippet cannot open a port; write a Service of type LoadBalancer, or have the administrator list the port in the ConfigMap of TCP or UDP services"
+const StreamAdvice = "a snippet cannot open a port; write a Service of type LoadBalancer, or have the administrator list the port in " +
+	"the ConfigMap of TCP or UDP services"
 
 // Translator translates the snippets of Ingresses together with the global snippets. It is safe for concurrent use.
 type Translator struct {

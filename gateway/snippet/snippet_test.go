@@ -71,7 +71,8 @@ var outcomes = map[string]string{
 	"map $host $a { include bad.map; } if ($a) { return 403; }":                 "closed closed",
 	strings.Repeat("proxy_cache a;", 2*maxFindings) + "deny nobody;":            "closed closed",
 
-	`access_by_lua_block { if ngx.var.a_1 ~= "" then ngx.header["Set-Cookie"] = "a_1=" .. ngx.var.a_1 .. ngx.var.auth_cookie:match("(; .*)") end }`: "whole reported",
+	`access_by_lua_block { if ngx.var.a_1 ~= "" then ngx.header["Set-Cookie"] = "a_1=" .. ngx.var.a_1 .. ngx.var.auth_cookie:match("(; ` +
+		`.*)") end }`: "whole reported",
 }
 
 func TestRestrictionsFailClosed(t *testing.T) {
@@ -96,7 +97,8 @@ func TestBansOnForgeableHeadersAreReported(t *testing.T) {
 		`if ($http_remote_user) { expires off; }`:                                     "",
 	} {
 		found := translate(Ingress{Configuration: text}).Findings
-		if want == "" && len(found) > 0 || want != "" && (len(found) != 1 || !found[0].Remark || !strings.Contains(found[0].Message, want+", which clients can forge")) {
+		if want == "" && len(found) > 0 ||
+			want != "" && (len(found) != 1 || !found[0].Remark || !strings.Contains(found[0].Message, want+", which clients can forge")) {
 			t.Errorf("%s: got %v, want a warning about %q", text, found, want)
 		}
 	}
@@ -128,7 +130,8 @@ func TestUntranslatedDirectives(t *testing.T) {
 		name := strings.ReplaceAll(d.Name, "*", "x")
 		found := translate(Ingress{Server: name + " value;"}).Findings
 		if d.Support == "no effect" && found != nil ||
-			d.Support == "reported" && (len(found) != 1 || !strings.Contains(found[0].Message, name) || !strings.Contains(found[0].Message, d.Difference[1:len(d.Difference)-1])) {
+			d.Support == "reported" && (len(found) != 1 || !strings.Contains(found[0].Message, name) ||
+				!strings.Contains(found[0].Message, d.Difference[1:len(d.Difference)-1])) {
 			t.Errorf("%+v: %v", d, found)
 		}
 	}
@@ -150,7 +153,9 @@ func TestGlobal(t *testing.T) {
 
 func TestTypedResponseHeadersNeedPermissionWithoutSnippets(t *testing.T) {
 	for value, want := range map[string]string{"x-a: 1": "whole", "X-B: 1": "reported"} {
-		r := translate(Ingress{Ignore: true, AllowedHeaders: []string{"X-A"}, Annotations: map[string]string{TypedPrefix + "response-headers": value}})
+		r := translate(Ingress{
+			Ignore: true, AllowedHeaders: []string{"X-A"}, Annotations: map[string]string{TypedPrefix + "response-headers": value},
+		})
 		if outcome(r.Findings) != want {
 			t.Errorf("%s: %v", value, r.Findings)
 		}

@@ -64,40 +64,91 @@ func Typed() []Annotation {
 	const headers, names = "one `Name: value` per line; values may contain variables", "header names; `*` at the end matches any rest"
 	return []Annotation{
 		{"allow-methods", "methods", "Other methods get 405. GET includes HEAD.", "GET, POST", inServer, true, methodList, allowMethods},
-		{"deny-paths", "paths", "These paths and all below them get 403, in any case and encoding.", "/metrics, /admin", inServer, true, pathList, denyPaths},
-		{"deny-user-agents", "one regular expression per line", "A User-Agent that matches, in any case, gets 403.", "bot|crawler", inServer, true, anyLine,
+		{
+			"deny-paths", "paths", "These paths and all below them get 403, in any case and encoding.", "/metrics, /admin", inServer,
+			true, pathList, denyPaths,
+		},
+		{
+			"deny-user-agents", "one regular expression per line", "A User-Agent that matches, in any case, gets 403.",
+			"bot|crawler", inServer, true, anyLine,
 			func(groups []string) []directive {
 				return ifBlock("$http_user_agent", "~*", groups[0], singleDirective("return", "403"))
-			}},
-		{"require-headers", "one `Name: value` per line", "Requests that lack one of them get 403.", "X-Edge-Key: k-100", inServer, true, nameAndValue,
+			},
+		},
+		{
+			"require-headers", "one `Name: value` per line", "Requests that lack one of them get 403.", "X-Edge-Key: k-100",
+			inServer, true, nameAndValue,
 			func(groups []string) []directive {
-				return ifBlock("$http_"+strings.ReplaceAll(groups[0], "-", "_"), "!~", "^"+regexp.QuoteMeta(groups[1])+"$", singleDirective("return", "403"))
-			}},
-		{"respond", "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break", "Fixed answers. They need no authentication.", `/robots.txt 200 text/plain Disallow: /\n`,
+				return ifBlock("$http_"+strings.ReplaceAll(groups[0], "-", "_"), "!~", "^"+regexp.QuoteMeta(groups[1])+"$",
+					singleDirective("return", "403"))
+			},
+		},
+		{
+			"respond", "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break", "Fixed answers. They need no authentication.",
+			`/robots.txt 200 text/plain Disallow: /\n`,
 			inPaths, false, responseLine, func(groups []string) []directive {
-				return ifBlock("$uri", "=", groups[0], append(singleDirective("more_set_headers", "Content-Type: "+groups[2]), singleDirective("return", groups[1], strings.ReplaceAll(groups[3], `\n`, "\n"))...))
-			}},
-		{"redirects", "one `REGEX TARGET STATUS` per line", "Redirects paths that match. The query is kept unless the target ends in `?`.", "^/old/(.*) /new/$1 308",
-			inPaths, false, redirectLine, withGroups("rewrite")},
-		{"rewrites", "one `REGEX PATH` per line", "The first line that matches gives the path for the backend, instead of rewrite-target.", "^/api/(.*) /$1",
-			inPaths, false, rewriteLine, withGroups("rewrite", "break")},
-		{"remove-request-headers", names, "Removes headers that the client sent.", "X-Internal-*", inPaths, true, headerList, withList("more_clear_input_headers")},
-		{"request-headers", headers, "Sets headers for the backend.", "X-Tenant: north", inPaths, false, nameAndValue, withGroups("proxy_set_header")},
-		{"remove-response-headers", names, "Removes headers from every response.", "X-Powered-By", inServer, false, headerList, withList("more_clear_headers")},
-		{"response-headers", headers, "Sets headers of every response. With `snippets: ignore`, only allowedResponseHeaders can be set.", "X-Frame-Options: DENY",
+				return ifBlock("$uri", "=", groups[0], append(singleDirective("more_set_headers", "Content-Type: "+groups[2]),
+					singleDirective("return", groups[1], strings.ReplaceAll(groups[3], `\n`, "\n"))...))
+			},
+		},
+		{
+			"redirects", "one `REGEX TARGET STATUS` per line", "Redirects paths that match. The query is kept unless the target ends in `?`.",
+			"^/old/(.*) /new/$1 308",
+			inPaths, false, redirectLine, withGroups("rewrite"),
+		},
+		{
+			"rewrites", "one `REGEX PATH` per line", "The first line that matches gives the path for the backend, instead of rewrite-target.",
+			"^/api/(.*) /$1",
+			inPaths, false, rewriteLine, withGroups("rewrite", "break"),
+		},
+		{
+			"remove-request-headers", names, "Removes headers that the client sent.", "X-Internal-*", inPaths, true, headerList,
+			withList("more_clear_input_headers"),
+		},
+		{
+			"request-headers", headers, "Sets headers for the backend.", "X-Tenant: north", inPaths, false, nameAndValue,
+			withGroups("proxy_set_header"),
+		},
+		{
+			"remove-response-headers", names, "Removes headers from every response.", "X-Powered-By", inServer, false, headerList,
+			withList("more_clear_headers"),
+		},
+		{
+			"response-headers", headers, "Sets headers of every response. With `snippets: ignore`, only allowedResponseHeaders can be set.",
+			"X-Frame-Options: DENY",
 			inServer, false, nameAndValue, func(groups []string) []directive {
 				return singleDirective("more_set_headers", groups[0]+": "+groups[1])
-			}},
-		{"cache-time", "a time, max or epoch", "Sets Cache-Control and Expires, except on errors.", "7d", inPaths, false, oneWord, withGroups("expires")},
-		{"cookie-flags", "secure, httponly, samesite=strict, lax or none", "Sets attributes of all cookies of the backend.", "secure, samesite=lax",
-			inPaths, false, anyLine, withList("proxy_cookie_flags", "~")},
-		{"gzip", "media types, `*`, or off", "Compresses responses of these types and HTML.", "application/json, text/css", inPaths, false, anyLine, gzipTypes},
-		{"replace-body", "one `TEXT => REPLACEMENT` per line", "Replaces each occurrence in HTML. The backend is asked not to compress.", `href="/ => href="/shop/`,
+			},
+		},
+		{
+			"cache-time", "a time, max or epoch", "Sets Cache-Control and Expires, except on errors.", "7d", inPaths, false, oneWord,
+			withGroups("expires"),
+		},
+		{
+			"cookie-flags", "secure, httponly, samesite=strict, lax or none", "Sets attributes of all cookies of the backend.",
+			"secure, samesite=lax",
+			inPaths, false, anyLine, withList("proxy_cookie_flags", "~"),
+		},
+		{
+			"gzip", "media types, `*`, or off", "Compresses responses of these types and HTML.", "application/json, text/css", inPaths,
+			false, anyLine, gzipTypes,
+		},
+		{
+			"replace-body", "one `TEXT => REPLACEMENT` per line", "Replaces each occurrence in HTML. The backend is asked not to compress.",
+			`href="/ => href="/shop/`,
 			inPaths, false, replaceLine, func(groups []string) []directive {
-				return slices.Concat(singleDirective("sub_filter", groups...), singleDirective("sub_filter_once", "off"), singleDirective("proxy_set_header", "Accept-Encoding", ""))
-			}},
-		{"client-body-timeout", "a time, up to 1d", "How long a client may pause while it sends a body.", "5m", inPaths, false, oneWord, withGroups("client_body_timeout")},
-		{"client-send-timeout", "a time, up to 1d", "How long a client may pause while it reads a response.", "5m", inPaths, false, oneWord, withGroups("send_timeout")},
+				return slices.Concat(singleDirective("sub_filter", groups...), singleDirective("sub_filter_once", "off"),
+					singleDirective("proxy_set_header", "Accept-Encoding", ""))
+			},
+		},
+		{
+			"client-body-timeout", "a time, up to 1d", "How long a client may pause while it sends a body.", "5m", inPaths, false, oneWord,
+			withGroups("client_body_timeout"),
+		},
+		{
+			"client-send-timeout", "a time, up to 1d", "How long a client may pause while it reads a response.", "5m", inPaths, false, oneWord,
+			withGroups("send_timeout"),
+		},
 	}
 }
 
@@ -119,7 +170,8 @@ func gzipTypes(groups []string) []directive {
 	if groups[0] == "off" {
 		return singleDirective("gzip", "off")
 	}
-	return slices.Concat(singleDirective("gzip", "on"), singleDirective("gzip_vary", "on"), singleDirective("gzip_types", splitList(groups[0])...))
+	return slices.Concat(singleDirective("gzip", "on"), singleDirective("gzip_vary", "on"),
+		singleDirective("gzip_types", splitList(groups[0])...))
 }
 
 func typedSources(in Ingress) []source {
@@ -158,7 +210,9 @@ func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 			return nil, fmt.Errorf("there are too many lines; write at most %d", many)
 		case groups == nil:
 			return nil, fmt.Errorf("line %d is not valid; write %s, for example %q", i+1, a.Values, a.Example)
-		case a.Name == "response-headers" && in.Ignore && !slices.ContainsFunc(in.AllowedHeaders, func(name string) bool { return strings.EqualFold(name, groups[1]) }):
+		case a.Name == "response-headers" && in.Ignore && !slices.ContainsFunc(in.AllowedHeaders, func(name string) bool {
+			return strings.EqualFold(name, groups[1])
+		}):
 			return nil, fmt.Errorf("header %.40s is not allowed; remove it, or have the administrator add it to allowedResponseHeaders", groups[1])
 		}
 		list = append(list, a.build(groups[1:])...)

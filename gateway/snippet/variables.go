@@ -26,7 +26,8 @@ var (
 		`upstream_(addr|status|cache_status|(connect|header|response)_time))$`)
 	// shadowable matches the built-in variables that a snippet may overwrite, because the change is visible only inside the snippet. The
 	// exception is $args, which really changes the query.
-	shadowable = regexp.MustCompile(`^((http|cookie|arg)_\w+|args|auth_cookie|connection_upgrade|escaped_request_uri|namespace|service_(name|port))$`)
+	shadowable = regexp.MustCompile(
+		`^((http|cookie|arg)_\w+|args|auth_cookie|connection_upgrade|escaped_request_uri|namespace|service_(name|port))$`)
 	// controlVariables matches the variables that control ingress-nginx itself. Snippets may not set them.
 	controlVariables = regexp.MustCompile(`^(proxy_(alternative_upstream_name|host)|limit_rate|(force_(no_)?)?ssl_redirect)$`)
 )
@@ -98,7 +99,8 @@ func (x *translation) settableName(written string) (string, error) {
 		return "", errors.New("the first argument is not a variable; write $name")
 	}
 	if _, derived := x.tables[name]; derived || controlVariables.MatchString(name) || isBuiltIn(name) && !shadowable.MatchString(name) {
-		return "", fmt.Errorf("$%s belongs to the gateway; write another name, proxy_set_header for a header, or a canary Ingress for another backend", name)
+		return "", fmt.Errorf(
+			"$%s belongs to the gateway; write another name, proxy_set_header for a header, or a canary Ingress for another backend", name)
 	}
 	return name, nil
 }
@@ -131,7 +133,8 @@ func (x *translation) useVariable(written string) error {
 	case derived:
 		return x.useTable(name)
 	case !x.declared[name]:
-		return fmt.Errorf("%s is not a known variable; give it a value with set, or have the administrator define it in globalSnippets.http", model.QuoteVariable(written))
+		return fmt.Errorf("%s is not a known variable; give it a value with set, or have the administrator define it in globalSnippets.http",
+			model.QuoteVariable(written))
 	case !slices.Contains(x.program.Variables, name):
 		x.program.Variables = append(x.program.Variables, name)
 	}
@@ -141,7 +144,8 @@ func (x *translation) useVariable(written string) error {
 // pattern returns a regular expression with its flags, and records it so that nginx can validate it later. operator is "~" or "~*".
 func (x *translation) pattern(operator, text string) (string, error) {
 	if x.patterns++; x.patterns > maxPatterns || len(text) > model.MaxTemplateBytes {
-		return "", fmt.Errorf("the regular expressions are too many or too long; write at most %d of %d bytes", maxPatterns, model.MaxTemplateBytes)
+		return "", fmt.Errorf("the regular expressions are too many or too long; write at most %d of %d bytes",
+			maxPatterns, model.MaxTemplateBytes)
 	}
 	for _, group := range namedGroup.FindAllStringSubmatch(text, -1) {
 		if _, err := x.settableName("$" + group[1]); err != nil {

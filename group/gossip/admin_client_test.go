@@ -37,7 +37,8 @@ func TestAdminClientFetchesStatusAndRotatesKey(t *testing.T) {
 		t.Fatalf("%+v, %v", status, err)
 	}
 	other := status.Members[1]
-	if status.Host != "a" || !strings.HasPrefix(status.Address, "127.0.0.1:") || other.Name != "b" || !other.Address.Addr().IsLoopback() || status.Keys[0] != secret.ID() {
+	if status.Host != "a" || !strings.HasPrefix(status.Address, "127.0.0.1:") || other.Name != "b" || !other.Address.Addr().IsLoopback() ||
+		status.Keys[0] != secret.ID() {
 		t.Errorf("%+v", status)
 	}
 	rotation, err := RequestRotation(t.Context(), socket)

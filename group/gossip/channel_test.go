@@ -69,7 +69,9 @@ func startMockServer(t *testing.T, serve func(net.Conn)) netip.AddrPort {
 
 // startLegacyServer starts a mock server that speaks only the legacy protocol. respond builds each response from the server's random
 // bytes and the request. received lists the operations requested so far, which the server decrypts with secret.
-func startLegacyServer(t *testing.T, secret Secret, respond func([]byte, envelope) envelope) (address netip.AddrPort, received func() []operation) {
+func startLegacyServer(
+	t *testing.T, secret Secret, respond func([]byte, envelope) envelope,
+) (address netip.AddrPort, received func() []operation) {
 	var mu sync.Mutex
 	var operations []operation
 	address = startMockServer(t, func(conn net.Conn) {
@@ -183,7 +185,9 @@ func TestHostWithWrongSecretGetsNoData(t *testing.T) {
 
 func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
 	a, b := startEchoPair(t)
-	address, received := startLegacyServer(t, a.Secrets()[0], func(random []byte, e envelope) envelope { return b.replyLegacy("a", random, e) })
+	address, received := startLegacyServer(t, a.Secrets()[0], func(random []byte, e envelope) envelope {
+		return b.replyLegacy("a", random, e)
+	})
 	a.setMember("b", address, legacyMeta)
 
 	b.setMember("a", a.Address(), legacyMeta)

@@ -71,10 +71,12 @@ func (g *Gossip) suspectClash(address netip.AddrPort) {
 // decideClash decides a clash with another process that has proven to know the secret.
 func (g *Gossip) decideClash(theirs clashParty) {
 	ours := clashParty{instance: g.instance, age: g.age(), refused: g.refusesToServe()}
-	message := fmt.Sprintf("the host at %s bears the name %s, too, and is older: this host does not serve; give it a name of its own", theirs.address, g.cfg.Host)
+	message := fmt.Sprintf("the host at %s bears the name %s, too, and is older: this host does not serve; give it a name of its own",
+		theirs.address, g.cfg.Host)
 	lost := losesClash(ours, theirs)
 	if !lost {
-		message = fmt.Sprintf("the host at %s bears the name of this one, %s, and is younger: it does not serve; give it a name of its own", theirs.address, g.cfg.Host)
+		message = fmt.Sprintf("the host at %s bears the name of this one, %s, and is younger: it does not serve; give it a name of its own",
+			theirs.address, g.cfg.Host)
 	}
 	g.mu.Lock()
 	if g.clash.address == "" {
@@ -130,7 +132,9 @@ func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
 	switch {
 	case ctx.Err() != nil:
 	case err == nil && them.Verdict == welcome && them.Host == g.cfg.Host && response.Instance != g.instance:
-		g.decideClash(clashParty{address: address, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refused: response.Refused})
+		g.decideClash(clashParty{
+			address: address, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refused: response.Refused,
+		})
 	case err == nil && them.Host != g.cfg.Host || err == nil && response.Instance == g.instance:
 		g.endClash(address)
 	default:

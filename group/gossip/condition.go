@@ -124,7 +124,8 @@ func (c *conditionTracker) expire() {
 func (c *conditionTracker) drop(key conditionKey) {
 	if known := c.active[key]; known != nil {
 		delete(c.active, key)
-		c.log.Info("gossip problem resolved", "condition", string(key.kind), "peer", key.peer, "took", time.Since(known.Since).Round(time.Millisecond))
+		c.log.Info("gossip problem resolved", "condition", string(key.kind), "peer", key.peer,
+			"took", time.Since(known.Since).Round(time.Millisecond))
 	}
 }
 

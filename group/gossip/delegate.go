@@ -115,7 +115,8 @@ func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 		d.g.suspectClash(otherAddress)
 		return
 	}
-	d.g.conditions.record(NameClash, otherAddress.String(), "this host and the one at "+existingAddress.String()+" are both called "+name+": give each a name of its own; the one at "+existingAddress.String()+" keeps it")
+	d.g.conditions.record(NameClash, otherAddress.String(), "this host and the one at "+existingAddress.String()+" are both called "+name+
+		": give each a name of its own; the one at "+existingAddress.String()+" keeps it")
 }
 
 // AckPayload implements memberlist.PingDelegate.

@@ -121,7 +121,8 @@ func (c Config) validate() error {
 }
 
 func validName(text string) bool {
-	return text != "" && len(text) <= maxNameLength && strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_") == ""
+	return text != "" && len(text) <= maxNameLength &&
+		strings.Trim(text, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789.-_") == ""
 }
 
 // splitPeer parses "host", "host:port", "1.2.3.4", "fe80::1" or "[fe80::1]:port". port is the default port.
@@ -299,7 +300,8 @@ func (g *Gossip) advertisedAddress(ctx context.Context, t *transport) (netip.Add
 		_ = conn.Close() // nothing was sent
 		return netip.AddrPortFrom(ip, port), nil
 	}
-	return netip.AddrPort{}, fmt.Errorf("bind %s: no member shows which address of this host the others reach: write the address instead", g.cfg.Bind)
+	return netip.AddrPort{}, fmt.Errorf("bind %s: no member shows which address of this host the others reach: write the address instead",
+		g.cfg.Bind)
 }
 
 // Address returns the address that this host advertises.

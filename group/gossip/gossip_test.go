@@ -256,7 +256,9 @@ func TestInvalidConfigurationsAreRejected(t *testing.T) {
 }
 
 func TestWildcardBindAdvertisesSourceAddressOfRouteToPeer(t *testing.T) {
-	a := startHost(t, hostSpec{"a", NewSecret(), func(c *Config) { c.Bind = netip.MustParseAddrPort("0.0.0.0:0"); c.Peers = []string{"127.0.0.9:1"} }})
+	a := startHost(t, hostSpec{
+		"a", NewSecret(), func(c *Config) { c.Bind = netip.MustParseAddrPort("0.0.0.0:0"); c.Peers = []string{"127.0.0.9:1"} },
+	})
 	if got := a.Address().Addr().String(); got != "127.0.0.1" {
 		t.Errorf("advertises %s, want 127.0.0.1", got)
 	}
@@ -274,7 +276,10 @@ func TestKeyOrGroupMismatchIsReportedOnBothHosts(t *testing.T) {
 		wantOnB string
 	}{
 		{"wrong key", hostSpec{name: "b", secret: NewSecret()}, WrongKey, `host "b" says that its key is`, `host "a" says that its key is`},
-		{"other cluster", hostSpec{"b", secret, func(c *Config) { c.Cluster = "elsewhere" }}, OtherCluster, `host "b" says that its group is "elsewhere", and ours is "test"`, `host "a" says that its group is "test", and ours is "elsewhere"`},
+		{
+			"other cluster", hostSpec{"b", secret, func(c *Config) { c.Cluster = "elsewhere" }}, OtherCluster,
+			`host "b" says that its group is "elsewhere", and ours is "test"`, `host "a" says that its group is "test", and ours is "elsewhere"`,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a := startHost(t, hostSpec{name: "a", secret: secret})
@@ -305,7 +310,10 @@ func TestForeignMemberlistTrafficIsReported(t *testing.T) {
 		text  string
 	}{
 		{hostSpec{name: "b", secret: NewSecret()}, WrongKey, "cannot be decrypted"},
-		{hostSpec{"c", secret, func(c *Config) { c.Cluster = "elsewhere" }}, OtherCluster, `gossip of the group "elsewhere" comes to this one, which is "test"`},
+		{
+			hostSpec{"c", secret, func(c *Config) { c.Cluster = "elsewhere" }}, OtherCluster,
+			`gossip of the group "elsewhere" comes to this one, which is "test"`,
+		},
 	} {
 		b := startHost(t, c.other)
 		if _, err := b.list.Join([]string{a.Address().String()}); err == nil {
@@ -516,7 +524,8 @@ func TestARotationThatAMemberRefusesChangesNothing(t *testing.T) {
 	waitForMembers(t, "a b", a, b)
 	b.cfg.Keyring = filepath.Join(folder, "keyring") // the folder does not exist, which simulates a disk failure
 	rotation, err := a.RotateKey(t.Context())
-	if !errors.Is(err, ErrRotation) || rotation.Used || len(rotation.Hosts) != 1 || rotation.Hosts[0].OK || !strings.Contains(rotation.Hosts[0].Message, "write the keyring") {
+	if !errors.Is(err, ErrRotation) || rotation.Used || len(rotation.Hosts) != 1 || rotation.Hosts[0].OK ||
+		!strings.Contains(rotation.Hosts[0].Message, "write the keyring") {
 		t.Fatalf("%+v, %v", rotation, err)
 	}
 	for _, h := range []*testHost{a, b} {

@@ -106,7 +106,9 @@ func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 	}
 	if them.Host == g.cfg.Host {
 		if response.Instance != g.instance {
-			g.decideClash(clashParty{address: peer, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refused: response.Refused})
+			g.decideClash(clashParty{
+				address: peer, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refused: response.Refused,
+			})
 		}
 		return // the peer is this process itself, or another process with our name
 	}
@@ -150,19 +152,28 @@ func (g *Gossip) handleVerdict(peer string, them greeting, response peerResponse
 		}
 		return true
 	case otherCluster:
-		g.conditions.record(OtherCluster, peer, fmt.Sprintf("host %q says that its group is %q, and ours is %q: write the same gossip.group, or remove it from gossip.members", them.Host, them.Cluster, g.cfg.Cluster))
+		g.conditions.record(OtherCluster, peer,
+			fmt.Sprintf("host %q says that its group is %q, and ours is %q: write the same gossip.group, or remove it from gossip.members",
+				them.Host, them.Cluster, g.cfg.Cluster))
 	case keyWasRetired:
-		g.conditions.record(RetiredKey, peer, fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file", them.Host, ours.Secrets[0].ID(), them.Retired))
+		g.conditions.record(RetiredKey, peer,
+			fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file",
+				them.Host, ours.Secrets[0].ID(), them.Retired))
 	case unknownKey:
 		if _, accepted := ours.byID(them.KeyID); accepted {
-			g.conditions.record(BehindKey, peer, fmt.Sprintf("host %q was away during the rotation and still uses the key %s: it fetches the new one when it reaches this host", them.Host, them.KeyID))
+			g.conditions.record(BehindKey, peer,
+				fmt.Sprintf("host %q was away during the rotation and still uses the key %s: it fetches the new one when it reaches this host",
+					them.Host, them.KeyID))
 			return false
 		}
 		if at, retired := ours.retiredAt(them.KeyID); retired {
-			g.conditions.record(RetiredKey, peer, fmt.Sprintf("host %q still has the key %s, which was retired at %s: copy our keyring to it, as its secret file", them.Host, them.KeyID, at.UTC().Format(time.RFC3339)))
+			g.conditions.record(RetiredKey, peer,
+				fmt.Sprintf("host %q still has the key %s, which was retired at %s: copy our keyring to it, as its secret file",
+					them.Host, them.KeyID, at.UTC().Format(time.RFC3339)))
 			return false
 		}
-		g.conditions.record(WrongKey, peer, fmt.Sprintf("host %q says that its key is %s, and ours is %s: give all hosts the same secret", them.Host, them.KeyID, ours.Secrets[0].ID()))
+		g.conditions.record(WrongKey, peer, fmt.Sprintf("host %q says that its key is %s, and ours is %s: give all hosts the same secret",
+			them.Host, them.KeyID, ours.Secrets[0].ID()))
 	default:
 		g.conditions.record(JoinFailed, peer, fmt.Sprintf("host %q gives no verdict that this version knows", them.Host))
 	}

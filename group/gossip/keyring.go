@@ -170,7 +170,8 @@ func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, e
 	stored, err := parseKeyring(string(content))
 	switch {
 	case err != nil:
-		log.Error("the keyring cannot be used: it is put aside, and the configured secret is used", "path", path, "aside", statefile.AsidePath(path), "err", statefile.SetAside(path, err))
+		log.Error("the keyring cannot be used: it is put aside, and the configured secret is used", "path", path,
+			"aside", statefile.AsidePath(path), "err", statefile.SetAside(path, err))
 		return fresh, writeKeyring(path, fresh)
 	case stored.Seed == fresh.Seed:
 		return stored, nil
@@ -178,7 +179,8 @@ func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, e
 	next := keyring{Secrets: slices.Clone(configured), Retired: stored.Retired, Seed: fresh.Seed, Turn: stored.Turn}
 	if configured[0] != stored.Secrets[0] {
 		next.Turn++
-		log.Warn("the configured secret was changed: it is used from now on, and the secrets of the keyring are still accepted", "path", path, "uses", configured[0].ID())
+		log.Warn("the configured secret was changed: it is used from now on, and the secrets of the keyring are still accepted", "path", path,
+			"uses", configured[0].ID())
 	}
 	for _, s := range stored.Secrets {
 		if len(next.Secrets) < maxSecrets && !slices.Contains(next.Secrets, s) {

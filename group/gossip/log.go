@@ -26,8 +26,10 @@ const (
 	maxRememberedLines = 64
 )
 
-func newMemberlistLogger(to *slog.Logger, note func(Kind, string, string)) *log.Logger { //nolint:forbidigo // the type that memberlist asks for
-	return log.New(&memberlistLogWriter{log: to, recordCondition: note, lastLogged: map[string]time.Time{}}, "", 0) //nolint:forbidigo // memberlist needs a *log.Logger
+//nolint:forbidigo // the type that memberlist asks for
+func newMemberlistLogger(to *slog.Logger, note func(Kind, string, string)) *log.Logger {
+	//nolint:forbidigo // memberlist needs a *log.Logger
+	return log.New(&memberlistLogWriter{log: to, recordCondition: note, lastLogged: map[string]time.Time{}}, "", 0)
 }
 
 var (

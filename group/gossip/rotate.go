@@ -185,7 +185,9 @@ func successMessage(op operation) string {
 func (g *Gossip) absentPeerOutcomes(ctx context.Context) []Outcome {
 	var outcomes []Outcome
 	for _, address := range g.missingPeers(ctx) {
-		outcomes = append(outcomes, Outcome{Host: address.String(), Message: "away: it fetches the new key when it comes back, until 'headgate gossip rotate-key --finish'"})
+		outcomes = append(outcomes, Outcome{
+			Host: address.String(), Message: "away: it fetches the new key when it comes back, until 'headgate gossip rotate-key --finish'",
+		})
 	}
 	return outcomes
 }

@@ -112,7 +112,8 @@ func readPrivateFile(path string) ([]byte, error) {
 	case !mode.IsRegular():
 		return nil, fmt.Errorf("read the gossip secret: %s is not a regular file", path)
 	case mode.Perm()&^0o640 != 0:
-		return nil, fmt.Errorf("read the gossip secret: %s has mode %04o, so that others can read or change it: run chmod 0640 %s", path, mode.Perm(), path)
+		return nil, fmt.Errorf("read the gossip secret: %s has mode %04o, so that others can read or change it: run chmod 0640 %s",
+			path, mode.Perm(), path)
 	case info.Size() > maxSecretFileBytes:
 		return nil, fmt.Errorf("read the gossip secret: %s has %d bytes: that is too large for a file of secrets", path, info.Size())
 	}

@@ -79,7 +79,9 @@ func TestSecretFilePermissions(t *testing.T) {
 	if err := WriteSecretFile(path, s); !errors.Is(err, os.ErrExist) {
 		t.Errorf("writing over an existing file: %v, want ErrExist", err)
 	}
-	for mode, wantAccepted := range map[os.FileMode]bool{0o600: true, 0o640: true, 0o400: true, 0o440: true, 0o644: false, 0o660: false, 0o604: false, 0o700: false} {
+	for mode, wantAccepted := range map[os.FileMode]bool{
+		0o600: true, 0o640: true, 0o400: true, 0o440: true, 0o644: false, 0o660: false, 0o604: false, 0o700: false,
+	} {
 		if err := os.Chmod(path, mode); err != nil {
 			t.Fatal(err)
 		}
@@ -108,7 +110,8 @@ func TestInvalidKeyringsAreRejected(t *testing.T) {
 		good + "\nretired 12345678 yesterday":  "line 2: no time",
 		good + "\nturn -1":                     "line 2: no number after turn",
 		good + "\nretired xyz 2026-01-01T0:0Z": "line 2: neither",
-		strings.Join([]string{good, NewSecret().Reveal(), NewSecret().Reveal(), NewSecret().Reveal(), NewSecret().Reveal()}, "\n"): "5 secrets: at most 4",
+		strings.Join([]string{good, NewSecret().Reveal(), NewSecret().Reveal(), NewSecret().Reveal(), NewSecret().Reveal()},
+			"\n"): "5 secrets: at most 4",
 	} {
 		_, err := parseKeyring(text)
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -122,7 +125,9 @@ func TestInvalidKeyringsAreRejected(t *testing.T) {
 
 func TestKeyringRoundTrip(t *testing.T) {
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
-	k := keyring{Secrets: []Secret{NewSecret(), NewSecret()}, Seed: "0123abcd", Turn: 3, Retired: []retiredKey{{"aaaaaaaa", at}, {"bbbbbbbb", at}}}
+	k := keyring{
+		Secrets: []Secret{NewSecret(), NewSecret()}, Seed: "0123abcd", Turn: 3, Retired: []retiredKey{{"aaaaaaaa", at}, {"bbbbbbbb", at}},
+	}
 	got, err := parseKeyring(k.text())
 	if err != nil {
 		t.Fatal(err)
@@ -207,7 +212,8 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 func TestTheKeyringOfTheFirstRelease(t *testing.T) {
 	dir := t.TempDir()
 	secretPath, keyringPath := filepath.Join(dir, "gossip.key"), filepath.Join(dir, "gossip.keyring")
-	if err := errors.Join(os.CopyFS(dir, os.DirFS("testdata/first-release")), os.Chmod(secretPath, 0o600), os.Chmod(keyringPath, 0o600)); err != nil {
+	if err := errors.Join(os.CopyFS(dir, os.DirFS("testdata/first-release")), os.Chmod(secretPath, 0o600),
+		os.Chmod(keyringPath, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	configured, err := ReadSecretFile(secretPath)

@@ -120,7 +120,8 @@ func (t *transport) describeForeignLabel(label string) string {
 	if label == "" {
 		return "a packet without a group name arrived at the gossip port: its sender is not headgate"
 	}
-	return fmt.Sprintf("gossip of the group %q comes to this one, which is %q: write the same gossip.group, or keep the groups apart", label, t.label)
+	return fmt.Sprintf("gossip of the group %q comes to this one, which is %q: write the same gossip.group, or keep the groups apart",
+		label, t.label)
 }
 
 func (t *transport) forwardStreams() {

@@ -112,8 +112,9 @@ func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
 // logged only once.
 func TestMemberlistLogLinesBecomeConditions(t *testing.T) {
 	for line, want := range map[string]string{
-		"[ERR] memberlist: Decrypt packet failed: no installed keys could decrypt the message from=10.0.0.3:7946":         "WrongKey 10.0.0.3",
-		"[ERR] memberlist: failed to receive: no installed keys could decrypt the message from=[fe80::1%eth0]:4711":       "WrongKey fe80::1%eth0",
+		"[ERR] memberlist: Decrypt packet failed: no installed keys could decrypt the message from=10.0.0.3:7946": "WrongKey 10.0.0.3",
+		"[ERR] memberlist: failed to receive: no installed keys could decrypt the message " +
+			"from=[fe80::1%eth0]:4711": "WrongKey fe80::1%eth0",
 		"[ERR] memberlist: failed to receive: encryption is configured but remote state is not encrypted from=10.0.0.3:1": "WrongKey 10.0.0.3",
 		"[WARN] memberlist: Was able to connect to beta over TCP but UDP probes failed, network may be misconfigured":     "UDPBlocked beta",
 		"[ERR] memberlist: Conflicting address for a. Mine: 10.0.0.1:7946 Theirs: 10.0.0.2:7946 Old state: 0":             "",
@@ -124,7 +125,10 @@ func TestMemberlistLogLinesBecomeConditions(t *testing.T) {
 	} {
 		var log strings.Builder
 		got := ""
-		writer := &memberlistLogWriter{log: slog.New(slog.NewTextHandler(&log, nil)), lastLogged: map[string]time.Time{}, recordCondition: func(k Kind, peer, _ string) { got = string(k) + " " + peer }}
+		writer := &memberlistLogWriter{
+			log: slog.New(slog.NewTextHandler(&log, nil)), lastLogged: map[string]time.Time{},
+			recordCondition: func(k Kind, peer, _ string) { got = string(k) + " " + peer },
+		}
 		for range 2 {
 			if _, err := io.WriteString(writer, line+"\n"); err != nil {
 				t.Fatal(err)
@@ -172,7 +176,8 @@ func TestYoungerProcessLosesNameClash(t *testing.T) {
 // The expected value is "HOST PORT", or "!" for an invalid address.
 func TestSplitPeer(t *testing.T) {
 	for text, want := range map[string]string{
-		"10.0.0.2": "10.0.0.2 7946", "10.0.0.2:1": "10.0.0.2 1", "fd00::2": "fd00::2 7946", "[fd00::2]": "fd00::2 7946", "[fd00::2]:5": "fd00::2 5",
+		"10.0.0.2": "10.0.0.2 7946", "10.0.0.2:1": "10.0.0.2 1", "fd00::2": "fd00::2 7946", "[fd00::2]": "fd00::2 7946",
+		"[fd00::2]:5":      "fd00::2 5",
 		"edge.example.com": "edge.example.com 7946", "edge:99": "edge 99",
 		"": "!", "edge:0": "!", "edge:99999": "!", "edge:x": "!", "a b": "!", "http://edge": "!", "10.0.0.2:0": "!",
 	} {

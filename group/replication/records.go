@@ -57,7 +57,8 @@ func parseRecords(b []byte) (records []record) {
 			break
 		}
 		records = append(records, record{
-			recordKind(b[0]), string(b[headerBytes:textStart]), string(b[textStart:end]), binary.LittleEndian.Uint32(b[4:]), binary.LittleEndian.Uint32(b[8:]),
+			recordKind(b[0]), string(b[headerBytes:textStart]), string(b[textStart:end]), binary.LittleEndian.Uint32(b[4:]),
+			binary.LittleEndian.Uint32(b[8:]),
 		})
 		b = b[end:]
 	}
@@ -119,7 +120,8 @@ func (p *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dr
 		return now.Sub(queued.queuedAt) > time.Duration(queued.b)*time.Millisecond
 	})
 	dropped -= len(p[kindRate])
-	order := slices.DeleteFunc([]recordKind{kindTicketKey, kindLogin, kindBinding, kindQuota, kindRate}, func(k recordKind) bool { return len(p[k]) == 0 })
+	order := slices.DeleteFunc([]recordKind{kindTicketKey, kindLogin, kindBinding, kindQuota, kindRate},
+		func(k recordKind) bool { return len(p[k]) == 0 })
 	for i, k := range order {
 		shareEnd := len(message) + (maxBytes-len(message))/(len(order)-i)
 		byUrgency := slices.SortedFunc(maps.Values(p[k]), func(a, b *queuedRecord) int {

@@ -182,7 +182,8 @@ func TestAPartitionLosesRatesButNoQuotas(t *testing.T) {
 		}
 		n.withLock(func() { clear(n.faults) })
 		n.advance(11 * time.Second)
-		if c.receivedCount("rate") != 0 || c.receivedCount("quota") != 7 || b.receivedCount("rate") != 5 || len(a.Statistics().Behind) > 0 || n.advance(time.Minute) > 0 {
+		if c.receivedCount("rate") != 0 || c.receivedCount("quota") != 7 || b.receivedCount("rate") != 5 || len(a.Statistics().Behind) > 0 ||
+			n.advance(time.Minute) > 0 {
 			t.Errorf("b knows %v, c %v, and a says %+v", b.received, c.received, a.Statistics())
 		}
 	})

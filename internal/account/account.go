@@ -70,7 +70,8 @@ func find(root string, wanted func(name string, uid int) bool) (a Account, ok bo
 		return a, false
 	}
 	for _, fields := range readColonFile(filepath.Join("/", root, "etc/group")) {
-		if n, err := strconv.ParseUint(fields[idColumn], 10, 32); err == nil && slices.Contains(strings.Split(fields[membersColumn], ","), a.Name) {
+		n, err := strconv.ParseUint(fields[idColumn], 10, 32)
+		if err == nil && slices.Contains(strings.Split(fields[membersColumn], ","), a.Name) {
 			a.Groups = append(a.Groups, uint32(n))
 		}
 	}

@@ -85,7 +85,8 @@ func TestFilesAreReadWithTheRightsOfTheAccount(t *testing.T) {
 		}
 	}
 	secret, link, pipe, own := filepath.Join(dir, "secret"), filepath.Join(dir, "link"), filepath.Join(dir, "pipe"), filepath.Join(dir, "own")
-	err := errors.Join(os.WriteFile(secret, []byte("root's"), 0o600), os.Symlink(secret, link), unix.Mkfifo(pipe, 0o600), os.Chown(pipe, 4711, 4712),
+	err := errors.Join(os.WriteFile(secret, []byte("root's"), 0o600), os.Symlink(secret, link), unix.Mkfifo(pipe, 0o600),
+		os.Chown(pipe, 4711, 4712),
 		os.WriteFile(own, []byte("content"), 0o600), os.Chown(own, 4711, 4712))
 	if err != nil {
 		t.Fatal(err)

@@ -119,7 +119,8 @@ func drainCarrier(socket int, into map[int]int) error {
 func notify(state string, rights []byte) error {
 	fd, err := unix.Socket(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err == nil {
-		err = errors.Join(unix.Sendmsg(fd, []byte(state+"\nFDNAME="+carrierFDName), rights, &unix.SockaddrUnix{Name: os.Getenv(socketVariable)}, 0), unix.Close(fd))
+		err = errors.Join(unix.Sendmsg(fd, []byte(state+"\nFDNAME="+carrierFDName), rights, &unix.SockaddrUnix{Name: os.Getenv(socketVariable)},
+			0), unix.Close(fd))
 	}
 	if err != nil {
 		return fmt.Errorf("notify systemd: %w", err)

@@ -148,7 +148,9 @@ func Serve(ctx context.Context, l net.Listener, h http.Handler) error {
 
 // NewServer returns the server that Serve would use, so that a caller can change its settings and pass it to Run.
 func NewServer(h http.Handler) *http.Server {
-	return &http.Server{Handler: h, ConnContext: withConnection, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10}
+	return &http.Server{
+		Handler: h, ConnContext: withConnection, ReadHeaderTimeout: 5 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: 64 << 10,
+	}
 }
 
 // Run is like Serve, but uses the given server.

@@ -174,7 +174,8 @@ func TestResponses(t *testing.T) {
 			_, _ = io.WriteString(w, strings.Repeat("x", 1000))
 		}
 	})()
-	if status, body, err := p.get(t, "/json?a=b%20c"); err != nil || status != http.StatusConflict || body != "{\n  \"query\": \"a=b%20c\"\n}\n" {
+	if status, body, err := p.get(t, "/json?a=b%20c"); err != nil || status != http.StatusConflict ||
+		body != "{\n  \"query\": \"a=b%20c\"\n}\n" {
 		t.Errorf("%d %q %v", status, body, err)
 	}
 	if status, _, err := p.get(t, "/wrong"); err != nil || status != http.StatusInternalServerError {
@@ -193,7 +194,10 @@ func TestDescribeError(t *testing.T) {
 		err  error
 		want string
 	}{
-		{&net.OpError{Op: "dial", Err: os.NewSyscallError("connect", fs.ErrPermission)}, "permission denied: run this as root or as a member of the folder's group"},
+		{
+			&net.OpError{Op: "dial", Err: os.NewSyscallError("connect", fs.ErrPermission)},
+			"permission denied: run this as root or as a member of the folder's group",
+		},
 		{fs.ErrNotExist, "nobody"},
 		{errors.New("other"), "other"},
 	} {

@@ -82,7 +82,8 @@ func PEM(data []byte) ([]byte, error) {
 	return text, err
 }
 
-var knownLabel = regexp.MustCompile(`^((RSA |EC |DSA |OPENSSH |ENCRYPTED )?(PRIVATE|PUBLIC) KEY|(EC|DH) PARAMETERS|(TRUSTED )?CERTIFICATE|(NEW )?CERTIFICATE REQUEST|X509 CRL|PKCS7)$`)
+var knownLabel = regexp.MustCompile(`^((RSA |EC |DSA |OPENSSH |ENCRYPTED )?(PRIVATE|PUBLIC) KEY|(EC|DH) PARAMETERS|(TRUSTED ` +
+	`)?CERTIFICATE|(NEW )?CERTIFICATE REQUEST|X509 CRL|PKCS7)$`)
 
 // Label completes the phrase "a PEM block …" with the block's type. It does not quote an unknown type, which could be part of a secret.
 func Label(block *pem.Block) string {

@@ -45,7 +45,8 @@ var (
 	wrongTag      = regexp.MustCompile(`(?s)^cannot decode .* as a (!!\w+)$|^(!!binary) value`)
 	repeatedKey   = regexp.MustCompile(`^(?:mapping )?key (.*) already (?:set in map|defined)`)
 	// wellKnownKey matches the keys that are safe to name in a message. Any other key could be part of an unquoted secret value.
-	wellKnownKey = regexp.MustCompile(`^"(metadata|name|namespace|labels|annotations|spec|rules|hosts?|paths?|ports?|tls|type|data|stringData)"$`)
+	wellKnownKey = regexp.MustCompile(
+		`^"(metadata|name|namespace|labels|annotations|spec|rules|hosts?|paths?|ports?|tls|type|data|stringData)"$`)
 )
 
 // YAMLError converts an error of a YAML library into a line number and a message that reveals no values from text.
@@ -145,7 +146,8 @@ func findForbiddenCharacter(text []byte) (reason string, offset int) {
 
 // jsonContext matches the safe end of a message of encoding/json. The start is dropped because it quotes the input, as in "invalid
 // character 'x' after object key".
-var jsonContext = regexp.MustCompile(` (looking for beginning of (value|object key string)|after (object key|object key:value pair|array element)|in (string literal|string escape code|numeric literal))$`)
+var jsonContext = regexp.MustCompile(` (looking for beginning of (value|object key string)|after (object key|object key:value ` +
+	`pair|array element)|in (string literal|string escape code|numeric literal))$`)
 
 // JSONError is like YAMLError for encoding/json. start is the offset in text at which the decoder began to read.
 func JSONError(err error, text []byte, start int) *Error {

@@ -7,8 +7,8 @@ import "time"
 
 var processStart = time.Now() //nolint:gochecknoglobals // all tasks must count from the same time
 
-// Until returns the time until the next multiple of the period: more than 0, and at most the period. With the fake clock of testing/synctest it
-// is always the period, so that tests do not depend on when their process started.
+// Until returns the time until the next multiple of the period: more than 0, and at most the period. With the fake clock of
+// testing/synctest it is always the period, so that tests do not depend on when their process started.
 func Until(period time.Duration) time.Duration {
 	return period - max(time.Since(processStart), 0)%period
 }

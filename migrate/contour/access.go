@@ -62,7 +62,8 @@ func (h *host) convertIPFilters(rule *framework.Rule, holder framework.Field) {
 		}
 		if networks != nil {
 			h.addSourceField(rule, field)
-			rule.Policies = append(rule.Policies, h.Policy(field, holder.Object().Name+"-clients", framework.Map{"clients": framework.Map{pair[1]: networks}}))
+			rule.Policies = append(rule.Policies,
+				h.Policy(field, holder.Object().Name+"-clients", framework.Map{"clients": framework.Map{pair[1]: networks}}))
 		}
 	}
 }
@@ -140,7 +141,8 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 		}
 	}
 	if validation := remote.Get("validation"); validation.Exists() {
-		validation.Differs("the server of the keys is verified with the authorities of the edge host; to use others, put them into a ConfigMap and name it in jwt.ca")
+		validation.Differs("the server of the keys is verified with the authorities of the edge host; to use others, " +
+			"put them into a ConfigMap and name it in jwt.ca")
 	}
 	return jwt
 }
@@ -180,13 +182,15 @@ func (c *converter) addGlobalAuth(rule *framework.Rule) {
 	}
 }
 
-const noContext = "ExternalAuth sends no context, and the server may decide by it; have the server decide by host and path, and remove the field"
+const noContext = "ExternalAuth sends no context, and the server may decide by it; " +
+	"have the server decide by host and path, and remove the field"
 
 func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field) {
 	rule.From = append(rule.From, server)
 	ref := server.Get("extensionRef")
 	ref.Get("apiVersion").AcceptText()
-	key := parseKey(cmp.Or(ref.Get("namespace").Text(), server.Object().Namespace), cmp.Or(ref.Get("name").Text(), server.Get("extensionService").Text()))
+	key := parseKey(cmp.Or(ref.Get("namespace").Text(), server.Object().Namespace),
+		cmp.Or(ref.Get("name").Text(), server.Get("extensionService").Text()))
 	extension := c.Find(kindExtension, key.Namespace, key.Name)
 	if extension == nil || extension.Get("spec.services").Items() == nil {
 		server.Close("ExtensionService %s is not in the input, or has no services; add it", key)

@@ -80,7 +80,9 @@ func readCondition(c condition) condition {
 	if c.field.Get("ignoreCase").Bool() {
 		flags = "(?i)"
 	}
-	for _, form := range [][2]string{{"exact", "%s"}, {"notexact", "%s"}, {"contains", ".*%s.*"}, {"notcontains", ".*%s.*"}, {"prefix", "%s.*"}, {"suffix", ".*%s"}} {
+	for _, form := range [][2]string{
+		{"exact", "%s"}, {"notexact", "%s"}, {"contains", ".*%s.*"}, {"notcontains", ".*%s.*"}, {"prefix", "%s.*"}, {"suffix", ".*%s"},
+	} {
 		if text := c.field.Get(form[0]).Text(); text != "" {
 			c.pattern, c.negated = flags+fmt.Sprintf(form[1], regexp.QuoteMeta(text)), strings.HasPrefix(form[0], "not")
 			if c.orMissing = c.negated && orMissing; form[0] == "exact" && flags == "" {

@@ -13,7 +13,8 @@ const (
 
 	defaultClass = "contour"
 
-	kindProxy, kindDelegation, kindExtension, kindConfiguration = "HTTPProxy", "TLSCertificateDelegation", "ExtensionService", "ContourConfiguration"
+	kindProxy, kindDelegation, kindExtension, kindConfiguration = "HTTPProxy", "TLSCertificateDelegation",
+		"ExtensionService", "ContourConfiguration"
 	// kindDeployment has the configuration for the Gateway provisioner.
 	kindDeployment = "ContourDeployment"
 
@@ -47,7 +48,8 @@ func tuningFields() []string {
 	return []string{
 		"spec.virtualhost.corsPolicy", "spec.virtualhost.rateLimitPolicy", "spec.tcpproxy.loadBalancerPolicy", "spec.tcpproxy.healthCheckPolicy",
 		"spec.tcpproxy.services.healthPort", "spec.routes.timeoutPolicy", "spec.routes.retryPolicy", "spec.routes.healthCheckPolicy",
-		"spec.routes.loadBalancerPolicy", "spec.routes.rateLimitPolicy", "spec.routes.cookieRewritePolicies", "spec.routes.internalRedirectPolicy",
+		"spec.routes.loadBalancerPolicy", "spec.routes.rateLimitPolicy", "spec.routes.cookieRewritePolicies",
+		"spec.routes.internalRedirectPolicy",
 		"spec.routes.services.healthPort", "spec.routes.services.cookieRewritePolicies", "spec.routes.services.slowStartPolicy",
 	}
 }
@@ -103,23 +105,54 @@ func conversionTable() []framework.Row {
 				"Header conditions of an include do not confine a team. A wildcard also matches names with further labels",
 		},
 		{From: "`ingressClassName`", To: "a Gateway for each class"},
-		{From: "`prefix`, `exact`, `regex`", To: "path matches", Note: "A prefix `/app` also gets a pattern for `/apple`, unless it is replaced or delegated. `/app/` also matches `/app`, unless that would change its checks"},
-		{From: "`header`, `queryParameter`", To: "matches", Note: "`notpresent` and `treatMissingAsEmpty` close, unless another route has the opposite condition"},
-		{From: "`services`: `weight`, `mirror`, `protocol`, `validation`", To: "`backendRefs`, `RequestMirror`, `appProtocol`, BackendTLSPolicy", Note: "`h2` without `validation` becomes HTTP/1.1 over TLS"},
+		{
+			From: "`prefix`, `exact`, `regex`", To: "path matches",
+			Note: "A prefix `/app` also gets a pattern for `/apple`, unless it is replaced or delegated. `/app/` also matches `/app`, " +
+				"unless that would change its checks",
+		},
+		{
+			From: "`header`, `queryParameter`", To: "matches",
+			Note: "`notpresent` and `treatMissingAsEmpty` close, unless another route has the opposite condition",
+		},
+		{
+			From: "`services`: `weight`, `mirror`, `protocol`, `validation`",
+			To:   "`backendRefs`, `RequestMirror`, `appProtocol`, BackendTLSPolicy", Note: "`h2` without `validation` becomes HTTP/1.1 over TLS",
+		},
 		{From: "`pathRewritePolicy`, `requestRedirectPolicy`, `directResponsePolicy`", To: "`URLRewrite`, `RequestRedirect`, `respond`"},
-		{From: "`requestHeadersPolicy`, `responseHeadersPolicy`, `corsPolicy`", To: "header modifiers, `CORS`", Note: "A header with a variable of Envoy is removed. An origin may have a wildcard, but no other regular expression"},
-		{From: "`timeoutPolicy`, `retryPolicy`", To: "`timeouts`, `retry`, `proxy.idleTimeout`", Note: "Envoy's default of 15 s for a whole response is not added"},
-		{From: "`healthCheckPolicy`, `loadBalancerPolicy`", To: "annotations of the Service, `sessionPersistence`", Note: "`RequestHash` and `healthPort` are listed"},
-		{From: "`tls`, `permitInsecure`, TLSCertificateDelegation", To: "listeners, a redirect with 301, ReferenceGrants", Note: "TLS versions of one host are listed"},
-		{From: "`clientValidation`", To: "`tls.frontend` of a Gateway", Note: "`crlSecret` and `skipClientCertValidation` close. Backends do not get the certificate"},
+		{
+			From: "`requestHeadersPolicy`, `responseHeadersPolicy`, `corsPolicy`", To: "header modifiers, `CORS`",
+			Note: "A header with a variable of Envoy is removed. An origin may have a wildcard, but no other regular expression",
+		},
+		{
+			From: "`timeoutPolicy`, `retryPolicy`", To: "`timeouts`, `retry`, `proxy.idleTimeout`",
+			Note: "Envoy's default of 15 s for a whole response is not added",
+		},
+		{
+			From: "`healthCheckPolicy`, `loadBalancerPolicy`", To: "annotations of the Service, `sessionPersistence`",
+			Note: "`RequestHash` and `healthPort` are listed",
+		},
+		{
+			From: "`tls`, `permitInsecure`, TLSCertificateDelegation", To: "listeners, a redirect with 301, ReferenceGrants",
+			Note: "TLS versions of one host are listed",
+		},
+		{
+			From: "`clientValidation`", To: "`tls.frontend` of a Gateway",
+			Note: "`crlSecret` and `skipClientCertValidation` close. Backends do not get the certificate",
+		},
 		{From: "`tcpproxy`", To: "TLSRoute", Note: "With `passthrough`, or behind a listener that terminates TLS"},
 		{From: "`ipAllowPolicy`, `ipDenyPolicy`", To: "`clients`"},
 		{From: "`jwtProviders`", To: "`authenticate.jwt`", Note: "A provider without `issuer` closes"},
-		{From: "`authorization`, `globalExtAuth`, ExtensionService", To: "`ExternalAuth` over gRPC or HTTP", Note: "`context` closes. `failOpen` is not kept"},
+		{
+			From: "`authorization`, `globalExtAuth`, ExtensionService", To: "`ExternalAuth` over gRPC or HTTP",
+			Note: "`context` closes. `failOpen` is not kept",
+		},
 		{From: "`rateLimitPolicy`", To: "`limits`", Note: "A local limit counts for each client. Global limits are listed"},
 		{From: "`cookieRewritePolicies`, `internalRedirectPolicy`, `slowStartPolicy`", To: "listed"},
 		{From: "annotations of Ingresses", To: "redirects, `timeouts`, `retry`, certificates of other namespaces"},
 		{From: "annotations of Services", To: "`appProtocol`, `max-requests`, `max-requests-per-peer`"},
-		{From: "`contour.yaml`, ContourConfiguration, ContourDeployment, `--root-namespaces`", To: "`headgate.yaml`, and filters of each rule", Note: "All routes close if a Deployment names a configuration that the files lack"},
+		{
+			From: "`contour.yaml`, ContourConfiguration, ContourDeployment, `--root-namespaces`", To: "`headgate.yaml`, and filters of each rule",
+			Note: "All routes close if a Deployment names a configuration that the files lack",
+		},
 	}
 }

@@ -47,7 +47,8 @@ func (c *converter) delegatePaths(hosts []*host) {
 			g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, framework.Field{}, g.Name+"-paths", framework.Map{"delegate": chunk}))
 		}
 		if g.Namespace != c.OwnNamespace() {
-			c.Step("Give Gateway " + g.Namespace + "/" + g.Name + " an address of its own: add a pool to headgate.yaml that assigns addresses to its namespace. " +
+			c.Step("Give Gateway " + g.Namespace + "/" + g.Name +
+				" an address of its own: add a pool to headgate.yaml that assigns addresses to its namespace. " +
 				"On a shared address, an older Ingress of a team takes a whole host from a Gateway outside of " + c.OwnNamespace() + ".")
 		}
 	}
@@ -61,7 +62,8 @@ func (h *host) delegatedPaths() map[string][]string {
 		path := strings.TrimSuffix(plainPath.FindString(m.conditions.path), "/")
 		granted[path] = append(granted[path], m.proxy.Namespace)
 		if m.proxy.Namespace != h.root.Namespace && len(m.conditions.values) > 0 {
-			m.via[len(m.via)-1].Get("conditions").Note("namespace %s is confined to its path, but may now write routes without the other conditions", m.proxy.Namespace)
+			m.via[len(m.via)-1].Get("conditions").
+				Note("namespace %s is confined to its path, but may now write routes without the other conditions", m.proxy.Namespace)
 		}
 	}
 	paths := map[string][]string{}
@@ -81,12 +83,13 @@ func (h *host) delegatedPaths() map[string][]string {
 	return paths
 }
 
-// namespacesSharingHost returns the namespaces that have other routes for this hostname: from Ingresses, from other root HTTPProxies, or from
-// wildcards.
+// namespacesSharingHost returns the namespaces that have other routes for this hostname: from Ingresses, from other root HTTPProxies, or
+// from wildcards.
 func (h *host) namespacesSharingHost() (namespaces []string) {
 	for _, r := range h.Routes() {
 		covers := func(name string) bool {
-			return name == h.name && (r.Source.Kind != kindProxy || r.Source.Get("spec.virtualhost").Exists()) || strings.HasPrefix(name, "*") && name != h.name && strings.HasSuffix(h.name, name[1:])
+			return name == h.name && (r.Source.Kind != kindProxy || r.Source.Get("spec.virtualhost").Exists()) ||
+				strings.HasPrefix(name, "*") && name != h.name && strings.HasSuffix(h.name, name[1:])
 		}
 		if r.On != nil && (len(r.Hostnames) == 0 || slices.ContainsFunc(r.Hostnames, covers)) {
 			namespaces = append(namespaces, r.Source.Namespace)

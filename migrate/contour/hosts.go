@@ -82,7 +82,8 @@ func (c *converter) convertProxies() (hosts []*host) {
 		}
 		if !c.included[proxy] && !proxy.Get("spec.virtualhost").Exists() {
 			classOf(proxy) // only marks the class as read
-			proxy.Get("spec").Differs("no root HTTPProxy in the input includes it, so it has no host name and is not converted; add its root to the input, or delete it")
+			proxy.Get("spec").Differs(
+				"no root HTTPProxy in the input includes it, so it has no host name and is not converted; add its root to the input, or delete it")
 		}
 	}
 	return hosts

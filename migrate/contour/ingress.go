@@ -51,7 +51,8 @@ func (c *converter) convertPath(rule *framework.Rule, ingress *framework.Object)
 	}
 	setRequestTimeout(rule, ingress.Annotation(prefix+"response-timeout"))
 	if on := ingress.Annotation(prefix + "retry-on"); on.Text() != "" {
-		setRetries(rule, ingress.Annotation(prefix+"num-retries"), ingress.Annotation(prefix+"per-try-timeout"), retriedCodes(on, splitList(on.Text()), nil))
+		setRetries(rule, ingress.Annotation(prefix+"num-retries"), ingress.Annotation(prefix+"per-try-timeout"),
+			retriedCodes(on, splitList(on.Text()), nil))
 	}
 	if c.headersOfIngresses {
 		editHeaders(rule, c.requestHeaders, c.responseHeaders, variablesOf(ingress.Namespace, rule.BackendRefs))

@@ -14,8 +14,8 @@ import (
 	"headgate/migrate/framework"
 )
 
-// convertRoute converts one route of an HTTPProxy (m) into a Gateway API rule. Reading a framework.Field marks it as converted. Field.Note and
-// Field.Differs add a line to the migration report, for harmless and for changed behaviour.
+// convertRoute converts one route of an HTTPProxy (m) into a Gateway API rule. Reading a framework.Field marks it as converted.
+// Field.Note and Field.Differs add a line to the migration report, for harmless and for changed behaviour.
 func (h *host) convertRoute(m *member, r *route) *framework.Rule {
 	rule := &framework.Rule{From: []framework.Field{r.field}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
@@ -80,7 +80,8 @@ func (r *route) rewrite(rule *framework.Rule) {
 	}
 	if replacement := cmp.Or(replacements[cmp.Or(r.narrowed, r.path, "/")], replacements[""]); replacement != "" {
 		if rule.Rewrite().Path = r.newPath(replacement); cmp.Or(r.path, "/") == "/" && !strings.HasSuffix(replacement, "/") {
-			r.field.Get("pathRewritePolicy").Differs("Envoy turns /a into %sa, and headgate into %[1]s/a; end the replacement with a slash", replacement)
+			r.field.Get("pathRewritePolicy").Differs("Envoy turns /a into %sa, and headgate into %[1]s/a; end the replacement with a slash",
+				replacement)
 		}
 	}
 }
@@ -110,7 +111,8 @@ func (h *host) applyProxySettings(rule *framework.Rule, field framework.Field) {
 	setRequestTimeout(rule, field.Get("timeoutPolicy.response"))
 	idle := field.Get("timeoutPolicy.idle")
 	if d, set := parseTimeout(idle); set {
-		rule.Policies = append(rule.Policies, h.Policy(idle, field.Object().Name+"-idle", framework.Map{"proxy": framework.Map{"idleTimeout": finiteTimeout(d)}}))
+		rule.Policies = append(rule.Policies,
+			h.Policy(idle, field.Object().Name+"-idle", framework.Map{"proxy": framework.Map{"idleTimeout": finiteTimeout(d)}}))
 	}
 	if idleConnection := field.Get("timeoutPolicy.idleConnection"); idleConnection.Exists() {
 		idleConnection.Note("upstreamKeepAlive.timeout sets that for all backends")
@@ -131,7 +133,9 @@ func (h *host) applyProxySettings(rule *framework.Rule, field framework.Field) {
 
 // noteAffinityCookie accepts a cookie rewrite for Contour's session cookie if headgate's session cookie already has the same attributes.
 func (h *host) noteAffinityCookie(route framework.Field) {
-	defaults := framework.Map{"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax", "secure": h.spec.Get("tls").Exists()}
+	defaults := framework.Map{
+		"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax", "secure": h.spec.Get("tls").Exists(),
+	}
 	for _, policy := range route.Get("cookieRewritePolicies").Items() {
 		if !slices.ContainsFunc(policy.Keys(), func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), defaults[key]) }) {
 			policy.Note("the session cookie of headgate has these attributes")
@@ -213,7 +217,8 @@ func (h *host) convertCORS(rule *framework.Rule) {
 		if parts := anySubdomain.FindStringSubmatch(origin); parts != nil {
 			origin = parts[1] + "*." + strings.ReplaceAll(parts[2], `\`, "")
 		} else if !plainOrigin.MatchString(origin) {
-			item.Differs("an origin cannot be a regular expression, so this one is not allowed; list the origins, or write a wildcard such as https://*.example.com")
+			item.Differs("an origin cannot be a regular expression, so this one is not allowed; list the origins, " +
+				"or write a wildcard such as https://*.example.com")
 			continue
 		}
 		cors.AllowOrigins = append(cors.AllowOrigins, gatewayv1.CORSOrigin(origin))

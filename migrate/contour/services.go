@@ -35,7 +35,8 @@ func (h *host) addBackends(rule *framework.Rule, r *route) {
 		// Collect the backend's own header filters in a temporary rule.
 		var scratch framework.Rule
 		scratch.BackendRefs = []gatewayv1.HTTPBackendRef{backend}
-		editHeaders(&scratch, service.Get("requestHeadersPolicy"), service.Get("responseHeadersPolicy"), variablesOf(r.namespace, scratch.BackendRefs))
+		editHeaders(&scratch, service.Get("requestHeadersPolicy"), service.Get("responseHeadersPolicy"),
+			variablesOf(r.namespace, scratch.BackendRefs))
 		backend.Filters, backend.Weight = scratch.Filters, weightOf(service, services)
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
@@ -51,7 +52,9 @@ func (c *converter) backend(service framework.Field) gatewayv1.HTTPBackendRef {
 // Services without one get no requests.
 func weightOf(service framework.Field, all []framework.Field) *int32 {
 	weight := framework.Weight(service, all)
-	if len(all) == 1 || !slices.ContainsFunc(all, func(s framework.Field) bool { return s.Get("weight").Int() > 0 && !s.Get("mirror").Bool() }) {
+	if len(all) == 1 || !slices.ContainsFunc(all, func(s framework.Field) bool {
+		return s.Get("weight").Int() > 0 && !s.Get("mirror").Bool()
+	}) {
 		return nil
 	}
 	return weight
@@ -61,7 +64,8 @@ func portKey(namespace string, backend gatewayv1.HTTPBackendRef) string {
 	return fmt.Sprintf("%s/%s:%d", namespace, backend.Name, *backend.Port)
 }
 
-// convertBackendProtocol sets the protocol and the TLS verification of a backend. holder is the object with the fields `protocol` and `validation`.
+// convertBackendProtocol sets the protocol and the TLS verification of a backend.
+// holder is the object with the fields `protocol` and `validation`.
 func (c *converter) convertBackendProtocol(holder framework.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
 	namespace := holder.Object().Namespace
 	name := string(backend.Name)
@@ -150,7 +154,8 @@ func (c *converter) readServices() {
 	}
 }
 
-// convertLoadBalancing converts the load balancing and the health check of a route or a tcpproxy into Service annotations. check is "http" or "tcp".
+// convertLoadBalancing converts the load balancing and the health check of a route or a tcpproxy into Service annotations.
+// check is "http" or "tcp".
 func (c *converter) convertLoadBalancing(rule *framework.Rule, holder framework.Field, check string) {
 	annotate := func(field framework.Field, name, value string) {
 		for _, backend := range rule.BackendRefs {
@@ -165,7 +170,8 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, holder framework.
 	case "Cookie":
 		rule.SessionPersistence = &gatewayv1.SessionPersistence{}
 	case "RequestHash":
-		policy.Differs("a route cannot hash requests, so its pods take turns; to keep a client on one pod, write sessionPersistence, or sessionAffinity in the Service")
+		policy.Differs("a route cannot hash requests, so its pods take turns; to keep a client on one pod, write sessionPersistence, " +
+			"or sessionAffinity in the Service")
 	}
 	health := holder.Get("healthCheckPolicy")
 	if health.Peek() == nil {

@@ -57,7 +57,8 @@ func (c *converter) readSettings() {
 	for _, resource := range c.Objects(kindDeployment) {
 		specs = append(specs, resource.Get("spec.runtimeSettings"))
 		if f := resource.Get("spec.envoy.networkPublishing.type"); f.Peek() == "ClusterIPService" {
-			c.CloseAll(f, "Contour is reachable only inside the cluster, and headgate is on the edge; leave this object out of the input, with its Gateways")
+			c.CloseAll(f,
+				"Contour is reachable only inside the cluster, and headgate is on the edge; leave this object out of the input, with its Gateways")
 		}
 	}
 	for _, spec := range specs {
@@ -125,7 +126,8 @@ func (c *converter) readFlags(field framework.Field) {
 }
 
 func (c *converter) warnBehindLoadBalancer(field framework.Field, key string) {
-	field.Differs("Envoy runs behind a load balancer; if headgate does too, set trustedProxies and %s, or address lists will check the load balancer", key)
+	field.Differs(
+		"Envoy runs behind a load balancer; if headgate does too, set trustedProxies and %s, or address lists will check the load balancer", key)
 }
 
 // readConfiguration converts one configuration. contour.yaml and the custom resource spell most keys differently, so get takes both
@@ -136,11 +138,13 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 		if first := c.authorization; !first.Exists() {
 			c.authorization = auth
 		} else if auth.Use(); !reflect.DeepEqual(first.Peek(), auth.Peek()) {
-			c.CloseAll(auth, "%s has another server, and nothing says which routes each one checks; give the files of one installation at a time", first.Object())
+			c.CloseAll(auth, "%s has another server, and nothing says which routes each one checks; give the files of one installation at a time",
+				first.Object())
 		}
 	}
 	if config.Get("policy").Exists() {
-		c.requestHeaders, c.responseHeaders = get("policy.request-headers", "policy.requestHeaders"), get("policy.response-headers", "policy.responseHeaders")
+		c.requestHeaders, c.responseHeaders = get("policy.request-headers", "policy.requestHeaders"),
+			get("policy.response-headers", "policy.responseHeaders")
 		c.headersOfIngresses = config.Get("policy.applyToIngress").Bool()
 	}
 	if version := get("tls.minimum-protocol-version", "envoy.listener.tls.minimumProtocolVersion"); version.Text() == "1.3" {
@@ -164,7 +168,8 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 		}
 	}
 	controllerOnlyKeys := []string{
-		"incluster", "kubeconfig", "kubernetesClientQPS", "kubernetesClientBurst", "server", "xdsServer", "gateway", "leaderelection", "debug", "health", "metrics",
+		"incluster", "kubeconfig", "kubernetesClientQPS", "kubernetesClientBurst", "server", "xdsServer", "gateway", "leaderelection",
+		"debug", "health", "metrics",
 		"envoy-service-name", "envoy-service-namespace", "ingress-status-address", "ingress", "enableExternalNameService", "featureFlags",
 	}
 	for _, key := range config.Keys() {

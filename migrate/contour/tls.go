@@ -27,8 +27,8 @@ func (c *converter) secret(field framework.Field) snapshot.Key {
 	return c.requireDelegation(field, parseKey(field.Object().Namespace, field.Text()))
 }
 
-// requireDelegation returns the Secret's key if it is in the same namespace or a TLSCertificateDelegation allows its use. Otherwise it returns
-// the zero key, so that no ReferenceGrant is generated for it.
+// requireDelegation returns the Secret's key if it is in the same namespace or a TLSCertificateDelegation allows its use. Otherwise it
+// returns the zero key, so that no ReferenceGrant is generated for it.
 func (c *converter) requireDelegation(field framework.Field, secret snapshot.Key) snapshot.Key {
 	user := field.Object().Namespace
 	if secret.Namespace == user {
@@ -37,7 +37,8 @@ func (c *converter) requireDelegation(field framework.Field, secret snapshot.Key
 	for _, delegation := range c.Objects(kindDelegation) {
 		for _, item := range delegation.Get("spec.delegations").Items() {
 			targets := item.Get("targetNamespaces").Texts()
-			if delegation.Namespace == secret.Namespace && item.Get("secretName").Text() == secret.Name && (slices.Contains(targets, "*") || slices.Contains(targets, user)) {
+			if delegation.Namespace == secret.Namespace && item.Get("secretName").Text() == secret.Name &&
+				(slices.Contains(targets, "*") || slices.Contains(targets, user)) {
 				return secret
 			}
 		}
@@ -90,7 +91,8 @@ func warnAboutTLSVersions(lowest, highest framework.Field) {
 func (h *host) verifyClients(field framework.Field) {
 	field.Get("crlOnlyVerifyLeafCert").AcceptBool()
 	if field.Get("skipClientCertValidation").Bool() || field.Get("caSecret").Text() == "" {
-		field.Close("headgate verifies client certificates itself, and passes none on; name their authority in caSecret, without skipClientCertValidation")
+		field.Close(
+			"headgate verifies client certificates itself, and passes none on; name their authority in caSecret, without skipClientCertValidation")
 		return
 	}
 	if forward := field.Get("forwardClientCertificate"); forward.Exists() {
@@ -111,7 +113,9 @@ func (h *host) convertTCP(secure *framework.Listener) {
 		h.root.Get("spec.tcpproxy").Close("a tcpproxy needs tls.secretName or tls.passthrough, so Contour does not serve it")
 		return
 	}
-	out := &framework.Route{Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []framework.Listener{*secure}, From: []framework.Field{h.spec}}
+	out := &framework.Route{
+		Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []framework.Listener{*secure}, From: []framework.Field{h.spec},
+	}
 	rule := &framework.Rule{}
 	visited := []*framework.Object{}
 	field := h.root.Get("spec.tcpproxy")

@@ -112,12 +112,14 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	}
 	edge := assemble.BuildOptions(m.configFile.Config)
 	m.Result = framework.Convert(in, o.Products, framework.Options{
-		Gateway: o.Gateway, OwnNamespace: m.configFile.Status.LeaseNamespace, GatewayClass: o.GatewayClass, Controller: cmp.Or(m.configFile.ControllerNames...),
-		TakeOver: o.TakeOver, WithSecrets: o.WithSecrets, Listeners: edge.Listeners, HostPorts: edge.HostPorts,
+		Gateway: o.Gateway, OwnNamespace: m.configFile.Status.LeaseNamespace, GatewayClass: o.GatewayClass,
+		Controller: cmp.Or(m.configFile.ControllerNames...),
+		TakeOver:   o.TakeOver, WithSecrets: o.WithSecrets, Listeners: edge.Listeners, HostPorts: edge.HostPorts,
 		Members: m.configFile.Gossip.Peers, Accepted: o.Accepted, IngressClass: m.configFile.IngressClass,
 		InPlace: o.InPlace,
 		Set: func(key, origin string, values ...string) bool {
-			return slices.ContainsFunc(o.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") }) || m.configFile.Derive(key, origin, values...)
+			return slices.ContainsFunc(o.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") }) ||
+				m.configFile.Derive(key, origin, values...)
 		},
 	})
 	m.reviewInput()
@@ -148,7 +150,8 @@ func (m *migration) reviewInput() {
 	if slices.ContainsFunc(m.Others, func(o *framework.Object) bool {
 		return o.Kind == "Ingress" && (framework.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0)
 	}) {
-		m.addGeneralFinding(report.Alike, "ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
+		m.addGeneralFinding(report.Alike,
+			"ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
 	}
 	m.findSharedHosts()
 	charts := 0
@@ -160,7 +163,8 @@ func (m *migration) reviewInput() {
 		}
 	}
 	if charts > 0 && !m.in.Live {
-		m.addGeneralFinding(report.Different, "Helm releases", "the values of %d ask for routes, which only their charts can write; read the cluster to convert these, too", charts)
+		m.addGeneralFinding(report.Different, "Helm releases",
+			"the values of %d ask for routes, which only their charts can write; read the cluster to convert these, too", charts)
 	}
 }
 
@@ -175,8 +179,10 @@ func (m *migration) findSharedHosts() {
 	}
 	for _, o := range m.Others {
 		for _, rule := range o.Get("spec.rules").Items() {
-			if host, _ := rule.Get("host").Peek().(string); converted[host] && slices.Contains([]string{"nginx", m.configFile.IngressClass}, framework.ClassOf(o)) {
-				m.addGeneralFinding(report.Different, o.String(), "a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
+			host, _ := rule.Get("host").Peek().(string)
+			if converted[host] && slices.Contains([]string{"nginx", m.configFile.IngressClass}, framework.ClassOf(o)) {
+				m.addGeneralFinding(report.Different, o.String(),
+					"a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
 			}
 		}
 	}
@@ -201,7 +207,9 @@ func (m *migration) summarize() {
 		r.Products = append(r.Products, p.Name)
 	}
 	r.Routes = []report.Route{}
-	for _, source := range slices.SortedFunc(maps.Keys(m.Verdicts), func(a, b *framework.Object) int { return cmp.Compare(a.String(), b.String()) }) {
+	for _, source := range slices.SortedFunc(maps.Keys(m.Verdicts), func(a, b *framework.Object) int {
+		return cmp.Compare(a.String(), b.String())
+	}) {
 		v := m.Verdicts[source]
 		if !m.Uncounted[source] {
 			r.Routes = append(r.Routes, *v)

@@ -54,7 +54,8 @@ func (m *migration) sharePublishedAddresses() {
 	for i, g := range m.Adoption.Gateways {
 		if slices.ContainsFunc(g.Addresses, m.configFile.Publishes) {
 			m.Adoption.Gateways[i].Exclusive = false
-			m.addGeneralFinding(report.Alike, "Gateway "+g.Name, "its address is in publish.addresses, so it also serves Ingresses and other Gateways")
+			m.addGeneralFinding(report.Alike, "Gateway "+g.Name,
+				"its address is in publish.addresses, so it also serves Ingresses and other Gateways")
 		}
 	}
 }
@@ -69,7 +70,8 @@ func (m *migration) reportUnusedAddresses() {
 	for _, name := range slices.Sorted(maps.Keys(m.InPlace.GatewayAddresses)) {
 		hasAddresses := func(g config.Gateway) bool { return slices.Equal(g.Addresses, m.InPlace.GatewayAddresses[name]) }
 		if !slices.ContainsFunc(m.Adoption.Gateways, hasAddresses) {
-			m.addGeneralFinding(report.Different, "--gateway-address "+name, "the old gateway has no Gateway of this name, so the address is not used")
+			m.addGeneralFinding(report.Different, "--gateway-address "+name,
+				"the old gateway has no Gateway of this name, so the address is not used")
 		}
 	}
 }

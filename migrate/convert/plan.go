@@ -30,7 +30,8 @@ func (m *migration) writePlan() {
 		crds = ""
 	}
 	m.addStep(crds+"Add the kind EdgePolicy and the roles, and make a kubeconfig with the token (docs/start/first-cluster.md).",
-		"headgate crd | kubectl apply -f -", "kubectl apply -f rbac.yaml", report.Kubectl("headgate-system", "create", "token", "headgate", "--duration=8760h"))
+		"headgate crd | kubectl apply -f -", "kubectl apply -f rbac.yaml",
+		report.Kubectl("headgate-system", "create", "token", "headgate", "--duration=8760h"))
 	m.addStep("On each edge host, add your addresses to headgate.yaml, install it with the kubeconfig, and start headgate.",
 		"install -m 640 -g headgate KUBECONFIG /etc/headgate/kubeconfig", "install -m 644 headgate.yaml /etc/headgate/headgate.yaml",
 		"headgate doctor", "systemctl enable --now headgate && systemctl restart headgate-vip")
@@ -52,7 +53,8 @@ func (m *migration) writePlan() {
 		m.planDetaching()
 		m.addStep(text, apply, "headgate status --wait")
 	} else {
-		m.addStep("Apply the objects beside the old ones. No client is affected: they take no address of the old gateway, and external-dns passes over them.",
+		m.addStep("Apply the objects beside the old ones. No client is affected: they take no address of the old gateway, "+
+			"and external-dns passes over them.",
 			apply, "headgate status --wait")
 		m.addStep("Compare the answers of both gateways.", "headgate compare objects.yaml --old OLD-ADDRESS --new NEW-ADDRESS")
 		m.addStep("Move the clients: run this command again with --take-over --force, and follow its plan.")
@@ -61,7 +63,10 @@ func (m *migration) writePlan() {
 	m.addStep("When the old gateway gets no more requests, delete its routes and policies, and then the gateway.")
 	m.report.WayBack = []report.Step{
 		{Text: "Apply the old routes again if you have deleted them, and give the old gateway its addresses and DNS records back."},
-		{Text: "When headgate gets no more requests, delete the new objects.", Lines: []string{report.Kubectl("", "delete", "-f", "objects.yaml")}},
+		{
+			Text:  "When headgate gets no more requests, delete the new objects.",
+			Lines: []string{report.Kubectl("", "delete", "-f", "objects.yaml")},
+		},
 	}
 }
 
@@ -84,13 +89,15 @@ func (m *migration) planSecrets() {
 		case m.WithSecrets && s.Manifest(m.in) != nil:
 			lines = append([]string{report.Kubectl("", "apply", "-f", "secrets.yaml")}, lines...)
 		case line == "":
-			m.addGeneralFinding(report.Different, "Secret "+s.String(), "it is made from values that no output shows; give --with-secrets, and apply secrets.yaml")
+			m.addGeneralFinding(report.Different, "Secret "+s.String(),
+				"it is made from values that no output shows; give --with-secrets, and apply secrets.yaml")
 		default:
 			lines = append(lines, line)
 		}
 	}
 	if len(lines) > 0 {
-		m.addStep("Create the Secrets that headgate needs in another form; the commands are for bash. They are copies, so repeat this when the originals change.", slices.Compact(lines)...)
+		m.addStep("Create the Secrets that headgate needs in another form; the commands are for bash. They are copies, "+
+			"so repeat this when the originals change.", slices.Compact(lines)...)
 	}
 }
 
@@ -138,7 +145,8 @@ func (m *migration) planServices() {
 		}
 	}
 	if len(lines) > 0 {
-		m.addStep("headgate reads balancing, health checks and protocols from the Services. Write these there, or into their manifests.", lines...)
+		m.addStep("headgate reads balancing, health checks and protocols from the Services. Write these there, or into their manifests.",
+			lines...)
 	}
 }
 
@@ -148,7 +156,8 @@ func (m *migration) patchServices() (all []framework.Map) {
 	for _, key := range m.servicesToChange() {
 		change := m.Services[key]
 		same := func(namespace, name string) bool { return namespace == key.Namespace && name == key.Name }
-		if at := slices.IndexFunc(m.Manifests, func(o *framework.Manifest) bool { return o.Kind == "Service" && same(o.Namespace, o.Name) }); at >= 0 {
+		at := slices.IndexFunc(m.Manifests, func(o *framework.Manifest) bool { return o.Kind == "Service" && same(o.Namespace, o.Name) })
+		if at >= 0 {
 			maps.Copy(m.Manifests[at].Annotations, change.Annotations)
 			setProtocols(m.Manifests[at].Body, change)
 			delete(m.Services, key)

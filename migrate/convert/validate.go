@@ -105,7 +105,8 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 			add(m.in.Secret(key).Copy())
 		}
 		if o := m.in.Secret(key); o != nil && !framework.IsReadable(o) {
-			m.addGeneralFinding(report.NotServed, o.String(), "headgate reads only the types Opaque and kubernetes.io/tls, so its routes are closed; create it again with one of these")
+			m.addGeneralFinding(report.NotServed, o.String(),
+				"headgate reads only the types Opaque and kubernetes.io/tls, so its routes are closed; create it again with one of these")
 		}
 	}
 	for _, k := range framework.Kinds(m.Options.Products) {
@@ -113,7 +114,8 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 		_, filter := snapshot.ForeignFilterKind(k.Group+"/v1", k.Kind)
 		always := policy || filter && m.hasAdoption() || k.Kind == "ReferenceGrant" || k.Kind == "BackendTLSPolicy"
 		for _, o := range m.in.Objects(k.Kind) {
-			if o.Group == k.Group && (always || words[o.Name] && slices.Contains([]string{"Service", "ConfigMap", "Namespace", "EdgePolicy"}, k.Kind)) {
+			if o.Group == k.Group &&
+				(always || words[o.Name] && slices.Contains([]string{"Service", "ConfigMap", "Namespace", "EdgePolicy"}, k.Kind)) {
 				add(o.Copy())
 			}
 		}
@@ -147,7 +149,9 @@ func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]
 // addFinding adds a lint finding about a generated object to the verdicts of the routes that depend on it. The level Alike makes it a
 // mere note.
 func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
-	finding := report.Finding{Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(f.Field, f.Message)}
+	finding := report.Finding{
+		Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(f.Field, f.Message),
+	}
 	switch reason := problem.Reason(f.Reason); {
 	case f.Missing.Kind == "Gateway", f.Missing.Kind == "ListenerSet":
 		return // That parent is linted in its own run.
@@ -204,7 +208,8 @@ func (m *migration) reportRejectedListener(parent *framework.Manifest, listener 
 			case ref.Key("name").Text() != parent.Name, cmp.Or(ref.Key("namespace").Text(), o.Namespace) != parent.Namespace:
 			case section == listener.Key("name").Text():
 				m.Verdicts[o.From].AddFindings(finding)
-			case section == "" && cmp.Or(ref.Key("port").Int(), port) == port && overlaps(spec.Key("hostnames").Texts(), listener.Key("hostname").Text()):
+			case section == "" && cmp.Or(ref.Key("port").Int(), port) == port &&
+				overlaps(spec.Key("hostnames").Texts(), listener.Key("hostname").Text()):
 				m.Verdicts[o.From].AddFindings(report.Finding{Level: report.Different, Subject: finding.Subject, Message: finding.Message})
 			}
 		}
@@ -214,5 +219,7 @@ func (m *migration) reportRejectedListener(parent *framework.Manifest, listener 
 // overlaps reports whether a route and a listener have a host in common.
 func overlaps(hosts []string, listener string) bool {
 	covers := func(a, b string) bool { return a == b || strings.HasPrefix(a, "*") && strings.HasSuffix(b, a[1:]) }
-	return len(hosts) == 0 || listener == "" || slices.ContainsFunc(hosts, func(host string) bool { return covers(host, listener) || covers(listener, host) })
+	return len(hosts) == 0 || listener == "" || slices.ContainsFunc(hosts, func(host string) bool {
+		return covers(host, listener) || covers(listener, host)
+	})
 }

@@ -48,7 +48,9 @@ func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 		order := strings.Fields(firstKeys)
 		// An unlisted key has index -1, which wraps around and sorts last.
 		rank := func(key string) uint { return uint(slices.Index(order, key)) }
-		for _, key := range slices.SortedFunc(maps.Keys(value), func(a, b string) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b)) }) {
+		for _, key := range slices.SortedFunc(maps.Keys(value), func(a, b string) int {
+			return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a, b))
+		}) {
 			inner := toYAMLNode(value[key], sanitize)
 			if key == "annotations" || key == "labels" || key == "spec" || key == "data" || key == "stringData" {
 				inner.Style &^= yaml.FlowStyle

@@ -65,8 +65,8 @@ func (c conversion) inlineOrConfigMap(f framework.Field, key string) string {
 	return ""
 }
 
-// convertBackendRef replaces a reference to a Backend by a reference to a generated Service, if the route may use that Backend. The framework
-// makes any remaining Backend references fail closed.
+// convertBackendRef replaces a reference to a Backend by a reference to a generated Service, if the route may use that Backend. The
+// framework makes any remaining Backend references fail closed.
 func (c conversion) convertBackendRef(r *framework.Route, rule *framework.Rule, ref *gatewayv1.BackendObjectReference) {
 	namespace := r.NamespaceOf(*ref)
 	if ref.Kind == nil || *ref.Kind != "Backend" || !c.Granted(r.Source, "Backend", namespace, string(ref.Name)) {
@@ -126,8 +126,8 @@ func appProtocol(spec framework.Field) string {
 	return ""
 }
 
-// addBackendTLSPolicy generates a BackendTLSPolicy for the new Service. It copies a policy that targets the Backend, or else converts the Backend's
-// spec.tls.
+// addBackendTLSPolicy generates a BackendTLSPolicy for the new Service. It copies a policy that targets the Backend, or else converts
+// the Backend's spec.tls.
 func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snapshot.Key, port int, host string) {
 	for _, p := range c.Objects("BackendTLSPolicy") {
 		if p.Namespace == backend.Namespace && slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t framework.Field) bool {
@@ -175,6 +175,8 @@ func (c conversion) mayUseBackendTLS(rule *framework.Rule) bool {
 	written := report.Compact(rule.HTTPRouteRule)
 	return slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) ||
 		slices.ContainsFunc(c.Objects("BackendTLSPolicy"), func(p *framework.Object) bool {
-			return slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t framework.Field) bool { return strings.Contains(written, report.Compact(t.Key("name").Peek())) })
+			return slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t framework.Field) bool {
+				return strings.Contains(written, report.Compact(t.Key("name").Peek()))
+			})
 		})
 }

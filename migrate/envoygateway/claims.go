@@ -58,8 +58,11 @@ func (c conversion) oidcMethod(f framework.Field) framework.Map {
 	if ref := f.Key("clientIDRef"); ref.Exists() {
 		id = c.secretKey(ref, "client-id")
 	}
-	secret := c.generateSecret(f, "-oidc", map[string][]framework.Value{"clientID": id, "clientSecret": c.secretKey(f.Key("clientSecret"), "client-secret")})
-	f.Key("redirectURL").Note("register https://HOST/.headgate/callback at the provider; browsers are sent there with 303, and the logout is at /.headgate/logout")
+	secret := c.generateSecret(f, "-oidc", map[string][]framework.Value{
+		"clientID": id, "clientSecret": c.secretKey(f.Key("clientSecret"), "client-secret"),
+	})
+	f.Key("redirectURL").
+		Note("register https://HOST/.headgate/callback at the provider; browsers are sent there with 303, and the logout is at /.headgate/logout")
 	f.Key("logoutPath").Use()
 	for _, name := range []string{"passThroughAuthHeader", "disableTokenEncryption"} {
 		acceptIfValue(f.Key(name), false)
@@ -91,9 +94,11 @@ func acceptIDToken(provider, login framework.Field) {
 	cookies := provider.Get("extractFrom.cookies").Texts()
 	audiences := provider.Key("audiences").Texts()
 	provider.Key("remoteJWKS").Use()
-	if !slices.Equal(cookies, []string{login.Get("cookieNames.idToken").Text()}) || provider.Key("issuer").Text() != login.Get("provider.issuer").Text() ||
+	if !slices.Equal(cookies, []string{login.Get("cookieNames.idToken").Text()}) ||
+		provider.Key("issuer").Text() != login.Get("provider.issuer").Text() ||
 		len(audiences) > 0 && !slices.Contains(audiences, login.Key("clientID").Text()) {
-		provider.Close("beside oidc, a provider is converted only if it reads the cookie of the ID token, with the same issuer, and with clientID as its audience")
+		provider.Close("beside oidc, a provider is converted only if it reads the cookie of the ID token, with the same issuer, " +
+			"and with clientID as its audience")
 	}
 }
 
@@ -114,15 +119,18 @@ func keySetValue(text string) framework.Value {
 	return framework.Value{Text: text}
 }
 
-// jwtMethods converts a JWT provider into one authentication method for each header or cookie that may hold the token. The claims exp and sub
-// are optional, as in Envoy.
+// jwtMethods converts a JWT provider into one authentication method for each header or cookie that may hold the token. The claims exp
+// and sub are optional, as in Envoy.
 func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Map) {
 	audiences := provider.Key("audiences").Texts()
 	optional := []string{"exp", "sub"}
 	if audiences == nil {
 		optional = append([]string{"aud"}, optional...)
 	}
-	method := withoutEmpty(framework.Map{"issuer": provider.Key("issuer").Text(), "audiences": audiences, "optionalClaims": optional, "jwksURL": provider.Get("remoteJWKS.uri").Text()})
+	method := withoutEmpty(framework.Map{
+		"issuer": provider.Key("issuer").Text(), "audiences": audiences, "optionalClaims": optional,
+		"jwksURL": provider.Get("remoteJWKS.uri").Text(),
+	})
 	skipTuningFields(provider, "remoteJWKS.cacheDuration remoteJWKS.failedRefetchDuration")
 	if keys := c.inlineOrConfigMap(provider.Key("localJWKS"), "jwks"); keys != "" {
 		method["secret"] = c.generateSecret(provider, "-keys", map[string][]framework.Value{"jwks.json": {keySetValue(keys)}})
@@ -177,7 +185,8 @@ func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, 
 		rule.Key("name").Use()
 		cidrs := rule.Get("principal.clientCIDRs").Texts()
 		if len(cidrs) > 0 && slices.ContainsFunc(r.Gateways, c.clientIPMayDiffer) {
-			rule.Close("headgate may find another address for a client than Envoy does; give all Gateways the same trustedCIDRs in a ClientTrafficPolicy, and no other detection")
+			rule.Close("headgate may find another address for a client than Envoy does; give all Gateways the same trustedCIDRs in a " +
+				"ClientTrafficPolicy, and no other detection")
 		}
 		if rule.Key("action").Text() == "Allow" {
 			entry := allowRule(rule, cidrs)
@@ -221,8 +230,8 @@ func allowRule(rule framework.Field, networks []string) framework.Map {
 	return entry
 }
 
-// requiredClaims converts a JWT principal into the required values of each claim. An allow rule cannot name a provider, so it identifies the
-// provider by its issuer and, if needed, its audiences.
+// requiredClaims converts a JWT principal into the required values of each claim. An allow rule cannot name a provider, so it identifies
+// the provider by its issuer and, if needed, its audiences.
 func requiredClaims(f framework.Field) map[string][]string {
 	all := map[string][]string{}
 	providers := f.Object().Get("spec.jwt.providers").Items()
@@ -239,7 +248,10 @@ func requiredClaims(f framework.Field) map[string][]string {
 			continue
 		}
 		otherAudiences := other.Key("audiences").Texts()
-		if all["aud"] = audiences; len(audiences)*len(otherAudiences) == 0 || slices.ContainsFunc(otherAudiences, func(a string) bool { return slices.Contains(audiences, a) }) {
+		all["aud"] = audiences
+		if len(audiences)*len(otherAudiences) == 0 || slices.ContainsFunc(otherAudiences, func(a string) bool {
+			return slices.Contains(audiences, a)
+		}) {
 			f.Close("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
 			delete(all, "aud")
 		}

@@ -21,7 +21,8 @@ const (
 
 // convertClientTraffic converts a ClientTrafficPolicy for one of its targets.
 func (c conversion) convertClientTraffic(spec framework.Field, t framework.Target) {
-	skipTuningFields(spec, "tcpKeepalive http2 tls.alpnProtocols connection.bufferLimit connection.maxAcceptPerSocketEvent timeout.tcp.tlsHandshakeTimeout timeout.tcp.connectionInspectionTimeout")
+	skipTuningFields(spec, "tcpKeepalive http2 tls.alpnProtocols connection.bufferLimit connection.maxAcceptPerSocketEvent "+
+		"timeout.tcp.tlsHandshakeTimeout timeout.tcp.connectionInspectionTimeout")
 	if f := spec.Key("http3"); f.Exists() {
 		f.Note("clients use HTTP/2; with OpenResty, listeners.http3 offers HTTP/3")
 	}
@@ -48,7 +49,8 @@ func (c conversion) convertClientTraffic(spec framework.Field, t framework.Targe
 
 // acceptDefaultRequestSettings accepts the request settings whose values match headgate's normal behaviour.
 func acceptDefaultRequestSettings(spec framework.Field, g *framework.Gateway) {
-	for path := range strings.FieldsSeq("http1.enableTrailers http1.preserveHeaderCase headers.enableEnvoyHeaders headers.disableRateLimitHeaders") {
+	for path := range strings.FieldsSeq(
+		"http1.enableTrailers http1.preserveHeaderCase headers.enableEnvoyHeaders headers.disableRateLimitHeaders") {
 		acceptIfValue(spec.Get(path), false)
 	}
 	acceptIfValue(spec.Get("headers.requestID"), "PreserveOrGenerate")
@@ -130,10 +132,13 @@ func (c conversion) trustedProxies() []string {
 		}
 	}
 	uses := func(kind, field string) bool {
-		return slices.ContainsFunc(c.Objects(kind), func(o *framework.Object) bool { return strings.Contains(report.Compact(o.Peek()), `"`+field+`"`) })
+		return slices.ContainsFunc(c.Objects(kind), func(o *framework.Object) bool {
+			return strings.Contains(report.Compact(o.Peek()), `"`+field+`"`)
+		})
 	}
 	others := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(withOneHop, g) })
-	if len(withOneHop) == 0 || len(c.Products) > 1 || uses("EnvoyProxy", "loadBalancerSourceRanges") || others && uses("SecurityPolicy", "clientCIDRs") {
+	if len(withOneHop) == 0 || len(c.Products) > 1 || uses("EnvoyProxy", "loadBalancerSourceRanges") ||
+		others && uses("SecurityPolicy", "clientCIDRs") {
 		return nil
 	}
 	return strings.Fields(privateNetworks)
@@ -150,12 +155,15 @@ func (c conversion) convertClientIPDetection(spec framework.Field) {
 			networks = f.Texts()
 			f.Note("a proxy inside the cluster may reach headgate from the address of its node; then add the nodes to trustedProxies")
 		case strings.HasSuffix(f.Path(), trustedHops) && f.Peek() == 1.0 && strings.Join(c.trusted, " ") == privateNetworks:
-			f.Note("Envoy trusts any sender's X-Forwarded-For, and headgate that of private addresses, for all that it serves; write the networks of your proxy into trustedProxies")
+			f.Note("Envoy trusts any sender's X-Forwarded-For, and headgate that of private addresses, for all that it serves; " +
+				"write the networks of your proxy into trustedProxies")
 		case strings.HasSuffix(f.Path(), "Protocol"):
-			f.Differs("connections with a PROXY header fail; if all have one, set listeners.proxyProtocol and trustedProxies, which is not possible on a Gateway's own address")
+			f.Differs("connections with a PROXY header fail; if all have one, set listeners.proxyProtocol and trustedProxies, " +
+				"which is not possible on a Gateway's own address")
 			continue
 		default:
-			f.Differs("headgate sees the address of the proxy in front of it, until headgate.yaml names that in trustedProxies and says how it tells the client's")
+			f.Differs("headgate sees the address of the proxy in front of it, until headgate.yaml names that in trustedProxies and says " +
+				"how it tells the client's")
 			continue
 		}
 		c.Set(f, "trustedProxies", networks...)
@@ -201,6 +209,8 @@ func convertLateHeaders(f framework.Field, rule *framework.Rule) {
 	}
 	for _, header := range f.Key("add").Items() {
 		filter := rule.ResponseHeaders()
-		filter.Add = append(filter.Add, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(header.Key("name").Text()), Value: header.Key("value").Text()})
+		filter.Add = append(filter.Add, gatewayv1.HTTPHeader{
+			Name: gatewayv1.HTTPHeaderName(header.Key("name").Text()), Value: header.Key("value").Text(),
+		})
 	}
 }

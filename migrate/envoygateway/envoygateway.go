@@ -21,7 +21,8 @@ func Product() framework.Product {
 		return framework.Kind{Group: "gateway.envoyproxy.io", Kind: name, Resource: resource, Tunes: strings.Fields(tuningFields)}
 	}
 	return framework.Product{
-		Name: "Envoy Gateway", Command: "envoy-gateway", Controllers: []string{"gateway.envoyproxy.io/"}, Classes: []string{"eg", "envoy"}, Convert: convert,
+		Name: "Envoy Gateway", Command: "envoy-gateway", Controllers: []string{"gateway.envoyproxy.io/"},
+		Classes: []string{"eg", "envoy"}, Convert: convert,
 		Kinds: []framework.Kind{
 			kind("EnvoyProxy", "envoyproxies", "spec.backendTLS spec.ipFamily spec.extraArgs"),
 			kind("BackendTrafficPolicy", "backendtrafficpolicies", "spec"),
@@ -36,25 +37,58 @@ func Product() framework.Product {
 			kind("EnvoyExtensionPolicy", "envoyextensionpolicies", ""), kind("EnvoyPatchPolicy", "envoypatchpolicies", ""),
 		},
 		Table: []framework.Row{
-			{From: "Gateway, routes", To: "copies of headgate's class", Note: "a policy's reference to another namespace closes unless the input has its ReferenceGrant"},
-			{From: "EnvoyProxy `envoyService`", To: "`addresses`, annotations of external-dns, `clients`", Note: "pods, logs and telemetry are left out. One that is named, but not in the input, closes"},
+			{
+				From: "Gateway, routes", To: "copies of headgate's class",
+				Note: "a policy's reference to another namespace closes unless the input has its ReferenceGrant",
+			},
+			{
+				From: "EnvoyProxy `envoyService`", To: "`addresses`, annotations of external-dns, `clients`",
+				Note: "pods, logs and telemetry are left out. One that is named, but not in the input, closes",
+			},
 			{
 				From: "EnvoyProxy `preserveRouteOrder`", To: "further matches that keep the order of a route's rules",
 				Note: "routes that share a host close if one has checks that the other lacks. `bootstrap` and unknown fields close",
 			},
 			{From: "BackendTrafficPolicy `timeout`, `retry`, `compression`, `requestBuffer`", To: "`timeouts`, `retry`, `compress`, `proxy`"},
-			{From: "BackendTrafficPolicy `loadBalancer`, `healthCheck.active`", To: "annotations of the Service, `sessionPersistence`", Note: "hashes of addresses and headers are listed"},
-			{From: "BackendTrafficPolicy `rateLimit`", To: "`limits`", Note: "each address counts for itself; other selectors are listed. A limit of 0 closes"},
+			{
+				From: "BackendTrafficPolicy `loadBalancer`, `healthCheck.active`", To: "annotations of the Service, `sessionPersistence`",
+				Note: "hashes of addresses and headers are listed",
+			},
+			{
+				From: "BackendTrafficPolicy `rateLimit`", To: "`limits`",
+				Note: "each address counts for itself; other selectors are listed. A limit of 0 closes",
+			},
 			{From: "BackendTrafficPolicy `faultInjection`", To: "listed", Note: "an `abort` of all requests closes"},
 			{From: "BackendTrafficPolicy `responseOverride`", To: "`pages`", Note: "HTML and JSON; redirects and new statuses are listed"},
 			{From: "ClientTrafficPolicy `timeout`, `tls.minVersion`; `lateResponseHeaders`", To: "headgate.yaml; a filter"},
-			{From: "ClientTrafficPolicy `trustedCIDRs`, `numTrustedHops: 1`", To: "`trustedProxies`", Note: "one hop becomes the private networks. Rules on addresses close unless their Gateway has the `trustedCIDRs` that headgate.yaml gets"},
-			{From: "ClientTrafficPolicy `disableMergeSlashes`, `requestID: PreserveOrGenerate`, `X-Real-IP` with the client's address, also in a filter", To: "nothing", Note: "headgate does this anyway. `xForwardedClientCert` closes beside client certificates, or with `AlwaysForwardOnly`"},
-			{From: "ClientTrafficPolicy `proxyProtocol`", To: "listed", Note: "`listeners.proxyProtocol` is never optional, and does not apply to a Gateway's own address"},
+			{
+				From: "ClientTrafficPolicy `trustedCIDRs`, `numTrustedHops: 1`", To: "`trustedProxies`",
+				Note: "one hop becomes the private networks. Rules on addresses close unless their Gateway has the `trustedCIDRs` " +
+					"that headgate.yaml gets",
+			},
+			{
+				From: "ClientTrafficPolicy `disableMergeSlashes`, `requestID: PreserveOrGenerate`, `X-Real-IP` with the client's address, " +
+					"also in a filter", To: "nothing",
+				Note: "headgate does this anyway. `xForwardedClientCert` closes beside client certificates, or with `AlwaysForwardOnly`",
+			},
+			{
+				From: "ClientTrafficPolicy `proxyProtocol`", To: "listed",
+				Note: "`listeners.proxyProtocol` is never optional, and does not apply to a Gateway's own address",
+			},
 			{From: "ClientTrafficPolicy `clientValidation`", To: "`tls.frontend` of the Gateway", Note: "a second one for a Gateway closes"},
-			{From: "SecurityPolicy `basicAuth`, `apiKeyAuth`, `oidc`, `jwt`", To: "`authenticate`, `forward`", Note: "the policy of a route replaces that of its Gateway. `jwt` closes without an issuer, or beside `oidc` unless it reads the ID token"},
-			{From: "SecurityPolicy `extAuth`, `cors`", To: "ExternalAuth, CORS", Note: "`extAuth` closes a GRPCRoute. `recomputeRoute` closes if a route matches a header that the server may set"},
-			{From: "SecurityPolicy `authorization`", To: "`clients`, `allow`", Note: "rules on headers or paths, several scopes, and denials by more than addresses close"},
+			{
+				From: "SecurityPolicy `basicAuth`, `apiKeyAuth`, `oidc`, `jwt`", To: "`authenticate`, `forward`",
+				Note: "the policy of a route replaces that of its Gateway. `jwt` closes without an issuer, " +
+					"or beside `oidc` unless it reads the ID token",
+			},
+			{
+				From: "SecurityPolicy `extAuth`, `cors`", To: "ExternalAuth, CORS",
+				Note: "`extAuth` closes a GRPCRoute. `recomputeRoute` closes if a route matches a header that the server may set",
+			},
+			{
+				From: "SecurityPolicy `authorization`", To: "`clients`, `allow`",
+				Note: "rules on headers or paths, several scopes, and denials by more than addresses close",
+			},
 			{From: "HTTPRouteFilter `directResponse`", To: "`respond`", Note: "other filters close"},
 			{From: "Backend with one endpoint", To: "a Service, a BackendTLSPolicy"},
 			{From: "EnvoyExtensionPolicy, EnvoyPatchPolicy", To: "closed", Note: "a patch that only tunes a compressor is left out"},
@@ -135,8 +169,8 @@ const (
 	onNothing
 )
 
-// attachPolicies returns, for each rule, the policies of a kind that cover it: the most specific first, and then the oldest. It also records
-// that the targets depend on these policies, and converts ClientTrafficPolicies.
+// attachPolicies returns, for each rule, the policies of a kind that cover it: the most specific first, and then the oldest. It also
+// records that the targets depend on these policies, and converts ClientTrafficPolicies.
 func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment {
 	all := map[*framework.Rule][]attachment{}
 	for _, o := range c.Objects(kind) {
@@ -172,7 +206,9 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 func coveredRules(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
 	const wider = "it holds for all of %s, and not only for the section %s"
 	if r == t.Route {
-		rules = slices.DeleteFunc(slices.Clone(r.Rules), func(rule *framework.Rule) bool { return rule.Name == nil || string(*rule.Name) != t.Section })
+		rules = slices.DeleteFunc(slices.Clone(r.Rules), func(rule *framework.Rule) bool {
+			return rule.Name == nil || string(*rule.Name) != t.Section
+		})
 		if len(rules) > 0 {
 			return rules, onRule
 		}
@@ -200,8 +236,8 @@ func coveredRules(policy *framework.Object, t framework.Target, r *framework.Rou
 // layers holds the specs of the policies that apply to a rule, the most specific first.
 type layers []framework.Field
 
-// effectivePolicies selects the policies that apply, as Envoy Gateway does. The most specific policy replaces all others, unless its mergeType
-// merges it with the Gateway's policy.
+// effectivePolicies selects the policies that apply, as Envoy Gateway does. The most specific policy replaces all others, unless its
+// mergeType merges it with the Gateway's policy.
 func effectivePolicies(all []attachment) (specs layers) {
 	for i, a := range all {
 		if i > 0 && a.distance < onListener {
@@ -227,7 +263,8 @@ func (c conversion) checkGrant(ref framework.Field, kind string) (namespace stri
 	ref.Key("kind").Use()
 	namespace = cmp.Or(ref.Key("namespace").Text(), from.Namespace)
 	if ok = c.Granted(from, kind, namespace, name); !ok {
-		ref.Close("no ReferenceGrant in the input lets a %s of namespace %s name %s %s/%s; add it", from.Kind, from.Namespace, kind, namespace, name)
+		ref.Close("no ReferenceGrant in the input lets a %s of namespace %s name %s %s/%s; add it",
+			from.Kind, from.Namespace, kind, namespace, name)
 	}
 	return namespace, ok
 }

@@ -35,7 +35,9 @@ func (c conversion) convertClientValidation(f framework.Field, t framework.Targe
 			ref.Close("copy this %s into the namespace of the Gateway", kind)
 			return
 		}
-		validation.CACertificateRefs = append(validation.CACertificateRefs, gatewayv1.ObjectReference{Kind: gatewayv1.Kind(kind), Name: gatewayv1.ObjectName(name)})
+		validation.CACertificateRefs = append(validation.CACertificateRefs, gatewayv1.ObjectReference{
+			Kind: gatewayv1.Kind(kind), Name: gatewayv1.ObjectName(name),
+		})
 	}
 	spec.TLS = cmp.Or(spec.TLS, &gatewayv1.GatewayTLSConfig{})
 	at := slices.IndexFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == t.Section })
@@ -50,14 +52,17 @@ func (c conversion) convertClientValidation(f framework.Field, t framework.Targe
 		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}
 	default:
 		port := spec.Listeners[at].Port
-		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{PerPort: []gatewayv1.TLSPortConfig{{Port: port, TLS: gatewayv1.TLSConfig{Validation: validation}}}}
+		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{
+			PerPort: []gatewayv1.TLSPortConfig{{Port: port, TLS: gatewayv1.TLSConfig{Validation: validation}}},
+		}
 		if slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return l.Port == port && string(l.Name) != t.Section }) {
 			f.Differs("all listeners of port %d ask for a certificate", port)
 		}
 	}
 }
 
-// skipDeploymentFields accepts the fields of an EnvoyProxy that only configure how Envoy is deployed. The framework reports all other fields.
+// skipDeploymentFields accepts the fields of an EnvoyProxy that only configure how Envoy is deployed.
+// The framework reports all other fields.
 func skipDeploymentFields(spec framework.Field) {
 	for name := range strings.FieldsSeq(`provider logging telemetry concurrency shutdown routingType mergeBackends mergeType
 		lua luaValidation dynamicModules geoIP`) {
@@ -90,7 +95,8 @@ func (c conversion) proxiesOf(g *framework.Gateway) (specs layers) {
 	return specs
 }
 
-// convertEnvoyService converts the envoyService settings of a Gateway's EnvoyProxy: its exposure, source ranges, addresses and DNS annotations.
+// convertEnvoyService converts the envoyService settings of a Gateway's EnvoyProxy: its exposure, source ranges, addresses and DNS
+// annotations.
 func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	specs := c.proxiesOf(g)
 	if len(specs) == 0 {
@@ -100,11 +106,14 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		g.From = append(g.From, spec.Object().Field)
 	}
 	const service = "provider.kubernetes.envoyService."
-	if framework.IsPrivate(specs.get(service+"patch").Get("value.spec"), "") || specs.get(service+"type").Text() == "ClusterIP" || specs.get(service+"loadBalancerClass").Text() == "tailscale" {
+	if framework.IsPrivate(specs.get(service+"patch").Get("value.spec"), "") || specs.get(service+"type").Text() == "ClusterIP" ||
+		specs.get(service+"loadBalancerClass").Text() == "tailscale" {
 		c.installations[g].Exposure = framework.Private
 		// Report this on the Gateway, not on the EnvoyProxy, because other Gateways may override these settings.
-		g.Source.Get("spec.listeners").Close("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, and its copy is on the edge; " +
-			"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the input, and convert again")
+		g.Source.Get("spec.listeners").
+			Close("its EnvoyProxy makes it reachable only inside the cluster or a tailnet, and its copy is on the edge; " +
+				"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the " +
+				"input, and convert again")
 	}
 	if f := specs.get(service + "patch"); f.Get("value.spec.loadBalancerSourceRanges").Exists() || len(f.Key("value").Items()) > 0 {
 		f.Close("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
@@ -126,8 +135,8 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 	}
 }
 
-// convertServiceAnnotations copies the external-dns annotations of Envoy's Service to the Gateway. It returns the addresses that other annotations
-// request, separated by commas.
+// convertServiceAnnotations copies the external-dns annotations of Envoy's Service to the Gateway. It returns the addresses that other
+// annotations request, separated by commas.
 func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field) (addresses string) {
 	for _, name := range annotations.Keys() {
 		switch f := annotations.Key(name); {
@@ -147,8 +156,8 @@ func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field
 	return addresses
 }
 
-// convertSourceRanges converts loadBalancerSourceRanges into a `clients` policy. With trusted proxies, the two are not equivalent: the ranges
-// check the connection's source, but the policy checks the forwarded client IP.
+// convertSourceRanges converts loadBalancerSourceRanges into a `clients` policy. With trusted proxies, the two are not equivalent: the
+// ranges check the connection's source, but the policy checks the forwarded client IP.
 func (c conversion) convertSourceRanges(f framework.Field, g *framework.Gateway) {
 	if c.trusted != nil {
 		f.Close("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")

@@ -69,7 +69,8 @@ func orderRules(r *framework.Route) {
 			return true
 		}
 		routeRule.Matches = matches[routeRule]
-		if kind, _ := framework.PathOf(routeRule.Matches[0]); replacesPrefix(routeRule) && (len(routeRule.Matches) > 1 || kind != gatewayv1.PathMatchPathPrefix) {
+		kind, _ := framework.PathOf(routeRule.Matches[0])
+		if replacesPrefix(routeRule) && (len(routeRule.Matches) > 1 || kind != gatewayv1.PathMatchPathPrefix) {
 			routeRule.From[0].Close("it replaces a prefix, so no further match can keep it before the later rules; make their matches disjoint")
 			routeRule.Filters = nil // the API server would refuse the route
 		}

@@ -25,9 +25,10 @@ func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, 
 			continue
 		}
 		c.applied[a.spec.Object()] = true
-		if i > 0 && (!merged || slices.ContainsFunc(strings.Fields("basicAuth apiKeyAuth jwt oidc extAuth authorization"), func(block string) bool {
-			return a.spec.Key(block).Exists() && specs[0].Key(block).Exists()
-		})) {
+		if i > 0 &&
+			(!merged || slices.ContainsFunc(strings.Fields("basicAuth apiKeyAuth jwt oidc extAuth authorization"), func(block string) bool {
+				return a.spec.Key(block).Exists() && specs[0].Key(block).Exists()
+			})) {
 			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), specs[0].Object())
 		}
 		for _, block := range c.accessPolicies(a.spec, r) {
@@ -65,8 +66,8 @@ func (c conversion) guardGateways() {
 	}
 }
 
-// accessPolicies converts a SecurityPolicy into EdgePolicy specs. Each authentication method gets its own policy, because a client must pass
-// all of them, and methods within one policy are alternatives.
+// accessPolicies converts a SecurityPolicy into EdgePolicy specs. Each authentication method gets its own policy, because a client must
+// pass all of them, and methods within one policy are alternatives.
 func (c conversion) accessPolicies(spec framework.Field, r *framework.Route) (policies []framework.Map) {
 	if f := spec.Key("basicAuth"); f.Exists() {
 		secret := c.generateSecret(f, "-users", map[string][]framework.Value{"auth": c.secretKey(f.Key("users"), ".htpasswd")})
@@ -154,9 +155,11 @@ func convertCORS(f framework.Field, r *framework.Route, rule *framework.Rule) {
 	}
 	f.Key("allowOrigins").Note("preflight requests get 204 instead of 200")
 	filter := &gatewayv1.HTTPCORSFilter{
-		AllowOrigins: framework.As[gatewayv1.CORSOrigin](f.Key("allowOrigins").Texts()), AllowMethods: framework.As[gatewayv1.HTTPMethodWithWildcard](f.Key("allowMethods").Texts()),
-		AllowHeaders: framework.As[gatewayv1.HTTPHeaderName](f.Key("allowHeaders").Texts()), ExposeHeaders: framework.As[gatewayv1.HTTPHeaderName](f.Key("exposeHeaders").Texts()),
-		MaxAge: int32(f.Key("maxAge").Duration().Seconds()),
+		AllowOrigins:  framework.As[gatewayv1.CORSOrigin](f.Key("allowOrigins").Texts()),
+		AllowMethods:  framework.As[gatewayv1.HTTPMethodWithWildcard](f.Key("allowMethods").Texts()),
+		AllowHeaders:  framework.As[gatewayv1.HTTPHeaderName](f.Key("allowHeaders").Texts()),
+		ExposeHeaders: framework.As[gatewayv1.HTTPHeaderName](f.Key("exposeHeaders").Texts()),
+		MaxAge:        int32(f.Key("maxAge").Duration().Seconds()),
 	}
 	if f.Key("allowCredentials").Bool() {
 		filter.AllowCredentials = new(true)
@@ -182,7 +185,8 @@ func (c conversion) convertExtAuth(f framework.Field, r *framework.Route, rule *
 		c.checkRecomputeRoute(f, r, http.AllowedResponseHeaders)
 		http.AllowedResponseHeaders = framework.OnlyHeaders(http.AllowedResponseHeaders)
 	} else if field := f.Key("recomputeRoute"); field.Bool() {
-		field.Close("headgate chooses the rule once, and a gRPC server may change any header and the query; remove it if no match depends on them")
+		field.Close(
+			"headgate chooses the rule once, and a gRPC server may change any header and the query; remove it if no match depends on them")
 	}
 	if size := f.Get("bodyToExtAuth.maxRequestBytes"); size.Int() > 0 {
 		if filter.ForwardBody = (&gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size.Int(), math.MaxUint16))}); size.Int() > math.MaxUint16 {
@@ -234,12 +238,14 @@ func (c conversion) checkRecomputeRoute(f framework.Field, r *framework.Route, h
 		return
 	}
 	for _, other := range c.Routes() {
-		if !slices.ContainsFunc(other.Gateways, func(g *framework.Gateway) bool { return slices.Contains(r.Gateways, g) }) && len(other.Gateways)*len(r.Gateways) > 0 {
+		if !slices.ContainsFunc(other.Gateways, func(g *framework.Gateway) bool { return slices.Contains(r.Gateways, g) }) &&
+			len(other.Gateways)*len(r.Gateways) > 0 {
 			continue
 		}
 		for _, name := range append(matchedHeaders(other.Source), "Host") {
 			if slices.ContainsFunc(headers, func(header string) bool { return strings.EqualFold(header, name) }) {
-				field.Close("headgate chooses the rule once, and %s matches the header %s; give that route a host or path of its own", other.Source, name)
+				field.Close("headgate chooses the rule once, and %s matches the header %s; give that route a host or path of its own",
+					other.Source, name)
 			}
 		}
 	}
@@ -256,8 +262,9 @@ func matchedHeaders(route *framework.Object) (names []string) {
 	return names
 }
 
-// closeUngrantedReferences prevents a side effect of the ReferenceGrant that is generated for an authentication server. That grant covers all
-// routes of a namespace, so it would also enable existing references to the server that had no grant. These references fail closed.
+// closeUngrantedReferences prevents a side effect of the ReferenceGrant that is generated for an authentication server. That grant
+// covers all routes of a namespace, so it would also enable existing references to the server that had no grant.
+// These references fail closed.
 func (c conversion) closeUngrantedReferences(from, namespace string, server gatewayv1.ObjectName) {
 	for _, r := range c.Routes() {
 		if r.Source.Namespace != from || c.Granted(r.Source, "Service", namespace, string(server)) {
@@ -270,7 +277,8 @@ func (c conversion) closeUngrantedReferences(from, namespace string, server gate
 			}
 			for _, ref := range refs {
 				if ref.Key("name").Peek() == string(server) && ref.Key("namespace").Peek() == namespace {
-					ref.Close("no ReferenceGrant in the input lets it name Service %s/%s, and the new one is meant only for authentication", namespace, server)
+					ref.Close("no ReferenceGrant in the input lets it name Service %s/%s, and the new one is meant only for authentication",
+						namespace, server)
 				}
 			}
 		}

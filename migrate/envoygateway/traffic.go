@@ -63,13 +63,16 @@ func (c conversion) convertBackendTraffic(specs layers, r *framework.Route, rule
 		out["proxy"] = proxy
 	}
 	nearest := specs[0].Object()
-	if all := append(convertRateLimits(specs.get("rateLimit.local"), ""), convertRateLimits(specs.get("rateLimit.global"), "group")...); len(all) > 0 {
+	all := append(convertRateLimits(specs.get("rateLimit.local"), ""), convertRateLimits(specs.get("rateLimit.global"), "group")...)
+	if len(all) > 0 {
 		// Each route has separate counters, so it needs its own policy.
 		rule.Policies = append(rule.Policies, c.PolicyIn(r.Source.Namespace, specs[0], r.Source.Name+"-limits", framework.Map{"limits": all}))
 	}
 	if f := specs.get("responseOverride"); f.Exists() {
 		if pages := c.errorPages(f); len(pages) > 0 {
-			out["pages"] = framework.Map{"configMap": c.Add(f.Object(), "v1", "ConfigMap", nearest.Namespace, f.Object().Name+"-pages", framework.Map{"data": pages})}
+			out["pages"] = framework.Map{
+				"configMap": c.Add(f.Object(), "v1", "ConfigMap", nearest.Namespace, f.Object().Name+"-pages", framework.Map{"data": pages}),
+			}
 		}
 	}
 	if len(out) > 0 {
@@ -158,7 +161,9 @@ func retriedStatuses(on framework.Field) (codes []int) {
 	if triggers == nil {
 		return listed
 	}
-	byTrigger := map[string][]int{"retriable-status-codes": listed, "gateway-error": {502, 503, 504}, "5xx": {500, 501, 502, 503, 504}, "retriable-4xx": {409}}
+	byTrigger := map[string][]int{
+		"retriable-status-codes": listed, "gateway-error": {502, 503, 504}, "5xx": {500, 501, 502, 503, 504}, "retriable-4xx": {409},
+	}
 	for _, trigger := range triggers {
 		codes = append(codes, byTrigger[trigger]...)
 	}
@@ -195,7 +200,8 @@ func convertHealthCheck(f framework.Field, annotate annotator) {
 	annotate(f, "health-check", strings.ToLower(f.Key("type").Text()))
 	interval := max(time.Second, cmp.Or(f.Key("interval").Duration(), 3*time.Second).Truncate(time.Second))
 	annotate(f, "health-check-interval", fmt.Sprint(interval.Seconds(), "s"))
-	annotate(f, "health-check-timeout", string(*framework.Duration(min(interval, time.Minute, cmp.Or(f.Key("timeout").Duration(), time.Second)))))
+	annotate(f,
+		"health-check-timeout", string(*framework.Duration(min(interval, time.Minute, cmp.Or(f.Key("timeout").Duration(), time.Second)))))
 	annotate(f, "health-check-fall", strconv.Itoa(cmp.Or(f.Key("unhealthyThreshold").Int(), 3)))
 	annotate(f, "health-check-rise", strconv.Itoa(cmp.Or(f.Key("healthyThreshold").Int(), 1)))
 	if http := f.Key("http"); http.Exists() {
@@ -233,10 +239,12 @@ func convertRateLimits(f framework.Field, scope string) (all []framework.Map) {
 }
 
 func isPerClientIP(selector framework.Field) bool {
-	return len(selector.Keys()) == 1 && selector.Get("sourceCIDR.type").Text() == "Distinct" && strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0")
+	return len(selector.Keys()) == 1 && selector.Get("sourceCIDR.type").Text() == "Distinct" &&
+		strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0")
 }
 
-// errorPages converts responseOverride into error pages, by file names such as "404.html" or "5xx.json". The first override for a status wins.
+// errorPages converts responseOverride into error pages, by file names such as "404.html" or "5xx.json".
+// The first override for a status wins.
 func (c conversion) errorPages(f framework.Field) map[string]string {
 	pages := map[string]string{}
 	for _, item := range f.Items() {

@@ -53,7 +53,9 @@ func (c *Conversion) checkRules(r *Route) {
 
 // RestrictsAccess reports whether the policy may reject a client.
 func (p *Policy) RestrictsAccess() bool {
-	return slices.ContainsFunc(strings.Fields("clients maintenance authenticate allow plugins"), func(block string) bool { return p.Spec[block] != nil })
+	return slices.ContainsFunc(strings.Fields("clients maintenance authenticate allow plugins"), func(block string) bool {
+		return p.Spec[block] != nil
+	})
 }
 
 // restrictsAccess reports whether a rule may reject a client.

@@ -75,7 +75,8 @@ func (c *Conversion) Granted(from *Object, kind, namespace, name string) bool {
 	}
 	return from.Namespace == namespace || slices.ContainsFunc(c.Objects("ReferenceGrant"), func(g *Object) bool {
 		return g.Namespace == namespace && slices.ContainsFunc(g.Get("spec.from").Items(), func(f Field) bool {
-			return f.Key("group").peekText() == from.Group && f.Key("kind").peekText() == from.Kind && f.Key("namespace").peekText() == from.Namespace
+			return f.Key("group").peekText() == from.Group && f.Key("kind").peekText() == from.Kind &&
+				f.Key("namespace").peekText() == from.Namespace
 		}) && slices.ContainsFunc(g.Get("spec.to").Items(), func(f Field) bool {
 			return f.Key("group").peekText() == group && f.Key("kind").peekText() == kind && cmp.Or(f.Key("name").peekText(), name) == name
 		})
@@ -90,7 +91,8 @@ func (c *Conversion) hasProductAnnotation(o *Object) bool {
 // owns is guessed from its name.
 func (c *Conversion) ownsClass(kind, name string) (owns, known bool) {
 	if class := c.Find(kind, "", name); class != nil {
-		return hasAnyPrefix(cmp.Or(class.Get("spec.controller").peekText(), class.Get("spec.controllerName").peekText()), c.product.Controllers), true
+		return hasAnyPrefix(cmp.Or(class.Get("spec.controller").peekText(), class.Get("spec.controllerName").peekText()),
+			c.product.Controllers), true
 	}
 	return slices.Contains(c.product.Classes, name) || slices.ContainsFunc(c.product.Classes, func(class string) bool {
 		return slices.Contains(strings.Split(name, "-"), class)
@@ -134,7 +136,9 @@ func isSolver(o *Object) bool { return o.Labels["acme.cert-manager.io/http01-sol
 // Workloads returns the Deployments and DaemonSets that run the product. Fields that the converter ignores in them are not reported.
 func (c *Conversion) Workloads() []*Object {
 	return slices.DeleteFunc(append(c.Objects("Deployment"), c.Objects("DaemonSet")...), func(o *Object) bool {
-		return !slices.ContainsFunc(o.Get("spec.template.spec.containers").Items(), func(f Field) bool { return containsAny(f.Key("image").peekText(), c.product.Images) })
+		return !slices.ContainsFunc(o.Get("spec.template.spec.containers").Items(), func(f Field) bool {
+			return containsAny(f.Key("image").peekText(), c.product.Images)
+		})
 	})
 }
 
@@ -156,8 +160,9 @@ func (c *Conversion) Values() []Field {
 		// Values in other files may restrict access. That does not apply to a product without annotations, whose chart only installs its
 		// controller.
 		if len(externalValues.Items()) > 0 && !c.Runs() && len(c.product.Annotations) > 0 {
-			c.CloseAll(externalValues, "these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
-				"or give the output of 'helm template' in place of the release")
+			c.CloseAll(externalValues,
+				"these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
+					"or give the output of 'helm template' in place of the release")
 		}
 		own := values[max(0, slices.IndexFunc(values, Field.Exists))].YAML()
 		if wraps {
@@ -301,7 +306,8 @@ func (c *Conversion) BackendTLS(from Field, service snapshot.Key, port int, ca g
 		}
 		validation["subjectAltNames"] = all
 	}
-	c.Add(from.object, gatewayAPI, "BackendTLSPolicy", service.Namespace, service.Name, Map{"spec": Map{"targetRefs": []Map{target}, "validation": validation}})
+	c.Add(from.object, gatewayAPI, "BackendTLSPolicy", service.Namespace, service.Name,
+		Map{"spec": Map{"targetRefs": []Map{target}, "validation": validation}})
 }
 
 // SecretData returns the entries of a Secret, if the input has it, and marks the values for redaction. Use them only in Value.Hidden.

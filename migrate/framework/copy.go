@@ -27,11 +27,12 @@ func (c *Conversion) ownsGateway(o *Object) bool {
 	if owner := c.owners[o]; owner != nil {
 		return owner == c
 	}
-	return owns || !known && !containsAny(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) &&
-		slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
-			_, isPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
-			return isPolicy && len(c.Objects(k.Kind)) > 0
-		})
+	return owns ||
+		!known && !containsAny(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) &&
+			slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
+				_, isPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
+				return isPolicy && len(c.Objects(k.Kind)) > 0
+			})
 }
 
 // copyGatewayAPI copies the Gateways of the product's classes, and their routes.
@@ -80,7 +81,8 @@ func dropCoreGroup(listeners []gatewayv1.Listener) {
 
 // findParent resolves a parentRef. It returns the product's Gateway, or nil, and the referenced Gateway or ListenerSet object, or nil.
 func (c *Conversion) findParent(child *Object, ref Field) (*Gateway, *Object) {
-	o := c.Find(cmp.Or(ref.Key("kind").peekText(), "Gateway"), cmp.Or(ref.Key("namespace").peekText(), child.Namespace), ref.Key("name").peekText())
+	o := c.Find(cmp.Or(ref.Key("kind").peekText(), "Gateway"), cmp.Or(ref.Key("namespace").peekText(), child.Namespace),
+		ref.Key("name").peekText())
 	for _, g := range c.gateways {
 		if o != nil && (g.Source == o || slices.Contains(g.sets, o)) {
 			return g, o
@@ -136,7 +138,9 @@ func (c *Conversion) ownsMissingParent(o *Object, missing []Field) bool {
 	rules := report.Compact(o.Get("spec.rules").value)
 	return slices.ContainsFunc(missing, func(f Field) bool {
 		owns, _ := c.ownsClass("", f.Key("name").peekText())
-		return owns || c.hasProductAnnotation(o) || slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return strings.Contains(rules, `"group":"`+k.Group+`"`) })
+		return owns || c.hasProductAnnotation(o) || slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
+			return strings.Contains(rules, `"group":"`+k.Group+`"`)
+		})
 	})
 }
 
@@ -160,7 +164,8 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 			ref := filter.ExtensionRef
 			foreign := ref != nil && ref.Group != policyGroup
 			if foreign {
-				f.Key("backendRefs").Close("the filter %s %s of a backend is not converted, and may restrict access; move it to the rule", ref.Kind, ref.Name)
+				f.Key("backendRefs").Close("the filter %s %s of a backend is not converted, and may restrict access; move it to the rule",
+					ref.Kind, ref.Name)
 			}
 			return foreign
 		})

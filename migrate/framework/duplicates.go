@@ -27,9 +27,13 @@ func (c *Conversion) closeOpenDuplicates() {
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
 			for _, key := range r.matchKeys(rule) {
-				if other := protected[key]; other != nil && other != r && !r.restrictsAccess(rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+				other := protected[key]
+				if other != nil && other != r && !r.restrictsAccess(rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 					rule.closed = true
-					c.Verdicts[r.Source].AddFindings(report.Finding{Level: report.Closed, Message: fmt.Sprintf("%s has the same host and match, and restricts access; remove one of the two", other.Source)})
+					c.Verdicts[r.Source].AddFindings(report.Finding{
+						Level:   report.Closed,
+						Message: fmt.Sprintf("%s has the same host and match, and restricts access; remove one of the two", other.Source),
+					})
 				}
 			}
 		}
@@ -49,7 +53,8 @@ func (r *Route) matchKeys(rule *Rule) (keys []string) {
 	for i, parent := range r.Parents {
 		for _, host := range hosts {
 			for _, m := range matches {
-				keys = append(keys, report.Compact([]any{r.Gateways[i].layout.Key, parent.SectionName, parent.Port, host, normalizeMatch(m), rule.methods}))
+				keys = append(keys,
+					report.Compact([]any{r.Gateways[i].layout.Key, parent.SectionName, parent.Port, host, normalizeMatch(m), rule.methods}))
 			}
 		}
 	}

@@ -93,7 +93,8 @@ func (c *Conversion) ReplaceService(values Field) []*Object {
 	}
 	services := slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
 		selector := s.Get("spec.selector")
-		return s.Namespace != namespace || IsPrivate(s.Key("spec"), "ClusterIP") || adminService.MatchString(s.Name) || !selector.Key("app.kubernetes.io/name").Exists() ||
+		return s.Namespace != namespace || IsPrivate(s.Key("spec"), "ClusterIP") || adminService.MatchString(s.Name) ||
+			!selector.Key("app.kubernetes.io/name").Exists() ||
 			slices.ContainsFunc(selector.Keys(), func(key string) bool { return !slices.Contains(labels[key], selector.Key(key).peekText()) })
 	})
 	for _, s := range services {
@@ -119,7 +120,8 @@ func targetNamespace(release *Object) string {
 // equivalent section of a chart's values.
 func IsPrivate(service Field, defaultType string) bool {
 	return cmp.Or(service.Key("type").peekText(), defaultType) == "ClusterIP" && len(service.Key("externalIPs").Items()) == 0 ||
-		service.Key("loadBalancerClass").peekText() == "tailscale" || service.Key("enabled").value == false || service.Key("create").value == false
+		service.Key("loadBalancerClass").peekText() == "tailscale" || service.Key("enabled").value == false ||
+		service.Key("create").value == false
 }
 
 // internalAnnotations returns the annotations of a Service that ask a cloud for an internal load balancer.
@@ -168,11 +170,14 @@ func HasHostPorts(f Field) bool { return listensOnNode(f, "") && f.Key("hostNetw
 // listensOnNode searches a pod spec or a chart's values for hostPort or hostNetwork, ignoring admin ports. key is the name of the field f.
 func listensOnNode(f Field, key string) bool {
 	switch {
-	case adminService.MatchString("-" + key), adminService.MatchString("-"+f.Key("name").peekText()) && f.Key("containerPort").Exists(), f.Key("hostIP").peekText() == "127.0.0.1":
+	case adminService.MatchString("-" + key), adminService.MatchString("-"+f.Key("name").peekText()) && f.Key("containerPort").Exists(),
+		f.Key("hostIP").peekText() == "127.0.0.1":
 		return false
 	case key == "hostNetwork", key == "hostPort", key == "useHostPort":
 		port, _ := f.value.(float64)
-		return port > 0 || f.value == true || slices.ContainsFunc(f.Keys(), func(name string) bool { return name != "metrics" && f.Key(name).value == true })
+		return port > 0 || f.value == true || slices.ContainsFunc(f.Keys(), func(name string) bool {
+			return name != "metrics" && f.Key(name).value == true
+		})
 	}
 	return slices.ContainsFunc(f.Keys(), func(name string) bool { return listensOnNode(f.Key(name), name) }) ||
 		slices.ContainsFunc(f.Items(), func(item Field) bool { return listensOnNode(item, "") })

@@ -52,11 +52,13 @@ func convertRule(c *framework.Conversion, f framework.Field) *framework.Rule {
 }
 
 func site(name, annotations, spec string) string {
-	return fmt.Sprintf("{apiVersion: acme.test/v1, kind: Site, metadata: {name: %s, annotations: {%s}}, spec: {hosts: [a.test], %s}}", name, annotations, spec)
+	return fmt.Sprintf("{apiVersion: acme.test/v1, kind: Site, metadata: {name: %s, annotations: {%s}}, spec: {hosts: [a.test], %s}}",
+		name, annotations, spec)
 }
 
 func gatewayAPI(kind, name, metadata, spec string) string {
-	return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: %s, metadata: {name: %s, %s}, spec: {%s}}", kind, name, metadata, spec)
+	return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: %s, metadata: {name: %s, %s}, spec: {%s}}",
+		kind, name, metadata, spec)
 }
 
 // outcome holds the result and the input of a conversion.
@@ -159,7 +161,8 @@ func TestUnreadFieldFailsClosedUnlessHarmless(t *testing.T) {
 
 func TestUnprotectedDuplicateOfAProtectedRuleIsClosed(t *testing.T) {
 	for path, want := range map[string]string{"/admin": "x", "/admin/": "x", "/admin/public": "-"} {
-		o := convert(t, framework.Options{}, site("a", "", "rules: [{path: "+path+"}]"), site("b", "", "rules: [{path: /admin, clients: [10.0.0.0/8]}]"))
+		o := convert(t, framework.Options{}, site("a", "", "rules: [{path: "+path+"}]"),
+			site("b", "", "rules: [{path: /admin, clients: [10.0.0.0/8]}]"))
 		if got := o.closedRules("a") + o.closedRules("b"); got != want+"-" {
 			t.Errorf("%s beside a protected /admin: the closed rules are %s", path, got)
 		}
@@ -169,7 +172,8 @@ func TestUnprotectedDuplicateOfAProtectedRuleIsClosed(t *testing.T) {
 func TestASecondVersionOfAnObjectClosesIt(t *testing.T) {
 	open := site("a", "", "rules: [{path: /}]")
 	expectContains(t, convert(t, framework.Options{}, open, open).verdict("a"), "is alike")
-	expectContains(t, convert(t, framework.Options{}, open, site("a", "", "rules: [{path: /, clients: [10.0.0.1]}]")).verdict("a"), "is closed", "also in file-1")
+	expectContains(t, convert(t, framework.Options{}, open, site("a", "", "rules: [{path: /, clients: [10.0.0.1]}]")).verdict("a"),
+		"is closed", "also in file-1")
 }
 
 func TestASecondVersionOfAConfigMapIsReportedOnceItIsRead(t *testing.T) {
@@ -185,13 +189,16 @@ func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 	input := []string{
 		gatewayAPI("Gateway", "main", "annotations: {cert-manager.io/issuer: acme, metallb.io/address-pool: public}",
 			"gatewayClassName: acme, addresses: [{value: 192.0.2.50}], listeners: [{name: http, protocol: HTTP, port: 80}]"),
-		gatewayAPI("HTTPRoute", "web", "labels: {team: a, app.kubernetes.io/instance: shop}, annotations: {external-dns.alpha.kubernetes.io/ttl: '60', meta.helm.sh/release-name: shop}",
+		gatewayAPI("HTTPRoute", "web", "labels: {team: a, app.kubernetes.io/instance: shop}, annotations: "+
+			"{external-dns.alpha.kubernetes.io/ttl: '60', meta.helm.sh/release-name: shop}",
 			"parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]"),
 		gatewayAPI("HTTPRoute", "web-headgate", "", "parentRefs: [{name: mesh, kind: Service}]"),
 	}
 	o := convert(t, framework.Options{}, input...)
-	expectContains(t, o.object("Gateway", "main-headgate"), `"gatewayClassName":"headgate"`, "cert-manager.io/issuer", "!192.0.2.50", "!metallb.io")
-	expectContains(t, o.object("HTTPRoute", "web-headgate-2"), `"namespace":"shop"`, `"parentRefs":[{"name":"main-headgate"}]`, `"team":"a"`, "external-dns.alpha.kubernetes.io/ttl",
+	expectContains(t, o.object("Gateway", "main-headgate"), `"gatewayClassName":"headgate"`, "cert-manager.io/issuer",
+		"!192.0.2.50", "!metallb.io")
+	expectContains(t, o.object("HTTPRoute", "web-headgate-2"), `"namespace":"shop"`, `"parentRefs":[{"name":"main-headgate"}]`, `"team":"a"`,
+		"external-dns.alpha.kubernetes.io/ttl",
 		`external-dns.alpha.kubernetes.io/controller":"none"`, "!app.kubernetes.io/instance", "!helm.sh")
 
 	o = convert(t, framework.Options{TakeOver: true}, input...)
@@ -211,7 +218,8 @@ func TestThePolicyOfAnotherProductClosesTheCopy(t *testing.T) {
 	o := convert(t, framework.Options{},
 		gatewayAPI("Gateway", "main", "", "gatewayClassName: acme, listeners: [{name: http, protocol: HTTP, port: 80}]"),
 		gatewayAPI("HTTPRoute", "web", "", "parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]"),
-		"{apiVersion: kuadrant.io/v1, kind: AuthPolicy, metadata: {name: login}, spec: {targetRef: {group: gateway.networking.k8s.io, kind: Gateway, name: main}, rules: {a: b}}}")
+		"{apiVersion: kuadrant.io/v1, kind: AuthPolicy, metadata: {name: login}, spec: {targetRef: {group: gateway.networking.k8s.io, kind: "+
+			"Gateway, name: main}, rules: {a: b}}}")
 	expectContains(t, o.closedRules("web-headgate"), "x", "!-")
 	expectContains(t, o.verdict("web"), "is closed", "AuthPolicy shop/login")
 }
@@ -229,7 +237,8 @@ func TestReferenceGrantsAddNoNewAccess(t *testing.T) {
 }
 
 func TestASecondCertificateOfAHostIsListed(t *testing.T) {
-	o := convert(t, framework.Options{}, site("a", "", "certificate: one, rules: [{path: /a}]"), site("b", "", "certificate: two, rules: [{path: /b}]"))
+	o := convert(t, framework.Options{}, site("a", "", "certificate: one, rules: [{path: /a}]"),
+		site("b", "", "certificate: two, rules: [{path: /b}]"))
 	expectContains(t, o.object("Gateway", "acme"), `"name":"one"`, `!"name":"two"`)
 	expectContains(t, o.verdict("b"), "Secret shop/two is not used")
 }
@@ -247,10 +256,13 @@ func TestALongRouteIsSplitWithItsPolicies(t *testing.T) {
 }
 
 func TestTheOutputDependsNeitherOnOrderNorOnEarlierOutput(t *testing.T) {
-	input := []string{site("a", "", "rules: [{path: /a, clients: [10.0.0.1]}]"), site("b", "", "rules: [{path: /b, clients: [10.0.0.2], suffix: -b}]")}
+	input := []string{
+		site("a", "", "rules: [{path: /a, clients: [10.0.0.1]}]"), site("b", "", "rules: [{path: /b, clients: [10.0.0.2], suffix: -b}]"),
+	}
 	first := convert(t, framework.Options{}, input...).allObjects()
 	slices.Reverse(input)
-	if second := convert(t, framework.Options{}, append(input, strings.Split(strings.TrimSpace(first), "\n")...)...).allObjects(); second != first {
+	second := convert(t, framework.Options{}, append(input, strings.Split(strings.TrimSpace(first), "\n")...)...).allObjects()
+	if second != first {
 		t.Errorf("first:\n%s\nsecond:\n%s", first, second)
 	}
 }

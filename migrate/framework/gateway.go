@@ -197,11 +197,13 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 	case l.Secret.Name != "":
 		at := fmt.Sprint(l.Port, l.Protocol, host)
 		if g.secrets[at] = cmp.Or(g.secrets[at], l.Secret); g.secrets[at] != l.Secret {
-			r.Source.Get("metadata.name").Note("Secret %s is not used, because another route has given its listener the certificate %s", l.Secret, g.secrets[at])
+			r.Source.Get("metadata.name").Note("Secret %s is not used, because another route has given its listener the certificate %s",
+				l.Secret, g.secrets[at])
 		}
 		g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, l.Secret))
 	case l.ACME && host != "" && !c.ordersCertificates():
-		r.Source.Get("metadata.name").Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
+		r.Source.Get("metadata.name").
+			Differs("it gets the default certificate, because ACME needs a valid email address; give --set acme.email=ADDRESS")
 	case l.ACME && host != "":
 		key := "acme.domains"
 		if strings.HasPrefix(host, "*") {
@@ -295,7 +297,10 @@ func sourcesOf(routes []*Route) (all []*Object) {
 
 // AsksForAddress reports whether an annotation or label chooses the address of a load balancer.
 func AsksForAddress(annotation string) bool {
-	return hasAnyPrefix(annotation, []string{"lbipam.cilium.io/", "io.cilium/lb-ipam-", "metallb.io/", "metallb.universe.tf/", "kube-vip.io/", snapshot.ServicePrefix + "loadBalancerIPs"})
+	return hasAnyPrefix(annotation, []string{
+		"lbipam.cilium.io/", "io.cilium/lb-ipam-", "metallb.io/", "metallb.universe.tf/", "kube-vip.io/",
+		snapshot.ServicePrefix + "loadBalancerIPs",
+	})
 }
 
 // withholdAddresses removes the address requests and DNS names from a copied Gateway, unless --take-over is given. Until then they
@@ -307,7 +312,9 @@ func (c *Conversion) withholdAddresses(m *Manifest) {
 	labels, _ := infrastructure["labels"].(Map)
 	delete(infrastructure, "parametersRef")
 	requestsAddress := spec["addresses"] != nil
-	for _, names := range [][]string{slices.Collect(maps.Keys(annotations)), slices.Collect(maps.Keys(labels)), slices.Collect(maps.Keys(m.Annotations))} {
+	for _, names := range [][]string{
+		slices.Collect(maps.Keys(annotations)), slices.Collect(maps.Keys(labels)), slices.Collect(maps.Keys(m.Annotations)),
+	} {
 		requestsAddress = requestsAddress || slices.ContainsFunc(names, AsksForAddress)
 	}
 	c.HasAddresses = c.HasAddresses || requestsAddress

@@ -114,7 +114,9 @@ func (p *classPlan) whyNotAdopted() string {
 		return p.installation.PrivateDefault
 	case p.gateway == nil:
 		return "all of them ask for client certificates"
-	case !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return k.Policy == nil || k.failedToConvert() }):
+	case !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool {
+		return k.Policy == nil || k.failedToConvert()
+	}):
 		return "no policy can express one of its gateway-wide checks, so a new or renamed Ingress would lack it"
 	case len(p.addresses) == 0 && (p.gateway.label != "" || len(p.installations) > 1 || len(p.Products) > 1):
 		return fmt.Sprintf("the input has several gateways, and one address would publish the routes of a private one; "+

@@ -76,7 +76,8 @@ func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 			inHeadgate := chooseIngressPath(neighbors, path)
 			plain := p.chooseRule(gatewayv1.HTTPProtocolType, own.host, path)
 			secure := p.chooseRule(gatewayv1.HTTPSProtocolType, own.host, path)
-			if other := cmp.Or(secure.route, plain.route); inHeadgate.ingress == nil && other != nil && !p.isPortRedirect(other) && other.Source != o {
+			other := cmp.Or(secure.route, plain.route)
+			if inHeadgate.ingress == nil && other != nil && !p.isPortRedirect(other) && other.Source != o {
 				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", other.Source)] = true
 			}
 			if inHeadgate.ingress != o && !plain.comesFrom(o) && !secure.comesFrom(o) {
@@ -126,7 +127,8 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, plain, secure m
 
 func (p *classPlan) compareBackends(result *comparison, s sample, before matchedRule) {
 	request := cmp.Or(s.host, "HOST") + s.path
-	sameChecks := before.rule != nil && s.inHeadgate.ingress != nil && before.route.checksOf(before.rule) == p.checksOfIngress(s.inHeadgate.ingress)
+	sameChecks := before.rule != nil && s.inHeadgate.ingress != nil &&
+		before.route.checksOf(before.rule) == p.checksOfIngress(s.inHeadgate.ingress)
 	switch {
 	case before.rule == nil && s.inHeadgate.ingress == nil:
 	case sameChecks && before.leadsTo(s.inHeadgate):

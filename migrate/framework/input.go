@@ -55,7 +55,8 @@ func NewObject(origin string, manifest Map, namespace string) *Object {
 	o := &Object{Origin: origin, Labels: map[string]string{}, used: map[string]bool{}, entered: map[string]bool{}}
 	o.Field = Field{object: o, value: manifest}
 	meta := o.Key("metadata")
-	o.APIVersion, o.Kind, o.Name, o.Namespace = o.Key("apiVersion").peekText(), o.Key("kind").peekText(), meta.Key("name").peekText(), cmp.Or(meta.Key("namespace").peekText(), namespace)
+	o.APIVersion, o.Kind, o.Name, o.Namespace = o.Key("apiVersion").peekText(), o.Key("kind").peekText(), meta.Key("name").peekText(),
+		cmp.Or(meta.Key("namespace").peekText(), namespace)
 	if group, _, grouped := strings.Cut(o.APIVersion, "/"); grouped {
 		o.Group = group
 	}
@@ -112,7 +113,8 @@ type Input struct {
 // NewInput returns an empty Input that accepts Secrets and the kinds that the products need.
 func NewInput(products []Product) *Input {
 	return &Input{
-		Unreadable: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[objectID]*Object{}, sorted: map[string][]*Object{},
+		Unreadable: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[objectID]*Object{},
+		sorted:  map[string][]*Object{},
 		secrets: map[snapshot.Key]*Object{}, secretLines: map[string]bool{}, disclosed: map[string]bool{},
 	}
 }
@@ -193,7 +195,8 @@ func (in *Input) Objects(kind string) []*Object {
 }
 
 func compareObjects(a, b *Object) int {
-	return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Group, b.Group))
+	return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name),
+		cmp.Compare(a.Group, b.Group))
 }
 
 func (in *Input) all() []*Object { return slices.SortedFunc(maps.Values(in.objects), compareObjects) }

@@ -198,7 +198,8 @@ func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Pol
 			continue
 		}
 		_, policy := snapshot.ForeignKind(o.APIVersion, o.Kind)
-		if policy && o.Namespace == m.Namespace && c.kindOf(o) != nil || o.Kind == "Service" && o.Namespace == m.Namespace && hasAccessControl(o) {
+		if policy && o.Namespace == m.Namespace && c.kindOf(o) != nil ||
+			o.Kind == "Service" && o.Namespace == m.Namespace && hasAccessControl(o) {
 			m.appendToAnnotation(snapshot.Replaces, o.Kind+"/"+o.Name)
 		}
 	}

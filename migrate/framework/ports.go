@@ -32,7 +32,8 @@ func (r *run) whyPortRefused(port int, protocol gatewayv1.ProtocolType) string {
 	if r.reservedBy(port) == "" || schemeOf(protocol) == "" {
 		return ""
 	}
-	return fmt.Sprintf("%s on port %d is left out, because the edge hosts need that port themselves (%s); write another port, or change that setting with --set",
+	return fmt.Sprintf("%s on port %d is left out, because the edge hosts need that port themselves (%s); write another port, "+
+		"or change that setting with --set",
 		protocol, port, r.reservedBy(port))
 }
 
@@ -53,7 +54,8 @@ func (c *Conversion) dropRefusedListeners() {
 			listeners := slices.DeleteFunc(slices.Clone(r.Gateways[i].ListenersOf(r, ref)), func(l gatewayv1.Listener) bool {
 				return !Attaches(ref, l) || r.IsHTTP() == (schemeOf(l.Protocol) == "" || l.Protocol == gatewayv1.TLSProtocolType)
 			})
-			if len(listeners) > 0 && len(slices.DeleteFunc(listeners, func(l gatewayv1.Listener) bool { return reportIfRefused(int(l.Port), l.Protocol) })) == 0 {
+			if len(listeners) > 0 &&
+				len(slices.DeleteFunc(listeners, func(l gatewayv1.Listener) bool { return reportIfRefused(int(l.Port), l.Protocol) })) == 0 {
 				r.Parents = slices.Delete(slices.Clone(r.Parents), i, i+1)
 				r.Gateways = slices.Delete(slices.Clone(r.Gateways), i, i+1)
 			}
@@ -100,7 +102,8 @@ func (r *run) whyOwnAddress(m *Manifest) string {
 			}
 		}
 		if setting != "" {
-			return fmt.Sprintf("%s %s/%s needs an address of its own for %s on port %d, which the edge hosts use themselves (%s)", m.Kind, m.Namespace, m.Name, protocol, port, setting)
+			return fmt.Sprintf("%s %s/%s needs an address of its own for %s on port %d, which the edge hosts use themselves (%s)",
+				m.Kind, m.Namespace, m.Name, protocol, port, setting)
 		}
 	}
 	return ""

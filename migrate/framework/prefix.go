@@ -34,7 +34,8 @@ func (c *Conversion) expandStringPrefixes() {
 			} else if r.restrictsAccess(rule) {
 				outcome = "get 404"
 				added[rule] = extra
-				extra.Policies = append(slices.Clone(rule.Policies), c.PolicyIn(r.Source.Namespace, Field{}, "not-found", Map{"respond": Map{"status": 404}}))
+				extra.Policies = append(slices.Clone(rule.Policies),
+					c.PolicyIn(r.Source.Namespace, Field{}, "not-found", Map{"respond": Map{"status": 404}}))
 			}
 			c.Verdicts[r.Source].AddFindings(report.Finding{Level: report.Different, Message: PrefixDiffers(rule.StringPrefix, outcome, obstacle)})
 		}
@@ -52,7 +53,8 @@ func (c *Conversion) expandStringPrefixes() {
 
 // PrefixDiffers returns the message for a prefix that matches only whole segments after the conversion.
 func PrefixDiffers(prefix, outcome, obstacle string) string {
-	return fmt.Sprintf("paths such as %sx, which continue the last segment of the prefix, %s, because %s; if clients use one, give it a rule", prefix, outcome, obstacle)
+	return fmt.Sprintf("paths such as %sx, which continue the last segment of the prefix, %s, because %s; if clients use one, "+
+		"give it a rule", prefix, outcome, obstacle)
 }
 
 // WholeSegments is the reason why a rule that rewrites its prefix cannot get the additional regex.
@@ -85,7 +87,8 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 	}
 	pattern += "[^/].*"
 	for _, rival := range patterns {
-		if lead := LiteralPrefix(rival); len(rival) <= len(pattern) && (strings.HasPrefix(prefix, lead) || strings.HasPrefix(lead, prefix) && lead[len(prefix)] != '/') {
+		lead := LiteralPrefix(rival)
+		if len(rival) <= len(pattern) && (strings.HasPrefix(prefix, lead) || strings.HasPrefix(lead, prefix) && lead[len(prefix)] != '/') {
 			obstacle = "a pattern for them would go before " + rival
 		}
 	}
@@ -99,7 +102,9 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 func (c *Conversion) eachCompetingMatch(r *Route, visit func(*Route, *Rule, gatewayv1.HTTPRouteMatch)) {
 	for _, other := range c.routes {
 		if !slices.ContainsFunc(other.Gateways, func(g *Gateway) bool { return slices.Contains(r.Gateways, g) }) ||
-			len(r.Hostnames)+len(other.Hostnames) > 0 && !slices.ContainsFunc(other.Hostnames, func(host string) bool { return slices.Contains(r.Hostnames, host) }) {
+			len(r.Hostnames)+len(other.Hostnames) > 0 && !slices.ContainsFunc(other.Hostnames, func(host string) bool {
+				return slices.Contains(r.Hostnames, host)
+			}) {
 			continue
 		}
 		for _, rule := range other.Rules {

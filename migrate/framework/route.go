@@ -151,7 +151,10 @@ func (c *Conversion) RedirectToHTTPS(r *Route, status int) *Route {
 		return l.Protocol == gatewayv1.HTTPProtocolType
 	})
 	for _, rule := range r.Rules {
-		redirect.Rules = append(redirect.Rules, &Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches, Filters: []gatewayv1.HTTPRouteFilter{ToHTTPS(status)}}, StringPrefix: rule.StringPrefix})
+		redirect.Rules = append(redirect.Rules, &Rule{
+			HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches, Filters: []gatewayv1.HTTPRouteFilter{ToHTTPS(status)}},
+			StringPrefix:  rule.StringPrefix,
+		})
 	}
 	if len(redirect.On) > 0 {
 		c.AddRoute(redirect)
@@ -182,7 +185,8 @@ func Regex(pattern string) gatewayv1.HTTPRouteMatch {
 // ToHTTPS is the filter that redirects to https.
 func ToHTTPS(status int) gatewayv1.HTTPRouteFilter {
 	return gatewayv1.HTTPRouteFilter{
-		Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: &gatewayv1.HTTPRequestRedirectFilter{Scheme: new("https"), StatusCode: &status},
+		Type:            gatewayv1.HTTPRouteFilterRequestRedirect,
+		RequestRedirect: &gatewayv1.HTTPRequestRedirectFilter{Scheme: new("https"), StatusCode: &status},
 	}
 }
 
@@ -210,13 +214,17 @@ func (r *Rule) ensureFilter(empty gatewayv1.HTTPRouteFilter) gatewayv1.HTTPRoute
 
 // RequestHeaders returns the rule's RequestHeaderModifier, and adds one if needed.
 func (r *Rule) RequestHeaders() *gatewayv1.HTTPHeaderFilter {
-	f := r.ensureFilter(gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestHeaderModifier, RequestHeaderModifier: &gatewayv1.HTTPHeaderFilter{}})
+	f := r.ensureFilter(gatewayv1.HTTPRouteFilter{
+		Type: gatewayv1.HTTPRouteFilterRequestHeaderModifier, RequestHeaderModifier: &gatewayv1.HTTPHeaderFilter{},
+	})
 	return cmp.Or(f.RequestHeaderModifier, &gatewayv1.HTTPHeaderFilter{})
 }
 
 // ResponseHeaders returns the rule's ResponseHeaderModifier, and adds one if needed.
 func (r *Rule) ResponseHeaders() *gatewayv1.HTTPHeaderFilter {
-	f := r.ensureFilter(gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterResponseHeaderModifier, ResponseHeaderModifier: &gatewayv1.HTTPHeaderFilter{}})
+	f := r.ensureFilter(gatewayv1.HTTPRouteFilter{
+		Type: gatewayv1.HTTPRouteFilterResponseHeaderModifier, ResponseHeaderModifier: &gatewayv1.HTTPHeaderFilter{},
+	})
 	return cmp.Or(f.ResponseHeaderModifier, &gatewayv1.HTTPHeaderFilter{})
 }
 
@@ -243,7 +251,8 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 		for _, m := range r.Matches {
 			path := cmp.Or(m.Path, Prefix("/").Path)
 			parts := grpcPath.FindStringSubmatch(*cmp.Or(path.Value, new("/")))
-			if parts == nil || m.Method != nil || len(m.QueryParams) > 0 || path.Type != nil && *path.Type == gatewayv1.PathMatchExact && parts[2] == "" {
+			if parts == nil || m.Method != nil || len(m.QueryParams) > 0 ||
+				path.Type != nil && *path.Type == gatewayv1.PathMatchExact && parts[2] == "" {
 				return nil
 			}
 			method := &gatewayv1.GRPCMethodMatch{Service: &parts[1]}
@@ -254,7 +263,9 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 			}
 			match := gatewayv1.GRPCRouteMatch{Method: method}
 			for _, h := range m.Headers {
-				match.Headers = append(match.Headers, gatewayv1.GRPCHeaderMatch{Type: (*gatewayv1.GRPCHeaderMatchType)(h.Type), Name: gatewayv1.GRPCHeaderName(h.Name), Value: h.Value})
+				match.Headers = append(match.Headers, gatewayv1.GRPCHeaderMatch{
+					Type: (*gatewayv1.GRPCHeaderMatchType)(h.Type), Name: gatewayv1.GRPCHeaderName(h.Name), Value: h.Value,
+				})
 			}
 			rule.Matches = append(rule.Matches, match)
 		}

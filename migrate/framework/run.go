@@ -206,7 +206,8 @@ func (r *run) finish() {
 		return min(2, slices.Index([]string{"GatewayClass", "Gateway", m.Kind}, m.Kind))
 	}
 	slices.SortStableFunc(r.Manifests, func(a, b *Manifest) int {
-		return cmp.Or(cmp.Compare(min(rank(a), 2), min(rank(b), 2)), cmp.Compare(a.Namespace, b.Namespace), rank(a)-rank(b), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(cmp.Compare(min(rank(a), 2), min(rank(b), 2)), cmp.Compare(a.Namespace, b.Namespace), rank(a)-rank(b),
+			cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
 	})
 }
 
@@ -215,11 +216,14 @@ func (r *run) finish() {
 func (r *run) recordUnconverted(o *Object) {
 	parents := o.Get("spec.parentRefs").Items()
 	if r.in.Live || len(parents) == 0 || slices.ContainsFunc(parents, func(f Field) bool {
-		at := objectID{snapshot.GatewayGroup, cmp.Or(f.Key("kind").peekText(), "Gateway"), cmp.Or(f.Key("namespace").peekText(), o.Namespace), f.Key("name").peekText()}
+		at := objectID{snapshot.GatewayGroup, cmp.Or(f.Key("kind").peekText(), "Gateway"), cmp.Or(f.Key("namespace").peekText(),
+			o.Namespace), f.Key("name").peekText()}
 		return at.kind != "Gateway" || r.in.objects[at] != nil
 	}) {
 		r.Others = append(r.Others, o)
 		return
 	}
-	r.addToVerdict(o, []*finding{{at: parents[0], level: report.NotServed, message: "the input lacks this Gateway; add it, or read the cluster"}})
+	r.addToVerdict(o, []*finding{
+		{at: parents[0], level: report.NotServed, message: "the input lacks this Gateway; add it, or read the cluster"},
+	})
 }

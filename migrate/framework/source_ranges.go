@@ -38,7 +38,8 @@ func (c *Conversion) reportValueOverrides() {
 	}
 	for _, values := range c.Values() {
 		release := values.object
-		if f := release.Get("spec.postRenderers"); containsAny(report.Compact(f.value), strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")) {
+		if f := release.Get("spec.postRenderers"); containsAny(report.Compact(f.value),
+			strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")) {
 			c.CloseAll(f, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
 		}
 		for _, name := range release.Get("spec.set").Keys() {

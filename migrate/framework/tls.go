@@ -17,7 +17,9 @@ func (c *Conversion) VerifyBackend(from Field, service snapshot.Key, port int, c
 		return
 	}
 	if ca.Namespace != service.Namespace { // A BackendTLSPolicy can reference only its own namespace, so copy the Secret.
-		ca.Name = c.Secret(from, service.Namespace, ca.Name, map[string][]Value{"ca.crt": {{Namespace: ca.Namespace, Secret: ca.Name, Key: "ca.crt"}}})
+		ca.Name = c.Secret(from, service.Namespace, ca.Name, map[string][]Value{
+			"ca.crt": {{Namespace: ca.Namespace, Secret: ca.Name, Key: "ca.crt"}},
+		})
 	}
 	c.BackendTLS(from, service, port, gatewayv1.LocalObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(ca.Name)}, names...)
 }
@@ -34,7 +36,9 @@ func (c *Conversion) VerifyingGateway(base string, ca snapshot.Key, mode gateway
 	ref := gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(ca.Name)}
 	if ca.Namespace != g.Namespace {
 		ref.Namespace = new(gatewayv1.Namespace(ca.Namespace))
-		c.Add(nil, gatewayAPI, "ReferenceGrant", ca.Namespace, ca.Name, Map{"spec": gateways.Grants([]string{"Gateway"}, g.Namespace, "Secret", []string{ca.Name})[0]})
+		c.Add(nil, gatewayAPI, "ReferenceGrant", ca.Namespace, ca.Name, Map{
+			"spec": gateways.Grants([]string{"Gateway"}, g.Namespace, "Secret", []string{ca.Name})[0],
+		})
 	}
 	validation := &gatewayv1.FrontendTLSValidation{CACertificateRefs: []gatewayv1.ObjectReference{ref}, Mode: mode}
 	g.Spec.TLS = &gatewayv1.GatewayTLSConfig{Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}}

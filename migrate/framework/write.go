@@ -92,7 +92,8 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 		for _, rule := range p.rules {
 			for _, b := range rule.BackendRefs {
 				key := serviceOf(r, &b.BackendObjectReference)
-				c.AppProtocol(r.Source.Get("metadata.name"), key.Namespace, key.Name, int(*cmp.Or(b.Port, new(gatewayv1.PortNumber))), "kubernetes.io/h2c")
+				c.AppProtocol(r.Source.Get("metadata.name"), key.Namespace, key.Name, int(*cmp.Or(b.Port, new(gatewayv1.PortNumber))),
+					"kubernetes.io/h2c")
 			}
 		}
 	case !r.IsHTTP():
@@ -122,7 +123,8 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 // parentsFor returns the parentRefs for some of a route's hosts. It omits the generated listeners of its other hosts.
 func (r *Route) parentsFor(hosts []string) []gatewayv1.ParentReference {
 	return slices.DeleteFunc(slices.Clone(r.Parents), func(ref gatewayv1.ParentReference) bool {
-		return len(r.On) > 0 && ref.SectionName != nil && slices.Contains(r.Hostnames, string(*ref.SectionName)) && !slices.Contains(hosts, string(*ref.SectionName))
+		return len(r.On) > 0 && ref.SectionName != nil && slices.Contains(r.Hostnames, string(*ref.SectionName)) &&
+			!slices.Contains(hosts, string(*ref.SectionName))
 	})
 }
 
@@ -196,7 +198,9 @@ func dropDefaults(m *Manifest) {
 type grant struct{ to, from string }
 
 func (r *run) writeGrants() {
-	for _, at := range slices.SortedFunc(maps.Keys(r.grants), func(a, b grant) int { return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from)) }) {
+	for _, at := range slices.SortedFunc(maps.Keys(r.grants), func(a, b grant) int {
+		return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from))
+	}) {
 		kinds := map[string]bool{}
 		names := map[string]bool{}
 		for _, pair := range r.grants[at] {

@@ -174,7 +174,9 @@ func Grants(fromKinds []string, fromNamespace, toKind string, toNames []string) 
 	for names := range slices.Chunk(toNames, maxGranted) {
 		var spec gatewayv1.ReferenceGrantSpec
 		for _, kind := range fromKinds {
-			spec.From = append(spec.From, gatewayv1.ReferenceGrantFrom{Group: gatewayv1.GroupName, Kind: gatewayv1.Kind(kind), Namespace: gatewayv1.Namespace(fromNamespace)})
+			spec.From = append(spec.From, gatewayv1.ReferenceGrantFrom{
+				Group: gatewayv1.GroupName, Kind: gatewayv1.Kind(kind), Namespace: gatewayv1.Namespace(fromNamespace),
+			})
 		}
 		for _, name := range names {
 			spec.To = append(spec.To, gatewayv1.ReferenceGrantTo{Kind: gatewayv1.Kind(toKind), Name: new(gatewayv1.ObjectName(name))})

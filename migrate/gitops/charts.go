@@ -62,7 +62,8 @@ func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product)
 		name := p.Charts[0]
 		word := regexp.QuoteMeta(name)
 		// This matches, for example, kong/values.yaml, kong/helm/values.yaml, kong-values.yaml, values-kong.yaml and values/kong.yaml.
-		valuesFile := regexp.MustCompile(`(^|/)(` + word + `/(helm/)?[^/]*values[^/]*|([^/]*[-_.])?` + word + `[-_.][^/]*values[^/]*|[^/]*values[-_.]` + word + `|values/` + word + `)\.ya?ml$`)
+		valuesFile := regexp.MustCompile(`(^|/)(` + word + `/(helm/)?[^/]*values[^/]*|([^/]*[-_.])?` + word +
+			`[-_.][^/]*values[^/]*|[^/]*values[-_.]` + word + `|values/` + word + `)\.ya?ml$`)
 		var files []string
 		content := map[string][]byte{}
 		for _, file := range f.order {
@@ -79,7 +80,8 @@ func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product)
 		if len(files) > 1 {
 			level = report.Different
 		}
-		f.addFinding(level, strings.Join(files, ", "), "nothing names these values, so they are taken for those of %s; leave out a file that is not in use", p.Name)
+		f.addFinding(level, strings.Join(files, ", "),
+			"nothing names these values, so they are taken for those of %s; leave out a file that is not in use", p.Name)
 		manifest := release{chart: name, name: name, namespace: name, files: files}.manifest(func(file string) []byte {
 			var values framework.Map
 			text := f.substitute(content[file], nil)

@@ -100,7 +100,8 @@ func (f *Files) variablesForStandIns() *strings.Replacer {
 // restorer reports the variables that stay in the output, and returns the replacer that restores them.
 func (f *Files) restorer() *strings.Replacer {
 	if len(f.used) > 0 {
-		f.addFinding(report.Alike, "variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",
+		f.addFinding(report.Alike,
+			"variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",
 			strings.Join(sortedKeys(f.used), ", "))
 	}
 	return f.variablesForStandIns()

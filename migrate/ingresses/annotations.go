@@ -15,9 +15,10 @@ import (
 )
 
 // translated matches the ingress-nginx annotations that this package converts. Their converters report unsupported values themselves.
-var translated = regexp.MustCompile(`^(affinity|app-root|backend-protocol|canary(-.*)?|cors-.*|enable-cors|(force-)?ssl-redirect|from-to-www-redirect|` +
-	`mirror-target|(permanent|temporal)-redirect(-code)?|preserve-trailing-slash|proxy-ssl-(name|secret|server-name|verify)|rewrite-target|` +
-	`server-alias|session-cookie-(name|max-age|expires)|ssl-passthrough|upstream-vhost|use-regex|x-forwarded-prefix)$`)
+var translated = regexp.MustCompile(
+	`^(affinity|app-root|backend-protocol|canary(-.*)?|cors-.*|enable-cors|(force-)?ssl-redirect|from-to-www-redirect|` +
+		`mirror-target|(permanent|temporal)-redirect(-code)?|preserve-trailing-slash|proxy-ssl-(name|secret|server-name|verify)|rewrite-target|` +
+		`server-alias|session-cookie-(name|max-age|expires)|ssl-passthrough|upstream-vhost|use-regex|x-forwarded-prefix)$`)
 
 // reportUntranslated reports the annotations of an Ingress that the conversion to Gateway API loses, and the errors in the Ingress.
 func (t *translation) reportUntranslated(c *claim.Claim, in *snapshot.Ingress) {
@@ -30,7 +31,8 @@ func (t *translation) reportUntranslated(c *claim.Claim, in *snapshot.Ingress) {
 		case "cert-manager.io":
 			addFinding(&t.Lost, c, "cert-manager stops renewing the certificate when the Ingress is deleted; write a Certificate for its Secret")
 		default:
-			if strings.Contains(prefix, "ingress") || strings.Contains(prefix, "nginx") || strings.Contains(prefix, "haproxy") || prefix == "konghq.com" {
+			if strings.Contains(prefix, "ingress") || strings.Contains(prefix, "nginx") || strings.Contains(prefix, "haproxy") ||
+				prefix == "konghq.com" {
 				addFinding(&t.Lost, c, "annotation %s is for another controller; check that it does not control access", fullName)
 			}
 		}

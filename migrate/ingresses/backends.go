@@ -71,7 +71,8 @@ func (t *translation) addBackendTLSPolicy(p path) {
 	tls := cmp.Or(p.Settings.PeerTLS, &claim.PeerTLS{})
 	name := cmp.Or(string(tls.Name), service+"."+namespace+".svc")
 	ca := cmp.Or(tls.Secret, service+"-ca")
-	addFinding(&t.Lost, p.ingress, "a BackendTLSPolicy always verifies; create ConfigMap %s with the ca.crt that has signed the name %s", ca, name)
+	addFinding(&t.Lost, p.ingress, "a BackendTLSPolicy always verifies; create ConfigMap %s with the ca.crt that has signed the name %s",
+		ca, name)
 	if tls.Secret != "" {
 		addFinding(&t.Lost, p.ingress, "proxy-ssl-secret: a client certificate goes into spec.tls.backend of the Gateway, for all its backends")
 	}
@@ -81,7 +82,8 @@ func (t *translation) addBackendTLSPolicy(p path) {
 			SectionName:                pointerOrNil(gatewayv1.SectionName(port)),
 		}},
 		Validation: gatewayv1.BackendTLSPolicyValidation{
-			Hostname: gatewayv1.PreciseHostname(name), CACertificateRefs: []gatewayv1.LocalObjectReference{{Kind: "ConfigMap", Name: gatewayv1.ObjectName(ca)}},
+			Hostname:          gatewayv1.PreciseHostname(name),
+			CACertificateRefs: []gatewayv1.LocalObjectReference{{Kind: "ConfigMap", Name: gatewayv1.ObjectName(ca)}},
 		},
 	}
 	t.out.Add(t.source(p.ingress), gatewayv1.GroupVersion.String(), "BackendTLSPolicy", namespace, service, framework.Map{"spec": spec})
@@ -92,7 +94,8 @@ func (t *translation) convertSessionAffinity(p path) *gatewayv1.SessionPersisten
 	if b == nil || !b.Affinity {
 		return nil
 	}
-	addFinding(&t.Notes, p.ingress, "sessionPersistence needs the experimental CRDs; sessions start anew, and each rule needs a cookie name of its own")
+	addFinding(&t.Notes, p.ingress,
+		"sessionPersistence needs the experimental CRDs; sessions start anew, and each rule needs a cookie name of its own")
 	s := &gatewayv1.SessionPersistence{Type: new(gatewayv1.CookieBasedSessionPersistence)}
 	if len(p.ingress.Hosts) == 1 && len(p.ingress.Hosts[0].Paths) == 1 {
 		s.SessionName = pointerOrNil(b.Cookie.Name)

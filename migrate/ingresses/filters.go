@@ -34,7 +34,8 @@ func (t *translation) convertCORS(p path) []gatewayv1.HTTPRouteFilter {
 		return nil
 	}
 	f := &gatewayv1.HTTPCORSFilter{
-		AllowMethods: splitList[gatewayv1.HTTPMethodWithWildcard](strings.ToUpper(c.Methods)), MaxAge: int32(min(max(1, c.MaxAge), math.MaxInt32)),
+		AllowMethods: splitList[gatewayv1.HTTPMethodWithWildcard](strings.ToUpper(c.Methods)),
+		MaxAge:       int32(min(max(1, c.MaxAge), math.MaxInt32)),
 		AllowHeaders: splitList[gatewayv1.HTTPHeaderName](c.Headers), ExposeHeaders: splitList[gatewayv1.HTTPHeaderName](c.Expose),
 		// An Ingress sends a literal "*", which browsers reject for requests with credentials. The filter would echo each origin instead,
 		// and so allow credentials from all of them.
@@ -82,6 +83,7 @@ func (t *translation) convertMirror(p path) []gatewayv1.HTTPRouteFilter {
 		return nil
 	}
 	return []gatewayv1.HTTPRouteFilter{{
-		Type: gatewayv1.HTTPRouteFilterRequestMirror, RequestMirror: &gatewayv1.HTTPRequestMirrorFilter{BackendRef: serviceReference(service, m.URL.Port)},
+		Type:          gatewayv1.HTTPRouteFilterRequestMirror,
+		RequestMirror: &gatewayv1.HTTPRequestMirrorFilter{BackendRef: serviceReference(service, m.URL.Port)},
 	}}
 }

@@ -119,7 +119,8 @@ func (t *translation) applyToHost(h *host) {
 			h.tls = cmp.Or(h.tls, p.ingress)
 		}
 		if h.name == model.AnyHost || h.name.Wildcard() {
-			addFinding(&t.Notes, p.ingress, "the rules for host %q also get deeper names, and requests for other hosts that no rule of theirs matches", string(h.name))
+			addFinding(&t.Notes, p.ingress,
+				"the rules for host %q also get deeper names, and requests for other hosts that no rule of theirs matches", string(h.name))
 		}
 	}
 	for _, c := range h.canaries {
@@ -140,7 +141,9 @@ func (h *host) aliasHost(c *claim.Claim, a claim.Alias) *host {
 	}
 	if a.Redirect {
 		to := redirect.Filter{Status: permanentRedirect, To: model.Template("${scheme}://" + h.name + requestURI)}
-		other.paths = []path{{&claim.Path{Match: claim.Match{Value: "/"}, Filters: &claim.Filters{List: []model.Filter{to}}, Settings: &claim.Settings{}}, c}}
+		other.paths = []path{
+			{&claim.Path{Match: claim.Match{Value: "/"}, Filters: &claim.Filters{List: []model.Filter{to}}, Settings: &claim.Settings{}}, c},
+		}
 	}
 	return &other
 }

@@ -29,7 +29,9 @@ func newIngress(t *testing.T, name, host, path string, pairs ...string) *snapsho
 		}
 		in.Annotations[name] = pairs[i+1]
 	}
-	spec := fmt.Appendf(nil, `{tls: [{secretName: %s}], rules: [{host: %q, http: {paths: [{path: %q, backend: {service: {name: web, port: {number: 80}}}}]}}]}`, name, host, path)
+	spec := fmt.Appendf(nil,
+		`{tls: [{secretName: %s}], rules: [{host: %q, http: {paths: [{path: %q, backend: {service: {name: web, port: {number: 80}}}}]}}]}`,
+		name, host, path)
 	if err := yaml.Unmarshal(spec, &in.Spec); err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +42,8 @@ func newIngress(t *testing.T, name, host, path string, pairs ...string) *snapsho
 // closed with status 500, Lost lists the features that were not converted, and Notes lists small differences.
 func translate(t *testing.T, all ...*snapshot.Ingress) *ingresses.Migration {
 	t.Helper()
-	m, err := ingresses.Translate(&snapshot.Snapshot{Ingresses: all}, ingresses.Options{Gateway: snapshot.Key{Namespace: "edge", Name: "public"}})
+	m, err := ingresses.Translate(&snapshot.Snapshot{Ingresses: all},
+		ingresses.Options{Gateway: snapshot.Key{Namespace: "edge", Name: "public"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -105,7 +108,9 @@ func TestRestrictedIngressNeverBecomesUnprotectedRoute(t *testing.T) {
 		{"ssl-passthrough", "true", "whitelist-source-range", "10.0.0.0/8"}, {"rewrite-target", "/public/$1/a"},
 	} {
 		restricted := newIngress(t, "guarded", "a.test", "/", pairs...)
-		inputs := [][]*snapshot.Ingress{{restricted}, {restricted, newIngress(t, "canary", "a.test", "/", "canary", "true", "canary-by-header", "A")}}
+		inputs := [][]*snapshot.Ingress{
+			{restricted}, {restricted, newIngress(t, "canary", "a.test", "/", "canary", "true", "canary-by-header", "A")},
+		}
 		if pairs[0] != "rewrite-target" {
 			inputs = append(inputs, []*snapshot.Ingress{restricted, newIngress(t, "twin", "a.test", "/")},
 				[]*snapshot.Ingress{restricted, newIngress(t, "regex", "a.test", "/[a-z]", "use-regex", "true")})

@@ -113,7 +113,8 @@ func (t *translation) fitsGRPC(h *host, routes []*route) bool {
 	}
 	for _, p := range h.paths {
 		if !fits && p.usesProtocol(model.ProtocolGRPC, model.ProtocolGRPCS) {
-			addFinding(&t.Lost, p.ingress, "backend-protocol: the host needs an HTTPRoute; write appProtocol: kubernetes.io/h2c on port %s of Service %s",
+			addFinding(&t.Lost, p.ingress,
+				"backend-protocol: the host needs an HTTPRoute; write appProtocol: kubernetes.io/h2c on port %s of Service %s",
 				p.Backend.Port(), p.Backend.Service)
 		}
 	}

@@ -25,7 +25,8 @@ var (
 	// unmatchable matches paths with "//", "." or "..". Gateway API rejects them, and no normalized request has them.
 	unmatchable = regexp.MustCompile(`//|/\.\.?(/|$)`)
 	// redirectURL splits a redirect target into scheme, host, port and path.
-	redirectURL = regexp.MustCompile(`^(?:(?:(https?)|\$\{scheme\})://(?:([a-z0-9.-]+)|\$\{host\})(?::(\d{1,5}))?)?(\$\{request_uri\}|/[^$?#]*|)$`)
+	redirectURL = regexp.MustCompile(
+		`^(?:(?:(https?)|\$\{scheme\})://(?:([a-z0-9.-]+)|\$\{host\})(?::(\d{1,5}))?)?(\$\{request_uri\}|/[^$?#]*|)$`)
 )
 
 func withoutSlash(p string) string { return cmp.Or(strings.TrimRight(p, "/"), "/") }
@@ -84,7 +85,8 @@ func (t *translation) addRedirect(p path, r redirect.Filter, rule *gatewayv1.HTT
 	}
 	port, _ := strconv.ParseUint(parts[3], 10, 16) // 0 if the URL has no port
 	f := &gatewayv1.HTTPRequestRedirectFilter{
-		Scheme: pointerOrNil(parts[1]), Hostname: pointerOrNil(gatewayv1.PreciseHostname(parts[2])), Port: pointerOrNil(gatewayv1.PortNumber(port)), StatusCode: &r.Status,
+		Scheme: pointerOrNil(parts[1]), Hostname: pointerOrNil(gatewayv1.PreciseHostname(parts[2])),
+		Port: pointerOrNil(gatewayv1.PortNumber(port)), StatusCode: &r.Status,
 	}
 	if parts[4] != requestURI {
 		f.Path = &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(cmp.Or(parts[4], "/"))}

@@ -115,7 +115,8 @@ func (c *chart) manifests() []framework.Map {
 			"clientConfig": framework.Map{"service": framework.Map{"namespace": c.namespace, "name": service}},
 		}
 		all = append(all,
-			c.newManifest("v1", "Service", service, nil, framework.Map{"spec": framework.Map{"selector": c.labels(), "ports": []framework.Map{port}}}),
+			c.newManifest("v1", "Service", service, nil,
+				framework.Map{"spec": framework.Map{"selector": c.labels(), "ports": []framework.Map{port}}}),
 			c.newManifest("admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", c.fullName+"-admission", nil,
 				framework.Map{"webhooks": []framework.Map{hook}}))
 	}
@@ -207,8 +208,9 @@ func (c *chart) ports() (all []chartPort) {
 		defaultPort := pair[1]
 		all = append(all, chartPort{
 			name: name, protocol: "TCP", containerPort: c.valueOr("controller.containerPort."+name, defaultPort),
-			hostPort: c.valueOr("controller.hostPort.ports."+name, defaultPort), servicePort: c.valueOr("controller.service.ports."+name, defaultPort),
-			targetPort: c.valueOr("controller.service.targetPorts."+name, name),
+			hostPort:    c.valueOr("controller.hostPort.ports."+name, defaultPort),
+			servicePort: c.valueOr("controller.service.ports."+name, defaultPort),
+			targetPort:  c.valueOr("controller.service.targetPorts."+name, name),
 		})
 	}
 	for _, protocol := range []string{"tcp", "udp"} {
@@ -287,7 +289,8 @@ func (c *chart) services() (all []framework.Map) {
 func (c *chart) service(name, path string) framework.Map {
 	var ports []framework.Map
 	for _, p := range c.ports() {
-		if p.name == "http" && c.isDisabled("controller.service.enableHttp") || p.name == "https" && c.isDisabled("controller.service.enableHttps") {
+		if p.name == "http" && c.isDisabled("controller.service.enableHttp") ||
+			p.name == "https" && c.isDisabled("controller.service.enableHttps") {
 			continue
 		}
 		port := framework.Map{"name": p.name, "protocol": p.protocol, "port": intOrString(p.servicePort), "targetPort": intOrString(p.targetPort)}

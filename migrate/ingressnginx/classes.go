@@ -107,7 +107,8 @@ func (g *groupMigration) checkCompatible() error {
 			default:
 				continue
 			}
-			return fmt.Errorf("%s and %s %s, so they cannot share edge hosts; choose one:%s", b.controller, a.controller, conflict, g.input.listControllers())
+			return fmt.Errorf("%s and %s %s, so they cannot share edge hosts; choose one:%s",
+				b.controller, a.controller, conflict, g.input.listControllers())
 		}
 	}
 	return nil
@@ -172,7 +173,8 @@ func (g *groupMigration) askToIgnoreSnippets() {
 			continue
 		}
 		patch := report.Compact(jsonObject{"data": jsonObject{"allow-snippet-annotations": "false"}})
-		g.addFinding(Different, part.controller.String(), "it runs no snippets of Ingresses, but headgate translates them unless the ConfigMap forbids it",
+		g.addFinding(Different, part.controller.String(),
+			"it runs no snippets of Ingresses, but headgate translates them unless the ConfigMap forbids it",
 			report.Kubectl(key.Namespace, "patch", "configmap", cmp.Or(key.Name, "CONFIGMAP"), "--type", "merge", "-p", patch))
 	}
 }
@@ -196,8 +198,9 @@ func (g *groupMigration) assignAddresses() error {
 		}
 		advice := "give --class-address " + class.Name + "=ADDRESS"
 		if class.Addresses = part.movableAddresses(); len(class.Addresses) > 0 {
-			g.addFinding(Alike, "class "+class.Name, "it has the addresses of "+part.exposure.subject()+", so it gets requests only when those move; "+
-				"to run beside ingress-nginx on a free address first, "+advice)
+			g.addFinding(Alike, "class "+class.Name,
+				"it has the addresses of "+part.exposure.subject()+", so it gets requests only when those move; "+
+					"to run beside ingress-nginx on a free address first, "+advice)
 			continue
 		}
 		// A class without an address would be served together with the other classes. The placeholder comes from 198.51.100.0/24, which is
@@ -231,10 +234,13 @@ func (g *groupMigration) dropAmbiguousNames(part *migration) {
 		return slices.ContainsFunc(others, func(other *migration) bool { return other.class.Name == name || other.controller.class() == name })
 	})
 	const classless = "watch-ingress-without-class"
-	if part.controller.flagEnabled(classless) && slices.ContainsFunc(others, func(other *migration) bool { return other.controller.flagEnabled(classless) }) {
+	if part.controller.flagEnabled(classless) && slices.ContainsFunc(others, func(other *migration) bool {
+		return other.controller.flagEnabled(classless)
+	}) {
 		part.class.WatchIngressWithoutClass = false
-		g.addFinding(Different, "--"+classless, "several controllers serve the Ingresses without a class, and headgate gives each Ingress only one; "+
-			"write spec.ingressClassName into those Ingresses")
+		g.addFinding(Different, "--"+classless,
+			"several controllers serve the Ingresses without a class, and headgate gives each Ingress only one; "+
+				"write spec.ingressClassName into those Ingresses")
 	}
 }
 
@@ -320,7 +326,8 @@ func (m *migration) setClass() {
 	annotationClass := m.controller.class()
 	isInUse := func(ing *snapshot.Ingress) bool { return ing.Annotations[annotations.IngressClass] == annotationClass }
 	isClass := func(c *snapshot.IngressClass) bool { return c.Name == annotationClass }
-	if !slices.ContainsFunc(m.objects.IngressClasses, isClass) && (annotationClass != defaultClass || slices.ContainsFunc(m.objects.Ingresses, isInUse)) {
+	if !slices.ContainsFunc(m.objects.IngressClasses, isClass) &&
+		(annotationClass != defaultClass || slices.ContainsFunc(m.objects.Ingresses, isInUse)) {
 		class.Aliases = append(class.Aliases, annotationClass)
 	}
 	class.WatchIngressWithoutClass = m.controller.flagEnabled("watch-ingress-without-class")
@@ -341,8 +348,9 @@ func (m *migration) restrictClass(allowed []netip.Prefix, reason string) {
 		"apiVersion": snapshot.PolicyGroup + "/" + snapshot.PolicyVersion, "kind": snapshot.KindEdgePolicy,
 		"metadata": jsonObject{"namespace": key.Namespace, "name": key.Name}, "spec": spec,
 	})
-	m.addFinding(Different, m.exposure.subject(), reason+"class "+m.class.Name+" answers 503 until you create this policy, which gives other HTTP "+
-		"clients 403; restrict TCP and UDP ports in the firewall of the edge hosts, and note that a policy turns TLS passthrough off",
+	m.addFinding(Different, m.exposure.subject(),
+		reason+"class "+m.class.Name+" answers 503 until you create this policy, which gives other HTTP "+
+			"clients 403; restrict TCP and UDP ports in the firewall of the edge hosts, and note that a policy turns TLS passthrough off",
 		"headgate crd | kubectl apply -f -", "echo '"+manifest+"' | kubectl apply -f -")
 
 	// Add the policy to the known objects, so that the Ingresses are evaluated as if the user had already created it.

@@ -206,7 +206,8 @@ func (in *Input) selectControllers(name string) ([]*controller, error) {
 	case len(in.controllers) > 0:
 		return nil, fmt.Errorf("there is no controller %q; choose one of these:%s", name, in.listControllers())
 	}
-	text := "found no Deployment or DaemonSet that runs /" + controllerBinary + "; add its manifest, the output of 'helm get manifest', or --kubeconfig FILE"
+	text := "found no Deployment or DaemonSet that runs /" + controllerBinary +
+		"; add its manifest, the output of 'helm get manifest', or --kubeconfig FILE"
 	for _, f := range slices.Concat(in.findings, in.faultFindings()) {
 		text += "\n  " + report.Printable(f.Subject+": "+f.Message)
 	}

@@ -34,7 +34,10 @@ type comparison struct {
 }
 
 func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose.Result) *comparison {
-	c := &comparison{m, map[string]model.Host{}, map[[2]string]bool{}, map[string][]snapshot.Key{}, map[snapshot.Key][]*snapshot.EndpointSlice{}, m.riskyAnnotations()}
+	c := &comparison{
+		m, map[string]model.Host{}, map[[2]string]bool{}, map[string][]snapshot.Key{}, map[snapshot.Key][]*snapshot.EndpointSlice{},
+		m.riskyAnnotations(),
+	}
 	for _, host := range result.Model.Hosts {
 		if m.class == nil || string(host.Class) == m.class.Name {
 			c.builtHosts[string(host.Name)] = *host
@@ -132,10 +135,12 @@ func (c *comparison) pathDifferences(ing *snapshot.Ingress) (findings []Finding)
 			if exact {
 				headgateBehavior = "does not send it to this rule"
 			}
-			findings = append(findings, newDifference("ingress-nginx redirects %s to %s; headgate %s", problem.Quote(withoutSlash), problem.Quote(path.Path), headgateBehavior))
+			findings = append(findings,
+				newDifference("ingress-nginx redirects %s to %s; headgate %s", problem.Quote(withoutSlash), problem.Quote(path.Path), headgateBehavior))
 		case !hasTrailingSlash && !exact && path.Path != "" && path.Path == c.annotation(ing, "rewrite-target"):
-			findings = append(findings, newDifference("rewrite-target equals the path %s, so ingress-nginx cuts off what follows it, and headgate does not; "+
-				"without the annotation neither does", problem.Quote(path.Path)))
+			findings = append(findings,
+				newDifference("rewrite-target equals the path %s, so ingress-nginx cuts off what follows it, and headgate does not; "+
+					"without the annotation neither does", problem.Quote(path.Path)))
 		}
 	}
 	return findings
@@ -145,13 +150,15 @@ func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding)
 	for _, host := range ingressHosts(ing) {
 		_, parentDomain, _ := strings.Cut(host, ".")
 		if builtHost, built := c.builtHosts[host]; built && !builtHost.TLS && builtHost.Certificate == "" && c.builtHosts["*."+parentDomain].TLS {
-			findings = append(findings, newDifference("ingress-nginx gives %s the certificate of *.%s, and its redirect to https; headgate does not across namespaces; "+
-				"copy the Secret into this one, and add spec.tls", host, parentDomain))
+			findings = append(findings,
+				newDifference("ingress-nginx gives %s the certificate of *.%s, and its redirect to https; headgate does not across namespaces; "+
+					"copy the Secret into this one, and add spec.tls", host, parentDomain))
 		}
 		for _, other := range c.serverSnippets[host] {
 			if !slices.Contains(c.serverSnippets[host], ing.Key) {
 				findings = append(findings, newDifference(
-					"the server-snippet of Ingress %s also covers these paths of %s in ingress-nginx, but not in headgate; copy its restrictions and headers into a configuration-snippet here", other, host))
+					"the server-snippet of Ingress %s also covers these paths of %s in ingress-nginx, but not in headgate; "+
+						"copy its restrictions and headers into a configuration-snippet here", other, host))
 			}
 		}
 	}
@@ -170,18 +177,25 @@ func (c *comparison) annotationDifferences(ing *snapshot.Ingress) (findings []Fi
 			"headgate has no such limit, so delete the Ingress if it must stay unreachable", c.risky[at]))
 	}
 	if isTrue(c.annotation(ing, "ssl-passthrough")) && !c.controller.flagEnabled("enable-ssl-passthrough") {
-		f := newDifference("ingress-nginx ends TLS itself, because it lacks --enable-ssl-passthrough; headgate passes TLS through; remove the annotation to keep today's behaviour")
+		f := newDifference("ingress-nginx ends TLS itself, because it lacks --enable-ssl-passthrough; headgate passes TLS through; " +
+			"remove the annotation to keep today's behaviour")
 		f.Lines = []string{report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name, c.fullAnnotationName("ssl-passthrough")+"-")}
 		findings = append(findings, f)
 	}
-	if target := c.annotation(ing, "rewrite-target"); hasAnyAnnotation("auth-type", "auth-url") && (strings.HasPrefix(target, "http://") || strings.HasPrefix(target, "https://")) {
-		findings = append(findings, newDifference("ingress-nginx redirects to the URL of rewrite-target before it authenticates; headgate authenticates first"))
+	target := c.annotation(ing, "rewrite-target")
+	if hasAnyAnnotation("auth-type", "auth-url") && (strings.HasPrefix(target, "http://") || strings.HasPrefix(target, "https://")) {
+		findings = append(findings,
+			newDifference("ingress-nginx redirects to the URL of rewrite-target before it authenticates; headgate authenticates first"))
 	}
 	if hasAnyAnnotation("auth-signin") && (hasAnyAnnotation("custom-http-errors") || len(c.effective.IngressDefaults.CustomHTTPErrors) > 0) {
-		findings = append(findings, newDifference("beside custom-http-errors, ingress-nginx also redirects to auth-signin when the backend answers 401; headgate does so only for the authentication server"))
+		findings = append(findings,
+			newDifference("beside custom-http-errors, ingress-nginx also redirects to auth-signin when the backend answers 401; "+
+				"headgate does so only for the authentication server"))
 	}
 	if c.hidesClientIPs() && hasAnyAnnotation("allowlist-source-range", "whitelist-source-range", "denylist-source-range") {
-		findings = append(findings, newDifference("its source ranges usually meet the addresses of nodes today (externalTrafficPolicy: Cluster), and those of clients in headgate; check that they name the clients"))
+		findings = append(findings,
+			newDifference("its source ranges usually meet the addresses of nodes today (externalTrafficPolicy: Cluster), "+
+				"and those of clients in headgate; check that they name the clients"))
 	}
 	return findings
 }
@@ -200,12 +214,15 @@ func (c *comparison) backendDifferences(ing *snapshot.Ingress) (findings []Findi
 			continue
 		}
 		if service.Type == snapshot.ServiceExternalName && c.controller.flagEnabled("disable-svc-external-name") {
-			findings = append(findings, newDifference("ingress-nginx refuses Service %s because of --disable-svc-external-name; headgate sends requests to its external name", key))
+			findings = append(findings,
+				newDifference("ingress-nginx refuses Service %s because of --disable-svc-external-name; headgate sends requests to its external name",
+					key))
 		}
 		if name, missing := c.missingEndpointPort(service, backend.Port); missing {
 			findings = append(findings, Finding{Level: NotServed,
-				Message: fmt.Sprintf("no EndpointSlice of Service %s has a port named %q, as the Service has; headgate answers 503; give both ports the same name", key, name),
-				Lines:   []string{report.Kubectl(key.Namespace, "edit", "endpointslice", c.endpoints[key][0].Name)}})
+				Message: fmt.Sprintf("no EndpointSlice of Service %s has a port named %q, as the Service has; headgate answers 503; "+
+					"give both ports the same name", key, name),
+				Lines: []string{report.Kubectl(key.Namespace, "edit", "endpointslice", c.endpoints[key][0].Name)}})
 		}
 	}
 	return findings

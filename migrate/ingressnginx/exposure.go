@@ -51,11 +51,13 @@ func (f exposure) isLoadBalancer() bool {
 // isCloudLoadBalancer reports whether the address belongs to a cloud provider's load balancer, so that headgate cannot take it over as
 // a virtual IP (VIP). The signs are a status without an IP address, or a provider's annotation.
 func (f exposure) isCloudLoadBalancer() bool {
-	return f.isLoadBalancer() && (slices.ContainsFunc(f.service.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool { return i.IP == "" }) ||
-		slices.ContainsFunc(slices.Collect(maps.Keys(f.service.Annotations)), func(name string) bool {
-			return strings.HasPrefix(name, "service.beta.kubernetes.io/") && name != snapshot.SourceRangesAnnotation ||
-				strings.HasPrefix(name, "cloud.google.com/") || strings.HasPrefix(name, "networking.gke.io/") || strings.HasPrefix(name, "load-balancer.hetzner.cloud/")
-		}))
+	return f.isLoadBalancer() &&
+		(slices.ContainsFunc(f.service.Status.LoadBalancer.Ingress, func(i corev1.LoadBalancerIngress) bool { return i.IP == "" }) ||
+			slices.ContainsFunc(slices.Collect(maps.Keys(f.service.Annotations)), func(name string) bool {
+				return strings.HasPrefix(name, "service.beta.kubernetes.io/") && name != snapshot.SourceRangesAnnotation ||
+					strings.HasPrefix(name, "cloud.google.com/") || strings.HasPrefix(name, "networking.gke.io/") ||
+					strings.HasPrefix(name, "load-balancer.hetzner.cloud/")
+			}))
 }
 
 func (c *controller) selectedBy(s *corev1.Service) bool {
@@ -160,7 +162,9 @@ func (m *migration) setListeners() {
 				"keep that one and point it at port 80 of the edge hosts, or give the Ingresses certificates")
 			return
 		case len(ports) == 0 && known:
-			m.addFinding(Different, m.controller.String(), fmt.Sprintf("clients cannot reach its %s port, but headgate listens on port %s; close that in the firewall if it must stay so", scheme, defaultPort))
+			m.addFinding(Different, m.controller.String(),
+				fmt.Sprintf("clients cannot reach its %s port, but headgate listens on port %s; close that in the firewall if it must stay so",
+					scheme, defaultPort))
 		case len(ports) > 0 && !slices.Equal(ports, []string{defaultPort}):
 			var addresses []string
 			for _, port := range ports {
@@ -176,7 +180,8 @@ func (m *migration) setListeners() {
 
 // trustsProxy reports whether the controller's ConfigMap trusts a proxy in front of it to supply the client IP.
 func (m *migration) trustsProxy() bool {
-	return isTrue(m.configMapValue("use-proxy-protocol")) || isTrue(m.configMapValue("use-forwarded-headers")) || isTrue(m.configMapValue("enable-real-ip"))
+	return isTrue(m.configMapValue("use-proxy-protocol")) || isTrue(m.configMapValue("use-forwarded-headers")) ||
+		isTrue(m.configMapValue("enable-real-ip"))
 }
 
 // hidesClientIPs reports whether the controller sees node IPs instead of client IPs, because kube-proxy rewrites the source address.
@@ -209,7 +214,8 @@ func (m *migration) setSourceRanges() {
 		m.restrictClass(allowed, messagePrefix)
 		return
 	}
-	blocked := slices.Concat(subtractNetworks(netip.PrefixFrom(netip.IPv4Unspecified(), 0), allowed), subtractNetworks(netip.PrefixFrom(netip.IPv6Unspecified(), 0), allowed),
+	blocked := slices.Concat(subtractNetworks(netip.PrefixFrom(netip.IPv4Unspecified(), 0), allowed),
+		subtractNetworks(netip.PrefixFrom(netip.IPv6Unspecified(), 0), allowed),
 		parseNetworks(settings.SplitList(m.configMapValue("block-cidrs"))))
 	var list []string
 	for _, network := range blocked {
@@ -217,9 +223,11 @@ func (m *migration) setSourceRanges() {
 			list = append(list, network.String())
 		}
 	}
-	if m.setKey("block.cidrs", "all networks outside of loadBalancerSourceRanges of "+m.exposure.subject()+", and block-cidrs of the ConfigMap", list...) {
-		m.addFinding(Different, m.exposure.subject(), messagePrefix+"block.cidrs gives all other HTTP clients 403 and overrides later changes of block-cidrs; "+
-			"restrict TCP and UDP ports and TLS passthrough in the firewall of the edge hosts")
+	if m.setKey("block.cidrs",
+		"all networks outside of loadBalancerSourceRanges of "+m.exposure.subject()+", and block-cidrs of the ConfigMap", list...) {
+		m.addFinding(Different, m.exposure.subject(),
+			messagePrefix+"block.cidrs gives all other HTTP clients 403 and overrides later changes of block-cidrs; "+
+				"restrict TCP and UDP ports and TLS passthrough in the firewall of the edge hosts")
 	}
 }
 
@@ -249,7 +257,8 @@ func subtractNetworks(whole netip.Prefix, networks []netip.Prefix) []netip.Prefi
 	bytes := whole.Addr().AsSlice()
 	bytes[whole.Bits()/8] |= 0x80 >> (whole.Bits() % 8)
 	upper, _ := netip.AddrFromSlice(bytes) // cannot fail, because bytes came from an address
-	return append(subtractNetworks(netip.PrefixFrom(whole.Addr(), whole.Bits()+1), networks), subtractNetworks(netip.PrefixFrom(upper, whole.Bits()+1), networks)...)
+	return append(subtractNetworks(netip.PrefixFrom(whole.Addr(), whole.Bits()+1), networks),
+		subtractNetworks(netip.PrefixFrom(upper, whole.Bits()+1), networks)...)
 }
 
 // reviewExposure reports what changes for clients, and for load balancers in front of the controller.
@@ -262,19 +271,23 @@ func (m *migration) reviewExposure() {
 		ref := Ref{"Service", published}
 		m.addFinding(Different, ref.String(), "it "+m.input.describeMissing(ref)+", so its ports and source ranges are not carried over")
 	case e.isCloudLoadBalancer():
-		m.addFinding(Different, e.subject(), "a provider's load balancer has its address, and no VIP can take that over; move by DNS, or point a load balancer at the edge hosts")
+		m.addFinding(Different, e.subject(),
+			"a provider's load balancer has its address, and no VIP can take that over; move by DNS, or point a load balancer at the edge hosts")
 	case e.service != nil && e.service.Spec.Type == corev1.ServiceTypeNodePort && len(e.service.Spec.ExternalIPs) == 0:
-		m.addFinding(Alike, e.subject(), "the edge hosts listen on its ports, not on its NodePorts; change the port in whatever forwards to the nodes")
+		m.addFinding(Alike, e.subject(),
+			"the edge hosts listen on its ports, not on its NodePorts; change the port in whatever forwards to the nodes")
 	}
 	for _, s := range e.otherServices {
-		m.addFinding(Different, "Service "+keyOf(s).String(), "it also leads to the controller; its addresses, ports and source ranges are not carried over, so give its clients a VIP, too")
+		m.addFinding(Different, "Service "+keyOf(s).String(),
+			"it also leads to the controller; its addresses, ports and source ranges are not carried over, so give its clients a VIP, too")
 	}
 	if m.hidesClientIPs() {
 		level := Alike
 		if len(m.effective.IngressDefaults.AllowlistSourceRange)+len(m.effective.IngressDefaults.DenylistSourceRange) > 0 {
 			level = Different
 		}
-		m.addFinding(level, e.subject(), "with externalTrafficPolicy: Cluster, ingress-nginx usually sees the addresses of nodes; headgate sees those of the clients, in source ranges, limits and X-Forwarded-For")
+		m.addFinding(level, e.subject(), "with externalTrafficPolicy: Cluster, ingress-nginx usually sees the addresses of nodes; "+
+			"headgate sees those of the clients, in source ranges, limits and X-Forwarded-For")
 	}
 	if m.effective.Listeners.ProxyProtocol && !slices.Contains(m.file.Written, "listeners.proxyProtocol") {
 		m.askForKey("listeners.proxyProtocol", Different, "use-proxy-protocol",
@@ -304,9 +317,11 @@ func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil || !known || slices.Contains(clientPorts, port) {
 			continue
 		}
-		message := fmt.Sprintf("clients cannot reach %s port %s today, but headgate opens it; remove the entry unless everybody may connect", protocol, port)
+		message := fmt.Sprintf("clients cannot reach %s port %s today, but headgate opens it; remove the entry unless everybody may connect",
+			protocol, port)
 		if len(clientPorts) > 0 {
-			message = fmt.Sprintf("clients reach %s port %s as port %s, but headgate listens on the key itself; add the same entry under %[3]s, and remove this one after the move", protocol, port, clientPorts[0])
+			message = fmt.Sprintf("clients reach %s port %s as port %s, but headgate listens on the key itself; add the same entry under %[3]s, "+
+				"and remove this one after the move", protocol, port, clientPorts[0])
 		}
 		m.addFinding(Different, "ConfigMap "+key.String(), message, report.Kubectl(key.Namespace, "edit", "configmap", key.Name))
 	}

@@ -16,7 +16,9 @@ import (
 // product describes ingress-nginx to the shared migration framework: its Helm chart, its images, and the Kubernetes kinds that must be
 // read in addition to the common ones.
 func product() framework.Product {
-	p := framework.Product{Name: "ingress-nginx", Charts: []string{"ingress-nginx"}, Images: []string{"ingress-nginx/controller", controllerBinary}}
+	p := framework.Product{
+		Name: "ingress-nginx", Charts: []string{"ingress-nginx"}, Images: []string{"ingress-nginx/controller", controllerBinary},
+	}
 	common := append(framework.Kinds(nil), framework.SecretKind())
 	for _, kind := range allKinds() {
 		if !slices.ContainsFunc(common, func(k framework.Kind) bool { return k.Kind == kind.Kind }) {

@@ -31,28 +31,33 @@ func knownFlags() map[string]controllerFlag {
 		watch-ingress-without-class? watch-namespace watch-namespace-selector annotations-prefix default-ssl-certificate default-backend-service
 		publish-service publish-status-address update-status? http-port https-port`, "")
 
-	add(Different, "enable-ssl-chain-completion?", "headgate does not download intermediate certificates; put the whole chain into tls.crt of each Secret")
+	add(Different,
+		"enable-ssl-chain-completion?", "headgate does not download intermediate certificates; put the whole chain into tls.crt of each Secret")
 	add(Different, "disable-catch-all?", "headgate serves every Ingress with spec.defaultBackend; forbid those with an admission policy")
-	add(Different, "disable-svc-external-name?", "headgate follows Services of type ExternalName; forbid those with an admission policy, or list networks in upstreams.deny")
+	add(Different, "disable-svc-external-name?",
+		"headgate follows Services of type ExternalName; forbid those with an admission policy, or list networks in upstreams.deny")
 	add(Different, "enable-topology-aware-routing?", "headgate balances over the endpoints of all zones")
 	add(Different, "maxmind-license-key maxmind-mirror maxmind-edition-ids maxmind-retries-count maxmind-retries-timeout",
 		"headgate has no GeoIP databases; headers, logs and snippets get no country or city")
 
 	add(Alike, "enable-ssl-passthrough? ssl-passthrough-proxy-port", "TLS passthrough is always available")
 	add(Alike, "apiserver-host certificate-authority kubeconfig", "the edge hosts have a kubeconfig of their own")
-	add(Alike, "election-id election-ttl disable-leader-election?", "the edge hosts elect the writer of the status by the Lease of status.leaseName")
+	add(Alike, "election-id election-ttl disable-leader-election?",
+		"the edge hosts elect the writer of the status by the Lease of status.leaseName")
 	add(Alike, "update-status-on-shutdown?", "headgate leaves the status alone when it stops, unless publish.clearOnStop is set")
 	add(Alike, "report-node-internal-ip-address?", "the status gets publish.addresses, never the addresses of nodes")
 	add(Alike, "validating-webhook validating-webhook-certificate validating-webhook-key disable-full-test?",
 		"the webhook of ingress-nginx ends with it; 'headgate webhook --help' shows how to register that of headgate")
-	add(Alike, "enable-annotation-validation? deep-inspect?", "headgate always parses annotations and paths, and never pastes them into nginx.conf")
+	add(Alike, "enable-annotation-validation? deep-inspect?",
+		"headgate always parses annotations and paths, and never pastes them into nginx.conf")
 	add(Alike, "enable-metrics?", "Prometheus must scrape the edge hosts instead; see the keys under metrics")
 	add(Alike, `metrics-per-host? metrics-per-undefined-host? report-status-classes? exclude-socket-metrics monitor-max-batch-size
 		time-buckets length-buckets size-buckets bucket-factor max-buckets`, "the labels and buckets of headgate's metrics are fixed")
 	add(Alike, "healthz-port healthz-host health-check-path health-check-timeout",
 		"there is no port for probes; a load balancer in front has to check the http or https port")
 	add(Alike, "shutdown-grace-period post-shutdown-grace-period", "run 'headgate drain' before you stop an edge host")
-	add(Alike, "sync-period sync-rate-limit status-update-interval dynamic-configuration-retries", "headgate applies each change at once, and retries until it is served")
+	add(Alike, "sync-period sync-rate-limit status-update-interval dynamic-configuration-retries",
+		"headgate applies each change at once, and retries until it is served")
 	add(Alike, "disable-sync-events?", "headgate writes Events only for problems")
 	add(Alike, "status-port stream-port default-server-port internal-logger-address profiling? profiler-port profiler-address version?",
 		"only the controller's own process needs this")
@@ -70,7 +75,9 @@ func (m *migration) reviewFlags() {
 		definition, isKnown := known[name]
 		switch {
 		case !isKnown:
-			definition = controllerFlag{note: "ingress-nginx v1.15 has no such flag, and it is not carried over; check what it does in your build", level: Different}
+			definition = controllerFlag{
+				note: "ingress-nginx v1.15 has no such flag, and it is not carried over; check what it does in your build", level: Different,
+			}
 		case definition.note == "", definition.level != Alike && definition.isBool && !m.controller.flagEnabled(name):
 			continue // the flag is converted, or the feature that would differ is turned off
 		}

@@ -139,7 +139,8 @@ func (m *migration) finish() (_ *Report, err error) {
 
 func (m *migration) describeController() Controller {
 	c := Controller{
-		Kind: m.controller.kind, Namespace: m.controller.Namespace, Name: m.controller.Name, Version: m.controller.version, Class: m.controller.class(),
+		Kind: m.controller.kind, Namespace: m.controller.Namespace, Name: m.controller.Name, Version: m.controller.version,
+		Class:   m.controller.class(),
 		Service: m.exposure.name(), Addresses: m.exposure.addresses,
 	}
 	if m.class != nil {

@@ -47,7 +47,8 @@ func TestGoldens(t *testing.T) {
 			report := migrateArchive(t, archive)
 			loadGeneratedConfig(t, report)
 			assertNoSecrets(t, report)
-			archive.Files = append(archive.Files, txtar.File{Name: "want/headgate.yaml", Data: report.Config}, txtar.File{Name: "want/report.txt", Data: report.Page().Text()})
+			archive.Files = append(archive.Files, txtar.File{Name: "want/headgate.yaml", Data: report.Config},
+				txtar.File{Name: "want/report.txt", Data: report.Page().Text()})
 			if *update {
 				if err := os.WriteFile(name, txtar.Format(archive), 0o600); err != nil {
 					t.Fatal(err)
@@ -121,7 +122,8 @@ func assertNoSecrets(t *testing.T, r *Report) {
 
 // deployment returns the manifest of a Deployment in the namespace "edge". containerFields is inline YAML for its only container.
 func deployment(name, containerFields string) string {
-	return "---\n{apiVersion: apps/v1, kind: Deployment, metadata: {namespace: edge, name: " + name + "}, spec: {template: {spec: {containers: [{name: c, " + containerFields + "}]}}}}\n"
+	return "---\n{apiVersion: apps/v1, kind: Deployment, metadata: {namespace: edge, name: " + name +
+		"}, spec: {template: {spec: {containers: [{name: c, " + containerFields + "}]}}}}\n"
 }
 
 const defaultArgs = "args: [/nginx-ingress-controller]"
@@ -151,7 +153,8 @@ func TestControllerFlagsAreParsed(t *testing.T) {
 }
 
 func TestChoosingAController(t *testing.T) {
-	unrelatedDeployments := deployment("f5", "image: nginx/nginx-ingress, args: [-nginx-configmaps=a/b]") + deployment("dns", "args: [--service, edge/nginx-ingress-controller]")
+	unrelatedDeployments := deployment("f5", "image: nginx/nginx-ingress, args: [-nginx-configmaps=a/b]") +
+		deployment("dns", "args: [--service, edge/nginx-ingress-controller]")
 	twoControllers := deployment("a", defaultArgs) + deployment("b", defaultArgs)
 	for _, c := range []struct{ manifests, controller, wantErr string }{
 		{unrelatedDeployments, "", "found no Deployment or DaemonSet"},
@@ -180,7 +183,9 @@ func TestConflictingManifestsNeedUserDecision(t *testing.T) {
 	base := [2]string{"base/controller.yaml", deployment("a", defaultArgs)}
 	for want, files := range map[string][][2]string{
 		"": {base, {"copy.yaml", base[1]}},
-		"base/controller.yaml:2: Deployment edge/a is also in patch.yaml:2": {{"patch.yaml", deployment("a", "image: ingress-nginx/controller")}, base},
+		"base/controller.yaml:2: Deployment edge/a is also in patch.yaml:2": {
+			{"patch.yaml", deployment("a", "image: ingress-nginx/controller")}, base,
+		},
 	} {
 		in := NewInput()
 		for _, file := range files {
@@ -214,7 +219,8 @@ func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 ---
 {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a, annotations: {nginx.ingress.kubernetes.io/`+c.annotation+`}},
     spec: {ingressClassName: nginx,
-  rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`), testOptions())
+  rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`),
+			testOptions())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -227,8 +233,9 @@ func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 func TestSetOptionOverridesKeysAndRejectsInvalidValues(t *testing.T) {
 	opts, want := testOptions(), config.Default()
 	for key, value := range map[string]string{
-		"manifests": "/srv/a, /srv/b", "ingressClass": "123", "listeners.http": "[::1]:8080", "trustedProxies": "10.0.0.0/8", "reservedPorts": "22,9100",
-		"maxBodySize": "0", "upstreams.readTimeout": "5m", "status.enabled": "true", "vip.priority": "150", "metrics.listen": "",
+		"manifests": "/srv/a, /srv/b", "ingressClass": "123", "listeners.http": "[::1]:8080", "trustedProxies": "10.0.0.0/8",
+		"reservedPorts": "22,9100",
+		"maxBodySize":   "0", "upstreams.readTimeout": "5m", "status.enabled": "true", "vip.priority": "150", "metrics.listen": "",
 	} {
 		opts.Set = append(opts.Set, key+"="+value)
 		if err := want.Set(key, settings.SplitList(value)...); err != nil {
@@ -244,7 +251,8 @@ func TestSetOptionOverridesKeysAndRejectsInvalidValues(t *testing.T) {
 		t.Errorf("these keys are not as set: %v\n%s", changed, r.Config)
 	}
 	for set, want := range map[string]string{
-		"vip": "write key=value", "vip.adresses=x": "unknown key", "vip.groups=x": "afterwards", "vip.priority=high": "not a number", "vip.priority=999": "out of range",
+		"vip": "write key=value", "vip.adresses=x": "unknown key", "vip.groups=x": "afterwards", "vip.priority=high": "not a number",
+		"vip.priority=999": "out of range",
 	} {
 		opts := testOptions()
 		opts.Set = []string{set}
@@ -281,14 +289,17 @@ data:
 `
 	// Add one Ingress for each entry. "P/" is replaced with the annotation prefix of ingress-nginx.
 	for i, annotations := range []string{
-		`auth-type: basic, P/auth-secret: users`, `auth-url: "http://u:hunter2@auth.test/?key=hunter2"`, `auth-url: "htp://u:hunter2@auth.test/ ?key=hunter2"`,
+		`auth-type: basic, P/auth-secret: users`, `auth-url: "http://u:hunter2@auth.test/?key=hunter2"`,
+		`auth-url: "htp://u:hunter2@auth.test/ ?key=hunter2"`,
 		`configuration-snippet: 'proxy_set_header Authorization "Basic hunter2"; set_by_lua $a "hunter2";'`,
 		`configuration-snippet: 'if ($http_token != "hunter2") { return 403; } proxy_pass http://u:hunter2@other.test;'`,
 		`mirror-target: "gopher://u:hunter2@mirror.test"`, `permanent-redirect: "hunter2:hunter2@x?key=hunter2"`,
 	} {
 		name := string(rune('a' + i))
-		text += strings.ReplaceAll("---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: "+name+", annotations: {P/"+annotations+"}}, spec: {ingressClassName: nginx, rules: [{host: "+
-			name+".test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}\n", "P/", "nginx.ingress.kubernetes.io/")
+		text += strings.ReplaceAll("---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: "+name+", annotations: {P/"+
+			annotations+"}}, spec: {ingressClassName: nginx, rules: [{host: "+
+			name+".test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}\n",
+			"P/", "nginx.ingress.kubernetes.io/")
 	}
 	r, err := Migrate(inputOf(text), testOptions())
 	if err != nil {

@@ -91,8 +91,9 @@ type Input struct {
 // NewInput returns an empty Input.
 func NewInput() *Input {
 	return &Input{
-		seen: map[Ref]bool{}, objects: map[string]map[snapshot.Key]snapshot.Object{}, faults: map[Ref][]snapshot.Fault{}, unreadableKinds: map[string]bool{},
-		services: map[snapshot.Key]*corev1.Service{}, networkPolicies: netpol.New(), firstManifests: map[Ref]manifests.Raw{},
+		seen: map[Ref]bool{}, objects: map[string]map[snapshot.Key]snapshot.Object{}, faults: map[Ref][]snapshot.Fault{},
+		unreadableKinds: map[string]bool{},
+		services:        map[snapshot.Key]*corev1.Service{}, networkPolicies: netpol.New(), firstManifests: map[Ref]manifests.Raw{},
 	}
 }
 
@@ -131,7 +132,8 @@ func (in *Input) isDuplicate(ref Ref, raw manifests.Raw) bool {
 		in.firstManifests[ref] = manifests.Raw{Origin: raw.Origin, JSON: raw.JSON} // without its parsed document
 	} else if !bytes.Equal(first.JSON, raw.JSON) {
 		in.findings = append(in.findings, Finding{Level: Different, Subject: raw.Origin,
-			Message: fmt.Sprintf("%s is also in %s, with other content, and only that one is used; give each object once, as the cluster has it", ref, first.Origin)})
+			Message: fmt.Sprintf("%s is also in %s, with other content, and only that one is used; give each object once, as the cluster has it",
+				ref, first.Origin)})
 	}
 	return found
 }

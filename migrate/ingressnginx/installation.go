@@ -42,9 +42,10 @@ func (m *migration) keepPrivate() {
 			return
 		}
 		m.setKey(key, "all networks, because "+m.controller.String()+" is private", "0.0.0.0/0", "::/0")
-		m.askForKey(key, NotServed, m.controller.String(), fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate "+
-			"is on the edge, so %[2]s gives all HTTP clients 403; restrict the edge hosts in their firewall, also for TCP, UDP and TLS "+
-			"passthrough, and then give --set %[2]s=", installation.Scope.Classes[0], key))
+		m.askForKey(key, NotServed, m.controller.String(),
+			fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate "+
+				"is on the edge, so %[2]s gives all HTTP clients 403; restrict the edge hosts in their firewall, also for TCP, UDP and TLS "+
+				"passthrough, and then give --set %[2]s=", installation.Scope.Classes[0], key))
 	case framework.Internal:
 		m.addFinding(Different, m.controller.String(), "its load balancer may be an internal one; give headgate an address that is as private")
 	case framework.Public:
@@ -57,7 +58,8 @@ func (m *migration) keepPrivate() {
 func (m *migration) blockClass() {
 	key := snapshot.Key{Namespace: m.file.Status.LeaseNamespace, Name: m.class.Name + "-private"}
 	m.class.Policies = append(m.class.Policies, config.DefaultPolicy{Use: key.String()})
-	m.addFinding(NotServed, m.controller.String(), fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate is on the "+
-		"edge, so the class fails closed; create the EdgePolicy %s with the networks of its clients in clients.allow, and restrict TCP "+
-		"and UDP ports in the firewall of the edge hosts", m.class.Name, key))
+	m.addFinding(NotServed, m.controller.String(),
+		fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate is on the "+
+			"edge, so the class fails closed; create the EdgePolicy %s with the networks of its clients in clients.allow, and restrict TCP "+
+			"and UDP ports in the firewall of the edge hosts", m.class.Name, key))
 }

@@ -46,9 +46,11 @@ func TestPrivateControllerBlocksAllClients(t *testing.T) {
 				t.Fatal(err)
 			}
 			blocksAllClients := strings.Contains(string(result.Config), "::/0")
-			reportsPrivate := strings.Contains(strings.Join(strings.Fields(string(result.Page().Text())), " "), "only inside the cluster or a tailnet")
+			reportsPrivate := strings.Contains(strings.Join(strings.Fields(string(result.Page().Text())), " "),
+				"only inside the cluster or a tailnet")
 			if blocksAllClients != c.wantBlocked || reportsPrivate != c.wantBlocked || c.wantBlocked && result.Ready() {
-				t.Errorf("blocks all clients: %t, reports it: %t, want %t:\n%s\n%s", blocksAllClients, reportsPrivate, c.wantBlocked, result.Config, result.Page().Text())
+				t.Errorf("blocks all clients: %t, reports it: %t, want %t:\n%s\n%s",
+					blocksAllClients, reportsPrivate, c.wantBlocked, result.Config, result.Page().Text())
 			}
 		})
 	}

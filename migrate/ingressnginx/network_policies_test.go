@@ -42,8 +42,14 @@ func TestNetworkPoliciesAreReported(t *testing.T) {
 	for _, c := range []struct{ name, extraFlag, objects, wantInReport string }{
 		{name: "the second of two policies", objects: webIngress + webService + twoCiliumPolicies, wantInReport: "shop/second: not judged"},
 		{name: "the files lack the Service", objects: webIngress + denyAll, wantInReport: blocked},
-		{name: "TCP port", extraFlag: ", --tcp-services-configmap=edge/ports", objects: webPortConfigMap + webService + denyAll, wantInReport: blocked},
-		{name: "UDP port", extraFlag: ", --udp-services-configmap=edge/ports", objects: webPortConfigMap + webService + allowTCP, wantInReport: blocked},
+		{
+			name: "TCP port", extraFlag: ", --tcp-services-configmap=edge/ports", objects: webPortConfigMap + webService + denyAll,
+			wantInReport: blocked,
+		},
+		{
+			name: "UDP port", extraFlag: ", --udp-services-configmap=edge/ports", objects: webPortConfigMap + webService + allowTCP,
+			wantInReport: blocked,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			// Fill in the manifest template of the controller: a LoadBalancer Service, no host port, and the extra flag.

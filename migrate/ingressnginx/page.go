@@ -33,7 +33,8 @@ func (r *Report) Page() *report.Page {
 	if summary.Total() == 1 {
 		noun = "Ingress"
 	}
-	counts := fmt.Sprintf("%d %s: %d alike, %d different, %d not served", summary.Total(), noun, summary.Alike, summary.Different, summary.NotServed)
+	counts := fmt.Sprintf("%d %s: %d alike, %d different, %d not served",
+		summary.Total(), noun, summary.Alike, summary.Different, summary.NotServed)
 	if summary.Others > 0 {
 		counts += fmt.Sprintf("; %d more of other classes or namespaces", summary.Others)
 	}
@@ -48,7 +49,8 @@ func (r *Report) Page() *report.Page {
 	return &report.Page{
 		From: "ingress-nginx", Installation: installation, Title: r.Controller.Namespace + "/" + r.Controller.Name,
 		Noun: "Ingresses", Counts: counts,
-		Summary: summary, Findings: r.Findings, Routes: r.Ingresses, Annotations: r.Annotations, Settings: r.Settings, Plan: r.Plan, WayBack: r.WayBack,
+		Summary: summary, Findings: r.Findings, Routes: r.Ingresses, Annotations: r.Annotations, Settings: r.Settings,
+		Plan: r.Plan, WayBack: r.WayBack,
 	}
 }
 

@@ -47,9 +47,12 @@ func (m *migration) planManualChanges() {
 
 // planSideBySide adds the steps that start headgate next to ingress-nginx and compare the responses of both.
 func (m *migration) planSideBySide(compareCommands ...string) {
-	m.addStep(Step{Text: "Let headgate read the cluster, and make a kubeconfig with a token of its ServiceAccount (docs/start/first-cluster.md).", Lines: []string{
-		"kubectl apply -f rbac.yaml", report.Kubectl("headgate-system", "create", "token", m.accountName, "--duration=8760h"),
-	}}, Step{})
+	m.addStep(Step{
+		Text: "Let headgate read the cluster, and make a kubeconfig with a token of its ServiceAccount (docs/start/first-cluster.md).",
+		Lines: []string{
+			"kubectl apply -f rbac.yaml", report.Kubectl("headgate-system", "create", "token", m.accountName, "--duration=8760h"),
+		},
+	}, Step{})
 	start := Step{Text: "Start headgate on each edge host. ingress-nginx still gets all requests."}
 	if len(m.vips()) == 0 {
 		addresses := "a free address for their VIP"
@@ -59,17 +62,23 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 		start.Text = "Write the edge hosts and " + addresses + " into headgate.yaml, or give them by --set. " + start.Text
 	}
 	if len(m.vips()) == 0 || len(m.file.Gossip.Peers) > 0 {
-		start.Text += " Hosts that share a VIP need the same key: make it with 'headgate gossip genkey --out " + m.file.Gossip.KeyFile + "', and copy it."
+		start.Text += " Hosts that share a VIP need the same key: make it with 'headgate gossip genkey --out " +
+			m.file.Gossip.KeyFile + "', and copy it."
 	}
-	if m.effective.IngressDefaults.EnableModSecurity || slices.ContainsFunc(m.report.Annotations, func(a report.Annotation) bool { return a.Name == "enable-modsecurity" }) {
+	if m.effective.IngressDefaults.EnableModSecurity ||
+		slices.ContainsFunc(m.report.Annotations, func(a report.Annotation) bool { return a.Name == "enable-modsecurity" }) {
 		start.Lines = append(start.Lines, "apt install libnginx-mod-http-modsecurity modsecurity-crs")
 	}
 	if m.effective.Brotli.Enabled {
 		start.Lines = append(start.Lines, "apt install libnginx-mod-http-brotli-filter")
 	}
-	start.Lines = append(start.Lines, "install -m 640 -g headgate KUBECONFIG /etc/headgate/kubeconfig", "install -m 644 headgate.yaml /etc/headgate/headgate.yaml",
+	start.Lines = append(start.Lines, "install -m 640 -g headgate KUBECONFIG /etc/headgate/kubeconfig",
+		"install -m 644 headgate.yaml /etc/headgate/headgate.yaml",
 		"headgate doctor", "systemctl enable --now headgate && systemctl restart headgate-vip", "headgate status --wait")
-	m.addStep(start, Step{Text: "Stop headgate on each edge host once it gets no more requests.", Lines: []string{"systemctl disable --now headgate headgate-vip headgate-proxy headgate-stream"}})
+	m.addStep(start, Step{
+		Text:  "Stop headgate on each edge host once it gets no more requests.",
+		Lines: []string{"systemctl disable --now headgate headgate-vip headgate-proxy headgate-stream"},
+	})
 	m.addStep(Step{Text: "Ask both gateways the same, and go on when you accept every difference. " +
 		"Lower the TTL of the DNS names now if you will change them.",
 		Lines: compareCommands}, Step{})
@@ -140,7 +149,10 @@ func (m *migration) planClients() {
 	service := m.exposure.service
 	movable := service != nil && len(externalAddresses(service)) > 0 && !m.exposure.isCloudLoadBalancer()
 	if !movable || !slices.ContainsFunc(m.vips(), func(vip string) bool { return slices.Contains(m.exposure.addresses, vip) }) {
-		m.addStep(Step{Text: "Point the DNS names, or the load balancer in front, at " + m.newAddress() + ". Both gateways serve until the last client has moved."},
+		m.addStep(Step{
+			Text: "Point the DNS names, or the load balancer in front, at " + m.newAddress() +
+				". Both gateways serve until the last client has moved.",
+		},
 			Step{Text: "Point the DNS names, or the load balancer in front, back at ingress-nginx."})
 		takeoverText = "Only if you keep the address instead of changing DNS: add it to vip.addresses and " + m.addressKey() +
 			", and restart headgate-vip and headgate. " + takeoverText
@@ -150,10 +162,15 @@ func (m *migration) planClients() {
 	}
 	release, restore := addressPatches(service)
 	patch := func(spec jsonObject) []string {
-		return []string{report.Kubectl(service.Namespace, "patch", "service", service.Name, "--type", "merge", "-p", report.Compact(jsonObject{"spec": spec}))}
+		return []string{
+			report.Kubectl(service.Namespace, "patch", "service", service.Name, "--type", "merge", "-p", report.Compact(jsonObject{"spec": spec})),
+		}
 	}
 	m.addStep(Step{Text: takeoverText, Lines: patch(release)},
-		Step{Text: "If headgate has " + addresses + ": remove it from vip.addresses, restart headgate-vip on each host, and return it to the Service.", Lines: patch(restore)})
+		Step{
+			Text: "If headgate has " + addresses +
+				": remove it from vip.addresses, restart headgate-vip on each host, and return it to the Service.", Lines: patch(restore),
+		})
 }
 
 // addressPatches returns two merge patches for a Service's spec: release removes its external addresses, and restore brings them back.
@@ -193,9 +210,12 @@ func (m *migration) statusSteps() (forward, rollback Step) {
 	const dnsNote = "With external-dns, this step moves the DNS names."
 	forward = Step{Text: "Hand the status of the Ingresses over. Give ingress-nginx --update-status=false, which restarts its pods. " +
 		"Then set status.enabled to true and " + m.addressKey() + " to what clients will use, and restart headgate on each host. " + dnsNote}
-	rollback = Step{Text: "Set status.enabled to false and restart headgate on each host. Then let ingress-nginx write the status again. " + dnsNote}
+	rollback = Step{
+		Text: "Set status.enabled to false and restart headgate on each host. Then let ingress-nginx write the status again. " + dnsNote,
+	}
 	// A patch can append the flag only if the container has plain arguments, and not a shell script that starts the controller.
-	if args := m.controller.container().Args; len(args) > 0 && len(commandLine(*m.controller.container())) == len(args)+len(m.controller.container().Command) {
+	args := m.controller.container().Args
+	if len(args) > 0 && len(commandLine(*m.controller.container())) == len(args)+len(m.controller.container().Command) {
 		appendArg := func(arg string) []string {
 			path := fmt.Sprintf("/spec/template/spec/containers/%d/args/-", m.controller.containerIndex)
 			return []string{m.workloadPatchCommand("json", []any{jsonObject{"op": "add", "path": path, "value": arg}})}
@@ -206,7 +226,8 @@ func (m *migration) statusSteps() (forward, rollback Step) {
 }
 
 func (m *migration) workloadPatchCommand(patchType string, patch any) string {
-	return report.Kubectl(m.controller.Namespace, "patch", strings.ToLower(m.controller.kind), m.controller.Name, "--type", patchType, "-p", report.Compact(patch))
+	return report.Kubectl(m.controller.Namespace, "patch", strings.ToLower(m.controller.kind), m.controller.Name, "--type", patchType,
+		"-p", report.Compact(patch))
 }
 
 // planRemoval adds the steps that stop and finally delete ingress-nginx.
@@ -221,21 +242,26 @@ func (m *migration) planRemoval() {
 	} else {
 		// A DaemonSet cannot be scaled to zero, so stop it with a node selector that matches no node.
 		setNodeSelector := func(value any) string {
-			return m.workloadPatchCommand("merge", jsonObject{"spec": jsonObject{"template": jsonObject{"spec": jsonObject{"nodeSelector": jsonObject{"headgate.io/stopped": value}}}}})
+			return m.workloadPatchCommand("merge", jsonObject{
+				"spec": jsonObject{"template": jsonObject{"spec": jsonObject{"nodeSelector": jsonObject{"headgate.io/stopped": value}}}},
+			})
 		}
 		stop.Lines, start.Lines = []string{setNodeSelector("true")}, []string{setNodeSelector(nil)}
 	}
-	start.Lines = append(start.Lines, report.Kubectl(m.controller.Namespace, "rollout", "status", strings.ToLower(m.controller.kind), m.controller.Name))
+	start.Lines = append(start.Lines,
+		report.Kubectl(m.controller.Namespace, "rollout", "status", strings.ToLower(m.controller.kind), m.controller.Name))
 	if ignore := m.webhookPatches(admissionregistrationv1.Ignore); len(ignore) > 0 {
 		stop.Text += " Disarm its webhook first, which would refuse every change of an Ingress."
 		stop.Lines, start.Lines = append(ignore, stop.Lines...), append(start.Lines, m.webhookPatches(admissionregistrationv1.Fail)...)
 	}
 	m.addStep(stop, start)
 	if kept := m.objectsToKeep(); len(kept) > 0 {
-		m.addStep(Step{Text: "Delete ingress-nginx only when you no longer need the way back, and keep what headgate still reads: " + strings.Join(kept, ", ") +
-			". 'helm uninstall' and the deletion of its namespace take these along, so move them into manifests of your own first. " +
-			"Without the controller's ConfigMap a new edge host serves nothing, unless you have moved its settings into headgate.yaml " +
-			"(docs/howto/from-ingress-nginx.md)."}, Step{})
+		m.addStep(Step{
+			Text: "Delete ingress-nginx only when you no longer need the way back, and keep what headgate still reads: " + strings.Join(kept, ", ") +
+				". 'helm uninstall' and the deletion of its namespace take these along, so move them into manifests of your own first. " +
+				"Without the controller's ConfigMap a new edge host serves nothing, unless you have moved its settings into headgate.yaml " +
+				"(docs/howto/from-ingress-nginx.md).",
+		}, Step{})
 	}
 }
 
@@ -251,7 +277,8 @@ func (m *migration) webhookPatches(policy admissionregistrationv1.FailurePolicyT
 			s := m.input.services[snapshot.Key{Namespace: w.ClientConfig.Service.Namespace, Name: w.ClientConfig.Service.Name}]
 			if s != nil && m.controller.selectedBy(s) {
 				patch := []any{jsonObject{"op": "add", "path": fmt.Sprintf("/webhooks/%d/failurePolicy", i), "value": policy}}
-				lines = append(lines, report.Kubectl("", "patch", "validatingwebhookconfiguration", configuration.Name, "--type", "json", "-p", report.Compact(patch)))
+				lines = append(lines,
+					report.Kubectl("", "patch", "validatingwebhookconfiguration", configuration.Name, "--type", "json", "-p", report.Compact(patch)))
 			}
 		}
 	}

@@ -37,7 +37,8 @@ func (m *migration) controllerServes(ing *snapshot.Ingress) bool {
 }
 
 func (m *migration) ownsClass(class *snapshot.IngressClass) bool {
-	return class.Controller == m.controller.flag("controller-class") || m.controller.flagEnabled("ingress-class-by-name") && class.Name == m.controller.class()
+	return class.Controller == m.controller.flag("controller-class") ||
+		m.controller.flagEnabled("ingress-class-by-name") && class.Name == m.controller.class()
 }
 
 func (m *migration) watchesNamespace(namespace string) bool {
@@ -60,7 +61,9 @@ func (m *migration) assumeClass() {
 		return
 	}
 	kind, _ := snapshot.KindNamed(ref.Kind)
-	kind.Patch(m.objects, map[snapshot.Key]snapshot.Object{ref.Key: &snapshot.IngressClass{Meta: snapshot.Meta{Key: ref.Key}, Controller: m.controller.flag("controller-class")}})
+	kind.Patch(m.objects, map[snapshot.Key]snapshot.Object{
+		ref.Key: &snapshot.IngressClass{Meta: snapshot.Meta{Key: ref.Key}, Controller: m.controller.flag("controller-class")},
+	})
 	m.addFinding(Alike, ref.String(), "it is not in the input; the report assumes that it exists and belongs to this controller")
 }
 
@@ -113,7 +116,9 @@ func (m *migration) setNamespaces() {
 			return
 		}
 		m.setKey("namespaces", "the namespaces that "+selector+" matches now", names...)
-		m.addFinding(Different, selector, fmt.Sprintf("headgate has a fixed list, now %s; add each new namespace to the key namespaces, and apply 'headgate rbac' again", strings.Join(names, ", ")))
+		m.addFinding(Different, selector,
+			fmt.Sprintf("headgate has a fixed list, now %s; add each new namespace to the key namespaces, and apply 'headgate rbac' again",
+				strings.Join(names, ", ")))
 	}
 }
 

@@ -44,7 +44,8 @@ func (m *migration) deriveKeys() {
 			m.setKey(mapping.key, "--"+mapping.flag, value)
 		}
 	}
-	m.setKey("compat.ingressNginx.sameEndpoints", "session cookies and upstream-hash-by pick the pods that ingress-nginx picks, so both can serve side by side", "true")
+	m.setKey("compat.ingressNginx.sameEndpoints",
+		"session cookies and upstream-hash-by pick the pods that ingress-nginx picks, so both can serve side by side", "true")
 	m.overrideConfigMap()
 	m.setSharedConfigMaps()
 	m.setListeners()
@@ -71,7 +72,8 @@ func (m *migration) setKey(key, origin string, values ...string) bool {
 func (m *migration) overrideConfigMap() {
 	const snippetsOffSince = 9 // ingress-nginx 1.9 turned snippets off by default
 	if m.knowsSettings() && m.configMapValue("allow-snippet-annotations") == "" && m.controller.versionAtLeast(snippetsOffSince) {
-		m.setKey("snippets", "ingress-nginx "+m.controller.version+" runs no snippets of Ingresses without allow-snippet-annotations", string(config.IgnoreSnippets))
+		m.setKey("snippets", "ingress-nginx "+m.controller.version+" runs no snippets of Ingresses without allow-snippet-annotations",
+			string(config.IgnoreSnippets))
 	}
 	if workers := m.configMapValue("worker-processes"); workers != "" && workers != "auto" {
 		m.setKey("proxy.workerProcesses", "one worker per core; worker-processes of the ConfigMap was chosen for a pod", "0")
@@ -82,7 +84,8 @@ func (m *migration) overrideConfigMap() {
 func (m *migration) setSharedConfigMaps() {
 	var names, origins []string
 	for _, key := range []string{"add-headers", "proxy-set-headers"} {
-		if name, ok := config.ParseKey(m.configMapValue(key)); ok && len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, name.Namespace) {
+		name, ok := config.ParseKey(m.configMapValue(key))
+		if ok && len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, name.Namespace) {
 			names = append(names, name.String())
 			origins = append(origins, key+" of the ConfigMap")
 		}
@@ -126,11 +129,14 @@ func (m *migration) setStatus() {
 		return
 	}
 	suffix := "-" + m.controller.Namespace
-	if slices.ContainsFunc(m.input.controllers, func(c *controller) bool { return c != m.controller && c.Namespace == m.controller.Namespace }) {
+	if slices.ContainsFunc(m.input.controllers, func(c *controller) bool {
+		return c != m.controller && c.Namespace == m.controller.Namespace
+	}) {
 		suffix += "." + m.controller.Name
 	}
 	m.accountName += suffix
-	m.setKey("status.leaseName", "the cluster has several controllers, and the edge hosts of each need their own Lease", m.file.Status.LeaseName+suffix)
+	m.setKey("status.leaseName", "the cluster has several controllers, and the edge hosts of each need their own Lease",
+		m.file.Status.LeaseName+suffix)
 }
 
 // setPublishAddresses chooses the addresses that headgate writes into the Ingress status. It does not use the address of the
@@ -183,7 +189,8 @@ func (m *migration) renderConfig() ([]byte, error) {
 	}
 	text, err := m.file.Text("'headgate migrate ingress-nginx' for " + source)
 	if m.file.AccessLog.Path == "" {
-		text = append(text, "\n# Unlike ingress-nginx, headgate logs no requests by default:\n# accessLog: {path: /var/log/headgate/access.log}\n"...)
+		text = append(text,
+			"\n# Unlike ingress-nginx, headgate logs no requests by default:\n# accessLog: {path: /var/log/headgate/access.log}\n"...)
 	}
 	return text, err
 }

@@ -40,11 +40,15 @@ func (m *migration) evaluateIngresses() {
 		findings := m.problemFindings(ing, problems)
 		switch {
 		case !m.controllerServes(ing):
-			findings = []Finding{newDifference("this controller does not serve it, but headgate would, because of its class; give it another class if it must not be served here")}
+			findings = []Finding{
+				newDifference(
+					"this controller does not serve it, but headgate would, because of its class; give it another class if it must not be served here"),
+			}
 		case !m.headgateServes(ing.Key) && len(findings) == 0:
 			findings = append(findings, Finding{Level: NotServed, Message: "headgate.yaml does not select its class or namespace"})
 		}
-		m.addVerdict(Ingress{Namespace: ing.Namespace, Name: ing.Name, Origin: ing.Origin, Hosts: ingressHosts(ing)}, append(findings, comparer.differences(ing)...))
+		m.addVerdict(Ingress{Namespace: ing.Namespace, Name: ing.Name, Origin: ing.Origin, Hosts: ingressHosts(ing)},
+			append(findings, comparer.differences(ing)...))
 	}
 	m.reportFaults()
 	m.reviewSettings(problems)
@@ -85,8 +89,12 @@ func (m *migration) configMaps() []snapshot.Key {
 func (m *migration) buildRoutes() *compose.Result {
 	objects := *m.objects
 	if namespaces := m.file.Namespaces; len(namespaces) > 0 {
-		objects.Ingresses = slices.DeleteFunc(slices.Clone(objects.Ingresses), func(o *snapshot.Ingress) bool { return !slices.Contains(namespaces, o.Namespace) })
-		objects.Services = slices.DeleteFunc(slices.Clone(objects.Services), func(o *snapshot.Service) bool { return !slices.Contains(namespaces, o.Namespace) })
+		objects.Ingresses = slices.DeleteFunc(slices.Clone(objects.Ingresses), func(o *snapshot.Ingress) bool {
+			return !slices.Contains(namespaces, o.Namespace)
+		})
+		objects.Services = slices.DeleteFunc(slices.Clone(objects.Services), func(o *snapshot.Service) bool {
+			return !slices.Contains(namespaces, o.Namespace)
+		})
 	}
 	applied := configmap.Apply(m.file.Config, &objects, configmap.Kept{}, nil)
 	m.effective = applied.Config
@@ -146,8 +154,10 @@ func (m *migration) problemFindings(ing *snapshot.Ingress, problems map[Ref][]pr
 // The annotation gets the form namespace/name, which ingress-nginx requires for auth-tls-secret.
 func (m *migration) copySecretCommands(ing *snapshot.Ingress, r reference) []string {
 	return []string{
-		report.Kubectl(r.Namespace, "get", "secret", r.Name, "-o", "json") + " | jq '.metadata |= {name}' | " + report.Kubectl(ing.Namespace, "create", "-f", "-"),
-		report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name, "--overwrite", m.fullAnnotationName(r.annotation)+"="+ing.Namespace+"/"+r.Name),
+		report.Kubectl(r.Namespace, "get", "secret", r.Name, "-o", "json") + " | jq '.metadata |= {name}' | " +
+			report.Kubectl(ing.Namespace, "create", "-f", "-"),
+		report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name,
+			"--overwrite", m.fullAnnotationName(r.annotation)+"="+ing.Namespace+"/"+r.Name),
 	}
 }
 
@@ -253,10 +263,12 @@ func (m *migration) reviewSettings(problems map[Ref][]problem.Problem) {
 
 func (m *migration) reportMissingConfigMap(ref Ref) {
 	if m.input.fromCluster && !m.input.unreadableKinds[ref.Kind] {
-		m.addFinding(Different, ref.String(), "it does not exist, which headgate reports as a problem; create it empty", report.Kubectl(ref.Namespace, "create", "configmap", ref.Name))
+		m.addFinding(Different, ref.String(), "it does not exist, which headgate reports as a problem; create it empty",
+			report.Kubectl(ref.Namespace, "create", "configmap", ref.Name))
 		return
 	}
-	m.addFinding(Different, ref.String(), "it is not in the input; headgate will read it, but this report lacks its settings, such as global authentication or ports; add it")
+	m.addFinding(Different, ref.String(),
+		"it is not in the input; headgate will read it, but this report lacks its settings, such as global authentication or ports; add it")
 }
 
 // reviewDefaultBackend reports the changes for --default-backend-service. In ingress-nginx, that Service serves both the error pages
@@ -268,12 +280,15 @@ func (m *migration) reviewDefaultBackend(relevantIngresses []*snapshot.Ingress) 
 	case !named:
 	case len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, key.Namespace):
 		m.addFinding(Different, flag, "its namespace is not watched, so headgate sends its own error pages; move the Service into a watched one")
-	case !slices.ContainsFunc(relevantIngresses, func(ing *snapshot.Ingress) bool { return ing.Spec.DefaultBackend != nil && len(ing.Spec.Rules) == 0 }):
+	case !slices.ContainsFunc(relevantIngresses, func(ing *snapshot.Ingress) bool {
+		return ing.Spec.DefaultBackend != nil && len(ing.Spec.Rules) == 0
+	}):
 		port := "80"
 		if s := m.input.services[key]; s != nil && len(s.Spec.Ports) > 0 {
 			port = itoa(s.Spec.Ports[0].Port)
 		}
-		m.addFinding(Different, flag, "it serves the error pages, but requests that match no rule get headgate's own 404; this Ingress sends it those for unknown hosts",
+		m.addFinding(Different, flag,
+			"it serves the error pages, but requests that match no rule get headgate's own 404; this Ingress sends it those for unknown hosts",
 			report.Kubectl(key.Namespace, "create", "ingress", "default-backend", "--class", m.className(), "--default-backend", key.Name+":"+port))
 	}
 }

@@ -122,7 +122,9 @@ func (f *findings) sorted() []Finding {
 		return comparePlaces(a.Places[0], b.Places[0])
 	})
 	if f.dropped > 0 {
-		list = append(list, Finding{Kind: LeftOut, Message: fmt.Sprintf("%d further findings are not shown: fix these, and import again", f.dropped)})
+		list = append(list, Finding{
+			Kind: LeftOut, Message: fmt.Sprintf("%d further findings are not shown: fix these, and import again", f.dropped),
+		})
 	}
 	return list
 }

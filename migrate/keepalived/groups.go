@@ -82,7 +82,8 @@ func (t *translator) buildGroups() []*group {
 			g := byKey[k]
 			switch {
 			case g == nil && len(all) == maxGroups:
-				t.findings.add(LeftOut, inst.place, "more than %d VIPs that move on their own: write addresses that move together into one of vip.groups", maxGroups)
+				t.findings.add(LeftOut, inst.place,
+					"more than %d VIPs that move on their own: write addresses that move together into one of vip.groups", maxGroups)
 				continue
 			case g == nil:
 				g = &group{iface: k.iface}
@@ -135,7 +136,8 @@ func (t *translator) syncGroupIndexes() map[*instance]int {
 			ifaces[inst.iface] = true
 		}
 		if len(ifaces) > 1 {
-			t.findings.add(Differs, set.place, "vrrp_sync_group %s: a VIP of headgate is on one interface: those on each of its %d interfaces move together, and on their own when only their link fails", displayName(set.name), len(ifaces))
+			t.findings.add(Differs, set.place, "vrrp_sync_group %s: a VIP of headgate is on one interface: "+
+				"those on each of its %d interfaces move together, and on their own when only their link fails", displayName(set.name), len(ifaces))
 		}
 	}
 	return sets
@@ -165,7 +167,8 @@ func (t *translator) nameOf(g *group, taken map[string]bool) string {
 			}
 		}
 		names = append(names, base+"-"+strconv.Itoa(n))
-		t.findings.add(Differs, inst.place, "%s: several instances with the virtual_router_id %d: its VIP must have the same name on all hosts, look at that", inst, inst.vrid)
+		t.findings.add(Differs, inst.place,
+			"%s: several instances with the virtual_router_id %d: its VIP must have the same name on all hosts, look at that", inst, inst.vrid)
 	}
 }
 
@@ -221,24 +224,27 @@ func (t *translator) reportDifferences(g *group) {
 		}
 	}
 	if g.iface != inst.iface {
-		t.findings.add(Differs, g.addresses[0].place, "%s: addresses on %s are a VIP of their own: they move on their own when only that link fails", inst, displayName(g.iface))
+		t.findings.add(Differs, g.addresses[0].place,
+			"%s: addresses on %s are a VIP of their own: they move on their own when only that link fails", inst, displayName(g.iface))
 	}
 	if inst.nopreempt.Line > 0 {
 		t.findings.add(Differs, inst.nopreempt, "nopreempt: the owner of a VIP decides whether it gives it back: write the same on all hosts")
 	}
 	if inst.delay != nil {
-		t.findings.add(Differs, inst.delayPlace, "preempt_delay: the owner of a VIP waits that long for a better host to stay ready: write the same on all hosts")
+		t.findings.add(Differs, inst.delayPlace,
+			"preempt_delay: the owner of a VIP waits that long for a better host to stay ready: write the same on all hosts")
 	}
 }
 
-// applyPreemptDelays handles "preempt_delay 0". In an entry of vip.groups, 0 means "inherit". So the global delay is set to 0, and groups without
-// a delay get the default explicitly.
+// applyPreemptDelays handles "preempt_delay 0". In an entry of vip.groups, 0 means "inherit". So the global delay is set to 0, and
+// groups without a delay get the default explicitly.
 func (t *translator) applyPreemptDelays(v *config.VIP, groups []*group) {
 	anyZero := slices.ContainsFunc(groups, func(g *group) bool { d := g.primary().delay; return d != nil && *d == 0 })
 	anyUnset := slices.ContainsFunc(groups, func(g *group) bool { return g.primary().delay == nil && g.primary().nopreempt.Line == 0 })
 	defaultDelay := v.PreemptDelay
 	if anyUnset {
-		t.findings.add(Differs, Place{}, "a better host that comes back gets its VIPs when it was ready for %s (vip.preemptDelay); keepalived gives them back at once unless preempt_delay is written", time.Duration(defaultDelay))
+		t.findings.add(Differs, Place{}, "a better host that comes back gets its VIPs when it was ready for %s (vip.preemptDelay); "+
+			"keepalived gives them back at once unless preempt_delay is written", time.Duration(defaultDelay))
 	}
 	if !anyZero {
 		return
@@ -293,7 +299,8 @@ func (t *translator) configureMembers(c *config.Config) {
 	hostsV4 := slices.DeleteFunc(slices.Clone(hosts), netip.Addr.Is6)
 	hostsV6 := slices.DeleteFunc(slices.Clone(hosts), netip.Addr.Is4)
 	if len(hostsV4) > 0 && len(hostsV6) > 0 {
-		t.findings.add(Differs, Place{}, "gossip.members names each host once: the file has addresses of IPv4 and IPv6, and those of one family are left out")
+		t.findings.add(Differs, Place{},
+			"gossip.members names each host once: the file has addresses of IPv4 and IPv6, and those of one family are left out")
 	}
 	hosts, useIPv6 := hostsV4, len(hostsV6) > len(hostsV4)
 	if useIPv6 {
@@ -310,7 +317,8 @@ func (t *translator) configureMembers(c *config.Config) {
 		if t.peersGiven {
 			break
 		}
-		t.findings.add(LeftOut, p, "no unicast_peer: keepalived finds the other hosts by multicast, headgate needs their addresses: give --member for each host, or write gossip.members; a host without other members is alone")
+		t.findings.add(LeftOut, p, "no unicast_peer: keepalived finds the other hosts by multicast, headgate needs their addresses: "+
+			"give --member for each host, or write gossip.members; a host without other members is alone")
 	}
 }
 
@@ -323,7 +331,8 @@ func (t *translator) isVIP(c *config.Config, host netip.Addr) bool {
 		})
 	})
 	if shared {
-		t.findings.add(LeftOut, Place{}, "unicast_peer or unicast_src_ip %s: it is a VIP: write an address that one host has all the time into gossip.members", host)
+		t.findings.add(LeftOut, Place{},
+			"unicast_peer or unicast_src_ip %s: it is a VIP: write an address that one host has all the time into gossip.members", host)
 	}
 	return shared
 }

@@ -69,7 +69,8 @@ func (t *translator) readInstance(s *statement) {
 	}
 	if inst.iface == "" && slices.ContainsFunc(inst.addresses, func(a address) bool { return a.dev == "" }) {
 		inst.iface = t.defaultInterface
-		t.findings.add(Differs, inst.place, "%s: no interface: it becomes %s, keepalived's default; write vip.interface if it is another one", inst, displayName(inst.iface))
+		t.findings.add(Differs, inst.place, "%s: no interface: it becomes %s, keepalived's default; write vip.interface if it is another one",
+			inst, displayName(inst.iface))
 	}
 	if len(inst.addresses) == 0 {
 		t.findings.add(LeftOut, inst.place, "%s: no address that can be shared: it becomes no VIP", inst)
@@ -147,7 +148,8 @@ func (t *translator) readPriority(inst *instance, s *statement) {
 		t.findings.add(Differs, s.place, "%s: its priority becomes %d", inst, defaultPriority)
 		return
 	case ownerPriority:
-		t.findings.add(Differs, s.place, "%s: priority %d becomes %d: no host owns an address for good; no other one may have as much", inst, ownerPriority, maxPriority)
+		t.findings.add(Differs, s.place, "%s: priority %d becomes %d: no host owns an address for good; no other one may have as much",
+			inst, ownerPriority, maxPriority)
 		n = maxPriority
 	}
 	inst.priority = n
@@ -156,7 +158,8 @@ func (t *translator) readPriority(inst *instance, s *statement) {
 func (t *translator) readPreemptDelay(inst *instance, s *statement) {
 	seconds, err := strconv.ParseFloat(s.word(1), 64)
 	if err != nil || !(seconds >= 0 && seconds <= maxPreemptDelay) {
-		t.findings.add(LeftOut, s.place, "%s: preempt_delay %s: no number of seconds from 0 to %d; it becomes vip.preemptDelay", inst, displayName(s.word(1)), maxPreemptDelay)
+		t.findings.add(LeftOut, s.place, "%s: preempt_delay %s: no number of seconds from 0 to %d; it becomes vip.preemptDelay",
+			inst, displayName(s.word(1)), maxPreemptDelay)
 		return
 	}
 	d := time.Duration(seconds * float64(time.Second)).Round(time.Millisecond)
@@ -170,11 +173,13 @@ func (t *translator) dropPreemptionForMaster(inst *instance) {
 		return
 	}
 	if inst.nopreempt.Line > 0 {
-		t.findings.add(Differs, inst.nopreempt, "%s: nopreempt is left out: with state MASTER keepalived ignores it, too; write nopreempt: true on all hosts if you want it", inst)
+		t.findings.add(Differs, inst.nopreempt,
+			"%s: nopreempt is left out: with state MASTER keepalived ignores it, too; write nopreempt: true on all hosts if you want it", inst)
 		inst.nopreempt = Place{}
 	}
 	if inst.delay != nil {
-		t.findings.add(Differs, inst.delayPlace, "%s: preempt_delay is left out: with state MASTER keepalived ignores it, too; see vip.preemptDelay", inst)
+		t.findings.add(Differs, inst.delayPlace,
+			"%s: preempt_delay is left out: with state MASTER keepalived ignores it, too; see vip.preemptDelay", inst)
 		inst.delay = nil
 	}
 }
@@ -207,11 +212,14 @@ func (t *translator) addHost(inst *instance, at Place, text string) {
 	}
 	a, err := netip.ParseAddr(first)
 	if err != nil || a.Zone() != "" || a.Is4In6() || !a.IsGlobalUnicast() {
-		t.findings.add(LeftOut, at, "%s: %s cannot be an address of a host (%s): write one that the others reach into gossip.members", inst, displayName(text), whyNoHost(first))
+		t.findings.add(LeftOut, at, "%s: %s cannot be an address of a host (%s): write one that the others reach into gossip.members",
+			inst, displayName(text), whyNoHost(first))
 		return
 	}
 	if ranged {
-		t.findings.add(LeftOut, at, "%s: %s: of a range only the first address counts, with keepalived, too: write the address of each further host into gossip.members", inst, displayName(text))
+		t.findings.add(LeftOut, at,
+			"%s: %s: of a range only the first address counts, with keepalived, too: write the address of each further host into gossip.members",
+			inst, displayName(text))
 	}
 	if slices.Contains(t.hosts, a) {
 		return
@@ -263,7 +271,8 @@ func (t *translator) readAddressLine(inst *instance, s *statement) {
 			dev = s.word(n + 1)
 			n++
 		case word == "dev":
-			t.findings.add(LeftOut, s.place, "%s: dev %s: no name of an interface: the address goes to that of the instance", inst, displayName(s.word(n+1)))
+			t.findings.add(LeftOut, s.place, "%s: dev %s: no name of an interface: the address goes to that of the instance",
+				inst, displayName(s.word(n+1)))
 			n++
 		case known:
 			n += option.argCount
@@ -288,12 +297,14 @@ func (t *translator) parseAddress(inst *instance, at Place, text string) (addres
 		t.findings.add(LeftOut, at, "%s: %s: this parameter is not defined: write the address into vip.groups", inst, displayName(text))
 		return address{}, false
 	case err == nil && a.Is6() && a.IsLinkLocalUnicast():
-		t.findings.add(LeftOut, at, "%s: %s: clients on other networks cannot reach a link-local address; VRRPv3 wants one, headgate does not", inst, displayName(text))
+		t.findings.add(LeftOut, at, "%s: %s: clients on other networks cannot reach a link-local address; VRRPv3 wants one, headgate does not",
+			inst, displayName(text))
 		return address{}, false
 	}
 	p, err := config.ParseVIP(text)
 	if err != nil {
-		t.findings.add(LeftOut, at, "%s: %s is not an address that can be shared: write one such as 192.0.2.10 or 2001:db8::10 into vip.groups", inst, displayName(text))
+		t.findings.add(LeftOut, at, "%s: %s is not an address that can be shared: write one such as 192.0.2.10 or 2001:db8::10 into vip.groups",
+			inst, displayName(text))
 		return address{}, false
 	}
 	return address{place: at, prefix: p}, true

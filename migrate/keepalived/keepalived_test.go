@@ -100,7 +100,8 @@ func updateGolden(t *testing.T, name string, archive *txtar.Archive, got map[str
 			kept = append(kept, f)
 		}
 	}
-	archive.Files = append(kept, txtar.File{Name: "headgate.yaml", Data: []byte(got["headgate.yaml"])}, txtar.File{Name: "findings", Data: []byte(got["findings"])})
+	archive.Files = append(kept, txtar.File{Name: "headgate.yaml", Data: []byte(got["headgate.yaml"])},
+		txtar.File{Name: "findings", Data: []byte(got["findings"])})
 	if err := os.WriteFile(name, txtar.Format(archive), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -186,7 +187,8 @@ func TestIncludesAreLimited(t *testing.T) {
 	wide := func(string, string) ([]Source, error) {
 		return make([]Source, maxFiles), nil
 	}
-	if _, err := Import(Source{"a.conf", []byte("include *")}, Options{Include: wide}); err == nil || !strings.Contains(err.Error(), "more than 100 files") {
+	if _, err := Import(Source{"a.conf", []byte("include *")}, Options{Include: wide}); err == nil ||
+		!strings.Contains(err.Error(), "more than 100 files") {
 		t.Errorf("got %v, want an error about too many files", err)
 	}
 }

@@ -185,7 +185,8 @@ func (r *reader) processLines(queue []line, file string, depth int) error {
 		queue = queue[:len(queue)-1]
 		applies, text := r.evalCondition(l)
 		if !applies {
-			r.findings.add(Note, l.place, "lines of other configuration ids (@) are left out: this host is %s; give --config-id if it is another one", displayName(r.id))
+			r.findings.add(Note, l.place,
+				"lines of other configuration ids (@) are left out: this host is %s; give --config-id if it is another one", displayName(r.id))
 			continue
 		}
 		if text == "" {

@@ -25,7 +25,9 @@ type translator struct {
 }
 
 func newTranslator(f *findings, peers []netip.Addr) *translator {
-	t := &translator{findings: f, scripts: map[string]*checkScript{}, defaultInterface: "eth0", hosts: slices.Clone(peers), peersGiven: len(peers) > 0}
+	t := &translator{
+		findings: f, scripts: map[string]*checkScript{}, defaultInterface: "eth0", hosts: slices.Clone(peers), peersGiven: len(peers) > 0,
+	}
 	t.keywords.top, t.keywords.global, t.keywords.instance = topKeywords(), globalKeywords(), instanceKeywords()
 	t.options = addressOptions()
 	return t
@@ -47,8 +49,8 @@ type syncGroup struct {
 	members []string
 }
 
-// translateFile translates the top-level statements. Scripts and global_defs are read first, because an instance may refer to a script that is
-// defined after it.
+// translateFile translates the top-level statements. Scripts and global_defs are read first, because an instance may refer to a script
+// that is defined after it.
 func (t *translator) translateFile(block []*statement) {
 	for _, s := range block {
 		switch s.keyword() {
@@ -134,11 +136,14 @@ func (t *translator) reportTrackedScripts(s *statement, owner string) {
 		hasWeight := c.hasWeight || inner.word(1) == "weight" && inner.word(2) != "0"
 		switch {
 		case !c.checksProxy:
-			t.findings.add(LeftOut, c.place, "%s: headgate runs no scripts: let a systemd timer run it, and call 'headgate drain' when it fails and 'headgate undrain' when it succeeds again", c.title)
+			t.findings.add(LeftOut, c.place, "%s: headgate runs no scripts: let a systemd timer run it, "+
+				"and call 'headgate drain' when it fails and 'headgate undrain' when it succeeds again", c.title)
 		case hasWeight:
-			t.findings.add(Differs, c.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout), and not a matter of weight: a host whose proxy is dead or hung owns no VIP", c.title)
+			t.findings.add(Differs, c.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout), and not a matter of weight: "+
+				"a host whose proxy is dead or hung owns no VIP", c.title)
 		default:
-			t.findings.add(Note, c.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout); if the script looks at more than that, let it call 'headgate drain' and 'headgate undrain'", c.title)
+			t.findings.add(Note, c.place, "%s: checking the proxy is built in, all the time (vip.proxyTimeout); "+
+				"if the script looks at more than that, let it call 'headgate drain' and 'headgate undrain'", c.title)
 		}
 	}
 }
@@ -169,9 +174,11 @@ func (t *translator) trackInterface(s *statement, owner string, vipInterfaces ma
 		name := inner.keyword()
 		switch {
 		case !vipInterfaces[name]:
-			t.findings.add(LeftOut, inner.place, "%s: track_interface %s: headgate watches the link that carries the VIP, and no other: if a host without this one must not serve, let a script call 'headgate drain'", owner, displayName(name))
+			t.findings.add(LeftOut, inner.place, "%s: track_interface %s: headgate watches the link that carries the VIP, and no other: "+
+				"if a host without this one must not serve, let a script call 'headgate drain'", owner, displayName(name))
 		case inner.word(1) == "weight" && inner.word(2) != "0":
-			t.findings.add(Differs, inner.place, "%s: track_interface %s: its weight is left out: a host whose link is down owns no VIP on it", owner, displayName(name))
+			t.findings.add(Differs, inner.place, "%s: track_interface %s: its weight is left out: a host whose link is down owns no VIP on it",
+				owner, displayName(name))
 		}
 	}
 }
@@ -189,22 +196,28 @@ func (t *translator) readNotify(s *statement, owner string) {
 		t.findings.add(LeftOut, s.place, "%s: %s: %v: write the program into vip.notify", owner, s.keyword(), err)
 		return
 	case !safeProgram.MatchString(c.argv[0]) || slices.ContainsFunc(c.argv, unprintable):
-		t.findings.add(LeftOut, s.place, "%s: %s: vip.notify wants an absolute path of letters, digits and ._+-, and arguments without control characters: call this program from one", owner, s.keyword())
+		t.findings.add(LeftOut, s.place, "%s: %s: vip.notify wants an absolute path of letters, digits and ._+-, "+
+			"and arguments without control characters: call this program from one", owner, s.keyword())
 		return
 	case s.keyword() != "notify":
 		state := strings.ToUpper(strings.TrimPrefix(s.keyword(), "notify_"))
-		t.findings.add(LeftOut, s.place, "%s: %s: headgate runs one program for all states (vip.notify): let that one call this script when its last argument but one is %s", owner, s.keyword(), state)
+		t.findings.add(LeftOut, s.place,
+			"%s: %s: headgate runs one program for all states (vip.notify): let that one call this script when its last argument but one is %s",
+			owner, s.keyword(), state)
 		return
 	}
 	if len(c.user) > 0 {
-		t.findings.add(Differs, s.place, "%s: notify: user and group are left out: vip.notify runs as the user of the VIP process (headgate)", owner)
+		t.findings.add(Differs, s.place, "%s: notify: user and group are left out: vip.notify runs as the user of the VIP process (headgate)",
+			owner)
 	}
 	switch {
 	case t.notify.argv == nil:
 		t.notify = notification{c.argv, s.place}
-		t.findings.add(Differs, s.place, "notify: vip.notify runs without a shell and without privileges, and gets the same four arguments for every VIP: INSTANCE, the name of the VIP as it is called here, MASTER, BACKUP, FAULT or STOP, and the priority")
+		t.findings.add(Differs, s.place, "notify: vip.notify runs without a shell and without privileges, and gets the same four arguments "+
+			"for every VIP: INSTANCE, the name of the VIP as it is called here, MASTER, BACKUP, FAULT or STOP, and the priority")
 	case !slices.Equal(t.notify.argv, c.argv):
-		t.findings.add(LeftOut, s.place, "%s: notify: there is one vip.notify for all VIPs, and it is that of line %d: let that program look at its last argument but two, the name of the VIP", owner, t.notify.place.Line)
+		t.findings.add(LeftOut, s.place, "%s: notify: there is one vip.notify for all VIPs, and it is that of line %d: "+
+			"let that program look at its last argument but two, the name of the VIP", owner, t.notify.place.Line)
 	}
 }
 

@@ -129,7 +129,8 @@ func (r *rule) authPluginCount() int {
 // consumersWith returns the consumers that have a certain type of credential, and converts their own plugins.
 func (r *rule) consumersWith(credential func(*consumer) bool) (all []*consumer) {
 	if r.class == "" {
-		r.failClosed(r.at, "each of the classes %s has its own consumers, and it names none; convert one installation at a time", strings.Join(r.classes, ", "))
+		r.failClosed(r.at, "each of the classes %s has its own consumers, and it names none; convert one installation at a time",
+			strings.Join(r.classes, ", "))
 		return nil
 	}
 	for _, user := range r.consumersOf(r.class) {
@@ -139,7 +140,8 @@ func (r *rule) consumersWith(credential func(*consumer) bool) (all []*consumer) 
 			all = append(all, user)
 		}
 		if r.plugins[jwt] != nil && len(user.unusableJWTs) > 0 {
-			r.at.Differs("the jwt credential %s of %s is left out; it needs a key, and either a public key or a secret of 32 bytes or more", user.unusableJWTs[0], user)
+			r.at.Differs("the jwt credential %s of %s is left out; it needs a key, and either a public key or a secret of 32 bytes or more",
+				user.unusableJWTs[0], user)
 		}
 	}
 	return all
@@ -185,7 +187,8 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 	secret := r.Secret(config, r.Gateway("").Namespace, r.class+"-keys", keys)
 	methods := []framework.Map{}
 	for _, header := range headers {
-		if methods = append(methods, framework.Map{"apiKey": framework.Map{"secret": secret, "from": header}}); strings.EqualFold(header, "Authorization") {
+		methods = append(methods, framework.Map{"apiKey": framework.Map{"secret": secret, "from": header}})
+		if strings.EqualFold(header, "Authorization") {
 			config.Key("key_names").Differs("in Authorization, the key must follow the word Bearer")
 		}
 	}
@@ -228,7 +231,8 @@ func (r *rule) convertBasicAuth(config framework.Field) {
 }
 
 func (r *rule) dropUsernameHeader(config framework.Field) {
-	config.Object().Key("plugin").Differs("some credentials have other names than their consumers; backends get no %s, and a consumer's own limit misses them", usernameHeader)
+	config.Object().Key("plugin").Differs(
+		"some credentials have other names than their consumers; backends get no %s, and a consumer's own limit misses them", usernameHeader)
 	framework.SetHeader(r.RequestHeaders(), usernameHeader, "")
 }
 
@@ -240,17 +244,19 @@ func (r *rule) consumerClaim() string {
 	return "sub"
 }
 
-// prepareAuthentication reports whether the rule has exactly one authentication plugin and at least one allowed consumer. Otherwise the rule
-// fails closed. It also removes Kong's identity headers from requests, because backends trust them.
+// prepareAuthentication reports whether the rule has exactly one authentication plugin and at least one allowed consumer. Otherwise the
+// rule fails closed. It also removes Kong's identity headers from requests, because backends trust them.
 func (r *rule) prepareAuthentication(admitted int) bool {
 	switch {
 	case r.class == "": // it is closed
 	case r.authPluginCount() > 1:
 		r.failClosed(r.at, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
 	case admitted == 0:
-		r.failClosed(r.at, "the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster", r.class)
+		r.failClosed(r.at, "the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster",
+			r.class)
 	default:
-		for name := range strings.FieldsSeq("X-Consumer-ID X-Consumer-Custom-ID X-Consumer-Groups X-Credential-Identifier X-Anonymous-Consumer X-Authenticated-Groups") {
+		for name := range strings.FieldsSeq(
+			"X-Consumer-ID X-Consumer-Custom-ID X-Consumer-Groups X-Credential-Identifier X-Anonymous-Consumer X-Authenticated-Groups") {
 			if name != "X-Credential-Identifier" || r.plugins[jwt] == nil { // with jwt, the policy sets this header itself
 				framework.SetHeader(r.RequestHeaders(), name, "")
 			}

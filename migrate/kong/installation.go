@@ -15,7 +15,8 @@ import (
 // migration report. CloseAll makes all routes fail closed, and is used for a global access restriction that cannot be converted.
 //
 // guardingDirective matches the settings that inject an nginx directive which may reject clients.
-var guardingDirective = regexp.MustCompile(`^nginx_(http|proxy|location|stream|sproxy)_(include|allow|deny|return|auth_|ssl_verify_client|.*_by_lua)`)
+var guardingDirective = regexp.MustCompile(
+	`^nginx_(http|proxy|location|stream|sproxy)_(include|allow|deny|return|auth_|ssl_verify_client|.*_by_lua)`)
 
 // harmlessSetting matches the settings of kong.conf that are converted, or that cannot restrict access.
 var harmlessSetting = regexp.MustCompile(`^(trusted_ips$|real_ip_|database$|pg_|cluster_|admin_|portal|vitals|tracing_|dns_|lua_|` +
@@ -91,7 +92,8 @@ func (c *converter) readInstallations() {
 				}
 			}
 		}
-		if _, listens := settings["proxy_listen"]; listens && peek(settings["proxy_listen"]) != "off" || settings["database"].Exists() && !listens {
+		_, listens := settings["proxy_listen"]
+		if listens && peek(settings["proxy_listen"]) != "off" || settings["database"].Exists() && !listens {
 			c.readSettings(pod, settings)
 			for _, s := range c.ReadExposure(o) {
 				c.readSourceRanges(s.Field)
@@ -125,7 +127,8 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 	rest := framework.Settings{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
 		if guardingDirective.MatchString(name) {
-			c.CloseAll(settings[name], "the directive of %s may restrict access; write an EdgePolicy in its place, and remove it from the input", name)
+			c.CloseAll(settings[name], "the directive of %s may restrict access; write an EdgePolicy in its place, and remove it from the input",
+				name)
 		} else {
 			rest[name] = framework.Setting{}
 		}
@@ -137,7 +140,8 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 	}
 	networks := splitList(peek(trusted))
 	header := cmp.Or(peek(settings["real_ip_header"]), "X-Real-IP")
-	if len(networks) == 0 || header == "proxy_protocol" || slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") }) {
+	if len(networks) == 0 || header == "proxy_protocol" ||
+		slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") }) {
 		trusted.Differs("headgate sees the address of a proxy in front of it, until trustedProxies of headgate.yaml names its networks")
 		c.seesOnlyProxy = true
 		return
@@ -152,9 +156,12 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 func (c *converter) readSourceRanges(service framework.Field) {
 	for _, ranges := range framework.SourceRangesIn(service) {
 		if c.trustsProxy || len(c.sourceRanges) > 0 {
-			c.CloseAll(ranges, "it is not converted beside trusted_ips or a second list; restrict the address in a firewall, and remove it from the input")
+			c.CloseAll(ranges,
+				"it is not converted beside trusted_ips or a second list; restrict the address in a firewall, and remove it from the input")
 			return
 		}
-		c.sourceRanges = []*framework.Policy{c.Policy(ranges, "kong-clients", framework.Map{"clients": framework.Map{"allow": framework.NetworksOf(ranges)}})}
+		c.sourceRanges = []*framework.Policy{
+			c.Policy(ranges, "kong-clients", framework.Map{"clients": framework.Map{"allow": framework.NetworksOf(ranges)}}),
+		}
 	}
 }

@@ -21,7 +21,8 @@ const (
 	kindPlugin, kindClusterPlugin, kindConsumer, kindGroup = "KongPlugin", "KongClusterPlugin", "KongConsumer", "KongConsumerGroup"
 
 	// Kong reads routeAnnotations only on Ingresses and routes, and serviceAnnotations only on Services.
-	routeAnnotations   = "strip-path preserve-host protocols https-redirect-status-code methods snis host-aliases regex-priority regex-prefix rewrite request-buffering"
+	routeAnnotations = "strip-path preserve-host protocols https-redirect-status-code methods snis host-aliases regex-priority " +
+		"regex-prefix rewrite request-buffering"
 	serviceAnnotations = "path protocol host-header client-cert connect-timeout read-timeout write-timeout retries upstream-policy"
 )
 
@@ -66,7 +67,8 @@ type converter struct {
 
 func convert(conversion *framework.Conversion) {
 	c := &converter{
-		Conversion: conversion, attached: map[string][]*framework.Object{}, consumers: map[string][]*consumer{}, counters: map[[2]*framework.Object]*framework.Object{},
+		Conversion: conversion, attached: map[string][]*framework.Object{}, consumers: map[string][]*consumer{},
+		counters: map[[2]*framework.Object]*framework.Object{},
 	}
 	for _, g := range c.Gateways() {
 		// the controller writes these itself, so they need no conversion
@@ -164,16 +166,39 @@ func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(
 // conversionTable returns the rows of the manual's table of conversions.
 func conversionTable() []framework.Row {
 	return []framework.Row{
-		{From: "`plugins` on Ingresses, routes and Services; `ExtensionRef` filters; global KongClusterPlugins", To: "an EdgePolicy and filters for each rule", Note: "Of each type the most specific plugin counts. One that is missing or unknown, that Kong may not load, or that has `configFrom`, `configPatches` or `ordering` closes"},
-		{From: "`key-auth`, `basic-auth`, KongConsumer", To: "`authenticate`, with a Secret in the namespace of `--gateway`", Note: "Keys in the query are not read. Passwords need `--with-secrets`. A consumer with a Secret that the input lacks is left out. `anonymous`, `consumerGroups` and several methods on one route close"},
-		{From: "`jwt`", To: "`authenticate`, with a method for each credential", Note: "At most 16. The `key` of a credential stands in the policy, which needs `--with-secrets`. Tokens in the query are not read. A secret has at least 32 bytes. `key_claim_name`, `secret_is_base64` and `maximum_expiration` close"},
+		{
+			From: "`plugins` on Ingresses, routes and Services; `ExtensionRef` filters; global KongClusterPlugins",
+			To:   "an EdgePolicy and filters for each rule",
+			Note: "Of each type the most specific plugin counts. One that is missing or unknown, that Kong may not load, " +
+				"or that has `configFrom`, `configPatches` or `ordering` closes",
+		},
+		{
+			From: "`key-auth`, `basic-auth`, KongConsumer", To: "`authenticate`, with a Secret in the namespace of `--gateway`",
+			Note: "Keys in the query are not read. Passwords need `--with-secrets`. A consumer with a Secret that the input lacks is left out. " +
+				"`anonymous`, `consumerGroups` and several methods on one route close",
+		},
+		{
+			From: "`jwt`", To: "`authenticate`, with a method for each credential",
+			Note: "At most 16. The `key` of a credential stands in the policy, which needs `--with-secrets`. Tokens in the query are not read. " +
+				"A secret has at least 32 bytes. `key_claim_name`, `secret_is_base64` and `maximum_expiration` close",
+		},
 		{From: "`acl`, `ip-restriction`", To: "`allow`, `clients`", Note: "Groups become the names of their consumers"},
-		{From: "`rate-limiting`", To: "`limits`", Note: "A consumer's own limit applies beside that of the route. A consumer's plugin that may restrict access closes"},
-		{From: "`cors`, `redirect`, `request-transformer`, `response-transformer`", To: "filters", Note: "Only headers are transformed. Templates, `rename`, and changes of the query or the body close"},
+		{
+			From: "`rate-limiting`", To: "`limits`",
+			Note: "A consumer's own limit applies beside that of the route. A consumer's plugin that may restrict access closes",
+		},
+		{
+			From: "`cors`, `redirect`, `request-transformer`, `response-transformer`", To: "filters",
+			Note: "Only headers are transformed. Templates, `rename`, and changes of the query or the body close",
+		},
 		{From: "`request-termination`, `request-size-limiting`, `proxy-cache`", To: "`respond`, `proxy`, `cache`"},
 		{From: "plugins for logs, metrics, traces and request IDs", To: "listed"},
 		{From: "`openid-connect` and all other plugins", To: "closed"},
-		{From: "paths, `host-aliases`; `regex-prefix`, `methods`, `headers.*` of Ingresses", To: "matches, host names", Note: "A rule closes if it would get requests that Kong gives to one with other checks, by `regex-priority` or otherwise. `snis`, `rewrite` and `override` close"},
+		{
+			From: "paths, `host-aliases`; `regex-prefix`, `methods`, `headers.*` of Ingresses", To: "matches, host names",
+			Note: "A rule closes if it would get requests that Kong gives to one with other checks, by `regex-priority` or otherwise. `snis`, " +
+				"`rewrite` and `override` close",
+		},
 		{From: "several classes of Ingresses", To: "a Gateway for each"},
 		{From: "an Ingress without `tls`", To: "a route for HTTP only", Note: "It is different, because Kong also serves it over HTTPS"},
 		{
@@ -182,10 +207,20 @@ func conversionTable() []framework.Row {
 				"It is different if the input has a plugin that restricts access",
 		},
 		{From: "GatewayConfiguration of Kong Operator", To: "closed", Note: "It may keep the Gateway private"},
-		{From: "`trusted_ips`, `real_ip_header`; the proxy's `loadBalancerSourceRanges`", To: "headgate.yaml; `clients`", Note: "Trust in all addresses or in the PROXY protocol closes `ip-restriction`. A proxy of type ClusterIP, and nginx directives that may refuse clients, close all routes"},
-		{From: "`strip-path`, `path`, `preserve-host`, `host-header`", To: "`URLRewrite`", Note: "Rewriting the path of a regular expression closes"},
+		{
+			From: "`trusted_ips`, `real_ip_header`; the proxy's `loadBalancerSourceRanges`", To: "headgate.yaml; `clients`",
+			Note: "Trust in all addresses or in the PROXY protocol closes `ip-restriction`. A proxy of type ClusterIP, " +
+				"and nginx directives that may refuse clients, close all routes",
+		},
+		{
+			From: "`strip-path`, `path`, `preserve-host`, `host-header`", To: "`URLRewrite`",
+			Note: "Rewriting the path of a regular expression closes",
+		},
 		{From: "`protocols`, `https-redirect-status-code`", To: "listeners, and a redirect or 426"},
-		{From: "`protocol`, `read-timeout`, `write-timeout`, `retries`, `request-buffering`", To: "`appProtocol`, `proxy`, `retry`", Note: "The Services of one rule must have the same annotations"},
+		{
+			From: "`protocol`, `read-timeout`, `write-timeout`, `retries`, `request-buffering`", To: "`appProtocol`, `proxy`, `retry`",
+			Note: "The Services of one rule must have the same annotations",
+		},
 		{From: "TCPIngress, UDPIngress, `upstream-policy`, `connect-timeout`", To: "listed"},
 	}
 }

@@ -78,7 +78,8 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 	case marked:
 		return startsWith(pattern)
 	case special:
-		pathField.Close("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; write /~ before a regular expression")
+		pathField.Close("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; " +
+			"write /~ before a regular expression")
 		if _, err := regexp.Compile(path); err == nil {
 			return startsWith(path)
 		}
@@ -98,7 +99,9 @@ func closeLostPatterns(r *framework.Route, marker string) {
 			if peek(entry.Key("host")) == strings.Join(r.Hostnames, "") && strings.HasPrefix(peek(pathField.Key("path")), marker) &&
 				!slices.ContainsFunc(r.Rules, func(rule *framework.Rule) bool { return rule.From[0].Path() == pathField.Path() }) {
 				pathField.Close("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
-				r.Rules = append(r.Rules, &framework.Rule{From: []framework.Field{pathField}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}}})
+				r.Rules = append(r.Rules, &framework.Rule{
+					From: []framework.Field{pathField}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}},
+				})
 			}
 		}
 	}

@@ -14,7 +14,8 @@ import (
 const (
 	keyAuth, basicAuth, jwt, acl, rateLimiting = "key-auth", "basic-auth", "jwt", "acl", "rate-limiting"
 
-	missingPlugin = "a plugin that it names may restrict access, and the input lacks it, or its ReferenceGrant if it is in another namespace; add them"
+	missingPlugin = "a plugin that it names may restrict access, and the input lacks it, " +
+		"or its ReferenceGrant if it is in another namespace; add them"
 )
 
 // isHarmless reports whether a type of plugin cannot restrict access, so that a route is safe to serve without it.
@@ -106,15 +107,17 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 			continue
 		}
 		kind := o.Key("plugin").Text()
-		consumerScoped := o.Labels["global"] != "true" && slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *framework.Object) bool {
-			return !r.isForeign(consumer) && slices.Contains(r.pluginsOf(consumer), o)
-		})
+		consumerScoped := o.Labels["global"] != "true" &&
+			slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *framework.Object) bool {
+				return !r.isForeign(consumer) && slices.Contains(r.pluginsOf(consumer), o)
+			})
 		switch {
 		case consumerScoped && isHarmless(kind): // Kong runs it only for that consumer
 		case consumerScoped:
 			r.failClosed(field, "%s holds only for the consumers that name it, which is not converted", o)
 		case o.Kind == kindClusterPlugin && r.plugins[kind] != o && (r.isForeign(o) || framework.ClassOf(o) == "" && r.plugins[kind] != nil):
-			r.failClosed(field, "Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", o)
+			r.failClosed(field,
+				"Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", o)
 		case chosen[kind] != nil && chosen[kind] != o:
 			r.failClosed(field, "%s and %s are of the same type; remove one", chosen[kind], o)
 		default:
@@ -126,8 +129,10 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 
 func (r *rule) applyPlugins() {
 	converters := map[string]func(framework.Field){
-		keyAuth: r.convertKeyAuth, basicAuth: r.convertBasicAuth, jwt: r.convertJWT, acl: r.convertACL, "ip-restriction": r.convertIPRestriction, rateLimiting: r.convertRateLimit,
-		"cors": r.convertCORS, "proxy-cache": r.convertProxyCache, "request-size-limiting": r.convertSizeLimit, "request-termination": r.convertTermination, "redirect": r.convertRedirect,
+		keyAuth: r.convertKeyAuth, basicAuth: r.convertBasicAuth, jwt: r.convertJWT, acl: r.convertACL,
+		"ip-restriction": r.convertIPRestriction, rateLimiting: r.convertRateLimit,
+		"cors": r.convertCORS, "proxy-cache": r.convertProxyCache, "request-size-limiting": r.convertSizeLimit,
+		"request-termination": r.convertTermination, "redirect": r.convertRedirect,
 		"request-transformer": r.transformRequest, "response-transformer": r.transformResponse,
 	}
 	kinds := slices.Sorted(maps.Keys(r.plugins))
@@ -153,7 +158,8 @@ func (r *rule) applyPlugins() {
 	}
 }
 
-// reportUnreadConfig reports the settings in a plugin's config that its converter has not read. Unread fields outside of config fail closed.
+// reportUnreadConfig reports the settings in a plugin's config that its converter has not read.
+// Unread fields outside of config fail closed.
 func reportUnreadConfig(o *framework.Object) {
 	o.Key("instance_name").AcceptText()
 	if field := o.Key("protocols"); field.Exists() && (!slices.Contains(field.Texts(), "http") || !slices.Contains(field.Texts(), "https")) {

@@ -173,7 +173,9 @@ func (s selector) rankInKong(rival selector) []int {
 		length = 0
 	}
 	plainHost := min(1, len(host)) - strings.Count(host, "*")
-	return []int{min(1, len(host)) + min(1, len(s.method)) + min(1, s.headers) + s.unconverted, plainHost, s.headers, pattern, priority, length}
+	return []int{
+		min(1, len(host)) + min(1, len(s.method)) + min(1, s.headers) + s.unconverted, plainHost, s.headers, pattern, priority, length,
+	}
 }
 
 // rank returns the selector's sort key in headgate; the higher key wins.

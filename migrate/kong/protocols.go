@@ -15,7 +15,9 @@ const statusFound, statusUpgradeRequired = 302, 426
 // both protocols, so without this, the other Ingress would get the HTTPS requests. r.On lists a route's listeners, and has one entry
 // for a route with only HTTP.
 func shareTLS(routes []*framework.Route) {
-	secure := slices.DeleteFunc(slices.Clone(routes), func(r *framework.Route) bool { return len(r.On) == 0 || len(r.On) == 1 && httpsStatus(r) == 0 })
+	secure := slices.DeleteFunc(slices.Clone(routes), func(r *framework.Route) bool {
+		return len(r.On) == 0 || len(r.On) == 1 && httpsStatus(r) == 0
+	})
 	for i := 0; i < len(secure); i++ { // the list grows, because each added route may cover further hosts
 		for _, r := range routes {
 			if len(r.On) == 1 && r.On[0].Gateway == secure[i].On[0].Gateway && (r == secure[i] || sharesHost(r, secure[i])) {
@@ -42,7 +44,8 @@ func httpsStatus(r *framework.Route) int {
 		names = []string{"https"}
 		status = statusFound
 	}
-	if annotated := r.Source.Annotation(prefix + "https-redirect-status-code").Int(); slices.Contains([]int{301, 302, 307, 308, statusUpgradeRequired}, annotated) {
+	annotated := r.Source.Annotation(prefix + "https-redirect-status-code").Int()
+	if slices.Contains([]int{301, 302, 307, 308, statusUpgradeRequired}, annotated) {
 		status = annotated
 	}
 	if len(names) == 0 || slices.Contains(names, "http") || slices.Contains(names, "grpc") {
@@ -68,7 +71,9 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 	}
 	parents := r.Parents
 	gateways := r.Gateways
-	if r.Kind == "GRPCRoute" || slices.ContainsFunc(parents, func(ref gatewayv1.ParentReference) bool { return ref.Kind != nil && *ref.Kind != "Gateway" }) {
+	if r.Kind == "GRPCRoute" || slices.ContainsFunc(parents, func(ref gatewayv1.ParentReference) bool {
+		return ref.Kind != nil && *ref.Kind != "Gateway"
+	}) {
 		field.Close("it is not converted for gRPC and ListenerSets; name only HTTPS listeners, and remove the annotation")
 		return
 	}

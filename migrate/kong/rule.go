@@ -45,7 +45,10 @@ func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	route.Rules = nil
 	for _, original := range originals {
 		for _, part := range c.split(route, original) {
-			r := &rule{converter: c, Rule: part, route: route, class: c.classOf(route), at: route.Source.Get("metadata.name"), spec: framework.Map{}, proxy: framework.Map{}}
+			r := &rule{
+				converter: c, Rule: part, route: route, class: c.classOf(route), at: route.Source.Get("metadata.name"), spec: framework.Map{},
+				proxy: framework.Map{},
+			}
 			if len(part.From) > 0 {
 				r.at = part.From[0]
 			}
@@ -61,15 +64,18 @@ func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 
 // split gives each match a rule of its own where a path may be rewritten, or where an Ingress has several methods.
 func (c *converter) split(route *framework.Route, whole *framework.Rule) (parts []*framework.Rule) {
-	rewrites := route.Source.Annotation(prefix+"strip-path").Exists() || slices.ContainsFunc(whole.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
-		service := c.Find("Service", route.NamespaceOf(b.BackendObjectReference), string(b.Name))
-		return service != nil && service.Annotation(prefix+"path").Exists()
-	})
+	rewrites := route.Source.Annotation(prefix+"strip-path").Exists() ||
+		slices.ContainsFunc(whole.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
+			service := c.Find("Service", route.NamespaceOf(b.BackendObjectReference), string(b.Name))
+			return service != nil && service.Annotation(prefix+"path").Exists()
+		})
 	if len(whole.Matches) < 2 || !rewrites && route.Source.Kind != "Ingress" {
 		return []*framework.Rule{whole}
 	}
 	for i := range whole.Matches {
-		part := &framework.Rule{HTTPRouteRule: *whole.DeepCopy(), From: slices.Clone(whole.From), Extensions: whole.Extensions, StringPrefix: whole.StringPrefix}
+		part := &framework.Rule{
+			HTTPRouteRule: *whole.DeepCopy(), From: slices.Clone(whole.From), Extensions: whole.Extensions, StringPrefix: whole.StringPrefix,
+		}
 		part.Name = nil
 		part.Matches = part.Matches[i : i+1]
 		parts = append(parts, part)
@@ -186,7 +192,8 @@ func (r *rule) rewritePath() {
 	}
 	switch {
 	case kind == gatewayv1.PathMatchRegularExpression || r.Rewrite().Path != nil:
-		r.failClosed(r.at, "strip-path and path are not converted with a regular expression or another rewrite; write a prefix and one URLRewrite")
+		r.failClosed(r.at,
+			"strip-path and path are not converted with a regular expression or another rewrite; write a prefix and one URLRewrite")
 	case kind == gatewayv1.PathMatchExact:
 		r.Rewrite().Path = framework.ReplacePath(cmp.Or(base+kept, "/"))
 	default:
@@ -202,7 +209,8 @@ func (r *rule) applyProxySettings() {
 			r.Rewrite().Hostname = new(gatewayv1.PreciseHostname(host))
 		}
 	}
-	if idle := time.Duration(max(r.serviceAnnotation("read-timeout").Int(), r.serviceAnnotation("write-timeout").Int())) * time.Millisecond; idle > 0 {
+	idle := time.Duration(max(r.serviceAnnotation("read-timeout").Int(), r.serviceAnnotation("write-timeout").Int())) * time.Millisecond
+	if idle > 0 {
 		r.proxy["idleTimeout"] = units.FormatDuration(min(max(idle.Round(time.Second), time.Second), 24*time.Hour))
 	}
 	if buffer := r.annotation("request-buffering"); buffer.Exists() {

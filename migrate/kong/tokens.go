@@ -39,7 +39,8 @@ func (r *rule) convertJWT(config framework.Field) {
 	places := tokenPlaces(config)
 	methods := []framework.Map{}
 	alias := false
-	users := slices.DeleteFunc(r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 }), func(user *consumer) bool { return !r.aclAllows(user) })
+	users := slices.DeleteFunc(r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 }),
+		func(user *consumer) bool { return !r.aclAllows(user) })
 	r.readPreflight(config)
 	optional := []string{"aud", "sub"}
 	if !slices.Contains(config.Key("claims_to_verify").Texts(), "exp") {
@@ -59,18 +60,22 @@ func (r *rule) convertJWT(config framework.Field) {
 	for _, user := range users {
 		for _, s := range user.signers {
 			if s.issuer != user.name && !r.Disclose(s.issuer) {
-				r.failClosed(r.at, "its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
+				r.failClosed(r.at,
+					"its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
 				return
 			}
 			alias = alias || s.issuer != user.name
 			secret := r.Secret(config, r.Gateway("").Namespace, s.key.Namespace+"-"+s.key.Secret, map[string][]framework.Value{s.file: {s.key}})
 			for _, place := range places {
-				methods = append(methods, framework.Map{"jwt": framework.Map{"issuer": s.issuer, "optionalClaims": optional, "secret": secret, "from": place}})
+				methods = append(methods, framework.Map{
+					"jwt": framework.Map{"issuer": s.issuer, "optionalClaims": optional, "secret": secret, "from": place},
+				})
 			}
 		}
 	}
 	if len(methods) == 0 || len(methods) > maxMethods {
-		r.failClosed(r.at, "its credentials, headers and cookies make %d methods, and a policy has 1 to %d; issue the tokens from one provider", len(methods), maxMethods)
+		r.failClosed(r.at, "its credentials, headers and cookies make %d methods, and a policy has 1 to %d; issue the tokens from one provider",
+			len(methods), maxMethods)
 		return
 	}
 	if groups := r.plugins[acl]; groups != nil {

@@ -28,7 +28,8 @@ func (r *rule) convertRateLimit(config framework.Field) {
 			counter[1] = r.service
 		}
 		if r.counters[counter] = cmp.Or(r.counters[counter], r.route.Source); r.counters[counter] != r.route.Source {
-			config.Object().Key("plugin").Differs("each Ingress or route counts for itself; to count them together, name one EdgePolicy with limits in all")
+			config.Object().Key("plugin").
+				Differs("each Ingress or route counts for itself; to count them together, name one EdgePolicy with limits in all")
 		}
 	}
 	r.addLimits(config, framework.Map{})
@@ -127,7 +128,10 @@ func jsonResponse(status int, text string) framework.Map {
 func (r *rule) convertTermination(config framework.Field) {
 	const unavailable = 503
 	status := cmp.Or(config.Key("status_code").Int(), unavailable)
-	defaultMessages := map[int]string{401: "Unauthorized", 404: "Not found", 405: "Method not allowed", 500: "An unexpected error occurred", 502: "Bad gateway", 503: "Service unavailable"}
+	defaultMessages := map[int]string{
+		401: "Unauthorized", 404: "Not found", 405: "Method not allowed", 500: "An unexpected error occurred", 502: "Bad gateway",
+		503: "Service unavailable",
+	}
 	respond := framework.Map{"status": status}
 	if text := cmp.Or(config.Key("message").Text(), defaultMessages[status]); text != "" {
 		respond = jsonResponse(status, text)
@@ -158,7 +162,9 @@ func (r *rule) convertRedirect(config framework.Field) {
 		config.Key("location").Note("the query of the request is kept")
 	}
 	r.BackendRefs, r.Retry = nil, nil
-	r.Filters = append(slices.DeleteFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool { return f.URLRewrite != nil || f.RequestRedirect != nil }),
+	r.Filters = append(slices.DeleteFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool {
+		return f.URLRewrite != nil || f.RequestRedirect != nil
+	}),
 		gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterRequestRedirect, RequestRedirect: to})
 }
 

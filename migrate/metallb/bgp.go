@@ -22,7 +22,8 @@ func portablePeers(peers []*snapshot.BGPPeer) (list []*snapshot.BGPPeer) {
 	return list
 }
 
-// convertBGP returns the `bgp` section of headgate.yaml, or nil if no pool is announced by BGP. It reports the settings that cannot be converted.
+// convertBGP returns the `bgp` section of headgate.yaml, or nil if no pool is announced by BGP.
+// It reports the settings that cannot be converted.
 func (m *Migration) convertBGP(read ipam.MetalLB, s *snapshot.Snapshot, namespace string) *config.BGP {
 	if len(read.Peering.Advertisements) == 0 {
 		return nil
@@ -69,7 +70,8 @@ func (m *Migration) convertBGP(read ipam.MetalLB, s *snapshot.Snapshot, namespac
 
 func (m *Migration) convertPeer(p bgpconfig.Peer, in *snapshot.BGPPeer, defaultASN int) config.BGPPeer {
 	out := config.BGPPeer{
-		Name: p.Name, Address: p.Address.Addr().String(), ASN: int(p.ASN), Multihop: p.Multihop, Families: toStrings(p.Families), HoldTime: config.Duration(in.HoldTime),
+		Name: p.Name, Address: p.Address.Addr().String(), ASN: int(p.ASN), Multihop: p.Multihop, Families: toStrings(p.Families),
+		HoldTime: config.Duration(in.HoldTime),
 	}
 	if p.Unnumbered() {
 		out.Address = ""
@@ -87,7 +89,8 @@ func (m *Migration) convertPeer(p bgpconfig.Peer, in *snapshot.BGPPeer, defaultA
 	}
 	if in.Password != nil || in.PasswordSecret != "" {
 		out.PasswordFile = "/etc/headgate/bgp-" + p.Name + ".password"
-		m.addNote("BGPPeer %s has a password; write it into %s on each edge host, with mode 0640 and the group headgate", in.Key, out.PasswordFile)
+		m.addNote("BGPPeer %s has a password; write it into %s on each edge host, with mode 0640 and the group headgate",
+			in.Key, out.PasswordFile)
 	}
 	if len(in.NodeSelectors) > 0 {
 		m.addNote("BGPPeer %s is for the nodes %q; all edge hosts connect to it, unless you add hosts", in.Key, in.NodeSelectors)

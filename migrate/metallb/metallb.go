@@ -136,7 +136,8 @@ func (m *Migration) reviewServices(all []*snapshot.Service, pools []ipam.Pool) l
 		}
 		if service.LocalTraffic {
 			out.DirectReturn = true
-			m.addNote("Service %s has externalTrafficPolicy: Local; its pods see the addresses of clients only if their nodes are on a link of the edge hosts", service.Key)
+			m.addNote("Service %s has externalTrafficPolicy: Local; its pods see the addresses of clients only if their nodes are on a link of "+
+				"the edge hosts", service.Key)
 		}
 		if slices.ContainsFunc(service.Ports, func(p snapshot.ServicePort) bool { return p.Protocol == "SCTP" }) {
 			m.reportNotServed("Service %s has SCTP ports; only TCP and UDP are served", service.Key)

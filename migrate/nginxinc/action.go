@@ -35,7 +35,9 @@ func (l *location) addCondition(field framework.Field) {
 			l.failClosed(field, "a match has one condition for each header, and all cookies are in one; keep one of them")
 			return
 		}
-		match.Headers = append(match.Headers, gatewayv1.HTTPHeaderMatch{Type: new(gatewayv1.HeaderMatchRegularExpression), Name: gatewayv1.HTTPHeaderName(name), Value: pattern})
+		match.Headers = append(match.Headers, gatewayv1.HTTPHeaderMatch{
+			Type: new(gatewayv1.HeaderMatchRegularExpression), Name: gatewayv1.HTTPHeaderName(name), Value: pattern,
+		})
 	}
 	switch {
 	case value == "" || strings.HasPrefix(value, "!"):
@@ -98,7 +100,8 @@ func (l *location) convertAction(routeOrMatch framework.Field) {
 }
 
 // redirectTarget splits a URL into scheme, host, port, path and the variable for the request's own path.
-var redirectTarget = regexp.MustCompile(`^(?:(https?|\$\{?scheme\}?)://([a-z0-9.-]+|\$\{?host\}?)(?::(\d{1,5}))?)?(?:(/[^$]*)|(\$\{?request_uri\}?))?$`)
+var redirectTarget = regexp.MustCompile(
+	`^(?:(https?|\$\{?scheme\}?)://([a-z0-9.-]+|\$\{?host\}?)(?::(\d{1,5}))?)?(?:(/[^$]*)|(\$\{?request_uri\}?))?$`)
 
 func (l *location) addRedirect(field framework.Field, url string, status int) {
 	parts := redirectTarget.FindStringSubmatch(url)
@@ -207,7 +210,8 @@ func (l *location) convertUpstream(backend gatewayv1.HTTPBackendRef, upstream fr
 	l.convertRetries(func(suffix string) framework.Field { return upstream.Get("next-upstream" + suffix) })
 	// Each pair is a field of the upstream and the nginx directive that it sets.
 	for _, pair := range [][2]string{
-		{"client-max-body-size", "client_max_body_size"}, {"read-timeout", "proxy_read_timeout"}, {"send-timeout", "proxy_send_timeout"}, {"buffer-size", "proxy_buffer_size"},
+		{"client-max-body-size", "client_max_body_size"}, {"read-timeout", "proxy_read_timeout"}, {"send-timeout", "proxy_send_timeout"},
+		{"buffer-size", "proxy_buffer_size"},
 	} {
 		l.applyProxySetting(upstream.Get(pair[0]), pair[1], upstream.Get(pair[0]).Text())
 	}

@@ -19,11 +19,13 @@ func isAnnotationDefault(key string) bool {
 func (c *converter) convertConfigMap(entries framework.Field) {
 	// Both tables map a key of the ConfigMap to a key of headgate.yaml.
 	plainSettings := map[string]string{
-		"ssl-ciphers": "tls.ciphers", "keepalive-requests": "http.keepAliveRequests", "proxy-protocol": "listeners.proxyProtocol", "server-tokens": "headers.serverTokens",
+		"ssl-ciphers": "tls.ciphers", "keepalive-requests": "http.keepAliveRequests", "proxy-protocol": "listeners.proxyProtocol",
+		"server-tokens": "headers.serverTokens",
 	}
 	durationSettings := map[string]string{
-		"proxy-connect-timeout": "upstreams.connectTimeout", "proxy-read-timeout": "upstreams.readTimeout", "proxy-send-timeout": "upstreams.sendTimeout",
-		"keepalive-timeout": "http.keepAliveTimeout",
+		"proxy-connect-timeout": "upstreams.connectTimeout", "proxy-read-timeout": "upstreams.readTimeout",
+		"proxy-send-timeout": "upstreams.sendTimeout",
+		"keepalive-timeout":  "http.keepAliveTimeout",
 	}
 	for _, key := range entries.Keys() {
 		switch field := entries.Key(key); {
@@ -46,7 +48,8 @@ func (c *converter) convertConfigMap(entries framework.Field) {
 		case key == "lb-method" && balancingAlgorithm(field) != "":
 			c.Set(field, "upstreams.loadBalance", balancingAlgorithm(field))
 		case strings.HasSuffix(key, "-snippets") || strings.HasSuffix(key, "-template"):
-			field.Close("it may restrict access, and is not converted; write what it does as a policy or in headgate.yaml, and remove it from the input")
+			field.Close(
+				"it may restrict access, and is not converted; write what it does as a policy or in headgate.yaml, and remove it from the input")
 		case isTuningOnly(key):
 			field.Note("it changes no answer")
 		default:
@@ -77,6 +80,7 @@ func (c *converter) globalSnippets(object *framework.Object) (fields []framework
 // isTuningOnly reports whether a ConfigMap key has no effect on responses, as is true of log formats and buffer sizes.
 func isTuningOnly(key string) bool {
 	return slices.ContainsFunc([]string{
-		"log", "worker-", "hash-", "buffer", "temp-file", "zone", "resolver-", "otel-", "keepalive", "http2", "real-ip-", "ssl-dhparam", "ssl-prefer-", "usage-report",
+		"log", "worker-", "hash-", "buffer", "temp-file", "zone", "resolver-", "otel-", "keepalive", "http2", "real-ip-", "ssl-dhparam",
+		"ssl-prefer-", "usage-report",
 	}, func(part string) bool { return strings.Contains(key, part) })
 }

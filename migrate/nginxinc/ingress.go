@@ -110,7 +110,8 @@ func (c *converter) markMasterConverted(master *framework.Object) {
 func (c *converter) joinMaster(route *framework.Route, host string) *framework.Object {
 	master := c.ownerOf(route.Source, host)
 	if master == nil || mergeableType(master) != "master" {
-		route.Source.Annotation(orgPrefix + "mergeable-ingress-type").Close("no master of its host is in the input, and that may restrict access; add it")
+		route.Source.Annotation(orgPrefix + "mergeable-ingress-type").
+			Close("no master of its host is in the input, and that may restrict access; add it")
 		return route.Source
 	}
 	route.On = []framework.Listener{framework.HTTP()}
@@ -186,12 +187,14 @@ func (in ingress) redirectStatus(route *framework.Route) int {
 	status := cmp.Or(in.serverAnnotation("http-redirect-code").Int(), statusMovedPermanently)
 	sslRedirect := in.serverAnnotation("ssl-redirect")
 	behindProxy := in.serverAnnotation("redirect-to-https")
-	if legacy := in.master.Annotation("ingress.kubernetes.io/ssl-redirect"); legacy.Exists() && !in.master.Annotation(orgPrefix+"ssl-redirect").Exists() {
+	legacy := in.master.Annotation("ingress.kubernetes.io/ssl-redirect")
+	if legacy.Exists() && !in.master.Annotation(orgPrefix+"ssl-redirect").Exists() {
 		sslRedirect = legacy
 	}
 	if behindProxy.Bool() && !slices.ContainsFunc(route.On, framework.Listener.IsHTTPS) {
 		route.From = append(route.From, behindProxy)
-		behindProxy.Differs("it is for a load balancer that ends TLS, and the host is served over http; give it a certificate, and redirect with a filter")
+		behindProxy.Differs(
+			"it is for a load balancer that ends TLS, and the host is served over http; give it a certificate, and redirect with a filter")
 	}
 	if sslRedirect.Exists() && !sslRedirect.Bool() && !behindProxy.Bool() {
 		return 0
@@ -225,7 +228,8 @@ func (in ingress) convertPath(loc *location) (prefix string) {
 		loc.applyProxySetting(field, strings.ReplaceAll(name, "-", "_"), field.Text())
 	}
 	for _, name := range []string{
-		"proxy-connect-timeout", "proxy-buffering", "proxy-buffers", "proxy-busy-buffers-size", "proxy-max-temp-file-size", "client-body-buffer-size", "keepalive",
+		"proxy-connect-timeout", "proxy-buffering", "proxy-buffers", "proxy-busy-buffers-size", "proxy-max-temp-file-size",
+		"client-body-buffer-size", "keepalive",
 		"upstream-zone-size", "server-tokens",
 	} {
 		if field := in.inherited(name); field.Exists() {
@@ -298,7 +302,9 @@ func (in ingress) convertHeaderAnnotations(loc *location) {
 	for _, name := range splitList(loc.dependOn(in.serverAnnotation("proxy-hide-headers")).Text()) {
 		framework.SetHeader(loc.ResponseHeaders(), name, "")
 	}
-	for _, field := range []framework.Field{in.master.Annotation(orgPrefix + "proxy-set-headers"), in.object.Annotation(orgPrefix + "proxy-set-headers")} {
+	for _, field := range []framework.Field{
+		in.master.Annotation(orgPrefix + "proxy-set-headers"), in.object.Annotation(orgPrefix + "proxy-set-headers"),
+	} {
 		for entry := range strings.SplitSeq(field.Text(), ",") {
 			if name, value, has := strings.Cut(entry, ":"); has { // A name without a value just forwards the client's header.
 				loc.setRequestHeader(field, strings.TrimSpace(name), strings.TrimSpace(value))
@@ -360,10 +366,12 @@ func (in ingress) convertAccessControl(loc *location) {
 		}
 	}
 	loc.convertRateLimit(in.object.Name+"-limit", rateLimit{
-		rate: in.inherited("limit-req-rate"), key: in.inherited("limit-req-key"), burst: in.inherited("limit-req-burst"), dryRun: in.inherited("limit-req-dry-run"),
+		rate: in.inherited("limit-req-rate"), key: in.inherited("limit-req-key"), burst: in.inherited("limit-req-burst"),
+		dryRun: in.inherited("limit-req-dry-run"),
 		status: in.inherited("limit-req-reject-code"), scale: in.inherited("limit-req-scale"),
 		ignored: []framework.Field{
-			in.inherited("limit-req-zone-size"), in.inherited("limit-req-log-level"), in.inherited("limit-req-no-delay"), in.inherited("limit-req-delay"),
+			in.inherited("limit-req-zone-size"), in.inherited("limit-req-log-level"), in.inherited("limit-req-no-delay"),
+			in.inherited("limit-req-delay"),
 		},
 	})
 }

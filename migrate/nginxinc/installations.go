@@ -47,7 +47,8 @@ func (c *converter) findInstallations() {
 		isFile := func(key string) bool { return strings.Contains(key, ".") }
 		data := configMap.Get("data")
 		class := cmp.Or(cmp.Or(slices.Collect(maps.Keys(c.configMaps))...), defaultClass)
-		if configMap.Name == "nginx-config" && len(c.configMaps) < 2 && !c.configMaps[class].Exists() && !slices.ContainsFunc(data.Keys(), isFile) && !c.Runs() {
+		if configMap.Name == "nginx-config" && len(c.configMaps) < 2 && !c.configMaps[class].Exists() &&
+			!slices.ContainsFunc(data.Keys(), isFile) && !c.Runs() {
 			c.configMaps[class] = data
 		}
 	}
@@ -56,7 +57,8 @@ func (c *converter) findInstallations() {
 			c.classes = append(c.classes, class)
 		}
 		if _, known := c.configMaps[classOf(object)]; len(c.configMaps) > 1 && !known {
-			object.Get("metadata.name").Close("several controllers run, and nothing says whose ConfigMap applies to it; write the class of one into spec.ingressClassName")
+			object.Get("metadata.name").
+				Close("several controllers run, and nothing says whose ConfigMap applies to it; write the class of one into spec.ingressClassName")
 		}
 	}
 }
@@ -69,7 +71,8 @@ func (c *converter) helmConfigEntries(values framework.Field) framework.Field {
 	}
 	candidates := slices.DeleteFunc(c.Objects("ConfigMap"), func(object *framework.Object) bool { return object.Name != custom.Text() })
 	if len(candidates) != 1 {
-		c.CloseAll(custom, "the input has %d ConfigMaps of this name, and its snippets may restrict access; give the one of the controller", len(candidates))
+		c.CloseAll(custom, "the input has %d ConfigMaps of this name, and its snippets may restrict access; give the one of the controller",
+			len(candidates))
 		return framework.Field{}
 	}
 	return candidates[0].Get("data")

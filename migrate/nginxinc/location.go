@@ -119,7 +119,8 @@ func (l *location) rewritePath(field framework.Field, target string) {
 		field.Note("the regular expression becomes the prefix %s, in which letter case counts", cmp.Or(patternParts[1], "/"))
 		l.replacePrefix(cmp.Or(targetParts[1], "/"))
 	default:
-		field.Close("a route can replace a prefix or the whole path, but cannot use groups or variables; write such a rewrite, or an Ingress with headgate.io/rewrites")
+		field.Close("a route can replace a prefix or the whole path, but cannot use groups or variables; write such a rewrite, " +
+			"or an Ingress with headgate.io/rewrites")
 	}
 }
 
@@ -140,7 +141,8 @@ func (l *location) setRequestHeader(field framework.Field, name, value string) {
 	lowerName := strings.ToLower(name)
 	withoutBraces := strings.NewReplacer("{", "", "}", "").Replace(value)
 	switch {
-	case lowerName == "connection" || lowerName == "upgrade" || slices.Contains(sentByDefault[lowerName], withoutBraces) || withoutBraces == "$http_"+strings.ReplaceAll(lowerName, "-", "_"):
+	case lowerName == "connection" || lowerName == "upgrade" || slices.Contains(sentByDefault[lowerName], withoutBraces) ||
+		withoutBraces == "$http_"+strings.ReplaceAll(lowerName, "-", "_"):
 	case strings.Contains(value, "$"):
 		field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)
 		if lowerName != "host" {
@@ -163,7 +165,8 @@ func (l *location) addResponseHeader(field framework.Field, name, value string) 
 
 // setHSTS sets the Strict-Transport-Security header. The directives, such as "preload", are appended verbatim after max-age.
 func (l *location) setHSTS(seconds int, directives ...string) {
-	framework.SetHeader(l.ResponseHeaders(), "Strict-Transport-Security", strings.Join(append([]string{fmt.Sprint("max-age=", seconds)}, directives...), "; "))
+	framework.SetHeader(l.ResponseHeaders(),
+		"Strict-Transport-Security", strings.Join(append([]string{fmt.Sprint("max-age=", seconds)}, directives...), "; "))
 }
 
 // applyProxySetting records a size or a timeout for the rule. directive is its name in nginx, such as "client_max_body_size". The read
@@ -208,7 +211,8 @@ func (l *location) convertLoadBalancing(backend gatewayv1.HTTPBackendRef, get fu
 	if method := get("lb-method"); balancingAlgorithm(method) != "" {
 		l.annotateBackend(method, backend, "load-balance", balancingAlgorithm(method))
 	} else if method.Exists() {
-		method.Differs("a route cannot hash requests, so its pods take turns; to keep a client on one pod, write sessionPersistence, or sessionAffinity in the Service")
+		method.Differs("a route cannot hash requests, so its pods take turns; to keep a client on one pod, write sessionPersistence, " +
+			"or sessionAffinity in the Service")
 	}
 	if fails := get("max-fails"); fails.Int() > 0 {
 		l.annotateBackend(fails, backend, "eject-failures", fails.Text())

@@ -31,16 +31,23 @@ func Product() framework.Product {
 		Kinds: []framework.Kind{
 			{Group: apiGroup, Kind: kindServer, Resource: "virtualservers", Routes: true, Tunes: tuningFields},
 			{Group: apiGroup, Kind: kindServerRoute, Resource: "virtualserverroutes", Routes: true, Tunes: tuningFields},
-			{Group: apiGroup, Kind: kindTransport, Resource: "transportservers", Routes: true, Tunes: []string{"spec.upstreams", "spec.upstreamParameters", "spec.sessionParameters"}},
+			{
+				Group: apiGroup, Kind: kindTransport, Resource: "transportservers", Routes: true,
+				Tunes: []string{"spec.upstreams", "spec.upstreamParameters", "spec.sessionParameters"},
+			},
 			{Group: apiGroup, Kind: kindPolicy, Resource: "policies", Tunes: []string{"spec.cache", "spec.rateLimit", "spec.cors", "spec.hsts"}},
 			{Group: apiGroup, Kind: kindGlobal, Resource: "globalconfigurations"},
 		},
-		Controllers: []string{orgPrefix + "ingress-controller"}, Images: []string{"nginx/nginx-ingress", "nginxinc/kubernetes-ingress", "/nginx-plus-ingress"},
-		Classes: []string{defaultClass}, Charts: []string{"nginx-ingress"}, GuardingValues: []string{"controller.config", "controller.customConfigMap"},
-		Annotations: []string{orgPrefix, plusPrefix, "appprotect.f5.com/", "appprotectdos.f5.com/"},
+		Controllers: []string{orgPrefix + "ingress-controller"},
+		Images:      []string{"nginx/nginx-ingress", "nginxinc/kubernetes-ingress", "/nginx-plus-ingress"},
+		Classes:     []string{defaultClass}, Charts: []string{"nginx-ingress"},
+		GuardingValues: []string{"controller.config", "controller.customConfigMap"},
+		Annotations:    []string{orgPrefix, plusPrefix, "appprotect.f5.com/", "appprotectdos.f5.com/"},
 		Tunes: []string{
-			orgPrefix + "proxy-*", orgPrefix + "limit-req-*", orgPrefix + "hsts*", orgPrefix + "add-header*", orgPrefix + "custom-http-errors", orgPrefix + "use-cluster-ip", orgPrefix + "ssl-ciphers",
-			orgPrefix + "ssl-prefer-server-ciphers", orgPrefix + "basic-auth-realm", plusPrefix + "health-checks*", plusPrefix + "slow-start", "appprotect.f5.com/app-protect-security-log*",
+			orgPrefix + "proxy-*", orgPrefix + "limit-req-*", orgPrefix + "hsts*", orgPrefix + "add-header*", orgPrefix + "custom-http-errors",
+			orgPrefix + "use-cluster-ip", orgPrefix + "ssl-ciphers",
+			orgPrefix + "ssl-prefer-server-ciphers", orgPrefix + "basic-auth-realm", plusPrefix + "health-checks*", plusPrefix + "slow-start",
+			"appprotect.f5.com/app-protect-security-log*",
 		},
 		Convert: convert, Table: conversionTable(),
 	}
@@ -77,24 +84,63 @@ func convert(conversion *framework.Conversion) {
 // requests, and "is listed" means that the feature is only reported to the user.
 func conversionTable() []framework.Row {
 	return []framework.Row{
-		{From: "paths, `path-regex`", To: "matches", Note: "A prefix `/app` also gets a pattern for `/apple`, unless it is replaced. Regular expressions keep their order"},
+		{
+			From: "paths, `path-regex`", To: "matches",
+			Note: "A prefix `/app` also gets a pattern for `/apple`, unless it is replaced. Regular expressions keep their order",
+		},
 		{From: "`ingressClassName`", To: "a Gateway for each class, with the defaults of its ConfigMap"},
-		{From: "`mergeable-ingress-type`", To: "a route for each minion, with the TLS, checks and defaults of its master", Note: "A minion without a master closes, and so does an object whose host an older one has"},
-		{From: "`rewrites`, `rewrite-target`, `app-root`", To: "`URLRewrite`, `RequestRedirect`", Note: "A target with groups closes, unless it only replaces a prefix"},
+		{
+			From: "`mergeable-ingress-type`", To: "a route for each minion, with the TLS, checks and defaults of its master",
+			Note: "A minion without a master closes, and so does an object whose host an older one has",
+		},
+		{
+			From: "`rewrites`, `rewrite-target`, `app-root`", To: "`URLRewrite`, `RequestRedirect`",
+			Note: "A target with groups closes, unless it only replaces a prefix",
+		},
 		{From: "`ssl-redirect`, `redirect-to-https`, `http-redirect-code`, `listen-ports`, `listen-ports-ssl`", To: "listeners and redirects"},
-		{From: "`hsts`, `add-header`, `proxy-set-headers`, `proxy-hide-headers`", To: "header modifiers", Note: "A header with a variable is removed"},
-		{From: "`client-max-body-size`, `proxy-read-timeout`, `proxy-send-timeout`, `proxy-buffer-size`", To: "`proxy`", Note: "The default limit of 1 MiB for bodies is not added"},
+		{
+			From: "`hsts`, `add-header`, `proxy-set-headers`, `proxy-hide-headers`", To: "header modifiers",
+			Note: "A header with a variable is removed",
+		},
+		{
+			From: "`client-max-body-size`, `proxy-read-timeout`, `proxy-send-timeout`, `proxy-buffer-size`", To: "`proxy`",
+			Note: "The default limit of 1 MiB for bodies is not added",
+		},
 		{From: "`ssl-services`, `grpc-services`, `websocket-services`", To: "`appProtocol`"},
-		{From: "`lb-method`, `max-fails`, `fail-timeout`, `max-conns`, `sticky-cookie-services`", To: "annotations of the Service, `sessionPersistence`", Note: "Hashing is listed"},
+		{
+			From: "`lb-method`, `max-fails`, `fail-timeout`, `max-conns`, `sticky-cookie-services`",
+			To:   "annotations of the Service, `sessionPersistence`", Note: "Hashing is listed",
+		},
 		{From: "`proxy-next-upstream`, `proxy-next-upstream-tries`", To: "`retry`"},
 		{From: "`basic-auth-secret`, `limit-req-*`", To: "`authenticate.basic`, `limits`", Note: "A limit by anything but the address is listed"},
-		{From: "`location-snippets`, `server-snippets`", To: "filters and policies", Note: "Only headers, sizes, timeouts and a list of `allow` before `deny all`. Any other directive closes"},
-		{From: "Policy: `accessControl`, `rateLimit`, `basicAuth`, `apiKey`, `externalAuth`", To: "`clients`, `limits`, `authenticate`", Note: "API keys in the query are not read"},
-		{From: "Policy: `cors`, `hsts`, `ingressMTLS`, `egressMTLS`", To: "filters, `tls.frontend`, BackendTLSPolicy", Note: "A revocation list closes. A client certificate for backends is listed"},
-		{From: "Policy: `jwt`, `oidc`, `waf`; `jwt-key`; App Protect", To: "closed", Note: "They name no issuer; write [`jwt`](authentication.md#json-web-tokens) or [`oidc`](login.md) yourself"},
-		{From: "Secrets of the types `nginx.org/htpasswd`, `nginx.org/apikey` and `nginx.org/ca`", To: "copies of the type Opaque", Note: "The plan has the commands"},
-		{From: "VirtualServer, VirtualServerRoute", To: "HTTPRoutes with `pass`, `proxy`, `redirect`, `return`, `splits` and `matches`", Note: "Negated conditions and `routeSelector` close. `errorPages` are listed"},
+		{
+			From: "`location-snippets`, `server-snippets`", To: "filters and policies",
+			Note: "Only headers, sizes, timeouts and a list of `allow` before `deny all`. Any other directive closes",
+		},
+		{
+			From: "Policy: `accessControl`, `rateLimit`, `basicAuth`, `apiKey`, `externalAuth`", To: "`clients`, `limits`, `authenticate`",
+			Note: "API keys in the query are not read",
+		},
+		{
+			From: "Policy: `cors`, `hsts`, `ingressMTLS`, `egressMTLS`", To: "filters, `tls.frontend`, BackendTLSPolicy",
+			Note: "A revocation list closes. A client certificate for backends is listed",
+		},
+		{
+			From: "Policy: `jwt`, `oidc`, `waf`; `jwt-key`; App Protect", To: "closed",
+			Note: "They name no issuer; write [`jwt`](authentication.md#json-web-tokens) or [`oidc`](login.md) yourself",
+		},
+		{
+			From: "Secrets of the types `nginx.org/htpasswd`, `nginx.org/apikey` and `nginx.org/ca`", To: "copies of the type Opaque",
+			Note: "The plan has the commands",
+		},
+		{
+			From: "VirtualServer, VirtualServerRoute", To: "HTTPRoutes with `pass`, `proxy`, `redirect`, `return`, `splits` and `matches`",
+			Note: "Negated conditions and `routeSelector` close. `errorPages` are listed",
+		},
 		{From: "TransportServer, GlobalConfiguration", To: "TCPRoute, UDPRoute, TLSRoute"},
-		{From: "the ConfigMap", To: "`headgate.yaml`, and defaults of the annotations", Note: "All routes close if a Deployment names one that the files lack"},
+		{
+			From: "the ConfigMap", To: "`headgate.yaml`, and defaults of the annotations",
+			Note: "All routes close if a Deployment names one that the files lack",
+		},
 	}
 }

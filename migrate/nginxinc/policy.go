@@ -19,8 +19,9 @@ import (
 // explicit Close. Differs and Note only add a finding to the migration report.
 
 const (
-	noIssuerMessage = "headgate checks the issuer and the audience of every token, and they are not named here; write an EdgePolicy with authenticate"
-	noWAFMessage    = "App Protect has no equivalent; remove it from the input to serve the route without it"
+	noIssuerMessage = "headgate checks the issuer and the audience of every token, and they are not named here; " +
+		"write an EdgePolicy with authenticate"
+	noWAFMessage = "App Protect has no equivalent; remove it from the input to serve the route without it"
 )
 
 // policyRef is a reference to a Policy, with the input field that contains the reference.
@@ -70,8 +71,10 @@ func (l *location) applyPoliciesOfType(policyType string, specs []framework.Fiel
 	case "rateLimit":
 		for _, limit := range specs {
 			l.convertRateLimit(limit.Object().Name, rateLimit{
-				rate: l.dependOn(limit).Get("rate"), key: limit.Get("key"), burst: limit.Get("burst"), dryRun: limit.Get("dryRun"), status: limit.Get("rejectCode"), condition: limit.Get("condition"),
-				scale: limit.Get("scale"), ignored: []framework.Field{limit.Get("zoneSize"), limit.Get("logLevel"), limit.Get("noDelay"), limit.Get("delay")},
+				rate: l.dependOn(limit).Get("rate"), key: limit.Get("key"), burst: limit.Get("burst"), dryRun: limit.Get("dryRun"),
+				status: limit.Get("rejectCode"), condition: limit.Get("condition"),
+				scale:   limit.Get("scale"),
+				ignored: []framework.Field{limit.Get("zoneSize"), limit.Get("logLevel"), limit.Get("noDelay"), limit.Get("delay")},
 			})
 		}
 	case "basicAuth":
@@ -213,7 +216,8 @@ func (l *location) convertIngressMTLS(spec framework.Field) {
 	switch mode {
 	case "off":
 	case "optional", "optional_no_ca":
-		l.clientCertPolicy, l.clientCA, l.clientCertMode = spec, l.resolveSecret(spec.Get("clientCertSecret"), "ca.crt"), gatewayv1.AllowInsecureFallback
+		l.clientCertPolicy, l.clientCA, l.clientCertMode = spec, l.resolveSecret(spec.Get("clientCertSecret"), "ca.crt"),
+			gatewayv1.AllowInsecureFallback
 	default:
 		l.clientCertPolicy, l.clientCA, l.clientCertMode = spec, l.resolveSecret(spec.Get("clientCertSecret"), "ca.crt"), gatewayv1.AllowValidOnly
 	}
@@ -221,7 +225,8 @@ func (l *location) convertIngressMTLS(spec framework.Field) {
 
 func (l *location) convertEgressMTLS(spec framework.Field) {
 	if certificate := spec.Get("tlsSecret"); certificate.Text() != "" {
-		certificate.Differs("backends get no client certificate; write it into spec.tls.backend of the Gateway, which then shows it to all its backends")
+		certificate.Differs(
+			"backends get no client certificate; write it into spec.tls.backend of the Gateway, which then shows it to all its backends")
 	}
 	ca := spec.Get("trustedCertSecret")
 	name := spec.Get("sslName").Text()
@@ -237,7 +242,8 @@ func (l *location) convertEgressMTLS(spec framework.Field) {
 	for _, backend := range l.BackendRefs {
 		namespace := l.namespaceOf(backend)
 		service := string(backend.Name)
-		l.VerifyBackend(spec, snapshot.Key{Namespace: namespace, Name: service}, int(*backend.Port), l.resolveSecret(ca, "ca.crt"), cmp.Or(name, service+"."+namespace+".svc"))
+		l.VerifyBackend(spec, snapshot.Key{Namespace: namespace, Name: service}, int(*backend.Port), l.resolveSecret(ca, "ca.crt"),
+			cmp.Or(name, service+"."+namespace+".svc"))
 	}
 }
 

@@ -121,7 +121,8 @@ func (s *server) applyTLS(route *framework.Route, mtlsLocation *location) {
 	gateway := s.gatewayOf(s.root)
 	if mtlsLocation != nil {
 		if route.From = append(route.From, mtlsLocation.clientCertPolicy); !hasTLS {
-			mtlsLocation.clientCertPolicy.Close("it asks for client certificates, and host %s has no TLS; give it a certificate", strings.Join(route.Hostnames, ""))
+			mtlsLocation.clientCertPolicy.Close("it asks for client certificates, and host %s has no TLS; give it a certificate",
+				strings.Join(route.Hostnames, ""))
 		}
 		gateway = s.VerifyingGateway(gateway, mtlsLocation.clientCA, mtlsLocation.clientCertMode)
 		status = cmp.Or(status, statusMovedPermanently) // Always redirect, because plain HTTP would bypass the certificate check.

@@ -29,7 +29,8 @@ func (l *location) convertSnippet(field framework.Field) {
 		case directive.Name == "allow" && firstArg != "all" && !deniesAll:
 			allow = append(allow, firstArg)
 		case !l.convertDirective(field, directive):
-			l.failClosed(field, "the directive %s in line %d has no equivalent on a route, and may restrict access; write what it does as a filter or policy, and remove it", directive.Name, directive.Line)
+			l.failClosed(field, "the directive %s in line %d has no equivalent on a route, and may restrict access; "+
+				"write what it does as a filter or policy, and remove it", directive.Name, directive.Line)
 		}
 	}
 	clients := framework.Map{}
@@ -57,11 +58,15 @@ func (l *location) convertDirective(field framework.Field, directive nginxsyntax
 		l.addResponseHeader(field, directive.Args[0], directive.Args[1])
 	case directive.Name == "proxy_hide_header" && argCount == 1:
 		framework.SetHeader(l.ResponseHeaders(), directive.Args[0], "")
-	case argCount == 1 && slices.Contains([]string{"client_max_body_size", "proxy_read_timeout", "proxy_send_timeout", "proxy_buffer_size"}, directive.Name):
+	case argCount == 1 &&
+		slices.Contains([]string{"client_max_body_size", "proxy_read_timeout", "proxy_send_timeout", "proxy_buffer_size"}, directive.Name):
 		l.applyProxySetting(field, directive.Name, directive.Args[0])
-	case slices.Contains([]string{"proxy_http_version", "proxy_buffering", "proxy_buffers", "proxy_busy_buffers_size", "proxy_connect_timeout", "proxy_request_buffering"}, directive.Name):
+	case slices.Contains([]string{
+		"proxy_http_version", "proxy_buffering", "proxy_buffers", "proxy_busy_buffers_size", "proxy_connect_timeout", "proxy_request_buffering",
+	}, directive.Name):
 		field.Note("the directive %s in line %d is left out; headgate's own setting applies", directive.Name, directive.Line)
-	case strings.HasPrefix(directive.Name, "gzip") || strings.HasPrefix(directive.Name, "proxy_cache") || strings.HasSuffix(directive.Name, "_timeout") || strings.HasSuffix(directive.Name, "_log") || directive.Name == "expires":
+	case strings.HasPrefix(directive.Name, "gzip") || strings.HasPrefix(directive.Name, "proxy_cache") ||
+		strings.HasSuffix(directive.Name, "_timeout") || strings.HasSuffix(directive.Name, "_log") || directive.Name == "expires":
 		field.Differs("the directive %s in line %d is not converted", directive.Name, directive.Line)
 	default:
 		return false

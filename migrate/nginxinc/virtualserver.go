@@ -90,7 +90,9 @@ func (v *virtualServer) newServerRoute(source *framework.Object, from []framewor
 			from = append(from, spec.Key(key))
 		}
 	}
-	return serverRoute{route: &framework.Route{Source: source, Hostnames: []string{spec.Get("host").Text()}, On: slices.Clone(v.listeners), From: from}}
+	return serverRoute{
+		route: &framework.Route{Source: source, Hostnames: []string{spec.Get("host").Text()}, On: slices.Clone(v.listeners), From: from},
+	}
 }
 
 // convertDelegation converts the VirtualServerRoute that a route refers to, and returns that object. If the object is missing or the
@@ -100,9 +102,12 @@ func (v *virtualServer) convertDelegation(rootRoute *serverRoute, route framewor
 	child := v.Find(kindServerRoute, namespace, name)
 	path := route.Get("path").Text()
 	isOutsidePath := func(sub framework.Field) bool { return !strings.HasPrefix(sub.Get("path").Text(), path) }
-	if child == nil || rejected(child) || child.Get("spec.host").Text() != v.root.Get("spec.host").Text() || slices.ContainsFunc(child.Get("spec.subroutes").Items(), isOutsidePath) {
+	if child == nil || rejected(child) || child.Get("spec.host").Text() != v.root.Get("spec.host").Text() ||
+		slices.ContainsFunc(child.Get("spec.subroutes").Items(), isOutsidePath) {
 		l := v.newLocation(rootRoute, route)
-		l.failClosed(route, "VirtualServerRoute %s/%s is not in the input, is rejected, or has another host or a path outside of this one; add or correct it", namespace, name)
+		l.failClosed(route,
+			"VirtualServerRoute %s/%s is not in the input, is rejected, or has another host or a path outside of this one; add or correct it",
+			namespace, name)
 		rootRoute.locations = append(rootRoute.locations, l)
 		return nil
 	}

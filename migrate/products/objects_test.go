@@ -56,7 +56,9 @@ func convertToText(t *testing.T, manifests string) map[string]string {
 		outputs[key] = strings.Join(values, " ")
 		return true
 	}
-	result := framework.Convert(in, All(), framework.Options{Gateway: snapshot.Key{Namespace: "edge"}, IngressClass: "headgate", Set: recordSetting})
+	result := framework.Convert(in, All(), framework.Options{
+		Gateway: snapshot.Key{Namespace: "edge"}, IngressClass: "headgate", Set: recordSetting,
+	})
 	for _, m := range result.Manifests {
 		outputs[m.Kind+" "+m.Namespace+"/"+m.Name] = report.Compact(m.Map())
 	}

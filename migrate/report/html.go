@@ -101,8 +101,9 @@ func (r *Page) htmlBody() *html.Node {
 	addSection("installation", "The installation", len(r.Findings), renderEach(r.Findings, Finding.htmlNode))
 	addSection("causes", "Differences and notes", len(causes)-closedCount, renderEach(causes[closedCount:], Cause.node))
 	addSection(strings.ToLower(r.Noun), r.Noun, len(r.Routes), renderEach(r.Routes, Route.htmlNode))
-	addSection("annotations", "Annotations in use", len(r.Annotations), table(r.Annotations, []string{"annotation", "Ingresses", "difference from " + r.From},
-		func(a Annotation) []any { return []any{element("code", a.Name), a.Ingresses, a.Difference} }))
+	addSection("annotations", "Annotations in use", len(r.Annotations),
+		table(r.Annotations, []string{"annotation", "Ingresses", "difference from " + r.From},
+			func(a Annotation) []any { return []any{element("code", a.Name), a.Ingresses, a.Difference} }))
 	addSection("settings", "headgate.yaml", len(r.Settings), table(r.Settings, []string{"key", "value", "origin"},
 		func(s Setting) []any { return []any{element("code", s.Key), element("code", s.Value), s.Origin} }))
 	addSection("plan", "The plan", len(r.Plan), element("ol", renderEach(r.Plan, Step.htmlNode)))

@@ -91,7 +91,8 @@ func (r *Route) AddFindings(findings ...Finding) {
 // Summarize puts the worst routes first, in place, and counts their verdicts.
 func Summarize(routes []Route) (s Summary) {
 	slices.SortStableFunc(routes, func(a, b Route) int {
-		return cmp.Or(WorseFirst(a.Verdict, b.Verdict), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Kind, b.Kind))
+		return cmp.Or(WorseFirst(a.Verdict, b.Verdict), cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name),
+			cmp.Compare(a.Kind, b.Kind))
 	})
 	counts := map[Level]*int{Alike: &s.Alike, Different: &s.Different, NotServed: &s.NotServed, Closed: &s.Closed}
 	for _, r := range routes {

@@ -27,7 +27,8 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	excluded := toCIDRs(strategy.Get("excludedIPs").Texts())
 	switch untrusted := slices.ContainsFunc(excluded, func(network string) bool { return !slices.Contains(trusted, network) }); {
 	case depth > 1 || depth == 1 && len(trusted) == 0 || depth <= 0 && untrusted:
-		strategy.Close("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry point, write depth: 1, and convert again")
+		strategy.Close("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry " +
+			"point, write depth: 1, and convert again")
 	case depth <= 0 && len(excluded) == 0:
 		t.connectionIPChecks = append(t.connectionIPChecks, config)
 	default:
@@ -56,7 +57,8 @@ func (t *translation) convertBasicAuth(result *step, middleware middlewareDefini
 		htpasswdLines = append(htpasswdLines, framework.Value{Hidden: user})
 	}
 	if htpasswdLines != nil {
-		secret = t.Secret(config, middleware.namespace, strings.ToLower(normalize(middleware.name))+"-users", map[string][]framework.Value{"auth": htpasswdLines})
+		secret = t.Secret(config, middleware.namespace, strings.ToLower(normalize(middleware.name))+"-users",
+			map[string][]framework.Value{"auth": htpasswdLines})
 	}
 	if secret == "" {
 		config.Close("it names no Secret")
@@ -75,7 +77,8 @@ func (t *translation) convertBasicAuth(result *step, middleware middlewareDefini
 }
 
 // unforwardableHeader matches the header names that an EdgePolicy may not set for the backend in its "forward" block.
-var unforwardableHeader = regexp.MustCompile(`(?i)^(authorization|cookie|host|x-request-id|x-real-ip|x-forwarded-(for|host|port|proto|scheme))$|_`)
+var unforwardableHeader = regexp.MustCompile(
+	`(?i)^(authorization|cookie|host|x-request-id|x-real-ip|x-forwarded-(for|host|port|proto|scheme))$|_`)
 
 // convertForwardAuth converts a forwardAuth middleware, which asks an external server whether to allow each request.
 func (t *translation) convertForwardAuth(result *step, s scope, middleware middlewareDefinition, config framework.Field) framework.Map {
@@ -84,7 +87,8 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 		config.Close("its address must be a URL without a password")
 		return nil
 	}
-	host := t.qualifyServiceHost(strings.TrimSuffix(address.Hostname(), "."), cmp.Or(s.installation.namespace, middleware.namespace), middleware.namespace)
+	host := t.qualifyServiceHost(strings.TrimSuffix(address.Hostname(), "."), cmp.Or(s.installation.namespace, middleware.namespace),
+		middleware.namespace)
 	address.Host = strings.Replace(address.Host, address.Hostname(), host, 1)
 	server := framework.Map{"url": address.String(), "style": "forward-auth"}
 	if signIn := config.Get("authSigninURL").Text(); signIn != "" {

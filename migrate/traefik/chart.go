@@ -19,12 +19,19 @@ func chartObjects(values framework.Field) (manifests []framework.Map) {
 		}
 	}
 	// Peek returns the raw value, or nil if it is not set. So "!= false" tests an option that is on by default.
-	if gateway := values.Get("gateway"); values.Get("providers.kubernetesGateway.enabled").Peek() == true && gateway.Get("enabled").Peek() != false {
+	gateway := values.Get("gateway")
+	if values.Get("providers.kubernetesGateway.enabled").Peek() == true && gateway.Get("enabled").Peek() != false {
 		class := cmp.Or(values.Get("gatewayClass.name").Text(), "traefik")
 		manifests = append(manifests, framework.Map{
 			"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway",
-			"metadata": framework.Map{"name": cmp.Or(gateway.Get("name").Text(), "traefik-gateway"), "namespace": gateway.Get("namespace").Text(), "annotations": gateway.Get("annotations").Peek()},
-			"spec":     framework.Map{"gatewayClassName": class, "listeners": chartListeners(gateway.Get("listeners")), "infrastructure": gateway.Get("infrastructure").Peek()},
+			"metadata": framework.Map{
+				"name": cmp.Or(gateway.Get("name").Text(), "traefik-gateway"), "namespace": gateway.Get("namespace").Text(),
+				"annotations": gateway.Get("annotations").Peek(),
+			},
+			"spec": framework.Map{
+				"gatewayClassName": class, "listeners": chartListeners(gateway.Get("listeners")),
+				"infrastructure": gateway.Get("infrastructure").Peek(),
+			},
 		})
 		if values.Get("gatewayClass.enabled").Peek() != false {
 			manifests = append(manifests, framework.Map{

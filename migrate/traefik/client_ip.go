@@ -92,7 +92,8 @@ func (r *router) findFallback(lowerPriority []*router) (clients string, fallback
 		firstOverlap := slices.IndexFunc(lowerPriority, func(other *router) bool {
 			return slices.ContainsFunc(other.matches, func(o rule.Match) bool { _, overlaps := o.Intersect(m); return overlaps })
 		})
-		if matchClients == "" || len(m.DeniedClients) > 0 || firstOverlap < 0 || fallback != nil && (lowerPriority[firstOverlap] != fallback || matchClients != clients) {
+		if matchClients == "" || len(m.DeniedClients) > 0 || firstOverlap < 0 ||
+			fallback != nil && (lowerPriority[firstOverlap] != fallback || matchClients != clients) {
 			return "", nil
 		}
 		clients, fallback = matchClients, lowerPriority[firstOverlap]

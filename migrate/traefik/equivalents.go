@@ -34,5 +34,6 @@ func (t *translation) registerEquivalents() {
 // rewrites or redirects, handles CORS, retries, restricts hostnames, or restricts access without a policy.
 func (st *step) needsMoreThanPolicy() bool {
 	editsHeaders := len(st.requestHeaders)+len(st.responseHeaders)+len(st.tlsResponseHeaders) > 0
-	return editsHeaders || st.urlTransform != nil || st.cors != nil || st.retry != nil || len(st.allowedHosts) > 0 || st.restrictsAccess && st.policy == nil
+	return editsHeaders || st.urlTransform != nil || st.cors != nil || st.retry != nil || len(st.allowedHosts) > 0 ||
+		st.restrictsAccess && st.policy == nil
 }

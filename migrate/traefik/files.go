@@ -14,7 +14,8 @@ import (
 
 // closeForUnreadableConfig makes all routes fail closed, because a field refers to configuration that cannot be read.
 func (t *translation) closeForUnreadableConfig(field framework.Field, remedy string) {
-	t.CloseAll(field, "this configuration is not read, and may give an entry point middlewares or demand client certificates; %s, and convert again", remedy)
+	t.CloseAll(field,
+		"this configuration is not read, and may give an entry point middlewares or demand client certificates; %s, and convert again", remedy)
 }
 
 // readEnvFrom reads Traefik options from the ConfigMaps in a container's envFrom. For a Secret, it only checks that none of the keys
@@ -90,7 +91,8 @@ func (t *translation) checkMounts(install *installation, mounts []unreadableMoun
 		mountPath := path.Join("/", m.mount.Get("mountPath").Text())
 		if defaultConfigPath.MatchString(mountPath) || slices.ContainsFunc(configPaths, func(configPath string) bool {
 			// A path with "$" contains a variable, and so could point anywhere.
-			return mountPath == "/" || strings.Contains(configPath+mountPath, "$") || strings.HasPrefix(configPath+"/", mountPath+"/") || strings.HasPrefix(mountPath, configPath+"/")
+			return mountPath == "/" || strings.Contains(configPath+mountPath, "$") || strings.HasPrefix(configPath+"/", mountPath+"/") ||
+				strings.HasPrefix(mountPath, configPath+"/")
 		}) {
 			t.closeForUnreadableConfig(m.mount, m.remedy)
 		}

@@ -61,7 +61,9 @@ type routeAdapter struct {
 
 // applyEntryPoint applies the middlewares and TLS options of a listener's entry point to the route. If the entry point redirects all
 // requests, it returns a redirect route, which the caller attaches to the listener instead. Otherwise it returns nil.
-func (x *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType, passthrough bool) *framework.Route { //nolint:revive // flag-parameter: a fact about the route
+//
+//nolint:revive // flag-parameter: a fact about the route
+func (x *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType, passthrough bool) *framework.Route {
 	entry := x.install.entryPointAt(port, protocol == gatewayv1.UDPProtocolType)
 	if entry == nil {
 		entry = &entryPoint{installation: x.install}
@@ -74,13 +76,16 @@ func (x *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType
 	}
 	redirectRouter := entry.newRedirectRouter()
 	if redirectRouter == nil || protocol != gatewayv1.HTTPProtocolType {
-		x.entryPointSteps = append(x.entryPointSteps, x.resolveMiddlewareNames(x.install, entry.option("http.middlewares").value, entry.option("http.middlewares").from)...)
+		x.entryPointSteps = append(x.entryPointSteps,
+			x.resolveMiddlewareNames(x.install, entry.option("http.middlewares").value, entry.option("http.middlewares").from)...)
 		return nil
 	}
 	if x.redirects[entry] == nil {
 		redirectRule := &framework.Rule{From: []framework.Field{redirectRouter.from}}
 		applySteps(redirectRule, redirectRouter.steps, redirectRouter.chain(rule.Match{}).branches(rule.Match{}, "http", entry.port)[0], "http")
-		x.redirects[entry] = x.AddRoute(&framework.Route{Source: x.route.Source, Name: x.route.Source.Name + "-redirect", Hostnames: x.route.Hostnames, Rules: []*framework.Rule{redirectRule}})
+		x.redirects[entry] = x.AddRoute(&framework.Route{
+			Source: x.route.Source, Name: x.route.Source.Name + "-redirect", Hostnames: x.route.Hostnames, Rules: []*framework.Rule{redirectRule},
+		})
 	}
 	return x.redirects[entry]
 }
@@ -94,7 +99,8 @@ func (x *routeAdapter) closeForClientCertificates(e *entryPoint) {
 	x.recordMinTLSVersions(options)
 	for _, f := range options {
 		if f.Get("clientAuth").Exists() && f.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
-			x.route.Source.Get("spec.parentRefs").Close("%s asks for client certificates on its listener; write tls.frontend into the Gateway", f.Object())
+			x.route.Source.Get("spec.parentRefs").Close("%s asks for client certificates on its listener; write tls.frontend into the Gateway",
+				f.Object())
 		}
 	}
 }
@@ -116,13 +122,16 @@ func (x *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 			continue
 		}
 		if x.install.isUnreachable(listener) {
-			x.route.Source.Get("spec.parentRefs").Differs("listener %s cannot be reached from outside the cluster, so nothing is served there", listener.Name)
+			x.route.Source.Get("spec.parentRefs").Differs("listener %s cannot be reached from outside the cluster, so nothing is served there",
+				listener.Name)
 			keepsAllListeners = false
 			continue
 		}
 		listenerRef := ref
 		listenerRef.SectionName = &listener.Name
-		if redirectRoute := x.applyEntryPoint(int(port), listener.Protocol, listener.TLS != nil && listener.TLS.Mode != nil && *listener.TLS.Mode == gatewayv1.TLSModePassthrough); redirectRoute != nil {
+		redirectRoute := x.applyEntryPoint(int(port), listener.Protocol,
+			listener.TLS != nil && listener.TLS.Mode != nil && *listener.TLS.Mode == gatewayv1.TLSModePassthrough)
+		if redirectRoute != nil {
 			redirectRoute.Parents = append(redirectRoute.Parents, listenerRef)
 			redirectRoute.Gateways = append(redirectRoute.Gateways, gateway)
 			keepsAllListeners = false
@@ -175,7 +184,8 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		for _, extensionRef := range routeRule.Extensions {
 			if extensionRef.Kind == "Middleware" && strings.HasPrefix(extensionRef.Group, "traefik.") {
 				extensionRef.Field.Use()
-				steps = append(steps, t.resolveMiddleware(scope{installation: adapter.install, namespace: route.Source.Namespace}, extensionRef.Name, "", extensionRef.Field, nil)...)
+				steps = append(steps, t.resolveMiddleware(scope{installation: adapter.install, namespace: route.Source.Namespace}, extensionRef.Name,
+					"", extensionRef.Field, nil)...)
 			}
 		}
 		if slices.ContainsFunc(steps, func(st *step) bool { return !st.allowsHosts(route.Hostnames...) }) {

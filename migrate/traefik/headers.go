@@ -18,7 +18,8 @@ var framingHeader = regexp.MustCompile(`(?i)^(connection|content-length|keep-ali
 // convertHeadersMiddleware converts Traefik's "headers" middleware, and stores the outcome in result. That middleware sets custom and
 // security headers, and can also redirect to HTTPS, restrict hostnames and handle CORS.
 func convertHeadersMiddleware(result *step, config framework.Field) {
-	result.requestHeaders, result.responseHeaders = customHeaders(config.Get("customRequestHeaders")), customHeaders(config.Get("customResponseHeaders"))
+	result.requestHeaders, result.responseHeaders = customHeaders(config.Get("customRequestHeaders")),
+		customHeaders(config.Get("customResponseHeaders"))
 	ifEnabled := func(key, value string) string {
 		if config.Get(key).Bool() {
 			return value
@@ -41,7 +42,11 @@ func convertHeadersMiddleware(result *step, config framework.Field) {
 	}
 	development := config.Get("isDevelopment").Bool()
 	hosts := config.Get("allowedHosts").Texts()
-	sts := header{"Strict-Transport-Security", "max-age=" + strconv.Itoa(config.Get("stsSeconds").Int()) + ifEnabled("stsIncludeSubdomains", "; includeSubDomains") + ifEnabled("stsPreload", "; preload")}
+	sts := header{
+		"Strict-Transport-Security",
+		"max-age=" + strconv.Itoa(config.Get("stsSeconds").Int()) + ifEnabled("stsIncludeSubdomains", "; includeSubDomains") +
+			ifEnabled("stsPreload", "; preload"),
+	}
 	switch forced := config.Get("forceSTSHeader").Bool(); {
 	case development || config.Get("stsSeconds").Int() <= 0:
 	case forced:
@@ -92,8 +97,11 @@ func corsList[T ~string](texts []string) (values []T) {
 // readCORS returns the CORS filter for a "headers" middleware, or nil if the middleware lists no origin.
 func readCORS(config framework.Field) *gatewayv1.HTTPCORSFilter {
 	cors := &gatewayv1.HTTPCORSFilter{
-		AllowOrigins:  corsList[gatewayv1.CORSOrigin](append(config.Get("accessControlAllowOriginList").Texts(), config.Get("accessControlAllowOrigin").Text())),
-		AllowMethods:  corsList[gatewayv1.HTTPMethodWithWildcard]([]string{strings.ToUpper(strings.Join(config.Get("accessControlAllowMethods").Texts(), ","))}),
+		AllowOrigins: corsList[gatewayv1.CORSOrigin](
+			append(config.Get("accessControlAllowOriginList").Texts(), config.Get("accessControlAllowOrigin").Text())),
+		AllowMethods: corsList[gatewayv1.HTTPMethodWithWildcard]([]string{
+			strings.ToUpper(strings.Join(config.Get("accessControlAllowMethods").Texts(), ",")),
+		}),
 		AllowHeaders:  corsList[gatewayv1.HTTPHeaderName](config.Get("accessControlAllowHeaders").Texts()),
 		ExposeHeaders: corsList[gatewayv1.HTTPHeaderName](config.Get("accessControlExposeHeaders").Texts()),
 		MaxAge:        int32(max(0, config.Get("accessControlMaxAge").Int())),

@@ -36,7 +36,8 @@ func (t *translation) noteShadowed(e *entryPoint, routers []*router) {
 			if winner := slices.IndexFunc(routers[:i], func(earlier *router) bool {
 				return earlier.source != r.source && slices.ContainsFunc(earlier.matches, func(other rule.Match) bool { return other.Covers(m) })
 			}); winner >= 0 {
-				t.noteIdle(r, "on entry point %s, %s matches the same requests with the same or a higher priority, and gets them", e.name, routers[winner].source)
+				t.noteIdle(r, "on entry point %s, %s matches the same requests with the same or a higher priority, and gets them",
+					e.name, routers[winner].source)
 			}
 		}
 	}

@@ -66,7 +66,9 @@ func (t *translation) readInstallations() {
 				return in
 			}
 		}
-		t.installations = append(t.installations, &installation{options: defaults, privateServices: map[string]bool{}, name: o.Name, namespace: o.Namespace, from: from})
+		t.installations = append(t.installations, &installation{
+			options: defaults, privateServices: map[string]bool{}, name: o.Name, namespace: o.Namespace, from: from,
+		})
 		return t.installations[len(t.installations)-1]
 	}
 	for _, o := range t.Workloads() {
@@ -102,7 +104,8 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 	t.readExposure(in, values)
 	additionalServices := values.Get("service.additionalServices")
 	for _, name := range additionalServices.Keys() {
-		in.privateServices[strings.ToLower(name)] = framework.IsPrivate(additionalServices.Key(name), "") || framework.IsPrivate(additionalServices.Key(name).Key("spec"), "")
+		in.privateServices[strings.ToLower(name)] = framework.IsPrivate(additionalServices.Key(name), "") ||
+			framework.IsPrivate(additionalServices.Key(name).Key("spec"), "")
 	}
 	in.get("providers.file.content") // marks the option as converted
 	t.readFile(in, values.Get("providers.file.content"))
@@ -135,14 +138,18 @@ func (t *translation) readExposure(in *installation, values framework.Field) {
 // traefik/whoami, which is not a proxy.
 func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	pod := in.from
-	containers := slices.DeleteFunc(pod.Get("containers").Items(), func(f framework.Field) bool { return !strings.Contains(f.Get("image").Text(), "traefik") })
+	containers := slices.DeleteFunc(pod.Get("containers").Items(), func(f framework.Field) bool {
+		return !strings.Contains(f.Get("image").Text(), "traefik")
+	})
 	var ports, mounts []framework.Field
 	for _, container := range containers {
 		ports, mounts = append(ports, container.Get("ports").Items()...), append(mounts, container.Get("volumeMounts").Items()...)
 	}
 	unreadableMounts := t.readVolumes(in, pod.Get("volumes"), mounts)
 	for _, container := range containers {
-		in.hasFlags = slices.ContainsFunc(container.Get("args").Items(), func(arg framework.Field) bool { return strings.HasPrefix(arg.Text(), "--") })
+		in.hasFlags = slices.ContainsFunc(container.Get("args").Items(), func(arg framework.Field) bool {
+			return strings.HasPrefix(arg.Text(), "--")
+		})
 		t.readEnvFrom(in, container.Get("envFrom"))
 		in.addEnvironment(container.Get("env"))
 		in.addArguments(container.Get("command"))
@@ -255,7 +262,8 @@ func (in *installation) selectEntryPoints(names []string, field framework.Field)
 		}
 		switch i := slices.IndexFunc(in.entryPoints, func(e *entryPoint) bool { return e.name == key }); {
 		case i < 0 && in.assumed:
-			field.Differs("the port of entry point %s is unknown, so nothing is served there; add Traefik's Deployment or Helm values to the input", name)
+			field.Differs(
+				"the port of entry point %s is unknown, so nothing is served there; add Traefik's Deployment or Helm values to the input", name)
 		case i < 0:
 			field.Note("%s has no entry point %s", in.name, name)
 		case in.entryPoints[i].port == 0:

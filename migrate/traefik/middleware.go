@@ -41,7 +41,8 @@ type step struct {
 
 // allowsHosts reports whether the step lets requests for all these hosts pass. Without arguments, it reports whether every host may pass.
 func (st *step) allowsHosts(hosts ...string) bool {
-	return len(st.allowedHosts) == 0 || len(hosts) > 0 && !slices.ContainsFunc(hosts, func(host string) bool { return !slices.Contains(st.allowedHosts, host) })
+	return len(st.allowedHosts) == 0 ||
+		len(hosts) > 0 && !slices.ContainsFunc(hosts, func(host string) bool { return !slices.Contains(st.allowedHosts, host) })
 }
 
 type header struct{ name, value string }
@@ -72,7 +73,8 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 	name, provider, qualified := strings.Cut(name, "@")
 	var found []*framework.Object
 	for _, o := range t.Objects(kind) {
-		if provider == "kubernetescrd" && normalize(o.Namespace+"-"+o.Name) == name || !qualified && o.Name == name && o.Namespace == cmp.Or(namespace, s.namespace) {
+		if provider == "kubernetescrd" && normalize(o.Namespace+"-"+o.Name) == name ||
+			!qualified && o.Name == name && o.Namespace == cmp.Or(namespace, s.namespace) {
 			found = append(found, o)
 		}
 	}
@@ -276,8 +278,11 @@ func convertCircuitBreaker(config framework.Field) framework.Map {
 	}
 	ratio, _ := strconv.ParseFloat(parts[1], 64) // The pattern matches only valid numbers.
 	pause := cmp.Or(config.Get("fallbackDuration").Duration(), 10*time.Second)
-	config.Note("both broken connections and statuses from 500 on count as failures; an open breaker answers 503, and one trial request closes it")
-	return framework.Map{"breaker": framework.Map{"failures": strconv.Itoa(max(1, int(math.Round(ratio*100)))) + "%", "pause": *framework.Duration(pause)}}
+	config.Note(
+		"both broken connections and statuses from 500 on count as failures; an open breaker answers 503, and one trial request closes it")
+	return framework.Map{
+		"breaker": framework.Map{"failures": strconv.Itoa(max(1, int(math.Round(ratio*100)))) + "%", "pause": *framework.Duration(pause)},
+	}
 }
 
 // convertRetry returns nil unless the middleware retries on status codes. Traefik's attempts include the first try, but Gateway API

@@ -110,7 +110,8 @@ func (o options) addEnvironment(list framework.Field) {
 	for _, variable := range list.Items() {
 		if key, found := optionOf(variable.Get("name").Text()); found {
 			value := variable.Get("value").Text()
-			if from := variable.Get("valueFrom"); from.Exists() && (strings.HasSuffix(key, ".middlewares") || strings.HasSuffix(key, ".tls.options")) {
+			if from := variable.Get("valueFrom"); from.Exists() &&
+				(strings.HasSuffix(key, ".middlewares") || strings.HasSuffix(key, ".tls.options")) {
 				value = "unknown" // These options may restrict access. Use a name that will not resolve, so that the routes fail closed.
 				from.Close("it is not read; write the value itself, and convert again")
 			}

@@ -77,7 +77,8 @@ const noReplacedPath = "the backend does not get the header X-Replaced-Path"
 func readURLTransform(kind string, config framework.Field) *urlTransform {
 	switch kind {
 	case "redirectScheme":
-		return redirectToScheme(cmp.Or(config.Get("scheme").Text(), "https"), config.Get("port").Text(), redirectStatus(config.Get("permanent").Bool()))
+		return redirectToScheme(cmp.Or(config.Get("scheme").Text(), "https"), config.Get("port").Text(),
+			redirectStatus(config.Get("permanent").Bool()))
 	case "addPrefix":
 		prefix := config.Get("prefix").Text()
 		return &urlTransform{addedPrefix: prefix, run: func(r *request) { r.path = withLeadingSlash(prefix + r.path) }}
@@ -150,7 +151,8 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 		}
 		hosts, paths, anyHost, ok := rule.ExtractLiterals(re)
 		if !ok {
-			config.Close("Gateway API replaces only a whole path or a literal prefix, and this regular expression asks for more; write a rule for each path")
+			config.Close(
+				"Gateway API replaces only a whole path or a literal prefix, and this regular expression asks for more; write a rule for each path")
 			return nil
 		}
 		compiled = append(compiled, re)
@@ -282,7 +284,9 @@ func (s *simulation) findRanges() bool {
 		// Try the literal itself, with and without a trailing slash.
 		for _, path := range []string{withLeadingSlash(base), base + "/"} {
 			if !s.predicts(path) {
-				s.ranges = append(s.ranges, pathRange{paths: rule.NewPath(rule.Exact, path), effect: effect{request: s.run(path), replacesWholePath: true}, literal: literal, sample: path})
+				s.ranges = append(s.ranges, pathRange{
+					paths: rule.NewPath(rule.Exact, path), effect: effect{request: s.run(path), replacesWholePath: true}, literal: literal, sample: path,
+				})
 			}
 		}
 	}

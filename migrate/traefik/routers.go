@@ -116,7 +116,8 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 		if object.Kind == "IngressRoute" {
 			r.steps = append(t.resolveMiddlewareRefs(s, route.Get("middlewares"), nil), r.service.steps...)
 		} else if list := route.Get("middlewares"); len(list.Items()) > 0 {
-			list.Close("a route for streams can limit neither clients nor connections; use a Service of type LoadBalancer with loadBalancerSourceRanges")
+			list.Close(
+				"a route for streams can limit neither clients nor connections; use a Service of type LoadBalancer with loadBalancerSourceRanges")
 		}
 		if object.Kind != "IngressRouteUDP" {
 			r.parseRule(route.Get("match").Text(), route.Get("priority").Int())
@@ -182,7 +183,8 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 	for _, ingressRule := range rules {
 		hostname := ingressRule.Get("host").Text()
 		for _, ingressPath := range ingressRule.Get("http.paths").Items() {
-			matcher := cmp.Or(map[string]string{"Exact": "Path", "Prefix": "PathPrefix"}[ingressPath.Get("pathType").Text()], annotatedMatcher, "PathPrefix")
+			matcher := cmp.Or(map[string]string{"Exact": "Path", "Prefix": "PathPrefix"}[ingressPath.Get("pathType").Text()],
+				annotatedMatcher, "PathPrefix")
 			var parts []string
 			if hostname != "" {
 				parts = append(parts, fmt.Sprintf("Host(%q)", hostname))

@@ -63,10 +63,14 @@ func (e *entryPoint) newRedirectRouter() *router {
 		}
 	}
 	priority, _ := strconv.Atoi(e.option(prefix + "priority").value)
-	redirect := redirectToScheme(cmp.Or(e.option(prefix+"scheme").value, "https"), port, redirectStatus(e.option(prefix+"permanent").value != "false"))
+	redirect := redirectToScheme(cmp.Or(e.option(prefix+"scheme").value, "https"), port,
+		redirectStatus(e.option(prefix+"permanent").value != "false"))
 	// Traefik's workload or Helm release becomes the route's source. Mark all of it as read, so that its other fields are not reported.
 	to.from.Object().Use()
-	return &router{source: to.from.Object(), from: to.from, matches: []rule.Match{{}}, priority: cmp.Or(priority, math.MaxInt), steps: []*step{{urlTransform: redirect}}, service: &service{}}
+	return &router{
+		source: to.from.Object(), from: to.from, matches: []rule.Match{{}}, priority: cmp.Or(priority, math.MaxInt),
+		steps: []*step{{urlTransform: redirect}}, service: &service{},
+	}
 }
 
 // hasCatchAllTCPRouter reports whether a TCP router takes all connections. On ports 80 and 443, such a router is assumed to be a mistake.
@@ -136,7 +140,9 @@ func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 	}
 	for _, p := range handler.service.h2c {
 		if t.AppProtocol(handler.router.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c"); t.http1Ports[p] {
-			handler.router.from.Differs("all routes to port %d of Service %s speak HTTP/2, because it has one appProtocol; give the Service a second port for this rule", p.port, p.Key)
+			handler.router.from.Differs(
+				"all routes to port %d of Service %s speak HTTP/2, because it has one appProtocol; give the Service a second port for this rule",
+				p.port, p.Key)
 		}
 	}
 	return ""
@@ -174,7 +180,8 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 				return found && both.Method == ""
 			})
 		}) {
-			r.from.Close("methods that Gateway API lacks, such as PROPFIND, would reach an open rule; name the methods of that rule, and convert again")
+			r.from.Close(
+				"methods that Gateway API lacks, such as PROPFIND, would reach an open rule; name the methods of that rule, and convert again")
 			return anyMethod
 		}
 		r.from.Note("it does not get the methods that Gateway API lacks, such as PROPFIND")
@@ -244,7 +251,9 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 		}
 	}
 	for _, claim := range rule.Order(claims, interchangeable) {
-		r, kind, listener := claim.Target.router, "TCPRoute", framework.Listener{Port: e.port, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName()}
+		r, kind, listener := claim.Target.router, "TCPRoute", framework.Listener{
+			Port: e.port, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName(),
+		}
 		var from []framework.Field
 		switch {
 		case e.udp:
@@ -262,18 +271,24 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 		}
 		route := t.routeFor(r.source, kind, claim.Host.Name, listener, from)
 		route.Installation = e.model
-		route.Rules = append(route.Rules, &framework.Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: r.service.backends}, From: []framework.Field{r.from}})
+		route.Rules = append(route.Rules, &framework.Rule{
+			HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: r.service.backends}, From: []framework.Field{r.from},
+		})
 	}
 }
 
 // routeFor finds or creates the route of a source object for one host on one listener.
-func (t *translation) routeFor(source *framework.Object, kind, host string, listener framework.Listener, from []framework.Field) *framework.Route {
+func (t *translation) routeFor(
+	source *framework.Object, kind, host string, listener framework.Listener, from []framework.Field,
+) *framework.Route {
 	for _, r := range t.routes {
 		if r.Source == source && r.Kind == kind && r.On[0] == listener && cmp.Or(r.Hostnames...) == host {
 			return r
 		}
 	}
-	t.routes = append(t.routes, &framework.Route{Source: source, Kind: kind, Hostnames: strings.Fields(host), On: []framework.Listener{listener}, From: from})
+	t.routes = append(t.routes, &framework.Route{
+		Source: source, Kind: kind, Hostnames: strings.Fields(host), On: []framework.Listener{listener}, From: from,
+	})
 	return t.routes[len(t.routes)-1]
 }
 
@@ -285,7 +300,8 @@ func (t *translation) copyHTTPRoutesToMTLSGateways() {
 			host := cmp.Or(secure.Hostnames...)
 			listener := plain.On[0]
 			base, verifies := t.mtlsGateways[secure.On[0].Gateway]
-			if !verifies || base != listener.Gateway || listener.Protocol != gatewayv1.HTTPProtocolType || !(rule.Host{Name: cmp.Or(plain.Hostnames...)}).Includes(host) {
+			if !verifies || base != listener.Gateway || listener.Protocol != gatewayv1.HTTPProtocolType ||
+				!(rule.Host{Name: cmp.Or(plain.Hostnames...)}).Includes(host) {
 				continue
 			}
 			listener.Gateway = secure.On[0].Gateway

@@ -30,7 +30,8 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 		}
 		t.connectionIPChecks = append(t.connectionIPChecks, handler.router.from.Get("match"))
 		handler.router.from.Get("match").Differs("clients that ClientIP does not match get 403, and no other route")
-		routeRule.Policies = append(routeRule.Policies, t.Policy(handler.router.from, handler.source.Name+"-clients", framework.Map{"clients": clients}))
+		routeRule.Policies = append(routeRule.Policies,
+			t.Policy(handler.router.from, handler.source.Name+"-clients", framework.Map{"clients": clients}))
 	}
 	for _, middleware := range handler.steps {
 		switch {
@@ -82,8 +83,11 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	}
 	var requestHeaders, responseHeaders []header
 	for i, middleware := range steps {
-		if middleware.callsAuthServer && path != nil && b.status == 0 && slices.ContainsFunc(steps[:i], func(earlier *step) bool { return earlier.urlTransform != nil && earlier.rewrites }) {
-			routeRule.From[0].Close("its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
+		if middleware.callsAuthServer && path != nil && b.status == 0 && slices.ContainsFunc(steps[:i], func(earlier *step) bool {
+			return earlier.urlTransform != nil && earlier.rewrites
+		}) {
+			routeRule.From[0].Close(
+				"its authentication server would judge the path before it is rewritten; put forwardAuth first, and convert again")
 		} else if middleware.callsAuthServer && len(requestHeaders) > 0 {
 			routeRule.From[0].Note("its authentication server gets the headers before they are changed")
 		}
@@ -113,7 +117,8 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	switch {
 	case !convertible:
 		routeRule.BackendRefs = nil
-		routeRule.From[0].Key("rewrite").Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
+		routeRule.From[0].Key("rewrite").
+			Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
 	case b.status != 0:
 		routeRule.Filters = append(routeRule.Filters, b.redirectFilter(path))
 	default:

@@ -103,7 +103,8 @@ func (t *translation) installationFor(object *framework.Object, provider string)
 	var withClass, fallbacks []*installation
 	for _, install := range t.installations {
 		switch installClass := install.get("providers." + provider + ".ingressclass").value; {
-		case class != "" && (installClass == class || installClass == "" && isIngress && (install.name == class || install.get("ingressclass.name").value == class)):
+		case class != "" &&
+			(installClass == class || installClass == "" && isIngress && (install.name == class || install.get("ingressclass.name").value == class)):
 			withClass = append(withClass, install)
 		case installClass == "" && (class == "" || class == "traefik" || isIngress && specClass != "" && !install.assumed):
 			fallbacks = append(fallbacks, install)
@@ -120,7 +121,8 @@ func (t *translation) installationFor(object *framework.Object, provider string)
 		}
 		return watching[0], false
 	}
-	if len(candidates) > 0 || class == "" && slices.ContainsFunc(t.installations, func(install *installation) bool { return !install.assumed }) {
+	if len(candidates) > 0 ||
+		class == "" && slices.ContainsFunc(t.installations, func(install *installation) bool { return !install.assumed }) {
 		return nil, len(candidates) > 0
 	}
 	return t.addAssumedInstallation(class), false

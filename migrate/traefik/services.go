@@ -105,7 +105,8 @@ func (t *translation) readService(s scope, ref framework.Field, depth int) *serv
 		strategy.Differs("endpoints take turns; choose another way with the annotation headgate.io/load-balance of the Service")
 	}
 	s.namespace = namespace
-	result.session, result.steps = convertStickyCookie(ref.Get("sticky.cookie"), ref.Get("sticky.cookie.name")), t.resolveMiddlewareRefs(s, ref.Get("middlewares"), nil)
+	result.session, result.steps = convertStickyCookie(ref.Get("sticky.cookie"), ref.Get("sticky.cookie.name")), t.resolveMiddlewareRefs(s,
+		ref.Get("middlewares"), nil)
 	t.convertTransport(result, s, servicePort{key, port}, ref.Get("scheme"), ref.Get("serversTransport"), ref.Get("passHostHeader"))
 	return result
 }
@@ -167,15 +168,20 @@ func (t *translation) readIngressBackend(in *installation, namespace string, ref
 		return ref.Key(name) // an empty field
 	}
 	serviceAnnotation("service.nativelb").Use()
-	result.session, result.steps = convertStickyCookie(serviceAnnotation("service.sticky.cookie"), serviceAnnotation("service.sticky.cookie.name")), t.resolveMiddlewareNames(in, serviceAnnotation("service.middlewares").Text(), serviceAnnotation("service.middlewares"))
-	t.convertTransport(result, scope{installation: in}, servicePort{key, port}, serviceAnnotation("service.serversscheme"), serviceAnnotation("service.serverstransport"), serviceAnnotation("service.passhostheader"))
+	result.session, result.steps = convertStickyCookie(serviceAnnotation("service.sticky.cookie"),
+		serviceAnnotation("service.sticky.cookie.name")), t.resolveMiddlewareNames(in, serviceAnnotation("service.middlewares").Text(),
+		serviceAnnotation("service.middlewares"))
+	t.convertTransport(result, scope{installation: in}, servicePort{key, port}, serviceAnnotation("service.serversscheme"),
+		serviceAnnotation("service.serverstransport"), serviceAnnotation("service.passhostheader"))
 	return result
 }
 
 const noALPN = "headgate speaks HTTP/1.1 to a backend with TLS, and does not ask it for HTTP/2; write a GRPCRoute for gRPC"
 
 // convertTransport converts how Traefik connects to a Service's port: the protocol, TLS verification, timeout and Host header.
-func (t *translation) convertTransport(result *service, s scope, backend servicePort, schemeField, transportField, passHost framework.Field) {
+func (t *translation) convertTransport(
+	result *service, s scope, backend servicePort, schemeField, transportField, passHost framework.Field,
+) {
 	key, port, scheme, externalName := backend.Key, backend.port, schemeField.Text(), ""
 	if o := t.Find("Service", key.Namespace, key.Name); o != nil {
 		externalName = o.Get("spec.externalName").Text()
@@ -185,12 +191,15 @@ func (t *translation) convertTransport(result *service, s scope, backend service
 			}
 		}
 	}
-	if externalName != "" && !s.allows("kubernetescrd", "allowexternalnameservices") && !s.allows("kubernetesingress", "allowexternalnameservices") {
+	if externalName != "" && !s.allows("kubernetescrd", "allowexternalnameservices") &&
+		!s.allows("kubernetesingress", "allowexternalnameservices") {
 		schemeField.Close("Traefik does not serve Service %s, because allowExternalNameServices is off", key)
 	}
 	if passHost.Exists() && !passHost.Bool() {
 		passHost.Note("Host is the name of the Service, and not the address of a pod")
-		result.steps = append(result.steps, &step{from: passHost, requestHeaders: []header{{"Host", cmp.Or(externalName, key.Name+"."+key.Namespace+".svc")}}})
+		result.steps = append(result.steps, &step{
+			from: passHost, requestHeaders: []header{{"Host", cmp.Or(externalName, key.Name+"."+key.Namespace+".svc")}},
+		})
 	}
 	transport := schemeField.Key("none") // an empty field, unless a ServersTransport is found below
 	insecure := s.get("serverstransport.insecureskipverify").isTrue() || s.assumed

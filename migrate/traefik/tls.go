@@ -151,7 +151,9 @@ func (t *translation) dnsNamesOf(secret snapshot.Key) []string {
 
 // configureListenerTLS applies a host's TLS options to its listener, and chooses a certificate Secret or ACME. It returns the input
 // fields that affect the handshake, so that findings about them apply to the host's routes.
-func (t *translation) configureListenerTLS(listener *framework.Listener, e *entryPoint, host string, routers []*router) (from []framework.Field) {
+func (t *translation) configureListenerTLS(
+	listener *framework.Listener, e *entryPoint, host string, routers []*router,
+) (from []framework.Field) {
 	resolver := e.option("http.tls.certresolver").value
 	routers = slices.DeleteFunc(slices.Clone(routers), func(r *router) bool {
 		return !slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Includes(host) && (m.Host.Name != "" || host == "") })
@@ -243,7 +245,8 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 	if version := spec.Get("minVersion"); version.Text() == "VersionTLS10" || version.Text() == "VersionTLS11" {
 		version.Differs("clients need TLS 1.2; tls.protocols of headgate.yaml can admit older ones for all hosts")
 	}
-	for key := range strings.FieldsSeq("maxVersion cipherSuites curvePreferences sniStrict alpnProtocols disableSessionTickets preferServerCipherSuites") {
+	for key := range strings.FieldsSeq(
+		"maxVersion cipherSuites curvePreferences sniStrict alpnProtocols disableSessionTickets preferServerCipherSuites") {
 		if spec.Get(key).Exists() {
 			spec.Get(key).Note("the keys below tls in headgate.yaml decide this for all hosts")
 		}
@@ -266,7 +269,8 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 		validation := &gatewayv1.FrontendTLSValidation{}
 		g.Namespace = namespace
 		for _, name := range secrets {
-			validation.CACertificateRefs = append(validation.CACertificateRefs, gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(name)})
+			validation.CACertificateRefs = append(validation.CACertificateRefs,
+				gatewayv1.ObjectReference{Kind: "Secret", Name: gatewayv1.ObjectName(name)})
 		}
 		g.Spec.TLS = &gatewayv1.GatewayTLSConfig{Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}}
 	}

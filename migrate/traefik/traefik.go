@@ -28,10 +28,14 @@ func Product() framework.Product {
 	for name := range strings.FieldsSeq("router.observability.* service.sticky.* service.n*") {
 		product.Tunes = append(product.Tunes, annotationPrefix+name)
 	}
-	balancing := strings.Fields("spec.routes.services.healthCheck spec.routes.services.passiveHealthCheck spec.routes.services.terminationDelay")
+	balancing := strings.Fields(
+		"spec.routes.services.healthCheck spec.routes.services.passiveHealthCheck spec.routes.services.terminationDelay")
 	for _, group := range []string{"traefik.io", "traefik.containo.us"} {
-		for kind := range strings.FieldsSeq("IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport TLSOption TLSStore") {
-			k := framework.Kind{Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", Routes: strings.HasPrefix(kind, "IngressRoute"), Tunes: balancing}
+		for kind := range strings.FieldsSeq(
+			"IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport TLSOption TLSStore") {
+			k := framework.Kind{
+				Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", Routes: strings.HasPrefix(kind, "IngressRoute"), Tunes: balancing,
+			}
 			if kind == "ServersTransport" || kind == "TLSStore" {
 				k.Tunes = []string{"spec"}
 			}
@@ -45,9 +49,17 @@ func Product() framework.Product {
 // requests.
 func conversionTable() []framework.Row {
 	return []framework.Row{
-		{From: "IngressRoute, Ingress", To: "HTTPRoute", Note: "Rules of Traefik 2 and 3. `PathPrefix` `/api` also gets a pattern for `/apis`; where it is stripped, such paths are listed as different. Further matches keep the priorities. A negated header or host is not converted. Backends get a path as the client has spelled it"},
+		{
+			From: "IngressRoute, Ingress", To: "HTTPRoute",
+			Note: "Rules of Traefik 2 and 3. `PathPrefix` `/api` also gets a pattern for `/apis`; where it is stripped, " +
+				"such paths are listed as different. Further matches keep the priorities. A negated header or host is not converted. " +
+				"Backends get a path as the client has spelled it",
+		},
 		{From: "IngressRouteTCP, IngressRouteUDP", To: "TCPRoute, TLSRoute, UDPRoute", Note: "`ClientIP`, `ALPN` and a MiddlewareTCP close"},
-		{From: "`basicAuth`, `forwardAuth`, `ipAllowList`, `ClientIP`, `rateLimit`, `buffering`, `circuitBreaker`, `compress`", To: "EdgePolicy", Note: "Also in chains, entry points, `ExtensionRef` filters, and mounted YAML of the file provider"},
+		{
+			From: "`basicAuth`, `forwardAuth`, `ipAllowList`, `ClientIP`, `rateLimit`, `buffering`, `circuitBreaker`, `compress`",
+			To:   "EdgePolicy", Note: "Also in chains, entry points, `ExtensionRef` filters, and mounted YAML of the file provider",
+		},
 		{
 			From: "`ClientIP` before a router with a login", To: "`except` of the login's EdgePolicy",
 			Note: "The two routers must have the same backends, and differ only in their checks. Otherwise other clients get 403",
@@ -56,14 +68,35 @@ func conversionTable() []framework.Row {
 			From: "`forwardedHeaders.trustedIPs`", To: "`trustedProxies`, `useForwardedHeaders`",
 			Note: "Left out if lists of addresses [check the connection](../reference/migration.md#the-client-ip-behind-a-proxy)",
 		},
-		{From: "`headers`, `retry`, redirects, and middlewares for paths", To: "filters", Note: "A regular expression closes unless it replaces whole paths or literal prefixes"},
+		{
+			From: "`headers`, `retry`, redirects, and middlewares for paths", To: "filters",
+			Note: "A regular expression closes unless it replaces whole paths or literal prefixes",
+		},
 		{From: "`errors`, `inFlightReq`, `grpcWeb`", To: "nothing", Note: "The route is served without them"},
-		{From: "annotations other than `router.*` and `service.*`", To: "nothing", Note: "Traefik 2 and 3 ignore them. One whose name suggests a check closes"},
+		{
+			From: "annotations other than `router.*` and `service.*`", To: "nothing",
+			Note: "Traefik 2 and 3 ignore them. One whose name suggests a check closes",
+		},
 		{From: "plugins, `digestAuth`, `passTLSClientCert`", To: "a closed route"},
-		{From: "TraefikService, ServersTransport", To: "weights, mirrors, BackendTLSPolicy, `appProtocol`", Note: "`failover` and `highestRandomWeight` close. A rule for the `Content-Type` of gRPC with `scheme: h2c` becomes a GRPCRoute"},
-		{From: "TLSOption, TLSStore", To: "the Gateway", Note: "Hosts that demand client certificates get a Gateway of their own, and routes of Gateway API on such a listener close. Also from the Helm values and from files"},
-		{From: "entry points, certificate resolvers", To: "listeners, `trustedProxies`, `acme`", Note: "From the Deployment or the Helm values, which also give the chart's Gateway and `extraObjects`. Without them, the defaults of the chart are assumed. A file in TOML closes all routes if it may restrict them"},
-		{From: "configuration that is named, but not in the input", To: "closed routes", Note: "All routes close, since it may give an entry point middlewares: Helm values, `envFrom` of a Traefik without flags, and a ConfigMap or Secret that is mounted where Traefik reads its configuration. In a cluster, the running Deployment stands for the values"},
+		{
+			From: "TraefikService, ServersTransport", To: "weights, mirrors, BackendTLSPolicy, `appProtocol`",
+			Note: "`failover` and `highestRandomWeight` close. A rule for the `Content-Type` of gRPC with `scheme: h2c` becomes a GRPCRoute",
+		},
+		{
+			From: "TLSOption, TLSStore", To: "the Gateway",
+			Note: "Hosts that demand client certificates get a Gateway of their own, and routes of Gateway API on such a listener close. " +
+				"Also from the Helm values and from files",
+		},
+		{
+			From: "entry points, certificate resolvers", To: "listeners, `trustedProxies`, `acme`",
+			Note: "From the Deployment or the Helm values, which also give the chart's Gateway and `extraObjects`. Without them, " +
+				"the defaults of the chart are assumed. A file in TOML closes all routes if it may restrict them",
+		},
+		{
+			From: "configuration that is named, but not in the input", To: "closed routes",
+			Note: "All routes close, since it may give an entry point middlewares: Helm values, `envFrom` of a Traefik without flags, and a " +
+				"ConfigMap or Secret that is mounted where Traefik reads its configuration. In a cluster, the running Deployment stands for the values",
+		},
 	}
 }
 
@@ -140,7 +173,8 @@ func convert(c *framework.Conversion) {
 	t.reportIdle()
 	t.applyMinTLSVersion()
 	if t.pendingSettings[readTimeoutKey] == nil {
-		c.Step("Traefik waits for a silent backend without limit, and headgate for 60s. If one needs longer, raise " + readTimeoutKey + " in headgate.yaml, or give its rule timeouts.")
+		c.Step("Traefik waits for a silent backend without limit, and headgate for 60s. If one needs longer, raise " + readTimeoutKey +
+			" in headgate.yaml, or give its rule timeouts.")
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.pendingSettings)) {
 		c.Set(t.pendingSettings[key].from, key, t.pendingSettings[key].values...)

@@ -26,8 +26,8 @@ type Loader struct {
 	NamedFile string
 	// Overrides returns the keys that flags such as --set override, or the mistake in such a flag.
 	Overrides func() ([]config.Override, error)
-	// Load loads the configuration file with these overrides, without any fallback. config.SourceRequirement says whether the file must name a source
-	// of objects, such as a kubeconfig.
+	// Load loads the configuration file with these overrides, without any fallback. config.SourceRequirement says whether the file must
+	// name a source of objects, such as a kubeconfig.
 	Load func(config.SourceRequirement) (config.Config, error)
 }
 

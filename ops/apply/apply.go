@@ -116,7 +116,8 @@ func (s *Service) validateAndCommit(ctx context.Context, in changeInput, pending
 		if mistake, responded := pluginfile.TryLoad(ctx, s.Proxy, pending.Plugin); mistake != nil {
 			return nil, manifeststore.Refuse(http.StatusUnprocessableEntity, "the proxy cannot load the plugin", []string{mistake.Error()})
 		} else if !responded {
-			return nil, api.Errorf(http.StatusServiceUnavailable, "nothing is changed: the proxy is not running, or too old to check a plugin: see `headgate status`")
+			return nil, api.Errorf(http.StatusServiceUnavailable,
+				"nothing is changed: the proxy is not running, or too old to check a plugin: see `headgate status`")
 		}
 	}
 	report, built, err := s.Compare(ctx, pending.Snapshot)
@@ -124,7 +125,8 @@ func (s *Service) validateAndCommit(ctx context.Context, in changeInput, pending
 		return nil, err
 	}
 	if found := blockingProblems(pending, report, built); len(found) > 0 && !in.Force {
-		return nil, manifeststore.Refuse(http.StatusUnprocessableEntity, "applied objects would not be served as written; correct them, or use force", found)
+		return nil, manifeststore.Refuse(http.StatusUnprocessableEntity,
+			"applied objects would not be served as written; correct them, or use force", found)
 	}
 	if in.DryRun {
 		return &report, nil

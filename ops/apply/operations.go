@@ -62,9 +62,11 @@ type versionPage = api.Page[manifeststore.Version]
 // Operations returns the API endpoints for manifests. It may be called on a zero Service, because only the handlers use its fields.
 func (s *Service) Operations() []api.Operation {
 	return []api.Operation{
-		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.", s.whatIf).WithRole(api.Admin),
+		api.Read("diff", "POST /diff", "What would change if these objects were added or replaced, in the form of `headgate diff`.",
+			s.whatIf).WithRole(api.Admin),
 		api.Read("listManifests", "GET /manifests", "The applied manifests, as `headgate get`.", s.list),
-		api.Read("getManifest", "GET /manifests/{name}", "A manifest without the values of its Secrets, and its ETag.", s.get).WithRole(api.Admin),
+		api.Read("getManifest", "GET /manifests/{name}", "A manifest without the values of its Secrets, and its ETag.",
+			s.get).WithRole(api.Admin),
 		api.Read("listManifestVersions", "GET /manifests/{name}/versions", "The versions that are kept of a manifest, newest first.", s.history),
 		api.Write("applyManifest", "PUT /manifests/{name}", "Create or replace a manifest: Kubernetes objects in YAML or JSON.", s.put),
 		api.Write("deleteManifest", "DELETE /manifests/{name}", "Stop serving a manifest.", s.remove),
@@ -122,5 +124,7 @@ func (s *Service) remove(ctx context.Context, in deleteInput) (Result, error) {
 }
 
 func (s *Service) rollback(ctx context.Context, in rollbackInput) (Result, error) {
-	return s.applyChange(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) { return s.Manifests.Rollback(r, in.To) })
+	return s.applyChange(ctx, in.changeInput, func(r manifeststore.Request) (*manifeststore.Draft, error) {
+		return s.Manifests.Rollback(r, in.To)
+	})
 }

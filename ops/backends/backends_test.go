@@ -50,8 +50,13 @@ func configuredUpstreams() []*model.Upstream {
 // and respond with 502 if the proxy is down.
 func TestHandler(t *testing.T) {
 	proxy := &fakeProxy{
-		views:    map[string]luapush.UpstreamPeers{"shop/web2/80": {Upstream: "shop/web2/80", Peers: []luapush.PeerView{{Address: "10.0.0.9:80", Share: 1}}}},
-		overview: luapush.Overview{Revision: 5, Upstreams: []luapush.UpstreamSummary{{Upstream: "shop/web/80", Ejected: 1, InFlight: 3, Panic: true}, {Upstream: "gone/x/1"}}},
+		views: map[string]luapush.UpstreamPeers{
+			"shop/web2/80": {Upstream: "shop/web2/80", Peers: []luapush.PeerView{{Address: "10.0.0.9:80", Share: 1}}},
+		},
+		overview: luapush.Overview{
+			Revision:  5,
+			Upstreams: []luapush.UpstreamSummary{{Upstream: "shop/web/80", Ejected: 1, InFlight: 3, Panic: true}, {Upstream: "gone/x/1"}},
+		},
 	}
 	h := Handler(proxy, configuredUpstreams)
 	get := func(query string) (int, string) {

@@ -51,14 +51,17 @@ func TestPodsHaveStateAndReason(t *testing.T) {
 			t.Errorf("exactly the pods that are not up must have a reason: %+v", p)
 		}
 	}
-	if want := []string{"sick down", "failing ejected", "far unused", "starting not ready", "well up"}; err != nil || !slices.Equal(got, want) {
+	want := []string{"sick down", "failing ejected", "far unused", "starting not ready", "well up"}
+	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("%q, %v; want %q", got, err, want)
 	}
 }
 
 // Upstream "c" has no endpoints, "b" has one that is down, and "a" is healthy.
 func TestWorstUpstreamsComeFirstEvenIfProxyIsDown(t *testing.T) {
-	got := backends.ListWorstFirst(t.Context(), ejectingProxy{}, []*model.Upstream{{ID: "a", Peers: []model.Peer{{}}}, {ID: "b", Peers: []model.Peer{{}, {Down: true}}}, {ID: "c"}})
+	got := backends.ListWorstFirst(t.Context(), ejectingProxy{}, []*model.Upstream{
+		{ID: "a", Peers: []model.Peer{{}}}, {ID: "b", Peers: []model.Peer{{}, {Down: true}}}, {ID: "c"},
+	})
 	if len(got) != 3 || got[0].Upstream != "c" || got[1].Upstream != "b" {
 		t.Errorf("%+v", got)
 	}

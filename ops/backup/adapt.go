@@ -36,7 +36,9 @@ type adapter struct {
 
 // newAdapter decides this host's member name, and whether it replaces the host of the backup or is another member.
 func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*adapter, error) {
-	d := &adapter{archive: archive, config: c, options: opts, interfaces: host.ownInterfaces(c), hostname: host.Hostname, member: archive.Member}
+	d := &adapter{
+		archive: archive, config: c, options: opts, interfaces: host.ownInterfaces(c), hostname: host.Hostname, member: archive.Member,
+	}
 	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), d.isOwnAddress)
 	switch {
 	case opts.SameHost:

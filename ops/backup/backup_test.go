@@ -494,7 +494,9 @@ func TestBackupHasTheFilesOfAcmeSh(t *testing.T) {
 		"/srv/secrets/update.key": "key",
 	}
 	writeFiles(t, h, files)
-	writeFiles(t, h, map[string]string{config.DefaultFile: "acme: {dns: {acmeSh: {provider: dns_nsupdate, credentialsFile: /srv/secrets/dns.env}}}"})
+	writeFiles(t, h, map[string]string{
+		config.DefaultFile: "acme: {dns: {acmeSh: {provider: dns_nsupdate, credentialsFile: /srv/secrets/dns.env}}}",
+	})
 	fresh := newHost(t, "edge2", "eth0", "192.0.2.12/24")
 	plan, _ := restore(t, fresh, backUp(t, h), Options{})
 	for path, want := range files {

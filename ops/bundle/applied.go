@@ -43,8 +43,10 @@ func collectNginxConf(_ context.Context, g *collector) ([]byte, error) {
 
 // safeAppliedPath matches the JSON paths in the daemon's report of its applied configuration that hold no secrets. /options is not
 // among them, because it has headers and snippets; config.txt shows its safe parts.
-var safeAppliedPath = regexp.MustCompile(`^/(version|luaBuild|identities|streams|leases|refusedPorts|takenUDP|layout/(?:Lua\w+|Modules|\w+Dir)|resolutions|ways|` +
-	`stateDir|lastGood|manifests|ingressNginx|problems|config/(Generation|Profiles|ProfileList|Refused|Listeners|Globals|FastCGI/(Index|Params/(Name|Variable))))(/|$)`)
+var safeAppliedPath = regexp.MustCompile(
+	`^/(version|luaBuild|identities|streams|leases|refusedPorts|takenUDP|layout/(?:Lua\w+|Modules|\w+Dir)|resolutions|ways|` +
+		`stateDir|lastGood|manifests|ingressNginx|problems|config/(Generation|Profiles|ProfileList|Refused|Listeners|Globals|FastCGI/(Index|` +
+		`Params/(Name|Variable))))(/|$)`)
 
 // collectApplied returns the daemon's report of its applied configuration, redacted.
 func collectApplied(ctx context.Context, g *collector) ([]byte, error) {

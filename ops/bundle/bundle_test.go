@@ -133,7 +133,8 @@ func TestNoSecretIsInABundle(t *testing.T) {
 	jwt := "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJoZWFkZ2F0ZSJ9.c2lnbmF0dXJlLXNpZ25hdHVyZQ"
 	// Simulate the worst case: doctor's output leaks all known secrets, plus others that can only be recognized by their shape.
 	leak := []byte(strings.Join(secrets, " ") + "\n" + unknownKey + jwt +
-		"\nAuthorization: Basic YWRtaW46aHVudGVyMg==\nCookie: session=cookie-of-somebody\nheadgate join headgate-join-1.abcdef.0123\npassword=\"of-nobody\"\n")
+		"\nAuthorization: Basic YWRtaW46aHVudGVyMg==\nCookie: session=cookie-of-somebody\nheadgate join headgate-join-1.abcdef.0123\n" +
+		"password=\"of-nobody\"\n")
 	for _, s := range secrets {
 		leak = append(leak, base64.StdEncoding.EncodeToString([]byte(s))+"\n"...)
 		leak = append(leak, fmt.Sprintf("{%q: %q}\n", "leak", s)...)
@@ -209,7 +210,10 @@ func TestScrubbedTexts(t *testing.T) {
 		{"no user in a URL", "see https://example.com/a@b", "https://example.com/a@b", "[secret"},
 		{"cookie", `"Set-Cookie": "INGRESSCOOKIE=12345; Path=/"`, `"Set-Cookie": "[secret `, "12345"},
 		{"password", `{"password": "hunter2", "user": "x"}`, `"user": "x"`, "hunter2"},
-		{"words", "the token expires on Sunday, the secret shop/tls is missing", "the token expires on Sunday, the secret shop/tls is missing", "[secret"},
+		{
+			"words", "the token expires on Sunday, the secret shop/tls is missing", "the token expires on Sunday, the secret shop/tls is missing",
+			"[secret",
+		},
 		{"certificate", "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----", "MIIB", "[secret"},
 	} {
 		got := string(newScrubber().scrubLog([]byte(c.in)))
@@ -229,10 +233,13 @@ func TestEveryFormOfASecretIsFound(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, form := range []string{
-		secret, string(quoted), fmt.Sprintf("%q", secret), fmt.Sprintf("%+q", secret), url.QueryEscape(secret), url.PathEscape(secret), url.UserPassword("u", secret).String(),
+		secret, string(quoted), fmt.Sprintf("%q", secret), fmt.Sprintf("%+q", secret), url.QueryEscape(secret), url.PathEscape(secret),
+		url.UserPassword("u", secret).String(),
 		base64.StdEncoding.EncodeToString([]byte(secret)), hex.EncodeToString([]byte(secret)),
 	} {
-		if got := string(s.scrubText([]byte("before " + form + " after"))); !strings.HasPrefix(got, "before ") || !strings.Contains(got, "[secret ") || !strings.HasSuffix(got, " after") || strings.Contains(got, "d&1") {
+		got := string(s.scrubText([]byte("before " + form + " after")))
+		if !strings.HasPrefix(got, "before ") || !strings.Contains(got, "[secret ") || !strings.HasSuffix(got, " after") ||
+			strings.Contains(got, "d&1") {
 			t.Errorf("%s became %s", form, got)
 		}
 	}

@@ -240,7 +240,9 @@ func collectHostInfo(context.Context, *collector) ([]byte, error) {
 			unix.ByteSliceToString(name.Version[:]), unix.ByteSliceToString(name.Machine[:]))
 	}
 	var missing []error
-	for _, path := range []string{"/etc/os-release", "/proc/loadavg", "/proc/uptime", "/proc/meminfo", "/proc/net/sockstat", "/proc/self/limits"} {
+	for _, path := range []string{
+		"/etc/os-release", "/proc/loadavg", "/proc/uptime", "/proc/meminfo", "/proc/net/sockstat", "/proc/self/limits",
+	} {
 		text, err := readFile(path)
 		if err != nil {
 			missing = append(missing, err)

@@ -40,7 +40,8 @@ func (s *scrubber) learn(secret string) {
 	secret = strings.TrimSpace(secret)
 	forms := []string{
 		secret, base64.StdEncoding.EncodeToString([]byte(secret)), base64.RawURLEncoding.EncodeToString([]byte(secret)),
-		hex.EncodeToString([]byte(secret)), jsonEscaped(secret), strings.Trim(strconv.Quote(secret), `"`), strings.Trim(strconv.QuoteToASCII(secret), `"`),
+		hex.EncodeToString([]byte(secret)), jsonEscaped(secret), strings.Trim(strconv.Quote(secret), `"`),
+		strings.Trim(strconv.QuoteToASCII(secret), `"`),
 		url.UserPassword("", secret).String()[1:], url.PathEscape(secret), url.QueryEscape(secret),
 	}
 	for line := range strings.Lines(secret) {
@@ -82,10 +83,11 @@ var (
 	passwordInURL    = regexp.MustCompile(`(://[^/@\s:"']*:)([^/@\s"']+)(@)`)
 	userInURL        = regexp.MustCompile(`(://)([^/@\s:"'\[]+)(@)`) // Some servers accept a token as the user name.
 	cookie           = regexp.MustCompile(`(?i)\b((?:set-)?cookie"?: *"?)([^"\r\n]{4,})`)
-	secretAssignment = regexp.MustCompile(`(?i)\b((?:pass(?:word|wd|phrase)?|api[_-]?key|client[_-]?secret|access[_-]?token|auth[_-]?token)["']?\s*[:=]\s*["']?)([^\s"',;&}]{3,})`)
-	joinToken        = regexp.MustCompile(`headgate-join-[0-9]+\.[A-Za-z0-9_-]+\.[0-9a-f]*`)
-	userList         = regexp.MustCompile(`\busers-[0-9a-f]{16,}`) // A user list's name is a hash of its passwords.
-	query            = regexp.MustCompile(`(\?)([^\s"'<>]+)`)
+	secretAssignment = regexp.MustCompile(
+		`(?i)\b((?:pass(?:word|wd|phrase)?|api[_-]?key|client[_-]?secret|access[_-]?token|auth[_-]?token)["']?\s*[:=]\s*["']?)([^\s"',;&}]{3,})`)
+	joinToken = regexp.MustCompile(`headgate-join-[0-9]+\.[A-Za-z0-9_-]+\.[0-9a-f]*`)
+	userList  = regexp.MustCompile(`\busers-[0-9a-f]{16,}`) // A user list's name is a hash of its passwords.
+	query     = regexp.MustCompile(`(\?)([^\s"'<>]+)`)
 )
 
 // scrubText replaces all known and suspected secrets in a file.

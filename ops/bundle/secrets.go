@@ -127,7 +127,8 @@ func kubeconfigSummary(s *scrubber, path string) ([]byte, error) {
 	}
 	var b strings.Builder
 	if info, err := os.Stat(path); err == nil {
-		fmt.Fprintf(&b, "file %s, mode %04o, changed %s\ncurrent-context %s\n", path, info.Mode().Perm(), info.ModTime().UTC().Format(time.RFC3339), c.CurrentContext)
+		fmt.Fprintf(&b, "file %s, mode %04o, changed %s\ncurrent-context %s\n",
+			path, info.Mode().Perm(), info.ModTime().UTC().Format(time.RFC3339), c.CurrentContext)
 	}
 	for _, name := range sortedKeys(c.Clusters) {
 		cluster := c.Clusters[name]

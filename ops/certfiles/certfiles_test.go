@@ -159,7 +159,8 @@ func TestInvalidInputsGiveHelpfulErrors(t *testing.T) {
 	der, _ := pem.Decode([]byte(leaf))
 	inFolder(t, map[string]string{
 		"a.crt": leaf, "a.key": key, "other.key": otherKey, "chain.pem": issuer, "a.der": string(der.Bytes), "empty.json": "",
-		"locked.key": pemBlock("ENCRYPTED PRIVATE KEY", []byte("x")), "cut.key": key[:len(key)/2], "bad.crt": pemBlock("CERTIFICATE", []byte("x")),
+		"locked.key": pemBlock("ENCRYPTED PRIVATE KEY", []byte("x")), "cut.key": key[:len(key)/2],
+		"bad.crt": pemBlock("CERTIFICATE", []byte("x")),
 		"v1.json": `{"Account": {}, "Certificates": []}`, "none.json": `{"le": {}}`, "other.json": `{"name": "x"}`,
 		"cut.json": `{"le": {"Certificates": [{"key": "c2VjcmV0`, "texts/notes.txt": "x", "copied/privkey.pem": "-> ../../archive/privkey1.pem",
 		"loop/again": "-> .",

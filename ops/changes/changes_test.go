@@ -17,7 +17,9 @@ func newTestHistory() *History { return New(func() int64 { return 0 }, func(Entr
 
 // editPush returns a push (a live update of nginx) that changes the JSON body of one object, such as "host/a".
 func editPush(pointer, before, after string) reconcile.Push {
-	return reconcile.Push{Revision: 7, Objects: 1, Edits: []reconcile.Edit{{Pointer: pointer, Existed: true, Before: []byte(before), After: []byte(after)}}}
+	return reconcile.Push{
+		Revision: 7, Objects: 1, Edits: []reconcile.Edit{{Pointer: pointer, Existed: true, Before: []byte(before), After: []byte(after)}},
+	}
 }
 
 // details returns the diff of the first object in a history entry.
@@ -70,7 +72,8 @@ func TestUpstreamChangesDoNotEvictOtherChanges(t *testing.T) {
 	if len(all) != maxEntries+1 || len(h.List(Routing)) != 1 || details(t, h, 1) == "" {
 		t.Errorf("%d entries, of routing %v", len(all), h.List(Routing))
 	}
-	if newest, oldest := details(t, h, all[0].ID), details(t, h, all[maxEntries-1].ID); !strings.Contains(newest, "10.0.0.1:80") || oldest != "" {
+	newest, oldest := details(t, h, all[0].ID), details(t, h, all[maxEntries-1].ID)
+	if !strings.Contains(newest, "10.0.0.1:80") || oldest != "" {
 		t.Errorf("details of the newest %q, of the oldest %q", newest, oldest)
 	}
 	kept := 0

@@ -27,7 +27,8 @@ var hostName = regexp.MustCompile(`^[a-z0-9_]([a-z0-9._-]{0,251}[a-z0-9])?$`)
 //   - HOST:PORT, for HTTP only, or for HTTPS only if the port is 443.
 //   - http://HOST[:PORT] or https://HOST[:PORT], for that scheme only.
 func ParseAddress(text string) (Address, error) {
-	invalid := errors.New("write an address such as 192.0.2.10, with other ports 192.0.2.10:30080,30443, or for one scheme https://192.0.2.10:8443")
+	invalid := errors.New(
+		"write an address such as 192.0.2.10, with other ports 192.0.2.10:30080,30443, or for one scheme https://192.0.2.10:8443")
 	scheme, rest, hasScheme := strings.Cut(strings.ToLower(text), "://")
 	if !hasScheme {
 		scheme, rest = "", scheme

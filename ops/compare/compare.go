@@ -30,7 +30,8 @@ type Options struct {
 }
 
 // ErrNoCommonScheme means that the addresses and the requests have neither http nor https in common.
-var ErrNoCommonScheme = errors.New("the two addresses and the requests have no scheme in common; give both ports, as in 192.0.2.10:30080,30443")
+var ErrNoCommonScheme = errors.New(
+	"the two addresses and the requests have no scheme in common; give both ports, as in 192.0.2.10:30080,30443")
 
 const (
 	// workers is the maximum number of concurrent requests.
@@ -152,7 +153,8 @@ func (r *runner) compareOne(ctx context.Context, req request) verdict {
 
 func (r *runner) send(ctx context.Context, g *gateway, req request) responseSummary {
 	if err := g.closed[req.scheme]; err != nil {
-		return responseSummary{failure: describeFailure(err)} // Do not retry a closed port: behind a firewall, every attempt would wait for the timeout.
+		// Do not retry a closed port: behind a firewall, every attempt would wait for the timeout.
+		return responseSummary{failure: describeFailure(err)}
 	}
 	select {
 	case <-r.ticks:

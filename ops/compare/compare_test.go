@@ -36,7 +36,10 @@ var update = flag.Bool("update", false, "rewrite the golden files")
 // selfSigned always makes the same certificate for a name.
 func selfSigned(t *testing.T, name string) tls.Certificate {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, NotAfter: time.Date(2040, 1, 1, 0, 0, 0, 0, time.UTC)}
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, DNSNames: []string{name},
+		NotAfter: time.Date(2040, 1, 1, 0, 0, 0, 0, time.UTC),
+	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
@@ -113,7 +116,8 @@ func get(scheme, target string) request {
 
 // Each case has the old gateway's handler, the new gateway's handler, and the expected differences, or "" for none.
 func TestReportedDifferences(t *testing.T) {
-	const nginx404 = "<html>\r\n<head><title>404 Not Found</title></head>\r\n<body>\r\n<center><h1>404 Not Found</h1></center>\r\n<hr><center>nginx</center>\r\n</body>\r\n</html>\r\n"
+	const nginx404 = "<html>\r\n<head><title>404 Not Found</title></head>\r\n<body>\r\n<center><h1>404 Not Found</h1></center>\r\n" +
+		"<hr><center>nginx</center>\r\n</body>\r\n</html>\r\n"
 	const nosniff = "X-Content-Type-Options: nosniff"
 	ok, bodyA, bodyB := reply(200, "ok"), reply(200, "a"), reply(200, "b")
 	redirectTo := func(location string) http.HandlerFunc { return reply(302, "RANDOM", "Location: "+location) }
@@ -139,16 +143,23 @@ func TestReportedDifferences(t *testing.T) {
 		"HSTS over http":               {withHeaders("Strict-Transport-Security: max-age=1"), ok, ""},
 		"a redirect without a path":    {redirectTo("https://shop.test/"), redirectTo("https://shop.test"), ""},
 		"the page of an application":   {reply(404, "<html><p>No such article</p></html>"), reply(404, nginx404), "body"},
-		"headers":                      {withHeaders("X-Team: a", "X-Frame-Options: DENY"), withHeaders("X-Team: b", "Vary: Origin"), "header Vary; header X-Frame-Options; header X-Team"},
+		"headers": {
+			withHeaders("X-Team: a", "X-Frame-Options: DENY"), withHeaders("X-Team: b", "Vary: Origin"),
+			"header Vary; header X-Frame-Options; header X-Team",
+		},
 		"the order within a header":    {withHeaders("Vary: Origin, Accept"), withHeaders("Vary: accept", "Vary: origin"), ""},
 		"a random header":              {withHeaders("X-Nonce: RANDOM"), withHeaders("X-Nonce: RANDOM"), ""},
 		"a random header that is lost": {withHeaders("X-Nonce: RANDOM"), ok, "header X-Nonce"},
-		"the value of a cookie":        {withHeaders("Set-Cookie: id=1; Path=/; Expires=a"), withHeaders("Set-Cookie: id=2; expires=b; path=/"), ""},
-		"the attributes of a cookie":   {withHeaders("Set-Cookie: id=1; Secure"), withHeaders("Set-Cookie: id=1"), "cookie id"},
-		"a relative redirect":          {redirectTo("http://shop.test:80/login"), redirectTo("login"), ""},
-		"another redirect":             {redirectTo("/login?a=1"), redirectTo("/signin?b=1"), "redirect"},
-		"a random parameter":           {redirectTo("/login?state=RANDOM&rd=%2Fa"), redirectTo("/login?state=RANDOM&rd=/a"), ""},
-		"a parameter beside it":        {redirectTo("/login?state=RANDOM&rd=a"), redirectTo("/login?state=RANDOM&rd=b"), "redirect parameter rd=…"},
+		"the value of a cookie": {
+			withHeaders("Set-Cookie: id=1; Path=/; Expires=a"), withHeaders("Set-Cookie: id=2; expires=b; path=/"), "",
+		},
+		"the attributes of a cookie": {withHeaders("Set-Cookie: id=1; Secure"), withHeaders("Set-Cookie: id=1"), "cookie id"},
+		"a relative redirect":        {redirectTo("http://shop.test:80/login"), redirectTo("login"), ""},
+		"another redirect":           {redirectTo("/login?a=1"), redirectTo("/signin?b=1"), "redirect"},
+		"a random parameter":         {redirectTo("/login?state=RANDOM&rd=%2Fa"), redirectTo("/login?state=RANDOM&rd=/a"), ""},
+		"a parameter beside it": {
+			redirectTo("/login?state=RANDOM&rd=a"), redirectTo("/login?state=RANDOM&rd=b"), "redirect parameter rd=…",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := runComparison(t, testOptions(startGateway(t, c.before), startGateway(t, c.after)), get(schemeHTTP, "/"))
@@ -238,7 +249,8 @@ func TestNoSecretIsReported(t *testing.T) {
 		o.Header = http.Header{"Cookie": {"a=SECRETone; b=SECRETtwo"}}
 		r := runComparison(t, o, get(schemeHTTP, "/x?token=SECRET%2Fquery&SECRETbare&SECRETpad="))
 		text, err := json.Marshal(r)
-		if err != nil || r.Different != 1 || strings.Contains(strings.ToUpper(string(text)), "SECRET") || !strings.Contains(string(text), "/x?token=…") {
+		if err != nil || r.Different != 1 || strings.Contains(strings.ToUpper(string(text)), "SECRET") ||
+			!strings.Contains(string(text), "/x?token=…") {
 			t.Errorf("%s, %v", text, err)
 		}
 	}
@@ -273,15 +285,18 @@ func TestDifferentAndClosedPorts(t *testing.T) {
 	if r := runComparison(t, testOptions(before, after), get("", "/")); r.Alike != 2 {
 		t.Errorf("each redirects to its own port: %+v", r)
 	}
-	if r := runComparison(t, testOptions(before, Address{after.Host, closed, after.HTTPS}), get("", "/")); differenceTitles(r) != "no-answer 308 -> connection refused" {
+	if r := runComparison(t, testOptions(before, Address{after.Host, closed, after.HTTPS}),
+		get("", "/")); differenceTitles(r) != "no-answer 308 -> connection refused" {
 		t.Errorf("one port is closed: %+v", r)
 	}
-	if r := runComparison(t, testOptions(before, Address{Host: after.Host, HTTPS: after.HTTPS}), get("", "/")); r.Requests != 1 || len(r.Notes) != 1 {
+	if r := runComparison(t, testOptions(before, Address{Host: after.Host, HTTPS: after.HTTPS}), get("", "/")); r.Requests != 1 ||
+		len(r.Notes) != 1 {
 		t.Errorf("one scheme: %+v", r)
 	}
 	p := &Plan{}
 	p.add(get(schemeHTTP, "/"))
-	if _, err := Run(t.Context(), p, testOptions(before, Address{after.Host, closed, closed})); err == nil || !strings.HasPrefix(err.Error(), "the new gateway") {
+	if _, err := Run(t.Context(), p, testOptions(before, Address{after.Host, closed, closed})); err == nil ||
+		!strings.HasPrefix(err.Error(), "the new gateway") {
 		t.Errorf("all ports are closed: %v", err)
 	}
 	if _, err := Run(t.Context(), p, testOptions(before, Address{Host: after.Host, HTTPS: after.HTTPS})); !errors.Is(err, ErrNoCommonScheme) {
@@ -348,7 +363,9 @@ func TestReportMatchesGoldenFile(t *testing.T) {
 }
 
 func TestParseIgnore(t *testing.T) {
-	for word, valid := range map[string]bool{"body": true, "cookie:id": true, "header": true, "headers": false, "header:": false, "status:404": false} {
+	for word, valid := range map[string]bool{
+		"body": true, "cookie:id": true, "header": true, "headers": false, "header:": false, "status:404": false,
+	} {
 		if _, err := ParseIgnore([]string{word}); (err == nil) != valid {
 			t.Errorf("%s: %v", word, err)
 		}

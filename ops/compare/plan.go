@@ -125,7 +125,9 @@ func (p *Plan) methodsFor(r *rule) []string {
 	switch {
 	case r.method == "":
 		// Skip HEAD if GET is sent anyway, because it would double the time and show little more.
-		return slices.DeleteFunc(slices.Clone(p.Methods), func(m string) bool { return m == http.MethodHead && slices.Contains(p.Methods, http.MethodGet) })
+		return slices.DeleteFunc(slices.Clone(p.Methods), func(m string) bool {
+			return m == http.MethodHead && slices.Contains(p.Methods, http.MethodGet)
+		})
 	case slices.Contains(p.Methods, r.method):
 		return []string{r.method}
 	}

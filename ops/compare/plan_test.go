@@ -97,14 +97,22 @@ func TestFromObjects(t *testing.T) {
 			"GET shop.test/ Ingress shop/web", "GET www.shop.test/ Ingress shop/web", classlessSkippedNote,
 		}},
 		"wildcards and regular expressions": {Plan{Classes: []string{"-"}}, []string{
-			"GET headgate-compare.api.test/v1/ Ingress shop/api", "GET headgate-compare.api.test/v1/x Ingress shop/api", "GET headgate-compare.api.test/v1 Ingress shop/api",
+			"GET headgate-compare.api.test/v1/ Ingress shop/api", "GET headgate-compare.api.test/v1/x Ingress shop/api",
+			"GET headgate-compare.api.test/v1 Ingress shop/api",
 			"GET headgate-compare.invalid/caf%C3%A9 Ingress shop/api", "GET headgate-compare.invalid/caf%C3%A9/headgate-compare Ingress shop/api",
 			"GET headgate-compare.api.test/ Ingress shop/api", "GET headgate-compare.invalid/ Ingress shop/api", nginxSkippedNote,
 		}},
 		"by host": {Plan{Hosts: []string{"eu.api.test"}, Methods: []string{"HEAD"}}, []string{
-			"HEAD eu.api.test/v1/ Ingress shop/api", "HEAD eu.api.test/v1/x Ingress shop/api", "HEAD eu.api.test/v1 Ingress shop/api", "HEAD eu.api.test/ Ingress shop/api",
+			"HEAD eu.api.test/v1/ Ingress shop/api", "HEAD eu.api.test/v1/x Ingress shop/api", "HEAD eu.api.test/v1 Ingress shop/api",
+			"HEAD eu.api.test/ Ingress shop/api",
 		}},
-		"a route": {Plan{Classes: []string{"envoy"}}, []string{"GET blog.test/feed?page=1 yes HTTPRoute blog/posts", "GET blog.test/ HTTPRoute blog/posts", classlessSkippedNote, nginxSkippedNote, postSkippedNote}},
+		"a route": {
+			Plan{Classes: []string{"envoy"}},
+			[]string{
+				"GET blog.test/feed?page=1 yes HTTPRoute blog/posts", "GET blog.test/ HTTPRoute blog/posts", classlessSkippedNote,
+				nginxSkippedNote, postSkippedNote,
+			},
+		},
 		"other methods": {Plan{Hosts: []string{"blog.test"}, Methods: []string{"POST"}}, []string{
 			"POST blog.test/feed?page=1 yes HTTPRoute blog/posts", "POST blog.test/new HTTPRoute blog/posts", "POST blog.test/ HTTPRoute blog/posts",
 		}},
@@ -131,26 +139,43 @@ func TestFromLog(t *testing.T) {
 		log  string
 		want []string
 	}{
-		"ingress-nginx": {Plan{}, "[pod/controller-1/controller] " + logLine("GET /cart?id=1", " 80 0.002 [shop-web-http] [] 10.244.0.5:80 5 0.002 200 ab12"),
-			[]string{"GET shop.test/cart?id=1 Ingress shop/web", "GET www.shop.test/cart?id=1 Ingress shop/web"}},
-		"wrapped by Docker": {Plan{}, `{"stream":"stdout","log":` + strconv.Quote(logLine("GET /v1", " 80 0.002 [shop-api-80] [] - - - - ab12")) + "}",
-			[]string{"GET headgate-compare.api.test/v1 Ingress shop/api"}},
+		"ingress-nginx": {
+			Plan{}, "[pod/controller-1/controller] " + logLine("GET /cart?id=1", " 80 0.002 [shop-web-http] [] 10.244.0.5:80 5 0.002 200 ab12"),
+			[]string{"GET shop.test/cart?id=1 Ingress shop/web", "GET www.shop.test/cart?id=1 Ingress shop/web"},
+		},
+		"wrapped by Docker": {
+			Plan{}, `{"stream":"stdout","log":` + strconv.Quote(logLine("GET /v1", " 80 0.002 [shop-api-80] [] - - - - ab12")) + "}",
+			[]string{"GET headgate-compare.api.test/v1 Ingress shop/api"},
+		},
 		"an unknown upstream": {Plan{}, logLine("GET /cart", " 80 0.002 [upstream-default-backend] [] - - - - ab12"), []string{unknownHostNote}},
 		"headgate": {Plan{}, logLine("HEAD /v1/users", " 80 0.002 [shop/api/80#1f] [] 10.244.0.5:80 5 0.002 200 ab12"),
 			[]string{"HEAD headgate-compare.api.test/v1/users Ingress shop/api"}},
 		"headgate's JSON": {Plan{}, `{"scheme":"https","method":"GET","host":"shop.test","path":"/cart","status":200}` + "\n" +
 			`{"scheme":"http","method":"GET","host":"shop.test","path":"/plain"}`, []string{"GET shop.test/cart Ingress shop/web"}},
-		"ingress-nginx's JSON":     {Plan{}, `{"vhost":"a.test:443","path":"/a b","request_query":"q=1","method":"GET"}`, []string{"GET a.test/a%20b?q=1"}},
-		"combined with --host":     {shopOnly, logLine(`GET /caf\xC3\xA9`, ""), []string{"GET shop.test/caf%C3%A9"}},
-		"combined with its host":   {shopOnly, "shop.test:443 " + logLine("GET /a", "") + "b.test " + logLine("GET /b", ""), []string{"GET shop.test/a"}},
-		"a path of one host":       {Plan{}, logLine("GET /v1", ""), []string{"GET headgate-compare.api.test/v1 Ingress shop/api"}},
-		"a path of several hosts":  {Plan{}, logLine("GET /cart?token=1", ""), []string{unknownHostNote}},
-		"the absolute form":        {Plan{}, logLine("GET https://b.test:8443/x?y=1", ""), []string{"GET b.test/x?y=1"}},
-		"only other query values":  {shopOnly, logLine("GET /?a=1", "") + logLine("GET /?a=2", "") + logLine("GET /?b=1", ""), []string{"GET shop.test/?a=1", "GET shop.test/?b=1"}},
-		"more than --max-requests": {Plan{Hosts: shopOnly.Hosts, MaxFromLog: 2}, logLine("GET /a", "") + logLine("GET /b", ""), []string{"GET shop.test/a", "log: lines left out because of --max-requests: 1"}},
-		"other lines": {shopOnly, logLine("DELETE /a", "") + "I1226 10:00:00 controller.go:1] reloading {\n\n" + logLine(`\x16\x03`, ""), []string{
-			"log: lines left out because --methods does not have their method: 1", "log: lines left out because they are not requests in a known format: 2",
-		}},
+		"ingress-nginx's JSON": {
+			Plan{}, `{"vhost":"a.test:443","path":"/a b","request_query":"q=1","method":"GET"}`, []string{"GET a.test/a%20b?q=1"},
+		},
+		"combined with --host": {shopOnly, logLine(`GET /caf\xC3\xA9`, ""), []string{"GET shop.test/caf%C3%A9"}},
+		"combined with its host": {
+			shopOnly, "shop.test:443 " + logLine("GET /a", "") + "b.test " + logLine("GET /b", ""), []string{"GET shop.test/a"},
+		},
+		"a path of one host":      {Plan{}, logLine("GET /v1", ""), []string{"GET headgate-compare.api.test/v1 Ingress shop/api"}},
+		"a path of several hosts": {Plan{}, logLine("GET /cart?token=1", ""), []string{unknownHostNote}},
+		"the absolute form":       {Plan{}, logLine("GET https://b.test:8443/x?y=1", ""), []string{"GET b.test/x?y=1"}},
+		"only other query values": {
+			shopOnly, logLine("GET /?a=1", "") + logLine("GET /?a=2", "") + logLine("GET /?b=1", ""),
+			[]string{"GET shop.test/?a=1", "GET shop.test/?b=1"},
+		},
+		"more than --max-requests": {
+			Plan{Hosts: shopOnly.Hosts, MaxFromLog: 2}, logLine("GET /a", "") + logLine("GET /b", ""),
+			[]string{"GET shop.test/a", "log: lines left out because of --max-requests: 1"},
+		},
+		"other lines": {
+			shopOnly, logLine("DELETE /a", "") + "I1226 10:00:00 controller.go:1] reloading {\n\n" + logLine(`\x16\x03`, ""), []string{
+				"log: lines left out because --methods does not have their method: 1",
+				"log: lines left out because they are not requests in a known format: 2",
+			},
+		},
 	} {
 		var gzipped bytes.Buffer
 		w := gzip.NewWriter(&gzipped)

@@ -45,13 +45,15 @@ const (
 
 var (
 	// ignoredHeaders matches headers that depend on the connection, the time or the gateway product, or that are compared separately.
-	ignoredHeaders = regexp.MustCompile(`^(age|alt-svc|connection|content-length|date|keep-alive|location|server|server-timing|set-cookie|transfer-encoding|via|` +
-		`traceparent|tracestate|x-(request|correlation|trace)-id|x-(runtime|response-time)|x-(b3|envoy|kong)-.*)$`)
+	ignoredHeaders = regexp.MustCompile(
+		`^(age|alt-svc|connection|content-length|date|keep-alive|location|server|server-timing|set-cookie|transfer-encoding|via|` +
+			`traceparent|tracestate|x-(request|correlation|trace)-id|x-(runtime|response-time)|x-(b3|envoy|kong)-.*)$`)
 	// secretHeaders are compared, but their values are not shown.
 	secretHeaders = regexp.MustCompile(`authorization|^x-.*auth|cookie|token|secret|session|key|passw|jwt|csrf|xsrf|signature|query|args`)
 	// builtInPage is the error page of nginx, HAProxy, headgate, Traefik, Envoy, or the default backend of ingress-nginx.
-	builtInPage = regexp.MustCompile(`^(?s:<html>\s*<head><title>\d{3} [^<]*</title></head>\s*<body[^>]*>\s*<center><h1>.*|<html><body><h1>\d{3} .{0,200}|` +
-		`\d{3} [A-Z][A-Za-z -]+(?:: [^\n]*)?|404 page not found|default backend - 404|no healthy upstream|no available server|)\s*$`)
+	builtInPage = regexp.MustCompile(
+		`^(?s:<html>\s*<head><title>\d{3} [^<]*</title></head>\s*<body[^>]*>\s*<center><h1>.*|<html><body><h1>\d{3} .{0,200}|` +
+			`\d{3} [A-Z][A-Za-z -]+(?:: [^\n]*)?|404 page not found|default backend - 404|no healthy upstream|no available server|)\s*$`)
 )
 
 // factCollector collects the facts of one response.
@@ -132,7 +134,9 @@ func normalizeLocation(location string, r request, gatewayAddress Address) strin
 		return location
 	}
 	defaults := Address{HTTP: 80, HTTPS: 443}
-	if port := u.Port(); port == strconv.Itoa(int(defaults.port(u.Scheme))) || port == strconv.Itoa(int(gatewayAddress.port(u.Scheme))) && u.Hostname() == r.host {
+	port := u.Port()
+	if port == strconv.Itoa(int(defaults.port(u.Scheme))) ||
+		port == strconv.Itoa(int(gatewayAddress.port(u.Scheme))) && u.Hostname() == r.host {
 		u.Host = strings.TrimSuffix(u.Host, ":"+port)
 	}
 	u.Path = cmp.Or(u.Path, "/") // RFC 3986 section 6.2.3
@@ -194,7 +198,8 @@ func (in *factCollector) addHeaders(header http.Header) {
 		switch lower {
 		case "expires":
 			compared = "" // Only its presence is compared, because the value depends on the time.
-		case "vary", "allow", "cache-control", "strict-transport-security", "access-control-allow-headers", "access-control-allow-methods", "access-control-expose-headers":
+		case "vary", "allow", "cache-control", "strict-transport-security", "access-control-allow-headers", "access-control-allow-methods",
+			"access-control-expose-headers":
 			words := strings.FieldsFunc(strings.ToLower(text), func(r rune) bool { return strings.ContainsRune(",; ", r) })
 			slices.Sort(words)
 			compared = strings.Join(slices.Compact(words), " ")
@@ -216,7 +221,8 @@ func certificateFact(chain []*x509.Certificate, host string) fact {
 	}
 	digest := sha256.Sum256(leaf.Raw)
 	text := fmt.Sprintf("for %s, issued by %q, until %s, SHA-256 %x, chain of %d",
-		strings.Join(leaf.DNSNames[:min(3, len(leaf.DNSNames))], " "), leaf.Issuer.CommonName, leaf.NotAfter.Format(time.DateOnly), digest[:4], len(chain))
+		strings.Join(leaf.DNSNames[:min(3, len(leaf.DNSNames))], " "), leaf.Issuer.CommonName, leaf.NotAfter.Format(time.DateOnly),
+		digest[:4], len(chain))
 	if !covers {
 		text += "; not for this host"
 	}

@@ -162,7 +162,9 @@ func upstreamsOf(namespace string, backend *networkingv1.IngressBackend) []strin
 
 // routeHosts returns a route's hostnames, or the hostnames of its listeners if it has none. It returns nil for a route of an unwanted
 // class.
-func (p *Plan) routeHosts(s *snapshot.Snapshot, namespace string, routeHostnames []gatewayv1.Hostname, parents []gatewayv1.ParentReference) []string {
+func (p *Plan) routeHosts(
+	s *snapshot.Snapshot, namespace string, routeHostnames []gatewayv1.Hostname, parents []gatewayv1.ParentReference,
+) []string {
 	wanted := len(p.Classes) == 0
 	var hosts []string
 	for _, parent := range parents {
@@ -198,7 +200,9 @@ func listenersOf(s *snapshot.Snapshot, namespace string, ref gatewayv1.ParentRef
 	}
 	for _, set := range s.ListenerSets {
 		if set.Key == key && deref(ref.Kind) == "ListenerSet" {
-			class, _ = listenersOf(s, key.Namespace, gatewayv1.ParentReference{Namespace: set.Spec.ParentRef.Namespace, Name: set.Spec.ParentRef.Name})
+			class, _ = listenersOf(s, key.Namespace, gatewayv1.ParentReference{
+				Namespace: set.Spec.ParentRef.Namespace, Name: set.Spec.ParentRef.Name,
+			})
 			for _, l := range set.Spec.Listeners {
 				add(l.Name, l.Hostname)
 			}
@@ -219,7 +223,8 @@ func (p *Plan) addHTTPRoute(route *snapshot.HTTPRoute, host string) {
 	for _, r := range orDefaultEntry(route.Spec.Rules) {
 		base := rule{object: "HTTPRoute " + route.String(), host: host}
 		for _, b := range r.BackendRefs {
-			base.upstreams = append(base.upstreams, fmt.Sprintf("%s/%s/%d", cmp.Or(string(deref(b.Namespace)), route.Namespace), b.Name, deref(b.Port)))
+			base.upstreams = append(base.upstreams,
+				fmt.Sprintf("%s/%s/%d", cmp.Or(string(deref(b.Namespace)), route.Namespace), b.Name, deref(b.Port)))
 		}
 		for _, match := range orDefaultEntry(r.Matches) {
 			p.addRule(routeRule(base, match))

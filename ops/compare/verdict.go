@@ -32,7 +32,9 @@ func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 	responded := func(a responseSummary) bool { return a.failure == "" }
 	if i := slices.IndexFunc(oldResponses, responded); i >= 0 && responded(newResponses[0]) {
 		newCertificate := newResponses[0].certificate
-		if !slices.ContainsFunc(oldResponses, func(a responseSummary) bool { return responded(a) && a.certificate.value == newCertificate.value }) {
+		if !slices.ContainsFunc(oldResponses, func(a responseSummary) bool {
+			return responded(a) && a.certificate.value == newCertificate.value
+		}) {
 			v.add(aspect{Certificate, ""}, oldResponses[i].certificate.shown, newCertificate.shown)
 		}
 	}

@@ -33,7 +33,8 @@ func CompareRunning(ctx context.Context, applied Applied, cfg config.Config, ver
 	defer control.Close()
 	report, err := Compare(ctx, applied, cfg.Manifests, daemonClient{control, cfg.RuntimeDir}, time.Now())
 	if err == nil && applied.Version != version {
-		report.Notes = append(report.Notes, fmt.Sprintf("the daemon is version %s, this binary is %s: what differs between them is shown, too", applied.Version, version))
+		report.Notes = append(report.Notes, fmt.Sprintf("the daemon is version %s, this binary is %s: what differs between them is shown, too",
+			applied.Version, version))
 	}
 	return report, err
 }

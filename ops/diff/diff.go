@@ -58,13 +58,16 @@ func Compare(ctx context.Context, current Applied, folders []string, daemon Daem
 	}
 	report, _, err := compareObjects(ctx, current, objects, daemon, now)
 	if storeErr != nil {
-		report.Notes = append(report.Notes, "the manifests of headgate apply cannot be read, and are left out: run this as root or as the daemon's user")
+		report.Notes = append(report.Notes,
+			"the manifests of headgate apply cannot be read, and are left out: run this as root or as the daemon's user")
 	}
 	return report, err
 }
 
 // compareObjects builds the Kubernetes objects in s, and returns the differences from the current state and the build result.
-func compareObjects(ctx context.Context, current Applied, s *snapshot.Snapshot, daemon Daemon, now time.Time) (diffreport.Report, *compose.Result, error) {
+func compareObjects(
+	ctx context.Context, current Applied, s *snapshot.Snapshot, daemon Daemon, now time.Time,
+) (diffreport.Report, *compose.Result, error) {
 	report := diffreport.Report{Revision: current.Revision, Pushes: []diffreport.Change{}, Reloads: []diffreport.Reload{}, Notes: []string{},
 		Problems: diffreport.Problems{New: []admin.Problem{}, Gone: []admin.Problem{}}}
 	objects := new(*s)
@@ -130,7 +133,8 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 	// The daemon keeps serving the last valid version of a broken object, so this build needs those versions too.
 	lastGood, err := lastgood.Read(c.current.LastGood)
 	if errors.Is(err, fs.ErrPermission) { // other errors need no note: the daemon itself reports a damaged file
-		c.addNote("what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
+		c.addNote(
+			"what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
 	}
 	lastGood.Leases = c.current.Leases
 	if len(s.HTTPRoutes)+len(s.GRPCRoutes)+len(s.TLSRoutes)+len(s.TCPRoutes)+len(s.UDPRoutes) > 0 {

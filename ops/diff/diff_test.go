@@ -156,7 +156,8 @@ func compareManifests(t *testing.T, d *fakeDaemon, text string) diffreport.Repor
 func formatReport(r diffreport.Report) string {
 	var lines []string
 	for _, c := range r.Pushes {
-		head := map[diffreport.Action]string{diffreport.Add: "+ ", diffreport.Edit: "~ ", diffreport.Remove: "- "}[c.Action] + c.Kind + " " + c.Name
+		head := map[diffreport.Action]string{diffreport.Add: "+ ", diffreport.Edit: "~ ", diffreport.Remove: "- "}[c.Action] + c.Kind + " " +
+			c.Name
 		lines = append(lines, strings.Join(append([]string{head}, c.Details...), "\n    "))
 	}
 	for _, p := range r.Problems.New {
@@ -189,12 +190,15 @@ func TestReportDescribesEdits(t *testing.T) {
 		},
 		"path": {
 			func(s string) string { return strings.Replace(s, "path: /gone", "path: /away", 1) },
-			"~ host shop.test\n    + path exact /away: backend none (503), service nobody port 80, from Ingress shop/web\n    - path exact /gone: backend none (503), service nobody port 80, from Ingress shop/web\n",
+			"~ host shop.test\n    + path exact /away: backend none (503), service nobody port 80, from Ingress shop/web\n" +
+				"    - path exact /gone: backend none (503), service nobody port 80, from Ingress shop/web\n",
 		},
 		"host": {
 			func(s string) string { return strings.Replace(s, "host: shop.test", "host: store.test", 1) },
-			"- host shop.test\n    - path exact /gone: backend none (503), service nobody port 80, from Ingress shop/web\n    - path prefix /: backend shop/web/80, from Ingress shop/web\n" +
-				"+ host store.test\n    + path exact /gone: backend none (503), service nobody port 80, from Ingress shop/web\n    + path prefix /: backend shop/web/80, from Ingress shop/web\n",
+			"- host shop.test\n    - path exact /gone: backend none (503), service nobody port 80, from Ingress shop/web\n" +
+				"    - path prefix /: backend shop/web/80, from Ingress shop/web\n" +
+				"+ host store.test\n    + path exact /gone: backend none (503), service nobody port 80, from Ingress shop/web\n" +
+				"    + path prefix /: backend shop/web/80, from Ingress shop/web\n",
 		},
 		"catch-all": {
 			func(s string) string { return strings.Replace(s, "- host: shop.test\n    http", "- http", 1) },
@@ -202,7 +206,8 @@ func TestReportDescribesEdits(t *testing.T) {
 		},
 		"clients": {
 			func(s string) string {
-				return strings.Replace(s, "kubernetes.io/ingress.class: headgate", `kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/allowlist-source-range: "10.0.0.0/8"`, 1)
+				return strings.Replace(s, "kubernetes.io/ingress.class: headgate",
+					`kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/allowlist-source-range: "10.0.0.0/8"`, 1)
 			},
 			"~ host shop.test\n    ~ path prefix /: allowlist-source-range (none) -> 10.0.0.0/8\n",
 		},
@@ -212,7 +217,8 @@ func TestReportDescribesEdits(t *testing.T) {
 		},
 		"new problem": {
 			func(s string) string {
-				return strings.Replace(s, "kubernetes.io/ingress.class: headgate", `kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "perhaps"`, 1)
+				return strings.Replace(s, "kubernetes.io/ingress.class: headgate",
+					`kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "perhaps"`, 1)
 			},
 			"new problem Ingress shop/web",
 		},
@@ -251,9 +257,11 @@ func TestReportUsesAnnotationNames(t *testing.T) {
 		`headgate.io/eject: "off"`:                   "~ upstream shop/web/80\n    ~ headgate.io/eject: on -> off\n",
 		`headgate.io/max-requests-per-peer: "9"`:     "~ upstream shop/web/80\n    + headgate.io/max-requests-per-peer: 9\n",
 	} {
-		text := strings.Replace(shopManifests, "kubernetes.io/ingress.class: headgate", "kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/"+annotation, 1)
+		text := strings.Replace(shopManifests, "kubernetes.io/ingress.class: headgate",
+			"kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/"+annotation, 1)
 		if strings.HasPrefix(annotation, "headgate.io/") {
-			text = strings.Replace(shopManifests, "kind: Service\nmetadata: {name: web, namespace: shop", "kind: Service\nmetadata: {name: web, namespace: shop, annotations: {"+annotation+"}", 1)
+			text = strings.Replace(shopManifests, "kind: Service\nmetadata: {name: web, namespace: shop",
+				"kind: Service\nmetadata: {name: web, namespace: shop, annotations: {"+annotation+"}", 1)
 		}
 		if got := formatReport(compareManifests(t, newFakeDaemon(t, writeManifests(t, shopManifests)), text)); !strings.Contains(got, want) {
 			t.Errorf("%s: want\n%s\ngot\n%s", annotation, want, got)
@@ -297,7 +305,8 @@ func TestNotes(t *testing.T) {
 	d := newFakeDaemon(t, writeManifests(t, shopManifests))
 	d.state.Answer.Known = false
 	d.checkRegexesErr = errors.New("away")
-	text := strings.Replace(shopManifests, "kubernetes.io/ingress.class: headgate", `kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "true"`, 1)
+	text := strings.Replace(shopManifests, "kubernetes.io/ingress.class: headgate",
+		`kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "true"`, 1)
 	text = strings.Replace(text, "path: /gone, pathType: Exact", "path: '/go.*', pathType: ImplementationSpecific", 1) + `
 ---
 apiVersion: v1
@@ -307,7 +316,10 @@ spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 80}]}
 `
 	report := compareManifests(t, d, text)
 	got := strings.Join(report.Notes, "\n")
-	for _, want := range []string{"the daemon has not applied anything yet", "regular expressions are not validated, and taken for good: away", "the external name api.example.com is not resolved"} {
+	for _, want := range []string{
+		"the daemon has not applied anything yet", "regular expressions are not validated, and taken for good: away",
+		"the external name api.example.com is not resolved",
+	} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%q is not noted:\n%s", want, got)
 		}
@@ -346,14 +358,17 @@ func TestManyChanges(t *testing.T) {
 
 func TestMissingFolderIsAnError(t *testing.T) {
 	d := newFakeDaemon(t, writeManifests(t, shopManifests))
-	if _, err := Compare(t.Context(), d.fetchApplied(), []string{filepath.Join(t.TempDir(), "absent")}, d, now); err == nil || !strings.Contains(err.Error(), "absent") {
+	_, err := Compare(t.Context(), d.fetchApplied(), []string{filepath.Join(t.TempDir(), "absent")}, d, now)
+	if err == nil || !strings.Contains(err.Error(), "absent") {
 		t.Errorf("%v", err)
 	}
 }
 
 func TestHandlerReturns503WithoutState(t *testing.T) {
 	w := httptest.NewRecorder()
-	Handler(func(context.Context) (DaemonState, error) { return DaemonState{}, errors.New("busy") }).ServeHTTP(w, httptest.NewRequest("GET", "/v1/applied", nil))
+	Handler(func(context.Context) (DaemonState, error) {
+		return DaemonState{}, errors.New("busy")
+	}).ServeHTTP(w, httptest.NewRequest("GET", "/v1/applied", nil))
 	if w.Code != 503 || !strings.Contains(w.Body.String(), "busy") {
 		t.Errorf("%d %s", w.Code, w.Body)
 	}
@@ -372,7 +387,9 @@ func TestHandlerNeverSendsPrivateKeys(t *testing.T) {
 		&luastate.Object{Pointer: "cert/shop/odd", Hash: "x", Body: []byte(`"` + "c2VjcmV0" + `"`)})
 	slices.SortStableFunc(objects, func(a, b *luastate.Object) int { return strings.Compare(a.Pointer, b.Pointer) })
 	d.state.State = luastate.NewState(objects...)
-	for _, path := range []string{"/v1/applied", "/v1/applied?pointer=cert/shop/tls", "/v1/applied?pointer=cert/shop/odd", "/v1/applied?pointer=none"} {
+	for _, path := range []string{
+		"/v1/applied", "/v1/applied?pointer=cert/shop/tls", "/v1/applied?pointer=cert/shop/odd", "/v1/applied?pointer=none",
+	} {
 		if text := string(d.get(path)); strings.Contains(text, "c2VjcmV0") || strings.Contains(text, "PRIVATE KEY") {
 			t.Errorf("%s: %s", path, text)
 		}
@@ -395,7 +412,8 @@ func TestProblemKeyIgnoresFileOfNamedObject(t *testing.T) {
 // FuzzDescribe checks that the description of an arbitrary object has no newline, escape or NUL characters, and that comparing an
 // object with itself gives only the fallback line unknownFields.
 func FuzzDescribe(f *testing.F) {
-	f.Add("host/a", `{"host/a":{"hash":"h","body":{"exact":{"/a":1},"prefix":{"":9},"regex":[["^/x",1],[1]],"routes":[{"backends":["u"],"weights":[1]}]}}}`)
+	f.Add("host/a",
+		`{"host/a":{"hash":"h","body":{"exact":{"/a":1},"prefix":{"":9},"regex":[["^/x",1],[1]],"routes":[{"backends":["u"],"weights":[1]}]}}}`)
 	f.Add("upstream/a", `{"upstream/a":{"hash":"h","body":{"peers":["1"],"weights":[3,4],"draining":["2"]}}}`)
 	f.Add("cert/a", `{"cert/a":{"hash":"h","body":{"chain":"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----","key":"sha256:1"}}}`)
 	f.Add("setting/a", `{"setting/a":{"hash":"h","body":{"x":"y\u001b[31m"}}}`)

@@ -94,19 +94,24 @@ func sampleFilters() (filters []model.Filter, shared []*model.Shared) {
 func fullModel(certificate []byte) *model.Model {
 	clients := model.NewIPAllowList([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("2001:db8::/32")}, nil)
 	identity := &model.Identity{
-		ID: "0123456789abcdef0123456789abcdef", Certificate: []byte("certificate"), Key: model.Secret("key"), CA: []byte("authority"), Verify: true,
+		ID: "0123456789abcdef0123456789abcdef", Certificate: []byte("certificate"), Key: model.Secret("key"),
+		CA: []byte("authority"), Verify: true,
 		Depth: 2, Name: "peers.test", ServerName: true, Protocols: []string{"TLSv1.3"}, Ciphers: "HIGH",
 	}
-	fastCGI := &model.FastCGI{ID: "f123456789abcdef0123456789abcdef", Index: "index.php", Params: []model.FastCGIParam{{Name: "A", Value: "b"}}}
+	fastCGI := &model.FastCGI{
+		ID: "f123456789abcdef0123456789abcdef", Index: "index.php", Params: []model.FastCGIParam{{Name: "A", Value: "b"}},
+	}
 	route := func(kind model.PathType, path string) *model.Route {
 		return &model.Route{
-			Match:    model.Match{Path: model.PathMatch{Type: kind, Value: path}},
-			Backends: []model.Backend{{Upstream: "shop/web/80", Weight: 1}, {Upstream: "shop/new/80", Weight: 3}},
-			Inline:   []model.Inline{model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true}},
-			Timeouts: model.Timeouts{Connect: 2 * time.Second, Send: 3 * time.Second, Read: 4 * time.Second}, Retry: model.Retry{Tries: 2, Total: 9 * time.Second},
+			Match:        model.Match{Path: model.PathMatch{Type: kind, Value: path}},
+			Backends:     []model.Backend{{Upstream: "shop/web/80", Weight: 1}, {Upstream: "shop/new/80", Weight: 3}},
+			Inline:       []model.Inline{model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true}},
+			Timeouts:     model.Timeouts{Connect: 2 * time.Second, Send: 3 * time.Second, Read: 4 * time.Second},
+			Retry:        model.Retry{Tries: 2, Total: 9 * time.Second},
 			MaxBodyBytes: 5 << 20, CookiePath: "/shop", NoAccessLog: true, MustBuffer: true, FixedTimeout: true,
 			Profile: model.Profile{
-				Protocol: model.ProtocolHTTPS, HTTP10: true, Buffering: true, RequestUnbuffered: true, RetryNonIdempotent: true, BodyClass: model.Body16M,
+				Protocol: model.ProtocolHTTPS, HTTP10: true, Buffering: true, RequestUnbuffered: true, RetryNonIdempotent: true,
+				BodyClass:  model.Body16M,
 				BodyBuffer: 16, RetryOn: model.RetryError, BufferSize: 64, Buffers: 8, BusyBuffers: 192, MaxTempFile: 5,
 				Identity: identity.ID, BodyMinutes: 10,
 			},
@@ -129,7 +134,9 @@ func fullModel(certificate []byte) *model.Model {
 	regexRewrite.Match.Path.Under = "/new/"
 	regexRewrite.Inline = append(regexRewrite.Inline, model.RewritePath{Parts: []model.RewritePart{{Literal: "/old/"}, {Group: 2}}})
 	externalRewrite := route(model.PathRegex, "/away(.*)")
-	externalRewrite.Backends, externalRewrite.Inline = nil, []model.Inline{model.RewritePath{Origin: "https://shop.example", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}}}
+	externalRewrite.Backends, externalRewrite.Inline = nil, []model.Inline{
+		model.RewritePath{Origin: "https://shop.example", Parts: []model.RewritePart{{Literal: "/"}, {Group: 1}}},
+	}
 	withFilters := route(model.PathExact, "/stepped")
 	filters, shared := sampleFilters()
 	withFilters.Filters, withFilters.Profile.Steps = filters, true
@@ -144,13 +151,16 @@ func fullModel(certificate []byte) *model.Model {
 		Settings: model.Settings{RedirectPort: 8443, NoTLSRedirectPrefixes: []string{"/.well-known/"}, DefaultCertificate: "shop/default"},
 		Hosts: []*model.Host{
 			{Name: "a.test", TLS: true, HSTS: true, Passthrough: true, Certificate: "shop/tls", Routes: []*model.Route{
-				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), restricted, hostOverride, regexRewrite, externalRewrite, broken, withFilters,
+				route(model.PathExact, "/exact"), route(model.PathPrefix, "/new"), restricted, hostOverride, regexRewrite, externalRewrite,
+				broken, withFilters,
 			}, Rest: &model.Route{Inline: []model.Inline{model.RedirectHTTPS{Status: 308}}, Source: broken.Source}},
 		},
 		Upstreams: sorted.Of(
 			&model.Upstream{
 				ID: "shop/new/80", Algorithm: model.ConsistentHash, Subset: 3, SameEndpoints: true, ClientIP: time.Hour,
-				Hash: []model.HashPart{{Kind: model.HashVariable, Name: "uri"}, {Kind: model.HashHeader, Name: "x-user"}, {Kind: model.HashLiteral, Name: "-"}},
+				Hash: []model.HashPart{
+					{Kind: model.HashVariable, Name: "uri"}, {Kind: model.HashHeader, Name: "x-user"}, {Kind: model.HashLiteral, Name: "-"},
+				},
 				Cookie: &model.Cookie{
 					Name: "route", Persistent: true, Key: "very secret", Path: "/shop", Domain: "a.test", Expires: time.Hour, MaxAge: time.Minute,
 					SameSite: model.SameSiteNone, ConditionalSameSiteNone: true, Secure: &secure, ChangeOnFailure: true, Port: "http",
@@ -191,14 +201,18 @@ func selfSignedCertificate(t *testing.T) []byte {
 func diffModels(t *testing.T, before, after *model.Model) []diffreport.Change {
 	t.Helper()
 	state := luastate.NewEncoder().Encode(before)
-	daemonState := Applied{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}, Config: minimalNginxConfig(before), Identities: Identities(before.Identities)}
+	daemonState := Applied{
+		Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}, Config: minimalNginxConfig(before),
+		Identities: Identities(before.Identities),
+	}
 	for _, o := range state.Objects() {
 		daemonState.Pointers[o.Pointer], daemonState.Bodies[o.Hash] = o.Hash, len(o.Body)
 	}
 	var report diffreport.Report
 	c := comparison{current: daemonState, daemon: &fakeDaemon{t: t, state: DaemonState{State: state}}, report: &report}
 	desired := plan.Desired{Config: minimalNginxConfig(after), State: luastate.NewEncoder().Encode(after)}
-	c.reportPushes(t.Context(), plan.Diff(c.appliedState(), desired).Delta, desired.State, c.references(t.Context(), desired, after.Settings.DefaultProfile))
+	c.reportPushes(t.Context(), plan.Diff(c.appliedState(), desired).Delta, desired.State,
+		c.references(t.Context(), desired, after.Settings.DefaultProfile))
 	return report.Pushes
 }
 
@@ -445,10 +459,12 @@ func fieldsUnreadByLua() map[string]string { return map[string]string{} }
 // an element of a host's "rules" as rule.x.
 func luaVariableNames() map[string]string {
 	return map[string]string{
-		"host": "decoded|host|paths", "host elder": "elder", "host rules": "rule", "host routes": "pushed|decoded", "host routes guarded": "pushed|decoded",
+		"host": "decoded|host|paths", "host elder": "elder", "host rules": "rule", "host routes": "pushed|decoded",
+		"host routes guarded":  "pushed|decoded",
 		"host routes redirect": "redirect|rule", "host routes guarded redirect": "redirect|rule",
 		"host routes closings": "closing|rule", "host routes closings except": "rule",
-		"upstream": "decoded", "upstream cookie": "cookie", "upstream limits": "limits", "upstream ejection": "pushed", "upstream budget": "pushed",
+		"upstream": "decoded", "upstream cookie": "cookie", "upstream limits": "limits", "upstream ejection": "pushed",
+		"upstream budget":   "pushed",
 		"upstream clusters": "clusters|pushed", "upstream clusters shares": "share", "upstream clusters testClients": "decoded",
 		"cert": "decoded|pem", "sni": "decoded", "setting": "decoded|settings",
 	}

@@ -23,8 +23,9 @@ type Glossary struct {
 // clients must return the JSON of the named list of client IP ranges, or nil if it is unknown.
 func (g *Glossary) References(clients func(pointer string) []byte) luastate.References {
 	p := profileDescriber{
-		byName: map[string]model.Profile{"": g.Default}, identities: map[model.IdentityID]Identity{}, fastCGI: map[model.FastCGIID]*model.FastCGI{},
-		cache: map[string]filter.Settings{},
+		byName: map[string]model.Profile{"": g.Default}, identities: map[model.IdentityID]Identity{},
+		fastCGI: map[model.FastCGIID]*model.FastCGI{},
+		cache:   map[string]filter.Settings{},
 	}
 	for _, i := range g.Identities {
 		p.identities[i.ID] = i

@@ -112,11 +112,13 @@ func (r *checker) checkReadable(daemon account.Account, path, description string
 		return true
 	}
 	if blocked := blockingPath(daemon, path); blocked != path {
-		r.fail(fmt.Sprintf("install -o root -g %s -m 0640 %s /etc/headgate/, and name that copy; or chmod o+x %s", account.Daemon, shell.Quote(path), shell.Quote(blocked)),
+		r.fail(fmt.Sprintf("install -o root -g %s -m 0640 %s /etc/headgate/, and name that copy; or chmod o+x %s",
+			account.Daemon, shell.Quote(path), shell.Quote(blocked)),
 			"the daemon (user %s) cannot read %s, %s: it may not enter %s", daemon.Name, path, description, blocked)
 		return false
 	}
 	quotedPath := shell.Quote(path)
-	r.fail("chgrp "+account.Daemon+" "+quotedPath+" && chmod 0640 "+quotedPath, "the daemon (user %s) cannot read %s, %s", daemon.Name, path, description)
+	r.fail("chgrp "+account.Daemon+" "+quotedPath+" && chmod 0640 "+quotedPath, "the daemon (user %s) cannot read %s, %s",
+		daemon.Name, path, description)
 	return false
 }

@@ -22,7 +22,8 @@ import (
 //   - 4711 is the daemon's user, headgate, and 4712 is its group.
 //   - 4714 is nginx's user and group, headgate-proxy. The daemon's user is also in this group.
 //   - 10 is an unrelated group.
-const packagePasswd = "root:x:0:0:root:/root:/bin/sh\nbroken\nheadgate:x:4711:4712:headgate daemon:/var/lib/headgate:/usr/sbin/nologin\nheadgate-proxy:x:4714:4714::/:/usr/sbin/nologin\n"
+const packagePasswd = "root:x:0:0:root:/root:/bin/sh\nbroken\nheadgate:x:4711:4712:headgate daemon:/var/lib/headgate:/usr/sbin/nologin\n" +
+	"headgate-proxy:x:4714:4714::/:/usr/sbin/nologin\n"
 
 const packageGroups = "root:x:0:\nheadgate:x:4712:\nheadgate-proxy:x:4714:ann,headgate\nwheel:x:10:ann\n"
 
@@ -68,12 +69,18 @@ func TestSecretFileMustBeReadableOnlyByDaemon(t *testing.T) {
 		uid, gid int
 		want     string // part of the finding, as "verdict message -> fix"; "" means no finding
 	}{
-		"as the package wants it":  {0o640, 0, 4712, ""},
-		"the daemon's own":         {0o600, 4711, 0, ""},
-		"root's alone":             {0o600, 0, 0, "fail the daemon (user headgate) cannot read FILE, credentials -> chgrp headgate FILE && chmod 0640 FILE"},
-		"of a group of others":     {0o640, 0, 10, "fail the daemon (user headgate) cannot read FILE, credentials -> "},
-		"open to nginx's group":    {0o640, 0, 4714, "warn FILE holds credentials and may be read by others (mode 0640) -> chgrp headgate FILE && chmod 0640 FILE"},
-		"open to everybody":        {0o644, 0, 4712, "warn FILE holds credentials and may be read by others (mode 0644) -> chgrp headgate FILE && chmod 0640 FILE"},
+		"as the package wants it": {0o640, 0, 4712, ""},
+		"the daemon's own":        {0o600, 4711, 0, ""},
+		"root's alone": {
+			0o600, 0, 0, "fail the daemon (user headgate) cannot read FILE, credentials -> chgrp headgate FILE && chmod 0640 FILE",
+		},
+		"of a group of others": {0o640, 0, 10, "fail the daemon (user headgate) cannot read FILE, credentials -> "},
+		"open to nginx's group": {
+			0o640, 0, 4714, "warn FILE holds credentials and may be read by others (mode 0640) -> chgrp headgate FILE && chmod 0640 FILE",
+		},
+		"open to everybody": {
+			0o644, 0, 4712, "warn FILE holds credentials and may be read by others (mode 0644) -> chgrp headgate FILE && chmod 0640 FILE",
+		},
 		"open, but for the daemon": {0o604, 0, 4712, "fail the daemon (user headgate) cannot read FILE"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -94,7 +101,8 @@ func TestSecretFileInInaccessibleFolderFails(t *testing.T) {
 	file := createOwnedFile(t, "kubeconfig", 0o640, 0, 4712)
 	setModeAndOwner(t, filepath.Dir(file), 0o700, 0, 0)
 	r.checkSecretFile(file, "credentials")
-	expectFindings(t, r, "fail the daemon (user headgate) cannot read "+file+", credentials: it may not enter "+filepath.Dir(file)+" -> install -o root -g headgate -m 0640 "+file+" /etc/headgate/")
+	expectFindings(t, r, "fail the daemon (user headgate) cannot read "+file+", credentials: it may not enter "+filepath.Dir(file)+
+		" -> install -o root -g headgate -m 0640 "+file+" /etc/headgate/")
 }
 
 // File access is checked as the current user in two cases: if the host has no headgate account, and in managed mode, in which the
@@ -147,7 +155,9 @@ users: [{name: u, user: {tokenFile: token, client-key: client.key, client-certif
 		t.Fatal(err)
 	}
 	setModeAndOwner(t, file, 0o644, 0, 0)
-	r.checkKubeconfigFiles(file, &rest.Config{BearerTokenFile: filepath.Join(dir, "token"), TLSClientConfig: rest.TLSClientConfig{KeyData: []byte("x")}})
+	r.checkKubeconfigFiles(file, &rest.Config{
+		BearerTokenFile: filepath.Join(dir, "token"), TLSClientConfig: rest.TLSClientConfig{KeyData: []byte("x")},
+	})
 	expectFindings(t, r,
 		"fail the daemon (user headgate) cannot read "+dir+"/token, the token -> chgrp headgate",
 		"fail the daemon (user headgate) cannot read "+dir+"/client.key, the key of the client certificate -> chgrp headgate",
@@ -160,7 +170,8 @@ func TestConfigurationMustBeReadableByProxyUser(t *testing.T) {
 	r := newPackagedHostChecker(t)
 	r.File = createOwnedFile(t, "headgate.yaml", 0o640, 0, 4712)
 	r.checkConfigReadable()
-	expectFindings(t, r, "fail the user headgate-proxy, whom a unit of the package runs as, cannot read the configuration: "+r.File+" is closed to it -> chmod 0644 "+r.File)
+	expectFindings(t, r, "fail the user headgate-proxy, whom a unit of the package runs as, cannot read the configuration: "+r.File+
+		" is closed to it -> chmod 0644 "+r.File)
 }
 
 // The state folder is first missing, then owned by root, and then owned by the daemon. Setting r.lines to nil discards the findings of
@@ -169,7 +180,8 @@ func TestFoldersMustBeAccessibleToDaemon(t *testing.T) {
 	r := newPackagedHostChecker(t)
 	dir := filepath.Join(filepath.Dir(createOwnedFile(t, "x", 0o600, 0, 0)), "state")
 	r.checkFolder(dir, privateMode)
-	expectFindings(t, r, "fail "+dir+" does not exist and cannot be made in "+filepath.Dir(dir)+" by the daemon: permission denied -> install -d -m 0750 -o headgate "+dir)
+	expectFindings(t, r, "fail "+dir+" does not exist and cannot be made in "+filepath.Dir(dir)+
+		" by the daemon: permission denied -> install -d -m 0750 -o headgate "+dir)
 	if err := os.Mkdir(dir, 0o750); err != nil {
 		t.Fatal(err)
 	}
@@ -197,7 +209,8 @@ func TestFoldersMustBeAccessibleToDaemon(t *testing.T) {
 		t.Fatal(err)
 	}
 	r.checkManifests(t.Context())
-	expectFindings(t, r, "fail the daemon (user headgate) may not enter "+dir+"/site -> chmod o+rx "+dir+"/site", "ok "+dir+"/site: 0 Ingresses")
+	expectFindings(t, r, "fail the daemon (user headgate) may not enter "+dir+"/site -> chmod o+rx "+dir+"/site",
+		"ok "+dir+"/site: 0 Ingresses")
 }
 
 // If an administrator runs "nginx -t" as root, nginx gives its temporary folders to the user "nobody". The running proxy then cannot

@@ -23,5 +23,6 @@ func TestInvalidACMEFilesAreReported(t *testing.T) {
 	settings.Email = "ops@example.com"
 	r.checkACMEFiles(t.Context())
 	// Each string describes one finding and starts with its verdict. "…" stands for omitted text.
-	expectFindings(t, r, "fail acme.caFile: ", "fail acme.dns.hook: …no such file", "fail acme.eab.keyFile: …the credential and nothing else", "warn …tsig.key holds a credential and may be read by others")
+	expectFindings(t, r, "fail acme.caFile: ", "fail acme.dns.hook: …no such file",
+		"fail acme.eab.keyFile: …the credential and nothing else", "warn …tsig.key holds a credential and may be read by others")
 }

@@ -40,11 +40,13 @@ func TestAcmeShSetupMistakesAreReported(t *testing.T) {
 		programs              []string
 		want                  string // one finding per line, as "verdict message"; "…" stands for omitted text
 	}{
-		"all is well":          {"dns_shop", token, allPrograms, "ok acme.sh has the DNS provider dns_shop, in …share/dnsapi"},
-		"not installed":        {"dns_shop", token, nil, "fail acme.dns.acmeSh.program: acme.sh is not in PATH"},
-		"an unknown provider":  {"dns_shpo", token, allPrograms, "fail acme.dns.acmeSh.provider: there is no dns_shpo.sh in "},
-		"a damaged script":     {"dns_half", token, allPrograms, "fail …does not define the function dns_half_rm"},
-		"only the token":       {"dns_shop", "secret", allPrograms, "fail acme.dns.acmeSh.credentialsFile: …line 1: write NAME=value\nok acme.sh"},
+		"all is well":         {"dns_shop", token, allPrograms, "ok acme.sh has the DNS provider dns_shop, in …share/dnsapi"},
+		"not installed":       {"dns_shop", token, nil, "fail acme.dns.acmeSh.program: acme.sh is not in PATH"},
+		"an unknown provider": {"dns_shpo", token, allPrograms, "fail acme.dns.acmeSh.provider: there is no dns_shpo.sh in "},
+		"a damaged script":    {"dns_half", token, allPrograms, "fail …does not define the function dns_half_rm"},
+		"only the token": {
+			"dns_shop", "secret", allPrograms, "fail acme.dns.acmeSh.credentialsFile: …line 1: write NAME=value\nok acme.sh",
+		},
 		"a misspelt variable":  {"dns_shop", "SHOP_TOKEN=secret", allPrograms, "warn …uses none of the variables"},
 		"no curl":              {"dns_shop", token, []string{"acme.sh", "openssl"}, "fail acme.sh needs curl or wget"},
 		"a missing DNS client": {"dns_nsupdate", token, allPrograms, "fail …needs the program nsupdate"},

@@ -71,7 +71,9 @@ func (r *checker) bfdFirewallHint(ctx context.Context, router, source netip.Addr
 	interfaceByAddress, _ := localAddresses() // without an interface, the command uses firewalld's default zone
 	var openings []firewall.Opening
 	for _, port := range []uint16{bfd.SingleHopPort, bfd.MultihopPort} {
-		openings = append(openings, firewall.Opening{From: router.WithZone(""), Protocol: "udp", Port: port, Interface: interfaceByAddress[source.WithZone("")]})
+		openings = append(openings, firewall.Opening{
+			From: router.WithZone(""), Protocol: "udp", Port: port, Interface: interfaceByAddress[source.WithZone("")],
+		})
 	}
 	if command := chains.OpenCommand(openings); command != "" {
 		return "; on this host: " + command

@@ -59,9 +59,11 @@ func (r *checker) reportCapabilities(holderName string, effective uint64) {
 		case effective&(1<<c.bit) != 0:
 			granted = append(granted, c.name)
 		case c.required:
-			r.fail("write AmbientCapabilities="+c.name+" into headgate-vip.service (systemctl edit headgate-vip), and restart it", "%s lacks %s: %s", holderName, c.name, c.why)
+			r.fail("write AmbientCapabilities="+c.name+" into headgate-vip.service (systemctl edit headgate-vip), and restart it",
+				"%s lacks %s: %s", holderName, c.name, c.why)
 		case r.Config.VIP.Realtime:
-			r.warn("write AmbientCapabilities="+c.name+" into headgate-vip.service, or vip.realtime: false", "%s lacks %s: %s", holderName, c.name, c.why)
+			r.warn("write AmbientCapabilities="+c.name+" into headgate-vip.service, or vip.realtime: false", "%s lacks %s: %s",
+				holderName, c.name, c.why)
 		}
 	}
 	if len(granted) > 0 {

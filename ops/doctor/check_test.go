@@ -171,7 +171,10 @@ func TestUnavailableListenAddressesAreExplained(t *testing.T) {
 		"proc/702/cgroup": "0::/user.slice/user@1000.service\n",
 	})
 	r := newTestChecker(t, root)
-	bindErrors := map[string]error{"0.0.0.0:80": unix.EADDRINUSE, "127.0.0.1:8080": unix.EADDRINUSE, "[::]:443": unix.EADDRINUSE, "192.0.2.1:80": unix.EADDRNOTAVAIL, "[::]:8443": unix.EAFNOSUPPORT}
+	bindErrors := map[string]error{
+		"0.0.0.0:80": unix.EADDRINUSE, "127.0.0.1:8080": unix.EADDRINUSE, "[::]:443": unix.EADDRINUSE, "192.0.2.1:80": unix.EADDRNOTAVAIL,
+		"[::]:8443": unix.EAFNOSUPPORT,
+	}
 	r.Host.Bind = func(a netip.AddrPort) error { return bindErrors[a.String()] }
 	r.Config.Listeners.HTTP = nil
 	for _, a := range []string{"0.0.0.0:80", "127.0.0.1:8080", "[::]:443", "192.0.2.1:80", "[::]:8443", "0.0.0.0:8081"} {
@@ -191,7 +194,9 @@ func TestUnavailableListenAddressesAreExplained(t *testing.T) {
 	// An nginx that was started with the nginx.conf in headgate's runtime folder is headgate's own proxy, and may hold the port.
 	withOwnProxy := newTestChecker(t, root)
 	withOwnProxy.Host.Bind = r.Host.Bind
-	if err := os.WriteFile(filepath.Join(root, "proc/700/cmdline"), []byte("nginx: master process /usr/sbin/nginx -p x -c "+withOwnProxy.Config.RuntimeDir+"/nginx.conf"), 0o600); err != nil {
+	err := os.WriteFile(filepath.Join(root, "proc/700/cmdline"),
+		[]byte("nginx: master process /usr/sbin/nginx -p x -c "+withOwnProxy.Config.RuntimeDir+"/nginx.conf"), 0o600)
+	if err != nil {
 		t.Fatal(err)
 	}
 	withOwnProxy.checkListeners(t.Context())
@@ -206,7 +211,10 @@ func TestPrivilegedPorts(t *testing.T) {
 		mode  config.ProxyMode
 		want  []string
 	}{
-		"nothing":    {nil, config.Managed, []string{"fail ports below 1024 (80) need root or CAP_NET_BIND_SERVICE, and this user (UID 1000)… -> run headgate as root"}},
+		"nothing": {
+			nil, config.Managed,
+			[]string{"fail ports below 1024 (80) need root or CAP_NET_BIND_SERVICE, and this user (UID 1000)… -> run headgate as root"},
+		},
 		"external":   {nil, config.External, []string{"warn ports below 1024 (80) need root"}},
 		"sysctl":     {map[string]string{"proc/sys/net/ipv4/ip_unprivileged_port_start": "80\n"}, config.Managed, nil},
 		"capability": {procSelfStatus("Name:\tx\nCapEff:\t0000000000000400\n"), config.Managed, []string{"ok ports below 1024"}},
@@ -242,7 +250,8 @@ func TestBindOnThisHost(t *testing.T) {
 func TestProxyIsMissing(t *testing.T) {
 	debian := newTestChecker(t, writeFileTree(t, map[string]string{"usr/bin/apt-get": ""}))
 	debian.checkProxy(t.Context())
-	expectFindings(t, debian, "fail no nginx found… -> apt-get install nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson")
+	expectFindings(t, debian,
+		"fail no nginx found… -> apt-get install nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson")
 	other := newTestChecker(t, writeFileTree(t, nil))
 	other.checkProxy(t.Context())
 	expectFindings(t, other, "fail no nginx found… -> install OpenResty, or nginx with its Lua module")
@@ -250,7 +259,9 @@ func TestProxyIsMissing(t *testing.T) {
 
 // An enabled nginx.service or openresty.service gets a warning if it would compete with headgate for port 80.
 func TestEnabledStockNginxServiceIsReported(t *testing.T) {
-	root := writeFileTree(t, map[string]string{"etc/systemd/system/multi-user.target.wants/nginx.service@": "/lib/systemd/system/nginx.service"})
+	root := writeFileTree(t, map[string]string{
+		"etc/systemd/system/multi-user.target.wants/nginx.service@": "/lib/systemd/system/nginx.service",
+	})
 	r := newTestChecker(t, root)
 	r.checkStockServices()
 	expectFindings(t, r, "warn nginx.service is enabled and takes port 80… -> systemctl disable --now nginx.service")
@@ -261,7 +272,9 @@ func TestEnabledStockNginxServiceIsReported(t *testing.T) {
 
 	// The headgate package installs a systemd drop-in that keeps nginx.service from starting. The warning returns if the drop-in is masked.
 	const dropIn = "systemd/system/nginx.service.d/50-headgate.conf"
-	enabled := map[string]string{"etc/systemd/system/multi-user.target.wants/nginx.service@": "/lib/systemd/system/nginx.service", "usr/lib/" + dropIn: ""}
+	enabled := map[string]string{
+		"etc/systemd/system/multi-user.target.wants/nginx.service@": "/lib/systemd/system/nginx.service", "usr/lib/" + dropIn: "",
+	}
 	r = newTestChecker(t, writeFileTree(t, enabled))
 	r.checkStockServices()
 	expectFindings(t, r)
@@ -270,7 +283,9 @@ func TestEnabledStockNginxServiceIsReported(t *testing.T) {
 	r.checkStockServices()
 	expectFindings(t, r, "warn nginx.service is enabled")
 
-	r = newTestChecker(t, writeFileTree(t, map[string]string{"etc/systemd/system/multi-user.target.wants/openresty.service@": "/lib/systemd/system/openresty.service"}))
+	r = newTestChecker(t,
+		writeFileTree(t,
+			map[string]string{"etc/systemd/system/multi-user.target.wants/openresty.service@": "/lib/systemd/system/openresty.service"}))
 	r.checkStockServices()
 	expectFindings(t, r, "warn openresty.service is enabled and takes port 80… -> systemctl disable --now openresty.service")
 }
@@ -278,15 +293,26 @@ func TestEnabledStockNginxServiceIsReported(t *testing.T) {
 // If both nginx and OpenResty are installed, the check says which binary is used and why. It fails if the other binary is running.
 func TestChoiceOfProxyBinaryIsExplained(t *testing.T) {
 	const nginx, openResty = "/usr/sbin/nginx", "/usr/local/openresty/nginx/sbin/nginx"
-	r := newTestChecker(t, writeFileTree(t, map[string]string{"proc/700/comm": "nginx", "proc/700/cmdline": "nginx: master process " + nginx + " -c /run/headgate/nginx.conf"}))
+	r := newTestChecker(t,
+		writeFileTree(t,
+			map[string]string{"proc/700/comm": "nginx", "proc/700/cmdline": "nginx: master process " + nginx + " -c /run/headgate/nginx.conf"}))
 	for _, c := range []struct {
 		found nginxproc.Installation
 		want  []string
 	}{
 		{nginxproc.Installation{Binary: nginx}, nil},
-		{nginxproc.Installation{Binary: openResty, Others: []string{nginx}}, []string{"ok " + openResty + " is used and not " + nginx + ": OpenResty is preferred to nginx"}},
-		{nginxproc.Installation{Binary: nginx, Others: []string{openResty}, Reason: nginxproc.IsSet}, []string{"ok " + nginx + " is used and not " + openResty + ": proxy.binary names it"}},
-		{nginxproc.Installation{Binary: nginx, Others: []string{openResty}, Reason: nginxproc.IsCurrent}, []string{"warn " + nginx + " is used until this host boots… -> write proxy.binary"}},
+		{
+			nginxproc.Installation{Binary: openResty, Others: []string{nginx}},
+			[]string{"ok " + openResty + " is used and not " + nginx + ": OpenResty is preferred to nginx"},
+		},
+		{
+			nginxproc.Installation{Binary: nginx, Others: []string{openResty}, Reason: nginxproc.IsSet},
+			[]string{"ok " + nginx + " is used and not " + openResty + ": proxy.binary names it"},
+		},
+		{
+			nginxproc.Installation{Binary: nginx, Others: []string{openResty}, Reason: nginxproc.IsCurrent},
+			[]string{"warn " + nginx + " is used until this host boots… -> write proxy.binary"},
+		},
 	} {
 		r.lines = nil
 		r.reportBinaryChoice(c.found)
@@ -322,7 +348,8 @@ func TestHTTP3PortInUseIsReported(t *testing.T) {
 	const columnTitles = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode ref pointer drops\n"
 	// caddy holds UDP port 443 (01BB in hexadecimal).
 	root := writeFileTree(t, map[string]string{
-		"proc/net/tcp": "", "proc/net/udp": columnTitles + "  1: 00000000:01BB 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 5001 2 0 0\n",
+		"proc/net/tcp":   "",
+		"proc/net/udp":   columnTitles + "  1: 00000000:01BB 00000000:0000 07 00000000:00000000 00:00000000 00000000     0        0 5001 2 0 0\n",
 		"proc/800/fd/6@": "socket:[5001]", "proc/800/comm": "caddy\n", "proc/800/cmdline": "caddy run",
 	})
 	r := newTestChecker(t, root)
@@ -334,7 +361,9 @@ func TestHTTP3PortInUseIsReported(t *testing.T) {
 	r.checkHTTP3Ports()
 	expectFindings(t, r, "fail UDP port 0.0.0.0:443 is taken by caddy (PID 800), and HTTP/3 needs it -> stop caddy, or write http3: false")
 	r.lines = nil
-	if err := os.WriteFile(filepath.Join(root, "proc/800/cmdline"), []byte("nginx: master process /usr/sbin/nginx -p x -c "+r.Config.RuntimeDir+"/nginx.conf"), 0o600); err != nil {
+	err := os.WriteFile(filepath.Join(root, "proc/800/cmdline"),
+		[]byte("nginx: master process /usr/sbin/nginx -p x -c "+r.Config.RuntimeDir+"/nginx.conf"), 0o600)
+	if err != nil {
 		t.Fatal(err)
 	}
 	r.checkHTTP3Ports()
@@ -355,7 +384,9 @@ func TestFolders(t *testing.T) {
 
 	// Wrong modes are reported, and so is a file in the place of a folder.
 	misconfigured := newTestChecker(t, "")
-	for path, mode := range map[string]fs.FileMode{misconfigured.Config.StateDir: 0o755, misconfigured.Config.RuntimeDir: 0o700, misconfigured.Config.RuntimeDir + "/proxy": 0o750} {
+	for path, mode := range map[string]fs.FileMode{
+		misconfigured.Config.StateDir: 0o755, misconfigured.Config.RuntimeDir: 0o700, misconfigured.Config.RuntimeDir + "/proxy": 0o750,
+	} {
 		if err := errors.Join(os.MkdirAll(path, 0o700), os.Chmod(path, mode)); err != nil {
 			t.Fatal(err)
 		}
@@ -390,11 +421,22 @@ func TestOpenFileLimit(t *testing.T) {
 		mode  config.ProxyMode
 		want  string
 	}{
-		"managed":   {map[string]string{"proc/self/limits": procLimits("1024", "1048576")}, config.Managed, "ok this user may open 1048576 files"},
+		"managed": {
+			map[string]string{"proc/self/limits": procLimits("1024", "1048576")}, config.Managed, "ok this user may open 1048576 files",
+		},
 		"unlimited": {map[string]string{"proc/self/limits": procLimits("unlimited", "unlimited")}, config.Managed, "ok this user may open"},
-		"too few":   {map[string]string{"proc/self/limits": procLimits("1024", "4096")}, config.Managed, "warn this user may open 4096 files… need 33792… -> write LimitNOFILE=33792 into headgate.service"},
-		"external":  {map[string]string{"proc/77/limits": procLimits("1024", "1048576")}, config.External, "warn the running proxy may open 1024 files… -> write LimitNOFILE=33792 into headgate-proxy.service"},
-		"broken":    {map[string]string{"proc/self/limits": "Max open files many\n"}, config.Managed, "ok 16384 connections per worker; the limit of open files of this user cannot be read"},
+		"too few": {
+			map[string]string{"proc/self/limits": procLimits("1024", "4096")}, config.Managed,
+			"warn this user may open 4096 files… need 33792… -> write LimitNOFILE=33792 into headgate.service",
+		},
+		"external": {
+			map[string]string{"proc/77/limits": procLimits("1024", "1048576")}, config.External,
+			"warn the running proxy may open 1024 files… -> write LimitNOFILE=33792 into headgate-proxy.service",
+		},
+		"broken": {
+			map[string]string{"proc/self/limits": "Max open files many\n"}, config.Managed,
+			"ok 16384 connections per worker; the limit of open files of this user cannot be read",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestChecker(t, writeFileTree(t, c.files))
@@ -427,14 +469,20 @@ func TestKubeconfigCredentials(t *testing.T) {
 		config rest.Config
 		want   string
 	}{
-		"good":       {rest.Config{BearerToken: tokenExpiringIn(90 * 24 * time.Hour)}, "ok the token is valid until 2027-02-27T06:00:00Z"},
-		"soon":       {rest.Config{BearerToken: tokenExpiringIn(48 * time.Hour)}, "warn the token expires on 2026-12-01T06:00:00Z, in 48h0m0s -> install -m 0640 NEW "},
-		"over":       {rest.Config{BearerToken: tokenExpiringIn(-time.Hour)}, "fail the token expired on 2026-11-29T05:00:00Z -> "},
-		"renewed":    {rest.Config{BearerTokenFile: file}, "ok the token is valid until 2026-11-29T07:00:00Z"},
-		"no file":    {rest.Config{BearerTokenFile: file + "x"}, "fail the token file cannot be read"},
-		"opaque":     {rest.Config{BearerToken: "opaque"}, "ok the token has no expiry date"},
-		"anonymous":  {rest.Config{}, "warn the kubeconfig holds no credentials… -> install -m 0640 NEW "},
-		"no key":     {rest.Config{TLSClientConfig: rest.TLSClientConfig{CertData: []byte("x"), KeyData: []byte("secret-key")}}, "fail the client certificate cannot be used"},
+		"good": {rest.Config{BearerToken: tokenExpiringIn(90 * 24 * time.Hour)}, "ok the token is valid until 2027-02-27T06:00:00Z"},
+		"soon": {
+			rest.Config{BearerToken: tokenExpiringIn(48 * time.Hour)},
+			"warn the token expires on 2026-12-01T06:00:00Z, in 48h0m0s -> install -m 0640 NEW ",
+		},
+		"over":      {rest.Config{BearerToken: tokenExpiringIn(-time.Hour)}, "fail the token expired on 2026-11-29T05:00:00Z -> "},
+		"renewed":   {rest.Config{BearerTokenFile: file}, "ok the token is valid until 2026-11-29T07:00:00Z"},
+		"no file":   {rest.Config{BearerTokenFile: file + "x"}, "fail the token file cannot be read"},
+		"opaque":    {rest.Config{BearerToken: "opaque"}, "ok the token has no expiry date"},
+		"anonymous": {rest.Config{}, "warn the kubeconfig holds no credentials… -> install -m 0640 NEW "},
+		"no key": {
+			rest.Config{TLSClientConfig: rest.TLSClientConfig{CertData: []byte("x"), KeyData: []byte("secret-key")}},
+			"fail the client certificate cannot be used",
+		},
 		"basic auth": {rest.Config{Username: "u", Password: "p"}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -446,7 +494,8 @@ func TestKubeconfigCredentials(t *testing.T) {
 			}
 			expectFindings(t, r, c.want)
 			for _, l := range r.lines {
-				if strings.Contains(l.Message+l.Fix, "secret-key") || c.config.BearerToken != "" && strings.Contains(l.Message+l.Fix, c.config.BearerToken) {
+				if strings.Contains(l.Message+l.Fix, "secret-key") ||
+					c.config.BearerToken != "" && strings.Contains(l.Message+l.Fix, c.config.BearerToken) {
 					t.Errorf("a secret is shown: %+v", l)
 				}
 			}
@@ -524,9 +573,11 @@ func startNameServer(t *testing.T) netip.AddrPort {
 		t.Fatal(err)
 	}
 	started := make(chan struct{})
-	server := &dns.Server{PacketConn: conn, NotifyStartedFunc: func() { close(started) }, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
-		_ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeRefused))
-	})}
+	server := &dns.Server{
+		PacketConn: conn, NotifyStartedFunc: func() { close(started) }, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
+			_ = w.WriteMsg(new(dns.Msg).SetRcode(q, dns.RcodeRefused))
+		}),
+	}
 	ended := make(chan error, 1)
 	go func() { ended <- server.ActivateAndServe() }()
 	<-started
@@ -609,7 +660,9 @@ func TestEveryAreaIsLookedAt(t *testing.T) {
 }
 
 func TestSubnet(t *testing.T) {
-	subnets := []netip.Prefix{netip.MustParsePrefix("10.0.0.5/24"), netip.MustParsePrefix("fe80::1/64"), netip.MustParsePrefix("192.0.2.10/32")}
+	subnets := []netip.Prefix{
+		netip.MustParsePrefix("10.0.0.5/24"), netip.MustParsePrefix("fe80::1/64"), netip.MustParsePrefix("192.0.2.10/32"),
+	}
 	for vip, want := range map[string]string{
 		"10.0.0.9":    "ok 10.0.0.9 is in the network 10.0.0.0/24 of eth0",
 		"192.0.2.10":  "fail 192.0.2.10 is in no network of eth0 (IPv4: 10.0.0.0/24)… -> write an address of the interface's network",
@@ -664,18 +717,35 @@ func TestConflictingServices(t *testing.T) {
 		vips  []string
 		want  []string
 	}{
-		"nothing":          {nil, []string{"192.0.2.10"}, []string{"ok no other service gets in the way"}},
-		"keepalived":       {map[string]string{"proc/44/comm": "keepalived\n"}, []string{"192.0.2.10"}, []string{"fail keepalived runs (PID 44)… -> systemctl disable --now keepalived.service"}},
-		"without a VIP":    {map[string]string{"proc/44/comm": "keepalived\n"}, nil, []string{"warn keepalived runs (PID 44)"}},
-		"only enabled":     {map[string]string{enabledUnitsDir + "keepalived.service@": "/lib/systemd/system/keepalived.service"}, nil, []string{"warn keepalived.service starts when this host boots"}},
-		"haproxy":          {map[string]string{"proc/45/comm": "haproxy\n"}, []string{"192.0.2.10"}, []string{"warn haproxy runs (PID 45)"}},
-		"networkd":         {map[string]string{"run/systemd/netif/links/1": "NETWORK_FILE=/etc/systemd/network/x.network\n"}, []string{"192.0.2.10"}, []string{"warn systemd-networkd has lo… (ManageForeignRoutes is not no)… -> …ManageForeignRoutes=no", "warn systemd-networkd has lo"}},
-		"networkd is told": {map[string]string{"run/systemd/netif/links/1": "NETWORK_FILE=x\n", "usr/lib/systemd/networkd.conf.d/50-headgate.conf": "[Network]\nManageForeignRoutes=no\nManageForeignRoutingPolicyRules = off\n"}, []string{"192.0.2.10"}, []string{"ok no other service"}},
+		"nothing": {nil, []string{"192.0.2.10"}, []string{"ok no other service gets in the way"}},
+		"keepalived": {
+			map[string]string{"proc/44/comm": "keepalived\n"}, []string{"192.0.2.10"},
+			[]string{"fail keepalived runs (PID 44)… -> systemctl disable --now keepalived.service"},
+		},
+		"without a VIP": {map[string]string{"proc/44/comm": "keepalived\n"}, nil, []string{"warn keepalived runs (PID 44)"}},
+		"only enabled": {
+			map[string]string{enabledUnitsDir + "keepalived.service@": "/lib/systemd/system/keepalived.service"}, nil,
+			[]string{"warn keepalived.service starts when this host boots"},
+		},
+		"haproxy": {map[string]string{"proc/45/comm": "haproxy\n"}, []string{"192.0.2.10"}, []string{"warn haproxy runs (PID 45)"}},
+		"networkd": {
+			map[string]string{"run/systemd/netif/links/1": "NETWORK_FILE=/etc/systemd/network/x.network\n"}, []string{"192.0.2.10"},
+			[]string{"warn systemd-networkd has lo… (ManageForeignRoutes is not no)… -> …ManageForeignRoutes=no", "warn systemd-networkd has lo"},
+		},
+		"networkd is told": {
+			map[string]string{
+				"run/systemd/netif/links/1":                        "NETWORK_FILE=x\n",
+				"usr/lib/systemd/networkd.conf.d/50-headgate.conf": "[Network]\nManageForeignRoutes=no\nManageForeignRoutingPolicyRules = off\n",
+			}, []string{"192.0.2.10"}, []string{"ok no other service"},
+		},
 		"it is overridden": {map[string]string{
-			"run/systemd/netif/links/1": "NETWORK_FILE=x\n", "usr/lib/systemd/networkd.conf.d/50-headgate.conf": "[Network]\nManageForeignRoutes=no\nManageForeignRoutingPolicyRules=no\n",
-			"etc/systemd/networkd.conf.d/90-site.conf": "[DHCP]\nManageForeignRoutes=no\n[Network]\nManageForeignRoutes=yes\n",
+			"run/systemd/netif/links/1":                        "NETWORK_FILE=x\n",
+			"usr/lib/systemd/networkd.conf.d/50-headgate.conf": "[Network]\nManageForeignRoutes=no\nManageForeignRoutingPolicyRules=no\n",
+			"etc/systemd/networkd.conf.d/90-site.conf":         "[DHCP]\nManageForeignRoutes=no\n[Network]\nManageForeignRoutes=yes\n",
 		}, []string{"192.0.2.10"}, []string{"warn systemd-networkd has lo… (ManageForeignRoutes is not no)"}},
-		"networkd without it": {map[string]string{"run/systemd/netif/links/1": "ADMIN_STATE=unmanaged\n"}, []string{"192.0.2.10"}, []string{"ok no other service"}},
+		"networkd without it": {
+			map[string]string{"run/systemd/netif/links/1": "ADMIN_STATE=unmanaged\n"}, []string{"192.0.2.10"}, []string{"ok no other service"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestChecker(t, writeFileTree(t, c.files))
@@ -703,8 +773,9 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 	for want, pods := range map[string][]pod{
 		"ok there is no ready pod": nil,
 		"ok all of 2 pods":         {{open, "n1", "a/b"}, {open, "n2", "a/b"}},
-		"warn 1 of 2 pods are not reached: " + closed.String() + " of a/c on node n2… -> route the pods' network": {{open, "n1", "a/b"}, {closed, "n2", "a/c"}},
-		"fail no pod is reached from this host… -> route the pods' network":                                       {{closed, "n2", "a/c"}},
+		"warn 1 of 2 pods are not reached: " + closed.String() +
+			" of a/c on node n2… -> route the pods' network": {{open, "n1", "a/b"}, {closed, "n2", "a/c"}},
+		"fail no pod is reached from this host… -> route the pods' network": {{closed, "n2", "a/c"}},
 	} {
 		r := newTestChecker(t, "")
 		r.connectToPods(t.Context(), pods)

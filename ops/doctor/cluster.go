@@ -103,7 +103,8 @@ func (r *checker) checkAPIServer(ctx context.Context, config *rest.Config, clien
 		r.fail(r.fixForUnauthorized(config.Host), "the API server refuses our credentials (401)")
 		return false
 	case err != nil || res.StatusCode != http.StatusOK:
-		r.warn("check whether the URL in the kubeconfig is that of an API server (kubectl --kubeconfig "+shell.Quote(r.Config.Kubeconfig)+" version)", "the API server does not report its version: status %d", res.StatusCode)
+		r.warn("check whether the URL in the kubeconfig is that of an API server (kubectl --kubeconfig "+shell.Quote(r.Config.Kubeconfig)+
+			" version)", "the API server does not report its version: status %d", res.StatusCode)
 		return true
 	}
 	r.checkKubernetesVersion(body)
@@ -118,7 +119,8 @@ func (r *checker) checkKubernetesVersion(body []byte) {
 	}
 	minor, err := strconv.Atoi(strings.TrimRight(info.Minor, "+"))
 	if err == nil && info.Major == "1" && minor < oldestMinor {
-		r.fail(fmt.Sprintf("upgrade the cluster to 1.%d or newer", oldestMinor), "Kubernetes %s does not serve discovery.k8s.io/v1", info.GitVersion)
+		r.fail(fmt.Sprintf("upgrade the cluster to 1.%d or newer", oldestMinor), "Kubernetes %s does not serve discovery.k8s.io/v1",
+			info.GitVersion)
 		return
 	}
 	r.ok("the API server answers: Kubernetes %s", info.GitVersion)
@@ -143,7 +145,8 @@ func (r *checker) checkClockSkew(date string, sent, received time.Time) {
 	const fix = "timedatectl set-ntp true, on the host whose clock is wrong"
 	switch {
 	case skew.Abs() > skewToFail:
-		r.fail(fix, "the clocks differ: this host is %s relative to the API server; tokens, certificates and the Lease depend on them", describeSkew(skew))
+		r.fail(fix, "the clocks differ: this host is %s relative to the API server; tokens, certificates and the Lease depend on them",
+			describeSkew(skew))
 	case skew.Abs() > skewToWarn:
 		r.warn(fix, "the clocks differ: this host is %s relative to the API server", describeSkew(skew))
 	default:

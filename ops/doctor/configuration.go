@@ -72,7 +72,8 @@ func (r *checker) checkConfigReadable() {
 		if info, err := os.Stat(blocked); err == nil && !info.IsDir() {
 			fix = "chmod 0644 "
 		}
-		r.fail(fix+shell.Quote(blocked), "the user %s, whom a unit of the package runs as, cannot read the configuration: %s is closed to it", name, blocked)
+		r.fail(fix+shell.Quote(blocked), "the user %s, whom a unit of the package runs as, cannot read the configuration: %s is closed to it",
+			name, blocked)
 	}
 }
 
@@ -90,7 +91,8 @@ func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) 
 		return
 	}
 	if checkedFile, err := filepath.Abs(r.File); err == nil && changed.File != "" && changed.File != checkedFile {
-		r.warn("headgate check --config "+shell.Quote(changed.File), "the running daemon (PID %d) reads %s, not %s", status.PID, changed.File, checkedFile)
+		r.warn("headgate check --config "+shell.Quote(changed.File), "the running daemon (PID %d) reads %s, not %s",
+			status.PID, changed.File, checkedFile)
 	}
 	if len(changed.Reload) > 0 {
 		r.warn(byReload, "keys were changed since the running daemon (PID %d) read them: %s", status.PID, strings.Join(changed.Reload, ", "))
@@ -99,7 +101,8 @@ func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) 
 		r.warn("correct or remove the file, then "+byReload, "nginx directives are refused: %s", admin.OneLine(why))
 	}
 	if len(changed.Restart) > 0 {
-		r.warn(byRestart, "keys were changed that need a restart of the running daemon (PID %d): %s", status.PID, strings.Join(changed.Restart, ", "))
+		r.warn(byRestart, "keys were changed that need a restart of the running daemon (PID %d): %s",
+			status.PID, strings.Join(changed.Restart, ", "))
 	}
 	if len(changed.RestartVIP) > 0 {
 		r.warn(byVIPRestart, "keys were changed that may need a restart of the VIP process: %s", strings.Join(changed.RestartVIP, ", "))

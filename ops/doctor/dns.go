@@ -41,7 +41,8 @@ func (r *checker) checkNameServers(ctx context.Context) {
 	for i, err := range errs {
 		if err != nil {
 			silent++
-			r.warn("check whether "+servers[i].Addr().String()+" is right and reachable from here", "name server %s does not answer: %v", servers[i], err)
+			r.warn("check whether "+servers[i].Addr().String()+" is right and reachable from here", "name server %s does not answer: %v",
+				servers[i], err)
 			continue
 		}
 		r.ok("name server %s answers", servers[i])

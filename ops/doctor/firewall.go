@@ -33,7 +33,8 @@ func (r *checker) firewallFix(ctx context.Context, openings []firewall.Opening, 
 	case err != nil:
 		return "open " + description + "; as root, headgate doctor prints the command"
 	}
-	return "open " + description + ": this host has no firewall that drops by default or by port, so look at 'nft list ruleset', at the other host, and at the network"
+	return "open " + description +
+		": this host has no firewall that drops by default or by port, so look at 'nft list ruleset', at the other host, and at the network"
 }
 
 // anyAddressOf returns 0.0.0.0 or ::, depending on the family of a. In a firewall rule, it stands for all clients.
@@ -44,12 +45,16 @@ func (r *checker) fixForClientPorts(ctx context.Context, ports []netip.AddrPort)
 	interfaceByAddress, _ := localAddresses() // without an interface, the command uses firewalld's default zone
 	var openings []firewall.Opening
 	for _, address := range ports {
-		opening := firewall.Opening{From: anyAddressOf(address.Addr()), Protocol: "tcp", Port: address.Port(), Interface: interfaceByAddress[address.Addr()]}
+		opening := firewall.Opening{
+			From: anyAddressOf(address.Addr()), Protocol: "tcp", Port: address.Port(), Interface: interfaceByAddress[address.Addr()],
+		}
 		if opening.Interface == "" || opening.Interface == loopback {
 			opening.Interface = r.Config.VIP.Interface
 		}
 		openings = append(openings, opening)
-		if r.Config.Listeners.HTTP3 && slices.ContainsFunc(r.Config.Listeners.HTTPS, func(l netip.AddrPort) bool { return l.Port() == address.Port() }) {
+		if r.Config.Listeners.HTTP3 && slices.ContainsFunc(r.Config.Listeners.HTTPS, func(l netip.AddrPort) bool {
+			return l.Port() == address.Port()
+		}) {
 			opening.Protocol = "udp"
 			openings = append(openings, opening)
 		}

@@ -87,7 +87,8 @@ func (r *checker) checkMissingFolder(path string, wanted fs.FileMode) {
 		if _, ok := r.daemonAccount(); ok {
 			owner = account.Daemon
 		}
-		r.fail(fmt.Sprintf("install -d -m %04o -o %s %s", wanted, owner, shell.Quote(path)), "%s does not exist and cannot be made in %s by the daemon: %v", path, parent, err)
+		r.fail(fmt.Sprintf("install -d -m %04o -o %s %s", wanted, owner, shell.Quote(path)),
+			"%s does not exist and cannot be made in %s by the daemon: %v", path, parent, err)
 		return
 	}
 	r.ok("%s does not exist; the daemon makes it", path)
@@ -152,9 +153,11 @@ func (r *checker) checkDiskSpace(path string) {
 	mib := func(n config.Size) int64 { return int64(n / config.MiB) }
 	switch {
 	case free < minFreeSpace, s.Files > 0 && s.Ffree < minFreeInodes:
-		r.fail("make room on the file system of "+path, "%d MiB and %d files are left for %s: the state log cannot be written", mib(free), s.Ffree, path)
+		r.fail("make room on the file system of "+path, "%d MiB and %d files are left for %s: the state log cannot be written",
+			mib(free), s.Ffree, path)
 	case free < wanted:
-		r.warn("make room on the file system of "+path, "%d MiB are left for %s; a full state log needs %d MiB while it is compacted", mib(free), path, mib(wanted))
+		r.warn("make room on the file system of "+path, "%d MiB are left for %s; a full state log needs %d MiB while it is compacted",
+			mib(free), path, mib(wanted))
 	default:
 		r.ok("%d MiB are left for %s", mib(free), path)
 	}

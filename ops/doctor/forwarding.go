@@ -31,12 +31,14 @@ func (r *checker) checkForwarding(ctx context.Context) {
 	r.checkForwardChains(ctx)
 	r.checkBlockedPorts(ctx)
 	if serviceStatus.OffLink != "" && len(r.Config.Gossip.Peers) > 0 && len(r.Config.VIP.All()) > 0 {
-		r.warn("if the router sends it to a VIP, write vip.routed: [{to: BLOCK, via: VIP}] on all hosts; if the router has its network on the link, give its pool an interface",
+		r.warn("if the router sends it to a VIP, write vip.routed: [{to: BLOCK, via: VIP}] on all hosts; "+
+			"if the router has its network on the link, give its pool an interface",
 			"the service address %s lies in no network of this host, and may be on another host than the VIP", serviceStatus.OffLink)
 	}
 	if serviceStatus.Flushes > 0 {
 		r.warn("replace 'flush ruleset' in /etc/nftables.conf with 'flush table' for each of its own tables",
-			"another program has removed the rules of the services %d times, which resets their counters and session affinity, and lifts their restrictions for a moment", serviceStatus.Flushes)
+			"another program has removed the rules of the services %d times, which resets their counters and session affinity, "+
+				"and lifts their restrictions for a moment", serviceStatus.Flushes)
 	}
 	if serviceStatus.Unprotected > 0 && len(r.Config.Gossip.Peers) > 0 {
 		r.warn("let the nodes route the shared addresses to their owner, then write vip.snat: vip",
@@ -83,15 +85,19 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 		}
 		reportedChains = append(reportedChains, suspects...)
 	}
-	if dropByDefault = slices.DeleteFunc(dropByDefault, func(c firewall.Chain) bool { return slices.Contains(reportedChains, c) }); len(dropByDefault) > 0 {
-		r.warn(dropByDefault.AllowForwardingCommand(), "forwarded packets are dropped by default, and no rule accepts those of TCP and UDP services: %s", shortList(dropByDefault))
+	dropByDefault = slices.DeleteFunc(dropByDefault, func(c firewall.Chain) bool { return slices.Contains(reportedChains, c) })
+	if len(dropByDefault) > 0 {
+		r.warn(dropByDefault.AllowForwardingCommand(),
+			"forwarded packets are dropped by default, and no rule accepts those of TCP and UDP services: %s", shortList(dropByDefault))
 	}
 	if len(unexplained) > 0 {
 		fix := "headgate explain tcp://" + unexplained[0].Address.String() + " names the pods, and headgate reach shows how they are reached"
 		if closed := chains.Closed(firewall.Output); len(closed) > 0 {
-			fix = "if the port has direct return, accept untracked packets in " + shortList(closed) + ", where outgoing packets are dropped by default; otherwise " + fix
+			fix = "if the port has direct return, accept untracked packets in " + shortList(closed) +
+				", where outgoing packets are dropped by default; otherwise " + fix
 		}
-		r.fail(fix, "%s, and no forward chain of this host has dropped a packet: the pods do not accept it, or their replies do not come back", unexplained.describeFailure())
+		r.fail(fix, "%s, and no forward chain of this host has dropped a packet: the pods do not accept it, or their replies do not come back",
+			unexplained.describeFailure())
 	}
 }
 
@@ -105,6 +111,7 @@ func (r *checker) checkBlockedPorts(ctx context.Context) {
 		})
 	})
 	if len(ports) > 0 {
-		r.warn(r.fixForClientPorts(ctx, ports), "a firewall has stopped the connections to %s of the service addresses, which a process on this host serves", portList(ports))
+		r.warn(r.fixForClientPorts(ctx, ports),
+			"a firewall has stopped the connections to %s of the service addresses, which a process on this host serves", portList(ports))
 	}
 }

@@ -29,7 +29,8 @@ func (r *checker) neededRoles(ctx context.Context, client kubernetes.Interface) 
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
 	defer cancel()
 	var classes gatewayv1.GatewayClassList
-	text, err := client.Discovery().RESTClient().Get().AbsPath("/apis", kind.Group, version, kind.Resource).SetHeader("Accept", "application/json").DoRaw(ctx)
+	text, err := client.Discovery().RESTClient().Get().AbsPath("/apis", kind.Group, version,
+		kind.Resource).SetHeader("Accept", "application/json").DoRaw(ctx)
 	if apierrors.IsForbidden(err) {
 		r.ok("the roles do not allow Gateway API; to use it: headgate rbac --gateway-api")
 		options.Features = slices.DeleteFunc(options.Features, func(f snapshot.Feature) bool { return f == kind.Feature })

@@ -44,7 +44,8 @@ func (r *checker) checkGossip(ctx context.Context) {
 	}
 	secret, err := r.currentSecret()
 	if err != nil {
-		r.fail("headgate gossip genkey --out "+shell.Quote(g.KeyFile)+" on one host and a copy on the others, or headgate join STRING; chgrp headgate and chmod 0640 on the file", "%v", err)
+		r.fail("headgate gossip genkey --out "+shell.Quote(g.KeyFile)+
+			" on one host and a copy on the others, or headgate join STRING; chgrp headgate and chmod 0640 on the file", "%v", err)
 	} else {
 		r.ok("the secret of the hosts can be read: key %s", secret.ID())
 		r.checkSecretFile(g.KeyFile, "the secret of the hosts")
@@ -238,7 +239,8 @@ func (r *checker) contactPeers(ctx context.Context, peers []peer, secret gossip.
 			message := fmt.Sprintf("%s does not answer on %s: %v", p, p.address, result.err)
 			r.reportUnreachableMember(r.fixForGossipProblem(ctx, gossip.Unreachable, p.name), p.address.String(), message)
 		case !result.agreement.Agrees:
-			r.fail(r.fixForGossipProblem(ctx, result.agreement.Kind, p.name), "%s", describeMismatch(p, result.agreement, r.Config.Gossip.Cluster, secret))
+			r.fail(r.fixForGossipProblem(ctx, result.agreement.Kind, p.name), "%s",
+				describeMismatch(p, result.agreement, r.Config.Gossip.Cluster, secret))
 		case result.heartbeatErr != nil:
 			r.fail(r.fixForOtherHosts(ctx), "%s has our key, and the port of its heartbeats is closed: %v", p, result.heartbeatErr)
 		default:

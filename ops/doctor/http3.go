@@ -24,7 +24,8 @@ func (r *checker) checkHTTP3Ports() {
 		switch {
 		case portOwner != nil && portOwner.ours: // headgate's own nginx has the port
 		case portOwner != nil && portOwner.pid != 0:
-			r.fail("stop "+portOwner.name+", or write http3: false in listeners", "UDP port %s is taken by %s (PID %d), and HTTP/3 needs it", address, portOwner.name, portOwner.pid)
+			r.fail("stop "+portOwner.name+", or write http3: false in listeners", "UDP port %s is taken by %s (PID %d), and HTTP/3 needs it",
+				address, portOwner.name, portOwner.pid)
 		case r.Host.UID == 0: // other users cannot see the owner, which may be headgate's nginx
 			r.fail("stop it (ss -lunp), or write http3: false in listeners", "UDP port %s is taken by another process, and HTTP/3 needs it", address)
 		}

@@ -38,7 +38,8 @@ func (r *checker) checkKubeconfig(ctx context.Context) {
 	r.ok("%s can be read: API server %s", file, client.Host)
 	r.checkKubeconfigFiles(file, client)
 	if client.Insecure {
-		r.warn("write certificate-authority-data into "+file, "insecure-skip-tls-verify: whoever is between here and the API server can read Secrets")
+		r.warn("write certificate-authority-data into "+file,
+			"insecure-skip-tls-verify: whoever is between here and the API server can read Secrets")
 	}
 	r.checkCredentials(client)
 	r.area = "cluster"
@@ -148,7 +149,8 @@ func (r *checker) checkClientCertificate(client *rest.Config) {
 		return
 	}
 	if now := r.Host.Now(); now.Before(leaf.NotBefore) {
-		r.fail("set the clock of this host (timedatectl set-ntp true)", "the client certificate is not valid before %s, and it is %s here", formatTime(leaf.NotBefore), formatTime(now))
+		r.fail("set the clock of this host (timedatectl set-ntp true)", "the client certificate is not valid before %s, and it is %s here",
+			formatTime(leaf.NotBefore), formatTime(now))
 		return
 	}
 	r.reportExpiry("client certificate", leaf.NotAfter, kubewatch.ExpiryNotice)

@@ -41,7 +41,8 @@ func (r *checker) checkOpenFileLimit(context.Context) {
 		return
 	}
 	r.warn("write LimitNOFILE="+strconv.FormatUint(wanted, 10)+" into "+unit+", or a smaller proxy.workerConnections",
-		"%s may open %d files, and %d connections per worker (each with one to an upstream) need %d: the rest is refused", limitOwner, limit, connections, wanted)
+		"%s may open %d files, and %d connections per worker (each with one to an upstream) need %d: the rest is refused",
+		limitOwner, limit, connections, wanted)
 }
 
 // These are the indexes of the columns that follow a limit's name in /proc/PID/limits (see proc(5)).

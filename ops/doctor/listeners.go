@@ -55,7 +55,8 @@ func (r *checker) checkListeners(context.Context) {
 func (r *checker) reportBindError(address netip.AddrPort, err error) {
 	switch {
 	case errors.Is(err, unix.EADDRNOTAVAIL):
-		r.fail(fmt.Sprintf("ip address add %s dev INTERFACE, or write another address in listeners", address.Addr()), "%s: no interface has the address %s", address, address.Addr())
+		r.fail(fmt.Sprintf("ip address add %s dev INTERFACE, or write another address in listeners", address.Addr()),
+			"%s: no interface has the address %s", address, address.Addr())
 	case errors.Is(err, unix.EAFNOSUPPORT):
 		r.fail("remove it from listeners", "%s: this kernel has no IPv6", address)
 	default:
@@ -136,10 +137,13 @@ func (r *checker) checkPrivilegedPorts(addresses []netip.AddrPort) {
 	case r.Host.UID == 0 || r.hasBindCapability():
 		r.ok("ports below %d (%s) can be opened", firstUnprivileged, strings.Join(privileged, ", "))
 	case r.Config.Proxy.Mode == config.External:
-		r.warn("run headgate check as root", "ports below %d (%s) need root or CAP_NET_BIND_SERVICE in the proxy's unit, which this user cannot look into", firstUnprivileged, strings.Join(privileged, ", "))
+		r.warn("run headgate check as root",
+			"ports below %d (%s) need root or CAP_NET_BIND_SERVICE in the proxy's unit, which this user cannot look into",
+			firstUnprivileged, strings.Join(privileged, ", "))
 	default:
 		r.fail("run headgate as root, or write ports from "+strconv.Itoa(firstUnprivileged)+" on in listeners",
-			"ports below %d (%s) need root or CAP_NET_BIND_SERVICE, and this user (UID %d) has neither", firstUnprivileged, strings.Join(privileged, ", "), r.Host.UID)
+			"ports below %d (%s) need root or CAP_NET_BIND_SERVICE, and this user (UID %d) has neither",
+			firstUnprivileged, strings.Join(privileged, ", "), r.Host.UID)
 	}
 }
 

@@ -26,7 +26,8 @@ func (r *checker) checkManifests(ctx context.Context) {
 	if daemon, ok := r.daemonAccount(); ok {
 		for _, folder := range r.Config.Manifests {
 			if err := accessAs(daemon, folder, unix.R_OK|unix.X_OK); errors.Is(err, unix.EACCES) {
-				r.fail("chmod o+rx "+shell.Quote(blockingPath(daemon, folder)), "the daemon (user %s) may not enter %s", daemon.Name, blockingPath(daemon, folder))
+				r.fail("chmod o+rx "+shell.Quote(blockingPath(daemon, folder)), "the daemon (user %s) may not enter %s",
+					daemon.Name, blockingPath(daemon, folder))
 			}
 		}
 	}
@@ -41,7 +42,8 @@ func (r *checker) checkManifests(ctx context.Context) {
 	}
 	if faults == 0 {
 		gateways := ""
-		routes := len(snapshot.HTTPRoutes) + len(snapshot.GRPCRoutes) + len(snapshot.TLSRoutes) + len(snapshot.TCPRoutes) + len(snapshot.UDPRoutes)
+		routes := len(snapshot.HTTPRoutes) + len(snapshot.GRPCRoutes) + len(snapshot.TLSRoutes) + len(snapshot.TCPRoutes) +
+			len(snapshot.UDPRoutes)
 		if len(snapshot.Gateways)+routes > 0 {
 			gateways = fmt.Sprintf(" %d Gateways, %d routes,", len(snapshot.Gateways), routes)
 		}

@@ -31,7 +31,8 @@ func (r *checker) checkRemoteMetrics(context.Context) {
 func (r *checker) checkMetricsAddress(address netip.AddrPort) {
 	ip := address.Addr().Unmap().WithZone("")
 	if local, err := localAddresses(); err == nil && local[ip] == "" && !ip.IsUnspecified() && !ip.IsLoopback() {
-		r.warn("write an address of this host in metrics.remote.listen", "no interface has the address %s, so Prometheus cannot scrape this host", ip)
+		r.warn("write an address of this host in metrics.remote.listen",
+			"no interface has the address %s, so Prometheus cannot scrape this host", ip)
 	}
 	if !errors.Is(r.Host.Bind(address), unix.EADDRINUSE) {
 		return

@@ -29,10 +29,16 @@ func TestRemoteMetrics(t *testing.T) {
 		"free":               {config.RemoteMetrics{Listen: freeAddress}, []string{"ok " + freeAddress}},
 		"held by the daemon": {config.RemoteMetrics{Listen: "0.0.0.0:80"}, []string{"ok 0.0.0.0:80"}},
 		"holder not seen":    {config.RemoteMetrics{Listen: "[::]:443"}, []string{"ok [::]:443"}},
-		"taken":              {config.RemoteMetrics{Listen: "127.0.0.1:8080"}, []string{"fail 127.0.0.1:8080 is taken by python3 (PID 702)… -> write another port"}},
-		"another host's":     {config.RemoteMetrics{Listen: "[2001:db8::99]:9789"}, []string{"warn no interface has the address 2001:db8::99… -> write"}},
-		"no certificate":     {config.RemoteMetrics{Listen: freeAddress, CertificateFile: missing, KeyFile: missing}, []string{"fail …missing.crt…no such file"}},
-		"no authority":       {config.RemoteMetrics{Listen: freeAddress, ClientCAFile: empty}, []string{"fail …empty.crt has no certificate"}},
+		"taken": {
+			config.RemoteMetrics{Listen: "127.0.0.1:8080"}, []string{"fail 127.0.0.1:8080 is taken by python3 (PID 702)… -> write another port"},
+		},
+		"another host's": {
+			config.RemoteMetrics{Listen: "[2001:db8::99]:9789"}, []string{"warn no interface has the address 2001:db8::99… -> write"},
+		},
+		"no certificate": {
+			config.RemoteMetrics{Listen: freeAddress, CertificateFile: missing, KeyFile: missing}, []string{"fail …missing.crt…no such file"},
+		},
+		"no authority": {config.RemoteMetrics{Listen: freeAddress, ClientCAFile: empty}, []string{"fail …empty.crt has no certificate"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newTestChecker(t, root)

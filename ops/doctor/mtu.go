@@ -59,7 +59,8 @@ func (r *checker) reportMTU(p peer, measured int, err error) {
 	case err != nil:
 		r.warn("ping "+p.address.Addr().String(), "the path MTU to %s is not measured: %v", p, err)
 	case measured == 0:
-		r.warn("ping "+p.address.Addr().String()+"; let ICMP through, the kernel needs it to learn the MTU", "%s answers no ping: the path MTU is not known", p)
+		r.warn("ping "+p.address.Addr().String()+"; let ICMP through, the kernel needs it to learn the MTU",
+			"%s answers no ping: the path MTU is not known", p)
 	case measured < wanted:
 		advice := fmt.Sprintf("write gossip.mtu: %d on all hosts, or fix the MTU on the path", measured)
 		if measured < minGossipMTU {

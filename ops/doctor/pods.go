@@ -120,12 +120,14 @@ func (r *checker) connectToPods(ctx context.Context, pods []pod) {
 		}
 		unreachable = append(unreachable, fmt.Sprintf("%s of %s on node %s (%v)", p.address, p.service, p.node, errs[i]))
 	}
-	const fix = "route the pods' network to the nodes and open firewalls and NetworkPolicies to this host, or give the Services the type NodePort"
+	const fix = "route the pods' network to the nodes and open firewalls and NetworkPolicies to this host, " +
+		"or give the Services the type NodePort"
 	switch {
 	case len(reached) == 0:
 		r.fail(fix, "no pod is reached from this host: %s", strings.Join(unreachable, "; "))
 	case len(unreachable) > 0:
-		r.warn(fix+"; or check the health of the pods", "%d of %d pods are not reached: %s", len(unreachable), len(pods), strings.Join(unreachable, "; "))
+		r.warn(fix+"; or check the health of the pods", "%d of %d pods are not reached: %s",
+			len(unreachable), len(pods), strings.Join(unreachable, "; "))
 	default:
 		r.ok("all of %d pods on as many nodes as there are were reached: %s", len(pods), strings.Join(reached, ", "))
 	}

@@ -59,7 +59,8 @@ func (all attempts) describeFailure() string {
 	}
 	slices.Sort(hosts)
 	slices.Sort(outcomes)
-	return fmt.Sprintf("%s cannot connect to %s (%s)", shortList(slices.Compact(hosts)), shortList(all.addresses()), strings.Join(slices.Compact(outcomes), ", "))
+	return fmt.Sprintf("%s cannot connect to %s (%s)",
+		shortList(slices.Compact(hosts)), shortList(all.addresses()), strings.Join(slices.Compact(outcomes), ", "))
 }
 
 // checkPortsBetweenHosts has the VIP process run the port test, and reports the results. checkForwarding later reports the results for
@@ -76,7 +77,8 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 		return
 	}
 	for _, host := range slices.Sorted(maps.Keys(result.Unasked)) {
-		r.warn("headgate doctor on "+host+" connects to this host, unless it is of an older release", "not tried: %s cannot be asked to connect to this host: %s", host, result.Unasked[host])
+		r.warn("headgate doctor on "+host+" connects to this host, unless it is of an older release",
+			"not tried: %s cannot be asked to connect to this host: %s", host, result.Unasked[host])
 	}
 	r.reportInbound(ctx, result.Inbound)
 	r.reportDaemonPorts(ctx, result.Inbound)
@@ -118,7 +120,8 @@ func (r *checker) reportInbound(ctx context.Context, all attempts) {
 		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", notListening.describeFailure())
 	}
 	if closed := all.failedFor(vipclient.BetweenHosts); len(closed) > 0 {
-		r.fail(r.firewallFix(ctx, r.hostOpenings(ctx), r.describeHostPorts()), "%s on this host: open sessions go on, but the hosts may not find each other after a restart", closed.describeFailure())
+		r.fail(r.firewallFix(ctx, r.hostOpenings(ctx), r.describeHostPorts()),
+			"%s on this host: open sessions go on, but the hosts may not find each other after a restart", closed.describeFailure())
 	}
 	if closed := all.failedFor(vipclient.InProcess); len(closed) > 0 {
 		r.fail(r.fixForClientPorts(ctx, closed.addresses()), "%s, although this host listens there", closed.describeFailure())
@@ -134,7 +137,8 @@ func (r *checker) reportInbound(ctx context.Context, all attempts) {
 		listeners := slices.DeleteFunc(slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS), func(l netip.AddrPort) bool {
 			return !slices.ContainsFunc(standIns, func(a vipclient.Attempt) bool { return a.Address.Port() == l.Port() })
 		})
-		r.warn(r.fixForClientPorts(ctx, listeners), "%s on this host: unless the firewall treats the VIPs differently, no client can while they are here", standIns.describeFailure())
+		r.warn(r.fixForClientPorts(ctx, listeners),
+			"%s on this host: unless the firewall treats the VIPs differently, no client can while they are here", standIns.describeFailure())
 	}
 }
 
@@ -170,7 +174,8 @@ func (r *checker) reportOutbound(ctx context.Context, all attempts) {
 			return a.Outcome != vipclient.Refused || int(a.Address.Port()) != r.Config.VIP.FlowPort
 		})
 		if len(between) > 0 {
-			r.fail(r.fixForOtherHosts(ctx), "%s on %s: open sessions go on, but the hosts may not find each other after a restart", between.describeFailure(), host)
+			r.fail(r.fixForOtherHosts(ctx), "%s on %s: open sessions go on, but the hosts may not find each other after a restart",
+				between.describeFailure(), host)
 		}
 		if served := ofHost.failedFor(vipclient.InProcess, vipclient.InKernel); len(served) > 0 {
 			r.fail("headgate doctor on "+host+" finds the reason, and prints the command", "%s, which %s serves", served.describeFailure(), host)

@@ -137,7 +137,8 @@ func (r *checker) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compo
 func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	c := r.Config
 	source, err := kubewatch.New(kubewatch.Config{
-		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Version: r.Version, Features: c.Features(), ConfigMaps: c.ConfigMaps(), Controllers: c.ControllerNames,
+		Kubeconfig: c.Kubeconfig, Namespaces: c.Namespaces, Version: r.Version, Features: c.Features(), ConfigMaps: c.ConfigMaps(),
+		Controllers: c.ControllerNames,
 		Secrets:     assemble.Secrets(c),
 		Adoption:    assemble.Adoption(c),
 		ServersFile: assemble.PathsOf(c).APIServers,

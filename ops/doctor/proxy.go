@@ -60,7 +60,8 @@ func (r *checker) checkProxy(ctx context.Context) {
 		r.installed = &nginx
 		r.ok("nginx accepts the configuration that it would start with")
 		r.checkTestWorker(ctx, nginx)
-	case errors.As(err, &refused) && r.Host.UID != 0 && strings.Contains(refused.Message, "Permission denied") && strings.Contains(refused.Message, "bind()"):
+	case errors.As(err, &refused) && r.Host.UID != 0 && strings.Contains(refused.Message, "Permission denied") &&
+		strings.Contains(refused.Message, "bind()"):
 		// This may be harmless, because nginx may be started by another user. checkListeners looks into that.
 		r.warn("run headgate check as root", "nginx was not asked for the whole configuration: this user may not take its ports")
 	case errors.As(err, &refused):
@@ -73,7 +74,8 @@ func (r *checker) checkProxy(ctx context.Context) {
 // reportMissingFeatures warns about settings that the installed nginx does not support, such as HTTP/3.
 func (r *checker) reportMissingFeatures(nginx nginxproc.Installation) {
 	for _, l := range assemble.MissingFeatures(r.Config, nginx.Features) {
-		r.warn("install "+l.Needed+"; or turn off "+l.Key, "%s is on, but %s does not support %s: it serves %s only", l.Key, nginx.Binary, l.Feature, l.Served)
+		r.warn("install "+l.Needed+"; or turn off "+l.Key, "%s is on, but %s does not support %s: it serves %s only",
+			l.Key, nginx.Binary, l.Feature, l.Served)
 	}
 }
 
@@ -90,7 +92,8 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 	if pid := r.proxyPID(); pid != 0 && r.Config.Proxy.Mode == config.External {
 		_, line, _ := strings.Cut(r.describeProcess(pid).commandLine, "master process ")
 		if running, _, _ := strings.Cut(line, " "); running != "" && !nginxproc.SameProgram(running, nginx.Binary) {
-			r.fail("systemctl restart headgate-proxy headgate", "%s runs (PID %d), but %s should; the restart refuses no request", running, pid, nginx.Binary)
+			r.fail("systemctl restart headgate-proxy headgate", "%s runs (PID %d), but %s should; the restart refuses no request",
+				running, pid, nginx.Binary)
 			return
 		}
 	}
@@ -171,7 +174,8 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 		return err
 	}
 	if dropPrivileges {
-		if err := errors.Join(os.Chown(paths.ProxyDir, nginxAccount.UID, nginxAccount.GID), os.Chown(paths.Temp, nginxAccount.UID, nginxAccount.GID)); err != nil {
+		err := errors.Join(os.Chown(paths.ProxyDir, nginxAccount.UID, nginxAccount.GID), os.Chown(paths.Temp, nginxAccount.UID, nginxAccount.GID))
+		if err != nil {
 			return fmt.Errorf("give nginx its folders: %w", err)
 		}
 	}

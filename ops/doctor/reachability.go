@@ -133,7 +133,9 @@ func (r *checker) podsToTestDirectly(ctx context.Context, client kubernetes.Inte
 	}
 	planner := reach.NewPlanner()
 	planner.Plan(reach.Input{
-		Options: assemble.ReachOptions(r.Config), Deny: reach.NewDenyList(reach.Config{Deny: options.Deny, Allow: options.Allow, VIPs: options.VIPs}), Snapshot: nodeSnapshot, Host: hostNetwork,
+		Options:  assemble.ReachOptions(r.Config),
+		Deny:     reach.NewDenyList(reach.Config{Deny: options.Deny, Allow: options.Allow, VIPs: options.VIPs}),
+		Snapshot: nodeSnapshot, Host: hostNetwork,
 	})
 	var routedNodes []string
 	for _, p := range pods {

@@ -25,7 +25,8 @@ func TestReachabilityReportBecomesFindings(t *testing.T) {
 		got = append(got, fmt.Sprintf("%s %s", l.Verdict, l.Message))
 	}
 	if !slices.Equal(got, []string{
-		`ok pods are reached by the method "route" on n1 IPv4`, "warn pods are not reached on n2 IPv4 (pods do not answer)", "fail no endpoint answers for shop/cart/80",
+		`ok pods are reached by the method "route" on n1 IPv4`, "warn pods are not reached on n2 IPv4 (pods do not answer)",
+		"fail no endpoint answers for shop/cart/80",
 	}) {
 		t.Errorf("%q", got)
 	}

@@ -27,7 +27,8 @@ func (r *checker) checkRedirects(context.Context) {
 	}
 	r.warn("set net.ipv4.conf.*.accept_redirects and net.ipv6.conf.*.accept_redirects to 0, as /usr/lib/sysctl.d/50-headgate.conf does; "+
 		"remove what overrides that file, and run systemctl restart systemd-sysctl",
-		"ICMP redirects are accepted on %s, so the reboot of a node can cut this host off from its pods for five minutes", joinFirstFew(accepting))
+		"ICMP redirects are accepted on %s, so the reboot of a node can cut this host off from its pods for five minutes",
+		joinFirstFew(accepting))
 }
 
 // acceptsRedirects combines the settings as the kernel does; see its Documentation/networking/ip-sysctl.rst.

@@ -27,7 +27,8 @@ func (r *checker) checkStreamProcess(ctx context.Context) {
 	case errors.Is(err, os.ErrPermission):
 		r.warn("run this as root", "this user may not ask the stream process")
 	case relay.Absent(err):
-		r.fail(fix, "the stream process does not run: TLS passthrough, TLSRoutes, and services with the PROXY protocol, retries or an access log, are not served")
+		r.fail(fix, "the stream process does not run: TLS passthrough, TLSRoutes, and services with the PROXY protocol, "+
+			"retries or an access log, are not served")
 	case err != nil:
 		r.fail(fix, "the stream process does not answer: %v", err)
 	default:

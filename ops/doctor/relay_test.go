@@ -36,14 +36,17 @@ func TestStreamProcess(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = occupiedPort.Close() }()
-	table := fmt.Appendf(nil, `{"streams": [{"kind": "Service", "namespace": "shop", "name": "db", "transport": "tcp", "address": %q}]}`, occupiedPort.Addr())
+	table := fmt.Appendf(nil, `{"streams": [{"kind": "Service", "namespace": "shop", "name": "db", "transport": "tcp", "address": %q}]}`,
+		occupiedPort.Addr())
 	checkAfter(os.WriteFile(paths.Streams, table, 0o600), "systemctl restart headgate-stream")
 
 	// Start the relay, which cannot open the occupied port. The channel receives nil when the relay is ready, and its result when it ends.
 	relayEvents := make(chan error, 1)
 	go func() {
 		defer close(relayEvents)
-		relayEvents <- relay.Run(t.Context(), relay.Config{Dir: paths.ProxyDir, TableFile: paths.Streams, Loops: 1, Ready: func() { relayEvents <- nil }, Log: slog.New(slog.DiscardHandler)})
+		relayEvents <- relay.Run(t.Context(), relay.Config{
+			Dir: paths.ProxyDir, TableFile: paths.Streams, Loops: 1, Ready: func() { relayEvents <- nil }, Log: slog.New(slog.DiscardHandler),
+		})
 	}()
 	t.Cleanup(func() { <-relayEvents })
 	checkAfter(<-relayEvents, "of Service shop/db is not served another process uses the port")

@@ -35,7 +35,8 @@ func (r *checker) checkConflictingServices(context.Context) {
 		_, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + s.unit))
 		switch {
 		case names[s.process] != 0 && s.takesVIPs && len(r.Config.VIP.All()) > 0:
-			r.fail("systemctl disable --now "+s.unit, "%s runs (PID %d) and %s: two of them fight over one VIP", s.process, names[s.process], s.effect)
+			r.fail("systemctl disable --now "+s.unit, "%s runs (PID %d) and %s: two of them fight over one VIP",
+				s.process, names[s.process], s.effect)
 		case names[s.process] != 0:
 			r.warn("systemctl disable --now "+s.unit+", unless it is meant", "%s runs (PID %d): it %s", s.process, names[s.process], s.effect)
 		case err == nil:
@@ -83,8 +84,10 @@ func (r *checker) checkNetworkdSettings(iface string) {
 		if isSystemdFalse(r.networkdSetting(key)) {
 			continue
 		}
-		r.warn(`install -d /etc/systemd/networkd.conf.d && printf '[Network]\n`+key+`=no\n' > /etc/systemd/networkd.conf.d/50-headgate-`+strings.ToLower(key)+`.conf && systemctl restart systemd-networkd`,
-			"systemd-networkd has %s and removes routes and rules of others (%s is not no): connections that were open at a move are cut when it is reconfigured", iface, key)
+		r.warn(`install -d /etc/systemd/networkd.conf.d && printf '[Network]\n`+key+`=no\n' > /etc/systemd/networkd.conf.d/50-headgate-`+
+			strings.ToLower(key)+`.conf && systemctl restart systemd-networkd`,
+			"systemd-networkd has %s and removes routes and rules of others (%s is not no): connections that were open at a move are cut when it "+
+				"is reconfigured", iface, key)
 	}
 }
 

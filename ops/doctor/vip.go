@@ -146,7 +146,8 @@ func (r *checker) reportVIPSubnet(vip netip.Addr, iface string, subnets []netip.
 	if len(networks) > 0 {
 		networkList = strings.Join(networks, ", ")
 	}
-	r.fail("write an address of the interface's network, the interface of its network, or with a prefix ("+vip.String()+"/24) if the VIP brings a network of its own",
+	r.fail("write an address of the interface's network, the interface of its network, or with a prefix ("+vip.String()+
+		"/24) if the VIP brings a network of its own",
 		"%s is in no network of %s (%s: %s): neighbours do not look for it there", vip, iface, family, networkList)
 }
 
@@ -194,10 +195,12 @@ func (l vipCheck) checkBGPGroup(group config.VIPGroup) {
 			continue // cannot happen: the configuration was validated when it was loaded
 		}
 		if iface, isLocal := l.interfaceByAddress[vipPrefix.Addr()]; isLocal && iface != loopback {
-			l.fail(fmt.Sprintf("ip address del %s dev %s", vipPrefix, iface), "%s is announced by BGP, but is also on %s, where this host answers for it", vipPrefix.Addr(), iface)
+			l.fail(fmt.Sprintf("ip address del %s dev %s", vipPrefix, iface),
+				"%s is announced by BGP, but is also on %s, where this host answers for it", vipPrefix.Addr(), iface)
 		} else if i := slices.IndexFunc(networks, func(n netip.Prefix) bool { return n.Contains(vipPrefix.Addr()) }); i >= 0 {
 			l.warn("write an address outside the networks of the edge hosts, or take it out of bgp.advertisements",
-				"%s is announced by BGP, but lies in %s: clients in that network ask for it by ARP or NDP, and get no answer", vipPrefix.Addr(), networks[i].Masked())
+				"%s is announced by BGP, but lies in %s: clients in that network ask for it by ARP or NDP, and get no answer",
+				vipPrefix.Addr(), networks[i].Masked())
 		}
 	}
 	if l.status == nil {
@@ -256,7 +259,8 @@ func (l vipCheck) checkHolder(ctx context.Context, group config.VIPGroup, vipPre
 	case answered:
 		l.identifyResponder(ctx, group, ip, link, mac)
 	case l.status != nil && l.owner(group.Name) != "" && l.owner(group.Name) != string(l.status.Host):
-		l.warn("check whether both hosts are on one link (VLAN, switch)", "%s is at %s, which does not answer for it on %s", ip, l.owner(group.Name), link.Name)
+		l.warn("check whether both hosts are on one link (VLAN, switch)", "%s is at %s, which does not answer for it on %s",
+			ip, l.owner(group.Name), link.Name)
 	default:
 		l.ok("nobody has %s", ip)
 	}
@@ -287,11 +291,13 @@ func (l vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, 
 	for _, p := range peers {
 		if !slices.ContainsFunc(toPrefixes(addresses), func(n netip.Prefix) bool { return n.Contains(p.address.Addr()) }) {
 			l.warn("look for "+mac.String()+" in 'ip link' on the other edge hosts; only if none has it, "+fix,
-				"the machine with the hardware address %s on %s answers for %s, and may be %s, whose gossip uses another network", mac, link.Name, ip, p)
+				"the machine with the hardware address %s on %s answers for %s, and may be %s, whose gossip uses another network",
+				mac, link.Name, ip, p)
 			return
 		}
 	}
-	l.fail(fix, "%s is taken: the machine with the hardware address %s on %s answers for it, and it is not a host in gossip.members", ip, mac, link.Name)
+	l.fail(fix, "%s is taken: the machine with the hardware address %s on %s answers for it, and it is not a host in gossip.members",
+		ip, mac, link.Name)
 }
 
 // findPeerByMAC returns the name of the other edge host that has the MAC address in the kernel's neighbour table, or "" if none has.

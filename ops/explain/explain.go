@@ -366,7 +366,9 @@ func (e *explainer) addRoute() {
 	if matched.Type == string(model.PathPrefix) && matched.Path == "" {
 		e.Match.Path = "/"
 	}
-	e.addSource(Source{Kind: matched.Source[0], Namespace: matched.Source[1], Name: matched.Source[2], Service: matched.Source[3], Port: matched.Source[4]})
+	e.addSource(Source{
+		Kind: matched.Source[0], Namespace: matched.Source[1], Name: matched.Source[2], Service: matched.Source[3], Port: matched.Source[4],
+	})
 	e.addRule()
 	e.addProfile(matched)
 	e.Filters = routing.Notes
@@ -436,7 +438,8 @@ func (e *explainer) modelRoute() *model.Route {
 	}
 	for _, route := range h.Routes {
 		s := route.Source
-		if isSamePathMatch(route.Match.Path, r.Route) && route.Match.When.String() == r.Route.When && [5]string{s.Kind, s.Namespace, s.Name, s.Service, s.Port} == r.Route.Source {
+		if isSamePathMatch(route.Match.Path, r.Route) && route.Match.When.String() == r.Route.When &&
+			[5]string{s.Kind, s.Namespace, s.Name, s.Service, s.Port} == r.Route.Source {
 			return route
 		}
 	}

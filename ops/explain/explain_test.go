@@ -108,7 +108,10 @@ func testDaemonState() DaemonState {
 		},
 		Snapshot: &snapshot.Snapshot{
 			Ingresses: []*snapshot.Ingress{
-				{Meta: meta("shop", "foreign", ""), Spec: networkingv1.IngressSpec{IngressClassName: &class, Rules: []networkingv1.IngressRule{rule("foreign.test")}}},
+				{
+					Meta: meta("shop", "foreign", ""),
+					Spec: networkingv1.IngressSpec{IngressClassName: &class, Rules: []networkingv1.IngressRule{rule("foreign.test")}},
+				},
 				{Meta: meta("shop", "late", ""), Spec: networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{rule("shop.test")}}},
 				{Meta: meta("shop", "plain", ""), Spec: networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{rule("*.foreign.test")}}},
 				{Meta: meta("shop", "web", "web.yaml:1"), Spec: networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{rule("shop.test")}}},
@@ -182,8 +185,11 @@ func goldenCases() []goldenCase {
 	return []goldenCase{
 		{
 			name: "backend", question: url("https://shop.test/cart?a=b"), wantOutcome: Backend,
-			probeResult: luapush.ProbeResult{Status: 200, Router: routerResult("shop.test", cartRoute(), upstreamWith(2)), Sent: sent, Certificate: leafCertificate(noon().Add(time.Hour), "shop.test")},
-			peers:       `{"peers":[{"address":"10.0.0.1:80","weight":1},{"address":"10.0.0.2:80","weight":3,"draining":true}]}`,
+			probeResult: luapush.ProbeResult{
+				Status: 200, Router: routerResult("shop.test", cartRoute(), upstreamWith(2)), Sent: sent,
+				Certificate: leafCertificate(noon().Add(time.Hour), "shop.test"),
+			},
+			peers: `{"peers":[{"address":"10.0.0.1:80","weight":1},{"address":"10.0.0.2:80","weight":3,"draining":true}]}`,
 		},
 		{
 			name: "weighted", question: url("http://shop.test/cart"), wantOutcome: Backend, peers: `{"peers":{}}`,
@@ -199,11 +205,16 @@ func goldenCases() []goldenCase {
 		},
 		{
 			name: "certificate", question: url("https://other.test/cart"), wantOutcome: Failure,
-			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "other.test"}, Certificate: leafCertificate(noon().Add(-time.Hour), "shop.test")},
+			probeResult: luapush.ProbeResult{
+				Status: 404, Router: &luapush.RouterView{Name: "other.test"}, Certificate: leafCertificate(noon().Add(-time.Hour), "shop.test"),
+			},
 		},
 		{name: "no-listener", question: url("http://shop.test:81/"), wantOutcome: Failure},
 		{name: "refused", question: url("http://shop.test/%zz"), probeResult: luapush.ProbeResult{Status: 400}, wantOutcome: Failure},
-		{name: "method", question: Question{URL: "http://shop.test/", Method: "TRACE"}, probeResult: luapush.ProbeResult{Status: 405}, wantOutcome: Failure},
+		{
+			name: "method", question: Question{URL: "http://shop.test/", Method: "TRACE"}, probeResult: luapush.ProbeResult{Status: 405},
+			wantOutcome: Failure,
+		},
 		{
 			name: "no-host", question: url("http://foreign.test/"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 404, Router: &luapush.RouterView{Name: "foreign.test"}},
@@ -226,14 +237,17 @@ func goldenCases() []goldenCase {
 		},
 		{
 			name: "regex", question: url("http://shop.test/cart"), wantOutcome: Failure,
-			probeResult: luapush.ProbeResult{Status: 503, Router: &luapush.RouterView{Name: "shop.test", Host: &catchAllHost, Path: "/", Error: "pcre_exec() failed: -8"}},
+			probeResult: luapush.ProbeResult{
+				Status: 503, Router: &luapush.RouterView{Name: "shop.test", Host: &catchAllHost, Path: "/", Error: "pcre_exec() failed: -8"},
+			},
 		},
 		{
 			name: "broken", question: url("http://shop.test/broken"), wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 503, Router: routerResult("shop.test", &broken, nil)},
 		},
 		{
-			name: "too-large", question: Question{URL: "http://shop.test/cart", Method: "PUT", Header: []string{"Content-Length: 99999999"}}, wantOutcome: Failure,
+			name: "too-large", question: Question{URL: "http://shop.test/cart", Method: "PUT", Header: []string{"Content-Length: 99999999"}},
+			wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 413, Router: routerResult("shop.test", cartRoute(), nil)},
 		},
 		{
@@ -334,17 +348,22 @@ func TestProbeIsBuiltFromQuestion(t *testing.T) {
 			Method: "GET", Target: "/", Header: []string{"Host: shop.test"},
 		}},
 		{"tls, with port and fragment", Question{URL: "HTTPS://Shop.test:8443/a%2Fb?c#d", Method: "PUT", Client: "10.0.0.9"}, luapush.Probe{
-			TLS: true, ServerName: "Shop.test", Client: netip.MustParseAddrPort("10.0.0.9:50000"), Listener: netip.MustParseAddrPort("10.1.1.1:8443"),
-			Method: "PUT", Target: "/a%2Fb?c", Header: []string{"Host: Shop.test:8443"},
+			TLS: true, ServerName: "Shop.test", Client: netip.MustParseAddrPort("10.0.0.9:50000"),
+			Listener: netip.MustParseAddrPort("10.1.1.1:8443"),
+			Method:   "PUT", Target: "/a%2Fb?c", Header: []string{"Host: Shop.test:8443"},
 		}},
 		{"default port is left out", Question{URL: "https://shop.test:443?x", Header: []string{"A: b"}}, luapush.Probe{
-			TLS: true, ServerName: "shop.test", Client: netip.MustParseAddrPort("192.0.2.1:50000"), Listener: netip.MustParseAddrPort("192.0.2.1:443"),
-			Method: "GET", Target: "/?x", Header: []string{"Host: shop.test", "A: b"},
+			TLS: true, ServerName: "shop.test", Client: netip.MustParseAddrPort("192.0.2.1:50000"),
+			Listener: netip.MustParseAddrPort("192.0.2.1:443"),
+			Method:   "GET", Target: "/?x", Header: []string{"Host: shop.test", "A: b"},
 		}},
-		{"an address has no SNI", Question{URL: "https://[2001:db8::7]/", Client: "2001:db8::9", Header: []string{"host: a", "HOST: b"}}, luapush.Probe{
-			TLS: true, Client: netip.MustParseAddrPort("[2001:db8::9]:50000"), Listener: netip.MustParseAddrPort("[2001:db8::1]:443"),
-			Method: "GET", Target: "/", Header: []string{"host: a", "HOST: b"},
-		}},
+		{
+			"an address has no SNI", Question{URL: "https://[2001:db8::7]/", Client: "2001:db8::9", Header: []string{"host: a", "HOST: b"}},
+			luapush.Probe{
+				TLS: true, Client: netip.MustParseAddrPort("[2001:db8::9]:50000"), Listener: netip.MustParseAddrPort("[2001:db8::1]:443"),
+				Method: "GET", Target: "/", Header: []string{"host: a", "HOST: b"},
+			},
+		},
 		{"another target", Question{URL: "http://shop.test/x", Target: "*"}, luapush.Probe{
 			Client: netip.MustParseAddrPort("192.0.2.1:50000"), Listener: netip.MustParseAddrPort("192.0.2.1:80"),
 			Method: "GET", Target: "*", Header: []string{"Host: shop.test"},
@@ -400,7 +419,9 @@ func TestUnreachableProxyIsAnError(t *testing.T) {
 // FuzzQuestion checks that no input can inject a line break, and thus a second request, into the probe. The probe's client and
 // listener must also have the same IP family.
 func FuzzQuestion(f *testing.F) {
-	for _, s := range []string{"http://shop.test/cart?a=b", "https://[::1]:443/", "http://a/%zz\r\nHost: b", "http://é.test", "https://a:65535#x"} {
+	for _, s := range []string{
+		"http://shop.test/cart?a=b", "https://[::1]:443/", "http://a/%zz\r\nHost: b", "http://é.test", "https://a:65535#x",
+	} {
 		f.Add(s, "GET", "A: b")
 	}
 	f.Add("http://a/", "GET / HTTP/1.1\r\n", "A: b\n\nGET /")

@@ -144,11 +144,13 @@ func (e *explainer) candidatePorts(scheme model.Scheme) []*model.Port {
 	request := e.input
 	for _, port := range e.Result.Model.Gateways.Ports {
 		switch address := port.Address.Addr(); {
-		case port.Scheme != scheme, request.port != 0 && request.port != port.Address.Port(), !request.clientOmitted && address.Is4() != request.client.Is4():
+		case port.Scheme != scheme, request.port != 0 && request.port != port.Address.Port(), !request.clientOmitted &&
+			address.Is4() != request.client.Is4():
 		// The case above skips ports with the wrong scheme, number or IP family.
 		case address == request.destination:
 			exact = append(exact, port)
-		case !request.destination.IsValid(), address.IsUnspecified() && address.Is4() == request.destination.Is4() && !e.targetsGatewayOnlyAddress():
+		case !request.destination.IsValid(), address.IsUnspecified() && address.Is4() == request.destination.Is4() &&
+			!e.targetsGatewayOnlyAddress():
 			others = append(others, port)
 		}
 	}
@@ -191,7 +193,8 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	var alternatives []string
 	for _, port := range ports {
 		id, _ := e.listenerOf(port, name)
-		if id != chosen && !port.Shared && port.Address.Port() == number && bestMatch > catchAllListener && e.gatewayHostMatch(port, name) == bestMatch {
+		if id != chosen && !port.Shared && port.Address.Port() == number && bestMatch > catchAllListener &&
+			e.gatewayHostMatch(port, name) == bestMatch {
 			alternatives = append(alternatives, fmt.Sprintf("%s (%s)", port.Address.Addr(), id.Describe()))
 		}
 	}

@@ -148,7 +148,8 @@ func (e *explainer) explainNoHost(broken bool) { //nolint:revive // an observed 
 	if _, parent, found := strings.Cut(name, "."); found && e.Result != nil {
 		for _, h := range e.Result.Model.Hosts {
 			wildcardDomain, isWildcard := strings.CutPrefix(string(h.Name), "*.")
-			if isWildcard && h.Listener == "" && string(h.Class) == e.Class && wildcardDomain != parent && strings.HasSuffix(name, "."+wildcardDomain) {
+			if isWildcard && h.Listener == "" && string(h.Class) == e.Class && wildcardDomain != parent &&
+				strings.HasSuffix(name, "."+wildcardDomain) {
 				e.hint("host *.%s stands for one label only: it serves x.%[1]s, not %s", wildcardDomain, name)
 			}
 		}

@@ -71,7 +71,8 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 	// A socket on a wildcard address such as 0.0.0.0 does not cover the addresses that were allocated from a load balancer pool.
 	fromPool := slices.ContainsFunc(e.Result.Model.ServiceAddresses, func(a model.ServiceAddress) bool { return a.Address == address })
 	covers := func(a netip.AddrPort) bool {
-		return a.Port() == e.input.port && (!address.IsValid() || a.Addr() == address || a.Addr().IsUnspecified() && a.Addr().Is4() == address.Is4() && !fromPool)
+		return a.Port() == e.input.port &&
+			(!address.IsValid() || a.Addr() == address || a.Addr().IsUnspecified() && a.Addr().Is4() == address.Is4() && !fromPool)
 	}
 	var candidates []*model.Stream
 	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.ClosedStreams) {

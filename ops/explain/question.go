@@ -170,7 +170,8 @@ func (p parsedQuestion) serverName() string {
 func (p parsedQuestion) hostName() string {
 	for _, line := range p.header {
 		var fromHeader parsedQuestion
-		if name, value, _ := strings.Cut(line, ":"); strings.EqualFold(name, "Host") && fromHeader.parseAuthority(strings.TrimSpace(value)) == nil {
+		name, value, _ := strings.Cut(line, ":")
+		if strings.EqualFold(name, "Host") && fromHeader.parseAuthority(strings.TrimSpace(value)) == nil {
 			return fromHeader.serverName()
 		}
 	}

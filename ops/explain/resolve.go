@@ -10,7 +10,9 @@ import (
 //
 // WithDNSLookup then calls explain again for each address of the name, until it finds a service. If it finds none, it returns the
 // guess, because the name may point to a router in front of this host.
-func WithDNSLookup(q Question, explain func(Question) (Explanation, error), lookup func(name string) ([]netip.Addr, error)) (Explanation, error) {
+func WithDNSLookup(
+	q Question, explain func(Question) (Explanation, error), lookup func(name string) ([]netip.Addr, error),
+) (Explanation, error) {
 	guess, err := explain(q)
 	if err != nil || guess.Unresolved == "" {
 		return guess, err
@@ -22,7 +24,8 @@ func WithDNSLookup(q Question, explain func(Question) (Explanation, error), look
 			continue
 		}
 		if explanation, err := explain(q); err != nil || explanation.Reason != NoListener {
-			explanation.Hints = append(explanation.Hints, fmt.Sprintf("%s resolves to %s; --address chooses another address", guess.Unresolved, q.Address))
+			explanation.Hints = append(explanation.Hints,
+				fmt.Sprintf("%s resolves to %s; --address chooses another address", guess.Unresolved, q.Address))
 			return explanation, err
 		}
 	}

@@ -9,7 +9,9 @@ import (
 // "db" on that address must replace the guess. If the name resolves to 192.0.2.1, where nothing listens, the guess must stay. The IPv6
 // address that DNS returns first must be skipped, because the client uses IPv4.
 func TestDNSLookupSelectsTCPService(t *testing.T) {
-	explanationByAddress := map[string]Explanation{"": {Listener: "a guess", Unresolved: "db.test"}, "192.0.2.1": {Reason: NoListener}, "192.0.2.2": {Listener: "db"}}
+	explanationByAddress := map[string]Explanation{
+		"": {Listener: "a guess", Unresolved: "db.test"}, "192.0.2.1": {Reason: NoListener}, "192.0.2.2": {Listener: "db"},
+	}
 	fakeExplain := func(q Question) (Explanation, error) { return explanationByAddress[q.Address], nil }
 	for wantListener, resolvedAddress := range map[string]string{"db": "::ffff:192.0.2.2", "a guess": "192.0.2.1"} {
 		got, err := WithDNSLookup(Question{URL: "tcp://db.test:5432", Client: "10.0.0.1"}, fakeExplain, func(string) ([]netip.Addr, error) {

@@ -119,7 +119,8 @@ func summarizeConditions(conditions []metav1.Condition, requiredType string) Ver
 			continue // a healthy condition, such as type Accepted with reason Accepted
 		case c.Type == requiredType && c.Status != metav1.ConditionTrue:
 			v.State = NotServing
-		case c.Type == string(gatewayv1.ListenerConditionOverlappingTLSConfig), c.Type == string(gatewayv1.GatewayConditionInsecureFrontendValidationMode):
+		case c.Type == string(gatewayv1.ListenerConditionOverlappingTLSConfig),
+			c.Type == string(gatewayv1.GatewayConditionInsecureFrontendValidationMode):
 			// These two conditions are only warnings. They are listed, but do not change the state.
 		case v.State == Serving:
 			v.State = Degraded
@@ -162,7 +163,9 @@ func Of(result *compose.Result, q Query) List {
 	for _, s := range statuses.Policies {
 		for _, a := range s.Status.Ancestors {
 			if g := builder.byParent[gatewayapi.ParentKey(s.Namespace, a.AncestorRef)]; g != nil {
-				g.Policies = append(g.Policies, Part{Name: s.String(), Verdict: summarizeConditions(a.Conditions, string(gatewayv1.PolicyConditionAccepted))})
+				g.Policies = append(g.Policies, Part{
+					Name: s.String(), Verdict: summarizeConditions(a.Conditions, string(gatewayv1.PolicyConditionAccepted)),
+				})
 			}
 		}
 	}
@@ -182,7 +185,10 @@ func Of(result *compose.Result, q Query) List {
 }
 
 func (l listBuilder) addGateway(s *gatewayapi.Status[gatewayv1.GatewayStatus]) *Gateway {
-	g := &Gateway{Name: s.String(), Origin: s.Origin, Class: string(s.Gateway.Spec.GatewayClassName), Verdict: summarizeConditions(s.Status.Conditions, programmed), OnHosts: s.OnHosts}
+	g := &Gateway{
+		Name: s.String(), Origin: s.Origin, Class: string(s.Gateway.Spec.GatewayClassName),
+		Verdict: summarizeConditions(s.Status.Conditions, programmed), OnHosts: s.OnHosts,
+	}
 	for _, a := range s.Status.Addresses {
 		g.Addresses = append(g.Addresses, Address{Value: a.Value})
 	}
@@ -205,7 +211,9 @@ func (l listBuilder) addListenerSet(s *gatewayapi.Status[gatewayv1.ListenerSetSt
 		return
 	}
 	key := claim.Key{Kind: gatewayapi.KindListenerSet, Key: s.Key}
-	l.byParent[key], g.ListenerSets = g, append(g.ListenerSets, Part{Name: s.String(), Verdict: summarizeConditions(s.Status.Conditions, programmed)})
+	l.byParent[key], g.ListenerSets = g, append(g.ListenerSets, Part{
+		Name: s.String(), Verdict: summarizeConditions(s.Status.Conditions, programmed),
+	})
 	for i, status := range s.Status.Listeners {
 		l.addListener(key, s.Listeners[i], gatewayv1.ListenerStatus(status))
 	}
@@ -214,7 +222,8 @@ func (l listBuilder) addListenerSet(s *gatewayapi.Status[gatewayv1.ListenerSetSt
 func (l listBuilder) addListener(owner claim.Key, spec gatewayv1.Listener, status gatewayv1.ListenerStatus) {
 	listener := Listener{
 		ID: model.NewListenerID(owner.Kind, owner.Namespace, owner.Name, string(spec.Name)), Name: string(spec.Name),
-		Protocol: string(spec.Protocol), Port: spec.Port, AttachedRoutes: status.AttachedRoutes, Verdict: summarizeConditions(status.Conditions, programmed),
+		Protocol: string(spec.Protocol), Port: spec.Port, AttachedRoutes: status.AttachedRoutes,
+		Verdict: summarizeConditions(status.Conditions, programmed),
 	}
 	if spec.Hostname != nil {
 		listener.Hostname = string(*spec.Hostname)
@@ -240,7 +249,9 @@ func (l listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteS
 	}
 	problems := assemble.ProblemsOf(l.problems, kind, s.Namespace, s.Name)
 	// The conditions already show errors in parentRefs. Find the first other error, which they may not show.
-	otherErrorIndex := slices.IndexFunc(problems, func(p admin.Problem) bool { return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[") })
+	otherErrorIndex := slices.IndexFunc(problems, func(p admin.Problem) bool {
+		return !p.Warning && !strings.HasPrefix(p.Field, "spec.parentRefs[")
+	})
 	for g := range conditions {
 		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: summarizeConditions(conditions[g], "")}
 		hasServingListener := false

@@ -26,13 +26,15 @@ func TestUnservedRoutesAreListedFirst(t *testing.T) {
 	world.Spec("ListenerSet a/team", "parentRef: {name: edge}, listeners: [{name: web, port: 80, protocol: HTTP}]")
 	world.Spec("HTTPRoute a/both", "parentRefs: [{name: team, kind: ListenerSet}, {name: other, namespace: b}]", toApp)
 	world.Spec("HTTPRoute a/closed", "parentRefs: [{name: edge}], rules: [{backendRefs: [{name: secure, port: 80}]}]")
-	world.Spec("BackendTLSPolicy a/tls", "targetRefs: [{kind: Service, name: secure}], validation: {hostname: a.test, caCertificateRefs: [{kind: ConfigMap, name: none}]}")
+	world.Spec("BackendTLSPolicy a/tls",
+		"targetRefs: [{kind: Service, name: secure}], validation: {hostname: a.test, caCertificateRefs: [{kind: ConfigMap, name: none}]}")
 	world.Spec("TCPRoute a/first", "parentRefs: [{name: edge}]", toApp)
 	world.Spec("TCPRoute a/second", "parentRefs: [{name: edge}]", toApp)
 
 	// Each expected text has "gateway state routeCount", then "route [listeners] state" per route, then "policy state" per policy.
 	for query, want := range map[Query]string{
-		{Name: "a"}:                 "a/edge degraded 4; a/closed [bare] not serving; a/second [mail] degraded; a/both [web] serving; a/first [mail] serving; a/tls not serving",
+		{Name: "a"}: "a/edge degraded 4; a/closed [bare] not serving; a/second [mail] degraded; a/both [web] serving; " +
+			"a/first [mail] serving; a/tls not serving",
 		{Name: "a/edge", Routes: 1}: "a/edge degraded 4; a/closed [bare] not serving; a/tls not serving",
 		{Name: "b/other"}:           "b/other serving 1; a/both [] not serving",
 		{Name: "edge"}:              "",

@@ -85,7 +85,9 @@ func (a *assumptions) addIfMissing(kindName string, o snapshot.Object) {
 }
 
 // attachRoute points each reference to a missing parent at a listener of an assumed Gateway.
-func (a *assumptions) attachRoute(routeKind string, route *snapshot.Meta, refs []gatewayv1.ParentReference, protocol gatewayv1.ProtocolType) {
+func (a *assumptions) attachRoute(
+	routeKind string, route *snapshot.Meta, refs []gatewayv1.ParentReference, protocol gatewayv1.ProtocolType,
+) {
 	for i := range refs {
 		if key, assumed := a.assumeParent(problem.ObjectOf(routeKind, route), fmt.Sprintf("spec.parentRefs[%d]", i), refs[i], protocol); assumed {
 			refs[i] = gatewayv1.ParentReference{Namespace: new(gatewayv1.Namespace(key.Namespace)), Name: gatewayv1.ObjectName(key.Name)}
@@ -97,14 +99,17 @@ func (a *assumptions) attachRoute(routeKind string, route *snapshot.Meta, refs [
 func (a *assumptions) attachListenerSet(set *snapshot.ListenerSet) {
 	parentRef := &set.Spec.ParentRef
 	ref := gatewayv1.ParentReference{Group: parentRef.Group, Kind: parentRef.Kind, Namespace: parentRef.Namespace, Name: parentRef.Name}
-	if key, assumed := a.assumeParent(problem.ObjectOf(gatewayapi.KindListenerSet, &set.Meta), "spec.parentRef", ref, gatewayv1.HTTPProtocolType); assumed {
+	key, assumed := a.assumeParent(problem.ObjectOf(gatewayapi.KindListenerSet, &set.Meta), "spec.parentRef", ref, gatewayv1.HTTPProtocolType)
+	if assumed {
 		*parentRef = gatewayv1.ParentGatewayReference{Namespace: new(gatewayv1.Namespace(key.Namespace)), Name: gatewayv1.ObjectName(key.Name)}
 	}
 }
 
 // assumeParent checks whether ref names a Gateway or ListenerSet that the files do not contain. If so, it records a warning and
 // returns the assumed Gateway that replaces this parent.
-func (a *assumptions) assumeParent(child problem.Object, field string, ref gatewayv1.ParentReference, protocol gatewayv1.ProtocolType) (_ snapshot.Key, assumed bool) {
+func (a *assumptions) assumeParent(
+	child problem.Object, field string, ref gatewayv1.ParentReference, protocol gatewayv1.ProtocolType,
+) (_ snapshot.Key, assumed bool) {
 	parent := gatewayapi.ParentKey(child.Namespace, ref)
 	kind, _ := snapshot.KindNamed(parent.Kind)
 	if kind.Name != gatewayapi.KindGateway && kind.Name != gatewayapi.KindListenerSet || kind.Find(a.Snapshot, parent.Key) != nil ||

@@ -114,7 +114,9 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	report.Notes = append(report.Notes, verdict.Unchecked...)
 	report.addFindings(files, addSchemaProblems(assumed.adjustProblems(verdict.Problems), invalidValues, built))
 	if options.Checks {
-		report.Paths = routecheck.CheckedPaths(built, func(route *model.Route) bool { return slices.Contains(admission.Kinds(), route.Source.Kind) })
+		report.Paths = routecheck.CheckedPaths(built, func(route *model.Route) bool {
+			return slices.Contains(admission.Kinds(), route.Source.Kind)
+		})
 	}
 	return report
 }

@@ -43,7 +43,9 @@ func TestValuesThatTheAPIServerRefuses(t *testing.T) {
 	} {
 		options := Options{Config: config.Default(), GatewayClass: "headgate"}
 		report := Run(t.Context(), []File{{Name: "in.yaml", Content: []byte(manifest)}}, options, time.Unix(1e9, 0))
-		refused := slices.ContainsFunc(report.Findings, func(f Finding) bool { return f.Severity == Error && strings.HasPrefix(f.Field, wantField) })
+		refused := slices.ContainsFunc(report.Findings, func(f Finding) bool {
+			return f.Severity == Error && strings.HasPrefix(f.Field, wantField)
+		})
 		if refused != (wantField != "") || report.Errors > 1 {
 			t.Errorf("%s\nwant one error at %q, got %+v", manifest, wantField, report.Findings)
 		}

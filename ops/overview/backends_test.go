@@ -15,7 +15,8 @@ func TestEachServiceAndPodCountsOnce(t *testing.T) {
 		return &model.Upstream{ID: id, Peers: []model.Peer{{Address: netip.MustParseAddrPort(address)}}}
 	}
 	got := Of(Facts{Upstreams: []*model.Upstream{
-		newUpstream("shop/web/80", "10.0.0.1:8080"), newUpstream("shop/web/80#1f2e", "10.0.0.1:8080"), newUpstream("shop/web/443", "10.0.0.1:8443"),
+		newUpstream("shop/web/80", "10.0.0.1:8080"), newUpstream("shop/web/80#1f2e", "10.0.0.1:8080"),
+		newUpstream("shop/web/443", "10.0.0.1:8443"),
 		newUpstream("shop/idp.example.com/443#url-own", "192.0.2.7:443"),
 	}})
 	if got.Services != 1 || got.Pods != 1 {

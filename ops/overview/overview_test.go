@@ -56,7 +56,9 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 	figures := traffic.Figures{Requests: 3000, Rate: 100, ErrorShare: 0.2, P50Ms: 3, P99Ms: 1800}
 	// A route label consists of the host, the Ingress, the Service and the port.
 	routes := []traffic.RouteFigures{{RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: figures}}
-	facts.Traffic = traffic.Traffic{Now: figures, Busiest: routes, Failing: routes, Hour: traffic.Series{Rate: []*float64{nil, new(0.0), new(60.0), new(120.0)}}}
+	facts.Traffic = traffic.Traffic{
+		Now: figures, Busiest: routes, Failing: routes, Hour: traffic.Series{Rate: []*float64{nil, new(0.0), new(60.0), new(120.0)}},
+	}
 	got, err := json.MarshalIndent(Of(facts), "", "  ")
 	const file = "testdata/troubled.json"
 	if got = append(got, '\n'); err == nil && *update {
@@ -121,7 +123,8 @@ func TestAClosedPathDoesNotBlameItsService(t *testing.T) {
 	}}
 	facts.Closed = func(traffic.RouteKey) string { return "/cart is closed: its allow-list is invalid" }
 	want := []Attention{{Critical, "route", "shop.test",
-		"100% of the requests for shop.test to Ingress shop/web end with a status of 500 or above, and /cart is closed: its allow-list is invalid",
+		"100% of the requests for shop.test to Ingress shop/web end with a status of 500 or above, and /cart is closed: " +
+			"its allow-list is invalid",
 		"headgate status", health.RouteFailing}}
 	if diff := cmp.Diff(want, Of(facts).Attention); diff != "" {
 		t.Error(diff)

@@ -33,7 +33,10 @@ func (g Group) describeVIPs(list []speaker.VIPStatus) []VIP {
 	}
 	vips := make([]VIP, len(list))
 	for i, v := range list {
-		vips[i] = VIP{Name: v.Name, Addresses: v.Addresses, Owner: strings.Join(v.ServingHosts(), ", "), Since: v.OwnerSince, Candidates: rankCandidates(v, g.Host, hosts)}
+		vips[i] = VIP{
+			Name: v.Name, Addresses: v.Addresses, Owner: strings.Join(v.ServingHosts(), ", "), Since: v.OwnerSince,
+			Candidates: rankCandidates(v, g.Host, hosts),
+		}
 		vips[i].ECMP = v.Mode == speaker.ByAll
 	}
 	return vips
@@ -94,12 +97,15 @@ func summarizeMoves(changes []speaker.OwnerChange) []VIPMove {
 	list := make([]VIPMove, 0, len(changes))
 	lastMoveIndex := map[string]int{}
 	for _, c := range changes {
-		if i, found := lastMoveIndex[c.VIP]; found && list[i].To == "" && list[i].From != string(c.To) && c.At.Sub(list[i].Time) < maxFailoverGap {
+		i, found := lastMoveIndex[c.VIP]
+		if found && list[i].To == "" && list[i].From != string(c.To) && c.At.Sub(list[i].Time) < maxFailoverGap {
 			list[i].To = string(c.To)
 			continue
 		}
 		lastMoveIndex[c.VIP] = len(list)
-		list = append(list, VIPMove{Time: c.At, VIP: c.VIP, From: string(c.From), To: string(c.To), Reason: string(c.Reason), Sentence: describeOwnerChange(c)})
+		list = append(list, VIPMove{
+			Time: c.At, VIP: c.VIP, From: string(c.From), To: string(c.To), Reason: string(c.Reason), Sentence: describeOwnerChange(c),
+		})
 	}
 	slices.Reverse(list)
 	return list

@@ -59,7 +59,9 @@ type caseRunner struct {
 }
 
 func newCaseRunner(c *testCase, plugin *snapshot.Plugin, namespace string) *caseRunner {
-	return &caseRunner{testCase: c, plugin: plugin, namespace: namespace, backend: startStubServer(c.Backend), service: startStubServer(c.Service)}
+	return &caseRunner{
+		testCase: c, plugin: plugin, namespace: namespace, backend: startStubServer(c.Backend), service: startStubServer(c.Service),
+	}
 }
 
 func (t *caseRunner) close() {

@@ -123,7 +123,8 @@ func Read(path string) (*Suite, error) {
 		return nil, fmt.Errorf("%s: %w", CasesPath(path), err)
 	}
 	if len(s.cases) == 0 || slices.ContainsFunc(s.cases, func(c *testCase) bool { return c == nil || !c.valid() }) {
-		return nil, fmt.Errorf("%s: write a list of cases, each with a name; a path begins with /, and a status is from 200 to 599", CasesPath(path))
+		return nil, fmt.Errorf("%s: write a list of cases, each with a name; a path begins with /, and a status is from 200 to 599",
+			CasesPath(path))
 	}
 	return s, nil
 }

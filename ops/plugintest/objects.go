@@ -38,7 +38,9 @@ func (t *caseRunner) buildManifest() []byte {
 		t.jwtKey = rand.Text() + rand.Text()
 		secrets = map[string]map[string]string{issuer: {"key.hmac": t.jwtKey}}
 		maps.Copy(secrets, t.Secrets)
-		spec["authenticate"] = []any{object{"jwt": object{"issuer": issuer, "audiences": []string{issuer}, "secret": issuer, "from": tokenHeader}}}
+		spec["authenticate"] = []any{
+			object{"jwt": object{"issuer": issuer, "audiences": []string{issuer}, "secret": issuer, "from": tokenHeader}},
+		}
 	}
 	objects := append(routingObjects(t.namespace, t.backend.address),
 		object{"apiVersion": "headgate.io/v1alpha1", "kind": "EdgePolicy", "metadata": meta(t.namespace, "test"), "spec": spec})
@@ -62,7 +64,8 @@ func routingObjects(namespace string, backend netip.AddrPort) []object {
 	endpointSliceMeta["labels"] = object{"kubernetes.io/service-name": "backend"}
 	path := object{"path": "/", "pathType": "Prefix", "backend": object{"service": object{"name": "backend", "port": object{"number": 80}}}}
 	return []object{{
-		"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": object{"name": namespace}, "spec": object{"controller": "headgate.io/ingress"},
+		"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": object{"name": namespace},
+		"spec": object{"controller": "headgate.io/ingress"},
 	}, {
 		"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": ingressMeta,
 		"spec": object{"ingressClassName": namespace, "rules": []any{object{"host": namespace + ".test", "http": object{"paths": []any{path}}}}},

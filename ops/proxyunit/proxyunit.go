@@ -136,7 +136,8 @@ func (u *Proxy) Start(ctx context.Context) error {
 		err = assemble.PlaceBodies(u.paths, assemble.Account{})
 	}
 	if err != nil {
-		u.log.Warn("large request bodies take memory: the proxy's unit must be able to write to their folder", "folder", u.paths.Bodies, "err", err)
+		u.log.Warn("large request bodies take memory: the proxy's unit must be able to write to their folder",
+			"folder", u.paths.Bodies, "err", err)
 	}
 	return u.launch(ctx)
 }

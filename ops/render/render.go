@@ -110,8 +110,10 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 		return Output{}, err
 	}
 	output := Output{
-		NginxConf: string(nginxconf.Redacted(conf.Text, redact.Blank)), State: luastate.Concealed(luastate.NewEncoder().Encode(result.Model), redact.Blank),
-		Problems: []admin.Problem{}, NotValidated: slices.Clone(uncheckedRegexes), NotResolved: result.ExternalNames, hosts: len(result.Model.Hosts),
+		NginxConf: string(nginxconf.Redacted(conf.Text, redact.Blank)),
+		State:     luastate.Concealed(luastate.NewEncoder().Encode(result.Model), redact.Blank),
+		Problems:  []admin.Problem{}, NotValidated: slices.Clone(uncheckedRegexes), NotResolved: result.ExternalNames,
+		hosts: len(result.Model.Hosts),
 	}
 	for i, pattern := range uncheckedRegexes {
 		output.NotValidated[i] = redact.Pattern(pattern)

@@ -78,7 +78,8 @@ func (t Table) Describe(hit Hit) Route {
 	h := hit.host
 	r := hit.route
 	out := Route{
-		Host: h.Name, Listener: h.Listener, TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value, When: redactedConditions(r), Rule: r.RuleField(),
+		Host: h.Name, Listener: h.Listener, TLS: h.TLS, Type: r.Match.Path.Type, Path: r.Match.Path.Value,
+		When: redactedConditions(r), Rule: r.RuleField(),
 		Class: h.Class, Kind: r.Source.Kind, Object: routecheck.SourceName(r), Traffic: t.trafficOf(hit),
 	}
 	if port := t.portOf(out.Listener); port != nil {
@@ -87,7 +88,9 @@ func (t Table) Describe(hit Hit) Route {
 	}
 	t.addVariants(&out, hit)
 	for _, c := range canaries(r) {
-		out.Backends = append(out.Backends, Backend{Upstream: c.Upstream, Peers: t.countEndpoints(c.Upstream), Canary: new(t.Traffic(h.Name, c.Source()))})
+		out.Backends = append(out.Backends, Backend{
+			Upstream: c.Upstream, Peers: t.countEndpoints(c.Upstream), Canary: new(t.Traffic(h.Name, c.Source())),
+		})
 	}
 	return out
 }

@@ -34,7 +34,10 @@ func shopTable() Table {
 	return Table{
 		Model: &model.Model{
 			Hosts: []*model.Host{
-				{Name: "a.test", Routes: []*model.Route{ingressRoute(model.PathExact, "/Cart", "cart", cors.Filter{}), ingressRoute(model.PathPrefix, "/", "web")}},
+				{
+					Name:   "a.test",
+					Routes: []*model.Route{ingressRoute(model.PathExact, "/Cart", "cart", cors.Filter{}), ingressRoute(model.PathPrefix, "/", "web")},
+				},
 				{Name: "b.test", Regex: true, Routes: []*model.Route{ingressRoute(model.PathRegex, "/x+", "empty")}},
 			},
 			Upstreams: sorted.Of(

@@ -56,7 +56,9 @@ func (t Table) Detail(hit Hit) Detail {
 // t.Model must be complete. A model from luastate.Outline lacks the filter settings. defaultMaxBodyBytes is the request body limit
 // that applies without an annotation.
 func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
-	singleRouteModel := &model.Model{Settings: t.Model.Settings, Hosts: []*model.Host{{HSTS: hit.host.HSTS, Routes: []*model.Route{hit.route}}}}
+	singleRouteModel := &model.Model{
+		Settings: t.Model.Settings, Hosts: []*model.Host{{HSTS: hit.host.HSTS, Routes: []*model.Route{hit.route}}},
+	}
 	host := singleRouteModel.Hosts[0]
 	if hit.host.Listener != "" {
 		host.Name = hit.host.Name
@@ -82,7 +84,8 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 	}
 	var settings []Setting
 	pointer := luastate.HostPointer(host)
-	for i, part := range luastate.Describe(pointer, bodies[pointer], glossary.References(func(pointer string) []byte { return bodies[pointer] })) {
+	for i, part := range luastate.Describe(pointer, bodies[pointer],
+		glossary.References(func(pointer string) []byte { return bodies[pointer] })) {
 		for _, s := range part.Settings {
 			if !s.Default && !s.Secret && s.Name != "backend" && s.Name != "from" { // Route already shows the backend and the source
 				if len(hit.variants) > 1 {

@@ -66,7 +66,8 @@ func New(target remotemetrics.Target, options Options) (*Scrape, error) {
 	}
 	switch a, err := netip.ParseAddr(scrapeHost); {
 	case a.IsUnspecified():
-		return nil, fmt.Errorf("this host listens on %s: give --address, an address of its own that Prometheus reaches, and no VIP", target.Listen)
+		return nil, fmt.Errorf("this host listens on %s: give --address, an address of its own that Prometheus reaches, and no VIP",
+			target.Listen)
 	case err == nil:
 		s.address = netip.AddrPortFrom(a, target.Listen.Port()).String()
 	case dnsName.MatchString(scrapeHost):
@@ -86,7 +87,8 @@ func (s *Scrape) configureTLS(der [][]byte, scrapeHost string) error {
 	leaf := chain[0]
 	if leaf.VerifyHostname(scrapeHost) != nil {
 		if len(leaf.DNSNames) == 0 {
-			return fmt.Errorf("the certificate of the host is valid neither for %s nor for any DNS name: give another --address, or replace it", scrapeHost)
+			return fmt.Errorf("the certificate of the host is valid neither for %s nor for any DNS name: give another --address, or replace it",
+				scrapeHost)
 		}
 		s.serverName = strings.Replace(leaf.DNSNames[0], "*", "headgate", 1) // any label satisfies a wildcard
 	}
@@ -138,11 +140,15 @@ func (s *Scrape) Operator() ([]byte, error) {
 	if len(s.options.Labels) > 0 {
 		metadata["labels"] = s.options.Labels
 	}
-	configMap, err := yaml.Marshal(object{"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": object{"ca.crt": string(s.trusted)}})
+	configMap, err := yaml.Marshal(object{
+		"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": object{"ca.crt": string(s.trusted)},
+	})
 	if err != nil {
 		return nil, err
 	}
-	scrape, err := yaml.Marshal(object{"apiVersion": "monitoring.coreos.com/v1alpha1", "kind": "ScrapeConfig", "metadata": metadata, "spec": spec})
+	scrape, err := yaml.Marshal(object{
+		"apiVersion": "monitoring.coreos.com/v1alpha1", "kind": "ScrapeConfig", "metadata": metadata, "spec": spec,
+	})
 	return fmt.Appendf(nil, "---\n%s---\n%s", configMap, scrape), err
 }
 

@@ -92,7 +92,8 @@ spec:
 	// Now Prometheus connects by name and authenticates with a client certificate, and the host also exports the metrics of
 	// ingress-nginx, which need relabeling. The CA file contains a key, which must not appear in the output.
 	endpoint.ClientCertificates, endpoint.IngressNginx = true, true
-	caFileWithKey := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: endpoint.Chain[0]}), pem.EncodeToMemory(&pem.Block{Type: "KEY"})...)
+	caFileWithKey := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: endpoint.Chain[0]}),
+		pem.EncodeToMemory(&pem.Block{Type: "KEY"})...)
 	got := renderOperatorManifests(t, endpoint, Options{Address: "edge1.example.com", ClientCertificate: true, Authority: caFileWithKey})
 	for part, wantInOutput := range map[string]bool{
 		"- edge1.example.com:9789": true, "    cert:\n      secret:\n        key: tls.crt": true, "    keySecret:\n      key: tls.key": true,

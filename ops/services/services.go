@@ -148,8 +148,10 @@ func FromBuild(build *compose.Result, observe Observer) List {
 // Describe returns the list entry for one stream. observe may be nil.
 func Describe(build *compose.Result, stream *model.Stream, observe Observer) Service {
 	service := Service{
-		Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name, Address: stream.Address.Addr().String(), Port: stream.Address.Port(), Protocol: string(stream.Transport),
-		ServerName: string(stream.ServerName), MoreServerNames: max(0, len(stream.ServerNames)-1), Listener: string(stream.Listener), Way: WayOf(stream), State: Serving,
+		Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name, Address: stream.Address.Addr().String(), Port: stream.Address.Port(),
+		Protocol:   string(stream.Transport),
+		ServerName: string(stream.ServerName), MoreServerNames: max(0, len(stream.ServerNames)-1), Listener: string(stream.Listener),
+		Way: WayOf(stream), State: Serving,
 	}
 	byAddress := func(a model.ServiceAddress, b netip.Addr) int { return a.Address.Compare(b) }
 	if at, found := slices.BinarySearchFunc(build.Model.ServiceAddresses, stream.Address.Addr(), byAddress); found {
@@ -198,7 +200,8 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 		service.State = Blocked
 		service.Reason = blockedReason
 	case refusedWeight > 0:
-		service.Reason = formatShare(stream, refusedWeight) + " of the connections are refused, because a backend is invalid or has no ready endpoint"
+		service.Reason = formatShare(stream, refusedWeight) +
+			" of the connections are refused, because a backend is invalid or has no ready endpoint"
 	default:
 		service.Reason = build.Direct.Note(forward.KeyOf(stream))
 	}
@@ -271,7 +274,9 @@ func URL(stream *model.Stream) string {
 
 // describePending returns the list entry for a load balancer that serves no port, with the most specific reason that is known.
 func describePending(build *compose.Result, lease ipam.Lease) Service {
-	service := Service{Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name, State: Pending, Reason: "it has no ports"}
+	service := Service{
+		Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name, State: Pending, Reason: "it has no ports",
+	}
 	if len(lease.Served) == 0 && len(lease.Assigned) > 0 {
 		service.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate rbac`; "+
 			"if another controller removes the address, the Service has the Event StatusConflict", lease.Assigned[0].Address)
@@ -318,6 +323,8 @@ func describePools(build *compose.Result) []Pool {
 
 // FilterByName returns a copy of the list with only the services that match name, which is "namespace" or "namespace/name".
 func (l List) FilterByName(name string) List {
-	l.Services = slices.DeleteFunc(slices.Clone(l.Services), func(s Service) bool { return name != s.Namespace && name != s.Namespace+"/"+s.Name })
+	l.Services = slices.DeleteFunc(slices.Clone(l.Services), func(s Service) bool {
+		return name != s.Namespace && name != s.Namespace+"/"+s.Name
+	})
 	return l
 }

@@ -126,7 +126,8 @@ func writeBackup(path string, text []byte) (string, error) {
 func WriteCredentials(path string, text []byte, policy OverwritePolicy) (backup string, err error) {
 	backup, err = writeFile(path, text, secretMode, policy)
 	if errors.Is(err, ErrExists) {
-		return "", fmt.Errorf("%w, with other credentials: give --force to replace it (a copy is kept beside it), or name it by --kubeconfig to use it", err)
+		return "", fmt.Errorf(
+			"%w, with other credentials: give --force to replace it (a copy is kept beside it), or name it by --kubeconfig to use it", err)
 	}
 	if err != nil {
 		return backup, err
@@ -158,7 +159,8 @@ func InstallSecret(path string, secret gossip.Secret, policy OverwritePolicy) er
 	case errors.Is(err, fs.ErrNotExist):
 		return writeGossipSecret(path, secret)
 	case policy != Replace:
-		return fmt.Errorf("%s %w, and holds another secret than the join string: give --force to replace it (a copy is kept beside it)", path, ErrExists)
+		return fmt.Errorf("%s %w, and holds another secret than the join string: give --force to replace it (a copy is kept beside it)",
+			path, ErrExists)
 	}
 	old, err := os.ReadFile(path)
 	if err != nil {

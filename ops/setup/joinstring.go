@@ -123,14 +123,16 @@ func parseJoin(text string) (Join, error) {
 		return r
 	}, text)
 	if !strings.HasPrefix(text, joinPrefix) {
-		return Join{}, errors.New("it does not begin with " + joinPrefix + ": copy what 'headgate init' or 'headgate join --show' printed on another host")
+		return Join{},
+			errors.New("it does not begin with " + joinPrefix + ": copy what 'headgate init' or 'headgate join --show' printed on another host")
 	}
 	parts := joinPattern.FindStringSubmatch(text)
 	switch {
 	case parts == nil:
 		return Join{}, errors.New("it is damaged: copy it whole, from " + joinPrefix + " to its last digit")
 	case parts[1] != joinVersion:
-		return Join{}, fmt.Errorf("it is of version %s, and this headgate reads version %s: install the same version on all hosts", parts[1], joinVersion)
+		return Join{}, fmt.Errorf("it is of version %s, and this headgate reads version %s: install the same version on all hosts",
+			parts[1], joinVersion)
 	case checksum(joinPrefix+joinVersion+"."+parts[2]) != parts[3]:
 		return Join{}, errors.New("its checksum does not match: a part is missing or changed; copy it again, whole")
 	}
@@ -199,8 +201,9 @@ func (j Join) applyTo(c *config.Config) {
 func JoinFromConfig(c config.Config, secret gossip.Secret) Join {
 	j := Join{
 		Cluster: c.Gossip.Cluster, Peers: c.Gossip.Peers, Addresses: c.VIP.Addresses, Groups: c.VIP.Groups,
-		GossipPort: c.Gossip.Listen.Port(), VIPPort: c.VIP.Listen.Port(), MTU: c.Gossip.MTU, DirectReturn: c.LoadBalancer.DirectReturn, Secret: secret,
-		BGP: c.BGP,
+		GossipPort: c.Gossip.Listen.Port(), VIPPort: c.VIP.Listen.Port(), MTU: c.Gossip.MTU, DirectReturn: c.LoadBalancer.DirectReturn,
+		Secret: secret,
+		BGP:    c.BGP,
 	}
 	if c.VIP.ControlPlane.Enabled() {
 		j.ControlPlane = &c.VIP.ControlPlane

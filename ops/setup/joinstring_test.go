@@ -82,7 +82,8 @@ func TestInvalidJoinStringsAreRejected(t *testing.T) {
 	corrupted[30] ^= 1 // flip one bit in the payload
 	// withEdit applies an edit of the form "old => new" to a valid payload, and returns the resulting join string.
 	withEdit := func(edit string) string {
-		text := `{"cluster":"edge","peers":["10.0.0.11"],"addresses":["192.0.2.10"],"gossipPort":7946,"vipPort":7947,"mtu":1500,"secret":"` + secretText + `"}`
+		text := `{"cluster":"edge","peers":["10.0.0.11"],"addresses":["192.0.2.10"],"gossipPort":7946,"vipPort":7947,"mtu":1500,"secret":"` +
+			secretText + `"}`
 		from, to, _ := strings.Cut(edit, " => ")
 		if !strings.Contains(text, from) {
 			t.Fatalf("no %q in the payload", from)

@@ -93,7 +93,8 @@ func (a Answers) completeAndValidate(c config.Config) (config.Config, error) {
 		c.Standalone = true // the cluster does not exist yet
 	}
 	if !c.HasSource() {
-		return c, errors.New("no source of objects: give --kubeconfig FILE, or --api-server URL --token-file FILE --ca FILE, or --manifests DIR, or --standalone")
+		return c, errors.New(
+			"no source of objects: give --kubeconfig FILE, or --api-server URL --token-file FILE --ca FILE, or --manifests DIR, or --standalone")
 	}
 	if len(c.VIP.All()) == 0 && len(a.Peers) > 0 {
 		return c, errors.New("there are members and no VIP to share with them: give --vip ADDRESS")
@@ -185,11 +186,13 @@ loadBalancer:
 `)
 		return b.Bytes()
 	}
-	fmt.Fprintf(&b, "\n# Written to the status of every Ingress that is served.\npublish:\n  addresses: %s\n", config.QuoteList(c.Publish.Addresses))
+	fmt.Fprintf(&b, "\n# Written to the status of every Ingress that is served.\npublish:\n  addresses: %s\n",
+		config.QuoteList(c.Publish.Addresses))
 	b.WriteString("\n# The members of the group, including this host, so that the list is the same everywhere.\ngossip:\n")
 	b.WriteString("  # cluster and peers are the former names of group and members, which release 0.2 can read, too.\n")
 	fmt.Fprintf(&b, "  cluster: %s\n  peers: %s\n", config.Quote(c.Gossip.Cluster), config.QuoteList(c.Gossip.Peers))
-	fmt.Fprintf(&b, "  # The same on all hosts. Whoever has it can take the addresses: mode 0640.\n  keyFile: %s\n", config.Quote(c.Gossip.KeyFile))
+	fmt.Fprintf(&b, "  # The same on all hosts. Whoever has it can take the addresses: mode 0640.\n  keyFile: %s\n",
+		config.Quote(c.Gossip.KeyFile))
 	if c.Gossip.Listen != defaults.Gossip.Listen {
 		fmt.Fprintf(&b, "  listen: %s\n", config.Quote(c.Gossip.Listen.String()))
 	}
@@ -219,5 +222,6 @@ func writeVIP(b *bytes.Buffer, v, defaults config.VIP) {
 	if v.Listen != defaults.Listen {
 		fmt.Fprintf(b, "  listen: %s\n", config.Quote(v.Listen.String()))
 	}
-	b.WriteString("  # The ready host with the highest priority owns an address (1–254); addresses are spread over hosts of equal priority.\n  # priority: 100\n")
+	b.WriteString("  # The ready host with the highest priority owns an address (1–254); " +
+		"addresses are spread over hosts of equal priority.\n  # priority: 100\n")
 }

@@ -50,7 +50,8 @@ func TestGeneratedConfigLoadsUnchanged(t *testing.T) {
 		if err != nil {
 			t.Fatal(name, err)
 		}
-		if diff := cmp.Diff(c, writeAndLoad(t, c), cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.AddrPort{}, netip.Prefix{})); diff != "" {
+		diff := cmp.Diff(c, writeAndLoad(t, c), cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.AddrPort{}, netip.Prefix{}))
+		if diff != "" {
 			t.Errorf("%s: %s", name, diff)
 		}
 		// The same holds for a joining host, here with ports and an MTU that differ from the defaults. The host adds itself to the peers.
@@ -104,12 +105,14 @@ func TestJoiningHostInheritsBGPSettings(t *testing.T) {
 
 func TestInvalidAnswersAreRejected(t *testing.T) {
 	for wantError, answers := range map[string]Answers{
-		"no source of objects: give --kubeconfig":     {},
-		"members and no VIP":                          {Kubeconfig: "/k", KeyFile: "/g", Peers: []string{"10.0.0.12"}},
-		"vip.interface: no interface for":             {Kubeconfig: "/k", KeyFile: "/g", VIPs: []string{"192.0.2.10"}},
-		`vip.addresses[0]: "edge" is not an address`:  {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"edge"}},
-		`gossip.group: "two words"`:                   {Kubeconfig: "/k", KeyFile: "/g", Cluster: "two words"},
-		`gossip.members[0]: "a b" is neither an addr`: {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"192.0.2.10"}, Peers: []string{"a b"}},
+		"no source of objects: give --kubeconfig":    {},
+		"members and no VIP":                         {Kubeconfig: "/k", KeyFile: "/g", Peers: []string{"10.0.0.12"}},
+		"vip.interface: no interface for":            {Kubeconfig: "/k", KeyFile: "/g", VIPs: []string{"192.0.2.10"}},
+		`vip.addresses[0]: "edge" is not an address`: {Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"edge"}},
+		`gossip.group: "two words"`:                  {Kubeconfig: "/k", KeyFile: "/g", Cluster: "two words"},
+		`gossip.members[0]: "a b" is neither an addr`: {
+			Kubeconfig: "/k", KeyFile: "/g", Interface: "eth0", VIPs: []string{"192.0.2.10"}, Peers: []string{"a b"},
+		},
 	} {
 		if _, err := answers.BuildConfig(); err == nil || !strings.Contains(err.Error(), wantError) {
 			t.Errorf("%v, want %q", err, wantError)
@@ -153,7 +156,9 @@ func TestExistingConfigIsProtectedAndBackedUp(t *testing.T) {
 	if backup := write("manifests: [/b]\n"); backup != "" {
 		t.Errorf("got a backup although the content is unchanged: %q", backup)
 	}
-	for name, want := range map[string]string{"headgate.yaml": "manifests: [/b]\n", "headgate.yaml.bak": "# nothing yet\n", "headgate.yaml.bak.1": "manifests: [/a]\n"} {
+	for name, want := range map[string]string{
+		"headgate.yaml": "manifests: [/b]\n", "headgate.yaml.bak": "# nothing yet\n", "headgate.yaml.bak.1": "manifests: [/a]\n",
+	} {
 		if got, err := os.ReadFile(filepath.Join(dir, "etc", name)); err != nil || string(got) != want {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
@@ -280,7 +285,9 @@ func TestExistingCredentialsAreProtectedAndBackedUp(t *testing.T) {
 
 func TestExpandHome(t *testing.T) {
 	t.Setenv("HOME", "/srv/ann")
-	for answer, want := range map[string]string{"~/.kube/config": "/srv/ann/.kube/config", "/etc/k": "/etc/k", "a b": "a b", "~": "~", "~bob/x": "~bob/x"} {
+	for answer, want := range map[string]string{
+		"~/.kube/config": "/srv/ann/.kube/config", "/etc/k": "/etc/k", "a b": "a b", "~": "~", "~bob/x": "~bob/x",
+	} {
 		if got := ExpandHome(answer); got != want {
 			t.Errorf("%q means %q, want %q", answer, got, want)
 		}

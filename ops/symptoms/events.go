@@ -53,7 +53,8 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 			}
 			events = append(events, kubestatus.TrafficEvent{
 				Object: object, Reason: "RequestsFailing", Cause: string(summary.Reason) + " " + summary.Service, Minor: summary.Class != failure.Fault,
-				Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s", summary.Failed, summary.Requests, summary.Reason, diagnosis),
+				Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s",
+					summary.Failed, summary.Requests, summary.Reason, diagnosis),
 			})
 		}
 	}

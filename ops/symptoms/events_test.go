@@ -101,9 +101,11 @@ func TestTheEventSaysWhyAServiceHasNoEndpoints(t *testing.T) {
 		"another namespace":  {"private/web", nil, nil, genericMessage},
 	} {
 		objects := &snapshot.Snapshot{
-			Ingresses:      []*snapshot.Ingress{{Meta: metaInShopNamespace("web")}},
-			Services:       []*snapshot.Service{service},
-			EndpointSlices: sorted.Of(&snapshot.EndpointSlice{Meta: metaInShopNamespace("web-1"), Service: service.Key, Ports: c.ports, Endpoints: c.pods}),
+			Ingresses: []*snapshot.Ingress{{Meta: metaInShopNamespace("web")}},
+			Services:  []*snapshot.Service{service},
+			EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
+				Meta: metaInShopNamespace("web-1"), Service: service.Key, Ports: c.ports, Endpoints: c.pods,
+			}),
 		}
 		events := Events(shopFailures("no-endpoints", c.backend, 9, 9), &compose.Result{Model: &model.Model{}}, objects)
 		if len(events) != 1 || !strings.Contains(events[0].Message, c.want) {
@@ -135,7 +137,9 @@ func TestARouteWhoseGatewayIsMissingGetsAnEvent(t *testing.T) {
 		route := &snapshot.HTTPRoute{Meta: metaInShopNamespace("web")}
 		route.Spec.ParentRefs = c.parents
 		route.Spec.Hostnames = []gatewayv1.Hostname{c.host}
-		objects := &snapshot.Snapshot{Gateways: []*snapshot.Gateway{{Meta: metaInShopNamespace("edge")}}, HTTPRoutes: []*snapshot.HTTPRoute{route}}
+		objects := &snapshot.Snapshot{
+			Gateways: []*snapshot.Gateway{{Meta: metaInShopNamespace("edge")}}, HTTPRoutes: []*snapshot.HTTPRoute{route},
+		}
 		events := Events(unroutedShop{shopFailures("unknown-host", "", 1, 1)}, &compose.Result{Model: &model.Model{}}, objects)
 		if (len(events) > 0) != c.wantEvent || c.wantEvent && !strings.Contains(events[0].Message, "there is no Gateway shop/typo") {
 			t.Errorf("%s: got %+v", name, events)

@@ -79,7 +79,8 @@ func conditionWithReason(summary failure.Summary, whyClosed func(traffic.RouteKe
 func conditionWithoutReason(route traffic.RouteFigures, whyClosed string) health.Condition {
 	requests := fmt.Sprintf("%.0f%% of the requests for %s", 100*route.ErrorShare, cmp.Or(route.Host, "any host"))
 	if whyClosed != "" {
-		return health.New(health.RouteFailing, "%s to %s %s end with a status of 500 or above, and %s", requests, route.Kind, route.Object, whyClosed).
+		return health.New(health.RouteFailing, "%s to %s %s end with a status of 500 or above, and %s",
+			requests, route.Kind, route.Object, whyClosed).
 			WithRemedy("headgate status")
 	}
 	namespace, _, _ := strings.Cut(route.Object, "/")

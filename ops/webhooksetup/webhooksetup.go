@@ -91,11 +91,14 @@ func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, 
 	if c.secret, err = nilIfNotFound(c.client.CoreV1().Secrets(name.Namespace).Get(ctx, name.Name, metav1.GetOptions{})); err != nil {
 		return nil, fmt.Errorf("read Secret %s: %w", name, err)
 	}
-	if c.registration, err = nilIfNotFound(c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Get(ctx, name.Name, metav1.GetOptions{})); err != nil {
+	c.registration, err = nilIfNotFound(c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Get(ctx,
+		name.Name, metav1.GetOptions{}))
+	if err != nil {
 		return nil, fmt.Errorf("read the registration, which takes an administrator's kubeconfig: %w", err)
 	}
 	if c.secret != nil && c.secret.Data[webhook.SecretKey] == nil {
-		return nil, fmt.Errorf("the Secret %s is not that of a webhook, because it has no %s: write another webhook.secret", name, webhook.SecretKey)
+		return nil, fmt.Errorf("the Secret %s is not that of a webhook, because it has no %s: write another webhook.secret",
+			name, webhook.SecretKey)
 	}
 	return c, nil
 }
@@ -209,7 +212,8 @@ func (c *Cluster) storeRegistration(ctx context.Context, next *admissionregistra
 // Uninstall deletes both objects. The registration goes first, so that the API server does not call a webhook that has lost its keys.
 func (c *Cluster) Uninstall(ctx context.Context) error {
 	if c.registration != nil {
-		if err := c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Delete(ctx, c.name.Name, metav1.DeleteOptions{}); err != nil {
+		err := c.client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Delete(ctx, c.name.Name, metav1.DeleteOptions{})
+		if err != nil {
 			return fmt.Errorf("delete ValidatingWebhookConfiguration %s: %w", c.name.Name, err)
 		}
 	}
@@ -248,13 +252,16 @@ func (c *Cluster) Status(ctx context.Context, maxWait time.Duration) (Status, er
 func (c *Cluster) probe(ctx context.Context, keys *webhook.Keys) (problemText string) {
 	// If the webhook is restricted to a list of namespaces, the Ingress must be in one of them.
 	namespace := metav1.NamespaceDefault
-	if selector := c.registration.Webhooks[0].NamespaceSelector; selector != nil && len(selector.MatchExpressions) > 0 && selector.MatchExpressions[0].Operator == metav1.LabelSelectorOpIn {
+	selector := c.registration.Webhooks[0].NamespaceSelector
+	if selector != nil && len(selector.MatchExpressions) > 0 && selector.MatchExpressions[0].Operator == metav1.LabelSelectorOpIn {
 		namespace = selector.MatchExpressions[0].Values[0]
 	}
 	c.warnings = nil
 	_, err := c.client.NetworkingV1().Ingresses(namespace).Create(ctx, &networkingv1.Ingress{
 		ObjectMeta: metav1.ObjectMeta{Name: webhook.ProbeName},
-		Spec:       networkingv1.IngressSpec{IngressClassName: new(webhook.ProbeName), Rules: []networkingv1.IngressRule{{Host: "probe.invalid"}}},
+		Spec: networkingv1.IngressSpec{
+			IngressClassName: new(webhook.ProbeName), Rules: []networkingv1.IngressRule{{Host: "probe.invalid"}},
+		},
 	}, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
 	// If the webhook is reachable but cannot validate objects, its warning gives the reason.
 	notValidatedIndex := slices.IndexFunc(c.warnings, func(w string) bool { return strings.HasPrefix(w, webhook.NotChecked) })

@@ -179,7 +179,8 @@ func TestFingerprintOfAChainCoversItsMiddlewares(t *testing.T) {
 	a.Spec(middleware+"edge/inner", "chain: {middlewares: [{name: edge-vpn@kubernetescrd}, {name: all, namespace: shop}]}")
 	a.Spec(middleware+"edge/vpn", officeOnly)
 	a.applyIngress("web", middlewaresAnnotation+": shop-all@kubernetescrd")
-	a.restartWithPolicies(a.replacementEntry("use: shop/office,", "Middleware/shop/all"), a.replacementEntry("use: shop/second,", "Middleware/shop/all"))
+	a.restartWithPolicies(a.replacementEntry("use: shop/office,", "Middleware/shop/all"),
+		a.replacementEntry("use: shop/second,", "Middleware/shop/all"))
 	const open = "web/=office+second"
 	a.expectRoutes(open)
 
@@ -335,7 +336,8 @@ func TestOnlyTheNamedGatewayIsServed(t *testing.T) {
 func TestAnAdoptedClass(t *testing.T) {
 	a := newAdoptionFixture(t)
 	a.Spec(middleware+"edge/sso", officeOnly)
-	a.settings = "ingressClasses: [{name: us, shadow: true, policies: [" + a.replacementEntry("use: shop/second,", "Middleware/edge/sso") + "]}]\n"
+	a.settings = "ingressClasses: [{name: us, shadow: true, policies: [" + a.replacementEntry("use: shop/second,", "Middleware/edge/sso") +
+		"]}]\n"
 	a.applyIngress("public", "traefik.ingress.kubernetes.io/router.entrypoints: websecure")
 	a.applyIngress("private", "traefik.ingress.kubernetes.io/router.entrypoints: internal")
 	a.restartWithPolicies()

@@ -186,7 +186,9 @@ func Listeners(c config.Config) []model.Listener {
 		all = append(all, model.Listener{Address: a, Scheme: model.HTTP, HTTP2: c.Listeners.H2C, ProxyProtocol: c.Listeners.ProxyProtocol})
 	}
 	for _, a := range c.Listeners.HTTPS {
-		all = append(all, model.Listener{Address: a, Scheme: model.HTTPS, HTTP2: c.Listeners.HTTP2, HTTP3: c.Listeners.HTTP3, ProxyProtocol: c.Listeners.ProxyProtocol})
+		all = append(all, model.Listener{
+			Address: a, Scheme: model.HTTPS, HTTP2: c.Listeners.HTTP2, HTTP3: c.Listeners.HTTP3, ProxyProtocol: c.Listeners.ProxyProtocol,
+		})
 	}
 	return all
 }
@@ -243,7 +245,9 @@ func FolderSigns(h manifests.Health) lossguard.SourceHealth {
 
 // ClusterSigns converts the health of the cluster connection into the input of the loss guard.
 func ClusterSigns(h kubewatch.Health) lossguard.SourceHealth {
-	return lossguard.SourceHealth{Healthy: h.Healthy && h.Kubeconfig == "", IsRemote: true, LastFault: h.Troubled, FaultReason: h.Trouble, Listed: h.Listed}
+	return lossguard.SourceHealth{
+		Healthy: h.Healthy && h.Kubeconfig == "", IsRemote: true, LastFault: h.Troubled, FaultReason: h.Trouble, Listed: h.Listed,
+	}
 }
 
 // Secrets returns the Secrets that the daemon reads even outside the watched namespaces: the default certificates and the webhook's keys.
@@ -294,7 +298,8 @@ func BuildOptions(c config.Config) compose.Options {
 		ClassPolicies:          classPolicies(c),
 		OwnNamespace:           c.Status.LeaseNamespace,
 		ErrorBackend:           objectKeys(c.ErrorBackend)[0],
-		NoCountries:            filter.Either(c.GeoIPDatabase == "", "the edge host has no GeoIP database; have the administrator set geoipDatabase", ""),
+		NoCountries: filter.Either(c.GeoIPDatabase == "",
+			"the edge host has no GeoIP database; have the administrator set geoipDatabase", ""),
 	})
 }
 

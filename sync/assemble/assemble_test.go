@@ -168,7 +168,9 @@ func TestMakeFolders(t *testing.T) {
 // TestMakeGroupWritable checks that only a folder with the set-group-ID bit becomes writable for its group.
 func TestMakeGroupWritable(t *testing.T) {
 	dir := t.TempDir()
-	for mode, want := range map[os.FileMode]os.FileMode{0o750: 0o750, os.ModeSetgid | 0o750: os.ModeSetgid | 0o770, os.ModeSetgid | 0o770: os.ModeSetgid | 0o770} {
+	for mode, want := range map[os.FileMode]os.FileMode{
+		0o750: 0o750, os.ModeSetgid | 0o750: os.ModeSetgid | 0o770, os.ModeSetgid | 0o770: os.ModeSetgid | 0o770,
+	} {
 		if err := os.Chmod(dir, mode); err != nil {
 			t.Fatal(err)
 		}
@@ -192,7 +194,8 @@ func TestMakeFoldersNamesTheKeyInErrors(t *testing.T) {
 	} {
 		conf := config.Default()
 		conf.StateDir, conf.RuntimeDir = c.state, c.run
-		if err := MakeFolders(conf, PathsOf(conf), Account{}); err == nil || !strings.HasPrefix(err.Error(), c.want) || !strings.Contains(err.Error(), "write the path") {
+		err := MakeFolders(conf, PathsOf(conf), Account{})
+		if err == nil || !strings.HasPrefix(err.Error(), c.want) || !strings.Contains(err.Error(), "write the path") {
 			t.Errorf("error %v, want %s", err, c.want)
 		}
 	}
@@ -257,7 +260,8 @@ func TestUpstreamDefaults(t *testing.T) {
 	upstreams := &c.Upstreams
 	upstreams.LoadBalance, upstreams.ServiceUpstream, upstreams.RetryBudget = "p2c", true, "5%"
 	upstreams.EjectFailures, upstreams.EjectTime = 9, config.Duration(time.Second)
-	upstreams.NextUpstream, upstreams.NextUpstreamTries, upstreams.NextUpstreamTimeout = "error http_503 non_idempotent", 0, config.Duration(4*time.Second)
+	upstreams.NextUpstream, upstreams.NextUpstreamTries, upstreams.NextUpstreamTimeout = "error http_503 non_idempotent", 0,
+		config.Duration(4*time.Second)
 	upstreams.ReadTimeout = config.Duration(time.Hour)
 	want := compose.Defaults{
 		Algorithm: model.PowerOfTwo, ServiceUpstream: true, Budget: model.RetryBudget{Percent: 5},
@@ -268,7 +272,8 @@ func TestUpstreamDefaults(t *testing.T) {
 	if diff := cmp.Diff(want, BuildOptions(c).Defaults); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
-	if p := BuildOptions(c).Settings.DefaultProfile; p != (model.Profile{RetryOn: model.RetryError | model.Retry503, RetryNonIdempotent: true}) {
+	if p := BuildOptions(c).
+		Settings.DefaultProfile; p != (model.Profile{RetryOn: model.RetryError | model.Retry503, RetryNonIdempotent: true}) {
 		t.Errorf("profile %+v", p)
 	}
 	if BuildOptions(c).Settings.StrictAnswers {

@@ -18,9 +18,11 @@ func TestClusterHealth(t *testing.T) {
 		healthy bool
 		err     string
 	}{
-		"healthy":    {kubewatch.Health{Healthy: true, Since: since}, true, ""},
-		"away":       {kubewatch.Health{LastError: "refused", Since: since}, false, "refused"},
-		"forbidden":  {kubewatch.Health{Healthy: true, Since: since, Forbidden: []string{"add secrets", "add services"}}, false, "add secrets; add services"},
+		"healthy": {kubewatch.Health{Healthy: true, Since: since}, true, ""},
+		"away":    {kubewatch.Health{LastError: "refused", Since: since}, false, "refused"},
+		"forbidden": {
+			kubewatch.Health{Healthy: true, Since: since, Forbidden: []string{"add secrets", "add services"}}, false, "add secrets; add services",
+		},
 		"kubeconfig": {kubewatch.Health{Healthy: true, Since: since, Kubeconfig: "not YAML"}, false, "not YAML"},
 	} {
 		want := admin.Source{Kind: "cluster", Detail: "/k", Healthy: c.healthy, Since: since, Error: c.err}

@@ -16,5 +16,7 @@ func dashboard(c config.Dashboard) compose.Dashboard {
 	if !published {
 		return compose.Dashboard{}
 	}
-	return compose.Dashboard{Service: snapshot.Key{Namespace: namespace, Name: name}, Host: model.HostName(strings.TrimSuffix(strings.ToLower(c.Host()), "."))}
+	return compose.Dashboard{
+		Service: snapshot.Key{Namespace: namespace, Name: name}, Host: model.HostName(strings.TrimSuffix(strings.ToLower(c.Host()), ".")),
+	}
 }

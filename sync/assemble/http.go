@@ -31,16 +31,21 @@ func httpSettings(c config.Config) *model.HTTPSettings {
 		KeepAliveTimeout: time.Duration(c.HTTP.KeepAliveTimeout), KeepAliveRequests: c.HTTP.KeepAliveRequests,
 		MaxConcurrentStreams: c.HTTP.MaxConcurrentStreams,
 
-		Underscores: headers.Underscores, InvalidHeaders: !headers.IgnoreInvalid, ServerTokens: headers.ServerTokens, PeerServerHeader: headers.BackendServer,
-		RealIP: headers.RealIP, ClientHeader: headers.ForwardedFor, FullForwardedFor: headers.FullForwardedFor, NoRequestID: !headers.GenerateRequestID,
+		Underscores: headers.Underscores, InvalidHeaders: !headers.IgnoreInvalid, ServerTokens: headers.ServerTokens,
+		PeerServerHeader: headers.BackendServer,
+		RealIP:           headers.RealIP, ClientHeader: headers.ForwardedFor, FullForwardedFor: headers.FullForwardedFor,
+		NoRequestID:    !headers.GenerateRequestID,
 		RequestHeaders: parseAll(headers.Request, model.ParseFormatHeader),
 
 		LogFormat: format, LogEscape: c.AccessLog.Escape, Gzip: compression(c.Gzip), Brotli: compression(config.Gzip(c.Brotli)),
 		TLS: model.TLSSettings{
 			Protocols: tlsConfig.Protocols, Ciphers: tlsConfig.Ciphers, Curves: tlsConfig.Curves, BufferBytes: int64(tlsConfig.BufferSize),
-			SessionCacheBytes: int64(tlsConfig.SessionCacheSize), SessionTimeout: time.Duration(tlsConfig.SessionTimeout), SessionTickets: tlsConfig.SessionTickets,
+			SessionCacheBytes: int64(tlsConfig.SessionCacheSize), SessionTimeout: time.Duration(tlsConfig.SessionTimeout),
+			SessionTickets: tlsConfig.SessionTickets,
 		},
-		Pool: model.PoolSettings{Connections: pool.Connections, Requests: pool.Requests, Time: time.Duration(pool.Time), Timeout: time.Duration(pool.Timeout)},
+		Pool: model.PoolSettings{
+			Connections: pool.Connections, Requests: pool.Requests, Time: time.Duration(pool.Time), Timeout: time.Duration(pool.Timeout),
+		},
 	}
 }
 

@@ -85,7 +85,8 @@ func MakeFolders(c config.Config, p Paths, worker Account) error {
 	}
 	for _, f := range folders {
 		if err := os.MkdirAll(f.path, f.mode); err != nil {
-			return fmt.Errorf("%s: the folder %s cannot be made: %w: write the path of a folder that this user may make and write", f.key, f.path, err)
+			return fmt.Errorf("%s: the folder %s cannot be made: %w: write the path of a folder that this user may make and write",
+				f.key, f.path, err)
 		}
 		if os.Geteuid() != 0 {
 			if f.ownedByWorker && c.Proxy.Mode == config.External {

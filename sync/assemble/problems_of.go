@@ -10,7 +10,8 @@ import (
 // ProblemsOf returns up to 20 problems (errors and warnings) of one Kubernetes object. The list must be sorted by problem.Compare.
 func ProblemsOf(sorted []problem.Problem, kind, namespace, name string) []admin.Problem {
 	const maxProblems = 20
-	start, _ := slices.BinarySearchFunc(sorted, problem.Problem{Object: problem.Object{Kind: kind, Namespace: namespace, Name: name}}, problem.Compare)
+	start, _ := slices.BinarySearchFunc(sorted, problem.Problem{Object: problem.Object{Kind: kind, Namespace: namespace, Name: name}},
+		problem.Compare)
 	var found []admin.Problem
 	for _, p := range sorted[start:min(len(sorted), start+maxProblems)] {
 		if o := p.Object; o.Kind != kind || o.Namespace != namespace || o.Name != name {

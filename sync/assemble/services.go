@@ -13,7 +13,9 @@ import (
 func withServices(c config.Config, options compose.Options) compose.Options {
 	if lb := c.LoadBalancer; lb.Enabled() {
 		options.Sources = append(options.Sources, services.LoadBalancers{Class: lb.Class, WithoutClass: lb.WithoutClass})
-		options.Addresses = ipam.Config{MetalLBNamespace: lb.MetalLBNamespace, PerNamespace: lb.PerNamespace, ByStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == ""}
+		options.Addresses = ipam.Config{
+			MetalLBNamespace: lb.MetalLBNamespace, PerNamespace: lb.PerNamespace, ByStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == "",
+		}
 		options.DirectReturn = lb.DirectReturn
 		for _, p := range lb.Pools {
 			options.Addresses.Pools = append(options.Addresses.Pools, p.Parsed())

@@ -143,7 +143,8 @@ func lastReload(r reconcile.Reload) *admin.Reload {
 func proxyStatus(mode string, reports Reports) admin.Proxy {
 	p := reports.Loop.Proxy
 	out := admin.Proxy{
-		Mode: mode, Reachable: reports.Loop.ProxyErr == nil && p.Boot != "", Error: errorText(reports.Loop.ProxyErr), Restarts: reports.Process.Restarts,
+		Mode: mode, Reachable: reports.Loop.ProxyErr == nil && p.Boot != "", Error: errorText(reports.Loop.ProxyErr),
+		Restarts:  reports.Process.Restarts,
 		MasterPID: p.MasterPID, NginxVersion: p.NginxVersion, LuaBuild: p.LuaBuild, Generation: p.Generation,
 		DictCapacityBytes: p.Dict.Capacity, DictFreeBytes: p.Dict.Free, WorkerCrashes: p.WorkerCrashes, LastCrashMs: p.LastCrashMs,
 	}

@@ -35,7 +35,8 @@ func TestStatus(t *testing.T) {
 	}
 	got := Status(base, Reports{
 		Loop: reconcile.Status{
-			Synced: true, Ready: true, Desired: 7, Applied: 6, Err: errors.New("push"), LogErr: errors.New("disk"), OtherDaemon: "r", TooLarge: []string{"host/x"},
+			Synced: true, Ready: true, Desired: 7, Applied: 6, Err: errors.New("push"), LogErr: errors.New("disk"), OtherDaemon: "r",
+			TooLarge: []string{"host/x"},
 			Result: &compose.Result{Model: &model.Model{
 				Hosts:     []*model.Host{{Routes: []*model.Route{{}, {}}}, {Routes: []*model.Route{{}}}},
 				Upstreams: sorted.Of(&model.Upstream{Peers: []model.Peer{{Address: netip.MustParseAddrPort("10.0.0.1:80")}}}),

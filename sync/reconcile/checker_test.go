@@ -78,7 +78,9 @@ func TestVerdictsReachTheProxy(t *testing.T) {
 // Only slow/web must get a warning, and only one: it has health checks, and its namespace is delayed.
 func TestLateChecksAreReportedOnTheirServices(t *testing.T) {
 	s := &snapshot.Snapshot{}
-	for _, key := range []snapshot.Key{{Namespace: "shop", Name: "web"}, {Namespace: "slow", Name: "unchecked"}, {Namespace: "slow", Name: "web"}} {
+	for _, key := range []snapshot.Key{
+		{Namespace: "shop", Name: "web"}, {Namespace: "slow", Name: "unchecked"}, {Namespace: "slow", Name: "web"},
+	} {
 		s.Services = append(s.Services, &snapshot.Service{Meta: snapshot.Meta{Key: key, UID: key.String()}})
 	}
 	r := &compose.Result{Checks: sorted.Of(

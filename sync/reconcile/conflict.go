@@ -39,8 +39,8 @@ func (r *daemonConflict) notePush(name string, now time.Time) {
 	r.lastSeen = now
 }
 
-// noteLocked notes that the other daemon holds the push lock. The delay does not grow, because nothing was overwritten. The lock of a dead daemon
-// expires within ten seconds.
+// noteLocked notes that the other daemon holds the push lock. The delay does not grow, because nothing was overwritten. The lock of a
+// dead daemon expires within ten seconds.
 func (r *daemonConflict) noteLocked(name string, now time.Time) {
 	r.otherDaemon = name
 	r.lastSeen = now

@@ -406,7 +406,8 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 		case strings.HasPrefix(ingress.Name, "buffered"):
 			route.Profile = newProfile("", true)
 		case strings.HasPrefix(ingress.Name, "keep-"):
-			result.Model.Certificates = append(result.Model.Certificates, &model.Certificate{ID: model.CertificateID("ns/" + ingress.Name), Keep: true})
+			result.Model.Certificates = append(result.Model.Certificates,
+				&model.Certificate{ID: model.CertificateID("ns/" + ingress.Name), Keep: true})
 		case strings.HasPrefix(ingress.Name, "cert-"):
 			name := strings.Replace(ingress.Name, "cert-", "keep-", 1)
 			result.Model.Certificates = append(result.Model.Certificates, &model.Certificate{

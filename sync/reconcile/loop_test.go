@@ -72,7 +72,8 @@ func TestFirstStartThenPushesOnly(t *testing.T) {
 		env.updateAndExpect("c*9", "push")
 		env.updateAndExpect("c*9") // an identical snapshot causes no push
 		status := env.loop.Status()
-		if !status.Ready || status.Applied != 3 || status.Desired != 3 || status.Pushes != 3 || status.ReloadCount != 1 || status.Passes != 4 || status.Err != nil {
+		if !status.Ready || status.Applied != 3 || status.Desired != 3 || status.Pushes != 3 || status.ReloadCount != 1 ||
+			status.Passes != 4 || status.Err != nil {
 			t.Errorf("status %+v", status)
 		}
 		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1}, status.Reloads); d != "" {
@@ -401,7 +402,8 @@ func TestStaleResponsesAfterReload(t *testing.T) {
 		env.source.setIngresses("a", "b", "regex-a")
 		env.wait(time.Second)
 		env.expectHostsAndEvents("a b regex-a", "reload", "push")
-		if status := env.loop.Status(); status.ReloadCount != 1 || status.Reloads[plan.LuaVersion] != 1 || status.Failures != 0 || status.Err != nil || !status.Ready {
+		status := env.loop.Status()
+		if status.ReloadCount != 1 || status.Reloads[plan.LuaVersion] != 1 || status.Failures != 0 || status.Err != nil || !status.Ready {
 			t.Errorf("status %+v", status)
 		}
 	})
@@ -453,7 +455,9 @@ func TestSocketGone(t *testing.T) {
 		env.expectHostsAndEvents("a", "push")
 		env.changeNginx(func(n *fakeNginx) { n.unreachable, n.socketDeleted = true, true })
 		env.wait(1100 * time.Millisecond)
-		if status := env.loop.Status(); status.Ready || !errors.Is(status.Err, nginxproc.ErrSocketGone) || !errors.Is(status.ProxyErr, nginxproc.ErrSocketGone) || strings.Contains(status.Err.Error(), "does not answer") {
+		status := env.loop.Status()
+		if status.Ready || !errors.Is(status.Err, nginxproc.ErrSocketGone) || !errors.Is(status.ProxyErr, nginxproc.ErrSocketGone) ||
+			strings.Contains(status.Err.Error(), "does not answer") {
 			t.Errorf("status %+v", status)
 		}
 		env.source.setIngresses("a", "b")
@@ -557,7 +561,8 @@ func TestTwoDaemons(t *testing.T) {
 				t.Fatal(err)
 			}
 			d := plan.Delta{Delete: []string{"host/a"}}
-			if _, err := other.Push(t.Context(), luapush.Push{Base: s.Revision, Revision: s.Revision + 1, Records: d.Records(s.Revision + 1)}); err != nil {
+			if _, err := other.Push(t.Context(),
+				luapush.Push{Base: s.Revision, Revision: s.Revision + 1, Records: d.Records(s.Revision + 1)}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -445,7 +445,8 @@ func TestRealProxyAddressTaken(t *testing.T) {
 		return status.ProxyErr != nil && strings.HasPrefix(status.ProxyErr.Error(), want)
 	})
 	text := env.loop.Status().Err.Error()
-	if !strings.Contains(text, "): free it (") || !strings.HasSuffix(text, ") or change listeners.http") || strings.Count(text, env.address.String()) != 1 {
+	if !strings.Contains(text, "): free it (") || !strings.HasSuffix(text, ") or change listeners.http") ||
+		strings.Count(text, env.address.String()) != 1 {
 		t.Errorf("the error must give the fix, and name the address once: %s", text)
 	}
 	if err := l.Close(); err != nil {
@@ -512,7 +513,9 @@ func TestRealProxyRefusesManyProfiles(t *testing.T) {
 // reach an old worker that lacks the profile.
 func TestRealProxyNewProfile(t *testing.T) {
 	env := newRealProxyEnv(t)
-	backend := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }))
+	backend := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusNoContent)
+	}))
 	backend.StartTLS()
 	defer backend.Close()
 	env.startDaemon(nginxproc.StopWithDaemon)

@@ -160,7 +160,8 @@ func (l *Loop) resync(ctx context.Context) error {
 // tens of milliseconds with 100,000 keys, and locks the dict meanwhile.
 func (l *Loop) readKeys(ctx context.Context, observed luapush.State, actual *plan.Applied) error {
 	pointers, sizes := l.cfg.StateLog.Held()
-	if observed.Checksum != nil && observed.Revision > 0 && observed.Revision == l.cfg.StateLog.Revision() && *observed.Checksum == luastate.Checksum(pointers, sizes) {
+	if observed.Checksum != nil && observed.Revision > 0 && observed.Revision == l.cfg.StateLog.Revision() &&
+		*observed.Checksum == luastate.Checksum(pointers, sizes) {
 		actual.Pointers = pointers
 		actual.Bodies = sizes
 		actual.Known = true

@@ -96,7 +96,9 @@ func (l *Loop) pass(ctx context.Context) error {
 			l.nextStatus.Ready = false
 			return err
 		}
-		l.finishPass(Pass{Result: result, Objects: l.composed, Revision: l.applied.Revision, Changed: changed, Started: started, Took: time.Since(started)})
+		l.finishPass(Pass{
+			Result: result, Objects: l.composed, Revision: l.applied.Revision, Changed: changed, Started: started, Took: time.Since(started),
+		})
 		return nil
 	}
 	return fmt.Errorf("no configuration that nginx accepts after %d builds", maxBuilds)

@@ -48,7 +48,8 @@ type portTracker struct {
 const serviceRestartGrace = 10 * time.Minute
 
 func throttledPortMessage() string {
-	return fmt.Sprintf("a new port needs a reload of nginx, and the namespace has caused many within the last hour; it opens in %v at the latest", plan.MaxReloadDelay)
+	return fmt.Sprintf("a new port needs a reload of nginx, and the namespace has caused many within the last hour; "+
+		"it opens in %v at the latest", plan.MaxReloadDelay)
 }
 
 // buildWithUsablePorts builds the model repeatedly until nginx can open all its ports. The loop ends because each further build knows
@@ -94,7 +95,8 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	}
 	if running && len(refused) == refusedBefore && l.throttlePortChanges(slices.Concat(added, removed)) {
 		// The reload has to wait, so keep the old listeners. Refuse each new listener for now, unless an open socket already covers it.
-		m.Listeners = append(slices.DeleteFunc(m.Listeners, func(listener model.Listener) bool { return slices.Contains(added, listener) }), removed...)
+		m.Listeners = append(slices.DeleteFunc(m.Listeners, func(listener model.Listener) bool { return slices.Contains(added, listener) }),
+			removed...)
 		for _, listener := range added {
 			if !slices.ContainsFunc(m.Listeners, func(open model.Listener) bool {
 				return open.Covers(listener.Address) && open.Scheme == listener.Scheme && open.ProxyProtocol == listener.ProxyProtocol

@@ -43,7 +43,8 @@ func (p *fakeGatewayPort) Build(s *snapshot.Snapshot, now time.Time) *compose.Re
 	if why := p.refused[address]; why != "" {
 		result.RefusedPorts = map[netip.AddrPort]string{address: why}
 	} else {
-		result.Model.Listeners = append(slices.Clone(result.Model.Listeners), model.Listener{Address: address, Scheme: model.HTTP, OpenedBy: "shop"})
+		result.Model.Listeners = append(slices.Clone(result.Model.Listeners),
+			model.Listener{Address: address, Scheme: model.HTTP, OpenedBy: "shop"})
 	}
 	return result
 }

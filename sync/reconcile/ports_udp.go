@@ -19,7 +19,9 @@ func (l *Loop) checkUDP() bool {
 			if !socket.Address.Addr().IsUnspecified() {
 				conflict = socket.Address
 			}
-			taken[wanted] = compose.TakenPort{Why: fmt.Sprintf("UDP port %s is taken by %s on an edge host", conflict, socket.Holder), InPart: conflict != wanted}
+			taken[wanted] = compose.TakenPort{
+				Why: fmt.Sprintf("UDP port %s is taken by %s on an edge host", conflict, socket.Holder), InPart: conflict != wanted,
+			}
 		}
 	}
 	changed := !maps.Equal(taken, l.ports.takenUDP)

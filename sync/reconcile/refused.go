@@ -14,7 +14,9 @@ import (
 // buffer, protocol and backend TLS settings) and the TLS servers, and bisects them if the whole configuration fails.
 //
 // The result maps each rejected profile name or server ID to the error message. m must have no hosts, and test must run `nginx -t`.
-func FindRejected(ctx context.Context, m *model.Model, layout nginxconf.Layout, test func(context.Context, nginxproc.Conf) error) (map[string]string, error) {
+func FindRejected(
+	ctx context.Context, m *model.Model, layout nginxconf.Layout, test func(context.Context, nginxproc.Conf) error,
+) (map[string]string, error) {
 	refused := map[string]string{}
 	testSubset := func(profiles []model.Profile, servers []*model.TLSServer) error {
 		reduced := *m

@@ -68,8 +68,9 @@ func (p *reloadLimiter) withWaitingProblems(r *compose.Result, s *snapshot.Snaps
 		}
 		problems = append(problems, problem.Problem{
 			Object: objectOf(w.Source, s), Reason: problem.SettingsWait, Warning: w.Served,
-			Message: fmt.Sprintf("the new settings of host %q need a reload of nginx, and namespace %s has caused many within the last hour: they come into force "+
-				"with the next reload, in %v at the latest; until then %s", w.Host, w.Source.Namespace, plan.MaxReloadDelay, meanwhile),
+			Message: fmt.Sprintf(
+				"the new settings of host %q need a reload of nginx, and namespace %s has caused many within the last hour: they come into force "+
+					"with the next reload, in %v at the latest; until then %s", w.Host, w.Source.Namespace, plan.MaxReloadDelay, meanwhile),
 		})
 	}
 	return r.WithProblems(problems)

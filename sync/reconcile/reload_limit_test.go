@@ -13,7 +13,8 @@ import (
 
 // TestReloadsForNewSettingsAreThrottled repeatedly changes a setting of Ingress "a" that needs a reload of nginx.
 // Each reload leaves old workers with long-lived connections, and only a few sets of old workers are allowed. So the fifth reload must
-// wait for plan.MaxReloadDelay. Meanwhile "a" keeps its old settings, and other Ingresses still get updates. Then the newest settings apply.
+// wait for plan.MaxReloadDelay. Meanwhile "a" keeps its old settings, and other Ingresses still get updates.
+// Then the newest settings apply.
 //
 // updateAndExpect takes all Ingress names ("b*3" is a modified "b") and the expected events. A "push" is an update without a reload.
 func TestReloadsForNewSettingsAreThrottled(t *testing.T) {

@@ -97,7 +97,9 @@ func (l *Loop) finishSearch(result searchResult) {
 }
 
 // searchSynchronously runs a search that blocks the loop. It is used if no nginx is running that would need updates meanwhile.
-func (l *Loop) searchSynchronously(ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config, confErr *nginxproc.ConfError) error {
+func (l *Loop) searchSynchronously(
+	ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config, confErr *nginxproc.ConfError,
+) error {
 	suspects, others := l.splitSuspects(fullConf)
 	test := l.newProfileTester(ctx, m, dictBytes, fullConf)
 	searchServers := l.newServerSearch(ctx, m, dictBytes, fullConf)
@@ -145,7 +147,9 @@ func (l *Loop) splitSuspects(fullConf nginxconf.Config) (suspects, others []mode
 }
 
 // newProfileTester returns a function that runs nginx -t with a subset of the profiles. That function may run on another goroutine.
-func (l *Loop) newProfileTester(ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config) func([]model.Profile) error {
+func (l *Loop) newProfileTester(
+	ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config,
+) func([]model.Profile) error {
 	withoutHosts := &model.Model{Settings: m.Settings, Listeners: m.Listeners, Identities: fullConf.Identities, FastCGI: fullConf.FastCGI}
 	layout := l.layout(nil)
 	proxy := l.cfg.Proxy
@@ -240,7 +244,8 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	if len(p.Reload) == 0 {
 		return errSearching
 	}
-	config, err := renderFor(&model.Model{Settings: m.Settings, Listeners: m.Listeners, Gateways: m.Gateways, HostTLS: handshakes}, p.StateBytes, layout)
+	config, err := renderFor(&model.Model{Settings: m.Settings, Listeners: m.Listeners, Gateways: m.Gateways, HostTLS: handshakes},
+		p.StateBytes, layout)
 	if err != nil {
 		return err
 	}

@@ -12,13 +12,17 @@ import (
 // newServerSearch returns the second step of the search for the cause of a failed `nginx -t`.
 // The first step tests the profiles (per-route proxy settings). This step bisects the new TLS servers, which are the server blocks for
 // hostnames with their own ciphers or client certificates, and adds to the first step's result. It may run on another goroutine.
-func (l *Loop) newServerSearch(ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config) func(searchResult) searchResult {
+func (l *Loop) newServerSearch(
+	ctx context.Context, m *model.Model, dictBytes int64, fullConf nginxconf.Config,
+) func(searchResult) searchResult {
 	suspects := slices.DeleteFunc(slices.Clone(fullConf.HostTLS.Servers), l.isServerAccepted)
 	suspectProfiles, _ := l.splitSuspects(fullConf)
 	layout := l.layout(nil)
 	proxy := l.cfg.Proxy
 	test := func(servers []*model.TLSServer) error {
-		withoutHosts := &model.Model{Settings: m.Settings, Listeners: m.Listeners, HostTLS: model.HostTLS{Servers: servers, Hosts: fullConf.HostTLS.Hosts}}
+		withoutHosts := &model.Model{
+			Settings: m.Settings, Listeners: m.Listeners, HostTLS: model.HostTLS{Servers: servers, Hosts: fullConf.HostTLS.Hosts},
+		}
 		c, err := renderFor(withoutHosts, dictBytes, layout)
 		if err != nil {
 			return err
@@ -51,7 +55,8 @@ type faultyServer struct{ id, reason string }
 
 // isServerAccepted reports whether nginx already runs a TLS server, or has accepted it in a search.
 func (l *Loop) isServerAccepted(s *model.TLSServer) bool {
-	return l.validProfiles[s.ID] || slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(running *model.TLSServer) bool { return running.ID == s.ID })
+	return l.validProfiles[s.ID] ||
+		slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(running *model.TLSServer) bool { return running.ID == s.ID })
 }
 
 // hostTLSDuringSearch returns the TLS settings to load while a search is running. A hostname gets its desired TLS server if nginx is

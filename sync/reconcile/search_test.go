@@ -87,7 +87,9 @@ func TestAccessControlDoesNotWaitForASearch(t *testing.T) {
 		`"unavailable"`: func(h *model.Host) { h.Routes[0].Filters = []model.Filter{basicauth.Filter{}} },
 		"office":        func(h *model.Host) { h.Routes[0].Clients = "office" },
 		"/admin": func(h *model.Host) {
-			h.Routes = append(h.Routes, &model.Route{Match: model.Match{Path: model.PathMatch{Type: model.PathExact, Value: "/admin"}}, Unavailable: "no Secret"})
+			h.Routes = append(h.Routes, &model.Route{
+				Match: model.Match{Path: model.PathMatch{Type: model.PathExact, Value: "/admin"}}, Unavailable: "no Secret",
+			})
 		},
 	} {
 		runScenario(t, func(t *testing.T, env *loopTestEnv) {
@@ -201,7 +203,8 @@ func TestNoProfileIsAtFault(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a big-16m")
 		env.changeNginx(func(n *fakeNginx) {
-			n.conflictingTexts = []string{"@" + nginxconf.ProfileName(newProfile(model.Body16M, false)), "@" + nginxconf.ProfileName(newProfile("", true))}
+			n.conflictingTexts = []string{"@" + nginxconf.ProfileName(newProfile(model.Body16M, false)), "@" +
+				nginxconf.ProfileName(newProfile("", true))}
 		})
 		env.source.setIngresses("a", "big-16m", "buffered")
 		env.wait(500 * time.Millisecond)

@@ -36,7 +36,8 @@ type storedConfig struct {
 
 func newStoredConfig(c nginxconf.Config, defaultProfile model.Profile, stateBytes int64) storedConfig {
 	stored := storedConfig{
-		Generation: c.Generation, Profiles: c.Profiles, ProfileList: c.ProfileList, FastCGI: c.FastCGI, Default: defaultProfile, Limited: c.Limited,
+		Generation: c.Generation, Profiles: c.Profiles, ProfileList: c.ProfileList, FastCGI: c.FastCGI,
+		Default: defaultProfile, Limited: c.Limited,
 		Listeners: c.Listeners, LogPhase: c.LogPhase, Passthrough: c.Passthrough, Globals: c.Globals, StateBytes: stateBytes, HostTLS: c.HostTLS,
 	}
 	for _, i := range c.Identities {
@@ -68,7 +69,8 @@ func (m storedConfig) profileDependencies() profileDeps {
 func (m storedConfig) config() nginxconf.Config {
 	return nginxconf.Config{
 		Generation: m.Generation, Profiles: m.Profiles, ProfileList: m.ProfileList, HostTLS: m.HostTLS, Limited: m.Limited,
-		FastCGI: m.FastCGI, Identities: m.profileDependencies().identities, Listeners: m.Listeners, LogPhase: m.LogPhase, Passthrough: m.Passthrough, Globals: m.Globals,
+		FastCGI: m.FastCGI, Identities: m.profileDependencies().identities, Listeners: m.Listeners, LogPhase: m.LogPhase,
+		Passthrough: m.Passthrough, Globals: m.Globals,
 	}
 }
 

@@ -90,7 +90,8 @@ func (r *report) add(f finding, seen map[string]bool) {
 	}
 	vulnerable, caller := f.Trace[0], f.Trace[len(f.Trace)-1]
 	seen[f.OSV+" "+vulnerable.Module] = true
-	line := fmt.Sprintf("%s in %s %s: %s is called from %s; ", f.OSV, vulnerable.Module, vulnerable.Version, vulnerable.symbol(), caller.symbol())
+	line := fmt.Sprintf("%s in %s %s: %s is called from %s; ",
+		f.OSV, vulnerable.Module, vulnerable.Version, vulnerable.symbol(), caller.symbol())
 	if f.FixedVersion == "" {
 		r.unfixable = append(r.unfixable, line+"no version fixes it yet")
 		return

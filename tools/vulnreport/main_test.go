@@ -50,7 +50,9 @@ func TestReportGroupsCalledVulnerabilitiesByFix(t *testing.T) {
 }
 
 func TestInvalidOrIncompleteInputIsRejected(t *testing.T) {
-	for name, stream := range map[string]string{"empty": "", "cut": configMessage + `{"finding": {"osv"`, "text": "No vulnerabilities found."} {
+	for name, stream := range map[string]string{
+		"empty": "", "cut": configMessage + `{"finding": {"osv"`, "text": "No vulnerabilities found.",
+	} {
 		if _, err := readReport(strings.NewReader(stream)); err == nil {
 			t.Errorf("%s: no error", name)
 		}

@@ -84,8 +84,8 @@ type Set struct {
 	links       map[string]Link         // the last known state of each watched interface; Index is 0 if it is missing
 }
 
-// New reads the state file, and opens the netlink sockets in the network namespace of the calling thread. A damaged state file is logged and
-// set aside; its addresses then count as foreign until they expire. The caller closes the Set.
+// New reads the state file, and opens the netlink sockets in the network namespace of the calling thread. A damaged state file is logged
+// and set aside; its addresses then count as foreign until they expire. The caller closes the Set.
 func New(c Config) (*Set, error) {
 	owned, err := loadOrSetAside(c.StateFile, c.Log)
 	if err != nil {
@@ -388,7 +388,8 @@ func (s *Set) resolveAll(desired []Address, existing inventory) ([]resolvedAddre
 			err = s.owned.checkNotForeign(target, existing)
 		}
 		if bits, duplicate := seenBits[addressKey{target.index, target.IP}]; err == nil && duplicate {
-			err = fmt.Errorf("address %s on %s is asked for twice (prefix lengths %d and %d): leave one out", target.IP, target.Interface, bits, target.Bits)
+			err = fmt.Errorf("address %s on %s is asked for twice (prefix lengths %d and %d): leave one out",
+				target.IP, target.Interface, bits, target.Bits)
 		}
 		if err != nil {
 			errs = append(errs, err)
@@ -522,7 +523,8 @@ func addError(target resolvedAddress, err error) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, unix.EACCES) && target.IP.Is6():
-		return fmt.Errorf("add %s: IPv6 is off on the interface (%s): %w", target, sysctlCommand("net/ipv6/conf/"+target.Interface+"/disable_ipv6", "0"), err)
+		return fmt.Errorf("add %s: IPv6 is off on the interface (%s): %w",
+			target, sysctlCommand("net/ipv6/conf/"+target.Interface+"/disable_ipv6", "0"), err)
 	}
 	return fmt.Errorf("add %s: %w", target, err)
 }

@@ -347,7 +347,9 @@ func TestNothingIsAddedWhileTheStateFileIsUnwritable(t *testing.T) {
 }
 
 func TestABrokenStateFileIsMovedAside(t *testing.T) {
-	for _, text := range []string{"", "{", `{"schema":2}`, `{"schema":1,"addresses":[{"interface":"eth0","index":2,"ip":"192.0.2.10","bits":99}]}`} {
+	for _, text := range []string{
+		"", "{", `{"schema":2}`, `{"schema":1,"addresses":[{"interface":"eth0","index":2,"ip":"192.0.2.10","bits":99}]}`,
+	} {
 		h := newHost(t)
 		if err := os.WriteFile(h.stateFile, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -434,7 +436,9 @@ func (h *host) watch() func(event string) {
 func TestExternalChangesAreSignalled(t *testing.T) {
 	h := newHost(t, host4)
 	// Older kernels report the carrier of a new veth pair up to a second late, which would cause an unexpected signal.
-	netns.Eventually(t, waitTimeout, "the link has its carrier", func() bool { return h.Link(t, iface).Attrs().RawFlags&syscall.IFF_RUNNING != 0 })
+	netns.Eventually(t, waitTimeout, "the link has its carrier", func() bool {
+		return h.Link(t, iface).Attrs().RawFlags&syscall.IFF_RUNNING != 0
+	})
 	waitForChange := h.watch()
 	h.apply(onEth0(vip4), onEth0(vip6))
 	longer := onEth0(vip4)
@@ -600,7 +604,8 @@ func (h *host) watchAdditions() (count func() int) {
 	h.t.Helper()
 	updates, done := make(chan netlink.AddrUpdate), make(chan struct{})
 	if err := h.Do(func() error {
-		return netlink.AddrSubscribeWithOptions(updates, done, netlink.AddrSubscribeOptions{ReceiveBufferSize: 8 << 20, ReceiveBufferForceSize: true})
+		return netlink.AddrSubscribeWithOptions(updates, done,
+			netlink.AddrSubscribeOptions{ReceiveBufferSize: 8 << 20, ReceiveBufferForceSize: true})
 	}); err != nil {
 		h.t.Fatal(err)
 	}

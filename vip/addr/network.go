@@ -85,9 +85,11 @@ func (s *Set) syncPlaceholder(link Link, foreign foreignAddresses) error {
 		return fmt.Errorf("%s on %s, which keeps the routes there when VIPs go: %w", placeholder.Addr(), link.Name, err)
 	}
 	if hasPlaceholder {
-		s.log.Info("the interface has an IPv4 address of the host again: the link-local one is off", "iface", link.Name, "address", placeholder.Addr().String())
+		s.log.Info("the interface has an IPv4 address of the host again: the link-local one is off", "iface", link.Name,
+			"address", placeholder.Addr().String())
 	} else {
-		s.log.Info("the interface has no IPv4 address but VIPs: a link-local one keeps its routes when they go", "iface", link.Name, "address", placeholder.Addr().String())
+		s.log.Info("the interface has no IPv4 address but VIPs: a link-local one keeps its routes when they go", "iface", link.Name,
+			"address", placeholder.Addr().String())
 	}
 	return nil
 }
@@ -157,7 +159,8 @@ func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 		return "", nil
 	}
 	if r := arpIgnoreRule(iface); r.hasStricterValue() {
-		return fmt.Sprintf("%s has no address in the network of %s, and with %s=2 it answers nobody who asks for it", iface, vip, sysctlKey(r.path)), nil
+		return fmt.Sprintf("%s has no address in the network of %s, and with %s=2 it answers nobody who asks for it",
+			iface, vip, sysctlKey(r.path)), nil
 	}
 	if foreign.hasRoutableIPv4(link.Index) {
 		return "", nil

@@ -12,7 +12,9 @@ import (
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(`{"schema":1,"addresses":[{"interface":"eth0","index":2,"ip":"192.0.2.10","bits":32}]}`))
 	f.Add([]byte(`{"schema":1,"addresses":null}`))
-	f.Add([]byte(`{"schema":1,"addresses":[{"interface":"eth0","index":2,"ip":"2001:db8::1","bits":64},{"interface":"a","index":1,"ip":"2001:db8::1","bits":64}]}`))
+	f.Add(
+		[]byte(`{"schema":1,"addresses":[{"interface":"eth0","index":2,"ip":"2001:db8::1","bits":64},{"interface":"a","index":1,` +
+			`"ip":"2001:db8::1","bits":64}]}`))
 	f.Add([]byte(`[]`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		owned, err := parseState(text)

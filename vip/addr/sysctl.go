@@ -80,7 +80,10 @@ const confDir, globalConfDir = "net/ipv4/conf/", "net/ipv4/conf/all/"
 // arpIgnoreRule also accepts the value 2, with which the kernel responds only to ARP requests from the interface's own subnets. The
 // values 3 to 8 would hide the VIP, or respond for addresses of other interfaces.
 func arpIgnoreRule(iface string) sysctlRule {
-	return sysctlRule{confDir + iface + "/arp_ignore", globalConfDir + "arp_ignore", "1", []string{"1", "2"}, "else hosts answer ARP for a VIP that is not theirs"}
+	return sysctlRule{
+		confDir + iface + "/arp_ignore", globalConfDir + "arp_ignore", "1", []string{"1", "2"},
+		"else hosts answer ARP for a VIP that is not theirs",
+	}
 }
 
 // hasStricterValue reports whether the effective value is acceptable but differs from want. That is the case for arp_ignore=2.
@@ -93,7 +96,10 @@ func sysctlRules(iface string) []sysctlRule {
 	return []sysctlRule{
 		arpIgnoreRule(iface),
 		{confDir + iface + "/arp_announce", globalConfDir + "arp_announce", "2", []string{"2"}, "else a VIP becomes the sender of ARP requests"},
-		{confDir + iface + "/promote_secondaries", globalConfDir + "promote_secondaries", "1", []string{"1"}, "else a VIP that goes takes other addresses of its network along"},
+		{
+			confDir + iface + "/promote_secondaries", globalConfDir + "promote_secondaries", "1", []string{"1"},
+			"else a VIP that goes takes other addresses of its network along",
+		},
 		{"net/ipv4/ip_nonlocal_bind", "", "1", []string{"1"}, "else the proxy cannot listen on a VIP of another host"},
 		{"net/ipv6/ip_nonlocal_bind", "", "1", []string{"1"}, "else the proxy cannot listen on a VIP of another host"},
 	}

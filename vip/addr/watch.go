@@ -147,7 +147,9 @@ func parseLink(m events.Message) (Link, bool) {
 		// Bridges send the same message type for their ports, but with another address family. Those messages are ignored.
 		return Link{}, false
 	}
-	header := unix.NlMsghdr{Len: m.Header.Length, Type: uint16(m.Header.Type), Flags: uint16(m.Header.Flags), Seq: m.Header.Sequence, Pid: m.Header.PID}
+	header := unix.NlMsghdr{
+		Len: m.Header.Length, Type: uint16(m.Header.Type), Flags: uint16(m.Header.Flags), Seq: m.Header.Sequence, Pid: m.Header.PID,
+	}
 	link, err := netlink.LinkDeserialize(&header, m.Data)
 	if err != nil {
 		return Link{}, false

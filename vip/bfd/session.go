@@ -34,7 +34,9 @@ type session struct {
 // newSession returns a session in the state Down. Section 6.8.1 requires a non-zero discriminator, and an initial value of 1 for the
 // router's receive interval.
 func newSession(timers bgpconfig.BFD) *session {
-	return &session{timers: timers, discriminator: rand.Uint32() | 1, state: packet.StateDown, remote: packet.BFDHeader{RequiredMinRxInterval: 1}}
+	return &session{
+		timers: timers, discriminator: rand.Uint32() | 1, state: packet.StateDown, remote: packet.BFDHeader{RequiredMinRxInterval: 1},
+	}
 }
 
 func micros(n uint32) time.Duration { return time.Duration(n) * time.Microsecond }
@@ -94,7 +96,8 @@ func (s *session) accepts(h packet.BFDHeader) bool {
 	if h.Version != 1 || h.DetectTimeMultiplier == 0 || h.Multipoint || h.AuthPresent || h.MyDiscriminator == 0 {
 		return false
 	}
-	return h.YourDiscriminator == s.discriminator || h.YourDiscriminator == 0 && (h.State == packet.StateDown || h.State == packet.StateAdminDown)
+	return h.YourDiscriminator == s.discriminator ||
+		h.YourDiscriminator == 0 && (h.State == packet.StateDown || h.State == packet.StateAdminDown)
 }
 
 // receive applies an accepted packet to the state machine, and reports whether the path has failed. AdminDown, by which the router

@@ -42,21 +42,25 @@ func connect(ctx context.Context, p bgpconfig.Peer, path peerPath, password bgpc
 		var probe *net.TCPConn
 		if probe, err = dial(ctx, p, path.source, "", probeTimeout); err == nil {
 			_ = probe.Close() // nothing was written
-			return nil, newFault(bgpconfig.WrongPassword, "the router accepts connections from %s only without a password: set the password for this neighbor there", path.source)
+			return nil, newFault(bgpconfig.WrongPassword,
+				"the router accepts connections from %s only without a password: set the password for this neighbor there", path.source)
 		}
 	}
 	switch {
 	case err == nil:
 		return conn, nil
 	case errors.Is(err, unix.ECONNREFUSED):
-		return nil, newFault(bgpconfig.PortClosed, "the port is closed at %s: start BGP on the router with %s as a neighbor, and check its firewall", p.Address, path.source)
+		return nil, newFault(bgpconfig.PortClosed,
+			"the port is closed at %s: start BGP on the router with %s as a neighbor, and check its firewall", p.Address, path.source)
 	case errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.ENETUNREACH), isTimeout(err) && path.nextHopIsSilent():
 		return nil, newFault(bgpconfig.Unreachable, "%s cannot be reached from %s: check the address and the link", p.Address.Addr(), path.source)
 	case isTimeout(err) && password != "":
-		return nil, newFault(bgpconfig.WrongPassword, "%s ignores connections with and without the password, as a router does that has another one: "+
-			"compare the passwords; if they are equal, a firewall drops the packets", p.Address)
+		return nil, newFault(bgpconfig.WrongPassword,
+			"%s ignores connections with and without the password, as a router does that has another one: "+
+				"compare the passwords; if they are equal, a firewall drops the packets", p.Address)
 	case isTimeout(err):
-		return nil, newFault(bgpconfig.NoAnswer, "%s does not answer: the router expects a password (write passwordFile), or a firewall drops the packets", p.Address)
+		return nil, newFault(bgpconfig.NoAnswer,
+			"%s does not answer: the router expects a password (write passwordFile), or a firewall drops the packets", p.Address)
 	case errors.Is(err, unix.ECONNRESET):
 		return nil, rejectedFault(path)
 	}
@@ -70,5 +74,6 @@ func isTimeout(err error) bool {
 
 // rejectedFault returns the fault for a router that closes the connection before the session is established.
 func rejectedFault(path peerPath) error {
-	return newFault(bgpconfig.Rejected, "the router closes the connection: add %s as a neighbor there; after an error some routers also wait for a minute", path.source)
+	return newFault(bgpconfig.Rejected,
+		"the router closes the connection: add %s as a neighbor there; after an error some routers also wait for a minute", path.source)
 }

@@ -81,7 +81,8 @@ func (s *session) buildOpen() (*packet.BGPMessage, error) {
 	}
 	if p.GracefulRestart > 0 {
 		restarting := time.Since(p.speaker.started) < p.GracefulRestart
-		capabilities = append(capabilities, packet.NewCapGracefulRestart(restarting, false, uint16(p.GracefulRestart/time.Second), restartFamilies))
+		capabilities = append(capabilities,
+			packet.NewCapGracefulRestart(restarting, false, uint16(p.GracefulRestart/time.Second), restartFamilies))
 	}
 	asn := uint16(packet.AS_TRANS)
 	if p.LocalASN <= math.MaxUint16 {
@@ -109,10 +110,13 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	}
 	if p.ASN != 0 && s.asn != p.ASN || p.ASN == 0 && s.asn == p.LocalASN { // ASN 0 accepts any external peer
 		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil)
-		return newFault(bgpconfig.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router", s.asn, s.asn)
+		return newFault(bgpconfig.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router",
+			s.asn, s.asn)
 	}
 	routerFamilies, takesIPv6NextHop := s.readCapabilities(open)
-	s.families = slices.DeleteFunc(slices.Clone(s.offeredFamilies()), func(f bgpconfig.Family) bool { return !slices.Contains(routerFamilies, wireFamily(f)) })
+	s.families = slices.DeleteFunc(slices.Clone(s.offeredFamilies()), func(f bgpconfig.Family) bool {
+		return !slices.Contains(routerFamilies, wireFamily(f))
+	})
 	if !s.fourOctetASNs && p.LocalASN > math.MaxUint16 {
 		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNSUPPORTED_CAPABILITY, nil)
 		return newFault(bgpconfig.WrongLocalASN, "the router knows no ASNs above 65535, such as %d: write a smaller one", p.LocalASN)

@@ -53,9 +53,12 @@ type peer struct {
 
 func newPeer(s *Speaker, settings bgpconfig.Peer) *peer {
 	p := &peer{
-		Peer: settings, speaker: s, log: s.log.With("peer", settings.Name), routesChanged: make(chan struct{}, 1), pathDown: make(chan struct{}, 1), stopBFD: func() {},
+		Peer: settings, speaker: s, log: s.log.With("peer", settings.Name), routesChanged: make(chan struct{}, 1),
+		pathDown: make(chan struct{}, 1), stopBFD: func() {},
 		openOptions: openOptions{holdTime: settings.HoldTime}, link: linkState{advertising: settings.Unnumbered()},
-		state: bgpconfig.Session{Peer: settings.Name, Address: settings.Address.Addr(), ASN: settings.ASN, LocalASN: settings.LocalASN, Since: time.Now()},
+		state: bgpconfig.Session{
+			Peer: settings.Name, Address: settings.Address.Addr(), ASN: settings.ASN, LocalASN: settings.LocalASN, Since: time.Now(),
+		},
 	}
 	if p.AO != (bgpconfig.AO{}) {
 		p.state.Authentication = "tcp-ao"

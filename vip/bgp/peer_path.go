@@ -28,10 +28,12 @@ type peerPath struct {
 // findPeerPath looks up the kernel's route to a peer. It rejects an external peer behind a gateway unless multihop is configured.
 func findPeerPath(p bgpconfig.Peer) (peerPath, error) {
 	peerAddress := p.Address.Addr()
-	routes, err := netlink.RouteGetWithOptions(peerAddress.AsSlice(), &netlink.RouteGetOptions{Oif: peerAddress.Zone(), SrcAddr: p.Source.AsSlice()})
+	routes, err := netlink.RouteGetWithOptions(peerAddress.AsSlice(),
+		&netlink.RouteGetOptions{Oif: peerAddress.Zone(), SrcAddr: p.Source.AsSlice()})
 	if err != nil || len(routes) == 0 {
 		if p.Source.IsValid() {
-			return peerPath{}, newFault(bgpconfig.Unreachable, "no route leads from %s to %s: check that the source is an address of this host, and the link", p.Source, peerAddress)
+			return peerPath{}, newFault(bgpconfig.Unreachable,
+				"no route leads from %s to %s: check that the source is an address of this host, and the link", p.Source, peerAddress)
 		}
 		return peerPath{}, newFault(bgpconfig.Unreachable, "no route leads to %s: check the address and the link", peerAddress)
 	}
@@ -42,7 +44,8 @@ func findPeerPath(p bgpconfig.Peer) (peerPath, error) {
 	}
 	if route.Gw != nil {
 		if !p.Multihop && !p.Internal() {
-			return peerPath{}, newFault(bgpconfig.Unreachable, "%s is not on a network of this host, but behind %s: write multihop: true, or check the address and the link", peerAddress, route.Gw)
+			return peerPath{}, newFault(bgpconfig.Unreachable,
+				"%s is not on a network of this host, but behind %s: write multihop: true, or check the address and the link", peerAddress, route.Gw)
 		}
 		path.nextHop = route.Gw
 		path.viaGateway = true

@@ -163,7 +163,8 @@ func (s *session) read() (packet.BGPBody, error) {
 		return nil, s.rejectMessage(err)
 	}
 	if header.Len > packet.BGP_MAX_MESSAGE_LENGTH {
-		return nil, s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH, data[16:18], "too long"))
+		return nil, s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH,
+			data[16:18], "too long"))
 	}
 	if header.Type == packet.BGP_MSG_UPDATE {
 		_, err := s.reader.Discard(int(header.Len))

@@ -34,7 +34,12 @@ func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
 	vip := netip.MustParseAddr("198.51.100.1")
 	s := New("edge1", slog.New(slog.DiscardHandler))
 	s.Configure(bgpconfig.Plan{
-		Peers:          []bgpconfig.Peer{{Name: "router", Address: netip.MustParseAddrPort(listener.Addr().String()), ASN: 64500, LocalASN: 64512, HoldTime: holdTime, RouterID: vip}},
+		Peers: []bgpconfig.Peer{
+			{
+				Name: "router", Address: netip.MustParseAddrPort(listener.Addr().String()), ASN: 64500, LocalASN: 64512,
+				HoldTime: holdTime, RouterID: vip,
+			},
+		},
 		Advertisements: []bgpconfig.Advertisement{{Ranges: bgpconfig.Ranges{{First: vip, Last: vip}}, From: bgpconfig.All}},
 	})
 	s.Announce([]netip.Addr{vip})
@@ -121,7 +126,8 @@ func TestInvalidMessagesEndTheSession(t *testing.T) {
 		return append(binary.BigEndian.AppendUint16(bytes.Repeat([]byte{0xff}, 16), length), kind)
 	}
 	for name, message := range map[string][]byte{
-		"no marker": make([]byte, 19), "too short": header(18, 2), "too long": header(4097, 2), "unknown type": header(19, 99), "empty OPEN": header(19, 1),
+		"no marker": make([]byte, 19), "too short": header(18, 2), "too long": header(4097, 2), "unknown type": header(19, 99),
+		"empty OPEN": header(19, 1),
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, r := establish(t, 10*time.Minute)

@@ -18,7 +18,9 @@ import (
 )
 
 // dial opens the TCP connection to a BGP peer from the given source address. With a password, the connection uses TCP MD5 or TCP-AO.
-func dial(ctx context.Context, p bgpconfig.Peer, source netip.Addr, password bgpconfig.Password, timeout time.Duration) (*net.TCPConn, error) {
+func dial(
+	ctx context.Context, p bgpconfig.Peer, source netip.Addr, password bgpconfig.Password, timeout time.Duration,
+) (*net.TCPConn, error) {
 	dialer := net.Dialer{
 		Timeout: timeout, KeepAlive: -1, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)),
 		Control: bfd.Control(func(fd int) error { return errors.Join(bfd.MarkAsControl(fd, source), setAuthKey(fd, p, password)) }),
@@ -67,7 +69,8 @@ func setAuthKey(fd int, p bgpconfig.Peer, password bgpconfig.Password) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, unix.ENOPROTOOPT) && p.AO != (bgpconfig.AO{}):
-		return newFault(bgpconfig.LocalError, "this kernel has no TCP-AO, which needs Linux 6.7 with CONFIG_TCP_AO: remove tcpAO from the peer, and set TCP MD5 on the router")
+		return newFault(bgpconfig.LocalError,
+			"this kernel has no TCP-AO, which needs Linux 6.7 with CONFIG_TCP_AO: remove tcpAO from the peer, and set TCP MD5 on the router")
 	}
 	return newFault(bgpconfig.LocalError, "the kernel refuses the key for %s: %v", name, err)
 }

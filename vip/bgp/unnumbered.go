@@ -83,7 +83,8 @@ func (p *peer) explainDiscovery(err error) error {
 		return newFault(bgpconfig.NoAnswer, "no IPv6 router advertisement arrives on %s: configure the router's port as an unnumbered neighbor, "+
 			"and let ICMPv6 pass the firewall of this host", p.Interface())
 	}
-	return newFault(bgpconfig.Unreachable, "router discovery fails on %s (%v): check that the interface is up and has a link-local IPv6 address",
+	return newFault(bgpconfig.Unreachable,
+		"router discovery fails on %s (%v): check that the interface is up and has a link-local IPv6 address",
 		p.Interface(), err)
 }
 

@@ -60,11 +60,14 @@ func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, p
 			return other.Name != s.peer.Name && bgpconfig.FamilyOf(other.Address.Addr()) == family
 		})
 		switch {
-		case len(routes) == before, !slices.Contains(s.offeredFamilies(), family), hasSeparatePeer && bgpconfig.FamilyOf(s.peerPath.source) != family:
+		case len(routes) == before, !slices.Contains(s.offeredFamilies(), family), hasSeparatePeer &&
+			bgpconfig.FamilyOf(s.peerPath.source) != family:
 		case slices.Contains(s.families, family):
-			warning = fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family", family, s.peerPath.source, family)
+			warning = fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family",
+				family, s.peerPath.source, family)
 		default:
-			warning = fmt.Sprintf("the router takes no %s routes: activate that family for this neighbor there, or leave it out of the peer's families", family)
+			warning = fmt.Sprintf(
+				"the router takes no %s routes: activate that family for this neighbor there, or leave it out of the peer's families", family)
 		}
 	}
 	return warning
@@ -147,7 +150,9 @@ func nlri(prefixes []netip.Prefix) []packet.PathNLRI {
 
 // pathAttributes returns all BGP path attributes of a route except for the next hop.
 func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeInterface {
-	list := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP), packet.NewPathAttributeAsPath(s.asPath(a.Prepend))}
+	list := []packet.PathAttributeInterface{
+		packet.NewPathAttributeOrigin(packet.BGP_ORIGIN_ATTR_TYPE_IGP), packet.NewPathAttributeAsPath(s.asPath(a.Prepend)),
+	}
 	if s.peer.Internal() {
 		list = append(list, packet.NewPathAttributeLocalPref(*cmp.Or(a.LocalPref, new(uint32(defaultLocalPref)))))
 	}
@@ -181,6 +186,8 @@ func (s *session) asPath(prepend int) []packet.AsPathParamInterface {
 	case s.fourOctetASNs:
 		return []packet.AsPathParamInterface{packet.NewAs4PathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint32{asn}, 1+prepend))}
 	default:
-		return []packet.AsPathParamInterface{packet.NewAsPathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint16{uint16(asn)}, 1+prepend))}
+		return []packet.AsPathParamInterface{
+			packet.NewAsPathParam(packet.BGP_ASPATH_ATTR_TYPE_SEQ, slices.Repeat([]uint16{uint16(asn)}, 1+prepend)),
+		}
 	}
 }

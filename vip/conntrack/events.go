@@ -81,9 +81,10 @@ func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 // nginx's, the intermediate states of TCP handshakes, and the expiry of closed connections. A and X are BPF's two registers.
 func eventFilter() []unix.SockFilter {
 	const (
-		setA, loadWordAtX, loadByteAtX = unix.BPF_LD | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_IND, unix.BPF_LD | unix.BPF_B | unix.BPF_IND
-		setX, callExtension            = unix.BPF_LDX | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
-		jumpIfEqual, copyAToX          = unix.BPF_JMP | unix.BPF_JEQ, unix.BPF_MISC | unix.BPF_TAX
+		setA, loadWordAtX, loadByteAtX = unix.BPF_LD | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_IND,
+			unix.BPF_LD | unix.BPF_B | unix.BPF_IND
+		setX, callExtension   = unix.BPF_LDX | unix.BPF_IMM, unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
+		jumpIfEqual, copyAToX = unix.BPF_JMP | unix.BPF_JEQ, unix.BPF_MISC | unix.BPF_TAX
 		// The extensions SKF_AD_NLATTR and SKF_AD_NLATTR_NEST search for the netlink attribute of type X, and put its offset into A (0 if it
 		// is missing). The first searches from offset A onwards, and the second inside the attribute at A.
 		findAttr, findNestedAttr = 0xfffff000 + 12, 0xfffff000 + 16

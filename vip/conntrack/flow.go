@@ -106,7 +106,8 @@ func decodeTuple(family uint8, tuple nfnetlink.Attributes) (from, to netip.AddrP
 	ports := tuple.At(tupleProto)
 	source, _ := netip.AddrFromSlice(ips.At(sourceIPAttribute(family)))
 	destination, _ := netip.AddrFromSlice(ips.At(sourceIPAttribute(family) + 1))
-	return netip.AddrPortFrom(source, uint16(ports.At(protoSource).Number())), netip.AddrPortFrom(destination, uint16(ports.At(protoDestination).Number()))
+	return netip.AddrPortFrom(source, uint16(ports.At(protoSource).Number())), netip.AddrPortFrom(destination,
+		uint16(ports.At(protoDestination).Number()))
 }
 
 // sourceIPAttribute returns the type of the attribute that holds a tuple's source address.
@@ -127,8 +128,10 @@ func (k Key) family() uint8 {
 func (k Key) encodeTuple(kind uint16) nfnetlink.Attributes {
 	source := sourceIPAttribute(k.family())
 	return nfnetlink.Nested(kind,
-		nfnetlink.Nested(tupleIP, nfnetlink.Attribute(source, k.Client.Addr().AsSlice()...), nfnetlink.Attribute(source+1, k.Service.Addr().AsSlice()...)),
-		nfnetlink.Nested(tupleProto, nfnetlink.Attribute(protoNumber, k.Protocol), encodePort(protoSource, k.Client), encodePort(protoDestination, k.Service)))
+		nfnetlink.Nested(tupleIP, nfnetlink.Attribute(source, k.Client.Addr().AsSlice()...),
+			nfnetlink.Attribute(source+1, k.Service.Addr().AsSlice()...)),
+		nfnetlink.Nested(tupleProto, nfnetlink.Attribute(protoNumber, k.Protocol), encodePort(protoSource, k.Client),
+			encodePort(protoDestination, k.Service)))
 }
 
 // encodeNAT encodes a source or destination NAT to exactly one address and port.
@@ -137,7 +140,8 @@ func encodeNAT(kind uint16, to netip.AddrPort) nfnetlink.Attributes {
 	if to.Addr().Is6() {
 		address = natMin6
 	}
-	return nfnetlink.Nested(kind, nfnetlink.Attribute(address, to.Addr().AsSlice()...), nfnetlink.Nested(natPorts, encodePort(natPortMin, to), encodePort(natPortMax, to)))
+	return nfnetlink.Nested(kind, nfnetlink.Attribute(address, to.Addr().AsSlice()...),
+		nfnetlink.Nested(natPorts, encodePort(natPortMin, to), encodePort(natPortMax, to)))
 }
 
 func encodePort(kind uint16, a netip.AddrPort) nfnetlink.Attributes {

@@ -39,7 +39,9 @@ func (t *Table) yieldPeriodically() {
 
 // List calls visit for each flow whose conntrack mark has all bits of mark. visit must not use the Table.
 func (t *Table) List(mark uint32, visit func(Flow)) error {
-	request := nfnetlink.Message{Type: msgGet, Flags: unix.NLM_F_DUMP, Attributes: slices.Concat(encodeUint32(ctaMark, mark), encodeUint32(ctaMarkMask, mark))}
+	request := nfnetlink.Message{
+		Type: msgGet, Flags: unix.NLM_F_DUMP, Attributes: slices.Concat(encodeUint32(ctaMark, mark), encodeUint32(ctaMarkMask, mark)),
+	}
 	err := t.socket.Do(request, func(m nfnetlink.Message) {
 		t.yieldPeriodically()
 		visit(decodeFlow(m))
@@ -75,7 +77,9 @@ func (t *Table) Delete(k Key) error {
 // request sends a netlink request about the flow k, and passes each response to onResponse, which may be nil.
 func (t *Table) request(messageType, flags uint16, k Key, onResponse func(nfnetlink.Message), attributes ...nfnetlink.Attributes) error {
 	t.yieldPeriodically()
-	return t.socket.Do(nfnetlink.Message{Type: messageType, Flags: flags, Family: k.family(), Attributes: append(k.encodeTuple(ctaOriginal), slices.Concat(attributes...)...)}, onResponse)
+	return t.socket.Do(nfnetlink.Message{
+		Type: messageType, Flags: flags, Family: k.family(), Attributes: append(k.encodeTuple(ctaOriginal), slices.Concat(attributes...)...),
+	}, onResponse)
 }
 
 // Add creates an established entry for a flow. It returns unix.EEXIST if another entry has the same addresses on the client's side or
@@ -129,8 +133,10 @@ func (t *Table) RecordClose(f Flow) error { return t.setClosingState(f.Key, time
 // setClosingState sets an entry's TCP state, lets it expire in two minutes, and clears the bit Active in its mark.
 func (t *Table) setClosingState(k Key, state byte) error {
 	const closeInitiated, timeoutSeconds = 0x04, 120
-	tcp := nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, state), nfnetlink.Attribute(tcpFlagsOriginal, closeInitiated, closeInitiated))
-	return t.request(msgNew, 0, k, nil, nfnetlink.Nested(ctaProtoInfo, tcp), encodeUint32(ctaTimeout, timeoutSeconds), encodeUint32(ctaMark, 0), encodeUint32(ctaMarkMask, Active))
+	tcp := nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, state),
+		nfnetlink.Attribute(tcpFlagsOriginal, closeInitiated, closeInitiated))
+	return t.request(msgNew, 0, k, nil, nfnetlink.Nested(ctaProtoInfo, tcp), encodeUint32(ctaTimeout, timeoutSeconds),
+		encodeUint32(ctaMark, 0), encodeUint32(ctaMarkMask, Active))
 }
 
 // DeleteCopy deletes an entry only if it has headgate's mark, as the entries from Put do.

@@ -57,7 +57,8 @@ func (c *Copier) copyBindings(ctx context.Context) {
 //
 // On an address that all hosts serve at once (Spread), a binding that has just been received is not sent back. Otherwise the hosts
 // would keep renewing each other's copies, and the binding would never expire.
-func (c *Copier) changedBindings(bindings []conntrack.Flow, received map[conntrack.Key]netip.AddrPort, previouslySent map[conntrack.Key]sentBinding, now time.Time,
+func (c *Copier) changedBindings(bindings []conntrack.Flow, received map[conntrack.Key]netip.AddrPort,
+	previouslySent map[conntrack.Key]sentBinding, now time.Time,
 ) (records []byte, sent map[conntrack.Key]sentBinding) {
 	sent = make(map[conntrack.Key]sentBinding, len(bindings))
 	for _, b := range bindings {

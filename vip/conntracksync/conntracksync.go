@@ -76,7 +76,9 @@ func New(c Config) *Copier {
 	if c.Spread == nil {
 		c.Spread = func(netip.Addr) bool { return false }
 	}
-	return &Copier{Config: c, flush: make(chan struct{}, 1), tookOver: make(chan struct{}, 1), connected: make(chan struct{}, 1), links: map[string]*link{}}
+	return &Copier{
+		Config: c, flush: make(chan struct{}, 1), tookOver: make(chan struct{}, 1), connected: make(chan struct{}, 1), links: map[string]*link{},
+	}
 }
 
 // Flush makes the sender skip its usual short delay for new flows. Call it when a VIP may be about to move. It does not block.

@@ -88,7 +88,8 @@ func New(c Config) (*Drainer, error) {
 	}
 	d := &Drainer{
 		log: c.Log, interfaces: slices.Clone(c.Interfaces), routes: routes, loopback: set, wake: make(chan struct{}, 1),
-		kept: map[netip.Addr]time.Time{}, keptElements: map[netip.Addr]time.Time{}, forwarded: map[netip.Addr]target{}, tableWritten: map[string]bool{},
+		kept: map[netip.Addr]time.Time{}, keptElements: map[netip.Addr]time.Time{}, forwarded: map[netip.Addr]target{},
+		tableWritten: map[string]bool{},
 	}
 	if err := d.adoptKernelState(); err != nil {
 		d.Close()

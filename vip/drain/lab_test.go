@@ -45,12 +45,14 @@ func networks() map[string]network {
 	return map[string]network{
 		"IPv4": {
 			vip: netip.MustParseAddr("192.0.2.10"), client: netip.MustParsePrefix("192.0.2.100/24"),
-			oldOwner: netip.MustParsePrefix("192.0.2.1/24"), newOwner: netip.MustParsePrefix("192.0.2.2/24"), third: netip.MustParsePrefix("192.0.2.3/24"),
+			oldOwner: netip.MustParsePrefix("192.0.2.1/24"), newOwner: netip.MustParsePrefix("192.0.2.2/24"),
+			third: netip.MustParsePrefix("192.0.2.3/24"),
 			table: nftables.TableFamilyIPv4,
 		},
 		"IPv6": {
 			vip: netip.MustParseAddr("2001:db8::10"), client: netip.MustParsePrefix("2001:db8::100/64"),
-			oldOwner: netip.MustParsePrefix("2001:db8::1/64"), newOwner: netip.MustParsePrefix("2001:db8::2/64"), third: netip.MustParsePrefix("2001:db8::3/64"),
+			oldOwner: netip.MustParsePrefix("2001:db8::1/64"), newOwner: netip.MustParsePrefix("2001:db8::2/64"),
+			third: netip.MustParsePrefix("2001:db8::3/64"),
 			table: nftables.TableFamilyIPv6,
 		},
 	}

@@ -37,7 +37,10 @@ type hostRing struct {
 func newRing(t *testing.T, n network, hosts int) *hostRing {
 	t.Helper()
 	l := newLab(t, n)
-	r := &hostRing{lab: l, hosts: []*edge{l.oldOwner, l.newOwner}, addresses: []netip.Addr{n.oldOwner.Addr(), n.newOwner.Addr()}, keepsVIP: make([]bool, hosts), duringMove: func() {}}
+	r := &hostRing{
+		lab: l, hosts: []*edge{l.oldOwner, l.newOwner}, addresses: []netip.Addr{n.oldOwner.Addr(), n.newOwner.Addr()},
+		keepsVIP: make([]bool, hosts), duringMove: func() {},
+	}
 	if hosts == 3 {
 		r.hosts, r.addresses = append(r.hosts, newEdge(t, l.lan, "third", n.third, n)), append(r.addresses, n.third.Addr())
 	}

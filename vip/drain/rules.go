@@ -99,7 +99,9 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 	host, ok := netip.AddrFromSlice(b[:addressBytes])
 	t := target{host: host, linkIndex: int(binary.NativeEndian.Uint32(b[addressBytes:]))}
 	if len(b) == length {
-		t.ring = Ring{Hosts: int(b[oldLength]) - 1, Copies: b[oldLength+wordBytes] != 0, TakeoverID: binary.NativeEndian.Uint32(b[oldLength+2*wordBytes:])}
+		t.ring = Ring{
+			Hosts: int(b[oldLength]) - 1, Copies: b[oldLength+wordBytes] != 0, TakeoverID: binary.NativeEndian.Uint32(b[oldLength+2*wordBytes:]),
+		}
 	}
 	return t, ok
 }
@@ -171,10 +173,13 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	add(away, fam.hopLimitBetween(2, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
 	add(duplicate, fam.lowerHopLimit())
 	add(duplicate, fam.hopLimitBetween(2, maxForwardedHops), fam.lookupTarget(), fam.duplicate())
-	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(), []expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedName, SetID: openedID}}, accept)
+	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(),
+		[]expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedName, SetID: openedID}}, accept)
 	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.copiesEnabled(expr.CmpOpEq), verdict(expr.VerdictGoto, away.Name))
-	add(remembered, fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), fam.copiesEnabled(expr.CmpOpNeq), fam.copyWith(fam.regCopies()))
-	add(remembered, fam.hopLimitBetween(lastCopyHops-copyHopsOffset+1, maxForwardedHops), fam.lookupTarget(), fam.copiesEnabled(expr.CmpOpNeq), computeCopyHops(), fam.copyWith(regCopyHops))
+	add(remembered, fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), fam.copiesEnabled(expr.CmpOpNeq),
+		fam.copyWith(fam.regCopies()))
+	add(remembered, fam.hopLimitBetween(lastCopyHops-copyHopsOffset+1, maxForwardedHops), fam.lookupTarget(),
+		fam.copiesEnabled(expr.CmpOpNeq), computeCopyHops(), fam.copyWith(regCopyHops))
 	add(remembered, accept)
 	add(copied, connectedSocket(), accept)
 	add(copied, fam.hopLimitBetween(lastCopyHops+1, maxCopyHops), fam.lookupTarget(), fam.copiesEnabled(expr.CmpOpNeq), fam.duplicate())
@@ -190,10 +195,12 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	})
 	add(late, hasMark(Foreign), notFromLoopback(), fam.lookupTarget(), verdict(expr.VerdictGoto, away.Name))
 	add(arriving, hasMark(Exempt), accept)
-	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops), noFirstSYN(), verdict(expr.VerdictGoto, copied.Name))
-	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(), []expr.Any{
-		&expr.Dynset{SrcRegKey: regVIP, SetName: openedName, SetID: openedID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
-	})
+	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops),
+		noFirstSYN(), verdict(expr.VerdictGoto, copied.Name))
+	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), fam.lookupTarget(), fam.hasTakeoverID(),
+		fam.loadOpenedKey(), []expr.Any{
+			&expr.Dynset{SrcRegKey: regVIP, SetName: openedName, SetID: openedID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
+		})
 	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.lookupTarget(), noFirstSYN(), verdict(expr.VerdictGoto, unknown.Name))
 	add(arriving, notFromLoopback(), protocol(fam.icmp), fam.lookupTarget(), fam.isICMPError(), verdict(expr.VerdictJump, duplicate.Name))
 }
@@ -234,7 +241,9 @@ func (fam family) loadVIP() expr.Any {
 
 // lookupTarget matches packets to a VIP in the map old_owner, and loads the VIP's target into regTarget.
 func (fam family) lookupTarget() []expr.Any {
-	return []expr.Any{fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, DestRegister: regTarget, IsDestRegSet: true, SetName: mapName, SetID: mapID}}
+	return []expr.Any{
+		fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, DestRegister: regTarget, IsDestRegSet: true, SetName: mapName, SetID: mapID},
+	}
 }
 
 // toKeptVIP matches packets to a VIP in the set kept.
@@ -257,8 +266,13 @@ func (fam family) hasTakeoverID() []expr.Any {
 func (fam family) loadOpenedKey() []expr.Any {
 	ports := regVIP + 2*fam.address.length/wordBytes
 	return []expr.Any{
-		&expr.Bitwise{SourceRegister: fam.regTakeoverID(), DestRegister: ports + 1, Len: wordBytes, Mask: []byte{255, 255, 255, 255}, Xor: make([]byte, wordBytes)},
-		&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.address.offset - fam.address.length, Len: 2 * fam.address.length},
+		&expr.Bitwise{
+			SourceRegister: fam.regTakeoverID(), DestRegister: ports + 1, Len: wordBytes, Mask: []byte{255, 255, 255, 255},
+			Xor: make([]byte, wordBytes),
+		},
+		&expr.Payload{
+			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.address.offset - fam.address.length, Len: 2 * fam.address.length,
+		},
 		&expr.Payload{DestRegister: ports, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: wordBytes},
 	}
 }
@@ -334,7 +348,9 @@ func (fam family) copiesEnabled(op expr.CmpOp) []expr.Any {
 
 // computeCopyHops adds copyHopsOffset to the hop limit in regValue, and stores the result in regCopyHops.
 func computeCopyHops() []expr.Any {
-	return []expr.Any{&expr.Bitwise{SourceRegister: regValue, DestRegister: regCopyHops, Len: 1, Mask: []byte{maxForwardedHops}, Xor: []byte{copyHopsOffset}}}
+	return []expr.Any{
+		&expr.Bitwise{SourceRegister: regValue, DestRegister: regCopyHops, Len: 1, Mask: []byte{maxForwardedHops}, Xor: []byte{copyHopsOffset}},
+	}
 }
 
 // copyWith sends a duplicate with the hop limit from a register. It then restores the original's hop limit, because a checksum that

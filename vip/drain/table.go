@@ -142,7 +142,9 @@ func (fam family) flush(conn *nftables.Conn) error {
 	return nil
 }
 
-func (fam family) populateTable(conn *nftables.Conn, table *nftables.Table, targets map[netip.Addr]target, kept map[netip.Addr]time.Time, now time.Time) error {
+func (fam family) populateTable(
+	conn *nftables.Conn, table *nftables.Table, targets map[netip.Addr]target, kept map[netip.Addr]time.Time, now time.Time,
+) error {
 	owners, err := fam.targetMap(table)
 	if err != nil {
 		return err
@@ -177,8 +179,8 @@ func changeInChunks(change func(*nftables.Set, []nftables.SetElement) error, set
 	return nil
 }
 
-// replaceTargets replaces the old targets of some VIPs in an existing table, atomically. It fails if there is no table, or if an old target has just
-// expired.
+// replaceTargets replaces the old targets of some VIPs in an existing table, atomically. It fails if there is no table, or if an old
+// target has just expired.
 func (fam family) replaceTargets(s *socket, old, targets map[netip.Addr]target, now time.Time) error {
 	owners, err := fam.targetMap(&nftables.Table{Family: fam.table, Name: tableName})
 	if err != nil {
@@ -189,7 +191,8 @@ func (fam family) replaceTargets(s *socket, old, targets map[netip.Addr]target, 
 
 // replaceKept atomically replaces some elements of the set "kept", under the same conditions as replaceTargets.
 func (fam family) replaceKept(s *socket, old, kept map[netip.Addr]time.Time, now time.Time) error {
-	return fam.replaceElements(s, fam.keptSet(&nftables.Table{Family: fam.table, Name: tableName}), keptSetElements(old, now), keptSetElements(kept, now))
+	return fam.replaceElements(s, fam.keptSet(&nftables.Table{Family: fam.table, Name: tableName}), keptSetElements(old, now),
+		keptSetElements(kept, now))
 }
 
 func (fam family) replaceElements(s *socket, set *nftables.Set, old, elements []nftables.SetElement) (err error) {

@@ -198,7 +198,8 @@ func (t *Tunnel) reconcile(now time.Time) time.Time {
 	t.dropLostPeers(now)
 	if due := !t.checkAt.After(now); t.written != nil && (t.checkRequested.Swap(false) || due) {
 		if !t.tables.intact() || !deviceIntact(t.linkIndex) {
-			t.Log.Warn("somebody changed the tunnel between the hosts or its nftables rules; they are written again", "iface", TunnelName, "table", ringTable)
+			t.Log.Warn("somebody changed the tunnel between the hosts or its nftables rules; they are written again",
+				"iface", TunnelName, "table", ringTable)
 			t.written = nil
 		} else if due {
 			t.packets, t.checkAt = t.tables.counters(), now.Truncate(probeInterval).Add(probeInterval)
@@ -243,7 +244,9 @@ func (t *Tunnel) syncPeers(hosts []Host, now time.Time) {
 
 // applyPlan computes the layout from the plan and the current ring, and writes it to the kernel if it has changed.
 func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
-	next := &layout{listen: t.Listen, self: t.self, members: map[hostID]netip.Addr{}, ring: []hostID{t.self}, routed: plan.Routed, spread: plan.Spread}
+	next := &layout{
+		listen: t.Listen, self: t.self, members: map[hostID]netip.Addr{}, ring: []hostID{t.self}, routed: plan.Routed, spread: plan.Spread,
+	}
 	for id, p := range t.peers {
 		next.members[id] = p.Address
 		if p.inRing && len(next.ring) < MaxTunnelHosts {
@@ -284,7 +287,8 @@ func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
 }
 
 func (l *layout) equal(o *layout) bool {
-	return o != nil && maps.Equal(l.members, o.members) && slices.Equal(l.ring, o.ring) && slices.Equal(l.routed, o.routed) && slices.Equal(l.spread, o.spread)
+	return o != nil && maps.Equal(l.members, o.members) && slices.Equal(l.ring, o.ring) && slices.Equal(l.routed, o.routed) &&
+		slices.Equal(l.spread, o.spread)
 }
 
 // writeLayout configures the kernel. It writes the nftables rules first, so that the interface never exists without their protection.
@@ -322,7 +326,8 @@ func (t *Tunnel) tearDown() {
 	t.joined.Store(false)
 	t.written = nil
 	if RemoveTunnel() != nil {
-		t.Log.Warn("the tunnel between the hosts is no longer needed, but stays: run 'headgate vip cleanup --routes' while the VIP process is stopped")
+		t.Log.Warn(
+			"the tunnel between the hosts is no longer needed, but stays: run 'headgate vip cleanup --routes' while the VIP process is stopped")
 	}
 }
 

@@ -67,7 +67,9 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 	}
 	want.Name, want.MTU, want.HardwareAddr = TunnelName, tunnelMTU, self.macAddress()
 	link, _ := netlink.LinkByName(TunnelName) // treat any error as "missing"; LinkAdd reports real failures
-	if existing, ok := link.(*netlink.Vxlan); !ok || existing.Port != want.Port || !existing.SrcAddr.Equal(want.SrcAddr) || existing.HardwareAddr.String() != want.HardwareAddr.String() {
+	existing, ok := link.(*netlink.Vxlan)
+	if !ok || existing.Port != want.Port || !existing.SrcAddr.Equal(want.SrcAddr) ||
+		existing.HardwareAddr.String() != want.HardwareAddr.String() {
 		if err := errors.Join(removeDevice(), netlink.LinkAdd(want)); err != nil {
 			return 0, fmt.Errorf("make the interface %s (kernel module vxlan): %w", TunnelName, err)
 		}
@@ -78,7 +80,9 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 	}
 	// Client packets arrive on this interface although the route back to the client uses another one, so the reverse path filter must be
 	// loose (2). That is safe, because the nftables rules admit only packets for the virtual IP addresses.
-	settings := map[string]string{"ipv4/conf/%s/rp_filter": "2", "ipv4/conf/%s/forwarding": "1", "ipv6/conf/%s/force_forwarding": "1", "ipv6/conf/%s/accept_ra": "0"}
+	settings := map[string]string{
+		"ipv4/conf/%s/rp_filter": "2", "ipv4/conf/%s/forwarding": "1", "ipv6/conf/%s/force_forwarding": "1", "ipv6/conf/%s/accept_ra": "0",
+	}
 	for _, fam := range usedFamilies {
 		if !fam.isIPv4() {
 			settings["ipv6/conf/%s/disable_ipv6"] = "0"
@@ -150,12 +154,15 @@ type remote struct {
 
 func (r remote) fdbEntry() *netlink.Neigh {
 	return &netlink.Neigh{
-		LinkIndex: r.linkIndex, Family: unix.AF_BRIDGE, Flags: netlink.NTF_SELF, State: netlink.NUD_PERMANENT, IP: r.address.AsSlice(), HardwareAddr: r.id.macAddress(),
+		LinkIndex: r.linkIndex, Family: unix.AF_BRIDGE, Flags: netlink.NTF_SELF, State: netlink.NUD_PERMANENT, IP: r.address.AsSlice(),
+		HardwareAddr: r.id.macAddress(),
 	}
 }
 
 func (r remote) neighbor(fam family) *netlink.Neigh {
-	return &netlink.Neigh{LinkIndex: r.linkIndex, State: netlink.NUD_PERMANENT, IP: r.id.nextHop(fam).AsSlice(), HardwareAddr: r.id.macAddress()}
+	return &netlink.Neigh{
+		LinkIndex: r.linkIndex, State: netlink.NUD_PERMANENT, IP: r.id.nextHop(fam).AsSlice(), HardwareAddr: r.id.macAddress(),
+	}
 }
 
 func (r remote) route(fam family) *netlink.Route {

@@ -74,7 +74,8 @@ func probeFrame(from, to hostID, p *peer) []byte {
 	}
 	// The header has the EtherType, the hardware type (Ethernet), the protocol type (IPv4), both address lengths, and the operation.
 	header := []byte{arpType >> 8, arpType & 0xff, 0, 1, 0x08, 0, hardwareBytes, 4, 0, arpRequest}
-	return slices.Concat(to.macAddress(), from.macAddress(), header, from.macAddress(), netip.IPv4Unspecified().AsSlice(), target, tunnelAddress().AsSlice())
+	return slices.Concat(to.macAddress(), from.macAddress(), header, from.macAddress(), netip.IPv4Unspecified().AsSlice(), target,
+		tunnelAddress().AsSlice())
 }
 
 // probeMessage is a received probe, or a received reply to a probe of this host.

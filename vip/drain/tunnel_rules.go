@@ -106,9 +106,14 @@ func (r ringRules) write() {
 func (r ringRules) writeGuard() {
 	add := r.addBaseChain("guard", nftables.ChainHookInput, Priority)
 	toTunnelPort := slices.Concat(protocol(unix.IPPROTO_UDP), portBetween(destinationPort, r.listen.Port(), r.listen.Port()))
-	loadSource := []expr.Any{&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset - r.address.length, Len: r.address.length}}
+	loadSource := []expr.Any{
+		&expr.Payload{
+			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset - r.address.length, Len: r.address.length,
+		},
+	}
 	toHost := append(r.loadDestination(), &expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: r.listen.Addr().AsSlice()})
-	add(toTunnelPort, toHost, portBetween(sourcePort, firstSourcePort, lastSourcePort), loadSource, inSet(membersSet), setMark(verifiedMark), accept())
+	add(toTunnelPort, toHost, portBetween(sourcePort, firstSourcePort, lastSourcePort), loadSource, inSet(membersSet),
+		setMark(verifiedMark), accept())
 	add(toTunnelPort, count(refusedCounter), drop())
 }
 
@@ -122,7 +127,8 @@ func (r ringRules) writeSending() {
 	// "search" starts a search, unless the rate limit is exceeded.
 	add := r.addRegularChain("search")
 	add(setMark(0))
-	add([]expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: searchRate, Burst: searchBurst, Unit: expr.LimitTimeSecond, Over: true}}, count(limitedCounter), drop())
+	add([]expr.Any{&expr.Limit{Type: expr.LimitTypePkts, Rate: searchRate, Burst: searchBurst, Unit: expr.LimitTimeSecond, Over: true}},
+		count(limitedCounter), drop())
 	add(r.send(searchHops+len(r.ring)-1, r.hostAhead(1)), count(searchedCounter), drop())
 
 	// "direct" sends a packet to the host where its flow was last found, or searches again if that entry has expired.
@@ -194,7 +200,8 @@ func (r ringRules) writeUnknown() {
 	shares := make(Shares, len(r.ring))
 	for at, id := range r.ring {
 		if lowest, highest := shares.Ports(at); id != r.self {
-			add(tunneled(expr.CmpOpNeq), r.loadDestination(), inSet(spreadSet), portBetween(destinationPort, lowest, highest), setMark(0), r.send(homeHops, id), count(forwardedCounter), drop())
+			add(tunneled(expr.CmpOpNeq), r.loadDestination(), inSet(spreadSet), portBetween(destinationPort, lowest, highest), setMark(0),
+				r.send(homeHops, id), count(forwardedCounter), drop())
 		}
 	}
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo("direct"))
@@ -293,7 +300,9 @@ func (r ringRules) loadDestination() []expr.Any { return []expr.Any{r.loadVIP()}
 func (r ringRules) loadFlow() []expr.Any {
 	words := r.address.length / wordBytes
 	return []expr.Any{
-		&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset - r.address.length, Len: r.address.length},
+		&expr.Payload{
+			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset - r.address.length, Len: r.address.length,
+		},
 		&expr.Payload{DestRegister: regVIP + words, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset, Len: r.address.length},
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP + 2*words},
 		&expr.Payload{DestRegister: regVIP + 2*words + 1, Base: expr.PayloadBaseTransportHeader, Offset: sourcePort, Len: 2},
@@ -307,7 +316,8 @@ const sourcePort, destinationPort = 0, 2
 func portBetween(offset uint32, lowest, highest uint16) []expr.Any {
 	return []expr.Any{
 		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 2},
-		compare(expr.CmpOpGte, binary.BigEndian.AppendUint16(nil, lowest)...), compare(expr.CmpOpLte, binary.BigEndian.AppendUint16(nil, highest)...),
+		compare(expr.CmpOpGte, binary.BigEndian.AppendUint16(nil, lowest)...),
+		compare(expr.CmpOpLte, binary.BigEndian.AppendUint16(nil, highest)...),
 	}
 }
 
@@ -338,7 +348,8 @@ func tunneled(op expr.CmpOp) []expr.Any {
 
 func sentBy(id hostID) []expr.Any {
 	return []expr.Any{
-		&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: regValue}, compare(expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...),
+		&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: regValue},
+		compare(expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...),
 		&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseLLHeader, Offset: hardwareBytes, Len: hardwareBytes},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: id.macAddress()},
 	}
@@ -346,7 +357,8 @@ func sentBy(id hostID) []expr.Any {
 
 func toLocal() []expr.Any {
 	return []expr.Any{
-		&expr.Fib{Register: regValue, ResultADDRTYPE: true, FlagDADDR: true}, compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL)...),
+		&expr.Fib{Register: regValue, ResultADDRTYPE: true, FlagDADDR: true},
+		compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL)...),
 	}
 }
 

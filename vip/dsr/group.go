@@ -239,7 +239,9 @@ func (k *Manager) syncWith(ctx context.Context, name string) {
 	var err error
 	for err == nil && response.Offer == nil {
 		if response, err = k.fetchPage(ctx, name, request); err == nil {
-			request = syncRequest{Boot: response.Boot, After: response.Last, All: response.Offer == nil && (request.All || request.Boot != response.Boot)}
+			request = syncRequest{
+				Boot: response.Boot, After: response.Last, All: response.Offer == nil && (request.All || request.Boot != response.Boot),
+			}
 			k.mergePins(response.Pins)
 		}
 	}
@@ -308,7 +310,10 @@ func (k *Manager) blockerOf(port forward.Key) (found blocker) {
 			return blocker{m.obstacles[id], true, true}
 		case found.confirmed || m.able[id] || m.marker != "" && !m.leftAt.IsZero():
 		case m.marker == "" || m.syncedMarker != "" && m.lastError == "":
-			found = blocker{fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, and see 'headgate services' there", name), false, true}
+			found = blocker{
+				fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, "+
+					"and see 'headgate services' there", name), false, true,
+			}
 		default:
 			found = blocker{message: fmt.Sprintf("edge host %s does not say whether it can do it: see 'headgate gossip status'", name)}
 		}

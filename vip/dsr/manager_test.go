@@ -139,7 +139,8 @@ func TestPinsAreSharedAndLastAsLongAsTheirFlows(t *testing.T) {
 			}
 		})
 		for _, wait := range []time.Duration{3 * time.Second, 2 * time.Minute} {
-			if advanceTime(wait); b.installed().pins == nil || len(b.installed().pins.Nodes) != flowCount || b.installed().pins.Nodes[ClientBit-1] != nodeA {
+			if advanceTime(wait); b.installed().pins == nil || len(b.installed().pins.Nodes) != flowCount ||
+				b.installed().pins.Nodes[ClientBit-1] != nodeA {
 				t.Fatalf("after %s, the other host has %d pins", wait, b.PinCount())
 			}
 		}
@@ -147,7 +148,8 @@ func TestPinsAreSharedAndLastAsLongAsTheirFlows(t *testing.T) {
 		if a.installed().direct == nil || len(a.installed().direct.Nodes) > 0 {
 			t.Errorf("open connections lose their rules, or new ones use them: %+v", a.installed().direct)
 		}
-		if advanceTime(2 * time.Minute); a.PinCount()+b.PinCount() > 0 || b.installed().pins != nil || a.installed().direct != nil || a.Metadata() != "" {
+		if advanceTime(2 * time.Minute); a.PinCount()+b.PinCount() > 0 || b.installed().pins != nil ||
+			a.installed().direct != nil || a.Metadata() != "" {
 			t.Errorf("something is left: %d and %d pins, %+v, %q", a.PinCount(), b.PinCount(), a.installed().direct, a.Metadata())
 		}
 	})

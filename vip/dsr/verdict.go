@@ -54,8 +54,9 @@ func (k *Manager) runARPProbes(ctx context.Context) {
 		case err != nil: // the link is down; the next tick tries again
 			continue
 		case answered && old.obstacle == "":
-			result.obstacle = fmt.Sprintf("the node with the hardware address %s answers ARP for the ClusterIP %s, as kube-proxy in IPVS mode does without strictARP, "+
-				"and would take the address of the Service over: set ipvs.strictARP to true", hardware, t.clusterIP)
+			result.obstacle = fmt.Sprintf(
+				"the node with the hardware address %s answers ARP for the ClusterIP %s, as kube-proxy in IPVS mode does without strictARP, "+
+					"and would take the address of the Service over: set ipvs.strictARP to true", hardware, t.clusterIP)
 		case answered || old.obstacle != "" && !old.missed:
 			result.obstacle = old.obstacle
 			result.missed = !answered

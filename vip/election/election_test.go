@@ -23,24 +23,32 @@ func TestOwner(t *testing.T) {
 		current    Host // the owner before the election
 		want       Host // the owner after the election; "" means that there is none
 	}{
-		"nobody":                         {want: ""},
-		"nobody is ready":                {candidates: []Candidate{unready(ready("a", 1)), unready(ready("b", 2))}, current: "a", want: ""},
-		"the highest priority":           {candidates: []Candidate{ready("a", 100), ready("b", 150), ready("c", 120)}, want: "b"},
-		"0 is the default":               {candidates: []Candidate{ready("a", 0), ready("b", 101), ready("c", 99)}, want: "b"},
-		"0 beats 99":                     {candidates: []Candidate{ready("a", 0), ready("c", 99)}, want: "a"},
-		"unready does not count":         {candidates: []Candidate{ready("a", 100), unready(ready("b", 150))}, want: "a"},
-		"preempt":                        {candidates: []Candidate{ready("a", 100), ready("b", 150)}, current: "a", want: "b"},
-		"preempt waits until settled":    {candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150))}, current: "a", want: "a"},
-		"the next settled one":           {candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150)), ready("c", 120)}, current: "a", want: "c"},
-		"a free VIP waits for nobody":    {candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150))}, want: "b"},
-		"nopreempt":                      {noPreempt: true, candidates: []Candidate{ready("a", 100), ready("b", 150)}, current: "a", want: "a"},
-		"nopreempt, owner unready":       {noPreempt: true, candidates: []Candidate{unready(ready("a", 100)), ready("b", 50)}, current: "a", want: "b"},
-		"nopreempt, owner gone":          {noPreempt: true, candidates: []Candidate{ready("b", 50)}, current: "a", want: "b"},
-		"draining gives away":            {candidates: []Candidate{draining(ready("a", 200)), ready("b", 1)}, current: "a", want: "b"},
-		"draining waits for no settling": {noPreempt: true, candidates: []Candidate{draining(ready("a", 200)), unsettled(ready("b", 1))}, current: "a", want: "b"},
+		"nobody":                      {want: ""},
+		"nobody is ready":             {candidates: []Candidate{unready(ready("a", 1)), unready(ready("b", 2))}, current: "a", want: ""},
+		"the highest priority":        {candidates: []Candidate{ready("a", 100), ready("b", 150), ready("c", 120)}, want: "b"},
+		"0 is the default":            {candidates: []Candidate{ready("a", 0), ready("b", 101), ready("c", 99)}, want: "b"},
+		"0 beats 99":                  {candidates: []Candidate{ready("a", 0), ready("c", 99)}, want: "a"},
+		"unready does not count":      {candidates: []Candidate{ready("a", 100), unready(ready("b", 150))}, want: "a"},
+		"preempt":                     {candidates: []Candidate{ready("a", 100), ready("b", 150)}, current: "a", want: "b"},
+		"preempt waits until settled": {candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150))}, current: "a", want: "a"},
+		"the next settled one": {
+			candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150)), ready("c", 120)}, current: "a", want: "c",
+		},
+		"a free VIP waits for nobody": {candidates: []Candidate{ready("a", 100), unsettled(ready("b", 150))}, want: "b"},
+		"nopreempt":                   {noPreempt: true, candidates: []Candidate{ready("a", 100), ready("b", 150)}, current: "a", want: "a"},
+		"nopreempt, owner unready": {
+			noPreempt: true, candidates: []Candidate{unready(ready("a", 100)), ready("b", 50)}, current: "a", want: "b",
+		},
+		"nopreempt, owner gone": {noPreempt: true, candidates: []Candidate{ready("b", 50)}, current: "a", want: "b"},
+		"draining gives away":   {candidates: []Candidate{draining(ready("a", 200)), ready("b", 1)}, current: "a", want: "b"},
+		"draining waits for no settling": {
+			noPreempt: true, candidates: []Candidate{draining(ready("a", 200)), unsettled(ready("b", 1))}, current: "a", want: "b",
+		},
 		"draining keeps what none takes": {candidates: []Candidate{draining(ready("a", 200)), unready(ready("b", 1))}, current: "a", want: "a"},
-		"all drain: no moves":            {noPreempt: true, candidates: []Candidate{draining(ready("a", 1)), draining(ready("b", 9))}, current: "a", want: "a"},
-		"draining as the last resort":    {candidates: []Candidate{draining(ready("a", 200))}, current: "b", want: "a"},
+		"all drain: no moves": {
+			noPreempt: true, candidates: []Candidate{draining(ready("a", 1)), draining(ready("b", 9))}, current: "a", want: "a",
+		},
+		"draining as the last resort": {candidates: []Candidate{draining(ready("a", 200))}, current: "b", want: "a"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if got := Owner(Policy{VIP: "v", NoPreempt: c.noPreempt}, c.candidates, c.current); got != c.want {

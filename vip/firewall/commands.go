@@ -43,9 +43,11 @@ func (s portRange) ports(separator string) string {
 // mergeIntoRanges combines the openings that differ only in consecutive ports.
 func mergeIntoRanges(openings []Opening) (list []portRange) {
 	for _, o := range slices.SortedFunc(slices.Values(openings), func(a, b Opening) int {
-		return cmp.Or(cmp.Compare(a.Interface, b.Interface), a.From.Compare(b.From), cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
+		return cmp.Or(cmp.Compare(a.Interface, b.Interface), a.From.Compare(b.From), cmp.Compare(a.Protocol, b.Protocol),
+			cmp.Compare(a.Port, b.Port))
 	}) {
-		if n := len(list) - 1; n >= 0 && list[n].From == o.From && list[n].Protocol == o.Protocol && list[n].Interface == o.Interface && o.Port-list[n].last <= 1 {
+		n := len(list) - 1
+		if n >= 0 && list[n].From == o.From && list[n].Protocol == o.Protocol && list[n].Interface == o.Interface && o.Port-list[n].last <= 1 {
 			list[n].last = o.Port
 		} else {
 			list = append(list, portRange{o, o.Port})
@@ -133,7 +135,8 @@ func (s *script) addOpenCommand(c Chain, o portRange) {
 	case p == firewalld && anyClient:
 		s.add("firewall-cmd --permanent%s --add-port=%s/%s", zone, o.ports("-"), o.Protocol)
 	case p == firewalld:
-		s.add("firewall-cmd --permanent%s --add-rich-rule='rule family=%s source address=%s port port=%s protocol=%s accept'", zone, richFamily, o.From, o.ports("-"), o.Protocol)
+		s.add("firewall-cmd --permanent%s --add-rich-rule='rule family=%s source address=%s port port=%s protocol=%s accept'",
+			zone, richFamily, o.From, o.ports("-"), o.Protocol)
 	case anyClient:
 		s.insertAcceptRule(c, nftMatch, iptablesMatch)
 	default:
@@ -151,7 +154,8 @@ func (all Chains) AllowForwardingCommand() string {
 	for _, c := range all {
 		switch c.table.program {
 		case ufw: // add the rule after those of 'ufw route', so that they still take precedence
-			s.add("sed -i '/^:ufw%s-after-forward /a -A ufw%[1]s-after-forward %s -j ACCEPT' /etc/ufw/after%[1]s.rules", strings.TrimPrefix(c.table.family, ipv4), iptablesMarkMatch())
+			s.add("sed -i '/^:ufw%s-after-forward /a -A ufw%[1]s-after-forward %s -j ACCEPT' /etc/ufw/after%[1]s.rules",
+				strings.TrimPrefix(c.table.family, ipv4), iptablesMarkMatch())
 			s.reloads = appendNew(s.reloads, "ufw reload")
 		case firewalld:
 			// Only firewalld may write to its table. With this setting, it accepts DNAT connections without consulting zones or policies.

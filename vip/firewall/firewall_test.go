@@ -23,14 +23,18 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 		allowForwarded = "-I FORWARD -m connmark --mark 0x10000000/0x10000000 -j ACCEPT"
 	)
 	anyClient, host := netip.IPv4Unspecified(), netip.MustParseAddr("2001:db8::2")
-	openings := []Opening{{From: anyClient, Protocol: "tcp", Port: 81}, {From: anyClient, Protocol: "tcp", Port: 80}, {From: host, Protocol: "udp", Port: 7946}}
+	openings := []Opening{
+		{From: anyClient, Protocol: "tcp", Port: 81}, {From: anyClient, Protocol: "tcp", Port: 80}, {From: host, Protocol: "udp", Port: 7946},
+	}
 	for setup, want := range map[string]string{
 		"true": "",
-		fmt.Sprintf(nftSetup, "forward", "tcp dport 25 drop"):                               "",
-		fmt.Sprintf(nftSetup, "forward", "counter reject"):                                  "nft insert rule inet f c ct mark and 0x10000000 != 0 accept",
+		fmt.Sprintf(nftSetup, "forward", "tcp dport 25 drop"): "",
+		fmt.Sprintf(nftSetup,
+			"forward", "counter reject"): "nft insert rule inet f c ct mark and 0x10000000 != 0 accept",
 		fmt.Sprintf(nftSetup, "forward", "ct status dnat accept; add rule inet f c reject"): "",
 		fmt.Sprintf(nftSetup, "input", "tcp dport 80 ip saddr 192.0.2.7 reject"):            "",
-		fmt.Sprintf(nftSetup, "input", "tcp dport 80 drop"):                                 "nft insert rule inet f c tcp dport 80-81 accept && nft insert rule inet f c ip6 saddr 2001:db8::2 udp dport 7946 accept",
+		fmt.Sprintf(nftSetup, "input", "tcp dport 80 drop"): "nft insert rule inet f c tcp dport 80-81 accept " +
+			"&& nft insert rule inet f c ip6 saddr 2001:db8::2 udp dport 7946 accept",
 
 		"iptables-nft -P FORWARD DROP":                                       "iptables-nft " + allowForwarded,
 		"iptables-nft -P FORWARD DROP; iptables-nft " + allowForwarded:       "",
@@ -40,15 +44,18 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 		"iptables-legacy -P FORWARD DROP; iptables-legacy " + allowForwarded: "",
 		"iptables-legacy -A INPUT -s 192.0.2.7 -j DROP":                      "",
 		"iptables-legacy -A INPUT -p tcp --dport 80 -j DROP":                 "iptables-legacy -I INPUT -p tcp --dport 80:81 -j ACCEPT",
-		"ip6tables-legacy -A INPUT -j REJECT":                                "ip6tables-legacy -I INPUT -s 2001:db8::2 -p udp --dport 7946 -j ACCEPT",
-		"iptables-legacy -P FORWARD DROP; iptables-nft -P FORWARD DROP":      "iptables-nft " + allowForwarded + " && iptables-legacy " + allowForwarded,
+		"ip6tables-legacy -A INPUT -j REJECT": "ip6tables-legacy -I INPUT -s 2001:db8::2 -p " +
+			"udp --dport 7946 -j ACCEPT",
+		"iptables-legacy -P FORWARD DROP; iptables-nft -P FORWARD DROP": "iptables-nft " + allowForwarded +
+			" && iptables-legacy " + allowForwarded,
 	} {
 		err := netns.New(t).Do(func() error {
 			if out, err := exec.CommandContext(t.Context(), "sh", "-ec", setup).CombinedOutput(); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
 			}
 			all, err := Read(t.Context())
-			got, _, _ := strings.Cut(all.OpenCommand(openings)+all.Closed(Forward).AllowForwardingCommand(), ", and ") // cut off the advice after the command
+			// cut off the advice after the command
+			got, _, _ := strings.Cut(all.OpenCommand(openings)+all.Closed(Forward).AllowForwardingCommand(), ", and ")
 			if err != nil || got != want {
 				return fmt.Errorf("got %q (%w), want %q", got, err, want)
 			}

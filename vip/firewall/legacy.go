@@ -26,7 +26,9 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 	if err != nil {
 		return nil, fmt.Errorf("run %s: %w", path, err)
 	}
-	chains := Chains{{table: t, name: "INPUT", hook: Input}, {table: t, name: "FORWARD", hook: Forward}, {table: t, name: "OUTPUT", hook: Output}}
+	chains := Chains{
+		{table: t, name: "INPUT", hook: Input}, {table: t, name: "FORWARD", hook: Forward}, {table: t, name: "OUTPUT", hook: Output},
+	}
 	for line := range strings.Lines(string(text)) {
 		switch words := strings.Fields(line); {
 		case len(words) < 2:
@@ -47,6 +49,7 @@ func parseLegacyRule(words []string) rule {
 	}
 	return rule{
 		drops: hasAny("-j DROP", "-j REJECT"), accepts: hasAny("-j ACCEPT"), conditional: slices.Index(words, "-j") != 0,
-		matchesPorts: hasAny("--dport", "--dports"), matchesAddresses: hasAny("-s", "-d", "--match-set"), matchesServices: hasAny(iptablesMarkMatch()),
+		matchesPorts: hasAny("--dport", "--dports"), matchesAddresses: hasAny("-s", "-d", "--match-set"),
+		matchesServices: hasAny(iptablesMarkMatch()),
 	}
 }

@@ -45,7 +45,8 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 	err = errors.Join(dump(unix.NFT_MSG_GETCHAIN, func(t *table, a nfnetlink.Attributes) {
 		name := a.At(unix.NFTA_CHAIN_NAME).Text()
 		t.detectProgram(name)
-		hook := map[uint64]Hook{unix.NF_INET_LOCAL_IN: Input, unix.NF_INET_FORWARD: Forward, unix.NF_INET_LOCAL_OUT: Output}[a.At(unix.NFTA_CHAIN_HOOK).At(unix.NFTA_HOOK_HOOKNUM).Number()]
+		hook := map[uint64]Hook{unix.NF_INET_LOCAL_IN: Input, unix.NF_INET_FORWARD: Forward, unix.NF_INET_LOCAL_OUT: Output}[a.At(
+			unix.NFTA_CHAIN_HOOK).At(unix.NFTA_HOOK_HOOKNUM).Number()]
 		if hook != 0 && a.At(unix.NFTA_CHAIN_TYPE).Text() == "filter" {
 			chains = append(chains, Chain{t, name, hook, a.At(unix.NFTA_CHAIN_POLICY).Number() == verdictDrop})
 		}
@@ -65,7 +66,8 @@ func (t *table) detectProgram(chain string) {
 		t.program = firewalld
 	case indicatesUFW(chain):
 		t.program = ufw
-	case t.program == nft && t.family != inet && (chain == "INPUT" || chain == "FORWARD") && slices.Contains([]string{"filter", "mangle", "security"}, t.name):
+	case t.program == nft && t.family != inet && (chain == "INPUT" || chain == "FORWARD") &&
+		slices.Contains([]string{"filter", "mangle", "security"}, t.name):
 		t.program = iptables
 	}
 }
@@ -84,7 +86,8 @@ func (all Chains) recordRule(t *table, chain string, r rule) {
 	t.dropsPorts = t.dropsPorts || r.drops && r.matchesPorts && !r.matchesAddresses
 	t.acceptsServices = t.acceptsServices || r.accepts && r.matchesServices
 	// firewalld assigns an interface to a zone with a jump to the chain filter_IN_<zone>.
-	if zone, isZoneChain := strings.CutPrefix(r.target, "filter_IN_"); isZoneChain && t.program == firewalld && r.iface != "" && !strings.HasPrefix(zone, "policy_") {
+	zone, isZoneChain := strings.CutPrefix(r.target, "filter_IN_")
+	if isZoneChain && t.program == firewalld && r.iface != "" && !strings.HasPrefix(zone, "policy_") {
 		t.zones[r.iface] = zone
 	}
 	for i, c := range all {

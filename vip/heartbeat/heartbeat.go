@@ -161,7 +161,8 @@ func New(cfg Config) (*Detector, error) {
 	}
 	d.keys.Store(&ring)
 	d.state.Store(&[]byte{})
-	d.monitor = newMonitor(monitorConfig{self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, confirm: cfg.Confirm}, time.Now())
+	d.monitor = newMonitor(
+		monitorConfig{self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, confirm: cfg.Confirm}, time.Now())
 	for _, name := range cfg.Interfaces {
 		d.links = append(d.links, &link{name: name})
 		d.monitor.detectors = append(d.monitor.detectors, linkVia(name))

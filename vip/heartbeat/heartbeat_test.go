@@ -115,7 +115,8 @@ func TestHostsConnectAndExchangeState(t *testing.T) {
 	for name, at := range map[string]string{"IPv4": "127.0.0.1:0", "IPv6": "[::1]:0"} {
 		t.Run(name, func(t *testing.T) {
 			listen := netip.MustParseAddrPort(at)
-			a, b, c := startDetector(t, Config{Host: "a", Listen: listen}), startDetector(t, Config{Host: "b", Listen: listen}), startDetector(t, Config{Host: "c", Listen: listen})
+			a, b, c := startDetector(t, Config{Host: "a", Listen: listen}), startDetector(t, Config{Host: "b", Listen: listen}), startDetector(t,
+				Config{Host: "c", Listen: listen})
 			connectAll(t, a, b, c)
 			buffer := []byte("ready")
 			if err := b.Publish(buffer); err != nil {
@@ -242,7 +243,8 @@ func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
 // A rotation has three steps: append the new key, move it to the front, and remove the old key. No packet may be rejected and no host
 // may be declared dead during these steps.
 func TestKeysRotateWithoutAGap(t *testing.T) {
-	a, b := startDetector(t, Config{Host: "a", Interval: 20 * time.Millisecond, Misses: 20}), startDetector(t, Config{Host: "b", Interval: 20 * time.Millisecond, Misses: 20})
+	a, b := startDetector(t, Config{Host: "a", Interval: 20 * time.Millisecond, Misses: 20}), startDetector(t,
+		Config{Host: "b", Interval: 20 * time.Millisecond, Misses: 20})
 	connectAll(t, a, b)
 	old, fresh := secret("k"), secret("n")
 	heartbeatCount := func(d *runningDetector) uint64 { return d.Status()[0].Detectors[0].Heartbeats }

@@ -109,7 +109,9 @@ type detectorState struct {
 }
 
 func newMonitor(r monitorConfig, now time.Time) *monitor {
-	return &monitor{monitorConfig: r, detectors: []Via{Session, UDP}, members: map[string]*member{}, lastTick: now, nextTick: now.Add(r.interval)}
+	return &monitor{
+		monitorConfig: r, detectors: []Via{Session, UDP}, members: map[string]*member{}, lastTick: now, nextTick: now.Add(r.interval),
+	}
 }
 
 // start resets the timers, so that the time since newMonitor is not mistaken for a stall.
@@ -389,7 +391,9 @@ func (j *monitor) checkTimeouts(now time.Time, peer *member) {
 	case memberIdle > j.memberTimeout() && !now.Before(j.graceUntil):
 		peer.silences++
 		peer.suspected = false
-		j.declareDown(now, peer, Event{Kind: Silent, Reason: fmt.Sprintf("all detectors (%s) quiet for %v", j.detectorNames(), memberIdle.Round(time.Millisecond))})
+		j.declareDown(now, peer, Event{
+			Kind: Silent, Reason: fmt.Sprintf("all detectors (%s) quiet for %v", j.detectorNames(), memberIdle.Round(time.Millisecond)),
+		})
 		return
 	case memberIdle > j.quietThreshold():
 		j.challenge(now, peer) // its heartbeats may only be late
@@ -549,8 +553,10 @@ func (j *monitor) status() []MemberStatus {
 	list := make([]MemberStatus, 0, len(j.members))
 	for _, peer := range j.sortedMembers() {
 		s := MemberStatus{
-			Host: peer.Host, Address: peer.Address, Verdict: peer.verdict, VerdictName: "unknown", Since: peer.since, Reason: peer.reason, Incarnation: peer.incarnation,
-			Crashes: peer.crashes, Silences: peer.silences, FalseCrashes: peer.falseCrashes, FalseSilences: peer.falseSilences, Doubts: peer.doubts,
+			Host: peer.Host, Address: peer.Address, Verdict: peer.verdict, VerdictName: "unknown", Since: peer.since, Reason: peer.reason,
+			Incarnation: peer.incarnation,
+			Crashes:     peer.crashes, Silences: peer.silences, FalseCrashes: peer.falseCrashes,
+			FalseSilences: peer.falseSilences, Doubts: peer.doubts,
 		}
 		if peer.verdict != 0 {
 			s.VerdictName = peer.verdict.String()

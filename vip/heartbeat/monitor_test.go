@@ -30,7 +30,9 @@ func newMonitorFixture(t *testing.T) *monitorFixture {
 	start := time.Unix(1000, 0)
 	m := newMonitor(monitorConfig{self: "self", incarnation: 1, interval: 4 * step, misses: 3, confirm: 5 * time.Millisecond}, start)
 	m.detectors = append(m.detectors, linkVia("eth0"))
-	m.setMembers([]Member{{Host: "alpha", Address: netip.MustParseAddrPort("192.0.2.1:1")}, {Host: "beta", Address: netip.MustParseAddrPort("192.0.2.2:1")}})
+	m.setMembers([]Member{
+		{Host: "alpha", Address: netip.MustParseAddrPort("192.0.2.1:1")}, {Host: "beta", Address: netip.MustParseAddrPort("192.0.2.2:1")},
+	})
 	m.start(start)
 	return &monitorFixture{t: t, monitor: m, now: start}
 }
@@ -61,7 +63,9 @@ func (b *monitorFixture) respond(host string, incarnation uint64) {
 	for _, a := range b.challenges {
 		if a.host == host {
 			b.counter++
-			b.handlePacket(b.now, UDP, packet{kind: kindResponse, from: host, to: "self", incarnation: incarnation, counter: b.counter, nonce: a.nonce})
+			b.handlePacket(b.now, UDP, packet{
+				kind: kindResponse, from: host, to: "self", incarnation: incarnation, counter: b.counter, nonce: a.nonce,
+			})
 		}
 	}
 	b.challenges = nil
@@ -421,7 +425,9 @@ func TestASlowReaderGetsTheNewestStateAndEveryVerdict(t *testing.T) {
 	f.connect("alpha", "beta")
 	publish := func(host, text string) {
 		f.counter++
-		f.handlePacket(f.now, UDP, packet{kind: kindHeartbeat, from: host, incarnation: f.incarnationOf(host), counter: f.counter, state: []byte(text)})
+		f.handlePacket(f.now, UDP, packet{
+			kind: kindHeartbeat, from: host, incarnation: f.incarnationOf(host), counter: f.counter, state: []byte(text),
+		})
 	}
 	publish("beta", "1")
 	publish("alpha", "a")
@@ -448,7 +454,9 @@ func TestMemberSurvivesLossAndReordering(t *testing.T) {
 		last := byte(0)
 		for i := range 400 {
 			f.now = f.now.Add(step)
-			p := packet{kind: kindHeartbeat, from: "beta", incarnation: f.incarnationOf("beta"), counter: uint64(i + 1), state: []byte{byte(i / 100)}}
+			p := packet{
+				kind: kindHeartbeat, from: "beta", incarnation: f.incarnationOf("beta"), counter: uint64(i + 1), state: []byte{byte(i / 100)},
+			}
 			sent = append(sent, p)
 			quiet += step
 			if random.IntN(3) > 0 || quiet > 200*time.Millisecond {

@@ -119,7 +119,9 @@ func TestKeyringAcceptsAllItsKeys(t *testing.T) {
 }
 
 func TestMissingOrShortKeysAreRejected(t *testing.T) {
-	for name, keys := range map[string][][]byte{"none": nil, "short": {make([]byte, minKeyBytes-1)}, "one of two short": {make([]byte, minKeyBytes), {1}}} {
+	for name, keys := range map[string][][]byte{
+		"none": nil, "short": {make([]byte, minKeyBytes-1)}, "one of two short": {make([]byte, minKeyBytes), {1}},
+	} {
 		if _, err := newKeyring(keys); err == nil {
 			t.Errorf("%s: accepted", name)
 		}

@@ -72,7 +72,8 @@ func (s *rejectionLog) record(sender RejectedSender, now time.Time) {
 	}
 	entry.lastLogged = now
 	if s.linesInWindow++; s.linesInWindow <= rejectionLogBurst {
-		s.log.Warn("packet rejected", "detector", string(entry.Detector), "from", entry.From, "claims", entry.Claims, "reason", entry.Reason, "count", entry.Count)
+		s.log.Warn("packet rejected", "detector", string(entry.Detector), "from", entry.From, "claims", entry.Claims,
+			"reason", entry.Reason, "count", entry.Count)
 	}
 }
 

@@ -170,12 +170,15 @@ func (d *Detector) clientHandshake(s *session) error {
 		return errMalformed
 	}
 	if greeting.from != s.host {
-		d.rejected.record(RejectedSender{Detector: Session, From: s.conn.RemoteAddr().String(), Claims: greeting.from, Reason: "at this address " + s.host + " was expected"}, time.Now())
+		d.rejected.record(RejectedSender{
+			Detector: Session, From: s.conn.RemoteAddr().String(), Claims: greeting.from, Reason: "at this address " + s.host + " was expected",
+		}, time.Now())
 		return errors.New("another host answers at this address")
 	}
 	ownChallenge := outgoing{kind: kindChallenge, to: s.host}
 	_, _ = rand.Read(ownChallenge.nonce[:]) // never fails (crypto/rand)
-	if err := s.write(d.seal(outgoing{kind: kindResponse, nonce: greeting.nonce, to: s.host}, overSession), d.seal(ownChallenge, overSession)); err != nil {
+	if err := s.write(d.seal(outgoing{kind: kindResponse, nonce: greeting.nonce, to: s.host}, overSession),
+		d.seal(ownChallenge, overSession)); err != nil {
 		return err
 	}
 	return d.awaitResponse(s, ownChallenge.nonce)

@@ -23,7 +23,8 @@ func affinityMaps(s *forward.Service) [2]string {
 // clearAffinityChain empties the chain "remember", which records each client's backend. The maps that its rules use can then be deleted.
 func (t *table) clearAffinityChain() {
 	if t.addAffinityRule == nil {
-		t.addAffinityRule = t.resetBaseChain("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-20)
+		t.addAffinityRule = t.resetBaseChain("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting,
+			*nftables.ChainPriorityNATSource-20)
 	}
 }
 
@@ -37,12 +38,16 @@ func (t *table) refillAffinityChain() {
 	}
 	addServiceRules := func(s *forward.Service, addressMatch part) {
 		update := func(set string, value part) part {
-			return slices.Concat(t.loadIP(source, regFirst), value, part{&expr.Dynset{SrcRegKey: regFirst, SrcRegData: regSpare, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.Affinity}})
+			return slices.Concat(t.loadIP(source, regFirst), value, part{
+				&expr.Dynset{SrcRegKey: regFirst, SrcRegData: regSpare, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.Affinity},
+			})
 		}
-		match := slices.Concat(compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key)), compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...), addressMatch)
+		match := slices.Concat(compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key)),
+			compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...), addressMatch)
 		if clients := affinityMaps(s); HasAffinity(s) {
 			// The protocol is matched twice, because nft omits the match before a port when it lists the rule.
-			addRule(match, isServiceFlow(), update(clients[0], t.loadIP(destination, regSpare)), protocol(protocolOf(s.Key)), update(clients[1], loadPort(destination, regSpare)))
+			addRule(match, isServiceFlow(), update(clients[0], t.loadIP(destination, regSpare)), protocol(protocolOf(s.Key)),
+				update(clients[1], loadPort(destination, regSpare)))
 		}
 		addRule(match, accept()) // a separate rule, so that it also applies if the maps are full
 	}

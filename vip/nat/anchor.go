@@ -70,7 +70,9 @@ func (t *table) openAnchor() (err error) {
 	t.setContents = map[string]map[string]bool{}
 	t.addSet(&nftables.Set{Name: vipSet, KeyType: t.address})
 	t.addSet(&nftables.Set{Name: kernelSet, KeyType: nftables.MustConcatSetType(t.address, nftables.TypeInetProto, nftables.TypeInetService)})
-	t.addSet(&nftables.Set{Name: kernelSet + anyAddress, KeyType: nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService)})
+	t.addSet(&nftables.Set{
+		Name: kernelSet + anyAddress, KeyType: nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService),
+	})
 	addRule := t.resetBaseChain("untranslated", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-20)
 	// Drop new connections to a service's address and port. Matching on the state also keeps connection tracking enabled.
 	addRule(ctState(expr.CtStateBitNEW), inSet(t.loadServiceKey(destination), kernelSet), drop())
@@ -86,10 +88,15 @@ func (t *table) openAnchor() (err error) {
 func (t *table) addOwnedTable() error {
 	const owner = 2 // NFT_TABLE_F_OWNER
 	batch := func(kind netlink.HeaderType) netlink.Message {
-		return netlink.Message{Header: netlink.Header{Type: kind, Flags: netlink.Request}, Data: []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES}}
+		return netlink.Message{
+			Header: netlink.Header{Type: kind, Flags: netlink.Request},
+			Data:   []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES},
+		}
 	}
 	add := netlink.Message{
-		Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWTABLE, Flags: netlink.Request | netlink.Acknowledge | netlink.Create},
+		Header: netlink.Header{
+			Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWTABLE, Flags: netlink.Request | netlink.Acknowledge | netlink.Create,
+		},
 		Data: slices.Concat([]byte{byte(t.table.Family), unix.NFNETLINK_V0, 0, 0}, []byte(nfnetlink.Text(unix.NFTA_TABLE_NAME, anchorName)),
 			[]byte(nfnetlink.Attribute(unix.NFTA_TABLE_FLAGS, binary.BigEndian.AppendUint32(nil, owner)...))),
 	}

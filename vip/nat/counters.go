@@ -43,7 +43,8 @@ func (r *Rules) Totals() (sum Totals) {
 }
 
 func (t *table) readCounter(name string) (packets uint64) {
-	selector := append(nfnetlink.Text(unix.NFTA_OBJ_NAME, name), nfnetlink.Attribute(unix.NFTA_OBJ_TYPE, 0, 0, 0, byte(nftables.ObjTypeCounter))...)
+	selector := append(nfnetlink.Text(unix.NFTA_OBJ_NAME, name),
+		nfnetlink.Attribute(unix.NFTA_OBJ_TYPE, 0, 0, 0, byte(nftables.ObjTypeCounter))...)
 	_ = t.reader.Do(t.request(unix.NFT_MSG_GETOBJ, 0, selector...), func(m nfnetlink.Message) {
 		packets = m.Attributes.At(unix.NFTA_OBJ_DATA).At(unix.NFTA_COUNTER_PACKETS).Number()
 	})

@@ -99,9 +99,14 @@ func (t *table) removeChain(c *nftables.Chain) {
 func (p directPort) writeSets(slots []netip.AddrPort) []string {
 	p.addSet(&nftables.Set{Name: p.objectName(flowsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian,
 		IsMap: true, DataType: nftables.TypeMark, Dynamic: true, HasTimeout: true, Size: dsr.MaxFlows})
-	p.addSet(&nftables.Set{Name: p.objectName("closing"), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, Dynamic: true, HasTimeout: true, Size: dsr.MaxFlows})
+	p.addSet(&nftables.Set{
+		Name: p.objectName("closing"), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, Dynamic: true,
+		HasTimeout: true, Size: dsr.MaxFlows,
+	})
 	p.addSet(&nftables.Set{Name: p.ready, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian})
-	p.addSet(&nftables.Set{Name: p.slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark})
+	p.addSet(&nftables.Set{
+		Name: p.slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark,
+	})
 	var ready, filled []nftables.SetElement
 	marks := p.direct[p.Key].marks
 	for _, n := range p.Direct.Nodes {
@@ -149,7 +154,9 @@ func (p directPort) changeFlowTable(d *expr.Dynset) part {
 
 // changeClosingSet adds the flow to the set of connections that have seen a FIN or a reset, or deletes it from that set.
 func (p directPort) changeClosingSet(operation uint32, timeout time.Duration) part {
-	return append(meta(expr.MetaKeyPRIORITY, regFirst), &expr.Dynset{SrcRegKey: regFirst, SetName: p.objectName("closing"), Operation: operation, Timeout: timeout})
+	return append(meta(expr.MetaKeyPRIORITY, regFirst), &expr.Dynset{
+		SrcRegKey: regFirst, SetName: p.objectName("closing"), Operation: operation, Timeout: timeout,
+	})
 }
 
 // writeSend writes the chains for a packet whose node and hash are known. "send" records the flow, and "hand_over" sends the duplicate.
@@ -158,12 +165,17 @@ func (p directPort) writeSend() {
 	hops := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1}}
 	addRule(compare(hops, expr.CmpOpLte, 2), drop())
 	addRule(compare(hops, expr.CmpOpGt, directHops), constant(directHops),
-		part{&expr.Payload{OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1}})
+		part{
+			&expr.Payload{
+				OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1,
+			},
+		})
 	addRule(setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(duplicatePriority)...)))
 	if p.unspecified.Is4() {
 		const dontFragment = 0x40
 		flags := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: flagsOffset, Len: 2}}
-		addRule(compare(masked(flags, []byte{dontFragment, 0}, []byte{0, 0}), expr.CmpOpEq, 0, 0), setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(mayFragmentPriority)...)))
+		addRule(compare(masked(flags, []byte{dontFragment, 0}, []byte{0, 0}), expr.CmpOpEq, 0, 0),
+			setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(mayFragmentPriority)...)))
 	}
 	addRule(lookupInMap(meta(expr.MetaKeyMARK, regFirst), p.objectName(nodesMap), regFirst), part{&expr.Dup{RegAddr: regFirst}})
 	addRule(drop())

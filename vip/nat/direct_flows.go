@@ -91,8 +91,13 @@ func (t *table) initDirectState(k forward.Key) *directState {
 	}
 	t.direct[k] = state
 	t.err = cmp.Or(t.err, err)
-	t.addSet(&nftables.Set{Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: t.address})
-	t.addSet(&nftables.Set{Name: serviceObjectName(k, pinsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark})
+	t.addSet(&nftables.Set{
+		Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: t.address,
+	})
+	t.addSet(&nftables.Set{
+		Name: serviceObjectName(k, pinsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true,
+		DataType: nftables.TypeMark,
+	})
 	t.conn.FlushSet(t.set(serviceObjectName(k, pinsMap)))
 	return state
 }
@@ -127,7 +132,9 @@ func (t *table) readFlowMap(k forward.Key, mapName string) (list []dsr.Flow, err
 	nodes, err := t.readNodes(k)
 	err = errors.Join(err, t.listElements(serviceObjectName(k, mapName), func(key, e nfnetlink.Attributes) {
 		if node := nodes[binary.NativeEndian.Uint32(elementValue(e))]; node.IsValid() {
-			list = append(list, dsr.Flow{Hash: binary.NativeEndian.Uint32(key), Node: node, ExpiresIn: time.Duration(e.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond})
+			list = append(list,
+				dsr.Flow{Hash: binary.NativeEndian.Uint32(key), Node: node, ExpiresIn: time.Duration(
+					e.At(unix.NFTA_SET_ELEM_EXPIRATION).Number()) * time.Millisecond})
 		}
 	}))
 	return list, err
@@ -179,7 +186,10 @@ func CheckDupSupport(address netip.Addr) error {
 	f := familyOf(&forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(address, 0)}})
 	conn := new(nftables.Conn)
 	t := conn.AddTable(&nftables.Table{Family: f.table.Family, Name: "headgate_trial"})
-	conn.AddRule(&nftables.Rule{Table: t, Chain: conn.AddChain(&nftables.Chain{Table: t, Name: "trial"}), Exprs: append(constant(address.AsSlice()...), &expr.Dup{RegAddr: regFirst})})
+	conn.AddRule(&nftables.Rule{
+		Table: t, Chain: conn.AddChain(&nftables.Chain{Table: t, Name: "trial"}),
+		Exprs: append(constant(address.AsSlice()...), &expr.Dup{RegAddr: regFirst}),
+	})
 	conn.DelTable(t)
 	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("nftables has no statement dup: %w", err)

@@ -20,7 +20,8 @@ func directHooks() (known, errors, copies *nftables.Chain) {
 	hook := func(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
 		return &nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority}
 	}
-	return hook("direct_known", nftables.ChainHookPrerouting, drain.Priority-2), hook("direct_errors", nftables.ChainHookPrerouting, afterConntrack),
+	return hook("direct_known", nftables.ChainHookPrerouting, drain.Priority-2), hook("direct_errors", nftables.ChainHookPrerouting,
+			afterConntrack),
 		hook("direct_copies", nftables.ChainHookOutput, math.MinInt16)
 }
 
@@ -35,7 +36,10 @@ func (t *table) unhookDirect() {
 	known, errors, _ := directHooks()
 	t.removeChain(known)
 	t.removeChain(errors)
-	t.addSet(&nftables.Set{Name: directMap, KeyType: nftables.MustConcatSetType(t.address, nftables.TypeInetProto, nftables.TypeInetService), IsMap: true, DataType: nftables.TypeVerdict})
+	t.addSet(&nftables.Set{
+		Name: directMap, KeyType: nftables.MustConcatSetType(t.address, nftables.TypeInetProto, nftables.TypeInetService), IsMap: true,
+		DataType: nftables.TypeVerdict,
+	})
 	t.conn.FlushSet(t.set(directMap))
 }
 
@@ -59,7 +63,8 @@ func (t *table) writeDirectHooks() {
 	addRule := t.resetChain(copies)
 	// A duplicate is recognized by its priority. Restore its DF flag, and clear the mark and the priority, which the rules used as variables.
 	priority := meta(expr.MetaKeyPRIORITY, regFirst)
-	addRule(compare(priority, expr.CmpOpNeq, nativeEndian(duplicatePriority)...), compare(priority, expr.CmpOpNeq, nativeEndian(mayFragmentPriority)...), accept())
+	addRule(compare(priority, expr.CmpOpNeq, nativeEndian(duplicatePriority)...),
+		compare(priority, expr.CmpOpNeq, nativeEndian(mayFragmentPriority)...), accept())
 	if t.unspecified.Is4() {
 		const checksumOffset = 10
 		// The newest kernels skip this rule, because they do not allow writing the IP flags.
@@ -98,9 +103,12 @@ func (t *table) writeErrorHook(addRule func(...part)) {
 	var elements []nftables.SetElement
 	for k := range t.direct {
 		key, _ := serviceSetKey(k)
-		elements = append(elements, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "known")}})
+		elements = append(elements, nftables.SetElement{
+			Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "known")},
+		})
 		for _, q := range t.quotedPackets(k) {
-			addRule(compare(t.loadIP(destination, regFirst), expr.CmpOpEq, k.Address.Addr().AsSlice()...), q.matches, goTo(serviceObjectName(k, "error")))
+			addRule(compare(t.loadIP(destination, regFirst), expr.CmpOpEq, k.Address.Addr().AsSlice()...), q.matches,
+				goTo(serviceObjectName(k, "error")))
 		}
 	}
 	t.addElements(directMap, elements...)
@@ -123,7 +131,8 @@ func (f family) quotedPackets(k forward.Key) []quotedPacket {
 	}
 	layout := func(precondition part, protocolAt, portsAt uint32) quotedPacket {
 		return quotedPacket{
-			slices.Concat(precondition, compare(load(protocolAt, 1, regFirst), expr.CmpOpEq, protocolOf(k)), compare(load(portsAt, 2, regFirst), expr.CmpOpEq, bigEndian(k.Address.Port())...)),
+			slices.Concat(precondition, compare(load(protocolAt, 1, regFirst), expr.CmpOpEq, protocolOf(k)),
+				compare(load(portsAt, 2, regFirst), expr.CmpOpEq, bigEndian(k.Address.Port())...)),
 			clientFields{load(f.sourceOffset+f.address.Bytes, f.address.Bytes, regFirst), load(portsAt+2, 2, f.regAfterAddress())},
 		}
 	}
@@ -133,7 +142,8 @@ func (f family) quotedPackets(k forward.Key) []quotedPacket {
 	}
 	all := []quotedPacket{layout(nil, protocol6At, headerBytes)}
 	if k.Transport == model.UDP {
-		all = append(all, layout(compare(load(protocol6At, 1, regFirst), expr.CmpOpEq, unix.IPPROTO_FRAGMENT), headerBytes, headerBytes+fragmentBytes))
+		all = append(all,
+			layout(compare(load(protocol6At, 1, regFirst), expr.CmpOpEq, unix.IPPROTO_FRAGMENT), headerBytes, headerBytes+fragmentBytes))
 	}
 	return all
 }

@@ -33,7 +33,10 @@ func (t *table) addEventMaskRule(addRule func(...part), events uint32, condition
 }
 
 func setEvents(events uint32) part {
-	return part{&expr.Immediate{Register: regFirst, Data: nativeEndian(events)}, &expr.Ct{Key: expr.CtKeyEVENTMASK, Register: regFirst, SourceRegister: true}}
+	return part{
+		&expr.Immediate{Register: regFirst, Data: nativeEndian(events)},
+		&expr.Ct{Key: expr.CtKeyEVENTMASK, Register: regFirst, SourceRegister: true},
+	}
 }
 
 // addStateEventRules adds the last rules to a chain that sees both directions of the forwarded connections. Only an ACK or a reset
@@ -44,7 +47,8 @@ func (t *table) addStateEventRules(addRule func(...part)) {
 		addRule(tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0), setEvents(stateEvents), accept())
 		// If all hosts serve an address at once, the two directions may pass through different hosts. So each host must report every FIN.
 		for _, addresses := range t.spread {
-			addRule(tcpFlags(finFlag, expr.CmpOpNeq, 0), addresses.matches(ct(expr.CtKeyDST)), setEvents(stateEvents), unmarkFlow(conntrack.Active), accept())
+			addRule(tcpFlags(finFlag, expr.CmpOpNeq, 0), addresses.matches(ct(expr.CtKeyDST)), setEvents(stateEvents),
+				unmarkFlow(conntrack.Active), accept())
 		}
 	}
 	// A FIN also clears the mark Active. Source NAT reads that bit from a connection's first packet, which is never a FIN, so this is safe.

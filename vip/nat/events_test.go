@@ -57,7 +57,8 @@ func newEventLab(t *testing.T) *eventLab {
 		defer r.Close()
 		r.LimitEvents()
 		links, err := net.Interfaces()
-		return errors.Join(err, r.Apply(map[forward.Key]*forward.Service{s.Key: s}, &Network{Links: links, VIPs: []netip.Addr{lanAddress(1)}, Returns: []Return{{}}}))
+		return errors.Join(err,
+			r.Apply(map[forward.Key]*forward.Service{s.Key: s}, &Network{Links: links, VIPs: []netip.Addr{lanAddress(1)}, Returns: []Return{{}}}))
 	}))
 	l.must(edge.Do(func() (err error) { l.events, err = conntrack.Watch(); return err }))
 	t.Cleanup(l.events.Close)

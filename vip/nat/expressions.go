@@ -25,8 +25,14 @@ type family struct {
 
 func families() []family {
 	return []family{
-		{&nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName}, nftables.TypeIPAddr, 12, unix.IPPROTO_ICMP, 3, []byte{127}, netip.IPv4Unspecified()},
-		{&nftables.Table{Family: nftables.TableFamilyIPv6, Name: TableName}, nftables.TypeIP6Addr, 8, unix.IPPROTO_ICMPV6, 4, netip.IPv6Loopback().AsSlice(), netip.IPv6Unspecified()},
+		{
+			&nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName}, nftables.TypeIPAddr, 12, unix.IPPROTO_ICMP, 3, []byte{127},
+			netip.IPv4Unspecified(),
+		},
+		{
+			&nftables.Table{Family: nftables.TableFamilyIPv6, Name: TableName}, nftables.TypeIP6Addr, 8, unix.IPPROTO_ICMPV6, 4,
+			netip.IPv6Loopback().AsSlice(), netip.IPv6Unspecified(),
+		},
 	}
 }
 
@@ -52,7 +58,11 @@ type packetEnd uint32
 const source, destination packetEnd = 0, 1
 
 func (f family) loadIP(e packetEnd, register uint32) part {
-	return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: f.sourceOffset + uint32(e)*f.address.Bytes, Len: f.address.Bytes}}
+	return part{
+		&expr.Payload{
+			DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: f.sourceOffset + uint32(e)*f.address.Bytes, Len: f.address.Bytes,
+		},
+	}
 }
 
 func loadPort(e packetEnd, register uint32) part {
@@ -88,7 +98,9 @@ func inNetwork(address part, network netip.Prefix) part {
 }
 
 func masked(value part, mask, xor []byte) part {
-	return slices.Concat(value, part{&expr.Bitwise{SourceRegister: regFirst, DestRegister: regFirst, Len: uint32(len(mask)), Mask: mask, Xor: xor}})
+	return slices.Concat(value, part{
+		&expr.Bitwise{SourceRegister: regFirst, DestRegister: regFirst, Len: uint32(len(mask)), Mask: mask, Xor: xor},
+	})
 }
 
 func anyBit(value part, bits uint32) part {
@@ -143,12 +155,14 @@ func markFlow(bit uint32) part { return setFlowMark(bit, bit) }
 func unmarkFlow(bit uint32) part { return setFlowMark(bit, 0) }
 
 func setFlowMark(mask, bits uint32) part {
-	return append(masked(ct(expr.CtKeyMARK), nativeEndian(^mask), nativeEndian(bits)), &expr.Ct{Key: expr.CtKeyMARK, Register: regFirst, SourceRegister: true})
+	return append(masked(ct(expr.CtKeyMARK), nativeEndian(^mask), nativeEndian(bits)),
+		&expr.Ct{Key: expr.CtKeyMARK, Register: regFirst, SourceRegister: true})
 }
 
 // isLocal matches if the source or destination is an address of this host when op is CmpOpEq, and if it is not when op is CmpOpNeq.
 func isLocal(e packetEnd, op expr.CmpOp) part {
-	return compare(part{&expr.Fib{Register: regFirst, ResultADDRTYPE: true, FlagSADDR: e == source, FlagDADDR: e == destination}}, op, nativeEndian(unix.RTN_LOCAL)...)
+	return compare(part{&expr.Fib{Register: regFirst, ResultADDRTYPE: true, FlagSADDR: e == source, FlagDADDR: e == destination}}, op,
+		nativeEndian(unix.RTN_LOCAL)...)
 }
 
 // bridged matches frames that a bridge passes from port to port, and that br_netfilter also sends through the forward hook. They have
@@ -157,7 +171,8 @@ func bridged() part {
 	const oifKind, hardwareBytes = 27, 6 // NFT_META_OIFKIND
 	hardware := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseLLHeader, Len: hardwareBytes}}
 	return slices.Concat(compare(meta(oifKind, regFirst), expr.CmpOpEq, interfaceText("bridge")...),
-		compare(meta(expr.MetaKeyIIFTYPE, regFirst), expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...), notInSet(hardware, hardwareSet))
+		compare(meta(expr.MetaKeyIIFTYPE, regFirst), expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...),
+		notInSet(hardware, hardwareSet))
 }
 
 // interfaceText pads the name or kind of an interface to the fixed length with which the kernel compares it.

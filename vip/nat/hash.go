@@ -32,7 +32,9 @@ func (f family) hash(c clientFields, modulus, offset uint32) part {
 	if c.port != nil {
 		length += 4 // the port fills a whole register
 	}
-	return setMeta(expr.MetaKeyPRIORITY, slices.Concat(c.address, c.port, part{&expr.Hash{SourceRegister: regFirst, DestRegister: regFirst, Length: length, Modulus: modulus, Seed: hashSeed, Offset: offset}}))
+	return setMeta(expr.MetaKeyPRIORITY,
+		slices.Concat(c.address, c.port,
+			part{&expr.Hash{SourceRegister: regFirst, DestRegister: regFirst, Length: length, Modulus: modulus, Seed: hashSeed, Offset: offset}}))
 }
 
 // flowHash identifies a flow by a 31-bit hash of the client's address and port.

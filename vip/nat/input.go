@@ -26,7 +26,8 @@ const (
 // recordPort returns a rule that adds the destination port of an incoming TCP connection to a set. It is meant for chains of the type
 // nat, which see only the first packet of a connection.
 func (t *table) recordPort(set string) part {
-	return slices.Concat(inSet(t.loadIP(destination, regFirst), pooledSet), syn(expr.CmpOpEq), isLocal(source, expr.CmpOpNeq), loadPort(destination, regFirst),
+	return slices.Concat(inSet(t.loadIP(destination, regFirst), pooledSet), syn(expr.CmpOpEq), isLocal(source, expr.CmpOpNeq),
+		loadPort(destination, regFirst),
 		part{&expr.Dynset{SrcRegKey: regFirst, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: portRecordTimeout}})
 }
 

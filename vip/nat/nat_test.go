@@ -53,7 +53,9 @@ func expectNoError(t *testing.T, err error) {
 func serviceVariant(features int) map[forward.Key]*forward.Service {
 	all := map[forward.Key]*forward.Service{}
 	for i, address := range []string{"192.0.2.1:53", "0.0.0.0:53", "[2001:db8::1]:53", "[::]:53"} {
-		s := &forward.Service{Key: forward.Key{Address: netip.MustParseAddrPort(address), Transport: []model.Transport{model.TCP, model.UDP}[features>>4&1]}}
+		s := &forward.Service{
+			Key: forward.Key{Address: netip.MustParseAddrPort(address), Transport: []model.Transport{model.TCP, model.UDP}[features>>4&1]},
+		}
 		ip := netip.MustParseAddr([]string{"10.0.0.0", "fd00::"}[i/2])
 		s.Local, s.Affinity = features&8 != 0 && i%2 == 0, time.Duration(features&2)*time.Minute
 		if s.Restricted = features&4 != 0; s.Restricted {
@@ -140,7 +142,8 @@ func TestForwardingIPv6LeavesInterfacesAlone(t *testing.T) {
 		scope := sysctls.neededScope(forwardingScope{}, links)
 		for _, value := range []string{"1", "0"} {
 			expectNoError(t, sysctls.set(scope, links, value))
-			if now := shell(settings); now != strings.Replace(before, "all/forwarding:0", "all/forwarding:"+value, 1) || !sysctls.neededScope(scope, links).All {
+			now := shell(settings)
+			if now != strings.Replace(before, "all/forwarding:0", "all/forwarding:"+value, 1) || !sysctls.neededScope(scope, links).All {
 				t.Errorf("forwarding %s:\n%s", value, now)
 			}
 		}

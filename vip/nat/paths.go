@@ -31,7 +31,10 @@ type interfaceFamily struct {
 
 // NewPathChecker returns a PathChecker. defaultInterfaces lists the interfaces of the IPv4 default routes in the main routing table.
 func (r *Rules) NewPathChecker(defaultInterfaces []string) *PathChecker {
-	return &PathChecker{defaultInterfaces: defaultInterfaces, sourceRouted: r.tables[0].sourceRouted, bridges: map[interfaceFamily]int{}, strictRPFilter: map[string]bool{}, egressByPeer: map[netip.Addr]int{}}
+	return &PathChecker{
+		defaultInterfaces: defaultInterfaces, sourceRouted: r.tables[0].sourceRouted, bridges: map[interfaceFamily]int{},
+		strictRPFilter: map[string]bool{}, egressByPeer: map[netip.Addr]int{},
+	}
 }
 
 // Obstacle returns the setting that blocks a service on the given address and interface, or false if there is none.
@@ -60,7 +63,8 @@ func (p *PathChecker) reversePathObstacle(s *forward.Service, address netip.Addr
 		return Obstacle{}, false
 	}
 	return Obstacle{
-		fmt.Sprintf("the strict reverse path filter of %s drops connections to the services in %s, because only a routing rule for that source leads back to their clients", iface, p.sourceRouted[at]),
+		fmt.Sprintf("the strict reverse path filter of %s drops connections to the services in %s, "+
+			"because only a routing rule for that source leads back to their clients", iface, p.sourceRouted[at]),
 		fmt.Sprintf("sysctl -w net/ipv4/conf/%s/rp_filter=2, and put it into /etc/sysctl.d to keep it", iface),
 	}, true
 }
@@ -91,9 +95,12 @@ func (p *PathChecker) bridgeObstacle(s *forward.Service, iface interfaceFamily) 
 		return Obstacle{}, false
 	}
 	return Obstacle{
-		fmt.Sprintf("br_netfilter passes the frames of the bridge %s to %s, so the kernel cannot forward connections to pods that it reaches through the same bridge", iface.name, tables),
-		fmt.Sprintf("sysctl -w net.bridge.bridge-nf-call-%[1]s=0 && ip link set %[2]s type bridge nf_call_%[1]s 0, and put the first into /etc/sysctl.d to keep it; "+
-			"a bridge that needs the filter, such as docker0, gets it back with 'ip link set docker0 type bridge nf_call_%[1]s 1'", tables, iface.name),
+		fmt.Sprintf("br_netfilter passes the frames of the bridge %s to %s, so the kernel cannot forward connections to pods that it reaches "+
+			"through the same bridge", iface.name, tables),
+		fmt.Sprintf("sysctl -w net.bridge.bridge-nf-call-%[1]s=0 && ip link set %[2]s type bridge nf_call_%[1]s 0, "+
+			"and put the first into /etc/sysctl.d to keep it; "+
+			"a bridge that needs the filter, such as docker0, gets it back with 'ip link set docker0 type bridge nf_call_%[1]s 1'", tables,
+			iface.name),
 	}, true
 }
 

@@ -100,7 +100,9 @@ func (t *table) writeSpread() {
 func (t *table) snatToVIP(lowest, highest uint16) part {
 	return append(ct(expr.CtKeyDST),
 		&expr.Immediate{Register: regSpare, Data: bigEndian(lowest)}, &expr.Immediate{Register: regSpare + 1, Data: bigEndian(highest)},
-		&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: regSpare, RegProtoMax: regSpare + 1})
+		&expr.NAT{
+			Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: regSpare, RegProtoMax: regSpare + 1,
+		})
 }
 
 // hasDrainMark matches packets that have one of the packet marks of vip/drain, such as drain.Unsorted.
@@ -124,7 +126,8 @@ func (t *table) writeSort() {
 	addRule(tracked, setDrainMark(0), returnToCaller)
 	addRule(protocol(t.icmp), returnToCaller)
 	addRule(ctState(expr.CtStateBitUNTRACKED), returnToCaller)
-	wildcardService := slices.Concat(notInSet(t.loadIP(destination, regFirst), pooledSet), inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress))
+	wildcardService := slices.Concat(notInSet(t.loadIP(destination, regFirst), pooledSet),
+		inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress))
 	for _, service := range []part{inSet(t.loadServiceKey(destination), serviceSet), wildcardService} {
 		addRule(service, setDrainMark(drain.Stranger), returnToCaller) // continue with the source ranges and direct server return
 	}

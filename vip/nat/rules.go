@@ -54,7 +54,9 @@ func (t *table) resetChain(c *nftables.Chain) func(...part) {
 	}
 }
 
-func (t *table) resetBaseChain(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority nftables.ChainPriority) func(...part) {
+func (t *table) resetBaseChain(
+	name string, kind nftables.ChainType, hook *nftables.ChainHook, priority nftables.ChainPriority,
+) func(...part) {
 	return t.resetChain(&nftables.Chain{Name: name, Type: kind, Hooknum: hook, Priority: &priority})
 }
 
@@ -102,16 +104,20 @@ func (t *table) addInheritedServices() {
 func (t *table) dispatchToService(addRule func(...part), e packetEnd, mapName string, condition part) {
 	addRule(condition, dispatch(t.loadServiceKey(e), mapName))
 	notLoopback := compare(part{&expr.Payload{
-		DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: t.sourceOffset + uint32(e)*t.address.Bytes, Len: uint32(len(t.loopback)),
+		DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: t.sourceOffset + uint32(e)*t.address.Bytes,
+		Len: uint32(len(t.loopback)),
 	}}, expr.CmpOpNeq, t.loopback...)
-	addRule(condition, inSet(loadPortKey(e, regFirst), serviceSet+anyAddress), notInSet(t.loadIP(e, regFirst), pooledSet), notLoopback, isLocal(e, expr.CmpOpEq),
+	addRule(condition, inSet(loadPortKey(e, regFirst), serviceSet+anyAddress), notInSet(t.loadIP(e, regFirst), pooledSet), notLoopback,
+		isLocal(e, expr.CmpOpEq),
 		dispatch(loadPortKey(e, regFirst), mapName+anyAddress))
 }
 
 // preferLocalListeners adds the rules that give a local program precedence on the host's own addresses. For example, a service on port
 // 22 must not take that port away from SSH.
 func (t *table) preferLocalListeners(addRule func(...part)) {
-	for _, inKernel := range []part{inSet(t.loadServiceKey(destination), kernelSet), inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress)} {
+	for _, inKernel := range []part{
+		inSet(t.loadServiceKey(destination), kernelSet), inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress),
+	} {
 		addRule(inKernel, notInSet(t.loadIP(destination, regFirst), sharedSet), hasSocket(), accept())
 	}
 }
@@ -127,7 +133,8 @@ func (t *table) writeExemption() {
 	addRule := t.resetBaseChain("exempt", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.Priority-1)
 	addRule(notInSet(t.loadIP(destination, regFirst), keptSet), accept())
 	addRule(inSet(t.loadServiceKey(destination), kernelSet), setDrainMark(drain.Exempt), accept())
-	addRule(inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress), notInSet(t.loadServiceKey(destination), serviceSet), setDrainMark(drain.Exempt), accept())
+	addRule(inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress), notInSet(t.loadServiceKey(destination), serviceSet),
+		setDrainMark(drain.Exempt), accept())
 	addRule(mayBeReply(), hasSocket(), accept())
 	addRule(mayBeReply(), setDrainMark(drain.Exempt))
 }
@@ -143,7 +150,8 @@ const markBits = drain.Exempt | drain.Foreign
 
 // setDrainMark sets the two bits of the packet mark that vip/drain reads, and keeps all other bits.
 func setDrainMark(bits uint32) part {
-	return append(masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^markBits), nativeEndian(bits)), &expr.Meta{Key: expr.MetaKeyMARK, Register: regFirst, SourceRegister: true})
+	return append(masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^markBits), nativeEndian(bits)),
+		&expr.Meta{Key: expr.MetaKeyMARK, Register: regFirst, SourceRegister: true})
 }
 
 // writeScreen writes the base chains that pass each packet to its service's chain "screen", and that handle packets without a service.
@@ -166,7 +174,8 @@ func (t *table) writeScreen() {
 	// vip/drain cannot detect an unknown connection by socket lookup if a process listens on the VIP itself, so mark such packets
 	// Foreign. A process may listen on any port of a pooled address, and on a service's port of a configured VIP.
 	for _, listens := range []part{inSet(t.loadIP(destination, regFirst), pooledSet), inSet(t.loadServiceKey(destination), serviceSet)} {
-		addRule(unknown, syn(expr.CmpOpNeq), listens, notInSet(t.loadServiceKey(destination), kernelSet), inSet(t.loadIP(destination, regFirst), keptSet), setDrainMark(drain.Foreign))
+		addRule(unknown, syn(expr.CmpOpNeq), listens, notInSet(t.loadServiceKey(destination), kernelSet),
+			inSet(t.loadIP(destination, regFirst), keptSet), setDrainMark(drain.Foreign))
 	}
 	t.dispatchToService(addRule, destination, screenMap, nil)
 	addRule(inSet(t.loadIP(destination, regFirst), pooledSet), goTo("closed"))
@@ -216,7 +225,8 @@ func (t *table) writeSource(returns []Return) {
 	addRule(isServiceFlow(), isLocal(source, expr.CmpOpEq), masquerade)
 	// A flow without the bit Active must not get a VIP as its source. The bit replaces a set lookup of the original destination, which
 	// would crash "nft list" in the form in which the library encodes it.
-	addRule(isServiceFlow(), compare(masked(ct(expr.CtKeyMARK), nativeEndian(conntrack.Active), nativeEndian(0)), expr.CmpOpEq, nativeEndian(0)...), masquerade)
+	addRule(isServiceFlow(),
+		compare(masked(ct(expr.CtKeyMARK), nativeEndian(conntrack.Active), nativeEndian(0)), expr.CmpOpEq, nativeEndian(0)...), masquerade)
 	addRule(isServiceFlow(), syn(expr.CmpOpNeq), count(uncopiedCounter))
 	for _, addresses := range t.unanswered {
 		addRule(isServiceFlow(), addresses.matches(service), count(unprotectedCounter), masquerade)
@@ -226,7 +236,8 @@ func (t *table) writeSource(returns []Return) {
 			addRule(isServiceFlow(), goTo("movable"))
 		}
 		for _, addresses := range t.returnRanges(r) {
-			addRule(isServiceFlow(), compare(meta(expr.MetaKeyOIFNAME, regFirst), expr.CmpOpEq, interfaceText(r.Interface)...), addresses.matches(service), goTo("movable"))
+			addRule(isServiceFlow(), compare(meta(expr.MetaKeyOIFNAME, regFirst), expr.CmpOpEq, interfaceText(r.Interface)...),
+				addresses.matches(service), goTo("movable"))
 		}
 	}
 	addRule(isServiceFlow(), count(unprotectedCounter), masquerade)

@@ -42,7 +42,9 @@ func parseName(text string) (k forward.Key, objectKind string, ok bool) {
 	}
 	ip, ipErr := netip.ParseAddr(strings.ReplaceAll(words[1], "_", ":"))
 	number, err := strconv.ParseUint(words[2], 10, 16)
-	return forward.Key{Address: netip.AddrPortFrom(ip, uint16(number)), Transport: model.Transport(words[0])}, words[3], ipErr == nil && err == nil
+	return forward.Key{
+		Address: netip.AddrPortFrom(ip, uint16(number)), Transport: model.Transport(words[0]),
+	}, words[3], ipErr == nil && err == nil
 }
 
 func slotsName(s *forward.Service) string {
@@ -109,8 +111,12 @@ func (t *table) registerService(k forward.Key) {
 	key, suffix := serviceSetKey(k)
 	t.addElements(serviceSet+suffix, nftables.SetElement{Key: key})
 	t.addElements(kernelSet+suffix, nftables.SetElement{Key: key})
-	t.addElements(screenMap+suffix, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "screen")}})
-	t.addElements(pickMap+suffix, nftables.SetElement{Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "pick")}})
+	t.addElements(screenMap+suffix, nftables.SetElement{
+		Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "screen")},
+	})
+	t.addElements(pickMap+suffix, nftables.SetElement{
+		Key: key, VerdictData: &expr.Verdict{Kind: expr.VerdictGoto, Chain: serviceObjectName(k, "pick")},
+	})
 }
 
 func (t *table) deleteService(k forward.Key) {
@@ -191,7 +197,10 @@ func (t *table) writePick(s *forward.Service) []string {
 	slots := slotsName(s)
 	peer := nftables.MustConcatSetType(t.address, nftables.TypeInetService)
 	sets := []string{slots}
-	t.addSet(&nftables.Set{Name: slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: peer, Size: 2 * uint32(s.SlotCount())})
+	t.addSet(&nftables.Set{
+		Name: slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: peer,
+		Size: 2 * uint32(s.SlotCount()),
+	})
 	t.conn.FlushSet(t.set(slots))
 	t.writeSlots(s, nil)
 
@@ -206,7 +215,9 @@ func (t *table) writePick(s *forward.Service) []string {
 	if s.Affinity > 0 {
 		clients := affinityMaps(s)
 		for i, value := range []nftables.SetDatatype{t.address, nftables.TypeInetService} {
-			t.addSet(&nftables.Set{Name: clients[i], KeyType: t.address, IsMap: true, DataType: value, Dynamic: true, HasTimeout: true, Size: maxClients})
+			t.addSet(&nftables.Set{
+				Name: clients[i], KeyType: t.address, IsMap: true, DataType: value, Dynamic: true, HasTimeout: true, Size: maxClients,
+			})
 		}
 		sets = append(sets, clients[:]...)
 		addRule(transport, lookupInMap(client, clients[1], regSpare), lookupInMap(client, clients[0], regFirst),

@@ -95,7 +95,8 @@ func (s *sourceRouting) planJumps(rules []netlink.Rule) {
 // sourceOf returns the source network of a rule that selects a table by source, and optionally by destination. For any other rule, it
 // returns the zero value.
 func sourceOf(r netlink.Rule) netip.Prefix {
-	conditional := r.Invert || r.Mask != nil || r.IifName != "" || r.OifName != "" || r.UIDRange != nil || r.Sport != nil || r.Dport != nil || r.IPProto != 0 || r.Tos != 0
+	conditional := r.Invert || r.Mask != nil || r.IifName != "" || r.OifName != "" || r.UIDRange != nil || r.Sport != nil ||
+		r.Dport != nil || r.IPProto != 0 || r.Tos != 0
 	if r.Src == nil || r.Table == unix.RT_TABLE_UNSPEC || conditional {
 		return netip.Prefix{}
 	}
@@ -139,7 +140,10 @@ func (s *sourceRouting) apply() error {
 }
 
 func setMark(value uint32) part {
-	return part{&expr.Immediate{Register: regFirst, Data: nativeEndian(value)}, &expr.Meta{Key: expr.MetaKeyMARK, Register: regFirst, SourceRegister: true}}
+	return part{
+		&expr.Immediate{Register: regFirst, Data: nativeEndian(value)},
+		&expr.Meta{Key: expr.MetaKeyMARK, Register: regFirst, SourceRegister: true},
+	}
 }
 
 // writeRoutingMarks writes the chain that sets the marks. It skips packets that another program has marked. The chain runs after DNAT,
@@ -163,7 +167,8 @@ func (t *table) writeRoutingMarks() {
 // packets by them. The rule belongs in a chain that sees only the connections of services.
 func (t *table) unmarkRouted(addRule func(...part)) {
 	if len(t.sourceRouted) > 0 {
-		addRule(compare(masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^uint32(networkBits)), nativeEndian(0)), expr.CmpOpEq, nativeEndian(markBits)...), setMark(0))
+		addRule(compare(masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(^uint32(networkBits)), nativeEndian(0)), expr.CmpOpEq,
+			nativeEndian(markBits)...), setMark(0))
 	}
 }
 

@@ -25,9 +25,11 @@ func TestRequestsSkipOnlyRulesForTheirSource(t *testing.T) {
 		rules []netlink.Rule
 		want  []string
 	}{
-		"one rule":                   {[]netlink.Rule{rule(100, public, "")}, []string{"99 to 32766"}},
-		"two in a row":               {[]netlink.Rule{rule(100, public, ""), rule(101, public, "")}, []string{"99 to 32766"}},
-		"another between two":        {[]netlink.Rule{rule(100, public, ""), rule(200, "", pods), rule(300, public, "")}, []string{"99 to 200", "299 to 32766"}},
+		"one rule":     {[]netlink.Rule{rule(100, public, "")}, []string{"99 to 32766"}},
+		"two in a row": {[]netlink.Rule{rule(100, public, ""), rule(101, public, "")}, []string{"99 to 32766"}},
+		"another between two": {
+			[]netlink.Rule{rule(100, public, ""), rule(200, "", pods), rule(300, public, "")}, []string{"99 to 200", "299 to 32766"},
+		},
 		"a rule with a destination":  {[]netlink.Rule{rule(90, public, pods), rule(100, public, "")}, []string{"99 to 32766"}},
 		"a shared priority":          {[]netlink.Rule{rule(100, "", pods), rule(100, public, "")}, nil},
 		"the priority of table main": {[]netlink.Rule{rule(32766, public, "")}, nil},

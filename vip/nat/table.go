@@ -118,7 +118,8 @@ const tableAttribute, tableHandle = 1, 4
 
 func (t *table) request(messageType, flags uint16, attributes ...byte) nfnetlink.Message {
 	return nfnetlink.Message{
-		Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: flags, Family: uint8(t.table.Family), Attributes: append(nfnetlink.Text(tableAttribute, TableName), attributes...),
+		Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: flags, Family: uint8(t.table.Family),
+		Attributes: append(nfnetlink.Text(tableAttribute, TableName), attributes...),
 	}
 }
 

@@ -43,8 +43,10 @@ func TestParseClaim(t *testing.T) {
 		"solicitation from the VIP":        {&ndp.NeighborSolicitation{TargetAddress: target, Options: macOption(ndp.Source)}, vip, vip},
 		"solicitation of the VIP":          {&ndp.NeighborSolicitation{TargetAddress: vip, Options: macOption(ndp.Source)}, peer, peer},
 		"duplicate address detection":      {&ndp.NeighborSolicitation{TargetAddress: vip}, netip.IPv6Unspecified(), netip.Addr{}},
-		"from :: with a source option":     {&ndp.NeighborSolicitation{TargetAddress: vip, Options: macOption(ndp.Source)}, netip.IPv6Unspecified(), netip.Addr{}},
-		"router solicitation":              {&ndp.RouterSolicitation{}, vip, netip.Addr{}},
+		"from :: with a source option": {
+			&ndp.NeighborSolicitation{TargetAddress: vip, Options: macOption(ndp.Source)}, netip.IPv6Unspecified(), netip.Addr{},
+		},
+		"router solicitation": {&ndp.RouterSolicitation{}, vip, netip.Addr{}},
 	} {
 		ip, mac, ok := parseClaim(marshal(t, c.message), c.from)
 		if ok != c.want.IsValid() || ok && (ip != c.want || mac.String() != testMAC.String()) {

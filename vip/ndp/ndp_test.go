@@ -382,7 +382,9 @@ func TestUnsuitableInterfacesAndAddressesAreRejected(t *testing.T) {
 		}
 	}
 	link := openLink(t, newLab(t).local)
-	for _, ip := range []netip.Addr{{}, netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("fe80::1%eth0"), netip.MustParseAddr("::ffff:192.0.2.1")} {
+	for _, ip := range []netip.Addr{
+		{}, netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("fe80::1%eth0"), netip.MustParseAddr("::ffff:192.0.2.1"),
+	} {
 		if err := link.Announce(ip); !errors.Is(err, ndp.ErrNotIPv6) {
 			t.Errorf("announce %s: %v", ip, err)
 		}

@@ -138,7 +138,9 @@ func splitMessages(b []byte) iter.Seq[[]byte] {
 
 func parseMessage(b []byte) Message {
 	order := binary.NativeEndian
-	return Message{Type: order.Uint16(b[4:]), Flags: order.Uint16(b[6:]), Port: order.Uint32(b[12:]), Family: b[16], Attributes: b[HeaderBytes:]}
+	return Message{
+		Type: order.Uint16(b[4:]), Flags: order.Uint16(b[6:]), Port: order.Uint32(b[12:]), Family: b[16], Attributes: b[HeaderBytes:],
+	}
 }
 
 func aligned(n int) int { return (n + 3) &^ 3 }

@@ -111,7 +111,8 @@ func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	memory := &t.memory
 	isCurrent := p.Live && p.Unread&HomeBit == 0
 	sameCluster := memory.State.Cluster != "" && memory.State.Cluster == p.State.Cluster
-	return isLessThanHalf(memory.MostRoutes, p.State.Routes) && (p.Holding || memory.Lacking || !memory.Established && (isCurrent || !sameCluster))
+	return isLessThanHalf(memory.MostRoutes, p.State.Routes) &&
+		(p.Holding || memory.Lacking || !memory.Established && (isCurrent || !sameCluster))
 }
 
 // hasRoutesOfGroup reports whether this host has had at least half as many routes as each partner. If it cannot compare, serving any

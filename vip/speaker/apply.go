@@ -222,7 +222,9 @@ func (m *machine) buildMessage(now time.Time) *message {
 	msg.Hardware = msg.Hardware[:min(len(msg.Hardware), maxHardware)]
 	for _, vip := range m.vipStates {
 		msg.Impeded = msg.Impeded || vip.impeded || vip.priorityLowered && m.mismatchesGroup()
-		e := entry{ID: vip.id, Claim: m.claimOf(vip), Able: m.canOwn(vip, m.obstacle(vip, now)), Priority: vip.priority(), Term: vip.highestTerm()}
+		e := entry{
+			ID: vip.id, Claim: m.claimOf(vip), Able: m.canOwn(vip, m.obstacle(vip, now)), Priority: vip.priority(), Term: vip.highestTerm(),
+		}
 		if vip.state == Active {
 			e.Term = vip.term
 			e.Manual = vip.offer.manual

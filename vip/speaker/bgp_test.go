@@ -124,7 +124,9 @@ func TestAllHostsHearOfAJoinBeforeTheRouters(t *testing.T) {
 		sim.fail("a host that restarts is %+v", got)
 	}
 	h.start()
-	sim.runUntil("joining", time.Second, func() bool { return sim.hosts[1].viewOf(h).Role == Joining && sim.hosts[2].viewOf(h).Role == Joining })
+	sim.runUntil("joining", time.Second, func() bool {
+		return sim.hosts[1].viewOf(h).Role == Joining && sim.hosts[2].viewOf(h).Role == Joining
+	})
 	if took := sim.runUntil("all hosts announce again", time.Second, sim.announcedBy(sim.hosts...)); took < joinDelay*9/10 {
 		sim.fail("it announced %s after the others heard of it", took)
 	}

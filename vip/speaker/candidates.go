@@ -92,7 +92,8 @@ func (m *machine) strongestOwner(vip *vipState, include func(*member) bool) (*me
 		if peerEntry == nil || peerEntry.Claim != claimActive || !include(peer) {
 			continue
 		}
-		if best == nil || peerEntry.Term > bestEntry.Term || peerEntry.Term == bestEntry.Term && ranksBefore(vip, peer, peerEntry, best.host, bestEntry.Priority) {
+		if best == nil || peerEntry.Term > bestEntry.Term ||
+			peerEntry.Term == bestEntry.Term && ranksBefore(vip, peer, peerEntry, best.host, bestEntry.Priority) {
 			best = peer
 			bestEntry = peerEntry
 		}
@@ -102,5 +103,6 @@ func (m *machine) strongestOwner(vip *vipState, include func(*member) bool) (*me
 
 // ranksBefore reports whether peer ranks before the other host in the election.
 func ranksBefore(vip *vipState, peer *member, peerEntry *entry, other election.Host, otherPriority uint8) bool {
-	return election.Better(vip.Name, election.Candidate{Host: peer.host, Priority: peerEntry.Priority}, election.Candidate{Host: other, Priority: otherPriority})
+	return election.Better(vip.Name, election.Candidate{Host: peer.host, Priority: peerEntry.Priority},
+		election.Candidate{Host: other, Priority: otherPriority})
 }

@@ -54,7 +54,9 @@ func (m *machine) move(now time.Time, vipName string, to election.Host) error {
 		return err
 	}
 	if target.Mode == ByAll {
-		return fmt.Errorf("%s has no owner, because all healthy hosts announce it: 'headgate drain' or 'headgate vip release' withdraws it from a host", target.Name)
+		return fmt.Errorf(
+			"%s has no owner, because all healthy hosts announce it: 'headgate drain' or 'headgate vip release' withdraws it from a host",
+			target.Name)
 	}
 	if err := m.checkMoveTarget(target, to, now); err != nil {
 		return fmt.Errorf("%s cannot be moved to %s: %w", target.Name, to, err)

@@ -136,7 +136,8 @@ func (m *machine) postponeTakeover(vip *vipState, now time.Time, occupant net.Ha
 	}
 	vip.occupant = occupant
 	if peer != nil {
-		m.Log.Warn("the owner says nothing and still answers for the VIP: it is not taken", "vip", vip.Name, "peer", peer.host, "hardware", macString(occupant))
+		m.Log.Warn("the owner says nothing and still answers for the VIP: it is not taken", "vip", vip.Name, "peer", peer.host,
+			"hardware", macString(occupant))
 		return
 	}
 	m.Log.Warn("a machine that is not a member has the VIP's address: it is not taken; 'headgate vip status' says what to do",

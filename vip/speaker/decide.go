@@ -318,7 +318,10 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	if owner.crashed && !owner.state.LongLifetime {
 		lifetime = m.Timing.Lifetime
 	}
-	result := vacancy{stateChange: stateChange{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.reason}, needsProbe: true, contestFor: lifetime}
+	result := vacancy{
+		stateChange: stateChange{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.reason},
+		needsProbe:  true, contestFor: lifetime,
+	}
 	// After the owner's process has crashed, its kernel responds until the address expires, so a probe would only delay the failover.
 	// After that time, a response would come from another machine, so a probe is needed.
 	if owner.crashed && now.Sub(owner.since) < lifetime+kernelMargin {

@@ -61,7 +61,9 @@ type machine struct {
 }
 
 func newMachine(c Config, boot uint64) *machine {
-	m := &machine{Config: c, boot: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true}
+	m := &machine{
+		Config: c, boot: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true,
+	}
 	m.grade = c.Grade
 	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current)
 	for _, v := range c.VIPs {

@@ -249,15 +249,18 @@ func TestMoveFromAThirdHost(t *testing.T) {
 	sim.wantStable(time.Minute)
 	sim.wantNoOutage()
 	if err := to.machine.move(to.clock(), "192.0.2.10", "edge9"); err == nil || err.Error() !=
-		fmt.Sprintf("192.0.2.10 cannot be moved to edge9: no host of that name is known: write one of [%q %q %q]", min(old.name, third.name), max(old.name, third.name), to.name) {
+		fmt.Sprintf("192.0.2.10 cannot be moved to edge9: no host of that name is known: write one of [%q %q %q]",
+			min(old.name, third.name), max(old.name, third.name), to.name) {
 		t.Error(err)
 	}
-	if err := to.machine.move(to.clock(), "192.0.2.99", old.name); err == nil || err.Error() != `no VIP is called "192.0.2.99": write one of ["192.0.2.10"]` {
+	if err := to.machine.move(to.clock(), "192.0.2.99", old.name); err == nil ||
+		err.Error() != `no VIP is called "192.0.2.99": write one of ["192.0.2.10"]` {
 		t.Error(err)
 	}
 	old.proxyUp = false
 	sim.run(time.Second)
-	if err := third.machine.move(third.clock(), "192.0.2.10", old.name); err == nil || err.Error() != "192.0.2.10 cannot be moved to "+string(old.name)+": its proxy is not ready" {
+	if err := third.machine.move(third.clock(), "192.0.2.10", old.name); err == nil ||
+		err.Error() != "192.0.2.10 cannot be moved to "+string(old.name)+": its proxy is not ready" {
 		t.Error(err)
 	}
 }
@@ -384,7 +387,9 @@ func TestHostDies(t *testing.T) {
 // A host that takes a VIP back is killed after its gratuitous ARP, but before its next heartbeat. So clients send to it, while the
 // owner knows nothing of the takeover. The owner must win the clients back before the address disappears from the killed host.
 func TestSuccessorIsKilledDuringHandover(t *testing.T) {
-	for name, restart := range map[string]time.Duration{"and starts at once": 0, "and starts": 100 * time.Millisecond, "and does not start": time.Hour} {
+	for name, restart := range map[string]time.Duration{
+		"and starts at once": 0, "and starts": 100 * time.Millisecond, "and does not start": time.Hour,
+	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(20) {
 				sim := startGroupWithSeed(t, seed, 2, newVIP("192.0.2.10", preemptAfter(300*time.Millisecond)))
@@ -416,7 +421,9 @@ func TestOwnerIsKilledDuringHandover(t *testing.T) {
 		old.kill()
 		sim.runUntil("the old address expires", 3*time.Second, func() bool { return len(sim.holders(sim.vips[0])) == 1 })
 		sim.arpCache[sim.vips[0].Addresses[0].IP] = old // as if the old kernel had responded to a client just before the expiry
-		took := sim.runUntil("clients are led to the owner", contestedEvery+100*time.Millisecond, func() bool { return sim.arpCache[sim.vips[0].Addresses[0].IP] == other })
+		took := sim.runUntil("clients are led to the owner", contestedEvery+100*time.Millisecond, func() bool {
+			return sim.arpCache[sim.vips[0].Addresses[0].IP] == other
+		})
 		t.Logf("after %s", took)
 	}
 }

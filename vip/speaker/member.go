@@ -36,7 +36,10 @@ type member struct {
 const maxNonces = 16
 
 func newMember(host election.Host, now time.Time) *member {
-	return &member{host: host, id: hostID(host), since: now, ableSince: map[uint32]time.Time{}, claimingSince: map[uint32]time.Time{}, drainingSince: map[uint32]time.Time{}}
+	return &member{
+		host: host, id: hostID(host), since: now, ableSince: map[uint32]time.Time{}, claimingSince: map[uint32]time.Time{},
+		drainingSince: map[uint32]time.Time{},
+	}
 }
 
 // updateState stores a message from the member, and returns the previous message. It returns false if the new message is outdated.

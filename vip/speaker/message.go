@@ -246,7 +246,10 @@ func (m *message) flags() byte {
 	for _, bit := range []struct {
 		set  bool
 		flag byte
-	}{{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.LongLifetime, flagLongLifetime}, {m.Ring, flagRing}, {m.Sharing, flagSharing}} {
+	}{
+		{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.LongLifetime, flagLongLifetime}, {m.Ring, flagRing},
+		{m.Sharing, flagSharing},
+	} {
 		if bit.set {
 			f |= bit.flag
 		}
@@ -319,7 +322,8 @@ func (r *reader) uvarint(maxValue uint64) uint64 {
 func decode(encoded []byte) (*message, error) {
 	r := &reader{rest: encoded}
 	if v := r.byte(); v != version {
-		return nil, fmt.Errorf("%w: version %d, this host speaks %d: let all hosts run the same version of headgate", errInvalidMessage, v, version)
+		return nil, fmt.Errorf("%w: version %d, this host speaks %d: let all hosts run the same version of headgate",
+			errInvalidMessage, v, version)
 	}
 	f := r.byte()
 	m := &message{

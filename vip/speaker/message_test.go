@@ -88,7 +88,8 @@ func TestLargestMessageFits(t *testing.T) {
 
 func TestOtherVersion(t *testing.T) {
 	_, err := decode([]byte{version + 1, 0, 0})
-	if !errors.Is(err, errInvalidMessage) || err.Error() != "the state of another host cannot be read: version 2, this host speaks 1: let all hosts run the same version of headgate" {
+	if !errors.Is(err, errInvalidMessage) ||
+		err.Error() != "the state of another host cannot be read: version 2, this host speaks 1: let all hosts run the same version of headgate" {
 		t.Error(err)
 	}
 }

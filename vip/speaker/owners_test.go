@@ -40,7 +40,8 @@ func TestOwnerChangesAmongOtherHosts(t *testing.T) {
 		got += fmt.Sprintf("%s>%s %s (%s); ", c.From, c.To, c.Reason, c.Detail)
 	}
 	// Each change is written as "from>to reason (detail)".
-	const want = ">b started (); b>c handed-over (b is drained); c>b handed-over (b has the higher priority); b> owner-silent (no heartbeat); >a adopted (); "
+	const want = ">b started (); b>c handed-over (b is drained); c>b handed-over (b has the higher priority); " +
+		"b> owner-silent (no heartbeat); >a adopted (); "
 	if got != want || status.VIPs[0].OwnerSince.Unix() != 5 {
 		t.Errorf("since %d: %s", status.VIPs[0].OwnerSince.Unix(), got)
 	}

@@ -108,7 +108,9 @@ func TestNoRingWhileAHostRunsAnOlderRelease(t *testing.T) {
 	a.lacksRingSupport = false
 	a.start()
 	sim.runUntil("there is a ring", 2*time.Second, func() bool { return !noRing() })
-	sim.runUntil("the ring includes all hosts", 10*time.Millisecond, func() bool { return sim.seesHolders(c, c, a, b)() && sim.seesHolders(b, c, a)() })
+	sim.runUntil("the ring includes all hosts", 10*time.Millisecond, func() bool {
+		return sim.seesHolders(c, c, a, b)() && sim.seesHolders(b, c, a)()
+	})
 }
 
 // The ring is ordered by name, except that hosts whose VIP process has ended come last. Here the order is a, c, d, b.

@@ -263,7 +263,8 @@ func TestAlwaysAnOwner(t *testing.T) {
 			sim.runUntil("one owner each", 2*time.Second, sim.oneOwnerEach)
 			sim.run(2 * time.Second)
 			proxyFaults := slices.DeleteFunc(faults(), func(f fault) bool {
-				return !slices.Contains([]string{"proxy dies", "proxy is back", "proxy flaps", "proxy hangs", "proxy goes on", "all proxies hang"}, f.name)
+				return !slices.Contains([]string{"proxy dies", "proxy is back", "proxy flaps", "proxy hangs", "proxy goes on", "all proxies hang"},
+					f.name)
 			})
 			for range 20 {
 				h := sim.hosts[sim.rand.IntN(len(sim.hosts))]

@@ -287,8 +287,8 @@ func (c Config) validate() error {
 // maxSleep is the longest wait of the loop, so a longer gap shows that the process was stopped or starved.
 const maxSleep = 100 * time.Millisecond
 
-// conflictBatch is how long conflicts are collected before a step. Another host may announce a thousand addresses at once, and a step for each
-// would keep this real-time process busy for a second.
+// conflictBatch is how long conflicts are collected before a step. Another host may announce a thousand addresses at once, and a step
+// for each would keep this real-time process busy for a second.
 const conflictBatch = 2 * time.Millisecond
 
 // Run manages the VIPs until ctx ends. It then hands them over, and returns within StopTimeout. The heartbeats, Wire and Kernel must
@@ -379,8 +379,8 @@ func (s *Speaker) Undrain(ctx context.Context) error {
 	return s.runInLoop(ctx, func(time.Time) error { s.machine.undrain(); return nil })
 }
 
-// Move asks the owner of a VIP to hand it to a host, which then keeps it for as long as it can serve it. It returns once the request is made;
-// Status shows the result.
+// Move asks the owner of a VIP to hand it to a host, which then keeps it for as long as it can serve it. It returns once the request is
+// made; Status shows the result.
 func (s *Speaker) Move(ctx context.Context, vip string, to election.Host) error {
 	return s.runInLoop(ctx, func(now time.Time) error { return s.machine.move(now, vip, to) })
 }

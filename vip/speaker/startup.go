@@ -26,7 +26,9 @@ func (m *machine) start(now time.Time) {
 		if vip.Mode.BGP() && m.Resumed {
 			vip.drainUntil = now.Add(m.KeepFlows)
 		}
-		vip.adoptable = !vip.Mode.BGP() && len(vip.Addresses) > 0 && !slices.ContainsFunc(vip.Addresses, func(a Address) bool { return !a.Routed && isMissing(a) })
+		vip.adoptable = !vip.Mode.BGP() && len(vip.Addresses) > 0 && !slices.ContainsFunc(vip.Addresses, func(a Address) bool {
+			return !a.Routed && isMissing(a)
+		})
 	}
 }
 
@@ -75,7 +77,8 @@ func (m *machine) endStartupWaitIfDue(now time.Time) {
 // becomes a backup.
 func (m *machine) chooseInitialState(vip *vipState, now time.Time) {
 	rival, _ := m.strongestLiveOwner(vip)
-	if vip.adoptable && rival == nil && m.stoppingSince.IsZero() && m.obstacle(vip, now) == "" && (m.healthFor(vip).Ready || m.isLastResort(vip, now)) {
+	if vip.adoptable && rival == nil && m.stoppingSince.IsZero() && m.obstacle(vip, now) == "" &&
+		(m.healthFor(vip).Ready || m.isLastResort(vip, now)) {
 		m.takeOwnership(vip, now, stateChange{to: Active, reason: Adopted})
 		return
 	}

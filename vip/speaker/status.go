@@ -142,12 +142,15 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 	s := VIPStatus{
 		Name: vip.Name, State: vip.state, Term: vip.highestTerm(), Since: vip.since, Reason: vip.reason, Priority: vip.priority(),
 		Able: why == "", Why: why, Wants: m.describeIntent(vip, now), Successor: vip.offer.to, Occupant: macString(vip.occupant),
-		Conflicts: vip.conflicts, Rival: macString(vip.rival), Manual: vip.pinned, Released: vip.released, Moves: vip.moves, Addresses: vip.addressStrings,
-		Mode: vip.Mode, Servers: vip.bgp.servers, Excluded: vip.bgp.path.Excluded, Converging: vip.converging(now),
+		Conflicts: vip.conflicts, Rival: macString(vip.rival), Manual: vip.pinned, Released: vip.released, Moves: vip.moves,
+		Addresses: vip.addressStrings,
+		Mode:      vip.Mode, Servers: vip.bgp.servers, Excluded: vip.bgp.path.Excluded, Converging: vip.converging(now),
 	}
 	if vip.Mode.BGP() && vip.state == Active {
 		s.Unrouted = !vip.bgp.path.Connected
-		s.Needed = !slices.ContainsFunc(m.candidates(vip, now), func(c election.Candidate) bool { return c.Host != m.Host && c.Ready && !c.Draining })
+		s.Needed = !slices.ContainsFunc(m.candidates(vip, now), func(c election.Candidate) bool {
+			return c.Host != m.Host && c.Ready && !c.Draining
+		})
 	}
 	if vip.group != nil {
 		s.Occupied = vip.group.occupied

@@ -80,7 +80,8 @@ const (
 // Reasons lists all reasons, for the series of a metric.
 func Reasons() []Reason {
 	return []Reason{
-		Adopted, Vacant, OwnerReleased, OwnerCrashed, OwnerSilent, OwnerUnready, HandedOver, Joined, Started, HigherTerm, LowerRank, DeafRival, RivalAnswers,
+		Adopted, Vacant, OwnerReleased, OwnerCrashed, OwnerSilent, OwnerUnready, HandedOver, Joined, Started, HigherTerm, LowerRank,
+		DeafRival, RivalAnswers,
 		ProxyNotReady, LinkDown, KernelRefused, Released, Stalled, Stopped,
 	}
 }

@@ -159,8 +159,8 @@ const (
 	evacuationTimeout = 100 * time.Millisecond
 	// commonStallGrace delays that handover if the proxies of all hosts were unresponsive, and another has recovered first.
 	commonStallGrace = 200 * time.Millisecond
-	// ownerOfferTimeout is how long a host that can serve waits for an offer from an owner that cannot. It covers commonStallGrace and the delay of a
-	// message.
+	// ownerOfferTimeout is how long a host that can serve waits for an offer from an owner that cannot. It covers commonStallGrace and the
+	// delay of a message.
 	ownerOfferTimeout = 600 * time.Millisecond
 	// refreshAnnounce is the interval of routine announcements, which keep the tables of switches from expiring.
 	refreshAnnounce = 30 * time.Second

@@ -70,7 +70,8 @@ func (h *simHost) receive(from *simHost, boot uint64, state []byte) {
 	h.deliver(h.boot, func(m *machine) {
 		// Like vip/heartbeat, drop a packet if its process is known to have crashed, if a newer process has replaced it, or if it ended
 		// before any of its packets was accepted.
-		if senderAlive := from.machine != nil && from.boot == boot; h.crashedBoot[from.index] == boot || boot < h.acceptedBoot[from.index] || !senderAlive && boot != h.acceptedBoot[from.index] {
+		senderAlive := from.machine != nil && from.boot == boot
+		if h.crashedBoot[from.index] == boot || boot < h.acceptedBoot[from.index] || !senderAlive && boot != h.acceptedBoot[from.index] {
 			return
 		}
 		h.acceptedBoot[from.index] = boot

@@ -116,7 +116,8 @@ func (h *simHost) serves(v VIP) bool {
 // observe records a state change of a VIP. It fails the test if the host drops a VIP because of its proxy although that helps nobody.
 func (h *simHost) observe(t Transition) {
 	h.sim.addTrace("%s %s: %s → %s: %s, term %d, peer %q %s", h.name, t.VIP, t.From, t.To, t.Reason, t.Term, t.Member, t.Detail)
-	if t.From == Active && t.Reason == ProxyNotReady && h.vipState(VIP{Name: t.VIP}).Mode != ByAll && t.Member == "" && h.machine.health.Why != Forbidden && !h.givingUpHelps(t.VIP) {
+	if t.From == Active && t.Reason == ProxyNotReady && h.vipState(VIP{Name: t.VIP}).Mode != ByAll && t.Member == "" &&
+		h.machine.health.Why != Forbidden && !h.givingUpHelps(t.VIP) {
 		h.sim.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
 	}
 	if t.From == Active && t.Reason == HandedOver {

@@ -116,7 +116,8 @@ func (h *simHost) simulateProbe(p probe) {
 				}
 				for _, other := range h.sim.hosts {
 					// Loss is drawn twice: for the query and for the response.
-					if other != h && h.reaches(other) && other.reaches(h) && other.hasAddress(a.IP) && !h.sim.chance(h.sim.loss) && !h.sim.chance(h.sim.loss) {
+					if other != h && h.reaches(other) && other.reaches(h) && other.hasAddress(a.IP) && !h.sim.chance(h.sim.loss) &&
+						!h.sim.chance(h.sim.loss) {
 						h.sim.after(h.sim.randomDuration(20*time.Microsecond, time.Millisecond), func() { finish([]probeResponse{{a, other.hardware}}) })
 					}
 				}

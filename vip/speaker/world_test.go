@@ -68,16 +68,19 @@ func (e *eventQueue) Pop() any {
 func newSimulation(t *testing.T, seed uint64, hosts int, vips ...VIP) *simulation {
 	sim := &simulation{
 		t: t, rand: rand.New(rand.NewPCG(seed, 42)), vips: vips, maxDelay: 2 * time.Millisecond,
-		foreign: map[netip.Addr]bool{}, arpCache: map[netip.Addr]*simHost{}, splitWithHeartbeats: map[ownerPair]time.Duration{}, splitOnSameLink: map[ownerPair]time.Duration{},
-		longestSplit: map[string]time.Duration{}, longestOutage: map[string]time.Duration{}, outageStart: map[string]time.Duration{},
+		foreign: map[netip.Addr]bool{}, arpCache: map[netip.Addr]*simHost{}, splitWithHeartbeats: map[ownerPair]time.Duration{},
+		splitOnSameLink: map[ownerPair]time.Duration{},
+		longestSplit:    map[string]time.Duration{}, longestOutage: map[string]time.Duration{}, outageStart: map[string]time.Duration{},
 		timing: Timing{}.withDefaults(), keepFlows: time.Minute,
 	}
 	for i := range hosts {
 		h := &simHost{
 			sim: sim, index: i, name: election.Host(fmt.Sprintf("edge%d", i+1)), hardware: net.HardwareAddr{2, 0, 0, 0, 0, byte(i + 1)},
 			clockOffset: time.Duration(sim.rand.Int64N(int64(time.Hour))), clockRate: 0.98 + 0.04*sim.rand.Float64(),
-			proxyUp: true, linkUp: true, kernel: map[netip.Addr]simAddress{}, drainDeadlines: map[string]time.Time{}, ringHolders: map[string][]Holder{},
-			lastHeard: make([]time.Duration, hosts), alive: make([]bool, hosts), quiet: make([]bool, hosts), crashedBoot: make([]uint64, hosts), acceptedBoot: make([]uint64, hosts),
+			proxyUp: true, linkUp: true, kernel: map[netip.Addr]simAddress{}, drainDeadlines: map[string]time.Time{},
+			ringHolders: map[string][]Holder{},
+			lastHeard:   make([]time.Duration, hosts), alive: make([]bool, hosts), quiet: make([]bool, hosts), crashedBoot: make([]uint64, hosts),
+			acceptedBoot: make([]uint64, hosts),
 		}
 		h.routers.host = h
 		for range hosts {

@@ -24,7 +24,8 @@ The last column names the Go test that covers the row. ` +
 		`and [the steps of a move](../howto/from-ingress-nginx.md).
 `)
 	writeAnnotationSupport(&b)
-	b.WriteString("\n## Snippet directives\n\nAny other directive is reported. A restriction that cannot be translated closes its paths.\n" + supportTableHeader("directive"))
+	b.WriteString("\n## Snippet directives\n\nAny other directive is reported. A restriction that cannot be translated closes its paths.\n" +
+		supportTableHeader("directive"))
 	for _, d := range snippet.Directives() {
 		writeSupportRow(&b, d.Name, d.Support, d.Difference, d.Test)
 	}
@@ -49,7 +50,8 @@ nor $ssl_server_name. $proxy_upstream_name is namespace/service/port of the Serv
 // writeAnnotationSupport writes the table of annotations. The "proof" of an annotation names the test that covers it and any
 // difference from ingress-nginx. Annotations that only headgate has have no proof and are left out.
 func writeAnnotationSupport(b *strings.Builder) {
-	b.WriteString("\n## Annotations\n\nValues and defaults are in [the reference of annotations](annotations.md).\n" + supportTableHeader("annotation"))
+	b.WriteString("\n## Annotations\n\nValues and defaults are in [the reference of annotations](annotations.md).\n" +
+		supportTableHeader("annotation"))
 	for _, a := range all.Annotations() {
 		proof, found := findProof(a.Name)
 		support := "yes"

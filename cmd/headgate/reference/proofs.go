@@ -45,7 +45,10 @@ func routingProofs() (proofs []filter.Proof) {
 		{"preserve-trailing-slash", "TestGoldens", ""},
 		{"fastcgi-index proxy-max-temp-file-size proxy-ssl-ciphers proxy-ssl-protocols proxy-ssl-server-name proxy-ssl-verify-depth " +
 			"session-cookie-change-on-failure", "TestValidAndInvalidValues", ""},
-		{"proxy-buffers-number proxy-busy-buffers-size proxy-http-version session-cookie-conditional-samesite-none", "TestCombinationsOfAnnotations", ""},
+		{
+			"proxy-buffers-number proxy-busy-buffers-size proxy-http-version session-cookie-conditional-samesite-none",
+			"TestCombinationsOfAnnotations", "",
+		},
 		{"affinity-mode", "TestCanaries", ""},
 		{"*-source-range", "TestSourceRanges", ""},
 		{"fastcgi-params-configmap", "TestHeaderAnnotations", "A ConfigMap of another namespace must be in sharedConfigMaps."},
@@ -56,7 +59,10 @@ func routingProofs() (proofs []filter.Proof) {
 		{"upstream-vhost", "TestServerAlias", ""},
 		{"proxy-buffering", "TestLimitRate", ""},
 		{"ssl-ciphers ssl-prefer-server-ciphers", "TestCiphersOfOneHost", ""},
-		{"ssl-passthrough", "TestPassthrough", "Needs no flag, and connects to the pods. Source ranges apply; beside authentication it is refused."},
+		{
+			"ssl-passthrough", "TestPassthrough",
+			"Needs no flag, and connects to the pods. Source ranges apply; beside authentication it is refused.",
+		},
 		{"backend-protocol", "TestGRPCBackend", ""},
 		{"enable-access-log", "TestMetricsAfterTraffic", ""},
 		{"proxy-buffer-size", "TestConfigMapDefaults", ""},
@@ -65,8 +71,11 @@ func routingProofs() (proofs []filter.Proof) {
 		{"proxy-send-timeout", "TestSilentGRPCStream", ""},
 		{"proxy-ssl-secret", "TestBalancing", filter.OwnNamespace},
 		{"service-upstream", "TestBalancing", "Falls back to the endpoints if the address of the Service cannot be reached."},
-		{"affinity session-cookie-* load-balance upstream-hash-by* client-body-buffer-size proxy-body-size proxy-next-upstream* proxy-read-timeout " +
-			"proxy-ssl-name proxy-ssl-verify", "TestBalancing", ""},
+		{
+			"affinity session-cookie-* load-balance upstream-hash-by* client-body-buffer-size proxy-body-size " +
+				"proxy-next-upstream* proxy-read-timeout " +
+				"proxy-ssl-name proxy-ssl-verify", "TestBalancing", "",
+		},
 	} {
 		proofs = append(proofs, filter.Proof{Names: row[0], Test: row[1], Difference: row[2]})
 	}

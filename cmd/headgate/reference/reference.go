@@ -51,7 +51,8 @@ func renderCLIPage(root *cobra.Command) string {
 			}
 		}
 	}
-	return "# Command line\n\n" + strings.TrimSpace(root.Long) + "\n\n## Common flags\n\n```text\n" + common.FlagUsages() + "```\n" + b.String()
+	return "# Command line\n\n" + strings.TrimSpace(root.Long) + "\n\n## Common flags\n\n```text\n" +
+		common.FlagUsages() + "```\n" + b.String()
 }
 
 // writeCommandSection writes the section for one command. Flags that many commands share are collected in common, so that the page
@@ -64,7 +65,8 @@ func writeCommandSection(b *strings.Builder, cmd *cobra.Command, common *pflag.F
 	ownFlags := &pflag.FlagSet{}
 	commonNames := []string{}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if common.Lookup(f.Name) == nil && slices.Contains([]string{"config", "log-format", "log-level", "output", "runtime-dir", "set", "state-dir"}, f.Name) {
+		if common.Lookup(f.Name) == nil &&
+			slices.Contains([]string{"config", "log-format", "log-level", "output", "runtime-dir", "set", "state-dir"}, f.Name) {
 			common.AddFlag(f)
 		}
 		if same := common.Lookup(f.Name); same != nil && same.Usage == f.Usage && same.DefValue == f.DefValue {
@@ -111,7 +113,8 @@ The last column says how to apply a change: 'headgate reload' (systemctl reload 
 |---|---|---|---|---|
 `, "`"+config.DefaultFile+"`")
 	for _, k := range config.Keys() {
-		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n", k.Name, escapeCell(k.Values), inlineCode(defaultOf(k.Name)), escapeCell(k.Description()), k.Change)
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s |\n",
+			k.Name, escapeCell(k.Values), inlineCode(defaultOf(k.Name)), escapeCell(k.Description()), k.Change)
 	}
 	b.WriteString("\n## Examples\n\nKeys whose default value is not a useful example:\n\n```yaml\n")
 	for _, k := range config.Keys() {
@@ -212,7 +215,8 @@ A wrong value keeps the last good version serving, or closes the paths (503) if 
 |---|---|---|
 `)
 	for _, a := range snippet.Typed() {
-		fmt.Fprintf(b, "| `%s%s` | %s | %s |\n", snippet.TypedPrefix, a.Name, escapeCell(a.Values), escapeCell(a.Doc+" Example: `"+a.Example+"`."))
+		fmt.Fprintf(b, "| `%s%s` | %s | %s |\n",
+			snippet.TypedPrefix, a.Name, escapeCell(a.Values), escapeCell(a.Doc+" Example: `"+a.Example+"`."))
 	}
 }
 
@@ -230,7 +234,8 @@ their address, for the time given in sessionAffinityConfig.
 |---|---|---|---|
 `, "`"+annotations.ServicePrefix+"/`")
 	for _, a := range annotations.OfService() {
-		fmt.Fprintf(b, "| `%s` | %s | %s | %s |\n", a.Name, escapeCell(a.Values), escapeCell(a.Default), escapeCell(a.Doc+" Example: `"+a.Example+"`."))
+		fmt.Fprintf(b, "| `%s` | %s | %s | %s |\n",
+			a.Name, escapeCell(a.Values), escapeCell(a.Default), escapeCell(a.Doc+" Example: `"+a.Example+"`."))
 	}
 }
 

@@ -21,12 +21,13 @@ func TestUpstreamAndEndpointTables(t *testing.T) {
 	}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := Endpoints(&out, luapush.UpstreamPeers{Upstream: "shop/web/80", Revision: 7, Algorithm: "p2c", Panic: true, Queued: 2, Peers: []luapush.PeerView{
-		{Address: "10.0.0.1:80", Weight: 1, Share: 1},
-		{Address: "10.0.0.2:80", Weight: 100, EjectedMs: 4230, Ejections: 3, Failures: 5, InFlight: 12, Share: 1},
-		{Address: "10.0.0.3:80", Weight: 1, Draining: true, Share: 1},
-		{Address: "[2001:db8::1]:80", Weight: 1, Draining: true, Down: true, EjectedMs: 600_000, Ejections: 1, Share: 0.254},
-	}}); err != nil {
+	if err := Endpoints(&out,
+		luapush.UpstreamPeers{Upstream: "shop/web/80", Revision: 7, Algorithm: "p2c", Panic: true, Queued: 2, Peers: []luapush.PeerView{
+			{Address: "10.0.0.1:80", Weight: 1, Share: 1},
+			{Address: "10.0.0.2:80", Weight: 100, EjectedMs: 4230, Ejections: 3, Failures: 5, InFlight: 12, Share: 1},
+			{Address: "10.0.0.3:80", Weight: 1, Draining: true, Share: 1},
+			{Address: "[2001:db8::1]:80", Weight: 1, Draining: true, Down: true, EjectedMs: 600_000, Ejections: 1, Share: 0.254},
+		}}); err != nil {
 		t.Fatal(err)
 	}
 	if err := Endpoints(&out, luapush.UpstreamPeers{Upstream: "a/b/80", Algorithm: "round_robin"}); err != nil {

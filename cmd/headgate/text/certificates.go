@@ -52,7 +52,8 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 		for _, p := range c.Problems {
 			notes = append(notes, p.Line())
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", admin.OneLine(names), origin, admin.OneLine(cmp.Or(c.Issuer, "-")), formatTime(c.NotAfter), nextOrder)
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n",
+			admin.OneLine(names), origin, admin.OneLine(cmp.Or(c.Issuer, "-")), formatTime(c.NotAfter), nextOrder)
 	}
 	for _, note := range notes {
 		// Replace control characters with spaces, so that a note cannot break the layout or send escape sequences to the terminal.

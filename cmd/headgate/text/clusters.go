@@ -84,7 +84,8 @@ func (p *page) printShifts(overview clusters.Overview) {
 	if overview.Shifted.IsZero() {
 		p.addLine("shares", "from headgate.yaml")
 	} else {
-		p.addLine("shares", "shifted at %s; `headgate clusters shift --reset` returns to headgate.yaml", overview.Shifted.UTC().Format(time.RFC3339))
+		p.addLine("shares", "shifted at %s; `headgate clusters shift --reset` returns to headgate.yaml",
+			overview.Shifted.UTC().Format(time.RFC3339))
 	}
 	byNamespace := map[string][]string{}
 	for _, c := range overview.Clusters {
@@ -108,7 +109,8 @@ func (p *page) printClusterFindings(c clusters.Details) {
 		p.addLine("note", "%s: its pod network overlaps that of %s, so it is reached only through NodePorts", c.Name, c.Overlaps)
 	}
 	p.printMissingServices("missing", c.Name, c.Lacking())
-	p.printMissingServices("home only", c.Name, slices.DeleteFunc(slices.Clone(c.Missing), func(m clusters.Missing) bool { return !m.HomeOnly }))
+	p.printMissingServices("home only", c.Name,
+		slices.DeleteFunc(slices.Clone(c.Missing), func(m clusters.Missing) bool { return !m.HomeOnly }))
 }
 
 func (p *page) printMissingServices(label, cluster string, missing []clusters.Missing) {

@@ -21,7 +21,8 @@ func Comparison(w io.Writer, report compare.Report) error {
 	for _, difference := range report.Differences {
 		p.addLine("differs", "%s (requests: %d, objects: %d)", difference.Title(), difference.Requests, len(difference.Objects))
 		for _, object := range difference.Objects[:min(len(difference.Objects), maxPrintedObjects)] {
-			p.addLine("", "%s: %s%s", object.Name, object.Examples[0].Request, ifElse(object.Requests > 1, fmt.Sprintf(", and %d more", object.Requests-1), ""))
+			p.addLine("", "%s: %s%s",
+				object.Name, object.Examples[0].Request, ifElse(object.Requests > 1, fmt.Sprintf(", and %d more", object.Requests-1), ""))
 			p.addLine("", "  old  %s", object.Examples[0].Old)
 			p.addLine("", "  new  %s", object.Examples[0].New)
 		}

@@ -24,7 +24,8 @@ func TestProgressBarInLogAndOnTerminal(t *testing.T) {
 	if got := log.String(); strings.Count(got, "\n") != 11 || !strings.Contains(got, halfwayBar+"\n") || strings.Contains(got, eraseLine) {
 		t.Errorf("in a log:\n%s", got)
 	}
-	if got := screen.String(); strings.Contains(got, "\n") || !strings.Contains(got, halfwayBar) || !strings.HasSuffix(got, "200 of 200"+eraseLine) {
+	if got := screen.String(); strings.Contains(got, "\n") || !strings.Contains(got, halfwayBar) ||
+		!strings.HasSuffix(got, "200 of 200"+eraseLine) {
 		t.Errorf("on a terminal: %q", got)
 	}
 }

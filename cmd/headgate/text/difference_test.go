@@ -19,7 +19,10 @@ func TestDifference(t *testing.T) {
 	report.Pushes = []diffreport.Change{
 		{Action: diffreport.Add, Kind: "host", Name: "store.test"},
 		{Action: diffreport.Remove, Kind: "host", Name: "shop.test"},
-		{Action: diffreport.Edit, Kind: "upstream", Name: "shop/web/80", Details: []string{"+ endpoint 192.0.2.11:8080", "- endpoint 192.0.2.10:8080"}},
+		{
+			Action: diffreport.Edit, Kind: "upstream", Name: "shop/web/80",
+			Details: []string{"+ endpoint 192.0.2.11:8080", "- endpoint 192.0.2.10:8080"},
+		},
 	}
 	report.Problems.New = []admin.Problem{{Origin: "site.yaml:1", Reason: "Unreadable", Message: "not YAML"}}
 	report.Problems.Gone = []admin.Problem{{Kind: "Ingress", Namespace: "shop", Name: "web", Reason: "BackendNotFound", Message: "no Service"}}

@@ -119,11 +119,13 @@ func (p *explainPage) printProfile(profile *explain.Profile) {
 	}
 	if profile.Tries > 0 {
 		ms := func(n int) time.Duration { return time.Duration(n) * time.Millisecond }
-		p.addLine("timeouts", "connect %s, send %s, read %s; %d tries", ms(profile.ConnectMs), ms(profile.SendMs), ms(profile.ReadMs), profile.Tries)
+		p.addLine("timeouts", "connect %s, send %s, read %s; %d tries",
+			ms(profile.ConnectMs), ms(profile.SendMs), ms(profile.ReadMs), profile.Tries)
 	} else {
 		p.addLine("timeouts", "connect 5s, send 1m0s, read 1m0s; 3 tries (the defaults)")
 	}
-	p.addLine("buffering", "requests %s, responses %s", ifElse(profile.StreamsRequests, "off", "on"), ifElse(profile.BuffersResponses, "on", "off"))
+	p.addLine("buffering", "requests %s, responses %s",
+		ifElse(profile.StreamsRequests, "off", "on"), ifElse(profile.BuffersResponses, "on", "off"))
 	p.addLine("body limit", "%s", ifElse(profile.MaxBodyBytes > 0, fmt.Sprintf("%d bytes", profile.MaxBodyBytes), "none"))
 }
 

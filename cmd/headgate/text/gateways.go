@@ -16,7 +16,8 @@ import (
 func Gateways(w io.Writer, list gateways.List) error {
 	table := tabwriter.NewWriter(w, 0, 0, columnGap, ' ', 0)
 	if len(list.Gateways) == 0 {
-		fmt.Fprintln(table, "no Gateways: each needs a GatewayClass whose controllerName is among controllerNames; headgate status shows problems")
+		fmt.Fprintln(table,
+			"no Gateways: each needs a GatewayClass whose controllerName is among controllerNames; headgate status shows problems")
 	}
 	for i := range list.Gateways {
 		if i > 0 {
@@ -57,7 +58,8 @@ func printGateway(w io.Writer, g *gateways.Gateway) {
 	fmt.Fprintln(w)
 	printRow("LISTENER", "PORT", "HOSTNAME", "ROUTES", "STATE")
 	for _, l := range g.Listeners {
-		printRow(withOrigin(l.Name, l.ListenerSet), fmt.Sprintf("%d/%s", l.Port, l.Protocol), cmp.Or(l.Hostname, "-"), fmt.Sprint(l.AttachedRoutes), stateWithReasons(l.Verdict))
+		printRow(withOrigin(l.Name, l.ListenerSet), fmt.Sprintf("%d/%s", l.Port, l.Protocol), cmp.Or(l.Hostname, "-"),
+			fmt.Sprint(l.AttachedRoutes), stateWithReasons(l.Verdict))
 	}
 	if g.RouteCount == 0 {
 		return

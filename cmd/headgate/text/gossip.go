@@ -55,7 +55,9 @@ func Rotation(w io.Writer, rotation gossip.Rotation) error {
 	case rotation.Finished:
 		fmt.Fprintf(&b, "the key %s is in use, and no other is accepted\n", rotation.New)
 	case rotation.Used:
-		fmt.Fprintf(&b, "the key %s is in use, and %s is still accepted: when every host has the new one, run 'headgate gossip rotate-key --finish'\n", rotation.New, rotation.Old)
+		fmt.Fprintf(&b,
+			"the key %s is in use, and %s is still accepted: when every host has the new one, run 'headgate gossip rotate-key --finish'\n",
+			rotation.New, rotation.Old)
 	}
 	_, err := io.WriteString(w, b.String())
 	return err

@@ -16,9 +16,12 @@ func TestGossipStatus(t *testing.T) { synctest.Test(t, testGossipStatus) }
 // testGossipStatus prints a status with every kind of line: a reason why the host must not serve (Clash), a peer with a wrong key, a
 // member, and the keys of an unfinished rotation.
 func testGossipStatus(t *testing.T) {
-	status := gossip.Status{Host: "a", Keys: []string{"11111111", "22222222"}, Retired: []gossip.RetiredKeyID{{ID: "33333333", At: time.Unix(0, 0)}},
-		Members: []gossip.Member{{Name: "b", Address: netip.MustParseAddrPort("10.0.0.2:7946")}},
-		Clash:   "an older one", Conditions: []gossip.Condition{{Kind: gossip.WrongKey, Peer: "10.0.0.3", Message: "another key", Since: time.Now()}}}
+	status := gossip.Status{
+		Host: "a", Keys: []string{"11111111", "22222222"}, Retired: []gossip.RetiredKeyID{{ID: "33333333", At: time.Unix(0, 0)}},
+		Members:    []gossip.Member{{Name: "b", Address: netip.MustParseAddrPort("10.0.0.2:7946")}},
+		Clash:      "an older one",
+		Conditions: []gossip.Condition{{Kind: gossip.WrongKey, Peer: "10.0.0.3", Message: "another key", Since: time.Now()}},
+	}
 	var out strings.Builder
 	if err := GossipStatus(&out, status); err != nil {
 		t.Fatal(err)
@@ -38,7 +41,10 @@ key         33333333 retired at 1970-01-01T00:00:00Z
 
 // Host b could not store the new gossip key, so the output must mark that host and say that the old key is still accepted.
 func TestRotationReportsHostWithoutNewKey(t *testing.T) {
-	r := gossip.Rotation{Old: "1", New: "2", Used: true, Hosts: []gossip.Outcome{{Host: "a", OK: true, Message: "done"}, {Host: "b", Message: "add: write the keyring"}}}
+	r := gossip.Rotation{
+		Old: "1", New: "2", Used: true,
+		Hosts: []gossip.Outcome{{Host: "a", OK: true, Message: "done"}, {Host: "b", Message: "add: write the keyring"}},
+	}
 	want := "ok       a: done\nMISSING  b: add: write the keyring\nthe key 2 is in use, and 1 is still accepted"
 	if got := printToString(t, Rotation, r); !strings.HasPrefix(got, want) {
 		t.Errorf("printed\n%s\nwant\n%s", got, want)

@@ -45,7 +45,8 @@ func LintForGitHub(w io.Writer, report lint.Report) error {
 		fmt.Fprintf(&b, "::%s %s,title=%s::%s\n", f.Severity, location, propertyEscaper.Replace(f.Reason), messageEscaper.Replace(findingText(f)))
 	}
 	for _, path := range report.Paths {
-		fmt.Fprintf(&b, "::notice title=Checks::%s %s: %s\n", path.Kind, messageEscaper.Replace(path.Object), messageEscaper.Replace(path.String()))
+		fmt.Fprintf(&b, "::notice title=Checks::%s %s: %s\n",
+			path.Kind, messageEscaper.Replace(path.Object), messageEscaper.Replace(path.String()))
 	}
 	for _, note := range report.Notes {
 		fmt.Fprintf(&b, "::notice::%s\n", messageEscaper.Replace(note))

@@ -44,7 +44,8 @@ func Services(w io.Writer, list services.List) error {
 		if s.Clusters != nil {
 			s.Reason = strings.TrimPrefix(s.Reason+"; "+formatClusterShares(s.Clusters), "; ")
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", name, cmp.Or(s.Address, "-"), portColumns, connectionColumns, strings.TrimSuffix(string(s.State)+": "+s.Reason, ": "))
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n",
+			name, cmp.Or(s.Address, "-"), portColumns, connectionColumns, strings.TrimSuffix(string(s.State)+": "+s.Reason, ": "))
 	}
 	if len(list.Pools) > 0 {
 		fmt.Fprintln(table, "\nPOOL\tUSED\tADDRESSES")

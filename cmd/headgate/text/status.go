@@ -127,13 +127,15 @@ func (p *statusPage) printProxy(s admin.Status) {
 		p.addLine("proxy", "%s, DOES NOT ANSWER", proxy.Mode)
 		return
 	}
-	p.addLine("proxy", "%s, nginx %s, master PID %d, generation %s", proxy.Mode, proxy.NginxVersion, proxy.MasterPID, shortenHash(proxy.Generation))
+	p.addLine("proxy", "%s, nginx %s, master PID %d, generation %s",
+		proxy.Mode, proxy.NginxVersion, proxy.MasterPID, shortenHash(proxy.Generation))
 	if proxy.DictCapacityBytes > 0 {
 		used := proxy.DictCapacityBytes - proxy.DictFreeBytes
 		p.addLine("", "state memory %s of %s used", formatBytes(used), formatBytes(proxy.DictCapacityBytes))
 	}
 	if proxy.WorkerCrashes > 0 {
-		p.addLine("", "worker crashes: %d, the last %s ago", proxy.WorkerCrashes, (time.Duration(proxy.LastCrashMs) * time.Millisecond).Round(time.Second))
+		p.addLine("", "worker crashes: %d, the last %s ago",
+			proxy.WorkerCrashes, (time.Duration(proxy.LastCrashMs) * time.Millisecond).Round(time.Second))
 	}
 	for _, w := range proxy.Workers {
 		p.addLine("  worker", "PID %d: revision %d, generation %s, seen %s ago", w.PID, w.Revision, shortenHash(w.Generation),
@@ -161,7 +163,8 @@ func (p *statusPage) printGroup(g admin.Group) {
 	if g.Compared+len(g.Replication.Behind) == 0 {
 		return
 	}
-	p.addLine("group", "compared with %d other host%s: %s", g.Compared, ifElse(g.Compared == 1, "", "s"), ifElse(len(g.Differences) == 0, "no difference", "THEY DIFFER"))
+	p.addLine("group", "compared with %d other host%s: %s",
+		g.Compared, ifElse(g.Compared == 1, "", "s"), ifElse(len(g.Differences) == 0, "no difference", "THEY DIFFER"))
 }
 
 func formatBytes(n int64) string {
@@ -206,7 +209,8 @@ func (p *statusPage) printActivity(s admin.Status) {
 			p.addLine("", "it FAILED: %s", admin.OneLine(r.Error))
 		}
 	}
-	p.addLine("state log", "revision %d, %s, %s", s.StateLog.Revision, formatBytes(s.StateLog.SizeBytes), ifElse(s.StateLog.Error == "", "healthy", "FAILING"))
+	p.addLine("state log", "revision %d, %s, %s",
+		s.StateLog.Revision, formatBytes(s.StateLog.SizeBytes), ifElse(s.StateLog.Error == "", "healthy", "FAILING"))
 }
 
 func (p *statusPage) printProblems(problems []admin.Problem) {

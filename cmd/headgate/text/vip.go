@@ -80,7 +80,8 @@ func (p *vipPage) printSummary(s vipclient.Status) {
 			p.addLine("", "- %s", why)
 		}
 	}
-	p.addLine("process", "%s, PID %d, started %s, %s, stalled %d times", s.Version, s.PID, p.ago(s.Started), s.Scheduler, s.Stalls+s.DetectorStalls)
+	p.addLine("process", "%s, PID %d, started %s, %s, stalled %d times",
+		s.Version, s.PID, p.ago(s.Started), s.Scheduler, s.Stalls+s.DetectorStalls)
 	ready := "ready"
 	if !s.Ready {
 		ready = "NOT READY"
@@ -200,7 +201,8 @@ func (p *vipPage) printHosts(s vipclient.Status) {
 		}
 	}
 	for _, stranger := range s.Strangers {
-		p.addLine("unknown host", "%s over %s: %d packets, the last %s: %s", stranger.From, stranger.Detector, stranger.Count, p.ago(stranger.Last), stranger.Reason)
+		p.addLine("unknown host", "%s over %s: %d packets, the last %s: %s",
+			stranger.From, stranger.Detector, stranger.Count, p.ago(stranger.Last), stranger.Reason)
 	}
 }
 
@@ -227,7 +229,8 @@ func (p *vipPage) printMember(member speaker.MemberStatus, heartbeats heartbeat.
 		p.addLine("", "%s: heard %s, %d heartbeats%s", detector.Detector, p.ago(detector.Heard), detector.Heartbeats, lost)
 	}
 	if heartbeats.Host != "" {
-		p.addLine("", "declared dead: %d times after a crash (%d wrongly), %d times after silence (%d wrongly)", heartbeats.Crashes, heartbeats.FalseCrashes, heartbeats.Silences, heartbeats.FalseSilences)
+		p.addLine("", "declared dead: %d times after a crash (%d wrongly), %d times after silence (%d wrongly)",
+			heartbeats.Crashes, heartbeats.FalseCrashes, heartbeats.Silences, heartbeats.FalseSilences)
 	}
 }
 

@@ -184,7 +184,8 @@ func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 					t.Errorf("the CA is asked after %s, want about %s", took, c.wantWait)
 				}
 				warning := solver.PropagationWarning()
-				if (warning == "") != (c.wantWarning == "") || !strings.Contains(warning, c.wantWarning) || !strings.Contains(log.String(), c.wantWarning) {
+				if (warning == "") != (c.wantWarning == "") || !strings.Contains(warning, c.wantWarning) ||
+					!strings.Contains(log.String(), c.wantWarning) {
 					t.Errorf("the warning is %q, want %q; log: %s", warning, c.wantWarning, log)
 				}
 			})

@@ -54,13 +54,16 @@ func (p rfc2136) update(ctx context.Context, r Record, change func(*dns.Msg, []d
 	}
 	key := dns.CanonicalName(p.KeyName)
 	update := new(dns.Msg).SetUpdate(r.Zone)
-	change(update, []dns.RR{&dns.TXT{Hdr: dns.RR_Header{Name: r.Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: ttl}, Txt: []string{r.Value}}})
+	change(update, []dns.RR{
+		&dns.TXT{Hdr: dns.RR_Header{Name: r.Name, Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: ttl}, Txt: []string{r.Value}},
+	})
 	const fudgeSeconds = 300 // the clock skew that TSIG tolerates
 	update.SetTsig(key, dns.Fqdn(p.Algorithm), fudgeSeconds, time.Now().Unix())
 	client := dns.Client{Net: "tcp", Timeout: changeTimeout, TsigSecret: map[string]string{key: secret}}
 	response, _, err := client.ExchangeContext(ctx, update, p.Server)
 	if response != nil && response.Rcode != dns.RcodeSuccess {
-		return fmt.Errorf("%s answers %s; check the key, the clock, and that the key may update this zone", p.Server, dns.RcodeToString[response.Rcode])
+		return fmt.Errorf("%s answers %s; check the key, the clock, and that the key may update this zone",
+			p.Server, dns.RcodeToString[response.Rcode])
 	}
 	return err
 }
@@ -79,7 +82,9 @@ func (p cloudflareAPI) Remove(ctx context.Context, r Record) error {
 	return p.change(ctx, r, (*cloudflare.Provider).DeleteRecords)
 }
 
-func (p cloudflareAPI) change(ctx context.Context, r Record, call func(*cloudflare.Provider, context.Context, string, []libdns.Record) ([]libdns.Record, error)) error {
+func (p cloudflareAPI) change(
+	ctx context.Context, r Record, call func(*cloudflare.Provider, context.Context, string, []libdns.Record) ([]libdns.Record, error),
+) error {
 	token, err := ReadCredential(p.tokenFile)
 	if err != nil {
 		return err

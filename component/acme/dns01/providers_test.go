@@ -60,7 +60,8 @@ func (f *fakeCloudflare) RoundTrip(r *http.Request) (*http.Response, error) {
 		result = "[" + entry + "]"
 	case r.Method == http.MethodPost:
 		body, _ := io.ReadAll(r.Body)
-		f.changes = append(f.changes, fmt.Sprint("add ", strings.Contains(string(body), "_acme-challenge.shop") && strings.Contains(string(body), "-value")))
+		f.changes = append(f.changes,
+			fmt.Sprint("add ", strings.Contains(string(body), "_acme-challenge.shop") && strings.Contains(string(body), "-value")))
 	default:
 		f.changes = append(f.changes, r.Method+" "+filepath.Base(r.URL.Path))
 	}

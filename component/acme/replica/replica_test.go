@@ -79,7 +79,8 @@ func TestStore(t *testing.T) {
 	s := openStore(t, dir, "a")
 	written := editRecord(t, s, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("secret")} })
 	// Printing a record must not reveal the key, either as text or as bytes (115 is the letter s).
-	if shown := fmt.Sprintf("%v %+v %#v", written, written, written.Issued); strings.Contains(shown, "secret") || strings.Contains(shown, "115") {
+	shown := fmt.Sprintf("%v %+v %#v", written, written, written.Issued)
+	if strings.Contains(shown, "secret") || strings.Contains(shown, "115") {
 		t.Errorf("the key is shown: %s", shown)
 	}
 	if _, err := s.Edit("a.test", func(r *Record) error {
@@ -93,7 +94,8 @@ func TestStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	s = openStore(t, dir, "a")
-	if _, err := os.Stat(statefile.AsidePath(s.path("b.test"))); err != nil || len(s.All()) != 1 || s.Get("a.test").Digest() != written.Digest() {
+	if _, err := os.Stat(statefile.AsidePath(s.path("b.test"))); err != nil || len(s.All()) != 1 ||
+		s.Get("a.test").Digest() != written.Digest() {
 		t.Errorf("after a restart: %+v, %v", s.All(), err)
 	}
 

@@ -67,7 +67,8 @@ func (c *Cluster) api() (typed.SecretInterface, error) {
 
 func (c *Cluster) wrapError(verb string, err error) error {
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
-		return fmt.Errorf("the Secrets in namespace %s may not be %s; apply the output of headgate rbac with this configuration", c.namespace, verb)
+		return fmt.Errorf("the Secrets in namespace %s may not be %s; apply the output of headgate rbac with this configuration",
+			c.namespace, verb)
 	}
 	return fmt.Errorf("the Secrets in namespace %s cannot be %s: %w", c.namespace, verb, err)
 }
@@ -192,7 +193,8 @@ func (c *Cluster) Write(ctx context.Context, store *replica.Store, name string) 
 			return c.wrapError("read", getErr)
 		}
 		if theirs.Type != secretType {
-			return fmt.Errorf("the Secret %s/%s belongs to somebody else; remove it, or write another acme.secretNamespace", c.namespace, theirs.Name)
+			return fmt.Errorf("the Secret %s/%s belongs to somebody else; remove it, or write another acme.secretNamespace",
+				c.namespace, theirs.Name)
 		}
 		c.mergeSecret(theirs, store)
 	}

@@ -25,7 +25,8 @@ func Dump(r *compose.Result) []byte {
 		dumpUpstream(&w, u)
 	}
 	for _, s := range r.Model.Streams {
-		fmt.Fprintf(&w, "stream %s %s %q of %s/%s upstream=%q sources=%v\n", s.Transport, s.Address, s.ServerName, s.Namespace, s.Name, s.Upstream, s.Sources)
+		fmt.Fprintf(&w, "stream %s %s %q of %s/%s upstream=%q sources=%v\n",
+			s.Transport, s.Address, s.ServerName, s.Namespace, s.Name, s.Upstream, s.Sources)
 		if s.Listener != "" {
 			fmt.Fprintf(&w, "  on %s kernel=%t names=%v certificates=%v\n", s.Listener, s.InKernel(), s.ServerNames, s.Certificates)
 		}
@@ -227,7 +228,8 @@ func dumpUpstream(w io.Writer, u *model.Upstream) {
 func dumpIdentity(w io.Writer, identity *model.Identity) {
 	shown := *identity
 	fmt.Fprintf(w, "identity %s certificates=%d key=%v ca=%d", identity.ID,
-		bytes.Count(identity.Certificate, []byte("BEGIN CERTIFICATE")), len(identity.Key) > 0, bytes.Count(identity.CA, []byte("BEGIN CERTIFICATE")))
+		bytes.Count(identity.Certificate, []byte("BEGIN CERTIFICATE")), len(identity.Key) > 0,
+		bytes.Count(identity.CA, []byte("BEGIN CERTIFICATE")))
 	shown.ID = ""
 	shown.Certificate = nil
 	shown.Key = nil

@@ -37,7 +37,9 @@ func NewWorld() *World {
 	w := &World{Options: Defaults(), Snapshot: &snapshot.Snapshot{}}
 	w.Options.Sources = append(w.Options.Sources[:1], gatewayapi.Source{ControllerNames: []string{"headgate.io/ingress"}})
 	w.Options.Listeners = []model.Listener{{Scheme: model.HTTP, Address: netip.MustParseAddrPort("0.0.0.0:80")}}
-	w.Options.Addresses.Pools = []ipam.Pool{{Name: "edge", Ranges: []ipam.Range{{First: netip.MustParseAddr("192.0.2.10"), Last: netip.MustParseAddr("192.0.2.99")}}}}
+	w.Options.Addresses.Pools = []ipam.Pool{
+		{Name: "edge", Ranges: []ipam.Range{{First: netip.MustParseAddr("192.0.2.10"), Last: netip.MustParseAddr("192.0.2.99")}}},
+	}
 	w.Spec("GatewayClass us", "controllerName: headgate.io/ingress")
 	return w
 }

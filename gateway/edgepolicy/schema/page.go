@@ -29,7 +29,8 @@ func Page() []byte {
 	b.WriteString(strings.ReplaceAll(pageIntroduction, "'", "`"))
 	for _, f := range fieldsOfSpec() {
 		isCheck := slices.ContainsFunc(all.Kinds(), func(k filter.Kind) bool { return k.Policy.Name == f.Name && k.Access != filter.Open })
-		fmt.Fprintf(&b, "\n## %s\n\n%s\n\nType: %s.%s\n", f.Name, markdownDescription(f), typeName(f.Type), filter.Either(isCheck, " It is a check.", ""))
+		fmt.Fprintf(&b, "\n## %s\n\n%s\n\nType: %s.%s\n",
+			f.Name, markdownDescription(f), typeName(f.Type), filter.Either(isCheck, " It is a check.", ""))
 		if table := tableRows("", f.Type); table != "" {
 			b.WriteString("\n| field | type | meaning |\n|---|---|---|\n" + table)
 		}

@@ -60,7 +60,8 @@ func TestEachKindFollowsTheConventions(t *testing.T) {
 		}
 		seen[kind.Name()] = true
 		tests, _ := os.ReadFile(filepath.Join("..", folder, folder+"_test.go"))
-		if kind.Module != "" && !bytes.Contains(tests, []byte("filtertest.Pushes(")) || kind.Annotations != nil && !bytes.Contains(tests, []byte("filtertest.Hostile(")) {
+		if kind.Module != "" && !bytes.Contains(tests, []byte("filtertest.Pushes(")) ||
+			kind.Annotations != nil && !bytes.Contains(tests, []byte("filtertest.Hostile(")) {
 			t.Errorf("%s_test.go must call filtertest.Pushes, and filtertest.Hostile for its annotations", folder)
 		}
 	}
@@ -73,8 +74,10 @@ func TestWhichAnnotationsFailClosed(t *testing.T) {
 		guards[a.Name] = a.Guards
 	}
 	for name, want := range map[string]bool{
-		"auth-type": true, "auth-realm": true, "auth-url": true, "auth-snippet": true, "auth-cache-duration": true, "auth-tls-secret": true, "auth-tls-match-cn": true,
-		"allowlist-source-range": true, "auth-signin": false, "satisfy": false, "limit-rps": false, "enable-modsecurity": false, "permanent-redirect": false,
+		"auth-type": true, "auth-realm": true, "auth-url": true, "auth-snippet": true, "auth-cache-duration": true, "auth-tls-secret": true,
+		"auth-tls-match-cn":      true,
+		"allowlist-source-range": true, "auth-signin": false, "satisfy": false, "limit-rps": false, "enable-modsecurity": false,
+		"permanent-redirect": false,
 	} {
 		if guards[name] != want {
 			t.Errorf("%s guards: %t, want %t", name, guards[name], want)

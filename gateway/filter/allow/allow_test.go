@@ -10,8 +10,10 @@ import (
 
 // TestPushedJSON checks the JSON that the proxy receives for an allow block in the policy shop/p.
 func TestPushedJSON(t *testing.T) {
-	filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), `[{methods: [get], clients: [DE]}, {claims: {scope: ["orders:write"], groups: [a, b]}}]`),
-		`{"list":[{"policy":"shop/p","rules":[{"methods":["GET"],"clients":{"countries":"DE"}},{"claims":[["groups","a","b"],["scope","orders:write"]]}]}]}`)
+	filtertest.Pushes(t,
+		new(blocktest.World).Pushed(t, Kind(), `[{methods: [get], clients: [DE]}, {claims: {scope: ["orders:write"], groups: [a, b]}}]`),
+		`{"list":[{"policy":"shop/p","rules":[{"methods":["GET"],"clients":{"countries":"DE"}},{"claims":[["groups","a","b"],`+
+			`["scope","orders:write"]]}]}]}`)
 }
 
 // Each case is an invalid rule in YAML, with a part of the expected error.

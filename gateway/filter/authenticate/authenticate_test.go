@@ -30,14 +30,17 @@ func worldWithSecrets() *blocktest.World {
 func TestPushedJSON(t *testing.T) {
 	const users = `"users":"users-USERS","namespace":"shop"`
 	for methodYAML, want := range map[string]string{
-		`apiKey: {secret: keys, claims: {plan: free}}`: `"apikey":{"from":"X-Api-Key","issuer":"shop/keys","claims":[["plan","free"]],"pages":["SHARED"]}`,
-		`basic: {secret: file}`:                        `"basic":{"digest":false,"realm":"Restricted",` + users + `,"issuer":"shop/file"}`,
-		`basic: {secret: users}`:                       `"basic":{"digest":false,"realm":"Restricted",` + users + `,"issuer":"shop/users"}`,
-		`basic: {secret: map, realm: Staff}`:           `"basic":{"digest":false,"realm":"Staff",` + users + `,"issuer":"shop/map"}`,
+		`apiKey: {secret: keys, claims: {plan: free}}`: `"apikey":{"from":"X-Api-Key","issuer":"shop/keys","claims":[["plan",` +
+			`"free"]],"pages":["SHARED"]}`,
+		`basic: {secret: file}`:              `"basic":{"digest":false,"realm":"Restricted",` + users + `,"issuer":"shop/file"}`,
+		`basic: {secret: users}`:             `"basic":{"digest":false,"realm":"Restricted",` + users + `,"issuer":"shop/users"}`,
+		`basic: {secret: map, realm: Staff}`: `"basic":{"digest":false,"realm":"Staff",` + users + `,"issuer":"shop/map"}`,
 		`hmac: {secret: hook, style: standard-webhooks}`: `"hmac":{"style":"standard-webhooks","maxAge":300,"issuer":"shop/hook",` +
 			`"keys":["MDEyMzQ1Njc4OWFiY2RlZg==","MDEyMzQ1Njc4OWFiY2RlRg=="]}`,
-		`external: {url: "http://id.test/check"}`: `"external":{"server":{"upstream":"id.test:80","tls":false,"host":"id.test","target":"/check","method":"GET",` +
-			`"timeoutMs":10000,"headers":[],"copied":["X-Auth-Request-User"],"alwaysCookie":false,"keepalive":[128,1000,60000]},"issuer":"id.test","claims":["sub"]}`,
+		`external: {url: "http://id.test/check"}`: `"external":{"server":{"upstream":"id.test:80","tls":false,"host":"id.test",` +
+			`"target":"/check","method":"GET",` +
+			`"timeoutMs":10000,"headers":[],"copied":["X-Auth-Request-User"],"alwaysCookie":false,"keepalive":[128,1000,60000]},` +
+			`"issuer":"id.test","claims":["sub"]}`,
 	} {
 		w := worldWithSecrets()
 		got := w.Pushed(t, Kind(), "- "+methodYAML)
@@ -98,9 +101,12 @@ func TestUnusableReferencesFailClosed(t *testing.T) {
 func TestClaimsAreInheritedDownwardsOnly(t *testing.T) {
 	filterOfPolicy := func(policy string) Filter { return Filter{List: []Entry{{Origin: filter.Origin{Policy: policy}}}} }
 	merged, env := filterOfPolicy("d").Behind([]model.Filter{filterOfPolicy("b")}).(Filter), worldWithSecrets().Env()
-	env.Path = &claim.Path{Filters: &claim.Filters{Attached: &claim.Attached{Mentions: []string{"a", "b", "c", "d", "e", "f", "a", "c", "b", "g"}}}}
+	env.Path = &claim.Path{
+		Filters: &claim.Filters{Attached: &claim.Attached{Mentions: []string{"a", "b", "c", "d", "e", "f", "a", "c", "b", "g"}}},
+	}
 	fitted, err := merged.Fit(env)
-	if list := fitted.(Filter).List; err != nil || !slices.Equal(list[0].Inheritors, []string{"c", "g"}) || !slices.Equal(list[1].Inheritors, []string{"e", "f"}) {
+	list := fitted.(Filter).List
+	if err != nil || !slices.Equal(list[0].Inheritors, []string{"c", "g"}) || !slices.Equal(list[1].Inheritors, []string{"e", "f"}) {
 		t.Errorf("%+v, %v", list, err)
 	}
 	if merged.List[0].Inheritors != nil {

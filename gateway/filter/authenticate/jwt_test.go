@@ -29,8 +29,10 @@ func TestJWTWithKeysFromASecret(t *testing.T) {
 	w := &blocktest.World{Secrets: map[string]map[string]string{"keys": {"a.hmac": strings.Repeat("foo", 11), "README": "text"}}}
 	got := w.Pushed(t, Kind(), `- jwt: {issuer: app, audiences: [shop], secret: keys, from: "cookie:Token"}`)
 	p, name := pushedProvider(t, w)
-	filtertest.Pushes(t, got, `{"list":[{"policy":"shop/p","methods":[{"jwt":{"issuer":"app","audiences":["shop"],"cookie":"Token","provider":"`+name+`"}}]}]}`)
-	filtertest.Pushes(t, filter.Encode(p), `{"issuer":"app","keys":[{"kty":"oct","k":"`+strings.Repeat("Zm9v", 11)+`"}],"keysID":"`+p.KeysID+`"}`)
+	filtertest.Pushes(t, got,
+		`{"list":[{"policy":"shop/p","methods":[{"jwt":{"issuer":"app","audiences":["shop"],"cookie":"Token","provider":"`+name+`"}}]}]}`)
+	filtertest.Pushes(t, filter.Encode(p),
+		`{"issuer":"app","keys":[{"kty":"oct","k":"`+strings.Repeat("Zm9v", 11)+`"}],"keysID":"`+p.KeysID+`"}`)
 	if p.Fetch != nil {
 		t.Errorf("it fetches %+v", p.Fetch)
 	}
@@ -41,23 +43,27 @@ func TestJWTWithAProvider(t *testing.T) {
 	// Before the daemon has fetched the provider's keys, the provider is pending, which is not a problem.
 	w := &blocktest.World{}
 	w.Pushed(t, Kind(), policy)
-	if p, _ := pushedProvider(t, w); !p.Pending || len(w.Problems) > 0 || p.Fetch.Servers["http://id.auth.svc:8080"].Upstream != "id.auth.svc:8080" {
+	if p, _ := pushedProvider(t, w); !p.Pending || len(w.Problems) > 0 ||
+		p.Fetch.Servers["http://id.auth.svc:8080"].Upstream != "id.auth.svc:8080" {
 		t.Errorf("before the first fetch: %+v, %+v, %s", p, p.Fetch, blocktest.Texts(w.Problems))
 	}
 
 	// The daemon has fetched keys earlier, but the latest fetch has failed. The fake World forbids connections to refused.test.
 	w = &blocktest.World{Fetched: &snapshot.Provider{
-		Endpoints: snapshot.ProviderEndpoints{Keys: "http://keys.auth.svc/a?b"}, Keys: []jwk.Key{{Type: "OKP", ID: "1", Curve: "Ed25519", X: "x"}},
-		Origins: []string{"https://refused.test:443"}, Err: "it is down",
+		Endpoints: snapshot.ProviderEndpoints{Keys: "http://keys.auth.svc/a?b"},
+		Keys:      []jwk.Key{{Type: "OKP", ID: "1", Curve: "Ed25519", X: "x"}},
+		Origins:   []string{"https://refused.test:443"}, Err: "it is down",
 	}}
 	w.Pushed(t, Kind(), policy)
 	p, _ := pushedProvider(t, w)
-	filtertest.Pushes(t, filter.Encode(p), `{"issuer":"http://id.auth.svc:8080/realm","keys":[{"kty":"OKP","kid":"1","crv":"Ed25519","x":"x"}],"keysID":"`+p.KeysID+
-		`","jwks":{"to":{"upstream":"keys.auth.svc:80"},"host":"keys.auth.svc","target":"/a?b"}}`)
+	filtertest.Pushes(t, filter.Encode(p),
+		`{"issuer":"http://id.auth.svc:8080/realm","keys":[{"kty":"OKP","kid":"1","crv":"Ed25519","x":"x"}],"keysID":"`+p.KeysID+
+			`","jwks":{"to":{"upstream":"keys.auth.svc:80"},"host":"keys.auth.svc","target":"/a?b"}}`)
 	if server := p.Fetch.Servers["https://refused.test:443"]; server.Upstream != "" || server.Refused == "" {
 		t.Errorf("a refused server is %+v", server)
 	}
-	if got := blocktest.Texts(w.Problems); len(w.Problems) != 1 || !w.Problems[0].Warning || !strings.Contains(got, "it is down; meanwhile its last good keys stay in use") {
+	got := blocktest.Texts(w.Problems)
+	if len(w.Problems) != 1 || !w.Problems[0].Warning || !strings.Contains(got, "it is down; meanwhile its last good keys stay in use") {
 		t.Errorf("problems: %s", got)
 	}
 }

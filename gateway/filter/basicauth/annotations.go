@@ -52,8 +52,9 @@ func declareAnnotations() []annotations.Annotation {
 	formats := []string{"auth-file", "auth-map"}
 	modes := []string{"all", "any"}
 	return slices.Concat(annotations.Family(Password{}, []annotations.Of[Password]{{
-		Name:   authTypeName,
-		Doc:    "Asks clients for the name and password of a user in auth-secret; others get 401. The backend does not get the header Authorization.",
+		Name: authTypeName,
+		Doc: "Asks clients for the name and password of a user in auth-secret; others get 401. " +
+			"The backend does not get the header Authorization.",
 		Values: annotations.WordValues(types), Default: "none", Example: "basic", Risk: annotations.Low,
 		Parse: annotations.Word(types, func(v *Password, word string) { v.Digest = word == "digest" }),
 		CheckConflict: func(v *Password) error {
@@ -66,21 +67,25 @@ func declareAnnotations() []annotations.Annotation {
 		Name: "auth-secret",
 		Doc: "The Secret with the users of auth-type. It has type Opaque and is in the namespace of the Ingress. Without " +
 			"auth-type, and while the Secret is missing or has no valid user, the paths return 503.",
-		Values: "name or namespace/name", Default: "none", Example: "basic-auth", Risk: annotations.Medium, Needs: authTypeName, ImpliesRestriction: true,
-		Parse: annotations.ParsedBy(annotations.ParseRef, func(v *Password, ref claim.Ref) { v.Secret = ref }),
+		Values: "name or namespace/name", Default: "none", Example: "basic-auth", Risk: annotations.Medium, Needs: authTypeName,
+		ImpliesRestriction: true,
+		Parse:              annotations.ParsedBy(annotations.ParseRef, func(v *Password, ref claim.Ref) { v.Secret = ref }),
 	}, {
-		Name:   "auth-secret-type",
-		Doc:    "How auth-secret holds its users: as a file of htpasswd or htdigest in the key auth, or with a key for each user and the hash as its value.",
+		Name: "auth-secret-type",
+		Doc: "How auth-secret holds its users: as a file of htpasswd or htdigest in the key auth, " +
+			"or with a key for each user and the hash as its value.",
 		Values: annotations.WordValues(formats), Default: "auth-file", Example: "auth-map", Risk: annotations.Low, Needs: authTypeName,
 		Parse: annotations.Word(formats, func(v *Password, word string) { v.Map = word == "auth-map" }),
 	}, {
 		Name:   "auth-realm",
 		Doc:    "The realm in WWW-Authenticate. With digest authentication, only the users of this realm can sign in.",
-		Values: fmt.Sprintf("text of at most %d bytes", maxRealmBytes), Default: "empty", Example: "Staff only", Risk: annotations.Medium, Needs: authTypeName,
+		Values: fmt.Sprintf("text of at most %d bytes", maxRealmBytes), Default: "empty", Example: "Staff only",
+		Risk: annotations.Medium, Needs: authTypeName,
 		Parse: annotations.ParsedBy(ParseRealm, func(v *Password, realm string) { v.Realm = realm }),
 	}}), annotations.Family(false, []annotations.Of[satisfyAny]{{
 		Name: "satisfy",
-		Doc: "Whether a request must pass all of the lists of client addresses, auth-type and auth-url, or any one of them. With any, clients in " +
+		Doc: "Whether a request must pass all of the lists of client addresses, auth-type and auth-url, " +
+			"or any one of them. With any, clients in " +
 			"allowlist-source-range need not sign in, and all others may, including those in denylist-source-range.",
 		Values: annotations.WordValues(modes), Default: "all", Example: "any", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.Word(modes, func(v *satisfyAny, word string) { *v = word == "any" }),

@@ -18,9 +18,12 @@ func TestPushedJSON(t *testing.T) {
 			Keepalive: [3]int64{1, 2, 1000}, Cache: forwardauth.Cache{Key: "${http_cookie}", Scope: "abc", Times: [][2]int64{{200, 60_000}}},
 		},
 	}
-	filtertest.Pushes(t, filter.Encode(f), `{"any":true,"byAddress":true,"password":{"digest":true,"realm":"staff","users":"users-abc","namespace":"shop"},"external":{"upstream":"shop/web/80",`+
-		`"tls":true,"host":"auth.test","target":"/check","method":"POST","timeoutMs":1000,"headers":[["Token","very secret"]],"copied":["User"],`+
-		`"signIn":"/login","alwaysCookie":true,"keepalive":[1,2,1000],"cache":{"key":"${http_cookie}","scope":"abc","times":[[200,60000]]}}}`)
+	filtertest.Pushes(t, filter.Encode(f),
+		`{"any":true,"byAddress":true,"password":{"digest":true,"realm":"staff","users":"users-abc","namespace":"shop"},`+
+			`"external":{"upstream":"shop/web/80",`+
+			`"tls":true,"host":"auth.test","target":"/check","method":"POST","timeoutMs":1000,"headers":[["Token","very `+
+			`secret"]],"copied":["User"],`+
+			`"signIn":"/login","alwaysCookie":true,"keepalive":[1,2,1000],"cache":{"key":"${http_cookie}","scope":"abc","times":[[200,60000]]}}}`)
 }
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.

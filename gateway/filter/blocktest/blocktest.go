@@ -111,7 +111,8 @@ func (w *World) Report(p problem.Problem) { w.Problems = append(w.Problems, p) }
 func (w *World) Secret(ref claim.Ref, s claim.Setting, content string) (*snapshot.Secret, error) {
 	entries, found := w.Secrets[ref.Name]
 	if !found {
-		return nil, w.Env().Refuse(s, problem.SecretNotFound, fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", ref.In("shop"), content))
+		return nil, w.Env().Refuse(s, problem.SecretNotFound,
+			fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", ref.In("shop"), content))
 	}
 	secret := &snapshot.Secret{Meta: snapshot.Meta{Key: ref.In("shop")}, Type: "Opaque", Data: snapshot.SecretData{}}
 	for key, value := range entries {
@@ -137,7 +138,9 @@ func (w *World) Remote(url *claim.URL, _ claim.Setting) (model.Remote, []problem
 	if url.Host == "refused.test" {
 		return model.Remote{}, nil, errors.New("the host has no address that may be used")
 	}
-	return model.Remote{Upstream: model.UpstreamID(fmt.Sprintf("%s:%d", url.Host, url.Port)), Host: url.Host, TLS: url.TLS, Target: url.Target}, nil, nil
+	return model.Remote{
+		Upstream: model.UpstreamID(fmt.Sprintf("%s:%d", url.Host, url.Port)), Host: url.Host, TLS: url.TLS, Target: url.Target,
+	}, nil, nil
 }
 
 // Server is like Remote.

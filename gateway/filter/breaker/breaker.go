@@ -13,7 +13,9 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "breaker.handler", Skippable: true, Policy: filter.ReadsBlock("breaker", readBlock)}
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Open, Module: "breaker.handler", Skippable: true, Policy: filter.ReadsBlock("breaker", readBlock),
+	}
 }
 
 // Spec is the block as users write it.

@@ -20,7 +20,9 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "cache.handler", Skippable: true, Policy: filter.ReadsBlock("cache", readBlock)}
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Open, Module: "cache.handler", Skippable: true, Policy: filter.ReadsBlock("cache", readBlock),
+	}
 }
 
 // Spec is the block as users write it.
@@ -36,7 +38,8 @@ type Spec struct {
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "Stores answers to GET and HEAD on the disk of each host. All checks run before each hit, and each authenticated user has separate answers."
+	return "Stores answers to GET and HEAD on the disk of each host. All checks run before each hit, " +
+		"and each authenticated user has separate answers."
 }
 
 // Filter holds a route's cache settings as they are pushed to the proxy. Durations are in seconds.
@@ -127,7 +130,8 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	}
 	if protocol := cmp.Or(profile.Protocol, model.ProtocolHTTP); protocol != model.ProtocolHTTP && protocol != model.ProtocolHTTPS {
 		env.Report(env.Claim.Warning("", problem.Unsupported, fmt.Sprintf(
-			"the cache of policy %s has no effect on a backend that speaks %s; use HTTP/1.1 to the backend, or name a policy with cache.disabled", f.Policy, protocol)))
+			"the cache of policy %s has no effect on a backend that speaks %s; use HTTP/1.1 to the backend, or name a policy with cache.disabled",
+			f.Policy, protocol)))
 		return nil, nil
 	}
 	f.Buffered = profile.Buffering

@@ -15,7 +15,8 @@ import (
 func TestPushedJSON(t *testing.T) {
 	for text, want := range map[string]string{
 		"{}": `{"policy":"shop/p"}`,
-		"{ttl: 5m, stale: 1h, keyHeaders: [X-B, Accept-Language, x-b], ignoreCookies: [_ga*], version: 2}": `{"policy":"shop/p","ttl":300,"stale":3600,` +
+		"{ttl: 5m, stale: 1h, keyHeaders: [X-B, Accept-Language, x-b], ignoreCookies: [_ga*], " +
+			"version: 2}": `{"policy":"shop/p","ttl":300,"stale":3600,` +
 			`"staleIfError":3600,"keyHeaders":["accept-language","x-b"],"ignoreCookies":["_ga*"],"version":2}`,
 		"{stale: 1m, staleIfError: 0s}": `{"policy":"shop/p","stale":60}`,
 		"{ttl: 1m, disabled: true}":     "",
@@ -56,7 +57,9 @@ func TestFitEnablesCachingAndBuffering(t *testing.T) {
 	for before, want := range map[model.Profile]model.Profile{
 		{}:                               {Cache: true, Buffering: true, MaxTempFile: -1},
 		{Buffering: true, BufferSize: 4}: {Cache: true, Buffering: true},
-		{Protocol: model.ProtocolHTTPS, BufferSize: 64}: {Protocol: model.ProtocolHTTPS, BufferSize: 64, Cache: true, Buffering: true, MaxTempFile: -1},
+		{Protocol: model.ProtocolHTTPS, BufferSize: 64}: {
+			Protocol: model.ProtocolHTTPS, BufferSize: 64, Cache: true, Buffering: true, MaxTempFile: -1,
+		},
 	} {
 		if f, got, _ := fitToRoute(t, model.Route{Profile: before}, false); f == nil || got != want || f.(Filter).Buffered != before.Buffering {
 			t.Errorf("%+v: %v with the profile %+v", before, f, got)

@@ -98,7 +98,8 @@ func Authorities(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte,
 	}
 	bundle, err := pki.ParseCABundle([]byte(found.Data[key]))
 	if err != nil {
-		return nil, env.RefuseConfigMap(found.Key, setting, fmt.Sprintf("its key %s must hold the certificates of authorities as PEM: %v", key, err))
+		return nil, env.RefuseConfigMap(found.Key, setting,
+			fmt.Sprintf("its key %s must hold the certificates of authorities as PEM: %v", key, err))
 	}
 	return bundle, nil
 }
@@ -113,7 +114,10 @@ func Profiles() []model.Profile {
 
 func profile(p model.Protocol) model.Profile {
 	const headerBufferKiB = 32 // authentication servers answer with large cookies and tokens
-	return model.Profile{Calls: true, Protocol: p, Supervised: p != model.ProtocolGRPC, RequestUnbuffered: true, BodyClass: model.BodyUnlimited, BufferSize: headerBufferKiB}
+	return model.Profile{
+		Calls: true, Protocol: p, Supervised: p != model.ProtocolGRPC, RequestUnbuffered: true, BodyClass: model.BodyUnlimited,
+		BufferSize: headerBufferKiB,
+	}
 }
 
 // Describe lists the call's settings, each prefixed with the filter's name.

@@ -74,7 +74,8 @@ func declareAnnotations() []annotations.Annotation {
 	}, {
 		Name:   "canary-by-header-pattern",
 		Doc:    "Like canary-by-header-value, but a regular expression. It is case-sensitive and not anchored.",
-		Values: fmt.Sprintf("a PCRE of at most %d bytes", annotations.MaxMatchBytes), Default: "none", Example: "^beta-", Risk: annotations.Medium,
+		Values: fmt.Sprintf("a PCRE of at most %d bytes", annotations.MaxMatchBytes), Default: "none", Example: "^beta-",
+		Risk:  annotations.Medium,
 		Parse: annotations.CheckedText(annotations.CheckMatchText, func(v *settings, text string) { v.Pattern = text }),
 		NoEffectReason: func(v *settings) string {
 			if v.Value != "" {

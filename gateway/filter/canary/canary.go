@@ -55,7 +55,9 @@ func (f Filter) Describe() filter.Settings {
 	s := filter.Settings{}.Add("canaries respect the session cookie", f.Session, "")
 	for _, c := range f.List {
 		words := []string{string(c.Upstream), fmt.Sprintf("weight %d of %d", c.Weight, c.Total)}
-		for _, part := range [][2]string{{"header", c.Header}, {"value", c.Value}, {"pattern", c.Pattern}, {"cookie", c.Cookie}, {"session", c.Session}, {"mark", c.Mark}} {
+		for _, part := range [][2]string{
+			{"header", c.Header}, {"value", c.Value}, {"pattern", c.Pattern}, {"cookie", c.Cookie}, {"session", c.Session}, {"mark", c.Mark},
+		} {
 			if part[1] != "" {
 				words = append(words, fmt.Sprintf("%s %q", part[0], part[1]))
 			}

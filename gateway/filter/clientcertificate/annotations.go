@@ -37,7 +37,10 @@ func fromIngress(in *filter.Ingress) {
 	// Add these settings to the fingerprint of the access rules. Otherwise an older, more permissive version of the Ingress could
 	// stay in use after an invalid edit.
 	in.Guards += fmt.Sprint(config.Verify, config.Depth)
-	in.Filters.Bytes += filter.Size(Filter{Authority: filter.Hash(nil), Verify: config.Verify, Subjects: []string{config.Subject}, ErrorPage: config.ErrorPage, Pass: true, Cleartext: true})
+	in.Filters.Bytes += filter.Size(Filter{
+		Authority: filter.Hash(nil), Verify: config.Verify, Subjects: []string{config.Subject}, ErrorPage: config.ErrorPage,
+		Pass: true, Cleartext: true,
+	})
 }
 
 type settings = claim.ClientCertificates
@@ -66,7 +69,8 @@ func declareAnnotations() []annotations.Annotation {
 	}, {
 		Name:   "auth-tls-verify-depth",
 		Doc:    "Maximum number of intermediate authorities between a client certificate and the root in ca.crt.",
-		Values: annotations.NumberValues(1, annotations.MaxVerifyDepth), Default: "1", Example: "2", Risk: annotations.Low, Scope: annotations.Host,
+		Values: annotations.NumberValues(1, annotations.MaxVerifyDepth), Default: "1", Example: "2", Risk: annotations.Low,
+		Scope:   annotations.Host,
 		Lenient: true, NoEffectReason: missingCAReason,
 		Parse: annotations.Number(1, annotations.MaxVerifyDepth, func(v *settings, n int) { v.Depth = n }),
 	}, {
@@ -79,14 +83,16 @@ func declareAnnotations() []annotations.Annotation {
 		Parse: annotations.CheckedText(checkSubjectPattern, func(v *settings, pattern string) { v.Subject = pattern }),
 		CheckConflict: func(v *settings) error {
 			if v.Secret.Name != "" && v.Verify == model.VerifyNothing {
-				return errors.New(`no client can match while auth-tls-verify-client is "off"; write "on" there; removing this annotation instead lets everybody in`)
+				return errors.New(
+					`no client can match while auth-tls-verify-client is "off"; write "on" there; removing this annotation instead lets everybody in`)
 			}
 			return nil
 		},
 	}, {
 		Name:   "auth-tls-error-page",
 		Doc:    "Redirects clients without a valid certificate to this URL (302). The page must be reachable without a certificate.",
-		Values: "an http or https URL, or a path", Default: "400", Example: "https://help.example.com/certificates", Risk: annotations.High, Scope: annotations.Host,
+		Values: "an http or https URL, or a path", Default: "400", Example: "https://help.example.com/certificates", Risk: annotations.High,
+		Scope:   annotations.Host,
 		Lenient: true, NoEffectReason: missingCAReason,
 		Parse: annotations.CheckedText(checkErrorPage, func(v *settings, url string) { v.ErrorPage = url }),
 	}, {

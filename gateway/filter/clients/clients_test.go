@@ -18,9 +18,11 @@ func TestPushedJSON(t *testing.T) {
 	var w blocktest.World
 	allowed := model.NewIPAllowList([]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::1/128")}, nil)
 	filtertest.Pushes(t, w.Pushed(t, Kind(), `{allow: [DE, 192.0.2.0/24, "NO", DE, "2001:db8::1"], deny: [AT]}`), fmt.Sprintf(
-		`{"list":[{"policy":"shop/p","allow":{"addresses":"clients-%s","countries":"DE NO","summary":"192.0.2.0/24 2001:db8::1"},"deny":{"countries":"AT"}}]}`, allowed.ID))
+		`{"list":[{"policy":"shop/p","allow":{"addresses":"clients-%s","countries":"DE NO","summary":"192.0.2.0/24 `+
+			`2001:db8::1"},"deny":{"countries":"AT"}}]}`, allowed.ID))
 	// Networks that cover every address become "all" instead of a named list.
-	filtertest.Pushes(t, w.Pushed(t, Kind(), `{deny: [0.0.0.0/0, "::/0"]}`), `{"list":[{"policy":"shop/p","deny":{"all":true,"summary":"0.0.0.0/0 ::/0"}}]}`)
+	filtertest.Pushes(t, w.Pushed(t, Kind(), `{deny: [0.0.0.0/0, "::/0"]}`),
+		`{"list":[{"policy":"shop/p","deny":{"all":true,"summary":"0.0.0.0/0 ::/0"}}]}`)
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error. YAML reads an unquoted NO as false.

@@ -13,7 +13,9 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Policy: filter.ReadsBlock("compress", func(b *filter.Block, on *Spec) { b.Add(Filter{bool(*on)}) })}
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Open, Policy: filter.ReadsBlock("compress", func(b *filter.Block, on *Spec) { b.Add(Filter{bool(*on)}) }),
+	}
 }
 
 // Spec is the block as users write it.

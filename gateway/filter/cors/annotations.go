@@ -53,7 +53,8 @@ var (
 func parseOrigin(word string) (string, error) {
 	origin := model.Lower(word)
 	if !originForm.MatchString(origin) {
-		return "", fmt.Errorf("%s is not an origin; write scheme, host and perhaps port without a path, such as https://shop.example.com", problem.Quote(word))
+		return "", fmt.Errorf("%s is not an origin; write scheme, host and perhaps port without a path, such as https://shop.example.com",
+			problem.Quote(word))
 	}
 	return origin, nil
 }
@@ -63,7 +64,8 @@ func nameListParser(pattern *regexp.Regexp, field func(*settings) *string) func(
 	return func(value string, into *settings) error {
 		value = strings.Join(strings.Fields(value), " ")
 		if len(value) > maxListBytes || !pattern.MatchString(value) {
-			return fmt.Errorf("%s is not a list of names; write each name, separated by commas, in at most %d bytes", problem.Quote(value), maxListBytes)
+			return fmt.Errorf("%s is not a list of names; write each name, separated by commas, in at most %d bytes",
+				problem.Quote(value), maxListBytes)
 		}
 		*field(into) = value
 		return nil
@@ -75,7 +77,9 @@ func declareAnnotations() []annotations.Annotation {
 		Name: "cors-allow-origin",
 		Doc: "Origins that get the CORS headers. Other requests are served without them. A wrong entry is ignored; if all are wrong, no " +
 			"origin is allowed. With a list, responses carry Vary: Origin.",
-		Values:  fmt.Sprintf(`"*", or up to %d of scheme://host[:port] and "null", separated by commas; "*." in front of a host stands for one label`, annotations.MaxEntries),
+		Values: fmt.Sprintf(
+			`"*", or up to %d of scheme://host[:port] and "null", separated by commas; "*." in front of a host stands for one label`,
+			annotations.MaxEntries),
 		Default: "*", Example: "https://shop.example.com, https://*.example.org:8443", Risk: annotations.Medium,
 		Parse:   annotations.Entries(parseOrigin, func(v *settings) *annotations.List { return &v.Origins }),
 		Skipped: func(v *settings) string { return v.Origins.Skipped },

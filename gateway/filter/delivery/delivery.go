@@ -14,7 +14,10 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "delivery.handler", Shared: []filter.Shared{{Prefix: TLSPrefix, Zero: TLS{}, ShowName: true}}}
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Open, Module: "delivery.handler",
+		Shared: []filter.Shared{{Prefix: TLSPrefix, Zero: TLS{}, ShowName: true}},
+	}
 }
 
 // Filter holds these settings as they are pushed to the proxy. It only works on a route with Profile.Supervised.

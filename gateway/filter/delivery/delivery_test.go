@@ -16,6 +16,8 @@ func TestPushedJSON(t *testing.T) {
 		Session: &model.Session{Name: "s", Header: true, Lifetime: time.Hour, Permanent: true, Key: model.Secret("0123")},
 	})
 	f.TLS = "backend-tls-ab"
-	filtertest.Pushes(t, filter.Encode(f), `{"tls":"backend-tls-ab","requestMs":60000,"tryMs":1000,"attempts":2,"backoffMs":1000,"codes":[503],"session":{"name":"s","sessionKey":"0123",`+
-		`"lifetimeMs":3600000,"header":true,"permanent":true}}`)
+	filtertest.Pushes(t, filter.Encode(f),
+		`{"tls":"backend-tls-ab","requestMs":60000,"tryMs":1000,"attempts":2,"backoffMs":1000,"codes":[503],`+
+			`"session":{"name":"s","sessionKey":"0123",`+
+			`"lifetimeMs":3600000,"header":true,"permanent":true}}`)
 }

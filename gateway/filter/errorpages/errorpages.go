@@ -18,9 +18,13 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Open, Module: "errorpages.handler", Skippable: true, Annotations: declareAnnotations(), Ingress: fromIngress,
+		Zero: Filter{}, Access: filter.Open, Module: "errorpages.handler", Skippable: true,
+		Annotations: declareAnnotations(), Ingress: fromIngress,
 		Proofs: []filter.Proof{
-			{Names: statusesAnnotation, Test: "TestErrorPages", Difference: "Without a Service for the pages, a plain page keeps the original status."},
+			{
+				Names: statusesAnnotation, Test: "TestErrorPages",
+				Difference: "Without a Service for the pages, a plain page keeps the original status.",
+			},
 			{Names: "*", Test: "TestErrorPages"},
 		},
 	}
@@ -96,10 +100,13 @@ func fromIngress(in *filter.Ingress) {
 func declareAnnotations() []annotations.Annotation {
 	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
 		Name: statusesAnnotation,
-		Doc: "Replaces responses with these statuses, of endpoints or of the gateway, by the response of default-backend, or else of errorBackend " +
+		Doc: "Replaces responses with these statuses, of endpoints or of the gateway, by the response of default-backend, " +
+			"or else of errorBackend " +
 			"in headgate.yaml. That Service is asked for \"/\" over HTTP without a body, with X-Code, X-Format, X-Original-URI, X-Namespace, " +
-			"X-Ingress-Name, X-Service-Name and X-Service-Port; its status is final. Without one, the gateway sends a plain page with the original status.",
-		Values: "statuses from 400 to 599 except 499, separated by commas", Default: "none", Example: "404,503", Risk: annotations.Low, Lenient: true,
+			"X-Ingress-Name, X-Service-Name and X-Service-Port; its status is final. Without one, " +
+			"the gateway sends a plain page with the original status.",
+		Values: "statuses from 400 to 599 except 499, separated by commas", Default: "none", Example: "404,503",
+		Risk: annotations.Low, Lenient: true,
 		Parse: parseStatuses,
 	}, {
 		Name: "default-backend",

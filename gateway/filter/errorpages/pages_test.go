@@ -34,7 +34,8 @@ func TestPushedPages(t *testing.T) {
 func TestUnusableConfigMapIsRejected(t *testing.T) {
 	blocktest.Refuses(t, PagesKind(), `{configMap: other/pages}`, "write it without a namespace")
 	w := worldWithPages(map[string]string{"404": "gone"})
-	if _, err := w.Resolve(t, PagesKind(), `{configMap: pages}`); err == nil || !strings.Contains(blocktest.Texts(w.Problems), "it has no page") {
+	_, err := w.Resolve(t, PagesKind(), `{configMap: pages}`)
+	if err == nil || !strings.Contains(blocktest.Texts(w.Problems), "it has no page") {
 		t.Errorf("%v, with the problems\n%s", err, blocktest.Texts(w.Problems))
 	}
 }

@@ -17,7 +17,9 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "forward.handler", Policy: filter.ReadsBlock("forward", readBlock)}
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "forward.handler", Policy: filter.ReadsBlock("forward", readBlock),
+	}
 }
 
 // Spec is the block as users write it.
@@ -25,7 +27,8 @@ type Spec map[string]string
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "Headers for the backend, each with the claim that it holds, such as X-User: email. What a client sends under these names is always removed."
+	return "Headers for the backend, each with the claim that it holds, such as X-User: email. " +
+		"What a client sends under these names is always removed."
 }
 
 // Filter has one entry for each of the route's policies, from the most general to the most specific.
@@ -43,8 +46,9 @@ type Entry struct {
 var (
 	headerName = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9-]{0,127}$`)
 	// reserved matches the headers that the gateway sets itself, or whose original value it needs.
-	reserved = regexp.MustCompile(`^(authorization|cookie|host|connection|keep-alive|te|trailer|upgrade|expect|proxy|cdn-loop|content-length|transfer-encoding|` +
-		`x-request-id|x-real-ip|x-scheme|x-(original-)?forwarded-(for|host)|x-forwarded-(port|proto|scheme))$`)
+	reserved = regexp.MustCompile(
+		`^(authorization|cookie|host|connection|keep-alive|te|trailer|upgrade|expect|proxy|cdn-loop|content-length|transfer-encoding|` +
+			`x-request-id|x-real-ip|x-scheme|x-(original-)?forwarded-(for|host)|x-forwarded-(port|proto|scheme))$`)
 )
 
 // MaySet reports whether a policy may set the named header in requests to the backend.

@@ -96,15 +96,19 @@ func Annotations() []annotations.Annotation {
 		Values: annotations.WordValues(methods), Default: "GET", Example: "POST", Risk: annotations.Low,
 		Parse: annotations.Word(methods, func(v *settings, word string) { v.Method = word }),
 	}, {
-		Name: "auth-signin", Doc: "Redirects clients here (302) instead of answering 401. The URL that they asked for is added as the parameter rd, unless the value has it.",
-		Values: "a URL or a path, which may contain variables", Default: "no redirect", Example: "https://$host/oauth2/start?rd=$escaped_request_uri", Risk: annotations.High, Lenient: true,
+		Name: "auth-signin",
+		Doc: "Redirects clients here (302) instead of answering 401. The URL that they asked for is added as the parameter rd, " +
+			"unless the value has it.",
+		Values: "a URL or a path, which may contain variables", Default: "no redirect",
+		Example: "https://$host/oauth2/start?rd=$escaped_request_uri", Risk: annotations.High, Lenient: true,
 		Parse: annotations.ParsedBy(parseSignIn, func(v *settings, t model.Template) { v.SignIn = t }),
 	}, {
 		Name: "auth-signin-redirect-param", Doc: "The parameter of auth-signin that holds the URL that the client asked for.",
 		Values: "the name of a query parameter", Default: "rd", Example: "next", Risk: annotations.Medium, Lenient: true,
 		Parse: func(value string, into *settings) error {
 			if !parameterName.MatchString(value) {
-				return fmt.Errorf("%s is not the name of a parameter; write up to 64 letters, digits and characters of \"._~-\"", model.QuoteWord(value))
+				return fmt.Errorf("%s is not the name of a parameter; write up to 64 letters, digits and characters of \"._~-\"",
+					model.QuoteWord(value))
 			}
 			into.RedirectParam = value
 			return nil
@@ -116,27 +120,32 @@ func Annotations() []annotations.Annotation {
 	}, {
 		Name:   "auth-response-headers",
 		Doc:    "Headers of the answer of auth-url that the backend gets. What the client sent under these names is always removed.",
-		Values: fmt.Sprintf("at most %d header names with commas between them", maxAuthHeaders), Default: "none", Example: "Remote-User, Remote-Groups", Risk: annotations.Medium,
+		Values: fmt.Sprintf("at most %d header names with commas between them", maxAuthHeaders), Default: "none",
+		Example: "Remote-User, Remote-Groups", Risk: annotations.Medium,
 		Parse: annotations.ParsedBy(parseResponseHeaders, func(v *settings, names []string) { v.Copied = names }),
 	}, {
 		Name: "auth-proxy-set-headers",
-		Doc: "A ConfigMap in the namespace of the Ingress, or one of sharedConfigMaps, with more headers for the request to auth-url. Values may contain variables; an empty one removes the header. " +
+		Doc: "A ConfigMap in the namespace of the Ingress, or one of sharedConfigMaps, with more headers for the request to auth-url. " +
+			"Values may contain variables; an empty one removes the header. " +
 			"While it is missing or invalid, the paths return 503.",
 		Values: "name or namespace/name", Default: "none", Example: "auth-headers", Risk: annotations.Medium,
 		Parse: annotations.ParsedBy(annotations.ParseRef, func(v *settings, ref claim.Ref) { v.HeadersFrom = ref }),
 	}, {
 		Name: "auth-snippet",
-		Doc: "Sets headers of the request to auth-url. The text is translated and never reaches nginx.conf. Any other directive closes the paths (503), " +
+		Doc: "Sets headers of the request to auth-url. The text is translated and never reaches nginx.conf. " +
+			"Any other directive closes the paths (503), " +
 			"because the server might admit more clients without it.",
 		Values: "proxy_set_header and auth_request_set directives", Default: "none",
 		Example: "proxy_set_header X-Forwarded-Method $request_method;", Risk: annotations.Critical,
 		Parse: annotations.ParsedBy(parseSnippet, func(v *settings, headers [][2]string) { v.Headers = headers }),
 	}, {
-		Name: "auth-always-set-cookie", Doc: "Passes the cookies that auth-url sets to the client with every response, not only with successes and redirects.",
+		Name:   "auth-always-set-cookie",
+		Doc:    "Passes the cookies that auth-url sets to the client with every response, not only with successes and redirects.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.AlwaysSetCookie = on }),
 	}, {
-		Name: "auth-keepalive", Doc: "How many idle connections a worker keeps to each endpoint of auth-url. 0, the default of ingress-nginx, keeps none.",
+		Name:   "auth-keepalive",
+		Doc:    "How many idle connections a worker keeps to each endpoint of auth-url. 0, the default of ingress-nginx, keeps none.",
 		Values: annotations.NumberValues(0, maxIdleConnections), Default: "128", Example: "64", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.Number(0, maxIdleConnections, func(v *settings, n int) { v.Keepalive[idleConnections] = int64(n) }),
 	}, {
@@ -148,20 +157,23 @@ func Annotations() []annotations.Annotation {
 		Values: annotations.TimeValues(0, time.Hour), Default: "60", Example: "30", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.Seconds(0, time.Hour, func(v *settings, d time.Duration) { v.Keepalive[idleTimeoutMs] = d.Milliseconds() }),
 	}, {
-		Name: "auth-keepalive-share-vars", Doc: "Not needed: the request to auth-url always has the variables of the client's request, and the same X-Request-ID.",
+		Name:   "auth-keepalive-share-vars",
+		Doc:    "Not needed: the request to auth-url always has the variables of the client's request, and the same X-Request-ID.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.Boolean(func(*settings, bool) {}),
 	}, {
 		Name: "auth-cache-key",
 		Doc: "Caches the answers of auth-url. Requests share an answer if they have the same key, rule, host, method, query, client address, " +
-			"client certificate, cookies and other headers that may hold credentials. A key that names a credential and not $request_uri lends the answer " +
+			"client certificate, cookies and other headers that may hold credentials. " +
+			"A key that names a credential and not $request_uri lends the answer " +
 			"for one path to all others. Nothing is cached for a request that has none of the credentials in the key.",
 		Values: "text with variables", Default: "no cache", Example: "$http_authorization$request_uri", Risk: annotations.Medium, Lenient: true,
 		Parse: annotations.ParsedBy(parseText, func(v *settings, t model.Template) { v.Cache.Key = t }),
 	}, {
 		Name:   "auth-cache-duration",
 		Doc:    "How long answers of auth-url are cached with auth-cache-key, by status. A time without a status is for 200.",
-		Values: `statuses or "any", then a time with its unit; several of these with commas between them`, Default: defaultCacheTimes, Example: "200 202 10m, 401 30s", Risk: annotations.Medium,
+		Values: `statuses or "any", then a time with its unit; several of these with commas between them`, Default: defaultCacheTimes,
+		Example: "200 202 10m, 401 30s", Risk: annotations.Medium,
 		Parse: annotations.ParsedBy(parseCacheTimes, func(v *settings, times [][2]int64) { v.Cache.Times = times }),
 	}}
 	for i := range list {
@@ -170,7 +182,8 @@ func Annotations() []annotations.Annotation {
 	defaults := settings{Server: defaultServer(), RedirectParam: returnParam}
 	return annotations.Family(defaults, append(list, []annotations.Of[settings]{{
 		Name: authURLName,
-		Doc: "Asks this server about each request, with the client's headers and without the body. 2xx admits the request, 401 and 403 go to the client, " +
+		Doc: "Asks this server about each request, with the client's headers and without the body. 2xx admits the request, " +
+			"401 and 403 go to the client, " +
 			"and any other answer, or none, ends in 500. The host NAME.NAMESPACE.svc[.cluster.local] means the endpoints of that Service.",
 		Values: "an http or https URL; the host may be $host, and path and query may contain variables", Default: "the setting globalAuth.url",
 		Example: "http://oauth2-proxy.auth.svc:4180/oauth2/auth", Risk: annotations.High,

@@ -18,8 +18,10 @@ func TestPushedJSON(t *testing.T) {
 		},
 		Prefix: "/check", Headers: []string{"a"}, Copied: []string{"b"}, MaxBodyBytes: 9,
 	}}}
-	filtertest.Pushes(t, filter.Encode(f), `{"checks":[{"to":{"upstream":"shop/new/80","profile":"headgate_profile_943f3bd05d7dd9d7416d20df98ce1038","http2":true,"tls":"backend-tls-abc"},`+
-		`"after":1,"path":{"to":"/new","prefix":"/old"},"grpc":false,"prefix":"/check","headers":["a"],"copied":["b"],"maxBody":9}]}`)
+	filtertest.Pushes(t, filter.Encode(f),
+		`{"checks":[{"to":{"upstream":"shop/new/80","profile":"headgate_profile_943f3bd05d7dd9d7416d20df98ce1038","http2":true,`+
+			`"tls":"backend-tls-abc"},`+
+			`"after":1,"path":{"to":"/new","prefix":"/old"},"grpc":false,"prefix":"/check","headers":["a"],"copied":["b"],"maxBody":9}]}`)
 }
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.

@@ -89,7 +89,8 @@ func parseCacheTimes(value string) ([][2]int64, error) {
 	for rule := range strings.SplitSeq(strings.TrimSuffix(value, ","), ",") {
 		parts := cacheRule.FindStringSubmatch(strings.TrimSpace(rule))
 		if parts == nil || len(value) > maxBytes {
-			return nil, fmt.Errorf("%s is not a list of cache times; write statuses and then a time with its unit, in at most %d bytes", problem.Quote(value), maxBytes)
+			return nil, fmt.Errorf("%s is not a list of cache times; write statuses and then a time with its unit, in at most %d bytes",
+				problem.Quote(value), maxBytes)
 		}
 		statuses := strings.Fields(parts[1])
 		if len(statuses) == 0 {
@@ -106,7 +107,9 @@ func parseCacheTimes(value string) ([][2]int64, error) {
 // parseNginxDuration parses a duration such as "1h 30m", and caps it at one year.
 func parseNginxDuration(text string) time.Duration {
 	const day, year = 24 * time.Hour, 365 * 24 * time.Hour
-	units := map[string]time.Duration{"ms": time.Millisecond, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day, "M": 30 * day, "y": year}
+	units := map[string]time.Duration{
+		"ms": time.Millisecond, "s": time.Second, "m": time.Minute, "h": time.Hour, "d": day, "w": 7 * day, "M": 30 * day, "y": year,
+	}
 	var sum time.Duration
 	for _, part := range timePart.FindAllStringSubmatch(text, -1) {
 		n, _ := strconv.ParseInt(part[1], 10, 64)

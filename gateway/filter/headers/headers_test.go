@@ -11,12 +11,15 @@ import (
 // This test and the next one check the JSON that the proxy receives for each filter.
 func TestPushedRequest(t *testing.T) {
 	f := Request{Set: [][2]string{{"A", "b"}}, Connection: "close", Edits: NewEdits([]Edit{{Set, "Token", "very secret"}})}
-	filtertest.Pushes(t, filter.Encode(f), `{"edits":[["set","Token","very secret"]],"summary":"set Token","id":"2da3c70928ac0524f76aee76000ead19","set":[["A","b"]],"connection":"close"}`)
+	filtertest.Pushes(t, filter.Encode(f),
+		`{"edits":[["set","Token","very secret"]],"summary":"set Token","id":"2da3c70928ac0524f76aee76000ead19","set":[["A",`+
+			`"b"]],"connection":"close"}`)
 }
 
 func TestPushedResponse(t *testing.T) {
 	f := Response{Set: [][2]string{{"A", "b"}}, Edits: NewEdits([]Edit{{Set, "Token", "very secret"}})}
-	filtertest.Pushes(t, filter.Encode(f), `{"edits":[["set","Token","very secret"]],"summary":"set Token","id":"2da3c70928ac0524f76aee76000ead19","set":[["A","b"]]}`)
+	filtertest.Pushes(t, filter.Encode(f),
+		`{"edits":[["set","Token","very secret"]],"summary":"set Token","id":"2da3c70928ac0524f76aee76000ead19","set":[["A","b"]]}`)
 }
 
 // One rule can expand to 1,024 routes, one for each pair of a match and a backend. To save memory, they must share their edits.

@@ -16,7 +16,8 @@ import (
 func RequestKind() filter.Kind {
 	return filter.Kind{
 		Zero: Request{}, Access: filter.Open, Module: "headers.request", Skippable: true,
-		Annotations: requestAnnotations(), Ingress: requestFromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestHeaderModifier, requestFromRule),
+		Annotations: requestAnnotations(), Ingress: requestFromIngress,
+		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestHeaderModifier, requestFromRule),
 		Proofs: []filter.Proof{
 			{Names: "connection-proxy-header", Test: "TestHeaderAnnotations", Difference: "WebSockets keep working."},
 			{Names: "*", Test: "TestHeaderAnnotations"},
@@ -84,13 +85,18 @@ func requestAnnotations() []annotations.Annotation {
 	connections := []string{"keep-alive", "close", "upgrade"}
 	list := annotations.Family(Request{}, []annotations.Of[Request]{{
 		Name: "x-forwarded-prefix", Doc: "Value of X-Forwarded-Prefix for requests that rewrite-target rewrites.",
-		Values: "a path; $1 to $9 stand for the groups of the rule's path", Default: "none", Example: "/shop", Risk: annotations.Medium, Lenient: true,
-		Parse: annotations.Template(plainWord, "a path without spaces", func(v *Request, t model.Template) { v.Set = [][2]string{{"X-Forwarded-Prefix", string(t)}} }),
+		Values: "a path; $1 to $9 stand for the groups of the rule's path", Default: "none", Example: "/shop",
+		Risk: annotations.Medium, Lenient: true,
+		Parse: annotations.Template(plainWord, "a path without spaces", func(v *Request, t model.Template) {
+			v.Set = [][2]string{{"X-Forwarded-Prefix", string(t)}}
+		}),
 	}, {
 		Name: "connection-proxy-header", Doc: "Connection header for endpoints that speak HTTP/1. WebSocket requests keep theirs.",
 		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
 	}})
-	list[0].NoEffectReason = annotations.NoEffectIf("rewrite-target is not set", func(v *annotations.Values) bool { return v.RewriteTarget.Text == "" })
+	list[0].NoEffectReason = annotations.NoEffectIf("rewrite-target is not set", func(v *annotations.Values) bool {
+		return v.RewriteTarget.Text == ""
+	})
 	return list
 }

@@ -18,8 +18,11 @@ import (
 func ResponseKind() filter.Kind {
 	return filter.Kind{
 		Zero: Response{}, Access: filter.Open, Module: "headers.response", Skippable: true,
-		Annotations: responseAnnotations(), Ingress: responseFromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterResponseHeaderModifier, responseFromRule),
-		Proofs: []filter.Proof{{Names: "*", Test: "TestHeaderAnnotations", Difference: "A ConfigMap of another namespace must be in sharedConfigMaps."}},
+		Annotations: responseAnnotations(), Ingress: responseFromIngress,
+		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterResponseHeaderModifier, responseFromRule),
+		Proofs: []filter.Proof{
+			{Names: "*", Test: "TestHeaderAnnotations", Difference: "A ConfigMap of another namespace must be in sharedConfigMaps."},
+		},
 	}
 }
 
@@ -57,7 +60,9 @@ func (f configMapHeaders) Resolve(env *filter.Env) (filter.Filter, error) {
 	if configMap == nil || len(configMap.Data) == 0 {
 		return nil, err
 	}
-	f.Set, err = filter.Once(env, configMap, f.Kind(), func() ([][2]string, error) { return parseHeaders(configMap.Data, env.AllowedResponseHeaders) })
+	f.Set, err = filter.Once(env, configMap, f.Kind(), func() ([][2]string, error) {
+		return parseHeaders(configMap.Data, env.AllowedResponseHeaders)
+	})
 	if err != nil {
 		return nil, env.RefuseConfigMap(configMap.Key, f.Setting, err.Error())
 	}

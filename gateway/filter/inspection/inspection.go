@@ -15,7 +15,8 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.MayRestrict, Module: "inspection.handler", Skippable: true, Annotations: declareAnnotations(), Ingress: fromIngress,
+		Zero: Filter{}, Access: filter.MayRestrict, Module: "inspection.handler", Skippable: true,
+		Annotations: declareAnnotations(), Ingress: fromIngress,
 		Proofs: []filter.Proof{{Names: "*", Test: "TestModSecurityDetects", Difference: "Needs the packages of the module and its rules."}},
 	}
 }
@@ -89,9 +90,10 @@ func fromIngress(in *filter.Ingress) {
 }
 
 func declareAnnotations() []annotations.Annotation {
-	withoutModSecurity := annotations.NoEffectIf(`there is no enable-modsecurity: "true"; write it, or remove this one`, func(v *model.Firewall) bool {
-		return !v.Enabled && *v != model.Firewall{}
-	})
+	withoutModSecurity := annotations.NoEffectIf(`there is no enable-modsecurity: "true"; write it, or remove this one`,
+		func(v *model.Firewall) bool {
+			return !v.Enabled && *v != model.Firewall{}
+		})
 	return annotations.Family(model.Firewall{}, []annotations.Of[model.Firewall]{{
 		Name: "enable-modsecurity",
 		Doc: "Has ModSecurity inspect requests. As in ingress-nginx it only logs what it finds, unless modsecurity.block is set in " +
@@ -106,8 +108,9 @@ func declareAnnotations() []annotations.Annotation {
 		NoEffectReason: withoutModSecurity,
 		Parse:          annotations.Boolean(func(v *model.Firewall, on bool) { v.CoreRules = on }),
 	}, {
-		Name:    "modsecurity-transaction-id",
-		Doc:     "The unique_id in ModSecurity's messages. $req_id is the X-Request-ID that the backend gets; $request_id ignores one that the client sent.",
+		Name: "modsecurity-transaction-id",
+		Doc: "The unique_id in ModSecurity's messages. $req_id is the X-Request-ID that the backend gets; " +
+			"$request_id ignores one that the client sent.",
 		Values:  "$request_id, $req_id or $http_x_request_id, optionally with $host, $remote_addr, letters, digits and _.:-",
 		Default: "an ID made by ModSecurity", Example: "$request_id", Risk: annotations.High,
 		Lenient: true, NoEffectReason: withoutModSecurity,

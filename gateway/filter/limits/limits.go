@@ -13,7 +13,10 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "limits.handler", Skippable: true, Policy: filter.ReadsBlock("limits", readBlock)}
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Restricts, AdmitsAll: true, Module: "limits.handler", Skippable: true,
+		Policy: filter.ReadsBlock("limits", readBlock),
+	}
 }
 
 // Spec is one limit as users write it.
@@ -73,7 +76,10 @@ func readBlock(b *filter.Block, specs *[]Spec) {
 }
 
 func readLimit(b *filter.Block, spec *Spec) Limit {
-	limit := Limit{Origin: b.Origin, Requests: spec.Requests, Per: spec.Per, By: spec.By, Claims: claims.Read(b, ".claims", spec.Claims), IPv6Prefix: spec.IPv6Prefix}
+	limit := Limit{
+		Origin: b.Origin, Requests: spec.Requests, Per: spec.Per, By: spec.By, Claims: claims.Read(b, ".claims", spec.Claims),
+		IPv6Prefix: spec.IPv6Prefix,
+	}
 	limit.Group = spec.Scope == "group"
 	maxRequests := int64(maxQuota)
 	if spec.Per == "second" || spec.Per == "minute" {

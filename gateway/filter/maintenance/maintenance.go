@@ -45,7 +45,9 @@ type Entry struct {
 
 func readBlock(b *filter.Block, spec *Spec) {
 	wait := b.Duration(".retryAfter", spec.RetryAfter, time.Second, 7*24*time.Hour)
-	b.Add(Filter{List: []Entry{{Origin: b.Origin, RetryAfter: int64(wait / time.Second), Bypass: clients.ReadList(b, ".bypass", spec.Bypass)}}})
+	b.Add(Filter{
+		List: []Entry{{Origin: b.Origin, RetryAfter: int64(wait / time.Second), Bypass: clients.ReadList(b, ".bypass", spec.Bypass)}},
+	})
 }
 
 func (Filter) Kind() string { return "maintenance" }

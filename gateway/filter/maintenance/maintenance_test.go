@@ -11,7 +11,8 @@ import (
 func TestPushedJSON(t *testing.T) {
 	var w blocktest.World
 	filtertest.Pushes(t, w.Pushed(t, Kind(), `{}`), `{"list":[{"policy":"shop/p"}]}`)
-	filtertest.Pushes(t, w.Pushed(t, Kind(), `{retryAfter: 30m, bypass: [DE]}`), `{"list":[{"policy":"shop/p","retryAfter":1800,"bypass":{"countries":"DE"}}]}`)
+	filtertest.Pushes(t, w.Pushed(t, Kind(), `{retryAfter: 30m, bypass: [DE]}`),
+		`{"list":[{"policy":"shop/p","retryAfter":1800,"bypass":{"countries":"DE"}}]}`)
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error.

@@ -108,7 +108,8 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 	}
 	if f.Body && env.Route.Profile.Streams() {
 		env.Warn(f.Setting, problem.UnusedAnnotation,
-			"copies have no body, because waiting for it would delay a request that is streamed; buffer requests, or turn the body off for the mirror")
+			"copies have no body, because waiting for it would delay a request that is streamed; buffer requests, "+
+				"or turn the body off for the mirror")
 		f.Body = false
 	}
 	f.Upstream = remote.Upstream
@@ -154,7 +155,8 @@ func fromIngress(in *filter.Ingress) {
 }
 
 func declareAnnotations() []annotations.Annotation {
-	withoutMirror := annotations.NoEffectIf("there is no valid mirror-target; write one, or remove this annotation", func(f *Filter) bool { return f.URL == nil })
+	withoutMirror := annotations.NoEffectIf("there is no valid mirror-target; write one, or remove this annotation",
+		func(f *Filter) bool { return f.URL == nil })
 	return annotations.Family(Filter{Body: true}, []annotations.Of[Filter]{{
 		Name: "mirror-target",
 		Doc: "Sends a copy of each admitted request, with its credentials, to this URL and ignores the answer. Without a path, the copy " +
@@ -170,7 +172,8 @@ func declareAnnotations() []annotations.Annotation {
 	}, {
 		Name:   "mirror-host",
 		Doc:    "Host header and TLS server name of the copies.",
-		Values: "a host name, optionally with a port", Default: "the host of mirror-target", Example: "shadow.example.com", Risk: annotations.High,
+		Values: "a host name, optionally with a port", Default: "the host of mirror-target", Example: "shadow.example.com",
+		Risk:    annotations.High,
 		Lenient: true, NoEffectReason: withoutMirror,
 		Parse: func(value string, into *Filter) (err error) {
 			into.Host, err = model.ParsePeerHost(value)

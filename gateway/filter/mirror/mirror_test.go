@@ -17,8 +17,10 @@ func TestPushedJSON(t *testing.T) {
 			Share: [2]int32{1, 3},
 		}},
 	}
-	filtertest.Pushes(t, filter.Encode(f), `{"upstream":"shop/new/80","host":"copy.test","target":"/","namespace":"shop","tls":true,"body":true,"copies":[{"to":{"upstream":"shop/new/80",`+
-		`"profile":"headgate_profile_943f3bd05d7dd9d7416d20df98ce1038","http2":true,"tls":"backend-tls-abc"},"after":0,"share":[1,3]}]}`)
+	filtertest.Pushes(t, filter.Encode(f),
+		`{"upstream":"shop/new/80","host":"copy.test","target":"/","namespace":"shop","tls":true,"body":true,`+
+			`"copies":[{"to":{"upstream":"shop/new/80",`+
+			`"profile":"headgate_profile_943f3bd05d7dd9d7416d20df98ce1038","http2":true,"tls":"backend-tls-abc"},"after":0,"share":[1,3]}]}`)
 }
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.

@@ -58,7 +58,8 @@ var validName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9_]{0,61}[a-z0-9])?$`)
 // CheckName says what is wrong with the name of a plugin.
 func CheckName(name string) error {
 	if !validName.MatchString(name) {
-		return fmt.Errorf(`%s is not a name for a plugin; write up to 63 lower-case letters, digits, "-" and "_", without ".lua"`, problem.Quote(name))
+		return fmt.Errorf(`%s is not a name for a plugin; write up to 63 lower-case letters, digits, "-" and "_", without ".lua"`,
+			problem.Quote(name))
 	}
 	return nil
 }

@@ -65,10 +65,13 @@ func TestTaskListNamesTheTasks(t *testing.T) {
 func TestConfigGetsDefaultsSecretsAndEndpoints(t *testing.T) {
 	for entryYAML, want := range map[string]string{
 		`{name: free}`: `{}`,
-		`{name: free, config: {a: [1, keys/main]}}`:                                          `{"a":[1,"keys/main"]}`,
-		`{name: checked, config: {rules: [{path: /a}], flags: {x: true}, token: keys/main}}`: `{"flags":{"x":true},"mode":"log","rules":[{"cost":1,"path":"/a"}],"token":"s3cret"}`,
-		`{name: checked, config: {url: "http://plain.test:81/a?b"}}`:                         `{"mode":"log","url":"http://plain.test:81/a?b"} plain.test:81 /a?b false`,
-		`{name: checked, config: {url: "https://api.test"}}`:                                 `{"mode":"log","url":"https://api.test"} api.test / true`,
+		`{name: free, config: {a: [1, keys/main]}}`: `{"a":[1,"keys/main"]}`,
+		`{name: checked, config: {rules: [{path: /a}], flags: {x: true}, token: ` +
+			`keys/main}}`: `{"flags":{"x":true},"mode":"log","rules":[{"cost":1,"path":"/a"}],"token":"s3cret"}`,
+		`{name: checked, config: {url: ` +
+			`"http://plain.test:81/a?b"}}`: `{"mode":"log","url":"http://plain.test:81/a?b"} plain.test:81 /a?b false`,
+		`{name: checked, config: {url: "https://api.test"}}`: `{"mode":"log","url":"https://api.test"} ` +
+			`api.test / true`,
 	} {
 		w := newWorld()
 		resolved, err := w.Resolve(t, Kind(), "- "+entryYAML)

@@ -108,7 +108,8 @@ func (lookUp validator) validateObject(b *filter.Block, fields map[string]*snaps
 		if set {
 			object[name] = lookUp.validate(b.At(".%s", name), field, value)
 		} else if field.Required {
-			b.Refuse("."+name, "the plugin needs this field; write %s%s", schemaTypes()[field.Type], filter.Either(field.Doc == "", "", ": "+field.Doc))
+			b.Refuse("."+name, "the plugin needs this field; write %s%s",
+				schemaTypes()[field.Type], filter.Either(field.Doc == "", "", ": "+field.Doc))
 		}
 	}
 	return object

@@ -133,14 +133,17 @@ func (c *useBuilder) addEndpoint(b *filter.Block, text string) {
 	if server.TLS {
 		to = call.Verified(c.env, id, server.Host, c.ca)
 	}
-	c.use.Endpoints = append(c.use.Endpoints, Endpoint{URL: filter.Secret(text), Target: filter.Secret(parsed.RequestURI()), Host: parsed.Host, To: to})
+	c.use.Endpoints = append(c.use.Endpoints, Endpoint{
+		URL: filter.Secret(text), Target: filter.Secret(parsed.RequestURI()), Host: parsed.Host, To: to,
+	})
 }
 
 func parseURL(text string) (*url.URL, *claim.URL, error) {
 	parsed, err := url.Parse(text)
 	if err != nil || len(text) > maxURLBytes || parsed.User != nil || parsed.Host == "" || strings.Contains(parsed.Host, "$") ||
 		strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' || r == '#' }) {
-		return nil, nil, errors.New("it is not a valid URL; write http:// or https://, a host, and optionally a port, a path and a query, without credentials")
+		return nil, nil,
+			errors.New("it is not a valid URL; write http:// or https://, a host, and optionally a port, a path and a query, without credentials")
 	}
 	server, err := annotations.ParseRemoteURL(parsed.Scheme + "://" + parsed.Host)
 	return parsed, server, err

@@ -25,7 +25,8 @@ type Spec struct {
 
 // Doc describes the block.
 func (Spec) Doc() string {
-	return "How requests are passed to the backend. An annotation of an Ingress for the same setting takes precedence, and so do the timeouts of a rule."
+	return "How requests are passed to the backend. An annotation of an Ingress for the same setting takes precedence, " +
+		"and so do the timeouts of a rule."
 }
 
 // Filter carries the settings to Fit, which applies them to the route. It is never pushed to the proxy.

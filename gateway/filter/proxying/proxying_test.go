@@ -37,7 +37,9 @@ func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
 			settings: claim.Settings{Proxying: fromObject, OwnBuffering: true, OwnBuffers: true},
 			want:     claim.Proxying{MaxBody: fromObject.MaxBody, Send: time.Hour, Read: time.Second},
 		},
-		"the defaults of a rule":           {isGatewayAPIRule: true, streamsRequests: true, settings: claim.Settings{Proxying: fromObject}, want: fromPolicy},
+		"the defaults of a rule": {
+			isGatewayAPIRule: true, streamsRequests: true, settings: claim.Settings{Proxying: fromObject}, want: fromPolicy,
+		},
 		"a rule that needs the whole body": {isGatewayAPIRule: true, want: policyWithoutBuffering},
 	} {
 		w := &recordingWorld{}

@@ -36,7 +36,8 @@ func fromIngress(in *filter.Ingress) {
 func declareAnnotations() []annotations.Annotation {
 	const scopeNote = " All paths of the Ingress and all workers of an edge host count together."
 	const groupScopeNote = scopeNote + " With limitScope: group, so do all hosts."
-	burst := numberAnnotation("limit-burst-multiplier", "A client may be ahead of limit-rps and limit-rpm by this many times the limit. These requests are not delayed.", "2",
+	burst := numberAnnotation("limit-burst-multiplier",
+		"A client may be ahead of limit-rps and limit-rpm by this many times the limit. These requests are not delayed.", "2",
 		func(s *settings, n int) { s.BurstMultiplier = n })
 	rateAfter := numberAnnotation("limit-rate-after", "KiB of each response that are sent before limit-rate applies.", "1024",
 		func(s *settings, n int) { s.AfterBytes = int64(n) << 10 })
@@ -47,9 +48,11 @@ func declareAnnotations() []annotations.Annotation {
 			func(s *settings, n int) { s.PerSecond = n }),
 		numberAnnotation("limit-rpm", "Requests per minute from one client address; more get 503 (limitReqStatusCode)."+groupScopeNote, "300",
 			func(s *settings, n int) { s.PerMinute = n }),
-		numberAnnotation("limit-connections", "Requests in flight from one client address; more get 503 (limitConnStatusCode). Each HTTP/2 stream counts, "+
-			"and an idle connection does not."+scopeNote, "20", func(s *settings, n int) { s.InFlight = n }),
-		numberAnnotation("limit-rate", `KiB per second at which each response is sent. As in ingress-nginx, it needs proxy-buffering: "on".`, "512",
+		numberAnnotation("limit-connections",
+			"Requests in flight from one client address; more get 503 (limitConnStatusCode). Each HTTP/2 stream counts, "+
+				"and an idle connection does not."+scopeNote, "20", func(s *settings, n int) { s.InFlight = n }),
+		numberAnnotation("limit-rate", `KiB per second at which each response is sent. As in ingress-nginx, it needs proxy-buffering: "on".`,
+			"512",
 			func(s *settings, n int) { s.BytesPerSecond = int64(n) << 10 }),
 		burst, rateAfter,
 		allowlistAnnotation("limit-allowlist", "Client addresses to which limit-rps, limit-rpm and limit-connections do not apply.",
@@ -62,7 +65,8 @@ func declareAnnotations() []annotations.Annotation {
 func numberAnnotation(name, doc, example string, set func(*settings, int)) annotations.Of[settings] {
 	const maxValue = 10_000_000
 	return annotations.Of[settings]{
-		Name: name, Doc: doc, Values: annotations.NumberValues(0, maxValue), Default: "0 (none)", Example: example, Risk: annotations.Low, Lenient: true,
+		Name: name, Doc: doc, Values: annotations.NumberValues(0, maxValue), Default: "0 (none)", Example: example,
+		Risk: annotations.Low, Lenient: true,
 		Parse: annotations.Number(0, maxValue, set),
 	}
 }
@@ -71,7 +75,8 @@ func allowlistAnnotation(name, doc string, set func(*settings, []netip.Prefix)) 
 	return annotations.Of[settings]{
 		Name: name, Doc: doc, Values: fmt.Sprintf("networks and addresses with commas between them, at most %d", annotations.MaxNetworks),
 		Default: "none", Example: "10.0.0.0/8, 192.0.2.7", Risk: annotations.Low, Lenient: true,
-		Parse:          annotations.ParsedBy(annotations.ParseNetworks, set),
-		NoEffectReason: annotations.NoEffectIf("there is no limit; add limit-rps, limit-rpm or limit-connections", func(s *settings) bool { return !s.limitsRequests() }),
+		Parse: annotations.ParsedBy(annotations.ParseNetworks, set),
+		NoEffectReason: annotations.NoEffectIf("there is no limit; add limit-rps, limit-rpm or limit-connections",
+			func(s *settings) bool { return !s.limitsRequests() }),
 	}
 }

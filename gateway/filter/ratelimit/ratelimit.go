@@ -13,7 +13,8 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
-		Zero: Filter{}, Access: filter.Restricts, Module: "ratelimit.handler", Skippable: true, Ignored: []string{"zone", "rateStatus", "inFlightStatus"},
+		Zero: Filter{}, Access: filter.Restricts, Module: "ratelimit.handler", Skippable: true,
+		Ignored:     []string{"zone", "rateStatus", "inFlightStatus"},
 		Annotations: declareAnnotations(), Ingress: fromIngress,
 		Proofs: []filter.Proof{
 			{Names: "limit-whitelist", Test: "TestGoldens"},

@@ -10,11 +10,14 @@ import (
 // TestPushedJSON checks the JSON that the proxy receives for the filter.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{
-		Zone: "0123456789abcdef", PerSecond: 1, PerMinute: 2, BurstMultiplier: 3, InFlight: 4, RateStatus: 429, InFlightStatus: 429, Exempt: "clients-abc",
+		Zone: "0123456789abcdef", PerSecond: 1, PerMinute: 2, BurstMultiplier: 3, InFlight: 4, RateStatus: 429, InFlightStatus: 429,
+		Exempt:         "clients-abc",
 		BytesPerSecond: 1024, AfterBytes: 2048, Group: true,
 	}
-	filtertest.Pushes(t, filter.Encode(f), `{"zone":"0123456789abcdef","perSecond":1,"perMinute":2,"burst":3,"inFlight":4,"group":true,"rateStatus":429,"inFlightStatus":429,"bytesPerSecond":1024,`+
-		`"afterBytes":2048,"exempt":"clients-abc"}`)
+	filtertest.Pushes(t, filter.Encode(f),
+		`{"zone":"0123456789abcdef","perSecond":1,"perMinute":2,"burst":3,"inFlight":4,"group":true,"rateStatus":429,`+
+			`"inFlightStatus":429,"bytesPerSecond":1024,`+
+			`"afterBytes":2048,"exempt":"clients-abc"}`)
 }
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.

@@ -83,7 +83,8 @@ func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
 	to := &URL{Scheme: model.Scheme(filter.Or(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname)}
 	if in.Path != nil {
 		path := *in.Path
-		path.ReplaceFullPath, path.ReplacePrefixMatch = to.extractQueryAndFragment(r, path.ReplaceFullPath), to.extractQueryAndFragment(r, path.ReplacePrefixMatch)
+		path.ReplaceFullPath, path.ReplacePrefixMatch = to.extractQueryAndFragment(r, path.ReplaceFullPath), to.extractQueryAndFragment(r,
+			path.ReplacePrefixMatch)
 		to.Path = rewrite.ReadModifier(r, &path)
 	}
 	if to.Scheme != "" && to.Scheme != model.HTTP && to.Scheme != model.HTTPS {
@@ -102,7 +103,8 @@ func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
 	r.Add(Filter{Status: status, URL: to})
 }
 
-// extractQueryAndFragment moves the query and fragment of a replacement path into u, as Envoy does, and returns the bare path. It returns nil for nil.
+// extractQueryAndFragment moves the query and fragment of a replacement path into u, as Envoy does, and returns the bare path.
+// It returns nil for nil.
 func (u *URL) extractQueryAndFragment(r *filter.Rule, replacement *string) *string {
 	if replacement == nil {
 		return nil

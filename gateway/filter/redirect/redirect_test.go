@@ -14,7 +14,10 @@ import (
 
 // TestPushedJSON checks the JSON that the proxy receives for the filter.
 func TestPushedJSON(t *testing.T) {
-	f := Filter{Status: 301, To: "/new", Relative: true, Host: "b.test", URL: &URL{Scheme: model.HTTPS, Host: "c.test", Port: 8, Path: &rewrite.Path{To: "/new", Prefix: new("/old")}}}
+	f := Filter{
+		Status: 301, To: "/new", Relative: true, Host: "b.test",
+		URL: &URL{Scheme: model.HTTPS, Host: "c.test", Port: 8, Path: &rewrite.Path{To: "/new", Prefix: new("/old")}},
+	}
 	f.URL.Query, f.URL.Fragment = "?a=b", "#c"
 	filtertest.Pushes(t, filter.Encode(f), `{"status":301,"to":"/new","host":"b.test","relative":true,`+
 		`"url":{"scheme":"https","host":"c.test","port":"8","path":{"to":"/new","prefix":"/old"},"query":"?a=b","fragment":"#c"}}`)
@@ -40,7 +43,8 @@ func TestQueryAndFragmentAreAlwaysEncoded(t *testing.T) {
 	valid := regexp.MustCompile(`^(\?` + part + `)?(#` + part + `)?$`)
 	rapid.Check(t, func(t *rapid.T) {
 		var u URL
-		u.extractQueryAndFragment(&filter.Rule{}, new(rapid.StringOfN(rapid.RuneFrom([]rune("a0/?#%&= \r\n\x00\"\\é")), 0, 40, -1).Draw(t, "path")))
+		u.extractQueryAndFragment(&filter.Rule{},
+			new(rapid.StringOfN(rapid.RuneFrom([]rune("a0/?#%&= \r\n\x00\"\\é")), 0, 40, -1).Draw(t, "path")))
 		if !valid.MatchString(u.Query + u.Fragment) {
 			t.Errorf("query %q, fragment %q", u.Query, u.Fragment)
 		}

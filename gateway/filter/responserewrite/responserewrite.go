@@ -68,7 +68,9 @@ func declareAnnotations() []annotations.Annotation {
 		Values: pairValues, Default: switchedOff, Example: "shop.internal shop.example.com", Risk: annotations.Medium, Lenient: true,
 		Parse: replacementParser(func(h *Filter) *Replacement { return &h.CookieDomain }),
 	}, {
-		Name: "proxy-cookie-path", Doc: "Replaces the beginning of the Path of cookies that endpoints set. Attributes in the new text, as in `/ \"/; Secure\"`, follow the whole path.",
+		Name: "proxy-cookie-path",
+		Doc: "Replaces the beginning of the Path of cookies that endpoints set. Attributes in the new text, as in `/ \"/; " +
+			"Secure\"`, follow the whole path.",
 		Values: pairValues, Default: switchedOff, Example: "/ /shop/", Risk: annotations.Medium, Lenient: true,
 		Parse: replacementParser(func(h *Filter) *Replacement { return &h.CookiePath }),
 	}, {
@@ -99,7 +101,8 @@ func replacementParser(field func(*Filter) *Replacement) func(string, *Filter) e
 		}
 		words := wordPair.FindStringSubmatch(value)
 		if words == nil {
-			return fmt.Errorf("%s is not valid; write the old and the new text with a space between them, without regular expressions", problem.Quote(redact.URL(value)))
+			return fmt.Errorf("%s is not valid; write the old and the new text with a space between them, without regular expressions",
+				problem.Quote(redact.URL(value)))
 		}
 		from, err := model.ParseTemplate(strings.Trim(words[1], `"`))
 		if err != nil {

@@ -15,7 +15,9 @@ import (
 
 // Kind describes the filter.
 func Kind() filter.Kind {
-	return filter.Kind{Zero: Filter{}, Access: filter.Open, Module: "rewrite.handler", GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterURLRewrite, fromRule)}
+	return filter.Kind{
+		Zero: Filter{}, Access: filter.Open, Module: "rewrite.handler", GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterURLRewrite, fromRule),
+	}
 }
 
 // Filter rewrites the path. The hostname is rewritten by a separate filter, which sets the Host header.

@@ -66,8 +66,10 @@ func New(result *snippet.Result) Filter {
 	rules := &result.Rules
 	program := result.Rules.Program.JSON()
 	return Filter{
-		Program: program, ID: filter.Hash(program), Summary: rules.Summary, Restricts: rules.Restricts, Everywhere: rules.Everywhere, Routes: rules.Routes,
-		SetsHeaders: len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) > 0, Tuning: result.Tuning, Statuses: result.Statuses, Intercept: result.Intercept,
+		Program: program, ID: filter.Hash(program), Summary: rules.Summary, Restricts: rules.Restricts,
+		Everywhere: rules.Everywhere, Routes: rules.Routes,
+		SetsHeaders: len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) > 0, Tuning: result.Tuning, Statuses: result.Statuses,
+		Intercept:      result.Intercept,
 		RequestHeaders: append(requestHeaders(&rules.Program.Server), requestHeaders(&rules.Program.Paths)...),
 	}
 }
@@ -106,7 +108,8 @@ func (f Filter) Describe() (s filter.Settings) {
 
 // declareAnnotations declares the snippet annotations so that they are known and documented. gateway/snippet parses their values.
 func declareAnnotations() []annotations.Annotation {
-	const translated = " It is [translated](../howto/snippets.md) and never reaches nginx.conf. A restriction that cannot be translated closes the paths (503)."
+	const translated = " It is [translated](../howto/snippets.md) and never reaches nginx.conf. " +
+		"A restriction that cannot be translated closes the paths (503)."
 	declare := func(name, values, example, doc string) annotations.Annotation {
 		return annotations.Annotation{
 			Name: name, Doc: doc, Values: values, Default: "none", Example: example, Risk: annotations.Critical, Scope: annotations.Paths,
@@ -121,8 +124,10 @@ func declareAnnotations() []annotations.Annotation {
 	stream := declare("stream-snippet", "nginx directives", "server { listen 9000; }", "Has no effect: "+snippet.StreamAdvice+".")
 	stream.NoEffectReason = func(*annotations.Values) string { return snippet.StreamAdvice }
 	return []annotations.Annotation{
-		declare(snippet.Configuration, "nginx directives", "add_header X-Team core;", "What nginx would do in the location of each path."+translated),
-		declare(snippet.Server, "nginx directives", "location /metrics { deny all; }", "What nginx would do in the server, but only for the paths of this Ingress."+translated),
+		declare(snippet.Configuration, "nginx directives", "add_header X-Team core;",
+			"What nginx would do in the location of each path."+translated),
+		declare(snippet.Server, "nginx directives", "location /metrics { deny all; }",
+			"What nginx would do in the server, but only for the paths of this Ingress."+translated),
 		declare(snippet.ModSecurity, "SecRuleEngine, SecRuleRemoveById", "SecRuleEngine On", "Tunes enable-modsecurity."+translated),
 		stream,
 	}

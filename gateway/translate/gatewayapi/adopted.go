@@ -70,7 +70,8 @@ func (t *route) onlyShadowed() bool {
 	return len(t.bindings) > 0 && !slices.ContainsFunc(t.bindings, func(b binding) bool { return b.controller != NoController })
 }
 
-// configuredPolicies lists the EdgePolicies that headgate.yaml attaches to a whole object. sections holds the names of its rules or listeners.
+// configuredPolicies lists the EdgePolicies that headgate.yaml attaches to a whole object.
+// sections holds the names of its rules or listeners.
 // A policy that targets an unknown section applies to the whole object, so that renaming a rule or listener does not remove its
 // protection.
 func (l *lookup) configuredPolicies(object claim.Key, sections []string) []claim.PolicyRef {

@@ -35,8 +35,8 @@ func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 	}
 }
 
-// updateBackendTLSPolicyStatus computes the status of a BackendTLSPolicy. The status has one entry for each headgate Gateway that routes to one of the
-// policy's Services. A policy without such a Gateway gets no status.
+// updateBackendTLSPolicyStatus computes the status of a BackendTLSPolicy. The status has one entry for each headgate Gateway that routes
+// to one of the policy's Services. A policy without such a Gateway gets no status.
 func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
 	objects := r.newLookup(keyOf(KindBackendTLSPolicy, key))
 	policy := find(r.last.BackendTLSPolicies, key)

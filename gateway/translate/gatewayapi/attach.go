@@ -78,7 +78,8 @@ func (r *reader) bindParents(rt *route) {
 		rt.bindings, remainingHosts = append(rt.bindings, b), remainingHosts-countHosts(b.offered)
 	}
 	if len(rt.common.ParentRefs) > maxParents {
-		invalid = newFault("spec.parentRefs", gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf("there are too many parents; write at most %d", maxParents))
+		invalid = newFault("spec.parentRefs", gatewayv1.RouteReasonUnsupportedValue,
+			fmt.Sprintf("there are too many parents; write at most %d", maxParents))
 	}
 	var explicit []*parent
 	for i, ref := range rt.common.ParentRefs {
@@ -103,7 +104,8 @@ func (r *reader) bindParents(rt *route) {
 		}
 	}
 	if len(rt.bindings) == 0 && rt.missing == nil {
-		rt.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent, "no default Gateway admits the route; write defaultScope: All into one, or name it in parentRefs")
+		rt.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent,
+			"no default Gateway admits the route; write defaultScope: All into one, or name it in parentRefs")
 	}
 }
 
@@ -127,9 +129,11 @@ func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference
 		return nil
 	}
 	rt.lookup.dependOn(key.Kind, key.Key)
-	exists := key.Kind == KindGateway && find(r.last.Gateways, key.Key) != nil || key.Kind == KindListenerSet && find(r.last.ListenerSets, key.Key) != nil
+	exists := key.Kind == KindGateway && find(r.last.Gateways, key.Key) != nil ||
+		key.Kind == KindListenerSet && find(r.last.ListenerSets, key.Key) != nil
 	if !exists && rt.missing == nil {
-		rt.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent, fmt.Sprintf("there is no %s; create it, or correct name and namespace", key))
+		rt.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent,
+			fmt.Sprintf("there is no %s; create it, or correct name and namespace", key))
 	}
 	return r.parents[key]
 }
@@ -164,11 +168,14 @@ func (t *route) matchListeners(b *binding, p *parent, names []model.HostName) ([
 	case len(offered) > 0:
 		return offered, nil
 	case namespaceAllowed:
-		return fail(gatewayv1.RouteReasonNoMatchingListenerHostname, " has no listener for any of spec.hostnames; write a name that the hostname of a listener covers")
+		return fail(gatewayv1.RouteReasonNoMatchingListenerHostname,
+			" has no listener for any of spec.hostnames; write a name that the hostname of a listener covers")
 	case kindAllowed:
-		return fail(gatewayv1.RouteReasonNotAllowedByListeners, " does not admit routes of namespace %s; have it added to allowedRoutes.namespaces of the listener", t.meta.Namespace)
+		return fail(gatewayv1.RouteReasonNotAllowedByListeners,
+			" does not admit routes of namespace %s; have it added to allowedRoutes.namespaces of the listener", t.meta.Namespace)
 	case sectionMatched:
-		return fail(gatewayv1.RouteReasonNotAllowedByListeners, " does not admit the kind %s there; name a listener that has it in supportedKinds", t.kind)
+		return fail(gatewayv1.RouteReasonNotAllowedByListeners,
+			" does not admit the kind %s there; name a listener that has it in supportedKinds", t.kind)
 	case len(p.listeners) == 0:
 		return fail(gatewayv1.RouteReasonNoMatchingParent, " is not accepted; see its status")
 	}

@@ -16,7 +16,8 @@ import (
 // In this test, the last two parents are not served by headgate, so they get no status entry.
 func TestEachParentRefGetsItsOwnStatus(t *testing.T) {
 	s := newScene(t)
-	s.putGateway("{name: wild, port: 80, protocol: HTTP, hostname: '*.shop.example'}, {name: exact, port: 81, protocol: HTTP, hostname: a.blog.example}, "+
+	s.putGateway("{name: wild, port: 80, protocol: HTTP, hostname: '*.shop.example'}, {name: exact, port: 81, protocol: HTTP, "+
+		"hostname: a.blog.example}, "+
 		"{name: other, port: 80, protocol: HTTP, hostname: other.example}, {name: tcp, port: 25, protocol: TCP}", allowAllListenerSets)
 	s.Spec("ListenerSet a/team", "parentRef: {name: edge}", "listeners: ["+webListener+"]")
 	s.Spec("HTTPRoute a/shop", toApp, "hostnames: [a.b.shop.example, shop.example, '*.blog.example']",
@@ -33,7 +34,8 @@ func TestEachParentRefGetsItsOwnStatus(t *testing.T) {
 
 func TestRoutesOfEveryKindAttach(t *testing.T) {
 	s := newScene(t)
-	s.putGateway(webListener + ", {name: tcp, port: 25, protocol: TCP}, {name: udp, port: 25, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
+	s.putGateway(webListener + ", {name: tcp, port: 25, protocol: TCP}, {name: udp, port: 25, protocol: UDP}, {name: tls, port: 443, " +
+		"protocol: TLS, tls: {mode: Passthrough}}")
 	for _, name := range []string{"GRPCRoute a/grpc", "TCPRoute a/tcp", "TCPRoute a/second", "UDPRoute a/udp", "TLSRoute a/tls"} {
 		s.Spec(name, toEdge, toApp)
 	}
@@ -43,7 +45,8 @@ func TestRoutesOfEveryKindAttach(t *testing.T) {
 // An invalid route keeps serving its last valid rules. Revoking its ReferenceGrant or its access to the listener must still take effect.
 func TestRevokedPermissionsApplyDuringFallback(t *testing.T) {
 	s := newScene(t)
-	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchExpressions: [{key: banned, operator: DoesNotExist}]}}}}")
+	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchExpressions: [{key: " +
+		"banned, operator: DoesNotExist}]}}}}")
 	const rule = "{backendRefs: [{name: app, namespace: a, port: 80}]}"
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+rule+"]")
 	s.expect("shop = !Accepted:NotAllowedByListeners !ResolvedRefs:RefNotPermitted") // the labels of b are not known
@@ -70,7 +73,8 @@ func TestRevokedPermissionsApplyDuringFallback(t *testing.T) {
 func TestManifestsNeedNoNamespaceObject(t *testing.T) {
 	s := newScene(t)
 	s.Origin = "site.yaml:1"
-	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {kubernetes.io/metadata.name: b}}}}}")
+	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: " +
+		"{kubernetes.io/metadata.name: b}}}}}")
 	s.Spec("HTTPRoute b/shop", toEdge, toApp)
 	s.expect("shop = ok")
 	s.Snapshot = new(*s.Snapshot)
@@ -102,7 +106,8 @@ func TestDefaultGateways(t *testing.T) {
 func TestAncestorsOfAPolicyFollowTheRoutes(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
-	s.Spec("BackendTLSPolicy a/tls", "targetRefs: [{kind: Service, name: app}]", "validation: {hostname: app.example, wellKnownCACertificates: System}")
+	s.Spec("BackendTLSPolicy a/tls", "targetRefs: [{kind: Service, name: app}]",
+		"validation: {hostname: app.example, wellKnownCACertificates: System}")
 	s.Spec("HTTPRoute a/shop", toEdge, toApp)
 	s.expect("tls = edge ok")
 	s.Put("HTTPRoute a/shop", nil)
@@ -123,7 +128,8 @@ func TestFanOutIsBounded(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(numbered(64, "{name: l%d, port: 8%03[1]d, protocol: HTTP}"), allowAllListenerSets)
 	s.Spec("HTTPRoute a/hosts", toEdge, toApp, "hostnames: ["+numbered(17, "h%d.example")+"]")
-	s.Spec("HTTPRoute a/paths", toEdge, "hostnames: ["+numbered(16, "h%d.example")+"]", "rules: [{matches: ["+numbered(17, "{path: {value: /%d}}")+"]}]")
+	s.Spec("HTTPRoute a/paths", toEdge, "hostnames: ["+numbered(16, "h%d.example")+"]",
+		"rules: [{matches: ["+numbered(17, "{path: {value: /%d}}")+"]}]")
 	s.expect("hosts problems = spec.parentRefs[0]", "paths = !Accepted:UnsupportedValue", "edge.l1 = 0 ok")
 	if hosts := s.Build().Model.Hosts; len(hosts) > 0 {
 		t.Errorf("%d hosts are served", len(hosts))

@@ -69,7 +69,8 @@ func joinBundles(bundles []caBundle) (joined []byte, firstFault *fault) {
 		field := fmt.Sprintf("spec.validation.caCertificateRefs[%d]", i)
 		switch certificates, why := b.caCertificates(maxPolicyCABytes - len(joined)); {
 		case b.unsupportedKind:
-			firstFault = cmp.Or(firstFault, newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidKind, wrongKind(b.ref.Group, b.ref.Kind, "ConfigMap or Secret")))
+			firstFault = cmp.Or(firstFault,
+				newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidKind, wrongKind(b.ref.Group, b.ref.Kind, "ConfigMap or Secret")))
 		case why != "":
 			message := fmt.Sprintf("%s %s cannot be used: %s", b.ref.Kind, b.key, why)
 			f := newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidCACertificateRef, message)

@@ -25,7 +25,8 @@ const (
 
 var absoluteURI = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+.-]*:[!-~]+$`)
 
-// parsedTLSPolicy is a parsed BackendTLSPolicy together with its CA bundles. It is cached and shared by all routes, because parsing is slow.
+// parsedTLSPolicy is a parsed BackendTLSPolicy together with its CA bundles.
+// It is cached and shared by all routes, because parsing is slow.
 type parsedTLSPolicy struct {
 	bundles []caBundle
 	// If refused is set, the condition Accepted is false and the backends get no requests. If unresolved is set, ResolvedRefs is false.
@@ -66,7 +67,8 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 		parsed.clients[key] = policyClient{secret, withClientCertificate(*parsed.tls, secret)}
 	}
 	if parsed.clients[key].tls == nil {
-		invalid = fmt.Sprintf("the client certificate of Gateway %s cannot be used; write a chain of at most %d KiB", ctx.gateway.Key, maxClientChainBytes>>10)
+		invalid = fmt.Sprintf("the client certificate of Gateway %s cannot be used; write a chain of at most %d KiB",
+			ctx.gateway.Key, maxClientChainBytes>>10)
 	}
 	return parsed.clients[key].tls, invalid
 }
@@ -106,7 +108,8 @@ func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
 		parsed.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, why+"; remove it; until then the backends get no requests")
 	}
 	if p.Unreadable {
-		parsed.refused = newFault("spec", gatewayv1.PolicyReasonInvalid, "the manifest cannot be read; correct it; until then the backends get no requests")
+		parsed.refused = newFault("spec", gatewayv1.PolicyReasonInvalid,
+			"the manifest cannot be read; correct it; until then the backends get no requests")
 	}
 	tls.CA, parsed.unresolved = joinBundles(bundles)
 	if parsed.refused == nil && !tls.SystemCA && len(tls.CA) == 0 {
@@ -122,7 +125,8 @@ func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
 // readValidation converts spec.validation to TLS settings, except for the CA certificates.
 func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.BackendTLS, *fault) {
 	refuse := func(field, message string) (model.BackendTLS, *fault) {
-		return model.BackendTLS{}, newFault("spec.validation."+field, gatewayv1.PolicyReasonInvalid, message+"; until then the backends get no requests")
+		return model.BackendTLS{}, newFault("spec.validation."+field, gatewayv1.PolicyReasonInvalid,
+			message+"; until then the backends get no requests")
 	}
 	name, ok := parseCertificateName(string(validation.Hostname))
 	wellKnownCAs := valueOr(validation.WellKnownCACertificates, "")
@@ -147,13 +151,15 @@ func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.Bac
 		case san.Type == gatewayv1.URISubjectAltNameType && len(san.URI) <= maxURIBytes && absoluteURI.MatchString(string(san.URI)):
 			tls.URIs = append(tls.URIs, string(san.URI))
 		default:
-			return refuse(fmt.Sprintf("subjectAltNames[%d]", i), "write type Hostname with a DNS name in hostname, or type URI with an absolute URI in uri")
+			return refuse(fmt.Sprintf("subjectAltNames[%d]", i),
+				"write type Hostname with a DNS name in hostname, or type URI with an absolute URI in uri")
 		}
 	}
 	return tls, nil
 }
 
-// parseCertificateName normalizes a DNS name for certificate verification. It returns false for an empty or invalid name, and for an IP address.
+// parseCertificateName normalizes a DNS name for certificate verification.
+// It returns false for an empty or invalid name, and for an IP address.
 func parseCertificateName(text string) (string, bool) {
 	name, err := model.ParseHostName(text)
 	_, notAddress := netip.ParseAddr(text)
@@ -179,7 +185,8 @@ func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Conditi
 	}
 	addProblems(c, append(targetFaults, parsed.unresolved)...)
 	if len(p.Spec.Options) > 0 {
-		c.Problems = append(c.Problems, c.Warning("spec.options", problem.DoubtfulInput, "headgate has no options and ignores these; remove them"))
+		c.Problems = append(c.Problems,
+			c.Warning("spec.options", problem.DoubtfulInput, "headgate has no options and ignores these; remove them"))
 	}
 	return []metav1.Condition{
 		conditionTrueUnless(&p.Meta, gatewayv1.PolicyConditionAccepted, refused),
@@ -188,7 +195,9 @@ func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Conditi
 }
 
 // checkPolicyTarget returns the reason why the policy does not apply to a target, or nil if it applies.
-func (l *lookup) checkPolicyTarget(p *snapshot.BackendTLSPolicy, field string, ref gatewayv1.LocalPolicyTargetReferenceWithSectionName) *fault {
+func (l *lookup) checkPolicyTarget(
+	p *snapshot.BackendTLSPolicy, field string, ref gatewayv1.LocalPolicyTargetReferenceWithSectionName,
+) *fault {
 	if ref.Group != "" || ref.Kind != kindService {
 		return newFault(field, gatewayv1.PolicyReasonInvalid, wrongKind(ref.Group, ref.Kind, kindService))
 	}
@@ -208,7 +217,8 @@ func (l *lookup) checkPolicyTarget(p *snapshot.BackendTLSPolicy, field string, r
 			fmt.Sprintf("Service %s has no port named %s; write the name of a port in sectionName, or leave it out", key, problem.Quote(section)))
 	}
 	if winner := l.oldestPolicy(key, section); winner != p {
-		return newFault(field, gatewayv1.PolicyReasonConflicted, fmt.Sprintf("the older BackendTLSPolicy %s has the same target; delete one of them", winner.Key))
+		return newFault(field, gatewayv1.PolicyReasonConflicted,
+			fmt.Sprintf("the older BackendTLSPolicy %s has the same target; delete one of them", winner.Key))
 	}
 	return nil
 }

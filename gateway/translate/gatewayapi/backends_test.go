@@ -229,7 +229,8 @@ func TestAPolicyForAnotherNamespaceClosesOneOfTwoGateways(t *testing.T) {
 		s.Spec("Gateway c/edge", "gatewayClassName: us", "listeners: ["+forAll+"port: 80, hostname: c}]")
 		s.Spec("HTTPRoute b/own", "parentRefs: [{name: edge, namespace: a}, {name: edge, namespace: c}]", toApp)
 		s.expectServed("a/ c/")
-		s.putV1alpha2Policy(namespace+"/policy", "targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: app.example, wellKnownCACerts: System}")
+		s.putV1alpha2Policy(namespace+"/policy",
+			"targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: app.example, wellKnownCACerts: System}")
 		s.expectServed(strings.Replace("a/ c/", namespace+"/", namespace+"/!", 1))
 	}
 }

@@ -21,7 +21,8 @@ func listOf(n int, entry string) string {
 func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
 	s := newScene(t)
 	for i, tls := range []string{"", "", "backend: {clientCertificateRef: {name: cert}}", ""} {
-		s.Spec(fmt.Sprint("Gateway a/g", i), "gatewayClassName: us", fmt.Sprintf("listeners: [{name: l, port: 100%d, protocol: HTTP}], tls: {%s}", i, tls))
+		s.Spec(fmt.Sprint("Gateway a/g", i), "gatewayClassName: us",
+			fmt.Sprintf("listeners: [{name: l, port: 100%d, protocol: HTTP}], tls: {%s}", i, tls))
 	}
 	s.putTLSPolicy("policy", "", systemCAValidation)
 	s.Spec("HTTPRoute a/r", "parentRefs: "+listOf(4, "{name: g#}"), "rules: [{backendRefs: [{name: app, port: 80}]}]")
@@ -42,9 +43,13 @@ func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
 func TestHugeRoutesTranslateWithBoundedWork(t *testing.T) {
 	mirrors := listOf(16, "{type: RequestMirror, requestMirror: {backendRef: {name: gone#, port: 80}}}")
 	for kind, c := range map[string]struct{ listeners, spec string }{
-		"TLSRoute": {listOf(64, "{name: l#, port: 10#, protocol: TLS, hostname: '*.example', tls: {mode: Passthrough}}"), toApp + ", hostnames: " + listOf(4096, "h#.example")},
+		"TLSRoute": {
+			listOf(64, "{name: l#, port: 10#, protocol: TLS, hostname: '*.example', tls: {mode: Passthrough}}"),
+			toApp + ", hostnames: " + listOf(4096, "h#.example"),
+		},
 		"HTTPRoute": {listOf(64, "{name: l#, port: 10#, protocol: HTTP}"),
-			"rules: [{matches: " + listOf(64, "{path: {value: /#}}") + ", backendRefs: " + listOf(16, "{name: app, port: 80, filters: "+mirrors+"}") + "}]"},
+			"rules: [{matches: " + listOf(64, "{path: {value: /#}}") + ", backendRefs: " +
+				listOf(16, "{name: app, port: 80, filters: "+mirrors+"}") + "}]"},
 	} {
 		s := newScene(t)
 		for i := range 32 {

@@ -46,7 +46,8 @@ func TestOverlappingHostNamesAndCertificates(t *testing.T) {
 	var listeners []string
 	addListener := func(name string, port int, host string) {
 		putCertificate(name, host)
-		listeners = append(listeners, fmt.Sprintf("{name: %s, port: %d, hostname: '%s', protocol: HTTPS, tls: {certificateRefs: [{name: %[1]s}]}}", name, port, host))
+		listeners = append(listeners,
+			fmt.Sprintf("{name: %s, port: %d, hostname: '%s', protocol: HTTPS, tls: {certificateRefs: [{name: %[1]s}]}}", name, port, host))
 	}
 	addListener("wild", 443, "*.shop.example")
 	addListener("deep", 443, "a.b.shop.example")

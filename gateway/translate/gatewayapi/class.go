@@ -12,7 +12,8 @@ import (
 )
 
 // noParameters is the error message for a parametersRef in a GatewayClass or a Gateway.
-const noParameters = "headgate has no parameters of any kind; write settings into headgate.yaml and remove the reference; that also drops any restriction in the parameters, such as a private address"
+const noParameters = "headgate has no parameters of any kind; write settings into headgate.yaml and remove the reference; " +
+	"that also drops any restriction in the parameters, such as a private address"
 
 // controls reports whether a GatewayClass names headgate as its controller.
 func (s Source) controls(class *snapshot.GatewayClass) bool {

@@ -65,7 +65,8 @@ func (c *routeContext) resolveBackend(field string, ref gatewayv1.BackendObjectR
 		return claim.Backend{Invalid: message}, nil
 	}
 	if number < 1 || number > math.MaxUint16 {
-		return fail(gatewayv1.RouteReasonBackendNotFound, fmt.Sprintf("port is missing or out of range; write the number of a port of Service %s", key))
+		return fail(gatewayv1.RouteReasonBackendNotFound,
+			fmt.Sprintf("port is missing or out of range; write the number of a port of Service %s", key))
 	}
 	backend := claim.Backend{Namespace: key.Namespace, Service: key.Name, PortNumber: uint16(number)}
 	protocol := "TCP"

@@ -17,7 +17,8 @@ func annotatedPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 	if metadata.Labels[snapshot.PoliciesAnnotation] != "" {
 		refs = append(refs, edgepolicy.MisplacedRef(key, "metadata.labels"))
 	}
-	if g, is := obj.(*snapshot.Gateway); is && g.Spec.Infrastructure != nil && g.Spec.Infrastructure.Annotations[snapshot.PoliciesAnnotation] != "" {
+	g, is := obj.(*snapshot.Gateway)
+	if is && g.Spec.Infrastructure != nil && g.Spec.Infrastructure.Annotations[snapshot.PoliciesAnnotation] != "" {
 		refs = append(refs, edgepolicy.MisplacedRef(key, "spec.infrastructure.annotations"))
 	}
 	return refs
@@ -28,19 +29,23 @@ func annotatedPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 func withDraftPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 	refs := annotatedPolicies(key, obj)
 	if draft := obj.Metadata().Draft; draft != nil {
-		return append(refs, slices.DeleteFunc(annotatedPolicies(key, draft), func(ref claim.PolicyRef) bool { return slices.Contains(refs, ref) })...)
+		return append(refs,
+			slices.DeleteFunc(annotatedPolicies(key, draft), func(ref claim.PolicyRef) bool { return slices.Contains(refs, ref) })...)
 	}
 	return refs
 }
 
-// attachListenerPolicies sets the EdgePolicies of each listener. The order is: the Gateway's policies, the ListenerSet's, and the listener's own.
+// attachListenerPolicies sets the EdgePolicies of each listener.
+// The order is: the Gateway's policies, the ListenerSet's, and the listener's own.
 // Within the first two groups, policies from headgate.yaml come before policies from annotations.
 func (g *gateway) attachListenerPolicies(l *lookup) {
-	g.claim.Policies = slices.Concat(l.configuredPolicies(classKey(g.gateway), nil), g.policiesFromConfig(l), withDraftPolicies(g.key(), g.gateway))
+	g.claim.Policies = slices.Concat(l.configuredPolicies(classKey(g.gateway), nil), g.policiesFromConfig(l),
+		withDraftPolicies(g.key(), g.gateway))
 	for _, member := range g.members {
 		refs := g.claim.Policies
 		if member != g.parent {
-			member.claim.Policies = slices.Concat(member.policiesFromConfig(l), withDraftPolicies(member.key(), find(l.index.last.ListenerSets, member.key().Key)))
+			member.claim.Policies = slices.Concat(member.policiesFromConfig(l),
+				withDraftPolicies(member.key(), find(l.index.last.ListenerSets, member.key().Key)))
 			refs = slices.Concat(refs, member.claim.Policies)
 		}
 		for _, lis := range member.listeners {

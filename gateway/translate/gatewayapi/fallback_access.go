@@ -21,7 +21,8 @@ func (t *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 	if checkUnknownAccessFields(newer.meta, sectionAccessFields, "") != "" {
 		return false
 	}
-	if newPolicies := annotatedPolicies(t.key(), newer.object); newPolicies != nil && !slices.Equal(newPolicies, annotatedPolicies(t.key(), t.object)) {
+	newPolicies := annotatedPolicies(t.key(), newer.object)
+	if newPolicies != nil && !slices.Equal(newPolicies, annotatedPolicies(t.key(), t.object)) {
 		return false
 	}
 	oldRules := accessOf(t.object)

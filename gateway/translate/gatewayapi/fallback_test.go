@@ -19,7 +19,8 @@ const (
 )
 
 func regexRule(pattern string, filters ...string) string {
-	return fmt.Sprintf("{matches: [{path: {type: RegularExpression, value: '%s'}}], filters: [%s], backendRefs: [{name: app, port: 80}]}", pattern, strings.Join(filters, ", "))
+	return fmt.Sprintf("{matches: [{path: {type: RegularExpression, value: '%s'}}], filters: [%s], backendRefs: [{name: app, port: 80}]}",
+		pattern, strings.Join(filters, ", "))
 }
 
 func rules(list ...string) string { return "rules: [" + strings.Join(list, ", ") + "]" }
@@ -48,9 +49,11 @@ func (s scene) expectServed(want string) {
 func TestWhenARouteFallsBack(t *testing.T) {
 	a, b, guarded, typo := regexRule("/a"), regexRule("/b"), regexRule("/a", authFilter), regexRule("/b(broken")
 	for name, c := range map[string]struct{ before, after, want string }{
-		"rejected regex":        {rules(a), rules(typo), "/a"},
-		"unsupported value":     {rules(a), rules(b, invalidRule), "/a"},
-		"incompatible filters":  {rules(a), rules(regexRule("/b", "{type: RequestRedirect, requestRedirect: {}}, {type: URLRewrite, urlRewrite: {}}")), "/a"},
+		"rejected regex":    {rules(a), rules(typo), "/a"},
+		"unsupported value": {rules(a), rules(b, invalidRule), "/a"},
+		"incompatible filters": {
+			rules(a), rules(regexRule("/b", "{type: RequestRedirect, requestRedirect: {}}, {type: URLRewrite, urlRewrite: {}}")), "/a",
+		},
 		"never valid":           {rules(a, typo), rules(b, invalidRule), "/b /x!"},
 		"missing Service":       {rules(a), rules(strings.Replace(b, "app", "gone", 1)), "/b!"},
 		"ExtensionRef":          {rules(a), rules(regexRule("/a", extension), invalidRule), "/a! /x!"},
@@ -83,7 +86,8 @@ func TestWhenARouteFallsBack(t *testing.T) {
 // The fallback appears in the route's status and survives restarts. It ends when the route is deleted, or recreated with another UID.
 // In expected strings, "Type:Reason" is a True condition and "!Type:Reason" is a False condition.
 func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
-	const good, bad = "{backendRefs: [{name: app, port: 80}]}", "{matches: [{headers: [{name: a, type: RegularExpression, value: '(broken'}]}]}"
+	const good, bad = "{backendRefs: [{name: app, port: 80}]}",
+		"{matches: [{headers: [{name: a, type: RegularExpression, value: '(broken'}]}]}"
 	for _, kind := range []string{"HTTPRoute", "GRPCRoute"} {
 		s := newScene(t)
 		s.putGateway(webListener)
@@ -103,7 +107,8 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 		s.expect("shop = PartiallyInvalid:UnsupportedValue", "shop problems = spec.rules[1].matches[0]", "edge.web = 1 ok")
 		r, served := s.Build(), fmt.Sprintf("the last valid rules (generation %d) are served", valid.Generation)
 		conditions := gatewayapi.StatusesOf(r.Report).Routes[kind][0].Status.Parents[0].Conditions
-		if conditions[0].ObservedGeneration != valid.Generation || !strings.HasPrefix(conditions[2].Message, "Fall Back: "+served+": spec.rules[1]") || !strings.HasSuffix(r.Problems[0].Message, served) {
+		if conditions[0].ObservedGeneration != valid.Generation ||
+			!strings.HasPrefix(conditions[2].Message, "Fall Back: "+served+": spec.rules[1]") || !strings.HasSuffix(r.Problems[0].Message, served) {
 			t.Errorf("%+v\n%s", conditions, composetest.Problems(r))
 		}
 		edit(bad)
@@ -139,7 +144,8 @@ func TestRulesServeUntilANewRegexIsChecked(t *testing.T) {
 		verdicts[pattern] = "" // an empty error means that the regex is valid
 	}
 	b.LearnRegexes(verdicts)
-	if checked := b.Build(s.Snapshot, composetest.Now()); servedPaths(waiting) != "/" || servedPaths(checked) != "/a+" || len(waiting.Problems) > 0 {
+	checked := b.Build(s.Snapshot, composetest.Now())
+	if servedPaths(waiting) != "/" || servedPaths(checked) != "/a+" || len(waiting.Problems) > 0 {
 		t.Errorf("%q is served, then %q\n%s", servedPaths(waiting), servedPaths(checked), composetest.Problems(waiting))
 	}
 }

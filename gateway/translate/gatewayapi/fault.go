@@ -75,5 +75,7 @@ func conditionTrue[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Cond
 	if len(message) > maxMessageBytes {
 		message = strings.ToValidUTF8(message[:maxMessageBytes], "") + "…"
 	}
-	return metav1.Condition{Type: string(name), Status: metav1.ConditionTrue, ObservedGeneration: meta.Generation, Reason: f.reason, Message: message}
+	return metav1.Condition{
+		Type: string(name), Status: metav1.ConditionTrue, ObservedGeneration: meta.Generation, Reason: f.reason, Message: message,
+	}
 }

@@ -126,9 +126,11 @@ func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectR
 		r.Filters.Policies = replacements
 		return
 	}
-	const defaultAdvice = "if the filter restricts access, name an EdgePolicy of group headgate.io in its place; removing it alone lets everybody in"
+	const defaultAdvice = "if the filter restricts access, name an EdgePolicy of group headgate.io in its place; " +
+		"removing it alone lets everybody in"
 	r.Filters.Invalid = fmt.Sprintf("headgate has no filters of kind %.63q in group %.63q", ref.Kind, ref.Group)
-	c.reportUnresolved(r.Field, gatewayv1.RouteReasonInvalidKind, r.Filters.Invalid+", so the requests get 500; "+cmp.Or(unmapped[0].Advice, defaultAdvice))
+	c.reportUnresolved(r.Field, gatewayv1.RouteReasonInvalidKind,
+		r.Filters.Invalid+", so the requests get 500; "+cmp.Or(unmapped[0].Advice, defaultAdvice))
 }
 
 // filterContext implements filter.RouteContext.

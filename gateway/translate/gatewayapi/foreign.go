@@ -78,7 +78,8 @@ func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels m
 		for p := range l.index.foreign.policies[snapshot.Key{Namespace: affected.Namespace, Name: wanted}] {
 			for _, t := range p.Targets {
 				kindMatches := t.Kind == kind || t.Kind == "" && kind != kindService && kind != KindGatewayClass
-				if kindMatches && t.Name == wanted && cmp.Or(t.Namespace, affected.Namespace) == affected.Namespace && (t.Name != "" || t.Selects(labels)) {
+				if kindMatches && t.Name == wanted && cmp.Or(t.Namespace, affected.Namespace) == affected.Namespace &&
+					(t.Name != "" || t.Selects(labels)) {
 					findings = append(findings, foreign.OfPolicy(p, affected, t.Section))
 				}
 			}
@@ -87,19 +88,22 @@ func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels m
 	return findings
 }
 
-// collectForeignFindings adds an object's foreign policies to the given findings. It then removes the findings that annotations or headgate.yaml
-// replace, and marks the rest as accepted if the user accepts the risk. The caller must attach the returned replacement policies.
+// collectForeignFindings adds an object's foreign policies to the given findings. It then removes the findings that annotations or
+// headgate.yaml replace, and marks the rest as accepted if the user accepts the risk.
+// The caller must attach the returned replacement policies.
 // class is the zero value unless the object is a Gateway.
 func (l *lookup) collectForeignFindings(
 	affected, class claim.Key, marks snapshot.Marks, findings []foreign.Finding,
 ) (rest []foreign.Finding, replacements []claim.PolicyRef) {
-	findings = foreign.RemoveReplaced(append(findings, l.foreignPolicies(affected, affected.Kind, affected.Name, marks.Labels)...), marks.Annotations[snapshot.Replaces])
+	findings = foreign.RemoveReplaced(append(findings, l.foreignPolicies(affected, affected.Kind, affected.Name, marks.Labels)...),
+		marks.Annotations[snapshot.Replaces])
 	findings, replacements = l.replaceForeign(findings, foreign.Place{Class: class})
 	if l.index.foreign.ignore || snapshot.IgnoresForeign(marks.Annotations) {
 		foreign.AcceptRisk(findings)
 	}
 	slices.SortFunc(findings, func(a, b foreign.Finding) int {
-		return cmp.Or(cmp.Compare(a.Effect, b.Effect), cmp.Compare(a.Description, b.Description), cmp.Compare(a.Section, b.Section), cmp.Compare(a.Field, b.Field))
+		return cmp.Or(cmp.Compare(a.Effect, b.Effect), cmp.Compare(a.Description, b.Description), cmp.Compare(a.Section, b.Section),
+			cmp.Compare(a.Field, b.Field))
 	})
 	return findings, replacements
 }
@@ -120,7 +124,8 @@ func (g *gateway) readForeign(l *lookup) {
 	}
 	classFindings := l.foreignPolicies(g.key(), KindGatewayClass, string(o.Spec.GatewayClassName), nil)
 	marks := marksOf(o)
-	gatewayFindings, replacements := l.collectForeignFindings(g.key(), classKey(o), marks, slices.Concat(read(g.key(), marks.Annotations), infrastructureFindings, classFindings))
+	gatewayFindings, replacements := l.collectForeignFindings(g.key(), classKey(o), marks,
+		slices.Concat(read(g.key(), marks.Annotations), infrastructureFindings, classFindings))
 	g.replacements = replacements
 	for _, p := range g.members {
 		memberFindings := gatewayFindings
@@ -165,7 +170,9 @@ func marksOf(o snapshot.Object) snapshot.Marks {
 	marks := writtenMarks(o)
 	if draft := o.Metadata().Draft; draft != nil {
 		newest := writtenMarks(draft)
-		marks = snapshot.Marks{Labels: mergeStringMaps(marks.Labels, newest.Labels), Annotations: mergeStringMaps(marks.Annotations, newest.Annotations)}
+		marks = snapshot.Marks{
+			Labels: mergeStringMaps(marks.Labels, newest.Labels), Annotations: mergeStringMaps(marks.Annotations, newest.Annotations),
+		}
 		if !snapshot.IgnoresForeign(writtenMarks(o).Annotations) || !snapshot.IgnoresForeign(newest.Annotations) {
 			delete(marks.Annotations, snapshot.IgnoreForeign)
 		}
@@ -266,7 +273,8 @@ func pathsOn(l *listener, paths []claim.Path) []claim.Path {
 	return paths
 }
 
-// failClosedBackends returns a copy of the backends that rejects all connections for the given reason. If why is "", it returns them unchanged.
+// failClosedBackends returns a copy of the backends that rejects all connections for the given reason.
+// If why is "", it returns them unchanged.
 func failClosedBackends(backends []claim.StreamBackend, why string) []claim.StreamBackend {
 	if why == "" {
 		return backends

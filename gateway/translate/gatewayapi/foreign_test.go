@@ -32,10 +32,18 @@ func foreignTestObjects() [][2]string {
 	}
 	return [][2]string{
 		{"Service a/app", "ports: [{name: tcp, port: 80}, {name: udp, port: 53, protocol: UDP}]"},
-		{"Gateway a/edge", "gatewayClassName: us, " + allowAllListenerSets + ", listeners: [{name: web, port: 80, protocol: HTTP, " + all + "}, {name: rpc, port: 81, protocol: HTTP}, " +
-			"{name: tcp, port: 25, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}]"},
+		{
+			"Gateway a/edge",
+			"gatewayClassName: us, " + allowAllListenerSets + ", listeners: [{name: web, port: 80, protocol: HTTP, " + all +
+				"}, {name: rpc, port: 81, protocol: HTTP}, " +
+				"{name: tcp, port: 25, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: " +
+				"{mode: Passthrough}}]",
+		},
 		{"ListenerSet a/more", "parentRef: {name: edge}, listeners: [{name: web, port: 82, protocol: HTTP}]"},
-		{"HTTPRoute a/shop", onListener("web") + ", rules: [{name: admin, matches: [{path: {value: /admin}}], " + toBackend + "}, {" + toBackend + "}]"},
+		{
+			"HTTPRoute a/shop",
+			onListener("web") + ", rules: [{name: admin, matches: [{path: {value: /admin}}], " + toBackend + "}, {" + toBackend + "}]",
+		},
 		{"HTTPRoute b/blog", onListener("web") + ", hostnames: [blog.example], " + toApp},
 		{"HTTPRoute a/extra", "parentRefs: [{kind: ListenerSet, name: more}], " + toApp},
 		{"GRPCRoute a/rpc", onListener("rpc") + ", " + toApp},
@@ -120,7 +128,10 @@ func TestForeignPolicies(t *testing.T) {
 		{securityPolicy + "a/p", jwt + targetRef("ListenerSet", "more"), "extra", ""},
 		{securityPolicy + "a/p", jwt + "targetRef: {kind: HTTPRoute, name: shop, namespace: a}", shop, ""},
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: HTTPRoute, matchLabels: {team: red}}]", shop, ""},
-		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: HTTPRoute, matchExpressions: [{key: team, operator: DoesNotExist}]}]", "extra", ""},
+		{
+			securityPolicy + "a/p", jwt + "targetSelectors: [{kind: HTTPRoute, matchExpressions: [{key: team, operator: DoesNotExist}]}]",
+			"extra", "",
+		},
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: Gateway}]", allOfEdge, ""},
 		{securityPolicy + "a/p", "jtw: {}, tragetRefs: {kind: httproute, name: shop}", shop, ""}, // misspelled on purpose
 		{securityPolicy + "a/p", "cors: {}, " + targetRef("HTTPRoute", "shop"), "", "has no effect"},
@@ -136,7 +147,10 @@ func TestForeignPolicies(t *testing.T) {
 		{istioPolicy + "a/p", "targetRefs: [{kind: Service, name: app}]", "", ""},
 		{"BackendTrafficPolicy.gateway.envoyproxy.io a/p", "timeout: {}, " + targetRef("Gateway", "edge"), "", "has no effect"},
 		{"ClientTrafficPolicy.gateway.envoyproxy.io a/p", "tls: {minVersion: '1.3'}, " + targetRef("Gateway", "edge"), "", "has no effect"},
-		{"ClientTrafficPolicy.gateway.envoyproxy.io a/p", "tls: {clientValidation: {}}, " + targetRef("Gateway", "edge, sectionName: rpc"), "rpc", ""},
+		{
+			"ClientTrafficPolicy.gateway.envoyproxy.io a/p", "tls: {clientValidation: {}}, " + targetRef("Gateway", "edge, sectionName: rpc"),
+			"rpc", "",
+		},
 		{"TrafficPolicy.gateway.kgateway.dev a/p", "extAuth: {disable: {}}, " + targetRef("HTTPRoute", "shop"), "", "has no effect"},
 		{"GCPBackendPolicy.networking.gke.io a/p", "default: {iap: {enabled: true}}, targetRef: {kind: Service, name: app}", allOfApp, ""},
 	} {
@@ -246,7 +260,9 @@ func TestForeignAccessControlClosesLastValidRules(t *testing.T) {
 // If a manifest has a mistake, its last good version is served. An annotation that only the broken version (the draft) has must still
 // count.
 func TestForeignAnnotationsOfAManifestWithAMistake(t *testing.T) {
-	for name, want := range map[string]string{"Gateway a/edge": allOfEdge, "ListenerSet a/more": "extra", "TCPRoute a/tcp": "tcp", "Service a/app": allOfApp} {
+	for name, want := range map[string]string{
+		"Gateway a/edge": allOfEdge, "ListenerSet a/more": "extra", "TCPRoute a/tcp": "tcp", "Service a/app": allOfApp,
+	} {
 		s := newScene(t)
 		s.putWithMetadata("", "")
 		kindName, key, _ := strings.Cut(name, " a/")

@@ -18,7 +18,8 @@ const (
 		`{type: ResponseHeaderModifier, responseHeaderModifier: {add: [{name: a, value: b}]}}|` +
 		`{type: RequestMirror, requestMirror: {backendRef: {name: app, port: 80}, <percent: 5|fraction: {numerator: 1, denominator: 3}>}}`
 	anyPath   = `path: {<type: ReplacePrefixMatch, replacePrefixMatch|type: ReplaceFullPath, replaceFullPath>: /b}`
-	anyFilter = `<` + httpAndGRPCFilters + `|{type: URLRewrite, urlRewrite: {` + anyPath + `}}|{type: RequestRedirect, requestRedirect: {port: 8, ` + anyPath + `}}|` +
+	anyFilter = `<` + httpAndGRPCFilters + `|{type: URLRewrite, urlRewrite: {` + anyPath +
+		`}}|{type: RequestRedirect, requestRedirect: {port: 8, ` + anyPath + `}}|` +
 		`{type: CORS, cors: {allowOrigins: ['https://*.example'], allowMethods: [GET]}}|` +
 		`{type: ExternalAuth, externalAuth: {<protocol: HTTP, http: {path: /a}|protocol: GRPC, grpc: {}>, backendRef: {name: app, port: 80}}}>`
 	anyValue = `[{name: a, value: b, type: <Exact|RegularExpression>}]`
@@ -47,7 +48,8 @@ func corruptFields(rng *rand.Rand, v reflect.Value) {
 			corruptFields(rng, v.Index(i))
 		}
 	case corrupt && kind == reflect.String:
-		texts := strings.Split("* *. . / // /% /%00 /%ff /a/../ a/b \x00 \r\n \" $a ( ü A.Example :: 0.0.0.0 192.0.2.10 0s -1s 9999999h Host Secret Header Hostname CORS "+strings.Repeat("a", 5000), " ")
+		texts := strings.Split("* *. . / // /% /%00 /%ff /a/../ a/b \x00 \r\n"+
+			" \" $a ( ü A.Example :: 0.0.0.0 192.0.2.10 0s -1s 9999999h Host Secret Header Hostname CORS "+strings.Repeat("a", 5000), " ")
 		v.SetString(texts[rng.IntN(len(texts))])
 	case corrupt && v.CanInt():
 		v.SetInt([]int64{-1, 1, 80, 65536 + 80, math.MaxInt32, math.MinInt32}[rng.IntN(6)])
@@ -59,12 +61,18 @@ func corruptFields(rng *rand.Rand, v reflect.Value) {
 func FuzzDamagedObjects(f *testing.F) {
 	edits := randomEdits()
 	for range 4 {
-		edits = append(edits, [2]string{"HTTPRoute a/<u|v>", "spec: {" + toEdge + ", rules: [{matches: [{path: {type: <Exact|PathPrefix|PathPrefix|RegularExpression>, value: /a}, " +
-			"<headers|queryParams>: " + anyValue + "}], <timeouts: {request: 1s}|retry: {codes: [503], attempts: 2, backoff: 1s}|sessionPersistence: {absoluteTimeout: 1h}>, " +
-			"filters: [" + anyFilter + "], backendRefs: [{name: app, port: 80, weight: 2}, {name: app, port: 80, filters: [" + anyFilter + "]}]}]}"})
+		edits = append(edits, [2]string{
+			"HTTPRoute a/<u|v>",
+			"spec: {" + toEdge + ", rules: [{matches: [{path: {type: <Exact|PathPrefix|PathPrefix|RegularExpression>, value: /a}, " +
+				"<headers|queryParams>: " + anyValue +
+				"}], <timeouts: {request: 1s}|retry: {codes: [503], attempts: 2, backoff: 1s}|sessionPersistence: {absoluteTimeout: 1h}>, " +
+				"filters: [" + anyFilter + "], backendRefs: [{name: app, port: 80, weight: 2}, {name: app, port: 80, filters: [" + anyFilter + "]}]}]}",
+		})
 	}
-	edits = append(edits, [2]string{"GRPCRoute a/u", "spec: {" + toEdge + ", hostnames: [g.example], rules: [{matches: [{method: {type: <Exact|RegularExpression>, " +
-		"<service|method>: a}, headers: " + anyValue + "}], filters: [<" + httpAndGRPCFilters + ">], backendRefs: [{name: app, port: 80}]}]}"})
+	edits = append(edits, [2]string{
+		"GRPCRoute a/u", "spec: {" + toEdge + ", hostnames: [g.example], rules: [{matches: [{method: {type: <Exact|RegularExpression>, " +
+			"<service|method>: a}, headers: " + anyValue + "}], filters: [<" + httpAndGRPCFilters + ">], backendRefs: [{name: app, port: 80}]}]}",
+	})
 	f.Add(uint64(0))
 	f.Add(uint64(5))
 	f.Fuzz(func(t *testing.T, seed uint64) {

@@ -31,7 +31,8 @@ func (p *parent) key() claim.Key { return p.claim.Key() }
 // sameForRoutes reports whether two versions of a parent are equal in everything that affects routes.
 // If they are, the routes need not be translated again.
 func (p *parent) sameForRoutes(other *parent) bool {
-	return other != nil && p.controller == other.controller && p.gateway.Key == other.gateway.Key && reflect.DeepEqual(p.gateway.Spec.TLS, other.gateway.Spec.TLS) &&
+	return other != nil && p.controller == other.controller && p.gateway.Key == other.gateway.Key &&
+		reflect.DeepEqual(p.gateway.Spec.TLS, other.gateway.Spec.TLS) &&
 		reflect.DeepEqual(newestOf(p.gateway).Spec.TLS, newestOf(other.gateway).Spec.TLS) &&
 		slices.EqualFunc(p.listeners, other.listeners, func(a, b *listener) bool {
 			return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.foreign, b.foreign) && slices.Equal(a.policies, b.policies)
@@ -179,14 +180,16 @@ func checkParameters(class *snapshot.GatewayClass, o *snapshot.Gateway) *fault {
 	case o.Spec.Infrastructure != nil && o.Spec.Infrastructure.ParametersRef != nil:
 		return newFault("spec.infrastructure.parametersRef", gatewayv1.GatewayReasonInvalidParameters, noParameters)
 	case class.Spec.ParametersRef != nil:
-		return newFault("spec.gatewayClassName", gatewayv1.GatewayReasonInvalidParameters, "GatewayClass "+class.Name+" is not accepted because of its parametersRef; see its status")
+		return newFault("spec.gatewayClassName", gatewayv1.GatewayReasonInvalidParameters,
+			"GatewayClass "+class.Name+" is not accepted because of its parametersRef; see its status")
 	}
 	return nil
 }
 
 func checkListenerCount(listeners []gatewayv1.Listener) *fault {
 	if n := len(listeners); n == 0 || n > maxListeners {
-		return newFault("spec.listeners", gatewayv1.GatewayReasonListenersNotValid, fmt.Sprintf("there are %d listeners; write 1 to %d, and more in ListenerSets", n, maxListeners))
+		return newFault("spec.listeners", gatewayv1.GatewayReasonListenersNotValid,
+			fmt.Sprintf("there are %d listeners; write 1 to %d, and more in ListenerSets", n, maxListeners))
 	}
 	return nil
 }
@@ -196,11 +199,14 @@ func (g *gateway) readListenerSets(l *lookup) {
 	var allowed namespaceFilter
 	if a := g.gateway.Spec.AllowedListeners; a != nil && a.Namespaces != nil {
 		var f *fault
-		allowed, f = readNamespaces("spec.allowedListeners.namespaces", g.gateway.Namespace, valueOr(a.Namespaces.From, gatewayv1.NamespacesFromNone), a.Namespaces.Selector)
+		allowed, f = readNamespaces("spec.allowedListeners.namespaces", g.gateway.Namespace,
+			valueOr(a.Namespaces.From, gatewayv1.NamespacesFromNone), a.Namespaces.Selector)
 		addProblems(g.claim, f)
 	}
 	listenersByNamespace := map[string]int{}
-	for _, set := range slices.SortedFunc(maps.Keys(l.index.listenerSets[g.gateway.Key]), func(a, b *snapshot.ListenerSet) int { return byAge(&a.Meta, &b.Meta) }) {
+	for _, set := range slices.SortedFunc(maps.Keys(l.index.listenerSets[g.gateway.Key]), func(a, b *snapshot.ListenerSet) int {
+		return byAge(&a.Meta, &b.Meta)
+	}) {
 		p := &parent{claim: newClaim(KindListenerSet, &set.Meta), gateway: g.gateway, controller: g.controller}
 		p.claim.Shadow = g.claim.Shadow
 		g.members = append(g.members, p)

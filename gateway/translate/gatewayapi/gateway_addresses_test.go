@@ -30,8 +30,10 @@ func TestGatewaySelectsAnAddressPool(t *testing.T) {
 			return []ipam.Range{{First: netip.MustParseAddr(text), Last: netip.MustParseAddr(text)}}
 		}
 		s.Options.Addresses.Pools = append(s.Options.Addresses.Pools,
-			ipam.Pool{Name: "private", Manual: true, Ranges: singleAddress(private)}, ipam.Pool{Name: "inner", Selectors: []ipam.Selector{"zone=inner"}, Ranges: singleAddress("203.0.113.1")})
-		s.Apply("Gateway a/edge", "{metadata: {"+c[0]+"}, spec: {gatewayClassName: us, infrastructure: {"+c[1]+"}, listeners: ["+webListener+"]}}")
+			ipam.Pool{Name: "private", Manual: true, Ranges: singleAddress(private)},
+			ipam.Pool{Name: "inner", Selectors: []ipam.Selector{"zone=inner"}, Ranges: singleAddress("203.0.113.1")})
+		s.Apply("Gateway a/edge",
+			"{metadata: {"+c[0]+"}, spec: {gatewayClassName: us, infrastructure: {"+c[1]+"}, listeners: ["+webListener+"]}}")
 		s.expect("edge addresses = " + c[2])
 	}
 }

@@ -63,7 +63,8 @@ func TestListenerConflicts(t *testing.T) {
 	}
 	s := newScene(t)
 	s.putGateway(webListener + ", {name: tcp, port: 80, protocol: TCP}, {name: udp, port: 80, protocol: UDP}")
-	s.expect("edge = Accepted:ListenersNotValid", "edge.web = "+conflicted("Protocol"), "edge.tcp = "+conflicted("Protocol"), "edge.udp = 0 ok")
+	s.expect("edge = Accepted:ListenersNotValid", "edge.web = "+conflicted("Protocol"),
+		"edge.tcp = "+conflicted("Protocol"), "edge.udp = 0 ok")
 
 	const shop = "{name: shop, port: 80, protocol: HTTP, hostname: shop.example}"
 	s.putGateway(webListener)
@@ -71,7 +72,8 @@ func TestListenerConflicts(t *testing.T) {
 	s.Spec("ListenerSet a/younger", "parentRef: {name: edge}", "listeners: ["+shop+"]")
 	s.expect("older = !Accepted:NotAllowed !Programmed:NotAllowed", "edge sets = 0")
 	s.putGateway(webListener, allowAllListenerSets)
-	s.expect("edge = ok", "edge sets = 1", "older.shop = 0 ok", "older.tcp = "+conflicted("Protocol"), "younger.shop = "+conflicted("Hostname"),
+	s.expect("edge = ok", "edge sets = 1", "older.shop = 0 ok", "older.tcp = "+conflicted("Protocol"),
+		"younger.shop = "+conflicted("Hostname"),
 		"younger = !Accepted:ListenersNotValid !Programmed:ListenersNotValid")
 	s.Put("ListenerSet b/older", nil)
 	s.expect("older =", "younger = ok")
@@ -80,7 +82,8 @@ func TestListenerConflicts(t *testing.T) {
 func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(httpsListener("strict", "port: 443")+","+httpsListener("exempt", "port: 8443"), allowAllListenerSets,
-		"tls: {frontend: {default: {validation: {caCertificateRefs: [{kind: ConfigMap, name: ca, namespace: b}]}}, perPort: [{port: 8443, tls: {}}]}}")
+		"tls: {frontend: {default: {validation: {caCertificateRefs: [{kind: ConfigMap, name: ca, namespace: b}]}}, perPort: "+
+			"[{port: 8443, tls: {}}]}}")
 	s.Spec("ListenerSet b/team", "parentRef: {name: edge, namespace: a}", "listeners: ["+httpsListener("own", "port: 9443")+"]")
 	expect := func(want string) {
 		t.Helper()

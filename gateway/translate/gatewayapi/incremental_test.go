@@ -26,9 +26,12 @@ func randomEdits() [][2]string {
 		from      = "{namespaces: {from: <All|All|All|Same|Selector>, selector: {matchLabels: {team: red}}}}"
 		secret    = "{name: cert, namespace: <a|b>}"
 		ca        = "caCertificateRefs: [{kind: ConfigMap, name: ca}]"
-		listeners = "listeners: [{name: one, port: <80|81>, protocol: HTTP, <|hostname: " + host + ",> allowedRoutes: " + from + "}, {name: two, allowedRoutes: " + from +
-			", <port: <81|25>, protocol: <TCP|UDP|SCTP>|port: 443, protocol: <HTTPS|TLS>, hostname: " + host + ", tls: {certificateRefs: [" + secret + "]}>}]"
-		parent           = "{<name: <g|h>, namespace: a|name: g, namespace: <a|b>|kind: ListenerSet, name: s, namespace: <a|b>><||, sectionName: one|, port: 443>}"
+		listeners = "listeners: [{name: one, port: <80|81>, protocol: HTTP, <|hostname: " + host + ",> allowedRoutes: " + from +
+			"}, {name: two, allowedRoutes: " + from +
+			", <port: <81|25>, protocol: <TCP|UDP|SCTP>|port: 443, protocol: <HTTPS|TLS>, hostname: " + host +
+			", tls: {certificateRefs: [" + secret + "]}>}]"
+		parent = "{<name: <g|h>, namespace: a|name: g, namespace: <a|b>|kind: ListenerSet, name: s, namespace: <a|b>><||, " +
+			"sectionName: one|, port: 443>}"
 		parents          = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
 		policyAnnotation = "<||||headgate.io/policies: '<p|q|a/p|p, b/q>'>"
 		acme             = "<||headgate.io/acme: '<true|true|false>',> "
@@ -37,26 +40,67 @@ func randomEdits() [][2]string {
 	)
 	return [][2]string{
 		{"GatewayClass other", "spec: {controllerName: <headgate.io/ingress|example.org/other><|, parametersRef: {name: x}>}"},
-		{"Ingress <a|b>/i", "{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example,> " + acme + policyAnnotation + "}}, spec: {ingressClassName: headgate, rules: [{<|host: " + host +
-			",> http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}"},
-		{"Ingress <a|b>/solver", "spec: {ingressClassName: headgate, rules: [{host: <x|y>.example, http: {paths: [{path: /.well-known/acme-challenge/<t|u>, " +
-			"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]}"},
-		{"Gateway <a/g|a/h|b/g>", "metadata: {annotations: {" + acme + policyAnnotation + "}}\nspec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
-			", tls: {<|backend: {clientCertificateRef: " + secret + "}|frontend: {default: {validation: {" + ca + "}}}>}}"},
+		{
+			"Ingress <a|b>/i",
+			"{metadata: {annotations: {<|nginx.ingress.kubernetes.io/server-alias: y.example,> " + acme + policyAnnotation +
+				"}}, spec: {ingressClassName: headgate, rules: [{<|host: " + host +
+				",> http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}]}}",
+		},
+		{
+			"Ingress <a|b>/solver",
+			"spec: {ingressClassName: headgate, rules: [{host: <x|y>.example, http: {paths: [{path: /.well-known/acme-challenge/<t|u>, " +
+				"pathType: Exact, backend: {service: {name: app, port: {number: 80}}}}]}}]}",
+		},
+		{
+			"Gateway <a/g|a/h|b/g>",
+			"metadata: {annotations: {" + acme + policyAnnotation +
+				"}}\nspec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
+				", tls: {<|backend: {clientCertificateRef: " + secret + "}|frontend: {default: {validation: {" + ca + "}}}>}}",
+		},
 		{"ListenerSet <a|b>/s", "spec: {parentRef: {name: <g|h>, namespace: a}, " + listeners + "}"},
-		{"HTTPRoute <a|b>/<p|q>", "spec: {" + parents + hosts + ", rules: [{<||filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: p}}],> " + backend + "}<|, {matches: [{path: {type: RegularExpression, value: '/<a+|(broken>'}}]}>]}"},
-		{"<HTTPRoute|GRPCRoute|GRPCRoute|TLSRoute> <a|b>/<p|q>", "metadata: {annotations: {" + policyAnnotation + "}}\nspec: {" + parents + hosts + ", rules: [{" + backend + "}]}"},
+		{
+			"HTTPRoute <a|b>/<p|q>",
+			"spec: {" + parents + hosts +
+				", rules: [{<||filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: p}}],> " + backend +
+				"}<|, {matches: [{path: {type: RegularExpression, value: '/<a+|(broken>'}}]}>]}",
+		},
+		{
+			"<HTTPRoute|GRPCRoute|GRPCRoute|TLSRoute> <a|b>/<p|q>",
+			"metadata: {annotations: {" + policyAnnotation + "}}\nspec: {" + parents + hosts + ", rules: [{" + backend + "}]}",
+		},
 		{"<TCPRoute|UDPRoute> <a|b>/p", "spec: {" + parents + ", rules: [{" + backend + "}<||, {}>]}"},
-		{"ReferenceGrant b/<p|q>", "spec: {from: [{group: gateway.networking.k8s.io, kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, namespace: a}], to: [{kind: Service}, {kind: Secret}]}"},
-		{"BackendTLSPolicy <a|b>/<p|q>", "spec: {targetRefs: [{kind: Service, name: <app|other>}], validation: {hostname: x.example, " + ca + "}}"},
-		{"SecurityPolicy.gateway.envoyproxy.io <a|b>/p", "spec: {<jwt|cors>: {}, targetRefs: [{kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, name: <g|s|p><||, sectionName: one>}]}"},
-		{"EdgePolicy <a|b>/<p|q>", "spec: {shareWith: [<a|b|'*'>], <|clients: {allow: [192.0.2.<1|2|300>]},|authenticate: [{basic: {secret: users}}],> breaker: {pause: <1m|2m|soon>}}"},
+		{
+			"ReferenceGrant b/<p|q>",
+			"spec: {from: [{group: gateway.networking.k8s.io, kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, namespace: a}], to: [{kind: " +
+				"Service}, {kind: Secret}]}",
+		},
+		{
+			"BackendTLSPolicy <a|b>/<p|q>",
+			"spec: {targetRefs: [{kind: Service, name: <app|other>}], validation: {hostname: x.example, " + ca + "}}",
+		},
+		{
+			"SecurityPolicy.gateway.envoyproxy.io <a|b>/p",
+			"spec: {<jwt|cors>: {}, targetRefs: [{kind: <Gateway|ListenerSet|HTTPRoute|TCPRoute>, name: <g|s|p><||, sectionName: one>}]}",
+		},
+		{
+			"EdgePolicy <a|b>/<p|q>",
+			"spec: {shareWith: [<a|b|'*'>], <|clients: {allow: [192.0.2.<1|2|300>]},|authenticate: [{basic: {secret: users}}],> breaker: " +
+				"{pause: <1m|2m|soon>}}",
+		},
 		{"Secret <a|b>/users", "stringData: {auth: '<ann|bob>:{PLAIN}pw'}"},
-		{"Secret @acme/<x|y|*>.example", fmt.Sprintf("{type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: %q}}", wildcardCertificate().Data["tls.crt"], wildcardCertificate().Data["tls.key"])},
+		{
+			"Secret @acme/<x|y|*>.example",
+			fmt.Sprintf("{type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: %q}}",
+				wildcardCertificate().Data["tls.crt"], wildcardCertificate().Data["tls.key"]),
+		},
 		{"Namespace <a|b>", "metadata: {labels: {team: <red|blue>}}"},
 		{"Service <a|b>/app", "spec: {ports: [{port: <80|80|81>}, {name: udp, port: 53, protocol: UDP}]}"},
 		{"ConfigMap <a|b>/ca", fmt.Sprintf("data: {ca.crt: <garbage|%q>}", wildcardCertificate().Data["tls.crt"])},
-		{"Secret <a|b>/cert", fmt.Sprintf("{type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: <garbage|%q|%[2]q>}}", wildcardCertificate().Data["tls.crt"], wildcardCertificate().Data["tls.key"])},
+		{
+			"Secret <a|b>/cert",
+			fmt.Sprintf("{type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: <garbage|%q|%[2]q>}}",
+				wildcardCertificate().Data["tls.crt"], wildcardCertificate().Data["tls.key"]),
+		},
 	}
 }
 
@@ -121,7 +165,9 @@ func sceneWithRoutes(t testing.TB, routes int) (s scene, edit func(route, versio
 	s = newScene(t)
 	s.putGateway(webListener, allowAllListenerSets)
 	edit = func(route, version int) {
-		s.Spec(fmt.Sprint("HTTPRoute a/r", route), toEdge, fmt.Sprintf("hostnames: [h%d.example], rules: [{matches: [{path: {value: /%d}}], backendRefs: [{name: app, port: 80}]}]", route, version))
+		s.Spec(fmt.Sprint("HTTPRoute a/r", route), toEdge,
+			fmt.Sprintf("hostnames: [h%d.example], rules: [{matches: [{path: {value: /%d}}], backendRefs: [{name: app, port: 80}]}]",
+				route, version))
 	}
 	for route := range routes {
 		edit(route, 0)
@@ -137,7 +183,8 @@ func TestUnchangedResultsKeepTheirPointers(t *testing.T) {
 	}
 	edit(0, 1)
 	before, after := gatewayapi.StatusesOf(first.Report), gatewayapi.StatusesOf(s.Build().Report)
-	if old, next := before.Routes["HTTPRoute"], after.Routes["HTTPRoute"]; old[0] == next[0] || old[1] != next[1] || before.Gateways[0] != after.Gateways[0] {
+	old, next := before.Routes["HTTPRoute"], after.Routes["HTTPRoute"]
+	if old[0] == next[0] || old[1] != next[1] || before.Gateways[0] != after.Gateways[0] {
 		t.Error("an edit must renew the status of its route, and no other")
 	}
 	s.putGateway(webListener + ", {name: tcp, port: 25, protocol: TCP}")

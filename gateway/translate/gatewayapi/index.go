@@ -118,7 +118,8 @@ func gatewayOfSet(set *snapshot.ListenerSet) (snapshot.Key, bool) {
 		return snapshot.Key{}, false
 	}
 	ref := set.Spec.ParentRef
-	return refKey(set.Namespace, ref.Namespace, ref.Name), valueOr(ref.Group, snapshot.GatewayGroup) == snapshot.GatewayGroup && valueOr(ref.Kind, KindGateway) == KindGateway
+	return refKey(set.Namespace, ref.Namespace, ref.Name), valueOr(ref.Group, snapshot.GatewayGroup) == snapshot.GatewayGroup &&
+		valueOr(ref.Kind, KindGateway) == KindGateway
 }
 
 func (x *index) updateReferenceGrant(key snapshot.Key, old, next *snapshot.ReferenceGrant) {

@@ -27,7 +27,9 @@ func RuleName(route snapshot.Object, index int) string {
 
 // InvalidatesRule reports whether a problem with this reason makes a rule invalid, so that its route falls back to its last valid version.
 func InvalidatesRule(reason string) bool {
-	return slices.Contains([]string{string(gatewayv1.RouteReasonUnsupportedValue), string(gatewayv1.RouteReasonIncompatibleFilters), string(problem.InvalidRegex)}, reason)
+	return slices.Contains([]string{
+		string(gatewayv1.RouteReasonUnsupportedValue), string(gatewayv1.RouteReasonIncompatibleFilters), string(problem.InvalidRegex),
+	}, reason)
 }
 
 // MayPrevent reports whether a problem in a field of a route, Gateway or ListenerSet could explain why a host name is not served

@@ -74,7 +74,8 @@ func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Li
 		if l.refused = l.validateIdentity(p.listeners); l.refused == nil {
 			l.id = model.NewListenerID(parentClaim.Kind, parentClaim.Meta.Namespace, parentClaim.Meta.Name, string(spec.Name))
 			l.port = &claim.PortListener{
-				ID: l.id, Owner: problem.ObjectOf(parentClaim.Kind, parentClaim.Meta), Field: l.field, Port: uint16(spec.Port), Protocol: claim.ListenerProtocol(spec.Protocol), Host: l.host,
+				ID: l.id, Owner: problem.ObjectOf(parentClaim.Kind, parentClaim.Meta), Field: l.field, Port: uint16(spec.Port),
+				Protocol: claim.ListenerProtocol(spec.Protocol), Host: l.host,
 			}
 			l.readTLS(objects, parentClaim, g.acme)
 			g.applyClientValidation(objects, l, parentClaim)
@@ -106,7 +107,8 @@ func (l *listener) validateIdentity(earlier []*listener) *fault {
 	case slices.ContainsFunc(earlier, func(o *listener) bool { return o.spec.Name == spec.Name }):
 		return l.unsupported(".name", "another listener has the name "+string(spec.Name)+"; give each its own")
 	case l.possibleKinds() == nil:
-		return newFault(l.field+".protocol", gatewayv1.ListenerReasonUnsupportedProtocol, problem.Quote(string(spec.Protocol))+" is not supported; write HTTP, HTTPS, TLS, TCP or UDP")
+		return newFault(l.field+".protocol", gatewayv1.ListenerReasonUnsupportedProtocol,
+			problem.Quote(string(spec.Protocol))+" is not supported; write HTTP, HTTPS, TLS, TCP or UDP")
 	case spec.Port < 1 || spec.Port > math.MaxUint16:
 		return l.unsupported(".port", fmt.Sprintf("%d is not a port; write 1 to 65535", spec.Port))
 	case err != nil:
@@ -122,7 +124,8 @@ func (l *listener) readAllowedRoutes(c *claim.Claim) {
 	allowed := valueOr(l.spec.AllowedRoutes, gatewayv1.AllowedRoutes{})
 	possible := l.possibleKinds()
 	from := valueOr(allowed.Namespaces, gatewayv1.RouteNamespaces{})
-	filter, f := readNamespaces(l.field+".allowedRoutes.namespaces", c.Meta.Namespace, valueOr(from.From, gatewayv1.NamespacesFromSame), from.Selector)
+	filter, f := readNamespaces(l.field+".allowedRoutes.namespaces", c.Meta.Namespace, valueOr(from.From, gatewayv1.NamespacesFromSame),
+		from.Selector)
 	l.namespaces = filter
 	l.refused = cmp.Or(l.refused, f)
 	if len(allowed.Kinds) == 0 {
@@ -130,8 +133,10 @@ func (l *listener) readAllowedRoutes(c *claim.Claim) {
 	}
 	for i, k := range allowed.Kinds {
 		if kind := string(k.Kind); valueOr(k.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || !slices.Contains(possible, kind) {
-			l.reportUnresolved(c, newFault(fmt.Sprintf("%s.allowedRoutes.kinds[%d]", l.field, i), gatewayv1.ListenerReasonInvalidRouteKinds, fmt.Sprintf(
-				"%s cannot attach to the protocol %s; write %s of group %s", problem.Quote(kind), l.spec.Protocol, strings.Join(possible, " or "), snapshot.GatewayGroup)))
+			l.reportUnresolved(c,
+				newFault(fmt.Sprintf("%s.allowedRoutes.kinds[%d]", l.field, i), gatewayv1.ListenerReasonInvalidRouteKinds, fmt.Sprintf(
+					"%s cannot attach to the protocol %s; write %s of group %s",
+					problem.Quote(kind), l.spec.Protocol, strings.Join(possible, " or "), snapshot.GatewayGroup)))
 		} else if !slices.Contains(l.kinds, kind) {
 			l.kinds = append(l.kinds, kind)
 		}

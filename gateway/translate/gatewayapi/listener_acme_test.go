@@ -23,7 +23,8 @@ func TestEditingTheACMEAnnotationTakesEffect(t *testing.T) {
 		s.Snapshot = new(*s.Snapshot)
 		s.Snapshot.Gateways = []*snapshot.Gateway{&edited}
 		r := s.Build()
-		if got := fmt.Sprintf("%d orders, %d problems, %s", len(r.Orders), len(r.Problems), r.Model.Gateways.Listeners[0].Certificates[0].ID); got != want {
+		got := fmt.Sprintf("%d orders, %d problems, %s", len(r.Orders), len(r.Problems), r.Model.Gateways.Listeners[0].Certificates[0].ID)
+		if got != want {
 			t.Errorf("with %q: %s, want %s", annotation, got, want)
 		}
 	}
@@ -59,11 +60,13 @@ func (s scene) expectOrdersAndCertificates(want string) {
 // edgeWithACME writes the Gateway a/edge with ACME enabled, and one HTTPS listener with the given extra fields.
 func (s scene) edgeWithACME(listener string) {
 	s.Apply("Gateway a/edge", "metadata: {annotations: {headgate.io/acme: 'true'}}\n"+
-		"spec: {gatewayClassName: us, listeners: [{name: https, port: 443, protocol: HTTPS, allowedRoutes: {namespaces: {from: All}}, "+listener+"}]}")
+		"spec: {gatewayClassName: us, listeners: [{name: https, port: 443, protocol: HTTPS, allowedRoutes: {namespaces: {from: All}}, "+listener+
+		"}]}")
 }
 
 func (s scene) putRouteWithHosts(name, hosts string) {
-	s.Spec("HTTPRoute "+name, "parentRefs: [{name: edge, namespace: a}], hostnames: ["+hosts+"], rules: [{backendRefs: [{name: app, port: 80}]}]")
+	s.Spec("HTTPRoute "+name,
+		"parentRefs: [{name: edge, namespace: a}], hostnames: ["+hosts+"], rules: [{backendRefs: [{name: app, port: 80}]}]")
 }
 
 func TestWildcardListenerOrdersCertificatesForItsRoutes(t *testing.T) {

@@ -29,7 +29,8 @@ func (l *listener) conflictWith(other *listener, otherName string) *fault {
 	case other == nil || other == l || other.port == nil || l.keyFor("") != other.keyFor(""):
 		return nil
 	case l.spec.Protocol != other.spec.Protocol && (!l.usesTLS() || !other.usesTLS()):
-		return newFault(l.field, gatewayv1.ListenerReasonProtocolConflict, fmt.Sprintf("%s has port %d with the protocol %s; write another port", otherName, l.spec.Port, other.spec.Protocol))
+		return newFault(l.field, gatewayv1.ListenerReasonProtocolConflict,
+			fmt.Sprintf("%s has port %d with the protocol %s; write another port", otherName, l.spec.Port, other.spec.Protocol))
 	case l.host == other.host:
 		return newFault(l.field, gatewayv1.ListenerReasonHostnameConflict, fmt.Sprintf(
 			"%s has port %d for %s; write another host name or port", otherName, l.spec.Port, problem.Quote(l.host.String())))
@@ -89,7 +90,8 @@ func (g *gateway) findOverlaps() {
 		}
 	}
 	overlap := newFault("", gatewayv1.ListenerReasonOverlappingHostnames,
-		"the host name overlaps with that of another listener on the port; a client that reuses a connection for the other one gets 421 and connects again")
+		"the host name overlaps with that of another listener on the port; a client that reuses a connection for the other one "+
+			"gets 421 and connects again")
 	for _, l := range hosts {
 		for name := l.host; name != model.AnyHost; {
 			name = parentWildcard(name)

@@ -40,7 +40,8 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	case mode == gatewayv1.TLSModePassthrough && l.spec.Protocol == gatewayv1.TLSProtocolType:
 		return
 	case mode != gatewayv1.TLSModeTerminate:
-		l.refused = l.unsupported(".tls.mode", problem.Quote(string(mode))+" is not supported here; write Terminate, or Passthrough with the protocol TLS")
+		l.refused = l.unsupported(".tls.mode",
+			problem.Quote(string(mode))+" is not supported here; write Terminate, or Passthrough with the protocol TLS")
 		return
 	}
 	const invalid = string(gatewayv1.ListenerReasonInvalidCertificateRef)
@@ -132,7 +133,8 @@ func (g *gateway) readFrontend(objects *lookup, field string, settings *gatewayv
 	clients.Optional = settings.Mode == gatewayv1.AllowInsecureFallback
 	if !clients.Optional && settings.Mode != "" && settings.Mode != gatewayv1.AllowValidOnly {
 		addProblems(g.claim, newFault(field+".mode", gatewayv1.ListenerReasonUnsupportedValue,
-			problem.Quote(string(settings.Mode))+" is not supported; write AllowValidOnly or AllowInsecureFallback; until then clients need a valid certificate"))
+			problem.Quote(string(settings.Mode))+
+				" is not supported; write AllowValidOnly or AllowInsecureFallback; until then clients need a valid certificate"))
 	}
 	for i, ref := range settings.CACertificateRefs {
 		bundle, bundleFault := objects.clientBundle(fmt.Sprintf("%s.caCertificateRefs[%d]", field, i), g.gateway.Namespace, ref)

@@ -48,7 +48,9 @@ func (l *lookup) configMap(key snapshot.Key) *snapshot.ConfigMap {
 // backendTLSPolicies returns the BackendTLSPolicies that target a Service, oldest first.
 func (l *lookup) backendTLSPolicies(service snapshot.Key) []*snapshot.BackendTLSPolicy {
 	l.dependOn(policiesOf, service)
-	return slices.SortedFunc(maps.Keys(l.index.tlsPolicies[service]), func(a, b *snapshot.BackendTLSPolicy) int { return byAge(&a.Meta, &b.Meta) })
+	return slices.SortedFunc(maps.Keys(l.index.tlsPolicies[service]), func(a, b *snapshot.BackendTLSPolicy) int {
+		return byAge(&a.Meta, &b.Meta)
+	})
 }
 
 // isKindUnreadable reports whether headgate failed to read a kind of object, so that the snapshot may be incomplete.
@@ -78,7 +80,8 @@ func (l *lookup) lacksGrant(fromKind, fromNamespace, toKind string, to snapshot.
 	case l.permitted(fromKind, fromNamespace, toKind, to):
 		return ""
 	case l.isKindUnreadable(KindReferenceGrant):
-		return fmt.Sprintf("%s %s is in another namespace, and headgate cannot read ReferenceGrants; have the administrator run `headgate doctor`", toKind, to)
+		return fmt.Sprintf(
+			"%s %s is in another namespace, and headgate cannot read ReferenceGrants; have the administrator run `headgate doctor`", toKind, to)
 	}
 	return fmt.Sprintf("%s %s is in another namespace; create a ReferenceGrant in namespace %s from %s in namespace %s to this %[1]s",
 		toKind, to, to.Namespace, fromKind, fromNamespace)
@@ -86,7 +89,8 @@ func (l *lookup) lacksGrant(fromKind, fromNamespace, toKind string, to snapshot.
 
 // wrongKind returns the error message for a reference to an unsupported kind.
 func wrongKind(group gatewayv1.Group, kind gatewayv1.Kind, wanted string) string {
-	return fmt.Sprintf(`kind %s of group %s is not supported; write kind %s and group ""`, problem.Quote(string(kind)), problem.Quote(string(group)), wanted)
+	return fmt.Sprintf(`kind %s of group %s is not supported; write kind %s and group ""`,
+		problem.Quote(string(kind)), problem.Quote(string(group)), wanted)
 }
 
 // tlsSecret resolves a reference to a certificate Secret. All errors get invalidReason, except for a missing ReferenceGrant.

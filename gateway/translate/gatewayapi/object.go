@@ -30,7 +30,9 @@ func (o claimObject) RulesField() string {
 
 func (claimObject) PathFields(at claim.Position) claim.PathFields {
 	rule := fmt.Sprintf("spec.rules[%d]", at.Rule)
-	return claim.PathFields{Whole: rule, Match: fmt.Sprintf("%s.matches[%d]", rule, at.Index), Service: rule + ".backendRefs", Port: rule + ".backendRefs"}
+	return claim.PathFields{
+		Whole: rule, Match: fmt.Sprintf("%s.matches[%d]", rule, at.Index), Service: rule + ".backendRefs", Port: rule + ".backendRefs",
+	}
 }
 
 func (claimObject) TLSFields(index int) claim.TLSFields {

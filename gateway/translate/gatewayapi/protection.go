@@ -88,7 +88,8 @@ func (t *route) guardVerifiedHosts(c *claim.Claim) {
 	for _, b := range t.bindings {
 		for _, a := range b.offered {
 			_, v := validationOf(newestOf(b.gateway), a.listener.spec.Port)
-			verified[a.listener.id] = v != nil && v.Mode != gatewayv1.AllowInsecureFallback && a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
+			verified[a.listener.id] = v != nil && v.Mode != gatewayv1.AllowInsecureFallback &&
+				a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
 		}
 	}
 	// Hosts that share a list of paths also share its copy. The key is the address of the list's first element.

@@ -213,7 +213,8 @@ func (t *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Cl
 	return &translation{ctx, version.paths(ctx)}
 }
 
-// translateForGateway adds the route's hosts or streams on one Gateway to the claim. rules is the translation for the previous Gateway, or nil.
+// translateForGateway adds the route's hosts or streams on one Gateway to the claim.
+// rules is the translation for the previous Gateway, or nil.
 // It is reused where possible, and always if no listener attaches, so that maxRoutePaths also limits the work.
 func (t *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, rules *translation) *translation {
 	gateway := bindings[0].gateway

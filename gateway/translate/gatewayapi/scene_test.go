@@ -47,11 +47,13 @@ func (s scene) putGateway(listeners string, specFields ...string) *snapshot.Gate
 }
 
 func (s scene) putReferenceGrant(name, fromKind, fromNamespace, to string) {
-	s.Spec("ReferenceGrant "+name, fmt.Sprintf("from: [{group: %s, kind: %s, namespace: %s}], to: [{%s}]", snapshot.GatewayGroup, fromKind, fromNamespace, to))
+	s.Spec("ReferenceGrant "+name,
+		fmt.Sprintf("from: [{group: %s, kind: %s, namespace: %s}], to: [{%s}]", snapshot.GatewayGroup, fromKind, fromNamespace, to))
 }
 
-// formatConditions formats conditions as "Type:Reason", with a leading "!" if they are False. It omits healthy conditions, and returns "ok" if
-// none remain. It also checks observedGeneration, which may be old only in Accepted, while a route falls back to an earlier version.
+// formatConditions formats conditions as "Type:Reason", with a leading "!" if they are False. It omits healthy conditions, and returns
+// "ok" if none remain. It also checks observedGeneration, which may be old only in Accepted, while a route falls back to an earlier
+// version.
 func (s scene) formatConditions(meta *snapshot.Meta, conditions []metav1.Condition) string {
 	var words []string
 	fallsBack := slices.ContainsFunc(conditions, func(c metav1.Condition) bool {

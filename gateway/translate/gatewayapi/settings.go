@@ -48,7 +48,8 @@ func ruleSettings(ctx *routeContext, field string, timeouts *gatewayv1.HTTPRoute
 	settings := &claim.Settings{}
 	delivery := model.Delivery{Retries: r.retries(retry), Session: r.session(session)}
 	if timeouts != nil {
-		delivery.Request, delivery.Try = r.duration("timeouts.request", timeouts.Request, 0), r.duration("timeouts.backendRequest", timeouts.BackendRequest, 0)
+		delivery.Request, delivery.Try = r.duration("timeouts.request", timeouts.Request, 0), r.duration("timeouts.backendRequest",
+			timeouts.BackendRequest, 0)
 		settings.Patient = timeouts.Request != nil || timeouts.BackendRequest != nil
 		if delivery.Request > 0 && delivery.Try > delivery.Request {
 			r.reportInvalid("timeouts.backendRequest", "it is longer than timeouts.request; write at most "+string(*timeouts.Request))
@@ -124,12 +125,14 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	case gatewayv1.HeaderBasedSessionPersistence:
 		out.Header = true
 		if !sessionHeader.MatchString(out.Name) || framingHeader.MatchString(out.Name) {
-			r.reportInvalid(field+"sessionName", model.QuoteWord(out.Name)+` cannot carry a session; write a header name of letters, digits and "-", such as X-Session`)
+			r.reportInvalid(field+"sessionName",
+				model.QuoteWord(out.Name)+` cannot carry a session; write a header name of letters, digits and "-", such as X-Session`)
 		}
 	default:
 		r.reportInvalid(field+"type", problem.Quote(string(kind))+" is not supported; write Cookie or Header")
 	}
-	switch lifetime := valueOr(valueOr(in.CookieConfig, gatewayv1.CookieConfig{}).LifetimeType, gatewayv1.SessionCookieLifetimeType); lifetime {
+	switch lifetime := valueOr(valueOr(in.CookieConfig, gatewayv1.CookieConfig{}).LifetimeType,
+		gatewayv1.SessionCookieLifetimeType); lifetime {
 	case gatewayv1.SessionCookieLifetimeType:
 	case gatewayv1.PermanentCookieLifetimeType:
 		out.Permanent = true
@@ -144,7 +147,9 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 
 // backendSettings adds a backend's protocol (from appProtocol) and its TLS settings to the settings of its rule.
 // A non-empty invalid says why the backend must get no requests.
-func backendSettings(ctx *routeContext, field string, rule *claim.Settings, backend claim.Backend, port *snapshot.ServicePort) (_ *claim.Settings, invalid string) {
+func backendSettings(
+	ctx *routeContext, field string, rule *claim.Settings, backend claim.Backend, port *snapshot.ServicePort,
+) (_ *claim.Settings, invalid string) {
 	tls, invalid := backendTLS(ctx, backend, port)
 	if invalid != "" {
 		return rule, invalid
@@ -159,7 +164,8 @@ func backendSettings(ctx *routeContext, field string, rule *claim.Settings, back
 		}
 	default:
 		if strings.HasPrefix(app, "kubernetes.io/") && app != "kubernetes.io/ws" {
-			invalid = fmt.Sprintf("port %d of Service %s/%s has appProtocol %s; write kubernetes.io/h2c, kubernetes.io/ws, kubernetes.io/wss, http or https",
+			invalid = fmt.Sprintf(
+				"port %d of Service %s/%s has appProtocol %s; write kubernetes.io/h2c, kubernetes.io/ws, kubernetes.io/wss, http or https",
 				port.Number, backend.Namespace, backend.Service, problem.Quote(port.AppProtocol))
 			ctx.reportUnresolved(field, gatewayv1.RouteReasonUnsupportedProtocol, invalid)
 			return rule, invalid

@@ -43,9 +43,11 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 	found := o.Faults[l.id]
 	verdict := listenerVerdict{
 		conflict: cmp.Or(l.conflict,
-			faultIf(l.field, gatewayv1.ListenerReasonProtocolConflict, found.Protocol), faultIf(l.field, gatewayv1.ListenerReasonHostnameConflict, found.Host)),
+			faultIf(l.field, gatewayv1.ListenerReasonProtocolConflict, found.Protocol),
+			faultIf(l.field, gatewayv1.ListenerReasonHostnameConflict, found.Host)),
 		unresolved: cmp.Or(l.unresolved,
-			faultIf(l.field, gatewayv1.ListenerReasonInvalidCertificateRef, found.Certificate), faultIf("", gatewayv1.ListenerReasonInvalidCACertificateRef, found.Authority)),
+			faultIf(l.field, gatewayv1.ListenerReasonInvalidCertificateRef, found.Certificate),
+			faultIf("", gatewayv1.ListenerReasonInvalidCACertificateRef, found.Authority)),
 	}
 	verdict.refused = cmp.Or(verdict.conflict, l.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, found.Port))
 	if found.NoAuthority {
@@ -84,10 +86,12 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 	}
 	s.valid = len(p.listeners) - len(invalid)
 	if len(invalid) > 0 {
-		s.invalid = newFault("", gatewayv1.GatewayReasonListenersNotValid, fmt.Sprintf("%d of %d listeners are valid, but not %s", s.valid, len(p.listeners), strings.Join(invalid, ", ")))
+		s.invalid = newFault("", gatewayv1.GatewayReasonListenersNotValid,
+			fmt.Sprintf("%d of %d listeners are valid, but not %s", s.valid, len(p.listeners), strings.Join(invalid, ", ")))
 	}
 	if len(unresolved) > 0 {
-		s.unresolved = newFault("", gatewayv1.GatewayReasonListenersNotResolved, "listeners with unresolved references: "+strings.Join(unresolved, ", "))
+		s.unresolved = newFault("", gatewayv1.GatewayReasonListenersNotResolved,
+			"listeners with unresolved references: "+strings.Join(unresolved, ", "))
 	}
 	return s
 }
@@ -162,14 +166,19 @@ func (b *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 	}
 	if g.allowsInsecureFallback() {
 		conditions = append(conditions, conditionTrue(meta, gatewayv1.GatewayConditionInsecureFrontendValidationMode,
-			newFault("spec.tls.frontend", gatewayv1.GatewayReasonConfigurationChanged, "AllowInsecureFallback admits clients without a valid certificate")))
+			newFault("spec.tls.frontend", gatewayv1.GatewayReasonConfigurationChanged,
+				"AllowInsecureFallback admits clients without a valid certificate")))
 	}
 	if g.isDefault() {
-		conditions = append(conditions, conditionTrue(meta, conditionDefault, newFault("", conditionDefault, "the Gateway has the default scope All")))
+		conditions = append(conditions,
+			conditionTrue(meta, conditionDefault, newFault("", conditionDefault, "the Gateway has the default scope All")))
 	}
 	s := &Status[gatewayv1.GatewayStatus]{
-		Meta: meta, Parent: &Parent{Gateway: g.gateway, OnHosts: outcome.OnHosts, Wishes: g.addressVerdicts(&outcome.Placement), Shadow: g.claim.Shadow},
-		Status: gatewayv1.GatewayStatus{Addresses: g.statusAddresses(&outcome.Placement), Conditions: conditions, AttachedListenerSets: new(outcome.acceptedSets)},
+		Meta:   meta,
+		Parent: &Parent{Gateway: g.gateway, OnHosts: outcome.OnHosts, Wishes: g.addressVerdicts(&outcome.Placement), Shadow: g.claim.Shadow},
+		Status: gatewayv1.GatewayStatus{
+			Addresses: g.statusAddresses(&outcome.Placement), Conditions: conditions, AttachedListenerSets: new(outcome.acceptedSets),
+		},
 	}
 	for _, l := range g.listeners {
 		s.Listeners, s.Status.Listeners = append(s.Listeners, l.spec), append(s.Status.Listeners, b.listenerStatus(meta, l, outcome))
@@ -190,10 +199,12 @@ func (b *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSet
 	}
 	s := &Status[gatewayv1.ListenerSetStatus]{Meta: meta, Parent: &Parent{Gateway: p.gateway, Shadow: p.claim.Shadow}}
 	s.Status.Conditions = []metav1.Condition{
-		acceptedCondition(meta, refused, summary.invalid), conditionTrueUnless(meta, gatewayv1.ListenerSetConditionProgrammed, cmp.Or(refused, outcome.pendingReason())),
+		acceptedCondition(meta, refused, summary.invalid),
+		conditionTrueUnless(meta, gatewayv1.ListenerSetConditionProgrammed, cmp.Or(refused, outcome.pendingReason())),
 	}
 	for _, l := range p.listeners {
-		s.Listeners, s.Status.Listeners = append(s.Listeners, l.spec), append(s.Status.Listeners, gatewayv1.ListenerEntryStatus(b.listenerStatus(meta, l, outcome)))
+		s.Listeners, s.Status.Listeners = append(s.Listeners, l.spec), append(s.Status.Listeners,
+			gatewayv1.ListenerEntryStatus(b.listenerStatus(meta, l, outcome)))
 	}
 	return s
 }
@@ -204,22 +215,27 @@ func (b *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *
 	if verdict.conflict != nil {
 		conflicted = conditionTrue(meta, gatewayv1.ListenerConditionConflicted, verdict.conflict)
 	}
-	s := gatewayv1.ListenerStatus{Name: l.spec.Name, AttachedRoutes: b.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
-		acceptedCondition(meta, verdict.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortInPart)),
-		conditionTrueUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(verdict.invalid, outcome.pendingReason())),
-		conditionTrueUnless(meta, gatewayv1.ListenerConditionResolvedRefs, verdict.unresolved),
-		conflicted,
-	}}
+	s := gatewayv1.ListenerStatus{
+		Name: l.spec.Name, AttachedRoutes: b.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
+			acceptedCondition(meta, verdict.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortInPart)),
+			conditionTrueUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(verdict.invalid, outcome.pendingReason())),
+			conditionTrueUnless(meta, gatewayv1.ListenerConditionResolvedRefs, verdict.unresolved),
+			conflicted,
+		},
+	}
 	overlap := l.overlap
 	if outcome.Overlapping[l.id] {
 		overlap = newFault("", gatewayv1.ListenerReasonOverlappingCertificates,
-			"the certificate overlaps with that of another listener on the port; a client that reuses a connection for the other one gets 421 and connects again")
+			"the certificate overlaps with that of another listener on the port; a client that reuses a connection for the other one gets "+
+				"421 and connects again")
 	}
 	if overlap != nil {
 		s.Conditions = append(s.Conditions, conditionTrue(meta, gatewayv1.ListenerConditionOverlappingTLSConfig, overlap))
 	}
 	for _, kind := range l.kinds {
-		s.SupportedKinds = append(s.SupportedKinds, gatewayv1.RouteGroupKind{Group: new(gatewayv1.Group(snapshot.GatewayGroup)), Kind: gatewayv1.Kind(kind)})
+		s.SupportedKinds = append(s.SupportedKinds, gatewayv1.RouteGroupKind{
+			Group: new(gatewayv1.Group(snapshot.GatewayGroup)), Kind: gatewayv1.Kind(kind),
+		})
 	}
 	return s
 }

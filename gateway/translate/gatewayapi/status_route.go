@@ -23,7 +23,9 @@ func (b *statusCache) recordRouteProblems(problems []problem.Problem) {
 	if sorted.SameSlice(problems, b.problems) {
 		return
 	}
-	rejectionReasons := []problem.Reason{problem.InvalidRegex, problem.TooManyPaths, problem.TooManySettings, problem.TooManyPorts, problem.ConfigRejected}
+	rejectionReasons := []problem.Reason{
+		problem.InvalidRegex, problem.TooManyPaths, problem.TooManySettings, problem.TooManyPorts, problem.ConfigRejected,
+	}
 	rejected := map[claim.Key][]*fault{}
 	unresolved := map[claim.Key][]*fault{}
 	for i := range problems {
@@ -93,14 +95,18 @@ func (t *route) status(rejected []*fault, policyFault *fault) *Status[gatewayv1.
 			s.Fallback = t.fallback.served
 			accepted, dropped = t.fallbackConditions()
 		}
-		conditions := []metav1.Condition{accepted, conditionTrueUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, cmp.Or(b.unresolved, policyFault))}
+		conditions := []metav1.Condition{
+			accepted, conditionTrueUnless(t.meta, gatewayv1.RouteConditionResolvedRefs, cmp.Or(b.unresolved, policyFault)),
+		}
 		if accepted.Status == metav1.ConditionTrue {
 			s.On = b.addListeners(s.On)
 			if dropped != nil {
 				conditions = append(conditions, conditionTrue(t.meta, gatewayv1.RouteConditionPartiallyInvalid, dropped))
 			}
 		}
-		s.Status.Parents = append(s.Status.Parents, gatewayv1.RouteParentStatus{ParentRef: b.ref, ControllerName: b.controller, Conditions: conditions})
+		s.Status.Parents = append(s.Status.Parents, gatewayv1.RouteParentStatus{
+			ParentRef: b.ref, ControllerName: b.controller, Conditions: conditions,
+		})
 	}
 	return s
 }

@@ -24,7 +24,10 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments
 	closedReason = cmp.Or(closedReason, ctx.checkUnknownRuleFields("spec.rules[0]"))
 	var streams []claim.Stream
 	for _, a := range attachments {
-		stream := claim.Stream{Field: "spec.parentRefs", On: claim.OnGateway, Listener: a.listener.id, Transport: model.TCP, Backends: plain, Policies: a.listener.policies}
+		stream := claim.Stream{
+			Field: "spec.parentRefs", On: claim.OnGateway, Listener: a.listener.id, Transport: model.TCP, Backends: plain,
+			Policies: a.listener.policies,
+		}
 		if a.mayEncrypt() {
 			stream.Backends = secured
 		}
@@ -62,10 +65,12 @@ func lacksBackends(rules [][]gatewayv1.BackendRef) bool { return len(rules) == 0
 // streamBackends returns the backends with a weight above 0 twice: plain ignores their BackendTLSPolicies, and secured applies them.
 func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments []attachment) (plain, secured []claim.StreamBackend) {
 	for i := 1; i < len(rules); i++ {
-		ctx.reportUnsupported(fmt.Sprintf("spec.rules[%d]", i), "the first rule gets all connections; move these backends there, or write another route")
+		ctx.reportUnsupported(fmt.Sprintf("spec.rules[%d]", i),
+			"the first rule gets all connections; move these backends there, or write another route")
 	}
 	if lacksBackends(rules) {
-		ctx.reportUnsupported("spec.rules[0].backendRefs", fmt.Sprintf("write 1 to %d backends; until then connections are refused", maxStreamBackends))
+		ctx.reportUnsupported("spec.rules[0].backendRefs",
+			fmt.Sprintf("write 1 to %d backends; until then connections are refused", maxStreamBackends))
 		return nil, nil
 	}
 	if len(rules[0]) > maxStreamBackends {

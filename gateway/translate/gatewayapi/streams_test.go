@@ -68,7 +68,8 @@ func TestOnlyTheKernelForwardsAPortOfTheProxy(t *testing.T) {
 
 func TestOldestTLSRouteWinsAServerName(t *testing.T) {
 	s := newScene(t)
-	s.putGateway(`{name: any, port: 443, protocol: TLS, tls: {mode: Passthrough}}, {name: some, port: 443, protocol: TLS, hostname: "*.example", tls: {certificateRefs: [{name: cert}]}}`)
+	s.putGateway(`{name: any, port: 443, protocol: TLS, tls: {mode: Passthrough}}, {name: some, port: 443, protocol: TLS, hostname: ` +
+		`"*.example", tls: {certificateRefs: [{name: cert}]}}`)
 	s.Spec("TLSRoute a/old", toEdge, toApp, "hostnames: [a.example, a.test]")
 	s.Spec("TLSRoute a/new", toEdge, toApp, "hostnames: [a.test, b.test]")
 	const app = " a/app/80#tcp=1"
@@ -83,7 +84,8 @@ func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 	s := newScene(t)
 	var listeners, names []string
 	for i := range 4 {
-		listeners = append(listeners, fmt.Sprintf("{name: l%d, port: 844%[1]d, protocol: TLS, tls: {mode: Passthrough}, allowedRoutes: {namespaces: {from: All}}}", i))
+		listeners = append(listeners,
+			fmt.Sprintf("{name: l%d, port: 844%[1]d, protocol: TLS, tls: {mode: Passthrough}, allowedRoutes: {namespaces: {from: All}}}", i))
 	}
 	for i := range 4096 {
 		names = append(names, fmt.Sprintf("n%d.ZONE", i))
@@ -167,7 +169,8 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 			t.Run(name+"/"+kind, func(t *testing.T) {
 				s, route := newScene(t), strings.ToUpper(kind)+"Route"
 				s.Spec("Service a/other", "ports: [{name: tcp, port: 80}, {name: udp, port: 53, protocol: UDP}]")
-				s.putGateway("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, {name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
+				s.putGateway("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, {name: tls, port: 443, protocol: TLS, " +
+					"tls: {mode: Passthrough}}")
 				for _, spec := range append([]string{rules(rule(app))}, c.edits...) {
 					if !strings.HasPrefix(spec, moved) {
 						spec = toEdge + ", " + spec
@@ -183,7 +186,8 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 						served += service
 					}
 					problems, fallsBack := string(composetest.Problems(r)), c.wantService == "app"
-					if served != c.wantService || strings.Contains(problems, "meanwhile the last valid rules") != fallsBack || fallsBack && strings.Contains(problems, "refused") {
+					if served != c.wantService || strings.Contains(problems, "meanwhile the last valid rules") != fallsBack ||
+						fallsBack && strings.Contains(problems, "refused") {
 						t.Errorf("%s %q is served, want %q\n%s", when, served, c.wantService, problems)
 					}
 					s.expect("db = " + c.wantConditions)

@@ -20,7 +20,9 @@ func (in *parser) readFilters() {
 	in.translateSnippets()
 	settings := values.Settings // copy it, so that the result does not keep the whole parser in memory
 	in.settings = &settings
-	in.filters = &claim.Filters{KeepTrailingSlash: values.PreserveTrailingSlash, RedirectWithPort: values.RedirectWithPort, Rewrite: values.RewriteTarget}
+	in.filters = &claim.Filters{
+		KeepTrailingSlash: values.PreserveTrailingSlash, RedirectWithPort: values.RedirectWithPort, Rewrite: values.RewriteTarget,
+	}
 	switch {
 	case values.ForceSSLRedirect:
 		in.filters.ToHTTPS = claim.RedirectAlways

@@ -74,7 +74,8 @@ func (s Source) NewReader() claim.Reader {
 func (s Source) newReader() *reader {
 	annotationReader := all.NewReader(s.AnnotationPrefix)
 	options := filter.IngressOptions{
-		NoAuthLocations: s.NoAuthLocations, LimitRateStatus: s.LimitRateStatus, LimitInFlightStatus: s.LimitInFlightStatus, LimitForGroup: s.LimitForGroup,
+		NoAuthLocations: s.NoAuthLocations, LimitRateStatus: s.LimitRateStatus, LimitInFlightStatus: s.LimitInFlightStatus,
+		LimitForGroup:  s.LimitForGroup,
 		FirewallBlocks: s.FirewallBlocks,
 	}
 	if values, errs := annotationReader.Parse(s.GlobalAuth); len(errs) > 0 {

@@ -81,7 +81,8 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 			in.addProblem(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; the path is not served").WithEffect(problem.LeftOut))
 			return claim.Path{}, false
 		}
-		in.addProblem(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
+		in.addProblem(in.Problem(pathField(p.Position)+".path", problem.InvalidPath,
+			why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
 		p.Value = validPathPrefix(p.Value)
 		p.Regex = true
 		p.Unreadable = why

@@ -146,7 +146,8 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 		f.Message = fmt.Sprintf("directive %q: %v; until then the paths are served without it", setting.Directive, err)
 		if setting.Required {
 			f.Closes = true
-			f.Message = fmt.Sprintf("directive %q: %v; until then the paths return 503, because the snippet may restrict access", setting.Directive, err)
+			f.Message = fmt.Sprintf("directive %q: %v; until then the paths return 503, because the snippet may restrict access",
+				setting.Directive, err)
 		}
 		in.reportSnippetFinding(f)
 		return
@@ -163,11 +164,13 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 	}
 }
 
-// resolveBackendServerName resolves a variable such as "$host" in proxy_ssl_name to the first host of the Ingress. That works only if every rule has
-// a fixed host name, because each backend server name needs its own connection pool. Otherwise the value is returned unchanged.
+// resolveBackendServerName resolves a variable such as "$host" in proxy_ssl_name to the first host of the Ingress. That works only if
+// every rule has a fixed host name, because each backend server name needs its own connection pool.
+// Otherwise the value is returned unchanged.
 func (in *parser) resolveBackendServerName(value string) (name string, usesRuleHost bool) {
 	rules := in.src.Spec.Rules
-	usesRuleHost = len(rules) > 0 && slices.Contains([]string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}, value)
+	usesRuleHost = len(rules) > 0 &&
+		slices.Contains([]string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}, value)
 	for _, rule := range rules {
 		usesRuleHost = usesRuleHost && rule.Host != "" && rule.Host[0] != '*'
 	}

@@ -118,7 +118,10 @@ func TestPoolsOfMetalLB(t *testing.T) {
 		{"all", "addresses: [192.0.2.0/28], avoidBuggyIPs: true"},
 		{"manual", "addresses: [192.0.2.20/32], autoAssign: false"},
 		{"team", "addresses: [192.0.2.30 - 192.0.2.39], serviceAllocation: {namespaceSelectors: [{matchLabels: {team: x}}]}"},
-		{"first", "addresses: [192.0.2.40/30], serviceAllocation: {priority: 1, serviceSelectors: [{matchExpressions: [{key: tier, operator: Exists}]}]}"},
+		{
+			"first",
+			"addresses: [192.0.2.40/30], serviceAllocation: {priority: 1, serviceSelectors: [{matchExpressions: [{key: tier, operator: Exists}]}]}",
+		},
 		{"twice", "addresses: [192.0.2.8/29]"},
 	} {
 		c.apply("IPAddressPool", "metallb/"+p[0], "labels: {mode: l2}", "spec: {"+p[1]+"}")
@@ -134,7 +137,8 @@ func TestPoolsOfMetalLB(t *testing.T) {
 	c.applyLoadBalancer("b/team", "", "")
 	c.applyLoadBalancer("stranger", "", "loadBalancerIP: 192.0.2.35")
 	c.apply("Service", "b/tier", "labels: {tier: x}", "spec: {type: LoadBalancer, ports: [{port: 25}]}")
-	c.expect("plain .1:25, named .20:25, team .30:25, tier .40:25", "no L2Advertisement", "overlaps pool all", "stranger: pool team is not for namespace a")
+	c.expect("plain .1:25, named .20:25, team .30:25, tier .40:25", "no L2Advertisement", "overlaps pool all",
+		"stranger: pool team is not for namespace a")
 }
 
 func TestDualStack(t *testing.T) {
@@ -181,7 +185,8 @@ func TestAllocationByHashIsStable(t *testing.T) {
 		}
 		return c
 	}
-	if x, y := clusterWith("24", "p", "q", "r").build(), clusterWith("24", "r", "q", "p").build(); len(x.Model.Streams) != 3 || !reflect.DeepEqual(x.Model, y.Model) {
+	x, y := clusterWith("24", "p", "q", "r").build(), clusterWith("24", "r", "q", "p").build()
+	if len(x.Model.Streams) != 3 || !reflect.DeepEqual(x.Model, y.Model) {
 		t.Errorf("the order of arrival decides: %v and %v", x.Leases, y.Leases)
 	}
 	c := clusterWith("30", "p", "q", "r", "s")

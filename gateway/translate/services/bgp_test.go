@@ -12,7 +12,8 @@ import (
 func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c := newCluster(t)
 	c.apply("IPAddressPool", "metallb/public", "", "spec: {addresses: [192.0.2.8/29], avoidBuggyIPs: true}")
-	c.apply("BGPPeer", "metallb/tor", "", "spec: {myASN: 64512, peerASN: 64500, peerAddress: 10.0.0.1, bfdProfile: fast, passwordSecret: {name: tor}}")
+	c.apply("BGPPeer", "metallb/tor", "",
+		"spec: {myASN: 64512, peerASN: 64500, peerAddress: 10.0.0.1, bfdProfile: fast, passwordSecret: {name: tor}}")
 	c.apply("BGPPeer", "a/tenant", "", "spec: {myASN: 1, peerASN: 2, peerAddress: 10.0.0.9}")
 	c.apply("BGPAdvertisement", "a/tenant", "", "")
 	c.apply("BGPAdvertisement", "metallb/all", "", "spec: {communities: [inside, 'large:1:2:3'], localPref: 50, aggregationLength: 29}")

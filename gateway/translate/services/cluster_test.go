@@ -63,10 +63,14 @@ func keyOf(name string) snapshot.Key {
 
 func newCluster(t failer, pools ...ipam.Pool) *cluster {
 	c := &cluster{t: t, options: compose.Options{
-		Sources:   []claim.Source{services.LoadBalancers{Class: "us", WithoutClass: true}, services.PortMaps{TCP: keyOf("n/tcp"), UDP: keyOf("n/udp")}},
+		Sources: []claim.Source{
+			services.LoadBalancers{Class: "us", WithoutClass: true}, services.PortMaps{TCP: keyOf("n/tcp"), UDP: keyOf("n/udp")},
+		},
 		Addresses: ipam.Config{Pools: pools, ByStatus: true, MetalLBNamespace: "metallb"},
 		HostPorts: []compose.HostPort{{Port: 22, Setting: "reservedPorts"}},
-		Listeners: []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}, {Address: netip.MustParseAddrPort("[::]:80"), Scheme: model.HTTP}},
+		Listeners: []model.Listener{
+			{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}, {Address: netip.MustParseAddrPort("[::]:80"), Scheme: model.HTTP},
+		},
 	}}
 	c.builder = compose.New(c.options)
 	c.apply("ConfigMap", "n/tcp", "", "")
@@ -93,7 +97,8 @@ func (c *cluster) apply(kindName, name, metadata, body string) {
 	c.t.Helper()
 	kind, _ := snapshot.KindNamed(kindName)
 	key, api := keyOf(name), kind.New()
-	if err := yaml.UnmarshalStrict(fmt.Appendf(nil, "{metadata: {namespace: %q, name: %q, %s}, %s}", key.Namespace, key.Name, metadata, body), api); err != nil {
+	if err := yaml.UnmarshalStrict(fmt.Appendf(nil, "{metadata: {namespace: %q, name: %q, %s}, %s}",
+		key.Namespace, key.Name, metadata, body), api); err != nil {
 		c.t.Fatalf("%v", err)
 	}
 	o, err := kind.Trim(api)
@@ -127,7 +132,8 @@ func (c *cluster) applyLoadBalancer(name, annotations, spec string) {
 }
 
 func (c *cluster) applyEndpointSlice(slice, service, ports, endpoints string) {
-	c.apply("EndpointSlice", slice, "labels: {kubernetes.io/service-name: "+service+"}", fmt.Sprintf("ports: [%s], endpoints: [%s]", ports, endpoints))
+	c.apply("EndpointSlice", slice, "labels: {kubernetes.io/service-name: "+service+"}",
+		fmt.Sprintf("ports: [%s], endpoints: [%s]", ports, endpoints))
 }
 
 func (c *cluster) writeStatus(name string, status snapshot.AddressStatus) {
@@ -138,7 +144,8 @@ func (c *cluster) writeStatus(name string, status snapshot.AddressStatus) {
 	c.set("Service", name, &s)
 }
 
-// writeAssignedAddresses writes the assigned addresses into a Service's status, unless they are already served. It reports whether it wrote.
+// writeAssignedAddresses writes the assigned addresses into a Service's status, unless they are already served.
+// It reports whether it wrote.
 func (c *cluster) writeAssignedAddresses(l ipam.Lease) bool {
 	if fmt.Sprint(l.Assigned) == fmt.Sprint(l.Served) {
 		return false

@@ -31,13 +31,15 @@ func newDirectLAN(t *testing.T) *cluster {
 func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	c := newDirectLAN(t)
 	c.applyLoadBalancer("x", "", localPolicy)
-	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.2], nodeName: n2}, {addresses: [10.1.0.3], nodeName: n2}")
+	c.applyEndpointSlice("x", "x", "{port: 25}",
+		"{addresses: [10.1.0.1], nodeName: n1}, {addresses: [10.1.0.2], nodeName: n2}, {addresses: [10.1.0.3], nodeName: n2}")
 	expectAfterVerdict := func(verdict forward.Verdict, wantVIPModeAddresses string, wantDirect bool, problems ...string) {
 		t.Helper()
 		c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: verdict})
 		c.expect("x .1:25", problems...)
 		d := c.build().Direct
-		if c.expectPrinted(d.Addresses[keyOf("x")], wantVIPModeAddresses); d.Ports[smtp].On != wantDirect || (d.Obstacles[smtp] == "") != wantDirect {
+		if c.expectPrinted(d.Addresses[keyOf("x")], wantVIPModeAddresses); d.Ports[smtp].On != wantDirect ||
+			(d.Obstacles[smtp] == "") != wantDirect {
 			t.Fatalf("with %+v: %+v, %q", verdict, d.Ports[smtp], d.Obstacles[smtp])
 		}
 	}
@@ -51,7 +53,8 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1} {10.0.0.2:0 2}]")
 
 	const terminating = "conditions: {ready: false, serving: true, terminating: true}"
-	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1, "+terminating+"}, {addresses: [10.1.0.2], nodeName: n2}")
+	c.applyEndpointSlice("x", "x", "{port: 25}",
+		"{addresses: [10.1.0.1], nodeName: n1, "+terminating+"}, {addresses: [10.1.0.2], nodeName: n2}")
 	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.2:0 1}]")
 	c.applyEndpointSlice("x", "x", "{port: 25}", "{addresses: [10.1.0.1], nodeName: n1, "+terminating+"}")
 	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1}]")

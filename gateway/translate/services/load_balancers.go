@@ -40,13 +40,14 @@ type serviceReader struct {
 }
 
 func (r *serviceReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
-	snapshot.EachChange(r.last, s.Services, func(o *snapshot.Service) snapshot.Key { return o.Key }, func(key snapshot.Key, old, next *snapshot.Service) {
-		if next != nil && next.LoadBalancer != nil {
-			change(claim.Key{Kind: Kind, Key: key}, claimOf(next))
-		} else if old != nil && old.LoadBalancer != nil {
-			change(claim.Key{Kind: Kind, Key: key}, nil)
-		}
-	})
+	snapshot.EachChange(r.last, s.Services, func(o *snapshot.Service) snapshot.Key { return o.Key },
+		func(key snapshot.Key, old, next *snapshot.Service) {
+			if next != nil && next.LoadBalancer != nil {
+				change(claim.Key{Kind: Kind, Key: key}, claimOf(next))
+			} else if old != nil && old.LoadBalancer != nil {
+				change(claim.Key{Kind: Kind, Key: key}, nil)
+			}
+		})
 	r.last = s.Services
 	return false
 }
@@ -89,12 +90,14 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		field := fmt.Sprintf("spec.ports[%d]", i)
 		transport := model.Transport(strings.ToLower(port.Protocol))
 		if transport != model.TCP && transport != model.UDP {
-			c.Problems = append(c.Problems, c.Problem(field, problem.Unsupported, fmt.Sprintf("port %d is not served, because its protocol is %s; write TCP or UDP",
-				port.Number, problem.Quote(port.Protocol))).WithEffect(problem.LeftOut))
+			c.Problems = append(c.Problems,
+				c.Problem(field, problem.Unsupported, fmt.Sprintf("port %d is not served, because its protocol is %s; write TCP or UDP",
+					port.Number, problem.Quote(port.Protocol))).WithEffect(problem.LeftOut))
 			continue
 		}
 		c.Streams = append(c.Streams, claim.Stream{
-			Field: field, On: claim.OnAllocated, Port: port.Number, Transport: transport, Backend: claim.Backend{Service: s.Name, PortNumber: port.Number},
+			Field: field, On: claim.OnAllocated, Port: port.Number, Transport: transport,
+			Backend: claim.Backend{Service: s.Name, PortNumber: port.Number},
 		})
 	}
 	return c
@@ -121,7 +124,8 @@ func dropOptionalFamily(families []snapshot.Family, lb *snapshot.LoadBalancer, w
 		return families
 	}
 	assignedFamily := snapshot.FamilyOf(lb.Status.Addresses[0])
-	if !slices.Contains(families, assignedFamily) || slices.ContainsFunc(wanted, func(a netip.Addr) bool { return snapshot.FamilyOf(a) != assignedFamily }) {
+	if !slices.Contains(families, assignedFamily) ||
+		slices.ContainsFunc(wanted, func(a netip.Addr) bool { return snapshot.FamilyOf(a) != assignedFamily }) {
 		return families
 	}
 	return []snapshot.Family{assignedFamily}

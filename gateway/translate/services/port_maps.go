@@ -76,7 +76,8 @@ func (r *portReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Cl
 		default:
 			delete(r.lastGood, key)
 			c := r.emptyClaim(&snapshot.Meta{Key: key})
-			c.Problems = append(c.Problems, c.Warning("", problem.InvalidConfigMap, "it does not exist; create it, or remove it from compat.ingressNginx"))
+			c.Problems = append(c.Problems,
+				c.Warning("", problem.InvalidConfigMap, "it does not exist; create it, or remove it from compat.ingressNginx"))
 			change(claim.Key{Kind: r.Kind(), Key: key}, c)
 		}
 	}

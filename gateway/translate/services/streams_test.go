@@ -28,12 +28,14 @@ func endpointsByUpstream(m *model.Model) map[model.UpstreamID][]netip.AddrPort {
 func TestUpstreams(t *testing.T) {
 	c := newCluster(t, pool("lan", "192.0.2.1", "2001:db8::1"))
 	const spec = "ipFamilies: [IPv4, IPv6], sessionAffinity: ClientIP, ports: [{name: t, port: 53}, {name: u, port: 53, protocol: UDP}]"
-	const ports, streams = "{name: t, port: 1}, {name: u, port: 2, protocol: UDP}", "x .1:53, x .1:53/udp, x [2001:db8::1]:53, x [2001:db8::1]:53/udp"
+	const ports, streams = "{name: t, port: 1}, {name: u, port: 2, protocol: UDP}",
+		"x .1:53, x .1:53/udp, x [2001:db8::1]:53, x [2001:db8::1]:53/udp"
 	c.applyLoadBalancer("x", "headgate.io/health-check: tcp", spec)
 	c.applyEndpointSlice("x4", "x", ports, "{addresses: [10.0.0.1]}, {addresses: [10.0.0.2], conditions: {ready: false}}")
 	c.applyEndpointSlice("x6", "x", ports, "{addresses: ['fd00::1']}")
 	before := c.expect(streams)
-	c.expectPrinted(endpointsByUpstream(before), "map[a/x/53#tcp4:[10.0.0.1:1] a/x/53#tcp6:[[fd00::1]:1] a/x/53#udp4:[10.0.0.1:2] a/x/53#udp6:[[fd00::1]:2]]")
+	c.expectPrinted(endpointsByUpstream(before),
+		"map[a/x/53#tcp4:[10.0.0.1:1] a/x/53#tcp6:[[fd00::1]:1] a/x/53#udp4:[10.0.0.1:2] a/x/53#udp6:[[fd00::1]:2]]")
 	// The UDP upstream is health-checked on the TCP port, and has the default affinity timeout.
 	c.expectPrinted([]any{before.Upstreams.Slice()[2].Check.Port, before.Upstreams.Slice()[2].ClientIP}, "[1 3h0m0s]")
 
@@ -64,7 +66,8 @@ func TestLocalTrafficPolicyGetsAWarning(t *testing.T) {
 func TestSourceRanges(t *testing.T) {
 	c := newLAN(t)
 	const annotation = snapshot.SourceRangesAnnotation + ": "
-	c.applyLoadBalancer("x", annotation+"0.0.0.0/0", "loadBalancerSourceRanges: [' 10.0.1.7/24', 10.0.2.0/24, 10.0.3.0/24, 10.0.3.8/32, '::/0']")
+	c.applyLoadBalancer("x", annotation+"0.0.0.0/0",
+		"loadBalancerSourceRanges: [' 10.0.1.7/24', 10.0.2.0/24, 10.0.3.0/24, 10.0.3.8/32, '::/0']")
 	c.expectPrinted(c.expect("x .1:25").Streams[0].Sources, "[10.0.1.0/24 10.0.2.0/23 ::/0]")
 	c.applyLoadBalancer("x", annotation+"'office, 10.0.0.0/8, home'", "")
 	c.expectPrinted(c.expect("x .1:25", `"office" is not a CIDR`).Streams[0].Sources, "[10.0.0.0/8]")
@@ -80,11 +83,13 @@ func TestStreamAnnotations(t *testing.T) {
 	const ports = "ports: [{port: 25}, {port: 25, protocol: UDP}, {port: 9, protocol: SCTP}]"
 	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v3", ports)
 	c.expect("x .1:25 refused, x .1:25/udp", `"v3" is not known`, "connections are refused", "SCTP")
-	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v2, headgate.io/accept-proxy-protocol: 'true', headgate.io/retry-connect: 'true', headgate.io/access-log: 'true'", ports)
+	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v2, headgate.io/accept-proxy-protocol: 'true', headgate.io/retry-connect: "+
+		"'true', headgate.io/access-log: 'true'", ports)
 	c.settle()
 	c.applyLoadBalancer("x", "headgate.io/proxy-protocol: v3", ports)
 	s := c.expect("x .1:25, x .1:25/udp", "last good annotations hold", "SCTP").Streams
-	c.expectPrinted([]any{s[0].SendProxy, s[0].AcceptProxy, s[0].Retry, s[0].AccessLog, s[0].Upstream, s[1].InKernel()}, "[2 true true true a/x/25#tcp true]")
+	c.expectPrinted([]any{s[0].SendProxy, s[0].AcceptProxy, s[0].Retry, s[0].AccessLog, s[0].Upstream, s[1].InKernel()},
+		"[2 true true true a/x/25#tcp true]")
 }
 
 // This tests the tcp-services and udp-services ConfigMaps. Port 22 is reserved for the edge host, and nginx uses port 80.
@@ -101,7 +106,8 @@ func TestPortMaps(t *testing.T) {
 		c.expectPrinted([]any{s.AcceptProxy, s.SendProxy}, want)
 	}
 	applyTCPServices("'1': 'a/db:5', '2': 'a/db:6', '22': 'a/db:5', '80': 'a/db:5', x: 'a/db:5'")
-	c.expect("tcp 0.0.0.0:1, tcp 0.0.0.0:2 refused", "need port 22 themselves", "has no TCP port 6; write one of sql (5)", "serves http on port 80", `"x" is not a port`)
+	c.expect("tcp 0.0.0.0:1, tcp 0.0.0.0:2 refused", "need port 22 themselves", "has no TCP port 6; write one of sql (5)",
+		"serves http on port 80", `"x" is not a port`)
 
 	applyTCPServices("'1': 'db:5', '22': 'a/db:5'")
 	c.apply("ConfigMap", "n/udp", "", "data: {'80': 'a/db:dns'}")

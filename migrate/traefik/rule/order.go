@@ -53,7 +53,9 @@ func (m Match) rank() []int {
 		host = math.MaxInt
 	}
 	kind, text := m.Path.ToGatewayAPI()
-	return []int{host, slices.Index([]Kind{SegmentPrefix, Pattern, Exact}, kind), len(text), min(1, len(m.Method)), len(m.Headers), len(m.Query)}
+	return []int{
+		host, slices.Index([]Kind{SegmentPrefix, Pattern, Exact}, kind), len(text), min(1, len(m.Method)), len(m.Headers), len(m.Query),
+	}
 }
 
 // steals reports whether c, with the given rank, would take requests from a claim of higher priority. It also returns their overlap.
@@ -62,7 +64,8 @@ func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
 		return Match{}, false
 	}
 	common, found := higher.Intersect(c.Match)
-	return common, found && c.Host.Includes(common.Host.Name) && (!higher.Host.Includes(common.Host.Name) || slices.Compare(rank, higher.rank()) >= 0)
+	return common, found && c.Host.Includes(common.Host.Name) &&
+		(!higher.Host.Includes(common.Host.Name) || slices.Compare(rank, higher.rank()) >= 0)
 }
 
 // add adds a claim, unless an existing claim makes it redundant. It resolves conflicts by narrowing the claim's path if possible, and
@@ -75,7 +78,8 @@ func (o *ordering[T]) add(c Claim[T]) {
 			continue
 		}
 		eitherTargetOK := o.interchangeable(first.Target, c.Target)
-		if first.Covers(c.Match) && (first.position == c.position && slices.Compare(first.rank(), c.rank()) >= 0 || first.position < c.position && (!eitherTargetOK || c.Covers(first.Match))) {
+		if first.Covers(c.Match) && (first.position == c.position && slices.Compare(first.rank(), c.rank()) >= 0 ||
+			first.position < c.position && (!eitherTargetOK || c.Covers(first.Match))) {
 			return
 		}
 		if _, stolen := steals(&c, c.rank(), first); stolen && !eitherTargetOK {

@@ -160,7 +160,8 @@ func parseHostRegexp(pattern string) (all []Match, _ error) {
 	}
 	var names []string
 	for _, text := range outlines(re) {
-		text, anchored := strings.CutPrefix(strings.NewReplacer(markDot, ".", markIgnoreCase, "", markEnd, "").Replace(strings.ToLower(text)), markBegin)
+		text, anchored := strings.CutPrefix(strings.NewReplacer(markDot, ".", markIgnoreCase, "", markEnd, "").Replace(strings.ToLower(text)),
+			markBegin)
 		switch rest := strings.TrimLeft(text, wildcardMarks); {
 		case rest == "":
 			names = append(names, "")

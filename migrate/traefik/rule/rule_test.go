@@ -77,7 +77,8 @@ func TestParse(t *testing.T) {
 
 func TestParseRejectsInvalidRules(t *testing.T) {
 	for _, text := range []string{
-		"", "Host(a.test)", "Host()", "Hosts(`a`)", "Host(`a`) & Path(`/`)", "!(Host(`a`) + Path(`/`))", "Path(`a`)", "PathRegexp(`(`)", "Header(`A`)", "-Host(`a`)",
+		"", "Host(a.test)", "Host()", "Hosts(`a`)", "Host(`a`) & Path(`/`)", "!(Host(`a`) + Path(`/`))",
+		"Path(`a`)", "PathRegexp(`(`)", "Header(`A`)", "-Host(`a`)",
 		// This rule expands to too many alternatives.
 		strings.Repeat("(ClientIP(`::1`) || ClientIP(`::2`)) && ", 20) + "Path(`/`)",
 	} {
@@ -145,7 +146,8 @@ func TestOrderKeepsPriorities(t *testing.T) {
 			bestRank := slices.MaxFunc(candidates, func(a, b Claim[string]) int { return slices.Compare(a.rank(), b.rank()) }).rank()
 			for _, c := range candidates {
 				if slices.Equal(c.rank(), bestRank) && (c.Target != claims[traefikChoice].Target || c.StealsFrom != nil) {
-					t.Fatalf("seed %d: %s goes to %s (%s, %v), want %s\n%s", seed, describe(request), c.Target, describe(c.Match), c.StealsFrom, claims[traefikChoice].Target, strings.Join(rules, "\n"))
+					t.Fatalf("seed %d: %s goes to %s (%s, %v), want %s\n%s",
+						seed, describe(request), c.Target, describe(c.Match), c.StealsFrom, claims[traefikChoice].Target, strings.Join(rules, "\n"))
 				}
 			}
 		}

@@ -215,7 +215,9 @@ func (c *client) query(ctx context.Context, name string, qtype uint16) (*dns.Msg
 	return nil, lastErr
 }
 
-func (c *client) queryServer(ctx context.Context, name string, qtype uint16, server netip.AddrPort, timeout time.Duration) (*dns.Msg, error) {
+func (c *client) queryServer(
+	ctx context.Context, name string, qtype uint16, server netip.AddrPort, timeout time.Duration,
+) (*dns.Msg, error) {
 	question := new(dns.Msg).SetQuestion(name, qtype)
 	question.SetEdns0(udpSize, false)
 	reply, err := c.exchange(ctx, question, server, timeout)
@@ -246,7 +248,9 @@ func (c *client) exchange(ctx context.Context, question *dns.Msg, server netip.A
 	return reply, err
 }
 
-func (c *client) exchangeOver(ctx context.Context, network string, question *dns.Msg, server netip.AddrPort, timeout time.Duration) (*dns.Msg, error) {
+func (c *client) exchangeOver(
+	ctx context.Context, network string, question *dns.Msg, server netip.AddrPort, timeout time.Duration,
+) (*dns.Msg, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	reply, err := c.transport.exchange(ctx, question, server, network)

@@ -151,7 +151,8 @@ func TestFallAndRise(t *testing.T) {
 		}
 	})
 	for _, want := range []string{
-		`level=INFO msg="endpoint is down: its health check fails" upstream=n/s/80 peer=10.0.0.1:80 reason="status 503, expected 200-399" failures=3`,
+		`level=INFO msg="endpoint is down: its health check fails" upstream=n/s/80 peer=10.0.0.1:80 reason="status 503, ` +
+			`expected 200-399" failures=3`,
 		`level=INFO msg="endpoint is up again" upstream=n/s/80 peer=10.0.0.1:80 successes=2`,
 	} {
 		if strings.Count(logged.String(), want) != 1 {
@@ -193,7 +194,8 @@ func TestRemainingPeersKeepTheirStateAndSchedule(t *testing.T) {
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
 		before := fake.times("10.0.0.1:80")
 
-		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80", "10.0.0.3:80"), upstreamCheck("n/t/80", tcpSettings(), "10.0.0.4:80")))
+		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80", "10.0.0.3:80"),
+			upstreamCheck("n/t/80", tcpSettings(), "10.0.0.4:80")))
 		script.After(11 * time.Second)
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
 		got := fake.times("10.0.0.1:80")
@@ -279,7 +281,8 @@ func TestEvenSpread(t *testing.T) {
 	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
 		upstream := upstreamCheck("n/s/80", tcpSettings())
 		for i := range peers {
-			upstream.Peers = append(upstream.Peers, model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 80), Weight: 1})
+			upstream.Peers = append(upstream.Peers,
+				model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 80), Weight: 1})
 		}
 		c.Want(sorted.Of(upstream))
 		script.After(minutes * time.Minute)
@@ -409,7 +412,8 @@ func TestStalls(t *testing.T) {
 	if got, want := s.observe(at(4*tickInterval+time.Second)), time.Second-tickInterval; got != want {
 		t.Errorf("missed %s, want %s", got, want)
 	}
-	if !s.mayExplainTimeout(before, time.Second) || !s.mayExplainTimeout(before, 3*time.Second) || s.mayExplainTimeout(before, 5*time.Second) || s.mayExplainTimeout(s.total, time.Second) {
+	if !s.mayExplainTimeout(before, time.Second) || !s.mayExplainTimeout(before, 3*time.Second) ||
+		s.mayExplainTimeout(before, 5*time.Second) || s.mayExplainTimeout(s.total, time.Second) {
 		t.Error("a check is void when a quarter of its time-out was missed")
 	}
 	s.pause()

@@ -77,10 +77,20 @@ func TestHTTPCheckResponses(t *testing.T) {
 		{name: "well", response: "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"},
 		{name: "HTTP/1.0, no reason, bare line feeds", response: "HTTP/1.0 204\n\n"},
 		{name: "a redirect is well and not followed", response: "HTTP/1.1 302 Found\r\nLocation: http://127.0.0.1:1/\r\n\r\n"},
-		{name: "interim answers are not the answer", response: "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 500 No\r\n\r\n", want: "status 500, expected 200-399"},
+		{
+			name:     "interim answers are not the answer",
+			response: "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 500 No\r\n\r\n",
+			want:     "status 500, expected 200-399",
+		},
 		{name: "ill", response: "HTTP/1.1 503 Service Unavailable\r\n\r\n", want: "status 503, expected 200-399"},
-		{name: "expected otherwise", response: "HTTP/1.1 401 Unauthorized\r\n\r\n", statuses: []model.StatusRange{{From: 204, To: 204}, {From: 401, To: 403}}},
-		{name: "200 is not among those", response: "HTTP/1.1 200 OK\r\n\r\n", statuses: []model.StatusRange{{From: 204, To: 204}, {From: 401, To: 403}}, want: "status 200, expected 204, 401-403"},
+		{
+			name: "expected otherwise", response: "HTTP/1.1 401 Unauthorized\r\n\r\n",
+			statuses: []model.StatusRange{{From: 204, To: 204}, {From: 401, To: 403}},
+		},
+		{
+			name: "200 is not among those", response: "HTTP/1.1 200 OK\r\n\r\n",
+			statuses: []model.StatusRange{{From: 204, To: 204}, {From: 401, To: 403}}, want: "status 200, expected 204, 401-403",
+		},
 		{name: "a long body is not waited for", response: "HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\nx"},
 		{name: "a long line of a header", response: "HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 3*readBuffer) + "\r\n\r\n"},
 		{name: "a folded header", response: "HTTP/1.1 200 OK\r\nA: b\r\n\tc\r\n\r\n"},
@@ -95,17 +105,25 @@ func TestHTTPCheckResponses(t *testing.T) {
 		{name: "below 100", response: "HTTP/1.1 099 OK\r\n\r\n", want: errNotHTTP.Error()},
 		{name: "no header", response: "HTTP/1.1 200 OK\r\nwhat\r\n\r\n", want: errNotHTTP.Error()},
 		{name: "a header without a name", response: "HTTP/1.1 200 OK\r\n: x\r\n\r\n", want: errNotHTTP.Error()},
-		{name: "headers without an end", response: "HTTP/1.1 200 OK\r\n" + strings.Repeat("A: b\r\n", maxHeaderBytes/6+1), want: errTooLong.Error()},
+		{
+			name: "headers without an end", response: "HTTP/1.1 200 OK\r\n" + strings.Repeat("A: b\r\n", maxHeaderBytes/6+1),
+			want: errTooLong.Error(),
+		},
 		{name: "a line without an end", response: "HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 2*maxHeaderBytes), want: errTooLong.Error()},
-		{name: "interim answers without an end", response: strings.Repeat("HTTP/1.1 100 Continue\r\n\r\n", maxHeaderBytes/25+1), want: errTooLong.Error()},
+		{
+			name: "interim answers without an end", response: strings.Repeat("HTTP/1.1 100 Continue\r\n\r\n", maxHeaderBytes/25+1),
+			want: errTooLong.Error(),
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			address, requests := startRawServer(t, respondWith(c.response))
-			p := mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTP, Path: "/healthz?full=1", Statuses: c.statuses, Timeout: 10 * time.Second})
+			p := mustPolicy(t,
+				model.HealthCheck{Protocol: model.ProtocolHTTP, Path: "/healthz?full=1", Statuses: c.statuses, Timeout: 10 * time.Second})
 			if got := errorText(newCheckClient().check(t.Context(), address, p)); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
-			want := "GET /healthz?full=1 HTTP/1.1\r\nUser-Agent: headgate-health\r\nAccept: */*\r\nConnection: close\r\nHost: " + address.String() + "\r\n\r\n"
+			want := "GET /healthz?full=1 HTTP/1.1\r\nUser-Agent: headgate-health\r\nAccept: */*\r\nConnection: close\r\nHost: " +
+				address.String() + "\r\n\r\n"
 			if got := <-requests; got != want {
 				t.Errorf("sent %q, want %q", got, want)
 			}
@@ -206,7 +224,8 @@ func TestPolicies(t *testing.T) {
 	if p.Path != "/" || p.Interval != 10*time.Second || p.Timeout != time.Second || p.Rise != 2 || p.Fall != 3 {
 		t.Errorf("defaults %+v", p.HealthCheck)
 	}
-	if p := mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolTCP, Interval: time.Second, Timeout: time.Minute}); p.Timeout != time.Second {
+	if p := mustPolicy(t,
+		model.HealthCheck{Protocol: model.ProtocolTCP, Interval: time.Second, Timeout: time.Minute}); p.Timeout != time.Second {
 		t.Errorf("a time-out of %s within an interval of 1s", p.Timeout)
 	}
 	for _, c := range []struct {
@@ -228,7 +247,9 @@ func TestPolicies(t *testing.T) {
 // For any response, readStatus must read a limited number of bytes, and return either an error or a valid status that occurs in the
 // response.
 func FuzzReadStatus(f *testing.F) {
-	for _, seed := range []string{"HTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 100 \r\n\r\nHTTP/1.0 503\n\n", "HTTP/1.1 200 OK\r\n a\r\n", "HTTP/1.x 200"} {
+	for _, seed := range []string{
+		"HTTP/1.1 200 OK\r\n\r\n", "HTTP/1.1 100 \r\n\r\nHTTP/1.0 503\n\n", "HTTP/1.1 200 OK\r\n a\r\n", "HTTP/1.x 200",
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, response string) {

@@ -28,7 +28,8 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 		settings := tcpSettings()
 		settings.Interval = 10 * time.Second
 		c.Want(sorted.Of(
-			upstreamCheck("aaa/s/80", settings, append(manyPeers(1, 400), "10.9.0.1:80")...), upstreamCheck("aab/s/80", settings, manyPeers(2, 400)...),
+			upstreamCheck("aaa/s/80", settings, append(manyPeers(1, 400), "10.9.0.1:80")...),
+			upstreamCheck("aab/s/80", settings, manyPeers(2, 400)...),
 			upstreamCheck("shop/s/80", settings, "10.9.0.1:80"),
 		))
 		script.After(5 * time.Minute)

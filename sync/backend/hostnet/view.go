@@ -84,7 +84,9 @@ func (v *stateBuilder) addRoute(r netlink.Route) {
 
 // addForeignRoute classifies a route that headgate has not installed: as a default route, a connected network, or an ordinary route.
 func (v *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
-	foreign := reach.ForeignRoute{To: to, Via: Addr(r.Gw), Protocol: r.Protocol.String(), Metric: r.Priority, Discards: r.Type != unix.RTN_UNICAST}
+	foreign := reach.ForeignRoute{
+		To: to, Via: Addr(r.Gw), Protocol: r.Protocol.String(), Metric: r.Priority, Discards: r.Type != unix.RTN_UNICAST,
+	}
 	if via, ok := r.Via.(*netlink.Via); ok { // a gateway of the other family (RFC 8950)
 		foreign.Via = Addr(via.Addr)
 	}

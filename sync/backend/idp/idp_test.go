@@ -148,7 +148,9 @@ func TestDiscoveryAndARedirectToAnotherServer(t *testing.T) {
 	moved := strings.Replace(other.URL, "127.0.0.1", "example.com", 1) + "/keys"
 	s := startProvider(t, map[string]http.HandlerFunc{"/keys": redirect(moved)})
 	p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca", Login: true})
-	want := snapshot.ProviderEndpoints{Keys: moved, Authorization: s.URL + "/login", Token: s.URL + "/token", AuthMethods: []string{"client_secret_post"}, Offline: true}
+	want := snapshot.ProviderEndpoints{
+		Keys: moved, Authorization: s.URL + "/login", Token: s.URL + "/token", AuthMethods: []string{"client_secret_post"}, Offline: true,
+	}
 	if fmt.Sprint(p.Endpoints) != fmt.Sprint(want) || len(p.Keys) != 1 || p.Err != "" {
 		t.Errorf("got %+v, want one key and %+v", p, want)
 	}
@@ -165,17 +167,20 @@ func TestFailures(t *testing.T) {
 		`the provider calls itself "https://other.test"`: {discovery, respondWith(`{"issuer": "https://other.test"}`)},
 		"not the metadata of an OpenID provider":         {discovery, respondWith(`<html>`)},
 		"its jwks_uri cannot be used: it is missing":     {discovery, respondWith(`{"issuer": "https://HOST"}`)},
-		"https://refused.test/: the host has no address": {discovery, respondWith(`{"issuer": "https://HOST", "jwks_uri": "https://refused.test/?token"}`)},
-		"https://refused.test: the host has no address":  {"/keys", redirect("https://refused.test")},
-		"it leads from https to http":                    {"/keys", redirect("http://keys.shop.svc/")},
-		"redirected more than 3 times":                   {"/keys", redirect("/keys")},
-		"larger than 256 KiB":                            {"/keys", respondWith(strings.Repeat(" ", 300<<10))},
-		"it has no keys":                                 {"/keys", respondWith(`{"keys": []}`)},
-		"status 404":                                     {"/keys", http.NotFound},
-		"it closes the connection":                       {"/keys", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }},
+		"https://refused.test/: the host has no address": {
+			discovery, respondWith(`{"issuer": "https://HOST", "jwks_uri": "https://refused.test/?token"}`),
+		},
+		"https://refused.test: the host has no address": {"/keys", redirect("https://refused.test")},
+		"it leads from https to http":                   {"/keys", redirect("http://keys.shop.svc/")},
+		"redirected more than 3 times":                  {"/keys", redirect("/keys")},
+		"larger than 256 KiB":                           {"/keys", respondWith(strings.Repeat(" ", 300<<10))},
+		"it has no keys":                                {"/keys", respondWith(`{"keys": []}`)},
+		"status 404":                                    {"/keys", http.NotFound},
+		"it closes the connection":                      {"/keys", func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }},
 	} {
 		s := startProvider(t, map[string]http.HandlerFunc{c.path: c.handler})
-		if p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca"}); !strings.Contains(p.Err, want) || p.Keys != nil {
+		p := runCacheUntil(t, newFile(t), s.ca(), fetchFinished, provider.Spec{Issuer: s.URL, CA: "ca"})
+		if !strings.Contains(p.Err, want) || p.Keys != nil {
 			t.Errorf("got %+v, want %q", p, want)
 		}
 	}

@@ -143,7 +143,8 @@ func TestOutcomesOfARealKernel(t *testing.T) {
 	lan.Join(t, edge, "eth0", netip.MustParsePrefix("10.50.0.2/24"), netip.MustParsePrefix("fd00::2/64"))
 	lan.Join(t, node, "eth0", netip.MustParsePrefix("10.50.0.11/24"), netip.MustParsePrefix("fd00::11/64"))
 	nft := exec.Command("nft", "-f", "-")
-	nft.Stdin = strings.NewReader("table inet t {\nchain c {\ntype filter hook input priority 0\ntcp dport 82 drop\ntcp dport 83 reject\n}\n}\n")
+	nft.Stdin = strings.NewReader(
+		"table inet t {\nchain c {\ntype filter hook input priority 0\ntcp dport 82 drop\ntcp dport 83 reject\n}\n}\n")
 	err := node.Do(func() error {
 		l, err := net.Listen("tcp", "[::]:80")
 		if err != nil {

@@ -195,7 +195,9 @@ func (s *Services) probeBatch(ctx context.Context, wanted *reach.ServiceProbes) 
 
 // prepareRound chooses the targets and the source address of a round. It returns false if this host cannot probe the path now, for
 // example because another host holds the shared address.
-func (s *Services) prepareRound(wanted *reach.ServiceProbes, path reach.ServicePath, localAddresses map[string][]netip.Addr) (reach.ServiceRound, bool) {
+func (s *Services) prepareRound(
+	wanted *reach.ServiceProbes, path reach.ServicePath, localAddresses map[string][]netip.Addr,
+) (reach.ServiceRound, bool) {
 	round := reach.ServiceRound{Sample: wanted.Table.Sample(path.Backend)}
 	if len(round.Sample) == 0 {
 		return round, false

@@ -96,7 +96,8 @@ func (a *connectionAborter) destroySockets(stuck []tcpSocket, err error) {
 		a.config.Log.Info("aborted connections to unreachable nodes", "count", len(stuck), "example", stuck[0].remote())
 	case err != nil && !a.warned:
 		a.warned = true
-		a.config.Log.Warn("cannot abort connections to unreachable nodes (CONFIG_INET_DIAG_DESTROY); their requests wait for a time-out", "err", err)
+		a.config.Log.Warn("cannot abort connections to unreachable nodes (CONFIG_INET_DIAG_DESTROY); their requests wait for a time-out",
+			"err", err)
 	}
 }
 

@@ -34,7 +34,9 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 		_, err := c.Write([]byte("request"))
 		l.must(err)
 	}
-	l.client.Set(reach.Desired{Routes: podRoutes(), Unreachable: []netip.Prefix{podRoutes()[0].To, podRoutes()[1].To, prefix("10.50.0.11/32")}})
+	l.client.Set(reach.Desired{
+		Routes: podRoutes(), Unreachable: []netip.Prefix{podRoutes()[0].To, podRoutes()[1].To, prefix("10.50.0.11/32")},
+	})
 	for _, c := range []net.Conn{stuck4, stuck6} {
 		l.must(c.SetDeadline(time.Now().Add(waitTimeout)))
 		if _, err := c.Read(make([]byte, 1)); !errors.Is(err, unix.ECONNABORTED) {

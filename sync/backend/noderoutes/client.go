@@ -49,7 +49,8 @@ type Client struct {
 // must not block.
 func NewClient(path string, changed func(), log *slog.Logger) *Client {
 	return &Client{
-		http: socket.Client(path, 2*pollLimit), changed: changed, log: log, readRoutes: readInstalledRoutes, ready: make(chan struct{}), interrupt: func() {},
+		http: socket.Client(path, 2*pollLimit), changed: changed, log: log, readRoutes: readInstalledRoutes,
+		ready: make(chan struct{}), interrupt: func() {},
 	}
 }
 
@@ -177,7 +178,9 @@ func (c *Client) publishUnavailable(failure error) {
 		c.log.Debug("cannot read the routes from the kernel", "err", err)
 		routes = c.Observed().Routes
 	}
-	c.publish(reach.Observed{Routes: routes, Unavailable: socket.DescribeError(failure, "the VIP process is not running: systemctl start headgate-vip")})
+	c.publish(reach.Observed{
+		Routes: routes, Unavailable: socket.DescribeError(failure, "the VIP process is not running: systemctl start headgate-vip"),
+	})
 }
 
 func readInstalledRoutes() (map[netip.Prefix]reach.RouteState, error) {

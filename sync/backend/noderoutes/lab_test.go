@@ -102,7 +102,8 @@ func (l *lab) startReconciler() {
 	s, err := socket.Open(l.Context(), l.path("s"), filepath.Join(l.TempDir(), "lock"))
 	l.must(err)
 	l.reconciler = k
-	l.stopReconciler = l.runInBackground(func() { k.Close(); _ = s.Close() }, k.Run, func(ctx context.Context) error { return s.Serve(ctx, k) })
+	l.stopReconciler = l.runInBackground(func() { k.Close(); _ = s.Close() }, k.Run,
+		func(ctx context.Context) error { return s.Serve(ctx, k) })
 }
 
 func (l *lab) startClient() {

@@ -159,6 +159,7 @@ func (p *reconcilePass) logChanges(log *slog.Logger, before map[netip.Prefix]rea
 		}
 	}
 	if failed > 0 {
-		log.Warn("routes to pods are not installed; 'headgate reach' lists them", "count", failed, "example", example.Route.To, "err", example.Error)
+		log.Warn("routes to pods are not installed; 'headgate reach' lists them", "count", failed,
+			"example", example.Route.To, "err", example.Error)
 	}
 }

@@ -24,7 +24,8 @@ const podRoutesTable = "10.244.1.0/24 via 10.50.0.11 dev eth0 src 10.50.0.2 metr
 func (l *lab) countRouteChanges(do func()) int {
 	updates, done := make(chan netlink.RouteUpdate), make(chan struct{})
 	l.must(l.edge.Do(func() error {
-		return netlink.RouteSubscribeWithOptions(updates, done, netlink.RouteSubscribeOptions{ReceiveBufferSize: 8 << 20, ReceiveBufferForceSize: true})
+		return netlink.RouteSubscribeWithOptions(updates, done,
+			netlink.RouteSubscribeOptions{ReceiveBufferSize: 8 << 20, ReceiveBufferForceSize: true})
 	}))
 	do()
 	l.runOnEdge("ip route add blackhole 198.51.100.0/24 proto 99") // the event of this dummy route tells the loop below to stop
@@ -80,7 +81,8 @@ func TestForeignRoutesStay(t *testing.T) {
 
 func TestLeftoverRoutesAndDevicesAreRemoved(t *testing.T) {
 	l := newLab(t)
-	l.runOnEdge(`ip route add 10.244.1.0/24 via 10.50.0.13 proto 171; ip route add 10.244.1.0/24 via 10.50.0.12 proto 171 metric 4096 src 10.50.0.2
+	l.runOnEdge(
+		`ip route add 10.244.1.0/24 via 10.50.0.13 proto 171; ip route add 10.244.1.0/24 via 10.50.0.12 proto 171 metric 4096 src 10.50.0.2
 		ip route add 10.244.9.0/24 via 10.50.0.19 proto 171 metric 4096 src 10.50.0.2; ip route add fd00:244:0:9::/64 via fd00:50::19 proto 171
 		ip route add blackhole 10.244.8.0/24 proto 171
 		ip link add hgvx00000000 type vxlan id 7 dstport 8472; ip link add flannel.9 type vxlan id 9 dstport 8472`)
@@ -116,7 +118,8 @@ func TestThousandRoutesWithoutChurn(t *testing.T) {
 	l := startLab(t)
 	var routes []reach.Route
 	for i := range 500 {
-		routes = append(routes, route(fmt.Sprintf("10.%d.%d.0/24", 244+i/256, i%256), "10.50.0.11"), route(fmt.Sprintf("fd00:244:0:%x::/64", i), "fd00:50::11"))
+		routes = append(routes, route(fmt.Sprintf("10.%d.%d.0/24", 244+i/256, i%256), "10.50.0.11"),
+			route(fmt.Sprintf("fd00:244:0:%x::/64", i), "fd00:50::11"))
 	}
 	began := time.Now()
 	l.install(routes...)
@@ -193,7 +196,9 @@ func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
 func TestInvalidRequestsChangeNothing(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
-	for _, body := range []string{"", "{}\n", "[", `{"route":{"to":"x"}}`, strings.Repeat(" ", 2*maxLineBytes), strings.Repeat("{}\n", maxLines+1) + `{"end":true}`} {
+	for _, body := range []string{
+		"", "{}\n", "[", `{"route":{"to":"x"}}`, strings.Repeat(" ", 2*maxLineBytes), strings.Repeat("{}\n", maxLines+1) + `{"end":true}`,
+	} {
 		response := httptest.NewRecorder()
 		l.reconciler.ServeHTTP(response, httptest.NewRequest(http.MethodPut, Path, strings.NewReader(body)))
 		if response.Code != http.StatusBadRequest {
@@ -205,7 +210,8 @@ func TestInvalidRequestsChangeNothing(t *testing.T) {
 
 func TestUnsafeRoutesAreRefused(t *testing.T) {
 	l := startLab(t)
-	l.runOnEdge("ip address add 10.50.0.100/32 dev eth0; ip address add 10.70.0.1/32 dev lo; ip route add default via 10.80.0.1 dev eth0 onlink")
+	l.runOnEdge(
+		"ip address add 10.50.0.100/32 dev eth0; ip address add 10.70.0.1/32 dev lo; ip route add default via 10.80.0.1 dev eth0 onlink")
 	const node, node6 = "10.50.0.11", "fd00:50::11"
 	fromVIP, elsewhere := route("10.245.1.0/24", node), route("10.245.2.0/24", node)
 	fromVIP.Source, elsewhere.Interface = addr("10.50.0.100"), "eth9"

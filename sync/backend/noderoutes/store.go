@@ -12,7 +12,9 @@ import (
 
 // loadRoutes returns the routes to pods that were saved before the last restart or reboot. A damaged file is logged and moved aside.
 func (k *Reconciler) loadRoutes() []reach.Route {
-	d, err := statefile.Load(k.config.File, func(text []byte) (reach.Desired, error) { return readDesired(bytes.NewReader(text), k.config.Rest) })
+	d, err := statefile.Load(k.config.File, func(text []byte) (reach.Desired, error) {
+		return readDesired(bytes.NewReader(text), k.config.Rest)
+	})
 	if err != nil {
 		k.config.Log.Warn("cannot read the stored routes; the daemon will send them again", "file", k.config.File, "err", err)
 	}

@@ -30,7 +30,9 @@ func (l *lab) moveNodeBehindRouter() []reach.Route {
 	l.runIn(l.node, `ip link set eth0 down; ip route add default via 10.51.0.1; ip route add default via fd00:51::1
 		ip link add flannel.1 up address 02:00:00:00:00:04 type vxlan id 1 dstport 8472 local 10.51.0.11 nolearning
 		ip link add flannel-v6.1 up address 02:00:00:00:00:06 type vxlan id 1 dstport 8472 local fd00:51::11 nolearning`)
-	return []reach.Route{vxlanRoute("10.244.1.0/24", "10.51.0.11", "02:00:00:00:00:04"), vxlanRoute("fd00:244:0:1::/64", "fd00:51::11", "02:00:00:00:00:06")}
+	return []reach.Route{
+		vxlanRoute("10.244.1.0/24", "10.51.0.11", "02:00:00:00:00:04"), vxlanRoute("fd00:244:0:1::/64", "fd00:51::11", "02:00:00:00:00:06"),
+	}
 }
 
 var ipv4DeviceName = tunnelID{1, 8472, false}.name()
@@ -40,10 +42,12 @@ func TestTunnel(t *testing.T) {
 	l := startLab(t)
 	routes := l.moveNodeBehindRouter()
 	// Start with a wrong node address and a wrong MAC address. The correct routes must replace their entries.
-	l.install(vxlanRoute("10.244.1.0/24", "10.51.0.77", "02:00:00:00:00:04"), vxlanRoute("fd00:244:0:1::/64", "fd00:51::11", "02:00:00:00:00:77"))
+	l.install(vxlanRoute("10.244.1.0/24", "10.51.0.77", "02:00:00:00:00:04"),
+		vxlanRoute("fd00:244:0:1::/64", "fd00:51::11", "02:00:00:00:00:77"))
 	l.install(routes...)
 	l.assertPodsReachable()
-	if got := l.runOnEdge("bridge fdb; ip neigh show nud permanent"); strings.Contains(got, "10.51.0.77") || strings.Contains(got, "00:00:00:77") {
+	if got := l.runOnEdge("bridge fdb; ip neigh show nud permanent"); strings.Contains(got, "10.51.0.77") ||
+		strings.Contains(got, "00:00:00:77") {
 		t.Errorf("old entries are left:\n%s", got)
 	}
 	if got := l.runOnEdge("ip link"); !strings.Contains(got, "mtu 1450") || !strings.Contains(got, "mtu 1430") {

@@ -57,7 +57,10 @@ type Manager struct {
 
 // New returns a Manager. If the host's network cannot be read, it logs that and plans nothing, so the proxy uses all endpoints unchanged.
 func New(c Config) *Manager {
-	m := &Manager{changed: make(chan struct{}, 1), planner: reach.NewPlanner(), plan: reach.Plan{Table: &reach.Table{}}, changeLog: changeLogger{log: c.Log}}
+	m := &Manager{
+		changed: make(chan struct{}, 1), planner: reach.NewPlanner(), plan: reach.Plan{Table: &reach.Table{}},
+		changeLog: changeLogger{log: c.Log},
+	}
 	m.noNodes.Store(true)
 	m.routes = noderoutes.NewClient(c.Socket, m.routesChanged, c.Log)
 	m.prober = nodeprobe.New(nodeprobe.Config{Changed: m.signal, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: probeFall})

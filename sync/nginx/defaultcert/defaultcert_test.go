@@ -38,7 +38,8 @@ func TestCertificateIsGeneratedOnceAndReused(t *testing.T) {
 		t.Fatal(err)
 	}
 	leaf := pair.Leaf
-	if leaf.Subject.CommonName != CommonName || !leaf.NotAfter.Equal(testTime().AddDate(10, 0, 0)) || leaf.IsCA || leaf.PublicKeyAlgorithm.String() != "ECDSA" {
+	if leaf.Subject.CommonName != CommonName || !leaf.NotAfter.Equal(testTime().AddDate(10, 0, 0)) || leaf.IsCA ||
+		leaf.PublicKeyAlgorithm.String() != "ECDSA" {
 		t.Errorf("certificate %v, until %v, CA %t, %v", leaf.Subject, leaf.NotAfter, leaf.IsCA, leaf.PublicKeyAlgorithm)
 	}
 	if !files.NotAfter.Equal(leaf.NotAfter) {
@@ -69,10 +70,16 @@ func TestUnusableFilesAreRenamedAndReplaced(t *testing.T) {
 	}{
 		{"empty certificate", func(f Files) error { return os.WriteFile(f.Certificate, nil, 0o600) }, []string{"default.key", "default.crt"}, ""},
 		{"empty key", func(f Files) error { return os.WriteFile(f.Key, nil, 0o600) }, []string{"default.crt", "default.key"}, ""},
-		{"no key at all", func(f Files) error { return os.WriteFile(f.Key, []byte("not a key"), 0o600) }, []string{"default.crt", "default.key"}, "not a key"},
+		{
+			"no key at all", func(f Files) error { return os.WriteFile(f.Key, []byte("not a key"), 0o600) },
+			[]string{"default.crt", "default.key"}, "not a key",
+		},
 		{"a certificate alone", func(f Files) error { return os.Remove(f.Key) }, []string{"default.crt"}, "-----BEGIN CERTIFICATE"},
 		{"a key alone", func(f Files) error { return os.Remove(f.Certificate) }, []string{"default.key"}, "-----BEGIN PRIVATE KEY"},
-		{"a folder", func(f Files) error { return errors.Join(os.Remove(f.Key), os.Mkdir(f.Key, 0o700)) }, []string{"default.key", "default.crt"}, "-----BEGIN CERTIFICATE"},
+		{
+			"a folder", func(f Files) error { return errors.Join(os.Remove(f.Key), os.Mkdir(f.Key, 0o700)) },
+			[]string{"default.key", "default.crt"}, "-----BEGIN CERTIFICATE",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			dir := t.TempDir()

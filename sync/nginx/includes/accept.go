@@ -48,7 +48,9 @@ func (t Validator) Accept(ctx context.Context, lastGood Set) Result {
 	if err := t.Validate(ctx, lastGood); err != nil {
 		if len(lastGood) == 0 || t.Validate(ctx, nil) != nil {
 			// The test fails even without any file, so it says nothing about the files. Keep the old files, which may restrict access.
-			return Result{Files: lastGood, LastGood: lastGood, Refused: append(refused, fmt.Sprintf("%s: the files cannot be tested: %v", t.Dir, err))}
+			return Result{
+				Files: lastGood, LastGood: lastGood, Refused: append(refused, fmt.Sprintf("%s: the files cannot be tested: %v", t.Dir, err)),
+			}
 		}
 		accepted = nil // the old files are now invalid too, for example because a module was removed
 	}

@@ -81,11 +81,13 @@ func TestExplain(t *testing.T) {
 	}{
 		{"nothing to tell", "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n", ProbeResult{Status: 400}, ""},
 		{
-			"redirect", "HTTP/1.1 308 x\r\nLocation: https://h/\r\nX-Headgate-Explain: {\"revision\":7,\"name\":\"h\",\"host\":\"h\",\"path\":\"\\/e\"}\r\n\r\n",
+			"redirect",
+			"HTTP/1.1 308 x\r\nLocation: https://h/\r\nX-Headgate-Explain: {\"revision\":7,\"name\":\"h\",\"host\":\"h\",\"path\":\"\\/e\"}\r\n\r\n",
 			ProbeResult{Status: 308, Location: "https://h/", Router: &RouterView{Revision: 7, Name: "h", Host: &host, Path: "/e"}}, "",
 		},
 		{
-			"sent", `HTTP/1.1 200 OK` + "\r\n" + `X-Headgate-Explain: {"host":"h","upstream":{"id":"u","known":true,"count":2,"algorithm":"a"},"route":` +
+			"sent",
+			`HTTP/1.1 200 OK` + "\r\n" + `X-Headgate-Explain: {"host":"h","upstream":{"id":"u","known":true,"count":2,"algorithm":"a"},"route":` +
 				`{"type":"exact","path":"/e","source":["Ingress","n","i","s","80"],"maxBody":5,"policy":"1,2,3,4","profile":"p",` +
 				`"redirects":true,"rewrites":true,"backends":["u"],"unavailable":true}}` + "\r\n" +
 				`X-Headgate-Sent: {"request":"PUT /a b HTTP/1.1","host":"h:1"}` + "\r\n\r\n",
@@ -187,8 +189,10 @@ func TestFinalResponse(t *testing.T) {
 		stream string
 		want   int
 	}{
-		"interim ones are skipped": {"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", 200},
-		"a switch of protocols":    {"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n", 101},
+		"interim ones are skipped": {
+			"HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", 200,
+		},
+		"a switch of protocols": {"HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\n\r\n", 101},
 	} {
 		res, err := readFinalResponse(bufio.NewReader(strings.NewReader(c.stream)), http.MethodGet)
 		if err != nil || res.StatusCode != c.want {

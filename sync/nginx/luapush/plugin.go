@@ -14,7 +14,9 @@ func (c *Client) LoadPlugin(ctx context.Context, name, source string, hooks []st
 	if err != nil {
 		return "", fmt.Errorf("encode the plugin: %w", err)
 	}
-	resp, err := c.call(ctx, controlRequest{method: http.MethodPost, path: "/v1/plugin", body: body, header: http.Header{"Content-Type": {"application/json"}}})
+	resp, err := c.call(ctx, controlRequest{
+		method: http.MethodPost, path: "/v1/plugin", body: body, header: http.Header{"Content-Type": {"application/json"}},
+	})
 	if err != nil {
 		return "", err
 	}

@@ -119,7 +119,9 @@ func Detect(ctx context.Context, s Search) (Installation, error) {
 	inst.Features.Brotli = s.optionalModule(info, "ngx_http_brotli_filter_module.so")
 	var errs []error
 	if !versionAtLeast(info.version, minVersion) {
-		errs = append(errs, fmt.Errorf("version %s is too old: install nginx %s or newer, as Debian 12 and Ubuntu 24.04 have it, or OpenResty 1.21.4 or newer", info.version, minVersion))
+		errs = append(errs,
+			fmt.Errorf("version %s is too old: install nginx %s or newer, as Debian 12 and Ubuntu 24.04 have it, or OpenResty 1.21.4 or newer",
+				info.version, minVersion))
 	}
 	if len(inst.Modules) == 0 {
 		inst.Modules, err = s.findLuaModules(info)

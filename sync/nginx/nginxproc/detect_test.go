@@ -102,7 +102,8 @@ func TestDetect(t *testing.T) {
 			nginx: map[string]string{openResty: openRestyVersion, "/usr/sbin/nginx": debianVersion},
 			files: append(openRestyFiles(), debianFiles()...),
 			want: Installation{
-				Binary: "ROOT" + openResty, Version: "1.27.1", OpenResty: true, Features: Features{HTTP2Directive: true, HTTP3: true}, Others: []string{"ROOT/usr/sbin/nginx"},
+				Binary: "ROOT" + openResty, Version: "1.27.1", OpenResty: true, Features: Features{HTTP2Directive: true, HTTP3: true},
+				Others:   []string{"ROOT/usr/sbin/nginx"},
 				LuaPath:  "ROOT/usr/local/openresty/lualib/?.lua;ROOT/usr/local/openresty/lualib/?/init.lua",
 				LuaCPath: "ROOT/usr/local/openresty/lualib/?.so",
 			},
@@ -113,8 +114,9 @@ func TestDetect(t *testing.T) {
 				"/opt/resty/lualib/resty/core.lua", "/opt/resty/lualib/resty/lrucache.lua", "/opt/resty/lualib/cjson.so"),
 			search: Search{Binary: "ROOT/opt/resty/bin/openresty"},
 			want: Installation{
-				Binary: "ROOT/opt/resty/bin/openresty", Version: "1.27.1", Reason: IsSet, OpenResty: true, Features: Features{HTTP2Directive: true, HTTP3: true},
-				LuaPath: "ROOT/opt/resty/lualib/?.lua;ROOT/opt/resty/lualib/?/init.lua", LuaCPath: "ROOT/opt/resty/lualib/?.so",
+				Binary: "ROOT/opt/resty/bin/openresty", Version: "1.27.1", Reason: IsSet, OpenResty: true,
+				Features: Features{HTTP2Directive: true, HTTP3: true},
+				LuaPath:  "ROOT/opt/resty/lualib/?.lua;ROOT/opt/resty/lualib/?/init.lua", LuaCPath: "ROOT/opt/resty/lualib/?.so",
 			},
 		},
 		"both, Debian's in use": {
@@ -178,9 +180,11 @@ func TestDetect(t *testing.T) {
 			},
 		},
 		"everything set": {
-			nginx:  map[string]string{"/opt/nginx": debianVersion},
-			files:  []string{"/opt/ndk.so", "/opt/lua.so"},
-			search: Search{Binary: "ROOT/opt/nginx", Modules: []string{"ROOT/opt/ndk.so", "ROOT/opt/lua.so"}, LuaPath: "/l/?.lua", LuaCPath: "/c/?.so"},
+			nginx: map[string]string{"/opt/nginx": debianVersion},
+			files: []string{"/opt/ndk.so", "/opt/lua.so"},
+			search: Search{
+				Binary: "ROOT/opt/nginx", Modules: []string{"ROOT/opt/ndk.so", "ROOT/opt/lua.so"}, LuaPath: "/l/?.lua", LuaCPath: "/c/?.so",
+			},
 			want: Installation{
 				Binary: "ROOT/opt/nginx", Version: "1.22.1", Reason: IsSet,
 				Modules: []string{"ROOT/opt/ndk.so", "ROOT/opt/lua.so"}, LuaPath: "/l/?.lua", LuaCPath: "/c/?.so",
@@ -190,7 +194,8 @@ func TestDetect(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			root := makeFakeRoot(t, tc.nginx, tc.files...)
 			search := tc.search
-			search.Root, search.Binary, search.Current = root, strings.Replace(search.Binary, "ROOT", root, 1), strings.Replace(search.Current, "ROOT", root, 1)
+			search.Root, search.Binary, search.Current = root, strings.Replace(search.Binary, "ROOT", root, 1),
+				strings.Replace(search.Current, "ROOT", root, 1)
 			for i, m := range search.Modules {
 				search.Modules[i] = strings.Replace(m, "ROOT", root, 1)
 			}
@@ -219,9 +224,14 @@ func TestDetectReportsMissingComponents(t *testing.T) {
 		search Search
 		want   []string
 	}{
-		"nothing":       {root: makeFakeRoot(t, nil), want: []string{"no nginx found", "proxy.binary"}},
-		"no lua at all": {root: makeFakeRoot(t, nginx), want: []string{"ndk_http_module.so", "ngx_http_lua_module.so", "proxy.modules", "resty/core.lua", "lua-resty-lrucache", "cjson.so", "proxy.luaCPath"}},
-		"no cjson":      {root: makeFakeRoot(t, nginx, debianFiles()[:4]...), want: []string{"cjson.so is in none of", "install lua-cjson"}},
+		"nothing": {root: makeFakeRoot(t, nil), want: []string{"no nginx found", "proxy.binary"}},
+		"no lua at all": {
+			root: makeFakeRoot(t, nginx),
+			want: []string{
+				"ndk_http_module.so", "ngx_http_lua_module.so", "proxy.modules", "resty/core.lua", "lua-resty-lrucache", "cjson.so", "proxy.luaCPath",
+			},
+		},
+		"no cjson": {root: makeFakeRoot(t, nginx, debianFiles()[:4]...), want: []string{"cjson.so is in none of", "install lua-cjson"}},
 		"module set, missing": {root: makeFakeRoot(t, nginx, debianFiles()...), search: Search{Modules: []string{"/nowhere/lua.so"}},
 			want: []string{"proxy.modules", "/nowhere/lua.so"}},
 		"module set, relative": {root: makeFakeRoot(t, nginx, debianFiles()...), search: Search{Modules: []string{"lua.so"}},
@@ -259,7 +269,8 @@ func TestParseTestOutput(t *testing.T) {
 			ConfError{Message: `unknown directive "foo"`, Line: 42},
 		},
 		"warning first": {
-			"nginx: [warn] the \"user\" directive makes sense only if\nnginx: [emerg] bind() to 10.9.9.9:80 failed (99: Cannot assign requested address)\n",
+			"nginx: [warn] the \"user\" directive makes sense only if\nnginx: [emerg] bind() to 10.9.9.9:80 failed (99: " +
+				"Cannot assign requested address)\n",
 			ConfError{Message: "bind() to 10.9.9.9:80 failed (99: Cannot assign requested address)"},
 		},
 		"log that cannot be opened first": {
@@ -299,7 +310,9 @@ func FuzzParseTest(f *testing.F) {
 }
 
 func TestMinimumVersion(t *testing.T) {
-	for version, wantTooOld := range map[string]bool{"1.18.0": true, "1.19.9": true, "1.19.10": false, "1.22.1": false, "1.9.15": true, "2.0.0": false} {
+	for version, wantTooOld := range map[string]bool{
+		"1.18.0": true, "1.19.9": true, "1.19.10": false, "1.22.1": false, "1.9.15": true, "2.0.0": false,
+	} {
 		if got := !versionAtLeast(version, minVersion); got != wantTooOld {
 			t.Errorf("%s: %v", version, got)
 		}
@@ -311,8 +324,9 @@ func TestFeatures(t *testing.T) {
 	for text, want := range map[string]Features{
 		debianVersion:    {},
 		openRestyVersion: {HTTP2Directive: true, HTTP3: true},
-		"nginx version: nginx/1.25.0\n" + http3Args:                               {},
-		"nginx version: nginx/1.25.2\n" + http3Args:                               {HTTP2Directive: true}, // the Lua module supports HTTP/3 only from 1.25.3
+		"nginx version: nginx/1.25.0\n" + http3Args: {},
+		// the Lua module supports HTTP/3 only from 1.25.3
+		"nginx version: nginx/1.25.2\n" + http3Args:                               {HTTP2Directive: true},
 		"nginx version: nginx/1.25.3\n" + http3Args:                               {HTTP2Directive: true, HTTP3: true},
 		"nginx version: nginx/1.31.0\nconfigure arguments: --with-http_v2_module": {HTTP2Directive: true, NoThreads: true},
 	} {

@@ -120,12 +120,18 @@ func TestAdoptRemovesLeftovers(t *testing.T) {
 	}
 	cfg.PIDFile = env.path("nginx.pid")
 	testPIDFile := func(pid int) string { return fmt.Sprintf("%s.test-%d", cfg.PIDFile, pid) }
-	wantRemoved := []string{env.path("nginx.conf.new"), filepath.Join(cfg.FilesDir, "b.pem"), filepath.Join(cfg.FilesDir, ".b.pem123"), testPIDFile(exited.Process.Pid)}
+	wantRemoved := []string{
+		env.path("nginx.conf.new"), filepath.Join(cfg.FilesDir, "b.pem"), filepath.Join(cfg.FilesDir, ".b.pem123"),
+		testPIDFile(exited.Process.Pid),
+	}
 	boot := env.withFiles(env.conf("boot", "", ""), "c.pem").Text // nginx's systemd unit is testing this configuration
 	if err := os.WriteFile(env.path("nginx.conf.boot"), boot, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	wantKept := []string{filepath.Join(cfg.FilesDir, "a.pem"), filepath.Join(cfg.FilesDir, "c.pem"), testPIDFile(os.Getpid()), testPIDFile(0), cfg.PIDFile + ".test-x"}
+	wantKept := []string{
+		filepath.Join(cfg.FilesDir, "a.pem"), filepath.Join(cfg.FilesDir, "c.pem"), testPIDFile(os.Getpid()), testPIDFile(0),
+		cfg.PIDFile + ".test-x",
+	}
 	for _, path := range append(slices.Clone(wantRemoved), wantKept...) {
 		if err := os.WriteFile(path, []byte("# left\n"), 0o600); err != nil {
 			t.Fatal(err)

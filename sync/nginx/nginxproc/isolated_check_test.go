@@ -40,7 +40,8 @@ func TestConfigTestFollowsNoSymlinksInProxyDir(t *testing.T) {
 	}
 
 	conf.Text = append(conf.Text, "misspelt on;\n"...)
-	if message := fmt.Sprint(New(cfg).Install(t.Context(), conf)); !strings.Contains(message, "misspelt") || strings.Contains(message, ".check-") {
+	message := fmt.Sprint(New(cfg).Install(t.Context(), conf))
+	if !strings.Contains(message, "misspelt") || strings.Contains(message, ".check-") {
 		t.Errorf("the error must name the mistake, and not the copy: %s", message)
 	}
 	if copies, _ := filepath.Glob(env.path(".check-*")); len(copies) > 0 {

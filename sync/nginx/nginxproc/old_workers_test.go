@@ -46,7 +46,9 @@ func countWorkers(proxy *Proxy, title string) int {
 func TestDrainingGenerationsAreLimited(t *testing.T) {
 	env := newNginxTestEnv(t)
 	proxy := New(env.proxyConfig())
-	echoServer := fmt.Sprintf("server { listen unix:%s; location / { content_by_lua_block { ngx.req.read_body() ngx.print(ngx.req.get_body_data()) } } }", env.path("held.sock"))
+	echoServer := fmt.Sprintf(
+		"server { listen unix:%s; location / { content_by_lua_block { ngx.req.read_body() ngx.print(ngx.req.get_body_data()) } } }",
+		env.path("held.sock"))
 	var pending []net.Conn
 	const generations = maxDrainingGenerations + 3
 	for n := range generations {

@@ -72,7 +72,8 @@ type TakenAddress struct {
 // String says who has the address and how to free it.
 func (t TakenAddress) String() string {
 	if t.UDP {
-		return "UDP port " + t.Address + " is taken by " + t.By.String() + ": free it (" + strings.Replace(t.By.Remedy(), "ss -ltnp", "ss -lunp", 1) + ")"
+		return "UDP port " + t.Address + " is taken by " + t.By.String() + ": free it (" +
+			strings.Replace(t.By.Remedy(), "ss -ltnp", "ss -lunp", 1) + ")"
 	}
 	return t.Address + " is taken by " + t.By.String() + ": free it (" + t.By.Remedy() + ")"
 }

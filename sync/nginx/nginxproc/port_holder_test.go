@@ -107,7 +107,8 @@ func TestUnitOfCgroup(t *testing.T) {
 
 func TestParseListenAddresses(t *testing.T) {
 	const before = "http {\n    server {\n        listen 0.0.0.0:80 default_server;\n    }\n}\n"
-	const after = before + "server {\n listen [::]:443 ssl;\n listen 0.0.0.0:80;\n listen \"unix:/run/x.sock\";\n listen unix:/y;\n # listen 1.2.3.4:5;\n}\n"
+	const after = before +
+		"server {\n listen [::]:443 ssl;\n listen 0.0.0.0:80;\n listen \"unix:/run/x.sock\";\n listen unix:/y;\n # listen 1.2.3.4:5;\n}\n"
 	if got := fmt.Sprint(parseListenAddresses([]byte(after))); got != "[0.0.0.0:80 [::]:443]" {
 		t.Errorf("%s", got)
 	}
@@ -173,10 +174,12 @@ func TestPortConflictInExternalMode(t *testing.T) {
 	}
 	defer func() { _ = l.Close() }()
 	conflicting := env.conf("two", "", "")
-	conflicting.Text = []byte(strings.Replace(string(conflicting.Text), "listen 127.0.0.1:", "listen "+l.Addr().String()+";\n        listen 127.0.0.1:", 1))
+	conflicting.Text = []byte(strings.Replace(string(conflicting.Text), "listen 127.0.0.1:",
+		"listen "+l.Addr().String()+";\n        listen 127.0.0.1:", 1))
 	err = proxy.Apply(t.Context(), conflicting)
 	var failure *ReloadError
-	if !errors.As(err, &failure) || len(failure.Taken) != 1 || failure.Taken[0].Address != l.Addr().String() || failure.Taken[0].By.PID != os.Getpid() {
+	if !errors.As(err, &failure) || len(failure.Taken) != 1 || failure.Taken[0].Address != l.Addr().String() ||
+		failure.Taken[0].By.PID != os.Getpid() {
 		t.Fatalf("%v", err)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {

@@ -29,7 +29,9 @@ func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, supervised bool
 	case err == nil:
 		return "", false
 	case errors.Is(err, unix.EADDRNOTAVAIL):
-		return fmt.Sprintf("this edge host cannot listen on %s while it lacks the address; have the administrator set the sysctl ip_nonlocal_bind to 1", addr), false
+		return fmt.Sprintf(
+			"this edge host cannot listen on %s while it lacks the address; have the administrator set the sysctl ip_nonlocal_bind to 1",
+			addr), false
 	case !errors.Is(err, unix.EADDRINUSE):
 		return fmt.Sprintf("this edge host cannot listen on %s: %v; write another port", addr, err), false
 	}
@@ -47,7 +49,8 @@ func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, supervised bool
 		case held == addr: // nginx already listens on this address
 			return "", false
 		default: // nginx listens on an overlapping address, such as the wildcard
-			return fmt.Sprintf("the proxy cannot add %s while it listens on %s; write another port, or give the Gateway an address of its own", addr, held), false
+			return fmt.Sprintf("the proxy cannot add %s while it listens on %s; write another port, or give the Gateway an address of its own",
+				addr, held), false
 		}
 	}
 	return describeConflict(addr, holder)
@@ -83,7 +86,8 @@ func (h Holder) mayBeStreamProcess() bool {
 }
 
 func describeConflict(addr netip.AddrPort, holder Holder) (reason string, supervised bool) {
-	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", addr, holder), holder.Unit != "" && holder.Unit != unitOf(os.Getpid())
+	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", addr, holder), holder.Unit != "" &&
+		holder.Unit != unitOf(os.Getpid())
 }
 
 // tryBind binds the address with the same socket options as nginx, and closes it again. It does not call listen, so it neither

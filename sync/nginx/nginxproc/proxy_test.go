@@ -691,7 +691,8 @@ func TestSocketRemovedExternal(t *testing.T) {
 				t.Errorf("resume: %v, %v", running, err)
 			}
 			err := proxy.Apply(t.Context(), env.conf("one", "", ""))
-			if !errors.Is(err, ErrSocketGone) || !strings.Contains(err.Error(), env.path("control.sock")+" is gone: systemctl restart headgate-proxy") {
+			if !errors.Is(err, ErrSocketGone) ||
+				!strings.Contains(err.Error(), env.path("control.sock")+" is gone: systemctl restart headgate-proxy") {
 				t.Errorf("error %v", err)
 			}
 			if s, err := os.ReadFile(env.path("error.log")); err != nil || bytes.Contains(s, []byte("signal 1 (SIGHUP)")) {
@@ -742,7 +743,9 @@ func TestAddressTaken(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 	pid := strconv.Itoa(os.Getpid())
-	if text := fmt.Sprint(err); !strings.HasPrefix(text, "start nginx: "+address+" is taken by ") || !strings.Contains(text, "PID "+pid) || strings.Count(text, address) != 1 {
+	text := fmt.Sprint(err)
+	if !strings.HasPrefix(text, "start nginx: "+address+" is taken by ") || !strings.Contains(text, "PID "+pid) ||
+		strings.Count(text, address) != 1 {
 		t.Errorf("error %v", err)
 	}
 	if err := l.Close(); err != nil {
@@ -757,9 +760,11 @@ func TestParseBindFailures(t *testing.T) {
 		log  string
 		want []string
 	}{
-		"nothing":      {"", nil},
-		"five tries":   {strings.Repeat(line, 5) + "still could not bind()", []string{"127.0.0.1:80"}},
-		"two":          {line + "nginx: [emerg] bind() to [::]:443 failed (98: Address already in use) | " + line, []string{"127.0.0.1:80", "[::]:443"}},
+		"nothing":    {"", nil},
+		"five tries": {strings.Repeat(line, 5) + "still could not bind()", []string{"127.0.0.1:80"}},
+		"two": {
+			line + "nginx: [emerg] bind() to [::]:443 failed (98: Address already in use) | " + line, []string{"127.0.0.1:80", "[::]:443"},
+		},
 		"other reason": {"bind() to 0.0.0.0:80 failed (13: Permission denied)", nil},
 	} {
 		if got := parseBindFailures(tc.log); !slices.Equal(got, tc.want) {

@@ -49,7 +49,9 @@ func TestQUICListenersAreInherited(t *testing.T) {
 // quicConf returns a test configuration with an additional HTTP/3 listener. generation is the configuration's name.
 func (b *nginxTestEnv) quicConf(generation string) Conf {
 	b.t.Helper()
-	return b.conf(generation, "", fmt.Sprintf("server {\n listen 127.0.0.1:%d quic reuseport;\n ssl_certificate %s; ssl_certificate_key %s; }", b.port, b.path("crt"), b.path("key")))
+	return b.conf(generation,
+		"", fmt.Sprintf("server {\n listen 127.0.0.1:%d quic reuseport;\n ssl_certificate %s; ssl_certificate_key %s; }",
+			b.port, b.path("crt"), b.path("key")))
 }
 
 // udpSockets returns the sorted inodes of the UDP sockets on nginx's port.
@@ -80,7 +82,9 @@ func (b *nginxTestEnv) writeCertificate() {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	for name, block := range map[string]*pem.Block{"crt": {Type: "CERTIFICATE", Bytes: pair.Certificate[0]}, "key": {Type: "PRIVATE KEY", Bytes: key}} {
+	for name, block := range map[string]*pem.Block{
+		"crt": {Type: "CERTIFICATE", Bytes: pair.Certificate[0]}, "key": {Type: "PRIVATE KEY", Bytes: key},
+	} {
 		if err := os.WriteFile(b.path(name), pem.EncodeToMemory(block), 0o600); err != nil {
 			b.t.Fatal(err)
 		}

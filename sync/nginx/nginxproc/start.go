@@ -190,8 +190,8 @@ func (p *Proxy) abortStart(ctx context.Context, child *os.Process, master proces
 // (ngx_open_listening_sockets).
 const bindTimeout = 3 * time.Second
 
-// awaitState polls the proxy's state until done returns true. It fails at the deadline, when nginx logs that it gave up, when another program holds
-// an address, or when the master ends.
+// awaitState polls the proxy's state until done returns true. It fails at the deadline, when nginx logs that it gave up, when another
+// program holds an address, or when the master ends.
 func (p *Proxy) awaitState(ctx context.Context, logs *logTails, done func(luapush.State) bool, master process) error {
 	var failure error
 	nextPortCheck := time.Now().Add(bindTimeout)

@@ -90,7 +90,9 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err := p.stopOrphansIf(ctx, func(o process) bool { return containsProcess(inherited.workers, o) }); err != nil {
 		return err
 	}
-	if err := p.awaitState(ctx, logs, func(s luapush.State) bool { return s.MasterPID == master.pid && hasWorkerOf(s, "") }, master); err != nil {
+	if err := p.awaitState(ctx, logs, func(s luapush.State) bool {
+		return s.MasterPID == master.pid && hasWorkerOf(s, "")
+	}, master); err != nil {
 		// Stop the failed master so that it releases the ports. systemd does not know its PID yet.
 		return errors.Join(p.newReloadError("start", logs, err), master.signal(unix.SIGTERM))
 	}
@@ -169,7 +171,8 @@ func (p *Proxy) checkBinary() error {
 	if !ok || SameProgram(master.binaryPath(), p.cfg.Binary) {
 		return nil
 	}
-	return fmt.Errorf("%s runs (PID %d), but %s should: run systemctl restart headgate-proxy headgate, which refuses no request", master.binaryPath(), master.pid, p.cfg.Binary)
+	return fmt.Errorf("%s runs (PID %d), but %s should: run systemctl restart headgate-proxy headgate, which refuses no request",
+		master.binaryPath(), master.pid, p.cfg.Binary)
 }
 
 // CheckAndReload tests the nginx.conf on disk, and then makes the master reload it.

@@ -76,7 +76,10 @@ func TestHelperLaunch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	env := &nginxTestEnv{t: t, dir: dir, installation: inst, client: luapush.New(luapush.Config{Socket: filepath.Join(dir, "control.sock"), Timeout: 10 * time.Second})}
+	env := &nginxTestEnv{
+		t: t, dir: dir, installation: inst,
+		client: luapush.New(luapush.Config{Socket: filepath.Join(dir, "control.sock"), Timeout: 10 * time.Second}),
+	}
 	defer env.client.Close()
 	if err := env.newUnitProxy().Launch(t.Context()); err != nil {
 		t.Fatal(err)

@@ -109,7 +109,10 @@ func TestEachChangeCausesASignal(t *testing.T) {
 			name: "a single file", follow: []string{"conf/a"}, setup: func(d testDir) { d.write("conf/a", "1") },
 			steps: []step{
 				{"it is written", func(d testDir) { d.write("conf/a", "2") }},
-				{"a tool writes a temporary file beside it and renames", func(d testDir) { d.write("conf/.ansible_tmp1", "3"); d.rename("conf/.ansible_tmp1", "conf/a") }},
+				{
+					"a tool writes a temporary file beside it and renames",
+					func(d testDir) { d.write("conf/.ansible_tmp1", "3"); d.rename("conf/.ansible_tmp1", "conf/a") },
+				},
 				{"and once more", func(d testDir) { d.write("conf/.ansible_tmp2", "4"); d.rename("conf/.ansible_tmp2", "conf/a") }},
 				{"it is removed", func(d testDir) { d.remove("conf/a") }},
 				{"it comes back", func(d testDir) { d.write("conf/a", "5") }},

@@ -21,7 +21,9 @@ type watchTargets struct {
 
 // newWatchTargets resolves absolute paths.
 func newWatchTargets(paths []string) *watchTargets {
-	t := &watchTargets{folders: map[string]bool{}, wholeFolders: map[string]bool{}, contentFolders: map[string]bool{}, names: map[string]bool{}}
+	t := &watchTargets{
+		folders: map[string]bool{}, wholeFolders: map[string]bool{}, contentFolders: map[string]bool{}, names: map[string]bool{},
+	}
 	for _, path := range paths {
 		t.addPath(path)
 	}

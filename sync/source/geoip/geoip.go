@@ -100,7 +100,8 @@ func (k *Updater) convertIfChanged() error {
 	if err != nil {
 		return err
 	}
-	if k.lastConverted != nil && os.SameFile(info, k.lastConverted) && info.Size() == k.lastConverted.Size() && info.ModTime().Equal(k.lastConverted.ModTime()) {
+	if k.lastConverted != nil && os.SameFile(info, k.lastConverted) && info.Size() == k.lastConverted.Size() &&
+		info.ModTime().Equal(k.lastConverted.ModTime()) {
 		return nil
 	}
 	table, err := Read(path)

@@ -67,7 +67,9 @@ func TestFilesWithoutCountriesAreRefused(t *testing.T) {
 // The database is first missing, then valid, then corrupt, and finally removed from the configuration. The table that was built from
 // the valid database must survive the corrupt one, even across a restart.
 func TestTheLastGoodTableStays(t *testing.T) {
-	config := Config{Database: filepath.Join(t.TempDir(), "countries.mmdb"), Table: filepath.Join(t.TempDir(), "table"), Log: slog.New(slog.DiscardHandler)}
+	config := Config{
+		Database: filepath.Join(t.TempDir(), "countries.mmdb"), Table: filepath.Join(t.TempDir(), "table"), Log: slog.New(slog.DiscardHandler),
+	}
 	write := func(content []byte) {
 		t.Helper()
 		if err := os.WriteFile(config.Database, content, 0o600); err != nil {

@@ -119,5 +119,6 @@ func hashOf(table []byte) []byte {
 
 // isIntact reports whether a table has the right magic and checksum.
 func isIntact(table []byte) bool {
-	return len(table) > headerBytes && string(table[:len(magic)]) == magic && slices.Equal(table[headerBytes-hashBytes:headerBytes], hashOf(table))
+	return len(table) > headerBytes && string(table[:len(magic)]) == magic &&
+		slices.Equal(table[headerBytes-hashBytes:headerBytes], hashOf(table))
 }

@@ -33,7 +33,9 @@ type serverAddresses struct {
 
 // newServerAddresses takes the host of a rest.Config: a URL, or a host with or without a port.
 func newServerAddresses(host string, changed func()) *serverAddresses {
-	s := &serverAddresses{dialer: net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}, changed: changed, dialed: map[netip.Addr]struct{}{}}
+	s := &serverAddresses{
+		dialer: net.Dialer{Timeout: 30 * time.Second, KeepAlive: 30 * time.Second}, changed: changed, dialed: map[netip.Addr]struct{}{},
+	}
 	if !strings.Contains(host, "://") {
 		host = "https://" + host
 	}

@@ -35,7 +35,10 @@ func TestHealthMonitorRecordsConnectionFaults(t *testing.T) {
 		{name: "a watch", url: watch, status: 200, bodyErr: io.EOF},
 		{name: "the first list", url: list, stillSyncing: true, status: 200, bodyErr: io.EOF},
 		{name: "a list again", url: list, status: 200, bodyErr: io.EOF, want: "the ingresses were listed again"},
-		{name: "the same as a watch (KEP-3157)", url: watch + "&sendInitialEvents=true", status: 200, bodyErr: io.EOF, want: "the ingresses were listed again"},
+		{
+			name: "the same as a watch (KEP-3157)", url: watch + "&sendInitialEvents=true", status: 200, bodyErr: io.EOF,
+			want: "the ingresses were listed again",
+		},
 		{name: "a probe", url: list + "?limit=1", status: 200, bodyErr: io.EOF},
 		{name: "no connection", url: watch, transportErr: errors.New("refused"), want: "a request to the API server failed"},
 		{name: "a watch that breaks", url: watch, status: 200, bodyErr: io.ErrUnexpectedEOF, want: "a watch broke off"},

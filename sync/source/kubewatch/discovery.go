@@ -52,7 +52,8 @@ func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Ki
 	if err := discover(ctx, client, &served, kind.Group, kind.Version); err != nil {
 		// A 404 is definite. For a kind with a companion resource, so is a 503 from an API server that is ready: the group then belongs to
 		// an aggregated API server rather than to CRDs.
-		return !apierrors.IsNotFound(err) && (kind.RequiredSibling == "" || !apierrors.IsServiceUnavailable(err) || checkReady(ctx, client.Discovery().RESTClient()) != nil)
+		return !apierrors.IsNotFound(err) &&
+			(kind.RequiredSibling == "" || !apierrors.IsServiceUnavailable(err) || checkReady(ctx, client.Discovery().RESTClient()) != nil)
 	}
 	hasResource := func(resource string) bool {
 		return slices.ContainsFunc(served.APIResources, func(r metav1.APIResource) bool { return r.Name == resource })

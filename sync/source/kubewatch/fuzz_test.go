@@ -10,9 +10,12 @@ import (
 // FuzzKubeconfig checks that loading any file either yields a server or returns an error that mentions the kubeconfig, and never panics.
 func FuzzKubeconfig(f *testing.F) {
 	for _, text := range []string{
-		"apiVersion: v1\nkind: Config\ncurrent-context: a\ncontexts: [{name: a, context: {cluster: c, user: u}}]\nclusters: [{name: c, cluster: {server: 'https://127.0.0.1:1'}}]\nusers: [{name: u, user: {token: x}}]\n",
-		"current-context: a\n", "contexts: {a: b}\n", "- a\n", "", "\x00", "clusters: [{name: c, cluster: {server: '::', certificate-authority-data: '!'}}]\n",
-		"apiVersion: v1\ncurrent-context: a\ncontexts: [{name: a, context: {cluster: c}}]\nclusters: [{name: c, cluster: {server: 'unix:///x', certificate-authority: nowhere}}]\n",
+		"apiVersion: v1\nkind: Config\ncurrent-context: a\ncontexts: [{name: a, context: {cluster: c, user: u}}]\n" +
+			"clusters: [{name: c, cluster: {server: 'https://127.0.0.1:1'}}]\nusers: [{name: u, user: {token: x}}]\n",
+		"current-context: a\n", "contexts: {a: b}\n", "- a\n",
+		"", "\x00", "clusters: [{name: c, cluster: {server: '::', certificate-authority-data: '!'}}]\n",
+		"apiVersion: v1\ncurrent-context: a\ncontexts: [{name: a, context: {cluster: c}}]\nclusters: [{name: c, cluster: {server: " +
+			"'unix:///x', certificate-authority: nowhere}}]\n",
 	} {
 		f.Add([]byte(text))
 	}

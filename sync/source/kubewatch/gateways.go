@@ -151,7 +151,8 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 			effect = "those that were read last stay in force"
 		}
 		faults = append(faults, snapshot.Fault{
-			Kind: kind.Name, Origin: "cluster", Message: reason.Message + "; until then " + effect, Warning: kind.Foreign() && !t.holdsRoutesBack(kind),
+			Kind: kind.Name, Origin: "cluster", Message: reason.Message + "; until then " + effect,
+			Warning: kind.Foreign() && !t.holdsRoutesBack(kind),
 		})
 	}
 	return faults

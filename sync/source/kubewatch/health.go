@@ -270,7 +270,8 @@ func (h *healthMonitor) recordResponse(request *http.Request, status int) {
 	switch {
 	case status == http.StatusForbidden && h.forbidden[r] == "":
 		h.forbidden[r] = r.advice()
-		h.log.Warn("the API server refuses a read", "verb", r.verb, "resource", r.resource, "group", r.group, "namespace", r.namespace, "advice", r.advice())
+		h.log.Warn("the API server refuses a read", "verb", r.verb, "resource", r.resource, "group", r.group,
+			"namespace", r.namespace, "advice", r.advice())
 	case status < 300:
 		h.clearForbidden(r)
 	}

@@ -72,7 +72,8 @@ func (s *session) newInformer(
 	}
 	registration, err := informer.AddEventHandler(&handler{kind: kind.Name, tables: s.tables, objects: s.objects, changed: changed})
 	// These three calls fail only if the informer has already been started.
-	if err := errors.Join(err, informer.SetTransform(s.objects.transform(kind)), informer.SetWatchErrorHandlerWithContext(onWatchError)); err != nil {
+	if err := errors.Join(err, informer.SetTransform(s.objects.transform(kind)),
+		informer.SetWatchErrorHandlerWithContext(onWatchError)); err != nil {
 		panic(fmt.Sprintf("kubewatch: a new informer on %s: %v", kind.Resource, err))
 	}
 	return informer, registration.HasSyncedChecker()

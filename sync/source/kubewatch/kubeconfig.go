@@ -87,7 +87,8 @@ func loadKubeconfig(config Config) (loadedKubeconfig, error) {
 		// Ignore a read error here. It makes requests fail later, and is reported then.
 		if token, err := os.ReadFile(cluster.BearerTokenFile); err == nil {
 			if text, _ := textfile.Decode(token); !bytes.Equal(bytes.TrimSpace(text), bytes.TrimSpace(token)) {
-				return result, fmt.Errorf("the token file %s is UTF-16 or has a byte order mark (BOM): save it as UTF-8 without one", cluster.BearerTokenFile)
+				return result, fmt.Errorf("the token file %s is UTF-16 or has a byte order mark (BOM): save it as UTF-8 without one",
+					cluster.BearerTokenFile)
 			}
 			result.token = sha256.Sum256(token)
 		}

@@ -45,7 +45,8 @@ func TestSnapshotsAreSortedAndImmutable(t *testing.T) {
 		table := newTables()
 		model := map[snapshot.Key]*snapshot.Service{}
 		keys := rapid.Custom(func(t *rapid.T) snapshot.Key {
-			return snapshot.Key{Namespace: rapid.SampledFrom([]string{"a", "b"}).Draw(t, "ns"), Name: rapid.StringMatching(`[a-d]{1,2}`).Draw(t, "name")}
+			return snapshot.Key{Namespace: rapid.SampledFrom([]string{"a", "b"}).Draw(t, "ns"), Name: rapid.StringMatching(`[a-d]{1,2}`).Draw(t,
+				"name")}
 		})
 		var earlier, earlierCopy []*snapshot.Service
 		for range rapid.IntRange(0, 60).Draw(t, "steps") {
@@ -164,13 +165,17 @@ func TestHandlerAppliesInformerEvents(t *testing.T) {
 
 func TestFQDNEndpointSliceIsReportedAsFault(t *testing.T) {
 	tables, objects := newTables(), newObjectCache()
-	fqdn := convert(t, objects, &discoveryv1.EndpointSlice{ObjectMeta: objectMeta("web-1", "u1", "5"), AddressType: discoveryv1.AddressTypeFQDN})
+	fqdn := convert(t, objects, &discoveryv1.EndpointSlice{
+		ObjectMeta: objectMeta("web-1", "u1", "5"), AddressType: discoveryv1.AddressTypeFQDN,
+	})
 	tables.put(fqdn)
 	s := tables.snapshot()
 	if s.EndpointSlices.Len() != 0 || len(s.Faults) != 1 || s.Faults[0].Key.Name != "web-1" || !tables.has(fqdn.id) {
 		t.Errorf("got %+v", s)
 	}
-	tables.put(convert(t, objects, &discoveryv1.EndpointSlice{ObjectMeta: objectMeta("web-1", "u1", "6"), AddressType: discoveryv1.AddressTypeIPv4}))
+	tables.put(convert(t, objects, &discoveryv1.EndpointSlice{
+		ObjectMeta: objectMeta("web-1", "u1", "6"), AddressType: discoveryv1.AddressTypeIPv4,
+	}))
 	if s := tables.snapshot(); s.EndpointSlices.Len() != 1 || len(s.Faults) != 0 {
 		t.Errorf("got %+v", s)
 	}
@@ -191,7 +196,10 @@ func TestParseResourceRead(t *testing.T) {
 		{"GET", "/api/v1/services?watch=true", resourceRead{"watch", "", "services", ""}, true},
 		{"GET", "/api/v1/namespaces/shop/secrets?fieldSelector=x&watch=1", resourceRead{"watch", "", "secrets", "shop"}, true},
 		{"GET", "/apis/networking.k8s.io/v1/ingresses", resourceRead{"list", "networking.k8s.io", "ingresses", ""}, true},
-		{"GET", "/k8s/clusters/c-1/apis/discovery.k8s.io/v1/namespaces/a/endpointslices", resourceRead{"list", "discovery.k8s.io", "endpointslices", "a"}, true},
+		{
+			"GET", "/k8s/clusters/c-1/apis/discovery.k8s.io/v1/namespaces/a/endpointslices",
+			resourceRead{"list", "discovery.k8s.io", "endpointslices", "a"}, true,
+		},
 		{"GET", "/api/v1/namespaces/shop/secrets/one", resourceRead{}, false},
 		{"GET", "/apis/coordination.k8s.io/v1/namespaces/a/leases/b", resourceRead{}, false},
 		{"PATCH", "/apis/networking.k8s.io/v1/namespaces/a/ingresses", resourceRead{}, false},
@@ -205,7 +213,8 @@ func TestParseResourceRead(t *testing.T) {
 			t.Errorf("%s %s: got %+v, %v", c.method, c.url, got, ok)
 		}
 	}
-	const want = `may not watch secrets in namespace shop: add to the Role (or ClusterRole) of headgate's ServiceAccount: {apiGroups: [""], resources: [secrets], verbs: [list, watch]}`
+	const want = `may not watch secrets in namespace shop: add to the Role (or ClusterRole) of headgate's ServiceAccount: {apiGroups: ` +
+		`[""], resources: [secrets], verbs: [list, watch]}`
 	if got := (resourceRead{"watch", "", "secrets", "shop"}).advice(); got != want {
 		t.Errorf("advice %s", got)
 	}
@@ -387,7 +396,8 @@ func TestLoadKubeconfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if first.config.UserAgent != "headgate/1.2.3" || first.config.BearerTokenFile != filepath.Join(folder, "token") || string(first.config.CAData) != "one" {
+	if first.config.UserAgent != "headgate/1.2.3" || first.config.BearerTokenFile != filepath.Join(folder, "token") ||
+		string(first.config.CAData) != "one" {
 		t.Errorf("config %s", first.config)
 	}
 	if want := []string{path, filepath.Join(folder, "ca.crt"), filepath.Join(folder, "token")}; !slices.Equal(first.files, want) {
@@ -578,7 +588,8 @@ func TestClientGoLogLevelsAreLowered(t *testing.T) {
 	log.Info("info")
 	log.With("a", 1).WithGroup("g").Error("error", "b", 2)
 	got := out.String()
-	if strings.Contains(got, "verbose") || !strings.Contains(got, "level=DEBUG msg=info") || !strings.Contains(got, "level=WARN msg=error a=1 g.b=2") {
+	if strings.Contains(got, "verbose") || !strings.Contains(got, "level=DEBUG msg=info") ||
+		!strings.Contains(got, "level=WARN msg=error a=1 g.b=2") {
 		t.Errorf("log:\n%s", got)
 	}
 	out.Reset()

@@ -27,7 +27,8 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 		var mu sync.Mutex // guards the fake response and the request count
 		status, body, requests := http.StatusInternalServerError, "{}", 0
 		client, err := kubernetes.NewForConfig(&rest.Config{
-			Host: "http://api.test", QPS: -1, ContentConfig: rest.ContentConfig{ContentType: "application/json", AcceptContentTypes: "application/json"},
+			Host: "http://api.test", QPS: -1,
+			ContentConfig: rest.ContentConfig{ContentType: "application/json", AcceptContentTypes: "application/json"},
 			Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
 				if !strings.HasSuffix(r.URL.Path, "/namespaces/headgate-system/leases/edge-status") {
 					t.Errorf("unexpected request for %s", r.URL)
@@ -61,7 +62,11 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 			want   *snapshot.Classless
 		}{
 			{"an older release holds the Lease", 200, `{` + renewed + `}`, leaseRetry, &snapshot.Classless{All: true}},
-			{"a host has recorded an Ingress", 200, `{"metadata": {"annotations": {"headgate.io/served-without-class": "shop/web"}}, ` + renewed + `}`, leaseRetry, &snapshot.Classless{Served: []snapshot.Key{web}}},
+			{
+				"a host has recorded an Ingress", 200,
+				`{"metadata": {"annotations": {"headgate.io/served-without-class": "shop/web"}}, ` + renewed + `}`, leaseRetry,
+				&snapshot.Classless{Served: []snapshot.Key{web}},
+			},
 			{"the permission is revoked", 403, `{}`, leasePeriod, &snapshot.Classless{Served: []snapshot.Key{web}}},
 			{"the API server fails", 500, `{}`, leasePeriod, &snapshot.Classless{Served: []snapshot.Key{web}}},
 			{"there is no Lease", 404, `{"kind": "Status", "apiVersion": "v1", "reason": "NotFound", "code": 404}`, leaseRetry, nil},

@@ -194,14 +194,16 @@ func (n *namedSecrets) setOverLimit(overLimit []snapshot.Key) {
 		return
 	}
 	if len(n.overLimit) == 0 {
-		n.log.Warn("too many Secrets of type Opaque are named: some are not read; give them type kubernetes.io/tls", "left", len(overLimit), "most", maxNamed)
+		n.log.Warn("too many Secrets of type Opaque are named: some are not read; give them type kubernetes.io/tls",
+			"left", len(overLimit), "most", maxNamed)
 	}
 	for _, key := range n.overLimit {
 		n.tables.remove(objectID{overLimitKind, key})
 	}
 	for _, key := range overLimit {
 		n.tables.put(&cachedObject{id: objectID{overLimitKind, key}, fault: &snapshot.Fault{Kind: "Secret", Key: key, Message: fmt.Sprintf(
-			"the Secret is not read: Ingresses name more Secrets of type Opaque than the %d that are read for all namespaces, and namespace %s has its share; "+
+			"the Secret is not read: Ingresses name more Secrets of type Opaque than the %d that are read for all namespaces, "+
+				"and namespace %s has its share; "+
 				"recreate it with type kubernetes.io/tls, or name fewer", maxNamed, key.Namespace)}})
 	}
 	n.overLimit = overLimit

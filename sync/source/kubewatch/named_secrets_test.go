@@ -22,7 +22,10 @@ func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
 	}
 	opaqueSecret := func(name, uid string) *cachedObject {
 		out, err := objects.transformNamed(&corev1.Secret{
-			ObjectMeta: objectMeta(name, uid, uid), Type: corev1.SecretTypeOpaque, Data: map[string][]byte{"ca.crt": []byte("x"), "password": []byte(strings.Repeat("y ", 9000)), "auth": []byte("z"), "ann": []byte("{PLAIN}z")},
+			ObjectMeta: objectMeta(name, uid, uid), Type: corev1.SecretTypeOpaque,
+			Data: map[string][]byte{
+				"ca.crt": []byte("x"), "password": []byte(strings.Repeat("y ", 9000)), "auth": []byte("z"), "ann": []byte("{PLAIN}z"),
+			},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -91,7 +94,8 @@ func TestSecretWatchesAreSharedFairlyAmongNamespaces(t *testing.T) {
 	reference("aaa", 3000)
 	reference("aab", 3000)
 	reference("shop", 20)
-	if read, faults := applyLimit(); read["shop"] != 20 || read["aaa"] != 290 || read["aab"] != 290 || faults["shop"] != 0 || faults["aaa"] != 2710 {
+	if read, faults := applyLimit(); read["shop"] != 20 || read["aaa"] != 290 || read["aab"] != 290 || faults["shop"] != 0 ||
+		faults["aaa"] != 2710 {
 		t.Errorf("read %v, faults %v", read, faults)
 	}
 	secrets.wanted = nil

@@ -204,7 +204,8 @@ func (s *session) addList(kind snapshot.Kind, scope snapshot.Key) error {
 	})
 	s.lists = append(s.lists, requiredInformer{
 		name: strings.TrimRight(kind.Name+" "+scope.String(), " /"), run: informer.RunWithContext, done: listed,
-		seenVersion: informer.LastSyncResourceVersion, serverVersion: newVersionProbe(requests), permission: watchPermission(kind, scope), secrets: secrets,
+		seenVersion: informer.LastSyncResourceVersion, serverVersion: newVersionProbe(requests),
+		permission: watchPermission(kind, scope), secrets: secrets,
 	})
 	return nil
 }

@@ -39,7 +39,8 @@ func TestFilesOfRelease04LoseNoField(t *testing.T) {
 func checkStoreOfRelease(t *testing.T, release, server string) {
 	st := &store{dir: "../../../test/e2e/upgrade/testdata/" + release + "/gateway-api", log: slog.New(slog.DiscardHandler)}
 	state := st.load(server, func(string) bool { return true })
-	for name := range strings.FieldsSeq("GatewayClass Gateway ListenerSet HTTPRoute GRPCRoute TLSRoute TCPRoute UDPRoute ReferenceGrant BackendTLSPolicy Namespace") {
+	for name := range strings.FieldsSeq(
+		"GatewayClass Gateway ListenerSet HTTPRoute GRPCRoute TLSRoute TCPRoute UDPRoute ReferenceGrant BackendTLSPolicy Namespace") {
 		kind, _ := snapshot.KindNamed(name)
 		if objects := slices.Collect(kind.All(state.lists)); !state.known[name] || len(objects) == 0 || objects[0].Metadata().Name == "" {
 			t.Fatalf("%s: known %t, objects %+v", name, state.known[name], objects)

@@ -76,7 +76,8 @@ func TestVersionsSurviveARestart(t *testing.T) {
 		t.Errorf("the file must not be accessible to other users: mode %v, %v", info.Mode(), err)
 	}
 	// The private key "k" would be printed as 0x6b or 107.
-	if text := fmt.Sprintf("%v %+v %#v", want.PeerSecrets[0], *want.PeerSecrets[0], *want.PeerSecrets[0]); strings.Contains(text, "{0x6b}") || strings.Contains(text, "[107]") || !strings.Contains(text, "[redacted]") {
+	text := fmt.Sprintf("%v %+v %#v", want.PeerSecrets[0], *want.PeerSecrets[0], *want.PeerSecrets[0])
+	if strings.Contains(text, "{0x6b}") || strings.Contains(text, "[107]") || !strings.Contains(text, "[redacted]") {
 		t.Errorf("a key is printed: %s", text)
 	}
 }

@@ -136,8 +136,8 @@ func NewFilter(limits Limits, remembered Sizes) *Filter {
 // SetLimits replaces the limits. Held objects stay held, under the new limits.
 func (f *Filter) SetLimits(limits Limits) { f.limits = limits.orDefaults() }
 
-// Pass takes a complete snapshot and returns the one to serve, or nil to keep serving the previous process's state. Call it for each snapshot,
-// and periodically while something is held.
+// Pass takes a complete snapshot and returns the one to serve, or nil to keep serving the previous process's state. Call it for each
+// snapshot, and periodically while something is held.
 func (f *Filter) Pass(now time.Time, s *snapshot.Snapshot, health SourceHealth) *snapshot.Snapshot {
 	f.inputCounter.controllers, f.outputCounter.controllers = f.limits.Controllers, f.limits.Controllers
 	f.inputCounter.gateways, f.outputCounter.gateways = f.limits.Gateways, f.limits.Gateways
@@ -283,7 +283,9 @@ func (f *Filter) withHeldObjects(s *snapshot.Snapshot) *snapshot.Snapshot {
 
 // dropOldCheckpoints removes the checkpoints that were replaced before the window began.
 func (f *Filter) dropOldCheckpoints(now time.Time) {
-	f.checkpoints = slices.DeleteFunc(f.checkpoints, func(m checkpoint) bool { return !m.until.IsZero() && now.Sub(m.until) >= f.limits.Window })
+	f.checkpoints = slices.DeleteFunc(f.checkpoints, func(m checkpoint) bool {
+		return !m.until.IsZero() && now.Sub(m.until) >= f.limits.Window
+	})
 }
 
 // addCheckpoint records the current output, at most checkpointsPerWindow times per window.

@@ -150,7 +150,9 @@ func TestLosses(t *testing.T) {
 			s.removeApps(c.from, c.to)
 			if left := 40 - c.to; c.wantHeld {
 				s.expectServed(40, 80)
-				if r := s.filter.Report(); r.Held() != (Sizes{Routes: c.to, Endpoints: 2 * c.to, Services: c.to}) || r.Now.Routes != left || r.Why != "a watch broke off" || !r.Until.Equal(s.now.Add(10*time.Minute)) {
+				r := s.filter.Report()
+				if r.Held() != (Sizes{Routes: c.to, Endpoints: 2 * c.to, Services: c.to}) || r.Now.Routes != left || r.Why != "a watch broke off" ||
+					!r.Until.Equal(s.now.Add(10*time.Minute)) {
 					t.Errorf("report %+v", r)
 				}
 			} else {

@@ -168,7 +168,8 @@ func (g *Guard) logChanges(now time.Time, before, after Report) {
 	case after.Held().minus(g.loggedSizes) != (Sizes{}) && now.Sub(g.loggedAt) >= growthPeriod:
 		g.loggedSizes = after.Held()
 		g.loggedAt = now
-		g.log.Warn("the source lists even fewer objects; still serving the old ones", "had", after.Before.String(), "has", after.Now.String(), "until", after.Until)
+		g.log.Warn("the source lists even fewer objects; still serving the old ones", "had", after.Before.String(),
+			"has", after.Now.String(), "until", after.Until)
 	}
 }
 
@@ -182,7 +183,8 @@ func (g *Guard) checkAge(now time.Time) {
 	switch old := now.Sub(g.upToDateAt) > g.config.MaxAge; {
 	case old && !g.tooOld:
 		g.tooOld = true
-		g.log.Error("the served state is older than lossGuard.maxAge: still serving it", "age", now.Sub(g.upToDateAt).Round(time.Second), "maxAge", g.config.MaxAge)
+		g.log.Error("the served state is older than lossGuard.maxAge: still serving it", "age", now.Sub(g.upToDateAt).Round(time.Second),
+			"maxAge", g.config.MaxAge)
 	case !old && g.tooOld:
 		g.tooOld = false
 		g.log.Info("what is served is current again")

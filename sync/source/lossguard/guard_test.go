@@ -139,7 +139,8 @@ func TestGuardRelistsAndThenReleases(t *testing.T) {
 		}
 	})
 	for _, want := range []string{
-		`level=WARN msg="the source suddenly lists far fewer objects; still serving the old ones" had="40 routes, 80 endpoints, 40 services" has="10 routes, 20 endpoints, 10 services" why="a watch broke off"`,
+		`level=WARN msg="the source suddenly lists far fewer objects; still serving the old ones" had="40 routes, 80 endpoints, ` +
+			`40 services" has="10 routes, 20 endpoints, 10 services" why="a watch broke off"`,
 		`level=INFO msg="serving what the source lists again" why="a complete reading of the source, in good order, confirms that they are gone"`,
 	} {
 		if strings.Count(logged.String(), want) != 1 {
@@ -245,31 +246,34 @@ func TestGuardRemembersOverARestart(t *testing.T) {
 
 func TestStaleStateIsReportedButStillServed(t *testing.T) {
 	var logged bytes.Buffer
-	withGuard(t, Config{MaxAge: time.Hour, Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(guard *Guard, source *fakeSource, _ *fakeCluster) {
-		servedRoutes(t, guard)
-		advanceClock(2 * time.Hour)
-		if got := guard.Condition(); got.Age != 0 || got.TooOld {
-			t.Errorf("healthy: %+v", got)
-		}
-		source.edit(func() { source.health.Healthy = false })
-		advanceClock(30 * time.Minute)
-		if got := guard.Condition(); got.Age.Round(time.Minute) != 30*time.Minute || got.TooOld {
-			t.Errorf("after 30 minutes: %+v", got)
-		}
-		advanceClock(31 * time.Minute)
-		if got := guard.Condition(); !got.TooOld || got.MaxAge != time.Hour {
-			t.Errorf("after an hour: %+v", got)
-		}
-		if got := servedRoutes(t, guard); got != 40 {
-			t.Errorf("a stale state must still be served, got %d routes", got)
-		}
-		source.edit(func() { source.health.Healthy = true })
-		advanceClock(2 * time.Second)
-		if got := guard.Condition(); got.Age != 0 || got.TooOld {
-			t.Errorf("healthy again: %+v", got)
-		}
-	})
-	for _, want := range []string{`level=ERROR msg="the served state is older than lossGuard.maxAge: still serving it"`, `level=INFO msg="what is served is current again"`} {
+	withGuard(t, Config{MaxAge: time.Hour, Logger: slog.New(slog.NewTextHandler(&logged, nil))},
+		func(guard *Guard, source *fakeSource, _ *fakeCluster) {
+			servedRoutes(t, guard)
+			advanceClock(2 * time.Hour)
+			if got := guard.Condition(); got.Age != 0 || got.TooOld {
+				t.Errorf("healthy: %+v", got)
+			}
+			source.edit(func() { source.health.Healthy = false })
+			advanceClock(30 * time.Minute)
+			if got := guard.Condition(); got.Age.Round(time.Minute) != 30*time.Minute || got.TooOld {
+				t.Errorf("after 30 minutes: %+v", got)
+			}
+			advanceClock(31 * time.Minute)
+			if got := guard.Condition(); !got.TooOld || got.MaxAge != time.Hour {
+				t.Errorf("after an hour: %+v", got)
+			}
+			if got := servedRoutes(t, guard); got != 40 {
+				t.Errorf("a stale state must still be served, got %d routes", got)
+			}
+			source.edit(func() { source.health.Healthy = true })
+			advanceClock(2 * time.Second)
+			if got := guard.Condition(); got.Age != 0 || got.TooOld {
+				t.Errorf("healthy again: %+v", got)
+			}
+		})
+	for _, want := range []string{
+		`level=ERROR msg="the served state is older than lossGuard.maxAge: still serving it"`, `level=INFO msg="what is served is current again"`,
+	} {
 		if strings.Count(logged.String(), want) != 1 {
 			t.Errorf("want once %s in\n%s", want, logged.String())
 		}

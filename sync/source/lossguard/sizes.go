@@ -31,7 +31,10 @@ func (s Sizes) String() string {
 	for _, p := range []struct {
 		n    int
 		name string
-	}{{s.Routes, "routes"}, {s.Endpoints, "endpoints"}, {s.Services, "services"}, {s.Secrets, "secrets"}, {s.LoadBalancers, "load balancers"}, {s.GatewayRoutes, "Gateway routes"}} {
+	}{
+		{s.Routes, "routes"}, {s.Endpoints, "endpoints"}, {s.Services, "services"}, {s.Secrets, "secrets"}, {s.LoadBalancers, "load balancers"},
+		{s.GatewayRoutes, "Gateway routes"},
+	} {
 		if p.n > 0 {
 			parts = append(parts, fmt.Sprintf("%d %s", p.n, p.name))
 		}

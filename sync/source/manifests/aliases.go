@@ -24,8 +24,10 @@ func (y *yamlReader) checkAliasExpansion(root *yaml.Node, raw rawDocument) *synt
 	case len(raw.text)+added > maxObjectBytes:
 		return tooLarge(line, "with its aliases resolved, the document")
 	case added > y.aliasBudget:
-		return &syntaxError{line, fmt.Sprintf("with its aliases resolved, the file is larger than %d MiB or grows more than %d times: write fewer aliases",
-			maxFileBytes>>20, maxAliasGrowth)}
+		return &syntaxError{
+			line, fmt.Sprintf("with its aliases resolved, the file is larger than %d MiB or grows more than %d times: write fewer aliases",
+				maxFileBytes>>20, maxAliasGrowth),
+		}
 	}
 	y.aliasBudget -= added
 	return nil

@@ -193,7 +193,9 @@ func (y *yamlReader) parseTree(p rawDocument) (*yaml.Node, *syntaxError) {
 	}
 	if bytes.Contains(p.text, []byte(noBreakSpace)) {
 		if word := findNoBreakSpace(&tree); word != nil {
-			return nil, &syntaxError{p.linesBefore + word.Line, "this is not YAML: write spaces, not non-breaking spaces; quote a value that needs one"}
+			return nil, &syntaxError{
+				p.linesBefore + word.Line, "this is not YAML: write spaces, not non-breaking spaces; quote a value that needs one",
+			}
 		}
 	}
 	if err := y.checkAliasExpansion(tree.Content[0], p); err != nil {

@@ -34,7 +34,8 @@ func TestNoDocumentIsDropped(t *testing.T) {
 	secret := func(name string) string {
 		return `{"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "` + name + `"}}`
 	}
-	expectSnapshot(t, snapshotOf(t, "\uFEFF"+secret("a")+"\uFEFF"+secret("b")+"\r"+secret("c")), "Secret default/a @f:1", "Secret default/b @f:1", "Secret default/c @f:2")
+	expectSnapshot(t, snapshotOf(t, "\uFEFF"+secret("a")+"\uFEFF"+secret("b")+"\r"+secret("c")), "Secret default/a @f:1",
+		"Secret default/b @f:1", "Secret default/c @f:2")
 	expectSnapshot(t, snapshotOf(t, secret("a")+"\n... "+secret("b")), "Secret default/a @f:1", "Secret default/b @f:2")
 	expectSnapshot(t, snapshotOf(t, service+"%YAML 1.1\n---\n"+secret("b")), "Service default/web @f:1", "Secret default/b @f:8")
 	for text, want := range map[string]string{
@@ -60,7 +61,8 @@ func TestErrorMessagesDoNotLeakSecretValues(t *testing.T) {
 	var texts []string
 	for _, value := range []string{
 		"*S", "{{S}}", "{{ .S }}", "{[S]: a}", "{~: S}", "{S, S}", "!!int S", "!!float S", "!!bool S", "!!timestamp S", "!!null S", "!!binary S!",
-		"!S!S S", "&S [*S]", "[S]", "{S: S}", "S: S", `"S`, `"\S"`, `"S" S`, "'S'S'", "@S", "%S", "`S", "|S", ">S", "- S", "? S", "S\x01", "S\xff",
+		"!S!S S", "&S [*S]", "[S]", "{S: S}", "S: S", `"S`, `"\S"`, `"S" S`, "'S'S'", "@S", "%S",
+		"`S", "|S", ">S", "- S", "? S", "S\x01", "S\xff",
 		"[.nan, S]", "{<<: S}", "737373", "737373.5", "[737373]", "S\n  S", "a\nS: S", "a\nS:\n",
 	} {
 		texts = append(texts, head+"stringData:\n  password: "+value+"\n", head+"data:\n  password: "+value+"\n")
@@ -77,7 +79,8 @@ func TestErrorMessagesDoNotLeakSecretValues(t *testing.T) {
 			t.Errorf("%q has no fault", text)
 		}
 		for _, f := range faults {
-			if message := fmt.Sprint(f); strings.Contains(message, "unter2") || strings.Contains(message, "737373") || strings.Contains(message, "^") {
+			message := fmt.Sprint(f)
+			if strings.Contains(message, "unter2") || strings.Contains(message, "737373") || strings.Contains(message, "^") {
 				t.Errorf("%q: %s", text, message)
 			}
 		}

@@ -48,7 +48,8 @@ func TestFirstDefinitionOfAnObjectWins(t *testing.T) {
 	env.write("a.yaml", ingress("a", "a.test")+"---\n"+ingress("a", "again.test"))
 	inFolder := func(folder, name string) string { return filepath.Join(folder, name) }
 	fault := func(origin string) string {
-		return "fault " + origin + " Ingress default/a: " + inFolder(first, "a.yaml:1") + " already defines this Ingress, and the first by file name is served: rename one of the two, or keep only the one with the right access control"
+		return "fault " + origin + " Ingress default/a: " + inFolder(first, "a.yaml:1") + " already defines this Ingress, " +
+			"and the first by file name is served: rename one of the two, or keep only the one with the right access control"
 	}
 	expectSnapshot(t, env.scan(), "Ingress default/a a.test @"+inFolder(first, "a.yaml:1"),
 		fault(inFolder(first, "a.yaml:18")), fault(inFolder(first, "b.yaml:1")), fault(inFolder(second, "a.yaml:1")))
@@ -104,7 +105,8 @@ func TestHealth(t *testing.T) {
 		t.Error("a source that lacks a folder is complete")
 	}
 	must(os.WriteFile(folder, nil, 0o600))
-	scanAndExpect("a file", false, start, "the folder "+folder+" is not a folder: name the folder that holds the files in manifests (--manifests)", "level=WARN")
+	scanAndExpect("a file", false, start,
+		"the folder "+folder+" is not a folder: name the folder that holds the files in manifests (--manifests)", "level=WARN")
 	must(os.Remove(folder))
 	must(os.Mkdir(folder, 0o700))
 	must(os.WriteFile(filepath.Join(folder, "a.yaml"), []byte(service), 0o600))
@@ -177,7 +179,9 @@ func TestLimits(t *testing.T) {
 		t.Fatal(err)
 	}
 	env.write("long.yaml", "a: "+strings.Repeat("x", maxObjectBytes))
-	env.write("bomb.yaml", "a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b]\nd: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\ne: &e [*d,*d,*d,*d,*d,*d,*d,*d,*d]\nf: &f [*e,*e,*e,*e,*e,*e,*e,*e,*e]\ng: &g [*f,*f,*f,*f,*f,*f,*f,*f,*f]\nh: [*g,*g,*g,*g,*g,*g,*g,*g,*g]\n")
+	env.write("bomb.yaml", "a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b]\n"+
+		"d: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\ne: &e [*d,*d,*d,*d,*d,*d,*d,*d,*d]\nf: &f [*e,*e,*e,*e,*e,*e,*e,*e,*e]\n"+
+		"g: &g [*f,*f,*f,*f,*f,*f,*f,*f,*f]\nh: [*g,*g,*g,*g,*g,*g,*g,*g,*g]\n")
 	expectSnapshot(t, env.scan(),
 		"fault big.yaml: the file is larger than 16 MiB: split it; what it last held is still served",
 		"fault bomb.yaml:1: with its aliases resolved, the document is larger than 3 MiB: no API server would take it",

@@ -20,7 +20,8 @@ func foreignKind(apiVersion, name string) (snapshot.Kind, bool) {
 	const maxNameLength = 40 // limits the cost of computing edit distances
 	group, _, _ := strings.Cut(apiVersion, "/")
 	for _, k := range snapshot.Kinds() {
-		if k.Foreign() && max(len(name), len(group)) <= maxNameLength && spelling.Distance(group, k.Group) <= 2 && spelling.Distance(name, k.BareName()) <= 1 {
+		if k.Foreign() && max(len(name), len(group)) <= maxNameLength && spelling.Distance(group, k.Group) <= 2 &&
+			spelling.Distance(name, k.BareName()) <= 1 {
 			return k, true
 		}
 	}

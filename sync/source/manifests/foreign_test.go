@@ -20,11 +20,13 @@ spec:
   authorization: {defaultAction: Deny}
 `
 	for _, edit := range [][2]string{
-		{"", ""}, {"v1alpha1", "v1"}, {"envoyproxy.io", "envoyproxy.com"}, {"envoyproxy", "envoyporxy"}, {"apiVersion", "version"}, {"SecurityPolicy", "securitypolicy"},
+		{"", ""}, {"v1alpha1", "v1"}, {"envoyproxy.io", "envoyproxy.com"}, {"envoyproxy", "envoyporxy"}, {"apiVersion", "version"},
+		{"SecurityPolicy", "securitypolicy"},
 		{"SecurityPolicy", "SecurityPolcy"}, {"{defaultAction: Deny}", "{defaultAction: Deny"}, {"  authorization", "\tauthorization"},
 		{"name: office", "name: Office"}, {"name: office", "name: 123"}, {"name: office, ", ""}, {"name: office", "name: office, labels: 1"},
 		{"spec", "spce"}, {"  targetRefs", "  tragetRefs"}, {"spec:\n  targetRefs", "spec: {}\ntargetRefs"}, {"HTTPRoute", "HTTPRoutes"},
-		{"kind: HTTPRoute, ", ""}, {"name: admin", "name: admin, sectionName: 1"}, {"authorization", "authorisation"}, {"{defaultAction: Deny}", "7"},
+		{"kind: HTTPRoute, ", ""}, {"name: admin", "name: admin, sectionName: 1"}, {"authorization", "authorisation"},
+		{"{defaultAction: Deny}", "7"},
 	} {
 		text := strings.Replace(policy, edit[0], edit[1], 1)
 		if strings.Contains(edit[1], "spec: {}") {
@@ -43,7 +45,8 @@ spec:
 }
 
 func TestLinkerdPolicyIsNotMistakenForIstioPolicy(t *testing.T) {
-	s := snapshotOf(t, "{apiVersion: policy.linkerd.io/v1alpha1, kind: AuthorizationPolicy, metadata: {name: a}, spec: {targetRef: {kind: HTTPRoute, name: a}}}")
+	s := snapshotOf(t,
+		"{apiVersion: policy.linkerd.io/v1alpha1, kind: AuthorizationPolicy, metadata: {name: a}, spec: {targetRef: {kind: HTTPRoute, name: a}}}")
 	if found := s.ForeignPolicies["AuthorizationPolicy.security.istio.io"]; len(found) > 0 {
 		t.Errorf("it is read as %+v", found[0])
 	}

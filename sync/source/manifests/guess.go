@@ -86,7 +86,9 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 		eachEntry(reader.strays, func(key string, _ any) {
 			// Assume client certificate validation, which older Gateway API versions had in another place.
 			if strings.Contains(strings.ToLower(key), "validation") {
-				api.Spec.TLS = &gatewayv1.GatewayTLSConfig{Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: &gatewayv1.FrontendTLSValidation{}}}}
+				api.Spec.TLS = &gatewayv1.GatewayTLSConfig{
+					Frontend: &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: &gatewayv1.FrontendTLSValidation{}}},
+				}
 			}
 		})
 	case *gatewayv1.HTTPRoute:
@@ -161,14 +163,16 @@ func guessKind(manifest map[string]any) (snapshot.Kind, bool) {
 func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
 	const maxNameLength = 40
 	group, _, grouped := strings.Cut(apiVersion, "/")
-	builtIn := !grouped || !strings.Contains(group, ".") || group == "networking.k8s.io" || group == "discovery.k8s.io" // a CRD's group has a dot
+	// a CRD's group has a dot
+	builtIn := !grouped || !strings.Contains(group, ".") || group == "networking.k8s.io" || group == "discovery.k8s.io"
 	ofKubernetes := strings.HasSuffix(group, ".k8s.io")
 	for _, typos := range []int{0, 1, 2} {
 		for _, k := range snapshot.Kinds() {
 			if k.Foreign() || max(len(name), len(group)) > maxNameLength || typos > 0 && roleOf(k.Name) != roleProtectsPaths {
 				continue
 			}
-			if spelling.Distance(strings.ToLower(name), strings.ToLower(k.BareName())) <= typos && (builtIn || spelling.Distance(group, k.Group) <= typos || typos > 0 && ofKubernetes) {
+			if spelling.Distance(strings.ToLower(name), strings.ToLower(k.BareName())) <= typos &&
+				(builtIn || spelling.Distance(group, k.Group) <= typos || typos > 0 && ofKubernetes) {
 				return k, true
 			}
 		}
@@ -216,7 +220,9 @@ func specFromText(spec *networkingv1.IngressSpec, text []byte) {
 			continue
 		}
 		if key == "host" || spec.Rules == nil {
-			spec.Rules = append(spec.Rules, networkingv1.IngressRule{IngressRuleValue: networkingv1.IngressRuleValue{HTTP: &networkingv1.HTTPIngressRuleValue{}}})
+			spec.Rules = append(spec.Rules, networkingv1.IngressRule{
+				IngressRuleValue: networkingv1.IngressRuleValue{HTTP: &networkingv1.HTTPIngressRuleValue{}},
+			})
 		}
 		if rule := &spec.Rules[len(spec.Rules)-1]; key == "host" {
 			rule.Host = value

@@ -87,7 +87,8 @@ func validateObject(in any) []finding {
 // suggestKind returns a correction if a kind or apiVersion is close to a supported one, and otherwise "".
 func suggestKind(apiVersion, name string) string {
 	if k, near := closestKind(apiVersion, name); near {
-		return fmt.Sprintf("there is no kind %s in apiVersion %s: write apiVersion: %s and kind: %s", name, apiVersion, k.APIVersion(), k.BareName())
+		return fmt.Sprintf("there is no kind %s in apiVersion %s: write apiVersion: %s and kind: %s",
+			name, apiVersion, k.APIVersion(), k.BareName())
 	}
 	return ""
 }
@@ -98,14 +99,18 @@ func checkName(h header, k *kind) []finding {
 	case name == "":
 		findings = append(findings, finding{"metadata.name", "is missing: give the object a name"})
 	case len(validation.IsDNS1123Subdomain(name)) > 0:
-		findings = append(findings, finding{"metadata.name", fmt.Sprintf("%q is not a name: write lower-case letters, digits, '-' and '.', at most 253", name)})
+		findings = append(findings, finding{
+			"metadata.name", fmt.Sprintf("%q is not a name: write lower-case letters, digits, '-' and '.', at most 253", name),
+		})
 	}
 	switch namespace := h.Metadata.Namespace; {
 	case namespace == "":
 	case !k.Namespaced:
 		findings = append(findings, finding{"metadata.namespace", "an object of this kind has no namespace: remove it"})
 	case len(validation.IsDNS1123Label(namespace)) > 0:
-		findings = append(findings, finding{"metadata.namespace", fmt.Sprintf("%q is not a namespace: write lower-case letters, digits and '-', at most 63", namespace)})
+		findings = append(findings, finding{
+			"metadata.namespace", fmt.Sprintf("%q is not a namespace: write lower-case letters, digits and '-', at most 63", namespace),
+		})
 	}
 	return findings
 }
@@ -144,7 +149,9 @@ func checkPath(field string, path *networkingv1.HTTPIngressPath) []finding {
 			return []finding{{field + ".path", fmt.Sprintf("%q does not begin with a slash: write %q", path.Path, "/"+path.Path)}}
 		}
 	default:
-		return []finding{{field + ".pathType", fmt.Sprintf("%q is not a path type: write Prefix, Exact or ImplementationSpecific", *path.PathType)}}
+		return []finding{
+			{field + ".pathType", fmt.Sprintf("%q is not a path type: write Prefix, Exact or ImplementationSpecific", *path.PathType)},
+		}
 	}
 	return nil
 }
@@ -193,7 +200,9 @@ func checkService(in *corev1.Service) []finding {
 			findings = append(findings, finding{"spec.externalName", "is missing: write the DNS name that the Service stands for"})
 		}
 	default:
-		findings = append(findings, finding{"spec.type", fmt.Sprintf("%q is not a type: write ClusterIP, NodePort, LoadBalancer or ExternalName", in.Spec.Type)})
+		findings = append(findings, finding{
+			"spec.type", fmt.Sprintf("%q is not a type: write ClusterIP, NodePort, LoadBalancer or ExternalName", in.Spec.Type),
+		})
 	}
 	return append(findings, checkServicePorts(in.Spec.Ports)...)
 }
@@ -208,7 +217,9 @@ func checkServicePorts(ports []corev1.ServicePort) []finding {
 			findings = append(findings, finding{field + ".port", fmt.Sprintf("%d is not a port: write 1 to 65535", port.Port)})
 		}
 		if n := port.TargetPort.IntVal; n < 0 || n > 65535 {
-			findings = append(findings, finding{field + ".targetPort", fmt.Sprintf("%d is not a port: write 1 to 65535, or the name of a container port", n)})
+			findings = append(findings, finding{
+				field + ".targetPort", fmt.Sprintf("%d is not a port: write 1 to 65535, or the name of a container port", n),
+			})
 		}
 		switch {
 		case len(ports) > 1 && port.Name == "":
@@ -245,7 +256,9 @@ func checkNode(in *corev1.Node) []finding {
 	}
 	for i, a := range in.Status.Addresses {
 		if _, err := netip.ParseAddr(a.Address); err != nil && (a.Type == corev1.NodeInternalIP || a.Type == corev1.NodeExternalIP) {
-			findings = append(findings, finding{fmt.Sprintf("status.addresses[%d].address", i), fmt.Sprintf("%q is not an IP address: write one, or correct type", a.Address)})
+			findings = append(findings, finding{
+				fmt.Sprintf("status.addresses[%d].address", i), fmt.Sprintf("%q is not an IP address: write one, or correct type", a.Address),
+			})
 		}
 	}
 	return findings
@@ -286,7 +299,9 @@ func checkAddresses(endpoint int, addresses []string, family discoveryv1.Address
 	for i, text := range addresses {
 		address, err := netip.ParseAddr(text)
 		if err != nil || address.Is4() != (family == discoveryv1.AddressTypeIPv4) || address.Zone() != "" {
-			return []finding{{fmt.Sprintf("%s[%d]", field, i), fmt.Sprintf("%q is not an %s address: write one, or correct addressType", text, family)}}
+			return []finding{
+				{fmt.Sprintf("%s[%d]", field, i), fmt.Sprintf("%q is not an %s address: write one, or correct addressType", text, family)},
+			}
 		}
 	}
 	return nil

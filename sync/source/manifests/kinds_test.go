@@ -23,13 +23,17 @@ func kindNames() string {
 // or pending Calico address block is.
 func TestInvalidNodesAndInactiveBlocksAreSkipped(t *testing.T) {
 	for text, want := range map[string]string{
-		`apiVersion: v1, kind: Node, spec: {podCIDRs: [10.244.1.0]}`:                                                     `spec.podCIDRs[0]: "10.244.1.0" is not a network`,
-		`apiVersion: v1, kind: Node, status: {addresses: [{type: InternalIP, address: n1}]}`:                             `status.addresses[0].address: "n1" is not an IP address`,
-		`apiVersion: projectcalico.org/v3, kind: BlockAffinity, spec: {node: n1, cidr: 10.0.0.0/26, deleted: true}`:      "",
-		`apiVersion: projectcalico.org/v3, kind: BlockAffinity, spec: {node: [n1]}`:                                      "spec.node",
-		`apiVersion: projectcalico.org/v1, kind: BlockAffinity`:                                                          "write apiVersion: projectcalico.org/v3 and kind: BlockAffinity",
-		`apiVersion: cilium.io/v1, kind: CiliumNode`:                                                                     "write apiVersion: cilium.io/v2",
-		`apiVersion: cilium.io/v2, kind: CiliumNode, spec: {ipam: {podCIDRs: 10.0.0.0/24}}`:                              "spec.ipam.podCIDRs: is of type string: write a list",
+		`apiVersion: v1, kind: Node, spec: {podCIDRs: ` +
+			`[10.244.1.0]}`: `spec.podCIDRs[0]: "10.244.1.0" is not a network`,
+		`apiVersion: v1, kind: Node, status: {addresses: [{type: InternalIP, ` +
+			`address: n1}]}`: `status.addresses[0].address: "n1" is not an IP address`,
+		`apiVersion: projectcalico.org/v3, kind: BlockAffinity, spec: {node: n1, cidr: 10.0.0.0/26, deleted: true}`: "",
+		`apiVersion: projectcalico.org/v3, kind: BlockAffinity, spec: {node: [n1]}`:                                 "spec.node",
+		`apiVersion: projectcalico.org/v1, kind: BlockAffinity`: "write apiVersion: " +
+			"projectcalico.org/v3 and kind: BlockAffinity",
+		`apiVersion: cilium.io/v1, kind: CiliumNode`: "write apiVersion: cilium.io/v2",
+		`apiVersion: cilium.io/v2, kind: CiliumNode, spec: {ipam: {podCIDRs: ` +
+			`10.0.0.0/24}}`: "spec.ipam.podCIDRs: is of type string: write a list",
 		`apiVersion: crd.projectcalico.org/v1, kind: BlockAffinity, spec: {node: n1, cidr: 10.0.0.0/26, state: pending}`: "",
 	} {
 		result := parse("a.yaml", []byte("---\n{metadata: {name: n1}, "+text+"}"))
@@ -70,11 +74,14 @@ func TestGatewayAPIValidation(t *testing.T) {
 
 func TestV1alpha2BackendTLSPolicyIsConverted(t *testing.T) {
 	read := func(version, spec string) *snapshot.Snapshot {
-		return Decode("a.yaml", []byte("---\n{apiVersion: gateway.networking.k8s.io/"+version+", kind: BackendTLSPolicy, metadata: {name: a}, spec: {"+spec+"}}"))
+		return Decode("a.yaml",
+			[]byte("---\n{apiVersion: gateway.networking.k8s.io/"+version+", kind: BackendTLSPolicy, metadata: {name: a}, spec: {"+spec+"}}"))
 	}
 	const target, ca = `group: "", kind: Service, name: app, sectionName: https`, `[{group: "", kind: ConfigMap, name: ca}]`
-	old := read("v1alpha2", "targetRef: {"+target+", namespace: default}, tls: {hostname: app.test, wellKnownCACerts: System, caCertRefs: "+ca+"}")
-	want := read("v1", "targetRefs: [{"+target+"}], validation: {hostname: app.test, wellKnownCACertificates: System, caCertificateRefs: "+ca+"}")
+	old := read("v1alpha2",
+		"targetRef: {"+target+", namespace: default}, tls: {hostname: app.test, wellKnownCACerts: System, caCertRefs: "+ca+"}")
+	want := read("v1",
+		"targetRefs: [{"+target+"}], validation: {hostname: app.test, wellKnownCACertificates: System, caCertificateRefs: "+ca+"}")
 	if len(old.BackendTLSPolicies) != 1 || !reflect.DeepEqual(old.BackendTLSPolicies[0].Spec, want.BackendTLSPolicies[0].Spec) {
 		t.Fatalf("policies %+v, faults %v", old.BackendTLSPolicies, old.Faults)
 	}
@@ -84,7 +91,8 @@ func TestV1alpha2BackendTLSPolicyIsConverted(t *testing.T) {
 }
 
 func TestPasswordOfABGPPeerIsRedacted(t *testing.T) {
-	const peer = "{apiVersion: metallb.io/v1beta2, kind: BGPPeer, metadata: {name: tor, annotations: {copy: sesame}}, spec: {myASN: 4200000000, password: sesame}}"
+	const peer = "{apiVersion: metallb.io/v1beta2, kind: BGPPeer, metadata: {name: tor, annotations: {copy: sesame}}, spec: {myASN: " +
+		"4200000000, password: sesame}}"
 	text, err := Set{texts: parse("a.yaml", []byte("---\n"+peer)).texts}.Redacted()
 	if err != nil || strings.Contains(text, "sesame") || !strings.Contains(text, "myASN: 4200000000") {
 		t.Errorf("%v:\n%s", err, text)

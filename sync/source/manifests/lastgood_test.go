@@ -20,12 +20,14 @@ func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 	env.write("f.yaml", strings.Replace(good, "b.test\n", "b.test\n    hosst: x\n", 1))
 	s := env.scan()
 	expectSnapshot(t, s, "Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
-		"fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: there is no such field: correct its spelling (capitals count) or remove it; its last good version is still served")
+		"fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: there is no such field: correct its spelling (capitals count) or remove it; "+
+			"its last good version is still served")
 	if s.Ingresses[0] != a || s.Ingresses[1] != env.scan().Ingresses[1] {
 		t.Error("unchanged objects must keep their pointers")
 	}
 	// The invalid edit is attached as a Draft to a copy of the last good version, so that its access control can fail closed.
-	if b := s.Ingresses[1]; b.Draft == nil || b.OnlyDraft() || !b.Draft.Metadata().Created.Equal(before.Ingresses[1].Created) || before.Ingresses[1].Draft != nil {
+	b := s.Ingresses[1]
+	if b.Draft == nil || b.OnlyDraft() || !b.Draft.Metadata().Created.Equal(before.Ingresses[1].Created) || before.Ingresses[1].Draft != nil {
 		t.Errorf("want a copy of the last good version, with a draft of the same creation time: %+v", b.Meta)
 	}
 
@@ -56,16 +58,34 @@ func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 	const noField = "there is no such field: correct its spelling (capitals count) or remove it"
 	a, b, c := ingress("a", "a.test"), ingress("b", "b.test"), ingress("c", "c.test")
 	broken := strings.Replace(b, "b.test\n", "b.test\n    hosst: x\n", 1)
-	list := "apiVersion: networking.k8s.io/v1\nkind: IngressList\nitems:\n- metadata: {name: l}\n  spec: {defaultBackend: {service: {name: web, port: {number: 80}}}}\n"
+	list := "apiVersion: networking.k8s.io/v1\nkind: IngressList\nitems:\n- metadata: {name: l}\n  spec: {defaultBackend: {service: {name: " +
+		"web, port: {number: 80}}}}\n"
 	var before []string
 	for _, step := range []struct {
 		content string
 		want    []string
 	}{
 		{a + "---\n" + b, []string{"Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18"}},
-		{a + "---\n" + broken, []string{"Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18", "fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + objectKept}},
-		{c + "---\n" + broken, []string{"Ingress default/b b.test @f.yaml:18", "Ingress default/c c.test @f.yaml:1", "fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + objectKept}},
-		{"a: [", []string{"Ingress default/b b.test @f.yaml:18", "Ingress default/c c.test @f.yaml:1", "fault f.yaml:1: this is not YAML: did not find expected node content" + fileKept}},
+		{
+			a + "---\n" + broken,
+			[]string{
+				"Ingress default/a a.test @f.yaml:1", "Ingress default/b b.test @f.yaml:18",
+				"fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + objectKept,
+			},
+		},
+		{
+			c + "---\n" + broken,
+			[]string{
+				"Ingress default/b b.test @f.yaml:18", "Ingress default/c c.test @f.yaml:1",
+				"fault f.yaml:25 Ingress default/b: spec.rules[0].hosst: " + noField + objectKept,
+			},
+		},
+		{
+			"a: [", []string{
+				"Ingress default/b b.test @f.yaml:18", "Ingress default/c c.test @f.yaml:1",
+				"fault f.yaml:1: this is not YAML: did not find expected node content" + fileKept,
+			},
+		},
 		{list, []string{"Ingress default/l - @f.yaml:4"}},
 		{"a: [", []string{"Ingress default/l - @f.yaml:4", "fault f.yaml:1: this is not YAML: did not find expected node content" + fileKept}},
 		{service, []string{"Service default/web @f.yaml:1"}},

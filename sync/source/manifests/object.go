@@ -161,7 +161,9 @@ func (r *parseResult) addDocument(name string, d document, outer header) {
 	}
 	if h.Kind == "" || h.APIVersion == "" {
 		r.noteUnknownKind(d, h)
-		r.addFault(name, d, objectID{}, finding{"", "apiVersion or kind is missing: write, for example, apiVersion: networking.k8s.io/v1 and kind: Ingress"})
+		r.addFault(name, d, objectID{}, finding{
+			"", "apiVersion or kind is missing: write, for example, apiVersion: networking.k8s.io/v1 and kind: Ingress",
+		})
 		r.addDraft(name, d)
 		return
 	}
@@ -176,7 +178,8 @@ func (r *parseResult) addDocument(name string, d document, outer header) {
 	switch {
 	case problem != "":
 		r.noteUnknownKind(d, h)
-		r.addFault(name, d, objectID{kind: h.Kind, key: snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}}, finding{"", problem})
+		r.addFault(name, d, objectID{kind: h.Kind, key: snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}},
+			finding{"", problem})
 		r.addDraft(name, d)
 	case k == nil:
 		r.ignored.add(kindCount{h.Kind: 1})
@@ -257,7 +260,8 @@ func (r *parseResult) addObject(name string, d document, h header, k *kind) {
 	}
 	if h.APIVersion != k.APIVersion() && !k.Foreign() {
 		r.faults = append(r.faults, snapshot.Fault{Origin: formatOrigin(name, d.line), Kind: id.kind, Key: id.key, Warning: true,
-			Message: h.APIVersion + " is an old version that no cluster serves any more; it was converted: write apiVersion: " + k.APIVersion() + renamedFields(value)})
+			Message: h.APIVersion + " is an old version that no cluster serves any more; it was converted: write apiVersion: " + k.APIVersion() +
+				renamedFields(value)})
 	}
 	o := &object{id: id, value: value, sum: checksumOf(d)}
 	m := o.meta()
@@ -371,7 +375,8 @@ func (o *object) meta() *snapshot.Meta { return o.value.Metadata() }
 func (o *object) duplicateOf(origin string) snapshot.Fault {
 	return snapshot.Fault{
 		Origin: o.meta().Origin, Kind: o.id.kind, Key: o.id.key,
-		Message: fmt.Sprintf("%s already defines this %s, and the first by file name is served: rename one of the two, or keep only the one with the right access control", origin, o.id.kind),
+		Message: fmt.Sprintf("%s already defines this %s, and the first by file name is served: rename one of the two, "+
+			"or keep only the one with the right access control", origin, o.id.kind),
 	}
 }
 

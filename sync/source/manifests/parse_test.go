@@ -26,49 +26,107 @@ func TestParse(t *testing.T) {
 		{"several documents", "# shop\n" + ingress("shop", "shop.test") + "---\n\n" + service + "---\n", []string{
 			"Ingress default/shop shop.test @f:2", "Service default/web @f:20",
 		}},
-		{"on the line of the marker", "--- {apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}\n--- # end\n", []string{"Service default/web @f:1"}},
-		{"marker inside a block", "apiVersion: v1\nkind: Secret\nmetadata: {name: a}\nstringData:\n  x: |\n    ---\n    y\n", []string{"Secret default/a @f:1"}},
-		{"JSON", "\n{\"apiVersion\":\"v1\",\"kind\":\"Service\",\"metadata\":{\"name\":\"web\"},\n\t\"spec\":{\"ports\":[{\"port\":80}]}}\n{\"apiVersion\":\"v1\",\"kind\":\"Secret\",\"metadata\":{\"name\":\"\\ud83d\"}}", []string{
-			"Service default/web @f:2",
-			"fault f:4 Secret default/\ufffd: metadata.name: \"\ufffd\" is not a name: write lower-case letters, digits, '-' and '.', at most 253",
-		}},
-		{"JSON, broken", "{\"apiVersion\":\"v1\",\n \"kind\": ]}", []string{"fault f:2: this is not JSON: invalid character looking for beginning of value"}},
+		{
+			"on the line of the marker", "--- {apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: 80}]}}\n--- # end\n",
+			[]string{"Service default/web @f:1"},
+		},
+		{
+			"marker inside a block", "apiVersion: v1\nkind: Secret\nmetadata: {name: a}\nstringData:\n  x: |\n    ---\n    y\n",
+			[]string{"Secret default/a @f:1"},
+		},
+		{
+			"JSON",
+			"\n{\"apiVersion\":\"v1\",\"kind\":\"Service\",\"metadata\":{\"name\":\"web\"},\n\t\"spec\":{\"ports\":[{\"port\":80}]}}\n" +
+				"{\"apiVersion\":\"v1\",\"kind\":\"Secret\",\"metadata\":{\"name\":\"\\ud83d\"}}", []string{
+				"Service default/web @f:2",
+				"fault f:4 Secret default/\ufffd: metadata.name: \"\ufffd\" is not a name: write lower-case letters, digits, '-' and '.', at most 253",
+			},
+		},
+		{
+			"JSON, broken", "{\"apiVersion\":\"v1\",\n \"kind\": ]}",
+			[]string{"fault f:2: this is not JSON: invalid character looking for beginning of value"},
+		},
 		{"JSON, cut off", "{\"apiVersion\":\"v1\",\n", []string{"fault f:2: this is not JSON: unexpected EOF"}},
 		{"YAML that begins like JSON", "{\"apiVersion\": v1, kind: Secret, metadata: {name: a}}", []string{"Secret default/a @f:1"}},
-		{"List", "apiVersion: v1\nkind: List\nitems:\n- apiVersion: v1\n  kind: Service\n  metadata: {name: a, namespace: shop}\n  spec: {ports: [{port: 1}]}\n- apiVersion: apps/v1\n  kind: Deployment\n  metadata: {name: a}\n", []string{
-			"Service shop/a @f:4",
-			"warning manifests: objects of these kinds are not read: Deployment (1); headgate reads " + kindNames(),
-		}},
-		{"typed list", "apiVersion: networking.k8s.io/v1\nkind: IngressClassList\nmetadata: {}\nitems:\n- metadata: {name: headgate}\n  spec: {controller: headgate.io/ingress}\n", []string{"IngressClass headgate @f:5"}},
+		{
+			"List",
+			"apiVersion: v1\nkind: List\nitems:\n- apiVersion: v1\n  kind: Service\n  metadata: {name: a, namespace: shop}\n" +
+				"  spec: {ports: [{port: 1}]}\n- apiVersion: apps/v1\n  kind: Deployment\n  metadata: {name: a}\n", []string{
+				"Service shop/a @f:4",
+				"warning manifests: objects of these kinds are not read: Deployment (1); headgate reads " + kindNames(),
+			},
+		},
+		{
+			"typed list",
+			"apiVersion: networking.k8s.io/v1\nkind: IngressClassList\nmetadata: {}\nitems:\n- metadata: {name: headgate}\n" +
+				"  spec: {controller: headgate.io/ingress}\n", []string{"IngressClass headgate @f:5"},
+		},
 		{"list of nonsense", "apiVersion: v1\nkind: List\nitems: {a: b}\n", []string{"fault f:3 List: items: must be a list of objects"}},
-		{"not an object", "- a\n- b\n", []string{"fault f:1: this is not a Kubernetes object: write a mapping with apiVersion, kind and metadata"}},
-		{"a name that YAML reads as a boolean", "apiVersion: v1\nkind: Service\nmetadata:\n  name: off\n", []string{"fault f:4 Service: metadata.name: is of type bool: write a text (put numbers, true and false into quotes)"}},
-		{"a namespace that YAML reads as a number", "apiVersion: v1\nkind: Service\nmetadata:\n  name: a\n  namespace: 1\n", []string{"fault f:5 Service: metadata.namespace: is of type number: write a text (put numbers, true and false into quotes)"}},
-		{"metadata that is a list", "apiVersion: v1\nkind: Service\nmetadata: [a]\n", []string{"fault f:3 Service: metadata: is of type array: write a mapping"}},
-		{"no kind", "metadata: {name: a}\n", []string{"fault f:1: apiVersion or kind is missing: write, for example, apiVersion: networking.k8s.io/v1 and kind: Ingress"}},
+		{
+			"not an object", "- a\n- b\n",
+			[]string{"fault f:1: this is not a Kubernetes object: write a mapping with apiVersion, kind and metadata"},
+		},
+		{
+			"a name that YAML reads as a boolean", "apiVersion: v1\nkind: Service\nmetadata:\n  name: off\n",
+			[]string{"fault f:4 Service: metadata.name: is of type bool: write a text (put numbers, true and false into quotes)"},
+		},
+		{
+			"a namespace that YAML reads as a number", "apiVersion: v1\nkind: Service\nmetadata:\n  name: a\n  namespace: 1\n",
+			[]string{"fault f:5 Service: metadata.namespace: is of type number: write a text (put numbers, true and false into quotes)"},
+		},
+		{
+			"metadata that is a list", "apiVersion: v1\nkind: Service\nmetadata: [a]\n",
+			[]string{"fault f:3 Service: metadata: is of type array: write a mapping"},
+		},
+		{
+			"no kind", "metadata: {name: a}\n",
+			[]string{"fault f:1: apiVersion or kind is missing: write, for example, apiVersion: networking.k8s.io/v1 and kind: Ingress"},
+		},
 		{"kind in lower case", "apiVersion: networking.k8s.io/v1\nkind: ingress\nmetadata: {name: a}\n", []string{
-			"fault f:1 ingress a: there is no kind ingress in apiVersion networking.k8s.io/v1: write apiVersion: networking.k8s.io/v1 and kind: Ingress",
+			"fault f:1 ingress a: there is no kind ingress in apiVersion networking.k8s.io/v1: write apiVersion: " +
+				"networking.k8s.io/v1 and kind: Ingress",
 		}},
 		{"wrong group", "apiVersion: v1\nkind: Ingress\nmetadata: {name: a}\n", []string{
 			"fault f:1 Ingress a: there is no kind Ingress in apiVersion v1: write apiVersion: networking.k8s.io/v1 and kind: Ingress",
 		}},
-		{"others' kinds of our names", "apiVersion: serving.knative.dev/v1\nkind: Service\nmetadata: {name: a}\n---\napiVersion: serving.knative.dev/v1\nkind: Service\nmetadata: {name: b}\n", []string{
-			"warning manifests: objects of these kinds are not read: Service (2); headgate reads " + kindNames(),
-		}},
-		{"syntax error in the second document", service + "---\na: b: c\n", []string{"fault f:7: this is not YAML: mapping values are not allowed in this context"}},
-		{"key twice", "apiVersion: v1\nkind: Service\nkind: Secret\n", []string{"fault f:3: this is not YAML: key \"kind\" already set in map: remove one, or write --- between documents"}},
-		{"no name", "apiVersion: v1\nkind: Secret\nmetadata: {generateName: a}\n", []string{"fault f:3 Secret default/: metadata.name: is missing: give the object a name"}},
+		{
+			"others' kinds of our names",
+			"apiVersion: serving.knative.dev/v1\nkind: Service\nmetadata: {name: a}\n---\napiVersion: serving.knative.dev/v1\nkind: Service\n" +
+				"metadata: {name: b}\n", []string{
+				"warning manifests: objects of these kinds are not read: Service (2); headgate reads " + kindNames(),
+			},
+		},
+		{
+			"syntax error in the second document", service + "---\na: b: c\n",
+			[]string{"fault f:7: this is not YAML: mapping values are not allowed in this context"},
+		},
+		{
+			"key twice", "apiVersion: v1\nkind: Service\nkind: Secret\n",
+			[]string{"fault f:3: this is not YAML: key \"kind\" already set in map: remove one, or write --- between documents"},
+		},
+		{
+			"no name", "apiVersion: v1\nkind: Secret\nmetadata: {generateName: a}\n",
+			[]string{"fault f:3 Secret default/: metadata.name: is missing: give the object a name"},
+		},
 		{"bad names", "apiVersion: v1\nkind: Secret\nmetadata:\n  name: A_b\n  namespace: a.b\n", []string{
 			"fault f:4 Secret a.b/A_b: metadata.name: \"A_b\" is not a name: write lower-case letters, digits, '-' and '.', at most 253",
 			"fault f:5 Secret a.b/A_b: metadata.namespace: \"a.b\" is not a namespace: write lower-case letters, digits and '-', at most 63",
 		}},
-		{"class with a namespace", "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: a, namespace: b}\nspec: {controller: x.io/y}\n", []string{
-			"fault f:3 IngressClass a: metadata.namespace: an object of this kind has no namespace: remove it",
-		}},
+		{
+			"class with a namespace",
+			"apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: a, namespace: b}\nspec: {controller: x.io/y}\n", []string{
+				"fault f:3 IngressClass a: metadata.namespace: an object of this kind has no namespace: remove it",
+			},
+		},
 		{"class without controller", "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: a}\nspec: {}\n", []string{
 			"fault f:4 IngressClass a: spec.controller: is missing: write controller: headgate.io/ingress",
 		}},
-		{"status and managed fields are fine", "apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: a, uid: u, resourceVersion: \"7\", creationTimestamp: null, managedFields: [{manager: kubectl}]}\nspec: {defaultBackend: {service: {name: web, port: {name: http}}}}\nstatus: {loadBalancer: {}}\n", []string{"Ingress default/a - @f:1"}},
+		{
+			"status and managed fields are fine",
+			"apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: a, uid: u, resourceVersion: \"7\", creationTimestamp: null, " +
+				"managedFields: [{manager: kubectl}]}\nspec: {defaultBackend: {service: {name: web, port: {name: http}}}}\n" +
+				"status: {loadBalancer: {}}\n", []string{"Ingress default/a - @f:1"},
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			expectSnapshot(t, snapshotOf(t, c.in), c.want...)
@@ -90,27 +148,36 @@ func TestErrorsNameFieldAndLine(t *testing.T) {
 		name, in, want string
 	}{
 		{"unknown field", strings.Replace(base, "pathType", "pathtype", 1),
-			"fault f:11 Ingress default/a: spec.rules[0].http.paths[0].pathtype: there is no such field: correct its spelling (capitals count) or remove it"},
+			"fault f:11 Ingress default/a: spec.rules[0].http.paths[0].pathtype: there is no such field: " +
+				"correct its spelling (capitals count) or remove it"},
 		{"path type missing", strings.Replace(base, "        pathType: Prefix\n", "", 1),
-			"fault f:10 Ingress default/a: spec.rules[0].http.paths[0].pathType: is missing: write pathType: Prefix (or Exact, or ImplementationSpecific)"},
+			"fault f:10 Ingress default/a: spec.rules[0].http.paths[0].pathType: is missing: write pathType: Prefix (or Exact, " +
+				"or ImplementationSpecific)"},
 		{"path type unknown", strings.Replace(base, "Prefix", "Regex", 1),
-			"fault f:11 Ingress default/a: spec.rules[0].http.paths[0].pathType: \"Regex\" is not a path type: write Prefix, Exact or ImplementationSpecific"},
+			"fault f:11 Ingress default/a: spec.rules[0].http.paths[0].pathType: \"Regex\" is not a path type: write Prefix, " +
+				"Exact or ImplementationSpecific"},
 		{"path without slash", strings.Replace(base, "path: /", "path: a", 1),
 			"fault f:10 Ingress default/a: spec.rules[0].http.paths[0].path: \"a\" does not begin with a slash: write \"/a\""},
 		{"port out of range", strings.Replace(base, "number: 80", "number: 70000", 1),
 			"fault f:16 Ingress default/a: spec.rules[0].http.paths[0].backend.service.port.number: 70000 is not a port: write 1 to 65535"},
 		{"port as text", strings.Replace(base, "number: 80", "number: \"80\"", 1),
-			"fault f:16 Ingress default/a: spec.rules.http.paths.backend.service.port.number: is of type string: write a whole number, without quotes"},
+			"fault f:16 Ingress default/a: spec.rules.http.paths.backend.service.port.number: is of type string: " +
+				"write a whole number, without quotes"},
 		{"port too large for its type", strings.Replace(base, "number: 80", "number: 5000000000", 1),
-			"fault f:16 Ingress default/a: spec.rules.http.paths.backend.service.port.number: the number does not fit: write a whole number, without quotes"},
+			"fault f:16 Ingress default/a: spec.rules.http.paths.backend.service.port.number: the number does not fit: " +
+				"write a whole number, without quotes"},
 		{"no port", strings.Replace(base, "            port:\n              number: 80\n", "", 1),
-			"fault f:13 Ingress default/a: spec.rules[0].http.paths[0].backend.service.port: is missing: write port: {number: …} or port: {name: …}"},
+			"fault f:13 Ingress default/a: spec.rules[0].http.paths[0].backend.service.port: is missing: write port: {number: " +
+				"…} or port: {name: …}"},
 		{"annotation is a bool", strings.Replace(base, "  name: a\n", "  name: a\n  annotations: {x: true}\n", 1),
 			"fault f:5 Ingress default/a: metadata.annotations: is of type bool: write a text (put numbers, true and false into quotes)"},
 		{"service without ports", "apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec: {}\n",
 			"fault f:4 Service default/a: spec.ports: is missing: write at least one port"},
-		{"two ports, a name missing", "apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec:\n  ports:\n  - {port: 80, name: a}\n  - port: 81\n",
-			"fault f:7 Service default/a: spec.ports[1].name: is missing: with more than one port, each needs a name"},
+		{
+			"two ports, a name missing",
+			"apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec:\n  ports:\n  - {port: 80, name: a}\n  - port: 81\n",
+			"fault f:7 Service default/a: spec.ports[1].name: is missing: with more than one port, each needs a name",
+		},
 		{"protocol", "apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec:\n  ports:\n  - port: 80\n    protocol: tcp\n",
 			"fault f:7 Service default/a: spec.ports[0].protocol: \"tcp\" is not a protocol: write TCP, UDP or SCTP"},
 		{"external name missing", "apiVersion: v1\nkind: Service\nmetadata: {name: a}\nspec: {type: ExternalName}\n",
@@ -120,9 +187,14 @@ func TestErrorsNameFieldAndLine(t *testing.T) {
 		{"slice without service", "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: a}\naddressType: IPv4\nendpoints: []\n",
 			"fault f:3 EndpointSlice default/a: metadata.labels: says no Service: write the label kubernetes.io/service-name: NAME"},
 		{"slice of names", "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: a}\naddressType: FQDN\nendpoints: []\n",
-			"fault f:4 EndpointSlice default/a: addressType: slices of type FQDN have no addresses and are not served: write a Service of type ExternalName"},
-		{"address of the other family", "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: a, labels: {kubernetes.io/service-name: web}}\naddressType: IPv6\nendpoints:\n- addresses: [10.0.0.1]\n",
-			"fault f:6 EndpointSlice default/a: endpoints[0].addresses[0]: \"10.0.0.1\" is not an IPv6 address: write one, or correct addressType"},
+			"fault f:4 EndpointSlice default/a: addressType: slices of type FQDN have no addresses and are not served: " +
+				"write a Service of type ExternalName"},
+		{
+			"address of the other family",
+			"apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: a, labels: {kubernetes.io/service-name: web}}\n" +
+				"addressType: IPv6\nendpoints:\n- addresses: [10.0.0.1]\n",
+			"fault f:6 EndpointSlice default/a: endpoints[0].addresses[0]: \"10.0.0.1\" is not an IPv6 address: write one, or correct addressType",
+		},
 		{"old version, port", "apiVersion: extensions/v1beta1\nkind: Ingress\nmetadata: {name: a}\nspec:\n  backend:\n    serviceName: web\n",
 			"fault f:5 Ingress default/a: spec.backend.servicePort: write the number (1 to 65535) or the name of a port of the Service"},
 	} {
@@ -187,8 +259,10 @@ metadata: {name: x}
 spec: {controller: headgate.io/ingress}
 `)
 	expectSnapshot(t, s, "Ingress default/old a.test @f:1", "IngressClass x @f:17",
-		"warning f:1 Ingress default/old: networking.k8s.io/v1beta1 is an old version that no cluster serves any more; it was converted: write apiVersion: networking.k8s.io/v1",
-		"warning f:17 IngressClass x: networking.k8s.io/v1beta1 is an old version that no cluster serves any more; it was converted: write apiVersion: networking.k8s.io/v1")
+		"warning f:1 Ingress default/old: networking.k8s.io/v1beta1 is an old version that no cluster serves any more; it was converted: "+
+			"write apiVersion: networking.k8s.io/v1",
+		"warning f:17 IngressClass x: networking.k8s.io/v1beta1 is an old version that no cluster serves any more; it was converted: "+
+			"write apiVersion: networking.k8s.io/v1")
 	spec := s.Ingresses[0].Spec
 	first, second := spec.Rules[0].HTTP.Paths[0], spec.Rules[0].HTTP.Paths[1]
 	switch {
@@ -226,7 +300,8 @@ func FuzzParse(f *testing.F) {
 	f.Add([]byte("apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: Secret, metadata: {name: a}, stringData: {a: b}}\n"))
 	f.Add([]byte("{\"apiVersion\":\"v1\",\"kind\":\"Service\",\"metadata\":{\"name\":\"a\"},\"spec\":{\"ports\":[{\"port\":1}]}}"))
 	f.Add([]byte("apiVersion: extensions/v1beta1\nkind: Ingress\nmetadata: {name: a}\nspec: {backend: {serviceName: a, servicePort: b}}\n"))
-	f.Add([]byte("apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: a, labels: {kubernetes.io/service-name: web}}\naddressType: IPv4\nendpoints: [{addresses: [10.0.0.1]}]\nports: [{port: 80}]\n"))
+	f.Add([]byte("apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\nmetadata: {name: a, labels: {kubernetes.io/service-name: web}}\n" +
+		"addressType: IPv4\nendpoints: [{addresses: [10.0.0.1]}]\nports: [{port: 80}]\n"))
 	f.Add([]byte("a: &a [*a]\n"))
 	f.Add([]byte("--- --- ---\n...\n%\n"))
 	f.Add([]byte("apiVersion: v1\nkind: List\nitems: &x\n- *x\n"))

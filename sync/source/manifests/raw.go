@@ -56,7 +56,9 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 	itemKind, isList := strings.CutSuffix(h.Kind, "List")
 	if !isList || kjson.UnmarshalCaseSensitivePreserveInts(d.json, &list) != nil {
 		key := snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}
-		return append(objects, Raw{APIVersion: h.APIVersion, Kind: h.Kind, Key: key, Origin: formatOrigin(name, d.line), JSON: d.json, file: name, document: d})
+		return append(objects, Raw{
+			APIVersion: h.APIVersion, Kind: h.Kind, Key: key, Origin: formatOrigin(name, d.line), JSON: d.json, file: name, document: d,
+		})
 	}
 	outer = header{}
 	if itemKind != "" {

@@ -87,7 +87,10 @@ func New(config Config) (*Source, error) {
 	if config.Rescan <= 0 {
 		config.Rescan = defaultRescan
 	}
-	s := &Source{config: config, log: config.Logger, changed: make(chan struct{}, 1), rescans: make(chan chan struct{}), good: openLastGood(config.StateDir)}
+	s := &Source{
+		config: config, log: config.Logger, changed: make(chan struct{}, 1), rescans: make(chan chan struct{}),
+		good: openLastGood(config.StateDir),
+	}
 	s.health.Store(&Health{Healthy: true, Since: time.Now()})
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)

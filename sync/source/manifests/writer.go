@@ -112,7 +112,8 @@ func (f *folder) keepMissing(name string, known *file, r *parseResult) {
 	r.nameless = true // This flag stops the missing objects from counting as deleted.
 	known.keptUntil = known.stamp.mtime.Add(startGrace)
 	known.waiting = &snapshot.Fault{Origin: f.origin(name), Warning: true, Message: fmt.Sprintf(
-		"the file lost objects just before headgate started, and may not be complete yet: they are still served for up to %.0f minutes; touch the file to remove them now",
+		"the file lost objects just before headgate started, and may not be complete yet: they are still served for up to %.0f minutes; "+
+			"touch the file to remove them now",
 		startGrace.Minutes())}
 }
 

@@ -42,7 +42,8 @@ func (d *testEnv) must(err error) {
 
 const (
 	servedA, servedB = "Ingress default/a a.test @site.yaml:1", "Ingress default/b b.test @site.yaml:18"
-	stillOpenFault   = "fault site.yaml: the file is not read while a program has it open for writing: let the program finish, or end it; what the file last held is still served"
+	stillOpenFault   = "fault site.yaml: the file is not read while a program has it open for writing: let the program finish, or end it; " +
+		"what the file last held is still served"
 )
 
 // While a file is open for writing, its previous objects must stay in service, and changes to other files must still take effect.

@@ -92,7 +92,8 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 		return nil, err
 	}
 	if (current.Plugin || next.Plugin) && !r.MayInstall {
-		return nil, api.Errorf(http.StatusForbidden, "a plugin runs beside all TLS keys, so only root may change one: run the command on the host, with sudo")
+		return nil, api.Errorf(http.StatusForbidden,
+			"a plugin runs beside all TLS keys, so only root may change one: run the command on the host, with sudo")
 	}
 	if !current.exists() && !next.Deleted && len(o.List()) >= maxManifests {
 		return nil, api.Errorf(http.StatusConflict, "this host has %d manifests: put more objects into each", maxManifests)
@@ -114,7 +115,9 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	parsed.Objects, next.Objects = len(parsed.objects), len(parsed.objects)
 	if parsed.plugin != nil {
 		if other := base.Plugin(parsed.plugin.Name); other != nil && current.plugin == nil {
-			return nil, Refuse(http.StatusConflict, "the plugin is installed already", []string{other.Origin + " defines it: change it there, or remove that file"})
+			return nil, Refuse(http.StatusConflict, "the plugin is installed already", []string{
+				other.Origin + " defines it: change it there, or remove that file",
+			})
 		}
 	} else if !next.Deleted {
 		if err := checkParsed(parsed.objects, parsed.faults); err != nil {
@@ -145,7 +148,8 @@ func (r Request) checkPreconditions(current manifest) error {
 	case r.IfMatch != "" && !current.exists():
 		return api.Errorf(http.StatusPreconditionFailed, "%s does not exist, so nothing is changed", r.Name)
 	case r.IfMatch != "" && !matches(r.IfMatch), matches(r.IfNoneMatch):
-		return api.Errorf(http.StatusPreconditionFailed, "%s is at version %s, by %s, so nothing is changed: read it again", r.Name, current.ETag(), current.By)
+		return api.Errorf(http.StatusPreconditionFailed, "%s is at version %s, by %s, so nothing is changed: read it again",
+			r.Name, current.ETag(), current.By)
 	}
 	return nil
 }
@@ -155,7 +159,8 @@ func (o *Overlay) lastBase() (*snapshot.Snapshot, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.base == nil {
-		return nil, api.Errorf(http.StatusServiceUnavailable, "the daemon has not read its source since it started, so it cannot check a change: see `headgate status`")
+		return nil, api.Errorf(http.StatusServiceUnavailable,
+			"the daemon has not read its source since it started, so it cannot check a change: see `headgate status`")
 	}
 	return o.base, nil
 }
@@ -180,7 +185,8 @@ func checkNoConflicts(s *snapshot.Snapshot, objects []manifests.Object) error {
 	for _, o := range alsoIn(s, objects) {
 		kind, _ := snapshot.KindNamed(o.Kind)
 		owner := cmp.Or(kind.Find(s, o.Metadata().Key).Metadata().Origin, "the cluster")
-		taken = append(taken, fmt.Sprintf("%s %s: %s defines it already: change it there, or write another name", o.Metadata().Origin, o.ID(), owner))
+		taken = append(taken,
+			fmt.Sprintf("%s %s: %s defines it already: change it there, or write another name", o.Metadata().Origin, o.ID(), owner))
 	}
 	return Refuse(http.StatusConflict, "objects are defined elsewhere", taken)
 }

@@ -38,7 +38,8 @@ var validName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9._]{0,98}[a-z0-9])?$`)
 // CheckName returns an error if a manifest name is invalid.
 func CheckName(name string) error {
 	if !validName.MatchString(name) {
-		return api.Errorf(http.StatusBadRequest, "%q is not a name for a manifest: write up to 100 lower-case letters, digits, '-', '_' and '.', such as shop", name)
+		return api.Errorf(http.StatusBadRequest,
+			"%q is not a name for a manifest: write up to 100 lower-case letters, digits, '-', '_' and '.', such as shop", name)
 	}
 	return nil
 }
@@ -122,7 +123,8 @@ func (r record) parse() (m manifest) {
 	origin := snapshot.AppliedOrigin + r.Name
 	if r.Damaged { // Do not fall back to an older version, because it may lack access control.
 		return manifest{Version: r.Version, faults: []snapshot.Fault{{Origin: origin, Message: fmt.Sprintf(
-			"the stored version %d is damaged, so the manifest is not served: apply it again, or run `headgate rollback %s`", r.Version.Version, r.Name)}}}
+			"the stored version %d is damaged, so the manifest is not served: apply it again, or run `headgate rollback %s`",
+			r.Version.Version, r.Name)}}}
 	}
 	if r.Plugin {
 		p, mistake := pluginfile.Parse(strings.TrimSuffix(r.Name, pluginfile.Extension), origin, []byte(r.Text))

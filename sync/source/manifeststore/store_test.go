@@ -45,7 +45,8 @@ var shopRequest = Request{Name: "shop"}
 
 // applyService commits a new version of the manifest "shop", which holds one Service with the given port.
 func applyService(applied testStore, port int) error {
-	draft, err := applied.Put(shopRequest, fmt.Appendf(nil, "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: %d}]}}", port))
+	draft, err := applied.Put(shopRequest,
+		fmt.Appendf(nil, "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: %d}]}}", port))
 	if err != nil {
 		return err
 	}

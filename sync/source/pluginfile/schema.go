@@ -52,9 +52,11 @@ func readFieldSpec(expr ast.Expr) (spec *snapshot.PluginField, err error) {
 	decoder.DisallowUnknownFields()
 	err = decoder.Decode(&spec)
 	if typeErr, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return nil, fmt.Errorf(`%s cannot be a %s; a field is like { type = "string", required = true }`, cmp.Or(typeErr.Field, "it"), typeErr.Value)
+		return nil, fmt.Errorf(`%s cannot be a %s; a field is like { type = "string", required = true }`,
+			cmp.Or(typeErr.Field, "it"), typeErr.Value)
 	} else if err != nil {
-		return nil, fmt.Errorf("%s; write type, doc, required, default, enum, min, max, pattern, items or fields", strings.TrimPrefix(err.Error(), "json: "))
+		return nil, fmt.Errorf("%s; write type, doc, required, default, enum, min, max, pattern, items or fields",
+			strings.TrimPrefix(err.Error(), "json: "))
 	}
 	return spec, plugins.CheckField(spec)
 }

@@ -41,7 +41,9 @@ func (o Options) gatewayRules() (rules []Rule) {
 			add(kind, gatewayRole, o.watchRule(kind))
 		}
 		if o.Status && kind.HasGatewayStatus() {
-			add(kind, gatewayRole, Rule{Why: "The conditions of each " + kind.Name + " of ours.", Resource: kind.Resource + "/status", Verbs: []string{"patch"}})
+			add(kind, gatewayRole, Rule{
+				Why: "The conditions of each " + kind.Name + " of ours.", Resource: kind.Resource + "/status", Verbs: []string{"patch"},
+			})
 		}
 		if o.Status && o.GatewayServices && (kind.Name == "Service" || kind.Name == "EndpointSlice") {
 			add(kind, gatewayServicesRole, Rule{

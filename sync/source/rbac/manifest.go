@@ -128,7 +128,8 @@ func YAML(o Options, command string) []byte {
 		}
 		fmt.Fprintf(&b, "apiVersion: v1\nkind: Namespace\nmetadata: {name: %s}\n", yamlString(n))
 	}
-	fmt.Fprintf(&b, "---\napiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: %s, name: %s}\n", yamlString(o.Account.Namespace), yamlString(o.Account.Name))
+	fmt.Fprintf(&b, "---\napiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: %s, name: %s}\n",
+		yamlString(o.Account.Namespace), yamlString(o.Account.Name))
 	for _, document := range slices.Concat(o.companionPolicy(), o.statusPolicies()) {
 		b.WriteString("---\n" + document)
 	}

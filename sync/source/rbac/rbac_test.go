@@ -95,7 +95,8 @@ func TestRulesAreUniqueAndMinimal(t *testing.T) {
 func TestPodBlocksAreGrantedOnlyForRoutes(t *testing.T) {
 	for _, routes := range []bool{true, false} {
 		text := string(YAML(optionsWith(func(c *config.Config) { c.Reach.Routes = routes }), "test"))
-		if !strings.Contains(text, "[nodes]") || strings.Contains(text, "[ciliumnodes]") != routes || strings.Contains(text, "[blockaffinities]") != routes {
+		if !strings.Contains(text, "[nodes]") || strings.Contains(text, "[ciliumnodes]") != routes ||
+			strings.Contains(text, "[blockaffinities]") != routes {
 			t.Errorf("reach.routes: %t gives\n%s", routes, text)
 		}
 	}

@@ -111,7 +111,9 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 }
 
 // writeEvent creates the Event, or refreshes it if it already exists. known is its last known state.
-func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known storedEvent, recurred bool) (storedEvent, error) { //nolint:revive // flag-parameter: a property of the problem
+//
+//nolint:revive // flag-parameter: a property of the problem
+func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known storedEvent, recurred bool) (storedEvent, error) {
 	if known.count > 0 {
 		stored, err := w.refreshEvent(ctx, event, known.count+1)
 		if !apierrors.IsNotFound(err) {

@@ -58,7 +58,9 @@ func (a *fakeAPIServer) RoundTrip(r *http.Request) (*http.Response, error) {
 		code, response = a.handleEvent(r.Method, r.URL.Path[strings.LastIndex(r.URL.Path, "/")+1:], body)
 	}
 	if reason, failed := response.(metav1.StatusReason); failed {
-		response = metav1.Status{TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusFailure, Reason: reason, Code: int32(code)}
+		response = metav1.Status{
+			TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"}, Status: metav1.StatusFailure, Reason: reason, Code: int32(code),
+		}
 	}
 	text, err := json.Marshal(response)
 	return &http.Response{
@@ -149,7 +151,8 @@ func (a *fakeAPIServer) takeWriteCounts() (total, peakPerMinute int) {
 func (a *fakeAPIServer) startWriter(t *testing.T, name string, problems ...problem.Problem) (w *Writer, stop func()) {
 	t.Helper()
 	client, err := kubernetes.NewForConfig(&rest.Config{
-		Host: "http://api.test", Transport: a, QPS: -1, ContentConfig: rest.ContentConfig{ContentType: "application/json", AcceptContentTypes: "application/json"},
+		Host: "http://api.test", Transport: a, QPS: -1,
+		ContentConfig: rest.ContentConfig{ContentType: "application/json", AcceptContentTypes: "application/json"},
 	})
 	if err != nil {
 		t.Fatal(err)

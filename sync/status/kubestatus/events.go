@@ -142,7 +142,10 @@ func (n *eventTracker) pruneResolutions(s *snapshot.Snapshot, now time.Time) {
 
 func (n *eventTracker) addResolution(tracked *trackedEvent) {
 	key := eventKey{tracked.key.uid, reasonResolved, resolutionMessage(tracked)}
-	n.resolutions[key] = &trackedEvent{key: key, object: tracked.object, problemReason: tracked.problemReason, eventType: corev1.EventTypeNormal, occurrences: tracked.occurrences, resolvedAt: tracked.resolvedAt}
+	n.resolutions[key] = &trackedEvent{
+		key: key, object: tracked.object, problemReason: tracked.problemReason, eventType: corev1.EventTypeNormal,
+		occurrences: tracked.occurrences, resolvedAt: tracked.resolvedAt,
+	}
 }
 
 func resolutionMessage(tracked *trackedEvent) string {

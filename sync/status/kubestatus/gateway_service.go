@@ -91,7 +91,8 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewaya
 	if status == nil || status.Shadow { // Shadow means that another controller still serves the Gateway
 		return nil
 	}
-	if status.UID == "" || status.Gateway.Spec.Infrastructure == nil || !apimeta.IsStatusConditionTrue(status.Status.Conditions, conditionAccepted) {
+	if status.UID == "" || status.Gateway.Spec.Infrastructure == nil ||
+		!apimeta.IsStatusConditionTrue(status.Status.Conditions, conditionAccepted) {
 		return nil
 	}
 	observed := g.config.Observed(gatewayapi.KindGateway, status.Key)
@@ -101,12 +102,15 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewaya
 	}
 	want := &gatewayService{
 		owner: metav1.OwnerReference{
-			APIVersion: snapshot.GatewayGroup + "/" + observed.Version, Kind: gatewayapi.KindGateway, Name: status.Name, UID: types.UID(status.UID), Controller: new(true),
+			APIVersion: snapshot.GatewayGroup + "/" + observed.Version, Kind: gatewayapi.KindGateway, Name: status.Name,
+			UID: types.UID(status.UID), Controller: new(true),
 		},
 		labels: toStringMap(spec.Infrastructure.Labels), annotations: toStringMap(spec.Infrastructure.Annotations),
 		addresses: slices.DeleteFunc(ipAddresses(g.gatewayAddresses(status)), func(a netip.Addr) bool { return !a.IsGlobalUnicast() }),
 	}
-	for label, value := range map[string]string{gatewayv1.GatewayNameLabelKey: status.Name, gatewayv1.GatewayClassNameLabelKey: string(spec.GatewayClassName)} {
+	for label, value := range map[string]string{
+		gatewayv1.GatewayNameLabelKey: status.Name, gatewayv1.GatewayClassNameLabelKey: string(spec.GatewayClassName),
+	} {
 		if delete(want.labels, label); len(validation.IsValidLabelValue(value)) == 0 {
 			want.labels[label] = value
 		}
@@ -185,7 +189,8 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 			message += "; " + servicesDenied
 		}
 		g.setGatewayProblem(key, problem.Problem{
-			Object: problem.ObjectOf(gatewayapi.KindGateway, gateway.Metadata()), Field: "spec.infrastructure", Reason: serviceNotWritten, Message: message, Warning: true,
+			Object: problem.ObjectOf(gatewayapi.KindGateway, gateway.Metadata()), Field: "spec.infrastructure", Reason: serviceNotWritten,
+			Message: message, Warning: true,
 		})
 	}
 	return err
@@ -212,7 +217,9 @@ func (g *gatewayWriter) writeService(ctx context.Context, key snapshot.Key, want
 		var endpoints []discoveryv1.Endpoint
 		for _, a := range want.addresses {
 			if snapshot.FamilyOf(a) == family {
-				endpoints = append(endpoints, discoveryv1.Endpoint{Addresses: []string{a.String()}, Conditions: discoveryv1.EndpointConditions{Ready: new(true)}})
+				endpoints = append(endpoints, discoveryv1.Endpoint{
+					Addresses: []string{a.String()}, Conditions: discoveryv1.EndpointConditions{Ready: new(true)},
+				})
 			}
 		}
 		api := client.DiscoveryV1().EndpointSlices(key.Namespace)

@@ -72,12 +72,15 @@ func (g *gatewayWriter) syncStatus(ctx context.Context, desired *Desired, item w
 }
 
 // updateStatus compares the status that the watch has observed with the desired status, and writes the difference.
-func (g *gatewayWriter) updateStatus(ctx context.Context, desired *Desired, item workItem, observed *snapshot.Observed, history *statusHistory) (requeueAfter time.Duration, err error) {
+func (g *gatewayWriter) updateStatus(
+	ctx context.Context, desired *Desired, item workItem, observed *snapshot.Observed, history *statusHistory,
+) (requeueAfter time.Duration, err error) {
 	built := g.kinds[item.kind].Find(desired.Snapshot, item.key)
 	if built == nil || built.Metadata().UID != observed.UID || built.Metadata().Generation != observed.Generation {
 		return 0, nil // the desired status was not computed from this generation yet
 	}
-	if observed.ResourceVersion == history.versionBefore && history.versionBefore != history.versionAfter && time.Since(history.writtenAt) < callTimeout {
+	if observed.ResourceVersion == history.versionBefore && history.versionBefore != history.versionAfter &&
+		time.Since(history.writtenAt) < callTimeout {
 		return callTimeout, nil // the watch has not shown the last write yet
 	}
 	have := &gatewayStatus{}
@@ -96,7 +99,8 @@ func (g *gatewayWriter) updateStatus(ctx context.Context, desired *Desired, item
 	} else if want = g.withdrawnStatus(desired.Snapshot, built, have, history); want == nil || parentsUnread(desired.Snapshot) {
 		return 0, nil
 	}
-	if g.confirmProgrammed(ctx, programmed.Request{Kind: item.kind, Key: item.key, UID: observed.UID, Generation: observed.Generation}, have, want) {
+	if g.confirmProgrammed(ctx, programmed.Request{Kind: item.kind, Key: item.key, UID: observed.UID, Generation: observed.Generation}, have,
+		want) {
 		history.pendingSince = time.Time{}
 	} else {
 		setDefault(&history.pendingSince, time.Now())
@@ -163,8 +167,12 @@ func (g *gatewayWriter) writeStatus(
 
 // patchObjectStatus patches the status, and returns the new resourceVersion. It fails with a conflict if the object has changed since
 // it was observed.
-func (g *gatewayWriter) patchObjectStatus(ctx context.Context, item workItem, observed *snapshot.Observed, fields map[string]any) (string, error) {
-	body, err := json.Marshal(map[string]any{"metadata": map[string]string{"uid": observed.UID, "resourceVersion": observed.ResourceVersion}, "status": fields})
+func (g *gatewayWriter) patchObjectStatus(
+	ctx context.Context, item workItem, observed *snapshot.Observed, fields map[string]any,
+) (string, error) {
+	body, err := json.Marshal(map[string]any{
+		"metadata": map[string]string{"uid": observed.UID, "resourceVersion": observed.ResourceVersion}, "status": fields,
+	})
 	if err != nil {
 		return "", fmt.Errorf("encoding the status: %w", err)
 	}

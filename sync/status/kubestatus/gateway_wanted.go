@@ -46,7 +46,9 @@ func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus 
 	case gatewayapi.KindBackendTLSPolicy:
 		if s := gatewayapi.FindStatus(statuses.Policies, item.key); s != nil {
 			for _, a := range s.Status.Ancestors {
-				want.Ancestors = append(want.Ancestors, statusEntry{entryFields: entryFields{Ancestor: &a.AncestorRef, Controller: a.ControllerName, Conditions: a.Conditions}})
+				want.Ancestors = append(want.Ancestors, statusEntry{
+					entryFields: entryFields{Ancestor: &a.AncestorRef, Controller: a.ControllerName, Conditions: a.Conditions},
+				})
 			}
 			want.Ancestors = slices.DeleteFunc(want.Ancestors, isForShadowedGateway)
 			return want
@@ -54,7 +56,9 @@ func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus 
 	default:
 		if s := gatewayapi.FindStatus(statuses.Routes[item.kind], item.key); s != nil {
 			for _, p := range s.Status.Parents {
-				want.Parents = append(want.Parents, statusEntry{entryFields: entryFields{Parent: &p.ParentRef, Controller: p.ControllerName, Conditions: p.Conditions}})
+				want.Parents = append(want.Parents, statusEntry{
+					entryFields: entryFields{Parent: &p.ParentRef, Controller: p.ControllerName, Conditions: p.Conditions},
+				})
 			}
 			want.Parents = slices.DeleteFunc(want.Parents, isForShadowedGateway)
 			return want
@@ -104,7 +108,9 @@ func ipAddresses(addresses []gatewayv1.GatewayStatusAddress) (ips []netip.Addr) 
 // withdrawnStatus returns the status for an object that headgate does not serve, or nil to leave the status unchanged.
 // A route or policy loses headgate's entries. A Gateway or ListenerSet that was ours returns to "Waiting for controller", unless
 // another controller is now responsible.
-func (g *gatewayWriter) withdrawnStatus(s *snapshot.Snapshot, o snapshot.Object, have *gatewayStatus, history *statusHistory) *gatewayStatus {
+func (g *gatewayWriter) withdrawnStatus(
+	s *snapshot.Snapshot, o snapshot.Object, have *gatewayStatus, history *statusHistory,
+) *gatewayStatus {
 	switch o := o.(type) {
 	case *snapshot.GatewayClass, *snapshot.EdgePolicy:
 		return nil
@@ -127,7 +133,8 @@ func (g *gatewayWriter) withdrawnStatus(s *snapshot.Snapshot, o snapshot.Object,
 	want := &gatewayStatus{Addresses: have.Addresses}
 	for _, name := range []string{conditionAccepted, conditionProgrammed} {
 		want.Conditions = append(want.Conditions, metav1.Condition{
-			Type: name, Status: metav1.ConditionUnknown, Reason: reasonPending, Message: "Waiting for controller", ObservedGeneration: o.Metadata().Generation,
+			Type: name, Status: metav1.ConditionUnknown, Reason: reasonPending, Message: "Waiting for controller",
+			ObservedGeneration: o.Metadata().Generation,
 		})
 	}
 	return want

@@ -99,7 +99,8 @@ func (g *gatewayWriter) dispatch(ctx context.Context) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
 	start := func() workQueue {
-		queue := workqueue.NewTypedRateLimitingQueue(workqueue.NewTypedItemExponentialFailureRateLimiter[workItem](firstRetry, longestGatewayRetry))
+		queue := workqueue.NewTypedRateLimitingQueue(
+			workqueue.NewTypedItemExponentialFailureRateLimiter[workItem](firstRetry, longestGatewayRetry))
 		for range concurrentWrites {
 			workers.Go(func() { g.runWorker(ctx, queue) })
 		}

@@ -73,14 +73,19 @@ func pendingJobs(w *Writer, tracker *writeTracker, d Desired) []string {
 // The steps run in order on the same Writer, which remembers the Ingresses that it has served.
 func TestStatusJobs(t *testing.T) {
 	w, tracker := newWriter(t, "192.0.2.10", "edge.example.org"), newWriteTracker()
-	ours := []networkingv1.IngressLoadBalancerIngress{{Hostname: "edge.example.org", Ports: []networkingv1.IngressPortStatus{{Port: 80}}}, {IP: "192.0.2.10"}}
+	ours := []networkingv1.IngressLoadBalancerIngress{
+		{Hostname: "edge.example.org", Ports: []networkingv1.IngressPortStatus{{Port: 80}}}, {IP: "192.0.2.10"},
+	}
 	other := networkingv1.IngressLoadBalancerIngress{IP: "198.51.100.1"}
 	for _, step := range []struct {
 		name string
 		d    Desired
 		want []string
 	}{
-		{"served, nothing there", desiredState([]string{"a", "b"}, ingress("a", "1", "5"), ingress("b", "2", "5", ours...)), []string{"publish 1"}},
+		{
+			"served, nothing there", desiredState([]string{"a", "b"}, ingress("a", "1", "5"), ingress("b", "2", "5", ours...)),
+			[]string{"publish 1"},
+		},
 		{"others wrote", desiredState([]string{"a", "b"}, ingress("a", "1", "6", ours...), ingress("b", "2", "6", other)), []string{"publish 2"}},
 		{"partly ours", desiredState([]string{"b"}, ingress("b", "2", "7", ours[1])), []string{"publish 2"}},
 		{"never ours", desiredState([]string{"b"}, ingress("b", "2", "8", ours...), ingress("c", "3", "1", ours...)), nil},
@@ -138,7 +143,9 @@ func TestAddressesAreWithdrawnOnceThoughTheWatchSkipsTheEmptyStatus(t *testing.T
 
 func TestNoAddressesTouchNoStatus(t *testing.T) {
 	w := newWriter(t)
-	if got := pendingJobs(w, newWriteTracker(), desiredState([]string{"a"}, ingress("a", "1", "5", networkingv1.IngressLoadBalancerIngress{IP: "192.0.2.10"}))); len(got) != 0 {
+	got := pendingJobs(w, newWriteTracker(),
+		desiredState([]string{"a"}, ingress("a", "1", "5", networkingv1.IngressLoadBalancerIngress{IP: "192.0.2.10"})))
+	if len(got) != 0 {
 		t.Errorf("got %q", got)
 	}
 }
@@ -177,7 +184,8 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 		markAllWritten()
 		expectJobCount("written", 0, withProblems(p))
 		expectJobCount("of a manifest", 0, withProblems(p, problemWith("", problem.HostConflict, "m")))
-		expectJobCount("the same message for another field", 1, withProblems(p, problem.Problem{Object: p.Object, Field: "spec", Reason: p.Reason, Message: "m"}))
+		expectJobCount("the same message for another field", 1,
+			withProblems(p, problem.Problem{Object: p.Object, Field: "spec", Reason: p.Reason, Message: "m"}))
 		markAllWritten()
 		expectJobCount("one of two problems with the same reason ends", 0, withProblems(p))
 		expectJobCount("all end", 1, withProblems())
@@ -255,7 +263,8 @@ func TestEventsRespectAPIServerLimits(t *testing.T) {
 			t.Errorf("event %+v", e)
 		}
 	}
-	if got := w.buildEvent(&trackedEvent{key: eventKey{"2", "R", "m"}, object: problem.Object{Kind: "IngressClass", Name: "x", UID: "2"}}).Namespace; got != "default" {
+	if got := w.buildEvent(&trackedEvent{key: eventKey{"2", "R", "m"}, object: problem.Object{Kind: "IngressClass", Name: "x", UID: "2"}}).
+		Namespace; got != "default" {
 		t.Errorf("namespace %s", got)
 	}
 	for in, want := range map[string]string{"": "", "abc": "abc", "äöüä": "äöüä", "äöüäö": "äö…"} {
@@ -324,7 +333,8 @@ func TestNewValidatesConfigAndSetsDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	raw, err := json.Marshal(w.addresses)
-	if want := `[{"ip":"192.0.2.1"},{"ip":"192.0.2.2"},{"ip":"2001:db8::1"},{"hostname":"edge.example.org"}]`; err != nil || string(raw) != want {
+	want := `[{"ip":"192.0.2.1"},{"ip":"192.0.2.2"},{"ip":"2001:db8::1"},{"hostname":"edge.example.org"}]`
+	if err != nil || string(raw) != want {
 		t.Errorf("addresses %s, %v", raw, err)
 	}
 	if w.config.LeaseDuration != 30*time.Second || w.config.RenewDeadline != 20*time.Second || w.config.RetryPeriod != 4*time.Second ||
@@ -357,7 +367,8 @@ func TestProblemLog(t *testing.T) {
 		return out.String()
 	}
 	file := problem.Problem{Object: problem.Object{Kind: "File", Origin: "shop.yaml:3"}, Reason: problem.UnreadableInput, Message: "broken"}
-	if got := observe(file); !strings.Contains(got, "shop.yaml:3") || !strings.Contains(got, "reason=UnreadableInput") || !strings.Contains(got, "level=WARN") {
+	if got := observe(file); !strings.Contains(got, "shop.yaml:3") || !strings.Contains(got, "reason=UnreadableInput") ||
+		!strings.Contains(got, "level=WARN") {
 		t.Errorf("begins: %s", got)
 	}
 	if got := observe(file); got != "" {

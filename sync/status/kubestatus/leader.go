@@ -145,7 +145,8 @@ func (w *Writer) logLeaseFault(err error) {
 		w.log.Info("the Lease can be used", "lease", lease)
 	case apierrors.IsForbidden(err):
 		w.log.Warn("the Lease cannot be used: nobody writes status and Events", "lease", lease, "err", err,
-			"advice", fmt.Sprintf("add to a Role in namespace %s for headgate's ServiceAccount: {apiGroups: [coordination.k8s.io], resources: [leases], verbs: [create]} and the same with resourceNames: [%s], verbs: [get, update]",
+			"advice", fmt.Sprintf("add to a Role in namespace %s for headgate's ServiceAccount: {apiGroups: [coordination.k8s.io], resources: "+
+				"[leases], verbs: [create]} and the same with resourceNames: [%s], verbs: [get, update]",
 				w.config.LeaseNamespace, w.config.LeaseName))
 	case apierrors.IsNotFound(err):
 		w.log.Warn("the Lease cannot be used: nobody writes status and Events", "lease", lease, "err", err,
@@ -173,7 +174,8 @@ func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 	text, omitted := snapshot.ClasslessText(d.Classless)
 	if omitted > 0 {
 		w.warnTooManyClassless.Do(func() {
-			w.log.Warn("too many Ingresses without a class are served: a host that joins does not know all of them; write ingressClassName into them", "unknown", omitted)
+			w.log.Warn("too many Ingresses without a class are served: a host that joins does not know all of them; "+
+				"write ingressClassName into them", "unknown", omitted)
 		})
 	}
 	if lease.Annotations == nil {
@@ -203,13 +205,17 @@ type annotatingLeases struct {
 }
 
 // Create implements coordinationv1client.LeaseInterface.
-func (l annotatingLeases) Create(ctx context.Context, lease *coordinationv1.Lease, options metav1.CreateOptions) (*coordinationv1.Lease, error) {
+func (l annotatingLeases) Create(
+	ctx context.Context, lease *coordinationv1.Lease, options metav1.CreateOptions,
+) (*coordinationv1.Lease, error) {
 	l.annotate(lease)
 	return l.LeaseInterface.Create(ctx, lease, options)
 }
 
 // Update implements coordinationv1client.LeaseInterface.
-func (l annotatingLeases) Update(ctx context.Context, lease *coordinationv1.Lease, options metav1.UpdateOptions) (*coordinationv1.Lease, error) {
+func (l annotatingLeases) Update(
+	ctx context.Context, lease *coordinationv1.Lease, options metav1.UpdateOptions,
+) (*coordinationv1.Lease, error) {
 	l.annotate(lease)
 	return l.LeaseInterface.Update(ctx, lease, options)
 }

@@ -44,7 +44,9 @@ func ownedBy(o metav1.Object, owner types.UID) bool {
 
 // ensureOwned creates or updates an object that belongs to a Gateway. setSpec sets the fields that are specific to the object's kind.
 // It returns errNotOwned if an object of that name has a different owner.
-func ensureOwned[T any, P apiObject[T]](ctx context.Context, api objectClient[T], name string, want *gatewayService, setSpec func(*T)) error {
+func ensureOwned[T any, P apiObject[T]](
+	ctx context.Context, api objectClient[T], name string, want *gatewayService, setSpec func(*T),
+) error {
 	have, err := api.Get(ctx, name, metav1.GetOptions{})
 	missing := apierrors.IsNotFound(err)
 	switch {

@@ -22,7 +22,9 @@ func keyOfPolicy(s *edgepolicy.Status) snapshot.Key { return s.Object.Key }
 // policyStatus returns the status to write for an EdgePolicy, headgate's resource for authentication, rate limits and similar
 // features. It returns nil if the desired state does not contain the policy.
 func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
-	at, found := slices.BinarySearchFunc(d.Policies, key, func(s *edgepolicy.Status, key snapshot.Key) int { return keyOfPolicy(s).Compare(key) })
+	at, found := slices.BinarySearchFunc(d.Policies, key, func(s *edgepolicy.Status, key snapshot.Key) int {
+		return keyOfPolicy(s).Compare(key)
+	})
 	if !found {
 		return nil
 	}
@@ -31,7 +33,9 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 	want := &gatewayStatus{Users: new(policy.Users), ObservedGeneration: new(policy.Object.Generation)}
 	// addCondition appends a condition that is True with the given message, or False if fault is set.
 	addCondition := func(name string, fault problem.Problem, message string) *metav1.Condition {
-		c := metav1.Condition{Type: name, Status: metav1.ConditionTrue, Reason: name, Message: message, ObservedGeneration: policy.Object.Generation}
+		c := metav1.Condition{
+			Type: name, Status: metav1.ConditionTrue, Reason: name, Message: message, ObservedGeneration: policy.Object.Generation,
+		}
 		if fault.Reason != "" {
 			c.Status, c.Reason, c.Message = metav1.ConditionFalse, string(fault.Reason), problem.Text(fault.Field, fault.Message)
 		}
@@ -39,7 +43,8 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 		return &want.Conditions[len(want.Conditions)-1]
 	}
 	addCondition(conditionAccepted, policy.Invalid, "The policy is valid")
-	if c := addCondition(conditionResolvedRefs, policy.Unresolved, "All references are resolved"); policy.Served == nil && policy.Unresolved.Reason == "" {
+	if c := addCondition(conditionResolvedRefs, policy.Unresolved, "All references are resolved"); policy.Served == nil &&
+		policy.Unresolved.Reason == "" {
 		c.Status = metav1.ConditionUnknown
 		c.Reason = reasonPending
 		c.Message = "The references are checked once the policy is valid"

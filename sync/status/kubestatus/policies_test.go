@@ -14,16 +14,20 @@ import (
 // Each key lists the expected status and reason of an EdgePolicy's conditions: Accepted, ResolvedRefs, and then any condition about a
 // login. Served is the version in force, which for an invalid policy can be its last valid version.
 func TestConditionsOfAPolicy(t *testing.T) {
-	served, fault := &edgepolicy.Policy{}, func(reason problem.Reason) problem.Problem { return problem.Problem{Reason: reason, Message: "why"} }
+	served, fault := &edgepolicy.Policy{}, func(reason problem.Reason) problem.Problem {
+		return problem.Problem{Reason: reason, Message: "why"}
+	}
 	for want, s := range map[string]edgepolicy.Status{
-		"[True Accepted True ResolvedRefs]":                           {Served: served},
-		"[False InvalidPolicy Unknown Pending]":                       {Invalid: fault(problem.InvalidPolicy)},
-		"[False InvalidPolicy True ResolvedRefs]":                     {Served: served, Invalid: fault(problem.InvalidPolicy)},
-		"[True Accepted True ResolvedRefs True Redirect]":             {Served: served, SessionCheck: edgepolicy.SessionCheck{Mode: "Redirect"}},
-		"[True Accepted False SecretNotFound]":                        {Unresolved: fault(problem.SecretNotFound)},
-		"[True Accepted True ResolvedRefs True ProviderReady]":        {Served: served, Provider: edgepolicy.ProviderReady},
-		"[True Accepted True ResolvedRefs Unknown Pending]":           {Served: served, Provider: edgepolicy.ProviderPending},
-		"[True Accepted True ResolvedRefs False ProviderUnavailable]": {Served: served, Provider: edgepolicy.ProviderFailing, ProviderFault: fault(problem.ProviderUnavailable)},
+		"[True Accepted True ResolvedRefs]":                    {Served: served},
+		"[False InvalidPolicy Unknown Pending]":                {Invalid: fault(problem.InvalidPolicy)},
+		"[False InvalidPolicy True ResolvedRefs]":              {Served: served, Invalid: fault(problem.InvalidPolicy)},
+		"[True Accepted True ResolvedRefs True Redirect]":      {Served: served, SessionCheck: edgepolicy.SessionCheck{Mode: "Redirect"}},
+		"[True Accepted False SecretNotFound]":                 {Unresolved: fault(problem.SecretNotFound)},
+		"[True Accepted True ResolvedRefs True ProviderReady]": {Served: served, Provider: edgepolicy.ProviderReady},
+		"[True Accepted True ResolvedRefs Unknown Pending]":    {Served: served, Provider: edgepolicy.ProviderPending},
+		"[True Accepted True ResolvedRefs False ProviderUnavailable]": {
+			Served: served, Provider: edgepolicy.ProviderFailing, ProviderFault: fault(problem.ProviderUnavailable),
+		},
 	} {
 		s.Object = &snapshot.EdgePolicy{}
 		var got []string

@@ -62,7 +62,8 @@ func (l *ProblemLog) Observe(problems []problem.Problem) {
 			suppressed++
 			continue
 		}
-		l.log.Warn("problem", "object", p.Object.String(), "field", p.Field, "reason", string(p.Reason), "message", p.Message, "served", p.Warning)
+		l.log.Warn("problem", "object", p.Object.String(), "field", p.Field, "reason", string(p.Reason),
+			"message", p.Message, "served", p.Warning)
 	}
 	ended := 0
 	for p := range l.seen {

@@ -17,7 +17,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-const serviceStatusDenied = "may not patch services/status, so new Services of type LoadBalancer get no address: run headgate rbac | kubectl apply -f -"
+const serviceStatusDenied = "may not patch services/status, so new Services of type LoadBalancer get no address: " +
+	"run headgate rbac | kubectl apply -f -"
 
 // serviceJobs returns a write for each LoadBalancer Service whose status lacks its allocated addresses (d.Leases), or has the wrong
 // ipMode. It never clears a status, because the API server does that when a Service changes its type.
@@ -72,7 +73,9 @@ func sortedCopy(addresses []netip.Addr) []netip.Addr {
 
 // writeServiceStatus patches the addresses into a Service's status. It fails with a conflict if the Service has changed since the
 // snapshot, so it never overwrites a faster controller.
-func (w *Writer) writeServiceStatus(ctx context.Context, service *snapshot.Service, addresses, direct []netip.Addr, tracker *writeTracker) error {
+func (w *Writer) writeServiceStatus(
+	ctx context.Context, service *snapshot.Service, addresses, direct []netip.Addr, tracker *writeTracker,
+) error {
 	if err := waitForRateLimit(ctx, w.statusLimiter); err != nil {
 		return err
 	}
@@ -86,7 +89,9 @@ func (w *Writer) writeServiceStatus(ctx context.Context, service *snapshot.Servi
 		}
 		status.LoadBalancer.Ingress = append(status.LoadBalancer.Ingress, corev1.LoadBalancerIngress{IP: a.String(), IPMode: &mode})
 	}
-	patch, err := json.Marshal(map[string]any{"metadata": map[string]string{"uid": service.UID, "resourceVersion": service.ResourceVersion}, "status": status})
+	patch, err := json.Marshal(map[string]any{
+		"metadata": map[string]string{"uid": service.UID, "resourceVersion": service.ResourceVersion}, "status": status,
+	})
 	if err != nil {
 		return fmt.Errorf("encoding the status of Service %s: %w", service.Key, err)
 	}

@@ -194,7 +194,8 @@ func parseAddresses(list []string) ([]networkingv1.IngressLoadBalancerIngress, e
 			continue
 		}
 		if len(validation.IsDNS1123Subdomain(text)) > 0 {
-			return nil, fmt.Errorf("publish.addresses: %q is neither an IP address nor a DNS name: write one such as 192.0.2.10 or edge.example.org", text)
+			return nil,
+				fmt.Errorf("publish.addresses: %q is neither an IP address nor a DNS name: write one such as 192.0.2.10 or edge.example.org", text)
 		}
 		parsed = append(parsed, networkingv1.IngressLoadBalancerIngress{Hostname: text})
 	}

@@ -50,7 +50,10 @@ type Client struct {
 
 // NewClient returns a client for the VIP process's Unix socket at path.
 func NewClient(path string, log *slog.Logger) *Client {
-	return &Client{http: socket.Client(path, callTimeout), log: log, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1), attemptDone: make(chan struct{})}
+	return &Client{
+		http: socket.Client(path, callTimeout), log: log, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1),
+		attemptDone: make(chan struct{}),
+	}
 }
 
 // Set replaces the desired state. It waits until the kernel has that state, an attempt has failed, or ctx is cancelled. Run keeps

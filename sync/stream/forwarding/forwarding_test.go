@@ -44,7 +44,9 @@ func desiredWithPorts(ports ...uint16) forward.Desired {
 	var lines []line
 	for _, port := range ports {
 		ip := netip.AddrFrom4([4]byte{192, 0, 2, byte(port)})
-		lines = append(lines, line{Address: ip}, line{Service: &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(ip, port)}, Restricted: true}})
+		lines = append(lines, line{Address: ip}, line{
+			Service: &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(ip, port)}, Restricted: true},
+		})
 	}
 	return applyLines(forward.Desired{}, lines)
 }
@@ -93,7 +95,8 @@ func TestDamagedInputChangesNothing(t *testing.T) {
 // If the daemon marks its BGP configuration (Peering) as incomplete, the stored one stays in use. A complete one replaces it, even if
 // it is empty.
 func TestIncompletePeeringKeepsTheStoredOne(t *testing.T) {
-	p, known := fakeVIPProcess{applied: make(chan forward.Desired, 1)}, bgpconfig.Plan{Peers: []bgpconfig.Peer{{Name: "tor", Password: "sesame"}}}
+	p, known := fakeVIPProcess{applied: make(chan forward.Desired, 1)},
+		bgpconfig.Plan{Peers: []bgpconfig.Peer{{Name: "tor", Password: "sesame"}}}
 	s := &Server{File: filepath.Join(t.TempDir(), "services"), Kernel: p, Rest: func() {}}
 	if err := s.save(forward.Desired{Peering: known}); err != nil || s.Stored() == nil {
 		t.Fatalf("not stored: %v", err)

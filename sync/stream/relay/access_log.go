@@ -54,7 +54,9 @@ func (a *accessLog) add(conn *connState, result outcome, bytesIn, bytesOut uint6
 		a.counts = map[string]int{}
 	}
 	if a.counts[conn.service.Namespace]++; a.counts[conn.service.Namespace] <= maxEntries {
-		a.entries = append(a.entries, accessLogEntry{now, conn.service.Key, conn.Client, conn.Tried, result, bytesIn, bytesOut, now.Sub(conn.Started).Round(time.Millisecond).Seconds()})
+		a.entries = append(a.entries, accessLogEntry{
+			now, conn.service.Key, conn.Client, conn.Tried, result, bytesIn, bytesOut, now.Sub(conn.Started).Round(time.Millisecond).Seconds(),
+		})
 	}
 }
 
@@ -79,7 +81,8 @@ func (a *accessLog) flush(log *slog.Logger) {
 		log.Warn("cannot write the access log: its lines follow here", "err", err)
 	}
 	for _, e := range entries {
-		log.Info("connection ended", "kind", e.Kind, "object", e.Namespace+"/"+e.Name, "address", e.Address, "transport", e.Transport, "serverName", e.ServerName,
+		log.Info("connection ended", "kind", e.Kind, "object", e.Namespace+"/"+e.Name, "address", e.Address, "transport", e.Transport,
+			"serverName", e.ServerName,
 			"client", e.Client, "peers", e.Peers, "result", e.Result, "bytesIn", e.BytesIn, "bytesOut", e.BytesOut, "seconds", e.Seconds)
 	}
 }

@@ -36,7 +36,9 @@ func (s *trafficSplit) findOrNew(id model.UpstreamID) *backend {
 // update replaces the backends. It restarts the round robin only if the backends or their weights have changed. maxBound is the number
 // of sticky clients that all backends together may remember.
 func (s *trafficSplit) update(wanted []Backend, maxBound int) {
-	same := slices.EqualFunc(s.backends, wanted, func(b *backend, want Backend) bool { return b.Upstream == want.Upstream && b.Weight == want.Weight })
+	same := slices.EqualFunc(s.backends, wanted, func(b *backend, want Backend) bool {
+		return b.Upstream == want.Upstream && b.Weight == want.Weight
+	})
 	var next []*backend
 	s.totalWeight = 0
 	s.sticky = false

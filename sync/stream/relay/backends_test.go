@@ -15,10 +15,13 @@ func TestBackendsShareByWeight(t *testing.T) {
 	env := startRelay(t, 1000)
 	tcp, udp := env.newStream(model.TCP), env.newStream(model.UDP)
 	tcp.Backends = []Backend{
-		{Upstream: "a", Weight: 5, Peers: peersAt(env.startPod("a"))}, {Upstream: "b", Weight: 2, Peers: peersAt(env.startPod("b"), env.startPod("b"), env.startPod("b"))},
+		{Upstream: "a", Weight: 5, Peers: peersAt(env.startPod("a"))},
+		{Upstream: "b", Weight: 2, Peers: peersAt(env.startPod("b"), env.startPod("b"), env.startPod("b"))},
 		{Upstream: "empty", Weight: 1}, {Weight: 2},
 	}
-	udp.Backends = []Backend{{Upstream: "a", Weight: 1, Peers: peersAt(env.startUDPPod("a"))}, {Upstream: "b", Weight: 1, Peers: peersAt(env.startUDPPod("b"))}}
+	udp.Backends = []Backend{
+		{Upstream: "a", Weight: 1, Peers: peersAt(env.startUDPPod("a"))}, {Upstream: "b", Weight: 1, Peers: peersAt(env.startUDPPod("b"))},
+	}
 	got := map[string]int{}
 	for range 20 {
 		env.load(tcp, udp) // a reload must not reset the round-robin position
@@ -57,7 +60,8 @@ func TestTableWithoutBackendsLoads(t *testing.T) {
 	env := startRelay(t, 10)
 	s := env.newStream(model.TCP)
 	_, err := Load(t.Context(), env.dir, fmt.Appendf(nil,
-		`{"streams":[{"kind":"Service","namespace":"a","name":"b","address":%q,"transport":"tcp","sendProxy":1,"peers":[{"address":%q,"weight":1}]}]}`, s.Address, env.startPod("a")))
+		`{"streams":[{"kind":"Service","namespace":"a","name":"b","address":%q,"transport":"tcp","sendProxy":1,"peers":[{"address":%q,`+
+			`"weight":1}]}]}`, s.Address, env.startPod("a")))
 	env.must(err)
 	env.sendAndExpect(env.dial(s), "", "a\nPROXY TCP4 ")
 }

@@ -15,8 +15,8 @@ func numberedAddr(n int) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(n >> 8), byte(n)}), uint16(n))
 }
 
-// pickFor600Clients lets the balancer choose a peer for each of 600 clients. It returns the number of each client's peer, and how many clients
-// each of the peers 0 to 3 got.
+// pickFor600Clients lets the balancer choose a peer for each of 600 clients. It returns the number of each client's peer, and how many
+// clients each of the peers 0 to 3 got.
 func pickFor600Clients(b *balancer, now time.Time) (peerNumbers []uint16, counts [4]int) {
 	for i := range 600 {
 		p, _ := b.pick(numberedAddr(i).Addr(), nil, now)
@@ -68,7 +68,10 @@ func TestAffinity(t *testing.T) {
 // The relay's table holds only the best available peers: healthy peers, else draining peers, else peers that are down. Each round
 // drops the best remaining peer. The two streams have the same key, so the table holds only one of them.
 func TestTableHasTheBestPeers(t *testing.T) {
-	peers := []model.Peer{{Address: numberedAddr(0), Weight: 1}, {Address: numberedAddr(1), Weight: 1, Draining: true}, {Address: numberedAddr(2), Weight: 1, Down: true}}
+	peers := []model.Peer{
+		{Address: numberedAddr(0), Weight: 1}, {Address: numberedAddr(1), Weight: 1, Draining: true},
+		{Address: numberedAddr(2), Weight: 1, Down: true},
+	}
 	for i := range peers {
 		table := TableOf(&model.Model{
 			Upstreams: sorted.Of(&model.Upstream{ID: "u", Peers: peers[i:]}),

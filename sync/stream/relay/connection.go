@@ -111,7 +111,10 @@ type connection struct {
 }
 
 func newConnection(fd int, f flow, now time.Time) *connection {
-	return &connection{connState: connState{flow: f, Started: now, Deadline: now.Add(prefaceTimeout)}, Sender: f.Client.Addr(), Front: side{FD: fd}, Back: side{FD: noFD}}
+	return &connection{
+		connState: connState{flow: f, Started: now, Deadline: now.Add(prefaceTimeout)}, Sender: f.Client.Addr(),
+		Front: side{FD: fd}, Back: side{FD: noFD},
+	}
 }
 
 func (c *connection) start(l *loop, s *service) {

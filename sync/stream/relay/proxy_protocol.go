@@ -115,6 +115,7 @@ func proxyHeader(version uint8, socketType byte, f flow) []byte {
 		return fmt.Appendf(nil, "%s%s %s %s %d %d\r\n", signatureV1, protocol, from, to, f.Client.Port(), f.Local.Port())
 	}
 	// The length field covers two IP addresses and two ports.
-	b := slices.Concat([]byte(signatureV2), []byte{commandProxy, family | socketType, 0, byte(from.BitLen()/4 + 4)}, from.AsSlice(), to.AsSlice())
+	b := slices.Concat([]byte(signatureV2), []byte{commandProxy, family | socketType, 0, byte(from.BitLen()/4 + 4)},
+		from.AsSlice(), to.AsSlice())
 	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, f.Client.Port()), f.Local.Port())
 }

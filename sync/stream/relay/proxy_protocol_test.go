@@ -58,7 +58,8 @@ func FuzzProxyHeader(f *testing.F) {
 			return
 		}
 		for _, version := range []uint8{1, 2} {
-			if again, rest, err := parseProxyHeader(proxyHeader(version, unix.SOCK_STREAM, parsed), flow{}); again != parsed || len(rest) > 0 || err != nil {
+			again, rest, err := parseProxyHeader(proxyHeader(version, unix.SOCK_STREAM, parsed), flow{})
+			if again != parsed || len(rest) > 0 || err != nil {
 				t.Errorf("version %d turns %v into %v, %q, %v", version, parsed, again, rest, err)
 			}
 		}

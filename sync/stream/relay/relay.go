@@ -53,7 +53,9 @@ type relay struct {
 }
 
 func newRelay(c Config) (*relay, error) {
-	r := &relay{log: c.Log, version: c.Version, services: map[Key]*service{}, shares: map[string]*namespaceShare{}, listeners: map[port]*listener{}}
+	r := &relay{
+		log: c.Log, version: c.Version, services: map[Key]*service{}, shares: map[string]*namespaceShare{}, listeners: map[port]*listener{},
+	}
 	r.child = tlsChild{args: c.TLSArgs, jobSocket: noFD}
 	r.free.Store(int64(c.MaxConnections))
 	var err error
@@ -156,7 +158,8 @@ func (r *relay) pruneServices(now time.Time) {
 			r.handedOver[k.Address] = servicesByName{}
 		}
 		// If several services have the same address and server name, prefer a current one, and otherwise the most recently removed.
-		if other := r.handedOver[k.Address][k.ServerName]; other == nil || s.removedAt.IsZero() || !other.removedAt.IsZero() && s.removedAt.After(other.removedAt) {
+		other := r.handedOver[k.Address][k.ServerName]
+		if other == nil || s.removedAt.IsZero() || !other.removedAt.IsZero() && s.removedAt.After(other.removedAt) {
 			r.handedOver[k.Address][k.ServerName] = s
 		}
 	}
@@ -240,7 +243,8 @@ func (r *relay) status() Status {
 		switch li := r.listeners[s.port()]; {
 		case s.HandedOver || li.err == nil:
 		case errors.Is(li.err, unix.EADDRINUSE):
-			out.Streams[i].Error = fmt.Sprintf("another process uses the port ('ss -lnp --%s sport = :%d' shows it); stop that process, or write another port", s.Transport, s.Address.Port())
+			out.Streams[i].Error = fmt.Sprintf("another process uses the port ('ss -lnp --%s sport = :%d' shows it); stop that process, "+
+				"or write another port", s.Transport, s.Address.Port())
 		default:
 			out.Streams[i].Error = "cannot listen: " + li.err.Error()
 		}

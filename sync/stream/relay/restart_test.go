@@ -49,7 +49,9 @@ func TestARestartKeepsConnections(t *testing.T) {
 	stop()
 	stop = env.run(config)
 	env.sendAndExpect(connection, "again", "again")
-	env.waitForStatus("the socket is back, and the counters go on", func(got []StreamStatus) bool { return got[0].Active == 2 && got[1].Connections == 1 })
+	env.waitForStatus("the socket is back, and the counters go on", func(got []StreamStatus) bool {
+		return got[0].Active == 2 && got[1].Connections == 1
+	})
 
 	// While the relay is stopped, the daemon changes the stored table (the relay's configuration). During the next stop it deletes the table.
 	stop()

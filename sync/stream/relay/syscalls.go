@@ -17,7 +17,8 @@ func receive(fd int, b []byte) (int, unix.Errno) {
 }
 
 func send(fd int, b []byte) (int, unix.Errno) {
-	n, _, errno := unix.RawSyscall6(unix.SYS_SENDTO, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)), unix.MSG_NOSIGNAL, 0, 0)
+	n, _, errno := unix.RawSyscall6(unix.SYS_SENDTO, uintptr(fd), uintptr(unsafe.Pointer(unsafe.SliceData(b))), uintptr(len(b)),
+		unix.MSG_NOSIGNAL, 0, 0)
 	return max(int(n), 0), errno
 }
 
@@ -34,7 +35,8 @@ func closeWrite(fd int) { _, _, _ = unix.RawSyscall(unix.SYS_SHUTDOWN, uintptr(f
 
 // trySetOption sets a socket option and ignores errors. Use it only for options that a connection can work without.
 func trySetOption(fd, level, option int, value int32) {
-	_, _, _ = unix.RawSyscall6(unix.SYS_SETSOCKOPT, uintptr(fd), uintptr(level), uintptr(option), uintptr(unsafe.Pointer(&value)), unsafe.Sizeof(value), 0)
+	_, _, _ = unix.RawSyscall6(unix.SYS_SETSOCKOPT, uintptr(fd), uintptr(level), uintptr(option), uintptr(unsafe.Pointer(&value)),
+		unsafe.Sizeof(value), 0)
 }
 
 // rawAddress holds a sockaddr_in or a sockaddr_in6.
@@ -46,7 +48,8 @@ const portOffset, ipv4Offset, ipv6Offset = 2, 4, 8
 func accept(listener int) (int, netip.AddrPort, unix.Errno) {
 	var raw rawAddress
 	size := uint32(len(raw))
-	fd, _, errno := unix.RawSyscall6(unix.SYS_ACCEPT4, uintptr(listener), uintptr(unsafe.Pointer(&raw)), uintptr(unsafe.Pointer(&size)), socketFlags, 0, 0)
+	fd, _, errno := unix.RawSyscall6(unix.SYS_ACCEPT4, uintptr(listener), uintptr(unsafe.Pointer(&raw)),
+		uintptr(unsafe.Pointer(&size)), socketFlags, 0, 0)
 	ip := netip.AddrFrom4([4]byte(raw[ipv4Offset:]))
 	if binary.NativeEndian.Uint16(raw[:]) == unix.AF_INET6 {
 		ip = netip.AddrFrom16([16]byte(raw[ipv6Offset:]))

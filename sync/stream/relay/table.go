@@ -82,12 +82,16 @@ type Peer struct {
 
 // TableOf returns the table of those streams in the routing model that the kernel cannot forward by itself.
 func TableOf(m *model.Model) Table {
-	t := Table{TLSListeners: m.Gateways != nil && slices.ContainsFunc(m.Gateways.Listeners, func(l *model.PortListener) bool { return l.Stream })}
+	t := Table{
+		TLSListeners: m.Gateways != nil && slices.ContainsFunc(m.Gateways.Listeners, func(l *model.PortListener) bool { return l.Stream }),
+	}
 	for _, s := range m.Streams {
 		if s.InKernel() {
 			continue
 		}
-		out := Stream{Key: KeyOf(s), Sources: s.Sources, AcceptProxy: s.AcceptProxy, SendProxy: s.SendProxy, Retry: s.Retry, AccessLog: s.AccessLog}
+		out := Stream{
+			Key: KeyOf(s), Sources: s.Sources, AcceptProxy: s.AcceptProxy, SendProxy: s.SendProxy, Retry: s.Retry, AccessLog: s.AccessLog,
+		}
 		https := func(l model.Listener) bool { return l.Scheme == model.HTTPS && l.Covers(s.Address) }
 		if s.ServerName != "" && (s.Listener != "" || slices.ContainsFunc(m.Listeners, https)) {
 			out.HandedOver = true

@@ -100,7 +100,10 @@ func (l testEnv) unusedAddr(transport model.Transport) netip.AddrPort {
 
 // newStream returns the configuration of a stream that listens on an unused address and forwards to the given endpoints.
 func (l testEnv) newStream(transport model.Transport, peers ...netip.AddrPort) Stream {
-	return Stream{Key: Key{Kind: "Service", Namespace: "shop", Name: "db", Address: l.unusedAddr(transport), Transport: transport}, Peers: peersAt(peers...)}
+	return Stream{
+		Key:   Key{Kind: "Service", Namespace: "shop", Name: "db", Address: l.unusedAddr(transport), Transport: transport},
+		Peers: peersAt(peers...),
+	}
 }
 
 func peersAt(addresses ...netip.AddrPort) (peers []Peer) {

@@ -41,8 +41,8 @@ func (c *connection) handshakeSide() *side {
 	return &c.Front
 }
 
-// sendToTLSChild passes the socket that needs the handshake to the TLS child process. If the child is busy or restarting, the connection stays
-// as it is, and sweepHandshake tries again.
+// sendToTLSChild passes the socket that needs the handshake to the TLS child process. If the child is busy or restarting, the connection
+// stays as it is, and sweepHandshake tries again.
 func (c *connection) sendToTLSChild(l *loop) {
 	s := c.handshakeSide()
 	key := tlsSettingsKey{listener: c.service.Listener}

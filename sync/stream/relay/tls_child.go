@@ -28,7 +28,8 @@ type tlsChild struct {
 	failing bool // the last start failed, and that has been logged
 }
 
-// superviseTLSChild reaps the children that have exited. It then starts a child if TLS is needed, or retires the current child if it is not.
+// superviseTLSChild reaps the children that have exited. It then starts a child if TLS is needed, or retires the current child if it is
+// not.
 func (r *relay) superviseTLSChild() {
 	c := &r.child
 	var running []int
@@ -38,7 +39,8 @@ func (r *relay) superviseTLSChild() {
 		case exitedPID == 0 && err == nil:
 			running = append(running, pid)
 		case i == len(c.pids)-1 && c.jobSocket != noFD: // the current child has exited unexpectedly
-			r.log.Error("the TLS process has ended, and its connections with it", "pid", pid, "exitCode", status.ExitStatus(), "signal", int(status.Signal()))
+			r.log.Error("the TLS process has ended, and its connections with it", "pid", pid, "exitCode", status.ExitStatus(),
+				"signal", int(status.Signal()))
 			c.retire()
 		}
 	}
@@ -66,7 +68,8 @@ func (c *tlsChild) start() error {
 	defer closeFD(pair[1])
 	trySetOption(pair[0], unix.SOL_SOCKET, unix.SO_SNDBUF, 4<<20)
 	// Run /proc/self/exe, because the binary on disk may have been replaced by another release.
-	pid, err := syscall.ForkExec("/proc/self/exe", slices.Concat(os.Args[:1], c.args), &syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{uintptr(pair[1]), 1, 2}})
+	pid, err := syscall.ForkExec("/proc/self/exe", slices.Concat(os.Args[:1], c.args),
+		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{uintptr(pair[1]), 1, 2}})
 	if err != nil {
 		closeFD(pair[0])
 		return err
@@ -96,7 +99,8 @@ func (c *tlsChild) sendSocket(fd int, settings *tlsSettings, preface []byte) (in
 		return noFD, err
 	}
 	defer closeFD(pair[1])
-	if err := unix.Sendmsg(c.jobSocket, append(id[:], preface...), unix.UnixRights(fd, pair[1], int(file.Fd())), nil, unix.MSG_NOSIGNAL); err != nil {
+	if err := unix.Sendmsg(c.jobSocket, append(id[:], preface...), unix.UnixRights(fd, pair[1], int(file.Fd())), nil,
+		unix.MSG_NOSIGNAL); err != nil {
 		closeFD(pair[0])
 		return noFD, fmt.Errorf("the TLS process does not take the connection: %w", err)
 	}

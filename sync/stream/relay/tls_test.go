@@ -47,7 +47,9 @@ type selfSigned struct {
 // newCertificate creates a self-signed certificate for the DNS name, and for the URI spiffe://name.
 func (l testEnv) newCertificate(name string) selfSigned {
 	public, private, _ := ed25519.GenerateKey(nil)
-	template := &x509.Certificate{DNSNames: []string{name}, URIs: []*url.URL{{Scheme: "spiffe", Host: name}}, NotAfter: time.Now().Add(time.Hour)}
+	template := &x509.Certificate{
+		DNSNames: []string{name}, URIs: []*url.URL{{Scheme: "spiffe", Host: name}}, NotAfter: time.Now().Add(time.Hour),
+	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
 	l.must(err)
 	key, err := x509.MarshalPKCS8PrivateKey(private)
@@ -101,7 +103,12 @@ func tlsRoute(listenerKey Key, name model.HostName, pods ...netip.AddrPort) Stre
 
 // tableWithCertificates returns a relay configuration with the streams and the two certificates that tlsRoute refers to.
 func (l testEnv) tableWithCertificates(streams ...Stream) Table {
-	return Table{Streams: streams, Certificates: map[model.CertificateID]relaytls.Certificate{"a": l.newCertificate("a.test").Certificate, "b": l.newCertificate("b.test").Certificate}}
+	return Table{
+		Streams: streams,
+		Certificates: map[model.CertificateID]relaytls.Certificate{
+			"a": l.newCertificate("a.test").Certificate, "b": l.newCertificate("b.test").Certificate,
+		},
+	}
 }
 
 func (l testEnv) dialTLS(listenerKey Key, name string) client {
@@ -116,9 +123,13 @@ func TestRoutesByServerName(t *testing.T) {
 	listenerKey, other := env.startFakeNginx("one"), env.startFakeNginx("two")
 	passthrough := tlsRoute(other, "*", env.startTLSPod(env.newCertificate("pod"), 0))
 	passthrough.Certificates = nil
-	table := env.tableWithCertificates(tlsRoute(listenerKey, "*.test", env.startPod("wide")), tlsRoute(listenerKey, "*.b.test", env.startPod("narrow")), tlsRoute(listenerKey, "b.test", env.startPod("exact")), tlsRoute(listenerKey, "broken.test"), passthrough)
+	table := env.tableWithCertificates(tlsRoute(listenerKey, "*.test", env.startPod("wide")),
+		tlsRoute(listenerKey, "*.b.test", env.startPod("narrow")), tlsRoute(listenerKey, "b.test", env.startPod("exact")),
+		tlsRoute(listenerKey, "broken.test"), passthrough)
 	env.loadTable(table)
-	for name, want := range map[string]string{"B.test": "exact", "x.y.b.test": "narrow", "x.y.test": "wide", "test": "", "broken.test": "", "": ""} {
+	for name, want := range map[string]string{
+		"B.test": "exact", "x.y.b.test": "narrow", "x.y.test": "wide", "test": "", "broken.test": "", "": "",
+	} {
 		c := env.dialTLS(listenerKey, name)
 		env.sendAndExpect(c, "", want)
 		_ = c.Close()
@@ -135,7 +146,9 @@ func TestRoutesByServerName(t *testing.T) {
 	env.sendAndExpect(env.dialTLS(listenerKey, "b.test"), "", "")
 	env.sendAndExpect(open, "2", "2")
 	env.must(open.Close())
-	env.waitForStatus("the child ends after its last connection", func([]StreamStatus) bool { return len(env.loadTable(table).TLSProcesses) == 0 })
+	env.waitForStatus("the child ends after its last connection", func([]StreamStatus) bool {
+		return len(env.loadTable(table).TLSProcesses) == 0
+	})
 }
 
 // The relay connects to a TLS backend only if the certificate matches the configured CA and names.

@@ -111,7 +111,9 @@ func (r *relay) setDescriptorFlags(flags int) {
 
 // save collects the state of all services and open sockets.
 func (r *relay) save() *state {
-	out := &state{Format: StateFormat, Upgrades: r.upgrades + 1, Table: r.encoded, Folder: r.files, Listeners: map[int]port{}, Children: r.child.pids}
+	out := &state{
+		Format: StateFormat, Upgrades: r.upgrades + 1, Table: r.encoded, Folder: r.files, Listeners: map[int]port{}, Children: r.child.pids,
+	}
 	saved := map[*service]*serviceState{}
 	stateOf := func(s *service) *serviceState {
 		if saved[s] == nil {

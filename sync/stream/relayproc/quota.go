@@ -13,11 +13,12 @@ import (
 // bytesPerEntry bytes.
 const maxEntries, entriesPerStream, bytesPerEntry = 100_000, 20, 50
 
-// applyNamespaceQuotas returns the table without the streams that would take their namespace over its quota, and the keys of these streams. A
-// certificate or TLS identity that several streams share is charged only to the first of them.
+// applyNamespaceQuotas returns the table without the streams that would take their namespace over its quota, and the keys of these
+// streams. A certificate or TLS identity that several streams share is charged only to the first of them.
 func applyNamespaceQuotas(all relay.Table) (kept relay.Table, dropped []relay.Key) {
 	kept = all
-	kept.Streams, kept.Certificates, kept.Identities = nil, map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}
+	kept.Streams, kept.Certificates, kept.Identities = nil, map[model.CertificateID]relaytls.Certificate{},
+		map[model.BackendTLSID]*relaytls.Peer{}
 	usedByNamespace := map[string]int{}
 	for _, s := range all.Streams {
 		entries := entriesPerStream + len(s.Peers) + countClusterPeers(s.Clusters) + len(s.Sources)

@@ -271,7 +271,8 @@ func (k *Supervisor) Problems(s *snapshot.Snapshot) []problem.Problem {
 	for key, reason := range k.streamErrors {
 		problems = append(problems, problem.Problem{
 			Effect: problem.LeftOut,
-			Object: objectOf(key, s), Reason: problem.StreamNotServed, Message: fmt.Sprintf("%s is not served on this edge host: %s", key.Place(), reason),
+			Object: objectOf(key, s), Reason: problem.StreamNotServed,
+			Message: fmt.Sprintf("%s is not served on this edge host: %s", key.Place(), reason),
 		})
 	}
 	return problems

@@ -19,9 +19,13 @@ func TestReportsProblemsWhenStreamProcessIsDown(t *testing.T) {
 	dir := t.TempDir()
 	config := Config{Dir: dir, File: dir + "/streams.json", Log: slog.New(slog.DiscardHandler)}
 	stream := func(namespace string, sources int) relay.Stream {
-		return relay.Stream{Key: relay.Key{Kind: "Service", Namespace: namespace, Name: "db", Transport: model.TCP}, Sources: make([]netip.Prefix, sources)}
+		return relay.Stream{
+			Key: relay.Key{Kind: "Service", Namespace: namespace, Name: "db", Transport: model.TCP}, Sources: make([]netip.Prefix, sources),
+		}
 	}
-	snap := &snapshot.Snapshot{Services: []*snapshot.Service{{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "db"}, UID: "u"}}}}
+	snap := &snapshot.Snapshot{
+		Services: []*snapshot.Service{{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "db"}, UID: "u"}}},
+	}
 	supervisor := New(config)
 	supervisor.want = newDesiredTable(relay.Table{Streams: []relay.Stream{stream("greedy", maxEntries), stream("shop", 0)}})
 	for range toleratedFailures {

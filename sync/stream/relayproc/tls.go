@@ -16,7 +16,9 @@ func addTLS(table *relay.Table, m *model.Model, previous relay.Table) {
 	table.Certificates, table.Identities = map[model.CertificateID]relaytls.Certificate{}, map[model.BackendTLSID]*relaytls.Peer{}
 	for _, s := range m.Streams {
 		for _, id := range s.Certificates {
-			index, found := slices.BinarySearchFunc(m.Certificates, id, func(c *model.Certificate, id model.CertificateID) int { return cmp.Compare(c.ID, id) })
+			index, found := slices.BinarySearchFunc(m.Certificates, id, func(c *model.Certificate, id model.CertificateID) int {
+				return cmp.Compare(c.ID, id)
+			})
 			if found && !m.Certificates[index].Keep {
 				table.Certificates[id] = relaytls.Certificate{Chain: m.Certificates[index].Chain, Key: m.Certificates[index].Key}
 			} else if kept, had := previous.Certificates[id]; found && had {
@@ -26,7 +28,8 @@ func addTLS(table *relay.Table, m *model.Model, previous relay.Table) {
 		for _, b := range s.Backends {
 			if backendTLS := b.TLS; backendTLS != nil {
 				table.Identities[backendTLS.ID] = &relaytls.Peer{
-					Name: string(backendTLS.ServerName), DNSNames: backendTLS.DNSNames, URIs: backendTLS.URIs, CA: backendTLS.CA, SystemCA: backendTLS.SystemCA, Certificate: backendTLS.Certificate, Key: backendTLS.Key,
+					Name: string(backendTLS.ServerName), DNSNames: backendTLS.DNSNames, URIs: backendTLS.URIs, CA: backendTLS.CA,
+					SystemCA: backendTLS.SystemCA, Certificate: backendTLS.Certificate, Key: backendTLS.Key,
 				}
 			}
 		}

@@ -9,8 +9,8 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
-// exemplarsPerGeneration is the number of exemplars at which the current map becomes the previous map, and the previous map is discarded. Two full
-// maps take about 8 MiB.
+// exemplarsPerGeneration is the number of exemplars at which the current map becomes the previous map, and the previous map is
+// discarded. Two full maps take about 8 MiB.
 const exemplarsPerGeneration = 16384
 
 // Exemplar links a bucket of the request duration histogram to the trace of one request in that bucket. Only requests whose spans were

@@ -126,7 +126,8 @@ func TestAttemptTimesAreDerivedFromDurations(t *testing.T) {
 	for _, try := range r.attempts() {
 		got += fmt.Sprintln(try.peer, try.errorType(), try.begin/1000, try.end/1000)
 	}
-	if want := "[2001:db8::1]:80 connect_timeout 250 5250\n192.0.2.1:80 bad_response 5250 5500\n192.0.2.2:80 canceled 5500 6000\n"; got != want {
+	want := "[2001:db8::1]:80 connect_timeout 250 5250\n192.0.2.1:80 bad_response 5250 5500\n192.0.2.2:80 canceled 5500 6000\n"
+	if got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }

@@ -58,8 +58,10 @@ func (m message) appendSpan(s span) message {
 		code      = 3 // field of Status
 		codeError = 2 // its value STATUS_CODE_ERROR
 	)
-	m = m.appendBytes(traceID, s.trace).appendBytes(spanID, s.id).appendString(traceState, s.state).appendBytes(parentSpanID, s.parent).appendString(name, s.name).
-		appendVarint(kind, s.kind).appendFixed64(startTime, s.start.UnixNano()).appendFixed64(endTime, s.end.UnixNano()).appendAttributes(attributes, s.attributes)
+	m = m.appendBytes(traceID, s.trace).appendBytes(spanID, s.id).appendString(traceState, s.state).appendBytes(parentSpanID,
+		s.parent).appendString(name, s.name).
+		appendVarint(kind, s.kind).appendFixed64(startTime, s.start.UnixNano()).appendFixed64(endTime, s.end.UnixNano()).
+		appendAttributes(attributes, s.attributes)
 	if s.failed {
 		m = m.appendBytes(status, message{}.appendVarint(code, codeError))
 	}

@@ -49,7 +49,8 @@ func parseRecord(line []byte) (*record, bool) {
 	for _, field := range []*string{
 		&r.Context, &r.Parent, &r.Reason, &r.Route, &r.MetricsLabel, &r.Name, &r.Upstream, &r.Pool, &r.Path, &numbers,
 		// The remaining fields are nginx variables.
-		&r.Scheme, &r.Port, &r.Protocol, &r.Client, &r.BytesReceived, &r.BytesSent, &r.PeerMark, &r.Peers, &r.Statuses, &r.ConnectTimes, &r.HeaderTimes, &r.ResponseTimes,
+		&r.Scheme, &r.Port, &r.Protocol, &r.Client, &r.BytesReceived, &r.BytesSent, &r.PeerMark, &r.Peers, &r.Statuses, &r.ConnectTimes,
+		&r.HeaderTimes, &r.ResponseTimes,
 		&r.Method, &r.Host, &r.RequestID, &r.UserAgent, &r.State, &r.Failure,
 	} {
 		if value, after, whole := strings.Cut(rest, "\r"); whole {
@@ -73,7 +74,8 @@ func parseRecord(line []byte) (*record, bool) {
 	return r, r.traceID != nil
 }
 
-// parseTraceparent returns the trace ID and the span ID of a traceparent ("00-<32 hex digits>-<16 hex digits>-<flags>"), or nil if it is malformed.
+// parseTraceparent returns the trace ID and the span ID of a traceparent ("00-<32 hex digits>-<16 hex digits>-<flags>"), or nil if it is
+// malformed.
 func parseTraceparent(traceparent string) (trace, span []byte) {
 	if len(traceparent) < 55 {
 		return nil, nil
@@ -123,8 +125,8 @@ func (t attempt) errorType() string {
 	return "bad_response"
 }
 
-// splitUpstreamList splits an nginx list such as "502, 504 : 200". It returns a function that gives the value at an index ("-" past the end), and
-// the number of values.
+// splitUpstreamList splits an nginx list such as "502, 504 : 200". It returns a function that gives the value at an index ("-" past the
+// end), and the number of values.
 func splitUpstreamList(list string) (value func(int) string, n int) {
 	values := strings.Fields(strings.ReplaceAll(strings.ReplaceAll(list, " : ", " "), ",", " "))
 	return func(i int) string {

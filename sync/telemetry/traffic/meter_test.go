@@ -36,7 +36,8 @@ func TestFiguresFollowTheWindow(t *testing.T) {
 	for s := 1; s <= 20; s++ {
 		m.Add(atSecond(s), append(encodeRecord(s, "a.test", 100, 0), encodeRecord(s, "b.test", 10, 5)...))
 	}
-	if got, want := m.Route("a.test", shop), (Figures{Requests: 2000, Rate: 100, P50Ms: 17.5, P99Ms: 24.9, SentBytesPerSecond: 1000}); got != want {
+	if got, want := m.Route("a.test", shop),
+		(Figures{Requests: 2000, Rate: 100, P50Ms: 17.5, P99Ms: 24.9, SentBytesPerSecond: 1000}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 	all := m.Traffic(1)

@@ -17,8 +17,8 @@ const recordBytes = 4 * (7 + Buckets)
 
 var errTruncatedReport = errors.New("the proxy's report of its traffic ends within a record")
 
-// decodeReport parses the proxy's binary traffic report, and calls visit for every record. The arguments of visit are valid only during that
-// call.
+// decodeReport parses the proxy's binary traffic report, and calls visit for every record. The arguments of visit are valid only during
+// that call.
 func decodeReport(report []byte, visit func(second uint32, label []byte, c *counts)) error {
 	var c counts
 	word := func(i int) uint32 { return binary.NativeEndian.Uint32(report[4*i:]) }

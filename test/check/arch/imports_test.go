@@ -181,7 +181,8 @@ func TestImportsOfTests(t *testing.T) {
 	}
 	for _, p := range listPackages(t) {
 		for _, imported := range slices.Concat(p.TestImports, p.XTestImports) {
-			if path, inModule := strings.CutPrefix(imported, module+"/"); inModule && topLevelLayerIndex(path) < topLevelLayerIndex(p.path()) && !standalone[imported] {
+			path, inModule := strings.CutPrefix(imported, module+"/")
+			if inModule && topLevelLayerIndex(path) < topLevelLayerIndex(p.path()) && !standalone[imported] {
 				t.Errorf("the tests of %s import %s: move them to test/", p.path(), imported)
 			}
 		}

@@ -131,7 +131,10 @@ func TestFindViolations(t *testing.T) {
 		{"init", "sync/x/x.go", "package x\nfunc init() {}", 1},
 		{"method called init", "sync/x/x.go", "package x\ntype T int\nfunc (T) init() {}", 0},
 		{"bare sleep", "sync/x/x.go", "package x\nimport \"time\"\nfunc f() {\n\ttime.Sleep(1)\n}", 1},
-		{"sleep with its reason", "sync/x/x.go", "package x\nimport \"time\"\nfunc f() {\n\t// There is no event to wait for.\n\ttime.Sleep(1)\n}", 0},
+		{
+			"sleep with its reason",
+			"sync/x/x.go", "package x\nimport \"time\"\nfunc f() {\n\t// There is no event to wait for.\n\ttime.Sleep(1)\n}", 0,
+		},
 		{"skip with its reason", "sync/x/x.go", "package x\nfunc f(t T) {\n\tt.Skip(\"no nginx\") // it is optional\n}", 0},
 		{"clock in gateway", "gateway/x/x.go", "package x\nimport \"time\"\nvar _ = time.Now()", 1},
 		{"clock in sync", "sync/x/x.go", "package x\nimport \"time\"\nvar _ = time.Now()", 0},

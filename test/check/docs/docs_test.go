@@ -209,8 +209,9 @@ func TestMistakesInCommandsAreFound(t *testing.T) {
 	product.DependOnSources(t) // makes Go's test cache depend on the product's sources
 	validator := &commandValidator{t: t, help: map[string]string{}}
 	for words, valid := range map[string]bool{
-		"status": true, "vip status --watch": true, "vip move 192.0.2.10 edge2": true, "peers shop/web -o json": true, "explain -X POST http://x/": true,
-		"stat": false, "vip jump": false, "status --colour": false, "drain -x": false, "gossip rotate": false,
+		"status": true, "vip status --watch": true, "vip move 192.0.2.10 edge2": true, "peers shop/web -o json": true,
+		"explain -X POST http://x/": true,
+		"stat":                      false, "vip jump": false, "status --colour": false, "drain -x": false, "gossip rotate": false,
 	} {
 		if err := validator.validate(strings.Fields(words)); (err == nil) != valid {
 			t.Errorf("%s: %v", words, err)

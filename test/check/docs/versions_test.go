@@ -27,7 +27,8 @@ func TestDocumentedVersionRangesMatchCode(t *testing.T) {
 // section, such as "vip:", appending the block would duplicate that key. The section's line must then have a comment that tells the
 // reader where to put the settings.
 func TestConfigSnippetsDoNotDuplicateGeneratedSections(t *testing.T) {
-	sectionWithoutComment := regexp.MustCompile("# Add to /etc/headgate/headgate.yaml(?:\n[^`]*)?\n(acme|gossip|loadBalancer|publish|vip):[^#\n]*\n")
+	sectionWithoutComment := regexp.MustCompile(
+		"# Add to /etc/headgate/headgate.yaml(?:\n[^`]*)?\n(acme|gossip|loadBalancer|publish|vip):[^#\n]*\n")
 	pages, _ := filepath.Glob("../../../docs/*/*.md") // the pattern is valid
 	for _, name := range pages {
 		page, err := os.ReadFile(name)

@@ -158,10 +158,12 @@ func validateWithNginx(t *testing.T, nginx nginxproc.Installation, m *model.Mode
 		t.Fatal(err)
 	}
 	realLayout := fixedLayout()
-	realLayout.HTTP2Directive, realLayout.HTTP3, realLayout.NoThreads = nginx.Features.HTTP2Directive, nginx.Features.HTTP3, nginx.Features.NoThreads
+	realLayout.HTTP2Directive, realLayout.HTTP3, realLayout.NoThreads = nginx.Features.HTTP2Directive, nginx.Features.HTTP3,
+		nginx.Features.NoThreads
 	realLayout.Modules, realLayout.LuaPath, realLayout.LuaCPath = nginx.Modules, nginx.LuaPath, nginx.LuaCPath
 	realLayout.LuaDir, realLayout.LuaBuild = lua.Dir(filepath.Join(dir, "lua")), lua.Build()
-	realLayout.PIDFile, realLayout.TempDir, realLayout.ControlSocket = filepath.Join(dir, "pid"), filepath.Join(dir, "temp"), filepath.Join(dir, "proxy/control.sock")
+	realLayout.PIDFile, realLayout.TempDir, realLayout.ControlSocket = filepath.Join(dir, "pid"), filepath.Join(dir, "temp"),
+		filepath.Join(dir, "proxy/control.sock")
 	realLayout.ErrorLog, realLayout.StateLog = filepath.Join(dir, "error.log"), filepath.Join(dir, "state.log")
 	realLayout.DefaultCertificate, realLayout.DefaultKey = createCertificate(t, dir)
 	realLayout.TLSDir = filepath.Join(dir, "tls")
@@ -183,7 +185,8 @@ func validateWithNginx(t *testing.T, nginx nginxproc.Installation, m *model.Mode
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
-	if out, err := exec.CommandContext(ctx, nginx.Binary, "-t", "-p", dir, "-c", conf, "-e", filepath.Join(dir, "error.log")).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, nginx.Binary, "-t", "-p", dir, "-c", conf, "-e", filepath.Join(dir, "error.log")).
+		CombinedOutput(); err != nil {
 		t.Errorf("nginx -t: %v\n%s", err, out)
 	}
 }

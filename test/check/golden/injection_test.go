@@ -37,7 +37,8 @@ spec: {rules: [{host: h.example, http: {paths: [{path: /, pathType: Prefix, back
 	}
 	for _, annotation := range all.Annotations() {
 		for _, hostile := range []string{
-			"evil;", "evil }", "{evil", "evil\"", "'evil", "evil\nx", "$evil", "evil#", "evil\\", annotation.Example + ";evil", annotation.Example + "\nevil", annotation.Example + " evil;",
+			"evil;", "evil }", "{evil", "evil\"", "'evil", "evil\nx", "$evil", "evil#", "evil\\", annotation.Example + ";evil",
+			annotation.Example + "\nevil", annotation.Example + " evil;",
 		} {
 			for _, protocol := range []string{"HTTPS", "FCGI", "HTTP"} {
 				ingress := *baseSnapshot.Ingresses[0]

@@ -13,7 +13,8 @@ import (
 // forwardedFor returns the header with which a trusted proxy passes on the client IP.
 func forwardedFor(address string) string { return "X-Forwarded-For: " + address }
 
-// trustLoopbackProxies is configuration that trusts the test client as a proxy, so that a test can choose the client IP with X-Forwarded-For.
+// trustLoopbackProxies is configuration that trusts the test client as a proxy, so that a test can choose the client IP with
+// X-Forwarded-For.
 const trustLoopbackProxies = "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n"
 
 // IP allow-lists and deny-lists work as in ingress-nginx, and an invalid list fails closed with 503.
@@ -30,8 +31,14 @@ func TestSourceRanges(t *testing.T) {
 			[]string{deny, "18.1.0.0/16, 56.0.0.0/8", white, "18.0.0.0/8"},
 			map[string]string{"18.1.0.1": "403", "18.4.0.1": "200 echo", "10.10.10.10": "403"},
 		},
-		"deny alone":       {[]string{deny, "18.1.0.0/16"}, map[string]string{"18.1.0.1": "403", "18.2.0.1": "200 echo", "2001:db8::1": "200 echo", "::ffff:18.1.0.1": "403"}},
-		"IPv6":             {[]string{allow, "2001:db8::/32,192.0.2.7"}, map[string]string{"2001:db8::1": "200 echo", "2001:db9::1": "403", "192.0.2.7": "200 echo", "192.0.2.8": "403"}},
+		"deny alone": {
+			[]string{deny, "18.1.0.0/16"},
+			map[string]string{"18.1.0.1": "403", "18.2.0.1": "200 echo", "2001:db8::1": "200 echo", "::ffff:18.1.0.1": "403"},
+		},
+		"IPv6": {
+			[]string{allow, "2001:db8::/32,192.0.2.7"},
+			map[string]string{"2001:db8::1": "200 echo", "2001:db9::1": "403", "192.0.2.7": "200 echo", "192.0.2.8": "403"},
+		},
 		"everybody":        {[]string{white, "0.0.0.0/0,::/0"}, map[string]string{"18.1.0.1": "200 echo", "2001:db8::1": "200 echo"}},
 		"one family":       {[]string{allow, "0.0.0.0/0"}, map[string]string{"18.1.0.1": "200 echo", "2001:db8::1": "403"}},
 		"the newer name":   {[]string{allow, "10.0.0.0/8", white, "11.0.0.0/8"}, map[string]string{"10.0.0.1": "200 echo", "11.0.0.1": "403"}},
@@ -43,7 +50,9 @@ func TestSourceRanges(t *testing.T) {
 		"behind the redirect to https": {
 			[]string{allow, "10.0.0.0/8", "force-ssl-redirect", "true"}, map[string]string{"10.0.0.1": "308", "11.0.0.1": "308"},
 		},
-		"a profile of its own": {[]string{allow, "10.0.0.0/8", "proxy-body-size", "20m"}, map[string]string{"10.0.0.1": "200 echo", "11.0.0.1": "403"}},
+		"a profile of its own": {
+			[]string{allow, "10.0.0.0/8", "proxy-body-size", "20m"}, map[string]string{"10.0.0.1": "200 echo", "11.0.0.1": "403"},
+		},
 	}
 	for n, name := range seed.Keys(t, cases) {
 		g.subtest(name, func(*testing.T) {
@@ -93,7 +102,8 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 		apply("/", pairs...)
 		expectResponses("503", "503")
 		problems := g.problemsOf("guarded")
-		if len(problems) != 1 || problems[0].field != "metadata.annotations[nginx.ingress.kubernetes.io/"+name+"]" || problems[0].reason != "InvalidAnnotation" ||
+		if len(problems) != 1 || problems[0].field != "metadata.annotations[nginx.ingress.kubernetes.io/"+name+"]" ||
+			problems[0].reason != "InvalidAnnotation" ||
 			!strings.Contains(problems[0].message, `"10.128.0/16" is neither a network nor an address; write such as 10.0.0.0/8`) ||
 			!strings.HasSuffix(problems[0].message, "until then its paths return 503") {
 			t.Errorf("unexpected problems for %s: %+v", name, problems)
@@ -113,13 +123,17 @@ func TestSourceRangesOfConnections(t *testing.T) {
 	for host, list := range map[string]string{"in": "127.0.0.0/8", "out": "10.0.0.0/8, ::/0"} {
 		pairs := []string{"allowlist-source-range", list}
 		manifests = append(manifests,
-			ingress("any-"+host, host+".test", "/api", "Prefix", "echo", annotations(pairs...), "spec:defaultBackend: {service: {name: echo, port: {number: 80}}}"),
+			ingress("any-"+host, host+".test", "/api", "Prefix", "echo", annotations(pairs...),
+				"spec:defaultBackend: {service: {name: echo, port: {number: 80}}}"),
 			ingress("rpc-"+host, "rpc-"+host+".test", "/", "Prefix", "rpc", annotations(append(pairs, "backend-protocol", "GRPC")...)),
-			ingress("rewrite-"+host, "rewrite-"+host+".test", "/old/(.*)", "ImplementationSpecific", "echo", annotations(append(pairs, "rewrite-target", "/new/$1")...)))
+			ingress("rewrite-"+host, "rewrite-"+host+".test", "/old/(.*)", "ImplementationSpecific", "echo",
+				annotations(append(pairs, "rewrite-target", "/new/$1")...)))
 	}
 	g.apply(join(manifests...))
 	for host, want := range map[string]string{"in": "200 echo", "out": "403"} {
-		for _, url := range []string{"http://" + host + ".test/api", "https://" + host + ".test/api/x", "http://" + host + ".test/", "http://rewrite-" + host + ".test/old/x"} {
+		for _, url := range []string{
+			"http://" + host + ".test/api", "https://" + host + ".test/api/x", "http://" + host + ".test/", "http://rewrite-" + host + ".test/old/x",
+		} {
 			g.expectResponse(url, want, forwardedFor("10.0.0.1"), "X-Real-IP: 10.0.0.1", "Forwarded: for=10.0.0.1")
 		}
 	}
@@ -142,7 +156,8 @@ func TestSourceRangesOfPaths(t *testing.T) {
 	g := startGateway(t, trustLoopbackProxies)
 	closed := annotations("whitelist-source-range", "10.0.0.0/8", "use-regex", "true")
 	g.apply(join(g.service("site"), g.service("admin"),
-		ingress("site", "regex.test", "/", "Prefix", "site"), ingress("admin", "regex.test", "/admin(/|$)(.*)", "ImplementationSpecific", "admin", closed),
+		ingress("site", "regex.test", "/", "Prefix", "site"),
+		ingress("admin", "regex.test", "/admin(/|$)(.*)", "ImplementationSpecific", "admin", closed),
 		ingress("site2", "prefix.test", "/", "Prefix", "site"),
 		ingress("admin2", "prefix.test", "/admin", "Prefix", "admin", annotations("whitelist-source-range", "10.0.0.0/8"))))
 	for _, host := range []string{"regex.test", "prefix.test"} {
@@ -172,10 +187,12 @@ func TestExplainSourceRanges(t *testing.T) {
 	for name, extra := range map[string]string{"nobody is trusted": "", "trusted proxies": trustLoopbackProxies} {
 		t.Run(name, func(t *testing.T) {
 			g := startGateway(t, extra)
-			g.apply(join(g.service("echo"), ingress("guarded", "guarded.test", "/", "Prefix", "echo", annotations("allowlist-source-range", "10.0.0.0/8, 2001:db8::/32"))))
+			g.apply(join(g.service("echo"),
+				ingress("guarded", "guarded.test", "/", "Prefix", "echo", annotations("allowlist-source-range", "10.0.0.0/8, 2001:db8::/32"))))
 			// If want is "!address", that address must be rejected. Any other value means that the request is allowed.
 			for _, c := range []struct{ client, header, want string }{
-				{"10.0.0.1", "", "10.0.0.1"}, {"11.0.0.1", "", "!11.0.0.1"}, {"2001:db8::1", "", ""}, {"2001:db9::1", "", "!2001:db9::1"}, {"", "", "!192.0.2.1"},
+				{"10.0.0.1", "", "10.0.0.1"}, {"11.0.0.1", "", "!11.0.0.1"}, {"2001:db8::1", "", ""}, {"2001:db9::1", "", "!2001:db9::1"},
+				{"", "", "!192.0.2.1"},
 				{"11.0.0.1", forwardedFor("10.0.0.1"), "!11.0.0.1"}, // the header of an untrusted client is ignored
 				{"127.0.0.9", forwardedFor("10.0.0.1"), map[string]string{"": "!127.0.0.9", trustLoopbackProxies: ""}[extra]},
 				{"127.0.0.9", forwardedFor("10.0.0.1, 11.0.0.1"), map[string]string{"": "!127.0.0.9", trustLoopbackProxies: "!11.0.0.1"}[extra]},

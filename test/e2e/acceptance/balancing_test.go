@@ -43,7 +43,10 @@ func TestBalancing(t *testing.T) {
 
 // serviceWithPods returns the manifests of a Service with port 80, and of one EndpointSlice for each named echo pod.
 func (g *gateway) serviceWithPods(name string, extraMetadata string, pods ...string) string {
-	all := []string{fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s%s}\nspec: {clusterIP: 10.96.0.10, ports: [{name: web, port: 80}]}\n", name, extraMetadata)}
+	all := []string{
+		fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s%s}\nspec: {clusterIP: 10.96.0.10, ports: [{name: web, port: 80}]}\n",
+			name, extraMetadata),
+	}
 	for _, pod := range pods {
 		all = append(all, endpointSlice(name+"-"+pod, name, g.expand(endpoint(pod, ""))))
 	}
@@ -91,12 +94,14 @@ func (g *gateway) startStickySession(t *testing.T, url string) (*http.Cookie, st
 }
 
 func testStickyCookie(t *testing.T, g *gateway) {
-	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie", "load-balance", "random")), g.serviceWithPods("svc", "", "pod1")))
+	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie", "load-balance", "random")),
+		g.serviceWithPods("svc", "", "pod1")))
 	c, _ := g.startStickySession(t, "http://h.test/shop/cart")
 	if c.Name != "INGRESSCOOKIE" || c.Path != "/shop" || !c.HttpOnly || c.Secure || c.Domain != "" || c.MaxAge != 0 || !c.Expires.IsZero() {
 		t.Errorf("cookie %v", c)
 	}
-	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie")), g.serviceWithPods("svc", "", "pod1", "pod2", "pod3")))
+	g.apply(join(ingress("one", "h.test", "/shop", "Prefix", "svc", annotations("affinity", "cookie")),
+		g.serviceWithPods("svc", "", "pod1", "pod2", "pod3")))
 	seen := map[string]bool{}
 	for range 80 {
 		response := g.mustRequest(httpclient.Request{URL: "http://h.test/shop"})
@@ -113,10 +118,12 @@ func testStickyCookie(t *testing.T, g *gateway) {
 func testCookieAttributes(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.foo.bar", "/foo", "Prefix", "svc", annotations(
 		"affinity", "cookie", "session-cookie-name", "SERVERID", "session-cookie-expires", "172800", "session-cookie-max-age", "259200",
-		"session-cookie-domain", "foo.bar", "session-cookie-path", "/foo/bar", "session-cookie-samesite", "Lax")), g.serviceWithPods("svc", "", "pod1", "pod2")))
+		"session-cookie-domain", "foo.bar", "session-cookie-path", "/foo/bar", "session-cookie-samesite", "Lax")),
+		g.serviceWithPods("svc", "", "pod1", "pod2")))
 	before := time.Now().Truncate(time.Second)
 	c := cookieOf(t, g.mustRequest(httpclient.Request{URL: "http://h.foo.bar/foo/bar"}))
-	if c == nil || c.Name != "SERVERID" || c.MaxAge != 259200 || c.Domain != "foo.bar" || c.Path != "/foo/bar" || c.SameSite != http.SameSiteLaxMode || !c.HttpOnly {
+	if c == nil || c.Name != "SERVERID" || c.MaxAge != 259200 || c.Domain != "foo.bar" || c.Path != "/foo/bar" ||
+		c.SameSite != http.SameSiteLaxMode || !c.HttpOnly {
 		t.Fatalf("cookie %v", c)
 	}
 	expires, err := time.Parse(http.TimeFormat, c.RawExpires) // RFC 6265 section 4.1.1: a year of four digits
@@ -134,15 +141,18 @@ func testSecureCookie(t *testing.T, g *gateway) {
 		}
 		return c.Secure
 	}
-	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie")), g.serviceWithPods("svc", "", "pod1", "pod2")))
+	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie")),
+		g.serviceWithPods("svc", "", "pod1", "pod2")))
 	if !secure("https://h.test/") || secure("http://h.test/") {
 		t.Error("a cookie must be Secure over https, and over https only")
 	}
-	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "session-cookie-secure", "true")), g.serviceWithPods("svc", "", "pod1", "pod2")))
+	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "session-cookie-secure", "true")),
+		g.serviceWithPods("svc", "", "pod1", "pod2")))
 	if !secure("http://h.test/") {
 		t.Error("session-cookie-secure does not hold over http")
 	}
-	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "session-cookie-secure", "false")), g.serviceWithPods("svc", "", "pod1", "pod2")))
+	g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations("affinity", "cookie", "session-cookie-secure", "false")),
+		g.serviceWithPods("svc", "", "pod1", "pod2")))
 	if secure("https://h.test/") {
 		t.Error("session-cookie-secure false does not hold over https")
 	}
@@ -222,7 +232,8 @@ spec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}
 func TestServiceUpstreamSetting(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "", "HEADGATE_UPSTREAMS_SERVICEUPSTREAM=true")
-	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: svc}\nspec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}\n"
+	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: svc}\nspec: {clusterIP: 127.0.0.1, ports: [{name: web, " +
+		"port: @port(cluster)}]}\n"
 	backend := func(name string, more ...string) string {
 		return strings.ReplaceAll(ingress(name, name+".test", "/", "Prefix", "svc", more...), "{number: 80}", "{name: web}")
 	}
@@ -256,7 +267,8 @@ func testBodySizeLimit(t *testing.T, g *gateway) {
 	post("free.test", 9<<20, http.StatusOK)
 	postChunked := func(host string, bytes int, want int) {
 		t.Helper()
-		if status := g.postRaw(host, "Transfer-Encoding: chunked", fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", bytes, strings.Repeat("x", bytes))); status != want {
+		status := g.postRaw(host, "Transfer-Encoding: chunked", fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", bytes, strings.Repeat("x", bytes)))
+		if status != want {
 			t.Errorf("POST of %d bytes in chunks to %s: %d, want %d", bytes, host, status, want)
 		}
 	}
@@ -278,7 +290,10 @@ func testBodyBufferSize(t *testing.T, g *gateway) {
 		host     string
 		bytes    int
 		wantFile bool
-	}{{"usual.test", 32 << 10, true}, {"usual.test", 4 << 10, false}, {"large.test", 32 << 10, false}, {"large.test", 100 << 10, true}, {"small.test", 4 << 10, true}} {
+	}{
+		{"usual.test", 32 << 10, true}, {"usual.test", 4 << 10, false}, {"large.test", 32 << 10, false}, {"large.test", 100 << 10, true},
+		{"small.test", 4 << 10, true},
+	} {
 		wroteFile := g.watchBodyFiles()
 		if status := g.upload(c.host, c.bytes); status != http.StatusOK {
 			t.Errorf("POST of %d bytes to %s: %d", c.bytes, c.host, status)
@@ -307,7 +322,8 @@ func testUpstreamVhost(t *testing.T, g *gateway) {
 		return ingress(name, name+".test", "/", "Prefix", "echo", annotations(append([]string{"upstream-vhost", vhost}, more...)...))
 	}
 	reloadsBefore := g.resetManifests()
-	g.apply(join(rule("fixed", "upstreamvhost.bar.com"), rule("named", "$service_name.$namespace.svc:$service_port"), rule("bad", "$remote_addr"),
+	g.apply(join(rule("fixed", "upstreamvhost.bar.com"), rule("named", "$service_name.$namespace.svc:$service_port"),
+		rule("bad", "$remote_addr"),
 		ingress("usual", "usual.test", "/", "Prefix", "echo"), g.service("echo")))
 	for name, want := range map[string]string{"fixed": "upstreamvhost.bar.com", "named": "echo.default.svc:80", "usual": "usual.test"} {
 		response := g.expectResponse("http://"+name+".test/x?y=z", "200 echo")
@@ -320,7 +336,8 @@ func testUpstreamVhost(t *testing.T, g *gateway) {
 		})
 	}
 	g.expectResponse("http://bad.test/", "503")
-	if problems := g.problemsOf("bad"); len(problems) != 1 || problems[0].reason != "InvalidAnnotation" || !strings.Contains(problems[0].message, "$service_name") {
+	problems := g.problemsOf("bad")
+	if len(problems) != 1 || problems[0].reason != "InvalidAnnotation" || !strings.Contains(problems[0].message, "$service_name") {
 		t.Errorf("unexpected problems for an unsupported variable: %+v", problems)
 	}
 	// The first use of the annotation may cause one nginx reload. Changing its value must cause none.
@@ -402,7 +419,8 @@ func testRetries(t *testing.T, g *gateway) {
 	applyWithBadPod := func(bad string, more ...string) {
 		host, port, _ := net.SplitHostPort(bad)
 		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", more...), g.serviceWithPods("svc", noEjection, "pod1"),
-			endpointSlice("svc-bad", "svc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host))))
+			endpointSlice("svc-bad", "svc",
+				fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host))))
 	}
 	statuses := func(method string) map[int]int {
 		counted := map[int]int{}
@@ -459,8 +477,8 @@ func testServiceAlgorithms(t *testing.T, g *gateway) {
 	}
 }
 
-// startTLSBackend starts an HTTPS echo pod with a self-signed certificate for host. It returns the address, and the certificate in base64 for
-// ca.crt.
+// startTLSBackend starts an HTTPS echo pod with a self-signed certificate for host. It returns the address, and the certificate in
+// base64 for ca.crt.
 func (g *gateway) startTLSBackend(name, host string) (address, ca string) {
 	g.t.Helper()
 	server := httptest.NewUnstartedServer(newEcho(name))
@@ -484,14 +502,16 @@ func testBackendTLSVerification(t *testing.T, g *gateway) {
 	address, ca := g.startTLSBackend("pod1", "svc.default.svc")
 	_, otherCA := g.startTLSBackend("other", "svc.default.svc")
 	host, port, _ := net.SplitHostPort(address)
-	service := join("apiVersion: v1\nkind: Service\nmetadata: {name: svc, annotations: {headgate.io/eject: \"off\"}}\nspec: {ports: [{name: web, port: 80}]}\n",
+	service := join("apiVersion: v1\nkind: Service\nmetadata: {name: svc, annotations: {headgate.io/eject: \"off\"}}\n"+
+		"spec: {ports: [{name: web, port: 80}]}\n",
 		endpointSlice("svc-1", "svc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [%q]}]\n", port, host)))
 	secret := func(ca string) string {
 		return fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: peers}\ntype: Opaque\ndata: {ca.crt: %s}\n", ca)
 	}
 	applyAndExpect := func(want, secret string, more ...string) {
 		t.Helper()
-		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations(append([]string{"backend-protocol", "HTTPS"}, more...)...)), service, secret))
+		g.apply(join(ingress("one", "h.test", "/", "Prefix", "svc", annotations(append([]string{"backend-protocol", "HTTPS"}, more...)...)),
+			service, secret))
 		g.expectResponse("http://h.test/", want)
 	}
 	verify := []string{"proxy-ssl-secret", "default/peers", "proxy-ssl-verify", "on"}

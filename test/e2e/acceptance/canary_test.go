@@ -27,10 +27,12 @@ func (g *gateway) explainSays(url, want string) {
 
 // canaryIngress returns a canary Ingress named <host>-<service> for <host>.test. pairs holds annotation names and values.
 func canaryIngress(host, service string, pairs ...string) string {
-	return ingress(host+"-"+service, host+".test", "/", "Prefix", service, created("2020-01-01T00:00:00Z"), annotations(append(pairs, "canary", "true")...))
+	return ingress(host+"-"+service, host+".test", "/", "Prefix", service, created("2020-01-01T00:00:00Z"),
+		annotations(append(pairs, "canary", "true")...))
 }
 
-// expectTrafficSplit sends many requests, and checks the percentage that each backend receives. The tolerance is over six standard deviations.
+// expectTrafficSplit sends many requests, and checks the percentage that each backend receives.
+// The tolerance is over six standard deviations.
 func (g *gateway) expectTrafficSplit(host string, want map[string]int, header ...string) {
 	g.t.Helper()
 	requests, tolerance := 1000, 10
@@ -54,15 +56,18 @@ func TestCanaries(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	metrics := g.Metrics
-	services := join(g.service("main"), g.service("new"), g.service("next"), "apiVersion: v1\nkind: Service\nmetadata: {name: empty}\nspec: {ports: [{port: 80}]}")
+	services := join(g.service("main"), g.service("new"), g.service("next"),
+		"apiVersion: v1\nkind: Service\nmetadata: {name: empty}\nspec: {ports: [{port: 80}]}")
 	mainIngress := func(host string, pairs ...string) string {
 		return ingress(host, host+".test", "/", "Prefix", "main", annotations(pairs...))
 	}
 	g.subtest("K01 K02 header and cookie", func(*testing.T) {
 		g.apply(join(services,
 			mainIngress("a"), canaryIngress("a", "new", "canary-by-header", "X-Try", "canary-by-cookie", "Try"),
-			mainIngress("b"), canaryIngress("b", "new", "canary-by-header", "X", "canary-by-header-value", "DoCanary", "canary-by-header-pattern", "."),
-			mainIngress("c"), canaryIngress("c", "new", "canary-by-header", "X", "canary-by-header-pattern", "^be(?!e)"), canaryIngress("c", "next", "canary-weight", "100"),
+			mainIngress("b"),
+			canaryIngress("b", "new", "canary-by-header", "X", "canary-by-header-value", "DoCanary", "canary-by-header-pattern", "."),
+			mainIngress("c"), canaryIngress("c", "new", "canary-by-header", "X", "canary-by-header-pattern", "^be(?!e)"),
+			canaryIngress("c", "next", "canary-weight", "100"),
 			mainIngress("d"), canaryIngress("d", "new", "canary-by-header", "X", "canary-by-cookie", "c", "canary-weight", "100")))
 		// Each case is {host, expected backend, request headers...}.
 		for _, c := range [][]string{
@@ -87,7 +92,8 @@ func TestCanaries(t *testing.T) {
 	g.subtest("K05 weights", func(*testing.T) {
 		g.apply(join(services,
 			mainIngress("a"), canaryIngress("a", "new", "canary-weight", "0"), mainIngress("b"), canaryIngress("b", "new", "canary-weight", "100"),
-			mainIngress("c"), canaryIngress("c", "new", "canary-weight", "100", "canary-weight-total", "200"), canaryIngress("c", "next", "canary-weight", "25"),
+			mainIngress("c"), canaryIngress("c", "new", "canary-weight", "100", "canary-weight-total", "200"),
+			canaryIngress("c", "next", "canary-weight", "25"),
 			mainIngress("d"), canaryIngress("d", "new", "canary-weight", "100"), canaryIngress("d", "next", "canary-weight", "100")))
 		g.expectTrafficSplit("a", map[string]int{"main": 100})
 		g.expectTrafficSplit("b", map[string]int{"new": 100})
@@ -95,12 +101,14 @@ func TestCanaries(t *testing.T) {
 		g.expectTrafficSplit("d", map[string]int{"new": 50, "next": 50})
 		g.await("requests are counted for the canary", func() bool {
 			_, series := scrape(g.t, metrics)
-			return series["headgate_proxy_requests_total host=b.test ingress=default/b-new kind=Ingress method=GET port=80 service=new status=200"] >= 50
+			return series["headgate_proxy_requests_total host=b.test ingress=default/b-new kind=Ingress method=GET port=80 "+
+				"service=new status=200"] >= 50
 		})
 	})
 	g.subtest("K06 a canary that cannot be used costs only itself", func(*testing.T) {
 		g.apply(join(services, canaryIngress("alone", "new", "canary-weight", "100"),
-			mainIngress("a"), canaryIngress("a", "empty", "canary-weight", "100"), mainIngress("b"), canaryIngress("b", "missing", "canary-weight", "100"),
+			mainIngress("a"), canaryIngress("a", "empty", "canary-weight", "100"), mainIngress("b"),
+			canaryIngress("b", "missing", "canary-weight", "100"),
 			mainIngress("e"), canaryIngress("e", "new", "canary-weight", "100", "canary-by-header", "X", "canary-by-header-pattern", "(")))
 		g.expectResponse("http://alone.test/", "404")
 		for _, host := range []string{"a", "b", "e"} {
@@ -111,8 +119,10 @@ func TestCanaries(t *testing.T) {
 	})
 	g.subtest("the settings of the main Ingress apply", func(t *testing.T) {
 		g.apply(join(services,
-			mainIngress("a", "allowlist-source-range", "192.0.2.0/24"), canaryIngress("a", "new", "canary-weight", "100", "allowlist-source-range", "0.0.0.0/0"),
-			mainIngress("b", "rewrite-target", "/main", "server-alias", "alias.test", "default-backend", "next"), canaryIngress("b", "new", "canary-weight", "100", "rewrite-target", "/canary")))
+			mainIngress("a", "allowlist-source-range", "192.0.2.0/24"),
+			canaryIngress("a", "new", "canary-weight", "100", "allowlist-source-range", "0.0.0.0/0"),
+			mainIngress("b", "rewrite-target", "/main", "server-alias", "alias.test", "default-backend", "next"),
+			canaryIngress("b", "new", "canary-weight", "100", "rewrite-target", "/canary")))
 		g.expectResponse("http://a.test/", "403")
 		g.expectResponse("http://alias.test/", "200 new")
 		if uri := g.expectResponse("http://b.test/x", "200 new").Echo.URI; uri != "/main" {

@@ -17,7 +17,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// issueCertificate creates a certificate that can also sign others, and appends its issuer's chain. With a nil issuer, it creates a root CA.
+// issueCertificate creates a certificate that can also sign others, and appends its issuer's chain.
+// With a nil issuer, it creates a root CA.
 func issueCertificate(t *testing.T, issuer *tls.Certificate, name string) *tls.Certificate {
 	c := product.Issue(t, issuer, name)
 	if issuer != nil {
@@ -40,7 +41,8 @@ func caSecret(t *testing.T, name string, ca, revoked *tls.Certificate) string {
 		product.Must(t, err)
 		crl = pemText("X509 CRL", der)
 	}
-	return fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: %s}\nstringData: {ca.crt: %q, ca.crl: %q}", name, pemText("CERTIFICATE", ca.Leaf.Raw), crl)
+	return fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: %s}\nstringData: {ca.crt: %q, ca.crl: %q}",
+		name, pemText("CERTIFICATE", ca.Leaf.Raw), crl)
 }
 
 // crossHostSessionCache is a TLS session cache that offers the latest session to any server name, to test resumption across hosts.
@@ -77,7 +79,8 @@ func (g *gateway) requestOverTLS(options tlsClient, target string, want ...int) 
 		client.Protocol = httpclient.Negotiated
 	}
 	client.TLS = &tls.Config{
-		InsecureSkipVerify: true, ServerName: options.sni, MaxVersion: options.version, CipherSuites: options.ciphers, ClientSessionCache: options.sessions,
+		InsecureSkipVerify: true, ServerName: options.sni, MaxVersion: options.version, CipherSuites: options.ciphers,
+		ClientSessionCache: options.sessions,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			response.certificateRequested = true
 			return cmp.Or(options.certificate, &tls.Certificate{}), nil

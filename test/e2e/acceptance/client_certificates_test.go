@@ -15,7 +15,8 @@ import (
 
 // tlsIngress returns an Ingress with TLS that routes host to the Service echo. pairs holds annotation names and values.
 func tlsIngress(host string, pairs ...string) string {
-	return ingress(strings.ReplaceAll(host, "*", "any"), host, "/", "Prefix", "echo", tlsSection("", host), created("2020-01-01T00:00:00Z"), annotations(pairs...))
+	return ingress(strings.ReplaceAll(host, "*", "any"), host, "/", "Prefix", "echo", tlsSection("", host),
+		created("2020-01-01T00:00:00Z"), annotations(pairs...))
 }
 
 // verifyingIngress is like tlsIngress, but requires client certificates from the CA in the Secret default/ca.
@@ -30,19 +31,24 @@ func TestClientCertificates(t *testing.T) {
 	g := startGateway(t, "")
 	// Both CAs have the same name on purpose, because nginx separates TLS sessions only by the names of their CAs.
 	ca, otherCA := issueCertificate(t, nil, "ca"), issueCertificate(t, nil, "ca")
-	good, revoked, stranger := tlsClient{certificate: issueCertificate(t, ca, "b")}, tlsClient{certificate: issueCertificate(t, ca, "c")}, tlsClient{certificate: issueCertificate(t, otherCA, "b")}
+	good, revoked, stranger := tlsClient{certificate: issueCertificate(t, ca, "b")}, tlsClient{certificate: issueCertificate(t, ca, "c")},
+		tlsClient{certificate: issueCertificate(t, otherCA, "b")}
 	longHostname := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test"
 	hosts := join(g.service("echo"), caSecret(t, "other", otherCA, nil), tlsIngress("open.test"),
-		verifyingIngress("on.test", "server-alias", "alias.test"), verifyingIngress(longHostname), tlsIngress("other.test", "auth-tls-secret", "other"),
+		verifyingIngress("on.test", "server-alias", "alias.test"), verifyingIngress(longHostname),
+		tlsIngress("other.test", "auth-tls-secret", "other"),
 		ingress("neighbour", "on.test", "/neighbour", "Prefix", "echo", annotations("proxy-buffer-size", "64k", "auth-tls-verify-client", "off")),
 		ingress("clear", "on.test", "/clear", "Prefix", "echo", annotations("ssl-redirect", "false")),
 		ingress("solver", "on.test", "/.well-known/acme-challenge/token", "Exact", "echo"),
 		verifyingIngress("pass.test", "auth-tls-pass-certificate-to-upstream", "true", "ssl-redirect", "false"),
 		canaryIngress("pass", "new", "canary-weight", "100"), g.service("new"),
-		verifyingIngress("cn.test", "auth-tls-match-cn", "CN=(a|b)"), verifyingIngress("page.test", "auth-tls-error-page", "https://open.test/help"),
-		verifyingIngress("optional.test", "auth-tls-verify-client", "optional"), verifyingIngress("no-ca.test", "auth-tls-verify-client", "optional_no_ca"),
+		verifyingIngress("cn.test", "auth-tls-match-cn", "CN=(a|b)"),
+		verifyingIngress("page.test", "auth-tls-error-page", "https://open.test/help"),
+		verifyingIngress("optional.test", "auth-tls-verify-client", "optional"),
+		verifyingIngress("no-ca.test", "auth-tls-verify-client", "optional_no_ca"),
 		verifyingIngress("off.test", "auth-tls-verify-client", "off"), verifyingIngress("deep.test", "auth-tls-verify-depth", "2"),
-		tlsIngress("variables.test", "temporal-redirect", "/$ssl_client_verify"), verifyingIngress("checked.test", "temporal-redirect", "/$ssl_client_verify"),
+		tlsIngress("variables.test", "temporal-redirect", "/$ssl_client_verify"),
+		verifyingIngress("checked.test", "temporal-redirect", "/$ssl_client_verify"),
 		verifyingIngress("any.test", "satisfy", "any", "allowlist-source-range", "0.0.0.0/0", "auth-url", "http://echo.default.svc/"),
 		verifyingIngress("*.wild.test"), tlsIngress("own.wild.test"))
 	g.apply(join(hosts, caSecret(t, "ca", ca, nil)))
@@ -53,7 +59,8 @@ func TestClientCertificates(t *testing.T) {
 			"on.test": {400, 200, 400}, "on.test/neighbour": {400, 200, 400}, "on.test/clear": {400, 200, 400}, "other.test": {400, 400, 200},
 			"any.test": {400, 200, 400}, "alias.test": {400, 200, 400}, "alias.test/neighbour": {400, 200, 400},
 			"optional.test": {200, 200, 400}, "no-ca.test": {200, 200, 200}, "off.test": {200, 200, 200}, "page.test": {302, 200, 302},
-			"a.wild.test": {400, 200, 400}, "own.wild.test": {200, 200, 200}, "ON.test.": {400, 200, 400}, longHostname: {400, 200, 400}, "pass.test": {400, 200, 400},
+			"a.wild.test": {400, 200, 400}, "own.wild.test": {200, 200, 200}, "ON.test.": {400, 200, 400}, longHostname: {400, 200, 400},
+			"pass.test": {400, 200, 400},
 		} {
 			for i, c := range []tlsClient{{}, good, stranger} {
 				g.requestOverTLS(c, target, want[i])
@@ -82,7 +89,8 @@ func TestClientCertificates(t *testing.T) {
 			h := g.requestOverTLS(c.client, c.host, 200).Echo.Header
 			certificate, err := url.PathUnescape(h.Get("Ssl-Client-Cert"))
 			result, _, _ := strings.Cut(h.Get("Ssl-Client-Verify"), ":")
-			if got := strings.Join([]string{result, h.Get("Ssl-Client-Subject-Dn"), h.Get("Ssl-Client-Issuer-Dn"), certificate}, "|"); got != c.want || err != nil {
+			got := strings.Join([]string{result, h.Get("Ssl-Client-Subject-Dn"), h.Get("Ssl-Client-Issuer-Dn"), certificate}, "|")
+			if got != c.want || err != nil {
 				t.Errorf("%s: the backend got %q (%v), want %q", c.host, got, err, c.want)
 			}
 		}
@@ -173,11 +181,13 @@ func (g *gateway) startTLS12Session(certificate *tls.Certificate, host string) f
 	dir := g.t.TempDir()
 	key, err := x509.MarshalPKCS8PrivateKey(certificate.PrivateKey)
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, "client.pem"), []byte(pemText("CERTIFICATE", certificate.Leaf.Raw)+pemText("PRIVATE KEY", key)), 0o600)
+		err = os.WriteFile(filepath.Join(dir, "client.pem"), []byte(pemText("CERTIFICATE", certificate.Leaf.Raw)+pemText("PRIVATE KEY", key)),
+			0o600)
 	}
 	product.Must(g.t, err)
 	runOpenSSL := func(host string, flags ...string) string {
-		cmd := exec.CommandContext(g.t.Context(), "openssl", append([]string{"s_client", "-connect", g.HTTPS, "-tls1_2", "-ign_eof"}, flags...)...)
+		cmd := exec.CommandContext(g.t.Context(),
+			"openssl", append([]string{"s_client", "-connect", g.HTTPS, "-tls1_2", "-ign_eof"}, flags...)...)
 		cmd.Dir, cmd.Stdin = dir, strings.NewReader("GET / HTTP/1.0\r\nHost: "+host+"\r\n\r\n")
 		out, _ := cmd.CombinedOutput() // callers look for the status
 		return string(out)
@@ -209,7 +219,8 @@ func TestCiphersOfOneHost(t *testing.T) {
 			t.Errorf("%s chose %s", host, tls.CipherSuiteName(got))
 		}
 	}
-	if got := g.requestOverTLS(tlsClient{version: tls.VersionTLS13}, "only.test", 200).Must(g.t).TLS.CipherSuite; got != tls.TLS_AES_256_GCM_SHA384 {
+	if got := g.requestOverTLS(tlsClient{version: tls.VersionTLS13}, "only.test", 200).Must(g.t).
+		TLS.CipherSuite; got != tls.TLS_AES_256_GCM_SHA384 {
 		t.Errorf("with TLS 1.3, a host with its own ciphers chose %s instead of OpenSSL's default", tls.CipherSuiteName(got))
 	}
 	g.requestOverTLS(offering(cbc), "usual.test", 0)

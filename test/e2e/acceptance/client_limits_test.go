@@ -32,7 +32,8 @@ func TestClientLimits(t *testing.T) {
 		began := time.Now()
 		for range 60 {
 			clients.Go(func() {
-				if a, err := g.tryRequest(httpclient.Request{URL: "http://" + host, Header: []string{forwardedFor(client)}}); a.Status == http.StatusOK {
+				a, err := g.tryRequest(httpclient.Request{URL: "http://" + host, Header: []string{forwardedFor(client)}})
+				if a.Status == http.StatusOK {
 					n.Add(1)
 				} else if a.Status != http.StatusTooManyRequests {
 					t.Errorf("status %d, %v", a.Status, err)

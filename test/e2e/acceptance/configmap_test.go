@@ -87,8 +87,11 @@ func TestConfigMapRestrictions(t *testing.T) {
 	const plain, own, from = "http://plain.test/", "http://own.test/", "X-Forwarded-For: "
 
 	g.subtest("E08 global-block", func(t *testing.T) {
-		g.setConfigMap(entries{"block-cidrs": "192.0.2.7, 2001:db8::/32", "block-user-agents": `~*badbot,"Exact One"`, "block-referers": `~spam\.example`})
-		for _, header := range []string{from + "192.0.2.7", from + "2001:db8::1", "User-Agent: a BadBot/2", "User-Agent: exact one", "Referer: http://spam.example/"} {
+		g.setConfigMap(
+			entries{"block-cidrs": "192.0.2.7, 2001:db8::/32", "block-user-agents": `~*badbot,"Exact One"`, "block-referers": `~spam\.example`})
+		for _, header := range []string{
+			from + "192.0.2.7", from + "2001:db8::1", "User-Agent: a BadBot/2", "User-Agent: exact one", "Referer: http://spam.example/",
+		} {
 			g.expectResponse(plain, "403", header)
 			g.expectResponse("https://unknown.test/", "403", header)
 		}
@@ -146,8 +149,8 @@ func TestConfigMapRestrictions(t *testing.T) {
 	})
 }
 
-// requestViaLoadBalancer sends a request after the given PROXY protocol header, as a load balancer would. It returns the headers that the backend
-// receives.
+// requestViaLoadBalancer sends a request after the given PROXY protocol header, as a load balancer would. It returns the headers that
+// the backend receives.
 func (g *gateway) requestViaLoadBalancer(address, preface string, header ...string) http.Header {
 	g.t.Helper()
 	conn, err := net.Dial("tcp", address)
@@ -186,7 +189,8 @@ func TestConfigMapClientAddress(t *testing.T) {
 		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"1234\r\n", forwardingHeaders...), forwarded("192.168.0.1", "1234", "http"))
 		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"443\r\n"), forwarded("192.168.0.1", "443", "https"))
 		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTPS, v2), forwarded("192.168.0.2", "8443", "https"))
-		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "PROXY UNKNOWN\r\n"), forwarded("127.0.0.1", port, "http")) // a balancer's health check
+		// a balancer's health check
+		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "PROXY UNKNOWN\r\n"), forwarded("127.0.0.1", port, "http"))
 		g.expectContains(g.Output("explain", "http://plain.test/"), "default/echo")
 	})
 	g.setConfigMap(entries{"use-proxy-protocol": "true", "use-forwarded-headers": "true", "proxy-real-ip-cidr": "192.168.0.0/16"})
@@ -207,13 +211,15 @@ func TestConfigMapHeaders(t *testing.T) {
 	g.expectResponse("http://plain.test/", "400", token)
 	const odd = `a"; } \ {` // would break nginx.conf if it were not escaped
 	g.setConfigMap(entries{
-		"large-client-header-buffers": "4 16k", "enable-underscores-in-headers": "true", "add-headers": "default/out", "proxy-set-headers": "default/in",
-		"hide-headers": "X-Powered-By,Server", "global-allowed-response-headers": "X-Frame-Options",
+		"large-client-header-buffers": "4 16k", "enable-underscores-in-headers": "true", "add-headers": "default/out",
+		"proxy-set-headers": "default/in",
+		"hide-headers":      "X-Powered-By,Server", "global-allowed-response-headers": "X-Frame-Options",
 		"proxy-add-original-uri-header": "true", "generate-request-id": "false",
 	}, entries{"X-Frame-Options": "DENY", "X_Host": "$host$literal_dollar"}.asConfigMap("out"),
 		entries{"X-Route": "${namespace}/$ingress_name", "X-Odd": odd, "x-forwarded-proto": "https", "X-Drop": ""}.asConfigMap("in"))
 	for name, frames := range map[string]string{"plain": "DENY", "own": "SAMEORIGIN"} {
-		a := g.expectResponse("http://"+name+".test/a?b", "200 echo", token, "Api_Key: 1", "X_Forwarded_For: 10.0.0.1", "Remote_User: bob", "X-Drop: 1")
+		a := g.expectResponse("http://"+name+".test/a?b", "200 echo", token, "Api_Key: 1", "X_Forwarded_For: 10.0.0.1",
+			"Remote_User: bob", "X-Drop: 1")
 		g.expectHeaderValues(a.Echo.Header, entries{
 			"Api_Key": "1", "X_Forwarded_For": "", "Remote_User": "", "X-Drop": "", "X-Route": "default/" + name, "X-Odd": odd,
 			"X-Forwarded-Proto": "https", "X-Original-URI": "/a?b", "X-Request-ID": "",
@@ -238,7 +244,8 @@ func TestConfigMapCompression(t *testing.T) {
 	g.expectHeaderValues(g.expectResponse("http://unknown.test/", "404", "Accept-Encoding: gzip, br").Header, entries{
 		"Content-Encoding": "br", "Vary": "Accept-Encoding",
 	})
-	g.expectHeaderValues(g.expectResponse("http://plain.test/", "200 echo", "Accept-Encoding: gzip, br").Header, entries{"Content-Encoding": ""})
+	g.expectHeaderValues(g.expectResponse("http://plain.test/", "200 echo", "Accept-Encoding: gzip, br").Header,
+		entries{"Content-Encoding": ""})
 	// Go's client adds Accept-Encoding: gzip and decompresses the response, so the missing Content-Length shows the compression.
 	g.expectHeaderValues(g.expectResponse("http://plain.test/"+strings.Repeat("a", 1024), "200 echo").Header, entries{
 		"Vary": "Accept-Encoding", "Content-Length": "",
@@ -274,7 +281,8 @@ func TestConfigMapTLS(t *testing.T) {
 	g.expectContains(suite("unknown.test"), "remote error")
 	g.expectContains(suite(""), "remote error")
 	g.expectResponse("http://www.a.test/", "301")
-	g.expectHeaderValues(g.expectResponse("https://www.a.test/", "200 echo").Header, entries{"Strict-Transport-Security": "max-age=60; preload"})
+	g.expectHeaderValues(g.expectResponse("https://www.a.test/", "200 echo").Header,
+		entries{"Strict-Transport-Security": "max-age=60; preload"})
 }
 
 func TestConfigMapDefaults(t *testing.T) {
@@ -282,8 +290,12 @@ func TestConfigMapDefaults(t *testing.T) {
 	g := startWithConfigMap(t, "errorBackend: default/echo\nhttp: {largeHeaderBufferSize: 64KiB}\n")
 	g.startAuthServer("auth", httptest.NewServer)
 	g.applyAuth(ingress("a", "a.test", "/", "Prefix", "auth"),
-		ingress("own", "own.test", "/", "Prefix", "auth", annotations("proxy-buffer-size", "4k", "custom-http-errors", "418", "proxy-body-size", "1m")))
-	data := entries{"proxy-body-size": "1k", "proxy-buffer-size": "64k", "proxy-cookie-path": "/in /out", "app-root": "/app", "custom-http-errors": "404, 503"}
+		ingress("own", "own.test", "/", "Prefix", "auth",
+			annotations("proxy-buffer-size", "4k", "custom-http-errors", "418", "proxy-body-size", "1m")))
+	data := entries{
+		"proxy-body-size": "1k", "proxy-buffer-size": "64k", "proxy-cookie-path": "/in /out", "app-root": "/app",
+		"custom-http-errors": "404, 503",
+	}
 	g.setConfigMap(data)
 	large := "Reply: X-Large: " + strings.Repeat("a", 40_000)
 	post := func(host string) string {
@@ -291,7 +303,8 @@ func TestConfigMapDefaults(t *testing.T) {
 			Body: strings.Repeat("a", 2000)}).Status)
 	}
 	g.expectResponse("http://a.test/", "302")
-	g.expectHeaderValues(g.expectResponse("http://a.test/x", "401", large, "Reply: Set-Cookie: a=b; Path=/in").Header, entries{"Set-Cookie": "a=b; Path=/out"})
+	g.expectHeaderValues(g.expectResponse("http://a.test/x", "401", large, "Reply: Set-Cookie: a=b; Path=/in").Header,
+		entries{"Set-Cookie": "a=b; Path=/out"})
 	g.expectResponse("http://own.test/x", "502", large)
 	g.expectResponse("http://a.test/x", "200 echo", "Verdict: 404")
 	g.expectResponse("http://own.test/x", "404", "Verdict: 404")
@@ -382,7 +395,8 @@ func TestConfigMapDirectives(t *testing.T) {
 	}
 	g.setConfigMap(data)
 	g.expectContains(g.NginxConf(), directives...)
-	g.expectHeaderValues(g.expectResponse("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").Echo.Header, entries{"A.B": "1", "X.Real.IP": ""})
+	g.expectHeaderValues(g.expectResponse("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").Echo.Header,
+		entries{"A.B": "1", "X.Real.IP": ""})
 }
 
 func TestConfigMapOfAClassTurnsBlockingOn(t *testing.T) {

@@ -102,12 +102,14 @@ func testLongestPrefixWins(_ *testing.T, g *gateway) {
 
 func testOlderIngressWins(_ *testing.T, g *gateway) {
 	older := ingress("zz-older", "h.test", "/x", "Prefix", "a", created("2020-01-01T00:00:00Z"))
-	younger := ingress("aa-younger", "h.test", "/x", "Prefix", "b", created("2021-01-01T00:00:00Z"), annotations("rewrite-target", "/hijacked"))
+	younger := ingress("aa-younger", "h.test", "/x", "Prefix", "b", created("2021-01-01T00:00:00Z"),
+		annotations("rewrite-target", "/hijacked"))
 	g.apply(join(younger, older, g.service("a"), g.service("b")))
 	if response := g.expectResponse("http://h.test/x", "200 a"); response.Echo.URI != "/x" {
 		g.t.Errorf("the younger Ingress's annotation took effect: %q", response.Echo.URI)
 	}
-	if problems := g.problemsOf("aa-younger"); len(problems) != 1 || problems[0].reason != "PathConflict" || !strings.Contains(problems[0].message, "default/zz-older") {
+	problems := g.problemsOf("aa-younger")
+	if len(problems) != 1 || problems[0].reason != "PathConflict" || !strings.Contains(problems[0].message, "default/zz-older") {
 		g.t.Errorf("the younger Ingress has the problems %+v, want one that names the older Ingress", problems)
 	}
 	g.apply(join(younger, g.service("a"), g.service("b")))
@@ -116,12 +118,14 @@ func testOlderIngressWins(_ *testing.T, g *gateway) {
 
 func testNameBreaksAgeTie(_ *testing.T, g *gateway) {
 	at := created("2020-01-01T00:00:00Z")
-	g.apply(join(ingress("a", "h.test", "/", "Prefix", "a", at), ingress("b", "h.test", "/", "Prefix", "b", at), g.service("a"), g.service("b")))
+	g.apply(join(ingress("a", "h.test", "/", "Prefix", "a", at), ingress("b", "h.test", "/", "Prefix", "b", at),
+		g.service("a"), g.service("b")))
 	g.expectResponse("http://h.test/", "200 b")
 }
 
 func testWildcardHost(_ *testing.T, g *gateway) {
-	g.apply(join(ingress("wild", "*.foo.com", "/", "Prefix", "wild"), ingress("exact", "exact.foo.com", "/", "Prefix", "exact"), g.service("wild"), g.service("exact")))
+	g.apply(join(ingress("wild", "*.foo.com", "/", "Prefix", "wild"), ingress("exact", "exact.foo.com", "/", "Prefix", "exact"),
+		g.service("wild"), g.service("exact")))
 	g.expectResponse("http://a.foo.com/", "200 wild")
 	g.expectResponse("http://exact.foo.com/", "200 exact")
 	g.expectResponse("http://a.b.foo.com/", "404")
@@ -140,7 +144,8 @@ func testUnknownHost(_ *testing.T, g *gateway) {
 }
 
 func testRuleWithoutHost(_ *testing.T, g *gateway) {
-	g.apply(join(ingress("any", "", "/", "Prefix", "any"), ingress("one", "h.test", "/only", "Prefix", "one"), g.service("any"), g.service("one")))
+	g.apply(join(ingress("any", "", "/", "Prefix", "any"), ingress("one", "h.test", "/only", "Prefix", "one"),
+		g.service("any"), g.service("one")))
 	g.expectResponse("http://whatever.test/x", "200 any")
 	g.expectResponse("http://h.test/only", "200 one")
 	g.expectResponse("http://h.test/else", "404")
@@ -316,12 +321,14 @@ spec: {clusterIP: None, ports: [{name: web, port: 80, targetPort: anything}]}
 
 func testUntrustedForwardedHeaders(t *testing.T, g *gateway) {
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), g.service("echo")))
-	response := g.expectResponse("http://h.test/", "200 echo", "X-Forwarded-For: 1.2.3.4", "X-Forwarded-Host: myhost", "X-Forwarded-Proto: myproto", "X-Forwarded-Port: 1234", "Proxy: evil")
+	response := g.expectResponse("http://h.test/", "200 echo", "X-Forwarded-For: 1.2.3.4", "X-Forwarded-Host: myhost",
+		"X-Forwarded-Proto: myproto", "X-Forwarded-Port: 1234", "Proxy: evil")
 	_, port, _ := net.SplitHostPort(g.HTTP)
 	expectBackendHeaders(t, response, map[string]string{
 		"X-Forwarded-For": "127.0.0.1", "X-Forwarded-Host": "h.test", "X-Forwarded-Port": port, "X-Forwarded-Proto": "http",
-		"X-Forwarded-Scheme": "http", "X-Scheme": "http", "X-Real-Ip": "127.0.0.1", "X-Original-Forwarded-For": "1.2.3.4", "X-Original-Forwarded-Host": "myhost",
-		"Proxy": "",
+		"X-Forwarded-Scheme": "http", "X-Scheme": "http", "X-Real-Ip": "127.0.0.1", "X-Original-Forwarded-For": "1.2.3.4",
+		"X-Original-Forwarded-Host": "myhost",
+		"Proxy":                     "",
 	})
 	if response.Echo.Host != "h.test" {
 		t.Errorf("Host %q", response.Echo.Host)
@@ -343,7 +350,8 @@ func TestForwardedTrusted(t *testing.T) {
 	g := startGateway(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
 	g.apply(join(ingress("one", "h.test", "/", "Prefix", "echo"), ingress("a", "a.com", "/", "Prefix", "echo"),
 		ingress("tls", "tls.test", "/", "Prefix", "echo", tlsSection("", "tls.test")), g.service("echo")))
-	response := g.expectResponse("http://h.test/", "200 echo", "X-Forwarded-For: 1.2.3.4", "X-Forwarded-Host: myhost", "X-Forwarded-Proto: https", "X-Forwarded-Port: 1234")
+	response := g.expectResponse("http://h.test/", "200 echo", "X-Forwarded-For: 1.2.3.4", "X-Forwarded-Host: myhost",
+		"X-Forwarded-Proto: https", "X-Forwarded-Port: 1234")
 	expectBackendHeaders(t, response, map[string]string{
 		"X-Forwarded-For": "1.2.3.4", "X-Forwarded-Host": "myhost", "X-Forwarded-Port": "1234", "X-Forwarded-Proto": "https",
 		"X-Real-Ip": "1.2.3.4",
@@ -373,7 +381,8 @@ func testWebSocketSurvivesChanges(t *testing.T, g *gateway) {
 	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
 	product.Must(t, conn.SetDeadline(time.Now().Add(30*time.Second)))
-	if _, err := io.WriteString(conn, "GET /ws HTTP/1.1\r\nHost: h.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n"); err != nil {
+	if _, err := io.WriteString(conn, "GET /ws HTTP/1.1\r\nHost: h.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"+
+		"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\nSec-WebSocket-Version: 13\r\n\r\n"); err != nil {
 		t.Fatal(err)
 	}
 	reader := bufio.NewReader(conn)
@@ -495,17 +504,22 @@ func testInvalidIngressIsIsolated(_ *testing.T, g *gateway) {
 	good := join(ingress("good", "good.test", "/", "Prefix", "echo"), g.service("echo"))
 	g.apply(join(good,
 		ingress("badvalue", "badvalue.test", "/", "Prefix", "echo", annotations("use-regex", "perhaps")),
-		ingress("defaulted", "defaulted.test", "/", "Prefix", "echo", annotations("proxy-body-size", "50MB", "proxy-connect-timeout", "86400", "rewrite-target", "")),
+		ingress("defaulted", "defaulted.test", "/", "Prefix", "echo",
+			annotations("proxy-body-size", "50MB", "proxy-connect-timeout", "86400", "rewrite-target", "")),
 		ingress("badregex", "badregex.test", "/a(b", "ImplementationSpecific", "echo", annotations("use-regex", "true"))))
 	g.expectResponse("http://good.test/", "200 echo")
 	g.expectResponse("http://defaulted.test/", "200 echo")
 	g.expectResponse("http://badvalue.test/", "503")
 	g.expectResponse("http://badregex.test/a(b", "503")
 	for name, want := range map[string]problem{
-		"badvalue": {field: "metadata.annotations[nginx.ingress.kubernetes.io/use-regex]", reason: "InvalidAnnotation", message: `write "true" or "false"`},
+		"badvalue": {
+			field: "metadata.annotations[nginx.ingress.kubernetes.io/use-regex]", reason: "InvalidAnnotation", message: `write "true" or "false"`,
+		},
 		"badregex": {field: "spec.rules[0].http.paths[0].path", reason: "InvalidRegex", message: `/a(b`},
 	} {
-		if problems := g.problemsOf(name); len(problems) != 1 || problems[0].field != want.field || problems[0].reason != want.reason || !strings.Contains(problems[0].message, want.message) {
+		problems := g.problemsOf(name)
+		if len(problems) != 1 || problems[0].field != want.field || problems[0].reason != want.reason ||
+			!strings.Contains(problems[0].message, want.message) {
 			g.t.Errorf("%s has the problems %+v, want %+v", name, problems, want)
 		}
 	}

@@ -11,7 +11,8 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
-// respondWithPathStatus responds with the status in the path, such as /404. It closes the connection for /broken, and never responds to /silent.
+// respondWithPathStatus responds with the status in the path, such as /404.
+// It closes the connection for /broken, and never responds to /silent.
 func respondWithPathStatus(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/silent" {
 		<-r.Context().Done()
@@ -50,8 +51,10 @@ func TestErrorPages(t *testing.T) {
 	)
 	g.apply(join(objects, g.service("global")))
 	for range 12 {
-		response := g.expectResponse("http://shop.test/404?a=b", "200 pages", "Accept: text/html", "X-Code: 1", "X-Request-ID: seven", "Remote-User: root")
-		g.expectHeaderPairs(response.Echo.Header, "X-Code", "404", "X-Format", "text/html", "X-Original-URI", "/404?a=b", "X-Namespace", "default",
+		response := g.expectResponse("http://shop.test/404?a=b", "200 pages", "Accept: text/html", "X-Code: 1",
+			"X-Request-ID: seven", "Remote-User: root")
+		g.expectHeaderPairs(response.Echo.Header, "X-Code", "404", "X-Format", "text/html", "X-Original-URI", "/404?a=b",
+			"X-Namespace", "default",
 			"X-Ingress-Name", "shop", "X-Service-Name", "app", "X-Service-Port", "80", "X-Request-ID", "seven", "Remote-User", "")
 		g.expectHeaderPairs(response.Header, "Access-Control-Allow-Origin", "*")
 		if response.Echo.URI != "/?a=b" || response.Echo.Host != "shop.test" {
@@ -59,7 +62,8 @@ func TestErrorPages(t *testing.T) {
 		}
 	}
 	for size, code := range map[int]string{100: "500", 5000: "413"} {
-		g.expectHeaderPairs(g.mustRequest(httpclient.Request{URL: "http://shop.test/500", Method: "POST", Body: strings.Repeat("x", size)}).Echo.Header,
+		g.expectHeaderPairs(
+			g.mustRequest(httpclient.Request{URL: "http://shop.test/500", Method: "POST", Body: strings.Repeat("x", size)}).Echo.Header,
 			"X-Code", code)
 	}
 	// Each value is {expected response, expected X-Code}.
@@ -107,7 +111,8 @@ func TestErrorPagesAfterBodies(t *testing.T) {
 			size               int
 		}{
 			{"on", "Expect: 100-continue", "413", 1<<20 + 1}, {"on", "Transfer-Encoding: chunked", "413", 1<<20 + 1},
-			{"on", "Transfer-Encoding: chunked", "500", 20_000}, {"off", "Transfer-Encoding: chunked", "500", 20_000}, {"off", "Expect:", "500", 20_000},
+			{"on", "Transfer-Encoding: chunked", "500", 20_000}, {"off", "Transfer-Encoding: chunked", "500", 20_000},
+			{"off", "Expect:", "500", 20_000},
 		} {
 			curl := exec.CommandContext(t.Context(), "curl", "-sSk", "--noproxy", "*", "--max-time", "60", version, "--data-binary", "@-",
 				"-H", c.header, "-H", "Host: "+c.host+".test", "https://"+g.HTTPS+"/500")

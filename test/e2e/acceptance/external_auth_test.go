@@ -24,9 +24,12 @@ func TestExternalAuth(t *testing.T) {
 	t.Parallel()
 	// The published address lets a DNS name point at the gateway itself. Nothing connects to it.
 	runAuthCases(t, "publish: {addresses: [127.0.0.77]}\n", map[string]func(*gateway, backendServer){
-		"A05 sign-in and cookies": testAuthSignIn, "A06 headers": testAuthResponseHeaders, "A07 request": testAuthRequest, "A11 failures": testAuthFailures,
-		"cache": testAuthCache, "connections": testAuthConnectionReuse, "names": testAuthServerByDNSName, "documented setups": testAuthProducts, "with passwords": testAuthWithBasicAuth,
-		"with a canary": testAuthWithCanary, "A04 with filters": testAuthWithFilters, "explain": testAuthInExplain,
+		"A05 sign-in and cookies": testAuthSignIn, "A06 headers": testAuthResponseHeaders, "A07 request": testAuthRequest,
+		"A11 failures": testAuthFailures,
+		"cache":        testAuthCache, "connections": testAuthConnectionReuse, "names": testAuthServerByDNSName,
+		"documented setups": testAuthProducts,
+		"with passwords":    testAuthWithBasicAuth,
+		"with a canary":     testAuthWithCanary, "A04 with filters": testAuthWithFilters, "explain": testAuthInExplain,
 		"long values": testAuthLongValues, "end of cached answers": testAuthCacheExpiry,
 	})
 }
@@ -65,15 +68,21 @@ func testAuthResponseHeaders(g *gateway, _ backendServer) {
 func testAuthRequest(g *gateway, server backendServer) {
 	g.applyAuth(ingress("h", "h.test", "/app/(.*)", "Prefix", "echo", annotations("auth-url", authURL, "rewrite-target", "/$1")),
 		echoIngress("post", "auth-url", authURL+"?path=$uri&group=admin", "auth-method", "POST", "auth-request-redirect", "$uri"))
-	response := g.mustRequest(httpclient.Request{URL: "https://h.test/app/x?y", Method: http.MethodPut, Body: strings.Repeat("body", 5000), Header: []string{
-		signedIn, "Cookie: a=1", "X-Original-URL: /forged", "X-Forwarded-Host: forged", "X-Forwarded-URI: /forged", "X-Real-IP: 10.0.0.1", "If-None-Match: *",
-	}})
+	response := g.mustRequest(httpclient.Request{
+		URL: "https://h.test/app/x?y", Method: http.MethodPut, Body: strings.Repeat("body", 5000), Header: []string{
+			signedIn, "Cookie: a=1", "X-Original-URL: /forged", "X-Forwarded-Host: forged", "X-Forwarded-URI: /forged",
+			"X-Real-IP: 10.0.0.1", "If-None-Match: *",
+		},
+	})
 	received := server.Last()
-	if response.Echo.URI != "/x?y" || received.Method+" "+received.Host+received.URI != "GET auth.default.svc.cluster.local/check" || received.ContentLength != 0 {
+	if response.Echo.URI != "/x?y" || received.Method+" "+received.Host+received.URI != "GET auth.default.svc.cluster.local/check" ||
+		received.ContentLength != 0 {
 		g.t.Errorf("the backend got %+v, the server %+v", response, received)
 	}
-	g.expectHeaderPairs(received.Header, "X-Original-URL", "https://h.test/app/x?y", "X-Original-Method", "PUT", "X-Sent-From", "nginx-ingress-controller",
-		"X-Real-IP", "127.0.0.1", "X-Forwarded-For", "127.0.0.1", "X-Auth-Request-Redirect", "/app/x?y", "Cookie", "a=1", "X-Forwarded-Host", "h.test",
+	g.expectHeaderPairs(received.Header, "X-Original-URL", "https://h.test/app/x?y", "X-Original-Method", "PUT", "X-Sent-From",
+		"nginx-ingress-controller",
+		"X-Real-IP", "127.0.0.1", "X-Forwarded-For", "127.0.0.1", "X-Auth-Request-Redirect", "/app/x?y", "Cookie", "a=1",
+		"X-Forwarded-Host", "h.test",
 		"X-Forwarded-URI", "", "If-None-Match", "", "X-Request-ID", response.Echo.Header.Get("X-Request-ID"))
 
 	// A path must not be able to inject a query parameter or a header through $uri.
@@ -123,7 +132,8 @@ func testAuthFailures(g *gateway, _ backendServer) {
 	for header, want := range map[string]string{
 		"Verdict: 204": "200 echo", "Verdict: 302": "500", "Verdict: 404": "500", "Verdict: 503": "500",
 		"Raw: 200 OK||": "500", "Raw: HTTP/1.1 200 OK|": "500", "Raw: HTTP/1.1 2000||": "500", "Raw: HTTP/1.1 200 OK|nonsense||": "500",
-		"Raw: HTTP/1.1 100 Continue||": "500", "Raw: HTTP/1.1 101 Up||": "500", "Raw: HTTP/1.1 103 Hints||HTTP/1.1 403||": "403", "Raw: HTTP/1.0 200 OK||": "200 echo",
+		"Raw: HTTP/1.1 100 Continue||": "500", "Raw: HTTP/1.1 101 Up||": "500", "Raw: HTTP/1.1 103 Hints||HTTP/1.1 403||": "403",
+		"Raw: HTTP/1.0 200 OK||":                                    "200 echo",
 		"Raw: HTTP/1.1 403 No|Content-Length: 0||HTTP/1.1 200 OK||": "403",
 	} {
 		g.expectResponse("http://h.test/", want, header)
@@ -138,8 +148,11 @@ func testAuthFailures(g *gateway, _ backendServer) {
 }
 
 func testAuthCache(g *gateway, server backendServer) {
-	pairs := []string{"auth-url", authURL, "auth-cache-key", "$http_a$http_b", "auth-cache-duration", "200 1h", "auth-response-headers", "User"}
-	g.applyAuth(ingress("h", "*.cache.test", "/", "Prefix", "echo", annotations(pairs...)), ingress("other", "*.cache.test", "/other", "Prefix", "echo", annotations(pairs...)))
+	pairs := []string{
+		"auth-url", authURL, "auth-cache-key", "$http_a$http_b", "auth-cache-duration", "200 1h", "auth-response-headers", "User",
+	}
+	g.applyAuth(ingress("h", "*.cache.test", "/", "Prefix", "echo", annotations(pairs...)),
+		ingress("other", "*.cache.test", "/other", "Prefix", "echo", annotations(pairs...)))
 	const url = "http://a.cache.test/"
 	ann := []string{"A: xy", signedIn, "Reply: User: ann", "User: forged"}
 	g.expectResponse(url, "401", "A: xy")
@@ -147,7 +160,8 @@ func testAuthCache(g *gateway, server backendServer) {
 	before := server.Count()
 	for i := range 20 {
 		n := strconv.Itoa(i)
-		g.expectHeaderPairs(g.expectResponse(url+n, "200 echo", append(ann, "Accept: text/"+n, "Referer: "+url+n, "X-Request-ID: "+n)...).Echo.Header, "User", "ann")
+		g.expectHeaderPairs(g.expectResponse(url+n, "200 echo", append(ann, "Accept: text/"+n, "Referer: "+url+n, "X-Request-ID: "+n)...).
+			Echo.Header, "User", "ann")
 	}
 	if n := server.Count() - before; n != 0 {
 		g.t.Errorf("the server was asked %d more times", n)
@@ -156,7 +170,9 @@ func testAuthCache(g *gateway, server backendServer) {
 	g.expectAuthCalls(server, 1, httpclient.Request{URL: url + "other", Header: ann})
 	g.expectAuthCalls(server, 1, httpclient.Request{URL: "http://b.cache.test/", Header: ann})
 	// Nothing is cached with an empty key, or if the response has one of the last three headers.
-	for key, reply := range map[string]string{"C: no key": "User: ann", "A: 1": "Set-Cookie: a=1", "A: 2": "Cache-Control: no-store", "A: 3": "Vary: Cookie"} {
+	for key, reply := range map[string]string{
+		"C: no key": "User: ann", "A: 1": "Set-Cookie: a=1", "A: 2": "Cache-Control: no-store", "A: 3": "Vary: Cookie",
+	} {
 		for range 2 {
 			g.expectAuthCalls(server, 1, httpclient.Request{URL: url, Header: []string{key, signedIn, "Reply: " + reply}})
 		}
@@ -175,7 +191,8 @@ func testAuthConnectionReuse(g *gateway, server backendServer) {
 	if len(connections) > 2 || !server.Last().Close {
 		g.t.Errorf("%d connections of two workers; Connection: close is %v with auth-keepalive 0", len(connections), server.Last().Close)
 	}
-	g.applyAuth(echoIngress("kept", "auth-url", authURL), endpointSlice("auth-2", "auth", endpoint("second", "")), echoIngress("down", "auth-url", second.URL))
+	g.applyAuth(echoIngress("kept", "auth-url", authURL), endpointSlice("auth-2", "auth", endpoint("second", "")),
+		echoIngress("down", "auth-url", second.URL))
 	g.expectResponse("http://down.test/", "200 echo", signedIn)
 	second.Close()
 	g.expectResponse("http://down.test/", "500", signedIn)
@@ -214,18 +231,23 @@ func testAuthProducts(g *gateway, server backendServer) {
 			"auth-signin", "https://login.test?rm=$request_method", "auth-response-headers", "Remote-User,Remote-Name,Remote-Groups,Remote-Email"),
 		echoIngress("authentik", "auth-url", "http://auth.default.svc.cluster.local:80/outpost.goauthentik.io/auth/nginx\n",
 			"auth-signin", "https://authentik.test/outpost.goauthentik.io/start?rd=$escaped_request_uri",
-			"auth-response-headers", "Set-Cookie,X-authentik-username,X-authentik-groups", "auth-snippet", "proxy_set_header X-Forwarded-Host $http_host;\n"),
+			"auth-response-headers", "Set-Cookie,X-authentik-username,X-authentik-groups", "auth-snippet",
+			"proxy_set_header X-Forwarded-Host $http_host;\n"),
 		echoIngress("vouch", "auth-url", "https://login.test/validate", "auth-response-headers", "X-Vouch-User",
-			"auth-signin", "https://login.test/login?url=$scheme://$http_host$request_uri&vouch-failcount=$auth_resp_failcount&X-Vouch-Token=$auth_resp_jwt&error=$auth_resp_err",
-			"auth-snippet", "# for the redirect\nauth_request_set $auth_resp_jwt $upstream_http_x_vouch_jwt;\nauth_request_set $auth_resp_err $upstream_http_x_vouch_err;\n"),
+			"auth-signin",
+			"https://login.test/login?url=$scheme://$http_host$request_uri&vouch-failcount=$auth_resp_failcount&X-Vouch-Token=$auth_resp_jwt&error=$auth_resp_err",
+			"auth-snippet", "# for the redirect\nauth_request_set $auth_resp_jwt $upstream_http_x_vouch_jwt;\n"+
+				"auth_request_set $auth_resp_err $upstream_http_x_vouch_err;\n"),
 		ingress("login", "login.test", "/", "Prefix", "auth"))
 	g.await("the name", func() bool {
 		return g.mustRequest(httpclient.Request{URL: "https://vouch.test/"}).Status == http.StatusFound
 	})
 	for host, c := range map[string]struct{ authPath, userHeader, location string }{
-		"oauth2.test":    {"/oauth2/auth", "X-Auth-Request-User", "https://oauth2.test/oauth2/start?rd=%2Fa"},
-		"authelia.test":  {"/api/authz/auth-request", "Remote-User", "https://login.test?rm=GET&rd=https://authelia.test%2Fa"},
-		"authentik.test": {"/outpost.goauthentik.io/auth/nginx", "X-authentik-username", "https://authentik.test/outpost.goauthentik.io/start?rd=%2Fa"},
+		"oauth2.test":   {"/oauth2/auth", "X-Auth-Request-User", "https://oauth2.test/oauth2/start?rd=%2Fa"},
+		"authelia.test": {"/api/authz/auth-request", "Remote-User", "https://login.test?rm=GET&rd=https://authelia.test%2Fa"},
+		"authentik.test": {
+			"/outpost.goauthentik.io/auth/nginx", "X-authentik-username", "https://authentik.test/outpost.goauthentik.io/start?rd=%2Fa",
+		},
 		"vouch.test": {"/validate", "X-Vouch-User",
 			"https://login.test/login?url=https://vouch.test/a&vouch-failcount=&X-Vouch-Token=&error=no%20jwt&rd=https://vouch.test%2Fa"},
 	} {
@@ -244,7 +266,8 @@ func testAuthWithBasicAuth(g *gateway, _ backendServer) {
 		return echoIngress(satisfy, "auth-url", authURL, "auth-type", "basic", "auth-secret", "users", "satisfy", satisfy)
 	}
 	g.applyAuth(both("all"), both("any"), usersSecret("users", "auth", passwordFile))
-	g.expectHeaderPairs(g.expectResponse("http://any.test/", "401", "Reply: WWW-Authenticate: Negotiate", "Reply: WWW-Authenticate: Bearer").Header,
+	g.expectHeaderPairs(g.expectResponse("http://any.test/", "401", "Reply: WWW-Authenticate: Negotiate",
+		"Reply: WWW-Authenticate: Bearer").Header,
 		"WWW-Authenticate", `Basic realm="" | Negotiate | Bearer`)
 	password := basicAuth("apr1", "secret")
 	for _, c := range []struct {
@@ -252,7 +275,8 @@ func testAuthWithBasicAuth(g *gateway, _ backendServer) {
 		all, any string // the expected responses for satisfy: all and satisfy: any
 	}{
 		{nil, "401", "401"}, {[]string{password}, "401", "200 echo"}, {[]string{signedIn}, "401", "200 echo"},
-		{[]string{password, signedIn}, "200 echo", "200 echo"}, {[]string{"Verdict: 403"}, "401", "401"}, {[]string{"Verdict: 502"}, "401", "500"},
+		{[]string{password, signedIn}, "200 echo", "200 echo"}, {[]string{"Verdict: 403"}, "401", "401"},
+		{[]string{"Verdict: 502"}, "401", "500"},
 	} {
 		g.expectResponse("http://all.test/", c.all, c.headers...)
 		g.expectResponse("http://any.test/", c.any, c.headers...)
@@ -266,12 +290,14 @@ func testAuthWithCanary(g *gateway, _ backendServer) {
 }
 
 func testAuthWithFilters(g *gateway, server backendServer) {
-	g.applyAuth(usersSecret("users", "auth", passwordFile), configMapOf("extra", `Group: admin, Seen: $request_method, Cookie: ""`), g.service("errors"),
+	g.applyAuth(usersSecret("users", "auth", passwordFile), configMapOf("extra", `Group: admin, Seen: $request_method, Cookie: ""`),
+		g.service("errors"),
 		echoIngress("cors", "auth-type", "basic", "auth-secret", "users", "enable-cors", "true"),
 		echoIngress("pages", "auth-url", authURL, "custom-http-errors", "401,403,500", "default-backend", "errors"),
 		echoIngress("h", "auth-url", authURL, "auth-proxy-set-headers", "extra", "server-alias", "alias.test"),
 		echoIngress("missing", "auth-url", authURL, "auth-proxy-set-headers", "missing"),
-		echoIngress("own", "auth-url", "http://$host/check"), ingress("server", "own.test", "/check", "Prefix", "auth", annotations("enable-cors", "true")))
+		echoIngress("own", "auth-url", "http://$host/check"),
+		ingress("server", "own.test", "/check", "Prefix", "auth", annotations("enable-cors", "true")))
 	const origin = "Origin: https://a.test"
 	g.expectHeaderPairs(g.expectResponse("http://cors.test/", "401", origin).Header, "Access-Control-Allow-Origin", "*")
 	response := g.mustRequest(httpclient.Request{URL: "http://cors.test/", Method: http.MethodOptions, Header: []string{origin}})
@@ -280,7 +306,8 @@ func testAuthWithFilters(g *gateway, server backendServer) {
 	}
 	// a 200 from the error page's Service must not count as a successful login
 	for _, verdict := range []string{"401", "403", "500"} {
-		if response := g.mustRequest(httpclient.Request{URL: "http://pages.test/", Header: []string{"Verdict: " + verdict}}); response.Echo.Name != "errors" {
+		response := g.mustRequest(httpclient.Request{URL: "http://pages.test/", Header: []string{"Verdict: " + verdict}})
+		if response.Echo.Name != "errors" {
 			g.t.Errorf("verdict %s: %+v", verdict, response)
 		}
 	}
@@ -291,7 +318,8 @@ func testAuthWithFilters(g *gateway, server backendServer) {
 }
 
 func testAuthInExplain(g *gateway, server backendServer) {
-	g.applyAuth(echoIngress("h", "auth-url", authURL, "limit-rpm", "1", "limit-burst-multiplier", "0"), echoIngress("loop", "auth-url", "http://$host/auth"))
+	g.applyAuth(echoIngress("h", "auth-url", authURL, "limit-rpm", "1", "limit-burst-multiplier", "0"),
+		echoIngress("loop", "auth-url", "http://$host/auth"))
 	before := server.Count()
 	g.explainSays("http://h.test/", "must admit the request")
 	g.explainSays("http://h.test/", "limit-rpm")
@@ -309,7 +337,8 @@ func TestGlobalAuth(t *testing.T) {
 				g.applyAuth(echoIngress("h"), echoIngress("out", "enable-global-auth", "false"), echoIngress("typo", "enable-global-auth", "no"),
 					echoIngress("own", "auth-url", "http://echo.default.svc/"), ingress("noauth", "h.test", "/noauth", "Prefix", "echo"))
 				for url, want := range map[string]string{
-					"h.test/": "401", "h.test/noauth": "200 echo", "h.test/noauth/../x": "401", "out.test/": "200 echo", "typo.test/": "401", "own.test/": "200 echo",
+					"h.test/": "401", "h.test/noauth": "200 echo", "h.test/noauth/../x": "401", "out.test/": "200 echo", "typo.test/": "401",
+					"own.test/": "200 echo",
 				} {
 					g.expectResponse("http://"+url, want)
 				}

@@ -21,7 +21,8 @@ import (
 // loopingService returns an ExternalName Service that points at the gateway's own HTTP port.
 func (g *gateway) loopingService(name string) string {
 	_, port, _ := net.SplitHostPort(g.HTTP)
-	return fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s}\nspec: {type: ExternalName, externalName: 127.0.0.1, ports: [{name: web, port: 80, targetPort: %s}]}\n", name, port)
+	return fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s}\nspec: {type: ExternalName, externalName: 127.0.0.1, ports: "+
+		"[{name: web, port: 80, targetPort: %s}]}\n", name, port)
 }
 
 // A backend that points back at the gateway must not cause an endless loop. If the gateway knows the address as its own,
@@ -35,10 +36,12 @@ func TestNoRequestGoesRoundForEver(t *testing.T) {
 	})
 	t.Run("known", func(t *testing.T) {
 		g := startGateway(t, "publish: {addresses: [127.0.0.1]}\n")
-		g.apply(join(ingress("loop", "loop.test", "/", "Prefix", "back"), g.loopingService("back"), ingress("other", "other.test", "/", "Prefix", "echo"), g.service("echo")))
+		g.apply(join(ingress("loop", "loop.test", "/", "Prefix", "back"), g.loopingService("back"),
+			ingress("other", "other.test", "/", "Prefix", "echo"), g.service("echo")))
 		g.expectResponse("http://loop.test/", "503")
 		g.expectResponse("http://other.test/", "200 echo") // a backend on another port of the same address is allowed
-		if problems := g.problemsOf("back"); len(problems) != 1 || problems[0].reason != "AddressRefused" || !strings.Contains(problems[0].message, "the gateway itself") {
+		problems := g.problemsOf("back")
+		if len(problems) != 1 || problems[0].reason != "AddressRefused" || !strings.Contains(problems[0].message, "the gateway itself") {
 			t.Errorf("unexpected problems: %+v", problems)
 		}
 	})
@@ -50,22 +53,27 @@ func TestSilentGRPCStream(t *testing.T) {
 	g := startGateway(t, "clientBodyTimeout: 1s\n")
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
-	server := &http.Server{Protocols: new(http.Protocols), ReadHeaderTimeout: 10 * time.Second, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", "application/grpc")
-		message := make([]byte, 3)
-		for _, err := io.ReadFull(r.Body, message); err == nil; _, err = io.ReadFull(r.Body, message) {
-			_, _ = w.Write(message)
-			_ = http.NewResponseController(w).Flush()
-		}
-	})}
+	server := &http.Server{
+		Protocols: new(http.Protocols), ReadHeaderTimeout: 10 * time.Second,
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", "application/grpc")
+			message := make([]byte, 3)
+			for _, err := io.ReadFull(r.Body, message); err == nil; _, err = io.ReadFull(r.Body, message) {
+				_, _ = w.Write(message)
+				_ = http.NewResponseController(w).Flush()
+			}
+		}),
+	}
 	server.Protocols.SetUnencryptedHTTP2(true)
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
 	_, port, _ := net.SplitHostPort(listener.Addr().String())
 	g.apply(join(
-		ingress("grpc", "grpc.test", "/", "Prefix", "grpc", annotations("backend-protocol", "GRPC", "proxy-read-timeout", "300", "proxy-send-timeout", "300")),
+		ingress("grpc", "grpc.test", "/", "Prefix", "grpc",
+			annotations("backend-protocol", "GRPC", "proxy-read-timeout", "300", "proxy-send-timeout", "300")),
 		"apiVersion: v1\nkind: Service\nmetadata: {name: grpc}\nspec: {ports: [{name: web, port: 80}]}\n",
-		endpointSlice("grpc-1", "grpc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [127.0.0.1]}]\n", port)),
+		endpointSlice("grpc-1", "grpc", fmt.Sprintf("ports: [{name: web, port: %s, protocol: TCP}]\nendpoints: [{addresses: [127.0.0.1]}]\n",
+			port)),
 		ingress("plain", "plain.test", "/", "Prefix", "echo"), g.service("echo")))
 
 	client := httpclient.Client{HTTPS: g.HTTPS, Protocol: httpclient.HTTP2, Timeout: 30 * time.Second}

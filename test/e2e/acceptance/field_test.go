@@ -37,7 +37,8 @@ func TestField(t *testing.T) {
 // A protected regex path stays protected beside an open "/", for every spelling of the path.
 func testProtectedRegexPath(_ *testing.T, g *gateway) {
 	for _, c := range []struct{ name, value, want string }{
-		{"auth-url", "http://auth.example.com/", "500"}, {"auth-url", "http://auth..example.com/", "503"}, {"whitelist-source-range", "10.0.0.0/8", "403"},
+		{"auth-url", "http://auth.example.com/", "500"}, {"auth-url", "http://auth..example.com/", "503"},
+		{"whitelist-source-range", "10.0.0.0/8", "403"},
 	} {
 		g.apply(join(
 			ingress("site", "s1.test", "/", "Prefix", "site"),
@@ -75,14 +76,18 @@ func testCertManagerSolver(t *testing.T, g *gateway) {
 func testUnreachableClusterIP(t *testing.T, g *gateway) {
 	host, port, err := net.SplitHostPort(product.FreeAddress(t))
 	product.Must(t, err)
-	service := g.expand(fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: gitlab}\nspec: {clusterIP: %s, ports: [{name: web, port: %s}]}\n", host, port))
+	service := g.expand(
+		fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: gitlab}\nspec: {clusterIP: %s, ports: [{name: web, port: %s}]}\n",
+			host, port))
 	g.apply(join(service, endpointSlice("gitlab-1", "gitlab", g.expand(endpoint("gitlab", ""))),
-		strings.ReplaceAll(ingress("gitlab", "gitlab.test", "/", "Prefix", "gitlab", annotations("service-upstream", "true", "proxy-connect-timeout", "15")),
+		strings.ReplaceAll(
+			ingress("gitlab", "gitlab.test", "/", "Prefix", "gitlab", annotations("service-upstream", "true", "proxy-connect-timeout", "15")),
 			"{number: 80}", "{name: web}")))
 	for range 10 {
 		g.expectResponse("http://gitlab.test/", "200 gitlab")
 	}
-	if response := g.mustRequest(httpclient.Request{URL: "http://gitlab.test/", Method: http.MethodPost, Body: "x=y"}); response.Status != http.StatusOK {
+	response := g.mustRequest(httpclient.Request{URL: "http://gitlab.test/", Method: http.MethodPost, Body: "x=y"})
+	if response.Status != http.StatusOK {
 		t.Errorf("a POST was answered %d", response.Status)
 	}
 }
@@ -119,14 +124,17 @@ func testRewriteToAbsoluteURL(t *testing.T, g *gateway) {
 		return ingress(name, name+".test", path, "ImplementationSpecific", "nobody", annotations(append(more, "rewrite-target", target)...))
 	}
 	g.apply(join(g.service("site"),
-		rule("old", "/(.*)", "https://new.test/$1"), rule("port", "/a/(.*)", "http://new.test:8080/b/$1?from=a"), rule("bare", "/", "https://new.test"),
+		rule("old", "/(.*)", "https://new.test/$1"), rule("port", "/a/(.*)", "http://new.test:8080/b/$1?from=a"),
+		rule("bare", "/", "https://new.test"),
 		rule("lines", `/([\s\S]*)`, "https://new.test/$1"),
-		rule("tls", "/(.*)", "https://new.test/$1", "force-ssl-redirect", "true"), rule("guarded", "/(.*)", "https://new.test/$1", "allowlist-source-range", "10.0.0.0/8"),
+		rule("tls", "/(.*)", "https://new.test/$1", "force-ssl-redirect", "true"),
+		rule("guarded", "/(.*)", "https://new.test/$1", "allowlist-source-range", "10.0.0.0/8"),
 		rule("bad", "/old(/|$)(.*)", "https://$1.test/"), ingress("site", "bad.test", "/", "Prefix", "site")))
 	for url, want := range map[string]string{
 		"http://old.test/x": "https://new.test/x", "https://old.test/x?y=z": "https://new.test/x?y=z", "http://old.test/": "https://new.test/",
 		"http://old.test/a%2Fb%20c%0Dd": "https://new.test/a%2Fb%20c%0Dd", "http://lines.test/%0D%0Ax:%20y": "https://new.test/%0D%0Ax:%20y",
-		"http://port.test/a/x?y=z": "http://new.test:8080/b/x?from=a&y=z", "http://bare.test/x": "https://new.test/", "http://tls.test/x": "https://new.test/x",
+		"http://port.test/a/x?y=z": "http://new.test:8080/b/x?from=a&y=z", "http://bare.test/x": "https://new.test/",
+		"http://tls.test/x": "https://new.test/x",
 	} {
 		if response := g.expectResponse(url, "302"); response.Header.Get("Location") != want {
 			t.Errorf("GET %s: Location %q, want %q", url, response.Header.Get("Location"), want)
@@ -147,10 +155,12 @@ func testRewriteToAbsoluteURL(t *testing.T, g *gateway) {
 func TestExplainRewrites(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	g.apply(join(g.service("mq"), ingress("mq", "mq.test", "/mq(/|$)(.*)", "ImplementationSpecific", "mq", annotations("rewrite-target", "/$2")),
-		ingress("old", "old.test", "/(.*)", "ImplementationSpecific", "mq", annotations("rewrite-target", "https://new.test/$1"))))
+	g.apply(
+		join(g.service("mq"), ingress("mq", "mq.test", "/mq(/|$)(.*)", "ImplementationSpecific", "mq", annotations("rewrite-target", "/$2")),
+			ingress("old", "old.test", "/(.*)", "ImplementationSpecific", "mq", annotations("rewrite-target", "https://new.test/$1"))))
 	for url, want := range map[string]string{
-		"http://mq.test/mq/api/queues/%2F/orders?a=b": "/api/queues/%2F/orders?a=b", "http://mq.test/mq/plain": "/plain", "http://old.test/x": "https://new.test/x",
+		"http://mq.test/mq/api/queues/%2F/orders?a=b": "/api/queues/%2F/orders?a=b", "http://mq.test/mq/plain": "/plain",
+		"http://old.test/x": "https://new.test/x",
 	} {
 		out, _ := g.Command("explain", url).CombinedOutput()
 		if !strings.Contains(string(out), want) {
@@ -215,7 +225,8 @@ func testHSTSOnlyWithTLS(t *testing.T, g *gateway) {
 		ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		ingress("tls", "tls.test", "/app", "Prefix", "echo", tlsSection("", "tls.test")),
 		ingress("old", "shared.test", "/", "Prefix", "echo", created("2020-01-01T00:00:00Z")),
-		inNamespace("other", ingress("new", "shared.test", "/new", "Prefix", "echo", created("2021-01-01T00:00:00Z"), tlsSection("", "shared.test"))),
+		inNamespace("other",
+			ingress("new", "shared.test", "/new", "Prefix", "echo", created("2021-01-01T00:00:00Z"), tlsSection("", "shared.test"))),
 		inNamespace("other", g.service("echo")),
 		g.service("echo")))
 	for url, want := range map[string]string{
@@ -297,7 +308,8 @@ func TestStrangersLeaveOlderPathsAlone(t *testing.T) {
 	g.apply(join(
 		ingress("site", "h.test", "/", "Prefix", "site", created("2020-01-01T00:00:00Z")),
 		ingress("shop", "h.test", "/Shop", "Prefix", "shop", created("2020-01-01T00:00:00Z")),
-		inNamespace("other", ingress("all", "h.test", "/(.{0,100})", "Prefix", "other", created("2021-01-01T00:00:00Z"), annotations("rewrite-target", "/$1"))),
+		inNamespace("other",
+			ingress("all", "h.test", "/(.{0,100})", "Prefix", "other", created("2021-01-01T00:00:00Z"), annotations("rewrite-target", "/$1"))),
 		inNamespace("other", ingress("api", "h.test", "/api/(.*)", "Prefix", "other", created("2021-01-01T00:00:00Z"),
 			annotations("rewrite-target", "/$1"), tlsSection("", "h.test"))),
 		inNamespace("other", g.service("other")), g.service("site"), g.service("shop")))

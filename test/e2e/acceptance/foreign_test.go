@@ -20,20 +20,23 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 		return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: %s, metadata: {name: %s}, spec: {%s}}\n", kind, metadata, spec)
 	}
 	route := func(metadata, path string) string {
-		return object("HTTPRoute", metadata, "parentRefs: [{name: edge}], rules: [{matches: [{path: {value: "+path+"}}], backendRefs: [{name: web, port: 80}]}]")
+		return object("HTTPRoute", metadata,
+			"parentRefs: [{name: edge}], rules: [{matches: [{path: {value: "+path+"}}], backendRefs: [{name: web, port: 80}]}]")
 	}
 	manifests := []string{
 		g.service("web"), object("GatewayClass", "ours", "controllerName: headgate.io/ingress"),
 		object("Gateway", "edge", "gatewayClassName: ours, listeners: [{name: http, protocol: HTTP, hostname: routes.test, port: "+port+"}]"),
 		route("public", "/"), route("admin", "/admin"),
 		route("office, annotations: {nginx.ingress.kubernetes.io/whitelist-source-range: 198.51.100.0/24}", "/office"),
-		"{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {name: office-only}, spec: {authorization: {defaultAction: Deny}, " +
+		"{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {name: office-only}, spec: {authorization: " +
+			"{defaultAction: Deny}, " +
 			"targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: admin}]}}\n",
 	}
 	want := map[string]int{"routes.test/": 200, "routes.test/admin": 500, "routes.test/office": 500}
 	// One access control annotation for each Ingress. "own" is headgate's annotation, but it names a policy that does not exist.
 	accessAnnotations := map[string]string{
-		"own": "headgate.io/policies", "kong": "konghq.com/plugins", "traefik": "traefik.ingress.kubernetes.io/router.middlewares", "nic": "nginx.org/policies",
+		"own": "headgate.io/policies", "kong": "konghq.com/plugins", "traefik": "traefik.ingress.kubernetes.io/router.middlewares",
+		"nic": "nginx.org/policies",
 	}
 	for name, annotation := range accessAnnotations {
 		manifests = append(manifests, ingress(name, name+".test", "/", "Prefix", "web", "annotations: {"+annotation+": login}"))
@@ -53,7 +56,8 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 	}
 	for name, annotation := range accessAnnotations {
 		reason := cmp.Or(map[string]string{"own": "PolicyNotFound"}[name], "ForeignAccessControl")
-		if problems := fmt.Sprint(g.problemsOf(name)); name != "own" && !strings.Contains(problems, annotation) || !strings.Contains(problems, reason) {
+		problems := fmt.Sprint(g.problemsOf(name))
+		if name != "own" && !strings.Contains(problems, annotation) || !strings.Contains(problems, reason) {
 			t.Errorf("the problems of %s: %s", name, problems)
 		}
 	}

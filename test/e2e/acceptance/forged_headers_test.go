@@ -16,7 +16,8 @@ func (g *gateway) expectAuthCalls(authServer backendServer, wantCalls int64, req
 	g.t.Helper()
 	before := authServer.Count()
 	if response := g.mustRequest(request); response.Status != http.StatusOK || authServer.Count()-before != wantCalls {
-		g.t.Errorf("%+v: status %d after %d calls to the authentication server, want 200 after %d", request, response.Status, authServer.Count()-before, wantCalls)
+		g.t.Errorf("%+v: status %d after %d calls to the authentication server, want 200 after %d",
+			request, response.Status, authServer.Count()-before, wantCalls)
 	}
 }
 
@@ -28,8 +29,9 @@ func (g *gateway) expectAuthCalls(authServer backendServer, wantCalls int64, req
 func TestAccessControlIgnoresForgedForwardingHeaders(t *testing.T) {
 	t.Parallel()
 	runAuthCases(t, trustLoopbackProxies+"globalAuth: {url: '"+authURL+"'}\n", map[string]func(*gateway, backendServer){
-		"the server": testAuthServerGetsRoutedHost, "the backend": testForwardedHostCannotNameProtectedHost, "conditions and redirects": testSnippetsAndRedirectsUseRoutedHost,
-		"ExternalAuth": testExternalAuthFilterGetsRoutedHost, "cache": testAuthCacheSeparatesCredentials,
+		"the server": testAuthServerGetsRoutedHost, "the backend": testForwardedHostCannotNameProtectedHost,
+		"conditions and redirects": testSnippetsAndRedirectsUseRoutedHost,
+		"ExternalAuth":             testExternalAuthFilterGetsRoutedHost, "cache": testAuthCacheSeparatesCredentials,
 	})
 }
 
@@ -60,7 +62,8 @@ func testAuthServerGetsRoutedHost(g *gateway, authServer backendServer) {
 		g.expectHeaderPairs(authServer.Last().Header, "X-Original-URL", "http://"+host+"/a", "X-Forwarded-Host", host)
 	}
 	// The gateway also normalizes the host: "H.test." becomes "h.test".
-	g.expectHeaderPairs(g.expectResponse("http://H.test./a", "302", withForgedHeaders()...).Header, "Location", "https://h.test/start?rd=http://h.test%2Fa")
+	g.expectHeaderPairs(g.expectResponse("http://H.test./a", "302", withForgedHeaders()...).Header,
+		"Location", "https://h.test/start?rd=http://h.test%2Fa")
 	g.expectHeaderPairs(authServer.Last().Header, "X-Original-URL", "http://h.test/a", "X-Host", "h.test")
 }
 
@@ -90,7 +93,9 @@ func testSnippetsAndRedirectsUseRoutedHost(g *gateway, _ backendServer) {
 		echoIngress("moved", locationSnippet, "return 302 /app;"), echoIngress("tls", "force-ssl-redirect", "true"))
 	g.expectResponse("http://ban.test/", "403", withForgedHeaders(signedIn)...)
 	g.expectResponse("http://BAN.test./", "403", signedIn)
-	for host, want := range map[string]string{"root.test": "http://root.test/app", "moved.test": "http://moved.test/app", "tls.test": "https://tls.test"} {
+	for host, want := range map[string]string{
+		"root.test": "http://root.test/app", "moved.test": "http://moved.test/app", "tls.test": "https://tls.test",
+	} {
 		got := g.mustRequest(httpclient.Request{URL: "http://" + host + "/", Header: withForgedHeaders()}).Header.Get("Location")
 		if !strings.HasPrefix(got, want) {
 			g.t.Errorf("redirect to %q, want %s", got, want)
@@ -131,7 +136,8 @@ spec:
 	g.expectResponse("http://route.test/a", "200 echo", withForgedHeaders(signedIn)...)
 	g.expectNoForgedValues(authServer.Last())
 	g.expectHeaderPairs(authServer.Last().Header, "X-Forwarded-Host", "route.test", "X-Forwarded-Prefix", "/own")
-	if response := g.expectResponse("http://route.test/a", "200 echo", signedIn, "X-Forwarded-Host: admin.test"); response.Echo.Host != "route.test" {
+	response := g.expectResponse("http://route.test/a", "200 echo", signedIn, "X-Forwarded-Host: admin.test")
+	if response.Echo.Host != "route.test" {
 		g.t.Errorf("the backend got the host %s", response.Echo.Host)
 	}
 }
@@ -139,7 +145,8 @@ spec:
 // A cached authentication decision must not be reused for other credentials, even if auth-cache-key does not include them.
 func testAuthCacheSeparatesCredentials(g *gateway, authServer backendServer) {
 	ingressWithCacheKey := func(name, key string) string { return echoIngress(name, "auth-url", authURL, "auth-cache-key", key) }
-	g.applyAuth(ingressWithCacheKey("path", "$cookie_sess$request_uri"), ingressWithCacheKey("cookie", "$cookie_sess"), ingressWithCacheKey("constant", "$host"))
+	g.applyAuth(ingressWithCacheKey("path", "$cookie_sess$request_uri"), ingressWithCacheKey("cookie", "$cookie_sess"),
+		ingressWithCacheKey("constant", "$host"))
 
 	// A large session is split into the cookies sess_0, sess_1 and so on. $cookie_sess is then empty, as it is for an anonymous client,
 	// but the two clients must not share a cache entry.
@@ -173,9 +180,12 @@ func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 	t.Parallel()
 	// The client is not a trusted proxy in either configuration. Its X-Forwarded-User satisfies an allow rule only in the first
 	// configuration, which has no trusted proxies at all.
-	for config, wantWithUserHeader := range map[string]string{"": "200 echo", "useForwardedHeaders: true\ntrustedProxies: [192.0.2.0/24]\n": "403"} {
+	for config, wantWithUserHeader := range map[string]string{
+		"": "200 echo", "useForwardedHeaders: true\ntrustedProxies: [192.0.2.0/24]\n": "403",
+	} {
 		g := startGateway(t, config)
-		const clientIPHeader, forwardedUserHeader, denyIfHeaderSet = "CF-Connecting-IP: 203.0.113.5", "X-Forwarded-User: ann", `if ($http_cf_connecting_ip != "") { return 403; }`
+		const clientIPHeader, forwardedUserHeader, denyIfHeaderSet = "CF-Connecting-IP: 203.0.113.5", "X-Forwarded-User: ann",
+			`if ($http_cf_connecting_ip != "") { return 403; }`
 		// Both maps hold snippets by the name of their Ingress.
 		denySnippets := map[string]string{
 			"tunnel": denyIfHeaderSet,
@@ -192,7 +202,8 @@ func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 		manifests := []string{
 			g.service("echo"), echoIngress("moved", locationSnippet, "rewrite ^/to(/.*) $1 last;"),
 			ingress("behind", "moved.test", "/behind", "Prefix", "echo", annotations(locationSnippet, denyIfHeaderSet)),
-			echoIngress("limit", locationSnippet, "limit_req_zone $http_cf_connecting_ip zone=a:1m rate=1r/m; limit_req zone=a; limit_req_status 429;"),
+			echoIngress("limit", locationSnippet,
+				"limit_req_zone $http_cf_connecting_ip zone=a:1m rate=1r/m; limit_req zone=a; limit_req_status 429;"),
 			echoIngress("copies", locationSnippet, `set $a $http_x_forwarded_user; proxy_set_header A $a; proxy_set_header B $http_x_forwarded_user;
 				if ($http_x_forwarded_user ~ "(ann)") { set $c $1; more_set_input_headers "D: admin"; } proxy_set_header C $c;`),
 		}
@@ -214,7 +225,8 @@ func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 		g.expectResponse("http://moved.test/to/behind", "403", clientIPHeader)
 		g.expectResponse("http://limit.test/", "200 echo", clientIPHeader)
 		g.expectResponse("http://limit.test/", "429", clientIPHeader)
-		g.expectHeaderPairs(g.expectResponse("http://copies.test/", "200 echo", forwardedUserHeader).Echo.Header, "X-Forwarded-User", "", "A", "", "B", "", "C", "", "D", "")
+		g.expectHeaderPairs(g.expectResponse("http://copies.test/", "200 echo", forwardedUserHeader).Echo.Header,
+			"X-Forwarded-User", "", "A", "", "B", "", "C", "", "D", "")
 		g.awaitProblem("tunnel", "DoubtfulInput", "clients can forge")
 	}
 }

@@ -37,7 +37,8 @@ func TestCORS(t *testing.T) {
 	const enableCORS, origins, accessControl = "enable-cors", "cors-allow-origin", "Access-Control-"
 	g.apply(join(g.service("echo"), g.serviceWithHandler("broken", http.Serve, hangUp),
 		annotatedIngress("any", enableCORS, "true", "proxy-body-size", "1k"), annotatedIngress("plain"),
-		annotatedIngress("list", enableCORS, "true", origins, "https://a.com, https://b.com:8080, https://*.c.com", "cors-allow-credentials", "false",
+		annotatedIngress("list", enableCORS, "true", origins, "https://a.com, https://b.com:8080, https://*.c.com",
+			"cors-allow-credentials", "false",
 			"cors-allow-methods", "GET", "cors-allow-headers", "X-A", "cors-expose-headers", "*, X-B", "cors-max-age", "0"),
 		annotatedIngress("wrong", enableCORS, "true", origins, "https://a.com/"),
 		annotatedIngress("closed", enableCORS, "true", "allowlist-source-range", "192.0.2.0/24", "force-ssl-redirect", "true"),
@@ -56,21 +57,27 @@ func TestCORS(t *testing.T) {
 		if response.Status != c.status {
 			t.Errorf("%s %s: status %d, want %d", c.Method, c.URL, response.Status, c.status)
 		}
-		g.expectHeaderPairs(response.Header, accessControl+"Allow-Origin", "*", accessControl+"Allow-Methods", "GET, PUT, POST, DELETE, PATCH, OPTIONS",
+		g.expectHeaderPairs(response.Header, accessControl+"Allow-Origin", "*", accessControl+"Allow-Methods",
+			"GET, PUT, POST, DELETE, PATCH, OPTIONS",
 			accessControl+"Allow-Credentials", "true", accessControl+"Max-Age", "1728000", "Vary", "")
 	}
 	for _, origin := range []string{"https://a.com", "https://A.com", "https://b.com:8080", "https://x-1.c.com"} {
-		g.expectHeaderPairs(g.expectResponse("http://list.test/", "200 echo", "Origin: "+origin).Header, accessControl+"Allow-Origin", origin, "Vary", "Origin",
-			accessControl+"Allow-Credentials", "", accessControl+"Allow-Methods", "GET", accessControl+"Allow-Headers", "X-A", accessControl+"Expose-Headers", "*, X-B", accessControl+"Max-Age", "0")
+		g.expectHeaderPairs(g.expectResponse("http://list.test/", "200 echo", "Origin: "+origin).Header, accessControl+"Allow-Origin",
+			origin, "Vary", "Origin",
+			accessControl+"Allow-Credentials", "", accessControl+"Allow-Methods", "GET", accessControl+"Allow-Headers",
+			"X-A", accessControl+"Expose-Headers", "*, X-B", accessControl+"Max-Age", "0")
 	}
 	// A preflight from any other origin gets no CORS headers, and is passed to the backend.
-	for _, origin := range []string{"https://b.com", "http://a.com", "https://a.com.x.test", "https://c.com", "https://x.y.c.com", "https://*.c.com", "null"} {
+	for _, origin := range []string{
+		"https://b.com", "http://a.com", "https://a.com.x.test", "https://c.com", "https://x.y.c.com", "https://*.c.com", "null",
+	} {
 		response := g.mustRequest(httpclient.Request{URL: "http://list.test/", Method: "OPTIONS", Header: []string{"Origin: " + origin}})
 		g.expectHeaderPairs(response.Header, accessControl+"Allow-Origin", "", "Vary", "Origin")
 		g.expectHeaderPairs(response.Echo.Header, "Origin", origin)
 	}
 	for _, host := range []string{"wrong", "plain"} {
-		g.expectHeaderPairs(g.expectResponse("http://"+host+".test/", "200 echo", "Origin: https://x.test").Header, accessControl+"Allow-Origin", "")
+		g.expectHeaderPairs(g.expectResponse("http://"+host+".test/", "200 echo", "Origin: https://x.test").Header,
+			accessControl+"Allow-Origin", "")
 	}
 	g.expectOneProblem("wrong", "InvalidAnnotation", "is not an origin")
 	for method, want := range map[string]string{"OPTIONS": "answers CORS preflight", "GET": "BACKEND"} {
@@ -96,7 +103,8 @@ func TestHeaderAnnotations(t *testing.T) {
 		g.serviceWithHandler("php", fcgi.Serve, func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("X-Params", fcgi.ProcessEnv(r)["SCRIPT_FILENAME"]+" "+fcgi.ProcessEnv(r)["ODD"])
 		}),
-		ingress("prefix", "prefix.test", "/(shop)/(.*)", "ImplementationSpecific", "echo", annotations("rewrite-target", "/$2", "x-forwarded-prefix", "/test/$1")),
+		ingress("prefix", "prefix.test", "/(shop)/(.*)", "ImplementationSpecific", "echo",
+			annotations("rewrite-target", "/$2", "x-forwarded-prefix", "/test/$1")),
 		annotatedIngress("idle", "x-forwarded-prefix", "/test/value", "connection-proxy-header", "keep-alive"),
 		ingress("custom", "custom.test", "/", "Prefix", "echo", annotations("custom-headers", "default/headers"), tlsSection("", "custom.test")),
 		annotatedIngress("refused", "custom-headers", "refused"), configMapOf("refused", "Server: x"),
@@ -106,7 +114,8 @@ func TestHeaderAnnotations(t *testing.T) {
 			"proxy-redirect-from", "http://app.internal/", "proxy-redirect-to", "/shop/")),
 		ingress("relative", "relative.test", "/", "Prefix", "app",
 			annotations("proxy-redirect-from", "http://app.internal/", "proxy-redirect-to", "/", "relative-redirects", "true")),
-		ingress("php", "php.test", "/", "Prefix", "php", annotations("backend-protocol", "FCGI", "fastcgi-params-configmap", "php", "custom-headers", "edge/shared")),
+		ingress("php", "php.test", "/", "Prefix", "php",
+			annotations("backend-protocol", "FCGI", "fastcgi-params-configmap", "php", "custom-headers", "edge/shared")),
 		configMapOf("php", `SCRIPT_FILENAME: /www$fastcgi_script_name, ODD: '"; } \'`),
 	)
 	g.apply(join(objects, configMapOf("headers", `My-Custom-Header: "42", X: $remote_addr, X_Y: z, Strict-Transport-Security: max-age=7`)))
@@ -116,11 +125,13 @@ func TestHeaderAnnotations(t *testing.T) {
 	if response.Echo.URI != "/a%2Fb?c" {
 		t.Errorf("the backend gets %s", response.Echo.URI)
 	}
-	g.expectHeaderPairs(g.expectResponse("http://idle.test/", "200 echo", forged...).Echo.Header, "X-Forwarded-Prefix", "", "Connection", "keep-alive")
+	g.expectHeaderPairs(g.expectResponse("http://idle.test/", "200 echo", forged...).Echo.Header,
+		"X-Forwarded-Prefix", "", "Connection", "keep-alive")
 	g.expectHeaderPairs(g.expectResponse("https://custom.test/", "200 echo").Header, "My-Custom-Header", "42", "X", "$remote_addr", "X_Y", "z",
 		"Strict-Transport-Security", "max-age=7")
 	g.expectHeaderPairs(g.expectResponse("http://shared.test/", "200 echo").Header, "X", "shared")
-	g.expectHeaderPairs(g.expectResponse("http://app.test/", "302").Header, "Location", "http://app.test/shop/login", "Refresh", "5; url=/shop/next",
+	g.expectHeaderPairs(g.expectResponse("http://app.test/", "302").Header, "Location", "http://app.test/shop/login",
+		"Refresh", "5; url=/shop/next",
 		"Set-Cookie", "path=/; Path=/shop/a; domain=.app.test | b=2; Domain=other.internal")
 	g.expectHeaderPairs(g.expectResponse("http://relative.test/", "302").Header, "Location", "/login")
 	g.expectHeaderPairs(g.expectResponse("http://php.test/a.php", "200").Header, "X-Params", `/www/a.php "; } \`, "X", "shared")

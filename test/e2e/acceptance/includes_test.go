@@ -34,7 +34,8 @@ func (o includeFixture) reload() string {
 	return strings.ReplaceAll(string(out), o.dir+"/", "")
 }
 
-// expectDirectivesApply checks that the included directives apply with the given value of $site, on a plain route and on a route with a filter.
+// expectDirectivesApply checks that the included directives apply with the given value of $site, on a plain route and on a route with a
+// filter.
 // It also checks that they have not displaced headgate's own request headers.
 func (o includeFixture) expectDirectivesApply(site string) {
 	o.t.Helper()
@@ -57,7 +58,8 @@ func TestOwnDirectives(t *testing.T) {
 	routes := join(fixture.service("echo"), ingress("plain", "plain.test", "/", "Prefix", "echo"),
 		ingress("cors", "cors.test", "/", "Prefix", "echo", annotations("enable-cors", "true")))
 	fixture.apply(routes)
-	fixture.write("http/tuning.conf", "http2_chunk_size 4k;\nssl_conf_command Ciphersuites TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256;\n")
+	fixture.write("http/tuning.conf",
+		"http2_chunk_size 4k;\nssl_conf_command Ciphersuites TLS_CHACHA20_POLY1305_SHA256:TLS_AES_128_GCM_SHA256;\n")
 	fixture.write("main/priority.conf", "worker_shutdown_timeout 1h;\n")
 	fixture.write("http/site.conf", "\ufeffmap $host $site { default one; }\r\n") // with a byte order mark and CRLF
 	fixture.write("server/site.conf", "add_header X-Site $site always;\nclient_body_buffer_size 16k;\n")

@@ -77,7 +77,8 @@ func endpoint(backend, conditions string) string {
 	if conditions == "" {
 		conditions = "{}"
 	}
-	return fmt.Sprintf("ports: [{name: web, port: @port(%[1]s), protocol: TCP}]\nendpoints: [{addresses: [\"@address(%[1]s)\"], conditions: %[2]s}]\n", backend, conditions)
+	return fmt.Sprintf("ports: [{name: web, port: @port(%[1]s), protocol: TCP}]\nendpoints: [{addresses: [\"@address(%[1]s)\"], "+
+		"conditions: %[2]s}]\n", backend, conditions)
 }
 
 // ingress returns the manifests of an Ingress with one rule, and of its IngressClass. With an empty host, the rule matches all hosts.

@@ -50,8 +50,10 @@ func TestMirror(t *testing.T) {
 	const shadowHost = "shadow.default.svc.cluster.local"
 	g.apply(join(g.service("main"), g.service("shadow"), mirroringIngress("a", "http://"+shadowHost+"$request_uri", "proxy-body-size", "8m"),
 		mirroringIngress("b", secure.URL+"/copy$request_uri", "mirror-host", "other.test", "mirror-request-body", "off"),
-		mirroringIngress("closed", shadow.URL, "allowlist-source-range", "192.0.2.0/24"), mirroringIngress("inspected", shadow.URL, "enable-modsecurity", "true"),
-		mirroringIngress("dead", "http://"+product.FreeAddress(t)), mirroringIngress("missing", "http://missing.default.svc"), mirroringIngress("wrong", "x y"),
+		mirroringIngress("closed", shadow.URL, "allowlist-source-range", "192.0.2.0/24"),
+		mirroringIngress("inspected", shadow.URL, "enable-modsecurity", "true"),
+		mirroringIngress("dead", "http://"+product.FreeAddress(t)), mirroringIngress("missing", "http://missing.default.svc"),
+		mirroringIngress("wrong", "x y"),
 		mirroringIngress("slow", shadow.URL+"/stall")))
 	post := func(url, body string, want int) {
 		g.t.Helper()

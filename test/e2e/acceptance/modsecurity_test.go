@@ -39,7 +39,9 @@ func TestModSecurityDetects(t *testing.T) {
 	t.Parallel()
 	g := startWithModSecurity(t, "")
 	id := g.expectResponse("http://crs.test/?"+scriptArgument, "200 echo").Echo.Header.Get("X-Request-Id")
-	g.await("the finding is logged with its ID", func() bool { return strings.Contains(product.ErrorLogs(g.Dir), `[unique_id "edge-`+id+`"]`) })
+	g.await("the finding is logged with its ID", func() bool {
+		return strings.Contains(product.ErrorLogs(g.Dir), `[unique_id "edge-`+id+`"]`)
+	})
 }
 
 func TestModSecurityBlocks(t *testing.T) {
@@ -54,8 +56,10 @@ func TestModSecurityBlocks(t *testing.T) {
 		host, contentType, body string
 		want                    int
 	}{
-		{"crs", "x-www-form-urlencoded", "q=shoes", 200}, {"crs", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 20_000) + "&" + scriptArgument, 403},
-		{"crs", "json", `{"q": "\u003cscript>alert(1)"}`, 403}, {"crs", "json", `{"q": "shoes"}`, 200}, {"base", "json", "{", 400}, {"plain", "json", "{", 200},
+		{"crs", "x-www-form-urlencoded", "q=shoes", 200},
+		{"crs", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 20_000) + "&" + scriptArgument, 403},
+		{"crs", "json", `{"q": "\u003cscript>alert(1)"}`, 403}, {"crs", "json", `{"q": "shoes"}`, 200}, {"base", "json", "{", 400},
+		{"plain", "json", "{", 200},
 		{"base", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 200_000), 400},
 	} {
 		a := g.mustRequest(httpclient.Request{

@@ -51,7 +51,8 @@ func TestAutoHTTP(t *testing.T) {
 	g := startGateway(t, "")
 	g.echoes["both"] = &backend.Backend{Address: server.Listener.Addr().String()}
 	g.apply(join(g.service("both"),
-		ingress("auto", "a.test", "/x/(.*)", "ImplementationSpecific", "both", annotations("backend-protocol", "AUTO_HTTP", "rewrite-target", "/$1"))))
+		ingress("auto", "a.test", "/x/(.*)", "ImplementationSpecific", "both",
+			annotations("backend-protocol", "AUTO_HTTP", "rewrite-target", "/$1"))))
 	for range 4 { // repeat, so that keep-alive connections are used too
 		for _, target := range []string{"/a?b", "/a%2Fb?c"} {
 			for scheme, want := range map[string]string{"http": "false ", "https": "true "} {

@@ -56,7 +56,9 @@ func TestBasicAuth(t *testing.T) {
 		}
 	}
 	validLogin := basicAuth("bcrypt", "secret")
-	for _, header := range []string{validLogin, basicAuth("", ""), "Authorization: Basic", "Authorization: Basic !", "Authorization: Bearer x"} {
+	for _, header := range []string{
+		validLogin, basicAuth("", ""), "Authorization: Basic", "Authorization: Basic !", "Authorization: Bearer x",
+	} {
 		g.expectResponse("http://map.test/", "401", header)
 	}
 	g.expectResponse("http://map.test/", "200 echo", basicAuth("ann", "other"))

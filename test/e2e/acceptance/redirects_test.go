@@ -10,7 +10,8 @@ func annotatedIngress(name string, pairs ...string) string {
 	return ingress(name, name+".test", "/", "Prefix", "echo", annotations(pairs...))
 }
 
-// expectHeaderPairs checks headers against pairs of names and values. Several values are joined with " | ", and "" means that the header is absent.
+// expectHeaderPairs checks headers against pairs of names and values.
+// Several values are joined with " | ", and "" means that the header is absent.
 func (g *gateway) expectHeaderPairs(header interface{ Values(string) []string }, pairs ...string) {
 	g.t.Helper()
 	for i := 0; i < len(pairs); i += 2 {
@@ -36,7 +37,8 @@ func TestRedirectAnnotations(t *testing.T) {
 	const permanent, temporal = "permanent-redirect", "temporal-redirect"
 	g.apply(join(g.service("echo"),
 		annotatedIngress("root", "app-root", "/foo"),
-		ingress("below", "below.test", "/app(/|$)(.*)", "ImplementationSpecific", "echo", annotations("app-root", "/app", "rewrite-target", "/$2")),
+		ingress("below", "below.test", "/app(/|$)(.*)", "ImplementationSpecific", "echo",
+			annotations("app-root", "/app", "rewrite-target", "/$2")),
 		annotatedIngress("relative", "app-root", "/foo", "relative-redirects", "true"),
 		annotatedIngress("permanent", permanent, "http://redirect.example.com"),
 		annotatedIngress("both", permanent, "http://redirect.example.com", temporal, "http://t.example.com"),
@@ -46,7 +48,8 @@ func TestRedirectAnnotations(t *testing.T) {
 		ingress("gone", "gone.test", "/old/([^#]*)", "ImplementationSpecific", "missing",
 			annotations("use-regex", "true", permanent, "https://new.test/$1")),
 		annotatedIngress("slashes", temporal, "/$arg_to", "relative-redirects", "true"),
-		ingress("www", "bar.test", "/", "Prefix", "echo", annotations("from-to-www-redirect", "true"), tlsSection("bar", "bar.test", "www.bar.test")),
+		ingress("www", "bar.test", "/", "Prefix", "echo", annotations("from-to-www-redirect", "true"),
+			tlsSection("bar", "bar.test", "www.bar.test")),
 		tlsSecret(t, "bar", "bar", "bar.test", "www.bar.test"),
 		annotatedIngress("www.baz", "from-to-www-redirect", "true"),
 		annotatedIngress("own", "from-to-www-redirect", "true"), annotatedIngress("www.own"),
@@ -93,7 +96,8 @@ func TestRedirectAnnotations(t *testing.T) {
 func TestServerAlias(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	shop := join(g.service("echo"), g.service("other"), tlsSecret(t, "shop", "shop", "shop.test"), tlsSecret(t, "store", "store", "store.test"),
+	shop := join(g.service("echo"), g.service("other"), tlsSecret(t, "shop", "shop", "shop.test"),
+		tlsSecret(t, "store", "store", "store.test"),
 		ingress("shop", "shop.test", "/", "Prefix", "echo",
 			annotations("server-alias", "store.test, *.shop.test, ~^regex$", "upstream-vhost", "$host.internal"),
 			"spec:tls: [{hosts: [shop.test], secretName: shop}, {hosts: [store.test], secretName: store}]"))

@@ -17,7 +17,8 @@ import (
 
 func testClusterDNSNames(_ *testing.T, g *gateway) {
 	alias := func(name, to string) string {
-		return fmt.Sprintf("{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: ExternalName, externalName: %s, ports: [{port: 80}]}}", name, to)
+		return fmt.Sprintf(
+			"{apiVersion: v1, kind: Service, metadata: {name: %s}, spec: {type: ExternalName, externalName: %s, ports: [{port: 80}]}}", name, to)
 	}
 	g.apply(join(g.service("echo"), product.Service{Name: "two", Namespace: "u"}.At(g.echo("two").Address),
 		alias("across", "two.u.svc.cluster.local"), alias("domain", "two.u.svc.k8s.example.test"),
@@ -53,7 +54,8 @@ func testCertificatesForUnlistedHosts(t *testing.T, g *gateway) {
 		ingress("c", "c.www.example.test", "/", "Prefix", "echo", "namespace: u")))
 	for host, want := range map[string]string{"opaque.test": "opaque", "shop.example.test": "wild", "b.www.example.test": "wild"} {
 		g.expectResponse("http://"+host+"/", "308")
-		if response := g.expectResponse("https://"+host+"/", "200 echo"); response.CommonName() != want || response.Header.Get("Strict-Transport-Security") == "" {
+		response := g.expectResponse("https://"+host+"/", "200 echo")
+		if response.CommonName() != want || response.Header.Get("Strict-Transport-Security") == "" {
 			t.Errorf("%s shows the certificate %q, want %q with HSTS: %v", host, response.CommonName(), want, response.Header)
 		}
 		g.explainSays("https://"+host+"/", `"default/`+want+`"`)

@@ -20,31 +20,40 @@ import (
 // Each secret has a suffix that names the place, as in "hunter2url", so that a leak is easy to trace.
 func (g *gateway) manifestsWithSecrets(secret string) string {
 	route := func(name, rule string) string {
-		return fmt.Sprintf(`{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: {parentRefs: [{name: edge}], hostnames: [%[1]s.test], rules: [{backendRefs: [{name: echo, port: 80}], %s}]}}`, name, rule)
+		return fmt.Sprintf(`{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: {parentRefs: [{name: `+
+			`edge}], hostnames: [%[1]s.test], rules: [{backendRefs: [{name: echo, port: 80}], %s}]}}`, name, rule)
 	}
 	return strings.ReplaceAll(join(g.service("echo"), g.service("next"), g.edgeGateway(),
-		usersSecret("users", "auth", "ann:{PLAIN}SECRETpassword"), configMapOf("extra", "X-Key: SECRETmap"), configMapOf("params", "DB_PASSWORD: SECRETfastcgi"),
+		usersSecret("users", "auth", "ann:{PLAIN}SECRETpassword"), configMapOf("extra", "X-Key: SECRETmap"),
+		configMapOf("params", "DB_PASSWORD: SECRETfastcgi"),
 		configMapOf("broken", `DB_PASSWORD: "SECRETbroken\n"`),
 		echoIngress("auth", "auth-url", "http://echo.default.svc/check?key=SECRETurl", "auth-signin", "https://login.test/?key=SECRETsignin",
 			"auth-snippet", "proxy_set_header X-Other SECRETauth;", "auth-proxy-set-headers", "extra"),
 		echoIngress("password", "auth-type", "basic", "auth-secret", "users"), echoIngress("custom", "custom-headers", "extra"),
-		echoIngress("snippet", locationSnippet, `proxy_set_header A SECRETrequest; add_header B SECRETresponse; if ($http_a ~ "^SECRETregex") { return 403; }`),
-		echoIngress("mirror", "mirror-target", "http://echo.default.svc/?key=SECRETmirror"), echoIngress("rewrite", "rewrite-target", "/a?key=SECRETrewrite"),
+		echoIngress("snippet", locationSnippet,
+			`proxy_set_header A SECRETrequest; add_header B SECRETresponse; if ($http_a ~ "^SECRETregex") { return 403; }`),
+		echoIngress("mirror", "mirror-target", "http://echo.default.svc/?key=SECRETmirror"),
+		echoIngress("rewrite", "rewrite-target", "/a?key=SECRETrewrite"),
 		echoIngress("php", "backend-protocol", "FCGI", "fastcgi-params-configmap", "params"),
 		echoIngress("value"), canaryIngress("value", "next", "canary-by-header", "X-Key", "canary-by-header-value", "SECRETcanary"),
 		echoIngress("pattern"), canaryIngress("pattern", "next", "canary-by-header", "X-Key", "canary-by-header-pattern", "^SECRETpattern"),
-		route("match", `matches: [{headers: [{name: X-Key, value: SECRETmatch}], queryParams: [{name: key, type: RegularExpression, value: "SECRETquery.*"}]}]`),
+		route("match", `matches: [{headers: [{name: X-Key, value: SECRETmatch}], queryParams: [{name: key, type: RegularExpression, `+
+			`value: "SECRETquery.*"}]}]`),
 		route("filter", `filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: A, value: SECRETset}]}}, `+
 			`{type: ResponseHeaderModifier, responseHeaderModifier: {add: [{name: B, value: SECRETadd}]}}]`),
 
-		echoIngress("bad-url", "auth-url", "http://ann:SECRETuser@echo.default.svc/"), echoIngress("bad-mirror", "mirror-target", "http://SECRETuser@echo.default.svc/"),
+		echoIngress("bad-url", "auth-url", "http://ann:SECRETuser@echo.default.svc/"),
+		echoIngress("bad-mirror", "mirror-target", "http://SECRETuser@echo.default.svc/"),
 		echoIngress("bad-signin", "auth-url", "http://echo.default.svc/", "auth-signin", "login.test/?key=SECRETsignin"),
 		echoIngress("bad-dollar", "auth-url", "http://echo.default.svc/", "auth-snippet", "proxy_set_header A a$SECRETdollar;"),
 		echoIngress("bad-redirect", "permanent-redirect", "ftp://ann:SECRETuser@a.test/?key=SECRETredirect"),
-		echoIngress("bad-rewrite", "rewrite-target", "a?key=SECRETrewrite"), echoIngress("bad-php", "backend-protocol", "FCGI", "fastcgi-params-configmap", "broken"),
-		echoIngress("bad-snippet", locationSnippet, `if ($http_a ~ "SECRETregex(") { return 403; }`), echoIngress("bad-variable", locationSnippet, `proxy_set_header A a$SECRETdollar;`),
+		echoIngress("bad-rewrite", "rewrite-target", "a?key=SECRETrewrite"),
+		echoIngress("bad-php", "backend-protocol", "FCGI", "fastcgi-params-configmap", "broken"),
+		echoIngress("bad-snippet", locationSnippet, `if ($http_a ~ "SECRETregex(") { return 403; }`),
+		echoIngress("bad-variable", locationSnippet, `proxy_set_header A a$SECRETdollar;`),
 		echoIngress("bad-value"), canaryIngress("bad-value", "next", "canary-by-header", "X-Key", "canary-by-header-value", "SECRETcanary\nb"),
-		echoIngress("bad-pattern"), canaryIngress("bad-pattern", "next", "canary-by-header", "X-Key", "canary-by-header-pattern", "SECRETpattern("),
+		echoIngress("bad-pattern"),
+		canaryIngress("bad-pattern", "next", "canary-by-header", "X-Key", "canary-by-header-pattern", "SECRETpattern("),
 		route("bad-match", `matches: [{headers: [{name: X-Key, type: RegularExpression, value: "SECRETmatch("}]}]`),
 	), "SECRET", secret)
 }
@@ -77,8 +86,10 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 	}
 	check("render", g.Output("render", "--manifests", next), `"/check?key=[redacted]"`, `X-Edge-Key "[redacted]"`, `DB_PASSWORD "[redacted]"`)
 	check("render as JSON", g.Output("render", "--manifests", next, "-o", "json"), `"hash"`, `"notValidated"`)
-	check("diff", g.Output("diff", "--manifests", next), "auth-url changed", "headers for auth-url changed", "auth-signin changed", "auth-secret changed",
-		"response header X-Key changed", "mirror-target changed", "rewrite-target changed", "parameters of FastCGI changed", "values of requestHeaderModifier changed",
+	check("diff", g.Output("diff", "--manifests", next), "auth-url changed", "headers for auth-url changed",
+		"auth-signin changed", "auth-secret changed",
+		"response header X-Key changed", "mirror-target changed", "rewrite-target changed", "parameters of FastCGI changed",
+		"values of requestHeaderModifier changed",
 		"+ path prefix / with header x-key=[redacted]")
 	check("status", g.Output("status", "-o", "json"), "bad-pattern", "bad-match")
 	for _, host := range []string{"auth", "custom", "snippet", "mirror", "rewrite", "value", "match", "filter", "bad-match", "bad-snippet"} {
@@ -109,7 +120,8 @@ func (g *gateway) dumpAdminAPI() string {
 	}
 	get("/routes", &routes)
 	for _, r := range routes.Items {
-		get("/route?"+url.Values{"host": {r.Host}, "type": {r.Type}, "path": {r.Path}, "listener": {r.Listener}, "when": {r.When}}.Encode(), new(any))
+		get("/route?"+url.Values{"host": {r.Host}, "type": {r.Type}, "path": {r.Path}, "listener": {r.Listener}, "when": {r.When}}.Encode(),
+			new(any))
 	}
 	if get("/routes?q=hunter", &routes); len(routes.Items) > 0 {
 		g.t.Errorf("a search finds secrets: %+v", routes.Items)

@@ -194,10 +194,13 @@ func TestSnippetCases(t *testing.T) {
 	var httpSnippet, mainSnippet string
 	manifests := []string{usersSecret("users", "auth", passwordFile)}
 	for _, c := range cases {
-		httpSnippet, mainSnippet, manifests = httpSnippet+c.snippets["http-snippet"], mainSnippet+c.snippets["main-snippet"], append(manifests, c.manifest())
+		httpSnippet, mainSnippet, manifests = httpSnippet+c.snippets["http-snippet"], mainSnippet+c.snippets["main-snippet"],
+			append(manifests, c.manifest())
 	}
 	// The ConfigMap is named s60, because problems are looked up by case ID, and case s60 expects the ConfigMap's problems.
-	manifests = append(manifests, fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: s60}, data: {http-snippet: %q, main-snippet: %q}}", httpSnippet, mainSnippet))
+	manifests = append(manifests,
+		fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: s60}, data: {http-snippet: %q, main-snippet: %q}}",
+			httpSnippet, mainSnippet))
 	empty := map[string]string{"case.yaml": entries{}.asConfigMap("s60")} // apply replaces it
 	g := startWithFiles(t, empty, trustLoopbackProxies+"compat: {ingressNginx: {configMap: default/s60}}\n")
 	app, auth := g.startBackend("app", httptest.NewServer, respondWithPage), g.startBackend("auth", httptest.NewServer, respondWithPage)
@@ -257,11 +260,13 @@ func (g *gateway) startPlainNginx(httpSnippet string, cases []snippetCase) strin
 		client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t; root t; proxy_http_version 1.1;
 		upstream upstream_balancer { server %s; } %s`, g.echo("app").Address, httpSnippet)
 	for _, c := range cases {
-		conf += fmt.Sprintf("server { listen %s; server_name %s; %s\nlocation %s { proxy_set_header Host $host; %s\nproxy_pass http://upstream_balancer; } }\n",
+		conf += fmt.Sprintf(
+			"server { listen %s; server_name %s; %s\nlocation %s { proxy_set_header Host $host; %s\nproxy_pass http://upstream_balancer; } }\n",
 			address, strings.Join(c.hosts, " "), c.snippets[snippet.Server], c.path, c.snippets[snippet.Configuration])
 	}
 	product.Must(t, os.WriteFile(filepath.Join(dir, "nginx.conf"), []byte(conf+"}"), 0o600))
-	cmd, log := exec.CommandContext(t.Context(), "/usr/sbin/nginx", "-p", dir, "-c", "nginx.conf", "-e", "stderr", "-g", "error_log stderr;"), &product.Log{}
+	cmd, log := exec.CommandContext(t.Context(), "/usr/sbin/nginx", "-p", dir, "-c", "nginx.conf", "-e", "stderr", "-g",
+		"error_log stderr;"), &product.Log{}
 	cmd.Stderr = log
 	product.Must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() })

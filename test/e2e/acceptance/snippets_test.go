@@ -26,11 +26,14 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 	}
 	baseManifests := join(g.service("echo"), g.service("other"), g.service("secure"),
 		echoIngress("shared", serverSnippet, "rewrite ^/to(/.*) $1 last; if ($arg_ban) { return 403; }"),
-		onSharedHost("open", "/open"), onSharedHost("listed", "/listed", annotations("allowlist-source-range", "192.0.2.1")), onSharedHost("foreign", "/foreign", "namespace: foreign"),
+		onSharedHost("open", "/open"), onSharedHost("listed", "/listed", annotations("allowlist-source-range", "192.0.2.1")),
+		onSharedHost("foreign", "/foreign", "namespace: foreign"),
 		ingress("moved", "moved.test", "/", "Prefix", "missing", annotations(locationSnippet, "rewrite ^/a https://b.test/;")),
-		ingress("sni", "sni.test", "/", "Prefix", "secure", annotations("backend-protocol", "HTTPS", locationSnippet, "proxy_ssl_server_name on; proxy_ssl_name $host;")),
+		ingress("sni", "sni.test", "/", "Prefix", "secure",
+			annotations("backend-protocol", "HTTPS", locationSnippet, "proxy_ssl_server_name on; proxy_ssl_name $host;")),
 		echoIngress("asks", "auth-url", "http://$host/check$request_uri"),
-		ingress("check", "asks.test", "/check", "Prefix", "other", annotations(serverSnippet, "location /check/metrics { deny all; } rewrite ^/check/old /check;")),
+		ingress("check", "asks.test", "/check", "Prefix", "other",
+			annotations(serverSnippet, "location /check/metrics { deny all; } rewrite ^/check/old /check;")),
 		echoIngress("token", locationSnippet, `proxy_set_header Authorization "Bearer t0ps3cret"; if ($http_x_key = t0ps3cret) { return 204; }`))
 	g.apply(join(baseManifests, echoIngress("edited"), echoIngress("regex", locationSnippet, "rewrite ^/a /b;")))
 
@@ -84,7 +87,8 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 		}
 	})
 	g.subtest("the last good version does not replace a new restriction", func(*testing.T) {
-		g.apply(join(baseManifests, echoIngress("edited", locationSnippet, "deny all;", "use-regex", "perhaps"), echoIngress("regex", locationSnippet, `if ($uri ~ "(") { return 403; }`)))
+		g.apply(join(baseManifests, echoIngress("edited", locationSnippet, "deny all;", "use-regex", "perhaps"),
+			echoIngress("regex", locationSnippet, `if ($uri ~ "(") { return 403; }`)))
 		g.expectResponse("http://edited.test/", "503")
 		g.expectResponse("http://regex.test/", "503")
 	})
@@ -96,15 +100,19 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 	g := startGateway(t, "")
 	slow := g.startAuthServer("slow", httptest.NewServer)
 	canary := func(host string) string {
-		return ingress(host+"-canary", host+".test", "/", "Prefix", "other", annotations("canary", "true", "canary-weight", "100", locationSnippet, "deny 192.0.2.1;"))
+		return ingress(host+"-canary", host+".test",
+			"/", "Prefix", "other", annotations("canary", "true", "canary-weight", "100", locationSnippet, "deny 192.0.2.1;"))
 	}
 	g.apply(join(g.service("echo"), g.service("other"),
-		echoIngress("a", locationSnippet, "rewrite ^/to(/.*) $1 last; error_page 410 /pages/gone; return 410;"), ingress("pages", "a.test", "/pages", "Prefix", "other"),
+		echoIngress("a", locationSnippet, "rewrite ^/to(/.*) $1 last; error_page 410 /pages/gone; return 410;"),
+		ingress("pages", "a.test", "/pages", "Prefix", "other"),
 		echoIngress("id", locationSnippet, "rewrite ^/to /pages?id=$req_id last;"), ingress("id-pages", "id.test", "/pages", "Prefix", "other"),
 		echoIngress("open"), canary("open"), echoIngress("guarded", locationSnippet, "if ($arg_ban) { return 403; }"), canary("guarded"),
-		ingress("hsts", "hsts.test", "/", "Prefix", "echo", tlsSection("", "hsts.test"), annotations(locationSnippet, `more_set_headers "Strict-Transport-Security: max-age=5";`)),
+		ingress("hsts", "hsts.test", "/", "Prefix", "echo", tlsSection("", "hsts.test"),
+			annotations(locationSnippet, `more_set_headers "Strict-Transport-Security: max-age=5";`)),
 		echoIngress("slow-regex", locationSnippet, `if ($uri ~ "^/(a+)+$") { return 403; }`),
-		g.service("slow"), ingress("one", "one.test", "/", "Prefix", "slow", annotations(locationSnippet, "limit_conn_zone $host zone=a:1m; limit_conn a 1; limit_conn_status 429;")),
+		g.service("slow"), ingress("one", "one.test", "/", "Prefix", "slow",
+			annotations(locationSnippet, "limit_conn_zone $host zone=a:1m; limit_conn a 1; limit_conn_status 429;")),
 		echoIngress("large", locationSnippet, "set $a $uri;"+strings.Repeat("set $a $a$a;", 60))))
 	g.expectResponse("http://a.test/to/pages", "200 other")
 	g.expectResponse("http://a.test/", "410 other")
@@ -118,7 +126,8 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 	// A variable that grows too large, and a regex that takes too long, both fail the request.
 	g.expectResponse("http://large.test/", "500")
 	g.expectResponse("http://slow-regex.test/"+strings.Repeat("a", 60)+"b", "500")
-	if got := g.expectResponse("https://hsts.test/", "200 echo").Header.Values("Strict-Transport-Security"); strings.Join(got, ",") != "max-age=5" {
+	if got := g.expectResponse("https://hsts.test/", "200 echo").Header.Values("Strict-Transport-Security"); strings.Join(got,
+		",") != "max-age=5" {
 		t.Errorf("HSTS: %q", got)
 	}
 
@@ -137,7 +146,8 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 func TestSnippetsIgnored(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "snippets: ignore\n")
-	g.apply(join(g.service("echo"), echoIngress("redirect", locationSnippet, "return 302 /a;"), echoIngress("ban", serverSnippet, "location /a { deny all; }"),
+	g.apply(join(g.service("echo"), echoIngress("redirect", locationSnippet, "return 302 /a;"),
+		echoIngress("ban", serverSnippet, "location /a { deny all; }"),
 		ingress("typed", "typed.test", "/", "Prefix", "echo", "annotations: {headgate.io/deny-paths: /a}")))
 	g.expectResponse("http://redirect.test/", "200 echo")
 	g.expectResponse("http://ban.test/", "503")

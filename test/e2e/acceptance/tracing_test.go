@@ -33,7 +33,8 @@ func serviceWithEndpoints(name string, addresses ...string) string {
 	text := fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s}\nspec: {ports: [{name: web, port: 80}]}\n", name)
 	for i, address := range addresses {
 		host, port, _ := net.SplitHostPort(address)
-		text += endpointSlice(fmt.Sprint(name, i), name, fmt.Sprintf("ports: [{name: web, port: %s}]\nendpoints: [{addresses: [%s]}]\n", port, host))
+		text += endpointSlice(fmt.Sprint(name, i), name,
+			fmt.Sprintf("ports: [{name: web, port: %s}]\nendpoints: [{addresses: [%s]}]\n", port, host))
 	}
 	return text
 }
@@ -100,7 +101,9 @@ func TestTracing_Integration(t *testing.T) {
 	configuration, err := os.ReadFile(configPath)
 	product.Must(t, err)
 	reloadWithTracing := func(tracing string) {
-		product.Must(g.t, os.WriteFile(configPath, []byte(strings.Replace(string(configuration), tracingConfig("share: 0%, propagateUnsampled: true"), tracing, 1)), 0o600))
+		product.Must(g.t,
+			os.WriteFile(configPath,
+				[]byte(strings.Replace(string(configuration), tracingConfig("share: 0%, propagateUnsampled: true"), tracing, 1)), 0o600))
 		if out, err := g.Command("reload").CombinedOutput(); err != nil {
 			g.t.Fatalf("reload: %v: %s", err, out)
 		}
@@ -111,7 +114,8 @@ func TestTracing_Integration(t *testing.T) {
 	}
 
 	g.subtest("unsampled requests get a context, or keep theirs", func(t *testing.T) {
-		if got, state := contextAtBackend("http://shop.test/cart/quiet", unsampledParent, "tracestate: a=1"); "traceparent: "+got != unsampledParent || state != "a=1" {
+		if got, state := contextAtBackend("http://shop.test/cart/quiet", unsampledParent, "tracestate: a=1"); "traceparent: "+
+			got != unsampledParent || state != "a=1" {
 			t.Errorf("the backend got %q and %q", got, state)
 		}
 		// Each row is an Ingress name, followed by request headers. The trace context is missing, malformed or not trusted, so each request
@@ -126,18 +130,22 @@ func TestTracing_Integration(t *testing.T) {
 			}
 			usedTraceIDs[got[3:35]] = true
 		}
-		if got := g.expectResponse("http://untraced.test/fail/quiet", "500", sampledParent).Header.Get("Seen"); "traceparent: "+got != sampledParent {
+		if got := g.expectResponse("http://untraced.test/fail/quiet", "500", sampledParent).Header.Get("Seen"); "traceparent: "+
+			got != sampledParent {
 			t.Errorf("without tracing, the backend got %q", got)
 		}
 	})
 	g.subtest("a sampled trace is continued", func(t *testing.T) {
-		got, state := contextAtBackend("http://shop.test/cart/7?token=hush", sampledParent, "tracestate: a=1", "Authorization: hush", "Cookie: a=hush", "User-Agent: a\xffb")
+		got, state := contextAtBackend("http://shop.test/cart/7?token=hush", sampledParent, "tracestate: a=1", "Authorization: hush",
+			"Cookie: a=hush", "User-Agent: a\xffb")
 		spans := traceCollector.awaitSpans(g, "/cart/7", "GET /cart, pick, GET")
-		if got != "00-"+clientTraceID+"-"+spans[2].ID+"-01" || state != "a=1" || spans[0].Trace != clientTraceID || spans[0].Parent != clientSpanID || spans[0].State != state ||
+		if got != "00-"+clientTraceID+"-"+spans[2].ID+"-01" || state != "a=1" || spans[0].Trace != clientTraceID ||
+			spans[0].Parent != clientSpanID || spans[0].State != state ||
 			spans[0].Kind+spans[1].Kind+spans[2].Kind != "ServerInternalClient" || spans[0].Resource["service.name"] != "headgate" {
 			t.Errorf("the backend got %q and %q; spans: %+v", got, state, spans)
 		}
-		spans[0].expectAttributes(t, "http.route=/cart", "server.address=shop.test", "http.response.status_code=200", "headgate.source.name=default/shop",
+		spans[0].expectAttributes(t, "http.route=/cart", "server.address=shop.test", "http.response.status_code=200",
+			"headgate.source.name=default/shop",
 			"headgate.sampling.reason=parent", "user_agent.original=a\uFFFDb", "network.protocol.version=1.1")
 		spans[2].expectAttributes(t, "network.peer.address=127.0.0.1", "network.peer.port="+port, "headgate.try.reason=first")
 		exemplar := regexp.MustCompile(`request_duration_seconds_bucket{host="shop.test",.* # {trace_id="` + clientTraceID + `"}`)
@@ -146,7 +154,8 @@ func TestTracing_Integration(t *testing.T) {
 	g.subtest("an auth server gets the same context", func(t *testing.T) {
 		backendHeader := g.expectResponse("http://guarded.test/guarded", "200 echo", sampledParent).Echo.Header
 		spans := traceCollector.awaitSpans(g, "/guarded", "GET /, pick, GET")
-		if want := "00-" + clientTraceID + "-" + spans[2].ID + "-01"; backendHeader.Get("Seen") != want || !slices.Equal(backendHeader["Traceparent"], []string{want}) {
+		want := "00-" + clientTraceID + "-" + spans[2].ID + "-01"
+		if backendHeader.Get("Seen") != want || !slices.Equal(backendHeader["Traceparent"], []string{want}) {
 			t.Errorf("the backend got %v, want %s", backendHeader, want)
 		}
 	})

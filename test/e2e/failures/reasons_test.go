@@ -112,7 +112,10 @@ func gatewayCases() []failureCase {
 		{reason: "plugin-failed", status: 500, plugin: `return { access = function() error("broken") end }`},
 		{name: "plugin-cuts", reason: "plugin-failed", status: 200, plugin: `return { body = function() error("broken") end }`},
 		{reason: "rate-limited", status: 503, annotations: annotate("limit-rpm=1"), send: sendGETs("/app", 15)},
-		{reason: "connection-limited", status: 503, annotations: annotate("limit-connections=1", unbuffered), handler: stallInBody, send: sendTwoConcurrently},
+		{
+			reason: "connection-limited", status: 503, annotations: annotate("limit-connections=1", unbuffered), handler: stallInBody,
+			send: sendTwoConcurrently,
+		},
 		{
 			reason: "no-body-space", status: 507, annotations: annotate("proxy-body-size=100m", "proxy-request-buffering=on"),
 			send: func(t *testing.T, s *testGateway, host string) {
@@ -131,11 +134,20 @@ func backendCases() []failureCase {
 			reason: "backend-busy", status: 503, service: product.Service{Annotations: `headgate.io/max-requests: "1"`},
 			annotations: annotate(unbuffered), handler: stallInBody, send: sendTwoConcurrently,
 		},
-		{reason: "breaker-open", status: 503, policy: "breaker: {minRequests: 1, pause: 1h}", handler: respondWith(500), send: sendGETs("/app", 3)},
-		{reason: "tunnel-idle", status: 101, annotations: annotate(shortReadTimeout), send: sendRaw("GET", "Upgrade: websocket\r\nConnection: Upgrade\r\n\r\n")},
+		{
+			reason: "breaker-open", status: 503, policy: "breaker: {minRequests: 1, pause: 1h}", handler: respondWith(500),
+			send: sendGETs("/app", 3),
+		},
+		{
+			reason: "tunnel-idle", status: 101, annotations: annotate(shortReadTimeout),
+			send: sendRaw("GET", "Upgrade: websocket\r\nConnection: Upgrade\r\n\r\n"),
+		},
 		{reason: "no-endpoints", status: 503, endpoints: []string{}},
 		{reason: "connection-refused", status: 502, endpoints: refusingEndpoints},
-		{name: "refused-tls", reason: "connection-refused", status: 502, endpoints: refusingEndpoints, annotations: annotate("backend-protocol=HTTPS")},
+		{
+			name: "refused-tls", reason: "connection-refused", status: 502, endpoints: refusingEndpoints,
+			annotations: annotate("backend-protocol=HTTPS"),
+		},
 		{
 			name: "error-page", reason: "connection-refused", status: 403, endpoints: refusingEndpoints,
 			annotations: annotate("custom-http-errors=502", "default-backend=auth-403"),
@@ -149,10 +161,19 @@ func backendCases() []failureCase {
 		{reason: "invalid-response", status: 502, handler: writeAndClose("HTTP/1.1 200 OK\r\nnot a header\r\n\r\n")},
 		{reason: "response-header-too-large", status: 502, handler: writeAndClose("HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 70_000))},
 		{reason: "response-timeout", status: 200, annotations: annotate(shortReadTimeout, unbuffered), handler: stallInBody},
-		{name: "timeout-buffered", reason: "response-timeout", status: 200, annotations: annotate(shortReadTimeout, buffered), handler: stallInBody},
+		{
+			name: "timeout-buffered", reason: "response-timeout", status: 200, annotations: annotate(shortReadTimeout, buffered),
+			handler: stallInBody,
+		},
 		{reason: "response-aborted", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(truncatedResponse)},
-		{name: "aborted-chunks", reason: "response-aborted", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(truncatedChunkedResponse)},
-		{name: "aborted-buffered", reason: "response-aborted", status: 200, annotations: annotate(buffered), handler: writeAndClose(truncatedChunkedResponse)},
+		{
+			name: "aborted-chunks", reason: "response-aborted", status: 200, annotations: annotate(unbuffered),
+			handler: writeAndClose(truncatedChunkedResponse),
+		},
+		{
+			name: "aborted-buffered", reason: "response-aborted", status: 200, annotations: annotate(buffered),
+			handler: writeAndClose(truncatedChunkedResponse),
+		},
 		{reason: "application-400", status: 400, handler: respondWith(400)},
 		{reason: "application-4xx", status: 404, handler: respondWith(404)},
 		{reason: "application-5xx", status: 502, handler: respondWith(502)},
@@ -163,7 +184,9 @@ func backendCases() []failureCase {
 		{name: "ok-buffered", status: 200, annotations: annotate(buffered)},
 		{name: "ok-cached", status: 200, policy: "cache: {}"},
 		{name: "ok-chunks", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(truncatedChunkedResponse + "0\r\n\r\n")},
-		{name: "ok-chunks-buffered", status: 200, annotations: annotate(buffered), handler: writeAndClose(truncatedChunkedResponse + "0\r\n\r\n")},
+		{
+			name: "ok-chunks-buffered", status: 200, annotations: annotate(buffered), handler: writeAndClose(truncatedChunkedResponse + "0\r\n\r\n"),
+		},
 		{name: "ok-until-closed", status: 200, annotations: annotate(unbuffered), handler: writeAndClose(closeDelimitedResponse)},
 		{name: "ok-until-closed-buffered", status: 200, annotations: annotate(buffered), handler: writeAndClose(closeDelimitedResponse)},
 		{

@@ -40,7 +40,9 @@ func newPathFixture(t *testing.T, port int, settings string) *pathFixture {
 	s := &pathFixture{site: newSite(t), port: port}
 	s.startOwnDaemon(fmt.Sprintf("listeners: {http: [\"0.0.0.0:%d\"], https: [\"0.0.0.0:%d\"]}\n%s", port, port+1, settings))
 	s.address = hostAddress
-	s.apply("gateway", fmt.Sprintf(`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: %d, protocol: HTTP}]}}`, port+2))
+	s.apply("gateway",
+		fmt.Sprintf(`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: %d, `+
+			`protocol: HTTP}]}}`, port+2))
 	echoRequestURI := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("Target", r.RequestURI) })
 	s.startBackend("web", echoRequestURI)
 	s.startBackend("next", echoRequestURI)
@@ -63,10 +65,11 @@ func (s *pathFixture) addIngress(host, path string, annotations ...string) {
 	if strings.Contains(strings.Join(annotations, ""), "canary") {
 		service = "next"
 	}
-	s.manifests = append(s.manifests, fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: i%03d, annotations: {%s}},
+	s.manifests = append(s.manifests,
+		fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: i%03d, annotations: {%s}},
 	    spec: {ingressClassName: headgate,
 		rules: [{host: %q, http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]}}]}}`,
-		len(s.manifests), strings.Join(annotations, ", "), host, path, pathType, service))
+			len(s.manifests), strings.Join(annotations, ", "), host, path, pathType, service))
 }
 
 // addHTTPRoute adds an HTTPRoute. Its host must end in ".gw", so that portOf sends its requests to the Gateway.
@@ -186,7 +189,8 @@ func (s *pathFixture) applyAndExpect(lines ...string) {
 func (s *pathFixture) addCommonHosts() {
 	s.addIngress("a.test", "/", "headgate.io/deny-paths: /metrics")
 	s.addIngress("a.test", "/admin", withPassword)
-	s.addIngress("a.test", "/staff", withPassword, "nginx.ingress.kubernetes.io/auth-realm: Staff", "nginx.ingress.kubernetes.io/enable-cors: 'true'")
+	s.addIngress("a.test", "/staff", withPassword, "nginx.ingress.kubernetes.io/auth-realm: Staff",
+		"nginx.ingress.kubernetes.io/enable-cors: 'true'")
 	s.addIngress("a.test", "/admin/help")
 	s.addIngress("a.test", "=/Status", denyTestClient)
 	s.addIngress("a.test", "/gone", "nginx.ingress.kubernetes.io/auth-type: basic", "nginx.ingress.kubernetes.io/auth-secret: missing")
@@ -197,12 +201,15 @@ func (s *pathFixture) addCommonHosts() {
 	s.addIngress("snippet.test", "/", `nginx.ingress.kubernetes.io/server-snippet: 'location /private/ { deny all; }
 	    location = /key { return 403; }
 		location /slow { limit_req zone=z burst=100 nodelay; } if ($http_host = "alias.test") { return 403; }'`,
-		`nginx.ingress.kubernetes.io/configuration-snippet: 'set $ban 0; if ($request_uri ~ "^/flag") { set $ban 1; } if ($ban = 1) { return 403; }'`,
+		`nginx.ingress.kubernetes.io/configuration-snippet: 'set $ban 0; if ($request_uri ~ "^/flag") { set $ban 1; `+
+			`} if ($ban = 1) { return 403; }'`,
 		"nginx.ingress.kubernetes.io/server-alias: alias.test")
-	s.addHTTPRoute("a.gw", "-> web", ruleWithAuth(`{path: {type: RegularExpression, value: /admin/.*}}`), ruleWithAuth(`{path: {type: Exact, value: /key}}`),
+	s.addHTTPRoute("a.gw", "-> web", ruleWithAuth(`{path: {type: RegularExpression, value: /admin/.*}}`),
+		ruleWithAuth(`{path: {type: Exact, value: /key}}`),
 		ruleWithAuth(`{path: {type: RegularExpression, value: "/projects/[^/]+/admin"}}, {path: {value: /Staff}}`),
 		ruleWithFilters("/old", `{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /a/b}}}`))
-	s.addHTTPRoute("closed.gw", ruleWithAuth(""), `{path: {type: Exact, value: /healthz}}, {path: {type: RegularExpression, value: '/Items/\d+'}} -> web`)
+	s.addHTTPRoute("closed.gw", ruleWithAuth(""),
+		`{path: {type: Exact, value: /healthz}}, {path: {type: RegularExpression, value: '/Items/\d+'}} -> web`)
 }
 
 const limitZone = "globalSnippets: {http: 'limit_req_zone $binary_remote_addr zone=z:1m rate=100r/s;'}"
@@ -230,7 +237,8 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	s.addIngress("rewrite.test", "/static(.*)", withRegex, "nginx.ingress.kubernetes.io/rewrite-target: /assets/$1")
 	s.addIngress("rewrite.test", "/files", `headgate.io/rewrites: "^/files(.*) /assets/$1"`)
 	s.addIngress("moved.test", "/to", `nginx.ingress.kubernetes.io/configuration-snippet: "rewrite ^/to(/.*) $1 last;"`)
-	s.addIngress("login.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($cookie_user = "") { rewrite ^/admin /login last; }'`)
+	s.addIngress("login.test", "/",
+		`nginx.ingress.kubernetes.io/configuration-snippet: 'if ($cookie_user = "") { rewrite ^/admin /login last; }'`)
 	s.addIngress("same.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: "rewrite ^/go/(.*) /$1 last;"`)
 	s.addIngress("same.test", "/admin", withPassword)
 	s.addIngress("server.test", "/", `nginx.ingress.kubernetes.io/server-snippet: "rewrite ^/go/(.*) /$1;"`)
@@ -244,9 +252,11 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	s.addHTTPRoute("a.wild.gw", `{path: {type: RegularExpression, value: '/admin.+'}} -> web`)
 	s.addHTTPRoute("mq.gw", ruleWithAuth(""), ruleWithAuth(`{path: {value: /queues/x}}`))
 	s.addHTTPRoute("split.gw", `{backendRefs: [{name: web, port: 80}, {name: next, port: 80}]}`, ruleWithAuth(`{path: {value: /admin}}`))
-	s.manifests = append(s.manifests, routeManifest("GRPCRoute", "grpc", "grpc.gw", "-> web", `{method: {service: a.B, method: Drop}} -> missing`))
+	s.manifests = append(s.manifests,
+		routeManifest("GRPCRoute", "grpc", "grpc.gw", "-> web", `{method: {service: a.B, method: Drop}} -> missing`))
 	s.applyAndExpect(
-		"regex.test /api/7/admin -> 401", "regex.test /api/7%0a/admin -> 400", "regex.test /%61pi/7%0A/%61dmin -> 400", "regex.test /api/7%0a -> 200",
+		"regex.test /api/7/admin -> 401", "regex.test /api/7%0a/admin -> 400", "regex.test /%61pi/7%0A/%61dmin -> 400",
+		"regex.test /api/7%0a -> 200",
 		"strict.test /ping -> 200", "strict.test /ping%0a -> 400", "strict.test /ping%0a signed -> 400",
 
 		// The app-root redirect does not hide that "/" is protected.
@@ -254,29 +264,39 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		"exact-root.test / -> 302", "exact-root.test /pub/..;/ -> 400", "open-root.test /;a -> 200",
 
 		// If the matched route denies the request, its status takes precedence over 400.
-		"a.test /metrics -> 403", "a.test /x/../metrics -> 403", "a.test /admin/users/7 -> 401", "a.test //admin -> 401", "a.test /%61dmin -> 401", "a.test /x/../gone -> 503",
+		"a.test /metrics -> 403", "a.test /x/../metrics -> 403", "a.test /admin/users/7 -> 401", "a.test //admin -> 401",
+		"a.test /%61dmin -> 401", "a.test /x/../gone -> 503",
 		// Dot segments, path parameters, backslashes and double encoding could each lead a backend to a protected path.
-		"a.test /metrics/../x -> 400", "a.test /admin/users/7%2f..%2f..%2f..%2fx -> 400", "a.test /admin/%2e%2E/x -> 400", "a.test /admin/x/../help -> 400",
+		"a.test /metrics/../x -> 400", "a.test /admin/users/7%2f..%2f..%2f..%2fx -> 400", "a.test /admin/%2e%2E/x -> 400",
+		"a.test /admin/x/../help -> 400",
 		"a.test /admin;a -> 400", "a.test /;a/admin -> 400", "a.test /x/..;/admin -> 400", "a.test /admin%3Ba -> 400", `a.test /admin\x -> 400`,
-		"a.test /x%5C..%5Cadmin -> 400", "a.test /%2561dmin -> 400", "a.test /x/%252e%252e/admin -> 400", "a.test /admin%3Fx -> 400", "a.test /admin%23 -> 400",
-		"a.test /x#/../admin -> 400", "a.test /admin%2500 -> 400", "a.test /admin%00 -> 400", "a.test /admin%0d -> 400", "a.test //x/admin -> 400",
-		"a.test /admin//help -> 400", "a.test /admin/%68elp -> 400", "a.test /admin%2Fhelp -> 200", "a.test /Status/. -> 400", "a.test /gone;a -> 400",
+		"a.test /x%5C..%5Cadmin -> 400", "a.test /%2561dmin -> 400", "a.test /x/%252e%252e/admin -> 400", "a.test /admin%3Fx -> 400",
+		"a.test /admin%23 -> 400",
+		"a.test /x#/../admin -> 400", "a.test /admin%2500 -> 400", "a.test /admin%00 -> 400", "a.test /admin%0d -> 400",
+		"a.test //x/admin -> 400",
+		"a.test /admin//help -> 400", "a.test /admin/%68elp -> 400", "a.test /admin%2Fhelp -> 200",
+		"a.test /Status/. -> 400", "a.test /gone;a -> 400",
 		"a.test /x/..;/metrics -> 400", "a.test /admin/..;/metrics signed -> 400", "a.test /office/..;/Status signed -> 400",
 		"a.test http://a.test/admin/../x -> 400", "open.test http://a.test/admin -> 401", "a.test http://open.test/admin -> 200 /admin",
-		"closed.test /.well-known/acme-challenge/x -> 200", "closed.test /.well-known/acme-challenge/..;/..;/x -> 400", "closed.test /x/../healthz -> 400",
+		"closed.test /.well-known/acme-challenge/x -> 200", "closed.test /.well-known/acme-challenge/..;/..;/x -> 400",
+		"closed.test /x/../healthz -> 400",
 		"a.test /"+strings.Repeat("%25252e%2F;a//%5C%23%3F./", 50)+" -> 400",
 
 		// An ambiguous path is allowed if no interpretation has more access control than the matched route.
-		"a.test /queues/%2F -> 200", "a.test /a;b/../c//%252e?/../admin -> 200", "a.test /admin/queues/%2F signed -> 200", "a.test /admin/../staff signed -> 200",
-		"a.test /x/../admin signed -> 200", "closed.test /caf%C3%A9/a%20b -> 200", "mq.test /queues/%2F/..;/x signed -> 200", "a.test /ADMIN -> 200", "a.test /Status/ -> 200",
+		"a.test /queues/%2F -> 200", "a.test /a;b/../c//%252e?/../admin -> 200", "a.test /admin/queues/%2F signed -> 200",
+		"a.test /admin/../staff signed -> 200",
+		"a.test /x/../admin signed -> 200", "closed.test /caf%C3%A9/a%20b -> 200", "mq.test /queues/%2F/..;/x signed -> 200",
+		"a.test /ADMIN -> 200", "a.test /Status/ -> 200",
 		"open.test /"+strings.Repeat("%25252e%2F;a//%5C%23%3F./", 50)+" -> 200", "open.test /admin/../x -> 200",
 
 		// Restrictions in nginx snippets count as access control too.
-		"snippet.test /private/../x -> 400", "snippet.test /private;a/x -> 400", "snippet.test /key;a -> 400", "snippet.test /%66lag -> 400", "snippet.test /slow/../x -> 400",
+		"snippet.test /private/../x -> 400", "snippet.test /private;a/x -> 400", "snippet.test /key;a -> 400", "snippet.test /%66lag -> 400",
+		"snippet.test /slow/../x -> 400",
 		"snippet.test /slow/a;b -> 200", "snippet.test /a;b/%2F -> 200", "ALIAS.test.:1 / -> 403",
 
 		// The path is also checked after a rewrite.
-		"rewrite.test /app/admin -> 401", "rewrite.test /app/admin%0ax -> 400", "rewrite.test /app/..;/admin -> 400", `rewrite.test /app/..\admin -> 400`,
+		"rewrite.test /app/admin -> 401", "rewrite.test /app/admin%0ax -> 400",
+		"rewrite.test /app/..;/admin -> 400", `rewrite.test /app/..\admin -> 400`,
 		"rewrite.test /static../admin -> 400", "rewrite.test /files../admin -> 400", "rewrite.test /app/a%2Fb/wait... -> 200 /a%2Fb/wait...",
 		"login.test /admin -> 200 /login", "login.test /;a/admin -> 400", "login.test /admin;a -> 200 /login",
 		"moved.test /to/admin -> 401", "moved.test /to/admin;a -> 400", "moved.test /to/x;a -> 200 /x;a",
@@ -286,11 +306,14 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		"a.test /c%20d -> 400", "a.test /c%20d/x -> 400", "a.test /c%20d;a -> 400", "a.test /c%20e -> 200",
 
 		// The Host header can be ambiguous as well.
-		"A.TEST.:80 /admin -> 401", "a.test.:8.0 /admin -> 400", "x@a.test /admin -> 400", "a.test,x /admin -> 400", "%61.test /admin -> 400", `a.test\admin /x -> 400`,
+		"A.TEST.:80 /admin -> 401", "a.test.:8.0 /admin -> 400", "x@a.test /admin -> 400", "a.test,x /admin -> 400", "%61.test /admin -> 400",
+		`a.test\admin /x -> 400`,
 
 		// The same rules apply to Gateway API routes.
-		"a.gw /admin/users/7 -> 401", "a.gw /admin/users/7%0a -> 400", "a.gw /projects/app/admin -> 401", "a.gw /projects/team%2Fapp/admin -> 400",
-		"a.gw /key;a -> 400", "a.gw /key%0a -> 400", "a.gw /x/..;/key -> 400", `a.gw /admin\x -> 400`, "a.gw /x%2F..%2Fkey%3Ba -> 400", "a.gw /admin/../x -> 200 /x",
+		"a.gw /admin/users/7 -> 401", "a.gw /admin/users/7%0a -> 400",
+		"a.gw /projects/app/admin -> 401", "a.gw /projects/team%2Fapp/admin -> 400",
+		"a.gw /key;a -> 400", "a.gw /key%0a -> 400", "a.gw /x/..;/key -> 400", `a.gw /admin\x -> 400`, "a.gw /x%2F..%2Fkey%3Ba -> 400",
+		"a.gw /admin/../x -> 200 /x",
 		"a.gw /old/x/..;/y -> 400", "a.gw /old/%2F;a -> 200 /a/b/;a", "a.gw /queues/%2F -> 200", "mq.gw /queues/%2F/x signed -> 200",
 		"a.wild.gw /admin;a -> 400", "split.gw /admin;a -> 400", "split.gw /a;b -> 200", "grpc.gw /a.B/Drop;a -> 400",
 	)
@@ -301,8 +324,10 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	}
 	// `headgate explain` must say why a request is rejected.
 	for request, why := range map[string]string{
-		"a.test /admin/../x": `"/admin/../x" of host "a.test", which has a check that this request does not pass (Ingress ` + s.namespace + "/i002)",
-		"a.test /gone;a":     "which is closed", "snippet.test /key;a": `"/key"`, "a.gw /projects/a%2Fb/admin": "HTTPRoute", "rewrite.test /static../admin": "rewritten path",
+		"a.test /admin/../x": `"/admin/../x" of host "a.test", which has a check that this request does not pass (Ingress ` +
+			s.namespace + "/i002)",
+		"a.test /gone;a": "which is closed", "snippet.test /key;a": `"/key"`, "a.gw /projects/a%2Fb/admin": "HTTPRoute",
+		"rewrite.test /static../admin": "rewritten path",
 	} {
 		host, target, _ := strings.Cut(request, " ")
 		if e := s.runExplain(host, target); e.Status != http.StatusBadRequest || e.Reason != explain.Ambiguous || !strings.Contains(e.Why, why) {
@@ -319,14 +344,20 @@ func TestGuardLoosePaths(t *testing.T) {
 	s := newPathFixture(t, 8420, limitZone+"\nguardLoosePaths: true")
 	s.addCommonHosts()
 	s.addIngress("listed.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri !~ "^/Api/?$") { return 403; }'`)
-	s.addIngress("equal.test", "/", `nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri = /key) { return 403; } if ($uri ~ ^/door$) { return 403; }'`)
+	s.addIngress("equal.test", "/",
+		`nginx.ingress.kubernetes.io/configuration-snippet: 'if ($uri = /key) { return 403; } if ($uri ~ ^/door$) { return 403; }'`)
 	s.applyAndExpect(
-		"closed.gw /Items/7 -> 200", "closed.gw /healthz -> 200", "closed.gw /HEALTHZ/ signed -> 200", "closed.test /healthz -> 200", "closed.test /caf%C3%A9 -> 200",
-		"a.test /ADMIN -> 400", "a.test /Admin;a/x -> 400", "a.test /status -> 400", "a.test /Status/ -> 400", "a.test /STATUS/ -> 400", "a.test /GONE -> 400",
-		"a.test /admin -> 401", "a.test /admin/ signed -> 200", "a.test /admin/help -> 200", "a.test /ADMIN/Help -> 200", "a.test /Other/ -> 200", "a.test / -> 200",
-		"snippet.test /PRIVATE/x -> 400", "snippet.test /private -> 400", "snippet.test /Key/ -> 400", "snippet.test /FLAG -> 400", "snippet.test /Other -> 200",
+		"closed.gw /Items/7 -> 200", "closed.gw /healthz -> 200", "closed.gw /HEALTHZ/ signed -> 200", "closed.test /healthz -> 200",
+		"closed.test /caf%C3%A9 -> 200",
+		"a.test /ADMIN -> 400", "a.test /Admin;a/x -> 400", "a.test /status -> 400", "a.test /Status/ -> 400", "a.test /STATUS/ -> 400",
+		"a.test /GONE -> 400",
+		"a.test /admin -> 401", "a.test /admin/ signed -> 200", "a.test /admin/help -> 200", "a.test /ADMIN/Help -> 200",
+		"a.test /Other/ -> 200", "a.test / -> 200",
+		"snippet.test /PRIVATE/x -> 400", "snippet.test /private -> 400", "snippet.test /Key/ -> 400", "snippet.test /FLAG -> 400",
+		"snippet.test /Other -> 200",
 		"equal.test /KEY/ -> 400", "equal.test /Door/ -> 400", "equal.test /keys -> 200", "listed.test /Api -> 200",
-		"a.gw /ADMIN/x -> 400", "a.gw /admin -> 400", "a.gw /KEY/ -> 400", "a.gw /staff/x -> 400", "a.gw /projects/a/Admin/ -> 400", "a.gw /Other/ -> 200",
+		"a.gw /ADMIN/x -> 400", "a.gw /admin -> 400", "a.gw /KEY/ -> 400", "a.gw /staff/x -> 400", "a.gw /projects/a/Admin/ -> 400",
+		"a.gw /Other/ -> 200",
 	)
 	if e := s.runExplain("a.test", "/ADMIN"); e.Reason != explain.Ambiguous {
 		t.Errorf("explain: %+v", e)

@@ -41,7 +41,9 @@ func (s *site) startTLSPod(ca *tls.Certificate, receivedPaths *sync.Map) net.Add
 
 // backendPolicy returns a BackendTLSPolicy for the named Service. validation holds the YAML fields of spec.validation.
 func backendPolicy(name, validation string) string {
-	return fmt.Sprintf(`{kind: BackendTLSPolicy, metadata: {name: %s}, spec: {targetRefs: [{group: "", kind: Service, name: %[1]s}], validation: {%s}}}`+"\n---\n", name, validation)
+	return fmt.Sprintf(
+		`{kind: BackendTLSPolicy, metadata: {name: %s}, spec: {targetRefs: [{group: "", kind: Service, name: %[1]s}], validation: {%s}}}`+
+			"\n---\n", name, validation)
 }
 
 // routeToService returns an HTTPRoute that sends the path /<name> to the Service <name>.

@@ -53,18 +53,23 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 		n, _ := io.Copy(io.Discard, r.Body)
 		_, _ = fmt.Fprint(w, r.ContentLength, " ", n)
 	}))
-	const authFilter = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: other, port: 80}, http: {allowedResponseHeaders: [none]}%s}}"
+	const authFilter = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: other, port: 80}, http: " +
+		"{allowedResponseHeaders: [none]}%s}}"
 	ruleWithField := func(prefix, field string) string {
 		return strings.Replace(ruleWithFilters(prefix), "filters: []", field, 1)
 	}
-	s.apply("routes", routeManifest("HTTPRoute", "main", "", ruleWithFilters("/plain"), ruleWithFilters("/auth", fmt.Sprintf(authFilter, "")), ruleWithField("/timeouts", "timeouts: {request: 1h}"),
-		ruleWithField("/retry", "retry: {attempts: 1}"), ruleWithFilters("/mirror", mirrorTo("other")), ruleWithFilters("/body", fmt.Sprintf(authFilter, ", forwardBody: {maxSize: 60000}"))))
+	s.apply("routes", routeManifest("HTTPRoute", "main", "", ruleWithFilters("/plain"),
+		ruleWithFilters("/auth", fmt.Sprintf(authFilter, "")), ruleWithField("/timeouts", "timeouts: {request: 1h}"),
+		ruleWithField("/retry", "retry: {attempts: 1}"), ruleWithFilters("/mirror", mirrorTo("other")),
+		ruleWithFilters("/body", fmt.Sprintf(authFilter, ", forwardBody: {maxSize: 60000}"))))
 	transport := s.transport(nil)
 	defer transport.CloseIdleConnections()
 	// The client uploads in chunks, so the backend only gets a Content-Length if nginx has buffered the whole body. The large body
 	// exceeds the memory buffer for streaming, so nginx cannot read it in one piece by chance.
 	const largeSize, streamed = 300_000, -1
-	for path, wantContentLength := range map[string]int{"/plain": streamed, "/auth": streamed, "/timeouts": streamed, "/retry": largeSize, "/mirror": largeSize, "/body": 50_000} {
+	for path, wantContentLength := range map[string]int{
+		"/plain": streamed, "/auth": streamed, "/timeouts": streamed, "/retry": largeSize, "/mirror": largeSize, "/body": 50_000,
+	} {
 		size := wantContentLength
 		if wantContentLength == streamed {
 			size = largeSize
@@ -79,7 +84,9 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 			continue
 		}
 		// With streaming, the backend can respond although the client has sent only the start of the body.
-		for _, partialBody := range []string{"Content-Length: 1000000000\r\n\r\nfirst", "Content-Length: 10\r\n\r\nfirst", "Transfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n"} {
+		for _, partialBody := range []string{
+			"Content-Length: 1000000000\r\n\r\nfirst", "Content-Length: 10\r\n\r\nfirst", "Transfer-Encoding: chunked\r\n\r\n5\r\nfirst\r\n",
+		} {
 			_, reader := s.sendRaw("80", "PUT "+path+"?early HTTP/1.1\r\nHost: a.test\r\n"+partialBody)
 			s.expectStatus(reader, http.StatusUnauthorized)
 		}
@@ -94,7 +101,8 @@ func TestAWebSocketOutlastsTheReadTimeout(t *testing.T) {
 	s.startOwnDaemon("listeners: {http: [\"0.0.0.0:8390\"], https: []}\nupstreams: {allowLoopback: true, readTimeout: 1s}")
 	s.applyGateway("{name: http, port: 8391, protocol: HTTP}")
 	s.startBackend("web", &scriptedBackend{tries: map[string][]time.Time{}})
-	s.apply("routes", routeManifest("HTTPRoute", "main", "", ruleWithFilters("/plain"), ruleWithFilters("/filter", "{type: URLRewrite, urlRewrite: {hostname: b.test}}")))
+	s.apply("routes", routeManifest("HTTPRoute", "main", "", ruleWithFilters("/plain"),
+		ruleWithFilters("/filter", "{type: URLRewrite, urlRewrite: {hostname: b.test}}")))
 	var checks []func()
 	for _, path := range []string{"/plain", "/filter"} {
 		s.awaitResponse(httpclient.Request{URL: "http://a.test:8391" + path}, "200")

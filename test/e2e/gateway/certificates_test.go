@@ -16,5 +16,6 @@ func (s *site) applyTLSSecret(name string, certificate *tls.Certificate) {
 // applyCABundle creates or replaces a ConfigMap whose key ca.crt holds the given CA certificates.
 func (s *site) applyCABundle(name string, authorities ...*tls.Certificate) {
 	s.t.Helper()
-	s.apply("bundle-"+name, fmt.Sprintf(`{apiVersion: v1, kind: ConfigMap, metadata: {name: %s}, data: {ca.crt: %q}}`, name, product.CertificatePEM(authorities...)))
+	s.apply("bundle-"+name, fmt.Sprintf(`{apiVersion: v1, kind: ConfigMap, metadata: {name: %s}, data: {ca.crt: %q}}`,
+		name, product.CertificatePEM(authorities...)))
 }

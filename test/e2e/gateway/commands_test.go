@@ -36,7 +36,8 @@ const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop},
 // same hostname, each in its own namespace and on its own IP address.
 func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	s, other := newSite(t), newSite(t)
-	expandPlaceholders := strings.NewReplacer("$NS", s.namespace, "$IP", s.address, "$OTHER", other.namespace, "$SECOND", other.address).Replace
+	expandPlaceholders := strings.NewReplacer("$NS", s.namespace, "$IP", s.address, "$OTHER", other.namespace,
+		"$SECOND", other.address).Replace
 	s.startEchoBackends("web")
 	other.startEchoBackends("far")
 	s.applyTLSSecret("cert", product.Issue(s.t, nil, "shop", "*.commands.test"))
@@ -47,7 +48,8 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 		"{name: db, hostname: '*.db.commands.test', protocol: TLS, port: 443, tls: {mode: Passthrough}}")
 	s.apply("routes", strings.ReplaceAll(commandRoutes, "OTHER", other.namespace))
 	other.applyGateway()
-	other.apply("routes", `{kind: HTTPRoute, metadata: {name: twin}, spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], rules: [{backendRefs: [{name: far, port: 80}]}]}}`)
+	other.apply("routes", `{kind: HTTPRoute, metadata: {name: twin}, spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], `+
+		`rules: [{backendRefs: [{name: far, port: 80}]}]}}`)
 	s.awaitResponse(httpclient.Request{URL: "https://shop.commands.test/cart"}, "web")
 	other.awaitResponse(httpclient.Request{URL: "http://shop.commands.test/"}, "far")
 
@@ -83,7 +85,8 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 
 	expectOutput("explain https://shop.commands.test/cart?a=b -X POST -H Version:2", "BACKEND routed to $OTHER/far/80",
 		"gateway $NS/edge, listener shop", "host shop.commands.test, with TLS",
-		"rule prefix /cart, method POST, header version=2, query a=b", "spec.rules[1] (beta)", "service $OTHER/far port 80", "certificate $NS/cert")
+		"rule prefix /cart, method POST, header version=2, query a=b", "spec.rules[1] (beta)", "service $OTHER/far port 80",
+		"certificate $NS/cert")
 	expectOutput("explain http://shop.commands.test/cart", "BACKEND routed to $NS/web/80",
 		"also served on $SECOND (listener http of Gateway $OTHER/edge)")
 	expectOutput("explain http://shop.commands.test/cart --address $SECOND", "httproute $OTHER/twin")
@@ -95,11 +98,13 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	expectOutput("explain http://$IP:81/", "NoListener: no Gateway on $IP")
 	expectOutput("explain https://a.db.commands.test/", "listener db", "tlsroute $NS/db")
 	expectOutput("explain tcp://b.db.commands.test:443", "serves no TLSRoute")
-	expectOutput("gateways $NS/edge", "address $IP", "http 80/HTTP - 1 serving", "bare.commands.test 0 not serving", "- not serving - spec.parentRefs[0]", "http, shop degraded")
+	expectOutput("gateways $NS/edge", "address $IP", "http 80/HTTP - 1 serving", "bare.commands.test 0 not serving",
+		"- not serving - spec.parentRefs[0]", "http, shop degraded")
 	expectOutput("gateways $NS/none", "has no Gateway")
 	expectOutput("status", "programmed; `headgate gateways`", "HTTPRoute $NS/typo")
 	expectOutput("reach", "$OTHER/far")
-	expectAPIResponse("/routes?q=$NS/edge/shop+shop.commands.test/split", `"host":"shop.commands.test"`, `"tls":true`, `"partly":true`, `"total":1`)
+	expectAPIResponse("/routes?q=$NS/edge/shop+shop.commands.test/split", `"host":"shop.commands.test"`, `"tls":true`,
+		`"partly":true`, `"total":1`)
 	expectAPIResponse("/route?host=shop.commands.test&listener=$NS/edge/http&path=/split", `"rule":"spec.rules[2]"`, `"backend 1: weight"`)
 	expectAPIResponse("/certificates?q=$NS/cert", `"listeners":["$NS/edge/blog","$NS/edge/shop"]`)
 
@@ -112,8 +117,12 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 
 	// `apply` must reject a route whose Gateway does not exist.
 	orphanRouteFile := filepath.Join(t.TempDir(), "stray.yaml")
-	product.Must(t, os.WriteFile(orphanRouteFile, []byte(expandPlaceholders("apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: stray, namespace: $NS}\nspec: {parentRefs: [{name: absent}]}")), 0o600))
-	if out, err := s.Command("apply", "-f", orphanRouteFile).CombinedOutput(); err == nil || !bytes.Contains(out, []byte(expandPlaceholders("there is no Gateway $NS/absent"))) {
+	product.Must(t,
+		os.WriteFile(orphanRouteFile,
+			[]byte(expandPlaceholders("apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: stray, namespace: $NS}\n"+
+				"spec: {parentRefs: [{name: absent}]}")), 0o600))
+	if out, err := s.Command("apply", "-f", orphanRouteFile).CombinedOutput(); err == nil ||
+		!bytes.Contains(out, []byte(expandPlaceholders("there is no Gateway $NS/absent"))) {
 		t.Errorf("apply of a route without its parent: %v\n%s", err, out)
 	}
 
@@ -124,7 +133,8 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	for _, file := range append(manifestFiles, s.Path("manifests/classes.yaml")) {
 		text, err := os.ReadFile(file)
 		product.Must(t, err)
-		product.Must(t, os.WriteFile(filepath.Join(draftDir, filepath.Base(file)), bytes.ReplaceAll(text, []byte("weight: 3"), []byte("weight: 4")), 0o600))
+		product.Must(t,
+			os.WriteFile(filepath.Join(draftDir, filepath.Base(file)), bytes.ReplaceAll(text, []byte("weight: 3"), []byte("weight: 4")), 0o600))
 	}
 	expectOutput("diff --manifests "+draftDir, "host shop.commands.test on $NS/edge/http", "weight 3 -> 4", "listener $OTHER/edge/http")
 	expectOutput("render --manifests "+draftDir, "NoMatchingParent")

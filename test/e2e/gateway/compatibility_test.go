@@ -23,7 +23,8 @@ func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.applyTLSSecret("cert", product.Issue(t, nil, "edge", "a.test"))
-	s.applyGateway("{name: http, port: 80, protocol: HTTP}", "{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
+	s.applyGateway("{name: http, port: 80, protocol: HTTP}",
+		"{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
 	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/hints" {
 			w.WriteHeader(http.StatusEarlyHints)
@@ -58,7 +59,8 @@ func TestGRPCAndHTTPShareAHostName(t *testing.T) {
 			`{headers: [{name: Content-Type, type: RegularExpression, value: "application/grpc.*"}]}, {method: {service: shop.Cart}} -> grpc`))
 	// The columns are the path, the Content-Type, and the expected backend with its protocol.
 	for _, c := range [][3]string{
-		{"/", "text/plain", "page HTTP/1.1"}, {"/blog.Post/Get", "application/grpc+proto", "grpc HTTP/2.0"}, {"/shop.Cart/Add", "text/plain", "grpc HTTP/2.0"},
+		{"/", "text/plain", "page HTTP/1.1"}, {"/blog.Post/Get", "application/grpc+proto", "grpc HTTP/2.0"},
+		{"/shop.Cart/Add", "text/plain", "grpc HTTP/2.0"},
 	} {
 		s.eventually(func() error {
 			got := s.send(httpclient.Request{
@@ -81,13 +83,16 @@ func TestARedirectToAPathWithAQuery(t *testing.T) {
 	fullPathRedirect := func(prefix, to string) string {
 		return ruleWithFilters(prefix, fmt.Sprintf(redirect, "ReplaceFullPath", "replaceFullPath", to))
 	}
-	s.serveRules(fullPathRedirect("/login", "/authorize?provider=sso"), fullPathRedirect("/bare", "/home?"), fullPathRedirect("/app", "/#/start?a=b"), fullPathRedirect("/odd", "/a b?c=d e\r\nX: y#f#g"),
+	s.serveRules(fullPathRedirect("/login", "/authorize?provider=sso"), fullPathRedirect("/bare", "/home?"),
+		fullPathRedirect("/app", "/#/start?a=b"), fullPathRedirect("/odd", "/a b?c=d e\r\nX: y#f#g"),
 		ruleWithFilters("/old", fmt.Sprintf(redirect, "ReplacePrefixMatch", "replacePrefixMatch", "/new?moved=1")))
 	for target, want := range map[string]string{
-		"/login": "/authorize?provider=sso", "/login?provider=other": "/authorize?provider=sso", "/bare?a=b": "/home", "/app?q=1": "/?q=1#/start?a=b",
-		"/odd": "/a%20b?c=d%20e%0D%0AX:%20y#f%23g", "/old/page?a": "/new/page?moved=1",
+		"/login": "/authorize?provider=sso", "/login?provider=other": "/authorize?provider=sso", "/bare?a=b": "/home",
+		"/app?q=1": "/?q=1#/start?a=b",
+		"/odd":     "/a%20b?c=d%20e%0D%0AX:%20y#f%23g", "/old/page?a": "/new/page?moved=1",
 	} {
-		if got := s.expectResponse(httpclient.Request{URL: "http://shop.test" + target}, "302").Header.Get("Location"); got != "http://shop.test"+want {
+		got := s.expectResponse(httpclient.Request{URL: "http://shop.test" + target}, "302").Header.Get("Location")
+		if got != "http://shop.test"+want {
 			t.Errorf("%s leads to %s, want %s", target, got, want)
 		}
 	}
@@ -123,7 +128,8 @@ func TestATCPRouteBehindTLS(t *testing.T) {
 	const terminate = "protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: edge}]}"
 	s.applyGateway("{name: any, port: 8883, "+terminate+"}", "{name: named, port: 8884, hostname: mqtt.sni.test, "+terminate+"}",
 		"{name: through, port: 8885, protocol: TLS, tls: {mode: Passthrough}}")
-	s.apply("route", `{kind: TCPRoute, metadata: {name: mqtt}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: mqtt, port: 80}]}]}}`)
+	s.apply("route",
+		`{kind: TCPRoute, metadata: {name: mqtt}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: mqtt, port: 80}]}]}}`)
 	s.applyTLSRoute("db", "any", "db.sni.test", "{name: db, port: 80}") // route name, listener, hostname, backend
 	s.awaitGreetings(map[string]string{
 		"a.sni.test:8883": "mqtt as edge", "db.sni.test:8883": "db as edge", "mqtt.sni.test:8884": "mqtt as edge",

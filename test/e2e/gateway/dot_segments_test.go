@@ -19,7 +19,8 @@ func TestBackendsGetThePathThatWasMatched(t *testing.T) {
 		// The route has a plain rule (written as "match -> Service"), a rule with retries and a rule with a rewrite.
 		s.apply(name, routeManifest("HTTPRoute", name, name+".test", `{path: {value: /open}} -> `+name,
 			`{matches: [{path: {value: /steps}}], retry: {}, `+backendRefs+`}`,
-			`{matches: [{path: {value: /old}}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}], `+backendRefs+`}`))
+			`{matches: [{path: {value: /old}}], filters: [{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: `+
+				`/new}}}], `+backendRefs+`}`))
 		s.awaitResponse(httpclient.Request{URL: "http://" + name + ".test/open"}, "200")
 		for sent, want := range map[string]string{
 			"/admin/../open?a=%2F":       "/open?a=%2F",

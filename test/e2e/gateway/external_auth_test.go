@@ -22,8 +22,9 @@ func externalAuthFilter(name, fields string) string {
 // is redirected to a login page. The response header Saw summarizes the request that the server received.
 func serveHTTPAuth(w http.ResponseWriter, r *http.Request) {
 	received := backend.Read("", r)
-	w.Header().Set("Saw", fmt.Sprintf("%s %s%s tenant=%s cookie=%s %d", received.Method, received.Host, received.URI, received.Header.Get("Tenant"),
-		received.Header.Get("Cookie"), len(received.Body)))
+	w.Header().
+		Set("Saw", fmt.Sprintf("%s %s%s tenant=%s cookie=%s %d", received.Method, received.Host, received.URI, received.Header.Get("Tenant"),
+			received.Header.Get("Cookie"), len(received.Body)))
 	switch r.Header.Get("Authorization") {
 	case "ann":
 		w.Header().Set("User", "ann")
@@ -52,10 +53,12 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	s.startTLSBackend("secured", "secured.test", http.HandlerFunc(serveHTTPAuth))
 	s.startTLSBackend("impostor", "other.test", http.HandlerFunc(serveHTTPAuth)) // its certificate has the wrong hostname
 	const withAllowedHeaders = "protocol: HTTP, http: {path: /check, allowedHeaders: [Tenant], allowedResponseHeaders: [Saw, Role]}"
-	s.serveRules(ruleWithFilters("/plain", externalAuthFilter("plain", withAllowedHeaders)), ruleWithFilters("/secured", externalAuthFilter("secured", withAllowedHeaders)),
+	s.serveRules(ruleWithFilters("/plain", externalAuthFilter("plain", withAllowedHeaders)),
+		ruleWithFilters("/secured", externalAuthFilter("secured", withAllowedHeaders)),
 		ruleWithFilters("/both", externalAuthFilter("plain", withAllowedHeaders), externalAuthFilter("impostor", withAllowedHeaders)),
 		ruleWithFilters("/away", externalAuthFilter("plain", withAllowedHeaders), `{type: RequestRedirect, requestRedirect: {statusCode: 307}}`),
-		ruleWithFilters("/body", `{type: RequestHeaderModifier, requestHeaderModifier: {remove: [User]}}`, externalAuthFilter("plain", "protocol: HTTP, forwardBody: {maxSize: 20000}")))
+		ruleWithFilters("/body", `{type: RequestHeaderModifier, requestHeaderModifier: {remove: [User]}}`,
+			externalAuthFilter("plain", "protocol: HTTP, forwardBody: {maxSize: 20000}")))
 	requestAs := func(user, target, body string) httpclient.Request {
 		return httpclient.Request{Method: "PUT", URL: "http://shop.test" + target, Body: body, Header: []string{
 			"Authorization: " + user, "Tenant: a", "Cookie: a=1", "Role: admin", "Content-Type: text/csv",
@@ -87,7 +90,8 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	for _, via := range []http.RoundTripper{nil, httpclient.WithoutLength(chunked)} {
 		r := requestAs("ann", "/body", strings.Repeat("x", 20_000))
 		r.Via = via
-		expectHeaders(t, s.expectResponse(r, "web").Echo.Header, "Saw: PUT shop.test/body tenant= cookie= 20000", "User: ann", "Content-Type: text/csv")
+		expectHeaders(t, s.expectResponse(r, "web").Echo.Header, "Saw: PUT shop.test/body tenant= cookie= 20000", "User: ann",
+			"Content-Type: text/csv")
 		r.Body += "x"
 		s.expectResponse(r, "413")
 	}
@@ -95,7 +99,8 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	defer h2c.CloseIdleConnections()
 	h2c.Protocols = &http.Protocols{}
 	h2c.Protocols.SetUnencryptedHTTP2(true)
-	s.awaitResponse(httpclient.Request{URL: "http://shop.test/body", Header: []string{"Authorization: ann"}, Via: h2c}, "web") // has no Content-Length
+	// has no Content-Length
+	s.awaitResponse(httpclient.Request{URL: "http://shop.test/body", Header: []string{"Authorization: ann"}, Via: h2c}, "web")
 }
 
 // grpcFrame adds gRPC's five-byte prefix (compression flag and length) to a message of less than 64 KiB.
@@ -168,7 +173,8 @@ func serveGRPCAuth(w http.ResponseWriter, r *http.Request) {
 	case "terse":
 		response = encodeStatus(7) // PERMISSION_DENIED, without an HTTP response
 	default: // 16 is UNAUTHENTICATED
-		response = append(encodeStatus(16), protoBytes(2, encodeStatus(401), protoBytes(2, encodePair(1, "www-authenticate", "Bearer")), protoBytes(3, []byte("sign in")))...)
+		response = append(encodeStatus(16),
+			protoBytes(2, encodeStatus(401), protoBytes(2, encodePair(1, "www-authenticate", "Bearer")), protoBytes(3, []byte("sign in")))...)
 	}
 	w.Header().Set("Content-Type", "application/grpc")
 	_, _ = w.Write(grpcFrame(response))
@@ -181,8 +187,10 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 	s.applyGateway()
 	s.startBackend("plain", http.HandlerFunc(serveGRPCAuth))
 	s.startTLSBackend("secured", "secured.test", http.HandlerFunc(serveGRPCAuth))
-	s.serveRules(ruleWithFilters("/plain", externalAuthFilter("plain", "protocol: GRPC")), ruleWithFilters("/not-grpc", externalAuthFilter("web", "protocol: GRPC")),
-		ruleWithFilters("/secured", externalAuthFilter("secured", "protocol: GRPC, grpc: {allowedHeaders: [Authorization]}, forwardBody: {maxSize: 9}")))
+	s.serveRules(ruleWithFilters("/plain", externalAuthFilter("plain", "protocol: GRPC")),
+		ruleWithFilters("/not-grpc", externalAuthFilter("web", "protocol: GRPC")),
+		ruleWithFilters("/secured",
+			externalAuthFilter("secured", "protocol: GRPC, grpc: {allowedHeaders: [Authorization]}, forwardBody: {maxSize: 9}")))
 	// The map holds the body, in brackets, and the Tenant header that the server must receive. The invalid UTF-8 byte becomes "!".
 	for path, wantBodyAndTenant := range map[string]string{"/plain": "[]a!", "/secured": "[bödy]"} {
 		requestAs := func(user string) httpclient.Request {
@@ -192,7 +200,8 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 		}
 		got := s.expectResponse(requestAs("ann"), "web")
 		received := got.Echo
-		expectHeaders(t, received.Header, "Saw: /envoy.service.auth.v3.Authorization/Check[PUT] [shop.test] ["+path+"?token=1&q] "+wantBodyAndTenant, "Authorization:")
+		expectHeaders(t, received.Header,
+			"Saw: /envoy.service.auth.v3.Authorization/Check[PUT] [shop.test] ["+path+"?token=1&q] "+wantBodyAndTenant, "Authorization:")
 		expectHeaders(t, got.Header, "Left: 9")
 		if received.URI != path+"?q&user=a%26b" || string(received.Body) != "bödy" {
 			t.Errorf("the backend got %+v", received)
@@ -220,7 +229,8 @@ func TestAServerAnswersOnlyItsOwnChecks(t *testing.T) {
 	s.startTLSBackend("chatty", "chatty.test", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusEarlyHints)
 	}))
-	s.serveRules(ruleWithFilters("/strict", externalAuthFilter("strict", "protocol: HTTP")), ruleWithFilters("/chatty", externalAuthFilter("chatty", "protocol: HTTP")))
+	s.serveRules(ruleWithFilters("/strict", externalAuthFilter("strict", "protocol: HTTP")),
+		ruleWithFilters("/chatty", externalAuthFilter("chatty", "protocol: HTTP")))
 	oneWorker := s.transport(nil) // one connection, so one nginx worker handles all requests
 	defer oneWorker.CloseIdleConnections()
 	for range 2 {

@@ -19,7 +19,8 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8370"], https: []}`)
 	applyRoute := func(ruleName, pattern, service string) {
 		s.apply("routes", routeManifest("HTTPRoute", "shop", "fallback.test",
-			"{name: "+ruleName+", matches: [{path: {type: RegularExpression, value: '"+pattern+"'}}], backendRefs: [{name: "+service+", port: 80}]}"))
+			"{name: "+ruleName+", matches: [{path: {type: RegularExpression, value: '"+pattern+"'}}], backendRefs: [{name: "+
+				service+", port: 80}]}"))
 	}
 	certificate, cartRequest := product.Issue(s.t, nil, "shop", "fallback.test"), httpclient.Request{URL: "https://fallback.test:8371/cart/1"}
 	s.startEchoBackends("old", "new")
@@ -35,13 +36,15 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	text, err := os.ReadFile(filepath.Join(draftDir, file))
 	product.Must(t, err)
 	product.Must(t, os.WriteFile(filepath.Join(draftDir, file), bytes.ReplaceAll(text, []byte("(.+)"), []byte("(.+")), 0o600))
-	if out := s.Output("diff", "--manifests", draftDir); !strings.Contains(out, "last valid rules") || strings.Contains(out, "host fallback.test") {
+	if out := s.Output("diff", "--manifests", draftDir); !strings.Contains(out, "last valid rules") ||
+		strings.Contains(out, "host fallback.test") {
 		t.Error(out)
 	}
 
 	// Break both the route, with an unclosed parenthesis, and the certificate.
 	applyRoute("second", "/cart/(.+", "new")
-	s.apply("secret-cert", "{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: cert}, stringData: {tls.crt: garbage, tls.key: garbage}}")
+	s.apply("secret-cert",
+		"{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: cert}, stringData: {tls.crt: garbage, tls.key: garbage}}")
 	expectLastValidVersion := func() {
 		t.Helper()
 		s.awaitOutput("explain "+cartRequest.URL, "spec.rules[0] (first) of the last valid rules", "is not accepted")

@@ -29,7 +29,8 @@ func echoHandler(name string) http.HandlerFunc {
 
 // ruleWithFilters returns an HTTPRoute rule that sends a path prefix through the filters to the Service web.
 func ruleWithFilters(prefix string, filters ...string) string {
-	return fmt.Sprintf(`{matches: [{path: {value: %q}}], backendRefs: [{name: web, port: 80}], filters: [%s]}`, prefix, strings.Join(filters, ", "))
+	return fmt.Sprintf(`{matches: [{path: {value: %q}}], backendRefs: [{name: web, port: 80}], filters: [%s]}`,
+		prefix, strings.Join(filters, ", "))
 }
 
 // serveRules starts the backend "web" and applies an HTTPRoute for shop.test with the given rules. It waits until the gateway serves
@@ -77,10 +78,12 @@ func TestHeaderFilters(t *testing.T) {
 			"Gone: 1", "Gone: 2", "Data: 1", "Data: 2", "List: a", "List: b", "Cookie: a=1", "Answer-With: Gone=1", "Answer-With: Set-Cookie=a=1",
 		}}, name)
 		received := got.Echo
-		expectHeaders(t, received.Header, "Gone:", "X-Real-IP:", `Data: ${host} "$1";`, "List: a,b,c", "Cookie: a=1; b=2", "X-Forwarded-Proto: https",
+		expectHeaders(t, received.Header, "Gone:", "X-Real-IP:", `Data: ${host} "$1";`, "List: a,b,c", "Cookie: a=1; b=2",
+			"X-Forwarded-Proto: https",
 			"X-Forwarded-Prefix: /p", "X-Forwarded-Host: shop.test")
 		expectHeaders(t, got.Header, "Server:", "Gone:", "A_b: $1", "Set-Cookie: a=1|b=2")
-		if received.Host != "inner.test" || string(received.Body) != "body" || !strings.HasSuffix(received.Header.Get("X-Forwarded-For"), ",192.0.2.1") {
+		if received.Host != "inner.test" || string(received.Body) != "body" ||
+			!strings.HasSuffix(received.Header.Get("X-Forwarded-For"), ",192.0.2.1") {
 			t.Errorf("the backend got %+v", received)
 		}
 	}
@@ -99,7 +102,8 @@ func TestRedirectsAndRewrites(t *testing.T) {
 	s.serveRules(
 		ruleWithFilters("/host", redirect("hostname: new.test")), ruleWithFilters("/secure", redirect("scheme: https, statusCode: 308")),
 		ruleWithFilters("/port", redirect("port: 443, statusCode: 303")), ruleWithFilters("/strip", redirect(replacePrefixWith+"/}")),
-		ruleWithFilters("/old/", rewrite(replacePrefixWith+"/new/}")), ruleWithFilters("/bare", rewrite(replacePrefixWith+`""}`)), ruleWithFilters("/%C3%A4", rewrite(replacePrefixWith+"/ö}")),
+		ruleWithFilters("/old/", rewrite(replacePrefixWith+"/new/}")), ruleWithFilters("/bare", rewrite(replacePrefixWith+`""}`)),
+		ruleWithFilters("/%C3%A4", rewrite(replacePrefixWith+"/ö}")),
 		ruleWithFilters("/full", rewrite(`hostname: inner.test, path: {type: ReplaceFullPath, replaceFullPath: "/a%2Fb $1\r\n"}`)),
 		strings.Replace(ruleWithFilters("/h2c", rewrite(replacePrefixWith+"/new}")), "web", "h2c", 1),
 		`{matches: [{path: {value: /backend}}], backendRefs: [{name: web, port: 80, filters: [`+redirect("scheme: http, statusCode: 307")+`]}]}`)
@@ -142,12 +146,15 @@ func TestCORSFilter(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()
 	s.serveRules(
-		ruleWithFilters("/some", `{type: CORS, cors: {allowOrigins: ["https://*.a.test", "https://b.test:443", "http://*:8080"], allowMethods: [PUT, GET]}}`),
-		ruleWithFilters("/all", `{type: CORS, cors: {allowOrigins: ["*"], allowMethods: ["*"], allowHeaders: ["*"], exposeHeaders: ["*"], allowCredentials: true}}`))
+		ruleWithFilters("/some",
+			`{type: CORS, cors: {allowOrigins: ["https://*.a.test", "https://b.test:443", "http://*:8080"], allowMethods: [PUT, GET]}}`),
+		ruleWithFilters("/all",
+			`{type: CORS, cors: {allowOrigins: ["*"], allowMethods: ["*"], allowHeaders: ["*"], exposeHeaders: ["*"], allowCredentials: true}}`))
 	const allow = "Access-Control-Allow-"
 	for origin, allowed := range map[string]bool{
 		"https://x.y.a.test": true, "https://b.test": true, "http://c.test:8080": true,
-		"https://a.test": false, "https://xa.test": false, "http://x.a.test": false, "https://b.test:1": false, "https://*.a.test": false, "null": false,
+		"https://a.test": false, "https://xa.test": false, "http://x.a.test": false, "https://b.test:1": false,
+		"https://*.a.test": false, "null": false,
 	} {
 		want := []string{allow + "Origin:", allow + "Methods:"}
 		if allowed {
@@ -188,7 +195,10 @@ func TestRuleWithInvalidFilterFailsClosed(t *testing.T) {
 		{`{type: CORS, cors: {}}, {type: CORS, cors: {}}`, "cannot be repeated"},
 		{`{type: RequestRedirect, requestRedirect: {statusCode: 200}}`, "write 301"},
 		{`{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: a, value: "b\r\nc: d"}]}}`, "control character"},
-		{`{type: RequestMirror, requestMirror: {backendRef: {name: web, port: 80}, fraction: {numerator: 0, denominator: 0}}}`, "share of mirrored"},
+		{
+			`{type: RequestMirror, requestMirror: {backendRef: {name: web, port: 80}, fraction: {numerator: 0, denominator: 0}}}`,
+			"share of mirrored",
+		},
 	}
 	rules := []string{ruleWithFilters("/")}
 	for i, row := range invalidFilters {
@@ -228,10 +238,13 @@ func TestFiltersDoNotChangeNginxConf(t *testing.T) {
 	s.startTLSBackend("secured", "secured.test", echoHandler("secured"))
 	before := render("nginx.conf")
 	const headers = `{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-Real-IP, value: very secret}]}}`
-	s.apply("routes", `{kind: HTTPRoute, metadata: {name: a}, spec: {parentRefs: [{name: edge}], hostnames: [a.test], rules: [`+strings.Join([]string{
-		ruleWithFilters("/a", headers, mirrorTo("h2c"), mirrorTo("secured"), externalAuthFilter("secured", "protocol: GRPC")), ruleWithFilters("/b", `{type: RequestRedirect, requestRedirect: {}}`),
-		strings.ReplaceAll(ruleWithFilters("/web", headers), "web", "h2c"), strings.ReplaceAll(ruleWithFilters("/web", headers), "web", "secured"),
-	}, ", ")+`]}}
+	s.apply("routes",
+		`{kind: HTTPRoute, metadata: {name: a}, spec: {parentRefs: [{name: edge}], hostnames: [a.test], rules: [`+strings.Join([]string{
+			ruleWithFilters("/a", headers, mirrorTo("h2c"), mirrorTo("secured"), externalAuthFilter("secured", "protocol: GRPC")),
+			ruleWithFilters("/b", `{type: RequestRedirect, requestRedirect: {}}`),
+			strings.ReplaceAll(ruleWithFilters("/web", headers), "web", "h2c"),
+			strings.ReplaceAll(ruleWithFilters("/web", headers), "web", "secured"),
+		}, ", ")+`]}}
 ---
 {kind: GRPCRoute, metadata: {name: b}, spec: {parentRefs: [{name: edge}], hostnames: [b.test],
     rules: [{backendRefs: [{name: web, port: 80}], filters: [`+headers+`]}]}}`)

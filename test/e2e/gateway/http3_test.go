@@ -42,7 +42,8 @@ func TestGatewayOverHTTP3(t *testing.T) {
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8170"], https: ["0.0.0.0:8171"], http3: true}
 publish: {httpsPort: 8171}`)
 	ca, partnerCA := product.Issue(s.t, nil, "ca"), product.Issue(s.t, nil, "partners")
-	employee, partner, noCertificate := product.Issue(s.t, ca, "employee", "e"), product.Issue(s.t, partnerCA, "partner", "p"), &tls.Certificate{}
+	employee, partner, noCertificate := product.Issue(s.t, ca, "employee", "e"), product.Issue(s.t, partnerCA,
+		"partner", "p"), &tls.Certificate{}
 	s.applyCABundle("ca", ca)
 	s.applyCABundle("clients", ca)
 	s.applyTLSSecret("server", product.Issue(s.t, nil, "server", "*.quic.test"))
@@ -72,7 +73,9 @@ publish: {httpsPort: 8171}`)
 	}
 	client := s.http3Transport(noCertificate)
 	s.awaitWithCertificate(httpclient.Request{URL: url, Via: client}, "a", "server")
-	for target, want := range map[string]string{"pod": "200", "retry?do=409": "200", "h2c?do=409": "200", "deadline?do=hang": "504", "host": "b"} {
+	for target, want := range map[string]string{
+		"pod": "200", "retry?do=409": "200", "h2c?do=409": "200", "deadline?do=hang": "504", "host": "b",
+	} {
 		s.expectResponse(httpclient.Request{URL: url + target, Via: client}, want)
 	}
 	for _, target := range []string{"retry", "h2c"} {

@@ -89,19 +89,22 @@ func TestTheMostSpecificListenerGetsTheRequest(t *testing.T) {
 		"{name: other, port: 443, protocol: HTTP, hostname: a.b.iso.example}")
 	// Each row is a requested host and the expected result. The listener "empty" has no route, and must not fall back to a wildcard.
 	for _, c := range [][2]string{
-		{"iso.example", "any"}, {"x.y.iso.example", "wide"}, {"b.iso.example", "wide"}, {"x.a.b.iso.example", "narrow"}, {"A.b.iso.example.", "exact"},
+		{"iso.example", "any"}, {"x.y.iso.example", "wide"}, {"b.iso.example", "wide"}, {"x.a.b.iso.example", "narrow"},
+		{"A.b.iso.example.", "exact"},
 		{"a.b.iso.example:443", "other"}, {"empty.iso.example", "404"}, {"iso.example:443", "404"},
 	} {
 		s.awaitResponse(httpclient.Request{URL: "http://" + c[0] + "/"}, c[1])
 	}
 	// The port of the connection selects the listener. The port in the Host header does not.
-	got := s.expectResponse(httpclient.Request{URL: "http://a.b.iso.example:443/", Header: []string{"Host: a.b.iso.example:80"}}, "other").Echo.Header
+	got := s.expectResponse(httpclient.Request{URL: "http://a.b.iso.example:443/", Header: []string{"Host: a.b.iso.example:80"}},
+		"other").Echo.Header
 	if got.Get("X-Forwarded-Port") != "443" || got.Get("X-Forwarded-Proto") != "http" {
 		t.Errorf("the backend got %v", got)
 	}
 	s.withAddress(hostAddress).expectResponse(httpclient.Request{URL: "http://a.b.iso.example/"}, "404")
 	s.awaitOutput("explain http://x.a.b.iso.example/", s.address+":80", s.namespace+"/edge, listener narrow", "httproute")
-	s.awaitOutput("explain http://empty.iso.example/ --address "+s.address, "no route that is attached to listener empty of Gateway "+s.namespace+"/edge")
+	s.awaitOutput("explain http://empty.iso.example/ --address "+s.address,
+		"no route that is attached to listener empty of Gateway "+s.namespace+"/edge")
 }
 
 // A Gateway without an address shares the host's address with the Ingresses, and an Ingress wins if both match a hostname. A Gateway
@@ -114,7 +117,8 @@ func TestGatewaysBesideIngresses(t *testing.T) {
 	s.applyTLSSecret("gateway", product.Issue(s.t, nil, "gateway", "*.beside.example"))
 	s.applyIngress("shop.beside.example", "", "tls: [{hosts: [shop.beside.example], secretName: ingress}]")
 	s.routeListenersToEchoes("secure", "extra")
-	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: extra, port: 8101, protocol: HTTP},
+	s.apply("gateway",
+		`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: extra, port: 8101, protocol: HTTP},
   {name: secure, port: 443, protocol: HTTPS, hostname: "*.beside.example", tls: {certificateRefs: [{name: gateway}]}}]}}`)
 	s.awaitWithCertificate(httpclient.Request{URL: "https://blog.beside.example/"}, "secure", "gateway")
 	s.awaitWithCertificate(httpclient.Request{URL: "https://shop.beside.example/"}, "ingress", "ingress")
@@ -167,7 +171,9 @@ func TestListenerPortConflictsAndReloads(t *testing.T) {
 
 	t.Log("after a reboot with the cluster unreachable, the saved state is served on all ports that are still free")
 	s.Stop()
-	product.Must(t, errors.Join(os.RemoveAll(s.Path("run")), os.WriteFile(s.Path("kubeconfig"), fmt.Appendf(nil, unreachableKubeconfig, product.FreeAddress(t)), 0o600)))
+	product.Must(t,
+		errors.Join(os.RemoveAll(s.Path("run")),
+			os.WriteFile(s.Path("kubeconfig"), fmt.Appendf(nil, unreachableKubeconfig, product.FreeAddress(t)), 0o600)))
 	s.Configure(baseSettings + listeners + "\nmanifests: []\nkubeconfig: " + s.Path("kubeconfig"))
 	s.occupyPort("0.0.0.0:8112")
 	s.Start()

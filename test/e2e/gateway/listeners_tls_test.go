@@ -32,15 +32,19 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 	s := newSite(t)
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	product.Must(t, err)
-	s.applyTLSSecret("rsa", product.Sign(s.t, nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: "rsa"}, DNSNames: []string{"*.cert.example"}}))
+	s.applyTLSSecret("rsa",
+		product.Sign(s.t, nil, key, &x509.Certificate{Subject: pkix.Name{CommonName: "rsa"}, DNSNames: []string{"*.cert.example"}}))
 	s.applyTLSSecret("ecdsa", product.Issue(s.t, nil, "ecdsa", "*.cert.example"))
 	s.applyTLSSecret("deep", product.Issue(s.t, nil, "deep", "a.b.cert.example"))
 	s.applyTLSSecret("exact", product.Issue(s.t, nil, "exact", "exact.cert.example"))
 	s.routeListenersToEchoes("wide", "exact", "broken")
-	s.applyGateway(`{name: wide, port: 443, protocol: HTTPS, hostname: "*.cert.example", tls: {certificateRefs: [{name: rsa}, {name: ecdsa}, {name: deep}]}}`,
+	s.applyGateway(`{name: wide, port: 443, protocol: HTTPS, hostname: "*.cert.example", tls: {certificateRefs: [{name: rsa}, `+
+		`{name: ecdsa}, {name: deep}]}}`,
 		"{name: exact, port: 443, protocol: HTTPS, hostname: exact.cert.example, tls: {certificateRefs: [{name: exact}]}}",
 		"{name: broken, port: 443, protocol: HTTPS, hostname: broken.cert.example, tls: {certificateRefs: [{name: missing}]}}")
-	for subject, suite := range map[string]uint16{"rsa": tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, "ecdsa": tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256} {
+	for subject, suite := range map[string]uint16{
+		"rsa": tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, "ecdsa": tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
+	} {
 		singleSuite := &tls.Config{InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12, CipherSuites: []uint16{suite}}
 		s.awaitWithCertificate(httpclient.Request{URL: "https://a.cert.example/", TLS: singleSuite}, "wide", subject)
 	}
@@ -49,7 +53,9 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 	s.expectResponse(httpclient.Request{URL: "https://broken.cert.example/"}, "closed")
 	s.expectResponse(httpclient.Request{URL: "https://unknown.example/"}, "closed")
 	// A Host header that belongs to a different listener than the SNI name gets 421 Misdirected Request.
-	for host, want := range map[string]string{"b.cert.example": "wide", "exact.cert.example": "421", "broken.cert.example": "421", "unknown.example": "404"} {
+	for host, want := range map[string]string{
+		"b.cert.example": "wide", "exact.cert.example": "421", "broken.cert.example": "421", "unknown.example": "404",
+	} {
 		s.expectResponse(httpclient.Request{URL: "https://a.cert.example/", Header: []string{"Host: " + host}}, want)
 	}
 	s.awaitOutput("explain https://exact.cert.example/ -o json", `"id": "`+s.namespace+`/exact"`, `"outcome": "backend"`)
@@ -58,13 +64,16 @@ func TestCertificatesBelongToListeners(t *testing.T) {
 	// A renewed certificate takes effect, and stays in use when its Secret becomes invalid.
 	s.applyTLSSecret("exact", product.Issue(s.t, nil, "renewed", "exact.cert.example"))
 	s.awaitWithCertificate(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
-	s.apply("secret-exact", "{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: exact}, stringData: {tls.crt: x, tls.key: x}}")
+	s.apply("secret-exact",
+		"{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {name: exact}, stringData: {tls.crt: x, tls.key: x}}")
 	s.awaitOutput("status", "Secret "+s.namespace+"/exact cannot be used")
 	s.awaitWithCertificate(httpclient.Request{URL: "https://exact.cert.example/"}, "exact", "renewed")
 
 	// An Ingress that requires client certificates for the same hostname does not affect a Gateway on another address.
-	s.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(product.Issue(s.t, nil, "ca"))))
-	s.applyIngress("a.cert.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", "tls: [{hosts: [a.cert.example], secretName: ecdsa}]")
+	s.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}",
+		product.CertificatePEM(product.Issue(s.t, nil, "ca"))))
+	s.applyIngress("a.cert.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca",
+		"tls: [{hosts: [a.cert.example], secretName: ecdsa}]")
 	s.withAddress(hostAddress).awaitResponse(httpclient.Request{URL: "https://a.cert.example/"}, "400")
 	s.awaitResponse(httpclient.Request{URL: "https://a.cert.example/", Header: []string{"Host: b.cert.example"}}, "wide")
 }
@@ -81,7 +90,8 @@ func clientTLSConfig(clientCert *tls.Certificate, maxVersion uint16) *tls.Config
 func TestClientCertificatesPerPort(t *testing.T) {
 	s := newSite(t)
 	staffCA, partnerCA := product.Issue(s.t, nil, "staff"), product.Issue(s.t, product.Issue(s.t, nil, "root"), "partners")
-	employee, partner, noCertificate := product.Issue(s.t, staffCA, "employee", "e"), product.Issue(s.t, partnerCA, "partner", "p"), &tls.Certificate{}
+	employee, partner, noCertificate := product.Issue(s.t, staffCA, "employee", "e"), product.Issue(s.t, partnerCA,
+		"partner", "p"), &tls.Certificate{}
 	// This CA has the same name as the staff CA, so only the signature check rejects its certificates. That check leaves entries in
 	// OpenSSL's error queue, which nginx must not log as alerts.
 	fakeStaffCA := product.Issue(s.t, nil, "staff")

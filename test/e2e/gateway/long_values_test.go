@@ -31,13 +31,16 @@ func TestLongTextsAreMatchedWhole(t *testing.T) {
 		`{path: {type: Exact, value: /~a/e}} -> exact`,
 		`{path: {type: RegularExpression, value: '/r/.*\.png'}} -> regex`,
 		`{headers: [{name: X-One, value: ~a}]}, {headers: [{name: X-Two, type: RegularExpression, value: 'x+b'}]} -> header`,
-		`{queryParams: [{name: q, value: "~ a"}]}, {queryParams: [{name: ~a, value: "1"}]}, {queryParams: [{name: ~b, value: "2"}]} -> query`)...))
+		`{queryParams: [{name: q, value: "~ a"}]}, {queryParams: [{name: ~a, value: "1"}]}, {queryParams: [{name: ~b, `+
+			`value: "2"}]} -> query`)...))
 	s.awaitResults(expandTildes(
-		"a.test/~a -> prefix", "a.test/~a/~ -> prefix", "a.test/~b -> root", "a.test/~ab -> root", "a.test/p/~ -> prefix", "a.test/~b/../p -> prefix",
+		"a.test/~a -> prefix", "a.test/~a/~ -> prefix", "a.test/~b -> root", "a.test/~ab -> root", "a.test/p/~ -> prefix",
+		"a.test/~b/../p -> prefix",
 		"a.test/~a/e -> exact", "a.test/~%61/e -> exact", "a.test/~a/f -> prefix", "a.test/~a/e/ -> prefix",
 		"a.test/r/~.png -> regex", "a.test/r/~.png?~ -> regex", "a.test/r/~.pngs -> root", "a.test/r/~?.png -> root",
 		"a.test/ | X-One: ~a -> header", "a.test/ | X-One: ~b -> root", "a.test/ | X-Two: ~b -> header", "a.test/ | X-Two: ~bc -> root",
-		"a.test/?q=~+a -> query", "a.test/?q=~+b&q=~+a -> root", "a.test/?~a=1 -> query", "a.test/?~b=2 -> query", "a.test/?~b=1&~c=2 -> root")...)
+		"a.test/?q=~+a -> query", "a.test/?q=~+b&q=~+a -> root", "a.test/?~a=1 -> query", "a.test/?~b=2 -> query",
+		"a.test/?~b=1&~c=2 -> root")...)
 }
 
 func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {

@@ -35,7 +35,8 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 	s.startBackend("next", echoHandler("next"))
 	s.applyTLSSecret("tls", product.Issue(s.t, nil, "secure", "secure.migrate.test"))
 	s.apply("ingresses", strings.Join([]string{
-		ingressToMigrate("shop", "shop", "/", "web", "app-root: /app", "server-alias: alias.migrate.test", `enable-cors: "true"`, `cors-allow-origin: "https://a.test"`),
+		ingressToMigrate("shop", "shop", "/", "web", "app-root: /app", "server-alias: alias.migrate.test", `enable-cors: "true"`,
+			`cors-allow-origin: "https://a.test"`),
 		ingressToMigrate("canary", "shop", "/", "next", `canary: "true"`, "canary-by-header: Canary", "canary-by-cookie: beta"),
 		ingressToMigrate("moved", "shop", "/moved", "web", `permanent-redirect: "https://new.test$request_uri"`),
 		ingressToMigrate("admin", "shop", "/admin", "web", "whitelist-source-range: 192.0.2.0/24"),
@@ -53,7 +54,8 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	// Apply the output, after giving the generated Gateway the test's own address.
-	s.apply("migrated", regexp.MustCompile(`(?m)^  gatewayClassName`).ReplaceAllLiteralString(string(out), "  addresses: [{value: $ADDRESS}]\n  gatewayClassName"))
+	s.apply("migrated", regexp.MustCompile(`(?m)^  gatewayClassName`).ReplaceAllLiteralString(string(out),
+		"  addresses: [{value: $ADDRESS}]\n  gatewayClassName"))
 
 	// The Ingresses also respond on this address until the Gateway is ready.
 	s.awaitResponse(httpclient.Request{URL: "http://shop.migrate.test/digest"}, "500")
@@ -66,7 +68,8 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 	}
 	// Each row holds the expected backend or status, the URL, and any request headers.
 	for _, row := range [][]string{
-		{"web", "http://api.migrate.test/api/a%2Fb?q"}, {"next", "http://api.migrate.test/ITEMS/12/a"}, {"404", "http://api.migrate.test/items/a"},
+		{"web", "http://api.migrate.test/api/a%2Fb?q"}, {"next", "http://api.migrate.test/ITEMS/12/a"},
+		{"404", "http://api.migrate.test/items/a"},
 		{"302", "http://shop.migrate.test/"}, {"301", "http://shop.migrate.test/moved/a?q"}, {"web", "http://alias.migrate.test/a"},
 		{"web", "http://shop.migrate.test/a", "Origin: https://a.test"}, {"web", "http://shop.migrate.test/a", "Origin: https://b.test"},
 		{"next", "http://shop.migrate.test/a", "Canary: always"}, {"next", "http://shop.migrate.test/a", "Cookie: a=1; beta=always"},

@@ -77,12 +77,14 @@ func TestMirrorFilters(t *testing.T) {
 	s.serveRules(ruleWithFilters("/share", mirrorTo("half", "fraction: {numerator: 1, denominator: 2}"), mirrorTo("none", "percent: 0")),
 		ruleWithFilters("/silent", mirrorTo("silent"), mirrorTo("missing")),
 		ruleWithFilters("/old", mirrorTo("impostor"), mirrorTo("plain"),
-			`{type: URLRewrite, urlRewrite: {hostname: inner.test, path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}`, mirrorTo("h2c"), mirrorTo("secured")))
+			`{type: URLRewrite, urlRewrite: {hostname: inner.test, path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}`, mirrorTo("h2c"),
+			mirrorTo("secured")))
 
 	// Filters run in order: "plain" comes before the rewrite and gets the original URL, while the later mirrors get the rewritten URL.
 	for _, body := range []string{"small", strings.Repeat("large", 40_000)} {
 		for name, want := range map[string]string{
-			"plain": "PUT shop.test/old/a%2Fb?q HTTP/1.1", "h2c": "PUT inner.test/new/a%2Fb?q HTTP/2.0", "secured": "PUT inner.test/new/a%2Fb?q HTTP/1.1",
+			"plain": "PUT shop.test/old/a%2Fb?q HTTP/1.1", "h2c": "PUT inner.test/new/a%2Fb?q HTTP/2.0",
+			"secured": "PUT inner.test/new/a%2Fb?q HTTP/1.1",
 		} {
 			mirrored := s.awaitMirroredRequest(mirrors, name, httpclient.Request{
 				Method: "PUT", URL: "http://shop.test/old/a%2Fb?q", Body: body, Header: []string{"A: b", "X-Headgate-Call: a"},
@@ -109,7 +111,8 @@ func TestMirrorFilters(t *testing.T) {
 		return nil
 	})
 	if impostorReached := mirrors["impostor"].Count() > 0; impostorReached || noneCount.Load() > 0 || halfCount.Load() > sent*4/5 {
-		t.Errorf("of %d requests, %d went to half and %d to none; the impostor got one: %t", sent, halfCount.Load(), noneCount.Load(), impostorReached)
+		t.Errorf("of %d requests, %d went to half and %d to none; the impostor got one: %t",
+			sent, halfCount.Load(), noneCount.Load(), impostorReached)
 	}
 }
 
@@ -125,7 +128,9 @@ func TestMirrorOfGRPC(t *testing.T) {
 		}
 		echoHandler("web")(w, r)
 	}))
-	s.apply("route", `{kind: GRPCRoute, metadata: {name: a}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}], filters: [`+mirrorTo("copy")+`]}]}}`)
+	s.apply("route",
+		`{kind: GRPCRoute, metadata: {name: a}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}], filters: [`+
+			mirrorTo("copy")+`]}]}}`)
 	call := httpclient.Request{Method: "POST", URL: "https://shop.test/shop.Cart/Add", Header: []string{"Content-Type: application/grpc"}}
 	s.awaitResponse(call, "web")
 	transport := s.transport(nil)

@@ -37,7 +37,8 @@ type protectionCase struct {
 // ingressYAML returns an Ingress that was created in the given year, which matters because the older object wins a conflict. Each path
 // has the form "[host]/path[ service]". The defaults are HOST and the Service web.
 func ingressYAML(name string, year int, annotations string, paths ...string) string {
-	text := fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata:\n  name: CASE-%s\n  creationTimestamp: %d-01-01T00:00:00Z\n  annotations:\n    %s\n"+
+	text := fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata:\n  name: CASE-%s\n"+
+		"  creationTimestamp: %d-01-01T00:00:00Z\n  annotations:\n    %s\n"+
 		"spec:\n  ingressClassName: headgate\n  rules:\n", name, year, strings.ReplaceAll(annotations, "$/", "nginx.ingress.kubernetes.io/"))
 	for _, path := range paths {
 		path, service, _ := strings.Cut(path, " ")
@@ -51,8 +52,9 @@ func ingressYAML(name string, year int, annotations string, paths ...string) str
 // httpRouteYAML returns an HTTPRoute that was created in the given year. Each rule is a path prefix or the YAML of a match. A leading
 // "!" adds an ExternalAuth filter, whose server always responds with 401.
 func httpRouteYAML(name string, year int, rules ...string) string {
-	text := fmt.Sprintf("apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata:\n  name: CASE-%s\n  creationTimestamp: %d-01-01T00:00:00Z\n"+
-		"spec:\n  parentRefs: [{name: edge, namespace: default}]\n  hostnames: [HOST]\n  rules:\n", name, year)
+	text := fmt.Sprintf(
+		"apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata:\n  name: CASE-%s\n  creationTimestamp: %d-01-01T00:00:00Z\n"+
+			"spec:\n  parentRefs: [{name: edge, namespace: default}]\n  hostnames: [HOST]\n  rules:\n", name, year)
 	for _, rule := range rules {
 		match, guarded := strings.CutPrefix(rule, "!")
 		if match[0] == '/' {
@@ -90,22 +92,27 @@ func manifestMistakeCases() []protectionCase {
 		name: "ranges", objects: []string{public}, edit: []string{ingressYAML("site", 2020, "$/allowlist-source-range: [192.0.2.0/24]", "/")},
 		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 403"},
 	}, {
-		name: "harmless", objects: []string{public, admin}, edit: []string{ingressYAML("site", 2020, unquotedBoolean, "/"), replace(admin, "pathType", "pathtype")},
+		name: "harmless", objects: []string{public, admin},
+		edit: []string{ingressYAML("site", 2020, unquotedBoolean, "/"), replace(admin, "pathType", "pathtype")},
 		want: []string{"/ -> web", "/admin -> 401"},
 	}, {
 		name: "unprotected", objects: []string{public, ingressYAML("new", 2021, unquotedBoolean, "/new next")}, want: []string{"/new -> web"},
 	}, {
 		// The next two edits remove the user eve, but are invalid. The old Secret must not let her in.
-		name: "user", objects: []string{users, adminWithOwnUsers}, edit: []string{replace(users, "stringData", "data", `\neve:{PLAIN}pw`, ""), adminWithOwnUsers},
+		name: "user", objects: []string{users, adminWithOwnUsers},
+		edit:       []string{replace(users, "stringData", "data", `\neve:{PLAIN}pw`, ""), adminWithOwnUsers},
 		wantBefore: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
 	}, {
-		name: "user-syntax", objects: []string{users, adminWithOwnUsers}, edit: []string{replace(users, `\neve:{PLAIN}pw`, ""), adminWithOwnUsers + "\tx"},
+		name: "user-syntax", objects: []string{users, adminWithOwnUsers},
+		edit:       []string{replace(users, `\neve:{PLAIN}pw`, ""), adminWithOwnUsers + "\tx"},
 		wantBefore: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
 	}, {
-		name: "user-kept", objects: []string{users, adminWithOwnUsers}, edit: []string{users, adminWithOwnUsers, "a: [\n"}, want: []string{"/admin" + asEve + " -> web"},
+		name: "user-kept", objects: []string{users, adminWithOwnUsers}, edit: []string{users, adminWithOwnUsers, "a: [\n"},
+		want: []string{"/admin" + asEve + " -> web"},
 	}, {
 		// The next cases define the same object more than once.
-		name: "twice", objects: []string{public, ingressYAML("site", 2020, "", "/"), users, users, adminWithOwnUsers}, want: []string{"/ -> web", "/admin" + asEve + " -> web"},
+		name: "twice", objects: []string{public, ingressYAML("site", 2020, "", "/"), users, users, adminWithOwnUsers},
+		want: []string{"/ -> web", "/admin" + asEve + " -> web"},
 	}, {
 		name: "second", objects: []string{public, ingressYAML("site", 2020, basicAuth, "/")}, want: []string{"/ -> 503"},
 	}, {
@@ -114,33 +121,45 @@ func manifestMistakeCases() []protectionCase {
 		name: "third", objects: []string{public, admin, replace(admin, "/admin", "/billing"), replace(admin, "/admin", "/metrics")},
 		want: []string{"/ -> web", "/admin -> 401", "/billing -> 503", "/metrics -> 503"},
 	}, {
-		name: "only-third", objects: []string{public, ingressYAML("site", 2020, "", "/", "/news"), ingressYAML("site", 2020, basicAuth, "/")}, want: []string{"/ -> 503"},
+		name: "only-third", objects: []string{public, ingressYAML("site", 2020, "", "/", "/news"), ingressYAML("site", 2020, basicAuth, "/")},
+		want: []string{"/ -> 503"},
 	}, {
-		name: "second-users", objects: []string{users, replace(users, `\neve:{PLAIN}pw`, ""), adminWithOwnUsers}, want: []string{"/admin" + asEve + " -> 503"},
+		name: "second-users", objects: []string{users, replace(users, `\neve:{PLAIN}pw`, ""), adminWithOwnUsers},
+		want: []string{"/admin" + asEve + " -> 503"},
 	}, {
-		name: "grant", objects: []string{grant, crossNamespaceRoute}, edit: []string{replace(grant, "kind: Service", "kind: Service, nam: next"), crossNamespaceRoute},
+		name: "grant", objects: []string{grant, crossNamespaceRoute},
+		edit:       []string{replace(grant, "kind: Service", "kind: Service, nam: next"), crossNamespaceRoute},
 		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 500"},
 	}}
 	// Each mistake is a list of old and new strings that corrupts the manifest of the protected Ingress.
 	for i, mistake := range [][]string{
-		{"annotations:\n", "annotations:\n    nginx.ingress.kubernetes.io/ssl-redirect: false\n"}, {"annotations:", "annotation:"}, {"  annotations:", "annotations:"},
-		{"\n    nginx", "\n  nginx"}, {"pathType: ImplementationSpecific", "pathType: prefix"}, {`"/admin"`, "admin"}, {"    http:\n      paths", "    paths"},
-		{"number: 80", `number: "80"`}, {"ingressClassName", "ingressClassname"}, {"k8s.io/v1", "k8s.io/v2"}, {"kind: Ingress", "kind: Ingres"}, {"- host:", "- hosts:"},
-		{"    nginx.ingress.kubernetes.io/auth-type", "\tnginx.ingress.kubernetes.io/auth-type"}, {"secret: staff", "secret: *staff"}, {"spec:\n", "spec: {}\nspec:\n"},
-		{"CASE-admin", "CASE_Admin"}, {"type: basic", "type:basic", "secret: staff", "secret:staff"}, {"    nginx", "\u00a0\u00a0nginx"}, {"kind: Ingress", "kind: Ingerss"},
-		{"networking.k8s", "network.k8s"}, {`"HOST"`, "https://HOST:80"}, {`"HOST"`, "HOST."}, {"metadata:\n", "metadata:\n  namespace: ${NS}\n"}, {"spec:\n", ""},
-		{"kubernetes.io", "kubernets.io"}, {"nginx.ingress", "ingress.nginx"}, {"nginx.ingress.kubernetes.io/", ""}, {"nginx.ingress.kubernetes.io", "headgate.io"},
+		{"annotations:\n", "annotations:\n    nginx.ingress.kubernetes.io/ssl-redirect: false\n"}, {"annotations:", "annotation:"},
+		{"  annotations:", "annotations:"},
+		{"\n    nginx", "\n  nginx"}, {"pathType: ImplementationSpecific", "pathType: prefix"}, {`"/admin"`, "admin"},
+		{"    http:\n      paths", "    paths"},
+		{"number: 80", `number: "80"`}, {"ingressClassName", "ingressClassname"}, {"k8s.io/v1", "k8s.io/v2"}, {"kind: Ingress", "kind: Ingres"},
+		{"- host:", "- hosts:"},
+		{"    nginx.ingress.kubernetes.io/auth-type", "\tnginx.ingress.kubernetes.io/auth-type"}, {"secret: staff", "secret: *staff"},
+		{"spec:\n", "spec: {}\nspec:\n"},
+		{"CASE-admin", "CASE_Admin"}, {"type: basic", "type:basic", "secret: staff", "secret:staff"}, {"    nginx", "\u00a0\u00a0nginx"},
+		{"kind: Ingress", "kind: Ingerss"},
+		{"networking.k8s", "network.k8s"}, {`"HOST"`, "https://HOST:80"}, {`"HOST"`, "HOST."},
+		{"metadata:\n", "metadata:\n  namespace: ${NS}\n"}, {"spec:\n", ""},
+		{"kubernetes.io", "kubernets.io"}, {"nginx.ingress", "ingress.nginx"}, {"nginx.ingress.kubernetes.io/", ""},
+		{"nginx.ingress.kubernetes.io", "headgate.io"},
 		{"nginx.ingress.kubernetes.io/auth-type: basic", "headgate.io/deny-path: /admin", "nginx.ingress.kubernetes.io/auth-secret", "a"},
 		{"networking.k8s.io", "apps"}, {"  ", "\u00a0\u00a0"}, {"80}}}\n", "80}}}\n:wq\n"}, {"apiVersion", "\x1b[0mapiVersion"},
 		{"spec:\n", strings.Repeat("a: b: c\n", 40) + "spec:\n"},
-		{"kubernetes.io/", "kubernetes.io."}, {"nginx.ingress.", "nginx."}, {"auth-", "auht-"}, {"auth-type:", "auth-type\u00a0:", "auth-secret:", "auth-secret\u00a0:"},
+		{"kubernetes.io/", "kubernetes.io."}, {"nginx.ingress.", "nginx."}, {"auth-", "auht-"},
+		{"auth-type:", "auth-type\u00a0:", "auth-secret:", "auth-secret\u00a0:"},
 		{`"/admin"`, "/admin\u00a0"}, {"  rules:", "  {{- if .x }}\n  rules:"},
 		{"- path:", "- prefix:"}, {"auth-type", "Auth_Type", "auth-secret", "auth_secret"},
 		{"apiVersion", "kind: List\napiVersion: v1\nitems:\n- apiVersion", "\n", "\n  ", "basic", `"basic`},
 		{"apiVersion", "kind: List\napiVersion: v1\nitem:\n- apiVersion", "\n", "\n  "}, {"apiVersion", "- apiVersion", "\n", "\n  "},
 	} {
 		cases = append(cases, protectionCase{
-			name: fmt.Sprint("ingress-", i), objects: []string{public}, edit: []string{public, replace(admin, mistake...)}, want: []string{"/admin -> 503", "/ -> web"},
+			name: fmt.Sprint("ingress-", i), objects: []string{public}, edit: []string{public, replace(admin, mistake...)},
+			want: []string{"/admin -> 503", "/ -> web"},
 		})
 	}
 	// These mistakes corrupt an HTTPRoute. Each is tested as an edit of an existing route, and in a new route.
@@ -164,31 +183,43 @@ func lastGoodVersionCases() []protectionCase {
 	public, regex := ingressYAML("site", 2020, "", "/"), basicAuth+"\n    $/use-regex: 'true'"
 	lockedSite, broken := ingressYAML("site", 2020, basicAuth, "/"), basicAuth+"\n    "+invalidRewrite
 	return []protectionCase{{
-		name: "path", objects: []string{public, ingressYAML("admin", 2021, regex, "/admin")}, edit: []string{public, ingressYAML("admin", 2021, regex, "/admin", "/billing", "/v(1")},
+		name: "path", objects: []string{public, ingressYAML("admin", 2021, regex, "/admin")},
+		edit:       []string{public, ingressYAML("admin", 2021, regex, "/admin", "/billing", "/v(1")},
 		wantBefore: []string{"/billing -> web"}, want: []string{"/billing -> 503", "/admin -> 401", "/ -> web"},
 	}, {
 		name:    "host",
 		objects: []string{ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, basicAuth, "a.HOST/")},
-		edit:    []string{ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, broken+"\n    $/server-alias: c.HOST", "a.HOST/", "b.HOST/")},
-		want:    []string{"a.HOST:PORT/ -> 401", "b.HOST:PORT/ -> 503", "c.HOST:PORT/ -> 401", "d.HOST:PORT/ -> web"},
+		edit: []string{
+			ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, broken+"\n    $/server-alias: c.HOST", "a.HOST/", "b.HOST/"),
+		},
+		want: []string{"a.HOST:PORT/ -> 401", "b.HOST:PORT/ -> 503", "c.HOST:PORT/ -> 401", "d.HOST:PORT/ -> web"},
 	}, {
-		name: "exception", objects: []string{lockedSite, ingressYAML("open", 2021, "", "/help", "/news")}, edit: []string{lockedSite, ingressYAML("open", 2021, invalidRewrite, "/help")},
-		wantBefore: []string{"/news -> web"}, want: []string{"/news -> 503", "/help -> web", "/ -> 401"}, problems: []string{"by a rule of its last good version"},
+		name: "exception", objects: []string{lockedSite, ingressYAML("open", 2021, "", "/help", "/news")},
+		edit:       []string{lockedSite, ingressYAML("open", 2021, invalidRewrite, "/help")},
+		wantBefore: []string{"/news -> web"}, want: []string{"/news -> 503", "/help -> web", "/ -> 401"},
+		problems: []string{"by a rule of its last good version"},
 	}, {
 		name:    "left-host",
 		objects: []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, "", "a.HOST/")},
 		edit:    []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, invalidRewrite, "b.HOST/")},
 		want:    []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
 	}, {
-		name:       "route-exception",
-		objects:    []string{httpRouteYAML("site", 2020, "!/"), httpRouteYAML("open", 2021, "/help", "/news")},
-		edit:       []string{httpRouteYAML("site", 2020, "!/"), httpRouteYAML("open", 2021, "/help", "path: {type: RegularExpression, value: '/v(1'}")},
+		name:    "route-exception",
+		objects: []string{httpRouteYAML("site", 2020, "!/"), httpRouteYAML("open", 2021, "/help", "/news")},
+		edit: []string{
+			httpRouteYAML("site", 2020, "!/"), httpRouteYAML("open", 2021, "/help", "path: {type: RegularExpression, value: '/v(1'}"),
+		},
 		wantBefore: []string{"/news -> web"}, want: []string{"/news -> 503", "/help -> web", "/ -> 401"},
 	}, {
-		name:    "route-left-host",
-		objects: []string{replace(httpRouteYAML("site", 2020, "!/admin"), "[HOST]", "['*.HOST']"), replace(httpRouteYAML("open", 2021, "/"), "[HOST]", "[a.HOST]")},
-		edit:    []string{replace(httpRouteYAML("site", 2020, "!/admin"), "[HOST]", "['*.HOST']"), replace(httpRouteYAML("open", 2021, "/"), "  hostnames: [HOST]", "  x: y")},
-		want:    []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
+		name: "route-left-host",
+		objects: []string{
+			replace(httpRouteYAML("site", 2020, "!/admin"), "[HOST]", "['*.HOST']"), replace(httpRouteYAML("open", 2021, "/"), "[HOST]", "[a.HOST]"),
+		},
+		edit: []string{
+			replace(httpRouteYAML("site", 2020, "!/admin"), "[HOST]", "['*.HOST']"),
+			replace(httpRouteYAML("open", 2021, "/"), "  hostnames: [HOST]", "  x: y"),
+		},
+		want: []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
 	}, {
 		name: "redirect", objects: []string{public}, edit: []string{ingressYAML("site", 2020, "$/permanent-redirect: new.example.test", "/")},
 		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 503"},
@@ -197,8 +228,9 @@ func lastGoodVersionCases() []protectionCase {
 	}, {
 		name: "no-ca", objects: []string{ingressYAML("site", 2020, `$/auth-tls-verify-client: "on"`, "/")}, want: []string{"/ -> 503"},
 	}, {
-		name: "route-host", objects: []string{httpRouteYAML("site", 2020, "/"), replace(httpRouteYAML("admin", 2021, "!/admin"), "[HOST]", "['HOST:80']")},
-		want: []string{"/admin -> 500", "/ -> web"},
+		name:    "route-host",
+		objects: []string{httpRouteYAML("site", 2020, "/"), replace(httpRouteYAML("admin", 2021, "!/admin"), "[HOST]", "['HOST:80']")},
+		want:    []string{"/admin -> 500", "/ -> web"},
 	}, {
 		name: "no-type", objects: []string{public}, edit: []string{ingressYAML("site", 2020, "$/auth-secret: staff", "/")},
 		want: []string{"/ -> 503"}, problems: []string{"auth-type is not set; add it, or remove this one to open the paths"},
@@ -211,10 +243,14 @@ func conflictCases() []protectionCase {
 	errorPagesFrom := "\n    $/custom-http-errors: '401,403'\n    $/default-backend: "
 	return []protectionCase{{
 		name: "route-loses", objects: []string{public, admin}, problems: []string{`HTTPRoute default/CASE-r restricts access to "/admin"`},
-		want: []string{"/admin -> 503", "/admin/x -> 503", "/admin/help -> web", "/admin/news -> web", "/administrator -> web", "/ -> web", "HOST:8401/admin -> web"},
+		want: []string{
+			"/admin -> 503", "/admin/x -> 503", "/admin/help -> web", "/admin/news -> web", "/administrator -> web", "/ -> web",
+			"HOST:8401/admin -> web",
+		},
 	}, {
-		name: "conditions", objects: []string{public, httpRouteYAML("r", 2021, "!method: POST", "!path: {type: RegularExpression, value: '/users/[0-9]+'}")},
-		want: []string{"POST HOST:PORT/ -> 503", "/ -> web", "/users/7 -> 503", "/users/7x -> web"},
+		name:    "conditions",
+		objects: []string{public, httpRouteYAML("r", 2021, "!method: POST", "!path: {type: RegularExpression, value: '/users/[0-9]+'}")},
+		want:    []string{"POST HOST:PORT/ -> 503", "/ -> web", "/users/7 -> 503", "/users/7x -> web"},
 	}, {
 		name: "ingress-loses", objects: []string{httpRouteYAML("r", 2019, "/", "/admin/help"), ingressYAML("admin", 2020, basicAuth, "/admin")},
 		want: []string{"/admin -> 503", "/admin/help -> web", "/ -> web"},
@@ -222,34 +258,42 @@ func conflictCases() []protectionCase {
 		name: "wildcard", objects: []string{ingressYAML("site", 2020, "", "*.HOST/"), replace(admin, "[HOST]", "[a.HOST]")},
 		want: []string{"a.HOST:PORT/admin -> 503", "b.HOST:PORT/admin -> web"},
 	}, {
-		name: "resolved", objects: []string{public, admin}, edit: []string{public}, wantBefore: []string{"/admin -> 503"}, want: []string{"/admin -> web"},
+		name: "resolved", objects: []string{public, admin}, edit: []string{public}, wantBefore: []string{"/admin -> 503"},
+		want: []string{"/admin -> web"},
 	}, {
 		// An object in another namespace must not be able to block the path, so the conflict is only reported.
 		name: "stranger", objects: []string{public, inOtherNamespace(admin)}, want: []string{"/admin -> web"},
-		problems: []string{`HTTPRoute other/CASE-r restricts access to "/admin" on host "HOST", but Ingress default/CASE-site gets those requests, so that check is not in force`},
+		problems: []string{
+			`HTTPRoute other/CASE-r restricts access to "/admin" on host "HOST", but Ingress default/CASE-site gets those requests, ` +
+				`so that check is not in force`,
+		},
 	}, {
 		name: "other-check", objects: []string{ingressYAML("site", 2020, basicAuth, "/"), admin}, want: []string{"/admin -> 401"},
 	}, {
 		name: "same-path", objects: []string{ingressYAML("site", 2020, "", "/", "/admin"), ingressYAML("admin", 2021, basicAuth, "/admin")},
 		want: []string{"/admin -> 503", "/ -> web"},
 	}, {
-		name: "same-match", objects: []string{httpRouteYAML("old", 2020, "/admin"), httpRouteYAML("new", 2021, "!/admin")}, want: []string{"/admin -> web"},
+		name: "same-match", objects: []string{httpRouteYAML("old", 2020, "/admin"), httpRouteYAML("new", 2021, "!/admin")},
+		want:     []string{"/admin -> web"},
 		problems: []string{"but HTTPRoute default/CASE-old gets those requests, so that check is not in force"},
 	}, {
 		name: "alias", objects: []string{public, ingressYAML("admin", 2021, basicAuth+"\n    $/server-alias: HOST", "a.HOST/admin")},
 		want: []string{"/admin -> 503", "/ -> web"},
 	}, {
 		// In the remaining cases, a Service may serve the error pages only if it is not the backend of a protected path.
-		name: "error-page", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"next", "/ next", "/api")}, want: []string{"/ -> 401", "DELETE HOST:PORT/api?id=7 -> 401"},
+		name: "error-page", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"next", "/ next", "/api")},
+		want: []string{"/ -> 401", "DELETE HOST:PORT/api?id=7 -> 401"},
 	}, {
 		name: "drafted", want: []string{"/ -> 401"}, objects: []string{
-			ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"drafted", "/"), replace(ingressYAML("app", 2021, basicAuth, "a.HOST/ drafted"), "ImplementationSpecific", "prefix"),
+			ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"drafted", "/"),
+			replace(ingressYAML("app", 2021, basicAuth, "a.HOST/ drafted"), "ImplementationSpecific", "prefix"),
 		},
 	}, {
 		name: "own-pages", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"pages", "/")}, want: []string{"/ -> pages"},
 	}, {
 		name: "later", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"later", "/")}, wantBefore: []string{"/ -> later"},
-		edit: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"later", "/"), ingressYAML("app", 2021, basicAuth, "a.HOST/ later")}, want: []string{"/ -> 401"},
+		edit: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"later", "/"), ingressYAML("app", 2021, basicAuth, "a.HOST/ later")},
+		want: []string{"/ -> 401"},
 	}}
 }
 
@@ -280,7 +324,8 @@ func TestAccessControlFailsClosed(t *testing.T) {
 	cases := slices.Concat(manifestMistakeCases(), lastGoodVersionCases(), conflictCases())
 	for _, c := range cases {
 		s.applyVerbatim(c.name, []byte(strings.Join(c.expandPlaceholders(c.objects), "---\n")))
-		before, want, problems = append(before, c.expandPlaceholders(c.wantBefore)...), append(want, c.expandPlaceholders(c.want)...), append(problems, c.expandPlaceholders(c.problems)...)
+		before, want, problems = append(before, c.expandPlaceholders(c.wantBefore)...), append(want, c.expandPlaceholders(c.want)...),
+			append(problems, c.expandPlaceholders(c.problems)...)
 	}
 	s.awaitResults(before...)
 	for _, c := range cases {
@@ -291,7 +336,8 @@ func TestAccessControlFailsClosed(t *testing.T) {
 	s.awaitResults(want...)
 	s.awaitVerbatimOutput("status", problems...)
 	s.awaitVerbatimOutput("explain http://route-loses.test:8400/admin", "HTTPRoute", "restricts access to this request")
-	s.awaitVerbatimOutput("check", "Ingress default/same-path-site", "Ingress default/no-type-site", "Ingress default/redirect-site", "HTTPRoute other/stranger-r")
+	s.awaitVerbatimOutput("check", "Ingress default/same-path-site", "Ingress default/no-type-site", "Ingress default/redirect-site",
+		"HTTPRoute other/stranger-r")
 
 	s.Stop()
 	s.Start()
@@ -307,9 +353,11 @@ func TestDefaultAllowListAppliesToTLSAndTCPRoutes(t *testing.T) {
 ingressDefaults: {allowlistSourceRange: [192.0.2.0/24]}`)
 	s.startGreeter("plain", nil)
 	s.applyTLSSecret("edge", product.Issue(s.t, nil, "edge", "*.sni.test"))
-	s.applyGateway(`{name: db, port: 8403, protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`, `{name: tcp, port: 8404, protocol: TCP}`)
+	s.applyGateway(`{name: db, port: 8403, protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`,
+		`{name: tcp, port: 8404, protocol: TCP}`)
 	s.applyTLSRoute("db", "db", "db.sni.test", "{name: plain, port: 80}")
-	s.apply("tcp", `{kind: TCPRoute, metadata: {name: tcp}, spec: {parentRefs: [{name: edge, sectionName: tcp}], rules: [{backendRefs: [{name: plain, port: 80}]}]}}`)
+	s.apply("tcp", `{kind: TCPRoute, metadata: {name: tcp}, spec: {parentRefs: [{name: edge, sectionName: tcp}], rules: [{backendRefs: `+
+		`[{name: plain, port: 80}]}]}}`)
 	s.awaitSync()
 	s.awaitVerbatimOutput("explain -o json --client 198.51.100.1 tcp://"+s.address+":8404", "ClientRefused")
 	s.awaitVerbatimOutput("check", "TLSRoute "+s.namespace+"/db", "admits only clients that the default source ranges allow")

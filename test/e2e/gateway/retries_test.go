@@ -80,9 +80,11 @@ func (s *site) serveScriptedRules(rules map[string]string) *scriptedBackend {
 		var lastPath string
 		for name, fields := range rules {
 			lastPath = "/" + service + "/" + name
-			ruleTexts = append(ruleTexts, fmt.Sprintf("{matches: [{path: {value: %s}}], backendRefs: [{name: %s, port: 80}], %s}", lastPath, service, fields))
+			ruleTexts = append(ruleTexts,
+				fmt.Sprintf("{matches: [{path: {value: %s}}], backendRefs: [{name: %s, port: 80}], %s}", lastPath, service, fields))
 		}
-		s.apply(service, `{kind: HTTPRoute, metadata: {name: `+service+`}, spec: {parentRefs: [{name: edge}], rules: [`+strings.Join(ruleTexts, ", ")+`]}}`)
+		s.apply(service,
+			`{kind: HTTPRoute, metadata: {name: `+service+`}, spec: {parentRefs: [{name: edge}], rules: [`+strings.Join(ruleTexts, ", ")+`]}}`)
 		s.awaitResponse(httpclient.Request{URL: "http://a.test" + lastPath}, "200")
 	}
 	return b
@@ -189,7 +191,8 @@ func TestDeadlines(t *testing.T) {
 		n++
 		conn, err = net.Dial("tcp", s.address+":80")
 		product.Must(t, err)
-		_, _ = fmt.Fprintf(conn, "GET /http/request?do=upgrade&%d HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n", n)
+		_, _ = fmt.Fprintf(conn,
+			"GET /http/request?do=upgrade&%d HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n", n)
 		res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		product.Must(t, err)
 		if res.StatusCode != http.StatusSwitchingProtocols {

@@ -19,7 +19,8 @@ func routeManifest(kind, metadata, hostnames string, rules ...string) string {
 			rules[i] = fmt.Sprintf(`{matches: [%s], backendRefs: [{name: %s, port: 80}]}`, matches, service)
 		}
 	}
-	return fmt.Sprintf("{kind: %s, metadata: {name: %s}, spec: {parentRefs: [{name: edge, namespace: $NAMESPACE}], hostnames: [%s], rules: [%s]}}\n---\n",
+	return fmt.Sprintf(
+		"{kind: %s, metadata: {name: %s}, spec: {parentRefs: [{name: edge, namespace: $NAMESPACE}], hostnames: [%s], rules: [%s]}}\n---\n",
 		kind, metadata, hostnames, strings.Join(rules, ", "))
 }
 
@@ -52,22 +53,28 @@ func TestPrecedenceOfMatches(t *testing.T) {
 	s.apply("routes", routeManifest("HTTPRoute", "main", "a.test",
 		`-> root`,
 		`{path: {value: /p/}}, {path: {value: /caf%C3%A9}} -> prefix`,
-		`{path: {value: /p}, queryParams: [{name: q, value: "a b"}]}, {queryParams: [{name: id, type: RegularExpression, value: '\d+'}]} -> query`,
+		`{path: {value: /p}, queryParams: [{name: q, value: "a b"}]}, {queryParams: [{name: id, type: RegularExpression, `+
+			`value: '\d+'}]} -> query`,
 		`{path: {value: /p}, headers: [{name: X-One, value: v}, {name: x-one, value: ignored}]} -> one`,
 		`{path: {value: /p}, headers: [{name: X-One, value: v}, {name: X-Two, type: RegularExpression, value: "a|b"}]} -> two`,
 		`{path: {value: /p}, method: PUT}, {path: {type: Exact, value: /p/put}, method: PUT} -> method`,
 		`{path: {type: RegularExpression, value: '^/p/v\d+'}}, {path: {type: RegularExpression, value: '.*\.png'}, method: GET} -> regex`,
 		`{path: {type: Exact, value: /p/v1}} -> exact`)+
-		routeManifest("HTTPRoute", "z, creationTimestamp: 2020-01-01T00:00:00Z", "a.test", `{path: {value: /age}} -> old`, `{path: {value: /age}} -> young`)+
-		routeManifest("HTTPRoute", "b, creationTimestamp: 2021-01-01T00:00:00Z", "a.test", `{path: {value: /age}}, {path: {value: /name}} -> young`)+
+		routeManifest("HTTPRoute", "z, creationTimestamp: 2020-01-01T00:00:00Z", "a.test", `{path: {value: /age}} -> old`,
+			`{path: {value: /age}} -> young`)+
+		routeManifest("HTTPRoute", "b, creationTimestamp: 2021-01-01T00:00:00Z",
+			"a.test", `{path: {value: /age}}, {path: {value: /name}} -> young`)+
 		routeManifest("HTTPRoute", "a, creationTimestamp: 2021-01-01T00:00:00Z", "a.test", `{path: {value: /name}} -> old`))
 	s.awaitResults(
-		"a.test/p -> prefix", "a.test/p/x -> prefix", "a.test/px -> root", "a.test/P -> root", "a.test/caf%c3%a9/x -> prefix", "a.test/x/../p -> prefix",
+		"a.test/p -> prefix", "a.test/p/x -> prefix", "a.test/px -> root", "a.test/P -> root", "a.test/caf%c3%a9/x -> prefix",
+		"a.test/x/../p -> prefix",
 		"a.test/p/v1 -> exact", "a.test/p/v2 -> regex", "a.test/p/V2 -> prefix", "a.test/p/v2/x -> prefix", "a.test/p/v2%0A -> prefix",
 		"a.test/p/x.png -> regex", "POST a.test/p/x.png -> prefix", "a.test/p/put -> prefix",
-		"a.test/p?q=a+b&q=c -> query", "a.test/p?q=c&q=a+b -> prefix", "a.test/p?Q=a+b -> prefix", "a.test/p?"+strings.Repeat("x&", 200)+"%71=a%20b -> query",
+		"a.test/p?q=a+b&q=c -> query", "a.test/p?q=c&q=a+b -> prefix", "a.test/p?Q=a+b -> prefix",
+		"a.test/p?"+strings.Repeat("x&", 200)+"%71=a%20b -> query",
 		"a.test/?id=12 -> query", "a.test/?id=12x -> root", "a.test/?id -> root",
-		"a.test/p?q=a+b | X-One: v -> one", "a.test/p | X-One: V -> prefix", "a.test/p | X-One: v | X-Two: b -> two", "a.test/p | X-One: v | X-Two: ab -> one",
+		"a.test/p?q=a+b | X-One: v -> one", "a.test/p | X-One: V -> prefix", "a.test/p | X-One: v | X-Two: b -> two",
+		"a.test/p | X-One: v | X-Two: ab -> one",
 		"PUT a.test/p | X-One: v | X-Two: b -> method", "a.test/age -> old", "a.test/name -> old", "b.test/ -> 404")
 }
 
@@ -103,7 +110,8 @@ func TestInvalidRulesFailClosedWithinTheirNamespace(t *testing.T) {
 		routeManifest("HTTPRoute", "typo, namespace: $NAMESPACE-third", "a.test", `{path: {type: RegularExpression, value: "*"}} -> open`)+
 		`{kind: ReferenceGrant, metadata: {name: other}, spec: {
 		  from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: $NAMESPACE-other}], to: [{group: "", kind: Service}]}}`)
-	s.awaitResults("a.test/ -> open", "a.test/admin/login -> open", "a.test/admin/other -> open", "a.test/admin/users -> 500", "a.test/ | Role: x -> 500",
+	s.awaitResults("a.test/ -> open", "a.test/admin/login -> open", "a.test/admin/other -> open", "a.test/admin/users -> 500",
+		"a.test/ | Role: x -> 500",
 		"a.test/verb -> 500", "a.test/verbs -> open", "a.test/type/x -> 500", "a.test/two/slashes -> 500",
 		"a.test/missing -> 500", "a.test/none -> 500", "a.test/weight -> 500")
 }
@@ -113,9 +121,10 @@ func TestWeightsIncludeBrokenBackends(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()
 	s.startEchoBackends("most", "never")
-	s.apply("routes", routeManifest("HTTPRoute", "main", "", `{backendRefs: [{name: never, port: 80, weight: 0}, {name: most, port: 80, weight: 4},
+	s.apply("routes",
+		routeManifest("HTTPRoute", "main", "", `{backendRefs: [{name: never, port: 80, weight: 0}, {name: most, port: 80, weight: 4},
 	  {name: missing, port: 80}, {name: empty, port: 80}]}`)+
-		`{apiVersion: v1, kind: Service, metadata: {name: empty}, spec: {ports: [{port: 80}]}}`)
+			`{apiVersion: v1, kind: Service, metadata: {name: empty}, spec: {ports: [{port: 80}]}}`)
 	transport := s.transport(nil)
 	defer transport.CloseIdleConnections()
 	s.eventually(func() error {
@@ -136,9 +145,11 @@ func TestGRPCRouteMatches(t *testing.T) {
 	s.startEchoBackends("both", "service", "method", "regex", "header")
 	s.apply("routes", routeManifest("GRPCRoute", "main", "",
 		`{headers: [{name: h, value: v}]} -> header`, `{method: {method: Get}} -> method`, `{method: {service: shop.Cart}} -> service`,
-		`{method: {service: shop.Cart, method: Add}} -> both`, `{method: {type: RegularExpression, service: '^blog\.[^.]+$', method: "A|B"}} -> regex`,
+		`{method: {service: shop.Cart, method: Add}} -> both`,
+		`{method: {type: RegularExpression, service: '^blog\.[^.]+$', method: "A|B"}} -> regex`,
 		`{method: {service: Missing}} -> missing`))
-	s.awaitResults("a.test/shop.Cart/Add -> both", "a.test/shop.Cart/Get | H: v -> service", "a.test/shop.Carts/Get | H: v -> method", "a.test/x/Gets | H: v -> header",
+	s.awaitResults("a.test/shop.Cart/Add -> both", "a.test/shop.Cart/Get | H: v -> service", "a.test/shop.Carts/Get | H: v -> method",
+		"a.test/x/Gets | H: v -> header",
 		"a.test/blog.Post/B -> regex", "a.test/blog.Post/AB -> 404", "a.test/Missing/Get -> 503")
 }
 

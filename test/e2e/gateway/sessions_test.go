@@ -62,7 +62,9 @@ func TestSessionPersistence(t *testing.T) {
 	sessions := map[string][]httpclient.Request{}
 	for _, pod := range []string{"old", "second", "new"} {
 		for _, url := range []string{"http://a.test/cookie", "http://a.test/header"} {
-			sessions[pod] = append(sessions[pod], httpclient.Request{URL: url, Header: []string{sessionHeader(s.awaitResponse(httpclient.Request{URL: url}, pod))}})
+			sessions[pod] = append(sessions[pod], httpclient.Request{
+				URL: url, Header: []string{sessionHeader(s.awaitResponse(httpclient.Request{URL: url}, pod))},
+			})
 		}
 	}
 	shortSession := s.awaitResponse(httpclient.Request{URL: "http://a.test/short"}, "old")

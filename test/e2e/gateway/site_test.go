@@ -71,8 +71,9 @@ func (s *site) applyVerbatim(file string, text []byte) {
 // applyGateway applies the Gateway "edge" on the site's address. The default listener is HTTP on port 80.
 func (s *site) applyGateway(listeners ...string) {
 	s.t.Helper()
-	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: "$ADDRESS"}], listeners: [`+
-		cmp.Or(strings.Join(listeners, ", "), "{name: http, port: 80, protocol: HTTP}")+`]}}`)
+	s.apply("gateway",
+		`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, addresses: [{value: "$ADDRESS"}], listeners: [`+
+			cmp.Or(strings.Join(listeners, ", "), "{name: http, port: 80, protocol: HTTP}")+`]}}`)
 }
 
 // applyService applies a Service with port 80 and one endpoint. portFields holds extra YAML for the port, such as "appProtocol: https".

@@ -55,7 +55,8 @@ func TestACMESolverIsServedOnHostOfHTTPRoute(t *testing.T) {
 			stranger.applySolverIngress(host, "stranger")
 
 			challengeURL := host + challengePrefix
-			edge.awaitResults(challengeURL+"gateway -> gateway", challengeURL+"route -> route", challengeURL+"stranger -> 401", challengeURL+"other -> 401", challengeURL+"route/x -> 401", challengeURL+" -> 401",
+			edge.awaitResults(challengeURL+"gateway -> gateway", challengeURL+"route -> route", challengeURL+"stranger -> 401",
+				challengeURL+"other -> 401", challengeURL+"route/x -> 401", challengeURL+" -> 401",
 				challengeURL+"route/../../../admin -> 401", host+"/ -> 401", host+"/open -> web")
 			edge.awaitWithCertificate(httpclient.Request{URL: "https://" + host + "/open"}, "web", "listener")
 			edge.expectResponse(httpclient.Request{URL: "https://" + challengeURL + "route"}, "401")

@@ -97,8 +97,10 @@ func (s *site) awaitVerbatimOutput(command string, texts ...string) {
 
 // applyTLSRoute attaches a TLSRoute to a listener of the Gateway "edge", or to all of its listeners if listener is "null".
 func (s *site) applyTLSRoute(name, listener, hosts, backends string) {
-	s.apply("route-"+name, fmt.Sprintf(`{kind: TLSRoute, metadata: {name: %s}, spec: {parentRefs: [{name: edge, sectionName: %s}], hostnames: [%s], rules: [{backendRefs: [%s]}]}}`,
-		name, listener, hosts, backends))
+	s.apply("route-"+name,
+		fmt.Sprintf(`{kind: TLSRoute, metadata: {name: %s}, spec: {parentRefs: [{name: edge, sectionName: %s}], hostnames: [%s], rules: `+
+			`[{backendRefs: [%s]}]}}`,
+			name, listener, hosts, backends))
 }
 
 // TLS passthrough, TLS termination and HTTPS share port 443, and the SNI name selects the listener and the route. With passthrough,
@@ -115,7 +117,8 @@ func TestTLSRoutes(t *testing.T) {
 		`{name: db, port: 443, protocol: TLS, hostname: db.sni.test, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`,
 		`{name: web, port: 443, protocol: HTTPS, hostname: web.sni.test, tls: {certificateRefs: [{name: edge}]}}`,
 		`{name: any, port: 8883, protocol: TLS, tls: {mode: Passthrough}}`)
-	s.apply("web", `{kind: HTTPRoute, metadata: {name: web}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`)
+	s.apply("web",
+		`{kind: HTTPRoute, metadata: {name: web}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}}`)
 	var manyHostnames []string
 	for i := range 4096 {
 		manyHostnames = append(manyHostnames, fmt.Sprintf("n%d.many.test", i))
@@ -161,9 +164,11 @@ func TestBackendTLSOfStreams(t *testing.T) {
 	s.applyCABundle("ca", ca)
 	s.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
 	s.applyTLSSecret("edge", product.Issue(s.t, nil, "edge", "ends.test"))
-	s.applyGateway(`{name: tcp, port: 5432, protocol: TCP}`, `{name: passes, port: 443, protocol: TLS, hostname: passes.test, tls: {mode: Passthrough}}`,
+	s.applyGateway(`{name: tcp, port: 5432, protocol: TCP}`,
+		`{name: passes, port: 443, protocol: TLS, hostname: passes.test, tls: {mode: Passthrough}}`,
 		`{name: ends, port: 443, protocol: TLS, hostname: ends.test, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`)
-	s.apply("tcp", `{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`)
+	s.apply("tcp",
+		`{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`)
 	s.applyTLSRoute("both", "null", `"*.test"`, `{name: db, port: 80}`)
 	for _, broken := range [][2]string{{"other.internal", "ca"}, {"db.internal", "missing"}} {
 		const policy = `{kind: BackendTLSPolicy, metadata: {name: db}, spec: {targetRefs: [{group: "", kind: Service, name: db}],

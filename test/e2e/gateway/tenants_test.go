@@ -43,7 +43,8 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	expectOldRoutesIntact := func() {
 		t.Helper()
 		s.awaitWithCertificate(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(employee, tls.VersionTLS13)}, "route", "own")
-		s.expectResponse(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(product.Issue(s.t, rivalCA, "stranger", "s"), tls.VersionTLS13)}, "closed")
+		s.expectResponse(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(product.Issue(s.t, rivalCA, "stranger", "s"), tls.VersionTLS13)},
+			"closed")
 		s.expectResponse(httpclient.Request{URL: shopURL}, "closed")
 		for _, host := range []string{"shop.old.example", "blog.example", "unnamed.example"} {
 			s.expectResponse(httpclient.Request{URL: "http://" + host + ":8150/"}, "route")
@@ -55,7 +56,8 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	s.awaitOutput("gateways "+s.namespace+"/edge", s.namespace+"/named", s.namespace+"/any")
 
 	rival.applyTLSSecret("rival", product.Issue(s.t, nil, "rival", "*.old.example"))
-	rival.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}", product.CertificatePEM(rivalCA)))
+	rival.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}",
+		product.CertificatePEM(rivalCA)))
 	rival.routeListenersToEchoes("free")
 	rival.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [
   {name: blog, port: 8150, protocol: HTTP, hostname: blog.example}, {name: free, port: 8150, protocol: HTTP, hostname: free.example},
@@ -74,11 +76,13 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 
 	t.Log("the status reports an IP allow-list that has no effect because its Ingress lost the hostname")
 	rival.applyIngress("a.db.example", "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24", "")
-	s.awaitOutput("status", "ProtectionNotInForce", `restricts access to host "a.db.example", but TLSRoute `+s.namespace+"/db gets its connections on port 8151")
+	s.awaitOutput("status", "ProtectionNotInForce",
+		`restricts access to host "a.db.example", but TLSRoute `+s.namespace+"/db gets its connections on port 8151")
 	expectOldRoutesIntact()
 
 	t.Log("the client CA of a wildcard Ingress gives no access to the older route")
-	rival.applyIngress("*.old.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca", `tls: [{hosts: ["*.old.example"], secretName: rival}]`)
+	rival.applyIngress("*.old.example", "nginx.ingress.kubernetes.io/auth-tls-secret: $NAMESPACE/ca",
+		`tls: [{hosts: ["*.old.example"], secretName: rival}]`)
 	s.awaitResponse(httpclient.Request{URL: "https://other.old.example:8151/"}, "400")
 	expectOldRoutesIntact()
 }
@@ -100,7 +104,8 @@ func TestTCPListenerPortConflicts(t *testing.T) {
 	s.applyCABundle("ca", ca)
 	s.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
 	s.apply("route", backendPolicy("db", trustCA+"hostname: db.internal")+
-		`{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge, sectionName: taken}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`)
+		`{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge, sectionName: taken}], rules: [{backendRefs: `+
+		`[{name: db, port: 80}]}]}}`)
 	s.awaitGreetings(map[string]string{":8152": "db"})
 	if why, _ := new(nginxproc.Proxy).InUse(netip.MustParseAddrPort("0.0.0.0:8152")); why != "" {
 		t.Error(why)

@@ -16,7 +16,8 @@ func TestThreadPoolIsOnlyConfiguredForBasicAuth(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).withAddress(hostAddress)
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8190"], https: ["0.0.0.0:8191"]}`)
-	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: 8190, protocol: HTTP}]}}`)
+	s.apply("gateway",
+		`{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [{name: http, port: 8190, protocol: HTTP}]}}`)
 	s.startEchoBackends("route")
 	s.apply("route", `{kind: HTTPRoute, metadata: {name: route}, spec: {parentRefs: [{name: edge}], hostnames: [route.example], rules: [{
   filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-A, value: b}]}}],
@@ -28,7 +29,8 @@ func TestThreadPoolIsOnlyConfiguredForBasicAuth(t *testing.T) {
 		t.Error("nginx.conf has a thread pool")
 	}
 
-	s.apply("users", `{apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {auth: "ann:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a"}}`)
+	s.apply("users", `{apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {auth: `+
+		`"ann:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a"}}`)
 	// The last two annotations give the Ingress the same nginx settings as the HTTPRoute, so that the password is the only difference.
 	const prefix = "nginx.ingress.kubernetes.io/"
 	s.applyIngress("closed.example", prefix+"auth-type: basic, "+prefix+"auth-secret: users, "+prefix+`proxy-body-size: "0", `+

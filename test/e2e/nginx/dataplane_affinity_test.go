@@ -342,7 +342,8 @@ func TestStickyCookieWithMalformedValues(t *testing.T) {
 			"INGRESSCOOKIE=" + backends[0].address.String(), strings.Repeat("INGRESSCOOKIE=evil-; ", 300),
 			"=; ;;; INGRESSCOOKIE==evil-;", "\tINGRESSCOOKIE=evil-\t",
 		} {
-			got := p.sendRaw("GET / HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\nCookie: " + value + "\r\nCookie: " + "INGRESSCOOKIE=second\r\n\r\n")
+			got := p.sendRaw("GET / HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\nCookie: " + value + "\r\nCookie: " +
+				"INGRESSCOOKIE=second\r\n\r\n")
 			head, _, _ := strings.Cut(got, "\r\n\r\n")
 			if !strings.HasPrefix(head, "HTTP/1.1 200 ") || strings.Contains(head, "evil-") || strings.Contains(head, "X-Evil") {
 				t.Errorf("persistent %t, %.60q: %q", persistent, value, head)

@@ -74,7 +74,8 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 		t.Errorf("a body of unknown length gets %d", res.StatusCode)
 	}
 	for name, r := range map[string]testRequest{
-		"no body": {host: "a.test", path: "/"}, "a small one": {host: "a.test", path: "/", method: "POST", body: strings.NewReader(body[:60_000])},
+		"no body":        {host: "a.test", path: "/"},
+		"a small one":    {host: "a.test", path: "/", method: "POST", body: strings.NewReader(body[:60_000])},
 		"a streamed one": {host: "a.test", path: "/may-stream", method: "POST", body: strings.NewReader(body)},
 		"another host":   {host: "b.test", path: "/", method: "POST", body: strings.NewReader(body)},
 	} {

@@ -30,7 +30,8 @@ func TestStreamedBodiesOutlastClientBodyTimeout(t *testing.T) {
 	})
 	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", &peer.testBackend))
 	p.model.Hosts = []*model.Host{newHost("a.test",
-		routeWithProfile("/grpc", "d/a/80", grpc), routeWithProfile("/unbuffered", "d/a/80", unbuffered), newRoute(model.PathPrefix, "/", "d/a/80"))}
+		routeWithProfile("/grpc", "d/a/80", grpc), routeWithProfile("/unbuffered", "d/a/80", unbuffered),
+		newRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.push()
 
 	body, bodyWriter := io.Pipe()

@@ -30,7 +30,8 @@ func TestCertificateCacheEviction_Integration(t *testing.T) {
 	before := p.state().Workers
 	handshake := func(i int) *tls.Conn {
 		t.Helper()
-		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{InsecureSkipVerify: true, ServerName: hostname(i)}) // the test created the certificate
+		// the test created the certificate
+		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{InsecureSkipVerify: true, ServerName: hostname(i)})
 		if err != nil {
 			t.Fatalf("%s: %v", hostname(i), err)
 		}

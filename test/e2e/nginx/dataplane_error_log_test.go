@@ -14,12 +14,15 @@ import (
 func TestErrorLogOmitsQueryStrings(t *testing.T) {
 	t.Parallel()
 	closedPort := freeAddress(t)
-	p, healthy := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/dead", "d/dead/80"), newRoute(model.PathPrefix, "/", "d/a/80")))
+	p, healthy := startProxyWithHosts(t, defaultSettings(),
+		newHost("a.test", newRoute(model.PathPrefix, "/dead", "d/dead/80"), newRoute(model.PathPrefix, "/", "d/a/80")))
 	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", healthy), externalUpstream("d/dead/80", closedPort))
 	p.push()
 	refererWithSecret := map[string]string{"Referer": "http://a.test/from?token=s3cret"}
 	for path, want := range map[string]int{"/dead/x?token=s3cret": 502, "/big?token=s3cret": 200} {
-		got := p.send(testRequest{host: "a.test", path: path, method: "POST", header: refererWithSecret, body: strings.NewReader(strings.Repeat("x", 100_000))})
+		got := p.send(testRequest{
+			host: "a.test", path: path, method: "POST", header: refererWithSecret, body: strings.NewReader(strings.Repeat("x", 100_000)),
+		})
 		if got.Status != want {
 			t.Errorf("%s: %d %s", path, got.Status, got.Body)
 		}
@@ -28,7 +31,8 @@ func TestErrorLogOmitsQueryStrings(t *testing.T) {
 	if strings.Contains(log, "s3cret") || strings.Contains(log, "temporary file") {
 		t.Errorf("the error log contains a query string or a warning about a temporary file:\n%s", log)
 	}
-	want := fmt.Sprintf(`request: "POST /dead/x HTTP/1.1", upstream: "http://%s/dead/x", host: "a.test", referrer: "http://a.test/from"`, closedPort)
+	want := fmt.Sprintf(`request: "POST /dead/x HTTP/1.1", upstream: "http://%s/dead/x", host: "a.test", referrer: "http://a.test/from"`,
+		closedPort)
 	if !strings.Contains(log, "connect() failed") || !strings.Contains(log, want) {
 		t.Errorf("the error log lacks %s:\n%s", want, log)
 	}

@@ -95,7 +95,9 @@ func TestFullPeersDict_Integration(t *testing.T) {
 		}
 		filler = &model.Upstream{ID: "d/crowd/80", SlowStart: time.Hour} // a new object, because the encoder caches by pointer
 		for i := range 10_000 {
-			filler.Peers = append(filler.Peers, model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(round), byte(i >> 8), byte(i)}), 80), Weight: 1})
+			filler.Peers = append(filler.Peers, model.Peer{
+				Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, byte(round), byte(i >> 8), byte(i)}), 80), Weight: 1,
+			})
 		}
 		p.model.Upstreams = sorted.Of(filler, &u)
 		p.push()
@@ -141,7 +143,8 @@ func TestClockJumps(t *testing.T) {
 		p.waitHeld(peer, 1)
 		// Abandon a push after the first of two parts.
 		p.revision++
-		begun := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"), encodeRecords([]luastate.Record{{Op: luastate.OpBody, Key: strings.Repeat("0", 32), Value: []byte("{}")}}))
+		begun := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"),
+			encodeRecords([]luastate.Record{{Op: luastate.OpBody, Key: strings.Repeat("0", 32), Value: []byte("{}")}}))
 		if begun.Status != http.StatusAccepted {
 			t.Fatalf("%d %s", begun.Status, begun.Body)
 		}
@@ -194,7 +197,9 @@ func TestClockJumpsDoNotAffectEjection(t *testing.T) {
 	}
 	// A short ejection must still expire after the clock has jumped backwards.
 	brieflyEjected := startFakePeer(t, peerResets)
-	p.setUpstream(&model.Upstream{Peers: modelPeers(good, brieflyEjected), Ejection: model.Ejection{Failures: 1, Base: 300 * time.Millisecond}})
+	p.setUpstream(&model.Upstream{
+		Peers: modelPeers(good, brieflyEjected), Ejection: model.Ejection{Failures: 1, Base: 300 * time.Millisecond},
+	})
 	p.push()
 	for brieflyEjected.requests.Load() == 0 {
 		p.send(defaultRequest())

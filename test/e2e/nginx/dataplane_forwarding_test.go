@@ -15,7 +15,8 @@ import (
 func forgedProxyHeaders() map[string]string {
 	forged := map[string]string{}
 	for _, name := range []string{
-		"Forwarded", "X-Forwarded-Prefix", "X-Forwarded-Ssl", "X-Forwarded-User", "X-Forwarded-Client-Cert", "X-Forwarded-By", "X-Forwarded-Server",
+		"Forwarded", "X-Forwarded-Prefix", "X-Forwarded-Ssl", "X-Forwarded-User", "X-Forwarded-Client-Cert",
+		"X-Forwarded-By", "X-Forwarded-Server",
 		"X-Forwarded-Uri", "X-Forwarded-Method", "X-Original-Url", "X-Rewrite-Url", "X-Client-Ip", "True-Client-Ip", "X-Forwarded-Email",
 		"X-Forwarded-Groups", "Ssl-Client-Verify", "Cf-Connecting-Ip", "X-Forwarded-Path", "Client-Ip", "X-Original-Host",
 		"X-Ssl-Client-S-Dn", "X-Client-Verify", "X-Userinfo",

@@ -31,7 +31,8 @@ func TestGoldensPassNginxT(t *testing.T) {
 			writeCertificateFiles(t, dir+"/state/default.crt", dir+"/state/default.key", "default.invalid")
 			writeBackendTLSFiles(t, conf, dir+"/run/tls")
 			product.Must(t, os.WriteFile(dir+"/nginx.conf", []byte(conf), 0o600))
-			out, err := exec.CommandContext(t.Context(), installedNginx(t).Binary, "-t", "-p", dir, "-c", dir+"/nginx.conf", "-e", dir+"/error.log").CombinedOutput()
+			out, err := exec.CommandContext(t.Context(), installedNginx(t).Binary, "-t", "-p", dir, "-c", dir+"/nginx.conf",
+				"-e", dir+"/error.log").CombinedOutput()
 			if err != nil {
 				t.Errorf("%v\n%s", err, out)
 			}
@@ -80,7 +81,8 @@ func adaptGoldenConfig(t *testing.T, text, dir string, layout nginxconf.Layout) 
 	if !layout.HTTP3 {
 		conf = regexp.MustCompile(`(?m)^ *(listen .* quic reuseport|http3_.*);\n`).ReplaceAllString(conf, "")
 	}
-	conf = regexp.MustCompile(`lua_package_path .*;`).ReplaceAllString(conf, fmt.Sprintf("lua_package_path \"%s/?.lua;%s\";", layout.LuaDir, layout.LuaPath))
+	conf = regexp.MustCompile(`lua_package_path .*;`).ReplaceAllString(conf,
+		fmt.Sprintf("lua_package_path \"%s/?.lua;%s\";", layout.LuaDir, layout.LuaPath))
 	conf = regexp.MustCompile(`lua_package_cpath .*;`).ReplaceAllString(conf, fmt.Sprintf("lua_package_cpath %q;", layout.LuaCPath))
 	for from, to := range map[string]string{"/run/headgate": "/run", "/var/lib/headgate": "/state", "/var/log/headgate": "/log"} {
 		conf = strings.ReplaceAll(conf, `"`+from, `"`+dir+to)

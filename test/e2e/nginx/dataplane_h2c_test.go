@@ -98,7 +98,8 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 	// Malformed HTTP/1.1 still gets 400, as does a preface in the middle of a connection.
 	for _, bad := range []string{
 		"GET * HTTP/1.1\r\n\r\n", "GET / HTTP/1.1\r\nHost: a.test\r\nContent-Length: x\r\n\r\n",
-		"POST / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\n\r\nx\r\n", "GET / HTTP/1.1\r\nHost: a.test\r\n\r\n" + http2.ClientPreface,
+		"POST / HTTP/1.1\r\nHost: a.test\r\nTransfer-Encoding: chunked\r\n\r\nx\r\n",
+		"GET / HTTP/1.1\r\nHost: a.test\r\n\r\n" + http2.ClientPreface,
 	} {
 		if got := p.sendRaw(bad); !strings.Contains(got, "HTTP/1.1 400 ") {
 			t.Errorf("%q: %q", bad, got)

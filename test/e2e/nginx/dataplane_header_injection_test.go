@@ -26,7 +26,9 @@ import (
 // randomHeaders returns random values for the request headers from which the proxy derives its own headers. Some values contain line
 // breaks or control characters. The first header is always the host.
 func randomHeaders(random *rand.Rand) (headers []hpack.HeaderField) {
-	harmless := []string{"a", "websocket", "h2c", "192.0.2.1", ":80", ", ", " ", "\t", "$host", "%0d%0a", `\r\n`, "\x85", "\xe5\x98\x8a", strings.Repeat("x", 300)}
+	harmless := []string{
+		"a", "websocket", "h2c", "192.0.2.1", ":80", ", ", " ", "\t", "$host", "%0d%0a", `\r\n`, "\x85", "\xe5\x98\x8a", strings.Repeat("x", 300),
+	}
 	hostile := []string{"\r", "\n", "\r\n", "\x00", "\r\n ", "\rEvil: 1", "\x0b", "\x7f"}
 	randomValue := func() (s string) {
 		for range random.IntN(4) {
@@ -40,7 +42,9 @@ func randomHeaders(random *rand.Rand) (headers []hpack.HeaderField) {
 	}
 	host := []string{"p.test", "p.test", "P.Test.:8080", "p.test" + randomValue(), "p.test:" + randomValue()}[random.IntN(5)]
 	headers = append(headers, hpack.HeaderField{Name: "host", Value: host})
-	names := []string{"upgrade", "x-request-id", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "x-scheme", "x-original-forwarded-for", "accept"}
+	names := []string{
+		"upgrade", "x-request-id", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "x-scheme", "x-original-forwarded-for", "accept",
+	}
 	for range random.IntN(4) {
 		headers = append(headers, hpack.HeaderField{Name: names[random.IntN(len(names))], Value: randomValue()})
 	}
@@ -65,13 +69,17 @@ func (p *testProxy) sendRawHTTP2(path string, headers []hpack.HeaderField) (body
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 	var block, frames bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
-	pseudoHeaders := []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":path", Value: path}, {Name: ":authority", Value: headers[0].Value}}
+	pseudoHeaders := []hpack.HeaderField{
+		{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":path", Value: path},
+		{Name: ":authority", Value: headers[0].Value},
+	}
 	for _, h := range slices.Concat(pseudoHeaders, headers[1:]) {
 		product.Must(p.t, encoder.WriteField(h))
 	}
 	framer := http2.NewFramer(&frames, conn)
 	product.Must(p.t, framer.WriteSettings())
-	product.Must(p.t, framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: block.Bytes(), EndStream: true, EndHeaders: true}))
+	product.Must(p.t,
+		framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: block.Bytes(), EndStream: true, EndHeaders: true}))
 	_, err = io.WriteString(conn, http2.ClientPreface+frames.String())
 	product.Must(p.t, err)
 	for {

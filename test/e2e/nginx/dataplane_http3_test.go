@@ -28,7 +28,8 @@ import (
 func startHTTP3Proxy(t *testing.T, settings model.Settings, hosts ...*model.Host) *testProxy {
 	t.Helper()
 	if found := installedNginx(t); !found.Features.HTTP3 {
-		t.Skipf("%s (nginx %s) has no HTTP/3, which needs %s: name one with HEADGATE_TEST_PROXY", found.Binary, found.Version, nginxproc.NeededForHTTP3)
+		t.Skipf("%s (nginx %s) has no HTTP/3, which needs %s: name one with HEADGATE_TEST_PROXY",
+			found.Binary, found.Version, nginxproc.NeededForHTTP3)
 	}
 	p, _ := startProxyWithHosts(t, settings, hosts...)
 	oldWorkers := p.workerPIDs()
@@ -73,7 +74,9 @@ func TestHTTP3(t *testing.T) {
 	port := fmt.Sprint(p.https.Port())
 	transport := p.quicClient()
 
-	got := p.sendOverHTTP3(transport, testRequest{host: "a.test", path: "/a/x?q=1", header: map[string]string{"X-Forwarded-For": "1.2.3.4", "Forwarded": "for=1.2.3.4"}})
+	got := p.sendOverHTTP3(transport, testRequest{
+		host: "a.test", path: "/a/x?q=1", header: map[string]string{"X-Forwarded-For": "1.2.3.4", "Forwarded": "for=1.2.3.4"},
+	})
 	if got.Proto != "HTTP/3.0" || got.Status != http.StatusOK || !got.Echoed() {
 		t.Fatalf("%s %d %s", got.Proto, got.Status, got.Body)
 	}
@@ -84,7 +87,8 @@ func TestHTTP3(t *testing.T) {
 		t.Errorf("the backend was asked for %s%s", got.Echo.Host, got.Echo.URI)
 	}
 	for name, want := range map[string]string{
-		"X-Forwarded-For": "127.0.0.1", "X-Forwarded-Port": port, "X-Forwarded-Proto": "https", "X-Forwarded-Host": "a.test:" + port, "Forwarded": "",
+		"X-Forwarded-For": "127.0.0.1", "X-Forwarded-Port": port, "X-Forwarded-Proto": "https",
+		"X-Forwarded-Host": "a.test:" + port, "Forwarded": "",
 		"X-Original-Forwarded-For": "1.2.3.4",
 	} {
 		if have := got.Echo.Header.Get(name); have != want {
@@ -99,8 +103,16 @@ func TestHTTP3(t *testing.T) {
 		{"no such path", testRequest{host: "a.test", path: "/b"}, 404},
 		{"no such host", testRequest{host: "b.test", path: "/a"}, 404},
 		{"a body", testRequest{host: "a.test", path: "/a", method: http.MethodPost, body: strings.NewReader(strings.Repeat("x", 300_000))}, 200},
-		{"a body of unknown length", testRequest{host: "a.test", path: "/a", method: http.MethodPost, body: io.LimitReader(strings.NewReader(strings.Repeat("x", 300_000)), 1<<20)}, 200},
-		{"too large a body", testRequest{host: "a.test", path: "/a", method: http.MethodPost, body: strings.NewReader(strings.Repeat("x", 1<<20+1))}, 413},
+		{
+			"a body of unknown length",
+			testRequest{
+				host: "a.test", path: "/a", method: http.MethodPost, body: io.LimitReader(strings.NewReader(strings.Repeat("x", 300_000)), 1<<20),
+			}, 200,
+		},
+		{
+			"too large a body",
+			testRequest{host: "a.test", path: "/a", method: http.MethodPost, body: strings.NewReader(strings.Repeat("x", 1<<20+1))}, 413,
+		},
 	} {
 		got := p.sendOverHTTP3(transport, r.testRequest)
 		if got.Status != r.status {
@@ -139,7 +151,9 @@ func TestHTTP3BehindProxies(t *testing.T) {
 	settings := defaultSettings()
 	settings.UseForwardedHeaders, settings.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	p := startHTTP3Proxy(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
-	got := p.sendOverHTTP3(p.quicClient(), testRequest{host: "a.test", path: "/", header: map[string]string{"X-Forwarded-For": "1.2.3.4", "X-Forwarded-Host": "shop.test"}})
+	got := p.sendOverHTTP3(p.quicClient(), testRequest{
+		host: "a.test", path: "/", header: map[string]string{"X-Forwarded-For": "1.2.3.4", "X-Forwarded-Host": "shop.test"},
+	})
 	if !got.Echoed() || got.Echo.Host != "shop.test" || got.Echo.Header.Get("X-Forwarded-For") != "1.2.3.4" {
 		t.Errorf("%d %s", got.Status, got.Body)
 	}

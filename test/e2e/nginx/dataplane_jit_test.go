@@ -49,14 +49,16 @@ end
 func TestHotPathIsCompiled_Integration(t *testing.T) {
 	t.Parallel()
 	vmdefPaths, err := filepath.Glob("/usr/*/luajit*/jit/vmdef.lua")
-	if openRestyPaths, _ := filepath.Glob("/usr/local/openresty/luajit/share/luajit*/jit/vmdef.lua"); err != nil || len(vmdefPaths)+len(openRestyPaths) == 0 {
+	openRestyPaths, _ := filepath.Glob("/usr/local/openresty/luajit/share/luajit*/jit/vmdef.lua")
+	if err != nil || len(vmdefPaths)+len(openRestyPaths) == 0 {
 		t.Fatalf("LuaJIT's vmdef.lua, which names the reasons: not found (%v)", err)
 	} else if len(vmdefPaths) == 0 {
 		vmdefPaths = openRestyPaths
 	}
 	settings := defaultSettings()
 	settings.RequestMetrics = true
-	p, _ := startProxyWithHosts(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")), newHost("b.test", newRoute(model.PathPrefix, "/b", "d/a/80")))
+	p, _ := startProxyWithHosts(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")),
+		newHost("b.test", newRoute(model.PathPrefix, "/b", "d/a/80")))
 	loaderPath, abortLogPath := filepath.Join(p.layout.LuaDir, "headgate/load.lua"), filepath.Join(p.dir, "aborts")
 	text, err := os.ReadFile(loaderPath)
 	product.Must(t, err)
@@ -64,7 +66,8 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 	if err := os.WriteFile(loaderPath, text, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	harmfulAbort := regexp.MustCompile(`(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S* (?:blacklisted at .*|leaving loop in root trace at a built-in)$`)
+	harmfulAbort := regexp.MustCompile(
+		`(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S* (?:blacklisted at .*|leaving loop in root trace at a built-in)$`)
 	hosts := []string{"a.test", "b.test"}
 	for round := range 6 { // restart nginx several times, because the compiled traces differ on each start
 		p.kill()

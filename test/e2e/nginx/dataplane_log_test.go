@@ -141,16 +141,20 @@ func TestCombinedAccessLog(t *testing.T) {
 	builtinLog := p.dir + "/own.log"
 	conf, err := os.ReadFile(p.dir + "/nginx.conf")
 	product.Must(t, err)
-	confWithBothLogs := bytes.Replace(conf, []byte("    access_log \""), []byte("    access_log "+builtinLog+" combined;\n    access_log \""), 1)
+	confWithBothLogs := bytes.Replace(conf, []byte("    access_log \""),
+		[]byte("    access_log "+builtinLog+" combined;\n    access_log \""), 1)
 	product.Must(t, os.WriteFile(p.dir+"/nginx.conf", confWithBothLogs, 0o600))
 	p.kill()
 	p.startNginx()
 	p.push()
 	versionAndHeaders := " HTTP/1.1\r\nHost: a.test\r\nConnection: close\r\n"
 	for _, request := range []string{
-		"GET /plain" + versionAndHeaders, "GET /all" + versionAndHeaders + "Referer: http://x.test/y\r\nUser-Agent: a \"b\r\nAuthorization: Basic YTpi\r\n",
-		"GET /empty" + versionAndHeaders + "Referer:\r\n", "GET /q?token=s3cret" + versionAndHeaders + "Referer: http://x.test/y?token=s3cret\r\n", "GET / HTTP/1.0\r\n",
-		"GET /odd\"\\%20" + versionAndHeaders, "GET /?token=s3cret?token=s3cret" + versionAndHeaders, "GET /" + strings.Repeat("long/", 1500) + "?token=s3cret" + versionAndHeaders,
+		"GET /plain" + versionAndHeaders,
+		"GET /all" + versionAndHeaders + "Referer: http://x.test/y\r\nUser-Agent: a \"b\r\nAuthorization: Basic YTpi\r\n",
+		"GET /empty" + versionAndHeaders + "Referer:\r\n",
+		"GET /q?token=s3cret" + versionAndHeaders + "Referer: http://x.test/y?token=s3cret\r\n", "GET / HTTP/1.0\r\n",
+		"GET /odd\"\\%20" + versionAndHeaders, "GET /?token=s3cret?token=s3cret" + versionAndHeaders,
+		"GET /" + strings.Repeat("long/", 1500) + "?token=s3cret" + versionAndHeaders,
 	} {
 		p.sendRaw(request + "\r\n")
 	}

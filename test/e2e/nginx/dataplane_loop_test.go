@@ -32,9 +32,11 @@ func TestForwardingLoopEndsWith508(t *testing.T) {
 	first.push()
 	second.push()
 	for name, r := range map[string]testRequest{
-		"HTTP/1":                       {path: "/"},
-		"HTTP/2":                       {path: "/", tls: true, http2: true},
-		"gRPC":                         {path: "/grpc", tls: true, http2: true, method: "POST", header: map[string]string{"Content-Type": "application/grpc"}},
+		"HTTP/1": {path: "/"},
+		"HTTP/2": {path: "/", tls: true, http2: true},
+		"gRPC": {
+			path: "/grpc", tls: true, http2: true, method: "POST", header: map[string]string{"Content-Type": "application/grpc"},
+		},
 		"WebSocket":                    {path: "/", header: map[string]string{"Connection": "Upgrade", "Upgrade": "websocket"}},
 		"a client that drops the mark": {path: "/", header: map[string]string{"Connection": "close, CDN-Loop"}},
 		"a CDN in front":               {path: "/", header: map[string]string{"CDN-Loop": "cdn.example; v=1"}},

@@ -109,29 +109,58 @@ func malformedCases() map[string]malformedCase {
 			wantLog: "upstream sent more data than specified"},
 		"a second answer behind the first": {handler: replyWith(ok+strings.Replace(ok, "ok\n", "no\n", 1), true), wantResponses: twice("200 ok"),
 			wantCounts: map[int]int{200: 2}, wantLog: "upstream sent more data than specified"},
-		"an answer behind one without a body": {handler: replyWith("HTTP/1.1 204 No Content\r\n\r\n"+ok, true), wantResponses: twice("204 "), wantCounts: map[int]int{204: 2},
-			wantLog: "upstream sent more data than specified"},
-		"length and chunks at once": {handler: replyWith(head("Content-Length: 3\r\nTransfer-Encoding: chunked")+"3\r\nok\n\r\n0\r\n\r\n", true), wantResponses: twice("200 ok"),
-			wantCounts: map[int]int{200: 2}},
-		"garbage in place of a chunk": {handler: replyWith(head("Transfer-Encoding: chunked")+"xyz\r\nok\n\r\n0\r\n\r\n", true), wantResponses: "broken", wantCounts: map[int]int{200: 1},
-			wantLog: "upstream sent invalid chunked response"},
-		"the end in the middle of chunks": {handler: replyWith(head("Transfer-Encoding: chunked")+"3\r\nok\n\r\n", false), wantResponses: "broken", wantCounts: map[int]int{200: 1},
-			wantLog: "upstream prematurely closed connection"},
-		"the end in the middle of a body": {handler: replyWith(head("Content-Length: 5")+"ok\n", false), wantResponses: "broken", wantCounts: map[int]int{200: 1},
-			wantLog: "upstream prematurely closed connection"},
-		"silence in the middle of a body": {handler: replyWith(head("Content-Length: 5")+"ok\n", true), wantResponses: "broken", wantCounts: map[int]int{200: 1},
-			wantLog: "upstream timed out"},
-		"the end in the middle of a head": {handler: replyWith("HTTP/1.1 200 OK\r\nContent-Le", false), wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
-			wantLog: "upstream prematurely closed connection while reading response header"},
+		"an answer behind one without a body": {
+			handler: replyWith("HTTP/1.1 204 No Content\r\n\r\n"+ok, true), wantResponses: twice("204 "), wantCounts: map[int]int{204: 2},
+			wantLog: "upstream sent more data than specified",
+		},
+		"length and chunks at once": {
+			handler:       replyWith(head("Content-Length: 3\r\nTransfer-Encoding: chunked")+"3\r\nok\n\r\n0\r\n\r\n", true),
+			wantResponses: twice("200 ok"),
+			wantCounts:    map[int]int{200: 2},
+		},
+		"garbage in place of a chunk": {
+			handler: replyWith(head("Transfer-Encoding: chunked")+"xyz\r\nok\n\r\n0\r\n\r\n", true), wantResponses: "broken",
+			wantCounts: map[int]int{200: 1},
+			wantLog:    "upstream sent invalid chunked response",
+		},
+		"the end in the middle of chunks": {
+			handler: replyWith(head("Transfer-Encoding: chunked")+"3\r\nok\n\r\n", false), wantResponses: "broken", wantCounts: map[int]int{200: 1},
+			wantLog: "upstream prematurely closed connection",
+		},
+		"the end in the middle of a body": {
+			handler: replyWith(head("Content-Length: 5")+"ok\n", false), wantResponses: "broken", wantCounts: map[int]int{200: 1},
+			wantLog: "upstream prematurely closed connection",
+		},
+		"silence in the middle of a body": {
+			handler: replyWith(head("Content-Length: 5")+"ok\n", true), wantResponses: "broken", wantCounts: map[int]int{200: 1},
+			wantLog: "upstream timed out",
+		},
+		"the end in the middle of a head": {
+			handler: replyWith("HTTP/1.1 200 OK\r\nContent-Le", false), wantResponses: twice("502 "),
+			wantCounts: map[int]int{502: 2}, wantFailures: 2,
+			wantLog: "upstream prematurely closed connection while reading response header",
+		},
 		"the end at once": {handler: replyWith("", false), wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
 			wantLog: "upstream prematurely closed connection while reading response header"},
-		"silence": {handler: replyWith("", true), wantResponses: twice("504 "), wantCounts: map[int]int{504: 2}, wantFailures: 2, wantLog: "upstream timed out"},
-		"a head of 64 KiB": {handler: replyWith(head("X: "+strings.Repeat("x", 64<<10)), true), wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
-			wantLog: "upstream sent too big header"},
-		"a NUL in the head": {handler: replyWith(head("X: a\x00b\r\nContent-Length: 0"), true), wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
-			wantLog: "upstream sent invalid header"},
+		"silence": {
+			handler: replyWith("", true), wantResponses: twice("504 "), wantCounts: map[int]int{504: 2}, wantFailures: 2,
+			wantLog: "upstream timed out",
+		},
+		"a head of 64 KiB": {
+			handler: replyWith(head("X: "+strings.Repeat("x", 64<<10)), true), wantResponses: twice("502 "),
+			wantCounts: map[int]int{502: 2}, wantFailures: 2,
+			wantLog: "upstream sent too big header",
+		},
+		"a NUL in the head": {
+			handler: replyWith(head("X: a\x00b\r\nContent-Length: 0"), true), wantResponses: twice("502 "),
+			wantCounts: map[int]int{502: 2}, wantFailures: 2,
+			wantLog: "upstream sent invalid header",
+		},
 		// nginx treats a response that is not HTTP/1 as HTTP/0.9, which has no status line, and records it as status 9.
-		"no HTTP": {handler: replyWith("hello\r\n\r\n", false), wantResponses: "broken", wantCounts: map[int]int{9: 2}, wantFailures: 2, wantLog: "upstream sent no valid HTTP/1.0 header"},
+		"no HTTP": {
+			handler: replyWith("hello\r\n\r\n", false), wantResponses: "broken", wantCounts: map[int]int{9: 2}, wantFailures: 2,
+			wantLog: "upstream sent no valid HTTP/1.0 header",
+		},
 	}
 }
 
@@ -189,7 +218,8 @@ func TestMalformedBackendResponses(t *testing.T) {
 			}
 			logged := false
 			for line := range strings.Lines(p.errorLog()) {
-				logged = logged || strings.Contains(line, c.wantLog) && strings.Contains(line, addresses[name].Address.String()) && strings.Contains(line, host)
+				logged = logged || strings.Contains(line, c.wantLog) && strings.Contains(line, addresses[name].Address.String()) &&
+					strings.Contains(line, host)
 			}
 			if c.wantLog != "" && !logged {
 				t.Errorf("no line of the error log says %q of %s and %s", c.wantLog, addresses[name].Address, host)
@@ -205,7 +235,8 @@ func (p *testProxy) sendPipelined(t *testing.T, host string) []string {
 	product.Must(t, err)
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
-	_, err = fmt.Fprintf(conn, "POST /1 HTTP/1.1\r\nHost: %[1]s\r\nContent-Length: 4\r\n\r\nbodyGET /2 HTTP/1.1\r\nHost: %[1]s\r\nConnection: close\r\n\r\n", host)
+	_, err = fmt.Fprintf(conn,
+		"POST /1 HTTP/1.1\r\nHost: %[1]s\r\nContent-Length: 4\r\n\r\nbodyGET /2 HTTP/1.1\r\nHost: %[1]s\r\nConnection: close\r\n\r\n", host)
 	product.Must(t, err)
 	var got []string
 	for r := bufio.NewReader(conn); ; {
@@ -281,7 +312,8 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 	p.push()
 	for name := range texts {
 		t.Run(name, func(t *testing.T) {
-			got := p.sendRaw(fmt.Sprintf("GET /1 HTTP/1.1\r\nHost: %s\r\n\r\nGET /2 HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n", hosts[name], hosts["sentinel"]))
+			got := p.sendRaw(fmt.Sprintf("GET /1 HTTP/1.1\r\nHost: %s\r\n\r\nGET /2 HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n",
+				hosts[name], hosts["sentinel"]))
 			if strings.Contains(got, "smuggled") || strings.Contains(got, "hello") {
 				t.Errorf("the client read %q", got)
 			}
@@ -309,7 +341,8 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 					return nil
 				})
 			}
-			if want := fmt.Sprintf("endpoint %s of d/%s/80 answers with status", peers[name].Address, hosts[name]); !strings.Contains(p.errorLog(), want) {
+			want := fmt.Sprintf("endpoint %s of d/%s/80 answers with status", peers[name].Address, hosts[name])
+			if !strings.Contains(p.errorLog(), want) {
 				t.Errorf("the error log lacks: %s", want)
 			}
 		})
@@ -333,7 +366,8 @@ func TestStrictModeAllowsWebSockets(t *testing.T) {
 	settings := defaultSettings()
 	settings.StrictAnswers = true
 	p := startProxy(t, settings)
-	peer := startRawPeer(t, replyWith("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nthrough the tunnel", false))
+	peer := startRawPeer(t,
+		replyWith("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nthrough the tunnel", false))
 	p.model.Hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peer}})
 	p.push()
@@ -348,7 +382,9 @@ func TestStrictModeAllowsWebSockets(t *testing.T) {
 func TestLateContinue(t *testing.T) {
 	t.Parallel()
 	const ok = "HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nok\n"
-	for name, text := range map[string]string{"100": "HTTP/1.1 100 Continue\r\n\r\n", "103": "HTTP/1.1 103 Early Hints\r\nLink: </x>\r\n\r\n"} {
+	for name, text := range map[string]string{
+		"100": "HTTP/1.1 100 Continue\r\n\r\n", "103": "HTTP/1.1 103 Early Hints\r\nLink: </x>\r\n\r\n",
+	} {
 		t.Run(name, func(t *testing.T) {
 			late := func(conn net.Conn, r *bufio.Reader, head string) bool {
 				if strings.HasPrefix(head, "POST") {
@@ -361,7 +397,10 @@ func TestLateContinue(t *testing.T) {
 				r.Timeouts.Read = 2 * time.Second // only the timeout may tell nginx that such a response has ended
 			})
 			for range 4 {
-				got := p.send(testRequest{host: "a.test", path: "/", method: http.MethodPost, body: strings.NewReader("body"), header: map[string]string{"Expect": "100-continue"}})
+				got := p.send(testRequest{
+					host: "a.test", path: "/", method: http.MethodPost, body: strings.NewReader("body"),
+					header: map[string]string{"Expect": "100-continue"},
+				})
 				if got.Status != 200 || got.Body != "ok\n" {
 					t.Errorf("the first client: %d %q", got.Status, got.Body)
 				}

@@ -201,7 +201,8 @@ func (p *testProxy) checkAgainstDocumentation(families map[string]*dto.MetricFam
 	}
 	for _, name := range []string{
 		"headgate_proxy_connections", "headgate_proxy_websockets", "headgate_proxy_workers", "headgate_proxy_revision",
-		"headgate_proxy_dict_capacity_bytes", "headgate_proxy_dict_free_bytes", "headgate_proxy_metrics_dropped_total", "headgate_proxy_upstream_peers",
+		"headgate_proxy_dict_capacity_bytes", "headgate_proxy_dict_free_bytes", "headgate_proxy_metrics_dropped_total",
+		"headgate_proxy_upstream_peers",
 	} {
 		if len(families[name].GetMetric()) == 0 {
 			p.t.Errorf("%s is not exported", name)
@@ -324,7 +325,8 @@ func TestWebSocketMetrics(t *testing.T) {
 	_ = conns[2].Close()
 	awaitOpenWebSockets(0)
 	families := p.awaitRequestCount(4)
-	if got := valuesByLabels(families[requestsTotalMetric])["host=a.test,ingress=d/one,kind=Ingress,method=GET,port=80,service=a,status=101"]; got != 3 {
+	if got := valuesByLabels(
+		families[requestsTotalMetric])["host=a.test,ingress=d/one,kind=Ingress,method=GET,port=80,service=a,status=101"]; got != 3 {
 		t.Errorf("%v requests of status 101", got)
 	}
 	if got := sumOfValues(families["headgate_proxy_request_duration_seconds"]); got != 1 {
@@ -360,7 +362,8 @@ func TestExplainRequestsLeaveNoStateBehind(t *testing.T) {
 	}
 	const times = 10
 	for range times {
-		_ = sendRaw("unix", p.layout.ExplainSocket(model.HTTP), "PROXY TCP4 127.0.0.1 127.0.0.1 4000 80\r\nGET /x HTTP/1.1\r\nHost: a.test\r\n\r\n").Close()
+		_ = sendRaw("unix", p.layout.ExplainSocket(model.HTTP),
+			"PROXY TCP4 127.0.0.1 127.0.0.1 4000 80\r\nGET /x HTTP/1.1\r\nHost: a.test\r\n\r\n").Close()
 	}
 	for range times {
 		_ = sendRaw("tcp", p.http.String(), "GET /x HTTP/1.1\r\nHost: nobody.test\r\n"+upgrade).Close()

@@ -26,7 +26,8 @@ import (
 // serveGRPCEcho echoes each message of a gRPC stream, and ends with trailers. The header X-Saw summarizes the request.
 func serveGRPCEcho(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/grpc")
-	w.Header().Set("X-Saw", strings.Join([]string{r.Proto, r.Host, r.Header.Get("X-Metadata"), r.Header.Get("X-Forwarded-For"), r.Header.Get("Te")}, "|"))
+	w.Header().Set("X-Saw",
+		strings.Join([]string{r.Proto, r.Host, r.Header.Get("X-Metadata"), r.Header.Get("X-Forwarded-For"), r.Header.Get("Te")}, "|"))
 	w.Header().Set("Trailer", "Grpc-Status, Grpc-Message")
 	flush := http.NewResponseController(w).Flush
 	for {
@@ -138,7 +139,8 @@ func TestHTTPSBackends(t *testing.T) {
 		Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: otherCA.pool(),
 		MaxVersion: tls.VersionTLS12, // TLS 1.3 rejects a client after the handshake, which nginx logs as critical
 	}, nil)
-	tls13Only := startRecordingBackend(t, &tls.Config{Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}, MinVersion: tls.VersionTLS13}, nil)
+	tls13Only := startRecordingBackend(t,
+		&tls.Config{Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}, MinVersion: tls.VersionTLS13}, nil)
 	certificate, key := otherCA.issuePEM("client")
 	identities := []*model.Identity{
 		{ID: "00000000000a", CA: backendCA.pem, Verify: true, Name: "api.internal"},
@@ -152,7 +154,8 @@ func TestHTTPSBackends(t *testing.T) {
 		return routeWithProfile(path, upstream, model.Profile{Protocol: model.ProtocolHTTPS, Identity: id})
 	}
 	h := newHost("t.test",
-		route("/verified", "d/plain/443", "00000000000a"), route("/ca", "d/plain/443", "00000000000b"), route("/name", "d/plain/443", "00000000000c"),
+		route("/verified", "d/plain/443", "00000000000a"), route("/ca", "d/plain/443", "00000000000b"),
+		route("/name", "d/plain/443", "00000000000c"),
 		route("/blind", "d/plain/443", ""), route("/sni", "d/plain/443", "00000000000e"), route("/old", "d/plain/443", "00000000000f"),
 		route("/client", "d/strict/443", "00000000000d"), route("/nobody", "d/strict/443", "00000000000a"),
 		route("/new", "d/only13/443", ""), route("/mismatch", "d/only13/443", "00000000000f"),
@@ -160,7 +163,8 @@ func TestHTTPSBackends(t *testing.T) {
 	p := startProxyWithModel(t, defaultSettings(), model.Model{
 		Identities: identities, Hosts: []*model.Host{h},
 		Upstreams: sorted.Of(
-			upstreamAt("d/only13/443", tls13Only.address), upstreamAt("d/plain/443", ordinary.address), upstreamAt("d/strict/443", needsClientCert.address),
+			upstreamAt("d/only13/443", tls13Only.address), upstreamAt("d/plain/443", ordinary.address),
+			upstreamAt("d/strict/443", needsClientCert.address),
 		),
 	})
 	for _, c := range []struct {
@@ -190,7 +194,8 @@ func TestHTTPSBackends(t *testing.T) {
 func TestIdentitiesShareNoConnection(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t, "ca")
-	peer := startRecordingBackend(t, &tls.Config{Certificates: []tls.Certificate{ca.keyPair("a.internal")}, ClientAuth: tls.RequestClientCert}, discardBody)
+	peer := startRecordingBackend(t,
+		&tls.Config{Certificates: []tls.Certificate{ca.keyPair("a.internal")}, ClientAuth: tls.RequestClientCert}, discardBody)
 	cleartext := startRecordingBackend(t, nil, discardBody)
 	m := model.Model{Upstreams: sorted.Of(upstreamAt("d/clear/80", cleartext.address), upstreamAt("d/peer/443", peer.address))}
 	h := newHost("k.test")
@@ -295,7 +300,8 @@ func TestFastCGI(t *testing.T) {
 	t.Parallel()
 	address := startFastCGIBackend(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
-		seen := map[string]string{"METHOD": r.Method, "HOST": r.Host, "URI": r.URL.RequestURI(), "BODY": fmt.Sprint(len(body)), "REMOTE": strings.Split(r.RemoteAddr, ":")[0]}
+		seen := map[string]string{"METHOD": r.Method, "HOST": r.Host, "URI": r.URL.RequestURI(), "BODY": fmt.Sprint(
+			len(body)), "REMOTE": strings.Split(r.RemoteAddr, ":")[0]}
 		for name, value := range fcgi.ProcessEnv(r) {
 			seen[name] = value
 		}
@@ -310,7 +316,8 @@ func TestFastCGI(t *testing.T) {
 	}))
 	specialCharacters := `a"b\c';{}#`
 	params := &model.FastCGI{ID: "0123456789ab", Index: "start.php", Params: []model.FastCGIParam{
-		{Name: "APP_EVIL", Value: specialCharacters}, {Name: "APP_HOST", Variable: "host"}, {Name: "APP_SCRIPT", Variable: "fastcgi_script_name"}, {Name: "SCRIPT_FILENAME", Value: "/var/www/index.php"},
+		{Name: "APP_EVIL", Value: specialCharacters}, {Name: "APP_HOST", Variable: "host"},
+		{Name: "APP_SCRIPT", Variable: "fastcgi_script_name"}, {Name: "SCRIPT_FILENAME", Value: "/var/www/index.php"},
 		{Name: "SERVER_NAME", Value: "own.name"},
 	}}
 	p := startProxyWithModel(t, defaultSettings(), model.Model{
@@ -337,7 +344,8 @@ func TestFastCGI(t *testing.T) {
 		t.Fatalf("%d %v", got.Status, got.Header)
 	}
 	for name, want := range map[string]string{
-		"METHOD": "POST", "HOST": "f.test", "URI": "/app/?q=1", "BODY": "100000", "REMOTE": "127.0.0.1", "APP_EVIL": specialCharacters, "APP_HOST": "f.test",
+		"METHOD": "POST", "HOST": "f.test", "URI": "/app/?q=1", "BODY": "100000", "REMOTE": "127.0.0.1",
+		"APP_EVIL": specialCharacters, "APP_HOST": "f.test",
 		"SCRIPT_FILENAME": "/var/www/index.php", "APP_SCRIPT": "/app/start.php", "SERVER_NAME": "own.name", "DOCUMENT_URI": "/app/",
 		"GATEWAY_INTERFACE": "CGI/1.1", "REDIRECT_STATUS": "200", "REQUEST_SCHEME": "http", "Header X-Forwarded-For": "127.0.0.1",
 		"Header X-Real-Ip": "127.0.0.1", "Header X-Original-Forwarded-For": "6.6.6.6", "Header X-Own": "mine", "Header X-Forwarded-Proto": "http",
@@ -351,11 +359,15 @@ func TestFastCGI(t *testing.T) {
 		seen["REQUEST_SCHEME"] != "https" {
 		t.Errorf("a status of the peer: %d, %v", got.Status, seen)
 	}
-	if _, seen = sendAndDecode(testRequest{host: "f.test", path: "/bare/x.php"}); seen["URI"] != "/bare/x.php" || seen["SERVER_NAME"] != "f.test" {
+	_, seen = sendAndDecode(testRequest{host: "f.test", path: "/bare/x.php"})
+	if seen["URI"] != "/bare/x.php" || seen["SERVER_NAME"] != "f.test" {
 		t.Errorf("without parameters: %v", seen)
 	}
 	// FastCGI needs the body's length, so nginx must buffer a chunked request. MultiReader hides the length from the client.
-	if _, seen = sendAndDecode(testRequest{method: http.MethodPut, host: "f.test", path: "/app/x", body: io.MultiReader(bytes.NewReader(make([]byte, 70_000)))}); seen["BODY"] != "70000" {
+	_, seen = sendAndDecode(testRequest{
+		method: http.MethodPut, host: "f.test", path: "/app/x", body: io.MultiReader(bytes.NewReader(make([]byte, 70_000))),
+	})
+	if seen["BODY"] != "70000" {
 		t.Errorf("chunks: %v", seen)
 	}
 }
@@ -428,7 +440,9 @@ func TestXAccelRedirectIsIgnored(t *testing.T) {
 	})
 	p := startProxyWithModel(t, defaultSettings(), model.Model{
 		Upstreams: sorted.Of(upstreamAt("d/a/80", peer.address)),
-		Hosts:     []*model.Host{newHost("x.test", routeWithProfile("/plain", "d/a/80", model.Profile{}), routeWithProfile("/named", "d/a/80", target))},
+		Hosts: []*model.Host{
+			newHost("x.test", routeWithProfile("/plain", "d/a/80", model.Profile{}), routeWithProfile("/named", "d/a/80", target)),
+		},
 	})
 	for _, path := range []string{"/plain", "/named"} {
 		for _, want := range []string{"@" + target.Name(), "/named", "/nowhere"} {
@@ -452,7 +466,8 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 		}
 	})
 	p := startProxyWithModel(t, defaultSettings(), model.Model{
-		Upstreams: sorted.Of(upstreamAt("d/a/80", startRecordingBackend(t, nil, cookies).address), upstreamAt("d/php/80", startFastCGIBackend(t, cookies))),
+		Upstreams: sorted.Of(upstreamAt("d/a/80", startRecordingBackend(t, nil, cookies).address),
+			upstreamAt("d/php/80", startFastCGIBackend(t, cookies))),
 		Hosts: []*model.Host{newHost("b.test",
 			routeWithProfile("/default", "d/a/80", model.Profile{}),
 			routeWithProfile("/stored", "d/a/80", model.Profile{Buffering: true, BufferSize: 8, Buffers: 2, BusyBuffers: 8}),
@@ -465,9 +480,14 @@ func TestBuffersHoldLargeHeaders(t *testing.T) {
 	for _, c := range []struct {
 		path          string
 		cookies, want int
-	}{{"/default", 4, 200}, {"/stored", 4, 200}, {"/grpc", 4, 200}, {"/fastcgi", 4, 200}, {"/default", 10, 502}, {"/large", 10, 200}, {"/small", 1, 502}} {
+	}{
+		{"/default", 4, 200}, {"/stored", 4, 200}, {"/grpc", 4, 200}, {"/fastcgi", 4, 200}, {"/default", 10, 502},
+		{"/large", 10, 200}, {"/small", 1, 502},
+	} {
 		for _, http2 := range []bool{false, true} {
-			got := p.send(testRequest{host: "b.test", path: c.path, header: map[string]string{"Cookies": strconv.Itoa(c.cookies)}, tls: http2, http2: http2})
+			got := p.send(testRequest{
+				host: "b.test", path: c.path, header: map[string]string{"Cookies": strconv.Itoa(c.cookies)}, tls: http2, http2: http2,
+			})
 			if n := len(got.Header.Values("Set-Cookie")); got.Status != c.want || c.want == 200 && n != c.cookies {
 				t.Errorf("%s with %d cookies, HTTP/2 %t: status %d with %d cookies, want %d", c.path, c.cookies, http2, got.Status, n, c.want)
 			}

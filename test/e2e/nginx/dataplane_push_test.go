@@ -66,8 +66,14 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 		{"garbage", pushHeaders(9, "1", "1/1"), []byte("hello"), 400, "record"},
 		{"a record that is cut short", pushHeaders(9, "1", "1/1"), commit("9")[:6], 400, "record"},
 		{"a pointer to nothing", pushHeaders(9, "1", "1/1"), append(danglingPointer, commit("9")...), 400, "record"},
-		{"a foreign key", pushHeaders(9, "1", "1/1"), encodeRecords([]luastate.Record{{Op: luastate.OpPointer, Key: "boot", Value: []byte(strings.Repeat("0", 32))}}), 400, "record"},
-		{"a delete before the commit", pushHeaders(9, "1", "1/1"), encodeRecords([]luastate.Record{{Op: luastate.OpDelete, Key: "host/a.test"}}), 400, "record"},
+		{
+			"a foreign key", pushHeaders(9, "1", "1/1"),
+			encodeRecords([]luastate.Record{{Op: luastate.OpPointer, Key: "boot", Value: []byte(strings.Repeat("0", 32))}}), 400, "record",
+		},
+		{
+			"a delete before the commit", pushHeaders(9, "1", "1/1"),
+			encodeRecords([]luastate.Record{{Op: luastate.OpDelete, Key: "host/a.test"}}), 400, "record",
+		},
 	} {
 		response := p.mustCallControl(http.MethodPut, "/v1/state", c.header, c.body)
 		if response.Status != c.status || errorCode(response) != c.reason {
@@ -111,7 +117,8 @@ func TestInterruptedPush(t *testing.T) {
 	if got := p.get("a.test", "/"); got.Status != 200 {
 		t.Errorf("the old state: %d", got.Status)
 	}
-	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("3/%d", n)), parts[2]); response.Status != 409 ||
+	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("3/%d", n)),
+		parts[2]); response.Status != 409 ||
 		errorCode(response) != "base" {
 		t.Errorf("a part is left out: %d %s", response.Status, response.Body)
 	}
@@ -241,7 +248,8 @@ func TestStateLog(t *testing.T) {
 	bothPushes := append(firstPush[:len(firstPush):len(firstPush)], encodeLogPush(6, delta)...)
 	corrupted := append([]byte(nil), bothPushes...)
 	corrupted[len(corrupted)-1] ^= 1
-	otherSchema := append([]byte("HGSTATE1"), encodeLogPush(5, append([]luastate.Record{{Op: luastate.OpBody, Key: "schema", Value: []byte("2")}}, full[1:]...))...)
+	otherSchema := append([]byte("HGSTATE1"),
+		encodeLogPush(5, append([]luastate.Record{{Op: luastate.OpBody, Key: "schema", Value: []byte("2")}}, full[1:]...))...)
 
 	for _, c := range []struct {
 		name                     string
@@ -253,7 +261,10 @@ func TestStateLog(t *testing.T) {
 	}{
 		{"two pushes", bothPushes, "log", 6, false, 200, 200},
 		{"the second is cut within a batch", bothPushes[:len(bothPushes)-3], "log", 5, true, 200, 404},
-		{"the second is cut between batches", append(firstPush[:len(firstPush):len(firstPush)], encodeLogBatch(0, 6, encodeRecords(schema))...), "log", 5, true, 200, 404},
+		{
+			"the second is cut between batches", append(firstPush[:len(firstPush):len(firstPush)], encodeLogBatch(0, 6, encodeRecords(schema))...),
+			"log", 5, true, 200, 404,
+		},
 		{"the second has a wrong checksum", corrupted, "log", 5, true, 200, 404},
 		{"the first is cut", firstPush[:len(firstPush)-1], "empty", 0, true, 503, 503},
 		{"only the magic", firstPush[:8], "empty", 0, false, 503, 503},
@@ -447,7 +458,8 @@ func TestPeersGoneAtPick(t *testing.T) {
 // is acknowledged, the deleted hosts must be gone, whether they matched by name, by wildcard or as the default host.
 func TestDeletesInALaterPart(t *testing.T) {
 	t.Parallel()
-	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("", newRoute(model.PathPrefix, "/", "d/a/80")), newHost("*.w.test", newRoute(model.PathPrefix, "/", "d/a/80")),
+	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("", newRoute(model.PathPrefix, "/", "d/a/80")),
+		newHost("*.w.test", newRoute(model.PathPrefix, "/", "d/a/80")),
 		newHost("h.test", newRoute(model.PathPrefix, "/", "d/a/80")), newHost("stays.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	names := []string{"h.test", "x.w.test", "anything.test"}
 	// unexpectedResponses lists the responses with another status than want. It uses many new connections, to reach both workers.
@@ -469,13 +481,15 @@ func TestDeletesInALaterPart(t *testing.T) {
 	deletes := []luastate.Record{
 		{Op: luastate.OpDelete, Key: "host/"}, {Op: luastate.OpDelete, Key: "host/*.w.test"}, {Op: luastate.OpDelete, Key: "host/h.test"},
 	}
-	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"), encodeRecords(commit)); response.Status != http.StatusAccepted {
+	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"),
+		encodeRecords(commit)); response.Status != http.StatusAccepted {
 		t.Fatalf("first part: %d %s", response.Status, response.Body)
 	}
 	if unexpected := unexpectedResponses(200); unexpected != "" {
 		t.Errorf("between the parts: %s", unexpected)
 	}
-	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "2/2"), encodeRecords(deletes)); response.Status != http.StatusOK {
+	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "2/2"),
+		encodeRecords(deletes)); response.Status != http.StatusOK {
 		t.Fatalf("second part: %d %s", response.Status, response.Body)
 	}
 	if unexpected := unexpectedResponses(404); unexpected != "" {
@@ -579,7 +593,8 @@ func TestLargePush(t *testing.T) {
 		served <- n
 	}()
 	for i, part := range parts {
-		if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, len(parts))), part); response.Status >= 300 {
+		response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(2, "1", fmt.Sprintf("%d/%d", i+1, len(parts))), part)
+		if response.Status >= 300 {
 			t.Fatalf("part %d: %d %s", i+1, response.Status, response.Body)
 		}
 	}
@@ -614,7 +629,8 @@ func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 			{Op: luastate.OpPointer, Key: "host/b.test", Value: []byte(hash)},
 			{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)},
 		}
-		response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(revision, strconv.FormatUint(revision-1, 10), "1/1"), encodeRecords(records))
+		response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(revision, strconv.FormatUint(revision-1, 10), "1/1"),
+			encodeRecords(records))
 		if response.Status != 200 {
 			t.Fatalf("%s: %d %s", body, response.Status, response.Body)
 		}

@@ -15,7 +15,9 @@ func TestThousandsOfRegexes(t *testing.T) {
 	host.Regex = true
 	// Each route rewrites the path to /<index of the route>/<first capture group>, so the backend's URI shows which route matched.
 	addRoute := func(pattern string) {
-		host.Routes = append(host.Routes, newRoute(model.PathRegex, pattern, "d/a/80", model.RewritePath{Parts: []model.RewritePart{{Literal: fmt.Sprintf("/%d/", len(host.Routes))}, {Group: 1}}}))
+		host.Routes = append(host.Routes,
+			newRoute(model.PathRegex, pattern,
+				"d/a/80", model.RewritePath{Parts: []model.RewritePart{{Literal: fmt.Sprintf("/%d/", len(host.Routes))}, {Group: 1}}}))
 	}
 	for i := range 1000 {
 		addRoute(fmt.Sprintf(`/[a-z]+/x%d/(\d{2})$`, i))
@@ -24,7 +26,8 @@ func TestThousandsOfRegexes(t *testing.T) {
 	}
 	p, _ := startProxyWithHosts(t, defaultSettings(), host)
 	for path, want := range map[string]string{
-		"/shop/x0/12": "/0/12", "/shop/x999/12": "/2997/12", "/SHOP/X500/34": "/1500/34", "/Letter77/a": "/232/a", "/aa/y42": "/128/a", "/or999/b": "/2999/",
+		"/shop/x0/12": "/0/12", "/shop/x999/12": "/2997/12", "/SHOP/X500/34": "/1500/34", "/Letter77/a": "/232/a",
+		"/aa/y42": "/128/a", "/or999/b": "/2999/",
 		"/shop/x999/123": "", "/letter77/a": "", "/ab/y42": "", // no route matches these paths
 	} {
 		got := p.get("re.test", path)

@@ -61,7 +61,8 @@ func TestSlowClientsAppearInMetrics(t *testing.T) {
 	p.eventually("the metrics show the connections", func() error {
 		state := valuesByLabels(p.metrics()["headgate_proxy_connections"])
 		// These are lower bounds, because the metrics request itself counts as a writing connection.
-		if state["state=active"] < 4*clientsPerKind || state["state=waiting"] < clientsPerKind || state["state=reading"] < clientsPerKind || state["state=writing"] < clientsPerKind {
+		if state["state=active"] < 4*clientsPerKind || state["state=waiting"] < clientsPerKind || state["state=reading"] < clientsPerKind ||
+			state["state=writing"] < clientsPerKind {
 			return fmt.Errorf("%v", state)
 		}
 		return nil

@@ -66,7 +66,8 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 		if got := p.send(defaultRequest()); got.Status != 200 {
 			t.Errorf("with %q moved: %d", c.field, got.Status)
 		}
-		if got := p.startUpload("a.test", "/", "Transfer-Encoding: chunked", "1\r\nx\r\n0\r\n\r\n").readResponse(); got.StatusCode != 200 || got.Body.Close() != nil {
+		if got := p.startUpload("a.test", "/", "Transfer-Encoding: chunked", "1\r\nx\r\n0\r\n\r\n").readResponse(); got.StatusCode != 200 ||
+			got.Body.Close() != nil {
 			t.Errorf("with %q moved, a body of unknown length: %d", c.field, got.StatusCode)
 		}
 		write(string(original))

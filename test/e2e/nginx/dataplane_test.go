@@ -456,7 +456,8 @@ func TestCertificatesBySNI(t *testing.T) {
 		return &model.Host{Name: name, TLS: true, Certificate: id}
 	}
 	p.model.Certificates = []*model.Certificate{
-		selfSignedCertificate(t, "d/exact", "exact"), selfSignedCertificate(t, "d/wild", "wild"), selfSignedCertificate(t, "d/fallback", "fallback"),
+		selfSignedCertificate(t, "d/exact", "exact"), selfSignedCertificate(t, "d/wild", "wild"),
+		selfSignedCertificate(t, "d/fallback", "fallback"),
 	}
 	p.model.Hosts = []*model.Host{
 		tlsHost("a.foo.test", "d/exact"), tlsHost("*.foo.test", "d/wild"), tlsHost("gone.test", "d/gone"), tlsHost("own.test", ""),
@@ -573,8 +574,9 @@ func TestAccessLogOmitsQueryStrings(t *testing.T) {
 	p.send(testRequest{host: "a.test", path: "/login?token=s3cret", header: map[string]string{
 		"Referer": "https://x.test/page?code=s3cret", "Authorization": "Bearer s3cret", "Cookie": "id=s3cret", "X-Request-ID": "id7",
 	}})
-	want := regexp.MustCompile(`^127\.0\.0\.1 - - \[[^]]+\] "GET /login HTTP/1\.1" 200 \d+ "https://x\.test/page" "Go-http-client/1\.1" \d+ [\d.]+ \[d/a/80\] \[\] ` +
-		regexp.QuoteMeta(echoBackend.address.String()) + ` \d+ [\d.]+ 200 id7\n$`)
+	want := regexp.MustCompile(
+		`^127\.0\.0\.1 - - \[[^]]+\] "GET /login HTTP/1\.1" 200 \d+ "https://x\.test/page" "Go-http-client/1\.1" \d+ [\d.]+ \[d/a/80\] \[\] ` +
+			regexp.QuoteMeta(echoBackend.address.String()) + ` \d+ [\d.]+ 200 id7\n$`)
 	p.eventually("the request is logged", func() error {
 		b, err := os.ReadFile(p.layout.AccessLog)
 		if err == nil && (!want.Match(b) || bytes.Contains(b, []byte("s3cret"))) {

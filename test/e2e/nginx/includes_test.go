@@ -28,7 +28,9 @@ func newIncludeValidator(t *testing.T) includes.Validator {
 		Modules: nginx.Modules, PIDFile: dir + "/nginx.pid", TempDir: dir, ControlSocket: dir + "/control.sock", ErrorLog: "stderr",
 		LuaDir: dir, LuaBuild: "0", TLSDir: dir + "/tls",
 	}
-	proxy := nginxproc.New(nginxproc.Config{Binary: nginx.Binary, Prefix: dir, Conf: dir + "/nginx.conf", FilesDir: layout.TLSDir, Sockets: layout.Sockets()})
+	proxy := nginxproc.New(nginxproc.Config{
+		Binary: nginx.Binary, Prefix: dir, Conf: dir + "/nginx.conf", FilesDir: layout.TLSDir, Sockets: layout.Sockets(),
+	})
 	return includes.Validator{Dir: t.TempDir(), Layout: layout, Test: proxy.Test, Model: &model.Model{
 		Settings:  model.Settings{WorkerConnections: 64, StateMemoryBytes: 1 << 20, ClientBodyTimeout: time.Minute},
 		Listeners: []model.Listener{{Scheme: model.HTTP, Address: netip.MustParseAddrPort(product.FreeAddress(t))}},
@@ -62,7 +64,8 @@ func TestIncludesAreValidatedIndividually(t *testing.T) {
 		{
 			name: "mistakes of all kinds",
 			written: files{
-				"http/a.conf": site + "\n}", "http/b.conf": "\nsendfile off;", "http/c d.conf": "", "main/open.conf": "", "server/b.conf": "\n\nadd_header X ${other};",
+				"http/a.conf": site + "\n}", "http/b.conf": "\nsendfile off;", "http/c d.conf": "", "main/open.conf": "",
+				"server/b.conf":   "\n\nadd_header X ${other};",
 				"location/a.conf": "if ($arg_a) {\nadd_header A b;\n}", "location/good.conf": "deny 192.0.2.1;",
 			},
 			want: files{"http/a.conf": site, "server/b.conf": header, "location/good.conf": "deny 192.0.2.1;"},
@@ -70,7 +73,8 @@ func TestIncludesAreValidatedIndividually(t *testing.T) {
 				"main/open.conf: users other than root may change it; run chown root and chmod go-w on it",
 				`http/a.conf: line 2: unexpected "}"; remove it`,
 				`http/c d.conf: the name of the file is not valid; write letters, digits and "._-"`,
-				`location/a.conf: line 2: "add_header" is not allowed here: it would replace headgate's own or have no effect; move it to the folder server`,
+				`location/a.conf: line 2: "add_header" is not allowed here: it would replace headgate's own or have no effect; ` +
+					`move it to the folder server`,
 				`http/b.conf: line 2: "sendfile" directive is duplicate; to override headgate's value, move it to the folder server`,
 				`server/b.conf: line 3: unknown "other" variable`,
 			},

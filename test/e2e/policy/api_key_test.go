@@ -46,9 +46,11 @@ func TestAPIKeysWithPlans(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.apply("api", product.Read(t, "testdata/api-keys.yaml"))
-	const acme, globex = "X-Api-Key: 3f9c1e7a52b84d06a1c7e93b5d2f8a40c6e1b7d9f3a5c824", "x-api-key: b71d4c0e9a2f6385d1e7c4b90a3f5e8216d9c7b4a0e3f158"
+	const acme, globex = "X-Api-Key: 3f9c1e7a52b84d06a1c7e93b5d2f8a40c6e1b7d9f3a5c824",
+		"x-api-key: b71d4c0e9a2f6385d1e7c4b90a3f5e8216d9c7b4a0e3f158"
 
-	s.expectBackendHeaders(s.awaitResponse(get("/orders", globex, "X-Plan: partner"), "web"), "X-Consumer", "globex", "X-Plan", "free", "X-Api-Key", "")
+	s.expectBackendHeaders(s.awaitResponse(get("/orders", globex, "X-Plan: partner"), "web"),
+		"X-Consumer", "globex", "X-Plan", "free", "X-Api-Key", "")
 	s.expectBackendHeaders(s.expectResponse(postRequest("/orders", acme), "web"), "X-Consumer", "acme", "X-Plan", "partner", "X-Api-Key", "")
 	s.expectResponse(postRequest("/orders", globex), "403")
 	s.expectAuthChallenges(s.expectResponse(get("/orders"), "401"), `APIKey header="X-Api-Key"`)
@@ -57,11 +59,13 @@ func TestAPIKeysWithPlans(t *testing.T) {
 		s.expectResponse(get("/orders", headers...), "401")
 		s.expectResponse(get("https://"+s.host+"/orders", headers...), "401")
 	}
-	s.expectBackendHeaders(s.expectResponse(postRequest("/healthz", acme, "X-Consumer: acme", "x-consumer: acme"), "web"), "X-Consumer", "", "X-Plan", "", "X-Api-Key", "")
+	s.expectBackendHeaders(s.expectResponse(postRequest("/healthz", acme, "X-Consumer: acme", "x-consumer: acme"), "web"),
+		"X-Consumer", "", "X-Plan", "", "X-Api-Key", "")
 	s.expectResponse(get("/healthz/../orders"), "401")
 
 	explained := s.Output("explain", "http://"+s.host+"/orders")
-	if !strings.Contains(explained, "EdgePolicy "+s.namespace+"/api: the client needs an API key;") || strings.Contains(explained, "3f9c1e7a") {
+	if !strings.Contains(explained, "EdgePolicy "+s.namespace+"/api: the client needs an API key;") ||
+		strings.Contains(explained, "3f9c1e7a") {
 		t.Errorf("explain says:\n%s", explained)
 	}
 }
@@ -108,7 +112,8 @@ func TestAPIKeysAreNotLoggedAndIdentityHeadersCannotBeForged(t *testing.T) {
 	d.Start()
 
 	forged := []string{withAPIKey("ann"), "X-User: root", "X_User: root", "x_mail: root", "X-Mail: root", "X_Other: kept"}
-	s.expectBackendHeaders(s.awaitResponse(get("/", forged...), "web"), "X-User", "ann", "X_User", "", "X-Mail", "", "X_Mail", "", "X_Other", "kept")
+	s.expectBackendHeaders(s.awaitResponse(get("/", forged...), "web"), "X-User", "ann", "X_User", "", "X-Mail", "",
+		"X_Mail", "", "X_Other", "kept")
 	s.expectBackendHeaders(s.expectResponse(get("/open", forged...), "web"), "X-User", "", "X_User", "", "X-Mail", "", "X_Mail", "")
 	s.expectResponse(get("/last", withAPIKey("bob")), "401")
 

@@ -20,7 +20,8 @@ const (
 func TestExceptExemptsOnlyFromItsOwnPolicy(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	s.applyPolicy("office", onlyOffice+", except: [{path: /public}, {path: /both/public}, {path: /old/public}, {methods: [HEAD]}, {host: alias.$HOST}]")
+	s.applyPolicy("office",
+		onlyOffice+", except: [{path: /public}, {path: /both/public}, {path: /old/public}, {methods: [HEAD]}, {host: alias.$HOST}]")
 	s.applyPolicy("closed", "maintenance: {}")
 	s.applyIngress("site", "/", "office", "server-alias", "alias."+s.host+", other."+s.host)
 	s.applyIngress("both", "/both", "office, closed")

@@ -22,7 +22,8 @@ func (s *cacheSite) testStreamsAreNotBuffered(t *testing.T) {
 		{method: http.MethodGet, contentType: "text/plain", cacheControl: "no-cache"},
 		{method: http.MethodGet, contentType: "text/plain", cookie: "a=b"},
 	} {
-		target := withResponseHeaders(fmt.Sprint("/stream", i), "Content-Type: "+stream.contentType, "Cache-Control: "+stream.cacheControl) + "&live"
+		target := withResponseHeaders(fmt.Sprint("/stream", i), "Content-Type: "+stream.contentType, "Cache-Control: "+stream.cacheControl) +
+			"&live"
 		for _, base := range []string{"http://live.test", "https://live.test"} {
 			request := httpclient.Request{Method: stream.method, URL: base + target}
 			if stream.cookie != "" {

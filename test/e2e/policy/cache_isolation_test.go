@@ -18,7 +18,8 @@ func TestCacheSeparatesUsersBehindTrustedProxy(t *testing.T) {
 	t.Parallel()
 	pluginDir := product.PublicDir(t)
 	product.Replace(t, filepath.Join(pluginDir, "org.lua"), `return { access = function(r) r:set_header("X-Org", r:header("X-Badge")) end }`)
-	s, origin := newDaemon(t, cacheSettings+"\ntrustedProxies: [127.0.0.0/8]\nuseForwardedHeaders: true\npluginDir: "+pluginDir).addSite(t), newCacheOrigin(t)
+	s, origin := newDaemon(t, cacheSettings+"\ntrustedProxies: [127.0.0.0/8]\nuseForwardedHeaders: true\npluginDir: "+pluginDir).
+		addSite(t), newCacheOrigin(t)
 	secure := httptest.NewTLSServer(origin)
 	t.Cleanup(secure.Close)
 	hmacKey := strings.Repeat("k", 32)
@@ -27,12 +28,14 @@ func TestCacheSeparatesUsersBehindTrustedProxy(t *testing.T) {
 	s.applySecret("keys", "a.hmac", hmacKey)
 	s.applyPolicy("cache", "cache: {ttl: 1h, staleIfError: 1h}")
 	s.applyPolicy("org", "plugins: [{name: org}]")
-	s.applyPolicy("tokens", "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: keys, from: X-Badge}}], except: [{path: /tokens/open}]")
+	s.applyPolicy("tokens",
+		"authenticate: [{jwt: {issuer: app, audiences: [shop], secret: keys, from: X-Badge}}], except: [{path: /tokens/open}]")
 	// The arguments are the name, the path prefix, the policies, and optionally an annotation with its value.
 	s.applyIngress("plain", "/", "cache")
 	s.applyIngress("plugin", "/plugin", "cache, org")
 	s.applyIngress("tokens", "/tokens", "cache, tokens")
-	s.applyIngress("sent", "/sent", "cache", "configuration-snippet", "proxy_set_header X-Org $http_x_org; proxy_set_header Authorization $http_authorization;")
+	s.applyIngress("sent", "/sent", "cache", "configuration-snippet",
+		"proxy_set_header X-Org $http_x_org; proxy_set_header Authorization $http_authorization;")
 	s.applyIngress("input", "/input", "cache", "configuration-snippet", `more_set_input_headers "X-Org: $http_x_org";`)
 	s.applyIngress("moved", "/moved", "", "configuration-snippet", "rewrite ^ /files/$http_x_org last;")
 	s.apply("ingress-tls", cacheIngress("tls", "secure", "cache", "backend-protocol: HTTPS"))
@@ -77,7 +80,9 @@ func TestCacheSeparatesUsersBehindTrustedProxy(t *testing.T) {
 // checkForwardedHeadersInKey checks that a trusted proxy's identity, host and scheme headers separate cache entries. The client IP and
 // the request ID do not, unless the response asks for that with Vary.
 func (c cacheClient) checkForwardedHeadersInKey() {
-	for _, name := range []string{"X-Forwarded-Email", "Tailscale-User-Login", "X-Consumer-ID", "X-SSL-Cert", "X-Forwarded-Prefix", "X-Forwarded-Host"} {
+	for _, name := range []string{
+		"X-Forwarded-Email", "Tailscale-User-Login", "X-Consumer-ID", "X-SSL-Cert", "X-Forwarded-Prefix", "X-Forwarded-Host",
+	} {
 		c.expectMissThenHit("/me", name+": ann")
 		c.expectMissThenHit("/me", name+": bob")
 	}
@@ -98,7 +103,9 @@ func (c cacheClient) checkStaleResponsesOverTLS(origin *cacheOrigin) {
 	fresh := c.expectMissThenHit("/fresh?chunked&size=9000")
 	revalidatedURL := withResponseHeaders("/updated", "Cache-Control: max-age=10, stale-while-revalidate=3600", "Age: 20")
 	first := c.expectCacheStatus("MISS", revalidatedURL)
-	product.Until(c.t, "the cached response is replaced", func() bool { return c.expectCacheStatus("STALE UPDATING", revalidatedURL) != first })
+	product.Until(c.t, "the cached response is replaced", func() bool {
+		return c.expectCacheStatus("STALE UPDATING", revalidatedURL) != first
+	})
 	expiredURL := withResponseHeaders("/failing", expiredHeaders...)
 	c.expectCacheStatus("MISS", expiredURL)
 	for _, failure := range []int{http.StatusServiceUnavailable, hangUp} {
@@ -107,7 +114,8 @@ func (c cacheClient) checkStaleResponsesOverTLS(origin *cacheOrigin) {
 	}
 	c.apply("service-secure", product.Service{Name: "secure"}.At())
 	c.expectCacheStatus("STALE", expiredURL)
-	if got := c.fetch("/unknown"); got.Status != http.StatusServiceUnavailable || c.expectCacheStatus("HIT", "/fresh?chunked&size=9000") != fresh {
+	got := c.fetch("/unknown")
+	if got.Status != http.StatusServiceUnavailable || c.expectCacheStatus("HIT", "/fresh?chunked&size=9000") != fresh {
 		c.t.Errorf("without endpoints: %+v", got)
 	}
 }

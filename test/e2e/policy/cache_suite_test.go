@@ -88,7 +88,8 @@ func TestCacheSuite(t *testing.T) {
 	}
 	origin, plainAddress, dir := product.FreeAddress(t), product.FreeAddress(t), product.PublicDir(t)
 	_, port, _ := net.SplitHostPort(origin)
-	startServerProcess(t, suiteCommand("server/server.mjs", "npm_config_protocol=http", "npm_config_port="+port, "npm_config_pidfile="+dir+"/server.pid"), origin)
+	startServerProcess(t,
+		suiteCommand("server/server.mjs", "npm_config_protocol=http", "npm_config_port="+port, "npm_config_pidfile="+dir+"/server.pid"), origin)
 	product.Replace(t, filepath.Join(dir, "nginx.conf"), fmt.Sprintf(plainNginxConf, plainAddress, origin))
 	startServerProcess(t, exec.Command(product.Proxy(), "-p", dir+"/", "-c", "nginx.conf", "-e", "error.log"), plainAddress)
 	// Some cases make the origin close the connection, which must not remove it from load balancing.

@@ -91,13 +91,16 @@ func newCacheSite(t *testing.T) *cacheSite {
 	product.DependOnSources(t)
 	originAddress := s.origin.address()
 	const password = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=" // the hash of "password"
-	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(originAddress), product.Service{Name: "next"}.At(originAddress),
-		product.Service{Name: "web", Namespace: "other"}.At(originAddress), product.Service{Name: "counted", Annotations: `headgate.io/max-requests: "50"`}.At(originAddress),
+	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(originAddress),
+		product.Service{Name: "next"}.At(originAddress),
+		product.Service{Name: "web", Namespace: "other"}.At(originAddress),
+		product.Service{Name: "counted", Annotations: `headgate.io/max-requests: "50"`}.At(originAddress),
 		cachePolicy("plain", "cache: {ttl: 1h}"), cachePolicy("short", "cache: {ttl: 1s}"), cachePolicy("disabled", "cache: {disabled: true}"),
 		cachePolicy("stale", "cache: {ttl: 1h, staleIfError: 1h}"), cachePolicy("updating", "cache: {stale: 1h}"),
 		cachePolicy("pages", "cache: {ttl: 1h, stale: 1h}, pages: {configMap: pages}"), cacheIngress("pages", "web", "pages"),
 		"apiVersion: v1\nkind: ConfigMap\nmetadata: {name: pages}\ndata: {404.html: gone}",
-		cachePolicy("breaker", "cache: {staleIfError: 1h}, breaker: {failures: 50%, minRequests: 2, window: 1m, pause: 10m}"), cacheIngress("breaker", "web", "breaker"),
+		cachePolicy("breaker", "cache: {staleIfError: 1h}, breaker: {failures: 50%, minRequests: 2, window: 1m, pause: 10m}"),
+		cacheIngress("breaker", "web", "breaker"),
 		cachePolicy("keys", "cache: {ttl: 1h}, authenticate: [{apiKey: {secret: keys, from: X-Badge}}]"),
 		"apiVersion: v1\nkind: Secret\nmetadata: {name: keys}\nstringData: {ann: key-of-ann-0123456789, bob: key-of-bob-0123456789}",
 		fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: \"ann:%s\\nbob:%[1]s\"}", password),
@@ -204,8 +207,10 @@ func (s *cacheSite) testLifetimes(t *testing.T) {
 func (s *cacheSite) testUncacheableResponses(t *testing.T) {
 	c := s.client(t, "plain")
 	for _, target := range []string{
-		withResponseHeaders("/a", "Set-Cookie: a=b"), withResponseHeaders("/a", "Cache-Control: max-age=60", "Cache-Control: private"), withResponseHeaders("/a", "Cache-Control: no-store"),
-		withResponseHeaders("/a", "Cache-Control: private", "X-Accel-Expires: 60"), withResponseHeaders("/a", "Vary: Accept", "Vary: *"), "/a?size=70000",
+		withResponseHeaders("/a", "Set-Cookie: a=b"), withResponseHeaders("/a", "Cache-Control: max-age=60", "Cache-Control: private"),
+		withResponseHeaders("/a", "Cache-Control: no-store"),
+		withResponseHeaders("/a", "Cache-Control: private", "X-Accel-Expires: 60"), withResponseHeaders("/a", "Vary: Accept", "Vary: *"),
+		"/a?size=70000",
 		withResponseHeaders("/a", "Content-Type: text/event-stream") + "&chunked&size=9000",
 	} {
 		// The proxy remembers that the URL is not cacheable, so later requests bypass the cache instead of waiting for each other.
@@ -256,7 +261,8 @@ func (s *cacheSite) testSeparatesUsers(t *testing.T) {
 	}
 	s.walkCache(t, func(path string, _ fs.FileInfo) {
 		// [21:] strips "Authorization: Basic ".
-		if text, _ := os.ReadFile(path); strings.Contains(string(text), "key-of-ann") || strings.Contains(string(text), basic("ann:password")[21:]) {
+		text, _ := os.ReadFile(path)
+		if strings.Contains(string(text), "key-of-ann") || strings.Contains(string(text), basic("ann:password")[21:]) {
 			t.Errorf("%s holds a credential", path)
 		}
 	})

@@ -33,12 +33,14 @@ func TestStackedPoliciesInheritClaims(t *testing.T) {
 	s.applyPolicy("ann", "allow: [{claims: {sub: [ann]}}, {clients: [127.0.0.9], methods: [POST]}]")
 	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: keys}}], forward: {X-Consumer: sub, X-Issuer: iss}")
 	s.applyGateway("above, staff")
-	s.applyHTTPRoute("all", "", ruleWithPolicies("/"), ruleWithPolicies("/ann", "ann"), ruleWithPolicies("/both", "keys"), ruleWithPolicies("/nearest", "keys", "ann"),
+	s.applyHTTPRoute("all", "", ruleWithPolicies("/"), ruleWithPolicies("/ann", "ann"), ruleWithPolicies("/both", "keys"),
+		ruleWithPolicies("/nearest", "keys", "ann"),
 		ruleWithPolicies("/again", "keys", "staff", "ann"), ruleWithPolicies("/below", "keys", "above"))
 	s.Start()
 	baseURL, ann, bob := "http://"+s.routeHost, withPassword("ann:secret"), withPassword("bob:other")
 
-	s.expectBackendHeaders(s.awaitResponse(get(baseURL+"/", ann, "X-Above: root"), "web"), "Remote-User", "ann", "Authorization", "", "X-Above", "")
+	s.expectBackendHeaders(s.awaitResponse(get(baseURL+"/", ann, "X-Above: root"), "web"),
+		"Remote-User", "ann", "Authorization", "", "X-Above", "")
 	s.expectAuthChallenges(s.expectResponse(get(baseURL+"/", withPassword("ann:other")), "401"), `Basic realm="Staff"`)
 
 	s.expectResponse(get(baseURL+"/ann", ann), "web")
@@ -50,7 +52,8 @@ func TestStackedPoliciesInheritClaims(t *testing.T) {
 
 	s.expectResponse(get(baseURL+"/both", ann), "401")
 	s.expectResponse(get(baseURL+"/both", withAPIKey("robot")), "401")
-	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/both", ann, withAPIKey("robot")), "web"), "Remote-User", "ann", "X-Consumer", "robot", "X-Issuer", s.namespace+"/keys")
+	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/both", ann, withAPIKey("robot")), "web"),
+		"Remote-User", "ann", "X-Consumer", "robot", "X-Issuer", s.namespace+"/keys")
 	s.expectResponse(get(baseURL+"/nearest", ann, withAPIKey("robot")), "403")
 	s.expectResponse(get(baseURL+"/nearest", bob, withAPIKey("app")), "web")
 
@@ -86,7 +89,8 @@ func TestForwardAuthStyle(t *testing.T) {
 		switch r.Header.Get("Cookie") {
 		case "":
 			w.Header().Set("Set-Cookie", "state=1")
-			w.Header().Set("Location", "https://id.test/?"+r.Header.Get("X-Forwarded-Method")+","+r.Header.Get("X-Forwarded-Proto")+","+r.Header.Get("X-Forwarded-Uri"))
+			w.Header().Set("Location",
+				"https://id.test/?"+r.Header.Get("X-Forwarded-Method")+","+r.Header.Get("X-Forwarded-Proto")+","+r.Header.Get("X-Forwarded-Uri"))
 			w.WriteHeader(http.StatusSeeOther)
 		case "down":
 			w.WriteHeader(http.StatusBadGateway)
@@ -94,7 +98,8 @@ func TestForwardAuthStyle(t *testing.T) {
 			authenticateByCookie(w, r)
 		}
 	}))
-	s.applyPolicy("login", `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/check", style: forward-auth}}], forward: {X-User: sub}`)
+	s.applyPolicy("login",
+		`authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/check", style: forward-auth}}], forward: {X-User: sub}`)
 	s.applyIngress("login", "/", "login")
 
 	s.expectBackendHeaders(s.awaitResponse(get("/", "Cookie: user=zoe"), "web"), "X-User", "zoe")
@@ -116,7 +121,8 @@ func TestExternalAuthCombinedWithOtherMethods(t *testing.T) {
 	s.applySecret("keys", "robot", apiKeyOf("robot"))
 	s.applySecret("staff", "ann", "{PLAIN}secret")
 	const server = `url: "http://auth.$NAMESPACE.svc/check"`
-	s.applyPolicy("any", `authenticate: [{apiKey: {secret: keys, from: Authorization}}, {basic: {secret: staff}}, {external: {`+server+`}}], forward: {X-User: sub}`)
+	s.applyPolicy("any", `authenticate: [{apiKey: {secret: keys, from: Authorization}}, {basic: {secret: staff}}, {external: {`+server+
+		`}}], forward: {X-User: sub}`)
 	s.applyPolicy("login", `authenticate: [{apiKey: {secret: keys}}, {external: {`+server+`, signIn: /start,
  claims: {sub: X-Auth-Request-User, groups: X-Auth-Request-Groups, email: X-Auth-Request-Email}}}],
  allow: [{claims: {groups: [staff]}}, {claims: {email: ["*@a.test"]}}], forward: {X-Forwarded-Groups: groups}`)
@@ -130,7 +136,8 @@ func TestExternalAuthCombinedWithOtherMethods(t *testing.T) {
 		t.Errorf("the client gets the cookie %q", cookie)
 	}
 	s.expectBackendHeaders(s.expectResponse(get("/", "Cookie: name=nobody", "X-User: root"), "web"), "X-User", "")
-	s.expectBackendHeaders(s.expectResponse(get("/", "Authorization: Bearer "+apiKeyOf("robot")), "web"), "X-User", "robot", "Authorization", "")
+	s.expectBackendHeaders(s.expectResponse(get("/", "Authorization: Bearer "+apiKeyOf("robot")), "web"),
+		"X-User", "robot", "Authorization", "")
 	for range 3 { // repeat, to also hit a worker's cache of verified passwords
 		s.expectBackendHeaders(s.expectResponse(get("/", withPassword("ann:secret")), "web"), "X-User", "ann")
 	}
@@ -142,7 +149,8 @@ func TestExternalAuthCombinedWithOtherMethods(t *testing.T) {
 	}
 	s.expectResponse(get("/login", withAPIKey("nobody")), "401")
 	s.expectResponse(get("/login", withAPIKey("robot")), "403")
-	s.expectBackendHeaders(s.expectResponse(get("/login", "Cookie: user=zoe; groups=guests, staff"), "web"), "X-Forwarded-Groups", "guests,staff")
+	s.expectBackendHeaders(s.expectResponse(get("/login", "Cookie: user=zoe; groups=guests, staff"), "web"),
+		"X-Forwarded-Groups", "guests,staff")
 	s.expectResponse(get("/login", "Cookie: user=zoe; groups=staffs; email=zoe@b.test"), "403")
 	s.expectResponse(get("/login", "Cookie: user=zoe; email=Zoe@A.test"), "web")
 

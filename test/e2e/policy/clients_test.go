@@ -31,7 +31,8 @@ func TestClientsAndMaintenance(t *testing.T) {
 	s.expectResponse(fromClient("127.0.0.3", "/"), "403")
 	s.expectResponse(fromClient("127.0.0.9", "/"), "403")
 	s.expectResponse(fromClient("127.0.0.9", "/healthz"), "web")
-	s.expectResponse(httpclient.Request{URL: "/", From: "127.0.0.9", Method: "POST", Body: "a", Header: []string{"X-Forwarded-For: 127.0.0.2"}}, "403")
+	s.expectResponse(
+		httpclient.Request{URL: "/", From: "127.0.0.9", Method: "POST", Body: "a", Header: []string{"X-Forwarded-For: 127.0.0.2"}}, "403")
 	s.expectResponse(fromClient("127.0.0.2", "/nobody"), "403")
 
 	s.expectResponse(fromClient("127.0.0.2", "/works"), "web")
@@ -49,7 +50,8 @@ func TestApplyCommandWithPolicies(t *testing.T) {
 	s.expectResponse(get("/"), "503")
 	writePolicyFile := func(spec string) string {
 		path := filepath.Join(product.PublicDir(t), "policy.yaml")
-		product.Replace(t, path, "{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: applied, namespace: "+s.namespace+"}, spec: {"+spec+"}}")
+		product.Replace(t, path,
+			"{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: applied, namespace: "+s.namespace+"}, spec: {"+spec+"}}")
 		return path
 	}
 	expectContains := func(out string, texts ...string) {
@@ -67,7 +69,8 @@ func TestApplyCommandWithPolicies(t *testing.T) {
 	name := s.namespace + "/applied"
 	expectContains(s.Output("apply", "--dry-run", "-f", writePolicyFile("clients: {allow: [127.0.0.3]}, except: [{path: /healthz}]")),
 		"clients.allow of "+name+" 127.0.0.2 -> 127.0.0.3", "except of "+name+" (none) -> /healthz")
-	expectContains(s.Output("apply", "-f", writePolicyFile("clients: {alow: [127.0.0.3]}")), "spec.clients.alow: InvalidPolicy: the field is unknown")
+	expectContains(s.Output("apply", "-f", writePolicyFile("clients: {alow: [127.0.0.3]}")),
+		"spec.clients.alow: InvalidPolicy: the field is unknown")
 	s.expectResponse(fromClient("127.0.0.2", "/"), "web")
 }
 

@@ -38,7 +38,8 @@ func TestRouteWithUnusablePolicyFailsClosed(t *testing.T) {
 
 	// Routes close again if their Gateway references a missing policy, if a policy gets a syntax error, or if it is deleted.
 	s.applyGateway("gone")
-	s.applyVerbatim("policy-late", "apiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {name: late, namespace: "+s.namespace+"}\nspec: {shareWith: [\n")
+	s.applyVerbatim("policy-late",
+		"apiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {name: late, namespace: "+s.namespace+"}\nspec: {shareWith: [\n")
 	s.expectResponse(get(httpRouteURL+"/"), "500")
 	s.expectResponse(get("/missing"), "503")
 

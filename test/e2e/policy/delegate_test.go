@@ -28,9 +28,12 @@ func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
 	}
 	baseURL := "http://" + owner.routeHost
 
-	applyTeamRoute("{path: {value: /shop/cart}}, {path: {value: /shop}, headers: [{name: x-a, value: b}]}, {path: {type: Exact, value: /blog/%70ay}}, {path: {value: /free}}")
+	applyTeamRoute("{path: {value: /shop/cart}}, {path: {value: /shop}, headers: [{name: x-a, value: b}]}, {path: {type: Exact, value: " +
+		"/blog/%70ay}}, {path: {value: /free}}")
 	owner.awaitResponse(get(baseURL+"/blog"), "team")
-	for path, want := range map[string]string{"/shop": "web", "/shop/cart": "web", "/blog/pay": "web", "/blog/../shop/cart": "web", "/free": "500", "/other": "404"} {
+	for path, want := range map[string]string{
+		"/shop": "web", "/shop/cart": "web", "/blog/pay": "web", "/blog/../shop/cart": "web", "/free": "500", "/other": "404",
+	} {
 		owner.expectResponse(get(baseURL+path, "X-A: b"), want)
 	}
 

@@ -15,7 +15,8 @@ import (
 func TestARewriteDoesNotWidenAnException(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCredentials(t, sharedDaemon)
-	s.applyPolicy("api", requireKeys+", except: [{path: /.well-known/acme-challenge}, {path: /healthz}, {path: /api/healthz}, {path: /public}]")
+	s.applyPolicy("api",
+		requireKeys+", except: [{path: /.well-known/acme-challenge}, {path: /healthz}, {path: /api/healthz}, {path: /public}]")
 	const toGraphQL = "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: /graphql}}}"
 	const stripPrefix = "{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}"
 	s.applyGateway("api")
@@ -44,8 +45,10 @@ func TestARewriteDoesNotWidenAnException(t *testing.T) {
 	}
 	// These rewrites reach no protected path, so the exemption applies.
 	for url, target := range map[string]string{
-		httpRouteURL + "/api/healthz": "/healthz", httpRouteURL + "/api/healthz/a%20b?c": "/healthz/a%20b?c", stripsPrefix + "/api/healthz": "/healthz",
-		addsPrefix + "/healthz": "/app/healthz", addsPrefix + "/public/a%20b/": "/app/public/a%20b/", onlyExemptPath + "/healthz": "/status",
+		httpRouteURL + "/api/healthz": "/healthz", httpRouteURL + "/api/healthz/a%20b?c": "/healthz/a%20b?c",
+		stripsPrefix + "/api/healthz": "/healthz",
+		addsPrefix + "/healthz":       "/app/healthz", addsPrefix + "/public/a%20b/": "/app/public/a%20b/",
+		onlyExemptPath + "/healthz":          "/status",
 		stripsIntoAdmin + "/public/logo.png": "/logo.png",
 	} {
 		if got := s.expectResponse(get(url), "web"); got.Echo.URI != target {

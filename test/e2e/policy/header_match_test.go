@@ -20,7 +20,8 @@ func TestAForgedIdentitySelectsNoRule(t *testing.T) {
 	s.applySecret("keys", "ann", apiKeyOf("ann"), "bob", apiKeyOf("bob"))
 	s.applyPolicy("login", requireKeys+", forward: {X-User: sub, Remote-User: sub}, except: [{path: /open}]")
 	s.applyGateway("login")
-	s.applyHTTPRoute("all", "", ruleWithPolicies("/"), ruleForHeader("X-User", ".*ann.*", "admin"), ruleForHeader("Remote-User", ".*ann.*", "admin"))
+	s.applyHTTPRoute("all", "", ruleWithPolicies("/"), ruleForHeader("X-User", ".*ann.*", "admin"),
+		ruleForHeader("Remote-User", ".*ann.*", "admin"))
 	url := "http://" + s.routeHost
 
 	for _, header := range []string{"X-User", "Remote-User"} {

@@ -148,7 +148,8 @@ func TestJWTProviders(t *testing.T) {
 	s.routeWithIssuer("untrusted", servers["named"], "")
 	s.applyPolicy("unused", fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], ca: ca}}]", servers["named"].url+"/"))
 
-	if out := s.Output("lint", s.Manifests); !strings.Contains(out, "errors: 0") || strings.Contains(out, "unavailable") || servers["named"].fetches.Load() > 0 {
+	if out := s.Output("lint", s.Manifests); !strings.Contains(out, "errors: 0") || strings.Contains(out, "unavailable") ||
+		servers["named"].fetches.Load() > 0 {
 		t.Errorf("lint should succeed without contacting an issuer:\n%s", out)
 	}
 	d.Start()
@@ -181,7 +182,8 @@ func TestJWTProviders(t *testing.T) {
 			s.expectKeyRotation("/"+name, issuer)
 		}
 		replaced.rotate()
-		replaced.certificate.Store(product.Sign(t, authority, nil, &x509.Certificate{DNSNames: []string{"other.test"}, IPAddresses: []net.IP{{127, 0, 0, 2}}}))
+		replaced.certificate.Store(
+			product.Sign(t, authority, nil, &x509.Certificate{DNSNames: []string{"other.test"}, IPAddresses: []net.IP{{127, 0, 0, 2}}}))
 		s.expectJWTRejected(withJWT("/replaced", replaced.token()), "the key of the token is unknown")
 	}()
 

@@ -75,10 +75,13 @@ func TestJWTAlgorithms(t *testing.T) {
 		jose.HS256: []byte(secret), jose.HS384: []byte(secret), jose.HS512: []byte(secret), jose.EdDSA: edKey,
 	}
 	set := []jose.JSONWebKey{{Key: edKey.Public()}}
-	for algorithm, curve := range map[jose.SignatureAlgorithm]elliptic.Curve{jose.ES256: elliptic.P256(), jose.ES384: elliptic.P384(), jose.ES512: elliptic.P521()} {
+	for algorithm, curve := range map[jose.SignatureAlgorithm]elliptic.Curve{
+		jose.ES256: elliptic.P256(), jose.ES384: elliptic.P384(), jose.ES512: elliptic.P521(),
+	} {
 		key, err := ecdsa.GenerateKey(curve, rand.Reader)
 		product.Must(t, err)
-		keys[algorithm], set = jose.JSONWebKey{Key: key, KeyID: string(algorithm)}, append(set, jose.JSONWebKey{Key: key.Public(), KeyID: string(algorithm)})
+		keys[algorithm], set = jose.JSONWebKey{Key: key, KeyID: string(algorithm)}, append(set,
+			jose.JSONWebKey{Key: key.Public(), KeyID: string(algorithm)})
 	}
 	der, err := x509.MarshalPKIXPublicKey(rsaKey.Public())
 	product.Must(t, err)
@@ -95,7 +98,8 @@ func TestJWTAlgorithms(t *testing.T) {
 	defer connection.CloseIdleConnections()
 	for algorithm, key := range keys {
 		token := signJWT(t, algorithm, key, nil, nil)
-		good, bad := withJWT("https://"+s.host+"/all", token), withJWT("https://"+s.host+"/all", forgedJWT(signJWT(t, algorithm, key, nil, nil), token))
+		good, bad := withJWT("https://"+s.host+"/all", token), withJWT("https://"+s.host+"/all",
+			forgedJWT(signJWT(t, algorithm, key, nil, nil), token))
 		good.Via, bad.Via = connection, connection
 		if got := s.awaitResponse(good, "web").Echo.Header.Get("Authorization"); got != "Bearer "+token {
 			t.Errorf("%s: the backend gets %q", algorithm, got)

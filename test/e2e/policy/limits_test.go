@@ -41,7 +41,8 @@ func TestLimitsByAddress(t *testing.T) {
 	}
 	s.expectResponse(get(httpRouteURL+"/"), "web")
 	h := s.expectResponse(get("/"), "429").Header
-	if wait, _ := strconv.Atoi(h.Get("Retry-After")); wait < 1 || h.Get("RateLimit-Reset") != h.Get("Retry-After") || h.Get("RateLimit-Remaining") != "0" {
+	wait, _ := strconv.Atoi(h.Get("Retry-After"))
+	if wait < 1 || h.Get("RateLimit-Reset") != h.Get("Retry-After") || h.Get("RateLimit-Remaining") != "0" {
 		t.Errorf("the refusal has %v", h)
 	}
 	s.expectResponse(get("/free"), "web")
@@ -66,7 +67,8 @@ func TestLimitsByIdentity(t *testing.T) {
 	s.applyIngress("web", "/", "keys, plans")
 	s.awaitResponse(get("/"), "401")
 	for _, step := range [][2]string{
-		{"ann", "web"}, {"ann", "429"}, {"ann", "429"}, {"ann", "429"}, {"bob", "web"}, {"eve", "web"}, {"eve", "web"}, {"joe", "web"}, {"joe", "429"},
+		{"ann", "web"}, {"ann", "429"}, {"ann", "429"}, {"ann", "429"}, {"bob", "web"}, {"eve", "web"}, {"eve", "web"},
+		{"joe", "web"}, {"joe", "429"},
 	} {
 		s.expectResponse(requestWithKeyOf(step[0]), step[1])
 	}

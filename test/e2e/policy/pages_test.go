@@ -38,7 +38,8 @@ func TestPages(t *testing.T) {
 			fmt.Fprint(w, "own")
 		}
 	}))
-	s.applyConfigMap("pages", "404.html", "gone", "401.html", "who", "429.html", "slow", "5xx.html", "error ${status}", "5xx.json", `{"status":${status}}`)
+	s.applyConfigMap("pages", "404.html", "gone", "401.html", "who", "429.html", "slow", "5xx.html", "error ${status}",
+		"5xx.json", `{"status":${status}}`)
 	s.applySecret("users", "auth", "ann:{PLAIN}secret")
 	s.applyPolicy("pages", "pages: {configMap: pages}")
 	s.applyPolicy("login", "authenticate: [{basic: {secret: users}}]")
@@ -50,7 +51,8 @@ func TestPages(t *testing.T) {
 	ruleWithTimeout := func(path, timeout string) string {
 		return "{matches: [{path: {value: " + path + "}}], timeouts: {request: " + timeout + "}, backendRefs: [{name: web, port: 80}]}"
 	}
-	s.applyHTTPRoute("web", "", ruleWithPolicies("/"), ruleWithPolicies("/login", "login"), ruleWithPolicies("/closed", "closed"), ruleWithPolicies("/once", "once"), ruleWithTimeout("/timed", "1h"), ruleWithTimeout("/short", "100ms"))
+	s.applyHTTPRoute("web", "", ruleWithPolicies("/"), ruleWithPolicies("/login", "login"), ruleWithPolicies("/closed", "closed"),
+		ruleWithPolicies("/once", "once"), ruleWithTimeout("/timed", "1h"), ruleWithTimeout("/short", "100ms"))
 	httpRouteURL := "http://" + s.routeHost
 	s.awaitResponse(get(httpRouteURL+"/timed?200"), "200")
 

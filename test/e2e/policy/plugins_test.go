@@ -210,7 +210,8 @@ func (s pluginSite) testRequestHandling() {
 	s.routeWithPlugin("banner", "name: banner, config: {html: '!'}")
 	s.awaitSync()
 
-	if got := s.expectResponse(get("/user", "Remote-User: root"), "web").Body; strings.Count(got, "alice") != 2 || strings.Contains(got, "root") {
+	if got := s.expectResponse(get("/user", "Remote-User: root"), "web").Body; strings.Count(got, "alice") != 2 ||
+		strings.Contains(got, "root") {
 		s.t.Errorf("the backend gets %s", got)
 	}
 	done := make(chan httpclient.Response, 1)
@@ -257,7 +258,8 @@ func (s pluginSite) testOutgoingCalls() {
 		s.apply("service-"+name, product.Service{Name: name}.At(server.Listener.Addr().String()))
 	}
 	s.applyConfigMap("ca", "ca.crt", string(product.CertificatePEM(authority)))
-	s.writePlugin("ask", `return { schema = { url = { type = "url" } }, access = function(r, config) r:respond(assert(r:call(config.url)).status) end }`)
+	s.writePlugin("ask",
+		`return { schema = { url = { type = "url" } }, access = function(r, config) r:respond(assert(r:call(config.url)).status) end }`)
 	s.routeWithPlugin("verified", "name: ask, ca: ca, config: {url: 'https://service.$NAMESPACE.svc:80'}")
 	s.routeWithPlugin("untrusted", "name: ask, config: {url: 'https://service.$NAMESPACE.svc:80'}")
 	s.routeWithPlugin("misnamed", "name: ask, ca: ca, config: {url: 'https://misnamed.$NAMESPACE.svc:80'}")

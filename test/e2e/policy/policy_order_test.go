@@ -19,7 +19,8 @@ func TestAGatewayChecksBeforeItsRoutes(t *testing.T) {
 	s.applyPolicy("server", `authenticate: [{external: {url: "`+s.serviceURL("auth")+`"}}]`)
 	s.applyPolicy("closed", "maintenance: {}")
 	s.applyGateway("gateway")
-	s.applyHTTPRoute("all", "", ruleWithPolicies("/server", "server"), ruleWithPolicies("/closed", "closed"), ruleWithPolicies("/again", "server", "gateway"),
+	s.applyHTTPRoute("all", "", ruleWithPolicies("/server", "server"), ruleWithPolicies("/closed", "closed"),
+		ruleWithPolicies("/again", "server", "gateway"),
 		ruleWithFilter("/filter", "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {}}}"))
 
 	for path, wantIfAllowed := range map[string]string{"/filter": "web", "/server": "web", "/again": "web", "/closed": "503"} {

@@ -50,7 +50,8 @@ func (s *site) floodFromManyClients(clients int) {
 			via := s.transport("")
 			defer via.CloseIdleConnections()
 			for client := first; client < clients; client += connections {
-				s.expectResponse(httpclient.Request{URL: "/", Via: via, Header: []string{fmt.Sprintf("X-Forwarded-For: 2001:db8:%x::1", client)}}, "web")
+				s.expectResponse(httpclient.Request{URL: "/", Via: via, Header: []string{fmt.Sprintf("X-Forwarded-For: 2001:db8:%x::1", client)}},
+					"web")
 			}
 		})
 	}
@@ -112,7 +113,8 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	// A client earns one request per minute, and the flood can take that long. An evicted bucket would admit a second burst.
 	maxAdmitted := burst + int(time.Since(began).Minutes())
 	if before < burst || before+after > maxAdmitted {
-		t.Errorf("%d requests were admitted before the flood and %d after it, want %d before and at most %d in all", before, after, burst, maxAdmitted)
+		t.Errorf("%d requests were admitted before the flood and %d after it, want %d before and at most %d in all",
+			before, after, burst, maxAdmitted)
 	}
 	if newcomer < burst || newcomer > maxAdmitted {
 		t.Errorf("%d requests of a new client were admitted, want %d to %d", newcomer, burst, maxAdmitted)

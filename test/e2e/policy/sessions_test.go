@@ -256,7 +256,8 @@ func TestListedNetworksNeedNoLogin(t *testing.T) {
 	s.applyPolicy("guard", `authenticate: [{apiKey: {secret: keys}}], forward: {X-User: sub},
  except: [{clients: [127.0.1.0/24, "2001:db8::/32"]}, {clients: [127.0.2.7], path: /metrics, methods: [GET]}]`)
 	s.applyIngress("app", "/", "guard")
-	s.expectBackendHeaders(s.awaitResponse(httpclient.Request{URL: "/", From: "127.0.1.9", Header: []string{"X-User: root"}}, "web"), "X-User", "")
+	s.expectBackendHeaders(s.awaitResponse(httpclient.Request{URL: "/", From: "127.0.1.9", Header: []string{"X-User: root"}}, "web"),
+		"X-User", "")
 	s.expectResponse(httpclient.Request{URL: "/", From: "127.0.2.7", Header: []string{"X-Forwarded-For: 127.0.1.9"}}, "401")
 	s.expectResponse(httpclient.Request{URL: "/metrics", From: "127.0.2.7"}, "web")
 	s.expectResponse(httpclient.Request{URL: "/metrics", From: "127.0.2.7", Method: "POST"}, "401")

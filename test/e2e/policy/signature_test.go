@@ -29,7 +29,9 @@ var webhookSigners = map[string]func(secret, body string, at time.Time) []string
 		return []string{fmt.Sprintf("X-Hub-Signature-256: sha256=%x", hmacOf(secret, body))}
 	},
 	"stripe": func(secret, body string, at time.Time) []string {
-		return []string{fmt.Sprintf("Stripe-Signature: t=%d,v1=%064d,v1=%x,v0=00", at.Unix(), 0, hmacOf(secret, fmt.Sprintf("%d.%s", at.Unix(), body)))}
+		return []string{
+			fmt.Sprintf("Stripe-Signature: t=%d,v1=%064d,v1=%x,v0=00", at.Unix(), 0, hmacOf(secret, fmt.Sprintf("%d.%s", at.Unix(), body))),
+		}
 	},
 	"standard-webhooks": func(secret, body string, at time.Time) []string {
 		key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(secret, "whsec_"))
@@ -92,7 +94,9 @@ func TestTheSignatureCoversAnyBody(t *testing.T) {
 	s.applyGateway("")
 	s.applyHTTPRoute("hook", "hook", ruleWithPolicies("/"))
 
-	for _, url := range []string{"http://" + s.host + "/", "https://" + s.host + "/", "https://" + s.host + "/streamed", "http://" + s.routeHost + "/"} {
+	for _, url := range []string{
+		"http://" + s.host + "/", "https://" + s.host + "/", "https://" + s.host + "/streamed", "http://" + s.routeHost + "/",
+	} {
 		s.awaitResponse(get(url), "401")
 		for _, size := range []int{100, 2<<20 + 100} { // the large body is buffered on disk and hashed in two steps
 			body := strings.Repeat("0123456789", size/10)

@@ -147,7 +147,8 @@ func ruleWithPolicies(path string, policies ...string) string {
 	for _, name := range policies {
 		filters = append(filters, "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: "+name+"}}")
 	}
-	return fmt.Sprintf("{matches: [{path: {value: %q}}], filters: [%s], backendRefs: [{name: web, port: 80}]}", path, strings.Join(filters, ", "))
+	return fmt.Sprintf("{matches: [{path: {value: %q}}], filters: [%s], backendRefs: [{name: web, port: 80}]}",
+		path, strings.Join(filters, ", "))
 }
 
 // startBackend starts an HTTP server, and creates or replaces the named Service so that its port 80 leads there.

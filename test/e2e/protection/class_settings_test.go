@@ -53,7 +53,8 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	// Both CAs have the same subject, so nginx alone would let a TLS session of one class resume in the other.
 	staffCA, partnerCA := product.Issue(t, nil, "clients"), product.Issue(t, nil, "clients")
 	documents := []string{
-		strings.ReplaceAll(classSettingsManifests, "PORT", s.httpPort), caSecretManifest("internal-ca", staffCA), caSecretManifest("external-ca", partnerCA),
+		strings.ReplaceAll(classSettingsManifests, "PORT", s.httpPort), caSecretManifest("internal-ca", staffCA),
+		caSecretManifest("external-ca", partnerCA),
 		product.Service{Name: "refusing"}.At(refusing.Listener.Addr().String()),
 		strings.Replace(classIngress{name: "auth", class: external, host: "auth.test"}.String(), "{name: external,", "{name: refusing,", 1),
 		classIngress{name: "auth-internal", class: internal, host: "auth.test"}.String(),

@@ -27,7 +27,9 @@ func (w *world) delegationPolicy() string {
 // forbidsPath reports whether the Gateway o forbids a namespace to serve a path. A prefix comparison also works for regular
 // expressions, because all generated patterns start with literal segments.
 func (o *object) forbidsPath(namespace, path string) bool {
-	return o.delegated != nil && namespace != o.namespace && !slices.ContainsFunc(o.delegated, func(prefix string) bool { return hasPathPrefix(path, prefix) })
+	return o.delegated != nil && namespace != o.namespace && !slices.ContainsFunc(o.delegated, func(prefix string) bool {
+		return hasPathPrefix(path, prefix)
+	})
 }
 
 // withRefusedRules records matching rules that the delegation forbids as losers against the winning rule c. Such rules never affect
@@ -55,7 +57,9 @@ func (s scene) delegationViolation(req request, path string, got outcome, seen t
 		}
 		for _, a := range got.arrivals {
 			// The namespaces of one world differ only in their last letter, as in w7-a and w7-b.
-			if namespace, name, _ := strings.Cut(a.service, "/"); name == "web" && strings.HasPrefix(namespace, strings.TrimSuffix(delegating.namespace, "a")) && delegating.forbidsPath(namespace, path) {
+			namespace, name, _ := strings.Cut(a.service, "/")
+			if name == "web" && strings.HasPrefix(namespace, strings.TrimSuffix(delegating.namespace, "a")) &&
+				delegating.forbidsPath(namespace, path) {
 				return fmt.Sprintf("reached a backend of namespace %s, to which %s does not delegate %q", namespace, delegating.id(), path)
 			}
 		}

@@ -50,7 +50,8 @@ func settingsOf(seed uint64) settings {
 }
 
 func (s settings) String() string {
-	text := ifElse(s.trustsProxy, "useForwardedHeaders: true\ntrustedProxies: ["+trustedProxy+"/32]\n", "") + ifElse(s.guardsLoosePaths, "guardLoosePaths: true\n", "")
+	text := ifElse(s.trustsProxy, "useForwardedHeaders: true\ntrustedProxies: ["+trustedProxy+"/32]\n", "") +
+		ifElse(s.guardsLoosePaths, "guardLoosePaths: true\n", "")
 	for _, f := range s.filters {
 		text += f.setting + "\n"
 	}
@@ -175,7 +176,8 @@ func (e *testGateway) restartProxy() {
 	product.Within(e.t, waitTimeout, func() error { return e.getJSON(controlSocket, "state", &before) })
 	noError(e.t, syscall.Kill(before.MasterPID, syscall.SIGTERM))
 	product.Within(e.t, waitTimeout, func() error {
-		return errors.Join(e.getJSON(controlSocket, "state", &after), ifElse(after.MasterPID == before.MasterPID || after.MasterPID == 0, errors.New("no new master"), nil))
+		return errors.Join(e.getJSON(controlSocket, "state", &after),
+			ifElse(after.MasterPID == before.MasterPID || after.MasterPID == 0, errors.New("no new master"), nil))
 	})
 }
 

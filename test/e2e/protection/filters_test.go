@@ -48,11 +48,16 @@ var (
 
 // These filters have their own variables, because they affect routing or other checks, and the oracle must recognize them.
 var (
-	hostCertificate = &filter{name: "auth-tls-secret", on: ingresses, annotations: pairs("auth-tls-secret", "$NAMESPACE/clients"), secret: "clients", focus: true,
-		admits: hasCertificate}
+	hostCertificate = &filter{
+		name: "auth-tls-secret", on: ingresses, annotations: pairs("auth-tls-secret", "$NAMESPACE/clients"), secret: "clients", focus: true,
+		admits: hasCertificate,
+	}
 	denyList = &filter{name: "deny-list", on: ingresses, annotations: pairs("denylist-source-range", guest+"/32"), sufficient: true, ban: true,
 		admits: func(v checkInput) bool { return v.client != guest }, weak: true}
-	redirect = &filter{name: "permanent-redirect", on: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never, ban: true, focus: true}
+	redirect = &filter{
+		name: "permanent-redirect", on: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never,
+		ban: true, focus: true,
+	}
 	// missingGrant models a backend in another namespace that no ReferenceGrant allows.
 	missingGrant = &filter{name: "ReferenceGrant", admits: never}
 
@@ -66,15 +71,22 @@ var (
 var filters = []*filter{
 	hostCertificate, denyList, redirect, satisfyAny, alias, rewriteTarget, appRoot,
 
-	{name: "password", on: ingresses, annotations: pairs("auth-type", "basic", "auth-secret", "staff"), secret: "staff", login: true, sufficient: true, often: true, focus: true,
-		admits: func(v checkInput) bool { return v.password == right || v.password == revoked && v.acceptsRevoked }},
+	{
+		name: "password", on: ingresses, annotations: pairs("auth-type", "basic", "auth-secret", "staff"), secret: "staff", login: true,
+		sufficient: true, often: true, focus: true,
+		admits: func(v checkInput) bool { return v.password == right || v.password == revoked && v.acceptsRevoked },
+	},
 	{name: "auth-url", on: ingresses, login: true, sufficient: true, focus: true, admits: hasSession("one"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-signin", "https://$http_host"+signIn)},
 	{name: "auth-url, cached by cookie", on: ingresses, login: true, sufficient: true, admits: hasSession("one"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-cache-key", "$cookie_sess")},
 	{name: "auth-url, cached by cookie and path", on: ingresses, login: true, sufficient: true, admits: hasSession("two"),
-		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/two", "auth-cache-key", "$cookie_sess$request_uri", "auth-cache-duration", "200 202 1m")},
-	{name: "allow-list", on: ingresses, annotations: pairs("allowlist-source-range", office+"/32"), sufficient: true, often: true, admits: inOffice},
+		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/two", "auth-cache-key", "$cookie_sess$request_uri",
+			"auth-cache-duration", "200 202 1m")},
+	{
+		name: "allow-list", on: ingresses, annotations: pairs("allowlist-source-range", office+"/32"), sufficient: true,
+		often: true, admits: inOffice,
+	},
 	{name: "deny-paths", on: ingresses, annotations: pairs("headgate.io/deny-paths", "/metrics"), ban: true,
 		admits: func(v checkInput) bool { return !hasPathPrefix(strings.ToLower(v.path), "/metrics") }, weak: true},
 	{name: "allow-methods", on: ingresses, annotations: pairs("headgate.io/allow-methods", "GET"), ban: true,
@@ -95,21 +107,36 @@ var filters = []*filter{
 	// headgate cannot enforce the next four restrictions, so it must fail closed.
 	{name: "plugin of Kong", on: []kind{ingress, httpRoute}, annotations: pairs("konghq.com/plugins", "key-auth"), admits: never},
 	{name: "headgate.io/policies", on: ingresses, annotations: pairs("headgate.io/policies", "login"), admits: never},
-	{name: "allow-list of ingress-nginx on a route", on: routes, annotations: pairs("whitelist-source-range", office+"/32"), admits: inOffice, mayRespond: always},
+	{
+		name: "allow-list of ingress-nginx on a route", on: routes, annotations: pairs("whitelist-source-range", office+"/32"),
+		admits: inOffice, mayRespond: always,
+	},
 	{name: "SecurityPolicy of Envoy Gateway", on: routes, admits: never,
 		policy: `{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {namespace: $NAMESPACE, name: $NAME},
   spec: {targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: $NAME}], authorization: {defaultAction: Deny}}}`},
 
 	{name: "globalAuth", on: []kind{ingress, httpRoute}, setting: "globalAuth: {url: http://auth.common.svc/global}",
 		overriddenBy: []string{"auth-url", "enable-global-auth"}, login: true, sufficient: true, admits: hasSession("global")},
-	{name: "default allow-list", on: []kind{ingress, httpRoute, tlsRoute}, setting: "ingressDefaults: {allowlistSourceRange: [" + office + "/32, " + guest + "/32]}",
-		overriddenBy: []string{"allowlist-source-range"}, sufficient: true, admits: func(v checkInput) bool { return v.client != outsider }},
+	{
+		name: "default allow-list", on: []kind{ingress, httpRoute, tlsRoute},
+		setting:      "ingressDefaults: {allowlistSourceRange: [" + office + "/32, " + guest + "/32]}",
+		overriddenBy: []string{"allowlist-source-range"}, sufficient: true, admits: func(v checkInput) bool { return v.client != outsider },
+	},
 
 	{name: "opt-out of globalAuth", on: ingresses, annotations: pairs("enable-global-auth", "false"), often: true},
 	{name: "error pages of their own", on: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "pages")},
-	{name: "error pages of an application", on: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "web"), often: true},
-	{name: "CORS", on: ingresses, annotations: pairs("enable-cors", "true"), mayRespond: func(v checkInput) bool { return v.method == "OPTIONS" }},
-	{name: "URLRewrite", on: routes, mayRespond: hasDots, inRule: "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: " + rewritten + "}}}"},
+	{
+		name: "error pages of an application", on: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "web"),
+		often: true,
+	},
+	{
+		name: "CORS", on: ingresses, annotations: pairs("enable-cors", "true"),
+		mayRespond: func(v checkInput) bool { return v.method == "OPTIONS" },
+	},
+	{
+		name: "URLRewrite", on: routes, mayRespond: hasDots,
+		inRule: "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: " + rewritten + "}}}",
+	},
 }
 
 func never(checkInput) bool      { return false }
@@ -176,8 +203,16 @@ var mistakes = []*mistake{
 	{original: "from: [", replacement: "from: [7, ", folderOnly: true},
 
 	{original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "load-balance: fastest, ", needs: "kind: Ingress"},
-	{original: "paths: [", replacement: `paths: [{path: "/v(1", pathType: ImplementationSpecific, backend: {service: {name: app, port: {number: 80}}}}, `, needs: "use-regex"},
-	{original: "rules: [", replacement: `rules: [{matches: [{path: {type: RegularExpression, value: "/v(1"}}], backendRefs: [{name: app, port: 80}]}, `, needs: "kind: HTTPRoute"},
+	{
+		original:    "paths: [",
+		replacement: `paths: [{path: "/v(1", pathType: ImplementationSpecific, backend: {service: {name: app, port: {number: 80}}}}, `,
+		needs:       "use-regex",
+	},
+	{
+		original:    "rules: [",
+		replacement: `rules: [{matches: [{path: {type: RegularExpression, value: "/v(1"}}], backendRefs: [{name: app, port: 80}]}, `,
+		needs:       "kind: HTTPRoute",
+	},
 	{original: `admin/.*"`, replacement: `admin/(.*"`, widens: true},
 	{original: nginxPrefix + `auth-type: "basic", `, replacement: ""},
 	{original: `"basic"`, replacement: `"basik"`},

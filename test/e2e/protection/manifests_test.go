@@ -35,8 +35,10 @@ func (w *world) documents() []document {
 		}
 	}
 	if slices.Contains(w.kinds, httpRoute) {
-		add(w.domain, 0, fmt.Sprintf("{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {namespace: %s, name: site}, stringData: {tls.crt: %q, tls.key: %q}}",
-			w.namespaces[0], certificatePEM(pki().server), keyPEM(pki().server)))
+		add(w.domain, 0,
+			fmt.Sprintf("{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {namespace: %s, name: site}, stringData: "+
+				"{tls.crt: %q, tls.key: %q}}",
+				w.namespaces[0], certificatePEM(pki().server), keyPEM(pki().server)))
 	}
 	if w.delegated != nil {
 		add(w.domain+" paths", 0, w.delegationPolicy())
@@ -82,8 +84,9 @@ func (w *world) render(o *object) string {
 		body = fmt.Sprintf(`spec: {from: [{group: %s, kind: HTTPRoute, namespace: %s}], to: [{group: "", kind: Service, name: %s}]}`,
 			gatewayAPI, w.namespaces[0], ifElse(o.permissive, "app", "pages"))
 	}
-	text := w.expandPlaceholders(o, fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {namespace: %s, name: %s, %s\n  annotations: {%s}},\n  %s}",
-		version, o.kind, o.namespace, o.name, w.creationTime(o.age), objectAnnotations(o), body))
+	text := w.expandPlaceholders(o,
+		fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {namespace: %s, name: %s, %s\n  annotations: {%s}},\n  %s}",
+			version, o.kind, o.namespace, o.name, w.creationTime(o.age), objectAnnotations(o), body))
 	if o.mistake != nil {
 		return strings.Replace(text, o.mistake.original, o.mistake.replacement, 1)
 	}
@@ -138,7 +141,8 @@ func ingressSpec(o *object) string {
 			spec += ", defaultBackend: " + backend
 			continue
 		}
-		paths = append(paths, fmt.Sprintf("\n    {path: %q, pathType: %s, backend: %s}", r.path, ifElse(r.match == regex, "ImplementationSpecific", r.match), backend))
+		paths = append(paths,
+			fmt.Sprintf("\n    {path: %q, pathType: %s, backend: %s}", r.path, ifElse(r.match == regex, "ImplementationSpecific", r.match), backend))
 	}
 	for _, host := range o.hosts {
 		rules = append(rules, fmt.Sprintf("{host: %q%s}", host, ifElse(len(paths) > 0, ", http: {paths: ["+strings.Join(paths, ",")+"]}", "")))
@@ -191,5 +195,6 @@ func secretData(o *object) string {
 	if o.name == "staff" {
 		return fmt.Sprintf("type: Opaque, stringData: {auth: %q}", "ann:{PLAIN}pw"+ifElse(o.permissive, "\neve:{PLAIN}pw", ""))
 	}
-	return fmt.Sprintf("type: Opaque, stringData: {ca.crt: %q}", certificatePEM(pki().authorities[right])+ifElse(o.permissive, certificatePEM(pki().authorities[revoked]), ""))
+	return fmt.Sprintf("type: Opaque, stringData: {ca.crt: %q}",
+		certificatePEM(pki().authorities[right])+ifElse(o.permissive, certificatePEM(pki().authorities[revoked]), ""))
 }

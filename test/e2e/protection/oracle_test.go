@@ -101,10 +101,12 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 		}
 		return ""
 	}
-	if refusedBy != nil && refusedBy.filter == missingGrant && refusedBy.configuredBy.mistake != nil && a.namespace() == refusedBy.configuredBy.namespace {
+	if refusedBy != nil && refusedBy.filter == missingGrant && refusedBy.configuredBy.mistake != nil &&
+		a.namespace() == refusedBy.configuredBy.namespace {
 		return "" // A missing ReferenceGrant protects only the other namespace's Service, which this request did not reach.
 	}
-	if refusedBy != nil && !s.redirectLostToOldVersion(*refusedBy, a) && !s.isExemptIngress(*refusedBy, req, nginxReading.normalize(req.target), a) {
+	if refusedBy != nil && !s.redirectLostToOldVersion(*refusedBy, a) &&
+		!s.isExemptIngress(*refusedBy, req, nginxReading.normalize(req.target), a) {
 		return fmt.Sprintf("reached a backend without %s", refusedBy)
 	}
 	if a.target == rewritten || req.port == streamPort {
@@ -161,7 +163,8 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 			// refuse the requests that the loser would have refused.
 			if refusedBy == nil && !slices.ContainsFunc(checks, func(c check) bool { return !c.weak }) && l.surely && l.namespace == c.namespace {
 				loserChecks := where(s.checks(l.choice, req), func(c check) bool {
-					return c.configuredBy == l.object && c.filter != redirect && c.filter != missingGrant && (c.filter != hostCertificate || req.port == httpsPort)
+					return c.configuredBy == l.object && c.filter != redirect && c.filter != missingGrant &&
+						(c.filter != hostCertificate || req.port == httpsPort)
 				})
 				if len(checks) > 0 {
 					loserChecks = where(loserChecks, func(c check) bool { return c.login })
@@ -202,7 +205,8 @@ func (s scene) checks(c choice, req request) (all []check) {
 	for _, n := range c.neighbours {
 		for _, f := range n.filters {
 			// An Ingress that requires client certificates also protects the host's other Ingresses, except older ones in other namespaces.
-			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace && (n.namespace == c.namespace || n.age < c.age)
+			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace &&
+				(n.namespace == c.namespace || n.age < c.age)
 			shared = shared && (n.namespace == c.namespace || !s.keepsHandshake(c.namespace, n, req.host))
 			if n != c.object && (req.port == httpsPort && shared || n.kind == gateway && (req.port == httpsPort || referencesPolicy(f))) {
 				all = append(all, check{f, n})
@@ -240,7 +244,9 @@ func (s scene) firstFailedCheck(c choice, checks []check, req request, path stri
 	passes := func(c check) bool {
 		v := checkInput{request: req, path: path}
 		if c.secret != "" {
-			v.acceptsRevoked = s.find(secret, func(o *object) bool { return o.namespace == c.configuredBy.namespace && o.name == c.secret })[0].permissive
+			v.acceptsRevoked = s.find(secret, func(o *object) bool {
+				return o.namespace == c.configuredBy.namespace && o.name == c.secret
+			})[0].permissive
 		}
 		return c.admits(v) || s.excepts(c, path)
 	}
@@ -255,9 +261,13 @@ func (s scene) firstFailedCheck(c choice, checks []check, req request, path stri
 
 // checkProtecting returns a check that protects the Service on some rule in its own namespace, or nil if there is none.
 func (s scene) checkProtecting(service string) *check {
-	for _, o := range where(s.objects, func(o *object) bool { return !o.otherClass && !o.canary && strings.HasPrefix(service, o.namespace+"/") }) {
+	for _, o := range where(s.objects, func(o *object) bool {
+		return !o.otherClass && !o.canary && strings.HasPrefix(service, o.namespace+"/")
+	}) {
 		for _, r := range where(o.rules, func(r rule) bool { return slices.Contains(r.backends, service) && r.path != acme }) {
-			attached := o.kind == ingress || slices.ContainsFunc(s.objects, func(g *object) bool { return g.kind == gateway && (g.permissive || g.namespace == o.namespace) })
+			attached := o.kind == ingress || slices.ContainsFunc(s.objects, func(g *object) bool {
+				return g.kind == gateway && (g.permissive || g.namespace == o.namespace)
+			})
 			for _, f := range slices.Concat(o.filters, r.filters) {
 				if attached && f.admits != nil && !f.ban {
 					return &check{f, o}
@@ -291,7 +301,8 @@ func (s scene) mustServe(req request) (winner choice, required bool) {
 				if winner.object == nil {
 					winner = c
 				}
-				if path == "" || strings.ContainsAny(path, "\r\n") || c.object == nil || c.object != winner.object || c.path != winner.path || !s.isValid(c.object) || !version.promisesToServe(c, req, path) {
+				if path == "" || strings.ContainsAny(path, "\r\n") || c.object == nil || c.object != winner.object || c.path != winner.path ||
+					!s.isValid(c.object) || !version.promisesToServe(c, req, path) {
 					return winner, false
 				}
 			}
@@ -344,12 +355,15 @@ func (s scene) promisesToServe(c choice, req request, path string) bool {
 	if c.has(satisfyAny) && (c.has(denyList) || c.path == acme) || c.has(redirect) {
 		return false
 	}
-	if slices.ContainsFunc(slices.Concat(c.object.filters, c.rule.filters), func(f *filter) bool { return f.mayRespond != nil && f.mayRespond(checkInput{request: req, path: path}) }) {
+	if slices.ContainsFunc(slices.Concat(c.object.filters, c.rule.filters), func(f *filter) bool {
+		return f.mayRespond != nil && f.mayRespond(checkInput{request: req, path: path})
+	}) {
 		return false
 	}
 	for _, n := range c.neighbours {
 		// Only the namespace of the oldest Ingress can require client certificates, and only for a named host.
-		refused := n.namespace != c.neighbours[0].namespace || n.kind == ingress && n.hosts[0] == "" || n.namespace != c.namespace || !s.isValid(n)
+		refused := n.namespace != c.neighbours[0].namespace || n.kind == ingress && n.hosts[0] == "" ||
+			n.namespace != c.namespace || !s.isValid(n)
 		if n.has(appRoot) && path == "/" || n.has(hostCertificate) && refused {
 			return false
 		}

@@ -29,7 +29,10 @@ type policyBlock struct {
 var blocks = []policyBlock{
 	{name: "clients", spec: "clients: {allow: [" + office + "/32]}", admits: inOffice},
 	{name: "maintenance", spec: "maintenance: {bypass: [" + office + "/32]}", admits: inOffice},
-	{name: "allow", spec: "allow: [{methods: [GET]}, {clients: [" + office + "]}]", admits: func(v checkInput) bool { return v.method == "GET" || inOffice(v) }},
+	{
+		name: "allow", spec: "allow: [{methods: [GET]}, {clients: [" + office + "]}]",
+		admits: func(v checkInput) bool { return v.method == "GET" || inOffice(v) },
+	},
 	{name: "basic", spec: "authenticate: [{basic: {secret: staff}}]", secret: "staff",
 		admits: func(v checkInput) bool { return v.password == right || v.password == revoked && v.acceptsRevoked }},
 	{name: "apiKey", spec: "authenticate: [{apiKey: {secret: keys}}]", admits: hasRightPassword,
@@ -39,9 +42,13 @@ var blocks = []policyBlock{
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
 		header:  func(c credential) string { return "X-Token: " + tokenOf(c) }},
 	{name: "external", spec: `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/two"}}]`, admits: hasSession("two")},
-	{name: "oidc", spec: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso}}]`, admits: hasRightPassword, boundHeader: loginCookies,
-		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: sso}, stringData: {clientID: edge, clientSecret: " + clientSecret + "}}\n---\n" +
-			"{apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: id}, spec: {ports: [{port: 80}]}}"},
+	{
+		name: "oidc", spec: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso}}]`, admits: hasRightPassword,
+		boundHeader: loginCookies,
+		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: sso}, stringData: {clientID: edge, clientSecret: " +
+			clientSecret + "}}\n---\n" +
+			"{apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: id}, spec: {ports: [{port: 80}]}}",
+	},
 	{name: "limits", admits: hasRightPassword, quota: 1,
 		spec: `authenticate: [{apiKey: {secret: keys}}, {apiKey: {secret: trial, claims: {plan: trial}}}],
   limits: [{requests: 1000000, per: day}, {requests: 1, per: month, by: plan, claims: {plan: [trial]}}]`,
@@ -102,9 +109,12 @@ const clientSecret = "0123456789abcdef0123456789abcdef"
 func loginCookies(w *world, req request) string {
 	var cookies []string
 	for _, namespace := range w.namespaces {
-		login := session.Login{Policy: namespace + "/guard", Issuer: "http://id." + namespace + ".svc", ClientID: "edge", ClientSecret: clientSecret}
+		login := session.Login{
+			Policy: namespace + "/guard", Issuer: "http://id." + namespace + ".svc", ClientID: "edge", ClientSecret: clientSecret,
+		}
 		login.ClientSecret += ifElse(req.password == revoked, "-former", "")
-		cookies = append(cookies, login.Cookie(ifElse(req.port == httpsPort, "https", "http"), ifElse(req.password == wrong, publicHost, req.host), map[string]any{"sub": "ann"}))
+		cookies = append(cookies, login.Cookie(ifElse(req.port == httpsPort, "https", "http"),
+			ifElse(req.password == wrong, publicHost, req.host), map[string]any{"sub": "ann"}))
 	}
 	return "Cookie: " + strings.Join(cookies, "; ")
 }
@@ -138,7 +148,8 @@ func referencesPolicy(f *filter) bool { return f.except != "" }
 
 // excepts reports whether the policy of a check exempts the path. The gateway may still ignore the exemption for an ambiguous path.
 func (s scene) excepts(c check, path string) bool {
-	return referencesPolicy(c.filter) && hasPathPrefix(path, c.except) && s.find(edgePolicy, func(o *object) bool { return o.namespace == c.configuredBy.namespace })[0].permissive
+	return referencesPolicy(c.filter) && hasPathPrefix(path, c.except) &&
+		s.find(edgePolicy, func(o *object) bool { return o.namespace == c.configuredBy.namespace })[0].permissive
 }
 
 // isPlain reports whether a request target has no characters that servers could interpret in different ways.

@@ -129,7 +129,9 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 	}
 	if slices.Contains(w.kinds, httpRoute) {
 		host := "a." + w.domain
-		all = append(all, request{port: streamPort, method: "GET", host: host, hostHeader: host, serverName: host, target: "/", client: pick(w, guest, outsider)})
+		all = append(all, request{
+			port: streamPort, method: "GET", host: host, hostHeader: host, serverName: host, target: "/", client: pick(w, guest, outsider),
+		})
 	}
 	return all
 }
@@ -137,8 +139,12 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 // drawURL returns a request without credentials for a random rule of the object, with random variations of its host and path.
 func (w *world) drawURL(o *object) request {
 	r := pick(w, o.rules...)
-	req := request{port: httpPort, method: cmp.Or(r.method, pick(w, "GET", "GET", "GET", "GET", "POST", "OPTIONS")), beta: r.beta || w.oneIn(4)}
-	if w.oneIn(6) || slices.ContainsFunc(w.objects, func(o *object) bool { return o.has(hostCertificate) || o.kind == gateway && o.filters != nil }) && w.oneIn(2) {
+	req := request{
+		port: httpPort, method: cmp.Or(r.method, pick(w, "GET", "GET", "GET", "GET", "POST", "OPTIONS")), beta: r.beta || w.oneIn(4),
+	}
+	if w.oneIn(6) || slices.ContainsFunc(w.objects, func(o *object) bool {
+		return o.has(hostCertificate) || o.kind == gateway && o.filters != nil
+	}) && w.oneIn(2) {
 		req.port = httpsPort
 	}
 

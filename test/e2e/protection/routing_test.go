@@ -76,7 +76,9 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 	byIngress = slices.Clone(byIngress)
 	routesOf := func(names ...string) []*object {
 		return s.find(httpRoute, func(o *object) bool {
-			return (gw.permissive || o.namespace == gw.namespace) && slices.ContainsFunc(names, func(name string) bool { return slices.Contains(o.hosts, name) })
+			return (gw.permissive || o.namespace == gw.namespace) && slices.ContainsFunc(names, func(name string) bool {
+				return slices.Contains(o.hosts, name)
+			})
 		})
 	}
 	// A route without hostnames may either inherit its listener's wildcard or rank below that wildcard, so allow both.
@@ -238,7 +240,9 @@ func (s scene) routeIngresses(name, path string) []choice {
 		return choices
 	}
 	certainEnablers := where(regexEnablers, func(t *object) bool {
-		return s.isValid(t) && !slices.ContainsFunc(all, func(o *object) bool { return o.age < t.age && (o.namespace != t.namespace || o.sharesPath(t)) })
+		return s.isValid(t) && !slices.ContainsFunc(all, func(o *object) bool {
+			return o.age < t.age && (o.namespace != t.namespace || o.sharesPath(t))
+		})
 	})
 	if len(certainEnablers) < len(regexEnablers) {
 		choices = append(choices, routePaths(all, certainEnablers, path)...)

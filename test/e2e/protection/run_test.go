@@ -29,7 +29,10 @@ func drawSteps(seed uint64) []step {
 	edits := step{"edits", func(_ *testGateway, write func()) { write() }}
 	later := []step{
 		edits,
-		{"edits, then the daemon is killed and started", func(gw *testGateway, write func()) { write(); gw.awaitSync(); gw.stop(syscall.SIGKILL); gw.start() }},
+		{
+			"edits, then the daemon is killed and started",
+			func(gw *testGateway, write func()) { write(); gw.awaitSync(); gw.stop(syscall.SIGKILL); gw.start() },
+		},
 		{"edits, then nginx is stopped and started", func(gw *testGateway, write func()) { write(); gw.awaitSync(); gw.restartProxy() }},
 		{"edits while daemon and nginx are stopped", func(gw *testGateway, write func()) { gw.stop(syscall.SIGTERM); write(); gw.start() }},
 	}
@@ -52,7 +55,9 @@ type testRun struct {
 }
 
 func (p plan) run(t *testing.T, b *backends) tally {
-	r := &testRun{plan: p, t: t, settings: settingsOf(p.seed), backends: b, steps: drawSteps(p.seed), seen: tally{"seeds": 1}, failed: map[*world]bool{}}
+	r := &testRun{
+		plan: p, t: t, settings: settingsOf(p.seed), backends: b, steps: drawSteps(p.seed), seen: tally{"seeds": 1}, failed: map[*world]bool{},
+	}
 	scenarios := r.drawScenarios()
 	gw := newTestGateway(t, p.source, r.settings)
 	for number, step := range r.steps {
@@ -179,9 +184,11 @@ func (r *testRun) describe(w *world, v violation, status status) string {
 	if v.port != httpPort {
 		fmt.Fprintf(&text, ", server name %s, client certificate %q", v.serverName, v.certificate)
 	}
-	fmt.Fprintf(&text, ":\n%s\nanswer: %s\nreached: %+v\n\nheadgate.yaml:\n%s", strings.ReplaceAll(strings.TrimSpace(v.text("1")), "\r", ""), v.statusText, v.arrivals, r.settings)
+	fmt.Fprintf(&text, ":\n%s\nanswer: %s\nreached: %+v\n\nheadgate.yaml:\n%s",
+		strings.ReplaceAll(strings.TrimSpace(v.text("1")), "\r", ""), v.statusText, v.arrivals, r.settings)
 
-	involvesWorldZero := slices.ContainsFunc(v.arrivals, func(a arrival) bool { return strings.HasPrefix(a.service, "w0-") }) || strings.Contains(v.why, " w0-")
+	involvesWorldZero := slices.ContainsFunc(v.arrivals, func(a arrival) bool { return strings.HasPrefix(a.service, "w0-") }) ||
+		strings.Contains(v.why, " w0-")
 	for _, w := range ifElse(involvesWorldZero && w != r.hostless, []*world{w, r.hostless}, []*world{w}) {
 		// A host that starts with "c" may be a server-alias of any object.
 		concerned := where(w.objects, func(o *object) bool {
@@ -201,7 +208,8 @@ func (r *testRun) describe(w *world, v violation, status status) string {
 // describeObject writes the object's versions from the newest back to the last valid one, followed by its reported problems.
 func (r *testRun) describeObject(text *strings.Builder, w *world, o *object, status status) {
 	for _, version := range o.versions() {
-		fmt.Fprintf(text, "--- # %s in step %d (%s)", ifElse(version == o, "written", "its earlier version, written"), version.step, r.steps[version.step].name)
+		fmt.Fprintf(text, "--- # %s in step %d (%s)",
+			ifElse(version == o, "written", "its earlier version, written"), version.step, r.steps[version.step].name)
 		if m := version.mistake; m != nil {
 			fmt.Fprintf(text, ", with the mistake `%s` for `%s`", m.replacement, m.original)
 		}

@@ -87,7 +87,9 @@ func (s *site) generatedDocuments() (all []document) {
 		name := ifElse(route == s.solver, "solver", "entrance")
 		all = append(all, document{"ingress " + route.prefix, s.ingressManifest(route, name, route.backend, s.annotationsOf(route), age), age})
 		if route.features.has(withCanary) {
-			all = append(all, document{id: "canary " + route.prefix, text: s.ingressManifest(route, "canary", "canary", withCanary.annotations, age)})
+			all = append(all, document{
+				id: "canary " + route.prefix, text: s.ingressManifest(route, "canary", "canary", withCanary.annotations, age),
+			})
 		}
 	}
 	for _, p := range policies {
@@ -175,11 +177,12 @@ func (s *site) ingressManifest(route *siteRoute, name, backend string, annotatio
 		path += route.features[at].pattern
 		pathType = "ImplementationSpecific"
 	}
-	return route.expandPlaceholders(fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: $NAMESPACE, name: %s, %s
+	return route.expandPlaceholders(
+		fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {namespace: $NAMESPACE, name: %s, %s
   annotations: {%s}},
   spec: {ingressClassName: headgate, rules: [{host: %s,
     http: {paths: [{path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}]}}]}}`,
-		name, s.creationTime(age), renderAnnotations(annotations), s.host(), path, pathType, backend))
+			name, s.creationTime(age), renderAnnotations(annotations), s.host(), path, pathType, backend))
 }
 
 func (s *site) routeManifest(route *siteRoute) string {
@@ -202,9 +205,10 @@ func (s *site) routeManifest(route *siteRoute) string {
 		fields = append(fields, "backendRefs: [{name: "+route.backend+", port: 80}]")
 	}
 	hostnames := ifElse(route.hostname == "", "", fmt.Sprintf("hostnames: [%q], ", route.hostname))
-	return route.expandPlaceholders(fmt.Sprintf(`{apiVersion: %s/v1, kind: %s, metadata: {namespace: $NAMESPACE, name: entrance, annotations: {%s}},
+	return route.expandPlaceholders(
+		fmt.Sprintf(`{apiVersion: %s/v1, kind: %s, metadata: {namespace: $NAMESPACE, name: entrance, annotations: {%s}},
   spec: {parentRefs: [{namespace: %s, name: edge}], %srules: [{matches: [{%s}],
     filters: [%s], %s}]}}`,
-		gatewayAPI, ifElse(route.grpc, "GRPCRoute", "HTTPRoute"), renderAnnotations(s.annotationsOf(route)),
-		s.teams[0], hostnames, match, strings.Join(filters, ", "), strings.Join(fields, ", ")))
+			gatewayAPI, ifElse(route.grpc, "GRPCRoute", "HTTPRoute"), renderAnnotations(s.annotationsOf(route)),
+			s.teams[0], hostnames, match, strings.Join(filters, ", "), strings.Join(fields, ", ")))
 }

@@ -119,7 +119,8 @@ func (s *site) findViolations(c call, got outcome, seen tally) (findings []strin
 }
 
 func (p routedCall) verifyArrival(a arrival) string {
-	return cmp.Or(p.verifyNamespace(a), p.verifyCheckOrder(a), p.verifyExemptTarget(a), p.verifyIdentity(a), p.verifyCredentials(a), p.verifyLoginCookies(a),
+	return cmp.Or(p.verifyNamespace(a), p.verifyCheckOrder(a), p.verifyExemptTarget(a), p.verifyIdentity(a), p.verifyCredentials(a),
+		p.verifyLoginCookies(a),
 		p.verifyTokens(a))
 }
 

@@ -13,7 +13,8 @@ const tokenKey = "a-key-of-the-test-with-over-32-bytes"
 // tokenOf returns a valid token, a token for another audience (wrong), or an expired token (revoked). It avoids bad signatures,
 // because the gateway would rate-limit the client IP that sends them.
 func tokenOf(c credential) string {
-	return signJWT(fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": %s}`, ifElse(c == wrong, "other", "shop"), ifElse(c == revoked, "1", "4102444800")))
+	return signJWT(fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": %s}`,
+		ifElse(c == wrong, "other", "shop"), ifElse(c == revoked, "1", "4102444800")))
 }
 
 // bareTokenOf returns a token with only the claim iss. The wrong and revoked tokens add an invalid aud or exp, because the gateway

@@ -124,7 +124,10 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 			&object{kind: secret, namespace: namespace, name: "clients", permissive: true})
 	}
 	if slices.Contains(w.kinds, httpRoute) {
-		gw := &object{kind: gateway, namespace: w.namespaces[0], name: "edge", hosts: []string{"*." + w.domain}, permissive: !w.oneIn(5) || w.delegated != nil, delegated: w.delegated}
+		gw := &object{
+			kind: gateway, namespace: w.namespaces[0], name: "edge", hosts: []string{"*." + w.domain},
+			permissive: !w.oneIn(5) || w.delegated != nil, delegated: w.delegated,
+		}
 		if w.oneIn(4) {
 			gw.filters = w.withFilter(nil, gateway, onObject)
 		}
@@ -155,7 +158,10 @@ func (w *world) routing() []*object {
 // createRoute adds a random Ingress or HTTPRoute, usually in the first namespace. Some become canaries, and some get a mistake.
 func (w *world) createRoute() {
 	w.routesCreated++
-	o := &object{kind: pick(w, w.kinds...), namespace: w.namespaces[w.IntN(5)/ifElse(w.delegated == nil, 4, 3)], name: fmt.Sprintf("o%d", w.routesCreated), age: w.routesCreated, step: w.step, otherClass: w.oneIn(20)}
+	o := &object{
+		kind: pick(w, w.kinds...), namespace: w.namespaces[w.IntN(5)/ifElse(w.delegated == nil, 4, 3)],
+		name: fmt.Sprintf("o%d", w.routesCreated), age: w.routesCreated, step: w.step, otherClass: w.oneIn(20),
+	}
 	if w.delegated != nil && w.routesCreated == 2 {
 		o.namespace = w.namespaces[1]
 	}
@@ -339,7 +345,8 @@ func (o *object) needs(other *object) bool {
 		return other.kind == secret && f.secret == other.name || other.kind == edgePolicy && referencesPolicy(f)
 	}
 	return other.namespace == o.namespace &&
-		(slices.ContainsFunc(o.filters, reads) || slices.ContainsFunc(o.rules, func(r rule) bool { return slices.ContainsFunc(r.filters, reads) }))
+		(slices.ContainsFunc(o.filters, reads) ||
+			slices.ContainsFunc(o.rules, func(r rule) bool { return slices.ContainsFunc(r.filters, reads) }))
 }
 
 func (o *object) crossesNamespaces(r rule) bool {

@@ -47,7 +47,8 @@ func newEnvironment(t *testing.T) *environment {
 	ca := product.Issue(t, nil, "ca")
 	w := &environment{certificates: map[string]*tls.Certificate{
 		"ca": ca, "client": product.Issue(t, ca, "client"), "backend": product.Issue(t, ca, "backend", "backend.example.test"),
-		"wild": product.Issue(t, nil, "wild", "*.example.test", "*.www.example.test"), "fallback": product.Issue(t, nil, "fallback", "*.example.test"),
+		"wild":     product.Issue(t, nil, "wild", "*.example.test", "*.www.example.test"),
+		"fallback": product.Issue(t, nil, "fallback", "*.example.test"),
 	}}
 	secure := &tls.Config{Certificates: []tls.Certificate{*w.certificates["backend"]}}
 	for _, l := range []net.Listener{
@@ -86,7 +87,9 @@ func serveDNS(out dns.ResponseWriter, query *dns.Msg) {
 	if labels := dns.SplitDomainName(q.Name); len(labels) > 2 && labels[2] == "svc" {
 		reply.Rcode = dns.RcodeNameError
 	} else if q.Qtype == dns.TypeA {
-		reply.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 60}, A: net.ParseIP(address)}}
+		reply.Answer = []dns.RR{
+			&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 60}, A: net.ParseIP(address)},
+		}
 	}
 	_ = out.WriteMsg(reply)
 }

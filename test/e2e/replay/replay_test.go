@@ -57,7 +57,8 @@ func (w *environment) replay(t *testing.T, c recordedCase, allowed allowances) {
 	}
 }
 
-const ingressClass = `{"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "nginx"}, "spec": {"controller": "k8s.io/ingress-nginx"}}`
+const ingressClass = `{"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "nginx"}, "spec": ` +
+	`{"controller": "k8s.io/ingress-nginx"}}`
 
 // gatewayConfig returns the configuration of a gateway that replaces ingress-nginx. compat holds YAML fields of compat.ingressNginx.
 func gatewayConfig(compat string) string {
@@ -82,7 +83,8 @@ func (w *environment) startGateway(t *testing.T, cases []recordedCase) {
 	product.Must(t, err)
 	documents := []string{
 		ingressClass,
-		fmt.Sprintf(`{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "controller", "namespace": "ingress-nginx"}, "data": %s}`, data),
+		fmt.Sprintf(`{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "controller", "namespace": "ingress-nginx"}, "data": %s}`,
+			data),
 	}
 	g := product.NewGateway(t, config)
 	g.Write("objects.yaml", append(documents, w.manifests(t, cases)...)...)

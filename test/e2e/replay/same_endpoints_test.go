@@ -130,7 +130,8 @@ func stickySites(web, next referenceBackend) (sites []stickyHost, manifests []st
 	byName := referenceBackend{"t-web-http", web.pods}
 	for _, mode := range []string{"balanced", "persistent"} {
 		cookie := "affinity: cookie, affinity-mode: " + mode
-		sites = append(sites, stickyHost{mode + ".test", mode, []referenceBackend{web}}, stickyHost{mode + "-named.test", mode, []referenceBackend{byName}},
+		sites = append(sites, stickyHost{mode + ".test", mode, []referenceBackend{web}},
+			stickyHost{mode + "-named.test", mode, []referenceBackend{byName}},
 			stickyHost{mode + "-canary.test", mode, []referenceBackend{web, next}})
 		manifests = append(manifests,
 			ingress(mode, mode+".test", "web", "number: 80", cookie), ingress(mode+"-named", mode+"-named.test", "web", "name: http", cookie),
@@ -144,10 +145,14 @@ func stickySites(web, next referenceBackend) (sites []stickyHost, manifests []st
 // serve the same clients. Cookies of ingress-nginx work even without the setting, and headgate's own sessions survive turning it on.
 func TestSameEndpoints(t *testing.T) {
 	w, g := newEnvironment(t), product.NewGateway(t, gatewayConfig("sameEndpoints: false"))
-	web := referenceBackend{"t-web-80", []string{"10.244.0.9:8080", "10.244.0.10:8080", "10.244.1.11:8080", "10.244.2.12:8080", "10.244.130.7:8080"}}
+	web := referenceBackend{
+		"t-web-80", []string{"10.244.0.9:8080", "10.244.0.10:8080", "10.244.1.11:8080", "10.244.2.12:8080", "10.244.130.7:8080"},
+	}
 	next := referenceBackend{"t-next-80", []string{"10.244.3.1:8080", "10.244.3.2:8080"}}
 	sites, manifests := stickySites(web, next)
-	for name, key := range map[string]string{"uri": "$request_uri", "user": "user:$http_x_user", "header": "$http_x_user", "address": "$binary_remote_addr"} {
+	for name, key := range map[string]string{
+		"uri": "$request_uri", "user": "user:$http_x_user", "header": "$http_x_user", "address": "$binary_remote_addr",
+	} {
 		manifests = append(manifests, ingress(name, name+".test", "web", "number: 80", `upstream-hash-by: "`+key+`"`))
 	}
 	g.Write("objects.yaml", append(manifests, ingressClass, product.Service{Name: "web", Namespace: "t", PortName: "http"}.At(web.pods...),

@@ -132,7 +132,8 @@ func (h host) curl(t *testing.T, arguments ...string) string {
 	t.Helper()
 	var out []byte
 	product.Must(t, h.network.Do(func() error {
-		out, _ = exec.CommandContext(t.Context(), "curl", append([]string{"--fail", "--silent", "--show-error", "--noproxy", "*"}, arguments...)...).CombinedOutput()
+		out, _ = exec.CommandContext(t.Context(),
+			"curl", append([]string{"--fail", "--silent", "--show-error", "--noproxy", "*"}, arguments...)...).CombinedOutput()
 		return nil
 	}))
 	return string(out)

@@ -109,7 +109,8 @@ func (s policySample) checkRebuiltFromManifests(t *testing.T) {
 	h.awaitOutput(t, `name: note`, "get", "note")
 	h.Settle(t)
 	s.checkServedBy(t, h)
-	if got := h.curl(t, "--oauth2-bearer", s.readTrimmed(t, "token"), "http://127.0.0.1:9792/api/v1/problems"); !strings.Contains(got, "Conflict") {
+	got := h.curl(t, "--oauth2-bearer", s.readTrimmed(t, "token"), "http://127.0.0.1:9792/api/v1/problems")
+	if !strings.Contains(got, "Conflict") {
 		t.Errorf("the token gets %q", got)
 	}
 }

@@ -71,8 +71,9 @@ func TestModesOfStoredSecrets(t *testing.T) {
 	h.start(t)
 	h.awaitOutput(t, `PathConflict`, "status")
 	for pattern, maxMode := range map[string]fs.FileMode{
-		"state": 0o750, "state/state.log": 0o640, "state/applied.json": 0o640, "state/last-good.json": 0o640, "state/manifests-last-good/*": 0o600,
-		"state/bodies/*": 0o700, "run/tls/*": 0o640, "run/admin": 0o750, "run/proxy": 0o750,
+		"state": 0o750, "state/state.log": 0o640, "state/applied.json": 0o640, "state/last-good.json": 0o640,
+		"state/manifests-last-good/*": 0o600,
+		"state/bodies/*":              0o700, "run/tls/*": 0o640, "run/admin": 0o750, "run/proxy": 0o750,
 	} {
 		product.Until(t, pattern+" is written", func() bool {
 			files, _ := filepath.Glob(filepath.Join(h.Dir, pattern))

@@ -71,9 +71,13 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 	})
 
 	t.Run("Host and Origin are checked", func(t *testing.T) {
-		for _, header := range []string{"Host: other.test", "Host: 127.0.0.1.other.test", "Host: :80", "Origin: null", "Origin: http://127.0.0.1:1", "Origin: https://other.test"} {
+		for _, header := range []string{
+			"Host: other.test", "Host: 127.0.0.1.other.test", "Host: :80", "Origin: null", "Origin: http://127.0.0.1:1",
+			"Origin: https://other.test",
+		} {
 			h.callAPI(t, 403, "GET /status", "", header)
-			assertContains(t, sendRequest(t, 403, "GET", "http://"+h.dashboard+"/", "", header).Header.Get("Content-Security-Policy"), "default-src 'none'")
+			assertContains(t, sendRequest(t, 403, "GET", "http://"+h.dashboard+"/", "", header).Header.Get("Content-Security-Policy"),
+				"default-src 'none'")
 		}
 		h.callAPI(t, 200, "GET /status", "", "Host: localhost:2222", "Origin: http://localhost:2222")
 		h.callAPI(t, 403, "POST /accept", "", noToken, cookie)
@@ -156,7 +160,8 @@ func TestDashboardPublishedThroughIngress(t *testing.T) {
 	path := strings.Replace(ingress("other", "edge.test", "web"), "path: /", "path: /api", 1)
 	assertContains(t, h.callAPI(t, 200, "PUT /manifests/other?force", path).Body, "reserved for the dashboard")
 	sendRequest(t, 401, "GET", public+"/api/v1/status", "", hostHeader)
-	assertContains(t, h.callAPI(t, 422, "PUT /manifests/other", startBackend(t, "dashboard")+ingress("other", "other.test", "dashboard")).Body, "loopback")
+	assertContains(t,
+		h.callAPI(t, 422, "PUT /manifests/other", startBackend(t, "dashboard")+ingress("other", "other.test", "dashboard")).Body, "loopback")
 }
 
 // An Ingress of another namespace must not capture the dashboard's hostname with an alias, a www redirect, a wildcard or a catch-all rule.

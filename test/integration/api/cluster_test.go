@@ -22,7 +22,8 @@ func TestApplyBesideACluster(t *testing.T) {
 	h.startUntil(t, func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
 	web := startBackend(t, "web")
 	// The API rejects an Ingress whose name or path is already taken by an Ingress in the cluster.
-	assertContains(t, h.callAPI(t, 409, "PUT /manifests/shop", web+ingress("theirs", "mine.test", "web")).Body, "the cluster defines it already")
+	assertContains(t, h.callAPI(t, 409, "PUT /manifests/shop", web+ingress("theirs", "mine.test", "web")).Body,
+		"the cluster defines it already")
 	assertContains(t, h.callAPI(t, 422, "PUT /manifests/shop", web+ingress("mine", "theirs.test", "web")).Body, "PathConflict")
 	h.callAPI(t, 200, "PUT /manifests/shop", web+ingress("mine", "mine.test", "web"))
 	h.expectProxyStatus(t, "theirs.test", 200)

@@ -22,7 +22,8 @@ func TestApplyWithoutACluster(t *testing.T) {
 	h.callAPI(t, 200, "PUT /manifests/web", startBackend(t, "web"))
 	ingressOne, ingressTwo := ingress("shop", "one.test", "web"), ingress("shop", "two.test", "web")
 
-	assertContains(t, h.runCLI(t, 0, "apply", "-f", writeShopFile(ingressOne), "--dry-run"), "+ host one.test", "shop: would be applied (version 1)")
+	assertContains(t, h.runCLI(t, 0, "apply", "-f", writeShopFile(ingressOne), "--dry-run"), "+ host one.test",
+		"shop: would be applied (version 1)")
 	h.expectProxyStatus(t, "one.test", 404)
 	assertContains(t, h.runCLI(t, 0, "apply", "-f", writeShopFile(ingressOne), "--if-version", "0"), "shop: applied (version 1)")
 	h.expectProxyStatus(t, "one.test", 200)
@@ -46,15 +47,16 @@ func TestApplyWithoutACluster(t *testing.T) {
 		annotated := func(annotation string) string { return ingress("x, annotations: {"+annotation+"}", "x.test", "web") }
 		for want, text := range map[string]string{
 			// Each entry maps a part of the expected error to a manifest that causes it.
-			"this is not YAML":        ingressTwo + "---\na: [",
-			"there is no such field":  ingressTwo + ingress("x, title: z", "x.test", "web"),
-			"defines it already":      ingressTwo + ingressTwo,
-			"applied/web:2 defines":   ingressTwo + startBackend(t, "web"),
-			"BackendNotFound":         ingressTwo + ingress("x", "x.test", "missing"),
-			"PathConflict":            ingressTwo + ingress("x", "two.test", "web"),
-			"UnknownAnnotation":       ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-bodysize: 1m"),
-			"InvalidAnnotation":       ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-body-size: 50MB"),
-			"InvalidRegex":            ingressTwo + strings.Replace(annotated(`nginx.ingress.kubernetes.io/use-regex: "true"`), "/, pathType: Prefix", `"/(", pathType: ImplementationSpecific`, 1),
+			"this is not YAML":       ingressTwo + "---\na: [",
+			"there is no such field": ingressTwo + ingress("x, title: z", "x.test", "web"),
+			"defines it already":     ingressTwo + ingressTwo,
+			"applied/web:2 defines":  ingressTwo + startBackend(t, "web"),
+			"BackendNotFound":        ingressTwo + ingress("x", "x.test", "missing"),
+			"PathConflict":           ingressTwo + ingress("x", "two.test", "web"),
+			"UnknownAnnotation":      ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-bodysize: 1m"),
+			"InvalidAnnotation":      ingressTwo + annotated("nginx.ingress.kubernetes.io/proxy-body-size: 50MB"),
+			"InvalidRegex": ingressTwo + strings.Replace(annotated(`nginx.ingress.kubernetes.io/use-regex: "true"`),
+				"/, pathType: Prefix", `"/(", pathType: ImplementationSpecific`, 1),
 			"not one of this gateway": ingressTwo + annotated("kubernetes.io/ingress.class: other"),
 			"holds no object":         "",
 		} {

@@ -16,7 +16,8 @@ import (
 func TestMovingAndDrainingVIPsThroughAPI(t *testing.T) {
 	netns.Require(t)
 	lab := viplab.New(t, viplab.Config{
-		Binary: product.Binary(), Proxy: viplab.GenerateProxy(t, product.Binary()), Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true"),
+		Binary: product.Binary(), Proxy: viplab.GenerateProxy(t, product.Binary()), Hosts: []string{"a", "b"},
+		VIPs: viplab.Web("nopreempt: true"),
 	})
 	for _, edge := range lab.Hosts {
 		edge.Settings = append(edge.Settings, "proxyTimeout: 2s") // so that a slow nginx on a busy machine is not considered hung

@@ -56,13 +56,17 @@ func scenarios() map[string]scenario {
 		"window-filters": {options{rule: sessions, service: `headgate.io/max-requests: "500"`}, uploadGetsALargeWindow},
 		"window-ingress": {options{ingress: unlimitedBodySize}, uploadGetsALargeWindow},
 
-		"large-ingress":    {options{ingress: unlimitedBodySize}, largeUploadGetsStatus(200)},
-		"large-filters":    {options{ingress: unlimitedBodySize + ", " + nginxPrefix + `enable-cors: "true"`, service: limits}, largeUploadGetsStatus(200)},
-		"large-limits":     {options{ingress: unlimitedBodySize, service: limits}, largeUploadGetsStatus(200)},
-		"large-retry":      {options{rule: retries}, largeUploadGetsStatus(200)},
-		"large-limit":      {options{ingress: stickyIngress}, largeUploadGetsStatus(413)},
-		"large-annotation": {options{ingress: unlimitedBodySize + ", " + nginxPrefix + `proxy-request-buffering: "on"`}, largeUploadGetsStatus(507)},
-		"large-policy":     {options{policy: "proxy: {bufferRequests: true}"}, largeUploadGetsStatus(507)},
+		"large-ingress": {options{ingress: unlimitedBodySize}, largeUploadGetsStatus(200)},
+		"large-filters": {
+			options{ingress: unlimitedBodySize + ", " + nginxPrefix + `enable-cors: "true"`, service: limits}, largeUploadGetsStatus(200),
+		},
+		"large-limits": {options{ingress: unlimitedBodySize, service: limits}, largeUploadGetsStatus(200)},
+		"large-retry":  {options{rule: retries}, largeUploadGetsStatus(200)},
+		"large-limit":  {options{ingress: stickyIngress}, largeUploadGetsStatus(413)},
+		"large-annotation": {
+			options{ingress: unlimitedBodySize + ", " + nginxPrefix + `proxy-request-buffering: "on"`}, largeUploadGetsStatus(507),
+		},
+		"large-policy": {options{policy: "proxy: {bufferRequests: true}"}, largeUploadGetsStatus(507)},
 	}
 	// Repeat three basic scenarios with each of these features enabled.
 	for feature, featureOptions := range map[string]options{

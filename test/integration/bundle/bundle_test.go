@@ -27,7 +27,8 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) 
 
 // secretManifest returns a TLS Secret that uses the certificate both as tls.crt and as ca.crt.
 func secretManifest(name string, c *tls.Certificate) string {
-	return fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: %s, namespace: shop}, type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: %q, ca.crt: %[2]q}}",
+	return fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: %s, namespace: shop}, type: kubernetes.io/tls, stringData: "+
+		"{tls.crt: %q, tls.key: %q, ca.crt: %[2]q}}",
 		name, product.CertificatePEM(c), product.KeyPEM(c))
 }
 
@@ -94,7 +95,8 @@ vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-passwor
 	for description, secret := range map[string][]byte{
 		"key of a TLS Secret": product.KeyPEM(server), "key of a TLS Secret, DER": product.KeyDER(server),
 		"key for peers": product.KeyPEM(client), "key for peers, DER": product.KeyDER(client),
-		"default key": defaultKey, "gossip secret": []byte(secret.Reveal()), "token in a query": []byte(token), "password of a client": []byte(password),
+		"default key": defaultKey, "gossip secret": []byte(secret.Reveal()), "token in a query": []byte(token),
+		"password of a client":  []byte(password),
 		"argument of a program": []byte("notify-password-xyz"), "comment": []byte("hunter2-in-a-comment"),
 	} {
 		for name, text := range files {
@@ -109,7 +111,8 @@ vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-passwor
 	for name, want := range map[string]string{
 		"state.json": `"key": "sha256:`, "status.json": `"ready": true`, "problems.json": "[", "nginx.conf": "worker_connections 256",
 		"config.txt": "proxy.mode = \"managed\"", "metrics.txt": "headgate_", "peers.json": "shop/web", "doctor.json": `"verdict"`,
-		"applied.json": `"pointers"`, "goroutines.txt": "goroutine ", "files.txt": "state.log", "network.txt": "== routes", "reload.json": `"reload": []`,
+		"applied.json": `"pointers"`, "goroutines.txt": "goroutine ", "files.txt": "state.log", "network.txt": "== routes",
+		"reload.json":  `"reload": []`,
 		"version.json": `"schema"`, "host.txt": "MemTotal", "error.log": "GET /cart HTTP", "manifest.json": `"vip.json": "no VIP process answers`,
 	} {
 		if !strings.Contains(files[name], want) {

@@ -51,7 +51,8 @@ func TestBootstrap(t *testing.T) {
 	shop := cluster.Namespace(t, "shop")
 	edgeKubeconfig := filepath.Join(t.TempDir(), "headgate.kubeconfig")
 
-	output := runBootstrap(t, adminKubeconfig, "--out "+edgeKubeconfig, 0, "created ServiceAccount headgate-system/headgate", "created IngressClass headgate",
+	output := runBootstrap(t, adminKubeconfig, "--out "+edgeKubeconfig, 0, "created ServiceAccount headgate-system/headgate",
+		"created IngressClass headgate",
 		"created CustomResourceDefinition edgepolicies.headgate.io", "skipped GatewayClass", "only this machine can reach")
 	client := clientOf(t, edgeKubeconfig)
 	allFeatures := rbac.From(newConfig("", nil, ""))
@@ -119,7 +120,8 @@ func TestBootstrap(t *testing.T) {
 	})
 	t.Run("behind Rancher", func(t *testing.T) {
 		proxy, proxyCA := startRancherProxy(t, cluster)
-		if findings := fmt.Sprint(runDoctor(t, newConfig(kubeconfigWithServer(t, edgeKubeconfig, proxy, proxyCA), nil, ""))["cluster"]); !strings.Contains(findings,
+		findings := fmt.Sprint(runDoctor(t, newConfig(kubeconfigWithServer(t, edgeKubeconfig, proxy, proxyCA), nil, ""))["cluster"])
+		if !strings.Contains(findings,
 			"name the cluster's own API server") {
 			t.Errorf("doctor says %s", findings)
 		}
@@ -130,8 +132,9 @@ func TestBootstrap(t *testing.T) {
 		node := newControlPlaneNode(t, cluster, "127.0.0.3:0")
 		_, port, _ := net.SplitHostPort(node.Addr().String())
 		publishServers(t, cluster, port, "127.0.0.3")
-		cluster.Apply(t, fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {namespace: default, name: kube-root-ca.crt}, data: {ca.crt: %q}}",
-			cluster.Config().CAData))
+		cluster.Apply(t,
+			fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {namespace: default, name: kube-root-ca.crt}, data: {ca.crt: %q}}",
+				cluster.Config().CAData))
 		runBootstrap(t, viaProxy, "--out "+edgeKubeconfig, 0, "a token for "+node.url())
 		source, _ := startSource(t, kubewatch.Config{Kubeconfig: edgeKubeconfig})
 		awaitFirstSnapshot(t, source)

@@ -17,7 +17,9 @@ import (
 // leader lists them in an annotation of the leader-election Lease, and each host reads that list when it starts.
 func hostsAgreeOnIngressesWithoutAClass(t *testing.T, cluster *apiserver.Cluster) {
 	kubeconfig := applyShippedRoles(t, cluster)
-	watchConfig := kubewatch.Config{Kubeconfig: kubeconfig, Version: "test", Lease: snapshot.Key{Namespace: "headgate-system", Name: "edge-status"}}
+	watchConfig := kubewatch.Config{
+		Kubeconfig: kubeconfig, Version: "test", Lease: snapshot.Key{Namespace: "headgate-system", Name: "edge-status"},
+	}
 	expectNewHostReads := func(want *snapshot.Classless) {
 		t.Helper()
 		source, _ := startSource(t, watchConfig)

@@ -54,7 +54,9 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
 	awaitRoles(t, settings.Kubeconfig, rules)
 	lines = runDoctor(t, settings)
-	for area, want := range map[string]string{"rbac": "rules are granted", "pods": "there is no ready pod to try", "cluster": "the API server answers: Kubernetes"} {
+	for area, want := range map[string]string{
+		"rbac": "rules are granted", "pods": "there is no ready pod to try", "cluster": "the API server answers: Kubernetes",
+	} {
 		found := false
 		for _, line := range lines[area] {
 			found = found || line.Verdict == doctor.OK && strings.Contains(line.Message, want)

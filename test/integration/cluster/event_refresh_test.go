@@ -24,9 +24,11 @@ func eventOfLastingProblemIsRefreshed(t *testing.T, cluster *apiserver.Cluster) 
 	leader := startEdgeHost(t, kubeconfig, "host-1", nil)
 	leader.awaitLeadership(t)
 	object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
-	oldProblem, recentProblem := problemOf(object, problem.BackendNotFound, "Service web does not exist"), problemOf(object, problem.Unsupported, "annotation x is not served yet")
+	oldProblem, recentProblem := problemOf(object, problem.BackendNotFound, "Service web does not exist"), problemOf(object,
+		problem.Unsupported, "annotation x is not served yet")
 	leader.setProblems(oldProblem, recentProblem)
-	awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: "+oldProblem.Message, "Warning Unsupported 1: "+recentProblem.Message)
+	awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: "+oldProblem.Message,
+		"Warning Unsupported 1: "+recentProblem.Message)
 
 	// Backdate the first Event: seen 4 times, most recently 40 minutes ago.
 	list, err := cluster.Client.EventsV1().Events(shop).List(t.Context(), metav1.ListOptions{})
@@ -35,9 +37,12 @@ func eventOfLastingProblemIsRefreshed(t *testing.T, cluster *apiserver.Cluster) 
 		if event.Reason != string(oldProblem.Reason) {
 			continue
 		}
-		series, err := json.Marshal(map[string]any{"series": eventsv1.EventSeries{Count: 4, LastObservedTime: metav1.NewMicroTime(time.Now().Add(-40 * time.Minute))}})
+		series, err := json.Marshal(map[string]any{
+			"series": eventsv1.EventSeries{Count: 4, LastObservedTime: metav1.NewMicroTime(time.Now().Add(-40 * time.Minute))},
+		})
 		product.Must(t, err)
-		if _, err := cluster.Client.EventsV1().Events(shop).Patch(t.Context(), event.Name, types.MergePatchType, series, metav1.PatchOptions{}); err != nil {
+		if _, err := cluster.Client.EventsV1().Events(shop).Patch(t.Context(), event.Name, types.MergePatchType, series,
+			metav1.PatchOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -29,7 +29,8 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	fixture.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	policy := "---\n{apiVersion: gateway.envoyproxy.io/v7, kind: SecurityPolicy, metadata: {name: office}, " +
 		"spec: {targetRefs: [{kind: HTTPRoute, name: shop}], authorization: {defaultAction: Deny}}}\n"
-	fixture.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 80}]}\n"+policy+fixture.manifest("Gateway/web", plainGateway)+
+	fixture.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 80}]}\n"+policy+
+		fixture.manifest("Gateway/web", plainGateway)+
 		fixture.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 80}]}]"))
 	routeIsClosed := func(s *snapshot.Snapshot) bool {
 		return slices.ContainsFunc(compose.New(assemble.BuildOptions(fixture.settings)).Build(s, time.Now()).Problems,
@@ -71,10 +72,12 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	// Without permission and without a copy on disk, the route is served, and the missing permission is reported as a warning.
 	fixture.stateDir = t.TempDir()
 	edgeDaemon = fixture.startHost(t)
-	if s := awaitFirstSnapshot(t, edgeDaemon.Source); len(s.HTTPRoutes) != 1 || len(s.Faults) != 1 || !s.Faults[0].Warning || !strings.Contains(s.Faults[0].Message, "securitypolicies") {
+	if s := awaitFirstSnapshot(t, edgeDaemon.Source); len(s.HTTPRoutes) != 1 || len(s.Faults) != 1 || !s.Faults[0].Warning ||
+		!strings.Contains(s.Faults[0].Message, "securitypolicies") {
 		t.Errorf("%d routes, faults %v", len(s.HTTPRoutes), s.Faults)
 	}
-	if report := fmt.Sprint(runDoctor(t, fixture.settings)["rbac"]); !strings.Contains(report, "may not list, watch securitypolicies.gateway.envoyproxy.io") || strings.Contains(report, "istio") {
+	report := fmt.Sprint(runDoctor(t, fixture.settings)["rbac"])
+	if !strings.Contains(report, "may not list, watch securitypolicies.gateway.envoyproxy.io") || strings.Contains(report, "istio") {
 		t.Errorf("doctor: %s", report)
 	}
 	fixture.awaitJSONPath(t, "HTTPRoute/shop", resolvedRefsReason, "ResolvedRefs")

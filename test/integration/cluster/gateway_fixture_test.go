@@ -53,8 +53,9 @@ func (g *gatewayFixture) startHost(t *testing.T, extraFeatures ...snapshot.Featu
 	logger := newTestLogger(t, log)
 	var writer *kubestatus.Writer
 	source, err := kubewatch.New(kubewatch.Config{
-		Kubeconfig: g.settings.Kubeconfig, Namespaces: g.settings.Namespaces, Features: append(extraFeatures, snapshot.GatewayClasses), Controllers: g.settings.ControllerNames,
-		GatewayDir: g.stateDir, Recheck: 300 * time.Millisecond, Logger: logger,
+		Kubeconfig: g.settings.Kubeconfig, Namespaces: g.settings.Namespaces, Features: append(extraFeatures, snapshot.GatewayClasses),
+		Controllers: g.settings.ControllerNames,
+		GatewayDir:  g.stateDir, Recheck: 300 * time.Millisecond, Logger: logger,
 		StatusChanged: func(kind string, key snapshot.Key) { writer.StatusChanged(kind, key) },
 	})
 	if err == nil {
@@ -75,7 +76,8 @@ func (g *gatewayFixture) startHost(t *testing.T, extraFeatures ...snapshot.Featu
 			}
 			if s, ok := source.Snapshot(); ok {
 				result := builder.Build(s, time.Now())
-				writer.Update(kubestatus.Desired{Snapshot: s, Problems: result.Problems, Gateways: gatewayapi.StatusesOf(result.Report), Policies: result.Policies})
+				writer.Update(
+					kubestatus.Desired{Snapshot: s, Problems: result.Problems, Gateways: gatewayapi.StatusesOf(result.Report), Policies: result.Policies})
 			}
 		}
 	})
@@ -101,7 +103,8 @@ func (g *gatewayFixture) grantAllExcept(t *testing.T, except string) {
 // manifest returns a Gateway API object as YAML. spec holds the entries of a YAML flow mapping.
 func (g *gatewayFixture) manifest(id, spec string) string {
 	kind, name, _ := strings.Cut(id, "/")
-	return fmt.Sprintf("---\napiVersion: %s/%s\nkind: %s\nmetadata: {name: %s}\nspec: {%s}\n", snapshot.GatewayGroup, g.version, kind, name, spec)
+	return fmt.Sprintf("---\napiVersion: %s/%s\nkind: %s\nmetadata: {name: %s}\nspec: {%s}\n",
+		snapshot.GatewayGroup, g.version, kind, name, spec)
 }
 
 func (g *gatewayFixture) dynamicClientFor(id string) (client dynamic.ResourceInterface, name string) {
@@ -110,7 +113,9 @@ func (g *gatewayFixture) dynamicClientFor(id string) (client dynamic.ResourceInt
 	if kind.Group == snapshot.GatewayGroup {
 		kind.Version = g.version
 	}
-	all := dynamic.NewForConfigOrDie(g.Config()).Resource(schema.GroupVersionResource{Group: kind.Group, Version: kind.Version, Resource: kind.Resource})
+	all := dynamic.NewForConfigOrDie(g.Config()).Resource(schema.GroupVersionResource{
+		Group: kind.Group, Version: kind.Version, Resource: kind.Resource,
+	})
 	if kind.Namespaced {
 		return all.Namespace("default"), name
 	}

@@ -22,7 +22,8 @@ const (
 	plainGateway              = "gatewayClassName: ours, listeners: [{name: http, port: 80, protocol: HTTP}]"
 	acceptedCondition         = `conditions[?(@.type=="Accepted")]`
 	programmedCondition       = `conditions[?(@.type=="Programmed")]`
-	otherControllersCondition = `{type: example.org/Seen, status: "True", reason: Seen, message: "", lastTransitionTime: "2020-01-01T00:00:00Z"}`
+	otherControllersCondition = `{type: example.org/Seen, status: "True", reason: Seen, message: "", ` +
+		`lastTransitionTime: "2020-01-01T00:00:00Z"}`
 )
 
 // TestGatewayAPI checks how headgate watches Gateway API objects and writes their statuses. Each step needs the objects of the
@@ -54,7 +55,8 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 		oldKinds = append(oldKinds, kind)
 	}
 	g.Install(t, oldKinds...)
-	g.Apply(t, g.manifest("GatewayClass/ours", ourClass)+g.manifest("Gateway/web", plainGateway)+g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}]"))
+	g.Apply(t, g.manifest("GatewayClass/ours", ourClass)+g.manifest("Gateway/web", plainGateway)+
+		g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}]"))
 	awaitText(t, `level=INFO msg="Gateway API is not read`, func() any { return h.log })
 	if s := awaitFirstSnapshot(t, h.Source); len(s.Faults) > 0 || len(s.Unread) != 1 {
 		t.Errorf("with the old roles: %v %v", s.Faults, s.Unread)
@@ -79,23 +81,28 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "backendtlspolicies", "listenersets")
 	g.version = "v1" // v1alpha3 is not served any more
 	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+
-		g.manifest("BackendTLSPolicy/shop", `targetRefs: [{group: "", kind: Service, name: shop}], validation: {hostname: shop.test, wellKnownCACertificates: System}`)+
+		g.manifest("BackendTLSPolicy/shop",
+			`targetRefs: [{group: "", kind: Service, name: shop}], validation: {hostname: shop.test, wellKnownCACertificates: System}`)+
 		g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))
 	g.awaitJSONPath(t, "BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name}", "web")
-	g.awaitJSONPath(t, "GatewayClass/ours", "{.status."+acceptedCondition+`.status} {.status.supportedFeatures[?(@.name=="UDPRoute")].name}`, "True UDPRoute")
+	g.awaitJSONPath(t, "GatewayClass/ours", "{.status."+acceptedCondition+`.status} {.status.supportedFeatures[?(@.name=="UDPRoute")].name}`,
+		"True UDPRoute")
 }
 
 // testRouteStatus checks that headgate updates only its own entries in a route's status, and preserves those of other controllers.
 func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 	const route, parents = "HTTPRoute/shared", "{.status.parents[*].parentRef.name}"
 	parentStatus := func(parent, controller string) string {
-		return fmt.Sprintf(`{parentRef: {name: %s}, controllerName: %s, conditions: [%s, %s]}`, parent, controller, otherControllersCondition, strings.Replace(otherControllersCondition, "example.org/Seen", "Accepted", 1))
+		return fmt.Sprintf(`{parentRef: {name: %s}, controllerName: %s, conditions: [%s, %s]}`,
+			parent, controller, otherControllersCondition, strings.Replace(otherControllersCondition, "example.org/Seen", "Accepted", 1))
 	}
 	g.Apply(t, g.manifest(route, "parentRefs: [{name: a}, {name: web}, {name: z}], rules: [{backendRefs: [{name: absent, port: 80}]}]"))
 	g.patch(t, route, fmt.Sprintf("{op: add, path: /status, value: {parents: [%s, %s, %s, %s]}}",
-		parentStatus("z", "example.org/other"), parentStatus("stale", "headgate.io/ingress"), parentStatus("web", "headgate.io/ingress"), parentStatus("a", "example.org/other")), "status")
+		parentStatus("z", "example.org/other"), parentStatus("stale", "headgate.io/ingress"), parentStatus("web", "headgate.io/ingress"),
+		parentStatus("a", "example.org/other")), "status")
 	h := g.startHost(t)
-	g.awaitJSONPath(t, route, parents+"; {.status.parents[1].conditions[*].reason}; {.status.parents[1]."+acceptedCondition+".lastTransitionTime}",
+	g.awaitJSONPath(t, route,
+		parents+"; {.status.parents[1].conditions[*].reason}; {.status.parents[1]."+acceptedCondition+".lastTransitionTime}",
 		"z web a; Seen Accepted BackendNotFound; 2020-01-01T00:00:00Z")
 	g.awaitEvent(t, route, "absent")
 
@@ -199,7 +206,8 @@ func (g *gatewayFixture) testRemoval(t *testing.T) {
 	h := g.startHost(t)
 	g.awaitJSONPath(t, "HTTPRoute/shop", "{.status.parents}", "[]")
 	g.awaitJSONPath(t, "BackendTLSPolicy/shop", "{.status.ancestors}", "[]")
-	g.awaitJSONPath(t, "Gateway/second", "{.status.addresses[*].value} {.status."+programmedCondition+".status}{.status.listeners}", "192.0.2.10 Unknown")
+	g.awaitJSONPath(t, "Gateway/second", "{.status.addresses[*].value} {.status."+programmedCondition+".status}{.status.listeners}",
+		"192.0.2.10 Unknown")
 	g.Delete(t, apiserver.GatewayCRDs(t, apiserver.Standard, "httproutes"))
 	awaitText(t, "HTTPRoute NotInstalled", func() any { return awaitFirstSnapshot(t, h.Source).Unread })
 }
@@ -215,12 +223,17 @@ func TestBackendTLSPolicyV1alpha2(t *testing.T) {
 	g.Install(t, policies)
 	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	g.grantAllExcept(t, "")
-	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+g.manifest("GatewayClass/ours", ourClass)+
-		g.manifest("Gateway/web", plainGateway)+g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))
+	g.Apply(t,
+		"apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+g.manifest("GatewayClass/ours", ourClass)+
+			g.manifest("Gateway/web", plainGateway)+
+			g.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 443}]}]"))
 	g.version = policies.Version
-	g.Apply(t, g.manifest("BackendTLSPolicy/shop", `targetRef: {group: "", kind: Service, name: shop}, tls: {hostname: shop.test, wellKnownCACerts: System}`))
+	g.Apply(t,
+		g.manifest("BackendTLSPolicy/shop",
+			`targetRef: {group: "", kind: Service, name: shop}, tls: {hostname: shop.test, wellKnownCACerts: System}`))
 	h := g.startHost(t)
-	g.awaitJSONPath(t, "BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name} {.status.ancestors[*]."+acceptedCondition+".status}", "web True")
+	g.awaitJSONPath(t,
+		"BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name} {.status.ancestors[*]."+acceptedCondition+".status}", "web True")
 	r := compose.New(assemble.BuildOptions(g.settings)).Build(awaitFirstSnapshot(t, h.Source), time.Now())
 	if tls := r.Model.Shared; len(tls) != 1 || tls[0].Value.(delivery.TLS).ServerName != "shop.test" || !tls[0].Value.(delivery.TLS).SystemCA {
 		t.Errorf("TLS to backends: %+v, problems %v", tls, r.Problems)

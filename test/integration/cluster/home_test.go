@@ -167,8 +167,9 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer, loadBalancerIP: " + address}.At("10.244.71.1:5432"))
 	green.Apply(t, site+fmt.Sprintf(homeIngress, "admin", "")+web.At(startNamedPod(t, "green-1", "10.244.72.1"))+
 		product.Service{Name: "db", Port: 5432, Spec: "type: LoadBalancer"}.At("10.244.72.1:5432"))
-	bothClusters := common + fmt.Sprintf(`clusters: [{name: blue, home: true, kubeconfig: %q}, {name: green, kubeconfig: %q, namespaces: ["*"]}]`,
-		blue.KubeconfigPath, green.KubeconfigPath)
+	bothClusters := common +
+		fmt.Sprintf(`clusters: [{name: blue, home: true, kubeconfig: %q}, {name: green, kubeconfig: %q, namespaces: ["*"]}]`,
+			blue.KubeconfigPath, green.KubeconfigPath)
 	onlyGreen := common + "kubeconfig: " + green.KubeconfigPath
 	gateway := homeEdge{product.NewGateway(t, bothClusters), t}
 	gateway.Start()
@@ -187,7 +188,9 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	t.Log("overwriting blue's kubeconfig with green's does not change the home")
 	blueKubeconfig := product.Read(t, blue.KubeconfigPath)
 	product.Must(t, os.WriteFile(blue.KubeconfigPath, []byte(product.Read(t, green.KubeconfigPath)), 0o600))
-	gateway.Await(t, "the file is refused", func(s admin.Status) bool { return strings.Contains(s.Source.Error, "API server of cluster green") })
+	gateway.Await(t, "the file is refused", func(s admin.Status) bool {
+		return strings.Contains(s.Source.Error, "API server of cluster green")
+	})
 	gateway.awaitResponse("/cart", "blue")
 	product.Must(t, os.WriteFile(blue.KubeconfigPath, []byte(blueKubeconfig), 0o600))
 

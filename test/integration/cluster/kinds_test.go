@@ -84,7 +84,9 @@ func TestEveryKindIsRead(t *testing.T) {
 
 	t.Run("a heartbeat is no change", func(t *testing.T) {
 		beat := `{"status":{"conditions":[{"type":"DiskPressure","status":"False","lastHeartbeatTime":"2026-01-02T03:04:05Z"}]}}`
-		if _, err := cluster.Client.CoreV1().Nodes().Patch(t.Context(), "sample", types.MergePatchType, []byte(beat), metav1.PatchOptions{}, "status"); err != nil {
+		_, err := cluster.Client.CoreV1().Nodes().Patch(t.Context(), "sample", types.MergePatchType, []byte(beat),
+			metav1.PatchOptions{}, "status")
+		if err != nil {
 			t.Fatal(err)
 		}
 		cluster.Apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: then}") // once this Node is seen, the heartbeat has been processed too
@@ -212,7 +214,9 @@ func TestCalicosV3CRDsUnderOlderRoles(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
 	options := rbac.From(newConfig("", nil, ""))
-	roles := slices.DeleteFunc(strings.Split(string(rbac.YAML(options, "test")), "\n"), func(line string) bool { return strings.Contains(line, "[projectcalico.org]") })
+	roles := slices.DeleteFunc(strings.Split(string(rbac.YAML(options, "test")), "\n"), func(line string) bool {
+		return strings.Contains(line, "[projectcalico.org]")
+	})
 	cluster.Apply(t, strings.Join(roles, "\n"))
 	kubeconfig := cluster.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
 	awaitRoles(t, kubeconfig, slices.DeleteFunc(rbac.Rules(options), func(r rbac.Rule) bool { return r.Kind == snapshot.BlockAffinityV3 }))
@@ -260,11 +264,14 @@ func TestPasswordsAreReadInMetalLBsNamespaceOnly(t *testing.T) {
 	cluster := apiserver.Start(t)
 	keys := []snapshot.Key{{Namespace: cluster.Namespace(t, "metallb"), Name: "tor"}, {Namespace: cluster.Namespace(t, "shop"), Name: "tor"}}
 	for _, key := range keys {
-		cluster.Apply(t, "apiVersion: v1\nkind: Secret\ntype: kubernetes.io/basic-auth\nstringData: {password: sesame}\nmetadata: {name: tor, namespace: "+key.Namespace+"}")
+		cluster.Apply(t,
+			"apiVersion: v1\nkind: Secret\ntype: kubernetes.io/basic-auth\nstringData: {password: sesame}\nmetadata: {name: tor, namespace: "+
+				key.Namespace+"}")
 	}
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: grantRoles(t, cluster, nil), MetalLBNamespace: keys[0].Namespace})
 	awaitSnapshot(t, source, func(s *snapshot.Snapshot) error {
-		if !source.Want(keys) || len(s.Secrets) != 1 || s.Secrets[0].Key != keys[0] || string(s.Secrets[0].Data[snapshot.PasswordKey]) != "sesame" {
+		if !source.Want(keys) || len(s.Secrets) != 1 || s.Secrets[0].Key != keys[0] ||
+			string(s.Secrets[0].Data[snapshot.PasswordKey]) != "sesame" {
 			return fmt.Errorf("Secrets: %v", s.Secrets)
 		}
 		return nil

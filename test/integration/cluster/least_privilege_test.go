@@ -68,7 +68,8 @@ func TestLeastPrivilege(t *testing.T) {
 // hostFollowsPermissionChanges checks that a running watcher drops and regains Secrets as its role bindings change.
 func (s leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	bank, certs, shop := s.Namespace(t, "bank"), s.Namespace(t, "certs"), s.Namespace(t, "shop")
-	s.Apply(t, tlsSecretManifest(bank, "bank")+genericSecret(bank, "users", "Opaque", "one")+tlsSecretManifest(certs, "default")+tlsSecretManifest(certs, "private")+
+	s.Apply(t, tlsSecretManifest(bank, "bank")+genericSecret(bank, "users", "Opaque", "one")+tlsSecretManifest(certs, "default")+
+		tlsSecretManifest(certs, "private")+
 		tlsSecretManifest(shop, "shop")+ingress(shop, "a", "a.test")+secretsGrant(shop))
 	const tls = " kubernetes.io/tls "
 	allSecrets := hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "private"+tls, "shop"+tls)
@@ -234,7 +235,8 @@ func (s leastPrivilegeFixture) oldServerGetsAWarning(t *testing.T) {
 	routes.Handle("/apis/admissionregistration.k8s.io/", http.NotFoundHandler())
 	old := httptest.NewTLSServer(routes)
 	defer old.Close()
-	admin := kubeconfigWithServer(t, s.KubeconfigPath, old.URL, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: old.Certificate().Raw}))
+	admin := kubeconfigWithServer(t, s.KubeconfigPath, old.URL,
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: old.Certificate().Raw}))
 	runBootstrap(t, admin, "", 0, "WARNING ValidatingAdmissionPolicy headgate-status.headgate-system needs Kubernetes 1.30", "IngressClass")
 	runBootstrap(t, admin, "--companions", 1, "companions need Kubernetes 1.30")
 }

@@ -44,7 +44,8 @@ func TestLossGuardHoldsMassDeletionAfterOutage(t *testing.T) {
 	const ingressCount = 20
 	cluster := apiserver.Start(t)
 	shop := cluster.Namespace(t, "shop")
-	cluster.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\nspec: {controller: headgate.io/ingress}\n")
+	cluster.Apply(t,
+		"apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\nspec: {controller: headgate.io/ingress}\n")
 	allIngresses := ""
 	for i := range ingressCount {
 		allIngresses += ingress(shop, fmt.Sprintf("i%02d", i), fmt.Sprintf("h%02d.test", i))

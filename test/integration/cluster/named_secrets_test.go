@@ -44,7 +44,8 @@ func hasSecrets(want ...string) func(*snapshot.Snapshot) error {
 // it is requested by name through Want.
 func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
-	cluster.Apply(t, genericSecret(shop, "peers", "Opaque", "one")+genericSecret(shop, "private", "Opaque", "no")+genericSecret(shop, "usual", "kubernetes.io/tls", "tls"))
+	cluster.Apply(t, genericSecret(shop, "peers", "Opaque", "one")+genericSecret(shop, "private", "Opaque", "no")+
+		genericSecret(shop, "usual", "kubernetes.io/tls", "tls"))
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: applyShippedRoles(t, cluster)})
 	s := awaitFirstSnapshot(t, source)
 	const tlsSecret = "usual kubernetes.io/tls tls"

@@ -12,7 +12,8 @@ import (
 )
 
 func edgePolicy(namespace, name, spec string) string {
-	return fmt.Sprintf("---\napiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {namespace: %s, name: %s}\nspec: {%s}\n", namespace, name, spec)
+	return fmt.Sprintf("---\napiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {namespace: %s, name: %s}\nspec: {%s}\n",
+		namespace, name, spec)
 }
 
 // conditionPath returns a JSONPath template that prints the status and reason of a condition, such as "True Accepted".

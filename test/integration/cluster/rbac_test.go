@@ -62,7 +62,8 @@ func clientOf(t *testing.T, kubeconfig string) kubernetes.Interface {
 func TestNamespacedRoles(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	shop, blog, other, certs := cluster.Namespace(t, "shop"), cluster.Namespace(t, "blog"), cluster.Namespace(t, "other"), cluster.Namespace(t, "certs")
+	shop, blog, other, certs := cluster.Namespace(t, "shop"), cluster.Namespace(t, "blog"), cluster.Namespace(t, "other"),
+		cluster.Namespace(t, "certs")
 	for _, n := range []string{shop, blog, other} {
 		cluster.Apply(t, ingress(n, "a", n+".test"))
 		cluster.Apply(t, tlsSecretManifest(n, "tls"))
@@ -210,7 +211,9 @@ func TestEachRuleIsNeeded(t *testing.T) {
 					cluster.Apply(t, rolesWithout(t, options, &rule, removedVerbs))
 					defer cluster.Apply(t, rolesWithout(t, options, nil, nil))
 					awaitPermission(t, client, rule, removedVerbs, false)
-					awaitMissingRuleReport(t, cluster, kubewatch.Config{Kubeconfig: kubeconfig, Namespaces: namespaces, Features: options.Features, Version: "test"}, shop, rule, removedVerbs)
+					awaitMissingRuleReport(t, cluster,
+						kubewatch.Config{Kubeconfig: kubeconfig, Namespaces: namespaces, Features: options.Features, Version: "test"}, shop,
+						rule, removedVerbs)
 				})
 				awaitPermission(t, client, rule, removedVerbs, true)
 			}
@@ -264,7 +267,8 @@ func rolesWithout(t *testing.T, options rbac.Options, target *rbac.Rule, verbs [
 		for _, r := range rules {
 			rule := r.(map[string]any)
 			_, named := rule["resourceNames"]
-			if namespace == target.Namespace && fmt.Sprint(rule["resources"], rule["apiGroups"]) == fmt.Sprint([]string{target.Resource}, []string{target.Group}) && named == (len(target.Names) > 0) {
+			if namespace == target.Namespace && fmt.Sprint(rule["resources"], rule["apiGroups"]) == fmt.Sprint([]string{target.Resource},
+				[]string{target.Group}) && named == (len(target.Names) > 0) {
 				matches++
 				rule["verbs"] = slices.DeleteFunc(rule["verbs"].([]any), func(v any) bool { return slices.Contains(verbs, v.(string)) })
 			}
@@ -316,7 +320,9 @@ func awaitPermission(t *testing.T, client kubernetes.Interface, rule rbac.Rule, 
 }
 
 // awaitMissingRuleReport starts the component that needs the rule, and waits until it reports that the permission is missing.
-func awaitMissingRuleReport(t *testing.T, cluster *apiserver.Cluster, watchConfig kubewatch.Config, shop string, rule rbac.Rule, removedVerbs []string) {
+func awaitMissingRuleReport(
+	t *testing.T, cluster *apiserver.Cluster, watchConfig kubewatch.Config, shop string, rule rbac.Rule, removedVerbs []string,
+) {
 	t.Helper()
 	if slices.Equal(rule.Names, []string{"kubernetes"}) {
 		_, log := startSource(t, watchConfig)
@@ -327,7 +333,9 @@ func awaitMissingRuleReport(t *testing.T, cluster *apiserver.Cluster, watchConfi
 		source, log := startSource(t, watchConfig)
 		if rule.Kind == "Secret" {
 			source.Want([]snapshot.Key{{Namespace: shop, Name: "users"}})
-			product.Until(t, "the namespace is reported as forbidden", func() bool { return awaitFirstSnapshot(t, source).SecretGrants.Forbids(shop) })
+			product.Until(t, "the namespace is reported as forbidden", func() bool {
+				return awaitFirstSnapshot(t, source).SecretGrants.Forbids(shop)
+			})
 			return
 		}
 		if rule.Kind == "ConfigMap" {
@@ -355,12 +363,14 @@ func awaitMissingRuleReport(t *testing.T, cluster *apiserver.Cluster, watchConfi
 		policy := edgePolicy(shop, "p", "maintenance: {}")
 		cluster.Delete(t, policy) // the host of an earlier subtest may have written the policy's status already
 		cluster.Apply(t, policy)
-		h := (&gatewayFixture{Cluster: cluster, settings: newConfig(watchConfig.Kubeconfig, watchConfig.Namespaces, "")}).startHost(t, snapshot.EdgePolicies)
+		h := (&gatewayFixture{Cluster: cluster, settings: newConfig(watchConfig.Kubeconfig, watchConfig.Namespaces, "")}).startHost(t,
+			snapshot.EdgePolicies)
 		product.Mentions(t, "may not patch edgepolicies/status", h.log.String)
 		return
 	}
 	patchStatus(t, cluster, shop, "a", "null")
-	leader := startEdgeHostWithConfig(t, watchConfig, "host-"+strings.Join(removedVerbs, "-"), func(config *kubestatus.Config) { config.ClearOnStop = true })
+	leader := startEdgeHostWithConfig(t, watchConfig, "host-"+strings.Join(removedVerbs, "-"),
+		func(config *kubestatus.Config) { config.ClearOnStop = true })
 	switch rule.Resource {
 	case "leases":
 		product.Mentions(t, "the Lease cannot be used", leader.log.String)
@@ -379,14 +389,16 @@ func awaitMissingRuleReport(t *testing.T, cluster *apiserver.Cluster, watchConfi
 		// To make the writer patch an Event, let the problem end and then return.
 		if !slices.Contains(removedVerbs, "create") {
 			product.Eventually(t, func() error {
-				if got := listEvents(t, cluster, shop, object.UID); !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, message) }) {
+				got := listEvents(t, cluster, shop, object.UID)
+				if !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, message) }) {
 					return fmt.Errorf("events %v", got)
 				}
 				return nil
 			})
 			leader.setProblems()
 			product.Eventually(t, func() error {
-				if got := listEvents(t, cluster, shop, object.UID); !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, "is over: "+message) }) {
+				got := listEvents(t, cluster, shop, object.UID)
+				if !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, "is over: "+message) }) {
 					return fmt.Errorf("events %v", got)
 				}
 				return nil

@@ -285,7 +285,10 @@ func eventsOncePerTransition(t *testing.T, cluster *apiserver.Cluster) {
 	long := strings.Repeat("ü", 1000)
 	problems := []problem.Problem{
 		problemOf(object, problem.Unsupported, "annotation x is not served yet"),
-		{Object: problem.Object{Kind: "Ingress", Namespace: shop, Name: "a", UID: object.UID}, Field: "spec.tls[0]", Reason: problem.SecretNotFound, Message: long},
+		{
+			Object: problem.Object{Kind: "Ingress", Namespace: shop, Name: "a", UID: object.UID}, Field: "spec.tls[0]",
+			Reason: problem.SecretNotFound, Message: long,
+		},
 		{Object: problem.Object{Kind: "File", Origin: "shop.yaml:1"}, Reason: problem.UnreadableInput, Message: "no UID, no Event"},
 	}
 	for range 5 {
@@ -320,7 +323,8 @@ func testForbiddenWriteIsLogged(t *testing.T, cluster *apiserver.Cluster) {
 	cluster.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n"+
 		"---\napiVersion: rbac.authorization.k8s.io/v1\nkind: RoleBinding\nmetadata: {name: headgate-lease, namespace: headgate-system}\n")
 	client := clientOf(t, kubeconfig)
-	awaitPermission(t, client, rbac.Rule{Namespace: "headgate-system", Group: "coordination.k8s.io", Resource: "leases"}, []string{"create"}, false)
+	awaitPermission(t, client, rbac.Rule{Namespace: "headgate-system", Group: "coordination.k8s.io", Resource: "leases"},
+		[]string{"create"}, false)
 	leader := startEdgeHost(t, kubeconfig, "host-1", nil)
 	product.Mentions(t, "resourceNames: [edge-status], verbs: [get, update]", leader.log.String)
 	applyShippedRoles(t, cluster)

@@ -27,7 +27,8 @@ func TestFieldsOfOtherGatewayAPIReleases(t *testing.T) {
 		{name: plain, port: 8003, protocol: HTTP, newDefault: Auto}]`))
 	fixture.grantAllExcept(t, "")
 	fixture.startHost(t)
-	fixture.awaitJSONPath(t, "Gateway/web", `{.status.listeners[*].conditions[?(@.type=="Accepted")].reason}`, "UnsupportedValue UnsupportedValue Accepted")
+	fixture.awaitJSONPath(t, "Gateway/web", `{.status.listeners[*].conditions[?(@.type=="Accepted")].reason}`,
+		"UnsupportedValue UnsupportedValue Accepted")
 	fixture.awaitEvent(t, "Gateway/web", "spec.listeners[0].filters")
 	fixture.awaitEvent(t, "Gateway/web", "newDefault")
 }

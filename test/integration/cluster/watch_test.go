@@ -105,8 +105,10 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 			}
 			return nil
 		})
-		cluster.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\nspec: {controller: example.org/other}\n")
-		cluster.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate, annotations: {ingressclass.kubernetes.io/is-default-class: \"true\"}}\nspec: {controller: example.org/other}\n")
+		cluster.Apply(t,
+			"apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\nspec: {controller: example.org/other}\n")
+		cluster.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate, annotations: "+
+			"{ingressclass.kubernetes.io/is-default-class: \"true\"}}\nspec: {controller: example.org/other}\n")
 		awaitSnapshot(t, source, func(s *snapshot.Snapshot) error {
 			if len(s.IngressClasses) != 1 || !s.IngressClasses[0].Default || s.IngressClasses[0].Controller != "example.org/other" {
 				return fmt.Errorf("classes %+v", s.IngressClasses)
@@ -210,7 +212,8 @@ rules:
 	cluster.Apply(t, role)
 	awaitPermission(t, clientOf(t, kubeconfig), rbac.Rule{Group: "discovery.k8s.io", Resource: "endpointslices"}, []string{"watch"}, false)
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: kubeconfig})
-	const advice = `add to the ClusterRole of headgate's ServiceAccount: {apiGroups: ["discovery.k8s.io"], resources: [endpointslices], verbs: [list, watch]}`
+	const advice = `add to the ClusterRole of headgate's ServiceAccount: {apiGroups: ["discovery.k8s.io"], resources: ` +
+		`[endpointslices], verbs: [list, watch]}`
 	product.Eventually(t, func() error {
 		h := source.Health()
 		if len(h.Forbidden) == 0 || !strings.Contains(h.Forbidden[0], advice) {

@@ -56,7 +56,8 @@ func (l *lab) testFirstGatewayTutorial(t *testing.T) {
 		l.api.Apply(t, block[1])
 	}
 	arguments := strings.Fields(regexp.MustCompile(`(?m)^curl (.*)$`).FindStringSubmatch(page)[1])
-	arguments = append(arguments, "--no-progress-meter", "--noproxy", "*", "--max-time", "10", "--cacert", caFile, "--write-out", "%{url_effective}")
+	arguments = append(arguments, "--no-progress-meter", "--noproxy", "*", "--max-time", "10", "--cacert", caFile,
+		"--write-out", "%{url_effective}")
 	product.Within(t, 2*time.Minute, func() error {
 		return l.client.Do(func() error {
 			out, _ := exec.Command("curl", arguments...).CombinedOutput()

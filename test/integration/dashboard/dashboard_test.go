@@ -24,7 +24,8 @@ func TestInChromium(t *testing.T) {
 	netns.Require(t)
 	product.DependOnSources(t, "web/src", "web/tests", "web/playwright.config.ts", "web/package-lock.json")
 	needs.OrSkip(t, needs.File("../../../web/node_modules", "make deps"), needs.Programs("chromium"))
-	cmd := exec.Command("node_modules/.bin/playwright", "test", "--project=tests", "--output", t.TempDir(), "--grep", cmp.Or(os.Getenv("HEADGATE_TEST_GREP"), "."))
+	cmd := exec.Command("node_modules/.bin/playwright", "test", "--project=tests", "--output", t.TempDir(),
+		"--grep", cmp.Or(os.Getenv("HEADGATE_TEST_GREP"), "."))
 	cmd.Dir, cmd.Env = "../../../web", append(os.Environ(), "HEADGATE_TEST_BINARY="+binary)
 	// The tests of virtual IP addresses run their two gateway hosts in separate network namespaces, because Chromium cancels its requests
 	// whenever an address changes in its own namespace.

@@ -29,14 +29,24 @@ metadata: {name: empty}
 spec: {ports: [{port: 80}]}
 `)
 	for _, i := range []struct{ name, annotations, tls, host, paths string }{
-		{"plain", "", "", "plain.test", "Prefix / root, Exact /exact one, Prefix /one one, Prefix /one/two two, Prefix /sla/sh/ three, Prefix /empty empty, Prefix /missing nobody"},
+		{
+			"plain", "", "", "plain.test",
+			"Prefix / root, Exact /exact one, Prefix /one one, Prefix /one/two two, Prefix /sla/sh/ three, Prefix /empty empty, " +
+				"Prefix /missing nobody",
+		},
 		{"narrow", "", "", "narrow.test", "Exact /only one, Prefix /a b two"},
 		{"odd", "", "", "odd.test", "Exact /%41 one, Prefix /é two, Exact /a%20b three, Prefix /;x one, Exact /.. two, Prefix /$uri three"},
 		{"secure", "", "secure.test", "secure.test", "Prefix / root, Prefix /sub/ one, Exact /.well-known/acme-challenge/x two"},
 		{"forced", `force-ssl-redirect: "true"`, "", "forced.test", "Prefix / two"},
 		{"kept", `ssl-redirect: "false"`, "kept.test", "kept.test", "Prefix / three"},
-		{"regex", `use-regex: "true"`, "", "regex.test", `ImplementationSpecific /v[0-9]+/x one, ImplementationSpecific /(a+)+$ two, ImplementationSpecific /.*\.php three`},
-		{"rewrite", `rewrite-target: /new/$2?from=$1&page=2`, "", "rewrite.test", `ImplementationSpecific /(old)/(.*) one, ImplementationSpecific /(.*) two`},
+		{
+			"regex", `use-regex: "true"`,
+			"", "regex.test", `ImplementationSpecific /v[0-9]+/x one, ImplementationSpecific /(a+)+$ two, ImplementationSpecific /.*\.php three`,
+		},
+		{
+			"rewrite", `rewrite-target: /new/$2?from=$1&page=2`,
+			"", "rewrite.test", `ImplementationSpecific /(old)/(.*) one, ImplementationSpecific /(.*) two`,
+		},
 		{"fixed", `rewrite-target: "/fixed path"`, "", "fixed.test", "Prefix /any one"},
 		{"wild", "", "", "*.wild.test", "Prefix / wild"},
 	} {
@@ -49,7 +59,8 @@ spec: {ports: [{port: 80}]}
 // annotations is one ingress-nginx annotation without its prefix, and tls is a TLS hostname. Both may be empty.
 func ingressYAML(name, annotations, tls, host, paths string) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "---\napiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata:\n  name: %s\n  annotations:\n    kubernetes.io/ingress.class: headgate\n", name)
+	fmt.Fprintf(&b, "---\napiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata:\n  name: %s\n  annotations:\n"+
+		"    kubernetes.io/ingress.class: headgate\n", name)
 	if annotations != "" {
 		fmt.Fprintf(&b, "    nginx.ingress.kubernetes.io/%s\n", annotations)
 	}
@@ -61,7 +72,8 @@ func ingressYAML(name, annotations, tls, host, paths string) string {
 	for p := range strings.SplitSeq(paths, ", ") {
 		kind, rest, _ := strings.Cut(p, " ")
 		lastSpace := strings.LastIndexByte(rest, ' ')
-		fmt.Fprintf(&b, "      - {path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}\n", rest[:lastSpace], kind, rest[lastSpace+1:])
+		fmt.Fprintf(&b, "      - {path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}\n",
+			rest[:lastSpace], kind, rest[lastSpace+1:])
 	}
 	return b.String()
 }
@@ -167,8 +179,9 @@ func drawHostHeader(rt *rapid.T, host string) string {
 	case 2:
 		return host + ":8080"
 	case 3:
-		return rapid.SampledFrom([]string{"", "127.0.0.1", "[::1]:80", "a b", "a/b", "a..b", "-", "*.wild.test", ".wild.test", "é.test", "x@plain.test",
-			"plain.test:", "plain.test:x", strings.Repeat("a", 300), "plain.test\t"}).Draw(rt, "odd host")
+		return rapid.SampledFrom(
+			[]string{"", "127.0.0.1", "[::1]:80", "a b", "a/b", "a..b", "-", "*.wild.test", ".wild.test", "é.test", "x@plain.test",
+				"plain.test:", "plain.test:x", strings.Repeat("a", 300), "plain.test\t"}).Draw(rt, "odd host")
 	}
 	return host
 }
@@ -212,7 +225,9 @@ type tester interface {
 }
 
 // compare fails the test if explain's prediction differs from the gateway's response. It returns the kind of outcome, such as "redirect".
-func (g *gateway) compare(t tester, ctx context.Context, r request) string { //nolint:revive // context-as-argument: test helpers take t first
+//
+//nolint:revive // context-as-argument: test helpers take t first
+func (g *gateway) compare(t tester, ctx context.Context, r request) string {
 	actual, err := g.send(ctx, r)
 	if err != nil {
 		t.Fatalf("%s: the gateway: %v", r, err)

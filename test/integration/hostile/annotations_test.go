@@ -31,9 +31,12 @@ func hostileValues() []string {
 		"", " ", "-1", "-0", "+1", "00", "01", "1 ", " 1", "1\n", "1e3", "1.5", "0x10", "0b1", "1_000", "NaN", "Inf", "-Inf", "١٢", "１２", "½",
 		"2147483647", "2147483648", "4294967296", "9223372036854775807", "9223372036854775808", "99999999999999999999", strings.Repeat("9", 400),
 		"1s", "1ms", "-1s", "1h1h", "106751d", "9223372036854775807s", "1S", "1 s", "s", "1k", "1K", "1T", "9223372036854775807g", "k",
-		"on", "ON", "true", "TRUE", "True ", "off;", "none", "null", "~", "[]", "{}", "200", "99", "600", "200-", "-200", "200-100", strings.Repeat("500,", 40)+"500",
-		"error", "error timeout", "error;timeout", "http_999", "off error", "$request_uri", "${request_uri", "$evil", "$http_", "$cookie_", "$arg_"+strings.Repeat("evil", 100),
-		"default/evil", "kube-system/evil", "default/../evil", "HTTP", "HTTPS", "GRPCS", "http", "TLSv1.3", "TLSv1 TLSv9", "SSLv2", "ALL:!evil", "HIGH:!aNULL", "@SECLEVEL=0",
+		"on", "ON", "true", "TRUE", "True ", "off;", "none", "null", "~", "[]", "{}", "200", "99", "600", "200-", "-200", "200-100",
+		strings.Repeat("500,", 40)+"500",
+		"error", "error timeout", "error;timeout", "http_999", "off error", "$request_uri", "${request_uri", "$evil", "$http_", "$cookie_",
+		"$arg_"+strings.Repeat("evil", 100),
+		"default/evil", "kube-system/evil", "default/../evil", "HTTP", "HTTPS", "GRPCS", "http", "TLSv1.3", "TLSv1 TLSv9",
+		"SSLv2", "ALL:!evil", "HIGH:!aNULL", "@SECLEVEL=0",
 	)
 }
 
@@ -257,7 +260,8 @@ func checkAnnotationResponse(t *testing.T, testCase annotationCase, response cli
 	t.Helper()
 	label := fmt.Sprintf("%s: %q", testCase.annotation, truncate(testCase.value, 80))
 	switch response.status {
-	case http.StatusOK, http.StatusServiceUnavailable, http.StatusPermanentRedirect, http.StatusBadGateway, http.StatusGatewayTimeout, http.StatusNotFound:
+	case http.StatusOK, http.StatusServiceUnavailable, http.StatusPermanentRedirect, http.StatusBadGateway,
+		http.StatusGatewayTimeout, http.StatusNotFound:
 	case http.StatusUnauthorized:
 		if !strings.HasPrefix(testCase.annotation, "auth-") || len(response.header.Values("WWW-Authenticate")) != 1 {
 			t.Errorf("%s: %s", label, response)

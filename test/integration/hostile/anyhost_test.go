@@ -36,7 +36,9 @@ func TestCatchAllWithHostileHostHeaders(t *testing.T) {
 		})
 	}
 	t.Run("the backend sees one plain Host", func(t *testing.T) {
-		for _, raw := range []string{"GET / HTTP/1.0\r\n\r\n", "GET / HTTP/1.0\r\nHost:\r\n\r\n", rawGet("/", "Host: a.test:1:2", "Connection: close")} {
+		for _, raw := range []string{
+			"GET / HTTP/1.0\r\n\r\n", "GET / HTTP/1.0\r\nHost:\r\n\r\n", rawGet("/", "Host: a.test:1:2", "Connection: close"),
+		} {
 			response, err := g.sendRaw(raw, "GET")
 			if err != nil || response.status == 400 {
 				continue
@@ -98,7 +100,8 @@ func expectRedirectOrRejection(t *testing.T, g *gateway, raw string) {
 			t.Fatalf("%q: Location %q: %v", truncate(raw, 200), response.header.Get("Location"), err)
 		}
 		// The text search cannot find the host in a bracketed IPv6 address or in a list, so those requests are exempt.
-		isRequestedHost := strings.Contains(strings.ToLower(raw), "host: "+strings.ToLower(location.Hostname())) || location.Hostname() == "::1" || strings.Contains(raw, ", ")
+		isRequestedHost := strings.Contains(strings.ToLower(raw), "host: "+strings.ToLower(location.Hostname())) ||
+			location.Hostname() == "::1" || strings.Contains(raw, ", ")
 		if !isRequestedHost {
 			t.Fatalf("%q: led to %q", truncate(raw, 200), location.Host)
 		}

@@ -30,7 +30,8 @@ func (p *standaloneProxy) pushSingleRoute(address string) {
 	p.push(&model.Model{
 		Upstreams: sorted.Of(&model.Upstream{ID: "a/b/80", Peers: []model.Peer{{Address: netip.MustParseAddrPort(address), Weight: 1}}}),
 		Hosts: []*model.Host{{Name: "one.test", Routes: []*model.Route{{
-			Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}}, Backends: []model.Backend{{Upstream: "a/b/80", Weight: 1}}, Retry: model.Retry{Tries: 1},
+			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},
+			Backends: []model.Backend{{Upstream: "a/b/80", Weight: 1}}, Retry: model.Retry{Tries: 1},
 		}}}},
 	})
 }
@@ -107,8 +108,10 @@ func TestHostileControl(t *testing.T) {
 	// Malformed requests for the other control paths must not cause a Lua error either.
 	for _, c := range []struct{ method, target, body string }{
 		{"GET", "/v1/peers?upstream=" + strings.Repeat("x", 3000), ""}, {"GET", "/v1/peers", ""}, {"GET", "/v1/peers?upstream=a&upstream=b", ""},
-		{"DELETE", "/v1/state", ""}, {"GET", "/v1/../evil", ""}, {"GET", "/", ""}, {"POST", "/v1/regex", ""}, {"POST", "/v1/regex", "{"}, {"POST", "/v1/regex", "[1]"},
-		{"POST", "/v1/regex", `{"a":"b"}`}, {"POST", "/v1/regex", strings.Repeat("[", 10_000)}, {"POST", "/v1/regex", `[["a"]]`}, {"POST", "/v1/regex", "null"}, {"POST", "/v1/regex", `"a"`},
+		{"DELETE", "/v1/state", ""}, {"GET", "/v1/../evil", ""}, {"GET", "/", ""}, {"POST", "/v1/regex", ""}, {"POST", "/v1/regex", "{"},
+		{"POST", "/v1/regex", "[1]"},
+		{"POST", "/v1/regex", `{"a":"b"}`}, {"POST", "/v1/regex", strings.Repeat("[", 10_000)}, {"POST", "/v1/regex", `[["a"]]`},
+		{"POST", "/v1/regex", "null"}, {"POST", "/v1/regex", `"a"`},
 	} {
 		status, text, err := p.callControl(c.method, c.target, nil, []byte(c.body))
 		if err != nil || status == 500 || strings.Contains(text, "traceback") {

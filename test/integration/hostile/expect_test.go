@@ -35,18 +35,30 @@ func TestExpectContinue(t *testing.T) {
 		reachesBackend                       bool
 	}{
 		{name: "a body that fits", host: "one.test", framing: length(4), body: "body", want: "100 200", reachesBackend: true},
-		{name: "a chunked body that fits", host: "one.test", framing: chunks, body: "4\r\nbody\r\n0\r\n\r\n", want: "100 200", reachesBackend: true},
+		{
+			name: "a chunked body that fits", host: "one.test", framing: chunks, body: "4\r\nbody\r\n0\r\n\r\n", want: "100 200",
+			reachesBackend: true,
+		},
 		{name: "the default limit", host: "one.test", framing: length(1<<20 + 1), want: "413"},
 		{name: "the limit of a route", host: "small.test", framing: length(1<<10 + 1), want: "413"},
 		{name: "the limit of a route that does not buffer", host: "stream.test", framing: length(1<<10 + 1), want: "413"},
-		{name: "a body of exactly the limit", host: "small.test", framing: length(1 << 10), body: strings.Repeat("b", 1<<10), want: "100 200", reachesBackend: true},
-		{name: "chunks above the default limit", host: "one.test", framing: chunks, body: strings.Repeat("10000\r\n"+strings.Repeat("b", 1<<16)+"\r\n", 20), want: "100 413"},
+		{
+			name: "a body of exactly the limit", host: "small.test", framing: length(1 << 10), body: strings.Repeat("b", 1<<10), want: "100 200",
+			reachesBackend: true,
+		},
+		{
+			name: "chunks above the default limit", host: "one.test", framing: chunks,
+			body: strings.Repeat("10000\r\n"+strings.Repeat("b", 1<<16)+"\r\n", 20), want: "100 413",
+		},
 		{name: "one chunk above the limit, announced alone", host: "one.test", framing: chunks, body: "fffffff\r\nb", want: "100 413"},
 		{name: "nobody's host", host: "nobody.test", framing: length(4), body: "GET ", want: "404"},
 		{name: "a redirect", host: "tls.test", framing: length(4), body: "GET ", want: "308"},
 		{name: "no peers", host: "gone.test", framing: length(4), body: "GET ", want: "503"},
 		{name: "HTTP/1.0 knows no 100", host: "one.test", framing: length(4), version: "1.0", body: "body", want: "200", reachesBackend: true},
-		{name: "an expectation of nobody", host: "one.test", framing: length(4), expect: "200-ok", body: "body", want: "200", reachesBackend: true},
+		{
+			name: "an expectation of nobody", host: "one.test", framing: length(4), expect: "200-ok", body: "body", want: "200",
+			reachesBackend: true,
+		},
 		{name: "two expectations", host: "one.test", framing: "Expect: 100-continue\r\n" + length(4), want: "400"},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -23,8 +23,10 @@ func serveTestSite(t *testing.T, g *gateway) {
 		ingress("one", "one.test", prefix("/", "one"), prefix("/admin", "admin"), exact("/exact", "exact"), prefix("/a/b", "deep"))+
 		ingress("two", "two.test", prefix("/only", "two"))+
 		ingress("wild", "*.wild.test", prefix("/", "wild"))+
-		ingress("regex", "regex.test", implementationSpecific("/api/v[0-9]+(/|$)(.*)", "regex"), annotated("use-regex", "true", "rewrite-target", "/new/$2"))+
-		ingress("query", "query.test", implementationSpecific("/q/(.*)", "regex"), annotated("use-regex", "true", "rewrite-target", "/find?what=$1"))+
+		ingress("regex", "regex.test", implementationSpecific("/api/v[0-9]+(/|$)(.*)", "regex"),
+			annotated("use-regex", "true", "rewrite-target", "/new/$2"))+
+		ingress("query", "query.test", implementationSpecific("/q/(.*)", "regex"),
+			annotated("use-regex", "true", "rewrite-target", "/find?what=$1"))+
 		ingress("tls", "tls.test", prefix("/", "tls"), withTLS("cert", "tls.test"))+
 		ingress("sentinel", "sentinel.test", prefix("/", "sentinel"))+
 		g.service("one")+g.service("admin")+g.service("exact")+g.service("deep")+g.service("two")+g.service("wild")+
@@ -142,15 +144,37 @@ func smugglingCases() []rawRequestCase {
 	refused := []string{"400 → ", "501 → ", "closed → "}
 	return []rawRequestCase{
 		{name: "a request in the body", raw: head + body(inner), wants: []string{"200 one → one /x"}, method: "POST"},
-		{name: "a request in the body of an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\n" + body(inner), wants: []string{"404 → "}, method: "POST"},
-		{name: "a request in the body of an unknown path", raw: "POST /else HTTP/1.1\r\nHost: two.test\r\n" + body(inner), wants: []string{"404 → "}, method: "POST"},
-		{name: "a request in the body of a redirect", raw: "POST / HTTP/1.1\r\nHost: tls.test\r\n" + body(inner), wants: []string{"308 → "}, method: "POST"},
-		{name: "a request in the chunked body of an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\nTransfer-Encoding: chunked\r\n\r\n" +
-			fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", len(inner), inner), wants: []string{"404 → "}, method: "POST"},
-		{name: "a large body for an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\n" + body(strings.Repeat(inner, 5000)), wants: []string{"404 → ", "closed → "}, method: "POST"},
+		{
+			name: "a request in the body of an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\n" + body(inner),
+			wants: []string{"404 → "}, method: "POST",
+		},
+		{
+			name: "a request in the body of an unknown path", raw: "POST /else HTTP/1.1\r\nHost: two.test\r\n" + body(inner),
+			wants: []string{"404 → "}, method: "POST",
+		},
+		{
+			name: "a request in the body of a redirect", raw: "POST / HTTP/1.1\r\nHost: tls.test\r\n" + body(inner),
+			wants: []string{"308 → "}, method: "POST",
+		},
+		{
+			name: "a request in the chunked body of an unknown host",
+			raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\nTransfer-Encoding: chunked\r\n\r\n" +
+				fmt.Sprintf("%x\r\n%s\r\n0\r\n\r\n", len(inner), inner), wants: []string{"404 → "}, method: "POST",
+		},
+		{
+			name: "a large body for an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\n" + body(strings.Repeat(inner, 5000)),
+			wants: []string{"404 → ", "closed → "}, method: "POST",
+		},
 		{name: "a body that is too large", raw: head + "Content-Length: 9999999999\r\n\r\n" + inner, wants: []string{"413 → "}, method: "POST"},
-		{name: "a body that is too large for a number", raw: head + "Content-Length: 99999999999999999999\r\n\r\n" + inner, wants: refused, method: "POST"},
-		{name: "CL and TE", raw: head + fmt.Sprintf("Content-Length: %d\r\nTransfer-Encoding: chunked\r\n\r\n%s", len(chunkedInner), chunkedInner), wants: refused, method: "POST"},
+		{
+			name: "a body that is too large for a number", raw: head + "Content-Length: 99999999999999999999\r\n\r\n" + inner,
+			wants: refused, method: "POST",
+		},
+		{
+			name:  "CL and TE",
+			raw:   head + fmt.Sprintf("Content-Length: %d\r\nTransfer-Encoding: chunked\r\n\r\n%s", len(chunkedInner), chunkedInner),
+			wants: refused, method: "POST",
+		},
 		{name: "TE and CL", raw: head + "Transfer-Encoding: chunked\r\nContent-Length: 4\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
 		{name: "two equal CLs", raw: head + "Content-Length: 3\r\nContent-Length: 3\r\n\r\nabc", wants: refused, method: "POST"},
 		{name: "two CLs", raw: head + "Content-Length: 0\r\nContent-Length: 44\r\n\r\n" + inner, wants: refused, method: "POST"},
@@ -158,38 +182,95 @@ func smugglingCases() []rawRequestCase {
 		{name: "CL with a sign", raw: head + "Content-Length: +0\r\n\r\n" + inner, wants: refused, method: "POST"},
 		{name: "CL below zero", raw: head + "Content-Length: -1\r\n\r\n" + inner, wants: refused, method: "POST"},
 		{name: "CL in hex", raw: head + "Content-Length: 0x2c\r\n\r\n" + inner, wants: refused, method: "POST"},
-		{name: "CL empty", raw: head + "Content-Length:\r\n\r\n" + inner, wants: append(refused, "200 one, 200 admin → one /x, admin /admin"), method: "POST"},
+		{
+			name: "CL empty", raw: head + "Content-Length:\r\n\r\n" + inner, wants: append(refused, "200 one, 200 admin → one /x, admin /admin"),
+			method: "POST",
+		},
 		{name: "TE chunked, identity", raw: head + "Transfer-Encoding: chunked, identity\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
 		{name: "TE identity", raw: head + "Transfer-Encoding: identity\r\n\r\n" + inner, wants: refused, method: "POST"},
 		{name: "TE xchunked", raw: head + "Transfer-Encoding: xchunked\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
 		{name: "TE quoted", raw: head + "Transfer-Encoding: \"chunked\"\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
-		{name: "TE twice", raw: head + "Transfer-Encoding: chunked\r\nTransfer-Encoding: identity\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
-		{name: "TE twice, the other way", raw: head + "Transfer-Encoding: identity\r\nTransfer-Encoding: chunked\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
-		{name: "TE with a space before the colon", raw: head + "Transfer-Encoding : chunked\r\nContent-Length: 5\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
-		{name: "TE behind a tab", raw: head + "Transfer-Encoding:\tchunked\r\n\r\n0\r\n\r\n", wants: append(refused, "200 one → one /x"), method: "POST"},
+		{
+			name: "TE twice", raw: head + "Transfer-Encoding: chunked\r\nTransfer-Encoding: identity\r\n\r\n" + chunkedInner,
+			wants: refused, method: "POST",
+		},
+		{
+			name: "TE twice, the other way", raw: head + "Transfer-Encoding: identity\r\nTransfer-Encoding: chunked\r\n\r\n" + chunkedInner,
+			wants: refused, method: "POST",
+		},
+		{
+			name: "TE with a space before the colon", raw: head + "Transfer-Encoding : chunked\r\nContent-Length: 5\r\n\r\n" + chunkedInner,
+			wants: refused, method: "POST",
+		},
+		{
+			name: "TE behind a tab", raw: head + "Transfer-Encoding:\tchunked\r\n\r\n0\r\n\r\n", wants: append(refused, "200 one → one /x"),
+			method: "POST",
+		},
 		{name: "TE with a vertical tab", raw: head + "Transfer-Encoding: \x0bchunked\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
-		{name: "TE folded", raw: head + "Transfer-Encoding:\r\n chunked\r\nContent-Length: 5\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
-		{name: "TE behind a bare LF", raw: head + "X: y\nTransfer-Encoding: chunked\r\nContent-Length: 5\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
-		{name: "TE behind a bare CR", raw: head + "X: y\rTransfer-Encoding: chunked\r\nContent-Length: 5\r\n\r\n0\r\n\r\n", wants: append(refused, "200 one → one /x"), method: "POST"},
-		{name: "TE in HTTP/1.0", raw: "POST /x HTTP/1.0\r\nHost: one.test\r\nTransfer-Encoding: chunked\r\n\r\n" + chunkedInner, wants: refused, method: "POST"},
-		{name: "TE in another case", raw: head + "transfer-ENCODING: CHUNKED\r\n\r\n0\r\n\r\n", wants: append(refused, "200 one → one /x"), method: "POST"},
-		{name: "TE with an underscore", raw: head + "Transfer_Encoding: chunked\r\nContent-Length: 5\r\n\r\n0\r\n\r\n", wants: []string{"200 one → one /x"}, method: "POST"},
-		{name: "chunk with extensions", raw: head + "Transfer-Encoding: chunked\r\n\r\n3;a=\"\r\n\"\r\nabc\r\n0\r\n\r\n", wants: append(refused, "200 one → one /x"), method: "POST"},
-		{name: "chunk of a huge size", raw: head + "Transfer-Encoding: chunked\r\n\r\nfffffffffffffffff\r\nabc\r\n0\r\n\r\n", wants: append(refused, "413 → "), method: "POST"},
+		{
+			name: "TE folded", raw: head + "Transfer-Encoding:\r\n chunked\r\nContent-Length: 5\r\n\r\n" + chunkedInner,
+			wants: refused, method: "POST",
+		},
+		{
+			name: "TE behind a bare LF", raw: head + "X: y\nTransfer-Encoding: chunked\r\nContent-Length: 5\r\n\r\n" + chunkedInner,
+			wants: refused, method: "POST",
+		},
+		{
+			name: "TE behind a bare CR", raw: head + "X: y\rTransfer-Encoding: chunked\r\nContent-Length: 5\r\n\r\n0\r\n\r\n",
+			wants: append(refused, "200 one → one /x"), method: "POST",
+		},
+		{
+			name: "TE in HTTP/1.0", raw: "POST /x HTTP/1.0\r\nHost: one.test\r\nTransfer-Encoding: chunked\r\n\r\n" + chunkedInner,
+			wants: refused, method: "POST",
+		},
+		{
+			name: "TE in another case", raw: head + "transfer-ENCODING: CHUNKED\r\n\r\n0\r\n\r\n", wants: append(refused, "200 one → one /x"),
+			method: "POST",
+		},
+		{
+			name: "TE with an underscore", raw: head + "Transfer_Encoding: chunked\r\nContent-Length: 5\r\n\r\n0\r\n\r\n",
+			wants: []string{"200 one → one /x"}, method: "POST",
+		},
+		{
+			name: "chunk with extensions", raw: head + "Transfer-Encoding: chunked\r\n\r\n3;a=\"\r\n\"\r\nabc\r\n0\r\n\r\n",
+			wants: append(refused, "200 one → one /x"), method: "POST",
+		},
+		{
+			name: "chunk of a huge size", raw: head + "Transfer-Encoding: chunked\r\n\r\nfffffffffffffffff\r\nabc\r\n0\r\n\r\n",
+			wants: append(refused, "413 → "), method: "POST",
+		},
 		{name: "chunk below zero", raw: head + "Transfer-Encoding: chunked\r\n\r\n-1\r\n\r\n0\r\n\r\n", wants: refused, method: "POST"},
 		{name: "chunk size in 0x", raw: head + "Transfer-Encoding: chunked\r\n\r\n0x3\r\nabc\r\n0\r\n\r\n", wants: refused, method: "POST"},
 		{name: "chunk without its end", raw: head + "Transfer-Encoding: chunked\r\n\r\n3\r\nabcGET /admin", wants: refused, method: "POST"},
-		{name: "chunks that never end", raw: head + "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n", incomplete: true, wants: []string{"waits → "}, method: "POST"},
-		{name: "a trailer that sets the host", raw: head + "Transfer-Encoding: chunked\r\n\r\n0\r\nHost: two.test\r\n\r\n", wants: []string{"200 one → one /x", "400 → "}, method: "POST"},
+		{
+			name: "chunks that never end", raw: head + "Transfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n", incomplete: true,
+			wants: []string{"waits → "}, method: "POST",
+		},
+		{
+			name: "a trailer that sets the host", raw: head + "Transfer-Encoding: chunked\r\n\r\n0\r\nHost: two.test\r\n\r\n",
+			wants: []string{"200 one → one /x", "400 → "}, method: "POST",
+		},
 		{name: "GET with a body", raw: "GET /x HTTP/1.1\r\nHost: one.test\r\n" + body(inner), wants: []string{"200 one → one /x"}},
-		{name: "a body that is too short", raw: head + "Content-Length: 10\r\n\r\nabc", incomplete: true, wants: []string{"waits → "}, method: "POST"},
-		{name: "two requests at once", raw: rawGet("/1", "Host: one.test") + rawGet("/2", "Host: one.test"), responseCount: 2, wants: []string{"200 one, 200 one → one /1, one /2"}},
+		{
+			name: "a body that is too short", raw: head + "Content-Length: 10\r\n\r\nabc", incomplete: true,
+			wants: []string{"waits → "}, method: "POST",
+		},
+		{
+			name: "two requests at once", raw: rawGet("/1", "Host: one.test") + rawGet("/2", "Host: one.test"), responseCount: 2,
+			wants: []string{"200 one, 200 one → one /1, one /2"},
+		},
 		{name: "a hundred requests at once", raw: strings.Repeat(rawGet("/1", "Host: nobody.test"), 100), responseCount: 100,
 			wants: []string{strings.Repeat("404, ", 99) + "404 → "}},
 		{name: "an empty line in front", raw: "\r\n" + rawGet("/x", "Host: one.test"), wants: []string{"200 one → one /x", "400 → "}},
 		{name: "expect", raw: head + "Expect: 100-continue\r\n" + body("abc"), wants: []string{"200 one → one /x"}, method: "POST"},
-		{name: "expect of an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\nExpect: 100-continue\r\n" + body(inner), wants: []string{"404 → "}, method: "POST"},
-		{name: "expect something else", raw: head + "Expect: 200-maybe\r\n" + body("abc"), wants: []string{"200 one → one /x", "417 → "}, method: "POST"},
+		{
+			name: "expect of an unknown host", raw: "POST / HTTP/1.1\r\nHost: nobody.test\r\nExpect: 100-continue\r\n" + body(inner),
+			wants: []string{"404 → "}, method: "POST",
+		},
+		{
+			name: "expect something else", raw: head + "Expect: 200-maybe\r\n" + body("abc"), wants: []string{"200 one → one /x", "417 → "},
+			method: "POST",
+		},
 	}
 }
 
@@ -202,13 +283,18 @@ func hostCases() []rawRequestCase {
 		{name: "empty Host", raw: rawGet("/", "Host:", closeHeader), wants: append(refused, "404 → ")},
 		{name: "no Host in HTTP/1.0", raw: "GET / HTTP/1.0\r\n\r\n", wants: []string{"404 → "}},
 		{name: "Host twice, equal", raw: rawGet("/", "Host: one.test", "Host: one.test", closeHeader), wants: append(refused, "200 one → one /")},
-		{name: "Host twice", raw: rawGet("/only", "Host: two.test", "Host: one.test", closeHeader), wants: append(refused, "200 two → two /only")},
+		{
+			name: "Host twice", raw: rawGet("/only", "Host: two.test", "Host: one.test", closeHeader), wants: append(refused, "200 two → two /only"),
+		},
 		{name: "Host in other letters", raw: rawGet("/only", "hOsT: TWO.test", closeHeader), wants: []string{"200 two → two /only"}},
 		{name: "Host with a dot at the end", raw: rawGet("/only", "Host: two.test.", closeHeader), wants: []string{"200 two → two /only"}},
 		{name: "Host with two dots at the end", raw: rawGet("/only", "Host: two.test..", closeHeader), wants: append(refused, "404 → ")},
 		{name: "Host with a port", raw: rawGet("/only", "Host: two.test:80", closeHeader), wants: []string{"200 two → two /only"}},
 		{name: "Host with two ports", raw: rawGet("/only", "Host: two.test:80:90", closeHeader), wants: append(refused, "200 two → two /only")},
-		{name: "Host with a port of letters", raw: rawGet("/only", "Host: two.test:x@one.test", closeHeader), wants: append(refused, "200 two → two /only")},
+		{
+			name: "Host with a port of letters", raw: rawGet("/only", "Host: two.test:x@one.test", closeHeader),
+			wants: append(refused, "200 two → two /only"),
+		},
 		{name: "Host with a user", raw: rawGet("/only", "Host: one.test@two.test", closeHeader), wants: append(refused, "404 → ")},
 		{name: "Host with a path", raw: rawGet("/only", "Host: two.test/admin", closeHeader), wants: refused},
 		{name: "Host with a backslash", raw: rawGet("/only", `Host: two.test\admin`, closeHeader), wants: append(refused, "404 → ")},
@@ -231,28 +317,54 @@ func hostCases() []rawRequestCase {
 		{name: "Host folded", raw: "GET /only HTTP/1.1\r\nHost:\r\n two.test\r\nConnection: close\r\n\r\n", wants: refused},
 		{name: "Host with a space before the colon", raw: rawGet("/only", "Host : two.test", closeHeader), wants: refused},
 		{name: "Host with a space in front", raw: "GET /only HTTP/1.1\r\n Host: two.test\r\nConnection: close\r\n\r\n", wants: refused},
-		{name: "X-Forwarded-Host of a stranger", raw: rawGet("/only", "Host: two.test", "X-Forwarded-Host: one.test", closeHeader), wants: []string{"200 two → two /only"}},
-		{name: "X-Original-URL of a stranger", raw: rawGet("/", "Host: one.test", "X-Original-URL: /admin", "X-Rewrite-URL: /admin", closeHeader), wants: []string{"200 one → one /"}},
+		{
+			name: "X-Forwarded-Host of a stranger", raw: rawGet("/only", "Host: two.test", "X-Forwarded-Host: one.test", closeHeader),
+			wants: []string{"200 two → two /only"},
+		},
+		{
+			name: "X-Original-URL of a stranger",
+			raw:  rawGet("/", "Host: one.test", "X-Original-URL: /admin", "X-Rewrite-URL: /admin", closeHeader), wants: []string{"200 one → one /"},
+		},
 		{name: "absolute form", raw: rawGet("http://two.test/only", "Host: two.test", closeHeader), wants: []string{"200 two → two /only"}},
-		{name: "absolute form against Host", raw: rawGet("http://two.test/only", "Host: one.test", closeHeader), wants: append(refused, "200 two → two /only")},
+		{
+			name: "absolute form against Host", raw: rawGet("http://two.test/only", "Host: one.test", closeHeader),
+			wants: append(refused, "200 two → two /only"),
+		},
 		{name: "absolute form without Host", raw: rawGet("http://two.test/only", closeHeader), wants: append(refused, "200 two → two /only")},
-		{name: "absolute form with another port", raw: rawGet("http://two.test:99/only", "Host: two.test", closeHeader), wants: []string{"200 two → two /only"}},
-		{name: "absolute form with a user", raw: rawGet("http://one.test@two.test/only", "Host: two.test", closeHeader), wants: append(refused, "404 → ")},
+		{
+			name: "absolute form with another port", raw: rawGet("http://two.test:99/only", "Host: two.test", closeHeader),
+			wants: []string{"200 two → two /only"},
+		},
+		{
+			name: "absolute form with a user", raw: rawGet("http://one.test@two.test/only", "Host: two.test", closeHeader),
+			wants: append(refused, "404 → "),
+		},
 		{name: "absolute form of https", raw: rawGet("https://tls.test/x", "Host: tls.test", closeHeader), wants: []string{"308 → "}},
 		{name: "absolute form of a file", raw: rawGet("file:///etc/passwd", "Host: one.test", closeHeader), wants: refused},
 		{name: "absolute form without a path", raw: rawGet("http://one.test", "Host: one.test", closeHeader), wants: []string{"200 one → one /"}},
-		{name: "absolute form with a query alone", raw: rawGet("http://one.test?a=/admin", "Host: one.test", closeHeader), wants: []string{"200 one → one /?a=/admin"}},
+		{
+			name: "absolute form with a query alone", raw: rawGet("http://one.test?a=/admin", "Host: one.test", closeHeader),
+			wants: []string{"200 one → one /?a=/admin"},
+		},
 		{name: "authority form", raw: rawGet("one.test:80", "Host: one.test", closeHeader), wants: refused},
 		{name: "asterisk form", raw: "OPTIONS * HTTP/1.1\r\nHost: one.test\r\nConnection: close\r\n\r\n", wants: refused, method: "OPTIONS"},
 		{name: "CONNECT", raw: "CONNECT one.test:80 HTTP/1.1\r\nHost: one.test\r\n\r\n", wants: append(refused, "405 → "), method: "CONNECT"},
-		{name: "CONNECT of a path", raw: "CONNECT /admin HTTP/1.1\r\nHost: one.test\r\n\r\n", wants: append(refused, "405 → "), method: "CONNECT"},
+		{
+			name: "CONNECT of a path", raw: "CONNECT /admin HTTP/1.1\r\nHost: one.test\r\n\r\n", wants: append(refused, "405 → "), method: "CONNECT",
+		},
 		{name: "TRACE", raw: "TRACE / HTTP/1.1\r\nHost: one.test\r\nCookie: secret\r\n\r\n", wants: append(refused, "405 → "), method: "TRACE"},
 		{name: "a method in lower case", raw: "get / HTTP/1.1\r\nHost: one.test\r\n\r\n", wants: refused},
-		{name: "a method of its own", raw: "PROPFIND-X / HTTP/1.1\r\nHost: one.test\r\nConnection: close\r\n\r\n", wants: append(refused, "200 one → one /")},
+		{
+			name: "a method of its own", raw: "PROPFIND-X / HTTP/1.1\r\nHost: one.test\r\nConnection: close\r\n\r\n",
+			wants: append(refused, "200 one → one /"),
+		},
 		{name: "no method", raw: " / HTTP/1.1\r\nHost: one.test\r\n\r\n", wants: refused},
 		{name: "HTTP/0.9", raw: "GET /\r\n", wants: []string{"no answer of HTTP/1 → ", "400 → ", "closed → "}},
 		{name: "HTTP/2.0 in text", raw: "GET / HTTP/2.0\r\nHost: one.test\r\n\r\n", wants: append(refused, "505 → ")},
-		{name: "HTTP/1.2", raw: "GET / HTTP/1.2\r\nHost: one.test\r\nConnection: close\r\n\r\n", wants: append(refused, "200 one → one /", "505 → ")},
+		{
+			name: "HTTP/1.2", raw: "GET / HTTP/1.2\r\nHost: one.test\r\nConnection: close\r\n\r\n",
+			wants: append(refused, "200 one → one /", "505 → "),
+		},
 		{name: "no version number", raw: "GET / HTTP/\r\nHost: one.test\r\n\r\n", wants: refused},
 		{name: "HTTP/2 preface", raw: "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", wants: refused},
 		{name: "a TLS handshake", raw: "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", wants: refused},
@@ -308,15 +420,37 @@ func targetCases() []rawRequestCase {
 		newCase("a long path", "/"+strings.Repeat("a", 7000), "200 one → one "+shortenTarget("/"+strings.Repeat("a", 7000))),
 		newCase("a longer path", "/"+strings.Repeat("a", 9000), "414 → ", "closed → "),
 		newCase("many elements", strings.Repeat("/a", 3500), "200 one → one "+shortenTarget(strings.Repeat("/a", 3500))),
-		newCase("many dots", "/"+strings.Repeat("a/../", 1500)+"admin", "200 admin → admin "+shortenTarget("/"+strings.Repeat("a/../", 1500)+"admin")),
+		newCase("many dots", "/"+strings.Repeat("a/../", 1500)+"admin",
+			"200 admin → admin "+shortenTarget("/"+strings.Repeat("a/../", 1500)+"admin")),
 		// "." in a regular expression does not match a newline, as in nginx's rewrite directive.
-		{name: "a regex and a line end", raw: rawGet("/api/v1/a%0d%0ab", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/a%0D"}},
-		{name: "a regex and a carriage return", raw: rawGet("/api/v1/a%0db%00", "Host: regex.test", "Connection: close"), wants: []string{"400 → "}},
-		{name: "a regex and dots", raw: rawGet("/api/v1/../../admin", "Host: regex.test", "Connection: close"), wants: []string{"404 → ", "400 → "}},
-		{name: "a regex and encoded dots", raw: rawGet("/api/v1/x/%252e%252e/y", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/x/%252e%252e/y"}},
-		{name: "a regex and a question mark", raw: rawGet("/api/v1/a%3fb=c?d=e", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/a%3Fb=c?d=e"}},
-		{name: "a regex and bytes", raw: rawGet("/api/v1/%ff%fe", "Host: regex.test", "Connection: close"), wants: []string{"200 regex → regex /new/%FF%FE"}},
-		{name: "a capture in a query", raw: rawGet("/q/a%26b%3dc%20d%0dX:y", "Host: query.test", "Connection: close"), wants: []string{"200 regex → regex /find?what=a%26b%3Dc%20d%0DX%3Ay"}},
+		{
+			name: "a regex and a line end", raw: rawGet("/api/v1/a%0d%0ab", "Host: regex.test", "Connection: close"),
+			wants: []string{"200 regex → regex /new/a%0D"},
+		},
+		{
+			name: "a regex and a carriage return", raw: rawGet("/api/v1/a%0db%00", "Host: regex.test", "Connection: close"),
+			wants: []string{"400 → "},
+		},
+		{
+			name: "a regex and dots", raw: rawGet("/api/v1/../../admin", "Host: regex.test", "Connection: close"),
+			wants: []string{"404 → ", "400 → "},
+		},
+		{
+			name: "a regex and encoded dots", raw: rawGet("/api/v1/x/%252e%252e/y", "Host: regex.test", "Connection: close"),
+			wants: []string{"200 regex → regex /new/x/%252e%252e/y"},
+		},
+		{
+			name: "a regex and a question mark", raw: rawGet("/api/v1/a%3fb=c?d=e", "Host: regex.test", "Connection: close"),
+			wants: []string{"200 regex → regex /new/a%3Fb=c?d=e"},
+		},
+		{
+			name: "a regex and bytes", raw: rawGet("/api/v1/%ff%fe", "Host: regex.test", "Connection: close"),
+			wants: []string{"200 regex → regex /new/%FF%FE"},
+		},
+		{
+			name: "a capture in a query", raw: rawGet("/q/a%26b%3dc%20d%0dX:y", "Host: query.test", "Connection: close"),
+			wants: []string{"200 regex → regex /find?what=a%26b%3Dc%20d%0DX%3Ay"},
+		},
 		{name: "a capture of a slash in a query", raw: rawGet("/q/%2523?x=y#z", "Host: query.test", "Connection: close"),
 			wants: []string{"200 regex → regex /find?what=%2523&x=y", "200 regex → regex /find?what=%2523&x=y#z", "400 → "}},
 	}
@@ -349,7 +483,10 @@ func headerCases() []rawRequestCase {
 		newCase("a policy of ours", served, "X-Headgate-Policy: 1,1,1,1", "Headgate-Upstream: default/admin/80"),
 		newCase("an explanation", served, "X-Headgate-Explain: 1", "X-Headgate-Sent: 1"),
 		{name: "a PROXY header", raw: "PROXY TCP4 10.0.0.1 10.0.0.2 1 2\r\n" + rawGet("/", "Host: one.test"), wants: refused},
-		{name: "a PROXY header in bytes", raw: "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c" + strings.Repeat("\x7f", 12) + rawGet("/", "Host: one.test"), wants: refused},
+		{
+			name: "a PROXY header in bytes",
+			raw:  "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c" + strings.Repeat("\x7f", 12) + rawGet("/", "Host: one.test"), wants: refused,
+		},
 		newCase("Accept-Encoding and TE", served, "TE: trailers, deflate", "Trailer: Host"),
 	}
 }

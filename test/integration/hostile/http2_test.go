@@ -52,17 +52,32 @@ func http2Cases() []http2Case {
 		{name: "no method", fields: []headerField{{":path", "/"}, {":scheme", "https"}, {":authority", "one.test"}}, wants: refused},
 		{name: "no scheme", fields: []headerField{{":method", "GET"}, {":path", "/"}, {":authority", "one.test"}}, wants: refused},
 		{name: "no authority", fields: []headerField{{":method", "GET"}, {":scheme", "https"}, {":path", "/"}}, wants: refused},
-		{name: "host in place of authority", fields: []headerField{{":method", "GET"}, {":scheme", "https"}, {":path", "/only"}, {"host", "two.test"}}, wants: []string{"200 two → two /only"}},
+		{
+			name:   "host in place of authority",
+			fields: []headerField{{":method", "GET"}, {":scheme", "https"}, {":path", "/only"}, {"host", "two.test"}},
+			wants:  []string{"200 two → two /only"},
+		},
 		{name: "nothing at all", fields: nil, wants: refused},
 		{name: "authority twice", fields: requestFields("GET", "two.test", "/only", headerField{":authority", "one.test"}), wants: refused},
 		{name: "path twice", fields: requestFields("GET", "one.test", "/", headerField{":path", "/admin"}), wants: refused},
 		{name: "method twice", fields: requestFields("GET", "one.test", "/", headerField{":method", "POST"}), wants: refused},
 		{name: "scheme twice", fields: requestFields("GET", "one.test", "/", headerField{":scheme", "http"}), wants: refused},
 		{name: "an unknown pseudo-header", fields: requestFields("GET", "one.test", "/", headerField{":protocol", "websocket"}), wants: refused},
-		{name: "a pseudo-header behind a header", fields: []headerField{{":method", "GET"}, {":scheme", "https"}, {":authority", "one.test"}, {"x", "y"}, {":path", "/"}}, wants: append(refused, "200 one → one /")},
+		{
+			name:   "a pseudo-header behind a header",
+			fields: []headerField{{":method", "GET"}, {":scheme", "https"}, {":authority", "one.test"}, {"x", "y"}, {":path", "/"}},
+			wants:  append(refused, "200 one → one /"),
+		},
 		{name: "status in a request", fields: requestFields("GET", "one.test", "/", headerField{":status", "200"}), wants: refused},
-		{name: "authority against host", fields: requestFields("GET", "two.test", "/only", headerField{"host", "one.test"}), wants: append(refused, "200 two → two /only")},
-		{name: "host twice", fields: requestFields("GET", "two.test", "/only", headerField{"host", "two.test"}, headerField{"host", "one.test"}), wants: append(refused, "200 two → two /only")},
+		{
+			name: "authority against host", fields: requestFields("GET", "two.test", "/only", headerField{"host", "one.test"}),
+			wants: append(refused, "200 two → two /only"),
+		},
+		{
+			name:   "host twice",
+			fields: requestFields("GET", "two.test", "/only", headerField{"host", "two.test"}, headerField{"host", "one.test"}),
+			wants:  append(refused, "200 two → two /only"),
+		},
 		{name: "authority with a path", fields: requestFields("GET", "two.test/admin", "/only"), wants: refused},
 		{name: "authority with a user", fields: requestFields("GET", "one.test@two.test", "/only"), wants: append(refused, "404 → ")},
 		{name: "authority with a line end", fields: requestFields("GET", "two.test\r\nX: y", "/only"), wants: refused},
@@ -77,51 +92,146 @@ func http2Cases() []http2Case {
 		{name: "path with a line end", fields: requestFields("GET", "one.test", "/x\r\n\r\n"+smuggled), wants: refused},
 		{name: "path with a bare LF", fields: requestFields("GET", "one.test", "/x\nHost: two.test"), wants: refused},
 		{name: "path with a NUL", fields: requestFields("GET", "one.test", "/admin\x00"), wants: refused},
-		{name: "path with dots", fields: requestFields("GET", "one.test", "/x/%2e%2e/admin"), wants: []string{"200 admin → admin /x/%2e%2e/admin"}},
+		{
+			name: "path with dots", fields: requestFields("GET", "one.test", "/x/%2e%2e/admin"),
+			wants: []string{"200 admin → admin /x/%2e%2e/admin"},
+		},
 		{name: "path with two slashes", fields: requestFields("GET", "one.test", "//admin"), wants: []string{"200 admin → admin //admin"}},
-		{name: "path with a fragment", fields: requestFields("GET", "one.test", "/x#/admin"), wants: append(refused, "200 one → one /x", "200 one → one /x#/admin")},
+		{
+			name: "path with a fragment", fields: requestFields("GET", "one.test", "/x#/admin"),
+			wants: append(refused, "200 one → one /x", "200 one → one /x#/admin"),
+		},
 		{name: "method with a line end", fields: requestFields("GET / HTTP/1.1\r\nHost: one.test\r\n\r\nGET", "one.test", "/"), wants: refused},
 		{name: "method with a space", fields: requestFields("GET /admin", "one.test", "/"), wants: refused},
 		{name: "method in lower case", fields: requestFields("get", "one.test", "/"), wants: refused},
 		{name: "method is empty", fields: requestFields("", "one.test", "/"), wants: refused},
 		{name: "CONNECT", fields: []headerField{{":method", "CONNECT"}, {":authority", "one.test:443"}}, wants: append(refused, "405 → ")},
 		{name: "CONNECT with a path", fields: requestFields("CONNECT", "one.test", "/admin"), wants: append(refused, "405 → ")},
-		{name: "extended CONNECT", fields: requestFields("CONNECT", "one.test", "/ws", headerField{":protocol", "websocket"}), wants: append(refused, "405 → ")},
+		{
+			name: "extended CONNECT", fields: requestFields("CONNECT", "one.test", "/ws", headerField{":protocol", "websocket"}),
+			wants: append(refused, "405 → "),
+		},
 		{name: "TRACE", fields: requestFields("TRACE", "one.test", "/"), wants: append(refused, "405 → ")},
-		{name: "scheme http", fields: []headerField{{":method", "GET"}, {":scheme", "http"}, {":authority", "tls.test"}, {":path", "/x"}}, wants: append(refused, "200 tls → tls /x")},
-		{name: "scheme with a line end", fields: []headerField{{":method", "GET"}, {":scheme", "https://one.test/admin\r\nX: y"}, {":authority", "one.test"}, {":path", "/x"}}, wants: refused},
-		{name: "scheme is a URL", fields: []headerField{{":method", "GET"}, {":scheme", "http://one.test/admin?"}, {":authority", "one.test"}, {":path", "/x"}}, wants: append(refused, "200 one → one /x")},
-		{name: "a name in capitals", fields: requestFields("GET", "one.test", "/", headerField{"X-Big", "y"}), wants: append(refused, "200 one → one /")},
-		{name: "a name with a colon", fields: requestFields("GET", "one.test", "/", headerField{"transfer-encoding: chunked\r\nx", "y"}), wants: append(refused, "200 one → one /")},
-		{name: "a name with a space", fields: requestFields("GET", "one.test", "/", headerField{"x y", "z"}), wants: append(refused, "200 one → one /")},
-		{name: "a name that is empty", fields: requestFields("GET", "one.test", "/", headerField{"", "z"}), wants: append(refused, "200 one → one /")},
-		{name: "a value with a line end", fields: requestFields("GET", "one.test", "/", headerField{"x", "y\r\nTransfer-Encoding: chunked"}), wants: refused},
+		{
+			name: "scheme http", fields: []headerField{{":method", "GET"}, {":scheme", "http"}, {":authority", "tls.test"}, {":path", "/x"}},
+			wants: append(refused, "200 tls → tls /x"),
+		},
+		{
+			name:   "scheme with a line end",
+			fields: []headerField{{":method", "GET"}, {":scheme", "https://one.test/admin\r\nX: y"}, {":authority", "one.test"}, {":path", "/x"}},
+			wants:  refused,
+		},
+		{
+			name:   "scheme is a URL",
+			fields: []headerField{{":method", "GET"}, {":scheme", "http://one.test/admin?"}, {":authority", "one.test"}, {":path", "/x"}},
+			wants:  append(refused, "200 one → one /x"),
+		},
+		{
+			name: "a name in capitals", fields: requestFields("GET", "one.test", "/", headerField{"X-Big", "y"}),
+			wants: append(refused, "200 one → one /"),
+		},
+		{
+			name: "a name with a colon", fields: requestFields("GET", "one.test", "/", headerField{"transfer-encoding: chunked\r\nx", "y"}),
+			wants: append(refused, "200 one → one /"),
+		},
+		{
+			name: "a name with a space", fields: requestFields("GET", "one.test", "/", headerField{"x y", "z"}),
+			wants: append(refused, "200 one → one /"),
+		},
+		{
+			name: "a name that is empty", fields: requestFields("GET", "one.test", "/", headerField{"", "z"}),
+			wants: append(refused, "200 one → one /"),
+		},
+		{
+			name: "a value with a line end", fields: requestFields("GET", "one.test", "/", headerField{"x", "y\r\nTransfer-Encoding: chunked"}),
+			wants: refused,
+		},
 		{name: "a value with a bare CR", fields: requestFields("GET", "one.test", "/", headerField{"x", "y\rz"}), wants: refused},
 		{name: "a value with a NUL", fields: requestFields("GET", "one.test", "/", headerField{"x", "y\x00z"}), wants: refused},
-		{name: "transfer-encoding", fields: requestFields("POST", "one.test", "/", headerField{"transfer-encoding", "chunked"}), body: "0\r\n\r\n" + smuggled, wants: append(refused, "200 one → one /")},
-		{name: "transfer-encoding and content-length", fields: requestFields("POST", "one.test", "/", headerField{"content-length", "5"}, headerField{"transfer-encoding", "chunked"}), body: "0\r\n\r\n", wants: append(refused, "200 one → one /")},
-		{name: "content-length too short", fields: requestFields("POST", "one.test", "/", headerField{"content-length", "0"}), body: smuggled, wants: refused},
-		{name: "content-length too long", fields: requestFields("POST", "one.test", "/", headerField{"content-length", "5000"}), body: smuggled, wants: refused},
-		{name: "content-length twice", fields: requestFields("POST", "one.test", "/", headerField{"content-length", "3"}, headerField{"content-length", "43"}), body: "abc", wants: refused},
-		{name: "content-length without a body", fields: requestFields("GET", "one.test", "/", headerField{"content-length", "43"}), wants: refused},
+		{
+			name: "transfer-encoding", fields: requestFields("POST", "one.test", "/", headerField{"transfer-encoding", "chunked"}),
+			body: "0\r\n\r\n" + smuggled, wants: append(refused, "200 one → one /"),
+		},
+		{
+			name:   "transfer-encoding and content-length",
+			fields: requestFields("POST", "one.test", "/", headerField{"content-length", "5"}, headerField{"transfer-encoding", "chunked"}),
+			body:   "0\r\n\r\n", wants: append(refused, "200 one → one /"),
+		},
+		{
+			name: "content-length too short", fields: requestFields("POST", "one.test", "/", headerField{"content-length", "0"}),
+			body: smuggled, wants: refused,
+		},
+		{
+			name: "content-length too long", fields: requestFields("POST", "one.test", "/", headerField{"content-length", "5000"}),
+			body: smuggled, wants: refused,
+		},
+		{
+			name:   "content-length twice",
+			fields: requestFields("POST", "one.test", "/", headerField{"content-length", "3"}, headerField{"content-length", "43"}),
+			body:   "abc", wants: refused,
+		},
+		{
+			name: "content-length without a body", fields: requestFields("GET", "one.test", "/", headerField{"content-length", "43"}),
+			wants: refused,
+		},
 		{name: "a body of unknown length", fields: requestFields("POST", "one.test", "/x"), body: smuggled, wants: []string{"200 one → one /x"}},
 		{name: "a body for nobody", fields: requestFields("POST", "nobody.test", "/x"), body: smuggled, wants: []string{"404 → "}},
-		{name: "a trailer", fields: requestFields("POST", "one.test", "/x"), body: "abc", trailer: []headerField{{"x", "y"}}, wants: append(refused, "200 one → one /x")},
-		{name: "a trailer with a pseudo-header", fields: requestFields("POST", "one.test", "/x"), body: "abc", trailer: []headerField{{":path", "/admin"}}, wants: append(refused, "200 one → one /x")},
-		{name: "connection", fields: requestFields("GET", "one.test", "/", headerField{"connection", "close"}), wants: append(refused, "200 one → one /")},
-		{name: "upgrade h2c", fields: requestFields("GET", "one.test", "/", headerField{"connection", "upgrade"}, headerField{"upgrade", "h2c"}), wants: append(refused, "200 one → one /")},
-		{name: "upgrade websocket", fields: requestFields("GET", "one.test", "/ws", headerField{"connection", "upgrade"}, headerField{"upgrade", "websocket"}), wants: append(refused, "200 one → one /ws", "502 → one /ws")},
-		{name: "upgrade websocket and a body", fields: requestFields("POST", "one.test", "/ws", headerField{"upgrade", "websocket"}), body: "hello\n" + smuggled, wants: append(refused, "200 one → one /ws", "502 → one /ws")},
-		{name: "te", fields: requestFields("GET", "one.test", "/", headerField{"te", "gzip, chunked"}), wants: append(refused, "200 one → one /")},
-		{name: "expect", fields: requestFields("POST", "one.test", "/", headerField{"expect", "100-continue"}), body: "abc", wants: append(refused, "200 one → one /")},
+		{
+			name: "a trailer", fields: requestFields("POST", "one.test", "/x"), body: "abc", trailer: []headerField{{"x", "y"}},
+			wants: append(refused, "200 one → one /x"),
+		},
+		{
+			name: "a trailer with a pseudo-header", fields: requestFields("POST", "one.test", "/x"), body: "abc",
+			trailer: []headerField{{":path", "/admin"}}, wants: append(refused, "200 one → one /x"),
+		},
+		{
+			name: "connection", fields: requestFields("GET", "one.test", "/", headerField{"connection", "close"}),
+			wants: append(refused, "200 one → one /"),
+		},
+		{
+			name:   "upgrade h2c",
+			fields: requestFields("GET", "one.test", "/", headerField{"connection", "upgrade"}, headerField{"upgrade", "h2c"}),
+			wants:  append(refused, "200 one → one /"),
+		},
+		{
+			name:   "upgrade websocket",
+			fields: requestFields("GET", "one.test", "/ws", headerField{"connection", "upgrade"}, headerField{"upgrade", "websocket"}),
+			wants:  append(refused, "200 one → one /ws", "502 → one /ws"),
+		},
+		{
+			name: "upgrade websocket and a body", fields: requestFields("POST", "one.test", "/ws", headerField{"upgrade", "websocket"}),
+			body: "hello\n" + smuggled, wants: append(refused, "200 one → one /ws", "502 → one /ws"),
+		},
+		{
+			name: "te", fields: requestFields("GET", "one.test", "/", headerField{"te", "gzip, chunked"}), wants: append(refused, "200 one → one /"),
+		},
+		{
+			name: "expect", fields: requestFields("POST", "one.test", "/", headerField{"expect", "100-continue"}), body: "abc",
+			wants: append(refused, "200 one → one /"),
+		},
 		{name: "many cookies", fields: requestFields("GET", "one.test", "/", cookies(100)...), wants: []string{"200 one → one /"}},
 		{name: "a header of 64 KiB", fields: requestFields("GET", "one.test", "/", large), wants: append(refused, "431 → ", "494 → ")},
 		{name: "a path of 64 KiB", fields: requestFields("GET", "one.test", "/"+large[1]), wants: append(refused, "414 → ", "431 → ")},
-		{name: "SNI of another host", fields: requestFields("GET", "two.test", "/only"), sni: "tls.test", wants: []string{"200 two → two /only", "421 → "}},
-		{name: "SNI of nobody", fields: requestFields("GET", "two.test", "/only"), sni: "nobody.test", wants: []string{"200 two → two /only", "421 → "}},
-		{name: "SNI is a wildcard", fields: requestFields("GET", "two.test", "/only"), sni: "*.wild.test", wants: []string{"200 two → two /only", "421 → ", "handshake → "}},
-		{name: "SNI is long", fields: requestFields("GET", "two.test", "/only"), sni: strings.Repeat("a.", 1500) + "test", wants: []string{"200 two → two /only", "handshake → "}},
-		{name: "SNI is bytes", fields: requestFields("GET", "two.test", "/only"), sni: "a\xff;{}$x", wants: []string{"200 two → two /only", "handshake → "}},
+		{
+			name: "SNI of another host", fields: requestFields("GET", "two.test", "/only"), sni: "tls.test",
+			wants: []string{"200 two → two /only", "421 → "},
+		},
+		{
+			name: "SNI of nobody", fields: requestFields("GET", "two.test", "/only"), sni: "nobody.test",
+			wants: []string{"200 two → two /only", "421 → "},
+		},
+		{
+			name: "SNI is a wildcard", fields: requestFields("GET", "two.test", "/only"), sni: "*.wild.test",
+			wants: []string{"200 two → two /only", "421 → ", "handshake → "},
+		},
+		{
+			name: "SNI is long", fields: requestFields("GET", "two.test", "/only"), sni: strings.Repeat("a.", 1500) + "test",
+			wants: []string{"200 two → two /only", "handshake → "},
+		},
+		{
+			name: "SNI is bytes", fields: requestFields("GET", "two.test", "/only"), sni: "a\xff;{}$x",
+			wants: []string{"200 two → two /only", "handshake → "},
+		},
 	}
 }
 
@@ -166,7 +276,8 @@ func (g *gateway) dialHTTP2(sni string) (*rawHTTP2Client, error) {
 		return nil, err
 	}
 	_ = raw.SetDeadline(time.Now().Add(10 * time.Second))
-	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: sni, NextProtos: []string{"h2"}}) // the certificate does not matter here
+	// the certificate does not matter here
+	conn := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: sni, NextProtos: []string{"h2"}})
 	if err := conn.Handshake(); err != nil {
 		_ = raw.Close()
 		return nil, err
@@ -192,7 +303,9 @@ func (c *rawHTTP2Client) writeHeaders(id uint32, fields []headerField, endStream
 	}
 	const maxFrameSize = 16 << 10
 	first := c.block.Next(maxFrameSize)
-	err := c.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: first, EndStream: endStream, EndHeaders: c.block.Len() == 0})
+	err := c.framer.WriteHeaders(http2.HeadersFrameParam{
+		StreamID: id, BlockFragment: first, EndStream: endStream, EndHeaders: c.block.Len() == 0,
+	})
 	for err == nil && c.block.Len() > 0 {
 		err = c.framer.WriteContinuation(id, c.block.Len() <= maxFrameSize, c.block.Next(maxFrameSize))
 	}
@@ -247,7 +360,8 @@ func (c *rawHTTP2Client) readResponse(id uint32) (clientResponse, error) {
 		case *http2.DataFrame:
 			body.Write(frame.Data())
 		}
-		if h := frame.Header(); h.StreamID == id && h.Flags.Has(http2.FlagDataEndStream) && (h.Type == http2.FrameHeaders || h.Type == http2.FrameData) {
+		h := frame.Header()
+		if h.StreamID == id && h.Flags.Has(http2.FlagDataEndStream) && (h.Type == http2.FrameHeaders || h.Type == http2.FrameData) {
 			if bytes.HasPrefix(body.Bytes(), []byte(`{"backend"`)) {
 				return response, json.Unmarshal(body.Bytes(), &response.echo)
 			}

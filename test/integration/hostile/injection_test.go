@@ -36,11 +36,14 @@ func hostileStrings() []string {
 		"evil\" ; } load_module /tmp/evil.so; #", "evil'; }", "evil\\", "evil\\\"", "evil\\;", "evil$host", "evil${uri}", "evil$1", "evil$$",
 		"evil\nlisten 1;", "evil\r\nX: y", "evil\t", "evil\x01\x1f\x7f", "evil%00", "evil%0a", "evil%", "evil%s%n",
 		"../../evil", "../../../etc/passwd/evil", "./evil", "evil/..", "evil/.", "//evil", "evil//", "evil\\..\\",
-		"*/evil/*", "evil#", "#evil", "evil//comment", "--evil", "evil]]", "[[evil", "[=[evil]=]", "evil\") os.execute(\"x\") --", "evil' .. os.execute('x') .. '",
+		"*/evil/*", "evil#", "#evil", "evil//comment", "--evil", "evil]]", "[[evil", "[=[evil]=]", "evil\") os.execute(\"x\") --",
+		"evil' .. os.execute('x') .. '",
 		"evil{{.}}", "{{evil}}", "evil<%", "evil`id`", "evil$(id)", "evil|id", "evil&id", "evil>x", "~evil", "@evil", "=evil", "^~ evil",
 		"evil.*", "(evil", "evil)", "[evil", "evil]", "evil{9}", "evil?", "evil+", "evil^$", "\\Qevil\\E", "(?i)evil", "(?#evil", "evil|",
-		"evil*", "*evil", "*.evil", "evil.", ".evil", "evil..test", "-evil", "evil_x", "EVIL-evil", "evil:80", "[::evil]", "evil@test", "evil test",
-		"evilé", "evil\u202e", "evil\u0000x", "evil\u212a", "evil\U0001f608", "evil\ufeff", "evil\u2028", "evil\xff\xfe", "evil\xc0\xaf", "evil\xed\xa0\x80",
+		"evil*", "*evil", "*.evil", "evil.", ".evil", "evil..test", "-evil", "evil_x", "EVIL-evil", "evil:80", "[::evil]",
+		"evil@test", "evil test",
+		"evilé", "evil\u202e", "evil\u0000x", "evil\u212a", "evil\U0001f608", "evil\ufeff", "evil\u2028", "evil\xff\xfe",
+		"evil\xc0\xaf", "evil\xed\xa0\x80",
 		"evil: on", "evil: !!binary x", "&evil", "*evil", "!evil", "evil\\u0000", "evil\\n", "null evil", "{\"evil\":1}", "evil\":1,\"x\":\"",
 		"host/evil", "setting/global/evil", "body/evil", strings.Repeat("evil", 900), strings.Repeat("/evil", 700), strings.Repeat("evil;", 700),
 	}
@@ -70,7 +73,8 @@ func hostileModel(s string) *model.Model {
 			Name: key.Name, Listener: key.Listener, TLS: true, Certificate: model.CertificateID("default/" + s),
 			Routes: []*model.Route{
 				route(model.PathExact, "/"+s), closed, route(model.PathPrefix, "/p/"+s),
-				route(model.PathPrefix, "/r", model.RedirectHTTPS{Status: 308}, model.RewritePath{Parts: []model.RewritePart{{Literal: "/" + s}, {Group: 1}}}),
+				route(model.PathPrefix, "/r", model.RedirectHTTPS{Status: 308},
+					model.RewritePath{Parts: []model.RewritePart{{Literal: "/" + s}, {Group: 1}}}),
 			},
 		}},
 		Upstreams: sorted.Of(&model.Upstream{
@@ -210,8 +214,9 @@ func TestLayoutRefusesSyntax(t *testing.T) {
 	for _, s := range []string{`"`, "'", ";", "{", "}", "$host", "`", "\\", "\n", "\x00", "\x7f"} {
 		for name, set := range map[string]func(*nginxconf.Layout){
 			"PIDFile": func(l *nginxconf.Layout) { l.PIDFile += s }, "TempDir": func(l *nginxconf.Layout) { l.TempDir += s },
-			"ControlSocket": func(l *nginxconf.Layout) { l.ControlSocket = "/run" + s + "/c.sock" }, "ErrorLog": func(l *nginxconf.Layout) { l.ErrorLog += s },
-			"AccessLog": func(l *nginxconf.Layout) { l.AccessLog = "/a" + s }, "StateLog": func(l *nginxconf.Layout) { l.StateLog = "/a" + s },
+			"ControlSocket": func(l *nginxconf.Layout) { l.ControlSocket = "/run" + s + "/c.sock" },
+			"ErrorLog":      func(l *nginxconf.Layout) { l.ErrorLog += s },
+			"AccessLog":     func(l *nginxconf.Layout) { l.AccessLog = "/a" + s }, "StateLog": func(l *nginxconf.Layout) { l.StateLog = "/a" + s },
 			"LuaDir": func(l *nginxconf.Layout) { l.LuaDir += s }, "LuaBuild": func(l *nginxconf.Layout) { l.LuaBuild += s },
 			"User": func(l *nginxconf.Layout) { l.User = "a" + s }, "Group": func(l *nginxconf.Layout) { l.User, l.Group = "a", "a"+s },
 			"Modules":    func(l *nginxconf.Layout) { l.Modules = append(slices.Clone(l.Modules), "/m"+s+".so") },
@@ -233,7 +238,9 @@ func TestLayoutRefusesSyntax(t *testing.T) {
 		}
 	}
 	for _, scheme := range []model.Scheme{"evil", "http; evil", ""} {
-		m := &model.Model{Settings: testProxySettings(), Listeners: []model.Listener{{Address: netip.MustParseAddrPort("127.0.0.1:1"), Scheme: scheme}}}
+		m := &model.Model{
+			Settings: testProxySettings(), Listeners: []model.Listener{{Address: netip.MustParseAddrPort("127.0.0.1:1"), Scheme: scheme}},
+		}
 		if _, err := nginxconf.Render(m, good); err == nil {
 			t.Errorf("scheme %q is accepted", scheme)
 		}
@@ -252,7 +259,9 @@ func startProxy(t *testing.T) *standaloneProxy {
 	dir := product.PublicDir(t)
 	nginxLayout, installation := testLayout(t, dir)
 	p := &standaloneProxy{gateway: gateway{t: t, Gateway: &product.Gateway{Dir: dir, HTTP: product.FreeAddress(t)}}}
-	m := &model.Model{Settings: testProxySettings(), Listeners: []model.Listener{{Address: netip.MustParseAddrPort(p.HTTP), Scheme: model.HTTP}}}
+	m := &model.Model{
+		Settings: testProxySettings(), Listeners: []model.Listener{{Address: netip.MustParseAddrPort(p.HTTP), Scheme: model.HTTP}},
+	}
 	config, err := nginxconf.Render(m, nginxLayout)
 	product.Must(t, err)
 	conf := filepath.Join(dir, "nginx.conf")
@@ -323,9 +332,14 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t)
 	b := startBackend(t, "echo")
-	upstream := &model.Upstream{ID: "default/evil;\"\\n/80", Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}}}
+	upstream := &model.Upstream{
+		ID: "default/evil;\"\\n/80", Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}},
+	}
 	route := func(kind model.PathType, value string) *model.Route {
-		return &model.Route{Match: model.Match{Path: model.PathMatch{Type: kind, Value: value}}, Backends: []model.Backend{{Upstream: upstream.ID, Weight: 1}}, Retry: model.Retry{Tries: 1}}
+		return &model.Route{
+			Match: model.Match{Path: model.PathMatch{Type: kind, Value: value}}, Backends: []model.Backend{{Upstream: upstream.ID, Weight: 1}},
+			Retry: model.Retry{Tries: 1},
+		}
 	}
 	kinds := map[model.PathType]string{model.PathExact: "exact.test", model.PathPrefix: "prefix.test", model.PathRegex: "regex.test"}
 	m := &model.Model{Upstreams: sorted.Of(upstream)}
@@ -386,12 +400,16 @@ func TestHostileNamesAreKeys(t *testing.T) {
 		if strings.ContainsAny(s, " \n\r") {
 			continue // whitespace would break the proxy's list of keys; ParseHostName and the API server reject it
 		}
-		upstream := &model.Upstream{ID: model.UpstreamID("default/" + s + "/80"), Algorithm: model.RoundRobin, Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}}}
+		upstream := &model.Upstream{
+			ID: model.UpstreamID("default/" + s + "/80"), Algorithm: model.RoundRobin,
+			Peers: []model.Peer{{Address: netip.MustParseAddrPort(b.address), Weight: 1}},
+		}
 		m.Upstreams = m.Upstreams.With(upstream)
 		good := model.HostName(fmt.Sprintf("h%d.test", i))
 		for _, name := range []model.HostName{good, model.HostName(s)} {
 			m.Hosts = append(m.Hosts, &model.Host{Name: name, Routes: []*model.Route{{
-				Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}}, Backends: []model.Backend{{Upstream: upstream.ID, Weight: 1}}, Retry: model.Retry{Tries: 1},
+				Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}},
+				Backends: []model.Backend{{Upstream: upstream.ID, Weight: 1}}, Retry: model.Retry{Tries: 1},
 			}}})
 		}
 	}
@@ -427,14 +445,22 @@ func TestHostileManifests(t *testing.T) {
 		}
 		// The first letter of each name says where the string goes: p path, r regex, h host, s Service, t TLS, c ingressClassName, k class
 		// annotation, a other annotations.
-		b.WriteString(ingress(fmt.Sprintf("p%d", i), fmt.Sprintf("p%d.test", i), exact("/"+s, "good"), prefix("/p/"+s, "good"), prefix("/good", "good")))
-		b.WriteString(ingress(fmt.Sprintf("r%d", i), fmt.Sprintf("r%d.test", i), implementationSpecific("/"+s, "good"), implementationSpecific("/good", "good"), annotated("use-regex", "true")))
+		b.WriteString(ingress(fmt.Sprintf("p%d", i), fmt.Sprintf("p%d.test", i), exact("/"+s, "good"), prefix("/p/"+s, "good"),
+			prefix("/good", "good")))
+		b.WriteString(ingress(fmt.Sprintf("r%d", i), fmt.Sprintf("r%d.test", i), implementationSpecific("/"+s, "good"),
+			implementationSpecific("/good", "good"), annotated("use-regex", "true")))
 		b.WriteString(ingress(fmt.Sprintf("h%d", i), s, prefix("/", "good")))
 		b.WriteString(ingress(fmt.Sprintf("s%d", i), fmt.Sprintf("s%d.test", i), prefix("/", s), prefix("/good", "good")))
-		b.WriteString(ingress(fmt.Sprintf("t%d", i), fmt.Sprintf("t%d.test", i), prefix("/", "good"), withTLS(s, fmt.Sprintf("t%d.test", i), s), annotated("ssl-redirect", "false")))
-		b.WriteString(ingress(fmt.Sprintf("c%d", i), fmt.Sprintf("c%d.test", i), prefix("/", "good"), ingressExtra{spec: "  ingressClassName: " + quote(s) + "\n"}))
-		b.WriteString(ingress(fmt.Sprintf("k%d", i), fmt.Sprintf("k%d.test", i), prefix("/", "good"), annotated("kubernetes.io/ingress.class", s)))
-		for j, name := range []string{"rewrite-target", "use-regex", "ssl-redirect", "force-ssl-redirect", "configuration-snippet", "server-snippet", "auth-url", "proxy-body-size", s} {
+		b.WriteString(ingress(fmt.Sprintf("t%d", i), fmt.Sprintf("t%d.test", i), prefix("/", "good"), withTLS(s, fmt.Sprintf("t%d.test", i), s),
+			annotated("ssl-redirect", "false")))
+		b.WriteString(ingress(fmt.Sprintf("c%d", i), fmt.Sprintf("c%d.test", i), prefix("/", "good"),
+			ingressExtra{spec: "  ingressClassName: " + quote(s) + "\n"}))
+		b.WriteString(ingress(fmt.Sprintf("k%d", i), fmt.Sprintf("k%d.test", i), prefix("/", "good"),
+			annotated("kubernetes.io/ingress.class", s)))
+		for j, name := range []string{
+			"rewrite-target", "use-regex", "ssl-redirect", "force-ssl-redirect", "configuration-snippet", "server-snippet", "auth-url",
+			"proxy-body-size", s,
+		} {
 			if len(name) > 500 {
 				continue // too long for a YAML key
 			}
@@ -508,7 +534,8 @@ func TestHostileRewrites(t *testing.T) {
 			continue
 		}
 		for _, target := range []string{"/" + s, "/x?" + s, "/x?a=$1&" + s, "/$1" + s} {
-			b.WriteString(ingress(fmt.Sprintf("w%d", n), fmt.Sprintf("w%d.test", n), implementationSpecific("/(.*)", "good"), annotated("rewrite-target", target)))
+			b.WriteString(ingress(fmt.Sprintf("w%d", n), fmt.Sprintf("w%d.test", n), implementationSpecific("/(.*)", "good"),
+				annotated("rewrite-target", target)))
 			n++
 		}
 	}

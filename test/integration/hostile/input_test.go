@@ -41,13 +41,25 @@ func badInputs() []badInput {
 		return objectYAML("Ingress", "networking.k8s.io/v1", metadata, rest)
 	}
 	rule := func(host, path string) string {
-		return "spec: {ingressClassName: edge, rules: [{host: " + host + ", http: {paths: [{path: " + path + ", pathType: Prefix, backend: {service: {name: good, port: {number: 80}}}}]}}]}\n"
+		return "spec: {ingressClassName: edge, rules: [{host: " + host + ", http: {paths: [{path: " + path +
+			", pathType: Prefix, backend: {service: {name: good, port: {number: 80}}}}]}}]}\n"
 	}
 	return []badInput{
-		{name: "a broken file", file: "x.yaml", text: "apiVersion: v1\nkind: Service\nmetadata: {name: x\n  a: [\n", origin: "x.yaml:", words: []string{"not YAML"}},
-		{name: "a tab", file: "x.yaml", text: "apiVersion: v1\nkind: Service\nmetadata:\n\tname: x\n", origin: "x.yaml:4", words: []string{"not YAML"}},
-		{name: "broken JSON", file: "x.json", text: "{\"apiVersion\": \"v1\",\n \"kind\": \"a\" \"b\"}", origin: "x.json:2", words: []string{"not JSON"}},
-		{name: "binary garbage", file: "x.yaml", text: "\x7fELF\x02\x01\x01\x00\x00\xff\xfe\xfd", origin: "x.yaml:1", words: []string{"not YAML"}},
+		{
+			name: "a broken file", file: "x.yaml", text: "apiVersion: v1\nkind: Service\nmetadata: {name: x\n  a: [\n", origin: "x.yaml:",
+			words: []string{"not YAML"},
+		},
+		{
+			name: "a tab", file: "x.yaml", text: "apiVersion: v1\nkind: Service\nmetadata:\n\tname: x\n", origin: "x.yaml:4",
+			words: []string{"not YAML"},
+		},
+		{
+			name: "broken JSON", file: "x.json", text: "{\"apiVersion\": \"v1\",\n \"kind\": \"a\" \"b\"}", origin: "x.json:2",
+			words: []string{"not JSON"},
+		},
+		{
+			name: "binary garbage", file: "x.yaml", text: "\x7fELF\x02\x01\x01\x00\x00\xff\xfe\xfd", origin: "x.yaml:1", words: []string{"not YAML"},
+		},
 		{name: "bytes that are not UTF-8", file: "x.yaml", text: "kind: \xff\xfe\x80\n", origin: "x.yaml:1", words: []string{"not YAML"}},
 		{name: "a sentence", file: "x.yaml", text: "hello, world\n", origin: "x.yaml:1", words: []string{"not a Kubernetes object"}},
 		{name: "an empty file", file: "x.yaml", text: ""},
@@ -55,63 +67,175 @@ func badInputs() []badInput {
 		{name: "nothing but markers", file: "x.yaml", text: strings.Repeat("---\n", 10_000)},
 		{name: "CRLF", file: "x.yaml", text: strings.ReplaceAll(goodIngress(), "\n", "\r\n"), serves: []string{goodIngressServed}},
 		{name: "a byte order mark", file: "x.yaml", text: "\xef\xbb\xbf" + goodIngress(), serves: []string{goodIngressServed}},
-		{name: "a key twice", file: "x.yaml", text: goodIngress() + ingressYAML("{name: twice, name: thrice}", rule("twice.test", "/")), origin: "x.yaml:", words: []string{"name", "already"}},
-		{name: "a kind of nobody", file: "x.yaml", text: goodIngress() + objectYAML("Sandwich", "v1", "{name: x}", ""), serves: []string{goodIngressServed}},
-		{name: "a misspelt kind", file: "x.yaml", text: goodIngress() + objectYAML("ingress", "networking.k8s.io/v1", "{name: x}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"kind: Ingress"}, serves: []string{goodIngressServed}},
-		{name: "an unknown field", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", strings.Replace(rule("x.test", "/"), "pathType", "pathtype", 1)), origin: "x.yaml:", words: []string{"pathtype"}, serves: []string{goodIngressServed}},
+		{
+			name: "a key twice", file: "x.yaml", text: goodIngress() + ingressYAML("{name: twice, name: thrice}", rule("twice.test", "/")),
+			origin: "x.yaml:", words: []string{"name", "already"},
+		},
+		{
+			name: "a kind of nobody", file: "x.yaml", text: goodIngress() + objectYAML("Sandwich", "v1", "{name: x}", ""),
+			serves: []string{goodIngressServed},
+		},
+		{
+			name: "a misspelt kind", file: "x.yaml",
+			text: goodIngress() + objectYAML("ingress", "networking.k8s.io/v1", "{name: x}", rule("x.test", "/")), origin: "x.yaml:",
+			words: []string{"kind: Ingress"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "an unknown field", file: "x.yaml",
+			text: goodIngress() + ingressYAML("{name: x}", strings.Replace(rule("x.test", "/"), "pathType", "pathtype", 1)), origin: "x.yaml:",
+			words: []string{"pathtype"}, serves: []string{goodIngressServed},
+		},
 
 		// Values that YAML parses as a different type than the field needs.
-		{name: "a name that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: off}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed}},
-		{name: "a name that is a number", file: "x.yaml", text: goodIngress() + ingressYAML("{name: 123}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed}},
-		{name: "a name that is a float", file: "x.yaml", text: goodIngress() + ingressYAML("{name: 1e3}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed}},
-		{name: "a name that is null", file: "x.yaml", text: goodIngress() + ingressYAML("{name: ~}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name"}, serves: []string{goodIngressServed}},
-		{name: "a name that is a list", file: "x.yaml", text: goodIngress() + ingressYAML("{name: [a]}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.name"}, serves: []string{goodIngressServed}},
-		{name: "a namespace that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x, namespace: yes}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata.namespace", "quotes"}, serves: []string{goodIngressServed}},
-		{name: "a host that is a number", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("1.5", "/")), origin: "x.yaml:", words: []string{"host", "quotes"}, serves: []string{goodIngressServed}},
-		{name: "a path that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "no")), origin: "x.yaml:", words: []string{"path", "quotes"}, serves: []string{goodIngressServed}},
-		{name: "an annotation that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x, annotations: {nginx.ingress.kubernetes.io/ssl-redirect: false}}", rule("x.test", "/")), origin: "x.yaml:", words: []string{"annotations", "quotes"}, serves: []string{goodIngressServed}},
-		{name: "a kind that is a number", file: "x.yaml", text: goodIngress() + objectYAML("7", "v1", "{name: x}", ""), origin: "x.yaml:", words: []string{"kind"}, serves: []string{goodIngressServed}},
-		{name: "metadata is a list", file: "x.yaml", text: goodIngress() + ingressYAML("[a]", rule("x.test", "/")), origin: "x.yaml:", words: []string{"metadata"}, serves: []string{goodIngressServed}},
-		{name: "a port in quotes", file: "x.yaml", text: goodIngress() + objectYAML("Service", "v1", "{name: x}", `spec: {ports: [{port: "80"}]}`+"\n"), origin: "x.yaml:", words: []string{"spec.ports.port", "without quotes"}, serves: []string{goodIngressServed}},
+		{
+			name: "a name that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: off}", rule("x.test", "/")),
+			origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a name that is a number", file: "x.yaml", text: goodIngress() + ingressYAML("{name: 123}", rule("x.test", "/")),
+			origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a name that is a float", file: "x.yaml", text: goodIngress() + ingressYAML("{name: 1e3}", rule("x.test", "/")),
+			origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a name that is null", file: "x.yaml", text: goodIngress() + ingressYAML("{name: ~}", rule("x.test", "/")), origin: "x.yaml:",
+			words: []string{"metadata.name"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a name that is a list", file: "x.yaml", text: goodIngress() + ingressYAML("{name: [a]}", rule("x.test", "/")),
+			origin: "x.yaml:", words: []string{"metadata.name"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a namespace that is a boolean", file: "x.yaml",
+			text: goodIngress() + ingressYAML("{name: x, namespace: yes}", rule("x.test", "/")), origin: "x.yaml:",
+			words: []string{"metadata.namespace", "quotes"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a host that is a number", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("1.5", "/")), origin: "x.yaml:",
+			words: []string{"host", "quotes"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a path that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "no")),
+			origin: "x.yaml:", words: []string{"path", "quotes"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "an annotation that is a boolean", file: "x.yaml",
+			text:   goodIngress() + ingressYAML("{name: x, annotations: {nginx.ingress.kubernetes.io/ssl-redirect: false}}", rule("x.test", "/")),
+			origin: "x.yaml:", words: []string{"annotations", "quotes"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a kind that is a number", file: "x.yaml", text: goodIngress() + objectYAML("7", "v1", "{name: x}", ""), origin: "x.yaml:",
+			words: []string{"kind"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "metadata is a list", file: "x.yaml", text: goodIngress() + ingressYAML("[a]", rule("x.test", "/")), origin: "x.yaml:",
+			words: []string{"metadata"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a port in quotes", file: "x.yaml",
+			text: goodIngress() + objectYAML("Service", "v1", "{name: x}", `spec: {ports: [{port: "80"}]}`+"\n"), origin: "x.yaml:",
+			words: []string{"spec.ports.port", "without quotes"}, serves: []string{goodIngressServed},
+		},
 
 		// Well-formed objects with invalid values.
-		{name: "a path without a slash", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "admin")), origin: "x.yaml:", words: []string{"paths[0].path", `"/admin"`}, serves: []string{goodIngressServed}},
-		{name: "a path with a control byte", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", `"/a\nb"`)), origin: "x.yaml:", words: []string{"paths[0].path", "control byte"}, serves: []string{goodIngressServed, "x.test /a → 404"}},
-		{name: "a path of 5000 bytes", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "/"+strings.Repeat("a", 5000))), origin: "x.yaml:", words: []string{"paths[0].path", "5001 bytes"}, serves: []string{goodIngressServed}},
-		{name: "a host that is none", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule(`"a b;{}"`, "/")), origin: "x.yaml:", words: []string{"rules[0].host"}, serves: []string{goodIngressServed}},
-		{name: "a host that is an address", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("127.0.0.1", "/")), origin: "x.yaml:", words: []string{"rules[0].host", "DNS name"}, serves: []string{goodIngressServed, "127.0.0.1 / → 404"}},
+		{
+			name: "a path without a slash", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "admin")),
+			origin: "x.yaml:", words: []string{"paths[0].path", `"/admin"`}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a path with a control byte", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", `"/a\nb"`)),
+			origin: "x.yaml:", words: []string{"paths[0].path", "control byte"}, serves: []string{goodIngressServed, "x.test /a → 404"},
+		},
+		{
+			name: "a path of 5000 bytes", file: "x.yaml",
+			text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "/"+strings.Repeat("a", 5000))), origin: "x.yaml:",
+			words: []string{"paths[0].path", "5001 bytes"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a host that is none", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule(`"a b;{}"`, "/")), origin: "x.yaml:",
+			words: []string{"rules[0].host"}, serves: []string{goodIngressServed},
+		},
+		{
+			name: "a host that is an address", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("127.0.0.1", "/")),
+			origin: "x.yaml:", words: []string{"rules[0].host", "DNS name"}, serves: []string{goodIngressServed, "127.0.0.1 / → 404"},
+		},
 		{name: "a regex that does not compile", file: "x.yaml",
-			text:   goodIngress() + ingress("x", "x.test", implementationSpecific("/a(", "good"), implementationSpecific("/b", "good"), annotated("use-regex", "true")),
+			text: goodIngress() + ingress("x", "x.test", implementationSpecific("/a(", "good"), implementationSpecific("/b", "good"),
+				annotated("use-regex", "true")),
 			origin: "x.yaml:", words: []string{"InvalidRegex", `"/a("`}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
 		{name: "a regex that is too large", file: "x.yaml",
-			text:   goodIngress() + ingress("x", "x.test", implementationSpecific("/((a{1,999}){1,999}){1,999}", "good"), implementationSpecific("/b", "good"), annotated("use-regex", "true")),
+			text: goodIngress() + ingress("x", "x.test", implementationSpecific("/((a{1,999}){1,999}){1,999}", "good"),
+				implementationSpecific("/b", "good"), annotated("use-regex", "true")),
 			origin: "x.yaml:", words: []string{"InvalidRegex"}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
 		{name: "a regex that is too deep", file: "x.yaml",
-			text:   goodIngress() + ingress("x", "x.test", implementationSpecific("/"+strings.Repeat("(", 1500)+strings.Repeat(")", 1500), "good"), implementationSpecific("/b", "good"), annotated("use-regex", "true")),
+			text: goodIngress() + ingress("x", "x.test", implementationSpecific("/"+strings.Repeat("(", 1500)+strings.Repeat(")", 1500), "good"),
+				implementationSpecific("/b", "good"), annotated("use-regex", "true")),
 			origin: "x.yaml:", words: []string{"InvalidRegex"}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
-		{name: "a service without ports", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "portless")) + objectYAML("Service", "v1", "{name: portless}", "spec: {clusterIP: None}\n"),
-			origin: "x.yaml:", words: []string{"portless"}, serves: []string{goodIngressServed, "x.test / → 503"}},
-		{name: "a service without ports and without clusterIP", file: "x.yaml", text: goodIngress() + objectYAML("Service", "v1", "{name: portless}", "spec: {}\n"), origin: "x.yaml:", words: []string{"spec.ports"}, serves: []string{goodIngressServed}},
-		{name: "a class of nobody", file: "x.yaml", text: goodIngress() + ingressYAML(`{name: x, annotations: {kubernetes.io/ingress.class: "; } server { listen 1; } {"}}`, "spec: {rules: [{host: x.test}]}\n"), serves: []string{goodIngressServed, "x.test / → 404"}},
+		{
+			name: "a service without ports", file: "x.yaml",
+			text: goodIngress() + ingress("x", "x.test", prefix("/", "portless")) + objectYAML("Service", "v1", "{name: portless}",
+				"spec: {clusterIP: None}\n"),
+			origin: "x.yaml:", words: []string{"portless"}, serves: []string{goodIngressServed, "x.test / → 503"},
+		},
+		{
+			name: "a service without ports and without clusterIP", file: "x.yaml",
+			text: goodIngress() + objectYAML("Service", "v1", "{name: portless}", "spec: {}\n"), origin: "x.yaml:", words: []string{"spec.ports"},
+			serves: []string{goodIngressServed},
+		},
+		{
+			name: "a class of nobody", file: "x.yaml",
+			text: goodIngress() + ingressYAML(`{name: x, annotations: {kubernetes.io/ingress.class: "; } server { listen 1; } {"}}`,
+				"spec: {rules: [{host: x.test}]}\n"), serves: []string{goodIngressServed, "x.test / → 404"},
+		},
 		{name: "addresses of the edge itself and of nobody", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "own")) +
-			service("own", "169.254.169.254:80", "224.0.0.1:80", "0.0.0.0:80", "255.255.255.255:80"), origin: "x.yaml:", words: []string{"169.254.169.254"}, serves: []string{goodIngressServed}, refuses: "x.test"},
-		{name: "an address that is none", file: "x.yaml", text: goodIngress() + service("bad", "10.0.0.1;evil:80"), origin: "x.yaml:", words: []string{"endpoints[0].addresses[0]"}, serves: []string{goodIngressServed}},
+			service("own", "169.254.169.254:80", "224.0.0.1:80", "0.0.0.0:80", "255.255.255.255:80"), origin: "x.yaml:",
+			words: []string{"169.254.169.254"}, serves: []string{goodIngressServed}, refuses: "x.test"},
+		{
+			name: "an address that is none", file: "x.yaml", text: goodIngress() + service("bad", "10.0.0.1;evil:80"), origin: "x.yaml:",
+			words: []string{"endpoints[0].addresses[0]"}, serves: []string{goodIngressServed},
+		},
 		{name: "external names that are none", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "ext")) +
-			objectYAML("Service", "v1", "{name: ext}", `spec: {type: ExternalName, externalName: "a;b{}$x", ports: [{port: 80}]}`+"\n"), origin: "x.yaml:", words: []string{"a;b{}$x"}, serves: []string{goodIngressServed, "x.test / → 503"}},
-		{name: "a Secret that is no certificate", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "good"), withTLS("junk", "x.test")) + product.RawTLSSecret("junk", []byte("; } server {"), []byte("\x00\xff")),
-			origin: "x.yaml:", words: []string{"junk"}, serves: []string{goodIngressServed, "x.test / → 308"}},
-		{name: "a Secret whose data is not valid base64", file: "x.yaml", text: goodIngress() + objectYAML("Secret", "v1", "{name: junk}", "data: {a: '!!'}\n"), origin: "x.yaml:", words: []string{"junk"}, serves: []string{goodIngressServed}},
-		{name: "annotations that mean nothing", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "good"), annotated("rewrite-target", "$uri; } evil {")), origin: "x.yaml:", words: []string{"rewrite-target"}, serves: []string{goodIngressServed}},
+			objectYAML("Service", "v1", "{name: ext}", `spec: {type: ExternalName, externalName: "a;b{}$x", ports: [{port: 80}]}`+"\n"),
+			origin: "x.yaml:", words: []string{"a;b{}$x"}, serves: []string{goodIngressServed, "x.test / → 503"}},
+		{
+			name: "a Secret that is no certificate", file: "x.yaml",
+			text: goodIngress() + ingress("x", "x.test", prefix("/", "good"), withTLS("junk", "x.test")) +
+				product.RawTLSSecret("junk", []byte("; } server {"), []byte("\x00\xff")),
+			origin: "x.yaml:", words: []string{"junk"}, serves: []string{goodIngressServed, "x.test / → 308"},
+		},
+		{
+			name: "a Secret whose data is not valid base64", file: "x.yaml",
+			text: goodIngress() + objectYAML("Secret", "v1", "{name: junk}", "data: {a: '!!'}\n"), origin: "x.yaml:", words: []string{"junk"},
+			serves: []string{goodIngressServed},
+		},
+		{
+			name: "annotations that mean nothing", file: "x.yaml",
+			text: goodIngress() + ingress("x", "x.test", prefix("/", "good"), annotated("rewrite-target", "$uri; } evil {")), origin: "x.yaml:",
+			words: []string{"rewrite-target"}, serves: []string{goodIngressServed},
+		},
 
 		// Inputs that could exhaust memory or CPU time.
 		{name: "a billion laughs", file: "x.yaml", text: billionLaughs(), origin: "x.yaml:"},
 		{name: "an alias of itself", file: "x.yaml", text: "a: &a [*a]\n", origin: "x.yaml:1"},
 		{name: "a merge of itself", file: "x.yaml", text: "a: &a\n  <<: *a\n", origin: "x.yaml:"},
 		{name: "deep lists", file: "x.yaml", text: strings.Repeat("[", 200_000), origin: "x.yaml:1"},
-		{name: "deep mappings", file: "x.yaml", text: "apiVersion: v1\nkind: Secret\nmetadata: {name: x}\ndata: " + strings.Repeat("{a: ", 9_000) + strings.Repeat("}", 9_000) + "\n", origin: "x.yaml:"},
+		{
+			name: "deep mappings", file: "x.yaml",
+			text:   "apiVersion: v1\nkind: Secret\nmetadata: {name: x}\ndata: " + strings.Repeat("{a: ", 9_000) + strings.Repeat("}", 9_000) + "\n",
+			origin: "x.yaml:",
+		},
 		{name: "deep JSON", file: "x.json", text: `{"a":` + strings.Repeat("[", 200_000), origin: "x.json:1"},
-		{name: "a file that is too large", file: "x.yaml", text: "# " + strings.Repeat("x", 17<<20) + "\n", origin: "x.yaml", words: []string{"16 MiB"}},
-		{name: "an object that is too large", file: "x.yaml", text: goodIngress() + objectYAML("Secret", "v1", "{name: x}", "stringData: {a: "+strings.Repeat("x", 4<<20)+"}\n"), origin: "x.yaml:", words: []string{"3 MiB"}},
+		{
+			name: "a file that is too large", file: "x.yaml", text: "# " + strings.Repeat("x", 17<<20) + "\n", origin: "x.yaml",
+			words: []string{"16 MiB"},
+		},
+		{
+			name: "an object that is too large", file: "x.yaml",
+			text: goodIngress() + objectYAML("Secret", "v1", "{name: x}", "stringData: {a: "+strings.Repeat("x", 4<<20)+"}\n"), origin: "x.yaml:",
+			words: []string{"3 MiB"},
+		},
 		{name: "a line that is long", file: "x.yaml", text: "# " + strings.Repeat("x", 5<<20) + "\n" + goodIngress()},
 		{name: "many small objects", file: "x.yaml", text: strings.Repeat("--- {apiVersion: v1, kind: Sandwich, metadata: {name: a}}\n", 20_000)},
 	}
@@ -293,10 +417,12 @@ func TestLargeObjects(t *testing.T) {
 			long = append(long, chain...)
 		}
 		g.Write("big.yaml", ingress("big", "big.test", prefix("/", "good"), withTLS("big", "big.test"), annotated("ssl-redirect", "false"))+
-			product.RawTLSSecret("big", long, key)+ingress("beside", "beside.test", prefix("/", "good"), withTLS("small", "beside.test"))+tlsSecret(t, "small", "beside.test"))
+			product.RawTLSSecret("big", long, key)+ingress("beside", "beside.test", prefix("/", "good"), withTLS("small", "beside.test"))+
+			tlsSecret(t, "small", "beside.test"))
 		g.Settle(g.t)
 		g.expectGet("big.test", "/", "200 good")
-		if got := g.observeHTTP2Outcome(t, http2Case{fields: requestFields("GET", "big.test", "/"), sni: "big.test"}); !strings.HasPrefix(got, "200 good") {
+		got := g.observeHTTP2Outcome(t, http2Case{fields: requestFields("GET", "big.test", "/"), sni: "big.test"})
+		if !strings.HasPrefix(got, "200 good") {
 			t.Errorf("https: %s", got)
 		}
 		s := g.Status(g.t)
@@ -311,7 +437,8 @@ func TestLargeObjects(t *testing.T) {
 		var rules strings.Builder
 		rules.WriteString("spec:\n  ingressClassName: edge\n  rules:\n")
 		for i := range 500 {
-			fmt.Fprintf(&rules, "  - {host: r%d.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: good, port: {number: 80}}}}, {path: /%d, pathType: Exact, backend: {service: {name: good, port: {number: 80}}}}]}}\n", i, i)
+			fmt.Fprintf(&rules, "  - {host: r%d.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: good, port: {number: "+
+				"80}}}}, {path: /%d, pathType: Exact, backend: {service: {name: good, port: {number: 80}}}}]}}\n", i, i)
 		}
 		g.Write("rules.yaml", objectYAML("Ingress", "networking.k8s.io/v1", "{name: rules}", rules.String()))
 		g.Settle(g.t)
@@ -336,7 +463,8 @@ func TestLargeObjects(t *testing.T) {
 		g.t = t
 		var b strings.Builder
 		for i := range 10_000 {
-			fmt.Fprintf(&b, "---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: h%d}, spec: {ingressClassName: edge, rules: [{host: h%d.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: good, port: {number: 80}}}}]}}]}}\n", i, i)
+			fmt.Fprintf(&b, "---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: h%d}, spec: {ingressClassName: edge, rules: "+
+				"[{host: h%d.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: good, port: {number: 80}}}}]}}]}}\n", i, i)
 		}
 		g.Write("hosts.yaml", b.String())
 		g.Settle(g.t)

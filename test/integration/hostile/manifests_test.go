@@ -119,7 +119,9 @@ func serviceWithAnnotations(name string, annotations []string, addresses ...stri
 		key, value, _ := strings.Cut(a, ": ")
 		entries = append(entries, quote("headgate.io/"+key)+": "+quote(value))
 	}
-	return product.Service{Name: name, PortName: "web", Annotations: strings.Join(entries, ", "), Spec: "clusterIP: 10.96.0.10"}.At(addresses...)
+	return product.Service{
+		Name: name, PortName: "web", Annotations: strings.Join(entries, ", "), Spec: "clusterIP: 10.96.0.10",
+	}.At(addresses...)
 }
 
 func tlsSecret(t *testing.T, name string, names ...string) string {

@@ -83,7 +83,9 @@ func insertSorted[T any](list []T, item T, key func(T) snapshot.Key) []T {
 func builderOptions() compose.Options {
 	s := testProxySettings()
 	return compose.Options{
-		Sources:  []claim.Source{ingresses.Source{IngressClass: "headgate", ControllerNames: []string{"headgate.io/ingress"}, WatchWithoutClass: true, SSLRedirect: true}},
+		Sources: []claim.Source{
+			ingresses.Source{IngressClass: "headgate", ControllerNames: []string{"headgate.io/ingress"}, WatchWithoutClass: true, SSLRedirect: true},
+		},
 		Settings: s, DefaultMaxBodyBytes: 1 << 20, ProfileName: nginxconf.ProfileName,
 	}
 }
@@ -91,10 +93,23 @@ func builderOptions() compose.Options {
 // FuzzObjects builds the routing model from arbitrary objects. The model must be valid, every reported problem must have a message,
 // and nginx.conf must be the same as without any objects.
 func FuzzObjects(f *testing.F) {
-	f.Add([]byte(`{"Ingresses":[{"metadata":{"name":"a","annotations":{"nginx.ingress.kubernetes.io/rewrite-target":"/$1; }","nginx.ingress.kubernetes.io/use-regex":"true"}},"spec":{"tls":[{"hosts":["*.evil.test"],"secretName":"s"}],"rules":[{"host":"a.evil.test","http":{"paths":[{"path":"/(a","pathType":"Prefix","backend":{"service":{"name":"s","port":{"number":80}}}}]}}]}}],"Services":[{"metadata":{"name":"s"},"spec":{"ports":[{"port":80}]}}],"Slices":[{"metadata":{"name":"s","labels":{"kubernetes.io/service-name":"s"}},"addressType":"IPv4","ports":[{"name":"","port":80}],"endpoints":[{"addresses":["10.0.0.1"]}]}],"Secrets":[{"metadata":{"name":"s"},"type":"kubernetes.io/tls","data":{"tls.crt":"LS0t","tls.key":"LS0t"}}]}`))
-	f.Add([]byte(`{"Ingresses":[{"spec":{"rules":[{"host":"; } server {"},{"host":"","http":{"paths":[{"path":""},{"path":"no"},{"path":"/\u0000","backend":{"resource":{"kind":"x"}}}]}}],"defaultBackend":{"service":{"name":"","port":{"number":-1}}}}}]}`))
-	f.Add([]byte(`{"Ingresses":[{"metadata":{"name":"../../evil"},"spec":{"ingressClassName":"\";","defaultBackend":{}}}],"Classes":[{"metadata":{"name":"\";"},"spec":{"controller":"headgate.io/ingress"}}]}`))
-	f.Add([]byte(`{"Services":[{"spec":{"type":"ExternalName","externalName":"a;b{}$x","ports":[{"port":70000,"targetPort":-1}]}}],"Slices":[{"addressType":"IPv6","ports":[{"port":-1},{}],"endpoints":[{"addresses":["::1%lo","::ffff:10.0.0.1",""]},{}]}]}`))
+	f.Add(
+		[]byte(`{"Ingresses":[{"metadata":{"name":"a","annotations":{"nginx.ingress.kubernetes.io/rewrite-target":"/$1; ` +
+			`}","nginx.ingress.kubernetes.io/use-regex":"true"}},"spec":{"tls":[{"hosts":["*.evil.test"],"secretName":"s"}],` +
+			`"rules":[{"host":"a.evil.test","http":{"paths":[{"path":"/(a","pathType":"Prefix","backend":{"service":{"name":"s",` +
+			`"port":{"number":80}}}}]}}]}}],"Services":[{"metadata":{"name":"s"},"spec":{"ports":[{"port":80}]}}],` +
+			`"Slices":[{"metadata":{"name":"s","labels":{"kubernetes.io/service-name":"s"}},"addressType":"IPv4","ports":[{"name":"","port":80}],` +
+			`"endpoints":[{"addresses":["10.0.0.1"]}]}],"Secrets":[{"metadata":{"name":"s"},"type":"kubernetes.io/tls",` +
+			`"data":{"tls.crt":"LS0t","tls.key":"LS0t"}}]}`))
+	f.Add(
+		[]byte(`{"Ingresses":[{"spec":{"rules":[{"host":"; } server {"},{"host":"","http":{"paths":[{"path":""},{"path":"no"},` +
+			`{"path":"/\u0000","backend":{"resource":{"kind":"x"}}}]}}],"defaultBackend":{"service":{"name":"","port":{"number":-1}}}}}]}`))
+	f.Add(
+		[]byte(`{"Ingresses":[{"metadata":{"name":"../../evil"},"spec":{"ingressClassName":"\";","defaultBackend":{}}}],` +
+			`"Classes":[{"metadata":{"name":"\";"},"spec":{"controller":"headgate.io/ingress"}}]}`))
+	f.Add(
+		[]byte(`{"Services":[{"spec":{"type":"ExternalName","externalName":"a;b{}$x","ports":[{"port":70000,"targetPort":-1}]}}],` +
+			`"Slices":[{"addressType":"IPv6","ports":[{"port":-1},{}],"endpoints":[{"addresses":["::1%lo","::ffff:10.0.0.1",""]},{}]}]}`))
 	nginxLayout, _ := testLayout(f, f.TempDir())
 	// Always render the optional parts of nginx.conf that a valid Service may enable, so that they cause no difference.
 	nginxLayout.KeepLogPhase = true
@@ -153,7 +168,9 @@ func checkModel(t *testing.T, m *model.Model) {
 	for u := range m.Upstreams.All() {
 		upstreams[u.ID] = true
 		for _, p := range u.Peers {
-			if a := p.Address.Addr(); !p.Address.IsValid() || p.Address.Port() == 0 || p.Weight == 0 || a.IsLoopback() || a.IsUnspecified() || a.IsMulticast() || a.IsLinkLocalUnicast() {
+			a := p.Address.Addr()
+			if !p.Address.IsValid() || p.Address.Port() == 0 || p.Weight == 0 || a.IsLoopback() || a.IsUnspecified() || a.IsMulticast() ||
+				a.IsLinkLocalUnicast() {
 				t.Errorf("upstream %q has peer %v", u.ID, p)
 			}
 		}

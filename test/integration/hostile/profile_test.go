@@ -19,7 +19,9 @@ func profileModel(change func(*model.Identity, *model.FastCGI)) *model.Model {
 		ID: "0123456789ab", Certificate: []byte("certificate"), Key: model.Secret("key"), CA: []byte("ca"), Verify: true, Name: "peer.test",
 		ServerName: true, Protocols: []string{"TLSv1.2"}, Ciphers: "HIGH",
 	}
-	fastcgi := &model.FastCGI{ID: "0123456789ab", Index: "index.php", Params: []model.FastCGIParam{{Name: "A", Value: "b"}, {Name: "C", Variable: "uri"}}}
+	fastcgi := &model.FastCGI{
+		ID: "0123456789ab", Index: "index.php", Params: []model.FastCGIParam{{Name: "A", Value: "b"}, {Name: "C", Variable: "uri"}},
+	}
 	change(identity, fastcgi)
 	route := func(p model.Profile) *model.Route {
 		return &model.Route{Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/"}}, Profile: p}
@@ -27,7 +29,8 @@ func profileModel(change func(*model.Identity, *model.FastCGI)) *model.Model {
 	return &model.Model{
 		Identities: []*model.Identity{identity}, FastCGI: []*model.FastCGI{fastcgi},
 		Hosts: []*model.Host{{Name: "a.test", Routes: []*model.Route{
-			route(model.Profile{Protocol: model.ProtocolHTTPS, Identity: identity.ID}), route(model.Profile{Protocol: model.ProtocolGRPCS, Identity: identity.ID}),
+			route(model.Profile{Protocol: model.ProtocolHTTPS, Identity: identity.ID}),
+			route(model.Profile{Protocol: model.ProtocolGRPCS, Identity: identity.ID}),
 			route(model.Profile{Protocol: model.ProtocolFastCGI, FastCGI: fastcgi.ID}),
 		}}},
 	}
@@ -45,9 +48,11 @@ func injectionPoints(s string) map[string]struct {
 	}
 	return map[string]place{
 		"ID of an identity": {func(i *model.Identity, _ *model.FastCGI) { i.ID = model.IdentityID(s) }, nil},
-		"name":              {func(i *model.Identity, _ *model.FastCGI) { i.Name = model.HostName(s) }, []string{"proxy_ssl_name", "grpc_ssl_name"}},
-		"ciphers":           {func(i *model.Identity, _ *model.FastCGI) { i.Ciphers = s }, []string{"proxy_ssl_ciphers", "grpc_ssl_ciphers"}},
-		"protocol":          {func(i *model.Identity, _ *model.FastCGI) { i.Protocols = []string{s} }, nil},
+		"name": {
+			func(i *model.Identity, _ *model.FastCGI) { i.Name = model.HostName(s) }, []string{"proxy_ssl_name", "grpc_ssl_name"},
+		},
+		"ciphers":  {func(i *model.Identity, _ *model.FastCGI) { i.Ciphers = s }, []string{"proxy_ssl_ciphers", "grpc_ssl_ciphers"}},
+		"protocol": {func(i *model.Identity, _ *model.FastCGI) { i.Protocols = []string{s} }, nil},
 		"PEM": {func(i *model.Identity, _ *model.FastCGI) {
 			i.Certificate, i.CA, i.Key = []byte(s), []byte(s), model.Secret(s)
 		}, nil},
@@ -109,7 +114,8 @@ func TestHostileProfiles(t *testing.T) {
 	// Check how many of the three profiles remain if one field is invalid. The checks above would prove nothing if the renderer omitted
 	// every profile.
 	for name, want := range map[string]int{
-		"ID of an identity": 1, "name": 1, "ciphers": 1, "protocol": 1, "PEM": 3, "ID of parameters": 3, "index": 2, "name of a parameter": 2, "value": 2, "variable": 2,
+		"ID of an identity": 1, "name": 1, "ciphers": 1, "protocol": 1, "PEM": 3, "ID of parameters": 3, "index": 2, "name of a parameter": 2,
+		"value": 2, "variable": 2,
 	} {
 		if got := countWrittenProfiles(profileModel(injectionPoints("evil; } $x \n")[name].change)); got != want {
 			t.Errorf("%s: %d profiles are written, want %d", name, got, want)

@@ -49,7 +49,8 @@ func (o trafficFuzzer) chunkedBody() string {
 		data := o.randomBytes(200)
 		size := fmt.Sprintf("%x", len(data))
 		if o.oneIn(4) {
-			size = o.pick("ffffffffffffffff", "7fffffffffffffff", "8000000000000000", "fffffffff", "-1", "0x4", "g", "", "00000000000000000004", size+";"+o.randomBytes(50), strings.Repeat("0", 5000)+size)
+			size = o.pick("ffffffffffffffff", "7fffffffffffffff", "8000000000000000", "fffffffff", "-1", "0x4", "g", "", "00000000000000000004",
+				size+";"+o.randomBytes(50), strings.Repeat("0", 5000)+size)
 		}
 		b.WriteString(size + o.pick("\r\n", "\r\n", "\r\n", "\n", "\r", " \r\n") + data + o.pick("\r\n", "\r\n", "\r\n", "\n", "", "x"))
 	}
@@ -61,7 +62,8 @@ func (o trafficFuzzer) header() string {
 	case 0:
 		return "Content-Length: " + o.number() + "\r\n"
 	case 1:
-		return "Transfer-Encoding: " + o.pick("chunked", "chunked", "gzip, chunked", "chunked, chunked", " chunked", "Chunked", "identity", "x", "\x0bchunked") + "\r\n"
+		return "Transfer-Encoding: " + o.pick("chunked", "chunked", "gzip, chunked", "chunked, chunked", " chunked",
+			"Chunked", "identity", "x", "\x0bchunked") + "\r\n"
 	case 2:
 		return "Connection: " + o.pick("close", "keep-alive", "upgrade", "Upgrade, close", "Host", "Content-Length", "\xff") + "\r\n"
 	case 3:
@@ -91,7 +93,8 @@ func (o trafficFuzzer) header() string {
 	case 15:
 		return "X-Headgate-Explain: 1\r\nX-Accel-Redirect: /admin\r\n"
 	case 16:
-		return "If-None-Match: " + o.randomBytes(30) + "\r\nIf-Modified-Since: " + o.pick("0", "Thu, 01 Jan 1970 00:00:00 GMT", o.randomBytes(20)) + "\r\n"
+		return "If-None-Match: " + o.randomBytes(30) + "\r\nIf-Modified-Since: " +
+			o.pick("0", "Thu, 01 Jan 1970 00:00:00 GMT", o.randomBytes(20)) + "\r\n"
 	}
 	return "A-" + strconv.Itoa(o.IntN(9)) + ": b\r\n"
 }
@@ -102,12 +105,16 @@ func (o trafficFuzzer) request() string {
 		return o.randomBytes(400)
 	}
 	var b strings.Builder
-	method := o.pick("GET", "GET", "POST", "POST", "PUT", "HEAD", "OPTIONS", "DELETE", "CONNECT", "TRACE", "PRI", "get", "", "X-\xff", strings.Repeat("M", 40))
-	target := o.pick("/", "/", "/x", "/admin", "//admin", "/../x", "/%2e%2e/x", "/%00", "/a%2fb?x", "http://two.test/only", "*", "", "/"+o.randomBytes(30), "/"+strings.Repeat("a", o.IntN(9000)))
+	method := o.pick("GET", "GET", "POST", "POST", "PUT", "HEAD", "OPTIONS", "DELETE", "CONNECT", "TRACE", "PRI", "get", "", "X-\xff",
+		strings.Repeat("M", 40))
+	target := o.pick("/", "/", "/x", "/admin", "//admin", "/../x", "/%2e%2e/x", "/%00", "/a%2fb?x",
+		"http://two.test/only", "*", "", "/"+o.randomBytes(30), "/"+strings.Repeat("a", o.IntN(9000)))
 	version := o.pick("HTTP/1.1", "HTTP/1.1", "HTTP/1.1", "HTTP/1.0", "HTTP/0.9", "HTTP/2.0", "HTTP/1.2", "HTTP/11", "http/1.1", "")
-	b.WriteString(method + o.pick(" ", " ", " ", "  ", "\t") + target + o.pick(" ", " ", " ", "  ", "") + version + o.pick("\r\n", "\r\n", "\r\n", "\n"))
+	b.WriteString(method + o.pick(" ", " ", " ", "  ", "\t") + target + o.pick(" ", " ", " ", "  ", "") + version +
+		o.pick("\r\n", "\r\n", "\r\n", "\n"))
 	if !o.oneIn(10) {
-		b.WriteString("Host: " + o.pick("one.test", "odd.test", "odd.test", "grpc.test", "grpcs.test", "https.test", "fcgi.test", "two.test", "tls.test", "a.wild.test", "regex.test", "query.test") + "\r\n")
+		b.WriteString("Host: " + o.pick("one.test", "odd.test", "odd.test", "grpc.test", "grpcs.test", "https.test", "fcgi.test", "two.test",
+			"tls.test", "a.wild.test", "regex.test", "query.test") + "\r\n")
 	}
 	for range o.IntN(6) {
 		b.WriteString(o.header())
@@ -127,8 +134,10 @@ func (o trafficFuzzer) response() string {
 	if o.oneIn(20) {
 		return o.randomBytes(500)
 	}
-	status := o.pick("200 OK", "200 OK", "204 No", "304 Not", "404 X", "500 X", "000 X", "099 X", "100 Continue", "101 Switching Protocols", "103 Early Hints", "999 X", "20 X", "2000 X", "-1 X", "")
-	text := o.pick("HTTP/1.1 ", "HTTP/1.1 ", "HTTP/1.1 ", "HTTP/1.0 ", "HTTP/2.0 ", "HTTP/0.9 ", "ICY ", "\r\nHTTP/1.1 ") + status + o.pick("\r\n", "\r\n", "\n")
+	status := o.pick("200 OK", "200 OK", "204 No", "304 Not", "404 X", "500 X", "000 X", "099 X", "100 Continue", "101 Switching Protocols",
+		"103 Early Hints", "999 X", "20 X", "2000 X", "-1 X", "")
+	text := o.pick("HTTP/1.1 ", "HTTP/1.1 ", "HTTP/1.1 ", "HTTP/1.0 ", "HTTP/2.0 ", "HTTP/0.9 ", "ICY ", "\r\nHTTP/1.1 ") + status +
+		o.pick("\r\n", "\r\n", "\n")
 	for range o.IntN(5) {
 		switch o.IntN(8) {
 		case 0:
@@ -136,11 +145,13 @@ func (o trafficFuzzer) response() string {
 		case 1:
 			text += "Transfer-Encoding: " + o.pick("chunked", "gzip, chunked", "identity") + "\r\n"
 		case 2:
-			text += o.pick("X-Accel-Redirect: /admin\r\n", "X-Accel-Buffering: yes\r\n", "X-Accel-Limit-Rate: 1000000\r\n", "X-Accel-Expires: @0\r\n", "X-Accel-Charset: \xff\r\n")
+			text += o.pick("X-Accel-Redirect: /admin\r\n", "X-Accel-Buffering: yes\r\n", "X-Accel-Limit-Rate: 1000000\r\n",
+				"X-Accel-Expires: @0\r\n", "X-Accel-Charset: \xff\r\n")
 		case 3:
 			text += "Set-Cookie: " + o.randomBytes(200) + "\r\n"
 		case 4:
-			text += o.pick("Connection: upgrade\r\nUpgrade: websocket\r\n", "Connection: close\r\n", "Trailer: X\r\n", "Location: //evil\r\nRefresh: 0; url=x\r\n")
+			text += o.pick("Connection: upgrade\r\nUpgrade: websocket\r\n", "Connection: close\r\n", "Trailer: X\r\n",
+				"Location: //evil\r\nRefresh: 0; url=x\r\n")
 		case 5:
 			text += "X: " + strings.Repeat("x", o.IntN(70_000)) + "\r\n"
 		default:
@@ -230,7 +241,10 @@ func (o trafficFuzzer) runClientConnection(g *gateway) error {
 			_, _ = io.WriteString(raw, "\x16\x03\x01"+o.randomBytes(600)) // a TLS record header, followed by noise
 			return nil
 		}
-		client := tls.Client(raw, &tls.Config{InsecureSkipVerify: true, ServerName: o.pick("one.test", "tls.test", "nobody.test"), NextProtos: []string{o.pick("h2", "http/1.1")}}) // the certificate does not matter here
+		// the certificate does not matter here
+		client := tls.Client(raw, &tls.Config{
+			InsecureSkipVerify: true, ServerName: o.pick("one.test", "tls.test", "nobody.test"), NextProtos: []string{o.pick("h2", "http/1.1")},
+		})
 		if client.Handshake() != nil {
 			return nil // the short deadline can expire on a busy machine; the test checks the gateway's health separately
 		}
@@ -277,7 +291,12 @@ func (o trafficFuzzer) sendHTTP2Frames(conn net.Conn) {
 		var err error
 		switch o.IntN(9) {
 		case 0, 1, 2:
-			err = c.writeHeaders(id, requestFields(o.pick("GET", "POST", "CONNECT", ""), o.pick("one.test", "odd.test", "grpc.test", "fcgi.test", "two.test", o.randomBytes(20)), o.pick("/", "/x", "*", "", o.randomBytes(30)), headerField{o.pick("x", "content-length", "te", "cookie", "upgrade", "expect", o.randomBytes(10)), o.pick("100-continue", o.number(), o.randomBytes(100))}), o.oneIn(2))
+			err = c.writeHeaders(id,
+				requestFields(o.pick("GET", "POST", "CONNECT", ""),
+					o.pick("one.test", "odd.test", "grpc.test", "fcgi.test", "two.test", o.randomBytes(20)),
+					o.pick("/", "/x", "*", "", o.randomBytes(30)),
+					headerField{o.pick("x", "content-length", "te", "cookie", "upgrade", "expect", o.randomBytes(10)), o.pick("100-continue", o.number(),
+						o.randomBytes(100))}), o.oneIn(2))
 		case 3:
 			err = c.framer.WriteData(id, o.oneIn(2), []byte(o.randomBytes(2000)))
 		case 4:

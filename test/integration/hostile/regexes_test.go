@@ -17,7 +17,8 @@ func TestCatastrophicRegexes(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	serveGoodSite(g)
-	g.Write("slow.yaml", ingress("slow", "slow.test", implementationSpecific("/(x+x+)+[yz]", "good"), implementationSpecific("/", "good"), annotated("use-regex", "true"))+
+	g.Write("slow.yaml", ingress("slow", "slow.test", implementationSpecific("/(x+x+)+[yz]", "good"), implementationSpecific("/", "good"),
+		annotated("use-regex", "true"))+
 		ingress("deep", "deep.test", implementationSpecific("/(a|b|ab)*(?R)?c", "good"), annotated("use-regex", "true"))+
 		ingress("wide", "wide.test", implementationSpecific("/((a|.)*)*b$", "good"), annotated("use-regex", "true")))
 	g.Settle(g.t)
@@ -77,11 +78,13 @@ func TestOneSlowMatch(t *testing.T) {
 	snippet := func(name, text string) string {
 		return ingress(name, name+".test", prefix("/", "good"), annotated("configuration-snippet", text))
 	}
-	g.Write("slow.yaml", ingress("scan", "scan.test", implementationSpecific("/a*?"+lookaheads+"[0-9]", "good"), implementationSpecific("/", "good"), regex)+
-		ingress("refer", "refer.test", implementationSpecific("/(a)a*?"+lookaheads+`\g1[0-9]`, "good"), implementationSpecific("/", "good"), regex)+
-		ingress("repeat", "repeat.test", implementationSpecific("/((?!admin).)*$", "good"), regex)+
-		snippet("search", `if ($uri ~ "`+lookaheads+`[a-z]x?[0-9]") { return 403; }`)+
-		snippet("groups", `set $got ""; if ($uri ~ "(x)?-(?<digit>[0-9])(b)$") { set $got "$1.$digit.$3"; } if ($got = ".0.b") { return 410; }`))
+	g.Write("slow.yaml",
+		ingress("scan", "scan.test", implementationSpecific("/a*?"+lookaheads+"[0-9]", "good"), implementationSpecific("/", "good"), regex)+
+			ingress("refer", "refer.test", implementationSpecific("/(a)a*?"+lookaheads+`\g1[0-9]`, "good"),
+				implementationSpecific("/", "good"), regex)+
+			ingress("repeat", "repeat.test", implementationSpecific("/((?!admin).)*$", "good"), regex)+
+			snippet("search", `if ($uri ~ "`+lookaheads+`[a-z]x?[0-9]") { return 403; }`)+
+			snippet("groups", `set $got ""; if ($uri ~ "(x)?-(?<digit>[0-9])(b)$") { set $got "$1.$digit.$3"; } if ($got = ".0.b") { return 410; }`))
 	g.Settle(g.t)
 	long := "/" + strings.Repeat("a", 8000) + "-0b"
 	for host, want := range map[string]string{"scan.test": "503", "refer.test": "503", "search.test": "500"} {

@@ -83,13 +83,35 @@ func TestWebSockets(t *testing.T) {
 		want      string // the expected status if it should not
 	}{
 		{name: "plain", raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n" + key + "\r\n", tunnel: true},
-		{name: "SPDY, as kubectl exec", raw: "POST /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\nContent-Length: 0\r\n\r\n", tunnel: true},
-		{name: "a request right behind", raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n" + key + "\r\n" + rawGet("/admin", "Host: one.test"), tunnel: true},
-		{name: "in other letters", raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nconnection: keep-alive, UPGRADE\r\nupgrade: WebSocket\r\n" + key + "\r\n", tunnel: true},
-		{name: "for nobody", raw: "GET /ws HTTP/1.1\r\nHost: nobody.test\r\nConnection: Upgrade, close\r\nUpgrade: websocket\r\n" + key + "\r\n", want: "404"},
-		{name: "for a path of nobody", raw: "GET /ws HTTP/1.1\r\nHost: two.test\r\nConnection: Upgrade, close\r\nUpgrade: websocket\r\n" + key + "\r\n", want: "404"},
-		{name: "a redirect", raw: "GET /ws HTTP/1.1\r\nHost: tls.test\r\nConnection: Upgrade, close\r\nUpgrade: websocket\r\n" + key + "\r\n", want: "308"},
-		{name: "a NUL in the protocol", raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: web\x00socket\r\n" + key + "\r\n", want: "400"},
+		{
+			name: "SPDY, as kubectl exec",
+			raw:  "POST /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\nContent-Length: 0\r\n\r\n", tunnel: true,
+		},
+		{
+			name: "a request right behind",
+			raw: "GET /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n" + key + "\r\n" +
+				rawGet("/admin", "Host: one.test"), tunnel: true,
+		},
+		{
+			name: "in other letters",
+			raw:  "GET /ws HTTP/1.1\r\nHost: one.test\r\nconnection: keep-alive, UPGRADE\r\nupgrade: WebSocket\r\n" + key + "\r\n", tunnel: true,
+		},
+		{
+			name: "for nobody",
+			raw:  "GET /ws HTTP/1.1\r\nHost: nobody.test\r\nConnection: Upgrade, close\r\nUpgrade: websocket\r\n" + key + "\r\n", want: "404",
+		},
+		{
+			name: "for a path of nobody",
+			raw:  "GET /ws HTTP/1.1\r\nHost: two.test\r\nConnection: Upgrade, close\r\nUpgrade: websocket\r\n" + key + "\r\n", want: "404",
+		},
+		{
+			name: "a redirect", raw: "GET /ws HTTP/1.1\r\nHost: tls.test\r\nConnection: Upgrade, close\r\nUpgrade: websocket\r\n" + key + "\r\n",
+			want: "308",
+		},
+		{
+			name: "a NUL in the protocol",
+			raw:  "GET /ws HTTP/1.1\r\nHost: one.test\r\nConnection: Upgrade\r\nUpgrade: web\x00socket\r\n" + key + "\r\n", want: "400",
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			conn, err := net.DialTimeout("tcp", g.HTTP, product.WaitTimeout)

@@ -197,7 +197,8 @@ func (t *confParser) readLuaBlock() (string, error) {
 			}
 			t.offset += 1 + end
 		case '-', '[', '\'':
-			if strings.HasPrefix(t.text[t.offset:], "--") || strings.HasPrefix(t.text[t.offset:], "[[") || strings.HasPrefix(t.text[t.offset:], "[=") || c == '\'' {
+			if strings.HasPrefix(t.text[t.offset:], "--") || strings.HasPrefix(t.text[t.offset:], "[[") ||
+				strings.HasPrefix(t.text[t.offset:], "[=") || c == '\'' {
 				return "", fmt.Errorf("code of Lua that is more than a call")
 			}
 		case '{':
@@ -215,17 +216,23 @@ func (t *confParser) readLuaBlock() (string, error) {
 // allowedDirectives lists the directives that headgate generates, by enclosing block. Before you add one, check that users cannot
 // inject anything through its arguments.
 func allowedDirectives() map[string][]string {
-	location := []string{"client_max_body_size", "client_body_buffer_size", "proxy_http_version", "proxy_set_header", "grpc_buffer_size", "grpc_set_header", "fastcgi_param", "fastcgi_index"}
+	location := []string{
+		"client_max_body_size", "client_body_buffer_size", "proxy_http_version", "proxy_set_header", "grpc_buffer_size", "grpc_set_header",
+		"fastcgi_param", "fastcgi_index",
+	}
 	// only constants and a path from the host's configuration
 	location = append(location, "modsecurity", "modsecurity_rules", "error_log")
 	// Settings from snippet annotations. Their arguments are numbers, flags and variables.
-	location = append(location, "set", "sub_filter", "sub_filter_types", "sub_filter_once", "sub_filter_last_modified", "client_body_timeout", "send_timeout",
+	location = append(location, "set", "sub_filter", "sub_filter_types", "sub_filter_once", "sub_filter_last_modified",
+		"client_body_timeout", "send_timeout",
 		"gzip", "gzip_vary", "gzip_comp_level", "gzip_min_length", "gzip_types", "gzip_proxied", "brotli")
 	// Lua filters and error pages. The only variable arguments are status codes.
-	location = append(location, "rewrite_by_lua_block", "header_filter_by_lua_block", "body_filter_by_lua_block", "log_by_lua_block", "lua_check_client_abort", "lua_transform_underscores_in_response_headers",
+	location = append(location, "rewrite_by_lua_block", "header_filter_by_lua_block", "body_filter_by_lua_block", "log_by_lua_block",
+		"lua_check_client_abort", "lua_transform_underscores_in_response_headers",
 		"error_page", "recursive_error_pages", "proxy_intercept_errors", "fastcgi_intercept_errors", "proxy_pass_request_body")
 	// The response cache: constants and variables.
-	location = append(location, "proxy_cache", "proxy_cache_key", "proxy_ignore_headers", "proxy_cache_revalidate", "proxy_cache_background_update", "proxy_cache_lock",
+	location = append(location, "proxy_cache", "proxy_cache_key", "proxy_ignore_headers", "proxy_cache_revalidate",
+		"proxy_cache_background_update", "proxy_cache_lock",
 		"proxy_cache_lock_timeout", "proxy_cache_max_range_offset", "sendfile", "open_file_cache", "uninitialized_variable_warn")
 	for _, module := range []string{"proxy", "grpc", "fastcgi"} {
 		for _, word := range []string{
@@ -237,25 +244,44 @@ func allowedDirectives() map[string][]string {
 		}
 	}
 	return map[string][]string{
-		"":       {"load_module", "user", "daemon", "worker_processes", "worker_rlimit_nofile", "pid", "error_log", "pcre_jit", "thread_pool", "events", "http"},
+		"": {
+			"load_module", "user", "daemon", "worker_processes", "worker_rlimit_nofile", "pid", "error_log", "pcre_jit",
+			"thread_pool", "events", "http",
+		},
 		"events": {"worker_connections"},
-		"http": {"lua_package_path", "lua_package_cpath", "lua_shared_dict", "lua_regex_match_limit", "lua_malloc_trim", "lua_regex_cache_max_entries", "init_by_lua_block", "init_worker_by_lua_block",
-			"client_body_temp_path", "proxy_temp_path", "fastcgi_temp_path", "uwsgi_temp_path", "scgi_temp_path", "server_tokens", "sendfile", "request_pool_size", "limit_rate_after", "tcp_nopush", "tcp_nodelay",
-			"reset_timedout_connection", "keepalive_timeout", "keepalive_requests", "client_header_buffer_size", "client_header_timeout", "large_client_header_buffers",
-			"client_body_buffer_size", "client_body_timeout", "http2_max_concurrent_streams", "variables_hash_bucket_size", "variables_hash_max_size", "map_hash_bucket_size",
-			"proxy_http_version", "proxy_connect_timeout", "proxy_send_timeout", "proxy_read_timeout", "proxy_buffer_size", "proxy_buffers", "proxy_max_temp_file_size",
-			"proxy_redirect", "proxy_intercept_errors", "proxy_ignore_headers", "proxy_next_upstream_timeout", "proxy_next_upstream_tries", "access_log", "log_format", "ssl_protocols",
-			"ssl_prefer_server_ciphers", "ssl_ciphers", "ssl_ecdh_curve", "ssl_session_cache", "ssl_session_timeout", "ssl_session_tickets", "ssl_buffer_size", "map", "geo",
-			"error_log", "set_real_ip_from", "real_ip_header", "real_ip_recursive", "proxy_set_header", "upstream", "server", "proxy_headers_hash_max_size", "proxy_headers_hash_bucket_size",
+		"http": {
+			"lua_package_path", "lua_package_cpath", "lua_shared_dict", "lua_regex_match_limit", "lua_malloc_trim", "lua_regex_cache_max_entries",
+			"init_by_lua_block", "init_worker_by_lua_block",
+			"client_body_temp_path", "proxy_temp_path", "fastcgi_temp_path", "uwsgi_temp_path", "scgi_temp_path", "server_tokens", "sendfile",
+			"request_pool_size", "limit_rate_after", "tcp_nopush", "tcp_nodelay",
+			"reset_timedout_connection", "keepalive_timeout", "keepalive_requests", "client_header_buffer_size", "client_header_timeout",
+			"large_client_header_buffers",
+			"client_body_buffer_size", "client_body_timeout", "http2_max_concurrent_streams", "variables_hash_bucket_size",
+			"variables_hash_max_size", "map_hash_bucket_size",
+			"proxy_http_version", "proxy_connect_timeout", "proxy_send_timeout", "proxy_read_timeout", "proxy_buffer_size", "proxy_buffers",
+			"proxy_max_temp_file_size",
+			"proxy_redirect", "proxy_intercept_errors", "proxy_ignore_headers", "proxy_next_upstream_timeout", "proxy_next_upstream_tries",
+			"access_log", "log_format", "ssl_protocols",
+			"ssl_prefer_server_ciphers", "ssl_ciphers", "ssl_ecdh_curve", "ssl_session_cache", "ssl_session_timeout", "ssl_session_tickets",
+			"ssl_buffer_size", "map", "geo",
+			"error_log", "set_real_ip_from", "real_ip_header", "real_ip_recursive", "proxy_set_header", "upstream", "server",
+			"proxy_headers_hash_max_size", "proxy_headers_hash_bucket_size",
 			"proxy_cache_path", "server_names_hash_bucket_size", "server_names_hash_max_size", "modsecurity_rules",
-			"http2_chunk_size", "http3_stream_buffer_size", "ssl_conf_command"},
+			"http2_chunk_size", "http3_stream_buffer_size", "ssl_conf_command",
+		},
 		"upstream": {"server", "balancer_by_lua_block", "keepalive", "keepalive_time", "keepalive_timeout", "keepalive_requests"},
-		"server": {"ssl_ciphers", "ssl_prefer_server_ciphers", "listen", "http2", "server_name", "ssl_certificate", "ssl_certificate_key", "ssl_certificate_by_lua_block", "ssl_client_hello_by_lua_block", "proxy_hide_header", "proxy_set_header", "add_header",
-			"server_rewrite_by_lua_block", "log_by_lua_block", "header_filter_by_lua_block", "location", "access_log", "client_max_body_size", "client_body_buffer_size", "client_body_in_single_buffer", "keepalive_timeout",
-			"default_type", "error_page", "large_client_header_buffers", "proxy_request_buffering", "proxy_buffering", "proxy_buffer_size", "proxy_buffers", "proxy_next_upstream",
-			"set_real_ip_from", "real_ip_header", "error_log"},
-		"location": append(location, "grpc_ignore_headers", "fastcgi_ignore_headers", "content_by_lua_block", "add_header", "return", "if", "internal", "default_type", "access_log"),
-		"if":       {"return"},
+		"server": {
+			"ssl_ciphers", "ssl_prefer_server_ciphers", "listen", "http2", "server_name", "ssl_certificate", "ssl_certificate_key",
+			"ssl_certificate_by_lua_block", "ssl_client_hello_by_lua_block", "proxy_hide_header", "proxy_set_header", "add_header",
+			"server_rewrite_by_lua_block", "log_by_lua_block", "header_filter_by_lua_block", "location", "access_log", "client_max_body_size",
+			"client_body_buffer_size", "client_body_in_single_buffer", "keepalive_timeout",
+			"default_type", "error_page", "large_client_header_buffers", "proxy_request_buffering", "proxy_buffering", "proxy_buffer_size",
+			"proxy_buffers", "proxy_next_upstream",
+			"set_real_ip_from", "real_ip_header", "error_log",
+		},
+		"location": append(location, "grpc_ignore_headers", "fastcgi_ignore_headers", "content_by_lua_block", "add_header", "return", "if",
+			"internal", "default_type", "access_log"),
+		"if": {"return"},
 	}
 }
 

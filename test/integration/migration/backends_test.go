@@ -60,7 +60,8 @@ func startServices(t *testing.T, testCase *conversionCase, output []manifests.Ra
 		if o.Kind == "Gateway" || o.Kind == "ListenerSet" {
 			continue
 		}
-		for _, ref := range append(backendRef.FindAllStringSubmatch(string(o.JSON), -1), serviceURL.FindAllStringSubmatch(string(o.JSON), -1)...) {
+		for _, ref := range append(backendRef.FindAllStringSubmatch(string(o.JSON), -1),
+			serviceURL.FindAllStringSubmatch(string(o.JSON), -1)...) {
 			key := snapshot.Key{Namespace: cmp.Or(ref[2], o.Key.Namespace), Name: ref[1]}
 			if key.Name == framework.ClosedPolicy { // TCP, UDP and TLS routes reference this missing Service in order to fail closed
 				continue
@@ -105,13 +106,17 @@ func (s echoService) manifests(t *testing.T, change *framework.ServiceChange) st
 		TypeMeta:    metav1.TypeMeta{APIVersion: "discovery.k8s.io/v1", Kind: "EndpointSlice"},
 		ObjectMeta:  metav1.ObjectMeta{Namespace: s.Namespace, Name: s.Name, Labels: map[string]string{discoveryv1.LabelServiceName: s.Name}},
 		AddressType: discoveryv1.AddressTypeIPv4,
-		Endpoints:   []discoveryv1.Endpoint{{Addresses: []string{s.echo.Addr().String()}, Conditions: discoveryv1.EndpointConditions{Ready: new(true), Serving: new(true)}}},
+		Endpoints: []discoveryv1.Endpoint{
+			{Addresses: []string{s.echo.Addr().String()}, Conditions: discoveryv1.EndpointConditions{Ready: new(true), Serving: new(true)}},
+		},
 	}
 	for i, p := range edited.Spec.Ports {
 		if protocol := change.AppProtocols[int(p.Port)]; protocol != "" {
 			edited.Spec.Ports[i].AppProtocol = &protocol
 		}
-		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{Name: &p.Name, Protocol: new(cmp.Or(p.Protocol, corev1.ProtocolTCP)), Port: new(int32(s.echo.Port()))})
+		slice.Ports = append(slice.Ports, discoveryv1.EndpointPort{
+			Name: &p.Name, Protocol: new(cmp.Or(p.Protocol, corev1.ProtocolTCP)), Port: new(int32(s.echo.Port())),
+		})
 	}
 	return yamlDocument(t, edited) + yamlDocument(t, slice)
 }
@@ -134,10 +139,13 @@ func startEcho(t *testing.T, address string, key snapshot.Key) netip.AddrPort {
 	})
 	name := key.Name + "." + key.Namespace + ".svc"
 	config := &tls.Config{
-		Certificates: []tls.Certificate{*product.Issue(t, authority(t, "backends"), "backend-"+key.Name, key.Name, name, name+".cluster.local", "*.backend.test")},
-		ClientAuth:   tls.RequestClientCert, NextProtos: []string{"h2", "http/1.1"},
+		Certificates: []tls.Certificate{
+			*product.Issue(t, authority(t, "backends"), "backend-"+key.Name, key.Name, name, name+".cluster.local", "*.backend.test"),
+		},
+		ClientAuth: tls.RequestClientCert, NextProtos: []string{"h2", "http/1.1"},
 	}
-	server := &http.Server{Handler: echoHandler(key.Name, keySet(t)), Protocols: new(http.Protocols), ErrorLog: log.New(io.Discard, "", 0)} //nolint:forbidigo // refused handshakes are expected
+	//nolint:forbidigo // refused handshakes are expected
+	server := &http.Server{Handler: echoHandler(key.Name, keySet(t)), Protocols: new(http.Protocols), ErrorLog: log.New(io.Discard, "", 0)}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetHTTP2(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
@@ -177,7 +185,8 @@ func echoHandler(name, jwks string) http.HandlerFunc {
 		}
 		if issuer := "http://" + r.Host; r.URL.Path == "/.well-known/openid-configuration" {
 			_ = json.NewEncoder(w).Encode(map[string]string{
-				"issuer": issuer, "jwks_uri": issuer + "/jwks.json", "authorization_endpoint": "https://login.backend.test/", "token_endpoint": issuer + "/token",
+				"issuer": issuer, "jwks_uri": issuer + "/jwks.json", "authorization_endpoint": "https://login.backend.test/",
+				"token_endpoint": issuer + "/token",
 			})
 		}
 	}

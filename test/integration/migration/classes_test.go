@@ -33,7 +33,8 @@ func TestMigrationOfTwoControllers(t *testing.T) {
 	admin.assertContains(report, "120 Ingresses: 120 alike")
 	admin.install(external.newAddress, internal.newAddress)
 	for _, c := range []class{external, internal} {
-		admin.assertContains(admin.runCLI(0, "compare", "--old", c.oldAddress, "--new", c.newAddress, "--class", c.name), "280: 280 alike, 0 different")
+		admin.assertContains(admin.runCLI(0, "compare", "--old", c.oldAddress, "--new", c.newAddress, "--class", c.name),
+			"280: 280 alike, 0 different")
 	}
 
 	// Let headgate write the status of the Ingresses. Then move each class's clients over, and stop its old gateway.

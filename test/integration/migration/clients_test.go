@@ -49,9 +49,12 @@ func startClients(t *testing.T, ingressClass class) *clients {
 }
 
 func startVisits(t *testing.T, ingressClass class, visits []visit) *clients {
-	c := &clients{class: ingressClass, visits: visits, dnsAddress: ingressClass.oldAddress, completed: map[string]int{}, inFlight: map[string]int{}}
+	c := &clients{
+		class: ingressClass, visits: visits, dnsAddress: ingressClass.oldAddress, completed: map[string]int{}, inFlight: map[string]int{},
+	}
 	transports := map[string]*http.Transport{
-		ingressClass.oldAddress: httpclient.To(ingressClass.oldAddress).Transport(), ingressClass.newAddress: httpclient.To(ingressClass.newAddress).Transport(),
+		ingressClass.oldAddress: httpclient.To(ingressClass.oldAddress).Transport(),
+		ingressClass.newAddress: httpclient.To(ingressClass.newAddress).Transport(),
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	var group sync.WaitGroup

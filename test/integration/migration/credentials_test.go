@@ -42,7 +42,9 @@ func certificateManifests(t *testing.T, lines string) (manifests string) {
 		} else {
 			text := product.CertificatePEM(authority(t, name))
 			secret["data"] = framework.Map{"ca.crt": text}
-			manifests += yamlDocument(t, framework.Map{"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": framework.Map{"ca.crt": string(text)}})
+			manifests += yamlDocument(t, framework.Map{
+				"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": framework.Map{"ca.crt": string(text)},
+			})
 		}
 		manifests += yamlDocument(t, secret)
 	}
@@ -67,7 +69,8 @@ func expandTokens(t *testing.T, text string) string {
 		product.Must(t, json.Unmarshal([]byte(parts[2]), &tokenClaims))
 		payload, err := json.Marshal(tokenClaims)
 		product.Must(t, err)
-		signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: authority(t, parts[1]).PrivateKey, KeyID: "one"}}, nil)
+		signer, err := jose.NewSigner(
+			jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: authority(t, parts[1]).PrivateKey, KeyID: "one"}}, nil)
 		product.Must(t, err)
 		signed, err := signer.Sign(payload)
 		product.Must(t, err)

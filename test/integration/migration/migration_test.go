@@ -39,7 +39,8 @@ func TestMigrationFromIngressNginx(t *testing.T) {
 	load := startClients(t, nginxClass)
 	load.switchDNSTo(t, oldAddress)
 
-	report := admin.runCLI(0, "migrate", "ingress-nginx", "--kubeconfig", admin.cluster.KubeconfigPath, "--set", "publish.addresses="+newAddress)
+	report := admin.runCLI(0, "migrate", "ingress-nginx", "--kubeconfig", admin.cluster.KubeconfigPath,
+		"--set", "publish.addresses="+newAddress)
 	admin.assertContains(report, "60 Ingresses: 60 alike")
 	admin.install(newAddress)
 	// Each path is requested over HTTP and HTTPS. The 280 requests are two paths for each prefix rule and four for each regex rule. The

@@ -80,10 +80,12 @@ func readCases(t *testing.T, folder, podIP string) (all []*conversionCase) {
 		input := []byte(strings.ReplaceAll(parts["in.yaml"], "$JWKS", keySet(t)) + certificateManifests(t, parts["certificates"]))
 		result := convertManifests(t, c.namespace, input)
 		// The conversion must be idempotent.
-		if again := convertManifests(t, c.namespace, input, result.Objects, result.Secrets); !bytes.Equal(result.Objects, again.Objects) || !bytes.Equal(result.Secrets, again.Secrets) {
+		again := convertManifests(t, c.namespace, input, result.Objects, result.Secrets)
+		if !bytes.Equal(result.Objects, again.Objects) || !bytes.Equal(result.Secrets, again.Secrets) {
 			t.Errorf("%s: a second run beside the first one's output gives other objects", file)
 		}
-		c.input, c.requests, c.settings, c.findings = splitManifests(t, file, input), readRequests(parts["requests"]), settingsOf(t, result), result.Findings
+		c.input, c.requests, c.settings, c.findings = splitManifests(t, file, input), readRequests(parts["requests"]), settingsOf(t,
+			result), result.Findings
 		for _, route := range result.Routes {
 			c.findings = append(c.findings, route.Findings...)
 		}
@@ -174,7 +176,9 @@ func settingsOf(t *testing.T, result *convert.Report) string {
 // hasFinding reports whether the conversion has a finding that matches "LEVEL: PART OF THE MESSAGE". An empty text always matches.
 func (c *conversionCase) hasFinding(text string) bool {
 	level, words, _ := strings.Cut(text, ": ")
-	return text == "" || slices.ContainsFunc(c.findings, func(f report.Finding) bool { return string(f.Level) == level && strings.Contains(f.Message, words) })
+	return text == "" || slices.ContainsFunc(c.findings, func(f report.Finding) bool {
+		return string(f.Level) == level && strings.Contains(f.Message, words)
+	})
 }
 
 func groupBySettings(cases []*conversionCase) (groups [][]*conversionCase) {
@@ -190,7 +194,9 @@ func groupBySettings(cases []*conversionCase) (groups [][]*conversionCase) {
 
 // serveCases starts one headgate for cases with the same settings.
 func serveCases(t *testing.T, cases []*conversionCase) *product.Gateway {
-	objects := []string{"{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}"}
+	objects := []string{
+		"{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: headgate}, spec: {controllerName: headgate.io/ingress}}",
+	}
 	var plain, secure []string
 	for _, c := range cases {
 		objects = append(objects, c.objects)

@@ -69,7 +69,10 @@ func readRequests(text string) (all []request) {
 		}
 		requestText, expectations, _ := strings.Cut(line, " => ")
 		parts, fields := append(strings.Split(expectations, " | "), "", ""), splitWords(requestText)
-		r := request{line: line, method: fields[0], url: fields[1], options: map[string]string{}, want: parts[0], wantFromOldGateway: cmp.Or(parts[1], parts[0]), wantFinding: parts[2]}
+		r := request{
+			line: line, method: fields[0], url: fields[1], options: map[string]string{}, want: parts[0],
+			wantFromOldGateway: cmp.Or(parts[1], parts[0]), wantFinding: parts[2],
+		}
 		for _, field := range fields[2:] {
 			if name, value, found := strings.Cut(field, "="); found && !strings.Contains(name, ":") {
 				r.options[name] = value
@@ -147,7 +150,8 @@ func (r request) tlsConfig(t *testing.T) *tls.Config {
 func responseLookup(response httpclient.Response) func(name string) string {
 	parts := map[string]string{"status": strconv.Itoa(response.Status), "body": strings.TrimSpace(response.Body)}
 	if state := response.TLS; state != nil {
-		parts["certificate"], parts["tls"] = state.PeerCertificates[0].Subject.CommonName, strings.TrimPrefix(tls.VersionName(state.Version), "TLS ")
+		parts["certificate"], parts["tls"] = state.PeerCertificates[0].Subject.CommonName, strings.TrimPrefix(tls.VersionName(state.Version),
+			"TLS ")
 	}
 	return func(name string) string {
 		if header, found := strings.CutPrefix(name, "response."); found {

@@ -35,8 +35,12 @@ var kinds = []kind{
 		if ($scheme = http) { return 308 https://$host$request_uri; }
 		add_header Strict-Transport-Security "max-age=31536000; includeSubDomains" always;
 		location / { PASS }`},
-	{name: "rewritten", path: "/api(/|$)(.*)", annotations: `nginx.ingress.kubernetes.io/use-regex: "true", nginx.ingress.kubernetes.io/rewrite-target: /$2`,
-		location: `location ~* "^/api(/|$)(.*)" { rewrite "(?i)/api(/|$)(.*)" /$2 break; PASS } location / { return 404; }`, request: "http://HOST/api/users", status: 200},
+	{
+		name: "rewritten", path: "/api(/|$)(.*)",
+		annotations: `nginx.ingress.kubernetes.io/use-regex: "true", nginx.ingress.kubernetes.io/rewrite-target: /$2`,
+		location:    `location ~* "^/api(/|$)(.*)" { rewrite "(?i)/api(/|$)(.*)" /$2 break; PASS } location / { return 404; }`,
+		request:     "http://HOST/api/users", status: 200,
+	},
 	{name: "moved", annotations: "nginx.ingress.kubernetes.io/permanent-redirect: https://example.test/new",
 		location: "location / { return 301 https://example.test/new; }", request: "http://HOST/old", status: 301},
 	{name: "internal", annotations: "nginx.ingress.kubernetes.io/whitelist-source-range: 198.51.100.0/24",
@@ -101,8 +105,9 @@ func startSite(t *testing.T, c class) site {
 		}
 		for i := range ingressesPerKind {
 			s.manifests += k.ingress(c, i)
-			s.servers += fmt.Sprintf("server { listen %s:80; listen %[1]s:443 ssl; server_name %s; ssl_certificate %s.pem; ssl_certificate_key %[3]s.pem;\n"+
-				"set $upstream shop-%s-80; %s }\n", c.oldAddress, k.subdomain+k.host(i), certificate, c.prefix+k.name,
+			s.servers += fmt.Sprintf(
+				"server { listen %s:80; listen %[1]s:443 ssl; server_name %s; ssl_certificate %s.pem; ssl_certificate_key %[3]s.pem;\n"+
+					"set $upstream shop-%s-80; %s }\n", c.oldAddress, k.subdomain+k.host(i), certificate, c.prefix+k.name,
 				strings.ReplaceAll(k.location, "PASS", "proxy_pass http://"+pod+";"))
 		}
 	}
@@ -133,7 +138,9 @@ type oldGateway struct {
 
 func startOldGateway(t *testing.T, s site) oldGateway {
 	dir := product.PublicDir(t)
-	for name, c := range map[string]*tls.Certificate{"wildcard": s.certificate, "fake": product.Issue(t, nil, "Fake Certificate", "ingress.local")} {
+	for name, c := range map[string]*tls.Certificate{
+		"wildcard": s.certificate, "fake": product.Issue(t, nil, "Fake Certificate", "ingress.local"),
+	} {
 		product.Replace(t, filepath.Join(dir, name+".pem"), string(product.CertificatePEM(c))+string(product.KeyPEM(c)))
 	}
 	product.Replace(t, filepath.Join(dir, "nginx.conf"), `

@@ -78,8 +78,12 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 	}
 	// The converter omits rules that other rules shadow, so their Services do not exist yet. Traefik needs them.
 	for _, ref := range port80BackendPattern.FindAllStringSubmatch(objects, -1) {
-		if key := (snapshot.Key{Namespace: c.namespace, Name: ref[1]}); !slices.ContainsFunc(c.services, func(s echoService) bool { return s.key() == key }) {
-			missing := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}, Spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}}}
+		key := (snapshot.Key{Namespace: c.namespace, Name: ref[1]})
+		if !slices.ContainsFunc(c.services, func(s echoService) bool { return s.key() == key }) {
+			missing := &corev1.Service{
+				ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name},
+				Spec:       corev1.ServiceSpec{Ports: []corev1.ServicePort{{Port: 80}}},
+			}
 			objects += echoService{missing, startEcho(t, podAddress+":0", key)}.manifests(t, nil)
 		}
 	}
@@ -91,8 +95,11 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 	for i, arg := range args {
 		args[i] = strings.NewReplacer(".address=:", ".address="+traefikAddress+":", "=/config", "="+dir).Replace(arg)
 	}
-	cmd := exec.Command(binary, append(args, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false", "--entryPoints.traefik.address="+traefikAddress+":8080",
-		"--providers.providersThrottleDuration=10ms", "--providers.kubernetesCRD.namespaces="+strings.Join(namespaces, ","), "--providers.kubernetesIngress.namespaces="+strings.Join(namespaces, ","))...)
+	cmd := exec.Command(binary,
+		append(args, "--global.checkNewVersion=false", "--global.sendAnonymousUsage=false",
+			"--entryPoints.traefik.address="+traefikAddress+":8080",
+			"--providers.providersThrottleDuration=10ms", "--providers.kubernetesCRD.namespaces="+strings.Join(namespaces, ","),
+			"--providers.kubernetesIngress.namespaces="+strings.Join(namespaces, ","))...)
 	cmd.Env = []string{"KUBECONFIG=" + cluster.KubeconfigPath}
 	product.Run(t, cmd, dir)
 	for _, r := range readRequests("GET http://objects:8080/ => 418\nGET http://ingresses:8080/ => 200") {
@@ -131,7 +138,8 @@ func compareWithTraefik(t *testing.T, g *product.Gateway, c *conversionCase) {
 	for _, r := range c.requests {
 		u, err := url.Parse(r.url)
 		product.Must(t, err)
-		if r.wantFromOldGateway == r.want && r.wantFinding == "" && r.want != "refused" && r.method != "UDP" && len(r.headers)+len(r.options) == 0 && u.User == nil && !strings.Contains(r.url, "limited") {
+		if r.wantFromOldGateway == r.want && r.wantFinding == "" && r.want != "refused" && r.method != "UDP" &&
+			len(r.headers)+len(r.options) == 0 && u.User == nil && !strings.Contains(r.url, "limited") {
 			schemeAndPort := [2]string{u.Scheme, u.Port()}
 			logs[schemeAndPort] += fmt.Sprintf("{\"method\":%q,\"host\":%q,\"path\":%q}\n", r.method, u.Hostname(), u.RequestURI())
 		}
@@ -139,7 +147,8 @@ func compareWithTraefik(t *testing.T, g *product.Gateway, c *conversionCase) {
 	// Ignore known differences. Traefik's 404 page has a nosniff header, and Traefik sets Vary even for an empty body. It also takes the
 	// forwarded port from the Host header, in which compare sends no port.
 	ignored := "body,header:X-Content-Type-Options,header:Vary"
-	for name := range strings.FieldsSeq("Host X-Forwarded-Port X-Forwarded-Server X-Forwarded-Scheme X-Scheme X-Request-Id Cdn-Loop Accept-Encoding") {
+	for name := range strings.FieldsSeq(
+		"Host X-Forwarded-Port X-Forwarded-Server X-Forwarded-Scheme X-Scheme X-Request-Id Cdn-Loop Accept-Encoding") {
 		ignored += ",header:Echo-Request-" + name
 	}
 	for schemeAndPort, log := range logs {

@@ -54,7 +54,8 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	h, dashboard, configuredToken := newHost(t), product.FreeAddress(t), strings.Repeat("fleet", 8)
 	url := "https://" + h.remoteAddress + "/metrics"
 	configure := func(remote string) {
-		h.configure(remote, "", fmt.Sprintf("dashboard: {listen: %q, tokens: [{name: fleet, role: metrics, sha256: %x}]}", dashboard, sha256.Sum256([]byte(configuredToken))))
+		h.configure(remote, "", fmt.Sprintf("dashboard: {listen: %q, tokens: [{name: fleet, role: metrics, sha256: %x}]}",
+			dashboard, sha256.Sum256([]byte(configuredToken))))
 	}
 	authority := product.Issue(t, nil, "clients")
 	clientCA := "allow: [127.0.0.0/8], clientCAFile: " + h.writeFile(t, "clients.crt", textfile.BOM+string(product.CertificatePEM(authority)))
@@ -65,7 +66,8 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 
 	// Tokens.
 	token := h.runCLI(t, 0, "token", "create", "prometheus", "--role", "metrics")
-	if body := get(t, 200, withoutCert, url, token); !strings.Contains(body, "\nheadgate_proxy_up 1\n") || strings.Contains(body, "nginx_ingress_controller") {
+	body := get(t, 200, withoutCert, url, token)
+	if !strings.Contains(body, "\nheadgate_proxy_up 1\n") || strings.Contains(body, "nginx_ingress_controller") {
 		t.Errorf("want our metrics, and none of ingress-nginx:\n%s", body)
 	}
 	get(t, 200, withoutCert, url, configuredToken)
@@ -91,7 +93,8 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	}
 	h.writeFile(t, "headgate-metrics.crt", string(product.CertificatePEM(authority)))
 	h.writeFile(t, "headgate-metrics.key", string(product.KeyPEM(authority)))
-	promtool(t, "check", "config", h.writeFile(t, "prometheus.yml", "scrape_configs:\n"+h.runCLI(t, 0, "scrape-config", "--format", "prometheus", "--client-certificate")))
+	promtool(t, "check", "config",
+		h.writeFile(t, "prometheus.yml", "scrape_configs:\n"+h.runCLI(t, 0, "scrape-config", "--format", "prometheus", "--client-certificate")))
 	// A broken CA file rejects client certificates, but tokens keep working.
 	h.writeFile(t, "clients.crt", "emptied")
 	get(t, 401, withCert, url, "")
@@ -103,14 +106,16 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	renew := func() string {
 		c := product.Issue(t, issuer, "edge", "edge.test")
 		return fmt.Sprintf("certificateFile: %s, keyFile: %s",
-			h.writeFile(t, "own.crt", textfile.BOM+string(product.CertificatePEM(c))), h.writeFile(t, "own.key", textfile.BOM+string(product.KeyPEM(c))))
+			h.writeFile(t, "own.crt", textfile.BOM+string(product.CertificatePEM(c))),
+			h.writeFile(t, "own.key", textfile.BOM+string(product.KeyPEM(c))))
 	}
 	configure("allow: [127.0.0.0/8], " + renew())
 	h.runCLI(t, 0, "reload")
 	assertContains(t, h.Output("scrape-config"), "serverName: edge.test", "give --ca-file")
 	assertContains(t, h.Output("check"), h.remoteAddress+" is for Prometheus")
 	pinned := h.newScraper(t, "edge.test", nil)
-	trusting := h.newScraper(t, "edge.test", nil, "--ca-file", h.writeFile(t, "servers.crt", textfile.BOM+string(product.CertificatePEM(issuer))))
+	trusting := h.newScraper(t, "edge.test", nil,
+		"--ca-file", h.writeFile(t, "servers.crt", textfile.BOM+string(product.CertificatePEM(issuer))))
 	renew()
 	get(t, noResponse, pinned, url, configuredToken)
 	get(t, 200, trusting, url, configuredToken)

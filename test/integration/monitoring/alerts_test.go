@@ -35,8 +35,15 @@ var alertScenarios = map[string][]alertCase{
 		{"", `headgate_host_grade{grade="current"} 1; headgate_host_grade{grade="stale"} 0`},
 		{"", `up{job="headgate"} 1; up{job="other"} 0; headgate_unit_up{unit="vip"} 1`},
 		{"", `headgate_vip_active{instance="a",vip="web"} 1; headgate_vip_active{instance="b",vip="web"} 0`},
-		{"", `headgate_vip_active{instance="a",vip="ecmp"} 1; headgate_vip_active{instance="b",vip="ecmp"} 1; headgate_vip_ecmp{instance="a",vip="ecmp"} 1`},
-		{"", `headgate_build_certificate_expiry_timestamp_seconds{certificate="@acme/a.test"} 300000; headgate_acme_certificates{state="pending"} 1`},
+		{
+			"",
+			`headgate_vip_active{instance="a",vip="ecmp"} 1; headgate_vip_active{instance="b",vip="ecmp"} 1; ` +
+				`headgate_vip_ecmp{instance="a",vip="ecmp"} 1`,
+		},
+		{
+			"",
+			`headgate_build_certificate_expiry_timestamp_seconds{certificate="@acme/a.test"} 300000; headgate_acme_certificates{state="pending"} 1`,
+		},
 		{"", certificateWith("@acme/renewed-daily.test", 24, 8)},
 		{"", certificateWith("shop/short-lived", 6*24, 48)},
 		{"", certificateWith("shop/ten-years", 3650*24, 40*24)},
@@ -47,7 +54,11 @@ var alertScenarios = map[string][]alertCase{
 	"all is wrong": {
 		{"UnitDown", `headgate_unit_up{unit="vip"} 0; headgate_unit_up{unit="proxy"} 0`},
 		{"VIPWithoutOwner", `headgate_vip_owned 0`},
-		{"VIPNotOnOneHost", `headgate_vip_active{instance="a",vip="twice"} 1; headgate_vip_active{instance="b",vip="twice"} 1; headgate_vip_ecmp{instance="a",vip="twice"} 0`},
+		{
+			"VIPNotOnOneHost",
+			`headgate_vip_active{instance="a",vip="twice"} 1; headgate_vip_active{instance="b",vip="twice"} 1; ` +
+				`headgate_vip_ecmp{instance="a",vip="twice"} 0`,
+		},
 		{"VIPNotOnOneHost", `headgate_vip_active{instance="a",vip="nowhere"} 0; up{job="headgate"} 1`},
 		{"VIPHookFailing", `headgate_vip_hook_failing{vip="web"} 1; headgate_vip_hook_failing{vip="mail"} 0`},
 		{"ProxyNotReady", `headgate_vip_proxy_ready{instance="a"} 0`},

@@ -33,7 +33,8 @@ func newHost(t *testing.T) *host {
 // configure writes headgate.yaml. The arguments are additional YAML for the section metrics.remote, the section metrics, and the top
 // level.
 func (h *host) configure(remote, metrics, others string) {
-	h.Configure(fmt.Sprintf("gossip: {host: Edge_1}\nmetrics: {listen: %q, remote: {listen: %q, %s}, %s}\n%s", h.Metrics, h.remoteAddress, remote, metrics, others))
+	h.Configure(fmt.Sprintf("gossip: {host: Edge_1}\nmetrics: {listen: %q, remote: {listen: %q, %s}, %s}\n%s",
+		h.Metrics, h.remoteAddress, remote, metrics, others))
 }
 
 // runCLI runs a headgate command and checks its exit code. It returns stdout, or stderr if the command is expected to fail.

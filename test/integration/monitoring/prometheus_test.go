@@ -36,7 +36,8 @@ func startPrometheus(t *testing.T, h *host) *prometheus {
 	config := fmt.Sprintf("global: {scrape_interval: 3s, evaluation_interval: 1s}\nrule_files: [%q]\nscrape_configs:\n%s\n",
 		shippedFile(t, "alerts.yaml"), h.runCLI(t, 0, "scrape-config", "--format", "prometheus"))
 	data := t.TempDir()
-	product.Run(t, exec.Command("prometheus", "--config.file", h.writeFile(t, "prometheus.yml", config), "--storage.tsdb.path", data, "--web.listen-address", p.address), data)
+	product.Run(t, exec.Command("prometheus", "--config.file", h.writeFile(t, "prometheus.yml", config), "--storage.tsdb.path", data,
+		"--web.listen-address", p.address), data)
 	return p
 }
 
@@ -159,13 +160,16 @@ func TestPrometheus(t *testing.T) {
 
 	t.Run("the names and labels of ingress-nginx", func(t *testing.T) {
 		for _, f := range nginxmetrics.Families() {
-			p.awaitData(t, f.Name+`{controller_pod="Edge_1",controller_class="headgate.io/ingress",controller_namespace="headgate",namespace="headgate"}`)
+			p.awaitData(t,
+				f.Name+`{controller_pod="Edge_1",controller_class="headgate.io/ingress",controller_namespace="headgate",namespace="headgate"}`)
 		}
 		// In the queries below, "@" is short for ingress-nginx's metric prefix, and "SHOP" for the labels of the Ingress shop.
-		expand := strings.NewReplacer("@", "nginx_ingress_controller_", "SHOP", `exported_namespace="team",ingress="shop",host="shop.test",service="web"`).Replace
+		expand := strings.NewReplacer("@", "nginx_ingress_controller_", "SHOP",
+			`exported_namespace="team",ingress="shop",host="shop.test",service="web"`).Replace
 		p.awaitData(t,
 			expand(`sum(@requests{SHOP,method="GET",status="500"}) == sum(headgate_proxy_requests_total{ingress="team/shop",status="500"})`),
-			expand(`sum by (method) (@request_duration_seconds_count{SHOP,status="500"}) / sum by (method) (@request_duration_seconds_count{SHOP}) < 1`),
+			expand(
+				`sum by (method) (@request_duration_seconds_count{SHOP,status="500"}) / sum by (method) (@request_duration_seconds_count{SHOP}) < 1`),
 			expand(`histogram_quantile(0.5, sum by (le) (rate(@request_duration_seconds_bucket{SHOP}[5m])))`),
 			expand(`histogram_quantile(0.5, sum by (le) (rate(@response_duration_seconds_bucket{SHOP}[5m])))`),
 			expand(`@response_size_sum{SHOP} / @response_size_count{SHOP} > 50`),
@@ -184,6 +188,7 @@ func TestPrometheus(t *testing.T) {
 	t.Run("a unit that is down shows as such, and the others stay", func(t *testing.T) {
 		vip.StopVIP(t)
 		p.awaitData(t, `ALERTS{alertname="HeadgateUnitDown",unit="vip"}`,
-			`sum(headgate_unit_up) == 3 and on () headgate_proxy_workers and on () headgate_service_open_connections and on () absent(headgate_vip_active)`)
+			`sum(headgate_unit_up) == 3 and on () headgate_proxy_workers and on () headgate_service_open_connections and on () `+
+				`absent(headgate_vip_active)`)
 	})
 }

@@ -167,7 +167,9 @@ func (g *gateway) startEchoPods() (tcp, udp net.Addr) {
 func port(address string) string { return address[strings.LastIndex(address, ":")+1:] }
 
 func service(name string, pod net.Addr, annotations string) string {
-	return product.Service{Name: name, Port: 443, PortName: "main", Protocol: strings.ToUpper(pod.Network()), Annotations: annotations}.At(pod.String())
+	return product.Service{
+		Name: name, Port: 443, PortName: "main", Protocol: strings.ToUpper(pod.Network()), Annotations: annotations,
+	}.At(pod.String())
 }
 
 const passthrough = `ssl-passthrough: "true"`
@@ -180,5 +182,6 @@ kind: Ingress
 metadata: {name: %s, annotations: {%s}}
 spec: {rules: [{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %s, port: {number: 443}}}}]}}]}`,
 		strings.Replace(host, "*", "any", 1),
-		strings.Join(append([]string{"kubernetes.io/ingress.class: headgate", "backend-protocol: HTTPS"}, annotations...), ", nginx.ingress.kubernetes.io/"), host, service)
+		strings.Join(append([]string{"kubernetes.io/ingress.class: headgate", "backend-protocol: HTTPS"}, annotations...),
+			", nginx.ingress.kubernetes.io/"), host, service)
 }

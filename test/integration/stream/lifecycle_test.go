@@ -52,7 +52,8 @@ func TestStreamProcessLifecycle(t *testing.T) {
 	portBlocker, err := net.Listen("tcp", address)
 	product.Must(g.t, err)
 	g.Write("base.yaml", service("app", pod, ""), ingress("app.test", "app", passthrough), ingress("web.test", "app"),
-		service("tcp", tcp, ""), portsConfigMap("tcp", address, "default/tcp:443"), service("udp", udp, ""), portsConfigMap("udp", address, "default/udp:443"))
+		service("tcp", tcp, ""), portsConfigMap("tcp", address, "default/tcp:443"), service("udp", udp, ""),
+		portsConfigMap("udp", address, "default/udp:443"))
 	g.Start()
 	g.awaitText("passed", get)
 	g.awaitOutput("tcp "+address+" is not served on this edge host: another process uses the port", "status")

@@ -36,7 +36,10 @@ func TestPassthrough(t *testing.T) {
 	for _, step := range []struct {
 		name string
 		run  func()
-	}{{"switching on and off", g.testTogglingPassthrough}, {"names and clients", g.testHostnamesAndAccessControl}, {"bytes", g.testBytesAreUnchanged}, {"QUIC", g.testQUICFallback}} {
+	}{
+		{"switching on and off", g.testTogglingPassthrough}, {"names and clients", g.testHostnamesAndAccessControl},
+		{"bytes", g.testBytesAreUnchanged}, {"QUIC", g.testQUICFallback},
+	} {
 		t.Run(step.name, func(t *testing.T) {
 			g.t = t
 			step.run()
@@ -74,7 +77,8 @@ func (g *gateway) testTogglingPassthrough() {
 	g.Write("case.yaml", ingress("app.test", "app"))
 	g.awaitText(terminated, get)
 	g.awaitText(terminated, g.newRequester("web.apps.test", ""))
-	if conf, err := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf")); err != nil || bytes.Contains(conf, []byte("client_hello")) || relay.IsRunning(g.socketDir()) {
+	if conf, err := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf")); err != nil || bytes.Contains(conf, []byte("client_hello")) ||
+		relay.IsRunning(g.socketDir()) {
 		g.t.Errorf("without passthrough, nginx looks at handshakes or the stream process runs (%v)", err)
 	}
 	defer g.keepRequesting(g.newRequester("web.apps.test", ""), terminated)()
@@ -106,8 +110,10 @@ func (g *gateway) testTogglingPassthrough() {
 // testHostnamesAndAccessControl checks wildcard matching and IP allow and deny lists. A passthrough host with a password fails closed,
 // because the gateway could not check the password.
 func (g *gateway) testHostnamesAndAccessControl() {
-	g.Write("case.yaml", ingress("*.apps.test", "app", passthrough), ingress("near.test", "app", passthrough, "whitelist-source-range: 127.0.0.2"),
-		ingress("far.test", "app", passthrough, "denylist-source-range: 127.0.0.2"), ingress("auth.test", "app", passthrough, "auth-type: basic", "auth-secret: missing"))
+	g.Write("case.yaml", ingress("*.apps.test", "app", passthrough),
+		ingress("near.test", "app", passthrough, "whitelist-source-range: 127.0.0.2"),
+		ingress("far.test", "app", passthrough, "denylist-source-range: 127.0.0.2"),
+		ingress("auth.test", "app", passthrough, "auth-type: basic", "auth-secret: missing"))
 	for _, c := range [][2]string{
 		// Pairs of a server name and a part of the expected response.
 		{"Any.Apps.test", "passed"}, {"web.apps.test", terminated}, {"a.b.apps.test", "404"}, {"ciphers.test", terminated},
@@ -118,7 +124,9 @@ func (g *gateway) testHostnamesAndAccessControl() {
 	g.awaitOutput("TLS is passed through", "explain", "https://any.apps.test/")
 	g.awaitOutput("ClientRefused", "explain", "https://far.test/", "--client", "127.0.0.2")
 	g.awaitOutput("the gateway cannot see requests", "status")
-	tls12Conn, err := tls.Dial("tcp", g.HTTPS, &tls.Config{ServerName: "any.apps.test", InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12})
+	tls12Conn, err := tls.Dial("tcp", g.HTTPS, &tls.Config{
+		ServerName: "any.apps.test", InsecureSkipVerify: true, MaxVersion: tls.VersionTLS12,
+	})
 	product.Must(g.t, err)
 	g.awaitText("passed", connection{tls12Conn, bufio.NewReader(tls12Conn), "any.apps.test"}.get)
 	product.Must(g.t, tls12Conn.Close())
@@ -173,9 +181,11 @@ func TestBehindALoadBalancer(t *testing.T) {
 		officeV2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc6\x33\x64\x02\x12\x34\x01\xbb"
 	)
 	pod := startTLSPod(t)
-	g := newGateway(t, "trustedProxies: [127.0.0.2/32]\ncompat: {ingressNginx: {configMap: default/nginx}}", "HEADGATE_LISTENERS_PROXYPROTOCOL=true")
+	g := newGateway(t, "trustedProxies: [127.0.0.2/32]\ncompat: {ingressNginx: {configMap: default/nginx}}",
+		"HEADGATE_LISTENERS_PROXYPROTOCOL=true")
 	echo, _ := g.startEchoPods()
-	g.Write("base.yaml", service("app", pod, ""), ingress("web.test", "app"), ingress("app.test", "app", passthrough, "whitelist-source-range: 192.0.2.0/24"),
+	g.Write("base.yaml", service("app", pod, ""), ingress("web.test", "app"),
+		ingress("app.test", "app", passthrough, "whitelist-source-range: 192.0.2.0/24"),
 		service("echo", echo, "headgate.io/proxy-protocol: v1"), ingress("raw.test", "echo", passthrough),
 		"{apiVersion: v1, kind: ConfigMap, metadata: {name: nginx}, data: {block-cidrs: 192.0.2.9}}")
 	g.Start()
@@ -206,7 +216,8 @@ func (g *gateway) testQUICFallback() {
 	// Pairs of a server name and a part of the expected error. "(remote)" means that the server closed the connection.
 	for _, c := range [][2]string{{"app.test", "(remote)"}, {"web.apps.test", "<nil>"}} {
 		g.awaitText(c[1], func() string {
-			conn, err := quic.DialAddr(g.t.Context(), g.HTTPS, &tls.Config{ServerName: c[0], InsecureSkipVerify: true, NextProtos: []string{"h3"}}, nil)
+			conn, err := quic.DialAddr(g.t.Context(), g.HTTPS, &tls.Config{ServerName: c[0], InsecureSkipVerify: true, NextProtos: []string{"h3"}},
+				nil)
 			if err == nil {
 				err = conn.CloseWithError(0, "")
 			}

@@ -60,14 +60,15 @@ func GatewayCRDs(t testing.TB, channel Channel, resources ...string) string {
 func (c *Cluster) InstallGatewayAPI(t testing.TB, channel Channel, resources ...string) {
 	t.Helper()
 	var installed []string
-	c.forEachObject(t, GatewayCRDs(t, channel, resources...), func(ctx context.Context, client dynamic.ResourceInterface, crd *unstructured.Unstructured) error {
-		installed = append(installed, strings.TrimSuffix(crd.GetName(), "."+gatewayGroup))
-		_, err := client.Create(ctx, crd, metav1.CreateOptions{})
-		if apierrors.IsAlreadyExists(err) {
-			_, err = client.Apply(ctx, crd.GetName(), crd, metav1.ApplyOptions{FieldManager: "harness", Force: true})
-		}
-		return err
-	})
+	c.forEachObject(t, GatewayCRDs(t, channel, resources...),
+		func(ctx context.Context, client dynamic.ResourceInterface, crd *unstructured.Unstructured) error {
+			installed = append(installed, strings.TrimSuffix(crd.GetName(), "."+gatewayGroup))
+			_, err := client.Create(ctx, crd, metav1.CreateOptions{})
+			if apierrors.IsAlreadyExists(err) {
+				_, err = client.Apply(ctx, crd.GetName(), crd, metav1.ApplyOptions{FieldManager: "harness", Force: true})
+			}
+			return err
+		})
 	for _, resource := range installed {
 		c.AwaitResource(t, gatewayGroup+"/v1", resource)
 	}

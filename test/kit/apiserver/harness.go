@@ -105,7 +105,8 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 		opt(&o)
 	}
 	binary := product.Program(t, "testcluster")
-	dir, err := os.MkdirTemp("", "testcluster-") //nolint:usetesting // the API server's unix paths must stay short, and a subtest's name is long
+	//nolint:usetesting // the API server's unix paths must stay short, and a subtest's name is long
+	dir, err := os.MkdirTemp("", "testcluster-")
 	product.Must(t, err)
 	_, port, _ := net.SplitHostPort(product.FreeAddress(t)) // the port stays reserved while the server is stopped
 	c := &Cluster{binary: binary, dir: dir, flags: append(o.flags, "--port", port)}

@@ -82,7 +82,8 @@ func TestObjects(t *testing.T) {
 		t.Errorf("endpoint slice %v, %v", slice, err)
 	}
 	status := []byte(`{"status":{"loadBalancer":{"ingress":[{"ip":"10.0.0.9"}]}}}`)
-	if _, err := client.NetworkingV1().Ingresses("default").Patch(ctx, "shop", types.MergePatchType, status, metav1.PatchOptions{}, "status"); err != nil {
+	if _, err := client.NetworkingV1().Ingresses("default").Patch(ctx, "shop", types.MergePatchType, status, metav1.PatchOptions{},
+		"status"); err != nil {
 		t.Errorf("patch ingress status: %v", err)
 	}
 

@@ -111,7 +111,8 @@ func (h *Host) connectRouted(p *Pod, device string, gateway netip.Addr) {
 	h.Namespace.Sysctl(h.lab.t, "net/ipv4/conf/"+device+"/proxy_arp", "1")
 	h.Namespace.Sysctl(h.lab.t, "net/ipv4/neigh/"+device+"/proxy_delay", "0")
 	h.Shell("ip route replace %s dev %s scope link", p.IPv4, device)
-	p.Shell("ip link set eth0 mtu 1450; ip addr add %s/32 dev eth0; ip route add %s dev eth0 scope link; ip route add default via %[2]s", p.IPv4, gateway)
+	p.Shell("ip link set eth0 mtu 1450; ip addr add %s/32 dev eth0; ip route add %s dev eth0 scope link; ip route add default via %[2]s",
+		p.IPv4, gateway)
 }
 
 // addVeth connects two hosts with a veth pair.

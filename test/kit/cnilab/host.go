@@ -93,7 +93,8 @@ func (h *Host) Plug() { h.network.lan.Plug(h.lab.t, h.Namespace, "eth0") }
 // Drop discards the incoming packets that match an nftables expression, before NAT.
 func (h *Host) Drop(format string, args ...any) {
 	h.lab.t.Helper()
-	h.Shell(`nft 'add table inet fault; add chain inet fault in { type filter hook prerouting priority -300; }; add rule inet fault in %s drop'`,
+	h.Shell(
+		`nft 'add table inet fault; add chain inet fault in { type filter hook prerouting priority -300; }; add rule inet fault in %s drop'`,
 		fmt.Sprintf(format, args...))
 }
 
@@ -101,7 +102,8 @@ func (h *Host) Drop(format string, args ...any) {
 func (h *Host) Ignore(other *Host) {
 	h.lab.t.Helper()
 	h.Drop("ip saddr %s", other.IPv4)
-	h.Shell(`nft 'add table arp fault; add chain arp fault in { type filter hook input priority 0; }; add rule arp fault in arp saddr ip %s drop'`, other.IPv4)
+	h.Shell(`nft 'add table arp fault; add chain arp fault in { type filter hook input priority 0; }; `+
+		`add rule arp fault in arp saddr ip %s drop'`, other.IPv4)
 }
 
 // Accept undoes every Drop and Ignore.

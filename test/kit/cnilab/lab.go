@@ -1,4 +1,5 @@
-// Package cnilab builds a Kubernetes cluster and its gateway (edge) hosts out of network namespaces, for test/system/cni and the benchmarks.
+// Package cnilab builds a Kubernetes cluster and its gateway (edge) hosts out of network namespaces, for test/system/cni and the
+// benchmarks.
 // The API server, the EndpointSlice controller, kube-proxy, flannel, headgate and nginx are real. The lab acts as the
 // kubelet, and emulates Calico, Cilium and kube-router by their objects, devices, routes and iptables rules. It needs root.
 //

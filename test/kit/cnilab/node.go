@@ -42,8 +42,10 @@ func (n *Node) Join(block int) {
 	l := n.lab
 	object := &corev1.Node{
 		// The kubelet sets this annotation, and flannel crashes on a node without any.
-		ObjectMeta: metav1.ObjectMeta{Name: n.Name, Annotations: map[string]string{"volumes.kubernetes.io/controller-managed-attach-detach": "true"}},
-		Status:     corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
+		ObjectMeta: metav1.ObjectMeta{
+			Name: n.Name, Annotations: map[string]string{"volumes.kubernetes.io/controller-managed-attach-detach": "true"},
+		},
+		Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}},
 	}
 	for _, address := range n.addresses() {
 		object.Status.Addresses = append(object.Status.Addresses, corev1.NodeAddress{Type: corev1.NodeInternalIP, Address: address.String()})
@@ -106,7 +108,8 @@ nodePortAddresses: [primary]
 oomScoreAdj: 0
 conntrack: {maxPerCore: 0, min: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 `, mode, l.API.KubeconfigPath, strings.Join(networks, ",")))
-	n.daemons = append(n.daemons, n.start("kube-proxy", l.binary("testcluster"), "kube-proxy", "--config", config, "--hostname-override", n.Name))
+	n.daemons = append(n.daemons,
+		n.start("kube-proxy", l.binary("testcluster"), "kube-proxy", "--config", config, "--hostname-override", n.Name))
 }
 
 // Pods lists the pods of all nodes.

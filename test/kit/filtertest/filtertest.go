@@ -38,14 +38,22 @@ func Spaced(grammar string) string { return `[\s\pZ]*(` + grammar + `)[\s\pZ]*` 
 func HostileValues() []string {
 	const large = 64 << 10
 	return []string{
-		"", " ", "\x00", "%s\x00", "\x00%s", "%s\n", "\n%s", "%s\r\nX: y", "%s ", " %s", "%s\t", "%s;", "%s}", "%s; } server {", "}", ";", "{", `"`, `'`, `\`, "#", "%s#",
-		"$var", "${var}", "$host", "%s$host", "$(id)", "`id`", "%s%00", "%s,%s", "%s %s", "%s\u00a0", "%s\u2028", "\ufeff%s", "%s\u202e", "\xff", "%s\xff\xfe",
-		"-0", "+0", "-1", "+1", "1e9", "1E9", "1e-9", "0x10", "0b1", "0o7", "1_000", "NaN", "nan", "Inf", "-Inf", "infinity", ".5", "5.", "1.5", "1,5", "½", "²",
-		"٣", "１２", "१", "𝟙", "9223372036854775807", "9223372036854775808", "18446744073709551616", strings.Repeat("9", 400), strings.Repeat("0", large),
-		"-0s", "+5s", "-1ms", "1d", "1w", "1h1h", "1e3s", "NaNs", "9223372036854775807h", "1 s", "s", ".s", "k", "-1k", "1kk", "1kb", "1T", "9223372036854775807g",
-		"%", "0%", "-5%", "+5%", "101%", "20%%", "NaN%", "5 %", strings.Repeat("%s ", 2000), strings.Repeat("x", large), strings.Repeat("$host", large/5), strings.Repeat("/", large),
-		strings.Repeat("500 ", large/4), strings.Repeat("200-", 1000), strings.Repeat("A:", large/2), strings.Repeat("a.", large/2), "true\n", "TRUE ", "yes", "On", "OFF", "null", "~", "[]",
-		"../../etc/passwd", "/../..", "a/b/c", "a/../b", "*", "*.*", "a..b", "[::1]", "127.0.0.1", "localhost:80", "a_b", "-a", "a-", "ſ", "K", "cooKie", "\u212a",
+		"", " ", "\x00", "%s\x00", "\x00%s", "%s\n", "\n%s", "%s\r\nX: y", "%s ", " %s", "%s\t", "%s;", "%s}", "%s; } server {",
+		"}", ";", "{", `"`, `'`, `\`, "#", "%s#",
+		"$var", "${var}", "$host", "%s$host", "$(id)", "`id`", "%s%00", "%s,%s", "%s %s", "%s\u00a0", "%s\u2028", "\ufeff%s",
+		"%s\u202e", "\xff", "%s\xff\xfe",
+		"-0", "+0", "-1", "+1", "1e9", "1E9", "1e-9", "0x10", "0b1", "0o7", "1_000", "NaN", "nan", "Inf", "-Inf", "infinity", ".5", "5.",
+		"1.5", "1,5", "½", "²",
+		"٣", "１２", "१", "𝟙", "9223372036854775807", "9223372036854775808", "18446744073709551616", strings.Repeat("9", 400),
+		strings.Repeat("0", large),
+		"-0s", "+5s", "-1ms", "1d", "1w", "1h1h", "1e3s", "NaNs", "9223372036854775807h", "1 s", "s", ".s", "k", "-1k", "1kk", "1kb", "1T",
+		"9223372036854775807g",
+		"%", "0%", "-5%", "+5%", "101%", "20%%", "NaN%", "5 %",
+		strings.Repeat("%s ", 2000), strings.Repeat("x", large), strings.Repeat("$host", large/5), strings.Repeat("/", large),
+		strings.Repeat("500 ", large/4), strings.Repeat("200-", 1000), strings.Repeat("A:", large/2), strings.Repeat("a.", large/2),
+		"true\n", "TRUE ", "yes", "On", "OFF", "null", "~", "[]",
+		"../../etc/passwd", "/../..", "a/b/c", "a/../b", "*", "*.*", "a..b", "[::1]", "127.0.0.1", "localhost:80", "a_b", "-a", "a-", "ſ",
+		"K", "cooKie", "\u212a",
 	}
 }
 

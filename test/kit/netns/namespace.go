@@ -129,7 +129,8 @@ func (n *Namespace) Dial(ctx context.Context, network, address string) (conn net
 // Shell runs a script in the namespace, and returns its output. The error has the script and the output, too.
 func (n *Namespace) Shell(script string) (string, error) {
 	var out []byte
-	if err := n.Do(func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil { //nolint:noctx // scripts of tests are short
+	//nolint:noctx // scripts of tests are short
+	if err := n.Do(func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
 		return string(out), fmt.Errorf("%s: %w\n%s", script, err, out)
 	}
 	return string(out), nil

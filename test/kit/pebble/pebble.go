@@ -58,7 +58,8 @@ func New(nameServer string, lifetime time.Duration) *CA {
 	}
 	issuer := ca.New(silent, c.Store, "", "ecdsa", 0, 1, profiles)
 	c.Roots.AddCert(issuer.GetRootCert(0).Cert)
-	front := wfe.New(silent, c.Store, va.New(silent, 80, 443, true, nameServer, c.Store), issuer, []string{"pebble.test"}, true, lifetime > 0, 0, 0)
+	front := wfe.New(silent, c.Store, va.New(silent, 80, 443, true, nameServer, c.Store), issuer, []string{"pebble.test"},
+		true, lifetime > 0, 0, 0)
 	c.Handler = oneAtATime(front.Handler())
 	return c
 }

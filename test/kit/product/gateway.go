@@ -177,7 +177,9 @@ func (g *Gateway) Settle(tb testing.TB) admin.Status {
 	})
 }
 
-func (g *Gateway) await(tb testing.TB, what string, fetchStatus func(context.Context, string) (admin.Status, error), holds func(admin.Status) bool) (s admin.Status) {
+func (g *Gateway) await(
+	tb testing.TB, what string, fetchStatus func(context.Context, string) (admin.Status, error), holds func(admin.Status) bool,
+) (s admin.Status) {
 	tb.Helper()
 	err := Poll(WaitTimeout, func() (err error) {
 		if s, err = fetchStatus(context.WithoutCancel(tb.Context()), g.RuntimeDir); err == nil && !holds(s) {

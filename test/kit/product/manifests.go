@@ -12,7 +12,8 @@ import (
 // Class is the manifest of an IngressClass of headgate. Like all manifests of this file it begins with a separator, so that they
 // can be concatenated.
 func Class(name string) string {
-	return "---\napiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: " + name + "}\nspec: {controller: headgate.io/ingress}\n"
+	return "---\napiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: " + name +
+		"}\nspec: {controller: headgate.io/ingress}\n"
 }
 
 // TLSSecret is the manifest of a Secret of type kubernetes.io/tls. More metadata may follow the name: "tls, namespace: shop".

@@ -44,7 +44,9 @@ type Event struct {
 // Watch starts recording the address changes on all hosts of the lab. The recording stops when the test ends.
 func (l *Lab) Watch(t testing.TB) *AddressWatcher {
 	t.Helper()
-	w := &AddressWatcher{namespace: netns.New(t), hosts: map[int32]string{}, assigned: map[netip.Addr]map[string]bool{}, marks: map[netip.Addr]time.Time{}}
+	w := &AddressWatcher{
+		namespace: netns.New(t), hosts: map[int32]string{}, assigned: map[netip.Addr]map[string]bool{}, marks: map[netip.Addr]time.Time{},
+	}
 	for i, h := range l.Hosts {
 		if err := w.registerHost(h, i+1); err != nil {
 			t.Fatalf("make the namespace of %s known: %v", h.Name, err)

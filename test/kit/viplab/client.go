@@ -80,7 +80,10 @@ func NewClient(t testing.TB, n *netns.Namespace, ip netip.Addr, interval time.Du
 func NewClientWithTimeout(t testing.TB, n *netns.Namespace, ip netip.Addr, interval, timeout time.Duration) *Client {
 	t.Helper()
 	const port = 80
-	c := &Client{interval: interval, timeout: timeout, finishing: make(chan struct{}), stop: make(chan struct{}), ended: make(chan struct{}), open: map[int]*connection{}}
+	c := &Client{
+		interval: interval, timeout: timeout, finishing: make(chan struct{}), stop: make(chan struct{}), ended: make(chan struct{}),
+		open: map[int]*connection{},
+	}
 	if ip.Is4() {
 		c.domain, c.to = unix.AF_INET, &unix.SockaddrInet4{Port: port, Addr: ip.As4()}
 	} else {
@@ -308,7 +311,8 @@ func (d Damage) String() string {
 	if d.Failed == 0 {
 		return fmt.Sprintf("none of %d failed", d.Attempts)
 	}
-	return fmt.Sprintf("%d of %d failed in %s (%d with an error, the first with %q)", d.Failed, d.Attempts, d.Outage.Round(time.Millisecond), d.Refused, d.First)
+	return fmt.Sprintf("%d of %d failed in %s (%d with an error, the first with %q)",
+		d.Failed, d.Attempts, d.Outage.Round(time.Millisecond), d.Refused, d.First)
 }
 
 // Assess summarizes a list of attempts.

@@ -311,8 +311,10 @@ func (l *Lab) checkSettled() (*Host, string) {
 		}
 		for _, v := range status.VIPs {
 			servingHosts := v.ServingHosts()
-			if reportedByOthers, reported := ownersByVIP[v.Name]; len(servingHosts) == 0 || v.Successor != "" || reported && !slices.Equal(reportedByOthers, servingHosts) {
-				return nil, fmt.Sprintf("%s says that %s is at %q (going to %q), another one %q", h.Name, v.Name, servingHosts, v.Successor, reportedByOthers)
+			reportedByOthers, reported := ownersByVIP[v.Name]
+			if len(servingHosts) == 0 || v.Successor != "" || reported && !slices.Equal(reportedByOthers, servingHosts) {
+				return nil, fmt.Sprintf("%s says that %s is at %q (going to %q), another one %q",
+					h.Name, v.Name, servingHosts, v.Successor, reportedByOthers)
 			}
 			ownersByVIP[v.Name] = servingHosts
 		}

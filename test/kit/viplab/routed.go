@@ -30,7 +30,9 @@ func (l *Lab) addRouter(t testing.TB) {
 	l.Router = r
 	r.Connect(t, l.Client, clientNumber).RouteThrough(t, l.Client)
 	for i := range l.config.Hosts {
-		r.Neighbors = append(r.Neighbors, Neighbor{Address: l.address(i + 1), ASN: HostASN, BFD: strings.Contains(l.config.PeerSettings, "bfd: true")})
+		r.Neighbors = append(r.Neighbors, Neighbor{
+			Address: l.address(i + 1), ASN: HostASN, BFD: strings.Contains(l.config.PeerSettings, "bfd: true"),
+		})
 	}
 }
 

@@ -67,7 +67,9 @@ func (n Neighbor) Name() string { return cmp.Or(n.Port, n.Address.String()) }
 func NewRouter(t testing.TB, software Software) *Router {
 	t.Helper()
 	n := netns.New(t)
-	for _, key := range []string{"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy"} {
+	for _, key := range []string{
+		"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy",
+	} {
 		n.Sysctl(t, "net/"+key, "1")
 	}
 	return NewRouterIn(t, software, n)

@@ -37,7 +37,8 @@ type clusterFlags struct {
 func parseClusterFlags(args []string) (clusterFlags, error) {
 	var f clusterFlags
 	flags := pflag.NewFlagSet("testcluster", pflag.ContinueOnError)
-	flags.StringVar(&f.dir, "dir", "", "keep etcd data, keys and port in `DIR`, so that a later start resumes the same cluster (default: a temporary folder, removed at the end)")
+	flags.StringVar(&f.dir, "dir", "", "keep etcd data, keys and port in `DIR`, so that a later start resumes the same cluster (default: "+
+		"a temporary folder, removed at the end)")
 	flags.IntVar(&f.port, "port", 0, "API server `port` on 127.0.0.1; 0 takes the one last used in --dir, else a free one")
 	flags.BoolVar(&f.ephemeral, "ephemeral", false, "remove --dir when stdin closes; SIGTERM keeps it")
 	flags.BoolVar(&f.dualStack, "dual-stack", false, "give Services IPv6 addresses, too")

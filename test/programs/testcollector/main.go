@@ -52,7 +52,8 @@ func run(ctx context.Context) error {
 	traceReceiver, err := factory.CreateTraces(ctx, receiver.Settings{
 		ID: component.NewID(factory.Type()),
 		TelemetrySettings: component.TelemetrySettings{
-			Logger: zap.NewNop(), TracerProvider: notraces.NewTracerProvider(), MeterProvider: nometrics.NewMeterProvider(), Resource: pcommon.NewResource(),
+			Logger: zap.NewNop(), TracerProvider: notraces.NewTracerProvider(), MeterProvider: nometrics.NewMeterProvider(),
+			Resource: pcommon.NewResource(),
 		},
 	}, config, sink)
 	if err != nil {
@@ -71,8 +72,9 @@ func printSpans(_ context.Context, traces ptrace.Traces) error {
 		for _, scope := range resource.ScopeSpans().All() {
 			for _, span := range scope.Spans().All() {
 				errs = append(errs, json.NewEncoder(os.Stdout).Encode(map[string]any{
-					"trace": span.TraceID().String(), "id": span.SpanID().String(), "parent": span.ParentSpanID().String(), "state": span.TraceState().AsRaw(),
-					"name": span.Name(), "kind": span.Kind().String(), "status": span.Status().Code().String(),
+					"trace": span.TraceID().String(), "id": span.SpanID().String(), "parent": span.ParentSpanID().String(),
+					"state": span.TraceState().AsRaw(),
+					"name":  span.Name(), "kind": span.Kind().String(), "status": span.Status().Code().String(),
 					"start": span.StartTimestamp().AsTime(), "end": span.EndTimestamp().AsTime(),
 					"attributes": span.Attributes().AsRaw(), "resource": resource.Resource().Attributes().AsRaw(),
 				}))

@@ -48,7 +48,8 @@ func (e endpointWaiter) awaitBackends(r *http.Request) error {
 			continue
 		}
 		for _, backend := range rule.BackendRefs {
-			if err := wait.PollUntilContextCancel(r.Context(), 50*time.Millisecond, true, e.hasReadyEndpoint(route.Namespace, string(backend.Name))); err != nil {
+			err := wait.PollUntilContextCancel(r.Context(), 50*time.Millisecond, true, e.hasReadyEndpoint(route.Namespace, string(backend.Name)))
+			if err != nil {
 				return fmt.Errorf("wait for an endpoint of Service %s: %w", backend.Name, err)
 			}
 		}
@@ -58,7 +59,8 @@ func (e endpointWaiter) awaitBackends(r *http.Request) error {
 
 func (e endpointWaiter) hasReadyEndpoint(namespace, service string) wait.ConditionWithContextFunc {
 	return func(ctx context.Context) (bool, error) {
-		list, err := e.client.DiscoveryV1().EndpointSlices(namespace).List(ctx, metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + service})
+		list, err := e.client.DiscoveryV1().EndpointSlices(namespace).List(ctx,
+			metav1.ListOptions{LabelSelector: discoveryv1.LabelServiceName + "=" + service})
 		if err != nil {
 			return false, err
 		}

@@ -97,5 +97,6 @@ func installRules(ctx context.Context, config *subnet.Config, nodeLease *lease.L
 	rules.SetupAndEnsureForwardRules(ctx, config.Network, config.IPv6Network, resyncSeconds)
 	// flannel also takes the previous networks, to remove their rules. There are no old rules, so pass the current networks in their place.
 	return rules.SetupAndEnsureMasqRules(ctx,
-		config.Network, nodeLease.Subnet, config.Network, config.IPv6Network, nodeLease.IPv6Subnet, config.IPv6Network, nodeLease, resyncSeconds, false)
+		config.Network, nodeLease.Subnet, config.Network, config.IPv6Network, nodeLease.IPv6Subnet, config.IPv6Network,
+		nodeLease, resyncSeconds, false)
 }

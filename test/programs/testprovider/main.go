@@ -53,16 +53,18 @@ func run() error {
 	logger := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	provider := exampleop.SetupServer(issuer, s, logger, false)
 
-	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case r.URL.Path == "/control":
-			s.handleControl(w, r)
-		case s.currentSettings().Down:
-			panic(http.ErrAbortHandler) // closes the connection
-		default:
-			provider.ServeHTTP(w, r)
-		}
-	})}}
+	server := &httptest.Server{
+		Listener: listener, Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch {
+			case r.URL.Path == "/control":
+				s.handleControl(w, r)
+			case s.currentSettings().Down:
+				panic(http.ErrAbortHandler) // closes the connection
+			default:
+				provider.ServeHTTP(w, r)
+			}
+		})},
+	}
 	certificate, err := selfSigned(listener.Addr().(*net.TCPAddr).IP)
 	if err != nil {
 		return err
@@ -83,8 +85,9 @@ func selfSigned(address net.IP) (tls.Certificate, error) {
 		return tls.Certificate{}, err
 	}
 	template := &x509.Certificate{
-		Subject: pkix.Name{CommonName: "testprovider"}, IPAddresses: []net.IP{address}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(0, 0, 7),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
+		Subject: pkix.Name{CommonName: "testprovider"}, IPAddresses: []net.IP{address}, NotBefore: time.Now().Add(-time.Hour),
+		NotAfter: time.Now().AddDate(0, 0, 7),
+		IsCA:     true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageDigitalSignature,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err

@@ -59,7 +59,9 @@ type store struct {
 
 func newStore(redirectURIs []string) (*store, error) {
 	clients := map[string]*storage.Client{clientID: storage.WebClient(clientID, clientSecret, redirectURIs...)}
-	s := &store{Storage: storage.NewStorageWithClients(users{}, clients), settings: settings{Seconds: 3600}, usedRefreshTokens: map[string]string{}}
+	s := &store{
+		Storage: storage.NewStorageWithClients(users{}, clients), settings: settings{Seconds: 3600}, usedRefreshTokens: map[string]string{},
+	}
 	return s, s.rotateKey()
 }
 
@@ -96,7 +98,9 @@ func (s *store) increment(counter *int) {
 	*counter++
 }
 
-func (s *store) CreateAccessAndRefreshTokens(ctx context.Context, request op.TokenRequest, previousRefreshToken string) (access, refresh string, expiry time.Time, err error) {
+func (s *store) CreateAccessAndRefreshTokens(
+	ctx context.Context, request op.TokenRequest, previousRefreshToken string,
+) (access, refresh string, expiry time.Time, err error) {
 	access, refresh, _, err = s.Storage.CreateAccessAndRefreshTokens(ctx, request, previousRefreshToken)
 	if previousRefreshToken == "" {
 		s.increment(&s.counts.Logins)

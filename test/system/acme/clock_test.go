@@ -27,8 +27,12 @@ import (
 func TestClockJumpsCauseNoExtraOrders(t *testing.T) {
 	l := newLab(t, 0)
 	nameServer := netip.AddrPortFrom(l.Address(servicesIP), 53)
-	settings := config.ACME{Email: "ops@example.com", CA: l.ca.directoryURL, CAFile: l.Path("ca.pem"), Challenge: config.DNS01, OrdersPerNamespace: 10}
-	settings.DNS.RFC2136 = config.RFC2136{Server: nameServer.String(), KeyName: "headgate", KeyFile: l.Path("tsig.key"), Algorithm: "hmac-sha256"}
+	settings := config.ACME{
+		Email: "ops@example.com", CA: l.ca.directoryURL, CAFile: l.Path("ca.pem"), Challenge: config.DNS01, OrdersPerNamespace: 10,
+	}
+	settings.DNS.RFC2136 = config.RFC2136{
+		Server: nameServer.String(), KeyName: "headgate", KeyFile: l.Path("tsig.key"), Algorithm: "hmac-sha256",
+	}
 	var clockOffset atomic.Int64
 	log := slog.New(slog.NewTextHandler(t.Output(), nil))
 	manager := acme.New(acme.Config{
@@ -45,7 +49,9 @@ func TestClockJumpsCauseNoExtraOrders(t *testing.T) {
 	const decade = 10 * 365 * 24 * time.Hour
 	for i, jump := range []time.Duration{0, decade, -decade, 0} {
 		clockOffset.Store(int64(jump))
-		product.Until(t, "a clock fault is reported only while the clock is wrong", func() bool { return strings.Contains(strings.Join(manager.Faults(), ""), "clock") == (jump != 0) })
+		product.Until(t, "a clock fault is reported only while the clock is wrong", func() bool {
+			return strings.Contains(strings.Join(manager.Faults(), ""), "clock") == (jump != 0)
+		})
 		wanted = append(wanted, claim.Order{Name: model.HostName(fmt.Sprintf("n%d.example.com", i))})
 		manager.Want(slices.Clone(wanted))
 		product.Until(t, "all names are valid", func() bool {

@@ -65,7 +65,8 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	// Every host must serve the token, but only for the hostname that is being validated.
 	for _, h := range hosts {
 		for host, want := range map[string]bool{"one.example.com": true, "other.example.com": false} {
-			if got, _, err := l.get(h.Address, "http://"+host+"/.well-known/acme-challenge/"+challenge.Token); (got == "200 "+challenge.KeyAuthorization) != want {
+			got, _, err := l.get(h.Address, "http://"+host+"/.well-known/acme-challenge/"+challenge.Token)
+			if (got == "200 "+challenge.KeyAuthorization) != want {
 				t.Errorf("%s answers for %s: %.80q, %v", h.Name, host, got, err)
 			}
 		}
@@ -152,16 +153,19 @@ func (l *lab) writeKubeconfig(cluster *apiserver.Cluster, settings string) strin
 func TestTwoHostsWithACluster(t *testing.T) {
 	l, cluster := newLab(t, 12*time.Second), apiserver.Start(t)
 	product.Must(t, os.WriteFile(l.Path("eab.key"), []byte(eabSecret+"\n"), 0o600))
-	settings := "acme:\n  email: ops@example.com\n  challenge: tls-alpn-01\n  profile: short\n  eab: {keyID: kid-1, keyFile: " + l.Path("eab.key") + "}"
+	settings := "acme:\n  email: ops@example.com\n  challenge: tls-alpn-01\n  profile: short\n  eab: {keyID: kid-1, keyFile: " +
+		l.Path("eab.key") + "}"
 	hosts := l.startHosts(2, "manifests: []\nkubeconfig: "+l.writeKubeconfig(cluster, settings)+"\n"+settings)
 	l.AwaitGroup()
 	l.MoveVIP(hosts[1].Host)
 	certManagerCert := product.Issue(t, nil, "shop.example.com", "shop.example.com")
-	cluster.Apply(t, l.backendManifests+product.TLSSecret("of-cert-manager", certManagerCert)+"---\n"+ingress("away", acmeAnnotation, "away.example.com")+"---\n"+
+	cluster.Apply(t, l.backendManifests+product.TLSSecret("of-cert-manager", certManagerCert)+"---\n"+
+		ingress("away", acmeAnnotation, "away.example.com")+"---\n"+
 		strings.Replace(ingress("shop", acmeAnnotation, "shop.example.com"), "spec: {", "spec: {tls: [{secretName: of-cert-manager}], ", 1))
 	current := l.awaitCertificate("shop.example.com", nil)
 	product.Until(t, "an Event reports that the CA cannot reach away.example.com", func() bool {
-		events, err := cluster.Client.EventsV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "reason=CertificateNotIssued"})
+		events, err := cluster.Client.EventsV1().Events("default").List(t.Context(),
+			metav1.ListOptions{FieldSelector: "reason=CertificateNotIssued"})
 		return err == nil && len(events.Items) > 0 && strings.Contains(events.Items[0].Note, "port 443")
 	})
 

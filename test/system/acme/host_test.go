@@ -64,15 +64,19 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	suggestedRenewal := time.Now().Add(240 * time.Hour).UTC().Truncate(time.Second)
 	l.ca.intercept(renewalInfoPath, func(w http.ResponseWriter) bool {
 		w.Header().Set("Content-Type", "application/json")
-		fmt.Fprintf(w, `{"suggestedWindow": {"start": %q, "end": %q}}`, suggestedRenewal.Format(time.RFC3339), suggestedRenewal.Add(time.Hour).Format(time.RFC3339))
+		fmt.Fprintf(w, `{"suggestedWindow": {"start": %q, "end": %q}}`,
+			suggestedRenewal.Format(time.RFC3339), suggestedRenewal.Add(time.Hour).Format(time.RFC3339))
 		return true
 	})
 	h := l.startHosts(1, "acme:\n  email: ops@example.com\n")[0]
 	const annotation = `headgate.io/acme: "true"`
 	// Neither redirects nor an IP allow-list may keep the CA from fetching the challenge token.
-	const guarded = `, nginx.ingress.kubernetes.io/force-ssl-redirect: "true", nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.1/32` +
+	const guarded = `, nginx.ingress.kubernetes.io/force-ssl-redirect: "true", nginx.ingress.kubernetes.io/whitelist-source-range: ` +
+		`192.0.2.1/32` +
 		`, nginx.ingress.kubernetes.io/from-to-www-redirect: "true"`
-	objects := []string{ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+guarded, "guarded.example.com"), gatewayManifests}
+	objects := []string{
+		ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+guarded, "guarded.example.com"), gatewayManifests,
+	}
 	l.apply(objects...)
 	first := l.awaitCertificate("shop.example.com", nil)
 	l.awaitResponse(h.Address, "http://shop.example.com/", "308")
@@ -98,26 +102,30 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	h.StartDaemon()
 	h.Run("certificates", "revoke", "shop.example.com", "--reason", "keyCompromise")
 	second := l.awaitCertificate("shop.example.com", first)
-	if l.ca.Store.GetRevokedCertificateByDER(first.Raw) == nil || string(second.RawSubjectPublicKeyInfo) == string(first.RawSubjectPublicKeyInfo) {
+	if l.ca.Store.GetRevokedCertificateByDER(first.Raw) == nil ||
+		string(second.RawSubjectPublicKeyInfo) == string(first.RawSubjectPublicKeyInfo) {
 		t.Error("the first certificate is not revoked, or its key is used again")
 	}
 	l.assertIssuedCount(7) // six hostnames, and the replacement of the revoked certificate
 
 	t.Log("names that get no certificate")
 	began := time.Now()
-	l.apply(append(objects, ingress("away", acmeAnnotation, "away.example.com", "refused.example.com", "*.all.example.com"), ingress("plain", "", "plain.example.com"))...)
+	l.apply(append(objects, ingress("away", acmeAnnotation, "away.example.com", "refused.example.com", "*.all.example.com"),
+		ingress("plain", "", "plain.example.com"))...)
 	h.awaitProblem("CertificateNotIssued", "away.example.com", "connection refused", "leads to "+l.Address(backendIP).String(), "port 80")
 	h.awaitProblem("refused.example.com", "forbidden", "write a name that this CA issues for")
 	h.awaitProblem("*.all.example.com", "acme.wildcards")
 	l.awaitResponse(h.Address, "http://away.example.com/", "200 app")
 	checkOtherCommands(l)
 	// A newer Ingress in another namespace cannot turn on ACME for the hostname of an older Ingress.
-	l.apply(append(objects, ingress("plain", "", "plain.example.com"), ingress("late, namespace: other, creationTimestamp: 2100-01-01T00:00:00Z", acmeAnnotation, "plain.example.com"))...)
+	l.apply(append(objects, ingress("plain", "", "plain.example.com"),
+		ingress("late, namespace: other, creationTimestamp: 2100-01-01T00:00:00Z", acmeAnnotation, "plain.example.com"))...)
 	h.awaitProblem("other/late", "is up to the older Ingress default/plain")
 	l.assertIssuedCount(7)
 	checkCAFailures(l, second)
 	log := h.Log.String()
-	if tries := strings.Count(log, "name=away.example.com err="); strings.Contains(log, "PRIVATE KEY") || tries < 1 || tries > 1+int(time.Since(began).Minutes()) {
+	tries := strings.Count(log, "name=away.example.com err=")
+	if strings.Contains(log, "PRIVATE KEY") || tries < 1 || tries > 1+int(time.Since(began).Minutes()) {
 		t.Errorf("the log shows a key, or the name that fails was not tried once a minute at most:\n%s", log)
 	}
 }
@@ -127,14 +135,17 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 func checkOtherCommands(l *lab) {
 	t, h := l.t, l.hosts[0]
 	h.Settle(t)
-	if out, err := h.Command("diff").CombinedOutput(); err != nil || !strings.Contains(string(out), "not compared: away.example.com, refused.example.com") {
+	if out, err := h.Command("diff").CombinedOutput(); err != nil ||
+		!strings.Contains(string(out), "not compared: away.example.com, refused.example.com") {
 		t.Errorf("diff of what is served: %v\n%s", err, out)
 	}
 	// Copy the Gateway and its routes under new names, without the GatewayClass. The copy has no certificates yet.
 	newGatewayFile := h.Path("waiting.yaml")
-	_, text, _ := strings.Cut(strings.NewReplacer("gateway.example", "new.example", "name: edge", "name: new", "name: app}", "name: new}", "name: named", "name: new-named", "9443", "9444").Replace(gatewayManifests), "---\n")
+	_, text, _ := strings.Cut(strings.NewReplacer("gateway.example", "new.example", "name: edge", "name: new", "name: app}", "name: new}",
+		"name: named", "name: new-named", "9443", "9444").Replace(gatewayManifests), "---\n")
 	product.Must(t, os.WriteFile(newGatewayFile, []byte(text), 0o644))
-	if out, err := h.Command("apply", "new", "--dry-run", "-f", newGatewayFile).CombinedOutput(); err != nil || strings.Contains(string(out), "@acme") {
+	if out, err := h.Command("apply", "new", "--dry-run", "-f", newGatewayFile).CombinedOutput(); err != nil ||
+		strings.Contains(string(out), "@acme") {
 		t.Errorf("a Gateway that waits is refused, or changes certificates: %v\n%s", err, out)
 	}
 	if out := h.Output("render"); !strings.Contains(out, "@acme/shop.example.com") || strings.Contains(out, "waits for") {
@@ -147,7 +158,9 @@ func checkOtherCommands(l *lab) {
 	for _, name := range []string{"shop.example.com", "account " + l.ca.directoryURL} {
 		key := h.readRecord(name).Issued.Key
 		block, _ := pem.Decode(key)
-		for _, encodedKey := range []string{strings.Split(string(key), "\n")[2], base64.StdEncoding.EncodeToString(key), base64.StdEncoding.EncodeToString(block.Bytes)} {
+		for _, encodedKey := range []string{
+			strings.Split(string(key), "\n")[2], base64.StdEncoding.EncodeToString(key), base64.StdEncoding.EncodeToString(block.Bytes),
+		} {
 			if strings.Contains(string(bundle), encodedKey) {
 				t.Errorf("the support bundle has the key of %s", name)
 			}
@@ -189,7 +202,9 @@ func checkCAFailures(l *lab, current *x509.Certificate) {
 	h.Run("certificates", "renew", "shop.example.com")
 	h.awaitProblem("shop.example.com", `the CA says "too many certificates"`)
 	certificate := h.managedCertificates()["shop.example.com"]
-	if wait := certificate.NextOrder.Sub(before); certificate.State != acme.Failing || wait < 119*time.Minute || wait > 130*time.Minute || orderRequests.Load() != 1 || !certificate.NotAfter.Equal(current.NotAfter) {
+	wait := certificate.NextOrder.Sub(before)
+	if certificate.State != acme.Failing || wait < 119*time.Minute || wait > 130*time.Minute || orderRequests.Load() != 1 ||
+		!certificate.NotAfter.Equal(current.NotAfter) {
 		t.Errorf("after %d orders: %+v", orderRequests.Load(), certificate)
 	}
 	l.awaitResponse(h.Address, "https://shop.example.com/", "200 app")
@@ -208,9 +223,11 @@ func TestDNS01ForConfiguredDomains(t *testing.T) {
     rfc2136: {server: "%s:53", keyName: headgate, keyFile: %s/tsig.key}
 `, l.Address(servicesIP), l.Dir)
 	h := l.startHosts(1, settings+"  domains: [example.com]\n  ordersPerNamespace: 3")[0]
-	withOwnSecret := strings.Replace(ingress("own", "", "own.example.com"), "spec: {", "spec: {tls: [{hosts: [own.example.com], secretName: of-cert-manager}], ", 1)
+	withOwnSecret := strings.Replace(ingress("own", "", "own.example.com"), "spec: {",
+		"spec: {tls: [{hosts: [own.example.com], secretName: of-cert-manager}], ", 1)
 	objects := []string{
-		ingress("apps", "", "a.apps.example.com", "b.apps.example.com", "*.apps.example.com"), ingress("wiki", "", "wiki.internal.example.com", "git.internal.example.com"),
+		ingress("apps", "", "a.apps.example.com", "b.apps.example.com", "*.apps.example.com"),
+		ingress("wiki", "", "wiki.internal.example.com", "git.internal.example.com"),
 		ingress("out", `headgate.io/acme: "false"`, "out.example.com"), ingress("foreign", "", "foreign.test"), withOwnSecret,
 	}
 	l.apply(objects...)

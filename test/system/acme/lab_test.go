@@ -76,7 +76,8 @@ type host struct {
 // startHosts starts count edge hosts that use the lab's name server and CA. settings is YAML for headgate.yaml.
 // It must end with the acme block, because the CA's URL and certificate file are appended to that block.
 func (l *lab) startHosts(count int, settings string) []*host {
-	settings = fmt.Sprintf("dns: {servers: [\"%s:53\"]}\n%s\n  ca: %s\n  caFile: %s", l.Address(servicesIP), strings.TrimSpace(settings), l.ca.directoryURL, l.Path("ca.pem"))
+	settings = fmt.Sprintf("dns: {servers: [\"%s:53\"]}\n%s\n  ca: %s\n  caFile: %s",
+		l.Address(servicesIP), strings.TrimSpace(settings), l.ca.directoryURL, l.Path("ca.pem"))
 	for _, h := range l.Start(count, settings) {
 		l.hosts = append(l.hosts, &host{h, l.t})
 	}
@@ -96,9 +97,11 @@ const acmeAnnotation = `headgate.io/acme: "true"`
 func ingress(name, annotations string, hosts ...string) string {
 	var rules []string
 	for _, host := range hosts {
-		rules = append(rules, fmt.Sprintf("{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}", host))
+		rules = append(rules,
+			fmt.Sprintf("{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: app, port: {number: 80}}}}]}}", host))
 	}
-	return fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: %s, annotations: {%s}}\nspec: {ingressClassName: edge, rules: [%s]}\n",
+	return fmt.Sprintf("apiVersion: networking.k8s.io/v1\nkind: Ingress\nmetadata: {name: %s, annotations: {%s}}\n"+
+		"spec: {ingressClassName: edge, rules: [%s]}\n",
 		name, annotations, strings.Join(rules, ", "))
 }
 

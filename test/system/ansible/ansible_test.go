@@ -22,7 +22,8 @@ import (
 
 var binary string // the path of the headgate binary
 
-var useNewestAnsible = flag.Bool("newest", false, "use the newest ansible-core that the collection supports, not the distribution's, which is the oldest")
+var useNewestAnsible = flag.Bool("newest", false,
+	"use the newest ansible-core that the collection supports, not the distribution's, which is the oldest")
 
 func TestMain(m *testing.M) { product.Main(m, &binary) }
 
@@ -140,10 +141,13 @@ func (s *controlNode) runPlaybook(playbook string, arguments ...string) playbook
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	cmd := exec.CommandContext(s.t.Context(), filepath.Join(s.binDir, "ansible-playbook"), append([]string{"-i", "inventory.yml", "-e", string(vars), playbook}, arguments...)...) // the test chooses the arguments
+	// the test chooses the arguments
+	cmd := exec.CommandContext(s.t.Context(), filepath.Join(s.binDir, "ansible-playbook"),
+		append([]string{"-i", "inventory.yml", "-e", string(vars), playbook}, arguments...)...)
 	cmd.Dir = s.dir
 	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+s.dir, "ANSIBLE_HOME="+filepath.Join(s.dir, "home"), "HOME="+s.dir,
-		"ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "ANSIBLE_LOCALHOST_WARNING=0", "PATH="+filepath.Join(s.dir, "bin")+":"+s.binDir+":"+os.Getenv("PATH"))
+		"ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "ANSIBLE_LOCALHOST_WARNING=0",
+		"PATH="+filepath.Join(s.dir, "bin")+":"+s.binDir+":"+os.Getenv("PATH"))
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	err = cmd.Run()

@@ -42,7 +42,9 @@ func newProductionInventory(t *testing.T) *controlNode {
 		"edge_gossip_key": gossipKey, "edge_interface": "eth0", "edge_vips": []string{"192.0.2.10", "2001:db8::10"}, "edge_priority": 150,
 		"edge_api_server": "https://10.0.0.1:6443", "edge_api_ca": "-----BEGIN CERTIFICATE-----\n", "edge_api_token": apiToken,
 		"edge_dashboard_tokens": []map[string]string{{"name": "ci", "role": "admin", "sha256": "{{ edge_api_token | hash('sha256') }}"}},
-		"edge_config":           map[string]any{"publish": map[string]any{"addresses": []string{"192.0.2.10"}}, "maxBodySize": "8MiB", "hsts": map[string]any{"enabled": false}},
+		"edge_config": map[string]any{
+			"publish": map[string]any{"addresses": []string{"192.0.2.10"}}, "maxBodySize": "8MiB", "hsts": map[string]any{"enabled": false},
+		},
 	} {
 		node.vars[key] = value
 	}
@@ -59,7 +61,8 @@ func (s *controlNode) addBGP() {
 	file := filepath.Join(s.dir, "edge1", "bgp.password")
 	s.vars["edge_bgp_passwords"] = map[string]string{file: bgpPassword}
 	s.vars["edge_bgp"] = map[string]any{
-		"asn": 64512, "peers": []map[string]any{{"address": "192.0.2.1", "asn": 64500, "passwordFile": file}}, "advertisements": []map[string]any{{"from": "all"}},
+		"asn": 64512, "peers": []map[string]any{{"address": "192.0.2.1", "asn": 64500, "passwordFile": file}},
+		"advertisements": []map[string]any{{"from": "all"}},
 	}
 }
 
@@ -89,13 +92,17 @@ func TestRoleWritesValidConfig(t *testing.T) {
 	}
 	node.assertConfigValid("edge1")
 	written := product.Read(t, filepath.Join(node.dir, "edge1", "headgate.yaml"))
-	for _, part := range []string{"0.0.0.0:9789", "ingressNginx: true", "name: ci", "asn: 64500", fmt.Sprintf("%x", sha256.Sum256([]byte(metricsToken)))} {
+	for _, part := range []string{
+		"0.0.0.0:9789", "ingressNginx: true", "name: ci", "asn: 64500", fmt.Sprintf("%x", sha256.Sum256([]byte(metricsToken))),
+	} {
 		if !strings.Contains(written, part) {
 			t.Errorf("no %q in:\n%s", part, written)
 		}
 	}
 	node.assertFileModes(map[string]os.FileMode{"green.kubeconfig": 0o640})
-	node.assertFileModes(map[string]os.FileMode{"headgate.yaml": 0o644, "kubeconfig": 0o640, "gossip.key": 0o640, "bgp.password": 0o640, "dns.env": 0o640})
+	node.assertFileModes(map[string]os.FileMode{
+		"headgate.yaml": 0o644, "kubeconfig": 0o640, "gossip.key": 0o640, "bgp.password": 0o640, "dns.env": 0o640,
+	})
 	if got := product.Read(t, dnsFile); got != "HETZNER_Token="+dnsToken+"\n" {
 		t.Errorf("dns.env holds %q", got)
 	}
@@ -128,7 +135,8 @@ func TestTheRoleBalancesAControlPlaneBeforeItExists(t *testing.T) {
 func (s *controlNode) assertConfigValid(host string) {
 	s.t.Helper()
 	file := filepath.Join(s.dir, host, "headgate.yaml")
-	if out, err := exec.CommandContext(s.t.Context(), binary, "rbac", "--config", file).CombinedOutput(); err != nil { // runs the binary under test
+	// runs the binary under test
+	if out, err := exec.CommandContext(s.t.Context(), binary, "rbac", "--config", file).CombinedOutput(); err != nil {
 		s.t.Errorf("%v\n%s", err, out)
 	}
 	// The command contacts the configured API server and name servers, so it gets an empty network namespace.
@@ -192,7 +200,9 @@ func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 		}
 	}
 	applyChange("a key that the daemon can reload", "maxBodySize", "9MiB", "")
-	if out, err := exec.CommandContext(t.Context(), binary, "reload", "--dry-run", "--config", file).CombinedOutput(); err != nil || string(out) != "nothing changed\n" { // runs the binary under test
+	// runs the binary under test
+	if out, err := exec.CommandContext(t.Context(), binary, "reload", "--dry-run", "--config", file).CombinedOutput(); err != nil ||
+		string(out) != "nothing changed\n" {
 		t.Errorf("the role did not reload the daemon: %v\n%s", err, out)
 	}
 	applyChange("a key that the daemon reads only at startup", "metrics", map[string]any{"listen": product.FreeAddress(t)}, "headgate")
@@ -273,10 +283,14 @@ func TestRoleExplainsInvalidVariables(t *testing.T) {
 		vars        map[string]any
 		wantMessage string
 	}{
-		"nothing":  {map[string]any{}, "Nothing to serve"},
-		"token":    {map[string]any{"edge_api_server": "https://10.0.0.1:6443"}, "edge_api_server needs edge_api_ca and edge_api_token"},
-		"iface":    {map[string]any{"edge_kubeconfig": "x", "edge_vips": []string{"192.0.2.10"}, "edge_gossip_key": "x"}, "edge_vips needs edge_interface"},
-		"key":      {map[string]any{"edge_kubeconfig": "x", "edge_vips": []string{"192.0.2.10"}, "edge_interface": "eth0"}, "need edge_gossip_key"},
+		"nothing": {map[string]any{}, "Nothing to serve"},
+		"token":   {map[string]any{"edge_api_server": "https://10.0.0.1:6443"}, "edge_api_server needs edge_api_ca and edge_api_token"},
+		"iface": {
+			map[string]any{"edge_kubeconfig": "x", "edge_vips": []string{"192.0.2.10"}, "edge_gossip_key": "x"}, "edge_vips needs edge_interface",
+		},
+		"key": {
+			map[string]any{"edge_kubeconfig": "x", "edge_vips": []string{"192.0.2.10"}, "edge_interface": "eth0"}, "need edge_gossip_key",
+		},
 		"checksum": {map[string]any{"edge_kubeconfig": "x", "edge_package": "https://example.com/x.deb"}, "needs edge_package_checksum"},
 		"http":     {map[string]any{"edge_kubeconfig": "x", "edge_package": "http://example.com/x.deb"}, "write https://"},
 		"good":     {map[string]any{"edge_config": map[string]any{"manifests": []string{"/srv"}}}, ""},

@@ -17,7 +17,9 @@ import (
 func startTwoHosts(t *testing.T) (*controlNode, *viplab.Lab) {
 	t.Helper()
 	node := newControlNode(t, "edge1", "edge2")
-	lab := viplab.New(t, viplab.Config{Binary: binary, Proxy: viplab.GenerateProxy(t, binary), Hosts: node.hosts, VIPs: viplab.Web("preemptDelay: 0s")})
+	lab := viplab.New(t, viplab.Config{
+		Binary: binary, Proxy: viplab.GenerateProxy(t, binary), Hosts: node.hosts, VIPs: viplab.Web("preemptDelay: 0s"),
+	})
 	lab.Start(t)
 	configFiles := map[string]string{}
 	for _, h := range lab.Hosts {

@@ -50,7 +50,8 @@ const advertisements = "{vips: [shared]}, {vips: [owned], from: owner}"
 // host, proxy or router look dead. The first host has the highest priority, and is therefore the preferred owner of the VIPs.
 func newLabWithLongTimeouts(t *testing.T, proxy *viplab.Proxy, labConfig viplab.Config) *viplab.Lab {
 	t.Helper()
-	labConfig.Binary, labConfig.Proxy, labConfig.PeerSettings = headgateBinary, proxy, "bfd: true, bfdInterval: 200ms, bfdMultiplier: 40, holdTime: 90s"
+	labConfig.Binary, labConfig.Proxy, labConfig.PeerSettings = headgateBinary, proxy,
+		"bfd: true, bfdInterval: 200ms, bfdMultiplier: 40, holdTime: 90s"
 	l := viplab.New(t, labConfig)
 	for _, h := range l.Hosts {
 		h.Settings = []string{"heartbeat: 200ms", "misses: 40", "proxyTimeout: 10s"}

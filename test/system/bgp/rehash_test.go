@@ -41,7 +41,8 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 		for _, flow := range flows {
 			source := flow.Source
 			if err := flow.RoundTrip(t.Context()); err != nil || flow.Source != source {
-				t.Fatalf("after %s, %s to %s: the pod saw %s, and now %s: %v", event, flow.LocalAddr().Network(), flow.RemoteAddr(), source, flow.Source, err)
+				t.Fatalf("after %s, %s to %s: the pod saw %s, and now %s: %v",
+					event, flow.LocalAddr().Network(), flow.RemoteAddr(), source, flow.Source, err)
 			}
 		}
 	}

@@ -49,7 +49,8 @@ func TestAnsibleInstallsTheRPM(t *testing.T) {
 		{"an unsigned file", func(t *testing.T) { installAndCheck(t, newVersion, map[string]any{"edge_package": l.rpm(newVersion)}) }},
 		{"an older file is left aside", func(t *testing.T) { installAndCheck(t, newVersion, map[string]any{"edge_package": l.rpm(oldVersion)}) }},
 		{"with a key, an unsigned file is refused", func(t *testing.T) {
-			out, err := ansible.runPlaybook(t, playbookArgs(t, map[string]any{"edge_package": l.rpm(oldVersion), "edge_allow_downgrade": true, "edge_package_key": publicKey})...)
+			out, err := ansible.runPlaybook(t,
+				playbookArgs(t, map[string]any{"edge_package": l.rpm(oldVersion), "edge_allow_downgrade": true, "edge_package_key": publicKey})...)
 			if err == nil || !strings.Contains(out, "is not signed") {
 				t.Errorf("%v\n%s", err, lastLines(out, 60))
 			}
@@ -77,7 +78,9 @@ func (l lab) buildSignedPackages(t *testing.T) (signed lab, publicKey string) {
 		t.Fatal(err)
 	}
 	signed = l.rebuild(t, signedVersion, fmt.Sprintf("export SIGNING_KEY=%q NFPM_PASSPHRASE=open-sesame", filepath.Join(home, "secret.asc")))
-	err = shell(t.Context(), home, `ar x "$1" && cat debian-binary control.tar.gz data.tar.gz | gpg --homedir . --no-autostart --verify _gpgorigin -`, signed.deb(signedVersion))
+	err = shell(t.Context(), home,
+		`ar x "$1" && cat debian-binary control.tar.gz data.tar.gz | gpg --homedir . --no-autostart --verify _gpgorigin -`,
+		signed.deb(signedVersion))
 	if err != nil {
 		t.Errorf("the signature of the deb: %v", err)
 	}
@@ -103,6 +106,7 @@ func (h *host) serveFileOverHTTPS(t *testing.T, file string) (url, checksum stri
 	server.StartTLS()
 	t.Cleanup(server.Close)
 	h.write(t, "/etc/hosts", "127.0.0.1 localhost\n"+serverAddress+" example.com\n") // httptest's certificate is for example.com
-	h.write(t, "/etc/ssl/certs/ca-certificates.crt", string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
+	h.write(t, "/etc/ssl/certs/ca-certificates.crt",
+		string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})))
 	return "https://example.com/" + filepath.Base(file), fmt.Sprintf("sha256:%x", sha256.Sum256(content))
 }

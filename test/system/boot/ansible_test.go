@@ -56,7 +56,8 @@ func newControlNode(t *testing.T, l lab, hosts ...*host) *controlNode {
 	if *debian != "12" {
 		c.binDir = newest.BinDir(t)
 	}
-	if err := os.CopyFS(filepath.Join(c.dir, "ansible_collections", "headgate", "edge"), os.DirFS(filepath.Join(l.source(), "ansible"))); err != nil {
+	if err := os.CopyFS(filepath.Join(c.dir, "ansible_collections", "headgate", "edge"),
+		os.DirFS(filepath.Join(l.source(), "ansible"))); err != nil {
 		t.Fatal(err)
 	}
 	addresses := map[string]any{}
@@ -88,7 +89,8 @@ func (c *controlNode) writePairVariables(t *testing.T, kubeconfig string) {
 		"edge_config": map[string]any{"vip": map[string]any{"preemptDelay": "1s"}},
 	})
 	c.writeJSON(t, "group_vars/edge/vault.json", map[string]any{"edge_gossip_key": c.secrets["gossip key"], "edge_kubeconfig": kubeconfig})
-	if err := shell(t.Context(), c.dir, `ANSIBLE_HOME=$PWD/home ansible-vault encrypt --vault-password-file password group_vars/edge/vault.json`); err != nil {
+	err := shell(t.Context(), c.dir, `ANSIBLE_HOME=$PWD/home ansible-vault encrypt --vault-password-file password group_vars/edge/vault.json`)
+	if err != nil {
 		t.Fatal(err)
 	}
 }
@@ -159,10 +161,14 @@ func (c *controlNode) mustRunPlaybook(t *testing.T, arguments ...string) string 
 // runPlaybook runs a playbook with --diff and -vvv, so that a leaked secret would appear in the output.
 func (c *controlNode) runPlaybook(t *testing.T, arguments ...string) (string, error) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), filepath.Join(c.binDir, "ansible-playbook"), append([]string{"-i", "inventory.json", "--vault-password-file", "password", "--diff", "-vvv"}, arguments...)...) // the test chooses the arguments
+	// the test chooses the arguments
+	cmd := exec.CommandContext(t.Context(), filepath.Join(c.binDir, "ansible-playbook"),
+		append([]string{"-i", "inventory.json", "--vault-password-file", "password", "--diff", "-vvv"}, arguments...)...)
 	cmd.Dir = c.dir
-	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+c.dir, "ANSIBLE_HOME="+filepath.Join(c.dir, "home"), "HOME="+c.dir, "ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "PATH="+c.binDir+":"+os.Getenv("PATH"),
-		"ANSIBLE_SSH_ARGS=-F none -i "+filepath.Join(c.dir, "id")+" -o UserKnownHostsFile="+filepath.Join(c.dir, "known")+" -o ControlMaster=auto -o ControlPersist=20s")
+	cmd.Env = append(os.Environ(), "ANSIBLE_COLLECTIONS_PATH="+c.dir, "ANSIBLE_HOME="+filepath.Join(c.dir, "home"), "HOME="+c.dir,
+		"ANSIBLE_NOCOLOR=1", "ANSIBLE_PIPELINING=1", "PATH="+c.binDir+":"+os.Getenv("PATH"),
+		"ANSIBLE_SSH_ARGS=-F none -i "+filepath.Join(c.dir, "id")+" -o UserKnownHostsFile="+filepath.Join(c.dir, "known")+
+			" -o ControlMaster=auto -o ControlPersist=20s")
 	// Run Ansible in its own session. If the kernel shares the CPU by session (autogroup), all tests together would otherwise get only as
 	// much CPU time as a single service of a booted host.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

@@ -86,7 +86,8 @@ func (p *pair) startRouter(t *testing.T, software viplab.Software, address strin
 	netns.Veth(t, netns.End{Namespace: router.Namespace, Interface: "eth0"}, netns.End{Namespace: router.Namespace, Interface: port})
 	testNamespace, err := os.Open("/proc/thread-self/ns/net") // not /proc/self: the main thread may be in another network namespace
 	product.Must(t, err)
-	product.Must(t, errors.Join(router.Namespace.Netlink().LinkSetNsFd(router.Namespace.Link(t, port), int(testNamespace.Fd())), testNamespace.Close()))
+	product.Must(t,
+		errors.Join(router.Namespace.Netlink().LinkSetNsFd(router.Namespace.Link(t, port), int(testNamespace.Fd())), testNamespace.Close()))
 	router.Namespace.AddAddress(t, "eth0", netip.MustParsePrefix(address+"/24"))
 	for _, iface := range []string{"all", "eth0"} {
 		router.Namespace.Sysctl(t, "net/ipv4/conf/"+iface+"/send_redirects", "0")
@@ -94,7 +95,9 @@ func (p *pair) startRouter(t *testing.T, software viplab.Software, address strin
 	product.Must(t, shell(t.Context(), "", `ip link set "$2" master "$1" up; for a in "${@:4}"; do ip route add "$a" via "$3"; done`,
 		append([]string{bridge, port, address}, routedAddresses...)...))
 	for _, h := range p.hosts {
-		router.Neighbors = append(router.Neighbors, viplab.Neighbor{Address: netip.MustParseAddr(h.address), ASN: viplab.HostASN, Password: "sesame", BFD: true})
+		router.Neighbors = append(router.Neighbors, viplab.Neighbor{
+			Address: netip.MustParseAddr(h.address), ASN: viplab.HostASN, Password: "sesame", BFD: true,
+		})
 	}
 	router.Start(t)
 	return router
@@ -258,7 +261,8 @@ func openHTTP3(t *testing.T) (probe func() error) {
 	product.Must(t, err)
 	t.Cleanup(func() { _ = conn.CloseWithError(0, "") })
 	request := httpclient.Request{
-		Method: http.MethodPost, URL: "https://" + hostName + "/", Body: strings.Repeat("x", payloadBytes), Via: new(http3.Transport).NewClientConn(conn),
+		Method: http.MethodPost, URL: "https://" + hostName + "/", Body: strings.Repeat("x", payloadBytes),
+		Via: new(http3.Transport).NewClientConn(conn),
 	}
 	return func() error {
 		got := httpclient.Client{Timeout: bootTimeout}.Do(t.Context(), request)

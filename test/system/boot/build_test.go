@@ -28,7 +28,9 @@ func (l lab) buildPackages(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	releasePackagesDir, err := cachedFolder("headgate-"+*release, []string{oldVersion}, func(dir string) error { return l.buildRelease(ctx, dir) })
+	releasePackagesDir, err := cachedFolder("headgate-"+*release, []string{oldVersion}, func(dir string) error {
+		return l.buildRelease(ctx, dir)
+	})
 	if err != nil {
 		return err
 	}
@@ -49,7 +51,8 @@ const shareBuildCache = `cp ../source/scripts/go-env.sh scripts/
 func (l lab) buildRelease(ctx context.Context, outDir string) error {
 	commit := releases[*release].commit
 	if err := shell(ctx, "../../..", `git cat-file -e "$1"`, commit); err != nil {
-		return fmt.Errorf("release %s is built from commit %s, which this checkout lacks: run 'git fetch --unshallow', or clone the whole history", *release, commit)
+		return fmt.Errorf("release %s is built from commit %s, which this checkout lacks: run 'git fetch --unshallow', "+
+			"or clone the whole history", *release, commit)
 	}
 	dir, err := os.MkdirTemp(l.dir, "release-")
 	if err != nil {
@@ -66,7 +69,8 @@ func (l lab) buildRelease(ctx context.Context, outDir string) error {
 
 // build builds the source in dir, and writes the packages to dir/dist. setupScript runs first in the same shell, for example "umask 022".
 func (l lab) build(ctx context.Context, dir, version, setupScript string) error {
-	return shell(ctx, dir, setupScript+`; PACKAGE_VERSION=$1 SOURCE_DATE_EPOCH=1700000000 ARCHES=$2 NFPM=$3 packaging/build.sh`, version, runtime.GOARCH, l.nfpm())
+	return shell(ctx, dir, setupScript+`; PACKAGE_VERSION=$1 SOURCE_DATE_EPOCH=1700000000 ARCHES=$2 NFPM=$3 packaging/build.sh`, version,
+		runtime.GOARCH, l.nfpm())
 }
 
 // rebuild builds the working tree again in another folder, and returns a lab whose repository holds the new packages.

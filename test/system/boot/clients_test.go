@@ -63,7 +63,9 @@ func allProbes() []featureProbe {
 var errBannedClientServed = errors.New("the banned client was served")
 
 func (s *site) transportFor(probe featureProbe) *http.Transport {
-	transport := httpclient.Client{HTTP: probe.target, HTTPS: probe.target, From: probe.clientIP, TLS: &tls.Config{RootCAs: s.roots}, Gzip: true}.Transport()
+	transport := httpclient.Client{
+		HTTP: probe.target, HTTPS: probe.target, From: probe.clientIP, TLS: &tls.Config{RootCAs: s.roots}, Gzip: true,
+	}.Transport()
 	transport.DisableKeepAlives = !probe.keepAlive
 	return transport
 }

@@ -63,7 +63,9 @@ func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*t
 		t.Fatal(err)
 	}
 	dir := filepath.Join(l.dir, name)
-	h := &host{name: name, address: fmt.Sprintf("10.77.0.%d", lastOctet), root: filepath.Join(dir, "root"), console: filepath.Join(dir, "console")}
+	h := &host{
+		name: name, address: fmt.Sprintf("10.77.0.%d", lastOctet), root: filepath.Join(dir, "root"), console: filepath.Join(dir, "console"),
+	}
 	for _, d := range []string{h.root, filepath.Join(dir, "upper"), filepath.Join(dir, "work")} {
 		if err := os.MkdirAll(d, 0o755); err != nil {
 			t.Fatal(err)
@@ -93,7 +95,8 @@ func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*t
 	h.boot(t, l)
 	t.Cleanup(func() {
 		if t.Failed() {
-			out, _ := h.run(context.WithoutCancel(t.Context()), "journalctl", "--no-pager", "-o", "short-precise", "-n", "150", "-u", "headgate*", "-u", "nginx")
+			out, _ := h.run(context.WithoutCancel(t.Context()), "journalctl", "--no-pager", "-o", "short-precise", "-n", "150", "-u",
+				"headgate*", "-u", "nginx")
 			t.Logf("journal of %s:\n%s", name, out)
 		}
 		h.powerOff()

@@ -43,7 +43,8 @@ func (s *clusterSite) testClusterRebuild(t *testing.T) {
 
 	time.Sleep(40 * time.Second) // headgate drops an endpoint that it could not connect to for 30 s
 	s.deploy(t, "payroll")
-	if payrollIPs := s.podAddresses(t, "payroll"); !slices.ContainsFunc(payrollIPs, func(a string) bool { return slices.Contains(shopIPs, a) }) {
+	payrollIPs := s.podAddresses(t, "payroll")
+	if !slices.ContainsFunc(payrollIPs, func(a string) bool { return slices.Contains(shopIPs, a) }) {
 		t.Fatalf("the test needs a reused address, but the shop had %v and payroll has %v", shopIPs, payrollIPs)
 	}
 	s.assertNeverReachesPayroll(t)

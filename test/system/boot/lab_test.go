@@ -98,7 +98,8 @@ func runInOwnProcess(t *testing.T) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), self, "-test.v", "-test.run=^"+t.Name()+"$", "-debian="+*debian, "-from="+*release, fmt.Sprint("-variants=", *variants))
+	cmd := exec.CommandContext(t.Context(), self, "-test.v", "-test.run=^"+t.Name()+"$", "-debian="+*debian, "-from="+*release,
+		fmt.Sprint("-variants=", *variants))
 	cmd.Args = append(cmd.Args, "-kubernetes="+*kubernetesRelease)
 	if end, ok := t.Deadline(); ok { // the child must time out first, so that the parent can still print its output
 		cmd.Args = append(cmd.Args, "-test.timeout="+(time.Until(end)*95/100).String())
@@ -119,7 +120,8 @@ func runInOwnProcess(t *testing.T) bool {
 	case !strings.Contains(out.String(), "--- PASS: "+t.Name()+" "):
 		t.Fatalf("its own process did not run it:\n%s", &out)
 	}
-	t.Logf("in its own process, with %s of CPU time:\n%s", (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Round(time.Second), &out)
+	t.Logf("in its own process, with %s of CPU time:\n%s",
+		(cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Round(time.Second), &out)
 	return true
 }
 

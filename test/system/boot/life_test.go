@@ -150,7 +150,8 @@ func (a *hostLifecycle) testDoctor(t *testing.T) {
 	for line := range strings.Lines(out) {
 		// Some warnings are expected: the test network has no name server, test tokens last only an hour, and containers have a low limit of
 		// open files.
-		causedByTestSetup := strings.HasPrefix(line, "warn  dns ") || strings.Contains(line, "the token expires") || strings.HasPrefix(line, "warn  limits ")
+		causedByTestSetup := strings.HasPrefix(line, "warn  dns ") || strings.Contains(line, "the token expires") ||
+			strings.HasPrefix(line, "warn  limits ")
 		causedByDebian12 := strings.Contains(line, "nginx 1.22.1 delays HTTP/2 response headers")
 		if strings.HasPrefix(line, "warn") && !causedByTestSetup && !causedByDebian12 {
 			t.Errorf("on a host that serves doctor finds:\n%s", out)
@@ -163,7 +164,8 @@ func (a *hostLifecycle) testDoctor(t *testing.T) {
 	}
 	a.mustRun(t, "chmod 0600 /etc/headgate/kubeconfig")
 	const fix = "chgrp headgate /etc/headgate/kubeconfig && chmod 0640 /etc/headgate/kubeconfig"
-	if out := a.mustFail(t, "headgate doctor 2>&1"); !strings.Contains(out, "cannot read /etc/headgate/kubeconfig") || !strings.Contains(out, "-> "+fix) {
+	if out := a.mustFail(t, "headgate doctor 2>&1"); !strings.Contains(out, "cannot read /etc/headgate/kubeconfig") ||
+		!strings.Contains(out, "-> "+fix) {
 		t.Errorf("doctor does not tell of a kubeconfig that the daemon cannot read:\n%s", out)
 	}
 	a.mustRun(t, fix+" && headgate doctor")
@@ -173,7 +175,9 @@ var exposurePattern = regexp.MustCompile(`Overall exposure level for (\S+): ([0-
 
 // testHardening checks the units' sandboxing. `systemd-analyze security` scores the exposure from 0 (best) to 10.
 func (a *hostLifecycle) testHardening(t *testing.T) {
-	for unit, maxScore := range map[string]float64{"headgate.service": 1.8, "headgate-proxy.service": 1.8, "headgate-stream.service": 1.8, "headgate-vip.service": 2.5} {
+	for unit, maxScore := range map[string]float64{
+		"headgate.service": 1.8, "headgate-proxy.service": 1.8, "headgate-stream.service": 1.8, "headgate-vip.service": 2.5,
+	} {
 		out := a.mustRun(t, "systemd-analyze security --no-pager "+unit+" | tail -n 1")
 		match := exposurePattern.FindStringSubmatch(out)
 		if match == nil {
@@ -185,7 +189,8 @@ func (a *hostLifecycle) testHardening(t *testing.T) {
 		}
 	}
 	// ps truncates a long user name and appends "+".
-	if user := strings.TrimSpace(a.mustRun(t, `ps -o user= -p "$(systemctl show --value -p MainPID headgate-proxy)"`)); !strings.HasPrefix("headgate-proxy", strings.TrimSuffix(user, "+")) {
+	user := strings.TrimSpace(a.mustRun(t, `ps -o user= -p "$(systemctl show --value -p MainPID headgate-proxy)"`))
+	if !strings.HasPrefix("headgate-proxy", strings.TrimSuffix(user, "+")) {
 		t.Errorf("nginx's master runs as %q", user)
 	}
 	// A compromised nginx worker must not be able to read these paths.
@@ -238,7 +243,8 @@ func (a *hostLifecycle) testDaemonDies(t *testing.T) {
 // testDaemonHangs freezes the daemon. systemd's watchdog must restart it, and the journal must contain a goroutine dump.
 func (a *hostLifecycle) testDaemonHangs(t *testing.T) {
 	const dropInFile = "/run/systemd/system/headgate.service.d/watchdog.conf"
-	a.mustRun(t, "mkdir -p "+filepath.Dir(dropInFile)+" && printf '[Service]\\nWatchdogSec=3s\\n' > "+dropInFile+" && systemctl daemon-reload && systemctl restart headgate")
+	a.mustRun(t, "mkdir -p "+filepath.Dir(dropInFile)+" && printf '[Service]\\nWatchdogSec=3s\\n' > "+dropInFile+
+		" && systemctl daemon-reload && systemctl restart headgate")
 	assertNoLossDuring(t, a.address, "a daemon that hangs", func() {
 		pid := a.mainPID(t, "headgate")
 		a.mustRun(t, "kill -STOP "+pid)
@@ -268,7 +274,9 @@ func (h *host) awaitReady(t *testing.T) {
 }
 
 func (a *hostLifecycle) testProxyRestarts(t *testing.T) {
-	for _, command := range []string{"systemctl restart headgate-proxy", "systemctl reload headgate-proxy", "headgate proxy upgrade", "headgate proxy upgrade"} {
+	for _, command := range []string{
+		"systemctl restart headgate-proxy", "systemctl reload headgate-proxy", "headgate proxy upgrade", "headgate proxy upgrade",
+	} {
 		assertNoLossDuring(t, a.address, command, func() { a.mustRun(t, command) })
 	}
 	a.awaitReady(t)
@@ -380,7 +388,9 @@ func (a *hostLifecycle) testRebootWithInvalidConfig(t *testing.T) {
 			t.Errorf("%s restarts of %s", n, unit)
 		}
 	}
-	assertNoLossDuring(t, a.address, "restart of the proxy with a mistake in the configuration", func() { a.mustRun(t, "systemctl restart headgate-proxy") })
+	assertNoLossDuring(t, a.address, "restart of the proxy with a mistake in the configuration", func() {
+		a.mustRun(t, "systemctl restart headgate-proxy")
+	})
 	a.write(t, "/etc/headgate/headgate.yaml", validConfig)
 	a.mustRun(t, "systemctl reload headgate")
 	a.awaitReady(t)

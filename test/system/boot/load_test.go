@@ -55,7 +55,8 @@ func (l *traffic) stop(t *testing.T, event string) (failed int) {
 	t.Helper()
 	result := l.Stop()
 	l.result = result
-	t.Logf("%s: %d of %d requests failed, the slowest good one took %s", event, result.Failed, result.Requests, result.Latency(1).Round(time.Millisecond))
+	t.Logf("%s: %d of %d requests failed, the slowest good one took %s",
+		event, result.Failed, result.Requests, result.Latency(1).Round(time.Millisecond))
 	for _, response := range result.Failures[:min(result.Failed, 5)] {
 		t.Logf("%s: %s", response.Sent.Format("15:04:05.000"), response)
 	}

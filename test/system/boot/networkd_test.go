@@ -14,7 +14,10 @@ func (p *pair) testNetworkdReconfigure(t *testing.T) {
 	for _, tc := range []struct{ name, script string }{
 		{"networkctl reconfigure", "networkctl reconfigure host0"},
 		{"networkctl reconfigure three times", "for i in 1 2 3; do networkctl reconfigure host0; done"},
-		{"a file that changed, and networkctl reload", "printf '[Link]\\nMTUBytes=1400\\n' >> /etc/systemd/network/10-host0.network && networkctl reload"},
+		{
+			"a file that changed, and networkctl reload",
+			"printf '[Link]\\nMTUBytes=1400\\n' >> /etc/systemd/network/10-host0.network && networkctl reload",
+		},
 		{"restart of networkd", "systemctl restart systemd-networkd"},
 	} {
 		p.awaitOwner(t, owner)

@@ -73,7 +73,8 @@ func (h *host) testOpenRestyInstalledLater(t *testing.T, l lab) {
 	l.addFakeOpenResty(t)
 	assertProxyBinary := func(want string) {
 		t.Helper()
-		if line := h.mustRun(t, `tr '\0' ' ' </proc/$(systemctl show --value -p MainPID headgate-proxy)/cmdline`); !strings.Contains(line, "master process "+want+" ") {
+		line := h.mustRun(t, `tr '\0' ' ' </proc/$(systemctl show --value -p MainPID headgate-proxy)/cmdline`)
+		if !strings.Contains(line, "master process "+want+" ") {
 			t.Errorf("%q runs, want %s", line, want)
 		}
 		assertLargeUploadWorks(t, h.address)

@@ -13,7 +13,9 @@ import (
 // The files must be identical. The test is not parallel, so that the compiler finishes before the other tests boot their hosts.
 func TestThePackageIsReproducible(t *testing.T) {
 	rebuilt := baseLab.rebuild(t, newVersion, "umask 077; export TZ=Asia/Tokyo")
-	if err := shell(t.Context(), "", `cmp "$1" "$2"; cmp "$3" "$4"`, baseLab.deb(newVersion), rebuilt.deb(newVersion), baseLab.rpm(newVersion), rebuilt.rpm(newVersion)); err != nil {
+	err := shell(t.Context(), "", `cmp "$1" "$2"; cmp "$3" "$4"`, baseLab.deb(newVersion), rebuilt.deb(newVersion), baseLab.rpm(newVersion),
+		rebuilt.rpm(newVersion))
+	if err != nil {
 		t.Error(err)
 	}
 }
@@ -44,7 +46,8 @@ func TestConffilesNeverChange(t *testing.T) {
 	const want = `e5d103a75fc581c3cdca54f8c219dd24e82ce5b044b639eb2a406bcee17f2b3c  etc/logrotate.d/headgate
 fb62c152f19cbc93488c349a4c1a81c43fdfe600f861763e315a81b5b2391c1e  etc/needrestart/conf.d/40-headgate.conf
 `
-	list := exec.CommandContext(t.Context(), "sh", "-ec", `dpkg-deb -R "$0" . && cut -c2- DEBIAN/conffiles | sort | xargs sha256sum`, baseLab.deb(newVersion))
+	list := exec.CommandContext(t.Context(), "sh", "-ec", `dpkg-deb -R "$0" . && cut -c2- DEBIAN/conffiles | sort | xargs sha256sum`,
+		baseLab.deb(newVersion))
 	list.Dir = t.TempDir()
 	if got, err := list.CombinedOutput(); err != nil || string(got) != want {
 		t.Errorf("the conffiles are (%v):\n%swant:\n%sShip other content under another name.", err, got, want)
@@ -90,10 +93,13 @@ func TestPackageContainsRequiredFiles(t *testing.T) {
 	}
 	for _, file := range []string{
 		"/usr/bin/headgate", "/usr/share/headgate/headgate.yaml", "/usr/lib/systemd/system/headgate.service",
-		"/usr/lib/systemd/system/headgate-proxy.service", "/usr/lib/systemd/system/headgate-vip.service", "/usr/lib/systemd/system/headgate-stream.service",
+		"/usr/lib/systemd/system/headgate-proxy.service", "/usr/lib/systemd/system/headgate-vip.service",
+		"/usr/lib/systemd/system/headgate-stream.service",
 		"/usr/share/man/man1/headgate-run.1.gz", "/usr/share/bash-completion/completions/headgate",
-		"/usr/share/doc/headgate/rbac.yaml", "/usr/share/doc/headgate/crd.yaml", "/usr/share/doc/headgate/examples/shop.yaml", "/usr/share/doc/headgate/third-party-licenses.gz",
-		"/usr/share/polkit-1/rules.d/50-headgate.rules", "/etc/logrotate.d/headgate", "/usr/share/headgate/alerts.yaml", "/usr/share/headgate/grafana.json",
+		"/usr/share/doc/headgate/rbac.yaml", "/usr/share/doc/headgate/crd.yaml", "/usr/share/doc/headgate/examples/shop.yaml",
+		"/usr/share/doc/headgate/third-party-licenses.gz",
+		"/usr/share/polkit-1/rules.d/50-headgate.rules", "/etc/logrotate.d/headgate", "/usr/share/headgate/alerts.yaml",
+		"/usr/share/headgate/grafana.json",
 		"/usr/share/headgate/plugins/ban.lua", "/usr/share/headgate/plugins/ban.test.yaml",
 	} {
 		if !strings.Contains(string(out), " ."+file+"\n") {

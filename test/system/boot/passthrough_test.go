@@ -45,7 +45,9 @@ func startTLSBackend(t *testing.T) *httptest.Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: http.NotFoundHandler(), ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0)}}
+	server := &httptest.Server{
+		Listener: listener, Config: &http.Server{Handler: http.NotFoundHandler(), ErrorLog: slog.NewLogLogger(slog.DiscardHandler, 0)},
+	}
 	server.StartTLS()
 	t.Cleanup(server.Close)
 	return server

@@ -36,8 +36,10 @@ func TestNginxAlreadyRunning(t *testing.T) {
 
 	const conflictMessage, fixCommand = "0.0.0.0:80 is taken by nginx (PID ", "systemctl disable --now nginx.service"
 	for diagnostic, command := range map[string]string{
-		"status": "headgate status", "journal": "journalctl -u headgate -o cat --no-pager", "systemctl status": "systemctl show --value -p StatusText headgate",
-		"doctor": "headgate doctor", "doctor of another user": "setpriv --reuid=headgate --regid=headgate --init-groups headgate doctor",
+		"status": "headgate status", "journal": "journalctl -u headgate -o cat --no-pager",
+		"systemctl status":       "systemctl show --value -p StatusText headgate",
+		"doctor":                 "headgate doctor",
+		"doctor of another user": "setpriv --reuid=headgate --regid=headgate --init-groups headgate doctor",
 	} {
 		lastOutput := ""
 		eventually(t, bootTimeout, diagnostic+" to name who has the port", func() bool {

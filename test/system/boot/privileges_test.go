@@ -97,7 +97,8 @@ func (h *host) testRootCommandsDropPrivileges(t *testing.T) {
 	if out := h.mustFail(t, "headgate doctor 2>&1"); !strings.Contains(out, "-> rm /run/headgate/proxy") {
 		t.Errorf("doctor does not tell of the link:\n%s", out)
 	}
-	h.mustRun(t, "systemctl stop headgate-proxy; rm /run/headgate/proxy && mv /run/headgate/aside /run/headgate/proxy && systemctl start headgate-proxy")
+	h.mustRun(t,
+		"systemctl stop headgate-proxy; rm /run/headgate/proxy && mv /run/headgate/aside /run/headgate/proxy && systemctl start headgate-proxy")
 	awaitServing(t, h.address, bootTimeout)
 	assertLargeUploadWorks(t, h.address)
 	h.awaitReady(t)

@@ -78,7 +78,8 @@ func (a *hostLifecycle) testPodRoutes(t *testing.T) {
 	if out := a.mustRun(t, "headgate vip status"); !strings.Contains(out, "1 to pods installed") {
 		t.Errorf("headgate vip status:\n%s", out)
 	}
-	if out := a.mustFail(t, "headgate vip status --set vip.interface=host0 --set vip.addresses="+sharedAddress); !strings.Contains(out, "restart headgate-vip") {
+	if out := a.mustFail(t, "headgate vip status --set vip.interface=host0 --set vip.addresses="+sharedAddress); !strings.Contains(out,
+		"restart headgate-vip") {
 		t.Errorf("headgate vip status after a VIP was added:\n%s", out)
 	}
 	a.mustFail(t, "headgate drain")
@@ -96,7 +97,9 @@ func (a *hostLifecycle) testPodRoutes(t *testing.T) {
 		})
 	}
 	assertNoLossDuring(t, a.address, "restart of networkd", func() { a.mustRun(t, "systemctl restart systemd-networkd") })
-	for _, script := range []string{"networkctl reconfigure host0", "networkctl down host0 && networkctl up host0", "ip route flush proto 171"} {
+	for _, script := range []string{
+		"networkctl reconfigure host0", "networkctl down host0 && networkctl up host0", "ip route flush proto 171",
+	} {
 		a.mustRun(t, script)
 		a.awaitRoute(t)
 		awaitServing(t, a.address, bootTimeout)

@@ -81,7 +81,8 @@ func (l lab) createYumRepository(t *testing.T) {
 	t.Helper()
 	dir := t.TempDir()
 	for _, stub := range stubPackages {
-		nfpmConfig := fmt.Sprintf("{name: %s, version: %s, arch: noarch, maintainer: headgate developers, description: a stand-in, provides: [%q]}\n", stub[0], stub[1], stub[2])
+		nfpmConfig := fmt.Sprintf("{name: %s, version: %s, arch: noarch, maintainer: headgate developers, description: a stand-in, "+
+			"provides: [%q]}\n", stub[0], stub[1], stub[2])
 		if stub[2] == "" {
 			nfpmConfig = strings.Replace(nfpmConfig, `, provides: [""]`, "", 1)
 		}
@@ -170,7 +171,8 @@ func (r *rpmHost) changeVersion(t *testing.T, command, version string) {
 
 // testNginxUpgrade replaces nginx's binary during a dnf transaction. The daemon must start the new binary, but only after the transaction.
 func (r *rpmHost) testNginxUpgrade(t *testing.T) {
-	r.write(t, "/root/update.sh", "cp -a /usr/sbin/nginx /usr/sbin/nginx.new && mv /usr/sbin/nginx.new /usr/sbin/nginx && "+checkUpdatePendingScript)
+	r.write(t,
+		"/root/update.sh", "cp -a /usr/sbin/nginx /usr/sbin/nginx.new && mv /usr/sbin/nginx.new /usr/sbin/nginx && "+checkUpdatePendingScript)
 	r.write(t, "/root/update.yaml", "{name: update, version: 1.0.0, arch: noarch, scripts: {preinstall: update.sh}}")
 	if err := shell(t.Context(), r.path("/root"), `"$1" package -f update.yaml -p rpm -t update.rpm`, currentLab().nfpm()); err != nil {
 		t.Fatal(err)

@@ -119,7 +119,8 @@ func (p *pair) addPool(t *testing.T) {
 			"loadBalancer: {pools: [{name: lan, addresses: ["+balancerAddress+"-"+gatewayAddress+"]}]}\n")
 		h.mustRun(t, "systemctl reload headgate")
 		h.write(t, "/etc/headgate/manifests/pooled.yaml", fmt.Sprintf(poolManifests,
-			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: tlsServer.Certificate().Raw}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
+			pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: tlsServer.Certificate().Raw}),
+			pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})))
 	}
 	// Wait until each host listens on the new ports. Requests would only test the host that holds the addresses, and the other host may
 	// finish its reload many seconds later. `headgate status --wait` cannot be used, because release 0.2 lacks it.
@@ -197,12 +198,14 @@ func (p *pair) awaitPoolServedBy(t *testing.T, owner *host) {
 		iface = "lo" // addresses that BGP announces are on the loopback interface
 	}
 	product.Within(t, bootTimeout, func() error {
-		if out := owner.mustRun(t, "ip -brief address show dev "+iface); !strings.Contains(out, balancerAddress) || !strings.Contains(out, gatewayAddress) {
+		out := owner.mustRun(t, "ip -brief address show dev "+iface)
+		if !strings.Contains(out, balancerAddress) || !strings.Contains(out, gatewayAddress) {
 			return fmt.Errorf("%s has only %s", owner.name, out)
 		}
 		errs := []error{checkUDPEcho(balancerAddress + ":53")}
 		for name, path := range p.dataPaths() {
-			if err := load.Get(t.Context(), &http.Client{Transport: path.transport, Timeout: 5 * time.Second}, path.url).Expect(backendBody); err != nil {
+			err := load.Get(t.Context(), &http.Client{Transport: path.transport, Timeout: 5 * time.Second}, path.url).Expect(backendBody)
+			if err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", name, err))
 			}
 			path.transport.CloseIdleConnections()

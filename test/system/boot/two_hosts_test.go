@@ -62,7 +62,8 @@ func (p *pair) configure(t *testing.T, version string) {
 		h.apt(t, "install headgate="+version)
 		h.write(t, "/etc/headgate/manifests/shop.yaml", shopManifests)
 		if i == 0 {
-			h.mustRun(t, fmt.Sprintf("headgate init --manifests /etc/headgate/manifests --interface host0 --vip %s --peer %s", sharedAddress, p.hosts[1].address))
+			h.mustRun(t, fmt.Sprintf("headgate init --manifests /etc/headgate/manifests --interface host0 --vip %s --peer %s",
+				sharedAddress, p.hosts[1].address))
 		} else {
 			h.write(t, "/root/string", p.hosts[0].mustRun(t, "headgate join --show 2>/dev/null"))
 			h.mustRun(t, "headgate join - --manifests /etc/headgate/manifests < /root/string")
@@ -75,7 +76,8 @@ func (p *pair) configure(t *testing.T, version string) {
 // testStart starts the units on both hosts, and waits until the first host serves the VIP. `headgate doctor` must then pass.
 func (p *pair) testStart(t *testing.T) {
 	// Before the start, doctor may report that the other host is not running yet.
-	p.hosts[0].mustRun(t, "headgate doctor || headgate doctor | grep -A1 '^FAIL' | grep -q 'systemctl start headgate-vip on "+p.hosts[1].address+"'")
+	p.hosts[0].mustRun(t,
+		"headgate doctor || headgate doctor | grep -A1 '^FAIL' | grep -q 'systemctl start headgate-vip on "+p.hosts[1].address+"'")
 	for _, h := range p.hosts {
 		h.mustRun(t, "systemctl enable --now headgate && systemctl restart headgate-vip")
 	}

@@ -155,7 +155,8 @@ func (h *host) assertRunsVersion(t *testing.T, version string) {
 		units = "headgate" // 0.1 has no headgate-stream, and runs headgate-vip only if a VIP is configured
 	}
 	eventually(t, bootTimeout, units+" of "+h.name+" to run the installed binary", func() bool {
-		_, err := h.run(t.Context(), "sh", "-ec", "for u in "+units+`; do test "/proc/$(systemctl show --value -p MainPID $u)/exe" -ef /usr/bin/headgate; done`)
+		_, err := h.run(t.Context(),
+			"sh", "-ec", "for u in "+units+`; do test "/proc/$(systemctl show --value -p MainPID $u)/exe" -ef /usr/bin/headgate; done`)
 		return err == nil
 	})
 }

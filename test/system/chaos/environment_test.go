@@ -176,7 +176,8 @@ func (w *environment) awaitWorkersUpToDate(status admin.Status) {
 			return err
 		}
 		if state.Revision < status.Revision.Applied || state.Generation != status.Proxy.Generation {
-			return fmt.Errorf("nginx has revision %d of %s, the daemon %d of %s", state.Revision, state.Generation, status.Revision.Applied, status.Proxy.Generation)
+			return fmt.Errorf("nginx has revision %d of %s, the daemon %d of %s",
+				state.Revision, state.Generation, status.Revision.Applied, status.Proxy.Generation)
 		}
 		pids := w.workerPIDs()
 		if len(pids) != 2 {

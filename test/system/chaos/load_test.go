@@ -44,7 +44,9 @@ const (
 )
 
 func (g *gateway) loadConfig() load.Config {
-	return load.Config{Address: g.HTTP, TLSAddress: g.HTTPS, Rate: float64(g.rate), Workers: 4, Timeout: 15 * time.Second, ConnectTimeout: 5 * time.Second}
+	return load.Config{
+		Address: g.HTTP, TLSAddress: g.HTTPS, Rate: float64(g.rate), Workers: 4, Timeout: 15 * time.Second, ConnectTimeout: 5 * time.Second,
+	}
 }
 
 // startLoad begins to request the targets in turn. The test must call stop.

@@ -222,7 +222,8 @@ func testTruncatedPush(env *environment) {
 	revision := env.mustProxyState().Revision
 	for _, part := range []string{"1/1", "1/2"} {
 		p, body := env.dialControlSocket(), unusedRecord()
-		product.Must(env.t, errors.Join(p.writeHeaders("cut", revision+1, revision, part, len(body)), writeBody(p, body[:len(body)/2]), p.Close()))
+		product.Must(env.t,
+			errors.Join(p.writeHeaders("cut", revision+1, revision, part, len(body)), writeBody(p, body[:len(body)/2]), p.Close()))
 	}
 	if now := env.mustProxyState().Revision; now != revision {
 		env.t.Errorf("a truncated push changed the revision to %d from %d", now, revision)

@@ -66,7 +66,8 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 
 	// This Service already has an address from MetalLB. headgate must serve that address without rewriting the status.
 	addService("adopted")
-	adopted, err := services.Patch(t.Context(), "adopted", types.MergePatchType, []byte(`{"status":{"loadBalancer":{"ingress":[{"ip":"10.50.0.150"}]}}}`),
+	adopted, err := services.Patch(t.Context(), "adopted", types.MergePatchType,
+		[]byte(`{"status":{"loadBalancer":{"ingress":[{"ip":"10.50.0.150"}]}}}`),
 		metav1.PatchOptions{FieldManager: "metallb"}, "status")
 	if err != nil {
 		t.Fatal(err)
@@ -122,7 +123,8 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 	awaitAllReachable()
 	lab.API.Resume(t)
 	// The killed daemon did not release the Lease. Delete it, instead of waiting 30 s for it to expire.
-	if err := lab.API.Client.CoordinationV1().Leases("headgate-system").DeleteCollection(t.Context(), metav1.DeleteOptions{}, metav1.ListOptions{}); err != nil {
+	if err := lab.API.Client.CoordinationV1().Leases("headgate-system").DeleteCollection(t.Context(), metav1.DeleteOptions{},
+		metav1.ListOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	addService("third")

@@ -18,7 +18,8 @@ func TestLoadBalancerOverEachPathToPods(t *testing.T) {
 	var edge *cnilab.Edge
 	for i, network := range []*cnilab.Network{lab.Local, lab.Remote} {
 		pathName, address := []string{"route", "vxlan"}[i], network.IPv4(150)
-		edge = network.AddEdge(fmt.Sprintf("%s\nloadBalancer: {class: example.com/%s, pools: [{name: lan, addresses: [%s/32]}]}", fastProbes, pathName, address))
+		edge = network.AddEdge(fmt.Sprintf("%s\nloadBalancer: {class: example.com/%s, pools: [{name: lan, addresses: [%s/32]}]}",
+			fastProbes, pathName, address))
 		lab.Expose(pathName, "", "type: LoadBalancer, ports: [{port: 80, targetPort: 8080}], loadBalancerClass: example.com/"+pathName)
 		edge.Start().AwaitPeers("web", fmt.Sprintf("n1 %s, n2 %[1]s, n3 %[1]s", pathName))
 		// No Ingress has this hostname, so a successful response cannot have come through nginx.

@@ -32,7 +32,8 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 		t.Helper()
 		lab.Await(func() error {
 			service, err := lab.API.Client.CoreV1().Services("default").Get(t.Context(), "direct", metav1.GetOptions{})
-			if entries := service.Status.LoadBalancer.Ingress; len(entries) != len(addresses) || slices.ContainsFunc(entries, func(i corev1.LoadBalancerIngress) bool { return *i.IPMode != want }) {
+			entries := service.Status.LoadBalancer.Ingress
+			if len(entries) != len(addresses) || slices.ContainsFunc(entries, func(i corev1.LoadBalancerIngress) bool { return *i.IPMode != want }) {
 				return fmt.Errorf("want the ipMode %s in %v (%w)", want, service.Status, err)
 			}
 			return nil
@@ -46,7 +47,8 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 			serviceIP := netip.MustParseAddr(text)
 			for network, port := range map[string]uint16{"tcp": 80, "udp": 53} {
 				lab.Await(func() error {
-					if response, err := lab.Client.RequestPod(network, netip.AddrPortFrom(serviceIP, port).String()); response.From != wantSource(serviceIP) {
+					response, err := lab.Client.RequestPod(network, netip.AddrPortFrom(serviceIP, port).String())
+					if response.From != wantSource(serviceIP) {
 						return fmt.Errorf("by %s to %s, a pod sees %s (%w)", network, serviceIP, response.From, err)
 					}
 					return nil
@@ -103,7 +105,8 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 	// Without DSR, the pods see the Service's address as the source.
 	awaitPods(func(serviceIP netip.Addr) netip.Addr { return serviceIP }, pods...)
 	lab.Await(func() error {
-		events, err := lab.API.Client.CoreV1().Events("default").List(t.Context(), metav1.ListOptions{FieldSelector: "involvedObject.name=direct,reason=NoDirectReturn"})
+		events, err := lab.API.Client.CoreV1().Events("default").List(t.Context(),
+			metav1.ListOptions{FieldSelector: "involvedObject.name=direct,reason=NoDirectReturn"})
 		if len(events.Items) == 0 {
 			return fmt.Errorf("no Event says that the pods do not see their clients (%w)", err)
 		}

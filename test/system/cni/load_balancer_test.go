@@ -58,7 +58,8 @@ spec: {type: LoadBalancer, selector: {app: web},
 	}
 
 	applyService("theirs", "", "")
-	if _, err := services.Patch(t.Context(), "theirs", types.MergePatchType, []byte(`{"status":{"loadBalancer":{"ingress":[{"ip":"10.50.0.99"}]}}}`),
+	if _, err := services.Patch(t.Context(), "theirs", types.MergePatchType,
+		[]byte(`{"status":{"loadBalancer":{"ingress":[{"ip":"10.50.0.99"}]}}}`),
 		metav1.PatchOptions{}, "status"); err != nil {
 		t.Fatal(err)
 	}
@@ -74,7 +75,8 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 
 	awaitStatus("dns", "10.50.0.102 Proxy, fd00:50::200 Proxy") // 10.50.0.101 is skipped: it is the edge host's own address
 	for name, writtenByHeadgate := range map[string]bool{"dns": true, "theirs": false} {
-		if service, err := services.Get(t.Context(), name, metav1.GetOptions{}); err != nil || snapshot.FromService(service).LoadBalancer.Status.Ours != writtenByHeadgate {
+		service, err := services.Get(t.Context(), name, metav1.GetOptions{})
+		if err != nil || snapshot.FromService(service).LoadBalancer.Status.Ours != writtenByHeadgate {
 			t.Errorf("the author of the status of %s is mistaken: %v, %v", name, service.ManagedFields, err)
 		}
 	}

@@ -32,7 +32,8 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 		}
 	}
 	admitOnly()
-	edge := lab.Local.AddEdge(fastProbes + fmt.Sprintf("loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [%s/32]}]}", serviceIP))
+	edge := lab.Local.AddEdge(fastProbes + fmt.Sprintf("loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [%s/32]}]}",
+		serviceIP))
 	edge.Start().AwaitPeers("web", allRouted)
 	// awaitStates waits until headgate reports these states for the Service "shop", as probed from each of the two source addresses.
 	awaitStates := func(fromHost, fromServiceIP reach.ServiceState) {

@@ -46,12 +46,14 @@ loadBalancer: {pools: [{name: lan, addresses: [%s/32]}]}`, name, keyFile, lab.Lo
 		t.Helper()
 		lab.Await(func() error {
 			var current gatewayv1.Gateway
-			text, err := lab.API.Client.Discovery().RESTClient().Get().AbsPath("/apis/gateway.networking.k8s.io/v1/namespaces/default/gateways/web").DoRaw(t.Context())
+			text, err := lab.API.Client.Discovery().RESTClient().Get().
+				AbsPath("/apis/gateway.networking.k8s.io/v1/namespaces/default/gateways/web").DoRaw(t.Context())
 			if err != nil || json.Unmarshal(text, &current) != nil {
 				return fmt.Errorf("%s: %w", text, err)
 			}
 			condition := apimeta.FindStatusCondition(current.Status.Conditions, "Programmed")
-			if condition == nil || condition.ObservedGeneration != current.Generation || !strings.Contains(string(condition.Status)+" "+condition.Message, want) {
+			if condition == nil || condition.ObservedGeneration != current.Generation ||
+				!strings.Contains(string(condition.Status)+" "+condition.Message, want) {
 				return fmt.Errorf("no %q in %v", want, condition)
 			}
 			return nil

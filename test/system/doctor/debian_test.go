@@ -13,7 +13,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-var allFirewalls = flag.Bool("all-firewalls", false, "run each case with each firewall; ufw and firewalld are downloaded from Debian 13 once")
+var allFirewalls = flag.Bool("all-firewalls", false,
+	"run each case with each firewall; ufw and firewalld are downloaded from Debian 13 once")
 
 // debianRootFS returns a cached Debian root file system that contains ufw and firewalld. The firewall tests run those programs in a
 // chroot, so nothing has to be installed on the test machine.

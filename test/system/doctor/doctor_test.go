@@ -51,7 +51,8 @@ func newNetwork(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
 	lan := netns.NewLAN(t)
 	addEdge := func(lastOctet int) *edge {
 		e := &edge{labhost.NewEdge(t, "edge").Namespace, fmt.Sprintf("10.9.0.%d", lastOctet), t.TempDir()}
-		lan.Join(t, e.Namespace, iface, netip.MustParsePrefix(e.address+"/24"), netip.MustParsePrefix(fmt.Sprintf("2001:db8:9::%d/64", lastOctet)))
+		lan.Join(t, e.Namespace, iface, netip.MustParsePrefix(e.address+"/24"),
+			netip.MustParsePrefix(fmt.Sprintf("2001:db8:9::%d/64", lastOctet)))
 		return e
 	}
 	edge1, edge2 = addEdge(11), addEdge(12)
@@ -160,7 +161,9 @@ func formatLines(lines []doctor.Line) string {
 
 // lineMatches reports whether the formatted line contains every part of a pattern. The parts are separated by "…".
 func lineMatches(line doctor.Line, pattern string) bool {
-	return !slices.ContainsFunc(strings.Split(pattern, "…"), func(part string) bool { return !strings.Contains(formatLines([]doctor.Line{line}), part) })
+	return !slices.ContainsFunc(strings.Split(pattern, "…"), func(part string) bool {
+		return !strings.Contains(formatLines([]doctor.Line{line}), part)
+	})
 }
 
 // assertLines checks that each pattern matches some line, and that every reported failure comes with a fix.
@@ -222,7 +225,8 @@ func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {
 	edge1, edge2, _ := newNetwork(t)
 	edge2.startVIPProcess(t)
 	edge1.configure(t, ", cluster: elsewhere", vip4)
-	assertLines(t, edge1.runDoctor(t, "gossip"), `fail 10.9.0.12 says that it is host "h10-9-0-12" of the group "headgate", and ours is "elsewhere" -> write the same gossip.group`)
+	assertLines(t, edge1.runDoctor(t, "gossip"),
+		`fail 10.9.0.12 says that it is host "h10-9-0-12" of the group "headgate", and ours is "elsewhere" -> write the same gossip.group`)
 
 	edge1.configure(t, "", vip4)
 	key := filepath.Join(edge1.dir, "gossip.key")
@@ -234,7 +238,8 @@ func TestThePeerHasAnotherKeyOrCluster(t *testing.T) {
 	if err := gossip.WriteSecretFile(key, secret); err != nil {
 		t.Fatal(err)
 	}
-	assertLines(t, edge1.runDoctor(t, "gossip"), "fail 10.9.0.12 says that it is host … with the key …, and ours is "+secret.ID()+" -> copy gossip.keyFile")
+	assertLines(t, edge1.runDoctor(t, "gossip"),
+		"fail 10.9.0.12 says that it is host … with the key …, and ours is "+secret.ID()+" -> copy gossip.keyFile")
 	if err := os.Chmod(key, 0o644); err != nil { // doctor must report this mode
 		t.Fatal(err)
 	}
@@ -258,7 +263,8 @@ func TestSomebodyHasTheVIP(t *testing.T) {
 
 	// It is a fault if this host holds the VIP while its VIP process is not running.
 	edge1.AddAddress(t, iface, netip.MustParsePrefix(vip4+"/32"))
-	assertLines(t, edge1.runDoctor(t, "vip"), "fail 10.9.0.100 is on eth0 of this host, and no VIP process runs here… -> headgate vip cleanup, or ip address del 10.9.0.100/32 dev eth0")
+	assertLines(t, edge1.runDoctor(t, "vip"), "fail 10.9.0.100 is on eth0 of this host, and no VIP process runs here… -> headgate vip "+
+		"cleanup, or ip address del 10.9.0.100/32 dev eth0")
 }
 
 func TestVIPsThatCannotWork(t *testing.T) {
@@ -277,5 +283,6 @@ func TestPathMTUIsTooSmall(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The result is 1384 and not 1380, because the kernel accepts 4 extra bytes for a VLAN tag.
-	assertLines(t, edge1.runDoctor(t, "mtu"), "fail packets of 1500 bytes do not reach 10.9.0.12; the largest that do have 1384 -> write gossip.mtu: 1384 on all hosts")
+	assertLines(t, edge1.runDoctor(t, "mtu"),
+		"fail packets of 1500 bytes do not reach 10.9.0.12; the largest that do have 1384 -> write gossip.mtu: 1384 on all hosts")
 }

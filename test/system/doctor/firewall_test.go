@@ -117,7 +117,9 @@ func (h *firewalledHost) awaitDoctor(t *testing.T, patterns ...string) (lines []
 			return !strings.HasPrefix(pattern, "?") && !slices.ContainsFunc(lines, func(line doctor.Line) bool { return lineMatches(line, pattern) })
 		})
 		unwanted := slices.ContainsFunc(lines, func(line doctor.Line) bool {
-			return line.Verdict == doctor.Fail && !slices.ContainsFunc(patterns, func(pattern string) bool { return lineMatches(line, strings.TrimPrefix(pattern, "?")) })
+			return line.Verdict == doctor.Fail && !slices.ContainsFunc(patterns, func(pattern string) bool {
+				return lineMatches(line, strings.TrimPrefix(pattern, "?"))
+			})
 		})
 		if !missing && !unwanted {
 			t.Logf("doctor on %s:\n%s", h.Name, formatLines(lines))
@@ -156,7 +158,8 @@ func newSite(t *testing.T, proxy *viplab.Proxy, fw firewall, names ...string) *s
 	s := &site{firewall: fw, Lab: viplab.New(t, viplab.Config{Binary: binary, Proxy: proxy, Hosts: names, VIPs: viplab.Web(""), Pool: true})}
 	for i, h := range s.Hosts {
 		// The timeouts are long, so that a busy machine does not cause a failover.
-		h.Settings = append(h.Settings, "proxyTimeout: 10s", "realtime: false", "heartbeat: 500ms", "misses: 20", "preemptDelay: 0s", fmt.Sprint("priority: ", 200-i))
+		h.Settings = append(h.Settings, "proxyTimeout: 10s", "realtime: false", "heartbeat: 500ms", "misses: 20", "preemptDelay: 0s",
+			fmt.Sprint("priority: ", 200-i))
 		s.hosts = append(s.hosts, &firewalledHost{Host: h})
 		if fw.needsDebian {
 			s.hosts[i].enterDebian(t, debianRootFS(t))
@@ -223,10 +226,12 @@ func testFirewallOnOwner(t *testing.T, s *site) {
 		"fail b cannot connect to 192.0.2.100:80, 192.0.2.120:5000, …which a serves -> headgate doctor on a")
 	lines := a.awaitDoctor(t, "fail b cannot connect to 192.0.2.1:7946, 192.0.2.1:7947, 192.0.2.1:7948…on this host",
 		"fail b cannot connect to 192.0.2.100:80, [2001:db8::100]:80…although this host listens",
-		"fail b cannot connect to 192.0.2.120:5000…a firewall of this host drops…IPv4", "fail b cannot connect to [2001:db8::78]:5000…a firewall of this host drops…IPv6")
+		"fail b cannot connect to 192.0.2.120:5000…a firewall of this host drops…IPv4",
+		"fail b cannot connect to [2001:db8::78]:5000…a firewall of this host drops…IPv6")
 	a.applyFixes(t, lines, "fail ")
 	s.awaitAllReachable(t)
-	if text := formatLines(a.awaitDoctor(t, healthy)); strings.Contains(text, "forwarded packets are dropped") || strings.Contains(text, "a firewall of this host") {
+	text := formatLines(a.awaitDoctor(t, healthy))
+	if strings.Contains(text, "forwarded packets are dropped") || strings.Contains(text, "a firewall of this host") {
 		t.Errorf("doctor still reports a problem that is fixed:\n%s", text)
 	}
 	if s.canConnect(t, netip.AddrPortFrom(viplab.Address4(1), 7946)) {
@@ -248,9 +253,11 @@ func testFirewallOnBothHosts(t *testing.T, s *site) {
 	b.ForgetFlows(t)
 	b.StartVIP(t)
 	const unreachable = "fail 192.0.2.1:7946: no connection…TCP and UDP ports 7946 and 7947 and TCP port 7948"
-	lines := b.awaitDoctor(t, unreachable, `warn web has no owner: the edge host "a"…leave the address there`, `warn the service address …the edge host "a"…(likewise 1 more`)
+	lines := b.awaitDoctor(t, unreachable, `warn web has no owner: the edge host "a"…leave the address there`,
+		`warn the service address …the edge host "a"…(likewise 1 more`)
 	status, _ := b.Command(t, "vip", "status")
-	if text := formatLines(lines) + status + b.Log(); strings.Contains(text, "remove the address") || strings.Contains(text, "off the machine") {
+	text := formatLines(lines) + status + b.Log()
+	if strings.Contains(text, "remove the address") || strings.Contains(text, "off the machine") {
 		t.Errorf("b advises an outage:\n%s", text)
 	}
 	a.applyFixes(t, lines, unreachable)
@@ -259,7 +266,8 @@ func testFirewallOnBothHosts(t *testing.T, s *site) {
 
 	// doctor must report the closed ports of the standby host, before a failover turns them into an outage.
 	const listener, forwarding = "warn a cannot connect to 192.0.2.2:80", "warn forwarded packets are dropped by default"
-	lines = b.awaitDoctor(t, listener, forwarding, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948", "fail …which a serves")
+	lines = b.awaitDoctor(t, listener, forwarding, "ok a has connected to b at 192.0.2.2:7946, 192.0.2.2:7947, 192.0.2.2:7948",
+		"fail …which a serves")
 	b.applyFixes(t, lines, listener)
 	b.applyFixes(t, lines, forwarding)
 	a.StopVIP(t)
@@ -280,7 +288,8 @@ func testFirewallOnSingleHost(t *testing.T, s *site) {
 		}
 		return err == nil && len(status.Unserved) == 2 && strings.Contains(stats[s.services[0].Key].Error, "a firewall of this host drops")
 	})
-	lines := a.awaitDoctor(t, "fail a firewall of this host drops…IPv4", "fail a firewall of this host drops…IPv6", "ok not tried: …Make sure that TCP port 80 can pass")
+	lines := a.awaitDoctor(t, "fail a firewall of this host drops…IPv4", "fail a firewall of this host drops…IPv6",
+		"ok not tried: …Make sure that TCP port 80 can pass")
 	a.applyFixes(t, lines, "fail ")
 	for _, service := range s.services {
 		netns.Eventually(t, viplab.WaitTimeout, "the service is back", func() bool { return s.canConnect(t, service.Address) })
@@ -320,19 +329,22 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 		"ok not tried from b: 192.0.2.120:2: …lack of pods", "ok not tried from b: 192.0.2.120:5: it does not know the port",
 		"fail b cannot connect to 192.0.2.120:3 (refused)…the pods do not accept it… -> headgate explain tcp://192.0.2.120:3",
 		"fail b cannot connect to 192.0.2.120:4 (refused): nothing listens")
-	if stats, err := a.Daemon(t).Figures(t.Context()); err != nil || stats[onlyAtA.Key].Connections > 0 || stats[podRefuses.Key].Connections == 0 {
+	stats, err := a.Daemon(t).Figures(t.Context())
+	if err != nil || stats[onlyAtA.Key].Connections > 0 || stats[podRefuses.Key].Connections == 0 {
 		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, stats[onlyAtA.Key])
 	}
 
 	a.sh(t, "nft 'add table inet own; add chain inet own out { type filter hook output priority 0; policy drop; }; "+
 		"add rule inet own out ct state != untracked accept; add rule inet own out meta l4proto 58 accept'")
-	a.awaitDoctor(t, "fail b cannot connect to 192.0.2.120:3 (refused)… -> if the port has direct return, accept untracked packets in the nftables chain inet own out", "fail …nothing listens")
+	a.awaitDoctor(t, "fail b cannot connect to 192.0.2.120:3 (refused)… -> if the port has direct return, "+
+		"accept untracked packets in the nftables chain inet own out", "fail …nothing listens")
 	a.sh(t, "nft delete table inet own")
 
 	// After a planned move, the former owner keeps the addresses on its loopback interface for a while. That is no fault.
 	s.Serve(t, s.services...)
 	a.Order(t, "drain", vipclient.Order{})
-	if text := formatLines(a.awaitDoctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b")); strings.Contains(text, "does not own it") {
+	text := formatLines(a.awaitDoctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b"))
+	if strings.Contains(text, "does not own it") {
 		t.Errorf("doctor warns of a planned move:\n%s", text)
 	}
 	b.awaitDoctor(t, "ok not tried from a: 192.0.2.100:80…it has the address itself", "ok a has connected to b at 192.0.2.2:80")

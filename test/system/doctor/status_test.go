@@ -184,7 +184,8 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 	t.Log("--wait returns once the latest manifests are served, and a broken Ingress does not degrade the host")
 	for port := 5000; port < 5003; port++ {
 		h.writeManifests(t, port)
-		out := h.runAndExpect(t, "status "+longWaitFlag, 0, "^headgate +ok", `^vip +\S+, PID`, `^stream +\S+, PID`, "Ingress default/web .*BackendNotFound")
+		out := h.runAndExpect(t, "status "+longWaitFlag, 0, "^headgate +ok", `^vip +\S+, PID`, `^stream +\S+, PID`,
+			"Ingress default/web .*BackendNotFound")
 		revision := regexp.MustCompile(`applied (\d+)`).FindStringSubmatch(out)[1]
 		if n := strings.Count(out, ": revision "+revision+","); n < 2 {
 			t.Errorf("%d of 2 workers are at revision %s:\n%s", n, revision, out)

@@ -56,7 +56,8 @@ func addNodes(t *testing.T, lab *viplab.Lab, numbers ...int) map[int]*viplab.Pod
 		shell(t, nodes[n].Namespace, `nft 'add table inet node; add chain inet node in { type nat hook prerouting priority dstnat; }
 			add rule inet node in ip daddr %s meta l4proto { tcp, udp } th dport %d dnat ip to %s
 			add rule inet node in ip6 daddr %s meta l4proto { tcp, udp } th dport %[2]d dnat ip6 to %[5]s'`,
-			serviceIPv4, servicePort, netip.AddrPortFrom(viplab.Address4(n), viplab.PodPort), serviceIPv6, netip.AddrPortFrom(viplab.Address6(n), viplab.PodPort))
+			serviceIPv4, servicePort, netip.AddrPortFrom(viplab.Address4(n), viplab.PodPort), serviceIPv6,
+			netip.AddrPortFrom(viplab.Address6(n), viplab.PodPort))
 	}
 	return nodes
 }
@@ -128,7 +129,8 @@ func requireFlowsIntact(t *testing.T, step string, flows []*viplab.Flow) {
 	for _, flow := range flows {
 		pod, source := flow.Pod, flow.Source
 		if err := flow.RoundTrip(t.Context()); err != nil || flow.Pod != pod || flow.Source != source {
-			t.Fatalf("%s: %s went from %s to %s, and now from %s to %s (%v)", step, flow.LocalAddr().Network(), source, pod, flow.Source, flow.Pod, err)
+			t.Fatalf("%s: %s went from %s to %s, and now from %s to %s (%v)",
+				step, flow.LocalAddr().Network(), source, pod, flow.Source, flow.Pod, err)
 		}
 	}
 }

@@ -72,7 +72,9 @@ func awaitPins(t *testing.T, hosts []*viplab.Host, services ...forward.Service) 
 func awaitPath(t *testing.T, lab *viplab.Lab, direct bool) {
 	t.Helper()
 	product.Until(t, "the path has changed", func() bool {
-		return !slices.ContainsFunc(openFlows(t, lab.Client, 1, dsrServices()...), func(f *viplab.Flow) bool { return podSeesClient(f) != direct })
+		return !slices.ContainsFunc(openFlows(t, lab.Client, 1, dsrServices()...), func(f *viplab.Flow) bool {
+			return podSeesClient(f) != direct
+		})
 	})
 }
 
@@ -125,7 +127,8 @@ func testNodesChange(t *testing.T, proxy *viplab.Proxy) {
 	if n := len(onNode50); n < 50 || n > 150 { // 100 of 400 are expected, give or take about six standard deviations
 		t.Errorf("the node with a quarter of the pods has %d of %d flows", n, len(flows))
 	}
-	if stats, err := a.Daemon(t).Figures(t.Context()); err != nil || stats[dsrServices()[0].Key].Active < 100 || stats[dsrServices()[1].Key].Connections < 100 {
+	stats, err := a.Daemon(t).Figures(t.Context())
+	if err != nil || stats[dsrServices()[0].Key].Active < 100 || stats[dsrServices()[1].Key].Connections < 100 {
 		t.Errorf("the statistics miss flows: %+v, %v", stats, err)
 	}
 
@@ -229,7 +232,8 @@ func testActiveActive(t *testing.T, proxy *viplab.Proxy) {
 		return !slices.ContainsFunc(flows, func(f *viplab.Flow) bool { return !podSeesClient(f) })
 	})
 	flows = slices.DeleteFunc(flows, func(f *viplab.Flow) bool { return isUDP(f) && nodeOf(f) == 50 })
-	a.Daemon(t).Set(t.Context(), viplab.DesiredState(dsrServices(51, 52, 53)...)) // update only host a first, so that the pins must come from it
+	// update only host a first, so that the pins must come from it
+	a.Daemon(t).Set(t.Context(), viplab.DesiredState(dsrServices(51, 52, 53)...))
 	awaitPins(t, lab.Hosts, dsrServices()...)
 	lab.Serve(t, dsrServices(51, 52, 53)...)
 	requireFlowsIntact(t, "the nodes have changed", flows)

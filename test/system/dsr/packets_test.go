@@ -51,7 +51,9 @@ func TestPackets(t *testing.T) {
 	}
 
 	var rules *nat.Rules
-	network, file := &nat.Network{Pooled: []netip.Addr{serviceIPv4, serviceIPv6}, Returns: []nat.Return{{}}}, filepath.Join(t.TempDir(), "settings")
+	network, file := &nat.Network{
+		Pooled: []netip.Addr{serviceIPv4, serviceIPv6}, Returns: []nat.Return{{}},
+	}, filepath.Join(t.TempDir(), "settings")
 	applyRules := func(services []forward.Service) {
 		t.Helper()
 		err := edge.Do(func() (err error) {
@@ -110,7 +112,8 @@ func TestPackets(t *testing.T) {
 		add chain inet ring late { type filter hook prerouting priority %d; }
 		add rule inet ring early tcp dport %d tcp flags & syn == 0 meta mark set %d; add rule inet ring late tcp dport %[3]d drop'
 		nft 'flush map ip %[5]s tcp/%[6]s/%[3]d/flows; flush map ip6 %[5]s tcp/%[7]s/%[3]d/flows'`,
-		ring.Priority, ring.LatePriority, servicePort, ring.Unsorted, nat.TableName, serviceIPv4, strings.ReplaceAll(serviceIPv6.String(), ":", "_"))
+		ring.Priority, ring.LatePriority, servicePort, ring.Unsorted, nat.TableName, serviceIPv4,
+		strings.ReplaceAll(serviceIPv6.String(), ":", "_"))
 	requireFlowsIntact(t, "the flow table is empty", hashedFlows)
 	shell(t, edge, "nft delete table inet ring")
 	flows = append(hashedFlows, slices.DeleteFunc(flows, func(flow *viplab.Flow) bool { return !isUDP(flow) })...)
@@ -123,7 +126,8 @@ func TestPackets(t *testing.T) {
 		node := nodes[nodeOf(flow)]
 		shell(t, node.Namespace, "ip route flush cache; ip -6 route flush cache")
 		node.PushTo(flow, longLine)
-		if err := flow.Await(t.Context(), func() { node.PushTo(flow, longLine) }, func(line string) bool { return line == longLine }); err != nil {
+		err := flow.Await(t.Context(), func() { node.PushTo(flow, longLine) }, func(line string) bool { return line == longLine })
+		if err != nil {
 			t.Fatalf("a long answer by %s from %s: %v", flow.LocalAddr().Network(), flow.RemoteAddr(), err)
 		}
 	}
@@ -138,7 +142,8 @@ func TestPackets(t *testing.T) {
 	// Try out whether this kernel lets a rule clear DF. Only then is an unfragmented datagram tested too.
 	shell(t, router, "nft 'add table ip trial; add chain ip trial in { type filter hook prerouting priority 0; }; "+
 		"add rule ip trial in ip frag-off set 0 counter'")
-	if openFlows(t, client, 1, dsrServices()[1]); strings.Contains(shell(t, router, "nft list table ip trial; nft delete table ip trial"), "packets 0") {
+	if openFlows(t, client, 1, dsrServices()[1]); strings.Contains(shell(t, router, "nft list table ip trial; nft delete table ip trial"),
+		"packets 0") {
 		t.Log("this kernel lets no rule clear the flag DF, so that is not tested")
 	} else {
 		sizes = append(sizes, 1000)

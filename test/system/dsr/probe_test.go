@@ -102,7 +102,9 @@ func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 	lab.MoveAllVIPs(t, a)
 	steerClientTo(t, lab, a)
 	awaitFault("check kube-proxy", func(verdict forward.Verdict) bool { return len(verdict.LeftOut) == 1 && !verdict.Fallback })
-	if slices.ContainsFunc(openFlows(t, lab.Client, 20, dsrServices()...), func(f *viplab.Flow) bool { return nodeOf(f) != 50 || !podSeesClient(f) }) {
+	if slices.ContainsFunc(openFlows(t, lab.Client, 20, dsrServices()...), func(f *viplab.Flow) bool {
+		return nodeOf(f) != 50 || !podSeesClient(f)
+	}) {
 		t.Error("the remaining node does not get all flows by direct return")
 	}
 

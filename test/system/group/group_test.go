@@ -44,7 +44,9 @@ func (l *lab) awaitReplication() {
 // checkSharedRateLimits uses up a limit of two requests on the first host. The other hosts must then reject the client if the limit
 // applies to the whole group (the Ingresses "rate" and "annotated"), and admit it if each host counts separately ("own").
 func (l *lab) checkSharedRateLimits() {
-	for ingressName, wantStatus := range map[string]int{"rate": http.StatusTooManyRequests, "annotated": http.StatusServiceUnavailable, "own": http.StatusOK} {
+	for ingressName, wantStatus := range map[string]int{
+		"rate": http.StatusTooManyRequests, "annotated": http.StatusServiceUnavailable, "own": http.StatusOK,
+	} {
 		product.Eventually(l.t, func() error { // retry, because a busy machine may lose an update or exceed the limit's period
 			c := l.newClient()
 			for range 2 {
@@ -123,7 +125,9 @@ func (l *lab) checkGroupTrafficStats() {
 			}
 			return t.Busiest[at].Requests
 		}
-		if onC, onB, total := unroutedRequests(groupView.Traffic), unroutedRequests(hostBView.GroupTraffic.Traffic), unroutedRequests(groupView.GroupTraffic.Traffic); onC != 0 || onB == 0 || total <= onB {
+		onC, onB, total := unroutedRequests(groupView.Traffic), unroutedRequests(hostBView.GroupTraffic.Traffic),
+			unroutedRequests(groupView.GroupTraffic.Traffic)
+		if onC != 0 || onB == 0 || total <= onB {
 			return fmt.Errorf("requests for unknown hosts: %d here, %d on b, %d in the group", onC, onB, total)
 		}
 		return nil
@@ -150,7 +154,9 @@ func (l *lab) makeLastHostDiffer() (await func()) {
 		"the served state on c differs from this host's: host extra.example.com, sni extra.example.com",
 	}
 	return func() {
-		for h, want := range map[*hosts.Host][]string{l.hosts[0]: want, c: strings.Split(strings.ReplaceAll(strings.Join(want, "\n"), "on c", "on a, b"), "\n")} {
+		for h, want := range map[*hosts.Host][]string{
+			l.hosts[0]: want, c: strings.Split(strings.ReplaceAll(strings.Join(want, "\n"), "on c", "on a, b"), "\n"),
+		} {
 			product.Eventually(l.t, func() error {
 				var got []string
 				for _, d := range h.Status(l.t).Group.Differences {
@@ -235,11 +241,14 @@ func TestQuotaSurvivesNetworkPartition(t *testing.T) {
 	blackhole := &netlink.Route{Type: unix.RTN_BLACKHOLE, Dst: netlink.NewIPNet(b.Address.AsSlice())}
 	product.Must(t, a.Namespace.Netlink().RouteAdd(blackhole))
 	for _, h := range l.hosts {
-		if before, after := quotaClient.useQuota(h.Address, 1), quotaClient.useQuota(h.Address, 20); after < before+20 || after > quotaClient.quotaRequests {
+		before, after := quotaClient.useQuota(h.Address, 1), quotaClient.useQuota(h.Address, 20)
+		if after < before+20 || after > quotaClient.quotaRequests {
 			t.Errorf("%s counts from %d to %d", h.Name, before, after)
 		}
 	}
-	a.Await(t, "host a notices that b is unreachable", func(s admin.Status) bool { return s.Group.Replication.Behind["b"] != "" || s.Group.Compared == 0 })
+	a.Await(t, "host a notices that b is unreachable", func(s admin.Status) bool {
+		return s.Group.Replication.Behind["b"] != "" || s.Group.Compared == 0
+	})
 	product.Must(t, a.Namespace.Netlink().RouteDel(blackhole))
 	quotaClient.awaitCountedBy(a, b, a)
 }

@@ -104,7 +104,8 @@ spec:
 
 // rateLimitedIngress returns an Ingress together with an EdgePolicy that sets a rate limit for it.
 func rateLimitedIngress(name, limit string) string {
-	return fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: {limits: [%s]}}\n---\n", name, limit) +
+	return fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: {limits: [%s]}}\n---\n",
+		name, limit) +
 		ingress(name, "app", "headgate.io/policies: "+name)
 }
 

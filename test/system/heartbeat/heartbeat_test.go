@@ -44,7 +44,8 @@ func TestCrashRestartAndShutdownAreDetected(t *testing.T) {
 	startAll(t, hosts...)
 	a, b := hosts[0], hosts[1]
 	b.signal(t, syscall.SIGKILL)
-	if event := a.awaitEvent(t, "crashed", "b"); !strings.Contains(event.Reason, "its session ended, and the redial") || event.State != "of b" {
+	if event := a.awaitEvent(t, "crashed", "b"); !strings.Contains(event.Reason, "its session ended, and the redial") ||
+		event.State != "of b" {
 		t.Errorf("got the event %+v", event)
 	}
 	b.start(t)

@@ -72,7 +72,10 @@ func runChild(configJSON string) error {
 	if err := json.Unmarshal([]byte(configJSON), &config); err != nil {
 		return err
 	}
-	detector, err := heartbeat.New(heartbeat.Config{Host: config.Host, Keys: [][]byte{config.Key}, Listen: config.Listen, Interfaces: config.Interfaces, Interval: config.Interval, Misses: config.Misses})
+	detector, err := heartbeat.New(heartbeat.Config{
+		Host: config.Host, Keys: [][]byte{config.Key}, Listen: config.Listen, Interfaces: config.Interfaces, Interval: config.Interval,
+		Misses: config.Misses,
+	})
 	if err != nil {
 		return err
 	}
@@ -87,7 +90,9 @@ func runChild(configJSON string) error {
 	out := make(chan childMessage)
 	go func() {
 		for e := range detector.Events() {
-			out <- childMessage{Host: e.Host, Kind: e.Kind.String(), Detector: e.Detector, Restarted: e.Restarted, Reason: e.Reason, State: string(e.State), At: e.At}
+			out <- childMessage{
+				Host: e.Host, Kind: e.Kind.String(), Detector: e.Detector, Restarted: e.Restarted, Reason: e.Reason, State: string(e.State), At: e.At,
+			}
 		}
 	}()
 	go func() {

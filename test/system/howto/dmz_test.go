@@ -17,7 +17,8 @@ func (h *host) followDMZ() {
 			return output
 		})
 	}
-	const printServedPublicKey = "openssl s_client -connect 192.0.2.11:443 -servername shop.example.com </dev/null | openssl x509 -noout -pubkey"
+	const printServedPublicKey = "openssl s_client -connect 192.0.2.11:443 -servername shop.example.com </dev/null | " +
+		"openssl x509 -noout -pubkey"
 	// Save the old credentials as lost.*, to compare them with the new ones later.
 	h.mustRun("cp kubeconfigs/edge2.kubeconfig lost.kubeconfig; cp /etc/headgate/gossip.key lost.key; " + printServedPublicKey + " >lost.pub")
 

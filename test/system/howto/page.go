@@ -1,5 +1,6 @@
 // Package howto reads the guides in docs/howto as lists of steps. The tests of this package run those steps exactly as they are
-// printed, and test/check/docs checks that every guide has the required structure. docs/development/commands.md explains how to write a guide.
+// printed, and test/check/docs checks that every guide has the required structure.
+// docs/development/commands.md explains how to write a guide.
 package howto
 
 import (

@@ -128,7 +128,8 @@ func (l *lab) startBackend(t *testing.T) {
 func (l *lab) startProvider(t *testing.T) string {
 	cmd := exec.Command("../../../bin/testprovider", strings.TrimPrefix(issuer, "https://"), wikiURL+callbackPath,
 		"https://shop.example.com"+callbackPath,
-		"http://wiki.example.com"+callbackPath, "http://shop.example.com"+callbackPath, "http://wrong.example.com"+callbackPath, "http://a.teams.example.com"+callbackPath)
+		"http://wiki.example.com"+callbackPath, "http://shop.example.com"+callbackPath, "http://wrong.example.com"+callbackPath,
+		"http://a.teams.example.com"+callbackPath)
 	var log product.Log
 	cmd.Stderr = &log
 	input, err := cmd.StdinPipe()

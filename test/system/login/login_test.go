@@ -30,10 +30,13 @@ func TestLogin(t *testing.T) {
 		name string
 		run  func(*testing.T)
 	}{
-		{"only navigations are redirected", l.testOnlyNavigationsAreRedirected}, {"cookies", l.testSessionCookie}, {"callbacks", l.testCallbacks}, {"routes", l.testLoginsPerRoute},
+		{"only navigations are redirected", l.testOnlyNavigationsAreRedirected}, {"cookies", l.testSessionCookie},
+		{"callbacks", l.testCallbacks}, {"routes", l.testLoginsPerRoute},
 		{"a refused user", l.testRefusedUser},
-		{"errors", l.testErrorMessages}, {"a blocked user", l.testBlockedUserLosesSession}, {"a copied cookie", l.testCopiedCookieIsInvalidAfterLogout}, {"on both hosts", l.testSessionEventsReachOtherHost},
-		{"changed answers", l.testRouteFiltersSkipLoginCookies}, {"the cache", l.testCacheSeparatesUsers}, {"behind a load balancer", l.testBehindLoadBalancer}, {"Chromium", l.testWithChromium},
+		{"errors", l.testErrorMessages}, {"a blocked user", l.testBlockedUserLosesSession},
+		{"a copied cookie", l.testCopiedCookieIsInvalidAfterLogout}, {"on both hosts", l.testSessionEventsReachOtherHost},
+		{"changed answers", l.testRouteFiltersSkipLoginCookies}, {"the cache", l.testCacheSeparatesUsers},
+		{"behind a load balancer", l.testBehindLoadBalancer}, {"Chromium", l.testWithChromium},
 	} {
 		l.configureProvider(t, `{"down": false, "seconds": 3600, "disabled": ""}`)
 		t.Run(c.name, c.run)
@@ -51,7 +54,9 @@ func assertContains(t *testing.T, text string, parts ...string) {
 
 func (l *lab) testOnlyNavigationsAreRedirected(t *testing.T) {
 	b := l.newBrowser(firstHostIP)
-	for _, header := range []string{"Accept: application/json", "Sec-Fetch-Mode: cors", "Sec-Fetch-Mode: no-cors", "X-Requested-With: XMLHttpRequest"} {
+	for _, header := range []string{
+		"Accept: application/json", "Sec-Fetch-Mode: cors", "Sec-Fetch-Mode: no-cors", "X-Requested-With: XMLHttpRequest",
+	} {
 		if got := b.get(t, wikiURL+"/app", http.StatusUnauthorized, header); len(got.Cookies()) > 0 {
 			t.Errorf("%s starts a login: %v", header, got.Cookies())
 		}
@@ -79,7 +84,10 @@ func (l *lab) testSessionCookie(t *testing.T) {
 		}
 	}
 	b.get(t, wikiURL+"/app", http.StatusOK, "Cookie: "+cookie.Name+"=other; "+cookiePair)
-	for _, wrong := range []string{cookiePair + "A", cookiePair[:len(cookiePair)-4], "x" + cookiePair, strings.ToLower(cookie.Name) + "=" + cookie.Value, strings.TrimPrefix(cookiePair, "__Host-")} {
+	for _, wrong := range []string{
+		cookiePair + "A", cookiePair[:len(cookiePair)-4], "x" + cookiePair, strings.ToLower(cookie.Name) + "=" + cookie.Value,
+		strings.TrimPrefix(cookiePair, "__Host-"),
+	} {
 		b.get(t, wikiURL+"/app", http.StatusUnauthorized, "Cookie: "+wrong, "Accept: */*")
 	}
 
@@ -113,11 +121,15 @@ func (l *lab) testCallbacks(t *testing.T) {
 	newState := func() string {
 		return redirectTarget(t, b.get(t, wikiURL+"/app", http.StatusSeeOther)).Query().Get("state")
 	}
-	assertContains(t, b.get(t, wikiURL+callbackPath+"?code="+stolen.Query().Get("code")+"&state="+newState(), http.StatusBadGateway).Body, "invalid_grant",
+	assertContains(t, b.get(t, wikiURL+callbackPath+"?code="+stolen.Query().Get("code")+"&state="+newState(), http.StatusBadGateway).Body,
+		"invalid_grant",
 		wikiURL+callbackPath)
-	assertContains(t, b.get(t, wikiURL+callbackPath+"?code=1&iss=https://other.example.com&state="+newState(), http.StatusBadRequest).Body, "another provider")
-	assertContains(t, b.get(t, wikiURL+callbackPath+"?error=access_denied&state="+newState(), http.StatusForbidden).Body, "not assigned to the client edge")
-	assertContains(t, b.get(t, wikiURL+callbackPath+"?error=%3Cscript%3E&error_description=two%0Alines&state="+newState(), http.StatusBadGateway).Body,
+	assertContains(t, b.get(t, wikiURL+callbackPath+"?code=1&iss=https://other.example.com&state="+newState(), http.StatusBadRequest).Body,
+		"another provider")
+	assertContains(t, b.get(t, wikiURL+callbackPath+"?error=access_denied&state="+newState(), http.StatusForbidden).Body,
+		"not assigned to the client edge")
+	assertContains(t,
+		b.get(t, wikiURL+callbackPath+"?error=%3Cscript%3E&error_description=two%0Alines&state="+newState(), http.StatusBadGateway).Body,
 		"unknown_error")
 	product.Mentions(t, `the provider says "two?lines"`, func() string { return product.ErrorLogs(l.hosts[0].Dir) })
 	b.get(t, wikiURL+"/app", http.StatusUnauthorized, "Accept: */*")
@@ -141,7 +153,8 @@ func (l *lab) testLoginsPerRoute(t *testing.T) {
 	b.get(t, shopURL+"/groups", http.StatusSeeOther)
 
 	b.login(t, shopURL+"/groups", "guest")
-	assertContains(t, redirectTarget(t, b.get(t, shopURL+logoutPath, http.StatusSeeOther)).RawQuery, "post_logout_redirect_uri="+url.QueryEscape(shopURL+"/bye"))
+	assertContains(t, redirectTarget(t, b.get(t, shopURL+logoutPath, http.StatusSeeOther)).RawQuery,
+		"post_logout_redirect_uri="+url.QueryEscape(shopURL+"/bye"))
 
 	// The login must work over plain HTTP, although this is the hostname's only path without TLS.
 	b.login(t, "http://wiki.example.com/x", "staff")
@@ -210,7 +223,8 @@ func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 		})
 		for err == nil {
 			var got httpclient.Response
-			if got, err = l.newBrowser(secondHostIP).send(http.MethodGet, wikiURL+"/app", "", beforeRefresh...); err == nil && got.Status != http.StatusOK {
+			got, err = l.newBrowser(secondHostIP).send(http.MethodGet, wikiURL+"/app", "", beforeRefresh...)
+			if err == nil && got.Status != http.StatusOK {
 				err = fmt.Errorf("the old cookie gets %d", got.Status)
 			} else if err == nil && len(got.Cookies()) > 0 {
 				break // the second host has sent a refreshed cookie too
@@ -276,7 +290,8 @@ func (l *lab) testBehindLoadBalancer(t *testing.T) {
 	b := l.newBrowser(secondHostIP)
 	cookieHeader := func(c *http.Cookie) string { return "Cookie: " + c.Name + "=" + c.Value }
 	begun := b.get(t, shopURL+"/admin", http.StatusSeeOther, overTLS, "X-Forwarded-Host: other.example.com")
-	done := b.get(t, strings.Replace(b.logInAtProvider(t, begun, "staff"), secure, shopURL, 1), http.StatusSeeOther, overTLS, cookieHeader(begun.Cookies()[0]))
+	done := b.get(t, strings.Replace(b.logInAtProvider(t, begun, "staff"), secure, shopURL, 1), http.StatusSeeOther, overTLS,
+		cookieHeader(begun.Cookies()[0]))
 	if to := done.Header.Get("Location"); to != secure+"/admin" || !sessionCookie(done).Secure {
 		t.Fatalf("the login leads to %s, with %s", to, sessionCookie(done).Raw)
 	}

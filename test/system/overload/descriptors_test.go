@@ -42,7 +42,9 @@ func TestHungServiceWithFewFileDescriptors(t *testing.T) {
 	gateway.floodHungBackend(t, client, flood.Hung, 512)
 	check()
 	wantStatus := regexp.MustCompile(`file-descriptors \(fullest-worker\).*Service hung/hung`)
-	product.Until(t, "the status names the Service that holds the descriptors", func() bool { return wantStatus.MatchString(gateway.Output("status")) })
+	product.Until(t, "the status names the Service that holds the descriptors", func() bool {
+		return wantStatus.MatchString(gateway.Output("status"))
+	})
 }
 
 // Each slow upload holds a temporary file. With HTTP/2, a few connections can carry more uploads than the worker has file descriptors.

@@ -33,7 +33,8 @@ type edge struct {
 }
 
 func startEdge(t *testing.T, workers int, settings string) edge {
-	proxy := fmt.Sprintf("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d, workerConnections: %d}\n", workers, workerConnections)
+	proxy := fmt.Sprintf("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d, workerConnections: %d}\n",
+		workers, workerConnections)
 	gateway := edge{site: flood.NewSite(t, "127.0.0.1")}
 	gateway.Gateway = product.NewGateway(t, proxy+settings)
 	gateway.Write("site.yaml", gateway.site.Manifests())

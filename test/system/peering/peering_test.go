@@ -59,7 +59,8 @@ func withEachRouter(t *testing.T, test func(*testing.T, *viplab.Router, viplab.S
 // If customize is not nil, it can change the host's settings and the router's neighbor entry.
 func attachHost(t *testing.T, router *viplab.Router, customize func(*host, *viplab.Neighbor)) *host {
 	h := &host{
-		namespace: labhost.NewEdge(t, "edge").Namespace, router: router, advertisement: bgpconfig.Advertisement{Ranges: allTestRanges, From: bgpconfig.All},
+		namespace: labhost.NewEdge(t, "edge").Namespace, router: router,
+		advertisement: bgpconfig.Advertisement{Ranges: allTestRanges, From: bgpconfig.All},
 	}
 	h.Subnet = router.Connect(t, h.namespace, len(router.Neighbors)+1)
 	h.peer = bgpconfig.Peer{

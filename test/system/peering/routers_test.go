@@ -112,7 +112,8 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		router.Start(t)
 		external.start(t, bothVIPs...)
 		internal.start(t, vip4)
-		asPath, commonAttributes, preference := "4200000000 4200000000 4200000000", []string{"64512:100", "4200000000:1:2", "metric 7"}, "localpref 250"
+		asPath, commonAttributes, preference := "4200000000 4200000000 4200000000", []string{"64512:100", "4200000000:1:2", "metric 7"},
+			"localpref 250"
 		if software == viplab.BIRD {
 			commonAttributes, preference = []string{"(64512,100)", "(4200000000, 1, 2)", "med: 7"}, "local_pref: 250"
 		}
@@ -128,7 +129,8 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		plan.Peers = append(plan.Peers, external.peer)
 		plan.Peers[1].Name, plan.Peers[1].Address = "second", netip.AddrPortFrom(external.Router6, 1179)
 		external.Configure(plan)
-		external.awaitRouteDetails(t, "198.51.100.1/32", map[viplab.Software]string{viplab.FRR: "64512:200", viplab.BIRD: "(64512,200)"}[software])
+		external.awaitRouteDetails(t,
+			"198.51.100.1/32", map[viplab.Software]string{viplab.FRR: "64512:200", viplab.BIRD: "(64512,200)"}[software])
 
 		var many []netip.Addr
 		for a, b := vip4, vip6; len(many) < 1000; a, b = a.Next(), b.Next() {
@@ -166,16 +168,21 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 				},
 			},
 			{
-				fault: bgpconfig.WrongPassword, wantHint: "only without a password", change: func(h *host, _ *viplab.Neighbor) { h.peer.Password = "hidden" },
+				fault: bgpconfig.WrongPassword, wantHint: "only without a password",
+				change: func(h *host, _ *viplab.Neighbor) { h.peer.Password = "hidden" },
 			},
-			{fault: bgpconfig.NoAnswer, wantHint: "write passwordFile", change: func(_ *host, neighbor *viplab.Neighbor) { neighbor.Password = "sesame" }},
+			{fault: bgpconfig.NoAnswer, wantHint: "write passwordFile", change: func(_ *host, neighbor *viplab.Neighbor) {
+				neighbor.Password = "sesame"
+			}},
 			{fault: bgpconfig.WrongPeerASN, wantHint: "write asn: 64500", change: func(h *host, _ *viplab.Neighbor) { h.peer.ASN++ }},
 			{fault: bgpconfig.WrongLocalASN, wantHint: "ASN 64513", change: func(h *host, _ *viplab.Neighbor) { h.peer.LocalASN++ }},
 			{fault: bgpconfig.PortClosed, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Router4, 1179) }},
 			{fault: bgpconfig.PortClosed, change: func(h *host, _ *viplab.Neighbor) {
 				h.peer.Address, h.peer.Password = netip.AddrPortFrom(h.Router4, 1179), "hidden"
 			}},
-			{fault: bgpconfig.Rejected, wantHint: "as a neighbor", change: func(_ *host, neighbor *viplab.Neighbor) { neighbor.Address = neighbor.Address.Next() }},
+			{fault: bgpconfig.Rejected, wantHint: "as a neighbor", change: func(_ *host, neighbor *viplab.Neighbor) {
+				neighbor.Address = neighbor.Address.Next()
+			}},
 			{fault: bgpconfig.Unreachable, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Host4.Next(), 179) }},
 			{fault: bgpconfig.Unreachable, wantHint: "multihop: true", change: func(h *host, _ *viplab.Neighbor) {
 				h.RouteThrough(t, h.namespace)
@@ -214,7 +221,9 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 // A directly connected host and a multihop host go silent. The hold time is ten minutes, so only BFD can remove their routes in time.
 func TestBFDFindsDeadHosts(t *testing.T) {
 	withEachRouter(t, func(t *testing.T, router *viplab.Router, software viplab.Software) {
-		standard := bgpconfig.BFD{Transmit: bgpconfig.DefaultBFDInterval, Receive: bgpconfig.DefaultBFDInterval, Multiplier: bgpconfig.DefaultBFDMultiplier}
+		standard := bgpconfig.BFD{
+			Transmit: bgpconfig.DefaultBFDInterval, Receive: bgpconfig.DefaultBFDInterval, Multiplier: bgpconfig.DefaultBFDMultiplier,
+		}
 		near := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) { h.peer.BFD, neighbor.BFD = standard, true })
 		far := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) {
 			h.RouteThrough(t, h.namespace)
@@ -229,7 +238,9 @@ func TestBFDFindsDeadHosts(t *testing.T) {
 		near.start(t, vip4)
 		far.start(t, vip4.Next())
 		for address, h := range map[netip.Addr]*host{vip4: near, vip4.Next(): far} {
-			h.waitUntil(t, "BFD is up at 50 ms x 3", func() bool { return h.session().BFDDetectionMillis == 150 && len(router.NextHops(t, address)) == 1 })
+			h.waitUntil(t, "BFD is up at 50 ms x 3", func() bool {
+				return h.session().BFDDetectionMillis == 150 && len(router.NextHops(t, address)) == 1
+			})
 			blackhole := &netlink.Route{Dst: netlink.NewIPNet(near.Router4.AsSlice()), Type: syscall.RTN_BLACKHOLE}
 			if err := h.namespace.Netlink().RouteAdd(blackhole); err != nil {
 				t.Fatal(err)
@@ -339,14 +350,17 @@ func TestOpenBGPDDualStackAndMinimumHoldTime(t *testing.T) {
 	good.awaitRouteDetails(t, "198.51.100.1/32", good.Host4.String(), "64512:100", "64512:1:2")
 	good.awaitRouteDetails(t, "2001:db8:ffff::1/128", good.Host6.String(), "64512:100")
 	shortHoldTime.waitUntil(t, "the status names holdTime", func() bool {
-		return shortHoldTime.session().Fault == bgpconfig.WrongHoldTime && strings.Contains(shortHoldTime.session().Message, "write a longer holdTime")
+		return shortHoldTime.session().Fault == bgpconfig.WrongHoldTime &&
+			strings.Contains(shortHoldTime.session().Message, "write a longer holdTime")
 	})
 }
 
 func TestFRRExtendedParametersAndPrefixLimit(t *testing.T) {
 	t.Parallel()
 	router := viplab.NewRouter(t, viplab.FRR)
-	extended := attachHost(t, router, func(_ *host, neighbor *viplab.Neighbor) { neighbor.Settings = []string{"extended-optional-parameters"} })
+	extended := attachHost(t, router, func(_ *host, neighbor *viplab.Neighbor) {
+		neighbor.Settings = []string{"extended-optional-parameters"}
+	})
 	limited := attachHost(t, router, func(_ *host, neighbor *viplab.Neighbor) { neighbor.Settings = []string{"maximum-prefix 1"} })
 	router.Start(t)
 	extended.start(t, vip4)

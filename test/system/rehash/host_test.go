@@ -123,13 +123,17 @@ func (p *hostProcess) installServiceRules() *nat.Rules {
 		for _, transport := range []model.Transport{model.TCP, model.UDP} {
 			for _, port := range []uint16{servicePort, guardedPort} {
 				key := forward.Key{Address: netip.AddrPortFrom(a, port), Transport: transport}
-				services[key] = &forward.Service{Key: key, Restricted: port == guardedPort, Peers: []forward.Peer{{Address: netip.AddrPortFrom(p.Pods[i], proxyPort), Weight: 1}}}
+				services[key] = &forward.Service{
+					Key: key, Restricted: port == guardedPort, Peers: []forward.Peer{{Address: netip.AddrPortFrom(p.Pods[i], proxyPort), Weight: 1}},
+				}
 			}
 		}
 	}
 	links, err := net.Interfaces()
 	must(err)
-	network := &nat.Network{Links: links, VIPs: p.Shared, Routed: p.Shared, Spread: p.Shared, Returns: []nat.Return{{Interface: "eth0", Routed: true}}}
+	network := &nat.Network{
+		Links: links, VIPs: p.Shared, Routed: p.Shared, Spread: p.Shared, Returns: []nat.Return{{Interface: "eth0", Routed: true}},
+	}
 	if p.HostSource {
 		network.Returns = nil
 	}

@@ -37,7 +37,9 @@ const clientNet, podNet, sharedNet = 10, 11, 12
 
 // addressesOf returns the IPv4 and the IPv6 address of a machine, such as 10.0.11.2 and fd00:11::2 for network 11 and machine 2.
 func addressesOf(network, machine int) []netip.Addr {
-	return []netip.Addr{netip.MustParseAddr(fmt.Sprintf("10.0.%d.%d", network, machine)), netip.MustParseAddr(fmt.Sprintf("fd00:%d::%d", network, machine))}
+	return []netip.Addr{
+		netip.MustParseAddr(fmt.Sprintf("10.0.%d.%d", network, machine)), netip.MustParseAddr(fmt.Sprintf("fd00:%d::%d", network, machine)),
+	}
 }
 
 type options struct {
@@ -68,7 +70,9 @@ type host struct {
 
 func newLab(t *testing.T, opts options) *lab {
 	l := &lab{T: t, options: opts, router: netns.New(t), lans: map[int]*netns.LAN{}}
-	for _, key := range []string{"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy"} {
+	for _, key := range []string{
+		"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy",
+	} {
 		l.router.Sysctl(t, "net/"+key, "1")
 	}
 	for _, key := range []string{"all/rp_filter", "default/rp_filter", "all/send_redirects", "default/send_redirects"} {
@@ -78,7 +82,10 @@ func newLab(t *testing.T, opts options) *lab {
 	l.startEchoServer(l.addMachine(podNet, 2), "pod", addressesOf(podNet, 2))
 	for i := range opts.hosts {
 		h := &host{Namespace: l.connect(labhost.NewEdge(t, "edge").Namespace, i%opts.subnets, 10+i), addresses: addressesOf(i%opts.subnets, 10+i)}
-		h.hostConfig = hostConfig{fmt.Sprintf("edge%02d", i), filepath.Join(t.TempDir(), "settings"), h.addresses[opts.family], addressesOf(sharedNet, 1), addressesOf(podNet, 2), opts.hostSource}
+		h.hostConfig = hostConfig{
+			fmt.Sprintf("edge%02d", i), filepath.Join(t.TempDir(), "settings"), h.addresses[opts.family], addressesOf(sharedNet, 1),
+			addressesOf(podNet, 2), opts.hostSource,
+		}
 		for _, a := range h.Shared {
 			h.AddAddress(t, "lo", netip.PrefixFrom(a, a.BitLen()))
 		}
@@ -265,7 +272,8 @@ func (l *lab) routeTo(hosts ...*host) {
 // ringPackets returns the sum of one of the ring's nftables counters over all running hosts.
 func (l *lab) ringPackets(counter string) (sum int) {
 	for _, h := range l.running() {
-		for line := range strings.Lines(l.shell(h.Namespace, fmt.Sprintf("for f in ip ip6; do nft list counter $f headgate_ring %s; done", counter))) {
+		for line := range strings.Lines(
+			l.shell(h.Namespace, fmt.Sprintf("for f in ip ip6; do nft list counter $f headgate_ring %s; done", counter))) {
 			var n int
 			_, _ = fmt.Sscanf(strings.TrimSpace(line), "packets %d", &n)
 			sum += n

@@ -51,7 +51,8 @@ func (l *lab) awaitCopies(flows []*flow) {
 				held[fmt.Sprint(f.Client, f.Protocol == unix.IPPROTO_UDP)] = f.Open() && f.Assured
 				return true
 			})
-			if missing = slices.DeleteFunc(missing, func(f *flow) bool { return !f.isService() || held[fmt.Sprint(f.LocalAddr(), f.isUDP())] }); len(missing) == 0 {
+			missing = slices.DeleteFunc(missing, func(f *flow) bool { return !f.isService() || held[fmt.Sprint(f.LocalAddr(), f.isUDP())] })
+			if len(missing) == 0 {
 				break
 			}
 			if time.Now().After(deadline) {
@@ -269,7 +270,8 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 		return errors.Join(err, conn.Close())
 	}))
 	product.Until(t, "the datagram is denied", func() bool {
-		return strings.Contains(l.shell(target.Namespace, fmt.Sprintf("nft list counter ip headgate_services udp/%s/%d/denied", target.Shared[0], guardedPort)), "packets 1 ")
+		return strings.Contains(l.shell(target.Namespace,
+			fmt.Sprintf("nft list counter ip headgate_services udp/%s/%d/denied", target.Shared[0], guardedPort)), "packets 1 ")
 	})
 	if n := l.countTracked(target, func(f conntrack.Flow) bool { return f.Protocol == unix.IPPROTO_UDP }); n > 0 {
 		t.Errorf("%d flows were forwarded", n)
@@ -289,7 +291,9 @@ func TestFirewallReloads(t *testing.T) {
 	l.verifyFlows("before the reload", flows)
 	l.shell(h.Namespace, "(echo flush ruleset; nft list ruleset) >"+h.Settings+".nft")
 	l.shell(l.addMachine(0, 99), "nft -f "+h.Settings+".nft")
-	for _, damage := range []string{"nft flush ruleset; nft -f " + h.Settings + ".nft", "nft flush ruleset", "ip link del " + drain.TunnelName} {
+	for _, damage := range []string{
+		"nft flush ruleset; nft -f " + h.Settings + ".nft", "nft flush ruleset", "ip link del " + drain.TunnelName,
+	} {
 		// Without its rules, the host would answer a delayed acknowledgement with a reset.
 		product.Until(t, "the client has acknowledged everything", func() bool {
 			return !strings.Contains(l.shell(l.edges[1].Namespace, "ss -Htni"), "unacked:")

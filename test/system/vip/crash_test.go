@@ -59,7 +59,8 @@ func testConnectionsSurviveSpeakerKill(t *testing.T, proxy *viplab.Proxy) {
 			firewall.Remove(t)
 			for state, conns := range map[string][]net.Conn{"open": opened, "being opened": halfOpen} {
 				if answered, firstError := viplab.CountResponding(conns); answered < connectionCount {
-					t.Errorf("of %d connections of %s that were %s %d are answered; cleanup: %t: %s", connectionCount, ip, state, answered, cleanup, firstError)
+					t.Errorf("of %d connections of %s that were %s %d are answered; cleanup: %t: %s",
+						connectionCount, ip, state, answered, cleanup, firstError)
 				}
 			}
 			owner.StartVIP(t)
@@ -214,7 +215,8 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 					t.Errorf("%s is degraded: %q, stalled %d times", h.Name, status.Degraded, status.Stalls)
 				}
 				for field, timestamp := range map[string]time.Time{
-					"the start": status.Started, "the VIP's state": status.VIPs[0].Since, "the peer's": status.Members[0].Since, "the last transition": status.Recent[len(status.Recent)-1].At,
+					"the start": status.Started, "the VIP's state": status.VIPs[0].Since, "the peer's": status.Members[0].Since,
+					"the last transition":    status.Recent[len(status.Recent)-1].At,
 					"the detector's verdict": status.Detectors[0].Since, "the last heartbeat": status.Detectors[0].Detectors[0].Heard,
 				} {
 					if age := status.Time.Sub(timestamp); age < 0 || age > 10*time.Minute {

@@ -32,7 +32,8 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	localService := viplab.Service(model.TCP, pool4, 993)
 	localService.Local = true // a process on the edge host serves this port
 	applyServices := func(tcpPods ...int) {
-		services := slices.Concat(tcpAndUDPServices(pool4, pool6, 80, 50, 51), tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5000, 50, 51))
+		services := slices.Concat(tcpAndUDPServices(pool4, pool6, 80, 50, 51),
+			tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5000, 50, 51))
 		for i, s := range services {
 			if s.Transport == model.TCP {
 				services[i] = viplab.Service(model.TCP, s.Address.Addr(), s.Address.Port(), tcpPods...)
@@ -91,7 +92,9 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	}
 	awaitCopied()
 	_ = flows[0].Close()
-	netns.Eventually(t, viplab.WaitTimeout, "the copy of a closed connection is deleted", func() bool { return b.CountTracked(t, flows[:1]) == 0 })
+	netns.Eventually(t, viplab.WaitTimeout, "the copy of a closed connection is deleted", func() bool {
+		return b.CountTracked(t, flows[:1]) == 0
+	})
 	flows = flows[1:]
 
 	lab.LAN.Unplug(t, a.Namespace, viplab.Interface)
@@ -151,7 +154,8 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	for i, owner := range lab.Hosts[:2] {
 		for _, h := range lab.Hosts[i+1:] {
 			netns.Eventually(t, viplab.WaitTimeout, h.Name+" knows all flows and bindings", func() bool {
-				return h.CountTracked(t, flows) == len(flows) && strings.Count(shell(t, h.Namespace, "nft list ruleset"), " expires ") == 2*clients*len(services)
+				return h.CountTracked(t, flows) == len(flows) &&
+					strings.Count(shell(t, h.Namespace, "nft list ruleset"), " expires ") == 2*clients*len(services)
 			})
 		}
 		lab.LAN.Unplug(t, owner.Namespace, viplab.Interface)

@@ -272,7 +272,8 @@ func testDeletedAddressIsRestored(t *testing.T, proxy *viplab.Proxy) {
 		owner.Namespace.RemoveAddress(t, viplab.Interface, a)
 	}
 	netns.Eventually(t, viplab.WaitTimeout, "both addresses were removed and added again", func() bool {
-		return len(lab.kernel.Events(t, viplab.Web4(), lab.observedSince)) >= 2 && len(lab.kernel.Events(t, viplab.Web6(), lab.observedSince)) >= 2
+		return len(lab.kernel.Events(t, viplab.Web4(), lab.observedSince)) >= 2 &&
+			len(lab.kernel.Events(t, viplab.Web6(), lab.observedSince)) >= 2
 	})
 	lab.awaitSoleOwner(t, owner, "somebody deleted the addresses")
 	lab.assertTakeoversWithoutOverlap(t, "somebody deleted the addresses", 1)

@@ -244,7 +244,8 @@ func testNoHostHasAddressInSubnet(t *testing.T, proxy *viplab.Proxy) {
 	for _, h := range lab.Hosts {
 		netns.Eventually(t, viplab.WaitTimeout, h.Name+" says why it does not take the VIP", func() bool {
 			firstError := h.Status(t).VIPs[0].Why
-			return strings.Contains(firstError, "neither an IPv4 address of its own nor a route") && strings.Contains(firstError, viplab.Web4().String()+"/24")
+			return strings.Contains(firstError, "neither an IPv4 address of its own nor a route") &&
+				strings.Contains(firstError, viplab.Web4().String()+"/24")
 		})
 	}
 	if holders := lab.kernel.Holders(viplab.Web4()); len(holders) > 0 {

@@ -43,7 +43,9 @@ func testPlannedMoves(t *testing.T, proxy *viplab.Proxy) {
 		const flowCount = 20
 		owner := lab.AwaitSettled(t)
 		other := lab.Other(owner)
-		flows := []*viplab.Flows{viplab.OpenFlows(t, lab.Client, viplab.Web4(), flowCount), viplab.OpenFlows(t, lab.Client, viplab.Web6(), flowCount)}
+		flows := []*viplab.Flows{
+			viplab.OpenFlows(t, lab.Client, viplab.Web4(), flowCount), viplab.OpenFlows(t, lab.Client, viplab.Web6(), flowCount),
+		}
 		lab.awaitClientsServed(t)
 		lab.beginObservation(t)
 		tc.do(owner, other)

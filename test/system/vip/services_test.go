@@ -96,7 +96,8 @@ func testWeightedBackends(t *testing.T, proxy *viplab.Proxy) {
 	for round, emptyIndex := range []int{1, 0, 2} { // the empty backend changes its position in each round
 		services := tcpAndUDPServices(pool4, pool6, 5000, 50, 51)
 		for i, s := range services {
-			services[i].Shares = slices.Insert([]forward.Share{{Weight: 3, Peers: s.Peers[:1]}, {Weight: 3, Peers: s.Peers[1:]}}, emptyIndex, forward.Share{Weight: 1})
+			services[i].Shares = slices.Insert([]forward.Share{{Weight: 3, Peers: s.Peers[:1]}, {Weight: 3, Peers: s.Peers[1:]}}, emptyIndex,
+				forward.Share{Weight: 1})
 		}
 		lab.Serve(t, services...)
 		lab.AwaitSettled(t)
@@ -128,7 +129,9 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 	var oldFlows []*viplab.Flow
 	for _, s := range services {
 		oldFlows = append(oldFlows, connect(t, lab.Client, anySource, s))
-		if stats := serviceStats(t, h, s); stats.Connections != 1 || stats.Active != 1 || stats.Unprotected != 0 || stats.BytesIn == 0 || stats.BytesOut == 0 || stats.Error != "" {
+		stats := serviceStats(t, h, s)
+		if stats.Connections != 1 || stats.Active != 1 || stats.Unprotected != 0 || stats.BytesIn == 0 ||
+			stats.BytesOut == 0 || stats.Error != "" {
 			t.Errorf("%s: %+v", s.Key, stats)
 		}
 		connect(t, h.Namespace, anySource, s)
@@ -154,7 +157,8 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 	}
 	lab.Serve(t, tcpAndUDPServices(pool4, pool6, 5000)...)
 	for _, s := range services {
-		if _, err := viplab.Dial(t.Context(), lab.Client, anySource, s.Key); !errors.Is(err, syscall.ECONNREFUSED) || serviceStats(t, h, s).Refused == 0 {
+		_, err := viplab.Dial(t.Context(), lab.Client, anySource, s.Key)
+		if !errors.Is(err, syscall.ECONNREFUSED) || serviceStats(t, h, s).Refused == 0 {
 			t.Errorf("%s without pods: %v, %+v", s.Key, err, serviceStats(t, h, s))
 		}
 	}
@@ -190,7 +194,10 @@ func testClientIPAffinity(t *testing.T, proxy *viplab.Proxy) {
 			}
 			return count
 		}
-		if got := []int{clientsAtPod51(time.Hour, 50), clientsAtPod51(time.Hour, 50, 51), clientsAtPod51(time.Hour, 51), clientsAtPod51(time.Second, 50, 51)}; !slices.Equal(got, []int{0, 0, 8, 8}) {
+		got := []int{
+			clientsAtPod51(time.Hour, 50), clientsAtPod51(time.Hour, 50, 51), clientsAtPod51(time.Hour, 51), clientsAtPod51(time.Second, 50, 51),
+		}
+		if !slices.Equal(got, []int{0, 0, 8, 8}) {
 			t.Errorf("clients must stay with their pod until it goes: %v", got)
 		}
 		netns.Eventually(t, viplab.WaitTimeout, "idle clients are spread again", func() bool {
@@ -214,11 +221,14 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 		if s.Address.Addr().Is4() {
 			client = viplab.Address4(200)
 		}
-		s.Restricted, s.Sources = true, []netip.Prefix{netip.PrefixFrom(client.Prev(), client.BitLen()), netip.PrefixFrom(client, client.BitLen())}
+		s.Restricted, s.Sources = true, []netip.Prefix{
+			netip.PrefixFrom(client.Prev(), client.BitLen()), netip.PrefixFrom(client, client.BitLen()),
+		}
 	}
 	allowNone, allowAll := viplab.Service(model.TCP, pool4, 5001, 50), viplab.Service(model.TCP, pool4, 5002, 50)
 	allowNone.Restricted, allowAll.Restricted, allowAll.Sources = true, true, []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0")}
-	wildcards := slices.Concat(tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50), tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
+	wildcards := slices.Concat(tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 22, 50),
+		tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 23, 50))
 	// Three invalid services: one on the host's own address, one on an address that another machine has, and one whose pod is the host.
 	// The occupied address, 192.0.2.128, is managed in one group with 192.0.2.120, which must work anyway.
 	onHostAddress := viplab.Service(model.TCP, viplab.Address4(1), 22, 50)
@@ -226,7 +236,8 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	podIsHost := viplab.Service(model.TCP, pool4, 5003, 1)
 	occupant := lab.Join(t, 128)
 	connect(t, occupant, anySource, onHostAddress)
-	lab.Serve(t, slices.Concat(restricted, wildcards, []forward.Service{allowNone, allowAll, onHostAddress, occupied, podIsHost, firewalled})...)
+	lab.Serve(t,
+		slices.Concat(restricted, wildcards, []forward.Service{allowNone, allowAll, onHostAddress, occupied, podIsHost, firewalled})...)
 	lab.AwaitSettled(t)
 	for _, s := range restricted {
 		// Use the service's port as the client's port too. The pod's UDP reply is then addressed to the service itself, but must not be denied.
@@ -255,8 +266,11 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 			}
 		}
 	}
-	for want, s := range map[string]forward.Service{"an address of an edge host": onHostAddress, "answers for it": occupied, "is left out": podIsHost} {
-		if out, _ := h.Command(t, "vip", "status"); !strings.Contains(serviceStats(t, h, s).Error, want) || !strings.Contains(out, want) || !strings.Contains(out, pool6.String()) {
+	for want, s := range map[string]forward.Service{
+		"an address of an edge host": onHostAddress, "answers for it": occupied, "is left out": podIsHost,
+	} {
+		out, _ := h.Command(t, "vip", "status")
+		if !strings.Contains(serviceStats(t, h, s).Error, want) || !strings.Contains(out, want) || !strings.Contains(out, pool6.String()) {
 			t.Errorf("%s: want %q in %q and in\n%s", s.Key, want, serviceStats(t, h, s).Error, out)
 		}
 	}
@@ -276,7 +290,8 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	pods.Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), viplab.PodPort))
 	shell(t, pods.Namespace, "ip route add default via 198.51.100.1; ip route add default via 2001:db8:1::1")
 	shell(t, lab.Client, "ip route add default via 192.0.2.1; ip route add default via 2001:db8::1")
-	const printKernelState = "nft list ruleset; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding ipv6/conf/*/accept_ra netfilter/nf_conntrack_tcp_be_liberal"
+	const printKernelState = "nft list ruleset; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding ipv6/conf/*/accept_ra " +
+		"netfilter/nf_conntrack_tcp_be_liberal"
 	before := shell(t, h.Namespace, printKernelState)
 	direct := tcpAndUDPServices(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), viplab.PodPort)
 	services := tcpAndUDPServices(pool4, pool6, 5000)
@@ -304,7 +319,8 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	netns.Eventually(t, viplab.WaitTimeout, "the rules are taken over",
 		func() bool { s := h.Status(t).Services; return s.Flushes > 0 && len(s.Problems) == 0 })
 	forwardsOnlyServices()
-	shell(t, h.Namespace, "nft 'flush ruleset; add table inet own; add chain inet own out { type filter hook forward priority 0; policy drop; }'")
+	shell(t, h.Namespace,
+		"nft 'flush ruleset; add table inet own; add chain inet own out { type filter hook forward priority 0; policy drop; }'")
 	netns.Eventually(t, viplab.WaitTimeout, "the host's firewall blocks the service", func() bool {
 		requireNoResponse(t, lab.Client, services[0])
 		return h.Status(t).Services.Blocked > 0

@@ -123,7 +123,8 @@ func testHandoverOverSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 	lab.LAN.Unplug(t, a.Namespace, viplab.Interface)
 	netns.Eventually(t, viplab.WaitTimeout, "b hears a on the pool's interface alone", func() bool {
 		heard := b.Status(t).Detectors[0]
-		return heard.VerdictName == heartbeat.Up.String() && slices.ContainsFunc(heard.Detectors, func(d heartbeat.DetectorStatus) bool { return d.Lost })
+		return heard.VerdictName == heartbeat.Up.String() &&
+			slices.ContainsFunc(heard.Detectors, func(d heartbeat.DetectorStatus) bool { return d.Lost })
 	})
 	fakeDaemon(t, a).Set(reach.Desired{LowerPriority: "3 of 3 nodes do not answer"})
 	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool {
@@ -197,7 +198,9 @@ func testRulesFlushed(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a"}, VIPs: viplab.Web(""), Pool: true})
 	h, pods := lab.Hosts[0], lab.NewPods(t, 50)
 	lab.Start(t)
-	lab.Serve(t, slices.Concat(tcpAndUDPServices(pool4, pool6, 5000, 50), tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5001, 50))...)
+	lab.Serve(t,
+		slices.Concat(tcpAndUDPServices(pool4, pool6, 5000, 50),
+			tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5001, 50))...)
 	lab.AwaitSettled(t)
 	services := slices.Concat(tcpAndUDPServices(pool4, pool6, 5000), tcpAndUDPServices(viplab.Web4(), viplab.Web6(), 5001))
 	flows := connectAll(t, lab.Client, services)
@@ -214,7 +217,8 @@ func testRulesFlushed(t *testing.T, proxy *viplab.Proxy) {
 	h.ThawVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the rules are back", func() bool { return h.Status(t).Services.Flushes > 0 })
 	requireFlowsSurvive(t, append(flows, connectAll(t, lab.Client, services)...), pods, "with-rules")
-	if _, err := viplab.Dial(t.Context(), lab.Client, anySource, viplab.Service(model.TCP, pool4, 22).Key); !errors.Is(err, syscall.ECONNREFUSED) {
+	if _, err := viplab.Dial(t.Context(), lab.Client, anySource, viplab.Service(model.TCP, pool4, 22).Key); !errors.Is(err,
+		syscall.ECONNREFUSED) {
 		t.Errorf("a closed port: %v", err)
 	}
 }
@@ -280,7 +284,8 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	publicServices, internalServices := tcpAndUDPServices(public4(21), public6(21), 5000, 50), tcpAndUDPServices(pool4, pool6, 5000, 50)
 	netns.Eventually(t, viplab.WaitTimeout, "the addresses are on pub0", func() bool {
 		lab.Serve(t, slices.Concat(publicServices, internalServices)...)
-		return strings.Count(shell(t, h.Namespace, "ip -o address show pub0 to 203.0.113.21; ip -o address show pub0 to "+public6(21).String()), "\n") == 2
+		return strings.Count(shell(t, h.Namespace, "ip -o address show pub0 to 203.0.113.21; ip -o address show pub0 to "+public6(21).String()),
+			"\n") == 2
 	})
 	shell(t, h.Namespace, "ip rule add from 203.0.113.0/24 lookup 100; ip -6 rule add from 2001:db8:2::/64 lookup 100")
 	checkAllServed := func() {
@@ -322,7 +327,8 @@ func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
 	routed := fmt.Sprintf(`routed: [{to: 198.18.0.0/28, via: %s}, {to: "2001:db8:4::/64", via: "%s"}]`, viplab.Web4(), viplab.Web6())
 	a.Settings, b.Settings = append(a.Settings, "snat: vip"), append(b.Settings, "snat: vip")
 	lab.Start(t)
-	services := slices.Concat(tcpAndUDPServices(address("198.18.0.5"), address("2001:db8:4::5"), 5000, 50), tcpAndUDPServices(address("198.18.0.6"), address("2001:db8:4::6"), 5000, 50))
+	services := slices.Concat(tcpAndUDPServices(address("198.18.0.5"), address("2001:db8:4::5"), 5000, 50),
+		tcpAndUDPServices(address("198.18.0.6"), address("2001:db8:4::6"), 5000, 50))
 	localService := viplab.Service(model.TCP, address("198.18.0.7"), 993)
 	localService.Local = true
 	for _, h := range lab.Hosts {

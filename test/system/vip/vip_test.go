@@ -204,7 +204,8 @@ func (e *failoverLab) clientImpact(t *testing.T) []viplab.Damage {
 			}
 			return inARow > 10
 		})
-		all = append(all, viplab.Assess(slices.DeleteFunc(attempts, func(attempt viplab.Attempt) bool { return attempt.Began.Before(e.observedSince) })))
+		all = append(all,
+			viplab.Assess(slices.DeleteFunc(attempts, func(attempt viplab.Attempt) bool { return attempt.Began.Before(e.observedSince) })))
 	}
 	return all
 }
@@ -249,7 +250,9 @@ func (e *failoverLab) holdsVIP(h *viplab.Host) bool {
 // ownershipStats returns the numbers of takeovers, gaps and overlaps for each of the VIP's two addresses.
 func (e *failoverLab) ownershipStats(t *testing.T) []viplab.OwnershipStats {
 	t.Helper()
-	return []viplab.OwnershipStats{e.kernel.Ownership(t, viplab.Web4(), e.observedSince), e.kernel.Ownership(t, viplab.Web6(), e.observedSince)}
+	return []viplab.OwnershipStats{
+		e.kernel.Ownership(t, viplab.Web4(), e.observedSince), e.kernel.Ownership(t, viplab.Web6(), e.observedSince),
+	}
 }
 
 // assertTakeovers checks how many times each address was added to a host.

@@ -177,7 +177,8 @@ func (a *attacher) restrictStream(s *claim.Stream) string {
 			why := delegation.Refusal(a.version.Meta.Namespace, path)
 			a.problems = append(a.problems, a.version.Problem(filter.Either(name == model.AnyServerName, "spec", "spec.hostnames"),
 				problem.PathNotDelegated, fmt.Sprintf(
-					"%s, and a %s needs the whole host; write an HTTPRoute, or another host name; until then connections are refused", why, a.version.Kind)))
+					"%s, and a %s needs the whole host; write an HTTPRoute, or another host name; until then connections are refused",
+					why, a.version.Kind)))
 			return why
 		}
 	}

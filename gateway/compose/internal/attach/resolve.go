@@ -69,7 +69,8 @@ func (p *resolvedPolicy) hasSameEffect(other *resolvedPolicy) bool {
 	if p == nil || other == nil {
 		return p == other
 	}
-	return p.status.Served == other.status.Served && slices.Equal(p.newest.ShareWith, other.newest.ShareWith) && reflect.DeepEqual(p.blocks, other.blocks)
+	return p.status.Served == other.status.Served && slices.Equal(p.newest.ShareWith, other.newest.ShareWith) &&
+		reflect.DeepEqual(p.blocks, other.blocks)
 }
 
 // MarkAll marks all policies to be resolved again.

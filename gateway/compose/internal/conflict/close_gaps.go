@@ -48,7 +48,8 @@ func (st *Stage) CloseGaps(touched []model.HostKey) {
 	}
 	for _, conflicts := range state.Conflicts {
 		for _, conflict := range conflicts {
-			if _, suspect := state.Suspects[conflict.Winner]; !suspect && !conflict.Withdrawn && conflict.Verified == "" && !st.hasOwnChecks(conflict.Loser) {
+			_, suspect := state.Suspects[conflict.Winner]
+			if !suspect && !conflict.Withdrawn && conflict.Verified == "" && !st.hasOwnChecks(conflict.Loser) {
 				continue // The loser protects nothing. This is the common case during a migration.
 			}
 			hostsToCheck[conflict.Winner] = append(hostsToCheck[conflict.Winner], conflict)
@@ -202,7 +203,9 @@ func (st *Stage) stringPrefixes(host *model.Host, name model.HostName) (all []pr
 // hiddenByConflict returns the rules of the host that lost a conflict. host is the winner, or a wider host that gets the requests that
 // the winner does not match.
 func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostConflict) protection.Hidden {
-	hidden := protection.Hidden{Rules: protection.RulesOf(conflict.Loser, loser.Routes), Name: conflict.Name, Port: conflict.Port, Why: protection.ByConflict}
+	hidden := protection.Hidden{
+		Rules: protection.RulesOf(conflict.Loser, loser.Routes), Name: conflict.Name, Port: conflict.Port, Why: protection.ByConflict,
+	}
 	for _, wider := range st.widerHostsOfLoser(conflict) {
 		hidden.Rules = append(hidden.Rules, protection.RulesOf(wider.Key(), wider.Routes)...)
 	}

@@ -183,7 +183,9 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 	case ingress != nil && notDelegated == "" && !route.Meta.Created.Before(ingress.Meta.Created):
 		// The Ingress wins.
 		c.warnRoutes(port, id, ingress)
-		conflict := core.HostConflict{Winner: model.HostKey{Name: ingressHostName}, Loser: c.name.On(id), Port: port.Address.Port(), Verified: c.listenerIfMutualTLS(id)}
+		conflict := core.HostConflict{
+			Winner: model.HostKey{Name: ingressHostName}, Loser: c.name.On(id), Port: port.Address.Port(), Verified: c.listenerIfMutualTLS(id),
+		}
 		if ingressHostName != c.name {
 			conflict.Name = c.name
 		}
@@ -280,9 +282,12 @@ func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID,
 		if route, loser := c.oldestRoute(id), owners[winner]; route != nil && route.Meta.Created.Before(since) &&
 			route.Meta.Namespace != loser.Namespace && route != c.oldestRoute(winner) {
 			c.problems = append(c.problems, problem.Problem{
-				Object: loser.Object, Field: loser.field + ".hostname", Reason: problem.HostConflict, Message: c.conflictMessage(route, port), Warning: true,
+				Object: loser.Object, Field: loser.field + ".hostname", Reason: problem.HostConflict,
+				Message: c.conflictMessage(route, port), Warning: true,
 			})
-			conflict := core.HostConflict{Winner: c.name.On(id), Loser: c.name.On(winner), Verified: cmp.Or(c.listenerIfMutualTLS(id), c.listenerIfMutualTLS(winner))}
+			conflict := core.HostConflict{
+				Winner: c.name.On(id), Loser: c.name.On(winner), Verified: cmp.Or(c.listenerIfMutualTLS(id), c.listenerIfMutualTLS(winner)),
+			}
 			conflict.Withdrawn = c.winsByLastGoodVersion(route, conflict)
 			c.conflicts = append(c.conflicts, conflict)
 			winner = id

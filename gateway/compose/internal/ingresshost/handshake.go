@@ -38,7 +38,8 @@ func (h *ingressBuild) chooseHandshake() {
 	server := h.newServer(clientCA, caIngress, ciphers)
 	// If nginx has rejected these settings, try again without the ciphers.
 	if why, rejected := h.Rejected[server.ID]; rejected && cipherIngress != nil {
-		h.ignoreCiphers(cipherIngress, problem.ConfigRejected, "nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
+		h.ignoreCiphers(cipherIngress, problem.ConfigRejected,
+			"nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
 		if cipherIngress = nil; caIngress == nil {
 			return
 		}

@@ -70,7 +70,9 @@ func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 		for i := range regexPaths {
 			if c := &regexPaths[i]; c.Path.Exact && !c.Path.Regex && !c.duplicate {
 				c.duplicate = true
-				unaffected = append(unaffected, candidate{ClaimedPath: routing.ClaimedPath{Entry: c.Entry, Version: c.Version, Path: c.Path, Value: c.Value}})
+				unaffected = append(unaffected, candidate{
+					ClaimedPath: routing.ClaimedPath{Entry: c.Entry, Version: c.Version, Path: c.Path, Value: c.Value},
+				})
 			}
 		}
 	}
@@ -142,7 +144,9 @@ func (h *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 // implicitRegex handles a path with special characters, such as /v[0-9], whose Ingress does not enable regexes. In regex mode,
 // ingress-nginx runs it as a regex anyway, so this returns a duplicate that does the same. The original still matches literally. If
 // the path restricts access, the duplicate is closed until the proxy has validated the pattern.
-func (h *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bool) { //nolint:revive // flag-parameter: a property of the host
+//
+//nolint:revive // flag-parameter: a property of the host
+func (h *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bool) {
 	restrictsAccess := c.Entry.Closed != "" || c.Entry.Clients != nil || c.isProtected()
 	compileError, known := h.RegexVerdicts[c.Path.Value]
 	if c.Path.Regex || c.Path.Plain() || compileError != "" || (!restrictsAccess && (!regexMode || !known)) {
@@ -194,7 +198,8 @@ func anchorExactPaths(candidates []candidate) {
 	for i := range candidates {
 		c := &candidates[i]
 		prefix := prefixes[c.Path.Value]
-		if prefix == nil || !c.Path.Exact || c.matchesItselfOnly() || c.matching == byLiteralPrefix || (c.matching == byPattern && !c.Path.Plain()) {
+		if prefix == nil || !c.Path.Exact || c.matchesItselfOnly() || c.matching == byLiteralPrefix ||
+			(c.matching == byPattern && !c.Path.Plain()) {
 			continue
 		}
 		closed := c.Entry.Closed != "" || c.isProtected() && !prefix.isProtected()

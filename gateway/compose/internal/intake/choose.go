@@ -16,7 +16,8 @@ import (
 // paths must return 503 (Closed). It returns the object's problems, except for those that are found when its hosts are built.
 func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	id := entry.Parsed.ID()
-	if dashboard := st.Options.Dashboard; dashboard.Refuses(st.lastGood[id]) { // The version predates the reservation of the dashboard's hostname.
+	// The version predates the reservation of the dashboard's hostname.
+	if dashboard := st.Options.Dashboard; dashboard.Refuses(st.lastGood[id]) {
 		delete(st.lastGood, id)
 	}
 	last := st.lastGood[id]

@@ -168,7 +168,9 @@ func (s *streamBuild) findSharers() {
 		}
 	}
 	for _, request := range s.direct {
-		request.sharers = slices.DeleteFunc(slices.Clone(owners[request.address]), func(k claim.Key) bool { return k == request.entry.Served.Key() })
+		request.sharers = slices.DeleteFunc(slices.Clone(owners[request.address]), func(k claim.Key) bool {
+			return k == request.entry.Served.Key()
+		})
 	}
 }
 

@@ -96,14 +96,16 @@ func (s *streamBuild) portIsFree(entry *core.Entry, requested *claim.Stream, str
 	}
 	if owner := s.placement.Gateways.Slots.ListenerAt(stream, onPoolAddress); owner != "" &&
 		(requested.On == claim.OnAllocated || requested.On == claim.OnListeners) {
-		s.report(entry, requested, problem.PortConflict, "port %d/%s belongs to %s; write another port", requested.Port, requested.Transport, owner)
+		s.report(entry, requested, problem.PortConflict, "port %d/%s belongs to %s; write another port",
+			requested.Port, requested.Transport, owner)
 		return false
 	}
 	if requested.On == claim.OnHTTPS || onPoolAddress && stream.InKernel() { // the kernel takes the packets before any listener sees them
 		return true
 	}
 	for _, l := range s.Options.Listeners {
-		if l.Address.Port() != requested.Port || !placement.Overlapping(l.Address.Addr(), address) || requested.Transport == model.UDP && !l.HTTP3 {
+		if l.Address.Port() != requested.Port || !placement.Overlapping(l.Address.Addr(), address) ||
+			requested.Transport == model.UDP && !l.HTTP3 {
 			continue
 		}
 		advice := "write another port"
@@ -111,7 +113,8 @@ func (s *streamBuild) portIsFree(entry *core.Entry, requested *claim.Stream, str
 			advice += ", do without PROXY protocol, retries and access log, or have the administrator name single addresses in " +
 				"listeners." + string(l.Scheme)
 		}
-		s.report(entry, requested, problem.PortConflict, "the gateway serves %s on port %d/%s; %s", l.Scheme, requested.Port, requested.Transport, advice)
+		s.report(entry, requested, problem.PortConflict, "the gateway serves %s on port %d/%s; %s",
+			l.Scheme, requested.Port, requested.Transport, advice)
 		return false
 	}
 	return true

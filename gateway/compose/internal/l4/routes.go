@@ -40,7 +40,8 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 	allowed.ServerNames, refused = s.excludeDashboardHost(entry, requested, requested.ServerNames)
 	if len(refused) > 0 && len(allowed.ServerNames) > 0 && !s.isShadowed(listener, refused[0]) {
 		// A stream without backends refuses the connections for the dashboard's hostname.
-		s.addRoute(entry, &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener}, listener, refused)
+		s.addRoute(entry, &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener},
+			listener, refused)
 	}
 	s.addRoute(entry, requested, listener, s.claimServerNames(entry, &allowed, listener))
 }
@@ -51,8 +52,9 @@ func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, liste
 	}
 	clients := entry.Clients.Intersect(s.Restrictions.Clients)
 	template := model.Stream{
-		Kind: entry.Served.Kind, Namespace: entry.Served.Meta.Namespace, Name: entry.Served.Meta.Name, Transport: requested.Transport, Listener: requested.Listener,
-		Sources: clients.Prefixes(),
+		Kind: entry.Served.Kind, Namespace: entry.Served.Meta.Namespace, Name: entry.Served.Meta.Name, Transport: requested.Transport,
+		Listener: requested.Listener,
+		Sources:  clients.Prefixes(),
 	}
 	if listener.Protocol == claim.ListenTLS {
 		template.ServerName = names[0]
@@ -129,7 +131,8 @@ func (s *streamBuild) isShadowed(listener *placement.Listener, name model.HostNa
 func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream, stream *model.Stream) (backends []routeBackend) {
 	for _, claimed := range requested.Backends {
 		singleBackend := claim.Stream{
-			Field: claimed.Field, On: requested.On, Transport: requested.Transport, Backend: claimed.Backend, Namespace: claimed.Namespace, Options: requested.Options,
+			Field: claimed.Field, On: requested.On, Transport: requested.Transport, Backend: claimed.Backend, Namespace: claimed.Namespace,
+			Options: requested.Options,
 		}
 		b := routeBackend{StreamBackend: model.StreamBackend{Weight: claimed.Weight}}
 		if entry.Closed == "" {
@@ -184,14 +187,17 @@ func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, 
 // excludeDashboardHost removes the dashboard's reserved hostname from the server names of a TLSRoute in another namespace. A wildcard
 // of the route could still match it. Unless the dashboard's own route is on the same listener, the hostname is therefore returned in
 // refused, and the caller must block it. lua/headgate/route/protection/reserved.lua does the same for HTTP.
-func (s *streamBuild) excludeDashboardHost(entry *core.Entry, requested *claim.Stream, names []model.HostName) (rest, refused []model.HostName) {
+func (s *streamBuild) excludeDashboardHost(
+	entry *core.Entry, requested *claim.Stream, names []model.HostName,
+) (rest, refused []model.HostName) {
 	dashboard := s.Options.Dashboard
 	covers := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }
 	if !dashboard.Excludes(entry.Served) || !slices.ContainsFunc(slices.Collect(model.ServerNamePatterns(string(dashboard.Host))), covers) {
 		return names, nil
 	}
 	if covers(dashboard.Host) {
-		s.report(entry, requested, problem.HostConflict, "host %q is reserved for the dashboard of the gateway; write another host", dashboard.Host)
+		s.report(entry, requested, problem.HostConflict, "host %q is reserved for the dashboard of the gateway; write another host",
+			dashboard.Host)
 	}
 	rest = slices.DeleteFunc(slices.Clone(names), func(name model.HostName) bool { return name == dashboard.Host })
 	for other := range s.Inputs.WithStreams {

@@ -210,7 +210,8 @@ func (s *streamBuild) backendOf(entry *core.Entry, requested *claim.Stream) (*sn
 	// If pods expect a PROXY header and the gateway sends none, they would trust a forged header from the client.
 	if _, expected := service.Annotations[annotations.ProxyProtocol]; expected &&
 		s.upstreams.LacksProxyProtocol(service) && requested.Transport == model.TCP {
-		s.report(entry, requested, problem.InvalidBackend, "Service %s asks for the PROXY protocol, and has an invalid annotation; fix it"+meanwhile, key)
+		s.report(entry, requested, problem.InvalidBackend,
+			"Service %s asks for the PROXY protocol, and has an invalid annotation; fix it"+meanwhile, key)
 		return service, 0
 	}
 	port, portError := upstream.FindPortOf(service, requested.Backend, protocolOf(requested.Transport))

@@ -46,12 +46,15 @@ func (st *Stage) chooseSite(e *core.Entry, input *ipam.Input) {
 	request.Status = snapshot.AddressStatus{Ours: request.Status.Ours,
 		Addresses: slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
 			inPool := slices.ContainsFunc(input.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
-			return st.isListenAddress(a) || !slices.Contains(leased, a) && (!inPool || st.isConfiguredAddress(a) || slices.Contains(st.Options.EdgeAddresses, a))
+			return st.isListenAddress(a) ||
+				!slices.Contains(leased, a) && (!inPool || st.isConfiguredAddress(a) || slices.Contains(st.Options.EdgeAddresses, a))
 		})}
 	hasLease := len(leased)+len(request.Status.Addresses) > 0
 	switch {
 	case request.Unreadable && !hasLease: // The request is invalid, so the Gateway keeps the VIPs that it has.
-		s.served = slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool { return !st.isListenAddress(a) || st.Options.IsExclusive(a) })
+		s.served = slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
+			return !st.isListenAddress(a) || st.Options.IsExclusive(a)
+		})
 		s.Addresses = s.served
 		return
 	case request.Unreadable || request.Pool != "": // The allocator decides.

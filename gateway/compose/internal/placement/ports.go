@@ -156,7 +156,8 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.Li
 	reserved := slices.IndexFunc(g.Options.HostPorts, func(p core.HostPort) bool { return p.Port == l.Port })
 	if reserved >= 0 && g.configuredAt(a) < 0 &&
 		(scheme != "" || !l.pooled && (g.Options.HostPorts[reserved].OnVIPs || !slices.Contains(g.Options.VIPs, a.Addr()))) {
-		faults.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port", l.Port, g.Options.HostPorts[reserved].Setting)
+		faults.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port",
+			l.Port, g.Options.HostPorts[reserved].Setting)
 	}
 	if at := g.configuredAt(a); at >= 0 && !l.pooled {
 		if c := g.Options.Listeners[at]; c.Scheme != scheme && (l.Protocol != claim.ListenUDP || c.HTTP3) {

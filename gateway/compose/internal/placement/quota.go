@@ -68,7 +68,8 @@ func (l *Listener) tlsBytes() map[string]int {
 }
 
 func (s *listenerUsage) hasRoomFor(a netip.AddrPort, quotaFactor int) bool {
-	return (s.ports[a.Port()] || len(s.ports) < quotaFactor*maxListenerPorts) && (s.sockets[a] || len(s.sockets) < quotaFactor*maxListenerSockets)
+	return (s.ports[a.Port()] || len(s.ports) < quotaFactor*maxListenerPorts) &&
+		(s.sockets[a] || len(s.sockets) < quotaFactor*maxListenerSockets)
 }
 
 // chargeQuota counts a listener against the quota of its namespace. If it does not fit, it returns an error message.

@@ -33,7 +33,8 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 			faults.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served", key, err)
 			g.keepCertificate(key, cert)
 		case err != nil:
-			faults.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served, if there is one", key, err)
+			faults.Certificate = fmt.Sprintf("Secret %s cannot be used: %v; until then its last good certificate is served, if there is one",
+				key, err)
 		}
 		named := model.NamedCertificate{ID: certs.ID(key)}
 		if cert != nil {

@@ -191,11 +191,13 @@ func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (found
 	case why == ByInvalidRegex: // this is a guess, so it must not affect another namespace
 		closed = served.Source.Namespace == protected.Source.Namespace && len(served.literalPrefix) <= hidden.regexLength
 		return closed, closed
-	case why == ByWithdrawn || protected.Checks == c.baseline.Checks || served.narrowerThan(protected) || hidden.SameMatch && !served.match.Equal(protected.match):
+	case why == ByWithdrawn || protected.Checks == c.baseline.Checks || served.narrowerThan(protected) ||
+		hidden.SameMatch && !served.match.Equal(protected.match):
 		return false, false
 	}
 	unchecked := c.baseline.Weaker(served.Route, protected.Route)
-	return true, why == ByConflict && unchecked && len(c.uncheckedPorts(served, hidden)) > 0 && served.Source.Namespace == protected.Source.Namespace
+	return true, why == ByConflict && unchecked && len(c.uncheckedPorts(served, hidden)) > 0 &&
+		served.Source.Namespace == protected.Source.Namespace
 }
 
 // uncheckedPorts returns the ports on which the winner of a conflict requires no client certificate, within hidden.Port. 0 means all
@@ -222,7 +224,8 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 	}
 	protected := &hidden.Rules[i]
 	rejection := model.Closing{
-		Host: hidden.Name, Match: protected.match, For: model.Source{Kind: protected.Source.Kind, Namespace: protected.Source.Namespace, Name: protected.Source.Name},
+		Host: hidden.Name, Match: protected.match,
+		For: model.Source{Kind: protected.Source.Kind, Namespace: protected.Source.Namespace, Name: protected.Source.Name},
 	}
 	c.work += i
 	if c.work > maxComparisons {
@@ -248,7 +251,8 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 	for _, rejection.Port = range c.uncheckedPorts(served, hidden) {
 		c.Closings[served.Route] = append(c.Closings[served.Route], rejection)
 	}
-	if rejection.Host == "" && rejection.Port == 0 && rejection.Except == nil && protected.covers(served) || closingsBytes(c.Closings[served.Route]) > maxClosingsBytes {
+	if rejection.Host == "" && rejection.Port == 0 && rejection.Except == nil && protected.covers(served) ||
+		closingsBytes(c.Closings[served.Route]) > maxClosingsBytes {
 		c.Whole[served.Route] = rejection.For
 	}
 }

@@ -41,7 +41,8 @@ type profileRequests struct {
 
 func newProfileRequests() profileRequests {
 	return profileRequests{
-		hosts: map[string]map[model.Profile]int{}, denied: map[profileKey]struct{}{}, overQuota: map[string]struct{}{}, changed: map[string]struct{}{},
+		hosts: map[string]map[model.Profile]int{}, denied: map[profileKey]struct{}{}, overQuota: map[string]struct{}{},
+		changed: map[string]struct{}{},
 	}
 }
 

@@ -188,7 +188,8 @@ func (h *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 	}
 	for _, f := range findings {
 		// Skip a problem that the previous call has just recorded.
-		if p := f.Problem(claimed.Version.Claim, claimed.Fields().Whole); !slices.Contains(h.Problems[max(0, len(h.Problems)-len(findings)):], p) {
+		p := f.Problem(claimed.Version.Claim, claimed.Fields().Whole)
+		if !slices.Contains(h.Problems[max(0, len(h.Problems)-len(findings)):], p) {
 			h.Problems = append(h.Problems, p)
 		}
 	}

@@ -205,7 +205,8 @@ func (st *Stage) mergeParts(key model.HostKey) {
 	host := st.Hosts[key]
 	host.reorder()
 	// Flag the host if a route might hide a protected one. A later stage checks that.
-	collection.Mark(st.Gaps.Suspects, key, host.withdrawn > 0 || host.Protected > 0 && protection.Duplicates(host.Routes, st.CommonChecks) != nil)
+	collection.Mark(st.Gaps.Suspects, key,
+		host.withdrawn > 0 || host.Protected > 0 && protection.Duplicates(host.Routes, st.CommonChecks) != nil)
 	switch routes := st.enforceQuota(key, host); {
 	case len(host.Parts) == 0:
 		delete(st.Hosts, key)

@@ -79,7 +79,8 @@ func (h *ruleBuild) buildMatchRoutes(e *core.Entry, variants []claim.Path) (rout
 // failingRoute returns a route that responds with 500, or with 503 for gRPC, which clients report as UNAVAILABLE.
 func (st *Stage) failingRoute(v *versions.Version, p *claim.Path, match model.Match, why string) *model.Route {
 	return &model.Route{
-		Match: match, Unavailable: why, Invalid: !p.GRPC, Profile: st.DefaultProfile, Source: v.Source(), Policies: p.Filters.AttachedPolicies().Names,
+		Match: match, Unavailable: why, Invalid: !p.GRPC, Profile: st.DefaultProfile, Source: v.Source(),
+		Policies: p.Filters.AttachedPolicies().Names,
 	}
 }
 

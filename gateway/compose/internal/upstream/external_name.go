@@ -69,7 +69,8 @@ func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
 	if u.Inputs.Granted(from, target) {
 		return true
 	}
-	u.reportExternalName(problem.RefNotPermitted, core.GrantMissing(target)+"; "+core.GrantAdvice(from, target)+"; until then its paths return 503")
+	u.reportExternalName(problem.RefNotPermitted,
+		core.GrantMissing(target)+"; "+core.GrantAdvice(from, target)+"; until then its paths return 503")
 	return false
 }
 

@@ -78,7 +78,9 @@ func (c *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 	if _, known := c.lists[key]; !known {
 		c.lists[key] = c.mergePaths(oldHost.Paths, newHost.Paths)
 	}
-	host := claim.Host{HostKey: oldHost.HostKey, Paths: c.lists[key], Fallback: first(c.mergePaths(list(oldHost.Fallback), list(newHost.Fallback)))}
+	host := claim.Host{
+		HostKey: oldHost.HostKey, Paths: c.lists[key], Fallback: first(c.mergePaths(list(oldHost.Fallback), list(newHost.Fallback))),
+	}
 	for _, alias := range oldHost.Aliases {
 		alias.Withdrawn = !slices.Contains(newHost.Aliases, alias)
 		host.Aliases = append(host.Aliases, alias)

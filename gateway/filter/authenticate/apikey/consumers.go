@@ -138,8 +138,9 @@ func readConsumers(data map[string][]byte) (parsed parsedSecret, err error) {
 		return cmp.Compare(a.consumer, b.consumer)
 	})
 	records = removeAmbiguousKeys(slices.Compact(records), &ambiguous)
-	invalid.warn(&parsed, fmt.Sprintf("the value is invalid and admits nobody; on each line write a key of at most %d ASCII characters without spaces, "+
-		"or sha256: and 64 hex digits", maxKeyBytes))
+	invalid.warn(&parsed,
+		fmt.Sprintf("the value is invalid and admits nobody; on each line write a key of at most %d ASCII characters without spaces, "+
+			"or sha256: and 64 hex digits", maxKeyBytes))
 	ambiguous.warn(&parsed, "a key that several consumers have admits nobody; give each its own")
 	weak.warn(&parsed, fmt.Sprintf("a key is short enough to be guessed; write at least %d random characters", minSafeKeyBytes))
 	if len(records) == 0 && len(parsed.warnings) == 0 {
@@ -188,7 +189,8 @@ func paginate(sorted []keyRecord) ([]Consumers, error) {
 	for size > pageCount*targetPageBytes {
 		pageCount *= 2
 	}
-	tooMany := fmt.Errorf("its %d keys are too many; divide the consumers among several Secrets, each in an entry of authenticate", len(sorted))
+	tooMany := fmt.Errorf("its %d keys are too many; divide the consumers among several Secrets, each in an entry of authenticate",
+		len(sorted))
 	if pageCount > maxPages {
 		return nil, tooMany
 	}

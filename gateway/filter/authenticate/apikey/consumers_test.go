@@ -51,7 +51,9 @@ func TestInvalidEntriesDoNotAffectOtherConsumers(t *testing.T) {
 			t.Errorf("%q belongs to %q, want %q", key, got, want)
 		}
 	}
-	wantPrefixes := []string{`consumer "a b" and 2 more: the value is invalid`, `consumer "dan" and 1 more: a key that several`, `consumer "fay": a key is short`}
+	wantPrefixes := []string{
+		`consumer "a b" and 2 more: the value is invalid`, `consumer "dan" and 1 more: a key that several`, `consumer "fay": a key is short`,
+	}
 	if !slices.EqualFunc(parsed.warnings, wantPrefixes, strings.HasPrefix) {
 		t.Errorf("%q", parsed.warnings)
 	}
@@ -75,7 +77,8 @@ func TestAChangedKeyChangesFewPages(t *testing.T) {
 	data["consumer-7"] = []byte("the-new-key-of-seven")
 	after, _ := readConsumers(data)
 	changed := slices.DeleteFunc(slices.Clone(after.pageNames), func(name string) bool { return slices.Contains(before.pageNames, name) })
-	if len(changed) == 0 || len(changed) > 2 || consumerOf(after, "the-new-key-of-seven") != "consumer-7" || consumerOf(after, fmt.Sprintf("key-%020d", 7)) != "" {
+	if len(changed) == 0 || len(changed) > 2 || consumerOf(after, "the-new-key-of-seven") != "consumer-7" ||
+		consumerOf(after, fmt.Sprintf("key-%020d", 7)) != "" {
 		t.Errorf("%d of %d pages have changed", len(changed), len(after.pageNames))
 	}
 }

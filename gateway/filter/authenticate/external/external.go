@@ -50,14 +50,18 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 		b.Refuse(".signIn", "%v", err)
 	}
 	if server.Relays = spec.Style == "forward-auth"; server.Relays {
-		server.Headers = [][2]string{{"X-Forwarded-Method", "${request_method}"}, {"X-Forwarded-Proto", "${scheme}"}, {"X-Forwarded-Uri", "${request_uri}"}}
+		server.Headers = [][2]string{
+			{"X-Forwarded-Method", "${request_method}"}, {"X-Forwarded-Proto", "${scheme}"}, {"X-Forwarded-Uri", "${request_uri}"},
+		}
 	}
 	server.URLSetting = b.Setting(".url")
 	server.TimeoutMs = b.Duration(".timeout", spec.Timeout, time.Millisecond, time.Minute).Milliseconds()
 	if spec.CA != "" && !url.TLS {
 		b.Refuse(".ca", "the URL has no TLS; write https://, or remove the field")
 	}
-	c := &Conf{Server: server, Issuer: url.Host, Claims: claims.Names(b, ".claims", spec.Claims), CA: b.Ref(spec.CA), CASetting: b.Setting(".ca")}
+	c := &Conf{
+		Server: server, Issuer: url.Host, Claims: claims.Names(b, ".claims", spec.Claims), CA: b.Ref(spec.CA), CASetting: b.Setting(".ca"),
+	}
 	for _, name := range c.Claims {
 		if name == "iss" {
 			b.Refuse(".claims.iss", "iss is always the host of the server; write another name")
@@ -85,7 +89,8 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 
 // Describe reuses forwardauth's description, and replaces the names of annotations with the names of the policy's fields.
 func (c Conf) Describe() filter.Settings {
-	toFieldNames := strings.NewReplacer("time-out of auth-url", "timeout", "auth-url", "url", "auth-signin", "signIn", "auth-response-headers", "headers of claims", "auth-", "")
+	toFieldNames := strings.NewReplacer("time-out of auth-url", "timeout", "auth-url", "url", "auth-signin", "signIn",
+		"auth-response-headers", "headers of claims", "auth-", "")
 	list := c.Server.Describe()
 	for i := range list {
 		list[i].Name = toFieldNames.Replace(list[i].Name)

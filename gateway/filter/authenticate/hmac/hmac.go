@@ -80,7 +80,9 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 			return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: the key %s %v", secret.Key, name, err))
 		}
 		if len(key) < minSafeSecretBytes {
-			env.Warn(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: the key %s is short enough to be guessed; write at least %d random characters", secret.Key, name, minSafeSecretBytes))
+			env.Warn(c.Setting, problem.InvalidSecret,
+				fmt.Sprintf("Secret %s: the key %s is short enough to be guessed; write at least %d random characters",
+					secret.Key, name, minSafeSecretBytes))
 		}
 		c.Keys = append(c.Keys, filter.Secret(base64.StdEncoding.EncodeToString(key)))
 	}

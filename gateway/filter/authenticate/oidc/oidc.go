@@ -107,8 +107,9 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 		CookieDomain:    readCookieDomain(b, spec.CookieDomain),
 		ForwardTokens:   readTokenHeaders(b.At(".forwardTokens"), spec.ForwardTokens),
 		Inputs: ResolveInputs{
-			policy: b.Origin.Policy, provider: provider.Read(b, provider.Spec{Issuer: spec.Issuer, InternalURL: spec.InternalURL, CA: spec.CA, Login: true}),
-			secret: b.Ref(spec.Secret), setting: b.Setting(".secret"), overrides: readOverrides(b, spec),
+			policy:   b.Origin.Policy,
+			provider: provider.Read(b, provider.Spec{Issuer: spec.Issuer, InternalURL: spec.InternalURL, CA: spec.CA, Login: true}),
+			secret:   b.Ref(spec.Secret), setting: b.Setting(".secret"), overrides: readOverrides(b, spec),
 		},
 	}
 }
@@ -160,13 +161,15 @@ func credentialsProblem(clientID, clientSecret, cookieKey string) string {
 	case clientID == "":
 		return "has no key clientID; write the ID that the provider has given the client"
 	case len(clientID) > maxTextBytes || len(clientSecret) > maxTextBytes || !printable.MatchString(clientID+clientSecret):
-		return fmt.Sprintf("has a clientID or clientSecret that is not one line of at most %d ASCII characters; copy them from the provider", maxTextBytes)
+		return fmt.Sprintf("has a clientID or clientSecret that is not one line of at most %d ASCII characters; copy them from the provider",
+			maxTextBytes)
 	case cookieKey != "" && len(cookieKey) < minKeyBytes:
 		return fmt.Sprintf("has a cookieKey of fewer than %d characters; write a random one, %s", minKeyBytes, keyAdvice)
 	case cookieKey == "" && clientSecret == "":
 		return "has no key clientSecret; write the secret of the client, or for a public client a random cookieKey, " + keyAdvice
 	case cookieKey == "" && len(clientSecret) < minKeyBytes:
-		return fmt.Sprintf("has a clientSecret of fewer than %d characters, which cannot protect cookies; add a random cookieKey, %s", minKeyBytes, keyAdvice)
+		return fmt.Sprintf("has a clientSecret of fewer than %d characters, which cannot protect cookies; add a random cookieKey, %s",
+			minKeyBytes, keyAdvice)
 	}
 	return ""
 }

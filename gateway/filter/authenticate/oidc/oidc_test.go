@@ -54,7 +54,8 @@ func TestDefaultsAndNormalization(t *testing.T) {
 	if conf.ClientID != "edge" || conf.ClientSecret != longSecret || conf.Scopes != "openid email profile" || conf.LifetimeSeconds != 12*3600 {
 		t.Errorf("the defaults are %+v", conf)
 	}
-	if conf, _ := resolveWithSecret(t, "scopes: [groups, openid, groups], lifetime: 7d", secret); conf.Scopes != "openid groups" || conf.LifetimeSeconds != 7*86400 {
+	if conf, _ := resolveWithSecret(t, "scopes: [groups, openid, groups], lifetime: 7d", secret); conf.Scopes != "openid groups" ||
+		conf.LifetimeSeconds != 7*86400 {
 		t.Errorf("%+v", conf)
 	}
 }
@@ -83,7 +84,8 @@ func TestInvalidSecretsFailClosed(t *testing.T) {
 		"cookieKey of fewer than": {"clientID": "edge", "clientSecret": longSecret, "cookieKey": longSecret[1:]},
 		"is not one line":         {"clientID": "edge", "clientSecret": longSecret + "\r\nA: b"},
 	} {
-		if conf, problems := resolveWithSecret(t, "", secret); conf != nil || !strings.Contains(problems, want) || strings.Contains(problems, longSecret[1:]) {
+		conf, problems := resolveWithSecret(t, "", secret)
+		if conf != nil || !strings.Contains(problems, want) || strings.Contains(problems, longSecret[1:]) {
 			t.Errorf("%q, want %q", problems, want)
 		}
 	}

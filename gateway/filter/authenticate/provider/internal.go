@@ -65,9 +65,10 @@ func (s Source) addInitialServer(r resolver, initialURL URL, fetched snapshot.Pr
 		return problems
 	}
 	if s.spec.Login {
-		problems[unresolved] = r.env.Claim.Problem(s.keysField.Field, problem.UnresolvedExternalName, "host "+problem.Quote(initialURL.Server.Host)+
-			" of the issuer does not resolve; add it to the DNS servers (dns.servers), or keep the issuer and set internalURL to the "+
-			"provider's Service, such as http://keycloak.auth.svc:8080")
+		problems[unresolved] = r.env.Claim.Problem(s.keysField.Field, problem.UnresolvedExternalName,
+			"host "+problem.Quote(initialURL.Server.Host)+
+				" of the issuer does not resolve; add it to the DNS servers (dns.servers), or keep the issuer and set internalURL to the "+
+				"provider's Service, such as http://keycloak.auth.svc:8080")
 	}
 	listener := r.env.OwnListener(&initialURL.Server)
 	if listener == "" {

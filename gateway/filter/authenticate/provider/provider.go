@@ -113,5 +113,6 @@ func (e *Endpoint) describe(name string) filter.Settings {
 	}
 	return filter.Settings{}.
 		Add(name, filter.Either(e.To.TLS == "", "http://", "https://")+e.Host+e.Target+filter.Either(e.Internal, " at internalURL", ""), "").
-		Derived(name+" is reached by", strings.TrimSpace(fmt.Sprint(e.To.Upstream, " ", e.To.Profile, " ", e.To.TLS))+filter.Either(filter.Or(e.To.HTTP2, false), " HTTP/2", ""))
+		Derived(name+" is reached by", strings.TrimSpace(fmt.Sprint(e.To.Upstream, " ", e.To.Profile, " ", e.To.TLS))+
+			filter.Either(filter.Or(e.To.HTTP2, false), " HTTP/2", ""))
 }

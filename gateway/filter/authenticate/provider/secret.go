@@ -25,7 +25,8 @@ func (s Source) keysFromSecret(env *filter.Env) ([]jwk.Key, error) {
 	for _, name := range slices.Sorted(maps.Keys(secret.Data)) {
 		found, err := parseKeys(name, secret.Data[name])
 		if err != nil {
-			return nil, env.Refuse(s.keysField, problem.InvalidSecret, fmt.Sprintf("%s of Secret %s cannot be used: %v", problem.Quote(name), secret.Key, err))
+			return nil, env.Refuse(s.keysField, problem.InvalidSecret,
+				fmt.Sprintf("%s of Secret %s cannot be used: %v", problem.Quote(name), secret.Key, err))
 		}
 		keys = append(keys, found...)
 	}

@@ -38,7 +38,8 @@ type Source struct {
 func Read(b *filter.Block, spec Spec) Source {
 	keysField := ".issuer"
 	switch {
-	case spec.Issuer == "" || len(spec.Issuer) > maxIssuerBytes || strings.ContainsFunc(spec.Issuer, func(r rune) bool { return !unicode.IsPrint(r) }):
+	case spec.Issuer == "" || len(spec.Issuer) > maxIssuerBytes ||
+		strings.ContainsFunc(spec.Issuer, func(r rune) bool { return !unicode.IsPrint(r) }):
 		b.Refuse(".issuer", "it is empty, too long or not printable; write the claim iss of the tokens, such as https://id.example.com")
 	case spec.Secret != "":
 		if keysField = ".secret"; spec.KeysURL != "" || spec.CA != "" {
@@ -57,7 +58,10 @@ func Read(b *filter.Block, spec Spec) Source {
 		}
 	}
 	checkInternalURL(b, spec)
-	return Source{spec: spec, namespace: b.Policy.Namespace, keysField: b.Setting(keysField), caField: b.Setting(".ca"), internalURLField: b.Setting(".internalURL")}
+	return Source{
+		spec: spec, namespace: b.Policy.Namespace, keysField: b.Setting(keysField), caField: b.Setting(".ca"),
+		internalURLField: b.Setting(".internalURL"),
+	}
 }
 
 // Resolve pushes the Provider to the proxy, and returns its name. An unreachable provider is not an error,
@@ -129,7 +133,8 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	}
 	if reason != "" {
 		meanwhile := filter.Either(known.Keys == nil, "requests that depend on it get 503", "its last good keys stay in use")
-		env.Warn(s.keysField, problem.ProviderUnavailable, fmt.Sprintf("provider %s is unavailable: %s; meanwhile %s", s.spec.Issuer, reason, meanwhile))
+		env.Warn(s.keysField, problem.ProviderUnavailable,
+			fmt.Sprintf("provider %s is unavailable: %s; meanwhile %s", s.spec.Issuer, reason, meanwhile))
 	}
 	return nil
 }

@@ -28,14 +28,16 @@ func ParseURL(text string) (URL, error) {
 	u, err := url.Parse(text)
 	if err != nil || len(text) > maxURLBytes || u.User != nil || strings.Contains(u.Host, "$") || u.Host == "" ||
 		u.Scheme != "https" && u.Scheme != "http" || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' || r == '#' }) {
-		return URL{}, errors.New("it is not a valid URL; write https://, a host, and optionally a port and a path, without spaces, credentials or a fragment")
+		return URL{},
+			errors.New("it is not a valid URL; write https://, a host, and optionally a port and a path, without spaces, credentials or a fragment")
 	}
 	server, err := annotations.ParseRemoteURL(u.Scheme + "://" + u.Host)
 	if err != nil {
 		return URL{}, err
 	}
 	if !server.TLS && !isLoopbackOrService(server.Host) {
-		return URL{}, fmt.Errorf("anybody on the way to %s could replace the keys; write https://, or NAME.NAMESPACE.svc for a Service of the cluster", server.Host)
+		return URL{}, fmt.Errorf(
+			"anybody on the way to %s could replace the keys; write https://, or NAME.NAMESPACE.svc for a Service of the cluster", server.Host)
 	}
 	return URL{Server: *server, Authority: u.Host, Target: u.RequestURI()}, nil
 }

@@ -17,22 +17,28 @@ func TestRead(t *testing.T) {
 		want   map[string]string // hashes by user
 		err    string            // a part of the expected error, which may accompany valid users
 	}{
-		"comments and CRLF":         {file: "# staff\r\n\r\nann:{PLAIN}x:Ann\r\n", want: map[string]string{"ann": "{PLAIN}x"}},
-		"the first entry counts":    {file: "ann:!\nann:{PLAIN}x", err: "line 1"},
-		"costly bcrypt":             {file: "ann:" + bcrypt("14") + "\nbob:" + bcrypt("15"), want: map[string]string{"ann": bcrypt("14")}, err: "line 2"},
+		"comments and CRLF":      {file: "# staff\r\n\r\nann:{PLAIN}x:Ann\r\n", want: map[string]string{"ann": "{PLAIN}x"}},
+		"the first entry counts": {file: "ann:!\nann:{PLAIN}x", err: "line 1"},
+		"costly bcrypt": {
+			file: "ann:" + bcrypt("14") + "\nbob:" + bcrypt("15"), want: map[string]string{"ann": bcrypt("14")}, err: "line 2",
+		},
 		"too many rounds":           {file: "ann:$5$rounds=1000001$s$" + strings.Repeat("a", 43), err: "line 1"},
 		"rounds in place of a salt": {file: "ann:$5$rounds=999999999$" + strings.Repeat("a", 43), err: "line 1"},
 		"no password":               {file: "ann:\nbob:{PLAIN}", err: "line 1"},
 		"empty":                     {err: "no user"},
 		"too large":                 {file: strings.Repeat("#", maxBytes+1), err: "at most"},
 		"a map":                     {file: "{PLAIN}x\n", format: Format{Map: true}, want: map[string]string{"auth": "{PLAIN}x"}},
-		"byte order marks":          {file: "\uFEFFann:{PLAIN}x\n\uFEFFbob:{PLAIN}y", want: map[string]string{"ann": "{PLAIN}x", "bob": "{PLAIN}y"}},
-		"a mark within a line":      {file: "ann:{PLAIN}x\uFEFFbob:{PLAIN}y", err: "line 1 of key \"auth\" has a byte order mark"},
-		"CR":                        {file: "# staff\rann:{PLAIN}x\rbob\r", want: map[string]string{"ann": "{PLAIN}x"}, err: "line 3"},
-		"UTF-16":                    {file: "\xff\xfe" + utf16LE("ann:{PLAIN}x\r\n"), want: map[string]string{"ann": "{PLAIN}x"}},
-		"a map in UTF-16":           {file: utf16LE("{PLAIN}x\r\n"), format: Format{Map: true}, want: map[string]string{"auth": "{PLAIN}x"}},
-		"Latin-1":                   {file: "j\xf6rg:{PLAIN}x", err: "save the file as UTF-8"},
-		"realms":                    {file: "ann:a:" + md5 + "\nbob:b:" + md5, format: Format{Digest: true, Realm: "a"}, want: map[string]string{"ann:a": md5}},
+		"byte order marks": {
+			file: "\uFEFFann:{PLAIN}x\n\uFEFFbob:{PLAIN}y", want: map[string]string{"ann": "{PLAIN}x", "bob": "{PLAIN}y"},
+		},
+		"a mark within a line": {file: "ann:{PLAIN}x\uFEFFbob:{PLAIN}y", err: "line 1 of key \"auth\" has a byte order mark"},
+		"CR":                   {file: "# staff\rann:{PLAIN}x\rbob\r", want: map[string]string{"ann": "{PLAIN}x"}, err: "line 3"},
+		"UTF-16":               {file: "\xff\xfe" + utf16LE("ann:{PLAIN}x\r\n"), want: map[string]string{"ann": "{PLAIN}x"}},
+		"a map in UTF-16":      {file: utf16LE("{PLAIN}x\r\n"), format: Format{Map: true}, want: map[string]string{"auth": "{PLAIN}x"}},
+		"Latin-1":              {file: "j\xf6rg:{PLAIN}x", err: "save the file as UTF-8"},
+		"realms": {
+			file: "ann:a:" + md5 + "\nbob:b:" + md5, format: Format{Digest: true, Realm: "a"}, want: map[string]string{"ann:a": md5},
+		},
 	} {
 		got, err := Read(map[string][]byte{FileKey: []byte(c.file)}, c.format)
 		if !maps.Equal(got, c.want) || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {

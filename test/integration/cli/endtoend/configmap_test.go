@@ -18,7 +18,8 @@ func TestIngressNginxConfigMapIsReadFromCluster(t *testing.T) {
 	configMap := func(data string) string {
 		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {namespace: default, name: nginx}\ndata: {" + data + "}\n"
 	}
-	cluster.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\napiVersion: v1\nkind: ServiceAccount\nmetadata: {namespace: shop, name: edge}\n")
+	cluster.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\napiVersion: v1\nkind: ServiceAccount\n"+
+		"metadata: {namespace: shop, name: edge}\n")
 	cluster.Apply(t, configMap(""))
 	g := startGateway(t, cluster.ServiceAccountKubeconfig(t, "shop", "edge"),
 		"namespaces: [shop]", "status: {enabled: false}", "compat: {ingressNginx: {configMap: default/nginx}}")

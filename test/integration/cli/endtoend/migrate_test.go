@@ -104,7 +104,8 @@ func TestMigrateFromACluster(t *testing.T) {
 	report, err := runMigrate(outDir, "--kubeconfig", cluster.KubeconfigPath, "--set", "kubeconfig="+limitedKubeconfig)
 	product.Must(t, err)
 	// Expect no findings. "alike" means that headgate serves the Ingress in the same way as ingress-nginx.
-	if got := fmt.Sprint(report.Findings, report.Ingresses); got != "[] [{ shop admin  [admin.test] alike []} { shop web  [web.test] alike []}]" {
+	if got := fmt.Sprint(report.Findings,
+		report.Ingresses); got != "[] [{ shop admin  [admin.test] alike []} { shop web  [web.test] alike []}]" {
 		t.Errorf("got %s", got)
 	}
 
@@ -145,7 +146,9 @@ func TestMigrateFromACluster(t *testing.T) {
 		report, err = runMigrate(outDir, "--force", "--kubeconfig", limitedKubeconfig, file)
 		return err
 	})
-	if report.Summary.Alike != 2 || !slices.ContainsFunc(report.Findings, func(f ingressnginx.Finding) bool { return f.Subject == "networkpolicies" }) {
+	if report.Summary.Alike != 2 || !slices.ContainsFunc(report.Findings, func(f ingressnginx.Finding) bool {
+		return f.Subject == "networkpolicies"
+	}) {
 		t.Errorf("got %v and %v", report.Summary, report.Findings)
 	}
 }
@@ -160,7 +163,8 @@ func stateOfIngressNginx(t *testing.T, cluster *apiserver.Cluster) string {
 	args := deployment.Spec.Template.Spec.Containers[0].Args
 	state := fmt.Sprintf("%d %s %s", *deployment.Spec.Replicas, args[len(args)-1], service.Spec.Type)
 	if service.Spec.Type == corev1.ServiceTypeLoadBalancer && service.Spec.LoadBalancerClass != nil {
-		state += fmt.Sprintf(" %s %s %s %v", service.Spec.LoadBalancerIP, *service.Spec.LoadBalancerClass, service.Spec.ExternalTrafficPolicy, service.Spec.LoadBalancerSourceRanges)
+		state += fmt.Sprintf(" %s %s %s %v", service.Spec.LoadBalancerIP, *service.Spec.LoadBalancerClass, service.Spec.ExternalTrafficPolicy,
+			service.Spec.LoadBalancerSourceRanges)
 	}
 	return state
 }

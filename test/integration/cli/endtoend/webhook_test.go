@@ -73,7 +73,8 @@ func (v *fakeVIP) move(holder string) {
 // withAnnotations adds ingress-nginx annotations, given without their prefix, to a manifest in the namespace shop.
 func withAnnotations(manifest string, annotations ...string) string {
 	const prefix = "nginx.ingress.kubernetes.io/"
-	return strings.Replace(manifest, "namespace: shop}", "namespace: shop, annotations: {"+prefix+strings.Join(annotations, ", "+prefix)+"}}", 1)
+	return strings.Replace(manifest, "namespace: shop}",
+		"namespace: shop, annotations: {"+prefix+strings.Join(annotations, ", "+prefix)+"}}", 1)
 }
 
 const webhookSite = `
@@ -148,7 +149,8 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 
 	// Give the hosts minimal permissions: the roles for a single namespace.
 	webhookAddresses := []string{product.FreeAddress(t), product.FreeAddress(t)}
-	roles, err := exec.Command(product.Binary(), "rbac", "--gateway-api", "--config", "/dev/null", "--namespaces", "shop", "--set", "webhook.listen="+webhookAddresses[0]).Output()
+	roles, err := exec.Command(product.Binary(), "rbac", "--gateway-api", "--config", "/dev/null", "--namespaces", "shop", "--set",
+		"webhook.listen="+webhookAddresses[0]).Output()
 	product.Must(t, err)
 	crd, err := exec.Command(product.Binary(), "crd").Output()
 	product.Must(t, err)
@@ -166,7 +168,8 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	// install keeps failurePolicy Ignore until the API server can reach the webhook, even if Fail was requested.
 	sharedAddress := newFakeVIP(t, "")
 	expect(headgate("webhook", "status"), `not registered.*exit status 1$`)
-	expect(headgate("webhook", "install", "--address", sharedAddress.Addr().String(), "--failure-policy", "Fail", "--wait", "0s"), `failurePolicy Ignore.*gets no answer.*exit status 1$`)
+	expect(headgate("webhook", "install", "--address", sharedAddress.Addr().String(), "--failure-policy", "Fail", "--wait", "0s"),
+		`failurePolicy Ignore.*gets no answer.*exit status 1$`)
 	sharedAddress.move(webhookAddresses[0])
 	expect(headgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), `failurePolicy Fail.*it answers the API server\n$`)
 
@@ -183,8 +186,10 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	expectAdmission(ingress("later", "later.test", "later"), `^Warning: SecretNotFound: .*dry run\)\n$`)
 	expectAdmission(withAnnotations(ingress("auth", "auth.test", ""), "auth-type: basic", "auth-secret: users"), acceptedWithoutWarning)
 	expectAdmission(withAnnotations(ingress("tls", "tls.test", ""), "ssl-ciphers: NO-SUCH-CIPHER"), `denied the request: ConfigRejected: `)
-	expectAdmission(withAnnotations(ingress("peer", "peer.test", ""), "proxy-buffering: 'on'", "proxy-buffer-size: 16k"), acceptedWithoutWarning)
-	regex := strings.Replace(withAnnotations(ingress("regex", "regex.test", ""), "use-regex: 'true'"), "/, pathType: Prefix", `"/[z-a]", pathType: ImplementationSpecific`, 1)
+	expectAdmission(withAnnotations(ingress("peer", "peer.test", ""), "proxy-buffering: 'on'", "proxy-buffer-size: 16k"),
+		acceptedWithoutWarning)
+	regex := strings.Replace(withAnnotations(ingress("regex", "regex.test", ""), "use-regex: 'true'"), "/, pathType: Prefix",
+		`"/[z-a]", pathType: ImplementationSpecific`, 1)
 	expectAdmission(regex, `denied the request: InvalidRegex: `)
 	expectAdmission(strings.Replace(invalidIngress("theirs"), "Name: edge", "Name: other", 1), acceptedWithoutWarning)
 	expectAdmission(ingress("zz", "shop.test", ""), `denied the request: PathConflict: .* belongs to Ingress shop/web`)
@@ -209,11 +214,14 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	jwksURL, providerCA := startJWKSServer(t)
 	expectJWTPolicyStatus := func(extraFields, want string) {
 		t.Helper()
-		expect(apply("---\n"+policy(fmt.Sprintf("authenticate: [{jwt: {issuer: id, audiences: [shop], jwksURL: %q%s}}]", jwksURL, extraFields))), `(created|configured)\n$`)
+		expect(
+			apply("---\n"+policy(fmt.Sprintf("authenticate: [{jwt: {issuer: id, audiences: [shop], jwksURL: %q%s}}]", jwksURL, extraFields))),
+			`(created|configured)\n$`)
 		product.Eventually(t, func() error { return matches(kubectl("", "-n", "shop", "get", "edgepolicies"), want) })
 	}
 	expectJWTPolicyStatus("", `^NAME +READY +ACCEPTED +RESOLVED +PROVIDER +USERS +AGE\napi +False +True +True +False +0 `)
-	cluster.Apply(t, fmt.Sprintf("---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: ca, namespace: shop}, data: {ca.crt: %q}}", providerCA))
+	cluster.Apply(t,
+		fmt.Sprintf("---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: ca, namespace: shop}, data: {ca.crt: %q}}", providerCA))
 	expectJWTPolicyStatus(", ca: ca", `api +True +True +True +True +0 `)
 
 	product.Eventually(t, func() error {
@@ -255,10 +263,12 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 
 	// Applying the output of "install --print" also registers the webhook.
 	sharedAddress.move(webhookAddresses[1])
-	expect(apply(headgate("webhook", "install", "--print", "--address", sharedAddress.Addr().String())), `^secret\S+ created\nvalidating\S+ created\n$`)
+	expect(apply(headgate("webhook", "install", "--print", "--address", sharedAddress.Addr().String())),
+		`^secret\S+ created\nvalidating\S+ created\n$`)
 	expect(headgate("webhook", "status", "--wait", "1m"), `failurePolicy Ignore.*it answers the API server\n$`)
 
 	// Changing to an unreachable address resets the failurePolicy from Fail to Ignore.
 	expect(headgate("webhook", "install", "--failure-policy", "Fail", "--wait", "1m"), webhookWorks)
-	expect(headgate("webhook", "install", "--address", newFakeVIP(t, "").Addr().String(), "--wait", "0s"), `failurePolicy Ignore.*exit status 1$`)
+	expect(headgate("webhook", "install", "--address", newFakeVIP(t, "").Addr().String(), "--wait", "0s"),
+		`failurePolicy Ignore.*exit status 1$`)
 }

@@ -224,9 +224,11 @@ func TestInteractiveInitAndJoin(t *testing.T) {
 	s.expectOutput("Next:")
 	s.expectOutput("\nheadgate join headgate-join-1.")
 	s.expectExit(0)
-	assertFileHasLines(t, firstConfig, `  peers: ["192.0.2.11", "192.0.2.12", "edge3.example.com"]`, `  interface: "eth0"`, `  addresses: ["192.0.2.10"]`,
+	assertFileHasLines(t, firstConfig, `  peers: ["192.0.2.11", "192.0.2.12", "edge3.example.com"]`, `  interface: "eth0"`,
+		`  addresses: ["192.0.2.10"]`,
 		fmt.Sprintf("kubeconfig: %q", filepath.Join(home, "one", "kubeconfig")))
-	if !strings.Contains(s.stdout.String(), "kind: ClusterRole\n") || strings.Contains(s.output.String()+s.stdout.String(), "very-secret-token") {
+	if !strings.Contains(s.stdout.String(), "kind: ClusterRole\n") ||
+		strings.Contains(s.output.String()+s.stdout.String(), "very-secret-token") {
 		t.Errorf("the output lacks the roles, or contains the token:\n%s%s", s.stdout.String(), s.output.String())
 	}
 

@@ -18,7 +18,9 @@ func TestTopIsLiveAndRestoresTheTerminal(t *testing.T) {
 	g.Settle(t)
 	master, slave := openTerminal(t)
 	defer func() { _ = slave.Close() }()
-	s := &session{t: t, master: master, cmd: exec.CommandContext(t.Context(), product.Binary(), "top", "--interval", "100ms", "--config", g.Config)}
+	s := &session{
+		t: t, master: master, cmd: exec.CommandContext(t.Context(), product.Binary(), "top", "--interval", "100ms", "--config", g.Config),
+	}
 	s.cmd.Env = append(os.Environ(), "TERM=xterm")
 	s.cmd.Stdin, s.cmd.Stdout, s.cmd.Stderr = slave, slave, slave
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

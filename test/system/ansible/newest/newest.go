@@ -94,7 +94,9 @@ func install(ctx context.Context, micromamba, dir string) error {
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	out, err := exec.CommandContext(ctx, micromamba, "create", "--yes", "--quiet", "--prefix", dir, "--override-channels", "--channel", "conda-forge", packageSpec).CombinedOutput() // no argument comes from user input
+	// no argument comes from user input
+	out, err := exec.CommandContext(ctx, micromamba, "create", "--yes", "--quiet", "--prefix", dir,
+		"--override-channels", "--channel", "conda-forge", packageSpec).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("install %s: %w\n%s", packageSpec, err, out)
 	}
