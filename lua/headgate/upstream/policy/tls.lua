@@ -36,14 +36,20 @@ local function each_certificate(ssl, pem, use)
     for i = 0, C.OPENSSL_sk_num(certificates) - 1 do
         ok = ok and use(C.OPENSSL_sk_value(certificates, i), i) == 1
     end
-    C.ngx_http_lua_ffi_free_cert(ffi.gc(certificates, nil))
+    C.ngx_http_lua_ffi_free_cert(ffi.gc(certificates, nil)) -- ffi.gc(…, nil) removes the finalizer, which would free it again
     assert(ok, "OpenSSL refuses a certificate")
 end
 
+-- Create an SSL_CTX, or raise an error. The settings may have these fields:
+--   unverified  true accepts any certificate of the backend
+--   systemCA    true trusts the CAs of this host
+--   ca          otherwise, the trusted CAs in PEM
+--   chain, key  the client certificate and its private key in PEM
 local function new_context(ssl, settings, ca_paths)
     local context = ffi.gc(C.SSL_CTX_new(C.TLS_client_method()), C.SSL_CTX_free)
     assert(context ~= nil, "out of memory")
     if not settings.unverified then
+        -- The callback (ffi/hooks.lua) verifies the backend's certificate, including its names.
         C.SSL_CTX_set_cert_verify_callback(context, native.hooks().verify, nil)
     end
     if settings.systemCA then
@@ -76,9 +82,9 @@ end
 function _M.builder(ssl, ca_paths)
     return function(settings)
         local ok, context = pcall(new_context, ssl, settings, ca_paths)
-        C.ERR_clear_error()
+        C.ERR_clear_error() -- nginx would attribute leftover errors to an unrelated connection
         if not ok then
-            return nil, context
+            return nil, context -- after an error, `context` is the error message
         end
         return {
             context = context, server_name = settings.serverName,

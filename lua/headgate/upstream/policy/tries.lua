@@ -2,9 +2,10 @@
 -- nginx cannot wait between its own retries. So for a retry with back-off, the failed try ends in an error_page location,
 -- which calls retry() to wait, and then proxies the request again. A "peer" is an endpoint of the upstream.
 local balancer = require "headgate.upstream.balancer"
-local fits = require("headgate.ffi.layout").fits
+local layout_matches = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
 local pools = require "headgate.upstream.policy.pools"
+-- The balancer appends this suffix to $headgate_peer when it gives up. It means that the failed try has already been counted.
 local REFUSED = require("headgate.upstream.peers").REFUSED
 local reasons = require "headgate.telemetry.reason"
 local respond = require "headgate.http.respond"
@@ -17,9 +18,10 @@ local _M = {}
 local CLIENT_CLOSED, BAD_GATEWAY, GATEWAY_TIMEOUT = 499, 502, 504
 local BODIES = { [BAD_GATEWAY] = "502 Bad Gateway\n", [GATEWAY_TIMEOUT] = "504 Gateway Time-out\n" }
 local NOT_IDEMPOTENT = { POST = true, PATCH = true, LOCK = true }
+-- A back-off is randomly extended by up to this fraction.
 local JITTER = 0.25
 
---- Every upstream with several clusters has an affinity, even if it has no sessions.
+--- Report whether an upstream has sticky sessions. With several clusters, upstream.affinity is always set, and so does not tell.
 local function is_sticky(upstream)
     if upstream.clusters then
         return upstream.clusters.has_sessions
@@ -42,14 +44,14 @@ end
 -- @treturn table the functions below, and `used`, which becomes true when the first request has a policy
 function _M.new(deps)
     local ngx, get, request_key, now = deps.ngx, deps.get, deps.place, deps.now
-    local requests, tls_pools = {}, pools.new(now)
+    local policies, tls_pools = {}, pools.new(now)
     local self = { used = false }
 
     --- Clean up at the end of the current request.
     function self.finish()
         local key = request_key()
-        local policy = requests[key]
-        requests[key] = nil
+        local policy = policies[key]
+        policies[key] = nil
         if policy and policy.lease then
             tls_pools:release(policy.lease)
         end
@@ -65,15 +67,21 @@ function _M.new(deps)
     --   session     the route's session settings
     --   bound       the peer's name from the request's session token
     --   request     the filters' request object, for custom error pages
-    -- This module sets policy.new_peer if a new session must be started with that peer.
+    -- This module sets these fields:
+    --   new_peer    the peer with which a new session must be started, if any
+    --   tls, lease  the TLS settings, and the reservation of a keepalive pool for them (pools.lua)
+    --   deadline    when the total timeout ends
+    --   runtime     the health state of the upstream. It is only set once the balancer has run for the current try.
+    --   address     the peer of the current try
+    --   tried       the set of addresses that failed before a back-off
     function self.begin(policy)
-        self.finish()
-        self.used, requests[request_key()] = true, policy
+        self.finish() -- releases any earlier policy with the same request key
+        self.used, policies[request_key()] = true, policy
     end
 
     --- Share the parent request's policy with a subrequest. Pass nil as the parent to remove it.
     function self.lend(parent_key, subrequest_key)
-        requests[subrequest_key] = parent_key and requests[parent_key]
+        policies[subrequest_key] = parent_key and policies[parent_key]
     end
 
     --- Like begin(), but also connect to the backend with the pushed TLS settings of the given name.
@@ -84,57 +92,67 @@ function _M.new(deps)
             return nil
         end
         policy = policy or {}
+        -- HTTP/1 and HTTP/2 cannot share connections, so they lease their pools under different names.
         policy.tls, policy.lease = tls, tls_pools:take(http2 and name .. " h2" or name, upstream.runtime)
         self.begin(policy)
         return policy.lease.name
     end
 
+    -- Cancel the timeout that begin_try() has set for the current try.
     function self.lift_deadline()
         native.hooks().lift_deadline(deps.get_request())
     end
 
-    local function choose_peer(policy, upstream, ctx, pick)
+    -- Return the peer of the route's session if it is available. Otherwise let the upstream's own affinity or its algorithm pick one.
+    local function choose_peer(policy, upstream, ctx, pick_by_algorithm)
         local bound_peer = policy.bound and deps.sessions.peer(policy.session, upstream.runtime, policy.bound)
-        ctx.any = false
+        ctx.any = false -- do not pick blocked peers, such as ejected ones
         local peer = bound_peer and resumable(bound_peer, ctx.tried) and bound_peer
+        -- With several clusters, a test request that selects another cluster must not resume the session.
         if peer and upstream.clusters and not upstream.clusters:resume_session(peer) then
             peer = nil
         end
         if not peer and upstream.affinity then
-            peer = upstream.affinity:pick(upstream, ctx, pick)
+            peer = upstream.affinity:pick(upstream, ctx, pick_by_algorithm)
         elseif not peer then
-            peer = pick(upstream, ctx)
+            peer = pick_by_algorithm(upstream, ctx)
         end
+        -- Start a new session if another peer was picked, unless the session's peer is merely at its concurrency limit (`full`).
         policy.new_peer = policy.session and peer ~= bound_peer and not (bound_peer and bound_peer.full) and peer
         return peer
     end
 
     -- balance() gives the balancer a view of the upstream in which this picker replaces the affinity.
     local picker = {}
-    function picker.pick(_, view, ctx, pick)
-        local policy, tried = requests[request_key()], ctx.tried
+    function picker.pick(_, view, ctx, pick_by_algorithm)
+        local policy, tried = policies[request_key()], ctx.tried
+        -- After a back-off, the balancer sees a first try and leaves ctx.tried empty. Lend it the failed addresses for this choice.
         ctx.tried = tried or policy.tried
-        local peer = choose_peer(policy, view.upstream, ctx, pick)
+        local peer = choose_peer(policy, view.upstream, ctx, pick_by_algorithm)
         ctx.tried = tried
-        -- A peer that was tried is better than one that is known to be down.
+        -- If only blocked peers are left, forget those failures. A peer that was tried is better than one that is known to be down.
         if policy.tried and not tried and (not peer or peer.blocked) then
             policy.tried = nil
-            peer = choose_peer(policy, view.upstream, ctx, pick)
+            peer = choose_peer(policy, view.upstream, ctx, pick_by_algorithm)
         end
         policy.address = peer and peer.address
+        -- Refuse the peer if the leased pool may hold a connection to it that was verified with other TLS settings.
         return peer and (not policy.lease or pools.claim(policy.lease, peer.address)) and peer or nil
     end
 
     local NO_TLS = {}
 
+    -- Pass the timeout, the statuses to retry and the TLS settings of this try to the hooks inside nginx (ffi/hooks.lua).
     local function begin_try(policy)
         policy.deadline = policy.deadline or now() + (policy.total or huge)
         local seconds, tls = min(policy.deadline - now(), policy.try or huge), policy.tls or NO_TLS
+        -- The hooks discard a response with one of these statuses, so pass them only if a retry can follow.
         local codes = policy.codes and policy.retries > 0 and not policy.streamed and policy.codes or nil
         if seconds == huge and not policy.codes and not policy.tls then
             return
         end
-        if not fits.upstream or not native.hooks().begin_try(deps.get_request(),
+        -- The hooks only work if our C declarations match the running nginx. They take the timeout in milliseconds, or 0 for none.
+        if not layout_matches.upstream or not native.hooks().begin_try(deps.get_request(),
             seconds < huge and max(1, ceil(seconds * 1000)) or 0, codes, tls.context,
             tls.server_name, tls.names) then
             error("this build of nginx does not support timeouts, retry and BackendTLSPolicy", 0)
@@ -142,8 +160,8 @@ function _M.new(deps)
     end
 
     local function request_was_sent()
-        local _, nothing = balancer.unsent(get("upstream_bytes_sent"))
-        return not nothing
+        local _, last_try_unsent = balancer.unsent(get("upstream_bytes_sent"))
+        return not last_try_unsent
     end
 
     --- Prepare a try. The balancer calls this before it picks a peer.
@@ -151,13 +169,14 @@ function _M.new(deps)
     -- @treturn table the upstream to pick from
     -- @treturn boolean|nil true if the balancer must give up, because only retry() may repeat the failed try
     function self.balance(upstream, failure, dropped)
-        local policy = requests[request_key()]
+        local policy = policies[request_key()]
         if not policy then
             return upstream
         end
         policy.runtime = upstream.runtime
         -- retry() would choose another peer, but a dropped connection must not move a session.
         local keeps_peer = dropped and (policy.bound or is_sticky(upstream))
+        -- A try that reached the peer is left to retry(), which applies the back-off and the route's number of retries.
         if failure and policy.retries and request_was_sent() and not keeps_peer then
             return upstream, true
         end
@@ -179,7 +198,8 @@ function _M.new(deps)
         return tonumber((get(variable) or ""):match("[%d.]*$"))
     end
 
-    --- A peer may have processed a request without responding. So a request that is not idempotent is only retried if it was not sent.
+    --- Report whether a try that got no response headers may be repeated. A peer may have processed a request without responding, so a
+    -- request that is not idempotent is only retried if it was not sent.
     local function is_safe_to_retry(policy)
         return not policy.streamed and not last_value("upstream_header_time")
             and not (NOT_IDEMPOTENT[get("request_method")] and request_was_sent())
@@ -193,7 +213,7 @@ function _M.new(deps)
         return policy.runtime:failed(address, status, get("upstream_header_time"), mark)
     end
 
-    --- @treturn boolean false if the client has left meanwhile
+    --- Sleep in steps of a second, and check the client in between. Returns false if the client has left.
     local function wait(seconds)
         while seconds > 0 do
             ngx.update_time()
@@ -209,18 +229,22 @@ function _M.new(deps)
     --- The rewrite_by_lua handler after nginx has generated a 502 or 504. It either sends the error to the client,
     -- or waits for the back-off and returns, so that nginx proxies the request again.
     function self.retry()
-        local policy = requests[request_key()]
+        local policy = policies[request_key()]
+        -- Work out the status for the client in case there is no retry. nginx says 502 whenever the balancer gave up, whatever the cause.
         local status = last_value("upstream_status") == GATEWAY_TIMEOUT and GATEWAY_TIMEOUT
             or balancer.real_status(get, BAD_GATEWAY)
         if not policy or not policy.runtime then
             return fail(status, policy)
         end
+        -- If the hooks have discarded a response because of policy.codes, this is its status. Otherwise it is 0.
         local discarded_status = policy.codes and native.hooks().dropped(deps.get_request()) or 0
         policy.new_peer = nil
+        -- Give up if no retry is left, or if a retry is unsafe. A discarded response is always retried, because the route asks for that.
         if (policy.retries or 0) == 0 or discarded_status == 0 and not is_safe_to_retry(policy) then
             return fail(status, policy)
         end
         local runtime, mark = policy.runtime, record_failure(policy, discarded_status > 0 and discarded_status or status)
+        -- If the request ends during the back-off, the suffix keeps the log phase from counting this failure again.
         ngx.var.headgate_peer = mark .. REFUSED
         -- Avoid this peer in the next try, unless it is the session's peer and has responded, although with an error.
         if policy.address and not (policy.bound and discarded_status > 0) then
@@ -234,7 +258,7 @@ function _M.new(deps)
         if now() >= policy.deadline then
             return fail(GATEWAY_TIMEOUT, policy)
         end
-        runtime:note("retries")
+        runtime:note("retries") -- for the metrics
         policy.retries, policy.runtime, ngx.var.headgate_peer = policy.retries - 1, nil, mark
     end
 

@@ -10,6 +10,9 @@
 --   serving                it currently gets the first tries of requests
 local base = require "headgate.upstream.runtime"
 
+-- settle_list(peers, has_backup, available) sets peer.blocked for a list of peers. With has_backup, it may block all of them. It adds
+-- the peers that accept new requests to the set `available`, unless that is false. It returns whether the list is in panic mode, and
+-- the number of such peers.
 local settle_list = base.settle_list
 
 local _M = {}
@@ -28,23 +31,23 @@ end
 -- and if there are none of those either, all clusters in use do.
 -- @treturn boolean whether any cluster in use is healthy
 local function choose_serving(clusters)
-    local weighted, standby = false, false
+    local any_weighted_healthy, any_standby_healthy = false, false
     for _, cluster in ipairs(clusters) do
         cluster.healthy = any_healthy(cluster.ready)
             or cluster.reserve and any_healthy(cluster.draining)
-        weighted = weighted or cluster.healthy and cluster.weight > 0
-        standby = standby or cluster.healthy and cluster.standby
+        any_weighted_healthy = any_weighted_healthy or cluster.healthy and cluster.weight > 0
+        any_standby_healthy = any_standby_healthy or cluster.healthy and cluster.standby
     end
     for _, cluster in ipairs(clusters) do
-        if weighted then
+        if any_weighted_healthy then
             cluster.serving = cluster.healthy and cluster.weight > 0
-        elseif standby then
+        elseif any_standby_healthy then
             cluster.serving = cluster.healthy and cluster.standby
         else
             cluster.serving = cluster.in_use
         end
     end
-    return weighted or standby
+    return any_weighted_healthy or any_standby_healthy
 end
 
 --- Recompute which peers are blocked. Panic mode, in which ejections are ignored because most peers are ejected, is decided per
@@ -52,53 +55,57 @@ end
 function methods:settle()
     local some_healthy = choose_serving(self.clusters)
     local available = self.admission ~= base.OPEN and {} -- the set is only needed with concurrency limits
-    local any_panic, total_open = false, 0
+    local any_panic, total_available = false, 0
     for _, cluster in ipairs(self.clusters) do
-        local replaced = some_healthy and not cluster.healthy
-        local offered = cluster.serving and available
-        local panic, open = settle_list(cluster.ready, replaced or cluster.reserve, offered)
-        if open == 0 then
-            panic, open = settle_list(cluster.draining, replaced, offered)
+        local others_take_over = some_healthy and not cluster.healthy
+        -- Only the peers of serving clusters add to the upstream's capacity.
+        local available_if_serving = cluster.serving and available
+        local panic, available_count = settle_list(cluster.ready, others_take_over or cluster.reserve, available_if_serving)
+        if available_count == 0 then -- the draining peers take over
+            panic, available_count = settle_list(cluster.draining, others_take_over, available_if_serving)
         else
-            settle_list(cluster.draining, replaced, false)
+            settle_list(cluster.draining, others_take_over, false)
         end
         if cluster.serving then
             any_panic = any_panic or panic
-            total_open = total_open + open
+            total_available = total_available + available_count
         end
     end
-    self:settled(any_panic, total_open, available)
+    self:settled(any_panic, total_available, available)
 end
 
 --- Report whether a peer is gone. That includes the peers of an unreachable cluster, which are only marked as down.
 function methods:has_left(address)
     local peer = base.known_of(self)[address or ""]
+    -- peer.gone means that a push has removed the peer. A peer that is down but not blocked is still used, for lack of others.
     return not peer or peer.gone or peer.down and peer.blocked
 end
 
 --- Report whether a retry is allowed. When a cluster dies, all of its requests need a retry, which would exceed any retry budget.
 -- A try that sent nothing has put no load on any pod, so its retry does not count against the budget.
 function methods:retry(free)
+    -- The variable has one number per try. The pattern extracts the last one.
     local last_sent = (self.registry.get("upstream_bytes_sent") or ""):match("(%d+)%D*$")
     return base.class.retry(self, free or last_sent == "0")
 end
 
-local function group_peers(runtime, shares)
+-- Build the list of clusters, and put each peer of the runtime into its cluster. Each pushed cluster lists its peers' addresses.
+local function group_peers(runtime, pushed_clusters)
     local clusters, by_address = {}, {}
-    for i, share in ipairs(shares) do
-        local weight, standby = share.weight or 0, share.standby == true
+    for i, pushed in ipairs(pushed_clusters) do
+        local weight, standby = pushed.weight or 0, pushed.standby == true
         clusters[i] = {
-            name = share.name, weight = weight, standby = standby, in_use = weight > 0 or standby,
+            name = pushed.name, weight = weight, standby = standby, in_use = weight > 0 or standby,
             ready = {}, draining = {},
         }
-        for _, address in ipairs(share.peers) do
+        for _, address in ipairs(pushed.peers) do
             by_address[address] = clusters[i]
         end
     end
-    for _, list in ipairs({ "ready", "draining" }) do
-        for _, peer in ipairs(runtime[list]) do
+    for _, list_name in ipairs({ "ready", "draining" }) do
+        for _, peer in ipairs(runtime[list_name]) do
             peer.cluster = assert(by_address[peer.address], "an endpoint is in no cluster")
-            table.insert(peer.cluster[list], peer)
+            table.insert(peer.cluster[list_name], peer)
         end
     end
     for _, cluster in ipairs(clusters) do
@@ -115,7 +122,9 @@ function _M.update(runtime, pushed)
         peer.cluster = nil
     end
     runtime.clusters = pushed and group_peers(runtime, pushed.shares)
-    runtime.is_test = nil -- upstream/clusters.lua sets it again
+    -- is_test() recognizes requests that select a cluster by a header. upstream/clusters.lua sets it again.
+    runtime.is_test = nil
+    -- Install this file's methods on the runtime. Without clusters, assigning nil restores the normal methods.
     for name, method in pairs(methods) do
         runtime[name] = pushed and method
     end

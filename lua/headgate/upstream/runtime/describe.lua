@@ -1,5 +1,11 @@
 --- Adds the reporting methods to an upstream's runtime state (upstream/runtime.lua). They describe the health and load of the
 -- upstream and its peers (endpoints), for GET /v1/peers on the proxy's control socket.
+--
+-- They read these fields of the runtime:
+--   registry   the worker's clock, the ejections of all workers, and load(peer), which is the number of requests in flight
+--   tracked    whether requests in flight are counted at all
+--   observer   the load-balancing algorithm, if it measures response times
+--   admission  enforces the concurrency limits, and has the queue
 local base = require "headgate.upstream.runtime"
 
 local ceil, ipairs, max = math.ceil, ipairs, math.max
@@ -11,7 +17,7 @@ local key_of = base.key_of
 -- and ewmaMs is its average response time, if the algorithm measures that.
 function runtime:describe_peer(peer, draining)
     local registry = self.registry
-    local ejections, failures = registry.ejections:history(key_of(self, peer))
+    local ejections, failures = registry.ejections:history(key_of(self, peer)) -- recent ejections and consecutive failures
     local seconds_left = peer.until_when and max(0, peer.until_when - registry.now()) or 0
     return {
         address = peer.address, weight = peer.weight, draining = draining, down = peer.down,
@@ -29,6 +35,7 @@ function runtime:describe_clusters()
         return nil
     end
     local function effective_weight(cluster)
+        -- A cluster is `serving` if it currently gets first tries. A standby that has taken over may have weight 0, which counts as 1.
         return cluster.serving and cluster.size > 0 and max(cluster.weight, 1) or 0
     end
     local list, total = {}, 0

@@ -1,6 +1,16 @@
 --- Applies the configuration that the daemon pushes to the runtime state of an upstream: its peers (endpoints), weights and limits.
 -- The entry point is runtime:update(). `self` is always the runtime, whose fields upstream/runtime.lua describes.
 -- set(table, field, value) assigns only if the value differs, so that default values take no memory.
+--
+-- The main fields are:
+--   self.registry   the worker's registry (peers.lua), with the shared dict, the shared counters and the ejections of all workers
+--   self.admission  enforces the concurrency limits; NO_LIMITS if the upstream never had any
+--   self.tracked    whether the requests in flight are counted per peer
+--   self.known      the peers by address, including removed peers that still have requests in flight
+--   peer.gone       a push has removed the peer
+--   peer.down       the daemon has marked it as down
+--   peer.full       it is at its concurrency limit
+--   peer.share      during slow start, the fraction of its normal traffic that it gets
 local admission = require "headgate.upstream.admission"
 local budget = require "headgate.upstream.budget"
 local clusters = require "headgate.upstream.runtime.clusters"
@@ -14,8 +24,8 @@ local ipairs, min, pairs = ipairs, math.min, pairs
 local _M = {}
 local runtime = base.class
 local by_address, key_of, known_of, set = base.by_address, base.key_of, base.known_of, base.set
-local LEAST_SHARE, NONE, NO_LIMITS = base.LEAST_SHARE, base.NONE, base.OPEN
-local CLIENT_CLOSED = base.CLIENT_CLOSED
+local LEAST_SHARE, EMPTY, NO_LIMITS = base.LEAST_SHARE, base.NONE, base.OPEN
+local CLIENT_CLOSED = base.CLIENT_CLOSED -- nginx's status 499; the log phase examines all statuses from here on
 
 -- These must match the defaults of Ejection in gateway/model.
 local DEFAULT_FAILURES, DEFAULT_BASE_MS, DEFAULT_MAX_MS = 3, 5000, 300000
@@ -37,6 +47,7 @@ local function read_ejection(pushed)
     }, lowest_status or CLIENT_CLOSED
 end
 
+-- The default settings, which all upstreams without their own settings share.
 runtime.ejection = read_ejection({})
 
 local function ejection_of(pushed)
@@ -59,19 +70,20 @@ local function get_or_create_peer(self, known, address)
         return peer
     end
     local registry = self.registry
-    if peer then
+    if peer then -- it was removed, and comes back before its last request has ended
         peer.gone, peer.down, peer.full = false, false, false
     else
         peer = base.peer(address)
         known[address] = peer
     end
-    -- If no worker has published any event yet, no peer can be ejected, and the lookup is unnecessary.
+    -- Read the peer's ejection from the shared dict. If no worker has published any event yet, no peer can be ejected.
     if registry.counters:events() ~= 0 then
         self:refresh_peer(peer)
     end
     return peer
 end
 
+-- Start the ramp-up of a peer that a recent push has added, unless a later ramp-up is already running.
 local function begin_slow_start(self, peer)
     local added_at = slow_start.added_at(self.registry.dict, self.id, peer.address)
     if added_at and added_at > (peer.slow_from or 0) then
@@ -87,7 +99,7 @@ end
 -- @tparam table current receives all peers of this list, by address
 local function build_peer_list(self, addresses, weights, known, current)
     if not addresses or #addresses == 0 then
-        return NONE
+        return EMPTY
     end
     local list = new_table(#addresses, 0)
     for i, address in ipairs(addresses) do
@@ -110,6 +122,7 @@ local function drop_removed_peers(self, known, current)
     local any_in_flight = false
     for address, peer in pairs(known) do
         if not current[address] then
+            -- Forget the peer's ejection, its slow start and the results of its probes, and stop reporting its successes to other workers.
             peer.gone, peer.until_when, peer.share, peer.slow_from = true, nil, nil, nil
             set(peer, "silence", nil)
             self:set_watched(peer, false)
@@ -145,7 +158,7 @@ local function share_budget(self)
     local existed = counters:exists(key)
     local counter = counters:find(key)
     if counter then
-        self.budget:share(counters:record(counter))
+        self.budget:share(counters:record(counter)) -- the account lives in the counter's block of shared memory
         if not existed then
             self.registry.ejections:publish(key)
         end
@@ -154,17 +167,20 @@ end
 
 --- Assign or renew the shared counters of the peers, the concurrency limit, the queue and the retry budget.
 function _M.find_counters(self)
-    local counters, limiter = self.registry.counters, self.admission
+    local counters, admission_control = self.registry.counters, self.admission
+    -- If a push has switched counting off, the peers still have counters, which the nil key releases.
     if self.tracked or self.placed then
         for _, peer in pairs(known_of(self)) do
             assign_counter(counters, peer, self.tracked and key_of(self, peer) or nil, peer.mine)
         end
         self.placed = self.tracked
     end
-    if limiter ~= NO_LIMITS then
-        assign_counter(counters, limiter, limiter.bounded and self.id or nil, limiter.running)
-        for name, field in pairs({ queue = limiter.queue.length, ticket = limiter.queue.oldest }) do
-            local key = limiter.queue_size > 0 and ejections.key(self.id, name) or nil
+    if admission_control ~= NO_LIMITS then
+        -- While any limit is configured (`bounded`), share the number of admitted requests. With a queue, also share its length and
+        -- its oldest ticket.
+        assign_counter(counters, admission_control, admission_control.bounded and self.id or nil, admission_control.running)
+        for name, field in pairs({ queue = admission_control.queue.length, ticket = admission_control.queue.oldest }) do
+            local key = admission_control.queue_size > 0 and ejections.key(self.id, name) or nil
             assign_counter(counters, field, key, field.value)
         end
     end
@@ -176,6 +192,7 @@ end
 --- Return the retry budget, and create it on first use. Before the first retry, counting the requests is enough.
 function _M.budget_of(self)
     if not self.budget then
+        -- The budget starts with credit for the self.requests requests that this worker has counted from the time self.since.
         self.budget = budget.new(self.registry, self.id, self.requests, self.since)
         self.budget:configure(self.pushed_budget)
         share_budget(self)
@@ -186,17 +203,20 @@ end
 --- Start using the shared retry budget if another worker has created it.
 function runtime:join_budget()
     local counters = self.registry.counters
+    -- Creating a budget publishes an event. So if there has been no event at all, the lookup is unnecessary.
     if not self.budget and counters:events() ~= 0
         and counters:exists(ejections.key(self.id, budget.NAME)) then
         _M.budget_of(self)
     end
 end
 
+-- Apply the pushed concurrency limits, or remove them if `limits` is nil. Afterwards, self.limited says whether there is a limit per
+-- peer, and self.bounded whether there is any limit.
 local function apply_limits(self, limits)
     if not limits and self.admission == NO_LIMITS then
         return
     end
-    limits = limits or NONE
+    limits = limits or EMPTY
     if self.admission == NO_LIMITS then
         self.admission = admission.new(self, self.registry)
     end
@@ -211,8 +231,10 @@ function _M.tracks_requests(config)
     return config.limits ~= nil or LOAD_AWARE_ALGORITHMS[config.algorithm] == true
 end
 
+-- Apply a pushed upstream. Peers that remain keep their state, such as ejections and requests in flight.
 function runtime:update(config)
     local known, current = self.known or by_address(self), {}
+    -- Apply the settings.
     set(self, "pushed_budget", config.budget)
     if self.budget then
         self.budget:configure(config.budget)
@@ -224,21 +246,26 @@ function runtime:update(config)
     set(self, "slow_start", config.slowStartMs and config.slowStartMs / 1000)
     set(self, "tracked", _M.tracks_requests(config))
     apply_limits(self, config.limits)
-    -- This is never reset, because a counted request may still be running.
+    -- any_counted tells the router that some upstream counts its requests. It is never reset, because a counted request may still be
+    -- running.
     self.registry.any_counted = self.registry.any_counted or self.tracked or self.bounded
+    -- Build the new lists of peers. With `reserve`, the draining peers are a backup that takes over if no ready peer is available.
     self.ready = build_peer_list(self, config.peers, config.weights, known, current)
     set(self, "draining", build_peer_list(self, config.draining, nil, known, current))
     set(self, "reserve", config.reserve == true and #self.draining > 0)
-    for _, address in ipairs(config.down or NONE) do
+    for _, address in ipairs(config.down or EMPTY) do
         if current[address] then
             current[address].down = true
         end
     end
-    for i, pod in ipairs(config.pods or NONE) do
+    -- config.pods has one entry for each ready peer and then for each draining peer. If the peer is a NodePort with a single pod
+    -- behind it, the entry is that pod's address. Otherwise it is "".
+    for i, pod in ipairs(config.pods or EMPTY) do
         local peer = self.ready[i] or self.draining[i - #self.ready]
         peer.pod = pod ~= "" and pod or nil
     end
     local any_in_flight = drop_removed_peers(self, known, current)
+    -- find_counters() needs the index of the peers. Afterwards, keep the index only if requests are counted, to save memory.
     if self.tracked or self.placed or any_in_flight then
         self.known = known
     end
@@ -247,7 +274,7 @@ function runtime:update(config)
     if config.clusters or self.clusters then
         clusters.update(self, config.clusters)
     end
-    self:settle()
+    self:settle() -- decides which peers may be picked
 end
 
 return _M

@@ -6,6 +6,19 @@
 --   "+"             the count for the upstream's concurrency limit
 --   "10.0.0.1:80"   the count of that peer
 --   "+10.0.0.1:80"  both
+--
+-- The methods rely on these fields:
+--   self.registry    the worker's registry (peers.lua), with the clock, the shared counters and the ejections of all workers
+--   self.tracked     whether the requests in flight are counted per peer; self.counted is this worker's total of those counts
+--   self.peer_limit  the concurrency limit of each peer, or nil
+--   self.admission   enforces the upstream's limits; admission.running is the number of requests that this worker has admitted
+--   self.ejection    the settings: `off`, the number of consecutive `failures` that eject a peer, and `statuses` that count as failures
+--   self.budget      the retry budget; false before the first retry
+--   self.observer    the load-balancing algorithm, if it measures response times
+--   peer.counter     the shared counter of its requests in flight in all workers, or nil
+--   peer.gone        a push has removed it
+--   peer.silence     PAUSED or HUNG if it was ejected for not responding to probes
+--   peer.watched     its successes must be reported to the other workers
 local base = require "headgate.upstream.runtime"
 local budget_of = require("headgate.upstream.runtime.members").budget_of
 local ejections = require "headgate.upstream.ejections"
@@ -36,15 +49,16 @@ _M.TOO_LARGE = "l"
 --- The status that nginx reports for a response that is not HTTP/1.
 _M.NO_HTTP = NO_HTTP
 
---- Count a new request to a peer, unless that exceeds the peer's concurrency limit. peer.mine is this worker's count.
+--- Count a new request to a peer, unless that exceeds the peer's concurrency limit.
 -- @treturn boolean false if the peer is at its limit. It is then blocked.
 function runtime:enter(peer)
     if not self.tracked then
         return true
     end
     local counters, counter = self.registry.counters, peer.counter
+    -- Count first and check afterwards, so that two workers cannot both take the last place.
     peer.mine, self.counted = peer.mine + 1, self.counted + 1
-    if not counter then
+    if not counter then -- only this worker's requests are known
         if not self.peer_limit or peer.mine <= self.peer_limit then
             return true
         end
@@ -53,11 +67,12 @@ function runtime:enter(peer)
         if not self.peer_limit then
             return true
         end
-        counters:fence()
+        counters:fence() -- a memory barrier
         if counters:sum(counter) <= self.peer_limit then
             return true
         end
     end
+    -- The limit is exceeded. Undo the count, and recompute which peers may be picked.
     self:leave(peer)
     peer.full = true
     self:settle()
@@ -70,19 +85,20 @@ function runtime:leave(peer)
     if peer.counter then
         self.registry.counters:set(peer.counter, peer.mine)
     end
+    -- After the last request to a removed peer, drop the peer from the index by address.
     if peer.gone and peer.mine <= 0 and self.known then
         self.known[peer.address] = nil
     end
 end
 
---- Could the request that was just admitted give this worker more connections to a peer than it may
--- keep? Its pool is chosen before its peer, so this assumes that it goes to the busiest peer.
+--- Report whether the request that was just admitted could give this worker more connections to a peer than it may keep alive
+-- (self.keepalive_share). The request's keepalive pool is chosen before its peer, so this assumes that it goes to the busiest peer.
 function runtime:exceeds_keepalive_share()
     local share = self.keepalive_share
     if share >= self.peer_limit or self.admission.running <= share then
         return false
     end
-    local without_peer = self.admission.running - self.counted
+    local without_peer = self.admission.running - self.counted -- admitted requests that have no peer yet
     for _, peer in ipairs(self.ready[1] and self.ready or self.draining) do
         if peer.mine + without_peer > share then
             return true
@@ -152,6 +168,7 @@ end
 --- Did the last try fail because this host had no source port for it?
 local function lacked_port(self, peer, status)
     local registry = self.registry
+    -- The connect time "-" means that no connection was made.
     return status == BAD_GATEWAY and last_try_value(registry.get("upstream_connect_time")) == "-"
         and registry.lacks_ports(self.id, peer)
 end
@@ -169,7 +186,7 @@ function runtime:eject(peer, reason)
     local registry = self.registry
     local now = registry.now()
     local until_when, recent_ejections = registry.ejections:eject(key_of(self, peer), self.ejection, now)
-    if recent_ejections then
+    if recent_ejections then -- nil if another worker has already ejected the peer
         self:note("ejections")
         registry.log("endpoint ", peer.address, " of ", self.id, " ", reason, ": ejected for ",
             ceil((until_when - now) * 1000), " ms (", recent_ejections, " of late)")
@@ -177,6 +194,7 @@ function runtime:eject(peer, reason)
     put_out(self, peer, until_when)
 end
 
+-- Add to a peer's consecutive failures in all workers, and eject it at the threshold.
 local function count_failure(self, peer)
     if self.ejection.off or peer.until_when then
         return
@@ -225,7 +243,7 @@ function runtime:mark(peer, mark)
     if byte(mark) ~= PLUS then
         return peer.address
     end
-    local marked = peer.marked
+    local marked = peer.marked -- cached, to avoid a concatenation for each request
     if not marked then
         marked = _M.ADMITTED .. peer.address
         peer.marked = marked
@@ -264,6 +282,7 @@ local function count_success(self, peer, age)
     local registry = self.registry
     local key = key_of(self, peer)
     registry.ejections:success(key)
+    -- The hang detector may be probing this peer, and wants to know that it still responds to clients.
     if peer.response_wanted and age < RECENT_SECONDS then
         peer.response_wanted = false
         registry.ejections:note_response(key)
@@ -293,9 +312,12 @@ local function record_outcome(self, peer, status, get)
         return
     end
     local statuses = self.ejection.statuses
+    -- The try has failed if its status is configured as a failure, if nginx generated a 5xx without a response, or if the response was
+    -- not HTTP.
     local failed = statuses and statuses[status] or not header_time and status >= INTERNAL_SERVER_ERROR
         or status == NO_HTTP
     local observer = self.observer
+    -- Read the response time only if something needs it.
     local seconds = (observer or peer.watched)
         and tonumber(last_try_value(get("upstream_response_time")) or "")
     if failed then
@@ -303,7 +325,7 @@ local function record_outcome(self, peer, status, get)
     elseif header_time then
         count_success(self, peer, (seconds or header_time) - header_time)
     elseif status == CLIENT_CLOSED then
-        self.registry.on_abandoned(self, peer, get)
+        self.registry.on_abandoned(self, peer, get) -- the peer may hang, so the hang detector checks it
     end
     if observer and seconds then
         -- An overloaded peer that answers 503 at once must not look fast.
@@ -324,10 +346,12 @@ function _M.finish(self, status, get)
     if admitted then
         self.admission:leave()
     end
+    -- If the balancer has given up, it has already recorded the last try.
     local peer = not refused and self:last_peer(get)
     if peer then
         record_outcome(self, peer, status, get)
     end
+    -- Without counting, the log phase may now be able to skip successful requests again.
     if not self.tracked then
         self:watch_ends()
     end
