@@ -34,6 +34,7 @@ function _M.new(deps)
     local ngx, get, sign = deps.ngx, deps.get, deps.sign
     local worker_cache, header_buffer = memory.new(deps.now), buffer.new()
 
+    -- Return the user and the password from "Basic BASE64", or nil. NUL bytes are rejected, because the C hash function would stop there.
     local function parse_header(header)
         if lower(sub(header, 1, 6)) ~= "basic " then
             return nil
@@ -62,7 +63,7 @@ function _M.new(deps)
         end
         local started = deps.now()
         local hash = crypt.hash(password, stored_hash)
-        ngx.update_time()
+        ngx.update_time() -- nginx's cached clock has fallen behind during the hashing
         ngx.sleep(math.max(deps.now() - started, 0.001))
         return hash
     end
@@ -95,7 +96,7 @@ function _M.new(deps)
                 ngx.log(ngx.ERR, "cannot check a password: ", err)
                 return 500
             elseif correct == nil then
-                return 503
+                return 503 -- too many checks are waiting
             end
         end
         return 401, "Basic realm=" .. conf.quoted_realm
@@ -104,6 +105,7 @@ function _M.new(deps)
     return function(conf, users, r)
         -- The header may already have been removed from the request ("withheld") to hide it from the backend.
         local header = withheld(r, "authorization")
+        -- Copy the header into a reusable buffer. r.append reads an nginx variable without creating a Lua string.
         header_buffer:reset()
         if not header then
             r.append(header_buffer, "http_authorization", MAX_HEADER_BYTES)
@@ -119,7 +121,7 @@ function _M.new(deps)
         end
         local status, challenge, user = check(conf, users, header_buffer:get())
         if status == 200 then
-            worker_cache:set(key, r.stamp, { users = users, user = user }, WORKER_CACHE_TTL, #user)
+            worker_cache:set(key, r.stamp, { users = users, user = user }, WORKER_CACHE_TTL, #user) -- #user is the entry's size
         end
         return status, challenge, user
     end

@@ -14,13 +14,13 @@ intptr_t ngx_crypt(void *pool, const char *key, const char *salt, const char **e
 
 local POOL_BYTES = 4096
 -- An ngx_log_t of level 0, which logs nothing.
-local silent = ffi.new("uintptr_t[32]")
+local silent_log = ffi.new("uintptr_t[32]")
 
 --- @tparam string password must not contain a NUL byte
 -- @tparam string stored the hash from the htpasswd file, which supplies the algorithm and the salt
 -- @treturn string the password's hash in the same format; "" if hashing failed
 function _M.hash(password, stored)
-    local pool = C.ngx_create_pool(POOL_BYTES, silent)
+    local pool = C.ngx_create_pool(POOL_BYTES, silent_log)
     assert(pool ~= nil, "no memory")
     local out = ffi.new("const char *[1]")
     local hash = C.ngx_crypt(pool, password, stored, out) == 0 and ffi.string(out[0]) or ""

@@ -26,6 +26,7 @@ end
 function _M.parse(header)
     local fields, pos = {}, 8 -- 8 is the position after "Digest "
     while lower(sub(header, 1, 7)) == "digest " and pos <= #header do
+        -- The empty capture () yields the position after the match.
         local name, from = match(header, "^[ ,]*([%w*-]+) *= *()", pos)
         if not name then
             return {}
@@ -36,6 +37,7 @@ function _M.parse(header)
         else
             value, pos = match(header, "^([^ ,]+)()", from)
         end
+        -- A missing value or a repeated parameter makes the header invalid.
         if not value or fields[lower(name)] then
             return {}
         end
@@ -52,7 +54,7 @@ end
 -- @treturn function takes the route's settings and the hashes by "user:realm". It returns 200, or 401 and a challenge.
 function _M.new(deps)
     local ngx, get, dict, sign = deps.ngx, deps.get, deps.dict, deps.sign
-    local issued = 0
+    local issued = 0 -- counts this worker's nonces, to make each one unique
 
     --- Return the dict key of a nonce. It includes the hostname, so a nonce is valid only where it was issued.
     local function nonce_key(nonce)
@@ -67,15 +69,17 @@ function _M.new(deps)
             .. ', nonce="' .. nonce .. '"'
     end
 
+    -- Verify the client's response (RFC 7616 section 3.4.1). ha1 is the stored MD5 of "user:realm:password".
     local function knows_password(params, conf, users)
         local ha1 = params.username and users[params.username .. ":" .. conf.realm]
+        -- Require a known user, all parameters of qop=auth, a nonce count of 8 hex digits, and the URI of this very request.
         if not (ha1 and params.nonce and params.cnonce and params.response and params.qop == "auth"
             and find(params.nc or "", "^%x%x%x%x%x%x%x%x$") and params.uri == get("request_uri")) then
             return false
         end
         local ha2 = ngx.md5(get("request_method") .. ":" .. params.uri)
         local expected = ngx.md5(concat({ ha1, params.nonce, params.nc, params.cnonce, params.qop, ha2 }, ":"))
-        return sign(expected) == sign(lower(params.response))
+        return sign(expected) == sign(lower(params.response)) -- comparing keyed hashes leaks nothing through timing
     end
 
     return function(conf, users)

@@ -15,9 +15,10 @@ end
 function _M.new(pdk)
     local ngx, check = ngx, passwords.checker(pdk)
 
-    -- Check the request `r`. The Authorization header is removed, so the backend never sees the password.
+    -- Check the request `r`, and return true if a response was sent. The Authorization header is removed, so the backend never sees
+    -- the password.
     local function access(conf, r)
-        if r:allowed_by_address(conf) then
+        if r:allowed_by_address(conf) then -- with "satisfy: any", an allowed IP needs no password
             ngx.req.clear_header("Authorization")
             return false
         elseif r.explaining then -- a dry run by `headgate explain`
@@ -26,9 +27,10 @@ function _M.new(pdk)
         end
         local status, challenge = check(conf.password, r)
         if conf.external then
+            -- Leave the decision to the forwardauth filter, which reads these fields.
             r.password_status, r.password_challenge = status, challenge
         elseif status ~= 200 then
-            return r:challenge(status, { challenge })
+            return r:challenge(status, { challenge }) -- the error page with WWW-Authenticate
         else
             ngx.req.clear_header("Authorization")
         end

@@ -30,8 +30,10 @@ local function run_jobs(self)
         local job = queue[1]
         if job.waiting > 0 then
             job.ok, job.result = pcall(job.check)
+            -- Wake up the waiting requests. job.done is a semaphore, and job.waiting counts the requests that wait on it.
             job.done:post(job.waiting + 1)
         end
+        -- Remove the job. If its namespace has more jobs, move it to the end of the line.
         self.jobs[job.key] = nil
         remove(queue, 1)
         remove(self.turns, 1)
@@ -54,8 +56,11 @@ end
 -- Add a job, and start the timer if no job is queued yet. Return nil if the queue is full or the timer cannot start.
 local function enqueue(self, job)
     local queue = self.queues[job.namespace] or {}
-    if not has_room(queue, job.client)
-        or not self.turns[1] and not self.spawn(function() run_jobs(self) end) then
+    if not has_room(queue, job.client) then
+        return nil
+    end
+    local is_idle = not self.turns[1]
+    if is_idle and not self.spawn(function() run_jobs(self) end) then
         return nil
     end
     if not queue[1] then

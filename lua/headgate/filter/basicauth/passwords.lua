@@ -25,19 +25,19 @@ local function new_checker(pdk)
     local ngx, user_lists = ngx, pdk.setting(parse_users)
     local deps = {
         ngx = ngx, get = pdk.get, store = pdk.store, sign = pdk.sign, now = pdk.now,
-        dict = ngx.shared.headgate_verdicts, -- a client whose nonce was evicted just gets another
+        dict = ngx.shared.headgate_verdicts, -- holds Digest nonces; a client whose nonce was evicted just gets another
         hasher = hasher.new({
             semaphore = require "ngx.semaphore", spawn = function(f) return pdk.later(0, f) end,
         }),
     }
     local check_basic, check_digest = basic.new(deps), digest.new(deps)
     local function users_of(conf, r)
-        return (user_lists:get(conf.users, r.stamp))
+        return (user_lists:get(conf.users, r.stamp)) -- r.stamp is the version of the configuration
     end
     local function check(conf, r)
         local users = users_of(conf, r)
         if not users then
-            return 503
+            return 503 -- the user list is not loaded, so fail closed
         end
         return (conf.digest and check_digest or check_basic)(conf, users, r)
     end

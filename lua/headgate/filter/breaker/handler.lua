@@ -2,6 +2,11 @@
 -- requests. After a pause, one trial request is let through; if it succeeds, the circuit closes.
 --
 -- All workers share the state in conf.store. docs/internals/pdk.md describes the hooks and the request object `r`.
+-- The filter keeps this state in the request:
+--   breaker          the circuit of the request's backend
+--   breaker_trial    true if this is the trial request
+--   breaker_wait     the seconds for Retry-After, if the request was rejected
+--   breaker_counted  true once the request's result has been recorded
 local ceil, floor, match, max = math.ceil, math.floor, string.match, math.max
 
 local _M = {}
@@ -16,6 +21,7 @@ local BUCKETS, FAILURE_UNIT = 5, 2 ^ 27
 -- An open breaker that gets no request for this long is forgotten.
 local IDLE_SECONDS = 86400
 
+-- Return the ID of the request's upstream. r.backend is set if one was chosen for this request; otherwise the route names it.
 local function backend_of(r)
     return r.backend or r.route.backend or r.route.backends and r.route.backends[1]
 end
@@ -24,22 +30,23 @@ function _M.new(pdk)
     local ngx = ngx
     local hooks = {}
 
-    --- Return the store keys and metrics of a backend's circuit. The key `open` holds the time at which the circuit opened, and the key
-    -- `trial` is the lock for the trial request.
+    --- Return the store keys and metrics of a backend's circuit. The store's entry under `open_key` holds the time at which the circuit
+    -- opened, and the entry under `trial_key` is the lock for the trial request.
     local function circuit_of(conf, id)
         local circuit = conf.circuits[id]
         if not circuit then
             local key = ngx.md5_bin(conf.policy .. " " .. id)
             circuit = {
-                id = id, key = key, open = key .. "open", trial = key .. "trial",
-                opened = pdk.counter("breaker_opened_total", conf.policy, id),
-                refused = pdk.counter("breaker_refusals_total", conf.policy, id),
+                id = id, key = key, open_key = key .. "open", trial_key = key .. "trial",
+                count_opening = pdk.counter("breaker_opened_total", conf.policy, id),
+                count_refusal = pdk.counter("breaker_refusals_total", conf.policy, id),
             }
             conf.circuits[id] = circuit
         end
         return circuit
     end
 
+    -- Sum up the window that ends with the given bucket, and report whether the failures reach conf.percent.
     local function too_many_failed(conf, circuit, bucket)
         local requests, failures = 0, 0
         for n = bucket - BUCKETS, bucket do
@@ -50,46 +57,50 @@ function _M.new(pdk)
     end
 
     local function count_request(conf, circuit, failed)
-        local bucket = floor(pdk.now() / conf.step)
+        local bucket = floor(pdk.now() / conf.bucket_seconds)
+        -- A new bucket starts at 0, and expires after it has left the window.
         conf.store:incr(circuit.key .. bucket, failed and FAILURE_UNIT + 1 or 1, 0,
-            conf.step * (BUCKETS + 2))
+            conf.bucket_seconds * (BUCKETS + 2))
+        -- Open the circuit. `add` fails if it is already open, so only one worker reports the change.
         if failed and too_many_failed(conf, circuit, bucket)
-            and conf.store:add(circuit.open, pdk.now(), IDLE_SECONDS) then
-            circuit.opened()
+            and conf.store:add(circuit.open_key, pdk.now(), IDLE_SECONDS) then
+            circuit.count_opening()
             ngx.log(ngx.WARN, "the breaker of policy ", conf.policy, " opens for ", circuit.id)
         end
     end
 
+    -- A failed trial starts another pause. A successful trial clears the counters and closes the circuit.
     local function apply_trial_result(conf, circuit, failed)
         if failed then
-            conf.store:set(circuit.open, pdk.now(), IDLE_SECONDS)
+            conf.store:set(circuit.open_key, pdk.now(), IDLE_SECONDS)
             return
         end
-        local bucket = floor(pdk.now() / conf.step)
+        local bucket = floor(pdk.now() / conf.bucket_seconds)
         for n = bucket - BUCKETS, bucket do
             conf.store:delete(circuit.key .. n)
         end
-        conf.store:delete(circuit.open)
+        conf.store:delete(circuit.open_key)
         ngx.log(ngx.NOTICE, "the breaker of policy ", conf.policy, " closes for ", circuit.id)
     end
 
     local function end_trial(conf, r)
         if r.breaker_trial then
             r.breaker_trial = nil
-            conf.store:delete(r.breaker.trial)
+            conf.store:delete(r.breaker.trial_key)
         end
     end
 
     function hooks.build(conf)
         conf.store = pdk.store("breakers", conf.policy)
         conf.circuits, conf.pause = {}, conf.pauseMs / 1000
-        conf.step = conf.windowMs / 1000 / BUCKETS
+        conf.bucket_seconds = conf.windowMs / 1000 / BUCKETS
     end
 
+    -- Runs before the request is sent. While the circuit is open, reject every request but the trial.
     function hooks.choose(conf, r)
         local id = backend_of(r)
         local circuit = id and circuit_of(conf, id)
-        local opened_at = circuit and conf.store:get(circuit.open)
+        local opened_at = circuit and conf.store:get(circuit.open_key)
         local pause_ends = opened_at and opened_at + conf.pause -- not stored, so a changed pause applies at once
         if r.explaining then -- a dry run by `headgate explain`
             r:note("policy " .. conf.policy .. ": the breaker is " .. (pause_ends and "open" or "closed"))
@@ -98,15 +109,16 @@ function _M.new(pdk)
             return
         end
         r.breaker = circuit
-        if not pause_ends then
+        if not pause_ends then -- the circuit is closed
             return
         end
         -- The lock expires after one pause, so a new trial can start if this request hangs or its worker dies.
-        r.breaker_trial = pause_ends <= pdk.now() and conf.store:add(circuit.trial, true, conf.pause)
+        r.breaker_trial = pause_ends <= pdk.now() and conf.store:add(circuit.trial_key, true, conf.pause)
         if not r.breaker_trial then
-            circuit.refused()
+            circuit.count_refusal()
             r.breaker_wait = max(1, ceil(pause_ends - pdk.now()))
-            if r.cache then -- keep the real backend, so that its cached responses can be served
+            -- On a route with a response cache, keep the real backend. lack_backend lets the request have a cached response, or else 503.
+            if r.cache then
                 return r:lack_backend("breaker-open", r.breaker_wait)
             end
             r.backend = NO_UPSTREAM
@@ -114,6 +126,8 @@ function _M.new(pdk)
         end
     end
 
+    -- Report whether the request went to this circuit's backend. It did not if the gateway responded itself, if it could only be
+    -- served from the cache, or if it was given another backend later.
     local function reached_backend(r)
         return r.breaker and r.forwarded and not r.cache_only and r.breaker.id == backend_of(r)
     end
@@ -132,10 +146,12 @@ function _M.new(pdk)
         if r.breaker_wait and ngx.status == UNAVAILABLE then
             ngx.header["Retry-After"] = r.breaker_wait
         end
+        -- After retries, $upstream_status is a list such as "502, 200". Only the last attempt counts.
         local last_status = reached_backend(r)
             and tonumber(match(pdk.get("upstream_status") or "", "%d+$"))
         if last_status then
-            -- r.status is set if an error page, perhaps of another upstream, is sent instead.
+            -- r.status holds the original status if an error page, perhaps of another upstream, is sent instead. real_status
+            -- translates the 502 that nginx reports whenever the load balancer gives up.
             record_result(conf, r, r:real_status(r.status or last_status) >= SERVER_ERROR)
         end
         end_trial(conf, r)

@@ -34,6 +34,7 @@ end
 --- Map each Cache-Control directive to its value in seconds, or to 0. If a directive is repeated, the first one counts.
 local function parse_cache_control(control)
     local found = {}
+    -- Unquote numbers, and drop all other quoted values, so that their content is not mistaken for directives.
     control = gsub(control, '"(.-)"', function(quoted) return match(quoted, "^%d+$") or "" end)
     for name, value in gmatch(control, "([^,;%s=]+)=?([^,;%s]*)") do
         found[name] = found[name] or parse_seconds(value) or 0
@@ -51,6 +52,7 @@ local function varies_safely(response)
         end
         varies_on_encoding = varies_on_encoding or name == "accept-encoding"
     end
+    -- The encoding counts as negotiated if the response's Content-Encoding appears in the request's Accept-Encoding.
     local coding = response.coding and lower(response.coding)
     local negotiated = coding and find(lower(response.accepted or ""), coding, 1, true)
     return #vary <= MAX_VARY_BYTES and (varies_on_encoding or not negotiated)
@@ -62,6 +64,8 @@ local function explicit_lifetime(control, response, now)
     if lifetime or not response.expires then
         return lifetime
     end
+    -- Count Expires from the time at which the response was generated: its Date, or now minus its Age if that is later. A revalidated
+    -- response gets its whole original lifetime again.
     local date = response.date or now
     return response.expires - (response.revalidated and date or max(date, now - response.age))
 end
@@ -91,17 +95,21 @@ function _M.of(conf, response, now)
         or find(text, "no-store", 1, true) or not varies_safely(response) then
         return nil
     end
+    -- With no-cache, the response may be stored, but must be revalidated before each use.
     local control, reusable = parse_cache_control(text), not find(text, "no-cache", 1, true)
     local lifetime = explicit_lifetime(control, response, now)
+    -- The Age header shortens only a lifetime that the backend has set, not the policy's ttl.
     local age = lifetime and response.age or 0
     lifetime = reusable and (lifetime or gets_default_ttl(response) and conf.ttl) or 0
+    -- Find out how long the response may be served stale. Its own directives win. The policy's defaults apply only if it has a lifetime.
     local stale_updating, stale_on_error = 0, 0
     if reusable and not control["must-revalidate"] and not control["proxy-revalidate"] then
         stale_updating = control["stale-while-revalidate"] or lifetime > 0 and conf.stale or 0
         stale_on_error = control["stale-if-error"] or lifetime > 0 and conf.staleIfError or 0
     end
     local remaining = lifetime - age
-    -- A response that is already too stale to serve is only worth storing if it can be revalidated.
+    -- A response that is already too stale to serve is only worth storing if it can be revalidated: it must be a 200 with a validator
+    -- and with explicit caching headers.
     if remaining <= 0 and remaining + max(stale_updating, stale_on_error) <= 0
         and not (response.validator and response.status == 200 and (response.control or response.expires))
     then

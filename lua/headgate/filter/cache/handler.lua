@@ -1,7 +1,11 @@
 --- The response cache filter (cache.Filter in Go). It computes the cache key and drives nginx's proxy_cache. nginx looks the key up
 -- after all filters have run, so access control also applies to cache hits.
 --
--- docs/internals/pdk.md describes the hooks and the request object `r`.
+-- docs/internals/pdk.md describes the hooks and the request object `r`. These fields of `r` are set elsewhere:
+--   cache_only         true if no backend is available, so only the cache can respond
+--   no_backend_reason  why there is no backend, for the logs
+--   retry_after        the Retry-After value for that case
+--   explaining         true for a dry run by `headgate explain`
 local age_of = require("headgate.filter.cache.freshness").age
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
@@ -52,20 +56,24 @@ local function new_batched_counter(later)
     end
     return function(counter)
         pending[counter] = (pending[counter] or 0) + 1
+        -- Schedule a flush in one second, unless one is scheduled. If no timer can be started, flush at once.
         scheduled = scheduled or later(1, flush) or flush()
     end
 end
 
 function _M.new(pdk)
+    -- `cache` wraps nginx's cache. cache.works() is false if this nginx build has an unexpected memory layout.
     local ngx, get, cache, dict = ngx, pdk.get, pdk.builtin.cache, ngx.shared.headgate_cache
     if not cache then -- the cache is disabled in nginx.conf, so no route can use this filter
         return {}
     end
-    local keys = key.new(pdk, cache.crc32)
-    local zone_map = zones.new({ dict = dict, now = pdk.now, crc32 = cache.crc32 })
+    local keys = key.new(pdk, cache.crc32) -- builds cache keys
+    local zone_map = zones.new({ dict = dict, now = pdk.now, crc32 = cache.crc32 }) -- assigns nginx's cache zones to namespaces
+    -- `entries` decides which responses are stored, and tracks invalidated URLs.
     local entries = store.new({ ngx = ngx, get = get, now = pdk.now, dict = dict, cache = cache })
     local hooks, count = {}, new_batched_counter(pdk.later)
 
+    -- Runs when nginx has refreshed a stale entry in the background. If the backend has responded, decide whether to store the result.
     local function on_background_update(lookup)
         local cache_status = get("upstream_cache_status")
         if FROM_CACHE[cache_status] == false then
@@ -93,7 +101,8 @@ function _M.new(pdk)
     --   variant   identifies this variant of the URL
     --   only      true if no backend is available, so only the cache can respond
     --   id        the ID of the upstream, set once nginx is told to look up the key
-    --   withheld  true while that upstream is held back from the balancer
+    --   withheld  true while that upstream is hidden from the load balancer, from cache.begin until cache.resume
+    --   unsafe    added later; true for a method that may change the resource, such as POST
     function hooks.arrived(conf, r)
         r.cache = { -- set every field now, so the table is never resized on a hit
             conf = conf, before = conf.compares and sent_headers(r), replaced = false,
@@ -103,18 +112,22 @@ function _M.new(pdk)
 
     --- @treturn boolean true if nginx should look the request up; false if it bypasses the cache
     local function start_lookup(conf, r, lookup)
+        -- The key is built in three steps: locate adds the URL and returns its hash, complete adds the headers and the user, and
+        -- finish adds the URL's generation, a number that changes with each invalidation.
         local method, hash = get("request_method"), keys.locate(r)
         lookup.url, lookup.only = url_key(conf.namespace, hash), r.cache_only
         if method ~= "GET" and method ~= "HEAD" then
             lookup.unsafe = not SAFE_METHODS[method]
             return false
         end
-        -- A request that was rewritten to this route (r.restarted) bypasses the cache, because the first route's changes are unknown.
+        -- A request with a body bypasses the cache. So does a request that was rewritten to this route (r.restarted), because the
+        -- first route's changes are unknown.
         local variant = r.body_length() == 0 and not r.restarted and cache.works()
             and keys.complete(conf, r, cache.backend(), lookup.before)
         if not variant then
             return false
         end
+        -- The variant is "" if the key depends on nothing but the URL and the route.
         lookup.variant, lookup.replaced = variant == "" and lookup.url or variant, r.intercepts
         local use_cache, generation = entries.admits(lookup)
         if use_cache then
@@ -123,17 +136,20 @@ function _M.new(pdk)
         return use_cache
     end
 
+    -- Runs after all other filters have changed the request.
     function hooks.ready(conf, r)
         if r.explaining then
             return r:note("answers to GET and HEAD may come from the cache (policy " .. conf.policy
                 .. "), unless the request has cookies, credentials or a signature that no "
                 .. "check has verified")
         elseif not start_lookup(conf, r, r.cache) then
-            ngx.var.hg_cache = "off" -- a snippet may have brought the request from another route
+            -- Turn proxy_cache off explicitly, because an earlier route of this request may have turned it on.
+            ngx.var.hg_cache = "off"
             return r.cache_only and r:answer(UNAVAILABLE, r.no_backend_reason, r.retry_after)
         end
     end
 
+    -- Runs before an error page is sent. Restore the upstream, so that the request is still counted for it.
     function hooks.error(_, r)
         if r.cache then
             cache.resume(r.cache)
@@ -159,22 +175,26 @@ function _M.new(pdk)
     -- passed on as it would be without a cache, so that streams are not held back.
     local function handle_backend_response(conf, r, cache_status)
         local lookup, stored = r.cache, false
+        -- Examine the response if nginx has looked it up. Also examine it if a cacheable request has bypassed the cache (no
+        -- lookup.id), because a storable response ends that bypass.
         if lookup.variant and (cache_status or not lookup.id) then
             stored = entries.answered(lookup, cache_status)
         elseif lookup.unsafe and ngx.status < FIRST_ERROR then
             invalidate_written(conf, r)
         end
+        -- Turn buffering off, unless the route asks for it (conf.buffered) or the response is written to or read from the cache.
         if not stored and not conf.buffered and cache_status ~= "REVALIDATED" and cache.works() then
             cache.stream()
         end
     end
 
+    -- Runs when the response headers are available, whether they come from the backend or from the cache.
     function hooks.received(conf, r)
         local lookup = r.cache
         local cache_status = lookup.id and get("upstream_cache_status") or nil
         cache.resume(lookup)
         if FROM_CACHE[cache_status] then
-            cache.restore_status(lookup)
+            cache.restore_status(lookup) -- if a stale entry has replaced a 5xx, put that status back into $upstream_status
             local stored_for = math.max(0, ngx.time() - cache.stored_at())
             ngx.header["Age"] = stored_for + age_of(get("upstream_http_age"))
         elseif lookup.only then
@@ -187,6 +207,7 @@ function _M.new(pdk)
         else
             handle_backend_response(conf, r, cache_status)
         end
+        -- If nginx reports no status, count an attempted lookup as a miss, and any other request as a bypass.
         cache_status = cache_status or lookup.id and "MISS" or "BYPASS"
         ngx.header["X-Cache-Status"] = cache_status
         count(conf.count[cache_status])

@@ -67,7 +67,7 @@ local SECRET_WORDS = {
 -- The classes are cached by header name. Clients choose the names, so that cache must be bounded.
 local MAX_CACHED_NAMES, MAX_NAME_BYTES = 1024, 127
 local ANY_LENGTH, MAX_KEY_BYTES, DIGEST_BYTES = 2 ^ 28, 1024, 16
-local NONE = {}
+local EMPTY = {}
 
 local class_cache, class_count = {}, 0
 
@@ -82,12 +82,14 @@ end
 --- Find and cache the class of a header.
 -- @tparam function reserved reports whether a header name is reserved for proxies, such as X-Forwarded-For
 local function classify(name, reserved)
+    -- Many backends treat "_" like "-". The first test that matches decides: a known name, a secret word, or a proxy's header.
     local dashed = gsub(name, "_", "-")
     local class = CLASSES[dashed]
     for _, word in ipairs(SECRET_WORDS) do
         class = class or find(dashed, word, 1, true) and CREDENTIAL
     end
     class = class or reserved(dashed) and not is_client_ip_header(dashed) and FORWARDED
+    -- Empty the cache after every MAX_CACHED_NAMES names.
     class_count = class_count % MAX_CACHED_NAMES + 1
     if class_count == 1 then
         class_cache = {}
@@ -104,10 +106,13 @@ end
 -- @tparam function digest ngx.sha1_bin
 function _M.prepare(conf, route, digest)
     local filters = route.steps
-    conf.keyed = set_of(concat(conf.keyHeaders or NONE, " "))
-    conf.ignored, conf.prefixes, conf.credentials = {}, {}, route.credentials or NONE
-    for _, name in ipairs(conf.ignoreCookies or NONE) do
-        conf.ignored[name], conf.prefixes[#conf.prefixes + 1] = true, match(name, "^(.*)%*$")
+    conf.keyed = set_of(concat(conf.keyHeaders or EMPTY, " "))
+    -- `ignored` and `prefixes` hold the exact names and the "prefix*" patterns of ignoreCookies. `credentials` is the set of headers
+    -- from which the route's authentication reads tokens.
+    conf.ignored, conf.prefixes, conf.credentials = {}, {}, route.credentials or EMPTY
+    for _, name in ipairs(conf.ignoreCookies or EMPTY) do
+        conf.ignored[name] = true
+        conf.prefixes[#conf.prefixes + 1] = match(name, "^(.*)%*$") -- nil, which appends nothing, if there is no "*"
     end
     for name in pairs(filters) do
         conf.compares = conf.compares or not NEUTRAL_FILTERS[name]
@@ -116,9 +121,11 @@ function _M.prepare(conf, route, digest)
     conf.asks_server = filters.ext_authz or filters.auth and filters.auth.external
     conf.has_users = filters.auth and filters.auth.password
     conf.digest, conf.digests = digest, {}
+    -- A change to any of these values gives the route new keys. `match` is a hash of the route's match conditions, peerHost is the
+    -- Host header for the backend, and made_by is the kind, namespace and name of the route's object.
     conf.route = concat({
         conf.policy, conf.version or 0, conf.ttl or 0, conf.stale or 0, conf.staleIfError or 0,
-        concat(conf.keyHeaders or NONE, " "), concat(conf.ignoreCookies or NONE, " "),
+        concat(conf.keyHeaders or EMPTY, " "), concat(conf.ignoreCookies or EMPTY, " "),
         conf.match or "", route.peerHost or "", concat(route.made_by, "\n"),
     }, "\n")
 end
@@ -129,6 +136,7 @@ local function route_digest(conf, backend)
     return conf.digests[backend]
 end
 
+-- Report whether the policy ignores every cookie in a Cookie header.
 local function ignores_cookies(conf, line)
     for name in line:gmatch("([^;=%s]+)[^;]*") do
         local ignored = conf.ignored[name]
@@ -182,6 +190,7 @@ function _M.new(pdk, crc32)
     local key, secret = buffer.new(), buffer.new()
     local self = {}
 
+    -- Start a new key with the scheme and host. r.append adds an nginx variable to a buffer without creating a Lua string.
     local function put_origin(r)
         r.append(key:reset():put(r:scheme(), "\n"), "headgate_host", ANY_LENGTH)
         return key:put("\n")
@@ -202,7 +211,7 @@ function _M.new(pdk, crc32)
     --- Append the user's identity, and the changes that filters have made to the headers.
     -- @treturn table|nil the set of headers that are now in the key; nil if the request must bypass the cache
     local function put_user(conf, r, before, external_auth)
-        put_field(secret, r.identity or "")
+        put_field(secret, r.identity or "") -- identifies the user whom a policy has authenticated
         local password = conf.has_users and joined_value("authorization", before.authorization) or ""
         if find(password:lower(), "^digest") then -- it differs with each request
             return nil
@@ -211,7 +220,7 @@ function _M.new(pdk, crc32)
         put_field(secret, external_auth and get("remote_addr") or "")
         local after = headers.all(r)
         -- Comparing headers misses a filter that sets the same value as the client, so also append all headers that filters wrote.
-        for _, name in ipairs(r.cache.written or NONE) do
+        for _, name in ipairs(r.cache.written or EMPTY) do
             put_field(secret, VOLATILE[name] and "" or name .. ":" .. joined_value(name, after[name]))
         end
         return put_changes(secret, before, after, external_auth)
@@ -220,15 +229,15 @@ function _M.new(pdk, crc32)
     --- Append the request headers according to their classes, except for the headers in `covered`.
     -- @treturn boolean false if the request must bypass the cache
     local function put_headers(conf, r, covered, authenticated, external_auth)
-        local list, n = r.header_list()
+        local list, n = r.header_list() -- a C array of nginx strings, indexed from 0
         local ranged, conditional = false, false
         for i = 0, n - 1 do
             local value = list[i].value
             local name = ffi.string(list[i].key.data, math.min(list[i].key.len, MAX_NAME_BYTES))
-            local keyed = conf.keyed[name]
+            local keyed = conf.keyed[name] -- listed in the policy's keyHeaders
             local class = conf.credentials[name] and CREDENTIAL or class_cache[name]
                 or classify(name, pdk.reserved)
-            if class >= FORBIDDEN then
+            if class >= FORBIDDEN then -- FORBIDDEN or CLUSTER
                 -- Requests that test a specific cluster must not share responses with normal requests.
                 if class == FORBIDDEN or keyed or pdk.builtin.tests_cluster() then
                     return false
@@ -236,6 +245,7 @@ function _M.new(pdk, crc32)
             elseif class == RANGE or class == CONDITION then
                 ranged, conditional = ranged or class == RANGE, conditional or class == CONDITION
             elseif class == COOKIE and not keyed then
+                -- With external authentication, put_user has already added all cookies to the key.
                 if not external_auth and not ignores_cookies(conf, ffi.string(value.data, value.len)) then
                     return false
                 end
@@ -243,6 +253,7 @@ function _M.new(pdk, crc32)
                 if class == CREDENTIAL and not keyed and not authenticated then
                     return false
                 end
+                -- Proxy headers, credentials and cookies are sensitive, so they go into the hashed part.
                 local out = class > KEYED and secret or key
                 out:put(name, ":", value.len, " "):putcdata(value.data, value.len)
             end
@@ -270,21 +281,25 @@ function _M.new(pdk, crc32)
             return nil
         end
         key:put(conf.digests[backend] or route_digest(conf, backend), r.host.id or "", "\n")
-        local common_length, covered = #key, NONE
+        local common_length, covered = #key, EMPTY
         secret:reset()
+        -- Behind a trusted proxy, the host and port that the backend is told may come from that proxy's headers.
         if r.listener == "forwarded" then
             put_field(key, get("headgate_best_host") or "")
             put_field(key, get("headgate_port") or "")
         end
+        -- A TLS connection may have a client certificate, which identifies the user.
         if r.listener ~= "http" then
             r.append(secret, "ssl_client_fingerprint", ANY_LENGTH)
         end
         if conf.rewrites then
             put_field(key, get("uri"))
             put_field(key, get("args") or "")
+            -- $hg_pool holds the name of the connection pool, followed by the rewritten path and query, if any.
             put_field(key, match(get("hg_pool"), "/.*") or "")
         end
         if before then
+            -- A user without a subject (r.unnamed) cannot be recognized again, so the request bypasses the cache.
             covered = not r.unnamed and put_user(conf, r, before, external_auth)
         end
         if not covered or not put_headers(conf, r, covered, authenticated, external_auth) then

@@ -20,6 +20,7 @@ local function without_dot_segments(path)
         end
         last = segment
     end
+    -- A final "." or ".." denotes a directory, so end the path with a slash.
     if last == "." or last == ".." then
         kept[#kept + 1] = ""
     end
@@ -33,6 +34,7 @@ end
 -- @tparam string target the request's path and query
 -- @treturn string|nil a path and query; nil if the reference points to another host
 function _M.resolve(reference, authority, target)
+    -- Drop the fragment, and reduce "http://" or "https://" to "//".
     reference = reference:match("^[^#]*"):gsub("^[Hh][Tt][Tt][Pp][Ss]?://", "//")
     local named_authority, rest = reference:match("^//([^/?]*)(.*)")
     if named_authority then
@@ -45,6 +47,7 @@ function _M.resolve(reference, authority, target)
     end
     local path, query = reference:match("^([^?]*)(.*)")
     local request_path = target:match("^[^?]*")
+    -- An empty path means the request's own path, and a relative path starts at its directory.
     if path == "" then
         return query == "" and target or request_path .. query
     elseif path:sub(1, 1) ~= "/" then

@@ -6,6 +6,7 @@ local C, find = ffi.C, string.find
 
 local _M = {}
 
+-- Declare memchr under a private name, so that this declaration cannot clash with one in another module.
 pcall(ffi.cdef, [[
 const uint8_t *headgate_find_byte(const void *text, int byte, size_t length) __asm__("memchr");
 ]])
@@ -43,6 +44,7 @@ local function from_hex(digits)
     return string.char(tonumber(digits, 16))
 end
 
+-- Determine the kind of a percent-encoded parameter name, and cache it.
 local function classify(raw_name)
     local decoded = raw_name:gsub("%%(%x%x)", from_hex):lower()
     local name = decoded:match("^.*%w") or "" -- drop trailing punctuation, as in "__token__" or "user[key]"
@@ -71,6 +73,7 @@ function _M.kind(url, length)
         return _M.PLAIN
     end
     local strictest, url_end = _M.PLAIN, url + length
+    -- Visit each NAME=VALUE pair. `separator` points to the "?" or "&" before the pair.
     repeat
         local start = separator + 1
         separator = next_byte(start, url_end, AMPERSAND)

@@ -40,7 +40,8 @@ end
 --   get(name): reads an nginx variable
 --   now(): returns monotonic seconds
 --   dict: a dict that all workers share
---   cache: access to nginx's cache; cache.space is its size, which is divided into ZONES equal zones
+--   cache: access to nginx's cache. cache.space is its size, which is divided into ZONES equal zones. cache.free() returns
+--     the free disk space above the reserve, and the total free space
 -- @treturn table functions that take `lookup`, the cache state of a request:
 --   conf: the route's cache settings
 --   url: the URL's key in the dict
@@ -49,7 +50,10 @@ end
 --   replaced: the set of statuses that the route replaces with error pages
 function _M.new(deps)
     local ngx, get, dict, cache = deps.ngx, deps.get, deps.dict, deps.cache
+    -- A response of known length may take a quarter of a zone. A download of unknown length is aborted at four times a zone's size.
     local max_entry_bytes, max_download_bytes = cache.space / ZONES / 4, cache.space / ZONES * 4
+    -- The variants that this worker sends past the cache. The zeros in the calls below are the configuration version and the value's
+    -- size, which this set does not need.
     local bypassed = memory.new(deps.now)
     local self = {}
 
@@ -69,6 +73,7 @@ function _M.new(deps)
         -- The end of a ban is stored in the flags of the dict entry.
         local generation, banned_until = dict:get(lookup.url)
         local banned = banned_until and banned_until > ngx.time()
+        -- Without a backend, always try the cache. Otherwise use it unless the URL is banned or the variant is being bypassed.
         return lookup.only or not banned and not bypassed:get(lookup.variant, 0), generation
     end
 
@@ -77,6 +82,7 @@ function _M.new(deps)
         if bytes <= max_download_bytes and (bytes <= SMALL_BYTES or cache.free() > 0) then
             return true
         end
+        -- Store a new generation that never expires (0), with the end of the ban as its flags.
         dict:set(lookup.url, floor(ngx.now() * 1000), 0, ngx.time() + BAN_SECONDS)
         ngx.log(ngx.ERR, "an answer without a length has outgrown the cache of policy ",
             lookup.conf.policy, " and was aborted; its URL is not cached for a day; have the backend ",
@@ -89,6 +95,7 @@ function _M.new(deps)
     local function full_header(name, variable)
         local first, current = get(variable), ngx.header[name]
         current = type(current) == "table" and concat(current, ", ") or current
+        -- One source is enough if the other is missing, or if ngx.header already starts with the variable's value.
         if not first or not current or current:sub(1, #first) == first then
             return current or first
         end
@@ -109,6 +116,7 @@ function _M.new(deps)
         }
     end
 
+    -- Report whether a response fits into the cache. `length` is its Content-Length, or nil.
     local function has_space_for(length)
         local above_reserve, free_bytes = cache.free()
         if free_bytes < MIN_FREE_BYTES then
@@ -116,6 +124,7 @@ function _M.new(deps)
         elseif length then
             return length <= max_entry_bytes and (length <= SMALL_BYTES or above_reserve > length)
         end
+        -- Without a length, store anything but a live stream, which might never end.
         return not is_stream((get("upstream_http_content_type") or ""):lower())
             and (get("upstream_http_x_accel_buffering") or ""):lower() ~= "no"
     end
@@ -135,6 +144,7 @@ function _M.new(deps)
         local revalidated = cache_status == "REVALIDATED"
         local status = original_status(revalidated)
         if status == PARTIAL_CONTENT then
+            -- A partial response is not stored. If the whole resource is too large for the cache, let further requests bypass it.
             local total_bytes = tonumber(match(get("upstream_http_content_range") or "", "/(%d+)$"))
             if total_bytes and total_bytes > max_entry_bytes then
                 bypass_for(lookup, PASS_SECONDS)
@@ -146,14 +156,17 @@ function _M.new(deps)
         local response = describe_response(status, revalidated)
         local length = tonumber(get("upstream_http_content_length"))
         local fresh_until, stale_updating, stale_on_error = freshness.of(lookup.conf, response, ngx.time())
+        -- A response is storable if its headers allow that, it fits, and no error page replaces it.
         if fresh_until and has_space_for(length) and not (lookup.replaced and lookup.replaced[status]) then
             if not cache_status then
                 bypass_for(lookup, 0) -- the response is cacheable again, so end the bypass
             elseif length or revalidated or cache.watch(lookup, may_grow) then
+                -- Tell nginx to store the response. If its length is unknown, cache.watch now checks its size periodically.
                 cache.keep(fresh_until, stale_updating, stale_on_error, response.vary)
                 return true
             end
         elseif status < FIRST_ERROR or INVALIDATING_ERRORS[status] then
+            -- The response cannot be stored. It also supersedes any expired entry, which must no longer be served stale.
             bypass_for(lookup, PASS_SECONDS)
             if cache_status == "EXPIRED" then
                 self.invalidate(lookup.url)

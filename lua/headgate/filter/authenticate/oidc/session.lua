@@ -30,13 +30,13 @@ local PRECISION_LIMIT = 1e14
 -- The "hint" cookie holds the ID token for id_token_hint. It is sent only to the logout path, so it may use this much of the header
 -- space that is reserved for the application's cookies.
 local HINT_EXTRA_BYTES = 1024
-local NONE = {}
+local EMPTY = {}
 
 --- Add the cookie names and attributes to conf. A "jar" describes the two cookies of one session: the session itself and the logout
 -- hint. There is one jar for a single host, and one for cookieDomain.
 -- @tparam number max_header_bytes the longest header line that nginx accepts
 function _M.prepare(conf, max_header_bytes)
-    conf.capacity = cookies.capacity(max_header_bytes)
+    conf.capacity = cookies.capacity(max_header_bytes) -- the longest value that the cookies can hold
     conf.host_jar = {
         session = { name = SESSION_PREFIX .. conf.id, path = "/" },
         hint = { name = "headgate-logout-" .. conf.id, path = page.LOGOUT },
@@ -56,6 +56,7 @@ end
 --- Return the jars that are valid on the request's host, in order of preference.
 local function jars_for_host(conf, r)
     local domain = conf.cookieDomain
+    -- The host must be the domain itself or one of its subdomains.
     if domain and ("." .. (r.get("host") or "")):sub(-#domain - 1) == "." .. domain then
         return { conf.domain_jar, conf.host_jar }
     end
@@ -101,8 +102,9 @@ end
 -- true if the whole claim is needed, or else to the set of needed values.
 function _M.named(conf, r)
     local used = {}
+    -- Visit the host's routes that have a login. route.claims_from has an entry for each policy that authenticates on the route.
     for _, route in ipairs(r:routes_with_paths("authenticate")) do
-        for name, values in pairs(route.claims_from[conf.policy] and claims.named(route) or NONE) do
+        for name, values in pairs(route.claims_from[conf.policy] and claims.named(route) or EMPTY) do
             if values == true or used[name] == true then
                 used[name] = true
             else
@@ -135,7 +137,7 @@ end
 function _M.seal(conf, r, session)
     local associated_data = _M.bound(conf, r, "session", session.domain)
     stringify_large_numbers(session.claims)
-    local value = seal.close(conf.secret, associated_data, session)
+    local value = seal.close(conf.secret, associated_data, session) -- encrypt
     if #value > TRIM_ABOVE_BYTES and not session.domain then
         local kept, info = claims.keep(session.claims, _M.named(conf, r)), {}
         for name in pairs(kept) do -- a nested claim "a.b" has the same origin as its object "a"
@@ -168,11 +170,11 @@ end
 
 --- Delete a cookie from the jars in which the browser has it.
 -- @tparam string purpose "session" or "hint"
--- @tparam table|nil kept a jar to leave alone
-function _M.delete(conf, r, purpose, kept)
+-- @tparam table|nil except_jar a jar to leave alone
+function _M.delete(conf, r, purpose, except_jar)
     for _, jar in ipairs(jars_for_host(conf, r)) do
-        if jar ~= kept and cookies.sent(jar[purpose], r)[1] then
-            cookies.set(jar[purpose], r, "", 0)
+        if jar ~= except_jar and cookies.sent(jar[purpose], r)[1] then
+            cookies.set(jar[purpose], r, "", 0) -- a Max-Age of 0 deletes the cookie
         end
     end
 end
@@ -181,7 +183,7 @@ end
 function _M.send(conf, r, session, value)
     local jar = jar_for_session(conf, session)
     cookies.set(jar.session, r, value, math.max(0, session.began + conf.lifetime - ngx.now()))
-    _M.delete(conf, r, "session", jar)
+    _M.delete(conf, r, "session", jar) -- an older session may be in the other jar
 end
 
 --- Give the browser the ID token for its logout, if that fits beside the session.
@@ -189,7 +191,8 @@ end
 function _M.send_hint(conf, r, session, value, id_token)
     local cookie = jar_for_session(conf, session).hint
     local hint = seal.close(conf.secret, _M.bound(conf, r, "hint", session.domain), { id_token })
-    local in_session = (session.tokens or NONE).idToken
+    local in_session = (session.tokens or EMPTY).idToken
+    -- Send no hint if the session already contains the ID token, or if both cookies together would make the Cookie header too long.
     if in_session or #hint > math.min(conf.capacity, conf.capacity + HINT_EXTRA_BYTES - #value) then
         return cookies.set(cookie, r, "", 0) -- delete any hint from an earlier login
     end
@@ -199,7 +202,8 @@ end
 --- @tparam table|nil session
 -- @treturn string|nil the ID token for the logout
 function _M.read_hint(conf, r, session)
-    local hint = open_first(conf, r, "hint", function() return true end)
+    local hint = open_first(conf, r, "hint", function() return true end) -- a hint has no expiry to check
+    -- Prefer the session's own copy. The hint is a list whose only element is the token.
     return session and session.tokens and session.tokens.idToken or hint and hint[1]
 end
 

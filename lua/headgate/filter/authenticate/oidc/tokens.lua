@@ -1,11 +1,11 @@
 --- Forwards the OIDC access token and ID token to the backend in request headers. conf.forwardTokens maps "accessToken" and "idToken"
 -- to header names (oidc.TokenHeaders in Go). session.tokens stores only those tokens, under the same keys.
 local credentials = require "headgate.pdk.credentials"
-local parse = require("headgate.filter.authenticate.token").parse
+local parse_jwt = require("headgate.filter.authenticate.token").parse
 
 local _M = {}
 
-local NONE = {}
+local EMPTY = {}
 -- A session is refreshed after these fractions of its tokens' lifetime. The proxy that created the session refreshes first
 -- (session.due), and other proxies later (session.late). The remaining 10% lets a request reach the backend before its token expires.
 local DUE_FRACTION, LATE_FRACTION = 0.75, 0.9
@@ -13,14 +13,15 @@ local DUE_FRACTION, LATE_FRACTION = 0.75, 0.9
 -- Maps a session's claims table to the headers for the backend. The claims are the key because a request keeps only them, not the session.
 local headers_by_claims = setmetatable({}, { __mode = "k" })
 
---- @treturn number|nil seconds. Both times come from the token, so clock skew does not matter.
+--- Return the lifetime of an ID token in seconds, or nil. Both times come from the token, so clock skew does not matter.
 local function lifetime_of_id_token(text)
-    local claims = (parse(text) or NONE).claims or NONE
+    local claims = (parse_jwt(text) or EMPTY).claims or EMPTY
     if type(claims.exp) == "number" and type(claims.iat) == "number" then
         return claims.exp - claims.iat
     end
 end
 
+-- Move the session's refresh forward, so that it happens before a token with the given lifetime expires.
 local function refresh_within(session, seconds)
     if seconds and seconds >= 1 then
         session.due = math.min(session.due or math.huge, ngx.now() + seconds * DUE_FRACTION)
@@ -46,7 +47,7 @@ function _M.keep(conf, session, response, previous)
         session.tokens.idToken = response.id_token
         refresh_within(session, lifetime_of_id_token(response.id_token))
     elseif forwarded.idToken then
-        session.tokens.idToken = (previous.tokens or NONE).idToken
+        session.tokens.idToken = (previous.tokens or EMPTY).idToken
     end
     return session
 end
@@ -59,7 +60,7 @@ function _M.offer(conf, session)
     end
     local headers = {}
     for kind, name in pairs(conf.forwardTokens) do
-        local token = (session.tokens or NONE)[kind]
+        local token = (session.tokens or EMPTY)[kind]
         if not token then
             return false
         end
@@ -84,8 +85,8 @@ function _M.declare(conf, route)
         end
     end
     credentials.declare_handover(route, function(r)
-        local claims = r[conf.policy]
-        for name, value in pairs(claims and headers_by_claims[claims] or NONE) do
+        local claims = r[conf.policy] -- set only if this policy has authenticated the request
+        for name, value in pairs(claims and headers_by_claims[claims] or EMPTY) do
             ngx.req.set_header(name, value)
         end
     end)
