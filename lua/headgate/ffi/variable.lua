@@ -27,6 +27,7 @@ uintptr_t ngx_hash_key(const char *text, size_t length);
 intptr_t ngx_atoi(unsigned char *line, size_t n);
 intptr_t ngx_atofp(unsigned char *line, size_t n, size_t point);
 ]])
+-- Masks for headgate_value.bits.
 local LENGTH, VALID, NOT_CACHEABLE, NOT_FOUND = 0x0fffffff, 0x10000000, 0x20000000, 0x40000000
 
 -- The number of decimal places in time variables such as $request_time.
@@ -38,14 +39,14 @@ local SEMICOLON, BACKSLASH = string.byte(";\\", 1, 2)
 --- Check our declaration of headgate_value against nginx's constant for the value "1". layout.lua calls this at startup.
 function _M.fits()
     local value = ffi.C.ngx_http_variable_true_value
-    return value.bits == VALID + 1 and value.data ~= nil and ffi_string(value.data, 1) == "1"
+    return value.bits == VALID + 1 and value.data ~= nil and ffi_string(value.data, 1) == "1" -- the flag VALID and the length 1
 end
 
 --- Read a variable of any request, not only the current request. The caller must ensure that the request still exists,
 -- and that layout.fits.variable is true.
 -- @treturn string|nil nil if the variable is missing or empty
-function _M.of(request, text)
-    local name = ffi.new("headgate_name", #text, text, ffi.C.ngx_hash_key(text, #text))
+function _M.of(request, name_text)
+    local name = ffi.new("headgate_name", #name_text, name_text, ffi.C.ngx_hash_key(name_text, #name_text))
     local value = ffi.C.ngx_http_get_variable(request, name, name.hash)
     if value == nil or band(value.bits, NOT_FOUND) ~= 0 or band(value.bits, LENGTH) == 0 then
         return nil
@@ -77,6 +78,7 @@ end
 function _M.open(deps)
     local var, get_request, C = deps.var, deps.get_request, deps.nginx
     -- `names` caches a headgate_name for each variable. Its keys also keep alive the strings to which those structs point.
+    -- Below, `name_text` is a variable's name as a Lua string, and `name` is its struct.
     local names, count, use_ffi = {}, 0, true
 
     local function read_value(name)
@@ -96,6 +98,7 @@ function _M.open(deps)
         local value = read_value(name)
         local first = value ~= nil and value == read_value(name)
             and C.ngx_http_get_flushed_variable(get_request(), 0)
+        -- The pointer difference is the index. `first` may be false, or a NULL pointer, which is truthy but equals nil.
         return first and first ~= nil and value - first or -1
     end
 
@@ -106,31 +109,32 @@ function _M.open(deps)
         end
     end
 
-    local function matches_ngx_var(text, name)
+    local function matches_ngx_var(name_text, name)
         local value = value_of(name)
         local read = value and ffi_string(value.data, band(value.bits, LENGTH)) or nil
-        return read == var[text]
+        return read == var[name_text]
     end
 
-    local function cache_name(text)
+    -- Create and cache the struct for a variable's name, and run the self-test. A full cache is emptied.
+    local function cache_name(name_text)
         count = count % MAX_CACHED_NAMES + 1
         if count == 1 then
             clear_table(names)
         end
         local name = ffi.new("headgate_name")
-        name.length, name.text, name.hash = #text, text, C.ngx_hash_key(text, #text)
-        name.index, names[text] = -1, name
+        name.length, name.text, name.hash = #name_text, name_text, C.ngx_hash_key(name_text, #name_text)
+        name.index, names[name_text] = -1, name
         -- Try three times, because other workers may change a counter such as $connections_active between the two reads.
-        use_ffi = use_ffi and (matches_ngx_var(text, name) or matches_ngx_var(text, name) or matches_ngx_var(text, name))
+        use_ffi = use_ffi and (matches_ngx_var(name_text, name) or matches_ngx_var(name_text, name) or matches_ngx_var(name_text, name))
         name.index = use_ffi and index_of(name) or -1
         return name
     end
 
     --- @tparam function|nil make_value builds the result from a pointer and a length; pass span.of to avoid a long Lua string
-    local function get(text, make_value)
-        local name = names[text] or cache_name(text)
+    local function get(name_text, make_value)
+        local name = names[name_text] or cache_name(name_text)
         if not use_ffi then
-            local value = var[text]
+            local value = var[name_text]
             return value
         end
         local value = value_of(name)
@@ -141,10 +145,10 @@ function _M.open(deps)
         return nil -- explicit, because tonumber(get(name)) fails if get returns no value
     end
 
-    local function whole(text)
-        local name = names[text] or cache_name(text)
+    local function whole(name_text)
+        local name = names[name_text] or cache_name(name_text)
         if not use_ffi then
-            local n = tonumber(var[text])
+            local n = tonumber(var[name_text])
             return n
         end
         local value = value_of(name)
@@ -155,10 +159,10 @@ function _M.open(deps)
         return nil
     end
 
-    local function seconds(text)
-        local name = names[text] or cache_name(text)
+    local function seconds(name_text)
+        local name = names[name_text] or cache_name(name_text)
         if not use_ffi then
-            local n = tonumber(var[text])
+            local n = tonumber(var[name_text])
             return n
         end
         local value = value_of(name)
@@ -170,19 +174,19 @@ function _M.open(deps)
         return nil
     end
 
-    local function filled(text)
-        local name = names[text] or cache_name(text)
+    local function filled(name_text)
+        local name = names[name_text] or cache_name(name_text)
         if not use_ffi then
-            return (var[text] or "") ~= ""
+            return (var[name_text] or "") ~= ""
         end
         local value = value_of(name)
         return value ~= nil and band(value.bits, LENGTH) > 0
     end
 
-    local function append(out, text, max_bytes)
-        local name = names[text] or cache_name(text)
+    local function append(out, name_text, max_bytes)
+        local name = names[name_text] or cache_name(name_text)
         if not use_ffi then
-            local value = var[text] or ""
+            local value = var[name_text] or ""
             out:put(#value <= max_bytes and value or "")
             return
         end
@@ -195,13 +199,14 @@ function _M.open(deps)
 
     --- We compute the variable's slot from the slot of $request_uri. Asking nginx for the slot would make it evaluate
     -- the old value, which is about to be replaced.
-    local function set(text, value, once)
-        local name = names[text] or cache_name(text)
+    local function set(name_text, value, once)
+        local name = names[name_text] or cache_name(name_text)
         local request_uri = names.request_uri or cache_name("request_uri")
         local length = #value
+        -- Writing directly requires that both variables are indexed, and memory for the value. Otherwise use ngx.var.
         local data = use_ffi and name.index >= 0 and request_uri.index >= 0 and deps.allocate(length)
         if not data then
-            var[text] = tostring(value)
+            var[name_text] = tostring(value)
             return
         end
         local slot = read_value(request_uri) + (name.index - request_uri.index)

@@ -16,6 +16,7 @@ local _M = {}
 
 local REQUEST = ffi.typeof("headgate_request *")
 
+-- The reclaimer runs in a separate Lua state, because nginx calls it as a C callback. This function creates that state.
 local load_reclaim = native.loader(reclaim, "headgate_reclaim", open_table, open_reserve)
 
 -- Connections may take this share of the free file descriptors. The rest is for temporary files.
@@ -26,6 +27,7 @@ local DESCRIPTOR_SHARE = 15 / 16
 local function fit_capacity_to_descriptors()
     local open_count, file_limit = descriptors.count()
     if open_count then
+        -- table_shape describes nginx's connection table. busy() counts its entries in use, and `slots` is its size.
         local full_table = open_table(layout.table_shape, "")
         local usable = full_table.busy() + math.floor((file_limit - open_count) * DESCRIPTOR_SHARE)
         layout.table_shape.capacity = math.min(usable, full_table.slots)
@@ -37,6 +39,7 @@ end
 -- @treturn table|nil the functions of connection_table.lua and those below; nil if this build of
 --   nginx has unknown structures
 function _M.open(trusted)
+    -- The flag is true if our C declarations of the connection table match the running nginx.
     if not layout.fits.overload then
         return nil
     end

@@ -34,7 +34,9 @@ local function expand_key(key)
     return key .. key
 end
 
---- @tparam table files see quota_files.lua
+--- @tparam table files the counter files (shared/quota_files.lua). Its methods take a quota of the form
+--   { file = name, ends = end of the period, requests = maximum count }. add() adds to a count, and raise() lifts it to a value.
+--   Both return the previous count, an error message, and whether the file was full.
 -- @tparam function md5 ngx.md5_bin
 function _M.new(files, md5)
     return setmetatable({ files = files, md5 = md5 }, mt)
@@ -47,6 +49,7 @@ end
 
 --- Return the sum of the other hosts' counts for a key, or 0 if the file cannot be read.
 function _M:others(name, key, period_end, now)
+    -- Adding 0 only reads the count.
     return (self.files:add({ file = name .. ".others", ends = period_end }, expand_key(key), 0, now))
 end
 
@@ -95,7 +98,7 @@ function _M:merge(own_origin, file, key, count, period_end, now)
         return err
     end
     local sum = { file = name .. ".others", ends = period_end, requests = math.huge }
-    return (select(2, self.files:add(sum, expand_key(key), increase, now)))
+    return (select(2, self.files:add(sum, expand_key(key), increase, now))) -- returns only the error
 end
 
 --- Return the alphabetically first NAME.ORIGIN file whose name is not less than `from` and whose origin is not excluded.

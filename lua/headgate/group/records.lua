@@ -22,7 +22,8 @@ local _M = {
     --   a     the count
     --   b     the end of the quota period, in Unix seconds
     QUOTA = 2,
-    -- These kinds copy an entry of a shared dict.
+    -- These kinds copy an entry of a shared dict: a TLS session ticket key, a refreshed login or a logout, and the
+    -- binding of a client IP to an endpoint (session affinity).
     --   text  the entry's value. For a logout, this is the namespace (release 0.3 leaves it empty).
     --   a     the entry's TTL in seconds
     TICKET_KEY = 3, LOGIN = 4, BINDING = 5,
@@ -32,7 +33,7 @@ pcall(ffi.cdef, [[
 typedef struct { uint8_t kind, key_bytes; uint16_t text_bytes; uint32_t a, b; } headgate_record;
 ]])
 local HEADER_BYTES, MAX_UINT32 = 12, 2 ^ 32 - 1
-local header = ffi.new("headgate_record")
+local header = ffi.new("headgate_record") -- reused for every record
 
 --- Append a record to a string.buffer.
 function _M.put(out, kind, key, text, a, b)

@@ -32,12 +32,14 @@ end
 function _M.new(deps)
     local self = setmetatable({
         dict = deps.dict, quotas = deps.quotas, later = deps.later, now = deps.now, out = buffer.new(),
-        rates = {}, counts = {}, gathered = 0,
+        rates = {}, counts = {}, -- the current batch: the changes of rate limits and the counts of quotas, by key
+        batch_size = 0, -- the number of keys in both tables
     }, mt)
     function self.on_timer() self:flush() end
     return self
 end
 
+-- Move the encoded records to the queue. If the dict is nearly full, discard them and count the loss.
 local function enqueue_buffer(self)
     local item = self.out:get()
     if item == "" then
@@ -51,21 +53,24 @@ end
 
 --- Encode the current batch as records, and queue them.
 function _M:flush()
-    if self.gathered == 0 then
+    if self.batch_size == 0 then
         return
     end
     local rates, counts, out = self.rates, self.counts, self.out
-    self.rates, self.counts, self.gathered = {}, {}, 0
+    self.rates, self.counts, self.batch_size = {}, {}, 0
     for key, rate in pairs(rates) do
         if rate.cost > 0 then
+            -- The depth is the bucket's capacity. The record carries it in milliseconds.
             records.put(out, records.RATE, key, rate.namespace, ceil(rate.cost),
                 ceil(rate.depth / 1000))
         end
     end
+    -- The "origin" is the random ID under which this host reports its counts. If it cannot be created, they are not sent.
     local origin = next(counts) and self.quotas:ensure_origin()
     for key, quota in pairs(origin and counts or {}) do
         if quota.count > 0 then
             local file = quota.name .. "." .. origin
+            -- Keep a copy on disk, from which a host that missed the record can fetch it later.
             self.quotas:store(file, key, quota.count, quota.ends, self.now())
             records.put(out, records.QUOTA, key, file, quota.count, quota.ends)
         end
@@ -76,9 +81,9 @@ end
 --- Add a key to the batch. The first key starts the flush timer. The batch is flushed immediately if it is full,
 -- or if the timer cannot be started, as in a worker that is shutting down.
 local function add_to_batch(self, batch, key, entry)
-    batch[key], self.gathered = entry, self.gathered + 1
-    if self.gathered >= MAX_BATCH_KEYS
-        or self.gathered == 1 and not self.later(BATCH_SECONDS, self.on_timer) then
+    batch[key], self.batch_size = entry, self.batch_size + 1
+    if self.batch_size >= MAX_BATCH_KEYS
+        or self.batch_size == 1 and not self.later(BATCH_SECONDS, self.on_timer) then
         self:flush()
     end
 end
@@ -95,13 +100,14 @@ end
 
 --- Record this host's current count for a quota.
 -- @tparam string name the name of the quota file
--- @tparam string key the result of quotas:key()
-function _M:quota(name, key, count, ends)
+-- @tparam string key the counter's key, which is the same on all hosts
+-- @tparam number period_end the end of the quota period, in Unix seconds
+function _M:quota(name, key, count, period_end)
     local quota = self.counts[key]
     if quota then
         quota.count = count
     else
-        add_to_batch(self, self.counts, key, { name = name, count = count, ends = ends })
+        add_to_batch(self, self.counts, key, { name = name, count = count, ends = period_end })
     end
 end
 

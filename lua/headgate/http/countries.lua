@@ -32,11 +32,12 @@ local function map_table(file, header)
     end
     local numbers = ffi.cast(NUMBERS, header)
     local ipv4_count, ipv6_count = numbers[1], numbers[2]
-    if ipv4_count == 0 or ipv6_count == 0 or size ~= HEADER_BYTES + 4 * ipv4_count + 16 * ipv6_count + CODE_BYTES * (ipv4_count + ipv6_count) then
+    local expected_size = HEADER_BYTES + 4 * ipv4_count + 16 * ipv6_count + CODE_BYTES * (ipv4_count + ipv6_count)
+    if ipv4_count == 0 or ipv6_count == 0 or size ~= expected_size then
         return nil
     end
     local memory = C.headgate_map(nil, size, PROT_READ, MAP_SHARED, C.headgate_descriptor(file), 0)
-    if ffi.cast("intptr_t", memory) == -1 then
+    if ffi.cast("intptr_t", memory) == -1 then -- MAP_FAILED
         return nil
     end
     local starts = ffi.cast(NUMBERS, memory) + HEADER_BYTES / 4
@@ -48,6 +49,7 @@ local function map_table(file, header)
     }
 end
 
+-- Return the i-th 32-bit word of a binary address, counting from 0.
 local function word_at(address, i)
     local a, b, c, d = byte(address, 4 * i + 1, 4 * i + 4)
     return ((a * 256 + b) * 256 + c) * 256 + d
@@ -63,6 +65,7 @@ local function starts_after(family, range, first_word, address)
     return family.starts[at + i] > address_word
 end
 
+-- Find the last range that starts at or before the address. Return its country code, or false if the code is zero bytes.
 local function search(family, address)
     local low, high, first_word = 0, family.count - 1, word_at(address, 0)
     while low < high do
@@ -92,6 +95,7 @@ function _M.finder(path, now)
             return
         end
         local header = file:read(HEADER_BYTES) or ""
+        -- The header contains a hash of the content, so an equal header means that the table has not changed.
         local new = not (mapped and mapped.header == header) and map_table(file, header)
         file:close()
         if new and mapped then
@@ -109,7 +113,7 @@ function _M.finder(path, now)
         if not mapped then
             return nil
         end
-        address = unmapped(address or "")
+        address = unmapped(address or "") -- converts ::ffff:a.b.c.d to IPv4
         local family = mapped[#address]
         return family ~= nil and search(family, address)
     end

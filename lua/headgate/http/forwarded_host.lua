@@ -28,6 +28,8 @@ function _M.claimed(get)
     if claimed == (get("headgate_host") or "") then
         return nil
     end
+    -- The texts differ, but perhaps only in the port. host_name() strips the port, and returns nil for an invalid name.
+    -- server_name() converts to lower case and drops a trailing dot.
     local name = host_name(claimed)
     return not name or name ~= get("host") and server_name(name)
 end
@@ -47,14 +49,17 @@ local function is_served_here(router, r, name)
     if name == true or r.host.listener then
         return true
     end
-    local host, broken = router:in_class(r.host.class):host(name, r.stamp)
-    return broken or host and (host.name ~= "" or r.host.name == "")
+    -- r.host is the configuration of the routed host. Look the name up in the same Ingress class and configuration version (stamp).
+    local host, failed_to_load = router:in_class(r.host.class):host(name, r.stamp)
+    -- A name that only the catch-all host matches counts as served only if this request was routed to the catch-all host too.
+    return failed_to_load or host and (host.name ~= "" or r.host.name == "")
 end
 
 --- Call this for a request that is subject to access control. If X-Forwarded-Host names another host that is served here,
 -- it is replaced with the routed host. Other names are kept, because a CDN that rewrites Host puts the original name there.
 -- @tparam table r the request object that filters receive
 function _M.pin(r, router, var)
+    -- "forwarded" means that trusted proxies are configured. Without them, X-Forwarded-Host is never used.
     local name = r.listener == "forwarded" and _M.claimed(r.get)
     if name and is_served_here(router, r, name) then
         _M.restore(r.get, var)

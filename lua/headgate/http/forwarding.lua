@@ -24,7 +24,8 @@ local REPLACED = {
 local X, S = byte("xs", 1, 2)
 local BYTE_VALUES = 256
 
---- Rule out the usual headers of browsers without making a Lua string of their names.
+--- Rule out the usual headers of browsers without making a Lua string of their names. `key` is a lower-case header name
+-- as a C pointer (data) and a length (len). Test for the "x" of "x-" or the second "s" of "ssl-".
 local function may_have_prefix(key)
     return key.len > SHORTEST_PREFIX and (key.data[0] == X or key.data[1] == S)
 end
@@ -103,6 +104,7 @@ function _M.new(deps)
     end
 
     return function(prefixes_only, r)
+        -- Keep all headers if the request comes from a trusted proxy.
         if deps.trusts and not prefixes_only and get("headgate_trusted") == "1" then
             return false
         end
@@ -112,6 +114,7 @@ function _M.new(deps)
             local key = headers[i].key
             usual = usual and not needs_special_handling(key)
             local suspect = may_have_prefix(key)
+            -- Create a Lua string only if a cheap test says that the name may have a prefix, or may be listed.
             if suspect or not prefixes_only and fingerprints[key.len * BYTE_VALUES + key.data[0]] then
                 local name = ffi_string(key.data, key.len)
                 if listed[name] or suspect and has_prefix(name) then

@@ -25,6 +25,7 @@ local function percent_decoder(class)
     for code = 32, 255 do
         if find(char(code), class) then
             local high, low = match(format("%02X", code), "(.)(.)")
+            -- Accept every combination of upper and lower case in the two digits.
             for _, digits in ipairs({ high .. low, lower(high) .. low, high .. lower(low) }) do
                 decoded[digits], decoded[lower(digits)] = char(code), char(code)
             end
@@ -37,6 +38,7 @@ local function replacer(pattern, replacement)
     return function(path) return (gsub(path, pattern, replacement)) end
 end
 
+-- Return a function that cuts a path before the first match. Without a match, the end index is -1, which keeps the whole path.
 local function truncate_at(pattern)
     return function(path) return sub(path, 1, (find(path, pattern) or 0) - 1) end
 end
@@ -111,7 +113,8 @@ function _M.has_text_escapes(path)
     return decode_text(path) ~= path
 end
 
---- Does some reading of a decoded path have the segment ".."?
+--- Report whether some reading of a decoded path has the segment "..". The path is decoded twice more, as further proxies or the
+-- backend might do. Any delimiter that a backend may recognize ends the segment.
 function _M.climbs(path)
     local decoded = decode(decode(path)) .. "/"
     return find(decoded, "[/\\]%.%.[/\\;?#%%%c]") ~= nil
@@ -133,7 +136,9 @@ function _M.of_name(name)
     end
     local decoded = lower(decode(name))
     local authority = match(decoded, "^[^\\?#]*")
+    -- A backend may read the name from its start, after the user info of a URL ("a@b"), or as the last item of a list ("a,b").
     for _, text in ipairs({ decoded, match(authority, "[^@]*$"), match(decoded, "[^@,]*$") }) do
+        -- Keep the leading valid characters, and drop trailing dots.
         local other = match(match(text, "^[%w._-]*"), "^(.-)%.*$")
         if not seen[other] then
             names[#names + 1], seen[other] = other, true

@@ -22,6 +22,7 @@ end
 
 --- Return the hostname of a Host header without its port, or nil if the name is not safe to use in a Location header.
 function _M.name(host)
+    -- The three forms are "[::1]" with anything after it, "shop.example", and "shop.example:8080".
     return match(host, "^(%[[%x:.]+%])")
         or match(host, "^([%w._-]+)$")
         or match(host, "^([%w._-]+):%d*$")
@@ -53,6 +54,7 @@ function _M.sender(deps)
         ngx.header["Location"] = location
     end
     return function(location, status)
+        -- This sets the header. For a long location, it writes the bytes directly into nginx's copy, to avoid a long Lua string.
         span.store(location, set_location, get, "sent_http_location")
         ngx.exit(status)
     end

@@ -7,13 +7,14 @@ local buffer = require "string.buffer"
 
 local _M = {}
 
-local ANY_LENGTH = 2 ^ 28
+local ANY_LENGTH = 2 ^ 28 -- a length limit that no nginx variable can reach
 local U, X = ("ux"):byte(1, 2)
 
 --- Could a header be Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host? A request without
 -- any such header is "usual", and nginx need not search for them.
 -- @tparam cdata key a lower-case header name from header_list.lua, with the fields data and len
 function _M.matters(key)
+    -- For speed, compare only the first letter and the length. A false positive merely takes the slower path.
     local length, first = key.len, key.data[0]
     return first == U and length == #"upgrade" or first == X and (length == #"x-request-id"
         or length == #"x-forwarded-for" or length == #"x-forwarded-host")
@@ -57,6 +58,7 @@ function _M.new(variables, list)
             add_header_if_set("\r\nUpgrade: ", "headgate_upgrade")
             add_header_if_set("\r\nConnection: ", "headgate_connection")
         end
+        -- $hg_id is the generated ID. $headgate_request_id prefers the client's own X-Request-ID.
         add_header("\r\nX-Request-ID: ", usual and "hg_id" or "headgate_request_id")
         add_header("\r\nX-Real-IP: ", "remote_addr")
         add_header("\r\nX-Forwarded-For: ", "remote_addr")

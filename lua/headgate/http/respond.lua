@@ -7,5 +7,5 @@ return function(ngx, status, body, content_type)
     end
     ngx.header["Content-Length"] = #body
     ngx.print(body)
-    return ngx.exit(ngx.HTTP_OK)
+    return ngx.exit(ngx.HTTP_OK) -- only ends the request; the status has already been sent
 end

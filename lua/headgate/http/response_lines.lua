@@ -16,7 +16,7 @@ local function write(setter, name, value)
     end
     challenges.forget_line(get_request())
     setter(name, value)
-    challenges.forget_line(get_request())
+    challenges.forget_line(get_request()) -- the setter has stored a new pointer
 end
 
 local function set_header(name, value)

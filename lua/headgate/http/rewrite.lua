@@ -42,6 +42,7 @@ local function split_parts(parts)
             add_literal(list, part)
         end
     end
+    -- Percent-encode control characters and spaces in the query's literals, which are the odd entries.
     for i = 1, lists.query and #lists.query or 0, 2 do
         lists.query[i] = encode(lists.query[i], "[%c ]")
     end
@@ -59,8 +60,10 @@ local function cached_split(parts)
     return lists
 end
 
+-- The results are built in these buffers, which every call reuses.
 local path_out, query_out = buffer.new(), buffer.new()
 
+-- Append the captured group whose number is list[i], and the literal after it.
 local function put_group(list, i, captures)
     put(path_out, captures and captures[list[i]] or ""):put(list[i + 1])
 end
@@ -78,6 +81,7 @@ function _M.path(parts, captures)
         put_group(list, i, captures)
     end
     local data, length = path_out:ref()
+    -- If the rewrite has its own leading slash (data is 0-based), skip the slash that we put in front.
     if length > 1 and data[1] == SLASH then
         return span.of(data + 1, length - 1)
     end

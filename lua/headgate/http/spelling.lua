@@ -49,6 +49,7 @@ local function read_spellings(target, path)
     if not raw then
         return nil
     end
+    -- Decode the path byte by byte. is_lossy becomes true once a reserved character turns out to be encoded.
     local bytes, spellings, is_lossy, i, n = {}, {}, false, 1, 0
     while i <= #raw do
         local c = sub(raw, i, i)
@@ -69,6 +70,7 @@ local function read_spellings(target, path)
         end
     end
     spellings.text = concat(bytes)
+    -- Use the result only if it equals nginx's path after restoring the encoded slashes ("%z" matches ENCODED_SLASH).
     local plain = gsub(spellings.text, "%z", "/")
     if is_lossy and gsub(plain, "//+", "/") == path then
         return spellings
@@ -85,6 +87,7 @@ local function encoded_groups(parts, pattern, spellings, re_find)
     for _, part in ipairs(parts) do
         if type(part) == "number" and not groups[part] then
             local from, to = re_find(spellings.text, pattern, rewrite.REGEX_OPTIONS, nil, part)
+            -- Positions in the decoded text are also indexes into the list of spellings.
             groups[part] = from and concat(spellings, "", from, to) or ""
         end
     end
@@ -111,7 +114,7 @@ end
 
 --- Return the rewritten path in the client's original encoding.
 -- @tparam table parts the rewrite as literals and group numbers, such as { "/api/", 1 }
--- @tparam table captures the groups that the route's regex has captured
+-- @tparam table captures the groups that the route's regex has captured, and the regex itself under the key rewrite.PATTERN
 -- @param target $request_uri, as a string or a span (span.lua)
 -- @param path $uri, as a string or a span
 -- @tparam function re_find ngx.re.find

@@ -28,6 +28,7 @@ function _M.start(deps)
     if not ok then
         return nil, err
     end
+    -- A new dict is empty, so the checksum of its content starts at 0. Loading the log then updates it.
     if not boot_id then
         checksum.write(deps.dict, deps.meta, 0)
     end
@@ -37,6 +38,7 @@ function _M.start(deps)
     if not boot_id and loaded.from == "empty" then -- the loader may have flushed the dict
         checksum.write(deps.dict, deps.meta, 0)
     end
+    -- Record where the configuration came from ("log" or "empty"), for the status that the daemon reads.
     ok, err = deps.meta:safe_set("loaded", deps.encode({
         from = loaded.from, revision = loaded.revision, error = loaded.error or "",
     }))
@@ -47,6 +49,7 @@ function _M.start(deps)
     -- Forget the last sender and the update lock, which belonged to the old dict.
     deps.meta:delete("pusher")
     deps.meta:delete("push")
+    -- Write the boot ID last, so that the next reload repeats an initialization that has failed halfway.
     ok, err = deps.meta:safe_set("boot", boot_id)
     if not ok then
         return nil, err

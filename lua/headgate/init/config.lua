@@ -15,14 +15,17 @@ local _M = {
     metrics = false, -- whether requests are counted
     tracing = nil, -- the tracing settings (tracing.lua)
     log_phase = false, -- whether Lua runs at the end of each request
-    limited = false, default_body_limit = 0, -- for upstreams with concurrency limits (route/limited.lua)
+    limited = false, -- whether any upstream has a concurrency limit (route/limited.lua)
+    default_body_limit = 0, -- the default maximum size of a request body, in bytes; 0 means no limit
     ca_paths = "", -- where to find the system's CA certificates
     access_log = false, -- whether the access log is enabled
     hsts = false, -- hosts with TLS get Strict-Transport-Security
-    loose_paths = false, -- the setting guardLoosePaths (route/protection/loose.lua)
+    loose_paths = false, -- whether access checks also cover paths that differ in case or a trailing slash
     http3 = false, -- whether there are QUIC listeners
     -- These switches enable rules that apply to all hostnames (route/global_rules.lua).
-    request_rules = false, odd_headers = false, route_variables = false,
+    request_rules = false, -- whether there are global rules for requests
+    odd_headers = false, -- whether nginx accepts header names such as X_User
+    route_variables = false, -- whether the $headgate_route_* variables must be set
     max_header_bytes = 8192, -- the longest header line of a request: http.largeHeaderBufferSize
     reserved = nil, -- host and namespace of the published dashboard: see reserved.lua
     forwarding = {}, -- names of headers that only trusted proxies may send, in lower case
