@@ -19,7 +19,7 @@ local _M = {}
 local SLASH = byte("/")
 local STAR = byte("*")
 
-local function is_below(path, prefix)
+local function is_at_or_below(path, prefix)
     local length = #prefix
     return path:sub(1, length) == prefix and (#path == length or path:byte(length + 1) == SLASH)
 end
@@ -31,7 +31,7 @@ end
 
 --- Report whether the path is under the exempt prefix, both as the client sent it and after snippets have changed it.
 local function covers_path(prefix, r)
-    if not is_below(r.path, prefix) then
+    if not is_at_or_below(r.path, prefix) then
         return false
     end
     local target = r.get("request_uri")
@@ -40,7 +40,7 @@ local function covers_path(prefix, r)
         return false
     end
     for _, path in ipairs(paths) do
-        if not is_below(path, prefix) or may_traverse(r.route, path) then
+        if not is_at_or_below(path, prefix) or may_traverse(r.route, path) then
             return false
         end
     end
@@ -52,6 +52,7 @@ local function covers_host(wanted, r)
     if byte(wanted) ~= STAR then
         return name == wanted
     end
+    -- A wildcard such as "*.example.com" matches by suffix. Refuse names such as "a@b.example.com", which backends may read differently.
     return sub(name, 1 - #wanted) == sub(wanted, 2) and readings.is_plain_name(name)
 end
 
@@ -59,10 +60,12 @@ end
 -- drops leading spaces and reads "." as "_", and some frameworks accept "_method[]" or "[_method]".
 -- @param query a string, a string-like span (span.lua), or nil
 local function has_method_parameter(query)
+    -- Fast path: without percent-encoding, the word "method" would have to appear literally.
     if not query or not query:find("%", 1, true) and not query:lower():find("method", 1, true) then
         return false
     end
     for name in tostring(query):gmatch("([^&;=]*)[^&;]*") do
+        -- The pattern allows leading spaces, "+" and "[", and needs a bracket or NUL after the name. The appended "[" stands for its end.
         if find(targets.decode(name):lower() .. "[", "^[ +[]*[_.]method[][%z]") then
             return true
         end
@@ -104,7 +107,7 @@ _M.applies = applies
 local function is_exempt_path(entry, r, path)
     for _, exception in ipairs(entry.except) do
         if applies(exception, r) and (not exception.path
-            or is_below(path, exception.path) and not readings.climbs(path)) then
+            or is_at_or_below(path, exception.path) and not readings.climbs(path)) then
             return true
         end
     end
@@ -117,12 +120,14 @@ function _M.is_checked_target(entry, r, upstream, target)
     if is_exempt_path(entry, r, target) then
         return false
     end
+    -- These are the hosts whose rules can match the request. `incomplete` is true if one of them could not be loaded.
     local hosts, incomplete = r:hosts()
     local paths = readings.of_path(escape(target))
     if incomplete or not paths or readings.climbs(target) then
         return true
     end
     for _, path in ipairs(paths) do
+        -- rewrites.sources lists the request paths that the rules with this policy would turn into this backend path.
         for _, source in ipairs(rewrites.sources(hosts, entry.policy, upstream, path)) do
             if not is_exempt_path(entry, r, source.path) then
                 return true
@@ -137,6 +142,7 @@ end
 local function keeps_exempt_part(entry, r, upstream, target)
     local path = tostring(r.path)
     for _, source in ipairs(rewrites.sources(r:hosts(), entry.policy, upstream, target)) do
+        -- source.prefix is the part of the path that the rewrite replaces.
         if source.path == path and not is_exempt_path(entry, r, source.prefix) then
             return not readings.climbs(target)
         end
@@ -149,12 +155,14 @@ end
 -- @treturn boolean|nil true if it comes from a rewrite that rewrites.lua can analyze
 function _M.planned_target(r)
     local route = r.route
-    local announced = route.plan and route.plan.target and route.plan.target(r)
-    if announced then
-        return targets.decoded_path(announced)
+    -- A filter that will change the path later announces the result through its "target" hook.
+    local target_from_filter = route.plan and route.plan.target and route.plan.target(r)
+    if target_from_filter then
+        return targets.decoded_path(target_from_filter)
     elseif route.steps.rewrite then
         return targets.decoded_path(targets.of(r, route.steps.rewrite.path)), true
     elseif route.rewrite and not route.origin and not r.keeps_path then
+        -- The annotation rewrite-target applies, because it is no redirect (origin) and no snippet overrides it (keeps_path).
         return (tostring(rewrite.path(route.rewrite, r.captures)):gsub("//+", "/")), true
     end
     return tostring(r.path)
@@ -162,8 +170,8 @@ end
 
 --- Report whether a request with an exempt path is still exempt after its path has been rewritten.
 local function covers_target(entry, r)
-    local target, understood = _M.planned_target(r)
-    if not understood then
+    local target, is_analyzable = _M.planned_target(r)
+    if not is_analyzable then
         return r.path == target or is_exempt_path(entry, r, target)
     end
     for _, upstream in ipairs(r.route.backends or { r.route.backend }) do

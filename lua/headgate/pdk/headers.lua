@@ -29,6 +29,7 @@ end
 
 --- @treturn table the value, or a list of values, by name in lower case
 function _M.all(r)
+    -- The argument 0 lifts the limit on the number of headers. Drop nginx's metatable, which would treat "_" in a key as "-".
     local headers = setmetatable(r.phase.ngx.req.get_headers(0), nil)
     for key, variable in pairs(VARIABLES) do
         local value = r.get(variable)
@@ -39,7 +40,7 @@ end
 
 --- Add a header to the cache key, so that responses for different values are cached separately.
 function _M.add_to_key(r, name)
-    local cache = r.cache
+    local cache = r.cache -- nil if the request is not cached
     if cache then
         cache.written = cache.written or {}
         cache.written[#cache.written + 1] = lower(name)
@@ -51,6 +52,7 @@ local function clear_lookalikes(r, key)
     local changed = r.changed_headers or {}
     r.changed_headers = changed
     changed[key] = true -- a route may set both spellings on purpose
+    -- dashed() normalizes a name, for example x_tenant to x-tenant. The callback gets each header's normalized and actual name.
     local wanted = forwarding.dashed(key)
     forwarding.clear_lookalikes(ngx.req, function(name, spelling)
         return name == wanted and not changed[spelling]
@@ -72,7 +74,8 @@ function _M.set(r, name, value)
     _M.add_to_key(r, name)
 end
 
---- @tparam string action "set", "add" or "remove"
+--- Change a request header. "add" appends the value to any existing value.
+-- @tparam string action "set", "add" or "remove"
 function _M.change(r, action, name, value)
     local ngx, key = r.phase.ngx, lower(name)
     local variable = VARIABLES[key]

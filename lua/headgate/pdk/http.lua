@@ -2,8 +2,8 @@
 return {
     head = require "headgate.upstream.call_head", -- builds the request line and headers
     wanted = require("headgate.upstream.answer_head").wanted, -- selects the response headers to keep
-    request = require("headgate.upstream.calls").request,
-    direct = require("headgate.upstream.calls").direct,
+    request = require("headgate.upstream.calls").request, -- builds a call from a backend, method, target and headers
+    direct = require("headgate.upstream.calls").direct, -- adds the headers that tell nginx where to forward a call
     MAX_ANSWER = require("headgate.upstream.calls").MAX_ANSWER, -- the size limit for a response
     DESCRIBING = require("headgate.http.forwarded_host").DESCRIBING, -- headers that describe the client's original request
 }

@@ -16,8 +16,10 @@ local RENEW_SECONDS = 60
 --   name: the name of the shared counter, which must be unique for each instance
 function _M.new(deps)
     return setmetatable({
-        counters = deps.counters, place = deps.place, now = deps.now,
-        name = deps.name or DEFAULT_COUNTER_NAME, keys = {}, stores = {}, count = 0, epoch = 0, renew_at = 0,
+        counters = deps.counters, request_key = deps.place, now = deps.now, name = deps.name or DEFAULT_COUNTER_NAME,
+        -- This worker's open requests: the client key and the store of each, by request key, and their number.
+        keys = {}, stores = {}, count = 0,
+        epoch = 0, renew_at = 0,
     }, mt)
 end
 
@@ -26,10 +28,11 @@ local function track_request(self, store, key, change)
     if self.count == 0 and self.now() >= self.renew_at then
         self.cell, self.renew_at = self.counters:find(self.name), self.now() + RENEW_SECONDS
     end
-    local request_key = self.place()
+    local request_key = self.request_key()
     self.stores[request_key] = store
     self.keys[request_key] = key
     self.count = self.count + change
+    -- Publish the total, so that the other workers can tell whether this worker has died with requests in flight.
     if self.cell then
         self.counters:set(self.cell, self.count)
     end
@@ -38,9 +41,9 @@ end
 --- @treturn number|nil the new count; nil if the store has no room for another client
 local function acquire(self, store, key)
     key = key .. self.epoch
-    local count = store:incr(key, 1, 0)
+    local count = store:incr(key, 1, 0) -- a missing key starts at 0
     if count == 1 then
-        store:expire(key, 0) -- the store lets counts of zero expire
+        store:expire(key, 0) -- remove the TTL that the store has set while the count was zero
     end
     return count
 end
@@ -60,7 +63,7 @@ end
 -- @treturn boolean true if the request is allowed
 function _M:enter(store, key, limit)
     self:leave() -- an internal redirect may bring a request here twice
-    local epoch = self.counters:losses()
+    local epoch = self.counters:losses() -- grows whenever a worker has died with requests in flight
     if epoch ~= self.epoch then
         self.epoch = epoch
         for request_key, client_key in pairs(self.keys) do
@@ -80,9 +83,9 @@ end
 
 --- Stop counting the current request. Call this when it ends.
 function _M:leave()
-    local key = self.count > 0 and self.keys[self.place()]
+    local key = self.count > 0 and self.keys[self.request_key()]
     if key then
-        release(self, self.stores[self.place()], key)
+        release(self, self.stores[self.request_key()], key)
         track_request(self, nil, nil, -1)
     end
 end

@@ -15,6 +15,7 @@ local OVERDUE = 0.01 * MICROSECONDS -- a key that outlives its empty time by mor
 -- Suffixes of two extra keys for limits that several edge hosts share. The first key exists after the hosts together have overfilled
 -- a bucket, and holds the number of hosts. The second key is an extra bucket that slows the client down on this host.
 local OVERFILLED_SUFFIX, PACE_SUFFIX = "!", "/"
+-- How long the first key outlives the overfill, and the burst that the extra bucket allows.
 local OVERFILLED_SECONDS, PACE_BURST = 2, 0.05 * MICROSECONDS
 
 --- Make a bucket.
@@ -32,7 +33,7 @@ end
 function _M.give_back(store, key, bucket)
     store:incr(key, -bucket.step)
     if bucket.group then
-        bucket.group:rate(key, -bucket.step, bucket.depth, store.namespace)
+        bucket.group:rate(key, -bucket.step, bucket.depth, store.namespace) -- tells the other hosts
     end
 end
 
@@ -43,6 +44,7 @@ local function fill(store, key, step, level, now)
     if level < -OVERDUE then
         store:delete(key)
     end
+    -- A missing key starts at `now`, which is an empty bucket. The last argument is the TTL of a new key.
     local empty_at = store:incr(key, step, now, step / MICROSECONDS + MIN_TTL)
     return empty_at and empty_at - now
 end
@@ -51,6 +53,7 @@ local function expire_when_empty(store, key, level)
     store:expire(key, max(0, level) / MICROSECONDS + MIN_TTL)
 end
 
+-- Add one request to a bucket if it fits. The results are the same as for take().
 local function try_take(store, key, step, depth, now)
     -- Check before writing, so that a flood of rejected requests cannot crowd out a request that is within the limit.
     local level = (store:get(key) or now) - now
@@ -61,6 +64,7 @@ local function try_take(store, key, step, depth, now)
     if not level then
         return false
     end
+    -- Another worker has filled the bucket since the check above, so undo the addition.
     if level > depth then
         store:incr(key, -step)
         return false
@@ -72,8 +76,8 @@ end
 --- Hosts learn each other's counts with a delay. If each host allowed the full rate meanwhile, a client would get large bursts with long
 -- pauses in between. So after a client has overfilled its bucket, it gets at most twice this host's share of the rate
 -- while the bucket is more than half full.
-local function within_host_share(store, key, bucket, ahead, now)
-    local hosts = 2 * ahead * bucket.step >= bucket.depth and store:get(key .. OVERFILLED_SUFFIX)
+local function within_host_share(store, key, bucket, requests_ahead, now)
+    local hosts = 2 * requests_ahead * bucket.step >= bucket.depth and store:get(key .. OVERFILLED_SUFFIX)
     if not hosts then
         return true
     end
@@ -93,8 +97,8 @@ function _M.charge(store, key, taken, seconds, hosts)
     end
     expire_when_empty(store, key, level)
     if level > taken.depth then
-        local debt = (level - taken.depth) / MICROSECONDS
-        store:set(key .. OVERFILLED_SUFFIX, hosts, debt + OVERFILLED_SECONDS)
+        local overfill_seconds = (level - taken.depth) / MICROSECONDS
+        store:set(key .. OVERFILLED_SUFFIX, hosts, overfill_seconds + OVERFILLED_SECONDS)
     end
 end
 
@@ -108,15 +112,15 @@ end
 --   refused in a race with another worker or host
 function _M.take(store, key, bucket, seconds)
     local now = floor(seconds * MICROSECONDS)
-    local fits, ahead = try_take(store, key, bucket.step, bucket.depth, now)
+    local fits, requests_ahead = try_take(store, key, bucket.step, bucket.depth, now)
     if fits and bucket.group then
-        if not within_host_share(store, key, bucket, ahead, now) then
+        if not within_host_share(store, key, bucket, requests_ahead, now) then
             store:incr(key, -bucket.step)
             return false
         end
-        bucket.group:rate(key, bucket.step, bucket.depth, store.namespace)
+        bucket.group:rate(key, bucket.step, bucket.depth, store.namespace) -- tells the other hosts
     end
-    return fits, ahead
+    return fits, requests_ahead
 end
 
 return _M

@@ -17,6 +17,7 @@ local _M = {}
 local function add_read_methods(request, deps)
     -- Return the scheme that the client used. Behind a trusted proxy, that is the forwarded scheme.
     function request:scheme()
+        -- self.listener is "http" or "https", or "forwarded" if a trusted proxy may be in front.
         if self.listener ~= "forwarded" then
             return self.listener
         end
@@ -26,6 +27,7 @@ local function add_read_methods(request, deps)
     --- Return the host that the request was routed by, with its port. X-Forwarded-Host is ignored, because access checks rely on this
     -- value.
     function request:authority()
+        -- $host has no port. $headgate_host is the Host header, with the port if the client has sent one.
         local name, sent_host = self.get("host") or "", self.get("headgate_host") or ""
         if name == sent_host or name == "" then
             return sent_host
@@ -40,9 +42,11 @@ local function add_read_methods(request, deps)
 
     -- Report whether the request body is passed to the backend without buffering.
     function request:streams()
+        -- Either this request was moved to a streaming copy of its nginx location, or the route's location (profile) always streams.
         return self.location_copy ~= nil or deps.config.streaming[self.route.profile]
     end
 
+    -- Correct the 502 that nginx reports whenever the balancer refuses a try, for example after a timeout.
     function request:real_status(status)
         return real_status(self.get, status)
     end
@@ -59,8 +63,9 @@ local function add_read_methods(request, deps)
 
     -- Report whether the client matches a list of addresses and countries. Return nil if that cannot be determined.
     function request:client_among(list)
+        -- list.all matches every client, list.addresses names an address list, and list.countries is a string such as "DE FR".
         local found = list.all or list.addresses ~= nil and self:client_in(list.addresses)
-        if found ~= false or not list.countries then
+        if found ~= false or not list.countries then -- a match, or nil for a missing address list, is final
             return found
         end
         local country = self:country()
@@ -89,12 +94,15 @@ local function add_read_methods(request, deps)
 
     --- Return the client's claims for a policy. The authenticate filter stores them in the request, under the name of its policy.
     function request:claims_of(entry)
+        -- A policy may use the claims that another policy has verified. route.claims_from maps the first name to the second.
         local from = self.route.claims_from
         return from and self[from[entry.policy]]
     end
 
     -- Implements "satisfy: any": report whether the client may skip authentication because its IP address is allowed.
     function request:allowed_by_address(conf)
+        -- The address counts if the route's allow-list is meant for this (conf.byAddress), or a snippet's `allow` rule has matched
+        -- (address_allowed). The result is cached in self.by_address.
         if conf.any and self.by_address == nil then
             self.by_address = (conf.byAddress or self.address_allowed) and self:admitted() or false
             if self.by_address then
@@ -118,6 +126,7 @@ local function add_read_methods(request, deps)
         end
     end
 
+    -- Return the request's host and the less specific hosts to which it can fall back, and true if one of them failed to load.
     function request:hosts()
         return deps.router:chain(self.host)
     end
@@ -131,7 +140,7 @@ local function add_read_methods(request, deps)
                 table.move(own.routes, 1, #own.routes, #routes + 1, routes)
             end
         end
-        return self.runner.prepared(self.host, routes)
+        return self.runner.prepared(self.host, routes) -- builds their filters, and drops the routes for which that fails
     end
 
     -- Switch to the newest configuration. Call this after waiting.
@@ -157,7 +166,7 @@ local function add_modify_methods(request, deps)
 
     function request:set_path(path)
         self.path = path
-        ngx.req.set_uri(path, false, true)
+        ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path
     end
 
     function request.set_query(_, query)
@@ -166,7 +175,7 @@ local function add_modify_methods(request, deps)
 
     -- Match the route's regex against the changed path, to update the capture groups. Report whether it still matches.
     function request:recapture()
-        local pattern = self.captures[rewrite.PATTERN]
+        local pattern = self.captures[rewrite.PATTERN] -- the router stores the regex along with its captures
         local captures, err = self.re.match(self.path, pattern, rewrite.REGEX_OPTIONS)
         if err then
             self:fail("regex-failed", "the regular expression of the path cannot be run: " .. err)
@@ -230,6 +239,7 @@ local function add_response_methods(request, deps)
         return self.phase.lack_backend(self, reason, retry_after)
     end
 
+    -- Reject the request for failed authentication, with a WWW-Authenticate header for each challenge.
     function request:challenge(status, challenges)
         for _, challenge in ipairs(challenges or {}) do
             self.response.add("WWW-Authenticate", challenge)
@@ -237,9 +247,10 @@ local function add_response_methods(request, deps)
         return self:answer(status, auth_reason(status))
     end
 
+    -- Respond with the given body.
     function request.respond(_, status, reason, body, content_type)
         reasons.set_if_error(ngx, status, reason)
-        ngx.req.clear_header("Expect")
+        ngx.req.clear_header("Expect") -- or nginx would ask for a request body that nobody reads
         respond(ngx, status, body, content_type)
         return true
     end
@@ -258,7 +269,7 @@ local function add_response_methods(request, deps)
         end
     end
 
-    -- Route the request again with a new path.
+    -- Route the request again with a new path. `carried` becomes r.carried there. Return false if access control forbids the restart.
     function request:restart(path, carried)
         if not self.runner.leave(self, carried) then
             return false

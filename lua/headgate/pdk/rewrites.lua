@@ -13,24 +13,29 @@ local NONE = {}
 --- The text that all matches of a regular expression begin with. A single "." counts as a dot,
 -- because authors rarely escape it in paths such as /robots.txt.
 local function literal_prefix(pattern)
+    -- Remove escapes, character classes and groups. If a "|" remains, the alternatives need not have a common prefix.
     local top_level = pattern:gsub("\\.", ""):gsub("%[.-%]", ""):gsub("%b()", "")
     if top_level:find("|", 1, true) then
         return ""
     end
+    -- Remove a leading "(?i)" or "(?-i)" and "^", and unescape punctuation. Then take everything up to the first special character.
     local plain = pattern:gsub("^%(%?%-?i%)", ""):gsub("^%^", ""):gsub("\\([./_-])", "%1")
     local prefix, following = plain:match("^([^\\^$*+?()[{]*)(.?)")
+    -- A quantifier applies to the last character, so that character is not certain.
     return following:find("[*+?{]") and prefix:sub(1, -2) or prefix
 end
 
 --- @treturn string|nil the literal prefix of the route's rewritten paths, or nil if the route does not rewrite
 -- @treturn boolean|nil true if that prefix is the whole path
 local function rewritten_prefix(route)
+    -- The rewrite filter of Gateway API replaces path.prefix with path.to. Without a prefix, it replaces the whole path.
     local filter = route.steps and route.steps.rewrite
     if filter and filter.path then
         return decoded_path(filter.path.to), filter.path.prefix == nil
     elseif not route.rewrite then
         return nil
     end
+    -- route.rewrite is the parsed annotation rewrite-target. For example, "/v1/$2" consists of a text and the number 2.
     local literal = "/"
     for _, part in ipairs(route.rewrite) do
         if type(part) == "number" then -- a number stands for a capture group
@@ -61,6 +66,7 @@ local function upstreams_of(route)
     return { namespace and namespace .. "/" .. service }
 end
 
+-- Return the set of the route's policies that have an `except` list. route.steps holds the filters, which list their policies.
 local function policies_with_exceptions(route)
     local policies = {}
     for _, conf in pairs(route.steps or NONE) do
@@ -77,12 +83,13 @@ end
 local function each_rule(host, visit)
     if host.listener then
         for _, rule in ipairs(host) do
-            for _, route in ipairs(rule.variants or { rule.route }) do
+            for _, route in ipairs(rule.variants or { rule.route }) do -- a rule that splits traffic has several routes
                 visit(rule.type, rule.path, route)
             end
         end
         return
     end
+    -- paths.elder holds the exact and prefix paths that are older than the host's regexes.
     for _, paths in ipairs({ host.paths, host.paths.elder }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_index in pairs(paths[kind] or NONE) do
@@ -90,7 +97,7 @@ local function each_rule(host, visit)
             end
         end
     end
-    for _, regex in ipairs(host.paths.regex or NONE) do
+    for _, regex in ipairs(host.paths.regex or NONE) do -- each is { pattern, route index }
         visit("regex", regex[1], host[regex[2]])
     end
 end
@@ -104,6 +111,7 @@ local function mappings_of(host)
     each_rule(host, function(kind, path, route)
         local from = kind == "regex" and literal_prefix(path) or path
         local to, whole = rewritten_prefix(route)
+        -- `whole` is true if `to` is the entire target, not just its prefix. Without a rewrite, a rule maps its path to itself.
         local mapping = {
             from = from, to = (to or from):lower(), whole = whole or not to and kind == "exact",
             rewrites = to ~= nil, policies = policies_with_exceptions(route), closed = route.unavailable == true,

@@ -15,7 +15,7 @@ local _M = {}
 --- Create an HMAC function whose key all workers share. The key survives reloads, because filters use the results as shared cache keys.
 local function new_signer(ngx)
     local meta, fresh = ngx.shared.headgate_meta, random.bytes(32)
-    meta:safe_add("auth key", fresh)
+    meta:safe_add("auth key", fresh) -- the first worker to get here chooses the key
     return hmac.new(meta:get("auth key") or fresh, ngx.hmac_sha1)
 end
 
@@ -25,6 +25,7 @@ function _M.new_stores(ngx, counters)
     local shared = ngx.shared
     return store.new({
         entries = shared.headgate_store, index = shared.headgate_store_index,
+        -- `previous` is the dict of release 0.3, whose entries are taken over after an upgrade.
         previous = shared.headgate_limits, hash = new_signer(ngx), wall_clock = ngx.now,
         lost_workers = function() return counters:losses() end,
         overflow_counter = function(kind, namespace)
@@ -55,6 +56,7 @@ function _M.new(deps)
         max_header_bytes = config.max_header_bytes, later = deps.later, defer = deps.defer,
     }
 
+    -- function(name) reports whether a header name is reserved for the gateway, such as x-forwarded-for.
     pdk.reserved = forwarding.reserved(config.forwarding or {})
 
     local send = deps.send
@@ -85,6 +87,7 @@ function _M.new(deps)
         return deps.state:kind("setting", build)
     end
 
+    -- Return a key-value store that all workers share, such as pdk.store("rates", "shop") for the namespace shop.
     function pdk.store(kind, owner)
         return deps.stores:open(kind, owner)
     end
@@ -96,6 +99,7 @@ function _M.new(deps)
         })
     end
 
+    -- Return a function that increments a metric. The further arguments are its label values.
     function pdk.counter(name, ...)
         return filter_counters.new(ngx.shared.headgate_metrics, name, ...)
     end
@@ -105,6 +109,7 @@ function _M.new(deps)
         ngx = ngx, now = deps.now, counter = pdk.counter, has_access_log = config.access_log,
     })
 
+    -- Report whether tracing is enabled for a route.
     function pdk.traces(route)
         return config.tracing and covers(config.tracing, route)
     end

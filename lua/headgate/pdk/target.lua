@@ -49,6 +49,8 @@ end
 
 --- Return the decoded path that nginx is about to send to the backend, whichever filter has set it.
 function _M.final_path(r)
+    -- Look where send() stores an explicit target: in $headgate_target for `headgate explain`, and otherwise in $hg_pool, after the
+    -- name of the upstream block. Without an explicit target, nginx sends $uri.
     local target = r.explaining and r.get("headgate_target") or ""
     if target == "" then
         target = match(r.get("hg_pool") or "", "/.*")
@@ -63,37 +65,40 @@ function _M.has_dot_segments(target, path)
     if target == path or target:byte(#path + 1) == QUESTION_MARK then
         return false -- both paths have the same length, so no segment was removed
     end
-    local raw, position, n, previous_byte = path_of(target), 1, 0, 0
+    -- Decode the raw path byte by byte. Any difference from the normalized path means that a segment was removed.
+    local raw, position, decoded_length, previous_byte = path_of(target), 1, 0, 0
     while position <= #raw do
         local decoded_byte, next_position = decode_at(raw, position)
         if decoded_byte ~= SLASH or previous_byte ~= SLASH then -- nginx merges slashes
-            n = n + 1
-            if path:byte(n) ~= decoded_byte then
+            decoded_length = decoded_length + 1
+            if path:byte(decoded_length) ~= decoded_byte then
                 return true
             end
         end
         position, previous_byte = next_position, decoded_byte
     end
-    return n ~= #path
+    return decoded_length ~= #path
 end
 
---- Return the rest of the raw path after n decoded bytes and any slashes that follow them.
-local function skip_decoded_bytes(raw, n)
+--- Return the rest of the raw path after a number of decoded bytes and any slashes that follow them.
+local function skip_decoded_bytes(raw, bytes_to_skip)
     local position, previous_byte = 1, 0
     while position <= #raw do
         local decoded_byte, next_position = decode_at(raw, position)
-        if n <= 0 and decoded_byte ~= SLASH then
+        if bytes_to_skip <= 0 and decoded_byte ~= SLASH then
             break
         end
         if decoded_byte ~= SLASH or previous_byte ~= SLASH then
-            n = n - 1
+            bytes_to_skip = bytes_to_skip - 1
         end
         position, previous_byte = next_position, decoded_byte
     end
-    local kept = raw:sub(position)
-    return kept
+    -- The local variable avoids a tail call, which hinders LuaJIT's compiler.
+    local rest = raw:sub(position)
+    return rest
 end
 
+-- Append text to the buffer, with the bytes in ESCAPES percent-encoded. put(buffer, text) also accepts spans, and returns the buffer.
 local function append_escaped(out, text)
     local from = 1
     for position = 1, #text do
@@ -111,14 +116,17 @@ local function append_remainder(out, raw, path, n)
     if n >= #path then
         return
     end
-    -- Java servlet containers treat "..;" as "..", so escape the semicolon.
+    -- If the raw path has dot segments, it cannot be kept, so encode the normalized path instead. The same goes for "/..;", which
+    -- Java servlet containers treat as "/..". Its semicolon is escaped.
     if path:find(";", 1, true) and path:find("/..;", 1, true) or _M.has_dot_segments(raw, path) then
         out:put((gsub(escape(tostring(path:sub(n + 1))), "/%.%.;", "/..%%3B")))
     else
+        -- Keep the client's encoding. If nothing was encoded, the rest simply starts after the prefix and its slash.
         append_escaped(out:put("/"), raw == path and raw:sub(n + 2) or skip_decoded_bytes(raw, n))
     end
 end
 
+-- All calls of text() reuse this buffer.
 local out = buffer.new()
 
 --- Build the new target: the encoded path and the query.
@@ -159,7 +167,7 @@ function _M.send(r, target)
         local path = gsub(decode(match(tostring(target), "^[^?]*")), "/%.%.;", "/..%%3B")
         ngx.req.set_uri(path, false, true)
     elseif r.explaining then
-        ngx.var.headgate_target = tostring(target)
+        ngx.var.headgate_target = tostring(target) -- `headgate explain` has a fake backend, and only records the target
     else
         local pool = text_before(r.get("hg_pool", span.of), "/")
         r.phase.set("hg_pool", put(put(send_buffer:reset(), pool), target))

@@ -9,6 +9,7 @@ local _M = {}
 local function scheme(r) return r:scheme() end
 local function authority(r) return r:authority() end
 
+-- Here and below, a result is stored in a local variable to avoid a tail call, which hinders LuaJIT's compiler.
 local function nginx_variable_reader(name)
     return function(r)
         local value = r.get(name)
@@ -59,6 +60,7 @@ local function parts_of(text)
     return gmatch(text .. "${}", "([^$]*)%${([%w_]*)}")
 end
 
+-- Return a function(buffer, r) that appends the value of one variable.
 local function variable_writer(name, escape)
     if COMPUTED[name] or escape then
         local read = _M.reader(name)
@@ -68,6 +70,7 @@ local function variable_writer(name, escape)
         end
     end
     name = RENAMED[name] or name
+    -- r.append copies an nginx variable straight into the buffer. The last argument is the length limit.
     return function(out, r) r.append(out, name, huge) end
 end
 

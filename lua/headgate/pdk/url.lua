@@ -19,6 +19,7 @@ for group = 1, 9 do
 end
 
 local function escape(value, name)
+    -- Encode every character that is not allowed in a URL path.
     return DECODED[name] and encode(value, "[^%w/._~!$&'()*+,;=:@-]") or value
 end
 
@@ -33,6 +34,7 @@ function _M.location(r, target, relative)
     if byte(target) ~= SLASH then
         return target
     end
+    -- Use the host only if it has nothing but the characters of a hostname, an IP address and a port.
     local authority = not relative and match(r:authority(), "^[%w._:%[%]-]+$")
     if authority then
         return r:scheme() .. "://" .. authority .. target

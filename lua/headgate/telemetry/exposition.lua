@@ -19,20 +19,22 @@ local _M = {}
 
 -- The output is sent in chunks of this many routes, upstreams or series.
 local ITEMS_PER_CHUNK = 64
+-- A series is a C struct with all counters of one route or upstream. Its array `slot` starts at 0, whereas the slot numbers
+-- in metrics.lua start at 1, hence the "- 1" throughout. A histogram takes one slot for its sum, followed by its buckets.
 local BUCKETS, SERIES = metrics.BUCKETS, ffi.typeof("headgate_series")
 -- A route's label has fields that are separated by line feeds. The compact line separates them by tabs.
 local SEPARATORS = { ["\n"] = "\t", ["\t"] = " " }
 
 --- Write the sum of a histogram in milliseconds, which is the resolution of nginx's clock, and then
 -- its buckets. Empty buckets at the end are left out.
-local function write_histogram(buf, series, first)
-    local slot, last = series.slot, BUCKETS
-    while last > 0 and slot[first + last - 1] == 0 do
-        last = last - 1
+local function write_histogram(buf, series, sum_slot)
+    local slot, last_bucket = series.slot, BUCKETS
+    while last_bucket > 0 and slot[sum_slot + last_bucket - 1] == 0 do
+        last_bucket = last_bucket - 1
     end
-    buf:put("\t", floor(slot[first - 1] * 1000 + 0.5))
-    for bucket = 1, last do
-        buf:put(" ", slot[first + bucket - 1])
+    buf:put("\t", floor(slot[sum_slot - 1] * 1000 + 0.5))
+    for bucket = 1, last_bucket do
+        buf:put(" ", slot[sum_slot + bucket - 1])
     end
 end
 
@@ -41,6 +43,7 @@ local function write_route(buf, label, series, failures)
     write_histogram(buf, series, metrics.DURATION)
     write_histogram(buf, series, metrics.UPSTREAM)
     buf:put("\t")
+    -- Write the number of requests for each combination of method and status.
     for k = 0, metrics.MAX_CODES do
         if series.count[k] > 0 then
             local status, method = metrics.decode(series, k)
@@ -55,6 +58,7 @@ end
 --   They are collected here because the dict stores them together with the routes.
 local function write_routes(dict, buf, print, yield)
     local upstreams, series = {}, SERIES()
+    -- Each route and upstream has a numeric ID in the dict. The key "next" holds the highest ID.
     for id = 1, dict:get("next") or 0 do
         local label = dict:get("label/" .. id)
         if label then
@@ -62,7 +66,7 @@ local function write_routes(dict, buf, print, yield)
             local upstream = metrics.upstream_of(label)
             if upstream then
                 local labels = 'upstream="' .. escape(upstream) .. '"'
-                upstreams[#upstreams + 1] = { labels = labels, series = SERIES(series) }
+                upstreams[#upstreams + 1] = { labels = labels, series = SERIES(series) } -- a copy, because `series` is reused
             else
                 write_route(buf, label, series, metrics.failures_text(dict, id))
             end
@@ -76,11 +80,13 @@ local function write_routes(dict, buf, print, yield)
     return upstreams
 end
 
+-- Write the line of each upstream in use: the numbers of all, ejected and unhealthy endpoints, whether ejections are being ignored
+-- because there are too many (panic), the requests in flight, and the upstream's ID.
 local function write_used_upstreams(each_used, buf, print)
     local count = 0
-    each_used(function(upstream_item)
-        buf:put("#upstream\t", upstream_item.peers, "\t", upstream_item.ejected, "\t", upstream_item.down, "\t", upstream_item.panic and 1 or 0)
-        buf:put("\t", upstream_item.inFlight or "", "\t", upstream_item.upstream, "\n")
+    each_used(function(summary)
+        buf:put("#upstream\t", summary.peers, "\t", summary.ejected, "\t", summary.down, "\t", summary.panic and 1 or 0)
+        buf:put("\t", summary.inFlight or "", "\t", summary.upstream, "\n")
         count = count + 1
         if count % ITEMS_PER_CHUNK == 0 then
             print(buf:get())
@@ -115,6 +121,7 @@ end
 
 local SLOT = metrics.OF_UPSTREAM
 
+-- Write the numbers of requests that an upstream has refused at its concurrency limit (broken), and in its queue (overflowed).
 local function write_refusals(buf, _, upstream_item, name)
     local limit, queue = upstream_item.series.slot[SLOT.broken - 1], upstream_item.series.slot[SLOT.overflowed - 1]
     if limit > 0 then

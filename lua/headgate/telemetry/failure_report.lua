@@ -25,6 +25,7 @@ local MAX_TEXT_BYTES = 200
 function _M.new(deps)
     local get = deps.get
     local groups = {}
+    -- For each class, the numbers of groups and samples since the last flush.
     local used_by_class = {}
     local self = {}
 
@@ -40,6 +41,7 @@ function _M.new(deps)
             -- Queries and path parameters, such as ";jsessionid=", can hold credentials.
             path = truncated_variable("request_uri"):match("^[^?#;]*"),
             requestID = truncated_variable("headgate_request_id"),
+            -- $headgate_failed_at lists the endpoints that have failed, separated by spaces. Take the last.
             endpoint = (get("headgate_failed_at") or ""):match("%S*$"),
             client = truncated_variable("remote_addr"),
         }
@@ -65,10 +67,12 @@ function _M.new(deps)
         used_by_class[class] = used
         local group = find_group(reason, used)
         group.count = group.count + 1
+        -- Collect the failed endpoints only for faults, not for routine failures such as a 404 or for deliberate refusals.
         for endpoint in (class == "fault" and get("headgate_failed_at") or ""):gmatch("%S+") do
             group.endpoints = group.endpoints or {}
             group.endpoints[endpoint] = true
         end
+        -- A request that is excluded from the access log ($headgate_log is "0") is never used as a sample.
         if group.count <= MAX_SAMPLES_PER_GROUP and used.samples < MAX_SAMPLES
             and get("headgate_log") ~= "0" then
             used.samples = used.samples + 1
