@@ -52,7 +52,7 @@ local function without_query(text)
     return path .. (match(rest, " HTTP/[%d.]+$") or "")
 end
 
---- Remove the query strings from a log message.
+--- Remove the query strings from a log message. For example, 'request: "GET /a?token=1 HTTP/1.1"' becomes 'request: "GET /a HTTP/1.1"'.
 -- @tparam string line
 -- @treturn string|nil nil if the message is dropped
 function _M.clean(line)
@@ -63,6 +63,7 @@ function _M.clean(line)
     if not from then
         return line
     end
+    -- `field` is the label of the current field, and `to` is the position at which that label ends.
     local parts, n, field = { sub(line, 1, to) }, 1, FIELDS[1]
     -- Each iteration looks for the next field and cleans the value before it. The extra iteration handles the last value.
     for i = 2, #FIELDS + 1 do
@@ -72,6 +73,8 @@ function _M.clean(line)
         end
         if next_from or i > #FIELDS then
             local value = sub(line, to + 1, next_from and next_from - 1 or nil)
+            -- Each label begins with the closing quote of the previous value. The last value has its own quote, unless nginx has
+            -- truncated the line. Set that quote aside, and put it back below.
             local has_closing_quote = not next_from and sub(value, -1) == '"'
             value = has_closing_quote and sub(value, 1, -2) or value
             -- FIELDS[4] is the host. A valid hostname contains no quote, so any text after a quote was forged by the client.
@@ -92,13 +95,15 @@ end
 function _M.new(deps)
     return setmetatable({
         path = deps.path, write = deps.write, yield = deps.yield, buffer = new_array("char[?]", CHUNK_BYTES),
-        size = -1, verbatim = deps.verbatim,
+        verbatim = deps.verbatim,
+        drained_size = -1, -- the file's size when the queue was last emptied, or -1; an equal size means no new messages
     }, mt)
 end
 
 --- Copy the complete lines of a chunk. A line that fills the whole chunk is copied too. Leading NUL bytes, left by a hole, are skipped.
 -- @treturn number the number of bytes consumed
 local function copy_lines(self, text, backlog)
+    -- The empty capture () yields the position of the last line feed.
     local consumed = match(text, "^.*()\n") or #text == CHUNK_BYTES and #text or 0
     if consumed == 0 then
         return 0
@@ -120,7 +125,7 @@ end
 --- Copy up to CHUNKS_PER_POLL chunks. Return true if no complete line is left in the queue.
 local function drain(self, fd)
     for _ = 1, CHUNKS_PER_POLL do
-        local offset = C.lseek(fd, 0, SEEK_DATA)
+        local offset = C.lseek(fd, 0, SEEK_DATA) -- skips the hole, and fails if no data follows
         if offset < 0 then
             return true
         end
@@ -146,8 +151,8 @@ function _M:drain()
     end
     local size = tonumber(C.lseek(fd, 0, SEEK_END))
     -- During a reload, another worker may hold the lock.
-    if size ~= self.size and C.flock(fd, LOCK_EXCLUSIVE_NONBLOCKING) == 0 then
-        self.size = drain(self, fd) and size or -1
+    if size ~= self.drained_size and C.flock(fd, LOCK_EXCLUSIVE_NONBLOCKING) == 0 then
+        self.drained_size = drain(self, fd) and size or -1
     end
     C.close(fd)
 end

@@ -25,12 +25,12 @@ local LOADING_THRESHOLD = 500
 -- @treturn table
 function _M.new(deps)
     deps.collect("collect")
-    return setmetatable({ collect = deps.collect, built = deps.built, seen = 0, pause = 0 }, mt)
+    return setmetatable({ collect = deps.collect, built = deps.built, last_decoded_count = 0, pause = 0 }, mt)
 end
 
 --- Call this when a worker starts.
 function _M:start()
-    self.seen = self.built()
+    self.last_decoded_count = self.built()
     self.collect("setstepmul", STEP_MULTIPLIER)
     self:tick()
 end
@@ -38,12 +38,12 @@ end
 --- Choose the pause that fits the current workload. Call this once a second.
 function _M:tick()
     local decoded_count, pause = self.built(), SERVING_PAUSE
-    if decoded_count - self.seen >= LOADING_THRESHOLD then
+    if decoded_count - self.last_decoded_count >= LOADING_THRESHOLD then
         pause = LOADING_PAUSE
     elseif self.collect("count") < SMALL_HEAP_KIB then
         pause = SMALL_HEAP_PAUSE
     end
-    self.seen = decoded_count
+    self.last_decoded_count = decoded_count
     if self.pause ~= pause then
         self.pause = pause
         self.collect("setpause", pause)

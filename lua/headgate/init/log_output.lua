@@ -22,16 +22,18 @@ local MAX_BACKLOG_BYTES = 4 * 1024 * 1024
 --   dropped: function(lines), counts lost lines
 -- @treturn function function(text, backlog), which takes complete lines and the number of bytes that are still queued
 function _M.writer(deps)
+    -- The count persists across calls. Once the reader has stalled, lines are dropped at once until a write succeeds again.
     local retries = 0
     return function(text, backlog)
         local from = 1
         while from <= #text do
             local piece = text:sub(from, from + ATOMIC_BYTES - 1)
+            -- End the piece at its last complete line, if it has one.
             local written = deps.write(piece:match("^.*\n") or piece)
             if written and written > 0 then
                 from = from + written
                 retries = 0
-            elseif written and retries < RETRIES and backlog <= MAX_BACKLOG_BYTES then
+            elseif written and retries < RETRIES and backlog <= MAX_BACKLOG_BYTES then -- the pipe is full, so wait
                 retries = retries + 1
                 deps.sleep(RETRY_SECONDS)
             else
@@ -56,6 +58,7 @@ local function queue_pipes(deps, handled_fds)
 
     -- Redirect fd to an in-memory file, and keep copying that file to the original pipe. Runs in a timer.
     local function forward(_, fd)
+        -- divert() returns new descriptors for the original pipe and for the in-memory file.
         local pipe, file = descriptors.divert(fd)
         handled_fds[fd] = nil
         if not pipe then

@@ -33,22 +33,23 @@ local tries = require "headgate.upstream.policy.tries"
 
 local ngx = ngx
 local monotonic_now = core.now
-local counters = core.counters
-local state = core.state
+local counters = core.counters -- counters in shared memory
+local state = core.state -- the configuration that the daemon has pushed
 local variables = core.variables
 local get_variable = core.get
-local handover = core.handover
-local group = core.group
+local handover = core.handover -- carries the routing result to later phases; place() returns a key for the current request
+local group = core.group -- replicates state to the other edge hosts, or nil
 
---- Count a connection that found no source port, for the metrics and for `headgate status`.
+--- Count a connection to the upstream `id` that found no free source port, for the metrics and for `headgate status`.
 local function report_port_error(id)
-    filter_counters.new(ngx.shared.headgate_metrics, "source_port_errors_total", id)()
+    filter_counters.new(ngx.shared.headgate_metrics, "source_port_errors_total", id)() -- the second call increments it
     tally(core.meta, "source port errors")
     core.meta:safe_set("source port error at", ngx.time())
     core.meta:safe_set("source port error upstream", id)
 end
 
--- The endpoint registry and the hang detector need each other, so the detector is declared first.
+-- The registry holds the runtime state of all endpoints ("peers"). The hang detector ejects endpoints that accept connections
+-- but no longer respond. The two need each other, so the detector is declared first.
 local detector
 local peer_registry = peers.new({
     dict = ngx.shared.headgate_peers, counters = counters, now = monotonic_now, random = math.random,
@@ -56,20 +57,24 @@ local peer_registry = peers.new({
     workers = ngx.worker.count, get = get_variable, client_closed = connection.closed,
     defer = core.cleanups.defer,
     lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),
+    -- A client has left before the endpoint responded, so the endpoint may hang.
     on_abandoned = function(runtime, peer, read) detector:suspect(runtime, peer, read) end,
 })
 detector = hang_detector.new({
     peers = peer_registry, ngx = ngx, semaphore = semaphore, later = core.timers.later,
     send = function(address, target) return probe.send(ngx.socket.tcp, address, target) end,
 })
+-- Scans the requests in flight once a second.
 local requests = open_requests.new({
     handover = handover, peers = peer_registry, hang_detector = detector, limited = config.limited,
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
+-- Closes idle keepalive connections that several workers hold to the same endpoint.
 local close_surplus_connections = idle_connections.new({
     dict = ngx.shared.headgate_peers, worker = ngx.worker, connections = proxied_requests,
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
+-- Records how much each Kubernetes cluster is used.
 local activity = cluster_activity.new({
     dict = ngx.shared.headgate_peers, now = monotonic_now, worker = ngx.worker,
     idle_sockets = proxied_requests.list_pooled,
@@ -83,7 +88,7 @@ local function start()
     local ok, err = ngx.timer.every(1, function(exiting)
         activity:tick()
         if exiting then
-            return requests.drain()
+            return requests.drain() -- the timer will not fire again, so keep scanning until the last stream ends
         end
         requests.tick()
         detector:tick()
@@ -96,7 +101,7 @@ end
 
 --- Like ngx.crc32_long, but also accepts a span (a pointer and a length, see span.lua).
 local function crc32(text)
-    local sum = ffi.C.ngx_http_lua_ffi_crc32_long(span.data(text), #text)
+    local sum = ffi.C.ngx_http_lua_ffi_crc32_long(span.data(text), #text) -- the variable avoids a tail call
     return sum
 end
 
@@ -106,8 +111,10 @@ local upstreams = state:kind("upstream", balancer.builder({
     dict = ngx.shared.headgate_clients, group = group, activity = activity,
 }))
 
+-- Session persistence for Gateway API routes.
 local sessions = route_sessions.new({ ngx = ngx, get = get_variable, state = state, upstreams = upstreams })
 local backend_tls = state:kind("setting", backend_context.builder(ssl, config.ca_paths))
+-- Applies a route's timeouts, retries and TLS settings to each attempt ("try") to reach a backend.
 local retries = tries.new({
     ngx = ngx, get = get_variable, get_request = base.get_request, place = handover.place, state = state,
     tls = backend_tls, sessions = sessions, now = monotonic_now, random = math.random,
@@ -120,6 +127,7 @@ local response_cache = config.cache_folder and cached.new({
     free = function() return bodies.free(config.cache_folder) end,
 })
 
+-- Detects whether this nginx build grants an extra try when a backend drops a keepalive connection.
 local spare_retry = spare_try.new({
     path = config.retry_socket, api = ngx_balancer, tcp = ngx.socket.tcp, now = monotonic_now,
     exiting = ngx.worker.exiting, log = function(...) ngx.log(ngx.NOTICE, ...) end,
@@ -129,6 +137,7 @@ return {
     start = start,
     cluster_activity = activity,
     hang_detector = detector,
+    -- Runs before a configuration update replaces an object, so that slow start can notice new endpoints.
     on_replace = slow_start.push_observer({
         state = core.dict, dict = ngx.shared.headgate_peers, decode = cjson.decode, now = monotonic_now,
     }),

@@ -25,12 +25,15 @@ local function free_certificate(parsed)
     local chain, key = parsed.chain, parsed.key
     parsed.chain, parsed.key = nil, nil
     if chain then
+        -- ffi.gc(x, nil) removes the finalizer, so that the garbage collector does not free the object a second time.
         ffi.C.ngx_http_lua_ffi_free_cert(ffi.gc(chain, nil))
         ffi.C.ngx_http_lua_ffi_free_priv_key(ffi.gc(key, nil))
     end
 end
 
+-- state:kind(kind, build) returns a per-worker cache of the daemon's objects of that kind, each converted by build.
 local certificates = state:kind("cert", certificate.build_certificate)
+-- The callback runs for each removed certificate. `id` is nil if a newer version has replaced it under the same ID.
 local cache = lru_cache.new(CACHE_CAPACITY, function(parsed, id)
     free_certificate(parsed)
     if id then
@@ -38,6 +41,7 @@ local cache = lru_cache.new(CACHE_CAPACITY, function(parsed, id)
     end
 end)
 
+-- For each reason why a handshake can fail, a function that increments its metric.
 local handshake_counters = {}
 for reason in pairs(reason_list.handshakes) do
     handshake_counters[reason] =
@@ -50,6 +54,7 @@ local function reject(reason)
     return ngx.exit(ngx.ERROR)
 end
 
+-- The first function chooses the certificate for a hostname. The second returns a parsed certificate from the cache.
 local certificate_of_host, parsed_certificate = certificate.new({
     ssl = ssl, state = state, settings = core.settings, report = core.report,
     sni = state:kind("sni", certificate.build_sni),
@@ -62,18 +67,21 @@ local certificate_of_host, parsed_certificate = certificate.new({
     log = function(...) ngx.log(ngx.ERR, ...) end,
 })
 
+-- Parses certificates before any client asks for them.
 local preloader = preload.new({
     meta = core.meta, parsed = parsed_certificate, cache = cache, warm_key = private_key.warm,
     later = core.timers.later, exiting = ngx.worker.exiting,
     sleep = function(seconds) ngx.sleep(seconds) end,
     now = function()
-        ngx.update_time()
+        ngx.update_time() -- nginx's cached clock stands still while Lua code runs
         return core.now()
     end,
 })
 
+-- Build the list of certificates to preload, if an older release has left none.
 preload_list.ensure(core.meta, core.dict)
 -- Parse certificates in the master only on a reload, when the old workers keep serving. At the first start, clients would have to wait.
+-- config.load is 1 at the first start, and increases with each reload.
 if config.load > 1 then
     preloader.in_master()
 end

@@ -24,8 +24,8 @@ local variable = require "headgate.ffi.variable"
 
 local ngx = ngx
 
-local dict = ngx.shared.headgate_state
-local meta = ngx.shared.headgate_meta
+local dict = ngx.shared.headgate_state -- the pushed configuration
+local meta = ngx.shared.headgate_meta -- its metadata, such as the revision, and the workers' reports
 
 pcall(ffi.cdef, "extern volatile uintptr_t ngx_current_msec;")
 
@@ -40,10 +40,12 @@ local function yield()
 end
 
 local worker_timers = timers.new({ at = ngx.timer.at, now = monotonic_now })
+-- The status that this worker publishes for the daemon, including objects that it could not load.
 local worker_report = report.new({
     meta = meta, now = monotonic_now, encode = cjson.encode,
     leaving = function() return ngx.worker.exiting() end,
 })
+-- `home` is a dict that never loses entries. It records where in shared memory the counters are.
 local counters = assert(shared_counters.open({
     dict = ngx.shared.headgate_peers, home = meta, now = monotonic_now, random = math.random,
 }))
@@ -53,7 +55,7 @@ local pushed_state = state.new({
 })
 -- kind() returns a per-worker cache of the pushed objects of one kind, each converted by the given function.
 local settings = pushed_state:kind("setting", function(decoded) return decoded end)
-local client_lists = pushed_state:kind("setting", clients.build)
+local client_lists = pushed_state:kind("setting", clients.build) -- IP allow-lists
 
 local function has_host(name)
     return dict:get("host/" .. name) ~= nil
@@ -64,6 +66,7 @@ local function retired()
     return ngx.worker.exiting() or load_number.over(meta, config.load)
 end
 
+-- Fast access to nginx variables, in place of ngx.var.
 local variables = variable.open({
     var = ngx.var, get_request = base.get_request, nginx = ffi.C,
     allocate = request_fields.allocate,
@@ -92,11 +95,12 @@ return {
     now = monotonic_now,
     yield = yield,
     timers = worker_timers,
+    -- Frees a request's resources even if nginx aborts its Lua code. place() returns a key for the current request.
     cleanups = cleanups.new(request_handover.place),
     report = worker_report,
     counters = counters,
     state = pushed_state,
-    stores = pdk.new_stores(ngx, counters),
+    stores = pdk.new_stores(ngx, counters), -- the filters' key-value stores
     settings = settings,
     client_lists = client_lists,
     variables = variables,

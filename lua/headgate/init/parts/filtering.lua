@@ -24,14 +24,14 @@ local ngx = ngx
 local monotonic_now = core.now
 local worker_report = core.report
 local counters = core.counters
-local state = core.state
-local client_lists = core.client_lists
+local state = core.state -- the configuration that the daemon has pushed
+local client_lists = core.client_lists -- IP allow-lists
 local variables = core.variables
 local get_variable = core.get
-local handover = core.handover
+local handover = core.handover -- carries the routing result to later phases; place() returns a key for the current request
 local headers = core.headers
-local later = core.timers.later
-local group = core.group
+local later = core.timers.later -- starts a timer
+local group = core.group -- replicates state to the other edge hosts, or nil
 local quota_files = core.quota_files
 local upstreams = balancing.upstreams
 local sessions = balancing.sessions
@@ -41,6 +41,8 @@ local response_cache = balancing.cache
 local re = routing.re
 local router = routing.router
 
+-- `space` is the total disk space, and `most` is the default limit for one body. `ends` says whether Lua runs at the end of every
+-- request, which is needed to release the space. `free` returns the free space of the disk.
 local body_space = config.body_space and bodies.new({
     space = config.body_space, most = config.body_most, counters = counters,
     place = handover.place,
@@ -49,8 +51,9 @@ local body_space = config.body_space and bodies.new({
     free = function() return bodies.free(config.body_folder) end,
 }) or nil
 
+-- Everything that the PDK needs. odd_headers is true if nginx accepts header names such as X_User.
 local pdk_deps = {
-    settle_reason = telemetry.failures.settle,
+    settle_reason = telemetry.failures.settle, -- determines and records why the current request has failed
     report = worker_report,
     ngx = ngx, get = get_variable, body = variables.body, re = re, response = response_lines, now = monotonic_now,
     random = math.random, config = config, state = state, counters = counters, handover = handover,
@@ -62,20 +65,27 @@ local pdk_deps = {
 -- Internals that only headgate's built-in filters use.
 pdk_deps.builtin = {
     tries = retries, sessions = sessions, backend_tls = backend_tls,
+    -- Return the upstream of the current request. The stamp identifies the current version of the configuration.
     upstream = function() return upstreams:get(handover.upstream(), state:stamp()) end,
+    -- Report whether the request selects a Kubernetes cluster with the header Headgate-Cluster.
     tests_cluster = function()
         local upstream = pdk_deps.builtin.upstream()
         return upstream and upstream.clusters and upstream.clusters:tested() ~= nil
     end,
+    -- Find the route for a filter's subrequest whose URL points back at this gateway.
     own_route = function(name, call, r, class)
         return own_route.find(pdk_deps, name, call, r, class)
     end,
+    -- `authorities` maps hostnames to the CAs of their client certificates.
     authorities = config.authorities, class_suffix = class_suffix,
-    session_name = connection.session_name,
+    session_name = connection.session_name, -- returns the server name with which the TLS session began
     hang_detector = balancing.hang_detector,
     quota_files = quota_files,
+    -- The two cookie functions tell to which canary or upstream a sticky cookie belongs.
     cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for, cache = response_cache,
 }
+-- Runs the filters of each request's route. `kinds` holds all types of filter, and `unknown` is the header filter for
+-- requests that have no filters.
 local filter_runner = filters.new({
     place = handover.place, state = state, report = worker_report, exit = ngx.exit,
     kinds = filters.load(pdk.new(pdk_deps)), metatable = filter_request.metatable(pdk_deps),
