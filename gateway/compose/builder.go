@@ -51,6 +51,7 @@ import (
 type Builder struct {
 	state *core.State
 
+	// The stages of a build. The package comment says what each of them does.
 	certs     *certs.Stage
 	upstreams *upstream.Stage
 	routing   *routing.Stage
@@ -63,8 +64,8 @@ type Builder struct {
 	conflicts *conflict.Stage
 
 	// These two caches stay valid while only endpoints change. nil means that the value must be computed again.
-	references *references
-	kept       *Kept
+	references *references // the Secrets, ConfigMaps and regular expressions that objects reference
+	kept       *Kept       // the costly parts of the state that survives a restart
 }
 
 // New returns a Builder that has seen no snapshot yet.
@@ -85,6 +86,7 @@ func New(o Options) *Builder {
 
 // Build translates a snapshot. The time only decides which certificates are valid; see Result.CertificatesChange.
 func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
+	// Before the first build, preallocate the large maps.
 	if first := b.state.Presize(s); first {
 		b.intake.Reserve(len(s.Ingresses))
 		collection.Reserve(&b.ingresses.Hosts, len(s.Ingresses))
@@ -94,11 +96,11 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	b.placement.MarkIfPoolsChanged(s) // Must run before Read, which replaces the previous snapshot that the pools are compared with.
 	b.intake.Read(s)
 	b.certs.Advance(now)
-	objectsChanged := b.state.Inputs.TakeObjectsChanged()
+	objectsChanged := b.state.Inputs.TakeObjectsChanged() // false if only endpoints have changed
 	b.policies.Resolve()
 	b.intake.ChooseVersions()
 	b.intake.LimitMemory()
-	b.certs.ParseAhead()
+	b.certs.ParseAhead() // Parses the changed TLS Secrets in parallel, to fill the cache.
 
 	// Build the hosts, listeners and streams. Addresses come first, because no route may send requests to them.
 	b.placement.AllocateAddresses()
@@ -110,7 +112,8 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 		b.conflicts.UpdateTLSRoutes(places)
 	}
 
-	// Settle the conflicts between them.
+	// Resolve the conflicts: decide which namespace owns each hostname, and so may order an ACME certificate for it. Then reject the
+	// requests that would bypass an access check because one route hides another.
 	b.conflicts.AssignHostNames(touched)
 	b.conflicts.ListOrders(touched)
 	b.conflicts.CloseGaps(touched)
@@ -130,7 +133,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 func (b *Builder) buildHosts() []model.HostKey {
 	touched := make([]model.HostKey, 0, len(b.state.Inputs.DirtyHosts))
 	touched = slices.AppendSeq(touched, maps.Keys(b.state.Inputs.DirtyHosts))
-	b.routing.MarkDependents()
+	b.routing.MarkDependents() // Marks the hosts and routes that depend on a changed Service or Secret as dirty.
 	touched = slices.AppendSeq(touched, b.buildMarkedHosts())
 
 	// Each namespace may add only a limited number of server blocks and proxy profiles to nginx.conf. Its demand is known only after the

@@ -15,6 +15,7 @@ import (
 // objects, and the assigned addresses. The daemon stores it, so that it serves the same configuration after a restart. The lists are
 // sorted by key, and an unchanged entry keeps its pointer.
 type Kept struct {
+	// The embedded struct holds the last good versions of Ingresses, routes and EdgePolicies.
 	snapshot.Kept
 	// Services holds the last good version of each Service whose current annotations are invalid.
 	Services []*KeptService `json:"Services"`
@@ -55,7 +56,7 @@ func (b *Builder) LastGood() Kept {
 	}
 	k := *b.kept
 	k.Kept = b.intake.Kept()
-	k.EdgePolicies = b.kept.EdgePolicies
+	k.EdgePolicies = b.kept.EdgePolicies // The previous line has overwritten this field of the embedded struct.
 	k.Certificates = certs.SortedSecrets(b.placement.Gateways.Kept)
 	k.Leases = b.placement.Leases
 	k.Freed = b.placement.Freed

@@ -11,10 +11,11 @@ import (
 // references caches the parts of a Result that are expensive to compute, because that visits all objects. They do not depend on
 // endpoints, so a build in which only pods have changed reuses the previous value.
 type references struct {
+	// peerSecrets are the Secrets that routes, policies and BGP peers need. certificateSecrets are other Secrets with certificates.
 	peerSecrets        []snapshot.Key
 	certificateSecrets []snapshot.Key
 	configMaps         []snapshot.Key
-	unknownRegexes     []string
+	unknownRegexes     []string // patterns that the proxy has not validated yet
 	loginDomains       []model.HostName
 }
 

@@ -47,6 +47,7 @@ type Result struct {
 	// Leases lists the IP addresses assigned to objects, oldest object first. Pools lists the address pools that they come from.
 	Leases []ipam.Lease
 	Pools  []ipam.Pool
+	// Direct says which ports use direct server return, where pods respond to the client without passing through the edge host.
 	Direct DirectReturn
 	// RefusedPorts lists the ports that a listener needs but this host cannot open, with the reason given to Builder.RefusePorts.
 	RefusedPorts map[netip.AddrPort]string
@@ -106,7 +107,8 @@ func (r *Result) IsShadowed(o problem.Object) bool {
 func (r *Result) Services() []reach.ServiceReport {
 	reports := make([]reach.ServiceReport, 0, r.Backends.Len())
 	for b := range r.Backends.All() {
-		// Skip the backend in an additional cluster if only the home (primary) cluster may serve the upstream.
+		// Cluster is "" for the primary cluster. Skip a backend in another cluster if HomeOnly gives a reason why only the primary cluster
+		// may serve the upstream.
 		if b.Cluster == "" || b.HomeOnly == "" {
 			reports = append(reports, r.Ways.Describe(b, r.Model.UpstreamNamed(b.Upstream)))
 		}
@@ -116,6 +118,7 @@ func (r *Result) Services() []reach.ServiceReport {
 
 // collectResult assembles the Result from the output of all stages.
 func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
+	// A TCP or UDP stream is closed while it has no endpoints.
 	open, closed := b.streams.Streams()
 	m := &model.Model{Streams: open, HostTLS: b.ingresses.HostTLS()}
 	m.LoginDomains = b.references.loginDomains
@@ -126,9 +129,11 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	b.certs.AddTo(m)
 
 	direct := b.streams.PlanDirectReturn()
+	// Add the problems of unreadable inputs. Where headgate lacks the permission to read a Secret, say that instead of "missing".
 	b.state.AllProblems.Set("faults", "", faultProblems(s.Faults))
 	problems := problem.ExplainForbiddenSecrets(b.state.AllProblems.List(), s.SecretGrants)
 	gateways := &b.placement.Gateways
+	// Compute the statuses of objects. They may depend on further Secrets and ConfigMaps, which must then be read too.
 	report, secrets, configMaps := b.intake.Report(claim.Findings{Problems: problems, Placements: gateways.Placements})
 	return &Result{
 		Model:              m,

@@ -15,6 +15,7 @@ import (
 // have several paths with different source addresses, for example one from nginx and one from a load balancer that the kernel
 // forwards. vips are the configured virtual IP addresses.
 func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
+	// Collect, for each upstream, the addresses through which TCP and UDP streams reach it.
 	streamAddresses := map[model.UpstreamID][]netip.Addr{}
 	for _, s := range r.Model.Streams {
 		addresses := r.sharedAddresses(s, vips)
@@ -29,6 +30,7 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 			continue
 		}
 		addresses, usedByStream := streamAddresses[b.Upstream]
+		// An upstream without a stream is used by nginx, which connects from the host's own address.
 		if !usedByStream {
 			paths = append(paths, reach.ServicePath{Backend: b})
 		}
@@ -49,6 +51,7 @@ func (r *Result) sharedAddresses(s *model.Stream, vips []netip.Addr) []netip.Add
 	}
 	address := s.Address.Addr()
 	addresses := []netip.Addr{{}} // The zero address stands for the host's own address.
+	// Find out whether the address was assigned from an address pool.
 	_, pooled := slices.BinarySearchFunc(r.Model.ServiceAddresses, address, func(a model.ServiceAddress, b netip.Addr) int {
 		return a.Address.Compare(b)
 	})
@@ -98,6 +101,8 @@ func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, s *snapshot
 // Blocked returns advice for the operator if a NetworkPolicy or firewall blocks connections from the stream to the upstream. Otherwise
 // it returns "".
 func (r *Result) Blocked(s *model.Stream, upstream model.UpstreamID) string {
+	// A probe result names the VIP whose traffic it stands for in its field Shared. That is the stream's address if the kernel forwards
+	// from one specific address without masquerading. Otherwise it is zero, which stands for the host's own address.
 	var shared netip.Addr
 	if s.InKernel() && !s.Address.Addr().IsUnspecified() && !r.Direct.Masquerades(forward.KeyOf(s)) {
 		shared = s.Address.Addr()

@@ -57,9 +57,9 @@ type settings struct {
 	AnnotationPrefix   string            `json:"annotationPrefix"`
 	DefaultCertificate string            `json:"defaultCertificate"`
 	ServiceUpstream    bool              `json:"serviceUpstream"`
-	Verdicts           map[string]string `json:"verdicts"`
+	Verdicts           map[string]string `json:"verdicts"` // becomes Case.RegexErrors
 	AllowedHeaders     []string          `json:"allowedHeaders"`
-	Hold               bool              `json:"hold"`
+	Hold               bool              `json:"hold"` // becomes Case.SkipRegexValidation
 	Listeners          []model.Listener  `json:"listeners"`
 	ACME               claim.ACME        `json:"acme"`
 }
@@ -78,6 +78,7 @@ func Load(files fs.FS, name string) (*Case, error) {
 	c.Options = s.options()
 	c.RegexErrors = s.Verdicts
 	c.SkipRegexValidation = s.Hold
+	// Read the steps from in.yaml, 2/in.yaml, 3/in.yaml and so on, until a file is missing.
 	for n := 1; ; n++ {
 		dir := ""
 		if n > 1 {
@@ -146,6 +147,7 @@ func (c *Case) Run(shuffle *rand.Rand) []*compose.Result {
 	for _, step := range c.Steps {
 		s := step.objects.snapshot(shuffle)
 		r := b.Build(s, Now())
+		// Act as the daemon does: report which regexes the proxy can compile, and build again.
 		if len(r.UnknownRegexes) > 0 && !c.SkipRegexValidation {
 			verdicts := map[string]string{}
 			for _, pattern := range r.UnknownRegexes {

@@ -49,10 +49,10 @@ func Dump(r *compose.Result) []byte {
 			fmt.Fprintf(&w, "  %+v\n", p)
 		}
 	}
-	for _, c := range r.Model.Clients {
+	for _, c := range r.Model.Clients { // IP allow-lists
 		fmt.Fprintf(&w, "clients %s ipv4=%v ipv6=%v\n", c.ID, c.IPv4, c.IPv6)
 	}
-	for c := range r.Checks.All() {
+	for c := range r.Checks.All() { // active health checks
 		fmt.Fprintf(&w, "check %s %+v of %d peers\n", c.Upstream, c.Check, len(c.Peers))
 	}
 	for _, c := range r.Model.Certificates {
@@ -64,7 +64,7 @@ func Dump(r *compose.Result) []byte {
 	for _, key := range r.Served[ingress.Kind] {
 		fmt.Fprintf(&w, "served %s\n", key)
 	}
-	for _, o := range r.Orders {
+	for _, o := range r.Orders { // ACME certificate orders
 		fmt.Fprintf(&w, "order %s for %s\n", o.Name, o.Object)
 	}
 	for _, name := range r.ExternalNames {
@@ -115,16 +115,17 @@ func dumpRoute(w io.Writer, r *model.Route) {
 	if r.Match.When != nil {
 		fmt.Fprintf(w, " with %s", r.Match.When)
 	}
-	if r.Match.Vague {
+	if r.Match.Vague { // The route is a placeholder for a rule whose match is invalid.
 		fmt.Fprint(w, " vague")
 	}
 	fmt.Fprint(w, " ->")
-	if r.Variant.Number > 0 {
+	if r.Variant.Number > 0 { // The route is one of several that share the traffic of a match.
 		fmt.Fprintf(w, " #%d weight=%d", r.Variant.Number, r.Variant.Weight)
 	}
 	for _, b := range r.Backends {
 		fmt.Fprintf(w, " %s", b.Upstream)
 	}
+	// Unavailable holds the reason why the route returns an error.
 	if r.Invalid {
 		fmt.Fprintf(w, " 500 (%s)", r.Unavailable)
 	} else if r.Unavailable != "" {
@@ -141,7 +142,7 @@ func dumpRoute(w io.Writer, r *model.Route) {
 	}
 	dumpProxySettings(w, r)
 	fmt.Fprintf(w, " of %s/%s\n", r.Source.Namespace, r.Source.Name)
-	for _, c := range r.Closings {
+	for _, c := range r.Closings { // requests that the route rejects because another rule protects them
 		fmt.Fprintf(w, "    503 for %s, which %s %s/%s protects\n", &c, c.For.Kind, c.For.Namespace, c.For.Name)
 	}
 	for _, s := range r.Filters {
@@ -255,7 +256,7 @@ func formatInlineFilter(f model.Inline) string {
 				parts = append(parts, fmt.Sprintf("%q", p.Literal))
 			}
 		}
-		if f.Origin != "" {
+		if f.Origin != "" { // The target is an absolute URL.
 			return "elsewhere(" + f.Origin + " " + strings.Join(parts, " ") + ")"
 		}
 		return "rewrite(" + strings.Join(parts, " ") + ")"
@@ -264,7 +265,7 @@ func formatInlineFilter(f model.Inline) string {
 }
 
 func dumpCertificate(w io.Writer, c *model.Certificate) {
-	if c.Keep {
+	if c.Keep { // The Secret is invalid, so the proxy keeps its current certificate.
 		fmt.Fprintf(w, "certificate %s keep\n", c.ID)
 		return
 	}

@@ -29,7 +29,7 @@ type World struct {
 	ClockOffset time.Duration
 
 	builder *compose.Builder
-	edits   int64
+	edits   int64 // the number of calls of Put
 }
 
 // NewWorld returns a World that serves Ingresses on port 80, and assigns addresses to Gateways starting at 192.0.2.10.
@@ -52,6 +52,7 @@ func (w *World) UseACME(a claim.ACME) {
 	w.Options.Sources[0], w.Options.Sources[1] = ingresses, gateways
 }
 
+// splitName parses "Kind namespace/name" or "Kind name". It returns the accessor for the snapshot's list of that kind, and the key.
 func splitName(name string) (snapshot.List, snapshot.Key) {
 	kindName, rest, _ := strings.Cut(name, " ")
 	kind, _ := snapshot.KindNamed(kindName)
@@ -73,7 +74,7 @@ func (w *World) Apply(name, text string) snapshot.Object {
 	if err := yaml.UnmarshalStrict([]byte(text), api); err != nil {
 		panic(fmt.Sprintf("%s: %v\n%s", name, err, text))
 	}
-	o, err := list.Trim(api)
+	o, err := list.Trim(api) // Converts the Kubernetes object to the smaller form that snapshots hold.
 	if err != nil {
 		panic(err)
 	}
@@ -84,13 +85,14 @@ func (w *World) Apply(name, text string) snapshot.Object {
 // Put stores an object, or deletes it if o is nil. Each call increases the generation, and a new object gets the latest creation time.
 func (w *World) Put(name string, o snapshot.Object) {
 	list, key := splitName(name)
-	if w.edits++; o != nil {
+	w.edits++
+	if o != nil {
 		*o.Metadata() = snapshot.Meta{Key: key, Generation: w.edits, Created: Now().Add(time.Duration(w.edits) * time.Second), Origin: w.Origin}
 		if old := list.Find(w.Snapshot, key); old != nil {
 			o.Metadata().Created = old.Metadata().Created
 		}
 	}
-	w.Snapshot = new(*w.Snapshot)
+	w.Snapshot = new(*w.Snapshot) // Edit a copy, because the Builder compares the new snapshot with the previous one.
 	list.Patch(w.Snapshot, map[snapshot.Key]snapshot.Object{key: o})
 }
 
@@ -132,7 +134,8 @@ func (w *World) buildWith(b *compose.Builder) *compose.Result {
 	}
 	verdicts := map[string]string{}
 	for _, pattern := range r.UnknownRegexes {
-		if verdicts[pattern] = ""; strings.Contains(pattern, "broken") {
+		verdicts[pattern] = "" // The pattern is valid.
+		if strings.Contains(pattern, "broken") {
 			verdicts[pattern] = "missing parenthesis"
 		}
 	}

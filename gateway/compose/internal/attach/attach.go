@@ -52,7 +52,8 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 		entry.Served = served.version
 		keys = served.referencedPolicies
 		problems = served.problems
-		if !entry.Served.Derived { // An Ingress is closed as a whole, because all its paths have the same policies.
+		// Derived is set for Gateway API objects. An Ingress is closed as a whole, because all its paths have the same policies.
+		if !entry.Served.Derived {
 			entry.Closed = cmp.Or(entry.Closed, served.closedReason)
 		}
 	}
@@ -72,9 +73,11 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 // applies.
 func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 	v := st.withTargetingPolicies(original)
+	// The default policies of the configuration apply to objects with HTTP hosts, or with streams on a Gateway.
 	var defaults []claim.PolicyRef
 	if len(v.Hosts) > 0 || slices.ContainsFunc(v.Streams, func(s claim.Stream) bool { return s.On == claim.OnGateway }) {
 		defaults = edgepolicy.Defaults(st.Options.PoliciesOf(v.ListedClass), v.Meta.Namespace)
+		// During a migration, an edit to the previous gateway's objects can add a placeholder reference that closes this object.
 		defaults = append(defaults, st.edits.FailClosedRefs(v.Claim)...)
 	}
 	backendPolicies := st.policiesOfBackends(v)
@@ -83,6 +86,7 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 	}
 	a := &attacher{Stage: st, version: v, defaults: defaults, pathCache: map[[2]any][]claim.Path{}, filterCache: map[[2]any]*claim.Filters{}}
 	a.backendPolicies = backendPolicies
+	// Work on a copy of the claim, which lists the hosts, paths and streams that the object asks for.
 	c := *v.Claim
 	c.Hosts = slices.Clone(v.Hosts)
 	c.Streams = slices.Clone(v.Streams)
@@ -93,6 +97,8 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 			host.Fallback = &a.attachToPaths([]claim.Path{*host.Fallback}, host.Policies)[0]
 		}
 		a.warnOfLoginLoop(host)
+		// A policy can delegate hostnames and paths to certain namespaces. Enforce that per host for a Gateway API route, whose hosts have a
+		// listener, and after the loop for an Ingress.
 		if host.Listener != "" {
 			a.restrictRules(host)
 		}
@@ -123,6 +129,7 @@ func sliceIdentity[T any](list []T) *T {
 	return &list[0]
 }
 
+// attachToPaths returns a copy of the paths with their policies applied.
 func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.PolicyRef) []claim.Path {
 	key := [2]any{sliceIdentity(original), sliceIdentity(gatewayPolicies)}
 	if known, found := a.pathCache[key]; found {
@@ -132,7 +139,7 @@ func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.
 	for i := range paths {
 		p := &paths[i]
 		p.Filters = a.withPolicies(a.withBackendPolicies(p), gatewayPolicies)
-		if urlmatch.IsSolver(*p) {
+		if urlmatch.IsSolver(*p) { // The path responds to an ACME HTTP-01 challenge.
 			a.warnOfCheckedChallenge(p)
 		}
 	}
@@ -150,6 +157,7 @@ func (a *attacher) withPolicies(original *claim.Filters, gatewayPolicies []claim
 	if refs := slices.Concat(a.defaults, gatewayPolicies, a.version.Policies, original.Policies); len(refs) > 0 {
 		f = new(*original)
 		f.Attached = a.combinePolicies(refs)
+		// Account for the proxy memory that the added filters need.
 		for _, policyFilter := range f.Attached.Filters {
 			f.Bytes += filter.Size(policyFilter.(filter.Filter))
 		}
@@ -168,11 +176,14 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 			continue
 		}
 		p, why := a.lookUpPolicy(ref)
+		// Mentions has one entry per reference, whereas Policies and Names have one per policy.
 		out.Mentions = append(out.Mentions, ref.String())
 		firstReference := !slices.Contains(out.Policies, ref.Key)
+		// Guards is a fingerprint of the policies that restrict access. An unusable (nil) policy is included, because it might do so.
 		if firstReference && (p == nil || p.status.Served.HasChecks()) {
 			out.Guards += protection.Entry(ref.String(), p.strength())
 		}
+		// Do not list a reference that is malformed or names no policy.
 		if firstReference && ref.Invalid == "" && ref.Name != "" {
 			out.Policies = append(out.Policies, ref.Key)
 			out.Names = append(out.Names, ref.String())
@@ -200,6 +211,8 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (_ *resolvedPolicy, why str
 	if ref.Name != "" {
 		a.referencedPolicies = collection.AppendChanged(a.referencedPolicies, ref.Key)
 	}
+	// A policy may replace access rules of another gateway product. Fail closed if those rules have changed since the administrator
+	// confirmed the replacement.
 	if mismatch := a.fingerprintMismatch(ref); mismatch != "" {
 		unconfirmed := a.version.Problem(a.version.Object.RulesField(), problem.MappingNotConfirmed, mismatch).Until(a.outcome())
 		if ref.By.Kind != "" { // The object was converted from another gateway's object, which is missing.
@@ -218,15 +231,17 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (_ *resolvedPolicy, why str
 		advice = "apply the output of 'headgate crd' and 'headgate rbac', because policies cannot be read: " + a.policies.readError
 	case p == nil:
 		why = "there is no " + name
+	// ref.By is the object that has the reference, and needs the policy to be shared with its namespace. It is empty for a reference in
+	// the host's configuration, which may use any policy.
 	case ref.By.Kind != "" && !cmp.Or(p.status.Served, p.newest).SharedWith(ref.By.Namespace):
 		reason = problem.PolicyNotShared
 		why = name + " is not shared with namespace " + ref.By.Namespace
 		advice = "have that added to its shareWith"
-	case p.status.Served == nil || p.quotaProblem.Reason != "":
+	case p.status.Served == nil || p.quotaProblem.Reason != "": // The policy has no valid version, or exceeds a memory quota.
 		reason = problem.PolicyNotReady
 		why = name + " cannot be served"
 		advice = "fix what its status and its Events report"
-	case a.version.LosesClientIP && p.status.Served.ChecksClientIP():
+	case a.version.LosesClientIP && p.status.Served.ChecksClientIP(): // A proxy in front of headgate hides the client IP.
 		reason = problem.ClosedForProtection
 		why = name + " cannot be applied"
 		advice = a.version.WhyNoClientIP()
@@ -266,17 +281,18 @@ func (a *attacher) outcome() problem.Outcome {
 		return problem.CanaryUnused
 	case len(a.version.Streams) > 0:
 		return problem.ConnectionsRefused
-	case a.version.Derived && !strings.HasSuffix(a.version.Kind, "Route"):
+	case a.version.Derived && !strings.HasSuffix(a.version.Kind, "Route"): // a Gateway or ListenerSet
 		return problem.RoutesClosed
-	case a.version.Derived:
+	case a.version.Derived: // an HTTPRoute or GRPCRoute
 		return problem.RequestsFail
 	}
-	return problem.PathsClosed
+	return problem.PathsClosed // an Ingress
 }
 
 // attachToStream makes a TCPRoute, UDPRoute or TLSRoute refuse connections if one of its policies has access checks or cannot be
 // applied. The checks need HTTP requests, so they cannot be enforced on a stream.
 func (a *attacher) attachToStream(s *claim.Stream) {
+	// A TLSRoute is also refused if its hostname is not delegated to its namespace.
 	why := a.restrictStream(s)
 	for _, ref := range slices.Concat(a.defaults, s.Policies, a.version.Policies, a.policiesOfStream(s)) {
 		if a.needsNoPolicy(ref) {

@@ -23,9 +23,12 @@ import (
 func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 	objects, changed := st.Inputs.Foreign.Update(s)
 	st.Inputs.Foreign = objects
+	// Following is the setting followOldGateway. Look for edits if the foreign objects, or the old gateway's Ingresses or Gateway API
+	// objects, differ from the previous snapshot.
 	if st.Options.Mappings.Following && (changed || !foreign.SameOriginals(st.Inputs.Last, s)) {
 		st.followEdits(s)
 	}
+	// Adopting is set if headgate serves objects that were written for another controller.
 	if !changed || !st.Options.Mappings.Adopting {
 		return
 	}
@@ -34,6 +37,7 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 			st.Inputs.DirtyServices[service.Key] = struct{}{}
 		}
 	}
+	// mismatches caches the result of verifying each set of confirmed fingerprints. Drop the cache if any result is out of date.
 	for confirmed, before := range st.policies.mismatches {
 		if objects.Verify(confirmed) != before {
 			st.policies.mismatches = nil
@@ -62,6 +66,8 @@ func (st *Stage) reevaluateAllObjects() {
 
 // fingerprintMismatch explains how the foreign objects that a policy replaces differ from their confirmed state, or returns "".
 func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
+	// Replaces holds the confirmed fingerprints. Without them, the only possible mismatch is an edit to the old gateway's objects that
+	// headgate cannot apply. Unfollowed describes such an edit, and is usually "".
 	if ref.Replaces == "" {
 		return ref.Unfollowed
 	}
@@ -81,9 +87,10 @@ func (st *Stage) needsNoPolicy(ref claim.PolicyRef) bool {
 
 // policiesOfBackends returns the policies that the configuration attaches to the Services of a version, or nil if there are none.
 func (st *Stage) policiesOfBackends(v *versions.Version) (byService map[snapshot.Key][]claim.PolicyRef) {
-	if len(st.Options.Mappings.Entries) == 0 {
+	if len(st.Options.Mappings.Entries) == 0 { // Each entry of the configuration maps target objects to a policy.
 		return nil
 	}
+	// Collect the Services behind the object's HTTP paths, and behind its TCP and UDP streams on Gateways.
 	services := backendServices(v.Claim)
 	for _, s := range v.Streams {
 		if s.On == claim.OnGateway {
