@@ -54,15 +54,16 @@ local function last_try(get)
     local statuses = split(get("upstream_status"))
     local connect_times = split(get("upstream_connect_time"))
     local index = #statuses
-    -- nginx also lists a retry that the balancer has denied. The balancer marks that with "-".
+    -- nginx also lists a retry that the balancer has denied, so skip that entry. The balancer marks the denial with a "-" at the end
+    -- of $headgate_peer. A connect time of "-" means that the try got no connection.
     local retry_denied = (get("headgate_peer") or ""):sub(-1) == "-"
     if retry_denied and index > 1 and connect_times[index] == "-" then
         index = index - 1
     end
-    local function number(variable)
+    local function number_for_try(variable)
         return tonumber(split(get(variable))[index] or "")
     end
-    local received = number("upstream_bytes_received") or 0
+    local received = number_for_try("upstream_bytes_received") or 0
     local status = tonumber(statuses[index] or "") or 0
     local failed_alike = {}
     for i = 1, index do
@@ -77,11 +78,12 @@ local function last_try(get)
         -- Without an endpoint, nginx uses a Unix socket or the name of the pool.
         address = (addresses[index] or ""):match("^[%x.:%[%]]+:%d+$"),
         status = status,
-        seconds = number("upstream_response_time") or 0,
+        seconds = number_for_try("upstream_response_time") or 0,
         connected = tonumber(connect_times[index] or "") ~= nil,
         received = received,
-        -- nginx records no header time for a response whose status triggers a retry.
-        responded = number("upstream_header_time") ~= nil
+        -- A header time proves that there was a response, but nginx records none if the response's status has triggered a retry.
+        -- So also accept received bytes, if a retry was denied or the status is not one of nginx's own for a failed try (502 and 504).
+        responded = number_for_try("upstream_header_time") ~= nil
             or received > 0 and (retry_denied or status > 0 and status ~= 502 and status ~= 504),
     }
 end
@@ -150,12 +152,14 @@ function _M.new(deps)
         elseif status == NOT_HTTP then
             return "invalid-response"
         elseif status < 400 then
+            -- The status was fine, so the failure must be that the body was cut off.
             return why_incomplete(status)
         elseif status == 412 or status == 416 then -- nginx evaluates conditional and range requests itself
             return "application-4xx"
         elseif status == 502 then -- for example, the endpoint sent 101 although no upgrade was requested
             return "invalid-response"
         end
+        -- The endpoint has succeeded. So either the client has left, or the gateway has replaced the response with an error.
         return status == CLIENT_CLOSED and "client-closed" or "fixed-response"
     end
 
@@ -167,10 +171,11 @@ function _M.new(deps)
     end
 
     --- @treturn string|nil nil if the request has not failed after all
-    local function deduce(status, try)
+    local function infer_reason(status, try)
         if FROM_CACHE[get("upstream_cache_status") or ""] then
             return status >= 400 and application_reason(status) or nil
         elseif try and not try.address and status > 500 then
+            -- The request was to be proxied, but the balancer had no endpoint for it.
             return "no-endpoints"
         elseif not try or not try.address then
             return nginx_reason(status)
@@ -191,7 +196,7 @@ function _M.new(deps)
             return recorded
         end
         local try = last_try(get)
-        local reason = deduce(status, try)
+        local reason = infer_reason(status, try)
         if reason then
             reasons.set(ngx, reason)
             ngx.var.headgate_failed_at = try and try.address and try.endpoints or ""
@@ -203,6 +208,7 @@ function _M.new(deps)
     -- @tparam boolean|nil has_reason true if a reason is known to have been recorded
     -- @treturn string|nil the reason; nil if the request has succeeded
     function self.finish(status, has_reason)
+        -- Most requests end here: they have a successful status, no recorded reason, and a complete response.
         if status < 400 and status > NOT_HTTP and not has_reason and not is_incomplete() then
             return nil
         end

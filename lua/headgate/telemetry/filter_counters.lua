@@ -40,7 +40,7 @@ function _M.new(dict, name, ...)
             end
         end
         if not counted then
-            dict:incr("dropped", 1)
+            dict:incr("dropped", 1) -- the dict is full
         elseif amount and amount > 1 then
             dict:incr(series, amount - 1)
         end

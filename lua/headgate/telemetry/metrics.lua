@@ -41,19 +41,21 @@ local SLOTS = UPSTREAM + BUCKETS
 local ENTRY_FIELDS = 4
 _M.RECEIVED, _M.SENT, _M.DURATION, _M.UPSTREAM, _M.BUCKETS = RECEIVED, SENT, DURATION, UPSTREAM,
     BUCKETS
---- The slots of an upstream's counters, keyed by the names that peers:take_counts() uses.
+--- The slots of an upstream's counters, keyed by the names that peers:take_counts() uses. `refused` counts denied retries, and
+-- `returns` counts ejected endpoints that are used again. `broken` and `overflowed` count the requests that the upstream's
+-- concurrency limit and its queue have rejected.
 _M.OF_UPSTREAM = {
     retries = 1, refused = 2, ejections = 3, returns = 4, broken = 5, overflowed = 6,
 }
 --- The prefix of an upstream's label. A route's label begins with a hostname instead.
 _M.UPSTREAM_LABEL = "\1"
 
-local TUNNEL = 101
+local SWITCHING_PROTOCOLS = 101
 local RADIX = 16 -- a code is status * RADIX + method
 _M.RADIX = RADIX
 --- A backend can send arbitrary statuses. Only this many codes of a route get their own series, and the remaining codes share one.
 _M.MAX_CODES = 64
-local OTHER = _M.MAX_CODES
+local OTHER_CODES_INDEX = _M.MAX_CODES
 
 -- The value of v/<id>. count[k] is the number of requests with code[k]. With its key, the struct fits into 1 KiB of the dict.
 -- Increase FORMAT whenever the struct changes.
@@ -65,8 +67,8 @@ typedef struct {
 } headgate_series;
 ]]
 local FORMAT = 1
-local BYTES = ffi.sizeof("headgate_series")
-local scratch = ffi.new("headgate_series")
+local SERIES_BYTES = ffi.sizeof("headgate_series")
+local scratch = ffi.new("headgate_series") -- reused for each update of a series
 local LOCK_SECONDS = 1
 -- In a timer, the worker sleeps for a millisecond between attempts to lock. An exiting worker retries without sleeping.
 local LOCK_ATTEMPTS = 20000
@@ -138,12 +140,16 @@ end
 --   traffic: receives each second's counts (traffic.lua), or nil
 function _M.new(deps)
     return setmetatable({
-        dict = deps.dict, get = deps.get, whole = deps.numbers.whole, seconds = deps.numbers.seconds,
-        filled = deps.numbers.filled, handover = deps.handover, now = deps.now, age = deps.age,
+        dict = deps.dict, get = deps.get, get_integer = deps.numbers.whole, get_seconds = deps.numbers.seconds,
+        is_set = deps.numbers.filled, handover = deps.handover, now = deps.now, age = deps.age,
         bytes_sent = deps.fields.bytes_sent, response_time = deps.fields.response_time,
         yield = deps.yield, peers = deps.peers, exists = deps.exists, traffic = deps.traffic,
-        entries = {}, idle = {}, changed = {}, count_changed = 0, spare = {},
-        open = 0, upgraded = {}, flushes = 0, leaving = false,
+        entries = {}, -- the entries in use, by label
+        idle = {}, -- the pool of unused entries
+        changed = {}, count_changed = 0, -- the list of entries that have counts to flush
+        spare_list = {}, -- an empty list, which each flush swaps with `changed`
+        open_upgrades = 0, upgraded = {}, -- the number of open WebSockets and the like, and the set of their request keys
+        flushes = 0, exiting = false,
     }, mt)
 end
 
@@ -186,6 +192,7 @@ end
 --- Recycle an entry whose counts were added to the dict.
 local function recycle(self, entry)
     self.entries[entry.label] = nil
+    -- Pool only the entries of routes. The entries of upstreams have fewer slots.
     if #entry == SLOTS then
         self.idle[#self.idle + 1] = entry
     end
@@ -202,22 +209,23 @@ end
 
 --- Return the response time of the last endpoint that was tried. After retries, nginx's variable is a list like "0.001, 0.002 : 0.003".
 local function last_upstream_time(self)
-    local seconds = self.response_time() or self.seconds("upstream_response_time")
+    -- Try the cheapest source first: nginx's struct, then the variable as a single number, and finally the list.
+    local seconds = self.response_time() or self.get_seconds("upstream_response_time")
     local all = not seconds and self.get("upstream_response_time")
     return seconds or all and tonumber(match(all, "([%d.]+)%s*$") or "")
 end
 
 --- Call this when a request is first sent to a backend. It counts open protocol upgrades, such as WebSockets.
 function _M:opened()
-    if self.filled("headgate_upgrade") then
-        self.open, self.upgraded[self.handover.place()] = self.open + 1, true
+    if self.is_set("headgate_upgrade") then
+        self.open_upgrades, self.upgraded[self.handover.place()] = self.open_upgrades + 1, true
     end
 end
 
 local function untrack_upgrade(self)
     local request_key = self.handover.place()
     if self.upgraded[request_key] then
-        self.open, self.upgraded[request_key] = self.open - 1, nil
+        self.open_upgrades, self.upgraded[request_key] = self.open_upgrades - 1, nil
     end
 end
 
@@ -225,7 +233,7 @@ end
 -- @tparam number status
 -- @tparam string|nil reason why the request has failed
 function _M:count(status, reason)
-    local get, get_integer = self.get, self.whole
+    local get, get_integer = self.get, self.get_integer
     local label = self.handover.label() or ""
     local entry = self.entries[label] or acquire_entry(self, label)
     mark_changed(self, entry)
@@ -238,7 +246,8 @@ function _M:count(status, reason)
     codes[code] = (codes[code] or 0) + 1
     entry[RECEIVED] = entry[RECEIVED] + (get_integer("request_length") or 0)
     entry[SENT] = entry[SENT] + (self.bytes_sent() or get_integer("bytes_sent") or 0)
-    if status ~= TUNNEL then
+    -- The lifetime of a WebSocket is no response time, so keep it out of the histograms.
+    if status ~= SWITCHING_PROTOCOLS then
         -- The wall clock may be set back, but a counter must not decrease.
         local seconds = math.max(0, self.age())
         local bucket_slot = DURATION + bucket(seconds)
@@ -249,10 +258,11 @@ function _M:count(status, reason)
             entry[UPSTREAM], entry[bucket_slot] = entry[UPSTREAM] + seconds, entry[bucket_slot] + 1
         end
     end
-    if self.open > 0 then
+    if self.open_upgrades > 0 then
         untrack_upgrade(self)
     end
-    if self.leaving then
+    -- An exiting worker has no timer that would flush later. The log phase cannot yield, hence the empty function.
+    if self.exiting then
         self:flush(function() end)
     end
 end
@@ -268,6 +278,7 @@ local function new_id(dict, label)
     if ok then
         return id
     end
+    -- Either another worker has given the label an ID meanwhile, or the dict is full. Return our ID to the free list.
     dict:delete("label/" .. id)
     dict:lpush("free", id)
     return err == "exists" and dict:get("id/" .. label) or nil
@@ -276,15 +287,16 @@ end
 --- Read the counters of a label into `series`, a headgate_series struct.
 -- @treturn boolean false if there are none, in which case the struct is zeroed
 function _M.read(dict, id, series)
-    if dict_bytes.get(dict, "v/" .. id, series, BYTES) then
+    if dict_bytes.get(dict, "v/" .. id, series, SERIES_BYTES) then
         return true
     end
-    ffi.fill(series, BYTES)
+    ffi.fill(series, SERIES_BYTES)
     return false
 end
 
+-- Add n requests to the count of a code. A new code takes the first free position, which has the code 0.
 local function add_code(series, code, n)
-    for k = 0, OTHER - 1 do
+    for k = 0, OTHER_CODES_INDEX - 1 do
         local stored_code = series.code[k]
         if stored_code == code or stored_code == 0 then
             series.code[k] = code
@@ -292,7 +304,7 @@ local function add_code(series, code, n)
             return
         end
     end
-    series.count[OTHER] = series.count[OTHER] + n
+    series.count[OTHER_CODES_INDEX] = series.count[OTHER_CODES_INDEX] + n
 end
 
 --- Read how many requests of a route have failed.
@@ -333,7 +345,7 @@ local function add_entry(self, entry)
             add_code(scratch, code, n)
         end
     end
-    return dict_bytes.safe_set(dict, "v/" .. id, scratch, BYTES)
+    return dict_bytes.safe_set(dict, "v/" .. id, scratch, SERIES_BYTES)
         and (not entry.failures or add_failures(dict, id, entry.failures))
 end
 
@@ -347,7 +359,7 @@ local function reset_entry(entry, traffic)
         end
         entry.codes[code] = 0
     end
-    if traffic and #entry == SLOTS then
+    if traffic and #entry == SLOTS then -- only routes, not upstreams
         traffic.route(entry)
     end
     for i = 1, #entry do
@@ -358,7 +370,7 @@ end
 --- Take the lock that lets only one worker update the dict. If its holder is killed, the lock expires within a second.
 local function lock(self, yield)
     for _ = 1, LOCK_ATTEMPTS do
-        local ok, err = self.dict:safe_add("lock", self.number, LOCK_SECONDS)
+        local ok, err = self.dict:safe_add("lock", self.worker_number, LOCK_SECONDS)
         if ok or err ~= "exists" then
             return ok
         end
@@ -367,7 +379,7 @@ local function lock(self, yield)
 end
 
 local function unlock(self)
-    if self.dict:get("lock") == self.number then
+    if self.dict:get("lock") == self.worker_number then
         self.dict:delete("lock")
     end
 end
@@ -377,7 +389,7 @@ end
 local function add_entries(self, list, from, to)
     for i = from, to do
         -- A worker that was stalled for too long has lost the lock.
-        if self.dict:get("lock") ~= self.number then
+        if self.dict:get("lock") ~= self.worker_number then
             return i - from
         end
         if not add_entry(self, list[i]) then
@@ -400,48 +412,50 @@ local function collect_upstream_counters(self)
     end)
 end
 
+-- Publish this worker's PID and its number of open upgrades.
 local function report_worker(self)
     local dict = self.dict
-    local key = "w/" .. self.number
+    local key = "w/" .. self.worker_number
     -- An exiting worker has no timer to renew the key.
-    local ttl = not self.leaving and WORKER_TTL_SECONDS or 0
-    if self.leaving and self.open == 0 then
+    local ttl = not self.exiting and WORKER_TTL_SECONDS or 0
+    if self.exiting and self.open_upgrades == 0 then
         dict:delete(key)
     else
-        dict:safe_set(key, (self.pid or 0) .. " " .. self.open, ttl)
+        dict:safe_set(key, (self.pid or 0) .. " " .. self.open_upgrades, ttl)
     end
 end
 
 --- Add this worker's counts to the dict. Counts that cannot be added now are kept for the next flush.
 -- @tparam function yield lets other requests run
 function _M:flush(yield)
-    self.number = self.number or self.dict:incr("workers", 1) or 0
+    self.worker_number = self.worker_number or self.dict:incr("workers", 1) or 0
     if self.peers then
         collect_upstream_counters(self)
     end
-    local list, n = self.changed, self.count_changed
-    self.changed, self.spare, self.count_changed = self.spare, list, 0
-    local i = 1
-    while i <= n do
+    -- Swap the lists, because requests that end while this function yields must go into a new list.
+    local list, entry_count = self.changed, self.count_changed
+    self.changed, self.spare_list, self.count_changed = self.spare_list, list, 0
+    local next_index = 1
+    while next_index <= entry_count do
         if not lock(self, yield) then
             break
         end
         if self.traffic then
             self.traffic.begin()
         end
-        i = i + add_entries(self, list, i, math.min(i + ENTRIES_PER_YIELD - 1, n))
+        next_index = next_index + add_entries(self, list, next_index, math.min(next_index + ENTRIES_PER_YIELD - 1, entry_count))
         unlock(self)
         if self.traffic then
             self.traffic.send()
         end
-        if i <= n then
+        if next_index <= entry_count then
             yield()
         end
     end
-    -- The entries from index i on were not flushed, so queue them again.
-    for k = 1, n do
+    -- The entries from next_index on were not flushed, so queue them again. Recycle the others, unless they have new counts.
+    for k = 1, entry_count do
         local entry = list[k]
-        if k >= i then
+        if k >= next_index then
             entry.changed = false
             mark_changed(self, entry)
         elseif not entry.changed then
@@ -460,7 +474,7 @@ end
 -- @tparam boolean premature the worker is exiting: from now on each request is added at once
 function _M:tick(premature)
     if premature then
-        self.leaving = true
+        self.exiting = true
         return self:flush(function() end)
     end
     if self.flushing then
@@ -469,7 +483,7 @@ function _M:tick(premature)
     self.flushing = true
     self:flush(self.yield)
     self.flushing = false
-    -- A sweep takes seconds on a large site; the next ticks flush meanwhile.
+    -- The key lets only one worker sweep in each interval. A sweep takes seconds on a large site; the next ticks flush meanwhile.
     if self.dict:safe_add("sweeping", true, SWEEP_SECONDS) then
         self:sweep()
     end
@@ -491,12 +505,12 @@ function _M:sweep()
     local dict, now = self.dict, self.now()
     for id = 1, dict:get("next") or 0 do
         local label = dict:get("label/" .. id)
-        if label and label ~= "" and not self.exists(label) then
+        if label and label ~= "" and not self.exists(label) then -- the empty label counts the requests without a route
             local since = dict:get("gone/" .. id)
             if since and now - since >= _M.GONE_SECONDS then
                 delete(dict, id, label)
             elseif not since and not dict:safe_set("gone/" .. id, now) then
-                delete(dict, id, label)
+                delete(dict, id, label) -- the dict is full, so free the space at once
             end
         elseif label then
             dict:delete("gone/" .. id)
@@ -511,8 +525,8 @@ end
 
 --- The host of a route's label.
 function _M.host_of(label)
-    local feed = find(label, "\n", 1, true)
-    return label:sub(1, feed - 1)
+    local line_feed = find(label, "\n", 1, true)
+    return label:sub(1, line_feed - 1)
 end
 
 --- Return the upstream ID in a label, or nil if the label belongs to a route.
@@ -531,7 +545,7 @@ function _M.has_label(host, label)
         if route.label == label then
             return true
         end
-        local canaries = route.steps and route.steps.canary
+        local canaries = route.steps and route.steps.canary -- route.steps holds the route's filters
         for _, canary in ipairs(canaries and canaries.list or {}) do
             if _M.label(host.name, canary.source) == label then
                 return true
@@ -545,7 +559,7 @@ end
 -- @treturn number|string status
 -- @treturn string method
 function _M.decode(series, k)
-    if k == OTHER then
+    if k == OTHER_CODES_INDEX then
         return "other", "OTHER"
     end
     local code = series.code[k]
@@ -562,15 +576,15 @@ function _M.workers(dict, alive)
     local last = dict:get("workers") or 0
     -- "first" lets later calls skip the low numbers, whose workers have all exited.
     local first = dict:get("first") or 1
-    local leading = true
+    local all_dead_so_far = true
     for i = first, last do
         local pid, n = match(dict:get("w/" .. i) or "", "^(%d+) (%d+)$")
         if pid and alive(tonumber(pid)) then
-            count, open, leading = count + 1, open + tonumber(n), false
+            count, open, all_dead_so_far = count + 1, open + tonumber(n), false
         elseif pid then
             dict:delete("w/" .. i)
         end
-        if leading then
+        if all_dead_so_far then
             first = i
         end
     end

@@ -40,6 +40,7 @@ function _M.batch(dict, later)
     end
     return out, function()
         item_count = item_count + 1
+        -- The first item of a batch starts the timer. Flush now if that fails, or if the batch is full.
         if #out >= BATCH_BYTES or item_count == 1 and not later(BATCH_SECONDS, flush) then
             flush()
         end

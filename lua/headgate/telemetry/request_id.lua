@@ -37,6 +37,7 @@ function _M.new(deps)
     local raw = ffi.cast("unsigned char *", id)
 
     local function seed(bytes)
+        -- id[1] keeps its random value and identifies the worker. id[0] gives the counter's starting value.
         ffi.copy(id, bytes, BYTES)
         count[0] = id[0]
     end

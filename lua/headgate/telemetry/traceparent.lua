@@ -67,7 +67,9 @@ end
 --   seed(bytes): each worker calls it once, with 24 random bytes
 --   make(parent, sampled): returns a header with a new span ID. It continues the parent header's trace, or starts one if parent is nil.
 function _M.generator()
+    -- The states of three random generators: two for the trace ID and one for the span ID.
     local counts = ffi.new("uint64_t[3]")
+    -- A reusable header, whose IDs are overwritten in place.
     local text = new_array("unsigned char[?]", HEADER_BYTES + 1)
     ffi.copy(text, "00-" .. ("0"):rep(32) .. "-" .. ("0"):rep(16) .. "-00")
     local trace, span = cast("uint64_t *", text + TRACE_AT), cast("uint64_t *", text + SPAN_AT)
@@ -88,10 +90,12 @@ function _M.generator()
         write_random_hex(trace, 0, 0)
         write_random_hex(trace, 2, 1)
         write_random_hex(span, 0, 2)
+        -- Leave out the last digit, which holds the flags.
         local new = ffi.string(text, HEADER_BYTES - 1)
         if not parent then
             return new .. (sampled and "1" or "0")
         end
+        -- Combine the parent's trace ID with the new span ID. Keep the parent's flag "random trace ID".
         return "00" .. sub(parent, TRACE_AT, SPAN_AT) .. sub(new, SPAN_AT + 1)
             .. (band(flags(parent), 2) + (sampled and 1 or 0))
     end

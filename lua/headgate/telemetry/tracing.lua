@@ -28,7 +28,7 @@ function _M.clock()
     return tonumber(timeval.seconds) + tonumber(timeval.micros) / 1e6
 end
 
---- Are the requests of a route traced?
+--- Report whether the requests of a route are traced. A route can override the global setting with traceOn or traceOff.
 -- @tparam table settings config.tracing
 function _M.covers(settings, route)
     return not route.traceOff and (settings.all_routes or route.traceOn)
@@ -44,7 +44,7 @@ local function new_rate_limiter(deps)
         if now ~= second then
             second, counts = now, {}
         end
-        -- the label's second line starts with the namespace
+        -- The route's metrics label looks like "shop.example.com\nshop/web\n...", where "shop" is the namespace.
         local key = reason .. "/" .. (match(route.label, "\n([^/\n]*)") or "")
         local n = (counts[key] or 0) + 1
         counts[key] = n
@@ -91,11 +91,13 @@ local function new_recorder(deps, out, item_written)
 
     return function(trace, route, status)
         local start, target = deps.started(), get("request_uri") or ""
-        local query = find(target, "?", 1, true) or #target + 1
+        local query_start = find(target, "?", 1, true) or #target + 1
         out:put(sub(trace.context, 1, CONTEXT_BYTES), "\r", sub(trace.parent or "", 1, CONTEXT_BYTES), "\r",
             trace.reason, "\r", route.label, "\r", handover.label() or "", "\r", route.traceName or "",
             "\r", handover.upstream() or "", "\r", route.pool or "", "\r",
-            sub(target, 1, min(query - 1, PATH_BYTES)), "\r")
+            sub(target, 1, min(query_start - 1, PATH_BYTES)), "\r")
+        -- The numbers are the status, the start in Unix milliseconds, nginx's duration in nanoseconds, and the precise duration in
+        -- microseconds. The times of the balancer calls follow, in microseconds since the start.
         out:putf("%d %d %d %d", status, start * 1000 + 0.5, deps.age() * 1e9,
             (deps.clock() - start) * 1e6)
         for i = 1, trace.n do
@@ -122,12 +124,19 @@ end
 -- @treturn table begin(route or nil) for the router, timed(balance) to wrap the balancer, and finish(status) for the log phase
 function _M.new(deps)
     local settings, get, get_request_key, random, age = deps.settings, deps.get, deps.handover.place, deps.random, deps.age
-    local sample_ratio, errors, trust = settings.per_million / 1e6, settings.errors, settings.trust
+    local sample_ratio = settings.per_million / 1e6
+    local export_errors = settings.errors -- also export unsampled requests that get a 5xx
+    local trust_clients = settings.trust -- continue the traces that clients send
     local slow_seconds = settings.slow_ms > 0 and settings.slow_ms / 1000
     local out, item_written = outbox.batch(deps.dict, deps.later)
-    local within_rate_limit, record, unsampled = new_rate_limiter(deps), new_recorder(deps, out, item_written), settings.unsampled
+    local within_rate_limit = new_rate_limiter(deps)
+    local queue_record = new_recorder(deps, out, item_written)
+    local propagate_unsampled = settings.unsampled -- give unsampled requests a traceparent header too
     local may_have = deps.may_have
-    -- Maps each open request to its route or, if its traceparent header was replaced, to a trace record.
+    -- Maps each open request to its route or, if its traceparent header was replaced, to a trace record. A record has these fields:
+    --   context  the traceparent header that the backend receives
+    --   parent   the client's header, if its trace is continued
+    --   reason   why the request is sampled, or false
     -- The array part of a record holds n timestamps: the start and the end of each balancer call. The first two are preallocated.
     local open_requests = {}
     local self = {}
@@ -135,6 +144,7 @@ function _M.new(deps)
     --- @treturn string|nil why the request is sampled
     local function sampling_reason(route, parent)
         if parent and settings.parent_based then
+            -- Follow the parent's decision. Beyond the normal ratio, a rate limit keeps clients from having everything sampled.
             return is_sampled(parent) and (random() < sample_ratio or within_rate_limit(route, "parent"))
                 and "parent" or nil
         end
@@ -148,6 +158,7 @@ function _M.new(deps)
             reason = reason or false,
         }
         deps.req.set_header("traceparent", header)
+        -- A new trace must not inherit the tracestate of the client's trace.
         if not parent and may_have("tracestate") and get("http_tracestate") then
             deps.req.clear_header("tracestate")
         end
@@ -161,14 +172,17 @@ function _M.new(deps)
             return
         end
         open_requests[request_key] = route
-        local header, steps = may_have("traceparent") and get("http_traceparent"), route.steps
-        local trusted = (trust or route.traceTrust) and not (steps and steps.new_trace)
+        local header, filters = may_have("traceparent") and get("http_traceparent"), route.steps
+        -- A route can trust clients on its own (traceTrust). The filter new_trace always starts a new trace.
+        local trusted = (trust_clients or route.traceTrust) and not (filters and filters.new_trace)
         local parent = header and trusted and valid(header) and header or nil
         local reason = sampling_reason(route, parent)
         if parent and not reason then
             return -- keep the header, because the backend's span must not refer to a parent span that we do not export
         end
-        if reason or header or unsampled or not trusted and get("http_tracestate") then
+        -- Write our own header if the request is sampled, if the client's header is invalid or untrusted, if every request must have
+        -- a header, or if an untrusted tracestate must be removed.
+        if reason or header or propagate_unsampled or not trusted and get("http_tracestate") then
             replace_traceparent(request_key, route, parent, reason)
         end
     end
@@ -203,15 +217,16 @@ function _M.new(deps)
         if route.context then -- the entry is a trace record, not a route
             route, trace = route.route, route
             if trace.reason then
-                return record(trace, route, status)
+                return queue_record(trace, route, status)
             end
         end
-        local reason = errors and status >= 500 and "error"
+        -- Export an unsampled request too if it has failed or was slow. A WebSocket is not slow just because it lasts long.
+        local reason = export_errors and status >= 500 and "error"
             or slow_seconds and status ~= SWITCHING_PROTOCOLS and age() >= slow_seconds and "slow"
         if reason and within_rate_limit(route, reason) then
             trace = trace or late_record()
             trace.reason = reason
-            record(trace, route, status)
+            queue_record(trace, route, status)
         end
     end
 

@@ -6,9 +6,10 @@ local ffi = require "ffi"
 local metrics = require "headgate.telemetry.metrics"
 local outbox = require "headgate.telemetry.outbox"
 
+-- The positions of the counters in an entry of metrics.lua. The buckets of the duration histogram follow DURATION.
 local RECEIVED, SENT, DURATION = metrics.RECEIVED, metrics.SENT, metrics.DURATION
 local BUCKETS = metrics.BUCKETS
-local CLIENT_ERROR, ERROR = 400 * metrics.RADIX, 500 * metrics.RADIX
+local FIRST_4XX_CODE, FIRST_5XX_CODE = 400 * metrics.RADIX, 500 * metrics.RADIX
 
 local _M = {}
 
@@ -50,9 +51,9 @@ function _M.new(deps)
 
     function self.code(code, n)
         record.requests = record.requests + n
-        if code >= ERROR then
+        if code >= FIRST_5XX_CODE then
             record.errors = record.errors + n
-        elseif code >= CLIENT_ERROR then
+        elseif code >= FIRST_4XX_CODE then
             record.client_errors = record.client_errors + n
         end
     end
@@ -68,6 +69,7 @@ function _M.new(deps)
     end
 
     function self.send()
+        -- The record still has counts only if the routes were merged.
         if record.requests > 0 then
             append_record(MERGED_LABEL)
         end

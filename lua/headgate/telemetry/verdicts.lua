@@ -40,7 +40,7 @@ function _M.new(deps)
 
     --- Name the user in the access log. Call it only if has_access_log is true.
     function self.admitted(r, user)
-        r.phase.set("headgate_user", user)
+        r.phase.set("headgate_user", user) -- sets an nginx variable
     end
 
     --- Count a refusal, and put it into the access log.
