@@ -1,4 +1,14 @@
---- Extra seconds of TTL, so that a jump of the wall clock does not expire a key early. Such keys store their real end time.
+--- Shares passive health checking between the nginx workers. A peer (endpoint) that keeps failing is "ejected": it gets no
+-- requests for a while. Each ejected peer has a key in a shared dict, which holds the time at which the ejection ends.
+--
+-- A worker announces a change by publishing an event. Events are numbered keys in the dict, and the latest number is also in
+-- shared memory. Workers read that number whenever they pick a peer (1 ns), and read the events only if it has changed.
+-- So the very next request already knows about another worker's ejection.
+--
+-- Consecutive failures are also counted in the dict, and a success in any worker must reset the count. To keep successes cheap,
+-- workers report them only for peers that an event has asked them to "watch".
+
+-- Extra seconds of TTL, so that a jump of the wall clock does not expire a key early. Such keys store their real end time.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
 -- tally(dict, key, ttl, flags) increments a key, and returns the new value, or nil if the dict is full.
 local tally = require "headgate.shared.tally"

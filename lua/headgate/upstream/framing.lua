@@ -1,4 +1,8 @@
---- The status 9, with which nginx reports a response that is not HTTP.
+--- Rejects backend responses whose end a client could not detect. nginx 1.22 forwards a status below 200 as the final response,
+-- followed by whatever the backend sends next, and treats anything that is not HTTP as an HTTP/0.9 body. A client that reuses
+-- its connection, such as a CDN, would mistake those bytes for the response to another request.
+
+-- The status 9, with which nginx reports a response that is not HTTP.
 local NO_HTTP = require("headgate.upstream.peers").NO_HTTP
 local reasons = require "headgate.telemetry.reason"
 

@@ -1,4 +1,15 @@
---- An event about a retry budget has this name in the place of a peer's address.
+--- A worker's registry of upstreams and their peers (endpoints). It holds the "runtime" of each upstream, which tracks the health
+-- and load of its peers (runtime.lua). It also applies the ejections that other workers publish, and does the periodic maintenance.
+--
+-- An ejection temporarily takes a failing peer out of service. Workers announce such changes as numbered events (ejections.lua).
+-- counters:events() is the number of the latest event, and ejections.seen is the number of the last one that this worker has read.
+--
+-- The registry calls these methods of a runtime:
+--   refresh_peer(peer)  reads a peer's ejection from the shared dict, and returns whether it has changed
+--   update_blocked()    decides again which peers may be picked
+--   join_budget()       starts using the upstream's shared retry budget, if another worker has created it
+
+-- An event about a retry budget has this name in the place of a peer's address.
 local BUDGET = require("headgate.upstream.budget").NAME
 local ejections = require "headgate.upstream.ejections"
 local base = require "headgate.upstream.runtime"

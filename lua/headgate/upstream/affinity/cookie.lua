@@ -1,4 +1,11 @@
---- With this as its second argument, get() may return a "span": a view of nginx's bytes that has the methods of a string.
+--- Reads the cookie of a sticky session from requests, and writes its Set-Cookie header (RFC 6265 section 4.1).
+-- A value that a client has sent is only compared and hashed, and never sent back. A value has one of three formats:
+--
+--   <key>                         headgate's format
+--   ~<mark><key>                  the same for a canary. The 8-character mark identifies the canary's upstream.
+--   <key>|<hash of backend name>  ingress-nginx's format. It is always accepted, and is written if `compatible` is set.
+
+-- With this as its second argument, get() may return a "span": a view of nginx's bytes that has the methods of a string.
 local without_copy = require("headgate.ffi.span").of
 
 local concat, tonumber = table.concat, tonumber

@@ -1,4 +1,8 @@
---- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the current request.
+--- The load-balancing algorithm "random". It picks a peer (endpoint) with a probability proportional to its weight. During slow start,
+-- the weight is multiplied by peer.share. The algorithm keeps no state, so any number of proxies together spread the load evenly.
+-- p2c and ewma build on it, and chash uses it for requests without a key.
+
+-- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the current request.
 local eligible = require "headgate.upstream.algorithm.eligible"
 
 local floor = math.floor

@@ -1,4 +1,8 @@
---- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the current request.
+--- The default load-balancing algorithm: smooth weighted round robin, as in nginx. For peers (endpoints) a, b and c with the
+-- weights 5, 1 and 1, the picks are a a b a c a a. Each pick adds every peer's weight to its balance (self.current), chooses the
+-- highest balance, and subtracts the total weight from it. Balances are stored by address, so they survive a change of the peers.
+
+-- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the current request.
 local eligible = require "headgate.upstream.algorithm.eligible"
 local weighted_random = require "headgate.upstream.algorithm.random"
 
