@@ -207,7 +207,7 @@ end
 --- Read the events that were published since the last call.
 -- @tparam function on_event function(key), called for each published key
 -- @treturn boolean false if events were missed. The caller must then read the state of every peer again.
-function _M:news(on_event)
+function _M:read_events(on_event)
     local last = self.dict:get("events") or 0
     local from = self.seen + 1
     self.seen = last

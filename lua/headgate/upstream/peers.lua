@@ -127,7 +127,7 @@ function _M:describe_unloaded(id, config, has_ejection)
 end
 
 --- Read the shared state of every peer again, because this worker has missed events.
-function _M:look_at_all()
+function _M:refresh_all_peers()
     for _, runtime in pairs(self.runtimes) do
         for _, peers in ipairs({ runtime.ready, runtime.draining }) do
             for _, peer in ipairs(peers) do
@@ -135,13 +135,13 @@ function _M:look_at_all()
             end
         end
         runtime:join_budget()
-        runtime:settle()
+        runtime:update_blocked()
     end
 end
 
 --- Apply what other workers have published: ejections, peers to watch, and retry budgets.
-function _M:read_news()
-    local complete = self.ejections:news(function(key)
+function _M:apply_events()
+    local complete = self.ejections:read_events(function(key)
         local id, address = ejections.split(key)
         local runtime = self.runtimes[id]
         if runtime and address == BUDGET then
@@ -150,11 +150,11 @@ function _M:read_news()
         end
         local peer = runtime and known_of(runtime)[address]
         if peer and not peer.gone and runtime:refresh_peer(peer) then -- `gone`: removed from the upstream
-            runtime:settle()
+            runtime:update_blocked()
         end
     end)
     if not complete then
-        self:look_at_all()
+        self:refresh_all_peers()
     end
 end
 
@@ -165,12 +165,12 @@ end
 function _M:finished(id, status, get)
     -- Another worker may have seen the peer fail while this request was in flight.
     if self.counters:events() ~= self.ejections.seen then
-        self:read_news()
+        self:apply_events()
     end
     local runtime = self.runtimes[id]
-    -- Most requests need no work here. `attentive` means that the runtime must see every request, and `alarm` is the lowest
+    -- Most requests need no work here. `attentive` means that the runtime must see every request, and `min_examined_status` is the lowest
     -- status that may indicate a failure.
-    if runtime and (runtime.attentive or status >= runtime.alarm or status == NO_HTTP) then
+    if runtime and (runtime.attentive or status >= runtime.min_examined_status or status == NO_HTTP) then
         requests.finish(runtime, status, get)
     end
 end
@@ -203,7 +203,7 @@ end
 function _M:sweep(exists, yield)
     self.counters:ensure_slot() -- claims this worker's place in the shared counters, if none was free before
     if self.counters:events() ~= self.ejections.seen then
-        self:read_news()
+        self:apply_events()
     end
     local now = self.now()
     local renewing = now - self.renewed_at >= RENEW_SECONDS
@@ -211,7 +211,7 @@ function _M:sweep(exists, yield)
     local ids = (exists or renewing) and {}
     for id, runtime in pairs(self.runtimes) do
         if runtime.busy then -- some peer is ejected, in slow start or at its concurrency limit
-            runtime:tend()
+            runtime:advance_temporary_states()
         end
         if ids then
             ids[#ids + 1] = id

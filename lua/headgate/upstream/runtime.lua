@@ -5,7 +5,7 @@
 --   address, weight
 --   blocked     the peer must not be picked
 --   share       during slow start, the fraction of its normal traffic that the peer gets
---   slow_from   when its slow start began
+--   slow_start_at   when its slow start began
 --   until_when  when its ejection ends; nil if it is not ejected
 --   silence     PAUSED or HUNG if it was ejected for not responding to probes (ejections.lua)
 --   down        the daemon has marked it as down
@@ -60,11 +60,11 @@ runtime.open = 0 -- how many peers accept new requests; only maintained for admi
 runtime.unavailable = EMPTY_LIST -- the other peers; only maintained for admission control
 runtime.tracked = false -- whether requests in flight are counted per peer
 runtime.counted = 0 -- how many such requests this worker has in flight
-runtime.placed = false -- whether the peers have been given shared counters
+runtime.has_peer_counters = false -- whether the peers have been given shared counters
 
 runtime.watched = 0 -- the number of watched peers
 runtime.attentive = false -- whether the log phase must process every request
-runtime.alarm = CLIENT_CLOSED -- otherwise, it processes only requests with at least this status
+runtime.min_examined_status = CLIENT_CLOSED -- otherwise, it processes only requests with at least this status
 runtime.policies = false -- whether requests may have their own timeouts and retries
 -- Whether the draining peers are a backup that takes over when no ready peer is available.
 runtime.reserve = false
@@ -76,7 +76,7 @@ runtime.budget = false
 local LEAST_SHARE = 0.1
 local SHARE_UPDATE_SECONDS = 0.05
 
-_M.NONE, _M.OPEN, _M.OWN_STATUS, _M.LEAST_SHARE = EMPTY_LIST, UNLIMITED_ADMISSION, OWN_STATUS, LEAST_SHARE
+_M.NONE, _M.UNLIMITED_ADMISSION, _M.OWN_STATUS, _M.LEAST_SHARE = EMPTY_LIST, UNLIMITED_ADMISSION, OWN_STATUS, LEAST_SHARE
 
 --- Set a field only if its value changes, so that a default is not copied into each table.
 function _M.set(holder, field, value)
@@ -134,7 +134,7 @@ end
 -- @tparam table|false available a set, to which the peers that accept new requests are added
 -- @treturn boolean whether the list is in panic mode
 -- @treturn number how many peers accept new requests
-local function settle_list(peers, has_backup, available)
+local function update_blocked_in_list(peers, has_backup, available)
     -- Count the ejections among the peers that are up. If all peers are down, count them among all peers.
     local up, ejected = count_up(peers), 0
     for i = 1, #peers do
@@ -158,25 +158,25 @@ local function settle_list(peers, has_backup, available)
     end
     return panic and ejected > 0, available_count
 end
-_M.settle_list = settle_list
+_M.update_blocked_in_list = update_blocked_in_list
 
 --- Decide again which peers are blocked, after something happened to one of them.
-function runtime:settle()
+function runtime:update_blocked()
     local available = self.admission ~= UNLIMITED_ADMISSION and {} -- only admission.lua needs it
-    local panic, available_count = settle_list(self.ready, self.reserve, available)
+    local panic, available_count = update_blocked_in_list(self.ready, self.reserve, available)
     -- The draining peers take over if there are no ready peers, or if they are a backup and no ready peer is available.
     if #self.ready == 0 or self.reserve and available_count == 0 then
-        panic, available_count = settle_list(self.draining, false, available)
+        panic, available_count = update_blocked_in_list(self.draining, false, available)
     else
-        settle_list(self.draining, false, false)
+        update_blocked_in_list(self.draining, false, false)
     end
-    self:settled(panic, available_count, available)
+    self:store_availability(panic, available_count, available)
 end
 
---- Store the outcome of settle().
+--- Store the outcome of update_blocked().
 -- @tparam number available_count how many peers get new requests
 -- @tparam table|false available the set of those peers, if the upstream has limits
-function runtime:settled(panic, available_count, available)
+function runtime:store_availability(panic, available_count, available)
     set(self, "panic", panic)
     if available then
         self.open = available_count
@@ -187,7 +187,7 @@ function runtime:settled(panic, available_count, available)
             end
         end
     end
-    self:list_busy()
+    self:rebuild_temporary_lists()
 end
 
 --- The requests in flight to peers that get no new ones: ejected, down, draining or removed peers.
@@ -200,12 +200,12 @@ function runtime:load_of_unavailable()
 end
 
 --- Rebuild the lists of the peers that are in a temporary state, which must be checked again later.
-function runtime:list_busy()
+function runtime:rebuild_temporary_lists()
     local ejected, slow, full = {}, {}, {}
     for _, peers in ipairs({ self.ready, self.draining }) do
         for _, peer in ipairs(peers) do
             ejected[#ejected + 1] = peer.until_when and peer or nil
-            slow[#slow + 1] = peer.slow_from and peer or nil
+            slow[#slow + 1] = peer.slow_start_at and peer or nil
             full[#full + 1] = peer.full and peer or nil
         end
     end
@@ -215,12 +215,12 @@ function runtime:list_busy()
         self.ejected_peers, self.slow_start_peers, self.full = ejected, slow, full
     end
     set(self, "busy", busy)
-    self:watch_ends()
+    self:update_log_phase_needs()
 end
 
 --- Recompute whether the log phase must also process successful requests. It must if it has counts of requests in flight to decrement,
 -- successes of watched peers to report, or response times to pass to the algorithm (the observer).
-function runtime:watch_ends()
+function runtime:update_log_phase_needs()
     set(self, "attentive", self.tracked or self.counted > 0 or self.admission.running > 0
         or self.watched > 0 or self.observer ~= nil)
 end
@@ -230,7 +230,7 @@ local function end_ejection(self, peer)
     peer.until_when = nil
     set(peer, "silence", nil)
     if self.slow_start then
-        peer.slow_from, peer.share = ended_at, LEAST_SHARE
+        peer.slow_start_at, peer.share = ended_at, LEAST_SHARE
     end
     -- Every worker ends the ejection, but returned() is true only for the first one, which counts and logs it.
     if registry.ejections:returned(key_of(self, peer), ended_at) then
@@ -255,9 +255,9 @@ local function advance_slow_start(self, now)
     for i = 1, #self.slow_start_peers do
         local peer = self.slow_start_peers[i]
         -- The fraction of the slow start that has passed. If a push has switched slow start off, the slow start is complete.
-        local progress = self.slow_start and (now - (peer.slow_from or 0)) / self.slow_start or 1
+        local progress = self.slow_start and (now - (peer.slow_start_at or 0)) / self.slow_start or 1
         if progress >= 1 then
-            peer.share, peer.slow_from, changed = nil, nil, true
+            peer.share, peer.slow_start_at, changed = nil, nil, true
         else
             peer.share = max(LEAST_SHARE, progress)
         end
@@ -277,7 +277,7 @@ local function unblock_full_peers(self)
 end
 
 --- End expired ejections, advance slow starts, and unblock peers that are below their limit again.
-function runtime:tend()
+function runtime:advance_temporary_states()
     local now = self.registry.now()
     local changed = end_expired_ejections(self, now)
     if #self.slow_start_peers > 0 and now - (self.shares_updated_at or 0) >= SHARE_UPDATE_SECONDS then
@@ -286,7 +286,7 @@ function runtime:tend()
     end
     changed = unblock_full_peers(self) or changed
     if changed then
-        self:settle()
+        self:update_blocked()
     end
 end
 
@@ -295,10 +295,10 @@ function runtime:look()
     local registry = self.registry
     -- Compare the number of the latest event of all workers with the last one that this worker has read.
     if registry.counters:events() ~= registry.ejections.seen then
-        registry:read_news()
+        registry:apply_events()
     end
     if self.busy then
-        self:tend()
+        self:advance_temporary_states()
     end
 end
 
@@ -307,12 +307,12 @@ function runtime:set_watched(peer, watched)
     if peer.watched ~= watched then
         peer.watched = watched
         self.watched = self.watched + (watched and 1 or -1)
-        self:watch_ends()
+        self:update_log_phase_needs()
     end
 end
 
 --- Read what other workers have published about a peer.
--- @treturn boolean whether its ejection has changed. If so, the caller must call settle().
+-- @treturn boolean whether its ejection has changed. If so, the caller must call update_blocked().
 function runtime:refresh_peer(peer)
     local shared = self.registry.ejections
     local key = key_of(self, peer)
@@ -341,11 +341,11 @@ end
 
 --- Eject a peer in this worker until a given time.
 -- @tparam number|nil silence the stage of a silent peer; see ejections.lua
-function _M.put_out(self, peer, until_when, silence)
+function _M.eject_locally(self, peer, until_when, silence)
     peer.until_when = until_when
     set(peer, "silence", silence)
     self:set_watched(peer, false)
-    self:settle()
+    self:update_blocked()
 end
 
 --- Set the stage of a silent peer, and the end of its ejection, in all workers.
@@ -355,13 +355,13 @@ function runtime:set_silence(peer, until_when, stage)
         self.registry.log("endpoint ", peer.address, " of ", self.id,
             " still does not respond: its sticky sessions move to other endpoints")
     end
-    _M.put_out(self, peer, until_when, stage)
+    _M.eject_locally(self, peer, until_when, stage)
 end
 
 --- Register the algorithm to receive response times, if it has a method `observe`.
 function runtime:observe_by(algorithm)
     set(self, "observer", algorithm and algorithm.observe and algorithm or nil)
-    self:watch_ends()
+    self:update_log_phase_needs()
 end
 
 --- Report whether this worker has no counted request in flight and none in the queue.

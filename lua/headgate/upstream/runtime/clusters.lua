@@ -10,10 +10,10 @@
 --   serving                it currently gets the first tries of requests
 local base = require "headgate.upstream.runtime"
 
--- settle_list(peers, has_backup, available) sets peer.blocked for a list of peers. With has_backup, it may block all of them. It adds
+-- update_blocked_in_list(peers, has_backup, available) sets peer.blocked for a list of peers. With has_backup, it may block all of them. It adds
 -- the peers that accept new requests to the set `available`, unless that is false. It returns whether the list is in panic mode, and
 -- the number of such peers.
-local settle_list = base.settle_list
+local update_blocked_in_list = base.update_blocked_in_list
 
 local _M = {}
 local methods = {}
@@ -52,26 +52,26 @@ end
 
 --- Recompute which peers are blocked. Panic mode, in which ejections are ignored because most peers are ejected, is decided per
 -- cluster. Otherwise a dead cluster that has most of the pods would trigger panic mode, and get requests again.
-function methods:settle()
+function methods:update_blocked()
     local some_healthy = choose_serving(self.clusters)
-    local available = self.admission ~= base.OPEN and {} -- the set is only needed with concurrency limits
+    local available = self.admission ~= base.UNLIMITED_ADMISSION and {} -- the set is only needed with concurrency limits
     local any_panic, total_available = false, 0
     for _, cluster in ipairs(self.clusters) do
         local others_take_over = some_healthy and not cluster.healthy
         -- Only the peers of serving clusters add to the upstream's capacity.
         local available_if_serving = cluster.serving and available
-        local panic, available_count = settle_list(cluster.ready, others_take_over or cluster.reserve, available_if_serving)
+        local panic, available_count = update_blocked_in_list(cluster.ready, others_take_over or cluster.reserve, available_if_serving)
         if available_count == 0 then -- the draining peers take over
-            panic, available_count = settle_list(cluster.draining, others_take_over, available_if_serving)
+            panic, available_count = update_blocked_in_list(cluster.draining, others_take_over, available_if_serving)
         else
-            settle_list(cluster.draining, others_take_over, false)
+            update_blocked_in_list(cluster.draining, others_take_over, false)
         end
         if cluster.serving then
             any_panic = any_panic or panic
             total_available = total_available + available_count
         end
     end
-    self:settled(any_panic, total_available, available)
+    self:store_availability(any_panic, total_available, available)
 end
 
 --- Report whether a peer is gone. That includes the peers of an unreachable cluster, which are only marked as down.

@@ -24,7 +24,7 @@ local ipairs, min, pairs = ipairs, math.min, pairs
 local _M = {}
 local runtime = base.class
 local by_address, key_of, known_of, set = base.by_address, base.key_of, base.known_of, base.set
-local LEAST_SHARE, EMPTY, NO_LIMITS = base.LEAST_SHARE, base.NONE, base.OPEN
+local LEAST_SHARE, EMPTY, NO_LIMITS = base.LEAST_SHARE, base.NONE, base.UNLIMITED_ADMISSION
 local CLIENT_CLOSED = base.CLIENT_CLOSED -- nginx's status 499; the log phase examines all statuses from here on
 
 -- These must match the defaults of Ejection in gateway/model.
@@ -86,8 +86,8 @@ end
 -- Start the ramp-up of a peer that a recent push has added, unless a later ramp-up is already running.
 local function begin_slow_start(self, peer)
     local added_at = slow_start.added_at(self.registry.dict, self.id, peer.address)
-    if added_at and added_at > (peer.slow_from or 0) then
-        peer.slow_from = added_at
+    if added_at and added_at > (peer.slow_start_at or 0) then
+        peer.slow_start_at = added_at
         peer.share = LEAST_SHARE
     end
 end
@@ -123,7 +123,7 @@ local function drop_removed_peers(self, known, current)
     for address, peer in pairs(known) do
         if not current[address] then
             -- Forget the peer's ejection, its slow start and the results of its probes, and stop reporting its successes to other workers.
-            peer.gone, peer.until_when, peer.share, peer.slow_from = true, nil, nil, nil
+            peer.gone, peer.until_when, peer.share, peer.slow_start_at = true, nil, nil, nil
             set(peer, "silence", nil)
             self:set_watched(peer, false)
             if self.registry.load(peer) <= 0 then
@@ -169,11 +169,11 @@ end
 function _M.find_counters(self)
     local counters, admission_control = self.registry.counters, self.admission
     -- If a push has switched counting off, the peers still have counters, which the nil key releases.
-    if self.tracked or self.placed then
+    if self.tracked or self.has_peer_counters then
         for _, peer in pairs(known_of(self)) do
             assign_counter(counters, peer, self.tracked and key_of(self, peer) or nil, peer.mine)
         end
-        self.placed = self.tracked
+        self.has_peer_counters = self.tracked
     end
     if admission_control ~= NO_LIMITS then
         -- While any limit is configured (`bounded`), share the number of admitted requests. With a queue, also share its length and
@@ -242,7 +242,7 @@ function runtime:update(config)
     self:join_budget()
     local ejection, lowest_status = ejection_of(config.ejection)
     set(self, "ejection", ejection)
-    set(self, "alarm", lowest_status)
+    set(self, "min_examined_status", lowest_status)
     set(self, "slow_start", config.slowStartMs and config.slowStartMs / 1000)
     set(self, "tracked", _M.tracks_requests(config))
     apply_limits(self, config.limits)
@@ -266,7 +266,7 @@ function runtime:update(config)
     end
     local any_in_flight = drop_removed_peers(self, known, current)
     -- find_counters() needs the index of the peers. Afterwards, keep the index only if requests are counted, to save memory.
-    if self.tracked or self.placed or any_in_flight then
+    if self.tracked or self.has_peer_counters or any_in_flight then
         self.known = known
     end
     _M.find_counters(self)
@@ -274,7 +274,7 @@ function runtime:update(config)
     if config.clusters or self.clusters then
         clusters.update(self, config.clusters)
     end
-    self:settle() -- decides which peers may be picked
+    self:update_blocked() -- decides which peers may be picked
 end
 
 return _M

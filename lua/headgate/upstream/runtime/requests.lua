@@ -28,7 +28,7 @@ local ceil, tonumber = math.ceil, tonumber
 
 local _M = {}
 local runtime = base.class
-local key_of, known_of, put_out = base.key_of, base.known_of, base.put_out
+local key_of, known_of, eject_locally = base.key_of, base.known_of, base.eject_locally
 local CLIENT_CLOSED, INTERNAL_SERVER_ERROR = base.CLIENT_CLOSED, base.OWN_STATUS
 
 local BAD_GATEWAY = 502
@@ -75,7 +75,7 @@ function runtime:enter(peer)
     -- The limit is exceeded. Undo the count, and recompute which peers may be picked.
     self:leave(peer)
     peer.full = true
-    self:settle()
+    self:update_blocked()
     return false
 end
 
@@ -191,7 +191,7 @@ function runtime:eject(peer, reason)
         registry.log("endpoint ", peer.address, " of ", self.id, " ", reason, ": ejected for ",
             ceil((until_when - now) * 1000), " ms (", recent_ejections, " of late)")
     end
-    put_out(self, peer, until_when)
+    eject_locally(self, peer, until_when)
 end
 
 -- Add to a peer's consecutive failures in all workers, and eject it at the threshold.
@@ -353,7 +353,7 @@ function _M.finish(self, status, get)
     end
     -- Without counting, the log phase may now be able to skip successful requests again.
     if not self.tracked then
-        self:watch_ends()
+        self:update_log_phase_needs()
     end
 end
 
