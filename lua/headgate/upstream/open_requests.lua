@@ -5,7 +5,7 @@
 -- * If the response of an HTTPRoute is a stream, such as a watch without a Content-Length, extend its read timeout.
 -- * If the client has left during the response, abort the response. nginx does not do that for upstreams with concurrency limits.
 local download = require "headgate.ffi.download"
-local known_of = require("headgate.upstream.runtime").known_of
+local peers_by_address = require("headgate.upstream.runtime").peers_by_address
 local proxied = require "headgate.ffi.proxied_requests"
 local timer_scan = require "headgate.upstream.timer_scan"
 
@@ -45,7 +45,7 @@ function _M.new(deps)
     -- Report the peer of a request that has no response yet. `runtime` is this worker's state of the request's upstream.
     local function report_silence(request, upstream_id)
         local runtime = deps.peers.runtimes[upstream_id]
-        local peer = runtime and known_of(runtime)[proxied.peer_address(request)]
+        local peer = runtime and peers_by_address(runtime)[proxied.peer_address(request)]
         if peer then
             deps.hang_detector:suspect(runtime, peer, function(name)
                 return proxied.variable(request, name)

@@ -27,7 +27,7 @@ local _M = {
     TOO_LARGE = requests.TOO_LARGE, NO_HTTP = requests.NO_HTTP,
 }
 local mt = { __index = _M }
-local known_of = base.known_of
+local peers_by_address = base.peers_by_address
 local NO_HTTP, EMPTY_LIST = requests.NO_HTTP, base.NONE
 
 -- Counters must be renewed at least every ten minutes (shared/counters.lua).
@@ -148,7 +148,7 @@ function _M:apply_events()
             runtime:join_budget()
             return
         end
-        local peer = runtime and known_of(runtime)[address]
+        local peer = runtime and peers_by_address(runtime)[address]
         if peer and not peer.gone and runtime:refresh_peer(peer) then -- `gone`: removed from the upstream
             runtime:update_blocked()
         end

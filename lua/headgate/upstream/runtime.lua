@@ -102,7 +102,7 @@ function _M.by_address(self)
 end
 
 --- Return the peers by address, including removed peers that still have requests in flight. The index is built on first use.
-function _M.known_of(self)
+function _M.peers_by_address(self)
     local known = self.known
     if not known then
         known = _M.by_address(self)
@@ -181,7 +181,7 @@ function runtime:store_availability(panic, available_count, available)
     if available then
         self.open = available_count
         self.unavailable = {}
-        for _, peer in pairs(_M.known_of(self)) do
+        for _, peer in pairs(_M.peers_by_address(self)) do
             if not available[peer] then
                 table.insert(self.unavailable, peer)
             end

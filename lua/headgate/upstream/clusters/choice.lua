@@ -15,7 +15,7 @@
 --   reserve             its draining peers are a backup for its ready peers
 --   ready_algorithm, draining_algorithm  pick among those peers; nil if there are none
 local bit = require "bit"
-local known_of = require("headgate.upstream.runtime").known_of
+local peers_by_address = require("headgate.upstream.runtime").peers_by_address
 
 local bxor, rshift = bit.bxor, bit.rshift
 local huge, log, max = math.huge, math.log, math.max
@@ -75,7 +75,7 @@ function _M.new(upstream, previous, deps)
 end
 
 local function failed_tries(self, cluster, tried)
-    local known, count = known_of(self.runtime), 0
+    local known, count = peers_by_address(self.runtime), 0
     for address, failed in pairs(tried) do
         if failed and known[address] and known[address].cluster == cluster then
             count = count + 1

@@ -76,7 +76,7 @@ end
 
 --- Report whether a peer is gone. That includes the peers of an unreachable cluster, which are only marked as down.
 function methods:has_left(address)
-    local peer = base.known_of(self)[address or ""]
+    local peer = base.peers_by_address(self)[address or ""]
     -- peer.gone means that a push has removed the peer. A peer that is down but not blocked is still used, for lack of others.
     return not peer or peer.gone or peer.down and peer.blocked
 end
@@ -118,7 +118,7 @@ end
 --- Apply a push, after the runtime has got its new peers.
 -- @tparam table|nil pushed the field clusters of the upstream; nil if it no longer has one
 function _M.update(runtime, pushed)
-    for _, peer in pairs(base.known_of(runtime)) do
+    for _, peer in pairs(base.peers_by_address(runtime)) do
         peer.cluster = nil
     end
     runtime.clusters = pushed and group_peers(runtime, pushed.shares)

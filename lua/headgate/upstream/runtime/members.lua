@@ -23,7 +23,7 @@ local ipairs, min, pairs = ipairs, math.min, pairs
 
 local _M = {}
 local runtime = base.class
-local by_address, key_of, known_of, set = base.by_address, base.key_of, base.known_of, base.set
+local by_address, key_of, peers_by_address, set = base.by_address, base.key_of, base.peers_by_address, base.set
 local LEAST_SHARE, EMPTY, NO_LIMITS = base.LEAST_SHARE, base.NONE, base.UNLIMITED_ADMISSION
 local CLIENT_CLOSED = base.CLIENT_CLOSED -- nginx's status 499; the log phase examines all statuses from here on
 
@@ -170,7 +170,7 @@ function _M.find_counters(self)
     local counters, admission_control = self.registry.counters, self.admission
     -- If a push has switched counting off, the peers still have counters, which the nil key releases.
     if self.tracked or self.has_peer_counters then
-        for _, peer in pairs(known_of(self)) do
+        for _, peer in pairs(peers_by_address(self)) do
             assign_counter(counters, peer, self.tracked and key_of(self, peer) or nil, peer.mine)
         end
         self.has_peer_counters = self.tracked
