@@ -28,7 +28,7 @@ local ceil, tonumber = math.ceil, tonumber
 
 local _M = {}
 local runtime = base.class
-local key_of, known_of, eject_locally = base.key_of, base.known_of, base.eject_locally
+local key_of, peers_by_address, eject_locally = base.key_of, base.peers_by_address, base.eject_locally
 local CLIENT_CLOSED, INTERNAL_SERVER_ERROR = base.CLIENT_CLOSED, base.OWN_STATUS
 
 local BAD_GATEWAY = 502
@@ -147,7 +147,7 @@ end
 --- @tparam string|nil address
 -- @treturn boolean whether the address is no longer a peer of the upstream
 function runtime:has_left(address)
-    local peer = known_of(self)[address or ""]
+    local peer = peers_by_address(self)[address or ""]
     return not peer or peer.gone == true
 end
 
@@ -162,7 +162,7 @@ end
 
 --- The peer of the current request's last try, if it had one.
 function runtime:last_peer(get)
-    return known_of(self)[last_try_value(get("upstream_addr")) or ""]
+    return peers_by_address(self)[last_try_value(get("upstream_addr")) or ""]
 end
 
 --- Did the last try fail because this host had no source port for it?
@@ -259,7 +259,7 @@ end
 -- @treturn string the request's new mark
 function runtime:failed(address, status, header_time, mark)
     local admitted, counted_address = read_mark(mark)
-    local known = known_of(self)
+    local known = peers_by_address(self)
     if known[counted_address] then
         self:leave(known[counted_address])
     end
@@ -338,7 +338,7 @@ function _M.finish(self, status, get)
     local mark = get("headgate_peer") or ""
     local refused = byte(mark, -1) == REFUSED
     local admitted, counted_address = read_mark(mark)
-    local known = known_of(self)
+    local known = peers_by_address(self)
     if known[counted_address] then
         self:leave(known[counted_address])
     end
