@@ -83,7 +83,7 @@ function _M.new(deps)
     --- Return the number of requests in flight to a peer: for all workers if it has a shared counter, or else for this worker.
     function self.load(peer)
         local counter = peer.counter
-        return counter and self.counters:sum(counter) or peer.mine
+        return counter and self.counters:sum(counter) or peer.own_in_flight
     end
     return setmetatable(self, mt)
 end

@@ -12,7 +12,7 @@
 --   full        it is at its concurrency limit
 --   gone        it was removed from the upstream
 --   watched     its successes are reported to the other workers
---   mine        this worker's requests in flight to it
+--   own_in_flight        this worker's requests in flight to it
 --
 -- Other files set these fields of a runtime. The remaining fields are described below, with their defaults.
 --   id          the upstream's ID
@@ -40,7 +40,7 @@ _M.CLIENT_CLOSED = CLIENT_CLOSED
 -- spec/route/memory_spec.lua limits the memory.
 local EMPTY_LIST = {}
 local peer_mt = { __index = {
-    mine = 0, weight = 1, gone = false, down = false, full = false, watched = false,
+    own_in_flight = 0, weight = 1, gone = false, down = false, full = false, watched = false,
 } }
 -- All upstreams without limits share this admission control, which admits every request.
 local UNLIMITED_ADMISSION = admission.new(nil, {})

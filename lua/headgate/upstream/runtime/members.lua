@@ -171,7 +171,7 @@ function _M.find_counters(self)
     -- If a push has switched counting off, the peers still have counters, which the nil key releases.
     if self.tracked or self.has_peer_counters then
         for _, peer in pairs(peers_by_address(self)) do
-            assign_counter(counters, peer, self.tracked and key_of(self, peer) or nil, peer.mine)
+            assign_counter(counters, peer, self.tracked and key_of(self, peer) or nil, peer.own_in_flight)
         end
         self.has_peer_counters = self.tracked
     end

@@ -57,13 +57,13 @@ function runtime:enter(peer)
     end
     local counters, counter = self.registry.counters, peer.counter
     -- Count first and check afterwards, so that two workers cannot both take the last place.
-    peer.mine, self.counted = peer.mine + 1, self.counted + 1
+    peer.own_in_flight, self.counted = peer.own_in_flight + 1, self.counted + 1
     if not counter then -- only this worker's requests are known
-        if not self.peer_limit or peer.mine <= self.peer_limit then
+        if not self.peer_limit or peer.own_in_flight <= self.peer_limit then
             return true
         end
     else
-        counters:set(counter, peer.mine)
+        counters:set(counter, peer.own_in_flight)
         if not self.peer_limit then
             return true
         end
@@ -81,12 +81,12 @@ end
 
 --- Undo enter() when the request to the peer has ended.
 function runtime:leave(peer)
-    peer.mine, self.counted = peer.mine - 1, self.counted - 1
+    peer.own_in_flight, self.counted = peer.own_in_flight - 1, self.counted - 1
     if peer.counter then
-        self.registry.counters:set(peer.counter, peer.mine)
+        self.registry.counters:set(peer.counter, peer.own_in_flight)
     end
     -- After the last request to a removed peer, drop the peer from the index by address.
-    if peer.gone and peer.mine <= 0 and self.known then
+    if peer.gone and peer.own_in_flight <= 0 and self.known then
         self.known[peer.address] = nil
     end
 end
@@ -100,7 +100,7 @@ function runtime:exceeds_keepalive_share()
     end
     local without_peer = self.admission.running - self.counted -- admitted requests that have no peer yet
     for _, peer in ipairs(self.ready[1] and self.ready or self.draining) do
-        if peer.mine + without_peer > share then
+        if peer.own_in_flight + without_peer > share then
             return true
         end
     end
