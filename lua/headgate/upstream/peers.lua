@@ -168,9 +168,9 @@ function _M:finished(id, status, get)
         self:apply_events()
     end
     local runtime = self.runtimes[id]
-    -- Most requests need no work here. `attentive` means that the runtime must see every request, and `min_examined_status` is the lowest
+    -- Most requests need no work here. `examines_all_requests` means that the runtime must see every request, and `min_examined_status` is the lowest
     -- status that may indicate a failure.
-    if runtime and (runtime.attentive or status >= runtime.min_examined_status or status == NO_HTTP) then
+    if runtime and (runtime.examines_all_requests or status >= runtime.min_examined_status or status == NO_HTTP) then
         requests.finish(runtime, status, get)
     end
 end

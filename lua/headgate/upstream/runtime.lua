@@ -63,7 +63,7 @@ runtime.counted = 0 -- how many such requests this worker has in flight
 runtime.has_peer_counters = false -- whether the peers have been given shared counters
 
 runtime.watched = 0 -- the number of watched peers
-runtime.attentive = false -- whether the log phase must process every request
+runtime.examines_all_requests = false -- whether the log phase must process every request
 runtime.min_examined_status = CLIENT_CLOSED -- otherwise, it processes only requests with at least this status
 runtime.policies = false -- whether requests may have their own timeouts and retries
 -- Whether the draining peers are a backup that takes over when no ready peer is available.
@@ -221,7 +221,7 @@ end
 --- Recompute whether the log phase must also process successful requests. It must if it has counts of requests in flight to decrement,
 -- successes of watched peers to report, or response times to pass to the algorithm (the observer).
 function runtime:update_log_phase_needs()
-    set(self, "attentive", self.tracked or self.counted > 0 or self.admission.running > 0
+    set(self, "examines_all_requests", self.tracked or self.counted > 0 or self.admission.running > 0
         or self.watched > 0 or self.observer ~= nil)
 end
 

@@ -147,6 +147,6 @@ describe("a peer", function()
         runtime.registry:finished("u", 502, FAILURE)
         proxy.clock.at = proxy.clock.at + 6 -- successes are only tracked for 5 s after a failure
         runtime.registry:finished("u", 200, SUCCESS)
-        assert.is_false(runtime.attentive)
+        assert.is_false(runtime.examines_all_requests)
     end)
 end)
