@@ -8,7 +8,8 @@ local mt = { __index = _M }
 
 --- The number of zones. It must match gateway/nginxconf, which declares them.
 _M.COUNT = 64
--- A preference order is a first zone and an odd step. COUNT is a power of two, so any odd step visits all zones.
+-- Every namespace and every URL tries the zones in its own "preference order", which its hash selects. An order consists of a first
+-- zone and an odd step. COUNT is a power of two, so any odd step visits all zones. ORDERS is the number of different orders.
 local COUNT, ORDERS = _M.COUNT, _M.COUNT * _M.COUNT / 2
 -- Zone names are padded with up to 31 underscores, exactly as in nginx.conf.
 local NAME_LENGTHS = 32
@@ -19,7 +20,8 @@ local RENEW_AFTER, EXPIRE_AFTER = 3600, 86400
 
 --- Return the i-th zone in the preference order that a hash selects.
 local function preferred_zone(hash, i)
-    return (hash + i * (2 * floor(hash % ORDERS / COUNT) + 1)) % COUNT
+    local step = 2 * floor(hash % ORDERS / COUNT) + 1
+    return (hash + i * step) % COUNT
 end
 
 --- Assign the zones round-robin: each namespace takes the first free zone in its preference order. So most zones keep their owner when
@@ -30,6 +32,7 @@ local function assign_zones(names, crc32)
     for _, name in ipairs(names) do
         sets[name] = {}
     end
+    -- Take enough turns to hand out every zone, and to give every namespace at least one.
     for turn = 0, math.max(COUNT, #names) - 1 do
         local name = names[turn % #names + 1]
         local hash, i = crc32(name), 0
@@ -47,7 +50,12 @@ end
 --   now(): returns monotonic seconds
 --   crc32(text): hashes a string
 function _M.new(deps)
-    -- `used` maps namespaces to the time of their last renewal, and `read` is when this worker last read the list.
+    -- Fields besides the dependencies. sync_namespaces updates them.
+    --   used    maps each active namespace to the time of its last renewal
+    --   read    when this worker last read the shared list
+    --   text    the shared list as it was then
+    --   sets    maps each namespace to its set of zones
+    --   chosen  caches zone names by namespace and preference order
     return setmetatable({ dict = deps.dict, now = deps.now, crc32 = deps.crc32, used = {}, read = -1 }, mt)
 end
 
@@ -56,9 +64,12 @@ end
 local function sync_namespaces(self, namespace, now)
     local text, used, names = self.dict:get(LIST_KEY) or "", {}, {}
     self.read = now
+    -- There is nothing to do if the list is unchanged and the namespace's entry is fresh. A namespace without an entry gets the time
+    -- -RENEW_AFTER, which makes it due for renewal.
     if text == self.text and now - (self.used[namespace] or -RENEW_AFTER) < RENEW_AFTER then
         return
     end
+    -- Parse the list, and drop the expired entries.
     for name, renewed_at in gmatch(text, "(%S+)=(%d+)") do
         used[name] = now - tonumber(renewed_at) < EXPIRE_AFTER and tonumber(renewed_at) or nil
     end
@@ -68,6 +79,7 @@ local function sync_namespaces(self, namespace, now)
         names[#names + 1] = name
     end
     table.sort(names)
+    -- Write the list back for the other workers.
     if must_renew then
         local entries = {}
         for i, name in ipairs(names) do
@@ -96,6 +108,7 @@ end
 -- the URL's preference order.
 function _M:of(namespace, hash)
     local now = self.now()
+    -- Read the shared list once a second, or at once if this namespace is new or due for renewal.
     if now - self.read >= 1 or now - (self.used[namespace] or -RENEW_AFTER) >= RENEW_AFTER then
         sync_namespaces(self, namespace, now)
     end

@@ -1,6 +1,13 @@
 --- Sends some requests of a route to canary backends (canary.Filter in Go). A sticky session decides first, then a header or cookie,
 -- and then a random draw by weight. Only the upstream changes, so all other filters of the route still apply. docs/internals/pdk.md
 -- describes the hooks and the request object `r`.
+--
+-- conf.session names the main backend's sticky cookie. Each canary in conf.list has these fields:
+--   upstream        the ID of its backend; r:upstream(id) is nil while that has no endpoints
+--   weight, total   its share of the traffic is weight / total
+--   header, cookie  the names of the header and the cookie with which a client can choose it
+--   value, pattern  the exact value or the regex that the header must match; without them, OVERRIDES applies
+--   session, mark   the name of its sticky cookie, and the marker that identifies the canary in that cookie's value
 local text = require "headgate.pdk.text"
 
 local format, max = string.format, math.max
@@ -19,11 +26,12 @@ local function build(conf)
         canary.from = sum
         sum = sum + canary.weight / canary.total
         canary.to = sum
+        -- Precompute the names of the nginx variables, such as "http_x_canary".
         canary.header_variable = canary.header and header_variable(canary.header)
         canary.cookie_variable = canary.cookie and "cookie_" .. canary.cookie
         canary.session_variable = canary.session and "cookie_" .. canary.session
     end
-    conf.range = max(sum, 1)
+    conf.range = max(sum, 1) -- shares that add up to more than 100% are scaled down
     conf.session_variable = conf.session and "cookie_" .. conf.session
 end
 
@@ -47,8 +55,10 @@ local function matches(r, header, pattern)
 end
 
 function _M.new(pdk)
+    -- cookie_mark(value) returns the canary marker in a sticky cookie, if it has one.
     local read, cookie_mark, cookie_is_for = pdk.get, pdk.builtin.cookie_mark, pdk.builtin.cookie_is_for
 
+    -- Read an nginx variable without copying a long value.
     local function get(name)
         return read(name, in_place)
     end
@@ -87,7 +97,8 @@ function _M.new(pdk)
         if session == "" or cookie_mark(session) then
             return false
         end
-        -- Only a cookie with "|" can contain ingress-nginx's backend hash.
+        -- A cookie from ingress-nginx has no marker, but may still belong to a canary. Only a cookie with "|" can contain its backend
+        -- hash; for any other cookie, the loop runs zero times.
         for i = 1, session:find("|", 1, true) and #conf.list or 0 do
             if session_began_on(conf.list[i], r, session) then
                 return false
@@ -96,11 +107,14 @@ function _M.new(pdk)
         return r:upstream(r.route.backend or "")
     end
 
+    -- Return the canary for this request and the reason for the choice, or nil for the main backend.
     local function pick_canary(conf, r)
         if stays_on_main(conf, r) then
             return nil
         end
         local list, random = conf.list, pdk.random() * conf.range
+        -- `requested` is the first canary that the client asks for. `drawn` is the canary that the random number selects, unless the
+        -- client has opted out of it.
         local requested, reason, drawn
         for i = 1, #list do
             local canary = list[i]
@@ -124,13 +138,14 @@ function _M.new(pdk)
         if r.explaining then
             explain(conf, r, canary, reason)
         elseif canary then
-            r:count_as(canary)
+            r:count_as(canary) -- the metrics count the request under the canary
         end
         if canary then
             r.backend = canary.upstream
         end
     end
 
+    -- `early` lets the router run this filter on its fast path.
     return { build = build, choose = choose, early = function() return true end }
 end
 

@@ -1,6 +1,13 @@
 --- Enforces mutual TLS for a route (clientcertificate.Filter in Go). nginx has already verified the client certificate during the
 -- handshake, against the CAs of the server block that the SNI selected. This filter trusts that result only if the SNI equals the
 -- request's host, and if this worker's nginx.conf uses the route's CA bundle (conf.authority) for that host.
+--
+-- Other fields of `conf`:
+--   verify     as nginx's ssl_verify_client, such as "on" or "optional_no_ca"
+--   subjects   regexes that must all match the certificate's subject
+--   errorPage  a URL to which rejected clients are redirected
+--   pass       true if the backend also gets the certificate itself
+--   cleartext  true if plain HTTP requests are allowed, although they have no certificate
 local normalize_name = require("headgate.pdk.text").server_name
 
 local concat, match = table.concat, string.match
@@ -21,11 +28,11 @@ local function is_same_host(server_name, host)
 end
 
 --- An auth-url subrequest has no client certificate. It may skip this filter if the client's own request has passed an identical check.
--- client_route holds the settings of that check.
-function _M.skippable(conf, client_route)
-    return client_route and not client_route.cleartext and conf.authority == client_route.authority
-        and conf.verify == client_route.verify
-        and concat(conf.subjects, "\n") == concat(client_route.subjects, "\n")
+-- passed_conf holds the settings of that check.
+function _M.skippable(conf, passed_conf)
+    return passed_conf and not passed_conf.cleartext and conf.authority == passed_conf.authority
+        and conf.verify == passed_conf.verify
+        and concat(conf.subjects, "\n") == concat(passed_conf.subjects, "\n")
 end
 
 function _M.new(pdk)
@@ -48,6 +55,7 @@ function _M.new(pdk)
 
     --- Describe the certificate to the backend. This overwrites any headers of these names, even from a trusted proxy.
     local function set_certificate_headers(conf, result)
+        -- has_certificate is nil rather than false, because setting a header to nil removes it.
         local set, has_certificate = ngx.req.set_header, result and result ~= "NONE" or nil
         set("ssl-client-verify", result)
         set("ssl-client-subject-dn", has_certificate and get("ssl_client_s_dn"))
@@ -55,7 +63,8 @@ function _M.new(pdk)
         set("ssl-client-cert", has_certificate and conf.pass and get("ssl_client_escaped_cert"))
     end
 
-    --- @tparam string result "SUCCESS", "NONE" or "FAILED:reason"
+    --- Reject the request, or pass the certificate's details to the backend.
+    -- @tparam string result nginx's verification result: "SUCCESS", "NONE" or "FAILED:reason"
     local function check_result(conf, r, result)
         if result == "NONE" then
             if conf.verify == "on" then
@@ -78,13 +87,16 @@ function _M.new(pdk)
     -- The hook `first` runs before the redirect to HTTPS. `r` is the request, and r:note adds a line to `headgate explain`.
     local function first(conf, r)
         if get("https") ~= "on" then
+            -- Plain HTTP has no certificate. Only remove forged headers here; the hook `limit` decides about the request.
             return set_certificate_headers(conf, nil)
         end
         local host, sni = get("host") or "", get("ssl_server_name") or ""
+        -- Routes are updated before nginx has reloaded its CAs. Fail closed until both agree.
         if authority_of(host, r.host.class) ~= conf.authority then
             r:note("nginx has not loaded the authorities of auth-tls-secret yet")
             return r:answer(503, "not-loaded")
         end
+        -- Without SNI, nginx has not used this host's CAs, so treat the client as having no certificate.
         if sni == "" then
             return check_result(conf, r, "NONE")
         end
@@ -116,7 +128,7 @@ end
 function _M.refusal(find_route)
     return function()
         local route = find_route(ngx.var.host or "", ngx.var.uri)
-        local conf = route and route.steps and route.steps.client_certificate
+        local conf = route and route.steps and route.steps.client_certificate -- `steps` holds the route's filter settings
         if conf and conf.errorPage then
             return ngx.redirect(conf.errorPage, 302)
         end

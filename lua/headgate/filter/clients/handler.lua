@@ -4,6 +4,7 @@ local _M = {}
 
 --- @treturn number|nil nil if the client is allowed; 403 if not; 503 (fail closed) if an IP list or the GeoIP database is missing
 local function rejection_status(entry, r)
+    -- `allow` and `deny` list addresses and countries. client_among returns nil if it lacks the data to decide.
     local allowed, denied = true, false
     if entry.allow then
         allowed = r:client_among(entry.allow)
@@ -37,15 +38,17 @@ local function record_rejection(verdicts, entry, r, status)
     return verdicts.refused(r, entry.policy, "clients", "denied", "the client IP is not admitted")
 end
 
+-- Check every policy, and return true if the request was rejected.
 local function access(verdicts, conf, r)
     for _, entry in ipairs(conf.list) do
-        if not r:exempt(entry) then
+        if not r:exempt(entry) then -- exempt requests match the policy's `except` list
             local status = rejection_status(entry, r)
             if r.explaining then
                 explain(entry, r, status)
             end
             if status then
                 record_rejection(verdicts, entry, r, status)
+                -- Send the error page. The second argument is the failure reason for the logs.
                 return r:answer(status, status == 503 and "route-closed" or "ip-denied")
             end
         end

@@ -2,7 +2,7 @@
 -- cors annotations of ingress-nginx. With conf.strict, it follows the Gateway API's rules.
 --
 -- To avoid copies, a long Origin is read as a view of nginx's memory (in_place). `join` and `look_up` work on both views and strings.
--- r.cors holds the allowed origin of the request `r`.
+-- r.cors holds the allowed origin of the request `r`, and r:note adds a line to the output of `headgate explain`.
 local text = require "headgate.pdk.text"
 
 local concat, find, lower, match = table.concat, string.find, string.lower, string.match
@@ -22,18 +22,21 @@ local PERMISSION_HEADERS = {
 --- Match an Origin against the allowed origins, where "*" stands for exactly one DNS label.
 -- @treturn string|nil the value for Access-Control-Allow-Origin
 local function match_origin(conf, origin)
+    -- An Origin that contains "*" must not match a wildcard entry literally.
     if not origin or origin:find("*", 1, true) then
         return nil
     end
     local name = origin:lower()
     local found = look_up(conf.allowed, name)
     if not found then
+        -- Replace the first label: "https://a.example.com" becomes "https://*.example.com". `dot` is the position of the first dot.
         local scheme, dot = match(name:sub(1, MAX_STRING), "^([%w+.-]+://)[%w-]+()%.")
         found = scheme and look_up(conf.allowed, join(scheme, "*", name:sub(dot)))
     end
     return found and tostring(origin) or nil
 end
 
+-- Check the length and the characters of a hostname. It is tested in two halves, so that each half is a real string.
 local function is_valid_host(host)
     return #host > 0 and #host <= 253 and not find(host:sub(1, MAX_STRING), "[^%w._-]")
         and not find(host:sub(MAX_STRING + 1), "[^%w._-]")
@@ -55,6 +58,7 @@ local function match_origin_strict(conf, origin)
         return nil
     end
     port = port == DEFAULT_PORTS[scheme] and "" or port
+    -- Try the exact origin, and then ever wider wildcards: "a.b.com", "*.b.com", "*.com" and "*".
     local found, dot = look_up(conf.allowed, join(scheme, host, port)), 1
     while dot and not found do
         dot = host:find(".", dot + 1, true)
@@ -86,7 +90,8 @@ function _M.new(pdk)
             conf.allowed[origin] = true
         end
         conf.any = conf.allowed["*"]
-        conf.star = conf.any and not (conf.strict and conf.credentials) -- whether to send a literal "*"
+        -- `star` says whether to send a literal "*". Browsers reject that with credentials, so strict mode then echoes the Origin.
+        conf.star = conf.any and not (conf.strict and conf.credentials)
     end
 
     --- Replace "*" by the value that the preflight asks for. Browsers do not treat "*" as a wildcard in requests with credentials, and
@@ -103,6 +108,7 @@ function _M.new(pdk)
         r.cors = conf.star and "*" or match_origin_strict(conf, origin)
         r:note(r.cors and "CORS headers are added to the response"
             or "no CORS headers: the Origin is missing or not in allowOrigins")
+        -- A preflight is an OPTIONS request with Origin and Access-Control-Request-Method. Any other request goes on to the backend.
         if not origin or get("request_method") ~= "OPTIONS"
             or not get("http_access_control_request_method") then
             return
@@ -119,6 +125,7 @@ function _M.new(pdk)
         return r:answer(NO_CONTENT)
     end
 
+    -- Return the value for Access-Control-Expose-Headers. With credentials, "*" is no wildcard, so list all response headers instead.
     local function exposed_headers(conf)
         if conf.expose ~= "*" or not conf.credentials then
             return conf.expose
@@ -138,6 +145,7 @@ function _M.new(pdk)
         end
     end
 
+    -- Runs before access control, because browsers send preflights without credentials.
     function hooks.first(conf, r)
         if conf.strict then
             return handle_request_strict(conf, r)
@@ -153,6 +161,7 @@ function _M.new(pdk)
         end
     end
 
+    -- Add the CORS headers to every response, including the responses that the gateway generates.
     function hooks.header(conf, r)
         local header = ngx.header
         if not conf.star then

@@ -18,6 +18,7 @@ function _M.new(pdk)
     local tries, sessions, backend_tls = builtin.tries, builtin.sessions, builtin.backend_tls
     local hooks = {}
 
+    -- Describe the policy in the output of `headgate explain`, which runs a request without sending it.
     local function explain(conf, r)
         local tls = conf.tls and backend_tls:get(conf.tls, r.stamp)
         if tls then
@@ -47,7 +48,7 @@ function _M.new(pdk)
         if length == 0 or not r:streams() then
             return false
         end
-        if length < 0 or length > MAX_BUFFERED_BODY then
+        if length < 0 or length > MAX_BUFFERED_BODY then -- a negative length means unknown
             return true
         end
         ngx.req.read_body()
@@ -60,21 +61,28 @@ function _M.new(pdk)
     end
 
     function hooks.first(conf, r)
-        -- Look up the TLS settings now, because a configuration update may replace them while another filter waits. `try` is the
-        -- timeout of one attempt, and `bound` identifies the endpoint of the client's sticky session.
+        -- Create the request's policy. Look up the TLS settings now, because a configuration update may replace them while another
+        -- filter waits. r.stamp is the version of the configuration.
         r.delivery = {
-            began = pdk.now(), tls = conf.tls and backend_tls:get(conf.tls, r.stamp),
-            try = seconds(conf.tryMs), retries = conf.attempts, codes = conf.dropped,
-            backoff = seconds(conf.backoffMs or 0), session = conf.session,
-            bound = conf.session and sessions.read(conf.session), request = r,
+            began = pdk.now(),
+            tls = conf.tls and backend_tls:get(conf.tls, r.stamp),
+            try = seconds(conf.tryMs), -- the timeout of one attempt
+            retries = conf.attempts,
+            codes = conf.dropped,
+            backoff = seconds(conf.backoffMs or 0), -- the pause before a retry
+            session = conf.session,
+            bound = conf.session and sessions.read(conf.session), -- identifies the endpoint of the client's sticky session
+            request = r,
         }
     end
 
+    -- Runs just before the request goes to the backend, and hands the policy to the balancer.
     function hooks.send(conf, r)
         if r.explaining then
             return explain(conf, r)
         end
         local policy = r.delivery
+        -- `total` is the part of the request timeout that the other filters have left.
         policy.total = conf.requestMs and seconds(conf.requestMs) - (pdk.now() - policy.began)
         if policy.total and policy.total <= 0 then
             return tries.fail(GATEWAY_TIMEOUT, policy)
@@ -83,7 +91,9 @@ function _M.new(pdk)
         if not conf.tls then
             return tries.begin(policy)
         end
+        -- The route's default connection pool shows whether the backend speaks HTTP/2.
         local http2 = r.route.pool == "headgate_grpcs_unkept"
+        -- tries.secure is tries.begin with TLS. It returns the connection pool for these TLS settings, or nil if they are unusable.
         local pool = tries.secure(conf.tls, builtin.upstream(), http2, policy)
         if not pool then
             return r:answer(503, "route-closed")
@@ -97,9 +107,10 @@ function _M.new(pdk)
 
     function hooks.header(conf, r)
         local policy = r.delivery
-        if not policy then
+        if not policy then -- the request ended before the hook `first` ran
             return
         end
+        -- The balancer sets new_peer to the chosen endpoint if a sticky session must start. Give the client its cookie or header.
         if policy.new_peer then
             sessions.begin(conf.session, policy.new_peer, r:scheme())
         end

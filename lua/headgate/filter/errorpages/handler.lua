@@ -31,7 +31,7 @@ function _M.new(pdk)
     local hooks = { header = _M.correct_status }
 
     local function set_error_headers(r, status)
-        local set, source = headers.replace, r.route.made_by
+        local set, source = headers.replace, r.route.made_by -- { kind, namespace, name, Service, port } of the route's object
         set(r, "X-Code", status)
         set(r, "X-Format", get("http_accept"))
         set(r, "X-Original-URI", get("request_uri"))
@@ -46,7 +46,8 @@ function _M.new(pdk)
     end
 
     function hooks.first(conf, r)
-        -- A configuration snippet may already have set a list that includes these statuses.
+        -- r.intercepts is the set of statuses that get an error page. A configuration snippet may already have set one that includes
+        -- these.
         r.intercepts = r.intercepts or conf.intercepts
         if r.explaining and conf.statuses ~= "" then
             r:note("responses with status " .. conf.statuses .. " are replaced by those of "
@@ -56,6 +57,8 @@ function _M.new(pdk)
 
     function hooks.choose(conf, r)
         local id = r.backend or r.route.backend
+        -- Use the standby upstream if the route's Service does not exist (conf.missing) or has no endpoints, provided that the standby
+        -- has endpoints itself. r:upstream returns nil for an upstream without endpoints.
         if conf.standby and id and (conf.missing or not r:upstream(id))
             and conf.upstream and r:upstream(conf.upstream) then
             r.backend = conf.upstream
@@ -64,6 +67,7 @@ function _M.new(pdk)
         end
     end
 
+    -- Fetch the error page for r.status from conf.upstream. Return false if this filter provides no page.
     function hooks.error(conf, r)
         if not conf.upstream or not conf.intercepts[r.status] then
             return false
@@ -76,7 +80,10 @@ function _M.new(pdk)
         local args = get("args") or ""
         return r:divert({
             id = conf.upstream, target = args == "" and "/" or "/?" .. args,
-            protected = conf.guarded, of_administrator = not conf.standby,
+            -- A Service that has access control must not receive a request that the gateway has denied.
+            protected = conf.guarded,
+            -- Without default-backend, the upstream is the errorBackend from the administrator's configuration.
+            of_administrator = not conf.standby,
         })
     end
 

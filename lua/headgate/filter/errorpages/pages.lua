@@ -7,8 +7,8 @@ local find, floor, gsub, lower = string.find, math.floor, string.gsub, string.lo
 
 local _M = {}
 
-local NONE = {}
-local TYPES = { html = "text/html; charset=utf-8", json = "application/json" }
+local EMPTY = {}
+local CONTENT_TYPES = { html = "text/html; charset=utf-8", json = "application/json" }
 -- When nginx replaces a backend's response, it drops all headers except WWW-Authenticate. These headers are restored from variables.
 local RESTORED_HEADERS = { ["Retry-After"] = "upstream_http_retry_after", Allow = "upstream_http_allow" }
 
@@ -48,15 +48,17 @@ local function merge_statuses(conf, others)
 end
 
 function _M.new(pdk)
+    -- page_sets looks up the pages that the headgate daemon has pushed, by name and configuration version (r.stamp).
     local ngx, get, page_sets = ngx, pdk.get, pdk.setting(index_by_name)
-    local hooks = { header = handler.correct_status }
+    local hooks = { header = handler.correct_status } -- reports a timeout as 504 where nginx says 502
 
     function hooks.build(conf)
         conf.joined = setmetatable({}, { __mode = "k" })
     end
 
     function hooks.first(conf, r)
-        r.intercepts = merge_statuses(conf, r.intercepts or NONE)
+        -- r.intercepts is the set of statuses that get an error page.
+        r.intercepts = merge_statuses(conf, r.intercepts or EMPTY)
         -- Look up the pages now, because a configuration update may replace them while the request waits for the backend.
         r.pages = page_sets:get(conf.pages, r.stamp)
         if r.explaining then
@@ -64,8 +66,9 @@ function _M.new(pdk)
         end
     end
 
+    -- Send the page for r.status in the client's preferred format, or else in the other format. Return false if there is none.
     function hooks.error(conf, r)
-        local pages = r.pages or page_sets:get(conf.pages, r.stamp) or NONE
+        local pages = r.pages or page_sets:get(conf.pages, r.stamp) or EMPTY -- the error may come before the hook `first`
         local format, other = preferred_formats(get("http_accept"))
         local page = find_page(pages, r.status, format)
         if not page then
@@ -74,14 +77,15 @@ function _M.new(pdk)
         if not page then
             return false
         end
-        for name, variable in pairs(r.forwarded and RESTORED_HEADERS or NONE) do
+        for name, variable in pairs(r.forwarded and RESTORED_HEADERS or EMPTY) do -- only if the request went to a backend
             ngx.header[name] = get(variable) or ngx.header[name]
         end
         r.response.add("Vary", "Accept")
         -- A client may choose the ID, so it must be harmless in HTML and in JSON.
         local id = (get("headgate_request_id") or ""):match("^[%w_.:-]*$") or ""
+        -- Fill in the placeholders ${status} and ${request_id}.
         page = gsub(page, "%${([%a_]+)}", { status = r.status, request_id = id })
-        return r:respond(r.status, r.reason, page, TYPES[format])
+        return r:respond(r.status, r.reason, page, CONTENT_TYPES[format])
     end
 
     return hooks

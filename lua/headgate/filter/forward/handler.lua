@@ -32,6 +32,7 @@ end
 --- Percent-encode control characters, which could end the header. Also encode a leading or trailing space, because the backend would
 -- trim it and mistake "admin " for "admin".
 local function escape_value(text)
+    -- strcspn returns the length of the prefix without control characters. It is a fast test for the rare values that need escaping.
     if C.strcspn(text, CONTROLS) < #text or byte(text) == SPACE or byte(text, -1) == SPACE then
         text = gsub(gsub(encode(text, "%c"), "^ ", "%%20"), " $", "%%20")
     end
@@ -46,6 +47,7 @@ local function add_header_setter(conf, entry, name, read_claim)
     local set_previous = conf.set
     function conf.set(r)
         set_previous(r)
+        -- A request that matches the policy's `except` list is not authenticated, so it gets no header.
         local value = not r:exempt(entry) and read_claim(r:claims_of(entry))
         if value and value ~= "" then
             req.set_header(name, escape_value(value))
@@ -61,6 +63,7 @@ function _M.new()
         for _, entry in ipairs(conf.list) do
             for _, header in ipairs(entry.headers) do
                 add_header_setter(conf, entry, header[1], claims.reader(header[2], route))
+                -- "policy" says who sets the header, as opposed to an external authentication server.
                 credentials.declare_identity(route, header[1]:lower(), "policy")
             end
         end

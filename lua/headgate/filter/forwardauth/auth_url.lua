@@ -2,9 +2,12 @@
 -- server, whose status decides whether the client's request `r` may pass.
 --
 -- Important fields of `conf`:
---   copied  the response headers that are passed on to the backend
---   kept    further response headers that are saved in the result
---   relays  true if the server's rejections, including redirects, are passed on to the client
+--   upstream  the ID of the server's upstream; nil if the URL points to a route of this gateway
+--   target    the template for the path and query of the URL
+--   signIn    the template for the URL of the sign-in page
+--   copied    the response headers that are passed on to the backend
+--   kept      the response headers that configuration snippets read with auth_request_set
+--   relays    true if the server's rejections, including redirects, are passed on to the client
 local buffer = require "string.buffer"
 local cache = require "headgate.filter.forwardauth.cache"
 local encode = require("headgate.pdk.text").encode
@@ -16,7 +19,7 @@ local concat, gsub, lower = table.concat, string.gsub, string.lower
 
 local _M = {}
 
-local FAILED, NONE = { status = 500 }, {}
+local FAILED, EMPTY = { status = 500 }, {}
 -- The values of these variables are already URL-encoded.
 local ENCODED = {
     args = true, best_http_host = true, escaped_request_uri = true, host = true, http_host = true,
@@ -28,6 +31,7 @@ local function escape_for_url(value, name)
     if ENCODED[name] then
         return value
     end
+    -- $uri is a decoded path and needs full encoding. Other values only lose the characters that would change the URL's structure.
     return encode(value, name == "uri" and "[^%w/._~-]" or "[%c #&;?]")
 end
 
@@ -52,6 +56,7 @@ local function needed_headers(conf)
     local names = {}
     for _, list in ipairs({ conf.copied, conf.kept }) do
         for _, name in ipairs(list) do
+            -- A configured name may have "_" for "-", so accept both spellings.
             names[lower(name)], names[(gsub(lower(name), "_", "-"))] = true, true
         end
     end
@@ -63,12 +68,13 @@ end
 function _M.build(conf, verified)
     conf.through = verified
     conf.write_target = template.writer(conf.target, escape_for_url, ENCODED)
-    conf.wanted = not conf.relays and needed_headers(conf) or nil
+    conf.wanted = not conf.relays and needed_headers(conf) or nil -- the response headers to parse; nil means all
     conf.fill_sign_in = conf.signIn and template.compile(conf.signIn, VOUCH_VARIABLES, escape_for_url)
     conf.write_key = conf.cache and cache.key_writer(conf.cache, conf.write_target)
-    conf.sent = subrequest.prepare(conf.headers, not conf.upstream)
+    conf.sent = subrequest.prepare(conf.headers, not conf.upstream) -- the compiled headers of the subrequest
     local keepalive = conf.keepalive
     conf.pool = keepalive and { size = keepalive[1], requests = keepalive[2], seconds = keepalive[3] / 1000 }
+    -- `dashed` has the names of `copied` in lower case, with "-" for "_".
     conf.dashed = {}
     for i, name in ipairs(conf.copied) do
         conf.dashed[i] = gsub(lower(name), "_", "-")
@@ -80,7 +86,7 @@ local function result_of(conf, response)
     local headers = response.headers
     local result = { status = response.status, cookies = headers["set-cookie"] }
     result.kept = conf.kept and {}
-    for _, name in ipairs(conf.kept or NONE) do
+    for _, name in ipairs(conf.kept or EMPTY) do
         local values = headers[gsub(name, "_", "-")] or headers[name]
         result.kept[name] = values and concat(values, ", ")
     end
@@ -117,14 +123,20 @@ function _M.new(pdk)
         local name = conf.host or get("host")
         conf.write_target(scratch:reset(), r)
         local request = {
-            method = conf.method, target = conf.upstream and scratch or scratch:get(),
-            tls = conf.tls and not conf.through, through = conf.through,
-            host = conf.sent.host and conf.sent.host(r) or name, head = false,
-            timeout = conf.timeoutMs / 1000, keepalive = conf.pool, wanted = conf.wanted,
-            max_answer = conf.relays and http.MAX_ANSWER,
+            method = conf.method,
+            target = conf.upstream and scratch or scratch:get(), -- a route lookup needs a real string
+            tls = conf.tls and not conf.through, -- with `through`, nginx makes the verified TLS connection
+            through = conf.through,
+            host = conf.sent.host and conf.sent.host(r) or name, -- a configured Host header wins
+            head = false, -- the request line and headers, which call_server fills in
+            timeout = conf.timeoutMs / 1000,
+            keepalive = conf.pool,
+            wanted = conf.wanted,
+            max_answer = conf.relays and http.MAX_ANSWER, -- the size limit for a response body that is passed on
         }
         local id, err = conf.upstream, nil
         if not id then
+            -- Find the gateway's own route for the URL, in this ingress class, and call its backend directly.
             id, err = pdk.builtin.own_route(name, request, r, conf.class)
         end
         local upstream = id and r:upstream(id)
@@ -135,17 +147,18 @@ function _M.new(pdk)
     end
 
     local function call_server(conf, r)
-        if get("hg_loop") == "" then -- the CDN-Loop header shows a request loop
+        if get("hg_loop") == "" then -- $hg_loop is empty if CDN-Loop shows that the request is in a loop
             return nil, "it leads back to a path that needs authentication"
         end
         local upstream, request = locate(conf, r)
         if not upstream then
-            return nil, request
+            return nil, request -- `request` holds the error message in this case
         end
         request.head = subrequest.head(conf.sent, request, r)
-        r:permit(request, "check")
+        r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
         local response, err = pdk.call(upstream, request)
         local status = response and response.status or 0
+        -- 2xx, 401 and 403 are decisions, and with conf.relays so is any status below 500. Everything else is a server failure.
         if status >= (conf.relays and 500 or 300) and status ~= 401 and status ~= 403 then
             return nil, "it answered " .. status .. " instead of 2xx, 401 or 403"
         end
@@ -153,6 +166,7 @@ function _M.new(pdk)
     end
 
     local function check(conf, r)
+        -- The cache key is a keyed hash of the text that write_key puts into the buffer. There is no key if the request is uncacheable.
         local key = conf.write_key and conf.write_key(scratch:reset(), r) and pdk.sign(scratch)
         local result = key and results:get(key, r.stamp)
         if result then

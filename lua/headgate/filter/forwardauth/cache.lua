@@ -13,7 +13,7 @@ local concat, min, sort = table.concat, math.min, table.sort
 local _M = { READS = { ["cache-control"] = true, ["set-cookie"] = true, vary = true } }
 local mt = { __index = _M }
 
-local NONE = {}
+local EMPTY = {}
 local MAX_BYTES = 16 * 1024
 -- How long a worker reuses a result without reading the shared dict again.
 local WORKER_CACHE_TTL = 1
@@ -47,14 +47,15 @@ local function write_text(out, text)
     out:put(text, ":", #text)
 end
 
+-- Append the value of an nginx variable, whatever its length.
 local function write_variable(out, r, name)
     local from = #out
     r.append(out, name, math.huge)
     end_part(out, from)
 end
 
-local verify = template.reader("ssl_client_verify")
-local fingerprint = template.reader("ssl_client_fingerprint")
+local client_cert_status = template.reader("ssl_client_verify")
+local client_cert_fingerprint = template.reader("ssl_client_fingerprint")
 
 --- Write the properties of the request `r` that are always part of the key, regardless of the configured template. The query is
 -- included because it may hold a token.
@@ -64,25 +65,29 @@ local function write_fixed_parts(out, r)
     write_variable(out, r, "request_method")
     write_variable(out, r, "args")
     write_variable(out, r, "remote_addr")
-    write_text(out, verify(r))
-    write_text(out, fingerprint(r))
+    write_text(out, client_cert_status(r))
+    write_text(out, client_cert_fingerprint(r))
 end
 
 -- Scratch tables for write_headers. They link repeated headers: last[name] is the position of the last header with a name, and
 -- earlier[position] is the position of the previous header with that name.
 local names, last, earlier = {}, {}, {}
 
---- Write the headers sorted by name, because some clients shuffle them.
+--- Write the headers sorted by name, because some clients shuffle them. `headers` is a C array of n entries that is indexed from 0,
+-- while the positions in the scratch tables count from 1.
 local function write_headers(out, headers, n)
     clear(names)
     clear(last)
     for i = 0, n - 1 do
         local name = ffi.string(headers[i].key.data, headers[i].key.len)
         if not IGNORED_HEADERS[name] then
-            names[#names + 1], earlier[i + 1], last[name] = name, last[name] or 0, i + 1
+            names[#names + 1] = name
+            earlier[i + 1] = last[name] or 0
+            last[name] = i + 1
         end
     end
     sort(names)
+    -- A repeated header is in `names` several times. Each visit writes one value, going from the last to the first.
     for _, name in ipairs(names) do
         local position = last[name]
         local value = headers[position - 1].value
@@ -108,15 +113,17 @@ end
 -- @treturn function function(buffer, r). It returns false if the request must not be cached: it has none of the template's
 -- credentials, or it selects a cluster for testing with the Headgate-Cluster header.
 function _M.key_writer(settings, write_target)
-    local parts, credentials = {}, {}
+    -- parts[i] writes the template's i-th variable, and is_credential[i] says whether that variable identifies the user.
+    local parts, is_credential = {}, {}
     for name in gmatch(settings.key, "%${([%w_]+)}") do
         parts[#parts + 1] = template.writer("${" .. name .. "}")
-        credentials[#parts] = identifies_user(name) or nil
+        is_credential[#parts] = identifies_user(name) or nil
     end
-    local anonymous = next(credentials) == nil
+    -- If the template has no credential, every request is cacheable, but only for its own URL.
+    local anonymous = next(is_credential) == nil
     parts[#parts + 1] = anonymous and template.writer("${request_uri}") or nil
     return function(out, r)
-        local identified = anonymous
+        local cacheable = anonymous
         out:put(settings.scope, " ")
         local from = #out
         write_target(out, r)
@@ -125,11 +132,13 @@ function _M.key_writer(settings, write_target)
         for i = 1, #parts do
             from = #out
             parts[i](out, r)
-            identified = identified or credentials[i] and #out > from or false
+            -- One credential that is not empty makes the request cacheable.
+            cacheable = cacheable or is_credential[i] and #out > from or false
             end_part(out, from)
         end
         write_headers(out, r.header_list())
-        return identified and not last["headgate-cluster"]
+        -- write_headers has left an entry in `last` for each header that it wrote.
+        return cacheable and not last["headgate-cluster"]
     end
 end
 
@@ -139,20 +148,21 @@ end
 -- @treturn number seconds; 0 if the response must not be cached
 function _M.lifetime(times, response)
     local headers = response.headers
-    local control = lower(concat(headers["cache-control"] or NONE, ","))
+    local control = lower(concat(headers["cache-control"] or EMPTY, ","))
     if headers["set-cookie"] or find(control, "no%-cache") or find(control, "no%-store")
         or find(control, "private") then
         return 0
     end
-    for name in gmatch(lower(concat(headers.vary or NONE, ",")), "[^%s,]+") do
+    -- The cache stores no variants, so it tolerates only these two names in Vary.
+    for name in gmatch(lower(concat(headers.vary or EMPTY, ",")), "[^%s,]+") do
         if name ~= "accept-encoding" and name ~= "origin" then
             return 0
         end
     end
-    local age = match(control, "s%-maxage=(%d+)") or match(control, "max%-age=(%d+)")
+    local max_age = match(control, "s%-maxage=(%d+)") or match(control, "max%-age=(%d+)")
     for _, time in ipairs(times) do
         if time[1] == response.status or time[1] == 0 then
-            return min(time[2] / 1000, tonumber(age) or math.huge)
+            return min(time[2] / 1000, tonumber(max_age) or math.huge)
         end
     end
     return 0
@@ -161,7 +171,7 @@ end
 --- @tparam table dict a dict that all workers share
 -- @tparam function now returns monotonic seconds
 function _M.new(dict, now)
-    return setmetatable({ dict = dict, recent = memory.new(now) }, mt)
+    return setmetatable({ dict = dict, recent = memory.new(now) }, mt) -- `recent` is this worker's own cache
 end
 
 --- @param stamp the configuration version; the worker's copies expire when it changes

@@ -20,7 +20,7 @@ local target = require "headgate.pdk.target"
 
 local _M = {}
 
-local NONE = {}
+local EMPTY = {}
 -- These limits apply to all servers of one request together. They bound the CPU time, because each edit scans all headers and may copy
 -- one.
 local MAX_EDITS, MAX_EDIT_BYTES = 256, 64 * 1024
@@ -33,7 +33,7 @@ end
 --- Report whether a server may make an edit. It may not change headers that control framing or routing.
 local function is_allowed_edit(edit)
     local key = edit[2]:lower()
-    return key:find("^[%w!#$%%&'*+.^_`|~-]+$") and not http.head.NOT_PASSED[key]
+    return key:find("^[%w!#$%%&'*+.^_`|~-]+$") and not http.head.NOT_PASSED[key] -- a valid header name
         and key ~= "cdn-loop"
 end
 
@@ -63,12 +63,14 @@ end
 local function sanitized_headers(check, r)
     local all, get = headers.all(r), r.get
     local overrides = { host = r:authority(), ["x-forwarded-host"] = r:authority() }
-    for _, name in ipairs(http.DESCRIBING) do
+    for _, name in ipairs(http.DESCRIBING) do -- the headers that describe the original request
         overrides[name] = false -- false removes the header
     end
+    -- Behind a trusted proxy, the port may come from a request header. Drop it unless it is the port that the gateway itself determined.
     if r.listener == "forwarded" and get("headgate_port") ~= get("headgate_own_port") then
         overrides["x-forwarded-port"] = false
     end
+    -- The route's own edits of these headers take precedence.
     for i = 1, check.after do
         local edit = r.route.steps.request_headers.edits[i]
         local key = edit[2]:lower()
@@ -95,7 +97,8 @@ local function headers_for(check, r)
     return chosen
 end
 
---- @tparam table changes new values by name; false removes a parameter
+--- Set and remove query parameters of the request.
+-- @tparam table changes new values by name; false removes a parameter
 local function change_query(r, changes)
     local kept = {}
     for pair in (r.get("args") or ""):gmatch("[^&]+") do
@@ -114,7 +117,7 @@ end
 function _M.checks(conf, route, describe)
     local fingerprints = {}
     for i, check in ipairs(conf.checks) do
-        local edits = check.after > 0 and route.steps.request_headers or NONE
+        local edits = check.after > 0 and route.steps.request_headers or EMPTY
         fingerprints[i] = describe(check) .. (edits.id or "")
     end
     return unpack(fingerprints)
@@ -124,31 +127,36 @@ function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local hooks = {}
 
+    -- Ask one server, and return its validated result. Any failure raises an error.
     local function call_server(check, r, body)
         r:refresh() -- the configuration may have changed during an earlier check
         local upstream = must(r:upstream(check.to.upstream), "it has no endpoints")
+        -- $hg_loop is the next CDN-Loop header. It is empty if the request has passed through headgate too often.
         must(get("hg_loop") ~= "", "it leads back to the gateway")
         local protocol = check.grpc and over_grpc or over_http
         local subrequest = protocol.request(check, r, {
             method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
             headers = headers_for(check, r),
         })
+        -- Only a server outside the cluster could lead back to a gateway, so only such a server gets CDN-Loop.
         subrequest.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
         local request = http.request(check.to, subrequest.method, subrequest.target, subrequest.headers)
-        request.body, request.repeatable = subrequest.body, true
-        r:permit(request, "check")
+        request.body, request.repeatable = subrequest.body, true -- repeatable: safe to send again despite a body
+        r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
         local response = must(pdk.call(upstream, request))
-        if request.through and response.status == 502 then -- retry once, because nginx never retries a POST
+        -- Calls with HTTP/2 or verified TLS go through nginx (request.through), which never retries a POST. So retry once here.
+        if request.through and response.status == 502 then
             response = must(pdk.call(upstream, request))
         end
         local result = protocol.result(check, response)
-        validate_edits(result.request or NONE, r.ext_authz)
+        validate_edits(result.request or EMPTY, r.ext_authz)
         validate_edits(result.response, r.ext_authz)
         return result
     end
 
     local function apply_request_changes(r, result)
         for _, edit in ipairs(result.request) do
+            -- The server may not overwrite a header in which an earlier policy has put a verified identity.
             if is_allowed_edit(edit) and not credentials.holds_identity(r, edit[2]:lower()) then
                 headers.change(r, edit[1], edit[2], edit[3])
             end
@@ -162,9 +170,10 @@ function _M.new(pdk)
     local function run_check(check, r)
         headers.apply(r, check.after)
         local body, status
-        if check.maxBody then
+        if check.maxBody then -- the server also wants the request body
             body, status = read_body(r, check.maxBody)
             if not body then
+                -- 507 means that the disk has no room for the body. The second argument is the failure reason for the logs.
                 return r:answer(status, status == 507 and "no-body-space" or auth_reason(status))
             end
         end
@@ -184,9 +193,9 @@ function _M.new(pdk)
 
     function hooks.access(conf, r)
         r.ext_authz = { edits = 0, bytes = 0 } -- its array part collects the edits for the response
-        r:pin_host()
+        r:pin_host() -- keep X-Forwarded-Host from naming another host of this gateway
         for _, check in ipairs(conf.checks) do
-            if r.explaining then
+            if r.explaining then -- a dry run by `headgate explain`
                 r:note("the authentication server " .. check.to.upstream
                     .. " must admit the request (ExternalAuth); explain does not ask it")
             elseif run_check(check, r) then
@@ -204,7 +213,7 @@ function _M.new(pdk)
     end
 
     function hooks.header(_, r)
-        r.response.edit(r.ext_authz or NONE)
+        r.response.edit(r.ext_authz or EMPTY)
     end
 
     return hooks

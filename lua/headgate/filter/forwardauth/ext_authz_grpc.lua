@@ -10,7 +10,7 @@ local char, concat, floor = string.char, table.concat, math.floor
 
 local _M = {}
 
-local NONE = {}
+local EMPTY = {}
 local METHOD = "/envoy.service.auth.v3.Authorization/Check"
 
 -- Add gRPC's message prefix: a zero byte for "uncompressed", and the big-endian length.
@@ -39,14 +39,16 @@ local function encode_http_request(r, original)
         return field(number, is_utf8(value) and value or value:gsub("[\128-\255]", "!"))
     end
     local headers, host, body = original.headers, original.headers.host or "", original.body
+    -- Like Envoy, send the HTTP/2 pseudo-headers instead of Host.
     headers.host, headers[":authority"], headers[":scheme"] = nil, host, r:scheme()
     headers[":method"], headers[":path"] = original.method, original.target
     local parts = {
         text(1, get("headgate_request_id")), field(2, original.method), text(4, original.target),
         text(5, host), field(6, r:scheme()), field(9, r.body_length()),
-        field(10, (get("server_protocol"):gsub("([23])%.0", "%1"))),
+        field(10, (get("server_protocol"):gsub("([23])%.0", "%1"))), -- "HTTP/2.0" becomes "HTTP/2"
         field(11, body and is_utf8(body) and body), field(12, body),
     }
+    -- Each map entry has key (1) and value (2).
     for name, values in pairs(headers) do
         parts[#parts + 1] = field(3, text(1, name) .. text(2, joined(name, values)))
     end
@@ -57,11 +59,12 @@ end
 -- source (1), destination (2) and request (4).
 function _M.request(check, r, original)
     local get, began = r.get, ngx.req.start_time()
+    -- A Timestamp has seconds (1) and nanos (2). The Request message has time (1) and http (2).
     local time = field(1, floor(began)) .. field(2, floor(began % 1 * 1000) * 1e6)
     local attributes = field(1, encode_peer(get("remote_addr"), get("remote_port")))
         .. field(2, encode_peer(get("server_addr"), get("server_port")))
         .. field(4, field(1, time) .. field(2, encode_http_request(r, original)))
-    local namespace, service = check.to.upstream:match("^([^/]*)/([^/]*)")
+    local namespace, service = check.to.upstream:match("^([^/]*)/([^/]*)") -- the server's ID is "namespace/service/port"
     return {
         method = "POST", target = METHOD, body = frame(field(1, attributes)),
         headers = {
@@ -74,9 +77,10 @@ end
 -- has key (1), value (2) and raw_value (3).
 local function edits_of(options)
     local edits = {}
-    for i, text in ipairs(options or NONE) do
+    for i, text in ipairs(options or EMPTY) do
         local option = read(text)
         local header = read(option[1])
+        -- `append` is a BoolValue, whose field 1 holds the value. Cookies are always added, so that they replace no other cookie.
         local adds = read(option[2])[1] == 1 or header[1]:lower() == "set-cookie"
         edits[i] = { adds and "add" or "set", header[1], header[2] or header[3] or "" }
     end
@@ -88,15 +92,16 @@ end
 local function decode_ok_response(text)
     local _, lists = read(text)
     local result = { admitted = true, request = edits_of(lists[2]), response = edits_of(lists[6]) }
-    for _, name in ipairs(lists[5] or NONE) do
+    for _, name in ipairs(lists[5] or EMPTY) do
         table.insert(result.request, { "remove", name, "" })
     end
+    -- result.query maps a parameter's name to its new value, or to false to remove it. A QueryParameter has key (1) and value (2).
     result.query = (lists[7] or lists[8]) and {}
-    for _, pair in ipairs(lists[7] or NONE) do
+    for _, pair in ipairs(lists[7] or EMPTY) do
         local parameter = read(pair)
         result.query[parameter[1]] = parameter[2] or ""
     end
-    for _, name in ipairs(lists[8] or NONE) do
+    for _, name in ipairs(lists[8] or EMPTY) do
         result.query[name] = false
     end
     return result
@@ -105,18 +110,22 @@ end
 -- Decode a CheckResponse: status (1), denied_response (2) and ok_response (3). A DeniedHttpResponse has status (1), headers (2) and
 -- body (3).
 function _M.result(_, reply)
-    local code = (reply.trailers or NONE)["grpc-status"]
-        or (reply.headers["grpc-status"] or NONE)[1]
+    -- grpc-status is a trailer, or a header if the response has no body.
+    local code = (reply.trailers or EMPTY)["grpc-status"]
+        or (reply.headers["grpc-status"] or EMPTY)[1]
+    -- Strip the 5-byte prefix. Framing the message again must give the same bytes, which proves that the body is exactly one complete,
+    -- uncompressed message.
     local message = reply.body and reply.body:sub(6)
     if reply.status ~= 200 or code ~= "0" or not message or frame(message) ~= reply.body then
         error("no CheckResponse: HTTP " .. reply.status .. ", grpc-status " .. (code or "none"), 0)
     end
     local response = read(message)
+    -- The request is allowed if the status has the code (1) 0, which means OK and may be omitted, and there is no denied_response.
     if (read(response[1])[1] or 0) == 0 and not response[2] then
         return decode_ok_response(response[3])
     end
     local denied, lists = read(response[2])
-    local status = read(denied[1])[1] or 0
+    local status = read(denied[1])[1] or 0 -- the code (1) of the HttpStatus
     return {
         status = status >= 200 and status < 600 and status or 403,
         response = edits_of(lists[2]), body = denied[3],

@@ -31,9 +31,11 @@ local function allowed_result(check, headers)
             edits[#edits + 1] = { "set", name, joined(name, values) }
         end
     end
+    -- In this header, the server lists further request headers to remove.
     for name in (joined(REMOVE_HEADER, headers[REMOVE_HEADER]) or ""):gmatch("[^%s,]+") do
         edits[#edits + 1] = { "remove", name, "" }
     end
+    -- `request` holds the edits for the backend request, and `response` the edits for the client's response.
     return { admitted = true, request = edits, response = {} }
 end
 
@@ -46,6 +48,7 @@ function _M.result(check, response)
     elseif status >= 500 then
         error("it answered " .. status, 0)
     end
+    -- Copy the rejection's headers, except for the two that nginx writes itself.
     response.headers.date, response.headers.server = nil, nil
     for name, values in pairs(response.headers) do
         for i, value in ipairs(values) do

@@ -11,7 +11,7 @@ local _M = {
     part = "external", ignored = { "timeoutMs", "keepalive", "cache", "signIn", "alwaysCookie" },
 }
 
-local NONE = {}
+local EMPTY = {}
 local CHECK_ID = "auth-url"
 -- The server may replace these headers. But clients send them legitimately, so they are not removed as forged identity headers.
 local CLIENT_HEADERS = { authorization = true, cookie = true }
@@ -30,7 +30,7 @@ end
 
 --- Describe the check for `headgate explain`. The server is not called, and the request continues as if it had passed.
 local function explain(conf, r, server)
-    local external, optional = conf.external, conf.any and conf.password
+    local external, optional = conf.external, conf.any and conf.password -- optional: a password alone is enough
     local upstream, err = server.locate(external, r)
     if not upstream then
         r:note("auth-url cannot be asked: " .. err)
@@ -48,14 +48,18 @@ end
 -- @treturn number the HTTP status
 -- @treturn table|nil the WWW-Authenticate challenges
 local function authenticate(conf, r, server)
+    -- Without a password result, assume 500, so that a missing result never counts as a success.
     local status = r.password_status or 500
+    -- The server matters only after a wrong password with "satisfy: any", or after a correct password with "satisfy: all".
     if conf.password and status ~= (conf.any and 401 or 200) then
         return status, { r.password_challenge }
     end
+    -- Call server.check. During the call, with_disclosed restores the hidden credential headers that this server may see.
     local result = credentials.with_disclosed(r, CHECK_ID, server.check, conf.external)
     r.auth = result
+    -- Both checks have rejected the client. Respond with 401 and all challenges, so that the browser asks for a password.
     if status == 401 and (result.status == 401 or result.status == 403) then
-        return 401, { r.password_challenge, unpack(result.challenges or NONE) }
+        return 401, { r.password_challenge, unpack(result.challenges or EMPTY) }
     end
     return result.status, result.challenges
 end
@@ -70,6 +74,7 @@ function _M.new(pdk)
         -- `dashed` has the lower-case names of the response headers that are copied to the backend.
         for _, name in ipairs(conf.external.dashed) do
             if not CLIENT_HEADERS[name] then
+                -- The backend trusts this header, so the proxy removes any value that the client sent.
                 credentials.declare_identity(route, name, "server")
                 -- The server still gets the client's value, which may be a token that it replaces.
                 credentials.declare_credential(route, name, { id = CHECK_ID, owner = owner })
@@ -82,9 +87,9 @@ function _M.new(pdk)
         if conf.password then
             ngx.req.clear_header("Authorization")
         end
-        local values = r.auth and r.auth.copied or NONE
+        local values = r.auth and r.auth.copied or EMPTY
         for i, name in ipairs(conf.external.dashed) do
-            if not credentials.holds_identity(r, name) then
+            if not credentials.holds_identity(r, name) then -- keep an identity that an EdgePolicy has set
                 ngx.req.clear_header(name)
                 if (values[i] or "") ~= "" then
                     ngx.req.set_header(conf.external.copied[i], values[i])
@@ -94,10 +99,10 @@ function _M.new(pdk)
     end
 
     function hooks.access(conf, r)
-        if r:allowed_by_address(conf) then
+        if r:allowed_by_address(conf) then -- with "satisfy: any", an allowed client IP is enough
             return set_backend_headers(conf, r)
         end
-        r:pin_host()
+        r:pin_host() -- keep X-Forwarded-Host from naming another host of this gateway
         if r.explaining then
             return explain(conf, r, server)
         end
@@ -107,9 +112,10 @@ function _M.new(pdk)
         elseif status == 401 and conf.external.signIn then
             return r:redirect(conf.external.fill_sign_in(r), 302)
         end
-        return r:challenge(status, challenges)
+        return r:challenge(status, challenges) -- the error page with WWW-Authenticate
     end
 
+    -- Pass the server's cookies on to the client. Error responses get them only with alwaysCookie.
     function hooks.header(conf, r)
         local cookies = r.auth and r.auth.cookies
         if cookies and (conf.external.alwaysCookie or ngx.status < 400) then

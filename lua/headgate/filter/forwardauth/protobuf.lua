@@ -10,6 +10,7 @@ local FIXED_SIZES = { [1] = 8, [5] = 4 }
 local MAX_REPEATS = 1024
 local MINUS_ONE = ("\255"):rep(9) .. "\1" -- the encoding of -1, which is also the longest varint
 
+-- Encode an integer in groups of 7 bits, lowest first. The top bit of each byte says that another byte follows.
 local function varint(n)
     if n < 128 then
         return n < 0 and MINUS_ONE or char(n)
@@ -20,12 +21,14 @@ end
 --- Encode a field.
 -- @tparam string|number|nil value bytes, or an integer of at least -1; nil omits the field
 function _M.field(number, value)
+    -- A field starts with a tag, which holds the field number above the 3 bits of the wire type.
     if type(value) == "number" then
         return varint(number * 8 + VARINT) .. varint(value)
     end
     return value and varint(number * 8 + BYTES) .. varint(#value) .. value or ""
 end
 
+-- Decode the varint at `pos`, and return its value and the position after it.
 local function read_varint(text, pos)
     local n = 0
     for i = 0, #MINUS_ONE - 1 do
