@@ -10,7 +10,7 @@
 --
 -- A `runtime` is this worker's state of one upstream (runtime.lua). Its lists `ready` and `draining` hold peers with these fields:
 --   blocked     true if the peer gets no new requests, for example because it is ejected or at its concurrency limit
---   until_when  when its ejection ends; nil if it is not ejected
+--   ejected_until  when its ejection ends; nil if it is not ejected
 --   silence     set if this module has ejected it: PAUSED while it keeps its sticky sessions, and HUNG after that
 --   gone        true if it was removed from the upstream
 local HUNG = require("headgate.upstream.ejections").HUNG
@@ -135,7 +135,7 @@ local function probe_others(self, runtime, suspect, target)
         for _, peer in ipairs(peers) do
             -- Compare only with peers that get traffic. In a multi-cluster upstream, a cluster with weight 0 is not in use.
             local in_use = not peer.cluster or peer.cluster.in_use
-            if peer ~= suspect and in_use and not peer.blocked and not peer.until_when then
+            if peer ~= suspect and in_use and not peer.blocked and not peer.ejected_until then
                 others[#others + 1] = peer
             end
         end
@@ -188,16 +188,16 @@ end
 --- Eject a peer that has failed a check, or keep it out for longer.
 local function eject_or_extend(registry, runtime, peer)
     local key = key_of(runtime, peer)
-    local until_when = registry.now() + EJECT_SECONDS
-    if peer.until_when then
+    local ejected_until = registry.now() + EJECT_SECONDS
+    if peer.ejected_until then
         -- The peer is already ejected. It keeps its sticky sessions only until it has been silent for KEEP_SESSIONS_SECONDS.
         local paused = peer.silence == PAUSED
             and registry.ejections:silent_for(key) < KEEP_SESSIONS_SECONDS
-        runtime:set_silence(peer, math.max(peer.until_when, until_when), paused and PAUSED or HUNG)
+        runtime:set_silence(peer, math.max(peer.ejected_until, ejected_until), paused and PAUSED or HUNG)
         return
     end
     registry.ejections:begin_silence(key)
-    runtime:set_silence(peer, until_when, PAUSED)
+    runtime:set_silence(peer, ejected_until, PAUSED)
     runtime:note("ejections") -- for the metrics
     registry.log("endpoint ", peer.address, " of ", runtime.id, " does not respond to a probe, ",
         "while other endpoints do: it gets only the requests of its sticky sessions")
@@ -209,8 +209,8 @@ local function check_suspect(self, runtime, work, peer, target)
     local key = key_of(runtime, peer)
     local period = math.floor(registry.now() / INTERVAL_SECONDS)
     -- A peer that was ejected after failed requests needs no check until shortly before it returns.
-    local stays_ejected = peer.until_when and not peer.silence
-        and peer.until_when - registry.now() > RECHECK_SECONDS
+    local stays_ejected = peer.ejected_until and not peer.silence
+        and peer.ejected_until - registry.now() > RECHECK_SECONDS
     -- Only the first worker that adds this period's key runs the check.
     if peer.gone or stays_ejected
         or not registry.dict:safe_add("probe/" .. key .. "/" .. period, true, INTERVAL_SECONDS) then
@@ -270,7 +270,7 @@ function _M:tick()
     for runtime, work in pairs(self.upstreams) do
         for peer, target in pairs(work.hung) do
             -- Stop checking when the ejection is over, or when the upstream was deleted.
-            if peer.until_when and self.peers.runtimes[runtime.id] == runtime then
+            if peer.ejected_until and self.peers.runtimes[runtime.id] == runtime then
                 schedule(work, peer, target)
             else
                 work.hung[peer] = nil

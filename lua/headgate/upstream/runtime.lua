@@ -6,7 +6,7 @@
 --   blocked     the peer must not be picked
 --   share       during slow start, the fraction of its normal traffic that the peer gets
 --   slow_start_at   when its slow start began
---   until_when  when its ejection ends; nil if it is not ejected
+--   ejected_until  when its ejection ends; nil if it is not ejected
 --   silence     PAUSED or HUNG if it was ejected for not responding to probes (ejections.lua)
 --   down        the daemon has marked it as down
 --   full        it is at its concurrency limit
@@ -139,7 +139,7 @@ local function update_blocked_in_list(peers, has_backup, available)
     local up, ejected = count_up(peers), 0
     for i = 1, #peers do
         local peer = peers[i]
-        if peer.until_when and (up == 0 or not peer.down) then
+        if peer.ejected_until and (up == 0 or not peer.down) then
             ejected = ejected + 1
         end
     end
@@ -149,7 +149,7 @@ local function update_blocked_in_list(peers, has_backup, available)
         local peer = peers[i]
         -- An ejected peer is unavailable, except in panic mode. A peer that is down is unavailable only if another peer or the backup
         -- can take over. A full peer is blocked for now, but still counts as available.
-        local unavailable = peer.until_when ~= nil and not panic or peer.down and (up > 0 or has_backup)
+        local unavailable = peer.ejected_until ~= nil and not panic or peer.down and (up > 0 or has_backup)
         set(peer, "blocked", unavailable or peer.full)
         available_count = available_count + (unavailable and 0 or 1)
         if available and not unavailable then
@@ -204,7 +204,7 @@ function runtime:rebuild_temporary_lists()
     local ejected, slow, full = {}, {}, {}
     for _, peers in ipairs({ self.ready, self.draining }) do
         for _, peer in ipairs(peers) do
-            ejected[#ejected + 1] = peer.until_when and peer or nil
+            ejected[#ejected + 1] = peer.ejected_until and peer or nil
             slow[#slow + 1] = peer.slow_start_at and peer or nil
             full[#full + 1] = peer.full and peer or nil
         end
@@ -226,8 +226,8 @@ function runtime:update_log_phase_needs()
 end
 
 local function end_ejection(self, peer)
-    local registry, ended_at = self.registry, peer.until_when
-    peer.until_when = nil
+    local registry, ended_at = self.registry, peer.ejected_until
+    peer.ejected_until = nil
     set(peer, "silence", nil)
     if self.slow_start then
         peer.slow_start_at, peer.share = ended_at, LEAST_SHARE
@@ -242,7 +242,7 @@ end
 local function end_expired_ejections(self, now)
     local changed = false
     for _, peer in ipairs(self.ejected_peers) do
-        if peer.until_when and now >= peer.until_when then
+        if peer.ejected_until and now >= peer.ejected_until then
             end_ejection(self, peer)
             changed = true
         end
@@ -316,12 +316,12 @@ end
 function runtime:refresh_peer(peer)
     local shared = self.registry.ejections
     local key = key_of(self, peer)
-    local until_when, silence = shared:latest(key)
+    local ejected_until, silence = shared:latest(key)
     local changed = false
     -- The ejection of a silent peer can be ended early, so an end time in the past must also be applied.
-    if until_when and (peer.silence or until_when > self.registry.now()) then
-        changed = until_when ~= peer.until_when
-        peer.until_when = until_when
+    if ejected_until and (peer.silence or ejected_until > self.registry.now()) then
+        changed = ejected_until ~= peer.ejected_until
+        peer.ejected_until = ejected_until
         set(peer, "silence", silence)
         if silence ~= ejections.PAUSED then -- a paused peer may still respond to its sessions
             self:set_watched(peer, false)
@@ -341,21 +341,21 @@ end
 
 --- Eject a peer in this worker until a given time.
 -- @tparam number|nil silence the stage of a silent peer; see ejections.lua
-function _M.eject_locally(self, peer, until_when, silence)
-    peer.until_when = until_when
+function _M.eject_locally(self, peer, ejected_until, silence)
+    peer.ejected_until = ejected_until
     set(peer, "silence", silence)
     self:set_watched(peer, false)
     self:update_blocked()
 end
 
 --- Set the stage of a silent peer, and the end of its ejection, in all workers.
-function runtime:set_silence(peer, until_when, stage)
-    self.registry.ejections:set_silence(key_of(self, peer), until_when, stage)
+function runtime:set_silence(peer, ejected_until, stage)
+    self.registry.ejections:set_silence(key_of(self, peer), ejected_until, stage)
     if peer.silence == ejections.PAUSED and stage == ejections.HUNG then
         self.registry.log("endpoint ", peer.address, " of ", self.id,
             " still does not respond: its sticky sessions move to other endpoints")
     end
-    _M.eject_locally(self, peer, until_when, stage)
+    _M.eject_locally(self, peer, ejected_until, stage)
 end
 
 --- Register the algorithm to receive response times, if it has a method `observe`.

@@ -5,7 +5,7 @@
 --   name, weight, standby  as the daemon pushed them
 --   ready, draining, size  its peers, and their total number
 --   in_use                 its weight is above 0, or it is a standby
---   healthy                it has a ready peer that is neither ejected (peer.until_when) nor down
+--   healthy                it has a ready peer that is neither ejected (peer.ejected_until) nor down
 --   reserve                its draining peers are a backup for its ready peers
 --   serving                it currently gets the first tries of requests
 local base = require "headgate.upstream.runtime"
@@ -20,7 +20,7 @@ local methods = {}
 
 local function any_healthy(peers)
     for _, peer in ipairs(peers) do
-        if not peer.down and not peer.until_when then
+        if not peer.down and not peer.ejected_until then
             return true
         end
     end

@@ -18,7 +18,7 @@ local key_of = base.key_of
 function runtime:describe_peer(peer, draining)
     local registry = self.registry
     local ejections, failures = registry.ejections:history(key_of(self, peer)) -- recent ejections and consecutive failures
-    local seconds_left = peer.until_when and max(0, peer.until_when - registry.now()) or 0
+    local seconds_left = peer.ejected_until and max(0, peer.ejected_until - registry.now()) or 0
     return {
         address = peer.address, weight = peer.weight, draining = draining, down = peer.down,
         cluster = peer.cluster and peer.cluster.name,
@@ -58,7 +58,7 @@ function runtime:describe()
     for _, peers in ipairs({ self.ready, self.draining }) do
         for _, peer in ipairs(peers) do
             down = down + (peer.down and 1 or 0)
-            ejected = ejected + (peer.until_when and 1 or 0)
+            ejected = ejected + (peer.ejected_until and 1 or 0)
             if self.tracked then
                 in_flight = (in_flight or 0) + self.registry.load(peer)
             end

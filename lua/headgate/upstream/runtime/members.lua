@@ -123,7 +123,7 @@ local function drop_removed_peers(self, known, current)
     for address, peer in pairs(known) do
         if not current[address] then
             -- Forget the peer's ejection, its slow start and the results of its probes, and stop reporting its successes to other workers.
-            peer.gone, peer.until_when, peer.share, peer.slow_start_at = true, nil, nil, nil
+            peer.gone, peer.ejected_until, peer.share, peer.slow_start_at = true, nil, nil, nil
             set(peer, "silence", nil)
             self:set_watched(peer, false)
             if self.registry.load(peer) <= 0 then

@@ -185,18 +185,18 @@ end
 function runtime:eject(peer, reason)
     local registry = self.registry
     local now = registry.now()
-    local until_when, recent_ejections = registry.ejections:eject(key_of(self, peer), self.ejection, now)
+    local ejected_until, recent_ejections = registry.ejections:eject(key_of(self, peer), self.ejection, now)
     if recent_ejections then -- nil if another worker has already ejected the peer
         self:note("ejections")
         registry.log("endpoint ", peer.address, " of ", self.id, " ", reason, ": ejected for ",
-            ceil((until_when - now) * 1000), " ms (", recent_ejections, " of late)")
+            ceil((ejected_until - now) * 1000), " ms (", recent_ejections, " of late)")
     end
-    eject_locally(self, peer, until_when)
+    eject_locally(self, peer, ejected_until)
 end
 
 -- Add to a peer's consecutive failures in all workers, and eject it at the threshold.
 local function count_failure(self, peer)
-    if self.ejection.off or peer.until_when then
+    if self.ejection.off or peer.ejected_until then
         return
     end
     self:set_watched(peer, true)
@@ -210,7 +210,7 @@ local function count_failure_of_paused(self, peer)
     local registry = self.registry
     if last_try_value(registry.get("upstream_connect_time")) == "-"
         and registry.ejections:failure(key_of(self, peer)) >= self.ejection.failures then
-        self:set_silence(peer, peer.until_when, ejections.HUNG)
+        self:set_silence(peer, peer.ejected_until, ejections.HUNG)
     end
 end
 
