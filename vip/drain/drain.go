@@ -55,23 +55,23 @@ type Drainer struct {
 	log        *slog.Logger
 	interfaces []string
 	routes     *netlink.Handle
-	loopback   *addr.Set
+	loopback   *addr.Set     // the VIPs that this host has added to the loopback interface
 	wake       chan struct{} // capacity 1; makes Run recompute the next deadline
 
-	mu           sync.Mutex // guards the fields below
-	socket       socket
+	mu           sync.Mutex               // guards the fields below
+	socket       socket                   // the connection to nftables
 	kept         map[netip.Addr]time.Time // the VIPs on the loopback, with their deadlines
 	keptElements map[netip.Addr]time.Time // the elements of the nftables set "kept", with their expiry
-	forwarded    map[netip.Addr]target
-	tableWritten map[string]bool // by family: whether the table exists and this process has written it
+	forwarded    map[netip.Addr]target    // by VIP: where its packets are forwarded
+	tableWritten map[string]bool          // by family: whether the table exists and this process has written it
 }
 
 // target is the host to which the packets of a VIP are forwarded.
 type target struct {
 	host      netip.Addr // without zone
-	linkIndex int
+	linkIndex int        // the interface that leads to the host
 	ring      Ring
-	until     time.Time
+	until     time.Time // when the forwarding ends
 }
 
 // New returns a Drainer that takes over the kernel state of a previous process, with its deadlines. The caller must call Close, which
@@ -107,6 +107,7 @@ func (f *Drainer) Close() {
 	f.socket.close()
 }
 
+// adoptKernelState reads the VIPs that a previous process has left on the loopback, and its forwarding targets.
 func (f *Drainer) adoptKernelState() error {
 	held, err := f.loopback.Held()
 	if err != nil {
@@ -116,6 +117,7 @@ func (f *Drainer) adoptKernelState() error {
 	for _, a := range held {
 		f.kept[a.IP] = now.Add(a.Lifetime)
 	}
+	// Each IP family (IPv4 and IPv6) has its own nftables table.
 	for _, fam := range families() {
 		found, err := fam.readTargets(now)
 		if err != nil {
@@ -206,9 +208,11 @@ func (f *Drainer) ForwardInRing(vips []netip.Addr, oldOwner netip.Addr, ring Rin
 // updateTargets changes the targets of some VIPs in the existing table, without touching the other entries. If it returns false, the
 // caller must rewrite the whole table.
 func (f *Drainer) updateTargets(fam family, targets map[netip.Addr]target) bool {
+	// Unless this process has written the table or has adopted targets from it, there may be no table to update.
 	if !f.tableWritten[fam.name] && len(f.activeTargets(fam)) == 0 {
 		return false
 	}
+	// Only the unexpired entries must be deleted. The kernel has already removed the others.
 	old := map[netip.Addr]target{}
 	now := time.Now()
 	for vip := range targets {
@@ -265,6 +269,7 @@ func (f *Drainer) rewriteTable(fam family, next map[netip.Addr]target) error {
 		return err
 	}
 	f.tableWritten[fam.name] = len(next)+len(keptElements) > 0
+	// Record the table's new contents. The entries of the other IP family stay.
 	maps.DeleteFunc(f.keptElements, func(vip netip.Addr, _ time.Time) bool { return vip.Is4() == fam.isIPv4() })
 	maps.Copy(f.keptElements, keptElements)
 	maps.DeleteFunc(f.forwarded, func(vip netip.Addr, _ target) bool { return vip.Is4() == fam.isIPv4() })
@@ -299,6 +304,7 @@ func (f *Drainer) interfaceTo(oldOwner netip.Addr) (int, error) {
 		if r.Type == unix.RTN_LOCAL {
 			return 0, fmt.Errorf("the old owner %s is this host", oldOwner)
 		}
+		// A route without a gateway means that the host is on a directly connected network.
 		if len(r.Gw) == 0 && r.Via == nil && r.LinkIndex > 0 {
 			return r.LinkIndex, nil
 		}
@@ -327,6 +333,7 @@ func (f *Drainer) LocalAddresses(iface string, vips []netip.Addr) (v4, v6 netip.
 		if ip = ip.Unmap(); !ok || a.Flags&unusableAddressFlags != 0 || isVIP[ip] {
 			continue
 		}
+		// Take the first address of each family, and replace it if it is not of the preferred kind.
 		switch {
 		case ip.Is4() && (!v4.IsValid() || v4.IsLinkLocalUnicast()):
 			v4 = ip
@@ -371,7 +378,8 @@ func (f *Drainer) Keep(vips []netip.Addr, until time.Time) error {
 	return errors.Join(arpErr, f.loopback.Add(addresses))
 }
 
-// desiredKeptElements returns the VIPs that belong in the nftables set "kept", with the expiry of each element.
+// desiredKeptElements returns the VIPs that belong in the nftables set "kept", with the expiry of each element. The set lists the VIPs
+// on the loopback, so that the rules can recognize packet copies for them.
 func (f *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
 	list := map[netip.Addr]time.Time{}
 	for vip, until := range f.kept {
@@ -391,6 +399,7 @@ func (f *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
 	keptElements := map[netip.Addr]time.Time{}
 	for _, a := range addresses {
 		needed := f.kept[a.IP].Add(expiryMargin)
+		// Skip addresses of the other IP family, and addresses whose set element already lives long enough.
 		if a.IP.Is4() != fam.isIPv4() || !f.keptElements[a.IP].Before(needed) {
 			continue
 		}
@@ -402,6 +411,7 @@ func (f *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
 	if len(keptElements) == 0 {
 		return nil
 	}
+	// Try to update the existing table first, because that is faster than rewriting it.
 	if f.tableWritten[fam.name] {
 		err := fam.replaceKept(&f.socket, old, keptElements, time.Now())
 		if err == nil {
@@ -420,6 +430,7 @@ func (f *Drainer) silenceARP(vips []netip.Addr) error {
 	}
 	var errs []error
 	for _, iface := range f.interfaces {
+		// EnsureSysctls corrects several sysctls and returns a result for each. Only failures of the ARP settings matter here.
 		all, err := addr.EnsureSysctls(iface)
 		errs = append(errs, err)
 		for _, s := range all {

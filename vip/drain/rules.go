@@ -76,6 +76,7 @@ const wordBytes = 4
 // host's address, followed by one register each for: the interface index, the hop limit for forwarded packets, the hop limit for
 // copies, and the takeover ID. The hop limit for copies is 0 if the other hosts do not recognize copies.
 func (t target) encode() []byte {
+	// Each host subtracts one from the hop limit, and forwarding stops at 1. So the limit is one more than the number of hops.
 	limit := byte(MaxHops + 1)
 	copies := byte(0)
 	if t.ring.Hosts > 0 {
@@ -85,7 +86,7 @@ func (t target) encode() []byte {
 		copies = copyHopsOffset + limit
 	}
 	b := binary.NativeEndian.AppendUint32(t.host.AsSlice(), uint32(t.linkIndex))
-	b = append(b, limit, 0, 0, 0, copies, 0, 0, 0)
+	b = append(b, limit, 0, 0, 0, copies, 0, 0, 0) // each hop limit is padded to a whole register
 	return binary.NativeEndian.AppendUint32(b, t.ring.TakeoverID)
 }
 
@@ -106,41 +107,47 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 	return t, ok
 }
 
-// addRules adds the chains that forward the packets of other hosts' connections. The listing shows them in nft syntax for IPv4. The
-// map old_owner yields "host . interface . limit . copies . take" for a VIP, where take is the takeover ID, a number for the VIP's
-// latest move to this host. The set kept holds the VIPs that this host has given up, but for which it still serves connections.
+// addRules adds the chains that forward the packets of other hosts' connections to the table of an IP family. The listing shows them
+// in nft syntax for IPv4. The set kept holds the VIPs that this host has given up, but for which it still serves connections. For each
+// VIP, the map old_owner holds the next host, its interface, and three values that the listing uses by name:
 //
-//	chain arriving {
-//	    type filter hook prerouting priority -305
-//	    meta mark & Exempt != 0 accept
-//	    iif != lo meta l4proto tcp ip daddr @kept ip ttl 9-15 tcp flags & (syn|ack) != syn goto copied
-//	    iif != lo meta l4proto tcp ip daddr @old_owner take != 0 tcp flags & (syn|ack) == syn \
-//	        update @opened { connection . take timeout 30s }
-//	    iif != lo meta l4proto tcp ip daddr @old_owner tcp flags & (syn|ack) != syn goto unknown
-//	    iif != lo meta l4proto icmp ip daddr @old_owner icmp type destination-unreachable jump copy
-//	}
-//	chain unknown {
-//	    socket wildcard 1 goto away               # only a listener
-//	    socket wildcard 0 accept                  # a local connection
-//	    socket transparent <= 1 goto remembered   # a socket in its handshake or in TIME_WAIT
-//	    goto away                                 # no socket
-//	}
-//	chain remembered {
-//	    take != 0 connection . take @opened accept
-//	    take != 0 copies == 0 goto away
-//	    ip ttl > 7 copies != 0 dup with ip ttl set copies
-//	    ip ttl 3-7 copies != 0 dup with ip ttl set ip ttl | 8
-//	    accept
-//	}
-//	chain copied {
-//	    socket wildcard 0 accept
-//	    ip ttl > 10 copies != 0 dup
-//	    socket wildcard 1 drop
-//	    socket transparent <= 1 accept
-//	    drop
-//	}
-//	chain copy { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner }
-//	chain away { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner drop }
+//   - limit is the hop limit for forwarded packets.
+//
+//   - copies is the hop limit for copies, or 0 if the other hosts do not recognize copies.
+//
+//   - take is the takeover ID: a number for the VIP's latest planned move to this host, or 0 if there was none.
+//
+//     chain arriving {
+//     type filter hook prerouting priority -305
+//     meta mark & Exempt != 0 accept
+//     iif != lo meta l4proto tcp ip daddr @kept ip ttl 9-15 tcp flags & (syn|ack) != syn goto copied
+//     iif != lo meta l4proto tcp ip daddr @old_owner take != 0 tcp flags & (syn|ack) == syn \
+//     update @opened { connection . take timeout 30s }
+//     iif != lo meta l4proto tcp ip daddr @old_owner tcp flags & (syn|ack) != syn goto unknown
+//     iif != lo meta l4proto icmp ip daddr @old_owner icmp type destination-unreachable jump copy
+//     }
+//     chain unknown {
+//     socket wildcard 1 goto away               # only a listener
+//     socket wildcard 0 accept                  # a local connection
+//     socket transparent <= 1 goto remembered   # a socket in its handshake or in TIME_WAIT
+//     goto away                                 # no socket
+//     }
+//     chain remembered {
+//     take != 0 connection . take @opened accept
+//     take != 0 copies == 0 goto away
+//     ip ttl > 7 copies != 0 dup with ip ttl set copies
+//     ip ttl 3-7 copies != 0 dup with ip ttl set ip ttl | 8
+//     accept
+//     }
+//     chain copied {
+//     socket wildcard 0 accept
+//     ip ttl > 10 copies != 0 dup
+//     socket wildcard 1 drop
+//     socket transparent <= 1 accept
+//     drop
+//     }
+//     chain copy { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner }
+//     chain away { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner drop }
 //
 // The chain "remembered" exists because nftables cannot distinguish a socket in its handshake from a socket in TIME_WAIT. A TIME_WAIT
 // socket may be left over from an old connection, while the client has reused the port for a connection on another host. So each host
@@ -169,31 +176,39 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	}
 	accept := accept()
 	drop := drop()
+	// "away" hands a packet to the next host, by sending a duplicate and dropping the original.
 	add(away, fam.lowerHopLimit())
 	add(away, fam.hopLimitBetween(2, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
+	// "copy" does the same but keeps the original. It is used for ICMP errors, which may concern a connection of any host.
 	add(duplicate, fam.lowerHopLimit())
 	add(duplicate, fam.hopLimitBetween(2, maxForwardedHops), fam.lookupTarget(), fam.duplicate())
+	// "remembered" handles packets whose local socket is in its handshake or in TIME_WAIT.
 	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(),
 		[]expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedName, SetID: openedID}}, accept)
 	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.copiesEnabled(expr.CmpOpEq), verdict(expr.VerdictGoto, away.Name))
 	add(remembered, fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), fam.copiesEnabled(expr.CmpOpNeq),
 		fam.copyWith(fam.regCopies()))
+	// A forwarded packet is copied only if there is another host to visit before it would return to the first host.
 	add(remembered, fam.hopLimitBetween(lastCopyHops-copyHopsOffset+1, maxForwardedHops), fam.lookupTarget(),
 		fam.copiesEnabled(expr.CmpOpNeq), computeCopyHops(), fam.copyWith(regCopyHops))
 	add(remembered, accept)
+	// "copied" handles a copy from another host. A copy that matches no connection is dropped, so that it causes no reset.
 	add(copied, connectedSocket(), accept)
 	add(copied, fam.hopLimitBetween(lastCopyHops+1, maxCopyHops), fam.lookupTarget(), fam.copiesEnabled(expr.CmpOpNeq), fam.duplicate())
 	add(copied, onlyListener(), drop)
 	add(copied, anySocket(), accept)
 	add(copied, drop)
+	// "unknown" looks up the packet's socket to decide whether the connection is local.
 	add(unknown, onlyListener(), verdict(expr.VerdictGoto, away.Name))
 	add(unknown, connectedSocket(), accept)
 	add(unknown, anySocket(), verdict(expr.VerdictGoto, remembered.Name))
 	add(unknown, verdict(expr.VerdictGoto, away.Name))
+	// "late", which the listing omits, forwards the packets that another table has marked as Foreign.
 	late := conn.AddChain(&nftables.Chain{
 		Table: table, Name: "late", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: new(LatePriority),
 	})
 	add(late, hasMark(Foreign), notFromLoopback(), fam.lookupTarget(), verdict(expr.VerdictGoto, away.Name))
+	// "arriving" is the entry point, which dispatches packets to the other chains.
 	add(arriving, hasMark(Exempt), accept)
 	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.toKeptVIP(), fam.hopLimitBetween(copyHopsOffset+1, maxCopyHops),
 		noFirstSYN(), verdict(expr.VerdictGoto, copied.Name))
@@ -209,6 +224,7 @@ func verdict(kind expr.VerdictKind, chain string) []expr.Any {
 	return []expr.Any{&expr.Verdict{Kind: kind, Chain: chain}}
 }
 
+// compare compares regValue with a constant.
 func compare(op expr.CmpOp, value ...byte) expr.Any {
 	return &expr.Cmp{Op: op, Register: regValue, Data: value}
 }
@@ -217,6 +233,7 @@ func hasMark(mark uint32) []expr.Any {
 	return append(maskedMark(mark, 0), compare(expr.CmpOpNeq, make([]byte, wordBytes)...))
 }
 
+// maskedMark loads (packet mark & mask) ^ xor into regValue.
 func maskedMark(mask, xor uint32) []expr.Any {
 	return []expr.Any{&expr.Meta{Key: expr.MetaKeyMARK, Register: regValue}, &expr.Bitwise{
 		SourceRegister: regValue, DestRegister: regValue, Len: wordBytes,
@@ -262,14 +279,17 @@ func (fam family) hasTakeoverID() []expr.Any {
 	return []expr.Any{&expr.Cmp{Op: expr.CmpOpNeq, Register: fam.regTakeoverID(), Data: make([]byte, wordBytes)}}
 }
 
-// loadOpenedKey loads the packet's key for the set "opened": both addresses, both ports, and the takeover ID.
+// loadOpenedKey loads the packet's key for the set "opened" into the registers from regVIP on: both addresses, both ports, and the
+// takeover ID.
 func (fam family) loadOpenedKey() []expr.Any {
 	ports := regVIP + 2*fam.address.length/wordBytes
 	return []expr.Any{
+		// A mask of all ones simply copies the register. The ID is copied first, because the key may overwrite the target's registers.
 		&expr.Bitwise{
 			SourceRegister: fam.regTakeoverID(), DestRegister: ports + 1, Len: wordBytes, Mask: []byte{255, 255, 255, 255},
 			Xor: make([]byte, wordBytes),
 		},
+		// The source address directly precedes the destination address in the IP header, so one load reads both.
 		&expr.Payload{
 			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.address.offset - fam.address.length, Len: 2 * fam.address.length,
 		},
@@ -280,6 +300,7 @@ func (fam family) loadOpenedKey() []expr.Any {
 // noFirstSYN matches every TCP packet except for the SYN that opens a connection.
 func noFirstSYN() []expr.Any { return firstSYN(expr.CmpOpNeq) }
 
+// firstSYN matches the SYN that opens a connection if op is CmpOpEq, and all other TCP packets if op is CmpOpNeq.
 func firstSYN(op expr.CmpOp) []expr.Any {
 	return []expr.Any{
 		&expr.Payload{DestRegister: regValue, Base: expr.PayloadBaseTransportHeader, Offset: flagsOffset, Len: 1},
@@ -349,6 +370,7 @@ func (fam family) copiesEnabled(op expr.CmpOp) []expr.Any {
 // computeCopyHops adds copyHopsOffset to the hop limit in regValue, and stores the result in regCopyHops.
 func computeCopyHops() []expr.Any {
 	return []expr.Any{
+		// The hop limit is at most 7 here, so (value & 7) ^ 8 equals value + 8.
 		&expr.Bitwise{SourceRegister: regValue, DestRegister: regCopyHops, Len: 1, Mask: []byte{maxForwardedHops}, Xor: []byte{copyHopsOffset}},
 	}
 }

@@ -44,6 +44,7 @@ func (f *Drainer) Status() []DrainingVIP {
 			all = append(all, DrainingVIP{VIP: vip, Role: Forwarding, To: t.host, Until: t.until})
 		}
 	}
+	// These VIPs have moved away, but stay on this host's loopback interface for their remaining connections.
 	for vip, until := range f.kept {
 		if until.After(now) {
 			all = append(all, DrainingVIP{VIP: vip, Role: Keeping, Until: until})
@@ -62,6 +63,7 @@ func (f *Drainer) Status() []DrainingVIP {
 func Addresses() (all []netip.Addr) {
 	for _, fam := range families() {
 		table := &nftables.Table{Family: fam.table, Name: tableName}
+		// The keys of the map are the VIPs in the role Forwarding, and those of the set are the VIPs in the role Keeping.
 		for _, name := range []string{mapName, keptName} {
 			// an error usually means that the table does not exist
 			list, _ := new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: name})

@@ -41,12 +41,12 @@ const elementsPerMessage = 256
 
 // family holds the parameters that differ between the IPv4 and the IPv6 table.
 type family struct {
-	name             string
-	label            string
+	name             string // as in nft syntax: "ip" or "ip6"
+	label            string // for messages: "IPv4" or "IPv6"
 	table            nftables.TableFamily
-	key              nftables.SetDatatype
-	dupModule        string // the kernel's module for dup expressions
-	address          field  // destination address in the header
+	key              nftables.SetDatatype // the nftables type of an address
+	dupModule        string               // the kernel's module for dup expressions
+	address          field                // the destination address in the IP header
 	hopLimit         field
 	icmp             byte // the protocol number of ICMP or ICMPv6
 	maxICMPErrorType byte
@@ -92,7 +92,8 @@ func (fam family) keptSet(table *nftables.Table) *nftables.Set {
 	return &nftables.Set{Table: table, ID: keptID, Name: keptName, HasTimeout: true, KeyType: fam.key}
 }
 
-// openedSet defines the set "opened". Its key has both addresses, both ports in one word, and the number of the VIP's takeover.
+// openedSet defines the set "opened". Its key has both addresses, both ports in one word, and the takeover ID, which identifies the
+// VIP's latest move to this host. TypeMark merely stands for a 32-bit word.
 func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 	flow, err := nftables.ConcatSetType(fam.key, fam.key, nftables.TypeMark, nftables.TypeMark)
 	if err != nil {
@@ -103,7 +104,8 @@ func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 	}, nil
 }
 
-// targetMap defines the map "old_owner". Its value has the target's address and interface, two hop limits, and the number of the takeover.
+// targetMap defines the map "old_owner". Its value has the target's address and interface, and three 32-bit words: the hop limit for
+// forwarded packets, the hop limit for packet copies, and the takeover ID.
 func (fam family) targetMap(table *nftables.Table) (*nftables.Set, error) {
 	value, err := nftables.ConcatSetType(fam.key, nftables.TypeIFIndex, nftables.TypeMark, nftables.TypeMark, nftables.TypeMark)
 	if err != nil {
@@ -142,6 +144,7 @@ func (fam family) flush(conn *nftables.Conn) error {
 	return nil
 }
 
+// populateTable adds the map, the sets, their elements and the rules to a new table.
 func (fam family) populateTable(
 	conn *nftables.Conn, table *nftables.Table, targets map[netip.Addr]target, kept map[netip.Addr]time.Time, now time.Time,
 ) error {
@@ -195,6 +198,7 @@ func (fam family) replaceKept(s *socket, old, kept map[netip.Addr]time.Time, now
 		keptSetElements(kept, now))
 }
 
+// replaceElements deletes the old elements of a set and adds the new ones, in one transaction.
 func (fam family) replaceElements(s *socket, set *nftables.Set, old, elements []nftables.SetElement) (err error) {
 	conn, err := s.open()
 	if err != nil {
@@ -262,6 +266,7 @@ func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
 	for _, e := range list {
 		vip, known := netip.AddrFromSlice(e.Key)
 		t, ok := parseTarget(e.Val, vip.BitLen()/8)
+		// Expires is the element's remaining lifetime.
 		if t.until = now.Add(e.Expires); ok && known && e.Expires > 0 {
 			found[vip] = t
 		}
@@ -282,8 +287,8 @@ func (fam family) tableExists() bool {
 // checkKernelSupport tests the required nftables features one by one, and returns an error that names the first missing feature.
 func (fam family) checkKernelSupport() error {
 	for _, part := range []struct {
-		missing string
-		add     func(*nftables.Conn, *nftables.Table) error
+		missing string                                      // the explanation if the test fails
+		add     func(*nftables.Conn, *nftables.Table) error // adds objects that need the feature; nil tests an empty table
 	}{
 		{"the kernel has no nf_tables, or the process lacks CAP_NET_ADMIN", nil},
 		{"nftables has no maps with timeouts", func(c *nftables.Conn, t *nftables.Table) error {

@@ -34,7 +34,7 @@ type Plan struct {
 
 // TunnelConfig configures a Tunnel.
 type TunnelConfig struct {
-	Host string
+	Host string // this host's name
 	// Listen is this host's address as the others know it; all hosts use the same port.
 	Listen netip.AddrPort
 	// OnRingChange is called from Run when the ring has changed. Its argument divides the NAT source ports among the ring's hosts.
@@ -71,14 +71,14 @@ type Tunnel struct {
 	rehashes, appliedRehashes atomic.Uint64
 
 	// Only the goroutine of Run uses the fields below.
-	peers     map[hostID]*peer
-	tables    ringTables
-	linkIndex int           // the VXLAN interface
-	socket    *ether.Socket // for probes; nil until the interface exists
-	written   *layout       // the state in the kernel, or nil if that is unknown
-	shares    Shares
-	packets   map[string]uint64
-	err       error
+	peers     map[hostID]*peer  // the other hosts, with the results of probing them
+	tables    ringTables        // writes the tunnel's nftables tables
+	linkIndex int               // the VXLAN interface
+	socket    *ether.Socket     // for probes; nil until the interface exists
+	written   *layout           // the state in the kernel, or nil if that is unknown
+	shares    Shares            // the last argument of OnRingChange
+	packets   map[string]uint64 // the packet counters as last read from nftables
+	err       error             // the result of the last attempt to configure the kernel
 	// Nothing is written to the kernel before notBefore. checkAt is when the kernel state is verified next.
 	started, notBefore, checkAt time.Time
 }
@@ -87,9 +87,9 @@ type Tunnel struct {
 type layout struct {
 	listen         netip.AddrPort
 	self           hostID
-	members        map[hostID]netip.Addr
-	ring           []hostID // this host included
-	routed, spread []netip.Addr
+	members        map[hostID]netip.Addr // all other hosts, even those outside the ring
+	ring           []hostID              // this host included
+	routed, spread []netip.Addr          // as in Plan
 }
 
 // NewTunnel returns a Tunnel, which does nothing until Run is called.
@@ -147,6 +147,7 @@ func (t *Tunnel) Run(ctx context.Context) error {
 		} else {
 			timer.Reset(time.Until(next))
 		}
+		// reconcile opens the probe socket when the interface exists. Start the goroutine that reads from it only once.
 		if socket := t.socket; socket != nil && !listening {
 			listening = true
 			listener.Go(func() { receiveProbes(ctx, socket, probeMessages) })
@@ -159,6 +160,7 @@ func (t *Tunnel) Run(ctx context.Context) error {
 		case <-t.wake:
 		case <-timer.C:
 		}
+		// Handle all waiting messages before reconciling again.
 		for len(probeMessages) > 0 {
 			t.handleProbeMessage(<-probeMessages, time.Now())
 		}
@@ -181,6 +183,7 @@ func (t *Tunnel) adoptPeers(now time.Time) {
 	}
 	if len(t.peers) > 0 {
 		if socket, err := ether.Open(TunnelName, arpType); err == nil { // on an error, writeLayout tries again and reports it
+			// Wait for as long as it takes to declare a host lost: probeMisses unanswered probes.
 			t.socket, t.notBefore = socket, now.Add(probeMisses*fastProbeInterval)
 		}
 	}
@@ -196,6 +199,7 @@ func (t *Tunnel) reconcile(now time.Time) time.Time {
 	}
 	t.syncPeers(plan.Hosts, now)
 	t.dropLostPeers(now)
+	// Verify the kernel state on request, and once per probeInterval. The periodic check also reads the packet counters.
 	if due := !t.checkAt.After(now); t.written != nil && (t.checkRequested.Swap(false) || due) {
 		if !t.tables.intact() || !deviceIntact(t.linkIndex) {
 			t.Log.Warn("somebody changed the tunnel between the hosts or its nftables rules; they are written again",
@@ -209,6 +213,7 @@ func (t *Tunnel) reconcile(now time.Time) time.Time {
 		t.applyPlan(plan, now)
 	}
 	t.publishStatus(now)
+	// Without a socket, setting up the interface has failed, and notBefore is the time of the next attempt.
 	if t.socket == nil {
 		return t.notBefore
 	}
@@ -225,12 +230,15 @@ func (t *Tunnel) syncPeers(hosts []Host, now time.Time) {
 	members := map[hostID]bool{}
 	for _, h := range hosts[:min(len(hosts), MaxTunnelHosts-1)] {
 		id := hostIDOf(h.Name)
+		// Skip this host, and hosts of the other IP family, which the tunnel cannot reach.
 		if id == t.self || h.Address.BitLen() != t.Listen.Addr().BitLen() {
 			continue
 		}
 		if t.peers[id] == nil {
 			t.peers[id] = &peer{since: now, joinStarted: now}
 		}
+		// A host that is alive again is treated like a new one. Resetting since delays reporting it as unreachable, and resetting
+		// joinStarted makes its probes more frequent for a moment.
 		if p := t.peers[id]; h.Alive && !p.Alive {
 			p.since, p.joinStarted = now, now
 		}
@@ -249,6 +257,7 @@ func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
 	}
 	for id, p := range t.peers {
 		next.members[id] = p.Address
+		// inRing means that the peer replies to probes.
 		if p.inRing && len(next.ring) < MaxTunnelHosts {
 			next.ring = append(next.ring, id)
 		}
@@ -258,12 +267,14 @@ func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
 	rehashes := t.rehashes.Load()
 	rehashPending := rehashes != t.appliedRehashes.Load()
 	if !next.equal(t.written) {
+		// A new or changed ring counts as a rehash, even without a call of ExpectRehash.
 		rehashPending = rehashPending || t.written == nil || !slices.Equal(next.ring, t.written.ring)
 		err = t.writeLayout(next)
 	}
 	if rehashPending && err == nil {
 		err = t.tables.markRehash()
 	}
+	// Log an error only once while it repeats.
 	if err != nil && (t.err == nil || t.err.Error() != err.Error()) {
 		t.Log.Error("connections are cut when routers rehash them", "err", err)
 	}
@@ -273,6 +284,7 @@ func (t *Tunnel) applyPlan(plan *Plan, now time.Time) {
 		return
 	}
 	t.appliedRehashes.Store(rehashes)
+	// Shares lists the host names in ring order. Fill it with this host's name, and then overwrite the other hosts' positions.
 	shares := slices.Repeat(Shares{t.Host}, len(next.ring))
 	for at, id := range next.ring {
 		if id != t.self {
@@ -296,11 +308,13 @@ func (t *Tunnel) writeLayout(l *layout) (err error) {
 	if err := t.tables.write(l, t.written); err != nil {
 		return err
 	}
+	// Configure only the IP families in which an address is announced.
 	usedFamilies := slices.DeleteFunc(families(), func(fam family) bool { return len(fam.addressElements(l.routed)) == 0 })
 	if t.linkIndex, err = ensureDevice(t.self, t.Listen, usedFamilies); err != nil {
 		return err
 	}
 	var errs []error
+	// A remote is the set of kernel entries that lead to one host. Remove those of hosts that have left or changed their address.
 	for id, address := range readRemotes() {
 		if l.members[id] != address {
 			remote{t.linkIndex, id, address}.remove()
@@ -309,6 +323,7 @@ func (t *Tunnel) writeLayout(l *layout) (err error) {
 	for id, address := range l.members {
 		to := remote{t.linkIndex, id, address}
 		errs = append(errs, to.add(usedFamilies))
+		// fullSize is the size of the padded probes, which test whether a client's largest packets get through.
 		t.peers[id].fullSize = min(to.mtu(), ethernetMTU)
 	}
 	if t.socket == nil {
@@ -319,6 +334,7 @@ func (t *Tunnel) writeLayout(l *layout) (err error) {
 
 // tearDown removes the tunnel, even if a previous process has created it.
 func (t *Tunnel) tearDown() {
+	// Without a status or adopted peers, there is no tunnel to remove.
 	if t.status.Swap(nil) == nil && len(t.peers) == 0 {
 		return
 	}
@@ -331,6 +347,7 @@ func (t *Tunnel) tearDown() {
 	}
 }
 
+// publishStatus updates the results of Status and Prepared.
 func (t *Tunnel) publishStatus(now time.Time) {
 	s := &TunnelStatus{Hosts: 1, Packets: t.packets}
 	joined := t.written != nil
@@ -343,9 +360,11 @@ func (t *Tunnel) publishStatus(now time.Time) {
 		} else if p.Alive && now.Sub(p.since) > aliveGrace {
 			s.Unreachable = append(s.Unreachable, p.Name)
 		}
+		// fullSizeMissed counts the peer's consecutive full-size probes that did not arrive.
 		if p.inRing && p.fullSizeMissed >= fullSizeMisses {
 			s.FullSizeLost = append(s.FullSizeLost, p.Name)
 		}
+		// Each live peer must be in this host's ring, and must have confirmed that this host is in its own ring (includesUs).
 		joined = joined && (!p.Alive || p.inRing && p.includesUs)
 	}
 	slices.Sort(s.Unreachable)

@@ -30,7 +30,8 @@ const (
 	overheadIPv6 = 40 + 8 + 8 + 14
 	// The tunnel sends from privileged ports, so that an unprivileged user on a gateway host cannot inject packets into it.
 	firstSourcePort, lastSourcePort = 992, 1023
-	// verifiedMark is the packet mark that nftables sets on a VXLAN packet after checking its sender. The decapsulated packet inherits it.
+	// verifiedMark is the packet mark that nftables sets on a VXLAN packet after checking its sender. The decapsulated packet inherits
+	// it. It reuses the bit Exempt, which makes this package's rules for moved addresses leave a packet alone.
 	verifiedMark = Exempt
 )
 
@@ -48,6 +49,7 @@ func hostIDOf(name string) hostID {
 	return hostID(sum[:])
 }
 
+// macAddress returns the MAC address of the host's tunnel interface: a locally administered prefix of two bytes, followed by the ID.
 func (id hostID) macAddress() net.HardwareAddr { return append([]byte{0x02, 0x68}, id[:]...) }
 
 // nextHop returns a placeholder address by which nftables rules and routes refer to the host. It never appears in a packet, and lies
@@ -68,6 +70,7 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 	want.Name, want.MTU, want.HardwareAddr = TunnelName, tunnelMTU, self.macAddress()
 	link, _ := netlink.LinkByName(TunnelName) // treat any error as "missing"; LinkAdd reports real failures
 	existing, ok := link.(*netlink.Vxlan)
+	// Recreate the interface if it is missing, or if the listen address or the host's name (and so its MAC address) has changed.
 	if !ok || existing.Port != want.Port || !existing.SrcAddr.Equal(want.SrcAddr) ||
 		existing.HardwareAddr.String() != want.HardwareAddr.String() {
 		if err := errors.Join(removeDevice(), netlink.LinkAdd(want)); err != nil {
@@ -90,6 +93,7 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 	}
 	var errs []error
 	for key, value := range settings {
+		// Ignore sysctls that this kernel does not have. A successful write appends nil, which errors.Join discards.
 		if err := os.WriteFile("/proc/sys/net/"+fmt.Sprintf(key, TunnelName), []byte(value), 0o644); !errors.Is(err, fs.ErrNotExist) {
 			errs = append(errs, err)
 		}
@@ -136,6 +140,7 @@ func readRemotes() map[hostID]netip.Addr {
 	}
 	entries, _ := netlink.NeighList(link.Attrs().Index, unix.AF_BRIDGE) // on an error, the hosts are learned later through gossip
 	for _, e := range entries {
+		// The host's ID is its MAC address without the two-byte prefix.
 		if a, ok := netip.AddrFromSlice(e.IP); ok && len(e.HardwareAddr) == hardwareBytes {
 			found[hostID(e.HardwareAddr[2:])] = a.Unmap()
 		}
@@ -169,6 +174,7 @@ func (r remote) route(fam family) *netlink.Route {
 	return &netlink.Route{LinkIndex: r.linkIndex, Scope: netlink.SCOPE_LINK, Dst: netlink.NewIPNet(r.id.nextHop(fam).AsSlice())}
 }
 
+// add creates or replaces the host's kernel entries.
 func (r remote) add(usedFamilies []family) error {
 	errs := []error{netlink.NeighSet(r.fdbEntry())}
 	mtu := r.mtu()
@@ -200,6 +206,7 @@ func (r remote) mtu() int {
 	if r.address.Is4() {
 		return tunnelMTU
 	}
+	// Find the MTU of the underlying network: the route's MTU if it has one, and otherwise the interface's.
 	outer := ethernetMTU
 	if routes, err := netlink.RouteGet(r.address.AsSlice()); err == nil && len(routes) > 0 {
 		if routes[0].MTU > 0 {
