@@ -342,7 +342,7 @@ describe("balancer", function()
             for n = 1, 32 do
                 assert.same({ "a:1", no_spare and 1 or 0 }, fail(n, { kept = true }))
             end
-            assert.is_nil(one_peer.ready.peers[1].until_when) -- not ejected
+            assert.is_nil(one_peer.ready.peers[1].ejected_until) -- not ejected
             assert.same({ nil, 0, BUSY }, fail(33, { kept = true }))
             ctx = {}
             assert.same({ nil, 0, BUSY }, fail(1, { kept = true, received = "9 : " }))

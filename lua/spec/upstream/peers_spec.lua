@@ -8,7 +8,7 @@
 --   unblocked(runtime)                lists the addresses of the peers that may be picked
 --
 -- The mark ($headgate_peer) says where a request is counted: "+" for the upstream's limit, or a peer's address.
--- "-" means that a retry was refused. peer.until_when is the end of the peer's ejection.
+-- "-" means that a retry was refused. peer.ejected_until is the end of the peer's ejection.
 local peers_fixture = require "spec.support.peers_fixture"
 local slow_start = require "headgate.upstream.slow_start"
 
@@ -104,8 +104,8 @@ describe("peers", function()
         local durations = {}
         for _ = 1, 3 do
             fail_requests(worker, "b:1")
-            durations[#durations + 1] = runtime.ready[2].until_when - clock.at
-            clock.at = runtime.ready[2].until_when - 0.01
+            durations[#durations + 1] = runtime.ready[2].ejected_until - clock.at
+            clock.at = runtime.ready[2].ejected_until - 0.01
             runtime:look()
             assert.same({ "a:1", "c:1", "d:1" }, unblocked(runtime))
             clock.at = clock.at + 0.02
@@ -119,7 +119,7 @@ describe("peers", function()
         -- After a long healthy time, the back-off starts from its base value again.
         clock.at = clock.at + 400
         fail_requests(worker, "b:1")
-        assert.equal(5, runtime.ready[2].until_when - clock.at)
+        assert.equal(5, runtime.ready[2].ejected_until - clock.at)
     end)
 
     for _, jump in ipairs({ -7 * 86400, -3600, 3600, 80000 }) do
@@ -143,12 +143,12 @@ describe("peers", function()
             assert.same({}, used_upstreams(new_worker()))
             -- The number of recent ejections survives the jump, and still expires on time.
             fail_requests(worker, "b:1")
-            assert.equal(10, runtime.ready[2].until_when - clock.at)
+            assert.equal(10, runtime.ready[2].ejected_until - clock.at)
             clock.jumped = clock.jumped + jump
             clock.at = clock.at + 400
             runtime:look()
             fail_requests(worker, "b:1")
-            assert.equal(5, runtime.ready[2].until_when - clock.at)
+            assert.equal(5, runtime.ready[2].ejected_until - clock.at)
         end)
     end
 
