@@ -30,12 +30,12 @@ function _M.new(options)
     local previous = options.previous
     return setmetatable({
         kind = options.kind, jar = options.jar, key = options.key, random = options.random,
-        change = options.cookie.changeOnFailure,
+        change_on_failure = options.cookie.changeOnFailure,
         ring = ring.new(options.ready, options.draining, previous and previous.ring, options.crc32),
         crc32 = options.crc32,
         -- The inputs of ketama_ring(): its peers, and an earlier ring whose points it may reuse.
-        serving = #options.ready > 0 and options.ready or options.draining,
-        ketama_before = previous and (previous.ketama or previous.ketama_before),
+        ketama_peers = #options.ready > 0 and options.ready or options.draining,
+        previous_ketama = previous and (previous.ketama or previous.previous_ketama),
     }, mt)
 end
 
@@ -43,8 +43,8 @@ end
 -- It has twenty times as many points as the normal ring, so it is only built on first use.
 local function ketama_ring(self)
     if not self.ketama then
-        self.ketama = ring.new(self.serving, NO_PEERS, self.ketama_before, self.crc32, true)
-        self.ketama_before = nil
+        self.ketama = ring.new(self.ketama_peers, NO_PEERS, self.previous_ketama, self.crc32, true)
+        self.previous_ketama = nil
     end
     return self.ketama
 end
@@ -62,7 +62,7 @@ local function new_session(self, ctx)
     local random, session_ring = self.random, self.jar.compatible and ketama_ring(self) or self.ring
     for _ = 1, MAX_KEY_ATTEMPTS do
         local key = format("%08x%08x", random() * UINT32_RANGE, random() * UINT32_RANGE)
-        local peer = session_ring:home(key, ctx)
+        local peer = session_ring:available_owner(key, ctx)
         if peer then
             self.jar:send(key)
             return peer
@@ -76,8 +76,8 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
     local key, is_ingress_nginx_format = self.jar:read()
     local session_ring = is_ingress_nginx_format and ketama_ring(self) or self.ring
     local peer
-    if key and not (self.change and owner_has_failed(session_ring, key, ctx)) then
-        peer = session_ring:keep(key, ctx) -- the key's owner, or a substitute while the owner is unavailable
+    if key and not (self.change_on_failure and owner_has_failed(session_ring, key, ctx)) then
+        peer = session_ring:pick_for_session(key, ctx) -- the key's owner, or a substitute while the owner is unavailable
     else
         peer = new_session(self, ctx)
     end

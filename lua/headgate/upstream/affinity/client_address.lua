@@ -38,11 +38,11 @@ function _M.new(options)
         kind = options.kind, key = options.key, get = options.get, now = options.now, dict = options.dict, peers = {},
         -- A binding's key is this prefix followed by the client IP, so each upstream has its own bindings.
         group = options.group, prefix = format("%08x", options.crc32(options.id)),
-        refresh = max(1, floor(options.timeout / REFRESHES_PER_TIMEOUT)),
+        refresh_seconds = max(1, floor(options.timeout / REFRESHES_PER_TIMEOUT)),
         ring = options.ring or ring.new(options.ready, options.draining, previous and previous.ring, options.crc32),
     }
     -- The client's last request may be up to one refresh interval later than the last write, so add that interval.
-    self.ttl = options.timeout + self.refresh
+    self.ttl = options.timeout + self.refresh_seconds
     for _, list in ipairs({ options.ready, options.draining }) do
         for _, peer in ipairs(list) do
             self.peers[peer.address] = peer
@@ -80,7 +80,7 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
     local key = self.prefix .. client_ip
     local bound_peer, written_at = find_binding(self, key, now)
     if bound_peer then
-        if now - written_at >= self.refresh then
+        if now - written_at >= self.refresh_seconds then
             bind_and_replicate(self, key, bound_peer, now)
         end
         -- Use the bound peer unless it is ejected, down or at its concurrency limit, or has already failed this request.
@@ -89,7 +89,7 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
         end
     end
     -- The client is new, or its peer is unavailable. Hash the client IP, and use the load-balancing algorithm as the last resort.
-    local peer = self.ring:settle(client_ip, ctx)
+    local peer = self.ring:pick_ready(client_ip, ctx)
     if not peer then
         return hashed.pick(self, upstream, ctx, pick_by_algorithm)
     end

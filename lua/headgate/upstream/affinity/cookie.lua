@@ -50,11 +50,11 @@ end
 
 --- Return the suffix that ingress-nginx appends to the cookie values of this upstream.
 local function ingress_nginx_suffix(self)
-    if not self.ending then
+    if not self.cached_suffix then
         local md5, backend = self.ngx.md5, self:backend()
-        self.ending = "|" .. md5(md5(backend) .. backend)
+        self.cached_suffix = "|" .. md5(md5(backend) .. backend)
     end
-    return self.ending
+    return self.cached_suffix
 end
 
 --- Report whether a cookie value is in ingress-nginx's format and belongs to this upstream.

@@ -22,7 +22,7 @@ function _M.new(options)
     local ngx, secret, previous = options.ngx, options.cookie.key or options.id, options.previous
     local backend = options.jar:backend() -- ingress-nginx's name for the upstream
     return setmetatable({
-        kind = options.kind, jar = options.jar, key = options.key, change = options.cookie.changeOnFailure,
+        kind = options.kind, jar = options.jar, key = options.key, change_on_failure = options.cookie.changeOnFailure,
         secret = secret, ready = options.ready, draining = options.draining,
         -- A directory caches the hashes, so keep the previous one unless the secret has changed.
         directory = previous and previous.secret == secret and previous.directory
@@ -70,7 +70,7 @@ function _M:pick_for(bound_peer, upstream, ctx, pick_by_algorithm)
     end
     local peer = hashed.pick(self, upstream, ctx, pick_by_algorithm)
     -- An existing session is only moved with changeOnFailure, and never because its peer is merely at its concurrency limit.
-    if peer and (not bound_peer or self.change and not bound_peer.full) then
+    if peer and (not bound_peer or self.change_on_failure and not bound_peer.full) then
         self:bind(peer)
     end
     return peer

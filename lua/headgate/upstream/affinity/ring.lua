@@ -40,7 +40,7 @@ function _M.new(ready, draining, previous, crc32, ketama)
     if not next(self.leaving) then
         self.staying = self.all
     else
-        self.before = previous and previous.staying -- ready_ring() may reuse its points
+        self.previous_staying = previous and previous.staying -- ready_ring() may reuse its points
     end
     return setmetatable(self, mt)
 end
@@ -48,8 +48,8 @@ end
 --- The ring of the ready peers, which is built at its first use.
 local function ready_ring(self)
     if not self.staying then
-        self.staying = chash.new(self.ready, self.before, self.crc32, self.ketama)
-        self.before = nil
+        self.staying = chash.new(self.ready, self.previous_staying, self.crc32, self.ketama)
+        self.previous_staying = nil
     end
     return self.staying
 end
@@ -63,7 +63,7 @@ end
 
 --- Pick the peer for an existing session: the key's owner if it is available, or else a substitute, preferably one that is not draining.
 -- @treturn table|nil nil if no peer is available
-function _M:keep(key, ctx)
+function _M:pick_for_session(key, ctx)
     local owner = self.all:owner(key)
     -- resumable() also accepts an owner that is only briefly unresponsive, which winner() would skip.
     if owner and resumable(owner, ctx.tried) then
@@ -79,13 +79,13 @@ end
 
 --- Pick a ready peer for a new session.
 -- @treturn table|nil nil if no ready peer is available
-function _M:settle(key, ctx)
+function _M:pick_ready(key, ctx)
     return ready_ring(self):winner(key, ctx)
 end
 
 --- The owner of a new key, if it is available and not draining.
 -- @treturn table|nil
-function _M:home(key, ctx)
+function _M:available_owner(key, ctx)
     local peer = self.all:winner(key, ctx)
     if peer and not self.leaving[peer.address] and self.all:owner(key) == peer then
         return peer

@@ -22,7 +22,7 @@ function _M.new(peers, previous, options)
     return setmetatable({
         peers = peers, random = options.random,
         ring = chash.new(peers, previous and previous.ring, options.hash, options.ketama, sticky),
-        draws = weighted_random.new(peers, nil, options),
+        random_picker = weighted_random.new(peers, nil, options),
         subset = subset,
     }, mt)
 end
@@ -32,7 +32,7 @@ function _M:pick(ctx)
     local key, subset = ctx.key, self.subset
     -- If the subset contains all peers, hashing is unnecessary.
     if not key or subset > 1 and subset == #self.peers then
-        return self.draws:pick(ctx)
+        return self.random_picker:pick(ctx)
     end
     if subset > 1 then
         return self.ring:ranked(key, ctx, self.random(subset)) -- the key's first, second, … choice, at random

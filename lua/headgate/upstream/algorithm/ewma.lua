@@ -27,9 +27,9 @@ end
 local function mean(self, peers, now)
     local sum, count = 0, 0
     for _, peer in ipairs(peers) do
-        local value = self.value[peer.address]
+        local value = self.averages[peer.address]
         if value then
-            sum, count = sum + decayed(value, self.touched[peer.address], now), count + 1
+            sum, count = sum + decayed(value, self.updated_at[peer.address], now), count + 1
         end
     end
     return count > 0 and sum / count or 0
@@ -39,27 +39,27 @@ end
 -- options.load(peer) returns the number of requests in flight to a peer, and options.now() returns seconds.
 function _M.new(peers, previous, options)
     local self = {
-        peers = peers, draws = weighted_random.new(peers, nil, options),
+        peers = peers, random_picker = weighted_random.new(peers, nil, options),
         load = options.load, now = options.now,
-        value = {}, touched = {}, -- by the peer's address
+        averages = {}, updated_at = {}, -- by the peer's address
         -- The longest recent response time of a successful request, and when it was measured.
         slowest = previous and previous.slowest or 0,
         slowest_at = previous and previous.slowest_at or 0,
     }
     local now, total_weight = options.now(), 0
-    local previous_averages = previous and previous.value or {}
+    local previous_averages = previous and previous.averages or {}
     for _, peer in ipairs(peers) do
         local address = peer.address
         total_weight = total_weight + peer.weight
         if previous_averages[address] then
-            self.value[address], self.touched[address] = previous_averages[address], previous.touched[address]
+            self.averages[address], self.updated_at[address] = previous_averages[address], previous.updated_at[address]
         end
     end
     self.mean_weight = total_weight / #peers
     local initial_average = mean(self, peers, now)
     for _, peer in ipairs(peers) do
-        if not self.value[peer.address] then
-            self.value[peer.address], self.touched[peer.address] = initial_average, now
+        if not self.averages[peer.address] then
+            self.averages[peer.address], self.updated_at[peer.address] = initial_average, now
         end
     end
     return setmetatable(self, mt)
@@ -69,8 +69,8 @@ end
 -- @tparam table peer
 -- @treturn number seconds; 0 for one that is not known
 function _M:average(peer)
-    local value = self.value[peer.address]
-    return value and decayed(value, self.touched[peer.address], self.now()) or 0
+    local value = self.averages[peer.address]
+    return value and decayed(value, self.updated_at[peer.address], self.now()) or 0
 end
 
 --- Return the cost of using a peer. Its requests in flight are scaled by its weight. During slow start, they are also scaled by
@@ -86,7 +86,7 @@ end
 -- @tparam boolean|nil failed true if the peer did not respond, or responded with an error
 function _M:observe(peer, seconds, failed)
     local address = peer.address
-    local value, now = self.value[address], self.now()
+    local value, now = self.averages[address], self.now()
     if not value then
         return -- the peer was removed while the request was in flight
     end
@@ -98,16 +98,16 @@ function _M:observe(peer, seconds, failed)
         self.slowest, self.slowest_at = seconds, now
     end
     -- The longer ago the last update was, the less the old average counts.
-    local idle = max(now - self.touched[address], 0)
+    local idle = max(now - self.updated_at[address], 0)
     local old_fraction = exp(-idle / DECAY_SECONDS)
-    self.value[address] = value * old_fraction + seconds * (1 - old_fraction)
-    self.touched[address] = now
+    self.averages[address] = value * old_fraction + seconds * (1 - old_fraction)
+    self.updated_at[address] = now
 end
 
 function _M:pick(ctx)
-    local draws = self.draws
-    local first = draws:pick(ctx)
-    local second = first and draws:challenger(ctx, first) -- another random peer, or nil
+    local random_picker = self.random_picker
+    local first = random_picker:pick(ctx)
+    local second = first and random_picker:challenger(ctx, first) -- another random peer, or nil
     if second and cost(self, second) < cost(self, first) then
         return second
     end

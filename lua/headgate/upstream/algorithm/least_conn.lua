@@ -16,15 +16,15 @@ function _M.new(peers, previous, options)
     local self = {
         peers = peers, load = options.load,
         weighted = false, -- whether the peers' weights differ
-        turn = {}, -- each peer's accumulated weight in the round robin, by address
-        values = {}, -- a scratch list for pick_weighted()
+        balances = {}, -- each peer's accumulated weight in the round robin, by address
+        scores = {}, -- a scratch list for pick_weighted()
     }
-    local previous_balances = previous and previous.turn or {}
+    local previous_balances = previous and previous.balances or {}
     for _, peer in ipairs(peers) do
         self.weighted = self.weighted or peer.weight ~= peers[1].weight
-        self.turn[peer.address] = previous_balances[peer.address] or 0
+        self.balances[peer.address] = previous_balances[peer.address] or 0
     end
-    self.draws = weighted_random.new(peers, nil, options)
+    self.random_picker = weighted_random.new(peers, nil, options)
     -- The next scan begins after this index. It starts at random, so that the workers do not all begin with the same peer.
     self.last = options.random(#peers) - 1
     return setmetatable(self, mt)
@@ -65,7 +65,7 @@ end
 
 -- Scan the next `width` peers. Among those with the lowest score, choose by smooth weighted round robin.
 local function pick_weighted(self, ctx, width)
-    local peers, n, from, scores = self.peers, #self.peers, self.last, self.values
+    local peers, n, from, scores = self.peers, #self.peers, self.last, self.scores
     -- First pass: compute the scores, and find the lowest.
     local min_score
     for i = 1, width do
@@ -76,7 +76,7 @@ local function pick_weighted(self, ctx, width)
         end
     end
     -- Second pass: each peer with that score adds its weight to its balance. The highest balance wins, and pays the sum of the weights.
-    local balances, total, best = self.turn, 0, nil
+    local balances, total, best = self.balances, 0, nil
     for i = 1, width do
         if min_score and scores[i] == min_score then
             local peer = peers[(from + i - 1) % n + 1]
@@ -108,7 +108,7 @@ function _M:pick(ctx)
     local best = n > WINDOW and scan(self, ctx, WINDOW) or scan(self, ctx, n)
     if self.saw_slow_start then
         -- Under light load a peer in slow start never wins, so it gets its share by a random draw.
-        local drawn = self.draws:pick(ctx)
+        local drawn = self.random_picker:pick(ctx)
         if drawn and drawn.share and self.load(drawn) == 0 then
             return drawn
         end

@@ -9,15 +9,15 @@ local mt = { __index = _M }
 -- Create the algorithm for a list of peers. options.load(peer) returns the number of requests in flight to a peer.
 function _M.new(peers, _, options)
     return setmetatable({
-        peers = peers, draws = weighted_random.new(peers, nil, options), load = options.load,
+        peers = peers, random_picker = weighted_random.new(peers, nil, options), load = options.load,
     }, mt)
 end
 
 -- Return a peer, or nil if none is available. ctx says which peers the request may use.
 function _M:pick(ctx)
-    local draws, load = self.draws, self.load
-    local first = draws:pick(ctx)
-    local second = first and draws:challenger(ctx, first) -- another random peer, or nil
+    local random_picker, load = self.random_picker, self.load
+    local first = random_picker:pick(ctx)
+    local second = first and random_picker:challenger(ctx, first) -- another random peer, or nil
     if not second then
         return first
     end

@@ -1,5 +1,5 @@
 --- The default load-balancing algorithm: smooth weighted round robin, as in nginx. For peers (endpoints) a, b and c with the
--- weights 5, 1 and 1, the picks are a a b a c a a. Each pick adds every peer's weight to its balance (self.current), chooses the
+-- weights 5, 1 and 1, the picks are a a b a c a a. Each pick adds every peer's weight to its balance (self.balances), chooses the
 -- highest balance, and subtracts the total weight from it. Balances are stored by address, so they survive a change of the peers.
 
 -- eligible(peer, ctx) is false if the peer is ejected, down or at its limit, or has already failed the current request.
@@ -45,16 +45,16 @@ function _M.new(peers, previous, options)
         self.random = options.random
     end
     if weighted then
-        local previous_balances = previous and previous.current or {}
+        local previous_balances = previous and previous.balances or {}
         -- Scale the balances: if the total weight falls from 100 to 10, a debt of 50 becomes 5.
         local scale = previous and previous.total and total / previous.total or 0
-        self.weighted, self.total, self.current = true, total, {}
+        self.weighted, self.total, self.balances = true, total, {}
         for _, peer in ipairs(peers) do
-            self.current[peer.address] = (previous_balances[peer.address] or 0) * scale
+            self.balances[peer.address] = (previous_balances[peer.address] or 0) * scale
         end
     end
     if weighted and #peers > MAX_WEIGHTED then
-        self.draws = weighted_random.new(peers, nil, options)
+        self.random_picker = weighted_random.new(peers, nil, options)
     end
     return setmetatable(self, mt)
 end
@@ -75,7 +75,7 @@ local function pick_unweighted(self, ctx, ignore_slow_start)
 end
 
 local function pick_weighted(self, ctx)
-    local peers, balances, total, best = self.peers, self.current, 0, nil
+    local peers, balances, total, best = self.peers, self.balances, 0, nil
     for i = 1, #peers do
         local peer = peers[i]
         if eligible(peer, ctx) then
@@ -94,8 +94,8 @@ local function pick_weighted(self, ctx)
 end
 
 function _M:pick(ctx)
-    if self.draws then
-        return self.draws:pick(ctx)
+    if self.random_picker then
+        return self.random_picker:pick(ctx)
     end
     if self.weighted then
         return pick_weighted(self, ctx)

@@ -38,7 +38,7 @@ local function begin_session(self, cluster, ctx)
     local ring = ring_of(cluster, self.crc32, self.jar.compatible)
     for _ = 1, NEW_KEYS do
         local key = random_key(self, cluster)
-        local peer = ring:home(key, ctx)
+        local peer = ring:available_owner(key, ctx)
         if peer then
             self.jar:send(key)
             return peer
@@ -46,7 +46,7 @@ local function begin_session(self, cluster, ctx)
     end
     -- No key has hashed to an available peer. Use a substitute peer, so that the cluster still gets its share of new sessions.
     local key = random_key(self, cluster)
-    local peer = ring:settle(key, ctx)
+    local peer = ring:pick_ready(key, ctx)
     if peer then
         self.jar:send(key)
     end
@@ -61,7 +61,7 @@ end
 function _M.new(options)
     local self = setmetatable({
         kind = options.kind, jar = options.jar, key = options.key, random = options.random, crc32 = options.crc32,
-        choice = options.choice, change = options.cookie.changeOnFailure, tags = {}, by_tag = {},
+        choice = options.choice, change_on_failure = options.cookie.changeOnFailure, tags = {}, by_tag = {},
     }, mt)
     for _, cluster in ipairs(options.clusters) do
         local hash = directory.hash(options.ngx, options.cookie.key or options.id, "cluster " .. cluster.name)
@@ -69,7 +69,7 @@ function _M.new(options)
         self.tags[cluster] = tag
         self.by_tag[tag] = cluster
         if cluster.name == options.first and cluster.in_use then
-            self.of_untagged = cluster
+            self.untagged_cluster = cluster
         end
     end
     -- The callback for choice:search(). It is created here, so that requests need not create a closure.
@@ -97,7 +97,7 @@ end
 local function resume_session(self, ctx)
     local key, is_ingress_nginx_format = self.jar:read()
     local tagged_cluster = key and self.by_tag[key:sub(1, TAG_LENGTH)]
-    local cluster = tagged_cluster or key and self.of_untagged
+    local cluster = tagged_cluster or key and self.untagged_cluster
     -- The session is unusable if its cluster is unknown or empty, or if the request must use another cluster.
     if not cluster or cluster.size == 0 or ctx.cluster and ctx.cluster ~= cluster then
         return nil
@@ -105,13 +105,13 @@ local function resume_session(self, ctx)
     local ring = ring_of(cluster, self.crc32, is_ingress_nginx_format)
     local owner = ring:owner(key)
     local failed = not resumable(owner, ctx.tried) and not owner.full
-    local keep_cookie = owner.full or resumable(owner) and not self.change
+    local keep_cookie = owner.full or resumable(owner) and not self.change_on_failure
     -- Normally another peer of the same cluster stands in for a failed one. The cluster is chosen anew instead with changeOnFailure,
     -- if the cluster has weight 0, or if several tries of this request have already failed in it.
-    if failed and (self.change or not cluster.in_use or self.choice:suspects(cluster, ctx)) then
+    if failed and (self.change_on_failure or not cluster.in_use or self.choice:suspects(cluster, ctx)) then
         return nil, keep_cookie
     end
-    local peer = ring:keep(key, ctx)
+    local peer = ring:pick_for_session(key, ctx)
     if peer == owner and not tagged_cluster then
         send_tagged_key(self, owner)
     end

@@ -39,7 +39,7 @@ local function pick_by_client_ip(self, upstream, ctx, pick_by_algorithm)
         return client_address.pick(self, upstream, ctx, pick_by_algorithm)
     end
     ctx.any = false -- do not pick blocked peers, such as ejected ones
-    return self.ring:settle(self.get("binary_remote_addr"), ctx) or pick_by_algorithm(upstream, ctx)
+    return self.ring:pick_ready(self.get("binary_remote_addr"), ctx) or pick_by_algorithm(upstream, ctx)
 end
 
 local function new_client_ip(options)
@@ -49,7 +49,7 @@ local function new_client_ip(options)
     end
     -- Replace the hash ring of all peers: a new client first gets a cluster, and then a peer from that cluster's ring.
     options.ring = {
-        settle = function(_, address, ctx) return choice:search(ctx, address, pick_in_cluster) end,
+        pick_ready = function(_, address, ctx) return choice:search(ctx, address, pick_in_cluster) end,
     }
     local self = client_address.new(options)
     self.pick = pick_by_client_ip

@@ -23,7 +23,7 @@ function _M.new(now)
         leases = {}, -- the set of all leases
         newest = {}, -- the current lease for each pair of an owner and an upstream
         turn = 0, -- grows with each lease, so that new leases are spread over the pools
-        swept = now(),
+        swept_at = now(),
     }, mt)
 end
 
@@ -62,11 +62,11 @@ end
 local function sweep(self)
     for lease in pairs(self.leases) do
         -- Always drop a lease without a pool, so that the next request looks for a free pool again.
-        if not lease.pool or lease.busy == 0 and self.swept - lease.used > IDLE_SECONDS then
+        if not lease.pool or lease.active_requests == 0 and self.swept_at - lease.last_used_at > IDLE_SECONDS then
             drop_lease(self, lease)
         end
     end
-    self.swept = self.now()
+    self.swept_at = self.now()
 end
 
 local function every_peer(runtime, predicate)
@@ -85,7 +85,7 @@ local function new_lease(self, key, owner, runtime)
     local previous = self.newest[key]
     local lease = {
         key = key, owner = owner, ready = runtime.ready, draining = runtime.draining,
-        addresses = {}, busy = 0, name = "headgate_https_unkept", -- the pool without keepalive, unless one is found below
+        addresses = {}, active_requests = 0, name = "headgate_https_unkept", -- the pool without keepalive, unless one is found below
     }
     self.turn = self.turn + 1
     -- Prefer the pool of the previous lease, which may still have idle connections for this owner.
@@ -107,7 +107,7 @@ end
 -- @tparam table runtime the upstream's state, with its id and its ready and draining endpoints
 -- @treturn table a lease, whose `name` is the name of the pool
 function _M:take(owner, runtime)
-    if self.now() - self.swept > SWEEP_SECONDS then
+    if self.now() - self.swept_at > SWEEP_SECONDS then
         sweep(self)
     end
     local key = owner .. runtime.id
@@ -116,13 +116,13 @@ function _M:take(owner, runtime)
     if not lease or lease.ready ~= runtime.ready or lease.draining ~= runtime.draining then
         lease = new_lease(self, key, owner, runtime)
     end
-    lease.busy = lease.busy + 1
+    lease.active_requests = lease.active_requests + 1
     return lease
 end
 
 --- Return a lease when its request has ended.
 function _M:release(lease)
-    lease.busy, lease.used = lease.busy - 1, self.now()
+    lease.active_requests, lease.last_used_at = lease.active_requests - 1, self.now()
 end
 
 return _M
