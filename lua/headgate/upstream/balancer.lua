@@ -321,7 +321,7 @@ end
 -- @treturn table the set of tried addresses
 -- @treturn string|nil the address of the last try
 -- @treturn number the number of tries
-function _M.tried(upstream_addr)
+function _M.parse_tried_addresses(upstream_addr)
     local tried, last, n = {}, nil, 0
     for address in gmatch(upstream_addr or "", "[^%s,]+") do
         if address ~= ":" then
@@ -343,7 +343,7 @@ end
 --- Parse $upstream_bytes_sent, such as "0, 120 : ".
 -- @treturn number how many tries sent nothing
 -- @treturn boolean whether the last try sent nothing
-function _M.unsent(bytes)
+function _M.count_unsent_tries(bytes)
     local count, last_was_unsent = 0, nil
     for sent in gmatch(bytes or "", "%d+") do
         last_was_unsent = sent == "0"
@@ -516,7 +516,7 @@ function _M.new(deps)
     --   last_dropped  the result of was_dropped()
     --   must_give_up  true if the backend policy forbids another try
     local function retry(upstream, failure, status, last_dropped, must_give_up)
-        local runtime, tried, last_address, tries = upstream.runtime, _M.tried(get("upstream_addr"))
+        local runtime, tried, last_address, tries = upstream.runtime, _M.parse_tried_addresses(get("upstream_addr"))
         local dropped = ngx.ctx.headgate_dropped or NO_DROPPED_TRIES
         -- Record the failure, which may eject the peer. For a dropped try, pass no address, because the peer is not at fault.
         local mark = runtime:failed(not last_dropped and last_address or nil, status,
@@ -526,7 +526,7 @@ function _M.new(deps)
         end
         local policy = policy_of(runtime)
         local out_of_time = policy.total and _M.spent(get("upstream_response_time")) >= policy.total
-        local unsent, last_unsent = _M.unsent(get("upstream_bytes_sent"))
+        local unsent, last_unsent = _M.count_unsent_tries(get("upstream_bytes_sent"))
         -- Some requests must not be repeated after a read timeout. The pod has the request and may still be working on it, unless the
         -- pod is known to be gone.
         if status == GATEWAY_TIMEOUT and not last_unsent and deps.timeout_is_final

@@ -17,7 +17,7 @@ local CALL_HEADER = "x-headgate-call"
 --- Add the headers that tell the internal server where to forward the call. The request head that is being written
 -- must not contain another X-Headgate-Call header.
 -- @tparam table backend the call's destination, which must have a profile
-function _M.direct(backend)
+function _M.add_routing_headers(backend)
     head.add("X-Headgate-Call", ("%s,%s,%s,%s"):format(backend.profile, backend.http2 and "h2" or "",
         backend.tls or "", backend.upstream))
     head.add("TE", "trailers") -- gRPC servers require this header
@@ -42,7 +42,7 @@ function _M.request(backend, method, target, headers)
         end
     end
     if backend.profile then
-        _M.direct(backend)
+        _M.add_routing_headers(backend)
     end
     return {
         method = method, host = host, head = head.finish(),

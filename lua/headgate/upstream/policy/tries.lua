@@ -160,7 +160,7 @@ function _M.new(deps)
     end
 
     local function request_was_sent()
-        local _, last_try_unsent = balancer.unsent(get("upstream_bytes_sent"))
+        local _, last_try_unsent = balancer.count_unsent_tries(get("upstream_bytes_sent"))
         return not last_try_unsent
     end
 
