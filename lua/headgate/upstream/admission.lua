@@ -70,7 +70,7 @@ local function capacity(self)
         return limit
     end
     local runtime = self.runtime
-    runtime:look() -- applies the ejections that other workers have published
+    runtime:sync_health() -- applies the ejections that other workers have published
     -- runtime.open is the number of peers that accept new requests. load_of_unavailable() counts the requests in flight to all other
     -- peers. It is added because total_in_flight() includes those requests.
     return min(limit, self.per_peer * max(1, runtime.open) + runtime:load_of_unavailable())

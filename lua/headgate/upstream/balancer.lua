@@ -14,7 +14,7 @@
 --   limited             true if there is a concurrency limit per peer
 --   tracked             true if the requests in flight are counted per peer
 --   policies            true if requests may have their own timeouts and retries
---   look()              applies the ejections (temporary removals of failing peers) that other workers have published
+--   sync_health()              applies the ejections (temporary removals of failing peers) that other workers have published
 --   enter(peer)         counts a request to a peer, or returns false if the peer is at its limit; leave(peer) undoes it
 --   began()             counts a new request, and returns whether the retry budget promises it a retry
 --   may_retry()         returns whether the retry budget promises one more retry
@@ -262,13 +262,13 @@ end
 -- find them full, although there is capacity: admission.lua has checked that before.
 local function acquire_peer(upstream, ctx)
     local runtime = upstream.runtime
-    runtime:look()
+    runtime:sync_health()
     local peer = try_acquire_peer(upstream, ctx)
     if peer or not runtime.limited then
         return peer
     end
     for _ = 2, MAX_ACQUIRE_ROUNDS do
-        runtime:look()
+        runtime:sync_health()
         peer = try_acquire_peer(upstream, ctx)
         if peer then
             return peer

@@ -247,7 +247,7 @@ end
 -- @return the response; or nil, an error, and whether another try may follow
 local function try_one_peer(deps, call, upstream)
     local runtime = upstream.runtime -- the health of the upstream's peers; see runtime.lua
-    runtime:look() -- applies the ejections that other workers have published
+    runtime:sync_health() -- applies the ejections that other workers have published
     local peer = pick(upstream, call)
     if not peer then
         return nil, nil, false

@@ -217,7 +217,7 @@ local function check_suspect(self, runtime, work, peer, target)
         return
     end
     local result, other_responded = probe_suspect(self, runtime, peer, target)
-    runtime:look() -- applies the ejections that other workers have published during the probe
+    runtime:sync_health() -- applies the ejections that other workers have published during the probe
     if result == "timeout" then
         registry.dict:safe_set("hung/" .. key, registry.now(), VERDICT_SECONDS)
         if other_responded and not peer.gone then
@@ -230,7 +230,7 @@ local function check_suspect(self, runtime, work, peer, target)
         -- The peer has recovered. Reset its failures, let its ejection end now, and apply that end in this worker.
         registry.ejections:success(key)
         runtime:set_silence(peer, registry.now(), peer.silence)
-        runtime:look()
+        runtime:sync_health()
     end
     -- While the peer is ejected for hanging, tick() schedules further checks.
     work.hung[peer] = peer.silence and target
