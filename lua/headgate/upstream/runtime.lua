@@ -291,7 +291,7 @@ function runtime:advance_temporary_states()
 end
 
 --- Call this before a pick, to apply the ejections of other workers. Usually it costs one read.
-function runtime:look()
+function runtime:sync_health()
     local registry = self.registry
     -- Compare the number of the latest event of all workers with the last one that this worker has read.
     if registry.counters:events() ~= registry.ejections.seen then

@@ -100,7 +100,7 @@ describe("memory", function()
         return retained_bytes_per_call(function(i)
             local loaded = assert(upstreams:get("shop/s" .. i .. "/80", 1))
             -- Serve one request, so that the upstream allocates its runtime state.
-            loaded.runtime:look()
+            loaded.runtime:sync_health()
             assert(loaded.runtime:began())
             assert(balancer.pick(loaded, {}))
             peer_registry:finished("shop/s" .. i .. "/80", 200, function() end)

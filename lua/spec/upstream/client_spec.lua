@@ -27,7 +27,7 @@ describe("the client", function()
         local response, err = client.new({
             tcp = function() return socket end, now = function() return 0 end,
         })({
-            runtime = { look = noop, answered = noop, limited = true },
+            runtime = { sync_health = noop, answered = noop, limited = true },
             ready = { pick = function(_, ctx) return not ctx.tried and peer end },
         }, { method = "GET", head = {}, timeout = 1, keepalive = KEEPALIVE, wanted = wanted })
         return response or err, kept_alive

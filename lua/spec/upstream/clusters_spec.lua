@@ -67,7 +67,7 @@ local function new_gateway(settings, random)
         var.http_headgate_cluster = client.header
         var.uri = client.uri
         ngx.ctx = {}
-        gateway.upstream.runtime:look()
+        gateway.upstream.runtime:sync_health()
         local peer = gateway.upstream.affinity:pick(gateway.upstream, { tried = tried }, balancer.pick)
         client.cookie = (var.headgate_cookie or ""):match("^s=([^;]+)") or client.cookie
         return peer and peer.address, peer

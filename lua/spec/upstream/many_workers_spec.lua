@@ -50,7 +50,7 @@ for _, workers in ipairs({ 1, 64 }) do
             for i = 1, 1000 do
                 proxy.clock.at = proxy.clock.at + 0.01
                 local runtime = proxy.any()
-                runtime:look()
+                runtime:sync_health()
                 if runtime:began() and i % nth == 0 then
                     local allowed = runtime:retry()
                     made = made + (allowed and 1 or 0)

@@ -53,7 +53,7 @@ end
 
 --- Summarize the upstream. `panic` means that ejections are being ignored, because too many peers are ejected.
 function runtime:describe()
-    self:look() -- apply the latest ejections of other workers
+    self:sync_health() -- apply the latest ejections of other workers
     local down, ejected, in_flight = 0, 0, nil
     for _, peers in ipairs({ self.ready, self.draining }) do
         for _, peer in ipairs(peers) do
