@@ -2,7 +2,7 @@
 --
 --   worker:runtime(id, config)        applies an upstream's configuration, and returns the worker's state for that upstream
 --   worker:finished(id, status, get)  reports the end of a request, whose nginx variables `get` reads
---   runtime:look()                    applies the changes that other workers and the passing of time have caused
+--   runtime:sync_health()                    applies the changes that other workers and the passing of time have caused
 --   runtime:enter(peer)               counts a request in flight to a peer
 --   runtime:failed(address, status, header_time, mark)  reports a failed try before a retry
 --   unblocked(runtime)                lists the addresses of the peers that may be picked
@@ -75,7 +75,7 @@ describe("peers", function()
         assert.same({ "a:1", "b:1", "c:1", "d:1" }, unblocked(runtime))
         fail_requests(worker1, "b:1", 1)
         assert.same({ "a:1", "c:1", "d:1" }, unblocked(runtime))
-        other:look()
+        other:sync_health()
         assert.same({ "a:1", "c:1", "d:1" }, unblocked(other))
         -- A worker that loads the upstream only now also sees the ejection.
         assert.same({ "a:1", "c:1", "d:1" }, unblocked(new_worker():runtime("u", FOUR_PEERS)))
@@ -106,10 +106,10 @@ describe("peers", function()
             fail_requests(worker, "b:1")
             durations[#durations + 1] = runtime.ready[2].ejected_until - clock.at
             clock.at = runtime.ready[2].ejected_until - 0.01
-            runtime:look()
+            runtime:sync_health()
             assert.same({ "a:1", "c:1", "d:1" }, unblocked(runtime))
             clock.at = clock.at + 0.02
-            runtime:look()
+            runtime:sync_health()
             other:sweep(nil, function() end)
             assert.equal(4, #unblocked(runtime))
         end
@@ -133,10 +133,10 @@ describe("peers", function()
             assert.same({ "a:1", "c:1", "d:1" }, unblocked(later:runtime("u", FOUR_PEERS)))
             assert.same({ 1, 0 }, { later.ejections:history("u|b:1") })
             clock.at = clock.at + 4.9
-            runtime:look()
+            runtime:sync_health()
             assert.equal(3, #unblocked(runtime))
             clock.at = clock.at + 0.2
-            runtime:look()
+            runtime:sync_health()
             assert.equal(4, #unblocked(runtime))
             assert.equal(4, #unblocked(new_worker():runtime("u", FOUR_PEERS)))
             assert.is_nil(worker.ejections:ejected("u|b:1"))
@@ -146,7 +146,7 @@ describe("peers", function()
             assert.equal(10, runtime.ready[2].ejected_until - clock.at)
             clock.jumped = clock.jumped + jump
             clock.at = clock.at + 400
-            runtime:look()
+            runtime:sync_health()
             fail_requests(worker, "b:1")
             assert.equal(5, runtime.ready[2].ejected_until - clock.at)
         end)
@@ -275,7 +275,7 @@ describe("peers", function()
         proxy.dict.full = true
         fail_requests(worker, "a:1", 1)
         other:runtime("u", FOUR_PEERS)
-        other_runtime:look()
+        other_runtime:sync_health()
         assert.equal(3, #unblocked(runtime))
         assert.equal(4, #unblocked(other_runtime))
     end)
@@ -294,7 +294,7 @@ describe("peers", function()
         for i = 1, 300 do
             worker1:finished("x" .. i, 502, failed_at("a:1"))
         end
-        other_runtime:look()
+        other_runtime:sync_health()
         assert.same({ "a:1", "b:1", "c:1" }, unblocked(other_runtime))
     end)
 
@@ -308,19 +308,19 @@ describe("peers", function()
             assert.is_nil(runtime.ready[1].share)
             slow_start.record(proxy.dict, "u", BEFORE_SCALE_UP, AFTER_SCALE_UP, clock.at)
             runtime = worker:runtime("u", AFTER_SCALE_UP)
-            runtime:look()
+            runtime:sync_health()
             local c = runtime.ready[3]
             assert.equal(0.1, c.share)
             clock.at = clock.at + 5
-            runtime:look()
+            runtime:sync_health()
             assert.equal(0.5, c.share)
             assert.equal(0.5, runtime:describe_peer(c, false).share)
             -- Another worker sees the same start, whenever it looks.
             local other = new_worker():runtime("u", AFTER_SCALE_UP)
-            other:look()
+            other:sync_health()
             assert.equal(0.5, other.ready[3].share)
             clock.at = clock.at + 5
-            runtime:look()
+            runtime:sync_health()
             assert.is_nil(c.share)
             assert.is_nil(runtime.ready[1].share)
             assert.is_false(runtime.busy)
@@ -331,7 +331,7 @@ describe("peers", function()
             local runtime = worker:runtime("u", { peers = FOUR_PEERS.peers, slowStartMs = 10000 })
             fail_requests(worker, "b:1")
             clock.at = clock.at + 6
-            runtime:look()
+            runtime:sync_health()
             assert.equal(0.1, runtime.ready[2].share)
         end)
 
@@ -341,7 +341,7 @@ describe("peers", function()
             worker:runtime("u", BEFORE_SCALE_UP)
             slow_start.record(proxy.dict, "u", BEFORE_SCALE_UP, AFTER_SCALE_UP, clock.at)
             local runtime = worker:runtime("u", AFTER_SCALE_UP)
-            runtime:look()
+            runtime:sync_health()
             assert.equal(0.1, runtime.ready[3].share)
         end)
     end)
@@ -417,7 +417,7 @@ describe("peers", function()
             assert.equal(2, worker1.load(runtime.ready[1]))
             -- It ends in the other worker.
             other_runtime:leave(other_runtime.ready[1])
-            runtime:look()
+            runtime:sync_health()
             assert.same({ "a:1", "b:1" }, unblocked(runtime))
         end)
     end)
