@@ -42,7 +42,7 @@ func readClasses(ports fields) model.Classes {
 	return classes
 }
 
-// describeClasses appends a human-readable description of the classes to settings.
+// describeClasses appends a human-readable description of the classes to settings. Settings.Add takes a name, a value and a default value.
 func describeClasses(settings filter.Settings, ports fields) filter.Settings {
 	for _, f := range read[[]fields](ports, fieldClasses) {
 		class := " of class " + read[string](f, fieldName)

@@ -32,6 +32,7 @@ func clientsObject(c *model.IPAllowList) *Object {
 	return newObject(clientsPointer+string(c.ID), j.buf)
 }
 
+// allowList writes the JSON that is described at allowListObject.
 func (j *jsonWriter) clients(c *model.IPAllowList) {
 	j.object(func() {
 		j.field(fieldIPv4).array(2*len(c.IPv4), func(i int) {

@@ -17,7 +17,8 @@ const (
 	fieldClosingExcept = "except"
 )
 
-// encodeClosings writes the closings for the proxy's Lua code. "match" stands for the fields of a path and its conditions:
+// encodeClosings writes the closings for the proxy's Lua code. "match" stands for the path and conditions of the protecting rule,
+// and "except" lists the rules that take precedence over that rule:
 //
 //	"closings": [{match, "host", "port", "except": [{match}], "source"}]
 func encodeClosings(j *jsonWriter, closings []model.Closing) {
@@ -37,7 +38,7 @@ func encodeClosings(j *jsonWriter, closings []model.Closing) {
 				j.field(fieldClosingPort).number(int64(c.Port))
 			}
 			j.field(fieldClosingExcept).array(len(c.Except), func(k int) { j.object(func() { encodeMatch(c.Except[k]) }) })
-			encodeSource(j, c.For)
+			encodeSource(j, c.For) // the object that requires the access check
 		})
 	})
 }

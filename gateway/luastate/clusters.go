@@ -13,7 +13,7 @@ import (
 // Each share gives one cluster's weight and its ready and draining endpoints. "first" names the oldest cluster.
 //
 //	{"shares": [{"name": "blue", "weight": 90, "standby": true, "peers": ["10.0.0.1:80"]}], "first": "blue",
-//	 "testClients": {an IP allow-list, as in clientsObject}}
+//	 "testClients": {an IP allow-list, as in allowListObject}}
 func encodeClusters(j *jsonWriter, u *model.Upstream) {
 	c := u.Clusters
 	if c == nil {
@@ -21,6 +21,7 @@ func encodeClusters(j *jsonWriter, u *model.Upstream) {
 	}
 	j.field(fieldClusters).object(func() {
 		j.field(fieldShares).array(len(c.Shares), func(i int) {
+			// A peer's Cluster is an index into Shares.
 			peers := slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return int(p.Cluster) != i })
 			encodeShare(j, c.Shares[i], peers)
 		})
@@ -42,12 +43,13 @@ func encodeShare(j *jsonWriter, share model.ClusterShare, peers []model.Peer) {
 	})
 }
 
-// testClients returns the allow-list for the setting clusterTestNetworks.
+// testClients returns the allow-list for the setting clusterTestNetworks: the client IPs that may choose a cluster with a request header.
 func testClients(c *model.Clusters) *model.IPAllowList {
 	if clients := model.NewIPAllowList(c.TestNetworks, nil); clients != nil {
 		return clients
 	}
-	return &model.IPAllowList{ // the networks cover every address
+	// NewIPAllowList returns nil if the networks cover every address. The proxy needs an explicit list even then.
+	return &model.IPAllowList{
 		IPv4: []model.AddressRange{model.RangeOf(netip.PrefixFrom(netip.IPv4Unspecified(), 0))},
 		IPv6: []model.AddressRange{model.RangeOf(netip.PrefixFrom(netip.IPv6Unspecified(), 0))},
 	}
@@ -73,6 +75,8 @@ func readClusters(upstream fields) (*model.Clusters, map[string]uint8) {
 	return c, indexOf
 }
 
+// describeClusters turns the encoded clusters of an upstream into human-readable settings: one part for the common settings, and one
+// part per cluster. Settings.Add takes a name, a value and a default value.
 func describeClusters(upstream fields) []Part {
 	c, _ := readClusters(upstream)
 	if c == nil {
@@ -80,6 +84,7 @@ func describeClusters(upstream fields) []Part {
 	}
 	common := filter.Settings{}.Add("oldest cluster", c.First, "")
 	if testers := read[fields](read[fields](upstream, fieldClusters), fieldTestClients); testers != nil {
+		// The three texts are the note for a list that is too long to show, the label for allowed ranges, and the label for denied ranges.
 		common = append(common, describeClients("see the configuration", testers, "clusterTestNetworks", "outside clusterTestNetworks")...)
 	}
 	parts := []Part{{Name: "clusters", Settings: common}}

@@ -27,8 +27,10 @@ func (e *Encoder) HasCopiedChecks() bool { return e.copies != nil && len(e.copie
 
 // withCopies returns a copy of the host with its checks inlined. It returns h itself if there is nothing to inline, or no room for it.
 func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *model.Host {
+	// Give back the budget that the previous version of this host used.
 	c.free += c.byHost[h.Key()]
 	delete(c.byHost, h.Key())
+	// Also handle h.Rest, the route for requests that match no path. Clip keeps append from writing into the model's slice.
 	routes := slices.Clip(h.Routes)
 	if h.Rest != nil {
 		routes = append(routes, h.Rest)
@@ -38,13 +40,15 @@ func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *m
 	}
 
 	routes = WithChecksInlined(routes)
+	// The larger host must fit into the budget, and each JSON body that is sent to nginx must stay within the size limit.
 	var total int64
 	pathSizes, routeSizes := RouteSizes(&model.Host{Routes: routes}, defaultProfile)
 	for i := range routes {
 		total += pathSizes[i] + routeSizes[i]
 	}
 	largestBody := total
-	if h.Listener != "" { // a Gateway's host is split into pages, so only its largest rule must fit into one
+	// A host with a listener belongs to a Gateway. Its rules can be split over several bodies, so only its largest rule must fit into one.
+	if h.Listener != "" {
 		largestBody = largestRule(routes, routeSizes)
 	}
 	if total > c.free || largestBody > MaxHostRouteBytes {

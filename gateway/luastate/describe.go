@@ -23,7 +23,8 @@ type Part struct {
 type References struct {
 	// Profile returns the proxy settings of a profile, such as its buffer sizes. "" names the default profile.
 	Profile func(name string) filter.Settings
-	// Clients returns the JSON of an IP allow-list or of a page of rules, or nil if it is unknown.
+	// BodyOf returns the JSON of another object, or nil if the key is unknown. It is used for IP allow-lists, and for the pages into
+	// which the rules of a large host are split.
 	Clients func(pointer string) []byte
 	// MaxBody limits request bodies, in bytes, on routes of the default profile that name no limit. DefaultBody is the limit
 	// where no annotation sets one. 0 means no limit.
@@ -38,21 +39,23 @@ func Describe(pointer string, body []byte, refs References) []Part {
 		return nil
 	}
 	switch kind, _, _ := strings.Cut(pointer, "/"); {
-	case kind == "host" && (object[fieldRuleList] != nil || object[fieldPages] != nil):
+	case kind == "host" && (object[fieldRuleList] != nil || object[fieldPages] != nil): // a Gateway API host
 		return describeRuleHost(object, refs)
-	case kind == "host":
+	case kind == "host": // an Ingress host
 		return describeHost(object, refs)
 	case kind == "upstream":
 		return describeUpstream(object)
 	case kind == "cert":
 		return []Part{{Settings: describeCertificate(object)}}
-	case kind == "sni":
+	case kind == "sni": // maps a hostname to its certificate
 		return []Part{{Settings: filter.Settings{}.Add("secretName", read[string](object, fieldCertificate), "")}}
 	case strings.HasPrefix(pointer, clientsPointer):
 		return []Part{{Settings: describeClients(strings.TrimPrefix(pointer, "setting/"), object, "addresses", "all addresses but")}}
 	case sharedTypeAt(pointer) != nil:
+		// The object is a value that several routes share, such as a large access check. Zero gives the Go type to decode it into.
 		value := decodeAs(sharedTypeAt(pointer).Zero, body)
 		settings := value.Describe()
+		// For each EdgePolicy that the value comes from, list the requests and client networks that are exempt from it.
 		for _, origin := range filter.Origins(value) {
 			settings = settings.Add("except of "+origin.Policy, origin.Exceptions(), "")
 			settings = describeExemptLists(settings, origin.Policy, origin.ExemptLists())
@@ -61,6 +64,7 @@ func Describe(pointer string, body []byte, refs References) []Part {
 	case pointer == settingsPointer:
 		return []Part{{Settings: describeSettings(object)}}
 	}
+	// The remaining objects are the ports and listeners of Gateways.
 	return describeGateways(pointer, object)
 }
 

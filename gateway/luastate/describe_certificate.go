@@ -24,6 +24,7 @@ func describeCertificate(object fields) filter.Settings {
 		if block, rest = pem.Decode(rest); block == nil {
 			break
 		}
+		// Only the first certificate of the chain, the leaf, is described in detail.
 		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil && fingerprints == nil {
 			settings = settings.Add("names", strings.Join(leaf.DNSNames, ", "), "")
 			settings = settings.Add("valid until", leaf.NotAfter.UTC().Format(time.RFC3339), "")
@@ -35,11 +36,13 @@ func describeCertificate(object fields) filter.Settings {
 	return settings.Add("SHA-256 of the chain", strings.Join(fingerprints, " "), "").Secret("private key", read[string](object, fieldKey))
 }
 
-// describeSettings turns the encoded global settings into human-readable settings, named after the keys of headgate.yaml.
+// describeSettings turns the encoded global settings into human-readable settings, named after the keys of headgate.yaml. Settings.Add
+// takes a name, a value and a default value.
 func describeSettings(object fields) filter.Settings {
 	settings := filter.Settings{}.Add("publish.httpsPort", filter.Number(read[int64](object, fieldRedirectPort), "443"), "443")
 	settings = describeGlobalRules(settings, object)
 	settings = settings.Add("noTLSRedirectLocations", strings.Join(read[[]string](object, fieldNoTLSRedirect), " "), "")
+	// On these hostnames, the proxy removes the session cookie of a login before it forwards a request.
 	for _, name := range read[[]string](object, fieldLoginHosts) {
 		settings = settings.Add("login cookies on "+filter.Either(name == "", "all hosts", name), "withheld from backends", "")
 	}

@@ -34,10 +34,12 @@ func describeClients(name string, list fields, allowedLabel, deniedLabel string)
 	v6 := read[[]string](list, fieldIPv6)
 	var bounds4, bounds6 []netip.Addr
 	for _, n := range v4 {
+		// The bound after 255.255.255.255 is not an address. Dropping it leaves the last range open-ended.
 		if n <= 1<<32-1 {
 			bounds4 = append(bounds4, netip.AddrFrom4([4]byte(binary.BigEndian.AppendUint32(nil, uint32(n)))))
 		}
 	}
+	// IPv6 bounds are hexadecimal, without trailing zero bytes.
 	for _, digits := range v6 {
 		var whole [16]byte
 		if b, err := hex.DecodeString(digits); err == nil && len(b) <= len(whole) {
@@ -48,6 +50,7 @@ func describeClients(name string, list fields, allowedLabel, deniedLabel string)
 	label := allowedLabel
 	if elementAt(bounds4, 0) == netip.IPv4Unspecified() && elementAt(bounds6, 0) == netip.IPv6Unspecified() {
 		label = deniedLabel
+		// Without the first bound, each pair of bounds encloses a gap instead of an allowed range.
 		bounds4 = bounds4[1:]
 		bounds6 = bounds6[1:]
 	}
@@ -91,11 +94,13 @@ func rangeText(first, last netip.Addr) string {
 	}
 	firstBytes := first.AsSlice()
 	lastBytes := last.AsSlice()
+	// Look for a prefix length whose network starts at first and ends at last.
 	for bits := range first.BitLen() {
 		network := netip.PrefixFrom(first, bits)
 		if network.Masked().Addr() != first {
 			continue
 		}
+		// Set all host bits to get the network's last address.
 		end := slices.Clone(firstBytes)
 		for i := bits; i < first.BitLen(); i++ {
 			end[i/8] |= 0x80 >> (i % 8)

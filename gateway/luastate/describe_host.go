@@ -11,8 +11,9 @@ import (
 	"headgate/gateway/filter"
 )
 
-// describeHost turns the JSON that nginx gets for an Ingress host into human-readable settings. The first part describes the host,
-// and each further part describes one path. Most settings are named after the annotations that set them.
+// describeHost turns the JSON that nginx gets for an Ingress host into human-readable settings. The first part describes the host, and
+// each further part describes one path. Most settings are named after the annotations that set them.
+// Settings.Add takes a name, a value and a default value.
 func describeHost(object fields, refs References) []Part {
 	h := hostReader{
 		routes: read[[]fields](object, fieldRoutes), described: map[int]filter.Settings{}, seen: map[string]bool{}, references: refs,
@@ -20,13 +21,15 @@ func describeHost(object fields, refs References) []Part {
 	h.parts = []Part{{Settings: filter.Settings{}.Add("Strict-Transport-Security", filter.OnOff(read[bool](object, fieldHSTS)), "off")}}
 	h.parts[0].Settings = filter.Settings(h.parts[0].Settings).Add("ssl-passthrough",
 		strconv.FormatBool(read[bool](object, fieldPassthrough)), "false")
-	// "elder" holds the paths that are older than the host's regexes. A regex outranks them only if its literal prefix is longer.
+	// Exact and prefix paths are in two places: in the host itself, and in its "elder" object. The latter holds the paths that a regex
+	// can outrank, which happens if the literal start of the regex is longer than the path.
 	elder := read[fields](object, fieldElder)
 	for _, paths := range []fields{object, elder} {
 		h.addPaths("exact", read[map[string]int](paths, fieldExact))
 		h.addPaths("prefix", read[map[string]int](paths, fieldPrefix))
 	}
 	literalPrefixes := read[[]string](elder, fieldUnder)
+	// Each regex is an array that starts with the pattern and the route number.
 	for i, regex := range read[[][]json.RawMessage](object, fieldRegex) {
 		var pattern string
 		var routeNumber int
@@ -37,6 +40,7 @@ func describeHost(object fields, refs References) []Part {
 			}, routeNumber)
 		}
 	}
+	// "rest" is the route for requests that match no path. It never has a backend, so that setting is omitted.
 	if rest := read[fields](object, fieldRest); rest != nil {
 		settings := slices.DeleteFunc(describeRoute(rest, refs), func(s filter.Setting) bool { return s.Name == "backend" })
 		h.parts = append(h.parts, Part{Name: "other paths", Settings: settings})
@@ -48,7 +52,7 @@ func describeHost(object fields, refs References) []Part {
 type hostReader struct {
 	routes     []fields
 	described  map[int]filter.Settings // cached descriptions by route number, because many paths share a route
-	seen       map[string]bool
+	seen       map[string]bool         // names of the paths that were already added
 	references References
 	parts      []Part
 }
@@ -56,6 +60,7 @@ type hostReader struct {
 func (h *hostReader) addPaths(kind string, paths map[string]int) {
 	for _, path := range slices.Sorted(maps.Keys(paths)) {
 		n := paths[path]
+		// Prefixes are stored without their trailing slash.
 		if path == "" {
 			path = "/"
 		}
@@ -78,15 +83,17 @@ func (h *hostReader) addPath(path Part, routeNumber int) {
 	h.parts = append(h.parts, path)
 }
 
+// describeRoute turns one encoded route into human-readable settings.
 func describeRoute(object fields, refs References) filter.Settings {
 	source := read[[]string](object, fieldSource) // kind, namespace, name, Service, port
-	closings := describeClosings(object)
+	closings := describeClosings(object)          // requests that the route rejects because another rule protects them
 	// A route with an allow-list or with filters is nested inside a wrapper object.
 	for _, wrapper := range []string{fieldGuarded, fieldStepped} {
 		if inner := read[fields](object, wrapper); inner != nil {
 			object = inner
 		}
 	}
+	// origin is set if the rewrite target is a URL. The client is then redirected to that site.
 	origin := read[string](object, fieldOrigin)
 	settings := append(describeBackend(object, source), closings...)
 	if list := read[string](object, fieldClients); list != "" {
@@ -109,6 +116,7 @@ func describeRoute(object fields, refs References) filter.Settings {
 		settings = settings.Add("idle timeout of streams", "the read timeout", "1h")
 	}
 	settings = append(settings, describeFilters(read[fields](object, fieldSteps))...)
+	// A profile is a named set of proxy settings. Routes of the default profile ("") omit their body size limit if it equals that profile's.
 	profile := read[string](object, fieldProfile)
 	fallbackLimit := int64(0)
 	if profile == "" {
@@ -121,7 +129,8 @@ func describeRoute(object fields, refs References) filter.Settings {
 	return settings.Add("from", fmt.Sprintf("%s %s/%s", elementAt(source, 0), elementAt(source, 1), elementAt(source, 2)), "")
 }
 
-// describeBackend says where requests go. The Service is listed separately only without an upstream, whose name would contain it.
+// describeBackend says where requests go. An upstream's name already contains the Service, so the Service gets its own setting only if
+// the route has no upstream. source is [kind, namespace, name, Service, port].
 func describeBackend(object fields, source []string) filter.Settings {
 	backends := read[[]string](object, fieldBackends)
 	weights := read[[]int64](object, fieldWeights)
@@ -137,6 +146,7 @@ func describeBackend(object fields, source []string) filter.Settings {
 	if read[bool](object, fieldInvalid) {
 		value = "none (500)"
 	}
+	// A working route needs no backend if it redirects to another site ("origin") or one of its filters ("steps") responds.
 	if (object[fieldOrigin] != nil || object[fieldSteps] != nil) && !read[bool](object, fieldUnavailable) {
 		value = "none (clients are redirected)"
 	}

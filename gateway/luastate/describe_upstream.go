@@ -36,6 +36,7 @@ func describeUpstream(upstream fields) []Part {
 	settings = settings.Add("sessionAffinityConfig.clientIP.timeoutSeconds", filter.Number(read[int64](upstream, fieldClientIP), ""), "")
 	settings = append(settings, describeLimits(read[fields](upstream, fieldLimits))...)
 	settings = append(settings, describeEjection(read[fields](upstream, fieldEjection))...)
+	// The retry budget limits retries to a percentage of the requests.
 	budget := read[fields](upstream, fieldBudget)
 	share := strconv.FormatInt(readOr[int64](budget, fieldPercent, defaultBudget), 10) + "%"
 	if read[bool](budget, fieldUnlimited) {
@@ -45,6 +46,7 @@ func describeUpstream(upstream fields) []Part {
 	settings = settings.Add("retries a second that are always allowed",
 		strconv.FormatInt(readOr[int64](budget, fieldMin, defaultRetries), 10), strconv.Itoa(defaultRetries))
 	settings = settings.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](upstream, fieldSlowStartMs)), "0s")
+	// Derived marks values that headgate computes and users do not set. They are reported only when they change.
 	settings = settings.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](upstream, fieldReconnectMs)))
 	settings = settings.Derived("endpoints in reserve", strconv.FormatBool(read[bool](upstream, fieldReserve)))
 	settings = settings.Derived("endpoints that are not pods", strconv.FormatBool(read[bool](upstream, fieldOutside)))
@@ -112,6 +114,7 @@ func describeLimits(limits fields) filter.Settings {
 	return settings.Add("headgate.io/max-requests", filter.Number(read[int64](limits, fieldRequests), ""), "")
 }
 
+// describeEjection describes when a failing endpoint is temporarily taken out of load balancing.
 func describeEjection(ejection fields) filter.Settings {
 	settings := filter.Settings{}.Add("headgate.io/eject", filter.OnOff(!read[bool](ejection, fieldOff)), "on")
 	settings = settings.Add("headgate.io/eject-failures",
@@ -127,6 +130,8 @@ func describeEjection(ejection fields) filter.Settings {
 	return settings.Add("headgate.io/eject-statuses", strings.Join(statuses, " "), "")
 }
 
+// describePeers returns one part per endpoint. "weights" is parallel to the ready endpoints, and "pods" is parallel to the ready
+// endpoints followed by the draining endpoints.
 func describePeers(upstream fields) []Part {
 	ready := read[[]string](upstream, fieldPeers)
 	draining := read[[]string](upstream, fieldDraining)

@@ -11,7 +11,7 @@ import (
 const (
 	// SlabPageBytes is the size of a page of the slab.
 	SlabPageBytes    = 4096
-	entryHeaderBytes = 32 + 36
+	entryHeaderBytes = 32 + 36 // the tree node and the header
 	slabLargestBytes = SlabPageBytes / 2
 	slabLeastBytes   = 8
 	hashBytes        = 32
@@ -24,7 +24,9 @@ func PointerBytes(pointer string) int64 { return entryBytes(len(pointer), hashBy
 // BodyBytes returns the dict memory of a body, which is an entry that maps "body/" plus a hash to JSON of the given length.
 func BodyBytes(length int) int64 { return entryBytes(bodyKeyBytes, length) }
 
+// dictBytes returns the dict memory of the object's pointer and body.
 func (o *Object) dictBytes() int64 {
+	// A kept object is not pushed, and the proxy keeps its current value. That value's size is unknown here, so count an empty body.
 	if o.Kept() {
 		return PointerBytes(o.Pointer) + BodyBytes(0)
 	}
@@ -36,11 +38,11 @@ func entryBytes(keyLength, valueLength int) int64 {
 	if n > slabLargestBytes {
 		return int64((n + SlabPageBytes - 1) / SlabPageBytes * SlabPageBytes)
 	}
-	return int64(max(slabLeastBytes, 1<<bits.Len(uint(n-1)))) // n is at least the header
+	return int64(max(slabLeastBytes, 1<<bits.Len(uint(n-1)))) // rounds n up to a power of two
 }
 
 // Checksum computes the same checksum of a dict's contents as lua/headgate/control/checksum.lua. It is the sum of the CRC-32 of each
-// pointer followed by its hash, and the CRC-32 of each body's hash.
+// pointer followed by its hash, and the CRC-32 of each body's hash. Only the keys of bodies, which are hashes, are used.
 func Checksum(pointers map[string]string, bodies map[string]int) (sum uint32) {
 	var text []byte
 	add := func(pointer, hash string) {

@@ -20,63 +20,62 @@ const (
 	fieldBackends    = "backends"
 	fieldWeights     = "weights"
 	fieldUnavailable = "unavailable"
-	fieldGuarded     = "guarded" // wraps a route that has an IP allow-list
-	fieldStepped     = "stepped" // wraps a route that has filters
-	fieldStored      = "stored"
-	fieldLoginHosts  = "loginHosts"
-	fieldSteps       = "steps" // the route's filters
-	fieldOptional    = "optional"
-	fieldClients     = "clients"
-	fieldOrigin      = "origin"
+	fieldGuarded     = "guarded"    // wraps a route that has an IP allow-list
+	fieldStepped     = "stepped"    // wraps a route that has filters
+	fieldStored      = "stored"     // marks filters that reference a separately stored access check
+	fieldLoginHosts  = "loginHosts" // in the global settings: hostnames on which login cookies are hidden from backends
+	fieldSteps       = "steps"      // the route's filters
+	fieldOptional    = "optional"   // all filters of the route are optional
+	fieldClients     = "clients"    // the name of the IP allow-list
+	fieldOrigin      = "origin"     // the other site to which a rewrite redirects
 	fieldRewrite     = "rewrite"
 	fieldRedirect    = "redirect"
 	fieldStatus      = "status"
 	fieldKeepSlash   = "keepSlash"
 	fieldWithPort    = "withPort"
-	fieldPolicy      = "policy"
-	fieldProfile     = "profile"
-	fieldPool        = "pool"
+	fieldPolicy      = "policy"  // timeouts and retry limits
+	fieldProfile     = "profile" // the name of a set of proxy settings, such as buffer sizes
+	fieldPool        = "pool"    // the keepalive pool for backend connections
 	fieldMaxBody     = "maxBody"
 	fieldCookiePath  = "cookiePath"
-	fieldPeerHost    = "peerHost"
+	fieldPeerHost    = "peerHost" // the Host header for the backend
 	fieldNoLog       = "noLog"
 
-	fieldMustBuffer   = "mustBuffer"
-	fieldFixedTimeout = "fixedTimeout"
+	fieldMustBuffer   = "mustBuffer"   // reject a request body that cannot be buffered
+	fieldFixedTimeout = "fixedTimeout" // the read timeout also applies to streamed responses
 
 	fieldTraceOn    = "traceOn"
 	fieldTraceOff   = "traceOff"
 	fieldTraceTrust = "traceTrust"
 	fieldTraceName  = "traceName"
-	fieldSource     = "source"
+	fieldSource     = "source" // the Kubernetes object that defines the route
 
 	// Fields of an upstream, which is the port of a Service. Its endpoints are called peers.
-	fieldOnly          = "only"
 	fieldAlgorithm     = "algorithm"
 	fieldHash          = "hash"
 	fieldSubset        = "subset"
-	fieldSameEndpoints = "sameEndpoints"
+	fieldSameEndpoints = "sameEndpoints" // choose the same endpoints as ingress-nginx
 	fieldCookie        = "cookie"
-	fieldClientIP      = "clientIP"
+	fieldClientIP      = "clientIP" // the timeout of session affinity by client IP
 	fieldLimits        = "limits"
 	fieldEjection      = "ejection"
-	fieldBudget        = "budget"
+	fieldBudget        = "budget" // the retry budget
 	fieldSlowStartMs   = "slowStartMs"
 	fieldPeers         = "peers"
 	fieldDraining      = "draining"
 	fieldPods          = "pods"
-	fieldDown          = "down"
-	fieldReconnectMs   = "reconnectMs"
-	fieldReserve       = "reserve"
-	fieldOutside       = "outside"
+	fieldDown          = "down"        // unhealthy endpoints
+	fieldReconnectMs   = "reconnectMs" // a short connect timeout, after which the proxy opens a new connection
+	fieldReserve       = "reserve"     // the draining endpoints serve as fallbacks
+	fieldOutside       = "outside"     // some endpoints may not be pods
 	fieldClusters      = "clusters"
 
 	// Fields of an upstream's clusters.
-	fieldShares      = "shares"
+	fieldShares      = "shares" // the weight and endpoints of each cluster
 	fieldWeight      = "weight"
 	fieldStandby     = "standby"
-	fieldFirst       = "first"
-	fieldTestClients = "testClients"
+	fieldFirst       = "first"       // the name of the oldest cluster
+	fieldTestClients = "testClients" // client IPs that may choose a cluster with a header
 
 	// Fields of an upstream's sticky session cookie, which also has fieldName.
 	fieldPersistent      = "persistent"
@@ -89,14 +88,14 @@ const (
 	fieldConditionalNone = "conditionalNone"
 	fieldSecure          = "secure"
 	fieldChangeOnFailure = "changeOnFailure"
-	fieldMark            = "mark"
+	fieldMark            = "mark" // a prefix for the cookie values of a canary
 	fieldBackendPort     = "port"
 
 	// Fields of an upstream's concurrency limits, ejection settings and retry budget.
-	fieldPeer      = "peer"
+	fieldPeer      = "peer" // the most concurrent requests per endpoint
 	fieldQueue     = "queue"
 	fieldQueueMs   = "queueMs"
-	fieldRequests  = "requests"
+	fieldRequests  = "requests" // the most concurrent requests in total
 	fieldOff       = "off"
 	fieldFailures  = "failures"
 	fieldBaseMs    = "baseMs"
@@ -104,11 +103,12 @@ const (
 	fieldStatuses  = "statuses"
 	fieldUnlimited = "unlimited"
 	fieldPercent   = "percent"
-	fieldMin       = "min"
+	fieldMin       = "min" // retries per second that are always allowed
 
 	// Fields of a certificate, and of the SNI entry that references it.
 	fieldChain       = "chain"
 	fieldCertificate = "certificate"
+	fieldOnly        = "only" // a listener's certificate is used for exactly the listed hostnames
 
 	// Fields of the global settings and of IP allow-lists.
 	fieldRedirectPort       = "redirectPort"

@@ -23,32 +23,37 @@ func encodeFilters(j *jsonWriter, filters []model.Filter) {
 			j.buf = filter.Append(j.buf, f)
 		}
 		if hasStoredChecks(filters) {
-			// An older nginx worker would mistake a reference to a stored check for an empty check. This unknown filter makes it fail closed.
+			// A large access check is stored as a separate object, and the route only references it. An older nginx worker would mistake the
+			// reference for an empty check. So add a dummy filter that such a worker does not know, which makes it reject the request.
 			j.field(fieldStored).object(func() {})
 		}
 	})
 }
 
-// describeFilters turns the encoded filters of a route into human-readable settings. It also lists each policy's exceptions,
-// and who attached the policy if that was not the route.
+// describeFilters turns the encoded filters of a route into human-readable settings. For each EdgePolicy that the filters come from,
+// it also lists the exempt requests, and the owner that attached the policy (such as a Gateway) unless that is the route itself.
 func describeFilters(pushed fields) (settings filter.Settings) {
-	exceptions := map[string][]string{} // by policy; each of its checks repeats them
+	// These maps are keyed by policy name. They remove duplicates, because every filter of a policy repeats the policy's exceptions.
+	exceptions := map[string][]string{}
 	owners := map[string]filter.Owner{}
-	exemptLists := map[string][]string{}
+	exemptLists := map[string][]string{} // names of the lists of exempt client networks
 	noteOwner := func(o filter.Origin) {
 		if o.Owner != filter.OwnerRoute {
 			owners[o.Policy] = o.Owner
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(pushed)) {
+		// all.Kinds is the registry of filter kinds. Unknown kinds are skipped.
 		if kindIndex := slices.IndexFunc(all.Kinds(), func(k filter.Kind) bool { return k.Name() == name }); kindIndex >= 0 {
 			inlined, references := splitReferences(pushed[name])
+			// The name of a stored check is derived from its content. Secret lets a diff detect a change without showing the name.
 			for _, reference := range references {
 				settings = settings.Secret(all.Kinds()[kindIndex].Policy.Name+" of "+reference.Policy, filter.HashPrefix+reference.Name)
 				noteOwner(reference.Origin)
 			}
 			f := decodeAs(all.Kinds()[kindIndex].Zero, inlined)
 			settings = append(settings, f.Describe()...)
+			// An Origin identifies a policy that has contributed to the filter.
 			for _, o := range filter.Origins(f) {
 				noteOwner(o)
 				if text := o.Exceptions(); text != "" && !slices.Contains(exceptions[o.Policy], text) {
@@ -124,6 +129,7 @@ func sharedObject(s *model.Shared) *Object {
 func sharedTypeAt(pointer string) *filter.Shared {
 	if name, ok := strings.CutPrefix(pointer, sharedPointer); ok {
 		for _, kind := range all.Kinds() {
+			// The value is either a stored check of this filter kind, or one of the other shared types that the kind declares.
 			if prefix := filter.StoredPrefix(kind.Name()); strings.HasPrefix(name, prefix) {
 				return &filter.Shared{Prefix: prefix, Zero: kind.Zero}
 			}

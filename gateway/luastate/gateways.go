@@ -45,6 +45,8 @@ type gatewaySection struct {
 	objects  []*Object
 }
 
+// encode rebuilds the cached objects if the Gateways or the Ingress classes have changed. Models are immutable, so comparing g by
+// pointer is enough.
 func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (changed bool) {
 	if g == s.gateways && reflect.DeepEqual(classes, s.classes) {
 		return false
@@ -66,6 +68,7 @@ func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (chang
 	for _, l := range g.Listeners {
 		streams[l.ID] = l.Stream
 		add(ListenerPointer+string(l.ID), func(j *jsonWriter) { encodeListener(j, l) })
+		// Clients holds the CAs for mutual TLS. Listeners with the same CAs share one object.
 		if c := l.Clients; c != nil && !authorities[c.ID] {
 			authorities[c.ID] = true
 			add(AuthoritiesPointer+c.ID, func(j *jsonWriter) { j.field(fieldPEM).text(c.PEM) })
@@ -84,19 +87,21 @@ func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (chang
 }
 
 func encodeListener(j *jsonWriter, l *model.PortListener) {
-	j.field(fieldClosed).bool(l.Closed)
-	j.field(fieldStream).bool(l.Stream)
+	j.field(fieldClosed).bool(l.Closed) // serves nothing, but still reserves its hostname
+	j.field(fieldStream).bool(l.Stream) // protocol TLS: connections are handed to the headgate-stream process
 	j.field(fieldCertificates).array(len(l.Certificates), func(i int) {
 		c := l.Certificates[i]
 		j.object(func() {
 			j.field(fieldCertificate).text(string(c.ID))
 			j.field(fieldAlgorithm).text(c.Key)
 			j.field(fieldNames).array(len(c.Names), func(k int) { j.text(string(c.Names[k])) })
+			// Only means that these names get no other certificate, and that other names never get this one.
 			if c.Only {
 				j.trueField(fieldOnly)
 			}
 		})
 	})
+	// Waiting lists the hostnames that do not have their first ACME certificate yet.
 	if len(l.Waiting) > 0 {
 		j.field(fieldWaiting).array(len(l.Waiting), func(i int) { j.text(string(l.Waiting[i])) })
 	}
@@ -108,7 +113,7 @@ func encodeListener(j *jsonWriter, l *model.PortListener) {
 
 func encodePort(j *jsonWriter, p *model.Port, streams map[model.ListenerID]bool) {
 	j.field(fieldTLS).bool(p.Scheme == model.HTTPS)
-	j.field(fieldShared).bool(p.Shared)
+	j.field(fieldShared).bool(p.Shared) // Ingresses are served on this port too
 	stream := false
 	j.field(fieldListeners).object(func() {
 		for _, name := range slices.Sorted(maps.Keys(p.Listeners)) {
@@ -117,6 +122,7 @@ func encodePort(j *jsonWriter, p *model.Port, streams map[model.ListenerID]bool)
 		}
 	})
 	j.field(fieldStream).bool(stream)
+	// These hostnames of routes are pinned to their listener. An Ingress or another listener can take one only with a more specific hostname.
 	if len(p.Kept) > 0 {
 		j.field(fieldKept).object(func() {
 			for _, name := range slices.Sorted(maps.Keys(p.Kept)) {
@@ -127,6 +133,7 @@ func encodePort(j *jsonWriter, p *model.Port, streams map[model.ListenerID]bool)
 }
 
 // describeGateways turns one of the objects above into human-readable settings. It returns nil for any other key.
+// Settings.Add takes a name, a value and a default value. Derived adds a value that headgate computes and users do not set.
 func describeGateways(pointer string, f fields) []Part {
 	var settings filter.Settings
 	switch {

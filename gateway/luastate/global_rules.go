@@ -10,13 +10,13 @@ import (
 
 // The JSON fields of the rules that apply to all hosts, such as blocked user agents. global_rules.lua and certificate.lua read them.
 const (
-	fieldAdmitted      = "admitted"
+	fieldAdmitted      = "admitted" // the IP allow-list
 	fieldUserAgents    = "userAgents"
 	fieldReferers      = "referers"
-	fieldUnlogged      = "unlogged"
+	fieldUnlogged      = "unlogged" // request targets that the access log omits
 	fieldSetHeaders    = "setHeaders"
 	fieldHiddenHeaders = "hiddenHeaders"
-	fieldRejectUnknown = "rejectUnknown"
+	fieldRejectUnknown = "rejectUnknown" // abort TLS handshakes for unknown server names
 )
 
 func encodeGlobalRules(j *jsonWriter, r *model.GlobalRules) {
@@ -51,7 +51,8 @@ func encodeNonEmptyList[T ~string](j *jsonWriter, name string, list []T) {
 func describeGlobalRules(settings filter.Settings, encoded fields) filter.Settings {
 	blocked := ""
 	if admitted := read[fields](encoded, fieldAdmitted); admitted != nil {
-		// The JSON lists the allowed addresses, but block.cidrs shows the blocked addresses, so the labels are inverted.
+		// The JSON lists the allowed addresses, but block.cidrs shows the blocked addresses. So allowed ranges get the label "all but ", and
+		// denied ranges get no label. The hash identifies a list that is too long to show in full.
 		list := describeClients(Hash(encoded[fieldAdmitted]), admitted, "all but ", "")[0]
 		blocked = list.Name + list.Value
 	}

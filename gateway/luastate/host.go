@@ -49,7 +49,7 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 			}
 		case model.PathRegex:
 			regexes = append(regexes, regex{r.Match.Path, n})
-		case model.PathBeginning: // only the hosts of listeners have it
+		case model.PathBeginning: // occurs only on Gateway API hosts
 		}
 	}
 	var j jsonWriter
@@ -71,6 +71,7 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 		if len(regexes) > 0 {
 			j.field(fieldRegex).array(len(regexes), func(i int) { encodeRegex(&j, regexes[i]) })
 		}
+		// Rest is the route for requests that match no path.
 		if h.Rest != nil {
 			encodeRoute(j.field(fieldRest), h.Rest, names)
 		}
@@ -100,6 +101,7 @@ func (g regexPrefixes) outranks(prefix string) bool {
 		return false
 	}
 	below := model.Lower(prefix) + "/"
+	// Appending a zero byte finds the first entry that is strictly greater than below.
 	at, _ := slices.BinarySearch(g, below+"\x00")
 	return at < len(g) && strings.HasPrefix(g[at], below)
 }
@@ -125,6 +127,7 @@ func newRouteList(names *profileNames) *routeList {
 
 // add appends a route unless an equal route exists, and returns its number, starting at 1.
 func (l *routeList) add(r *model.Route) int {
+	// Encode the route at the end of the buffer, and truncate the buffer again if the route turns out to be a duplicate.
 	before := len(l.buf)
 	if before > 0 {
 		l.buf = append(l.buf, ',')
@@ -146,6 +149,7 @@ type regex struct {
 	n    int
 }
 
+// encodeRegex writes [pattern, route number, length of the literal prefix, 1 if it may be combined], without trailing zeros.
 func encodeRegex(j *jsonWriter, r regex) {
 	_, literal := model.LiteralStart(r.path.Value)
 	fields := 4
@@ -201,6 +205,7 @@ func prefixLengths(prefix map[string]int) []int64 {
 //   - "stepped", for a route with filters ("steps"), because workers that know "guarded" may not know filters.
 func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.object(func() {
+		// Nest the route if it is usable and has one of the features listed above.
 		if !unavailable(r) && (len(r.Filters) > 0 || r.Clients != "" || r.RespondsItself() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
 			j.trueField(fieldUnavailable)
 			wrapper := fieldGuarded
@@ -227,6 +232,7 @@ func encodeSource(j *jsonWriter, s model.Source) {
 // encodeRouteFields writes the fields that say how a route is served.
 func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 	encodeBackends(j, r)
+	// Inline holds the HTTPS redirect and the path rewrite, which are plain fields of the route instead of entries in "steps".
 	for _, f := range r.Inline {
 		encodeInlineFilter(j, f)
 	}
@@ -241,9 +247,10 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 		j.field(fieldProfile).text(names.of(r.Profile))
 	}
 	if named && names.forGateway {
+		// Tell the router which requests the default nginx location can serve anyway, to save the jump to the profile's location.
 		encodeInline(j, r.Profile, names.defaultProfile)
 	}
-	j.nonEmpty(fieldPool, r.Profile.Pool())
+	j.nonEmpty(fieldPool, r.Profile.Pool()) // the keepalive pool for backend connections
 	// nginx itself enforces the body size limit of the default profile, for every kind of body.
 	if r.MaxBodyBytes > 0 && (named || r.MaxBodyBytes != names.defaultProfile.BodyClass.Bytes()) {
 		j.field(fieldMaxBody).number(r.MaxBodyBytes)
@@ -264,7 +271,8 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 	}
 }
 
-// unavailable reports whether a route returns 503 to everybody.
+// isUnavailable reports whether a route returns an error to everybody. That is the case if its object is invalid, if its profile lacks
+// the Lua phases (Steps) that run its filters, or if it needs a backend and has none with a positive weight.
 func unavailable(r *model.Route) bool {
 	return r.Unavailable != "" || len(r.Filters) > 0 && !r.Profile.Steps ||
 		!r.RespondsItself() && !slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
@@ -301,7 +309,7 @@ func encodeBackends(j *jsonWriter, r *model.Route) {
 	}
 	if unavailable(r) {
 		j.field(fieldUnavailable).bool(true)
-		if r.Invalid {
+		if r.Invalid { // respond with 500 instead of 503, as Gateway API requires
 			j.trueField(fieldInvalid)
 		}
 		return
@@ -342,6 +350,7 @@ func encodeInlineFilter(j *jsonWriter, f model.Inline) {
 // needsWholeConnectTimeout reports whether the balancer must not shorten the connect timeout (model.Upstream.Reconnect). That is the
 // case if nginx does not retry after a timeout, or if the timeout covers a TLS handshake, which a busy backend would have to restart.
 func needsWholeConnectTimeout(p *model.Profile) bool {
+	// RetryOn == 0 selects the default conditions, which include timeouts.
 	return p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS ||
 		p.RetryOn != 0 && (p.RetryOn&model.RetryTimeout == 0 || p.RetryOn&model.RetryNever != 0)
 }

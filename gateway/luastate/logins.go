@@ -11,10 +11,10 @@ import (
 // names, including the routes of other namespaces (lua/headgate/route/protection/login_hosts.lua).
 type loginHosts map[model.HostKey]struct{}
 
-// maxLoginHosts keeps the list well below MaxValueBytes. With more names, the cookie is removed on all hosts.
+// maxLoginHosts keeps the list well below the size limit of a pushed object. With more names, the cookie is removed on all hosts.
 const maxLoginHosts = 1000
 
-// update notes a host that is new or has changed.
+// update adds a new or changed host to the set if it may have a login, and otherwise removes it.
 func (l loginHosts) update(h *model.Host) {
 	if slices.ContainsFunc(h.Routes, mayHaveLogin) {
 		l[h.Key()] = struct{}{}
@@ -36,6 +36,7 @@ func mayHaveLogin(r *model.Route) bool {
 // names returns the sorted hostnames on which the proxy must remove the cookie, including the cookie domains of logins.
 // It also deletes the hosts that are no longer in the model.
 func (l loginHosts) names(m *model.Model) []model.HostName {
+	// Each cookie domain adds two names: the domain itself and its wildcard.
 	if 2*len(m.LoginDomains) > maxLoginHosts {
 		return []model.HostName{model.AnyHost}
 	}

@@ -39,19 +39,20 @@ const maxProfileNames = 10_000
 // Encoder encodes models incrementally. It caches the objects of the previous model by Go pointer, so an unchanged host, upstream or
 // certificate costs only one comparison. It is not safe for concurrent use.
 type Encoder struct {
-	profiles     *profileNames
+	profiles *profileNames // cached names of the sets of proxy settings
+	// Each section caches one list of the model together with its encoded objects.
 	certificates section[model.Certificate]
-	hosts, snis  section[model.Host]
+	hosts, snis  section[model.Host] // snis map hostnames to certificates
 	upstreams    upstreamSection
 	clients      section[model.IPAllowList]
-	shared       section[model.Shared]
+	shared       section[model.Shared] // values that several routes reference
 	gateways     gatewaySection
-	pages        pagedHosts
-	logins       loginHosts
-	loginNames   []model.HostName
-	loginDomains []model.HostName // from which loginNames was made
+	pages        pagedHosts       // the rules of large Gateway API hosts, split into several objects
+	logins       loginHosts       // hosts that may receive the session cookie of a login
+	loginNames   []model.HostName // hostnames on which the proxy hides that cookie from backends
+	loginDomains []model.HostName // the cookie domains that loginNames was computed from
 	copies       *checkCopies     // nil unless CopyChecks was called
-	last         State
+	last         State            // the result of the previous Encode
 }
 
 // NewEncoder returns an encoder that remembers nothing yet.
@@ -71,17 +72,20 @@ func (e *Encoder) Encode(m *model.Model) State {
 	if len(e.profiles.names) > maxProfileNames {
 		clear(e.profiles.names)
 	}
+	// Each section encodes its new and changed items, and records the differences in delta.
 	var delta changes
 	e.certificates.encode(&delta, m.Certificates, certificateBefore, certificateObject)
 	rules := newRuleEncoding(e.pages, e.profiles)
 	e.hosts.encode(&delta, m.Hosts, hostBefore, func(h *model.Host) *Object {
 		e.logins.update(h)
+		// During an upgrade, old nginx workers need large access checks copied into the routes instead of referenced.
 		if e.copies != nil {
 			h = e.copies.withCopies(h, m.Settings.DefaultProfile)
 		}
-		if h.Listener == "" {
+		if h.Listener == "" { // an Ingress host
 			return newObject(HostPointer(h), hostBody(h, e.profiles))
 		}
+		// This is a Gateway API host. delta does not track pages, so the state must be rebuilt if the host has or had any.
 		hadPages := e.pages[h.Key()] != nil
 		o := rules.encodeHost(h)
 		delta.needsRebuild = delta.needsRebuild || hadPages || e.pages[h.Key()] != nil
@@ -95,6 +99,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	e.snis.encode(&delta, m.Hosts, hostBefore, sniObject)
 	e.upstreams.encode(&delta, m.Upstreams)
 	e.clients.encode(&delta, m.Clients, clientsBefore, clientsObject)
+	// WithTaskList adds one more shared value, which lists the tasks of all plugins.
 	e.shared.encode(&delta, plugins.WithTaskList(m.Shared), sharedBefore, sharedObject)
 	delta.needsRebuild = e.gateways.encode(m.Gateways, m.Settings.Classes) || delta.needsRebuild
 	settings := newObject(settingsPointer, encodeSettings(m.Settings, e.loginNames))
@@ -103,6 +108,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	} else {
 		settings = old
 	}
+	// Patch the previous state if objects were only replaced. Otherwise, build the state from all sections.
 	next, ok := e.last.replace(delta.replaced)
 	if delta.needsRebuild || !ok {
 		next = e.assembleState(settings)
@@ -135,6 +141,7 @@ func (e *Encoder) assembleState(settings *Object) State {
 // of objects that are also neighbours in previous, which is known to be sorted.
 func isStrictlySorted(all, previous []*Object) bool {
 	for i := 1; i < len(all); i++ {
+		// Advance previous to the position of all[i-1].
 		for len(previous) > 0 && previous[0] != all[i-1] && previous[0].Pointer <= all[i-1].Pointer {
 			previous = previous[1:]
 		}
@@ -154,6 +161,7 @@ func hostBefore(a, b *model.Host) bool               { return a.Key().Compare(b.
 func certificateBefore(a, b *model.Certificate) bool { return a.ID < b.ID }
 
 func certificateObject(c *model.Certificate) *Object {
+	// Keep is set if the Secret has become invalid. The proxy then keeps the certificate that it already has.
 	if c.Keep {
 		return &Object{Pointer: "cert/" + string(c.ID), Keep: true}
 	}
