@@ -2,8 +2,9 @@ package framework
 
 import "headgate/migrate/report"
 
-// A finding reports something that the migration could not convert exactly. Each has a cause ID, which the user can pass to --accept
-// after reviewing it.
+// A finding reports something that the migration could not convert exactly. Its field "at" is the position in the input object. Its
+// level is Closed if the affected routes reject all requests, Different if they behave differently, or Alike for a mere note.
+// Closed and Different findings have a cause ID, which the user can pass to --accept after reviewing them.
 //
 // causeIDs returns the two IDs that a finding can have. When it is listed under its own object, the ID omits the object's name, so
 // that one --accept covers the same annotation on many Ingresses. Under any other route, the ID includes that name.
@@ -16,7 +17,7 @@ func (f *finding) causeIDs() (underOwnObject, elsewhere string) {
 // the ID, because two values can have the same message: one snippet with "if" only sets a header, and another returns 403.
 func (f *finding) reviewedValue() string {
 	switch {
-	case f.level != report.Closed, f.at.object.Kind == "Secret":
+	case f.level != report.Closed, f.at.object.Kind == "Secret": // The content of a Secret must not go into an ID.
 		return ""
 	case f.at.path == "metadata.name": // the finding is about where the object comes from, such as a kustomization that does not build
 		return ""
@@ -56,6 +57,7 @@ func (f *finding) withCause(shown report.Finding, under *Object) report.Finding 
 	switch {
 	case f.acceptedAs != "":
 		shown.Message = report.AcceptedMessage(f.acceptedAs, shown.Message)
+	// Only findings that need a review get an ID. A finding without an object is about the product's defaults, and cannot be accepted.
 	case f.at.object != nil && (f.level == report.Closed || f.level == report.Different):
 		own, elsewhere := f.causeIDs()
 		shown.Cause = elsewhere

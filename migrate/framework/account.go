@@ -17,10 +17,13 @@ import (
 // annotations on backend Services to From.
 func (c *Conversion) checkRules(r *Route) {
 	for _, rule := range r.Rules {
+		// at is the field that gets the findings below: the rule's backendRefs if the rule comes from the route's own source object.
+		// Otherwise it is metadata.name, which stands for the whole object. Field.Close adds a finding of level Closed.
 		at := r.Source.Get("metadata.name")
 		if len(rule.From) > 0 && rule.From[0].object == r.Source {
 			at = rule.From[0].Key("backendRefs")
 		}
+		// Extensions are the rule's product-specific filters. Source.used holds the paths of the fields that a converter has read.
 		for _, e := range rule.Extensions {
 			if !r.Source.used[e.Field.path] {
 				e.Field.Close("the filter %s %s is not converted, and may restrict access", e.Kind, e.Name)
@@ -38,7 +41,7 @@ func (c *Conversion) checkRules(r *Route) {
 				at.Close("the backend %s has the port %d; write 1 to 65535", b.Name, *b.Port)
 			}
 			if service := c.Find("Service", key.Namespace, key.Name); service != nil {
-				for _, name := range service.Annotations("") {
+				for _, name := range service.Annotations("") { // The empty prefix selects all annotations.
 					if hasAnyPrefix(name, c.product.Annotations) {
 						rule.From = append(rule.From, service.Annotation(name))
 					}
@@ -64,6 +67,8 @@ func (r *Route) restrictsAccess(rule *Rule) bool {
 		slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).RestrictsAccess)
 }
 
+// fields returns the input fields that the route and its policies were made from. The next two methods do the same for a rule and for
+// a Gateway.
 func (r *Route) fields() []Field { return append(slices.Clone(r.From), fieldsOf(r.Policies)...) }
 
 func (r *Rule) fields() []Field { return append(slices.Clone(r.From), fieldsOf(r.Policies)...) }
@@ -90,12 +95,13 @@ func findingsAffecting(fields []Field) (all []*finding) {
 func (c *Conversion) assignVerdicts() {
 	routesOf := map[*Object][]*Route{}
 	for _, r := range c.routes {
+		// Every route depends on the installation-wide settings that could not be converted.
 		r.From = slices.Concat(r.From, c.unknown)
 		c.checkRules(r)
 		if c.options.InPlace == nil { // An in-place migration does this later, only for the objects that it copies.
 			warnIfManaged(r.Source)
 		}
-		c.owners[r.Source] = c
+		c.owners[r.Source] = c // Record that this product serves the object.
 		routesOf[r.Source] = append(routesOf[r.Source], r)
 	}
 	used := c.usedObjects()
@@ -137,10 +143,12 @@ func (c *Conversion) usedObjects() map[*Object]bool {
 // reviewInput reports the unused objects and unread fields, and collects the objects that define routes.
 func (c *Conversion) reviewInput(used map[*Object]bool) {
 	for _, o := range c.in.all() {
+		// kind is nil unless the object is one of the product's custom resources. c.owners says which product serves a standard object, such
+		// as an Ingress, an HTTPRoute or a Gateway.
 		kind := c.kindOf(o)
 		definesRoutes := kind != nil && kind.Routes || c.owners[o] == c && o.Kind != "Gateway" && o.Kind != "ListenerSet"
 		switch {
-		case kind != nil && !kind.Routes && !used[o] && !o.Touched():
+		case kind != nil && !kind.Routes && !used[o] && !o.Touched(): // Touched means that a field was read or has a finding.
 			o.Note("no route uses it, so it is not converted")
 		case kind != nil || used[o] || c.owners[o] == c:
 			c.reportUnreadFields(o)
@@ -151,12 +159,15 @@ func (c *Conversion) reviewInput(used map[*Object]bool) {
 	}
 }
 
+// reportSourcesWithoutRoutes gives a verdict to each object that should define routes, but from which no route was made.
 func (c *Conversion) reportSourcesWithoutRoutes(used map[*Object]bool) {
 	for _, o := range c.sources {
+		// Skip the objects that have a verdict, and the objects of which only the annotations are converted, such as Services.
 		if _, judged := c.Verdicts[o]; judged || !c.convertsWhole(o) {
 			continue
 		}
 		c.addToVerdict(o, o.findings)
+		// An unused object counts as not served, unless it has findings and all of them are mere notes (level Alike).
 		if v := c.Verdicts[o]; !used[o] && (len(o.findings) == 0 || v.Verdict != report.Alike) {
 			v.AddFindings(report.Finding{Level: report.NotServed, Message: "no route is made from it"})
 		}
@@ -166,13 +177,15 @@ func (c *Conversion) reportSourcesWithoutRoutes(used map[*Object]bool) {
 // closeRules closes the rules of r that a closing finding applies to. siblings are all routes that were made from the same source.
 // A finding on the source that belongs to none of their rules applies to the whole route.
 func (c *Conversion) closeRules(r *Route, siblings []*Route) {
+	// First collect the findings that apply to the whole route.
 	all := findingsAffecting(r.fields())
 	for _, f := range r.Source.findings {
-		if !slices.ContainsFunc(siblings, func(other *Route) bool {
+		belongsToRule := slices.ContainsFunc(siblings, func(other *Route) bool {
 			return slices.ContainsFunc(other.Rules, func(rule *Rule) bool {
 				return slices.ContainsFunc(rule.From, func(from Field) bool { return from.path != "" && from.contains(f.at) })
 			})
-		}) {
+		})
+		if !belongsToRule {
 			all = append(all, f)
 		}
 	}

@@ -19,7 +19,8 @@ type settingRequest struct {
 	values []string
 }
 
-// Set requests a setting in headgate.yaml. If the value is invalid or contradicts an earlier request, a finding is added to from.
+// Set requests a setting in headgate.yaml. If the value is invalid or contradicts an earlier request, Field.Differs adds a warning
+// about the input field from to the migration report.
 func (c *Conversion) Set(from Field, key string, values ...string) {
 	first := c.settings[key]
 	switch {
@@ -38,6 +39,7 @@ func (c *Conversion) Set(from Field, key string, values ...string) {
 func (c *Conversion) applySettings() {
 	for before := 0; before != len(c.pendingSettings); {
 		before = len(c.pendingSettings)
+		// options.Set reports whether it has accepted the value, so only the rejected requests stay pending.
 		c.pendingSettings = slices.DeleteFunc(c.pendingSettings, func(request *settingRequest) bool {
 			return c.options.Set(request.key, request.from.origin(), request.values...)
 		})
@@ -55,6 +57,7 @@ type ServiceChange struct {
 	AppProtocols map[int]string
 }
 
+// changeOf returns the edits for a Service, and creates the entry on first use.
 func (c *Conversion) changeOf(namespace, name string) *ServiceChange {
 	key := snapshot.Key{Namespace: namespace, Name: name}
 	c.Services[key] = cmp.Or(c.Services[key], &ServiceChange{map[string]string{}, map[int]string{}})
@@ -84,8 +87,8 @@ type Value struct{ Namespace, Secret, Key, Text, Hidden string }
 // Secret is a new Secret that the converted objects need.
 type Secret struct {
 	snapshot.Key
-	From *Object
-	Keys map[string][]Value
+	From *Object            // the input object that needs the Secret
+	Keys map[string][]Value // the lines of each entry, by key
 }
 
 // Secret requests a new Secret, and returns its name. The name always gets a suffix: the migration does not list the existing Secrets,
@@ -96,6 +99,7 @@ func (c *Conversion) Secret(from Field, namespace, name string, keys map[string]
 			c.in.secretLines[strings.TrimSpace(v.Hidden)] = true // Redact this value in the output.
 		}
 	}
+	// isNew is false if a Secret with the same name and content was requested before. The two requests then share it.
 	name, isNew := c.reserveName(objectID{"", "Secret", namespace, name + copySuffix}, keys)
 	if isNew {
 		c.Secrets = append(c.Secrets, Secret{snapshot.Key{Namespace: namespace, Name: name}, from.object, keys})
@@ -128,7 +132,7 @@ func (s Secret) Manifest(in *Input) *Manifest {
 	for _, key := range slices.Sorted(maps.Keys(s.Keys)) {
 		var lines []string
 		for _, v := range s.Keys[key] {
-			line := v.Text + v.Hidden
+			line := v.Text + v.Hidden // At most one of the two is set.
 			if v.Secret != "" {
 				source, _ := in.SecretData(snapshot.Key{Namespace: cmp.Or(v.Namespace, s.Namespace), Name: v.Secret})
 				if line = source[v.Key]; line == "" {

@@ -36,7 +36,8 @@ type Check struct {
 // AddCheck adds a gateway-wide check to the installation.
 func (in *Installation) AddCheck(check *Check) { in.Checks = append(in.Checks, check) }
 
-// appliesToRule reports whether a rule has the check.
+// appliesToRule reports whether a rule has the check. That is the case if the check lists the rule, or if the rule or its route
+// references the check's policy. A check without a policy also applies to the rules that were converted from its input field.
 func (k *Check) appliesToRule(r *Route, rule *Rule) bool {
 	return slices.Contains(k.Rules, rule) || k.Policy != nil && slices.Contains(slices.Concat(r.Policies, rule.Policies), k.Policy) ||
 		k.Policy == nil && slices.ContainsFunc(rule.From, k.From.contains)
@@ -57,6 +58,7 @@ func (k *Check) appliesToGateway(g *Gateway) bool {
 			return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return k.appliesToRule(r, rule) })
 		})
 	}
+	// g.listeners holds the listeners of the Gateway's ListenerSets.
 	listeners := slices.Concat(append(slices.Collect(maps.Values(g.listeners)), g.Spec.Listeners)...)
 	return slices.ContainsFunc(listeners, func(l gatewayv1.Listener) bool { return slices.Contains(k.Ports, int(l.Port)) })
 }
@@ -65,9 +67,9 @@ func (k *Check) appliesToGateway(g *Gateway) bool {
 func (c *Conversion) requireReview(at Field, format string, args ...any) {
 	added := &finding{at: at, level: report.Different, message: fmt.Sprintf(format, args...)}
 	if at.object != nil {
-		added.downgradeIfAccepted()
+		added.downgradeIfAccepted() // The user may have accepted the finding with --accept.
 	}
-	shown := added.toReport(nil)
+	shown := added.toReport(nil) // nil, because the finding is not listed under any route
 	same := func(other report.Finding) bool {
 		return other.Subject == shown.Subject && other.Message == shown.Message
 	}
@@ -126,9 +128,11 @@ type placement struct {
 // attachChecksToGateways moves the checks of each installation to its Gateways, and closes the Gateways whose checks cannot be
 // converted. It runs after the routes have their verdicts.
 func (c *Conversion) attachChecksToGateways() {
+	// exempt has an entry for each policy that was attached to a Gateway. The entry lists the hosts that the policy leaves out.
 	exempt := map[placement][]string{}
 	for _, installation := range c.installations {
 		for _, g := range installation.Gateways {
+			// Close the Gateway if its own settings, or settings that affect all routes, may restrict access and were not converted.
 			g.Closed = g.Closed || closesRoutes(slices.Concat(c.unknown, g.fields())...)
 			for _, check := range installation.Checks {
 				if _, placed := exempt[placement{g, check.Policy}]; placed || !check.appliesToGateway(g) {
@@ -197,7 +201,7 @@ func (g *Gateway) hostsWithout(check *Check) (hosts []string) {
 		for _, rule := range r.Rules {
 			hasNoBackend := len(rule.BackendRefs) == 0
 			switch {
-			case !r.IsHTTP(), rule.closed, check.appliesToRule(r, rule), hasNoBackend && onlyAddresses:
+			case !r.IsHTTP(), rule.closed, check.appliesToRule(r, rule), hasNoBackend && onlyAddresses: // The rule needs no exemption.
 			case hasNoBackend && len(r.Hostnames) == 0: // the redirect of a whole port
 				hosts = append(hosts, g.servedHosts()...)
 			default:
@@ -213,9 +217,10 @@ func (g *Gateway) hostsOf(r *Route) (hosts []string) {
 	if len(r.Hostnames) > 0 {
 		return r.Hostnames
 	}
-	if g.Source == nil {
+	if g.Source == nil { // The Gateway is generated, so it has no original listeners.
 		return []string{anyHost}
 	}
+	// r.Parents and r.Gateways are parallel lists.
 	for i, ref := range r.Parents {
 		for _, l := range g.ListenersOf(r, ref) {
 			if r.Gateways[i] == g && Attaches(ref, l) {
@@ -243,6 +248,7 @@ func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	anyOpen := slices.ContainsFunc(g.routes, func(r *Route) bool {
 		return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed && len(rule.BackendRefs) > 0 })
 	})
+	// If the check failed to convert and no rule reaches a backend anyway, close the whole Gateway. A closed Gateway needs no policy.
 	if g.Closed = g.Closed || check.failedToConvert() && !anyOpen; g.Closed {
 		return
 	}
@@ -252,6 +258,7 @@ func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 			"copy it to each route that you add later to Gateway %s/%s", g.Namespace, g.Name)
 		return
 	}
+	// Deny all clients, except on the hosts that have a route today.
 	refuseAll := Map{"clients": Map{"deny": []string{"0.0.0.0/0", "::/0"}}}
 	policy := c.PolicyIn(g.Namespace, check.From, g.Name+"-known-hosts", withExceptions(refuseAll, hosts))
 	g.addPolicy(policy)
@@ -281,6 +288,7 @@ func withExceptions(spec Map, hosts []string) Map {
 // exempt hosts of each policy on a Gateway.
 func dropInherited(r *Route, exempt map[placement][]string) {
 	inherited := func(p *Policy) bool {
+		// The policy is not inherited if any Gateway lacks it, or exempts one of the route's hosts.
 		return r.IsHTTP() && !slices.ContainsFunc(r.Gateways, func(g *Gateway) bool {
 			hosts, placed := exempt[placement{g, p}]
 			return !placed || len(hosts) > 0 && ShareHost(g.hostsOf(r), hosts)
@@ -298,6 +306,7 @@ func ShareHost(a, b []string) bool {
 		suffix, isWildcard := strings.CutPrefix(pattern, "*")
 		return pattern == name || isWildcard && strings.HasSuffix(name, suffix)
 	}
+	// cmp.Or returns "" if a list is empty or has only empty hostnames.
 	return cmp.Or(a...) == "" || cmp.Or(b...) == "" || slices.ContainsFunc(a, func(x string) bool {
 		return slices.ContainsFunc(b, func(y string) bool { return covers(x, y) || covers(y, x) })
 	})

@@ -14,20 +14,22 @@ import (
 
 // Conversion is the API for the converter of one gateway product, such as Traefik. The converter reads the input objects through it,
 // and adds the converted routes, Gateways and policies. To "close" a route means to make it reject all requests.
+//
+// The report lists the input fields that no converter has read. Field.peekText returns a value without counting as such a read.
 type Conversion struct {
-	*run
+	*run            // the state that all products share, including the input (c.in)
 	product         Product
 	routes          []*Route
 	gateways        []*Gateway
 	policies        []*Policy
 	pendingSettings []*settingRequest
-	// classless is set if this product serves the Ingresses that name no class.
+	// servesClassless is set if this product serves the Ingresses that name no class.
 	classless bool
 	// values caches the result of Values.
 	values []Field
 	// replaced holds the Services that replace a Helm release's private Service, by the namespace and name of the release.
 	replaced map[string][]*Object
-	// unknown lists configuration that could not be read or converted. Its findings affect all routes.
+	// affectsAllRoutes lists configuration that could not be read or converted. Its findings affect all routes.
 	unknown []Field
 	// installations lists the deployments of this product. exposures describes its workloads and Helm releases that are not public.
 	installations []*Installation
@@ -57,7 +59,7 @@ func (c *Conversion) Find(kind, namespace, name string) *Object {
 		if k.Kind != kind {
 			continue
 		}
-		if k.Cluster {
+		if k.Cluster { // The kind is cluster-scoped.
 			namespace = ""
 		}
 		if o := c.in.objects[objectID{k.Group, kind, namespace, name}]; o != nil {
@@ -73,13 +75,20 @@ func (c *Conversion) Granted(from *Object, kind, namespace, name string) bool {
 	if at := slices.IndexFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind }); at >= 0 {
 		group = c.product.Kinds[at].Group
 	}
-	return from.Namespace == namespace || slices.ContainsFunc(c.Objects("ReferenceGrant"), func(g *Object) bool {
-		return g.Namespace == namespace && slices.ContainsFunc(g.Get("spec.from").Items(), func(f Field) bool {
-			return f.Key("group").peekText() == from.Group && f.Key("kind").peekText() == from.Kind &&
-				f.Key("namespace").peekText() == from.Namespace
-		}) && slices.ContainsFunc(g.Get("spec.to").Items(), func(f Field) bool {
-			return f.Key("group").peekText() == group && f.Key("kind").peekText() == kind && cmp.Or(f.Key("name").peekText(), name) == name
-		})
+	if from.Namespace == namespace {
+		return true
+	}
+	matchesSource := func(f Field) bool {
+		return f.Key("group").peekText() == from.Group && f.Key("kind").peekText() == from.Kind &&
+			f.Key("namespace").peekText() == from.Namespace
+	}
+	// An entry without a name grants access to all objects of its kind.
+	matchesTarget := func(f Field) bool {
+		return f.Key("group").peekText() == group && f.Key("kind").peekText() == kind && cmp.Or(f.Key("name").peekText(), name) == name
+	}
+	return slices.ContainsFunc(c.Objects("ReferenceGrant"), func(g *Object) bool {
+		return g.Namespace == namespace && slices.ContainsFunc(g.Get("spec.from").Items(), matchesSource) &&
+			slices.ContainsFunc(g.Get("spec.to").Items(), matchesTarget)
 	})
 }
 
@@ -94,6 +103,7 @@ func (c *Conversion) ownsClass(kind, name string) (owns, known bool) {
 		return hasAnyPrefix(cmp.Or(class.Get("spec.controller").peekText(), class.Get("spec.controllerName").peekText()),
 			c.product.Controllers), true
 	}
+	// Classes are words that are typical of the product's class names. For example, "traefik" matches the class "traefik-internal".
 	return slices.Contains(c.product.Classes, name) || slices.ContainsFunc(c.product.Classes, func(class string) bool {
 		return slices.Contains(strings.Split(name, "-"), class)
 	}), false
@@ -118,14 +128,20 @@ func (c *Conversion) Ingresses() []*Object {
 		owns, known := c.ownsClass("IngressClass", class)
 		switch owner := c.owners[o]; {
 		case owner != nil, isSolver(o):
+			// Keep an Ingress that is already assigned to this product. Drop the Ingresses of other products, and ACME solvers.
 			return owner != c
 		case known:
 			return !owns
-		case len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0 && !c.hasProductAnnotation(o): // Two products use the class "nginx".
+		case len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0 && !c.hasProductAnnotation(o):
+			// The annotations are those of ingress-nginx. It shares the class name "nginx" with the NGINX Ingress Controller, so that name is
+			// no evidence that the Ingress is this product's.
 			return !owns || strings.Contains(class, "nginx")
 		case strings.Contains(class, "nginx") && !c.hasProductAnnotation(o):
+			// The class name is ambiguous. Keep the Ingress only if a workload, a Helm release or another Ingress shows that this product is
+			// installed.
 			return !owns || len(c.Workloads())+len(c.Values()) == 0 && !slices.ContainsFunc(c.Objects("Ingress"), c.hasProductAnnotation)
 		}
+		// Keep the Ingress if its class name or its annotations suggest this product, or if it has no class and the product serves those.
 		return !owns && !c.hasProductAnnotation(o) && (class != "" || !c.classless)
 	})
 }
@@ -149,9 +165,12 @@ func (c *Conversion) Values() []Field {
 		return c.values
 	}
 	c.values = []Field{}
-	// addRelease adds the first existing candidate in values, if the chart is the product's or wraps it.
+	// addRelease adds the values of one release, if its chart is the product's or wraps it. values lists the fields that may hold them,
+	// and the first that exists is used. externalValues is the field that references further values in files or ConfigMaps.
 	addRelease := func(chart string, externalValues Field, values ...Field) {
+		// Reduce a URL or a path to the chart's name.
 		chart, _, _ = strings.Cut(chart[strings.LastIndexByte(chart, '/')+1:], ".tgz")
+		// A wrapper includes the product's chart as a subchart, and has that chart's values under key.
 		key, wraps := c.product.Wrappers[chart]
 		wraps = wraps && containsAny(report.Compact(externalValues.object.value), c.product.Charts) // An unrelated chart may have the same name.
 		if !wraps && !slices.Contains(c.product.Charts, chart) {
@@ -192,6 +211,8 @@ func (c *Conversion) Values() []Field {
 func (c *Conversion) chartOf(release *Object) string {
 	ref := release.Get("spec.chartRef")
 	name := ref.Key("name").peekText()
+	// With a chartRef, the name of the reference or of the release may already be that of the product's chart. If the reference has
+	// another name, the URL of its OCIRepository tells the chart.
 	source := c.Find("OCIRepository", cmp.Or(ref.Key("namespace").peekText(), release.Namespace), name)
 	if source != nil && !slices.Contains(c.product.Charts, name) {
 		return source.Get("spec.url").peekText()
@@ -263,7 +284,7 @@ func (c *Conversion) Port(namespace, service string, port Field) int {
 	}
 	ports := c.portsOf(namespace, service)
 	for _, p := range ports {
-		if p.Key("name").peekText() == name || name == "" && len(ports) == 1 {
+		if p.Key("name").peekText() == name || name == "" && len(ports) == 1 { // The only port of a Service needs no name.
 			number, _ := strconv.Atoi(p.Key("port").peekText()) // the API server has checked it
 			return number
 		}

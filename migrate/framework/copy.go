@@ -15,6 +15,8 @@ import (
 
 // This file copies the Gateways and routes of the old gateway product, so that headgate can serve the copies beside the originals.
 // Field.Close, Differs and Note add findings to the migration report; Close also makes the affected routes reject all requests.
+// The report also lists unread fields. Use and Decode mark a field as read, and peekText does not. c.owners records which product's
+// conversion serves an object.
 //
 // policyGroup is the API group of headgate's EdgePolicy.
 const policyGroup = "headgate.io"
@@ -27,12 +29,16 @@ func (c *Conversion) ownsGateway(o *Object) bool {
 	if owner := c.owners[o]; owner != nil {
 		return owner == c
 	}
-	return owns ||
-		!known && !containsAny(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) &&
-			slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
-				_, isPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
-				return isPolicy && len(c.Objects(k.Kind)) > 0
-			})
+	if owns || known {
+		return owns
+	}
+	if containsAny(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) {
+		return false
+	}
+	return slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
+		_, isPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
+		return isPolicy && len(c.Objects(k.Kind)) > 0
+	})
 }
 
 // copyGatewayAPI copies the Gateways of the product's classes, and their routes.
@@ -50,7 +56,9 @@ func (c *Conversion) copyGatewayAPI() {
 	}
 	for _, o := range c.Objects("ListenerSet") {
 		if g, _ := c.findParent(o, o.Get("spec.parentRef")); g != nil {
-			c.owners[o], g.sets, g.From = c, append(g.sets, o), append(g.From, o.Field)
+			c.owners[o] = c
+			g.sets = append(g.sets, o)
+			g.From = append(g.From, o.Field) // Findings about the ListenerSet also affect the Gateway.
 			o.Key("spec").Use()
 			var listeners []gatewayv1.Listener
 			o.Get("spec.listeners").Decode(&listeners)
@@ -60,7 +68,7 @@ func (c *Conversion) copyGatewayAPI() {
 	}
 	for _, kind := range RouteKinds() {
 		for _, o := range c.Objects(kind) {
-			if !isSolver(o) {
+			if !isSolver(o) { // Skip cert-manager's temporary routes for ACME challenges.
 				c.copyRoute(o)
 			}
 		}
@@ -91,9 +99,11 @@ func (c *Conversion) findParent(child *Object, ref Field) (*Gateway, *Object) {
 	return nil, o
 }
 
+// copyRoute copies a route if it is attached to one of the product's Gateways.
 func (c *Conversion) copyRoute(o *Object) {
 	r := &Route{Source: o, Kind: o.Kind}
 	spec := o.Key("spec")
+	// Sort the parents into the product's Gateways, Gateways that are missing from the input, and all others.
 	var others, missing []Field
 	for _, f := range spec.Key("parentRefs").Items() {
 		var ref gatewayv1.ParentReference
@@ -108,6 +118,8 @@ func (c *Conversion) copyRoute(o *Object) {
 			others = append(others, f)
 		}
 	}
+	// A route without a known Gateway of the product is copied only as a guess. For that, the input must be files rather than a live
+	// cluster, no product may have taken the route yet, the route must serve HTTP, and a missing parent must look like the product's.
 	if len(r.Parents) == 0 && (c.in.Live || c.owners[o] != nil || !r.IsHTTP() || !c.ownsMissingParent(o, missing)) {
 		return
 	}
@@ -121,7 +133,7 @@ func (c *Conversion) copyRoute(o *Object) {
 			continue
 		}
 		f.Differs("the input lacks this Gateway and what restricts access to it; the route gets new listeners on the ports 80 and 443")
-		r.On = []Listener{HTTP(), HTTPS("", "")}
+		r.On = []Listener{HTTP(), HTTPS("", "")} // Generate listeners for the route.
 	}
 	r.Hostnames = spec.Key("hostnames").Texts()
 	for _, f := range spec.Key("rules").Items() {
@@ -137,6 +149,8 @@ func (c *Conversion) copyRoute(o *Object) {
 func (c *Conversion) ownsMissingParent(o *Object, missing []Field) bool {
 	rules := report.Compact(o.Get("spec.rules").value)
 	return slices.ContainsFunc(missing, func(f Field) bool {
+		// The hints are a Gateway that is named after the product, the product's annotations, or a reference to its API group in a rule. The
+		// empty kind makes ownsClass go by the name alone.
 		owns, _ := c.ownsClass("", f.Key("name").peekText())
 		return owns || c.hasProductAnnotation(o) || slices.ContainsFunc(c.product.Kinds, func(k Kind) bool {
 			return strings.Contains(rules, `"group":"`+k.Group+`"`)
@@ -151,7 +165,7 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 		switch part := f.Key(name); {
 		case name == "matches" && r.Kind == "GRPCRoute":
 			part.Use()
-			rule.methods = part.value
+			rule.methods = part.value // gRPC matches do not fit into an HTTPRouteRule, so they are kept unparsed.
 		case name == "filters":
 			rule.copyFilters(part)
 		default:
@@ -159,6 +173,7 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 			Field{f.object, part.path, Map{name: part.value}}.Decode(&rule.HTTPRouteRule)
 		}
 	}
+	// A product-specific filter on a single backend cannot be converted. Remove it, and make the rule fail closed.
 	for i := range rule.BackendRefs {
 		rule.BackendRefs[i].Filters = slices.DeleteFunc(rule.BackendRefs[i].Filters, func(filter gatewayv1.HTTPRouteFilter) bool {
 			ref := filter.ExtensionRef
@@ -170,6 +185,7 @@ func (c *Conversion) copyRule(r *Route, f Field) *Rule {
 			return foreign
 		})
 	}
+	// Remember the Services that the original references, because they need no new ReferenceGrants.
 	rule.eachBackend(func(b *gatewayv1.BackendObjectReference) {
 		if isService(b) {
 			r.originalBackends = append(r.originalBackends, serviceOf(r, b))
@@ -210,6 +226,7 @@ func isService(b *gatewayv1.BackendObjectReference) bool {
 	return (b.Kind == nil || *b.Kind == "Service") && (b.Group == nil || *b.Group == "" || *b.Group == "core")
 }
 
+// serviceOf returns the namespace and name of a backend. The namespace defaults to that of the route.
 func serviceOf(r *Route, b *gatewayv1.BackendObjectReference) snapshot.Key {
 	return snapshot.Key{Namespace: cmp.Or(string(*cmp.Or(b.Namespace, new(gatewayv1.Namespace))), r.Source.Namespace), Name: string(b.Name)}
 }
@@ -229,7 +246,7 @@ func foreignPolicy(o *Object) *snapshot.ForeignPolicy {
 	}
 	raw := kind.New()
 	_ = json.Unmarshal([]byte(report.Compact(o.Copy())), raw) // This cannot fail, because the type accepts any JSON object.
-	trimmed, _ := kind.Trim(raw)
+	trimmed, _ := kind.Trim(raw)                              // Trim reduces the object to the summary that the daemon keeps.
 	policy, _ := trimmed.(*snapshot.ForeignPolicy)
 	return policy
 }
@@ -245,6 +262,7 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 		o.Key("spec").Key(name).Use()
 	}
 	for _, t := range policy.Targets {
+		// A target must be in the policy's own namespace. An empty kind matches any kind, and a target without a name is a label selector.
 		isTarget := func(x *Object) bool {
 			return x != nil && x.Namespace == cmp.Or(t.Namespace, o.Namespace) && x.Namespace == o.Namespace && cmp.Or(t.Kind, x.Kind) == x.Kind &&
 				(t.Name == x.Name || t.Name == "" && t.Selects(x.Labels))
@@ -254,6 +272,7 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 			if onSet && policy.Restricts {
 				o.Get("spec.targetRefs").Close("a policy on a ListenerSet is not converted")
 			}
+			// The policy may target the Gateway itself, one of its ListenerSets, or its class. A generated Gateway has no Source.
 			if isTarget(g.Source) || onSet || g.Source != nil && t.Kind == "GatewayClass" && t.Name == string(g.Spec.GatewayClassName) {
 				all = append(all, Target{Gateway: g, Section: t.Section})
 			}
@@ -272,15 +291,16 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 func (c *Conversion) closeForOtherPolicies() {
 	for _, o := range c.in.all() {
 		policy := foreignPolicy(o)
-		if policy == nil || c.kindOf(o) != nil {
+		if policy == nil || c.kindOf(o) != nil { // The product's converter reads its own kinds.
 			continue
 		}
 		for _, t := range c.Targets(o) {
-			if policy.Restricts && !policy.Ignored {
+			if policy.Restricts && !policy.Ignored { // Ignored means that an annotation tells headgate to disregard the policy.
 				o.Key("spec").Close("this policy of %s may restrict access, and is not converted", policy.Product)
 			} else {
 				o.Key("spec").Differs("this policy of %s is not converted", policy.Product)
 			}
+			// Adding the policy to From makes its findings affect the target.
 			if t.Route != nil {
 				t.Route.From = append(t.Route.From, o.Field)
 			} else {
@@ -288,6 +308,8 @@ func (c *Conversion) closeForOtherPolicies() {
 			}
 		}
 	}
+	// Unreadable holds the raw text of the policies whose targets could not be parsed. Treat an object as a target if the text mentions
+	// both its kind and its name.
 	for _, origin := range slices.Sorted(maps.Keys(c.in.Unreadable)) {
 		words := strings.FieldsFunc(c.in.Unreadable[origin], func(r rune) bool { return strings.ContainsRune(" \t\r\n\"',{}[]", r) })
 		for o, owner := range c.owners {

@@ -14,6 +14,7 @@ import (
 // closeOpenDuplicates makes an unprotected rule reject all requests if it has the same host and match as a protected rule. Normally
 // the older route wins such a conflict, but all converted routes are created at once, so the unprotected rule might win.
 func (c *Conversion) closeOpenDuplicates() {
+	// protected maps each match to the first route that restricts access to it.
 	protected := map[string]*Route{}
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
@@ -28,6 +29,7 @@ func (c *Conversion) closeOpenDuplicates() {
 		for _, rule := range r.Rules {
 			for _, key := range r.matchKeys(rule) {
 				other := protected[key]
+				// Conflicts within one route are decided by the order of its rules. A redirect is harmless, because it reaches no backend.
 				if other != nil && other != r && !r.restrictsAccess(rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 					rule.closed = true
 					c.Verdicts[r.Source].AddFindings(report.Finding{
@@ -53,6 +55,7 @@ func (r *Route) matchKeys(rule *Rule) (keys []string) {
 	for i, parent := range r.Parents {
 		for _, host := range hosts {
 			for _, m := range matches {
+				// The key is JSON. layout.Key names the parent's Gateway, and rule.methods holds the matches of a GRPCRoute.
 				keys = append(keys,
 					report.Compact([]any{r.Gateways[i].layout.Key, parent.SectionName, parent.Port, host, normalizeMatch(m), rule.methods}))
 			}

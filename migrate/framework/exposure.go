@@ -29,6 +29,7 @@ var adminService = regexp.MustCompile(`-(admin|manager|portal|portalapi|dashboar
 func ExposureOf(services []*Object, pods Field) (Exposure, Field) {
 	external := slices.DeleteFunc(slices.Clone(services), isPrivateService)
 	leadsToRoutes := slices.ContainsFunc(external, func(s *Object) bool { return !adminService.MatchString(s.Name) })
+	// The proxy is private if it has a private Service, and neither another Service nor a host port lets outside clients reach its routes.
 	if at := slices.IndexFunc(services, isPrivateService); at >= 0 && !leadsToRoutes && !listensOnNode(pods, "") {
 		return Private, services[at].Get("spec.type")
 	}
@@ -61,7 +62,7 @@ func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 
 // ChartExposure is like ReadExposure, but reads the values of a Helm chart. service is the section that describes the proxy's Service.
 func (c *Conversion) ChartExposure(values, service Field) []*Object {
-	if c.Runs() {
+	if c.Runs() { // The real Services are then in the input, and ReadExposure reads them.
 		return nil
 	}
 	c.markIfInternal(values.object, service.Key("annotations"))
@@ -75,6 +76,7 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 			ports[p.Key("port").peekText()] = true
 		}
 	}
+	// The chart's own Service is private. The proxy is still public if other Services expose both HTTP and HTTPS, or it uses host ports.
 	if (!ports["80"] || !ports["443"]) && !listensOnNode(values, "") {
 		c.closePrivate(values.object, service.Key("type"))
 	}
@@ -86,11 +88,13 @@ func (c *Conversion) ChartExposure(values, service Field) []*Object {
 func (c *Conversion) ReplaceService(values Field) []*Object {
 	release := releaseName(values.object)
 	namespace := targetNamespace(values.object)
+	// labels holds the values that the chart may give to each label of the proxy's pods.
 	labels := map[string][]string{
 		"app.kubernetes.io/name":      {cmp.Or(values.Key("nameOverride").peekText(), c.product.Charts[0])},
 		"app.kubernetes.io/instance":  {release, cmp.Or(values.Key("instanceLabelOverride").peekText(), release+"-"+namespace)},
 		"app.kubernetes.io/component": {"app", "envoy"}, // of Kong and Contour
 	}
+	// Keep the public, non-admin Services of the namespace whose selector has the name label and matches those pods in every label.
 	services := slices.DeleteFunc(c.Objects("Service"), func(s *Object) bool {
 		selector := s.Get("spec.selector")
 		return s.Namespace != namespace || IsPrivate(s.Key("spec"), "ClusterIP") || adminService.MatchString(s.Name) ||
@@ -104,6 +108,7 @@ func (c *Conversion) ReplaceService(values Field) []*Object {
 	return services
 }
 
+// releaseName returns the name under which Helm installs a release. Flux prefixes the default name with the target namespace.
 func releaseName(release *Object) string {
 	name := release.Name
 	if target := release.Get("spec.targetNamespace").peekText(); target != "" && release.Kind == "HelmRelease" {
@@ -119,14 +124,16 @@ func targetNamespace(release *Object) string {
 // IsPrivate reports whether a Service is reachable only from the cluster or through Tailscale. It accepts a Service's spec, or the
 // equivalent section of a chart's values.
 func IsPrivate(service Field, defaultType string) bool {
-	return cmp.Or(service.Key("type").peekText(), defaultType) == "ClusterIP" && len(service.Key("externalIPs").Items()) == 0 ||
-		service.Key("loadBalancerClass").peekText() == "tailscale" || service.Key("enabled").value == false ||
-		service.Key("create").value == false
+	clusterOnly := cmp.Or(service.Key("type").peekText(), defaultType) == "ClusterIP" && len(service.Key("externalIPs").Items()) == 0
+	onTailscale := service.Key("loadBalancerClass").peekText() == "tailscale"
+	disabledInChart := service.Key("enabled").value == false || service.Key("create").value == false
+	return clusterOnly || onTailscale || disabledInChart
 }
 
 // internalAnnotations returns the annotations of a Service that ask a cloud for an internal load balancer.
 func internalAnnotations(annotations Field) (all []Field) {
 	for _, name := range annotations.Keys() {
+		// Clouds put the word either in the name (azure-load-balancer-internal: "true") or in the value (load-balancer-type: Internal).
 		meansInternal := strings.Contains(name, "internal") && !strings.HasPrefix(name, "external-dns")
 		if f := annotations.Key(name); meansInternal && f.peekText() != "false" || strings.EqualFold(f.peekText(), "internal") {
 			all = append(all, f)
@@ -152,6 +159,7 @@ func (c *Conversion) markIfInternal(proxy *Object, annotations Field) {
 	}
 }
 
+// closePrivate records that a proxy is private, and makes all its converted routes reject all requests.
 func (c *Conversion) closePrivate(proxy *Object, at Field) {
 	c.exposures[proxy] = Private
 	c.CloseAll(at, "%s is reachable only inside the cluster or a tailnet, and headgate is on the edge; give it a plain Service with "+
@@ -170,10 +178,13 @@ func HasHostPorts(f Field) bool { return listensOnNode(f, "") && f.Key("hostNetw
 // listensOnNode searches a pod spec or a chart's values for hostPort or hostNetwork, ignoring admin ports. key is the name of the field f.
 func listensOnNode(f Field, key string) bool {
 	switch {
+	// Ignore a section or a container port with a name such as "metrics", and a port that is bound to localhost. The "-" is added because
+	// adminService matches the suffix of a name.
 	case adminService.MatchString("-" + key), adminService.MatchString("-"+f.Key("name").peekText()) && f.Key("containerPort").Exists(),
 		f.Key("hostIP").peekText() == "127.0.0.1":
 		return false
 	case key == "hostNetwork", key == "hostPort", key == "useHostPort":
+		// Depending on the chart, the value is a port number, a boolean, or a mapping of booleans such as {http: true}.
 		port, _ := f.value.(float64)
 		return port > 0 || f.value == true || slices.ContainsFunc(f.Keys(), func(name string) bool {
 			return name != "metrics" && f.Key(name).value == true
@@ -189,7 +200,7 @@ func (c *Conversion) closeForParameters(g *Gateway) {
 	check := func(ref Field, namespace string) {
 		kind, name := ref.Key("kind").peekText(), ref.Key("name").peekText()
 		switch at := g.Source.Get("spec.listeners"); {
-		case !ref.Exists():
+		case !ref.Exists(): // There are no parameters.
 		case !slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind }):
 			at.Close("%s %s/%s is not converted, and may keep the Gateway private; if the Gateway is public and has no checks there, "+
 				"remove parametersRef from the input, and convert again", kind, namespace, name)

@@ -87,6 +87,7 @@ func (f Field) Use() {
 	if f.object == nil {
 		return
 	}
+	// used holds the paths of the converted fields, and entered holds the paths of their parents. "" is the root of the object.
 	f.object.used[f.path] = true
 	f.object.entered[""] = true
 	for i, r := range f.path {
@@ -112,6 +113,7 @@ func (f Field) AcceptInt() { _ = f.Int() }
 // Unread returns the non-empty values below a mapping that no converter has read. Use it for objects whose unread fields the framework
 // does not report by itself, such as Helm values.
 func (f Field) Unread() (all []Field) {
+	// Skip a field that has been read, and a value that turns nothing on.
 	if f.object == nil || f.object.used[f.path] || f.value == nil || f.value == false || f.value == "" {
 		return nil
 	}
@@ -147,6 +149,7 @@ func (f Field) Text() string {
 	return f.peekText()
 }
 
+// parseField reads a field as text and parses it. expected describes a valid value, for the finding about an invalid one.
 func parseField[T any](f Field, expected string, read func(string) (T, error)) (value T) {
 	text := strings.TrimSpace(f.Text())
 	if text == "" {
@@ -234,7 +237,8 @@ func (f Field) reportWrongType(expected string) {
 	f.addFinding(undecided, "its value is not "+expected)
 }
 
-// undecided is the level of a finding that is classified later. Its routes fail closed, unless the field is known to be mere tuning.
+// undecided is the level of a finding that is classified later. Its routes fail closed, unless the field is known never to restrict
+// access, as with a timeout.
 const undecided report.Level = ""
 
 // finding is a message about a field, for the migration report. listed is set once the report shows it under a route.
@@ -247,6 +251,7 @@ type finding struct {
 	acceptedAs string
 }
 
+// addFinding marks the field as converted, and adds a finding to its object unless the same finding is already there.
 func (f Field) addFinding(level report.Level, message string) {
 	if f.Use(); f.object == nil {
 		return
@@ -263,6 +268,7 @@ func (f Field) contains(other Field) bool {
 	return f.object == other.object && isWithin(other.path, f.path)
 }
 
+// isWithin reports whether path is outer or lies below it. For example, spec.rules[0] is within spec.rules, but not within spec.rule.
 func isWithin(path, outer string) bool {
 	rest, found := strings.CutPrefix(path, outer)
 	return found && (outer == "" || rest == "" || rest[0] == '.' || rest[0] == '[')

@@ -52,7 +52,7 @@ func (s Settings) Take(name string) Setting {
 // Namespaces parses a setting that lists the namespaces to watch. If its value comes from a variable, such as $(POD_NAMESPACE), it
 // adds a finding and assumes the installation's own namespace. That is safer than an empty list, which would mean all namespaces.
 func (s Setting) Namespaces() []string {
-	if s.From.object == nil {
+	if s.From.object == nil { // The setting is not given.
 		return nil
 	}
 	if strings.Contains(s.Value, "$") || s.From.Key("valueFrom").Exists() {
@@ -60,6 +60,7 @@ func (s Setting) Namespaces() []string {
 		s.From.Differs("the namespaces to watch come from a variable, so only %s is assumed; write them out in the input", own)
 		return []string{own}
 	}
+	// The list may be quoted, and separated by commas or spaces.
 	return strings.Fields(strings.NewReplacer(",", " ", `"`, " ").Replace(s.Value))
 }
 
