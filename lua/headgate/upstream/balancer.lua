@@ -14,7 +14,7 @@
 --   limited             true if there is a concurrency limit per peer
 --   tracked             true if the requests in flight are counted per peer
 --   policies            true if requests may have their own timeouts and retries
---   sync_health()              applies the ejections (temporary removals of failing peers) that other workers have published
+--   sync_health()       applies the ejections (temporary removals of failing peers) that other workers have published
 --   enter(peer)         counts a request to a peer, or returns false if the peer is at its limit; leave(peer) undoes it
 --   began()             counts a new request, and returns whether the retry budget promises it a retry
 --   may_retry()         returns whether the retry budget promises one more retry
@@ -157,7 +157,7 @@ local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 --   runtime          see runtime.lua
 --   ready, draining  the algorithm's instances for these peers; nil if there are no such peers
 --   affinity         nil without session affinity
---   outside          true if some peers are not pods; otherwise nil
+--   outside          true if some peers may not be pods; otherwise nil
 --   reconnect        the short connect timeout in seconds, or nil; see model.Upstream
 --   clusters         nil if the upstream is in only one cluster
 function _M.builder(deps)

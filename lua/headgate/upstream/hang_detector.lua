@@ -9,10 +9,10 @@
 -- first, and it returns as soon as it responds to a probe.
 --
 -- A `runtime` is this worker's state of one upstream (runtime.lua). Its lists `ready` and `draining` hold peers with these fields:
---   blocked     true if the peer gets no new requests, for example because it is ejected or at its concurrency limit
+--   blocked        true if the peer gets no new requests, for example because it is ejected or at its concurrency limit
 --   ejected_until  when its ejection ends; nil if it is not ejected
---   silence     set if this module has ejected it: PAUSED while it keeps its sticky sessions, and HUNG after that
---   gone        true if it was removed from the upstream
+--   silence        set if this module has ejected it: PAUSED while it keeps its sticky sessions, and HUNG after that
+--   gone           true if it was removed from the upstream
 local HUNG = require("headgate.upstream.ejections").HUNG
 local PAUSED = require("headgate.upstream.ejections").PAUSED
 local base = require "headgate.upstream.runtime"

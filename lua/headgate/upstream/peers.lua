@@ -168,8 +168,8 @@ function _M:finished(id, status, get)
         self:apply_events()
     end
     local runtime = self.runtimes[id]
-    -- Most requests need no work here. `examines_all_requests` means that the runtime must see every request, and `min_examined_status` is the lowest
-    -- status that may indicate a failure.
+    -- Most requests need no work here. The runtime only examines statuses that may indicate a failure, unless it must see every
+    -- request, for example to count the requests in flight.
     if runtime and (runtime.examines_all_requests or status >= runtime.min_examined_status or status == NO_HTTP) then
         requests.finish(runtime, status, get)
     end

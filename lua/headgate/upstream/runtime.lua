@@ -3,16 +3,16 @@
 --
 -- A peer is a table that survives configuration pushes. Algorithms read its first four fields (docs/internals/data-plane.md):
 --   address, weight
---   blocked     the peer must not be picked
---   share       during slow start, the fraction of its normal traffic that the peer gets
---   slow_start_at   when its slow start began
+--   blocked        the peer must not be picked
+--   share          during slow start, the fraction of its normal traffic that the peer gets
+--   slow_start_at  when its slow start began
 --   ejected_until  when its ejection ends; nil if it is not ejected
---   silence     PAUSED or HUNG if it was ejected for not responding to probes (ejections.lua)
---   down        the daemon has marked it as down
---   full        it is at its concurrency limit
---   gone        it was removed from the upstream
---   watched     its successes are reported to the other workers
---   own_in_flight        this worker's requests in flight to it
+--   silence        PAUSED or HUNG if it was ejected for not responding to probes (ejections.lua)
+--   down           the daemon has marked it as down
+--   full           it is at its concurrency limit
+--   gone           it was removed from the upstream
+--   watched        its successes are reported to the other workers
+--   own_in_flight  this worker's requests in flight to it
 --
 -- Other files set these fields of a runtime. The remaining fields are described below, with their defaults.
 --   id          the upstream's ID

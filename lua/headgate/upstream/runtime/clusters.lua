@@ -10,9 +10,9 @@
 --   serving                it currently gets the first tries of requests
 local base = require "headgate.upstream.runtime"
 
--- update_blocked_in_list(peers, has_backup, available) sets peer.blocked for a list of peers. With has_backup, it may block all of them. It adds
--- the peers that accept new requests to the set `available`, unless that is false. It returns whether the list is in panic mode, and
--- the number of such peers.
+-- update_blocked_in_list(peers, has_backup, available) sets peer.blocked for a list of peers. With has_backup, it may block all of
+-- them. It adds the peers that accept new requests to the set `available`, unless that is false. It returns whether the list is in
+-- panic mode, and the number of such peers.
 local update_blocked_in_list = base.update_blocked_in_list
 
 local _M = {}
