@@ -46,7 +46,7 @@ local MAX_SWEEP_ROUNDS = 10
 local FLUSHED_AT_ONCE = 20000
 
 -- A Store holds the entries of one kind in one namespace. Its main fields are:
---   all       the Stores object (see _M.new) that opened it, with the state that is common to all stores
+--   registry  the Stores object (see _M.new) that opened it, with the state that is common to all stores
 --   entries   the shared dict with the values
 --   previous  the dict of release 0.3, if it may hold entries to migrate; otherwise false
 --   evicts    whether a new entry may replace an older one, so that create() need not check for room
@@ -97,16 +97,16 @@ end
 local function refuse(self)
     self.count_overflow()
     if self.kind.when_full == "reset" then
-        self.all.index:safe_set(self.reset_time_key, self.all.wall_clock())
+        self.registry.index:safe_set(self.reset_time_key, self.registry.wall_clock())
         -- Incrementing the number of resets makes all entries of the store obsolete; see `generation` in new_store().
-        tally(self.all.index, self.resets_key)
+        tally(self.registry.index, self.resets_key)
     end
     return false, ERR_FULL
 end
 
 --- Create an entry, unless the key has one.
 local function create(self, key, value, seconds)
-    local registry, entries = self.all, self.entries
+    local registry, entries = self.registry, self.entries
     if not self.evicts then
         -- If the sweep finds an expired entry, the new entry takes its place, even if the namespace is at its limit.
         if self.account:sweep(SWEPT_PER_NEW_ENTRY) == 0 and not has_room(self) then
@@ -156,7 +156,7 @@ local function storage_key(self, key)
     end
     if key ~= self.last_key then
         self.last_key = key
-        self.last_short_key = #key <= LONGEST_KEY and key or self.all.hash(key)
+        self.last_short_key = #key <= LONGEST_KEY and key or self.registry.hash(key)
         if self.previous then
             migrate_old_entry(self, key, self.last_short_key)
         end
@@ -226,7 +226,7 @@ end
 
 --- @treturn number|nil the Unix time at which the entries were last dropped for lack of room
 function Store:reset_at()
-    local time = self.all.index:get(self.reset_time_key)
+    local time = self.registry.index:get(self.reset_time_key)
     return time
 end
 
@@ -265,7 +265,7 @@ local function new_store(registry, kind, namespace, name)
         return kind.when_full == "reset" and registry.index:get(resets_key) or 0
     end
     return setmetatable({
-        all = registry, entries = registry.entries, kind = kind, namespace = namespace,
+        registry = registry, entries = registry.entries, kind = kind, namespace = namespace,
         evicts = kind.when_full == "evict", previous = kind.inherited and registry.previous or false,
         resets_key = resets_key, reset_time_key = "reset at " .. name,
         count_overflow = registry.overflow_counter(kind.name, namespace),

@@ -2,7 +2,7 @@
 --
 --   worker:runtime(id, config)        applies an upstream's configuration, and returns the worker's state for that upstream
 --   worker:finished(id, status, get)  reports the end of a request, whose nginx variables `get` reads
---   runtime:sync_health()                    applies the changes that other workers and the passing of time have caused
+--   runtime:sync_health()             applies the changes that other workers and the passing of time have caused
 --   runtime:enter(peer)               counts a request in flight to a peer
 --   runtime:failed(address, status, header_time, mark)  reports a failed try before a retry
 --   unblocked(runtime)                lists the addresses of the peers that may be picked
