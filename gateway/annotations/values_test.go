@@ -300,7 +300,7 @@ func TestParseRetryBudget(t *testing.T) {
 }
 
 // TestCombinationsOfAnnotations checks annotations that are valid by themselves, but may conflict with others (Invalid)
-// or have no effect without them (Idle).
+// or have no effect without them.
 func TestCombinationsOfAnnotations(t *testing.T) {
 	type set map[string]string
 	for name, test := range map[string]struct {
