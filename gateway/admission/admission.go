@@ -64,7 +64,7 @@ type State struct {
 	Objects *snapshot.Snapshot
 	// Served is the last build of the daemon. It may be a little older than Objects.
 	Served *compose.Result
-	// Own and APIServers are the IP addresses of the gateway itself and of the Kubernetes API servers. No backend may use them.
+	// OwnAddresses and APIServers are the IP addresses of the gateway itself and of the Kubernetes API servers. No backend may use them.
 	Own, APIServers []netip.Addr
 }
 
@@ -102,7 +102,10 @@ func (j *Validator) Sync(ctx context.Context, state State, now time.Time) {
 		*j = *New(j.config)
 	}
 	j.markTested(state.Served.Model)
+	// Catch up on the regular expressions that nginx could not check earlier.
 	j.recheckUnverifiedRegexes(ctx)
+	// Give the Builder the same facts about this host as the daemon has: the addresses that no backend may use, the ports that cannot
+	// be opened, and the UDP ports that other programs use.
 	j.builder.RefuseAddresses(state.Own, state.APIServers, nil)
 	j.builder.RefusePorts(state.Served.RefusedPorts)
 	j.builder.ReportTakenUDP(state.Served.TakenUDP)
@@ -147,6 +150,7 @@ func (j *Validator) trialBuild(
 	objects := state.Objects
 	lookedUp := map[objectID]bool{}
 	for range maxRounds {
+		// Put the object into a shallow copy of the snapshot, because the original is shared.
 		objects = new(*objects)
 		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: j.withoutHistory(object)})
 		result = j.builder.Build(objects, now)
@@ -161,6 +165,7 @@ func (j *Validator) trialBuild(
 		if len(refused) == 0 {
 			break
 		}
+		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object.
 		for name, why := range refused {
 			j.builder.RejectProfileOfChanges(name, why)
 		}
@@ -216,6 +221,7 @@ type objectID struct {
 }
 
 // references lists the Secrets and ConfigMaps that a build needs, and that are only watched once something references them.
+// peerSecrets are for TLS to backends and for authentication, and certificates are for TLS to clients.
 type references struct{ peerSecrets, certificates, configMaps []snapshot.Key }
 
 // referencesOf returns the references of a build. It only includes the TLS certificates of the reviewed object: when many Ingresses
@@ -225,6 +231,7 @@ func referencesOf(result *compose.Result, object snapshot.Object) references {
 	if in, isIngress := object.(*snapshot.Ingress); isIngress {
 		for _, section := range in.Spec.TLS {
 			key := snapshot.Key{Namespace: in.Namespace, Name: section.SecretName}
+			// CertificateSecrets is the sorted list of the certificates that the build really needs.
 			if _, found := slices.BinarySearchFunc(result.CertificateSecrets, key, snapshot.Key.Compare); found {
 				refs.certificates = append(refs.certificates, key)
 			}
@@ -248,6 +255,7 @@ func (j *Validator) fetchUnwatched(
 		kind, _ := snapshot.KindNamed(kindName)
 		for _, key := range keys {
 			_, known := slices.BinarySearchFunc(watched, key, snapshot.Key.Compare)
+			// Skip an object that is watched, was already looked up, or is in the snapshot anyway. Stop looking up at the limit.
 			if known || lookedUp[objectID{kindName, key}] || len(lookedUp) == maxLookups || kind.Find(s, key) != nil {
 				continue
 			}

@@ -36,6 +36,7 @@ func classify(problems []problem.Problem) []problem.Problem {
 		switch {
 		case p.Reason == problem.ConfigRejected: // A setting that nginx rejects is an error, even if the host can be served without it.
 			p.Warning = false
+		// Unreadable input, such as a broken YAML file, is no object of a validated kind, but must stay an error.
 		case isMissingDependency(*p), !slices.Contains(kinds, p.Object.Kind) && p.Reason != problem.UnreadableInput:
 			p.Warning = true
 		}
@@ -54,7 +55,7 @@ func isMissingDependency(p problem.Problem) bool {
 		"NoValidCACertificate": // This only summarizes the problems of the individual CA references.
 		return true
 	default:
-		return !p.Missing.IsZero()
+		return !p.Missing.IsZero() // Missing names a referenced object that does not exist
 	}
 }
 
@@ -69,6 +70,7 @@ func relevantProblems(build, other *compose.Result, subject problem.Object) []pr
 		if p.Object.Namespace != subject.Namespace {
 			continue
 		}
+		// The next problem is usually the same in both lists, so try that before a binary search.
 		at := 0
 		inBoth := len(rest) > 0 && rest[0] == *p
 		if !inBoth {
@@ -105,7 +107,7 @@ func diffProblems(before, after []problem.Problem, subject problem.Object) []pro
 		},
 	} {
 		identity := func(p problem.Problem) problem.Problem {
-			p.Object.UID = ""
+			p.Object.UID = "" // each trial build gives the object another UID
 			return normalize(p)
 		}
 		unmatched := map[problem.Problem][]int{}
@@ -116,7 +118,9 @@ func diffProblems(before, after []problem.Problem, subject problem.Object) []pro
 		}
 		for i, p := range after {
 			if id := identity(p); !existedBefore[i] && len(unmatched[id]) > 0 {
-				existedBefore[i], matched[unmatched[id][0]], unmatched[id] = true, true, unmatched[id][1:]
+				existedBefore[i] = true
+				matched[unmatched[id][0]] = true
+				unmatched[id] = unmatched[id][1:]
 			}
 		}
 	}
@@ -140,6 +144,7 @@ func (j *Validator) pathTypeProblems(build *compose.Result, object snapshot.Obje
 	if !isIngress || !j.config.StrictPathTypes {
 		return nil
 	}
+	// Skip an Ingress that headgate does not serve, for example because it has another class.
 	if _, ours := slices.BinarySearchFunc(build.Served[ingress.Kind], in.Key, snapshot.Key.Compare); !ours {
 		return nil
 	}

@@ -129,7 +129,7 @@ func OfService() []Annotation {
 		retryBudget(),
 	}
 	all = slices.Concat(all, ejectFamily(), healthCheckFamily(), limitFamily(), streamFamily(), OfAddresses())
-	slices.SortFunc(all, func(annotation, b Annotation) int { return strings.Compare(annotation.Name, b.Name) })
+	slices.SortFunc(all, func(a, b Annotation) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }
 
@@ -147,12 +147,14 @@ type Values struct {
 	RedirectWithPort      bool
 	Aliases               List
 	FromToWWW             bool
+	// Settings holds the options for proxying, load balancing and TLS to backends.
 	claim.Settings
 	Ciphers     model.Ciphers
 	Passthrough bool
 	// SourceRanges are the allow-list and deny-list of client IPs.
 	SourceRanges *SourceRanges
-	Addresses    claim.AddressWish
+	// Addresses narrows which IP addresses the object gets from the address pools.
+	Addresses claim.AddressWish
 	// Families holds the parsed annotations of filters, keyed by their Go type. See Family.
 	Families map[reflect.Type]any
 }
@@ -190,13 +192,13 @@ func (v *Values) peerTLS() *claim.PeerTLS {
 
 // Reader reads the annotations of one kind of object under one prefix.
 type Reader struct {
-	prefix             string // with "/"
-	known              map[string]Annotation
-	unknownConsequence string // the end of the message about an unknown annotation
+	prefix             string                // with "/"
+	known              map[string]Annotation // by name, without the prefix
+	unknownConsequence string                // the end of the message about an unknown annotation
 	// misplaced holds the full names of headgate's annotations that belong on another kind of object.
 	misplaced map[string]struct{}
-	preset    preset
-	// typed knows headgate's own Ingress annotations, which have a different prefix. It is nil for other kinds of objects.
+	preset    preset // the administrator's defaults
+	// headgateReader knows headgate's own Ingress annotations, which have a different prefix. It is nil for other kinds of objects.
 	typed *Reader
 }
 
@@ -239,19 +241,23 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 	var faults []Fault
 	allValid := true
 	for fullName, value := range annotations {
-		// These annotations are parsed elsewhere.
-		if r.isTyped(fullName) || fullName == snapshot.IgnoreForeign || fullName == claim.ACMEAnnotation && r.typed != nil ||
-			fullName == snapshot.PoliciesAnnotation && r.typed != nil {
+		// Skip the annotations that other packages parse: the "typed" replacements for nginx snippets (such as headgate.io/deny-paths),
+		// ignore-foreign-access-control and, on an Ingress, the annotations for ACME and for policies.
+		isIngress := r.typed != nil
+		if r.isTyped(fullName) || fullName == snapshot.IgnoreForeign ||
+			isIngress && (fullName == claim.ACMEAnnotation || fullName == snapshot.PoliciesAnnotation) {
 			continue
 		}
 		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
 		if annotation, ok := r.known[name]; !ok || !hasPrefix {
+			// The annotation is unknown. That is a fault unless it belongs to another product.
 			if f, found := r.unknownFault(fullName, annotations); found {
 				faults = append(faults, f)
 				allValid = allValid && f.Kind != Invalid
 			}
 		} else if reason := r.ignoredReason(annotation, annotations); reason != "" && annotation.ImpliesRestriction &&
 			strings.TrimSpace(value) != "" {
+			// The author meant to restrict access, but the annotation that enables the check is missing, so fail closed.
 			faults, allValid = append(faults, Fault{Name: fullName, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
 				"annotation %s: %s is not set; add it, or remove this one to open the paths to everybody", fullName, annotation.Needs)}), false
 		} else if reason != "" {
@@ -261,6 +267,7 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 			faults = append(faults, f)
 			allValid = allValid && f.Kind != Invalid
 		} else if annotation.Skipped != nil && annotation.Skipped(&values) != "" {
+			// The value is a list, of which some entries were ignored.
 			faults = append(faults, Fault{
 				Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", fullName, annotation.Skipped(&values)),
 			})

@@ -33,8 +33,8 @@ func (r *Reader) Parse(texts map[string]string) (*Values, map[string]error) {
 // preset holds the defaults from which a Reader starts for each object. The IP lists may be long, so all objects share them.
 type preset struct {
 	values  map[string]string
-	ranges  *SourceRanges
-	clients *model.IPAllowList
+	ranges  *SourceRanges      // the default allow-list and deny-list
+	clients *model.IPAllowList // the client IPs that these lists allow
 }
 
 // WithDefaults returns a copy of the Reader that starts from d, and lets each object's annotations override it.

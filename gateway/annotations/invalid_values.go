@@ -44,6 +44,7 @@ func (r *Reader) handleParseError(a Annotation, err error, annotations map[strin
 		}
 	}
 	empty := a.Scope != Service && strings.TrimSpace(annotations[fullName]) == "" // manifest templates often produce empty values
+	// The proxy-ssl-* annotations have no effect without proxy-ssl-secret.
 	unused := strings.HasPrefix(a.Name, "proxy-ssl-") && annotations[r.prefix+"proxy-ssl-secret"] == ""
 	fault := a.invalidFault(fullName, err)
 	if !a.Guards && (a.Lenient || empty || unused) {

@@ -33,7 +33,8 @@ func Entries[S any](parseEntry func(string) (string, error), field func(*S) *Lis
 		}
 		var list List
 		if len(words) > MaxEntries {
-			words, list.Skipped = words[:MaxEntries], fmt.Sprintf("the list has %d entries; only the first %d are used", len(words), MaxEntries)
+			list.Skipped = fmt.Sprintf("the list has %d entries; only the first %d are used", len(words), MaxEntries)
+			words = words[:MaxEntries]
 		}
 		for _, word := range words {
 			switch parsed, err := parseEntry(word); {

@@ -41,6 +41,7 @@ func (r *Reader) unknownFault(fullName string, annotations map[string]string) (F
 			"annotation %q is unknown, and looks like one that restricts access; write %s", fullName, intended)}, true
 	}
 	for _, reader := range r.readers() {
+		// Under one of our own prefixes, the annotation is simply unknown. Suggest a similar name.
 		if name, ours := strings.CutPrefix(fullName, reader.prefix); ours {
 			message := fmt.Sprintf("annotation %q is unknown; %s", fullName, r.unknownConsequence)
 			if near := reader.closestName(name); near != "" {
@@ -52,7 +53,8 @@ func (r *Reader) unknownFault(fullName string, annotations map[string]string) (F
 	return Fault{}, false
 }
 
-// readers returns one Reader for each annotation prefix that the object may use.
+// readers returns one Reader for each annotation prefix that the object may use. An Ingress may use the prefix of ingress-nginx
+// and headgate's own prefix. Other objects have only one prefix, and their headgateReader is nil.
 func (r *Reader) readers() []*Reader {
 	if r.typed == nil {
 		return []*Reader{r}
@@ -65,6 +67,7 @@ func (r *Reader) readers() []*Reader {
 func (r *Reader) misspelledRestriction(fullName string, annotations map[string]string) string {
 	// The name starts after the last slash, or else after a dot or backslash that was typed instead of the slash.
 	nameStart := cmp.Or(strings.LastIndexByte(fullName, '/')+1, strings.LastIndexAny(fullName, `.\`)+1)
+	// Ignore a name that is far too long, an empty value, and a prefix that clearly belongs to another product.
 	if len(fullName) > 2*maxNameBytes || strings.TrimSpace(annotations[fullName]) == "" ||
 		!r.resemblesOwnPrefix(strings.ToLower(fullName[:nameStart])) {
 		return ""
@@ -73,6 +76,7 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 	for _, reader := range r.readers() {
 		intended := reader.closestName(name)
 		a := reader.known[intended]
+		// Count only annotations that restrict access (Guards) by themselves, without depending on another annotation (Needs).
 		if a.Guards && a.Needs == "" && spelling.Distance(name, intended) <= 1 && annotations[reader.prefix+intended] == "" {
 			return reader.prefix + intended
 		}
@@ -83,13 +87,16 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 // resemblesOwnPrefix reports whether a prefix, including its slash, is correct, misspelled or missing. DefaultPrefix never counts as
 // a misspelling: if headgate is configured with another prefix, annotations with DefaultPrefix are meant for another controller.
 func (r *Reader) resemblesOwnPrefix(prefix string) bool {
+	// Objects other than Ingresses (no headgateReader) only accept the exact prefix.
 	if prefix == r.prefix || r.typed == nil || prefix == DefaultPrefix+"/" {
 		return prefix == r.prefix
 	}
 	has := func(word string) bool { return strings.Contains(prefix, word) }
 	near := func(ours string) bool {
 		const maxTypos = 2
+		// Compare the lengths first, because that is cheaper than the edit distance.
 		return max(len(prefix)-len(ours), len(ours)-len(prefix)) <= maxTypos && spelling.Distance(prefix, ours) <= maxTypos
 	}
+	// The second case covers mangled forms of ingress-nginx's prefix, such as "nginx.kubernetes.io/".
 	return prefix == "" || has("nginx") && (has("ingress") || has("kubernetes") || has("k8s")) || near(r.prefix) || near(r.typed.prefix)
 }
