@@ -24,6 +24,7 @@ import (
 // Unusable policies are skipped, because they already make all paths fail closed.
 func (a *attacher) findDelegatingPolicies(gatewayPolicies []claim.PolicyRef) (policies []*edgepolicy.Policy) {
 	for _, ref := range slices.Concat(a.defaults, gatewayPolicies, a.version.Policies) {
+		// status.Served is the version of the policy that is in effect, or nil if the policy is unusable.
 		if p := a.policies.byKey[ref.Key]; p != nil && p.status.Served != nil && len(p.status.Served.Delegate) > 0 &&
 			ref.Namespace != a.version.Meta.Namespace {
 			policies = append(policies, p.status.Served)
@@ -40,6 +41,7 @@ func (a *attacher) restrictRules(host *claim.Host) {
 	namespace := a.version.Meta.Namespace
 	// The namespace may respond to ACME challenges only if the challenge path is known to be delegated to it.
 	_, deniedChallengePath := protection.FindDenial(delegations, namespace, edgepolicy.Extent{Path: urlmatch.ACMEChallenges})
+	// noSolvers collects the hosts on which the namespace may not do so.
 	if deniedChallengePath != "" || slices.ContainsFunc(slices.Concat(a.defaults, host.Policies), a.hasUnknownDelegation) {
 		a.noSolvers = append(a.noSolvers, host.HostKey)
 	}
@@ -66,7 +68,7 @@ func (a *attacher) restrictRules(host *claim.Host) {
 	host.Paths = a.pathCache[key]
 }
 
-// maxYieldsBytes limits the excluded prefixes of a rule (model.Route.Yields), so that the rule fits into one record of the proxy's state.
+// maxExcludedPrefixBytes limits the excluded prefixes of a rule, so that the rule fits into one record of the proxy's state.
 const maxYieldsBytes = 128 << 10
 
 // excludeDelegatedSubpaths records which paths below a prefix belong to other namespaces. Gateway API ranks hostnames above paths, so
@@ -82,18 +84,20 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 	inner = collection.SortedUnique(inner, strings.Compare)
 	switch {
 	case inner.Size() > maxYieldsBytes:
+		// Setting this reason marks the match as invalid. An earlier reason is kept.
 		p.Unreadable = cmp.Or(p.Unreadable, "the prefix encloses too many paths that are delegated to other namespaces")
 		tooWide := a.version.Problem(a.version.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
 			p.Unreadable+"; write a longer prefix, or an exact host name")
 		a.problems = append(a.problems, tooWide.Until(problem.RequestsFail))
 	case len(inner) > 0:
-		p.Yields = &inner
+		p.Yields = &inner // The match leaves the requests for these prefixes to other routes.
 	}
 }
 
 // hasUnknownDelegation reports whether a policy is missing or invalid, so that its delegations are unknown.
 func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
 	p := a.policies.byKey[ref.Key]
+	// Ignore a reference that names no policy. An invalid policy is still known if its last good version is served.
 	return !a.needsNoPolicy(ref) && (p == nil || p.status.Served == nil && p.newest.Invalid)
 }
 
@@ -113,6 +117,7 @@ func (a *attacher) refuseMatch(p *claim.Path, delegation protection.Delegated, p
 	default:
 		advice = "take the host out of the route"
 	}
+	// Setting this reason marks the match as invalid. An earlier reason is kept.
 	p.Unreadable = cmp.Or(p.Unreadable, why)
 	a.problems = append(a.problems, a.version.Problem(a.version.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
 		why+"; "+advice+", or have the namespace added to spec.delegate of the policy; until then the match is not served"))
@@ -152,6 +157,7 @@ func (st *Stage) WithheldFrom(ingress, route *versions.Version, host model.HostK
 	if ingress == nil {
 		return ""
 	}
+	// Find the policies that the route inherits from its Gateway, for the HTTP host or else for the TLS stream on that listener.
 	var refs []claim.PolicyRef
 	if at, found := claim.FindHost(route.Hosts, host); found {
 		refs = route.Hosts[at].Policies
@@ -160,6 +166,7 @@ func (st *Stage) WithheldFrom(ingress, route *versions.Version, host model.HostK
 	}
 	var policies []*edgepolicy.Policy
 	for _, ref := range refs {
+		// ref.By is the Gateway that references the policy. ref.Namespace is the policy's own namespace, which it does not restrict.
 		if p := st.lastGoodPolicies[ref.Key]; p != nil && ref.By.Namespace == st.Options.OwnNamespace && ref.Namespace != ingress.Meta.Namespace {
 			policies = append(policies, p)
 		}

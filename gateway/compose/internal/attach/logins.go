@@ -49,7 +49,7 @@ func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 		path := &host.Paths[i]
 		for _, key := range path.Filters.AttachedPolicies().Policies {
 			policy := a.policies.byKey[key]
-			if policy == nil || policy.status.Served == nil {
+			if policy == nil || policy.status.Served == nil { // The policy is missing or unusable.
 				continue
 			}
 			for _, shared := range policy.providers {
@@ -58,6 +58,7 @@ func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 					continue
 				}
 				target, _, _ := strings.Cut(page.Target, "?")
+				// There is a loop if this path is the one that serves the login page, and the policy's "except" list does not exempt the page.
 				if bestMatch(host.Paths, target) == path && !policy.status.Served.Exempts(target) {
 					a.problems = append(a.problems, a.version.Warning(a.version.Object.PathFields(path.Position).Whole, problem.DoubtfulInput, fmt.Sprintf(
 						"EdgePolicy %s sends users to %s to log in, and requires a login there too, so nobody can log in; "+
@@ -82,6 +83,7 @@ func loginPageOf(p provider.Provider) (_ provider.URL, isLogin bool) {
 func bestMatch(paths []claim.Path, target string) (best *claim.Path) {
 	for i := range paths {
 		path := &paths[i]
+		// A prefix matches whole segments: /app covers /app/login, but not /apple.
 		covers := path.Value == target ||
 			!path.Exact && strings.HasPrefix(target+"/", strings.TrimSuffix(path.Value, "/")+"/")
 		if covers && (best == nil || len(path.Value) > len(best.Value)) {

@@ -25,6 +25,7 @@ func (st *Stage) enforceMemoryQuota(namespace string) {
 	list = slices.Clone(list[first:end])
 	slices.SortStableFunc(list, func(x, y *snapshot.EdgePolicy) int { return x.Created.Compare(y.Created) })
 
+	// Values are named by a hash of their content, so the size measured in an earlier build is still correct.
 	previousSizes := st.policies.sizes[namespace]
 	sizes := map[string]int64{}
 	var totalBytes int64
@@ -40,13 +41,14 @@ func (st *Stage) enforceMemoryQuota(namespace string) {
 	var problems []problem.Problem
 	for _, object := range list {
 		p := st.policies.byKey[object.Key]
-		for name, s := range p.shared {
+		for name, s := range p.shared { // keys and error pages
 			addSize(name, func() int { return len(filter.Encode(s.Value)) })
 		}
-		for id, clients := range p.clients {
+		for id, clients := range p.clients { // IP allow-lists
 			addSize(string(id), func() int { return RangeBytes * (len(clients.IPv4) + len(clients.IPv6)) })
 		}
 		var quotaProblem problem.Problem
+		// PolicyBytes is the quota. A policy without such values needs no memory, so it is served even after the quota is used up.
 		if totalBytes > st.PolicyBytes && len(p.shared)+len(p.clients) > 0 {
 			quotaProblem = problem.New(problem.ObjectOf(snapshot.KindEdgePolicy, &object.Meta), "spec", problem.TooManySettings, fmt.Sprintf(
 				"the keys, pages and lists of the policies of namespace %s take more than %s, and the oldest are served; write fewer",

@@ -34,14 +34,14 @@ type edgePolicies struct {
 	mismatches map[claim.Fingerprints]string
 	// readError says why the cluster's policies cannot be read, or is "".
 	readError string
-	statuses  []*edgepolicy.Status
+	statuses  []*edgepolicy.Status      // the result of Statuses, sorted by key
 	stale     map[snapshot.Key]struct{} // the policies whose status must be computed again
 }
 
 // resolvedPolicy is a policy with its Secrets, ConfigMaps and URLs.
 type resolvedPolicy struct {
-	newest *edgepolicy.Policy
-	status edgepolicy.Status
+	newest *edgepolicy.Policy // the version in the snapshot, which may be invalid
+	status edgepolicy.Status  // status.Served is the version in effect, or nil if the policy is unusable.
 	// quotaProblem is set if the policy exceeds the memory quota of its namespace. Its routes then fail closed.
 	quotaProblem problem.Problem
 	// blocks holds the resolved sections of the served version, such as "authenticate" or "cache".
@@ -59,7 +59,7 @@ type resolvedPolicy struct {
 // strength returns how strongly the policy restricts access. p is nil for an unusable policy, which counts as the strictest.
 func (p *resolvedPolicy) strength() claim.Strength {
 	if p == nil {
-		return claim.Selects
+		return claim.Selects // the highest strength
 	}
 	return p.status.Served.Strength
 }
@@ -84,13 +84,16 @@ func (st *Stage) MarkAll() {
 func (st *Stage) MarkChangedPolicies(s *snapshot.Snapshot) {
 	snapshot.EachChange(st.Inputs.Last.EdgePolicies, s.EdgePolicies, keyOfPolicy,
 		func(key snapshot.Key, _, _ *snapshot.EdgePolicy) { st.Inputs.MarkPolicy(key) })
-	if len(st.policies.byKey) == 0 { // A policy that was restored after a restart may have been deleted meanwhile.
+	// In the first build, also check the policies restored after a restart, because they may have been deleted meanwhile.
+	if len(st.policies.byKey) == 0 {
 		for key := range st.lastGoodPolicies {
 			st.Inputs.MarkPolicy(key)
 		}
 	}
 	st.recheckTargetsIfGatewaysChanged(s)
-	st.updateForeignObjects(s)
+	st.updateForeignObjects(s) // the access rules of other gateway products, which policies can replace
+	// s.Unread lists the kinds that could not be read from the cluster. The error is quoted in the problems of objects that reference a
+	// policy, so those objects are evaluated again when it changes.
 	readError := ""
 	for _, u := range s.Unread {
 		if u.Kind == snapshot.KindEdgePolicy {
@@ -110,6 +113,7 @@ func keyOfPolicy(o *snapshot.EdgePolicy) snapshot.Key { return o.Key }
 // Resolve looks up the Secrets, ConfigMaps and URLs of each policy that a change affects. If the result differs, the objects that use
 // the policy are marked for re-evaluation.
 func (st *Stage) Resolve() {
+	// Mark the policies whose dependencies, such as Secrets and Services, have changed. A unit is a host, a route or a policy.
 	if len(st.policies.byKey) > 0 {
 		st.routing.EachDependent(func(u core.Unit) {
 			if key, ok := u.Policy(); ok {
@@ -125,6 +129,7 @@ func (st *Stage) Resolve() {
 		next, problems := st.resolvePolicy(key, last)
 		st.setTargets(key, next)
 		st.setLoginDomains(key, next)
+		// Register the new dependencies before releasing the old ones, so that the reference counts of unchanged ones never drop to zero.
 		var out *routing.Output
 		delete(st.policies.byKey, key)
 		if next != nil {
@@ -161,12 +166,14 @@ func (st *Stage) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolve
 	if last != nil {
 		p.quotaProblem = last.quotaProblem // enforceMemoryQuota updates this later.
 	}
+	// Parse the object only if it has changed.
 	if last != nil && last.newest.EdgePolicy == list[at] {
 		p.newest = last.newest
 	} else {
 		p.newest = edgepolicy.Read(list[at], all.Kinds())
 	}
 	p.status.Served = st.choosePolicyVersion(p.newest)
+	// Append to each validation error what happens until it is fixed.
 	outcome := problem.PolicyClosed
 	if p.status.Served != nil {
 		outcome = problem.LastGoodPolicyServed
@@ -175,6 +182,7 @@ func (st *Stage) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolve
 	updateErrors(problems, func(p problem.Problem) problem.Problem { return p.Until(outcome) })
 	p.status.Invalid = firstError(problems)
 
+	// Look up the Secrets, ConfigMaps and URLs with the same builder that routes use. It records each of them as a dependency.
 	builder := new(st.routing.NewBuilder(policyDialect{}, "", routing.BackendCache{}))
 	if p.status.Served != nil {
 		resolveBlocks(builder, p)
@@ -206,7 +214,8 @@ func resolveBlocks(builder *routing.Builder, p *resolvedPolicy) {
 	v := &versions.Version{Claim: &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &p.newest.Meta, Object: policyDialect{}}}
 	noPath := &claim.Path{Filters: &claim.Filters{}, Settings: &claim.Settings{}}
 	env := builder.Env(&routing.ClaimedPath{Entry: &core.Entry{Parsed: v, Served: v}, Version: v, Path: noPath}, nil)
-	env.Path = nil
+	env.Path = nil // Do not expose the placeholder to the filters.
+	// Register the IP lists of the policy's "except" entries, so that they are sent to the proxy.
 	for _, networks := range p.status.Served.ExemptNetworks {
 		env.ShareClients(networks)
 	}
@@ -218,6 +227,7 @@ func resolveBlocks(builder *routing.Builder, p *resolvedPolicy) {
 			p.blocks = append(p.blocks, edgepolicy.Block{Name: block.Name, Check: block.Check, Filters: filters})
 			continue
 		}
+		// Report the error, unless the filter has already reported one itself.
 		if firstError(builder.Problems[reported:]).Reason == "" {
 			builder.Problems = append(builder.Problems, v.Problem("spec."+block.Name, problem.InvalidPolicy, err.Error()))
 		}
@@ -305,6 +315,7 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 				next.Unresolved = resolved.quotaProblem
 			}
 		}
+		// The status has changed if it was added, was removed, or has other contents.
 		if last != next && (last == nil || next == nil || *last != *next) {
 			changes[key] = next
 		}
@@ -327,7 +338,7 @@ func (st *Stage) Kept() (kept []*snapshot.EdgePolicy) {
 	return snapshot.SortedBy(kept, keyOfPolicy)
 }
 
-// Remember restores what Kept returned before a restart.
+// Restore takes back the policies that LastGoodVersions returned before a restart.
 func (st *Stage) Remember(kept []*snapshot.EdgePolicy) {
 	for _, object := range kept {
 		if p := edgepolicy.Read(object, all.Kinds()); !p.Invalid {
@@ -370,8 +381,10 @@ func (st *Stage) MarkIfPluginsChanged(s *snapshot.Snapshot) {
 // recordProviders collects the policy's identity providers, and records their state in its status.
 func (p *resolvedPolicy) recordProviders(problems []problem.Problem) {
 	for name, s := range p.shared {
+		// Fetch is nil if the daemon has nothing to download for the provider.
 		if value, ok := s.Value.(provider.Provider); ok && value.Fetch != nil {
 			collection.Store(&p.providers, name, s)
+			// max keeps the state "pending" if an earlier provider has set it.
 			p.status.Provider = max(p.status.Provider, edgepolicy.ProviderReady)
 			if value.Pending {
 				p.status.Provider = edgepolicy.ProviderPending

@@ -20,7 +20,7 @@ type Stage struct {
 	policies edgePolicies
 	// lastGoodPolicies has the newest valid version of each policy.
 	lastGoodPolicies map[snapshot.Key]*edgepolicy.Policy
-	providers        collection.Catalog[string, model.Shared]
+	providers        collection.Catalog[string, model.Shared] // the identity providers of all policies, reference-counted
 	// edits tracks changes to the objects of the gateway that headgate replaces. It is empty unless followOldGateway is configured.
 	edits foreign.Edits
 	// loginDomains holds the domains of the session cookies of each policy that sets cookieDomain.
@@ -35,6 +35,7 @@ func New(state *core.State, routes *routing.Stage) *Stage {
 		lastGoodPolicies: map[snapshot.Key]*edgepolicy.Policy{},
 		providers:        collection.NewCatalog[string, model.Shared](),
 	}
+	// The routing stage cannot import this package, so it gets the data of policies through a callback.
 	routes.PolicyValues = st.valuesOf
 	return st
 }

@@ -19,7 +19,7 @@ import (
 func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 	var targets []snapshot.PolicyTarget
 	if p != nil {
-		targets = p.newest.Closes
+		targets = p.newest.Closes // the objects that the policy's targetRefs or a similar field selects
 	}
 	targetsByPolicy := st.policies.targets[key.Namespace]
 	if slices.Equal(targetsByPolicy[key.Name], targets) {
@@ -28,8 +28,11 @@ func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 	if len(targets) > 0 {
 		collection.Store(&targetsByPolicy, key.Name, targets)
 		collection.Store(&st.policies.targets, key.Namespace, targetsByPolicy)
-	} else if delete(targetsByPolicy, key.Name); len(targetsByPolicy) == 0 {
-		delete(st.policies.targets, key.Namespace)
+	} else {
+		delete(targetsByPolicy, key.Name)
+		if len(targetsByPolicy) == 0 {
+			delete(st.policies.targets, key.Namespace)
+		}
 	}
 	st.reevaluateTargets(key.Namespace)
 }
@@ -55,9 +58,11 @@ func (st *Stage) reevaluateTargets(namespace string) {
 
 // withTargetingPolicies returns a version that also references the policies that target it, its backends or its listeners.
 func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
+	// Usually no policy has targets. Otherwise, only objects with HTTP hosts and Gateway API objects (Derived) can be affected.
 	if len(st.policies.targets) == 0 || len(v.Hosts) == 0 && !v.Derived {
 		return v
 	}
+	// Edit a copy of the claim, which lists the hosts, paths and streams that the object asks for.
 	c := *v.Claim
 	c.Policies = slices.Concat(c.Policies, st.policiesTargeting(v.Key(), ""))
 	for _, service := range backendServices(v.Claim) {
@@ -66,7 +71,7 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	// All hosts of a listener must get the same slice, so that they can later share one copy of their paths.
 	byListener := map[model.ListenerID][]claim.PolicyRef{}
 	listenerPolicies := func(id model.ListenerID, referenced []claim.PolicyRef) []claim.PolicyRef {
-		if _, known := byListener[id]; !known && id != "" {
+		if _, known := byListener[id]; !known && id != "" { // The hosts of an Ingress have no listener ID.
 			byListener[id] = append(slices.Clip(referenced), st.policiesTargetingListener(id)...)
 		}
 		return byListener[id]
@@ -121,7 +126,7 @@ func (st *Stage) policiesTargetingListener(id model.ListenerID) []claim.PolicyRe
 // other listeners are left out.
 func (st *Stage) policiesTargeting(object claim.Key, listener string) (refs []claim.PolicyRef) {
 	matches := func(t snapshot.PolicyTarget) bool {
-		// A target without a kind matches every kind except Service.
+		// Rule out a target of another kind, namespace or listener (Section). A target without a kind matches every kind except Service.
 		switch {
 		case t.Kind != object.Kind && (t.Kind != "" || object.Kind == "Service"),
 			t.Namespace != "" && t.Namespace != object.Namespace,
@@ -148,7 +153,7 @@ func (st *Stage) selects(selector snapshot.PolicyTarget, object claim.Key) bool 
 	switch o := kind.Find(st.Inputs.Last, object.Key).(type) {
 	case *snapshot.Gateway:
 		return selector.Selects(o.Labels)
-	case interface{ Marked() *snapshot.Marks }:
+	case interface{ Marked() *snapshot.Marks }: // a route or another kind that stores its labels in Marks
 		return selector.Selects(o.Marked().Labels)
 	}
 	return true

@@ -34,9 +34,10 @@ func (st *Stage) identityHeadersOfPath(p *claim.Path) []core.IdentityHeader {
 
 // TrustedHeaders returns the identity headers that an object sends to each of its backends.
 func (st *Stage) TrustedHeaders(e *core.Entry) (all map[core.TrustedHeader]struct{}) {
-	if len(e.Protected) == 0 {
+	if len(e.Protected) == 0 { // None of the object's paths has access control.
 		return nil
 	}
+	// Visit the served version and the newest version. They differ while the newest one is invalid.
 	for _, v := range slices.Compact([]*versions.Version{e.Served, e.Newest}) {
 		// Add the headers of the configuration's globalAuth for Gateway API routes. An Ingress already has globalAuth among its filters.
 		var global []core.IdentityHeader

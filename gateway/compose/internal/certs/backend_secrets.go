@@ -22,6 +22,7 @@ func (st *Stage) ReadBackendSecret(key snapshot.Key) (*KeptSecret, error) {
 		return last, ErrNoSecret
 	}
 	parsed := st.backendSecrets.GetOrParse(src, parseBackendSecret)
+	// Keep the last good version if the current one is invalid, or if its data is the same.
 	if parsed.Err != nil || last != nil && last.hasSameData(parsed.Value) {
 		return last, parsed.Err
 	}
@@ -60,6 +61,7 @@ func restoreBackendSecret(stored *KeptSecret) *KeptSecret {
 	if err != nil {
 		return nil
 	}
+	// A version without a CA may carry the last earlier version that had one. Restore that version too.
 	if stored.Verified != nil && len(stored.CA) == 0 && len(stored.Verified.CA) > 0 {
 		secret.Verified = restoreBackendSecret(stored.Verified)
 	}

@@ -14,7 +14,7 @@ type Cache[T any] map[snapshot.Key]*Parsed[T]
 
 // Parsed is the result of parsing one version of a Secret.
 type Parsed[T any] struct {
-	src   *snapshot.Secret
+	src   *snapshot.Secret // the version that was parsed, compared by pointer
 	Value T
 	Err   error
 }
@@ -42,9 +42,10 @@ func (st *Stage) ParseAhead() {
 	if len(st.Inputs.DirtySecrets) < parallelThreshold {
 		return
 	}
+	// Create an empty cache entry for each referenced Secret whose current version has not been parsed yet.
 	var pending []*Parsed[*Certificate]
 	for _, e := range st.Inputs.Entries {
-		if e.Served == nil {
+		if e.Served == nil { // No version of this object is served.
 			continue
 		}
 		for _, section := range e.Served.Listener.TLS {
@@ -55,6 +56,7 @@ func (st *Stage) ParseAhead() {
 			}
 		}
 	}
+	// Fill the entries, with at most one goroutine per CPU.
 	var done sync.WaitGroup
 	for part := range slices.Chunk(pending, len(pending)/runtime.GOMAXPROCS(0)+1) {
 		done.Go(func() {

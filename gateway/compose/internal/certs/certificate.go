@@ -15,8 +15,8 @@ import (
 
 // Certificate is a parsed TLS Secret. It keeps only a few fields of the x509 leaf, which saves 8 MB with 5,000 certificates.
 type Certificate struct {
-	Model *model.Certificate
-	Names []string // the DNS names of the certificate, or its common name if it has none
+	Model *model.Certificate // the chain and the key, as they are sent to the proxy
+	Names []string           // the DNS names of the certificate, or its common name if it has none
 	// IPOnly is set if all alternative names are IP addresses. Names then holds the common name, which must not match any host.
 	IPOnly bool
 	// Algorithm is the type of its key: "RSA", "ECDSA" or "Ed25519".
@@ -38,7 +38,8 @@ func Parse(s *snapshot.Secret) (*Certificate, error) {
 	out := &Certificate{Names: leaf.DNSNames, Algorithm: leaf.PublicKeyAlgorithm.String(), Model: &model.Certificate{
 		ID: ID(s.Key), Chain: pair.Chain, Key: pair.Key, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter,
 	}}
-	// headgate's ACME client marks the certificates that it got from a staging CA.
+	// headgate's ACME client stores its certificates under the pseudo-namespace IssuedNamespace, and marks those from a staging CA. Other
+	// staging certificates are recognized from the certificate itself.
 	_, marked := s.Data[claim.StagingMark]
 	out.staging = marked && s.Namespace == claim.IssuedNamespace || pki.FromStaging(leaf)
 	if len(out.Names) == 0 {
@@ -62,6 +63,7 @@ func (c *Certificate) Covers(name model.HostName) bool {
 		if err != nil || san == model.AnyHost {
 			continue
 		}
+		// A wildcard host needs exactly the same wildcard in the certificate. Other hosts can also be covered by a wildcard.
 		if san == name || (!name.Wildcard() && san.Covers(string(name))) {
 			return true
 		}

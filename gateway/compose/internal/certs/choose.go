@@ -64,7 +64,7 @@ func (st *Stage) Choose(host model.HostName, candidates []snapshot.Key) Choice {
 		case cert != nil && cert.Covers(host):
 			rank = st.RankOf(cert)
 			best.AnyStored = best.AnyStored || stored
-		case cert == nil && err != nil && !stored:
+		case cert == nil && err != nil && !stored: // The user's Secret is broken, and has no last good version.
 			rank = Unknown
 		}
 		if rank > best.Rank {

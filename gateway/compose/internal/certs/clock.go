@@ -7,10 +7,12 @@ import "time"
 func (st *Stage) Advance(now time.Time) {
 	previous := st.now
 	st.now = now
-	// No certificate changes its state in the steady period, from steadyFrom to steadyUntil, so there is nothing to do within it.
+	// No certificate changes its state in the steady period, from steadyFrom to steadyUntil, so there is nothing to do within it. A zero
+	// steadyUntil means that the period has no end. In the first build, previous is zero and the period is not known yet.
 	if !now.Before(st.steadyFrom) && (st.steadyUntil.IsZero() || now.Before(st.steadyUntil)) && !previous.IsZero() {
 		return
 	}
+	// Compute the period again from all certificates.
 	st.steadyFrom = time.Time{}
 	st.steadyUntil = time.Time{}
 	for key, cert := range st.lastCertificates {
@@ -30,11 +32,11 @@ func (st *Stage) NextChange() time.Time { return st.steadyUntil }
 func (st *Stage) narrowSteadyPeriod(cert *Certificate) {
 	for _, moment := range cert.transitionTimes() {
 		switch {
-		case !st.now.Before(moment):
+		case !st.now.Before(moment): // The latest past transition starts the period.
 			if moment.After(st.steadyFrom) {
 				st.steadyFrom = moment
 			}
-		case st.steadyUntil.IsZero() || moment.Before(st.steadyUntil):
+		case st.steadyUntil.IsZero() || moment.Before(st.steadyUntil): // The earliest future transition ends it.
 			st.steadyUntil = moment
 		}
 	}

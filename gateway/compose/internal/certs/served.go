@@ -32,7 +32,7 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 	if last != nil && reflect.DeepEqual(last, parsed.Value) {
 		parsed.Value = last // Keep the pointer if only the Secret's metadata changed.
 	}
-	st.narrowSteadyPeriod(parsed.Value)
+	st.narrowSteadyPeriod(parsed.Value) // Records when this certificate next becomes valid or expires.
 	st.lastCertificates[key] = parsed.Value
 	return parsed.Value, nil
 }
@@ -40,6 +40,7 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 // Collect lists the certificates in use, and reports those that are invalid, expired or not valid yet.
 func (st *Stage) Collect() {
 	st.resolveDefaultCertificates()
+	// The list must be rebuilt if a changed Secret is in use.
 	for key := range st.Inputs.DirtySecrets {
 		st.certificatesChanged = st.certificatesChanged || st.certificateUsers[key] > 0
 	}
@@ -86,7 +87,7 @@ func (st *Stage) placeholder(key snapshot.Key) *model.Certificate {
 func (st *Stage) resolveDefaultCertificates() {
 	st.settings = st.Options.Settings
 	st.settings.DefaultProfile = st.DefaultProfile
-	st.settings.DefaultCertificate = st.existingDefault("")
+	st.settings.DefaultCertificate = st.existingDefault("") // "" selects the global default.
 	st.settings.Classes = slices.Clone(st.settings.Classes)
 	for i, class := range st.settings.Classes {
 		st.settings.Classes[i].DefaultCertificate = st.existingDefault(class.Name)
@@ -101,7 +102,7 @@ func (st *Stage) existingDefault(class model.ClassName) model.CertificateID {
 		return ""
 	}
 	key := KeyOf(wanted)
-	if cert, err := st.Read(key); cert == nil && err == nil {
+	if cert, err := st.Read(key); cert == nil && err == nil { // The Secret does not exist.
 		st.AllProblems.Set("default certificate", string(class), []problem.Problem{{
 			Object: problem.Object{Kind: "Secret", Namespace: key.Namespace, Name: key.Name},
 			Reason: problem.SecretNotFound,
@@ -110,6 +111,7 @@ func (st *Stage) existingDefault(class model.ClassName) model.CertificateID {
 			Warning: true,
 			Missing: problem.Ref{Kind: "Secret", Key: key},
 		}})
+		// hasDefault records whether this class is counted as a user of the Secret, so that it is counted only once.
 		if st.hasDefault[class] {
 			delete(st.hasDefault, class)
 			st.CountUsers(key, -1)
@@ -133,6 +135,7 @@ func (st *Stage) ForgetSecret(key snapshot.Key) {
 	delete(st.lastCertificates, key)
 }
 
+// restoreCertificates parses the last good certificates that were stored before a restart, and skips the invalid ones.
 func (st *Stage) rememberCertificates(kept []*KeptSecret) {
 	for _, k := range kept {
 		if c, err := Parse(k.toSecret()); err == nil {
@@ -143,6 +146,7 @@ func (st *Stage) rememberCertificates(kept []*KeptSecret) {
 
 // ForgetDeletedCertificates drops the restored certificates whose Secrets were deleted while the daemon was not running.
 func (st *Stage) ForgetDeletedCertificates() {
+	// This is needed only in the first build, whose previous snapshot is empty. Later deletions are handled by ForgetSecret.
 	if len(st.Inputs.Last.Secrets) == 0 {
 		maps.DeleteFunc(st.lastCertificates, func(key snapshot.Key, _ *Certificate) bool { return st.Inputs.Secrets[key] == nil })
 	}
@@ -158,7 +162,7 @@ func (st *Stage) CountUsers(key snapshot.Key, delta int) {
 	} else {
 		st.certificateUsers[key] = after
 	}
-	if (before == 0) != (after == 0) {
+	if (before == 0) != (after == 0) { // The Secret has gained its first user or lost its last one.
 		st.certificatesChanged = true
 	}
 }

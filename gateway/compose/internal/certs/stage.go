@@ -21,9 +21,9 @@ type Stage struct {
 	hasDefault       map[model.ClassName]bool // the ingress classes whose default certificate is counted in certificateUsers
 	// placeholders holds the model's entries for invalid Secrets. Each tells the proxy to keep the certificate that it has.
 	placeholders        map[snapshot.Key]*model.Certificate
-	certificates        []*model.Certificate
-	certificatesChanged bool
-	settings            model.Settings
+	certificates        []*model.Certificate // the certificates in use, sorted
+	certificatesChanged bool                 // set if that list must be rebuilt
+	settings            model.Settings       // the global settings, without missing default certificates
 
 	// now is the time of the build. Between steadyFrom and steadyUntil, no certificate becomes valid, nears its expiry or expires. A zero
 	// time means that the period is unbounded on that side.

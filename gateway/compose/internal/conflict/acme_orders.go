@@ -20,9 +20,14 @@ import (
 func (st *Stage) ListOrders(touched []model.HostKey) {
 	orders := &st.Orders
 	gateways := &st.placement.Gateways
-	// Ownership can be contested only if there are Gateway listeners. In that case, any changed host or Secret can affect the list.
+	// Orders come from Gateway listeners (gateways.Orders) and from Ingress hosts (orders.OfHosts). Ownership can be contested only if
+	// Gateways listen somewhere (gateways.Sites) and there is at least one order.
 	contested := len(gateways.Sites) > 0 && len(gateways.Orders)+len(orders.OfHosts) > 0
-	if !orders.Stale && (!contested && !orders.Contested || len(touched)+len(st.Inputs.DirtySecrets) == 0) {
+	// Keep the previous list unless the orders have changed (Stale) or an owner may have. Any changed host or Secret can change an
+	// owner if ownership is contested now, or was in the previous build.
+	inputsChanged := len(touched)+len(st.Inputs.DirtySecrets) > 0
+	ownersMayDiffer := (contested || orders.Contested) && inputsChanged
+	if !orders.Stale && !ownersMayDiffer {
 		return
 	}
 	all := slices.Clone(gateways.Orders)
@@ -32,6 +37,7 @@ func (st *Stage) ListOrders(touched []model.HostKey) {
 	slices.SortFunc(all, func(x, y placement.ListenerOrder) int {
 		return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.Object.String(), y.Object.String()), cmp.Compare(x.Field, y.Field))
 	})
+	// Index the hosts of Gateway API routes. One hostname can be served on several listeners.
 	routeHostsByName := map[model.HostName][]model.HostKey{}
 	if contested {
 		for key := range st.rules.Hosts {
@@ -61,9 +67,11 @@ func (st *Stage) ListOrders(touched []model.HostKey) {
 // provided that no certificate has been issued yet. It does not block an order from its own namespace, or from a Gateway to which its
 // namespace has attached a route for the hostname.
 func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []model.HostKey) *versions.Version {
+	// Nothing blocks a wildcard, a renewal, or the order of an Ingress (which has no listener) for a hostname that no route serves.
 	if order.Name.Wildcard() || st.Inputs.HasTLSSecret(claim.IssuedKey(order.Name)) || order.Listener == "" && len(routeHosts) == 0 {
 		return nil
 	}
+	// Collect the candidates for the owner. The first is the oldest Ingress that has the hostname as a host, or else as an alias.
 	var servingObjects []*versions.Version
 	if entries := st.Inputs.ByHost[sharedHostKey(order.Name)]; len(entries) > 0 {
 		servingObjects = append(servingObjects, entries[0].Served)
@@ -72,6 +80,7 @@ func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []mo
 	}
 	consentingNamespaces := map[string]bool{order.Object.Namespace: true}
 	listeners := st.names.listeners
+	// Add the routes. Each part of a host holds the rules of one route.
 	for _, key := range routeHosts {
 		for _, part := range st.rules.Hosts[key].Parts {
 			servingObjects = append(servingObjects, part.Version)
