@@ -18,8 +18,8 @@ import (
 // Reader finds access control annotations that headgate does not enforce, such as those for Kong or Traefik.
 // Silently ignoring them would expose a backend that its author believes to be protected. A Reader is safe for concurrent use.
 type Reader struct {
-	prefix   string // prefix of the Ingress annotations that headgate implements, including the "/"
-	products []snapshot.Product
+	prefix   string             // prefix of the Ingress annotations that headgate implements, including the "/"
+	products []snapshot.Product // the known gateway products, each with lists of its annotations
 }
 
 // NewReader returns a Reader. prefix is the prefix of the Ingress annotations that headgate implements, or "" for the default.
@@ -47,7 +47,7 @@ func OfService(s *snapshot.Service) []Finding {
 	foreignAnnotations := s.Foreign
 	// A draft is a newer but invalid version of the Service. Include its annotations, so that a new restriction is not missed.
 	if draft, has := s.Draft.(*snapshot.Service); has {
-		foreignAnnotations = maps.Collect(maps.All(foreignAnnotations))
+		foreignAnnotations = maps.Collect(maps.All(foreignAnnotations)) // a copy that is never nil
 		maps.Copy(foreignAnnotations, draft.Foreign)
 	}
 	for name, value := range foreignAnnotations {
@@ -75,6 +75,7 @@ func describeAnnotation(name, product string) string {
 // classify returns the finding for one annotation on an object of the given kind. It returns false if the annotation is unrelated to
 // access control, is turned off by its value, or is enforced by headgate.
 func (r *Reader) classify(kind, name, value string) (Finding, bool) {
+	// headgate's own replacements for snippets (under TypedPrefix) work only on Ingresses. Elsewhere, report any that restrict access.
 	if strings.HasPrefix(name, snippet.TypedPrefix) && kind != "Ingress" &&
 		snippetRestrictsAccess(snippet.Ingress{Annotations: map[string]string{name: value}}) {
 		return Finding{Description: describeAnnotation(name, "for Ingresses only")}, true
@@ -87,11 +88,14 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		if implemented = implemented && product.Name == snapshot.IngressNginx; implemented {
 			canonicalName = product.Prefixes[0] + shortName
 		}
+		// A product has three lists. Snippets contain raw nginx configuration, Warnings limit exposure without checking clients
+		// (for example with a private load balancer), and Annotations restrict access.
 		isSnippet := product.Has(product.Snippets, canonicalName)
 		limitsExposure := product.Has(product.Warnings, canonicalName)
 		if !isSnippet && !limitsExposure && !product.Has(product.Annotations, canonicalName) {
 			continue
 		}
+		// There is nothing to report if headgate enforces the annotation, or if its value restricts nothing.
 		if implemented && kind == "Ingress" || allowsEveryone(name, value) || limitsExposure && isPublic(value) {
 			break
 		}
@@ -110,6 +114,7 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 // Helm charts that support several ingress controllers write such duplicates.
 func (r *Reader) hasEnforcedEquivalent(name string, objectAnnotations map[string]string) bool {
 	_, shortName, _ := strings.Cut(name, "/")
+	// Products have different names for an IP allow-list. Compare with headgate's current name, or else with its older name.
 	if isAllowlist(shortName) {
 		if shortName = "allowlist-source-range"; objectAnnotations[r.prefix+shortName] == "" {
 			shortName = "whitelist-source-range"
@@ -118,6 +123,7 @@ func (r *Reader) hasEnforcedEquivalent(name string, objectAnnotations map[string
 	if strings.TrimSpace(objectAnnotations[r.prefix+shortName]) != strings.TrimSpace(objectAnnotations[name]) {
 		return false
 	}
+	// The duplicate counts only if headgate really implements an annotation of that name.
 	return slices.ContainsFunc(all.Annotations(), func(a annotations.Annotation) bool { return a.Name == shortName })
 }
 
@@ -140,6 +146,7 @@ func allowsEveryone(name, value string) bool {
 	case strings.HasSuffix(name, "/auth-type"):
 		return strings.EqualFold(value, "none")
 	}
+	// The remaining case is a boolean switch, recognized by its name, that is set to false.
 	return (strings.Contains(name, "/enable-") || strings.HasSuffix(name, "-enable") || strings.HasSuffix(name, "_user")) &&
 		strings.EqualFold(value, "false")
 }

@@ -76,11 +76,12 @@ func ReadSnapshot(manifests []map[string]any) *snapshot.Snapshot {
 	}
 	s := &snapshot.Snapshot{}
 	for _, kind := range snapshot.Kinds() {
-		kind.Patch(s, byKind[kind.Name])
+		kind.Patch(s, byKind[kind.Name]) // adds the objects to s
 	}
 	return s
 }
 
+// kindOfManifest returns the kind of a manifest if it is a foreign filter, an Ingress, a Gateway, a route, or a foreign policy.
 func kindOfManifest(manifest map[string]any) (snapshot.Kind, bool) {
 	apiVersion, _ := manifest["apiVersion"].(string)
 	name, _ := manifest["kind"].(string)
@@ -131,14 +132,16 @@ func shortHash(texts ...string) string {
 
 // fingerprintParts returns the hashes of an object and, recursively, of its chain members. It returns nil if the object does not exist.
 func (o *Objects) fingerprintParts(object claim.Key) []string {
+	// A Traefik IngressRoute has one hash for each of its routes.
 	if object.Kind == snapshot.KindIngressRoute {
 		return hashesOf(o.rulesOfIngressRoute(object))
 	}
 	var parts []string
+	// Walk the chain breadth-first. Go one member past the limit, so that verifyObject can see that the chain is too long.
 	queue := []claim.Key{object}
 	for i := 0; i < len(queue) && i <= maxChainMembers+1; i++ {
 		for _, p := range o.byKey[queue[i]] {
-			parts = appendUnique(parts, shortHash(queue[i].String(), p.Digest))
+			parts = appendUnique(parts, shortHash(queue[i].String(), p.Digest)) // Digest is a hash of the object's access rules
 			for _, member := range p.Members {
 				queue = appendUnique(queue, o.traefikObjectsNamed(snapshot.KindMiddleware, member, p.Namespace)...)
 			}
@@ -150,6 +153,7 @@ func (o *Objects) fingerprintParts(object claim.Key) []string {
 // traefikObjectsNamed resolves a reference in a middleware chain or an IngressRoute. namespace is the namespace of the referring object.
 // The returned objects may not exist.
 func (o *Objects) traefikObjectsNamed(kind string, ref snapshot.Key, namespace string) []claim.Key {
+	// A reference such as "shop-auth@kubernetescrd" contains the namespace in its name.
 	if name, found := strings.CutSuffix(ref.Name, traefikCRDSuffix); found {
 		if objects := o.byTraefikName[[2]string{kind, normalizeForTraefik(name)}]; len(objects) > 0 {
 			return objects
@@ -207,9 +211,11 @@ func (o *Objects) verifyObject(replaced claim.Replaced) string {
 // If the API server is only failing, the last known version is trusted, so that a control plane outage does not block any traffic.
 func (o *Objects) whyUnreadable(object claim.Key) string {
 	for _, u := range o.unread {
+		// u.Kind includes the API group, as in "Middleware.traefik.io".
 		if !strings.HasPrefix(u.Kind, object.Kind+".") {
 			continue
 		}
+		// A denial by RBAC always counts. Another failure counts only if no earlier version of the object is known.
 		if u.Cause == snapshot.Forbidden || u.Cause == snapshot.Failed && o.byKey[object] == nil {
 			return u.Message
 		}

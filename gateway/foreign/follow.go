@@ -64,6 +64,7 @@ func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 		return []claim.PolicyRef{ref}
 	}
 	original, isCopy := e.copies[object.Key()]
+	// ListedClass is set for an adopted Ingress.
 	if object.ListedClass == "" && !isCopy {
 		return nil
 	}
@@ -73,12 +74,14 @@ func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 			continue
 		}
 		if slices.ContainsFunc(object.Hosts, check.appliesToHost) {
+			// A reference with Unfollowed names no policy. It only carries the reason for failing closed.
 			return []claim.PolicyRef{{Unfollowed: check.why}}
 		}
 	}
 	return nil
 }
 
+// appliesToHost reports whether the check's hosts overlap with the host. Either side may be a wildcard such as "*.example.com".
 func (u unservedCheck) appliesToHost(host claim.Host) bool {
 	matches := func(pattern, name string) bool {
 		suffix, isWildcard := strings.CutPrefix(pattern, "*")
@@ -99,9 +102,9 @@ func SameOriginals(a, b *snapshot.Snapshot) bool {
 
 // editDetector holds the state of one call of DetectEdits.
 type editDetector struct {
-	Edits
-	*Originals
-	rules map[claim.Key][]accessRule // a cache of rulesOf
+	Edits                                 // the result
+	*Originals                            // computes the access rules of the originals
+	rules      map[claim.Key][]accessRule // a cache of rulesOf
 	// covered holds, for each original, the hashes of the access rules that a copy or headgate.yaml already handles.
 	// The special hash Unchecked covers all rules of the object.
 	covered map[claim.Key]map[string]bool
@@ -116,6 +119,7 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 		},
 		Originals: NewOriginals(s, objects), rules: map[claim.Key][]accessRule{}, covered: map[claim.Key]map[string]bool{},
 	}
+	// First collect the rules that are covered, by headgate.yaml and by the copies. This also finds the outdated copies.
 	for _, entry := range entries {
 		for _, r := range entry.Replaces {
 			d.markCovered(r)
@@ -127,6 +131,7 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 			d.checkCopy(claim.Key{Kind: name, Key: route.Metadata().Key}, route.(snapshot.Route).Marked().Annotations)
 		}
 	}
+	// Then find the rules that nothing covers: in the converted Ingresses and routes, and in Traefik's own objects.
 	byName := func(a, b claim.Key) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), a.Compare(b.Key)) }
 	for _, key := range slices.SortedFunc(maps.Keys(d.covered), byName) {
 		if isStandardOriginal(key.Kind) && key.Kind != "Gateway" {
@@ -143,6 +148,7 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 	return d.Edits
 }
 
+// markCovered records the rules in a fingerprint, which is a dot-separated list of hashes, as covered.
 func (f *editDetector) markCovered(r claim.Replaced) {
 	if f.covered[r.Object] == nil {
 		f.covered[r.Object] = map[string]bool{}
@@ -206,9 +212,11 @@ func (f *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	rules := f.cachedRules(key)
 	if len(rules) == 0 {
 		deleted := failClosed("its original %s no longer exists; delete this copy, too", key)
-		deleted.By = key
+		deleted.By = key // By names the deleted object
 		return deleted
 	}
+	// Every converted rule must still exist. Added rules are left to findUnserved. An Ingress of the default class has a second
+	// valid hash, because the converted manifest may not have named that class.
 	current := map[string]bool{}
 	for _, rule := range rules {
 		current[rule.hash] = true
@@ -227,7 +235,7 @@ func (f *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 func (f *editDetector) checkForeign(key claim.Key, object *snapshot.ForeignPolicy) {
 	var rules []accessRule
 	switch {
-	case object.Ignored:
+	case object.Ignored: // the user has accepted the risk with an annotation
 		return
 	case key.Kind == snapshot.KindIngressRoute:
 		rules = f.cachedRules(key)

@@ -52,6 +52,7 @@ func OfPolicy(p *snapshot.ForeignPolicy, on claim.Key, section string) Finding {
 	f.Object = claim.Key{Kind: p.Kind, Key: p.Key}
 	if !p.Restricts {
 		f.Effect = Harmless
+		// The user has put the annotation that accepts the risk on the policy.
 	} else if p.Ignored {
 		f.Effect = RiskAccepted
 	}
@@ -83,6 +84,7 @@ func CloseEntryPoints(findings []Finding) {
 func RemoveReplaced(findings []Finding, list string) []Finding {
 	names := strings.Fields(strings.ReplaceAll(list, ",", " "))
 	return slices.DeleteFunc(findings, func(f Finding) bool {
+		// A policy is listed under its own name. An annotation on a Service is listed as "Service/<name>".
 		return slices.Contains(names, f.Policy) || f.On.Kind == "Service" && f.Policy == "" && slices.Contains(names, "Service/"+f.On.Name)
 	})
 }
@@ -103,6 +105,7 @@ func (f *Finding) Why() string { return fmt.Sprintf("%s on %s is not enforced", 
 func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	subject := f.Description
 	whereToAnnotate := ""
+	// The finding may be on another object, such as the Gateway or the Service of the affected route.
 	if f.On != affected.Key() {
 		subject = subject + " on " + f.On.String()
 		whereToAnnotate = " there"
@@ -124,7 +127,7 @@ func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	case RiskAccepted:
 		return affected.Warning(field, problem.Unsupported,
 			subject+" may restrict access and is not enforced; that risk was accepted, so requests are served without it")
-	default:
+	default: // FailsClosed is handled below.
 	}
 	if f.Advice != "" {
 		return affected.Problem(field, problem.ForeignAccessControl, fmt.Sprintf("%s is not enforced, so %s; %s", subject, consequence, f.Advice))

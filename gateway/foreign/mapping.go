@@ -19,7 +19,7 @@ type Mappings struct {
 	// Adopting is set if headgate serves objects that were written for another controller. Their authors are not expected to edit them,
 	// so error messages then suggest a mapping instead of an edit.
 	Adopting bool `json:"Adopting,omitempty"`
-	// Following is the setting followOldGateway, which enables DetectEdits.
+	// Following is the setting followOldGateway. It makes headgate watch the old gateway's objects for changes after the migration.
 	Following bool `json:"Following,omitempty"`
 }
 
@@ -68,6 +68,7 @@ func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 		return []claim.Replaced{{Object: f.Object}}
 	}
 	var list []claim.Replaced
+	// Some annotations are a list of references, such as the names of Traefik Middlewares.
 	if ReferredKind(f.Annotation) != "" {
 		for _, object := range m.referencedObjects(f) {
 			list = append(list, claim.Replaced{Object: object})
@@ -82,6 +83,7 @@ func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 // replacementsOf reports whether an entry replaces the needed item, and returns the policies that the caller must attach for it.
 // If an entry already covers the finding through its targets or namespaces, that entry wins and nothing more must be attached.
 func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, place Place) (refs []claim.PolicyRef, mapped bool) {
+	// An object matches by name. An annotation must also have the confirmed hash of its value (fingerprint), unless that is Unchecked.
 	matches := func(r claim.Replaced) bool {
 		if needed.Annotation == "" {
 			return r.Object == needed.Object
@@ -90,10 +92,11 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, place Place) (
 	}
 	for _, entry := range m.Entries {
 		switch {
-		case !slices.ContainsFunc(entry.Replaces, matches):
+		case !slices.ContainsFunc(entry.Replaces, matches): // The entry replaces something else.
 		case covers(entry, f, place):
 			return nil, true
 		case entry.WhereNamed && !f.needsTarget():
+			// WhereNamed means that the entry's policy applies to every object that references the replaced item.
 			refs = append(refs, entry.Ref())
 		}
 	}
@@ -106,9 +109,11 @@ func (f *Finding) needsTarget() bool { return f.Policy != "" || f.On.Kind == "Se
 
 // covers reports whether an entry attaches its policy to all requests that the finding affects.
 func covers(entry edgepolicy.Default, f *Finding, place Place) bool {
+	// An entry for a whole namespace applies only to its Ingresses and routes, not to Gateways or Services.
 	if entry.AppliesIn(f.On.Namespace) {
 		return f.On.Kind == "Ingress" || strings.HasSuffix(f.On.Kind, "Route")
 	}
+	// Otherwise a target must name the Gateway's class, or the finding's object: as a whole, or the affected listener or rule.
 	return slices.ContainsFunc(entry.Targets, func(t claim.Target) bool {
 		coversSection := t.Section == "" || t.Section == f.Section || slices.Contains(place.Sections, t.Section)
 		return t.Object == place.Class || t.Object == f.On && coversSection

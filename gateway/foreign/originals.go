@@ -13,8 +13,7 @@ import (
 )
 
 // `headgate migrate` converts objects of the old gateway ("originals") into routes for headgate ("copies"). This file hashes the
-// access rules of an original, so that headgate notices when a rule is later changed, removed or added. It does not evaluate any
-// request.
+// access rules of an original, so that headgate notices when a rule is later changed, removed or added. It evaluates no requests.
 // The hashes ignore backends, timeouts, certificates and middlewares that do not restrict access, so users can edit those freely.
 
 // accessRule is one request matcher of an original, such as a host and a path, together with the access control that applies to it.
@@ -66,6 +65,7 @@ func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 			checks.addCheck(queue[i].String())
 		}
 		for _, filter := range o.byKey[queue[i]] {
+			// Members are the filters of a chain, and Digest is a hash of the filter's access rules.
 			if len(queue)+len(filter.Members) > maxFiltersOfRule {
 				checks.addCheck(filter.Digest)
 				continue
@@ -76,12 +76,14 @@ func (o *Objects) addFilters(checks *accessChecks, filters []claim.Key) {
 			if filter.Restricts && len(filter.Members) == 0 {
 				// Include the namespace, because the filter may reference a Secret there.
 				checks.hashInputs = append(slices.Clip(checks.hashInputs), filter.Namespace+" "+filter.Digest)
+				// AdmitsAll is set for a middleware that only changes the prefix or the scheme of a request.
 				checks.mayReject = checks.mayReject || !filter.AdmitsAll
 			}
 		}
 	}
 }
 
+// rulesOfIngressRoute returns one rule for each route of a Traefik IngressRoute.
 func (o *Objects) rulesOfIngressRoute(key claim.Key) (rules []accessRule) {
 	for _, route := range o.byKey[key] {
 		for _, router := range route.Routers {
@@ -92,6 +94,7 @@ func (o *Objects) rulesOfIngressRoute(key claim.Key) (rules []accessRule) {
 			if ref := router.TLSOption; ref.Name != "" && ref.Name != defaultTLSOption {
 				o.addFilters(&checks, o.traefikObjectsNamed(snapshot.KindTLSOption, ref, key.Namespace))
 			}
+			// Whitespace in the matcher must not affect the hash. Exposure says where the route is served, such as its entry points.
 			rule := checks.ruleFor(strings.Join(strings.Fields(router.Match), ""), router.Exposure)
 			rule.hosts = hostsInMatch(router.Match)
 			rules = append(rules, rule)
@@ -111,6 +114,7 @@ var (
 // hostsInMatch returns the hostnames in a Traefik rule such as Host(`a.test`) && Path(`/x`).
 // It returns nil if the rule might also match other hosts.
 func hostsInMatch(match string) (hosts []string) {
+	// Collapse the alternatives between paths first, so that their "||" does not split the rule below.
 	match = onlyPaths.ReplaceAllString(strings.Join(strings.Fields(match), ""), "Path()")
 	for alternative := range strings.SplitSeq(match, "||") {
 		matchers := hostMatcher.FindAllStringSubmatch(alternative, -1)
@@ -189,6 +193,7 @@ func (o *Originals) rulesOf(key claim.Key) []accessRule {
 		return o.rulesOfIngress(key, object)
 	case *snapshot.Gateway:
 		checks := o.checksOnObject(key, snapshot.Marks{Labels: object.Labels, Annotations: object.Annotations})
+		// A Gateway has a single rule, which includes its settings for client certificates.
 		return []accessRule{checks.ruleFor(object.ClientValidation()...)}
 	case snapshot.Route:
 		return o.rulesOfRoute(key, object)
@@ -199,17 +204,20 @@ func (o *Originals) rulesOf(key claim.Key) []accessRule {
 // checksOnObject returns the access control from an object's annotations and from the policies that target the object.
 func (o *Originals) checksOnObject(key claim.Key, marks snapshot.Marks) (checks accessChecks) {
 	for _, f := range o.annotations.Read(key, marks.Annotations) {
+		// An annotation either references filter objects, or restricts access by itself.
 		if ReferredKind(f.Annotation) != "" {
 			o.addFilters(&checks, Mapper{Objects: o.Objects}.referencedObjects(&f))
 		} else if f.Effect == FailsClosed {
 			checks.addCheck(AnnotationFingerprint(key.Namespace, f.Annotation, f.Value))
 		}
 	}
+	// This annotation attaches headgate's own EdgePolicies.
 	if names := marks.Annotations[snapshot.PoliciesAnnotation]; names != "" {
 		checks.addCheck(names)
 	}
 	for _, p := range o.policies[key.Namespace] {
 		for _, t := range p.Targets {
+			// A target without a kind matches every kind, and a target without a name selects objects by their labels.
 			if cmp.Or(t.Kind, key.Kind) == key.Kind && (t.Name == key.Name || t.Name == "" && t.Selects(marks.Labels)) {
 				checks.addCheck(p.Digest + "#" + t.Section)
 			}
@@ -222,10 +230,11 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 	checks := o.checksOnObject(key, snapshot.Marks{Annotations: ingress.Annotations})
 	class := *cmp.Or(ingress.Spec.IngressClassName, new(ingress.Annotations["kubernetes.io/ingress.class"]))
 	isDefault := slices.ContainsFunc(o.all.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && c.Name == class })
+	// The Traefik entry points and TLS decide who can reach the Ingress, so they are part of the hash.
 	exposure := ingress.Annotations[traefikRouterPrefix+"entrypoints"] + " " + ingress.Annotations[traefikRouterPrefix+"tls"]
 	add := func(host, path string) {
 		rule := checks.ruleFor(class, exposure, host, path)
-		rule.hosts = strings.Fields(host)
+		rule.hosts = strings.Fields(host) // an empty list if host is ""
 		if isDefault {
 			rule.hashWithoutClass = checks.ruleFor("", exposure, host, path).hash
 		}
@@ -248,6 +257,8 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 
 func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []accessRule) {
 	routeChecks := o.checksOnObject(key, *route.Marked())
+	// The outline is a view that is the same for all kinds of routes. Extensions and AuthServers are the objects that a rule's
+	// ExtensionRef and ExternalAuth filters name.
 	outline := snapshot.OutlineOf(route)
 	// Hash each parent and each hostname separately, so that adding one leaves the existing hashes unchanged.
 	for _, parentOrHostname := range slices.Concat(outline.Parents, outline.Hostnames) {
@@ -262,6 +273,7 @@ func (o *Originals) rulesOfRoute(key claim.Key, route snapshot.Route) (rules []a
 			checks.addCheck(server)
 		}
 		for _, match := range routeRule.Matches {
+			// Also hash whether the route has no hostnames, because it then matches every host.
 			rule := checks.ruleFor(match, strconv.FormatBool(len(outline.Hostnames) == 0))
 			rule.hosts = outline.Hostnames
 			rules = append(rules, rule)

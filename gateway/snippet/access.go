@@ -16,8 +16,9 @@ import (
 // This file translates the access control directives of nginx snippets: allow, deny, limit_except, internal, limit_req and limit_conn.
 // Each method adds its rule to b.scope, and a line to the summary that `headgate explain` shows.
 const (
-	maxLimits = 4 // lua/headgate/filter/snippet/access.lua has as many counters
-	maxCount  = 1_000_000
+	// The number of limits in one block. The proxy has that many counters (lua/headgate/filter/snippet/access.lua).
+	maxLimits = 4
+	maxCount  = 1_000_000 // the largest rate, burst or number of connections
 )
 
 // addressRule parses an address, a network or "all" into a range. The bounds are strings that Lua can compare: "4" or "6", followed by
@@ -33,6 +34,7 @@ func addressRule(text, value string) (model.AddressRule, error) {
 	if !network.IsValid() {
 		return model.AddressRule{}, fmt.Errorf("%.50q is not an address; write one address, one network such as 192.0.2.0/24, or all", text)
 	}
+	// Use an allow-list of this one network to compute its first and last address.
 	clients := model.NewIPAllowList([]netip.Prefix{network}, nil)
 	format := "4%x"
 	ranges := clients.IPv4
@@ -50,6 +52,7 @@ func (b block) allowOrDeny(d directive) error {
 	if err != nil {
 		return err
 	}
+	// The Ingress also has an allow-list annotation, and the directive is outside of any location. A remark is only a warning.
 	if b.in.Allowlist && b.level <= inPaths {
 		return remark("as in ingress-nginx it has no effect, because allowlist-source-range decides first; " +
 			"write the address there or in denylist-source-range")
@@ -70,6 +73,7 @@ func parseMethods(words []string) ([]string, error) {
 		}
 		methods = append(methods, method)
 	}
+	// As in nginx, allowing GET also allows HEAD.
 	if slices.Contains(methods, "GET") && !slices.Contains(methods, "HEAD") {
 		methods = append(methods, "HEAD")
 	}
@@ -83,6 +87,7 @@ func (b block) limitExcept(d directive) (err error) {
 	if b.scope.Methods, err = parseMethods(d.Args); err != nil {
 		return err
 	}
+	// Translate the nested allow and deny rules into a temporary scope. They apply to all methods that are not listed.
 	var others model.Scope
 	b.inner(inLimitExcept, &others, "methods other than "+strings.Join(b.scope.Methods, ", ")).translateAll(d.Block)
 	b.scope.OtherMethods = others.Access
@@ -112,6 +117,7 @@ func (b block) limitOf(d directive, name string) (limit model.Limit, zone direct
 	if len(b.scope.Rates)+len(b.scope.InFlight) == maxLimits {
 		return limit, zone, fmt.Errorf("there are too many limits; write at most %d", maxLimits)
 	}
+	// The key, such as $binary_remote_addr, is the zone's first argument that is not an option.
 	at := slices.IndexFunc(zone.Args, func(arg string) bool { return !strings.HasPrefix(arg, "zone=") && !strings.HasPrefix(arg, "rate=") })
 	limit.Zone = name
 	limit.Key, err = b.template(zone.Args[max(at, 0)])
@@ -120,6 +126,7 @@ func (b block) limitOf(d directive, name string) (limit model.Limit, zone direct
 
 var rateOption = regexp.MustCompile(`^((zone|burst|delay)=.+|nodelay)$`)
 
+// limitReq translates a directive such as "limit_req zone=api burst=20 nodelay". The zone has the rate, such as "rate=10r/s".
 func (b block) limitReq(d directive) error {
 	limit, zone, err := b.limitOf(d, option(d.Args, "zone"))
 	if err != nil {
@@ -158,6 +165,7 @@ func (b block) limitConn(d directive) error {
 	return nil
 }
 
+// limitStatus translates limit_req_status and limit_conn_status. A wrong status is harmless, because the limit still applies.
 func (b block) limitStatus(d directive) error {
 	status, err := parseStatus(d.Args[0])
 	if err != nil || status < firstErrorStatus {

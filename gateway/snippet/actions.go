@@ -30,6 +30,7 @@ func (b block) set(d directive) error {
 	if err != nil {
 		return err
 	}
+	// template validates and normalizes the variables in a value. set_escape_uri may have one argument, which is then also the value.
 	value, err := b.template(d.Args[len(d.Args)-1])
 	if err != nil {
 		return err
@@ -58,6 +59,7 @@ func isRedirect(status int) bool { return slices.Contains([]int{301, 302, 303, 3
 
 func (b block) returnDirective(d directive) (err error) {
 	args := d.Args
+	// "return URL" is short for "return 302 URL".
 	if len(args) == 1 && absoluteURL.MatchString(args[0]) {
 		args = []string{strconv.Itoa(statusFound), args[0]}
 	}
@@ -108,6 +110,7 @@ func withoutQuery(target string) string {
 	return redact.URL(path)
 }
 
+// rewrite translates "rewrite regex target [flag]". As in nginx, a target that ends with "?" drops the request's query.
 func (b block) rewrite(d directive) error {
 	target, drop := strings.CutSuffix(d.Args[1], "?")
 	path, query, _ := strings.Cut(target, "?")
@@ -154,6 +157,8 @@ func (b block) ifDirective(d directive) error {
 	if err != nil {
 		return err
 	}
+	// The words are now only used for the summary. Hide an operand that may be secret. For $request_uri, that is
+	// an operand with a query parameter.
 	if len(words) == 3 && !nonSecretVariable.MatchString(words[0]) && (words[0] != "$request_uri" || strings.Contains(words[2], "=")) {
 		words[2] = "(hidden)"
 	}
@@ -161,6 +166,7 @@ func (b block) ifDirective(d directive) error {
 	action.Normalized = action.Value == "${request_uri}" && slices.ContainsFunc(d.Block, restricts)
 	b.inner(inIf, action.Then, "if "+strings.Join(words, " ")).translateAll(d.Block)
 	b.addAction(action)
+	// At the server level, an "if" may change headers or the backend's path only if it also sends the response.
 	s := action.Then
 	if b.level == inServer && len(s.Add)+len(s.Set)+len(s.Input)+len(s.Expires)+len(s.Target) > 0 &&
 		!slices.ContainsFunc(d.Block, named("return")) {
@@ -179,6 +185,7 @@ func withoutParentheses(args []string) []string {
 	if !opens || !closes {
 		return nil
 	}
+	// A parenthesis that stood alone, as in "( $a )", has left an empty word.
 	if words[last] == "" {
 		words = words[:last]
 	}
@@ -210,10 +217,12 @@ func (b block) parseCondition(words []string) (action model.Action, err error) {
 	return action, err
 }
 
+// errorPage translates a directive such as "error_page 404 500 =200 /index.html".
 func (b block) errorPage(d directive) (err error) {
 	var rule model.ErrorRule
 	statuses := d.Args[:len(d.Args)-1]
 	target := d.Args[len(d.Args)-1]
+	// An optional "=200" before the target replaces the response's status. A bare "=" means that the page's own status is used.
 	if status, replaced := strings.CutPrefix(statuses[len(statuses)-1], "="); replaced && len(statuses) > 1 {
 		if statuses, rule.OfPage = statuses[:len(statuses)-1], status == ""; !rule.OfPage {
 			if rule.Status, err = parseStatus(status); err != nil {
@@ -245,6 +254,7 @@ var ownBackend = regexp.MustCompile(`^https?://upstream_balancer([/$].*)?$`)
 
 func (b block) proxyPass(d directive) (err error) {
 	parts := ownBackend.FindStringSubmatch(d.Args[0])
+	// Accept only the route's own backend. A path after it (parts[1]) must contain a variable.
 	if parts == nil || parts[1] != "" && !strings.Contains(parts[1], "$") {
 		return errors.New("a snippet cannot choose a backend; write a path of the Ingress for that Service, or for one of type ExternalName")
 	}

@@ -29,6 +29,7 @@ const (
 // block translates the directives of one block of an nginx snippet, such as a location or an if, into a model.Scope. A "typed" source
 // is a headgate.io annotation that was converted into directives.
 type block struct {
+	// the state of the whole translation: the Ingress (in), the current snippet (src), the supported directives (kinds) and the results
 	*translation
 	level level
 	scope *model.Scope
@@ -63,7 +64,10 @@ func (b block) recordFailure(d directive, err error) {
 		_, known := b.kinds[d.Name]
 		err = fmt.Errorf("line %d: %s: %w", d.Line, describeDirective(d, known), err)
 	}
+	// Other snippets may depend on a directive that sets variables, the client IP or the path.
 	shared := strings.HasPrefix(d.Name, "set") || strings.HasPrefix(d.Name, "real_ip") || d.Name == "if" || d.Name == "rewrite"
+	// Dropping the directive must not let any additional client in. In the administrator's global snippet, a harmless error is
+	// enough. Elsewhere, the directive must also neither contain other directives nor restrict access.
 	dispensable := errors.As(err, new(harmlessError)) && (b.src.global || b.standsAlone(d) && !restricts(d))
 	b.failures = append(b.failures, failure{b.src, err, shared, dispensable})
 }
@@ -78,13 +82,16 @@ func (b block) standsAlone(d directive) bool {
 }
 
 func (b block) translate(d directive) error {
+	// Detect a missing semicolon that has turned an access rule into arguments, as in "add_header A b deny all;".
 	if name := swallowedDirective(d); name != "" && !b.src.typed {
 		return fmt.Errorf(`its arguments run into %q; add the missing ";"`, name)
 	}
+	// Ignore oauth2-proxy's recommended Lua code for split cookies, because headgate forwards those cookies anyway.
 	if passesSplitCookie(d) {
 		return nil
 	}
 	k, known := b.kinds[d.Name]
+	// A directive needs a block exactly if its usage text ends with "}".
 	switch {
 	case !known:
 		return explainUnsupported(d)
@@ -115,6 +122,8 @@ func (b block) summaryLine(text string) string {
 	}, fmt.Sprintf("%s: %.120s%.160s", name, b.within, text))
 }
 
+// location translates a location block, and decides whether its requests go to the backend (Location.Proxies).
+// An error of type remark is only a warning.
 func (b block) location(d directive) error {
 	loc, err := b.parseLocationMatch(d.Args)
 	if err != nil {
@@ -122,6 +131,7 @@ func (b block) location(d directive) error {
 	}
 	inner := b.inner(inLocation, &loc.Scope, "path "+strings.Join(d.Args, " "))
 	failuresBefore := len(b.failures)
+	// "location /" covers every path, so its lines in the summary need no prefix.
 	if loc.Match == "" && loc.Path == "/" {
 		inner.within = b.within
 	}
@@ -129,7 +139,9 @@ func (b block) location(d directive) error {
 	b.Rules.Routes = true
 	// If part of a location cannot be translated, its requests go to the backend, as if the location did not exist.
 	incomplete := slices.ContainsFunc(b.failures[failuresBefore:], func(f failure) bool { return !errors.As(f.err, new(remark)) })
+	// A named location ("@") never proxies, and neither does a location that responds to every request itself.
 	loc.Proxies = loc.Match != "@" && !answersAll(d.Block) && (incomplete || slices.ContainsFunc(d.Block, expectsBackend))
+	// The gateway has no files, so "try_files ... =403" always responds with its final status. For other directives, the status is 0.
 	for _, child := range d.Block {
 		status := statusWithoutFiles(child)
 		loc.Proxies = loc.Proxies && status == 0
@@ -166,6 +178,7 @@ func expectsBackend(d directive) bool {
 
 // isOutsideIngress reports whether a location's path is outside of all paths of the Ingress.
 func (b block) isOutsideIngress(loc model.Location) bool {
+	// Regex, named and internal locations cannot be compared with the paths, so they never count as outside.
 	return loc.Match != "~" && loc.Match != "@" && !loc.Internal && b.in.Paths != nil &&
 		!slices.ContainsFunc(b.in.Paths, func(own string) bool {
 			return strings.HasPrefix(loc.Path, strings.TrimSuffix(own, "/"))
@@ -177,6 +190,7 @@ func (b block) parseLocationMatch(args []string) (loc model.Location, err error)
 	if len(args) == 2 {
 		loc.Match = args[0]
 	}
+	// nginx also accepts a modifier without a space, as in "location =/a".
 	for _, modifier := range []string{"=", "^~", "~*", "~", "@"} {
 		if rest, found := strings.CutPrefix(loc.Path, modifier); found && loc.Match == "" {
 			loc.Match = modifier
@@ -185,6 +199,7 @@ func (b block) parseLocationMatch(args []string) (loc model.Location, err error)
 	}
 	switch loc.Match {
 	case "~", "~*":
+		// The returned pattern includes the case sensitivity, so one modifier is enough for both forms.
 		loc.Path, err = b.pattern(loc.Match, loc.Path)
 		loc.Match = "~"
 	case "", "=", "^~":
