@@ -16,7 +16,7 @@ const (
 	maxTempBytes             = 1024 * gib
 	maxBodyBytes             = 1024 * gib
 	defaultBuffers           = 4
-	noTemporaryFile          = -1
+	noTemporaryFile          = -1 // stands for "0", because the zero value means that the annotation is not set
 )
 
 // bufferFamily declares the Ingress annotations for the buffering of requests and responses, the HTTP version and the body size.

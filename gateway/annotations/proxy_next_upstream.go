@@ -112,6 +112,7 @@ func ParseNextUpstream(value string) (model.RetryOn, bool, error) {
 	return retryOn, retryNonIdempotent, nil
 }
 
+// conditionOf returns the retry flag of a keyword such as "timeout", or 0 if the keyword is unknown.
 func conditionOf(word string) model.RetryOn {
 	for _, c := range retryConditions() {
 		if c.word == word {

@@ -155,6 +155,7 @@ func IsObjectName(s string) bool {
 	for i := range len(s) {
 		c := s[i]
 		alphanumeric := (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9')
+		// "-" and "." are allowed too, but not as the first or last character.
 		if !alphanumeric && (i == 0 || i == len(s)-1 || (c != '-' && c != '.')) {
 			return false
 		}

@@ -24,6 +24,7 @@ var (
 // ParseRemoteURL parses the URL of a server that the proxy itself calls, such as "https://auth.example.com/check?to=$request_uri".
 // Errors never quote the path or query, which may contain a token.
 func ParseRemoteURL(value string) (*claim.URL, error) {
+	// ParseTemplate writes each variable as ${name}, which is the form that the patterns above expect.
 	text, err := model.ParseTemplate(strings.TrimSpace(value))
 	if err != nil {
 		return nil, err
@@ -33,22 +34,25 @@ func ParseRemoteURL(value string) (*claim.URL, error) {
 		return nil, errors.New("the value is not a valid URL; write http:// or https://, a host (a name, an address or $host), " +
 			"and optionally a port and a path, without spaces, credentials or a fragment")
 	}
-	u := &claim.URL{TLS: strings.EqualFold(parts[1], "https"), Target: model.Template(parts[4])}
+	scheme, host, portText, target := parts[1], parts[2], parts[3], parts[4]
+	u := &claim.URL{TLS: strings.EqualFold(scheme, "https"), Target: model.Template(target)}
 	u.Port = u.DefaultPort()
-	if parts[3] != "" {
-		port, err := strconv.ParseUint(parts[3], 10, 16)
+	if portText != "" {
+		port, err := strconv.ParseUint(portText, 10, 16)
 		if err != nil || port == 0 {
-			return nil, fmt.Errorf("%s is not a port; write 1 to 65535", problem.Quote(parts[3]))
+			return nil, fmt.Errorf("%s is not a port; write 1 to 65535", problem.Quote(portText))
 		}
 		u.Port = uint16(port)
 	}
-	if address, err := netip.ParseAddr(strings.Trim(parts[2], "[]")); err == nil {
+	if address, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
 		u.Host = address.String()
 		return u, nil
 	}
-	u.Host = strings.TrimSuffix(strings.ToLower(hostVariable.ReplaceAllLiteralString(parts[2], model.HostOfRequest)), ".")
+	// All variables for the request's hostname become the one placeholder HostOfRequest.
+	u.Host = strings.TrimSuffix(strings.ToLower(hostVariable.ReplaceAllLiteralString(host, model.HostOfRequest)), ".")
+	// Validate the name with a sample in place of the placeholder. AnyHost is the catch-all name, which identifies no server.
 	if name, err := model.ParseHostName(strings.ReplaceAll(u.Host, model.HostOfRequest, "host")); err != nil || name == model.AnyHost {
-		return nil, fmt.Errorf("%s is not a valid host; write a DNS name or an address", problem.Quote(parts[2]))
+		return nil, fmt.Errorf("%s is not a valid host; write a DNS name or an address", problem.Quote(host))
 	}
 	return u, nil
 }

@@ -51,6 +51,7 @@ func rewriteTarget() Annotation {
 }
 
 var (
+	// namedVariable matches a variable such as $host, but not a capture group such as $1.
 	namedVariable = regexp.MustCompile(`\$\{?[a-z]`)
 	// The text after the host must begin with "/", so that a crafted link cannot extend the hostname and redirect to another site.
 	urlWithVariables = regexp.MustCompile(
@@ -66,7 +67,7 @@ func parseRewriteURL(value string, into *Values) error {
 	switch {
 	case err != nil:
 		return err
-	case dropsQuery || withQuery.MatchString(string(location)):
+	case dropsQuery || withQuery.MatchString(string(location)): // append nothing
 	case strings.Contains(value, "?"):
 		location += "&${args}"
 	default:
@@ -113,7 +114,7 @@ func ParseRewriteTarget(s string) ([]model.RewritePart, error) {
 	if len(parts) > maxRewriteParts {
 		return nil, fmt.Errorf("the value has %d parts; write at most %d", len(parts), maxRewriteParts)
 	}
-	if parts[0].Group == 0 && parts[0].Literal[0] != '/' {
+	if parts[0].Group == 0 && parts[0].Literal[0] != '/' { // group 0 marks a literal
 		return nil, fmt.Errorf("%s is not a path; begin it with \"/\" or a capture group, or write a URL that begins with https:// and a host",
 			problem.Quote(redact.URL(s)))
 	}

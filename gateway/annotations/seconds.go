@@ -38,7 +38,7 @@ func parseSeconds(value string, low, high time.Duration) (time.Duration, error) 
 
 // parseDuration returns strconv.ErrSyntax for a malformed value, and strconv.ErrRange for a number that is too large.
 func parseDuration(value string) (time.Duration, error) {
-	if strings.Trim(value, "0123456789") == "" {
+	if strings.Trim(value, "0123456789") == "" { // only digits
 		n, err := strconv.ParseUint(value, 10, 32)
 		return time.Duration(n) * time.Second, err
 	}

@@ -14,14 +14,15 @@ import (
 // ProxyProtocol is the annotation by which a Service asks for PROXY protocol headers.
 const ProxyProtocol = ServicePrefix + "/proxy-protocol"
 
-// DirectReturn is the annotation that overrides loadBalancer.directReturn.
+// DirectReturn is the annotation that overrides the setting loadBalancer.directReturn. With direct return, packets reach the nodes
+// unchanged, so pods see the client's IP address.
 const DirectReturn = ServicePrefix + "/direct-return"
 
 // streamFamily declares the annotations for Services whose ports are forwarded as plain TCP or UDP ("streams").
 func streamFamily() []Annotation {
 	const proxiedNote = " Such connections are proxied instead of forwarded by the kernel, and end when their edge host dies. " +
 		"HTTP and UDP are not affected."
-	versions := []string{"off", "v1", "v2"}
+	versions := []string{"off", "v1", "v2"} // the index is the PROXY protocol version
 	booleanAnnotation := func(name, doc string, set func(*Values, bool)) Annotation {
 		return Annotation{
 			Name: name, Doc: doc + proxiedNote, Values: BooleanValues, Default: "false", Example: "true", Risk: Low,
@@ -43,7 +44,8 @@ func streamFamily() []Annotation {
 				"the addresses of clients. With true, also on an address that it shares with ports that have no direct return.",
 			Values: BooleanValues, Default: "loadBalancer.directReturn", Example: "true", Risk: Low, Scope: Service,
 			Parse: Boolean(func(v *Values, on bool) {
-				if v.balancing().Stream.DirectReturn = claim.No; on {
+				v.balancing().Stream.DirectReturn = claim.No // explicitly off, which differs from not set
+				if on {
 					v.balancing().Stream.DirectReturn = claim.Yes
 				}
 			}),

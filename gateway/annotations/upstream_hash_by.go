@@ -179,7 +179,7 @@ func hashPart(name string) (model.HashPart, bool) {
 		if kind == model.HashHeader {
 			return model.HashPart{Kind: kind, Name: strings.ReplaceAll(rest, "_", "-")}, true
 		}
-		return model.HashPart{Kind: kind, Name: name[len(prefix):]}, true
+		return model.HashPart{Kind: kind, Name: name[len(prefix):]}, true // cookies and query parameters keep their letter case
 	}
 	return model.HashPart{}, false
 }

@@ -44,6 +44,7 @@ func (p Plan) Equal(o Plan) bool { return reflect.DeepEqual(p, o) }
 func (p Plan) Mode(a netip.Addr) Mode {
 	mode := ARP
 	for i := range p.Advertisements {
+		// An advertisement applies its mode (From) to the addresses in its Ranges.
 		if ad := &p.Advertisements[i]; mode != Owner && ad.From != ARPOwner && ad.Ranges.Contain(a) {
 			mode = ad.From
 		}
@@ -118,7 +119,7 @@ type Peer struct {
 	// RouterID and Source are taken from the route to the peer if they are zero.
 	RouterID netip.Addr `json:"routerID,omitzero"`
 	Source   netip.Addr `json:"source,omitzero"`
-	Multihop bool       `json:"multihop,omitempty"`
+	Multihop bool       `json:"multihop,omitempty"` // the router may be more than one hop away
 	// Families are offered to the router; empty means both.
 	Families []Family      `json:"families,omitempty"`
 	HoldTime time.Duration `json:"holdTime"`
