@@ -5,11 +5,12 @@ local buffer = require "string.buffer"
 local http = require "headgate.pdk.http"
 local template = require "headgate.pdk.template"
 
+-- `head` builds the head of one HTTP request at a time: call begin, add the headers, and call finish.
 local head, huge, lower = http.head, math.huge, string.lower
 
 local _M = {}
 
--- The client's values of these headers are dropped.
+-- The client's values of these headers are dropped. http.DESCRIBING lists more headers that describe the original request.
 local REPLACED = {}
 for name in ([[
     x-request-id x-sent-from x-original-url x-original-uri x-original-method x-auth-request-redirect
@@ -23,10 +24,11 @@ local CONDITIONS = {
     ["if-match"] = true, ["if-none-match"] = true, ["if-modified-since"] = true,
     ["if-unmodified-since"] = true, ["if-range"] = true, range = true,
 }
+-- the union; NOT_PASSED has the headers that are never forwarded
 local DROPPED = head.names(head.NOT_PASSED, REPLACED, CONDITIONS)
 
 -- All requests share these buffers, which is safe because no function here yields.
-local uri, value = buffer.new(), buffer.new()
+local uri_buffer, value_buffer = buffer.new(), buffer.new()
 
 --- Compile the custom headers of a route.
 -- @tparam table headers pairs of a name and a value template. The last pair for a name wins, and an empty value removes the header.
@@ -37,10 +39,11 @@ function _M.prepare(headers, to_backend)
     for _, pair in ipairs(headers) do
         custom[lower(pair[1])] = pair
     end
-    local prepared = { own = custom, to_backend = to_backend, dropped = DROPPED }
-    if headers[1] then
+    local prepared = { custom = custom, to_backend = to_backend, dropped = DROPPED }
+    if headers[1] then -- a custom header also replaces the client's
         prepared.dropped = head.names(head.NOT_PASSED, REPLACED, CONDITIONS, custom)
     end
+    -- The array part of `prepared` lists the custom headers other than Host, each with a function that writes its value to a buffer.
     for key, pair in pairs(custom) do
         if pair[2] ~= "" and key == "host" then
             prepared.host = template.compile(pair[2])
@@ -58,6 +61,7 @@ local function add_default(custom, name, text)
     end
 end
 
+-- Read an nginx variable into a buffer, without creating a Lua string, and return the buffer.
 local function read_variable(r, name, into)
     r.append(into:reset(), name, huge)
     return into
@@ -66,21 +70,21 @@ end
 --- Add the headers that describe the client's request. A loop over templates would take twice as long, because LuaJIT compiles a
 -- separate trace for each kind of template.
 local function add_default_headers(prepared, r)
-    local custom, scheme, host, client = prepared.own, r:scheme(), r:authority(), r.get("remote_addr")
-    read_variable(r, "request_uri", uri)
+    local custom, scheme, host, client = prepared.custom, r:scheme(), r:authority(), r.get("remote_addr")
+    read_variable(r, "request_uri", uri_buffer)
     add_default(custom, "X-Sent-From", "nginx-ingress-controller")
-    add_default(custom, "X-Original-URL", value:reset():put(scheme, "://", host, uri))
-    add_default(custom, "X-Original-URI", uri)
-    add_default(custom, "X-Auth-Request-Redirect", uri)
-    add_default(custom, "X-Original-Method", read_variable(r, "request_method", value))
+    add_default(custom, "X-Original-URL", value_buffer:reset():put(scheme, "://", host, uri_buffer))
+    add_default(custom, "X-Original-URI", uri_buffer)
+    add_default(custom, "X-Auth-Request-Redirect", uri_buffer)
+    add_default(custom, "X-Original-Method", read_variable(r, "request_method", value_buffer))
     add_default(custom, "X-Scheme", scheme)
     add_default(custom, "X-Real-IP", client)
     add_default(custom, "X-Forwarded-For", client)
     add_default(custom, "X-Forwarded-Host", host)
     -- A backend expects X-Forwarded-Proto, because all its other requests have it.
     add_default(custom, "X-Forwarded-Proto", prepared.to_backend and scheme or "")
-    add_default(custom, "CDN-Loop", read_variable(r, "hg_loop", value))
-    add_default(custom, "X-Request-ID", read_variable(r, "headgate_request_id", value))
+    add_default(custom, "CDN-Loop", read_variable(r, "hg_loop", value_buffer))
+    add_default(custom, "X-Request-ID", read_variable(r, "headgate_request_id", value_buffer))
 end
 
 --- @tparam table prepared the result of _M.prepare
@@ -88,16 +92,16 @@ end
 -- @treturn table the pieces of the request line and headers, for pdk.call
 function _M.head(prepared, request, r)
     head.begin(request.method, request.target, request.host)
-    head.pass_on(prepared.dropped, r.header_list(true))
+    head.pass_on(prepared.dropped, r.header_list(true)) -- copy the client's other headers, with their original spelling
     add_default_headers(prepared, r)
     for i = 1, #prepared do
-        prepared[i].write(value:reset(), r)
-        if #value > 0 then
-            head.add(prepared[i].name, value)
+        prepared[i].write(value_buffer:reset(), r)
+        if #value_buffer > 0 then
+            head.add(prepared[i].name, value_buffer)
         end
     end
     if request.through then
-        http.direct(request.through)
+        http.direct(request.through) -- add the header that tells nginx where to send the call
     end
     local pieces = head.finish()
     return pieces

@@ -14,10 +14,11 @@ function _M.new(pdk)
 
     function hooks.build(conf)
         for _, header in ipairs(conf.set) do
-            header.fill = url.compile(header[2])
+            header.fill = url.compile(header[2]) -- fill(r) expands the template
         end
     end
 
+    -- Runs just before the request goes to the backend. In a dry run by `headgate explain` (r.explaining), r:note adds a line of output.
     function hooks.send(conf, r)
         for i = 1, #conf.set do
             local name, value = conf.set[i][1], conf.set[i].fill(r)
@@ -27,6 +28,7 @@ function _M.new(pdk)
             end
         end
         if conf.edits then
+            -- Apply the edits up to the last one. A mirror or an authentication call may already have applied the first few.
             headers.apply(r, #conf.edits)
             if r.explaining then
                 r:note("request headers: " .. conf.summary)
@@ -34,6 +36,7 @@ function _M.new(pdk)
         end
         -- Keep the Connection header of an upgrade request, such as a WebSocket handshake.
         if conf.connection and get("headgate_upgrade") == "" then
+            -- nginx sends this variable as the Connection header. The flag records that it was set explicitly.
             ngx.var.headgate_connection, r.connection = conf.connection, true
         end
     end

@@ -12,7 +12,7 @@ function _M.new()
         for i, header in ipairs(conf.set) do
             names[i] = header[1]
             header.value = header[2] ~= "" and header[2] or nil
-            conf.hsts = conf.hsts or header[1]:lower() == "strict-transport-security"
+            conf.hsts = conf.hsts or header[1]:lower() == "strict-transport-security" -- whether the route sets HSTS itself
         end
         conf.note = conf.edits and "response headers: " .. conf.summary
             or "the response gets the headers " .. table.concat(names, ", ")

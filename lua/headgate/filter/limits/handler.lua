@@ -3,6 +3,13 @@
 --
 -- Limits by client IP run before authentication, in the hook `limit`. Limits that need the client's identity claims run after it, in
 -- the hook `access`. `r` is the request.
+--
+-- Each `limit` in conf.list has these settings:
+--   requests, per  the allowed number of requests in a period, such as 100 per "minute"
+--   by             who gets a separate count: "address", "sub" (the authenticated user), or the name of another claim
+--   claims         optional conditions that select the clients to which the limit applies
+--   group          true if all gateway hosts enforce the limit together
+--   counters       an ID that is part of the keys of the limit's counters
 local claims = require "headgate.pdk.claims"
 local quota = require "headgate.filter.limits.quota"
 local rate = require "headgate.filter.limits.rate"
@@ -19,6 +26,7 @@ local function client_network(address, bits)
     if #address == 4 or sub(address, 1, 12) == IPV4_IN_IPV6 then
         return sub(address, -4)
     end
+    -- Keep the whole bytes of the prefix, and zero the low bits of the next byte. The "6" marks the result as IPv6.
     local whole_bytes, block_size = math.floor(bits / 8), 2 ^ (8 - bits % 8)
     local last = byte(address, whole_bytes + 1) or 0
     return "6" .. sub(address, 1, whole_bytes) .. char(last - last % block_size)
@@ -30,7 +38,7 @@ end
 -- @treturn string the kind of counter: "addresses" or "identities"
 local function client_key(limit, r, client_claims)
     if client_claims and limit.by ~= "address" then
-        local value = limit.read and limit.read(client_claims)
+        local value = limit.read_claim and limit.read_claim(client_claims)
         if value then
             return "c" .. value, "identities"
         elseif client_claims.sub then
@@ -40,18 +48,20 @@ local function client_key(limit, r, client_claims)
     return "a" .. client_network(r.get("binary_remote_addr"), limit.ipv6Prefix), "addresses"
 end
 
+-- Describe a limit in the output of `headgate explain`.
 local function explain(limit, r)
     r:note("policy " .. limit.policy .. ": " .. limit.requests .. " requests per " .. limit.per
         .. " for each " .. (limit.by == "sub" and "consumer" or limit.by)
-        .. (limit.holds and " that has certain claims" or "")
+        .. (limit.claims_match and " that has certain claims" or "")
         .. (limit.group and ", on all hosts together" or ""))
 end
 
 --- Save the values for the RateLimit response headers, which describe the limit with the fewest remaining requests.
 local function save_header_values(r, limit, remaining, seconds)
     local least = r.limits_left
+    -- If two limits have equally many requests left, report the one that resets later.
     if not least or remaining < least or remaining == least and seconds > r.limits_reset then
-        r.limits_most, r.limits_left, r.limits_reset = limit.requests, remaining, seconds
+        r.limits_max, r.limits_left, r.limits_reset = limit.requests, remaining, seconds
     end
 end
 
@@ -65,8 +75,10 @@ function _M.new(pdk)
         if not limit then
             return nil
         end
-        local client_claims = limit.identified and r:claims_of(limit)
-        if r:exempt(limit) or limit.holds and not r.explaining and not limit.holds(client_claims) then
+        local client_claims = limit.needs_claims and r:claims_of(limit)
+        -- Skip the limit if the policy's `except` matches, or if the client lacks the limit's claims. A dry run (r.explaining) has no
+        -- claims and counts nothing.
+        if r:exempt(limit) or limit.claims_match and not r.explaining and not limit.claims_match(client_claims) then
             return count_request(limits, n + 1, r)
         elseif r.explaining then
             explain(limit, r)
@@ -74,10 +86,11 @@ function _M.new(pdk)
         end
         local client, kind = client_key(limit, r, client_claims)
         local key = ngx.md5_bin(limit.counters .. client)
+        -- `remaining` is false if the request exceeds the limit. `seconds` is the time until the limit resets.
         local remaining, seconds = limit.counter.take(limit, key, kind)
         if not remaining then
-            limit.refused()
-            r.limits_most, r.limits_left, r.limits_reset = limit.requests, 0, max(1, seconds)
+            limit.count_rejection()
+            r.limits_max, r.limits_left, r.limits_reset = limit.requests, 0, max(1, seconds)
             return r.limits_reset
         end
         local retry_after = count_request(limits, n + 1, r)
@@ -99,18 +112,17 @@ function _M.new(pdk)
     function hooks.build(conf, route)
         conf.by_address, conf.by_identity = {}, {}
         for _, limit in ipairs(conf.list) do
-            limit.counter = rate.SECONDS[limit.per] and rates or quotas
+            limit.counter = rate.SECONDS[limit.per] and rates or quotas -- rate.SECONDS has only "second" and "minute"
             limit.namespace = limit.policy:match("^[^/]*")
             limit.store = pdk.store("rates", limit.namespace)
-            limit.refused = pdk.counter("limited_total", limit.by, limit.per, limit.policy)
-            -- A limit with claim conditions applies only to clients for which limit.holds returns true.
-            limit.holds = limit.claims and claims.matcher(limit.claims, route)
+            limit.count_rejection = pdk.counter("limited_total", limit.by, limit.per, limit.policy)
+            limit.claims_match = limit.claims and claims.matcher(limit.claims, route)
             if limit.by ~= "address" and limit.by ~= "sub" then
-                limit.read = claims.reader(limit.by, route)
+                limit.read_claim = claims.reader(limit.by, route)
             end
-            limit.identified = limit.holds or limit.by ~= "address"
+            limit.needs_claims = limit.claims_match or limit.by ~= "address"
             -- Check rates before quotas, so that a flood is rejected before it reaches the quota files.
-            local list = limit.identified and conf.by_identity or conf.by_address
+            local list = limit.needs_claims and conf.by_identity or conf.by_address
             table.insert(list, limit.counter == rates and 1 or #list + 1, limit)
         end
     end
@@ -126,7 +138,7 @@ function _M.new(pdk)
     function hooks.header(_, r)
         if r.limits_left then
             local header = ngx.header
-            header["RateLimit-Limit"] = r.limits_most
+            header["RateLimit-Limit"] = r.limits_max
             header["RateLimit-Remaining"] = r.limits_left
             header["RateLimit-Reset"] = r.limits_reset
         end

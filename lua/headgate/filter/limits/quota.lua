@@ -11,6 +11,7 @@ local LOG_SECONDS = 60
 function _M.end_of(per, now)
     local length = per == "hour" and HOUR or DAY
     local ends = (floor(now / length) + 1) * length
+    -- For a month, advance day by day to the first of the next month.
     while per == "month" and os.date("!*t", ends).day ~= 1 do
         ends = ends + DAY
     end
@@ -20,15 +21,17 @@ end
 --- Create the counter. `pdk` provides the proxy's services to filters.
 function _M.new(pdk)
     local ngx, files = ngx, pdk.builtin.quota_files
+    -- `files` is nil if the proxy has no state directory, and `group` is nil on a single host.
     local self, next_log_time, group = {}, 0, files and pdk.group
 
     --- Return the file name and the current period of a limit.
     -- @tparam string kind "addresses" or "identities". They use separate files, because an attacker with many IP addresses must not
     -- evict the counts of authenticated clients.
     local function current_period(limit, kind, now)
+        -- The period is cached in the limit. Compute it again when it has ended, or when the clock was set back.
         local quota = limit[kind]
         if not quota or now >= quota.ends or now < quota.since then
-            local name = assert(limit.namespace:match("^[%w-]+$"), "not a namespace")
+            local name = assert(limit.namespace:match("^[%w-]+$"), "not a namespace") -- it becomes a file name
             quota = {
                 file = name .. "." .. kind, since = now, ends = _M.end_of(limit.per, now),
                 evicted = pdk.counter("quota_evictions_total", name),
@@ -44,7 +47,8 @@ function _M.new(pdk)
     -- memory is full too, report the quota as used up.
     local function add_in_memory(store, quota, key, change, stored, now)
         key = key .. quota.ends
-        local count = store:incr(key, change, 0, quota.ends - now + 1)
+        local count = store:incr(key, change, 0, quota.ends - now + 1) -- a new counter starts at 0, and expires after the period
+        -- Undo a change that makes the count negative or exceeds the quota.
         if count and (count < 0 or change > 0 and stored + count > quota.requests) then
             store:incr(key, -change)
         end
@@ -55,14 +59,16 @@ function _M.new(pdk)
     local function change_count(limit, key, kind, change)
         local now = ngx.now()
         local quota = current_period(limit, kind, now)
+        -- These initial values remain only if there are no files.
         local count, err, evicted = 0, "the proxy has no state directory", false
+        -- This host may use only the part of the quota that the other hosts have not used. files:add never counts past quota.requests.
         local group_key = limit.group and group and group.quotas:key(key, quota.ends)
         local on_other_hosts = group_key and group.quotas:others(quota.file, group_key, quota.ends, now) or 0
         quota.requests = limit.requests - on_other_hosts
         if files then
             count, err, evicted = files:add(quota, key, change, now)
         end
-        if evicted then
+        if evicted then -- the file was full, and another client's count was dropped
             quota.evicted()
         end
         if err then
@@ -73,6 +79,7 @@ function _M.new(pdk)
             end
             count = add_in_memory(limit.store, quota, key, change, count, now)
         end
+        -- Send this host's new count to the other hosts, unless the request was rejected and so changed nothing.
         if group_key and (change < 0 or count < quota.requests) then
             group:quota(quota.file, group_key, count + change, quota.ends)
         end

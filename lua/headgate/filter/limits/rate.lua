@@ -17,11 +17,15 @@ function _M.new(pdk)
     -- @treturn number the seconds until the bucket is full again; after a rejection, until the next request is allowed
     function self.take(limit, key)
         local requests, seconds = limit.requests, _M.SECONDS[limit.per]
+        -- Create the bucket at its first use. The third argument is the burst beyond the first request. With limit.group, all gateway
+        -- hosts share the bucket.
         limit.bucket = limit.bucket
             or rate.bucket(requests, seconds, requests - 1, limit.group and pdk.group)
         -- `used` is the number of tokens that were missing from the bucket before this request. It can be fractional.
         local allowed, used = rate.take(limit.store, key, limit.bucket, pdk.now())
         if not allowed then
+            -- `used` is nil if the request lost a race with another worker or host. Assume an empty bucket then.
+            -- One token is refilled every seconds / requests seconds.
             local excess = (used or requests) + 1 - requests
             return false, ceil(excess * seconds / requests - EPSILON)
         end

@@ -24,7 +24,7 @@ local KEEPALIVE = { size = MAX_COPIES, requests = 1000, seconds = 4 }
 local READ_AHEAD = 1024 * 1024
 -- How long to wait for a streamed body, such as the message of a gRPC call, before the request goes to the backend.
 local GRACE_SECONDS = 0.002
-local RESPONSE_HEADERS = http.wanted()
+local RESPONSE_HEADERS = http.wanted() -- the response is ignored, so ask for no extra headers
 local LOG_SECONDS = 10
 -- The client's values of these headers are dropped, because only the gateway may set them.
 local DROPPED = head.names(head.NOT_PASSED, {
@@ -37,6 +37,7 @@ local DROPPED = head.names(head.NOT_PASSED, {
 -- @treturn function take(namespace, bytes) reports whether there is room for one more
 -- @treturn function release(namespace, bytes)
 local function new_budget()
+    -- `copies` and `sizes` hold the count and the bytes for each namespace.
     local copies, sizes, all_copies, all_bytes = {}, {}, 0, 0
     local function add(namespace, n, bytes)
         all_copies, all_bytes = all_copies + n, all_bytes + bytes
@@ -44,6 +45,7 @@ local function new_budget()
         copies[namespace], sizes[namespace] = n > 0 and n or nil, n > 0 and bytes or nil
     end
     local function take(namespace, bytes)
+        -- Counting the namespace's own usage twice limits it to half of the capacity that the other namespaces leave.
         if all_copies + (copies[namespace] or 0) >= MAX_COPIES
             or all_bytes + (sizes[namespace] or 0) + 2 * bytes > MAX_BYTES then
             return false
@@ -74,10 +76,13 @@ function _M.new(pdk)
         end
     end
 
+    -- Send a copy. This runs in a timer.
     local function deliver(copy)
         local conf = copy.conf
         local ok, response, err = pcall(pdk.call, copy.upstream, copy)
         release(conf.namespace, copy.length or 0)
+        -- A copy is lost if the call returned an error, raised one (then in `response`), or was relayed by nginx (copy.through), which
+        -- responded with 502.
         finish_copy(conf, copy, ok and err or not ok and response
             or copy.through and response.status == 502 and "nginx cannot pass them on")
     end
@@ -86,6 +91,7 @@ function _M.new(pdk)
         run = deliver, timer = pdk.later, semaphore = require "ngx.semaphore",
     })
 
+    -- Reserve room for a copy, and hand it to a timer.
     local function start_copy(conf, r, copy)
         local upstream = r:upstream(conf.upstream)
         if not upstream then
@@ -118,11 +124,13 @@ function _M.new(pdk)
         copy.body = function() return file:read(CHUNK) end
     end
 
+    -- Write the request line and headers for a mirror-target mirror: the client's headers, plus the usual proxy headers.
     local function build_head(conf, r, method)
         conf.write_target(target_buffer:reset(), r)
         head.begin(method, target_buffer, conf.host)
         head.pass_on(DROPPED, r.header_list(true))
         local client = get("remote_addr")
+        -- The listener "forwarded" is behind a trusted proxy, which may supply the original host.
         local host = get(r.listener == "forwarded" and "headgate_best_host" or "headgate_host")
         head.add("X-Real-IP", client)
         head.add("X-Forwarded-For", client)
@@ -143,6 +151,7 @@ function _M.new(pdk)
                 streamed = false, conf = false, upstream = false, -- so that the table need not grow
             }, target_buffer
         end
+        -- A Gateway API mirror sees the filters that are listed before it: the first conf.after header edits, and the rewrite conf.path.
         headers.apply(r, conf.after)
         local all = headers.all(r)
         all["cdn-loop"] = get("hg_loop")
@@ -153,14 +162,15 @@ function _M.new(pdk)
     --- Send a copy to one mirror, or save it in r.mirror until the body is available.
     -- @treturn boolean|nil true if the copy waits for a streamed body
     local function send_to(conf, r)
-        if get("hg_loop") == "" then
+        if get("hg_loop") == "" then -- the CDN-Loop header shows a request loop
             return finish_copy(conf, {}, "it leads back to the gateway")
         end
         local copy, path = build_copy(conf, r)
+        -- A request that was exempt from access control must not be mirrored to a target that is not exempt.
         if not r:permit(copy, "copy", { id = conf.upstream, target = path }) then
             return finish_copy(conf, copy, "their target needs a check that they were exempt from")
         end
-        local length = conf.body and r.body_length() or 0
+        local length = conf.body and r.body_length() or 0 -- conf.body says whether to mirror the body; -1 means an unknown length
         -- Do not wait for the end of a stream, because its client may expect a response before it finishes the body.
         copy.streamed = r:streams() and (length < 0 or length > READ_AHEAD)
         if length ~= 0 and not copy.streamed then
@@ -170,7 +180,8 @@ function _M.new(pdk)
                 return finish_copy(conf, copy, err)
             end
         end
-        if copy.streamed or r.route.steps.inspection then -- ModSecurity has not seen the body yet
+        -- Defer the copy if its body is still arriving, or if the route has ModSecurity (`inspection`), which may yet reject the body.
+        if copy.streamed or r.route.steps.inspection then
             r.mirror = r.mirror or {}
             r.mirror[conf] = copy
             return copy.streamed
@@ -182,7 +193,7 @@ function _M.new(pdk)
         local waits = false
         for _, mirror in ipairs(conf.copies) do
             local share = mirror.share -- { numerator, denominator }, or nil to mirror all requests
-            if r.explaining then
+            if r.explaining then -- a dry run by `headgate explain`
                 r:note("a copy of the request goes to " .. mirror.upstream .. " ("
                     .. (share and share[1] .. " in " .. share[2] or "mirror-target") .. ")")
             elseif not share or pdk.random() * share[2] < share[1] then
@@ -206,7 +217,7 @@ function _M.new(pdk)
             if copy.streamed then
                 copy.body, copy.length = get("request_body") or "", r.body_length()
             end
-            if not get("upstream_addr") then
+            if not get("upstream_addr") then -- no backend was contacted, so drop the copy silently
                 finish_copy(conf, copy)
             elseif copy.streamed and #copy.body ~= copy.length then
                 finish_copy(conf, copy, "their bodies were streamed")
@@ -217,6 +228,7 @@ function _M.new(pdk)
     end
 
     local function build(conf)
+        -- Treat a single mirror as a list of one.
         conf.write_target, conf.copies = template.writer(conf.target), conf.copies or { conf }
         for _, mirror in ipairs(conf.copies) do
             mirror.upstream = mirror.upstream or mirror.to.upstream
@@ -224,9 +236,10 @@ function _M.new(pdk)
         end
     end
 
+    -- Deferred copies start when the response headers arrive, or else at the end of the request.
     return {
         build = build, send = send, header = start_deferred_copies, log = start_deferred_copies,
-        early = function() return true end,
+        early = function() return true end, -- the router may run this filter on its fast path
     }
 end
 

@@ -30,12 +30,17 @@ local function next_job(self)
     until self.first or not woken
     local job = self.first
     if job then
-        self.first, self.queued, job.next = job.next, self.queued - 1, nil
-        self.last = self.first and self.last
+        -- Remove the job from the front of the queue.
+        self.first, job.next = job.next, nil
+        self.queued = self.queued - 1
+        if not self.first then
+            self.last = nil
+        end
     end
     return job
 end
 
+-- The timer callback. It ignores nginx's first argument, `premature`.
 local function run_sender(_, self, job)
     for done = 1, MAX_JOBS_PER_SENDER do
         self.run(job)
@@ -50,9 +55,10 @@ end
 -- @tparam table job its field "next" is used for the queue
 -- @return true, or nil and an error
 function _M:start(job)
-    if self.queued >= self.waiting then
+    if self.queued >= self.waiting then -- every idle sender already has a job
         return self.timer(0, run_sender, self, job)
     end
+    -- Append the job to the queue, and wake up one sender.
     if self.last then
         self.last.next = job
     end

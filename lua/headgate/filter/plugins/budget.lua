@@ -14,6 +14,7 @@ local TICK_INSTRUCTIONS, MAX_TICKS, MAX_SECONDS = 1000, 1000, 0.1
 _M.MARK = "="
 
 local Stop = {} -- the metatable of errors that plugins cannot catch
+-- The running plugin's usage: how often the debug hook has fired, and the CPU clock at the first time. Short runs never read the clock.
 local ticks, began = 0, nil
 
 --- Abort the running plugin function. The plugin's pcall cannot catch this.
@@ -31,13 +32,13 @@ function _M.blame(why)
     error(why, level)
 end
 
--- The debug hook.
+-- The debug hook. It runs every TICK_INSTRUCTIONS instructions, and stops the plugin once the budget is used up.
 local function tick()
     ticks, began = ticks + 1, began or clock()
     if ticks <= MAX_TICKS and clock() - began <= MAX_SECONDS then
         return
     end
-    local frame = getinfo(2, "Sl")
+    local frame = getinfo(2, "Sl") -- the function that the hook has interrupted
     if frame.source:sub(1, 1) == _M.MARK then
         _M.stop(("%s:%d: it runs too long; is this an endless loop?"):format(frame.short_src,
             frame.currentline))
@@ -88,16 +89,17 @@ function _M.wait(state, f, ...)
     if not may_yield() then
         _M.blame("it cannot wait within a function of the library, such as string.gsub")
     end
-    local counting, spent = gethook() == tick, ticks
-    if counting then
+    -- Save the tick count, because other requests' plugins overwrite it during the wait. A plugin that cannot loop has no debug hook.
+    local is_counting, saved_ticks = gethook() == tick, ticks
+    if is_counting then
         sethook()
     end
-    local hook = state.hook
+    local plugin_function = state.hook
     state.hook = false
     local ok, result, err = pcall(f, ...)
-    state.hook = hook
-    if counting then
-        ticks, began = spent, nil
+    state.hook = plugin_function
+    if is_counting then
+        ticks, began = saved_ticks, nil -- the time limit starts again
         sethook(tick, "", TICK_INSTRUCTIONS)
     end
     if not ok then
@@ -145,7 +147,7 @@ function _M.run(finite, f, a, b, c, d)
     if ok or type(result) == "string" then
         return ok, result
     elseif getmetatable(result) == Stop then
-        return not result.why, result.why
+        return not result.why, result.why -- a stop without a message is a success
     end
     return false, "it has raised an error that is a " .. type(result)
 end

@@ -1,8 +1,13 @@
 --- The HTTP client of Lua plugins. A plugin may call only the URLs in its configuration, which the daemon has resolved and validated
 -- (plugins.Endpoint in Go).
 --
--- `state` is the plugin's state for one request, or for one run of its periodic background task. budget.blame raises an error at the
--- plugin's line, and budget.stop aborts the plugin.
+-- budget.blame raises an error at the plugin's line, budget.stop aborts the plugin, and budget.wait calls a function that may yield.
+--
+-- `state` is the plugin's state for one request, or for one run of its periodic background task:
+--   r              the request object
+--   hook           the name of the running plugin function, such as "access" or "task"; false while none runs
+--   use.endpoints  the allowed servers, by URL
+--   entry          has the name of the plugin's `policy`, and a `title` for logs
 local budget = require "headgate.filter.plugins.budget"
 local decode_json = require("headgate.filter.plugins.library").decode_json
 local headers = require "headgate.pdk.headers"
@@ -44,12 +49,14 @@ local function validate_options(options)
         return "timeout is not between 0 and " .. MAX_TIMEOUT .. " seconds"
     end
     local path = options.path or ""
+    -- The path must not escape from the configured URL. So reject ".." segments, also if they are percent-encoded or followed by ";".
     if path:find("^[^/]") or path:find("?", 1, true)
         or (path:lower():gsub("%%2e", "."):gsub("%%2f", "/") .. "/"):find("/%.%.[/;]") then
         return "path must begin with /, and have neither ? nor .. in it"
     end
 end
 
+-- Append the plugin's path and query to the path and query of the configured URL.
 local function target_of(endpoint, options)
     local path, query = endpoint.target:match("^([^?]*)%??(.*)")
     if options.path then
@@ -84,7 +91,7 @@ local function item_runner(pdk, state, f)
             return "the worker is shutting down"
         end
         state.hook = "task" -- budget.wait has cleared it
-        local ok, why = budget.run(false, f, item, name)
+        local ok, why = budget.run(false, f, item, name) -- false: always enforce the budget
         state.hook = false
         state.item_error = not ok and why or nil
         return state.item_error
@@ -96,6 +103,7 @@ end
 --   send(state, url, options): sends a request in the background
 --   each_item, each_line(state, url, options, f): call f for each JSON item or line of the response
 function _M.new(pdk)
+    -- in_flight and by_namespace count the running background requests.
     local ngx, in_flight, by_namespace = ngx, 0, {}
     local self = {}
 
@@ -112,7 +120,7 @@ function _M.new(pdk)
         if state.calls > MAX_CALLS then
             budget.stop("it makes more than " .. MAX_CALLS .. " calls for one request")
         end
-        r:refresh()
+        r:refresh() -- pick up any newer configuration
         local upstream = r:upstream(endpoint.to.upstream)
         -- The value for the CDN-Loop header. It is empty if the request is already in a loop.
         local cdn_loop = state.hook == "task" and "headgate" or r.get("hg_loop")
@@ -123,11 +131,12 @@ function _M.new(pdk)
         for name, value in pairs(options.headers or {}) do
             fields[name:lower()] = value
         end
+        -- Only a server outside the cluster gets the CDN-Loop header.
         fields.host, fields["cdn-loop"] = endpoint.host, upstream.outside and cdn_loop or nil
         local method = options.method or options.body and "POST" or "GET"
         local request = http.request(endpoint.to, method, target_of(endpoint, options), fields)
         request.body, request.timeout = options.body, options.timeout or DEFAULT_TIMEOUT
-        r:permit(request, "own_request")
+        r:permit(request, "own_request") -- pdk.call sends only requests with a declared purpose
         return upstream, request
     end
 
@@ -142,7 +151,7 @@ function _M.new(pdk)
     function self.call(state, url, options)
         local upstream, request = build_request(state, url, options)
         if not upstream then
-            return nil, request
+            return nil, request -- `request` holds the error message in this case
         end
         local response, err = send_and_wait(state, upstream, request)
         if not response then
@@ -171,6 +180,7 @@ function _M.new(pdk)
             end
             local splitter, failure = new_splitter(item_runner(pdk, state, f), decode_json), nil
             request.max_answer = math.huge -- the timeout ends an endless response
+            -- The sink receives the body in chunks, and returns whether to continue. splitter.feed returns an error message or nil.
             function request.sink(chunk, response)
                 failure = response.status < 300 and splitter.feed(chunk)
                 return response.status < 300 and not failure
@@ -181,6 +191,7 @@ function _M.new(pdk)
             elseif response.status >= 300 then
                 failure = "the response has the status " .. response.status
             elseif response.body then
+                -- The body is complete. Parse the rest, which may run the callback and yield.
                 failure = budget.wait(state, splitter.finish)
             elseif not has_no_body(request, response) then
                 failure = "the response has broken off, or has taken longer than the timeout"
@@ -188,25 +199,28 @@ function _M.new(pdk)
             if state.item_error then
                 budget.stop(state.item_error)
             end
-            return not failure or nil, failure or nil
+            return not failure or nil, failure or nil -- true, or nil and the error
         end
     end
 
     self.each_item, self.each_line = streaming_method(splitters.json_items), streaming_method(splitters.lines)
 
+    -- The timer callback that sends a background request, and then frees its slot.
     local function deliver(_, namespace, title, upstream, request)
         local ok, response, err = pcall(pdk.call, upstream, request)
         local held = by_namespace[namespace] - 1
         in_flight, by_namespace[namespace] = in_flight - 1, held > 0 and held or nil
         if not ok or not response or response.status >= 400 then
             ngx.log(ngx.WARN, title, ": r:send has failed: ",
+                -- If pdk.call has raised an error, `response` holds its message.
                 not ok and response or err or "the answer is " .. response.status)
         end
     end
 
     function self.send(state, url, options)
         local namespace = state.entry.policy:match("^[^/]*")
-        local held, upstream, request = by_namespace[namespace] or 0, build_request(state, url, options)
+        local held = by_namespace[namespace] or 0
+        local upstream, request = build_request(state, url, options)
         if not upstream then
             return nil, request
         elseif held >= MAX_IN_FLIGHT - in_flight then

@@ -11,6 +11,7 @@ local _M = {}
 -- @treturn[2] string the error, which begins with the file and line if they are known
 function _M.load(definition)
     local file = definition.name .. ".lua"
+    -- budget.MARK tags the plugin's stack frames, "t" forbids precompiled bytecode, and library.new() supplies the restricted globals.
     local chunk, err = load(definition.source, budget.MARK .. file, "t", library.new())
     if not chunk then
         return nil, err
@@ -19,9 +20,9 @@ function _M.load(definition)
     if not definition.finite then
         jit.off(chunk, true)
     end
-    local ok, plugin = budget.run(false, chunk)
+    local ok, plugin = budget.run(false, chunk) -- false: always enforce the budget
     if not ok then
-        return nil, plugin
+        return nil, plugin -- `plugin` holds the error message in this case
     end
     local code = { finite = definition.finite == true }
     for _, name in ipairs(definition.hooks) do

@@ -17,7 +17,8 @@ local NO_PAGE = {
     [499] = true,
 }
 
---- Prepare the configuration of one use of a plugin (plugins.Use).
+--- Prepare the configuration of one use of a plugin (plugins.Use in Go). `endpoints` are the URLs that the plugin may call, and
+-- `claims` caches its private copies of clients' identity claims.
 local function build_use(pushed)
     local endpoints = {}
     for _, endpoint in ipairs(pushed.endpoints) do
@@ -32,12 +33,13 @@ end
 -- Send the response that a plugin has asked for. Its array part lists the header edits.
 local function send_response(r, response)
     r.response.edit(response)
+    -- An error without a body gets the route's error page. "plugin-denied" is the failure reason for the logs.
     if not response.body and response.status >= 400 and not NO_PAGE[response.status] then
         return r:answer(response.status, "plugin-denied")
     end
     return r:respond(response.status, "plugin-denied",
         not NO_BODY[response.status] and response.body or "",
-        not response.typed and "text/plain; charset=utf-8" or nil)
+        not response.typed and "text/plain; charset=utf-8" or nil) -- typed: the plugin has set Content-Type
 end
 
 --- Return a function that calls step(entry, r) for each entry until one returns true. Chained closures replace a loop, because LuaJIT
@@ -53,10 +55,12 @@ end
 
 function _M.new(pdk)
     local ngx, view_mt = ngx, view.metatable(pdk)
+    -- These look up the code and the configurations that the daemon has pushed, by name and configuration version (r.stamp).
     local codes, uses = pdk.setting(code.load), pdk.setting(build_use)
     local hooks = {}
 
-    --- Load a plugin's code and configuration. The entry keeps both, so an update does not affect requests in progress.
+    --- Load a plugin's code into entry.loaded, and its configuration into entry.used. The entry keeps both, so an update does not
+    -- affect requests in progress. Return nil if either is missing.
     local function load_entry(entry, r)
         entry.loaded = codes:get(entry.code, r.stamp)
         entry.used = entry.loaded and uses:get(entry.use, r.stamp)
@@ -68,6 +72,7 @@ function _M.new(pdk)
         entry.store = pdk.store("plugins", entry.policy)
     end
 
+    -- `tick` runs once a second, and starts the plugins' periodic background tasks.
     hooks.tick = tasks.new(pdk, { load = load_entry, prepare = prepare_entry, view_mt = view_mt })
 
     --- Return a plugin's state for this request. state.off disables its hooks. The state is saved only for a "late" plugin, which has
@@ -77,6 +82,7 @@ function _M.new(pdk)
         if not state then
             state = {
                 r = r, entry = entry, use = entry.used or load_entry(entry, r), hook = false,
+                -- Plugins do not run for `headgate explain`, or for a request that matches the policy's `except` list.
                 off = r.explaining or r:exempt(entry) or false,
             }
             if entry.late then
@@ -95,7 +101,8 @@ function _M.new(pdk)
         return not state.entry.optional
     end
 
-    --- @return whether the request must fail, and the result of the hook
+    --- Run the plugin's function `name`, if it has one. `chunk` and `last` are given only for the body hook.
+    -- @return whether the request must fail, and the result of the hook
     local function run_hook(state, name, chunk, last)
         local loaded = state.entry.loaded
         if state.off then
@@ -105,6 +112,7 @@ function _M.new(pdk)
         elseif not loaded[name] then
             return false
         end
+        -- The view reads state.hook to decide which of its methods are allowed. A `finite` plugin has no loops, and needs no CPU budget.
         state.hook = name
         local ok, result = budget.run(loaded.finite, loaded[name], setmetatable({ state }, view_mt),
             state.use.config, chunk, last)
@@ -122,10 +130,10 @@ function _M.new(pdk)
         end
         if run_hook(state, "access") then
             return r:answer(500, "plugin-failed")
-        elseif state.answer then
+        elseif state.answer then -- the plugin has asked to send its own response
             return send_response(r, state.answer)
         elseif entry.has.body and not state.off then -- its body hook needs the whole, uncompressed response
-            r.plugin_codings = r.plugin_codings or r:header("accept-encoding")
+            r.plugin_accept_encoding = r.plugin_accept_encoding or r:header("accept-encoding")
             ngx.req.clear_header("Accept-Encoding")
             ngx.req.clear_header("Range")
         end
@@ -138,9 +146,11 @@ function _M.new(pdk)
             ngx.exit(ngx.HTTP_INTERNAL_SERVER_ERROR) -- nginx runs this phase again for its page
             return true
         end
+        -- The body hook runs only for a backend's response (r.forwarded) that has a body, unless the plugin has called skip_body.
         state.edits_body = entry.has.body and r.forwarded and not state.off and not state.skips_body
             and not NO_BODY[ngx.status]
         if state.edits_body then
+            -- The bytes may change, so the length and ranges no longer apply, and the ETag becomes weak.
             local etag = ngx.header["ETag"]
             ngx.header["Content-Length"], ngx.header["Accept-Ranges"] = nil, nil
             if type(etag) == "string" and etag:sub(1, 2) ~= "W/" then
@@ -149,6 +159,8 @@ function _M.new(pdk)
         end
     end
 
+    -- Pass one chunk of the response through a plugin. ngx.arg holds the chunk and the flag for the last chunk. After a failure,
+    -- return true to cut the response off, because its status has already been sent.
     local function body(entry, r)
         local state = state_of(entry, r)
         if state.cut_off or not state.edits_body then
@@ -182,6 +194,7 @@ function _M.new(pdk)
             prepare_entry(entry)
             late[#late + 1] = entry.late and entry or nil
         end
+        -- `early` allows the router's fast path, which runs no response hooks.
         return {
             early = #late == 0, access = chain_steps(conf.list, access), header = chain_steps(late, header),
             body = chain_steps(late, body), log = chain_steps(late, log),
@@ -196,8 +209,8 @@ function _M.new(pdk)
     function hooks.header(conf, r)
         -- Restore Accept-Encoding, so that the gateway can compress the response. A route with a cache skips this, because the cache
         -- would store the response as that header's variant, or send the header to the backend.
-        if r.plugin_codings and not r.cache then
-            ngx.req.set_header("Accept-Encoding", r.plugin_codings)
+        if r.plugin_accept_encoding and not r.cache then
+            ngx.req.set_header("Accept-Encoding", r.plugin_accept_encoding)
         end
         return conf.header(r)
     end

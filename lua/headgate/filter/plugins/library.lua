@@ -50,6 +50,7 @@ local function uncounted(f)
     end
 end
 
+-- Reading an undefined global, or assigning a new one, raises an error at the plugin's line.
 local STRICT_GLOBALS = {
     __index = function(_, name)
         error(("there is no global %s; see docs/reference/plugins.md"):format(tostring(name)), 2)
@@ -63,7 +64,7 @@ local STRICT_GLOBALS = {
 function _M.new()
     local globals = copy_fields(_G, [[assert error ipairs next pairs select setmetatable tonumber tostring
         type unpack]])
-    globals.pcall = budget.pcall
+    globals.pcall = budget.pcall -- cannot catch the error for an exceeded CPU budget
     globals.string = copy_fields(string, [[byte char find format gmatch gsub len lower match rep reverse
         sub upper]])
     globals.table = copy_fields(table, "concat insert remove sort")

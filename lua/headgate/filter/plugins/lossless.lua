@@ -15,7 +15,7 @@ local SAFE_DIGITS, SAFE_INTEGER = 15, 2 ^ 53
 local QUOTE, BACKSLASH, COMMA, COLON, SPACE = ('"\\,: '):byte(1, 5)
 local OPEN_ARRAY, CLOSE_ARRAY, OPEN_OBJECT, CLOSE_OBJECT = ("[]{}"):byte(1, 4)
 local LITERALS = { ["true"] = true, ["false"] = false, null = cjson.null }
-local NO_SHAPE = {}
+local EMPTY = {}
 
 -- Maps each decoded table to its shape, which may have:
 --   array      true for an array
@@ -48,6 +48,7 @@ end
 -- @treturn string|nil the text, if number_text() would spell the Lua number differently
 local function to_number(text)
     local whole, fraction, exponent = text:match("^%-?(%d+)(%.?%d*)(.*)$")
+    -- JSON forbids leading zeros ("01"), a dot without digits ("1."), and any suffix but an exponent.
     if not whole or find(whole, "^0.") or fraction == "."
         or exponent ~= "" and not find(exponent, "^[eE][+-]?%d+$") then
         return nil
@@ -57,6 +58,7 @@ local function to_number(text)
         return number
     elseif #whole + #fraction <= SAFE_DIGITS and #exponent <= #"e-99" and number
         and math.abs(number) < math.huge then
+        -- The number is short enough for a double, and only its spelling differs, as in "1.50" or "1e3".
         return number, text
     end
     local big = setmetatable({}, big_number_mt)
@@ -85,7 +87,7 @@ local function read_string(text, pos)
     while byte(text, stop) ~= QUOTE do
         local c = byte(text, stop) or fail_expecting("the end of the string", stop)
         if c == BACKSLASH then
-            escaped, stop = true, stop + 1
+            escaped, stop = true, stop + 1 -- skip the escaped character
         end
         stop = stop + 1
     end
@@ -136,8 +138,10 @@ local function read_members(text, pos, depth, shape, closing)
         return members, first_pos + 1
     end
     while c ~= closing do
+        -- Step over the opening bracket or the comma.
         count, pos = count + 1, pos + 1
-        local key, spelling = count
+        local key = count -- an array's key is the index
+        local spelling
         if shape.keys then
             key, pos = read_key(text, pos)
             shape.keys[count] = key
@@ -190,7 +194,7 @@ end
 --- Return the keys of an object: first the decoded keys in their original order, and then new keys in sorted order.
 local function keys_of(object, shape)
     local keys, listed, added = {}, {}, {}
-    for _, key in ipairs(shape.keys or NO_SHAPE) do
+    for _, key in ipairs(shape.keys or EMPTY) do
         if not listed[key] and rawget(object, key) ~= nil then
             listed[key], keys[#keys + 1] = true, key
         end
@@ -203,7 +207,7 @@ local function keys_of(object, shape)
         end
     end
     table.sort(added)
-    return table.move(added, 1, #added, #keys + 1, keys)
+    return table.move(added, 1, #added, #keys + 1, keys) -- append `added` to `keys`
 end
 
 --- @treturn number|nil the length of a table that is an array
@@ -217,6 +221,7 @@ local function array_length(members, shape)
             return nil
         end
     end
+    -- An empty table is an object, unless it was decoded or marked as an array.
     return (count > 0 or shape.array) and count or nil
 end
 
@@ -226,9 +231,9 @@ local function write_members(out, members, depth)
     if depth > MAX_DEPTH then
         error("the table is nested too deeply, or contains itself", 0)
     end
-    local shape = shapes[members] or NO_SHAPE
-    local spellings, length = shape.spellings or NO_SHAPE, array_length(members, shape)
-    local keys = not length and keys_of(members, shape)
+    local shape = shapes[members] or EMPTY
+    local spellings, length = shape.spellings or EMPTY, array_length(members, shape)
+    local keys = not length and keys_of(members, shape) -- false for an array
     out:put(keys and "{" or "[")
     for i = 1, length or #keys do
         local key = keys and keys[i] or i
@@ -243,6 +248,7 @@ function write_value(out, value, depth, spelling)
     if kind == "string" then
         out:put(quoted(value))
     elseif kind == "number" and value - value == 0 then -- excludes NaN and infinity
+        -- Reuse the original spelling only if the plugin has not changed the number.
         out:put(spelling and tonumber(spelling) == value and spelling or number_text(value))
     elseif kind == "boolean" then
         out:put(tostring(value))

@@ -2,12 +2,13 @@
 local bit = require "bit"
 local budget = require "headgate.filter.plugins.budget"
 local ffi = require "ffi"
-local unmapped = require("headgate.pdk.text").unmapped
+local unmap_ipv4 = require("headgate.pdk.text").unmapped
 
 local byte, char, floor, sub = string.byte, string.char, math.floor, string.sub
 
 local _M = {}
 
+-- Declare inet_pton under a private name, so that this declaration cannot clash with one in another module.
 pcall(ffi.cdef, [[
 int headgate_plugin_parse_ip(int family, const char *text, void *address) __asm__("inet_pton");
 ]])
@@ -18,23 +19,23 @@ local MAX_TEXT_LENGTH = #"ffff:ffff:ffff:ffff:ffff:ffff:255.255.255.255/128"
 local MAPPING_BITS = 96
 local MAX_CACHED = 10000
 
-local parsed = ffi.new("char[16]")
+local address_buffer = ffi.new("char[16]")
 
 --- @treturn string|nil the 4 or 16 bytes of an address
 local function parse_ip(text)
     if type(text) ~= "string" or #text > MAX_TEXT_LENGTH or text:find("\0", 1, true) then
         return nil
-    elseif ffi.C.headgate_plugin_parse_ip(AF_INET, text, parsed) == 1 then
-        return ffi.string(parsed, 4)
+    elseif ffi.C.headgate_plugin_parse_ip(AF_INET, text, address_buffer) == 1 then
+        return ffi.string(address_buffer, 4)
     end
-    return ffi.C.headgate_plugin_parse_ip(AF_INET6, text, parsed) == 1 and ffi.string(parsed, 16)
+    return ffi.C.headgate_plugin_parse_ip(AF_INET6, text, address_buffer) == 1 and ffi.string(address_buffer, 16)
         or nil
 end
 
 --- @treturn string|nil the bytes of an address, 4 for IPv4 however it is written; nil if invalid
 function _M.parse_address(text)
     local address = parse_ip(text)
-    return address and unmapped(address)
+    return address and unmap_ipv4(address)
 end
 
 --- Parse a network such as "192.0.2.0/24". A single address is a network too.
@@ -46,11 +47,13 @@ function _M.parse_network(text)
     end
     local slash = text:find("/", 1, true)
     local address = parse_ip(slash and sub(text, 1, slash - 1) or text)
+    -- Without a slash, the prefix covers the whole address.
     local bits = address and (not slash and #address * 8 or tonumber(text:match("^/(%d+)$", slash)))
     if not bits or bits > #address * 8 then
         return nil
-    elseif bits >= MAPPING_BITS and #unmapped(address) < #address then
-        return unmapped(address), bits - MAPPING_BITS
+    elseif bits >= MAPPING_BITS and #unmap_ipv4(address) < #address then
+        -- Convert an IPv4-mapped network: ::ffff:192.0.2.0/120 becomes 192.0.2.0/24.
+        return unmap_ipv4(address), bits - MAPPING_BITS
     end
     return address, bits
 end
@@ -61,7 +64,8 @@ function _M.prefix(address, bits)
     if extra_bits == 0 then
         return (sub(address, 1, whole_bytes))
     end
-    return sub(address, 1, whole_bytes) .. char(bit.band(byte(address, whole_bytes + 1), 256 - 2 ^ (8 - extra_bits)))
+    local mask = 256 - 2 ^ (8 - extra_bits) -- the top extra_bits bits of a byte
+    return sub(address, 1, whole_bytes) .. char(bit.band(byte(address, whole_bytes + 1), mask))
 end
 
 -- Parsed networks are cached by their text, because plugins pass the same configured networks for every request.
@@ -70,6 +74,7 @@ local cache, count = {}, 0
 local function parse_and_cache(text)
     local address, bits = _M.parse_network(text)
     if not address then
+        -- This raises an error at the plugin's line.
         budget.blame("net.contains takes networks such as 192.0.2.0/24; one is not valid")
     end
     if count == MAX_CACHED then
@@ -80,8 +85,8 @@ local function parse_and_cache(text)
     return cache[text]
 end
 
-local function is_within(text, address)
-    local network = cache[text] or parse_and_cache(text)
+local function is_within(network_text, address)
+    local network = cache[network_text] or parse_and_cache(network_text)
     return address ~= nil and #address == network.size
         and _M.prefix(address, network.bits) == network.prefix
 end
