@@ -24,7 +24,7 @@ const (
 
 // peer holds the probe state of another host.
 type peer struct {
-	Host
+	Host                  // its name and address, and whether its heartbeats arrive (Alive)
 	inRing      bool      // its kernel replies to probes
 	includesUs  bool      // its last probe said that this host is in its ring
 	since       time.Time // when it became known, or became alive again
@@ -39,7 +39,9 @@ type peer struct {
 }
 
 func (p *peer) nextProbeTime() time.Time {
-	if p.inRing && !p.Alive || !p.inRing && p.lastProbe.Sub(p.joinStarted) < probeInterval {
+	mayHaveFailed := p.inRing && !p.Alive
+	isJoining := !p.inRing && p.lastProbe.Sub(p.joinStarted) < probeInterval
+	if mayHaveFailed || isJoining {
 		return p.lastProbe.Add(fastProbeInterval)
 	}
 	return p.lastProbe.Truncate(probeInterval).Add(probeInterval) // aligned for all peers, so that an idle host wakes up only once
@@ -58,12 +60,12 @@ func (p *peer) lost(now time.Time) bool {
 // sends a second probe that is padded to full size, and announces it with one extra byte in the small probe. The kernel's replies to
 // both probes look the same, so it is the receiver that counts the missing full-size probes. Release 0.3 announces no such probes.
 const (
-	headerBytes        = 14 // the Ethernet header
-	hardwareBytes      = 6
-	arpType            = 0x0806
-	arpBytes           = 42 // a whole ARP frame
-	arpOperationOffset = 21 // the low byte of the operation
-	arpTargetOffset    = 32 // the target hardware address
+	headerBytes        = 14     // the Ethernet header
+	hardwareBytes      = 6      // a MAC address
+	arpType            = 0x0806 // the EtherType of ARP
+	arpBytes           = 42     // a whole ARP frame
+	arpOperationOffset = 21     // the low byte of the operation
+	arpTargetOffset    = 32     // the target hardware address
 	arpRequest         = 1
 )
 
@@ -74,6 +76,7 @@ func probeFrame(from, to hostID, p *peer) []byte {
 	}
 	// The header has the EtherType, the hardware type (Ethernet), the protocol type (IPv4), both address lengths, and the operation.
 	header := []byte{arpType >> 8, arpType & 0xff, 0, 1, 0x08, 0, hardwareBytes, 4, 0, arpRequest}
+	// The header is followed by the sender's MAC and IP address, and the target's MAC and IP address.
 	return slices.Concat(to.macAddress(), from.macAddress(), header, from.macAddress(), netip.IPv4Unspecified().AsSlice(), target,
 		tunnelAddress().AsSlice())
 }
@@ -82,7 +85,7 @@ func probeFrame(from, to hostID, p *peer) []byte {
 type probeMessage struct {
 	from       hostID
 	isReply    bool
-	includesUs bool
+	includesUs bool // the sender has this host in its ring
 	// fullSize is set for a padded probe. announcesFullSize is set for a small probe that was sent together with a padded one.
 	fullSize, announcesFullSize bool
 }
@@ -98,6 +101,7 @@ func receiveProbes(ctx context.Context, socket *ether.Socket, messages chan<- pr
 		if length < arpBytes {
 			continue
 		}
+		// The sender's ID is the last four bytes of the source MAC address, which follows the destination MAC address.
 		message := probeMessage{
 			from: hostID(frame[hardwareBytes+2:]), isReply: frame[arpOperationOffset] != arpRequest, includesUs: frame[arpTargetOffset] != 0,
 			announcesFullSize: length == arpBytes+1, fullSize: length > arpBytes+1,
@@ -114,6 +118,7 @@ func (t *Tunnel) handleProbeMessage(message probeMessage, now time.Time) {
 	if p == nil {
 		return
 	}
+	// Count an announced full-size probe as lost until it arrives.
 	if message.announcesFullSize {
 		p.fullSizeMissed++
 	}
@@ -126,10 +131,10 @@ func (t *Tunnel) handleProbeMessage(message probeMessage, now time.Time) {
 			p.inRing = true
 			p.lastProbe = time.Time{} // probe at once, because the peer waits to learn that it is in the ring
 		}
-	case !p.inRing:
+	case !p.inRing: // a small probe from a host outside the ring: probe it more often, so that it joins quickly
 		p.includesUs = message.includesUs
 		p.joinStarted = now
-	default:
+	default: // a small probe from a host in the ring
 		p.includesUs = message.includesUs
 		if !p.includesUs && p.misses == 0 { // the peer's process has restarted, so probe it at once
 			p.lastProbe = time.Time{}
@@ -140,6 +145,7 @@ func (t *Tunnel) handleProbeMessage(message probeMessage, now time.Time) {
 // dropLostPeers removes the hosts that no longer reply from the ring.
 func (t *Tunnel) dropLostPeers(now time.Time) {
 	for _, p := range t.peers {
+		// Decide only when the next probe is due, so that the peer has had time to reply to the last one.
 		if p.inRing && !p.nextProbeTime().After(now) && p.lost(now) {
 			p.inRing, p.includesUs = false, false
 		}
@@ -151,6 +157,7 @@ func (t *Tunnel) dropLostPeers(now time.Time) {
 func (t *Tunnel) sendProbes(to hostID, p *peer, now time.Time) {
 	frame := probeFrame(t.self, to, p)
 	currentSecond := now.Truncate(probeInterval)
+	// Send only the small probe if the peer is outside the ring, the full size is unknown, or this second's full-size probe was sent.
 	if !p.inRing || p.fullSize == 0 || p.fullSizeSent.Equal(currentSecond) {
 		_ = t.socket.Send(frame)
 		return
@@ -158,7 +165,7 @@ func (t *Tunnel) sendProbes(to hostID, p *peer, now time.Time) {
 	p.fullSizeSent = currentSecond
 	padded := make([]byte, headerBytes+p.fullSize)
 	copy(padded, frame)
-	_ = t.socket.Send(padded[:arpBytes+1])
+	_ = t.socket.Send(padded[:arpBytes+1]) // the small probe, with the extra byte that announces the full-size one
 	_ = t.socket.Send(padded)
 }
 

@@ -34,8 +34,8 @@ const (
 )
 
 // These packet marks classify a packet to a BGP-announced address between the chains "arriving" and "late". If connection tracking
-// knows more than the socket lookup, the rules of vip/nat replace Unsorted with one of the other marks, or with 0 for a flow of this
-// host.
+// knows more than the socket lookup, the rules of vip/nat replace Unclassified with one of the other marks, or with 0 for a flow of
+// this host. Exempt and Foreign are the two bits of the packet mark that this package uses.
 const (
 	// Unsorted is the initial mark. It leaves the decision to the socket lookup.
 	Unsorted = Exempt | Foreign
@@ -52,12 +52,24 @@ const (
 	ambiguousRate, ambiguousBurst = 2_000, 20_000
 )
 
-// ringRules writes the chains of the tunnel's table. All of them can be saved with "nft list ruleset", and loaded before the tunnel exists.
-// docs/design/ecmp-rehashing.md follows a packet through them.
+// ringRules writes the chains of the tunnel's nftables table. All of them can be saved with "nft list ruleset", and loaded before the
+// tunnel exists. A packet passes the chain "arriving", connection tracking, and the chain "late", which sends it to "known" or
+// "unknown". docs/design/ecmp-rehashing.md has the details.
+//
+// The rules use these sets:
+//
+//   - membersSet has the addresses of the other hosts.
+//   - routedSet has the addresses that are announced over BGP, and spreadSet those that all hosts announce at once.
+//   - foundSet(n) has the flows that were found on the host n steps ahead in the ring.
+//   - remoteFlowsSet has the flows that were found on any other host. Its entries live longer than those of foundSet.
+//   - deliveredSet has the UDP flows of local processes.
+//   - The set openedName has the TCP connections that began on this host since the routers last redistributed (rehashed) the flows.
+//
+// Addresses and set keys are loaded into the registers from regVIP on, and other values into regValue.
 type ringRules struct {
-	family
-	*layout
-	conn *nftables.Conn
+	family  // IPv4 or IPv6, with the offsets of the header fields
+	*layout // this host's ID (self) and tunnel endpoint (listen), the ring, and the BGP-announced addresses (routed)
+	conn    *nftables.Conn
 }
 
 type addRuleFunc = func(parts ...[]expr.Any)
@@ -80,9 +92,11 @@ func (r ringRules) addBaseChain(name string, hook *nftables.ChainHook, priority 
 }
 
 func (r ringRules) write() {
+	// The VXLAN packets themselves use only the IP family of the tunnel endpoint.
 	if r.listen.Addr().Is4() == r.isIPv4() {
 		r.writeGuard()
 	}
+	// If this host is alone, or announces no address of this family, there is nothing to search for. Only block the tunnel.
 	if len(r.ring) == 1 || len(r.addressElements(r.routed)) == 0 {
 		r.addBaseChain("arriving", nftables.ChainHookPrerouting, Priority)(tunneled(expr.CmpOpEq), drop())
 		return
@@ -106,12 +120,14 @@ func (r ringRules) write() {
 func (r ringRules) writeGuard() {
 	add := r.addBaseChain("guard", nftables.ChainHookInput, Priority)
 	toTunnelPort := slices.Concat(protocol(unix.IPPROTO_UDP), portBetween(destinationPort, r.listen.Port(), r.listen.Port()))
+	// The source address directly precedes the destination address in the IP header.
 	loadSource := []expr.Any{
 		&expr.Payload{
 			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset - r.address.length, Len: r.address.length,
 		},
 	}
 	toHost := append(r.loadDestination(), &expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: r.listen.Addr().AsSlice()})
+	// The range of source ports is privileged, so an unprivileged user on a member cannot send such packets.
 	add(toTunnelPort, toHost, portBetween(sourcePort, firstSourcePort, lastSourcePort), loadSource, inSet(membersSet),
 		setMark(verifiedMark), accept())
 	add(toTunnelPort, count(refusedCounter), drop())
@@ -149,7 +165,7 @@ func (r ringRules) writeSending() {
 func (r ringRules) writeArriving() {
 	// "learn" handles a notice: it records which host has the flow.
 	add := r.addRegularChain("learn")
-	add(protocol(r.icmp), drop())
+	add(protocol(r.icmp), drop()) // an ICMP error has no ports, and so no flow to record
 	add(r.recordFlow(remoteFlowsSet, foundTimeout+udpIdleTimeout))
 	for steps := 1; steps < len(r.ring); steps++ {
 		add(sentBy(r.hostAhead(steps)), r.recordFlow(foundSet(steps), foundTimeout), drop())
@@ -185,6 +201,7 @@ func (r ringRules) writeArriving() {
 	add(rehashIsRecent(), r.recordFlow(openedName, openedTimeout))
 	add(setMark(0), accept())
 
+	// "arriving" is the entry point.
 	add = r.addBaseChain("arriving", nftables.ChainHookPrerouting, Priority)
 	add(tunneled(expr.CmpOpEq), goTo("tunneled"))
 	add(r.loadDestination(), notInSet(routedSet), accept())
@@ -192,12 +209,12 @@ func (r ringRules) writeArriving() {
 	add(notFromLoopback(), goTo("sort"))
 }
 
-// writeUnknown adds the chains for packets that belong to no flow of this host. vip/nat has checked a service's allowed source ranges
-// only for the packets that these chains may accept locally: UDP packets that are not marked Stray.
+// writeUnknown adds the chains for packets that belong to no flow of this host. These chains may accept a UDP packet locally, but
+// never one that is marked PossibleReply, because vip/nat has not checked such a packet against a service's allowed source ranges.
 func (r ringRules) writeUnknown() {
 	// "stray" sends a pod's reply to the host whose NAT port range contains the destination port.
 	add := r.addRegularChain("stray")
-	shares := make(Shares, len(r.ring))
+	shares := make(Shares, len(r.ring)) // divides the ports equally; only the number of hosts matters here
 	for at, id := range r.ring {
 		if lowest, highest := shares.Ports(at); id != r.self {
 			add(tunneled(expr.CmpOpNeq), r.loadDestination(), inSet(spreadSet), portBetween(destinationPort, lowest, highest), setMark(0),
@@ -220,6 +237,7 @@ func (r ringRules) writeUnknown() {
 	add(markIs(Unsorted), r.recordFlow(deliveredSet, udpIdleTimeout))
 	add(setMark(0), accept())
 
+	// "unknown" chooses among the chains above. If a packet was sent here directly, the sender's record is outdated, so search again.
 	add = r.addRegularChain("unknown")
 	add(r.tunneledWithHops(searchHops, copiedHops+MaxTunnelHosts), goTo("passing"))
 	add(r.tunneledWithHops(directHops, directHops), goTo("search"))
@@ -235,6 +253,7 @@ func (r ringRules) writeKnown() {
 	// "share" accepts a searched packet, but also passes a copy to the next host.
 	addToTell := r.addRegularChain("tell")
 	addToShare := r.addRegularChain("share")
+	// With n hosts left to visit, the host that started the search is n steps ahead. writeHops restores the packet's hop limit after send.
 	for hostsLeft := 1; hostsLeft < len(r.ring); hostsLeft++ {
 		for _, hops := range []int{searchHops + hostsLeft, copiedHops + hostsLeft} {
 			addToTell(r.hopsAre(hops), r.send(noticeHops, r.hostAhead(hostsLeft)), r.writeHops(hops), accept())
@@ -247,6 +266,7 @@ func (r ringRules) writeKnown() {
 	addToShare(r.hopLimitBetween(copiedHops+1, copiedHops+MaxTunnelHosts), r.dup(r.hostAhead(1)))
 	addToShare(accept())
 
+	// "known" accepts a packet of a local flow. If the packet came through the tunnel, it goes through "tell" first.
 	add := r.addRegularChain("known")
 	add(setMark(0), tunneled(expr.CmpOpEq), goTo("tell"))
 	add(accept())
@@ -283,13 +303,14 @@ func (r ringRules) hopsAre(hops int) []expr.Any { return r.hopLimitBetween(byte(
 // send sends a duplicate that arrives at a host with the given hop limit. It also changes the original, which invalidates its
 // checksum. So the rule must then drop the original, or restore its hop limit.
 func (r ringRules) send(hops int, to hostID) []expr.Any {
-	return append(r.writeHops(hops+1), r.dup(to)...)
+	return append(r.writeHops(hops+1), r.dup(to)...) // the kernel subtracts one from the duplicate's hop limit
 }
 
 func (r ringRules) writeHops(hops int) []expr.Any {
 	return []expr.Any{&expr.Immediate{Register: regValue, Data: []byte{byte(hops)}}, r.setHops(regValue)}
 }
 
+// dup sends a duplicate of the packet through the tunnel. nextHop is a placeholder address whose route leads to the host.
 func (r ringRules) dup(to hostID) []expr.Any {
 	return []expr.Any{&expr.Immediate{Register: regVIP, Data: to.nextHop(r.family).AsSlice()}, &expr.Dup{RegAddr: regVIP}}
 }
@@ -346,6 +367,7 @@ func tunneled(op expr.CmpOp) []expr.Any {
 	return []expr.Any{&expr.Meta{Key: expr.MetaKeyIIFNAME, Register: regVIP}, &expr.Cmp{Op: op, Register: regVIP, Data: name}}
 }
 
+// sentBy matches Ethernet frames whose source MAC address belongs to the given host.
 func sentBy(id hostID) []expr.Any {
 	return []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: regValue},
@@ -355,6 +377,7 @@ func sentBy(id hostID) []expr.Any {
 	}
 }
 
+// toLocal matches packets whose destination address is configured on this host.
 func toLocal() []expr.Any {
 	return []expr.Any{
 		&expr.Fib{Register: regValue, ResultADDRTYPE: true, FlagDADDR: true},
@@ -362,7 +385,8 @@ func toLocal() []expr.Any {
 	}
 }
 
-// markIs matches if the two classification bits of the packet mark equal bits. setMark sets these two bits.
+// markIs matches if the two classification bits of the packet mark equal bits. setMark sets these two bits. Unclassified has both bits
+// set, so it also serves as their mask.
 func markIs(bits uint32) []expr.Any {
 	return append(maskedMark(Unsorted, 0), compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, bits)...))
 }

@@ -61,8 +61,8 @@ const (
 
 // ringTables manages the IPv4 and the IPv6 table together.
 type ringTables struct {
-	socket
-	stamp []byte // the comment that was last written to stampChain
+	socket        // the connection to nftables, with the methods open and close
+	stamp  []byte // the comment that was last written to stampChain
 }
 
 func (fam family) ringTable() *nftables.Table {
@@ -79,7 +79,9 @@ func (fam family) addressElements(addresses []netip.Addr) (matching []nftables.S
 	return matching
 }
 
+// ringSets defines all sets of the table for a ring with the given number of hosts.
 func (fam family) ringSets(hosts int) []*nftables.Set {
+	// A flow's key has both addresses, the protocol and both ports.
 	flow := nftables.MustConcatSetType(fam.key, fam.key, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeInetService)
 	sets := []*nftables.Set{
 		{Name: membersSet, KeyType: fam.key}, {Name: routedSet, KeyType: fam.key}, {Name: spreadSet, KeyType: fam.key},
@@ -117,11 +119,12 @@ func (r *ringTables) transact(build func(*nftables.Conn, family) error) error {
 	return nil
 }
 
-// write replaces the rules and the address sets. It keeps the counters and the dynamic sets. old is the previously written layout, or
-// nil if that is unknown.
+// write replaces the rules and the address sets according to the layout l, which lists the ring's hosts and the announced addresses.
+// It keeps the counters and the dynamic sets. old is the previously written layout, or nil if that is unknown.
 func (r *ringTables) write(l, old *layout) error {
 	r.stamp = userdata.AppendString(nil, userdata.TypeComment, rand.Text())
 	build := func(conn *nftables.Conn, fam family) error {
+		// Create the table, its sets and its counters. Existing ones stay as they are.
 		table := conn.AddTable(fam.ringTable())
 		var errs []error
 		for _, s := range fam.ringSets(len(l.ring)) {
@@ -130,6 +133,7 @@ func (r *ringTables) write(l, old *layout) error {
 		for _, name := range PacketResults() {
 			conn.AddObj(&nftables.CounterObj{Table: table, Name: name})
 		}
+		// Replace the contents of the address sets.
 		var members []netip.Addr
 		for _, a := range l.members {
 			members = append(members, a)
@@ -143,6 +147,7 @@ func (r *ringTables) write(l, old *layout) error {
 		for steps := 1; steps < len(l.ring) && (old == nil || !slices.Equal(old.ring, l.ring)); steps++ {
 			conn.FlushSet(&nftables.Set{Table: table, Name: foundSet(steps)})
 		}
+		// Replace the rules. FlushTable deletes all rules, but leaves the sets alone.
 		conn.FlushTable(table)
 		conn.AddRule(&nftables.Rule{
 			Table: table, Chain: conn.AddChain(&nftables.Chain{Table: table, Name: stampChain}), Exprs: accept(), UserData: r.stamp,
@@ -157,7 +162,8 @@ func (r *ringTables) write(l, old *layout) error {
 	return err
 }
 
-// markRehash records that a rehash has just happened. Until the entries expire, the rules also search for packets that might be local.
+// markRehash records that a rehash has just happened. Until the entries expire, the rules also ask the other hosts about packets that
+// might be local: TCP packets for a socket in TIME_WAIT, and packets of UDP flows that look new.
 func (r *ringTables) markRehash() error {
 	return r.transact(func(conn *nftables.Conn, fam family) error {
 		recentRehash := &nftables.Set{Table: fam.ringTable(), Name: recentRehashSet, HasTimeout: true}

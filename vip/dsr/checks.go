@@ -40,6 +40,7 @@ type checkKey struct {
 	port netip.AddrPort
 }
 
+// fault returns the fault that is reported if this check fails. For a source check, its Address is zero.
 func (key checkKey) fault() fault { return fault{Node: key.node, Address: key.port.Addr()} }
 
 // job holds the parameters for one run of a check.
@@ -61,11 +62,11 @@ type check struct {
 	job
 	nextRun     time.Time
 	running     bool
-	last        outcome
-	failures    int       // consecutive failures
-	failing     bool      // the failure is confirmed, and the node is excluded
-	lastFailure time.Time // when a failure was last confirmed
-	hold        time.Duration
+	last        outcome       // passed, failed or inconclusive
+	failures    int           // consecutive failures
+	failing     bool          // the failure is confirmed, and the node is excluded
+	lastFailure time.Time     // when a failure was last confirmed
+	hold        time.Duration // the current hold time; see minHold
 }
 
 // urgent reports whether the check has never run, or is suspicious.
@@ -87,6 +88,7 @@ func (c *check) recordOutcome(result outcome, now time.Time) {
 	case c.failing && result == failed:
 		c.lastFailure = now
 	case c.failing:
+		// The node stays excluded until a check passes after the hold time, or until maxHold has gone by without a failure.
 		c.failing = sinceFailure < maxHold && (result != passed || sinceFailure < c.hold)
 	case c.failures >= confirmFailures:
 		if sinceFailure > 2*maxHold {
@@ -115,6 +117,7 @@ type checks struct {
 func (k *Manager) dueChecks(now time.Time) (jobs []job) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	// Start at most one batch per second, which enforces the rate limits.
 	second := now.Truncate(time.Second)
 	if k.checks.lastBatch.Equal(second) {
 		return nil
@@ -126,7 +129,7 @@ func (k *Manager) dueChecks(now time.Time) (jobs []job) {
 	var suspicious, others []*check
 	for _, c := range k.checks.all {
 		switch {
-		case c.running || c.nextRun.After(now):
+		case c.running || c.nextRun.After(now): // not due
 		case c.suspicious():
 			suspicious = append(suspicious, c)
 		default:
@@ -136,6 +139,7 @@ func (k *Manager) dueChecks(now time.Time) (jobs []job) {
 	slices.SortFunc(others, func(a, b *check) int { return a.nextRun.Compare(b.nextRun) })
 	due := append(suspicious, others...)
 	for i, c := range due[:min(len(due), checksPerSecond)] {
+		// The urgent checks are sorted first, so all remaining checks are routine checks.
 		if i >= routinePerSecond && !c.urgent() {
 			break
 		}
@@ -150,7 +154,7 @@ func (k *Manager) dueChecks(now time.Time) (jobs []job) {
 func (k *Manager) planChecks() {
 	jobs := map[checkKey]job{}
 	for _, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
-		// Check only the ports that have DSR turned on. Nodes do not serve the address until the Service's ipMode is VIP.
+		// Check only the ports for which DSR is both requested and turned on. Until then, the nodes do not serve the service address.
 		if p := k.ports[key]; p.on && p.requested != nil {
 			k.addJobs(jobs, p)
 		}
@@ -174,22 +178,26 @@ func (k *Manager) addJobs(jobs map[checkKey]job, p *port) {
 	s := p.service
 	for _, n := range p.requested.Nodes {
 		node := n.Address.Addr()
+		// A node can be probed only if it is in one of this host's directly connected networks.
 		at := slices.IndexFunc(p.Networks, func(network reach.Network) bool { return network.Prefix.Contains(node) })
 		if at < 0 || len(jobs) >= maxChecks {
 			continue
 		}
 		network := p.Networks[at]
+		// All service ports share one source check per node, which keeps the first usable ports that it is given.
 		sourceJob := jobs[checkKey{node: node}]
 		sourceJob.node = node
 		sourceJob.network = network
 		if p.requested.HealthPort != 0 {
 			sourceJob.healthPort = cmp.Or(sourceJob.healthPort, netip.AddrPortFrom(node, p.requested.HealthPort))
 		}
-		// UDP has no handshake to probe with, and kube-proxy drops a probe from outside the source ranges.
+		// UDP has no handshake to probe with. And if the Service is restricted to source ranges, kube-proxy drops the probe unless they
+		// include this host's address (network.Source).
 		admitted := !s.Restricted || slices.ContainsFunc(s.Sources, func(r netip.Prefix) bool { return r.Contains(network.Source) })
 		if s.Transport == model.TCP && admitted {
 			j := job{checkKey: checkKey{node: node, port: s.Address}, network: network}
-			// use only the service's backends, which are checked for forbidden addresses
+			// Controls names a pod or NodePort on each node. Use it only if it is among the service's endpoints, because only those were
+			// checked for forbidden addresses.
 			if control := p.requested.Controls[node]; s.Has(control) {
 				j.control = control
 			}
@@ -200,6 +208,7 @@ func (k *Manager) addJobs(jobs map[checkKey]job, p *port) {
 	}
 }
 
+// runCheck runs a job and records its outcome. If that excludes the node or ends its exclusion, it triggers an update of the kernel.
 func (k *Manager) runCheck(ctx context.Context, j job) {
 	result, err := j.run(ctx, k.Paths)
 	if ctx.Err() != nil {
@@ -211,7 +220,7 @@ func (k *Manager) runCheck(ctx context.Context, j job) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	c := k.checks.all[j.checkKey]
-	if c == nil {
+	if c == nil { // the check was removed while it ran
 		return
 	}
 	if sourceCheck := k.checks.all[checkKey{node: j.node}]; sourceCheck != nil && j.port.IsValid() && result == passed {
@@ -242,6 +251,7 @@ func (k *Manager) updateFaults() {
 	}
 	slices.SortFunc(faults, fault.compare)
 	faults = slices.Compact(faults)
+	// Setting changed makes the Manager's main loop update the kernel's rules.
 	k.changed = k.changed || !slices.Equal(faults, k.checks.faults)
 	k.checks.faults = faults
 }

@@ -28,8 +28,9 @@ func (p *port) draining() bool { return !p.on && p.drain.open }
 
 // inUse reports whether this or another gateway host may still have DSR connections to a port. The caller must hold the lock.
 func (k *Manager) inUse(key forward.Key, p *port) bool {
+	// A port may have an ARP probe, which reports an obstacle if the nodes would reply to ARP for the service address. The nodes must then
+	// give up that address immediately, without draining.
 	if t, needed := p.arpTarget(); needed && k.arpProbes[t].obstacle != "" {
-		// A probe has found that the nodes reply to ARP for the service address. They must give it up immediately, without draining.
 		return false
 	}
 	switch sinceEnded := time.Since(p.drain.ended); {
@@ -40,7 +41,8 @@ func (k *Manager) inUse(key forward.Key, p *port) bool {
 	case p.draining():
 		return true
 	}
-	// Check whether another live host reports that it is still draining this port.
+	// Check whether another host that is still in the group reports that it is draining this port. Hosts list such ports by a hash of the
+	// key, the fingerprint.
 	for _, otherHost := range k.members {
 		if otherHost.leftAt.IsZero() && slices.Contains(otherHost.draining, fingerprint(key)) {
 			return true

@@ -34,12 +34,14 @@ const (
 // run performs the job's check once. A job with a port checks that the node serves this port. A job without a port checks that packets
 // with foreign source addresses reach the node. If run returns an error, the outcome is inconclusive.
 func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
+	// Nothing can be sent if the interface to the node's network is down, or if this host has no address there.
 	if j.network.Down || !j.network.Source.IsValid() {
 		return inconclusive, nil
 	}
 	if j.port.IsValid() {
 		return j.checkPort(ctx, prober)
 	}
+	// The source check needs any open TCP port on the node. Try a service port and the Service's healthCheckNodePort; one pass is enough.
 	verdict := inconclusive
 	var errs []error
 	for _, to := range []netip.AddrPort{j.servicePort, j.healthPort} {
@@ -61,8 +63,8 @@ func (j job) run(ctx context.Context, prober Prober) (outcome, error) {
 	return inconclusive, errors.Join(errs...)
 }
 
-// checkPort tests whether the node responds on the service address. The control probe connects to the node's pod from the same source
-// address.
+// checkPort tests whether the node responds on the service address. The control probe connects from the same source address to
+// j.control, which is a pod or NodePort on the node.
 func (j job) checkPort(ctx context.Context, prober Prober) (outcome, error) {
 	path := j.pathTo(j.port)
 	answered, err := prober.Answers(ctx, path)
@@ -87,6 +89,7 @@ func (j job) checkSources(ctx context.Context, prober Prober, path pathprobe.Pat
 	if err != nil {
 		return inconclusive, err
 	}
+	// This is the control probe: path.Source is this host's own address.
 	if delivered, err = prober.Delivers(ctx, path, path.Source); err != nil || !delivered {
 		return inconclusive, err
 	}

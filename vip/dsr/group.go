@@ -25,7 +25,8 @@ const (
 	// A response must fit into one gossip query, so a page is limited to pageBytes. listBytes and pinBytes are upper bounds for the JSON
 	// size of an empty pinList and of one pin.
 	pageBytes, listBytes, pinBytes = 28 << 10, 256, 18
-	maxObstacles, obstacleBytes    = 32, 400
+	// An offer gives at most maxObstacles reasons why ports cannot use DSR, each cut to obstacleBytes.
+	maxObstacles, obstacleBytes = 32, 400
 	// With these limits, the lists Faults and Draining add at most 6 KiB to an offer.
 	maxFaults, maxDraining = 40, 128
 	// forgetAfter is how long a departed host is remembered. If that host could not do DSR, it blocks DSR for the group until then.
@@ -69,6 +70,7 @@ type offer struct {
 	Draining []uint32 `json:"draining,omitempty"`
 }
 
+// fingerprint returns a short ID for a port, which saves space in an offer.
 func fingerprint(port forward.Key) uint32 { return crc32.ChecksumIEEE([]byte(port.String())) }
 
 // member holds the last known offer of another host, and the state of the exchange with it.
@@ -76,14 +78,15 @@ type member struct {
 	// marker is the current marker in the host's metadata, and syncedMarker is the marker at the last complete exchange. A host without a
 	// marker offers no ports.
 	marker, syncedMarker string
-	syncing              bool
+	syncing              bool // an exchange is in progress
 	lastError            string
 	nextRequest          syncRequest
-	able                 map[uint32]bool
-	obstacles            map[uint32]string
-	faults               []fault
-	draining             []uint32
-	leftAt               time.Time // zero while the host is in the group
+	// These four fields hold the host's offer.
+	able      map[uint32]bool
+	obstacles map[uint32]string
+	faults    []fault
+	draining  []uint32
+	leftAt    time.Time // zero while the host is in the group
 }
 
 // Metadata returns what this host adds to its gossip metadata, or "" if it has no direct return state to share.
@@ -97,6 +100,7 @@ func (k *Manager) marker() string {
 	if len(k.ports)+len(k.pinStore.ports) == 0 {
 		return ""
 	}
+	// The checksum covers the process ID, the sequence number of this host's newest pin, and the offer. It is cut to 24 bits.
 	return fmt.Sprintf("%s%06x", markerPrefix, crc32.ChecksumIEEE(fmt.Append(nil, k.bootID, k.pinStore.lastOwn, k.buildOffer()))>>8)
 }
 
@@ -106,6 +110,7 @@ func (k *Manager) buildOffer() offer {
 		if k.ports[key].draining() && len(o.Draining) < maxDraining {
 			o.Draining = append(o.Draining, fingerprint(key))
 		}
+		// localVerdict says whether this host can serve the port with DSR. While a probe is pending, it has neither Ready nor Obstacle set.
 		switch own := k.localVerdict(k.ports[key]); {
 		case own.Ready:
 			o.Able = binary.BigEndian.AppendUint32(o.Able, fingerprint(key))
@@ -122,7 +127,7 @@ func (k *Manager) HandleRequest(text []byte) ([]byte, error) {
 	if err := json.Unmarshal(text, &request); err != nil {
 		return nil, err
 	}
-	k.Yield()
+	k.Yield() // let more urgent goroutines run first
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if request.Boot != k.bootID { // the caller's sequence number is from another process, so start over
@@ -136,13 +141,14 @@ func (k *Manager) HandleRequest(text []byte) ([]byte, error) {
 	listIndexes := map[listKey]int{}
 	size := 0
 	now := time.Now()
+	// The log lists the pins in the order of their sequence numbers. Fill one page, grouping the pins by port and node.
 	for _, entry := range k.pinStore.logAfter(request.After) {
 		if size+listBytes+pinBytes > pageBytes {
 			break
 		}
 		p := k.pinStore.ports[entry.port][entry.hash]
 		response.Last = entry.sequence
-		// Skip pins that were replaced, were not requested, or have expired.
+		// Skip a pin if a newer one has replaced it, if it was learned from another host and All is not set, or if it has expired.
 		if p.sequence != entry.sequence || !p.own && !request.All || !p.until.After(now) {
 			continue
 		}
@@ -167,6 +173,7 @@ func (k *Manager) HandleRequest(text []byte) ([]byte, error) {
 // updateMembers updates the known hosts from their gossip metadata, and returns the hosts whose changes must be fetched. The caller
 // must hold the lock.
 func (k *Manager) updateMembers(metadata map[string]string, now time.Time) (due []string) {
+	// Mark the hosts that have left, and forget them after a while. Setting k.changed makes the Manager reevaluate its ports.
 	for name, m := range k.members {
 		if _, present := metadata[name]; !present && m.leftAt.IsZero() {
 			m.leftAt = now
@@ -183,6 +190,7 @@ func (k *Manager) updateMembers(metadata map[string]string, now time.Time) (due 
 			k.changed = true
 			k.members[name] = m
 		}
+		// It is also a change if the host has returned, or if it has started or stopped publishing a marker.
 		k.changed = k.changed || !m.leftAt.IsZero() || (marker == "") != (m.marker == "")
 		m.marker = marker
 		m.leftAt = time.Time{}
@@ -216,11 +224,13 @@ func (k *Manager) PinsSynced() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for key, p := range k.ports {
+		// Comparing pointers is enough, because the store returns the same pointer until the port's pins change.
 		if p.installedPins != k.pinStore.pins(key) {
 			return false
 		}
 	}
 	for name, text := range metadata {
+		// Wait for each host whose current marker has not been synchronized. A host without DSR ports needs no pins, and does not wait.
 		if m, marker := k.members[name], markerIn(text); len(k.ports) > 0 && marker != "" && (m == nil || m.syncedMarker != marker) {
 			return false
 		}
@@ -239,6 +249,7 @@ func (k *Manager) syncWith(ctx context.Context, name string) {
 	var err error
 	for err == nil && response.Offer == nil {
 		if response, err = k.fetchPage(ctx, name, request); err == nil {
+			// A full transfer begins when the other host's Boot ID is new. Keep All set for its remaining pages, and clear it after the last.
 			request = syncRequest{
 				Boot: response.Boot, After: response.Last, All: response.Offer == nil && (request.All || request.Boot != response.Boot),
 			}
@@ -278,11 +289,13 @@ func (k *Manager) fetchPage(ctx context.Context, name string, request syncReques
 	return response, cmp.Or(err, ctx.Err())
 }
 
+// mergePins stores the pins that another host has sent.
 func (k *Manager) mergePins(lists []pinList) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := time.Now()
 	for _, l := range lists {
+		// Ignore nodes with a forbidden address, such as a loopback address, and nodes of the wrong IP family.
 		if !forward.Routable(l.Node) || l.Node.Is4() != l.Port.Address.Addr().Is4() {
 			continue
 		}
@@ -307,12 +320,15 @@ func (k *Manager) blockerOf(port forward.Key) (found blocker) {
 	for _, name := range slices.Sorted(maps.Keys(k.members)) {
 		switch m := k.members[name]; {
 		case m.obstacles[id] != "":
-			return blocker{m.obstacles[id], true, true}
+			return blocker{message: m.obstacles[id], explicit: true, confirmed: true}
 		case found.confirmed || m.able[id] || m.marker != "" && !m.leftAt.IsZero():
+			// Nothing to record: a confirmed blocker is known already, or the host offers the port, or it took part in DSR and has left.
 		case m.marker == "" || m.syncedMarker != "" && m.lastError == "":
+			// The host takes no part in DSR, or its offer was fetched successfully and lacks the port.
 			found = blocker{
-				fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, "+
-					"and see 'headgate services' there", name), false, true,
+				message: fmt.Sprintf("edge host %s does not offer it: upgrade that host, give it the same loadBalancer.directReturn, "+
+					"and see 'headgate services' there", name),
+				confirmed: true,
 			}
 		default:
 			found = blocker{message: fmt.Sprintf("edge host %s does not say whether it can do it: see 'headgate gossip status'", name)}

@@ -37,7 +37,8 @@ const (
 	// scansAfterChange is the number of scans after a port's nodes have changed. One is not enough, because a listing can miss entries
 	// while the kernel adds others.
 	scansAfterChange = 2
-	probeInterval    = 30 * time.Second
+	// probeInterval is the time between the ARP probes that test whether the nodes would take over a service's address.
+	probeInterval = 30 * time.Second
 	// inheritedPinLifetime is the lifetime of the pins that a new process finds in the kernel.
 	inheritedPinLifetime = 3 * time.Hour
 )
@@ -81,13 +82,13 @@ type port struct {
 	requested *forward.Direct  // nil if DSR is no longer requested
 	service   *forward.Service // the unmodified input of Adapt
 	on        bool             // DSR is turned on
-	choice    nodeChoice
-	drain     drainState
+	choice    nodeChoice       // the nodes that are excluded because they fail their probes
+	drain     drainState       // the connections that remain after DSR was turned off
 	// adapted is the last result of Adapt, and installed is the version in the kernel. Each is nil if it has no DSR rules.
 	adapted, installed         *forward.Service
 	adaptedPins, installedPins *Pins
-	pendingScans               int // scans that must run even if the port has no pins
-	scanNow                    bool
+	pendingScans               int       // scans that must run even if the port has no pins
+	scanNow                    bool      // the next scan must not wait for scanInterval
 	blockedSince               time.Time // since when another host has not offered the port
 }
 
@@ -100,10 +101,10 @@ type Manager struct {
 	mu        sync.Mutex // guards the fields below
 	ports     map[forward.Key]*port
 	pinStore  pinStore
-	members   map[string]*member
+	members   map[string]*member // the other hosts by name, with the ports that they offer to serve with DSR
 	arpProbes map[arpTarget]arpProbe
-	checks    checks
-	changed   bool // Config.Changed has to be called
+	checks    checks // the periodic tests of the nodes
+	changed   bool   // Config.Changed has to be called
 }
 
 // New returns a Manager. Its background work starts with Run.
@@ -136,19 +137,21 @@ func (k *Manager) Inherit(ports map[forward.Key]*Pins) {
 func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*forward.Service) Place) map[forward.Key]*Pins {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	// Track each port that requests DSR (Direct), or that may still have DSR connections: it has pins, or Masquerade is set. The daemon
+	// sets Masquerade after DSR was turned off, while the nodes still accept the service address.
 	maps.DeleteFunc(k.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
 	for key, s := range services {
 		if k.ports[key] == nil && (s.Direct != nil || s.Masquerade || len(k.pinStore.ports[key]) > 0) {
 			k.ports[key] = &port{}
 		}
 	}
-	k.checks.stale = true
+	k.checks.stale = true // the node checks must be planned again
 	found := k.collectProbeResults()
 	pins := map[forward.Key]*Pins{}
 	for i, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
 		p := k.ports[key]
 		p.service = services[key]
-		s := *p.service
+		s := *p.service // a copy, which is adapted below
 		p.requested = s.Direct
 		p.Place = Place{}
 		if p.requested != nil {
@@ -157,7 +160,9 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 				p.Obstacle = fmt.Sprintf("the limit is %d ports with direct return: turn it off for some Services", MaxPorts)
 			}
 		}
-		// Another host that does not offer the port keeps DSR from being turned on, but does not turn it off here.
+		// DSR is on if the Service's status tells the nodes to accept the address (On), the port is not served by a process on this host
+		// (Local), and this host has no obstacle. Another host that is known not to offer the port (a confirmed blocker) keeps DSR from
+		// being turned on, but does not turn it off here.
 		on := p.requested != nil && p.requested.On && !s.Local && k.localVerdict(p).Obstacle == "" && (p.on || !k.blockerOf(key).confirmed)
 		if p.on && !on {
 			p.pendingScans = scansAfterChange
@@ -167,12 +172,15 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 		if s.Masquerade && p.drain.ended.IsZero() {
 			p.drain.ended = time.Now()
 		}
+		// Choose the nodes that get new connections.
 		var nodes []forward.Peer
 		if on {
 			nodes = p.choice.choose(key.Address.Addr(), p.requested.Nodes, found, time.Now())
 		} else {
 			p.choice = nodeChoice{}
 		}
+		// If no node is usable, new connections fall back to NAT. They need this host's own address as their source (Masquerade), because
+		// nodes may drop packets from the service address.
 		s.Masquerade = s.Masquerade || p.choice.fallback
 		p.on = on
 		p.adapted = &s
@@ -181,10 +189,11 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 		case len(nodes) > 0:
 			s.Direct = &forward.Direct{On: true, Nodes: nodes}
 		case key.Transport == model.TCP && (on || p.pendingScans > 0 || len(k.pinStore.ports[key]) > 0):
-			s.Direct = &forward.Direct{} // keep the rules for existing connections only
-		case p.requested == nil && !s.Masquerade:
+			// No new connections use DSR, but existing TCP connections may still need the rules.
+			s.Direct = &forward.Direct{}
+		case p.requested == nil && !s.Masquerade: // nothing is left to track
 			delete(k.ports, key)
-		default:
+		default: // the port stays tracked, but needs no DSR rules
 			p.adapted = nil
 			p.drain.open = false
 		}
@@ -200,6 +209,7 @@ func (k *Manager) MarkInstalled() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, p := range k.ports {
+		// New rules, other nodes or another session affinity change which node a flow hashes to. Scan at once, to pin the existing flows.
 		if p.adapted != nil && (p.installed == nil || !p.installed.Direct.Equal(p.adapted.Direct) || p.installed.Affinity != p.adapted.Affinity) {
 			p.pendingScans = scansAfterChange
 			p.scanNow = true
@@ -218,6 +228,7 @@ func (k *Manager) Run(ctx context.Context) error {
 	defer checking.Wait()
 	var nextScan time.Time
 	for lastMetadata := ""; ; {
+		// Fetch the state of the hosts whose metadata has changed.
 		metadata := k.Members()
 		k.mu.Lock()
 		due := k.updateMembers(metadata, time.Now())
@@ -225,6 +236,7 @@ func (k *Manager) Run(ctx context.Context) error {
 		for _, name := range due {
 			syncing.Go(func() { k.syncWith(ctx, name) })
 		}
+		// Pin the flows, and start the probes that are due.
 		if began := time.Now(); began.After(nextScan) {
 			k.scanFlows(k.preparePeriodicScan())
 			nextScan = time.Now().Add(max(scanInterval, scanPauseFactor*time.Since(began)))
@@ -235,8 +247,9 @@ func (k *Manager) Run(ctx context.Context) error {
 			checking.Go(func() { k.runCheck(ctx, job) })
 		}
 		k.mu.Lock()
+		// Report a change only if this host has DSR state now, or had some in the last round.
 		changed := k.changed && len(k.ports)+len(k.pinStore.ports) > 0 || k.changed && lastMetadata != ""
-		currentMetadata := k.marker()
+		currentMetadata := k.marker() // a checksum of the DSR state, or "" if there is none
 		k.changed = false
 		k.mu.Unlock()
 		if currentMetadata != lastMetadata {
@@ -304,8 +317,10 @@ func (k *Manager) scanFlows(services []*forward.Service) {
 		if p != nil {
 			p.drain.open = open
 		}
+		// If scanNow is set, the nodes have changed again, so this scan does not count.
 		if p != nil && p.pendingScans > 0 && !p.scanNow {
 			p.pendingScans--
+			// After the last scan of a port whose DSR is off, Adapt may be able to remove its rules.
 			k.changed = k.changed || p.pendingScans == 0 && !p.on
 		}
 		k.mu.Unlock()

@@ -38,7 +38,7 @@ func (f fault) explain(host string) string {
 type probeResults struct {
 	// failing has the faults of all hosts, each with the name of a host that has found it.
 	failing map[fault]string
-	// working has an entry for each node and address whose last probe from this host has passed.
+	// working has an entry for each check whose last probe from this host has passed. Its key is the fault that the check looks for.
 	working map[fault]bool
 }
 
@@ -54,7 +54,7 @@ func (k *Manager) collectProbeResults() probeResults {
 	}
 	add(k.Host, k.checks.faults)
 	for name, m := range k.members {
-		if m.leftAt.IsZero() {
+		if m.leftAt.IsZero() { // the host is still in the group
 			add(name, m.faults)
 		}
 	}
@@ -79,8 +79,8 @@ func (found probeResults) faultOf(node, address netip.Addr) (fault, bool) {
 // nodeChoice records which nodes are excluded for a service port. The zero value excludes none.
 type nodeChoice struct {
 	excluded []netip.Addr
-	cause    fault // the fault of the first excluded node
-	reason   string
+	cause    fault  // the fault of the first excluded node
+	reason   string // the explanation of cause
 	// fallback is set while no node is usable, so that new connections use NAT instead. allFailedAt is the last time at which every node
 	// had a fault.
 	fallback    bool
@@ -92,6 +92,7 @@ type nodeChoice struct {
 // Normally a node is used until it fails a probe. During a fallback, a node must first pass a probe. Otherwise, each time a pod moved
 // to an untested node, clients would again be sent into a network that drops their packets.
 func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results probeResults, now time.Time) (chosen []forward.Peer) {
+	// The requirement ends after maxHold (10 minutes), because the probes may stay inconclusive forever.
 	requirePass := c.fallback && now.Sub(c.allFailedAt) < maxHold
 	var next nodeChoice
 	hasUntested := false
@@ -105,6 +106,7 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 				next.reason = f.explain(results.failing[f])
 			}
 			next.excluded = append(next.excluded, node)
+		// not yet cleared of the fault that caused the fallback
 		case requirePass && !results.working[fault{Node: node, Address: c.cause.Address}]:
 			hasUntested = true
 		default:
@@ -120,7 +122,7 @@ func (c *nodeChoice) choose(address netip.Addr, nodes []forward.Peer, results pr
 	case hasUntested || len(nodes) == 0 && requirePass: // keep the fallback and its reason
 	case len(nodes) == 0:
 		*c = nodeChoice{}
-	default:
+	default: // every node has a fault
 		next.fallback = true
 		next.allFailedAt = now
 		*c = next

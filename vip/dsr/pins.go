@@ -40,13 +40,15 @@ type Pins struct {
 	Nodes map[uint32]netip.Addr // by the hash of the flow
 }
 
+// pin ties a flow to a node until a deadline.
 type pin struct {
 	node     netip.Addr
 	until    time.Time
-	sequence uint64
-	own      bool // created by this host, not received from another
+	sequence uint64 // its number in the order in which this host stored the pins
+	own      bool   // created by this host, not received from another
 }
 
+// logEntry records that a pin was stored.
 type logEntry struct {
 	sequence uint64
 	port     forward.Key
@@ -85,6 +87,7 @@ func (b *pinStore) put(port forward.Key, hash uint32, p pin) bool {
 		b.lastOwn = b.sequence
 	}
 	b.ports[port][hash], b.log = p, append(b.log, logEntry{b.sequence, port, hash})
+	// The pin was only renewed, so the kernel's copy, which maps hashes to nodes, is still correct.
 	if old.node == p.node {
 		return false
 	}
@@ -94,10 +97,11 @@ func (b *pinStore) put(port forward.Key, hash uint32, p pin) bool {
 
 // pinFlows creates the pins that the flows need, and renews a pin once it covers only half of its flow's remaining time.
 func (b *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (changed bool) {
-	slots := s.Direct.Slots()
+	slots := s.Direct.Slots() // the table in which a flow's hash selects a node
 	for _, f := range flows {
 		old, pinned := b.ports[s.Key][f.Hash]
-		if pinned && old.node == f.Node && old.until.Sub(now) > (f.ExpiresIn+pinMargin)/2 || !pinned && !needsPin(s, slots, f) {
+		pinIsFresh := pinned && old.node == f.Node && old.until.Sub(now) > (f.ExpiresIn+pinMargin)/2
+		if pinIsFresh || !pinned && !needsPin(s, slots, f) {
 			continue
 		}
 		changed = b.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(f.ExpiresIn + pinMargin), own: true}) || changed
@@ -109,7 +113,7 @@ func (b *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (ch
 func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 	isAffinityEntry := f.Hash&ClientBit != 0
 	switch {
-	case !s.Direct.Has(f.Node): // only TCP connections stay on a node that gets no new flows
+	case !s.Direct.Has(f.Node): // the node gets no new flows, and only TCP connections stay on such a node
 		return s.Transport == model.TCP && !isAffinityEntry
 	case s.Affinity > 0 && !isAffinityEntry: // the flow follows the affinity entry of its client
 		return false
@@ -137,6 +141,7 @@ func (b *pinStore) expire(now time.Time) (changed bool) {
 			delete(b.ports, port)
 		}
 	}
+	// Drop the log entries of pins that have expired or were replaced.
 	b.log = slices.DeleteFunc(b.log, func(e logEntry) bool { return b.ports[e.port][e.hash].sequence != e.sequence })
 	return changed
 }
