@@ -36,6 +36,7 @@ func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, err
 			certificate := read[model.CertificateID](load("sni/"+name), fieldCertificate)
 			host := load(pointer)
 			key := model.ParseHostKey(name)
+			// A host has either Ingress paths (outlineRoutes) or Gateway API rules (outlineRules), so one of the two lists is empty.
 			m.Hosts = append(m.Hosts, &model.Host{
 				Name: key.Name, Listener: key.Listener, Class: key.Class, TLS: certificate != "", Certificate: certificate,
 				Routes: append(outlineRoutes(host), outlineRules(host, load)...),
@@ -49,27 +50,31 @@ func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, err
 	return m
 }
 
+// outlineRoutes returns one route for each path of an Ingress host, in order of precedence.
 func outlineRoutes(host fields) []*model.Route {
 	var routes []*model.Route
 	bodies := read[[]fields](host, fieldRoutes)
+	// Route numbers start at 1, as in Lua. Prefixes are stored without their trailing slash, so "" means "/".
 	add := func(kind model.PathType, path string, routeNumber int) {
 		if routeNumber >= 1 && routeNumber <= len(bodies) {
 			routes = append(routes, outlineRoute(model.PathMatch{Type: kind, Value: cmp.Or(path, "/")}, bodies[routeNumber-1]))
 		}
 	}
 	addPaths := func(kind model.PathType, paths map[string]int) {
+		// Descending order puts "/a/b" before "/a".
 		for _, path := range slices.Backward(slices.Sorted(maps.Keys(paths))) {
 			add(kind, path, paths[path])
 		}
 	}
 	addPaths(model.PathExact, read[map[string]int](host, fieldExact))
 	addPaths(model.PathPrefix, read[map[string]int](host, fieldPrefix))
+	// Each regex is an array that starts with the pattern and the route number.
 	for _, regex := range read[[][]any](host, fieldRegex) {
 		pattern, _ := elementAt(regex, 0).(string)
 		n, _ := elementAt(regex, 1).(float64)
 		add(model.PathRegex, pattern, int(n))
 	}
-	// The "elder" prefixes come last, because a regex may outrank them.
+	// The field "elder" holds the prefixes that a regex may outrank, so they come last.
 	addPaths(model.PathPrefix, read[map[string]int](read[fields](host, fieldElder), fieldPrefix))
 	return routes
 }
@@ -106,6 +111,7 @@ func outlineRoute(path model.PathMatch, f fields) *model.Route {
 	if f[fieldRewrite] != nil {
 		r.Inline = append(r.Inline, model.RewritePath{})
 	}
+	// The field "steps" holds the route's filters by kind.
 	for _, kind := range slices.Sorted(maps.Keys(read[fields](f, fieldSteps))) {
 		r.Filters = append(r.Filters, outlinedFilter(kind))
 	}
@@ -113,7 +119,7 @@ func outlineRoute(path model.PathMatch, f fields) *model.Route {
 }
 
 func outlineUpstream(id model.UpstreamID, upstream fields) *model.Upstream {
-	clusters, clusterOf := readClusters(upstream)
+	clusters, clusterOf := readClusters(upstream) // clusterOf maps each endpoint address to the index of its cluster
 	var peers []model.Peer
 	down := read[[]string](upstream, fieldDown)
 	for _, field := range []string{fieldPeers, fieldDraining} {

@@ -35,9 +35,10 @@ func Concealed(s State, hide redact.Hider) []byte {
 			unnamed++
 			shown.Pointer += "-" + strconv.Itoa(unnamed)
 		}
-		if o.Keep {
+		if o.Keep { // a placeholder without a body: the proxy keeps its current value
 			return shown
 		}
+		// The callback runs for each secret in the body. As a side effect, it also hides the body's hash, which would allow guessing the secret.
 		r := redactor{hidesPages: true, hide: func(secret string) string {
 			shown.Hash = hide(o.Hash)
 			return hide(redact.Digest(secret))
@@ -49,10 +50,12 @@ func Concealed(s State, hide redact.Hider) []byte {
 
 // ConcealedPointer hides the part of an object's key that is a hash of possibly secret content.
 func ConcealedPointer(pointer string, hide redact.Hider) string {
+	// A value that several routes share is named after its hash. ShowName is set if that hash cannot reveal a secret.
 	if shared := sharedTypeAt(pointer); shared != nil && !shared.ShowName {
-		// matches the references in routes
+		// Routes reference the value by its full name, so digest the full name here too. Both places then show the same text.
 		return sharedPointer + shared.Prefix + hide(redact.Digest(strings.TrimPrefix(pointer, sharedPointer)))
 	}
+	// A page, which holds some of the rules of a large host, is also named after its hash.
 	if hash, is := strings.CutPrefix(pointer, pagePointer); is {
 		return pagePointer + hide(redact.Digest(hash))
 	}
@@ -68,6 +71,7 @@ func RedactedBody(pointer string, body []byte) []byte {
 	return r.redactBody(pointer, body)
 }
 
+// renderState writes {key: {"hash", "body"}} for all objects. show returns the redacted version of an object.
 func renderState(s State, show func(*Object) Object) []byte {
 	var j jsonWriter
 	j.object(func() {
@@ -96,7 +100,7 @@ func renderState(s State, show func(*Object) Object) []byte {
 // redactor copies JSON and redacts it on the way. Visible values keep their order and their bytes, even if they are not valid UTF-8.
 type redactor struct {
 	jsonWriter
-	hide       redact.Hider
+	hide       redact.Hider // returns the replacement for a secret; its methods URL, Header and Value replace only the secret parts
 	hidesPages bool
 }
 
@@ -122,10 +126,11 @@ func splitJSON(value []byte) [][]byte {
 	start := 1
 	depth := 0
 	inText := false
+	// Scan the bytes between the outer brackets, and split at each separator that is neither nested nor inside a string.
 	for i := 1; i < len(value)-1; i++ {
 		switch c := value[i]; {
 		case c == '\\':
-			i++
+			i++ // skip the escaped character
 		case c == '"':
 			inText = !inText
 		case inText:
@@ -157,6 +162,7 @@ func (r *redactor) walk(value []byte, show func(string) string, ruleForField fun
 		r.array(len(elements), func(i int) { r.walk(elements[i], show, ruleForField) })
 	case '{':
 		r.object(func() {
+			// parts[0] is the field's name with its quotes, and parts[1] is its value.
 			for parts := splitJSON(value); len(parts) > 0; parts = parts[2:] {
 				if r.buf[len(r.buf)-1] != '{' {
 					r.buf = append(r.buf, ',')
@@ -166,6 +172,7 @@ func (r *redactor) walk(value []byte, show func(string) string, ruleForField fun
 			}
 		})
 	default:
+		// Re-encode a non-empty string only if show changes it. Everything else is copied byte by byte.
 		if show != nil && value[0] == '"' && len(value) > len(`""`) {
 			if text := textOf(value); show(text) != text {
 				r.text(show(text))
@@ -222,7 +229,7 @@ func redactHeaderValues(r *redactor, value []byte) {
 // hashSecretKey replaces a secret by its SHA-256. It is only for secrets that are too long to be guessed from their hash.
 func hashSecretKey(r *redactor, value []byte) {
 	r.walk(value, func(key string) string {
-		if strings.HasPrefix(key, filter.HashPrefix) {
+		if strings.HasPrefix(key, filter.HashPrefix) { // already hashed
 			return key
 		}
 		sum := sha256.Sum256([]byte(key))
@@ -265,6 +272,7 @@ func redactRewrite(r *redactor, parts []byte) {
 	r.eachElement(parts, func(_ int, part []byte) {
 		show := r.hide.URL
 		if inQuery {
+			// Add a temporary "?", so that URL treats the text as a query.
 			show = func(text string) string { return r.hide.URL("?" + text)[1:] }
 		}
 		r.walk(part, show, hideEveryField)

@@ -16,10 +16,13 @@ import (
 
 // ruleForPointer returns the redaction rule for the object with the given key, such as "host/shop.example".
 func ruleForPointer(pointer string) redactionRule {
+	// A value that several routes share gets its rule from its Go type.
 	if shared := sharedTypeAt(pointer); shared != nil {
 		return ruleForType(reflect.TypeOf(shared.Zero))
 	}
 	kind, _, _ := strings.Cut(pointer, "/")
+	// A page holds some of the rules of a large host, and has the same format as a host. The other "setting/" objects have different
+	// formats, so their rules are listed under their full key prefix.
 	if IsPage(pointer) {
 		kind = "host"
 	} else if kind == "setting" {
@@ -58,11 +61,14 @@ var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, an
 
 // matchRule returns the rule for an object that has a request match (path, method, headers and query) and the given extra fields.
 func matchRule(plainFields string, others redactionRules) redactionRule {
+	// Each condition is [name, type, value], so the name is at index 0, and the values start at index 2.
 	both := redactionRules{"headers": nameValueRule(0, 2), "query": nameValueRule(0, 2)}
 	maps.Copy(both, others)
 	return objectRule("type path method "+plainFields, both)
 }
 
+// routeRule returns the rule for a route. A route with an IP allow-list or with filters ("steps") nests its fields in "guarded" or
+// "stepped". "closings" lists the requests that the route must reject.
 func routeRule() redactionRule {
 	const plainFields = "backends clients origin policy profile pool cookiePath peerHost traceName source"
 	wrappedRoute := objectRule(plainFields, redactionRules{"rewrite": redactRewrite, "steps": objectRule("", filterRedactionRules())})
@@ -72,6 +78,7 @@ func routeRule() redactionRule {
 	})
 }
 
+// filterRedactionRules returns a rule for each registered kind of filter.
 func filterRedactionRules() redactionRules {
 	byName := redactionRules{}
 	for _, kind := range all.Kinds() {
@@ -88,12 +95,14 @@ func ruleForType(t reflect.Type) redactionRule {
 	if t.Kind() != reflect.Struct {
 		return hideStrings
 	}
+	// The rows of "headers" are [name, value], and the rows of "edits" are [operation, name, value].
 	byTag := redactionRules{
 		"plain": showStrings, "url": redactURLs, "value": redactHeaderValues, "headers": nameValueRule(0, 1), "edits": nameValueRule(1, 2),
 		"hash": hashSecretKey, "nothing": hideWholeValue,
 	}
 	byName := redactionRules{}
 	for _, f := range filter.Fields(t) {
+		// A field without a known tag gets the rule for its own type.
 		if byName[f.Name] = byTag[f.Show]; byName[f.Name] == nil {
 			byName[f.Name] = ruleForType(f.Type)
 		}

@@ -17,10 +17,10 @@ const (
 	fieldRuleQuery   = "query"
 	fieldRuleVague   = "vague"  // marks the placeholder for a rule with an invalid match
 	fieldRuleYields  = "yields" // prefixes that are delegated to other namespaces
-	fieldRuleTo      = "to"
+	fieldRuleTo      = "to"     // the numbers of the rule's routes
 
-	fieldInvalid = "invalid"
-	fieldInline  = "inline"
+	fieldInvalid = "invalid" // the route responds with 500 instead of 503
+	fieldInline  = "inline"  // see encodeInlineBodyLimit
 )
 
 // rulesBody encodes the routes of a Gateway API host for the Lua router, in their order of precedence:
@@ -32,6 +32,7 @@ const (
 // An older worker that does not know "rules" matches no path. The hostname is omitted, so that all hosts of an HTTPRoute share one body.
 func rulesBody(all []*model.Route, names *profileNames) []byte {
 	routes := newRouteList(&profileNames{defaultProfile: names.defaultProfile, names: names.names, forGateway: true})
+	// Group the routes by rule.
 	var rules [][]*model.Route
 	for len(all) > 0 {
 		n := variantCount(all)
@@ -50,6 +51,7 @@ func rulesBody(all []*model.Route, names *profileNames) []byte {
 // variantCount returns how many leading routes belong to the first rule. A rule has one route, called a variant, per weighted backend.
 func variantCount(routes []*model.Route) int {
 	n := 1
+	// Follows is true for every variant of a rule except the first.
 	for n < len(routes) && routes[n].Variant.Follows() {
 		n++
 	}
@@ -61,6 +63,7 @@ func encodeRule(j *jsonWriter, variants []*model.Route, routes *routeList) {
 	j.object(func() {
 		encodePath(j, m.Path)
 		if m.Path.Type == model.PathRegex {
+			// Gateway API regexes must match the whole path, so anchor the pattern.
 			encodeRegex(j.field(fieldRegex), regex{path: model.PathMatch{Value: model.WholeRegex(m.Path.Value)}})
 		}
 		encodeConditions(j, m.When)
@@ -111,8 +114,9 @@ func encodeValueMatches(j *jsonWriter, field string, values []model.ValueMatch) 
 // If that profile differs from the default only in the handling of bodies, it writes the largest body that the default location can serve.
 func encodeInline(j *jsonWriter, profile, defaultProfile model.Profile) {
 	maxBodyBytes := defaultProfile.BodyClass.Bytes()
+	// Reset the body settings in this copy of the profile to their defaults, and then check whether any difference remains.
 	if profile.RequestUnbuffered {
-		maxBodyBytes = 0
+		maxBodyBytes = 0 // the default location would buffer a body, so it can serve only requests without one
 		profile.RequestUnbuffered = false
 		profile.BodyMinutes = defaultProfile.BodyMinutes
 	}

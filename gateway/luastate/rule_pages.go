@@ -37,8 +37,8 @@ type pagedHosts map[model.HostKey]map[*model.Route]*page
 // ruleEncoding encodes the changed Gateway API hosts of one model. The hosts of one HTTPRoute share their routes in memory,
 // so those routes are encoded only once.
 type ruleEncoding struct {
-	paged pagedHosts
-	names *profileNames
+	paged pagedHosts    // the pages from earlier models; updated in place
+	names *profileNames // a cache that the route encoder needs
 	// unpaged and pages cache the results so far, keyed by their first route.
 	unpaged, pages map[*model.Route]*page
 }
@@ -56,6 +56,7 @@ func (e ruleEncoding) encodeHost(h *model.Host) *Object {
 			return &Object{Pointer: pointer, Hash: o.Hash, Body: o.Body}
 		}
 	}
+	// Split the routes into pages, and reuse each unchanged page from the host's previous version.
 	known := e.paged[h.Key()]
 	pages := make(map[*model.Route]*page, len(known))
 	var objects []*Object
@@ -106,6 +107,8 @@ func (p *page) isFirstPageOf(routes []*model.Route) bool {
 		return false
 	}
 	n := len(p.routes)
+	// routes must start with the page's routes, and the page must still end at the same place. It does if no routes are left, or if it is
+	// full and the next route starts a new rule instead of adding a backend to the page's last rule.
 	return n <= len(routes) && slices.Equal(p.routes, routes[:n]) && (n == len(routes) || p.full && !routes[n].Variant.Follows())
 }
 
@@ -116,15 +119,18 @@ func cutPage(routes []*model.Route) *page {
 	for n < len(routes) && !full {
 		r := routes[n]
 		n += variantCount(routes[n:])
+		// The rule's hash covers the name of its object, its path and its conditions (see averagePageRules).
 		full = n >= maxPageRoutes || crc32.ChecksumIEEE([]byte(r.Source.Name+r.Match.Path.Value+r.Match.When.String()))%averagePageRules == 0
 	}
 	return &page{routes: slices.Clone(routes[:n]), full: full}
 }
 
+// pageObjects encodes the routes of a page. If the JSON is too large for one object, it halves the routes recursively.
 func pageObjects(routes []*model.Route, names *profileNames) []*Object {
 	body := rulesBody(routes, names)
-	half := max(len(routes)/2, variantCount(routes))
+	half := max(len(routes)/2, variantCount(routes)) // the first half has at least one whole rule
 	if len(body) > MaxValueBytes && half < len(routes) {
+		// Move the cut back to the start of a rule.
 		for routes[half].Variant.Follows() {
 			half--
 		}

@@ -34,6 +34,7 @@ func readRules(host fields, load func(pointer string) fields) []decodedRule {
 	for _, rule := range read[[]fields](host, fieldRuleList) {
 		decoded := decodedRule{match: readMatch(rule), yields: read[[]string](rule, fieldRuleYields)}
 		weights := read[[]uint32](rule, fieldWeights)
+		// "to" has one route number per backend, starting at 1. Only a rule with several backends has weights.
 		for i, routeNumber := range read[[]int](rule, fieldRuleTo) {
 			if len(weights) > 0 {
 				decoded.variant = model.Variant{Number: decoded.variant.Number + 1, Weight: elementAt(weights, i)}
@@ -55,7 +56,7 @@ func readMatch(rule fields) model.Match {
 	m := model.Match{
 		Path:  model.PathMatch{Type: read[model.PathType](rule, fieldRuleType), Value: cmp.Or(read[string](rule, fieldPath), "/")},
 		When:  &model.Conditions{Method: read[string](rule, fieldRuleMethod), Headers: values(fieldRuleHeaders), Query: values(fieldRuleQuery)},
-		Vague: read[bool](rule, fieldRuleVague),
+		Vague: read[bool](rule, fieldRuleVague), // the rule is a placeholder for a rule with an invalid match
 	}
 	if m.When.Equal(&model.Conditions{}) {
 		m.When = nil
@@ -75,24 +76,27 @@ func describeRuleHost(host fields, refs References) []Part {
 	seen := map[string]int{}
 	for _, r := range readRules(host, load) {
 		name := "path " + r.match.String()
-		if r.variant.Follows() {
+		if r.variant.Follows() { // the second or a later backend of its rule
 			name += fmt.Sprintf(", backend %d", r.variant.Number)
 		}
 		if seen[name]++; seen[name] > 1 {
 			name += fmt.Sprintf(" (duplicate %d, never reached)", seen[name]-1)
 		}
 		weight := ""
-		if r.variant.Number > 0 {
+		if r.variant.Number > 0 { // the rule has several backends
 			weight = strconv.FormatUint(uint64(r.variant.Weight), 10)
 		}
 		settings := filter.Settings(describeRoute(r.route, refs)).Add("weight", weight, "").Add("stands in for a broken match",
 			filter.OnOff(r.match.Vague), "off")
 		settings = settings.Add("delegated to other namespaces", strings.Join(r.yields, ", "), "")
+		// describeRoute names the body size limit after an Ingress annotation. For Gateway API it is a global setting, so rename it and mark
+		// it as a default.
 		for i := range settings {
 			if s := &settings[i]; s.Name == "proxy-body-size" {
-				s.Name, s.Default = "httpRouteMaxBodySize", true // no route can set it
+				s.Name, s.Default = "httpRouteMaxBodySize", true
 			}
 		}
+		// The position of a rule matters only if it has conditions or a regex.
 		parts = append(parts, Part{Name: name, Settings: settings, Ordered: r.match.When != nil || r.match.Path.Type == model.PathRegex})
 	}
 	return parts

@@ -24,6 +24,7 @@ func (s *section[T]) encode(c *changes, items []*T, less func(a, b *T) bool, enc
 	if sorted.SameSlice(items, s.items) {
 		return
 	}
+	// Fast path: if the length is the same and few items differ, replace their objects in place.
 	if len(items) == len(s.items) {
 		if indexes := s.changedIndexes(items); len(indexes) <= maxInPlaceChanges {
 			// A renamed item shifts its neighbours. Reuse their objects at their new indexes.

@@ -16,6 +16,7 @@ func encodeSettings(s model.Settings, logins []model.HostName) []byte {
 				j.text(s.NoTLSRedirectPrefixes[i])
 			})
 		}
+		// On these hostnames, the proxy hides the session cookies of logins from backends.
 		if len(logins) > 0 {
 			j.field(fieldLoginHosts).array(len(logins), func(i int) { j.text(string(logins[i])) })
 		}

@@ -26,12 +26,12 @@ func RouteSizes(h *model.Host, defaultProfile model.Profile) (pathSizes, routeSi
 		j.buf = j.buf[:0]
 		encodeRoute(&j, r, names)
 		if hash := sha256.Sum256(j.buf); !seen[hash] {
-			routeSizes[i] = int64(len(j.buf) + min(i, len(",")))
+			routeSizes[i] = int64(len(j.buf) + min(i, len(","))) // every route but the first follows a comma
 			seen[hash] = true
 		}
 		j.buf = j.buf[:0]
 		j.text(r.Match.Path.Value)
-		j.text(r.Match.Path.Under)
+		j.text(r.Match.Path.Under) // the literal prefix of a regex, which is stored next to the pattern
 		pathSizes[i] = int64(len(j.buf) + pathOverheadBytes)
 	}
 	return pathSizes, routeSizes
@@ -45,7 +45,7 @@ func FiltersSize(routes []*model.Route) int {
 		if len(r.Filters) == 0 {
 			continue
 		}
-		if j == nil {
+		if j == nil { // allocate only if some route has filters
 			j = &jsonWriter{buf: make([]byte, 0, 512)}
 		}
 		j.buf = j.buf[:0]

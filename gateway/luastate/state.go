@@ -20,7 +20,7 @@ type Object struct {
 // TooLarge reports whether the object exceeds the size limits of the push protocol.
 func (o *Object) TooLarge() bool { return len(o.Body) > MaxValueBytes || len(o.Pointer) > MaxKeyBytes }
 
-// Kept reports whether the object is not pushed, so that the proxy keeps its current value.
+// IsSkipped reports whether the object is not pushed, so that the proxy keeps its current value.
 func (o *Object) Kept() bool { return o.Keep || o.TooLarge() }
 
 // State is the immutable set of all objects, sorted by their unique pointers. The zero value is empty.
@@ -28,13 +28,14 @@ func (o *Object) Kept() bool { return o.Keep || o.TooLarge() }
 // and does not touch the other objects.
 type State struct {
 	chunks    []*chunk
-	kept      []*Object
+	kept      []*Object // the objects that are not pushed
 	dictBytes int64
 }
 
 // chunkLength is the number of objects in every chunk except the last.
 const chunkLength = 256
 
+// chunk holds consecutive objects of a State, and a small index of their hashes for RemoveUsedHashes.
 type chunk struct {
 	objects []*Object
 	buckets [chunkLength]uint16 // buckets[i] is bucketOf(objects[i].Hash)
@@ -96,7 +97,7 @@ func (s State) unsharedObjects(other State) []*Object {
 // Empty reports that there is no object.
 func (s State) Empty() bool { return len(s.chunks) == 0 }
 
-// Kept returns the objects that are Kept. The list must not be changed.
+// Skipped returns the objects that are not pushed (see Object.IsSkipped). The list must not be changed.
 func (s State) Kept() []*Object { return s.kept }
 
 // DictBytes returns the memory that the objects need in nginx's shared dict. A body that several pointers share counts each time.
@@ -113,6 +114,7 @@ func (s State) Find(pointer string) *Object {
 func comparePointer(o *Object, pointer string) int { return strings.Compare(o.Pointer, pointer) }
 
 func (s State) search(pointer string) (chunkIndex, index int, found bool) {
+	// Find the first chunk whose last pointer is not less than the wanted pointer, and then search within that chunk.
 	chunkIndex, _ = slices.BinarySearchFunc(s.chunks, pointer, func(r *chunk, pointer string) int {
 		return comparePointer(r.objects[len(r.objects)-1], pointer)
 	})
@@ -126,6 +128,7 @@ func (s State) search(pointer string) (chunkIndex, index int, found bool) {
 func (s State) EachChange(next State, change func(old, next *Object)) {
 	before := s.unsharedObjects(next)
 	after := next.unsharedObjects(s)
+	// Merge the two sorted lists. Objects are compared by identity first, which saves most string comparisons.
 	for _, o := range after {
 		for len(before) > 0 && before[0] != o && before[0].Pointer < o.Pointer {
 			change(before[0], nil)
@@ -147,6 +150,7 @@ func (s State) EachChange(next State, change func(old, next *Object)) {
 
 // RemoveUsedHashes deletes from the set every hash that a pushed object of this state has, leaving only unused hashes.
 func (s State) RemoveUsedHashes(hashes map[string]struct{}) {
+	// Collect the buckets of the given hashes. Only objects in these buckets need a map lookup.
 	var isWanted [1 << bucketBits]bool
 	var wanted []uint16
 	for hash := range hashes {
@@ -171,7 +175,7 @@ func (s State) RemoveUsedHashes(hashes map[string]struct{}) {
 type replacement struct{ old, next *Object }
 
 // replace returns a copy of the state with the replacements applied. ok is false if a replacement adds or removes a pointer,
-// or involves a Kept object. The caller must then build a new State.
+// or involves a skipped object. The caller must then build a new State.
 func (s State) replace(list []replacement) (next State, ok bool) {
 	if len(list) == 0 {
 		return s, true
@@ -185,6 +189,7 @@ func (s State) replace(list []replacement) (next State, ok bool) {
 		if !found || s.chunks[chunkIndex].objects[index] != c.old {
 			return State{}, false
 		}
+		// Copy the chunk before changing it, because older States share it.
 		changed := &chunk{objects: slices.Clone(s.chunks[chunkIndex].objects), buckets: s.chunks[chunkIndex].buckets}
 		changed.objects[index], changed.buckets[index] = c.next, bucketOf(c.next.Hash)
 		changed.markOccupied()

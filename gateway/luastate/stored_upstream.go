@@ -16,8 +16,8 @@ import (
 type StoredUpstream struct {
 	// Upstream is incomplete. Only ID, Outside, Clusters, Peers and Pods are set.
 	*model.Upstream
-	object *Object
-	fields fields
+	object *Object // the saved object, unchanged
+	fields fields  // the JSON fields of that object
 }
 
 // ReadUpstreams decodes all upstreams of a saved state. pointers maps keys to hashes, and loadBody returns the JSON for a hash.
@@ -43,11 +43,12 @@ func ReadUpstreams(pointers map[string]string, loadBody func(hash string) ([]byt
 	return upstreams, nil
 }
 
-// readPeers is the reverse of encodePeers and encodePods.
+// readPeers fills in the embedded Upstream from the JSON fields. "weights" is parallel to the ready peers, and "pods" is parallel to
+// the ready peers followed by the draining peers.
 func (u StoredUpstream) readPeers() {
 	var clusterOf map[string]uint8
 	u.Clusters, clusterOf = readClusters(u.fields)
-	u.Outside = read[bool](u.fields, fieldOutside)
+	u.Outside = read[bool](u.fields, fieldOutside) // some peers may not be pods
 	u.Pods = map[netip.AddrPort]netip.AddrPort{}
 	ready := read[[]netip.AddrPort](u.fields, fieldPeers)
 	down := read[[]netip.AddrPort](u.fields, fieldDown)
@@ -71,13 +72,15 @@ func (u StoredUpstream) WithPeers(peers []model.Peer) *Object {
 	}
 	smaller := *u.Upstream
 	smaller.Peers = peers
-	// These calls only handle JSON that was valid a moment ago, so they cannot fail.
+	// Encode the smaller upstream to get its peer lists. The JSON calls below cannot fail, because they only handle valid JSON.
 	var encoded fields
 	_ = json.Unmarshal(encodeUpstream(&smaller), &encoded)
+	// Within "clusters", replace only "shares", which lists the peers of each cluster.
 	if clusters := read[fields](u.fields, fieldClusters); clusters != nil {
 		clusters[fieldShares] = read[fields](encoded, fieldClusters)[fieldShares]
 		encoded[fieldClusters], _ = json.Marshal(clusters)
 	}
+	// Lay the new fields over the stored fields. The encoder omits empty lists, so delete the old lists first, or they would survive.
 	merged := maps.Clone(u.fields)
 	for _, name := range []string{fieldWeights, fieldDraining, fieldDown, fieldPods} {
 		delete(merged, name)

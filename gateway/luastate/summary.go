@@ -54,6 +54,7 @@ func Summarize(pointers map[string]string, loadBody func(hash string) ([]byte, e
 			summary.Hosts++
 			summary.Routes += len(routes)
 			for _, route := range routes {
+				// source starts with the kind, namespace and name of the object that defines the route.
 				if source := read[[]string](route, fieldSource); len(source) > 2 && source[0] == "Ingress" {
 					owners[Owner{source[1], source[2]}] = true
 				}

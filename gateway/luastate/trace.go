@@ -16,7 +16,7 @@ func encodeTrace(j *jsonWriter, t *model.RouteTrace) {
 	if t.Off {
 		j.trueField(fieldTraceOff)
 	}
-	if t.Trust {
+	if t.Trust { // trust the request's traceparent header
 		j.trueField(fieldTraceTrust)
 	}
 	j.nonEmpty(fieldTraceName, t.Name)
@@ -35,7 +35,8 @@ func describeTrace(f fields) filter.Settings {
 		trust = "true"
 	}
 	settings := filter.Settings{}.Add("enable-opentelemetry", enabled, "")
-	if trust != "" { // the value "false" is described by the newtrace filter, under the same name
+	// Add the setting only if it is true. The value "false" is implemented by a separate filter (newtrace), which describes itself.
+	if trust != "" {
 		settings = settings.Add("opentelemetry-trust-incoming-span", trust, "")
 	}
 	return settings.Add("opentelemetry-operation-name", read[string](f, fieldTraceName), "")

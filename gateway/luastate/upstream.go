@@ -21,19 +21,19 @@ func encodeUpstream(u *model.Upstream) []byte {
 	j.object(func() {
 		encodeAlgorithm(&j, u)
 		encodeCookie(&j, u.Cookie)
-		j.seconds(fieldClientIP, u.ClientIP)
+		j.seconds(fieldClientIP, u.ClientIP) // the timeout of session affinity by client IP
 		encodeLimits(&j, u.Limits)
 		encodeEjection(&j, u.Ejection)
 		encodeBudget(&j, u.Budget)
 		j.milliseconds(fieldSlowStartMs, u.SlowStart)
-		j.milliseconds(fieldReconnectMs, u.Reconnect)
+		j.milliseconds(fieldReconnectMs, u.Reconnect) // a short connect timeout, after which the proxy opens a new connection
 		encodePeers(&j, u.Peers)
 		encodePods(&j, u)
 		encodeClusters(&j, u)
-		if u.Reserve {
+		if u.Reserve { // the draining peers are fallbacks for the only ready peer
 			j.trueField(fieldReserve)
 		}
-		if u.Outside {
+		if u.Outside { // some peers may not be pods, so a request could loop back to the gateway
 			j.trueField(fieldOutside)
 		}
 	})
@@ -50,12 +50,13 @@ func encodeAlgorithm(j *jsonWriter, u *model.Upstream) {
 			j.array(len(part), func(k int) { j.text(part[k]) })
 		})
 	}
-	j.positive(fieldSubset, int64(u.Subset))
-	if u.SameEndpoints {
+	j.positive(fieldSubset, int64(u.Subset)) // the hash selects a group of this many peers
+	if u.SameEndpoints {                     // choose the same peers as ingress-nginx
 		j.trueField(fieldSameEndpoints)
 	}
 }
 
+// encodeCookie writes the settings of the sticky session cookie.
 func encodeCookie(j *jsonWriter, c *model.Cookie) {
 	if c == nil {
 		return
@@ -77,7 +78,7 @@ func encodeCookie(j *jsonWriter, c *model.Cookie) {
 		if c.Secure != nil {
 			j.field(fieldSecure).bool(*c.Secure)
 		}
-		j.nonEmpty(fieldMark, c.Mark)
+		j.nonEmpty(fieldMark, c.Mark) // a prefix for the cookie values of a canary
 		j.nonEmpty(fieldBackendPort, c.Port)
 		if c.ChangeOnFailure {
 			j.trueField(fieldChangeOnFailure)
@@ -97,6 +98,7 @@ func encodeLimits(j *jsonWriter, l model.Limits) {
 	})
 }
 
+// encodeEjection writes when, and for how long, a failing peer is taken out of load balancing.
 func encodeEjection(j *jsonWriter, e model.Ejection) {
 	switch {
 	case e.Off:
@@ -153,7 +155,8 @@ func encodePeers(j *jsonWriter, peers []model.Peer) {
 	}
 }
 
-// encodePods writes the pod address behind each peer, first for the ready and then for the draining peers. An unknown pod is "".
+// encodePods writes the pod address behind each peer that is a NodePort, so that session affinity can follow the pod. The ready peers
+// come first, and then the draining peers. An unknown pod is "".
 func encodePods(j *jsonWriter, u *model.Upstream) {
 	if len(u.Pods) == 0 {
 		return

@@ -20,10 +20,10 @@ func (s *upstreamSection) encode(c *changes, upstreams sorted.List[*model.Upstre
 		pointer := "upstream/" + string(cmp.Or(next, old).ID)
 		at, _ := slices.BinarySearchFunc(s.objects, pointer, comparePointer)
 		switch {
-		case next == nil:
+		case next == nil: // deleted
 			s.objects = slices.Delete(s.objects, at, at+1)
 			c.needsRebuild = true
-		case old == nil:
+		case old == nil: // added
 			s.objects = slices.Insert(s.objects, at, newObject(pointer, encodeUpstream(next)))
 			c.needsRebuild = true
 		default:

@@ -23,6 +23,7 @@ func (c conf) writeAccessLog(w *writer) {
 // declareVerdictVariables declares variables for the authenticated user and for the reason why a policy has rejected the request.
 // Lua sets both (telemetry/verdicts.lua). Without a policy, the user comes from the Authorization header, as in nginx.
 func (c conf) declareVerdictVariables(w *writer) {
+	// A map is the way to declare a variable outside a server block. nginx does not write "-" for an empty map result, so the map does.
 	if c.marksMissingValues() {
 		w.lines(`map $remote_user $headgate_user { default $remote_user; "" -; }`)
 	} else {

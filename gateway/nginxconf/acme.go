@@ -11,7 +11,7 @@ func (c conf) writeACMESettings(w *writer) {
 	if c.settings.ACME {
 		w.lines("acme = true,")
 	}
-	if c.settings.ACMEByTLS {
+	if c.settings.ACMEByTLS { // TLS-ALPN-01 challenges are enabled
 		c.assignValue(w, "acme_socket", path{filepath.Join(filepath.Dir(filepath.Dir(c.control.text)), ACMESocket)})
 	}
 }

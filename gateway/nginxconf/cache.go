@@ -16,15 +16,17 @@ type Cache struct {
 
 // renderInput is all that Render depends on.
 type renderInput struct {
-	model    model.Model // without hosts, upstreams and certificates
-	layout   Layout
-	logPhase bool
-	limited  bool
+	model  model.Model // without hosts, upstreams and certificates
+	layout Layout
+	// The next two fields summarize the hosts and upstreams that model omits.
+	logPhase bool // Lua must run at the end of each request
+	limited  bool // some upstream has a concurrency limit
 }
 
 // Render is like the function Render. The caller must not change the result.
 func (c *Cache) Render(m *model.Model, l Layout) (Config, error) {
 	in := &renderInput{*m, l, m.LogPhase(), m.Upstreams.ContainsFunc(hasLimits)}
+	// Keep the profiles (sets of proxy settings, one per nginx location), and drop the data that reaches nginx without a reload.
 	in.model.Profiles = profilesOf(m)
 	in.model.Hosts = nil
 	in.model.Upstreams = sorted.List[*model.Upstream]{}

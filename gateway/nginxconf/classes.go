@@ -17,13 +17,14 @@ func (c conf) classOf(l model.Listener) model.ClassName {
 
 // classListeners returns an extra HTTPS listener for each address of a class. These listeners share the wildcard listener's socket.
 func (c conf) classListeners() []model.Listener {
-	if len(c.hostTLS.servers) == 0 {
+	if len(c.hostTLS.servers) == 0 { // no host has its own TLS settings
 		return nil
 	}
 	var all []model.Listener
 	for _, class := range c.settings.Classes {
 		all = append(all, class.Listeners(c.listeners)...)
 	}
+	// Drop plain HTTP listeners, and listeners that the configuration already has.
 	return slices.DeleteFunc(all, func(l model.Listener) bool { return l.Scheme != model.HTTPS || slices.Contains(c.listeners, l) })
 }
 
@@ -32,6 +33,7 @@ func (c conf) classListeners() []model.Listener {
 func (c conf) writeClassSessionCache(w *writer, l model.Listener) {
 	size := c.http.TLS.SessionCacheBytes
 	classIndex := slices.IndexFunc(c.settings.Classes, func(class model.Class) bool { return class.Name == c.classOf(l) })
+	// hostTLS.sessions is a suffix for cache names. It is empty if no host verifies clients, and then sharing one cache is safe.
 	if classIndex < 0 || size == 0 || c.hostTLS.sessions == "" {
 		return
 	}

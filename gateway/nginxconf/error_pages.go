@@ -8,11 +8,12 @@ import (
 
 const badGateway, gatewayTimeout = 502, 504
 
-// errorStatuses returns the statuses that need an error_page directive in the profile's location. A page for 504 also needs 502,
-// because nginx reports a timeout as 502 when the Lua balancer declines to retry.
+// errorStatuses returns the statuses that need an error_page directive in the nginx location of a profile (a set of proxy settings). A
+// page for 504 also needs 502, because nginx reports a timeout as 502 when the Lua balancer declines to retry.
 func (p profile) errorStatuses() []int {
 	statuses := p.ErrorPages.List()
-	if p.Supervised { // here 502 and 504 trigger a retry, and Lua sends the error page after the last retry
+	// In a supervised profile, Lua controls the retries. There 502 and 504 trigger a retry, and Lua sends the error page after the last try.
+	if p.Supervised {
 		return slices.DeleteFunc(statuses, func(s int) bool { return s == badGateway || s == gatewayTimeout })
 	}
 	if slices.Contains(statuses, gatewayTimeout) && !slices.Contains(statuses, badGateway) {
@@ -29,7 +30,8 @@ func writeErrorPages(w *writer, p profile) {
 	for _, status := range statuses {
 		writeErrorPage(w, status)
 	}
-	// This handler recovers the real status after a declined retry. With InterceptErrors, it would also replace a backend's own 502.
+	// If 502 has no custom page, send it to a handler that restores the real status after a declined retry. Skip that if backend errors
+	// are intercepted, because the handler would then also replace a backend's own 502.
 	if !p.InterceptErrors && !slices.Contains(statuses, badGateway) {
 		w.lines("error_page 502 = @headgate_refused_steps;")
 	}
@@ -40,6 +42,7 @@ func writeErrorPage(w *writer, status int) {
 	w.directive("error_page", number(status), literal("="), errorLocation(status))
 }
 
+// writeInterceptErrors makes the custom pages replace the backend's error responses too. gRPC responses are never replaced.
 func writeInterceptErrors(w *writer, p profile) {
 	switch {
 	case !p.InterceptErrors:
@@ -61,8 +64,10 @@ func (c conf) writeErrorLocations(w *writer) {
 	const none = literal(`""`)
 	for _, status := range slices.Compact(statuses) {
 		w.block(func() {
+			// Lua prepares the request for the page, and nginx proxies it.
 			w.block(func() { w.directive("headgate.error_page(", number(status), literal(")")) }, "rewrite_by_lua_block")
 			c.writeResponsePhases(w)
+			// Send the usual backend headers. An empty value removes a header, which is needed because the request body is not forwarded.
 			for _, h := range append(c.peerHeaders(), header{"Connection", none}, header{"Content-Length", none},
 				header{"Transfer-Encoding", none}) {
 				w.directive("proxy_set_header", h.name, h.value)

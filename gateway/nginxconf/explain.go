@@ -27,6 +27,7 @@ func (c conf) writeExplainServers(w *writer) {
 		w.directive("server", path{"unix:" + c.explained.text}, literal("max_fails=0"))
 	}, "upstream headgate_explained")
 	for _, s := range []model.Scheme{model.HTTP, model.HTTPS} {
+		// The HTTP server always exists. The HTTPS server exists only if there is a real HTTPS listener.
 		if s == model.HTTP || slices.ContainsFunc(c.listeners, func(l model.Listener) bool { return l.Scheme == s }) {
 			c.writeExplainServer(w, s)
 		}
@@ -51,8 +52,9 @@ func (c conf) writeExplainServers(w *writer) {
 	}, "server")
 }
 
-// writeExplainClientIP makes nginx take the client's address from the PROXY protocol header. If proxies are trusted, that address is
-// the last entry of X-Forwarded-For instead (luapush.Explainer), and nginx evaluates the header as it does for a listener.
+// writeExplainClientIP makes nginx see the simulated client IP. Normally, it comes from the PROXY protocol header. If the real
+// listeners take client IPs from X-Forwarded-For, `headgate explain` appends the IP to that header instead, and nginx evaluates it as
+// usual.
 func (c conf) writeExplainClientIP(w *writer) {
 	for _, p := range c.settings.TrustedProxies {
 		if c.addressFromForwardedFor() {
@@ -93,13 +95,14 @@ func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
 			writeMaxBodySize(w, c.settings.DefaultProfile.BodyClass)
 			w.lines(passToFakeBackend)
 		}, "location /")
+		// As in a real server, each profile (set of proxy settings) has a named location to which the router can jump.
 		for _, p := range c.profiles {
 			w.block(func() {
-				if p.PeerHost || p.Tuning.Headers {
+				if p.PeerHost || p.Tuning.Headers { // the profile's routes override Host or other request headers
 					c.writeHeaderDefaults(w, p)
 					c.writeRequestHeaders(w, c.peerHeadersOf(p))
 				}
-				if p.Steps {
+				if p.Steps { // the profile's routes have Lua filters
 					w.lines(runFilters, "log_by_lua_block { headgate.end_steps() }")
 				}
 				writeMaxBodySize(w, p.BodyClass)
