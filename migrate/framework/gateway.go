@@ -32,18 +32,18 @@ type Gateway struct {
 	// DefaultCertificate serves the hosts that have no certificate of their own.
 	DefaultCertificate snapshot.Key
 	Policies           []*Policy
-	From               []Field
+	From               []Field // the input fields that it was made from
 	Annotations        map[string]string
 	// Closed is set by the framework if a setting that may restrict all routes could not be converted. The Gateway then references
 	// ClosedPolicy, so that routes that are added later fail closed too.
 	Closed bool
 
-	label string    // the argument of Conversion.Gateway
-	sets  []*Object // its ListenerSets
+	label string // tells generated Gateways apart, such as "internal"; "" for the main one
+	sets  []*Object
 	// listeners holds the listeners of each ListenerSet.
 	listeners map[*Object][]gatewayv1.Listener
-	layout    gateways.Layout
-	routes    []*Route
+	layout    gateways.Layout // builds the listeners of a generated Gateway
+	routes    []*Route        // the routes that are attached to it
 	// checks lists the gateway-wide access control that applies to it. warnings reports where that cannot be fully enforced.
 	checks   []gatewayCheck
 	warnings []func()
@@ -79,6 +79,7 @@ func (c *Conversion) Gateways() []*Gateway { return slices.Clone(c.gateways) }
 // ListenersOf returns the listeners of the Gateway or ListenerSet that a route's parentRef names. The caller may modify them.
 func (g *Gateway) ListenersOf(r *Route, ref gatewayv1.ParentReference) []gatewayv1.Listener {
 	for _, set := range g.sets {
+		// A parentRef without a namespace means the namespace of the route.
 		if ref.Kind != nil && string(*ref.Kind) == set.Kind && string(ref.Name) == set.Name &&
 			string(*cmp.Or(ref.Namespace, new(gatewayv1.Namespace(r.Source.Namespace)))) == set.Namespace {
 			return g.listeners[set]
@@ -90,8 +91,11 @@ func (g *Gateway) ListenersOf(r *Route, ref gatewayv1.ParentReference) []gateway
 // attachRoutes chooses the final names of the Gateways, and points the parentRefs of all routes to them.
 func (c *Conversion) attachRoutes() {
 	c.dropRefusedListeners()
+	// Drop the routes that have no rules or attach to nothing. r.On lists the listeners that must be generated for a route, and r.Parents
+	// holds the parentRefs of a copied route.
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return len(r.Rules) == 0 || len(r.On)+len(r.Parents) == 0 })
 	c.createGateways()
+	// A copy may need another name than its original, because both will exist in the cluster.
 	renamed := map[*Object]string{}
 	for _, g := range c.gateways {
 		g.Name, _ = c.reserveName(objectID{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name}, nil)
@@ -115,10 +119,12 @@ func (c *Conversion) attachRoutes() {
 
 // generateListeners makes the listeners of the generated Gateways, and attaches the routes to them.
 func (c *Conversion) generateListeners() {
+	// Three passes are needed: a default listener is added only where no specific one exists, and routes attach once all exist.
 	c.eachListener(c.addListener)
 	c.eachListener(c.addDefaultListener)
 	c.eachListener(func(r *Route, l Listener, host string, g *Gateway) {
 		ref := g.layout.Attach(l.Port, l.Protocol, host, r.Source.Namespace)
+		// The references contain pointers, so compare them as JSON.
 		if !slices.ContainsFunc(r.Parents, func(other gatewayv1.ParentReference) bool { return report.Compact(other) == report.Compact(ref) }) {
 			r.Parents = append(r.Parents, *ref)
 			r.Gateways = append(r.Gateways, g)
@@ -134,6 +140,7 @@ func (c *Conversion) generateListeners() {
 
 // forgetListeners undoes generateListeners.
 func (c *Conversion) forgetListeners() {
+	// Remove the step of the migration plan that asks for a default certificate, unless another product may have added it.
 	c.Steps = slices.DeleteFunc(c.Steps, func(s report.Step) bool { return s.Text == createDefaultCertificate && len(c.Products) == 1 })
 	for _, g := range c.gateways {
 		g.routes = nil
@@ -195,6 +202,7 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 	case l.Passthrough:
 		g.layout.Listen(l.Port, l.Protocol, host, gateways.Passthrough())
 	case l.Secret.Name != "":
+		// A listener has one certificate, so the first Secret for a port, protocol and host wins.
 		at := fmt.Sprint(l.Port, l.Protocol, host)
 		if g.secrets[at] = cmp.Or(g.secrets[at], l.Secret); g.secrets[at] != l.Secret {
 			r.Source.Get("metadata.name").Note("Secret %s is not used, because another route has given its listener the certificate %s",
@@ -216,7 +224,8 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 
 // ordersCertificates reports whether headgate.yaml has a valid acme.email, which enables ACME.
 func (c *Conversion) ordersCertificates() bool {
-	// The placeholder is invalid, so it succeeds only if --set overrides it.
+	// options.Set reports whether the key ends up with a valid value. If no converter has found an address, try the invalid placeholder
+	// "missing". That succeeds only if the user has overridden the key with --set.
 	email := cmp.Or(c.settings["acme.email"], &settingRequest{values: []string{"missing"}})
 	return c.options.Set("acme.email", email.from.origin(), email.values...)
 }
@@ -247,6 +256,7 @@ func (c *Conversion) addDefaultListener(_ *Route, l Listener, host string, g *Ga
 	g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, g.DefaultCertificate))
 }
 
+// writeGateway adds the manifests of a Gateway, and of its ListenerSets and ReferenceGrants, to the output.
 func (c *Conversion) writeGateway(g *Gateway) {
 	g.Spec.GatewayClassName = gatewayv1.ObjectName(c.options.GatewayClass)
 	add := func(kind, namespace, name string, spec any) *Manifest {
@@ -260,6 +270,7 @@ func (c *Conversion) writeGateway(g *Gateway) {
 		c.Manifests = append(c.Manifests, m)
 		return m
 	}
+	// The Gateway itself is the first of the manifests that are added below.
 	first := len(c.Manifests)
 	if g.Source == nil {
 		g.layout.Write(g.Spec, func(kind, namespace, name string, spec any) { add(kind, namespace, name, spec) })
@@ -277,12 +288,14 @@ func (c *Conversion) writeGateway(g *Gateway) {
 	c.withholdAddresses(m)
 	c.assignAddresses(m, g)
 	m.Routes = sourcesOf(g.routes)
+	// Copy the ListenerSets, and point them to the Gateway's copy.
 	for _, set := range g.sets {
 		spec := ToMap(set.Key("spec").value)
 		spec["listeners"] = g.listeners[set]
 		spec["parentRef"] = Map{"namespace": g.Namespace, "name": g.Name}
 		c.inheritMetadata(add(set.Kind, set.Namespace, c.renamed[set], spec), set)
 	}
+	// Record the first reason, if any, why the Gateway or one of its ListenerSets cannot share the addresses of the edge hosts.
 	for _, part := range c.Manifests[first:] {
 		m.OwnAddress = cmp.Or(m.OwnAddress, c.whyOwnAddress(part))
 	}
@@ -310,7 +323,7 @@ func (c *Conversion) withholdAddresses(m *Manifest) {
 	infrastructure, _ := spec["infrastructure"].(Map)
 	annotations, _ := infrastructure["annotations"].(Map)
 	labels, _ := infrastructure["labels"].(Map)
-	delete(infrastructure, "parametersRef")
+	delete(infrastructure, "parametersRef") // It refers to settings of the old gateway.
 	requestsAddress := spec["addresses"] != nil
 	for _, names := range [][]string{
 		slices.Collect(maps.Keys(annotations)), slices.Collect(maps.Keys(labels)), slices.Collect(maps.Keys(m.Annotations)),
@@ -318,12 +331,14 @@ func (c *Conversion) withholdAddresses(m *Manifest) {
 		requestsAddress = requestsAddress || slices.ContainsFunc(names, AsksForAddress)
 	}
 	c.HasAddresses = c.HasAddresses || requestsAddress
-	if m.addressed = requestsAddress && c.options.TakeOver; !c.options.TakeOver {
+	m.addressed = requestsAddress && c.options.TakeOver
+	if !c.options.TakeOver {
 		delete(spec, "addresses")
 		maps.DeleteFunc(m.Annotations, func(name, _ string) bool { return AsksForAddress(name) })
 		maps.DeleteFunc(annotations, func(name string, _ any) bool { return AsksForAddress(name) || strings.HasPrefix(name, "external-dns") })
 		maps.DeleteFunc(labels, func(name string, _ any) bool { return AsksForAddress(name) })
 	}
+	// Remove the sections that are now empty.
 	maps.DeleteFunc(infrastructure, func(_ string, part any) bool { return report.Compact(part) == "{}" })
 	if len(infrastructure) == 0 {
 		delete(spec, "infrastructure")

@@ -30,7 +30,7 @@ type Adoption struct {
 	Classes  []config.IngressClass
 	Gateways []config.Gateway
 	Policies []config.DefaultPolicy
-	// Kept are the Ingresses, routes, Gateways and ListenerSets that headgate serves as they are.
+	// Objects are the Ingresses, routes, Gateways and ListenerSets that headgate serves as they are.
 	Kept []*Object
 }
 
@@ -68,6 +68,7 @@ func (c *Conversion) dropUnusedGateways() {
 			needed = append(needed, r.Gateways...)
 		}
 	}
+	// A copied Gateway is unused if its original is adopted. A generated Gateway, which has no Source, is unused if no route needs it.
 	unused := func(g *Gateway) bool {
 		return c.Adoption.Keeps(g.Source) || g.Source == nil && !slices.Contains(needed, g)
 	}
@@ -82,6 +83,8 @@ func (c *Conversion) dropUnusedGateways() {
 
 // isPortRedirect reports whether a route stands for a setting of the installation, such as the redirect of port 80 to HTTPS.
 func (c *Conversion) isPortRedirect(r *Route) bool {
+	// Such a route comes from an object that does not count as a route in the report (Uncounted) and is none of the product's custom
+	// resources, such as a Deployment. It also asks for generated listeners (On).
 	return c.Uncounted[r.Source] && c.kindOf(r.Source) == nil && len(r.On) > 0
 }
 
@@ -106,12 +109,14 @@ func reportCopied(o *Object, why string) {
 // needsSeparateAddress reports whether an output Gateway needs its own address. That is the case if the shared addresses serve an
 // adopted class or Gateway that used to have a different address from it.
 func (r *run) needsSeparateAddress(gateway *Manifest) bool {
+	// If an adopted class is served on the shared addresses, only the Gateway with the copies of that class may use them too.
 	if sharing := r.sharesAddresses; sharing != nil {
 		return sharing.Namespace != gateway.Namespace || sharing.Name != gateway.Name
 	}
-	if r.Adoption == nil {
+	if r.Adoption == nil { // This is not an in-place migration.
 		return false
 	}
-	// The copies of a class with its own address, which may be a private one, must not appear on the shared addresses either.
+	// The Gateway is kept apart if a Gateway is adopted, or if a class is adopted and the input has several installations. The same goes
+	// if a class has its own address: that address may be private, so the copies of the class must not appear on the shared ones.
 	return len(r.Adoption.Gateways)+len(r.options.InPlace.ClassAddresses) > 0 || len(r.Adoption.Classes) > 0 && len(r.Installations) > 1
 }

@@ -43,9 +43,11 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 }
 
 // adoptGateways serves a Gateway in place only if all its routes can stay too. A copied route would lose against its older original.
+// originals is the result of describeGatewayAPI from before the conversion.
 func (c *Conversion) adoptGateways(originals map[any]string) {
 	converted := c.describeGatewayAPI()
 	changed := func(part any) bool { return originals[part] != converted[part] }
+	// A generated Gateway has no Source, and so no original to adopt.
 	candidates := slices.DeleteFunc(c.Gateways(), func(g *Gateway) bool { return g.Source == nil })
 	copied := map[*Gateway]string{}
 	for _, g := range candidates {
@@ -88,9 +90,12 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 	if changed(g) {
 		return "headgate needs other listeners or TLS settings than it has"
 	}
+	// g.checks is the gateway-wide access control, and a check is complete if it covers all hosts. None of that matters for a Closed
+	// Gateway, which rejects all requests anyway.
 	if !g.Closed && slices.ContainsFunc(g.checks, func(k gatewayCheck) bool { return !k.complete }) {
 		return "some hosts must be exempt from a gateway-wide check, and would stay exempt whatever happens to their routes and policies"
 	}
+	// The daemon blocks a Gateway that has an access policy of the old gateway, unless an EdgePolicy was made from that policy.
 	for _, f := range c.foreignPolicies(g.Source) {
 		if f.Effect == foreign.FailsClosed && !g.Closed && !slices.Contains(foreignSources(g.Policies), f.Object) {
 			return fmt.Sprintf("no policy for the whole Gateway replaces %s", f.Object)
@@ -110,6 +115,7 @@ func (c *Conversion) whyGatewayIsCopied(g *Gateway, changed func(any) bool) stri
 	return ""
 }
 
+// whyRouteIsCopied explains why attaching policies cannot protect the unchanged route, or returns "" if it can.
 func (c *Conversion) whyRouteIsCopied(r *Route) string {
 	for _, rule := range r.Rules {
 		if !r.IsHTTP() && rule.closed {
@@ -129,6 +135,7 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 	return ""
 }
 
+// hasUniformChecks reports whether all rules of the route have the same access control.
 func (r *Route) hasUniformChecks() bool {
 	return !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return r.checksOf(rule) != r.checksOf(r.Rules[0]) })
 }
@@ -139,6 +146,8 @@ func (c *Conversion) policiesFollowFilters(r *Route, rule *Rule) bool {
 	return c.matchesFilterPolicies(attachment{policies: r.policiesOf(rule), closed: rule.closed, findings: filtersOf(r, rule)})
 }
 
+// filtersOf describes the product-specific ExtensionRef filters of a rule as the daemon does. A foreign.Finding is a setting of
+// another product that the daemon finds on an object.
 func filtersOf(r *Route, rule *Rule) (findings []foreign.Finding) {
 	for _, e := range rule.Extensions {
 		object := claim.Key{Kind: e.Kind, Key: snapshot.Key{Namespace: r.Source.Namespace, Name: e.Name}}
@@ -161,8 +170,10 @@ func (c *Conversion) foreignPolicies(target *Object) (findings []foreign.Finding
 	return findings
 }
 
+// adoptGateway adds a Gateway and its routes to headgate.yaml, together with the policies that they need.
 func (c *Conversion) keepGateway(g *Gateway) {
 	name := g.Source.Namespace + "/" + g.Source.Name
+	// Exclusive reserves the addresses for this Gateway. Shadow leaves writing its status to the old controller until --take-over.
 	entry := config.Gateway{Name: name, Addresses: g.addresses, Exclusive: true, Shadow: !c.options.TakeOver}
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
 	c.Adoption.Kept = slices.Concat(c.Adoption.Kept, []*Object{g.Source}, g.sets)
@@ -192,17 +203,20 @@ func (c *Conversion) assignAddresses(m *Manifest, g *Gateway) {
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
 }
 
+// adoptRoute serves a route in place, and attaches its policies through headgate.yaml.
 func (c *Conversion) keepRoute(r *Route) {
 	c.Adoption.Kept = append(c.Adoption.Kept, r.Source)
 	if !r.IsHTTP() {
 		return
 	}
 	findings := append(c.foreignAnnotations(r.Source), c.foreignPolicies(r.Source)...)
+	// If all rules have the same policies and none has a product-specific filter, one attachment for the whole route is enough.
 	if r.hasUniformChecks() && !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return len(rule.Extensions) > 0 }) {
 		c.attachTo(r.Source, attachment{policies: r.policiesOf(r.Rules[0]), closed: r.Rules[0].closed, findings: findings})
 		return
 	}
-	// Policies that all rules have go onto the route, so that they also cover a rule that is added later.
+	// Policies that all rules have go onto the route, so that they also cover a rule that is added later. That is skipped if a rule gets
+	// its policies through its filters.
 	common := slices.DeleteFunc(r.policiesOf(r.Rules[0]), func(p *Policy) bool {
 		return slices.ContainsFunc(r.Rules, func(rule *Rule) bool {
 			return !slices.Contains(r.policiesOf(rule), p) || len(rule.Extensions) > 0 && c.policiesFollowFilters(r, rule)

@@ -25,13 +25,14 @@ type classPlan struct {
 	installation *Installation
 	// gateway is the generated Gateway that would serve the Ingresses if they were copied.
 	gateway   *Gateway
-	names     []string
-	addresses []netip.Addr
+	names     []string     // the names of the Ingress class; all but the first become aliases
+	addresses []netip.Addr // from --class-address; empty if the class uses the shared addresses
 	ingresses []*Object
-	// copied says why an Ingress cannot be served in place.
+	// copyReasons says why an Ingress cannot be served in place.
 	copied map[*Object]string
 }
 
+// adoptClasses adds the Ingress class of each installation to headgate.yaml, unless all its Ingresses must be copied.
 func (c *Conversion) adoptClasses() {
 	var plans []*classPlan
 	for _, installation := range c.installations {
@@ -71,6 +72,7 @@ func (p *classPlan) reportProtectedCatchAlls() {
 	}
 }
 
+// planClass collects the Ingresses, class names, addresses and main Gateway of an installation.
 func (c *Conversion) planClass(installation *Installation) *classPlan {
 	p := &classPlan{Conversion: c, installation: installation, names: slices.Clone(installation.Scope.Classes)}
 	for _, r := range c.routes {
@@ -83,12 +85,13 @@ func (c *Conversion) planClass(installation *Installation) *classPlan {
 		}
 	}
 	if len(p.names) == 0 {
-		p.names = []string{c.product.Command}
+		p.names = []string{c.product.Command} // Fall back to the product's name, such as "traefik".
 	}
 	for _, name := range p.names {
 		p.addresses = append(p.addresses, c.options.InPlace.ClassAddresses[name]...)
 	}
-	// Pick the main Gateway, which has the shortest label. Others exist, for example, for an internal load balancer.
+	// Pick the main Gateway: the generated one (no Source) with the shortest label that asks for no client certificates (no Spec.TLS).
+	// Others exist, for example, for an internal load balancer.
 	for _, g := range installation.Gateways {
 		if g.Source == nil && g.Spec.TLS == nil && (p.gateway == nil || len(g.label) < len(p.gateway.label)) {
 			p.gateway = g
@@ -114,10 +117,12 @@ func (p *classPlan) whyNotAdopted() string {
 		return p.installation.PrivateDefault
 	case p.gateway == nil:
 		return "all of them ask for client certificates"
+	// A Closed Gateway rejects all requests, so an unconverted check does no harm there.
 	case !p.gateway.Closed && slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool {
 		return k.Policy == nil || k.failedToConvert()
 	}):
 		return "no policy can express one of its gateway-wide checks, so a new or renamed Ingress would lack it"
+	// The class would get the shared addresses, although it is not the only gateway. Only a secondary Gateway has a label.
 	case len(p.addresses) == 0 && (p.gateway.label != "" || len(p.installations) > 1 || len(p.Products) > 1):
 		return fmt.Sprintf("the input has several gateways, and one address would publish the routes of a private one; "+
 			"give --class-address %s=ADDRESS", p.names[0])
@@ -196,6 +201,7 @@ func (p *classPlan) hostsOfCopies(copied map[*Object]string) map[string]*Object 
 	for _, r := range p.routes {
 		inPlace := slices.Contains(p.ingresses, r.Source) && copied[r.Source] == ""
 		switch {
+		// Ignore the routes that are not copied, that belong to another Gateway, or that do not match by hostname (TCP and UDP).
 		case inPlace, !slices.Contains(r.Gateways, p.gateway), !r.IsHTTP() && r.Kind != "TLSRoute":
 		case p.isPortRedirect(r):
 			redirects = append(redirects, r)
@@ -221,9 +227,11 @@ func (p *classPlan) whyCopied(o *Object) string {
 	if p.servesIngressNginx() && len(o.Annotations(annotations.DefaultPrefix+"/")) > 0 {
 		return "headgate would apply its annotations for ingress-nginx"
 	}
+	// lacking lists the objects that reach a backend without the check.
 	if slices.ContainsFunc(p.gateway.checks, func(k gatewayCheck) bool { return slices.Contains(k.lacking, o) }) {
 		return "it is exempt from a gateway-wide check, which its class applies to every Ingress"
 	}
+	// Policies attach to a whole Ingress, so all rules except HTTPS redirects must have the same ones.
 	var checks []string
 	for _, r := range p.routesOf(o) {
 		if why := p.whyListenerNeedsCopy(r); why != "" {
@@ -250,6 +258,8 @@ func (c *Conversion) servesIngressNginx() bool {
 	return slices.ContainsFunc(c.in.Objects("Ingress"), func(o *Object) bool { return c.owners[o] == nil && ClassOf(o) == "nginx" })
 }
 
+// whyListenerNeedsCopy explains why an Ingress cannot have the protocol, address, port or certificate of its converted route, or
+// returns "".
 func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 	if r.Kind != "" && r.Kind != "HTTPRoute" {
 		return "it needs a " + r.Kind
@@ -260,7 +270,7 @@ func (p *classPlan) whyListenerNeedsCopy(r *Route) string {
 			return "it needs another address than the rest of its class, for client certificates or for a separate load balancer"
 		case l.Port != 80 && !l.IsHTTPS(), l.Port != 443 && l.IsHTTPS():
 			return fmt.Sprintf("it is served on port %d, and an Ingress would be served on the ports 80 and 443", l.Port)
-		case l.Secret.Name == "", l.Secret == p.gateway.DefaultCertificate:
+		case l.Secret.Name == "", l.Secret == p.gateway.DefaultCertificate: // The listener needs no certificate of its own.
 		case slices.ContainsFunc(r.Hostnames, func(host string) bool { return !slices.Contains(p.secretsFor(host), l.Secret) }):
 			return fmt.Sprintf("it uses the certificate in Secret %s, which no Ingress names for its host", l.Secret)
 		}
@@ -283,6 +293,7 @@ func (p *classPlan) secretsFor(host string) (secrets []snapshot.Key) {
 	return secrets
 }
 
+// whyRuleNeedsCopy explains why a path of an Ingress cannot do what its converted rule does, or returns "".
 func (p *classPlan) whyRuleNeedsCopy(r *Route, rule *Rule) string {
 	switch {
 	case len(rule.Filters) > 0:
@@ -298,6 +309,7 @@ func (p *classPlan) whyRuleNeedsCopy(r *Route, rule *Rule) string {
 		}
 	}
 	key := serviceOf(r, &rule.BackendRefs[0].BackendObjectReference)
+	// p.Services has an entry if the migration must edit the Service.
 	if service := p.Find("Service", key.Namespace, key.Name); p.Services[key] != nil || service != nil && hasAccessControl(service) {
 		return fmt.Sprintf("Service %s needs another protocol or has settings for %s", key, p.product.Name)
 	}
@@ -306,6 +318,7 @@ func (p *classPlan) whyRuleNeedsCopy(r *Route, rule *Rule) string {
 
 // writeClass adds the class to the configuration, and attaches the policies of its Ingresses.
 func (p *classPlan) writeClass() {
+	// Shadow leaves writing the status of the Ingresses to the old controller until --take-over.
 	class := config.IngressClass{Name: p.names[0], Aliases: p.names[1:], Addresses: p.addresses, Shadow: !p.options.TakeOver}
 	for _, o := range p.ingresses {
 		if why := p.copied[o]; why != "" {
@@ -322,6 +335,7 @@ func (p *classPlan) writeClass() {
 		}
 	}
 	class.Policies = p.classEntries()
+	// Carry over the old gateway's default certificate. A class on the shared addresses uses the global setting for it.
 	if secret := p.gateway.DefaultCertificate; secret.Name != "" && secret != p.gateway.placeholderCertificate() {
 		if len(p.addresses) > 0 {
 			class.DefaultCertificate = secret.String()

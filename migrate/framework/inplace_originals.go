@@ -27,6 +27,7 @@ func (r *run) originals() *foreign.Originals {
 
 // annotateOriginals adds to a copied route the fingerprints of all objects that control access to it.
 func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
+	// Adoption is nil unless the migration is in place. The redirect of a whole port comes from a setting, and has no original route.
 	if c.Adoption == nil || c.isPortRedirect(r) {
 		return
 	}
@@ -34,6 +35,7 @@ func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
 	if c.originals().Fingerprints(objects) == "" {
 		r.Source.Get("metadata.name").Note("headgate does not read this object, so its copy will not notice if it changes or is deleted")
 	}
+	// Collect the input fields behind the route, its installation's defaults, and the policies of its rules and Gateways.
 	fields := slices.Clone(r.From)
 	if r.Installation != nil {
 		fields = append(fields, r.Installation.Defaults...)
@@ -56,6 +58,8 @@ func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
 // daemon would otherwise treat them as added after the migration, and block their hosts.
 func (c *Conversion) confirmUncopied() {
 	for _, o := range c.Objects(snapshot.KindIngressRoute) {
+		// kindOf is nil if the object belongs to another product. An entry that replaces an object but names no policy only marks that
+		// object as reviewed.
 		if c.kindOf(o) != nil && len(c.routesOf(o)) == 0 {
 			c.addEntry(config.DefaultPolicy{Replaces: []config.Replaced{c.withFingerprint(o, claim.Replaced{Object: keyOf(o)})}})
 		}

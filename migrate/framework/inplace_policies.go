@@ -44,6 +44,7 @@ func (r *run) mapper() foreign.Mapper {
 func (c *Conversion) matchesFilterPolicies(a attachment) bool {
 	var expected []*Policy
 	for _, f := range a.findings {
+		// RequiredMappings lists the foreign objects behind a finding, such as the Middlewares that an annotation names.
 		for _, needed := range c.mapper().RequiredMappings(&f) {
 			policies, known := c.equivalents[needed.Object]
 			if !known {
@@ -71,24 +72,28 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 	}
 	a.findings = slices.DeleteFunc(slices.Clone(a.findings), choosesEntryPoint)
 	switch {
-	case a.closed: // its foreign objects stay unmapped
+	case a.closed:
+		// Attach ClosedPolicy, which makes the object reject all requests. The unconverted foreign objects stay unmapped.
 		c.addEntry(config.DefaultPolicy{Use: o.Namespace + "/" + ClosedPolicy, Targets: target(a.section)})
 		for _, p := range a.policies {
 			c.addEntry(c.entryFor(p, o, target(a.section)))
 		}
 	case c.matchesFilterPolicies(a):
+		// Each filter has fixed equivalents, so one mapping serves all objects that reference it.
 		for _, f := range a.findings {
 			for _, needed := range c.mapper().RequiredMappings(&f) {
 				c.mapEverywhere(o, needed.Object)
 			}
 		}
 	default:
+		// Attach each policy to this object alone.
 		var mapped []config.Replaced
 		for _, p := range a.policies {
 			entry := c.entryFor(p, o, target(a.section))
 			mapped = append(mapped, entry.Replaces...)
 			c.addEntry(entry)
 		}
+		// The remaining foreign objects needed no policy. An entry without Use marks them as reviewed, so that they block nothing.
 		for _, f := range a.findings {
 			for _, needed := range c.mapper().RequiredMappings(&f) {
 				if replaced := c.withFingerprint(o, needed); !slices.Contains(mapped, replaced) {
@@ -99,10 +104,11 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 	}
 }
 
-// mapEverywhere maps a filter without targets, so that its policies apply wherever it is referenced. user is an object that references it.
+// mapEverywhere maps a filter without targets, so that its policies apply wherever it is referenced. referrer is an object that
+// references it.
 func (c *Conversion) mapEverywhere(user *Object, filter claim.Key) {
 	replaces := []config.Replaced{c.withFingerprint(user, claim.Replaced{Object: filter})}
-	if len(c.equivalents[filter]) == 0 {
+	if len(c.equivalents[filter]) == 0 { // The filter needs no policy, so only mark it as reviewed.
 		c.addEntry(config.DefaultPolicy{Replaces: replaces})
 	}
 	for _, p := range c.equivalents[filter] {
@@ -129,11 +135,13 @@ func (p *classPlan) classEntries() (entries []config.DefaultPolicy) {
 		entries = append(entries, config.DefaultPolicy{Use: p.gateway.Namespace + "/" + ClosedPolicy})
 	}
 	for _, policy := range p.classPolicies() {
+		// One entry covers the class, but the policy must be available in the namespace of each Ingress.
 		entries = append(entries, p.entryFor(policy, p.ingresses[0], nil))
 		for _, o := range p.ingresses[1:] {
 			p.usePolicyFor(policy, o)
 		}
 	}
+	// Record the fingerprints of default settings, such as Traefik's default TLSOption, so that the daemon notices if they change.
 	for _, object := range readableObjects(p.installation.Defaults) {
 		replaced := p.withFingerprint(p.ingresses[0], claim.Replaced{Object: object})
 		entries = append(entries, config.DefaultPolicy{Replaces: []config.Replaced{replaced}})
@@ -153,7 +161,7 @@ func (c *Conversion) entryFor(p *Policy, user *Object, targets []string) config.
 // usePolicyFor adds a policy to the output, makes it available to the given object, and returns its "namespace/name".
 func (c *Conversion) usePolicyFor(p *Policy, user *Object) string {
 	var dependents []*Object
-	if c.Verdicts[user] != nil {
+	if c.Verdicts[user] != nil { // Only objects that the report lists as routes have a verdict.
 		dependents = append(dependents, user)
 	}
 	c.usePolicy(p, user.Namespace, dependents)

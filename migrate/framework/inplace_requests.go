@@ -67,6 +67,7 @@ func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 			result.conflict = fmt.Sprintf("its path %s may be a pattern", own.path)
 			return result
 		}
+		// neighbors are the paths that all Ingresses of the class have on this host.
 		var neighbors []ingressPath
 		for _, other := range p.ingresses {
 			neighbors = append(neighbors, slices.DeleteFunc(pathsOf(other), func(path ingressPath) bool { return path.host != own.host })...)
@@ -76,12 +77,13 @@ func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 			inHeadgate := chooseIngressPath(neighbors, path)
 			plain := p.chooseRule(gatewayv1.HTTPProtocolType, own.host, path)
 			secure := p.chooseRule(gatewayv1.HTTPSProtocolType, own.host, path)
+			// Add a note if no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route.
 			other := cmp.Or(secure.route, plain.route)
 			if inHeadgate.ingress == nil && other != nil && !p.isPortRedirect(other) && other.Source != o {
 				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", other.Source)] = true
 			}
 			if inHeadgate.ingress != o && !plain.comesFrom(o) && !secure.comesFrom(o) {
-				continue
+				continue // The request concerns only other objects.
 			}
 			p.compareSchemes(&result, sample{own.host, path, inHeadgate, redirects}, plain, secure)
 			if result.conflict != "" {
@@ -95,15 +97,15 @@ func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 // sample is a request, and what headgate does with it if the Ingresses are served in place.
 type sample struct {
 	host, path string
-	inHeadgate ingressPath
-	redirected bool
+	inHeadgate ingressPath // the path that matches; the zero value means 404
+	redirected bool        // whether headgate redirects the HTTP request to HTTPS
 }
 
 // compareSchemes compares a sample with the old gateway's rules for HTTP (plain) and for HTTPS (secure).
 func (p *classPlan) compareSchemes(result *comparison, s sample, plain, secure matchedRule) {
 	servedPlain := plain.rule != nil && !redirectsToHTTPS(plain.rule)
 	switch {
-	case s.inHeadgate.ingress == nil:
+	case s.inHeadgate.ingress == nil: // headgate returns 404, which compareBackends handles.
 	case servedPlain && s.redirected:
 		result.conflict = "it is served over HTTP, and headgate would redirect that to HTTPS, as for the other Ingresses"
 		return
@@ -125,14 +127,15 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, plain, secure m
 	}
 }
 
+// compareBackends compares the backend and the policies that a sample gets in headgate with those of the old gateway's rule (before).
 func (p *classPlan) compareBackends(result *comparison, s sample, before matchedRule) {
 	request := cmp.Or(s.host, "HOST") + s.path
 	sameChecks := before.rule != nil && s.inHeadgate.ingress != nil &&
 		before.route.checksOf(before.rule) == p.checksOfIngress(s.inHeadgate.ingress)
 	switch {
-	case before.rule == nil && s.inHeadgate.ingress == nil:
-	case sameChecks && before.leadsTo(s.inHeadgate):
-	case before.rule == nil && strings.TrimSuffix(s.inHeadgate.path, "/") == s.path:
+	case before.rule == nil && s.inHeadgate.ingress == nil: // Both return 404.
+	case sameChecks && before.leadsTo(s.inHeadgate): // Nothing changes.
+	case before.rule == nil && strings.TrimSuffix(s.inHeadgate.path, "/") == s.path: // such as /app for the prefix /app/
 		result.notes[fmt.Sprintf("%s is served, too, because an Ingress ignores the slash at the end of a prefix", request)] = true
 	case before.rule == nil:
 		result.conflict = fmt.Sprintf("headgate would serve %s, which gets 404 today", request)
@@ -201,6 +204,7 @@ func (p *classPlan) chooseRule(protocol gatewayv1.ProtocolType, host, path strin
 	var bestRank []int
 	for _, r := range p.gateway.routes {
 		hostRank, serves := rankHost(r.Hostnames, host)
+		// r.On lists the listeners of the route. Only the ports 80 and 443 count, because Ingresses are served there.
 		if !serves || !slices.ContainsFunc(r.On, func(l Listener) bool { return l.Protocol == protocol && (l.Port == 80 || l.Port == 443) }) {
 			continue
 		}
@@ -222,6 +226,8 @@ func (p *classPlan) chooseRule(protocol gatewayv1.ProtocolType, host, path strin
 	return best
 }
 
+// rankHost reports whether a route with these hostnames serves a host. A longer matching name has a higher rank. A route without
+// hostnames serves every host, with rank 0.
 func rankHost(hostnames []string, host string) (rank int, serves bool) {
 	for _, name := range hostnames {
 		if suffix, isWildcard := strings.CutPrefix(name, "*"); name == host || isWildcard && strings.HasSuffix(host, suffix) {
@@ -231,6 +237,7 @@ func rankHost(hostnames []string, host string) (rank int, serves bool) {
 	return rank, rank > 0 || len(hostnames) == 0
 }
 
+// rankMatch reports whether a plain GET request matches. The rank is 2 for an exact path, 1 for a regex and 0 for a prefix.
 func rankMatch(m gatewayv1.HTTPRouteMatch, path string) (rank int, matched bool) {
 	if m.Method != nil && *m.Method != gatewayv1.HTTPMethodGet || len(m.Headers)+len(m.QueryParams) > 0 {
 		return 0, false
@@ -251,6 +258,7 @@ func (c matchedRule) comesFrom(source *Object) bool {
 	return c.route != nil && c.route.Source == source
 }
 
+// leadsTo reports whether the rule's only backend is the Service of the Ingress path.
 func (c matchedRule) leadsTo(path ingressPath) bool {
 	if len(c.rule.BackendRefs) != 1 {
 		return false
@@ -273,7 +281,8 @@ func redirectsToHTTPS(rule *Rule) bool {
 	return to.Scheme != nil && *to.Scheme == "https" && to.Hostname == nil && to.Path == nil && (to.Port == nil || *to.Port == 443)
 }
 
-// checksOf returns a text that is equal for two rules if they have the same policies.
+// policySignature returns a text that is equal for two rules if they have the same policies, compared by pointer, and if either both
+// or neither of them reject all requests (closed).
 func (r *Route) checksOf(rule *Rule) string {
 	text := fmt.Sprint(rule.closed)
 	for _, p := range r.policiesOf(rule) {
@@ -284,7 +293,7 @@ func (r *Route) checksOf(rule *Rule) string {
 
 func (r *Route) policiesOf(rule *Rule) []*Policy { return slices.Concat(r.Policies, rule.Policies) }
 
-// checksOfIngress returns the result of checksOf for the first rule of an Ingress that is not an HTTPS redirect.
+// ingressPolicySignature returns the policySignature of the first rule of an Ingress that is not an HTTPS redirect.
 func (p *classPlan) checksOfIngress(o *Object) string {
 	for _, r := range p.routesOf(o) {
 		for _, rule := range r.Rules {

@@ -27,14 +27,14 @@ type Object struct {
 	Origin  string
 	Labels  map[string]string
 	Created time.Time
-	// Doubt explains why the cluster's version of the object may differ from this one. It is used for general kinds, such as ConfigMap,
-	// and is reported only if a converter reads the object.
+	// UnreliableReason explains why the cluster's version of the object may differ from this one. It is used for general kinds, such as
+	// ConfigMap, and is reported only if a converter reads the object.
 	Doubt string
 
-	// used holds the paths of the converted fields, and entered the paths of their parents.
+	// used holds the paths of the converted fields, and entered the paths of their parents. "" is the path of the whole object.
 	used, entered map[string]bool
-	findings      []*finding
-	accepted      report.Accepted
+	findings      []*finding      // messages about its fields, for the migration report
+	accepted      report.Accepted // the findings that the user has accepted with --accept
 }
 
 // String returns "Kind namespace/name".
@@ -101,13 +101,13 @@ type Input struct {
 	// Versions has the apiVersion that the cluster serves for each kind of Gateway API. Add fills in those that it sees.
 	Versions map[string]string
 
-	kinds   []Kind
+	kinds   []Kind // the kinds that Add stores
 	objects map[objectID]*Object
 	sorted  map[string][]*Object // by kind; filled on demand
 	secrets map[snapshot.Key]*Object
 	// secretLines holds the lines of Secrets that a converter has read. They are redacted in the output, unless they are in disclosed.
 	secretLines, disclosed map[string]bool
-	accepted               report.Accepted
+	accepted               report.Accepted // the findings that the user has accepted with --accept
 }
 
 // NewInput returns an empty Input that accepts Secrets and the kinds that the products need.
@@ -130,7 +130,7 @@ func (in *Input) Add(o *Object) {
 		return
 	}
 	if key := (snapshot.Key{Namespace: o.Namespace, Name: o.Name}); o.Kind == "Secret" && o.Group == "" {
-		if in.secrets[key] == nil && !o.Key("sops").Exists() { // SOPS has encrypted the values
+		if in.secrets[key] == nil && !o.Key("sops").Exists() { // Skip a Secret whose values SOPS has encrypted.
 			in.secrets[key] = o
 		}
 		return
@@ -139,7 +139,7 @@ func (in *Input) Add(o *Object) {
 	if at < 0 {
 		return
 	}
-	if in.kinds[at].Cluster {
+	if in.kinds[at].Cluster { // The kind is cluster-scoped.
 		o.Namespace = ""
 	}
 	if o.Group == snapshot.GatewayGroup {
@@ -158,23 +158,27 @@ func (in *Input) Add(o *Object) {
 // reportDuplicate reports a second, different version of an object. If the ignored version might restrict access, routes fail closed.
 func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
-	at := Field{object: o, path: "metadata.name"}
+	at := Field{object: o, path: "metadata.name"} // A finding at this path applies to the whole object.
 	annotationsOf := func(x *Object) string { return report.Compact(x.Get("metadata.annotations").value) }
 	_, policy := snapshot.ForeignKind(o.APIVersion, o.Kind)
 	differs := func(name string) bool {
 		return productOf(name) != nil && o.Annotation(name).peekText() != other.Annotation(name).peekText()
 	}
+	// at.Close makes the affected routes reject all requests, whereas at.Differs only adds a warning.
 	switch {
 	case o.Kind == "Service" && slices.ContainsFunc(append(o.Annotations(""), other.Annotations("")...), differs):
+		// The versions differ in an annotation of a gateway product, which may restrict access.
 		at.Close(message, other.Origin)
 	case netpol.Reads(o.Group, o.Kind),
 		slices.Contains([]string{"Namespace", "ConfigMap", "Certificate", "Application", "HelmRelease", "OCIRepository"}, o.Kind):
+		// Most objects of these kinds have nothing to do with the gateway, so report the duplicate only if it is read.
 		o.Doubt = fmt.Sprintf(message, other.Origin)
 	case o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind), slices.Contains(kind.Tunes, "spec"):
+		// Only warn about Gateway API kinds other than routes, and about kinds whose whole spec never restricts access.
 		at.Differs(message, other.Origin)
 	case policy, annotationsOf(o) != annotationsOf(other), o.Kind != "Ingress":
 		at.Close(message, other.Origin)
-	default:
+	default: // two versions of an Ingress with the same annotations
 		at.Differs(message, other.Origin)
 	}
 }
@@ -204,7 +208,8 @@ func (in *Input) all() []*Object { return slices.SortedFunc(maps.Values(in.objec
 // Secret returns a Secret, or nil. With a cluster, it fetches each Secret on first use.
 func (in *Input) Secret(key snapshot.Key) *Object {
 	if _, asked := in.secrets[key]; !asked && in.FetchSecret != nil {
-		if in.secrets[key] = nil; key.Name != "" {
+		in.secrets[key] = nil // Cache a miss too, so that the cluster is asked only once.
+		if key.Name != "" {
 			if manifest := in.FetchSecret(key); manifest != nil {
 				in.secrets[key] = NewObject("", manifest, key.Namespace)
 			}

@@ -73,8 +73,8 @@ func (c *Conversion) AddInstallation(installation *Installation) *Installation {
 	if installation.Name == "" && installation.From.object != nil {
 		installation.Name = installation.From.object.Name
 	}
-	c.installations = append(c.installations, installation)
-	c.Installations = append(c.Installations, installation)
+	c.installations = append(c.installations, installation) // those of this product
+	c.Installations = append(c.Installations, installation) // those of all products, for the report
 	return installation
 }
 
@@ -110,6 +110,7 @@ func (c *Conversion) SeparateGateway(o *Object, class, label string) string {
 	if installation == nil {
 		return label
 	}
+	// Find the installation's position among those that serve its first class.
 	position := slices.Index(c.installationsOf(cmp.Or(installation.Scope.Classes...)), installation)
 	if position <= 0 {
 		return label
@@ -128,7 +129,7 @@ func (c *Conversion) Assign(classOf func(*Route) string) {
 
 // LeaveUnwatched removes the routes of an object that no installation in the input serves. Converting it would publish it.
 func (c *Conversion) LeaveUnwatched(o *Object) {
-	o.Use()
+	o.Use() // Mark all fields as read, so that the report does not list each of them.
 	o.Get("metadata.name").Differs("no installation of %s in the input watches its namespace, labels and kind, "+
 		"so it is not converted; if another installation serves it, add that one to the input", c.product.Name)
 	for _, r := range c.routes {
@@ -157,13 +158,14 @@ func (c *Conversion) completeInstallations() {
 		}
 	}
 	for _, installation := range c.installations {
+		// Forget the Gateways that were dropped from the output.
 		installation.Gateways = slices.DeleteFunc(installation.Gateways, func(g *Gateway) bool { return !slices.Contains(c.gateways, g) })
 		for proxy, exposure := range c.exposures {
 			// Kong and Contour run proxies and controllers as separate workloads, and the input does not show which belong together. So a proxy
 			// that is not an installation itself counts for all of them.
 			ofAnother := slices.ContainsFunc(c.installations, func(other *Installation) bool { return other.From.object == proxy })
 			if installation.From.object == proxy || !ofAnother {
-				installation.Exposure = max(installation.Exposure, exposure)
+				installation.Exposure = max(installation.Exposure, exposure) // The higher value is the more private one.
 			}
 		}
 	}
