@@ -52,8 +52,7 @@ func OfPolicy(p *snapshot.ForeignPolicy, on claim.Key, section string) Finding {
 	f.Object = claim.Key{Kind: p.Kind, Key: p.Key}
 	if !p.Restricts {
 		f.Effect = Harmless
-		// The user has put the annotation that accepts the risk on the policy.
-	} else if p.Ignored {
+	} else if p.Ignored { // The policy has the annotation that accepts the risk.
 		f.Effect = RiskAccepted
 	}
 	return f

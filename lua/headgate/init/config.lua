@@ -23,7 +23,7 @@ local _M = {
     loose_paths = false, -- whether access checks also cover paths that differ in case or a trailing slash
     http3 = false, -- whether there are QUIC listeners
     -- These switches enable rules that apply to all hostnames (route/global_rules.lua).
-    request_rules = false, -- whether there are global rules for requests
+    request_rules = false, -- whether there are rules such as blocked client IPs
     odd_headers = false, -- whether nginx accepts header names such as X_User
     route_variables = false, -- whether the $headgate_route_* variables must be set
     max_header_bytes = 8192, -- the longest header line of a request: http.largeHeaderBufferSize
@@ -33,7 +33,8 @@ local _M = {
     trusted_proxies = {}, -- the CIDRs of the trusted proxies
     trusts = false, -- whether any proxy in front of headgate is trusted
     trusts_headers = false, -- whether trusted proxies may send the forwarding headers
-    body_space = nil, body_folder = nil, body_most = nil, -- disk limits and folder for buffered bodies (bodies.lua)
+    body_space = nil, body_folder = nil, -- the disk space and the folder for buffered bodies (bodies.lua)
+    body_most = nil, -- the default limit for one buffered body, in bytes; 0 means no limit
     countries = nil, -- the path of the IP-to-country database
     cache_space = nil, cache_folder = nil, -- the response cache; the folder is set only if a route uses it
     error_queue = nil, -- the file in which nginx queues its error messages (error_log.lua)
