@@ -155,14 +155,16 @@ func (r *Reader) Get(ctx context.Context, k framework.Kind, key snapshot.Key, ad
 // continueWithout reports whether the migration can continue although a kind is unreadable. If so, it calls onUnreadable.
 // k.IfUnreadable describes the consequence for the user. If it is empty, a forbidden read is fatal.
 func (r *Reader) continueWithout(k framework.Kind, err error) bool {
+	// The level Different tells the user that behaviour may change after the migration.
 	finding := report.Finding{Level: report.Different, Subject: subjectOfKind(k)}
 	switch {
 	case apierrors.IsForbidden(err) && k.IfUnreadable != "":
 		finding.Message = "not judged: the kubeconfig may not read them, so " + k.IfUnreadable + "; use one that may"
-	case k.OnlyForNetworkPolicies:
+	case k.OnlyForNetworkPolicies: // the generated files do not depend on this kind, so any error is tolerable
 		finding.Message = fmt.Sprintf("not judged: listing them has failed (%v), so %s; try again once 'kubectl get -A %s' works",
 			err, k.IfUnreadable, finding.Subject)
-		finding.Cause = report.CauseID(finding.Subject, k.IfUnreadable) // the text of the error may change between runs
+		// Cause identifies the finding across runs, so it leaves out the text of the error, which may change.
+		finding.Cause = report.CauseID(finding.Subject, k.IfUnreadable)
 	default:
 		return false
 	}

@@ -15,8 +15,8 @@ import (
 // authorization. Reading a framework.Field marks it as converted. Field.Note and Field.Differs add a line to the migration report.
 // Field.Close makes the rules that depend on the field (Rule.From) fail closed, and so does an access setting that is never read.
 //
-// convertAccessControl adds all checks to a rule. A route's settings override those of its virtual host, so each rule gets its own
-// policies.
+// convertAccessControl adds all checks to a rule. h.root is the root HTTPProxy, and r.field is the route's entry in spec.routes. A
+// route's settings override those of its virtual host, so each rule gets its own policies.
 func (h *host) convertAccessControl(rule *framework.Rule, r *route) {
 	h.convertIPFilters(rule, r.field)
 	h.convertRateLimit(rule, r.field)
@@ -42,17 +42,22 @@ func (h *host) noteOverridden() {
 	}
 }
 
-// addSourceField records that a rule depends on a field.
+// addSourceField records that a rule depends on a field. For a field of the root HTTPProxy, it also tells noteOverridden that the
+// field is in use.
 func (h *host) addSourceField(rule *framework.Rule, field framework.Field) {
-	if rule.From = append(rule.From, field); field.Object() == h.root {
+	rule.From = append(rule.From, field)
+	if field.Object() == h.root {
 		h.used[field.Path()] = true
 	}
 }
 
+// convertIPFilters turns a route's IP lists into the `clients` block of an EdgePolicy. A route without lists inherits those of the
+// virtual host.
 func (h *host) convertIPFilters(rule *framework.Rule, holder framework.Field) {
 	if len(holder.Get("ipAllowPolicy").Items())+len(holder.Get("ipDenyPolicy").Items()) == 0 {
 		holder = h.spec
 	}
+	// Each pair is the name of a list in Contour and in an EdgePolicy.
 	for _, pair := range [][2]string{{"ipAllowPolicy", "allow"}, {"ipDenyPolicy", "deny"}} {
 		field := holder.Get(pair[0])
 		var networks []string
@@ -68,6 +73,7 @@ func (h *host) convertIPFilters(rule *framework.Rule, holder framework.Field) {
 	}
 }
 
+// convertRateLimit converts the local rate limit of the route, or else that of the virtual host. Global limits are only reported.
 func (h *host) convertRateLimit(rule *framework.Rule, route framework.Field) {
 	local := route.Get("rateLimitPolicy.local")
 	hostPolicy := h.spec.Get("rateLimitPolicy")
@@ -93,6 +99,7 @@ func (h *host) convertJWT(rule *framework.Rule, policy framework.Field) {
 	if policy.Get("disabled").Bool() && required == "" {
 		return
 	}
+	// Find the provider that the route requires, or the default provider if it names none.
 	at := slices.IndexFunc(providers, func(p framework.Field) bool {
 		name := p.Get("name").Text()
 		isDefault := p.Get("default").Bool()
@@ -107,7 +114,7 @@ func (h *host) convertJWT(rule *framework.Rule, policy framework.Field) {
 	provider := providers[at]
 	h.addSourceField(rule, provider)
 	if !provider.Get("forwardJWT").Bool() {
-		framework.SetHeader(rule.RequestHeaders(), "Authorization", "")
+		framework.SetHeader(rule.RequestHeaders(), "Authorization", "") // the empty value removes the header
 	}
 	name := h.root.Name + "-" + strings.ToLower(provider.Get("name").Text())
 	if jwt := h.readProvider(provider, name); jwt != nil {
@@ -130,6 +137,7 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 		jwt["audiences"], jwt["optionalClaims"] = audiences, []string{"exp", "sub"}
 	}
 	if local := provider.Get("localJWKS"); local.Exists() {
+		// Request a new Secret with a copy of the keys, in the entry keys.json.
 		keys := framework.Value{Namespace: h.root.Namespace, Secret: local.Get("secretName").Text(), Key: local.Get("key").Text()}
 		jwt["secret"] = h.Secret(local, h.root.Namespace, name, map[string][]framework.Value{"keys.json": {keys}})
 		return jwt
@@ -153,6 +161,7 @@ func (h *host) convertAuthorization(rule *framework.Rule, hostPolicy, routePolic
 	if hostPolicy.Get("extensionRef.name").Text() != "" {
 		server = hostPolicy
 	}
+	// The most specific level decides whether authorization is disabled: the route, then the virtual host, then the global settings.
 	disabled := h.authorization.Get("authPolicy.disabled").Bool()
 	if hostPolicy.Exists() { // an authorization section enables the global server even without an authPolicy
 		disabled = hostPolicy.Get("authPolicy.disabled").Bool()
@@ -161,7 +170,7 @@ func (h *host) convertAuthorization(rule *framework.Rule, hostPolicy, routePolic
 		disabled = routePolicy.Get("disabled").Bool()
 	}
 	if disabled || !server.Exists() {
-		routePolicy.Use()
+		routePolicy.Use() // marks it as converted, because it has no further effect
 		return
 	}
 	h.addSourceField(rule, hostPolicy)
@@ -185,10 +194,12 @@ func (c *converter) addGlobalAuth(rule *framework.Rule) {
 const noContext = "ExternalAuth sends no context, and the server may decide by it; " +
 	"have the server decide by host and path, and remove the field"
 
+// addExternalAuth adds an ExternalAuth filter to a rule. server is a virtual host's `authorization` section, or globalExtAuth.
 func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field) {
 	rule.From = append(rule.From, server)
+	// Find the ExtensionService. An HTTPProxy names it in extensionRef, and contour.yaml in extensionService.
 	ref := server.Get("extensionRef")
-	ref.Get("apiVersion").AcceptText()
+	ref.Get("apiVersion").AcceptText() // marks it as converted; the value does not matter
 	key := parseKey(cmp.Or(ref.Get("namespace").Text(), server.Object().Namespace),
 		cmp.Or(ref.Get("name").Text(), server.Get("extensionService").Text()))
 	extension := c.Find(kindExtension, key.Namespace, key.Name)
@@ -210,12 +221,13 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 		auth.GRPCAuthConfig = &gatewayv1.GRPCAuthConfig{}
 	}
 	if body := server.Get("withRequestBody"); body.Peek() != nil {
-		size := cmp.Or(body.Get("maxRequestBytes").Int(), 1024)
+		size := cmp.Or(body.Get("maxRequestBytes").Int(), 1024) // 1024 is Contour's default
 		auth.ForwardBody = &gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size, math.MaxUint16))}
 		if body.Get("packAsBytes").Bool() || body.Get("allowPartialMessage").Bool() || size > math.MaxUint16 {
 			body.Differs("the server gets whole bodies of up to %d bytes, and larger ones are refused with 413", auth.ForwardBody.MaxSize)
 		}
 	}
+	// Report the settings that have no equivalent.
 	if context := server.Get("authPolicy.context"); len(context.Keys()) > 0 {
 		context.Close(noContext)
 	}
@@ -229,6 +241,7 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 	rule.Filters = slices.Insert(rule.Filters, 0, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterExternalAuth, ExternalAuth: auth})
 }
 
+// extensionBackend returns the backend for the spec of an ExtensionService, and converts the protocol of that backend.
 func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.BackendObjectReference {
 	services := spec.Get("services").Items()
 	services[0].Get("weight").AcceptInt()
@@ -237,6 +250,8 @@ func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.Bac
 	}
 	spec.Get("protocolVersion").AcceptText() // there is only v3
 	backend := c.backend(services[0])
+	// Translate the protocol to the terms of an HTTPProxy: "" is plain HTTP, "tls" is HTTPS, and "h2" and "h2c" are HTTP/2 with and
+	// without TLS.
 	protocol := cmp.Or(spec.Get("protocol").Text(), "h2")
 	switch {
 	case protocol == "http/1.1":
@@ -245,7 +260,7 @@ func (c *converter) extensionBackend(spec, server framework.Field) gatewayv1.Bac
 			protocol = "tls"
 		}
 	case server.Get("serviceType").Text() != "http": // a gRPC server gets HTTP/2 anyway
-		protocol = map[string]string{"h2": "tls"}[protocol]
+		protocol = map[string]string{"h2": "tls"}[protocol] // so "h2" only needs TLS, and "h2c" needs nothing
 	}
 	c.convertBackendProtocol(spec, backend, protocol)
 	return backend.BackendObjectReference

@@ -21,7 +21,7 @@ type conditions struct {
 	// path is "" if no condition has a path. Contour compares prefixes as strings, so /app also matches /apple.
 	path   string
 	kind   pathKind
-	values []condition
+	values []condition // on headers and query parameters
 }
 
 type pathKind uint8
@@ -50,6 +50,7 @@ func (c conditions) and(list framework.Field) conditions {
 	c.values = slices.Clone(c.values)
 	paths := 0
 	for _, item := range list.Items() {
+		// The keys are in the order of the pathKind constants.
 		for kind, key := range []string{"prefix", "exact", "regex"} {
 			text := item.Get(key).Text()
 			if text == "" {
@@ -60,7 +61,7 @@ func (c conditions) and(list framework.Field) conditions {
 				continue
 			}
 			if c.kind = pathKind(kind); c.kind == byRegex {
-				c.path = regexp.QuoteMeta(c.path)
+				c.path = regexp.QuoteMeta(c.path) // the prefix so far becomes a literal part of the regex
 			}
 			c.path = slashes.ReplaceAllString(c.path+text, "/")
 		}
@@ -74,18 +75,21 @@ func (c conditions) and(list framework.Field) conditions {
 	return c
 }
 
+// readCondition fills in the pattern and the flags of a condition from c.field.
 func readCondition(c condition) condition {
 	flags := ""
 	orMissing := c.field.Get("treatMissingAsEmpty").Bool()
 	if c.field.Get("ignoreCase").Bool() {
 		flags = "(?i)"
 	}
+	// Each form is an operator of Contour, and the template of the equivalent regular expression.
 	for _, form := range [][2]string{
 		{"exact", "%s"}, {"notexact", "%s"}, {"contains", ".*%s.*"}, {"notcontains", ".*%s.*"}, {"prefix", "%s.*"}, {"suffix", ".*%s"},
 	} {
 		if text := c.field.Get(form[0]).Text(); text != "" {
 			c.pattern, c.negated = flags+fmt.Sprintf(form[1], regexp.QuoteMeta(text)), strings.HasPrefix(form[0], "not")
-			if c.orMissing = c.negated && orMissing; form[0] == "exact" && flags == "" {
+			c.orMissing = c.negated && orMissing
+			if form[0] == "exact" && flags == "" {
 				c.exact = text
 			}
 		}
@@ -119,15 +123,17 @@ func (c conditions) key() string {
 func (h *host) resolveRouteOverlaps() {
 	routes := h.routes()
 	byKey := map[string]*route{}
+	// Find the routes with equal conditions, and mark the losers as replaced.
 	for _, r := range routes {
 		earlier := byKey[r.key()]
 		switch {
-		case earlier == nil:
-		case r.broken:
+		case earlier == nil: // the first route with these conditions
+		case r.broken: // the placeholder for an invalid include never displaces a route
 			r.replaced = true
 			continue
 		default:
-			if earlier.replaced = true; !earlier.broken {
+			earlier.replaced = true
+			if !earlier.broken {
 				earlier.field.Note("%s of %s has the same conditions, and Contour serves that one", r.field.Path(), r.field.Object())
 			}
 		}
@@ -139,6 +145,8 @@ func (h *host) resolveRouteOverlaps() {
 		if r.kind == byPrefix && r.path != "" && byKey[withSlash.key()] != nil {
 			r.kind, r.narrowed = byExact, r.path // Another route has the prefix /a/, so this route's prefix /a keeps only the exact path.
 		}
+		// A condition that matches a missing header is left out of the Gateway API match. That is only correct if a route with the opposite
+		// condition exists, because that route is more specific and takes the other requests.
 		for i, v := range r.values {
 			opposite := r.conditions
 			opposite.values = slices.Clone(r.values)
@@ -157,17 +165,19 @@ func (h *host) keepBarePaths() {
 	routes := slices.DeleteFunc(h.routes(), func(r *route) bool { return r.replaced })
 	for _, r := range routes {
 		bare, hasSlash := strings.CutSuffix(r.path, "/")
-		// With a prefix rewrite, Contour also sends /a to this route.
+		// Only a prefix such as /a/ is affected, and only without a prefix rewrite, with which Contour also sends /a to this route.
 		if r.kind != byPrefix || !hasSlash || bare == "" || r.field.Get("pathRewritePolicy").Exists() {
 			continue
 		}
 		outer := outerRoute(routes, bare)
+		// No extra match is needed if /a has no route, if it has an exact or regex route, or if both routes have the same checks.
 		if outer == nil || outer.kind != byPrefix || outer.accessKey() == r.accessKey() {
 			continue
 		}
 		exact := *outer
 		exact.kind, exact.path, exact.narrowed = byExact, bare, cmp.Or(outer.path, "/")
 		routes = append(routes, &exact)
+		// Add the new route to the HTTPProxy that defines the outer route.
 		for _, m := range h.members {
 			if slices.Contains(m.routes, outer) {
 				m.routes = append(m.routes, &exact)
@@ -181,16 +191,16 @@ func (h *host) keepBarePaths() {
 func outerRoute(routes []*route, path string) (found *route) {
 	for _, r := range routes {
 		switch {
-		case r.values != nil:
+		case r.values != nil: // skip routes with header or query conditions
 		case r.kind == byExact && r.path == path:
 			return r
 		case r.kind == byRegex:
-			// the validation of the output reports an invalid regex
+			// An invalid regex does not match here. The validation of the output reports it.
 			if matches, _ := regexp.MatchString("^(?:"+r.path+")$", path); matches {
 				return r
 			}
 		case r.kind == byPrefix && strings.HasPrefix(path, r.path) && (found == nil || len(r.path) > len(found.path)):
-			found = r
+			found = r // the longest prefix so far
 		}
 	}
 	return found
@@ -205,6 +215,7 @@ func (r *route) accessKey() string {
 	return text
 }
 
+// match returns the Gateway API match for the conditions.
 func (c conditions) match() gatewayv1.HTTPRouteMatch {
 	m := framework.Prefix(cmp.Or(strings.TrimSuffix(c.path, "/"), "/"))
 	switch c.kind {
@@ -214,10 +225,13 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 		m = framework.Regex(c.path)
 	case byPrefix:
 	}
+	// Conditions that match a missing header are left out; see resolveRouteOverlaps.
+	values := slices.DeleteFunc(slices.Clone(c.values), func(v condition) bool { return v.orMissing })
 	// Gateway API uses only the first match for each name, so all conditions on one name are merged into one regular expression.
-	for values := slices.DeleteFunc(slices.Clone(c.values), func(v condition) bool { return v.orMissing }); len(values) > 0; {
+	for len(values) > 0 {
 		first := values[0]
 		var same []condition
+		// Move the conditions with the same name as the first one to `same`. Only header names are case-insensitive.
 		values = slices.DeleteFunc(values, func(v condition) bool {
 			if v.query == first.query && (v.name == first.name || !v.query && strings.EqualFold(v.name, first.name)) {
 				same = append(same, v)

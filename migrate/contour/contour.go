@@ -13,8 +13,10 @@ const (
 
 	defaultClass = "contour"
 
-	kindProxy, kindDelegation, kindExtension, kindConfiguration = "HTTPProxy", "TLSCertificateDelegation",
-		"ExtensionService", "ContourConfiguration"
+	kindProxy         = "HTTPProxy"
+	kindDelegation    = "TLSCertificateDelegation"
+	kindExtension     = "ExtensionService"
+	kindConfiguration = "ContourConfiguration"
 	// kindDeployment has the configuration for the Gateway provisioner.
 	kindDeployment = "ContourDeployment"
 
@@ -26,6 +28,7 @@ const (
 func Product() framework.Product {
 	return framework.Product{
 		Name: "Contour", Command: "contour",
+		// Routes marks the kind that defines routes. Tunes lists fields that never restrict access, and so never close a route.
 		Kinds: []framework.Kind{
 			{Group: group, Kind: kindProxy, Resource: "httpproxies", Routes: true, Tunes: tuningFields()},
 			{Group: group, Kind: kindDelegation, Resource: "tlscertificatedelegations"},
@@ -37,7 +40,7 @@ func Product() framework.Product {
 		},
 		Controllers: []string{prefix}, Classes: []string{defaultClass},
 		Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
-		GuardingValues: []string{"configInline", "existingConfigMap"},
+		GuardingValues: []string{"configInline", "existingConfigMap"}, // the Helm values that can restrict access
 		Annotations:    []string{prefix}, Tunes: []string{prefix + "max-*", prefix + "num-retries", prefix + "per-try-timeout"},
 		Convert: convert, Table: conversionTable(),
 	}
@@ -64,6 +67,7 @@ type converter struct {
 	ownProtocol map[string]bool
 }
 
+// convert reads Contour's global settings, and then converts its Gateway API routes, HTTPProxies, Ingresses and Services.
 func convert(conversion *framework.Conversion) {
 	c := &converter{Conversion: conversion, included: map[*framework.Object]bool{}, ownProtocol: map[string]bool{}}
 	c.readSettings()
@@ -86,6 +90,7 @@ func convert(conversion *framework.Conversion) {
 	}
 	c.readServices()
 	c.delegatePaths(hosts)
+	// Link each route to the Contour installation that serves its class.
 	c.Assign(func(r *framework.Route) string { return classOf(r.Source) })
 	if c.hasGlobalAuth() {
 		for _, in := range c.OwnInstallations() {
@@ -95,7 +100,8 @@ func convert(conversion *framework.Conversion) {
 	}
 }
 
-// conversionTable returns the rows of the manual's table of conversions.
+// conversionTable returns the rows of the manual's table of conversions. "Listed" means that the migration report mentions a setting
+// instead of converting it.
 func conversionTable() []framework.Row {
 	return []framework.Row{
 		{

@@ -20,7 +20,7 @@ const maxDelegated = 256
 // includes it. It adds EdgePolicies with a `delegate` block to the Gateways. Hosts without includes from other namespaces get an entry
 // too, because the shared HTTP listener would otherwise let any team attach routes to them.
 func (c *converter) delegatePaths(hosts []*host) {
-	entries := map[string][]framework.Map{}
+	entries := map[string][]framework.Map{} // the entries of the `delegate` block, by Gateway
 	add := func(h *host) {
 		// Skip invalid and duplicate hostnames, because an invalid policy would make the whole Gateway fail closed. The routes of duplicate
 		// hosts already fail closed.
@@ -29,13 +29,15 @@ func (c *converter) delegatePaths(hosts []*host) {
 			entries[h.gateway] = append(entries[h.gateway], framework.Map{"host": h.name, "paths": h.delegatedPaths()})
 		}
 	}
+	// First add the hosts that include an HTTPProxy from another namespace. h.members has the root and all included HTTPProxies.
 	for _, h := range hosts {
 		if slices.ContainsFunc(h.members, func(m *member) bool { return m.proxy.Namespace != h.root.Namespace }) {
 			add(h)
 		}
 	}
 	for _, h := range hosts {
-		// Skip wildcard hosts, because their entry would also restrict the Ingresses of all matching hostnames.
+		// Then add the other HTTP hosts of the same Gateways. Skip wildcard hosts, because their entry would also restrict the Ingresses of
+		// all matching hostnames.
 		if entries[h.gateway] != nil && !strings.HasPrefix(h.name, "*") && !h.root.Get("spec.tcpproxy").Exists() {
 			add(h)
 		}
@@ -46,6 +48,8 @@ func (c *converter) delegatePaths(hosts []*host) {
 			// The policy is linked to no source field, so that an error in one HTTPProxy cannot make the whole Gateway fail closed.
 			g.Policies = append(g.Policies, c.PolicyIn(g.Namespace, framework.Field{}, g.Name+"-paths", framework.Map{"delegate": chunk}))
 		}
+		// Only a Gateway in headgate's own namespace can enforce the delegation on a shared address. For any other Gateway, add a manual
+		// step to the migration plan.
 		if g.Namespace != c.OwnNamespace() {
 			c.Step("Give Gateway " + g.Namespace + "/" + g.Name +
 				" an address of its own: add a pool to headgate.yaml that assigns addresses to its namespace. " +
@@ -57,15 +61,18 @@ func (c *converter) delegatePaths(hosts []*host) {
 // delegatedPaths maps each included prefix to all namespaces that may define routes there. As in Contour, a namespace that has /a may
 // also define routes below another namespace's /a/b.
 func (h *host) delegatedPaths() map[string][]string {
-	granted := map[string][]string{}
+	granted := map[string][]string{} // the namespaces that are included at exactly this prefix; "" is the root
 	for _, m := range h.members {
 		path := strings.TrimSuffix(plainPath.FindString(m.conditions.path), "/")
 		granted[path] = append(granted[path], m.proxy.Namespace)
+		// A delegation cannot express an include's conditions on headers or query parameters. Report that at the include itself, which is
+		// the last one in the chain m.via.
 		if m.proxy.Namespace != h.root.Namespace && len(m.conditions.values) > 0 {
 			m.via[len(m.via)-1].Get("conditions").
 				Note("namespace %s is confined to its path, but may now write routes without the other conditions", m.proxy.Namespace)
 		}
 	}
+	// Each prefix also gets the namespaces of all prefixes above it.
 	paths := map[string][]string{}
 	for path := range granted {
 		var namespaces []string
@@ -88,9 +95,11 @@ func (h *host) delegatedPaths() map[string][]string {
 func (h *host) namespacesSharingHost() (namespaces []string) {
 	for _, r := range h.Routes() {
 		covers := func(name string) bool {
+			// The same hostname counts unless the route comes from an included HTTPProxy. A wildcard counts if it covers the hostname.
 			return name == h.name && (r.Source.Kind != kindProxy || r.Source.Get("spec.virtualhost").Exists()) ||
 				strings.HasPrefix(name, "*") && name != h.name && strings.HasSuffix(h.name, name[1:])
 		}
+		// r.On is nil for a copied Gateway API route, which keeps its own Gateway. A route without hostnames matches every host.
 		if r.On != nil && (len(r.Hostnames) == 0 || slices.ContainsFunc(r.Hostnames, covers)) {
 			namespaces = append(namespaces, r.Source.Namespace)
 		}

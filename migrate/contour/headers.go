@@ -30,7 +30,7 @@ func editHeaders(rule *framework.Rule, request, response framework.Field, variab
 		switch {
 		case !strings.EqualFold(name, "Host"):
 			framework.SetHeader(rule.RequestHeaders(), name, value)
-		case value != "" && rule.BackendRefs != nil:
+		case value != "" && rule.BackendRefs != nil: // Gateway API changes Host by a URLRewrite, which needs a backend
 			rule.Rewrite().Hostname = new(gatewayv1.PreciseHostname(value))
 		}
 	})
@@ -43,6 +43,7 @@ func eachEdit(policy framework.Field, variables *strings.Replacer, edit func(nam
 	set := func(name string, field framework.Field) {
 		value := variables.Replace(field.Text())
 		if envoyVariable.MatchString(value) {
+			// Differs warns about the changed behaviour in the migration report.
 			field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)
 			value = ""
 		}

@@ -42,7 +42,7 @@ type route struct {
 	field framework.Field
 	conditions
 	namespace string
-	// broken is set for an invalid include. replaced is set if a later route has the same conditions.
+	// invalidInclude is set for the placeholder of an invalid include. replaced is set if another route with the same conditions wins.
 	broken, replaced bool
 	// narrowed is the original prefix, if the route was changed from a prefix match to an exact match.
 	narrowed string
@@ -51,6 +51,7 @@ type route struct {
 // maxMembers limits the size of an include tree, which doubles at every level if each HTTPProxy includes the next one twice.
 const maxMembers = 1000
 
+// convertProxies converts all HTTPProxies, and returns one host for each root HTTPProxy.
 func (c *converter) convertProxies() (hosts []*host) {
 	for _, proxy := range c.Objects(kindProxy) {
 		if spec := proxy.Get("spec.virtualhost"); spec.Exists() {
@@ -60,6 +61,7 @@ func (c *converter) convertProxies() (hosts []*host) {
 			})
 		}
 	}
+	// Close the hosts that Contour refuses to serve, so that the migration does not publish them.
 	for _, h := range hosts {
 		duplicate := slices.IndexFunc(hosts, func(other *host) bool { return other != h && other.name == h.name && other.gateway == h.gateway })
 		switch fqdn := h.spec.Get("fqdn"); {
@@ -76,6 +78,7 @@ func (c *converter) convertProxies() (hosts []*host) {
 		}
 		h.convert()
 	}
+	// Warn about the HTTPProxies that are invalid or orphaned.
 	for _, proxy := range c.Objects(kindProxy) {
 		if status := proxy.Get("status.currentStatus"); status.Peek() == "invalid" {
 			status.Differs("Contour calls it invalid, so the copy may serve what Contour does not; correct what its status says, or delete it")
@@ -97,6 +100,7 @@ func classOf(o *framework.Object) string {
 
 // gatewayOf returns the Gateway for an object. Each ingress class gets its own, because one Contour installation may be private.
 func (c *converter) gatewayOf(o *framework.Object) string {
+	// The label distinguishes the generated Gateways. It is "" for the default class, and "internal" for contour-internal.
 	class, label := classOf(o), ""
 	if class != defaultClass {
 		label = strings.TrimPrefix(class, defaultClass+"-")
@@ -120,7 +124,7 @@ func (h *host) convert() {
 	if strings.HasPrefix(h.name, "*") {
 		h.spec.Get("fqdn").Note("the wildcard also matches names with further labels")
 	}
-	secure := h.secureListener()
+	secure := h.secureListener() // nil if the host has no TLS
 	h.include(&member{proxy: h.root}, nil)
 	h.resolveRouteOverlaps()
 	h.keepBarePaths()
@@ -146,6 +150,7 @@ func (h *host) include(m *member, ancestors []*framework.Object) {
 		all := m.conditions.and(include.Get("conditions"))
 		key := all.key()
 		switch {
+		// Duplicates are only ignored if they add a condition. Several includes without conditions are normal.
 		case key != m.conditions.key() && slices.Contains(seen, key):
 			include.Note("an earlier include has the same conditions, so Contour ignores this one")
 			continue
@@ -164,6 +169,7 @@ func (h *host) include(m *member, ancestors []*framework.Object) {
 			h.include(&member{proxy: child, conditions: all, via: append(slices.Clip(m.via), include)}, ancestors)
 			continue
 		}
+		// The include is invalid. Add a placeholder route, so that its paths fail closed and do not fall through to another route.
 		m.routes = append(m.routes, &route{field: include, conditions: all, namespace: m.proxy.Namespace, broken: true})
 	}
 	for _, field := range m.proxy.Get("spec.routes").Items() {
@@ -192,20 +198,21 @@ func (h *host) addRoutes(m *member, secure *framework.Listener) {
 		if r.replaced {
 			continue
 		}
+		// A host with TLS redirects HTTP, unless the route permits insecure requests and Contour's configuration allows that.
 		if insecure := r.field.Get("permitInsecure").Bool(); secure != nil && (!insecure || h.alwaysSecure) {
 			redirected = append(redirected, h.convertRoute(m, r))
 		} else {
 			direct = append(direct, h.convertRoute(m, r))
 		}
 	}
-	name := ""
+	name := "" // the empty name stands for the name of the HTTPProxy
 	add := func(rules []*framework.Rule) *framework.Route {
 		return h.AddRoute(&framework.Route{
 			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(on), Rules: rules, From: slices.Concat(h.from, m.via),
 		})
 	}
 	switch {
-	case redirected == nil:
+	case redirected == nil: // there is nothing to redirect
 	case len(on) == 1: // the tcpproxy takes all TLS traffic, so these rules only redirect
 		for _, rule := range redirected {
 			rule.Filters = append(rule.Filters[:0], framework.ToHTTPS(httpsRedirectStatus))
@@ -215,7 +222,7 @@ func (h *host) addRoutes(m *member, secure *framework.Listener) {
 		direct = append(direct, redirected...)
 	default:
 		h.RedirectToHTTPS(add(redirected), httpsRedirectStatus)
-		name = m.proxy.Name + "-insecure"
+		name = m.proxy.Name + "-insecure" // for the second route, which is added below
 	}
 	if direct != nil {
 		add(direct)

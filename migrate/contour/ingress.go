@@ -18,11 +18,14 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 	warnAboutTLSVersions(annotation("tls-minimum-protocol-version"), annotation("tls-maximum-protocol-version"))
 	gateway := c.gatewayOf(ingress)
 	certNamespace := annotation("tls-cert-namespace")
-	certNamespace.AcceptText()
+	certNamespace.AcceptText() // marks the annotation as converted, even if no listener has a certificate
+	// The generic converter builds the routes, and passes each one to this callback for Contour's additions.
 	ingresses.Convert(c.Conversion, ingress, func(r *framework.Route) {
 		for i := range r.On {
 			l := &r.On[i]
-			if l.Gateway = gateway; l.Secret.Name != "" && certNamespace.Text() != "" {
+			l.Gateway = gateway
+			// A certificate in another namespace may only be used if a TLSCertificateDelegation allows it.
+			if l.Secret.Name != "" && certNamespace.Text() != "" {
 				l.Secret = c.requireDelegation(certNamespace, parseKey(certNamespace.Text(), l.Secret.Name))
 			}
 		}
@@ -55,6 +58,7 @@ func (c *converter) convertPath(rule *framework.Rule, ingress *framework.Object)
 			retriedCodes(on, splitList(on.Text()), nil))
 	}
 	if c.headersOfIngresses {
+		// Contour's global header policies
 		editHeaders(rule, c.requestHeaders, c.responseHeaders, variablesOf(ingress.Namespace, rule.BackendRefs))
 	}
 	c.addGlobalAuth(rule)

@@ -19,14 +19,16 @@ import (
 func (h *host) convertRoute(m *member, r *route) *framework.Rule {
 	rule := &framework.Rule{From: []framework.Field{r.field}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
-	if !r.broken {
+	if !r.broken { // the placeholder for an invalid include has no settings, and fails closed
 		h.convertRouteSettings(rule, r)
 	}
 	// In Contour, the prefix /app also matches /apple. StringPrefix preserves that, except for the prefix that is delegated to another
 	// namespace.
 	switch {
 	case r.kind != byPrefix && r.narrowed != r.path || strings.HasSuffix(r.path, "/"):
+		// Nothing to preserve: the path was not a prefix in Contour, or it ends with a slash.
 	case r.namespace != h.root.Namespace && r.path == m.conditions.path:
+		// The path is exactly the prefix at which the root HTTPProxy includes another namespace.
 		r.field.Differs("%s", framework.PrefixDiffers(r.path, "go to other rules", "a namespace is confined to whole segments"))
 	default:
 		rule.StringPrefix = r.path
@@ -53,6 +55,7 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 		r.rewrite(rule)
 		h.applyProxySettings(rule, field)
 	}
+	// Apply Contour's global header policies first, so that the route's own policies override them.
 	variables := variablesOf(r.namespace, rule.BackendRefs)
 	editHeaders(rule, h.requestHeaders, h.responseHeaders, variables)
 	editHeaders(rule, field.Get("requestHeadersPolicy"), field.Get("responseHeadersPolicy"), variables)
@@ -66,6 +69,8 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 // newPath returns a path modifier that replaces the route's original prefix.
 func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	if r.kind != byPrefix {
+		// An exact match cannot replace a prefix, so compute the whole new path. r.originalPrefix is set if the route was a prefix match in
+		// Contour.
 		return framework.ReplacePath(replacement + strings.TrimPrefix(r.path, cmp.Or(r.narrowed, r.path)))
 	}
 	return framework.ReplacePrefix(replacement)
@@ -79,7 +84,9 @@ func (r *route) rewrite(rule *framework.Rule) {
 		replacements[item.Get("prefix").Text()] = item.Get("replacement").Text()
 	}
 	if replacement := cmp.Or(replacements[cmp.Or(r.narrowed, r.path, "/")], replacements[""]); replacement != "" {
-		if rule.Rewrite().Path = r.newPath(replacement); cmp.Or(r.path, "/") == "/" && !strings.HasSuffix(replacement, "/") {
+		rule.Rewrite().Path = r.newPath(replacement)
+		// When the prefix "/" is replaced, Envoy drops the slash after the replacement, and headgate keeps it.
+		if cmp.Or(r.path, "/") == "/" && !strings.HasSuffix(replacement, "/") {
 			r.field.Get("pathRewritePolicy").Differs("Envoy turns /a into %sa, and headgate into %[1]s/a; end the replacement with a slash",
 				replacement)
 		}
@@ -137,6 +144,7 @@ func (h *host) noteAffinityCookie(route framework.Field) {
 		"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax", "secure": h.spec.Get("tls").Exists(),
 	}
 	for _, policy := range route.Get("cookieRewritePolicies").Items() {
+		// Check that no attribute of the policy differs from the defaults.
 		if !slices.ContainsFunc(policy.Keys(), func(key string) bool { return !reflect.DeepEqual(policy.Key(key).Peek(), defaults[key]) }) {
 			policy.Note("the session cookie of headgate has these attributes")
 		}
@@ -161,6 +169,7 @@ func setRequestTimeout(rule *framework.Rule, field framework.Field) {
 	}
 }
 
+// retriedCodes translates Envoy's retry conditions into status codes. retriable is the list for "retriable-status-codes".
 func retriedCodes(field framework.Field, conditions []string, retriable []int) (codes []int) {
 	for _, on := range conditions {
 		switch on {
@@ -188,11 +197,11 @@ func setRetries(rule *framework.Rule, count, perTry framework.Field, codes []int
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
 		if whole := rule.Timeouts.Request; whole != nil {
 			limit, _ := time.ParseDuration(string(*whole)) // framework.Duration wrote it
-			d = min(d, cmp.Or(limit, d))
+			d = min(d, cmp.Or(limit, d))                   // a limit of 0 means no timeout
 		}
 		rule.Timeouts.BackendRequest = framework.Duration(d)
 	}
-	if attempts < 0 {
+	if attempts < 0 { // in Contour, -1 disables retries
 		count.Note("a request whose connection fails is still sent to another pod")
 		return
 	}

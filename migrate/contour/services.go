@@ -51,7 +51,8 @@ func (c *converter) backend(service framework.Field) gatewayv1.HTTPBackendRef {
 // weightOf returns a Service's weight, or nil if no Service of the list has one. As in Contour, once any Service has a weight, the
 // Services without one get no requests.
 func weightOf(service framework.Field, all []framework.Field) *int32 {
-	weight := framework.Weight(service, all)
+	weight := framework.Weight(service, all) // scaled down if the weights are too large for Gateway API
+	// A single Service needs no weight. The weight of a mirror is a percentage, and does not count here.
 	if len(all) == 1 || !slices.ContainsFunc(all, func(s framework.Field) bool {
 		return s.Get("weight").Int() > 0 && !s.Get("mirror").Bool()
 	}) {
@@ -64,8 +65,8 @@ func portKey(namespace string, backend gatewayv1.HTTPBackendRef) string {
 	return fmt.Sprintf("%s/%s:%d", namespace, backend.Name, *backend.Port)
 }
 
-// convertBackendProtocol sets the protocol and the TLS verification of a backend.
-// holder is the object with the fields `protocol` and `validation`.
+// convertBackendProtocol sets the protocol and the TLS verification of a backend. section has the fields `protocol` and `validation`.
+// The protocol is "tls" for HTTPS, "h2" or "h2c" for HTTP/2 with or without TLS, or "" to use the Service's annotations.
 func (c *converter) convertBackendProtocol(holder framework.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
 	namespace := holder.Object().Namespace
 	name := string(backend.Name)
@@ -87,17 +88,19 @@ func (c *converter) convertBackendProtocol(holder framework.Field, backend gatew
 		c.VerifyBackend(validation, parseKey(namespace, name), port, c.secret(validation.Get("caSecret")), names...)
 		protocol = map[string]string{"h2": "h2c"}[protocol] // the BackendTLSPolicy adds TLS, so only HTTP/2 remains to be set
 	}
-	c.ownProtocol[portKey(namespace, backend)] = true
+	c.ownProtocol[portKey(namespace, backend)] = true // keeps readServices from applying the Service's annotation as well
 	c.setProtocol(holder.Get("protocol"), namespace, name, port, protocol)
 }
 
+// setProtocol adds a step to the migration plan that sets the appProtocol of a Service's port.
 func (c *converter) setProtocol(field framework.Field, namespace, name string, port int, protocol string) {
 	switch protocol {
 	case "":
 	case "h2c":
 		c.AppProtocol(field, namespace, name, port, "kubernetes.io/h2c")
 	case "h2", "tls":
-		if c.AppProtocol(field, namespace, name, port, "https"); protocol == "h2" {
+		c.AppProtocol(field, namespace, name, port, "https")
+		if protocol == "h2" {
 			field.Differs("the backend gets HTTP/1.1 over TLS; for HTTP/2, give it a BackendTLSPolicy and the appProtocol kubernetes.io/h2c")
 		}
 	default:
@@ -111,6 +114,7 @@ func (c *converter) annotatedProtocol(namespace, name string, port int) (protoco
 	if service == nil {
 		return "", annotation
 	}
+	// An annotation may list the port by its number or by its name.
 	names := []string{strconv.Itoa(port)}
 	for _, p := range service.Get("spec.ports").Items() {
 		if p.Get("port").Int() == port {
@@ -141,9 +145,11 @@ func (c *converter) readServices() {
 				if service == nil || backend.Port == nil {
 					continue
 				}
+				// The annotation only applies if no HTTPProxy has set the protocol of this port.
 				if protocol, field := c.annotatedProtocol(namespace, name, int(*backend.Port)); !c.ownProtocol[portKey(namespace, backend)] {
 					c.setProtocol(field, namespace, name, int(*backend.Port), protocol)
 				}
+				// Each pair is the name of an annotation in Contour and in headgate.
 				for _, pair := range [][2]string{{"max-requests", "max-requests"}, {"per-host-max-connections", "max-requests-per-peer"}} {
 					if field := service.Annotation(prefix + pair[0]); field.Int() > 0 {
 						c.AnnotateService(field, namespace, name, "headgate.io/"+pair[1], field.Text())
@@ -155,7 +161,7 @@ func (c *converter) readServices() {
 }
 
 // convertLoadBalancing converts the load balancing and the health check of a route or a tcpproxy into Service annotations.
-// check is "http" or "tcp".
+// checkType is "http" or "tcp".
 func (c *converter) convertLoadBalancing(rule *framework.Rule, holder framework.Field, check string) {
 	annotate := func(field framework.Field, name, value string) {
 		for _, backend := range rule.BackendRefs {
@@ -188,6 +194,7 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, holder framework.
 		}
 	}
 	annotate(health, "health-check", check)
+	// The defaults are an interval of 10 s and a timeout of 2 s. The timeout is capped at the interval, and at 60 s.
 	interval := cmp.Or(health.Get("intervalSeconds").Int(), 10)
 	annotate(health, "health-check-interval", fmt.Sprint(interval, "s"))
 	annotate(health, "health-check-timeout", fmt.Sprint(min(cmp.Or(health.Get("timeoutSeconds").Int(), 2), interval, 60), "s"))

@@ -12,8 +12,8 @@ import (
 
 // settings holds the parts of Contour's global configuration that affect routes.
 type settings struct {
-	alwaysSecure   bool // disablePermitInsecure
-	rootNamespaces []string
+	alwaysSecure   bool     // routes cannot opt out of the redirect to HTTPS
+	rootNamespaces []string // the only namespaces that may have root HTTPProxies; nil allows all
 	// authorization is globalExtAuth, the server for all hosts that name none.
 	authorization framework.Field
 	// The default header policies, and whether Ingresses get them.
@@ -25,6 +25,7 @@ type settings struct {
 // and from its command line. Field.Differs adds a warning to the migration report. CloseAll makes all routes fail closed, and is used
 // if a global access restriction may be missing.
 func (c *converter) readSettings() {
+	// Collect all versions of contour.yaml, from ConfigMaps and from the values of Helm releases.
 	var files []framework.Field
 	for _, configMap := range c.Objects("ConfigMap") {
 		if file := configMap.Get("data").Key("contour.yaml"); file.Exists() {
@@ -32,11 +33,12 @@ func (c *converter) readSettings() {
 		}
 	}
 	for _, values := range c.Values() {
+		// The chart refers to a ConfigMap that the input files lack. If the input is a cluster that runs Contour, nothing can be missing.
 		if own := values.Get("existingConfigMap"); own.Text() != "" && files == nil && !c.Runs() {
 			c.CloseAll(own, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
 		}
 		files = append(files, values.Get("configInline"))
-		c.ChartExposure(values, values.Get("envoy.service"))
+		c.ChartExposure(values, values.Get("envoy.service")) // closes all routes if Envoy's Service is private
 		if len(c.Workloads()) == 0 {
 			c.addRelease(values)
 		}
@@ -50,6 +52,7 @@ func (c *converter) readSettings() {
 			}
 		}
 	}
+	// Read the configuration in custom resources.
 	var specs []framework.Field
 	for _, resource := range c.Objects(kindConfiguration) {
 		specs = append(specs, resource.Get("spec"))
@@ -68,6 +71,7 @@ func (c *converter) readSettings() {
 			c.warnBehindLoadBalancer(proxyProtocol, "listeners.proxyProtocol")
 		}
 	}
+	// Read the command lines of Contour's Deployments and DaemonSets.
 	for _, workload := range c.Workloads() {
 		for _, container := range workload.Get("spec.template.spec.containers").Items() {
 			if strings.Contains(container.Get("image").Text(), "envoy") { // only Envoy's Service shows how Contour is exposed
@@ -77,7 +81,9 @@ func (c *converter) readSettings() {
 			if slices.Contains(args.Texts(), "serve") {
 				c.addInstallation(container, framework.Flags(args))
 			}
-			if c.readFlags(args); len(files)+len(specs) == 0 && !c.Runs() && slices.ContainsFunc(args.Texts(), isConfigFlag) {
+			c.readFlags(args)
+			// The flags name a configuration, but the input files contain none.
+			if len(files)+len(specs) == 0 && !c.Runs() && slices.ContainsFunc(args.Texts(), isConfigFlag) {
 				c.CloseAll(args, "the configuration that they name is not in the input, and its globalExtAuth may restrict access; add it")
 			}
 		}
@@ -88,6 +94,7 @@ func (c *converter) readSettings() {
 var harmlessFlag = regexp.MustCompile(`^(xds-|contour-|envoy-|leader-election-|kubernetes-|debug|health-|http-|stats-|accesslog-|log-|` +
 	`(c|config-path|incluster|insecure|kubeconfig|root-namespaces|use-proxy-protocol|ingress-status-address|disable-leader-election)$)`)
 
+// addInstallation records which classes and namespaces one deployment of Contour serves, and reports its unknown flags.
 func (c *converter) addInstallation(from framework.Field, flags framework.Settings) {
 	c.AddInstallation(&framework.Installation{From: from, Scope: framework.Scope{
 		Classes:    splitList(cmp.Or(flags.Take("ingress-class-name").Value, defaultClass)),
@@ -135,6 +142,7 @@ func (c *converter) warnBehindLoadBalancer(field framework.Field, key string) {
 func (c *converter) readConfiguration(config framework.Field, get func(inFile, inResource string) framework.Field) {
 	c.alwaysSecure = get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() || c.alwaysSecure
 	if auth := config.Get("globalExtAuth"); len(auth.Keys()) > 0 {
+		// Only one global authorization server can be converted. A second one is marked as read (Use), and must equal the first.
 		if first := c.authorization; !first.Exists() {
 			c.authorization = auth
 		} else if auth.Use(); !reflect.DeepEqual(first.Peek(), auth.Peek()) {
@@ -147,6 +155,7 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 			get("policy.response-headers", "policy.responseHeaders")
 		c.headersOfIngresses = config.Get("policy.applyToIngress").Bool()
 	}
+	// c.Set writes a key of headgate.yaml.
 	if version := get("tls.minimum-protocol-version", "envoy.listener.tls.minimumProtocolVersion"); version.Text() == "1.3" {
 		c.Set(version, "tls.protocols", "TLSv1.3")
 	}
