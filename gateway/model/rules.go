@@ -162,7 +162,7 @@ type CookieRule struct {
 type ErrorRule struct {
 	Statuses []int    `json:"statuses"`
 	Value    Template `json:"value"`
-	// Status replaces the status of the error. If OfPage is set, the error page's own status is used.
+	// Status replaces the status of the error. If UsePageStatus is set, the error page's own status is used.
 	Status int  `json:"status,omitempty"`
 	OfPage bool `json:"ofPage,omitempty"`
 }
