@@ -274,7 +274,7 @@ func startAll(t testing.TB, hosts ...*host) {
 		netns.Eventually(t, waitTimeout, h.Host+" hears all on every detector", func() bool {
 			for _, member := range h.status(t).Status {
 				for _, d := range member.Detectors {
-					if member.Verdict != 0 && member.VerdictName != "up" || d.Heartbeats < 3 || d.Lost {
+					if member.VerdictName != "up" || d.Heartbeats < 3 || d.Lost {
 						return false
 					}
 				}
