@@ -40,6 +40,7 @@ type Key struct {
 	enum         []string
 	show         string
 	perHost      bool
+	pathKind     PathKind
 }
 
 // Change says what an administrator must do to apply a new value of a key.
@@ -110,6 +111,7 @@ func keysOf(section reflect.Type, parent Key) []Key {
 }
 
 func withTags(k Key, f reflect.StructField) Key {
+	k.pathKind = PathKind(f.Tag.Get("path"))
 	k.Values = cmp.Or(f.Tag.Get("values"), f.Tag.Get("range"), f.Tag.Get("enum"))
 	if f.Type.Kind() == reflect.Bool {
 		k.Values = "true or false"

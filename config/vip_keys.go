@@ -2,7 +2,6 @@ package config
 
 import (
 	"reflect"
-	"strings"
 )
 
 // WithVIPKeysOf returns a copy of c in which all settings of the VIP process (headgate-vip, which manages the virtual IPs) are taken
@@ -14,7 +13,7 @@ func (c Config) WithVIPKeysOf(trusted Config) (result Config, changed []string) 
 // WithoutHooks returns a copy of c without the programs that the VIP process would run, such as vip.notify. changed lists the cleared
 // keys.
 func (c Config) WithoutHooks() (result Config, changed []string) {
-	return c.withKeysOf(Default(), func(k Key) bool { return k.Change == ByVIPRestart && strings.Contains(k.Values, "program") })
+	return c.withKeysOf(Default(), func(k Key) bool { return k.Change == ByVIPRestart && k.pathKind == CommandPath })
 }
 
 // withKeysOf copies the values of the selected keys from other.
