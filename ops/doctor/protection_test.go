@@ -10,7 +10,8 @@ import (
 // check must report each such Ingress. In the cases below, "absent" names a missing object, and "garbled" a Secret with invalid
 // content.
 func TestProtectionListsEveryClosedPath(t *testing.T) {
-	const manifestTemplate = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate}, spec: {controller: headgate.io/ingress}}
+	const manifestTemplate = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate},
+  spec: {controller: headgate.io/ingress}}
 ---
 {apiVersion: v1, kind: Service, metadata: {name: app}, spec: {ports: [{port: 80}]}}
 ---
