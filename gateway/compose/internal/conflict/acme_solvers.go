@@ -25,17 +25,20 @@ const (
 	maxSolvers         = 16
 )
 
+// pathsOf returns the paths that the served version of an Ingress has for the hostname.
 func (c *nameContest) pathsOf(e *core.Entry) *claim.Host {
 	return e.Served.Host(model.HostKey{Name: c.name})
 }
 
 // placeSolvers adds the solvers for the hostname to the listeners that receive its challenges.
 func (c *nameContest) placeSolvers() {
+	// last and next hold the virtual hosts with solvers added, by listener, before and after this call.
 	last := c.solverHosts[c.name]
 	var next map[model.ListenerID]*model.Host
 	if _, has := c.ingresses.SolverNames[c.name]; has && c.names.gateways != nil {
 		for _, port := range c.names.gateways.Ports {
-			// A router in front of the hosts' own addresses may forward port 80 to another one.
+			// Challenges arrive on port 80. A router may forward that port to another one, so also accept a port that is shared with Ingresses,
+			// and a port on an address that the administrator has reserved for certain Gateways.
 			getsChallenges := port.Address.Port() == challengePort || port.Shared || c.Options.IsExclusive(port.Address.Addr())
 			if port.Scheme != model.HTTP || !getsChallenges || len(next) == maxSolverListeners {
 				continue
@@ -50,6 +53,7 @@ func (c *nameContest) placeSolvers() {
 	if next != nil {
 		c.solverHosts[c.name] = next
 	}
+	// Put the changed hosts into the model. If an earlier stage has rebuilt one of these hosts, replace it by the copy with the solvers.
 	for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(last)), maps.Keys(next)) {
 		key := c.name.On(id)
 		if _, alreadyChanged := c.ChangedHosts[key]; alreadyChanged || last[id] != next[id] {
@@ -72,6 +76,7 @@ func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.
 		own = r.Host.Routes
 	}
 	admitted := c.solverNamespaces(id)
+	// Go through the paths of all Ingresses that have the hostname.
 	for _, e := range c.Inputs.ByHost[sharedHostKey(c.name)] {
 		for _, p := range c.pathsOf(e).Paths {
 			if !admitted[e.Served.Meta.Namespace] || !urlmatch.IsSolver(p) || len(added) == maxSolvers {
@@ -97,6 +102,7 @@ func (c *nameContest) solverRoute(e *core.Entry, path string) *model.Route {
 		// because the dot may be escaped.
 		same := r.Match.Path.Value == path ||
 			r.Match.Path.Type == model.PathRegex && strings.Contains(r.Match.Path.Value, path[len("/.well-known"):])
+		// The route must come from this Ingress. Withdrawn means that only the last good version of the Ingress still has it.
 		if same && versions.KeyOfSource(r.Source) == e.Served.Key() && !r.Withdrawn && !slices.ContainsFunc(r.Inline, rewrites) {
 			exact := *r
 			exact.Match = model.Match{Path: model.PathMatch{Type: model.PathExact, Value: path}}
@@ -108,7 +114,7 @@ func (c *nameContest) solverRoute(e *core.Entry, path string) *model.Route {
 
 // hasExactRule reports whether a route on the listener already matches exactly this path. Such a route wins over the solver.
 func (c *nameContest) hasExactRule(id model.ListenerID, path model.PathMatch) bool {
-	for pattern := range model.ServerNamePatterns(string(c.name)) {
+	for pattern := range model.ServerNamePatterns(string(c.name)) { // the hostname itself, then ever wider wildcards
 		r := c.rules.Hosts[urlmatch.HostOfServerName(pattern).On(id)]
 		if r != nil && slices.ContainsFunc(r.Routes, func(r *model.Route) bool { return r.Match.Path == path }) {
 			return true
@@ -129,12 +135,14 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 	gateway := names.listeners[id].gateway
 	for _, port := range names.gateways.Ports {
 		other := c.listenerOn(port)
+		// Consider only the listener itself, and the TLS listeners of the same Gateway.
 		if other != id && (port.Scheme == model.HTTP || names.listeners[other].gateway != gateway) {
 			continue
 		}
 		routes, host := c.servingRoutes(other)
 		for _, route := range routes {
 			namespaces[gateway.Namespace] = true
+			// NoSolvers lists the hosts on which the challenge path is not delegated to the route's namespace.
 			if !slices.Contains(route.NoSolvers, host.On(other)) {
 				namespaces[route.Meta.Namespace] = true
 			}
@@ -148,7 +156,7 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 	for pattern := range model.ServerNamePatterns(string(c.name)) {
 		host = urlmatch.HostOfServerName(pattern)
 		if r := c.rules.Hosts[host.On(id)]; r != nil {
-			for _, part := range r.Parts {
+			for _, part := range r.Parts { // one part for each HTTPRoute or GRPCRoute
 				routes = append(routes, part.Version)
 			}
 			return routes, host
@@ -167,21 +175,25 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 	if _, has := c.ingresses.SolverNames[c.name]; !has || id == "" {
 		return oldest
 	}
-	// The routes must not get a name that another Ingress would have without the solver.
+	// A solver must not help routes to get a hostname that an Ingress would serve without the solver. So the Ingresses still compete if
+	// no route matches, if the routes match only by wildcard while an Ingress is displaced, or if both sides are catch-alls.
 	routes, host := c.servingRoutes(id)
 	displaced, alias := c.displacedIngress()
 	if routes == nil || host != c.name && displaced != nil || host == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil {
 		return oldest
 	}
 	oldestRoute := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })
+	// If the hostname has only solver Ingresses, the real competitor is the displaced Ingress. It wins unless the route is older.
 	if displaced != nil && !slices.ContainsFunc(c.Inputs.ByHost[sharedHostKey(c.name)], c.hasNonSolverPaths) {
 		if !oldestRoute.Meta.Created.Before(displaced.Meta.Created) {
 			return displaced
 		}
+		// The route takes the requests of an alias. Record that, so that CloseGaps can check that no access control is bypassed.
 		if alias != nil && !alias.Redirect {
 			c.conflicts = append(c.conflicts, core.HostConflict{Winner: c.name.On(id), Loser: alias.Of, Verified: c.listenerIfMutualTLS(id)})
 		}
 	}
+	// Any Ingress that is more than a permitted solver competes. The list is sorted oldest first.
 	admitted := c.solverNamespaces(id)
 	for _, e := range c.Inputs.ByHost[sharedHostKey(c.name)] {
 		if !admitted[e.Served.Meta.Namespace] || c.hasNonSolverPaths(e) {
@@ -201,7 +213,7 @@ func (c *nameContest) hasNonSolverPaths(e *core.Entry) bool {
 // or nil. alias is set if the Ingress lists exactly this hostname as an alias.
 func (c *nameContest) displacedIngress() (v *versions.Version, alias *core.AliasClaim) {
 	for _, a := range c.Inputs.ByAlias[sharedHostKey(c.name)] {
-		if c.ingresses.RefuseAlias(a) == "" {
+		if c.ingresses.RefuseAlias(a) == "" { // There is no reason to refuse the alias.
 			return a.Entry.Served, &a
 		}
 	}
@@ -209,6 +221,7 @@ func (c *nameContest) displacedIngress() (v *versions.Version, alias *core.Alias
 	if c.ingresses.Hosts[sharedHostKey(wildcard)] == nil {
 		return nil, nil
 	}
+	// The wildcard host exists, so it comes either from an Ingress rule or from an alias. The first entry is the oldest.
 	if entries := c.Inputs.ByHost[sharedHostKey(wildcard)]; len(entries) > 0 {
 		return entries[0].Served, nil
 	}

@@ -27,9 +27,9 @@ import (
 //
 // closedHost caches a host with its gaps closed, together with the inputs from which it was computed.
 type closedHost struct {
-	inputs    []*model.Host
-	conflicts []core.HostConflict
-	host      *model.Host
+	inputs    []*model.Host       // all hosts that the result depends on, compared by pointer
+	conflicts []core.HostConflict // the hostname conflicts that the host has won
+	host      *model.Host         // the result
 	gaps      []protection.Gap
 }
 
@@ -41,7 +41,8 @@ func (st *Stage) CloseGaps(touched []model.HostKey) {
 		return
 	}
 	state.Changed = false
-	// Collect the hosts that may have gaps, each with the hostname conflicts that it has won.
+	// Collect the hosts that may have gaps, each with the hostname conflicts that it has won. Earlier stages have listed as suspects the
+	// hosts that can have a gap even without such a conflict, for example because of a withdrawn rule.
 	hostsToCheck := map[model.HostKey][]core.HostConflict{}
 	for key := range state.Suspects {
 		hostsToCheck[key] = nil
@@ -49,13 +50,15 @@ func (st *Stage) CloseGaps(touched []model.HostKey) {
 	for _, conflicts := range state.Conflicts {
 		for _, conflict := range conflicts {
 			_, suspect := state.Suspects[conflict.Winner]
+			// conflict.Withdrawn means that only a last good version holds the hostname. conflict.Verified names a listener in the conflict
+			// that requires client certificates.
 			if !suspect && !conflict.Withdrawn && conflict.Verified == "" && !st.hasOwnChecks(conflict.Loser) {
 				continue // The loser protects nothing. This is the common case during a migration.
 			}
 			hostsToCheck[conflict.Winner] = append(hostsToCheck[conflict.Winner], conflict)
 			for _, wider := range st.widerHosts(conflict.Winner) {
 				if conflict.Winner.Listener != "" { // On a Gateway listener, unmatched requests fall through to wider hosts.
-					conflict.Name = conflict.Winner.Name
+					conflict.Name = conflict.Winner.Name // Limit the conflict to the requests for this hostname.
 					hostsToCheck[wider.Key()] = append(hostsToCheck[wider.Key()], conflict)
 				}
 			}
@@ -79,7 +82,7 @@ func (st *Stage) CloseGaps(touched []model.HostKey) {
 // hasOwnChecks reports whether any route of a host has access checks beyond the global ones from the configuration.
 func (st *Stage) hasOwnChecks(key model.HostKey) bool {
 	if r := st.rules.Hosts[key]; r != nil {
-		return r.Protected > 0
+		return r.Protected > 0 // the number of protected rules
 	}
 	return st.ingressHost(key).Protected
 }
@@ -110,7 +113,8 @@ func (st *Stage) widerHosts(key model.HostKey) (hosts []*model.Host) {
 	_, parent, _ := strings.Cut(string(name), ".")
 	for pattern := range model.ServerNamePatterns(string(name)) {
 		wider := urlmatch.HostOfServerName(pattern)
-		// The wildcard of an Ingress matches exactly one label.
+		// Skip the host itself. The wildcard of an Ingress (which has no listener) matches exactly one label. So its only wider hosts are
+		// the catch-all and, unless it is a wildcard itself, the wildcard of its parent domain.
 		if wider == name || listener == "" && wider != model.AnyHost && (name.Wildcard() || string(wider) != "*."+parent) {
 			continue
 		}
@@ -128,6 +132,7 @@ func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
 			cmp.Compare(x.By.String(), y.By.String()))
 	})
 	key := host.Key()
+	// List every host that the result depends on. Lost holds the protected paths of Ingresses that are not served.
 	next := &closedHost{inputs: append(st.widerHosts(key), host, st.ingressHost(key).Lost), conflicts: slices.Compact(conflicts), host: host}
 	for _, conflict := range next.conflicts {
 		next.inputs = append(next.inputs, st.builtHost(conflict.Winner), st.builtHost(conflict.Loser))
@@ -138,11 +143,14 @@ func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
 		next = last
 	} else {
 		served := protection.RulesOf(key, host.Routes)
+		// The baseline is the access control that the configuration gives to every route.
 		baseline := protection.Baseline{Checks: st.CommonChecksIn(key.Class), Policies: st.Options.PoliciesOf(string(key.Class))}
 		found := protection.FindGaps(served, st.hiddenRules(host, served, next.conflicts), baseline, st.Options.Listeners)
 		next.host = st.withClosings(host, found)
 		next.gaps = found.Gaps
 	}
+	// Put the result into the model if an earlier stage has rebuilt the host, or if the result differs from what the model has: the
+	// original host if it was not checked before, and otherwise the previous result.
 	if _, rebuilt := st.ChangedHosts[key]; rebuilt || last == nil && next.host != host || last != nil && last.host != next.host {
 		st.ChangedHosts[key] = next.host
 	}
@@ -152,14 +160,16 @@ func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
 
 // hiddenRules lists all rules whose requests a host may be getting.
 func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflicts []core.HostConflict) (all []protection.Hidden) {
+	// 1. Protected paths of Ingresses that are not served, because an older Ingress has the same path or their regex is invalid.
 	lost := protection.RulesOf(host.Key(), cmp.Or(st.ingressHost(host.Key()).Lost, &model.Host{}).Routes)
 	for i := range lost { // Add each lost rule separately, because several may have the same path.
-		if lost[i].Match.Vague {
+		if lost[i].Match.Vague { // The regex is invalid.
 			all = append(all, protection.InvalidRegex(lost[i].Route))
 			continue
 		}
 		all = append(all, protection.Hidden{Rules: lost[i : i+1], Why: protection.ByConflict, SameMatch: true})
 	}
+	// 2. The rules that would get the requests of withdrawn rules: the host's other rules, followed by the rules of wider hosts.
 	withdrawn := func(r protection.Rule) bool { return r.Withdrawn }
 	if slices.ContainsFunc(served, withdrawn) {
 		rules := slices.DeleteFunc(slices.Clone(served), withdrawn)
@@ -167,17 +177,19 @@ func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflic
 		// On a Gateway listener, a request falls through all wider hosts. With Ingresses, only one host is tried.
 		for ; len(wider) > 0 && (host.Listener != "" || len(rules) == 0); wider = wider[1:] {
 			for _, r := range slices.DeleteFunc(protection.RulesOf(wider[0].Key(), wider[0].Routes), withdrawn) {
-				r.Index = len(served)
+				r.Index = len(served) // Rank it behind all rules of this host.
 				rules = append(rules, r)
 			}
 		}
 		all = append(all, protection.Hidden{Rules: rules, Why: protection.ByWithdrawn})
 	}
+	// 3. Protected Gateway API rules with the same match as an earlier rule. ByRight means that the earlier rule may keep the requests.
 	if host.Listener != "" {
 		for _, i := range protection.Duplicates(host.Routes, st.CommonChecks) {
 			all = append(all, protection.Hidden{Rules: served[i : i+1], Why: protection.ByRight, SameMatch: true})
 		}
 	}
+	// 4. The rules of the hosts that have lost a hostname to this host.
 	for _, conflict := range conflicts {
 		if loser := st.builtHost(conflict.Loser); loser != nil {
 			all = append(all, st.hiddenByConflict(host, loser, conflict))
@@ -211,17 +223,21 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 	}
 	if conflict.Withdrawn {
 		hidden.Why = protection.ByWithdrawnHost
-	} else if conflict.Verified != "" && conflict.Verified == conflict.Winner.Listener {
+	} else if conflict.Verified != "" && conflict.Verified == conflict.Winner.Listener { // The winner requires client certificates.
 		hidden.Why = protection.ByRight
 	}
 	// If the loser's listener verifies client certificates, that counts as a check of each of its rules.
-	for i := 0; conflict.Verified != "" && conflict.Verified == conflict.Loser.Listener && i < len(hidden.Rules); i++ {
-		hidden.Rules[i].Route = new(*hidden.Rules[i].Route)
-		hidden.Rules[i].Checks += "client certificate"
+	if conflict.Verified != "" && conflict.Verified == conflict.Loser.Listener {
+		for i := range hidden.Rules {
+			hidden.Rules[i].Route = new(*hidden.Rules[i].Route) // Copy the route, because the model shares it.
+			hidden.Rules[i].Checks += "client certificate"
+		}
 	}
+	// If By is set, only the rules of that one object have lost.
 	if conflict.By.Kind != "" {
 		hidden.Rules = slices.DeleteFunc(hidden.Rules, func(s protection.Rule) bool { return versions.KeyOfSource(s.Source) != conflict.By })
 	}
+	// A wider host gets only the requests that the winner's own rules do not match.
 	if winner := st.builtHost(conflict.Winner); winner != host && winner != nil {
 		hidden.Before = protection.RulesOf(conflict.Winner, winner.Routes)
 	}
@@ -260,7 +276,7 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 	// record too large, reject all requests of those routes instead.
 	if len(findings.Closings) > 0 && host.Listener == "" && routing.BytesOf(closed.Routes, st.DefaultProfile) > st.HostBytes {
 		for r, closings := range findings.Closings {
-			findings.Whole[r] = closings[0].For
+			findings.Whole[r] = closings[0].For // For is the object that the closing protects.
 		}
 		clear(findings.Closings)
 		return st.withClosings(host, findings)
@@ -272,8 +288,9 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []problem.Problem {
 	type pair struct {
 		served, protected claim.Key
-		closed            bool
+		closed            bool // The requests are rejected. Otherwise the gap is only reported.
 	}
+	// Keep the first gap of each pair. Iterating backwards lets earlier gaps overwrite later ones.
 	first := map[pair]protection.Gap{}
 	for _, g := range slices.Backward(gaps) {
 		first[pair{versions.KeyOfSource(g.Served.Source), versions.KeyOfSource(g.Protected.Source), g.Closed}] = g
@@ -288,7 +305,7 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 		reason := problem.ClosedForProtection
 		switch {
 		case g.Served.Withdrawn:
-			objects = objects[:1]
+			objects = objects[:1] // Only the invalid object is at fault.
 			message = message + " by a rule of its last good version; fix its other problems; until then they get 503"
 		case g.Why == protection.ByWithdrawnHost:
 			message += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
@@ -315,6 +332,7 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 	return slices.SortedFunc(maps.Keys(problems), problem.Compare)
 }
 
+// stringPrefixProblem describes a gap that arises because headgate matches prefixes by whole segments, and Traefik did not.
 func stringPrefixProblem(name model.HostName, g protection.Gap) (problem.Reason, string) {
 	message := fmt.Sprintf("in Traefik, %s also protects paths such as %s on host %q, which headgate gives to %s; "+
 		"run 'headgate migrate --in-place' again, or list such paths and end the prefix with a slash; until then ",

@@ -28,7 +28,7 @@ const maxWarnedRules = 16
 // hostNames tracks which object gets each hostname on the ports that Gateways share with Ingresses or with each other.
 //
 // By default, the proxy prefers Ingresses, and then the most specific listener. That could let a new object take a hostname from an
-// older route. In that case the hostname is "kept": model.Port.Kept tells the proxy to use the older route's listener.
+// older route. In that case the hostname is reserved: a table in model.Port tells the proxy to use the older route's listener.
 type hostNames struct {
 	// These are the inputs of the last assignment. stale is set when the assignment is out of date.
 	gateways  *model.Gateways
@@ -38,14 +38,15 @@ type hostNames struct {
 
 	contested []*model.Port                 // ports shared with Ingresses, or between namespaces
 	kept      map[model.HostName][]keptName // has an entry for each hostname with a conflict
-	model     *model.Gateways               // the result: gateways with the kept hostnames added
+	model     *model.Gateways               // the result: gateways with the reserved hostnames added
 }
 
+// listenerOwner describes the Gateway or ListenerSet that declares a listener.
 type listenerOwner struct {
 	problem.Object
-	field   string
+	field   string // the field path of the listener in that object, for messages
 	created time.Time
-	gateway snapshot.Key
+	gateway snapshot.Key // the Gateway itself, or the parent of the ListenerSet
 }
 
 // keptName reserves a hostname on a port for a listener. since is the creation time of the route that owns the hostname.
@@ -63,6 +64,7 @@ func sharedHostKey(name model.HostName) model.HostKey { return name.In("") }
 // UpdateListeners finds the ports that have several owners. Call it after the listeners have changed.
 func (st *Stage) UpdateListeners() {
 	owners := map[model.ListenerID]listenerOwner{}
+	// A slot is one address and port, with the listeners on it.
 	for _, s := range st.placement.Gateways.Slots.ServedByProxy() {
 		for _, l := range s.Listeners {
 			owner := st.Inputs.Entries[claim.Key{Kind: l.Owner.Kind, Key: snapshot.Key{Namespace: l.Owner.Namespace, Name: l.Owner.Name}}]
@@ -85,7 +87,7 @@ func (st *Stage) UpdateListeners() {
 		for _, id := range port.Listeners {
 			namespaces[owners[id].gateway.Namespace] = true
 		}
-		if port.Shared || len(namespaces) > 1 {
+		if port.Shared || len(namespaces) > 1 { // Shared means that Ingresses are served on the port too.
 			names.contested = append(names.contested, port)
 		}
 	}
@@ -93,6 +95,7 @@ func (st *Stage) UpdateListeners() {
 
 // UpdateTLSRoutes records the server names of TLSRoutes after the streams have been built again.
 func (st *Stage) UpdateTLSRoutes(places map[l4.RouteSlot]*core.Entry) {
+	// Drop TCPRoutes and UDPRoutes, which have no server name.
 	maps.DeleteFunc(places, func(at l4.RouteSlot, _ *core.Entry) bool { return at.Name == "" })
 	st.names.stale = st.names.stale || !maps.Equal(st.names.tlsRoutes, places)
 	st.names.tlsRoutes = places
@@ -102,16 +105,19 @@ func (st *Stage) UpdateTLSRoutes(places map[l4.RouteSlot]*core.Entry) {
 // it also revisits the other hostnames that this may affect.
 func (st *Stage) AssignHostNames(touched []model.HostKey) {
 	names := &st.names
+	// Usually there is nothing to do: no port is contested, and no Ingress is an ACME solver (one that responds to a challenge).
 	if len(names.contested)+len(st.ingresses.SolverNames)+len(st.solverHosts) == 0 && !names.stale {
 		return
 	}
 	touched = slices.AppendSeq(touched, maps.Keys(st.ChangedHosts))
 	isWildcard := func(k model.HostKey) bool { return k.Name == model.AnyHost || k.Name.Wildcard() }
+	// A change to any wildcard can alter which routes serve the hostname of a solver.
 	if names.stale || slices.ContainsFunc(touched, isWildcard) {
 		for name := range st.ingresses.SolverNames {
 			touched = append(touched, model.HostKey{Name: name})
 		}
 	}
+	// The wildcard of an Ingress (which has no listener) can compete for any hostname of a route, so revisit them all.
 	if names.stale || slices.ContainsFunc(touched, func(k model.HostKey) bool { return k.Listener == "" && isWildcard(k) }) {
 		touched = slices.AppendSeq(touched, maps.Keys(st.rules.Hosts))
 		for name := range names.kept {
@@ -143,10 +149,11 @@ type nameContest struct {
 	problems  []problem.Problem
 }
 
+// assignHostName resolves the conflicts over one hostname on all contested ports, and stores the results.
 func (st *Stage) assignHostName(name model.HostName) {
 	names := &st.names
 	c := nameContest{Stage: st, name: name}
-	c.placeSolvers()
+	c.placeSolvers() // Copies the routes of ACME solvers to the listeners.
 	for _, port := range names.contested {
 		c.assignOnPort(port)
 	}
@@ -155,6 +162,7 @@ func (st *Stage) assignHostName(name model.HostName) {
 	if len(c.keep)+len(c.problems) > 0 {
 		names.kept[name] = c.keep
 	}
+	// Pass the conflicts on to CloseGaps, which checks that the winner does not bypass the access control of the loser.
 	st.Gaps.SetConflicts("names", sharedHostKey(name), c.conflicts)
 	st.AllProblems.Set("names", string(name), c.problems)
 }
@@ -165,11 +173,13 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 	id, keep := c.chooseListener(port)
 	ingress, ingressHostName := c.ingressOn(port)
 	if ingress != nil {
+		// An Ingress that only responds to ACME challenges does not compete. If no other is left, the listener already has the hostname.
 		if ingress = c.competingIngress(port, id, ingress); ingress == nil {
 			return
 		}
 	}
-	// The proxy does not know the hostnames of TLSRoutes. Unless they are kept, it would give them to a catch-all Ingress.
+	// The proxy does not know the hostnames of TLSRoutes. If their listener has no hostname either, and shares its port with a catch-all
+	// Ingress, the proxy would choose that Ingress. Such a hostname must therefore be reserved.
 	hasCatchAll := c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil
 	keep = keep || port.Shared && id == port.Listeners[model.AnyHost] && hasCatchAll && c.tlsRoute(id) != nil
 	if ingress == nil && !keep {
@@ -179,6 +189,7 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 	if route == nil {
 		return
 	}
+	// denialReason is set if a delegation policy denies the hostname to the Ingress.
 	switch notDelegated := c.policies.WithheldFrom(ingress, route, c.name.On(id)); {
 	case ingress != nil && notDelegated == "" && !route.Meta.Created.Before(ingress.Meta.Created):
 		// The Ingress wins.
@@ -186,7 +197,7 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 		conflict := core.HostConflict{
 			Winner: model.HostKey{Name: ingressHostName}, Loser: c.name.On(id), Port: port.Address.Port(), Verified: c.listenerIfMutualTLS(id),
 		}
-		if ingressHostName != c.name {
+		if ingressHostName != c.name { // The Ingress is a wildcard, so limit the conflict to this hostname.
 			conflict.Name = c.name
 		}
 		conflict.Withdrawn = c.winsByLastGoodVersion(ingress, conflict)
@@ -210,6 +221,7 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 // winsByLastGoodVersion reports whether a conflict would end the other way if the newest versions were served. That happens when an
 // invalid edit moves the oldest object of the winning side to another hostname, and the next oldest object is on the losing side.
 func (c *nameContest) winsByLastGoodVersion(oldest *versions.Version, conflict core.HostConflict) bool {
+	// This applies only if the served version has the host, and the newest version does not.
 	if oldest.Host(conflict.Winner) == nil || c.Inputs.Entries[oldest.Key()].Newest.Host(conflict.Winner) != nil {
 		return false
 	}
@@ -263,11 +275,13 @@ func (c *nameContest) conflictMessage(route *versions.Version, port *model.Port)
 }
 
 // chooseListener returns the Gateway listener that gets the hostname on a port. Normally that is the most specific listener, and
-// always so within one namespace. kept is true if a less specific listener of another namespace wins because its route is older.
+// always so within one namespace. mustReserve is true if a less specific listener of another namespace wins because its route is
+// older.
 func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID, kept bool) {
 	var namespaces []string
 	var since time.Time
 	owners := c.names.listeners
+	// Visit the matching listeners from most to least specific, but only the first one of each namespace.
 	for pattern := range model.ServerNamePatterns(string(c.name)) {
 		id := port.Listeners[urlmatch.HostOfServerName(pattern)]
 		if id == "" || slices.Contains(namespaces, owners[id].gateway.Namespace) {
@@ -279,6 +293,8 @@ func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID,
 			since = owners[id].created
 			continue
 		}
+		// This listener takes over if it has a route for the hostname that is older than the current winner. It does not if that route is
+		// from the winner's own namespace, or is also the oldest route on the winner's listener.
 		if route, loser := c.oldestRoute(id), owners[winner]; route != nil && route.Meta.Created.Before(since) &&
 			route.Meta.Namespace != loser.Namespace && route != c.oldestRoute(winner) {
 			c.problems = append(c.problems, problem.Problem{
@@ -302,6 +318,7 @@ func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID,
 // Ingress, which may be a wildcard.
 func (c *nameContest) ingressOn(port *model.Port) (*versions.Version, model.HostName) {
 	name := c.name
+	// If no Ingress has exactly this hostname, try the wildcard of its parent domain.
 	if _, parent, found := strings.Cut(string(name), "."); found && c.ingresses.Hosts[sharedHostKey(name)] == nil {
 		name = model.HostName("*." + parent)
 	}
@@ -310,11 +327,12 @@ func (c *nameContest) ingressOn(port *model.Port) (*versions.Version, model.Host
 		return nil, ""
 	case len(in.ByHost[sharedHostKey(name)]) > 0:
 		return in.ByHost[sharedHostKey(name)][0].Served, name
-	default:
+	default: // The host exists only as an alias.
 		return in.ByAlias[sharedHostKey(name)][0].Entry.Served, name
 	}
 }
 
+// tlsRoute returns the TLSRoute on the listener that names exactly this hostname, or nil.
 func (c *nameContest) tlsRoute(id model.ListenerID) *versions.Version {
 	if e := c.names.tlsRoutes[l4.RouteSlot{Listener: id, Name: cmp.Or(c.name, model.AnyServerName)}]; e != nil {
 		return e.Served
@@ -345,8 +363,8 @@ func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress 
 	}
 }
 
-// withKeptNames returns the Gateways with the kept hostnames added to their ports. Each port must fit into one record of the proxy's
-// state, so the hostnames of the oldest routes are added first.
+// withReservations returns the Gateways with the reserved hostnames added to their ports. Each port must fit into one record of the
+// proxy's state, so the hostnames of the oldest routes are added first.
 func (n *hostNames) withKeptNames() *model.Gateways {
 	byPort := map[netip.AddrPort][]keptName{}
 	for _, list := range n.kept {
@@ -361,7 +379,7 @@ func (n *hostNames) withKeptNames() *model.Gateways {
 	m.Ports = slices.Clone(m.Ports)
 	for i, port := range m.Ports {
 		list := byPort[port.Address]
-		bytesLeft := 2 * placement.MaxPortNameBytes
+		bytesLeft := 2 * placement.MaxPortNameBytes // A record has room for twice the quota of listener hostnames.
 		if len(list) == 0 {
 			continue
 		}

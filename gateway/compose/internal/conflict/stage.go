@@ -18,6 +18,7 @@ type Stage struct {
 	rules     *rulehost.Stage
 	placement *placement.Stage
 
+	// names tracks which object gets each hostname on shared ports.
 	names hostNames
 	// solverHosts holds copies of listeners' hosts with routes for ACME challenges added. While a copy exists, it replaces the original.
 	solverHosts map[model.HostName]map[model.ListenerID]*model.Host

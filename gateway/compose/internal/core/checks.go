@@ -35,9 +35,13 @@ func (st *State) ChecksOfObject(v *versions.Version) string {
 // checks that admit only selected clients.
 func (st *State) hasOnlyBans(v *versions.Version) bool {
 	common := st.commonAccessIn(v.Class).restrictions
+	// A ban is an IP deny-list (OnlyDenyList), or a rule that refuses some paths, methods or user agents (BanGuards). The object needs at
+	// least one, and must have no access control that cannot be enforced (Withheld).
 	if v.Withheld != "" || !v.OnlyDenyList && v.BanGuards == "" {
 		return false
 	}
+	// Apart from its bans, it may have only the global IP list and the global checks. BanGuards is a substring of Guards, the fingerprint
+	// of all its checks other than the IP list.
 	hasAllowList := v.Clients != nil && !v.OnlyDenyList && (common.Clients == nil || v.Clients.ID != common.Clients.ID)
 	otherChecks := strings.Replace(v.Guards, v.BanGuards, "", 1)
 	return !hasAllowList && (otherChecks == "" || otherChecks == common.Guards || v.Guards == common.Guards)
@@ -60,13 +64,15 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 // checksWithoutPolicies returns the checks of a path that do not come from policies. Derived is false for an Ingress, whose checks
 // apply to the whole object, and true for a Gateway API route, where each rule has its own.
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
+	// Guards is the fingerprint of the rule's own checks. Unserved describes checks that it asks for but that cannot be enforced.
 	own := p.Guards + p.Filters.Unserved
 	switch {
+	// An Ingress path gets the checks of its object if the path is invalid, has access control, or is subject to an IP list.
 	case !e.Served.Derived && (p.Broken != "" || e.Served.ProtectsItself(p) || e.Clients != nil):
 		return e.Checks
 	case !e.Served.Derived:
 		return ""
-	case own == "":
+	case own == "": // A rule without checks of its own has only the global ones.
 		return st.CommonChecks
 	}
 	return e.Served.Meta.Namespace + "/" + own
@@ -75,11 +81,12 @@ func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 // GuardsStringPrefix reports whether the gateway that headgate replaces applied a route's checks to more paths than the route matches
 // in headgate. For example, Traefik's prefix /admin also protects /admin.php.
 func (st *State) GuardsStringPrefix(r *model.Route) bool {
+	// This matters only with the setting followOldGateway, and only for a prefix whose checks are stronger than a rate limit.
 	if !st.Options.Mappings.Following || r.Match.Path.Type != model.PathPrefix || protection.StrengthOf(r.Checks) <= claim.Limits {
 		return false
 	}
 	e := st.Inputs.Entries[versions.KeyOfSource(r.Source)]
-	if e == nil || !e.Parsed.StringPrefixes {
+	if e == nil || !e.Parsed.StringPrefixes { // The object was not written for such a gateway.
 		return false
 	}
 	withoutSlash := strings.TrimRight(r.Match.Path.Value, "/") // a prefix that is written as /admin/ does not match /admin.php
@@ -96,6 +103,7 @@ func HashOfTexts(texts ...string) string {
 // CountProtected records which Services are behind the protected paths of an object, replacing its previous list. A rejected request
 // must not reach such a Service as a request for a custom error page.
 func (in *Inputs) CountProtected(e *Entry, services []snapshot.Key) {
+	// Mark a Service as changed when it gains its first protected route or loses its last one.
 	for _, key := range services {
 		in.Protected[key]++
 		if in.Protected[key] == 1 {
@@ -132,8 +140,10 @@ func (in *Inputs) CountTrusted(e *Entry, headers map[TrustedHeader]struct{}) {
 			collection.Store(&in.Trusted, t.Service, map[IdentityHeader]int{})
 		}
 		in.Trusted[t.Service][t.IdentityHeader]++
+		// Rebuild the routes that depend on the headers that the Service trusts. They watch a special key in DirtyServices.
 		in.DirtyServices[KeyOfTrust(t.Service)] = struct{}{}
 	}
+	// Subtract the object's previous headers.
 	for t := range e.trusted {
 		counts := in.Trusted[t.Service]
 		counts[t.IdentityHeader]--

@@ -18,6 +18,7 @@ type commonAccess struct {
 	checks string
 }
 
+// commonAccessOf asks the sources, which translate Kubernetes objects, for the global access control of a class.
 func commonAccessOf(sources []claim.Source, class model.ClassName) commonAccess {
 	var r claim.Restrictions
 	for _, source := range sources {
@@ -25,6 +26,7 @@ func commonAccessOf(sources []claim.Source, class model.ClassName) commonAccess 
 			r = restricter.Restrictions(class)
 		}
 	}
+	// The fingerprint covers the checks, any reason why they cannot be enforced, and the IP list.
 	return commonAccess{r, fingerprintChecks(r.Guards, r.Withheld, r.Clients)}
 }
 
@@ -52,7 +54,7 @@ func (o *Options) PoliciesOf(listedClass string) []edgepolicy.Default {
 // returned by All never changes.
 type listedClasses struct {
 	byIngress map[snapshot.Key]string
-	handedOut bool
+	handedOut bool // set if All has returned byIngress, which must then be copied before a change
 }
 
 // Set records the class of an Ingress. An empty class removes the Ingress.

@@ -48,10 +48,11 @@ type Entry struct {
 	Share fairshare.Verdict
 }
 
-// AsksForTLS reports whether the served version of an Ingress has a section in spec.tls.
+// AsksForTLS reports whether the served version of an Ingress has an entry in spec.tls, even one that names none of its hosts.
 func (e *Entry) AsksForTLS() bool { return len(e.Served.Listener.TLS)+len(e.Served.Listener.Spare) > 0 }
 
-// ReapplyQuota closes an object that exceeds its memory quota. Call it after the object has been re-evaluated, which resets Closed.
+// ReapplyQuota makes the paths of an object return 503 if it exceeds its memory quota. Call it after the object has been re-evaluated,
+// which resets Closed.
 func (e *Entry) ReapplyQuota() {
 	if e.Share == fairshare.Closed && e.Closed == "" {
 		e.Closed = NoRoomInState
@@ -61,14 +62,14 @@ func (e *Entry) ReapplyQuota() {
 // Outcome says what is served while the newest version of an Ingress is invalid.
 func (e *Entry) Outcome() problem.Outcome {
 	switch {
-	case e.Served.Meta != e.Parsed.Meta:
+	case e.Served.Meta != e.Parsed.Meta: // An older version is served.
 		return problem.LastGoodServed
 	case e.Served.Canary != nil:
 		return problem.CanaryUnused
 	case e.Closed != "":
 		return problem.ObjectClosed
 	}
-	return problem.RegexClosed
+	return problem.RegexClosed // Only the paths with an unusable regex return 503.
 }
 
 // CompareAge puts the oldest object first.

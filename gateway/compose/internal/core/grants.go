@@ -42,6 +42,7 @@ func GrantAdvice(from snapshot.Referrer, service snapshot.Key) string {
 func (in *Inputs) MarkChangedGrants(grants []*snapshot.ReferenceGrant) {
 	keyOf := func(g *snapshot.ReferenceGrant) snapshot.Key { return g.Key }
 	snapshot.EachChange(in.Last.ReferenceGrants, grants, keyOf, func(key snapshot.Key, _, _ *snapshot.ReferenceGrant) {
+		// Dependencies on the grants of a namespace are tracked like those on Services, under a special key.
 		in.DirtyServices[KeyOfGrants(key.Namespace)] = struct{}{}
 	})
 }

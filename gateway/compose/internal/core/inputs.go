@@ -15,13 +15,13 @@ import (
 
 // Inputs holds the newest snapshot of the Kubernetes objects, indexes into it, and the "dirty" sets that say what must be rebuilt.
 type Inputs struct {
-	Last           *snapshot.Snapshot
-	Entries        map[claim.Key]*Entry
+	Last           *snapshot.Snapshot   // the snapshot that was read most recently
+	Entries        map[claim.Key]*Entry // the Ingresses, routes, Gateways and load balancers
 	Services       map[snapshot.Key]*snapshot.Service
 	EndpointSlices map[snapshot.Key][]*snapshot.EndpointSlice // by service, sorted by key
 	Secrets        map[snapshot.Key]*snapshot.Secret
-	Resolutions    map[string]*snapshot.Resolution
-	Providers      map[string]*snapshot.Provider
+	Resolutions    map[string]*snapshot.Resolution       // DNS results, by name
+	Providers      map[string]*snapshot.Provider         // identity providers, by ID
 	Unhealthy      map[model.UpstreamID][]netip.AddrPort // endpoints that fail their health check, sorted
 
 	// ByHost lists the served Ingresses of each host, oldest first.
@@ -38,7 +38,9 @@ type Inputs struct {
 	Protected map[snapshot.Key]int
 	// Trusted counts, for each Service, the objects that send it an identity header.
 	Trusted map[snapshot.Key]map[IdentityHeader]int
+	// The embedded struct tracks how much proxy memory all objects need.
 	stateShares
+	// Served lists the objects that are meant for this gateway.
 	Served servedKeys
 	// ListedClasses has the class of each served Ingress whose class the configuration lists.
 	ListedClasses listedClasses
@@ -56,14 +58,14 @@ type Inputs struct {
 	// DirtyEntries holds the objects whose served version must be chosen again. The sets below hold the other changes of this build.
 	DirtyEntries   map[*Entry]struct{}
 	DirtyHosts     map[model.HostKey]struct{}
-	DirtyWildcards map[model.HostKey]struct{} // wildcard hosts whose certificate may have changed
-	DirtyObjects   map[versions.ObjectName]struct{}
+	DirtyWildcards map[model.HostKey]struct{}       // wildcard hosts whose certificate may have changed
+	DirtyObjects   map[versions.ObjectName]struct{} // HTTPRoutes and GRPCRoutes
 	DirtyServices  map[snapshot.Key]struct{}
 	DirtyEndpoints map[snapshot.Key]struct{} // by Service; they change upstreams, but no host
 	DirtyNames     map[string]struct{}       // DNS names whose addresses have changed
 	DirtySecrets   map[snapshot.Key]struct{}
 	DirtyPolicies  map[snapshot.Key]struct{}
-	entryRemoved   bool
+	entryRemoved   bool // set if an object was deleted in this build
 }
 
 // TakeObjectsChanged reports whether anything besides endpoints has changed. Call it once per build, before the stages empty the sets.
@@ -75,6 +77,7 @@ func (in *Inputs) TakeObjectsChanged() bool {
 	return changed
 }
 
+// linkAliases inserts the aliases of one host of an Ingress into ByAlias, ordered by age, and marks them for rebuilding.
 func (in *Inputs) linkAliases(e *Entry, host *claim.Host) {
 	for _, alias := range host.Aliases {
 		key := alias.Name.In(host.Class)
@@ -144,6 +147,7 @@ func (in *Inputs) Forget(e *Entry) {
 
 // Classify updates ServingLastGood and WithPatterns after the served version of an object has been chosen.
 func (in *Inputs) Classify(e *Entry) {
+	// AsWritten returns the version as it was before its policies were attached.
 	servesLastGood := e.Served != nil && e.Served.AsWritten() != e.Parsed
 	collection.Mark(in.ServingLastGood, e, servesLastGood)
 	collection.Mark(in.WithPatterns, e, e.Parsed.HasPatterns() || (servesLastGood && e.Served.HasPatterns()))
@@ -177,7 +181,7 @@ func (in *Inputs) Link(e *Entry) {
 	if e.Served == nil || e.Share == fairshare.Omitted { // The object is not ours, or is left out for lack of memory.
 		return
 	}
-	if e.Served.HasRules() {
+	if e.Served.HasRules() { // an HTTPRoute or GRPCRoute
 		name := versions.ObjectNameOf(e.Served)
 		in.ByObject[name] = e
 		in.DirtyObjects[name] = struct{}{}
@@ -203,7 +207,7 @@ func (in *Inputs) Unlink(e *Entry) {
 	if e.Served == nil {
 		return
 	}
-	if e.Served.HasRules() {
+	if e.Served.HasRules() { // an HTTPRoute or GRPCRoute
 		name := versions.ObjectNameOf(e.Served)
 		delete(in.ByObject, name)
 		in.DirtyObjects[name] = struct{}{}
@@ -228,7 +232,7 @@ func (in *Inputs) UpdateProviders(providers []*snapshot.Provider) {
 	keyOf := func(p *snapshot.Provider) snapshot.Key { return KeyOfProvider(p.ID) }
 	snapshot.EachChange(in.Last.Providers, providers, keyOf, func(key snapshot.Key, _, p *snapshot.Provider) {
 		collection.PutOrDelete(in.Providers, key.Name, p)
-		in.DirtyServices[key] = struct{}{}
+		in.DirtyServices[key] = struct{}{} // Policies watch a provider like a Service, under a special key.
 	})
 }
 

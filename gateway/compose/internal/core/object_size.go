@@ -21,7 +21,7 @@ func SizeOf(v *versions.Version) stateSize {
 	if v == nil {
 		return size
 	}
-	if v.HasRules() {
+	if v.HasRules() { // an HTTPRoute or GRPCRoute
 		return sizeOfRules(v)
 	}
 	seen := map[model.BackendTLSID]bool{}
@@ -32,6 +32,7 @@ func SizeOf(v *versions.Version) stateSize {
 		size.Served += host.Served
 		size.Closed += host.Closed
 		for _, alias := range v.Hosts[i].Aliases {
+			// An alias either redirects, which needs only a tiny host, or copies the whole host.
 			if alias.Redirect {
 				size.Served += 2 * EmptyHostBytes
 			} else {
@@ -45,6 +46,7 @@ func SizeOf(v *versions.Version) stateSize {
 // sizeOfRules estimates a Gateway API route. Its rules count once per host, because nginx workers build them separately for each host.
 func sizeOfRules(v *versions.Version) (size stateSize) {
 	seen := map[model.BackendTLSID]bool{}
+	// Hosts that have the same rules share one list, so each list is measured once.
 	for _, list := range versions.RuleLists(v.Hosts) {
 		host := HostSize(v, &claim.Host{Paths: list.Paths})
 		hosts := int64(len(list.Hosts))
@@ -59,7 +61,7 @@ func sizeOfRules(v *versions.Version) (size stateSize) {
 func HostSize(v *versions.Version, host *claim.Host) stateSize {
 	const perRoute, perClosedRoute = 512, 256
 	size := stateSize{EmptyHostBytes, EmptyHostBytes}
-	if host.Fallback != nil {
+	if host.Fallback != nil { // the default backend
 		size.Served += int64(host.Fallback.Filters.Bytes)
 	}
 	// Rest is the route for unmatched paths, and Root is the redirect of the app-root annotation.
@@ -74,6 +76,7 @@ func HostSize(v *versions.Version, host *claim.Host) stateSize {
 		// Escaping can double the length of a string, and the path may be stored a second time as a cookie path.
 		size.Served += int64(perRoute + 4*len(p.Value) + 2*len(p.Filters.Rewrite.Text) + p.Filters.Bytes)
 		size.Closed += int64(perClosedRoute + 2*len(p.Value))
+		// A route needs its match conditions (such as headers) and its excluded prefixes even while it is closed.
 		conditions := int64(4*len(p.When.String()) + p.Yields.Size())
 		size.Served = size.Served + conditions
 		size.Closed = size.Closed + conditions
@@ -104,6 +107,7 @@ const NoRoomInState = "the memory of the proxy has no room for it"
 // deliveryBytes estimates the memory for the backend connection settings (model.Delivery) of the paths. TLS settings are shared, so
 // they count only if they are not in seen yet.
 func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (filters, tls int64) {
+	// The fixed bytes of the filter that carries the settings, and of the server names in one set of TLS settings.
 	const perFilter, perNames = 1024, 2048
 	count := func(d *model.Delivery) {
 		if d == nil {
@@ -118,7 +122,7 @@ func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (filter
 	for i := range paths {
 		p := &paths[i]
 		count(p.Settings.Delivery)
-		for _, to := range p.Filters.Callees {
+		for _, to := range p.Filters.Callees { // the backends that filters call, such as an authentication server
 			count(to.Settings.Delivery)
 		}
 	}
@@ -130,6 +134,8 @@ func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 	if f, found := model.FilterOf[redirect.Filter](list); found {
 		filters = append(filters, f)
 	}
+	// Routes is set if the snippet responds to some requests itself or rewrites their path. Adapt the copy to a route that matches every
+	// path and has no backend.
 	if f, _ := model.FilterOf[snippet.Filter](list); f.Routes {
 		f.Path = "/"
 		f.PathType = model.PathPrefix
