@@ -13,9 +13,10 @@ import (
 // This file lists all nginx directives that headgate knows in snippet annotations: the translated ones, the ignored ones, and the
 // unsupported ones with their advice. The compatibility page of the manual is generated from these tables.
 //
-// many is the maximum number of arguments for a directive that takes a list.
+// maxListItems is the maximum number of arguments for a directive that takes a list.
 const many = 100
 
+// translateFunc translates one directive within its enclosing block.
 type translateFunc func(block, directive) error
 
 // directiveKind describes directives that are translated in the same way. The rows of the tables below have these fields in order.
@@ -30,6 +31,11 @@ type directiveKind struct {
 
 func skipDirective(block, directive) error { return nil }
 
+// requestKinds lists the directives that act on requests. Each row has the names, the usage, the minimum and maximum number of
+// arguments, the allowed contexts, the differences from ingress-nginx, and the translation.
+//
+// Among the contexts, inPaths is the top level of configuration-snippet. inBlocks is http, server, inPaths and location.
+// inScript is server, inPaths, location and if.
 func requestKinds() []directiveKind {
 	const inLocations = inPaths | inLocation
 	return []directiveKind{
@@ -75,7 +81,10 @@ func requestKinds() []directiveKind {
 	}
 }
 
+// responseKinds lists the directives that act on responses. routeWide marks a directive that applies to a whole route, and is
+// therefore rejected inside a location or an if.
 func responseKinds() []directiveKind {
+	// flag describes an on/off directive. title names it in the summary that `headgate explain` shows.
 	flag := func(name, title string, set func(block, model.Toggle)) directiveKind {
 		return directiveKind{name, "on|off", 1, 1, anywhere, "", routeWide(toggle(title, set))}
 	}
@@ -250,8 +259,8 @@ func explainUnsupported(d directive) error {
 type Support struct {
 	Name       string
 	Support    string // "translated", "no effect" or "reported"
-	Difference string
-	Test       string
+	Difference string // how it differs from ingress-nginx, or why it is unsupported
+	Test       string // the test that covers it
 }
 
 // Directives lists all known directives, sorted by name. The names of unsupported ("reported") directives may have wildcards.

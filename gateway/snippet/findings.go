@@ -22,9 +22,9 @@ func (r remark) Error() string { return string(r) }
 
 // failure is a directive, or a whole snippet, that could not be translated as written.
 type failure struct {
-	src *source
+	src *source // the snippet or annotation that contains it
 	err error
-	// shared is set if other snippets may depend on the directive: it sets variables or the path.
+	// affectsOtherSnippets is set if other snippets may depend on the directive: it sets variables or the path.
 	shared bool
 	// dispensable is set if dropping the directive cannot let any additional client in.
 	dispensable bool
@@ -48,6 +48,7 @@ func (x *translation) reportFailures() {
 			f.Invalid = true
 			f.Closes = s.restricts
 		case !failed.dispensable && (s.restricts || failed.shared && x.Rules.Restricts):
+			// The lost directive may have mattered for access control: either in its own snippet, or in another that depends on it.
 			f.Closes = true
 			f.Message = f.Message + failClosedSuffix
 		default:
@@ -85,6 +86,7 @@ var (
 	routingCondition = regexp.MustCompile(
 		`^[( ]*\$(host|http_host|server_name|server_port|scheme|https|uri|request_uri|request_method|is_args|` +
 			`http_x_forwarded_(proto|port|host)|http_accept\w*|http_origin|http_user_agent)\b`)
+	// harmlessReturn matches the first argument of a return that responds with a success or a redirect.
 	harmlessReturn = regexp.MustCompile(`^([23]\d\d$|https?://|\$scheme)`)
 )
 
@@ -94,10 +96,13 @@ func restricts(d directive) bool {
 	case d.Name == "server" || d.Name == "map" || d.Name == "geo" || passesSplitCookie(d):
 		return false
 	case strings.EqualFold(d.Name, "return"):
+		// A return restricts access unless it is clearly a success or a redirect.
 		return len(d.Args) == 0 || !harmlessReturn.MatchString(d.Args[0]) || swallowedDirective(d) != ""
 	case d.Name == "if" && !routingCondition.MatchString(strings.Join(d.Args, " ")) && slices.ContainsFunc(d.Block, diverts):
-		return true // such as a redirect to a login page
+		return true // It diverts only certain clients, for example to a login page.
 	}
+	// What remains: an access directive that is not turned off, an access rule hidden by a missing semicolon, Lua code that
+	// can end the request, or a block that contains any of these.
 	return accessDirective.MatchString(strings.TrimFunc(d.Name, notASCII)) && !slices.Equal(d.Args, []string{"off"}) ||
 		swallowedDirective(d) != "" ||
 		strings.Contains(d.Lua, "ngx.exit") || slices.ContainsFunc(d.Block, restricts)
@@ -106,6 +111,8 @@ func restricts(d directive) bool {
 // notASCII finds invisible or typographic characters that were pasted in around a name.
 func notASCII(r rune) bool { return r <= ' ' || r > '~' }
 
+// diverts reports whether a directive keeps a request from its normal destination. "return 204" does not count, because it is
+// the usual response to a CORS preflight.
 func diverts(d directive) bool {
 	return d.Name == "rewrite" || d.Name == "return" && !slices.Contains(d.Args, "204")
 }
@@ -119,6 +126,8 @@ func swallowedDirective(d directive) string {
 		return ""
 	}
 	for i, arg := range d.Args {
+		// The word counts as a directive if a block or an argument follows it, except for the "always" of add_header.
+		// "internal" has no arguments, so it counts if it comes after a header's name and value.
 		if swallowedName.MatchString(arg) && (d.HasBlock || i+1 < len(d.Args) && d.Args[i+1] != "always") || arg == "internal" && i >= 2 {
 			return arg
 		}

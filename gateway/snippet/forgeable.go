@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/model"
 )
 
-// recordForgeableHeader records a warning if the current directive of a snippet (x.at) bases a condition or a limit on a header such as
+// recordForgeableHeader records a warning if the current directive of a snippet bases a condition or a limit on a header such as
 // X-Forwarded-For. Only proxies should send such headers, but conditions and limits see the client's own value, which may be forged.
 func (x *translation) recordForgeableHeader(variable string) {
 	name, isHeader := strings.CutPrefix(variable, "http_")
@@ -18,6 +18,7 @@ func (x *translation) recordForgeableHeader(variable string) {
 		return
 	}
 	name = textproto.CanonicalMIMEHeaderKey(strings.ReplaceAll(name, "_", "-"))
+	// Warn once for each header, and only about the headers with which proxies describe a client or its request.
 	if _, noted := x.forgeable[name]; noted || !model.IsForwardingHeader(name) && name != "X-Forwarded-Host" {
 		return
 	}

@@ -26,6 +26,8 @@ var (
 			`\$(server|pass)_port|content-length \$content_length)$`)
 )
 
+// headerRule validates a header's name and value. If only the variables in the value are invalid, it returns both an error
+// and a rule that has the name.
 func (b block) headerRule(name, value string) (model.HeaderRule, error) {
 	if b.headers++; b.headers > maxHeaders {
 		return model.HeaderRule{}, fmt.Errorf("too many headers are changed; write at most %d", maxHeaders)
@@ -44,9 +46,10 @@ func (b block) headerRule(name, value string) (model.HeaderRule, error) {
 // addRequestRule appends a rule for a request header to list. If nginx.conf sets that header from a variable, as for Host, the rule goes to
 // scope.Send instead. The summary omits the value, which may be a token.
 func (b block) addRequestRule(list *[]model.HeaderRule, rule model.HeaderRule) {
+	// A removal from scope.Input, which edits the client's headers before authentication, stays there.
 	if rule.Variable = model.HeaderVariable(rule.Name); rule.Variable != "" && (rule.Value != "" || list == &b.scope.Send) {
 		list = &b.scope.Send
-		b.Tuning.Headers = true
+		b.Tuning.Headers = true // makes nginx.conf read these headers from the variables
 	}
 	*list = append(*list, rule)
 	if rule.Value == "" {
@@ -57,9 +60,12 @@ func (b block) addRequestRule(list *[]model.HeaderRule, rule model.HeaderRule) {
 }
 
 func (b block) proxySetHeader(d directive) error {
+	// In a snippet (unlike in a typed headgate.io annotation), skip a header that the gateway sends anyway. Also skip the
+	// directive for the other protocol, such as proxy_set_header for a gRPC backend.
 	if !b.src.typed && (redundantHeader.MatchString(strings.Join(d.Args, " ")) || b.in.GRPC != (d.Name == "grpc_set_header")) {
 		return nil
 	}
+	// The directive is at the http or server level. A remark is only a warning.
 	if b.level < inPaths {
 		return remark("as in ingress-nginx it has no effect here; move it to configuration-snippet")
 	}
@@ -94,6 +100,7 @@ func (b block) addHeader(d directive) error {
 
 // displayHeader formats a header for the summary, without its value if that may be a secret.
 func displayHeader(rule model.HeaderRule) string {
+	// The value may be a secret if redaction would change it.
 	if value := string(rule.Value); redact.Hider(redact.Blank).Value(rule.Name, value) != value {
 		return rule.Name
 	}
@@ -124,6 +131,7 @@ func parseHeadersMoreOptions(args []string) (options model.HeaderRule, lines []s
 			lines = append(lines, arg)
 		}
 	}
+	// Limit the number of statuses and types, and the total length of the types.
 	if len(options.Statuses)+len(options.Types) > many || len(strings.Join(options.Types, "")) > 8*many {
 		err = errors.New("the options are too long; write fewer statuses or types")
 	}
@@ -146,6 +154,7 @@ func (b block) moreHeaders(d directive) error {
 		if strings.EqualFold(name, "Content-Length") && value == "0" {
 			continue
 		}
+		// A removal may end in a wildcard, as in "X-Debug-*". Validate the name without the "*", but keep it in the rule.
 		if strings.HasPrefix(d.Name, "more_clear") || value == "" {
 			name = strings.TrimSuffix(name, "*")
 			value = ""
@@ -157,8 +166,9 @@ func (b block) moreHeaders(d directive) error {
 		err = cmp.Or(err, parseErr)
 		switch {
 		case strings.Contains(d.Name, "input") && parsed.Name != "":
+			// Even with an invalid value, add the rule. It then removes the header, so the backend cannot get the client's value.
 			b.addRequestRule(&b.scope.Input, rule)
-		case parseErr != nil:
+		case parseErr != nil: // Skip this line. The error is returned at the end.
 		case value == "":
 			b.scope.Set = append(b.scope.Set, rule)
 			b.summarize("remove response header %s", rule.Name)
@@ -185,6 +195,7 @@ func (b block) hideHeader(d directive) error {
 // passHeader translates proxy_pass_header, which only matters for the headers that nginx hides by default.
 func (b block) passHeader(d directive) error {
 	if name := strings.ToLower(d.Args[0]); name == "server" || name == "date" || strings.HasPrefix(name, "x-accel-") {
+		// Copy the backend's header to the response, as more_set_headers would.
 		return b.moreHeaders(directive{Args: []string{d.Args[0] + ": $upstream_http_" + strings.ReplaceAll(name, "-", "_")}})
 	}
 	return nil
@@ -223,10 +234,12 @@ func (b block) cookieFlags(d directive) (err error) {
 		if !known {
 			return fmt.Errorf("%.20q is not a flag; write secure, httponly, or samesite= with strict, lax or none", flag)
 		}
+		// Always remove the cookie's existing attribute, and then append the new one. A flag such as "nosecure" appends nothing.
 		name, _, _ := strings.Cut(strings.TrimPrefix(flag, "no"), "=")
 		rule.Remove = append(rule.Remove, name)
 		rule.Append = rule.Append + attribute
 	}
+	// The cookie is given as a regular expression ("~...") or as a literal name.
 	operator, name := cutOperator(d.Args[0])
 	if operator == "" {
 		name = "^" + regexp.QuoteMeta(name) + "$"

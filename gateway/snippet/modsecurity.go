@@ -19,6 +19,7 @@ var (
 	passingRule  = regexp.MustCompile(`["',]\s*(pass|allow|ctl:rule(remove\w+|engine=(off|detectiononly)))\b`)
 	blockingRule = regexp.MustCompile(`["',]\s*(deny|drop|block|redirect|proxy|ctl:ruleengine=on)\b|anomaly_score\w*=\+`)
 	chainedRule  = regexp.MustCompile(`["',]\s*chain\b`)
+	// engineOption matches the directives that configure the engine instead of defining a rule.
 	engineOption = regexp.MustCompile(
 		`^sec(audit|debug|status|request|response|pcre|tmp|data|upload|argument|unicode|collection|marker|ruleremove|ruleupdatetarget)`)
 )
@@ -27,6 +28,7 @@ var (
 // Continued lines and chained rules become one directive.
 func parseModSecurity(text string) []directive {
 	var list []directive
+	// continued is set after a line that ends in a backslash, and chained after a rule with the action "chain".
 	continued, chained := false, false
 	for i, line := range strings.Split(text, "\n") {
 		line, continues := strings.CutSuffix(strings.TrimSpace(line), `\`)
@@ -39,6 +41,7 @@ func parseModSecurity(text string) []directive {
 		} else {
 			list = append(list, directive{Name: strings.Fields(line)[0], Args: words[1:], Line: i + 1})
 		}
+		// A continued line inherits "chain" from the start of its rule. The added comma lets the pattern match at the start of a line.
 		continued, chained = continues, continued && chained || chainedRule.MatchString(","+line)
 	}
 	return list
@@ -63,8 +66,10 @@ func (x *translation) readModSecurity() {
 			}
 		}
 	}
+	// Protection is lost only if the engine would block requests, and a line that is not harmless could not be translated.
 	x.src.restricts = x.Engine != "off" && x.Engine != "detectiononly" &&
 		slices.ContainsFunc(x.failures, func(f failure) bool { return !errors.As(f.err, new(harmlessError)) })
+	// If the administrator has turned snippets off, even "SecRuleEngine On" is lost, so it also makes the paths fail closed.
 	if x.in.Ignore {
 		x.ignoreSnippet(source{name: ModSecurity, restricts: x.src.restricts || x.Engine == "on" && x.in.Firewall})
 	} else {
@@ -82,6 +87,7 @@ func (x *translation) readModSecurity() {
 	}
 }
 
+// secDirective translates one ModSecurity directive. A harmlessError is reported, but the paths are still served.
 func (b block) secDirective(d directive) error {
 	const customRulesAdvice = "rules of an Ingress are not run; write SecRuleRemoveById to turn a rule off, " +
 		"or headgate.io/require-headers and headgate.io/deny-paths to refuse requests"
@@ -100,6 +106,7 @@ func (b block) secDirective(d directive) error {
 		value == "off" && slices.Contains([]string{"secauditengine", "secresponsebodyaccess", "secstatusengine"}, name):
 		// These lines only repeat the gateway's own settings.
 	case blockingRule.MatchString(text) || slices.Contains(d.Args, "secruleengine"):
+		// The rule can block requests, or a missing line break has turned SecRuleEngine into an argument.
 		return errors.New(customRulesAdvice)
 	case engineOption.MatchString(name):
 		return harmlessError("the gateway's settings of ModSecurity hold for all paths; remove it")
@@ -111,6 +118,7 @@ func (b block) secDirective(d directive) error {
 	return nil
 }
 
+// skipRules adds rule IDs to Tuning.SkippedRules. That string has ranges that each end with a space, such as "100-199 942100-942100 ".
 func (b block) skipRules(words []string) error {
 	for _, word := range words {
 		ids := ruleIDs.FindStringSubmatch(strings.Trim(word, `"',`))

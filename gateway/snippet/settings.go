@@ -45,9 +45,9 @@ func routeWide(read translateFunc) translateFunc {
 	return func(b block, d directive) error {
 		const advice = "it cannot depend on a location or condition; move it out of the block, or write an Ingress of its own for that path"
 		switch {
-		case b.within == "":
+		case b.within == "": // The directive is at the top level of the snippet.
 			return read(b, d)
-		case restricts(d) || d.Name == "satisfy":
+		case restricts(d) || d.Name == "satisfy": // Dropping the directive could weaken access control, so the error is not harmless.
 			return errors.New(advice)
 		}
 		return harmlessError(advice)
@@ -59,6 +59,7 @@ func (b block) addSetting(d directive, annotation, value, title string) {
 	if strings.HasPrefix(d.Name, "grpc_") && !b.in.GRPC {
 		return
 	}
+	// If an Ingress's own snippet restricts access, its settings are Required: an invalid value makes the paths fail closed.
 	b.Settings = append(b.Settings, Setting{
 		Source: b.src.name, Global: b.src.global, Directive: d.Name, Annotation: annotation, Value: value,
 		Summary: b.summaryLine(title + ": " + strings.Join(d.Args, " ")), Required: b.src.restricts && !b.src.global,
@@ -82,12 +83,14 @@ func sameAsAnnotation(names, annotation, title string) directiveKind {
 				}
 				value = duration.String()
 			case annotation == "proxy-next-upstream" && value != "off":
+				// Always retry after errors and timeouts, in addition to the listed conditions.
 				value = strings.Join(slices.Compact(slices.Sorted(strings.FieldsSeq("error timeout "+value))), " ")
 			case annotation == "proxy-ssl-verify" && value == "off":
-				return nil
+				return nil // This is the default.
 			case annotation == "proxy-ssl-verify" && (!b.in.PeerSecret || value != "on"):
 				return errors.New(`it needs "on" and certificate authorities; name their Secret in the annotation proxy-ssl-secret`)
 			case annotation == "proxy-cookie-path" && flagsInPath.MatchString(value):
+				// Translate the idiom as proxy_cookie_flags for all cookies: "/ /; Secure" becomes "~ Secure".
 				return b.cookieFlags(directive{Args: strings.Fields("~" + strings.ReplaceAll(strings.TrimPrefix(value, "/ /"), ";", " "))})
 			case annotation == "satisfy" && value != "any" && value != "all":
 				return errors.New("the value is wrong; write any or all")
@@ -98,6 +101,7 @@ func sameAsAnnotation(names, annotation, title string) directiveKind {
 	}
 }
 
+// buffers translates "proxy_buffers NUMBER SIZE". The size applies only if no earlier directive has set the buffer size.
 func (b block) buffers(d directive) error {
 	b.addSetting(d, "proxy-buffers-number", d.Args[0], "response buffers")
 	if !slices.ContainsFunc(b.Settings, func(s Setting) bool { return s.Annotation == "proxy-buffer-size" }) {
@@ -171,7 +175,7 @@ func (b block) gzipMinLength(d directive) error {
 		n <<= 10
 	}
 	if err == nil {
-		b.Tuning.GzipMinBytes = uint32(max(n, 1))
+		b.Tuning.GzipMinBytes = uint32(max(n, 1)) // 0 would mean "not set"
 		b.summarize("smallest compressed response: %d bytes", n)
 	}
 	return err

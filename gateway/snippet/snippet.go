@@ -40,7 +40,7 @@ type Ingress struct {
 	Server, Configuration, ModSecurity string // the texts of the three snippet annotations
 	// Annotations are all annotations of the Ingress. Only those listed by Typed are read.
 	Annotations map[string]string
-	// Ignore turns the translation of the three snippets off. Typed annotations may then set only AllowedHeaders on responses.
+	// SnippetsDisabled turns the translation of the three snippets off. Typed annotations may then set only AllowedHeaders on responses.
 	Ignore         bool
 	AllowedHeaders []string
 	// Paths lists the paths of the Ingress, or is nil if any of them is a regular expression.
@@ -81,7 +81,7 @@ type Result struct {
 	MaySelectClients bool
 
 	Rules    model.Rules
-	Tuning   model.Tuning
+	Tuning   model.Tuning // proxy settings that have no equivalent annotation, such as compression
 	Settings []Setting
 	// Statuses lists the statuses that have an error_page. Intercept is proxy_intercept_errors: whether the backend's errors get these pages.
 	Statuses  []int
@@ -95,7 +95,7 @@ type Result struct {
 	HostWide bool
 	// Engine is the SecRuleEngine in lower case, or "".
 	Engine    string
-	CoreRules bool
+	CoreRules bool // whether the OWASP Core Rule Set is enabled
 	Findings  []Finding
 }
 
@@ -148,11 +148,11 @@ func (t *Translator) Translate(in Ingress) *Result {
 // source is one snippet or typed annotation.
 type source struct {
 	name          string
-	global, typed bool
-	level         level
+	global, typed bool  // global: written by the administrator; typed: a headgate.io annotation
+	level         level // the nginx context: http, server, or the Ingress's paths
 	list          []directive
-	err           error
-	restricts     bool // it may restrict access
+	err           error // the syntax error, if any
+	restricts     bool  // it may restrict access
 }
 
 type directive = nginxsyntax.Directive
@@ -167,6 +167,7 @@ func (s source) asGlobal() source {
 func parse(name, text string, at level) source {
 	s := source{name: name, level: at}
 	s.list, s.err = parseBounded(text)
+	// A snippet that cannot be parsed might contain anything, so assume that it restricts access.
 	s.restricts = s.err != nil || slices.ContainsFunc(s.list, restricts)
 	return s
 }
@@ -194,12 +195,12 @@ func parseBounded(text string) ([]directive, error) {
 // translation holds the state while one Ingress is translated.
 type translation struct {
 	Result
-	definitions
-	in       Ingress
-	program  *model.Program
-	src      *source
-	failures []failure
-	// at is the directive that is being read.
+	definitions // the variables, maps and limit zones that the snippets define
+	in          Ingress
+	program     *model.Program // the output, which the proxy's Lua code interprets
+	src         *source        // the source that is being translated
+	failures    []failure      // the directives that could not be translated
+	// currentDirective is the directive that is being translated.
 	at directive
 	// forgeable has a warning for each header that clients can forge and that an access rule may depend on.
 	forgeable map[string]failure
@@ -208,12 +209,15 @@ type translation struct {
 }
 
 func (t *Translator) translate(in Ingress, own []source) *Result {
+	// With auth-url or custom error pages, the paths do not inherit the server's add_header or error_page, respectively.
 	x := &translation{in: in, program: &model.Program{OwnAdd: in.AuthURL, OwnErrorPages: in.ErrorPages}, definitions: newDefinitions()}
 	x.Rules.Program = x.program
 	x.Patterns = map[string]string{}
 	if in.Ignore {
 		own = slices.DeleteFunc(own, x.ignoreSnippet)
 	}
+	// Order the sources from the outermost nginx context inwards. Collect all definitions first, because a directive may use a
+	// variable that a later snippet defines.
 	sources := slices.Concat(own, t.global)
 	slices.SortStableFunc(sources, func(a, b source) int { return cmp.Compare(a.level, b.level) })
 	for _, s := range sources {
@@ -239,8 +243,10 @@ func (x *translation) translateSource(s *source) {
 	scopes := map[level]*model.Scope{inHTTP: &x.program.HTTP, inServer: &x.program.Server, inPaths: &x.program.Paths}
 	block{translation: x, level: s.level, scope: scopes[s.level]}.translateAll(s.list)
 	x.Rules.Restricts = x.Rules.Restricts || s.restricts
+	// Does the Ingress itself restrict access outside of any location, and therefore on all of its paths?
 	everywhere := !s.global && slices.ContainsFunc(s.list, func(d directive) bool { return d.Name != "location" && restricts(d) })
 	x.Rules.Everywhere = x.Rules.Everywhere || everywhere
+	// Among the typed annotations, only require-headers selects clients. The others block things such as methods or paths.
 	x.MaySelectClients = x.MaySelectClients || everywhere && (!s.typed || s.name == TypedPrefix+"require-headers")
 	x.HostWide = x.HostWide || s.restricts && s.name == Server && !s.global
 }

@@ -31,6 +31,7 @@ func (x *translation) useTable(name string) error {
 		read = readGeo
 	}
 	if err := read(d, table); err != nil {
+		// If the error comes from a nested table, unwrap it, so that the message has only one such prefix.
 		x.tableErrors[name] = fmt.Errorf("%s $%.40s: %w", d.Name, name, cmp.Or(errors.Unwrap(err), err))
 		return x.tableErrors[name]
 	}
@@ -46,6 +47,7 @@ func unsupportedRow(row directive) error {
 	return fmt.Errorf("its line %d is not supported; write a key and a value", row.Line)
 }
 
+// readMap translates "map VALUE $name { KEY RESULT; … }". Each row is parsed as a directive whose name is the key.
 func (x *translation) readMap(d directive, t *model.Table) (err error) {
 	if len(d.Args) != 2 {
 		return errors.New("its arguments are wrong; write map VALUE $name { … }")
@@ -66,6 +68,7 @@ func (x *translation) readMap(d directive, t *model.Table) (err error) {
 		case row.Name == "default":
 			t.Default = value
 		case operator == "":
+			// As in nginx, exact keys ignore case, and a leading backslash escapes a key such as "\default".
 			t.Exact[model.Lower(strings.TrimPrefix(text, `\`))] = value
 		default:
 			if text, err = x.pattern(operator, text); err != nil {
@@ -89,6 +92,7 @@ func cutOperator(word string) (operator, rest string) {
 // mapRows returns the rows of a map in the order in which nginx tries them. After the keyword "hostnames", wildcards such as
 // *.example.com are converted to regular expressions.
 func mapRows(rows []directive) []directive {
+	// nginx tries leading wildcards, then trailing wildcards, each from long to short, and then regular expressions.
 	var leading, trailing, rest []directive
 	hostnames := false
 	for _, row := range rows {
@@ -98,7 +102,7 @@ func mapRows(rows []directive) []directive {
 		case hostnames && strings.HasPrefix(key, "*."):
 			row.Name = `~*(?:.\.)` + regexp.QuoteMeta(key[2:]) + "$"
 			leading = append(leading, row)
-		case hostnames && strings.HasPrefix(key, "."):
+		case hostnames && strings.HasPrefix(key, "."): // ".example.com" also matches example.com itself.
 			row.Name = `~*(?:^|\.)` + regexp.QuoteMeta(key[1:]) + "$"
 			leading = append(leading, row)
 		case hostnames && strings.HasSuffix(key, ".*") && key[0] != '~':

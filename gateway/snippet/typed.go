@@ -16,7 +16,7 @@ const TypedPrefix = "headgate.io/"
 type Annotation struct {
 	Name, Values, Doc, Example string // for the manual and for error messages
 	level                      level  // the nginx context of the directives
-	// Guards is set if it restricts access.
+	// RestrictsAccess is set if the annotation restricts access.
 	Guards bool
 	// line must match each line of the value. build converts its capture groups into directives.
 	line  *regexp.Regexp
@@ -60,6 +60,7 @@ func withList(name string, first ...string) func([]string) []directive {
 
 // Typed lists the annotations, without their prefix, in the order in which they apply. Each row has the fields of Annotation in order:
 // name, value syntax, description, example, context, whether it restricts access, line pattern and build function.
+// The context inServer is nginx's server block, and inPaths stands for the locations of the Ingress's paths.
 func Typed() []Annotation {
 	const headers, names = "one `Name: value` per line; values may contain variables", "header names; `*` at the end matches any rest"
 	return []Annotation{
@@ -174,6 +175,7 @@ func gzipTypes(groups []string) []directive {
 		singleDirective("gzip_types", splitList(groups[0])...))
 }
 
+// typedSources converts each typed annotation of the Ingress into a source, which is then translated like a parsed snippet.
 func typedSources(in Ingress) []source {
 	hasTyped := false
 	for name := range in.Annotations {
@@ -197,6 +199,7 @@ func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 	if err := checkText(value); err != nil {
 		return nil, err
 	}
+	// Join all methods into one line. Otherwise each line would reject the methods of the other lines.
 	if a.line == methodList {
 		value = strings.Join(strings.Fields(value), " ")
 	}

@@ -61,6 +61,7 @@ func (x *definitions) declare(list []directive) {
 		}
 	}
 	for _, d := range list {
+		// A named group in a regular expression, such as (?<id>\d+), defines a variable. In a row of a map, the name holds the expression.
 		for _, group := range namedGroup.FindAllStringSubmatch(d.Name+strings.Join(d.Args, " "), -1) {
 			x.declared[variableName(group[1])] = true
 		}
@@ -98,6 +99,7 @@ func (x *translation) settableName(written string) (string, error) {
 	if !oneVariable.MatchString(written) {
 		return "", errors.New("the first argument is not a variable; write $name")
 	}
+	// A snippet may not set the result of a table, a control variable, or a built-in variable that is not shadowable.
 	if _, derived := x.tables[name]; derived || controlVariables.MatchString(name) || isBuiltIn(name) && !shadowable.MatchString(name) {
 		return "", fmt.Errorf(
 			"$%s belongs to the gateway; write another name, proxy_set_header for a header, or a canary Ingress for another backend", name)
@@ -122,6 +124,7 @@ func (x *translation) template(text string) (model.Template, error) {
 	return model.Template(out), nil
 }
 
+// useVariable checks that a variable exists, and adds its definition to the program that the proxy runs.
 func (x *translation) useVariable(written string) error {
 	name := variableName(written)
 	_, derived := x.tables[name]
@@ -129,6 +132,7 @@ func (x *translation) useVariable(written string) error {
 	case name == "":
 		return errors.New(`a "$" has no name behind it; remove it`)
 	case isBuiltIn(name) && (!derived || !shadowable.MatchString(name)):
+		// The built-in variable applies, because no table shadows it. Warn if it is a header that clients can forge.
 		x.recordForgeableHeader(name)
 	case derived:
 		return x.useTable(name)
@@ -152,9 +156,11 @@ func (x *translation) pattern(operator, text string) (string, error) {
 			return "", err
 		}
 	}
+	// An empty expression also gets the flag, which changes nothing but keeps the result from being "".
 	if operator == "~*" || text == "" {
 		text = "(?i)" + text
 	}
+	// Remember which snippet has the expression, for error messages. "" stands for a global snippet.
 	x.Patterns[text] = x.src.name
 	if x.src.global {
 		x.Patterns[text] = ""
@@ -164,6 +170,8 @@ func (x *translation) pattern(operator, text string) (string, error) {
 
 var authHeader = regexp.MustCompile(`\$\{upstream_http_(\w+)\}`)
 
+// authRequestSet translates a directive such as "auth_request_set $user $upstream_http_x_user". It also records which headers
+// must be kept from the authentication server's response.
 func (b block) authRequestSet(d directive) error {
 	name, err := b.settableName(d.Args[0])
 	if err != nil {

@@ -96,6 +96,7 @@ func (s *scanner) block(depth, openLine int) ([]Directive, error) {
 
 func (s *scanner) directive(depth int) (d Directive, err error) {
 	d.Line = s.line
+	// Read the name once, and then one argument per iteration, up to ";" or "{".
 	for d.Name, err = s.word(); err == nil; {
 		s.skipSpace()
 		if s.text == "" || s.text[0] == '}' {
@@ -125,6 +126,7 @@ func (s *scanner) word() (string, error) {
 	}
 	n := 0
 	for n < len(s.text) && !strings.Contains(spaces+";{", s.text[n:n+1]) {
+		// Skip two characters, so that an escaped delimiter or the brace of "${name}" does not end the word.
 		if s.text[n] == '\\' || strings.HasPrefix(s.text[n:], "${") {
 			n++
 		}
@@ -164,6 +166,7 @@ func unescape(word string) string {
 	for i := 0; i < len(word); i++ {
 		c := word[i]
 		if c == '\\' && i+1 < len(word) {
+			// The two strings correspond by position: the character after the backslash, and the character that it stands for.
 			if at := strings.IndexByte(`"'\trn`, word[i+1]); at >= 0 {
 				c = "\"'\\\t\r\n"[at]
 				i++
@@ -181,7 +184,7 @@ func (s *scanner) lua() (string, error) {
 	for s.text != "" {
 		code, comment := strings.CutPrefix(s.text, "--")
 		switch c, end := s.text[0], longBracketEnd(code); {
-		case end != "":
+		case end != "": // A long string [[...]], or a long comment --[[...]].
 			s.skipPast(end)
 			continue
 		case comment:
@@ -192,7 +195,7 @@ func (s *scanner) lua() (string, error) {
 			if n == 0 {
 				return "", unclosed(began.line)
 			}
-			s.take(n - 1)
+			s.take(n - 1) // The closing quote is consumed below.
 		case c == '{':
 			depth++
 		case c == '}':
