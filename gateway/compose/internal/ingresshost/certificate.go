@@ -118,7 +118,7 @@ func (h *ingressBuild) findTLSSection(v *versions.Version) (tlsClaim, bool) {
 			return c, true
 		}
 	}
-	// Spare holds the entries that list only hosts for which the Ingress has no rule.
+	// UnmatchedTLS holds the entries that list only hosts for which the Ingress has no rule.
 	for i := range v.Listener.Spare[:min(len(v.Listener.Spare), maxSectionsTried)] {
 		if c := (tlsClaim{v, &v.Listener.Spare[i], false}); h.hasCertificateForHost(c) {
 			return c, true
