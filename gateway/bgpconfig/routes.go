@@ -66,8 +66,9 @@ func (a Attributes) merge(other Attributes) Attributes {
 // Routes returns the routes that a host announces to a peer while it serves the given addresses.
 // An aggregate, such as a /28, is announced as long as the host serves any address in it.
 //
-// In the mode ARPOwner, the addresses of an aggregate may belong to different hosts, and only the owner of an address accepts its
-// packets. So each owner also announces a host route (/32 or /128). The community no-export keeps that route inside the router's AS.
+// If the owner of an address announces it in addition to answering ARP (mode ARPOwner), the addresses of an aggregate may belong to
+// different hosts, and only the owner accepts the packets. So each owner also announces a host route (/32 or /128).
+// The community no-export keeps that route inside the router's AS.
 func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix]Attributes {
 	routes := make(map[netip.Prefix]Attributes, len(addresses))
 	var ownedInAggregates []netip.Addr
@@ -146,9 +147,9 @@ func Join(list []Range) Ranges {
 	for _, r := range slices.SortedFunc(slices.Values(list), func(a, b Range) int { return a.First.Compare(b.First) }) {
 		last := len(joined) - 1
 		switch {
-		case last < 0 || joined[last].Last.Less(r.First.Prev()):
+		case last < 0 || joined[last].Last.Less(r.First.Prev()): // r is the first range, or starts after a gap
 			joined = append(joined, r)
-		case joined[last].Last.Less(r.Last):
+		case joined[last].Last.Less(r.Last): // r extends the previous range
 			joined[last].Last = r.Last
 		}
 	}
@@ -157,6 +158,7 @@ func Join(list []Range) Ranges {
 
 // Contain reports whether a range holds the address.
 func (rs Ranges) Contain(addr netip.Addr) bool {
+	// Find the first range that ends at or after the address.
 	i, _ := slices.BinarySearchFunc(rs, addr, func(r Range, addr netip.Addr) int { return r.Last.Compare(addr) })
 	return i < len(rs) && !addr.Less(rs[i].First)
 }

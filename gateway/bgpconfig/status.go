@@ -18,7 +18,7 @@ type Session struct {
 	Address     netip.Addr `json:"address"`
 	ASN         uint32     `json:"asn"`
 	LocalASN    uint32     `json:"localASN"`
-	Source      netip.Addr `json:"source,omitzero"`
+	Source      netip.Addr `json:"source,omitzero"` // this host's address in the session
 	Established bool       `json:"established"`
 	// Since is when Established last changed.
 	Since time.Time `json:"since"`

@@ -76,6 +76,7 @@ func (a ACME) ParseAnnotation(c *Claim, annotations map[string]string) ACMEPrefe
 
 // AppliesByDefault reports whether a host gets a certificate without an annotation, because its namespace or domain is configured.
 func (a ACME) AppliesByDefault(namespace string, host model.HostName) bool {
+	// AnyHost stands for a rule without a hostname.
 	return a.On && host != model.AnyHost && (slices.Contains(a.Namespaces, namespace) || InAnyDomain(string(host), a.Domains))
 }
 
@@ -87,6 +88,7 @@ func InAnyDomain(name string, domains []string) bool {
 // NameFor returns the certificate name to order for a host, or the reason why no certificate can be ordered.
 func (a ACME) NameFor(host model.HostName) (name model.HostName, why string) {
 	for _, wildcard := range a.Wildcards {
+		// Use a configured wildcard if the host is that same wildcard, or an exact name that it covers.
 		if name = model.HostName(wildcard); name == host || !host.Wildcard() && name.Covers(string(host)) {
 			return name, ""
 		}
@@ -123,5 +125,5 @@ func (a ACME) StoredFor(host model.HostName) []snapshot.Key {
 type Order struct {
 	Name   model.HostName
 	Object problem.Object
-	Field  string
+	Field  string // the field path in Object, for error messages
 }

@@ -43,13 +43,15 @@ type Claim struct {
 	ListedClass string
 	Class       model.ClassName
 
+	// Listener holds the TLS settings of an Ingress.
 	Listener Listener
 	// Hosts is sorted and has no duplicate keys. Either all hosts belong to a Gateway listener, or none does.
 	Hosts []Host
 	// Root serves exactly "/" of each host, ahead of the paths of all claims; may be nil.
 	Root *Path
 	// Rest are the filters for requests that no path matches, on hosts where this is the oldest claim; may be nil.
-	Rest    *Filters
+	Rest *Filters
+	// Streams are the TCP and UDP ports that the object wants to have forwarded.
 	Streams []Stream
 	// Addresses requests IP addresses from a pool. It is nil if the object needs no address of its own.
 	Addresses *Addresses
@@ -93,6 +95,7 @@ type Claim struct {
 
 // Pattern is a regular expression outside of a path, which the proxy must accept before the claim is served.
 type Pattern struct {
+	// Field is the field path of the expression in the object, for error messages.
 	Text, Field string
 }
 
@@ -132,6 +135,7 @@ func CompareAge(a, b *Claim) int {
 	case !a.Derived:
 		return b.Meta.Compare(a.Meta.Key)
 	case a.Meta.Namespace != b.Meta.Namespace:
+		// Include the slash, so that the order equals that of "namespace/name": "a-b/x" sorts before "a/x".
 		return cmp.Compare(a.Meta.Namespace+"/", b.Meta.Namespace+"/")
 	}
 	return cmp.Compare(a.Meta.Name, b.Meta.Name)

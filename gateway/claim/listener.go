@@ -19,7 +19,7 @@ type Listener struct {
 	Ciphers            model.Ciphers
 	// Passthrough forwards TLS connections undecrypted to the backend of each host's path "/".
 	Passthrough bool
-	ACME        ACMEPreference
+	ACME        ACMEPreference // whether the Ingress asks for certificates through ACME
 
 	names []tlsName // sorted by host, then by index
 }
@@ -65,8 +65,8 @@ type ClientCertificates struct {
 	Verify    model.ClientVerification
 	Depth     int    // the maximum length of the certificate chain
 	Subject   string // a pattern that the certificate's subject must match
-	ErrorPage string
-	Pass      bool // forward the certificate to the backend
+	ErrorPage string // where rejected clients are redirected
+	Pass      bool   // forward the certificate to the backend
 }
 
 // Required reports whether clients without a certificate are refused.

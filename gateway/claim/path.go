@@ -155,7 +155,7 @@ func (b Backend) Port() string {
 
 // Regexes lists the regular expressions in the path's match. If a rule has several backends, only its first Path reports them.
 func (p *Path) Regexes() []string {
-	if p.Variant.Follows() {
+	if p.Variant.Follows() { // not the first backend of its rule
 		return nil
 	}
 	var patterns []string

@@ -59,6 +59,7 @@ func (c *Claim) ReferencesPolicies() bool {
 		if !c.Derived || len(host.Paths) == 0 {
 			continue
 		}
+		// Equal addresses of the first elements mean that this host shares the previous host's paths.
 		if i > 0 && len(c.Hosts[i-1].Paths) > 0 && &host.Paths[0] == &c.Hosts[i-1].Paths[0] {
 			continue
 		}

@@ -21,7 +21,9 @@ const (
 	Selects
 )
 
-// Protects reports whether a path of the object has an access check. Any reference to a policy counts, because its content can change.
+// Protects reports whether a path has an access check. The Claim is the routing that one object, such as an Ingress, requests.
+// Any reference to a policy counts, because its content can change. Each field named Guards is a fingerprint of access checks,
+// and is empty if there are none.
 func (c *Claim) Protects(p *Path) bool {
 	return len(c.Policies) > 0 || p.Filters.AttachedPolicies().Guards != "" || c.ProtectsItself(p)
 }
@@ -32,10 +34,13 @@ func (c *Claim) ProtectsItself(p *Path) bool {
 	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
 	switch {
 	case p.Guards != "" || f.Unserved != "" || c.Withheld != "" || c.Clients != nil:
+		// The rule has its own checks, or the path or object fails closed because its checks cannot be enforced, or the object has an
+		// IP allow-list (Clients).
 		return true
 	case !p.SkipsLogin():
 		return c.Guards != ""
 	}
+	// The path is exempt from the login, so only client certificates or another check can still protect it.
 	return c.Listener.ClientCertificates != nil || slices.ContainsFunc(f.Checks, applies)
 }
 
@@ -62,13 +67,14 @@ func (c *Claim) ProtectsAny() bool {
 
 // MatchKey is a comparable form of a path's match conditions.
 type MatchKey struct {
-	value, when        string
+	value, when        string // when holds the conditions on the method, headers and query
 	exact, regex, grpc bool
 }
 
 // KeyOf identifies a match across versions of the object. On an Ingress, a path without regex metacharacters keeps its key
 // even if an annotation turns it into a regex.
 func (c *Claim) KeyOf(p *Path) MatchKey {
+	// Derived is set for Gateway API routes, whose regexes always count as such. Plain means "without metacharacters".
 	key := MatchKey{p.Value, p.When.String(), p.Exact, p.Regex && (c.Derived || !p.Plain()), p.GRPC}
 	if !key.exact && !key.regex {
 		key.value = strings.TrimRight(p.Value, "/")
@@ -79,13 +85,14 @@ func (c *Claim) KeyOf(p *Path) MatchKey {
 // ByMatch indexes paths by their MatchKey. If several paths have the same key, the first wins.
 func (c *Claim) ByMatch(paths []Path) map[MatchKey]*Path {
 	index := make(map[MatchKey]*Path, len(paths))
-	for i := range slices.Backward(paths) {
+	for i := range slices.Backward(paths) { // backwards, so that the first path overwrites later ones
 		index[c.KeyOf(&paths[i])] = &paths[i]
 	}
 	return index
 }
 
-// WhyNoClientIP explains why a check of the client IP fails closed while LosesClientIP is set.
+// WhyNoClientIP explains why checks of the client IP fail closed for an object whose Ingress class has trusted proxies that
+// headgate does not apply (LosesClientIP).
 func (c *Claim) WhyNoClientIP() string {
 	return "access depends on the client IP, but the trusted proxies in the ConfigMap of class " + c.ListedClass + " are not in force; " +
 		"have the administrator write them into headgate.yaml, as the problem SharedSetting of that ConfigMap says"

@@ -4,7 +4,7 @@ import "headgate/gateway/model"
 
 // Restrictions are the access control that the administrator has configured for every route. A nil field means none.
 type Restrictions struct {
-	Clients *model.IPAllowList
+	Clients *model.IPAllowList // the allowed client IPs
 	Checks  []model.Filter
 	// Guards is a fingerprint of the checks, or "" if there are none.
 	Guards string

@@ -20,7 +20,7 @@ type Settings struct {
 	Proxying  *Proxying
 	Balancing *Balancing
 	PeerTLS   *PeerTLS
-	Delivery  *model.Delivery
+	Delivery  *model.Delivery // TLS, timeouts, retries and sticky sessions that Lua code enforces
 	// Patient lifts the idle timeout, so that only the timeouts in Delivery, if any, limit the wait for the backend.
 	Patient bool
 	// OwnBuffering is set if the object itself has set Proxying.RequestBuffering, and OwnBuffers if it has set the response buffers.
@@ -31,13 +31,13 @@ type Settings struct {
 // Proxying holds the timeouts, retries and buffers for a request to a backend. A zero or nil field is not set.
 type Proxying struct {
 	Protocol            model.Protocol
-	AutoHTTP            bool // see model.Profile
-	Connect, Send, Read time.Duration
+	AutoHTTP            bool          // use TLS to the backend only if the client has used TLS
+	Connect, Send, Read time.Duration // timeouts
 	RetryOn             model.RetryOn
 	NonIdempotent       bool // also retry methods such as POST; set together with RetryOn
 	Tries               int
-	RetryTotal          *time.Duration
-	Buffering           *bool
+	RetryTotal          *time.Duration // the time after which no further try starts
+	Buffering           *bool          // of responses
 	RequestBuffering    *bool
 	HTTP10              *bool
 	BufferSize          uint16 // KiB
@@ -53,23 +53,23 @@ type Proxying struct {
 type Balancing struct {
 	Algorithm       model.Algorithm  `json:"Algorithm,omitzero"`
 	Hash            []model.HashPart `json:"Hash,omitzero"`
-	HashSubset      bool             `json:"HashSubset,omitzero"`
+	HashSubset      bool             `json:"HashSubset,omitzero"` // the hash selects a group of endpoints
 	HashSubsetSize  int              `json:"HashSubsetSize,omitzero"`
-	Affinity        bool             `json:"Affinity,omitzero"`
+	Affinity        bool             `json:"Affinity,omitzero"` // sticky sessions by Cookie
 	Cookie          model.Cookie     `json:"Cookie,omitzero"`
-	ServiceUpstream *bool            `json:"ServiceUpstream,omitzero"`
+	ServiceUpstream *bool            `json:"ServiceUpstream,omitzero"` // use the ClusterIP instead of the pods
 
-	Reach         model.ReachMode    `json:"Reach,omitzero"`
-	Limits        model.Limits       `json:"Limits,omitzero"`
-	Eject         *bool              `json:"Eject,omitzero"`
+	Reach         model.ReachMode    `json:"Reach,omitzero"`  // connect by pod IP, NodePort or ClusterIP
+	Limits        model.Limits       `json:"Limits,omitzero"` // concurrent requests and their queue
+	Eject         *bool              `json:"Eject,omitzero"`  // passive health checks, which eject failing endpoints
 	EjectFailures uint16             `json:"EjectFailures,omitzero"`
 	EjectStatuses []uint16           `json:"EjectStatuses,omitzero"`
 	EjectTime     time.Duration      `json:"EjectTime,omitzero"`
 	EjectMaxTime  time.Duration      `json:"EjectMaxTime,omitzero"`
 	RetryBudget   model.RetryBudget  `json:"RetryBudget,omitzero"`
 	SlowStart     time.Duration      `json:"SlowStart,omitzero"`
-	Check         *model.HealthCheck `json:"Check,omitzero"`
-	Stream        StreamOptions      `json:"Stream,omitzero"`
+	Check         *model.HealthCheck `json:"Check,omitzero"`  // active health checks
+	Stream        StreamOptions      `json:"Stream,omitzero"` // options for TCP and UDP forwarding
 	Clusters      ClusterScope       `json:"Clusters,omitzero"`
 }
 
@@ -87,9 +87,9 @@ type PeerTLS struct {
 	SecretNamespace string // "" for the namespace of the claim
 	Secret          string
 	Verify          bool
-	Depth           uint8          // 0: not set
-	Name            model.HostName // "": not set
-	ServerName      bool
+	Depth           uint8          // the maximum number of intermediate CAs; 0: not set
+	Name            model.HostName // the name that the backend's certificate must have; "": not set
+	ServerName      bool           // send Name as SNI
 	Protocols       []string
 	Ciphers         string // validated by model.ParseCiphers; "": not set
 	// WithoutSecret makes the settings take effect even without a Secret. NameOfHost replaces Name with the host of each rule.

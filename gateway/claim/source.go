@@ -40,6 +40,7 @@ type Object interface {
 
 // PathFields name the object's fields that define a Path, such as "spec.rules[0].http.paths[1].path".
 type PathFields struct {
+	// Whole is the entire path entry. The others are its path, its Service's name and its Service's port.
 	Whole, Match, Service, Port string
 }
 

@@ -60,7 +60,7 @@ const (
 type StreamOptions struct {
 	AcceptProxy bool  `json:"AcceptProxy"` // expect a PROXY protocol header from the client
 	SendProxy   uint8 `json:"SendProxy"`   // the PROXY protocol version to send to the backend; 0 for none
-	Retry       bool  `json:"Retry"`
+	Retry       bool  `json:"Retry"`       // try another endpoint if connecting fails
 	AccessLog   bool  `json:"AccessLog"`
 	// DirectReturn overrides the configuration's setting for direct server return.
 	DirectReturn Choice `json:"DirectReturn,omitzero"`

@@ -30,7 +30,7 @@ func AttachedBy(ref claim.PolicyRef, blocks []Block) []Block {
 	blocks = slices.Clone(blocks)
 	var owner filter.Owner
 	switch ref.By.Kind {
-	case "":
+	case "": // no object has the reference, so it is in headgate.yaml
 		owner = filter.OwnerConfiguration
 	case "Gateway":
 		owner = filter.OwnerGateway

@@ -38,13 +38,15 @@ func WholeHost() Extent { return Extent{Path: "/"} }
 
 // readDelegations validates spec.delegate, and normalizes its hosts and paths in place. It reports mistakes to block.
 func readDelegations(block *filter.Block, list []Delegation) {
-	if block.CheckMaxLength(".delegate", len(list), maxDelegatedHosts); list != nil && len(list) == 0 {
+	block.CheckMaxLength(".delegate", len(list), maxDelegatedHosts)
+	if list != nil && len(list) == 0 {
 		block.Refuse(".delegate", "the list is empty; write an entry with host and paths, or remove the field")
 	}
 	for i := range list {
 		d := &list[i]
 		entry := block.At(".delegate[%d]", i)
-		if d.Host = readHost(entry, d.Host); slices.ContainsFunc(list[:i], func(other Delegation) bool { return other.Host == d.Host }) {
+		d.Host = readHost(entry, d.Host)
+		if slices.ContainsFunc(list[:i], func(other Delegation) bool { return other.Host == d.Host }) {
 			entry.Refuse(".host", "an earlier entry has the host %s; write all its paths in one entry", problem.Quote(d.Host))
 		}
 		entry.CheckMaxLength(".paths", len(d.Paths), maxDelegatedPaths)
@@ -92,7 +94,10 @@ func (d *Delegation) ForbiddenPath(namespace string, extent Extent) string {
 	rulePath := strings.TrimSuffix(extent.Path, "/")
 	// Find the longest delegated prefix of the rule's path by removing one segment at a time.
 	prefix := rulePath
-	for _, has := d.Paths[prefix]; !has && prefix != ""; _, has = d.Paths[prefix] {
+	for prefix != "" {
+		if _, isDelegated := d.Paths[prefix]; isDelegated {
+			break
+		}
 		prefix = prefix[:max(0, strings.LastIndexByte(prefix, '/'))]
 	}
 	if !matchesAny(d.Paths[prefix], namespace) {
@@ -121,7 +126,7 @@ func (d *Delegation) ForbiddenPrefixesBelow(namespace, path string) (prefixes []
 func (d *Delegation) PathsOf(namespace string) (prefixes []string) {
 	for prefix, namespaces := range d.Paths {
 		if matchesAny(namespaces, namespace) {
-			prefixes = append(prefixes, filter.Either(prefix == "", "/", prefix))
+			prefixes = append(prefixes, cmp.Or(prefix, "/"))
 		}
 	}
 	slices.Sort(prefixes)

@@ -82,7 +82,7 @@ func readExemptClients(block *filter.Block, entries []string) *model.IPAllowList
 		return nil
 	}
 	networks := model.NewIPAllowList(prefixes, nil)
-	if networks == nil {
+	if networks == nil { // a nil list would allow every address
 		block.Refuse(".clients", "the networks contain every IP address; write only those that you trust, or remove the field")
 	}
 	return networks
@@ -101,8 +101,10 @@ func readHost(block *filter.Block, text string) string {
 func readPrefix(block *filter.Block, field, text string) string {
 	block.CheckMaxLength(field, len(text), maxPrefixLength)
 	clean := strings.TrimSuffix(text, "/")
-	if !strings.HasPrefix(text, "/") || clean == "/" || clean != "" && path.Clean(clean) != clean ||
-		strings.ContainsAny(clean, `*?#%;\`) || strings.ContainsFunc(clean, unicode.IsControl) {
+	// A normalized path is absolute, and has no "//" and no dot segments.
+	isNormalized := strings.HasPrefix(text, "/") && clean != "/" && (clean == "" || path.Clean(clean) == clean)
+	hasSpecialCharacters := strings.ContainsAny(clean, `*?#%;\`) || strings.ContainsFunc(clean, unicode.IsControl)
+	if !isNormalized || hasSpecialCharacters {
 		block.Refuse(field,
 			`%s is not a plain path; write one such as "/healthz", without wildcards, escapes or a query: it covers all paths below it`,
 			problem.Quote(text))
@@ -131,6 +133,7 @@ func rejectEmptyExceptionFields(block *filter.Block, rawExcept any) {
 // Exempts reports whether an exception covers the path regardless of the client IP. It ignores restrictions to a host or a method.
 func (p *Policy) Exempts(target string) bool {
 	return slices.ContainsFunc(p.Exceptions, func(e filter.Exception) bool {
+		// From is set if the exception is limited to some client IPs.
 		return e.From == nil && strings.HasPrefix(target+"/", e.Path+"/")
 	})
 }
