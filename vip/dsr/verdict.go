@@ -31,11 +31,13 @@ func (p *port) arpTarget() (arpTarget, bool) {
 	if p.requested == nil {
 		return arpTarget{}, false
 	}
+	// No probe is needed if another obstacle already rules out DSR, or if the port's address is on no interface.
 	return arpTarget{p.Interface, p.requested.ClusterIP}, p.Obstacle == "" && p.Interface != "" && p.requested.ClusterIP.Is4()
 }
 
 // runARPProbes sends the probes that are due, and updates their obstacles.
 func (k *Manager) runARPProbes(ctx context.Context) {
+	// Collect the targets with their last results, and forget the others. The probes themselves run without the lock.
 	k.mu.Lock()
 	wanted := map[arpTarget]arpProbe{}
 	for _, p := range k.ports {
@@ -57,12 +59,14 @@ func (k *Manager) runARPProbes(ctx context.Context) {
 			result.obstacle = fmt.Sprintf(
 				"the node with the hardware address %s answers ARP for the ClusterIP %s, as kube-proxy in IPVS mode does without strictARP, "+
 					"and would take the address of the Service over: set ipvs.strictARP to true", hardware, t.clusterIP)
+		// the obstacle stays if the node still replies, or has missed only one probe
 		case answered || old.obstacle != "" && !old.missed:
 			result.obstacle = old.obstacle
 			result.missed = !answered
 		}
 		k.mu.Lock()
 		k.arpProbes[t] = result
+		// Setting changed makes the Manager's main loop update the kernel's rules.
 		k.changed = k.changed || result.obstacle != old.obstacle
 		k.mu.Unlock()
 	}
@@ -73,30 +77,32 @@ func (k *Manager) localVerdict(p *port) forward.Verdict {
 	t, needed := p.arpTarget()
 	result, probed := k.arpProbes[t]
 	switch {
-	case p.requested == nil:
+	case p.requested == nil: // DSR is no longer requested for the port
 		return forward.Verdict{}
-	case p.Obstacle != "":
+	case p.Obstacle != "": // for example, the nodes are not on a directly connected network
 		return forward.Verdict{Obstacle: p.Obstacle}
 	case needed && result.obstacle != "":
 		return forward.Verdict{Obstacle: result.obstacle}
 	}
+	// Until the first ARP probe has finished, the port is not ready but has no obstacle either.
 	return forward.Verdict{Ready: probed || !needed}
 }
 
 // Verdicts says for each port whether all hosts can serve it with DSR, or else why not. If another host merely does not offer the
 // port, that is reported only after gracePeriod. Ports with an empty verdict are omitted.
 func (k *Manager) Verdicts() map[forward.Key]forward.Verdict {
-	metadata := k.Members()
+	metadata := k.Members() // the other hosts of the group, by name
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for name := range metadata {
-		if k.members[name] == nil { // Run has not seen it yet
+		if k.members[name] == nil { // a new host offers no ports until Run has fetched its state
 			k.members[name] = &member{}
 		}
 	}
 	all := map[forward.Key]forward.Verdict{}
 	for key, p := range k.ports {
 		verdict := k.localVerdict(p)
+		// blockerOf explains why another host cannot serve the port. Its message is empty if all other hosts can.
 		blockedBy := k.blockerOf(key)
 		if blockedBy.message == "" || !verdict.Ready {
 			p.blockedSince = time.Time{}
@@ -106,9 +112,11 @@ func (k *Manager) Verdicts() map[forward.Key]forward.Verdict {
 				p.blockedSince = time.Now()
 			}
 		}
+		// An explicit blocker is an obstacle that the other host has reported itself, so it needs no grace period.
 		if !p.blockedSince.IsZero() && (blockedBy.explicit || time.Since(p.blockedSince) > gracePeriod) {
 			verdict.Obstacle = blockedBy.message
 		}
+		// Add whether DSR connections may still exist, which nodes fail their probes and why, and whether NAT is used because all nodes fail.
 		verdict.InUse = k.inUse(key, p)
 		verdict.LeftOut = p.choice.excluded
 		verdict.Fault = p.choice.reason

@@ -108,10 +108,10 @@ type Member struct {
 // Detector watches the members. All methods may be called from any goroutine.
 type Detector struct {
 	cfg             Config
-	incarnation     uint64
+	incarnation     uint64        // the random ID of this process
 	counter         atomic.Uint64 // the sequence number of the last packet sent
 	keys            atomic.Pointer[keyring]
-	state           atomic.Pointer[[]byte]
+	state           atomic.Pointer[[]byte]   // the last argument of Publish
 	extraInterfaces atomic.Pointer[[]string] // the interfaces passed to AddInterfaces
 
 	listener        *net.TCPListener
@@ -129,12 +129,12 @@ type Detector struct {
 	// mu guards the fields below and responseLimiter. Each receiving goroutine processes its packets itself under this lock, because
 	// passing them to a central goroutine would wake a second thread for every heartbeat.
 	mu          sync.Mutex
-	monitor     *monitor // decides which members are alive
-	wanted      []Member
-	syncMembers func() // reconciles members with wanted; nil before Run
-	members     map[string]*dialLoop
+	monitor     *monitor             // decides which members are alive
+	wanted      []Member             // the last argument of SetMembers, without this host
+	syncMembers func()               // starts and stops dial loops to match wantedMembers; nil before Run
+	members     map[string]*dialLoop // by host name: the goroutine that keeps a TCP session with the member
 	sessions    map[*session]struct{}
-	links       []*link
+	links       []*link     // the sockets for Ethernet heartbeats, one per interface
 	deadline    *time.Timer // triggers an extra check of the members between two heartbeats
 	beats       uint64      // the number of heartbeat rounds so far
 	stopped     bool
@@ -151,7 +151,7 @@ func New(cfg Config) (*Detector, error) {
 	if err != nil {
 		return nil, fmt.Errorf("detectors: %w", err)
 	}
-	cfg.Keys = nil
+	cfg.Keys = nil // from here on, d.keys is the only source of keys
 	var random [8]byte
 	_, _ = rand.Read(random[:]) // never fails (crypto/rand)
 	d := &Detector{
@@ -202,6 +202,7 @@ func (d *Detector) SetMembers(members []Member) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	// Before Run has started, the list is only stored.
 	if d.wanted = list; d.syncMembers != nil && !d.stopped {
 		d.syncMembers()
 	}
@@ -315,6 +316,8 @@ func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync
 		case <-d.interfacesChanged:
 			d.withLock(func(time.Time) { d.addLinks(ctx, running) })
 		}
+		// The monitor queues its events, and m.logged is the number of queued events that were logged already. Log the new ones at once,
+		// even if the reader is slow, and take the oldest event for delivery.
 		d.mu.Lock()
 		m := d.monitor
 		unlogged := slices.Clone(m.events[m.logged:])
@@ -355,7 +358,7 @@ func (d *Detector) withLock(f func(now time.Time)) {
 
 // checkMembers checks the members for crashes and timeouts. The caller holds d.mu.
 func (d *Detector) checkMembers(now time.Time) {
-	d.deadline.Stop()
+	d.deadline.Stop() // withLock sets the timer again if the monitor still needs an early check
 	d.monitor.tick(now)
 }
 

@@ -102,6 +102,7 @@ func (d *Detector) serveLink(ctx context.Context, l *link, changes <-chan struct
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var running sync.WaitGroup
+	// Enable sending and start receiving. Undo both when the interface goes away.
 	d.withLock(func(time.Time) { l.mac, l.conn = iface.HardwareAddr, raw })
 	running.Go(func() { d.receiveLink(ctx, l, raw) })
 	err = d.waitUntilReplaced(ctx, iface, changes)
@@ -130,6 +131,7 @@ func (d *Detector) waitUntilReplaced(ctx context.Context, opened *net.Interface,
 	}
 }
 
+// sendLink signs a message and broadcasts it, if the link is open.
 func (d *Detector) sendLink(l *link, message outgoing) {
 	if l.mac != nil {
 		broadcast := net.HardwareAddr{0xff, 0xff, 0xff, 0xff, 0xff, 0xff}
@@ -146,6 +148,7 @@ func ethernetFrame(to, from net.HardwareAddr, payload []byte) []byte {
 	return append(b, payload...)
 }
 
+// receiveLink passes each received frame to the Detector, which verifies it and may respond through reply.
 func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 	via := linkVia(l.name)
 	reply := func(message outgoing) { d.sendLink(l, message) }
@@ -154,7 +157,7 @@ func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
 		n, err := conn.Read(buffer)
 		if err != nil {
 			// Either the link is down (ENETDOWN, see packet(7)), and the socket will work again when it is up, or the socket was closed because
-			// ctx has ended.
+			// ctx has ended. Retry after a fraction of the heartbeat interval.
 			if !retry.Sleep(ctx, d.cfg.Interval/challengesPerInterval) {
 				return
 			}
@@ -182,11 +185,13 @@ func (d *Detector) watchLinks(ctx context.Context, changes chan struct{}) {
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stop()
 	for ctx.Err() == nil {
+		// After an error, pause so that the loop does not spin. Then signal anyway, because events may have been lost.
 		if _, err := conn.Receive(); err != nil && ctx.Err() == nil && !retry.Sleep(ctx, reopenDelay) {
 			break
 		}
 		wakeup.Send(changes)
 	}
+	// stop returns true if the AfterFunc above has not started, in which case the socket is still open.
 	if stop() {
 		_ = conn.Close()
 	}

@@ -164,6 +164,7 @@ func (j *monitor) handlePacket(now time.Time, via Via, p packet) {
 		j.updateState(now, peer, p)
 		return
 	}
+	// The packet comes from an unknown process, or from a process that was declared dead. It may be a replay.
 	if p.incarnation != peer.incarnation || peer.verdict != Up {
 		detector.Unproven++
 		j.challenge(now, peer)
@@ -207,16 +208,17 @@ func (j *monitor) markAlive(now time.Time, peer *member, incarnation uint64) {
 		peer.sessionClosed = false
 	}
 	switch {
-	case incarnation == peer.incarnation && peer.verdict == Up:
+	case incarnation == peer.incarnation && peer.verdict == Up: // the known process, which was considered alive
 		j.clearSuspicion(peer)
 		return
-	case incarnation == peer.incarnation:
+	case incarnation == peer.incarnation: // the known process, which was declared dead
 		j.revokeVerdict(now, peer)
 		return
-	case slices.Contains(peer.pastIncarnations, incarnation):
+	case slices.Contains(peer.pastIncarnations, incarnation): // a process that a newer one seemed to have replaced
 		j.reportClash(now, peer, "two processes answer to this name by turns: give each host a name of its own")
 		return
 	}
+	// The process is new. Remember its predecessor, and reset everything that belonged to it.
 	reason := "first heard"
 	restarted := peer.incarnation != 0
 	if restarted {
@@ -323,6 +325,7 @@ func (j *monitor) advanceNextTick(now time.Time) bool {
 	if !ok {
 		return false
 	}
+	// A member whose heartbeats are overdue is challenged several times per interval, which needs extra ticks.
 	nextChallenge := j.lastTick.Add(j.interval / challengesPerInterval)
 	for _, peer := range j.members {
 		if peer.verdict == Up && now.Sub(peer.lastHeard()) > j.quietThreshold() && nextChallenge.Before(at) {
@@ -341,8 +344,8 @@ func (j *monitor) advanceNextTick(now time.Time) bool {
 func (j *monitor) confirmCrashes(now time.Time) {
 	for _, peer := range j.sortedMembers() {
 		switch {
-		case !peer.suspected || now.Before(peer.crashDeadline):
-		case now.Sub(peer.crashDeadline) > j.interval:
+		case !peer.suspected || now.Before(peer.crashDeadline): // nothing is due
+		case now.Sub(peer.crashDeadline) > j.interval: // this process is late
 			peer.crashDeadline = now.Add(j.confirm)
 			j.challenge(now, peer)
 		default:
@@ -397,7 +400,9 @@ func (j *monitor) checkTimeouts(now time.Time, peer *member) {
 		return
 	case memberIdle > j.quietThreshold():
 		j.challenge(now, peer) // its heartbeats may only be late
-		if !peer.quietReported && !now.Before(j.graceUntil.Add(j.quietThreshold()-j.memberTimeout())) {
+		// Quiet precedes Silent by a fixed time, so its grace period ends earlier by the same time.
+		quietGraceUntil := j.graceUntil.Add(j.quietThreshold() - j.memberTimeout())
+		if !peer.quietReported && !now.Before(quietGraceUntil) {
 			peer.quietReported = true
 			j.emit(now, peer, Event{Kind: Quiet, Reason: fmt.Sprintf("nothing for %v", memberIdle.Round(time.Millisecond))})
 		}

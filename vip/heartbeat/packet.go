@@ -28,7 +28,7 @@ import (
 // Trailing bytes are ignored, because Ethernet pads frames to 60 bytes.
 const (
 	magic      = "HGB1"
-	fixedBytes = 4 + 1 + 1 + keyIDBytes + 8 + 8 + nonceBytes
+	fixedBytes = 4 + 1 + 1 + keyIDBytes + 8 + 8 + nonceBytes // from magic to nonce
 	nonceBytes = 16
 	keyIDBytes = 4
 	hmacBytes  = 16
@@ -38,7 +38,7 @@ const (
 	MaxState       = 1000
 	maxPacketBytes = fixedBytes + 1 + MaxHost + 1 + MaxHost + 2 + MaxState + hmacBytes
 	minKeyBytes    = 16
-	minPacketBytes = fixedBytes + 1 + 1 + 2 + hmacBytes
+	minPacketBytes = fixedBytes + 1 + 1 + 2 + hmacBytes // with empty names and no state
 )
 
 type kind byte
@@ -100,6 +100,7 @@ func (k key) sign(b []byte) []byte {
 
 // seal encodes and signs a packet. The caller ensures that from, to and state are within their length limits.
 func (k key) seal(p packet) []byte {
+	// The three length prefixes take 4 bytes.
 	b := make([]byte, 0, fixedBytes+4+len(p.from)+len(p.to)+len(p.state)+hmacBytes)
 	b = append(b, magic...)
 	b = append(b, byte(p.kind), byte(p.channel))

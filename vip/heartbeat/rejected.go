@@ -42,7 +42,7 @@ type rejectionLog struct {
 
 	mu            sync.Mutex // guards the fields below
 	senders       []*senderRecord
-	windowStart   time.Time
+	windowStart   time.Time // the start of the current rejectionLogInterval
 	linesInWindow int
 }
 

@@ -8,12 +8,13 @@ import "time"
 
 // outgoing is a message to send. seal adds the sender's identity and its newest published state.
 type outgoing struct {
-	kind  kind
-	nonce [nonceBytes]byte
-	to    string
+	kind  kind             // heartbeat, challenge, response or farewell
+	nonce [nonceBytes]byte // the random value of a challenge, which the response echoes
+	to    string           // the recipient's host name; empty if the message is for all members
 }
 
-// seal encodes and signs a message for the given channel.
+// seal encodes a message for the given channel, and signs it with the first key of the keyring. Against replays, the packet carries
+// this process's random ID (its incarnation) and the next sequence number.
 func (d *Detector) seal(message outgoing, over channel) []byte {
 	ring := *d.keys.Load()
 	return ring[0].seal(packet{
@@ -31,6 +32,7 @@ const keepaliveIntervals = 5
 func (d *Detector) sendHeartbeats(now time.Time) {
 	d.beats++
 	for s := range d.sessions {
+		// idleNanos grows by one interval per round, and each received packet resets it to 0.
 		if s.idleNanos.Add(int64(d.cfg.Interval)) > int64(d.cfg.idleTimeout()) {
 			_ = s.conn.Close() // also stops the goroutine that reads the session
 		} else if d.beats%keepaliveIntervals == 0 || !d.isSpare(s) && !d.monitor.udpSuffices(now, s.host) {
@@ -43,6 +45,7 @@ func (d *Detector) sendHeartbeats(now time.Time) {
 // isSpare reports whether s is the redundant one of two sessions with a member. Two hosts dial each other, and both prefer the session
 // dialed by the host whose name sorts first. That way, TCP acknowledgements piggyback on the heartbeats.
 func (d *Detector) isSpare(s *session) bool {
+	// s.dialed means that this host has dialed. So this condition is true for the preferred session.
 	if s.dialed == (d.cfg.Host < s.host) {
 		return false
 	}
@@ -62,6 +65,7 @@ func (d *Detector) sendAll(message outgoing) {
 	d.sendDatagrams(message)
 }
 
+// sendDatagrams sends a message to every member over the connectionless channels: Ethernet and UDP.
 func (d *Detector) sendDatagrams(message outgoing) {
 	for _, link := range d.links {
 		d.sendLink(link, message)

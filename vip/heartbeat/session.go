@@ -53,8 +53,8 @@ type session struct {
 	conn        net.Conn
 	raw         rawio.Conn // wraps conn
 	reader      *bufio.Reader
-	from        netip.Addr // the remote IP; the port is omitted because it changes with every connection
-	host        string
+	from        netip.Addr   // the remote IP; the port is omitted because it changes with every connection
+	host        string       // the member's name; empty for an accepted connection until its handshake is done
 	incarnation uint64       // the random ID of the member's process
 	dialed      bool         // this host opened the connection
 	idleNanos   atomic.Int64 // the time since the last packet, counted in whole heartbeat intervals
@@ -70,7 +70,8 @@ func newSession(conn net.Conn) (*session, error) {
 	return &session{conn: conn, raw: raw, reader: bufio.NewReader(raw), from: from.AddrPort().Addr().Unmap()}, nil
 }
 
-// reconcileMembers starts a dial loop for each new or moved member in d.wanted, and stops obsolete loops. The caller holds d.mu.
+// reconcileMembers starts a dial loop for each new or moved member in d.wantedMembers, and stops obsolete loops. It also passes the
+// list to the monitor, which decides whether the members are alive. The caller holds d.mu.
 func (d *Detector) reconcileMembers(ctx context.Context, running *sync.WaitGroup) {
 	d.monitor.setMembers(d.wanted)
 	keep := map[string]bool{}
@@ -105,6 +106,7 @@ func (d *Detector) keepSession(ctx context.Context, peer Member, redialNow <-cha
 		case err == nil:
 			wait = d.cfg.Interval
 			begun := time.Now()
+			// A session that ended within one interval gets the normal backoff, so that the loop cannot spin.
 			if d.runSession(ctx, s) == endedByMember && time.Since(begun) > wait {
 				continue // redial at once, because the result shows whether the member has crashed
 			}
@@ -133,6 +135,8 @@ func indicatesCrash(err error) bool {
 func (d *Detector) dial(ctx context.Context, peer Member) (*session, error) {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	dialer.SetMultipathTCP(false)
+	// Connect from the listen address if there is a specific one. The kernel might otherwise choose a virtual IP address, which can move
+	// away.
 	if own := d.cfg.Listen.Addr(); !own.IsUnspecified() && own.Is4() == peer.Address.Addr().Is4() {
 		dialer.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(own, 0))
 	}
@@ -174,6 +178,7 @@ func (d *Detector) clientHandshake(s *session) error {
 			Detector: Session, From: s.conn.RemoteAddr().String(), Claims: greeting.from, Reason: "at this address " + s.host + " was expected",
 		}, time.Now())
 		return errors.New("another host answers at this address")
+		// Respond to the member's challenge, and send this host's challenge in the same write. seal encodes and signs a packet.
 	}
 	ownChallenge := outgoing{kind: kindChallenge, to: s.host}
 	_, _ = rand.Read(ownChallenge.nonce[:]) // never fails (crypto/rand)
@@ -191,6 +196,7 @@ func (d *Detector) awaitResponse(s *session, nonce [nonceBytes]byte) error {
 		if err != nil {
 			return fmt.Errorf("handshake: %w", err)
 		}
+		// The response must be addressed to this host. The dialer also checks the sender's name, whereas the accepting side learns it here.
 		if p.kind == kindResponse && p.nonce == nonce && p.to == d.cfg.Host && (s.host == "" || p.from == s.host) {
 			s.host = p.from
 			s.incarnation = p.incarnation
@@ -258,6 +264,7 @@ func (d *Detector) serveSession(ctx context.Context, s *session, releaseSlot fun
 		_ = s.conn.Close() // the monitor reports the duplicate host name
 		return
 	}
+	// If the member has closed the session, dial it at once to find out whether it has crashed.
 	if d.runSession(ctx, s) == endedByMember {
 		d.withLock(func(time.Time) {
 			if loop := d.members[s.host]; loop != nil {
