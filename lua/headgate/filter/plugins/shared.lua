@@ -12,13 +12,13 @@ local _M = {}
 local mt = { __index = _M }
 
 --- The longest TTL of an entry.
-_M.MOST_SECONDS = 31 * 24 * 3600
+_M.MAX_TTL = 31 * 24 * 3600
 --- The longest string value. Together with its key, it fits in one page of shared memory.
-_M.LONGEST_TEXT = 3900
+_M.MAX_STRING_BYTES = 3900
 -- A string up to this length takes no more memory than a counter, so it goes into the store for small values.
-local SHORT_TEXT = 20
+local MAX_SMALL_STRING_BYTES = 20
 -- Markers outlive the networks that need them.
-local MARKER_SECONDS = _M.MOST_SECONDS + 60
+local MARKER_SECONDS = _M.MAX_TTL + 60
 local HASH_BYTES, MAX_CACHED_SETS = 12, 100
 local ADDRESS_SIZES = { 4, 16 }
 
@@ -31,15 +31,18 @@ end
 -- @tparam table entry has `policy`, the policy's name, and `title`, which names both the plugin and the policy
 function _M.new(pdk, entry)
     local self = setmetatable({
-        sign = pdk.sign, title = entry.title, sets = {}, set_count = 0,
-        small = pdk.store("plugins", entry.policy), texts = pdk.store("texts", entry.policy),
+        sign = pdk.sign, -- a keyed hash
+        title = entry.title,
+        sets = {}, set_count = 0, -- the cache of network_set, and its size
+        small = pdk.store("plugins", entry.policy), -- numbers, booleans and short strings
+        texts = pdk.store("texts", entry.policy), -- longer strings, markers and versions
     }, mt)
     self.prefix = key_prefix(self, "values")
     return self
 end
 
 local function store_for(self, value)
-    return type(value) == "string" and #value > SHORT_TEXT and self.texts or self.small
+    return type(value) == "string" and #value > MAX_SMALL_STRING_BYTES and self.texts or self.small
 end
 
 --- Store a value, or delete it if it is nil. If its size moves it to the other store, delete the old entry first. Both stores use the
@@ -93,7 +96,8 @@ end
 -- lift all bans of that length.
 local function mark_length(self, set, size, bits)
     local texts, marker = self.texts, marker_key(set, size, bits)
-    -- Start at a random version, so that a set that has expired and is recreated does not repeat an old version.
+    -- Adding 0 creates the version if it is missing. It starts at a random number, so that a set that has expired and is recreated
+    -- does not repeat an old version.
     local version, err = texts:incr(set.key, 0, math.random(2 ^ 30), MARKER_SECONDS)
     if not version then
         return nil, err
@@ -104,11 +108,13 @@ local function mark_length(self, set, size, bits)
     elseif why ~= "exists" then
         return nil, why
     end
+    -- Renew both entries, so that they outlive the network that is being added.
     texts:expire(marker, MARKER_SECONDS)
     texts:expire(set.key, MARKER_SECONDS)
     return true
 end
 
+-- Find the prefix lengths in use, longest first, by looking for every possible marker.
 local function read_lengths(self, set)
     local lengths = {}
     for _, size in ipairs(ADDRESS_SIZES) do

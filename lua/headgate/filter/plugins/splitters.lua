@@ -21,7 +21,7 @@ local PUNCTUATION = {
 
 --- Split a text into lines, without their "\n" or "\r\n".
 function _M.lines(emit)
-    local self, unfinished = {}, ""
+    local self, unfinished = {}, "" -- `unfinished` is the start of a line that continues in the next chunk
 
     function self.feed(chunk)
         local text, start = unfinished .. chunk, 1
@@ -38,7 +38,7 @@ function _M.lines(emit)
     end
 
     function self.finish()
-        return unfinished ~= "" and self.feed("\n") or nil
+        return unfinished ~= "" and self.feed("\n") or nil -- emit a last line that has no line break
     end
 
     return self
@@ -96,9 +96,11 @@ function _M.json_items(emit, decode)
         local is_array = byte(chunk, pos) == OPEN_ARRAY
         depth = depth + 1
         if depth == 1 then
+            -- The document begins. Only whitespace may come before it, and there may be only one document.
             list_depth = is_array and 1 or nil
             return (ended or find(consume(chunk, pos), "%S")) and INVALID or nil
         elseif depth == 2 and is_array and not list_depth then
+            -- A member of the top-level object is a list. The pending text is its key, as in `"new":`.
             list_depth, list_name = 2, decode(consume(chunk, pos):match("^(.*):%s*$") or "")
             return type(list_name) ~= "string" and INVALID or nil
         end
@@ -108,6 +110,7 @@ function _M.json_items(emit, decode)
         depth = depth - 1
         ended = depth == 0
         if depth + 1 == list_depth then
+            -- The list ends, so emit its remaining items.
             list_depth = nil
             return emit_all(consume(chunk, pos))
         elseif ended then
@@ -118,6 +121,7 @@ function _M.json_items(emit, decode)
 
     function self.feed(chunk)
         pending:put(chunk)
+        -- last_comma is the last comma between two items of the current list. All items before it are complete.
         local pos, last_comma, err = next_punctuation(scan, chunk, 1), nil, nil
         while pos and not err do
             local c = byte(chunk, pos)
@@ -125,7 +129,7 @@ function _M.json_items(emit, decode)
                 err = open_bracket(chunk, pos)
             elseif c ~= COMMA then
                 err = close_bracket(chunk, pos)
-                last_comma = list_depth and last_comma
+                last_comma = list_depth and last_comma -- forget it if the list has ended
             elseif depth == list_depth then
                 last_comma = pos
             elseif depth == 1 then
@@ -133,6 +137,7 @@ function _M.json_items(emit, decode)
             end
             pos = next_punctuation(scan, chunk, pos + 1)
         end
+        -- Emit the complete items. The unfinished item stays pending until the next chunk.
         err = err or last_comma and emit_all(consume(chunk, last_comma))
         return err or #pending > MAX_ITEM_BYTES and TOO_LONG or nil
     end

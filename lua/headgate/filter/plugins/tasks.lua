@@ -25,6 +25,8 @@ local MAX_REPORTED, MAX_ERROR_BYTES = 10, 200
 -- @treturn function the scheduler, which must be called once a second
 function _M.new(pdk, deps)
     local ngx = ngx
+    -- pdk.setting looks up data that the daemon has pushed, by name and configuration version (r.stamp). Its argument prepares that
+    -- data once. `lists` gives the names of all tasks, and `entries` gives each task.
     local lists = pdk.setting(function(list) return list.names end)
     local entries = pdk.setting(function(entry, name)
         entry.due_key, entry.namespace = "due " .. name, entry.policy:match("^[^/]*")
@@ -40,10 +42,12 @@ function _M.new(pdk, deps)
 
     --- @return the seconds until the next run, or nil and an error
     local function call_hook(entry)
+        -- A task has no request, so pdk.background() stands in for it. budget.run calls the task under a CPU limit, unless it cannot
+        -- loop (`finite`).
         local state = { r = pdk.background(), entry = entry, use = entry.used, hook = "task" }
         local ok, result = budget.run(entry.loaded.finite, entry.loaded.task,
             setmetatable({ state }, deps.view_mt), entry.used.config)
-        state.hook = false
+        state.hook = false -- the API object is invalid from now on
         if not ok then
             return nil, result
         elseif result == nil then
@@ -54,6 +58,7 @@ function _M.new(pdk, deps)
         return result
     end
 
+    -- The timer callback. `premature` is true if the worker is exiting.
     local function run_task(premature, entry)
         local seconds, err
         if not premature then
@@ -66,7 +71,7 @@ function _M.new(pdk, deps)
         schedule_in(entry, seconds or RETRY_SECONDS)
         if err then
             ngx.log(ngx.ERR, entry.title, " has failed: task: ", (err:gsub("%c", " ")))
-        elseif not entry.succeeds then -- `headgate plugin test` waits for this line
+        elseif not entry.succeeds then -- log only the first success in a row; `headgate plugin test` waits for it
             ngx.log(ngx.NOTICE, entry.title, ": the task has succeeded")
         end
         entry.succeeds = not err
@@ -85,6 +90,7 @@ function _M.new(pdk, deps)
         if running[entry.title] or (entry.store:get(entry.due_key) or 0) > pdk.now() then
             return
         end
+        -- Start a timer if a slot is free and the plugin is loaded or can be loaded. Otherwise try again in a second.
         if has_room(entry.namespace) and (entry.used or deps.load(entry, r))
             and pdk.later(0, run_task, entry) then
             running[entry.title] = entry
@@ -108,6 +114,7 @@ function _M.new(pdk, deps)
             end
         end
         pdk.report_tasks(failure_count > 0 and failures or nil)
+        -- Renew the lease of every running task.
         for _, entry in pairs(running) do
             schedule_in(entry, LEASE_SECONDS)
         end

@@ -13,7 +13,7 @@ local credentials = require "headgate.pdk.credentials"
 local headers = require "headgate.pdk.headers"
 local networks = require "headgate.filter.plugins.networks"
 local shared = require "headgate.filter.plugins.shared"
-local unmapped = require("headgate.pdk.text").unmapped
+local unmap_ipv4 = require("headgate.pdk.text").unmapped
 local whole_body = require("headgate.pdk.body").whole
 
 local _M = {}
@@ -92,6 +92,7 @@ local function deep_copy(value)
     return copy
 end
 
+-- The getters for the read-only fields of a view, such as r.path.
 local FIELDS = {
     method = function() return ngx.req.get_method() end,
     scheme = function(state) return state.r:scheme() end,
@@ -105,6 +106,7 @@ local FIELDS = {
     duration = function() return ngx.now() - ngx.req.start_time() end,
 }
 
+-- r.ctx is a table in which the plugin keeps its own values between the hooks of one request.
 function FIELDS.ctx(state)
     state.ctx = state.ctx or {}
     return state.ctx
@@ -127,6 +129,8 @@ local function add_to_cache_key(state, key)
     end
 end
 
+-- Return the request body, or nil and an error. state.body caches it, and is false if reading has failed. budget.wait suspends the
+-- plugin's CPU limit while the body arrives.
 local function read_body(state)
     if state.body == nil then
         state.body = state.r.body_length() == 0 and ""
@@ -135,13 +139,15 @@ local function read_body(state)
     return state.body or nil, not state.body and "the body is larger than 1 MiB, or unreadable" or nil
 end
 
--- The add_ functions register the API. In method(name, hooks, f), `hooks` lists where the method is allowed; nil means REQUEST_HOOKS.
-local function add_request_getters(method)
-    method("header", nil, function(state, name)
+-- The add_ functions register the API. In register_method(name, hooks, f), `hooks` lists where the method is allowed; nil means
+-- REQUEST_HOOKS.
+local function add_request_getters(register_method)
+    register_method("header", nil, function(state, name)
         local key = header_key(name)
         local value, count = state.r:header(key)
         if not value then
-            -- A credential that was removed from the request is visible only if its policy allows that.
+            -- r.withheld holds the credentials that were removed from the request. A plugin sees one only if it belongs to a more
+            -- specific policy: a Gateway's plugin may read a route's API key, but not the other way round.
             local disclosed = state.hook == "access" and state.r.withheld
                 and credentials.may_disclose(state.r, key)
             return disclosed and headers.joined(key, state.r.withheld[key]) or nil
@@ -153,9 +159,10 @@ local function add_request_getters(method)
         return value
     end)
 
-    method("headers", nil, function(state)
+    register_method("headers", nil, function(state)
         local all, keys = {}, {}
         for key, values in pairs((ngx.req.get_headers(0))) do
+            -- The names are collected only on a route with a response cache. They are sorted, so that the cache key is stable.
             all[key], keys[#keys + 1] = headers.joined(key, values), state.r.cache and key
         end
         table.sort(keys)
@@ -165,13 +172,14 @@ local function add_request_getters(method)
         return all
     end)
 
-    method("arg", nil, function(_, name)
+    register_method("arg", nil, function(_, name)
         local value = ngx.req.get_uri_args(0)[name]
+        -- nginx returns a list for a repeated parameter, and true for a parameter without "=".
         value = type(value) == "table" and value[1] or value
         return value == true and "" or value
     end)
 
-    method("cookie", nil, function(state, name)
+    register_method("cookie", nil, function(state, name)
         must(type(name) == "string", "the name of the cookie is not a string")
         local value = cookies.values(state.r.get("http_cookie"), name)[1]
         if value then
@@ -180,22 +188,24 @@ local function add_request_getters(method)
         return value
     end)
 
-    method("body", "access", read_body)
+    register_method("body", "access", read_body)
 end
 
-local function add_request_setters(method, pdk)
-    method("set_header", "access", function(state, name, value)
+local function add_request_setters(register_method, pdk)
+    register_method("set_header", "access", function(state, name, value)
         headers.set(state.r, name, checked_value(name, value, FIXED_IN_REQUEST))
+        -- Some names are reserved for proxies. The router's fast path would drop such a header, so set needs_profile to leave that
+        -- path. The result of the test is cached with the validated name.
         local header = names[name]
         if header.reserved == nil then
             header.reserved = pdk.reserved(header.key) or false
         end
         if header.reserved then
-            state.r.needs_profile = true -- the fast path would drop this header
+            state.r.needs_profile = true
         end
     end)
 
-    method("set_path", "access", function(state, path)
+    register_method("set_path", "access", function(state, path)
         must(type(path) == "string" and path:find("^/[^%c]*$")
             and not (path .. "/"):find("/%.%.?[/;]"),
             "the path must begin with /, and have neither control characters nor dot segments")
@@ -203,14 +213,14 @@ local function add_request_setters(method, pdk)
         state.r.path_set_by_plugin = true -- the checks of the new path do not apply
     end)
 
-    method("set_query", "access", function(state, query)
+    register_method("set_query", "access", function(state, query)
         must(type(query) == "string" and not query:find("[%c #]"),
             "the query is not a percent-encoded string")
         state.r:set_query(query)
     end)
 
     -- set_body raises errors instead of returning them, so that the backend never gets the old body without the plugin noticing.
-    method("set_body", "access", function(state, body)
+    register_method("set_body", "access", function(state, body)
         must(type(body) == "string", "the body is not a string")
         must(read_body(state))
         if not state.replaces_body then -- nginx replaces only a body that it has read, even if empty
@@ -218,53 +228,55 @@ local function add_request_setters(method, pdk)
         end
         ngx.req.set_body_data(body)
         state.body, state.replaces_body = body, true
-        state.r.needs_profile = true
+        state.r.needs_profile = true -- leave the router's fast path
     end)
 
-    method("respond", "access", function(state, status, body, fields)
+    register_method("respond", "access", function(state, status, body, fields)
         check_status(status)
         must(body == nil or type(body) == "string", "the body is not a string")
         must(fields == nil or type(fields) == "table", "the headers are not a table")
+        -- The array part of `response` lists the header edits, and `typed` says whether they include Content-Type.
         local response = { status = status, body = body }
         for name, value in pairs(fields or {}) do
             response[#response + 1] = { "set", name, checked_value(name, value, FIXED_IN_RESPONSE) }
             response.typed = response.typed or header_key(name) == "content-type"
         end
+        -- Leave the response for the filter to send, and end the plugin's hook without an error.
         state.answer = response
         budget.stop()
     end)
 end
 
-local function add_response_methods(method)
-    method("response_header", "header body log", function(_, name)
+local function add_response_methods(register_method)
+    register_method("response_header", "header body log", function(_, name)
         local key = header_key(name)
         return headers.joined(key, ngx.header[key])
     end)
 
-    method("set_response_header", "header", function(state, name, value)
+    register_method("set_response_header", "header", function(state, name, value)
         state.r.response.set(name, checked_value(name, value, FIXED_IN_RESPONSE))
         if header_key(name) == "strict-transport-security" then
-            state.r:replace_hsts()
+            state.r:replace_hsts() -- keeps nginx from adding its own HSTS header too
         end
     end)
 
-    method("add_response_header", "header", function(state, name, value)
+    register_method("add_response_header", "header", function(state, name, value)
         must(value ~= nil, "the value is missing")
         state.r.response.add(name, checked_value(name, value, FIXED_IN_RESPONSE))
     end)
 
-    method("set_status", "header", function(_, status)
+    register_method("set_status", "header", function(_, status)
         check_status(status)
         must(ngx.status >= 200 and ngx.status ~= 204 and ngx.status ~= 304 and status ~= 204
             and status ~= 304, "a status that has no body can neither be set nor replaced")
         ngx.status = status
     end)
 
-    method("skip_body", "header", function(state) state.skips_body = true end)
+    register_method("skip_body", "header", function(state) state.skips_body = true end)
 end
 
 local function check_lifetime(seconds, subject)
-    if not (type(seconds) == "number" and seconds >= 0.001 and seconds <= shared.MOST_SECONDS) then
+    if not (type(seconds) == "number" and seconds >= 0.001 and seconds <= shared.MAX_TTL) then
         budget.blame("write the lifetime of the " .. subject .. " in seconds, at most 31 days")
     end
 end
@@ -274,55 +286,58 @@ local function check_shared_value(value, seconds)
     if value ~= nil then
         must(kind == "string" or kind == "number" or kind == "boolean",
             "the value is not a string, a number, a boolean or nil; use json.encode for a table")
-        must(kind ~= "string" or #value <= shared.LONGEST_TEXT, "the value is over 3900 bytes")
+        must(kind ~= "string" or #value <= shared.MAX_STRING_BYTES, "the value is over 3900 bytes")
         check_lifetime(seconds, "value")
     end
 end
 
-local function add_shared(method, pdk)
+local function add_shared(register_method, pdk)
+    -- Return the plugin's shared-memory storage. `name` is only validated.
     local function shared_of(state, name)
         must(type(name) == "string", "the key, or the name of the set, is not a string")
         state.entry.shared = state.entry.shared or shared.new(pdk, state.entry)
         return state.entry.shared
     end
 
-    method("get_shared", ALL_HOOKS, function(state, key)
+    register_method("get_shared", ALL_HOOKS, function(state, key)
         return shared_of(state, key):get(key)
     end)
 
-    method("set_shared", ALL_HOOKS, function(state, key, value, seconds)
+    register_method("set_shared", ALL_HOOKS, function(state, key, value, seconds)
         check_shared_value(value, seconds)
         return shared_of(state, key):set(key, value, seconds)
     end)
 
-    method("get_network", ALL_HOOKS, function(state, set, network)
+    register_method("get_network", ALL_HOOKS, function(state, set, network)
         return shared_of(state, set):get_network(set, network)
     end)
 
-    method("set_network", ALL_HOOKS, function(state, set, network, value, seconds)
+    register_method("set_network", ALL_HOOKS, function(state, set, network, value, seconds)
         check_shared_value(value, seconds)
         return shared_of(state, set):set_network(set, network, value, seconds)
     end)
 
-    method("match_network", ALL_HOOKS, function(state, set, address)
+    register_method("match_network", ALL_HOOKS, function(state, set, address)
         if address ~= nil then
             return shared_of(state, set):match_network(set, networks.parse_address(address))
         end
+        -- Without an address, match the client IP.
         must(state.hook ~= "task", "a task has no client; write the address")
-        return shared_of(state, set):match_network(set, unmapped(state.r.get("binary_remote_addr") or ""))
+        return shared_of(state, set):match_network(set, unmap_ipv4(state.r.get("binary_remote_addr") or ""))
     end)
 end
 
-local function add_services(method, pdk)
+local function add_services(register_method, pdk)
     local http = calls.new(pdk)
 
-    method("call", "access task", http.call)
-    method("send", ALL_HOOKS, http.send)
-    method("each_item", "task", http.each_item)
-    method("each_line", "task", http.each_line)
+    register_method("call", "access task", http.call)
+    register_method("send", ALL_HOOKS, http.send)
+    register_method("each_item", "task", http.each_item)
+    register_method("each_line", "task", http.each_line)
 
-    method("count", ALL_HOOKS, function(state, key, amount, seconds)
+    register_method("count", ALL_HOOKS, function(state, key, amount, seconds)
         must(type(key) == "string", "the key is not a string")
+        -- The prefix separates the counters of different plugins and policies. Long keys are hashed.
         key = state.entry.title .. (#key > MAX_KEY_BYTES and "#" .. pdk.sign(key) or ":" .. key)
         local counters = state.entry.store
         if amount == nil then
@@ -335,7 +350,7 @@ local function add_services(method, pdk)
         return value
     end)
 
-    method("log", ALL_HOOKS, function(state, level, text)
+    register_method("log", ALL_HOOKS, function(state, level, text)
         must(LEVELS[level] and type(text) == "string", 'write "error", "warn" or "info" and a text')
         ngx.log(ngx[LEVELS[level]], state.entry.title, ": ", (text:gsub("%c", " ")))
     end)
@@ -366,14 +381,14 @@ end
 -- @treturn table the fields by name
 function _M.metatable(pdk)
     local methods = {}
-    local function method(name, hooks, f)
+    local function register_method(name, hooks, f)
         methods[name] = wrap_method(name, set_of(hooks or REQUEST_HOOKS), f)
     end
-    add_request_getters(method)
-    add_request_setters(method, pdk)
-    add_response_methods(method)
-    add_shared(method, pdk)
-    add_services(method, pdk)
+    add_request_getters(register_method)
+    add_request_setters(register_method, pdk)
+    add_response_methods(register_method)
+    add_shared(register_method, pdk)
+    add_services(register_method, pdk)
     return {
         __index = function(view, name)
             if methods[name] then

@@ -13,10 +13,11 @@ local function new_bucket(conf, requests, seconds, group)
     end
     local burst = requests * (conf.burst or 0)
     local bucket = rate.bucket(requests, seconds, burst, conf.group and group)
-    bucket.prefix = conf.zone .. requests .. "/" .. seconds .. " "
+    bucket.prefix = conf.zone .. requests .. "/" .. seconds .. " " -- conf.zone identifies this set of counters
     return bucket
 end
 
+-- Describe the limits in the output of `headgate explain`, a dry run in which r.explaining is set.
 local function explain(conf, r)
     local function note(limit, what)
         if limit then
@@ -31,7 +32,7 @@ end
 
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
-    local in_flight = pdk.in_flight()
+    local in_flight = pdk.in_flight() -- counts concurrent requests across all workers
 
     local function build(conf, route)
         -- The counters are stored under the route's Kubernetes namespace, made_by[2].
@@ -56,11 +57,14 @@ function _M.new(pdk)
         return true
     end
 
+    -- Enforce the limits, and return true if the request was rejected.
     local function limit(conf, r)
         if conf.bytesPerSecond and not r.explaining then
+            -- nginx itself throttles the response, after the first afterBytes bytes.
             ngx.var.limit_rate = conf.bytesPerSecond
             ngx.var.headgate_rate_after = conf.afterBytes or 0
         end
+        -- Clients on the IP list conf.exempt are subject only to the bandwidth limit.
         if conf.exempt and r:client_in(conf.exempt) then
             return false
         end

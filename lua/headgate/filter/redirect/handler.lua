@@ -18,19 +18,20 @@ function _M.new(pdk)
 
     function hooks.build(conf)
         conf.target = conf.to and url.compile(conf.to)
-        conf.args = conf.url and conf.url.query and conf.url.query:sub(2)
+        conf.args = conf.url and conf.url.query and conf.url.query:sub(2) -- the new query without its "?"
     end
 
     --- Return the request's URL with another host. As in ingress-nginx, the port is always included, and a trailing slash is dropped.
     local function url_with_host(r, host)
         local scheme = r:scheme()
         local port = match(r:authority(), ":(%d+)$") or DEFAULT_PORTS[scheme]
-        local uri = without_slash(get("request_uri", text.in_place))
+        local uri = without_slash(get("request_uri", text.in_place)) -- in_place avoids copying a long URL
         return text.join(scheme .. "://" .. host .. ":" .. port, uri)
     end
 
     --- Return the port to which the client has connected: the listener's port, or the port of a trusted proxy in front of it.
     local function client_port(r)
+        -- `headgate explain` simulates a connection, and passes its port in the PROXY protocol.
         local port = r.explaining and get("proxy_protocol_server_port")
             or get("headgate_sent_x_forwarded_port")
         return match(port or "", "^%d+")
@@ -44,11 +45,12 @@ function _M.new(pdk)
         if not host then
             return r:answer(400, "bad-request")
         end
+        -- Without a configured port, keep the client's port. If the redirect sets the scheme, use that scheme's default port instead.
         local port = change.port or not change.scheme and client_port(r)
         if port and port ~= DEFAULT_PORTS[scheme] then
             host = host .. ":" .. port
         end
-        local path = target.text(r, change.path, conf.args)
+        local path = target.text(r, change.path, conf.args) -- the request's path and query with the changes applied
         local location = text.join(scheme .. "://" .. host, path, change.fragment)
         return r:redirect(location, conf.status)
     end
@@ -59,7 +61,7 @@ function _M.new(pdk)
             return
         end
         local location = conf.host and url_with_host(r, conf.host)
-            or url.location(r, conf.target(r), conf.relative)
+            or url.location(r, conf.target(r), conf.relative) -- makes a path absolute, unless conf.relative is set
         return r:redirect(location, conf.status)
     end
 

@@ -27,6 +27,7 @@ local function replace_path(rule, r, path)
     return sub(to, 1, #to - #attributes) .. sub(path, #from + 1) .. attributes
 end
 
+-- Replace a cookie's domain if it equals the rule's, or else return nil. A leading dot is ignored in the comparison, and is kept.
 local function replace_domain(rule, r, text)
     local dot, domain = match(text, "^(%.?)(.-)%s*$")
     return lower(domain) == lower(match(rule.from(r), "^%.?(.*)"))
@@ -34,6 +35,7 @@ local function replace_domain(rule, r, text)
 end
 
 local function rewrite_cookie(conf, r, cookie)
+    -- Visit each "; Name=value" attribute. `head` is the text up to the value. A false or nil result leaves the attribute unchanged.
     return (gsub(cookie, "(;%s*(%a+)%s*=%s*)([^;]*)", function(head, name, value)
         name = lower(name)
         local new = name == "path" and conf.path and replace_path(conf.path, r, value)
@@ -59,10 +61,10 @@ local function rewrite_redirects(conf, r, header)
     location = type(location) == "string" and replace_prefix(conf.location, r, location)
     if location then
         header["Location"] = nil -- clear it first, or nginx would add the listener's port to a relative URL
-        header["Location"] = url.location(r, location, conf.relative)
+        header["Location"] = url.location(r, location, conf.relative) -- makes a path absolute, unless conf.relative is set
     end
     if type(refresh) == "string" then
-        local head, target = match(refresh, "^(.-[Uu][Rr][Ll]=)(.*)")
+        local head, target = match(refresh, "^(.-[Uu][Rr][Ll]=)(.*)") -- as in "5; url=/next"
         target = target and replace_prefix(conf.location, r, target)
         if target then
             header["Refresh"] = head .. target

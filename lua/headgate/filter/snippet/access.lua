@@ -2,8 +2,13 @@
 -- snippets into a program (model.Program in Go), which Lua interprets.
 --
 -- A `scope` is a block of that program. program.paths is the scope for the Ingress's own paths, and r.snippet.scope is the scope that
--- the request `r` has ended up in. r.route.made_by[2] is the route's Kubernetes namespace.
-local by_address = require("headgate.filter.snippet.variables").by_address
+-- the request `r` has ended up in. r.route.made_by[2] is the route's Kubernetes namespace. A scope has these optional fields:
+--   access        its allow/deny list
+--   methods       the set of methods that limit_except names
+--   otherMethods  the allow/deny list for all other methods
+--   rates         its limit_req rules: zone, key(r), requests per seconds, burst, and `undelayed`, the part of the burst served at once
+--   inFlight      its limit_conn rules: zone, key(r), and the maximum number of requests
+local match_client_ip = require("headgate.filter.snippet.variables").by_address
 local original_headers = require "headgate.filter.snippet.claims"
 local rate = require "headgate.pdk.rate"
 
@@ -11,10 +16,10 @@ local concat, max, min = table.concat, math.max, math.min
 
 local _M = {}
 
-local NONE = {}
+local EMPTY = {}
 local FORBIDDEN, UNAVAILABLE = 403, 503
 -- A request can count against this many limit_conn rules: four in program.paths, and four in a location block.
-local COUNTERS = 8
+local MAX_CONN_LIMITS = 8
 local MAX_DELAY_SECONDS = 60
 
 --- Return the allow/deny list of the scope's limit_except block, if it applies to the request's method.
@@ -26,7 +31,7 @@ end
 --- Respond with 403 if an allow/deny list denies the client.
 -- @treturn boolean|nil true if the response was sent
 function _M.refused(r, list)
-    if list and by_address(r, list) == "deny" then
+    if list and match_client_ip(r, list) == "deny" then
         r:note("a rule denies client " .. r.get("remote_addr"))
         return r:answer(FORBIDDEN, "ip-denied")
     end
@@ -34,6 +39,7 @@ end
 
 --- The filter's `access` hook. With "satisfy any", the list of program.paths rejects nobody; it only decides who may skip authentication.
 function _M.check(conf, r)
+    -- First check the lists of the location and `if` blocks that the request has entered.
     for _, list in ipairs(r.snippet.lists) do
         if _M.refused(r, list) then
             return true
@@ -41,8 +47,8 @@ function _M.check(conf, r)
     end
     local paths, auth = conf.program.paths, r.route.steps.auth
     local list = _M.for_method(r, paths) or paths.access
-    if list and auth and auth.any then
-        r.address_allowed = by_address(r, list) == "allow"
+    if list and auth and auth.any then -- the route's authentication has "satisfy: any"
+        r.address_allowed = match_client_ip(r, list) == "allow"
         return false
     end
     return _M.refused(r, list)
@@ -52,19 +58,22 @@ end
 -- @treturn function the filter's `log` hook, which releases the limit_conn slots
 function _M.limits(pdk)
     local ngx = ngx
+    -- Each counter object can hold one slot for a request, so the n-th limit_conn rule of a request uses the n-th object.
     local counters = {}
-    for i = 1, COUNTERS do
+    for i = 1, MAX_CONN_LIMITS do
         counters[i] = pdk.in_flight("in flight by rule " .. i)
     end
 
     --- Return the counter key for a limit. Return false if the limit's key is empty, or if the request was already counted in its zone.
     local function key_of(r, limit, seen_zones)
         local value = not seen_zones[limit.zone] and limit.key(r) or ""
-        -- The key may refer to a header that the proxy has removed, so try again with the values that the client sent.
+        -- The key may refer to a header that the proxy has removed. If so, r.snippet.claimed has the client's values, so try again
+        -- with them.
         if value == "" and r.snippet.claimed and not seen_zones[limit.zone] then
             value = original_headers.call(r, limit.key)
         end
         seen_zones[limit.zone] = true
+        -- The rate is part of the key, so that rules with different rates do not share a counter.
         local per_second = limit.seconds and limit.requests / limit.seconds or 0
         return value ~= "" and ngx.md5(concat({ r.route.made_by[2], limit.zone, per_second, value }, " "))
     end
@@ -77,13 +86,15 @@ function _M.limits(pdk)
             or rate.bucket(limit.requests, limit.seconds, min(limit.burst, max_burst))
         limit.store = limit.store or pdk.store("rates", r.route.made_by[2])
         local allowed, queued = rate.take(limit.store, key, limit.bucket, pdk.now())
+        -- `queued` requests are ahead of this one. The delay is negative, which means none, within the undelayed part of the burst.
         return allowed and (queued - limit.undelayed) * limit.seconds / limit.requests or nil
     end
 
     -- Apply the limits of one scope. Return true if the request was rejected.
     local function enforce_limits(r, scope, seen_zones)
         local state, wait = r.snippet, 0
-        for _, limit in ipairs(scope.rates or NONE) do
+        -- limit_req: reject the request, or delay it by the longest time that any rule demands.
+        for _, limit in ipairs(scope.rates or EMPTY) do
             local key = key_of(r, limit, seen_zones)
             local seconds = not key and 0 or take(r, key, limit)
             if not seconds then
@@ -93,9 +104,10 @@ function _M.limits(pdk)
         end
         if wait >= 0.001 then
             ngx.sleep(wait)
-            r:refresh()
+            r:refresh() -- pick up any configuration that was pushed during the wait
         end
-        for _, limit in ipairs(scope.inFlight or NONE) do
+        -- limit_conn: take one slot for each rule. state.counted tells the log hook how many counters to release.
+        for _, limit in ipairs(scope.inFlight or EMPTY) do
             local key = key_of(r, limit, seen_zones)
             state.counted = (state.counted or 0) + 1
             limit.store = limit.store or pdk.store("requests", r.route.made_by[2])
@@ -107,6 +119,7 @@ function _M.limits(pdk)
 
     local function limit(conf, r)
         local scope = r.snippet.scope
+        -- A location's own limits apply in addition to the limits of program.paths. `headgate explain` (r.explaining) counts nothing.
         if (scope.rates or scope.inFlight) and not r.explaining then
             local seen_zones = {}
             return enforce_limits(r, scope, seen_zones) or enforce_limits(r, conf.program.paths, seen_zones)

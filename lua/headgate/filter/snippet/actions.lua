@@ -3,7 +3,15 @@
 --
 -- r.snippet is the state of the request `r`: its variables (values), regex captures (groups), current scope, and the allow/deny lists
 -- to check later (lists). If the proxy has removed headers that the snippet reads, r.snippet.claimed has a second set of variables
--- with the values that the client sent.
+-- with the values that the client sent. original_headers.call(r, f, action) runs f with that second set.
+--
+-- An action has a `verb`, and some of these fields:
+--   value(r)           expands its main argument
+--   pattern, equals    the regex or the other operand of a condition; `negated` inverts the result
+--   scope              the block of an `if`; scope.own_access is the allow/deny list written in that block
+--   status             the status of a return, or of a rewrite that redirects
+--   query, dropQuery   a rewrite's new query, and whether it discards the old query
+--   stop               a rewrite's flag: "last" or "break"
 local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
@@ -14,10 +22,10 @@ local lower, match, sub = string.lower, string.match, string.sub
 
 local _M = {}
 
-local NONE = {}
-local NO_CONTENT, NOT_MODIFIED, FORBIDDEN, CLOSE = 204, 304, 403, 444
+local EMPTY = {}
+local NO_CONTENT, NOT_MODIFIED, FORBIDDEN, CLOSE_CONNECTION = 204, 304, 403, 444
 -- As in nginx, the extension of the path takes precedence over default_type.
-local TYPES = {
+local CONTENT_TYPES = {
     css = "text/css", html = "text/html", ico = "image/x-icon", js = "application/javascript",
     json = "application/json", svg = "image/svg+xml", txt = "text/plain", xml = "text/xml",
 }
@@ -28,7 +36,7 @@ _M.UNSAFE = "[^!-~]"
 --- Send a redirect.
 -- @treturn true
 function _M.redirect(r, target, status)
-    local relative = r.route.steps.rules.program.relative
+    local relative = r.route.steps.rules.program.relative -- if set, a path is not turned into an absolute URL
     return r:redirect(url.location(r, encode(target, _M.UNSAFE), relative), status)
 end
 
@@ -40,6 +48,7 @@ local function evaluate(r, action, value)
         result = r.snippet.groups ~= nil
     elseif action.equals then
         local other = action.equals(r)
+        -- r.alike exists only in dry runs. It compares paths without regard to letter case and a trailing slash.
         result = value == other or r.alike and r.alike(value, other) or false
     else
         result = value ~= "" and value ~= "0"
@@ -49,7 +58,8 @@ end
 
 -- Evaluate a condition on the raw URL again with the normalized path, so that an encoding such as /%61dmin cannot evade it.
 local function evaluate_normalized(r, action, raw)
-    local path = r.snippet.asked
+    local path = r.snippet.asked -- the normalized path before any rewrite
+    -- Try it with the query. Try a regex without the query too, so that appending "?x" cannot evade a pattern that ends in "$".
     return evaluate(r, action, path .. (match(raw, "%?.*") or ""))
         or action.pattern and not action.negated and evaluate(r, action, path)
 end
@@ -59,6 +69,8 @@ local handlers = {}
 
 local function test_condition(r, action)
     local value = action.value(r)
+    -- Conditions that block requests get a second test, so that another spelling cannot evade them: with the normalized path
+    -- (action.normalized), or with the hostname without its port (action.bans_host).
     return evaluate(r, action, value) or action.normalized and evaluate_normalized(r, action, value)
         or action.bans_host and evaluate(r, action, r.get("host")) or false
 end
@@ -77,18 +89,19 @@ end
 --- @treturn string|nil "answers" if a block always sends a response, "reroutes" if it may reroute the request, or nil if it only sets
 -- variables
 local function effect_of(scope)
-    for _, action in ipairs(scope.actions or NONE) do
+    for _, action in ipairs(scope.actions or EMPTY) do
         if action.verb ~= "set" then
+            -- The first other action decides. It responds if it has a status, except that a rewrite is certain to match only with "^".
             return action.status and (action.verb ~= "rewrite" or action.pattern == "^")
                 and "answers" or "reroutes"
         end
     end
 end
 
---- Handle an `if` whose result depends on whether the removed headers are visible. claimed_holds is the result with those headers.
+--- Handle an `if` whose result depends on whether the removed headers are visible. matches_original is the result with those headers.
 -- claimed.doubted means that one of them may be forged, and claimed.secret that one is a credential. Neither kind may influence
 -- routing, so such a request is rejected.
-local function run_ambiguous_if(r, scope, claimed_holds)
+local function run_ambiguous_if(r, scope, matches_original)
     local state, claimed, block_effect = r.snippet, r.snippet.claimed, effect_of(scope)
     if block_effect == "reroutes" and claimed.doubted then
         r:note("a rule depends on a header that only trusted proxies may send")
@@ -97,12 +110,14 @@ local function run_ambiguous_if(r, scope, claimed_holds)
         r:note("a rewrite depends on a credential that a policy withholds")
         return r:answer(FORBIDDEN, "forbidden")
     elseif block_effect then
-        return (claimed_holds or claimed.doubted) and enter_scope(r, scope) or nil
-    elseif not claimed_holds then
+        -- Follow the headers that the client really sent. If they may be forged, run the block if either result asks for it.
+        return (matches_original or claimed.doubted) and enter_scope(r, scope) or nil
+    elseif not matches_original then
         -- The block only sets variables, and applies only without the removed headers. Leave the second set of variables unchanged.
         state.claimed = nil
         enter_scope(r, scope)
         state.claimed = claimed
+        -- enter_scope has added the block's allow/deny list. Drop it again, because the client's trustworthy headers do not match.
         if scope.own_access and not claimed.doubted then
             state.lists[#state.lists] = nil
         end
@@ -110,18 +125,19 @@ local function run_ambiguous_if(r, scope, claimed_holds)
     end
     -- The block only sets variables, and applies only with the removed headers. Change only the second set of variables.
     state.lists[#state.lists + 1] = scope.own_access
-    for _, action in ipairs(scope.actions or NONE) do
-        if action.name ~= "args" then
+    for _, action in ipairs(scope.actions or EMPTY) do
+        if action.name ~= "args" then -- $args would leak the value into the real query
             original_headers.call(r, assign, action)
         end
     end
 end
 
 handlers["if"] = function(r, action)
-    local claimed_holds = r.snippet.claimed and original_headers.call(r, test_condition, action)
+    -- If there is a second set of variables, test the condition with both sets.
+    local matches_original = r.snippet.claimed and original_headers.call(r, test_condition, action)
     local result = test_condition(r, action)
-    if r.snippet.claimed and claimed_holds ~= result then
-        return run_ambiguous_if(r, action.scope, claimed_holds)
+    if r.snippet.claimed and matches_original ~= result then
+        return run_ambiguous_if(r, action.scope, matches_original)
     elseif result then
         return enter_scope(r, action.scope)
     end
@@ -133,10 +149,11 @@ function handlers.set(r, action)
     local state = r.snippet
     assign(r, action)
     if action.name == "args" then
+        -- Setting $args changes the request's query. Later reads must come from the request, so keep no copy.
         r:set_query(encode(state.values.args, _M.UNSAFE))
         state.values.args = nil
     elseif state.claimed then
-        original_headers.call(r, assign, action)
+        original_headers.call(r, assign, action) -- keep the second set of variables in step
     end
 end
 
@@ -147,16 +164,19 @@ end
 -- The directive `return` with a status that is not a redirect.
 function handlers.answer(r, action)
     local state, status, body = r.snippet, action.status, action.value(r)
-    if status == CLOSE and body == "" and r.explaining then
+    -- `headgate explain` needs a response, so it gets a 403 instead of a closed connection.
+    if status == CLOSE_CONNECTION and body == "" and r.explaining then
         r:note("a rule closes the connection without an answer (444)")
         return r:answer(FORBIDDEN, "fixed-response")
     end
     r:note("a rule returns " .. status)
+    -- An error without a text gets the standard error page, and 204 and 304 have no body.
     if status >= 400 and body == "" or status == NO_CONTENT or status == NOT_MODIFIED then
         return r:answer(status, "fixed-response")
     end
+    -- If this response is an error page, state.status and r.reason hold the status and the failure reason to report.
     return r:respond(state.status or status, r.reason or "fixed-response", body,
-        TYPES[lower(match(r.path, "%.(%w+)$") or "")] or state.scope.contentType or "text/html")
+        CONTENT_TYPES[lower(match(r.path, "%.(%w+)$") or "")] or state.scope.contentType or "text/html")
 end
 
 function handlers.rewrite(r, action)
@@ -171,6 +191,7 @@ function handlers.rewrite(r, action)
     if action.status then
         return _M.redirect(r, query == "" and path or path .. "?" .. query, action.status)
     end
+    -- `moved` requests a new route lookup, and `internal` permits locations that are marked as internal.
     state.moved, state.internal = true, true
     r:set_path(sub(path, 1, 1) == "/" and path or "/" .. path)
     r:set_query(query)
@@ -180,7 +201,7 @@ end
 --- Run the actions of a scope.
 -- @return true if a response was sent; "last" or "break" if an action has stopped the run; otherwise nil
 function _M.run(r, scope)
-    for _, action in ipairs(scope.actions or NONE) do
+    for _, action in ipairs(scope.actions or EMPTY) do
         local outcome = handlers[action.verb](r, action)
         if outcome then
             return outcome

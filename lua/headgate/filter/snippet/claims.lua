@@ -12,7 +12,7 @@ local header_variable = require("headgate.pdk.text").header_variable
 
 local _M = {}
 
-local NONE = {}
+local EMPTY = {}
 
 --- Create the second set of variables, if the snippet reads a header that was removed.
 -- @tparam table program the compiled snippet; program.kept is the set of header variables that it reads
@@ -21,7 +21,7 @@ function _M.begin(r, program, has_trusted_proxies)
     local claimed = { values = {} }
 
     local function add(header, value, is_credential)
-        local name = header_variable(header)
+        local name = header_variable(header) -- "x-api-key" becomes "http_x_api_key"
         -- The client certificate filter sets the ssl-client-* headers itself, so ignore the client's values.
         local replaced = r.route.steps.client_certificate and name:find("^http_ssl_client_")
         if not program.kept[name] or replaced then
@@ -29,17 +29,19 @@ function _M.begin(r, program, has_trusted_proxies)
         end
         claimed.values[name] = value
         claimed.secret = claimed.secret or is_credential
+        -- A value may be forged if only the gateway may set the header (it has an identity_setter), or if only trusted proxies may.
         claimed.doubted = claimed.doubted or credentials.identity_setter(r.route, header) ~= nil
             or has_trusted_proxies and not is_credential
     end
 
-    for header, value in pairs(r.removed or NONE) do
+    for header, value in pairs(r.removed or EMPTY) do
         add(header, value, false)
     end
-    for header in pairs(r.withheld or NONE) do
+    for header in pairs(r.withheld or EMPTY) do
         add(header, credentials.withheld(r, header), true)
     end
     if next(claimed.values) then
+        -- Copy the ordinary variables too, so that the second set is complete.
         for name, value in pairs(r.snippet.values) do
             claimed.values[name] = claimed.values[name] or value
         end
@@ -53,6 +55,7 @@ function _M.call(r, f, argument)
     local values, groups = state.values, state.groups
     state.values, state.groups = claimed.values, claimed.groups or groups
     local result = f(r, argument)
+    -- Keep separate captures only if they differ from the ordinary ones.
     claimed.groups = state.groups ~= groups and state.groups or nil
     state.values, state.groups = values, groups
     return result

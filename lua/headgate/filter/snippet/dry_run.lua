@@ -1,6 +1,8 @@
 --- Prevents clients from bypassing the rules of an nginx configuration snippet with an ambiguous path. A backend may interpret a path
 -- differently than nginx does, for example /admin;x as /admin. This module runs the compiled snippet (model.Program in Go) on such an
 -- alternative path, to see whether it would be rejected. The dry run does not change the real request, and sends and counts nothing.
+--
+-- r.snippet is the interpreter's state for a request `r`, and r.route.steps holds the settings of the route's filters.
 local access = require "headgate.filter.snippet.access"
 local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
@@ -9,7 +11,7 @@ local ipairs, lower, match, toggle_slash = ipairs, string.lower, string.match, t
 
 local _M = {}
 
-local NONE = {}
+local EMPTY = {}
 
 local function noop() end
 local function return_true() return true end
@@ -23,6 +25,7 @@ end
 --- Make conditions on the path ignore letter case and a trailing slash, as some backends do.
 -- @tparam table path_values the set of strings that stand for the path; other values are still compared exactly
 local function match_paths_loosely(r, path_values)
+    -- Wrap the request's regex engine: match a path case-insensitively, and then again with its trailing slash added or removed.
     local re = r.re
     r.re = { match = function(subject, pattern, options)
         if not path_values[subject] then
@@ -35,6 +38,7 @@ local function match_paths_loosely(r, path_values)
         local path, query = match(subject, "^([^?]*)(.*)")
         return re.match(toggle_slash(path) .. query, pattern, options .. "i")
     end }
+    -- The interpreter calls r.alike, if it exists, when two strings are not exactly equal.
     function r.alike(value, other)
         return path_values[value] and (lower(value) == lower(other)
             or lower(toggle_slash(value)) == lower(other))
@@ -46,11 +50,12 @@ local function disable_side_effects(r)
     local get = r.get
     local query = match(get("request_uri"), "%?.*") or ""
     local target = text.encode(r.path, "[^!-~]") .. query
+    -- Make nginx's path variables show the alternative path.
     local overrides = { uri = r.path, document_uri = r.path, request_uri = target }
     r.answer, r.respond, r.redirect, r.fail = refuse, refuse, refuse, refuse
     r.restart, r.set_path, r.set_query = return_true, set_path, noop
     r.get = function(name) return overrides[name] or get(name) end
-    if r.loose then
+    if r.loose then -- set if letter case and a trailing slash are to be ignored
         match_paths_loosely(r, { [r.path] = true, [target] = true })
     end
 end
@@ -58,10 +63,11 @@ end
 --- Return the set of limit_req and limit_conn zones that count a request, each as "NAMESPACE ZONE".
 local function limit_zones(r)
     local set = {}
+    -- The limits come from the block in which the request has ended up, and from the block for the Ingress's own paths.
     for _, scope in ipairs({ r.snippet.scope, r.route.steps.rules.program.paths }) do
-        for _, list in ipairs({ scope.rates or NONE, scope.inFlight or NONE }) do
+        for _, list in ipairs({ scope.rates or EMPTY, scope.inFlight or EMPTY }) do
             for _, limit in ipairs(list) do
-                set[r.route.made_by[2] .. " " .. limit.zone] = true
+                set[r.route.made_by[2] .. " " .. limit.zone] = true -- made_by[2] is the namespace
             end
         end
     end
@@ -70,11 +76,13 @@ end
 
 --- Report whether the real request escapes a rule that applies to an alternative path: a rewrite, for example to a login page, or a limit.
 local function evades(r)
-    if r.diverts and not (r.snippet or NONE).internal then
+    -- An alternative path would be rewritten (r.diverts), but the real path was not (`internal` is unset).
+    if r.diverts and not (r.snippet or EMPTY).internal then
         return true
     end
-    local counted = r.snippet and limit_zones(r) or NONE
-    for zone in pairs(r.zones or NONE) do
+    -- An alternative path would count in a zone (r.zones) in which the real request does not.
+    local counted = r.snippet and limit_zones(r) or EMPTY
+    for zone in pairs(r.zones or EMPTY) do
         if not counted[zone] then
             return true
         end
@@ -91,19 +99,23 @@ end
 function _M.refuses(run_program, conf, r, has_trusted_proxies)
     local real, path = r.served, r.path
     disable_side_effects(r)
-    r.carried = real.carried
-    r.removed = real.removed
-    r.withheld = real.withheld
-    r.client_certificate = (real.route.steps or NONE).client_certificate
+    -- Give the dry run the real request's context.
+    r.carried = real.carried -- the snippet's state from before a rewrite to this route
+    r.removed = real.removed -- forged headers that the proxy has removed
+    r.withheld = real.withheld -- credentials that the proxy has removed
+    r.client_certificate = (real.route.steps or EMPTY).client_certificate
         and (r.get("ssl_client_verify") or "NONE") ~= "NONE"
+    -- Start with a fresh interpreter state: no variables, no allow/deny lists, no bytes read (`copied`), and the alternative path as
+    -- the requested path (`asked`).
     r.snippet = {
         scope = conf.program.paths, values = {}, lists = {}, copied = 0, asked = r.path,
         internal = real.carried ~= nil,
     }
-    for name, value in pairs((real.carried or NONE).values or NONE) do
+    for name, value in pairs((real.carried or EMPTY).values or EMPTY) do
         r.snippet.values[name] = value
     end
-    original_headers.begin(r, conf.program, has_trusted_proxies)
+    original_headers.begin(r, conf.program, has_trusted_proxies) -- lets rules see the removed headers
+    -- Run the actions and the allow/deny lists. If the alternative path passes both, note the limits that it would then meet.
     if not run_program(conf, r) and not access.check(conf, r) then
         real.zones = real.zones or {}
         for zone in pairs(limit_zones(r)) do

@@ -2,8 +2,13 @@
 -- through the server's actions, the matching location blocks, and then program.paths, the block for the Ingress's own paths. After a
 -- rewrite, the path is looked up again.
 --
--- A `scope` is one such block. r.snippet holds the interpreter's state, in which `moved` means that the path was rewritten since the
--- last lookup. A function that can send a response returns true if it did.
+-- A `scope` is one such block. A function that can send a response returns true if it did. r.snippet holds the interpreter's state:
+--   moved     true if the path was rewritten since the last lookup
+--   internal  true if a rewrite or an error page has led here, which permits scopes that are marked as internal
+--   groups    the captures of the last regex
+--   lists     the allow/deny lists that the client must pass later
+--
+-- route.made_by or route.source is { kind, namespace, name, ... } of the Kubernetes object that defines a route.
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
 local encode = require("headgate.pdk.text").encode
@@ -14,7 +19,7 @@ local find, match, sub = string.find, string.match, string.sub
 
 local _M = {}
 
-local NONE = {}
+local EMPTY = {}
 local FOUND, BAD_REQUEST, NOT_FOUND, SERVER_ERROR = 302, 400, 404, 500
 local REDIRECTS = { [301] = true, [302] = true, [303] = true, [307] = true, [308] = true }
 -- The most lookups for one request. nginx has the same limit.
@@ -35,6 +40,7 @@ local function enter_scope(r, scope)
     end
     local outcome = actions.run(r, scope)
     if outcome == "break" then
+        -- `break` makes the path final: there is no new lookup, and the annotation rewrite-target no longer applies.
         state.moved, r.keeps_path = false, true
     end
     return outcome
@@ -50,14 +56,16 @@ local function enter_locations(conf, r)
         state.groups = groups or state.groups
         return groups
     end
-    for location in scopes.locations(conf, r.path, matches, r.loose) do
+    for location in scopes.locations(conf, r.path, matches, r.loose) do -- r.loose: ignore case and a trailing slash
         if enter_scope(r, location) == true then
             return true
         elseif state.moved then
             return nil
         end
+        -- The allow/deny list of a limit_except block takes precedence over the location's own list.
         local list = access.for_method(r, location) or location.own_access
         if not location.proxies then
+            -- Without proxy_pass, the request ends here: with 403 if a list denies the client, even an inherited list, or else with 404.
             return access.refused(r, list or location.access)
                 or not_found(r, "the location of this path has no backend")
         end
@@ -74,7 +82,7 @@ local function run_path(conf, r)
     if chosen == true or state.moved then
         return chosen
     end
-    state.groups = r.captures or state.groups
+    state.groups = r.captures or state.groups -- $1 and so on refer to the route's own regex, if it has one
     local outcome = enter_scope(r, program.paths)
     if state.moved and not outcome and r.route.rewrite then
         -- The annotation rewrite-target acts as the location's last rewrite, so no new lookup is needed if its regex still matches.
@@ -91,15 +99,18 @@ local function owner(route)
     if source then
         return source[2], source[3]
     end
+    -- Simple routes keep only a label to save memory. Its second line is "namespace/name".
     return match(route.label, "\n([^/\n]*)/([^\n]*)")
 end
 
 --- Hand the request back to the router. The snippet's state is carried over only if the new route belongs to the same Kubernetes object.
 local function restart(r, route)
+    -- Reject a rewritten path that has a dot segment or a NUL byte.
     if find(r.path .. "/", "/%.%.?/") or find(r.path, "%z") then
         return r:answer(BAD_REQUEST, "bad-request")
     end
     local _, name = owner(route)
+    -- The path is decoded, so escape "%" and "?" to keep the router from interpreting them again.
     return r:restart(encode(r.path, "[%%?]"), name == r.route.made_by[3] and r.snippet or nil)
 end
 
@@ -115,6 +126,8 @@ end
 function _M.route(conf, r)
     local state, server = r.snippet, conf.program.server
     state.scope = server
+    -- The server's actions run only once: skip them if a rewrite has brought the request from another route (r.carried). As in nginx,
+    -- they do run again for an error page.
     if (not r.carried or r.is_page) and actions.run(r, server) == true then
         return true
     end
@@ -123,6 +136,7 @@ function _M.route(conf, r)
             local route, captures = find_own_route(r, r.path)
             state.moved = false
             if route == r.route then
+                -- The route stays the same. r.rerouted makes the router check the new path for ambiguity.
                 r.captures, r.rerouted = captures, r.path
             elseif route then
                 return restart(r, route)
@@ -151,6 +165,8 @@ local function fetch_page(r)
         return restart(r, route)
     end
     local args = r.get("args") or ""
+    -- The other route must be open, speak plain HTTP (no special `pool`), rewrite nothing, and have a single backend. Then discard the
+    -- request body, and let that backend respond.
     state.diverted = not route.unavailable and not route.pool and not route.rewrite
         and route.backend and pcall(ngx.req.discard_body) and r:divert({
             id = route.backend,
@@ -163,16 +179,19 @@ end
 -- @treturn boolean|nil true if an error page is served
 function _M.page(conf, r, rule)
     local state, target = r.snippet, rule.value(r)
+    -- Choose the status for the client: the rule's ("error_page 404 =200"), the page's own ("=", rule.ofPage), or the original error's.
     state.status = rule.status or not rule.ofPage and r.status or nil
     if sub(target, 1, 1) == "@" then
         state.internal = true
-        return enter_scope(r, conf.program.named[target] or NONE) == true or state.moved and fetch_page(r)
+        -- A named location either responds itself, or rewrites the path to a page.
+        return enter_scope(r, conf.program.named[target] or EMPTY) == true or state.moved and fetch_page(r)
     elseif sub(target, 1, 1) ~= "/" then
         return actions.redirect(r, target, REDIRECTS[rule.status] and rule.status or FOUND)
     end
     local path, query = match(target, "^([^?]*)%??(.*)")
     r.path = path
     r:set_query(encode(query, actions.UNSAFE))
+    -- As in nginx, the page is fetched with GET.
     if r.get("request_method") ~= "HEAD" then
         ngx.req.set_method(ngx.HTTP_GET)
     end

@@ -28,18 +28,20 @@ local text = require "headgate.pdk.text"
 
 local _M = { skippable = skippable }
 
-local NONE = {}
+local EMPTY = {}
 local NOT_FOUND, UNAVAILABLE = 404, 503
 
 --- Return or create the state of a request. Once the auth-url server has responded, also evaluate the auth_request_set variables.
 local function state_of(conf, r)
     local program = conf.program
+    -- r.carried is the state from the previous route, if a rewrite has routed the request again.
     local state = r.snippet or r.carried
         or { scope = program.paths, values = {}, lists = {}, copied = 0, asked = r.path }
     r.snippet = state
+    -- r.auth is the auth-url server's result. state.result remembers it, so that it is evaluated only once.
     if r.auth and state.result ~= r.auth then
         state.result = r.auth
-        for name, value in pairs(program.fromAuth or NONE) do
+        for name, value in pairs(program.fromAuth or EMPTY) do
             state.values[name] = value(r)
         end
     end
@@ -48,14 +50,16 @@ end
 
 local function build(conf, route)
     scopes.prepare(conf.program)
+    -- `intercepts` is the set of statuses that have an error_page. conf.pages says whether there is any. Then add the statuses of
+    -- custom-http-errors, because a request has only one such set. route.steps holds the settings of the route's other filters.
     local intercepts = conf.program.intercepts
     conf.pages = next(intercepts) ~= nil
-    for status in ((route.steps.error_pages or NONE).statuses or ""):gmatch("%d+") do
+    for status in ((route.steps.error_pages or EMPTY).statuses or ""):gmatch("%d+") do
         intercepts[tonumber(status)] = true
     end
     -- The auth-url server may replace request headers such as Authorization. The snippet must then see the new values.
     conf.replaced = {}
-    for i, name in ipairs(((route.steps.auth or NONE).external or NONE).copied or NONE) do
+    for i, name in ipairs(((route.steps.auth or EMPTY).external or EMPTY).copied or EMPTY) do
         conf.replaced[i] = text.header_variable(name)
     end
 end
@@ -65,7 +69,7 @@ end
 local function saved_variables(conf, route)
     if not conf.saved then
         conf.saved = {}
-        for name, read in pairs(conf.program.kept) do
+        for name, read in pairs(conf.program.kept) do -- all header variables that the program reads
             local header = (name:match("^http_(.*)") or ""):gsub("_", "-")
             conf.saved[name] = not credentials.identity_setter(route, header) and read or nil
         end
@@ -75,9 +79,10 @@ end
 
 --- Return the path and query from the snippet's proxy_pass directive, or nil.
 local function target_of(_, r)
-    local scope = r.snippet and r.snippet.scope or NONE
+    local scope = r.snippet and r.snippet.scope or EMPTY
     local pool = r.route.pool
     local target = scope.target and scope.target(r) or ""
+    -- The target must be a path, and the backend must speak HTTP (no `pool`) or HTTPS, rather than gRPC for example.
     if target:sub(1, 1) == "/" and (not pool or pool:find("https", 1, true)) then
         return text.encode(target, actions.UNSAFE)
     end
@@ -92,25 +97,30 @@ function _M.new(pdk)
     local hooks = { build = build, access = access.check, target = target_of }
     hooks.limit, hooks.log = access.limits(pdk)
 
+    -- Run the program's actions, such as set, if, return and rewrite. This happens before access control.
     function hooks.first(conf, r)
         local state = state_of(conf, r)
-        for _, line in ipairs(r.explaining and conf.summary or NONE) do
+        for _, line in ipairs(r.explaining and conf.summary or EMPTY) do -- describe the program for `headgate explain`
             r:note(line)
         end
         for name, read in pairs(saved_variables(conf, r.route)) do
             state.values[name] = state.values[name] or read(r) or ""
         end
+        -- The proxy has removed forged headers or credentials. Blocking rules must still see them.
         if (r.removed or r.withheld) and not state.claimed then
             original_headers.begin(r, conf.program, pdk.trusts_headers)
         end
+        -- If the program rejects some requests, keep X-Forwarded-Host from naming another host of this gateway.
         if conf.restricts then
             r:pin_host()
         end
+        -- Save Authorization before basicauth removes it, because the request for an error page must authenticate again.
         state.authorization = conf.pages and get("http_authorization") or nil
         r.intercepts, r.is_page = conf.program.intercepts, state.page
         return flow.route(conf, r)
     end
 
+    -- Apply the request header rules that come before authentication.
     function hooks.prepare(_, r)
         headers.each(r, r.snippet.scope, "input", headers.input)
     end
@@ -119,24 +129,28 @@ function _M.new(pdk)
         return dry_run.refuses(flow.route, conf, r, pdk.trusts_headers)
     end
 
+    -- A path may exist only for its rules, and have no backend. Reject a request to which no rule has responded.
     function hooks.choose(conf, r)
         if conf.noBackend then
             r:note("no rule answers the request, and the path has no backend")
-            if r.route.rest then
+            if r.route.rest then -- the host's fallback route, for paths that match nothing else
                 return r:answer(NOT_FOUND, "no-route")
             end
             return r:answer(UNAVAILABLE, "route-closed")
         end
     end
 
+    -- Apply the remaining request header rules and the proxy_pass target, just before the request goes to the backend.
     function hooks.send(conf, r)
         local state = state_of(conf, r)
+        -- Forget the saved values of the headers that the auth-url server may have replaced.
         for _, name in ipairs(conf.replaced) do
             state.values[name] = nil
         end
         headers.each(r, state.scope, "send", headers.send)
         local target = target_of(conf, r)
         if target then
+            -- $hg_pool is the argument of nginx's proxy_pass: the name of the upstream block, followed by the path and query.
             ngx.var.hg_pool = get("hg_pool"):match("^[^/]*") .. target
             if r.explaining then
                 ngx.var.headgate_target = target
@@ -145,7 +159,7 @@ function _M.new(pdk)
     end
 
     function hooks.error(conf, r)
-        for _, rule in ipairs(state_of(conf, r).scope.errorPages or NONE) do
+        for _, rule in ipairs(state_of(conf, r).scope.errorPages or EMPTY) do
             if rule.statuses[r.status] then
                 return flow.page(conf, r, rule)
             end
@@ -158,6 +172,7 @@ function _M.new(pdk)
 
     function hooks.header(conf, r)
         local state = state_of(conf, r)
+        -- If a backend has successfully served an error page, send it with the status that the error_page rule has chosen.
         if state.status and (r.is_page and r.forwarded or state.diverted) and ngx.status < 300 then
             ngx.status = state.status
         end
