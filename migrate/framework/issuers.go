@@ -19,9 +19,9 @@ func isForCertManager(annotation string) bool {
 	return strings.Contains(annotation, certManagerPrefix) || annotation == acmeAnnotation
 }
 
-// planCertificates adds the steps that keep cert-manager renewing certificates once the old gateway is gone.
+// planCertificates adds steps to the migration plan that keep cert-manager renewing certificates once the old gateway is gone.
 func (c *Conversion) planCertificates() {
-	for _, o := range c.sources {
+	for _, o := range c.sources { // the input objects that define routes
 		// If headgate serves the class unchanged, its Ingresses are not deleted, and its ACME solvers keep working.
 		if o.Kind == "Ingress" && !c.Adoption.servesClass(ClassOf(o)) && slices.ContainsFunc(o.Annotations(""), isForCertManager) {
 			c.detachCertificates(o)
@@ -52,6 +52,7 @@ func (c *Conversion) detachCertificates(ingress *Object) {
 
 // planMissingIssuer adds a manual step if an Ingress uses an issuer that is not in the input, so that its solvers cannot be checked.
 func (c *Conversion) planMissingIssuer(ingress *Object) {
+	// Each pair is a kind of issuer, and the annotation that names an issuer of that kind.
 	for _, pair := range [][2]string{{"ClusterIssuer", "cluster-issuer"}, {"Issuer", "issuer"}} {
 		kind := pair[0]
 		name := ingress.Annotation(certManagerPrefix + pair[1]).peekText()
@@ -66,13 +67,14 @@ func (c *Conversion) planMissingIssuer(ingress *Object) {
 // planIngressSolver handles a solver that creates an Ingress for each challenge. pointer is the solver's JSON pointer in the issuer.
 func (c *Conversion) planIngressSolver(issuer *Object, solver Field, pointer string) {
 	class := cmp.Or(solver.Key("ingressClassName").peekText(), solver.Key("class").peekText())
+	// Skip a solver of another type or for another controller's class. There is also nothing to do if the old gateway serves nothing.
 	if owns, _ := c.ownsClass("IngressClass", class); !solver.Exists() || class != "" && !owns || len(c.Ingresses())+len(c.routes) == 0 {
 		return
 	}
 	for _, in := range c.installationsOf(class) {
 		in.addIssuer(issuer)
 	}
-	if c.Adoption.servesClass(class) {
+	if c.Adoption.servesClass(class) { // headgate takes over the class itself, so the solver keeps working.
 		return
 	}
 	// Use the field "class", which unlike "ingressClassName" needs no IngressClass. Drop "name", which makes cert-manager edit an old
@@ -91,6 +93,7 @@ func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, pointer str
 		namespace := cmp.Or(ref.Key("namespace").peekText(), issuer.Namespace)
 		for _, in := range c.installations {
 			for _, g := range in.Gateways {
+				// If the solver names the original Gateway (g.Source), point it to the copy, which has another name.
 				if g.Source != nil && g.Source.Name == ref.Key("name").peekText() && cmp.Or(namespace, g.Namespace) == g.Namespace {
 					in.addIssuer(issuer)
 					c.planSolver(issuer, fmt.Sprintf("%s/parentRefs/%d/name", pointer, i), g.Name)
@@ -106,6 +109,7 @@ func (in *Installation) addIssuer(issuer *Object) {
 	}
 }
 
+// planSolver adds a step with a kubectl command that replaces the value at a JSON pointer in the issuer.
 func (c *Conversion) planSolver(issuer *Object, pointer string, value any) {
 	patch := report.Compact([]Map{{"op": "replace", "path": pointer, "value": value}})
 	c.Step(fmt.Sprintf("%s sends its HTTP-01 challenges to %s. When you move the clients, and not earlier, send them to headgate. "+

@@ -31,7 +31,7 @@ type Manifest struct {
 	// OwnAddress says why a Gateway cannot be served on the addresses of the edge hosts, or is "".
 	OwnAddress string
 
-	addressed bool // a Gateway that asks for an address
+	addressed bool // set for a Gateway that asks for a specific address
 }
 
 func newManifest(from *Object, apiVersion string, at objectID, body Map) *Manifest {
@@ -82,7 +82,8 @@ var invalidNameChars = regexp.MustCompile(`[^a-z0-9.-]+`)
 // name, unless content is nil.
 func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool) {
 	maxLength := 230 // The limit is 253; leave room for suffixes.
-	if wanted.name = invalidNameChars.ReplaceAllString(strings.ToLower(wanted.name), "-"); wanted.kind == "Service" {
+	wanted.name = invalidNameChars.ReplaceAllString(strings.ToLower(wanted.name), "-")
+	if wanted.kind == "Service" {
 		maxLength = 50 // A Service's name is a DNS label of at most 63 characters.
 		wanted.name = strings.ReplaceAll(wanted.name, ".", "-")
 	}
@@ -90,6 +91,7 @@ func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool
 	if r.in.objects[wanted] != nil {
 		wanted.name += copySuffix
 	}
+	// Try name, name-2, name-3 and so on. r.names holds the content of each reserved name as JSON.
 	text := report.Compact(content)
 	for n, at := 2, wanted; ; n++ {
 		held, taken := r.names[at]
@@ -125,6 +127,7 @@ func (c *Conversion) inheritMetadata(m *Manifest, source *Object) {
 		if source.Kind == "Ingress" && isForCertManager(name) { // cert-manager does not read it on a route
 			continue
 		}
+		// The annotations of the old product have been converted. Those of third products are dropped too, except on a Gateway.
 		if !isOwnershipMarker(name) && !hasAnyPrefix(name, c.product.Annotations) && (source.Kind == "Gateway" || productOf(name) == nil) {
 			m.Annotations[name] = source.Annotation(name).peekText()
 		}
@@ -135,9 +138,11 @@ func (c *Conversion) inheritMetadata(m *Manifest, source *Object) {
 // annotation restricts access.
 func productOf(annotation string) (found *snapshot.Product) {
 	for _, p := range snapshot.Products() {
+		// Annotations and Snippets list the product's annotations that can restrict access.
 		if p.Has(p.Annotations, annotation) || p.Has(p.Snippets, annotation) {
 			return &p
 		}
+		// Any other annotation is recognized by its prefix. An empty prefix would match everything.
 		if p.Prefixes != nil && p.Prefixes[0] != "" && hasAnyPrefix(annotation, p.Prefixes) {
 			found = cmp.Or(found, &p)
 		}
@@ -169,6 +174,7 @@ func (c *Conversion) usePolicy(p *Policy, namespace string, routes []*Object) st
 	if p.Namespace == namespace {
 		return p.manifest.Name
 	}
+	// Another namespace may use an EdgePolicy only if shareWith lists it.
 	if spec, ok := p.manifest.Body["spec"].(Map); ok {
 		shared := append(Field{value: ToMap(spec)["shareWith"]}.Texts(), namespace)
 		spec["shareWith"] = slices.Compact(slices.Sorted(slices.Values(shared)))
@@ -176,6 +182,7 @@ func (c *Conversion) usePolicy(p *Policy, namespace string, routes []*Object) st
 	return p.Namespace + "/" + p.manifest.Name
 }
 
+// annotatePolicies adds the policies to the output, and references them in an annotation of m.
 func (c *Conversion) annotatePolicies(m *Manifest, policies []*Policy, routes []*Object) {
 	for _, p := range policies {
 		m.appendToAnnotation(policiesAnnotation, c.usePolicy(p, m.Namespace, routes))
@@ -198,6 +205,7 @@ func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Pol
 			continue
 		}
 		_, policy := snapshot.ForeignKind(o.APIVersion, o.Kind)
+		// An entry has no namespace, so it can name only objects beside m. kindOf is nil for the policies of a third product.
 		if policy && o.Namespace == m.Namespace && c.kindOf(o) != nil ||
 			o.Kind == "Service" && o.Namespace == m.Namespace && hasAccessControl(o) {
 			m.appendToAnnotation(snapshot.Replaces, o.Kind+"/"+o.Name)
@@ -212,6 +220,7 @@ func hasAccessControl(o *Object) bool {
 	})
 }
 
+// fieldsOf returns the input fields that the policies were made from.
 func fieldsOf(policies []*Policy) (all []Field) {
 	for _, p := range policies {
 		all = append(all, p.from...)

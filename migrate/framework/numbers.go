@@ -21,8 +21,10 @@ func Weight(entry Field, list []Field) *int32 {
 		largest = max(largest, other.Key("weight").Int())
 	}
 	if own.Int() < 0 {
+		// Close adds a finding to the migration report, and makes the affected rules reject all requests.
 		own.Close("the weight is negative; write 0 or more")
 	}
+	// largest is at least maxWeight, so weights that fit are unchanged. Round up, so that a small weight does not become 0.
 	return new(int32(min(maxWeight, math.Ceil(float64(max(0, own.Int()))*maxWeight/float64(largest)))))
 }
 
@@ -40,6 +42,7 @@ func validLimits(from Field, limits []Map) (valid []Map) {
 		} else if requests > maxRequests {
 			from.Differs("a client may send at most %d requests per %s", maxRequests, limit["per"])
 		}
+		// Limits are the same if their JSON without "requests" is. lowest and valid share each map, so the last line updates both.
 		limit = maps.Clone(limit)
 		delete(limit, "requests")
 		key := report.Compact(limit)
@@ -56,6 +59,7 @@ func validLimits(from Field, limits []Map) (valid []Map) {
 
 // checkNetworks validates the IP ranges of a policy. If one is malformed, it reports that, and changes the policy to deny all clients.
 func checkNetworks(from Field, spec Map) {
+	// Wrap the spec in a Field only to navigate it.
 	written := Field{value: ToMap(spec)}
 	entries := append(written.Get("clients.allow").Items(), written.Get("clients.deny").Items()...)
 	for _, rule := range written.Key("allow").Items() {

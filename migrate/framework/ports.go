@@ -37,8 +37,8 @@ func (r *run) whyPortRefused(port int, protocol gatewayv1.ProtocolType) string {
 		protocol, port, r.reservedBy(port))
 }
 
-// dropRefusedListeners removes the listeners that headgate would refuse, and detaches their routes. That cannot expose anything,
-// because the whole port is then not served.
+// dropRefusedListeners removes from the migration's output the listeners that headgate would refuse, and detaches their routes. That
+// cannot expose anything, because the whole port is then not served.
 func (c *Conversion) dropRefusedListeners() {
 	for _, r := range c.routes {
 		reportIfRefused := func(port int, protocol gatewayv1.ProtocolType) bool {
@@ -48,11 +48,14 @@ func (c *Conversion) dropRefusedListeners() {
 			}
 			return why != ""
 		}
+		// r.On lists the listeners that would be generated for the route. A copied route has r.Parents instead, with the Gateway of each
+		// parent in r.Gateways.
 		r.On = slices.DeleteFunc(slices.Clone(r.On), func(l Listener) bool { return reportIfRefused(l.Port, l.Protocol) })
 		for i, ref := range slices.Backward(slices.Clone(r.Parents)) {
 			// Find the parent's listeners that can serve this kind of route, and drop the parent if all of them are refused.
 			listeners := slices.DeleteFunc(slices.Clone(r.Gateways[i].ListenersOf(r, ref)), func(l gatewayv1.Listener) bool {
-				return !Attaches(ref, l) || r.IsHTTP() == (schemeOf(l.Protocol) == "" || l.Protocol == gatewayv1.TLSProtocolType)
+				isHTTPListener := schemeOf(l.Protocol) != "" && l.Protocol != gatewayv1.TLSProtocolType
+				return !Attaches(ref, l) || r.IsHTTP() != isHTTPListener
 			})
 			if len(listeners) > 0 &&
 				len(slices.DeleteFunc(listeners, func(l gatewayv1.Listener) bool { return reportIfRefused(int(l.Port), l.Protocol) })) == 0 {
@@ -61,6 +64,7 @@ func (c *Conversion) dropRefusedListeners() {
 			}
 		}
 	}
+	// Drop the ListenerSets and Gateways that lose all their listeners. A generated Gateway has no listeners yet, and stays.
 	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool {
 		g.sets = slices.DeleteFunc(g.sets, func(set *Object) bool {
 			g.listeners[set] = c.withoutRefused(set, g.listeners[set])
@@ -97,6 +101,7 @@ func (r *run) whyOwnAddress(m *Manifest) string {
 		protocol := gatewayv1.ProtocolType(f.Key("protocol").Text())
 		setting := r.reservedBy(port)
 		for _, l := range r.options.Listeners {
+			// The port conflicts if the host listens on it with another scheme. A UDP listener conflicts only with HTTP/3.
 			if int(l.Address.Port()) == port && l.Scheme != schemeOf(protocol) && (protocol != gatewayv1.UDPProtocolType || l.HTTP3) {
 				setting = "listeners." + string(l.Scheme)
 			}

@@ -19,10 +19,12 @@ func (c *Conversion) expandStringPrefixes() {
 	added := map[*Rule]*Rule{} // Applied afterwards, so that the new regexes do not count as competing with each other.
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
+			// StringPrefix is set only for such products. A prefix that ends in "/" already stops at the end of a segment.
 			if rule.StringPrefix == "" || strings.HasSuffix(rule.StringPrefix, "/") {
 				continue
 			}
 			pattern, obstacle := c.continuationRegex(r, rule)
+			// extra matches the same requests as the rule, but with the regex as its path. It has no backends.
 			extra := &Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.DeepCopy().Matches}, From: rule.From, closed: rule.closed}
 			for i := range extra.Matches {
 				extra.Matches[i].Path = Regex(pattern).Path
@@ -40,6 +42,7 @@ func (c *Conversion) expandStringPrefixes() {
 			c.Verdicts[r.Source].AddFindings(report.Finding{Level: report.Different, Message: PrefixDiffers(rule.StringPrefix, outcome, obstacle)})
 		}
 	}
+	// An extra rule with policies responds with 404, and must stay separate. Otherwise its matches join the original rule.
 	for _, r := range c.routes {
 		for _, rule := range slices.Clone(r.Rules) {
 			if extra := added[rule]; extra != nil && extra.Policies != nil {
@@ -64,6 +67,7 @@ const WholeSegments = "Gateway API replaces only whole segments"
 // if any. A regex wins over all prefixes and all shorter regexes, so it must not match their paths.
 func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle string) {
 	prefix := rule.StringPrefix
+	// Collect the competing regexes, and the longer prefixes that the new regex must leave out.
 	var longer, patterns []string
 	c.eachCompetingMatch(r, func(other *Route, rival *Rule, m gatewayv1.HTTPRouteMatch) {
 		path := *m.Path.Value
@@ -71,12 +75,14 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 		switch {
 		case *m.Path.Type == gatewayv1.PathMatchRegularExpression:
 			patterns = append(patterns, path)
+		// The regex takes no requests from this match.
 		case *m.Path.Type == gatewayv1.PathMatchExact || !continues || rest == "" || rest[0] == '/':
+		// The longer prefix takes only some of its requests, which a regex on the path cannot express.
 		case m.Method != nil || len(m.Headers)+len(m.QueryParams) > 0 || !slices.Equal(r.Hostnames, other.Hostnames):
 			obstacle = "some requests for " + path + " belong to another rule"
-		case rival.StringPrefix == path && !strings.HasSuffix(path, "/"):
+		case rival.StringPrefix == path && !strings.HasSuffix(path, "/"): // The longer prefix is compared as a string too.
 			longer = append(longer, regexp.QuoteMeta(rest))
-		default:
+		default: // The longer prefix matches whole segments.
 			longer = append(longer, regexp.QuoteMeta(strings.TrimSuffix(rest, "/"))+"(/|$)")
 		}
 	})
@@ -86,6 +92,7 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 		pattern += "(?!" + strings.Join(slices.Compact(longer), "|") + ")"
 	}
 	pattern += "[^/].*"
+	// The new regex would take requests from another regex that is not longer, and that may match the same paths.
 	for _, rival := range patterns {
 		lead := LiteralPrefix(rival)
 		if len(rival) <= len(pattern) && (strings.HasPrefix(prefix, lead) || strings.HasPrefix(lead, prefix) && lead[len(prefix)] != '/') {
@@ -101,6 +108,7 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 // eachCompetingMatch visits the path matches of all routes that share a Gateway and a hostname with r.
 func (c *Conversion) eachCompetingMatch(r *Route, visit func(*Route, *Rule, gatewayv1.HTTPRouteMatch)) {
 	for _, other := range c.routes {
+		// Two routes without any hostnames also count as sharing one.
 		if !slices.ContainsFunc(other.Gateways, func(g *Gateway) bool { return slices.Contains(r.Gateways, g) }) ||
 			len(r.Hostnames)+len(other.Hostnames) > 0 && !slices.ContainsFunc(other.Hostnames, func(host string) bool {
 				return slices.Contains(r.Hostnames, host)

@@ -40,7 +40,7 @@ type Product struct {
 	GuardingValues []string
 	// ReadsSourceRanges is set if Convert handles loadBalancerSourceRanges itself.
 	ReadsSourceRanges bool
-	// Annotations are the prefixes of its annotations. Tunes lists the annotations that are mere tuning and never restrict access; a
+	// Annotations are the prefixes of its annotations. Harmless lists the annotations that never restrict access, such as timeouts; a
 	// trailing "*" is a wildcard.
 	Annotations, Tunes []string
 	// ChartObjects, if set, returns the objects that its chart would generate from the values, which are missing when the input is files.
@@ -102,6 +102,7 @@ func Kinds(products []Product) []Kind {
 		Kind{Group: "argoproj.io", Kind: "Application", Resource: "applications"},
 	)
 	all = append(all, NetworkPolicyKinds()...)
+	// From the kinds that the daemon reads, add these, all of Gateway API, and the policies of other products.
 	names := strings.Fields("Ingress IngressClass Service EndpointSlice Namespace EdgePolicy")
 	for _, k := range snapshot.Kinds() {
 		known := slices.ContainsFunc(all, func(other Kind) bool { return other.Group == k.Group && other.Kind == k.BareName() })

@@ -28,7 +28,7 @@ func (in *Input) Releases(p Product) (all []Release) {
 		r := Release{Name: o.Name, Namespace: targetNamespace(o), Values: values}
 		var unread []Field
 		switch o.Kind {
-		case "HelmRelease":
+		case "HelmRelease": // Flux, whose default release name starts with the target namespace
 			if target := o.Get("spec.targetNamespace").peekText(); target != "" {
 				r.Name = target + "-" + o.Name
 			}
@@ -39,15 +39,15 @@ func (in *Input) Releases(p Product) (all []Release) {
 				r.Version = source.Get("spec.ref.tag").peekText()
 			}
 			unread = []Field{o.Get("spec.valuesFrom"), o.Get("spec.postRenderers")}
-		case "Application":
+		case "Application": // Argo CD
 			for _, source := range append(o.Get("spec.sources").Items(), o.Get("spec.source")) {
-				if strings.HasPrefix(values.path, source.path+".") {
+				if strings.HasPrefix(values.path, source.path+".") { // This is the source that contains the values.
 					r.Name = cmp.Or(source.Get("helm.releaseName").peekText(), o.Name)
 					r.Version = source.Key("targetRevision").peekText()
 					unread = []Field{source.Get("helm.valueFiles"), source.Get("helm.parameters")}
 				}
 			}
-		default:
+		default: // a HelmChart or HelmChartConfig of k3s
 			r.Version = o.Get("spec.version").peekText()
 			unread = []Field{o.Get("spec.valuesSecrets"), o.Get("spec.set")}
 		}

@@ -61,7 +61,7 @@ type Rule struct {
 	closed  bool // the rule must reject all requests
 }
 
-// Extension is a reference to an object of the route's namespace.
+// Extension is an ExtensionRef filter, which references an object in the route's namespace. Field is the filter in the input.
 type Extension struct {
 	Group, Kind, Name string
 	Field             Field
@@ -73,7 +73,7 @@ type Listener struct {
 	Protocol gatewayv1.ProtocolType
 	// Secret holds the certificate. If it is empty, another route's certificate for the host is used, or else the Gateway's default.
 	Secret snapshot.Key
-	// With ACME, headgate orders the certificate.
+	// With Passthrough, the backend terminates TLS. With ACME, headgate orders the certificate.
 	Passthrough, ACME bool
 	// Gateway is the label of the generated Gateway; "" is the main one.
 	Gateway string
@@ -99,8 +99,8 @@ type Policy struct {
 	Namespace, Name string
 	Spec            Map
 
-	from     []Field
-	manifest *Manifest
+	from     []Field   // the input fields that it was made from
+	manifest *Manifest // its object in the output; nil until something uses it
 	// exemptsHosts is set for the variant of a gateway-wide check that leaves some hosts out.
 	exemptsHosts bool
 }
@@ -208,6 +208,7 @@ func (r *Rule) ensureFilter(empty gatewayv1.HTTPRouteFilter) gatewayv1.HTTPRoute
 	if at := slices.IndexFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool { return f.Type == empty.Type }); at >= 0 {
 		return r.Filters[at]
 	}
+	// Clip makes append copy the list, which other rules may share.
 	r.Filters = append(slices.Clip(r.Filters), empty)
 	return empty
 }
@@ -217,6 +218,7 @@ func (r *Rule) RequestHeaders() *gatewayv1.HTTPHeaderFilter {
 	f := r.ensureFilter(gatewayv1.HTTPRouteFilter{
 		Type: gatewayv1.HTTPRouteFilterRequestHeaderModifier, RequestHeaderModifier: &gatewayv1.HTTPHeaderFilter{},
 	})
+	// The pointer is nil if a copied filter has the type but lacks its settings. The same goes for the next two methods.
 	return cmp.Or(f.RequestHeaderModifier, &gatewayv1.HTTPHeaderFilter{})
 }
 
@@ -251,14 +253,19 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 		for _, m := range r.Matches {
 			path := cmp.Or(m.Path, Prefix("/").Path)
 			parts := grpcPath.FindStringSubmatch(*cmp.Or(path.Value, new("/")))
-			if parts == nil || m.Method != nil || len(m.QueryParams) > 0 ||
-				path.Type != nil && *path.Type == gatewayv1.PathMatchExact && parts[2] == "" {
+			if parts == nil || m.Method != nil || len(m.QueryParams) > 0 {
 				return nil
 			}
-			method := &gatewayv1.GRPCMethodMatch{Service: &parts[1]}
-			if matchesAll = matchesAll || parts[1] == "" && len(m.Headers) == 0; parts[2] != "" {
-				method.Method = &parts[2]
-			} else if parts[1] == "" {
+			serviceName, methodName := parts[1], parts[2]
+			// An exact path must name a method, because a gRPC match without one would cover the whole service.
+			if path.Type != nil && *path.Type == gatewayv1.PathMatchExact && methodName == "" {
+				return nil
+			}
+			matchesAll = matchesAll || serviceName == "" && len(m.Headers) == 0
+			method := &gatewayv1.GRPCMethodMatch{Service: &serviceName}
+			if methodName != "" {
+				method.Method = &methodName
+			} else if serviceName == "" {
 				method = nil
 			}
 			match := gatewayv1.GRPCRouteMatch{Method: method}
@@ -270,9 +277,10 @@ func GRPCRules(rules []gatewayv1.HTTPRouteRule) []gatewayv1.GRPCRouteRule {
 			rule.Matches = append(rule.Matches, match)
 		}
 		if matchesAll {
-			rule.Matches = nil
+			rule.Matches = nil // A rule without matches gets all requests.
 		}
 		for _, f := range r.Filters {
+			// A GRPCRoute supports only these four filters.
 			if f.ExtensionRef == nil && f.RequestMirror == nil && f.RequestHeaderModifier == nil && f.ResponseHeaderModifier == nil {
 				return nil
 			}

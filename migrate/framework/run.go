@@ -54,9 +54,9 @@ type Result struct {
 	Verdicts map[*Object]*report.Route
 	// Findings holds the findings that belong to no route.
 	Findings []report.Finding
-	Steps    []report.Step
-	Services map[snapshot.Key]*ServiceChange
-	Secrets  []Secret
+	Steps    []report.Step                   // the manual steps of the migration plan
+	Services map[snapshot.Key]*ServiceChange // the edits that existing Services need
+	Secrets  []Secret                        // the Secrets that must be created
 	// Uncounted marks the objects in Verdicts that do not count as routes in the report, such as a Deployment that configures a redirect.
 	Uncounted map[*Object]bool
 	// Others are the Ingresses and routes that none of the products serves.
@@ -74,20 +74,20 @@ type run struct {
 	options Options
 	// owners says which product serves an Ingress, a Gateway or a route.
 	owners  map[*Object]*Conversion
-	sources []*Object
+	sources []*Object // the input objects that define routes
 	// names holds the reserved output names, each with its object's content. renamed holds the new names of Gateways and ListenerSets.
 	names    map[objectID]string
 	renamed  map[*Object]string
-	settings map[string]*settingRequest
-	grants   map[grant][][2]string // the route kinds and Service names that need a ReferenceGrant
+	settings map[string]*settingRequest // the requested settings of headgate.yaml, by key
+	grants   map[grant][][2]string      // the route kinds and Service names that need a ReferenceGrant
 
 	networkPolicies *netpol.Policies
 
 	// The rest is for Options.InPlace. sharesAddresses is the Gateway whose Ingresses are served on the shared addresses, or nil.
 	sharesAddresses *Gateway
-	redirects       redirectMode
-	equivalents     map[claim.Key][]*Policy
-	knownOriginals  *foreign.Originals
+	redirects       redirectMode            // which Ingresses are redirected to HTTPS
+	equivalents     map[claim.Key][]*Policy // the policies that replace a filter, such as a Traefik Middleware
+	knownOriginals  *foreign.Originals      // the input as the daemon will read it; filled on demand
 }
 
 // Convert converts the objects of each product that it finds in the input. It marks input fields as read, so call it only once per input.
@@ -102,22 +102,26 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	}
 	in.setAccepted(o.Accepted)
 	r.networkPolicies = in.NetworkPolicies(o.Members)
+	// First find the products that are in use, and let each claim the Ingresses that are clearly its own. Only a product that has
+	// annotations serves Ingresses. In this pass, it gets those without a class only if it is the sole candidate.
 	var found []*Conversion
 	for _, p := range products {
 		c := &Conversion{run: r, product: p, replaced: map[string][]*Object{}, classless: len(products) == 1 && len(p.Annotations) > 0}
 		c.exposures = map[*Object]Exposure{}
-		if c.addChartObjects(); c.productInUse() {
+		c.addChartObjects()
+		if c.productInUse() {
 			found = append(found, c)
 			r.Products = append(r.Products, p)
 			c.claimIngresses()
 		}
 	}
 	for _, c := range found {
+		// Claim again, so that the remaining Ingresses without a class go to the first product that serves Ingresses.
 		c.classless = len(c.product.Annotations) > 0
 		c.claimIngresses()
 		c.copyGatewayAPI()
 		c.reportValueOverrides()
-		originals := c.describeGatewayAPI()
+		originals := c.describeGatewayAPI() // An in-place migration uses this to see what the converter changes.
 		c.product.Convert(c)
 		c.attachRoutes()
 		c.completeInstallations()
@@ -153,15 +157,17 @@ func (c *Conversion) claimIngresses() {
 func (r *run) finish() {
 	r.writeGrants()
 	for _, o := range r.in.all() {
+		// isSolver recognizes cert-manager's temporary objects for ACME challenges.
 		if r.owners[o] == nil && !isSolver(o) && (o.Kind == "Ingress" || slices.Contains(RouteKinds(), o.Kind)) {
 			r.recordUnconverted(o)
 			continue
 		}
+		// Warn if a converter has read (Touched) an object that may be different in the cluster.
 		if o.Doubt != "" && o.Touched() && o.Kind != "Service" {
 			o.Get("metadata.name").Differs("%s", o.Doubt)
 		}
 		for _, f := range o.findings {
-			if f.listed {
+			if f.listed { // The report already shows it under a route.
 				continue
 			}
 			if r.Verdicts[o] != nil {
@@ -175,6 +181,7 @@ func (r *run) finish() {
 			r.Findings = append(r.Findings, shown)
 		}
 	}
+	// Gateways that cannot share the edge hosts' addresses get one from a pool, unless they ask for a specific address.
 	gatewayManifests := slices.DeleteFunc(slices.Clone(r.Manifests), func(m *Manifest) bool { return m.Kind != "Gateway" })
 	for _, m := range gatewayManifests {
 		why := m.OwnAddress
@@ -199,15 +206,22 @@ func (r *run) finish() {
 	}
 	// Sort dependencies first, because kubectl applies in order: the GatewayClass, the Gateways, and then each namespace with its routes
 	// last.
+	const classRank, gatewayRank, otherRank, routeRank = 0, 1, 2, 3
 	rank := func(m *Manifest) int {
-		if slices.Contains(RouteKinds(), m.Kind) {
-			return 3
+		switch {
+		case m.Kind == "GatewayClass":
+			return classRank
+		case m.Kind == "Gateway":
+			return gatewayRank
+		case slices.Contains(RouteKinds(), m.Kind):
+			return routeRank
 		}
-		return min(2, slices.Index([]string{"GatewayClass", "Gateway", m.Kind}, m.Kind))
+		return otherRank
 	}
 	slices.SortStableFunc(r.Manifests, func(a, b *Manifest) int {
-		return cmp.Or(cmp.Compare(min(rank(a), 2), min(rank(b), 2)), cmp.Compare(a.Namespace, b.Namespace), rank(a)-rank(b),
-			cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
+		// The first comparison treats routes like other objects, so that the objects of a namespace stay together.
+		return cmp.Or(cmp.Compare(min(rank(a), otherRank), min(rank(b), otherRank)), cmp.Compare(a.Namespace, b.Namespace),
+			rank(a)-rank(b), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
 	})
 }
 
@@ -215,6 +229,8 @@ func (r *run) finish() {
 // files lack its Gateway, it may belong to the product after all, and is reported as not served.
 func (r *run) recordUnconverted(o *Object) {
 	parents := o.Get("spec.parentRefs").Items()
+	// The object is another controller's if the input is a live cluster, or if it has no parents, as an Ingress. The same goes if one of
+	// its parents is in the input, or is not a Gateway.
 	if r.in.Live || len(parents) == 0 || slices.ContainsFunc(parents, func(f Field) bool {
 		at := objectID{snapshot.GatewayGroup, cmp.Or(f.Key("kind").peekText(), "Gateway"), cmp.Or(f.Key("namespace").peekText(),
 			o.Namespace), f.Key("name").peekText()}

@@ -24,8 +24,10 @@ func isSourceRanges(name string) bool {
 // reportValueOverrides reports the chart settings that the migration does not read: single values set by Argo CD or k3s, and Flux's
 // post-render patches. If one of them may restrict access, all routes fail closed.
 func (c *Conversion) reportValueOverrides() {
+	// readField names the field of the release that the migration does read, to which the user should move the value.
 	reportValue := func(f Field, name, value, readField string) {
 		switch {
+		// GuardingValues are the product's chart values that can restrict access. The other values may make its Service private.
 		case hasAnyPrefix(name, c.product.GuardingValues) || isSourceRanges(name) || strings.HasSuffix(name, ".type") && value == "ClusterIP",
 			strings.HasSuffix(name, ".loadBalancerClass"), containsAny(name, []string{"service.enabled", "service.create"}) && value == "false":
 			c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", readField)
@@ -47,7 +49,7 @@ func (c *Conversion) reportValueOverrides() {
 			reportValue(f, name, f.peekText(), "valuesContent")
 		}
 		for _, source := range append(release.Get("spec.sources").Items(), release.Get("spec.source")) {
-			if !source.contains(values) {
+			if !source.contains(values) { // This source of an Argo CD Application installs another chart.
 				continue
 			}
 			for _, f := range append(source.Get("helm.parameters").Items(), source.Get("helm.fileParameters").Items()...) {
@@ -88,12 +90,14 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 			}
 		}
 	}
-	if c.Runs() {
+	if c.Runs() { // A live cluster has the rendered Services, so the chart's values add nothing.
 		return all
 	}
 	for _, values := range c.Values() {
 		name := values.object.Namespace + "/" + values.object.Name // k3s has two objects for one release
 		all[name] = append(all[name], SourceRangesIn(values)...)
+		// c.replaced lists the public Services that are used instead of the chart's own private Service. The release then counts as a load
+		// balancer only if it has ranges itself.
 		for _, s := range c.replaced[name] {
 			if all[s.String()] = SourceRangesIn(s.Field); len(all[name]) == 0 {
 				delete(all, name)

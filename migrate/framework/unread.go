@@ -14,6 +14,7 @@ var listIndexes = regexp.MustCompile(`\[\d+\]`)
 // its routes fail closed, unless the field is known to be harmless.
 func (c *Conversion) reportUnreadFields(o *Object) {
 	harmless := c.harmlessPaths(o)
+	// o.used holds the paths of the fields that have been read.
 	if c.convertsWhole(o) && !o.used[""] { // The path "" stands for the whole object.
 		for _, name := range o.Keys() {
 			if !slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, name) {
@@ -28,6 +29,7 @@ func (c *Conversion) reportUnreadFields(o *Object) {
 			reportForeignAnnotation(o, name)
 		}
 	}
+	// Findings about unread or malformed fields have had no level so far.
 	for _, f := range o.findings {
 		if f.level == undecided {
 			f.decideLevel(harmless)
@@ -36,7 +38,8 @@ func (c *Conversion) reportUnreadFields(o *Object) {
 	}
 }
 
-// convertsWhole reports whether the whole object is converted. For other objects, such as Services, only the annotations are.
+// convertsWhole reports whether the whole object is converted: it is an Ingress, Gateway or route that this product serves, or one of
+// the product's custom resources. For other objects, such as Services, only the annotations are.
 func (c *Conversion) convertsWhole(o *Object) bool { return c.owners[o] == c || c.kindOf(o) != nil }
 
 // harmlessPaths returns the fields and annotations of an object that are known not to restrict access.
@@ -68,6 +71,7 @@ func reportUnread(f Field, harmless []string) {
 	if isEmpty || f.object.used[f.path] {
 		return
 	}
+	// The harmless paths have no list indexes: they say spec.routes.priority rather than spec.routes[0].priority.
 	path := listIndexes.ReplaceAllString(f.path, "")
 	partlyHarmless := slices.ContainsFunc(harmless, func(h string) bool { return h != path && isWithin(h, path) })
 	partlyRead := f.object.entered[f.path]
@@ -87,6 +91,7 @@ func reportForeignAnnotation(o *Object, name string) {
 	if other == nil || o.used[f.path] || f.peekText() == "" {
 		return
 	}
+	// Annotations and Snippets list that product's annotations that can restrict access.
 	if other.Has(other.Annotations, name) || other.Has(other.Snippets, name) {
 		f.Close("it is for %s, may restrict access, and is not converted", other.Name)
 	} else {

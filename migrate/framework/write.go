@@ -29,7 +29,7 @@ const ClosedPolicy = "not-converted"
 type routePart struct {
 	rules    []*Rule
 	policies []*Policy
-	matches  int
+	matches  int // the number of matches in all its rules
 }
 
 // split divides a route into parts that fit Gateway API's limits. Policies move from the rules to the part's annotation if all rules
@@ -41,6 +41,7 @@ func (r *Route) split() (parts []*routePart) {
 		if uniform || slices.ContainsFunc(original.Policies, func(p *Policy) bool { return p.Namespace != r.Source.Namespace }) {
 			routePolicies = original.Policies
 		}
+		// Split a rule with too many matches into several. The loop also runs once for a rule without matches.
 		for from := 0; from == 0 || from < len(original.Matches); from += maxMatches {
 			rule := *original
 			rule.Matches = original.Matches[from:min(len(original.Matches), from+maxMatches)]
@@ -55,12 +56,14 @@ func (r *Route) split() (parts []*routePart) {
 				at = len(parts)
 				parts = append(parts, &routePart{policies: routePolicies})
 			}
-			parts[at].rules, parts[at].matches = append(parts[at].rules, &rule), parts[at].matches+len(rule.Matches)
+			parts[at].rules = append(parts[at].rules, &rule)
+			parts[at].matches += len(rule.Matches)
 		}
 	}
 	return parts
 }
 
+// writeRoute adds a converted route to the migration's output, as one object for each part and each group of hostnames.
 func (c *Conversion) writeRoute(r *Route) {
 	hosts := slices.Collect(slices.Chunk(r.Hostnames, maxHostnames))
 	if len(hosts) == 0 {
@@ -77,13 +80,15 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	at := objectID{snapshot.GatewayGroup, cmp.Or(r.Kind, "HTTPRoute"), r.Source.Namespace, cmp.Or(r.Name, r.Source.Name)}
 	sources := []*Object{r.Source}
 	var rules []gatewayv1.HTTPRouteRule
-	from := slices.Clone(r.From)
+	from := slices.Clone(r.From) // all input fields that this object is made from
 	for _, rule := range p.rules {
-		rules, from = append(rules, c.finalizeRule(r, rule)), slices.Concat(from, rule.From, fieldsOf(rule.Policies))
+		rules = append(rules, c.finalizeRule(r, rule))
+		from = slices.Concat(from, rule.From, fieldsOf(rule.Policies))
 	}
 	spec := Map{"parentRefs": r.parentsFor(hosts), "rules": rules}
+	// All rules have the form of an HTTPRoute so far. Adapt them to the other kinds.
 	switch {
-	case at.kind == "GRPCRoute" && r.Source.Kind == at.kind:
+	case at.kind == "GRPCRoute" && r.Source.Kind == at.kind: // a copy of an existing GRPCRoute
 		spec["rules"] = restoreGRPCMatches(p.rules, rules)
 	case at.kind == "GRPCRoute" && GRPCRules(rules) != nil:
 		spec["rules"] = GRPCRules(rules)
@@ -123,6 +128,7 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 // parentsFor returns the parentRefs for some of a route's hosts. It omits the generated listeners of its other hosts.
 func (r *Route) parentsFor(hosts []string) []gatewayv1.ParentReference {
 	return slices.DeleteFunc(slices.Clone(r.Parents), func(ref gatewayv1.ParentReference) bool {
+		// r.On is set if the route's listeners are generated. Such a listener for one host is named after that host.
 		return len(r.On) > 0 && ref.SectionName != nil && slices.Contains(r.Hostnames, string(*ref.SectionName)) &&
 			!slices.Contains(hosts, string(*ref.SectionName))
 	})
@@ -138,6 +144,7 @@ func policyFilter(name string) gatewayv1.HTTPRouteFilter {
 // finalizeRule returns a rule in its output form, and records the ReferenceGrants that it needs.
 func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule {
 	out := &Rule{HTTPRouteRule: *rule.DeepCopy()}
+	// Drop invalid backends, which the API server would reject. rule.closed means that the rule must reject all requests.
 	out.BackendRefs = slices.DeleteFunc(out.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
 		return !isService(&b.BackendObjectReference) || b.Port == nil || *b.Port < 1 || *b.Port > math.MaxUint16
 	})
@@ -148,7 +155,7 @@ func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule 
 		key := serviceOf(r, b)
 		if key.Namespace == r.Source.Namespace {
 			b.Namespace = nil
-		} else if !slices.Contains(r.originalBackends, key) {
+		} else if !slices.Contains(r.originalBackends, key) { // The original route's backends need no new grant.
 			at := grant{key.Namespace, r.Source.Namespace}
 			c.grants[at] = append(c.grants[at], [2]string{cmp.Or(r.Kind, "HTTPRoute"), key.Name})
 		}
@@ -168,7 +175,8 @@ func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule 
 func restoreGRPCMatches(from []*Rule, rules []gatewayv1.HTTPRouteRule) (all []Map) {
 	for i, rule := range rules {
 		rule.Timeouts, rule.Retry = nil, nil
-		if all = append(all, ToMap(rule)); from[i].methods != nil {
+		all = append(all, ToMap(rule))
+		if from[i].methods != nil { // methods holds the original gRPC matches.
 			all[i]["matches"] = from[i].methods
 		}
 	}
@@ -197,6 +205,7 @@ func dropDefaults(m *Manifest) {
 // grant identifies a ReferenceGrant from the namespace of routes to the namespace of their Services.
 type grant struct{ to, from string }
 
+// writeGrants adds the ReferenceGrants that finalizeRule has recorded as pairs of a route's kind and a Service's name.
 func (r *run) writeGrants() {
 	for _, at := range slices.SortedFunc(maps.Keys(r.grants), func(a, b grant) int {
 		return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from))
