@@ -9,6 +9,7 @@ const runFilters = literal("rewrite_by_lua_block { headgate.run_steps() }")
 // writeFilterPhases writes the Lua phases of a profile's location. A profile is a set of proxy settings that routes share,
 // and p.Steps says whether those routes have filters.
 func (c conf) writeFilterPhases(w *writer, p profile) {
+	// A buffered response may need a Lua call that reserves disk space. Without filters, that call is the whole header filter.
 	if !p.Steps {
 		c.writeBufferingPhase(w, p)
 		return
@@ -16,7 +17,7 @@ func (c conf) writeFilterPhases(w *writer, p profile) {
 	w.lines(runFilters)
 	c.writeResponsePhasesWith(w, c.bufferingCall(p))
 	writeBodyFilter(w, p)
-	if p.Supervised {
+	if p.Supervised { // Lua controls the retries, and needs error pages that trigger them
 		writeRetryErrorPages(w, p)
 		return
 	}
@@ -45,11 +46,12 @@ func (c conf) writeFilterLocations(w *writer) {
 	if !c.hasFilters() {
 		return
 	}
+	// nginx always responds with 502 when the Lua balancer declines a retry. This location restores the original error.
 	w.block(func() {
 		c.writeResponsePhases(w)
 		writeDeclinedRetryHandler(w)
 	}, "location @headgate_refused_steps")
-	c.writeErrorLocations(w)
+	c.writeErrorLocations(w) // these fetch custom error pages
 }
 
 // writePlainFilterProfile tells Lua which profile differs from the default only by having filters.

@@ -21,6 +21,7 @@ func newFirewall(settings model.Firewall, module, rules string) (*firewall, erro
 	if !settings.Enabled {
 		return nil, nil
 	}
+	// The module is always needed. The rule files are needed only for the OWASP Core Rule Set.
 	if module == "" || settings.CoreRules && rules == "" {
 		return nil, errors.New("ModSecurity or its rules are not installed")
 	}
@@ -36,6 +37,7 @@ func newFirewall(settings model.Firewall, module, rules string) (*firewall, erro
 	if settings.TransactionID == "" {
 		return f, nil
 	}
+	// The transaction ID is a template. Translate its request ID variables into the names that they have in our nginx.conf.
 	id, err := model.ParseTransactionID(string(settings.TransactionID))
 	f.transactionID = name(strings.NewReplacer("{request_id}", "{hg_id}", "{req_id}", "{headgate_request_id}").Replace(string(id)))
 	return f, err
@@ -45,6 +47,7 @@ func (p profile) hasFirewall() bool { return p.firewall != nil }
 
 // loadFirewall loads the module only if a profile uses it, because its handlers slow down every request.
 func (c conf) loadFirewall(w *writer) {
+	// All profiles use the same module file, so take it from the first. Skip it if it is already loaded.
 	if at := slices.IndexFunc(c.profiles, profile.hasFirewall); at >= 0 && !slices.Contains(c.modules, c.profiles[at].firewall.module) {
 		w.directive("load_module", c.profiles[at].firewall.module)
 	}
@@ -69,6 +72,7 @@ func (c conf) writeFirewallRules(w *writer) {
 	} {
 		w.lines("modsecurity_rules '" + rule + "';")
 	}
+	// Load the Core Rule Set if any profile wants it. enableFirewall removes it again in the other locations.
 	if at := slices.IndexFunc(c.profiles, func(p profile) bool { return p.hasFirewall() && p.Firewall.CoreRules }); at >= 0 {
 		includes := join{literal("'")} // one directive, so that the setup file's defaults apply to the rule files
 		for _, file := range c.profiles[at].firewall.rules {
@@ -94,6 +98,7 @@ func (c conf) enableFirewall(w *writer, p profile) {
 	if id := p.firewall.transactionID; id != "" {
 		w.directive("modsecurity_transaction_id", join{literal(`"`), id, literal(`"`)})
 	}
+	// Repeat the error log's destination to lower its level. The error queue is a file from which Lua copies messages to the real log.
 	var log value = c.errorLog
 	if c.hasErrorQueue {
 		log = c.errorQueue

@@ -23,7 +23,7 @@ func (c conf) writeForwardingSettings(w *writer) {
 		trusted = append(trusted, name(network.Masked().String()))
 	}
 	assignNames(w, "trusted_proxies", trusted)
-	if c.trustsProxies() {
+	if c.trustsProxies() { // a trusted proxy may supply the client's scheme, host or port
 		w.lines("trusts = true,")
 	}
 	if c.trustsProxies() && c.settings.UseForwardedHeaders {
@@ -47,8 +47,9 @@ func clearedForwardingHeaders() []header {
 func (c conf) clientPort(l model.Listener) number {
 	published := c.settings.HTTPPort
 	if l.Scheme == model.HTTPS {
-		published = c.settings.RedirectPort
+		published = c.settings.RedirectPort // the published HTTPS port
 	}
+	// OpenedBy is set for a listener that a Gateway has opened. Published ports apply only to the listeners from headgate.yaml.
 	direct := func(other model.Listener) bool {
 		return other.OpenedBy == "" && other.Scheme == l.Scheme && other.Address.Port() == published
 	}
@@ -61,6 +62,7 @@ func (c conf) clientPort(l model.Listener) number {
 // declareForwardedPort declares $headgate_port, the client's port as reported to backends. Behind a trusted proxy, it comes from
 // X-Forwarded-Port, or else from X-Forwarded-Host, or else from the default port of X-Forwarded-Proto.
 func (c conf) declareForwardedPort(w *writer) {
+	// Map each listener, such as "https8443", to its published port. This is the fallback if no proxy supplies a port.
 	w.block(func() {
 		w.lines("default $server_port;")
 		seen := map[string]bool{}
@@ -73,6 +75,7 @@ func (c conf) declareForwardedPort(w *writer) {
 			}
 		}
 	}, "map $scheme$server_port "+c.listenerPort())
+	// Map X-Forwarded-Proto to the published port of that scheme.
 	https := number(c.settings.RedirectPort)
 	http := number(c.settings.HTTPPort)
 	if https == 0 {
@@ -86,6 +89,7 @@ func (c conf) declareForwardedPort(w *writer) {
 		w.directive(`"~*^\s*(?:https|wss)\b"`, https)
 		w.directive(`"~*^\s*(?:http|ws)\b"`, http)
 	}, "map $http_x_forwarded_proto $headgate_scheme_port")
+	// Prefer the port of the first host in X-Forwarded-Host, and X-Forwarded-Port above all. Ignore these headers from untrusted clients.
 	w.lines(
 		`map $http_x_forwarded_host $headgate_host_port {`,
 		`    default $headgate_scheme_port;`,

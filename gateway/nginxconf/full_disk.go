@@ -6,10 +6,12 @@ import (
 	"headgate/gateway/model"
 )
 
-// needsFullDiskPage reports whether a profile's location must turn nginx's 500 into 507 when a chunked request body runs out of disk
-// space.
-// Small or streamed bodies cannot run out. A route's own error page for 500 takes precedence, and with InterceptErrors
-// the handler would also catch a backend's 500.
+// needsFullDiskPage reports whether the nginx location of a profile (a set of proxy settings) must turn a 500 into 507 when a chunked
+// request body runs out of disk space. All of the following must hold:
+//   - The disk space for bodies is limited.
+//   - Bodies may exceed 1 MiB, and are buffered instead of streamed.
+//   - Backend errors are not intercepted, or the handler would also catch a backend's 500.
+//   - The routes have no custom error page for 500, which takes precedence.
 func (c conf) needsFullDiskPage(p profile) bool {
 	const internalError = 500
 	return c.settings.BodySpaceBytes > 0 && p.BodyClass != model.Body1M && !p.Streams() &&
@@ -20,8 +22,9 @@ func (c conf) writeFullDiskPage(w *writer, p profile) {
 	if !c.needsFullDiskPage(p) {
 		return
 	}
+	// A location with its own error_page inherits none, so repeat the server's. A location with filters (Steps) already has a replacement.
 	if !p.Steps {
-		w.lines(refusedPage) // repeat the server's error_page, which a location with its own does not inherit
+		w.lines(refusedPage)
 	}
 	w.lines("error_page 500 = @headgate_failed;")
 }
@@ -33,6 +36,7 @@ func (c conf) writeFullDiskLocation(w *writer) {
 	}
 	w.block(func() {
 		w.lines("rewrite_by_lua_block { headgate.failed() }")
+		// A request with filters can end here, so their response phases must run here too.
 		if c.hasFilters() {
 			c.writeResponsePhases(w)
 		}

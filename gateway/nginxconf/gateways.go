@@ -12,6 +12,7 @@ import (
 func (c conf) writeServers(w *writer) {
 	var groups [][]model.Listener
 	groupIndex := map[model.Listener]int{}
+	// classListeners adds listeners for the Ingress classes that have their own IP addresses.
 	for _, l := range slices.Concat(c.listeners, c.classListeners()) {
 		if l.OpenedBy == "" {
 			c.writeServer(w, l)
@@ -26,6 +27,7 @@ func (c conf) writeServers(w *writer) {
 	}
 	for _, group := range groups {
 		w.block(func() {
+			// The first listener supplies the settings of the block. The others only add their addresses.
 			for _, l := range group[1:] {
 				c.listenTCP(w, l)
 			}

@@ -12,6 +12,8 @@ func (c conf) writeGlobalRuleSettings(w *writer) {
 	if c.settings.Rules.HasRequestRules() {
 		w.lines("request_rules = true,")
 	}
+	// nginx is configured to accept names such as X_User, which backends may read as X-User. Lua must then remove such lookalikes of the
+	// client IP header and of the headers that the administrator sets.
 	if c.http.Underscores || c.http.InvalidHeaders {
 		w.lines("odd_headers = true,")
 		configured := []name{name(c.http.ClientHeader)}
@@ -20,6 +22,7 @@ func (c conf) writeGlobalRuleSettings(w *writer) {
 		}
 		assignNames(w, "configured_headers", configured)
 	}
+	// Lua sets the variables that describe the matched route only if something reads them.
 	if c.formatsUse(model.RouteVariable) {
 		w.lines("route_variables = true,")
 	}
@@ -31,7 +34,7 @@ func (c conf) writeGlobalRuleSettings(w *writer) {
 // writeHeaderFilter writes the header filter phase, if anything needs it. locationCalls is Lua code that runs after the global calls.
 func (c conf) writeHeaderFilter(w *writer, locationCalls literal) {
 	var calls literal
-	if c.settings.StrictAnswers {
+	if c.settings.StrictAnswers { // reject malformed responses from backends
 		calls += "headgate.check_answer() "
 	}
 	if c.settings.Rules.HasResponseRules() {
@@ -59,16 +62,19 @@ func (c conf) declareFormatVariables(w *writer) {
 		}
 		w.lines(`map "` + all + `" $headgate_route { default ""; }`) // Lua can set a variable only if nginx.conf reads it
 	}
+	// declare writes "directive $variable { body }" if the variable is used. Formats write "${name}", so the "}" makes the match exact.
 	declare := func(head, variable, body literal) {
 		if c.formatsUse(string(variable) + "}") {
 			w.lines(head + " $" + variable + " { " + body + " }")
 		}
 	}
 	declare(`map ""`, "headgate_empty", `default "";`)
-	declare("geo", "headgate_dollar", `default "$";`)
+	declare("geo", "headgate_dollar", `default "$";`) // unlike map, geo does not expand "$"
+	// Extract the trace ID and the span ID from the W3C traceparent header.
 	const traceparent = "map $http_traceparent"
 	declare(traceparent, "headgate_sent_trace", `"~^\w\w-(?<headgate_trace_digits>\w{32})-" $headgate_trace_digits;`)
 	declare(traceparent, "headgate_sent_span", `"~^\w\w-\w{32}-(?<headgate_span_digits>\w{16})-" $headgate_span_digits;`)
+	// The following variables are otherwise declared only behind trusted proxies. Give them plain values, so that any format works.
 	if !c.trustsProxies() {
 		declare(`map ""`, "headgate_best_host", "default $headgate_host;")
 		declare(`map ""`, "headgate_scheme", "default $scheme;")
@@ -86,6 +92,7 @@ func (c conf) writeCustomLogFormat(w *writer) {
 	format := strings.ReplaceAll(string(c.http.LogFormat), "${remote_user}", "${headgate_user}")
 	for rest := format; rest != ""; {
 		end := min(len(rest), maxPieceBytes)
+		// Unless this is the last piece, cut it before its last variable, which may be incomplete.
 		if variable := strings.LastIndexByte(rest[:end], '$'); end < len(rest) && variable > 0 {
 			end = variable
 		}
@@ -107,7 +114,7 @@ func (c conf) withGlobalHeaders(headers []header) []header {
 	if c.appendsForwardedFor() {
 		set("X-Forwarded-For", literal("$headgate_forwarded_for"))
 	}
-	if c.http.NoRequestID {
+	if c.http.NoRequestID { // do not generate an ID, but forward the client's
 		set("X-Request-ID", literal("$http_x_request_id"))
 	}
 	for _, h := range c.http.RequestHeaders {

@@ -17,6 +17,7 @@ func (c conf) writeRouterPhase(w *writer, l model.Listener) {
 	// nginx rejects the HTTP/2 preface with 400. That request has no path, so it must go through "/" before it can enter a named location.
 	w.lines(c.routerDirective("route_or_h2c", l.Scheme), "error_page 400 /;")
 	w.block(func() {
+		// The argument tells Lua whether the connection starts with a PROXY protocol header.
 		if l.ProxyProtocol {
 			w.lines("rewrite_by_lua_block { headgate.switch_to_h2c(true) }")
 		} else {

@@ -20,9 +20,10 @@ func (c conf) standardHeaders() []header {
 	port := value(literal("$server_port"))
 	switch {
 	case c.trustsProxies():
+		// These variables prefer the values that a trusted proxy has sent.
 		host, scheme, port = "$headgate_best_host", "$headgate_scheme", literal("$headgate_port")
 	case c.listener != nil:
-		// Constants save a lookup for each request.
+		// We are inside the server block of one listener, so scheme and port are known. Constants save a lookup for each request.
 		scheme, port = schemeOf(c.listener.Scheme), c.clientPort(*c.listener)
 	}
 	return []header{
@@ -34,15 +35,16 @@ func (c conf) standardHeaders() []header {
 	}
 }
 
-// peerHeadersOf returns the headers that a profile's location sends.
+// peerHeadersOf returns the headers that the nginx location of a profile (a set of proxy settings) sends.
 func (c conf) peerHeadersOf(p profile) []header {
-	if p.Calls {
+	if p.Calls { // the location is for requests that Lua filters send themselves, with their own headers
 		return []header{{"Host", literal("$http_host")}}
 	}
 	headers := c.peerHeaders()
-	if p.PeerHost {
+	if p.PeerHost { // the route overrides Host, which is the first header
 		headers[0].value = literal("$headgate_peer_host")
 	}
+	// If a configuration snippet may override a header, send a variable instead of the fixed value.
 	for i, h := range headers {
 		if variable := p.headerVariable(h); variable != nil {
 			headers[i].value = variable
@@ -54,6 +56,7 @@ func (c conf) peerHeadersOf(p profile) []header {
 // writeRequestHeaders writes the proxy_set_header directives for HTTP/1. If the standard headers are unchanged, it uses joinHeaders.
 func (c conf) writeRequestHeaders(w *writer, headers []header) {
 	standard := c.standardHeaders()
+	// Joining needs a constant scheme and port (see standardHeaders), and a list that starts with the unchanged standard headers.
 	canJoin := c.listener != nil && !c.trustsProxies() && len(headers) >= len(standard) && slices.Equal(headers[:len(standard)], standard)
 	headers = withUpgrade(headers)
 	if canJoin {
@@ -62,6 +65,7 @@ func (c conf) writeRequestHeaders(w *writer, headers []header) {
 	setHeaders(w, headers)
 }
 
+// withUpgrade inserts the headers for WebSockets after Host.
 func withUpgrade(headers []header) []header {
 	return slices.Insert(headers, 1, header{"Upgrade", literal("$headgate_upgrade")}, header{"Connection", literal("$headgate_connection")})
 }
@@ -79,6 +83,7 @@ func joinHeaders(standard []header) {
 	const none = literal(`""`)
 	lines := join{literal(`"$hg_head`)}
 	for i, h := range standard {
+		// Append the header if its value is a constant, that is, neither empty nor an nginx variable.
 		if h.value != none && h.value.appendTo(nil)[0] != '$' {
 			lines = append(lines, literal(`\r\n`), h.name, literal(": "), h.value)
 		}

@@ -21,7 +21,7 @@ type hostTLS struct {
 	// sessions is a suffix for the name of the TLS session cache. It changes whenever client verification changes, which empties the cache.
 	// It is "" if no client is verified.
 	sessions name
-	files    []File
+	files    []File // the CA and CRL files that nginx.conf references
 }
 
 // serverKey identifies a server block on the addresses of one Ingress class. The id "" means the default server.
@@ -43,7 +43,7 @@ var (
 // newHostTLS validates the model again, because its values go into nginx.conf. Invalid servers are skipped and recorded in refused.
 func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 	result := hostTLS{hosts: map[serverKey][]model.HostName{}}
-	known := map[string]bool{"": true}
+	known := map[string]bool{"": true} // the IDs of the valid servers, including the default server
 	addFile := func(name, content string) path {
 		p := path{dir.text + "/" + name}
 		if content != "" {
@@ -59,9 +59,11 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 		known[s.ID] = true
 		result.servers = append(result.servers, tlsServer{s, addFile(s.ID+".clients", s.CA), addFile(s.ID+".crl", s.CRL)})
 	}
+	// Assign each host to its server. verifiedHosts collects the assignments that affect client verification, to be hashed below.
 	var verified []byte
 	for _, h := range m.Hosts {
 		host, err := model.ParseHostName(string(h.Name))
+		// Skip a host whose server is invalid, or whose name, class or CA ID (Authority, in hex) is unsafe to write into nginx.conf.
 		if !known[h.Server] || err != nil || host == model.AnyHost || !plainClass.MatchString(string(h.Class)) ||
 			strings.Trim(h.Authority, "0123456789abcdef") != "" {
 			continue
@@ -70,7 +72,8 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 		key := host.In(h.Class).Text()
 		result.hosts[server] = append(result.hosts[server], host)
 		result.authorities = append(result.authorities, name(key+"="+h.Authority))
-		// wildcards sort first; with a wildcard, every entry affects who is verified
+		// A host without a CA matters too if there is a wildcard host, because it may be an exception to that wildcard. Wildcards sort
+		// first, so checking the first host is enough.
 		if h.Authority != "" || m.Hosts[0].Name.Wildcard() {
 			verified = fmt.Appendf(verified, "%s %s\n", key, h.Server)
 		}
@@ -87,7 +90,7 @@ func checkServer(s *model.TLSServer, dir path) error {
 		return errors.New("the ID of the TLS server is not a hash")
 	case s.CA != "" && dir.text == "":
 		return errNoTLSDir
-	case s.List == "":
+	case s.List == "": // no cipher list to validate
 		return nil
 	}
 	_, err := model.ParseCiphers(s.List)
@@ -112,6 +115,7 @@ func (c conf) writeTLSServers(w *writer) {
 	}
 	w.lines("server_names_hash_bucket_size 2048;", "server_names_hash_max_size 32768;")
 	for _, group := range c.groupHTTPSListeners() {
+		// The locations are the same in all copies, so render them only once.
 		body := &writer{depth: w.depth + 1}
 		c.writeServerBody(body, group[0])
 		for _, s := range c.hostTLS.servers {
@@ -133,7 +137,7 @@ func (c conf) writeTLSServers(w *writer) {
 func (c conf) groupHTTPSListeners() [][]model.Listener {
 	var groups [][]model.Listener
 	for _, l := range slices.Concat(c.listeners, c.classListeners()) {
-		if l.Scheme != model.HTTPS || l.OpenedBy != "" {
+		if l.Scheme != model.HTTPS || l.OpenedBy != "" { // OpenedBy marks the listeners of Gateways
 			continue
 		}
 		at := slices.IndexFunc(groups, func(g []model.Listener) bool {
@@ -152,7 +156,7 @@ func (c conf) groupHTTPSListeners() [][]model.Listener {
 func (c conf) writeSecondaryListen(w *writer, group []model.Listener) {
 	for _, l := range group {
 		flags := literal("ssl")
-		if l.HTTP2 && !c.http2Directive {
+		if l.HTTP2 && !c.http2Directive { // older nginx versions enable HTTP/2 in the listen directive
 			flags = "ssl http2"
 		}
 		w.directive("listen", address(l.Address), flags)

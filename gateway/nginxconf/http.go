@@ -95,7 +95,7 @@ func (c conf) writeClientSettings(w *writer) {
 	if h.InvalidHeaders {
 		w.lines("ignore_invalid_headers off;")
 	}
-	if h.PeerServerHeader {
+	if h.PeerServerHeader { // forward the backend's Server header
 		w.lines("proxy_pass_header Server;", "grpc_pass_header Server;")
 	}
 }
@@ -158,6 +158,7 @@ func (c conf) writeTLSSettings(w *writer) {
 // noKeepalive disables keepalive for an upstream. nginx enables it by default since 1.29.7, and older versions reject "keepalive 0".
 const noKeepalive = literal("keepalive_requests 1;")
 
+// writeKeepalive configures the reuse of backend connections in an upstream block.
 func (c conf) writeKeepalive(w *writer, idle time.Duration) {
 	if p := c.http.Pool; p.Connections > 0 {
 		w.directive("keepalive", number(p.Connections))

@@ -13,6 +13,7 @@ func (c conf) hasHTTP3() bool {
 // listenQUIC also opens the listener's port for HTTP/3, in the same server. Each worker has its own socket (reuseport); otherwise
 // the kernel would spread the packets of one connection over all workers.
 func (c conf) listenQUIC(w *writer, l model.Listener) {
+	// A listener that uses the socket of a wildcard listener must not set socket options.
 	if l.HTTP3 && c.sharesSocket(l) {
 		w.directive("listen", address(l.Address), literal("default_server"), literal("quic"))
 	} else if l.HTTP3 {
@@ -36,6 +37,7 @@ func (c conf) declareHostVariable(w *writer) {
 		return
 	}
 	w.lines(`map $server_protocol $headgate_host { default $http_host; HTTP/3.0 $headgate_authority; }`)
+	// Map each listener's port to the authority. Clients may use a different port than the listener, because of port forwarding.
 	w.block(func() {
 		w.lines("default $host;")
 		seen := map[number]bool{}

@@ -16,7 +16,7 @@ type identity struct {
 	key         path
 	ca          *path // nil: nothing is verified
 	depth       number
-	host        name
+	host        name // the name that the backend's certificate must have
 	serverName  bool
 	protocols   []value
 	ciphers     name
@@ -37,6 +37,7 @@ var (
 // newIdentity validates the model again, because its values go into nginx.conf. It does not parse the PEM files, which are placed in dir.
 func newIdentity(settings *model.Identity, dir path) (*identity, error) {
 	out := &identity{id: name(settings.ID), depth: max(1, number(settings.Depth)), serverName: settings.ServerName}
+	// The ID becomes part of file and pool names, so it must be hexadecimal.
 	if settings.ID == "" || strings.Trim(string(settings.ID), "0123456789abcdef") != "" {
 		return nil, errIdentityID
 	}

@@ -151,8 +151,8 @@ func checkDirective(context Context, d nginxsyntax.Directive) error {
 	return fmt.Errorf("line %d: %q is not allowed here: %s", d.Line, d.Name, rules[at].advice)
 }
 
-// checkIncludes computes the paths of the copies. A private nginx (Layout.Private) gets no includes, because they may open ports and
-// files.
+// checkIncludes computes the paths of the copies. A private nginx, which only simulates requests for `headgate explain`, gets no
+// includes, because they may open ports and files.
 func (c *conf) checkIncludes(l Layout) error {
 	if l.Private {
 		return nil
@@ -179,7 +179,7 @@ func (c conf) writeIncludes(w *writer, context Context) {
 
 // includeInServer writes the includes of a server that clients connect to.
 func (c conf) includeInServer(w *writer) {
-	// repeat our log, because an included access_log would stop its inheritance
+	// Repeat our access log, because an included access_log would stop its inheritance.
 	if c.hasAccessLog && len(c.includes[ServerContext]) > 0 {
 		c.writeAccessLogFile(w)
 	}
@@ -188,6 +188,7 @@ func (c conf) includeInServer(w *writer) {
 
 // includeInLocation writes the includes of a location that proxies client requests.
 func (c conf) includeInLocation(w *writer, p profile) {
+	// c.listener is nil while an internal server is being written.
 	if c.listener == nil || len(c.includes[LocationContext]) == 0 {
 		return
 	}

@@ -35,6 +35,7 @@ func (c conf) writeUnavailableServers(w *writer) {
 	uses := func(protocols ...model.Protocol) bool {
 		return slices.ContainsFunc(c.profiles, func(p profile) bool { return slices.Contains(protocols, p.Protocol) })
 	}
+	// Older nginx versions enable HTTP/2 with a listen option. Newer versions need a directive, so the option is left empty.
 	http2 := literal("http2")
 	if c.http2Directive {
 		http2 = ""
@@ -47,6 +48,7 @@ func (c conf) writeUnavailableServers(w *writer) {
 	}
 }
 
+// writeUnavailableServer writes one such server. options are for its listen directive. Any option, even an empty one, implies HTTP/2.
 func (c conf) writeUnavailableServer(w *writer, socket path, options ...literal) {
 	w.block(func() {
 		listen := []value{path{"unix:" + socket.text}}

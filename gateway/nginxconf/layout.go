@@ -91,9 +91,9 @@ type Layout struct {
 	// KeepLogPhase writes the log phase even if the model does not need it, because the running configuration has it
 	// (Config.LogPhase).
 	KeepLogPhase bool `json:"KeepLogPhase"`
-	// KeepPassthrough does the same for Config.Passthrough.
+	// KeepPassthrough likewise keeps the support for TLS passthrough (Config.Passthrough).
 	KeepPassthrough bool `json:"KeepPassthrough"`
-	// KeepLimited does the same for Config.Limited.
+	// KeepLimited likewise keeps the locations for Services with concurrency limits (Config.Limited).
 	KeepLimited bool `json:"KeepLimited,omitzero"`
 	// InGroup is set if the host is one of several gateway hosts. The workers then get a queue for updates to the other hosts.
 	InGroup bool `json:"InGroup,omitzero"`
@@ -141,9 +141,9 @@ const (
 type conf struct {
 	settings       model.Settings
 	listeners      []model.Listener
-	profiles       []profile
-	defaultProfile profile
-	hostTLS        hostTLS
+	profiles       []profile // sets of proxy settings, each of which becomes a named location
+	defaultProfile profile   // the settings of "location /"
+	hostTLS        hostTLS   // hosts with their own TLS settings
 	http           *model.HTTPSettings
 	includes       map[Context][]path
 	includeFiles   []File
@@ -151,6 +151,7 @@ type conf struct {
 	includesSetChunkSize    bool // see Include.SetsChunkSize
 	includesSetStreamBuffer bool // see Include.SetsStreamBuffer
 
+	// Most of the remaining fields are the validated forms of the Layout fields with similar names.
 	modules                           []path
 	user, group                       name
 	daemon                            bool
@@ -207,6 +208,7 @@ func (l Layout) check(m *model.Model) (conf, error) {
 	setPath("TempDir", l.TempDir, &c.tempDir)
 	setPath("LuaDir", l.LuaDir, &c.luaDir)
 	setPath("ControlSocket", l.ControlSocket, &c.control)
+	// This list has the same order as l.Sockets, without its first entry, the control socket.
 	for i, to := range []*path{
 		&c.unavailable, &c.unavailableHTTP2, &c.unavailableTLS, &c.explainHTTP, &c.explainHTTPS, &c.explained, &c.retry, &c.calls,
 	} {
@@ -232,6 +234,7 @@ func (l Layout) check(m *model.Model) (conf, error) {
 		setPath("DefaultCertificate", l.DefaultCertificate, &c.certificate)
 		setPath("DefaultKey", l.DefaultKey, &c.key)
 	}
+	// All sockets are in one folder, so it is enough to check the socket with the longest name.
 	if longest := c.explainHTTPS.text; len(longest) > maxSocketBytes {
 		errs = append(errs, fmt.Errorf("%w: ControlSocket: %q is too long for a unix socket; choose a runtime directory with a shorter name",
 			ErrLayout, longest))

@@ -8,7 +8,8 @@ import "headgate/gateway/model"
 
 func hasLimits(u *model.Upstream) bool { return u.Limits.PeerRequests > 0 || u.Limits.Requests > 0 }
 
-// location returns the name of the profile's location, or of its copy.
+// location returns the name of the nginx location of a profile (a set of proxy settings). A copy for large uploads or for concurrency
+// limits has the name of the original profile plus a suffix for each.
 func (p profile) location() literal {
 	original := p.copyOf
 	if original == "" {
@@ -26,6 +27,7 @@ func (c conf) writeLimitedLocations(w *writer) {
 	if !c.limited {
 		return
 	}
+	// c and p are copies, so the limited flag affects only the locations written here. The locations for uploads get "_limited" copies too.
 	c.defaultProfile.limited = true
 	c.writeDefaultLocation(w, "@headgate_limited")
 	c.writeDefaultCopies(w)
@@ -57,7 +59,7 @@ func (c conf) writeLimitedSettings(w *writer) {
 		return
 	}
 	bodyLimit := c.defaultProfile.BodyClass.Bytes()
-	if c.limitedByBodySpace(c.defaultProfile) {
+	if c.limitedByBodySpace(c.defaultProfile) { // the disk space for request bodies is the effective limit
 		bodyLimit = c.settings.BodySpaceBytes
 	}
 	w.lines("limited = true,")

@@ -26,9 +26,11 @@ const (
 	verdictsBytes = literal("16m")
 )
 
-// writeLuaSetup declares the shared dicts, and passes a configuration table to the Lua code. Inline Lua blocks contain only one call each,
-// because nginx -t does not parse Lua. All logic lives in files that the tests compile.
+// writeLuaSetup declares the shared dicts, and passes a configuration table to the Lua code. Inline Lua blocks contain only one call
+// each, because nginx -t does not parse Lua. All logic lives in files that the tests compile.
+// generation identifies this version of nginx.conf, so that a worker can report which version it runs.
 func (c conf) writeLuaSetup(w *writer, generation name) {
+	// Put headgate's modules first in the search path. luaPath needs no separator if it is ";;", which stands for the built-in path.
 	separator := ";"
 	if strings.HasPrefix(c.luaPath.text, separator) {
 		separator = ""
@@ -50,10 +52,11 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 		"lua_malloc_trim 50000;", // the default of 1,000 causes page faults that cost 1 % of a request's time
 		"lua_regex_cache_max_entries 65536;",
 	)
-	c.declareOutboxes(w)
+	c.declareOutboxes(w) // dicts in which workers queue data for the daemon
+	// This writes: init_by_lua_block { require("headgate.load") { key = value, ... } }. Each block's name follows its body.
 	w.block(func() {
 		w.block(func() {
-			w.lines("schema = 1,")
+			w.lines("schema = 1,") // the format version of the data that the daemon pushes
 			c.assignString(w, "build", c.luaBuild)
 			c.assignString(w, "generation", generation)
 			c.writeListenerCount(w)
@@ -70,7 +73,7 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 			if c.hasHTTP3() {
 				w.lines("http3 = true,")
 			}
-			if c.settings.GuardLoosePaths {
+			if c.settings.GuardLoosePaths { // "/Admin" and "/admin/" must not bypass the access checks of "/admin"
 				w.lines("loose_paths = true,")
 			}
 			c.writeGlobalRuleSettings(w)
@@ -81,6 +84,7 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 			if c.logPhase {
 				w.lines("log_phase = true,")
 			}
+			// Lua enforces the disk space limit for buffered request bodies. body_most is the default size limit of one body.
 			if c.settings.BodySpaceBytes > 0 {
 				c.assignValue(w, "body_space", number(c.settings.BodySpaceBytes))
 				c.assignValue(w, "body_most", number(c.settings.DefaultProfile.BodyClass.Bytes()))
@@ -89,6 +93,7 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 			c.writeCacheSettings(w)
 			c.writeLimitedSettings(w)
 			c.writeUploadSettings(w)
+			// Tell Lua if the administrator has configured the retry conditions, even if they equal the defaults.
 			if c.explicitRetries || c.defaultProfile.RetryOn != 0 || c.defaultProfile.RetryNonIdempotent {
 				w.lines("custom_retries = true,")
 			}
@@ -102,7 +107,9 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 			if c.hasStateLog {
 				c.assignValue(w, "state_log", c.stateLog)
 			}
-			c.assignValue(w, "retry_socket", path{"unix:" + c.retry.text})
+			c.assignValue(w, "retry_socket", path{"unix:" + c.retry.text}) // for a self-test of nginx's retry behaviour
+			// A profile is a set of proxy settings with its own location. Lua gets the names of the profiles that stream request bodies, of the
+			// profiles that set their own request headers, and finally of all profiles.
 			var streaming, ownHeaders []name
 			for _, p := range c.profiles {
 				if p.Streams() {
@@ -116,7 +123,7 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 			assignNames(w, "streaming", streaming)
 			assignNames(w, "own_headers", ownHeaders)
 			assignNames(w, "gateway_ports", c.gatewayPorts())
-			assignNames(w, "authorities", c.hostTLS.authorities)
+			assignNames(w, "authorities", c.hostTLS.authorities) // the client CA of each host
 			w.block(func() {
 				for _, p := range c.profiles {
 					w.indent()
@@ -154,7 +161,7 @@ func (c conf) writeReservedHost(w *writer) {
 // writeListenerCount lets the proxy report whether it has listeners. It has none before its first reload, and must not get traffic then.
 func (c conf) writeListenerCount(w *writer) {
 	listeners := number(len(c.listeners))
-	if c.private {
+	if c.private { // this nginx is reachable only through unix sockets
 		listeners = 0
 	}
 	w.indent()
