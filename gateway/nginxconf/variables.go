@@ -28,7 +28,8 @@ func (c conf) declareVariables(w *writer) {
 	w.lines(
 		`map "" $hg_id { default $request_id; }`,
 		`map "" $hg_head { default $headgate_host; }`,
-		`map "$hg_pool$headgate_upstream$headgate_policy$hg_head$hg_id$headgate_cookie$host$uri$request_uri$request_method$request_length$binary_remote_addr"`,
+		`map "$hg_pool$headgate_upstream$headgate_policy$hg_head$hg_id$headgate_cookie`+
+			`$host$uri$request_uri$request_method$request_length$binary_remote_addr"`,
 		`    $headgate_declared { default `+
 			`"$headgate_cookie_path$headgate_peer$headgate_peer_host$headgate_log$headgate_server_addr$content_length"; }`,
 		``,

@@ -159,7 +159,8 @@ describe("a group", function()
 
     it("enforces one shared rate limit, however the requests are spread over the hosts", function()
         for _, offered in ipairs({
-            uniform_rates(2, 150), uniform_rates(3, 100), uniform_rates(8, 40), uniform_rates(16, 20), uniform_rates(16, 300), { 300, 5, 5, 5 },
+            uniform_rates(2, 150), uniform_rates(3, 100), uniform_rates(8, 40), uniform_rates(16, 20), uniform_rates(16, 300),
+            { 300, 5, 5, 5 },
         }) do
             local admitted, sum = simulate({ requests = 100, per = "second" }, offered, 30), 0
             for second, n in ipairs(admitted) do

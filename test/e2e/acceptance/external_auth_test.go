@@ -235,7 +235,8 @@ func testAuthProducts(g *gateway, server backendServer) {
 			"proxy_set_header X-Forwarded-Host $http_host;\n"),
 		echoIngress("vouch", "auth-url", "https://login.test/validate", "auth-response-headers", "X-Vouch-User",
 			"auth-signin",
-			"https://login.test/login?url=$scheme://$http_host$request_uri&vouch-failcount=$auth_resp_failcount&X-Vouch-Token=$auth_resp_jwt&error=$auth_resp_err",
+			"https://login.test/login?url=$scheme://$http_host$request_uri&vouch-failcount=$auth_resp_failcount"+
+				"&X-Vouch-Token=$auth_resp_jwt&error=$auth_resp_err",
 			"auth-snippet", "# for the redirect\nauth_request_set $auth_resp_jwt $upstream_http_x_vouch_jwt;\n"+
 				"auth_request_set $auth_resp_err $upstream_http_x_vouch_err;\n"),
 		ingress("login", "login.test", "/", "Prefix", "auth"))

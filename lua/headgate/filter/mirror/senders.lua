@@ -10,7 +10,7 @@ local MAX_JOBS_PER_SENDER = 200
 
 --- @tparam table deps
 --   run(job): runs a job, and must not raise an error
---   timer(delay, f, ...): starts a timer, like ngx.timer.at
+--   timer(delay, f, ...): starts a timer, like an nginx timer
 --   semaphore: the module ngx.semaphore
 function _M.new(deps)
     -- The queue is a linked list from self.first to self.last. It never holds more jobs (queued) than there are idle senders (waiting).
