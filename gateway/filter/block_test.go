@@ -47,7 +47,7 @@ func TestBlockIsDecodedWithItsDefaults(t *testing.T) {
 func TestBlockIsDecodedStrictly(t *testing.T) {
 	for _, c := range []struct {
 		text, want  string // the block in YAML, and a part of the expected error
-		wantUnknown bool   // whether the error may hide a misplaced access check (Outcome.Unknown)
+		wantUnknown bool   // whether the error may hide a misplaced access check (Outcome.MayHideCheck)
 	}{
 		{`[{secret: s, Claim: {}}]`, `spec.sample[0].Claim: the field is unknown; did you mean "claims"?`, true},
 		{`[{secret: s, inner: {"a\nb": 1}}]`, `spec.sample[0].inner."a\nb": the field is unknown; write one of enabled`, true},
