@@ -61,6 +61,7 @@ type Block struct {
 // Mistakes are collected in the Problems of the result.
 func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	p := &Policy{EdgePolicy: object}
+	// A filter.Block collects the problems of one part of the policy. Its method Refuse reports an error.
 	frame := filter.NewBlock(&object.Meta, "spec")
 	parsed, _ := filter.ParseJSON(object.Spec) // Invalid JSON leaves spec nil, and is reported below as an empty policy.
 	spec, _ := parsed.(map[string]any)
@@ -68,24 +69,28 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	// accessFields collects the raw input for accessHash: first the fields of Frame, and then the checks.
 	accessFields := map[string]any{}
 	for _, f := range filter.SpecFields(reflect.TypeFor[Frame]()) {
-		if knownFields = append(knownFields, f.Name); hasField(spec, f.Name) {
+		knownFields = append(knownFields, f.Name)
+		if hasField(spec, f.Name) {
 			accessFields[f.Name] = spec[f.Name]
 		}
 	}
 	frame.Decode("", accessFields, &p.Frame)
 	p.checkFrame(frame)
 	rejectEmptyExceptionFields(frame, spec["except"])
+	// Parse the feature blocks. A kind of filter without a block has no name here.
 	for i := range kinds {
 		kind := &kinds[i]
 		if name := kind.Policy.Name; name != "" {
-			if knownFields = append(knownFields, name); hasField(spec, name) {
+			knownFields = append(knownFields, name)
+			if hasField(spec, name) {
 				p.readBlock(kind, spec[name])
-				if kind.Access != filter.Open {
+				if kind.Access != filter.Open { // the block is a check
 					accessFields[name] = spec[name]
 				}
 			}
 		}
 	}
+	// Report the remaining fields. Test for an empty spec first, because refuseTargets removes fields.
 	empty := len(spec) == 0
 	targets := filter.NewBlock(&object.Meta, "spec")
 	refuseTargets(targets, spec)
@@ -134,7 +139,7 @@ func (p *Policy) readBlock(kind *filter.Kind, rawValue any) {
 	block := filter.NewBlock(&p.Meta, "spec."+kind.Policy.Name)
 	check := kind.Access != filter.Open
 	if check {
-		block.Origin.Except = p.Exceptions
+		block.Origin.Except = p.Exceptions // each check carries the policy's exceptions to nginx
 	}
 	kind.Policy.Read(block, rawValue)
 	p.Strength = max(p.Strength, strengthOf(kind, block))
@@ -166,10 +171,10 @@ func (p *Policy) recordOutcome(outcome *filter.Outcome) {
 // checkObject reports mistakes outside of spec. Any of them may hide a check, for example a block with too little indentation.
 func (p *Policy) checkObject() {
 	block := filter.NewBlock(&p.Meta, "")
-	for _, field := range p.Misplaced {
+	for _, field := range p.Misplaced { // unknown fields next to spec
 		block.Refuse("", "the field %s is unknown beside spec; indent it below spec, or remove it", problem.Quote(field))
 	}
-	if p.Draft != nil {
+	if p.Draft != nil { // the newest manifest of the policy is invalid
 		block.Refuse("", "the policy cannot be used: %s", snapshot.HasDraft)
 	}
 	block.Unknown = block.Invalid

@@ -70,21 +70,23 @@ func Misspelled(name string) bool {
 		return false
 	}
 	name = strings.ToLower(name)
+	// These are plausible guesses at the name, such as "headgate.io/policy", or the right name with the prefix of ingress-nginx.
 	if strings.HasPrefix(name, "headgate") && strings.Contains(name, "polic") || name == "nginx.ingress.kubernetes.io/policies" {
 		return true
 	}
+	// Compare the lengths first, because that is cheaper than the edit distance.
 	return max(len(name)-len(correct), len(correct)-len(name)) <= maxTypos && spelling.Distance(name, correct) <= maxTypos
 }
 
 // Default is an entry of the list "policies" in headgate.yaml. It attaches a policy to objects that do not reference it themselves.
 type Default struct {
-	// Use is the policy to attach.
+	// Policy names the EdgePolicy to attach.
 	Use snapshot.Key `json:"Use"`
 	// Namespaces holds patterns such as "team-*". An empty list means all namespaces.
 	Namespaces []string `json:"Namespaces,omitempty"`
 	// Targets selects individual objects. It is an alternative to Namespaces.
 	Targets []claim.Target `json:"Targets,omitempty"`
-	// Replaces lists the access control settings of other gateway products that this policy replaces. If it is set, Use may be empty.
+	// Replaces lists the access control settings of other gateway products that this policy replaces. If it is set, Policy may be empty.
 	Replaces []claim.Replaced `json:"Replaces,omitempty"`
 	// WhereNamed selects the objects that reference an item of Replaces. It is an alternative to Namespaces and Targets.
 	WhereNamed bool `json:"WhereNamed,omitempty"`

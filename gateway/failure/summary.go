@@ -35,7 +35,7 @@ func (s Summary) Share() float64 { return float64(s.Failed) / float64(max(1, s.R
 
 // Backend returns the route's Service as "namespace/name".
 func (s Summary) Backend() string {
-	if strings.Contains(s.Service, "/") {
+	if strings.Contains(s.Service, "/") { // a Service in another namespace
 		return s.Service
 	}
 	namespace, _, _ := strings.Cut(s.Object, "/")

@@ -24,6 +24,7 @@ func ShareLimit(demands []int64, capacity int64) int64 {
 	demands = slices.Clone(demands)
 	slices.Sort(demands)
 	maxPerOwner := MaxPerOwner(capacity)
+	// Go from the smallest demand up. The first demand that exceeds an equal share of the remaining capacity sets the limit.
 	for i, size := range demands {
 		share := capacity / int64(len(demands)-i)
 		if size > min(share, maxPerOwner) {
@@ -103,10 +104,12 @@ func (o *ownerBudget) allocate(item Item, limit int64) Verdict {
 	if o.size <= limit {
 		return Served
 	}
+	// The cost of closing the item is already reserved, so serving it costs only the difference.
 	need := item.Size - item.ClosedSize
 	ifItFits := Served
 	otherwise := Closed
 	if o.closedSize > limit {
+		// Not even all placeholders fit, so nothing was reserved, and the best outcome is a placeholder.
 		need = item.ClosedSize
 		ifItFits = Closed
 		otherwise = Omitted

@@ -13,7 +13,7 @@ import (
 
 // BlockReader parses one block of an EdgePolicy. A block is a top-level field of the policy's spec, such as "cache".
 type BlockReader struct {
-	Name string
+	Name string // the Go type into which the block is decoded
 	Spec reflect.Type
 	// Read validates the block, and adds its filters to b. value is the block as ParseJSON returns it.
 	Read func(b *Block, value any)
@@ -41,7 +41,7 @@ type Origin struct {
 	// Owner is set for checks only. It decides when the check runs.
 	Owner Owner `json:"owner,omitzero" stored:"no"`
 	// Stored names the shared value that holds the entry, if it is large (see StoreIfLarge). Encode then writes only that name, and the
-	// fields with the tag stored:"no". A field that Fit sets needs this tag.
+	// fields with the tag stored:"no". A field that is set separately for each route (see Fitter) needs this tag.
 	Stored string `json:"-"`
 }
 
@@ -107,7 +107,7 @@ type Block struct {
 type Outcome struct {
 	Filters  []Filter
 	Problems []problem.Problem
-	// Invalid is set by any error. Unknown is set by an error that may hide a misplaced or misspelled access check,
+	// Invalid is set by any error. MayHideCheck is set by an error that may hide a misplaced or misspelled access check,
 	// such as an unknown field.
 	Invalid, Unknown bool
 	// AdmitsAnonymous is set by a check that an anonymous client can pass, such as a deny-list.
@@ -132,6 +132,7 @@ func (b *Block) Add(f Filter) { b.Filters = append(b.Filters, f) }
 // Refuse reports a field that makes the policy invalid. The message says what is wrong, and what to write instead.
 func (b *Block) Refuse(field, format string, args ...any) {
 	const maxProblems = 8
+	// Limit the number of problems, but always record the first error, even after many warnings.
 	if !b.Invalid || len(b.Problems) < maxProblems {
 		b.Problems = append(b.Problems, b.problem(field, problem.InvalidPolicy, fmt.Sprintf(format, args...)))
 	}

@@ -30,7 +30,7 @@ type SpecField struct {
 	Required           bool
 	Type               reflect.Type
 
-	index []int
+	index []int // for reflect's FieldByIndex
 }
 
 // SpecFields lists the fields of a struct, including the fields of embedded structs.
@@ -68,7 +68,7 @@ func (b *Block) decode(input any, into reflect.Value) {
 	case hasUnmarshaler, kind == reflect.Interface:
 		if err := reencode(input, into); err != nil {
 			b.Refuse("", "%v", err)
-			// A rejected list or mapping may contain a misplaced access check, which b.Unknown records.
+			// A rejected list or mapping may contain a misplaced access check.
 			b.Unknown = b.Unknown || isList || isMapping
 		}
 	case kind == reflect.Struct && isMapping:
@@ -85,12 +85,14 @@ func (b *Block) decode(input any, into reflect.Value) {
 		for i, element := range list {
 			b.At("[%d]", i).decode(element, into.Index(i))
 		}
+	// All other input goes through encoding/json, which stores a scalar of the right type and rejects everything else.
 	case reencode(input, into) != nil:
 		b.Refuse("", "%s has the wrong type; write %s", describeInput(input), describeType(into.Type()))
 		b.Unknown = b.Unknown || isList || isMapping
 	}
 }
 
+// decodeViaJSON stores input in into, by encoding it as JSON and decoding that again.
 func reencode(input any, into reflect.Value) error {
 	text, _ := json.Marshal(input) // it was read from JSON
 	return json.Unmarshal(text, into.Addr().Interface())
@@ -142,6 +144,7 @@ func (b *Block) RefuseUnknown(input map[string]any, names []string) {
 		advice := "write one of " + strings.Join(names, ", ")
 		bestDistance := 3 // suggest only names that are at most two edits away
 		for _, name := range names {
+			// Compare only the start of a long key, to bound the work.
 			if d := spelling.Distance(strings.ToLower(key[:min(len(key), 64)]), strings.ToLower(name)); d < bestDistance {
 				advice = fmt.Sprintf("did you mean %q?", name)
 				bestDistance = d

@@ -28,7 +28,7 @@ type Env struct {
 
 // Options describe what the administrator's configuration allows and what this host supports.
 type Options struct {
-	AllowedResponseHeaders []string
+	AllowedResponseHeaders []string // the response headers that objects may set
 	// ErrorBackend is the Service for the error pages of objects that name none; the zero value means the gateway's own pages.
 	ErrorBackend snapshot.Key
 	Firewall     FirewallOptions
@@ -42,7 +42,7 @@ type FirewallOptions struct {
 	HasCoreRules bool `json:"HasCoreRules"`
 	// Required makes paths fail closed if they enable a part of ModSecurity that is not installed.
 	Required bool `json:"Required"`
-	Block    bool `json:"Block"`
+	Block    bool `json:"Block"` // reject suspicious requests, instead of only logging them
 }
 
 // World gives a filter access to other objects. gateway/compose implements it and records every lookup, so that the daemon
@@ -104,7 +104,7 @@ func (e *Env) RefuseMissing(setting claim.Setting, reason problem.Reason, missin
 	p := e.Claim.Problem(setting.Field, reason, message)
 	p.Missing = missing
 	if e.Path != nil { // for a policy, the outcome depends on the block, and gateway/compose adds it
-		p = p.Until(problem.PathsClosed)
+		p = p.Until(problem.PathsClosed) // tells the user that the paths fail closed until the problem is fixed
 	}
 	e.Report(p)
 	return errors.New(message)

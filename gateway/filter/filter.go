@@ -63,10 +63,10 @@ type Access uint8
 
 // The zero value is the strictest, so that a forgotten field fails closed.
 const (
-	// Restricts marks a check. If one of its annotations is invalid and not Lenient, the paths fail closed.
+	// Restricts marks a check. If one of its annotations is invalid and has no fallback to its default, the paths fail closed.
 	Restricts Access = iota
 	// MayRestrict marks a check whose annotations restrict access only with certain values. For such values,
-	// Kind.Ingress must add to Claim.Guards itself.
+	// Kind.Ingress must itself add to Claim.Guards, the fingerprint of the object's access control.
 	MayRestrict
 	// Open marks a filter that is not a check.
 	Open

@@ -28,6 +28,7 @@ func Page() []byte {
 	var b strings.Builder
 	b.WriteString(strings.ReplaceAll(pageIntroduction, "'", "`"))
 	for _, f := range fieldsOfSpec() {
+		// A check is a block that can deny access. Each block is implemented by one kind of filter.
 		isCheck := slices.ContainsFunc(all.Kinds(), func(k filter.Kind) bool { return k.Policy.Name == f.Name && k.Access != filter.Open })
 		fmt.Fprintf(&b, "\n## %s\n\n%s\n\nType: %s.%s\n",
 			f.Name, markdownDescription(f), typeName(f.Type), filter.Either(isCheck, " It is a check.", ""))
@@ -49,6 +50,7 @@ func markdownDescription(f filter.SpecField) string {
 func tableRows(path string, t reflect.Type) (table string) {
 	switch schemaType, t := openAPIType(t); {
 	case schemaType == arrayType:
+		// Either(condition, a, b) returns a or b. A list at the top level adds nothing to the path.
 		return tableRows(path+filter.Either(path == "", "", "[]"), t.Elem())
 	case schemaType == objectType && t.Kind() == reflect.Map:
 		return tableRows(path+".NAME", t.Elem())
