@@ -60,12 +60,12 @@ func (g *gateway) adoptAddresses(adopted *Adopted) *claim.Addresses {
 	}
 	if g.gateway.Status.Ours { // keep previously assigned addresses only if headgate wrote the status
 		out.Status = g.gateway.Status
-		out.Status.Named = false
+		out.Status.Named = false // Named marks a status entry that is a hostname instead of an IP address.
 	}
 	return out
 }
 
-// onlyShadowed reports whether all Gateways of a route are shadowed.
+// onlyShadowed reports whether all Gateways of a route are shadowed. The route has one binding for each of its parents.
 func (t *route) onlyShadowed() bool {
 	return len(t.bindings) > 0 && !slices.ContainsFunc(t.bindings, func(b binding) bool { return b.controller != NoController })
 }
@@ -102,6 +102,7 @@ func (l *lookup) replaceForeign(findings []foreign.Finding, at foreign.Place) ([
 	if len(findings) == 0 {
 		return nil, nil
 	}
+	// Translate this object again whenever an object of another product changes.
 	l.dependOn(foreignObjects, snapshot.Key{})
 	return foreign.Mapper{Mappings: l.index.foreign.mappings, Objects: l.index.foreign.objects}.Replace(findings, at)
 }

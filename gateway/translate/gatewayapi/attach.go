@@ -24,7 +24,7 @@ const (
 
 // binding is the result of attaching a route to one of its parents, which is a Gateway or a ListenerSet.
 type binding struct {
-	field      string
+	field      string                    // the path of the parentRef, for messages
 	ref        gatewayv1.ParentReference // as written
 	gateway    *snapshot.Gateway
 	controller gatewayv1.GatewayController
@@ -32,9 +32,9 @@ type binding struct {
 	offered   []attachment
 	unmatched *fault
 	// attached lists the offered listeners that remain after the size limits are applied. If there are none, refused says why.
-	attached []attachment
-	refused  *fault
-	ruleFaults
+	attached   []attachment
+	refused    *fault
+	ruleFaults // the errors in the route's rules, as translated for this Gateway
 }
 
 // attachment is a listener together with the host names that it shares with a route. hosts is sorted and never empty.
@@ -53,6 +53,7 @@ func countHosts(list []attachment) int {
 
 // bindParents adds a binding to the route for each parent that headgate serves, including default Gateways.
 func (r *reader) bindParents(rt *route) {
+	// routeFault is an error of the whole route. Every parent that would otherwise accept the route reports it.
 	names, invalid := readHostnames(rt.hostnames)
 	maxHosts := maxRouteHosts
 	if rt.kind == KindTLSRoute {
@@ -67,6 +68,7 @@ func (r *reader) bindParents(rt *route) {
 		}
 		return b
 	}
+	// add records a binding, unless it is a duplicate or the status is full. All bindings share one budget of host names.
 	add := func(b binding) {
 		if len(rt.bindings) == maxParents || slices.ContainsFunc(rt.bindings, func(o binding) bool { return reflect.DeepEqual(o.ref, b.ref) }) {
 			return
@@ -81,6 +83,7 @@ func (r *reader) bindParents(rt *route) {
 		invalid = newFault("spec.parentRefs", gatewayv1.RouteReasonUnsupportedValue,
 			fmt.Sprintf("there are too many parents; write at most %d", maxParents))
 	}
+	// Bind the parents that the route names, and then the default Gateways if it asks for them.
 	var explicit []*parent
 	for i, ref := range rt.common.ParentRefs {
 		field := fmt.Sprintf("spec.parentRefs[%d]", i)
@@ -93,7 +96,7 @@ func (r *reader) bindParents(rt *route) {
 		return
 	}
 	const field = "spec.useDefaultGateways"
-	rt.lookup.dependOn(defaultGateways, snapshot.Key{})
+	rt.lookup.dependOn(defaultGateways, snapshot.Key{}) // Translate the route again when the list of default Gateways changes.
 	for _, key := range r.defaults {
 		ref := refToGateway(key)
 		if p := r.parentOf(rt, field, ref); !slices.Contains(explicit, p) {
@@ -103,6 +106,7 @@ func (r *reader) bindParents(rt *route) {
 			}
 		}
 	}
+	// rt.missing holds the error for the first parent that does not exist.
 	if len(rt.bindings) == 0 && rt.missing == nil {
 		rt.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent,
 			"no default Gateway admits the route; write defaultScope: All into one, or name it in parentRefs")
@@ -142,8 +146,10 @@ func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference
 // the best candidate failed. The checks are, in order: section and port, route kind, namespace, and host name.
 func (t *route) matchListeners(b *binding, p *parent, names []model.HostName) ([]attachment, *fault) {
 	var offered []attachment
+	// Each flag records that at least one listener has passed that check.
 	var sectionMatched, kindAllowed, namespaceAllowed bool
 	for _, l := range p.listeners {
+		// A sectionName or port that the parentRef omits matches every listener.
 		if valueOr(b.ref.SectionName, l.spec.Name) != l.spec.Name || valueOr(b.ref.Port, l.spec.Port) != l.spec.Port {
 			continue
 		}

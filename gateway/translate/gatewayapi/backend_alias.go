@@ -14,6 +14,7 @@ import (
 func (c *routeContext) policyBehindAliases(key snapshot.Key, port *snapshot.ServicePort) *snapshot.BackendTLSPolicy {
 	var chosen *snapshot.BackendTLSPolicy
 	for range snapshot.MaxAliases + 1 {
+		// A policy for this port takes precedence over a policy for the whole Service.
 		policy := cmp.Or(c.oldestPolicy(key, port.Name), c.oldestPolicy(key, ""))
 		if policy != nil && (chosen == nil || chosen.Namespace != policy.Namespace) {
 			chosen = policy
@@ -23,8 +24,8 @@ func (c *routeContext) policyBehindAliases(key snapshot.Key, port *snapshot.Serv
 			break
 		}
 		key = target.Key
-		port = portOfTarget(target, cmp.Or(port.TargetNumber, port.Number))
-		c.services = append(c.services, key) // the target's policy lists this Gateway in its status
+		port = portOfTarget(target, cmp.Or(port.TargetNumber, port.Number)) // the alias's targetPort, if it has one
+		c.services = append(c.services, key)                                // the target's policy lists this Gateway in its status
 	}
 	return chosen
 }
@@ -44,7 +45,7 @@ func (l *lookup) aliasTarget(alias *snapshot.Service) *snapshot.Service {
 
 // resolution returns the DNS result for a name, or nil if the name has not been resolved yet.
 func (l *lookup) resolution(name string) *snapshot.Resolution {
-	l.dependOn(resolutionOf, snapshot.Key{Name: name})
+	l.dependOn(resolutionOf, snapshot.Key{Name: name}) // Translate the object again when the result changes.
 	all := l.index.last.Resolutions
 	at, found := slices.BinarySearchFunc(all, name, func(r *snapshot.Resolution, name string) int { return strings.Compare(r.Name, name) })
 	if !found {
@@ -65,5 +66,6 @@ func portOfTarget(target *snapshot.Service, number uint16) *snapshot.ServicePort
 	if port := target.PortWithTarget(number, "", "TCP"); port != nil && target.Type != snapshot.ServiceExternalName {
 		return port
 	}
+	// The target does not list the port. Return an unnamed port, to which only a policy for the whole Service applies.
 	return &snapshot.ServicePort{Number: number}
 }

@@ -48,11 +48,12 @@ func (b caBundle) caCertificates(maxBytes int) (certificates []byte, why string)
 		text = b.secret.Data["ca.crt"]
 	case b.configMap == nil:
 		return nil, "it does not exist; create it with the authorities in ca.crt"
-	case b.configMap.Unreadable != "":
+	case b.configMap.Unreadable != "": // It holds the reason, such as a missing permission.
 		return nil, b.configMap.Unreadable
 	default:
 		text = []byte(b.configMap.Data["ca.crt"])
 	}
+	// ConfigMap.TooLarge means that the data was already dropped when the object was read.
 	if len(text) > maxBytes || len(text) == 0 && b.configMap != nil && b.configMap.TooLarge {
 		return nil, fmt.Sprintf("it is too large; write at most %d KiB into all bundles of a policy", maxPolicyCABytes>>10)
 	}
@@ -75,7 +76,7 @@ func joinBundles(bundles []caBundle) (joined []byte, firstFault *fault) {
 			message := fmt.Sprintf("%s %s cannot be used: %s", b.ref.Kind, b.key, why)
 			f := newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidCACertificateRef, message)
 			if b.secret == nil && b.configMap == nil {
-				f = f.waitsFor(string(b.ref.Kind), b.key)
+				f = f.waitsFor(string(b.ref.Kind), b.key) // Record which object is missing.
 			}
 			firstFault = cmp.Or(firstFault, f)
 		default:

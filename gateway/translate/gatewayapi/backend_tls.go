@@ -45,8 +45,10 @@ type policyClient struct {
 // A non-empty invalid says why the policy cannot be enforced. The backend must then get no requests.
 func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.ServicePort) (_ *model.BackendTLS, invalid string) {
 	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
+	// The search also follows ExternalName Services that point to other Services.
 	policy := ctx.policyBehindAliases(service, port)
 	if policy == nil {
+		// A policy in another namespace is not supported. Its author expects TLS, so fail instead of sending plain text.
 		if foreign := ctx.crossNamespacePolicy(service, port.Name); foreign != nil {
 			return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", foreign.Key)
 		}
@@ -56,6 +58,7 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 	if parsed.refused != nil {
 		return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", policy.Key)
 	}
+	// The Gateway may name a Secret with a client certificate for its backends. The key is empty if it does not.
 	key, invalid := ctx.clientCertificate(ctx.gateway)
 	if invalid != "" {
 		return nil, invalid
@@ -63,6 +66,7 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 	if key.Name == "" {
 		return parsed.tls, ""
 	}
+	// Objects are immutable, so a different pointer means that the Secret has changed and must be parsed again.
 	if secret := ctx.secret(key); parsed.clients[key].secret != secret {
 		parsed.clients[key] = policyClient{secret, withClientCertificate(*parsed.tls, secret)}
 	}
@@ -116,6 +120,7 @@ func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
 		parsed.refused = newFault("spec.validation.caCertificateRefs", gatewayv1.BackendTLSPolicyReasonNoValidCACertificate,
 			"none of them can be used; until one can, the backends get no requests")
 	}
+	// If the policy was written as v1alpha2, use that version's field names in the messages.
 	parsed.refused, parsed.unresolved = withOriginalFieldNames(p, parsed.refused), withOriginalFieldNames(p, parsed.unresolved)
 	parsed.tls = model.NewBackendTLS(tls)
 	l.index.parsedTLSPolicies[p] = parsed
@@ -136,6 +141,7 @@ func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.Bac
 	case wellKnownCAs != "" && wellKnownCAs != gatewayv1.WellKnownCACertificatesSystem:
 		return refuse("wellKnownCACertificates", problem.Quote(string(wellKnownCAs))+" is not supported; write System")
 	case (wellKnownCAs == "") == (len(validation.CACertificateRefs) == 0) || len(validation.CACertificateRefs) > maxPolicyCAs:
+		// Exactly one of the two sources of CAs must be set.
 		return refuse("caCertificateRefs", fmt.Sprintf("write either 1 to %d of them, or wellKnownCACertificates", maxPolicyCAs))
 	case len(validation.SubjectAltNames) > maxPolicyNames:
 		return refuse("subjectAltNames", fmt.Sprintf("there are too many; write at most %d", maxPolicyNames))
@@ -170,13 +176,14 @@ func parseCertificateName(text string) (string, bool) {
 // of its targets. Each other target is reported as a problem.
 func policyConditions(l *lookup, p *snapshot.BackendTLSPolicy) ([]metav1.Condition, []problem.Problem) {
 	parsed := l.parseTLSPolicy(p)
-	c := newClaim(KindBackendTLSPolicy, &p.Meta)
+	c := newClaim(KindBackendTLSPolicy, &p.Meta) // used only to collect the problems
 	var targetFaults []*fault
 	for i, ref := range p.Spec.TargetRefs {
 		if f := l.checkPolicyTarget(p, fmt.Sprintf("spec.targetRefs[%d]", i), ref); f != nil {
 			targetFaults = append(targetFaults, withOriginalFieldNames(p, f))
 		}
 	}
+	// If no target is usable, the first target's fault becomes the reason for Accepted=False.
 	refused := parsed.refused
 	if len(targetFaults) > 0 && len(targetFaults) == len(p.Spec.TargetRefs) {
 		refused = targetFaults[0]

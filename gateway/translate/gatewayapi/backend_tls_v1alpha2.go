@@ -31,6 +31,7 @@ func isCrossNamespace(p *snapshot.BackendTLSPolicy) bool {
 // Policies in any third namespace are ignored, so that they cannot break other tenants' traffic.
 func (c *routeContext) crossNamespacePolicy(service snapshot.Key, port string) *snapshot.BackendTLSPolicy {
 	for _, p := range c.backendTLSPolicies(service) {
+		// Consider only cross-namespace policies that target this port, or the whole Service ("").
 		if !isCrossNamespace(p) || !targetsService(p, service, port) && !targetsService(p, service, "") {
 			continue
 		}

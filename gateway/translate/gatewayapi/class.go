@@ -23,7 +23,7 @@ func (s Source) controls(class *snapshot.GatewayClass) bool {
 // readClass re-evaluates a GatewayClass that has changed. It publishes the class's status and its problems.
 // It withdraws both if the class was deleted or belongs to another controller.
 func (r *reader) readClass(key snapshot.Key) {
-	r.markChanged(KindGatewayClass, key)
+	r.markChanged(KindGatewayClass, key) // Objects that depend on the class must be translated again.
 	class := find(r.last.GatewayClasses, key)
 	if !r.controls(class) {
 		r.publish(keyOf(KindGatewayClass, key), nil)
@@ -34,6 +34,7 @@ func (r *reader) readClass(key snapshot.Key) {
 	if class.Spec.ParametersRef != nil {
 		refused = newFault("spec.parametersRef", gatewayv1.GatewayClassReasonInvalidParameters, noParameters)
 	}
+	// A claim is the translated form of an object. For a class, it only carries the problems.
 	c := newClaim(KindGatewayClass, &class.Meta)
 	addProblems(c, refused)
 	r.publish(c.Key(), c)

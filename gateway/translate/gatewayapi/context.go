@@ -15,9 +15,9 @@ import (
 // routeContext holds the state for translating the rules of one route for one Gateway.
 // The field arguments of its methods are full paths, such as "spec.rules[0].filters[1]".
 type routeContext struct {
-	*lookup
-	kind string
-	meta *snapshot.Meta
+	*lookup // reads other objects, and records them as dependencies
+	kind    string
+	meta    *snapshot.Meta
 	// Use only the key and spec.tls of gateway. Other fields may be outdated, because changing them does not re-translate the routes.
 	gateway *snapshot.Gateway
 
@@ -26,7 +26,7 @@ type routeContext struct {
 	services []snapshot.Key // the Services that the route refers to
 	// filters caches translated filters and filter lists by field path, if they are the same for all matches of their rule.
 	filters map[string]*claim.Filters
-	// byNamespace is set once the outcome depends on the namespace of the Gateway.
+	// dependsOnGatewayNamespace is set once the result depends on the namespace of the Gateway.
 	byNamespace bool
 	// foreign lists the settings of other gateway products that apply to the route, and that headgate does not enforce.
 	// ignoresForeign is true if the route asks to be served anyway.
@@ -39,8 +39,8 @@ type routeContext struct {
 
 // ruleFaults holds the errors that were found while translating a route's rules.
 type ruleFaults struct {
-	unresolved *fault // the first reference that could not be resolved
-	invalid    []*fault
+	unresolved *fault   // the first reference that could not be resolved
+	invalid    []*fault // the errors that make a rule invalid
 }
 
 // resolveBackend resolves a backendRef to a Service port. On failure, it reports the reason, sets Backend.Invalid and returns a nil port.
@@ -53,6 +53,7 @@ func (c *routeContext) resolveBackend(field string, ref gatewayv1.BackendObjectR
 		return fail(gatewayv1.RouteReasonInvalidKind, wrongKind(group, kind, kindService))
 	}
 	key := refKey(c.meta.Namespace, ref.Namespace, ref.Name)
+	// A reference to another namespace needs a ReferenceGrant.
 	if why := c.lacksGrant(c.kind, c.meta.Namespace, kindService, key); why != "" {
 		return fail(gatewayv1.RouteReasonRefNotPermitted, why)
 	}

@@ -12,7 +12,7 @@ import (
 // annotatedPolicies lists the EdgePolicies that an object references in its annotation. If the reference was put into the labels or into
 // spec.infrastructure by mistake, the list gets an entry that marks it as misplaced, so that it is not silently ignored.
 func annotatedPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
-	metadata := writtenMarks(obj)
+	metadata := writtenMarks(obj) // the labels and annotations
 	refs := edgepolicy.RefsFromAnnotations(key, metadata.Annotations)
 	if metadata.Labels[snapshot.PoliciesAnnotation] != "" {
 		refs = append(refs, edgepolicy.MisplacedRef(key, "metadata.labels"))
@@ -39,8 +39,10 @@ func withDraftPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 // The order is: the Gateway's policies, the ListenerSet's, and the listener's own.
 // Within the first two groups, policies from headgate.yaml come before policies from annotations.
 func (g *gateway) attachListenerPolicies(l *lookup) {
+	// Policies that target the GatewayClass come first.
 	g.claim.Policies = slices.Concat(l.configuredPolicies(classKey(g.gateway), nil), g.policiesFromConfig(l),
 		withDraftPolicies(g.key(), g.gateway))
+	// The members are the Gateway itself (g.parent) and its ListenerSets.
 	for _, member := range g.members {
 		refs := g.claim.Policies
 		if member != g.parent {
@@ -63,6 +65,7 @@ func (p *parent) policiesFromConfig(l *lookup) []claim.PolicyRef {
 	for _, lis := range p.listeners {
 		names = append(names, string(lis.spec.Name))
 	}
+	// p.replacements are the policies that stand in for annotations of other gateway products.
 	return append(l.configuredPolicies(p.key(), names), p.replacements...)
 }
 
@@ -74,6 +77,7 @@ func lacksPolicy(p *problem.Problem) bool {
 		problem.MappingNotConfirmed:
 		return true
 	case problem.ClosedForProtection:
+		// On a TCP, UDP or TLS route, this means that the policy needs HTTP requests, which the gateway does not see there.
 		return p.Object.Kind != KindHTTPRoute && p.Object.Kind != KindGRPCRoute
 	default:
 		return false

@@ -45,6 +45,7 @@ func ServedRules(o snapshot.Object) string {
 // so it cannot keep using something that has been revoked since, such as a ReferenceGrant.
 func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path) *claim.Claim {
 	key := rt.key()
+	// The route has one binding for each parent. Take the broken reference and the invalid rules from the first binding.
 	unresolved := rt.bindings[0].unresolved
 	regexFaults, rejected := r.validateRegexes(rt, newest, paths)
 	faults := slices.Concat(rt.bindings[0].invalid, regexFaults)
@@ -61,11 +62,14 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 	}
 	r.history.outdated[key] = lastValid
 	earlier := routeOf(lastValid)
+	// Do not fall back if the earlier version could bypass an access check of the newest version.
 	if !earlier.isSafeFallbackFor(rt, faults) {
 		return newest
 	}
 	earlierClaim, _ := rt.buildClaim(earlier)
 	rt.fallback = &fallback{served: lastValid, faults: faults}
+	// The newest version still matters: its regexes must be validated, it decides which paths must be protected, and its
+	// broken reference stays in the status.
 	earlierClaim.Unchecked = newest.Unchecked
 	earlierClaim.Newest = newest
 	for i := range rt.bindings {
@@ -105,6 +109,7 @@ func (f *fallback) joinProblems(served, newest []problem.Problem) []problem.Prob
 func (r *reader) validateRegexes(rt *route, c *claim.Claim, paths []claim.Path) (faults []*fault, rejected []problem.Problem) {
 	for i := range paths {
 		for _, pattern := range paths[i].Regexes() {
+			// why is "" for an accepted pattern. known is false until the proxy has checked the pattern.
 			why, known := r.regexVerdict(pattern)
 			if why == "" {
 				continue
@@ -148,7 +153,7 @@ func (r *reader) Keep(_ []*claim.Claim, into *snapshot.Kept) {
 	}
 }
 
-// Restore imports the route versions that Keep has exported.
+// Restore imports the route versions that Keep has exported. It returns no claims, because the next Read translates the routes.
 func (r *reader) Restore(kept snapshot.Kept) []*claim.Claim {
 	rememberAll(r, kept.HTTPRoutes)
 	rememberAll(r, kept.GRPCRoutes)

@@ -8,10 +8,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// ruleAccess holds the parts of a route rule that decide who can reach what: its matches, and a fingerprint of its access checks (guards).
+// ruleAccess holds the parts of a route rule that decide who can reach what: its matches, and a fingerprint of its access checks.
 type ruleAccess struct {
 	matches any
-	guards  string
+	guards  string // "" if the rule has no access checks
 }
 
 // isSafeFallbackFor reports whether it is safe to keep serving t, the last valid version of a route, in place of a newer, invalid version.
@@ -21,12 +21,14 @@ func (t *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 	if checkUnknownAccessFields(newer.meta, sectionAccessFields, "") != "" {
 		return false
 	}
+	// If the newer version attaches EdgePolicies by annotation, t must have the same list.
 	newPolicies := annotatedPolicies(t.key(), newer.object)
 	if newPolicies != nil && !slices.Equal(newPolicies, annotatedPolicies(t.key(), t.object)) {
 		return false
 	}
 	oldRules := accessOf(t.object)
 	newRules := accessOf(newer.object)
+	// Every new rule with access checks must already exist in t.
 	hasAccessChecks := false
 	for _, rule := range newRules {
 		if rule.guards != "" {
@@ -38,7 +40,7 @@ func (t *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 	// A removed rule must not be served if the route has moved to other parents or host names. Nor may it be served if the route has
 	// access checks, because it could bypass them. In that second case, a rule that merely became invalid does not count as removed.
 	moved := !equality.Semantic.DeepEqual(t.common, newer.common) || !slices.Equal(t.hostnames, newer.hostnames)
-	invalid, _ := invalidRules(faults)
+	invalid, _ := invalidRules(faults) // keyed by the rule's index
 	for i, rule := range oldRules {
 		if _, becameInvalid := invalid[i]; (moved || hasAccessChecks && !becameInvalid) && !rule.isIn(newRules) {
 			return false
@@ -54,6 +56,7 @@ func (a ruleAccess) isIn(rules []ruleAccess) bool {
 	})
 }
 
+// accessOf lists the rules of a route. atLeastOne applies Gateway API's default: an empty list means one entry that matches everything.
 func accessOf(o snapshot.Object) []ruleAccess {
 	var rules []ruleAccess
 	switch o := o.(type) {

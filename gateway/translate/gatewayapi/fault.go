@@ -62,6 +62,7 @@ func addProblems(c *claim.Claim, faults ...*fault) {
 // conditionTrueUnless builds a status condition that is True if f is nil, and otherwise False with the reason and message of f.
 func conditionTrueUnless[T ~string](meta *snapshot.Meta, name T, f *fault) metav1.Condition {
 	if f == nil {
+		// By Gateway API's convention, the reason of a true condition is its own type, such as "Accepted".
 		return conditionTrue(meta, name, newFault("", name, ""))
 	}
 	c := conditionTrue(meta, name, f)

@@ -78,6 +78,7 @@ func incompatibleFilters(filters []gatewayv1.HTTPRouteFilter) string {
 	}
 	seen := map[gatewayv1.HTTPRouteFilterType]bool{}
 	for _, f := range filters {
+		// Only mirrors, external authentication and extensions may appear more than once.
 		if seen[f.Type] && f.RequestMirror == nil && f.ExternalAuth == nil && f.ExtensionRef == nil {
 			return fmt.Sprintf("filter %.40q cannot be repeated; merge the two", f.Type)
 		}
@@ -98,11 +99,13 @@ func filterKindFor(name gatewayv1.HTTPRouteFilterType) *filter.Kind {
 	return nil
 }
 
+// readFilter translates one filter into r.Filters. r.Refuse reports an error and makes the rule invalid.
 func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
 	switch kind := filterKindFor(f.Type); {
 	case kind != nil:
 		kind.GatewayAPI.Read(r, &f)
 	case f.Type == gatewayv1.HTTPRouteFilterExtensionRef:
+		// Reads wraps readExtension in a reader that extracts the filter's settings, like the readers of the other types.
 		filter.Reads(f.Type, c.readExtension).Read(r, &f)
 	default:
 		r.Refuse(".type", "%.40q is not a known filter; write a type of Gateway API v1.6", f.Type)
@@ -120,6 +123,7 @@ func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectR
 		r.Filters.Policies = []claim.PolicyRef{edgepolicy.ParseRef(c.claim.Key(), r.Field, string(ref.Name))}
 		return
 	}
+	// Look for a mapping of the referenced object, for the whole route or for the current rule.
 	object := keyOf(string(ref.Kind), snapshot.Key{Namespace: c.meta.Namespace, Name: string(ref.Name)})
 	unmapped, replacements := c.replaceForeign([]foreign.Finding{{On: c.claim.Key(), Object: object}}, foreign.Place{Sections: c.sections})
 	if len(unmapped) == 0 {
@@ -156,6 +160,7 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	} else if first == noFilters {
 		return second
 	}
+	// Invalid is the reason why requests fail, Bytes estimates the memory in the proxy, and Callees are the backends that the filters call.
 	both := *first
 	both.Invalid = cmp.Or(first.Invalid, second.Invalid)
 	both.Bytes = first.Bytes + second.Bytes
@@ -165,6 +170,8 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	if rewritten, found := model.FilterOf[rewrite.Filter](first.List); found && len(second.Callees) > 0 {
 		both.Bytes += len(second.Callees) * filter.Size(rewritten) // each call stores its own copy of the rewritten path
 	}
+	// The list has one filter of each kind. A later filter replaces an earlier one, but a Merger first combines itself with
+	// the earlier filters.
 	for _, f := range second.List {
 		if merger, is := f.(filter.Merger); is {
 			f = merger.Behind(first.List)

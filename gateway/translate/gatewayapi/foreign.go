@@ -26,7 +26,7 @@ type foreignIndex struct {
 	// policies is keyed by the namespace and name of each target. A target with a label selector has an empty name.
 	policies relation[snapshot.Key, *snapshot.ForeignPolicy]
 	mappings foreign.Mappings // the replacements that headgate.yaml defines
-	// objects is nil unless mappings.Adopting is set.
+	// objects is nil unless headgate serves objects that were written for another controller (mappings.Adopting).
 	objects *foreign.Objects
 }
 
@@ -40,6 +40,8 @@ func (x *index) updateForeignObjects(s *snapshot.Snapshot) {
 	}
 }
 
+// updateForeignPolicies updates the index from the previous and the new policies, both by kind. Objects in the namespace of a
+// changed policy are translated again.
 func (x *index) updateForeignPolicies(last, next map[string][]*snapshot.ForeignPolicy) {
 	update := func(key snapshot.Key, old, next *snapshot.ForeignPolicy) {
 		for _, target := range foreignTargets(old) {
@@ -74,9 +76,11 @@ func foreignTargets(p *snapshot.ForeignPolicy) (keys []snapshot.Key) {
 // Only policies in the object's own namespace count. Otherwise any tenant could close another tenant's routes.
 func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels map[string]string) (findings []foreign.Finding) {
 	l.dependOn(foreignIn, snapshot.Key{Name: affected.Namespace})
+	// Look at the targets that name the object, and then at the targets with a label selector, which have no name.
 	for _, wanted := range []string{name, ""} {
 		for p := range l.index.foreign.policies[snapshot.Key{Namespace: affected.Namespace, Name: wanted}] {
 			for _, t := range p.Targets {
+				// A target without a kind matches every kind except Services and GatewayClasses.
 				kindMatches := t.Kind == kind || t.Kind == "" && kind != kindService && kind != KindGatewayClass
 				if kindMatches && t.Name == wanted && cmp.Or(t.Namespace, affected.Namespace) == affected.Namespace &&
 					(t.Name != "" || t.Selects(labels)) {
@@ -101,6 +105,7 @@ func (l *lookup) collectForeignFindings(
 	if l.index.foreign.ignore || snapshot.IgnoresForeign(marks.Annotations) {
 		foreign.AcceptRisk(findings)
 	}
+	// Sort for stable output. Findings that fail closed come first, so that the limit on problems does not hide them.
 	slices.SortFunc(findings, func(a, b foreign.Finding) int {
 		return cmp.Or(cmp.Compare(a.Effect, b.Effect), cmp.Compare(a.Description, b.Description), cmp.Compare(a.Section, b.Section),
 			cmp.Compare(a.Field, b.Field))
@@ -118,6 +123,7 @@ func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 func (g *gateway) readForeign(l *lookup) {
 	o := g.gateway
 	read := l.index.foreign.annotations.Read
+	// A Gateway has three more sources besides its own policies: spec.infrastructure, the policies of its class, and its annotations.
 	infrastructureFindings := read(g.key(), infrastructureOf(o).Annotations)
 	for i := range infrastructureFindings {
 		infrastructureFindings[i].Field = strings.Replace(infrastructureFindings[i].Field, "metadata.", "spec.infrastructure.", 1)
@@ -127,6 +133,7 @@ func (g *gateway) readForeign(l *lookup) {
 	gatewayFindings, replacements := l.collectForeignFindings(g.key(), classKey(o), marks,
 		slices.Concat(read(g.key(), marks.Annotations), infrastructureFindings, classFindings))
 	g.replacements = replacements
+	// The members are the Gateway itself (g.parent) and its ListenerSets.
 	for _, p := range g.members {
 		memberFindings := gatewayFindings
 		if p != g.parent {
@@ -180,6 +187,7 @@ func marksOf(o snapshot.Object) snapshot.Marks {
 	return marks
 }
 
+// writtenMarks returns the labels and annotations of this version of the object, without its draft.
 func writtenMarks(o snapshot.Object) snapshot.Marks {
 	if g, ok := o.(*snapshot.Gateway); ok {
 		return snapshot.Marks{Labels: g.Labels, Annotations: g.Annotations}
@@ -200,6 +208,7 @@ func (t *route) foreignOnRules(version *route) ([]foreign.Finding, []claim.Polic
 	ofAnnotations := t.lookup.index.foreign.annotations.Read(t.key(), marks.Annotations)
 	findings, replacements := t.lookup.collectForeignFindings(t.key(), claim.Key{}, marks, ofAnnotations)
 	for i := range findings {
+		// An empty Section means all rules. t.paths is nil for TCP, UDP and TLS routes, which are always affected as a whole.
 		if t.paths == nil || !slices.Contains(version.ruleNames(), findings[i].Section) {
 			findings[i].Section = ""
 		}
@@ -240,6 +249,7 @@ func (c *routeContext) foreignOnBackend(field string, backend claim.Backend) str
 	// Discard the replacements: only mappings that target the Service itself can apply, and gateway/compose attaches their policies.
 	marks := snapshot.Marks{Annotations: service.Annotations}
 	findings, _ := c.collectForeignFindings(keyOf(kindService, key), claim.Key{}, marks, foreign.OfService(service))
+	// The route's own annotations can declare a finding as replaced, or accept the risk.
 	if key.Namespace == c.meta.Namespace {
 		findings = foreign.RemoveReplaced(findings, c.replaces)
 	}
@@ -256,6 +266,7 @@ func failClosedFilters(filters *claim.Filters, why string) *claim.Filters {
 		return filters
 	}
 	closed := *filters
+	// Invalid makes the requests fail. Unserved also records that the cause is access control that cannot be enforced.
 	closed.Invalid = cmp.Or(closed.Invalid, why)
 	closed.Unserved = why
 	return &closed
@@ -290,6 +301,7 @@ func failClosedBackends(backends []claim.StreamBackend, why string) []claim.Stre
 func (b *binding) reportClosedListeners(c *claim.Claim) {
 	var last *foreign.Finding
 	for _, a := range b.attached {
+		// Consecutive listeners often share one setting of their Gateway. Report it only once.
 		if f := a.listener.foreign; f != nil && (last == nil || *f != *last) {
 			last = f
 			b.closedBy(f, c)
