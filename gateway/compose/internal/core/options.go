@@ -72,15 +72,16 @@ type Options struct {
 	// RuleMaxBodyBytes caps the request bodies of HTTPRoutes.
 	RuleMaxBodyBytes int64 `json:"RuleMaxBodyBytes,omitzero"`
 	// Defaults apply unless the Ingress, route or Service overrides them.
-	Defaults Defaults               `json:"Defaults"`
+	Defaults Defaults `json:"Defaults"`
+	// Firewall configures the web application firewall.
 	Firewall filter.FirewallOptions `json:"Firewall"`
 	// NoCountries says why countries cannot be looked up, or is "". It is passed on to filter.Options.
 	NoCountries string     `json:"NoCountries,omitempty"`
 	ACME        claim.ACME `json:"ACME,omitzero"`
 	// Dashboard says how the daemon's own dashboard is published.
 	Dashboard Dashboard `json:"Dashboard"`
-	// Reach says how pods are reached if their Service has no annotation for that. Reconnect is model.Upstream.Reconnect for the
-	// upstreams whose network paths are probed.
+	// Reach says how pods are reached if their Service has no annotation for that. Reconnect is a short connect timeout after which the
+	// proxy opens a new connection. It applies to the upstreams whose network paths are probed.
 	Reach     model.ReachMode `json:"Reach"`
 	Reconnect time.Duration   `json:"Reconnect"`
 	// ProfileName returns the name of a profile in nginx.conf. RejectProfile uses it to find the profile that nginx has rejected.
@@ -108,19 +109,21 @@ func (o *Options) RedirectStatusOrDefault() int {
 type Defaults struct {
 	// Algorithm is "" for round robin. ConsistentHash cannot be the default.
 	Algorithm model.Algorithm   `json:"Algorithm"`
-	Ejection  model.Ejection    `json:"Ejection"`
+	Ejection  model.Ejection    `json:"Ejection"` // when failing endpoints are taken out of rotation
 	Budget    model.RetryBudget `json:"Budget"`
 	// ServiceUpstream sends requests to the addresses of Services instead of their endpoints.
 	ServiceUpstream bool `json:"ServiceUpstream"`
-	// SameEndpoints is model.Upstream.SameEndpoints of all upstreams with a cookie or a hash.
+	// SameEndpoints makes consistent hashing and sticky cookies pick the same endpoints as ingress-nginx does.
 	SameEndpoints bool `json:"SameEndpoints,omitzero"`
 	// Timeouts that are zero default to 5 s for connecting, and 60 s for sending and reading.
 	Timeouts model.Timeouts `json:"Timeouts"`
 	// Retry.Tries is 3 where it is zero. Retry.NonIdempotent follows Settings.DefaultProfile.RetryNonIdempotent.
 	Retry model.Retry `json:"Retry"`
-	// ExplicitReadTimeout is true if the administrator has set Timeouts.Read to its default of 60 s. See model.Route.FixedTimeout.
+	// ExplicitReadTimeout is true if the administrator has written the default of 60 s for Timeouts.Read. Without a chosen timeout, a
+	// streamed response of a Gateway API route may be silent for an hour.
 	ExplicitReadTimeout bool `json:"ExplicitReadTimeout,omitzero"`
-	// ExplicitBuffering is true if the administrator has asked for request buffering on all Ingresses. See model.Route.MustBuffer.
+	// ExplicitBuffering is true if the administrator has asked for request buffering on all Ingresses. A body that does not fit on the
+	// disk is then refused instead of streamed.
 	ExplicitBuffering bool `json:"ExplicitBuffering,omitzero"`
 }
 

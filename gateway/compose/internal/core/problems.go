@@ -19,7 +19,7 @@ type ProblemSet struct {
 
 // scope identifies a build step and the thing that it worked on, such as {"host", "shop.example.com"}.
 type scope struct {
-	step string // "claim", "host", "upstream", "certificates", "faults"
+	step string // for example "host", "upstream" or "certificates"
 	name string
 }
 
@@ -55,6 +55,7 @@ func (n *ProblemSet) Set(step, name string, problems []problem.Problem) {
 // List returns all problems, sorted and without duplicates. The slice is never modified afterwards.
 func (n *ProblemSet) List() []problem.Problem {
 	if len(n.changes) > 0 {
+		// Insert the changed problems that are still reported, and remove the others.
 		keys := slices.SortedFunc(maps.Keys(n.changes), errorsFirst)
 		n.sorted = collection.MergeSorted(n.sorted, keys, errorsFirst,
 			func(p problem.Problem) (problem.Problem, bool) { return p, n.refCounts[p] > 0 })

@@ -13,10 +13,10 @@ import (
 // WhyUnmatchable explains why a path cannot be matched, or returns "". A regex is usable only after the proxy has compiled it;
 // RegexVerdicts holds the results.
 func (st *State) WhyUnmatchable(p *claim.Path) string {
-	if p.Unreadable != "" {
+	if p.Unreadable != "" { // The match was already found to be invalid, for this reason.
 		return p.Unreadable
 	}
-	if !p.Regex || p.Plain() {
+	if !p.Regex || p.Plain() { // A plain pattern is certain to compile.
 		return ""
 	}
 	switch verdict, known := st.RegexVerdicts[p.Value]; {

@@ -27,7 +27,7 @@ type State struct {
 	// RegexVerdicts has, for each regular expression that the proxy has compiled, its error or "".
 	RegexVerdicts map[string]string
 
-	Inputs      Inputs
+	Inputs      Inputs // the Kubernetes objects, and the changes since the last build
 	AllProblems ProblemSet
 	// ChangedHosts has the hosts that differ from those of the previous model. A removed host is nil.
 	ChangedHosts map[model.HostKey]*model.Host
@@ -40,10 +40,10 @@ type State struct {
 // New returns the state before the first build.
 func New(o Options) *State {
 	profile := o.Settings.DefaultProfile
-	profile.BodyClass = model.ExactBody(o.DefaultMaxBodyBytes)
+	profile.BodyClass = model.ExactBody(o.DefaultMaxBodyBytes) // the size limit of request bodies
 	o.Listeners = SortedListeners(o.Listeners)
 	o.Defaults = o.Defaults.withFallbacks(profile)
-	common := commonAccessOf(o.Sources, "")
+	common := commonAccessOf(o.Sources, "") // "" stands for the Ingress classes without dedicated addresses.
 	classAccess := map[model.ClassName]commonAccess{}
 	for _, class := range o.Settings.Classes {
 		classAccess[class.Name] = commonAccessOf(o.Sources, class.Name)

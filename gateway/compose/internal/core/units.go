@@ -73,5 +73,5 @@ func KeyOfTrust(service snapshot.Key) snapshot.Key {
 // KeyOfName returns the dependency key for the hostname in a URL, such as an auth-url.
 func KeyOfName(name string) snapshot.Key { return snapshot.Key{Namespace: "#" + ByURL, Name: name} }
 
-// ByURL is the Ref.Variant of an upstream that comes from a URL instead of a Service. The name in its key is the URL's hostname.
+// ByURL marks an upstream that comes from a URL instead of a Service. Such an upstream is named after the URL's hostname.
 const ByURL = "url"

@@ -18,7 +18,7 @@ func (h *ingressBuild) orderCertificate(requester *core.Entry) {
 	switch {
 	case why == "":
 		h.order = &claim.Order{Name: name, Object: problem.ObjectOf(v.Kind, v.Meta), Field: v.Object.RulesField()}
-	case v.Listener.ACME == claim.ACMEWanted:
+	case v.Listener.ACME == claim.ACMEWanted: // The Ingress's own annotation asks for ACME.
 		h.Problems = append(h.Problems, v.Warning(claim.ACMEField, problem.CertificateNotIssued, why))
 	}
 }
@@ -43,6 +43,7 @@ func (h *ingressBuild) findACMERequester(namesNoSecret bool) *core.Entry { //nol
 			"the certificate of host "+problem.Quote(string(h.Name))+" is up to the older "+owner.Served.Key().String()+
 				"; write the annotation there"))
 	}
+	// No annotation asks for ACME. Apply the configuration's default, unless the oldest Ingress has opted out.
 	if namesNoSecret && owner.Served.Listener.ACME == claim.ACMEUnset && h.Options.ACME.AppliesByDefault(namespace, h.Name) {
 		return owner
 	}
@@ -55,6 +56,7 @@ func (st *Stage) recordSolvers(key model.HostKey) {
 		return slices.ContainsFunc(e.Served.Host(key).Paths, urlmatch.IsSolver)
 	}
 	if name := key.Name; key.Class == "" { // Only hosts on the shared addresses can overlap with Gateways.
+		// HTTP-01 challenges exist only for exact hostnames, so ignore wildcards and the catch-all host.
 		collection.Mark(st.SolverNames, name, name != model.AnyHost && !name.Wildcard() && slices.ContainsFunc(st.Inputs.ByHost[key], hasSolver))
 	}
 }

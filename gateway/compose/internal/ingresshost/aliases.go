@@ -36,13 +36,15 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 			if why = st.RefuseAlias(a); why == "" {
 				winner = &a
 			}
+		// A younger request is no conflict if it means the same as the winner: the same original host (Of), and the same kind of alias.
 		case winner.Of != a.Of || winner.Redirect != a.Redirect:
 			why = fmt.Sprintf("the older %s uses it for host %q; remove one of the two", winner.Entry.Served.Key(), winner.Of.Name)
 		}
 		if why != "" {
 			problems = append(problems, aliasConflict(a, why))
 		}
-		// If a protected Ingress loses its alias, the winner must be checked for bypassing that protection.
+		// If an Ingress with access checks loses its alias, the winner must be checked for bypassing them. That is unnecessary if the alias
+		// only redirects, or if the newest version of the Ingress has withdrawn it.
 		if why != "" && !a.Redirect && !a.Withdrawn && a.Entry.Checks != "" {
 			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: a.Of, By: a.Entry.Served.Key()})
 		}
@@ -67,10 +69,11 @@ func (st *Stage) RefuseAlias(a core.AliasClaim) string {
 	if a.Redirect {
 		return ""
 	}
-	entries := st.Inputs.ByHost[a.Of]
+	entries := st.Inputs.ByHost[a.Of] // the Ingresses of the original host, oldest first
 	if owner := entries[0].Served; owner.Meta.Namespace != a.Entry.Served.Meta.Namespace {
 		return fmt.Sprintf("host %q belongs to the older %s of another namespace; write a rule for the name instead", a.Of.Name, owner.Key())
 	}
+	// The alias also copies the paths of the host's other Ingresses, and the memory for those is limited.
 	var bytesOfOtherIngresses int64
 	for _, e := range entries {
 		if e != a.Entry {
@@ -122,7 +125,7 @@ func (h *ingressBuild) buildAlias(a *core.AliasClaim, copies aliasRoutes) Built 
 		out.Host.TLS = true
 		out.Host.HSTS = out.Host.HSTS || aliasBuild.tls.isEnabled()
 	}
-	out.order = aliasBuild.order
+	out.order = aliasBuild.order // the ACME order for the alias, or nil
 	h.Problems = append(h.Problems, aliasBuild.Problems...)
 	out.Secrets = collection.SortedUnique(append(aliasBuild.SeenSecrets, out.Secrets...), snapshot.Key.Compare)
 	return out
@@ -137,7 +140,7 @@ func (h *ingressBuild) buildRedirectHost(ingress *versions.Version) Built {
 		Profile: h.DefaultProfile,
 		Source:  model.Source{Kind: ingress.Kind, Namespace: ingress.Meta.Namespace, Name: ingress.Meta.Name},
 	}
-	route.Profile.Steps = true
+	route.Profile.Steps = true // Enables the Lua phases that run the route's filters.
 	host := &model.Host{Routes: []*model.Route{route}}
 	return Built{Output: routing.Output{Host: host, Profiles: []model.Profile{route.Profile}}}
 }

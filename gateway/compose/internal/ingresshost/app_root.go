@@ -21,9 +21,11 @@ import (
 func (h *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	var winner *core.Entry
 	for _, e := range h.entries {
-		if e.Served.Root == nil || e.Closed != "" {
+		if e.Served.Root == nil || e.Closed != "" { // The Ingress has no app-root, or all its paths return 503.
 			continue
 		}
+		// Find out whether "/" is taken, by an older app-root or by an older path of another namespace. If so, warn, unless this Ingress
+		// asks for the same redirect as the winner.
 		rootOwner := winner
 		if rootOwner == nil {
 			rootOwner = olderOwnerOfRoot(candidates, e)
@@ -44,13 +46,14 @@ func (h *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	if slices.ContainsFunc(candidates, h.protectsOnlyRoot) {
 		root.Path = markAsHidingChecks(*root.Path)
 	}
-	// The redirect replaces any Exact path "/".
+	// The redirect replaces any Exact path "/". byElement is standard Kubernetes matching, as opposed to matching by regex.
 	candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.matching == byElement && c.Path.Exact && c.Value == "/" })
 	return slices.Insert(candidates, 0, root)
 }
 
 // protectsOnlyRoot reports whether a path has its own access control and matches only "/", so that the redirect hides it completely.
 func (h *ingressBuild) protectsOnlyRoot(c candidate) bool {
+	// Such a path is either the Exact path "/" or the regex "/$".
 	onlyRoot := c.matching == byElement && c.Path.Exact && c.Value == "/" || c.Path.Regex && strings.TrimPrefix(c.Value, "^") == "/$"
 	if !onlyRoot {
 		return false
@@ -59,7 +62,8 @@ func (h *ingressBuild) protectsOnlyRoot(c candidate) bool {
 	return checks != "" && checks != h.commonChecks()
 }
 
-// markAsHidingChecks returns a copy of the app-root path whose redirect is marked as hiding a protected path.
+// markAsHidingChecks returns a copy of the app-root path whose redirect is marked as hiding a protected path. The proxy then refuses
+// requests for other paths that a backend could read as "/", such as "/public/..;/".
 func markAsHidingChecks(root claim.Path) *claim.Path {
 	f, _ := model.FilterOf[redirect.Filter](root.Filters.List)
 	f.HidesChecks = true
@@ -70,6 +74,7 @@ func markAsHidingChecks(root claim.Path) *claim.Path {
 
 // olderOwnerOfRoot returns an Ingress of another namespace that is older than e and may serve "/", or nil.
 func olderOwnerOfRoot(candidates []candidate, e *core.Entry) *core.Entry {
+	// A host-wide setting of e applies to every Ingress except the older ones of other namespaces, which are the ones to look for.
 	var appRoot hostWideSetting
 	appRoot.add(e)
 	for i := range candidates {

@@ -31,7 +31,7 @@ const (
 // the same namespace, host and path.
 type canaryKey struct {
 	namespace, path string
-	exact, fallback bool
+	exact, fallback bool // fallback is set for the default backend of the Ingress.
 }
 
 func (c *candidate) canaryKey() canaryKey {
@@ -45,6 +45,8 @@ func (c *candidate) canaryKey() canaryKey {
 // isPublic reports whether the path's Ingress admits unknown clients: it has no access control, or only rate limits and deny-lists.
 func (c *candidate) isPublic() bool {
 	hasAllowList := c.Entry.Clients != nil && !c.Version.OnlyDenyList
+	// Guards stands for the checks from annotations, and PolicyGuards for those from policies. Selects is the strength of a check that
+	// admits only known clients.
 	return c.Version.Guards == "" && !hasAllowList && protection.StrengthOf(c.Version.PolicyGuards) < claim.Selects
 }
 
@@ -56,7 +58,7 @@ func (h *ingressBuild) matchCanaries(served []candidate) {
 	}
 	h.canaries = map[canaryKey][]candidate{}
 	for _, e := range entries {
-		if e.Closed != "" || !h.RegexesAccepted(e.Served) {
+		if e.Closed != "" || !h.RegexesAccepted(e.Served) { // Skip a canary that is invalid or has an unusable regex.
 			continue
 		}
 		host := e.Served.Host(h.key)
@@ -123,7 +125,7 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 			h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}
-		if c.Version.Canary.Guarded && main.isPublic() {
+		if c.Version.Canary.Guarded && main.isPublic() { // The canary has access control annotations of its own.
 			h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
 				"access control on a canary has no effect, and %s has none; move these annotations there", main.Version.Key())))
 		}
@@ -136,12 +138,14 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 // buildCanary resolves one canary, and returns false if it cannot be used. A canary's requests pass only the access control of the
 // main Ingress, so a canary that needs more protection is left out.
 func (h *ingressBuild) buildCanary(c, main *candidate, r *model.Route) (canary.Canary, bool) {
+	// Restricted is set if the canary restricts access itself, for example with an nginx snippet.
 	if c.Version.Canary.Restricted && main.isPublic() {
 		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
 			"a canary cannot restrict access, and %s does not; move the snippet or annotation there",
 			main.Version.Key())).Until(problem.CanaryUnused))
 		return canary.Canary{}, false
 	}
+	// Every policy with access checks that the canary references must also apply to the main path.
 	if !protection.Includes(main.Version.PolicyGuards, c.Version.PolicyGuards) {
 		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.ClosedForProtection, fmt.Sprintf(
 			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too",
@@ -149,9 +153,12 @@ func (h *ingressBuild) buildCanary(c, main *candidate, r *model.Route) (canary.C
 		return canary.Canary{}, false
 	}
 	service, port := h.canaryService(c)
+	// If the Service leads into another namespace, the route must strip the identity headers that the backend trusts. Leave the canary
+	// out if that is not possible.
 	if service == nil || h.Withhold(&c.ClaimedPath, r, h.FindForgeableHeaders(r, service.Key)) != "" {
 		return canary.Canary{}, false
 	}
+	// Choose how the canary's endpoints are balanced. A sticky cookie is limited to the main path, unless that path is a regex.
 	balancing := routing.WithWrittenPort(canaryBalancing(c, main), c.Path.Backend, port)
 	choice := h.ChooseBalancing(balancing, service)
 	if choice.Cookie && main.matching != byPattern {
@@ -160,6 +167,7 @@ func (h *ingressBuild) buildCanary(c, main *candidate, r *model.Route) (canary.C
 	ref := upstream.Ref{Service: service.Key, Port: port, Variant: choice.Variant}
 	h.UsedUpstreams = append(h.UsedUpstreams, ref)
 	target := canary.Canary{CanaryRule: c.Version.Canary.CanaryRule, Upstream: ref.ID()}
+	// Record where the canary comes from: kind, namespace, name, Service and port.
 	target.From = [5]string{c.Version.Kind, c.Version.Meta.Namespace, c.Version.Meta.Name, service.Name, strconv.Itoa(int(port))}
 	if name := sessionName(balancing); name != "" && !c.Version.Canary.IgnoreSessions {
 		target.Session = name
@@ -187,6 +195,7 @@ func (h *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
 		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Port, problem.PortNotFound, why).Until(problem.CanaryUnused))
 		return nil, 0
 	}
+	// The Service may expect access control from another gateway product, which headgate does not enforce.
 	if h.CheckForeignProtection(&c.ClaimedPath, key) != "" {
 		return nil, 0
 	}

@@ -31,6 +31,7 @@ func (h *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		h.warnOfCatchAllSecrets()
 		return "", false // No certificate is valid for every hostname.
 	}
+	// The first Ingress with a matching section wins, because h.entries is sorted oldest first. h.tls collects all Ingresses with one.
 	var winner tlsClaim
 	for _, e := range h.entries {
 		c, ok := h.findTLSSection(e.Served)
@@ -48,7 +49,7 @@ func (h *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		}
 	}
 	if winner.version == nil {
-		return h.borrowCertificate()
+		return h.borrowCertificate() // Try the TLS settings of a matching wildcard host, as ingress-nginx does.
 	}
 	if oldest := h.entries[0]; winner.section.Secret != "" && h.reliesOnDefault(oldest, winner) {
 		h.Problems = append(h.Problems, winner.version.Warning(winner.version.Object.TLSFields(winner.section.Index).Whole,
@@ -65,12 +66,14 @@ func (h *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 // replace that certificate from another namespace.
 func (h *ingressBuild) reliesOnDefault(oldest *core.Entry, c tlsClaim) bool {
 	id := h.Options.Settings.DefaultCertificateOf(h.key.Class)
+	// There is nothing to protect if there is no default certificate, if c names that same Secret, or if both are in one namespace.
 	if id == "" || id == certs.ID(c.secret()) || oldest.Parsed.Meta.Namespace == c.version.Meta.Namespace {
 		return false
 	}
 	return h.stage.defaultCovers(h.key)
 }
 
+// defaultCovers reports whether the default certificate of the host's Ingress class is valid for the hostname.
 func (st *Stage) defaultCovers(key model.HostKey) bool {
 	certificate := st.defaultCertificates[key.Class]
 	return certificate != nil && certificate.Covers(key.Name)
@@ -155,7 +158,7 @@ func (h *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
 	key := c.secret()
 	cert, err := h.readCertificate(key)
 	switch {
-	case cert == nil && err == nil:
+	case cert == nil && err == nil: // The Secret does not exist.
 		h.Problems = append(h.Problems, c.version.Warning(field, problem.SecretNotFound, fmt.Sprintf(
 			"there is no Secret %s; host %q is served with the default certificate; create the Secret with type %s",
 			problem.SecretName(key), h.Name, core.TLSSecretType)).WaitsFor("Secret", key))

@@ -16,6 +16,7 @@ import (
 // certificates are those that headgate has obtained through ACME. A host that requests ACME prefers the stored certificates, and any
 // other host prefers the configured ones. certs.Stage.Choose makes the final choice.
 func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
+	// configuredCertificate appends to both lists. Their lengths from before show later which entries it has added.
 	problemsBefore := len(h.Problems)
 	secretsBefore := len(h.SeenSecrets)
 	configured, hasTLS := h.configuredCertificate()
@@ -25,6 +26,7 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	// The host has no certificate source if it references no Secret and the default certificate does not cover it.
 	unconfigured := len(h.SeenSecrets) == secretsBefore && !h.stage.defaultCovers(h.key)
 	acmeRequester := h.findACMERequester(unconfigured)
+	// Stored certificates are candidates unless the host's oldest Ingress has opted out of ACME.
 	var stored []snapshot.Key
 	if acmeRequester != nil || h.entries[0].Served.Listener.ACME != claim.ACMERefused {
 		stored = h.Options.ACME.StoredFor(h.Name)
@@ -35,7 +37,7 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	if acmeRequester != nil {
 		h.orderCertificate(acmeRequester)
 		choice = h.choose(stored, configuredKeys)
-		if choice.AnyStored {
+		if choice.AnyStored { // An issued certificate turns on TLS, as an entry in spec.tls would.
 			h.tls.add(acmeRequester)
 			hasTLS = true
 		}
@@ -43,22 +45,27 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 		choice = h.choose(configuredKeys, nil) // A host that has not requested ACME gets a stored certificate only if clients accept it.
 	}
 
-	// Remove the warnings about a missing or unusable Secret if ACME provides the certificate instead.
+	// Remove the warnings that ACME makes obsolete. A missing Secret is fine once a certificate is ordered or a stored one is chosen. An
+	// unusable Secret is fine only in the second case.
 	superseded := func(p problem.Problem) bool {
 		return p.Reason == problem.SecretNotFound && (h.order != nil || choice.Stored()) ||
 			(p.Reason == problem.CertificateMismatch || p.Reason == problem.InvalidCertificate) && choice.Stored()
 	}
 	problemsBeforeChoice := len(h.Problems)
 	h.Problems = h.Problems[:problemsBefore+len(slices.DeleteFunc(h.Problems[problemsBefore:], superseded))]
+	// The host references a Secret if it has a configured certificate, or if a warning about its Secret was just removed.
 	secretFailed := len(h.Problems) < problemsBeforeChoice || configured != ""
 
+	// The configured result stands if no candidate fits, or if the choice is the default certificate that the host would get anyway.
 	if choice.Rank == certs.Absent || configured == "" && !choice.Stored() {
 		return configured, hasTLS
 	}
+	// If another certificate has beaten the host's own Secret, tell the user why, for example because it has expired.
 	if acmeRequester == nil && configured != "" && certs.ID(choice.Key) != configured {
 		h.Problems = append(h.Problems, h.stage.certs.ReplacementWarnings(certs.KeyOf(configured))...)
 	}
-	// A wildcard in the ACME configuration is meant for all hosts that it covers, so a host without a Secret may use it without a warning.
+	// A stored certificate is not renewed for a host that has not requested ACME, so warn about it. The exception is a host without a
+	// Secret that uses a wildcard from the ACME configuration, which is meant for all hosts that it covers.
 	listedWildcard := h.Options.ACME.On && slices.Contains(h.Options.ACME.Wildcards, choice.Key.Name)
 	if acmeRequester == nil && choice.Stored() && (secretFailed || !listedWildcard) {
 		h.warnNotRenewed(choice)
@@ -91,6 +98,7 @@ func (h *ingressBuild) configuredCandidates(configured model.CertificateID) []sn
 	return keys
 }
 
+// choose picks the best certificate, and records that the host depends on the Secrets that were read. preferred wins a tie.
 func (h *ingressBuild) choose(preferred, others []snapshot.Key) certs.Choice {
 	choice := h.stage.certs.Choose(h.Name, slices.Concat(preferred, others))
 	h.SeenSecrets = append(h.SeenSecrets, choice.Seen...)

@@ -26,6 +26,7 @@ func (h *ingressBuild) readClientCA(v *versions.Version) *certs.Authority {
 			fmt.Sprintf("Secret %s is in another namespace; copy it into namespace %s and write its name here", key, v.Meta.Namespace))
 		return nil
 	}
+	// Rebuild the host when the Secret changes, and have the daemon fetch the Secret by name.
 	h.SeenSecrets = append(h.SeenSecrets, key)
 	h.PeerSecretKeys = append(h.PeerSecretKeys, key)
 	src := h.Inputs.Secrets[key]
@@ -64,9 +65,11 @@ func (h *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
 		return ""
 	}
 	own := c.Version.Listener.ClientCertificates
+	// A host has only one CA in its TLS handshake. verified holds the Ingresses whose CA is that one.
 	if own != nil && !h.handshake.verified[c.Entry] {
 		return "its authorities for client certificates cannot be used"
 	}
+	// Start with the weakest verification. Tighten merges in the settings of an Ingress, and the stricter ones win.
 	check := clientcertificate.Filter{Authority: h.handshake.authority, Verify: model.VerifyAnyCA, Cleartext: h.servedInCleartext(c, r)}
 	requested := own != nil
 	if requested {
@@ -75,6 +78,7 @@ func (h *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
 	if first := h.hostWideRequester(c.Entry); first != nil && first != c.Entry {
 		requested = true
 		check.Tighten(first.Served.Listener.ClientCertificates)
+		// If that Ingress's CA is unusable, fail closed. A path that is also served over plain HTTP fails only its HTTPS requests.
 		if !h.handshake.verified[first] {
 			if why := h.reportUnusableHostCA(c, first.Served); !check.Cleartext {
 				return why

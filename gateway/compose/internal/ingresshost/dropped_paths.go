@@ -18,6 +18,7 @@ import (
 // served path above it. For example, if /api is served and prefixLength is 3, the cover /api/ord blocks both /api/orders and
 // /api/ordinals. Paths that other namespaces have below a cover are still served.
 type droppedPaths struct {
+	// hostQuota provides the host's routes in matching order. Its lists candidates (the Ingress paths) and sizes have the same indexes.
 	*hostQuota
 	dropped        []bool // by route index
 	prefixLength   int
@@ -30,8 +31,8 @@ type droppedPaths struct {
 
 // coverSet holds the literal prefixes that block the dropped regexes of one namespace.
 type coverSet struct {
-	whole map[string]struct{} // the covers
-	parts map[string]int      // each proper prefix of a cover, with the length of the shortest cover that starts with it
+	whole map[string]struct{}
+	parts map[string]int // each proper prefix of a cover, with the length of the shortest cover that starts with it
 }
 
 // maxLiteralPrefix limits how many bytes of a regex's literal prefix are used.
@@ -42,6 +43,7 @@ func newDroppedPaths(s *hostQuota, dropped []bool, prefixLength int) *droppedPat
 		hostQuota: s, dropped: dropped, prefixLength: prefixLength, servedPrefixes: map[string]struct{}{},
 		blockedInFull: map[int]struct{}{}, covers: map[model.PathMatch]int{}, regexCovers: map[string]*coverSet{},
 	}
+	// Index the Prefix routes that are still served, except "/".
 	for i, r := range s.routes {
 		if text := model.Lower(urlmatch.WithoutSlash(r.Match.Path.Value)); !dropped[i] && r.Match.Path.Type == model.PathPrefix && text != "/" {
 			c.servedPrefixes[text] = struct{}{}
@@ -64,7 +66,7 @@ func newDroppedPaths(s *hostQuota, dropped []bool, prefixLength int) *droppedPat
 // coverLength returns the length of the cover for a path, and the length of the longest served prefix above the path.
 func (c *droppedPaths) coverLength(text string) (end, above int) {
 	for _, n := range c.lengths {
-		if n > len(text) || n < len(text) && text[n] != '/' {
+		if n > len(text) || n < len(text) && text[n] != '/' { // A prefix must end at a segment boundary.
 			continue
 		}
 		if _, served := c.servedPrefixes[text[:n]]; served {
@@ -72,13 +74,13 @@ func (c *droppedPaths) coverLength(text string) (end, above int) {
 			break
 		}
 	}
-	return min(len(text), above+1+c.prefixLength), above
+	return min(len(text), above+1+c.prefixLength), above // The 1 is for the slash after the served prefix.
 }
 
 // blockPlainPath blocks the dropped Exact or Prefix route with index i.
 func (c *droppedPaths) blockPlainPath(i int, path string) {
 	end, above := c.coverLength(model.Lower(path))
-	if end == len(path) {
+	if end == len(path) { // The cover would be as long as the path itself.
 		c.blockedInFull[i] = struct{}{}
 		return
 	}
@@ -98,10 +100,12 @@ func (c *droppedPaths) blockRegex(i int, p model.PathMatch) {
 	}
 	text = text[:min(len(text), maxLiteralPrefix)]
 	b := c.regexCovers[c.namespaceOf(i)]
+	// Regexes are tried in the order of the length of their sortKey, longest first.
 	if !c.dropped[i] && !b.mayShadow(text, len(c.candidates[i].sortKey)) {
 		return
 	}
 	c.dropped[i] = true
+	// A short regex can block its own requests, unless it was dropped because the host has too many slow regexes.
 	if _, slow := c.slow[i]; !slow && len(p.Value) <= c.prefixLength {
 		c.blockedInFull[i] = struct{}{}
 		return
@@ -117,9 +121,11 @@ func (c *droppedPaths) blockRegex(i int, p model.PathMatch) {
 
 // addTextCover blocks all paths that start with the text, which must be in lower case.
 func (c *droppedPaths) addTextCover(i int, text string) {
+	// Under is the literal prefix of the regex. It makes the cover outrank shorter Prefix routes.
 	c.addCover(i, model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(text), Under: text})
 }
 
+// addCover records a cover for route i. If several routes share the cover, the oldest one is kept as its source.
 func (c *droppedPaths) addCover(i int, p model.PathMatch) {
 	if oldest, known := c.covers[p]; !known || compareCandidates(&c.candidates[i], &c.candidates[oldest]) < 0 {
 		c.covers[p] = i
@@ -177,7 +183,7 @@ func (c *droppedPaths) buildRoutes() []*model.Route {
 		covers = append(covers, p)
 	}
 	slices.SortFunc(covers, func(a, b model.PathMatch) int {
-		return cmp.Or(cmp.Compare(len(b.Under), len(a.Under)), cmp.Compare(a.Value, b.Value))
+		return cmp.Or(cmp.Compare(len(b.Under), len(a.Under)), cmp.Compare(a.Value, b.Value)) // longest first
 	})
 	list := make([]*model.Route, 0, len(c.routes))
 	for i, r := range c.routes {

@@ -40,16 +40,19 @@ func (h *ingressBuild) chooseHandshake() {
 	if why, rejected := h.Rejected[server.ID]; rejected && cipherIngress != nil {
 		h.ignoreCiphers(cipherIngress, problem.ConfigRejected,
 			"nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
-		if cipherIngress = nil; caIngress == nil {
+		cipherIngress = nil
+		if caIngress == nil {
 			return
 		}
 		server = h.newServer(clientCA, caIngress, model.Ciphers{})
 	}
+	// If they are rejected even without ciphers, the CA is at fault.
 	if why, rejected := h.Rejected[server.ID]; rejected {
 		h.rejectClientCA(problem.ConfigRejected, "nginx does not accept the Secret: "+why+"; check ca.crt and ca.crl")
 		return
 	}
 	h.handshake.request = &serverRequest{server, h.handshake.authority, cmp.Or(caIngress, cipherIngress)}
+	// The quota on server blocks is applied after all hosts are built. A host that it denies is built again, and gets here.
 	if h.stage.servers.denied[h.ServedName().In(h.key.Class)] {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+
 			"%d hosts, and %d for "+
@@ -112,9 +115,10 @@ func (h *ingressBuild) chooseAuthority() (clientCA *certs.Authority, caIngress *
 			h.handshake.verified = map[*core.Entry]bool{}
 		}
 	}
+	// Compare the CA of each requester with the chosen one.
 	for i, e := range h.handshake.requesters {
 		switch {
-		case requestedCAs[i] == nil:
+		case requestedCAs[i] == nil: // readClientCA has reported the problem.
 		case clientCA == nil:
 			h.reportClientCAProblem(e.Served, problem.HostConflict, h.whyCannotChangeTLS(e.Served))
 		case requestedCAs[i].Hash != clientCA.Hash:
@@ -158,6 +162,7 @@ func (h *ingressBuild) chooseCiphers() (ciphers model.Ciphers, cipherIngress *ve
 	return ciphers, cipherIngress
 }
 
+// ignoreCiphers warns an Ingress that its cipher annotations are not applied.
 func (h *ingressBuild) ignoreCiphers(v *versions.Version, reason problem.Reason, message string) {
 	setting := "ssl-ciphers"
 	if v.Listener.Ciphers.List == "" {

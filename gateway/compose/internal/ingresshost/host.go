@@ -43,7 +43,7 @@ func (st *Stage) newIngressBuild(key model.HostKey, backends routing.BackendCach
 
 // Build rebuilds the hosts that are marked as dirty, and their aliases.
 func (st *Stage) Build(backends routing.BackendCache) {
-	st.markBorrowers()
+	st.markBorrowers() // Also rebuild the hosts that use the certificate of a changed wildcard host.
 	st.Inputs.MarkAliases()
 	copies := aliasRoutes{}
 	// Each Service and Secret has a sorted list of the hosts that use it. Building in sorted order appends to those lists, whereas
@@ -58,7 +58,7 @@ func (st *Stage) Build(backends routing.BackendCache) {
 			h.Problems = append(original.Problems, h.Problems...)
 		case len(h.entries) > 0:
 			st.replaceHost(key, new(h.build()))
-		default:
+		default: // No Ingress has this hostname any more, except perhaps canaries.
 			h.matchCanaries(nil)
 			st.replaceHost(key, nil)
 		}
@@ -77,11 +77,14 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 		order = next.order
 		used = &next.Output
 	}
+	// Update the indexes of TLS server blocks, ACME orders, TLS passthrough and ACME challenge paths.
 	st.servers.recordRequest(key, next)
 	st.Orders.Set(key, order)
 	st.recordPassthrough(key, next)
 	st.recordSolvers(key)
-	// Flag the host if one of its routes might get requests that another route should protect. A later stage checks that.
+	// Flag the host if one of its routes might get requests that another route should protect. A later stage checks that. It can happen
+	// if a protected path is not served (Lost), if a route exists only in a last good version (Withdrawn), or if the previous gateway
+	// matched a protected prefix more widely.
 	suspect := func(r *model.Route) bool { return r.Withdrawn || st.GuardsStringPrefix(r) }
 	collection.Mark(st.Gaps.Suspects, key, next != nil && (next.Lost != nil || slices.ContainsFunc(next.Host.Routes, suspect)))
 	last := st.Hosts[key]
@@ -97,6 +100,7 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	} else {
 		delete(st.Hosts, key)
 	}
+	// Release the old dependencies, such as Services and Secrets, only after the new ones are registered.
 	if last != nil {
 		st.routing.Release(core.HostUnit(key), &last.Output, used)
 	}
@@ -114,9 +118,11 @@ func (h *ingressBuild) build() Built {
 	invalidRegexes := h.invalidRegexes(candidates)
 	candidates = h.withAppRoot(h.orderPaths(candidates))
 	host := &model.Host{Name: h.Name, Regex: h.regex}
+	// Remember which problems concern the certificate, because TLS passthrough removes them below.
 	beforeCertificate := len(h.Problems)
 	host.Certificate, host.TLS = h.chooseCertificate()
 	afterCertificate := len(h.Problems)
+	// HSTS affects the whole host, so send it only if TLS applies to the Ingresses of all paths.
 	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, func(c candidate) bool { return !h.tls.appliesTo(c.Entry) })
 	h.chooseHandshake()
 	h.matchCanaries(candidates)
@@ -140,6 +146,7 @@ func (h *ingressBuild) build() Built {
 	out.order = h.order
 	out.server = h.handshake.request
 	out.passthrough = passthrough
+	// Pass on the protected paths that are not served, so that a later stage can keep their requests from unprotected routes.
 	if lost := slices.Concat(h.lostPaths(candidates), invalidRegexes); len(lost) > 0 {
 		out.Lost = &model.Host{Routes: lost}
 	}
@@ -147,6 +154,7 @@ func (h *ingressBuild) build() Built {
 	return out
 }
 
+// ServedName returns the hostname that clients use, which is the alias while one is being built.
 func (h *ingressBuild) ServedName() model.HostName { return cmp.Or(h.alias, h.Name) }
 
 // commonChecks returns the value of model.Route.Checks for a route that has only the configuration's global access control.
@@ -165,6 +173,8 @@ func (h *ingressBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	return ""
 }
 
+// warnOfHostWideSnippet warns if a server-snippet restricts access on a host that has several Ingresses. ingress-nginx applied such a
+// restriction to the whole host. f.HostWide is the field path of that snippet, or "".
 func (h *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
 	f, _ := model.FilterOf[snippet.Filter](r.Filters)
 	if f.HostWide != "" && len(h.entries) > 1 {
@@ -183,6 +193,7 @@ func (h *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 	var filters []model.Inline
 	settings := c.Path.Filters
 	target := &settings.Rewrite
+	// A rewrite target applies only to a path that is matched as a regex, and not while the Ingress returns 503.
 	rewrites := c.matching == byPattern && c.Entry.Closed == "" && target.Text != ""
 	if rewrites && target.Origin != "" {
 		// As in ingress-nginx, a full URL redirects at once, without an HTTPS redirect first.
