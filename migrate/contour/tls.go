@@ -53,7 +53,7 @@ func (h *host) secureListener() *framework.Listener {
 	if tls.Peek() == nil {
 		return nil
 	}
-	l := framework.HTTPS("", "")
+	l := framework.HTTPS("", "") // port 443, without a certificate so far
 	l.Passthrough = tls.Get("passthrough").Bool()
 	switch isTCP := h.root.Get("spec.tcpproxy").Exists(); {
 	case isTCP:
@@ -69,10 +69,11 @@ func (h *host) secureListener() *framework.Listener {
 	if fallback := tls.Get("enableFallbackCertificate"); fallback.Bool() {
 		fallback.Differs("a client that sends no server name does not reach a listener with a host name")
 	}
+	// With a tcpproxy, clientValidation stays unread, so the host fails closed.
 	if validation := tls.Get("clientValidation"); validation.Exists() && l.Protocol == gatewayv1.HTTPSProtocolType {
 		h.verifyClients(validation)
 	}
-	l.Gateway = h.gateway
+	l.Gateway = h.gateway // set last, because verifyClients may have chosen another Gateway
 	return &l
 }
 
@@ -89,7 +90,7 @@ func warnAboutTLSVersions(lowest, highest framework.Field) {
 // verifyClients moves the host to a Gateway that requests client certificates. crlSecret is not supported and stays unread, so a host
 // that has it fails closed.
 func (h *host) verifyClients(field framework.Field) {
-	field.Get("crlOnlyVerifyLeafCert").AcceptBool()
+	field.Get("crlOnlyVerifyLeafCert").AcceptBool() // marks it as converted; it has no effect without crlSecret
 	if field.Get("skipClientCertValidation").Bool() || field.Get("caSecret").Text() == "" {
 		field.Close(
 			"headgate verifies client certificates itself, and passes none on; name their authority in caSecret, without skipClientCertValidation")
@@ -113,6 +114,7 @@ func (h *host) convertTCP(secure *framework.Listener) {
 		h.root.Get("spec.tcpproxy").Close("a tcpproxy needs tls.secretName or tls.passthrough, so Contour does not serve it")
 		return
 	}
+	// On lists the listeners of the route, and From lists the input fields whose findings affect it.
 	out := &framework.Route{
 		Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []framework.Listener{*secure}, From: []framework.Field{h.spec},
 	}
@@ -124,15 +126,17 @@ func (h *host) convertTCP(secure *framework.Listener) {
 		out.From = append(out.From, field)
 		include := field.Get("include")
 		if !include.Exists() {
-			include = field.Get("includes")
+			include = field.Get("includes") // Contour's deprecated spelling
 		}
 		child := h.Find(kindProxy, cmp.Or(include.Get("namespace").Text(), out.Source.Namespace), include.Get("name").Text())
 		if child == nil || slices.Contains(visited, child) || child.Get("spec.virtualhost").Exists() {
 			field.Close("it has no services, and its include is missing from the input, a root, or part of a cycle")
 			break
 		}
-		classOf(child) // only marks the class as read
-		h.included[child], out.Source, field = true, child, child.Get("spec.tcpproxy")
+		classOf(child)           // only marks the class as read
+		h.included[child] = true // so that it is not reported as an orphan
+		// The route moves to the child, whose namespace has the Services.
+		out.Source, field = child, child.Get("spec.tcpproxy")
 	}
 	services := field.Get("services").Items()
 	for _, service := range services {

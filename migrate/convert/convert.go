@@ -33,8 +33,11 @@ type Options struct {
 	Gateway      snapshot.Key
 	GatewayClass string
 	// Set holds key=value pairs for headgate.yaml. They override the derived settings.
-	Set                   []string
-	TakeOver, WithSecrets bool
+	Set []string
+	// TakeOver gives the converted objects the addresses of the originals, and lets external-dns publish them.
+	TakeOver bool
+	// WithSecrets allows the values of Secrets in the output.
+	WithSecrets bool
 	// Accepted lists the findings that the user has reviewed and accepted with --accept.
 	Accepted report.Accepted
 	// InPlace, if not nil, serves the existing objects without copying them, wherever that preserves their behaviour.
@@ -53,9 +56,9 @@ type Report struct {
 	ServedWhole int              `json:"servedWhole"`
 	Findings    []report.Finding `json:"findings"`
 	Routes      []report.Route   `json:"routes"`
-	Settings    []report.Setting `json:"settings"`
+	Settings    []report.Setting `json:"settings"` // the keys of headgate.yaml, with their origins
 	Plan        []report.Step    `json:"plan"`
-	WayBack     []report.Step    `json:"wayBack"`
+	WayBack     []report.Step    `json:"wayBack"` // the steps to roll back
 
 	// These are the contents of objects.yaml, secrets.yaml, headgate.yaml and rbac.yaml. Secrets is empty without Options.WithSecrets.
 	Objects, Secrets, Config, Roles []byte `json:"-"`
@@ -89,11 +92,11 @@ func (r *Report) Page() *report.Page {
 // migration holds the state of one call of Run.
 type migration struct {
 	Options
-	*framework.Result
-	in              *framework.Input
-	configFile      settings.File
-	patchedServices []framework.Map // the input's Services with the planned changes applied
-	report          Report
+	*framework.Result // the converted objects, and the verdict for each route
+	in                *framework.Input
+	configFile        settings.File
+	patchedServices   []framework.Map // the input's Services with the planned changes applied
+	report            Report
 }
 
 // Run performs a migration. It fails if the input contains none of the products, or if the options are invalid.
@@ -101,6 +104,7 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	o.GatewayClass = cmp.Or(o.GatewayClass, "headgate")
 	o.Gateway.Namespace = cmp.Or(o.Gateway.Namespace, "headgate-system")
 	m := &migration{Options: o, in: in, configFile: settings.New()}
+	// Begin headgate.yaml. The arguments of Derive are a key, the reason for setting it, and the value.
 	m.configFile.Derive("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
 	whyStatus := "only the new objects have the class of headgate, so no status of the old gateway is overwritten"
 	if o.InPlace != nil {
@@ -110,6 +114,7 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	if err := m.configFile.Override(o.Set); err != nil {
 		return nil, err
 	}
+	// Run the converters. They need to know the ports that the edge hosts already use.
 	edge := assemble.BuildOptions(m.configFile.Config)
 	m.Result = framework.Convert(in, o.Products, framework.Options{
 		Gateway: o.Gateway, OwnNamespace: m.configFile.Status.LeaseNamespace, GatewayClass: o.GatewayClass,
@@ -117,6 +122,7 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 		TakeOver:   o.TakeOver, WithSecrets: o.WithSecrets, Listeners: edge.Listeners, HostPorts: edge.HostPorts,
 		Members: m.configFile.Gossip.Peers, Accepted: o.Accepted, IngressClass: m.configFile.IngressClass,
 		InPlace: o.InPlace,
+		// A converter may set a key of headgate.yaml, unless the user has set that key with --set.
 		Set: func(key, origin string, values ...string) bool {
 			return slices.ContainsFunc(o.Set, func(pair string) bool { return strings.HasPrefix(pair, key+"=") }) ||
 				m.configFile.Derive(key, origin, values...)
@@ -126,6 +132,7 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	if len(m.Result.Products) == 0 {
 		return nil, m.noProductError()
 	}
+	// With --in-place, add the objects that are served unchanged to headgate.yaml. Then complete the report.
 	if err := m.writeAdoption(); err != nil {
 		return nil, err
 	}
@@ -147,6 +154,7 @@ func (m *migration) addGeneralFinding(level report.Level, subject, format string
 
 // reviewInput reports the routes that this migration does not convert: Ingresses of ingress-nginx, and routes that Helm charts generate.
 func (m *migration) reviewInput() {
+	// m.Others holds the Ingresses and routes that none of the converted products serves.
 	if slices.ContainsFunc(m.Others, func(o *framework.Object) bool {
 		return o.Kind == "Ingress" && (framework.ClassOf(o) == "nginx" || len(o.Annotations("nginx.ingress.kubernetes.io/")) > 0)
 	}) {
@@ -154,6 +162,7 @@ func (m *migration) reviewInput() {
 			"ingress-nginx", "headgate serves its Ingresses as they are; run 'headgate migrate ingress-nginx' for them")
 	}
 	m.findSharedHosts()
+	// Count the Helm releases in files (o.Origin is the file) whose values configure routes. Only a live cluster has those routes.
 	charts := 0
 	for _, o := range m.in.Objects("HelmRelease") {
 		if o.Origin != "" && slices.ContainsFunc(o.Get("spec.values").Keys(), func(key string) bool {
@@ -174,7 +183,8 @@ func (m *migration) findSharedHosts() {
 	converted := map[string]bool{}
 	for _, v := range m.Verdicts {
 		for _, host := range v.Hosts {
-			converted[host] = m.WhyPool == "" // With an address pool, each Gateway has its own address, so there is no conflict.
+			// WhyPool is set if the Gateways need an address pool. Each then has its own address, so there is no conflict.
+			converted[host] = m.WhyPool == ""
 		}
 	}
 	for _, o := range m.Others {
@@ -194,6 +204,7 @@ func (m *migration) noProductError() error {
 		names = append(names, p.Name)
 	}
 	text := "the input has nothing of " + strings.Join(names, ", ")
+	// Show the first five findings, which may explain why nothing was recognized.
 	all := slices.Concat(m.in.Findings, m.Findings)
 	for _, f := range all[:min(len(all), 5)] {
 		text += "\n" + report.Printable(f.Subject+": "+f.Message)
@@ -201,6 +212,7 @@ func (m *migration) noProductError() error {
 	return errors.New(text)
 }
 
+// summarize fills in the report's routes, findings and totals.
 func (m *migration) summarize() {
 	r := &m.report
 	for _, p := range m.Result.Products {
@@ -215,14 +227,16 @@ func (m *migration) summarize() {
 			r.Routes = append(r.Routes, *v)
 			continue
 		}
+		// The object does not count as a route, such as a Deployment that configures a redirect. Its findings become general findings.
 		for _, f := range v.Findings {
 			m.addGeneralFinding(f.Level, strings.TrimSuffix(source.String()+", "+f.Subject, ", "), "%s", f.Message)
 		}
 	}
+	// Apply --accept before counting. At the end, add a note for each accepted ID that matches no finding.
 	m.Accepted.ApplyToRoutes(r.Routes)
 	r.Summary = report.Summarize(r.Routes)
 	r.Summary.Others, r.ServedWhole = len(m.Others), 100*r.Summary.Alike/max(1, r.Summary.Total())
-	r.Findings = append(append([]report.Finding{}, m.in.Findings...), m.Findings...)
+	r.Findings = append(append([]report.Finding{}, m.in.Findings...), m.Findings...) // never nil, so that the JSON has a list
 	m.Accepted.Apply(r.Findings)
 	r.Findings = report.Sorted(append(r.Findings, m.Accepted.Unmatched()...))
 }
@@ -247,14 +261,14 @@ func (m *migration) renderOutput() (*Report, error) {
 		return nil, err
 	}
 	out.Config, out.Roles = []byte(sanitize(string(config))), m.rbacManifest()
-	if m.WhyPool != "" {
+	if m.WhyPool != "" { // the Gateways need an address pool, which only the user can fill in
 		out.Config = append(out.Config, "\n# Each Gateway needs an address of its own, and is not served without one:\n"+
 			"# loadBalancer: {pools: [{name: "+framework.Pool+", addresses: [192.0.2.20-192.0.2.29]}]}\n"...)
 	}
 	if out.Objects, err = encodeManifests(m.Manifests, sanitize); err != nil || !m.WithSecrets {
 		return out, err
 	}
-	out.Secrets, err = encodeManifests(m.secretManifests(), restore)
+	out.Secrets, err = encodeManifests(m.secretManifests(), restore) // secrets.yaml must not be redacted
 	return out, err
 }
 
@@ -268,6 +282,7 @@ func (m *migration) secretManifests() (all []*framework.Manifest) {
 	return all
 }
 
+// rbacManifest returns rbac.yaml: the roles that headgate needs for the converted objects, and the command that regenerates them.
 func (m *migration) rbacManifest() []byte {
 	options := rbac.From(m.configFile.Config)
 	if !m.usesGatewayAPI() {

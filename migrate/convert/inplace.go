@@ -29,6 +29,7 @@ func (m *migration) writeAdoption() error {
 		return nil
 	}
 	m.reportUnusedAddresses()
+	// Derive and WriteList set a key of headgate.yaml. Their second argument tells the user the reason.
 	m.configFile.Derive("followOldGateway",
 		"fail closed after later edits of access rules; remove this before you uninstall the old gateway", "true")
 	m.sharePublishedAddresses()
@@ -54,6 +55,7 @@ func (m *migration) sharePublishedAddresses() {
 	for i, g := range m.Adoption.Gateways {
 		if slices.ContainsFunc(g.Addresses, m.configFile.Publishes) {
 			m.Adoption.Gateways[i].Exclusive = false
+			// The level Alike makes the finding a mere note.
 			m.addGeneralFinding(report.Alike, "Gateway "+g.Name,
 				"its address is in publish.addresses, so it also serves Ingresses and other Gateways")
 		}
@@ -64,6 +66,7 @@ func (m *migration) reportUnusedAddresses() {
 	for _, name := range slices.Sorted(maps.Keys(m.InPlace.ClassAddresses)) {
 		hasName := func(c config.IngressClass) bool { return c.Name == name || slices.Contains(c.Aliases, name) }
 		if !slices.ContainsFunc(m.Adoption.Classes, hasName) {
+			// The level Different makes the finding one that the user must review.
 			m.addGeneralFinding(report.Different, "--class-address "+name, "no class of this name is served in place, so the address is not used")
 		}
 	}
@@ -81,6 +84,7 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 	if !m.hasAdoption() {
 		return
 	}
+	// Put each unchanged object and each new EdgePolicy into a file of its own, so that a finding's file name identifies its object.
 	files := slices.Clone(dependencies)
 	byFile := map[string]*framework.Object{}
 	add := func(manifest framework.Map) string {
@@ -122,12 +126,14 @@ func (m *migration) addAdoptedFinding(o *framework.Object, f lint.Finding) {
 	verdict := m.Verdicts[o]
 	switch reason := problem.Reason(f.Reason); {
 	case f.Missing.Key.Name == framework.ClosedPolicy, verdict != nil && verdict.Verdict == report.Closed:
-		return // reported already
+		return // the converter has made it fail closed, and has already reported why
+	// access control that headgate cannot enforce
 	case reason == problem.ForeignAccessControl, reason == problem.MappingNotConfirmed:
 		finding.Level = report.Closed
 	case f.Severity != lint.Error && reason != problem.PolicyNotShared:
 		return // Skip warnings: the converter has already reported any difference in behaviour.
 	}
+	// Only routes have a verdict. A finding about another object, such as a Gateway, goes into the general list.
 	if verdict != nil {
 		verdict.AddFindings(finding)
 	} else {
@@ -140,7 +146,7 @@ func (m *migration) planInPlace(apply string) {
 	if len(m.Manifests) > 0 {
 		m.addStep("Apply the new objects. None of your own objects changes, and no client is affected.", apply)
 	}
-	if m.TakeOver {
+	if m.TakeOver { // --take-over: this run moves the clients to headgate
 		m.addStep("Stop the old controller from writing statuses, or the two will overwrite each other's addresses. Keep it serving. " +
 			"For Traefik, turn off providers.kubernetesIngress.publishedService in its chart.")
 		m.addStep("Move the clients: install the new headgate.yaml on each edge host, and restart headgate. It now writes its address into "+
@@ -163,6 +169,7 @@ func (m *migration) planInPlace(apply string) {
 	m.planDetaching()
 	m.addStep("When the old gateway gets no more requests, uninstall it. Keep your Ingresses, routes and Gateways, the Secrets that they " +
 		"name, and the CRDs of the old gateway as long as a chart creates such objects.")
+	// The steps to roll back.
 	m.report.WayBack = []report.Step{
 		{Text: "Set shadow: true for each class and Gateway in headgate.yaml, and restart headgate. It keeps serving, but writes no status."},
 		{Text: "Let the old controller write statuses again, or give it its DNS records back. Your objects were never changed."},
@@ -177,6 +184,7 @@ func (m *migration) planDetaching() {
 	}
 }
 
+// copiesRoutes reports whether some routes are converted rather than served in place. The output then has a Gateway for them.
 func (m *migration) copiesRoutes() bool {
 	return slices.ContainsFunc(m.Manifests, func(o *framework.Manifest) bool { return o.Kind == "Gateway" })
 }

@@ -19,6 +19,7 @@ func (m *migration) addStep(text string, commands ...string) {
 
 // writePlan adds the instructions to the report: the steps that the user follows to move traffic to headgate, and the steps to roll back.
 func (m *migration) writePlan() {
+	// WhyPool is the reason why the Gateways need an address pool, or "". The level Alike makes the finding a mere note.
 	if m.WhyPool != "" {
 		m.addGeneralFinding(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", framework.Pool, m.WhyPool)
 	}
@@ -26,7 +27,8 @@ func (m *migration) writePlan() {
 	if fields := m.experimentalFields(); fields != nil {
 		crds = "Install the experimental CRDs of Gateway API, for the standard ones lack " + strings.Join(fields, " and ")
 	}
-	if crds += " (docs/start/first-gateway.md). "; !m.usesGatewayAPI() {
+	crds += " (docs/start/first-gateway.md). "
+	if !m.usesGatewayAPI() {
 		crds = ""
 	}
 	m.addStep(crds+"Add the kind EdgePolicy and the roles, and make a kubeconfig with the token (docs/start/first-cluster.md).",
@@ -35,15 +37,16 @@ func (m *migration) writePlan() {
 	m.addStep("On each edge host, add your addresses to headgate.yaml, install it with the kubeconfig, and start headgate.",
 		"install -m 640 -g headgate KUBECONFIG /etc/headgate/kubeconfig", "install -m 644 headgate.yaml /etc/headgate/headgate.yaml",
 		"headgate doctor", "systemctl enable --now headgate && systemctl restart headgate-vip")
-	m.report.Plan = append(m.report.Plan, m.Steps...)
+	m.report.Plan = append(m.report.Plan, m.Steps...) // the steps that the converters have asked for
 	m.planSecrets()
 	m.planServices()
 	// Do a dry run first. kubectl continues after a rejected object, and if that is a protected route, a public route would get its requests.
 	apply := report.Kubectl("", "apply", "--dry-run=server", "-f", "objects.yaml") + " && " + report.Kubectl("", "apply", "-f", "objects.yaml")
-	if m.hasAdoption() {
+	if m.hasAdoption() { // --in-place: the existing objects are served unchanged
 		m.planInPlace(apply)
 		return
 	}
+	// The user runs the command twice: first to try headgate beside the old gateway, and then with --take-over to move the clients.
 	if m.TakeOver {
 		text := "Move the clients. external-dns now reads the new routes, if its sources include their kinds, such as gateway-httproute. " +
 			"Delete the old routes so that their records move, or change the records yourself."
@@ -82,11 +85,13 @@ func (m *migration) experimentalFields() (used []string) {
 	return used
 }
 
+// planSecrets adds the step that creates the new Secrets.
 func (m *migration) planSecrets() {
 	var lines []string
 	for _, s := range m.Secrets {
 		switch line := copyCommand(s); {
 		case m.WithSecrets && s.Manifest(m.in) != nil:
+			// secrets.yaml contains this Secret. The command goes first, where slices.Compact merges its repetitions.
 			lines = append([]string{report.Kubectl("", "apply", "-f", "secrets.yaml")}, lines...)
 		case line == "":
 			m.addGeneralFinding(report.Different, "Secret "+s.String(),
@@ -107,6 +112,7 @@ func copyCommand(s framework.Secret) string {
 	command := report.Kubectl(s.Namespace, "create", "secret", "generic", s.Name)
 	for _, key := range slices.Sorted(maps.Keys(s.Keys)) {
 		var parts []string
+		// Each value is one line of the entry: a confidential text (Hidden), a reference to an existing Secret, or a public text.
 		for _, v := range s.Keys[key] {
 			switch {
 			case v.Hidden != "":

@@ -29,6 +29,8 @@ func (m *migration) validateOutput(ctx context.Context) {
 		byFile := map[string]*framework.Manifest{}
 		for i, o := range m.Manifests {
 			isRoute := slices.Contains(framework.RouteKinds(), o.Kind)
+			// Leave out the other Gateways and their routes. o.From is the input object that o was made from, and gateway.Routes lists the
+			// input routes that this Gateway serves.
 			if o.Kind == "Gateway" && o != gateway || isRoute && !slices.Contains(gateway.Routes, o.From) {
 				continue
 			}
@@ -38,7 +40,7 @@ func (m *migration) validateOutput(ctx context.Context) {
 		lintConfig := m.configFile.Config
 		lintConfig.Gateways = nil           // Gateways that are served in place are not among these files.
 		lintConfig.FollowOldGateway = false // Neither are the old gateway's objects.
-		if gateway.OwnAddress != "" {
+		if gateway.OwnAddress != "" {       // the Gateway needs an address from a pool
 			// Use a large dummy pool, because lint also assigns addresses to the Gateways that it assumes to exist.
 			lintConfig.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}}
 		}
@@ -82,7 +84,7 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 	words := map[string]bool{}
 	secrets := map[snapshot.Key]bool{}
 	for _, o := range m.servedObjects() {
-		mapStrings(o.Copy(), func(text string) string {
+		mapStrings(o.Copy(), func(text string) string { // only visits the strings, and changes nothing
 			for _, word := range strings.FieldsFunc(text, func(r rune) bool { return strings.ContainsRune("/,: ", r) }) {
 				first, _, _ := strings.Cut(word, ".") // "web" in a hostname such as web.shop.svc
 				words[word], words[first] = true, true
@@ -109,6 +111,8 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 				"headgate reads only the types Opaque and kubernetes.io/tls, so its routes are closed; create it again with one of these")
 		}
 	}
+	// Policies of other products, ReferenceGrants and BackendTLSPolicies apply without being referenced, so they are always included. So
+	// are the filters of other products if objects are served in place. Other objects are only included if the output names them.
 	for _, k := range framework.Kinds(m.Options.Products) {
 		_, policy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
 		_, filter := snapshot.ForeignFilterKind(k.Group+"/v1", k.Kind)
@@ -140,7 +144,7 @@ func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]
 			collectSecretRefs(inner, key, namespace, found)
 		}
 	case string:
-		if key == "secret" {
+		if key == "secret" { // an EdgePolicy names its Secrets in fields called "secret"
 			found[snapshot.Key{Namespace: namespace, Name: value}] = true
 		}
 	}
@@ -152,15 +156,19 @@ func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 	finding := report.Finding{
 		Level: report.NotServed, Subject: fmt.Sprintf("the new %s %s/%s", o.Kind, o.Namespace, o.Name), Message: problem.Text(f.Field, f.Message),
 	}
+	// Choose the level. f.Missing is the referenced object that lint did not find, if that is the cause.
 	switch reason := problem.Reason(f.Reason); {
 	case f.Missing.Kind == "Gateway", f.Missing.Kind == "ListenerSet":
 		return // That parent is linted in its own run.
 	case f.Severity == lint.Error, reason == "RefNotPermitted", reason == problem.PortNotFound, reason == problem.PolicyNotShared:
+		// Requests would fail, so the level stays NotServed.
 	case f.Missing.Key.Name == framework.ClosedPolicy, reason == problem.PolicyNotReady, reason == problem.CertificateNotIssued,
 		reason == "NoValidCACertificate", reason == problem.UnresolvedExternalName:
-		return // reported already, or only the running daemon can tell
+		return // The route was closed on purpose and is already reported, or only the running daemon can tell.
 	case reason == problem.BackendNotFound, reason == problem.SecretNotFound, reason != problem.PolicyNotFound && !f.Missing.IsZero():
-		if finding.Level = report.Alike; !m.in.Live {
+		// A missing object other than a policy is only a note. With files as input, the object probably exists in the cluster.
+		finding.Level = report.Alike
+		if !m.in.Live {
 			m.addGeneralFinding(report.Alike, "the input", "it lacks Services, Secrets or ConfigMaps that routes name; they are assumed to exist")
 			return
 		}
@@ -174,11 +182,14 @@ func (m *migration) addFinding(o *framework.Manifest, f lint.Finding) {
 	default:
 		finding.Level = report.Different
 	}
+	// If the finding rejects a listener, it affects the routes of that listener.
 	for _, l := range specOf(o).Key("listeners").Items() {
 		if finding.Level == report.NotServed && strings.HasPrefix(f.Field, l.Path()) {
 			m.reportRejectedListener(o, l, finding)
 		}
 	}
+	// Decide which input routes get the finding. A Gateway's finding affects all its routes only if it is an error outside the listeners.
+	// An object without dependent routes reports to the route that it was made from, if there is one.
 	routes := o.Routes
 	if o.Kind == "Gateway" && (f.Severity != lint.Error || strings.HasPrefix(f.Field, "spec.listeners[")) {
 		routes = nil
@@ -206,10 +217,12 @@ func (m *migration) reportRejectedListener(parent *framework.Manifest, listener 
 		for _, ref := range spec.Key("parentRefs").Items() {
 			switch section := ref.Key("sectionName").Text(); {
 			case ref.Key("name").Text() != parent.Name, cmp.Or(ref.Key("namespace").Text(), o.Namespace) != parent.Namespace:
+				// The reference is to another parent.
 			case section == listener.Key("name").Text():
 				m.Verdicts[o.From].AddFindings(finding)
 			case section == "" && cmp.Or(ref.Key("port").Int(), port) == port &&
 				overlaps(spec.Key("hostnames").Texts(), listener.Key("hostname").Text()):
+				// The reference names no listener, but its port and the route's hostnames fit this one.
 				m.Verdicts[o.From].AddFindings(report.Finding{Level: report.Different, Subject: finding.Subject, Message: finding.Message})
 			}
 		}

@@ -53,7 +53,7 @@ func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 		}) {
 			inner := toYAMLNode(value[key], sanitize)
 			if key == "annotations" || key == "labels" || key == "spec" || key == "data" || key == "stringData" {
-				inner.Style &^= yaml.FlowStyle
+				inner.Style &^= yaml.FlowStyle // these mappings are never written on one line
 			}
 			n.Content = append(n.Content, toYAMLNode(key, sanitize), inner)
 		}
@@ -63,15 +63,17 @@ func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 			n.Content = append(n.Content, toYAMLNode(item, sanitize))
 		}
 	case string:
-		if n.Tag, n.Value = "!!str", sanitize(value); needsQuotes.MatchString(n.Value) {
+		n.Tag, n.Value = "!!str", sanitize(value)
+		if needsQuotes.MatchString(n.Value) {
 			n.Style = yaml.DoubleQuotedStyle
 		}
 		return n
-	default:
+	default: // a number, a boolean or null, written as in JSON
 		n.Value = sanitize(report.Compact(value))
 		return n
 	}
 	const maxFlowLength = 80
+	// Use one line (flow style) if the value is short, and has only scalars without braces or line breaks.
 	if len(report.Compact(value)) <= maxFlowLength && !slices.ContainsFunc(n.Content, func(inner *yaml.Node) bool {
 		return inner.Kind != yaml.ScalarNode || strings.ContainsAny(inner.Value, "{\n")
 	}) {

@@ -23,7 +23,7 @@ import (
 	"headgate/migrate/framework"
 )
 
-// Result is the outcome of Keep.
+// Result is the outcome of Merge.
 type Result struct {
 	// Text is the new content of the file.
 	Text []byte
@@ -51,6 +51,7 @@ func Keep(lastGenerated, edited, generated []byte, withNewCause []string) (Resul
 	base, theirs, ours := byName(files[0]), byName(files[1]), byName(files[2])
 	var r Result
 	for _, name := range namesInOrder(files[1], files[2]) {
+		// The user has reopened a route that now has a new reason to fail closed. Discard the edit.
 		if slices.Contains(withNewCause, ours[name].source()) && theirs[name].opens(base[name]) {
 			r.ClosedAgain = append(r.ClosedAgain, name)
 			theirs[name] = base[name]
@@ -69,12 +70,12 @@ func (r *Result) merge(name string, base, theirs, ours document) error {
 	case reflect.DeepEqual(theirs.value, ours.value):
 		text = theirs.text // it may have comments
 	case reflect.DeepEqual(theirs.value, base.value): // not edited
-	case !clean:
+	case !clean: // a conflict, so this run's version wins
 		r.Lost = append(r.Lost, name)
-	case reflect.DeepEqual(merged, theirs.value):
+	case reflect.DeepEqual(merged, theirs.value): // this run adds nothing to the edits
 		r.Kept = append(r.Kept, name)
 		text = theirs.text
-	default:
+	default: // both have changed different fields
 		r.Kept = append(r.Kept, name)
 		var err error
 		if text, err = yaml.Marshal(merged); err != nil {
@@ -132,6 +133,7 @@ func (d document) source() string {
 
 // opens reports whether an edited object has fewer rules that fail closed than the generated object. It ignores YAML comments.
 func (d document) opens(generated document) bool {
+	// A rule fails closed by referencing the policy with the name ClosedPolicy.
 	closedRules := func(value any) int { return strings.Count(fmt.Sprint(value), framework.ClosedPolicy) }
 	return d.value != nil && closedRules(d.value) < closedRules(generated.value)
 }
@@ -151,7 +153,7 @@ func split(file []byte) (all []document, err error) {
 		if err != nil || yaml.UnmarshalStrict(text, &d.value) != nil { // the parser's error is dropped, because it may quote secrets
 			return nil, fmt.Errorf("document %d is not valid YAML", number)
 		}
-		if d.value == nil {
+		if d.value == nil { // an empty document, or only comments
 			continue
 		}
 		if d.name = nameOf(d.value); d.name == "" || seen[d.name] {

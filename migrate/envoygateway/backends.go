@@ -19,13 +19,14 @@ import (
 //
 // convertRouteFilters converts the directResponse of a rule's HTTPRouteFilters into EdgePolicies.
 func (c conversion) convertRouteFilters(r *framework.Route, rule *framework.Rule) {
+	// rule.Extensions are the rule's ExtensionRef filters. A filter that is not marked as used makes the rule fail closed.
 	for _, e := range rule.Extensions {
 		o := c.Find(e.Kind, r.Source.Namespace, e.Name)
 		if o == nil || e.Kind != "HTTPRouteFilter" {
 			continue
 		}
 		e.Field.Use()
-		rule.From = append(rule.From, o.Field)
+		rule.From = append(rule.From, o.Field) // findings about the filter now affect this rule
 		if f := o.Get("spec.directResponse"); f.Exists() {
 			rule.Policies = append(rule.Policies, c.Policy(f, o.Name, framework.Map{"respond": withoutEmpty(framework.Map{
 				"status": cmp.Or(f.Key("statusCode").Int(), 200), "body": c.responseBody(f.Key("body")), "contentType": f.Key("contentType").Text(),
@@ -58,7 +59,7 @@ func (c conversion) inlineOrConfigMap(f framework.Field, key string) string {
 		data := o.Key("data")
 		if keys := data.Keys(); len(keys) == 1 || slices.Contains(keys, key) {
 			ref.Use()
-			return data.Key(keys[max(0, slices.Index(keys, key))]).Text()
+			return data.Key(keys[max(0, slices.Index(keys, key))]).Text() // index 0 if the only key has another name
 		}
 	}
 	ref.Differs("the input lacks this ConfigMap or its key %s, so the text is left out", key)
@@ -69,6 +70,7 @@ func (c conversion) inlineOrConfigMap(f framework.Field, key string) string {
 // framework makes any remaining Backend references fail closed.
 func (c conversion) convertBackendRef(r *framework.Route, rule *framework.Rule, ref *gatewayv1.BackendObjectReference) {
 	namespace := r.NamespaceOf(*ref)
+	// A Backend in another namespace needs a ReferenceGrant.
 	if ref.Kind == nil || *ref.Kind != "Backend" || !c.Granted(r.Source, "Backend", namespace, string(ref.Name)) {
 		return
 	}
@@ -88,15 +90,17 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 	endpoint := o.Get("spec.endpoints").Items()[0]
 	number := cmp.Or(endpoint.Get("ip.port").Int(), endpoint.Get("fqdn.port").Int())
 	host := cmp.Or(endpoint.Get("ip.address").Text(), endpoint.Get("fqdn.hostname").Text())
+	// Any other type stays unread, and is reported as not converted.
 	if f := o.Get("spec.type"); f.Peek() == "Endpoints" {
 		f.Use()
 	}
 	port := withoutEmpty(framework.Map{"port": number, "appProtocol": appProtocol(o.Key("spec"))})
 	spec := framework.Map{"ports": []framework.Map{port}}
 	address, err := netip.ParseAddr(host)
-	if err != nil {
+	if err != nil { // the host is a name, not an IP address
 		spec["type"], spec["externalName"] = "ExternalName", host
 	}
+	// c.Add adds an object to the output, and returns its final name.
 	service := snapshot.Key{Namespace: namespace, Name: c.Add(o, "v1", "Service", namespace, o.Name+"-backend", framework.Map{"spec": spec})}
 	if err == nil {
 		family := "IPv6"
@@ -112,6 +116,8 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 	return c.Backend(namespace, service.Name, number).BackendObjectReference, true
 }
 
+// appProtocol returns the appProtocol for the Service that replaces a Backend. "https" means TLS without verification. Verified TLS
+// comes from a BackendTLSPolicy instead.
 func appProtocol(spec framework.Field) string {
 	h2c := slices.Contains(spec.Key("appProtocols").Texts(), "gateway.envoyproxy.io/h2c")
 	if f := spec.Get("tls.insecureSkipVerify"); spec.Key("tls").Exists() && f.Bool() {
@@ -143,8 +149,9 @@ func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snaps
 	if !f.Exists() {
 		return
 	}
-	if f.Key("wellKnownCACertificates").Use(); f.Key("insecureSkipVerify").Bool() {
-		return
+	f.Key("wellKnownCACertificates").Use() // the system's CAs are the default
+	if f.Key("insecureSkipVerify").Bool() {
+		return // appProtocol has already enabled TLS
 	}
 	var ca gatewayv1.LocalObjectReference
 	if refs := f.Key("caCertificateRefs").Items(); len(refs) > 0 {
@@ -160,9 +167,10 @@ func (c conversion) addBackendTLSPolicy(backend *framework.Object, service snaps
 // reportBackendTLS reports that backendTLS of an EnvoyProxy is not converted. It is a warning only for rules that may use TLS to a backend.
 func (c conversion) reportBackendTLS(r *framework.Route, rule *framework.Rule) {
 	for _, g := range r.Gateways {
-		for _, from := range g.From {
+		for _, from := range g.From { // the input objects that configure the Gateway, including its EnvoyProxy
 			if f := from.Get("spec.backendTLS"); f.Exists() {
-				if f.Note("it is left out; it concerns only backends with TLS"); c.mayUseBackendTLS(rule) {
+				f.Note("it is left out; it concerns only backends with TLS")
+				if c.mayUseBackendTLS(rule) {
 					r.Source.Get("metadata.name").Differs("backendTLS of %s is not converted", f.Object())
 				}
 			}
@@ -172,6 +180,7 @@ func (c conversion) reportBackendTLS(r *framework.Route, rule *framework.Rule) {
 
 // mayUseBackendTLS reports whether a rule uses a Backend, or mentions any target of a BackendTLSPolicy.
 func (c conversion) mayUseBackendTLS(rule *framework.Rule) bool {
+	// Search the rule's JSON for the targets' names, which also finds the backends of filters.
 	written := report.Compact(rule.HTTPRouteRule)
 	return slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) ||
 		slices.ContainsFunc(c.Objects("BackendTLSPolicy"), func(p *framework.Object) bool {

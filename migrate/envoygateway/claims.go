@@ -17,7 +17,7 @@ import (
 func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framework.Map {
 	var methods []framework.Map
 	login := spec.Key("oidc")
-	forward := framework.Map{}
+	forward := framework.Map{} // the claim that each request header receives
 	if login.Exists() {
 		methods = append(methods, c.oidcMethod(login))
 	}
@@ -42,6 +42,7 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 			provider.Close("the claims of all providers go into the same headers; give them the same claimToHeaders")
 		}
 		forward = claimHeaders
+		// Envoy can route a request again by these headers, and headgate cannot. Fail closed if a route relies on that.
 		c.checkRecomputeRoute(provider, r, slices.Collect(maps.Keys(claimHeaders)))
 	}
 	if len(methods) == 0 {
@@ -53,7 +54,9 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 	return framework.Map{"authenticate": methods, "forward": forward}
 }
 
+// oidcMethod converts the oidc section into an authentication method of an EdgePolicy.
 func (c conversion) oidcMethod(f framework.Field) framework.Map {
+	// headgate reads the client ID and the client secret from one Secret, so generate it.
 	id := []framework.Value{{Text: f.Key("clientID").Text()}}
 	if ref := f.Key("clientIDRef"); ref.Exists() {
 		id = c.secretKey(ref, "client-id")
@@ -64,6 +67,7 @@ func (c conversion) oidcMethod(f framework.Field) framework.Map {
 	f.Key("redirectURL").
 		Note("register https://HOST/.headgate/callback at the provider; browsers are sent there with 303, and the logout is at /.headgate/logout")
 	f.Key("logoutPath").Use()
+	// Accept these options only with the values that match headgate's behaviour. Any other value stays unread.
 	for _, name := range []string{"passThroughAuthHeader", "disableTokenEncryption"} {
 		acceptIfValue(f.Key(name), false)
 	}
@@ -139,6 +143,7 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 		provider.Close("headgate needs issuer, and either remoteJWKS.uri or the keys of localJWKS")
 		return nil
 	}
+	// Collect the headers and cookies in which the token may be.
 	from := provider.Key("extractFrom")
 	var places []string
 	for _, header := range from.Key("headers").Items() {
@@ -180,6 +185,7 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, out framework.Map) {
 	var deny, networks []string
 	var allow []framework.Map
+	// If all Allow rules consist only of networks, the simpler `clients` block can express them.
 	onlyNetworks := true
 	for _, rule := range f.Key("rules").Items() {
 		rule.Key("name").Use()
@@ -195,7 +201,8 @@ func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, 
 			onlyNetworks = onlyNetworks && len(entry) == 1 && len(cidrs) > 0
 			continue
 		}
-		if deny = append(deny, cidrs...); len(cidrs) == 0 {
+		deny = append(deny, cidrs...)
+		if len(cidrs) == 0 {
 			rule.Close("a rule that denies is converted only if it has nothing but clientCIDRs")
 		} else if len(allow) > 0 {
 			rule.Key("action").Differs("it also denies the clients that an earlier rule allows")
@@ -203,12 +210,12 @@ func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, 
 	}
 	switch {
 	case f.Key("defaultAction").Text() == "Allow":
-		networks = nil
+		networks = nil // everybody who is not denied is allowed, so the Allow rules are unnecessary
 	case len(allow) == 0:
-		deny = []string{"0.0.0.0/0", "::/0"}
+		deny = []string{"0.0.0.0/0", "::/0"} // the default is Deny, and no rule allows anybody
 	case !onlyNetworks:
 		out["allow"] = allow
-		networks = nil
+		networks = nil // the entries of the `allow` block contain the networks
 	}
 	if clients := withoutEmpty(framework.Map{"allow": networks, "deny": deny}); len(clients) > 0 {
 		out["clients"] = clients
@@ -249,7 +256,8 @@ func requiredClaims(f framework.Field) map[string][]string {
 		}
 		otherAudiences := other.Key("audiences").Texts()
 		all["aud"] = audiences
-		if len(audiences)*len(otherAudiences) == 0 || slices.ContainsFunc(otherAudiences, func(a string) bool {
+		// Another provider has the same issuer. The audiences only tell them apart if both have some, and none in common.
+		if len(audiences) == 0 || len(otherAudiences) == 0 || slices.ContainsFunc(otherAudiences, func(a string) bool {
 			return slices.Contains(audiences, a)
 		}) {
 			f.Close("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
@@ -265,6 +273,7 @@ func requiredClaims(f framework.Field) map[string][]string {
 		claim.Key("valueType").Use()
 		name := claim.Key("name").Text()
 		values := claim.Key("values").Texts()
+		// Fail closed for a claim that is required twice, for a scope claim, and for an email address with a wildcard.
 		if all[name] != nil || name == "scope" || name == "scp" || name == "email" && strings.Contains(strings.Join(values, ""), "*") {
 			claim.Close("headgate would admit more: it has one list for each claim, splits scopes at spaces, and reads * in email as any address")
 		} else if name == "email" {

@@ -14,7 +14,9 @@ import (
 // This file converts Envoy Gateway's ClientTrafficPolicy, mostly into settings of headgate.yaml (c.Set). Reading a framework.Field, or
 // calling Use, marks it as converted; Peek does not. Note and Differs add a line to the migration report.
 const (
-	trustedCIDRs, trustedHops = "clientIPDetection.xForwardedFor.trustedCIDRs", "clientIPDetection.xForwardedFor.numTrustedHops"
+	// The paths of two fields in the policy's spec.
+	trustedCIDRs = "clientIPDetection.xForwardedFor.trustedCIDRs"
+	trustedHops  = "clientIPDetection.xForwardedFor.numTrustedHops"
 
 	privateNetworks = "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 fc00::/7"
 )
@@ -31,6 +33,7 @@ func (c conversion) convertClientTraffic(spec framework.Field, t framework.Targe
 	} else if f.Text() == "1.0" || f.Text() == "1.1" {
 		f.Differs("headgate wants TLS 1.2 unless tls.protocols says otherwise")
 	}
+	// acceptIfValue marks a field as converted only if it has one of the listed values, which match headgate's behaviour.
 	acceptIfValue(spec.Get("tls.maxVersion"), "1.3", "Auto")
 	acceptIfValue(spec.Get("path.escapedSlashesAction"), "KeepUnchanged")
 	if f := spec.Get("headers.withUnderscoresAction"); f.Peek() == "Allow" {
@@ -126,17 +129,20 @@ func (c conversion) trustedProxies() []string {
 			if f := o.Key("spec").Get(trustedCIDRs); f.Exists() {
 				return f.Texts()
 			}
-			if o.Key("spec").Get(trustedHops).Peek() == 1.0 {
+			if o.Key("spec").Get(trustedHops).Peek() == 1.0 { // Peek returns JSON numbers as float64
 				withOneHop = append(withOneHop, t.Gateway)
 			}
 		}
 	}
+	// uses reports whether any object of a kind has a field of that name, at any depth.
 	uses := func(kind, field string) bool {
 		return slices.ContainsFunc(c.Objects(kind), func(o *framework.Object) bool {
 			return strings.Contains(report.Compact(o.Peek()), `"`+field+`"`)
 		})
 	}
 	others := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(withOneHop, g) })
+	// Trust no proxy if no Gateway asks for it, or if a forged X-Forwarded-For could bypass an IP rule: that of another product, a source
+	// range of the load balancer, or the clientCIDRs on a Gateway that trusts no hop.
 	if len(withOneHop) == 0 || len(c.Products) > 1 || uses("EnvoyProxy", "loadBalancerSourceRanges") ||
 		others && uses("SecurityPolicy", "clientCIDRs") {
 		return nil
@@ -147,7 +153,7 @@ func (c conversion) trustedProxies() []string {
 // convertClientIPDetection converts the settings with which Envoy determines the client IP.
 func (c conversion) convertClientIPDetection(spec framework.Field) {
 	for _, f := range append(otherDetections(spec), spec.Get(trustedCIDRs)) {
-		networks := c.trusted
+		networks := c.trusted // the result of trustedProxies
 		switch {
 		case !f.Exists():
 			continue
@@ -155,9 +161,10 @@ func (c conversion) convertClientIPDetection(spec framework.Field) {
 			networks = f.Texts()
 			f.Note("a proxy inside the cluster may reach headgate from the address of its node; then add the nodes to trustedProxies")
 		case strings.HasSuffix(f.Path(), trustedHops) && f.Peek() == 1.0 && strings.Join(c.trusted, " ") == privateNetworks:
+			// One trusted hop, for which trustedProxies has chosen the private networks.
 			f.Note("Envoy trusts any sender's X-Forwarded-For, and headgate that of private addresses, for all that it serves; " +
 				"write the networks of your proxy into trustedProxies")
-		case strings.HasSuffix(f.Path(), "Protocol"):
+		case strings.HasSuffix(f.Path(), "Protocol"): // proxyProtocol or enableProxyProtocol
 			f.Differs("connections with a PROXY header fail; if all have one, set listeners.proxyProtocol and trustedProxies, " +
 				"which is not possible on a Gateway's own address")
 			continue
@@ -185,8 +192,9 @@ func otherDetections(spec framework.Field) (all []framework.Field) {
 
 // clientIPMayDiffer reports whether headgate may determine different client IPs on a Gateway than Envoy does.
 func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
+	// c.trusted is the result of trustedProxies. Both agree if neither trusts a proxy, or if the Gateway lists the same networks.
 	agrees := c.trusted == nil
-	for _, f := range g.From {
+	for _, f := range g.From { // the input objects that configure the Gateway
 		if f.Object().Kind != "ClientTrafficPolicy" {
 			continue
 		}
@@ -202,7 +210,7 @@ func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
 // convertLateHeaders converts lateResponseHeaders, which override the rule's own response header filter.
 func convertLateHeaders(f framework.Field, rule *framework.Rule) {
 	for _, name := range f.Key("remove").Texts() {
-		framework.SetHeader(rule.ResponseHeaders(), name, "")
+		framework.SetHeader(rule.ResponseHeaders(), name, "") // the empty value removes the header
 	}
 	for _, header := range f.Key("set").Items() {
 		framework.SetHeader(rule.ResponseHeaders(), header.Key("name").Text(), header.Key("value").Text())
