@@ -38,7 +38,6 @@ func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 // updateBackendTLSPolicyStatus computes the status of a BackendTLSPolicy. The status has one entry for each headgate Gateway that routes
 // to one of the policy's Services. A policy without such a Gateway gets no status.
 func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
-	// The lookup records what this translation reads, so that it is repeated when any of that changes. lookup.reader is the policy's key.
 	// deps records what this translation reads, so that it is repeated when any of that changes. deps.reader is the policy's key.
 	objects := r.newLookup(keyOf(KindBackendTLSPolicy, key))
 	policy := find(r.last.BackendTLSPolicies, key)
