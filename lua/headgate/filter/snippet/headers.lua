@@ -1,7 +1,7 @@
 --- Applies the header directives of nginx configuration snippets, such as proxy_set_header and more_set_headers. Each directive is a
 -- `rule` (model.HeaderRule in Go): rule.name is the header, rule.key is its name in lower case, and rule.value(r) computes the value
 -- for the request `r`.
-local dashed = require("headgate.pdk.headers").dashed
+local normalize_to_dashes = require("headgate.pdk.headers").dashed
 local identity_setter = require("headgate.pdk.credentials").identity_setter
 local set_header = require("headgate.pdk.headers").set
 local text = require "headgate.pdk.text"
@@ -11,14 +11,16 @@ local lower, match, sub = string.lower, string.match, string.sub
 
 local _M = {}
 
-local NONE = {}
-local CONTROL_CHARS = "[%z\1-\8\10-\31\127]"
+local EMPTY = {}
+local CONTROL_CHARS = "[%z\1-\8\10-\31\127]" -- all but the tab
 -- A wildcard rule never removes these headers.
 local FRAMING = {
     ["cdn-loop"] = true, connection = true, ["content-length"] = true, host = true,
     ["transfer-encoding"] = true, upgrade = true,
 }
 
+-- Compute a rule's value, and percent-encode control characters, which could inject a header. An empty value becomes nil, which
+-- removes the header.
 local function value_of(r, rule)
     local value = rule.value(r)
     return value ~= "" and encode(value, CONTROL_CHARS) or nil
@@ -33,7 +35,7 @@ end
 function _M.each(r, scope, field, apply)
     if scope then
         _M.each(r, scope.outer, field, apply)
-        for _, rule in ipairs(scope[field] or NONE) do
+        for _, rule in ipairs(scope[field] or EMPTY) do
             apply(r, rule)
         end
     end
@@ -46,9 +48,9 @@ local function matching_names(rule, get_headers, also_lookalikes)
         return { rule.name }
     end
     local found, prefix = {}, sub(rule.key, 1, -2)
-    for name in pairs((get_headers(0))) do
+    for name in pairs((get_headers(0))) do -- 0 means no limit on their number
         local start = sub(name, 1, #prefix)
-        if (start == prefix or also_lookalikes and dashed(start) == prefix)
+        if (start == prefix or also_lookalikes and normalize_to_dashes(start) == prefix)
             and not FRAMING[name] then
             found[#found + 1] = name
         end
@@ -56,6 +58,8 @@ local function matching_names(rule, get_headers, also_lookalikes)
     return found
 end
 
+-- Test the optional conditions of a request header rule: the header must already exist (ifPresent), and the request's media type must
+-- be in the set rule.types.
 local function applies(r, rule)
     local get = r.get
     return (not rule.ifPresent or get(header_variable(rule.key)))
@@ -66,9 +70,10 @@ end
 -- headers that a policy forwards to the backend.
 function _M.input(r, rule)
     local req, value = ngx.req, value_of(r, rule)
-    for _, name in ipairs(applies(r, rule) and matching_names(rule, req.get_headers, true) or NONE) do
+    for _, name in ipairs(applies(r, rule) and matching_names(rule, req.get_headers, true) or EMPTY) do
         if identity_setter(r.route, lower(name)) ~= "policy" then
             set_header(r, name, value)
+            -- Update the snippet's saved copy of $http_NAME too.
             r.snippet.values[header_variable(name)] = value or ""
         end
     end
@@ -102,6 +107,7 @@ end
 
 --- Replace or remove a header of the response.
 function _M.set(r, rule)
+    -- A rule may be limited to a set of statuses and to a set of media types.
     if rule.statuses and not rule.statuses[ngx.status]
         or rule.types and not rule.types[_M.media_type(ngx.header["Content-Type"])] then
         return

@@ -7,14 +7,14 @@ local floor, lower, match = math.floor, string.lower, string.match
 
 local _M = {}
 
-local NONE = {}
+local EMPTY = {}
 -- As in nginx, add_header and expires apply only to these statuses.
 local SUCCESS_STATUSES = {
     [200] = true, [201] = true, [204] = true, [206] = true, [301] = true, [302] = true,
     [303] = true, [304] = true, [307] = true, [308] = true,
 }
 local DAY = 86400
-local UNITS = {
+local UNIT_SECONDS = {
     [""] = 1, s = 1, m = 60, h = 3600, d = DAY, w = 7 * DAY, M = 30 * DAY, y = 365 * DAY,
 }
 -- The values of Expires and Cache-Control for "expires epoch" and "expires max".
@@ -33,6 +33,7 @@ local function with_flags(re, cookie, rules)
         if err then
             return nil
         elseif found then
+            -- Remove the listed attributes, and then append the new ones, such as "; Secure". A false result keeps an attribute.
             for _, flag in ipairs(rule.remove) do
                 cookie = gsub(cookie, ";%s*([^;=%s]*)[^;]*", function(name)
                     return lower(name) == flag and ""
@@ -46,7 +47,7 @@ end
 
 --- Apply proxy_hide_header and proxy_cookie_flags to the backend's response, before any filter adds headers.
 function _M.received(r, scope)
-    for _, name in ipairs(scope.hide or NONE) do
+    for _, name in ipairs(scope.hide or EMPTY) do
         ngx.header[name] = nil
     end
     local cookies = scope.cookies and ngx.header["Set-Cookie"]
@@ -63,13 +64,13 @@ end
 local function set_expires(time)
     local values = FIXED_EXPIRES[time]
     if find(time, "^[+-]?%d") then
-        local seconds, past = 0, find(time, "^%-")
+        local seconds, is_negative = 0, find(time, "^%-")
         for number, unit in gmatch(time, "(%d+)(%a*)") do
-            seconds = math.min(seconds + number * (UNITS[unit] or 0), 2 ^ 31 - 1)
+            seconds = math.min(seconds + number * (UNIT_SECONDS[unit] or 0), 2 ^ 31 - 1)
         end
         values = {
-            ngx.http_time(ngx.time() + (past and -seconds or seconds)),
-            past and "no-cache" or "max-age=" .. floor(seconds),
+            ngx.http_time(ngx.time() + (is_negative and -seconds or seconds)),
+            is_negative and "no-cache" or "max-age=" .. floor(seconds),
         }
     end
     if values then
@@ -79,12 +80,14 @@ end
 
 --- Apply sub_filter. nginx.conf has generic sub_filter directives that read their texts from the variables set here.
 local function set_sub_filters(r, scope)
-    local types = scope.replaceTypes or NONE
+    local types = scope.replaceTypes or EMPTY
     local media_type = headers.media_type(ngx.header["Content-Type"])
+    -- Substitute only in HTML and in the sub_filter_types, only in uncompressed bodies, and only if nginx.conf has the variables.
     if not (media_type == "text/html" or types[media_type] or types["*"])
         or ngx.header["Content-Encoding"] or not r.get("headgate_find_1") then
         return
     end
+    -- Each pair has two templates: the search text and its replacement.
     for i, pair in ipairs(scope.replace) do
         local text = pair[1](r)
         if #text <= MAX_SEARCH_BYTES then
@@ -96,11 +99,11 @@ end
 --- Apply the directives that affect every response, whether it comes from the backend or from the gateway.
 function _M.filter(r, scope)
     local is_success = SUCCESS_STATUSES[ngx.status]
-    headers.each(r, scope, "set", headers.set)
+    headers.each(r, scope, "set", headers.set) -- more_set_headers and more_clear_headers
     if is_success and scope.expires then
         set_expires(scope.expires(r))
     end
-    for _, rule in ipairs(scope.add or NONE) do
+    for _, rule in ipairs(scope.add or EMPTY) do -- add_header
         if is_success or rule.always then
             headers.add(r, rule)
         end
@@ -108,7 +111,7 @@ function _M.filter(r, scope)
     if scope.replace then
         set_sub_filters(r, scope)
     end
-    if scope.noLog then
+    if scope.noLog then -- access_log off
         ngx.var.headgate_log = "0"
     end
 end

@@ -10,7 +10,7 @@ local find, lower, sub = string.find, string.lower, string.sub
 
 local _M = {}
 
-local NONE = {}
+local EMPTY = {}
 local HOST_HEADER = { ["${http_host}"] = true, ["${best_http_host}"] = true }
 -- A scope that does not set one of these fields inherits it from the enclosing scope.
 local INHERITED = {
@@ -34,7 +34,7 @@ end
 
 local function set_of(list)
     local set = list and {}
-    for _, member in ipairs(list or NONE) do
+    for _, member in ipairs(list or EMPTY) do
         set[member] = true
     end
     return set
@@ -46,7 +46,8 @@ local function bans_host(action)
     if action.verb ~= "if" or action.negated or not HOST_HEADER[action.value] then
         return false
     end
-    for _, inner in ipairs(action.scope.actions or NONE) do
+    -- The block must return an error status (the verb "answer" is nginx's `return`), or have an allow/deny list.
+    for _, inner in ipairs(action.scope.actions or EMPTY) do
         if inner.verb == "answer" and inner.status >= 400 then
             return true
         end
@@ -54,30 +55,36 @@ local function bans_host(action)
     return action.scope.access ~= nil
 end
 
+-- Replace each template of a scope, such as "${host}/a", by a function of the request, and turn lookup lists into sets.
 local function compile_templates(scope, compile)
+    -- Rules for request headers (input, send), response headers (set, add) and error_page.
     for _, field in ipairs({ "input", "send", "set", "add", "errorPages" }) do
-        for _, rule in ipairs(scope[field] or NONE) do
+        for _, rule in ipairs(scope[field] or EMPTY) do
             rule.value, rule.key = compile(rule.value), rule.name and lower(rule.name)
             rule.statuses, rule.types = set_of(rule.statuses), set_of(rule.types)
         end
     end
+    -- limit_req and limit_conn.
     for _, field in ipairs({ "rates", "inFlight" }) do
-        for _, limit in ipairs(scope[field] or NONE) do
+        for _, limit in ipairs(scope[field] or EMPTY) do
             limit.key = compile(limit.key)
         end
     end
-    for _, pair in ipairs(scope.replace or NONE) do
+    -- sub_filter: a search text and its replacement.
+    for _, pair in ipairs(scope.replace or EMPTY) do
         pair[1], pair[2] = compile(pair[1]), compile(pair[2])
     end
-    for _, action in ipairs(scope.actions or NONE) do
+    -- set, if, return and rewrite.
+    for _, action in ipairs(scope.actions or EMPTY) do
         action.bans_host = bans_host(action)
+        -- Only values that become a redirect URL need escaping. A rewrite redirects if it has a status.
         action.value = compile(action.value, action.verb == "redirect" and escape_for_redirect
             or action.verb == "rewrite" and action.status and escape_for_path)
         action.query = action.query and compile(action.query, escape_for_query)
         action.equals = action.equals and compile(action.equals)
     end
     scope.expires = scope.expires and compile(scope.expires)
-    scope.target = scope.target and compile(scope.target)
+    scope.target = scope.target and compile(scope.target) -- the path of proxy_pass
     scope.methods, scope.replaceTypes = set_of(scope.methods), set_of(scope.replaceTypes)
 end
 
@@ -91,16 +98,17 @@ function _M.prepare(program)
 
     local function prepare(scope, outer)
         compile_templates(scope, compile)
-        for _, page in ipairs(scope.errorPages or NONE) do
+        for _, page in ipairs(scope.errorPages or EMPTY) do
             for status in pairs(page.statuses) do
                 program.intercepts[status] = true
             end
         end
+        -- own_access keeps the allow/deny list that the block itself has, because `access` may be inherited below.
         scope.outer, scope.own_access = outer, scope.access
-        for _, field in ipairs(outer and INHERITED or NONE) do
+        for _, field in ipairs(outer and INHERITED or EMPTY) do
             scope[field] = scope[field] or outer[field]
         end
-        for _, action in ipairs(scope.actions or NONE) do
+        for _, action in ipairs(scope.actions or EMPTY) do
             if action.scope then
                 prepare(action.scope, scope)
             end
@@ -108,9 +116,10 @@ function _M.prepare(program)
     end
 
     local function prepare_locations(scope)
-        for _, location in ipairs(scope.locations or NONE) do
-            local passes_on = location.proxies and scope == program.server
-            prepare(location, passes_on and program.paths or scope)
+        for _, location in ipairs(scope.locations or EMPTY) do
+            -- A server-level location with proxy_pass leads to the Ingress's backend, so it inherits from program.paths.
+            local goes_to_backend = location.proxies and scope == program.server
+            prepare(location, goes_to_backend and program.paths or scope)
             prepare_locations(location)
             if location.match == "@" then
                 program.named["@" .. location.path] = location
@@ -119,9 +128,9 @@ function _M.prepare(program)
     end
 
     local paths = program.paths
-    -- An empty list stops the inheritance from the server.
-    paths.add = paths.add or program.ownAdd and NONE
-    paths.errorPages = paths.errorPages or program.ownErrorPages and NONE
+    -- ownAdd and ownErrorPages forbid inheriting add_header and error_page from the server. An empty list achieves that.
+    paths.add = paths.add or program.ownAdd and EMPTY
+    paths.errorPages = paths.errorPages or program.ownErrorPages and EMPTY
     prepare(program.http)
     prepare(program.server, program.http)
     prepare(paths, program.server)
@@ -139,7 +148,8 @@ end
 -- @tparam number min_length shorter prefixes are ignored, because the route's own path is a better match
 local function choose_location(scope, query, min_length)
     local longest, path = nil, query.whole(query.path)
-    for _, candidate in ipairs(scope.locations or NONE) do
+    -- First look for an exact match and the longest prefix. candidate.match is nginx's modifier: "=", "" or "^~" for a prefix, or "~".
+    for _, candidate in ipairs(scope.locations or EMPTY) do
         if not query.skipped[candidate] and candidate.match == "=" and query.whole(candidate.path) == path then
             return candidate
         elseif not query.skipped[candidate] and (candidate.match == "" or candidate.match == "^~")
@@ -147,21 +157,24 @@ local function choose_location(scope, query, min_length)
             longest, min_length = candidate, #candidate.path + 1
         end
     end
+    -- Search the locations that are nested in the longest prefix.
     local inner = longest and choose_location(longest, query, 0)
+    -- Then try the regexes, unless something beats them: a route with an exact path (min_length is infinite), a "^~" prefix, or a
+    -- nested exact or regex match.
     local skip_regexes = min_length == math.huge or longest and longest.match == "^~"
         or inner and (inner.match == "=" or inner.match == "~")
-    for _, candidate in ipairs(not skip_regexes and scope.locations or NONE) do
+    for _, candidate in ipairs(not skip_regexes and scope.locations or EMPTY) do
         if candidate.match == "~" and not query.skipped[candidate] then
             if query.match(query.path, candidate.path) then
                 return choose_location(candidate, query, 0) or candidate
             end
-            query.skipped[candidate] = true
+            query.skipped[candidate] = true -- do not run a failed regex again for this path
         end
     end
     return inner or longest
 end
 
-local function with_slash(path)
+local function lower_with_slash(path)
     return lower(sub(path, -1) == "/" and path or path .. "/")
 end
 
@@ -171,11 +184,13 @@ end
 -- @tparam boolean|nil loose ignore letter case and a trailing slash
 function _M.locations(conf, path, match, loose)
     local program = conf.program
-    local fold = (loose or conf.pathType == "regex") and lower or tostring -- regexes ignore case
+    -- A route with a regex path ignores case, and so do its locations. Otherwise tostring leaves the path unchanged.
+    local fold = (loose or conf.pathType == "regex") and lower or tostring
     local query = {
-        path = path, match = match, skipped = {}, fold = fold, whole = loose and with_slash or fold,
+        path = path, match = match, skipped = {}, fold = fold, whole = loose and lower_with_slash or fold,
     }
     local min_length = conf.pathType == "exact" and math.huge or #conf.path
+    -- Each call returns the best location that has not been returned yet.
     return function()
         local location = choose_location(program.server, query, min_length) or choose_location(program.paths, query, 0)
         if location then

@@ -3,18 +3,19 @@
 -- authentication fails.
 local scopes = require "headgate.filter.snippet.scopes"
 
-local NONE = {}
+local EMPTY = {}
 
 --- Report whether a block of the snippet may rewrite the path. Without the rewrite, the backend would get the wrong path, and its 200
 -- could wrongly authenticate the client.
 local function may_rewrite(scope, path, matches)
-    for _, action in ipairs(scope.actions or NONE) do
+    for _, action in ipairs(scope.actions or EMPTY) do
+        -- A rewrite with a status is a redirect, and does not count. action.scope is the block of an `if`.
         if action.verb == "rewrite" and not action.status and matches(path, action.pattern)
             or action.scope and may_rewrite(action.scope, path, matches) then
             return true
         end
     end
-    return scope.target ~= nil
+    return scope.target ~= nil -- proxy_pass with a path also changes the path
 end
 
 -- @tparam table conf the snippet of the authentication server's route. conf.restricts means that it can reject requests, and
@@ -24,17 +25,26 @@ end
 -- @return a true value if the snippet may be skipped
 return function(conf, client_snippet, path, r)
     local regex_error
+    -- A regex error counts as a match, and later forbids the skipping.
     local function matches(subject, pattern)
         local from, _, err = r.re.find(subject, pattern, "jo")
         regex_error = regex_error or err
         return from or err
     end
-    local program, location = conf.program, scopes.locations(conf, path, matches)()
-    if may_rewrite(program.server, path, matches) or may_rewrite(program.paths, path, matches)
-        or location
-        and (conf.restricts or not location.proxies or may_rewrite(location, path, matches))
-        or regex_error then
+    local program = conf.program
+    local next_location = scopes.locations(conf, path, matches)
+    local location = next_location() -- the best matching location block, if any
+    -- program.server is the snippet's server block, and program.paths is the block for the Ingress's own paths.
+    if may_rewrite(program.server, path, matches) or may_rewrite(program.paths, path, matches) then
         return false
     end
+    -- A matching location must do nothing but pass the request on: it may not reject it, lack proxy_pass, or rewrite it.
+    if location and (conf.restricts or not location.proxies or may_rewrite(location, path, matches)) then
+        return false
+    end
+    if regex_error then
+        return false
+    end
+    -- Rules that can reject any path may be skipped only if the client's request has passed the very same snippet.
     return not conf.everywhere or client_snippet and client_snippet.id == conf.id
 end

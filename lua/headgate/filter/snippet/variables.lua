@@ -1,14 +1,15 @@
 --- Implements the variables of nginx configuration snippets (model.Program in Go), including map, geo and auth_request_set. A "reader"
--- is a function that returns a variable's value for the request `r`. Values that were set during a request are in r.snippet.values.
+-- is a function that returns a variable's value for the request `r`. Values that were set during a request are in r.snippet.values,
+-- and the captures of the last regex in r.snippet.groups. r.auth describes the response of the auth-url server, if one was called.
 local template = require "headgate.pdk.template"
-local unmapped = require("headgate.pdk.text").unmapped
+local unmap_ipv4 = require("headgate.pdk.text").unmapped
 
 local byte, format, gmatch, gsub = string.byte, string.format, string.gmatch, string.gsub
 local find, lower, match, sub = string.find, string.lower, string.match, string.sub
 
 local _M = {}
 
-local NONE = {}
+local EMPTY = {}
 -- The total size of the variable values that one request may read. Without a limit, repeating "set $a $a$a" would exhaust the memory.
 local MAX_COPIED_BYTES = 1024 * 1024
 
@@ -21,7 +22,7 @@ function _M.match(r, subject, pattern)
     if err then
         r:fail("regex-failed", "a regular expression of a snippet cannot be run: " .. err)
     end
-    for name, value in pairs(groups or NONE) do
+    for name, value in pairs(groups or EMPTY) do
         if type(name) == "string" then
             r.snippet.values[lower(name)] = value or ""
         end
@@ -34,7 +35,8 @@ end
 function _M.by_address(r, list)
     local address = r.snippet.address
     if not address then
-        local raw = unmapped(r.get("binary_remote_addr") or "")
+        local raw = unmap_ipv4(r.get("binary_remote_addr") or "")
+        -- A client without an IP address, as on a Unix socket, gets "x", which is in no range.
         address = (#raw == 4 and "4" or #raw == 16 and "6" or "x") .. gsub(raw, ".", hex)
         r.snippet.address = address
     end
@@ -54,30 +56,31 @@ local BUILT_IN = {
     pass_port = port, pass_server_port = port,
     the_real_ip = template.reader("remote_addr"),
     connection_upgrade = template.reader("headgate_connection"),
-    location_path = function(r) return r.route.steps.rules.path end,
+    location_path = function(r) return r.route.steps.rules.path end, -- the path of the Ingress rule
     proxy_upstream_name = function(r)
-        local source = r.route.made_by
+        local source = r.route.made_by -- { kind, namespace, name, Service, port }
         return source[2] .. "-" .. source[4] .. "-" .. source[5]
     end,
-    auth_cookie = function(r) return r.auth and (r.auth.cookies or NONE)[1] end,
+    auth_cookie = function(r) return r.auth and (r.auth.cookies or EMPTY)[1] end,
     ssl_client_escaped_cert = function(r)
+        -- The flag is set only if the route's client certificate filter has accepted a certificate.
         return r.client_certificate and r.get("ssl_client_escaped_cert")
     end,
 }
 for group = 1, 9 do
-    BUILT_IN[tostring(group)] = function(r) return (r.snippet.groups or NONE)[group] end
+    BUILT_IN[tostring(group)] = function(r) return (r.snippet.groups or EMPTY)[group] end
 end
 
 --- Return the reader of an $upstream_* variable in auth_request_set, where it refers to the auth-url response. Return nil for other names.
 local function auth_response_reader(name)
     local header, cookie = match(name, "^upstream_http_(.+)"), match(name, "^upstream_cookie_(.+)")
     if header then
-        return function(r) return (r.auth.kept or NONE)[header] end
+        return function(r) return (r.auth.kept or EMPTY)[header] end -- `kept` holds the saved response headers
     elseif name == "upstream_status" then
         return function(r) return tostring(r.auth.status) end
     end
     return cookie and function(r)
-        for _, line in ipairs(r.auth.cookies or NONE) do
+        for _, line in ipairs(r.auth.cookies or EMPTY) do
             if lower(sub(line, 1, #cookie + 1)) == cookie .. "=" then
                 return match(line, "=([^;]*)")
             end
@@ -91,13 +94,14 @@ local function evaluate_map(r, map)
         return _M.by_address(r, map.networks) or map.default(r)
     end
     local key, state = map.key(r), r.snippet
-    local exact = (map.exact or NONE)[lower(key)]
+    local exact = (map.exact or EMPTY)[lower(key)]
     if exact then
         return exact(r)
     end
-    for _, row in ipairs(key ~= "" and map.patterns or NONE) do
+    for _, row in ipairs(key ~= "" and map.patterns or EMPTY) do
         local groups, saved_groups = _M.match(r, key, row.pattern), state.groups
         if groups then
+            -- The row's captures are visible only while its value is expanded.
             state.groups = groups
             local value = row.value(r)
             state.groups = saved_groups
@@ -110,10 +114,10 @@ end
 -- Compile a map or geo block into a reader, which saves its result for the rest of the request.
 local function compile_map(name, map, compile)
     map.key, map.default = compile(map.key), compile(map.default)
-    for key, value in pairs(map.exact or NONE) do
+    for key, value in pairs(map.exact or EMPTY) do
         map.exact[key] = compile(value)
     end
-    for _, row in ipairs(map.patterns or NONE) do
+    for _, row in ipairs(map.patterns or EMPTY) do
         row.value = compile(row.value)
     end
     return function(r)
@@ -122,6 +126,7 @@ local function compile_map(name, map, compile)
     end
 end
 
+-- The reader of a variable that the snippet declares, but has not set yet.
 local function unset() end
 
 --- Compile the variables of a program in place.
@@ -129,17 +134,21 @@ local function unset() end
 -- may return a reader that overrides the normal one.
 -- @treturn table the readers of header variables, whose values must be saved before a filter changes the headers
 function _M.compiler(program)
-    local defined, kept = {}, {}
+    -- custom_readers is for the variables that the snippet itself defines. It is filled below and consulted at run time, so maps can
+    -- refer to each other in any order.
+    local custom_readers, header_readers = {}, {}
 
     local function reader(name)
         local read = BUILT_IN[name] or template.reader(name)
+        -- Note the variables that come from request headers, unless a map or geo block (program.tables) redefines the name.
         if (find(name, "^http_") or find(name, "^cookie_") or name == "remote_user")
-            and not (program.tables or NONE)[name] then
-            kept[name] = read
+            and not (program.tables or EMPTY)[name] then
+            header_readers[name] = read
         end
         return function(r)
             local state = r.snippet
-            local value = state.values[name] or (defined[name] or read)(r) or ""
+            -- A value that was set or saved wins, then the snippet's definition, and then the standard variable.
+            local value = state.values[name] or (custom_readers[name] or read)(r) or ""
             state.copied = state.copied + #value
             if state.copied > MAX_COPIED_BYTES then
                 r:fail("internal-error", "the variables of a snippet are too large")
@@ -157,16 +166,16 @@ function _M.compiler(program)
         return template.compile(text, readers, escape)
     end
 
-    for _, name in ipairs(program.variables or NONE) do
-        defined[name] = unset
+    for _, name in ipairs(program.variables or EMPTY) do
+        custom_readers[name] = unset
     end
-    for name, map in pairs(program.tables or NONE) do
-        defined[name] = compile_map(name, map, compile)
+    for name, map in pairs(program.tables or EMPTY) do
+        custom_readers[name] = compile_map(name, map, compile)
     end
-    for name, text in pairs(program.fromAuth or NONE) do
+    for name, text in pairs(program.fromAuth or EMPTY) do -- auth_request_set
         program.fromAuth[name] = compile(text, nil, auth_response_reader)
     end
-    return compile, kept
+    return compile, header_readers
 end
 
 return _M
