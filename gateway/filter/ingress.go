@@ -41,6 +41,7 @@ func (in *Ingress) Read(kinds []Kind) {
 		if kind.Ingress != nil {
 			kind.Ingress(in)
 		}
+		// A kind that is not Open can restrict access, unless all its filters declare themselves optional with these settings.
 		if added := in.Filters.List[before:]; kind.Access != Open && !model.AllOptional(added) {
 			in.Filters.Checks = append(in.Filters.Checks, added...)
 		}

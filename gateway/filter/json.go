@@ -37,6 +37,7 @@ func appendValue(buf []byte, v reflect.Value) []byte {
 	case kind == reflect.Struct:
 		return appendStruct(buf, v)
 	}
+	// Everything else must be a slice or an array. Maps and floats are not supported.
 	buf = append(buf, '[')
 	for i := range v.Len() {
 		if i > 0 {
@@ -65,7 +66,8 @@ func appendStruct(buf []byte, v reflect.Value) []byte {
 		if buf[len(buf)-1] != '{' {
 			buf = append(buf, ',')
 		}
-		if buf = append(AppendText(buf, f.Name), ':'); f.quoted {
+		buf = append(AppendText(buf, f.Name), ':')
+		if f.quoted {
 			buf = append(appendValue(append(buf, '"'), value), '"')
 		} else {
 			buf = appendValue(buf, value)
@@ -80,9 +82,9 @@ type Field struct {
 	Name, Show string
 	Type       reflect.Type
 
-	index            []int
-	omitZero, quoted bool
-	inReference      bool // has the tag stored:"no", so it is also written in a reference to a large entry
+	index            []int // for reflect's FieldByIndex
+	omitZero, quoted bool  // the tag options omitzero and string
+	inReference      bool  // has the tag stored:"no", so it is also written in a reference to a large entry
 }
 
 var fieldCache sync.Map //nolint:gochecknoglobals // caches immutable results on a hot path
@@ -109,7 +111,7 @@ func Fields(t reflect.Type) []Field {
 func AppendText(buf []byte, s string) []byte {
 	const hexDigits = "0123456789abcdef"
 	buf = append(buf, '"')
-	written := 0
+	written := 0 // the bytes of s that are already in buf
 	for i := range len(s) {
 		switch c := s[i]; {
 		case c == '"' || c == '\\':

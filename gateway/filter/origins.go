@@ -15,7 +15,7 @@ func appendOrigins(found []Origin, v reflect.Value) []Origin {
 	switch kind := v.Kind(); {
 	case kind == reflect.Pointer:
 		return appendOrigins(found, v.Elem())
-	case kind == reflect.Slice && v.Type().Elem().Kind() != reflect.Uint8:
+	case kind == reflect.Slice && v.Type().Elem().Kind() != reflect.Uint8: // skip []byte, such as raw JSON
 		for i := range v.Len() {
 			found = appendOrigins(found, v.Index(i))
 		}
@@ -43,6 +43,7 @@ func (o Origin) Exceptions() string {
 		methods := exception.Methods
 		var from string
 		if exception.From != nil {
+			// An exception that is limited to client IPs keeps its methods in From, and has only the placeholder NoMethod outside.
 			methods = slices.DeleteFunc(slices.Concat(methods, exception.From.Methods), func(method string) bool { return method == NoMethod })
 			from = "from " + exception.From.Summary
 		}

@@ -61,7 +61,7 @@ func (r *Rule) Add(f Filter) { Add(&r.Filters, f) }
 // Refuse reports an invalid field. The rule's requests then get 500. An invalid filter is never just skipped,
 // because it may restrict access.
 func (r *Rule) Refuse(field, format string, args ...any) {
-	if r.Filters.Invalid == "" {
+	if r.Filters.Invalid == "" { // report only the first error
 		r.Filters.Invalid = fmt.Sprintf(format, args...)
 		r.Route.Unsupported(r.Field+field, r.Filters.Invalid)
 	}

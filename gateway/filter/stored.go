@@ -24,6 +24,7 @@ func StoreIfLarge(w World, check Filter) Filter {
 		return check
 	}
 	name := StoredPrefix(check.Kind()) + Hash(body)
+	// Share pushes the check to the proxy under that name, once for all routes.
 	w.Share(name, func() any { return check })
 	return withOrigins(check, func(o *Origin) { o.Stored = name })
 }

@@ -116,7 +116,7 @@ func Annotations() []annotations.Annotation {
 	list := annotations.OfRouting()
 	for _, kind := range Kinds() {
 		for _, a := range kind.Annotations {
-			// If an annotation that restricts access is invalid, its paths must fail closed.
+			// If an annotation that restricts access is invalid, its paths must fail closed (Guards). A Lenient one uses its default instead.
 			a.Guards = kind.Access == filter.Restricts && !a.Lenient
 			list = append(list, a)
 		}

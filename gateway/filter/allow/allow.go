@@ -66,7 +66,7 @@ func readRule(b *filter.Block, spec Spec) Rule {
 		b.Refuse(".methods", "the list is empty; write methods such as [GET], or remove the field")
 	}
 	if spec.Claims == nil && spec.Clients == nil {
-		b.AdmitsAnonymous = true
+		b.AdmitsAnonymous = true // a rule with only methods lets every client in
 	}
 	b.CheckMaxLength(".methods", len(spec.Methods), maxMethods)
 	rule := Rule{Claims: claims.Read(b, ".claims", spec.Claims), Clients: clients.ReadList(b, ".clients", spec.Clients)}
@@ -85,7 +85,7 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }
 
-// Resolve returns a copy of the filter in which the lists of client IPs and countries are resolved.
+// Resolve returns a copy of the filter in which the lists of client IPs and countries are resolved. A rule's Clients may be nil.
 func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	f.List = slices.Clone(f.List)
 	for i := range f.List {

@@ -22,9 +22,11 @@ const maxMethods = 16
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
+		// Ignored names the JSON fields that do not change who is admitted. "heirs" is Entry.Inheritors.
 		Zero: Filter{}, Access: filter.Restricts, Module: "authenticate.handler", Ignored: []string{"heirs", "realm", "namespace"},
 		Policy: filter.ReadsBlock("authenticate", readBlock),
 		Shared: []filter.Shared{apikey.Shared(), provider.Shared()},
+		// The daemon keeps only those entries of Secrets that some filter may read.
 		ReadsKey: func(key string, value []byte) bool {
 			return apikey.MayBeKeys(value) || hmac.ReadsKey(key) || oidc.ReadsKey(key) || provider.ReadsKey(key)
 		},
@@ -51,7 +53,8 @@ func readBlock(b *filter.Block, specs *[]Spec) {
 	for i := range *specs {
 		var knownMethods, setMethods []string
 		for _, method := range methodAdapters(&(*specs)[i], &entry.Methods[i]) {
-			if knownMethods = append(knownMethods, method.name); method.read(b.At("[%d].%s", i, method.name)) {
+			knownMethods = append(knownMethods, method.name)
+			if method.read(b.At("[%d].%s", i, method.name)) {
 				setMethods = append(setMethods, method.name)
 			}
 		}
@@ -81,6 +84,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	for i := range f.List {
 		methods := slices.Clone(f.List[i].Methods)
 		for j := range methods {
+			// There is an adapter for each type of method, and only the adapter of this method's type acts. The Spec is only for parsing.
 			for _, method := range methodAdapters(&Spec{}, &methods[j]) {
 				firstErr = cmp.Or(firstErr, method.resolve(env))
 			}
@@ -96,6 +100,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	f.List = slices.Clone(f.List)
 	var claimSource *Entry
+	// Mentions lists the path's policies from the most general to the most specific, once for each reference.
 	policies := env.Path.Filters.AttachedPolicies().Mentions
 	for position, name := range policies {
 		if i := slices.IndexFunc(f.List, func(e Entry) bool { return e.Policy == name }); i >= 0 {
@@ -104,14 +109,15 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 			claimSource.Inheritors = append(slices.Clip(claimSource.Inheritors), name)
 		}
 	}
+	// Warn about a login that anyone can pass by creating an account at a public provider.
 	for _, e := range f.List {
 		e.warnIfPublic(env)
 	}
 	return f, nil
 }
 
-// SessionCheck combines the results of oidc.Conf.SessionCheck for all OIDC methods. The mode is "" if there is no such method,
-// and "Mixed" if their modes differ.
+// SessionCheck says how the OIDC logins notice that the provider has deleted a user, for the policy's status.
+// The mode is "" if there is no such login, and "Mixed" if the logins' modes differ.
 func (f Filter) SessionCheck() (mode, message string) {
 	var messages []string
 	for _, e := range f.List {

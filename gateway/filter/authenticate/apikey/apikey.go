@@ -25,11 +25,12 @@ type Conf struct {
 	From string `json:"from" show:"plain"`
 	// Issuer is the Secret as "namespace/name".
 	Issuer string      `json:"issuer" show:"plain"`
-	Claims [][2]string `json:"claims,omitzero" show:"plain"`
+	Claims [][2]string `json:"claims,omitzero" show:"plain"` // pairs of name and value
 	// The consumers are split into pages, which are pushed separately. Pages holds their names. A key is on the page
 	// whose index is the first byte of its digest, modulo the number of pages.
 	Pages []string `json:"pages"`
 
+	// Secret and Setting are only needed by Resolve. Setting identifies the policy's field, for error messages.
 	Secret  claim.Ref     `json:"-"`
 	Setting claim.Setting `json:"-"`
 }
@@ -61,6 +62,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Once parses each version of the Secret only once. pagePrefix distinguishes this result from those of other filters.
 	consumers, err := filter.Once(env, secret, pagePrefix, func() (parsedSecret, error) { return readConsumers(secret.Data) })
 	if err != nil {
 		return nil, env.Refuse(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: %v", secret.Key, err))
@@ -69,13 +71,14 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 		env.Warn(c.Setting, problem.InvalidSecret, fmt.Sprintf("Secret %s: %s", secret.Key, warning))
 	}
 	for i, name := range consumers.pageNames {
-		env.Share(name, func() any { return consumers.pages[i] })
+		env.Share(name, func() any { return consumers.pages[i] }) // pushes the page to the proxy, once for all routes
 	}
 	c.Issuer = secret.String()
 	c.Pages = consumers.pageNames
 	return &c, nil
 }
 
+// Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
 func (c Conf) Describe() filter.Settings {
 	var extraClaims []string
 	for _, pair := range c.Claims {

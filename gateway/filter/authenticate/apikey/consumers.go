@@ -84,6 +84,7 @@ func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyReco
 				return records[:before], false, false
 			}
 		} else if len(line) > maxKeyBytes || slices.ContainsFunc(line, func(c byte) bool { return c <= ' ' || c > '~' }) {
+			// A plain key must not be too long, and must be printable ASCII without spaces.
 			return records[:before], false, false
 		} else {
 			r.digest = sha256.Sum256(line)
@@ -131,6 +132,7 @@ func readConsumers(data map[string][]byte) (parsed parsedSecret, err error) {
 			weak.add(consumer)
 		}
 	}
+	// Sort by digest, which also makes equal keys neighbours.
 	slices.SortFunc(records, func(a, b keyRecord) int {
 		if order := bytes.Compare(a.digest[:], b.digest[:]); order != 0 {
 			return order
@@ -163,7 +165,7 @@ func isValidConsumerName(text string) bool {
 			return false
 		}
 	}
-	return text != "" && len(text) <= 253
+	return text != "" && len(text) <= 253 // Kubernetes' limit for a key
 }
 
 // removeAmbiguousKeys removes every key that belongs to more than one consumer, and records those consumers.

@@ -52,6 +52,8 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	return &Conf{Password: *password, Issuer: secret.String(), ForwardPassword: c.ForwardPassword}, nil
 }
 
+// Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
+// The value of "users" is never shown. It only has to change whenever the users do.
 func (c Conf) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("secret", c.Issuer, "").

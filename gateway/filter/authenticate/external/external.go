@@ -34,6 +34,7 @@ type Conf struct {
 	// Verified describes the verified TLS connection to an https server. It is nil for http, and if the URL points to this gateway.
 	Verified *call.Target `json:"verified,omitzero"`
 
+	// CA names the ConfigMap with the server's CAs. CASetting identifies the policy's field, for error messages.
 	CA        claim.Ref     `json:"-"`
 	CASetting claim.Setting `json:"-"`
 }
@@ -49,7 +50,9 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	if err != nil {
 		b.Refuse(".signIn", "%v", err)
 	}
-	if server.Relays = spec.Style == "forward-auth"; server.Relays {
+	// With Relays, the server's redirects and refusals are passed on to the client.
+	server.Relays = spec.Style == "forward-auth"
+	if server.Relays {
 		server.Headers = [][2]string{
 			{"X-Forwarded-Method", "${request_method}"}, {"X-Forwarded-Proto", "${scheme}"}, {"X-Forwarded-Uri", "${request_uri}"},
 		}
@@ -81,6 +84,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if c.Server, err = c.Server.Resolve(env); err != nil {
 		return nil, err
 	}
+	// A server without an upstream is a route of this gateway itself.
 	if c.Server.TLS && c.Server.Upstream != "" {
 		c.Verified = new(call.Verified(env, c.Server.Upstream, c.Server.URL.Host, ca))
 	}

@@ -42,6 +42,7 @@ type Conf struct {
 	// Keys are in base64.
 	Keys []filter.Secret `json:"keys"`
 
+	// Secret and Setting are only needed by Resolve. Setting identifies the policy's field, for error messages.
 	Secret  claim.Ref     `json:"-"`
 	Setting claim.Setting `json:"-"`
 }

@@ -44,6 +44,7 @@ type Conf struct {
 
 	TrustEmail bool `json:"trustEmail,omitzero"`
 
+	// Source says where Resolve finds the keys: by discovery, at a URL or in a Secret.
 	Source provider.Source `json:"-"`
 }
 
@@ -52,6 +53,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	c := &Conf{Issuer: spec.Issuer, Audiences: spec.Audiences, Optional: slices.Compact(slices.Sorted(slices.Values(spec.Optional)))}
 	c.TrustEmail = spec.TrustEmail
 	c.Source = provider.Read(b, provider.Spec{Issuer: spec.Issuer, KeysURL: spec.KeysURL, Secret: spec.Secret, CA: spec.CA})
+	// The field may be left out only if aud is an optional claim. An explicitly empty list is always a mistake.
 	if len(spec.Audiences) == 0 && (spec.Audiences != nil || !slices.Contains(spec.Optional, "aud")) {
 		b.Refuse(".audiences", "the list is missing or empty, and tokens for other services must not pass; write the claim aud of the tokens")
 	}

@@ -33,6 +33,7 @@ func parseCookieDomain(text string) (model.HostName, error) {
 	name := strings.ToLower(strings.TrimPrefix(text, "."))
 	domain, err := model.ParseHostName(name)
 	_, parseIPErr := netip.ParseAddr(name)
+	// Reject invalid names, the empty name (AnyHost), wildcards, IP addresses and long names.
 	if err != nil || domain == model.AnyHost || domain.Wildcard() || parseIPErr == nil || len(name) > maxDomainBytes {
 		return "", errors.New("is not a domain name")
 	}

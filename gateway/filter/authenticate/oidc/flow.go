@@ -45,6 +45,7 @@ type Flow struct {
 	RecheckAfterSeconds    int64 `json:"recheckAfter"`
 	RecheckDeadlineSeconds int64 `json:"recheckDeadline,omitzero"`
 
+	// AccessTokenClaims are claims that are read from the access token. SkipRevocation leaves the refresh token unrevoked at logout.
 	AccessTokenClaims []string `json:"accessTokenClaims,omitzero" show:"plain"`
 	SkipRevocation    bool     `json:"skipRevocation,omitzero"`
 	// Logout is nil if the provider's end_session_endpoint is to be used.
@@ -82,7 +83,7 @@ func readOverrides(b *filter.Block, s *Spec) overrides {
 		recheckDeadline: b.Duration(".recheckDeadline", s.RecheckDeadline, time.Minute, maxLifetime),
 	}
 	checkParameters(b, s.Parameters)
-	if !filter.Or(s.OfflineAccess, true) && slices.Contains(s.Scopes, offlineScope) {
+	if !filter.Or(s.OfflineAccess, true) && slices.Contains(s.Scopes, offlineScope) { // offlineAccess is explicitly false
 		b.Refuse(".offlineAccess", "it is false, but scopes lists offline_access; remove one of the two")
 	}
 	if o.recheckDeadline != 0 && o.recheckDeadline < o.recheckAfter {
@@ -142,6 +143,8 @@ func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints
 	if o.provider == "" {
 		entry = catalog.Recognize(issuer, endpoints.Token, endpoints.Keys)
 	}
+	// "Offline" means asking for a refresh token. By default, do so if the provider needs extra parameters for it, or if it needs
+	// the scope offline_access and its discovery document offers that scope (endpoints.Offline).
 	offlineByDefault := entry.Refresh == catalog.RefreshByParameters || entry.Refresh == catalog.RefreshByScope && endpoints.Offline
 	offline := filter.Or(o.offlineAccess, offlineByDefault)
 	recheckAfter := cmp.Or(o.recheckAfter, entry.RecheckAfter, catalog.DefaultRecheckAfter)
@@ -161,6 +164,7 @@ func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints
 		f.LoginHint = entry.LoginHint
 	}
 
+	// Ask for the refresh token in the way that this provider expects. The policy's own parameters take precedence.
 	var offlineScopes []string
 	loginParameters := map[string]string{}
 	if offline && entry.Refresh == catalog.RefreshByParameters {
@@ -214,6 +218,7 @@ func (o overrides) logout(fromCatalog *catalog.Logout, endpoints snapshot.Provid
 	if o.logoutURL != "" {
 		return &Logout{URL: o.logoutURL}
 	}
+	// Some providers offer the standard endpoint only in some setups. Use it if their discovery document has it.
 	if fromCatalog == nil || fromCatalog.PreferStandard && endpoints.EndSession != "" {
 		return nil
 	}
