@@ -16,12 +16,16 @@ import (
 
 // convertIPAllowList converts an ipAllowList middleware, and records whether it checks the connection's address or X-Forwarded-For.
 func (t *translation) convertIPAllowList(s scope, config framework.Field) framework.Map {
+	// Collect the proxies that any entry point (listening port) of this Traefik installation trusts.
 	var trusted []string
 	for _, e := range s.entryPoints {
 		trusted = append(trusted, toCIDRs(e.option("forwardedheaders.trustedips").list())...)
 	}
 	// headgate finds the client in X-Forwarded-For only behind trusted proxies. If the strategy relies on other proxies, headgate would
 	// check a proxy's address instead of the client's. Allow lists often include that address, so fail closed.
+	//
+	// In Traefik, depth picks the nth address from the right of X-Forwarded-For. Without a depth, the last address that is not in
+	// excludedIPs counts.
 	strategy := config.Get("ipStrategy")
 	depth := strategy.Get("depth").Int()
 	excluded := toCIDRs(strategy.Get("excludedIPs").Texts())
@@ -29,7 +33,7 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	case depth > 1 || depth == 1 && len(trusted) == 0 || depth <= 0 && untrusted:
 		strategy.Close("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry " +
 			"point, write depth: 1, and convert again")
-	case depth <= 0 && len(excluded) == 0:
+	case depth <= 0 && len(excluded) == 0: // Without a strategy, Traefik checks the address of the connection.
 		t.connectionIPChecks = append(t.connectionIPChecks, config)
 	default:
 		t.checksForwardedIP = true
@@ -49,7 +53,7 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 // password, it creates a new Secret in htpasswd format.
 func (t *translation) convertBasicAuth(result *step, middleware middlewareDefinition, config framework.Field) framework.Map {
 	secret := config.Get("secret").Text()
-	var htpasswdLines []framework.Value
+	var htpasswdLines []framework.Value // Values in the field Hidden are redacted in the report.
 	if data, _ := t.SecretData(middleware.namespace, secret); data["username"] != "" && data["password"] != "" {
 		htpasswdLines = append(htpasswdLines, framework.Value{Hidden: data["username"] + ":{PLAIN}" + data["password"]})
 	}
@@ -71,7 +75,7 @@ func (t *translation) convertBasicAuth(result *step, middleware middlewareDefini
 	spec := framework.Map{"authenticate": []framework.Map{{"basic": basic}}}
 	if name := config.Get("headerField").Text(); name != "" {
 		spec["forward"] = framework.Map{name: "sub"} // The claim "sub" holds the user name.
-		result.identityHeaders = []string{name}
+		result.identityHeaders = []string{name}      // the headers that the policy sets for the backend
 	}
 	return spec
 }
@@ -101,10 +105,10 @@ func (t *translation) convertForwardAuth(result *step, s scope, middleware middl
 		case unforwardableHeader.MatchString(name):
 			item.Differs("the backend does not get header %s from the server", name)
 			if strings.EqualFold(name, "Authorization") || strings.Contains(name, "_") {
-				// Remove the header from the request, so that a client cannot forge it.
+				// Remove the header from the request, so that a client cannot forge it. An edit without a value means removal.
 				result.requestHeaders = append(result.requestHeaders, header{name: name})
 			}
-		case claims[strings.ToLower(name)] == nil:
+		case claims[strings.ToLower(name)] == nil: // Skip duplicates.
 			claim := strings.ToLower(name)
 			claims[claim] = name
 			forward[name] = claim
@@ -159,7 +163,7 @@ func (t *translation) qualifyServiceHost(host string, namespaces ...string) stri
 	switch service, namespace, dotted := strings.Cut(host, "."); {
 	case dotted && (slices.Contains(namespaces, namespace) || t.Find("Service", namespace, service) != nil):
 		return host + ".svc"
-	case dotted || strings.Contains(host, ":") || host == "localhost":
+	case dotted || strings.Contains(host, ":") || host == "localhost": // an external name, an IPv6 address, or localhost
 		return host
 	}
 	found := slices.IndexFunc(namespaces, func(namespace string) bool { return t.Find("Service", namespace, host) != nil })

@@ -10,6 +10,7 @@ import (
 )
 
 // readTrustedProxies reads which proxies may tell a Traefik entry point the client IP, by X-Forwarded-For or by the PROXY protocol.
+// Each option has its input field in "from", on which Note and Differs add a line to the migration report.
 func (t *translation) readTrustedProxies(e *entryPoint) {
 	if trustAll := e.option("forwardedheaders.insecure"); trustAll.isTrue() {
 		trustAll.from.Note("headgate trusts only the proxies that you list; set trustedProxies and useForwardedHeaders")
@@ -38,6 +39,7 @@ func (t *translation) chooseClientIPSource() {
 	if len(t.trustedProxyOptions) == 0 {
 		return
 	}
+	// If all lists check the address of the connection, keep them working by not trusting the header.
 	if len(t.connectionIPChecks) > 0 && !t.checksForwardedIP {
 		for _, trusted := range t.trustedProxyOptions {
 			trusted.from.Differs("it is left out, because %s checks the address of the connection, and headgate would check the one in "+
@@ -76,10 +78,10 @@ func (t *translation) convertClientIPExemptions(routers []*router) {
 		merged.steps = append(steps, &step{from: fallback.from})
 		merged.matches = slices.Clone(exempt.matches)
 		for j := range merged.matches {
-			merged.matches[j].Clients = ""
+			merged.matches[j].Clients = "" // Remove the ClientIP matcher, so that the router gets all clients.
 		}
 		routers[i] = &merged
-		t.merged[fallback.source] = true
+		t.merged[fallback.source] = true // The report must not list the fallback as unused.
 		t.connectionIPChecks = append(t.connectionIPChecks, exempt.from.Get("match"))
 	}
 }
@@ -92,11 +94,14 @@ func (r *router) findFallback(lowerPriority []*router) (clients string, fallback
 		firstOverlap := slices.IndexFunc(lowerPriority, func(other *router) bool {
 			return slices.ContainsFunc(other.matches, func(o rule.Match) bool { _, overlaps := o.Intersect(m); return overlaps })
 		})
+		// Give up if the match has no ClientIP matcher, has a negated one, or has no fallback. All matches must also agree on the fallback
+		// and on the networks.
 		if matchClients == "" || len(m.DeniedClients) > 0 || firstOverlap < 0 ||
 			fallback != nil && (lowerPriority[firstOverlap] != fallback || matchClients != clients) {
 			return "", nil
 		}
 		clients, fallback = matchClients, lowerPriority[firstOverlap]
+		// The fallback must take all these requests, whatever the client. OmittedMatcher is a further condition that Gateway API cannot express.
 		coversAllRequests := func(o rule.Match) bool {
 			return o.Covers(m) && o.Clients == "" && len(o.DeniedClients) == 0 && o.OmittedMatcher == ""
 		}
@@ -115,6 +120,7 @@ func sameBackends(a, b *service) bool {
 // an exception for the networks in clients. possible is false if the two routers differ in anything but such checks.
 func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string) (steps []*step, possible bool) {
 	hasEffect := func(st *step) bool { return !reflect.DeepEqual(st, &step{from: st.from}) }
+	// The fallback must have the exempt router's effective steps too, in the same order. unmatched holds those not yet found there.
 	shared := slices.DeleteFunc(slices.Clone(exempt.steps), func(st *step) bool { return !hasEffect(st) })
 	for _, st := range exempt.steps {
 		if !hasEffect(st) { // An empty step only records an input that the router depends on.

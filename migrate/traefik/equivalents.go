@@ -14,6 +14,7 @@ func (t *translation) registerEquivalents() {
 	if len(t.installations) > 1 {
 		return
 	}
+	// t.steps caches each converted middleware. The first step is the middleware itself, and the others are the members of a chain.
 	for _, id := range slices.Sorted(maps.Keys(t.steps)) {
 		steps := t.steps[id]
 		middleware := steps[0].from.Object()

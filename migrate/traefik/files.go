@@ -61,6 +61,7 @@ type unreadableMount struct {
 // readVolumes reads the ConfigMaps among the volumes of a pod, and returns the mounts that it cannot read.
 func (t *translation) readVolumes(install *installation, volumes framework.Field, mounts []framework.Field) (unreadable []unreadableMount) {
 	for _, volume := range volumes.Items() {
+		// A projected volume has several sources. Any other volume is its own source.
 		for _, source := range append(volume.Get("projected.sources").Items(), volume) {
 			remedy := t.readConfigMapFiles(install, source.Get("configMap.name"))
 			if source.Get("secret").Exists() {
@@ -90,7 +91,7 @@ func (t *translation) checkMounts(install *installation, mounts []unreadableMoun
 	for _, m := range mounts {
 		mountPath := path.Join("/", m.mount.Get("mountPath").Text())
 		if defaultConfigPath.MatchString(mountPath) || slices.ContainsFunc(configPaths, func(configPath string) bool {
-			// A path with "$" contains a variable, and so could point anywhere.
+			// The paths overlap if either contains the other. A path with "$" contains a variable, and so could point anywhere.
 			return mountPath == "/" || strings.Contains(configPath+mountPath, "$") || strings.HasPrefix(configPath+"/", mountPath+"/") ||
 				strings.HasPrefix(mountPath, configPath+"/")
 		}) {
@@ -127,6 +128,7 @@ func (t *translation) readConfigMapFiles(install *installation, configMap framew
 // readFile records a YAML file as dynamic configuration. If the file defines entry points, it is read as static configuration too.
 func (t *translation) readFile(install *installation, text framework.Field) {
 	file := text.YAML()
+	// The file is empty, or is not valid YAML, for example because it is a template.
 	if len(file.Keys()) == 0 {
 		t.closeIfRestricting(text)
 	}
@@ -134,6 +136,7 @@ func (t *translation) readFile(install *installation, text framework.Field) {
 	if !file.Get("entryPoints").Exists() && !file.Get("entrypoints").Exists() {
 		return
 	}
+	// The sections http and tls are dynamic configuration. flatten turns the others into options such as "entrypoints.web.address".
 	for _, key := range file.Keys() {
 		if key != "http" && key != "tls" {
 			install.flatten(key, file.Key(key))

@@ -27,6 +27,7 @@ func (t *translation) gatewayAPIInstallation() *installation {
 // a Gateway name the container port.
 func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:revive // flag-parameter: a fact about the route
 	for _, e := range in.entryPoints {
+		// e.port is the external port, or 0 if the entry point is not exposed.
 		if e.port != 0 && e.udp == udp && (e.containerPort == port || e.port == port) {
 			return e
 		}
@@ -36,6 +37,8 @@ func (in *installation) entryPointAt(port int, udp bool) *entryPoint { //nolint:
 
 // isUnreachable reports whether a listener is on an entry point that clients outside the cluster cannot reach.
 func (in *installation) isUnreachable(l gatewayv1.Listener) bool {
+	// The listener is unreachable if an entry point has its port, but no exposed one does. That cannot be told for an assumed
+	// installation, which is missing from the input. On the host network, all ports are reachable.
 	return !in.assumed && !in.from.Get("hostNetwork").Bool() && in.entryPointAt(int(l.Port), l.Protocol == gatewayv1.UDPProtocolType) == nil &&
 		slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.containerPort == int(l.Port) })
 }
@@ -66,7 +69,7 @@ type routeAdapter struct {
 func (x *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType, passthrough bool) *framework.Route {
 	entry := x.install.entryPointAt(port, protocol == gatewayv1.UDPProtocolType)
 	if entry == nil {
-		entry = &entryPoint{installation: x.install}
+		entry = &entryPoint{installation: x.install} // Use an entry point without options, so that the defaults apply.
 	}
 	if protocol == gatewayv1.HTTPSProtocolType || protocol == gatewayv1.TLSProtocolType && !passthrough {
 		x.closeForClientCertificates(entry)
@@ -82,7 +85,10 @@ func (x *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType
 	}
 	if x.redirects[entry] == nil {
 		redirectRule := &framework.Rule{From: []framework.Field{redirectRouter.from}}
-		applySteps(redirectRule, redirectRouter.steps, redirectRouter.chain(rule.Match{}).branches(rule.Match{}, "http", entry.port)[0], "http")
+		// The empty match stands for all requests. The redirect treats them alike, so use the first branch (a match and its effect).
+		everything := rule.Match{}
+		redirect := redirectRouter.chain(everything).branches(everything, "http", entry.port)[0]
+		applySteps(redirectRule, redirectRouter.steps, redirect, "http")
 		x.redirects[entry] = x.AddRoute(&framework.Route{
 			Source: x.route.Source, Name: x.route.Source.Name + "-redirect", Hostnames: x.route.Hostnames, Rules: []*framework.Rule{redirectRule},
 		})
@@ -93,9 +99,9 @@ func (x *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType
 // closeForClientCertificates makes the route fail closed if the entry point's TLS options ask for client certificates.
 func (x *routeAdapter) closeForClientCertificates(e *entryPoint) {
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" {
-		x.route.From = append(x.route.From, optionsRef.from)
+		x.route.From = append(x.route.From, optionsRef.from) // Findings about the option then affect the route.
 	}
-	options := x.tlsOptionsFor(e, "", nil)
+	options := x.tlsOptionsFor(e, "", nil) // for no particular host or router
 	x.recordMinTLSVersions(options)
 	for _, f := range options {
 		if f.Get("clientAuth").Exists() && f.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
@@ -116,8 +122,9 @@ func (x *routeAdapter) attachToParent(ref gatewayv1.ParentReference, gateway *fr
 	listeners := gateway.ListenersOf(x.route, ref)
 	for j, listener := range listeners {
 		port := x.install.externalPort(listener.Port, listener.Protocol == gatewayv1.UDPProtocolType)
-		listeners[j].Port = port
+		listeners[j].Port = port // This also changes the listener in the Gateway's copy.
 		isHTTP := listener.Protocol == gatewayv1.HTTPProtocolType || listener.Protocol == gatewayv1.HTTPSProtocolType
+		// Skip the listeners that the reference does not select, and those for another kind of route.
 		if ref.SectionName != nil && *ref.SectionName != listener.Name || ref.Port != nil && *ref.Port != port || isHTTP != x.route.IsHTTP() {
 			continue
 		}
@@ -159,12 +166,14 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 	}
 	route.Installation = adapter.install.model
 	scheme := "https"
+	// Attach the route anew, only to the listeners that really serve it. Parents and Gateways are parallel lists.
 	parents := route.Parents
 	gateways := route.Gateways
 	route.Parents, route.Gateways = nil, nil
 	for i, ref := range parents {
 		adapter.attachToParent(ref, gateways[i])
 	}
+	// Do the same for route.On, the listeners that are generated if the route's Gateway is missing from the input.
 	route.On = slices.DeleteFunc(route.On, func(l framework.Listener) bool {
 		redirectRoute := adapter.applyEntryPoint(l.Port, l.Protocol, l.Passthrough)
 		if redirectRoute != nil {
@@ -172,6 +181,7 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		}
 		return redirectRoute != nil
 	})
+	// Middlewares are converted for HTTPS, unless the route names a plain HTTP listener.
 	for i, ref := range route.Parents {
 		if slices.ContainsFunc(route.Gateways[i].ListenersOf(route, ref), func(l gatewayv1.Listener) bool {
 			return ref.SectionName != nil && *ref.SectionName == l.Name && l.Protocol == gatewayv1.HTTPProtocolType
@@ -183,7 +193,7 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		steps := slices.Clone(adapter.entryPointSteps)
 		for _, extensionRef := range routeRule.Extensions {
 			if extensionRef.Kind == "Middleware" && strings.HasPrefix(extensionRef.Group, "traefik.") {
-				extensionRef.Field.Use()
+				extensionRef.Field.Use() // Mark the filter as converted.
 				steps = append(steps, t.resolveMiddleware(scope{installation: adapter.install, namespace: route.Source.Namespace}, extensionRef.Name,
 					"", extensionRef.Field, nil)...)
 			}
@@ -198,6 +208,7 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 // applyStepsToExistingRule adds converted middlewares to a copied rule. The rule is never split, so a middleware that rewrites or
 // redirects must have the same effect on all its paths. Otherwise the rule fails closed.
 func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme string) {
+	// A branch is a set of paths, together with the one rewrite or redirect that the middlewares cause for them.
 	var singleBranch branch
 	if slices.ContainsFunc(steps, func(st *step) bool { return st.urlTransform != nil }) {
 		var m rule.Match
@@ -206,7 +217,8 @@ func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme s
 			path := routeRule.Matches[0].Path
 			m.Path, isSinglePrefix = rule.NewPath(rule.SegmentPrefix, *path.Value), path.Type == nil || *path.Type == "PathPrefix"
 		}
-		branches := chain{steps, routeRule.From[0], true}.branches(m, scheme, map[string]int{"http": 80, "https": 443}[scheme])
+		middlewares := chain{steps: steps, from: routeRule.From[0], restricts: true}
+		branches := middlewares.branches(m, scheme, map[string]int{"http": 80, "https": 443}[scheme])
 		if isSinglePrefix && len(branches) == 1 && !routeRule.Has("URLRewrite") && !routeRule.Has("RequestRedirect") {
 			singleBranch = branches[0]
 		} else {

@@ -16,10 +16,11 @@ import (
 var framingHeader = regexp.MustCompile(`(?i)^(connection|content-length|keep-alive|te|transfer-encoding|upgrade)$`)
 
 // convertHeadersMiddleware converts Traefik's "headers" middleware, and stores the outcome in result. That middleware sets custom and
-// security headers, and can also redirect to HTTPS, restrict hostnames and handle CORS.
+// security headers, and can also redirect to HTTPS, restrict hostnames and handle CORS. Note and Differs add a line about an input
+// field to the migration report.
 func convertHeadersMiddleware(result *step, config framework.Field) {
-	result.requestHeaders, result.responseHeaders = customHeaders(config.Get("customRequestHeaders")),
-		customHeaders(config.Get("customResponseHeaders"))
+	result.requestHeaders = customHeaders(config.Get("customRequestHeaders"))
+	result.responseHeaders = customHeaders(config.Get("customResponseHeaders"))
 	ifEnabled := func(key, value string) string {
 		if config.Get(key).Bool() {
 			return value
@@ -40,6 +41,7 @@ func convertHeadersMiddleware(result *step, config framework.Field) {
 			result.responseHeaders = append(result.responseHeaders, h)
 		}
 	}
+	// In Traefik, isDevelopment turns off HSTS, the redirect to HTTPS and the check of hostnames.
 	development := config.Get("isDevelopment").Bool()
 	hosts := config.Get("allowedHosts").Texts()
 	sts := header{
@@ -49,12 +51,13 @@ func convertHeadersMiddleware(result *step, config framework.Field) {
 	}
 	switch forced := config.Get("forceSTSHeader").Bool(); {
 	case development || config.Get("stsSeconds").Int() <= 0:
-	case forced:
+	case forced: // Send HSTS over plain HTTP too.
 		result.responseHeaders = append(result.responseHeaders, sts)
 	default:
 		result.tlsResponseHeaders = []header{sts}
 	}
 	permanent := !config.Get("sslTemporaryRedirect").Bool()
+	// sslTemporaryRedirect enables the redirect even without sslRedirect.
 	if (config.Get("sslRedirect").Bool() || !permanent) && !development {
 		result.urlTransform = redirectToScheme("https", "", redirectStatus(permanent))
 	}
@@ -70,7 +73,7 @@ func convertHeadersMiddleware(result *step, config framework.Field) {
 }
 
 func customHeaders(config framework.Field) (headers []header) {
-	config.Use()
+	config.Use() // Mark the field as converted, even if it is empty.
 	for _, name := range config.Keys() {
 		if value := config.Key(name); framingHeader.MatchString(name) {
 			value.Note("headgate sets this header itself, also for WebSockets")
@@ -109,7 +112,7 @@ func readCORS(config framework.Field) *gatewayv1.HTTPCORSFilter {
 	if config.Get("accessControlAllowCredentials").Bool() {
 		cors.AllowCredentials = new(true)
 	}
-	config.Get("addVaryHeader").Use()
+	config.Get("addVaryHeader").Use() // Only mark the field as converted: the CORS filter has no such setting.
 	if patterns := config.Get("accessControlAllowOriginListRegex"); len(patterns.Texts()) > 0 {
 		patterns.Differs("these origins are not allowed; list them in the CORS filter, where https://*.example.com is possible")
 	}

@@ -54,7 +54,7 @@ func (t *translation) reportIdle() {
 	}
 	for source, reasons := range t.idleReasons {
 		for _, reason := range reasons {
-			source.Get("metadata.name").Differs("%s", reason)
+			source.Get("metadata.name").Differs("%s", reason) // A finding at this field is about the whole object.
 		}
 	}
 }

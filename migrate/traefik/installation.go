@@ -56,6 +56,7 @@ func (e *entryPoint) terminatesTLS() bool {
 	return tls != "false" && (tls != "" || len(e.childNames("entrypoints."+e.name+".http.tls")) > 0)
 }
 
+// gatewayName returns the label of the generated Gateway that serves the entry point.
 func (e *entryPoint) gatewayName() string { return cmp.Or(e.service, e.gateway) }
 
 // readInstallations finds the installations in the input. It uses Helm values only if the input has no Traefik workload.
@@ -86,6 +87,7 @@ func (t *translation) readInstallations() {
 		if !hasWorkloads {
 			in.readEntryPoints(in.setPortFromChart)
 		}
+		// Each further installation gets its own Gateway. If two have the same name, the namespace tells them apart.
 		if i > 0 {
 			in.gateway = in.name
 		}
@@ -98,7 +100,7 @@ func (t *translation) readInstallations() {
 
 // readChart reads an installation's options, Services and configuration files from Helm values.
 func (t *translation) readChart(in *installation, values framework.Field) {
-	in.hasFlags = true
+	in.hasFlags = true // The chart passes its options as flags.
 	t.readEnvFrom(in, values.Get("envFrom"))
 	in.addHelmValues(values)
 	t.readExposure(in, values)
@@ -123,8 +125,11 @@ func (t *translation) readChart(in *installation, values framework.Field) {
 // readExposure checks whether the chart's main Service is private. If so, the migration must not publish the routes, and the framework
 // makes them fail closed. The exception is a Traefik that clients can also reach through host ports or another Service.
 func (t *translation) readExposure(in *installation, values framework.Field) {
+	// The settings can be directly under "service", or under "service.spec".
 	for _, service := range []framework.Field{values.Get("service"), values.Get("service.spec")} {
 		if framework.IsPrivate(service, "") {
+			// ReplaceService finds public Services that select Traefik's pods. Mark the main Service as private only if those or host ports
+			// take its place. Otherwise ChartExposure decides whether the routes must fail closed.
 			in.services = t.ReplaceService(values)
 			in.privateServices["default"] = len(in.services) > 0 && !values.Get("hostNetwork").Bool() || framework.HasHostPorts(values)
 		}
@@ -143,7 +148,8 @@ func (t *translation) readWorkload(in *installation, o *framework.Object) bool {
 	})
 	var ports, mounts []framework.Field
 	for _, container := range containers {
-		ports, mounts = append(ports, container.Get("ports").Items()...), append(mounts, container.Get("volumeMounts").Items()...)
+		ports = append(ports, container.Get("ports").Items()...)
+		mounts = append(mounts, container.Get("volumeMounts").Items()...)
 	}
 	unreadableMounts := t.readVolumes(in, pod.Get("volumes"), mounts)
 	for _, container := range containers {
@@ -178,6 +184,7 @@ func (in *installation) readEntryPoints(setExternalPort func(*entryPoint)) {
 
 // setPortFromChart sets an entry point's external port from the Helm values.
 func (in *installation) setPortFromChart(e *entryPoint) {
+	// "expose" refers to the main Service, and "expose.NAME" to an additional one. The first public Service counts.
 	exposed := e.option("expose").isTrue() && !in.privateServices["default"]
 	for _, service := range in.childNames("entrypoints." + e.name + ".expose") {
 		if e.option("expose."+service).isTrue() && !exposed && !in.privateServices[service] {
@@ -187,7 +194,8 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 	}
 	hostPort, _ := strconv.Atoi(e.option("hostport").value)
 	port, _ := strconv.Atoi(e.option("exposedport").value)
-	if e.port = hostPort; exposed {
+	e.port = hostPort
+	if exposed {
 		e.port = cmp.Or(port, e.containerPort)
 	} else if len(in.services) > 0 {
 		e.setPortFromServices(in.services, nil, e.name)
@@ -196,19 +204,22 @@ func (in *installation) setPortFromChart(e *entryPoint) {
 
 // setPortFromServices sets the external port from the first Service that targets the entry point, or else from a host port.
 func (e *entryPoint) setPortFromServices(services []*framework.Object, containerPorts []framework.Field, portNames ...string) {
+	// A Service's targetPort may give the container port by number or by name.
 	targets := append([]string{strconv.Itoa(e.containerPort)}, portNames...)
 	for _, p := range containerPorts {
 		if p.Get("containerPort").Int() == e.containerPort {
-			targets, e.port = append(targets, p.Get("name").Text()), cmp.Or(p.Get("hostPort").Int(), e.port)
+			targets = append(targets, p.Get("name").Text())
+			e.port = cmp.Or(p.Get("hostPort").Int(), e.port)
 		}
 	}
 	for i, svc := range services {
 		if framework.IsPrivate(svc.Key("spec"), "ClusterIP") && framework.HasHostPorts(e.from) {
-			continue
+			continue // Outside clients use the host ports, not this Service.
 		}
 		for _, p := range svc.Get("spec.ports").Items() {
 			if slices.Contains(targets, cmp.Or(p.Get("targetPort").Text(), p.Get("port").Text())) && (p.Get("protocol").Text() == "UDP") == e.udp {
-				if e.port = p.Get("port").Int(); i > 0 && (e.port == 80 || e.port == 443 || strings.Contains(svc.Name, "internal")) {
+				e.port = p.Get("port").Int()
+				if i > 0 && (e.port == 80 || e.port == 443 || strings.Contains(svc.Name, "internal")) {
 					// An additional Service with a web port, or for internal clients, gets a separate Gateway.
 					e.service = svc.Name
 				}
@@ -219,12 +230,14 @@ func (e *entryPoint) setPortFromServices(services []*framework.Object, container
 	// On the host network, clients use the container port. If the input has no Services, assume the chart's port mapping.
 	hostNetwork := e.from.Get("hostNetwork").Bool()
 	if e.port == 0 && (hostNetwork || len(services) == 0) && !e.isInternal() {
-		if e.port = e.containerPort; !hostNetwork {
+		e.port = e.containerPort
+		if !hostNetwork {
 			e.port = cmp.Or(map[int]int{8000: 80, 8443: 443}[e.containerPort], e.containerPort)
 		}
 	}
 }
 
+// isInternal reports whether the entry point serves Traefik's own dashboard or metrics.
 func (e *entryPoint) isInternal() bool { return e.name == "traefik" || e.name == "metrics" }
 
 // addAssumedInstallation adds an installation with the chart's defaults, for a class whose Traefik is not in the input.
@@ -248,6 +261,7 @@ func (t *translation) addAssumedInstallation(class string) *installation {
 // selectEntryPoints returns the exposed entry points among names, or the default entry points if names is empty. Unknown and unexposed
 // entry points are reported as findings on field.
 func (in *installation) selectEntryPoints(names []string, field framework.Field) (found []*entryPoint) {
+	// The default entry points are those with the option asDefault or, if none has it, all of them.
 	anyDefault := slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.option("asdefault").isTrue() })
 	for _, e := range in.entryPoints {
 		if len(names) == 0 && e.port != 0 && !e.isInternal() && (!anyDefault || e.option("asdefault").isTrue()) {

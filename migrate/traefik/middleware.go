@@ -50,7 +50,7 @@ type header struct{ name, value string }
 // middlewareDefinition is a Middleware object, or a middleware in a file of Traefik's file provider.
 type middlewareDefinition struct {
 	name, namespace string
-	from, spec      framework.Field
+	from, spec      framework.Field // the whole definition, and the part with its type and settings
 }
 
 // normalize returns Traefik's internal name for an object, in which each run of punctuation becomes "-".
@@ -73,6 +73,7 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 	name, provider, qualified := strings.Cut(name, "@")
 	var found []*framework.Object
 	for _, o := range t.Objects(kind) {
+		// A reference is either NAMESPACE-NAME@kubernetescrd, or a plain name with an optional namespace.
 		if provider == "kubernetescrd" && normalize(o.Namespace+"-"+o.Name) == name ||
 			!qualified && o.Name == name && o.Namespace == cmp.Or(namespace, s.namespace) {
 			found = append(found, o)
@@ -85,7 +86,7 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 		refField.Close("Traefik finds no %s by this name; write NAMESPACE-NAME@kubernetescrd", kind)
 	case len(found) == 0:
 		refField.Close("%s %s is not in the input; add it, and convert again", kind, name)
-	case found[0].Namespace != found[len(found)-1].Namespace:
+	case found[0].Namespace != found[len(found)-1].Namespace: // For example, a-b-c can mean a/b-c or a-b/c.
 		refField.Close("%s may mean %s or %s; rename one", name, found[0], found[len(found)-1])
 	case !s.scopeOf("kubernetescrd").Includes(found[0]):
 		refField.Close("Traefik does not serve this, because it does not watch the namespace or the labels of %s", found[0])
@@ -108,7 +109,7 @@ func (t *translation) mayRefer(s scope, namespace string, refField framework.Fie
 func (t *translation) resolveMiddlewareRefs(s scope, list framework.Field, parentChains []string) (steps []*step) {
 	for _, ref := range list.Items() {
 		if name, isText := ref.Peek().(string); isText {
-			ref.Use()
+			ref.Use() // Mark the field as converted.
 			steps = append(steps, t.resolveMiddleware(s, name, "", ref, parentChains)...)
 		} else {
 			steps = append(steps, t.resolveMiddleware(s, ref.Get("name").Text(), ref.Get("namespace").Text(), ref, parentChains)...)
@@ -129,6 +130,8 @@ func (t *translation) resolveMiddlewareNames(in *installation, text string, refF
 // the chains that are being resolved, in order to detect cycles.
 func (t *translation) resolveMiddleware(s scope, name, namespace string, refField framework.Field, parentChains []string) []*step {
 	var def middlewareDefinition
+	// Inside a file, a name without a provider refers to the file provider too. s changes to the scope of the definition, in which the
+	// members of a chain are resolved.
 	if bareName, isFile := strings.CutSuffix(name, "@file"); isFile || s.file && !strings.Contains(name, "@") {
 		if spec := s.findInFiles("http.middlewares", bareName); spec.Exists() {
 			def = middlewareDefinition{bareName, spec.Object().Namespace, spec, spec}
@@ -136,7 +139,7 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 		name = bareName + "@file"
 		s = scope{installation: s.installation, file: true}
 	}
-	if def.name == "" {
+	if def.name == "" { // It was not found in a file, so look for a Middleware object.
 		o := t.resolveObject(s, "Middleware", name, namespace, refField)
 		if o == nil {
 			return []*step{{from: refField, restrictsAccess: true}}
@@ -153,6 +156,7 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 		t.steps[id] = []*step{t.convertMiddleware(s, def)}
 		t.steps[id] = append(t.steps[id], t.resolveMiddlewareRefs(s, def.spec.Get("chain.middlewares"), append(parentChains, id))...)
 		if s.file {
+			// Unread fields of a file must be checked here. These two lists were read item by item, so first mark them as read as a whole.
 			def.spec.Get("chain.middlewares").AcceptTexts()
 			def.spec.Get("forwardAuth.authResponseHeaders").AcceptTexts()
 			closeUnread(def.spec)
@@ -161,6 +165,7 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 	return t.steps[id]
 }
 
+// convertMiddleware converts one middleware according to its type.
 func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step {
 	result := &step{from: def.from}
 	if len(def.spec.Keys()) != 1 {
@@ -177,15 +182,20 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 		convertHeadersMiddleware(result, config)
 	case "addPrefix", "stripPrefix", "stripPrefixRegex", "replacePath", "replacePathRegex", "redirectScheme", "redirectRegex":
 		result.urlTransform = readURLTransform(kind, config)
-		if result.restrictsAccess = result.urlTransform == nil; !result.restrictsAccess {
+		result.restrictsAccess = result.urlTransform == nil // nil means that the middleware was not understood.
+		if result.urlTransform != nil {
 			result.rewrites = !strings.HasPrefix(kind, "redirect")
 		}
 	case "ipAllowList", "ipWhiteList":
-		result.restrictsAccess, policySpec = true, t.convertIPAllowList(s, config)
+		result.restrictsAccess = true
+		policySpec = t.convertIPAllowList(s, config)
 	case "basicAuth":
-		result.restrictsAccess, policySpec = true, t.convertBasicAuth(result, def, config)
+		result.restrictsAccess = true
+		policySpec = t.convertBasicAuth(result, def, config)
 	case "forwardAuth":
-		result.restrictsAccess, result.callsAuthServer, policySpec = true, true, t.convertForwardAuth(result, s, def, config)
+		result.restrictsAccess = true
+		result.callsAuthServer = true
+		policySpec = t.convertForwardAuth(result, s, def, config)
 	case "rateLimit":
 		policySpec = convertRateLimit(config)
 	case "buffering":
@@ -222,7 +232,7 @@ func convertRateLimit(config framework.Field) framework.Map {
 	average := float64(config.Get("average").Int())
 	period := cmp.Or(config.Get("period").Duration(), time.Second)
 	if average <= 0 {
-		config.Use()
+		config.Use() // There is no limit, so only mark the fields as converted.
 		return nil
 	}
 	// headgate has no burst setting: a client may send all requests of one window at once. So use a window of a minute if one second's
@@ -289,7 +299,7 @@ func convertCircuitBreaker(config framework.Field) framework.Map {
 // counts only the retries. They are capped at 8.
 func convertRetry(config framework.Field) *gatewayv1.HTTPRouteRetry {
 	out := &gatewayv1.HTTPRouteRetry{Attempts: new(min(8, config.Get("attempts").Int()-1))}
-	for _, text := range config.Get("status").Texts() {
+	for _, text := range config.Get("status").Texts() { // Each entry is a status or a range, such as "500-599".
 		first, last, _ := strings.Cut(text, "-")
 		from, _ := strconv.Atoi(first)
 		to, _ := strconv.Atoi(cmp.Or(last, first))

@@ -86,7 +86,8 @@ func (o options) addArguments(list framework.Field) {
 		flag, isFlag := strings.CutPrefix(arg.Text(), "--")
 		key, value, hasValue := strings.Cut(flag, "=")
 		if !hasValue {
-			if value = "true"; i+1 < len(args) && !strings.HasPrefix(args[i+1].Text(), "-") {
+			value = "true"
+			if i+1 < len(args) && !strings.HasPrefix(args[i+1].Text(), "-") {
 				value = args[i+1].Text()
 			}
 		}
