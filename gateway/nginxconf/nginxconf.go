@@ -39,8 +39,8 @@ type Config struct {
 	HostTLS model.HostTLS `json:"HostTLS"`
 	// Files are the certificates and includes that Text references, sorted by path.
 	Files []File `json:"Files"`
-	// Refused says, by name, why profiles of the model could not be written: their parts are missing or invalid. compose should
-	// never produce such a profile.
+	// Refused maps the name of each profile that could not be written to the reason: something that it references is missing or invalid.
+	// A correctly built model has no such profile.
 	Refused map[string]string `json:"Refused"`
 	// Listeners names every listener ("https [::]:443 http2"), sorted.
 	Listeners []string `json:"Listeners"`
@@ -71,12 +71,14 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	}
 	c.settings = m.Settings
 	c.listeners = slices.Clone(m.Listeners)
+	// Enable HTTP/3 only on HTTPS listeners, and only if this nginx supports it. Sort the listeners to make the output deterministic.
 	for i, li := range c.listeners {
 		c.listeners[i].HTTP3 = li.HTTP3 && li.Scheme == model.HTTPS && l.HTTP3
 	}
 	slices.SortFunc(c.listeners, func(a, b model.Listener) int {
 		return strings.Compare(listenerName(a), listenerName(b))
 	})
+	// Validate the profiles and the per-host TLS settings. Invalid entries are skipped and recorded in refused.
 	resolver := newProfileResolver(m, l, c.tlsDir)
 	if c.defaultProfile, err = resolver.resolve(m.Settings.DefaultProfile); err != nil {
 		return Config{}, fmt.Errorf("rendering nginx.conf: the default profile: %w", err)
@@ -84,10 +86,13 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	var refused map[string]string
 	c.profiles, refused = collectProfiles(m, l.KeepProfiles, resolver)
 	c.hostTLS = newHostTLS(m.HostTLS, c.tlsDir, refused)
+	// Decide which optional parts the file needs. The Keep fields of the layout retain a part that the running nginx already has.
 	c.logPhase = m.LogPhase() || l.KeepLogPhase || c.usesCache() || c.countsResponses() || c.hasAccessLog
 	c.limited = l.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
+	// This enables the ClientHello hook, which TLS passthrough, some Gateway listeners and ACME's TLS-ALPN-01 challenge need.
 	c.passthrough = passesThrough(m) || needsClientHelloPhase(m.Gateways) || l.KeepPassthrough || m.Settings.ACMEByTLS
 
+	// The file contains its own hash. So render it with a placeholder, hash it, and then replace the placeholder.
 	text := c.renderFile(generationMark)
 	generation := shortHash(text)
 	// Search with the quotes, because a path may also contain 16 zeros, but never a quote.
@@ -97,6 +102,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 		Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: c.logPhase, Passthrough: c.passthrough,
 		Globals: c.hashGlobalSettings(),
 	}
+	// Render each profile's location again on its own, to hash it separately.
 	for _, p := range c.profiles {
 		w := &writer{}
 		c.writeProfileLocation(w, p)
@@ -110,6 +116,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	for _, li := range c.listeners {
 		config.Listeners = append(config.Listeners, listenerName(li))
 	}
+	// Ingress classes with their own IP addresses may add listeners.
 	for _, li := range c.classListeners() {
 		config.Listeners = append(config.Listeners, listenerName(li)+" class "+string(c.classOf(li)))
 	}
@@ -138,6 +145,7 @@ func (c *Config) addProfileResources(profiles []profile, resolver profileResolve
 
 // hashGlobalSettings hashes nginx.conf without the parts that are compared separately, such as listeners and profiles.
 func (c conf) hashGlobalSettings() string {
+	// c is a copy, so these changes do not reach the caller.
 	c.profiles = nil
 	c.logPhase = false
 	c.limited = false
@@ -162,7 +170,7 @@ func listenerName(l model.Listener) string {
 	if l.ProxyProtocol {
 		name += " proxy_protocol"
 	}
-	if l.OpenedBy != "" {
+	if l.OpenedBy != "" { // the listener serves only Gateways
 		name += " gateways"
 	}
 	return name

@@ -16,9 +16,11 @@ const poolLengths = 8
 
 // writePools writes all upstream blocks. The Lua router picks a pool by hashing the Service, so its connections stay in one pool.
 func (c conf) writePools(w *writer) {
+	// The pools for plain HTTP always exist.
 	for i := range Pools {
 		c.writeKeepalivePool(w, poolName(i), c.unavailable)
 	}
+	// Every other protocol gets its own set of pools if a profile (a set of proxy settings) uses it.
 	for _, p := range []struct {
 		protocol model.Protocol
 		suffix   literal
@@ -28,6 +30,7 @@ func (c conf) writePools(w *writer) {
 		{model.ProtocolGRPCS, "_grpcs", c.unavailableTLS},
 	} {
 		if slices.ContainsFunc(c.profiles, func(used profile) bool {
+			// Profiles with their own TLS settings (identity), or with TLS settings from Lua, use the separate pools below instead.
 			return used.Protocol == p.protocol && used.identity == nil && !used.hasDynamicTLS()
 		}) {
 			c.writeShardedPools(w, p.suffix, p.fallback)
@@ -35,7 +38,7 @@ func (c conf) writePools(w *writer) {
 	}
 	c.writeDedicatedPools(w)
 	c.writeDynamicTLSPools(w)
-	c.writeLimitedPools(w)
+	c.writeLimitedPools(w) // for Services with concurrency limits
 }
 
 // poolName returns the name of the i-th pool, as the balancer in Lua computes it. For each request nginx compares the name with
@@ -45,13 +48,14 @@ func poolName(i int) value {
 	return join{number(i / 10), number(i % 10), literal("_http"), literal(strings.Repeat("_", i%poolLengths))}
 }
 
+// writeShardedPools writes a full set of pools, with names such as "07_grpc".
 func (c conf) writeShardedPools(w *writer, suffix literal, fallback path) {
 	for i := range Pools {
 		c.writeKeepalivePool(w, join{number(i / 10), number(i % 10), suffix}, fallback)
 	}
 }
 
-// writeDedicatedPools writes one pool for each TLS identity, and one for FastCGI.
+// writeDedicatedPools writes one pool for each TLS identity (a client certificate and verification settings), and one for FastCGI.
 func (c conf) writeDedicatedPools(w *writer) {
 	type poolKey struct {
 		protocol model.Protocol

@@ -79,7 +79,7 @@ func (ps profileResolver) resolve(p model.Profile) (profile, error) {
 		}
 		resolved.fastcgi, err = newFastCGI(f)
 		return resolved, err
-	case model.ProtocolTCP:
+	case model.ProtocolTCP: // not proxied by nginx, so it gets the error below
 	}
 	return resolved, fmt.Errorf("no request is proxied over %q", p.Protocol)
 }
@@ -117,7 +117,7 @@ func collectProfiles(m *model.Model, keep []model.Profile, resolver profileResol
 
 // profilesOf gives the profiles of the routes, each once.
 func profilesOf(m *model.Model) []model.Profile {
-	if m.Profiles != nil {
+	if m.Profiles != nil { // the list is already computed
 		return m.Profiles
 	}
 	var all []model.Profile
@@ -135,14 +135,14 @@ func profilesOf(m *model.Model) []model.Profile {
 
 // writeProfileLocation writes the named location of a profile.
 func (c conf) writeProfileLocation(w *writer, p profile) {
-	if p.Calls {
+	if p.Calls { // the profile is for requests that Lua filters send themselves
 		return // writeCallsServer writes this location
 	}
 	w.block(func() {
 		c.writeFilterPhases(w, p)
 		c.writeFullDiskPage(w, p)
 		c.enableFirewall(w, p)
-		c.writeTuning(w, p)
+		c.writeTuning(w, p) // directives for the snippets of Ingresses
 		c.writeLocationBody(w, p)
 	}, "location", p.location())
 	c.writeRetryLocation(w, p)
@@ -178,11 +178,11 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 	writeRetryConditions(w, "proxy", p)
 	ignoreClientAbort(w, "proxy", p)
 	if p.Protocol != model.ProtocolHTTPS {
-		w.lines("proxy_pass http://$hg_pool;")
+		w.lines("proxy_pass http://$hg_pool;") // the Lua router sets $hg_pool to the name of an upstream block
 		return
 	}
 	p.writeBackendTLS(w, "proxy")
-	if p.AutoHTTP {
+	if p.AutoHTTP { // use TLS to the backend only if the client used TLS
 		w.lines("proxy_pass $headgate_auto;")
 		return
 	}
@@ -192,6 +192,7 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 // setsOwnHeaders reports whether the profile's location sets request headers itself, and so inherits none from the server.
 // Lua must then remove the headers that only trusted proxies may send (forwarding.lua).
 func (p profile) setsOwnHeaders() bool {
+	// PeerHost overrides the Host header, and Steps means that the routes have Lua filters. gRPC and FastCGI have their own directives.
 	return p.PeerHost || p.Steps || p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS ||
 		p.Protocol == model.ProtocolFastCGI
 }
@@ -246,18 +247,20 @@ func writeResponseBuffers(w *writer, module literal, p profile) {
 	w.lines(onOff(module+"_buffering", p.Buffering), onOff(module+"_request_buffering", !p.RequestUnbuffered))
 	size := number(p.BufferKiB())
 	count := max(2, cmp.Or(number(p.Buffers), defaultBuffers))
+	// The http block sets the defaults only for the proxy module, so FastCGI always needs these directives.
 	if size != defaultBufferKiB || count != defaultBuffers || module != "proxy" {
 		w.directive(module+"_buffer_size", join{size, literal("k")})
 		w.directive(module+"_buffers", count, join{size, literal("k")})
 	}
+	// nginx's default busy size is two buffers.
 	busy := cmp.Or(number(p.BusyBuffers), 2*size)
 	if busy = min(max(busy, size), (count-1)*size); busy != 2*size {
 		w.directive(module+"_busy_buffers_size", join{busy, literal("k")})
 	}
 	if p.buffersOnDisk() {
-		temp := max(cmp.Or(number(p.MaxTempFile), defaultTempMiB), (2*size+kibPerMiB-1)/kibPerMiB)
+		temp := max(cmp.Or(number(p.MaxTempFile), defaultTempMiB), (2*size+kibPerMiB-1)/kibPerMiB) // at least two buffers, rounded up
 		w.directive(module+"_max_temp_file_size", join{temp, literal("m")})
-	} else if p.MaxTempFile < 0 || module != "proxy" {
+	} else if p.MaxTempFile < 0 || module != "proxy" { // a negative size disables temporary files
 		w.lines(module + "_max_temp_file_size 0;")
 	}
 }
@@ -294,7 +297,7 @@ func writeRetryConditions(w *writer, module literal, p profile) {
 	w.directive(module+"_next_upstream", conditions...)
 }
 
-// limitedByBodySpace reports whether proxy.bodySpace is the size limit of the profile's request bodies.
+// limitedByBodySpace reports whether the disk budget for bodies (proxy.bodySpace) is the only size limit of the profile's request bodies.
 func (c conf) limitedByBodySpace(p profile) bool {
 	return p.BodyClass == model.BodyUnlimited && !p.Streams() && c.settings.BodySpaceBytes > 0
 }
@@ -306,6 +309,7 @@ func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 	} else {
 		writeMaxBodySize(w, p.BodyClass)
 	}
+	// A client may pause longer in a streamed body than the global timeout allows. A snippet's own timeout (Tuning) takes precedence.
 	pause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute)
 	if p.Streams() && pause > c.bodyTimeout() && p.Tuning.BodySeconds == 0 {
 		w.directive("client_body_timeout", join{seconds(pause), literal("s")})
@@ -404,6 +408,7 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 		scheme = "$headgate_scheme"
 		https = "$headgate_https"
 	}
+	// Write the standard CGI parameters, then the request headers, and finally the user's own parameters.
 	for _, s := range []struct {
 		name  name
 		value literal

@@ -9,6 +9,7 @@ func (c conf) trustsProxies() bool {
 
 // addressFromHeader reports whether the client IP comes from an HTTP header of a trusted proxy.
 func (c conf) addressFromHeader() bool {
+	// The PROXY protocol takes precedence over headers. RealIP trusts only the client IP header, while UseForwardedHeaders trusts them all.
 	return !c.proxyProtocol && (c.settings.UseForwardedHeaders || c.http.RealIP) && len(c.settings.TrustedProxies) > 0
 }
 
@@ -16,6 +17,7 @@ func (c conf) addressFromForwardedFor() bool {
 	return c.addressFromHeader() && strings.EqualFold(c.http.ClientHeader, "X-Forwarded-For")
 }
 
+// appendsForwardedFor reports whether a trusted proxy's X-Forwarded-For is extended instead of replaced.
 func (c conf) appendsForwardedFor() bool { return c.trustsProxies() && c.http.FullForwardedFor }
 
 // writeRealIP makes nginx replace the address of a trusted proxy with the real client IP.
@@ -62,17 +64,20 @@ func (c conf) declareTrustedFlag(w *writer, address, variable literal) {
 func (c conf) declareTrustVariables(w *writer) {
 	if c.settings.UseForwardedHeaders {
 		c.declareTrustedFlag(w, c.headerSenderVariable(), "$headgate_trusted")
+		// `headgate explain` simulates a client, whose address it sends in a PROXY protocol header.
 		c.declareTrustedFlag(w, "$proxy_protocol_addr", "$headgate_explain_trusted")
 	} else {
 		w.lines(`map "" $headgate_trusted { default 0; }`, `map "" $headgate_explain_trusted { default 0; }`)
 	}
 	if c.appendsForwardedFor() {
+		// The map's key is the trust flag followed by the header. So "~^1." matches if the sender is trusted and the header is not empty.
 		w.lines(`map $headgate_trusted$http_x_forwarded_for $headgate_forwarded_for { default $remote_addr; "~^1." "$http_x_forwarded_for, ` +
 			c.headerSenderVariable() + `"; }`)
 	}
 	if !c.proxyProtocol {
 		return
 	}
+	// $headgate_balancer is 1 if the TCP peer is a trusted load balancer. Only then is the port in its PROXY protocol header used.
 	c.declareTrustedFlag(w, "$realip_remote_addr", "$headgate_balancer")
 	w.lines(
 		`map $headgate_balancer$proxy_protocol_server_port $headgate_own_port { default $headgate_listener_port; `+
@@ -90,7 +95,8 @@ func (c conf) ownScheme() literal {
 	return "$scheme"
 }
 
-// listenerPort is the variable for the published port of a listener.
+// listenerPortVariable returns the variable that receives a listener's published port. Without the PROXY protocol, nothing overrides
+// that port, so it goes straight into $headgate_own_port, the client's port before X-Forwarded-Port is applied.
 func (c conf) listenerPort() literal {
 	if c.proxyProtocol {
 		return "$headgate_listener_port"

@@ -6,7 +6,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// buffersOnDisk reports whether the profile's location may write responses to temporary files. nginx never buffers gRPC.
+// buffersOnDisk reports whether the nginx location of a profile (a set of proxy settings) may write responses to temporary files. A
+// negative MaxTempFile disables such files, Calls marks the requests that Lua filters send themselves, and nginx never buffers gRPC.
 func (p profile) buffersOnDisk() bool {
 	return p.Buffering && p.MaxTempFile >= 0 && !p.Calls && p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS
 }

@@ -29,6 +29,7 @@ func CacheFolders() []string {
 	return names
 }
 
+// usesCache reports whether any route caches responses. A private nginx, which only simulates requests, has no cache.
 func (c conf) usesCache() bool {
 	return !c.private && slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Cache })
 }
@@ -39,7 +40,7 @@ func (c conf) cacheSpace() number {
 
 // writeCacheSettings tells Lua the size of the cache, and the folder whose disk it is on.
 func (c conf) writeCacheSettings(w *writer) {
-	// written even if unused, so that a new size counts as a change of global settings
+	// Write a configured size even if no route uses the cache, so that a new size counts as a change of global settings.
 	if c.usesCache() || c.settings.CacheSpaceBytes > 0 {
 		c.assignValue(w, "cache_space", c.cacheSpace())
 	}
@@ -61,6 +62,7 @@ func (c conf) writeCacheZones(w *writer) {
 			join{literal("keys_zone="), name(zone), literal(":"), keys, literal("k")},
 			join{literal("max_size="), size}, literal("min_free=256m inactive=7d use_temp_path=off"))
 	}
+	// Lua sets the zone ($hg_cache) and the key for each request. Caching is off until it does.
 	w.lines(
 		"lua_shared_dict headgate_cache 8m;",
 		`map "" $hg_cache { default off; }`,

@@ -12,6 +12,7 @@ func (c conf) writeServer(w *writer, l model.Listener) {
 		c.listen(w, l)
 		w.lines(`server_name "";`)
 		if l.Scheme == model.HTTPS {
+			// Name the hosts that keep the default TLS settings, although they match a wildcard host that has its own server block.
 			writeServerNames(w, c.hostTLS.hosts[serverKey{class: c.classOf(l)}])
 		}
 		c.writeServerBody(w, l)
@@ -20,7 +21,7 @@ func (c conf) writeServer(w *writer, l model.Listener) {
 
 // writeServerBody writes the phases and locations that all server blocks of a listener share.
 func (c conf) writeServerBody(w *writer, l model.Listener) {
-	c.listener = &l
+	c.listener = &l // c is a copy, so this applies only to the calls below
 	if l.Scheme == model.HTTPS {
 		c.writeClientHelloPhase(w)
 		c.writeCertificates(w)
@@ -34,20 +35,25 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 		w.lines(`log_by_lua_block { headgate.log() }`)
 	}
 	c.writeHeaderFilter(w, "")
+	// Lua sets global response headers. Keep the Lua module from changing their names or adding a Content-Type.
 	if c.settings.Rules.HasResponseRules() {
 		w.lines("lua_transform_underscores_in_response_headers off;", "lua_use_default_type off;")
 	}
 	w.lines(refusedPage)
+	// Without trusted proxies, each server sets its own headers, with a constant scheme and port. Otherwise it inherits the http block's.
 	if !c.trustsProxies() {
 		c.writeRequestHeaders(w, c.serverHeaders())
 	}
 	c.includeInServer(w)
+	// Write "location /" and one named location per profile (set of proxy settings). They have copies for large uploads and for Services
+	// with concurrency limits.
 	c.writeDefaultLocation(w, "/")
 	c.writeDefaultCopies(w)
 	for _, p := range c.profiles {
 		c.writeProfileWithCopies(w, p)
 	}
 	c.writeLimitedLocations(w)
+	// The remaining locations handle errors.
 	w.block(func() { writeDeclinedRetryHandler(w) }, "location @headgate_refused")
 	c.writeFilterLocations(w)
 	c.writeFullDiskLocation(w)
@@ -67,9 +73,11 @@ func (c conf) serverHeaders() []header {
 	if c.trustsProxies() {
 		return c.peerHeaders()
 	}
+	// No proxy is trusted, so nginx can always remove the headers that only proxies may send.
 	return slices.Concat(c.peerHeaders(), clearedForwardingHeaders())
 }
 
+// declinedRetryPage sends nginx's own 502 to the handler that writeDeclinedRetryHandler writes.
 const refusedPage = literal("error_page 502 = @headgate_refused;")
 
 // writeDeclinedRetryHandler restores the original error after the Lua balancer has declined a retry. nginx always responds with 502 then
@@ -106,7 +114,7 @@ func (c conf) writeCertificates(w *writer) {
 func (c conf) routerDirective(luaFunction literal, s model.Scheme) literal {
 	scheme := schemeOf(s)
 	if c.trustsProxies() {
-		scheme = "forwarded"
+		scheme = "forwarded" // tells Lua that a proxy may supply the scheme
 	}
 	return `server_rewrite_by_lua_block { headgate.` + luaFunction + `("` + scheme + `") }`
 }
@@ -130,14 +138,14 @@ func (c conf) listenTCP(w *writer, l model.Listener) {
 	values := []value{address(l.Address), literal("default_server")}
 	if l.Scheme == model.HTTPS {
 		values = append(values, literal("ssl"))
-		if l.HTTP2 && !c.http2Directive {
+		if l.HTTP2 && !c.http2Directive { // older nginx versions enable HTTP/2 in the listen directive
 			values = append(values, literal("http2"))
 		}
 	}
 	if l.ProxyProtocol {
 		values = append(values, literal("proxy_protocol"))
 	}
-	if !c.sharesSocket(l) {
+	if !c.sharesSocket(l) { // a listener that uses the socket of a wildcard listener must not set socket options
 		values = append(values, literal("backlog=4096"))
 	}
 	w.directive("listen", values...)

@@ -39,6 +39,7 @@ func (c conf) writeDynamicTLSPools(w *writer) {
 			c.writeKeepalive(w, min(c.http.Pool.Timeout, dynamicTLSMaxIdle))
 		}, "upstream", join{literal("headgate_https_"), i})
 	}
+	// Lua uses these pools without keepalive for gRPC, and for HTTPS if none of the pools above is available.
 	writePoolWithoutKeepalive(w, "headgate_https_unkept", c.unavailableTLS)
 	writePoolWithoutKeepalive(w, "headgate_grpcs_unkept", c.unavailableTLS)
 }
@@ -61,13 +62,16 @@ func writeRetryErrorPages(w *writer, p profile) {
 
 // writeRetryLocation writes the retry location of a supervised profile. It does not run the filters again, but keeps their variables.
 func (c conf) writeRetryLocation(w *writer, p profile) {
+	// Retries are run by a Lua filter, so the profile must have filters (Steps). A copy for uploads uses the original's retry location.
 	if !p.Supervised || !p.Steps || p.uploadCopy != "" {
 		return
 	}
 	w.block(func() {
 		w.lines("rewrite_by_lua_block { headgate.retry() }")
-		if !p.limited { // with concurrency limits, an abort must not end the next attempt, so only Lua watches the client
-			w.lines("lua_check_client_abort on;") // the backoff before a retry may last for hours
+		// The backoff before a retry may last for hours, so nginx should notice when the client leaves. With concurrency limits, however,
+		// that must not end the next attempt, so there only Lua watches the client.
+		if !p.limited {
+			w.lines("lua_check_client_abort on;")
 		}
 		c.writeResponsePhasesWith(w, c.bufferingCall(p))
 		writeBodyFilter(w, p)

@@ -21,16 +21,18 @@ func (c conf) renderFile(generation name) []byte {
 		c.writeTLSSettings(w)
 		c.declareVariables(w)
 		c.writeCacheZones(w)
-		c.writeRequestHeaders(w, c.peerHeaders())
+		c.writeRequestHeaders(w, c.peerHeaders()) // the default headers for backends
 		w.lines("")
-		c.writePools(w)
-		c.writeAutoHTTP(w)
+		c.writePools(w)    // the upstream blocks
+		c.writeAutoHTTP(w) // for routes that use TLS to the backend only if the client did
 		c.writeFirewallRules(w)
 		c.writeIncludes(w, HTTPContext)
+		// These servers accept client traffic. A private nginx, which only simulates requests for `headgate explain`, has none.
 		if !c.private {
 			c.writeServers(w)
 			c.writeTLSServers(w)
 		}
+		// The remaining servers are internal, and listen on unix sockets.
 		c.writeControlServer(w)
 		c.writeUnavailableServers(w)
 		c.writeExplainServers(w)
@@ -43,8 +45,8 @@ func (c conf) renderFile(generation name) []byte {
 // workerConnections lowers the configured number to what the limit of open files allows. nginx then closes idle clients, and the
 // overload protection starts, before a worker runs out of file descriptors. A sixteenth of them is left for temporary files.
 func (c conf) workerConnections() int {
-	const alwaysOpen = 32 // such as logs, and the spare descriptors of the control socket
-	if c.openFiles <= alwaysOpen {
+	const alwaysOpen = 32          // such as logs, and the spare descriptors of the control socket
+	if c.openFiles <= alwaysOpen { // also if it is 0, which means that nginx inherits its limit
 		return c.settings.WorkerConnections
 	}
 	return min(c.settings.WorkerConnections, (c.openFiles-alwaysOpen)*15/16)
@@ -103,6 +105,7 @@ func TempFolders() []string {
 
 // writeHTTPDefaults writes the settings that apply to every server. They follow the defaults of ingress-nginx.
 func (c conf) writeHTTPDefaults(w *writer) {
+	// Errors about requests go to a queue file, from which Lua copies them to the real log without their query strings.
 	if c.hasErrorQueue {
 		w.directive("error_log", c.errorQueue, literal("notice"))
 	}

@@ -6,7 +6,7 @@ func (c conf) declareOutboxes(w *writer) {
 	if c.settings.RequestMetrics {
 		w.lines("lua_shared_dict headgate_traffic 16m;", "lua_shared_dict headgate_failures 4m;")
 	}
-	if c.inGroup {
+	if c.inGroup { // updates for the other gateway hosts
 		w.lines("lua_shared_dict headgate_group 8m;")
 	}
 	if c.settings.Tracing.Enabled {
@@ -23,13 +23,13 @@ func (c conf) writeTracingSettings(w *writer) {
 	w.lines("tracing = {")
 	w.depth++
 	c.assignValue(w, "all_routes", luaBoolean(t.AllRoutes))
-	c.assignValue(w, "trust", luaBoolean(t.TrustIncoming))
-	c.assignValue(w, "parent_based", luaBoolean(t.ParentBased))
+	c.assignValue(w, "trust", luaBoolean(t.TrustIncoming))      // trust the client's traceparent header
+	c.assignValue(w, "parent_based", luaBoolean(t.ParentBased)) // follow the sampled flag of a trusted traceparent
 	c.assignValue(w, "unsampled", luaBoolean(t.PropagateUnsampled))
-	c.assignValue(w, "per_million", number(t.PerMillion))
-	c.assignValue(w, "errors", luaBoolean(t.Errors))
-	c.assignValue(w, "slow_ms", number(t.Slow.Milliseconds()))
-	c.assignValue(w, "per_second", number(t.MaxPerSecond))
+	c.assignValue(w, "per_million", number(t.PerMillion))      // the sampling rate
+	c.assignValue(w, "errors", luaBoolean(t.Errors))           // also record failed requests
+	c.assignValue(w, "slow_ms", number(t.Slow.Milliseconds())) // also record requests that take this long
+	c.assignValue(w, "per_second", number(t.MaxPerSecond))     // limits the requests recorded beyond the sampling rate
 	w.depth--
 	w.lines("},")
 }

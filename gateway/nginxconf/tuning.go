@@ -13,6 +13,7 @@ import (
 func (c conf) writeTuning(w *writer, p profile) {
 	t := p.Tuning
 	c.writeHeaderDefaults(w, p)
+	// Text replacement in response bodies uses a fixed number of sub_filter slots, which start empty.
 	if t.Replace {
 		for i := number(1); i <= model.MaxReplacements; i++ {
 			find := join{literal("$headgate_find_"), i}
@@ -26,6 +27,7 @@ func (c conf) writeTuning(w *writer, p profile) {
 	writeNumber(w, "client_body_timeout", t.BodySeconds)
 	writeNumber(w, "send_timeout", t.SendSeconds)
 	c.writeLocationCompression(w, p)
+	// SkippedRules lists ranges of ModSecurity rule IDs, such as "1-1 5-9".
 	for ids := range strings.FieldsSeq(t.SkippedRules) {
 		var first, last number
 		if _, err := fmt.Sscanf(ids, "%d-%d", &first, &last); err == nil && first <= last && p.hasFirewall() {
@@ -41,6 +43,7 @@ func (c conf) writeLocationCompression(w *writer, p profile) {
 	writeToggle(w, "gzip_vary", t.GzipVary)
 	writeNumber(w, "gzip_comp_level", t.GzipLevel)
 	writeNumber(w, "gzip_min_length", t.GzipMinBytes)
+	// GzipTypes is a set over a fixed list of words, and Of returns the selected words.
 	types := t.GzipTypes.Of(model.GzipTypeWords())
 	if len(types) > 1 {
 		types = slices.DeleteFunc(types, func(s string) bool { return s == "text/html" }) // always compressed, so nginx would warn
@@ -59,7 +62,7 @@ func writeNumber(w *writer, directive literal, n uint32) {
 }
 
 func writeToggle(w *writer, directive literal, t model.Toggle) {
-	if t != 0 {
+	if t != 0 { // 0 inherits the global setting
 		w.lines(onOff(directive, t == model.ToggleOn))
 	}
 }

@@ -19,21 +19,23 @@ const uploadWindowKiB = 1024
 // defaultCopyName stands for "location /" in the names of its copies.
 const defaultCopyName = "headgate"
 
-// uploadCopies returns the copies that a profile needs. Each copy makes nginx.conf longer, so a buffering profile gets wideCopy
+// uploadCopies returns the copies that a profile needs. Each copy makes nginx.conf longer, so a buffering profile gets wideWindowCopy
 // only if it allows very large bodies.
 func (c conf) uploadCopies(p profile) []uploadCopy {
-	if p.Calls || p.firewall != nil { // ModSecurity needs the whole body
+	// Calls marks a profile for the requests that filters send themselves, which serves no uploads. ModSecurity needs the whole body.
+	if p.Calls || p.firewall != nil {
 		return nil
 	}
 	var copies []uploadCopy
 	if !p.Streams() {
-		if c.settings.BodySpaceBytes == 0 {
+		if c.settings.BodySpaceBytes == 0 { // without a disk budget, bodies are always buffered
 			return nil
 		}
 		copies = append(copies, streamedCopy)
 	}
 	allowsLarge := p.BodyClass == model.BodyUnlimited || p.BodyClass.Bytes() > model.Body256M.Bytes()
-	userSetBuffer := p.BodyBuffer != 0 && !p.Filters // headgate itself sets the buffer for the filters of Gateway API
+	// Respect a buffer size that the user has chosen. In a profile for Gateway API filters (p.Filters), headgate has set the size itself.
+	userSetBuffer := p.BodyBuffer != 0 && !p.Filters
 	if (p.Streams() || allowsLarge) && !userSetBuffer {
 		copies = append(copies, wideCopy)
 	}
@@ -63,6 +65,7 @@ func (c conf) writeProfileWithCopies(w *writer, p profile) {
 func (c conf) writeDefaultCopies(w *writer) {
 	original := c.defaultProfile
 	for _, kind := range c.uploadCopies(original) {
+		// writeDefaultLocation reads c.defaultProfile. c is passed by value, so this change does not reach the caller.
 		c.defaultProfile = original.asCopy(kind)
 		c.defaultProfile.copyOf = defaultCopyName
 		c.writeDefaultLocation(w, c.defaultProfile.location())

@@ -6,6 +6,9 @@ package nginxconf
 // reset the value. Lua can only set a variable that nginx.conf reads, so dummy maps such as $headgate_declared mention them all.
 func (c conf) declareVariables(w *writer) {
 	w.lines(
+		// Lua sets these per request: the upstream block, the Service port, the timeouts and retry limits ("policy"), the sticky cookie and
+		// its path, the balancer's state ("peer"), the backend's Host header, the bytes sent before a bandwidth limit applies, and whether
+		// to log.
 		`# Set by the router for the balancer and the log. The last map only has nginx give an index to what Lua sets or reads.`,
 		`map "" $hg_pool { default 00_http; }`,
 		`map "" $headgate_upstream { default ""; }`,
@@ -23,8 +26,11 @@ func (c conf) declareVariables(w *writer) {
 		`# The router sets these where it knows better.`,
 	)
 	c.declareHostVariable(w)
-	// These maps compute request headers. $headgate_upgrade forwards Upgrade only over HTTP/1.1, and never for h2c, which would let a client
-	// bypass routing. $hg_loop is the next CDN-Loop header, and is empty once the request has passed through headgate five times.
+	// These maps compute request headers:
+	//   - $hg_id is the generated request ID.
+	//   - $hg_head is the value of Host, to which Lua may append further header lines.
+	//   - $headgate_upgrade forwards Upgrade only over HTTP/1.1, and never for h2c, which would let a client bypass routing.
+	//   - $hg_loop is the next CDN-Loop header, and is empty once the request has passed through headgate five times.
 	w.lines(
 		`map "" $hg_id { default $request_id; }`,
 		`map "" $hg_head { default $headgate_host; }`,
@@ -60,6 +66,7 @@ func (c conf) declareVariables(w *writer) {
 		return
 	}
 	c.declareTrustVariables(w)
+	// $headgate_scheme and $headgate_best_host follow X-Forwarded-Proto and X-Forwarded-Host, but only if the sender is trusted.
 	w.lines(
 		`map $http_x_forwarded_proto $headgate_forwarded_scheme { default $http_x_forwarded_proto; "" `+c.ownScheme()+`; }`,
 		`map $http_x_forwarded_host $headgate_forwarded_host {`,

@@ -62,9 +62,10 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 		if keep {
 			hash = currentHash
 		}
-		if hash == "" {
+		if hash == "" { // the pointer should stay unchanged, but does not exist
 			continue
 		}
+		// Add each missing body once, even if several pointers share it.
 		if _, duplicate := wanted[hash]; !duplicate {
 			wanted[hash] = struct{}{}
 			if _, stored := bodies[hash]; !stored && !keep {
@@ -75,6 +76,7 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 			d.Set = append(d.Set, Pointer{Name: o.Pointer, Hash: hash})
 		}
 	}
+	// Search for obsolete pointers only if the count shows that there are any.
 	if seen < len(pointers) {
 		d.Delete = obsoletePointers(pointers, objects)
 	}

@@ -18,6 +18,7 @@ func ChangedHandshakes(applied, desired model.HostTLS) []model.TLSHost {
 	}
 	var changed []model.TLSHost
 	for _, h := range desired.Hosts {
+		// Server is a hash of the host's TLS settings, and Authority identifies its client CA.
 		if old, known := unmatched[h.Key()]; !known || old.Server != h.Server || old.Authority != h.Authority {
 			changed = append(changed, h)
 		}

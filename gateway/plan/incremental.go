@@ -5,11 +5,13 @@ import "headgate/gateway/luastate"
 // changes computes the same Delta as the function Changes, but examines only the objects that differ from the previous state.
 // Typically those are a few out of 25,000.
 func (a Applied) changes(next luastate.State) Delta {
+	// Compare everything if the daemon is unsure of what nginx currently holds, or has no previous state.
 	if !a.Known || a.State.Empty() {
 		return Changes(a.Pointers, a.Bodies, next)
 	}
 	builder := deltaBuilder{applied: a, maybeUnused: map[string]struct{}{}, added: map[string]struct{}{}}
 	a.State.EachChange(next, builder.change)
+	// Skipped objects are not pushed, so nginx keeps their old bodies. Report the objects that were skipped because of their size.
 	for _, o := range next.Kept() {
 		if o.TooLarge() {
 			builder.delta.TooLarge = append(builder.delta.TooLarge, o.Pointer)
@@ -55,7 +57,7 @@ func (s *deltaBuilder) set(o *luastate.Object) {
 }
 
 func (s *deltaBuilder) remove(o *luastate.Object) {
-	if currentHash, ok := s.applied.Pointers[o.Pointer]; ok { // an object with Keep may never have been pushed
+	if currentHash, ok := s.applied.Pointers[o.Pointer]; ok { // a skipped object may never have been pushed
 		s.delta.Delete = append(s.delta.Delete, o.Pointer)
 		s.maybeUnused[currentHash] = struct{}{}
 	}
@@ -66,6 +68,7 @@ func (s *deltaBuilder) dropUnusedBodies(next luastate.State) {
 	if len(s.maybeUnused) == 0 {
 		return
 	}
+	// A body stays if a pushed object has its hash, or if a skipped object still points to it.
 	next.RemoveUsedHashes(s.maybeUnused)
 	for _, o := range next.Kept() {
 		delete(s.maybeUnused, s.applied.Pointers[o.Pointer])

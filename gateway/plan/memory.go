@@ -25,7 +25,7 @@ func DictSizeFor(pointers map[string]string, bodies map[string]int, minBytes int
 	for _, length := range bodies {
 		need += luastate.BodyBytes(length)
 	}
-	need += need / 4
+	need += need / 4 // for fragmentation
 	size := max(minBytes, luastate.SlabPageBytes)
 	for size < need && size < MaxStateBytes {
 		size *= 2
