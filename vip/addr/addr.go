@@ -29,7 +29,7 @@ import (
 // ErrNoLink means that this host has no interface with the given name.
 var ErrNoLink = errors.New("no such interface")
 
-// ErrForeign says that the interface has the address already and this package did not put it there.
+// ErrForeign means that the interface already has the address, and that this package did not add it.
 var ErrForeign = errors.New("the address is there already and is not ours")
 
 // Address is one address on one interface.
@@ -60,7 +60,7 @@ type Link struct {
 
 // Config holds the options of a Set.
 type Config struct {
-	// records the owned addresses; its folder must exist, preferably on a tmpfs, because the file is synced before each addition
+	// StateFile records the owned addresses. Its folder must exist, preferably on a tmpfs, because the file is synced before each addition.
 	StateFile string
 	Log       *slog.Logger // required
 	// Yield is called between the steps of a long operation, so that a real-time process can give up the CPU. It may be nil.
@@ -71,12 +71,12 @@ type Config struct {
 type Set struct {
 	statePath string
 	log       *slog.Logger
-	yield     func()
-	kernel    *netlink.Handle
-	batch     *batchSocket
-	events    *eventSocket
-	changes   chan struct{} // has capacity 1, so several changes coalesce into one signal
-	closed    atomic.Bool   // set when the event socket is closed
+	yield     func()          // Config.Yield; never nil
+	kernel    *netlink.Handle // lists addresses, interfaces and routes
+	batch     *batchSocket    // sends many changes in one system call
+	events    *eventSocket    // receives the kernel's address and link events
+	changes   chan struct{}   // has capacity 1, so several changes coalesce into one signal
+	closed    atomic.Bool     // set when the event socket is closed
 
 	mu          sync.Mutex              // guards the fields below
 	owned       ledger                  // the contents of the state file
@@ -158,9 +158,12 @@ func (s *Set) Apply(desired []Address) error {
 	s.yield()
 	wanted, errs := s.resolveAll(desired, existing)
 	s.yield()
+	// Write the state file first, so that a crash cannot leave an unrecorded address behind.
 	wanted, err = s.recordOwnership(wanted)
 	errs = append(errs, err)
 	s.yield()
+	// The kernel drops the routes of an interface that loses its last IPv4 address. So an interface whose only IPv4 addresses are VIPs
+	// gets a permanent link-local placeholder address.
 	foreign := s.findForeign(existing)
 	prepared := map[int]bool{}
 	for _, target := range wanted {
@@ -169,6 +172,7 @@ func (s *Set) Apply(desired []Address) error {
 			errs = append(errs, s.syncPlaceholder(s.links[target.Interface], foreign))
 		}
 	}
+	// Add the new addresses before removing the old ones.
 	var changed changeLog
 	errs = append(errs, s.addOrRefresh(wanted, existing, &changed))
 	s.waitUntilReachable(changed.fresh)
@@ -179,8 +183,8 @@ func (s *Set) Apply(desired []Address) error {
 }
 
 const (
-	// routeTimeout bounds the wait until the kernel accepts packets for new IPv6 addresses, and routePoll is the polling period. The wait is
-	// usually shorter than that; beside 8 busy processes it was 2.7 ms.
+	// routeTimeout bounds the wait until the kernel accepts packets for new IPv6 addresses, and routePoll is the polling period. The wait
+	// is usually shorter than one period. With 8 busy processes on the host, it was measured at 2.7 ms.
 	routeTimeout = 50 * time.Millisecond
 	routePoll    = 300 * time.Microsecond
 )
@@ -232,6 +236,8 @@ func (s *Set) unreachable(addresses []resolvedAddress) []resolvedAddress {
 func (s *Set) Add(addresses []Address) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// Without a listing (the empty inventory), assume that no address is foreign, and record them all. NLM_F_EXCL then makes the kernel
+	// reject the addresses that already exist.
 	ownedBefore := s.owned
 	wanted, errs := s.resolveAll(addresses, inventory{})
 	wanted, err := s.recordOwnership(wanted)
@@ -265,6 +271,8 @@ func (s *Set) handleAddResult(target resolvedAddress, err error, ownedBefore led
 	if !errors.Is(err, unix.EEXIST) {
 		return addError(target, err)
 	}
+	// An owned IPv4 address only needs a refresh, which is not logged. An IPv6 address may exist with another prefix length, so it needs
+	// the listing below.
 	if ownedBefore.has(target.entry()) && target.IP.Is4() {
 		return s.replace([]resolvedAddress{target}, inventory{}, &changeLog{})
 	}
@@ -401,6 +409,7 @@ func (s *Set) resolveAll(desired []Address, existing inventory) ([]resolvedAddre
 	return wanted, errs
 }
 
+// resolveOne validates one address and looks up its interface. links caches the lookups by interface name.
 func (s *Set) resolveOne(a Address, links map[string]Link) (resolvedAddress, error) {
 	a, err := normalize(a)
 	if err != nil {
@@ -482,6 +491,7 @@ func (s *Set) addOrRefresh(wanted []resolvedAddress, existing inventory, changed
 // isUpToDate reports whether the kernel has the address, and its lifetime needs no refresh yet.
 func (s *Set) isUpToDate(target resolvedAddress, existing inventory) bool {
 	actual, ok := existing.find(target)
+	// If either lifetime is infinite (0), the address is up to date only if it exists and both are infinite.
 	if !ok || target.Lifetime == 0 || actual.lifetime == 0 {
 		return ok && target.Lifetime == actual.lifetime
 	}
@@ -565,7 +575,7 @@ func (s *Set) removeUnwanted(wanted []resolvedAddress, existing inventory, chang
 	var errs []error
 	for i, err := range s.removeEntries(stale, keep, existing, changed) {
 		if err != nil {
-			remaining.add(stale[i])
+			remaining.add(stale[i]) // stay its owner, so that the next call tries again
 			errs = append(errs, err)
 			continue
 		}
@@ -582,6 +592,7 @@ func (s *Set) removeEntries(stale []entry, keep map[entry]bool, existing invento
 	var listedEntries, unlistedEntries []int // for each address above, the index of its entry in stale
 	for i, e := range stale {
 		for _, actual := range existing.byIP[e.IP] {
+			// After an interface was renamed or recreated, a stale entry can match an address that is still wanted under a new entry.
 			if e.matches(actual) && !keep[actual.entry()] {
 				listed = append(listed, actual)
 				listedEntries = append(listedEntries, i)
@@ -646,6 +657,7 @@ func Cleanup(stateFile string) error {
 			toRemove = append(toRemove, actual)
 		}
 	}
+	// An incomplete listing may have missed owned addresses, so then try to remove every recorded address.
 	for _, e := range owned.list() {
 		if existing.partial {
 			toRemove = append(toRemove, e.toKernelAddress())
@@ -696,7 +708,7 @@ func toNetlinkAddr(target resolvedAddress) *netlink.Addr {
 	}
 	if target.IP.Is6() {
 		a.Flags |= unix.IFA_F_NODAD
-		return a
+		return a // PreferedLft stays 0, which marks the address as deprecated
 	}
 	// An IPv4 address is not marked as deprecated, because that would only change the output of "ip addr".
 	a.PreferedLft = a.ValidLft

@@ -30,7 +30,7 @@ type batchSocket struct {
 const responseBufferBytes = 8 << 10
 
 // responseTimeout is only a safeguard. The kernel queues its response before the call that sends the request returns.
-const responseTimeout = 5 // seconds
+const responseTimeout = 5
 
 // openBatchSocket opens the socket in the network namespace of the calling thread.
 func openBatchSocket() (*batchSocket, error) {
@@ -115,7 +115,7 @@ func (b *batchSocket) sendBatch(requests []*nl.NetlinkRequest, responses []respo
 			case !known: // a late response to an earlier batch that failed
 			case m.Header.Type != unix.NLMSG_ERROR:
 				responses[i].data = append([]byte{}, m.Data...)
-			default:
+			default: // NLMSG_ERROR carries either an error or the acknowledgement
 				responses[i].err = parseNetlinkError(m.Data)
 				if i == len(requests)-1 {
 					return nil
@@ -152,6 +152,7 @@ func addressRequest(messageType, flags int, a *netlink.Addr) *nl.NetlinkRequest 
 	r.AddData(nl.NewRtAttr(unix.IFA_LOCAL, ip))
 	r.AddData(nl.NewRtAttr(unix.IFA_ADDRESS, ip))
 	if family == nl.FAMILY_V4 && bits < 31 { // /31 (RFC 3021) and /32 have no broadcast address
+		// The broadcast address is the IP with all host bits set.
 		broadcast := binary.BigEndian.AppendUint32(nil, binary.BigEndian.Uint32(ip)|^binary.BigEndian.Uint32(a.Mask))
 		r.AddData(nl.NewRtAttr(unix.IFA_BROADCAST, broadcast))
 	}

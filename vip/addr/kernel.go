@@ -16,7 +16,7 @@ type kernelAddress struct {
 	index    int // the index of the interface
 	iface    string
 	ip       netip.Addr
-	bits     int
+	bits     int           // the prefix length
 	lifetime time.Duration // the remaining lifetime; 0 if the address never expires
 }
 
@@ -59,7 +59,7 @@ const maxDumpAttempts = 10
 func listAddresses(kernel *netlink.Handle) (inventory, error) {
 	var list []netlink.Addr
 	var links []netlink.Link
-	var err error = netlink.ErrDumpInterrupted
+	var err error = netlink.ErrDumpInterrupted // makes the loop run at least once
 	for try := 0; try < maxDumpAttempts && errors.Is(err, netlink.ErrDumpInterrupted); try++ {
 		list, err = kernel.AddrList(nil, netlink.FAMILY_ALL)
 		if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -99,7 +99,7 @@ func newInventory(list []netlink.Addr, interfaceNames map[int]string) inventory 
 }
 
 func remainingLifetime(a netlink.Addr) time.Duration {
-	if uint32(a.ValidLft) == forever {
+	if uint32(a.ValidLft) == forever { // the kernel's value for an infinite lifetime
 		return 0
 	}
 	// An address that expires within a second must not get the lifetime 0, which means that it never expires.

@@ -68,13 +68,14 @@ func (s *Set) PrepareInterface(iface string) error {
 func (s *Set) syncPlaceholder(link Link, foreign foreignAddresses) error {
 	placeholder := netip.PrefixFrom(placeholderAddress(link.HardwareAddr), linkLocalBits)
 	hasPlaceholder := slices.Contains(foreign[link.Index], placeholder)
+	// Add the placeholder, unless one of the cases below applies.
 	kind := unix.RTM_NEWADDR
 	flags := unix.NLM_F_CREATE | unix.NLM_F_EXCL
 	switch {
-	case hasPlaceholder && foreign.hasRoutableIPv4(link.Index):
+	case hasPlaceholder && foreign.hasRoutableIPv4(link.Index): // the placeholder is no longer needed
 		kind = unix.RTM_DELADDR
 		flags = 0
-	case link.Name == loopback || foreign.hasIPv4(link.Index):
+	case link.Name == loopback || foreign.hasIPv4(link.Index): // no placeholder is needed, or it is already there
 		return nil
 	}
 	request := addressRequest(kind, flags, &netlink.Addr{
@@ -129,6 +130,7 @@ func (s *Set) addSubnetRoutes(wanted []resolvedAddress, foreign foreignAddresses
 	seen := map[vipSubnet]bool{}
 	for _, vip := range wanted {
 		subnet := vipSubnet{netip.PrefixFrom(vip.IP, vip.Bits).Masked(), vip.index}
+		// A /32 or /128 has no subnet, and the loopback interface has no neighbours. Each other subnet needs only one route.
 		if vip.Bits == vip.IP.BitLen() || vip.Interface == loopback || seen[subnet] || foreign.hasSubnetOf(vip) {
 			continue
 		}
@@ -158,6 +160,7 @@ func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 	if foreign.hasSubnetOf(resolvedAddress{Address: Address{IP: vip}, index: link.Index}) {
 		return "", nil
 	}
+	// With arp_ignore=2, the kernel ignores ARP requests from outside the subnet of the VIP, which for a /32 means all requests.
 	if r := arpIgnoreRule(iface); r.hasStricterValue() {
 		return fmt.Sprintf("%s has no address in the network of %s, and with %s=2 it answers nobody who asks for it",
 			iface, vip, sysctlKey(r.path)), nil

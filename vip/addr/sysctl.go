@@ -92,6 +92,7 @@ func (r sysctlRule) hasStricterValue() bool {
 	return err == nil && value != r.want && slices.Contains(r.acceptable, value)
 }
 
+// sysctlRules returns the required settings. The columns are path, globalPath, want, acceptable and why.
 func sysctlRules(iface string) []sysctlRule {
 	return []sysctlRule{
 		arpIgnoreRule(iface),
@@ -124,6 +125,7 @@ func (r sysctlRule) enforce() (Sysctl, bool) {
 		return result, true
 	}
 	result.Changed = true
+	// Read the value back, to see whether the write has taken effect.
 	if result.Have, result.Err = r.effectiveValue(); result.Err == nil && !slices.Contains(r.acceptable, result.Have) {
 		// The value for all interfaces overrides the value that was just written. Lowering it is left to the administrator.
 		result.Key = sysctlKey(r.globalPath)

@@ -83,6 +83,7 @@ func (s *Set) listen() error {
 	}
 }
 
+// notify signals the Changes channel without blocking.
 func (s *Set) notify() { wakeup.Send(s.changes) }
 
 // isRelevant reports whether an event affects a VIP or a watched interface. Changes that Apply makes itself do not count: Apply
@@ -125,6 +126,7 @@ func (s *Set) isRelevantRemoval(data []byte) bool {
 	if err != nil {
 		return false
 	}
+	// Otherwise the removal matters only if this Set has added the address to that interface (s.owned).
 	for _, a := range attributes {
 		if a.Attr.Type != unix.IFA_LOCAL && a.Attr.Type != unix.IFA_ADDRESS {
 			continue

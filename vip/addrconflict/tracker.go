@@ -25,15 +25,15 @@ type Conflict struct {
 type Tracker struct {
 	conflicts chan Conflict // unbuffered, so that a newer claim can still replace a conflict in pending
 	wake      chan struct{} // capacity 1; tells deliverLoop that pending has changed
-	closed    chan struct{}
-	ended     chan struct{}
+	closed    chan struct{} // closed by Close, to stop deliverLoop
+	ended     chan struct{} // closed when deliverLoop has returned
 	closing   sync.Once
 
 	mu      sync.Mutex // guards the fields below
 	watched map[netip.Addr]bool
-	pending map[netip.Addr]Conflict // the newest undelivered conflict of each address
-	order   []netip.Addr            // the delivery order of pending, by first claim; may contain stale addresses
-	probes  map[netip.Addr][]chan net.HardwareAddr
+	pending map[netip.Addr]Conflict                // the newest undelivered conflict of each address
+	order   []netip.Addr                           // the delivery order of pending, by first claim; may contain stale addresses
+	probes  map[netip.Addr][]chan net.HardwareAddr // the response channels of the running probes
 }
 
 // Open creates a Tracker without watched addresses, and starts the goroutine that delivers conflicts. The caller must close it.
@@ -137,6 +137,7 @@ func (b *Tracker) deliverLoop() {
 	}
 }
 
+// nextPending returns the conflict that has waited longest, and drops addresses from order that are no longer pending.
 func (b *Tracker) nextPending() (Conflict, bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

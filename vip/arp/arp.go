@@ -41,8 +41,8 @@ const (
 type Link struct {
 	log       *slog.Logger
 	socket    *ether.Socket
-	conflicts *addrconflict.Tracker
-	closed    chan struct{}
+	conflicts *addrconflict.Tracker // turns other hosts' packets into conflicts and probe responses
+	closed    chan struct{}         // closed by Close, to end running probes
 	once      sync.Once
 	reader    sync.WaitGroup
 }
@@ -142,12 +142,13 @@ func buildRequest(localMAC net.HardwareAddr, sender, target netip.Addr) ([]byte,
 	return frame.MarshalBinary()
 }
 
+// listen reads ARP packets until the socket is closed. It tells the tracker when another host sends from a watched or probed address.
 func (l *Link) listen() {
 	buffer := make([]byte, frameBytes)
 	for {
 		length, err := l.socket.Receive(buffer)
 		if err != nil {
-			return // closed
+			return // the socket was closed
 		}
 		ip, senderMAC, ok := parseSender(buffer[:length])
 		if !ok || !l.conflicts.IsWatched(ip) {
