@@ -37,6 +37,7 @@ const endOfSegment = `(?:/|\z)`
 // every path as a regex. headgate does the same, except that older paths of other namespaces are "unaffected" and keep their normal
 // matching. A path that must match in two ways is added a second time, as a duplicate. A "closed" path returns 503.
 func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
+	// Collect the Ingresses that have regexes. They affect their own namespaces and all younger Ingresses.
 	var regexes hostWideSetting
 	for i := range candidates {
 		if candidates[i].Path.Regex {
@@ -49,12 +50,15 @@ func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	}
 	h.regex = true
 	regexMode := slices.ContainsFunc(candidates, h.enablesRegexMode)
+	// Split the paths into the unaffected ones and those that are matched by a regex.
 	var unaffected, regexPaths []candidate
 	for _, c := range candidates {
 		// A default backend gets only unmatched requests, so it must not take precedence over a regex.
 		if !c.Path.IsFallback() && !regexes.appliesTo(c.Entry) {
 			unaffected = append(unaffected, c)
-			if !c.isProtected() || c.Path.SkipsLogin() { // a second, wider match would exempt more requests from the login
+			// Only a protected path also gets a duplicate. A path that is exempt from the login gets none, because a wider match would
+			// exempt more requests.
+			if !c.isProtected() || c.Path.SkipsLogin() {
 				continue
 			}
 			c.duplicate = true // ingress-nginx would also protect /ADMIN, so add a case-insensitive duplicate.
@@ -76,6 +80,7 @@ func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 			}
 		}
 	}
+	// Resolve the overlaps that the conversion to regexes has created.
 	regexPaths = h.dropCovered(unaffected, regexPaths)
 	anchorExactPaths(regexPaths)
 	yieldToOlder(regexPaths)
@@ -83,6 +88,7 @@ func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	slices.SortStableFunc(regexPaths, compareRegexes)
 	slices.SortFunc(unaffected, comparePaths)
 	h.hasUnaffectedPaths = len(unaffected) > 0
+	// The final order is: unaffected Exact paths, regexes, unaffected Prefix paths.
 	exact := 0
 	for exact < len(unaffected) && unaffected[exact].Path.Exact {
 		exact++
@@ -99,7 +105,7 @@ func (h *ingressBuild) enablesRegexMode(c candidate) bool {
 // hasGivenUpRegexes reports whether only the last good version of the candidate's Ingress has regular expressions on this host. They
 // must not widen the paths of other Ingresses any longer: an open /admin/pub would get /admin/publish from a protected /admin.
 func (h *ingressBuild) hasGivenUpRegexes(c candidate) bool {
-	if !c.Path.Withdrawn {
+	if !c.Path.Withdrawn { // The newest version still has this path.
 		return false
 	}
 	newest := c.Entry.Newest.Host(h.key)
@@ -129,6 +135,7 @@ func (h *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 		if !c.Path.Exact && trimmed != text && trimmed != "/" {
 			c.pattern = trimmed + endOfSegment // a Prefix /a/ serves /a, too
 		}
+	// The remaining cases imitate Kubernetes matching. The prefix MatchCase makes a pattern case-sensitive.
 	case c.Path.Exact:
 		c.matching = byText
 		c.pattern = urlmatch.MatchCase + text + `\z`
@@ -147,9 +154,14 @@ func (h *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 //
 //nolint:revive // flag-parameter: a property of the host
 func (h *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bool) {
+	// The path restricts access if it is closed, has an IP list, or has other access control.
 	restrictsAccess := c.Entry.Closed != "" || c.Entry.Clients != nil || c.isProtected()
 	compileError, known := h.RegexVerdicts[c.Path.Value]
-	if c.Path.Regex || c.Path.Plain() || compileError != "" || (!restrictsAccess && (!regexMode || !known)) {
+	// There is nothing to add if the path is a regex already, has no special characters, or does not compile.
+	isImplicitRegex := !c.Path.Regex && !c.Path.Plain() && compileError == ""
+	// A public path gets its duplicate only in regex mode, and only after the proxy has validated the pattern.
+	isNeeded := restrictsAccess || regexMode && known
+	if !isImplicitRegex || !isNeeded {
 		return candidate{}, false
 	}
 	asRegex := *c.Path
@@ -177,7 +189,8 @@ func (h *ingressBuild) dropCovered(unaffected, regexPaths []candidate) []candida
 		}
 		beginning := urlmatch.LiteralPrefix(c.Path.Value)
 		owner, covered := prefixes[urlmatch.WithoutSlash(beginning)]
-		if covered = covered && strings.HasSuffix(beginning, "/"); covered && !c.duplicate {
+		covered = covered && strings.HasSuffix(beginning, "/") // The Prefix /a covers "/a/.*", but not "/a.*".
+		if covered && !c.duplicate {
 			h.recordLoss(c, owner)
 		}
 		return covered
@@ -198,13 +211,17 @@ func anchorExactPaths(candidates []candidate) {
 	for i := range candidates {
 		c := &candidates[i]
 		prefix := prefixes[c.Path.Value]
+		// Only an Exact path with such a Prefix needs an anchor. Skip it if it has one already, stands in for an invalid regex, or is a
+		// regex with special characters, whose meaning an anchor would change.
 		if prefix == nil || !c.Path.Exact || c.matchesItselfOnly() || c.matching == byLiteralPrefix ||
 			(c.matching == byPattern && !c.Path.Plain()) {
 			continue
 		}
+		// The Exact path is the stricter of the two if it is closed, or if only it has access control.
 		closed := c.Entry.Closed != "" || c.isProtected() && !prefix.isProtected()
+		// A stricter regex stays unanchored if the Prefix is invalid or younger, so that it keeps guarding everything that it matches.
 		if closed && c.matching == byPattern && (prefix.matching == byLiteralPrefix || core.CompareAge(c.Entry, prefix.Entry) < 0) {
-			continue // A closed regex must keep blocking everything that it matches.
+			continue
 		}
 		c.pattern += `\z`
 		if !closed && !strings.HasPrefix(c.pattern, urlmatch.MatchCase) {
@@ -224,6 +241,7 @@ func yieldToOlder(candidates []candidate) {
 	if !slices.ContainsFunc(candidates, func(c candidate) bool { return c.matching == byLiteralPrefix }) {
 		return
 	}
+	// Index the Ingresses of the valid paths that match more than one URL path.
 	owners := map[string][]*core.Entry{}
 	for i := range candidates {
 		if c := &candidates[i]; c.matching != byLiteralPrefix && !c.matchesItselfOnly() {
@@ -253,9 +271,10 @@ func (h *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 	}
 	return slices.DeleteFunc(candidates, func(c candidate) bool {
 		owner := owners[c.pattern]
-		if owner.Path == c.Path && owner.Entry == c.Entry && owner.duplicate == c.duplicate {
+		if owner.Path == c.Path && owner.Entry == c.Entry && owner.duplicate == c.duplicate { // c is the winner itself.
 			return false
 		}
+		// Report only the paths that the user wrote and that could have been served.
 		if !c.Path.IsFallback() && c.matching != byLiteralPrefix && !c.duplicate {
 			h.recordLoss(c, owner)
 		}
@@ -273,6 +292,7 @@ func compareRegexes(a, b candidate) int {
 		falseFirst(!a.Path.Exact, !b.Path.Exact))
 }
 
+// falseFirst compares two booleans so that false sorts before true.
 func falseFirst(a, b bool) int {
 	switch {
 	case a == b:
@@ -296,6 +316,7 @@ func comparePaths(a, b candidate) int {
 	return cmp.Or(cmp.Compare(len(b.Value), len(a.Value)), cmp.Compare(a.Value, b.Value))
 }
 
+// pathMatch converts a candidate into the match of its route.
 func (h *ingressBuild) pathMatch(c *candidate) model.PathMatch {
 	switch {
 	case c.matching != byElement && h.hasUnaffectedPaths:

@@ -31,14 +31,16 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 		if !v.Listener.Passthrough {
 			continue
 		}
+		// The connections go to the backend of this Ingress's path "/". The redirect of an app-root annotation does not count.
 		root := slices.IndexFunc(candidates, func(c candidate) bool { return c.Entry == e && c.Value == "/" && !c.isAppRoot })
 		reason := problem.HostConflict
 		why := h.whyCannotPassThrough(e)
 		switch {
-		case why != "":
+		case why != "": // reported below
 		case !slices.ContainsFunc(h.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS }):
 			reason = problem.UnusedAnnotation
 			why = "the gateway has no https listener; ask the administrator to set listeners.https"
+		// There is no backend to use if an older Ingress already passes the host through, or if "/" is missing or responds by itself.
 		case chosen != nil || root < 0 || routes[root].RespondsItself():
 			// Only a warning, because ingress-nginx ignores the annotation here, too, and charts rely on that.
 			h.Problems = append(h.Problems, v.Warning(v.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation, fmt.Sprintf(
@@ -58,6 +60,7 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 			Field: c.Fields().Service, On: claim.OnHTTPS, Transport: model.TCP, ServerName: h.ServedName(), Class: h.key.Class,
 			Backend: c.Path.Backend, Options: claim.StreamOptions{Retry: true},
 		}}
+		// Refuse the connections if the Service expects access control from another gateway product.
 		backend := &chosen.Stream.Backend
 		backend.Invalid = cmp.Or(backend.Invalid, h.CheckForeignProtection(&c.ClaimedPath, snapshot.Key{
 			Namespace: v.Meta.Namespace, Name: backend.Service,
@@ -83,12 +86,15 @@ func (h *ingressBuild) whyCannotPassThrough(e *core.Entry) string {
 func (h *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candidate) string {
 	for _, c := range candidates {
 		switch other := c.Entry; {
+		// Ignore other namespaces, and ACME challenges, which arrive over plain HTTP.
 		case c.Version.Meta.Namespace != e.Served.Meta.Namespace || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges):
+		// The path has checks such as a login, or belongs to another Ingress whose access control cannot be enforced (Withheld).
 		case c.Version.HasGuards() || other != e && other.Parsed.Withheld != "":
 			return fmt.Sprintf("%s controls access to host %q by what requests contain, and the gateway cannot see requests that "+
 				"it passes through; "+
 				"write backend-protocol: HTTPS instead, or let everybody in by removing that access control (for the global one, "+
 				"write enable-global-auth: \"false\")", c.Version.Key(), h.Name)
+		// The connections are checked only against the IP allow-list of e, so that list must be a subset of the other Ingress's list.
 		case other.Clients != nil && (e.Clients == nil || e.Clients.Intersect(other.Clients).ID != e.Clients.ID):
 			return fmt.Sprintf("%s has narrower source ranges for host %q, and the gateway cannot see the paths of requests that "+
 				"it passes through; "+
@@ -109,6 +115,7 @@ func (h *ingressBuild) warnOfHTTPOnlyFeatures(root *candidate, candidates []cand
 			"rate limits, ModSecurity, mirrors and canaries do not apply to TLS that is passed through, so all connections reach the backend; "+
 				"write backend-protocol: HTTPS instead"))
 	}
+	// Warn each Ingress once if it has a path with another backend, because HTTPS requests no longer reach that backend.
 	warned := map[*core.Entry]bool{}
 	for _, c := range candidates {
 		sameBackend := c.Version.Meta.Namespace == v.Meta.Namespace && c.Path.Backend == root.Path.Backend

@@ -32,6 +32,7 @@ type pathKey struct {
 }
 
 func (c *candidate) key() pathKey {
+	// A valid regex without special characters, such as /shop, counts as literal text, so that it conflicts with the Prefix /shop.
 	return pathKey{c.Path.Exact, c.Path.Regex && (c.Path.Unreadable != "" || !c.Path.Plain()), c.Value}
 }
 
@@ -55,6 +56,7 @@ func (h *ingressBuild) assignPaths() []candidate {
 	return h.assignDefaultBackend(candidates, owners)
 }
 
+// candidate wraps a path of an Ingress. A Prefix loses its trailing slash, because /a/ and /a match the same requests.
 func (h *ingressBuild) candidate(e *core.Entry, p *claim.Path) candidate {
 	c := candidate{ClaimedPath: routing.ClaimedPath{Entry: e, Version: e.Served, Path: p, Value: p.Value}}
 	if !p.Exact && !p.Regex {
@@ -77,6 +79,8 @@ func (h *ingressBuild) assignDefaultBackend(candidates []candidate, owners map[p
 			if owner.Path.IsFallback() {
 				h.recordLoss(c, owner)
 			} else if owner.Path.Withdrawn {
+				// The path "/" exists only in the last good version of an invalid Ingress. Report no conflict, but record the loss, so that the
+				// access checks of the default backend are not bypassed.
 				h.losses = append(h.losses, loss{c, owner.Path})
 			}
 			continue
@@ -100,9 +104,10 @@ func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
 	var matches map[*claim.Path][]model.PathMatch
 	for i, l := range h.losses {
 		checks := h.ChecksOfPath(l.Entry, l.Path)
-		if checks == "" || l.Path.Withdrawn {
+		if checks == "" || l.Path.Withdrawn { // The loser is public, or its newest version has removed the path.
 			continue
 		}
+		// Index the matches of the served paths on first use. A path can have several.
 		if matches == nil {
 			matches = map[*claim.Path][]model.PathMatch{}
 			for i := range served {
@@ -138,12 +143,14 @@ func (h *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.R
 	hasEarlierRegex := map[*core.Entry]bool{}
 	for i := range candidates {
 		p := candidates[i].Path
+		// The regex comes from an earlier version: either from the last good version, or carried over only to block its requests.
 		if p.Regex && (p.Withdrawn || p.Broken == versions.EarlierPath) {
 			hasEarlierRegex[candidates[i].Entry] = true
 		}
 	}
 	for i := range candidates {
 		c := &candidates[i]
+		// Skip the path unless it is a regex that the translator (Unreadable) or the proxy (RegexVerdicts) has rejected.
 		if !c.Path.Regex || c.Path.Unreadable == "" && h.RegexVerdicts[c.Path.Value] == "" {
 			continue
 		}
@@ -151,6 +158,7 @@ func (h *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.R
 			continue
 		}
 		if checks := h.ChecksOfPath(c.Entry, c.Path); checks != "" && checks != h.commonChecks() {
+			// The match is flagged as a placeholder, because its regex cannot be run.
 			match := model.Match{Path: model.PathMatch{Type: model.PathRegex, Value: c.Path.Value}, Vague: true}
 			routes = append(routes, &model.Route{Match: match, Checks: checks, Source: c.Version.Source()})
 		}
@@ -158,6 +166,7 @@ func (h *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.R
 	return routes
 }
 
+// recordLoss records that a path has lost to another, and reports the conflict on the loser.
 func (h *ingressBuild) recordLoss(c, winner candidate) {
 	h.losses = append(h.losses, loss{c, winner.Path})
 	if c.Path.Broken != "" {

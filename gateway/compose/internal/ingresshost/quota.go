@@ -24,7 +24,7 @@ type hostQuota struct {
 	order          []int          // indexes of the candidates, oldest Ingress first
 	sizes          []int64        // bytes of each route
 	namespaceBytes int64          // the quota of each namespace
-	// slow holds the indexes of the routes that are dropped because the host has too many slow regexes.
+	// droppedRegexes holds the indexes of the routes that are dropped because the host has too many slow regexes.
 	slow map[int]struct{}
 }
 
@@ -33,12 +33,13 @@ type hostQuota struct {
 func (h *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
 	s := &hostQuota{ingressBuild: h, candidates: candidates, routes: host.Routes, namespaceBytes: fairshare.Unlimited}
 	s.dropSlowRegexes()
+	// Fast path: the whole host fits into the share that a single namespace may take.
 	if len(s.slow) == 0 && sizeUpperBound(host) <= fairshare.MaxPerOwner(h.HostBytes) {
 		return
 	}
 	s.order = oldestFirst(candidates)
 	s.measure()
-	if s.namespaceBytes == fairshare.Unlimited && len(s.slow) == 0 {
+	if s.namespaceBytes == fairshare.Unlimited && len(s.slow) == 0 { // The exact sizes fit after all.
 		return
 	}
 	host.Routes = s.fitRoutes()
@@ -79,8 +80,9 @@ func (s *hostQuota) fitRoutes() []*model.Route {
 	const parts = 16
 	var c *droppedPaths
 	for _, attempt := range fitAttempts() {
-		c = newDroppedPaths(s, s.chooseDropped(s.namespaceBytes/parts*int64(attempt[0])), attempt[1])
-		if c.minBytes() > s.HostBytes {
+		servedParts, prefixLength := attempt[0], attempt[1]
+		c = newDroppedPaths(s, s.chooseDropped(s.namespaceBytes/parts*int64(servedParts)), prefixLength)
+		if c.minBytes() > s.HostBytes { // a cheap check before the routes are built and measured
 			continue
 		}
 		if routes := c.buildRoutes(); routing.BytesOf(routes, s.DefaultProfile) <= s.HostBytes {
@@ -132,6 +134,7 @@ func (s *hostQuota) dropSlowRegexes() {
 			slow = append(slow, i)
 		}
 	}
+	// SlowRegexes is the limit for the whole host. Divide it among the namespaces only if one of them could exceed its share.
 	if int64(len(slow)) <= fairshare.MaxPerOwner(s.SlowRegexes) {
 		return
 	}

@@ -19,7 +19,8 @@ type Stage struct {
 	Passthroughs map[model.HostKey]*Passthrough
 	// SolverNames are the hosts with a path that answers an ACME challenge.
 	SolverNames map[model.HostName]struct{}
-	servers     tlsServers
+	// servers tracks the hosts that need an nginx server block of their own.
+	servers tlsServers
 	// defaultCertificates holds the default certificate of each Ingress class, or nil if the class uses the generated fallback certificate.
 	defaultCertificates map[model.ClassName]*certs.Certificate
 }
@@ -48,8 +49,8 @@ type Built struct {
 	order *claim.Order
 	// passthrough is nil if TLS ends at the gateway.
 	passthrough *Passthrough
-	// Lost holds the protected paths that are not served, because an older Ingress has the same path or their regex is invalid
-	// (Match.Vague). A later stage keeps their requests from reaching unprotected routes. It is nil for almost all hosts.
+	// Lost holds the protected paths that are not served, because an older Ingress has the same path or their regex is invalid. A later
+	// stage keeps their requests from reaching unprotected routes. It is nil for almost all hosts.
 	Lost *model.Host
 	// Protected is set if a route has access control beyond the global configuration.
 	Protected bool

@@ -21,11 +21,11 @@ const (
 
 // tlsServers tracks the hosts that need their own TLS settings.
 type tlsServers struct {
-	wanted      map[model.HostKey]*serverRequest
-	denied      map[model.HostKey]bool
-	authorities certs.Cache[*certs.Authority]
-	changed     bool
-	list        model.HostTLS
+	wanted      map[model.HostKey]*serverRequest // the server block that each host requests
+	denied      map[model.HostKey]bool           // the hosts whose request exceeds a limit
+	authorities certs.Cache[*certs.Authority]    // the parsed Secrets with client CAs
+	changed     bool                             // set if list must be computed again
+	list        model.HostTLS                    // the result, for the model
 }
 
 func newTLSServers() tlsServers {
@@ -38,11 +38,13 @@ func (s *tlsServers) recordRequest(key model.HostKey, out *Built) {
 		s.wanted[key] = out.server
 		s.changed = true
 	} else if len(s.wanted) > 0 {
+		// A host without a request still matters if it had one, or if it is below a wildcard that has one. See listServers.
 		s.changed = s.changed || s.wanted[key] != nil || s.wanted[wildcardAbove(key)] != nil
 		delete(s.wanted, key)
 	}
 }
 
+// wildcardAbove returns the wildcard that covers a host, such as *.example.com for shop.example.com.
 func wildcardAbove(key model.HostKey) model.HostKey {
 	_, parent, _ := strings.Cut(string(key.Name), ".")
 	return model.HostName("*." + parent).In(key.Class)
@@ -66,7 +68,7 @@ func (st *Stage) LimitServers(rebuild func()) {
 	before := len(s.list.Servers)
 	s.list = st.listServers()
 	s.changed = false
-	if len(s.list.Servers) != before {
+	if len(s.list.Servers) != before { // The number of blocks determines how many profiles fit.
 		st.routing.ReviewProfiles()
 	}
 }
@@ -77,6 +79,8 @@ func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 	keys := slices.SortedFunc(maps.Keys(s.wanted), func(x, y model.HostKey) int {
 		return cmp.Or(claim.CompareAge(s.wanted[x].requester.Claim, s.wanted[y].requester.Claim), x.Compare(y))
 	})
+	// First apply the limits per namespace. Hosts with equal settings have the same server ID, and share a block. rounds[n] collects the
+	// hosts that use the n-th distinct block of their namespace.
 	var rounds [MaxServers][]model.HostKey
 	denied := map[model.HostKey]bool{}
 	hosts := map[string]int{}
@@ -94,6 +98,7 @@ func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 			denied[key] = true
 		}
 	}
+	// Then apply the total limit, round by round.
 	given := map[string]bool{}
 	for _, key := range slices.Concat(rounds[:]...) {
 		if id := s.wanted[key].server.ID; given[id] || len(given) < MaxTotalServers {
@@ -105,6 +110,7 @@ func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 	return denied
 }
 
+// listServers returns the granted server blocks and the hosts that use them, sorted.
 func (st *Stage) listServers() model.HostTLS {
 	hosts := map[model.HostKey]model.TLSHost{}
 	servers := map[string]*model.TLSServer{}

@@ -18,6 +18,8 @@ import (
 func (h *ingressBuild) routeForUnmatched(host *model.Host, candidates []candidate) *model.Route {
 	oldest := h.entries[0]
 	matchesAll := func(c candidate) bool { return c.Value == "/" && !c.Path.Exact }
+	// Served.Rest holds the filters that the Ingress has for unmatched requests. The route is not needed for the catch-all host, without
+	// such filters, or if a Prefix "/" leaves no request unmatched.
 	if h.Name == model.AnyHost || oldest.Served.Rest == nil || slices.ContainsFunc(candidates, matchesAll) {
 		return nil
 	}
@@ -30,6 +32,8 @@ func (h *ingressBuild) routeForUnmatched(host *model.Host, candidates []candidat
 	if oldest.Closed == "" { // The Ingress is served normally, instead of failing closed.
 		route.Filters = core.RespondingFilters(oldest.Served.Rest.List)
 	}
+	// requireCertificate adds the check of the client certificate, or returns the reason why it cannot. In that case, or if the host
+	// would become too large, drop the filters.
 	if route.Filters != nil && (h.requireCertificate(c, route) != "" || !h.hasRoomFor(host, route)) {
 		route.Filters = nil
 	}

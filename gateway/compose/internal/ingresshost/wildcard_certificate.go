@@ -13,7 +13,7 @@ import (
 // its Ingresses has any spec.tls entry. Unlike ingress-nginx, the certificate must be valid for the host.
 func (h *ingressBuild) borrowCertificate() (model.CertificateID, bool) {
 	if id, found := h.certificateOfWildcard(); found {
-		h.tls.add(h.entries[0])
+		h.tls.add(h.entries[0]) // Records that TLS is on, as if the oldest Ingress had configured it.
 		return id, true
 	}
 	for _, e := range h.entries {
@@ -37,13 +37,13 @@ func (h *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 		}
 		c, ok := h.findTLSSection(e.Served)
 		switch {
-		case !ok:
+		case !ok: // No spec.tls entry of this Ingress applies to the host.
 		case c.section.Secret != "":
 			// Also use a Secret that broke while the daemon was down, because the proxy still has its last good certificate.
 			if cert, err := h.readCertificate(c.secret()); cert == nil && err != nil || h.hasCertificateForHost(c) {
 				return certs.ID(c.secret()), true
 			}
-		case h.stage.defaultCovers(h.key):
+		case h.stage.defaultCovers(h.key): // The entry names no Secret, and the default certificate fits.
 			return "", true
 		}
 	}
@@ -87,6 +87,7 @@ func (st *Stage) readDefaultCertificate(class model.ClassName) (changed bool) {
 	return !sameNames(last, st.defaultCertificates[class])
 }
 
+// sameNames reports whether two certificates are valid for the same hostnames. Either may be nil.
 func sameNames(a, b *certs.Certificate) bool {
 	return a == b || a != nil && b != nil && a.IPOnly == b.IPOnly && slices.Equal(a.Names, b.Names)
 }

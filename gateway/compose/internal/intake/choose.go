@@ -16,7 +16,7 @@ import (
 // paths must return 503 (Closed). It returns the object's problems, except for those that are found when its hosts are built.
 func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	id := entry.Parsed.ID()
-	// The version predates the reservation of the dashboard's hostname.
+	// One hostname can be reserved for headgate's dashboard. Drop a last good version that used it before it was reserved.
 	if dashboard := st.Options.Dashboard; dashboard.Refuses(st.lastGood[id]) {
 		delete(st.lastGood, id)
 	}
@@ -25,12 +25,14 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	if last != nil {
 		lastClaim = last.Claim
 	}
+	// Ask the reader of this kind whether the object is ours, for example by its class.
 	var problems []problem.Problem
 	entry.Ours, problems = st.readers[entry.Source].Owns(entry.Parsed.Claim, lastClaim)
 	if dashboard := st.Options.Dashboard; entry.Ours && dashboard.Refuses(entry.Parsed) {
 		entry.Ours = false
 		problems = append(problems, dashboard.Conflict(entry.Parsed))
 	}
+	// Reset the results of the previous evaluation. Clients is the IP allow-list, and Checks identifies all access control.
 	newest := st.newestOf(entry)
 	entry.Served = nil
 	entry.Newest = newest
@@ -56,6 +58,7 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	if entry.Closed == "" {
 		entry.Closed = st.annotationRegexError(entry.Served)
 	}
+	// Tell the author of an invalid Ingress what is served until it is fixed. Gateway API objects (Derived) are left alone.
 	for i, p := range problems {
 		invalidatesVersion := p.Reason == problem.InvalidRegex || p.Reason == problem.InvalidAnnotation && !p.Warning
 		if invalidatesVersion && !entry.Served.Derived {
@@ -69,6 +72,7 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 // would admit clients that the newest version rejects, the object fails closed.
 func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 	id := entry.Parsed.ID()
+	// Withheld says why the object's access control cannot be enforced, and Invalid describes any other error.
 	switch why := cmp.Or(entry.Parsed.Withheld, entry.Parsed.Invalid); {
 	case entry.Parsed.Derived: // The Gateway API translator handles last good rules itself.
 		entry.Served = entry.Parsed
@@ -78,9 +82,10 @@ func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 		st.rememberRegexes(entry.Parsed)
 	case lastGood != nil && lastGood.StandsInFor(entry.Parsed):
 		entry.Served = lastGood
-		entry.Clients = lastGood.Clients.Intersect(entry.Parsed.Clients)
+		entry.Clients = lastGood.Clients.Intersect(entry.Parsed.Clients) // A client must be on both IP allow-lists.
 	default:
-		if entry.Parsed.NamedGuards()+entry.Parsed.Withheld != "" { // The last good version may admit clients that this one rejects.
+		// If the new version asks for access control, forget the last good version, which may admit clients that this one rejects.
+		if entry.Parsed.NamedGuards()+entry.Parsed.Withheld != "" {
 			delete(st.lastGood, id)
 		}
 		entry.Served = entry.Parsed
@@ -103,17 +108,19 @@ func (st *Stage) newestOf(entry *core.Entry) *versions.Version {
 func (st *Stage) ChooseVersions() {
 	in := &st.Inputs
 	for entry := range in.DirtyEntries {
-		in.Unlink(entry)
+		in.Unlink(entry) // Take the object out of the indexes while its version changes.
 		wasOurs := entry.Ours
 		problems := st.chooseVersion(entry)
 		st.AllProblems.Set("claim", entry.Parsed.Key().String(), problems)
+		// Update the totals that other objects depend on: proxy memory, Services behind access control, and identity headers.
 		in.CountSize(entry, core.SizeOf(entry.Served))
 		in.CountProtected(entry, st.protectedServices(entry))
 		in.CountTrusted(entry, st.policies.TrustedHeaders(entry))
 		entry.ReapplyQuota()
-		if entry.Size.Served == 0 {
+		if entry.Size.Served == 0 { // An object that needs no memory cannot exceed a quota.
 			st.applyQuotaDecision(entry, fairshare.Served)
 		}
+		// Update the lists that tell the daemon whose status to write. A shadowed object is served, but another controller still owns it.
 		if entry.Ours != wasOurs {
 			in.Served.Set(entry.Parsed.Key(), entry.Ours)
 		}

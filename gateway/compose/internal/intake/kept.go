@@ -51,7 +51,7 @@ func (st *Stage) Kept() snapshot.Kept {
 	return st.exportVersions(earlier)
 }
 
-// Remember restores what Kept returned before a restart.
+// Restore takes back what PersistentState returned before a restart.
 func (st *Stage) Remember(kept snapshot.Kept) {
 	for _, v := range st.restoreVersions(kept) {
 		st.rememberRegexes(v)
@@ -74,6 +74,7 @@ func (st *Stage) Inherit(from *Stage) {
 	for _, v := range reread(from.lastRegexes) {
 		st.lastRegexes[v.ID()] = v
 	}
+	// The Gateway API reader, the only Reporter, has state of its own to take over.
 	for kind, reader := range st.readers {
 		if reporter, ok := reader.(claim.Reporter); ok {
 			reporter.Inherit(from.readers[kind])

@@ -13,6 +13,8 @@ import (
 // needs more than its fair share, the paths of its youngest objects return 503.
 func (st *Stage) LimitMemory() {
 	in := &st.Inputs
+	// There is nothing to do if no size has changed, or if all objects together fit into the share of one namespace and none is still
+	// blocked from before.
 	if !in.SizeChanged || in.TotalSize <= fairshare.MaxPerOwner(st.StateBytes) && in.OverQuota == 0 {
 		return
 	}
@@ -24,6 +26,7 @@ func (st *Stage) LimitMemory() {
 		}
 	}
 	slices.SortFunc(entries, core.CompareAge)
+	// Each object has two sizes: one when it is served, and a smaller one when it is closed, so that its paths only return 503.
 	items := make([]fairshare.Item, len(entries))
 	for n, e := range entries {
 		items[n] = fairshare.Item{Owner: e.Parsed.Meta.Namespace, Size: e.Size.Served, ClosedSize: e.Size.Closed}
@@ -49,6 +52,7 @@ func (st *Stage) applyQuotaDecision(e *core.Entry, share fairshare.Verdict) {
 	}
 	st.Inputs.Unlink(e)
 	e.Share = share
+	// Closed holds the reason why the object's paths return 503. Clear a reason that came from the previous decision.
 	if e.Closed == core.NoRoomInState {
 		e.Closed = ""
 	}

@@ -19,14 +19,15 @@ func (st *Stage) enforceNewestProtection(e *core.Entry) []problem.Problem {
 	newest := e.Newest
 	e.Checks = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(e.Served))
 	if e.Served == newest {
+		// No older version is involved. But an Ingress (not Derived) with access control, enforceable or not, may have an unusable regex.
 		if !newest.Derived && (newest.HasGuards() || newest.Withheld != "") {
 			e.Served = st.withEarlierRegexPaths(newest)
 		}
 		return nil
 	}
 	var closed []claim.Path
-	if e.Served.StandsInFor(newest) {
-		e.Clients = e.Clients.Intersect(newest.Clients)
+	if e.Served.StandsInFor(newest) { // The older version is a safe substitute.
+		e.Clients = e.Clients.Intersect(newest.Clients) // A client must be on both IP allow-lists.
 		e.Served, closed = e.Served.WithProtectionOf(newest)
 	} else {
 		// The older version is not a safe substitute. Close its paths too, because the newest manifest could be read only in part, and some

@@ -22,10 +22,10 @@ func (st *Stage) regexProblems(v *versions.Version) []problem.Problem {
 	if len(v.Regexes) == 0 {
 		return nil
 	}
-	if v.Canary != nil {
+	if v.Canary != nil { // The only regex that a canary runs is its header pattern.
 		return st.patternProblems(v, claim.Pattern{Text: v.Canary.Pattern, Field: v.Object.Setting("canary-by-header-pattern").Field})
 	}
-	problems := st.patternProblems(v, v.Patterns...)
+	problems := st.patternProblems(v, v.Patterns...) // the regexes in annotations
 	if v.HasRules() {
 		return problems // The Gateway API translator reports invalid regexes in route matches.
 	}
@@ -79,6 +79,7 @@ func (st *Stage) ForgetRegexes() {
 	}
 	used := map[string]struct{}{}
 	st.eachPattern(func(pattern string) { used[pattern] = struct{}{} })
+	// Let the slack grow with the number of patterns in use, so that evictions stay rare.
 	if len(st.RegexVerdicts) <= 2*len(used)+maxIdleVerdicts {
 		return
 	}

@@ -35,15 +35,16 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 		collection.PutOrDelete(in.ConfigMaps, key, configMap)
 		st.routing.MarkConfigMap(key)
 	})
+	// Resolutions are DNS results. Routes with a URL, such as an auth-url, watch its hostname like a Service, under a special key.
 	snapshot.EachChange(in.Last.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, resolution *snapshot.Resolution) {
 		collection.PutOrDelete(in.Resolutions, key.Name, resolution)
 		in.DirtyNames[key.Name] = struct{}{}
 		in.DirtyServices[core.KeyOfName(key.Name)] = struct{}{}
 	})
-	in.UpdateProviders(s.Providers)
+	in.UpdateProviders(s.Providers) // identity providers
 	in.MarkChangedGrants(s.ReferenceGrants)
-	st.upstreams.UpdateClusters(s)
-	st.upstreams.UpdateHealth(s.Verdicts)
+	st.upstreams.UpdateClusters(s)        // endpoints in additional clusters
+	st.upstreams.UpdateHealth(s.Verdicts) // results of active health checks
 	st.policies.MarkChangedPolicies(s)
 	st.policies.MarkIfPluginsChanged(s)
 	in.Last = s
@@ -69,7 +70,8 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	old := in.Entries[key]
 	var next *core.Entry
 	if c != nil {
-		// Carry over Ours and Shadowed, so that they still agree with the lists in Inputs. ChooseVersions updates both.
+		// Carry over Ours (meant for this gateway) and Shadowed (still owned by another controller), so that they agree with the lists in
+		// Inputs. ChooseVersions updates both.
 		next = &core.Entry{Source: source, Parsed: versions.New(c), Ours: old != nil && old.Ours}
 		next.Shadowed = old != nil && old.Shadowed
 		in.DirtyEntries[next] = struct{}{}
@@ -80,7 +82,7 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	}
 	in.Forget(old)
 	st.policies.SetUsedPolicies(old, nil)
-	st.AllProblems.Set("state", key.String(), nil)
+	st.AllProblems.Set("state", key.String(), nil) // the problems about its memory quota
 	// The last good version must not outlive its object, or pass to a new object with the same name.
 	if id := old.Parsed.ID(); next == nil || next.Parsed.ID() != id {
 		delete(st.lastGood, id)
