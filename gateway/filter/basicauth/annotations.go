@@ -30,7 +30,8 @@ func SatisfiesAny(v *annotations.Values) bool { return bool(annotations.Get[sati
 func fromIngress(in *filter.Ingress) {
 	f := Filter{Any: SatisfiesAny(in.Values), External: forwardauth.FromIngress(in), Except: in.NoAuthLocations}
 	if password, enabled := annotations.Lookup[Password](in.Values); enabled {
-		password.Setting, f.Password = in.Setting("auth-secret"), &password
+		password.Setting = in.Setting("auth-secret")
+		f.Password = &password
 	}
 	if f.External == nil && f.Password == nil {
 		return

@@ -15,12 +15,15 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
+		// Ignored names the JSON fields that do not change who is admitted.
 		Zero: Filter{}, Access: filter.Restricts, Module: "basicauth.handler", Ignored: []string{"realm", "namespace"},
 		Annotations: slices.Concat(declareAnnotations(), forwardauth.Annotations()), Ingress: fromIngress,
 		Shared: []filter.Shared{{Prefix: usersPrefix, Zero: Users{}}},
+		// The daemon keeps only those entries of Secrets that some filter may read.
 		ReadsKey: func(key string, value []byte) bool {
 			return key == htpasswd.FileKey || htpasswd.IsEntry(value) || htpasswd.IsFile(value)
 		},
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: append([]filter.Proof{
 			{Names: "auth-secret", Test: "TestBasicAuth", Difference: filter.OwnNamespace},
 			{Names: "auth-type", Test: "TestBasicAuth", Difference: filter.EmptyCloses},
@@ -44,7 +47,7 @@ type Filter struct {
 
 func (Filter) Kind() string { return "auth" }
 
-// Exempts implements claim.Exempter.
+// Exempts implements claim.Exempter. It reports whether the path of an Ingress rule needs no authentication.
 func (f Filter) Exempts(p *claim.Path) bool {
 	return slices.ContainsFunc(f.Except, func(prefix string) bool { return strings.HasPrefix(p.Value, prefix) })
 }

@@ -43,7 +43,7 @@ func (u Users) Describe() filter.Settings {
 
 // userFile is the result of parsing a Secret with users.
 type userFile struct {
-	name  string
+	name  string // the name under which the users are pushed to the proxy
 	users Users
 	// skipped says what is wrong with the first entry that was left out, or is nil.
 	skipped error
@@ -58,6 +58,7 @@ func readUsers(secret *snapshot.Secret, format htpasswd.Format) (userFile, error
 	for _, name := range slices.Sorted(maps.Keys(hashes)) {
 		lines = append(lines, name+"\t"+hashes[name]+"\n"...)
 	}
+	// There are valid users, so an error only means that some entries were skipped.
 	return userFile{usersPrefix + filter.Hash(lines), Users{filter.Secret(lines)}, err}, nil
 }
 
@@ -69,6 +70,7 @@ func (p Password) Resolve(env *filter.Env) (*Password, error) {
 		return nil, err
 	}
 	format := htpasswd.Format{Map: p.Map, Key: p.Key, Digest: p.Digest, Realm: filter.Either(p.Digest, p.Realm, "")}
+	// Once parses each version of the Secret only once for each format.
 	file, err := filter.Once(env, secret, format, func() (userFile, error) { return readUsers(secret, format) })
 	if err != nil {
 		return nil, env.Refuse(p.Setting, problem.InvalidUsers, fmt.Sprintf("Secret %s: %v", secret.Key, err))

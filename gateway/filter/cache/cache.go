@@ -73,7 +73,8 @@ func readBlock(b *filter.Block, spec *Spec) {
 	f := Filter{
 		Policy: b.Origin.Policy, Version: spec.Version, TTL: readSeconds(b, ".ttl", spec.TTL), Stale: readSeconds(b, ".stale", spec.Stale),
 	}
-	if f.StaleIfError = f.Stale; spec.StaleIfError != "" {
+	f.StaleIfError = f.Stale
+	if spec.StaleIfError != "" {
 		f.StaleIfError = readSeconds(b, ".staleIfError", spec.StaleIfError)
 	}
 	if spec.Version < 0 || spec.Version > maxVersion {
@@ -125,7 +126,7 @@ func (Filter) Optional() bool { return true }
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	route := env.Route
 	profile := &route.Profile
-	if route.RespondsItself() || env.Path.GRPC {
+	if route.RespondsItself() || env.Path.GRPC { // RespondsItself: the route has no backend, as with a redirect
 		return nil, nil
 	}
 	if protocol := cmp.Or(profile.Protocol, model.ProtocolHTTP); protocol != model.ProtocolHTTP && protocol != model.ProtocolHTTPS {
@@ -142,7 +143,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		profile.BufferSize, profile.BusyBuffers = 0, 0 // use the default: the cache key shares this buffer with the response headers
 	}
 	profile.Cache = true
-	if when := route.Match.When; when != nil {
+	if when := route.Match.When; when != nil { // conditions on the method, headers or query
 		text, _ := json.Marshal(when) // strings always encode
 		f.Match = filter.Hash(text)[:matchDigits]
 	}

@@ -62,7 +62,7 @@ type Spec struct {
 // Conf holds the method's settings as they are pushed to the proxy.
 type Conf struct {
 	Issuer   string `json:"issuer" show:"plain"`
-	Provider string `json:"provider"`
+	Provider string `json:"provider"` // the name under which the provider's keys and endpoints are pushed
 	// ID is the suffix of the cookies' names. It differs between policies, providers and clients.
 	ID           string        `json:"id" show:"plain"`
 	ClientID     string        `json:"clientID" show:"plain"`
@@ -83,10 +83,10 @@ type Conf struct {
 
 // ResolveInputs holds the references and overrides that Read has parsed and that Resolve needs. It is not pushed.
 type ResolveInputs struct {
-	policy   string
+	policy   string // "namespace/name"
 	provider provider.Source
 	secret   claim.Ref
-	setting  claim.Setting
+	setting  claim.Setting // identifies the field "secret", for error messages
 
 	overrides overrides
 	// Discovered is set by Resolve once the provider's discovery document is known.
@@ -114,6 +114,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	}
 }
 
+// isWebURL reports whether text is an absolute http or https URL of printable ASCII, without credentials or spaces.
 func isWebURL(text string) bool {
 	u, err := url.Parse(text)
 	return err == nil && (u.Scheme == "https" || u.Scheme == "http") && u.Host != "" && u.User == nil &&
@@ -139,6 +140,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	if reason := credentialsProblem(clientID, clientSecret, cookieKey); reason != "" {
 		return nil, env.Refuse(c.Inputs.setting, problem.InvalidSecret, fmt.Sprintf("Secret %s %s", secret.Key, reason))
 	}
+	// Derive the encryption key from cookieKey, or else from the client secret.
 	mac := hmac.New(sha256.New, []byte(cmp.Or(cookieKey, clientSecret)))
 	mac.Write([]byte("headgate login cookies"))
 	id := sha256.Sum256([]byte(c.Inputs.policy + "\n" + c.Issuer + "\n" + clientID))
@@ -150,7 +152,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	}
 	endpoints := c.Inputs.provider.Endpoints(env)
 	c.Flow = c.Inputs.overrides.buildFlow(c.Issuer, endpoints)
-	c.Inputs.Discovered = endpoints.Token != ""
+	c.Inputs.Discovered = endpoints.Token != "" // every discovery document for a login has a token endpoint
 	return &c, nil
 }
 
@@ -174,6 +176,7 @@ func credentialsProblem(clientID, clientSecret, cookieKey string) string {
 	return ""
 }
 
+// Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
 func (c Conf) Describe() filter.Settings {
 	settings := filter.Settings{}.
 		Add("issuer", c.Issuer, "").
@@ -188,5 +191,5 @@ func (c Conf) Describe() filter.Settings {
 		Secret("clientSecret", filter.HashPrefix+string(c.ClientSecret)).
 		Secret("cookieKey", filter.HashPrefix+string(c.Key)).
 		Secret("provider", filter.HashPrefix+c.Provider)
-	return append(settings, c.describe()...)
+	return append(settings, c.describe()...) // the settings of the embedded Flow
 }

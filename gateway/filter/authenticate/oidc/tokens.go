@@ -31,6 +31,7 @@ func readTokenHeaders(b *filter.Block, headers *TokenHeaders) *TokenHeaders {
 }
 
 func checkTokenHeader(b *filter.Block, field, name string) {
+	// Allow Authorization, and any header that a policy's forward block could set.
 	if name != "" && !strings.EqualFold(name, "Authorization") && !forward.MaySet(name) {
 		b.Refuse(field, "%s is not a header that can hold a token; write one such as Authorization or X-Access-Token", problem.Quote(name))
 	}

@@ -64,12 +64,14 @@ func (s Source) addInitialServer(r resolver, initialURL URL, fetched snapshot.Pr
 	if unresolved < 0 || s.spec.KeysURL != "" {
 		return problems
 	}
+	// Only logins have the field internalURL, so only their message suggests it.
 	if s.spec.Login {
 		problems[unresolved] = r.env.Claim.Problem(s.keysField.Field, problem.UnresolvedExternalName,
 			"host "+problem.Quote(initialURL.Server.Host)+
 				" of the issuer does not resolve; add it to the DNS servers (dns.servers), or keep the issuer and set internalURL to the "+
 				"provider's Service, such as http://keycloak.auth.svc:8080")
 	}
+	// The result is "" unless the URL is https and has one of the gateway's own ports.
 	listener := r.env.OwnListener(&initialURL.Server)
 	if listener == "" {
 		return problems

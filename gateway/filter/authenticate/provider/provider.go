@@ -37,8 +37,8 @@ type Provider struct {
 	Token            *Endpoint `json:"token,omitzero"`
 	UserInfo         *Endpoint `json:"userinfo,omitzero"`
 	Revocation       *Endpoint `json:"revocation,omitzero"`
-	AuthMethods      []string  `json:"authMethods,omitzero" show:"plain"`
-	Offline          bool      `json:"offline,omitzero"`
+	AuthMethods      []string  `json:"authMethods,omitzero" show:"plain"` // how a client may authenticate at the token endpoint
+	Offline          bool      `json:"offline,omitzero"`                  // the provider offers the scope offline_access
 
 	// Fetch is nil for keys from a Secret.
 	Fetch *Fetch `json:"-"`
@@ -48,9 +48,9 @@ type Provider struct {
 
 // Endpoint is a URL of the provider that nginx workers call.
 type Endpoint struct {
-	To     call.Target `json:"to"`
-	Host   string      `json:"host" show:"plain"`
-	Target string      `json:"target" show:"url"`
+	To     call.Target `json:"to"`                // the upstream and TLS settings
+	Host   string      `json:"host" show:"plain"` // the Host header
+	Target string      `json:"target" show:"url"` // the path and query
 	// Internal is set if To is the server of internalURL. Calls then carry X-Forwarded-Proto, as if they had come through a proxy.
 	Internal bool `json:"internal,omitzero"`
 }
@@ -72,7 +72,7 @@ type Fetch struct {
 	Servers map[string]Server
 }
 
-// Server has either an Upstream, whose addresses have passed the deny-list, or the reason why it is Refused.
+// Server has either an Upstream, whose addresses are allowed as backends, or the reason why it must not be contacted.
 type Server struct {
 	Upstream model.UpstreamID
 	Refused  string
@@ -85,14 +85,17 @@ func Pending(providers []*model.Shared) bool {
 
 // share pushes the provider to the proxy, and returns the name by which routes refer to it.
 func (p Provider) share(env *filter.Env) string {
+	// Fetch and Pending are not part of the JSON, but a change to them must also give a new name.
 	name := prefix + filter.Hash(fmt.Append(filter.Encode(p), filter.Or(p.Fetch, Fetch{}), p.Pending))
 	env.Share(name, func() any { return p })
 	return name
 }
 
+// Describe lists the settings for `headgate diff` and the dashboard. Add takes a name, the value and the default.
 func (p Provider) Describe() filter.Settings {
 	var keys []string
 	for _, k := range p.Keys {
+		// Fields drops the empty parts
 		keys = append(keys, strings.Join(strings.Fields(k.ID+" "+k.Type+" "+k.Curve+" "+k.Algorithm), " "))
 	}
 	s := filter.Settings{}.

@@ -42,7 +42,8 @@ func Read(b *filter.Block, spec Spec) Source {
 		strings.ContainsFunc(spec.Issuer, func(r rune) bool { return !unicode.IsPrint(r) }):
 		b.Refuse(".issuer", "it is empty, too long or not printable; write the claim iss of the tokens, such as https://id.example.com")
 	case spec.Secret != "":
-		if keysField = ".secret"; spec.KeysURL != "" || spec.CA != "" {
+		keysField = ".secret"
+		if spec.KeysURL != "" || spec.CA != "" {
 			b.Refuse(keysField, "keys from a Secret are not fetched; remove either secret, or jwksURL and ca")
 		}
 	case spec.KeysURL != "":
@@ -104,22 +105,27 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	id := s.id()
 	p.Fetch = &Fetch{ID: id, Issuer: s.spec.Issuer, KeysURL: s.spec.KeysURL, Login: s.spec.Login, CA: ca, Servers: map[string]Server{}}
 	p.Fetch.InternalURL = s.spec.InternalURL
+	// Get the result of the daemon's last fetch, which is empty before the first one.
 	known := filter.Or(env.Provider(id), snapshot.Provider{})
 	r := resolver{env: env, fetch: p.Fetch, setting: s.keysField}
 
+	// Resolve the server of the first request. Its problems are only warnings as long as earlier keys are available.
 	initialURL, _ := ParseURL(cmp.Or(s.spec.KeysURL, s.spec.Issuer)) // Read has checked it
 	for _, serverProblem := range s.addInitialServer(r, initialURL, known) {
 		serverProblem.Warning = serverProblem.Warning || known.Keys != nil
 		env.Report(serverProblem)
 	}
+	// Resolve the other servers that the fetch has found it needs, such as the host of the keys.
 	for _, origin := range known.Origins {
 		if u, err := ParseURL(origin); err == nil {
 			r.addServer(u) // if the server is refused, the daemon's fetch reports that
 		}
 	}
+	// Copy the fetched data.
 	endpoints := known.Endpoints
 	p.Pending = known.Pending()
 	p.Keys, p.JWKS = known.Keys, r.endpoint(cmp.Or(endpoints.Keys, s.spec.KeysURL))
+	// The time since which the keys are in use keeps the ID from repeating if the provider returns to earlier keys.
 	p.KeysID = filter.Hash(filter.Append(fmt.Append(nil, id, known.KeysSince), p.Keys))
 	p.AuthorizationURL = endpoints.Authorization
 	p.EndSessionURL = endpoints.EndSession
@@ -127,6 +133,7 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	p.Offline = endpoints.Offline
 	p.Token, p.UserInfo, p.Revocation = r.endpoint(endpoints.Token), r.endpoint(endpoints.UserInfo), r.endpoint(endpoints.Revocation)
 
+	// Warn if the last fetch has failed, or if the token endpoint is on a server that must not be contacted.
 	reason := known.Err
 	if token, err := ParseURL(endpoints.Token); reason == "" && err == nil && p.Token == nil {
 		reason = "its token_endpoint cannot be used: " + p.Fetch.Servers[token.Origin()].Refused
@@ -143,7 +150,7 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 type resolver struct {
 	env     *filter.Env
 	fetch   *Fetch
-	setting claim.Setting
+	setting claim.Setting // the policy field about which problems are reported
 }
 
 // addServer resolves the server of a URL, and records the result in Fetch.Servers.

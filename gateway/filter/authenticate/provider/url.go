@@ -26,6 +26,8 @@ type URL struct {
 // Errors never quote the path or query, which may contain a secret.
 func ParseURL(text string) (URL, error) {
 	u, err := url.Parse(text)
+	// Accept only an absolute http or https URL of printable ASCII, without credentials or a fragment. A "$" in the host would be
+	// read as a variable below.
 	if err != nil || len(text) > maxURLBytes || u.User != nil || strings.Contains(u.Host, "$") || u.Host == "" ||
 		u.Scheme != "https" && u.Scheme != "http" || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' || r == '#' }) {
 		return URL{},

@@ -31,6 +31,7 @@ var (
 		`@{13}|`+ // DES
 		`\{S?SHA\}[A-Za-z0-9+/]{27,120}={0,2}|`+
 		`\{PLAIN\}.{1,256})$`, "@", `[./A-Za-z0-9]`))
+	// digestHash matches "realm:MD5 in hex".
 	digestHash = regexp.MustCompile(`^(.{0,256}):([0-9A-Fa-f]{32})$`)
 )
 
@@ -61,7 +62,7 @@ func IsFile(value []byte) bool {
 	for line := range strings.Lines(decode(value)) {
 		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
 			_, hash := Format{}.parseLine(line)
-			return strings.ContainsAny(hash, "${")
+			return strings.ContainsAny(hash, "${") // all hashes but DES start with one of these
 		}
 	}
 	return false
@@ -106,10 +107,12 @@ func Read(data map[string][]byte, f Format) (map[string]string, error) {
 		if hash == "" && err == nil {
 			err = fmt.Errorf("%s %s", f.describeLocation(i), f.explainInvalidLine(line))
 		}
+		// Record an invalid entry too, so that a later entry for the same user cannot take its place.
 		if _, seen := hashes[name]; !seen {
 			hashes[name] = hash
 		}
 	}
+	// Now drop the invalid entries, and the users of other realms.
 	maps.DeleteFunc(hashes, func(name, hash string) bool {
 		_, realm, _ := strings.Cut(name, ":")
 		return hash == "" || f.Digest && realm != f.Realm
@@ -120,6 +123,7 @@ func Read(data map[string][]byte, f Format) (map[string]string, error) {
 	return hashes, err
 }
 
+// lines returns the Secret's users as "user:hash" lines, whichever format the Secret has.
 func (f Format) lines(data map[string][]byte) ([]string, error) {
 	file, found := data[cmp.Or(f.Key, FileKey)]
 	var lines []string

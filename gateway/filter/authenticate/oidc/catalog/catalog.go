@@ -107,6 +107,7 @@ func Recognize(issuer, tokenURL, keysURL string) Entry {
 
 // matches reports whether url matches a pattern in the format of Entry.TokenURL.
 func matches(pattern, issuer, url string) bool {
+	// The text before the first "*" must be a prefix, the text after the last "*" a suffix, and the other parts must occur in order.
 	parts := strings.Split(pattern, "*")
 	rest, found := strings.CutPrefix(url, strings.ReplaceAll(parts[0], "{issuer}", issuer))
 	if !found || len(parts) == 1 {
