@@ -14,7 +14,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// Product tells the migration framework how to recognize and convert Envoy Gateway. Table is published in the manual.
+// Product tells the migration framework how to recognize and convert Envoy Gateway. Table is published in the manual. There, "closes"
+// means that the affected routes fail closed, and "listed" that the report mentions a setting instead of converting it.
 func Product() framework.Product {
 	// tuningFields lists the fields that cannot restrict access, so routes are still served if they are not converted.
 	kind := func(name, resource, tuningFields string) framework.Kind {
@@ -109,10 +110,12 @@ type conversion struct {
 func convert(all *framework.Conversion) {
 	c := conversion{Conversion: all, applied: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{}}
 	c.trusted = c.trustedProxies()
+	// First convert the settings that apply to whole Gateways.
 	for _, o := range c.Objects("EnvoyProxy") {
 		skipDeploymentFields(o.Key("spec"))
 	}
 	clients := c.attachPolicies("ClientTrafficPolicy")
+	// These two kinds are not converted. Attaching them makes their targets fail closed, because their fields stay unread.
 	c.attachPolicies("EnvoyExtensionPolicy")
 	c.attachPolicies("EnvoyPatchPolicy")
 	for _, o := range c.Objects("EnvoyPatchPolicy") {
@@ -122,6 +125,7 @@ func convert(all *framework.Conversion) {
 		c.installations[g] = c.AddInstallation(&framework.Installation{From: g.Source.Field, Gateways: []*framework.Gateway{g}})
 		c.convertEnvoyService(g)
 	}
+	// Then convert each rule, with the policies that cover it.
 	traffic := c.attachPolicies("BackendTrafficPolicy")
 	security := c.attachPolicies("SecurityPolicy")
 	for _, r := range c.Routes() {
@@ -135,7 +139,7 @@ func convert(all *framework.Conversion) {
 			}
 			c.applySecurityPolicies(security[rule], r, rule)
 			if len(clients[rule]) > 0 && r.IsHTTP() {
-				convertLateHeaders(clients[rule][0].spec.Get("headers.lateResponseHeaders"), rule)
+				convertLateHeaders(clients[rule][0].spec.Get("headers.lateResponseHeaders"), rule) // only the most specific policy applies
 			}
 			dropRealIP(rule)
 			reportHeaderVariables(r, rule)
@@ -144,6 +148,7 @@ func convert(all *framework.Conversion) {
 	}
 	c.guardGateways()
 	c.preserveOrder()
+	// Finally, explain why overridden policies are missing from the output.
 	for _, kind := range []string{"BackendTrafficPolicy", "SecurityPolicy"} {
 		for _, o := range c.Objects(kind) {
 			if !c.applied[o] && len(c.Targets(o)) > 0 {
@@ -179,10 +184,14 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 			o.Key("spec").Differs("the input has none of its targets, so it is not converted")
 		}
 		for _, t := range targets {
+			// A target is a route or a Gateway. Its From lists the input fields whose findings affect it.
 			if t.Gateway == nil {
 				t.Route.From = append(t.Route.From, o.Field)
-			} else if t.Gateway.From = append(t.Gateway.From, o.Field); kind == "ClientTrafficPolicy" {
-				c.convertClientTraffic(o.Key("spec"), t)
+			} else {
+				t.Gateway.From = append(t.Gateway.From, o.Field)
+				if kind == "ClientTrafficPolicy" {
+					c.convertClientTraffic(o.Key("spec"), t)
+				}
 			}
 			for _, r := range c.Routes() {
 				rules, distance := coveredRules(o, t, r)
@@ -205,6 +214,7 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 // coveredRules returns the rules of a route that a policy's target covers, and the distance of that target.
 func coveredRules(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
 	const wider = "it holds for all of %s, and not only for the section %s"
+	// The policy targets this route. t.Section, if set, names one of its rules.
 	if r == t.Route {
 		rules = slices.DeleteFunc(slices.Clone(r.Rules), func(rule *framework.Rule) bool {
 			return rule.Name == nil || string(*rule.Name) != t.Section
@@ -218,12 +228,14 @@ func coveredRules(policy *framework.Object, t framework.Target, r *framework.Rou
 		}
 		return r.Rules, onRoute
 	}
+	// The policy may target a Gateway of the route, where t.Section names a listener. r.Parents[i] is the reference to r.Gateways[i].
 	for i, g := range r.Gateways {
 		switch section := r.Parents[i].SectionName; {
-		case g != t.Gateway:
+		case g != t.Gateway: // not the target
 		case t.Section == "":
 			return r.Rules, onGateway
 		case section == nil || string(*section) == t.Section:
+			// The converted policy is attached to the rules, so it also applies on the route's other listeners.
 			if policy.Kind != "ClientTrafficPolicy" && (section == nil || len(r.Parents) > 1) {
 				policy.Get("spec.targetRefs").Differs(wider, "its routes", t.Section)
 			}
@@ -240,17 +252,19 @@ type layers []framework.Field
 // mergeType merges it with the Gateway's policy.
 func effectivePolicies(all []attachment) (specs layers) {
 	for i, a := range all {
+		// Only a policy on a listener or a Gateway can be merged into the first one.
 		if i > 0 && a.distance < onListener {
 			continue
 		}
-		if specs = append(specs, a.spec); a.spec.Key("mergeType").Text() == "" {
+		specs = append(specs, a.spec)
+		if a.spec.Key("mergeType").Text() == "" {
 			break
 		}
 	}
 	return specs
 }
 
-// get returns a field from the most specific policy that sets it.
+// get returns a field from the most specific policy that sets it. If none does, it returns the missing field of the first policy.
 func (l layers) get(path string) framework.Field {
 	return l[max(0, slices.IndexFunc(l, func(spec framework.Field) bool { return spec.Get(path).Exists() }))].Get(path)
 }
@@ -277,6 +291,7 @@ func (c conversion) secretKey(ref framework.Field, key string) []framework.Value
 	return nil
 }
 
+// withoutEmpty deletes the empty strings and the empty lists of strings from m, and returns m.
 func withoutEmpty(m framework.Map) framework.Map {
 	for name, value := range m {
 		if list, is := value.([]string); value == "" || is && len(list) == 0 {
@@ -288,6 +303,7 @@ func withoutEmpty(m framework.Map) framework.Map {
 
 // acceptIfValue marks a field as converted if it has one of the given values, which match headgate's normal behaviour.
 func acceptIfValue(f framework.Field, values ...any) {
+	// Compare as JSON, so that the Go types of the values do not matter.
 	if slices.ContainsFunc(values, func(value any) bool { return report.Compact(value) == report.Compact(f.Peek()) }) {
 		f.Use()
 	}

@@ -19,16 +19,17 @@ import (
 func (c conversion) convertClientValidation(f framework.Field, t framework.Target) {
 	spec := &t.Gateway.Spec
 	validation := &gatewayv1.FrontendTLSValidation{}
-	if acceptIfValue(f.Key("mode"), "RequireAndVerify"); f.Key("optional").Bool() {
+	acceptIfValue(f.Key("mode"), "RequireAndVerify") // any other mode stays unread, and so fails closed
+	if f.Key("optional").Bool() {
 		validation.Mode = gatewayv1.AllowInsecureFallback
 	}
 	for _, ref := range f.Key("caCertificateRefs").Items() {
 		kind := cmp.Or(ref.Key("kind").Text(), "Secret")
 		name := ref.Key("name").Text()
 		switch namespace, ok := c.checkGrant(ref, kind); {
-		case !ok:
+		case !ok: // a ReferenceGrant is missing, which checkGrant has reported
 			return
-		case namespace == t.Gateway.Namespace:
+		case namespace == t.Gateway.Namespace: // the Gateway can use it as it is
 		case kind == "Secret": // copy only ca.crt, because a ReferenceGrant would also expose the private key
 			name = c.Secret(ref, t.Gateway.Namespace, name, map[string][]framework.Value{"ca.crt": c.secretKey(ref, "ca.crt")})
 		default:
@@ -40,6 +41,7 @@ func (c conversion) convertClientValidation(f framework.Field, t framework.Targe
 		})
 	}
 	spec.TLS = cmp.Or(spec.TLS, &gatewayv1.GatewayTLSConfig{})
+	// The policy targets the listener that t.Section names. If there is none, it applies to the whole Gateway.
 	at := slices.IndexFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == t.Section })
 	switch {
 	case len(validation.CACertificateRefs) == 0, spec.TLS.Frontend != nil:
@@ -47,10 +49,12 @@ func (c conversion) convertClientValidation(f framework.Field, t framework.Targe
 	case slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool {
 		return l.Protocol == gatewayv1.TLSProtocolType && (at < 0 || string(l.Name) == t.Section)
 	}):
+		// The policy covers a listener with the protocol TLS.
 		f.Close("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
 	case at < 0:
 		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}
 	default:
+		// Gateway API can limit the validation to a port, but not to one listener.
 		port := spec.Listeners[at].Port
 		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{
 			PerPort: []gatewayv1.TLSPortConfig{{Port: port, TLS: gatewayv1.TLSConfig{Validation: validation}}},
@@ -71,7 +75,7 @@ func skipDeploymentFields(spec framework.Field) {
 			spec.Object().Get("metadata.name").Note("what configures the pods, logs and telemetry of Envoy is left out")
 		}
 	}
-	spec.Key("preserveRouteOrder").AcceptBool()
+	spec.Key("preserveRouteOrder").AcceptBool() // marks it as converted; preserveOrder does the work
 	if f := spec.Key("mergeGateways"); f.Bool() {
 		f.Note("its Gateways share one address in Envoy Gateway, and each copy gets its own")
 	}
@@ -103,9 +107,11 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 		return
 	}
 	for _, spec := range specs {
-		g.From = append(g.From, spec.Object().Field)
+		g.From = append(g.From, spec.Object().Field) // findings about the EnvoyProxy now affect this Gateway
 	}
+	// specs.get returns a field from the first EnvoyProxy that sets it.
 	const service = "provider.kubernetes.envoyService."
+	// Do not publish a Gateway whose Service is private, whether by a patch, by its type, or by its class.
 	if framework.IsPrivate(specs.get(service+"patch").Get("value.spec"), "") || specs.get(service+"type").Text() == "ClusterIP" ||
 		specs.get(service+"loadBalancerClass").Text() == "tailscale" {
 		c.installations[g].Exposure = framework.Private
@@ -115,15 +121,18 @@ func (c conversion) convertEnvoyService(g *framework.Gateway) {
 				"keep its routes on Envoy Gateway, or write a plain LoadBalancer and the clients' loadBalancerSourceRanges into envoyService in the " +
 				"input, and convert again")
 	}
+	// A merge patch may set source ranges. A JSON patch, whose value is a list, is not analysed, and so may do the same.
 	if f := specs.get(service + "patch"); f.Get("value.spec.loadBalancerSourceRanges").Exists() || len(f.Key("value").Items()) > 0 {
 		f.Close("this patch may restrict access; write loadBalancerSourceRanges in envoyService")
 	}
 	if f := specs.get(service + "loadBalancerSourceRanges"); len(f.Items()) > 0 {
 		c.convertSourceRanges(f, g)
 	}
+	// An annotation may ask the cloud for an internal load balancer. max keeps the stricter value Private.
 	if len(framework.ReportInternal(specs.get(service+"annotations"))) > 0 {
 		c.installations[g].Exposure = max(c.installations[g].Exposure, framework.Internal)
 	}
+	// Copy the Service's addresses to the Gateway, unless the Gateway has its own.
 	addresses := specs.get(service+"loadBalancerIP").Text() + "," + convertServiceAnnotations(g, specs.get(service+"annotations"))
 	if len(g.Spec.Addresses) > 0 {
 		return
@@ -146,7 +155,8 @@ func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field
 			addresses += "," + f.Text()
 		case strings.HasPrefix(name, "external-dns"):
 			in := cmp.Or(g.Spec.Infrastructure, &gatewayv1.GatewayInfrastructure{})
-			if g.Spec.Infrastructure = in; in.Annotations == nil {
+			g.Spec.Infrastructure = in
+			if in.Annotations == nil {
 				in.Annotations = map[gatewayv1.AnnotationKey]gatewayv1.AnnotationValue{}
 			}
 			key := gatewayv1.AnnotationKey(name)
@@ -159,7 +169,7 @@ func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field
 // convertSourceRanges converts loadBalancerSourceRanges into a `clients` policy. With trusted proxies, the two are not equivalent: the
 // ranges check the connection's source, but the policy checks the forwarded client IP.
 func (c conversion) convertSourceRanges(f framework.Field, g *framework.Gateway) {
-	if c.trusted != nil {
+	if c.trusted != nil { // headgate.yaml will have trustedProxies
 		f.Close("with trusted proxies, headgate judges the client and not the connection; restrict the address in a firewall")
 		return
 	}

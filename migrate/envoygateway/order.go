@@ -20,6 +20,7 @@ func (c conversion) preserveOrder() {
 	routes := slices.DeleteFunc(c.Routes(), func(r *framework.Route) bool {
 		return r.Kind != "HTTPRoute" || !slices.ContainsFunc(r.Gateways, ordered)
 	})
+	// The order between different routes cannot be reproduced, so report the routes that overlap.
 	for _, r := range routes {
 		for _, other := range routes {
 			if other != r && competes(r, other) {
@@ -27,6 +28,7 @@ func (c conversion) preserveOrder() {
 			}
 		}
 	}
+	// Within a route it can, but only if all of the route's Gateways want it.
 	for _, r := range routes {
 		if len(r.Rules) > 1 && slices.ContainsFunc(r.Gateways, func(g *framework.Gateway) bool { return !ordered(g) }) {
 			r.Source.Get("spec.parentRefs").Close("only some of its Gateways have preserveRouteOrder; write a route for each Gateway")
@@ -57,7 +59,9 @@ func claimsOf(r *framework.Route) (claims []rule.Claim[*framework.Rule]) {
 // orderRules rewrites the matches so that each request goes to the same rule under the precedence of Gateway API.
 func orderRules(r *framework.Route) {
 	matches := map[*framework.Rule][]gatewayv1.HTTPRouteMatch{}
+	// rule.Order adds more specific matches where an earlier rule must win, and drops the matches that are never reached.
 	for _, claim := range rule.Order(claimsOf(r), func(first, second *framework.Rule) bool { return first == second }) {
+		// StealsFrom is set if the match would still win against an earlier rule. From[0] is the rule's own field in the input.
 		if claim.StealsFrom != nil {
 			claim.Target.From[0].Close("it would take requests of an earlier rule; make the matches of the two rules disjoint")
 		}
@@ -70,6 +74,7 @@ func orderRules(r *framework.Route) {
 		}
 		routeRule.Matches = matches[routeRule]
 		kind, _ := framework.PathOf(routeRule.Matches[0])
+		// Gateway API allows a prefix replacement only in a rule with exactly one match, which must be a prefix.
 		if replacesPrefix(routeRule) && (len(routeRule.Matches) > 1 || kind != gatewayv1.PathMatchPathPrefix) {
 			routeRule.From[0].Close("it replaces a prefix, so no further match can keep it before the later rules; make their matches disjoint")
 			routeRule.Filters = nil // the API server would refuse the route
@@ -88,6 +93,7 @@ func replacesPrefix(routeRule *framework.Rule) bool {
 // competes reports whether two routes may match the same request on one listener.
 func competes(a, b *framework.Route) bool {
 	sameListener := false
+	// Parents[i] is the route's reference to Gateways[i]. A reference without a section covers all listeners.
 	for i, own := range a.Parents {
 		for j, other := range b.Parents {
 			sameSection := own.SectionName == nil || other.SectionName == nil || *own.SectionName == *other.SectionName
@@ -110,6 +116,7 @@ func competes(a, b *framework.Route) bool {
 func reportCompetitor(r, other *framework.Route) {
 	const message = "%s matches some of its requests, and with preserveRouteOrder their order decides instead of the longest match; " +
 		"put the rules of both into one route, and convert again"
+	// lacksCheck reports whether any rule of r lacks an access check that a rule of the other route has.
 	lacksCheck := func(guarded *framework.Rule) bool {
 		return slices.ContainsFunc(r.Rules, func(routeRule *framework.Rule) bool {
 			lacksExternalAuth := guarded.Has(gatewayv1.HTTPRouteFilterExternalAuth) && !routeRule.Has(gatewayv1.HTTPRouteFilterExternalAuth)

@@ -18,13 +18,16 @@ import (
 // applySecurityPolicies converts the policies that cover a rule; `all` has the most specific first. Sometimes the winner depends on
 // the listener or on the policies' age, which manifest files do not show. To be safe, the checks of all candidates then apply.
 func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, rule *framework.Rule) {
-	specs := effectivePolicies(all)
+	specs := effectivePolicies(all) // the most specific policy, and any that it merges with
 	for i, a := range slices.Backward(all) {
 		merged := slices.ContainsFunc(specs, func(spec framework.Field) bool { return spec.Object() == a.spec.Object() })
+		// Skip a policy that is certainly overridden: the winner targets the route or the rule, is more specific, and merges with nothing.
 		if !merged && len(specs) == 1 && all[0].distance < min(a.distance, onListener) {
 			continue
 		}
 		c.applied[a.spec.Object()] = true
+		// Warn if the result is stricter than in Envoy Gateway, where this policy would lose, or where the winner's block of the same kind
+		// would replace its block.
 		if i > 0 &&
 			(!merged || slices.ContainsFunc(strings.Fields("basicAuth apiKeyAuth jwt oidc extAuth authorization"), func(block string) bool {
 				return a.spec.Key(block).Exists() && specs[0].Key(block).Exists()
@@ -52,12 +55,13 @@ func (c conversion) guardGateways() {
 				continue
 			}
 			spec, in := o.Key("spec"), c.installations[t.Gateway]
+			// Convert the policy for an imaginary route of this Gateway.
 			laterRoute := &framework.Route{Source: t.Gateway.Source, Kind: "HTTPRoute", Gateways: []*framework.Gateway{t.Gateway}}
 			for _, block := range c.accessPolicies(spec, laterRoute) {
 				in.AddCheck(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
 			}
 			if server := spec.Key("extAuth"); server.Exists() { // ExternalAuth is a filter of a rule, so there is no policy for it
-				if !c.applied[o] {
+				if !c.applied[o] { // no existing rule has read these settings
 					server.Use()
 				}
 				in.AddCheck(&framework.Check{From: server})
@@ -81,6 +85,7 @@ func (c conversion) accessPolicies(spec framework.Field, r *framework.Route) (po
 		policies = append(policies, token)
 	}
 	policies = slices.DeleteFunc(policies, func(p framework.Map) bool { return p == nil })
+	// Authorization goes into the last policy. That is the one with jwt or oidc, if any, whose claims it may need.
 	if f := spec.Key("authorization"); f.Exists() {
 		if len(policies) == 0 {
 			policies = []framework.Map{{}}
@@ -113,6 +118,7 @@ func authenticationPolicy(methods []framework.Map, header framework.Field) frame
 	return out
 }
 
+// apiKeys converts apiKeyAuth into one authentication method for each combination of a Secret and a header.
 func (c conversion) apiKeys(f framework.Field) (methods []framework.Map) {
 	var headers []string
 	for _, from := range f.Key("extractFrom").Items() {
@@ -127,6 +133,7 @@ func (c conversion) apiKeys(f framework.Field) (methods []framework.Map) {
 	if !f.Key("sanitize").Bool() {
 		f.Key("sanitize").Differs("the backend does not get the key")
 	}
+	// The keys of the Secrets are the names of the clients.
 	var clients []string
 	for _, ref := range f.Key("credentialRefs").Items() {
 		if namespace, _ := c.checkGrant(ref, "Secret"); namespace != f.Object().Namespace {
@@ -169,7 +176,9 @@ func convertCORS(f framework.Field, r *framework.Route, rule *framework.Rule) {
 	}
 }
 
+// convertExtAuth converts the extAuth section f into an ExternalAuth filter, which runs before the rule's other filters.
 func (c conversion) convertExtAuth(f framework.Field, r *framework.Route, rule *framework.Rule) {
+	// The server speaks either HTTP or gRPC.
 	server := f.Key("http")
 	headers := f.Key("headersToExtAuth").Texts()
 	filter := &gatewayv1.HTTPExternalAuthFilter{ExternalAuthProtocol: "HTTP", HTTPAuthConfig: &gatewayv1.HTTPAuthConfig{
@@ -183,16 +192,19 @@ func (c conversion) convertExtAuth(f framework.Field, r *framework.Route, rule *
 	}
 	if http := filter.HTTPAuthConfig; http != nil {
 		c.checkRecomputeRoute(f, r, http.AllowedResponseHeaders)
+		// in Gateway API, an empty list would mean all headers
 		http.AllowedResponseHeaders = framework.OnlyHeaders(http.AllowedResponseHeaders)
 	} else if field := f.Key("recomputeRoute"); field.Bool() {
 		field.Close(
 			"headgate chooses the rule once, and a gRPC server may change any header and the query; remove it if no match depends on them")
 	}
 	if size := f.Get("bodyToExtAuth.maxRequestBytes"); size.Int() > 0 {
-		if filter.ForwardBody = (&gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size.Int(), math.MaxUint16))}); size.Int() > math.MaxUint16 {
+		filter.ForwardBody = &gatewayv1.ForwardBodyConfig{MaxSize: uint16(min(size.Int(), math.MaxUint16))}
+		if size.Int() > math.MaxUint16 {
 			size.Differs("a body of more than %d bytes gets 413", math.MaxUint16)
 		}
 	}
+	// Report the settings that have no equivalent.
 	if timeout := f.Key("timeout"); timeout.Duration() > authTimeout {
 		timeout.Differs("headgate waits %s for the server", authTimeout)
 	} else if timeout.Exists() {
@@ -205,6 +217,7 @@ func (c conversion) convertExtAuth(f framework.Field, r *framework.Route, rule *
 	if status := f.Key("statusOnError"); status.Exists() {
 		status.Note("headgate chooses the status with which it refuses requests while the server does not answer")
 	}
+	// Resolve the server: the first of backendRefs, or else the older field backendRef.
 	ref := append(server.Key("backendRefs").Items(), server.Key("backendRef"))[0]
 	kind := cmp.Or(ref.Key("kind").Text(), "Service")
 	name := ref.Key("name").Text()
@@ -213,7 +226,8 @@ func (c conversion) convertExtAuth(f framework.Field, r *framework.Route, rule *
 		return
 	}
 	filter.BackendRef = c.Backend(namespace, name, ref.Key("port").Int()).BackendObjectReference
-	if ok = kind == "Service" && name != ""; kind == "Backend" {
+	ok = kind == "Service" && name != ""
+	if kind == "Backend" { // Envoy Gateway's own kind, for which a Service is generated
 		filter.BackendRef, ok = c.serviceFor(rule, namespace, name)
 	}
 	switch {
@@ -238,11 +252,12 @@ func (c conversion) checkRecomputeRoute(f framework.Field, r *framework.Route, h
 		return
 	}
 	for _, other := range c.Routes() {
+		// Skip the routes of other Gateways. A route without a known Gateway might share one, so it is checked.
 		if !slices.ContainsFunc(other.Gateways, func(g *framework.Gateway) bool { return slices.Contains(r.Gateways, g) }) &&
-			len(other.Gateways)*len(r.Gateways) > 0 {
+			len(other.Gateways) > 0 && len(r.Gateways) > 0 {
 			continue
 		}
-		for _, name := range append(matchedHeaders(other.Source), "Host") {
+		for _, name := range append(matchedHeaders(other.Source), "Host") { // every route is also chosen by Host
 			if slices.ContainsFunc(headers, func(header string) bool { return strings.EqualFold(header, name) }) {
 				field.Close("headgate chooses the rule once, and %s matches the header %s; give that route a host or path of its own",
 					other.Source, name)

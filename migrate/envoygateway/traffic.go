@@ -26,14 +26,18 @@ func (c conversion) convertBackendTraffic(specs layers, r *framework.Route, rule
 		skipTuningFields(spec, "tcpKeepalive connection.bufferLimit timeout.http.connectionIdleTimeout timeout.http.maxConnectionDuration")
 		acceptIfValue(spec.Key("useClientProtocol"), false)
 	}
+	// specs.get returns a field from the most specific policy that sets it. This timeout goes into headgate.yaml, capped at an hour.
 	c.setTimeout(specs.get("timeout.tcp.connectTimeout"), time.Hour, "upstreams.connectTimeout")
+	// headgate reads load balancing and health checks from annotations of the Services.
 	annotate := func(from framework.Field, name, value string) {
+		// rule.From lists the input that the rule was made from, beginning with the rule itself.
 		if slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) {
 			rule.From[0].Key("backendRefs").Differs("balancing and health checks are not converted for a Backend")
 			return
 		}
 		for _, b := range rule.BackendRefs {
 			namespace := r.NamespaceOf(b.BackendObjectReference)
+			// Do not change a Service in another namespace unless a ReferenceGrant lets the route use it.
 			if c.Granted(r.Source, "Service", namespace, string(b.Name)) && (b.Kind == nil || *b.Kind == "Service") {
 				c.AnnotateService(from, namespace, string(b.Name), "headgate.io/"+name, value)
 			}
@@ -52,6 +56,7 @@ func (c conversion) convertBackendTraffic(specs layers, r *framework.Route, rule
 			f.Close("it refuses all requests; write respond in an EdgePolicy")
 		}
 	}
+	// The remaining settings become blocks of an EdgePolicy.
 	out := framework.Map{}
 	for _, name := range []string{"compression", "compressor"} {
 		if f := specs.get(name); len(f.Items()) > 0 {
@@ -92,12 +97,14 @@ func acceptCompressorPatches(spec framework.Field) {
 		operation := patch.Key("operation")
 		path, _ := operation.Key("jsonPath").Peek().(string)
 		kind, typed := operation.Get("value.@type").Peek().(string) // another type would make it another filter
+		// The patch must address the compressor, must not move or copy anything (`from`), and must leave it a compressor.
 		if compressorPath.MatchString(path) && !operation.Key("from").Exists() && (!typed || strings.HasSuffix(kind, ".Compressor")) {
 			patch.Note("it tunes a compressor of Envoy; answers are compressed with gzip")
 		}
 	}
 }
 
+// proxyBlock returns the `proxy` block of an EdgePolicy, with the body size limit and the idle timeout.
 func proxyBlock(specs layers) framework.Map {
 	proxy := framework.Map{}
 	if f := specs.get("requestBuffer.limit"); f.Exists() {
@@ -109,6 +116,7 @@ func proxyBlock(specs layers) framework.Map {
 	}
 	if f := specs.get("timeout.http.streamIdleTimeout"); f.Text() != "" {
 		const longest = 24 * time.Hour
+		// Use whole seconds from 1 s to 24 h. Envoy's 0 (no limit) becomes 24 h.
 		proxy["idleTimeout"] = units.FormatDuration(min(max(cmp.Or(f.Duration(), longest).Round(time.Second), time.Second), longest))
 	}
 	return proxy
@@ -138,11 +146,12 @@ func convertRetry(f framework.Field, rule *framework.Rule) {
 		longest.Note("the pause between attempts does not grow")
 	}
 	switch {
-	case rule.Retry != nil || len(rule.BackendRefs) == 0:
+	case rule.Retry != nil || len(rule.BackendRefs) == 0: // the rule has its own setting, or nothing to retry
 	case attempts == 0 || len(codes) == 0 && timeout == 0: // avoid a needless retry setting, which would buffer all request bodies
 		f.Note("headgate retries failed connections by default, and no statuses")
 	default:
-		if rule.SetRetry(f.Key("numRetries"), attempts, codes); backoff > 0 {
+		rule.SetRetry(f.Key("numRetries"), attempts, codes)
+		if backoff > 0 {
 			rule.Retry.Backoff = framework.Duration(backoff)
 		}
 		if timeout > 0 {
@@ -152,6 +161,7 @@ func convertRetry(f framework.Field, rule *framework.Rule) {
 	}
 }
 
+// retriedStatuses translates a retryOn section into status codes. Envoy Gateway's default is 503.
 func retriedStatuses(on framework.Field) (codes []int) {
 	var listed []int
 	if !on.Key("httpStatusCodes").Decode(&listed) {
@@ -228,6 +238,7 @@ func convertRateLimits(f framework.Field, scope string) (all []framework.Map) {
 			rule.Close("a limit of 0 refuses requests; write clients or allow in an EdgePolicy")
 			continue
 		case requests < 1 || per == "year" || len(selectors) > 1 || len(selectors) == 1 && !isPerClientIP(selectors[0]):
+			// headgate supports no yearly limit, and no selector other than one counter per client IP.
 			rule.Differs("this limit is left out; headgate counts the requests of each address or consumer, for a month at most")
 			continue
 		case len(selectors) == 0:
@@ -238,6 +249,7 @@ func convertRateLimits(f framework.Field, scope string) (all []framework.Map) {
 	return all
 }
 
+// isPerClientIP reports whether a selector does nothing but give every client IP its own counter.
 func isPerClientIP(selector framework.Field) bool {
 	return len(selector.Keys()) == 1 && selector.Get("sourceCIDR.type").Text() == "Distinct" &&
 		strings.HasSuffix(selector.Get("sourceCIDR.value").Text(), "/0")
@@ -260,12 +272,13 @@ func (c conversion) errorPages(f framework.Field) map[string]string {
 			code.Key("type").Use()
 			status := code.Key("value").Text()
 			start := code.Get("range.start").Int()
+			// A range such as 500 to 599 becomes "5xx".
 			if end := code.Get("range.end").Int(); start%100 == 0 && end == start+99 {
 				status = fmt.Sprint(start/100, "xx")
 			}
 			if len(status) != 3 || !slices.Contains([]byte("45"), status[0]) {
 				code.Differs("a page is for one status from 400 to 599, or for 400 to 499, or for 500 to 599")
-			} else if pages[status[:1]+"xx"+extension] == "" {
+			} else if pages[status[:1]+"xx"+extension] == "" { // unless an earlier override covers the whole class
 				pages[status+extension] = cmp.Or(pages[status+extension], body)
 			}
 		}

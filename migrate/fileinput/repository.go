@@ -45,6 +45,7 @@ func isCoveredByPaths(folder string, paths []string) bool {
 	target, err := filepath.EvalSymlinks(folder)
 	return err == nil && slices.ContainsFunc(paths, func(path string) bool {
 		root, _ := filepath.EvalSymlinks(path)
+		// A relative path with "/." passes through a hidden folder, which the search skips.
 		relative, err := filepath.Rel(root, target)
 		return err == nil && filepath.IsLocal(relative) && (relative == "." || !strings.Contains("/"+relative, "/."))
 	})
@@ -61,7 +62,7 @@ type Repository struct {
 func NewRepository(workDir string, paths []string) *Repository {
 	r := &Repository{}
 	for _, path := range paths {
-		if path == "-" {
+		if path == "-" { // standard input
 			continue
 		}
 		if !filepath.IsAbs(path) {

@@ -46,6 +46,7 @@ func Terminate(secret snapshot.Key) *gatewayv1.ListenerTLSConfig {
 	}}
 }
 
+// hostOf returns a listener's hostname, or "" if it has none.
 func hostOf(l gatewayv1.Listener) string { return string(*cmp.Or(l.Hostname, new(gatewayv1.Hostname))) }
 
 // Listen adds a listener, unless there is one for the same port, protocol and host.
@@ -57,6 +58,8 @@ func (y *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, 
 	if host != "" {
 		l.Hostname = new(gatewayv1.Hostname(host))
 	}
+	// On the standard ports, the listener is called "http" or is named after its host. Otherwise, or if that name is taken, it gets a
+	// name such as "https-8443-a.test".
 	protocolAndPort := fmt.Sprintf("%s-%d", strings.ToLower(string(protocol)), port)
 	switch {
 	case port == 80 && protocol == gatewayv1.HTTPProtocolType:
@@ -65,7 +68,8 @@ func (y *Layout) Listen(port int, protocol gatewayv1.ProtocolType, host string, 
 		l.Name = gatewayv1.SectionName(Label(host))
 	}
 	if l.Name == "" || slices.ContainsFunc(y.listeners, func(other gatewayv1.Listener) bool { return other.Name == l.Name }) {
-		if l.Name = gatewayv1.SectionName(protocolAndPort); host != "" {
+		l.Name = gatewayv1.SectionName(protocolAndPort)
+		if host != "" {
 			l.Name += gatewayv1.SectionName("-" + Label(host))
 		}
 	}
@@ -89,6 +93,7 @@ func (y *Layout) find(port int, protocol gatewayv1.ProtocolType, host string) in
 		if name == host {
 			return i
 		}
+		// Otherwise the longest matching wildcard wins. A listener without a hostname counts as "*".
 		if name = cmp.Or(name, "*"); name[0] == '*' && strings.HasSuffix(host, name[1:]) && len(name) > longest {
 			best = i
 			longest = len(name)
@@ -114,7 +119,7 @@ func (y *Layout) Attach(port int, protocol gatewayv1.ProtocolType, host string, 
 	return ref
 }
 
-// holder is the name of the object that has the i-th listener.
+// parentName returns the name of the Gateway or ListenerSet that has the i-th listener.
 func (y *Layout) holder(i int) string {
 	if i < maxListeners {
 		return y.Key.Name
@@ -122,6 +127,8 @@ func (y *Layout) holder(i int) string {
 	return fmt.Sprintf("%s-%d", y.Key.Name, i/maxListeners)
 }
 
+// allowedRoutes returns the setting that admits routes from the namespaces. It returns nil if the default, which is the Gateway's own
+// namespace, is enough.
 func (y *Layout) allowed(namespaces []string) *gatewayv1.AllowedRoutes {
 	namespaces = slices.Compact(slices.Sorted(slices.Values(namespaces)))
 	if len(namespaces) == 0 || len(namespaces) == 1 && namespaces[0] == y.Key.Namespace {
@@ -138,9 +145,10 @@ func (y *Layout) allowed(namespaces []string) *gatewayv1.AllowedRoutes {
 // Write calls add for each generated object: the Gateway (spec plus the listeners), its ListenerSets, and the ReferenceGrants for its
 // certificates.
 func (y *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, name string, spec any)) {
-	secrets := map[string][]string{}
+	secrets := map[string][]string{} // the certificates in other namespaces, by namespace
 	for i, l := range y.listeners {
 		y.listeners[i].AllowedRoutes = y.allowed(y.routeNamespaces[i])
+		// Passthrough() has no certificates, and only avoids a nil pointer
 		for _, ref := range cmp.Or(l.TLS, Passthrough()).CertificateRefs {
 			if namespace := string(*ref.Namespace); namespace != y.Key.Namespace && !slices.Contains(secrets[namespace], string(ref.Name)) {
 				secrets[namespace] = append(secrets[namespace], string(ref.Name))

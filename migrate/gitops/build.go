@@ -23,11 +23,11 @@ import (
 
 // build holds the objects that result from deploying one folder with Kustomize, Flux or Argo CD.
 type build struct {
-	deployment
-	objects []object
+	deployment // the folder, and how it is deployed
+	objects    []object
 	// files has the absolute paths of all files that the build uses.
 	files map[string]bool
-	notes notes
+	notes notes // findings for the migration report
 	// failure explains why the kustomization in failedFile cannot be built. objects then holds the unpatched objects, and their routes
 	// fail closed, because a missing patch might restrict access.
 	failedFile, failure string
@@ -64,6 +64,7 @@ func (b *build) without(files map[string]bool) *build {
 // buildDeployment builds one deployment. If that fails, the result has the reason, and the objects without any patches.
 func (f *Files) buildDeployment(d deployment) *build {
 	b := &build{deployment: d, files: map[string]bool{}}
+	// The folder is not in the input. That is a mere note (Alike), or a warning (Different) if the deployment has patches.
 	if d.Folder == "" {
 		level := report.Alike
 		if len(d.Additions.Patches)+len(d.Additions.Components) > 0 { // The patches might apply to files of the input.
@@ -73,13 +74,14 @@ func (f *Files) buildDeployment(d deployment) *build {
 			"it deploys the folder %s, which is not in the input; add that folder if it has routes or policies", d.Path)
 		return b
 	}
+	// The stage is an in-memory copy of the files, on which Kustomize runs.
 	s := &stage{Files: f, build: b, memory: filesys.MakeFsInMemory(), kinds: map[string]bool{}}
-	if d.Failure != "" {
+	if d.Failure != "" { // the deployment's own definition is already unusable
 		b.failedFile = d.Origin
 		b.failure = d.Failure
 	}
 	top := s.copyFolder(d.Folder, nil)
-	// Argo CD does not run Kustomize on a folder without a kustomization.
+	// Argo CD does not run Kustomize on a folder without a kustomization. For such a folder, top.file is the folder itself.
 	plain := d.By == byArgo && top.file == top.folder && len(s.folders) == 1
 	if b.failure == "" && !plain {
 		if err := s.runKustomize(top); err != nil {
@@ -91,6 +93,7 @@ func (f *Files) buildDeployment(d deployment) *build {
 			b.failure)
 	}
 	if b.failure != "" || plain {
+		// Kustomize has not produced anything, so use the objects as they are written, without the generated ones.
 		b.objects = slices.DeleteFunc(s.inputs, func(o object) bool { return o.generator != "" })
 	}
 	return b
@@ -154,6 +157,7 @@ func (s *stage) reportUnknownHashes(lacking []object) {
 	for _, generated := range lacking {
 		name := framework.NewObject("", generated.manifest, "").Name
 		for _, o := range s.objects {
+			// If the name equals the generator's, it has no hash suffix and is therefore right.
 			if name != generated.generator && s.affectsRouting(o.kind) && strings.Contains(report.Compact(o.manifest), name) {
 				s.notes.add(report.Different, o.origin, "it references the generated %s %s, whose data is missing or encrypted, "+
 					"so the hash in that name is wrong; correct the name in the output, or read the cluster",
@@ -175,7 +179,7 @@ var (
 func (s *stage) failWith(at *stagedFolder, err error) {
 	text := err.Error()
 	if found := failedFolder.FindAllStringSubmatchIndex(text, -1); found != nil {
-		last := found[len(found)-1]
+		last := found[len(found)-1] // last[1] is the end of the match, and last[2:4] locates the folder's number
 		if index, err := strconv.Atoi(text[last[2]:last[3]]); err == nil && index < len(s.folders) {
 			at = s.folders[index]
 			text = text[last[1]:]
@@ -201,19 +205,22 @@ func (f *Files) finishObject(b *build, o object, found *notes) []Document {
 	text, err := yaml.Marshal(o.manifest)
 	meta := framework.NewObject("", o.manifest, "")
 	const optOut = fluxGroup + "/substitute"
+	// Flux substitutes variables, unless the object opts out with a label or an annotation.
 	if b.By == byFlux && meta.Labels[optOut] != "disabled" && meta.Annotation(optOut).Peek() != "disabled" {
 		text = f.substitute(text, b.Variables)
 	}
+	// Parse the text again, because the substitution may have broken it.
 	objects, fault := manifests.Split(o.origin, text)
 	if err != nil || fault != nil || len(objects) != 1 {
-		if f.in.Reads(o.kind) {
+		if f.in.Reads(o.kind) { // other kinds do not matter to the migration
 			found.add(report.NotServed, o.origin, "this %s is not valid YAML once its variables are substituted, so it is left out", o.kind)
-			found.recordUnreadablePolicy(o.kind, o.origin, string(text))
+			found.recordUnreadablePolicy(o.kind, o.origin, string(text)) // routes that the text mentions fail closed
 		}
 		return nil
 	}
 	d := Document{Raw: objects[0], Built: true, file: o.file, scope: b.Folder, generator: o.generator}
 	d.Origin = o.origin
+	// A namespace from a kustomization overrides the object's own. The deployment's and the command's namespaces are only defaults.
 	d.Key.Namespace = cmp.Or(string(f.substitute([]byte(o.namespace), b.Variables)), d.Key.Namespace, b.Namespace, f.Namespace)
 	if b.failure != "" {
 		d.Unreliable = b.failedFile + " cannot be built, and its patches may restrict access; see the finding for that file"

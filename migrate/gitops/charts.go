@@ -22,8 +22,9 @@ func (s *stage) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization) 
 			content, _ := s.readFile(resolve(folder.folder, name)) // a missing file stays in valuesFrom
 			return content
 		})
+		// Write the HelmRelease into the in-memory folder on which Kustomize runs, and list it as a resource.
 		k.Resources = append(k.Resources, s.write(folder, s.stageObject(folder, folder.file, s.displayName(folder.file), manifest)))
-		s.incomplete = true
+		s.incomplete = true // the objects that the chart would generate are missing
 	}
 	k.HelmCharts = nil
 	k.HelmGlobals = nil
@@ -67,6 +68,7 @@ func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product)
 		var files []string
 		content := map[string][]byte{}
 		for _, file := range f.order {
+			// A values file has a matching name, and contains no Kubernetes objects.
 			if shown := f.displayName(file); valuesFile.MatchString(shown) && len(kindsIn(f.content[file])) == 0 {
 				files = append(files, shown)
 				content[shown] = f.content[file]
@@ -76,6 +78,7 @@ func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product)
 			continue
 		}
 		slices.SortStableFunc(files, func(a, b string) int { return len(a) - len(b) }) // values-prod.yaml wins over values.yaml
+		// One file gets a mere note in the report. With several files, the user must review the guess.
 		level := report.Alike
 		if len(files) > 1 {
 			level = report.Different
@@ -84,7 +87,7 @@ func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product)
 			"nothing names these values, so they are taken for those of %s; leave out a file that is not in use", p.Name)
 		manifest := release{chart: name, name: name, namespace: name, files: files}.manifest(func(file string) []byte {
 			var values framework.Map
-			text := f.substitute(content[file], nil)
+			text := f.substitute(content[file], nil) // replaces template variables
 			// A wrapper chart nests the values under the name of the product's chart.
 			if yaml.Unmarshal(text, &values) == nil && (values[name] != nil || values == nil) {
 				return []byte(report.Compact(framework.ToMap(values[name])))
