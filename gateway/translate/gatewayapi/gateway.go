@@ -31,6 +31,7 @@ func (p *parent) key() claim.Key { return p.claim.Key() }
 // sameForRoutes reports whether two versions of a parent are equal in everything that affects routes.
 // If they are, the routes need not be translated again.
 func (p *parent) sameForRoutes(other *parent) bool {
+	// newestOf returns a Gateway's newest version, even if that has a mistake and is not served.
 	return other != nil && p.controller == other.controller && p.gateway.Key == other.gateway.Key &&
 		reflect.DeepEqual(p.gateway.Spec.TLS, other.gateway.Spec.TLS) &&
 		reflect.DeepEqual(newestOf(p.gateway).Spec.TLS, newestOf(other.gateway).Spec.TLS) &&
@@ -79,19 +80,21 @@ func (r *reader) readGateways() {
 		r.gateways[key] = g
 		for _, p := range g.members {
 			r.parents[p.key()] = p
-			r.publish(p.key(), p.claim)
+			r.publish(p.key(), p.claim) // Hand the translation to the next stage.
 			if !p.sameForRoutes(oldParents[p.key()]) {
 				r.markChanged(p.claim.Kind, p.claim.Meta.Key)
 			}
 			delete(oldParents, p.key())
 		}
 	}
+	// The remaining entries are ListenerSets that were deleted, or whose Gateway is no longer served.
 	for key := range oldParents {
 		r.dropParent(key, nil)
 	}
 	r.updateDefaultGateways()
 }
 
+// dropParent withdraws a parent that is no longer served, and has its routes translated again. warning may be nil.
 func (r *reader) dropParent(key claim.Key, warning *claim.Claim) {
 	r.publish(key, warning)
 	r.markChanged(key.Kind, key.Key)
@@ -119,7 +122,7 @@ func (g *gateway) isDefault() bool {
 // readGateway translates one Gateway. It returns nil if the Gateway is deleted or headgate does not serve it,
 // in the second case possibly with a warning about the GatewayClass.
 func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim) {
-	objects := r.newLookup(keyOf(KindGateway, key))
+	objects := r.newLookup(keyOf(KindGateway, key)) // reads other objects, and records them as dependencies
 	obj := find(r.last.Gateways, key)
 	if obj == nil {
 		return nil, nil
@@ -127,13 +130,14 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	className := snapshot.Key{Name: string(obj.Spec.GatewayClassName)}
 	objects.dependOn(KindGatewayClass, className)
 	class := find(r.last.GatewayClasses, className)
+	// headgate serves the Gateways of its own classes, and the "adopted" Gateways that headgate.yaml lists.
 	adopted := r.findAdopted(key)
 	if adopted == nil && !r.controls(class) {
 		return nil, orphanWarning(KindGateway, &obj.Meta, newFault("spec.gatewayClassName", problem.ClassNotFound, fmt.Sprintf(
 			"headgate has no GatewayClass %s; create it with the controllerName %s", problem.Quote(className.Name), cmp.Or(r.ControllerNames...))))
 	}
 	gatewayClaim := newClaim(KindGateway, &obj.Meta)
-	gatewayClaim.Shadow = adopted != nil && adopted.Shadow
+	gatewayClaim.Shadow = adopted != nil && adopted.Shadow // The other controller still writes the status.
 	g = &gateway{parent: &parent{claim: gatewayClaim, gateway: obj, controller: r.controllerOf(class, adopted)}}
 	g.frontends = map[gatewayv1.PortNumber]*clientValidation{}
 	g.members = []*parent{g.parent}
@@ -149,7 +153,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	// If headgate has written addresses into the status, the Gateway is already in service. An invalid edit must not take it down.
 	if g.refused == nil || obj.Status.Ours && len(obj.Status.Addresses) > 0 {
 		gatewayClaim.Addresses = addresses
-		gatewayClaim.Gateway = &claim.Gateway{}
+		gatewayClaim.Gateway = &claim.Gateway{} // A non-nil value means that the Gateway is served.
 		if g.refused != nil {
 			g.refused.message += "; until then the Gateway goes on serving on its addresses"
 			g.refused.stillServed = true
@@ -157,12 +161,14 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	}
 	_, g.unresolved = objects.checkClientCertificate(obj)
 	addProblems(gatewayClaim, g.unresolved)
+	// Translate all listeners. If a newer but invalid version of the Gateway allows fewer namespaces, that restriction applies too.
 	g.readListeners(objects, g.parent, listenersWithinDraft(obj))
 	g.readListenerSets(objects)
-	g.readForeign(objects)
+	g.readForeign(objects) // access control that was written for other gateway products
 	g.attachListenerPolicies(objects)
 	g.resolveListenerConflicts()
 	g.findOverlaps()
+	// Collect the problems and the usable listeners. lis.port is nil for an invalid or conflicting listener.
 	for _, p := range g.members {
 		addProblems(p.claim, p.refused)
 		for _, lis := range p.listeners {
@@ -215,7 +221,7 @@ func (g *gateway) readListenerSets(l *lookup) {
 		case !l.admits(allowed, &set.Meta):
 			p.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonNotAllowed, fmt.Sprintf(
 				"%s does not admit ListenerSets of namespace %s; have it added to spec.allowedListeners of the Gateway", g.key(), set.Namespace))
-		case g.claim.Gateway == nil:
+		case g.claim.Gateway == nil: // The Gateway itself is not served.
 			p.refused = newFault("spec.parentRef", gatewayv1.ListenerSetReasonParentNotAccepted, g.key().String()+" is not accepted; see its status")
 		case listenersByNamespace[set.Namespace]+len(specs) > maxSetListeners:
 			p.refused = newFault("spec.listeners", gatewayv1.ListenerEntryReasonTooManyListeners, fmt.Sprintf(

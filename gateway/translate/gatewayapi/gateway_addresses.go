@@ -71,7 +71,7 @@ func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 			unsupported = newFault(field, gatewayv1.GatewayReasonUnsupportedAddress, err.Error())
 		}
 	}
-	out.AddressWish = values.Addresses
+	out.AddressWish = values.Addresses // the addresses or the pool that the annotations ask for
 	for i, a := range obj.Spec.Addresses {
 		request := parseAddressRequest(fmt.Sprintf("spec.addresses[%d]", i), a)
 		// Only one error is returned, so report any further errors here.
@@ -84,6 +84,7 @@ func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 			out.Wanted = append(out.Wanted, request.ip)
 		}
 	}
+	// With an invalid request, the Gateway keeps its current addresses and gets no new ones.
 	out.Unreadable = unsupported != nil
 	return out, unsupported
 }
@@ -92,7 +93,7 @@ func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 // MetalLB and Cilium equivalents, so that a migrated private Gateway does not get a public address.
 // For the address pool it also checks labels, because Cilium selects pools by label.
 func addressSetting(obj *snapshot.Gateway, name string) (field, text string) {
-	names := snapshot.AddressAnnotations(name)
+	names := snapshot.AddressAnnotations(name) // headgate's own annotation comes first
 	isExplicitIP := func(a gatewayv1.GatewaySpecAddress) bool {
 		return a.Value != "" && valueOr(a.Type, gatewayv1.IPAddressType) == gatewayv1.IPAddressType
 	}
@@ -125,6 +126,7 @@ type AddressVerdict struct {
 	Refused string
 }
 
+// addressVerdicts compares each requested address with placement, the result of the address allocation.
 func (g *gateway) addressVerdicts(placement *claim.Placement) []AddressVerdict {
 	var verdicts []AddressVerdict
 	for i, request := range g.requestedAddresses {
@@ -148,6 +150,7 @@ func (g *gateway) statusAddresses(placement *claim.Placement) []gatewayv1.Gatewa
 		list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.IPAddressType), Value: ip.String()})
 	}
 	for _, request := range g.requestedAddresses {
+		// List a requested DNS name only if the Gateway is reachable: on its own addresses, or on those of the edge hosts (OnHosts).
 		if request.name != "" && (len(placement.Addresses) > 0 || placement.OnHosts) {
 			list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.HostnameAddressType), Value: string(request.name)})
 		}

@@ -12,7 +12,7 @@ import (
 // It also tracks which objects are stale, meaning that they must be translated again.
 type index struct {
 	dependencies
-	acme         claim.ACME
+	acme         claim.ACME // the settings for automatic certificates
 	last         *snapshot.Snapshot
 	grants       relation[string, *snapshot.ReferenceGrant]         // by namespace
 	tlsPolicies  relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
@@ -66,6 +66,7 @@ func eachChangedKey[T any, P objectPointer[T]](kind string, old, next []*T, chan
 func (x *index) applySnapshot(s *snapshot.Snapshot) {
 	last := x.last
 	x.last = s
+	// Objects of Gateway API are translated again when they change.
 	eachChangedKey(KindGatewayClass, last.GatewayClasses, s.GatewayClasses, x.stale.add)
 	eachChangedKey(KindGateway, last.Gateways, s.Gateways, x.stale.add)
 	eachChangedKey(KindHTTPRoute, last.HTTPRoutes, s.HTTPRoutes, x.stale.add)
@@ -78,10 +79,11 @@ func (x *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChange(last.BackendTLSPolicies, s.BackendTLSPolicies, x.updateBackendTLSPolicy)
 	x.updateForeignPolicies(last.ForeignPolicies, s.ForeignPolicies)
 	x.updateForeignObjects(s)
-	if len(x.reads) == 0 { // Gateway API is not in use
+	if len(x.reads) == 0 { // Nothing has any dependencies, so Gateway API is not in use.
 		clear(x.keyPairs)
 		return
 	}
+	// For other objects, markChanged marks as stale every object whose translation has read them.
 	eachChangedKey(kindService, last.Services, s.Services, x.markChanged)
 	snapshot.EachChange(last.Resolutions, s.Resolutions, keyOfResolution, func(key snapshot.Key, _, _ *snapshot.Resolution) {
 		x.markChanged(resolutionOf, key)
@@ -91,11 +93,12 @@ func (x *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChange(last.Secrets, s.Secrets, func(key snapshot.Key, old, next *snapshot.Secret) {
 		delete(x.keyPairs, key)
 		x.markChanged(kindSecret, key)
-		x.markChanged(listedSecret, key)
+		x.markChanged(listedSecret, key)                                           // for readers that use the Secret only if it is already loaded
 		if key.Namespace == claim.IssuedNamespace && (old == nil || next == nil) { // an ACME certificate was added or removed
 			x.markChanged(storedNames, snapshot.Key{})
 		}
 	})
+	// Something has changed in what headgate can read: the unreadable kinds, or the namespaces whose Secrets it may access.
 	if !slices.Equal(last.Unread, s.Unread) || last.SecretGrants != s.SecretGrants {
 		x.markChanged(unreadKinds, snapshot.Key{})
 	}
@@ -113,6 +116,7 @@ func (x *index) updateListenerSet(key snapshot.Key, old, next *snapshot.Listener
 	x.markChanged(KindListenerSet, key)
 }
 
+// gatewayOfSet returns the Gateway that a ListenerSet extends. It returns false for nil, and for a parent of another kind.
 func gatewayOfSet(set *snapshot.ListenerSet) (snapshot.Key, bool) {
 	if set == nil {
 		return snapshot.Key{}, false

@@ -66,6 +66,7 @@ func (l *listener) possibleKinds() []string {
 // readListeners translates the listeners of p, which is the Gateway itself or one of its ListenerSets.
 func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Listener) {
 	parentClaim := p.claim
+	// Only the Gateway's own annotation decides about automatic certificates (ACME). Its ListenerSets inherit that.
 	if p == g.parent {
 		g.acme = objects.index.acme.ParseAnnotation(parentClaim, g.gateway.Annotations)
 	}
@@ -80,7 +81,9 @@ func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Li
 			l.readTLS(objects, parentClaim, g.acme)
 			g.applyClientValidation(objects, l, parentClaim)
 			l.readAllowedRoutes(parentClaim)
+			// An unknown field might restrict access, so it makes the listener fail closed.
 			l.refused = cmp.Or(l.refused, g.checkUnknownListenerFields(p, l))
+			// A closed listener serves nothing, but keeps its host name, so that no less specific listener gets its requests.
 			l.port.Closed = l.port.Closed || l.refused != nil
 		}
 		p.listeners = append(p.listeners, l)

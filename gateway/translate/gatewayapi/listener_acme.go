@@ -18,12 +18,20 @@ import (
 //
 // Even a listener that orders nothing may use stored certificates, unless its Gateway opts out of ACME. So it keeps its
 // certificates when the annotation is removed, when its domain is removed from the configuration, or when ACME is turned off.
+//
+// preference comes from the Gateway's annotation. The results go into these fields of l.port:
+//   - Order: the name to order a certificate for, or "".
+//   - OrdersForRoutes: each route's host name gets its own certificate.
+//   - OnlyListed: those orders are limited to the domains and namespaces that the administrator has listed.
+//   - Stored: the certificates that were already issued for the listener's own name.
+//   - OnlyStored: nothing is ordered, even with OrdersForRoutes, but stored certificates are used.
 func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACMEPreference) bool {
 	acme := objects.index.acme
 	hasNoSecrets := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
 	if preference == claim.ACMERefused {
 		return false
 	}
+	// A listener may order if its Gateway asks for that, or by default if ACME is on and the listener names no Secret.
 	if mayOrder := preference == claim.ACMEWanted || preference == claim.ACMEUnset && hasNoSecrets && acme.On; !mayOrder {
 		l.fallBackToStoredCertificates(objects)
 		return false
@@ -67,6 +75,7 @@ func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
 	l.dependOn(storedNames, snapshot.Key{})
 	secrets := l.index.last.Secrets
 	compare := func(s *snapshot.Secret, key snapshot.Key) int { return s.Compare(key) }
+	// Secrets are sorted by namespace, so jump to the first Secret of that namespace. Its Secrets are named after their hosts.
 	first, _ := slices.BinarySearchFunc(secrets, claim.IssuedKey(""), compare)
 	for _, secret := range secrets[first:] {
 		if secret.Namespace != claim.IssuedNamespace {

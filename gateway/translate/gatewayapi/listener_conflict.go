@@ -27,7 +27,7 @@ func (l *listener) keyFor(host model.HostName) listenerKey {
 func (l *listener) conflictWith(other *listener, otherName string) *fault {
 	switch {
 	case other == nil || other == l || other.port == nil || l.keyFor("") != other.keyFor(""):
-		return nil
+		return nil // There is no other enabled listener on the same port.
 	case l.spec.Protocol != other.spec.Protocol && (!l.usesTLS() || !other.usesTLS()):
 		return newFault(l.field, gatewayv1.ListenerReasonProtocolConflict,
 			fmt.Sprintf("%s has port %d with the protocol %s; write another port", otherName, l.spec.Port, other.spec.Protocol))
@@ -42,9 +42,11 @@ func (l *listener) conflictWith(other *listener, otherName string) *fault {
 // If two listeners of the same object conflict, both are disabled. A listener that has lost to another object causes no further conflicts.
 func (g *gateway) resolveListenerConflicts() {
 	const earlier = "the Gateway or an older ListenerSet"
+	// These maps hold the listeners accepted so far. The members are the Gateway and its ListenerSets, in order of precedence.
 	ports := map[listenerKey]*listener{}
 	hosts := map[listenerKey]*listener{}
 	for _, p := range g.members {
+		// First drop the listeners that conflict with an earlier object, and then those that conflict within this object.
 		p.dropConflicted(func(l *listener) *fault {
 			return cmp.Or(l.conflictWith(ports[l.keyFor("")], earlier), l.conflictWith(hosts[l.keyFor(l.host)], earlier))
 		})

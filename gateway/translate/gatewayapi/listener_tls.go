@@ -46,6 +46,8 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	}
 	const invalid = string(gatewayv1.ListenerReasonInvalidCertificateRef)
 	field := l.field + ".tls.certificateRefs"
+	// Without a usable Secret, a listener can rely on automatic certificates (ACME) alone. If it has ordered a certificate but
+	// none is stored yet, it has to wait.
 	if l.useACME(objects, c, acme) && !l.hasSecret(objects, c) {
 		if l.port.Order != "" && len(l.port.Stored) == 0 {
 			l.waitForACME(c, field)
@@ -56,6 +58,7 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 		l.reportUnresolved(c, newFault(field, invalid, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
 	}
 	// A missing Secret is an error unless the listener has a stored certificate that ACME keeps renewing.
+	// OnlyStored means that the listener can use stored certificates, but orders no new ones.
 	needsSecrets := len(l.port.Stored) == 0 || l.port.OnlyStored
 	for i, ref := range tls.CertificateRefs {
 		switch key, f := objects.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalid); {
@@ -65,7 +68,7 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 			l.port.Certificates = append(l.port.Certificates, key)
 		}
 	}
-	l.port.Closed = len(l.port.Certificates) == 0 && !l.port.OnlyStored
+	l.port.Closed = len(l.port.Certificates) == 0 && !l.port.OnlyStored // A closed listener serves nothing.
 }
 
 // clientValidation is the client certificate validation for one port, from spec.tls.frontend.
@@ -109,12 +112,14 @@ func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.C
 		return
 	}
 	if l.spec.Protocol != gatewayv1.HTTPSProtocolType {
+		// Warn only about a listener that terminates TLS, which is the case if it has certificates.
 		if len(l.port.Certificates)+len(l.port.Stored) > 0 {
 			c.Problems = append(c.Problems, c.Warning(l.field, problem.Unsupported, "clients of this listener are not verified: "+
 				"spec.tls.frontend holds for HTTPS only; write the mode Passthrough and verify them in the backend, or exempt the port in perPort"))
 		}
 		return
 	}
+	// All listeners on a port share the result, so that each problem is reported once.
 	clients := g.frontends[l.spec.Port]
 	if clients == nil {
 		clients = g.readFrontend(objects, field, settings)
@@ -169,7 +174,7 @@ func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectRefer
 		why = snapshot.HasDraft
 	} else if configMap != nil {
 		bundle.PEM = configMap.Data["ca.crt"]
-		why = configMap.Unreadable
+		why = configMap.Unreadable // the error from reading the ConfigMap, or ""
 		if configMap.TooLarge {
 			why = "it is too large; write only the authorities of the clients into ca.crt"
 		}
@@ -180,7 +185,7 @@ func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectRefer
 	const absent = "it does not exist, or has no key ca.crt; write the certificates of the authorities there, in PEM"
 	f := newFault(field, gatewayv1.ListenerReasonInvalidCACertificateRef, fmt.Sprintf("%s cannot be used: %s", key, cmp.Or(why, absent)))
 	if why == "" {
-		f = f.waitsFor(key.Kind, key.Key)
+		f = f.waitsFor(key.Kind, key.Key) // Record which object is missing.
 	}
 	return bundle, f
 }

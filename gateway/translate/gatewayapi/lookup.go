@@ -102,10 +102,11 @@ func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObj
 	if why := l.lacksGrant(from.Kind, from.Namespace, kindSecret, key); why != "" {
 		return key, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
 	}
-	l.dependOn(listedSecret, key)
+	l.dependOn(listedSecret, key) // Unlike l.secret, this does not ask the watcher for the Secret.
 	// Secrets of the TLS type are already in the snapshot. Only a Secret of another type has to be requested with l.secret.
 	if secret := find(l.index.last.Secrets, key); (secret == nil || secret.Type != string(corev1.SecretTypeTLS)) && l.secret(key) == nil {
 		message := fmt.Sprintf("there is no Secret %s; create it with type kubernetes.io/tls", problem.SecretName(key))
+		// The Secret may exist in a namespace whose Secrets headgate is not allowed to read. Say so instead.
 		l.dependOn(unreadKinds, snapshot.Key{})
 		if grants := l.index.last.SecretGrants; grants.Forbids(key.Namespace) {
 			message = problem.ForbiddenSecret(grants, key)
@@ -133,6 +134,7 @@ func clientCertificateRef(g *snapshot.Gateway) *gatewayv1.SecretObjectReference 
 	return g.Spec.TLS.Backend.ClientCertificateRef
 }
 
+// checkClientCertificate is like clientCertificate, but returns the detailed error for the Gateway's own status.
 func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fault) {
 	ref := clientCertificateRef(g)
 	if ref == nil {
@@ -143,6 +145,7 @@ func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fau
 	if f != nil {
 		return key, f
 	}
+	// Parsing is slow, so its error is cached until the Secret changes.
 	if _, known := l.index.keyPairs[key]; !known {
 		_, l.index.keyPairs[key] = pki.ParseLenientPair(find(l.index.last.Secrets, key).Data)
 	}

@@ -88,6 +88,8 @@ func (m *matchReader) reportInvalid(field, format string, args ...any) {
 	m.Unreadable = cmp.Or(m.Unreadable, message)
 }
 
+// readPath sets the path of the match. A path that is too long or of an unknown type is marked as a regex, because a later stage
+// reduces an invalid regex to its literal prefix, and rejects all requests that start with that prefix.
 func (m *matchReader) readPath(kind gatewayv1.PathMatchType, text string) {
 	switch {
 	case len(text) > maxMatchPathBytes:
@@ -120,6 +122,7 @@ func (m *matchReader) readPlainPath(text string) {
 	if strings.HasSuffix(decoded, "/") && normalized != "/" {
 		normalized += "/"
 	}
+	// A trailing slash is significant only in an exact match.
 	if m.Exact {
 		m.Value = normalized
 	}
@@ -147,6 +150,7 @@ func (m *matchReader) readGRPCMethod(kind gatewayv1.GRPCMethodMatchType, service
 		m.Value = segmentPattern("") + "/" + regexp.QuoteMeta(method)
 		m.Regex = true
 	case method == "":
+		// Match all methods by prefix. A fully qualified service name may start with a dot, which is not part of the path.
 		m.Value = "/" + strings.TrimPrefix(service, ".")
 	default:
 		m.Value = "/" + strings.TrimPrefix(service, ".") + "/" + method
@@ -154,15 +158,15 @@ func (m *matchReader) readGRPCMethod(kind gatewayv1.GRPCMethodMatchType, service
 	}
 }
 
-// segmentPattern turns a regex for a service or method into a regex for a slash and one path segment. An empty pattern matches any
-// segment.
+// segmentPattern turns a regex for a service or method into a regex for a slash and one path segment.
+// An empty pattern matches any segment.
 // "^" and "$" would anchor to the whole path, so they are replaced by lookarounds for the segment's start and end.
 func segmentPattern(pattern string) string {
 	if pattern == "" {
 		return "/[^/]+"
 	}
 	var inner strings.Builder
-	inClass := false
+	inClass := false // inside [...], where "^" and "$" are not anchors
 	for i := 0; i < len(pattern); i++ {
 		switch c := pattern[i]; {
 		case c == '\\' && i+1 < len(pattern):

@@ -108,7 +108,7 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
 	closedReason := ctx.faults.closedBy(foreign.FirstFailClosed(ctx.foreign, r.name), ctx.claim)
 	closedReason = cmp.Or(closedReason, ctx.checkUnknownRuleFields(r.field))
-	ctx.sections = []string{r.name, strconv.Itoa(r.index)}
+	ctx.sections = []string{r.name, strconv.Itoa(r.index)} // the names by which headgate.yaml can select this rule
 	// headgate.yaml can attach policies to a rule by its name or index.
 	configured := noFilters
 	if refs := ctx.configuredSectionPolicies(ctx.claim.Key(), ctx.sections...); refs != nil {
@@ -116,8 +116,10 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	}
 	var paths []claim.Path
 	for i, match := range r.matches {
+		// If closedReason is set, the filters reject all requests.
 		filters := failClosedFilters(mergeFilters(configured, r.filters(r.field+".filters", match)), closedReason)
 		variants := r.variants(match, filters)
+		// The match must still exist, so that its requests get an error instead of reaching another rule.
 		if len(variants) == 0 || broken != "" {
 			none := claim.Backend{Invalid: "the rule has no backendRefs with a weight above 0"}
 			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: none, Broken: broken}}
@@ -144,6 +146,8 @@ func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Setting
 		b.field = fmt.Sprintf("%s.backendRefs[%d]", r.field, i)
 		backend, port := ctx.resolveBackend(b.field, b.ref.BackendObjectReference)
 		var withProtocol *claim.Settings
+		// port is nil for a broken reference. Otherwise add the backend's protocol and TLS settings, and check whether its Service
+		// has access control for another gateway product.
 		if port != nil {
 			withProtocol, backend.Invalid = backendSettings(ctx, b.field, settings, backend, port)
 			b.closedReason = ctx.foreignOnBackend(b.field, backend)
@@ -176,6 +180,7 @@ func (r *requestRule) variants(match claim.Match, filters *claim.Filters) []clai
 	if !slices.ContainsFunc(paths, func(p claim.Path) bool { return p.Variant.Weight > 0 }) {
 		return nil
 	}
+	// A single backend needs no traffic split, which the zero Variant expresses.
 	if len(paths) == 1 {
 		paths[0].Variant = model.Variant{}
 	}

@@ -39,6 +39,7 @@ func grpcGuards(rule *gatewayv1.GRPCRouteRule) string {
 // position is 0 for the filters of the rule itself, and n for the filters of its nth backend.
 func guardsOf(position int, filters []gatewayv1.HTTPRouteFilter) (guards string) {
 	for _, f := range filters {
+		// filter.Open marks a kind that checks nothing. The settings are tested too, in case the filter's type is wrong.
 		if kind := filterKindFor(f.Type); kind == nil || kind.Access != filter.Open || f.ExternalAuth != nil || f.ExtensionRef != nil {
 			text, _ := json.Marshal(f) // cannot fail, because f was decoded from JSON
 			guards += fmt.Sprintf("%d:%.16x ", position, sha256.Sum256(text))
@@ -51,7 +52,7 @@ func guardsOf(position int, filters []gatewayv1.HTTPRouteFilter) (guards string)
 // mistake. It is never served and wins no conflicts. It only shows which paths the author wanted to protect, so that they can fail closed.
 // A route with an invalid host name is treated as its own draft.
 func (r *reader) readDraft(rt *route) *claim.Claim {
-	if rt.paths == nil {
+	if rt.paths == nil { // A TCP, UDP or TLS route has no paths to protect.
 		return nil
 	}
 	if _, invalid := readHostnames(rt.hostnames); rt.meta.Draft == nil && invalid == nil {
@@ -62,6 +63,7 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 	if len(draft.common.ParentRefs) == 0 && draft.common.UseDefaultGateways == "" {
 		draft.common = rt.common
 	}
+	// Recover the intended names from mistakes such as "https://shop.example/".
 	written := draft.hostnames
 	draft.hostnames = nil
 	for _, text := range written {
@@ -75,7 +77,7 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 	draft.lookup = rt.lookup
 	r.bindParents(draft)
 	c, _ := draft.buildClaim(draft)
-	if rt.meta.OnlyDraft() {
+	if rt.meta.OnlyDraft() { // The route has never had a valid version.
 		draft.guardVerifiedHosts(c)
 	}
 	return c
@@ -84,6 +86,7 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 // guardVerifiedHosts marks a route's paths as protected on listeners that require a client certificate. It is needed when no version
 // of the route is served, because an Ingress for the same host could otherwise receive those requests.
 func (t *route) guardVerifiedHosts(c *claim.Claim) {
+	// Find the listeners that accept the route and require a valid client certificate.
 	verified := map[model.ListenerID]bool{}
 	for _, b := range t.bindings {
 		for _, a := range b.offered {
@@ -103,7 +106,7 @@ func (t *route) guardVerifiedHosts(c *claim.Claim) {
 		if guarded[first] == nil {
 			guarded[first] = slices.Clone(host.Paths)
 			for k := range guarded[first] {
-				guarded[first][k].Guards += "client certificate"
+				guarded[first][k].Guards += "client certificate" // Any non-empty fingerprint marks a path as protected.
 			}
 		}
 		host.Paths = guarded[first]
@@ -138,8 +141,10 @@ func listenersWithinDraft(g *snapshot.Gateway) []gatewayv1.Listener {
 		}
 		switch draftFrom, draftSelector := namespaces(&draft.Spec.Listeners[at]); {
 		case draftFrom == gatewayv1.NamespacesFromSame, draftFrom == gatewayv1.NamespacesFromSelector && from == gatewayv1.NamespacesFromAll:
+			// The draft is stricter, so use its setting.
 			listeners[i].AllowedRoutes.Namespaces = &gatewayv1.RouteNamespaces{From: &draftFrom, Selector: draftSelector}
 		case draftFrom == gatewayv1.NamespacesFromSelector && selector != nil && draftSelector != nil:
+			// Both versions have a selector, so a namespace must match both.
 			selector.MatchExpressions = append(selector.MatchExpressions, draftSelector.MatchExpressions...)
 			for _, key := range slices.Sorted(maps.Keys(draftSelector.MatchLabels)) {
 				selector.MatchExpressions = append(selector.MatchExpressions,
@@ -156,6 +161,6 @@ func (t *route) unattachedClaim(warning *claim.Claim) *claim.Claim {
 		return warning
 	}
 	c := cmp.Or(warning, newClaim(t.kind, t.meta))
-	c.Newest = t.draft
+	c.Newest = t.draft // Later stages read the paths that must fail closed from Newest.
 	return c
 }
