@@ -28,6 +28,7 @@ func (d *Detector) listen() error {
 		return explainListenError(errors.Join(fmt.Errorf("listen for UDP heartbeats on %s: %w", d.Address(), err), tcp.Close()))
 	}
 	d.udp = udp.(*net.UDPConn)
+	// All further I/O on the UDP socket goes through this wrapper, whose sends never block.
 	if d.datagrams, err = rawio.New(d.udp); err != nil {
 		return errors.Join(err, d.Close())
 	}
@@ -85,6 +86,7 @@ func (d *Detector) receive(via Via, receivedOn channel, data []byte, from fmt.St
 // handleAuthenticated passes a packet to the monitor, which decides whether members are alive. If the packet is a challenge, which
 // asks this host to prove that it is alive, it first echoes the nonce through reply.
 func (d *Detector) handleAuthenticated(via Via, p packet, from fmt.Stringer, reply func(outgoing)) {
+	// The incarnation is the random ID of the sending process.
 	if p.from == d.cfg.Host && p.incarnation == d.incarnation {
 		return // this process's own broadcast, reflected by a bridge
 	}
@@ -93,7 +95,7 @@ func (d *Detector) handleAuthenticated(via Via, p packet, from fmt.Stringer, rep
 			reply(outgoing{kind: kindResponse, nonce: p.nonce, to: p.from})
 		}
 		switch {
-		case p.from == d.cfg.Host:
+		case p.from == d.cfg.Host: // another process uses this host's name
 			d.monitor.handleOwnName(now, p)
 		case d.monitor.members[p.from] == nil:
 			d.rejected.record(RejectedSender{Detector: via, From: from.String(), Claims: p.from, Reason: reasonNotAMember}, now)

@@ -11,6 +11,9 @@ import (
 
 // reconcile makes the kernel's addresses match the virtual IPs (VIPs) that this host has decided to own. It runs before this host
 // announces a VIP with ARP or NDP, and before it tells the other hosts of the group (the members) that it has given a VIP up.
+//
+// A VIP is in the state Active on its owner, Backup on the other hosts, and Init during start-up. It is "active on the link" if this
+// host owns it and responds to ARP for it, rather than announcing it by BGP.
 func (m *machine) reconcile(now time.Time) {
 	if m.nothingApplied && slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return vip.state == Init }) {
 		return // just started: keep the previous process's addresses until it is clear who owns them
@@ -27,10 +30,14 @@ func (m *machine) reconcile(now time.Time) {
 func (m *machine) applyIfNeeded(now time.Time) bool {
 	desired := m.desiredAddresses()
 	lifetime := m.wantedLifetime()
+	// triedAddresses and triedLifetime are the arguments of the last attempt, whether or not it succeeded.
 	changed := m.triedAddresses == nil || !sameAddresses(desired, m.triedAddresses) || lifetime != m.triedLifetime
-	// Dividing by one more makes a refresh due slightly early. A step that runs anyway can then do it, which saves a wake-up.
+	// The addresses must be applied again after a failure, and well before they expire. Dividing by one more makes this refresh due
+	// slightly early, so that it can happen while another event is handled, which saves a wake-up.
 	due := m.applyFailed || len(desired) > 0 && !now.Before(m.appliedAt.Add(lifetime/(refreshesPerLifetime+1)))
+	// The flag says that another program may have changed the addresses. Keep it only if one is really missing.
 	m.dirty = m.dirty && m.isAnyAddressMissing(desired)
+	// Apply a change at once. A refresh, retry or repair waits for retryAt, which limits their rate.
 	if !changed && (!due && !m.dirty || now.Before(m.retryAt)) {
 		return false
 	}
@@ -69,6 +76,7 @@ func sameAddresses(a, b []Address) bool {
 // addresses survive a restart of this process.
 func (m *machine) wantedLifetime() time.Duration {
 	for _, peer := range m.members {
+		// A member could take over if its proxy is ready, it is not shutting down (Leaving), and it is on the same link.
 		if peer.alive && peer.state != nil && peer.state.Ready && !peer.state.Leaving && m.sharesLink(peer) {
 			return m.Timing.Lifetime
 		}
@@ -127,7 +135,7 @@ func (m *machine) applyAddresses(now time.Time, desired []Address, lifetime time
 
 // handleKernelError gives up the VIPs whose addresses the kernel did not accept, and blocks them with a backoff. Other VIPs stay.
 func (m *machine) handleKernelError(now time.Time, err error) {
-	m.linksStale = true
+	m.linksStale = true // an interface may have gone down, so read the interfaces again
 	held, heldErr := m.Kernel.Held()
 	if heldErr != nil {
 		m.Log.Error("the kernel's addresses cannot be read", "err", heldErr)
@@ -149,10 +157,12 @@ func (m *machine) handleKernelError(now time.Time, err error) {
 	m.watchForConflicts()
 }
 
+// watchForConflicts tells the ARP and NDP listener (Wire) for which addresses it must report other machines' announcements.
 func (m *machine) watchForConflicts() {
 	m.Wire.Watch(m.desiredAddresses())
 }
 
+// announce sends a gratuitous ARP or NDP packet for each address of the VIP.
 func (m *machine) announce(vip *vipState) {
 	for _, a := range vip.Addresses {
 		if err := m.Wire.Announce(a); err != nil {
@@ -167,6 +177,8 @@ func (m *machine) finishStop(now time.Time) {
 	if m.stoppingSince.IsZero() || m.stopped {
 		return
 	}
+	// A VIP is still moving if it is offered to a successor, if all hosts announce it by BGP (ByAll) and this host has yet to leave it to
+	// the others, or if routers may not have processed its withdrawal yet (converging).
 	moving := slices.ContainsFunc(m.vipStates, func(vip *vipState) bool {
 		return vip.state == Active && (vip.offer.to != "" || vip.Mode == ByAll && m.anotherHostCanServe(vip)) || vip.converging(now)
 	})
@@ -174,6 +186,7 @@ func (m *machine) finishStop(now time.Time) {
 		return
 	}
 	m.stopped = true
+	// The long lifetime means that no member could take over.
 	if m.wantedLifetime() >= m.Timing.LongLifetime {
 		if desired := m.desiredAddresses(); len(desired) > 0 {
 			m.applyAddresses(now, desired, m.Timing.LongLifetime)
@@ -186,6 +199,7 @@ func (m *machine) finishStop(now time.Time) {
 			m.giveUp(vip, now, stateChange{to: Backup, reason: Stopped, detail: "nobody took it over in time"})
 		}
 	}
+	// Put the result into effect: report which hosts now serve the BGP VIPs, withdraw the routes, and remove the addresses.
 	m.updateServers(now)
 	m.advertise(now)
 	m.reconcile(now)
@@ -194,6 +208,7 @@ func (m *machine) finishStop(now time.Time) {
 // publish sends this host's state to the members if it has changed.
 func (m *machine) publish(now time.Time) {
 	m.requests = slices.DeleteFunc(m.requests, func(o pendingRequest) bool { return !now.Before(o.expires) })
+	// Encode the message without its sequence number first, so that an unchanged state gives the same bytes.
 	msg := m.buildMessage(now)
 	encoded := msg.encode()
 	if bytes.Equal(encoded, m.published) {
@@ -208,11 +223,21 @@ func (m *machine) publish(now time.Time) {
 // buildMessage describes this host for the members: its health, and one entry per VIP.
 func (m *machine) buildMessage(now time.Time) *message {
 	msg := &message{
-		Boot: m.boot, Ready: m.health.Ready, Draining: m.draining, Leaving: !m.stoppingSince.IsZero(),
-		LongLifetime: m.lifetime >= m.Timing.LongLifetime, Ring: true, Sharing: m.KeepFlows > 0,
-		Graded: true, Level: m.grade.Grade.Level(), Facts: m.grade.Bits(), HoldsBack: m.holdsBack(now), Impeded: len(m.Impeded) > 0,
-		Serves: m.serves,
+		Boot:         m.boot,
+		Ready:        m.health.Ready,
+		Draining:     m.draining,
+		Leaving:      !m.stoppingSince.IsZero(),
+		LongLifetime: m.lifetime >= m.Timing.LongLifetime,
+		Ring:         true,                  // this release can forward the packets of other hosts' connections
+		Sharing:      m.KeepFlows > 0,       // and that forwarding is turned on
+		Graded:       true,                  // unlike old releases, this one sends the fields below
+		Level:        m.grade.Grade.Level(), // from 0 (healthy) to 3 (down)
+		Facts:        m.grade.Bits(),        // the causes of that level
+		HoldsBack:    m.holdsBack(now),      // this host wants no VIPs from equally healthy hosts yet
+		Impeded:      len(m.Impeded) > 0,    // it cannot fully serve the VIPs for which it publishes the lowest priority
+		Serves:       m.serves,
 	}
+	// The members use the MAC addresses to recognize this host's ARP and NDP packets.
 	for _, l := range m.links {
 		if len(l.HardwareAddr) == hardwareBytes {
 			msg.Hardware = append(msg.Hardware, l.HardwareAddr)
@@ -221,7 +246,9 @@ func (m *machine) buildMessage(now time.Time) *message {
 	slices.SortFunc(msg.Hardware, func(a, b net.HardwareAddr) int { return bytes.Compare(a, b) })
 	msg.Hardware = msg.Hardware[:min(len(msg.Hardware), maxHardware)]
 	for _, vip := range m.vipStates {
+		// A host whose configuration does not match the group's, for example because it reads another cluster, also counts as impeded.
 		msg.Impeded = msg.Impeded || vip.impeded || vip.priorityLowered && m.mismatchesGroup()
+		// The term rises with each change of owner. The owner sends its own term, and other hosts send the highest that they have seen.
 		e := entry{
 			ID: vip.id, Claim: m.claimOf(vip), Able: m.canOwn(vip, m.obstacle(vip, now)), Priority: vip.priority(), Term: vip.highestTerm(),
 		}
@@ -252,6 +279,7 @@ func (m *machine) claimOf(vip *vipState) claimState {
 		return claimActive
 	case vip.state == Init && vip.adoptable:
 		return claimAdopting
+	// an ARP or NDP probe is running, or a BGP announcement is about to start
 	case vip.probe.token != 0, !vip.bgp.joiningSince.IsZero():
 		return claimProbing
 	}
@@ -269,9 +297,11 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 	if !m.settled {
 		wakeBy(m.settleAt)
 	}
+	// After this process was stalled, it takes no VIP until a grace period ends.
 	if now.Before(m.graceUntil) {
 		wakeBy(m.graceUntil)
 	}
+	// The addresses must be refreshed before they expire.
 	if len(m.triedAddresses) > 0 {
 		wakeBy(later(m.appliedAt.Add(m.lifetime/refreshesPerLifetime), m.retryAt))
 	}
@@ -286,7 +316,7 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 		}
 		if vip.isActiveOnLink() {
 			wakeBy(vip.nextAnnounce(now))
-			wakeBy(vip.rivalProbeAt)
+			wakeBy(vip.rivalProbeAt) // the next check whether another machine also responds for the VIP
 		}
 		if vip.state == Backup && !vip.freeSince.IsZero() {
 			// Candidates try to take an unowned VIP in the order of their rank, one claimStep apart.

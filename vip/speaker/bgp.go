@@ -69,7 +69,7 @@ type bgpState struct {
 	servers            []Server  // the list that was last passed to Config.Serve; must not be modified
 }
 
-// readPaths caches the results of Routers.Path, because a VIP may have a thousand addresses.
+// readPaths caches the results of Routers.Path in the VIP's state, because a VIP may have a thousand addresses.
 func (m *machine) readPaths(vip *vipState) {
 	combined := Path{Excluded: len(vip.Addresses) > 0}
 	vip.bgp.kernelOnly = nil
@@ -115,6 +115,7 @@ func (m *machine) pathObstacle(vip *vipState) string {
 		return "its advertisements name other hosts"
 	case p.Refusal != "":
 		return p.Refusal
+	// there is a session, or one of the two exceptions above applies
 	case p.Connected, m.Members == 0 && len(m.members) == 0, vip.state == Active && !m.anotherHostCanServe(vip):
 		return ""
 	}
@@ -137,10 +138,13 @@ func (m *machine) anotherHostCanServe(vip *vipState) bool {
 func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	switch {
 	case vip.isActiveOnLink() && len(vip.bgp.withARP) > 0:
+		// This host owns the VIP by ARP, and is configured to announce it by BGP as well.
 		return announceAll
 	case !vip.Mode.BGP(), vip.state != Active && !now.Before(vip.bgp.lingerUntil):
+		// The VIP uses only ARP, or this host neither serves it (the state Active) nor has just handed it over.
 		return announceNone
 	case m.healthFor(vip).Ready, m.health.Why == Silent && !m.isAnnouncedAbove(vip, tierNotReady):
+		// The proxy is ready, or it is unresponsive and no host with a ready proxy announces the VIP.
 		return announceAll
 	case m.health.Why != Forbidden && vip.bgp.path.KernelOnly:
 		return announceKernelOnly
@@ -148,14 +152,14 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	return announceNone
 }
 
-// advertise passes the announced addresses to Routers if they may have changed.
+// advertise passes the announced addresses to Routers if they may have changed. m.advertised is the last list, or nil before the first.
 func (m *machine) advertise(now time.Time) {
 	if m.Routers == nil || !m.settled && m.advertised == nil {
 		return // still starting: an empty announcement would make routers drop the routes of the previous process
 	}
 	for _, vip := range m.vipStates {
 		if scope := m.wantedScope(vip, now); scope != vip.bgp.scope {
-			if scope < vip.bgp.scope {
+			if scope < vip.bgp.scope { // fewer addresses than before
 				vip.bgp.withdrawnAt = now
 			}
 			vip.bgp.scope = scope

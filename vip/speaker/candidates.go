@@ -14,12 +14,13 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 		switch link := m.links[name]; {
 		case !link.Up:
 			return name + " is down or does not exist"
+		// a /32 address brings no route of its own, so it depends on the interface's other routes
 		case vip.onlyIPv4Slash32 && link.UnreachableReason != "":
 			return link.UnreachableReason
 		}
 	}
 	switch {
-	case len(vip.Addresses) == 0:
+	case len(vip.Addresses) == 0: // new addresses are used only after a probe has shown that they are free
 		return "none of its addresses is known to be free"
 	case vip.released:
 		return "released by the administrator: 'headgate undrain' or 'headgate vip move' makes it a candidate again"
@@ -35,6 +36,7 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 // configured for the VIP. A member that has ignored a handover offer counts as not ready for a while.
 func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate {
 	list := []election.Candidate{m.ownCandidate(vip, now)}
+	// hosts runs parallel to list, and has each candidate's health and loaded configuration.
 	hosts := append(make([]served.Host, 0, MaxHosts), m.ownHost(vip))
 	for _, peer := range m.members {
 		peerEntry := peer.state.find(vip.id)
@@ -42,6 +44,8 @@ func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate 
 			continue
 		}
 		hosts = append(hosts, m.memberHost(peer, peerEntry))
+		// ableSince has an entry while the member could own the VIP. After PreemptDelay, the member is Settled, and may take the VIP from an
+		// owner with a lower priority.
 		since, able := peer.ableSince[vip.id]
 		list = append(list, election.Candidate{
 			Host: peer.host, Priority: peerEntry.Priority, Draining: peer.state.Draining,
@@ -61,6 +65,7 @@ func setLevels(candidates []election.Candidate, hosts []served.Host) {
 	}
 	for i := range hosts {
 		for j := range hosts {
+			// A result above Equal means that hosts[j] serves better than hosts[i].
 			if i != j && candidates[j].Ready && served.Compare(&hosts[i], &hosts[j]) > served.Equal {
 				candidates[i].Level++
 			}
@@ -68,7 +73,7 @@ func setLevels(candidates []election.Candidate, hosts []served.Host) {
 	}
 }
 
-// ownCandidate returns this host as a candidate.
+// ownCandidate returns this host as a candidate. If it already owns the VIP (the state Active), obstacles are handled elsewhere.
 func (m *machine) ownCandidate(vip *vipState, now time.Time) election.Candidate {
 	return election.Candidate{
 		Host: m.Host, Priority: vip.priority(), Draining: m.draining, Settled: true,

@@ -26,6 +26,7 @@ func (m *machine) undrain() {
 	}
 }
 
+// stop begins the shutdown, during which the VIPs are handed over.
 func (m *machine) stop(now time.Time) {
 	if m.stoppingSince.IsZero() {
 		m.stoppingSince = now
@@ -64,19 +65,22 @@ func (m *machine) move(now time.Time, vipName string, to election.Host) error {
 	if to == m.Host {
 		target.released = false
 	}
+	// owner is the member that owns the VIP, or nil. If this host owns it, the state is Active.
 	owner, _ := m.strongestLiveOwner(target)
 	switch {
 	case target.state == Active && to == m.Host:
-		m.pin(target)
+		m.pin(target) // the VIP is already here; keep a host with a higher priority from taking it back
 	case target.state != Active && owner == nil && to == m.Host: // the VIP has no owner who would need a request
 	default:
 		if target.state == Active {
 			target.requestMove(to, now)
 		}
 		// Publish the request even if this host is the owner. If the destination has released the VIP, the request undoes that.
+		// The nonce is a new ID for each request, so that the members handle it only once.
 		m.nonce = hash32(fmt.Sprint(m.boot, m.nonce))
-		m.requests = append(m.requests, pendingRequest{request{m.nonce, target.id, hostID(to)}, now.Add(moveRequestLifetime)})
-		m.requests = m.requests[max(0, len(m.requests)-maxRequests):]
+		move := request{Nonce: m.nonce, VIP: target.id, To: hostID(to)}
+		m.requests = append(m.requests, pendingRequest{move, now.Add(moveRequestLifetime)})
+		m.requests = m.requests[max(0, len(m.requests)-maxRequests):] // keep only the newest
 	}
 	return nil
 }
@@ -90,6 +94,7 @@ func (m *machine) checkMoveTarget(target *vipState, to election.Host, now time.T
 		case m.draining:
 			return fmt.Errorf("it is draining: undrain it first")
 		}
+		// A release is also reported as an obstacle, but the move undoes it.
 		if why := m.obstacle(target, now); why != "" && !target.released {
 			return fmt.Errorf("%s", why)
 		}
@@ -110,7 +115,8 @@ func (m *machine) checkMoveTarget(target *vipState, to election.Host, now time.T
 	case !peer.readyFor(peerEntry):
 		return fmt.Errorf("its proxy is not ready")
 	}
-	// peerEntry.Able is not checked. It is false if the host has released the VIP, but the move request will undo that.
+	// peerEntry.Able, which says whether the host could own the VIP, is deliberately not checked. It is false if the host has released
+	// the VIP, but the move request will undo that.
 	return nil
 }
 
@@ -130,10 +136,12 @@ func (m *machine) handleMoveRequest(now time.Time, peer *member, r request) {
 		if target.id != r.VIP {
 			continue
 		}
+		// If this host is the destination, it only has to be a candidate. The owner starts the handover.
 		if hostID(m.Host) == r.To {
 			target.released = false
 			continue
 		}
+		// If this host is the owner, look up the destination by its ID and start the handover.
 		for _, to := range m.members {
 			if to.id != r.To || target.state != Active {
 				continue

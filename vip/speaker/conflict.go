@@ -27,15 +27,15 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 	for _, vip := range m.vipStates {
 		switch {
 		case vip.id != result.vip:
-		case vip.group != nil && vip.group.probe.token == result.token:
+		case vip.group != nil && vip.group.probe.token == result.token: // a probe of addresses that were added to the VIP at run time
 			m.handlePendingProbe(vip, now, result)
-		case vip.probe.token == result.token:
+		case vip.probe.token == result.token: // a probe before taking the VIP
 			vip.probe = runningProbe{}
 			m.handleTakeoverProbe(vip, now, result)
-		case vip.early.token == result.token:
+		case vip.early.token == result.token: // see probeEarly
 			vip.early.token = 0
 			vip.early.free = result.err == nil && m.otherResponder(result) == nil
-		case vip.rivalProbe.token == result.token:
+		case vip.rivalProbe.token == result.token: // see handleConflict
 			vip.rivalProbe = runningProbe{}
 			m.handleRivalProbe(vip, now, result)
 		}
@@ -45,6 +45,7 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 // probeEarly probes a VIP once when its owner becomes quiet, if this host is next in rank. If the owner then becomes silent, the
 // failover need not wait for a probe.
 func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
+	// Do nothing if a probe has already started since the owner became quiet, or if it became quiet too long ago.
 	if !owner.quietSince.After(vip.early.began) || now.Sub(owner.quietSince) >= earlyProbeValidity {
 		return
 	}
@@ -60,6 +61,7 @@ func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
 func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
 	e := vip.early
 	owner, _ := m.strongestOwner(vip, func(peer *member) bool { return !peer.alive })
+	// The probe counts only if it was made for this owner, during its current gap in heartbeats, and recently.
 	if owner == nil || owner.host != e.owner || e.began.Before(owner.quietSince) || now.Sub(e.began) >= earlyProbeValidity {
 		return false
 	}
@@ -76,6 +78,7 @@ func (m *machine) handleTakeoverProbe(vip *vipState, now time.Time, result probe
 	if vip.state != Backup {
 		return
 	}
+	// If the VIP is a group of addresses that changes at run time, drop the addresses that unknown machines use, and take the others.
 	if vip.group != nil {
 		result.responses = m.excludeOccupied(vip, result)
 	}
@@ -87,6 +90,7 @@ func (m *machine) handleTakeoverProbe(vip *vipState, now time.Time, result probe
 		vip.nextProbe = now.Add(probeRetry)
 		m.Log.Warn("cannot probe for another owner of the VIP: it is not taken", "vip", vip.Name, "err", result.err)
 	case m.mayStillTake(vip, now):
+		// assessVacancy supplies the reason, such as a crash of the owner
 		m.takeOwnership(vip, now, m.assessVacancy(vip, now).stateChange)
 	}
 }
@@ -131,7 +135,7 @@ func (m *machine) postponeTakeover(vip *vipState, now time.Time, occupant net.Ha
 	}
 	vip.probeBackoff = min(max(probePause, vip.probeBackoff*3/2), longest)
 	vip.nextProbe = now.Add(vip.probeBackoff)
-	if bytes.Equal(vip.occupant, occupant) {
+	if bytes.Equal(vip.occupant, occupant) { // this machine has already been logged
 		return
 	}
 	vip.occupant = occupant
@@ -166,16 +170,19 @@ func (m *machine) handleConflict(now time.Time, c Conflict) {
 		}
 		vip.conflicts++
 		vip.rival = bytes.Clone(c.HardwareAddr)
-		// Do not warn about a member whose process has just crashed. Its kernel responds until the address expires.
+		// Do not warn about a member whose process has just crashed. Its kernel responds until the address expires, at contestedUntil.
 		if peer == nil || !peer.crashed || !now.Before(vip.contestedUntil) {
 			m.logConflict(vip, now, peer)
 		}
+		// Schedule this host's own announcement in response, at least defenceGap after the previous one.
 		vip.defendAt = later(now, vip.lastAnnounced.Add(defenceGap))
+		// That is enough if the sender is an unknown machine and this host can serve, or if the sender is a live member, with which the
+		// heartbeats resolve the conflict.
 		if peer == nil && m.healthFor(vip).Ready || peer != nil && peer.alive {
 			continue
 		}
-		vip.markContested(now, conflictAnnounceFor) // repeat the announcements until one host gives way, in case frames are lost
-		if vip.rivalProbeAt.IsZero() && vip.rivalProbe.token == 0 {
+		vip.markContested(now, conflictAnnounceFor)                 // repeat the announcements until one host gives way, in case frames are lost
+		if vip.rivalProbeAt.IsZero() && vip.rivalProbe.token == 0 { // no probe is scheduled or running
 			vip.rivalProbeAt = later(now, vip.lastAnnounced.Add(rivalProbeDelay))
 		}
 	}
@@ -209,13 +216,14 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 	}
 	peer := m.memberWithMAC(hardware)
 	expected := peer != nil && peer.crashed && now.Before(vip.contestedUntil) // the kernel of the crashed previous owner still responds
+	// A conflict with a live member is resolved through the heartbeats instead.
 	if expected || peer != nil && peer.alive {
 		return
 	}
 	vip.rival = hardware
 	vip.conflicts++
 	m.logConflict(vip, now, peer)
-	vip.markContested(now, contestedEvery)
+	vip.markContested(now, contestedEvery) // keep repeating this host's announcements
 	if m.winsConflict(vip, peer) {
 		return
 	}

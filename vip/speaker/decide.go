@@ -14,13 +14,16 @@ import (
 //   - The term is a counter that rises with each change of owner, so the owner with the higher term is the newer owner.
 //   - The rank is a host's position in the election for the VIP.
 //   - An offer starts a planned handover. The owner names a successor, and keeps the VIP until the successor has taken it.
-//   - A probe is an ARP or NDP query that shows whether another machine still responds for the VIP.
+//   - A probe is an ARP or NDP query that shows whether another machine still responds for the VIP. A running probe has a token
+//     other than 0.
+//   - A VIP is contested while another machine may respond for it too. The owner then repeats its ARP or NDP announcements.
+//   - A member's entry is its published state for one VIP.
 
 // decide updates this host's state for a VIP. reconcile then applies the result to the kernel.
 func (m *machine) decide(vip *vipState, now time.Time) {
 	switch {
 	case vip.state == Init: // nothing is decided until the start-up wait ends
-	case vip.Mode == ByAll:
+	case vip.Mode == ByAll: // all healthy hosts announce the VIP by BGP, so it has no single owner
 		m.decideECMP(vip, now)
 	case vip.state == Active:
 		m.decideActive(vip, now)
@@ -31,6 +34,7 @@ func (m *machine) decide(vip *vipState, now time.Time) {
 
 // decideActive gives the VIP up when it must, and offers it when another host should have it.
 func (m *machine) decideActive(vip *vipState, now time.Time) {
+	// A rival is a member that also reports owning the VIP, after a handover or a network partition.
 	rival, ownerEntry := m.strongestLiveOwner(vip)
 	if rival != nil {
 		if why := m.reasonToYield(vip, rival, ownerEntry, now); why != "" {
@@ -44,15 +48,18 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 	} else {
 		vip.conflictSince = time.Time{}
 	}
+	// An obstacle, such as a link that is down, ends the ownership at once. Only a release by the administrator gets an orderly handover.
 	if why := m.obstacle(vip, now); why != "" && !vip.released {
 		m.giveUp(vip, now, stateChange{to: Backup, reason: LinkDown, detail: why})
 		return
 	}
+	// Start a scheduled probe for another machine that uses the VIP.
 	if !vip.rivalProbeAt.IsZero() && !now.Before(vip.rivalProbeAt) && vip.rivalProbe.token == 0 {
 		vip.rivalProbeAt = time.Time{}
 		vip.rivalProbe = m.startProbe(vip)
 	}
 	if !m.healthFor(vip).Ready {
+		// Reset the timers of the slower handover to a healthier host, which the evacuation replaces.
 		vip.outrankedSince = time.Time{}
 		vip.lessSteadySince = time.Time{}
 		m.evacuate(vip, now)
@@ -71,6 +78,7 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 func (m *machine) reasonToYield(vip *vipState, rival *member, ownerEntry *entry, now time.Time) Reason {
 	rivalRanksFirst := ranksBefore(vip, rival, ownerEntry, m.Host, vip.priority())
 	switch {
+	// the rival has accepted an offer that was made because this host's proxy failed
 	case ownerEntry.Term > vip.term && vip.offer.to == rival.host && !vip.unreadySince.IsZero():
 		return ProxyNotReady
 	case ownerEntry.Term > vip.term && vip.offer.to == rival.host:
@@ -116,6 +124,7 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 		vip.offer = offer{}
 		vip.evacuation = evacuation{}
 	}
+	// Hold an election as if the VIP had no owner. This host cannot win it, because it is not ready.
 	to := election.Owner(election.Policy{VIP: vip.Name}, m.candidates(vip, now), "")
 	if to == "" {
 		m.keepUnserved(vip, now)
@@ -129,7 +138,7 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 		passed -= commonStallGrace // all proxies were stalled and another has recovered, so give this host's proxy time to recover too
 	}
 	switch {
-	case passed < 0:
+	case passed < 0: // still within that grace period
 	case vip.offer.to != to: // always make an offer before giving up
 		vip.offer = offer{to: to, at: now}
 	case now.Sub(vip.offer.at) >= evacuationTimeout && !m.isHeartbeatOverdue(to, now):
@@ -169,17 +178,19 @@ func (m *machine) isHeartbeatOverdue(host election.Host, now time.Time) bool {
 // updateOffer offers the VIP to the host that the election or the administrator has chosen.
 func (m *machine) updateOffer(vip *vipState, now time.Time) {
 	candidates := m.candidates(vip, now)
+	// A VIP is pinned after the administrator has moved it here. A host with a higher priority then does not preempt this one.
 	policy := election.Policy{VIP: vip.Name, NoPreempt: vip.NoPreempt || vip.pinned}
 	to := m.preferredOwner(vip, policy, candidates, now)
 	if !m.stoppingSince.IsZero() || vip.released { // the VIP must leave this host, even if the only successor is draining
 		others := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool { return c.Host == m.Host })
 		to = election.Owner(policy, others, "")
 	}
+	// A move that the administrator has ordered overrides the election.
 	if vip.moveTarget != "" {
 		switch {
 		case isReadyCandidate(candidates, vip.moveTarget):
 			to = vip.moveTarget
-		// not sooner, because a host that had released the VIP needs a moment to become a candidate again
+		// Drop the order only after a while, because a host that had released the VIP needs a moment to become a candidate again.
 		case now.Sub(vip.moveRequestedAt) > moveRequestLifetime:
 			vip.moveTarget = ""
 		}
@@ -201,7 +212,7 @@ func (m *machine) updateOffer(vip *vipState, now time.Time) {
 		vip.skipped[to] = now.Add(skipPause)
 		vip.moveTarget = ""
 		vip.offer = offer{}
-		m.updateOffer(vip, now)
+		m.updateOffer(vip, now) // choose again without the skipped host
 	}
 }
 
@@ -225,29 +236,33 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 	owner, ownerEntry := m.strongestLiveOwner(vip)
 	able := m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
 	if owner != nil {
+		// The VIP has an owner, so cancel any attempt to take it as a free VIP.
 		vip.freeSince = time.Time{}
 		vip.probe = runningProbe{}
 		vip.nextProbe = time.Time{}
 		vip.occupant = nil
+		// Accept an offer to this host, or take the VIP from an owner that cannot serve it and makes no offer.
 		if able && ownerEntry.Offered == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry) {
 			c := stateChange{to: Active, reason: HandedOver, member: owner.host}
 			if !owner.readyFor(ownerEntry) {
 				c.reason = OwnerUnready
 			}
 			m.takeOwnership(vip, now, c)
-			if ownerEntry.Manual {
+			if ownerEntry.Manual { // the administrator has ordered the move
 				m.pin(vip)
 			}
 		} else if able && m.isOfferOverdue(vip, owner, now) {
 			m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
 		} else if able && !vip.Mode.BGP() && !now.Before(m.graceUntil) {
-			m.probeEarly(vip, owner, now)
+			m.probeEarly(vip, owner, now) // prepares a fast failover if the owner's heartbeats are overdue
 		}
 		return
 	}
+	// No live host owns the VIP.
 	if vip.freeSince.IsZero() {
 		vip.freeSince = now
 	}
+	// After this process was stalled, it takes nothing for a moment, because the owner's heartbeats may still be queued.
 	if !able || now.Before(m.graceUntil) {
 		vip.probe = runningProbe{}
 		return
@@ -262,7 +277,7 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 		if !m.isMemberAdopting(vip, now) {
 			m.takeOwnership(vip, now, free.stateChange)
 		}
-	case m.useEarlyProbe(vip, now):
+	case m.useEarlyProbe(vip, now): // a probe that started when the owner's heartbeats stopped has found the VIP free
 		m.takeOwnership(vip, now, free.stateChange)
 	case m.claimedByOther(vip, now):
 		vip.probe = runningProbe{}
@@ -302,9 +317,11 @@ type vacancy struct {
 
 func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	highestTerm := vip.highestTerm()
+	// The latest owner has recently reported giving the VIP up, so no probe is needed.
 	if f := vip.lastRelease; f.term == highestTerm && f.host != "" && now.Sub(f.at) < releaseValidFor {
 		return vacancy{stateChange: stateChange{to: Active, reason: OwnerReleased, member: f.host}}
 	}
+	// Find the last owner among the members that are no longer alive.
 	owner, ownerEntry := m.strongestOwner(vip, func(peer *member) bool { return !peer.alive })
 	switch {
 	case owner == nil:
@@ -312,8 +329,8 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	case ownerEntry.Term < highestTerm: // a later owner may still have it
 		return vacancy{stateChange: stateChange{to: Active, reason: Vacant}, needsProbe: true, contestFor: m.Timing.LongLifetime}
 	}
-	// Assume the long address lifetime unless the owner crashed with the short one. An owner that is cut off from the group switches to
-	// the long lifetime, and cannot report that.
+	// The kernel removes a VIP's addresses when their lifetime ends. Assume the long lifetime unless the owner crashed with the short
+	// one. An owner that is cut off from the group switches to the long lifetime, and cannot report that.
 	lifetime := m.Timing.LongLifetime
 	if owner.crashed && !owner.state.LongLifetime {
 		lifetime = m.Timing.Lifetime
@@ -339,6 +356,7 @@ func (m *machine) claimedByOther(vip *vipState, now time.Time) bool {
 	}
 	for _, peer := range m.members {
 		e := peer.state.find(vip.id)
+		// Consider only live members that report probing, and ignore a member that has been doing so for too long.
 		if !peer.alive || e == nil || e.Claim != claimProbing || now.Sub(peer.claimingSince[vip.id]) > claimTimeout {
 			continue
 		}
@@ -362,13 +380,14 @@ func (m *machine) isMemberAdopting(vip *vipState, now time.Time) bool {
 
 // takeOwnership makes this host the owner, with a higher term than any that it has seen.
 func (m *machine) takeOwnership(vip *vipState, now time.Time, c stateChange) {
+	// Without an orderly handover, the old owner's kernel may still respond. Find out for how long.
 	free := vacancy{}
 	if c.reason == OwnerCrashed || c.reason == OwnerSilent || c.reason == Vacant {
 		free = m.assessVacancy(vip, now)
 	}
 	vip.reset()
 	vip.term = nextTerm(vip.highestTerm())
-	vip.takenAlone = m.isAlone()
+	vip.takenAlone = m.isAlone() // no member has been heard from yet
 	vip.moves++
 	vip.lastAnnounced = now
 	vip.scheduleAnnounces(now, free.contestFor)

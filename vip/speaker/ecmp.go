@@ -3,7 +3,8 @@ package speaker
 import "time"
 
 // This file handles virtual IPs (VIPs) in the mode ByAll. Such a VIP has no single owner. All healthy hosts announce it by BGP, and
-// routers spread the connections over them (ECMP). The state Active means that this host announces the VIP.
+// routers spread the connections over them (ECMP). The state Active means that this host announces the VIP, and Backup that it does
+// not.
 const (
 	// joinDelay is the notice that a host gives the other hosts before it announces a VIP. Routers then redistribute existing
 	// connections, so all hosts must be ready to forward packets to each other.
@@ -24,6 +25,7 @@ const (
 	tierInService // among these hosts, their health decides; see yieldsToHealthier
 )
 
+// tierOf returns a host's tier according to its published state.
 func tierOf(host *message) serviceTier {
 	switch {
 	case host.Leaving:
@@ -41,6 +43,7 @@ func (m *machine) ownTier() serviceTier {
 // isAnnouncedAbove reports whether another ready host in a higher tier announces the VIP. With tierNotReady, any ready host counts.
 func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
 	for _, peer := range m.members {
+		// The entry is the other host's published state for this VIP. claimActive means that it announces the VIP.
 		e := peer.state.find(vip.id)
 		if peer.alive && e != nil && e.Claim == claimActive && peer.readyFor(e) && tierOf(peer.state) > tier {
 			return true
@@ -53,9 +56,11 @@ func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
 // other withdrawal is immediate.
 func (m *machine) decideECMP(vip *vipState, now time.Time) {
 	if vip.state == Active {
+		// Track for how long other hosts have been healthier than this one. yieldsToHealthier is true once that has lasted long enough.
 		m.updateHandoverTimers(vip, m.buildECMPView(vip).best, now)
 	}
 	withdrawal, shouldAnnounce := m.checkWithdrawal(vip, now)
+	// leavingSince measures leaveDelay. It is set only while this host announces the VIP but should leave it to better hosts.
 	if shouldAnnounce || withdrawal.reason != HandedOver || vip.state != Active {
 		vip.bgp.leavingSince = time.Time{}
 	} else if vip.bgp.leavingSince.IsZero() {
@@ -63,12 +68,14 @@ func (m *machine) decideECMP(vip *vipState, now time.Time) {
 	}
 	switch {
 	case vip.state == Active && !shouldAnnounce && (withdrawal.reason != HandedOver || now.Sub(vip.bgp.leavingSince) >= leaveDelay):
+		// Withdraw. Remember if poor health is the cause, because the conditions for joining again are then stricter.
 		vip.bgp.withdrawnForHealth = m.yieldsToHealthier(vip, now)
 		m.giveUp(vip, now, withdrawal)
 	case vip.state == Backup && shouldAnnounce && m.stoppingSince.IsZero() && (m.healthFor(vip).Ready || vip.bgp.path.KernelOnly):
+		// This host is not shutting down, and has something to serve: its proxy is ready, or the kernel serves some addresses by itself.
 		m.join(vip, now)
 	default:
-		vip.bgp.joiningSince = time.Time{}
+		vip.bgp.joiningSince = time.Time{} // cancel a join that is waiting for joinDelay
 	}
 }
 
@@ -78,7 +85,7 @@ func (m *machine) checkWithdrawal(vip *vipState, now time.Time) (withdrawal stat
 	switch why := m.obstacle(vip, now); {
 	case vip.released:
 		withdrawal.reason = Released
-	case why != "":
+	case why != "": // for example, there is no BGP session
 		withdrawal.reason = LinkDown
 		withdrawal.detail = why
 	case !m.healthFor(vip).Ready && !m.servesWithoutReadyProxy(vip):
@@ -112,7 +119,7 @@ func (m *machine) join(vip *vipState, now time.Time) {
 	}
 	vip.bgp.joiningSince = time.Time{}
 	vip.bgp.withdrawnForHealth = false
-	vip.takenAlone = m.isAlone()
+	vip.takenAlone = m.isAlone() // no other host has been heard from yet
 	vip.moves++
 	m.changeState(vip, now, stateChange{to: Active, reason: Joined})
 }

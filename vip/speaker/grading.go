@@ -16,7 +16,7 @@ const (
 	// giveWayAfter is how long another host must be continuously healthier before this host hands a VIP to it. When the Kubernetes API
 	// server fails, the hosts notice that up to 3.5 s apart, and no VIP must move during that gap.
 	giveWayAfter = 5 * time.Second
-	// giveWayWhenDown replaces giveWayAfter for a host that is down, because most of its requests fail meanwhile.
+	// handoverDelayWhenDown replaces handoverDelay for a host that is down, because most of its requests fail meanwhile.
 	giveWayWhenDown = 2 * time.Second
 	// initialRecoveryDelay is how long a host must be healthy after a fault before it takes VIPs back. The delay doubles with each
 	// further fault, up to maxRecoveryDelay. It is reset after forgetFaultsAfter without a fault.
@@ -27,7 +27,7 @@ const (
 
 // Fitness is the health of this host, apart from the state of its proxy.
 type Fitness struct {
-	Assessment grade.Assessment
+	Assessment grade.Assessment // the grade and its causes
 	// Preparing is set while, for example, the proxy opens a port. The host keeps its VIPs, but takes none from an equally healthy host.
 	Preparing bool
 	// Serves summarizes the configuration that the proxy has loaded, so that hosts can compare whose is newer.
@@ -64,12 +64,13 @@ type recovery struct {
 	until      time.Time     // the end of that delay
 }
 
+// setGrade stores this host's grade, logs a change, and updates the recovery backoff.
 func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 	old := m.grade
 	m.grade = assessment
 	switch {
-	case assessment.Grade == old.Grade && assessment.Bits() == old.Bits():
-	case assessment.IsFault():
+	case assessment.Grade == old.Grade && assessment.Bits() == old.Bits(): // the same grade for the same causes
+	case assessment.IsFault(): // worse than current, and not merely because the host is starting
 		m.Log.Warn("the health grade of this host changed: healthier hosts are preferred", "grade", assessment.Grade, "reason", assessment.Why())
 	default:
 		m.Log.Info("the health grade of this host changed", "grade", assessment.Grade, "reason", assessment.Why())
@@ -137,8 +138,9 @@ func (m *machine) assessment() grade.Assessment {
 func (p *member) assessment() grade.Assessment {
 	switch {
 	case !p.alive:
+		// With adds a cause to an assessment, and lowers the grade accordingly.
 		return grade.Healthy().With(grade.Unheard, "")
-	case p.state == nil:
+	case p.state == nil: // no message has arrived yet
 		return grade.Assessment{}
 	case !p.state.Ready:
 		return p.grade.With(grade.Proxy, "")
@@ -160,8 +162,8 @@ func (m *machine) degradedReason() string {
 	return ""
 }
 
-// level returns this host's health level for one VIP. An independent VIP needs neither the proxy nor the cluster, so the grade does
-// not affect it.
+// level returns this host's health level for one VIP. The host counts as down for an impeded VIP, which it cannot fully serve. An
+// independent VIP needs neither the proxy nor the cluster, so the grade does not affect it.
 func (m *machine) level(vip *vipState) int {
 	if vip.impeded {
 		return grade.Down.Level()
@@ -180,6 +182,7 @@ func (m *machine) level(vip *vipState) int {
 func (m *machine) levelOf(peer *member, e *entry) int {
 	switch {
 	case e.Priority == election.MinPriority && (!peer.state.Graded || peer.state.Impeded):
+		// The lowest priority means "down" if it comes from an older release, or from a member that reports impeded VIPs.
 		return grade.Down.Level()
 	case e.independent:
 		return grade.Current.Level()
@@ -196,12 +199,15 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 		return vip.impeded
 	}
 	isDown := m.grade.Grade == grade.Down && !m.IgnoreGrade
+	// This host does not own the VIP and does not want it, because it is unhealthy or still recovering.
 	unwillingBackup := vip.state != Active && (m.grade.Grade != grade.Current || m.holdsBack(now))
 	for _, peer := range m.members {
-		e := peer.state.find(vip.id)
+		e := peer.state.find(vip.id) // nil if the member is not configured for the VIP
+		// This host's configuration does not match the group's, but the member's release is too old to compare configurations.
 		if e != nil && !peer.state.Serves.Known() && m.mismatchesGroup() {
 			return true // an older release would hand the VIP to this host again and again
 		}
+		// The member's release knows no grades. If this host is merely unwilling, it stays available to a member that is itself down.
 		if e != nil && !peer.state.Graded && (isDown || unwillingBackup && e.Priority != election.MinPriority) {
 			return true
 		}
@@ -212,6 +218,7 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 // declinesOffer reports whether this host ignores a handover offer. It does so if the owner runs an older release, and has made the
 // offer only because it has not yet received this host's lowered priority.
 func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
+	// An offer is never declined if the owner cannot keep the VIP, or if the administrator has ordered the move (Manual).
 	mustLeave := !owner.state.Ready || owner.state.Draining || owner.state.Leaving || !offer.Able
 	return vip.priorityLowered && !owner.state.Graded && !offer.Manual && !mustLeave
 }

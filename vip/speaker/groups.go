@@ -12,7 +12,7 @@ import (
 // together. Tenants choose these addresses, so a new address is admitted only after an ARP or NDP probe shows that no unknown machine
 // uses it. That way, one occupied address cannot block the failover of the others.
 type addressGroup struct {
-	wanted []Address
+	wanted []Address // all addresses, including the pending ones
 	// pending holds the addresses that are not admitted yet, each with the MAC address that last responded for it, or nil.
 	pending  map[Address]net.HardwareAddr
 	occupied []Occupied    // the pending addresses that another machine uses; shared with Status, so it must not be modified in place
@@ -21,7 +21,8 @@ type addressGroup struct {
 	pause    time.Duration // the current backoff between probes
 }
 
-// SetGroups replaces Config.Groups. When it returns, the removed addresses are out of the kernel.
+// SetGroups replaces Config.Groups, the VIPs whose addresses change at run time. When it returns, the removed addresses are out of the
+// kernel.
 func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 	c := s.config
 	c.Groups = groups
@@ -30,7 +31,7 @@ func (s *Speaker) SetGroups(ctx context.Context, groups []VIP) error {
 	}
 	return s.runInLoop(ctx, func(now time.Time) error {
 		s.machine.setGroups(now, groups, func(Address) bool { return true })
-		s.machine.step(now)
+		s.machine.step(now) // applies the change to the kernel
 		return nil
 	})
 }
@@ -52,25 +53,30 @@ func mergeIntoVIPs(vips, groups []VIP) (extended, others []VIP) {
 // setGroups adds, updates and removes address groups. A new address for which needsProbe is true stays pending until it is probed.
 func (m *machine) setGroups(now time.Time, groups []VIP, needsProbe func(Address) bool) {
 	vips, groups := mergeIntoVIPs(m.VIPs, groups)
+	// Update the addresses of the configured VIPs.
 	for _, spec := range vips {
 		if vip := m.findOrAddVIP(spec, now); !slices.Equal(vip.Addresses, spec.Addresses) {
 			vip.Addresses = spec.Addresses
 			vip.addressStrings = newVIPState(spec).addressStrings
+			// Make the state machine recompute the addresses for the kernel, and read the interfaces again.
 			m.desiredCache = nil
 			m.linksStale = true
 		}
 	}
+	// Remove the groups that are no longer listed. This host first gives up those that it owns (the state Active).
 	m.vipStates = slices.DeleteFunc(m.vipStates, func(vip *vipState) bool {
 		gone := vip.group != nil && !slices.ContainsFunc(groups, func(spec VIP) bool { return spec.Name == vip.Name })
 		if gone && vip.state == Active {
 			m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "it has no address left"})
 		}
 		if gone {
+			// In case the group was announced by BGP, report that no host serves it, and update the announced routes.
 			m.setServers(vip, nil)
 			m.readvertise = true
 		}
 		return gone
 	})
+	// Add or update the listed groups.
 	for _, spec := range groups {
 		vip := m.findOrAddVIP(spec, now)
 		old := vip.group
@@ -80,7 +86,7 @@ func (m *machine) setGroups(now time.Time, groups []VIP, needsProbe func(Address
 		vip.group = &addressGroup{wanted: spec.Addresses, pending: map[Address]net.HardwareAddr{}}
 		isNew := missingFrom(vip.Addresses)
 		for _, a := range spec.Addresses {
-			if !spec.Mode.BGP() && isNew(a) && needsProbe(a) {
+			if !spec.Mode.BGP() && isNew(a) && needsProbe(a) { // addresses that are announced by BGP are never probed
 				vip.group.pending[a] = old.pending[a]
 			}
 		}
@@ -98,13 +104,17 @@ func (m *machine) findOrAddVIP(spec VIP, now time.Time) *vipState {
 	vip := newVIPState(spec)
 	vip.group = &addressGroup{}
 	vip.since = now
+	// Pick up the facts that were known before the VIP: whether this host cannot fully serve it, and until when the connections from a
+	// previous process are drained.
 	vip.impeded = slices.Contains(m.Impeded, spec.Name)
 	vip.drainUntil = m.DrainDeadlines[spec.Name]
+	// The term rises with each change of owner. To take the VIP, this host must exceed the highest term that the other hosts report.
 	for _, peer := range m.members {
 		if e := peer.state.find(vip.id); e != nil {
 			vip.highestMemberTerm = max(vip.highestMemberTerm, e.Term)
 		}
 	}
+	// During start-up, the VIP stays in its initial state like all others. Afterwards it begins as a VIP that this host does not own.
 	if m.settled {
 		vip.state = Backup
 		vip.reason = Started
@@ -125,6 +135,7 @@ func (m *machine) updateGroupAddresses(vip *vipState) {
 			g.occupied = append(g.occupied, Occupied{a.IP.String(), macString(occupant)})
 		}
 	}
+	// Let the constructor compute the fields that are derived from the addresses.
 	fresh := newVIPState(vip.VIP)
 	vip.interfaces = fresh.interfaces
 	vip.addressStrings = append([]string{}, fresh.addressStrings...)
@@ -136,6 +147,7 @@ func (m *machine) updateGroupAddresses(vip *vipState) {
 // probePending starts a probe for the pending addresses, if one is due.
 func (m *machine) probePending(vip *vipState, now time.Time) {
 	g := vip.group
+	// g is nil for a configured VIP. A token other than 0 identifies a probe that is still running.
 	if g == nil || len(g.pending) == 0 || g.probe.token != 0 || now.Before(g.probeAt) {
 		return
 	}
@@ -152,11 +164,13 @@ func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeR
 	g.pause = min(max(probePause, g.pause*3/2), maxForeignPause)
 	g.probe = runningProbe{}
 	g.probeAt = now.Add(g.pause)
+	// Admit all addresses, and then mark the failed and the occupied ones as pending again.
 	clear(g.pending)
 	for _, a := range result.failed {
 		g.pending[a] = nil
 	}
 	m.excludeOccupied(vip, result)
+	// If this host owns the VIP, announce the new addresses with ARP or NDP.
 	if vip.state == Active && len(vip.Addresses) > before {
 		vip.scheduleAnnounces(now, 0)
 	}

@@ -12,8 +12,10 @@ func (m *machine) healthFor(vip *vipState) Health {
 	return m.health
 }
 
-// canOwn returns the flag Able that this host publishes for the VIP. obstacle is the reason why it cannot own the VIP, or "". For an
-// independent VIP, the flag also includes healthFor, because other hosts ignore this host's overall Ready flag for it.
+// canOwn returns the flag Able that this host publishes for the VIP. obstacle is the reason why it cannot own the VIP, or "".
+//
+// Each host publishes one flag Ready for its proxy, and one flag Able per VIP. Normally a host needs both to own a VIP. For an
+// independent VIP, the other hosts ignore Ready, so Able must also include the result of healthFor.
 func (m *machine) canOwn(vip *vipState, obstacle string) bool {
 	return obstacle == "" && (!vip.Independent || m.healthFor(vip).Ready)
 }
