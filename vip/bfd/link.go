@@ -30,11 +30,11 @@ const (
 // It receives through a raw socket instead of binding the well-known UDP port, so that it can coexist with a routing daemon on this
 // host. A bound UDP socket would steal the packets meant for BIRD, and would prevent FRR's bfdd from starting.
 type Link struct {
-	session  *session
+	session  *session // the protocol's state machine; only Run uses it
 	receiver *net.IPConn
 	sender   *net.UDPConn
 	router   netip.AddrPort
-	status   atomic.Pointer[Status]
+	status   atomic.Pointer[Status] // a snapshot for other goroutines
 }
 
 // Status is the state of a session.
@@ -134,7 +134,7 @@ func MarkAsControl(fd int, local netip.Addr) error {
 		hopLimit = unix.IP_TTL
 		class = unix.IP_TOS
 	}
-	return errors.Join(unix.SetsockoptInt(fd, level, hopLimit, 255), unix.SetsockoptInt(fd, level, class, 0xc0))
+	return errors.Join(unix.SetsockoptInt(fd, level, hopLimit, 255), unix.SetsockoptInt(fd, level, class, 0xc0)) // 0xc0 is CS6
 }
 
 // Status returns the current state of the session. It may be called from any goroutine.
@@ -160,7 +160,8 @@ func (l *Link) Run(ctx context.Context, onFailure, onChange func()) error {
 		readStart := time.Now()
 		_ = l.receiver.SetReadDeadline(time.Now().Add(max(time.Until(s.nextWakeup()), time.Millisecond))) // fails only after ctx is canceled
 		n, err := in.Read(buffer)
-		// Errors other than the timeout are ignored, because they stem from ICMP messages about earlier packets.
+		// The path has failed if a packet from the router says so, or if the read has timed out and the detection time is over. Other errors
+		// are ignored, because they stem from ICMP messages about earlier packets.
 		hasFailed := err == nil && l.handlePacket(buffer[:n]) || errors.Is(err, os.ErrDeadlineExceeded) && s.expire(readStart)
 		wasBroken := l.Status().Broken
 		l.publishStatus()
@@ -187,6 +188,7 @@ func (l *Link) handlePacket(data []byte) (failed bool) {
 		return false
 	}
 	failed = l.session.receive(h, time.Now())
+	// A packet with the Poll bit must be answered at once with the Final bit (RFC 5880 section 6.5).
 	if h.Poll {
 		response := l.session.header()
 		response.Final = true

@@ -17,18 +17,18 @@ const slowInterval = time.Second
 
 // session is the BFD state machine. It performs no I/O and reads no clock: the caller passes in packets and the current time.
 type session struct {
-	timers        bgpconfig.BFD
-	discriminator uint32
+	timers        bgpconfig.BFD // this host's configured intervals and detection multiplier
+	discriminator uint32        // this host's random ID for the session
 
 	state         packet.StateType
-	diagnostic    packet.DiagnosticType
-	polling       bool             // a poll sequence is in progress (section 6.5)
-	failed        bool             // the session was up, has failed, and has not come up since
-	disabled      bool             // the router's last packet said AdminDown
-	remote        packet.BFDHeader // the last packet from the router
-	lastReceived  time.Time        // zero once the detection time is over
-	lastSent      time.Time        // zero if a packet is due immediately
-	jitterPercent time.Duration    // the next pause, in percent of the transmit interval
+	diagnostic    packet.DiagnosticType // the reason for the last change of state
+	polling       bool                  // a poll sequence is in progress (section 6.5)
+	failed        bool                  // the session was up, has failed, and has not come up since
+	disabled      bool                  // the router's last packet said AdminDown
+	remote        packet.BFDHeader      // the last packet from the router
+	lastReceived  time.Time             // zero once the detection time is over
+	lastSent      time.Time             // zero if a packet is due immediately
+	jitterPercent time.Duration         // the next pause, in percent of the transmit interval
 }
 
 // newSession returns a session in the state Down. Section 6.8.1 requires a non-zero discriminator, and an initial value of 1 for the
@@ -96,6 +96,7 @@ func (s *session) accepts(h packet.BFDHeader) bool {
 	if h.Version != 1 || h.DetectTimeMultiplier == 0 || h.Multipoint || h.AuthPresent || h.MyDiscriminator == 0 {
 		return false
 	}
+	// The packet must name this session. A router that is down may not know the discriminator yet, and sends 0.
 	return h.YourDiscriminator == s.discriminator ||
 		h.YourDiscriminator == 0 && (h.State == packet.StateDown || h.State == packet.StateAdminDown)
 }
@@ -105,8 +106,9 @@ func (s *session) accepts(h packet.BFDHeader) bool {
 func (s *session) receive(h packet.BFDHeader, now time.Time) (failed bool) {
 	s.remote = h
 	s.lastReceived = now
-	s.polling = s.polling && !h.Final
+	s.polling = s.polling && !h.Final // the Final bit ends the poll sequence
 	s.disabled = h.State == packet.StateAdminDown
+	// These are the transitions of section 6.8.6. A session comes up in a three-way handshake: Down, Init, Up.
 	switch {
 	case h.State == packet.StateAdminDown:
 		s.setState(packet.StateDown, packet.DiagnosticNeighborSignaledSessionDown)
@@ -131,7 +133,7 @@ func (s *session) expire(now time.Time) (failed bool) {
 	failed = s.state == packet.StateUp
 	s.failed = s.failed || failed
 	s.lastReceived = time.Time{}
-	s.remote = packet.BFDHeader{RequiredMinRxInterval: 1}
+	s.remote = packet.BFDHeader{RequiredMinRxInterval: 1} // forget the router's values, as in a new session
 	s.setState(packet.StateDown, packet.DiagnosticControlDetectionTimeExpired)
 	return failed
 }

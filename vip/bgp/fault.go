@@ -14,7 +14,7 @@ import (
 
 // fault is an error that tells the operator why a BGP session is down, and how to fix it.
 type fault struct {
-	kind    bgpconfig.Fault
+	kind    bgpconfig.Fault // the category, for the status and the logs
 	message string
 	// refusalMessage is set if the router has given a reason for which it will also refuse later connections, such as a prefix limit. It
 	// is shown when those connections fail.
@@ -52,6 +52,7 @@ func connect(ctx context.Context, p bgpconfig.Peer, path peerPath, password bgpc
 	case errors.Is(err, unix.ECONNREFUSED):
 		return nil, newFault(bgpconfig.PortClosed,
 			"the port is closed at %s: start BGP on the router with %s as a neighbor, and check its firewall", p.Address, path.source)
+	// A timeout also means "unreachable" if the next hop does not even respond to ARP or NDP.
 	case errors.Is(err, unix.EHOSTUNREACH), errors.Is(err, unix.ENETUNREACH), isTimeout(err) && path.nextHopIsSilent():
 		return nil, newFault(bgpconfig.Unreachable, "%s cannot be reached from %s: check the address and the link", p.Address.Addr(), path.source)
 	case isTimeout(err) && password != "":

@@ -13,6 +13,7 @@ import (
 	"headgate/gateway/bgpconfig"
 )
 
+// wireFamily converts an address family to its unicast form in BGP messages.
 func wireFamily(f bgpconfig.Family) packet.Family {
 	if f == bgpconfig.IPv4 {
 		return packet.RF_IPv4_UC
@@ -67,29 +68,34 @@ func (s *session) handshake() error {
 	return nil
 }
 
+// buildOpen returns this host's OPEN message with its capabilities.
 func (s *session) buildOpen() (*packet.BGPMessage, error) {
 	p := s.peer
 	capabilities := []packet.ParameterCapabilityInterface{packet.NewCapFourOctetASNumber(p.LocalASN), packet.NewCapRouteRefresh()}
 	var restartFamilies []*packet.CapGracefulRestartTuple
 	for _, f := range s.offeredFamilies() {
 		capabilities = append(capabilities, packet.NewCapMultiProtocol(wireFamily(f)))
+		// true: forwarding continues during a restart
 		restartFamilies = append(restartFamilies, packet.NewCapGracefulRestartTuple(wireFamily(f), true))
 		if f == bgpconfig.IPv4 && s.prefersIPv6NextHop() {
 			tuple := packet.NewCapExtendedNexthopTuple(packet.RF_IPv4_UC, packet.AFI_IP6)
 			capabilities = append(capabilities, packet.NewCapExtendedNexthop([]*packet.CapExtendedNexthopTuple{tuple}))
 		}
 	}
-	if p.GracefulRestart > 0 {
+	if p.GracefulRestart > 0 { // the restart time; 0 disables graceful restart
+		// A process that has just started sets the Restart State bit (RFC 4724). The `false` below declines the extension of RFC 8538.
 		restarting := time.Since(p.speaker.started) < p.GracefulRestart
 		capabilities = append(capabilities,
 			packet.NewCapGracefulRestart(restarting, false, uint16(p.GracefulRestart/time.Second), restartFamilies))
 	}
+	// The OPEN has only 16 bits for the ASN. A larger ASN is sent in the capability, with AS_TRANS as a placeholder here (RFC 6793).
 	asn := uint16(packet.AS_TRANS)
 	if p.LocalASN <= math.MaxUint16 {
 		asn = uint16(p.LocalASN)
 	}
 	options := []packet.OptionParameterInterface{packet.NewOptionParameterCapability(capabilities)}
 	message, err := packet.NewBGPOpenMessage(asn, uint16(p.openOptions.holdTime/time.Second), s.routerID(), options)
+	// Use the extended format for optional parameters (RFC 9072) if an earlier attempt has shown that the router needs it.
 	if err == nil && p.openOptions.sendExtended {
 		message.Body = extendedOpen{message.Body}
 	}
@@ -105,14 +111,17 @@ func (s *session) prefersIPv6NextHop() bool {
 // negotiate validates the router's OPEN, and chooses the session's address families and next hops.
 func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	p := s.peer
+	// s.asn becomes the router's ASN. The 0 keeps the library from comparing it, because that is done below.
 	if s.asn, err = packet.ValidateOpenMsg(open, 0, p.LocalASN, s.routerID()); err != nil {
 		return s.rejectMessage(err)
 	}
-	if p.ASN != 0 && s.asn != p.ASN || p.ASN == 0 && s.asn == p.LocalASN { // ASN 0 accepts any external peer
+	// The router must have the configured ASN. If none is configured (0), it may have any ASN but this host's.
+	if p.ASN != 0 && s.asn != p.ASN || p.ASN == 0 && s.asn == p.LocalASN {
 		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil)
 		return newFault(bgpconfig.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router",
 			s.asn, s.asn)
 	}
+	// Use the address families that both sides support.
 	routerFamilies, takesIPv6NextHop := s.readCapabilities(open)
 	s.families = slices.DeleteFunc(slices.Clone(s.offeredFamilies()), func(f bgpconfig.Family) bool {
 		return !slices.Contains(routerFamilies, wireFamily(f))
@@ -121,6 +130,7 @@ func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_UNSUPPORTED_CAPABILITY, nil)
 		return newFault(bgpconfig.WrongLocalASN, "the router knows no ASNs above 65535, such as %d: write a smaller one", p.LocalASN)
 	}
+	// By default, the next hop of each family is this host's address on the interface of the session.
 	s.nextHops = map[bgpconfig.Family][]netip.Addr{}
 	for family, a := range s.peerPath.localAddresses {
 		s.nextHops[family] = []netip.Addr{a}

@@ -62,7 +62,7 @@ func parseOpen(body []byte) (*packet.BGPOpen, error) {
 	rest := body[fixedFieldsSize:]
 	lengthBytes := 1
 	if isExtended(body) {
-		rest = rest[2:]
+		rest = rest[2:] // skip the unused one-byte length and the marker
 		lengthBytes = 2
 	}
 	parameters, _, ok := cutLengthPrefixed(rest, lengthBytes)
@@ -90,6 +90,7 @@ func parseOpen(body []byte) (*packet.BGPOpen, error) {
 // decodeUsedCapabilities decodes the three kinds of capability that a session uses, and skips all others without parsing them.
 func decodeUsedCapabilities(data []byte) (list []packet.ParameterCapabilityInterface, err error) {
 	for len(data) > 0 {
+		// Each capability has a code (1 byte), a length (1 byte) and a value.
 		_, rest, ok := cutLengthPrefixed(data[1:], 1)
 		if !ok {
 			return nil, malformedOpen()

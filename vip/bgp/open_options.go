@@ -24,6 +24,7 @@ func (p *peer) adjustOpenOptions(err error) bool {
 	}
 	longer := longerHoldTime(p.openOptions.holdTime)
 	switch {
+	// A hold time that the operator has configured is never changed.
 	case failure.kind == bgpconfig.WrongHoldTime && p.HoldTimeIsDefault && longer != 0:
 		p.log.Info("the router refuses the hold time; offering a longer one", "refused", p.openOptions.holdTime, "holdTime", longer)
 		p.openOptions.holdTime = longer

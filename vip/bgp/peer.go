@@ -31,18 +31,18 @@ type peer struct {
 	bgpconfig.Peer
 	speaker        *Speaker
 	log            *slog.Logger
-	stop           func()
+	stop           func()        // ends run and waits for it
 	routesChanged  chan struct{} // capacity 1; tells the session to update its announcements
 	pathDown       chan struct{} // capacity 1; tells the session that BFD has failed
 	stopBFD        func()
 	bfdEndpoints   [2]netip.Addr // the local and the router's address of the BFD session
 	refusedAt      time.Time     // when the last OPEN was refused
 	refusalMessage string        // explains rejected connections until a session is established
-	openOptions    openOptions
-	link           linkState // router advertisements for unnumbered BGP
+	openOptions    openOptions   // adjusted if the router rejects this host's OPEN
+	link           linkState     // router advertisements for unnumbered BGP
 
-	mu             sync.Mutex // guards the fields below
-	state          bgpconfig.Session
+	mu             sync.Mutex         // guards the fields below
+	state          bgpconfig.Session  // the status that operators see
 	password       bgpconfig.Password // the password of the last connection attempt
 	bfd            *bfd.Link
 	conn           *net.TCPConn                          // nil unless established
@@ -71,8 +71,9 @@ func newPeer(s *Speaker, settings bgpconfig.Peer) *peer {
 	return p
 }
 
+// run runs one session after another, with an exponential backoff in between, until ctx ends.
 func (p *peer) run(ctx context.Context) {
-	defer func() { p.stopBFD() }()
+	defer func() { p.stopBFD() }() // a closure, because stopBFD is replaced when BFD starts
 	backoff := retry.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}
 	for pause := backoff.Initial; ; pause = backoff.Next(pause) {
 		err := p.runSession(ctx)
@@ -80,9 +81,11 @@ func (p *peer) run(ctx context.Context) {
 			p.markDown(ctx, newFault(bgpconfig.Lost, "this host has closed the session"), slog.LevelInfo)
 			return
 		}
+		// Reset the backoff only after a session that has lasted a while, so that a flapping session does not reconnect rapidly.
 		if previous := p.status(); previous.Established && time.Since(previous.Since) > maxRetryDelay {
 			pause = minRetryDelay
 		}
+		// Do not report an error that a different OPEN message may fix, such as a longer hold time.
 		if !p.adjustOpenOptions(err) {
 			p.markDown(ctx, err, slog.LevelWarn)
 		}
@@ -95,8 +98,9 @@ func (p *peer) run(ctx context.Context) {
 // runSession connects to the router and runs one session. It returns the reason why the session failed to start or has ended.
 func (p *peer) runSession(ctx context.Context) error {
 	var s *session
+	// Open all sockets in the speaker's network namespace.
 	err := p.speaker.InNamespace(func() error {
-		router, err := p.resolve(ctx)
+		router, err := p.resolve(ctx) // discovers the router's address for unnumbered BGP
 		if err != nil {
 			return err
 		}
@@ -162,6 +166,7 @@ func (p *peer) withLock(f func()) {
 	f()
 }
 
+// markUp records an established session in the status, and makes all sessions recompute their routes.
 func (p *peer) markUp(s *session) {
 	p.withLock(func() {
 		p.conn = s.conn
@@ -186,6 +191,7 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 	f := &fault{kind: bgpconfig.LocalError, message: err.Error()}
 	errors.As(err, &f) // replaces f if err is a fault
 	previous := p.status()
+	// A bare rejection says nothing about its cause. If the router has given a reason earlier, such as a prefix limit, keep showing it.
 	switch {
 	case f.refusalMessage != "":
 		p.refusalMessage = f.refusalMessage
@@ -195,6 +201,7 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 		// The router may know this host only by its interface. Send IPv6 router advertisements, so that it learns the address.
 		p.link.advertising = true
 	}
+	// After a refused OPEN, keep that fault in the status while the router rejects connections as a penalty.
 	switch f.kind {
 	case bgpconfig.WrongPeerASN, bgpconfig.WrongLocalASN, bgpconfig.WrongHoldTime, bgpconfig.ProtocolError:
 		p.refusedAt = time.Now()
@@ -209,7 +216,7 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 		p.conn, p.usableFamilies, p.sent = nil, nil, nil
 		p.state.Fault = f.kind
 		p.state.Message = f.message
-		p.state.Unsent = ""
+		p.state.Unsent = "" // the explanation of why routes are withheld
 		p.state.Families = nil
 		p.state.HoldSeconds = 0
 		if previous.Established {
@@ -251,6 +258,7 @@ func (p *peer) pathIsBroken() bool {
 	return p.bfd != nil && p.bfd.Status().Broken
 }
 
+// carries reports whether the session is established and can announce routes of the family.
 func (p *peer) carries(family bgpconfig.Family) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

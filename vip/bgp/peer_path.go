@@ -14,7 +14,7 @@ import (
 
 // peerPath describes how this host reaches a BGP peer, according to the kernel's routing table.
 type peerPath struct {
-	source netip.Addr
+	source netip.Addr // the local address of the session
 	// localAddresses holds at most one address of each family from the interface that has source. These addresses are announced as the
 	// next hops of this host's routes.
 	localAddresses map[bgpconfig.Family]netip.Addr
@@ -50,6 +50,7 @@ func findPeerPath(p bgpconfig.Peer) (peerPath, error) {
 		path.nextHop = route.Gw
 		path.viaGateway = true
 	}
+	// A link-local address is usable only together with its interface, the zone.
 	if path.source.Is6() && path.source.IsLinkLocalUnicast() {
 		path.source = path.source.WithZone(peerAddress.Zone())
 	}

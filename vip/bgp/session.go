@@ -37,9 +37,9 @@ type session struct {
 	peerPath peerPath
 
 	// These fields are negotiated during the handshake.
-	asn           uint32
+	asn           uint32 // the router's ASN
 	fourOctetASNs bool
-	holdTime      time.Duration
+	holdTime      time.Duration // openTimeout until negotiated; 0 disables the hold timer and keepalives
 	families      []bgpconfig.Family
 	nextHops      map[bgpconfig.Family][]netip.Addr
 	established   bool
@@ -77,11 +77,12 @@ func (s *session) run(ctx context.Context) error {
 // sendLoop sends route updates and keepalives until the session ends. readErr delivers the error that ends readLoop, and refresh
 // signals that the router has requested all routes again.
 func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-chan struct{}) error {
+	// A ticker needs a positive period. With a hold time of 0, it ticks once a minute, and no keepalive is sent.
 	keepalive := time.NewTicker(cmp.Or(s.holdTime/3, time.Minute))
 	defer keepalive.Stop()
 	endOfRIBDue := time.After(time.Until(s.peer.speaker.started.Add(endOfRIBDelay)))
 	advertise := s.peer.link.timer() // repeats the IPv6 router advertisement for unnumbered BGP
-	err := s.syncRoutes()
+	err := s.syncRoutes()            // sends the difference between the desired routes and s.sent
 	for err == nil {
 		select {
 		case reason := <-readErr:
@@ -164,7 +165,7 @@ func (s *session) read() (packet.BGPBody, error) {
 	}
 	if header.Len > packet.BGP_MAX_MESSAGE_LENGTH {
 		return nil, s.rejectMessage(packet.NewMessageError(packet.BGP_ERROR_MESSAGE_HEADER_ERROR, packet.BGP_ERROR_SUB_BAD_MESSAGE_LENGTH,
-			data[16:18], "too long"))
+			data[16:18], "too long")) // the NOTIFICATION quotes the header's length field
 	}
 	if header.Type == packet.BGP_MSG_UPDATE {
 		_, err := s.reader.Discard(int(header.Len))
@@ -175,6 +176,7 @@ func (s *session) read() (packet.BGPBody, error) {
 		return nil, s.explainIOError(err)
 	}
 	if body := data[packet.BGP_HEADER_LENGTH:]; header.Type == packet.BGP_MSG_OPEN {
+		// Note whether the router uses the extended format of RFC 9072, so that a later attempt can match it.
 		s.peer.openOptions.routerSentExtended = isExtended(body)
 		open, err := parseOpen(body)
 		if err != nil {
@@ -209,7 +211,7 @@ func (s *session) explainIOError(err error) error {
 // rejectMessage sends a NOTIFICATION that tells the router what is wrong with its message, and returns the corresponding fault.
 func (s *session) rejectMessage(err error) error {
 	e := &packet.MessageError{TypeCode: packet.BGP_ERROR_MESSAGE_HEADER_ERROR}
-	errors.As(err, &e)
+	errors.As(err, &e) // replaces the default if err has its own error codes
 	s.sendNotification(e.TypeCode, e.SubTypeCode, e.Data)
 	return newFault(bgpconfig.ProtocolError, "the router has sent an invalid message: %v", err)
 }

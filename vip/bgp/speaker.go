@@ -29,12 +29,12 @@ type Speaker struct {
 	// InNamespace wraps every function that opens sockets. Replace it before Run to open the sockets in another network namespace.
 	InNamespace func(open func() error) error
 
-	host       string
+	host       string // the name of this host
 	log        *slog.Logger
 	started    time.Time
 	configured chan struct{} // capacity 1; tells Run that there is a new plan
 	changed    chan struct{} // capacity 1; returned by Changed
-	keepRoutes atomic.Bool
+	keepRoutes atomic.Bool   // set by KeepRoutes
 
 	mu      sync.Mutex // guards the fields below
 	desired desiredState
@@ -120,7 +120,7 @@ func (s *Speaker) Reachability(a netip.Addr) Reachability {
 	best := Unreachable
 	for _, p := range peers {
 		switch {
-		case !p.carries(bgpconfig.FamilyOf(a)) || !desired.plan.Announces(s.host, p.Name, a):
+		case !p.carries(bgpconfig.FamilyOf(a)) || !desired.plan.Announces(s.host, p.Name, a): // this peer would not get the route
 		case p.pathIsBroken():
 			best = Doubtful
 		default:
@@ -193,6 +193,7 @@ func (s *Speaker) setPeers(ctx context.Context, settings []bgpconfig.Peer) {
 	var next, added []*peer
 	for _, peerSettings := range settings {
 		peerSettings.Hosts = nil // a change in the list of hosts must not restart this host's session
+		// Keep a running peer if neither its settings nor its password file have changed.
 		if i := slices.IndexFunc(old, func(p *peer) bool { return reflect.DeepEqual(p.Peer, peerSettings) && !p.passwordChanged() }); i >= 0 {
 			next = append(next, old[i])
 		} else {

@@ -21,6 +21,7 @@ import (
 func dial(
 	ctx context.Context, p bgpconfig.Peer, source netip.Addr, password bgpconfig.Password, timeout time.Duration,
 ) (*net.TCPConn, error) {
+	// TCP keepalives are off (-1), because BGP has its own. MarkAsControl sets the DSCP class and hop limit that routers expect.
 	dialer := net.Dialer{
 		Timeout: timeout, KeepAlive: -1, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)),
 		Control: bfd.Control(func(fd int) error { return errors.Join(bfd.MarkAsControl(fd, source), setAuthKey(fd, p, password)) }),
@@ -80,10 +81,10 @@ type sockaddr [128]byte
 
 func sockaddrOf(a netip.Addr) (s sockaddr) {
 	family := uint16(unix.AF_INET6)
-	addressOffset := 8
+	addressOffset := 8 // of sin6_addr in struct sockaddr_in6
 	if a.Is4() {
 		family = unix.AF_INET
-		addressOffset = 4
+		addressOffset = 4 // of sin_addr in struct sockaddr_in
 	}
 	binary.NativeEndian.PutUint16(s[:], family)
 	copy(s[addressOffset:], a.AsSlice())
@@ -114,6 +115,7 @@ type tcpAOAdd struct {
 	Key                                                             [bgpconfig.MaxPassword]byte
 }
 
+// aoKey builds the kernel's key for TCP-AO (RFC 5925). The default is HMAC-SHA-1, truncated to 12 bytes (RFC 5926).
 func aoKey(peer netip.Addr, ao bgpconfig.AO, password bgpconfig.Password) tcpAOAdd {
 	k := tcpAOAdd{Address: sockaddrOf(peer), PrefixLength: uint8(peer.BitLen()), SendID: ao.SendID, ReceiveID: ao.ReceiveID, MACLength: 12}
 	algorithm := "hmac(sha1)"

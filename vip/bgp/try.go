@@ -24,6 +24,7 @@ func Try(ctx context.Context, host string, peers []bgpconfig.Peer) bgpconfig.Sta
 	for {
 		status := speaker.Status()
 		waiting := slices.ContainsFunc(status.Sessions, func(s bgpconfig.Session) bool { return !s.Established && s.Fault == "" })
+		// The list of sessions is empty until the speaker has applied its configuration.
 		if len(status.Sessions) == len(peers) && !waiting || ctx.Err() != nil {
 			return status
 		}

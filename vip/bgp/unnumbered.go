@@ -44,6 +44,7 @@ func (p *peer) resolve(ctx context.Context) (bgpconfig.Peer, error) {
 	if !p.link.advertising {
 		return p.Peer, nil
 	}
+	// Advertise at most once per discoveryInterval, unless the router's address is still unknown.
 	undiscovered := p.Unnumbered() && !p.link.router.IsValid()
 	if undiscovered || time.Since(p.link.lastAdvertised) >= discoveryInterval {
 		p.link.lastAdvertised = time.Now()
@@ -74,6 +75,7 @@ func (p *peer) discover(ctx context.Context) error {
 	return err
 }
 
+// explainDiscovery converts an error of router discovery into advice for the operator.
 func (p *peer) explainDiscovery(err error) error {
 	switch {
 	case errors.Is(err, ether.ErrNoInterface):
