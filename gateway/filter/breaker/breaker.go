@@ -68,7 +68,9 @@ func readMilliseconds(b *filter.Block, field, text string, maxDuration time.Dura
 	return b.Duration(field, text, time.Second, maxDuration).Milliseconds()
 }
 
-func (Filter) Kind() string   { return "breaker" }
+func (Filter) Kind() string { return "breaker" }
+
+// Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
 func (f Filter) Describe() filter.Settings {

@@ -118,7 +118,9 @@ func readNameSet(b *filter.Block, input []string, parse func(*filter.Block, stri
 	return slices.Compact(list)
 }
 
-func (Filter) Kind() string   { return "cache" }
+func (Filter) Kind() string { return "cache" }
+
+// Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
 // Fit enables caching in the route's profile, which is its set of nginx proxy settings. It omits the filter for backends
