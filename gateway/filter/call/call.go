@@ -26,13 +26,13 @@ type Call struct {
 	After int `json:"after"`
 	// Path is the rewritten path, or nil to use the client's path.
 	Path   *rewrite.Path `json:"path,omitzero"`
-	Callee claim.Callee  `json:"-"`
+	Callee claim.Callee  `json:"-"` // the backend before it is resolved
 }
 
 // Target is a resolved backend. For HTTP/1.1 without TLS, only Upstream is set.
 type Target struct {
 	Upstream model.UpstreamID `json:"upstream" show:"plain"`
-	Profile  string           `json:"profile,omitzero" show:"plain"`
+	Profile  string           `json:"profile,omitzero" show:"plain"` // names the nginx location that forwards the call
 	HTTP2    *bool            `json:"http2,omitzero"`
 	// TLS is the name of a shared delivery.TLS.
 	TLS string `json:"tls,omitzero" show:"plain"`
@@ -61,6 +61,7 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 	protocol := filter.Or(settings.Proxying, claim.Proxying{}).Protocol
 	http2 := c.Callee.HTTP2 || protocol == model.ProtocolGRPC || protocol == model.ProtocolGRPCS
 	c.To.TLS = delivery.ShareTLS(env, filter.Or(settings.Delivery, model.Delivery{}).TLS)
+	// nginx speaks HTTP/2 to backends only through its gRPC module, so the gRPC protocols stand for any HTTP/2.
 	switch {
 	case http2 && c.To.TLS != "":
 		protocol = model.ProtocolGRPCS
@@ -80,7 +81,7 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 // The certificate must be issued by ca (PEM), or by one of the system's CAs if ca is nil.
 func Verified(env *filter.Env, id model.UpstreamID, host string, ca []byte) Target {
 	tls := model.BackendTLS{CA: ca, SystemCA: ca == nil, DNSNames: []string{host}}
-	if _, err := netip.ParseAddr(host); err != nil {
+	if _, err := netip.ParseAddr(host); err != nil { // SNI must not be an IP address
 		tls.ServerName = model.HostName(host)
 	}
 	return Target{Upstream: id, Profile: VerifiedProfile().Name(), TLS: delivery.ShareTLS(env, model.NewBackendTLS(tls))}
@@ -115,6 +116,7 @@ func Profiles() []model.Profile {
 func profile(p model.Protocol) model.Profile {
 	const headerBufferKiB = 32 // authentication servers answer with large cookies and tokens
 	return model.Profile{
+		// Supervised lets Lua code apply the TLS settings, which cleartext HTTP/2 does not need.
 		Calls: true, Protocol: p, Supervised: p != model.ProtocolGRPC, RequestUnbuffered: true, BodyClass: model.BodyUnlimited,
 		BufferSize: headerBufferKiB,
 	}

@@ -27,6 +27,7 @@ func Mark(in *filter.Ingress) {
 	c := annotations.Get[settings](in.Values).Canary
 	c.Total = max(c.Total, defaultWeightTotal)
 	c.Weight = min(c.Weight, c.Total)
+	// Value and Pattern both need a header, and Value takes precedence over Pattern.
 	if c.Header == "" {
 		c.Value = ""
 	}
@@ -34,6 +35,7 @@ func Mark(in *filter.Ingress) {
 		c.Pattern = ""
 	}
 	in.Canary = &c
+	// Account for the memory that the canary takes in the proxy.
 	in.Filters.Bytes += nameBytes + len(filter.Encode(c.CanaryRule))
 }
 

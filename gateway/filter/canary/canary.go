@@ -15,6 +15,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "canary.handler", Skippable: true, Annotations: declareAnnotations(),
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{Names: "canary", Test: "TestCanaries", Difference: "The main Ingress must be in the same namespace."},
 			{Names: "*", Test: "TestCanaries"},
@@ -48,7 +49,9 @@ func (c Canary) Source() model.Source {
 	return model.Source{Kind: c.From[0], Namespace: c.From[1], Name: c.From[2], Service: c.From[3], Port: c.From[4]}
 }
 
-func (Filter) Kind() string   { return "canary" }
+func (Filter) Kind() string { return "canary" }
+
+// Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
 func (f Filter) Describe() filter.Settings {

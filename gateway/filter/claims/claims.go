@@ -93,6 +93,7 @@ func checkValues(b *filter.Block, name string, values []string) {
 func (c Conditions) String() string {
 	var texts []string
 	for _, condition := range c {
+		// The first element is the claim's name, so the first separator becomes a colon.
 		texts = append(texts, strings.Replace(strings.Join(condition, " or "), " or ", ": ", 1))
 	}
 	return strings.Join(texts, "; ")

@@ -19,7 +19,7 @@ const secretAnnotation, matchCNAnnotation = "auth-tls-secret", "auth-tls-match-c
 
 // fromIngress makes the Ingress's hosts request client certificates in the TLS handshake, if auth-tls-secret is set.
 func fromIngress(in *filter.Ingress) {
-	if _, set := in.Written(secretAnnotation); !set {
+	if _, set := in.Written(secretAnnotation); !set { // Written also finds an annotation whose value is invalid
 		return
 	}
 	config := annotations.Get[claim.ClientCertificates](in.Values)
@@ -37,6 +37,7 @@ func fromIngress(in *filter.Ingress) {
 	// Add these settings to the fingerprint of the access rules. Otherwise an older, more permissive version of the Ingress could
 	// stay in use after an invalid edit.
 	in.Guards += fmt.Sprint(config.Verify, config.Depth)
+	// The real filter is built later, for the whole hostname. Estimate its memory in the proxy from a sample with all fields set.
 	in.Filters.Bytes += filter.Size(Filter{
 		Authority: filter.Hash(nil), Verify: config.Verify, Subjects: []string{config.Subject}, ErrorPage: config.ErrorPage,
 		Pass: true, Cleartext: true,
@@ -62,6 +63,7 @@ func declareAnnotations() []annotations.Annotation {
 			`whose issuer is unknown: the backend must then check ssl-client-verify. "off" asks for none.`,
 		Values: annotations.WordValues(words), Default: "on", Example: "optional", Risk: annotations.Medium, Scope: annotations.Host,
 		Lenient: true, NoEffectReason: missingCAReason, // the default is the strictest value
+		// An explicit "on" without a CA shows that access was meant to be restricted, so the paths fail closed.
 		Incomplete: func(v *settings) bool {
 			return v.Verify == model.VerifyAlways && missingCAReason(v) != ""
 		},

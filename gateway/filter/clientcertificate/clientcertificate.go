@@ -16,8 +16,10 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
+		// Ignored names the JSON fields that do not change who is admitted.
 		Zero: Filter{}, Access: filter.Restricts, Module: "clientcertificate.handler", Ignored: []string{"errorPage", "pass"},
 		Annotations: declareAnnotations(), Ingress: fromIngress,
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{Names: secretAnnotation, Test: "TestClientCertificates", Difference: filter.OwnNamespace + " " + filter.EmptyCloses},
 			{Names: "*", Test: "TestClientCertificates"},

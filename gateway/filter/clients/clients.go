@@ -44,12 +44,13 @@ func readBlock(b *filter.Block, spec *Spec) {
 	if spec.Allow == nil && spec.Deny == nil {
 		b.Refuse("", "the block is empty; write allow or deny")
 	}
-	b.AdmitsAnonymous = spec.Allow == nil
+	b.AdmitsAnonymous = spec.Allow == nil // a deny-list alone lets unknown clients in
 	b.Add(Filter{List: []Entry{{Origin: b.Origin, Allow: ReadList(b, ".allow", spec.Allow), Deny: ReadList(b, ".deny", spec.Deny)}}})
 }
 
 func (Filter) Kind() string { return "clients" }
 
+// Resolve returns a copy of the filter whose networks have been pushed to the proxy. Either list of an entry may be nil.
 func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	f.List = slices.Clone(f.List)
 	for i := range f.List {

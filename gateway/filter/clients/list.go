@@ -25,6 +25,7 @@ type List struct {
 	// Summary shows the first few networks, for display.
 	Summary string `json:"summary,omitzero" show:"plain"`
 
+	// Networks and Setting are only needed by Resolve. Setting identifies the policy's field, for error messages.
 	Networks *model.IPAllowList `json:"-"`
 	Setting  claim.Setting      `json:"-"`
 }
@@ -57,7 +58,7 @@ func ReadList(b *filter.Block, field string, entries []string) *List {
 	list := &List{Countries: strings.Join(slices.Compact(countries), " "), Summary: Summary(networkTexts), Setting: b.Setting(field)}
 	if networks != nil {
 		list.Networks = model.NewIPAllowList(networks, nil)
-		list.All = list.Networks == nil
+		list.All = list.Networks == nil // NewIPAllowList returns nil if every address is included
 	}
 	return list
 }

@@ -45,6 +45,7 @@ const minBytes = 256
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	profile := &env.Route.Profile
 	switch tuning := &profile.Tuning; {
+	// a snippet has decided, the route is gRPC, or it has no backend
 	case tuning.Gzip != 0 || env.Path.GRPC || env.Route.RespondsItself():
 	case f.On:
 		tuning.Gzip = model.ToggleOn
@@ -56,7 +57,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		tuning.Gzip = model.ToggleOff
 		profile.NoBrotli = true
 	}
-	return nil, nil
+	return nil, nil // there is no filter to push
 }
 
 // isCompressible reports whether a media type should be compressed. It excludes formats that are already compressed, generic binary

@@ -37,6 +37,7 @@ func fromIngress(in *filter.Ingress) {
 	}
 	f := s.Filter
 	f.Origins = s.Origins.Entries
+	// Skipped is the warning about invalid entries, so an empty list without it means that the annotation is not set.
 	if unset := len(f.Origins) == 0 && s.Origins.Skipped == ""; unset || slices.Contains(f.Origins, "*") {
 		f.Origins = []string{"*"}
 	}
@@ -105,7 +106,7 @@ func declareAnnotations() []annotations.Annotation {
 		Parse: annotations.Number(0, math.MaxInt32, func(v *settings, n int) { v.MaxAge = n }),
 	}}
 	for i := range list {
-		list[i].Lenient = true
+		list[i].Lenient = true // an invalid value means the default and a warning
 		list[i].NoEffectReason = annotations.NoEffectIf(`enable-cors is not "true"`, func(v *settings) bool { return !v.Enabled })
 	}
 	defaults := settings{Filter: Filter{Methods: defaultMethods, Headers: defaultHeaders, Credentials: true, MaxAge: defaultMaxAge}}

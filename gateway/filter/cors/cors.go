@@ -15,6 +15,7 @@ func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "cors.handler", Skippable: true,
 		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterCORS, fromRule),
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{Names: "cors-allow-origin", Test: "TestCORS", Difference: "Without a valid entry, no origin is allowed. A list adds Vary: Origin."},
 			{Names: "*", Test: "TestCORS"},
@@ -41,7 +42,9 @@ type Filter struct {
 	Strict bool `json:"strict,omitzero"`
 }
 
-func (Filter) Kind() string   { return "cors" }
+func (Filter) Kind() string { return "cors" }
+
+// Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
 func (f Filter) Describe() filter.Settings {

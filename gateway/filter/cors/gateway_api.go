@@ -23,6 +23,7 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPCORSFilter) {
 		return filter.Either(slices.Contains(names, "*"), "*", strings.Join(names, ", "))
 	}
 	f := Filter{
+		// Strict selects the CORS behaviour of Gateway API instead of that of ingress-nginx.
 		Strict: true, Credentials: filter.Or(config.AllowCredentials, false), MaxAge: int(cmp.Or(config.MaxAge, ruleMaxAge)),
 		Methods: join(filter.Tokens(r, ".allowMethods", config.AllowMethods)),
 		Headers: join(filter.Tokens(r, ".allowHeaders", config.AllowHeaders)),

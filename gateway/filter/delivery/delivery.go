@@ -20,8 +20,8 @@ func Kind() filter.Kind {
 	}
 }
 
-// Filter holds these settings as they are pushed to the proxy. It only works on a route with Profile.Supervised.
-// RequestMs is the timeout of the whole request, and TryMs the timeout of each try.
+// Filter holds these settings as they are pushed to the proxy. It only works in an nginx location that lets Lua code control each
+// try (Profile.Supervised). RequestMs is the timeout of the whole request, and TryMs the timeout of each try.
 type Filter struct {
 	// TLS is the name under which the backend's TLS settings are pushed.
 	TLS       string `json:"tls,omitzero" show:"plain"`
@@ -30,7 +30,7 @@ type Filter struct {
 	// Attempts is nil if the route does not configure retries.
 	Attempts  *int     `json:"attempts,omitzero"`
 	BackoffMs int64    `json:"backoffMs,omitzero"`
-	Codes     []uint16 `json:"codes,omitzero"`
+	Codes     []uint16 `json:"codes,omitzero"` // the statuses that cause a retry
 	Session   Session  `json:"session,omitzero"`
 }
 
@@ -39,8 +39,8 @@ type Session struct {
 	Name       string        `json:"name" show:"plain"`
 	Key        filter.Secret `json:"sessionKey" show:"hash"`
 	LifetimeMs int64         `json:"lifetimeMs,omitzero"`
-	Header     bool          `json:"header,omitzero"`
-	Permanent  bool          `json:"permanent,omitzero"`
+	Header     bool          `json:"header,omitzero"`    // the session is in a header instead of a cookie
+	Permanent  bool          `json:"permanent,omitzero"` // the cookie outlives the browser session
 }
 
 // New makes the filter of a route.
@@ -83,7 +83,7 @@ type TLS struct {
 	CA         string         `json:"ca,omitzero" show:"plain"`
 	// Names lists the accepted subject alternative names, such as "DNS:a URI:b IP:7f000001".
 	Names string        `json:"names,omitzero" show:"plain"`
-	Chain string        `json:"chain,omitzero" show:"plain"`
+	Chain string        `json:"chain,omitzero" show:"plain"` // the gateway's client certificate, as PEM
 	Key   filter.Secret `json:"key,omitzero" show:"hash"`
 }
 

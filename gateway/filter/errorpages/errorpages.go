@@ -20,6 +20,7 @@ func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "errorpages.handler", Skippable: true,
 		Annotations: declareAnnotations(), Ingress: fromIngress,
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{
 				Names: statusesAnnotation, Test: "TestErrorPages",
@@ -34,7 +35,7 @@ const statusesAnnotation = "custom-http-errors"
 
 // Filter says which errors get a page, and from where.
 type Filter struct {
-	// Statuses equals Profile.ErrorPages of the route.
+	// Statuses lists the errors that get a page.
 	Statuses model.Statuses `json:"statuses" show:"plain"`
 	// Upstream serves the pages; with "" the gateway sends its own.
 	Upstream model.UpstreamID `json:"upstream,omitzero" show:"plain"`
@@ -53,7 +54,9 @@ type Filter struct {
 	GatewayErrorsOnly bool `json:"-"`
 }
 
-func (Filter) Kind() string   { return "error_pages" }
+func (Filter) Kind() string { return "error_pages" }
+
+// Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
 // Resolve finds the Service for the pages, and enables error pages in the route's profile.
@@ -64,6 +67,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	if route.RespondsItself() {
 		return nil, nil
 	}
+	// Prefer the Service from default-backend. FirstPort returns the upstream of its first port, and whether it has access control.
 	if f.Service != "" {
 		f.Upstream, f.Guarded = env.FirstPort(service, f.Setting)
 	}
@@ -72,11 +76,14 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	if !f.Standby && f.Statuses == "" {
 		return nil, nil
 	}
+	// Otherwise use the administrator's errorBackend, which serves only error pages.
 	if !f.Standby && env.ErrorBackend.Name != "" {
 		service = env.ErrorBackend
 		f.Upstream, f.Guarded = env.FirstPort(service, env.Claim.Object.Setting(statusesAnnotation))
 	}
+	// The pages may also come from the route's own Service, which denied requests must not reach either.
 	f.Guarded = f.Guarded || f.Upstream != "" && service == snapshot.Key{Namespace: route.Source.Namespace, Name: route.Source.Service}
+	// The profile is the route's set of nginx settings. InterceptErrors makes nginx replace the backend's errors too.
 	route.Profile.ErrorPages = f.Statuses
 	route.Profile.InterceptErrors = f.Statuses != "" && !f.GatewayErrorsOnly
 	return f, nil

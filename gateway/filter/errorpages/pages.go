@@ -41,6 +41,7 @@ type Pages struct {
 	Pages    string         `json:"pages" show:"plain"`
 	Statuses model.Statuses `json:"statuses" show:"plain"`
 
+	// ConfigMap and Setting are only needed by Resolve. Setting identifies the policy's field, for error messages.
 	ConfigMap claim.Ref     `json:"-"`
 	Setting   claim.Setting `json:"-"`
 }
@@ -65,7 +66,9 @@ func readPages(b *filter.Block, s *Spec) {
 	b.Add(Pages{Origin: b.Origin, ConfigMap: b.Ref(s.ConfigMap), Setting: b.Setting(".configMap")})
 }
 
-func (Pages) Kind() string   { return "pages" }
+func (Pages) Kind() string { return "pages" }
+
+// Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Pages) Optional() bool { return true }
 
 // Resolve reads the pages from the ConfigMap. Invalid entries only cause warnings, as long as there is at least one page.
@@ -86,6 +89,7 @@ func (p Pages) Resolve(env *filter.Env) (filter.Filter, error) {
 			unused = append(unused, key)
 			continue
 		}
+		// ${status} may stand for a bare number, so fill it in before validating.
 		if strings.HasSuffix(key, ".json") && !json.Valid([]byte(strings.ReplaceAll(text, "${status}", "500"))) {
 			warn(key, "is not valid JSON; it is sent as it is")
 		}
@@ -137,6 +141,7 @@ func (p Pages) Fit(env *filter.Env) (filter.Filter, error) {
 	gatewayErrorsOnly := route.Profile.ErrorPages != "" && !route.Profile.InterceptErrors
 	overHTTP2 := route.Profile.Protocol == model.ProtocolGRPC || route.Profile.Protocol == model.ProtocolGRPCS
 	route.Profile.ErrorPages = model.NewStatuses(append(route.Profile.ErrorPages.List(), p.Statuses.List()...))
+	// The errors of an HTTP/2 backend are never replaced.
 	route.Profile.InterceptErrors = !gatewayErrorsOnly && !overHTTP2
 	return p, nil
 }

@@ -22,9 +22,9 @@ const (
 // settings holds the parsed values of auth-url and the related annotations.
 type settings struct {
 	Server
-	RedirectParam   string
-	RequestRedirect model.Template
-	NoGlobal        bool
+	RedirectParam   string         // auth-signin-redirect-param
+	RequestRedirect model.Template // auth-request-redirect
+	NoGlobal        bool           // enable-global-auth is "false"
 }
 
 // Proofs lists, for each annotation, how it differs from ingress-nginx and which test covers it.
@@ -48,15 +48,16 @@ func FromIngress(in *filter.Ingress) *Server {
 	if s == nil && in.GlobalAuth != nil && !annotations.Get[settings](in.Values).NoGlobal {
 		s = ServerOf(in.GlobalAuth)
 		setting = claim.Setting{Title: "setting globalAuth.url"}
-		in.Guards += " global"
+		in.Guards += " global" // Guards is a fingerprint of the Ingress's access checks
 		if s == nil {
-			in.Withheld = cmp.Or(in.Withheld, "the setting globalAuth is invalid")
+			in.Withheld = cmp.Or(in.Withheld, "the setting globalAuth is invalid") // a reason in Withheld makes the paths return 503
 		}
 	}
 	if s == nil {
 		return nil
 	}
 	s.URLSetting, s.HeadersSetting = setting, in.Setting("auth-proxy-set-headers")
+	// Account for the memory that the URL and the ConfigMap with headers take in the proxy.
 	in.Filters.Bytes += filter.URLBytes
 	if s.HeadersFrom.Name != "" {
 		in.Filters.Bytes += claim.MaxConfigMapBytes
@@ -75,7 +76,7 @@ func ServerOf(v *annotations.Values) *Server {
 	if parsed.RequestRedirect != "" {
 		s.Headers = append([][2]string{{"X-Auth-Request-Redirect", string(parsed.RequestRedirect)}}, s.Headers...)
 	}
-	// A zero in any of the three settings disables keepalive.
+	// Keepalive holds the number of idle connections, the requests per connection and the idle timeout. Any zero disables it.
 	if slices.Contains(s.Keepalive[:], 0) {
 		s.Keepalive = [3]int64{}
 	}
@@ -177,7 +178,7 @@ func Annotations() []annotations.Annotation {
 		Parse: annotations.ParsedBy(parseCacheTimes, func(v *settings, times [][2]int64) { v.Cache.Times = times }),
 	}}
 	for i := range list {
-		list[i].Needs = authURLName
+		list[i].Needs = authURLName // each of them is ignored without auth-url
 	}
 	defaults := settings{Server: defaultServer(), RedirectParam: returnParam}
 	return annotations.Family(defaults, append(list, []annotations.Of[settings]{{
