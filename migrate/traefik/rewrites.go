@@ -87,7 +87,7 @@ func readURLTransform(kind string, config framework.Field) *urlTransform {
 		path := config.Get("path").Text()
 		return &urlTransform{run: func(r *request) { r.path = withLeadingSlash(path) }}
 	case "stripPrefix":
-		config.Get("forceSlash").Use()
+		config.Get("forceSlash").Use() // Only mark the field as converted. The path always keeps a leading slash.
 		var patterns []string
 		for _, prefix := range config.Get("prefixes").Texts() {
 			patterns = append(patterns, regexp.QuoteMeta(strings.TrimSpace(prefix)))
@@ -114,6 +114,7 @@ func readURLTransform(kind string, config framework.Field) *urlTransform {
 	})
 }
 
+// stripMatchedPrefix removes the pattern's first match from the path if the path starts with it, and reports whether it did.
 func stripMatchedPrefix(re *regexp.Regexp, r *request) bool {
 	prefix := re.FindString(r.path)
 	rest, isPrefix := strings.CutPrefix(r.path, prefix)
@@ -149,7 +150,7 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 			config.Close("the regular expression is invalid")
 			return nil
 		}
-		hosts, paths, anyHost, ok := rule.ExtractLiterals(re)
+		hosts, paths, anyHost, ok := rule.ExtractLiterals(re) // anyHost means that no exact host is needed to simulate the pattern.
 		if !ok {
 			config.Close(
 				"Gateway API replaces only a whole path or a literal prefix, and this regular expression asks for more; write a rule for each path")
@@ -161,7 +162,11 @@ func newRegexTransform(config framework.Field, patterns []string, apply func(*re
 		transform.needsHost = transform.needsHost || !anyHost
 	}
 	transform.run = func(r *request) {
-		_ = slices.ContainsFunc(compiled, func(re *regexp.Regexp) bool { return apply(re, r) })
+		for _, re := range compiled {
+			if apply(re, r) {
+				return
+			}
+		}
 	}
 	return transform
 }
@@ -214,8 +219,11 @@ func (s *simulation) run(path string) request {
 		if st.urlTransform == nil {
 			continue
 		}
-		if st.run(&r); r.status != 0 {
-			if r.redirectStep, r.strippedPrefix = i, ""; r.host == s.start.host {
+		st.run(&r)
+		if r.status != 0 { // A redirect ends the chain.
+			r.redirectStep = i
+			r.strippedPrefix = ""
+			if r.host == s.start.host {
 				r.host = ""
 			}
 			return r
@@ -253,7 +261,7 @@ func (s *simulation) literalPaths() []string {
 		}
 		literals = append(literals, st.paths...)
 	}
-	literals = append(literals, "")
+	literals = append(literals, "") // The empty literal stands for the root.
 	slices.SortFunc(literals, func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) })
 	return slices.Compact(literals)
 }
@@ -261,7 +269,7 @@ func (s *simulation) literalPaths() []string {
 // findRanges tries samples around each literal, and adds a range wherever the earlier ranges predict the wrong result. It returns
 // false if it finds an effect that no filter can express.
 func (s *simulation) findRanges() bool {
-	s.ranges = []pathRange{{}}
+	s.ranges = []pathRange{{}} // Start with one range for all paths, which changes nothing.
 	for _, literal := range s.literalPaths() {
 		base := strings.TrimSuffix(literal, "/")
 		if base != "" {
@@ -277,6 +285,7 @@ func (s *simulation) findRanges() bool {
 				e.path = strings.TrimSuffix(e.path, "/"+sampleText)
 			}
 			s.ranges = append(s.ranges, pathRange{paths: rule.NewPath(rule.SegmentPrefix, base), effect: e, literal: literal, sample: first})
+			// Give up if even the new range predicts the wrong result, or if the new prefix would contain a query or a fragment.
 			if !s.predicts(first, second) || !e.replacesWholePath && strings.ContainsAny(e.path, "?#") {
 				return false
 			}
@@ -308,7 +317,9 @@ func (s *simulation) probePartialMatch(paths rule.Path, sample, literal string) 
 		r.path = literalResult.path
 	}
 	r.path = withLeadingSlash(strings.ReplaceAll(r.path, sampleText, ""))
-	s.ranges = append(s.ranges, pathRange{paths, effect{request: r, replacesWholePath: true}, r.status == 0, literal, sample})
+	s.ranges = append(s.ranges, pathRange{
+		paths: paths, effect: effect{request: r, replacesWholePath: true}, unconvertible: r.status == 0, literal: literal, sample: sample,
+	})
 }
 
 // branch is a part of a match with the effect that the steps have on it.
@@ -320,7 +331,7 @@ type branch struct {
 // chain is the middlewares of a rule.
 type chain struct {
 	steps []*step
-	from  framework.Field
+	from  framework.Field // the rule in the input, which gets the findings for the migration report
 	// restricts is true if the rule's requests must not fall through to another rule, for example because it checks access.
 	restricts bool
 }
@@ -333,6 +344,7 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 		sim.start.port = ""
 	}
 	transforms := slices.DeleteFunc(slices.Clone(c.steps), func(st *step) bool { return st.urlTransform == nil })
+	// Simulate a wildcard with a made-up host. Each host that a pattern names may behave differently, and gets branches of its own.
 	if !match.Host.IsExact() {
 		sim.start.host = sampleHost + strings.TrimPrefix(match.Host.Name, "*")
 		for _, st := range transforms {
@@ -349,18 +361,21 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 		}
 		return append(all, branch{Match: match})
 	}
+	// Later ranges are more specific, so go backwards. Stop at a range that covers the whole match.
 	for _, p := range slices.Backward(sim.ranges) {
 		part, found := match.Intersect(rule.Match{Path: p.paths})
 		covers := rule.Match{Path: p.paths}.Covers(match)
 		switch {
 		case !found:
 		case !p.unconvertible:
-			if all = append(all, branch{part, c.effectWithQuery(sim, p)}); covers {
+			all = append(all, branch{part, c.effectWithQuery(sim, p)})
+			if covers {
 				return all
 			}
-		case !p.paths.IsPartialSegment():
+		case !p.paths.IsPartialSegment(): // The literal is in the middle of the path, as in /x/api.
 			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", p.literal)
 		case covers && match.Path.IsPartialSegment() && !c.restricts:
+			// The match has only paths such as /apix, which cannot be rewritten. It checks no access, so leave them to other rules.
 			c.from.Differs("%s", framework.PrefixDiffers(p.literal, "go to other rules", framework.WholeSegments))
 			return all
 		default:

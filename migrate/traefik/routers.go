@@ -79,6 +79,7 @@ func (t *translation) readRoutes(object *framework.Object) {
 // restrictsAccess reports whether the router has middlewares that may deny requests. If so, its requests must never fall through to
 // another router.
 func (r *router) restrictsAccess() bool {
+	// allowsHosts() is false if a step limits the hostnames. TCP middlewares are not converted to steps, so each counts as a restriction.
 	return anyRestrictsAccess(r.steps) || slices.ContainsFunc(r.steps, func(st *step) bool { return !st.allowsHosts() }) ||
 		r.source.Kind == "IngressRouteTCP" && len(r.from.Get("middlewares").Items()) > 0
 }
@@ -88,6 +89,7 @@ func (r *router) restrictsAccess() bool {
 func (r *router) parseRule(text string, priority int) {
 	var err error
 	if r.matches, err = rule.Parse(text); errors.Is(err, rule.ErrTooLarge) {
+		// Match everything. An omitted matcher makes the rule fail closed later.
 		r.matches = []rule.Match{{OmittedMatcher: "so many alternatives"}}
 	} else if err != nil && r.restrictsAccess() {
 		r.matches = rule.Widen(text)
@@ -95,9 +97,10 @@ func (r *router) parseRule(text string, priority int) {
 	} else if err != nil {
 		r.from.Differs("its rule is left out: %v", err)
 	}
-	r.priority = cmp.Or(priority, len(text))
+	r.priority = cmp.Or(priority, len(text)) // Traefik's default priority is the length of the rule.
 }
 
+// readIngressRoute creates a router for each route of an IngressRoute, IngressRouteTCP or IngressRouteUDP.
 func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 	entryPoints := s.selectEntryPoints(object.Get("spec.entryPoints").Texts(), object.Get("spec.entryPoints"))
 	var tls *routerTLS
@@ -107,9 +110,10 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 	// The report does not count an object whose routes all lead to Traefik's internal services, such as its dashboard.
 	t.Uncounted[object] = len(object.Get("spec.routes").Items()) > 0
 	for _, route := range object.Get("spec.routes").Items() {
+		// The empty match takes all traffic. Only UDP routers keep it, because they have no rule.
 		r := &router{source: object, from: route, tls: tls, matches: []rule.Match{{}}}
 		for _, key := range []string{"kind", "syntax", "observability"} {
-			route.Get(key).Use()
+			route.Get(key).Use() // The field needs no conversion, so only mark it as read.
 		}
 		r.service = t.readServices(s, route.Get("services").Items(), 0)
 		t.Uncounted[object] = t.Uncounted[object] && r.service.internal
@@ -133,6 +137,7 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 				t.certificates = append(t.certificates, certificate{tls.secret, []string{m.Host.Name}})
 			}
 		}
+		// HTTP routers go into e.routers. TCP and UDP routers go into e.streams, on the entry points of their protocol.
 		for _, e := range entryPoints {
 			if object.Kind == "IngressRoute" && !e.udp {
 				e.routers = append(e.routers, r)
@@ -176,13 +181,14 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 	}
 	rules := object.Get("spec.rules").Items()
 	if f := object.Get("spec.defaultBackend"); f.Exists() && len(rules) == 0 {
-		addRouter(f, f).parseRule(`PathPrefix("/")`, math.MinInt32)
+		addRouter(f, f).parseRule(`PathPrefix("/")`, math.MinInt32) // A default backend has the lowest priority.
 	} else if f.Exists() {
 		f.Note("Traefik ignores it beside rules")
 	}
 	for _, ingressRule := range rules {
 		hostname := ingressRule.Get("host").Text()
 		for _, ingressPath := range ingressRule.Get("http.paths").Items() {
+			// For the path type ImplementationSpecific, an annotation can choose the matcher.
 			matcher := cmp.Or(map[string]string{"Exact": "Path", "Prefix": "PathPrefix"}[ingressPath.Get("pathType").Text()],
 				annotatedMatcher, "PathPrefix")
 			var parts []string

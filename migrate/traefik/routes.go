@@ -26,6 +26,7 @@ type target struct {
 	allowedClients, deniedClients string
 }
 
+// guarded reports whether the target may reject a client. steps are the router's converted middlewares.
 func (x target) guarded() bool {
 	return anyRestrictsAccess(x.steps) || x.allowedClients+x.deniedClients != ""
 }
@@ -56,6 +57,7 @@ func (e *entryPoint) newRedirectRouter() *router {
 	if to.value == "" {
 		return nil
 	}
+	// The target is a port such as ":443", or the name of another entry point.
 	port := strings.TrimPrefix(to.value, ":")
 	for _, other := range e.entryPoints {
 		if strings.EqualFold(other.name, to.value) {
@@ -91,6 +93,7 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 	}
 	listener := framework.Listener{Port: e.port, Protocol: gatewayv1.HTTPProtocolType, Gateway: e.gatewayName()}
 	scheme := "http"
+	// Use HTTPS if the entry point or one of its routers asks for TLS. A router alone cannot turn port 80 into HTTPS.
 	if e.terminatesTLS() || e.port != 80 && slices.ContainsFunc(e.routers, func(r *router) bool { return r.tls != nil }) {
 		listener.Protocol = gatewayv1.HTTPSProtocolType
 		scheme = "https"
@@ -98,6 +101,7 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 	var routers []*router
 	for _, r := range e.routers {
 		if (r.tls != nil || e.terminatesTLS()) == (scheme == "https") {
+			// Put the entry point's middlewares before the router's own. Work on a copy, because other entry points share the router.
 			combined, entryMiddlewares := *r, e.option("http.middlewares")
 			combined.steps = slices.Concat(t.resolveMiddlewareNames(e.installation, entryMiddlewares.value, entryMiddlewares.from), r.steps)
 			routers = append(routers, &combined)
@@ -105,9 +109,9 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 			t.noteWrongScheme(r, e)
 		}
 	}
-	if r := e.newRedirectRouter(); r != nil && e.port != 0 {
+	if r := e.newRedirectRouter(); r != nil && e.port != 0 { // Port 0 means that the entry point is not exposed.
 		routers = append(routers, r)
-		t.Uncounted[r.source] = true
+		t.Uncounted[r.source] = true // The report must not count Traefik's workload as a route.
 	}
 	sortByPriority(routers)
 	t.convertClientIPExemptions(routers)
@@ -115,6 +119,7 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 	for _, claim := range rule.Order(claimsOf(routers, scheme, e.port), interchangeable) {
 		r := claim.Target.router
 		hostListener := listener
+		// StealsFrom is set if rule.Order could not keep this claim from winning over one with a higher priority.
 		if claim.StealsFrom != nil {
 			r.from.Close("it would take requests of %s, which has a higher priority; make the two rules disjoint", claim.StealsFrom.source)
 		}
@@ -133,13 +138,16 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 // backends.
 func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 	handler := claim.Target
-	if len(handler.service.h2c) > 0 && (rule.Match{Path: claim.Path}).Covers(rule.Match{}) && claim.Method == "" && len(claim.Query) == 0 &&
-		slices.ContainsFunc(claim.Headers, func(h rule.Condition) bool { return strings.Contains(h.Value, "application/grpc") }) &&
-		!slices.ContainsFunc(handler.steps, func(st *step) bool { return st.urlTransform != nil || st.cors != nil }) {
+	onlyMatchesHeaders := (rule.Match{Path: claim.Path}).Covers(rule.Match{}) && claim.Method == "" && len(claim.Query) == 0
+	selectsGRPC := slices.ContainsFunc(claim.Headers, func(h rule.Condition) bool { return strings.Contains(h.Value, "application/grpc") })
+	// A GRPCRoute has no filters for rewrites, redirects or CORS.
+	needsHTTPFilter := slices.ContainsFunc(handler.steps, func(st *step) bool { return st.urlTransform != nil || st.cors != nil })
+	if len(handler.service.h2c) > 0 && onlyMatchesHeaders && selectsGRPC && !needsHTTPFilter {
 		return "GRPCRoute"
 	}
 	for _, p := range handler.service.h2c {
-		if t.AppProtocol(handler.router.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c"); t.http1Ports[p] {
+		t.AppProtocol(handler.router.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c")
+		if t.http1Ports[p] { // Another router speaks HTTP/1 to the same port.
 			handler.router.from.Differs(
 				"all routes to port %d of Service %s speak HTTP/2, because it has one appProtocol; give the Service a second port for this rule",
 				p.port, p.Key)
@@ -161,6 +169,7 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 	for i, r := range routers {
 		for _, m := range r.matches {
 			m = r.reviewMatch(m, routers[i+1:])
+			// branches splits the match into parts that each have a single rewrite or redirect (their effect).
 			for _, b := range r.chain(m).branches(m, scheme, port) {
 				claims = append(claims, claimsFor(target{r, b.effect, r.clientsOf(m), strings.Join(m.DeniedClients, ",")}, b.Match, hosts)...)
 			}
@@ -172,9 +181,12 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 // reviewMatch reports how Gateway API would interpret a match differently than Traefik. If a negated method would let requests bypass
 // an access check, it makes the rule fail closed and returns the match widened to all methods.
 func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
+	// A negation such as !Method(`GET`) was expanded into the other standard methods. Nonstandard methods then fall through, which is
+	// dangerous if an unprotected router of lower priority takes all methods.
 	if m.NotMethod {
 		anyMethod := m
-		if anyMethod.Method = ""; r.restrictsAccess() && slices.ContainsFunc(lowerPriority, func(other *router) bool {
+		anyMethod.Method = ""
+		if r.restrictsAccess() && slices.ContainsFunc(lowerPriority, func(other *router) bool {
 			return !other.restrictsAccess() && slices.ContainsFunc(other.matches, func(open rule.Match) bool {
 				both, found := open.Intersect(anyMethod)
 				return found && both.Method == ""
@@ -189,15 +201,18 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 	if m.OmittedMatcher != "" {
 		r.from.Close("Gateway API cannot match by %s", m.OmittedMatcher)
 	}
+	// Gateway API's wildcard matches more names than the original did. Name[2:] drops the "*.".
 	if m.Host.IsWider() {
 		r.from.Note("it gets all names below %s that have no route, at any depth", m.Host.Name[2:])
 	}
+	// In Gateway API the prefix /app/ also matches /app, but not in Traefik.
 	if kind, path := m.Path.ToGatewayAPI(); kind == rule.SegmentPrefix && !m.Path.Has(path) {
 		r.from.Note("it also gets %s, unless another rule has that path", path)
 	}
 	return m
 }
 
+// chain returns the router's middlewares for a match, and records whether they or a ClientIP matcher restrict access.
 func (r *router) chain(m rule.Match) chain {
 	return chain{r.steps, r.from, r.restrictsAccess() || m.Clients != "" || len(m.DeniedClients) > 0}
 }
@@ -243,6 +258,7 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 			if m.Clients != "" || len(m.DeniedClients) > 0 || m.OmittedMatcher != "" {
 				r.from.Close("a route for streams can match only by names and wildcards")
 			}
+			// A router without a hostname cannot share the port with HTTP routers, and a hostname is visible only with TLS (as SNI).
 			if m.Host.Name == "" && len(e.routers) > 0 || m.Host.Name != "" && r.tls == nil {
 				r.from.Differs("it is left out on port %d, where only a name in TLS can tell it from other routes", e.port)
 				continue
@@ -251,9 +267,9 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 		}
 	}
 	for _, claim := range rule.Order(claims, interchangeable) {
-		r, kind, listener := claim.Target.router, "TCPRoute", framework.Listener{
-			Port: e.port, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName(),
-		}
+		r := claim.Target.router
+		kind := "TCPRoute"
+		listener := framework.Listener{Port: e.port, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName()}
 		var from []framework.Field
 		switch {
 		case e.udp:
@@ -282,6 +298,7 @@ func (t *translation) routeFor(
 	source *framework.Object, kind, host string, listener framework.Listener, from []framework.Field,
 ) *framework.Route {
 	for _, r := range t.routes {
+		// Until addRoutes merges them, each route has one listener (On) and at most one hostname, which cmp.Or returns.
 		if r.Source == source && r.Kind == kind && r.On[0] == listener && cmp.Or(r.Hostnames...) == host {
 			return r
 		}
@@ -299,12 +316,14 @@ func (t *translation) copyHTTPRoutesToMTLSGateways() {
 		for _, secure := range slices.Clone(t.routes) {
 			host := cmp.Or(secure.Hostnames...)
 			listener := plain.On[0]
+			// Look for pairs in which secure has moved away from the Gateway base, and plain serves the same host there over HTTP.
 			base, verifies := t.mtlsGateways[secure.On[0].Gateway]
 			if !verifies || base != listener.Gateway || listener.Protocol != gatewayv1.HTTPProtocolType ||
 				!(rule.Host{Name: cmp.Or(plain.Hostnames...)}).Includes(host) {
 				continue
 			}
 			listener.Gateway = secure.On[0].Gateway
+			// Rules is nil for a new route.
 			if copied := t.routeFor(plain.Source, plain.Kind, cmp.Or(plain.Hostnames...), listener, plain.From); copied.Rules == nil {
 				copied.Rules = plain.Rules
 				copied.Installation = plain.Installation
@@ -343,6 +362,7 @@ func (t *translation) addRoutes() {
 		return same
 	})
 	for _, r := range t.routes {
+		// A route whose rules all redirect gets a name that says so.
 		if !slices.ContainsFunc(r.Rules, func(out *framework.Rule) bool { return !out.Has(gatewayv1.HTTPRouteFilterRequestRedirect) }) {
 			r.Name = r.Source.Name + "-redirect"
 		}

@@ -13,7 +13,8 @@ import (
 )
 
 // addRule adds a Gateway API rule for a claim. A claim pairs a request match with the Traefik router that handles those requests. If
-// the route already has an otherwise identical rule, only the match is added to that rule.
+// the route already has an otherwise identical rule, only the match is added to that rule. Note and Differs add a line about an input
+// field to the migration report, and Close also makes the rule reject all requests.
 func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], scheme string) {
 	handler := claim.Target
 	routeRule := &framework.Rule{From: []framework.Field{handler.router.from}}
@@ -33,6 +34,7 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 		routeRule.Policies = append(routeRule.Policies,
 			t.Policy(handler.router.from, handler.source.Name+"-clients", framework.Map{"clients": clients}))
 	}
+	// A "headers" middleware can limit the hostnames. Traefik returns 500 for other hosts, and so does a rule without backends.
 	for _, middleware := range handler.steps {
 		switch {
 		case middleware.allowsHosts(claim.Host.Name):
@@ -46,7 +48,8 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 	replacesPrefix := applySteps(routeRule, handler.steps, branch{claim.Match, handler.effect}, scheme)
 	for _, existing := range route.Rules {
 		// Borrow the existing matches, so that the comparison ignores them.
-		if routeRule.Matches = existing.Matches; !replacesPrefix && reflect.DeepEqual(routeRule, existing) {
+		routeRule.Matches = existing.Matches
+		if !replacesPrefix && reflect.DeepEqual(routeRule, existing) {
 			existing.Matches = append(existing.Matches, claim.ToGatewayAPI())
 			return
 		}
@@ -58,6 +61,7 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 // pathModifier returns the path change for a branch, which is a match together with the rewrite or redirect that applies to it. The
 // modifier is nil if the path is unchanged. The second result is false if no filter can express the change.
 func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
+	// b.Path is the path that the branch matches. b.path is the new text, which replaces either b.oldPrefix or the whole path.
 	switch kind, path := b.Path.ToGatewayAPI(); {
 	case !b.replacesWholePath && b.path == b.oldPrefix:
 		return nil, true
@@ -74,7 +78,8 @@ func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
 // which case Gateway API allows it only one match.
 func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme string) bool {
 	path, convertible := b.pathModifier()
-	if b.status != 0 {
+	redirects := b.status != 0
+	if redirects {
 		// The request is redirected, so it reaches neither the later middlewares nor a backend.
 		steps = steps[:b.redirectStep+1]
 		routeRule.BackendRefs = nil
@@ -83,7 +88,8 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 	}
 	var requestHeaders, responseHeaders []header
 	for i, middleware := range steps {
-		if middleware.callsAuthServer && path != nil && b.status == 0 && slices.ContainsFunc(steps[:i], func(earlier *step) bool {
+		// Traefik shows the auth server the request as the earlier middlewares have changed it, but headgate shows it the original.
+		if middleware.callsAuthServer && path != nil && !redirects && slices.ContainsFunc(steps[:i], func(earlier *step) bool {
 			return earlier.urlTransform != nil && earlier.rewrites
 		}) {
 			routeRule.From[0].Close(
@@ -91,7 +97,8 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		} else if middleware.callsAuthServer && len(requestHeaders) > 0 {
 			routeRule.From[0].Note("its authentication server gets the headers before they are changed")
 		}
-		if routeRule.From = append(routeRule.From, middleware.from); scheme == "https" {
+		routeRule.From = append(routeRule.From, middleware.from) // Findings about the middleware then affect the rule.
+		if scheme == "https" {
 			responseHeaders = slices.Concat(middleware.tlsResponseHeaders, responseHeaders)
 		}
 		// Responses pass the middlewares in reverse order, so an earlier middleware overrides a later one.
@@ -100,10 +107,11 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		requestHeaders = slices.DeleteFunc(append(requestHeaders, middleware.requestHeaders...), func(h header) bool {
 			return slices.ContainsFunc(middleware.identityHeaders, func(name string) bool { return strings.EqualFold(name, h.name) })
 		})
-		if middleware.policy != nil && (b.status == 0 || middleware.restrictsAccess) && !slices.Contains(routeRule.Policies, middleware.policy) {
+		// A redirect keeps only the policies that restrict access.
+		if middleware.policy != nil && (!redirects || middleware.restrictsAccess) && !slices.Contains(routeRule.Policies, middleware.policy) {
 			routeRule.Policies = append(routeRule.Policies, middleware.policy)
 		}
-		if b.status != 0 {
+		if redirects {
 			continue
 		}
 		if middleware.cors != nil && !routeRule.Has(gatewayv1.HTTPRouteFilterCORS) {
@@ -119,13 +127,14 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		routeRule.BackendRefs = nil
 		routeRule.From[0].Key("rewrite").
 			Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
-	case b.status != 0:
+	case redirects:
 		routeRule.Filters = append(routeRule.Filters, b.redirectFilter(path))
 	default:
 		if b.strippedPrefix != "" {
 			requestHeaders = append(requestHeaders, header{"X-Forwarded-Prefix", b.strippedPrefix})
 		}
-		if applyHeaderEdits(routeRule.RequestHeaders, requestHeaders); path != nil {
+		applyHeaderEdits(routeRule.RequestHeaders, requestHeaders)
+		if path != nil {
 			routeRule.Rewrite().Path = path
 		}
 	}

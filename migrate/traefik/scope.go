@@ -33,7 +33,8 @@ func (t *translation) register(install *installation) {
 	install.model.RisksInPlace = install.misleadingEntryPoints()
 }
 
-// onMainAddress reports whether clients reach the entry point through the main Service of its installation.
+// onMainAddress reports whether clients reach the entry point through the main Service of its installation. port is 0 if the entry
+// point is not exposed, and service is set only for an additional Service.
 func (e *entryPoint) onMainAddress() bool { return e.port != 0 && e.service == "" }
 
 // privateDefaultReason explains why an Ingress that names no entry point is private, or returns "" if it is public. It is private if
@@ -105,8 +106,11 @@ func (t *translation) installationFor(object *framework.Object, provider string)
 		switch installClass := install.get("providers." + provider + ".ingressclass").value; {
 		case class != "" &&
 			(installClass == class || installClass == "" && isIngress && (install.name == class || install.get("ingressclass.name").value == class)):
+			// The provider is limited to this class. Or it has no class, and the Ingress names the IngressClass that the chart creates.
 			withClass = append(withClass, install)
 		case installClass == "" && (class == "" || class == "traefik" || isIngress && specClass != "" && !install.assumed):
+			// A provider without a class takes the objects that have none or the class "traefik". It also takes any Ingress with
+			// spec.ingressClassName, unless the installation is only assumed because the input lacks it.
 			fallbacks = append(fallbacks, install)
 		}
 	}
@@ -121,6 +125,8 @@ func (t *translation) installationFor(object *framework.Object, provider string)
 		}
 		return watching[0], false
 	}
+	// No installation serves the object. Assume one with the chart's defaults, unless the input has an installation for its class, or the
+	// object has no class and the input has any installation.
 	if len(candidates) > 0 ||
 		class == "" && slices.ContainsFunc(t.installations, func(install *installation) bool { return !install.assumed }) {
 		return nil, len(candidates) > 0
@@ -148,6 +154,7 @@ func (t *translation) noteDefaultTLSOptions(e *entryPoint) {
 	}
 	for _, option := range t.tlsOptionsFor(e, "", nil) {
 		e.model.Defaults = append(e.model.Defaults, option)
+		// Peek returns the raw value. Any clientAuth section counts, unless it turns client certificates off.
 		if option.Get("clientAuth").Exists() && option.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
 			e.model.PrivateDefault = "its default TLS options ask for client certificates, and headgate would serve a new Ingress without them"
 		}

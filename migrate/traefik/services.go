@@ -13,6 +13,7 @@ import (
 
 // service is the converted destination of a Traefik router: its backends, with nested TraefikServices flattened.
 // Problems are reported on the input field: with Close if the route must reject all requests, and otherwise with Differs or Note.
+// Use marks a field that needs no conversion as read, so that the migration report does not list it.
 type service struct {
 	backends []gatewayv1.HTTPBackendRef
 	// shares holds each backend's fraction of the traffic.
@@ -76,7 +77,9 @@ func (t *translation) readService(s scope, ref framework.Field, depth int) *serv
 		ref.Get(key).Use()
 	}
 	if ref.Get("kind").Text() == "TraefikService" || strings.Contains(name, "@") {
-		if ref.Get("port").Use(); strings.HasSuffix(name, "@internal") {
+		ref.Get("port").Use()
+		// noop@internal is a placeholder for routers that only run middlewares. The other internal services are Traefik's own pages.
+		if strings.HasSuffix(name, "@internal") {
 			if name == "noop@internal" {
 				ref.Note("a request that no middleware answers gets 500 instead of 418")
 			}
@@ -101,16 +104,18 @@ func (t *translation) readService(s scope, ref framework.Field, depth int) *serv
 			o.Annotation(key).Use() // Mark them as read: Traefik applies a Service's annotations only to Ingresses.
 		}
 	}
+	// "wrr" and "RoundRobin" both mean round robin. The empty default passes this test too.
 	if strategy := ref.Get("strategy"); !strings.Contains("wrr RoundRobin", strategy.Text()) {
 		strategy.Differs("endpoints take turns; choose another way with the annotation headgate.io/load-balance of the Service")
 	}
 	s.namespace = namespace
-	result.session, result.steps = convertStickyCookie(ref.Get("sticky.cookie"), ref.Get("sticky.cookie.name")), t.resolveMiddlewareRefs(s,
-		ref.Get("middlewares"), nil)
+	result.session = convertStickyCookie(ref.Get("sticky.cookie"), ref.Get("sticky.cookie.name"))
+	result.steps = t.resolveMiddlewareRefs(s, ref.Get("middlewares"), nil)
 	t.convertTransport(result, s, servicePort{key, port}, ref.Get("scheme"), ref.Get("serversTransport"), ref.Get("passHostHeader"))
 	return result
 }
 
+// readTraefikService converts a weighted or mirroring TraefikService. o is nil if the reference could not be resolved.
 func (t *translation) readTraefikService(s scope, o *framework.Object, depth int) *service {
 	result := &service{}
 	if o == nil {
@@ -152,6 +157,7 @@ func convertStickyCookie(cookie, name framework.Field) *gatewayv1.SessionPersist
 	return session
 }
 
+// readIngressBackend converts the backend of an Ingress path. Its settings come from annotations on the Service.
 func (t *translation) readIngressBackend(in *installation, namespace string, ref framework.Field) *service {
 	key := snapshot.Key{Namespace: namespace, Name: ref.Get("service.name").Text()}
 	portField := ref.Get("service.port.number")
@@ -168,9 +174,9 @@ func (t *translation) readIngressBackend(in *installation, namespace string, ref
 		return ref.Key(name) // an empty field
 	}
 	serviceAnnotation("service.nativelb").Use()
-	result.session, result.steps = convertStickyCookie(serviceAnnotation("service.sticky.cookie"),
-		serviceAnnotation("service.sticky.cookie.name")), t.resolveMiddlewareNames(in, serviceAnnotation("service.middlewares").Text(),
-		serviceAnnotation("service.middlewares"))
+	result.session = convertStickyCookie(serviceAnnotation("service.sticky.cookie"), serviceAnnotation("service.sticky.cookie.name"))
+	middlewares := serviceAnnotation("service.middlewares")
+	result.steps = t.resolveMiddlewareNames(in, middlewares.Text(), middlewares)
 	t.convertTransport(result, scope{installation: in}, servicePort{key, port}, serviceAnnotation("service.serversscheme"),
 		serviceAnnotation("service.serverstransport"), serviceAnnotation("service.passhostheader"))
 	return result
@@ -183,6 +189,7 @@ func (t *translation) convertTransport(
 	result *service, s scope, backend servicePort, schemeField, transportField, passHost framework.Field,
 ) {
 	key, port, scheme, externalName := backend.Key, backend.port, schemeField.Text(), ""
+	// Without an explicit scheme, Traefik uses HTTPS if the port's name starts with "https", or if its number is 443.
 	if o := t.Find("Service", key.Namespace, key.Name); o != nil {
 		externalName = o.Get("spec.externalName").Text()
 		for _, p := range o.Get("spec.ports").Items() {
@@ -202,6 +209,7 @@ func (t *translation) convertTransport(
 		})
 	}
 	transport := schemeField.Key("none") // an empty field, unless a ServersTransport is found below
+	// s.assumed means that the input lacks Traefik's own configuration. Verification is then taken to be off.
 	insecure := s.get("serverstransport.insecureskipverify").isTrue() || s.assumed
 	if name := transportField.Text(); name != "" {
 		if o := t.resolveObject(s, "ServersTransport", name, "", transportField); o != nil {
@@ -222,7 +230,7 @@ func (t *translation) convertTransport(
 	switch {
 	case scheme == "h2c":
 		result.h2c = []servicePort{backend}
-	case scheme != "https" && (scheme != "" || port != 443):
+	case scheme != "https" && (scheme != "" || port != 443): // plain HTTP/1
 		t.http1Ports[backend] = true
 	case insecure:
 		schemeField.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")

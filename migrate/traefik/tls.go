@@ -21,7 +21,7 @@ import (
 // routerTLS holds the TLS settings of one router.
 type routerTLS struct {
 	secret      snapshot.Key
-	resolver    string
+	resolver    string // the name of the ACME certificate resolver, or ""
 	passthrough bool
 	// option is the spec of the TLSOption that the router references, if any.
 	option framework.Field
@@ -68,6 +68,8 @@ func (t *translation) findTLSOption(s scope, name, namespace string, refField fr
 	if bareName, isFile := strings.CutSuffix(name, "@file"); isFile && s.findInFiles("tls.options", bareName).Exists() {
 		return s.findInFiles("tls.options", bareName)
 	}
+	// Later values override earlier ones. The chart creates a TLSOption for each key of tlsOptions, which a reference names either as
+	// NAMESPACE-KEY@kubernetescrd, or by key and namespace.
 	for _, values := range slices.Backward(t.Values()) {
 		releaseNamespace := values.Object().Namespace
 		for _, key := range values.Get("tlsOptions").Keys() {
@@ -95,6 +97,7 @@ func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*route
 		if r.tls != nil && r.tls.option.Exists() {
 			option = r.tls.option
 		}
+		// The defaults may apply if nothing names any options, or if the router has TLS settings of its own that name none.
 		usesDefault = usesDefault || r.tls != nil && !r.tls.option.Exists() || !option.Exists()
 		if option.Exists() &&
 			!slices.ContainsFunc(options, func(f framework.Field) bool { return f.Object() == option.Object() && f.Path() == option.Path() }) {
@@ -145,7 +148,7 @@ func (t *translation) dnsNamesOf(secret snapshot.Key) []string {
 			names = append(names, o.Get("spec.dnsNames").Texts()...)
 		}
 	}
-	t.dnsNames[secret] = slices.Clip(names)
+	t.dnsNames[secret] = slices.Clip(names) // Clip keeps a caller's append from writing into the cache.
 	return t.dnsNames[secret]
 }
 
@@ -155,6 +158,7 @@ func (t *translation) configureListenerTLS(
 	listener *framework.Listener, e *entryPoint, host string, routers []*router,
 ) (from []framework.Field) {
 	resolver := e.option("http.tls.certresolver").value
+	// Keep the routers for this host. A router without a hostname counts only for the catch-all listener.
 	routers = slices.DeleteFunc(slices.Clone(routers), func(r *router) bool {
 		return !slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Includes(host) && (m.Host.Name != "" || host == "") })
 	})
@@ -172,6 +176,7 @@ func (t *translation) configureListenerTLS(
 		from = append(from, f)
 		t.applyTLSOption(listener, f)
 	}
+	// The default TLSStore provides the default certificate, and further certificates that any host may use.
 	var certsWithoutNames []framework.Field
 	for _, store := range t.defaultSpecs(e.installation, "TLSStore", "tlsStore", "") {
 		if name := store.Get("defaultCertificate.secretName").Text(); name != "" {
@@ -190,6 +195,7 @@ func (t *translation) configureListenerTLS(
 	if listener.Secret = t.secretFor(host); listener.Secret.Name != "" {
 		return from
 	}
+	// No Secret is known to cover the host. Use ACME if there is a resolver; otherwise the host gets the default certificate.
 	for _, storeCert := range certsWithoutNames {
 		storeCert.Differs("the hosts of this certificate are unknown, so it is not offered; add its Secret or its Certificate to the input")
 	}
@@ -225,6 +231,7 @@ func (t *translation) recordMinTLSVersions(options []framework.Field) {
 			t.tls13Fields = append(t.tls13Fields, version)
 		}
 	}
+	// The host accepts an older version unless it has options and each of them was just added to tls13Fields.
 	t.allowsOlderTLS = t.allowsOlderTLS || len(options) == 0 || len(t.tls13Fields) < before+len(options)
 }
 
@@ -251,6 +258,7 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 			spec.Get(key).Note("the keys below tls in headgate.yaml decide this for all hosts")
 		}
 	}
+	// These options come from a file or from Helm values, whose unread fields are not checked automatically. closeUnread does that.
 	if spec.Object().Kind != "TLSOption" {
 		spec.Get("labels").Use() // The chart only copies these labels to the TLSOption that it creates.
 		defer closeUnread(spec)
@@ -262,6 +270,7 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 	case authType.Text() != "RequireAndVerifyClientCert" || len(secrets) == 0 || listener.Protocol != gatewayv1.HTTPSProtocolType:
 		authType.Close("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
 	default:
+		// Name the new Gateway after the CA Secret, and remember which Gateway it was split from.
 		base := listener.Gateway
 		listener.Gateway = strings.TrimPrefix(base+"-"+namespace+"-"+secrets[0], "-")
 		t.mtlsGateways[listener.Gateway] = base
