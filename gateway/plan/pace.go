@@ -33,11 +33,13 @@ type reloadRecord struct {
 // now.
 func (p *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now time.Time) time.Duration {
 	p.caused = slices.DeleteFunc(p.caused, func(c reloadRecord) bool { return now.Sub(c.at) >= reloadWindow })
+	// Reload at once if any of the namespaces occupies fewer slots than are free. It occupies at most as many slots as are draining.
 	for _, namespace := range namespaces {
 		if min(p.count(namespace), draining) < maxDraining-draining {
 			return 0
 		}
 	}
+	// Otherwise, wait until MaxReloadDelay has passed since the last reload.
 	if len(p.caused) == 0 {
 		return 0
 	}
@@ -79,8 +81,9 @@ type Waiting struct {
 
 const waitingMessage = "its new settings wait for a reload of nginx"
 
-// Postpone returns a copy of m that can be served without a reload. A route whose profile nginx lacks keeps its profile from the model
-// before, and gets all its other changes. It responds with 503 if it is new, or if the old profile cannot enforce its access control.
+// Postpone returns a copy of m that can be served without a reload. A route whose profile is missing from nginx.conf keeps the profile
+// that it had in the previous model (before), and gets all its other changes. It responds with 503 if it is new, or if the old profile
+// cannot enforce its access control.
 func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Model, []Waiting) {
 	next := *m
 	next.Hosts = slices.Clone(m.Hosts)
@@ -88,6 +91,7 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 	var waiting []Waiting
 	forEachRouteWithMissingProfile(m, lacks, func(host, route int, r *model.Route) {
 		h := next.Hosts[host]
+		// Copy the host before its first change, because m must not be modified.
 		if h == m.Hosts[host] {
 			changed := *h
 			changed.Routes = slices.Clone(h.Routes)
@@ -96,7 +100,10 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 		}
 		previous := previousRoute(before, h.Key(), r)
 		changed := *r
+		// Decide whether the old profile is safe to use. It must still be in nginx.conf, and must be able to run Lua filters (Steps), unless
+		// all of the route's filters are optional. Each of the following checks can only withdraw that permission.
 		served := previous != nil && !lacks(previous.Profile) && (previous.Profile.Steps || model.AllOptional(r.Filters))
+		// A route that ModSecurity inspects needs the same firewall settings.
 		if _, inspected := model.FilterOf[inspection.Filter](r.Filters); served && inspected {
 			served = previous.Profile.Firewall == r.Profile.Firewall
 		}
@@ -106,13 +113,15 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 		if served && (previous.Profile.Supervised || r.Profile.Supervised) { // Lua-controlled retries and TLS need a matching profile
 			served = previous.Profile.Supervised == r.Profile.Supervised && previous.Profile.Protocol == r.Profile.Protocol
 		}
+		// After a change of protocol, the route keeps its old backends (see below). If the Service has changed too, allow that only within
+		// the route's namespace, because a backend in another namespace may have lost its ReferenceGrant.
 		if served && previous.Profile.Protocol != r.Profile.Protocol && previous.Source.Service != r.Source.Service {
 			namespace, _ := previous.Source.ServiceName()
-			served = namespace == r.Source.Namespace // a former backend in another namespace may have lost its ReferenceGrant
+			served = namespace == r.Source.Namespace
 		}
 		if served {
 			changed.Profile = previous.Profile
-			changed.PeerHost = previous.PeerHost
+			changed.PeerHost = previous.PeerHost // the Host header for the backend only works with its profile
 			if previous.Profile.Protocol != r.Profile.Protocol {
 				changed.Backends = previous.Backends // the new port may not speak the old protocol
 			}
@@ -122,7 +131,7 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 			changed.Backends = nil
 			changed.Unavailable = waitingMessage
 		}
-		if !changed.Profile.Steps {
+		if !changed.Profile.Steps { // this profile cannot run filters
 			changed.Filters = nil
 		}
 		h.Routes[route] = &changed
@@ -142,6 +151,7 @@ func previousRoute(before *model.Model, host model.HostKey, r *model.Route) *mod
 		}
 		for _, old := range h.Routes {
 			s := &old.Source
+			// The route must have the same match, the same position among its rule's weighted backends (Variant), and the same source object.
 			if old.Match.Equal(r.Match) && old.Variant.Number == r.Variant.Number &&
 				s.Kind == r.Source.Kind && s.Namespace == r.Source.Namespace && s.Name == r.Source.Name && old.Unavailable == "" {
 				return old

@@ -105,6 +105,7 @@ func Diff(applied Applied, desired Desired) Plan {
 	return p
 }
 
+// reloadReasons lists the reasons for a reload, if there are any. neededBytes is the size that the shared dict should have.
 func reloadReasons(applied Applied, desired Desired, size int64) []Reason {
 	var rs []Reason
 	add := func(r Reason, due bool) {
@@ -119,6 +120,7 @@ func reloadReasons(applied Applied, desired Desired, size int64) []Reason {
 		add(Listener, !slices.Equal(applied.Config.Listeners, desired.Config.Listeners) ||
 			desired.Config.Passthrough && !applied.Config.Passthrough)
 		profile, identity := newProfiles(applied.Config, desired.Config)
+		// Limited means that nginx.conf has the extra locations for Services with concurrency limits.
 		add(NewProfile, profile || desired.Config.Limited && !applied.Config.Limited)
 		add(NewIdentity, identity)
 		add(HostTLS, len(ChangedHandshakes(applied.Config.HostTLS, desired.Config.HostTLS)) > 0)
@@ -126,6 +128,7 @@ func reloadReasons(applied Applied, desired Desired, size int64) []Reason {
 		add(LogPhase, desired.Config.LogPhase && !applied.Config.LogPhase)
 		add(GlobalSetting, applied.Config.Globals != desired.Config.Globals)
 	}
+	// If a running proxy has not reported the size of its dict, assume the configured size.
 	running := applied.StateBytes
 	if running == 0 && !unknown {
 		running = desired.StateBytes
@@ -134,8 +137,9 @@ func reloadReasons(applied Applied, desired Desired, size int64) []Reason {
 	return rs
 }
 
-// newProfiles reports whether there is a new profile, and whether one is new because of its identity. It ignores profiles that are
-// no longer used: they cost nothing until the next reload.
+// newProfiles reports whether nginx.conf needs new profiles (locations with their own proxy settings). A profile with a new TLS
+// identity for backend connections sets the second result, and any other new profile sets the first. Profiles that are no longer used
+// are ignored, because they cost nothing until the next reload.
 func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
 	if maps.Equal(applied.Profiles, desired.Profiles) {
 		return false, false // a shortcut, because Profile.Name is expensive

@@ -54,6 +54,7 @@ func (p *Planner) findAbandoned() []netip.AddrPort {
 	if len(p.abandoned) == 0 {
 		return nil
 	}
+	// Drop the expired entries. waitingUntil reports whether a time is in the future, and if so schedules a new plan for it.
 	maps.DeleteFunc(p.abandoned, func(_ netip.AddrPort, until time.Time) bool { return !p.waitingUntil(until) })
 	p.excludeEndpointsInUse()
 	list := slices.SortedFunc(maps.Keys(p.abandoned), netip.AddrPort.Compare)
@@ -62,9 +63,11 @@ func (p *Planner) findAbandoned() []netip.AddrPort {
 
 // isSurelyDead reports whether a node has been unreachable for long enough, and the cause is not this host's own network.
 func (p *Planner) isSurelyDead(n *node) bool {
+	// The cause may be local if this host's link is down, or if most nodes were lost at the same moment (a "freeze").
 	return !n.lostSince.IsZero() && !n.linkDown && !p.isHeldByFreeze(n) && !p.waitingUntil(n.lostSince.Add(deadBeforeReset))
 }
 
+// abandonRemovals marks the node's removed endpoints, and their NodePorts, as abandoned.
 func (p *Planner) abandonRemovals(n *node) {
 	until := p.in.Now.Add(abandonedRetention)
 	for _, r := range n.removals {

@@ -66,7 +66,7 @@ func (b *Backend) Equal(o *Backend) bool {
 }
 
 func (b *Backend) hasIPv6() bool {
-	return len(b.Endpoints) > 0 && b.Endpoints[len(b.Endpoints)-1].Address.Addr().Is6()
+	return len(b.Endpoints) > 0 && b.Endpoints[len(b.Endpoints)-1].Address.Addr().Is6() // IPv6 addresses sort last
 }
 
 // ID is unique among backends, such as "shop/web/80 in cluster green".
@@ -113,6 +113,8 @@ func (p *Planner) updateBackends(next sorted.List[*Backend]) {
 		if b != nil {
 			added = b.Endpoints
 		}
+		// Nodes reference a backend's settings by pointer. So if the settings have changed, replace all endpoints, and otherwise only those
+		// that differ.
 		oldSettings := p.settings[id]
 		switch {
 		case b == nil:
@@ -132,12 +134,13 @@ func (p *Planner) addEndpoints(settings *BackendSettings, endpoints []Endpoint) 
 	for _, e := range endpoints {
 		if n := p.nodes[e.Node]; n != nil {
 			n.endpoints = append(n.endpoints, nodeEndpoint{e.Address, settings, e.Draining, e.ByHand})
-			n.stale = true
+			n.stale = true // the node's routes and probes must be recomputed
 		}
 	}
 }
 
 func (p *Planner) removeEndpoints(settings *BackendSettings, endpoints []Endpoint) {
+	// Count the removals per node, so that each node's list is filtered only once. A list may contain equal entries.
 	gone := map[*node]map[nodeEndpoint]int{}
 	for _, e := range endpoints {
 		if n := p.nodes[e.Node]; n != nil {
@@ -145,7 +148,7 @@ func (p *Planner) removeEndpoints(settings *BackendSettings, endpoints []Endpoin
 				gone[n] = map[nodeEndpoint]int{}
 			}
 			gone[n][nodeEndpoint{e.Address, settings, e.Draining, e.ByHand}]++
-			p.recordRemoval(n, settings, e)
+			p.recordRemoval(n, settings, e) // so that its connections can be reset if the node is dead
 		}
 	}
 	for n, counts := range gone {

@@ -76,6 +76,7 @@ func (p *Planner) setCandidates(c *probeCheck, key ProbeKey, endpoints []nodeEnd
 	if c.key != key || len(endpoints) == 0 {
 		p.stopCheck(c)
 	}
+	// Probes use TCP, so use UDP endpoints only if there is no ready TCP endpoint.
 	c.udpOnly = !slices.ContainsFunc(endpoints, func(u nodeEndpoint) bool { return !u.settings.UDP && !u.draining })
 	if isUDP := func(u nodeEndpoint) bool { return u.settings.UDP }; !c.udpOnly && slices.ContainsFunc(endpoints, isUDP) {
 		endpoints = slices.DeleteFunc(slices.Clone(endpoints), isUDP)
@@ -88,8 +89,10 @@ func (p *Planner) setCandidates(c *probeCheck, key ProbeKey, endpoints []nodeEnd
 	if slices.Equal(old, c.candidates) {
 		return
 	}
+	// Normally, keep the current targets. If they have been tried without a real success, prefer the new candidates, which may answer
+	// where the old ones did not, and have the prober run again at once.
 	preferred := intersect(c.targets, c.candidates)
-	if len(c.result.Attempts) > 0 && (!c.result.Up || !c.connected) { // a new pod may answer where the old ones did not
+	if len(c.result.Attempts) > 0 && (!c.result.Up || !c.connected) {
 		preferred = append(intersect(c.acceptingTargets(), c.candidates), without(c.candidates, old)...)
 		p.recheck = append(p.recheck, key)
 	}
@@ -123,6 +126,7 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 			*list, listed[u.address], backends[u.settings] = append(*list, u.address), true, true
 		}
 	}
+	// The sample covers all namespaces, and is filled with further backends up to sampledBackends.
 	return slices.Concat(ofNamespaces, ofBackends, rest), max(len(ofNamespaces), min(len(ofNamespaces)+len(ofBackends), sampledBackends))
 }
 
@@ -185,6 +189,7 @@ func (p *Planner) rotateTargets(c *probeCheck) {
 			p.recheck = append(p.recheck, c.key)
 		}
 	case len(c.candidates) > MaxProbeTargets && !p.waitingUntil(c.nextRotation):
+		// The whole sample has failed. Continue after the last target, and wrap around at the end of the candidates.
 		c.nextRotation = p.in.Now.Add(p.in.Options.ProbeInterval)
 		next := slices.Index(c.candidates, c.targets[len(c.targets)-1]) + 1
 		p.setTargets(c, slices.Concat(c.candidates[next:], c.candidates[:next]))

@@ -47,6 +47,7 @@ func (t *Table) Choose(b *Backend) Choice {
 		peers[i] = t.peerFor(b, e)
 	}
 	peers = t.dedupeDualStack(b, peers)
+	// List the nodes that are alive, but have a ready pod that cannot be reached.
 	var choice Choice
 	for _, p := range peers {
 		if n := t.Nodes[p.Node]; p.State == Down && !p.Draining && (n == nil || !n.Dead) {
@@ -55,6 +56,7 @@ func (t *Table) Choose(b *Backend) Choice {
 	}
 	slices.Sort(choice.Unreached)
 	choice.Unreached = slices.Compact(choice.Unreached)
+	// Unless externalTrafficPolicy is Local, another node's NodePort can forward to those pods. Add spare nodes if no peer works at all.
 	if len(choice.Unreached) > 0 && b.allowsNodePort() && !b.Local {
 		if t.bestReadyRank(peers) == Down.rank() {
 			peers = append(peers, t.sparePeers(b)...)
@@ -64,6 +66,7 @@ func (t *Table) Choose(b *Backend) Choice {
 		}
 	}
 	choice.Rejected = slices.ContainsFunc(choice.Unreached, func(name string) bool { return t.Nodes[name] != nil && t.Nodes[name].Rejects })
+	// Unless all peers are down, drop the peers that are down, and keep only the best-ranked ready peers.
 	choice.AllDown = len(peers) > 0 && !slices.ContainsFunc(peers, func(p Peer) bool { return p.State != Down })
 	if !choice.AllDown {
 		best := t.bestReadyRank(peers)
@@ -73,7 +76,8 @@ func (t *Table) Choose(b *Backend) Choice {
 	return choice
 }
 
-// podPeer returns the peer for reaching an endpoint at its pod IP.
+// podPeer returns the peer for reaching an endpoint at its pod IP. A pod on an unknown node gets WayDirect, which means that it is
+// left to the kernel's routing and is assumed to be up without a probe.
 func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 	pod := Peer{Address: e.Address, Node: e.Node, Pod: e.Pod, Way: WayDirect, State: Up, Weight: 1, Draining: e.Draining}
 	if n := t.Nodes[e.Node]; n != nil {
@@ -90,23 +94,28 @@ func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 	pod := t.podPeer(b, e)
 	n := t.Nodes[e.Node]
-	// Prefer the NodePort to an unprobed pod if all other probes fail, or if the pod's cluster joined after another cluster.
+	// A pod is unprobed if its probe is pending or its node is unknown. Such a pod is unlikely to answer if all other probes fail, or if
+	// its cluster joined after another cluster, which may have the same pod IPs.
 	doubtful := (t.Blocked || n != nil && n.Later) && (pod.State == Pending || n == nil && e.Node != "")
+	// Use the pod IP if NodePorts are not allowed, or if pod IPs are wanted and this one looks usable.
 	if !b.allowsNodePort() || b.wantsPods() && pod.State != Down && !doubtful {
 		return pod
 	}
 	f := familyOf(e.Address.Addr())
+	// Without the node's address there is no NodePort. If spare nodes can forward instead, mark the pod as down, so that Choose uses them.
 	if n == nil || !n.Addresses[f].IsValid() {
 		if len(t.Spares) > 0 && !b.Local {
 			pod.State = Down
 		}
 		return pod
 	}
+	// The NodePort is down too, so it is no better than the pod IP.
 	if b.wantsPods() && n.NodePorts[f] == Down && !pod.ambiguous {
 		return pod
 	}
 	port := pod
 	port.ambiguous = false
+	// With externalTrafficPolicy Local, the NodePort leads to this very pod. Record that for the two cases described at Peer.OnlyPod.
 	if b.Local && (b.Companion || n.Unproven) {
 		port.OnlyPod = e.Address
 	}
@@ -145,7 +154,7 @@ func (t *Table) bestReadyRank(peers []Peer) int {
 // dedupeDualStack keeps the better address of each dual-stack pod. peers must have the IPv4 addresses first.
 func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
 	first6 := slices.IndexFunc(peers, func(p Peer) bool { return p.Address.Addr().Is6() })
-	if first6 <= 0 {
+	if first6 <= 0 { // only one IP family is present
 		return peers
 	}
 	type pod struct{ node, name string }
@@ -194,10 +203,12 @@ func (t *Table) preference(p Peer) int {
 		return meritPendingNodePort
 	case p.State == Pending:
 		return meritPendingPod
+	// A pod gets the top score if it was probed, is on loopback, or has a specific route. t.Routed lists the destinations of the host's
+	// routes.
 	case p.Way != WayDirect || a.IsLoopback() ||
 		slices.ContainsFunc(t.Routed, func(to netip.Prefix) bool { return to.Bits() > 0 && to.Contains(a) }):
 		return meritPod
-	case contains(t.Routed, a):
+	case contains(t.Routed, a): // only a default route leads there
 		return meritDefaultRoute
 	}
 	return meritNoRoute
@@ -208,7 +219,7 @@ func (t *Table) preference(p Peer) int {
 func (t *Table) sparePeers(b *Backend) []Peer {
 	var peers []Peer
 	for _, name := range t.Spares {
-		if snapshot.QualifierOfNode(name) != b.Cluster {
+		if snapshot.QualifierOfNode(name) != b.Cluster { // the node is in another cluster
 			continue
 		}
 		n := t.Nodes[name]
@@ -239,11 +250,11 @@ func mergeNodePorts(peers []Peer) []Peer {
 		case !listed:
 			indexOf[p.Address] = len(out)
 			out = append(out, p)
-		case out[i].Draining:
+		case out[i].Draining: // only draining pods so far, so start again with this pod
 			out[i] = p
 		case !p.Draining && out[i].Weight < math.MaxUint16:
 			out[i].Weight++
-			out[i].OnlyPod = netip.AddrPort{}
+			out[i].OnlyPod = netip.AddrPort{} // the NodePort now leads to several pods
 		}
 	}
 	return out

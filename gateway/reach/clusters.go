@@ -23,6 +23,7 @@ type cluster struct {
 	blocks prefixMap[bool]
 }
 
+// clustersOf returns the clusters of a snapshot in the order in which they joined. The snapshot itself holds the home cluster's objects.
 func clustersOf(s *snapshot.Snapshot) []*cluster {
 	if len(s.Clusters) == 0 {
 		return []*cluster{{objects: s}}
@@ -42,6 +43,7 @@ func sameNodes(a, b *snapshot.Snapshot) bool {
 	sameCluster := func(x, y *snapshot.Cluster) bool {
 		return x.Name == y.Name && x.Home == y.Home && (x.Home || sameNodes(x.Objects, y.Objects))
 	}
+	// Cilium and Calico (block affinities) store the pod CIDRs in their own objects.
 	return slices.Equal(a.Nodes, b.Nodes) && slices.Equal(a.CiliumNodes, b.CiliumNodes) &&
 		slices.Equal(a.BlockAffinities, b.BlockAffinities) && slices.Equal(a.BlockAffinitiesV3, b.BlockAffinitiesV3) &&
 		slices.EqualFunc(a.Clusters, b.Clusters, sameCluster)
@@ -55,6 +57,7 @@ func HasNodes(s *snapshot.Snapshot) bool {
 // mayOverlap reports whether two clusters may share pod addresses. It assumes that they do if the earlier cluster's blocks are unknown.
 func (c *cluster) mayOverlap(earlier *cluster) bool {
 	if len(earlier.blocks.values) == 0 {
+		// Without known blocks, only a cluster that certainly has no nodes is safe. Unread lists the kinds of objects that could not be read.
 		nodesUnread := slices.ContainsFunc(earlier.objects.Unread, func(u snapshot.Unread) bool { return u.Kind == "Node" })
 		return len(earlier.objects.Nodes) > 0 || nodesUnread
 	}
@@ -91,7 +94,7 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 	for _, n := range p.nodeList {
 		if n.cluster.overlaps != "" {
 			n.blocks = nil
-			n.unproven = true
+			n.unproven = true // use the node's pod IPs only after a probe has succeeded
 		}
 	}
 }
@@ -128,15 +131,19 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	case !a.IsGlobalUnicast():
 		return false
 	case n == nil: // the pod's node is unknown
+		// A pod IP is unsafe if its cluster may not own its pod network: it is not the home cluster (""), or the home cluster overlaps an
+		// earlier cluster. An endpoint without a node name may not be a pod, so it is unsafe only inside another cluster's blocks.
 		later := b.Cluster != "" || t.PodNetworks[""].Overlaps != ""
 		return later && pod.Node != "" || t.inOtherCluster(b.Cluster, a)
 	case slices.Contains(n.Addresses[:], a): // a pod in the host network
 		return false
 	case n.Unproven: // the pod networks overlap or did so earlier, so require a successful probe
-		return pod.Way == WayDirect || pod.State != Up
+		return pod.Way == WayDirect || pod.State != Up // WayDirect is never probed
 	case len(t.PodNetworks) == 0, slices.ContainsFunc(n.Pods, func(s PrefixState) bool { return s.To.Contains(a) }):
+		// There is only one cluster, or the address is in a prefix that is known to belong to this node.
 		return false
 	}
+	// The address is outside its node's prefixes. Trust it only in the cluster that joined first, and only outside other clusters' blocks.
 	return n.Later || t.inOtherCluster(b.Cluster, a)
 }
 

@@ -8,6 +8,7 @@ import "headgate/gateway/model"
 // An existing companion stays needed until a pod responds directly. So it is not deleted while the Service is scaled to zero or the
 // cluster is down.
 func (t *Table) NeedsCompanion(b *Backend) bool {
+	// No companion is needed if the Service has its own NodePort (not one from a companion), or if only pod IPs may be used.
 	if b.NodePort != 0 && !b.Companion || b.Mode == model.ReachPod {
 		return false
 	}
@@ -18,7 +19,8 @@ func (t *Table) NeedsCompanion(b *Backend) bool {
 			continue
 		}
 		pod := t.podPeer(b, e)
-		// If the node rejects the connections, the cause is a NetworkPolicy, and a NodePort would not help.
+		// A companion is needed if NodePorts are required, or if the pod is unreachable. But if the node actively rejects the connections,
+		// the cause is a NetworkPolicy, and a NodePort would not help.
 		if b.Mode == model.ReachNodePort || pod.State == Down && !n.Rejects {
 			return true
 		}

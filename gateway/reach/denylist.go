@@ -91,6 +91,7 @@ func (l *DenyList) RefuseAt(a netip.AddrPort) Reason {
 	if slices.Contains(l.controlPlane.Endpoints, netip.AddrPortFrom(addr, a.Port())) {
 		return APIServer
 	}
+	// The other edge hosts are refused only at the gateway's own ports.
 	if !slices.Contains(l.gatewayPorts, a.Port()) {
 		return Allowed
 	}
@@ -166,7 +167,7 @@ func (l *DenyList) refuseNode(a netip.Addr) Reason {
 		return Loopback
 	case why != APIServer:
 		return why
-	case contains(l.deny, normalizeAddr(a)):
+	case contains(l.deny, normalizeAddr(a)): // Refuse stopped at APIServer, before it checked the denied networks
 		return Denied
 	}
 	return Allowed

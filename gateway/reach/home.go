@@ -17,10 +17,11 @@ func (c *cluster) isHome() bool { return c.qualifier == "" }
 // updateHomeServers collects the home cluster's backend addresses that are not pods, such as a server behind a Service without a
 // selector. It reports whether the list has changed.
 func (p *Planner) updateHomeServers(before *Input) bool {
-	if len(p.in.Snapshot.Clusters) == 0 {
+	if len(p.in.Snapshot.Clusters) == 0 { // there is only one cluster
 		p.homeServers = nil
 		return false
 	}
+	// Rebuild the list only if a second cluster has just been added, or if a change affects such addresses.
 	outdated := len(before.Snapshot.Clusters) == 0
 	for old, next := range before.Upstreams.Changes(p.in.Upstreams) {
 		outdated = outdated || !slices.Equal(before.externalPeers(old), p.in.externalPeers(next))
@@ -47,7 +48,7 @@ func (p *Planner) updateHomeServers(before *Input) bool {
 
 // homeServersOf returns the endpoints of a home cluster backend that may be something other than pods. b may be nil.
 func homeServersOf(b *Backend) (servers []netip.Addr) {
-	if b == nil || b.Cluster != "" {
+	if b == nil || b.Cluster != "" { // the home cluster is ""
 		return nil
 	}
 	for _, e := range b.Endpoints {
@@ -60,6 +61,7 @@ func homeServersOf(b *Backend) (servers []netip.Addr) {
 
 // externalPeers returns the addresses of an upstream without EndpointSlices, such as an ExternalName or an auth-url. u may be nil.
 func (in *Input) externalPeers(u *model.Upstream) (servers []netip.Addr) {
+	// An upstream has EndpointSlices if it spans several clusters, or has a backend in the home cluster.
 	if u == nil || u.Clusters != nil || in.Backends.Find(BackendKey(u.ID, "")) != nil {
 		return nil
 	}
@@ -71,6 +73,7 @@ func (in *Input) externalPeers(u *model.Upstream) (servers []netip.Addr) {
 
 // capturedServer returns a message if a route into another cluster would hijack the traffic to one of homeServers, and otherwise "".
 func (p *Planner) capturedServer(to netip.Prefix) string {
+	// homeServers is sorted, so the addresses inside the prefix are adjacent.
 	at, _ := slices.BinarySearchFunc(p.homeServers, to.Addr(), netip.Addr.Compare)
 	for ; at < len(p.homeServers) && to.Contains(p.homeServers[at]); at++ {
 		// If the address is in a pod block of the home cluster, this is an ordinary overlap, which separateClusters resolves.
@@ -88,13 +91,16 @@ func (p *Planner) dropNodesInHomeBlocks() {
 		return
 	}
 	for _, n := range p.nodeList {
+		// Check the node's address in each IP family. An address on a network that this host is directly connected to is always accepted.
 		for _, s := range n.sites {
 			if n.cluster.isHome() || !s.address.IsValid() || s.hop.connected {
 				continue
 			}
+			// Ignore a block that is too large to be a plausible pod CIDR.
 			if block, found := p.home.blocks.find(singleIPPrefix(s.address)); found && block.Bits() >= minPrefixLen(block) {
 				n.addRefusal("status.addresses", fmt.Sprintf(
 					"the node is not used, because its address %s lies in the pod block %s of the home cluster; correct the address", s.address, block))
+				// Without addresses and blocks, the node gets no routes or NodePorts. Its pod IPs must not be used without a successful probe.
 				n.sites = [families]site{}
 				n.blocks = nil
 				n.unproven = true
@@ -106,7 +112,7 @@ func (p *Planner) dropNodesInHomeBlocks() {
 // updateOtherNodes records which node addresses belong to other clusters. A deleted node is remembered while an old route leads to it.
 func (p *Planner) updateOtherNodes() {
 	others := map[netip.Addr]bool{}
-	for _, l := range p.leftovers {
+	for _, l := range p.leftovers { // the routes that are draining before their removal
 		others[l.route.Via] = p.otherNodes[l.route.Via]
 	}
 	for _, home := range []bool{false, true} { // the home cluster comes last, so it wins a shared address

@@ -19,6 +19,7 @@ func (p *Planner) setRoutes(podPath *podPath, next []Route) {
 	if slices.Equal(podPath.routes, next) {
 		return
 	}
+	// First turn all old routes into leftovers, and then take back the routes that next still contains, recording this path as their owner.
 	for _, r := range podPath.routes {
 		delete(p.holders, r.To)
 		p.leftovers[r.To] = &leftover{route: r}
@@ -29,7 +30,7 @@ func (p *Planner) setRoutes(podPath *podPath, next []Route) {
 	}
 	podPath.routes = slices.Clone(next)
 	p.routesChanged = true
-	p.unsettled = true
+	p.unsettled = true // other nodes may be affected, so the planner must look at them again
 }
 
 // adoptInstalledRoutes takes over the routes that are installed when the daemon starts. Only the VIP process, which installs the routes,
@@ -38,9 +39,11 @@ func (p *Planner) adoptInstalledRoutes() {
 	if p.adopted {
 		return
 	}
-	p.adopted = p.in.Observed.Unavailable == ""
+	p.adopted = p.in.Observed.Unavailable == "" // the VIP process has responded
 	p.routesChanged = true
 	for to, state := range p.in.Observed.Routes {
+		// Adopt each route that no path owns. Until the VIP process responds, the list comes from the kernel, and only routes without a
+		// tunnel are adopted.
 		if p.holders[to] == nil && (p.adopted || state.Route.direct()) {
 			p.leftovers[to] = &leftover{route: state.Route}
 		}
@@ -62,7 +65,7 @@ func (p *Planner) sweepLeftovers() {
 		case p.isHarmful(l.route):
 			delete(p.leftovers, to)
 			p.routesChanged = true
-		case !p.waitingUntil(l.nextCheck):
+		case !p.waitingUntil(l.nextCheck): // the check is due
 			due.add(to, l)
 		}
 	}
@@ -74,6 +77,7 @@ func (p *Planner) sweepLeftovers() {
 		first := l.nextCheck.IsZero()
 		// Also keep the route while the proxy may still use the peers of an earlier plan.
 		keep := needed[to] || !first && !p.in.Applied
+		// Remove a route only if it was unneeded at two consecutive checks, which are one drain period apart.
 		if !first && !keep && !l.needed {
 			delete(p.leftovers, to)
 			p.routesChanged = true
@@ -87,12 +91,15 @@ func (p *Planner) sweepLeftovers() {
 // isHarmful reports whether a route is forbidden, or sends the packets for pods of one node to another.
 func (p *Planner) isHarmful(r Route) bool {
 	options := &p.in.Options
+	// The route is forbidden if routes are disabled, if it needs a tunnel and VXLAN is disabled, or if its destination or next hop is denied.
 	if !options.Routes || !r.direct() && !options.VXLAN || p.guard.refuse(r.To) != "" || p.in.Deny.refuseNode(r.Via) != Allowed {
 		return true
 	}
+	// A route to a node of an additional cluster must not divert the traffic to a server that the main cluster uses.
 	if p.otherNodes[r.Via] && p.capturedServer(r.To) != "" {
 		return true
 	}
+	// The route is wrong if its pod CIDR now belongs to a node other than the next hop, and that node has endpoints in it.
 	_, owner := p.blocks.find(r.To)
 	return owner != nil && !slices.Contains(owner.addresses, r.Via) &&
 		slices.ContainsFunc(owner.endpoints, func(u nodeEndpoint) bool { return r.To.Contains(u.address.Addr()) })
@@ -105,6 +112,7 @@ func (p *Planner) neededLeftovers(routes *prefixMap[*leftover]) map[netip.Prefix
 	for b := range p.backends.All() {
 		for _, e := range b.Endpoints {
 			a := e.Address.Addr()
+			// Ignore the endpoints of a cluster whose pod network overlaps that of an earlier cluster, because they are never reached by routes.
 			if to, l := routes.find(singleIPPrefix(a)); l != nil && p.podNetworks[b.Cluster].Overlaps == "" {
 				n := p.nodes[e.Node]
 				needed[to] = needed[to] || n == nil || n.linkDown || !n.sites[familyOf(a)].route.Via.IsValid()

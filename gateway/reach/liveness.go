@@ -29,8 +29,11 @@ func (p *Planner) addressesToWatch() []netip.Addr {
 		if n.object.Ready {
 			ready[n.cluster]++
 		}
+		// Watch a node that has, or recently had, endpoints. Also watch a ready node if it is dead, to notice its return, or if it is one of
+		// its cluster's reference nodes.
 		wanted := len(n.endpoints)+len(n.removals) > 0 || n.object.Ready && (n.dead || ready[n.cluster] <= referenceNodes)
 		for f := range families {
+			// Only an address on a directly connected network has a neighbour state.
 			if a := n.sites[f].neighbour; wanted && a.IsValid() {
 				list = append(list, a)
 			}
@@ -40,7 +43,8 @@ func (p *Planner) addressesToWatch() []netip.Addr {
 	return slices.Compact(list)
 }
 
-// readNeighbours updates a node from the kernel's neighbour states.
+// readNeighbours updates a node from the kernel's neighbour states. A node is silent in an IP family if it does not answer ARP or NDP
+// there. It is dead if it is silent in some family and alive in none.
 func (p *Planner) readNeighbours(n *node) {
 	alive := false
 	n.linkDown = false
@@ -51,12 +55,13 @@ func (p *Planner) readNeighbours(n *node) {
 		if state == NeighbourDead && !n.seenOnLink && p.answersProbes(n) {
 			state = NeighbourUnknown // the node works without ARP, so it is not really on this link
 		}
+		// The node has stopped being silent, so probe both paths to its pods again: over the host's own routes and over headgate's routes.
 		if n.silent[f] && state != NeighbourDead {
 			n.hostRoutedPath(f).state, n.managedPath(f).state = Pending, Pending
 		}
 		n.silent[f] = state == NeighbourDead
 		alive = alive || state == NeighbourAlive
-		n.linkDown = n.linkDown || s.hop.down
+		n.linkDown = n.linkDown || s.hop.down // this host's own link towards the node
 	}
 	n.dead = !alive && (n.silent[ipv4] || n.silent[ipv6])
 }
@@ -83,6 +88,7 @@ func (p *Planner) liveness(n *node) State {
 			return Up
 		}
 		for _, podPath := range []*podPath{n.hostRoutedPath(f), n.managedPath(f)} {
+			// A path counts as up only if it is really probed. A node that rejects connections is alive, too.
 			up = up || podPath.state == Up && podPath.check.active() || podPath.rejects()
 			down = down || podPath.state == Down
 		}
@@ -96,7 +102,7 @@ func (p *Planner) liveness(n *node) State {
 	switch {
 	case up:
 		return Up
-	case down && !waiting && n.lastGood != nil:
+	case down && !waiting && n.lastGood != nil: // only a node that has worked before can be lost
 		return Down
 	}
 	return Pending
@@ -129,6 +135,7 @@ func (p *Planner) updateFreeze() {
 			}
 		}
 	}
+	// Do not freeze if some cluster has at least as many live nodes as lost nodes.
 	if lost == 0 || slices.Min(slices.Collect(maps.Values(lossMargin))) <= 0 || p.onePolicyExplainsLoss() {
 		p.freezeReason = ""
 		return
@@ -147,7 +154,7 @@ func (p *Planner) onePolicyExplainsLoss() bool {
 		if !n.object.Ready || n.lostSince.IsZero() || !p.inUse(n.cluster) {
 			continue
 		}
-		if n.dead || n.linkDown {
+		if n.dead || n.linkDown { // a NetworkPolicy cannot cause these
 			return false
 		}
 		for _, u := range n.endpoints {
@@ -178,7 +185,7 @@ func (p *Planner) stateToPublish(n *node) *NodeState {
 	switch {
 	case p.isHeldByFreeze(n):
 		return n.lastGood
-	case n.linkDown && p.freezeReason == "":
+	case n.linkDown && p.freezeReason == "": // treat a node behind a broken link as dead
 		return &NodeState{Dead: true, Unproven: n.state.Unproven, Addresses: n.state.Addresses, NodePorts: n.state.NodePorts}
 	}
 	return n.state
@@ -188,6 +195,7 @@ func (p *Planner) stateToPublish(n *node) *NodeState {
 func (p *Planner) unreachablePrefixes() []netip.Prefix {
 	var list []netip.Prefix
 	for _, n := range p.nodeList {
+		// Skip a node that has never worked and is not known to be dead, and a node whose state is frozen.
 		if n.lastGood == nil && !n.dead || p.isHeldByFreeze(n) {
 			continue
 		}
@@ -195,11 +203,14 @@ func (p *Planner) unreachablePrefixes() []netip.Prefix {
 			podPath := &n.paths[i]
 			for k := range podPath.destinations {
 				d := &podPath.destinations[k]
+				// List the pod prefixes of a path that is down, except where a route to them is forbidden or could not be added. Single pod IPs
+				// outside the node's pod CIDRs can be numerous, so they are added only while the list is short.
 				if podPath.state == Down && d.refused == "" && d.blocker == "" && (!d.outsideBlocks || len(list) < maxRoutes/2) {
 					list = append(list, d.to)
 				}
 			}
 		}
+		// List the node's own address if it does not answer ARP or NDP, or if it is lost although this host's link is up.
 		for f, a := range n.state.Addresses {
 			if a.IsValid() && (n.silent[f] || !n.linkDown && !n.lostSince.IsZero()) {
 				list = append(list, singleIPPrefix(a))
