@@ -13,8 +13,8 @@ import (
 // It only handles stale objects, meaning those that have changed or whose dependencies have changed. It works in stages:
 // GatewayClasses, Gateways, routes, BackendTLSPolicies. A stage can only make objects of later stages stale, so one pass is enough.
 type reader struct {
-	Source
-	*index
+	Source                             // the administrator's settings
+	*index                             // the latest snapshot, its lookups, and the set of stale objects
 	gateways map[snapshot.Key]*gateway // the Gateways that headgate serves
 	parents  map[claim.Key]*parent     // those Gateways and their ListenerSets
 	defaults []snapshot.Key            // default Gateways, the oldest first
@@ -40,6 +40,7 @@ func newReader(s Source) *reader {
 }
 
 // Read takes a new snapshot, and calls change for each claim that differs from before. A nil claim means that it was removed.
+// The result says whether Owns may now decide differently for an unchanged claim, which never happens with this reader.
 func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	r.applySnapshot(s)
 	if len(r.stale) == 0 {

@@ -29,11 +29,11 @@ type route struct {
 	paths    pathReader
 	backends [][]gatewayv1.BackendRef
 
-	lookup   *lookup
+	lookup   *lookup   // reads other objects, and records them as dependencies
 	bindings []binding // one for each parent that headgate serves
 	// missing is the error for the first parent that does not exist.
 	missing *fault
-	uses    []serviceUse
+	uses    []serviceUse // the Services that the route reaches from each Gateway
 	// fallback is set while an earlier version is served because this version is invalid.
 	fallback *fallback
 	// draft is the translation of a newer manifest that has a mistake, or nil. It is only used to find paths that must fail closed.
@@ -98,6 +98,7 @@ func routeOf(o snapshot.Object) *route {
 	return rt
 }
 
+// streamRules returns the backends of each rule. The three rule types have identical fields, so they convert to each other.
 func streamRules[R gatewayv1.TLSRouteRule | gatewayv1.TCPRouteRule | gatewayv1.UDPRouteRule](rules []R) [][]gatewayv1.BackendRef {
 	var backends [][]gatewayv1.BackendRef
 	for _, rule := range rules {
@@ -121,22 +122,25 @@ func (r *reader) readRoutes() {
 func (r *reader) reattach(key claim.Key) *route {
 	r.statuses.staleRoutes[key] = struct{}{}
 	if old := r.routes[key]; old != nil {
-		r.updateServiceUses(old.uses, -1)
+		r.updateServiceUses(old.uses, -1) // Undo the old version's reference counts.
 		delete(r.routes, key)
 	}
 	l := r.newLookup(key)
 	rt := findRoute(r.last, key)
+	// The route was deleted. Forget its last valid version, and withdraw its claim.
 	if rt == nil {
 		r.history.drop(key)
 		r.publish(key, nil)
 		return nil
 	}
 	rt.lookup = l
+	// A route that has never had a valid version (OnlyDraft) attaches to nothing.
 	if rt.draft = r.readDraft(rt); !rt.meta.OnlyDraft() {
 		r.bindParents(rt)
 	}
 	if len(rt.bindings) == 0 {
 		r.history.drop(key)
+		// The route serves nothing. Its claim can still carry a warning about a missing parent, and the paths that must fail closed.
 		r.publish(key, rt.unattachedClaim(orphanWarning(rt.kind, rt.meta, rt.missing)))
 		return nil
 	}
@@ -147,8 +151,8 @@ func (r *reader) reattach(key claim.Key) *route {
 // translateRoute builds and publishes the claim of a route.
 func (r *reader) translateRoute(rt *route) {
 	c, paths := rt.buildClaim(rt)
-	c = r.chooseRules(rt, c, paths)
-	c.Newest = cmp.Or(rt.draft, c.Newest)
+	c = r.chooseRules(rt, c, paths)       // If this version is invalid, the last valid rules may be served instead.
+	c.Newest = cmp.Or(rt.draft, c.Newest) // The newest version decides which paths must be protected.
 	r.updateServiceUses(rt.uses, 1)
 	r.publish(rt.key(), c)
 }
@@ -162,14 +166,16 @@ func (t *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) 
 	if c.Policies = annotatedPolicies(t.key(), version.object); t.paths == nil {
 		c.Policies = withDraftPolicies(t.key(), version.object)
 	}
+	// Add the policies that headgate.yaml attaches, directly or in place of another gateway product's access control.
 	if len(t.lookup.index.foreign.mappings.Entries) > 0 {
 		_, replacements := t.foreignOnRules(version)
 		c.Policies = slices.Concat(t.lookup.configuredPolicies(t.key(), version.ruleSections()), replacements, c.Policies)
 	}
-	c.Shadow = t.onlyShadowed()
+	c.Shadow = t.onlyShadowed() // Another controller still writes the status of all its Gateways.
 	if warning := orphanWarning(t.kind, t.meta, t.missing); warning != nil {
 		c.Problems = warning.Problems
 	}
+	// Several parents can belong to one Gateway, for example its ListenerSets. Translate them together.
 	byGateway := map[snapshot.Key][]*binding{}
 	for i := range t.bindings {
 		b := &t.bindings[i]
@@ -202,8 +208,10 @@ func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
 	return t.gateway == gateway || clientCertificateRef(t.gateway) == nil && clientCertificateRef(gateway) == nil
 }
 
+// readRules translates the rules of version for one Gateway. For a TLS, TCP or UDP route, it only prepares the context.
 func (t *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
 	ctx := &routeContext{lookup: t.lookup, kind: t.kind, meta: t.meta, gateway: gateway, claim: c, filters: map[string]*claim.Filters{}}
+	// Find the "foreign" access control, which was written for other gateway products, and the annotations that waive or replace it.
 	ctx.foreign, _ = t.foreignOnRules(version) // buildClaim has already attached the replacement policies
 	ctx.ignoresForeign = snapshot.IgnoresForeign(marksOf(t.object).Annotations)
 	ctx.replaces = marksOf(t.object).Annotations[snapshot.Replaces]
@@ -225,6 +233,8 @@ func (t *route) translateForGateway(bindings []*binding, version *route, c *clai
 	for i := range c.Hosts {
 		remainingPaths -= len(c.Hosts[i].Paths)
 	}
+	// Attach the listeners that each parent offers, as far as the budget of paths allows. A listener counts only once, even if
+	// several parentRefs select it.
 	var attachments []attachment
 	for _, b := range bindings {
 		b.attached = b.offered
@@ -244,16 +254,18 @@ func (t *route) translateForGateway(bindings []*binding, version *route, c *clai
 	if len(attachments) > 0 && !rules.isReusableFor(gateway) {
 		rules = t.readRules(version, gateway, c)
 	}
+	// Add one stream for each listener, or one host for each listener and host name.
 	if t.paths == nil {
 		c.Streams = append(c.Streams, routeStreams(rules.routeContext, version.backends, attachments)...)
 	} else {
 		for _, a := range attachments {
-			paths := pathsOn(a.listener, rules.paths)
+			paths := pathsOn(a.listener, rules.paths) // They fail closed if the listener has foreign access control.
 			for _, name := range a.hosts {
 				c.Hosts = append(c.Hosts, claim.Host{HostKey: name.On(a.listener.id), Paths: paths, Policies: a.listener.policies})
 			}
 		}
 	}
+	// Record the results for the route's status, and the Services for the status of their BackendTLSPolicies.
 	for _, b := range bindings {
 		b.ruleFaults = rules.faults
 		b.reportClosedListeners(c)

@@ -48,8 +48,10 @@ func ruleSettings(ctx *routeContext, field string, timeouts *gatewayv1.HTTPRoute
 	settings := &claim.Settings{}
 	delivery := model.Delivery{Retries: r.retries(retry), Session: r.session(session)}
 	if timeouts != nil {
+		// Request is the timeout for all attempts together, and Try is the timeout for each attempt.
 		delivery.Request, delivery.Try = r.duration("timeouts.request", timeouts.Request, 0), r.duration("timeouts.backendRequest",
 			timeouts.BackendRequest, 0)
+		// Explicit timeouts replace the proxy's default idle timeout.
 		settings.Patient = timeouts.Request != nil || timeouts.BackendRequest != nil
 		if delivery.Request > 0 && delivery.Try > delivery.Request {
 			r.reportInvalid("timeouts.backendRequest", "it is longer than timeouts.request; write at most "+string(*timeouts.Request))
@@ -108,12 +110,14 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	}
 	const field = "sessionPersistence."
 	route := r.ctx.kind + " " + r.ctx.meta.String()
+	// The default name contains a hash, so that each rule gets its own cookie.
 	ruleHash := sha256.Sum256([]byte(route + " " + r.rule))
 	out := &model.Session{
 		Name:     cmp.Or(valueOr(in.SessionName, ""), "headgate-session-"+hex.EncodeToString(ruleHash[:4])),
 		Lifetime: r.duration(field+"absoluteTimeout", in.AbsoluteTimeout, 0),
 	}
 	// Derive the session key from the route's UID, which all edge hosts know and clients do not. Without a UID, use the route's name.
+	// FormerUID is the UID before a move to another cluster, and lets sessions survive that move.
 	key := sha256.Sum256([]byte("headgate session " + cmp.Or(r.ctx.meta.FormerUID, r.ctx.meta.UID, route) + " " + out.Name))
 	out.Key = hex.AppendEncode(nil, key[:16])
 
@@ -159,6 +163,7 @@ func backendSettings(
 	case "kubernetes.io/h2c", "h2c", "http2", "grpc":
 		http2 = true
 	case "kubernetes.io/wss", "https":
+		// Without a BackendTLSPolicy there is no CA, so encrypt without verifying the certificate.
 		if tls == nil {
 			tls = model.NewBackendTLS(model.BackendTLS{Unverified: true})
 		}
@@ -174,6 +179,7 @@ func backendSettings(
 	if tls == nil && !http2 {
 		return rule, ""
 	}
+	// Modify copies, because all backends of the rule share its settings.
 	settings, proxying := *rule, valueOr(rule.Proxying, claim.Proxying{})
 	settings.Proxying = &proxying
 	proxying.Protocol = model.ProtocolGRPC // nginx uses its gRPC module for any HTTP/2 backend

@@ -86,6 +86,7 @@ func (l *statusList[T]) commit(changed *bool) []*Status[T] {
 	if len(l.changes) == 0 {
 		return l.list
 	}
+	// Merge in key order. For each change, copy the entries before it, skip its old entry, and add its new entry.
 	rest := l.list
 	next := make([]*Status[T], 0, len(l.list)+len(l.changes))
 	for _, key := range slices.SortedFunc(maps.Keys(l.changes), snapshot.Key.Compare) {
@@ -106,7 +107,7 @@ func (l *statusList[T]) commit(changed *bool) []*Status[T] {
 
 // statusCache holds the current statuses and their inputs, so that only stale statuses have to be computed again.
 type statusCache struct {
-	last     *Statuses
+	last     *Statuses // the result of the previous Report
 	classes  statusList[gatewayv1.GatewayClassStatus]
 	gateways statusList[gatewayv1.GatewayStatus]
 	sets     statusList[gatewayv1.ListenerSetStatus]
@@ -116,9 +117,9 @@ type statusCache struct {
 	staleGateways             map[snapshot.Key]struct{} // a stale Gateway makes all its ListenerSets stale too
 	staleParents, staleRoutes map[claim.Key]struct{}
 
-	outcomes map[snapshot.Key]*gatewayOutcome
-	attached map[model.ListenerID]int32 // the number of routes on each listener
-	problems []problem.Problem
+	outcomes map[snapshot.Key]*gatewayOutcome // the addresses and listener errors of each Gateway
+	attached map[model.ListenerID]int32       // the number of routes on each listener
+	problems []problem.Problem                // the problems that the two maps below were built from
 	// Errors that later stages found in each route: rules that gateway/compose or the proxy rejected, and policies that cannot be used.
 	rejected, unresolved map[claim.Key][]*fault
 }
@@ -142,7 +143,7 @@ func (r *reader) Report(found claim.Findings) claim.Report {
 		cache.recordRouteProblems(found.Problems)
 	}
 	r.updateRouteStatuses()
-	r.updateParentStatuses(found.Placements)
+	r.updateParentStatuses(found.Placements) // A placement holds the addresses and ports that a Gateway was assigned.
 	changed := false
 	next := Statuses{
 		Controllers: r.ControllerNames, Classes: cache.classes.commit(&changed), Gateways: cache.gateways.commit(&changed),

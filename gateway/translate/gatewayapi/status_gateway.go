@@ -21,7 +21,7 @@ type gatewayOutcome struct {
 	source *claim.Placement // the original pointer, to detect changes; nil if the Gateway is not served
 	claim.Placement
 	addressProblem *fault
-	acceptedSets   int32
+	acceptedSets   int32 // the number of ListenerSets with at least one valid listener
 }
 
 // listenerVerdict combines the errors in a listener's spec with the errors that gateway/compose has found.
@@ -40,6 +40,8 @@ func faultIf[R ~string](field string, reason R, message string) *fault {
 }
 
 func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
+	// placementErrors has a message for each kind of error that gateway/compose has found, or "". Authority is about the CAs for client
+	// certificates, and NoAuthority means that none of them is usable.
 	found := o.Faults[l.id]
 	verdict := listenerVerdict{
 		conflict: cmp.Or(l.conflict,
@@ -65,8 +67,8 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 
 // listenerSummary sums up the state of all listeners of a Gateway or ListenerSet.
 type listenerSummary struct {
-	accepted, valid     int
-	invalid, unresolved *fault
+	accepted, valid     int    // numbers of listeners
+	invalid, unresolved *fault // each names the affected listeners, or is nil
 }
 
 func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
@@ -99,6 +101,8 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 // pendingReason returns the reason why valid listeners are still pending, or nil.
 // A Gateway that cannot get a new address is not pending, because it keeps serving on its old address.
 func (o *gatewayOutcome) pendingReason() *fault {
+	// The Gateway serves if it has addresses that are not waiting to be written to the status (Pending). OnHosts means that it
+	// uses the addresses of the edge hosts.
 	if o.addressProblem == nil || !o.Pending && (o.OnHosts || len(o.Addresses) > 0) {
 		return nil
 	}
@@ -118,6 +122,7 @@ func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placeme
 		}
 		outcome := &gatewayOutcome{source: placements[key], Placement: valueOr(placements[key], claim.Placement{})}
 		outcome.addressProblem, b.outcomes[key] = g.addressFault(&outcome.Placement), outcome
+		// The members are the Gateway itself (g.parent) and its ListenerSets.
 		for _, p := range g.members {
 			b.staleParents[p.key()] = struct{}{}
 			if p != g.parent && outcome.summarize(p).valid > 0 {
@@ -153,6 +158,7 @@ func (b *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 	summary := outcome.summarize(g.parent)
 	refused := g.refused
 	unprogrammed := outcome.addressProblem
+	// The Gateway as a whole fails only if neither its own listeners nor its ListenerSets are usable.
 	if summary.accepted == 0 && outcome.acceptedSets == 0 {
 		refused = cmp.Or(refused, summary.invalid)
 	}
@@ -211,18 +217,21 @@ func (b *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSet
 
 func (b *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *gatewayOutcome) gatewayv1.ListenerStatus {
 	verdict := outcome.evaluateListener(l)
+	// Conflicted is a negative condition: it is normally False, with the reason NoConflicts.
 	conflicted := conditionTrueUnless(meta, gatewayv1.ListenerConditionConflicted, newFault("", gatewayv1.ListenerReasonNoConflicts, ""))
 	if verdict.conflict != nil {
 		conflicted = conditionTrue(meta, gatewayv1.ListenerConditionConflicted, verdict.conflict)
 	}
 	s := gatewayv1.ListenerStatus{
 		Name: l.spec.Name, AttachedRoutes: b.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
+			// If the port is unavailable on only some addresses (PortInPart), the listener stays accepted.
 			acceptedCondition(meta, verdict.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortInPart)),
 			conditionTrueUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(verdict.invalid, outcome.pendingReason())),
 			conditionTrueUnless(meta, gatewayv1.ListenerConditionResolvedRefs, verdict.unresolved),
 			conflicted,
 		},
 	}
+	// l.overlap is about host names. Overlapping certificates take precedence over it.
 	overlap := l.overlap
 	if outcome.Overlapping[l.id] {
 		overlap = newFault("", gatewayv1.ListenerReasonOverlappingCertificates,

@@ -38,6 +38,7 @@ func (b *statusCache) recordRouteProblems(problems []problem.Problem) {
 			unresolved[key] = append(unresolved[key], newFault(p.Field, p.Reason, p.Message))
 		}
 	}
+	// Compare the new errors with the old errors, for every route that appears in either.
 	for _, keys := range []map[claim.Key][]*fault{rejected, b.rejected, unresolved, b.unresolved} {
 		for key := range keys {
 			if !reflect.DeepEqual(rejected[key], b.rejected[key]) || !reflect.DeepEqual(unresolved[key], b.unresolved[key]) {
@@ -59,6 +60,7 @@ func (r *reader) updateRouteStatuses() {
 	attachedDelta := map[model.ListenerID]int32{}
 	for key := range b.staleRoutes {
 		list := b.routes[key.Kind]
+		// On lists the listeners that a route is attached to. Subtract the old list, and add the new list.
 		if old := find(list.list, key.Key); old != nil {
 			for _, id := range old.On {
 				attachedDelta[id]--
@@ -78,6 +80,7 @@ func (r *reader) updateRouteStatuses() {
 		if b.attached[id] += delta; b.attached[id] == 0 {
 			delete(b.attached, id)
 		}
+		// The count is part of the status of the listener's Gateway or ListenerSet.
 		if owner, _ := id.Owner(); delta != 0 {
 			b.staleParents[keyOf(owner.Kind, snapshot.Key{Namespace: owner.Namespace, Name: owner.Name})] = struct{}{}
 		}
@@ -91,6 +94,7 @@ func (t *route) status(rejected []*fault, policyFault *fault) *Status[gatewayv1.
 		b := &t.bindings[i]
 		refused, dropped := t.classifyRuleFaults(slices.Concat(b.invalid, rejected))
 		accepted := conditionTrueUnless(t.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.refused, refused))
+		// If the last valid version is served instead, report that, unless the parent or a later stage rejects the whole route.
 		if _, routeWideFault := invalidRules(rejected); t.fallback != nil && b.refused == nil && routeWideFault == nil {
 			s.Fallback = t.fallback.served
 			accepted, dropped = t.fallbackConditions()
@@ -136,10 +140,9 @@ func (t *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 	return nil, newFault("", faults[0].reason, fmt.Sprintf("Dropped Rule %v: %s", slices.Sorted(maps.Keys(invalid)), faults[0]))
 }
 
-// fallbackConditions returns the Accepted condition and the reason for PartiallyInvalid, for an invalid route whose last valid rules are
-// served.
-// The route stays accepted, because external-dns would otherwise delete its DNS records. If no new rule is valid, the specification
-// forbids PartiallyInvalid, so the Accepted condition carries the message.
+// fallbackConditions returns the Accepted condition and the reason for PartiallyInvalid, for an invalid route whose last valid
+// rules are served. The route stays accepted, because external-dns would otherwise delete its DNS records. If no new rule is valid,
+// the specification forbids PartiallyInvalid, so the Accepted condition carries the message.
 func (t *route) fallbackConditions() (accepted metav1.Condition, partialFault *fault) {
 	first, served := t.fallback.faults[0], t.fallback.served.Metadata()
 	message := fmt.Sprintf("Fall Back: %s: %s", t.fallback, first)

@@ -31,6 +31,7 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments
 		if a.mayEncrypt() {
 			stream.Backends = secured
 		}
+		// The listener may have an access rule of another product too.
 		if stream.Backends = failClosedBackends(stream.Backends, closedReason); a.listener.foreign != nil {
 			stream.Backends = failClosedBackends(stream.Backends, a.listener.foreign.Why())
 		}
@@ -41,8 +42,9 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments
 			stream.Field = "spec.hostnames"
 		}
 		if a.listener.usesTLS() { // a TCPRoute on a TLS listener inherits the listener's host name
-			stream.Options.Retry = true
+			stream.Options.Retry = true // Try another endpoint if connecting fails.
 			stream.ServerNames = slices.Compact(slices.Sorted(slices.Values(a.hosts)))
+			// AnyHost is the empty name, so it sorts first. AnyServerName matches every TLS connection, even without SNI.
 			if len(stream.ServerNames) > 0 && stream.ServerNames[0] == model.AnyHost {
 				stream.ServerNames[0] = model.AnyServerName
 			}
@@ -88,6 +90,7 @@ func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachmen
 		if weight == 0 {
 			continue
 		}
+		// A nil port marks an unusable backend. That includes a Service with access control for another gateway product.
 		if port != nil {
 			if backend.Invalid = ctx.foreignOnBackend(field, backend); backend.Invalid != "" {
 				port = nil

@@ -16,6 +16,7 @@ import (
 // might restrict access, and therefore fails closed. Anywhere else, it only causes a warning, because newer CRDs may add a default
 // value to every object. docs/reference/gateway-api.md lists the paths.
 var (
+	// TooManyUnknown is the placeholder that is listed if an object has too many unknown fields to find them all.
 	objectAccessFields = regexp.MustCompile(`^(` + snapshot.TooManyUnknown + `|spec\.filters)$`)
 	// sectionAccessFields matches within one listener or rule. Gateway API 1.1 to 1.3 had client validation in tls.frontendValidation.
 	sectionAccessFields = regexp.MustCompile(
@@ -54,7 +55,7 @@ func (g *gateway) checkUnknownListenerFields(owner *parent, l *listener) *fault 
 	if l.usesTLS() && !l.isPassthrough() {
 		why = cmp.Or(why, checkUnknownAccessFields(g.claim.Meta, frontendTLSFields, ""))
 	}
-	if owner != g.parent {
+	if owner != g.parent { // The listener belongs to a ListenerSet.
 		why = cmp.Or(why, checkUnknownAccessFields(g.claim.Meta, allowedListenersFields, ""))
 	}
 	if why == "" {

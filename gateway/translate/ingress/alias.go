@@ -16,7 +16,7 @@ const maxAliasPaths = 32768
 // readAliases adds extra host names from two annotations: server-alias applies to the first named host of the Ingress,
 // and from-to-www-redirect to every named host.
 func (in *parser) readAliases() {
-	if in.Canary != nil {
+	if in.Canary != nil { // A canary Ingress only shares the hosts of its main Ingress.
 		return
 	}
 	names := in.values.Aliases.Entries

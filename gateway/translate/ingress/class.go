@@ -49,6 +49,7 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	if hasClass(src) {
 		r.classless.forget(src.Key)
 	}
+	// The administrator has excluded this Ingress from its class.
 	if class := r.listedClassOf(src); class != nil && slices.Contains(class.Except, src.Key) {
 		return false, nil
 	}
@@ -70,6 +71,8 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	if value := src.Annotations[annotations.IngressClass]; value != "" {
 		return c.ListedClass != "" || r.isOurAnnotation(value), nil
 	}
+	// The Ingress has no class. Serve it if the configuration asks for that, globally or for a listed class, or if it comes
+	// from `headgate apply`.
 	if class := r.classOfClassless(); r.WatchWithoutClass || c.Meta.Applied() || class != nil && class.WithoutClass {
 		return true, nil
 	}
@@ -124,6 +127,7 @@ func (r *reader) defaultWasDeleted() bool {
 
 // servedWithoutClass reports whether this or another edge host has served the Ingress because of a default class.
 func (r *reader) servedWithoutClass(key snapshot.Key) bool {
+	// The edge hosts share this record. All means that an older release, which lists no Ingresses, claims all of them.
 	shared := r.last.Classless
 	return r.classless.has(key) || shared.Has(key) && !shared.All
 }
@@ -165,6 +169,7 @@ func (c *classlessSet) sorted() []snapshot.Key {
 	return c.list
 }
 
+// isOurClassName reports whether the configuration makes a class name select headgate, even without an IngressClass object.
 func (r *reader) isOurAnnotation(value string) bool {
 	return value == r.IngressClass || (r.TakeOver && value == nginxClass)
 }

@@ -26,8 +26,8 @@ func (in *parser) readFilters() {
 	switch {
 	case values.ForceSSLRedirect:
 		in.filters.ToHTTPS = claim.RedirectAlways
-	case *cmp.Or(values.SSLRedirect, &r.SSLRedirect):
-		in.filters.ToHTTPS = claim.RedirectWithTLS
+	case *cmp.Or(values.SSLRedirect, &r.SSLRedirect): // The annotation ssl-redirect, or else the configured default.
+		in.filters.ToHTTPS = claim.RedirectWithTLS // only for hosts that have TLS
 	}
 	in.Listener.Passthrough = values.Passthrough
 	in.Listener.Ciphers = values.Ciphers
@@ -54,6 +54,7 @@ func withoutRewrite(f *claim.Filters) *claim.Filters {
 	out.Rewrite = claim.Rewrite{}
 	out.List = slices.Clone(f.List)
 	for i, entry := range out.List {
+		// Of the request headers that this filter sets, keep only Connection.
 		if request, ok := entry.(headers.Request); ok {
 			out.List[i] = headers.Request{Connection: request.Connection}
 		}

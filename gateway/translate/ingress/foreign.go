@@ -16,7 +16,9 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 	allAnnotations := ingressOf(in.Claim).Annotations
 	findings := in.reader.foreign.Read(in.Key(), allAnnotations)
 	if in.ListedClass != "" { // the class is listed in headgate.yaml, so it may come from another controller
+		// An Ingress for a private Traefik entry point must fail closed, instead of becoming public.
 		foreign.CloseEntryPoints(findings)
+		// In Traefik, the prefix /admin also matches /admin.php. With the setting followOldGateway, the checks must cover such paths too.
 		in.StringPrefixes = mapper.Following && allAnnotations[foreign.RouterMiddlewares] != ""
 	}
 	findings, replacements := mapper.Replace(findings, foreign.Place{})
@@ -36,7 +38,7 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 // rereadForeign parses the Ingresses with foreign annotations again if an object that such annotations can refer to has changed,
 // for example a Traefik Middleware.
 func (r *reader) rereadForeign(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) {
-	if !r.Mappings.Adopting {
+	if !r.Mappings.Adopting { // headgate serves no objects that were written for another controller.
 		return
 	}
 	var changed bool
@@ -44,6 +46,7 @@ func (r *reader) rereadForeign(s *snapshot.Snapshot, change func(claim.Key, *cla
 		return
 	}
 	for _, src := range s.Ingresses {
+		// A draft is a newer version with a mistake. It may have foreign annotations too.
 		if key := (claim.Key{Kind: Kind, Key: src.Key}); src.Draft != nil || len(r.foreign.Read(key, src.Annotations)) > 0 {
 			change(key, r.parseWithDraft(src))
 		}

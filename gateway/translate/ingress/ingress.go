@@ -49,7 +49,8 @@ type Source struct {
 	LimitForGroup bool `json:"LimitForGroup,omitzero"`
 	// FirewallBlocks is set for a class whose own ConfigMap has "SecRuleEngine On".
 	FirewallBlocks bool `json:"FirewallBlocks,omitzero"`
-	// IgnoreSnippets turns the translation of snippet annotations off. Typed annotations can then set only TypedResponseHeaders.
+	// IgnoreSnippets turns the translation of snippet annotations off. The headgate.io annotations that replace snippets can then set
+	// only the response headers in TypedResponseHeaders.
 	IgnoreSnippets       bool     `json:"IgnoreSnippets"`
 	TypedResponseHeaders []string `json:"TypedResponseHeaders"`
 	// IgnoreForeign serves paths even if they have access rules for other products, which headgate does not enforce.
@@ -101,14 +102,14 @@ type reader struct {
 	Source
 	annotations *annotations.Reader
 	snippets    *snippet.Translator
-	foreign     *foreign.Reader
-	last        *snapshot.Snapshot
-	classes     classes
+	foreign     *foreign.Reader    // finds access control annotations of other ingress controllers
+	last        *snapshot.Snapshot // the snapshot of the previous Read
+	classes     classes            // which IngressClasses headgate serves
 	options     filter.IngressOptions
-	classless   classlessSet
-	listed      []*listedClass
+	classless   classlessSet   // the served Ingresses that name no class
+	listed      []*listedClass // the entries of Source.Classes
 
-	foreignObjects *foreign.Objects
+	foreignObjects *foreign.Objects // other products' objects, such as Traefik Middlewares
 }
 
 // Read calls change for each Ingress that has changed since the last snapshot, with a nil claim for a deleted Ingress.
@@ -118,12 +119,14 @@ func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)
 	r.last = s
 	classesChanged := !slices.Equal(last.IngressClasses, s.IngressClasses)
 	if classesChanged {
+		// A new default IngressClass can move the Ingresses without a class to a class with other settings.
 		before := r.classOfClassless()
 		r.classes = r.readClasses(s.IngressClasses)
 		if r.classOfClassless() != before {
 			r.rereadClassless(s, change)
 		}
 	}
+	// Parse Ingresses again if another product's object that they may reference has changed.
 	r.rereadForeign(s, change)
 	keyOf := func(in *snapshot.Ingress) snapshot.Key { return in.Key }
 	snapshot.EachChange(last.Ingresses, s.Ingresses, keyOf, func(key snapshot.Key, _, next *snapshot.Ingress) {
@@ -133,6 +136,7 @@ func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)
 			change(claim.Key{Kind: Kind, Key: key}, r.parseWithDraft(next))
 		}
 	})
+	// Classless is the edge hosts' shared record of the served Ingresses without a class, which also affects ownership.
 	return classesChanged || !last.Classless.Equal(s.Classless)
 }
 

@@ -88,6 +88,7 @@ func (r *reader) classOfClassless() *listedClass {
 			return class
 		}
 	}
+	// With the global setting WatchWithoutClass, such Ingresses are served outside of any listed class.
 	if r.classes.defaultClass == nil || r.WatchWithoutClass {
 		return nil
 	}
@@ -97,6 +98,7 @@ func (r *reader) classOfClassless() *listedClass {
 // rereadClassless parses the Ingresses without a class again, after the default IngressClass has moved them to another class.
 func (r *reader) rereadClassless(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) {
 	for _, src := range s.Ingresses {
+		// The draft, which is a newer version with a mistake, is parsed too, so its class also counts.
 		if draft, has := src.Draft.(*snapshot.Ingress); !hasClass(src) || has && !hasClass(draft) {
 			change(claim.Key{Kind: Kind, Key: src.Key}, r.parseWithDraft(src))
 		}
@@ -114,8 +116,9 @@ func (in *parser) requireClientIP() {
 	own := in.snippetsOf()
 	global := in.reader.GlobalSnippets
 	snippets := []string{own.Server, own.Configuration, global.HTTP, global.Server, global.Location}
+	// The restriction is either an IP allow-list (in.Clients), or a snippet that restricts access and mentions the client IP.
 	if in.Clients != nil || in.snippets != nil && in.snippets.Rules.Restricts && slices.ContainsFunc(snippets, testsClientIP.MatchString) {
-		in.Withheld = cmp.Or(in.Withheld, in.WhyNoClientIP())
+		in.Withheld = cmp.Or(in.Withheld, in.WhyNoClientIP()) // Withheld is the reason why all paths fail closed.
 		in.addProblem(in.Problem(in.Object.RulesField(), problem.ClosedForProtection, in.WhyNoClientIP()).Until(problem.PathsClosed))
 	}
 }
