@@ -37,7 +37,7 @@ type deployment struct {
 	Additions types.Kustomization
 	// Namespace is given to objects that have none.
 	Namespace string
-	Variables map[string]string
+	Variables map[string]string // the values for Flux's substitution of ${NAME}
 	// Settings are the names of ConfigMaps with more variables.
 	Settings []string
 	// Failure explains why the Flux or Argo CD object could not be read completely, so that patches may be missing. It is usually "".
@@ -49,7 +49,7 @@ type deployment struct {
 // failureOf returns deployment.Failure for a document, given the error from decoding it.
 func failureOf(d Document, err error) string {
 	switch {
-	case d.Unreliable != "":
+	case d.Unreliable != "": // the cluster's version of the object may differ from this one
 		return "the object that deploys it is encrypted, or comes from a kustomization that cannot be built"
 	case err != nil:
 		return "a field of its spec has the wrong type"
@@ -77,6 +77,7 @@ type fluxSpec struct {
 	}
 }
 
+// fluxDeployment returns the one deployment that a Flux Kustomization describes.
 func (f *Files) fluxDeployment(d Document) []deployment {
 	var o struct{ Spec fluxSpec }
 	err := json.Unmarshal(d.JSON, &o)
@@ -101,7 +102,8 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 	for _, p := range spec.PatchesJSON6902 {
 		out.Additions.Patches = append(out.Additions.Patches, types.Patch{Patch: string(p.Patch), Target: p.Target})
 	}
-	// Turn placeholders in the patches back into ${NAME}, because this object's own postBuild may provide their values.
+	// When the file was read, variables without a value were replaced by placeholders. Turn those in the patches back into ${NAME},
+	// because this object's own postBuild may provide their values.
 	for i, p := range out.Additions.Patches {
 		out.Additions.Patches[i].Patch = f.variablesForStandIns().Replace(p.Patch)
 	}
@@ -131,6 +133,7 @@ type argoSource struct {
 	}
 }
 
+// argoDeployments returns a deployment for each source of an Argo CD Application that is a folder.
 func (f *Files) argoDeployments(d Document) (all []deployment) {
 	var o struct {
 		Spec struct {
@@ -141,7 +144,7 @@ func (f *Files) argoDeployments(d Document) (all []deployment) {
 	}
 	err := json.Unmarshal(d.JSON, &o)
 	for _, source := range append(o.Spec.Sources, o.Spec.Source) {
-		if source.Path == "" {
+		if source.Path == "" { // not a folder, but for example a Helm chart
 			continue
 		}
 		k := source.Kustomize
@@ -171,7 +174,7 @@ func (f *Files) buildAll() []*build {
 	tops := f.topFolders()
 	cache := map[string]*build{}
 	run := func(d deployment) *build {
-		key := report.Compact(d)
+		key := report.Compact(d) // the deployment as JSON
 		if cache[key] == nil {
 			cache[key] = f.buildDeployment(d)
 		}
@@ -181,6 +184,7 @@ func (f *Files) buildAll() []*build {
 	previous := ""
 	for range maxRounds {
 		deployments := f.findDeployments(builds)
+		// Stop when this round would build the same deployments with the same variables as the last one.
 		current := report.Compact([]any{deployments, f.configMapVariables})
 		if current == previous {
 			return builds
@@ -190,6 +194,8 @@ func (f *Files) buildAll() []*build {
 		for _, d := range deployments {
 			builds = append(builds, run(d))
 		}
+		// Build the kustomizations that no build has reached yet. Leave out the files that Flux or Argo CD deploys, because their version of
+		// these objects counts.
 		managed := filesOf(builds)
 		reached := maps.Clone(managed)
 		for _, folder := range tops {
@@ -211,7 +217,7 @@ func (f *Files) topFolders() []string {
 	var folders []string
 	referenced := map[string]bool{}
 	seen := map[string]bool{}
-	for _, file := range f.order {
+	for _, file := range f.order { // the files that the user has added
 		folder := path.Dir(file)
 		// Also look for a file named "Kustomization". It has no extension, so it was not added with the other files of its folder.
 		if !isKustomization(file) {
@@ -235,7 +241,7 @@ func (f *Files) topFolders() []string {
 		for _, entry := range slices.Concat(k.Resources, k.Bases, k.Components) {
 			referenced[resolve(folder, entry)] = true
 		}
-		if k.Kind != types.ComponentKind {
+		if k.Kind != types.ComponentKind { // a Component cannot be built on its own
 			folders = append(folders, folder)
 		}
 	}
@@ -251,10 +257,12 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 	for _, b := range builds {
 		for _, o := range b.objects {
 			if slices.Contains(kinds, o.kind) {
+				// Findings are discarded here. Read collects them after the last round.
 				documents = append(documents, f.finishObject(b, o, &notes{})...)
 			}
 		}
 	}
+	// Add the files that no build uses. A text search avoids parsing those that cannot matter.
 	deployed := filesOf(builds)
 	for _, file := range f.order {
 		mentions := func(word string) bool { return bytes.Contains(f.content[file], []byte(word)) }
@@ -262,6 +270,7 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 			documents = append(documents, f.looseDocuments(file, &notes{})...)
 		}
 	}
+	// Convert the documents to deployments, without duplicates and in a stable order.
 	unique := map[string]deployment{}
 	for _, d := range documents {
 		var found []deployment
@@ -296,7 +305,7 @@ func (f *Files) resourcesIn(folder string, deployments []deployment) []string {
 	})
 	for _, sub := range folders {
 		switch {
-		case slices.ContainsFunc(deployments, func(d deployment) bool { return d.Folder == sub }):
+		case slices.ContainsFunc(deployments, func(d deployment) bool { return d.Folder == sub }): // it is built separately
 		case f.kustomizationIn(sub) != "":
 			resources = append(resources, sub)
 		default:

@@ -21,6 +21,7 @@ import (
 const sopsValue = "ENC[AES256_GCM,"
 
 var (
+	// kindLine finds the kind in YAML or in single-line JSON.
 	kindLine  = regexp.MustCompile(`(?m)(?:^|^\{.*?\b)kind"?:\s*["']?(\w+)`)
 	separator = regexp.MustCompile(`(?m)^---.*\n`)
 )
@@ -32,6 +33,7 @@ type notes struct {
 	unreadable map[string]string
 }
 
+// add records a finding. The level Alike is a mere note, Different is a warning, and NotServed means that an object is lost.
 func (n *notes) add(level report.Level, subject, format string, args ...any) {
 	n.findings = append(n.findings, report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)})
 }
@@ -39,6 +41,7 @@ func (n *notes) add(level report.Level, subject, format string, args ...any) {
 // recordUnreadablePolicy records a document that could not be read, if it is a policy that may restrict access. Every route that its
 // text mentions will fail closed.
 func (n *notes) recordUnreadablePolicy(kind, origin, text string) {
+	// ForeignKind recognizes the policies of other gateway products. A BackendTrafficPolicy only tunes traffic.
 	if _, policy := snapshot.ForeignKind("", kind); policy && kind != "BackendTrafficPolicy" {
 		n.merge(notes{unreadable: map[string]string{origin: text}})
 	}
@@ -79,6 +82,7 @@ func (f *Files) parseFile(file string, content []byte, fileRole role, found *not
 	valid = true
 	linesBefore := 0
 	start := 0
+	// Each `end` is the start and end offset of a separator. An empty one at the end of the file terminates the last document.
 	for _, end := range append(separator.FindAllIndex(content, -1), []int{len(content), len(content)}) {
 		text := content[start:end[0]]
 		origin := fmt.Sprintf("%s:%d", name, linesBefore+1)
@@ -87,8 +91,9 @@ func (f *Files) parseFile(file string, content []byte, fileRole role, found *not
 		hasBraces := bytes.Contains(text, []byte("{{"))
 		unnamed := slices.ContainsFunc(parsed, func(o manifests.Raw) bool { return o.Key.Name == "" || strings.Contains(o.Key.String(), "{{") })
 		switch {
+		// "{{" may also occur in a valid manifest. So the document only counts as a Helm template if it does not parse, or lacks a real
+		// name, or was merely discovered and either has no objects or is in a folder called templates.
 		case hasBraces && (fault != nil || unnamed || fileRole == discovered && (len(parsed) == 0 || strings.Contains("/"+name, "/templates/"))):
-			// The document looks like a Helm template.
 			valid = false
 			if !f.reportTemplate(origin, text, found) && fault != nil {
 				f.reportSyntaxError(origin, text, fault, found)
@@ -139,9 +144,11 @@ func (f *Files) reportMissingKind(origin string, text []byte, found *notes) {
 		return
 	}
 	o := framework.NewObject(origin, fields, "")
+	// Report it only if it has a name and an API group that the migration reads.
 	if o.Name != "" && slices.ContainsFunc(f.in.Kinds(), func(k framework.Kind) bool { return k.Group == o.Group }) {
 		found.add(report.NotServed, origin,
 			"the object %q has no field kind, so it is left out; add the field, or correct its spelling", o.Name)
+		// Any top-level string could be the value of the misspelt key.
 		for _, value := range fields {
 			if kind, isText := value.(string); isText {
 				found.recordUnreadablePolicy(kind, origin, string(text))
@@ -167,6 +174,7 @@ func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
 		typos := spelling.Distance(strings.ToLower(d.Kind), strings.ToLower(k.Kind)) + spelling.Distance(group, k.Group)
 		// UDPIngress is not a typo of TCPIngress.
 		otherProtocol := typos == maxTypos && strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
+		// Either the group or the kind may be misspelt, but not both.
 		if typos < fewest && !otherProtocol && (k.Group == group || strings.EqualFold(k.Kind, d.Kind)) {
 			meant = k
 			fewest = typos

@@ -41,7 +41,7 @@ type Files struct {
 	order   []string
 	names   map[string]string
 
-	in        *framework.Input
+	in        *framework.Input // the input of the migration, to which Read adds the objects
 	documents []Document
 	// sources has the document from which each object of in was made.
 	sources map[*framework.Object]Document
@@ -49,9 +49,9 @@ type Files struct {
 	// configMapVariables are the variables from the ConfigMaps that Flux references. standIns are the placeholders for variables without
 	// a value.
 	configMapVariables, standIns map[string]string
-	nextStandIn                  int
-	used                         map[string]bool
-	usesFlux                     bool
+	nextStandIn                  int             // the number of the next placeholder
+	used                         map[string]bool // the variables whose placeholders occur in routes or policies
+	usesFlux                     bool            // whether any file mentions a Flux Kustomization
 }
 
 // Document is one object as it would be deployed. Its Key has the final namespace.
@@ -97,6 +97,7 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 	f.sources = map[*framework.Object]Document{}
 	f.usesFlux = slices.ContainsFunc(f.order, func(file string) bool { return bytes.Contains(f.content[file], []byte(fluxGroup)) })
 
+	// Collect the objects of all builds, and then those of the files that no build uses.
 	builds := f.buildAll()
 	found := &notes{}
 	deployed := filesOf(builds)
@@ -111,6 +112,7 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 			f.readLooseFile(file, found)
 		}
 	}
+	// Drop the objects with a misspelt kind, and pass all findings on to the input.
 	f.documents = slices.DeleteFunc(f.documents, func(d Document) bool { return f.reportIfMisspelt(d, found) })
 	for _, finding := range found.findings {
 		f.addFinding(finding.Level, finding.Subject, "%s", finding.Message)
@@ -136,6 +138,8 @@ func (f *Files) Documents() []Document { return f.documents }
 
 // readLooseFile reads a file that no kustomization uses.
 func (f *Files) readLooseFile(file string, found *notes) {
+	// If the user has also added a kustomization in the same folder, a file that it does not list is not deployed. Standard input belongs
+	// to no folder.
 	folderHasKustomization := slices.ContainsFunc(kustomizationsOf(path.Dir(file)), func(name string) bool { return f.names[name] != "" })
 	if !folderHasKustomization || f.names[file] == "stdin" {
 		f.documents = append(f.documents, f.looseDocuments(file, found)...)
@@ -144,6 +148,7 @@ func (f *Files) readLooseFile(file string, found *notes) {
 	}
 }
 
+// looseDocuments returns the objects of a file as they are written, without running Kustomize.
 func (f *Files) looseDocuments(file string, found *notes) (all []Document) {
 	objects, _ := f.parseFile(file, f.substitute(f.content[file], nil), discovered, found) // found has the errors
 	for _, raw := range objects {
@@ -156,6 +161,7 @@ func (f *Files) looseDocuments(file string, found *notes) (all []Document) {
 // addObject adds a document to the input. An unreliable object fails closed, because the missing part may restrict access.
 func (f *Files) addObject(d Document) {
 	manifest := framework.Map{}
+	// Skip the kinds that the migration does not need. Secrets are always kept.
 	if d.Kind != "Secret" && !f.in.Reads(d.Kind) || json.Unmarshal(d.JSON, &manifest) != nil {
 		return
 	}
@@ -167,12 +173,13 @@ func (f *Files) addObject(d Document) {
 	o := framework.NewObject(d.Origin, manifest, d.Key.Namespace)
 	o.Namespace = d.Key.Namespace
 	switch {
-	case d.Unreliable == "":
+	case d.Unreliable == "": // the normal case
 	case f.affectsRouting(o.Kind), o.Kind == "Service":
-		o.Get("metadata.name").Close("%s", d.Unreliable)
+		o.Get("metadata.name").Close("%s", d.Unreliable) // the routes that depend on the object fail closed
 	default:
-		o.Doubt = d.Unreliable
+		o.Doubt = d.Unreliable // only reported if a converter reads the object
 	}
+	// Note the variables that will reach the output. Objects with FromAnnotation are the output of an earlier migration.
 	if !o.Annotation(framework.FromAnnotation).Exists() && f.affectsRouting(o.Kind) {
 		f.recordUsedStandIns(string(d.JSON))
 	}
@@ -180,6 +187,7 @@ func (f *Files) addObject(d Document) {
 	f.in.Add(o)
 }
 
+// addFinding adds a finding to the migration report, once. The level Alike is a mere note, and Different needs the user's review.
 func (f *Files) addFinding(level report.Level, subject, format string, args ...any) {
 	finding := report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)}
 	same := func(other report.Finding) bool { return other.Subject == subject && other.Message == finding.Message }

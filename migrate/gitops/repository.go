@@ -34,7 +34,7 @@ func (f *Files) displayName(file string) string {
 	if err != nil {
 		relative = file
 	}
-	return cmp.Or(f.names[file], relative)
+	return cmp.Or(f.names[file], relative) // f.names has the names under which the user has added files
 }
 
 // load returns the content of a file, from the input or else from the repository.
@@ -52,7 +52,7 @@ func (f *Files) load(file string) (content []byte, found bool) {
 
 // listFolder returns the files and subfolders in a folder, sorted. It skips hidden entries, unless the user has added them.
 func (f *Files) listFolder(folder string) (files, folders []string) {
-	for _, file := range f.order {
+	for _, file := range f.order { // the files that the user has added
 		if rest, below := strings.CutPrefix(file, strings.TrimSuffix(folder, "/")+"/"); below {
 			if first, _, nested := strings.Cut(rest, "/"); nested {
 				folders = append(folders, path.Join(folder, first))
@@ -65,7 +65,7 @@ func (f *Files) listFolder(folder string) (files, folders []string) {
 		entries, _ := f.Repository.ReadDir(folder) // callers report a folder without entries as missing
 		for _, entry := range entries {
 			switch name := path.Join(folder, entry.Name()); {
-			case strings.HasPrefix(entry.Name(), "."):
+			case strings.HasPrefix(entry.Name(), "."): // hidden
 			case entry.IsDir():
 				folders = append(folders, name)
 			default:
@@ -114,8 +114,8 @@ func (f *Files) folderOf(file, wanted string) string {
 			return path.Join(root, wanted)
 		}
 	}
-	// The user may have copied only a part of the repository, so leading elements of the path may be missing.
-	// A single remaining name is too likely to match by chance.
+	// The user may have copied only a part of the repository, so leading elements of the path may be missing. For clusters/prod/apps,
+	// also try prod/apps. Do not try apps, because a single remaining name is too likely to match by chance.
 	for rest := wanted; rest != "." && (rest == wanted || strings.Contains(rest, "/")); _, rest, _ = strings.Cut(rest, "/") {
 		for above := file; above != path.Dir(above); above = path.Dir(above) {
 			if folder := path.Join(path.Dir(above), rest); f.hasFolder(folder) {

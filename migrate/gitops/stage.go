@@ -38,8 +38,8 @@ var pathLike = regexp.MustCompile(`[\w.][\w./-]*`)
 // a path that the user wrote. The folders are copied as /k0, /k1 and so on, each file gets a name such as f7, and all references are
 // rewritten to these names. A reference to anything outside the input and its repository is reported instead.
 type stage struct {
-	*Files
-	*build
+	*Files // the input files
+	*build // the deployment that is being built, and its result
 	memory filesys.FileSystem
 	// folders are the copies, in the order of their numbers.
 	folders   []*stagedFolder
@@ -125,6 +125,7 @@ func (s *stage) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	staged := &stagedFolder{folder: folder, file: cmp.Or(s.kustomizationIn(folder), folder), parent: parent}
 	staged.name = "k" + strconv.Itoa(len(s.folders))
 	s.folders = append(s.folders, staged)
+	// Stop at a cycle, or if the build has grown too large.
 	for above := parent; above != nil; above = above.parent {
 		if above.folder == folder || len(s.folders) > maxFolders {
 			s.fail(parent.file, "it includes itself, or more than %d folders", maxFolders)
@@ -133,8 +134,9 @@ func (s *stage) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	}
 	k, fileRole := s.readKustomization(staged)
 	if parent == nil {
-		mergeAdditions(k, s.Additions)
+		mergeAdditions(k, s.Additions) // the settings from Flux or Argo CD
 	}
+	// The parent's namespace wins. Without a parent, the inner cmp.Or yields staged, whose namespace is still empty.
 	staged.namespace = cmp.Or(cmp.Or(parent, staged).namespace, k.Namespace)
 
 	s.copyResources(staged, k, fileRole)
@@ -155,7 +157,8 @@ func (s *stage) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	return staged
 }
 
-// readKustomization parses the kustomization of a folder. If it is missing or unparsable, it makes one up that lists the folder's files.
+// readKustomization parses the kustomization of a folder. If it is missing or unparsable, it makes one up that lists the folder's
+// files. The role is `listed` if the user has listed the resources, so that they must be valid manifests, and otherwise `discovered`.
 func (s *stage) readKustomization(staged *stagedFolder) (*types.Kustomization, role) {
 	if staged.file == staged.folder {
 		return &types.Kustomization{Resources: slices.Clone(s.Resources)}, discovered
@@ -164,6 +167,8 @@ func (s *stage) readKustomization(staged *stagedFolder) (*types.Kustomization, r
 	k := &types.Kustomization{}
 	if err := k.Unmarshal(content); err != nil {
 		s.fail(staged.file, "%s", withoutContent(err.Error()))
+		// The build has failed, but its resources are still needed, because they must fail closed. Parse again and ignore unknown fields. If
+		// that fails too, guess the resources.
 		if k = (&types.Kustomization{}); yaml.Unmarshal(content, k) != nil {
 			resources := slices.Concat(s.resourcesIn(staged.folder, nil), s.guessBases(staged.folder, content))
 			slices.Sort(resources)
@@ -179,6 +184,7 @@ func (s *stage) readKustomization(staged *stagedFolder) (*types.Kustomization, r
 func (f *Files) guessBases(folder string, invalid []byte) (bases []string) {
 	for _, word := range pathLike.FindAll(invalid, -1) {
 		name := resolve(folder, string(word))
+		// Keep the word if it names an existing file other than a kustomization, or another folder that has a kustomization.
 		if _, isFile := f.load(name); name != folder && (isFile && !isKustomization(name) || f.kustomizationIn(name) != "") {
 			bases = append(bases, name)
 		}
@@ -214,6 +220,7 @@ func (s *stage) copyResources(staged *stagedFolder, k *types.Kustomization, file
 			k.Resources = append(k.Resources, "../"+s.copyFolder(resource, staged).name)
 		case s.hasFolder(resource):
 			s.fail(staged.file, "the folder %s has no kustomization.yaml", name)
+			// Record the folder's objects anyway, so that they fail closed.
 			for _, file := range s.resourcesIn(resource, nil) {
 				content, _ := s.readFile(file)
 				s.copyManifests(staged, file, content, discovered)
@@ -227,6 +234,7 @@ func (s *stage) copyResources(staged *stagedFolder, k *types.Kustomization, file
 	}
 }
 
+// copyManifests copies the objects of a file, and returns the name of the copy.
 func (s *stage) copyManifests(staged *stagedFolder, file string, content []byte, fileRole role) string {
 	objects, valid := s.parseFile(file, content, fileRole, &s.notes)
 	if !valid && fileRole == listed {
@@ -235,6 +243,7 @@ func (s *stage) copyManifests(staged *stagedFolder, file string, content []byte,
 	var text []byte
 	for _, raw := range objects {
 		manifest := framework.Map{}
+		// A file that was merely found in a folder may contain other YAML. Skip its documents that have no name.
 		if json.Unmarshal(raw.JSON, &manifest) == nil && (fileRole == listed || raw.Key.Name != "") {
 			text = append(text, s.stageObject(staged, file, raw.Origin, manifest)...)
 		}
@@ -245,6 +254,7 @@ func (s *stage) copyManifests(staged *stagedFolder, file string, content []byte,
 // stageObject records a manifest in inputs, and returns it as a YAML document with the sourceAnnotation.
 func (s *stage) stageObject(staged *stagedFolder, file, origin string, manifest framework.Map) []byte {
 	kind, _ := manifest["kind"].(string)
+	// ToMap copies the manifest, so the recorded one stays without the annotation
 	index := s.addInput(object{kind: kind, file: file, origin: origin, namespace: staged.namespace, manifest: framework.ToMap(manifest)})
 	if metadata, found := manifest["metadata"].(framework.Map); found {
 		if metadata["annotations"] == nil {

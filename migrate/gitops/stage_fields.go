@@ -37,7 +37,7 @@ func (s *stage) copyGenerator(staged *stagedFolder, kind string, g *types.Genera
 			s.notes.add(report.Different, generated.origin, "%s, so %s %s is left out; add the file, or read the cluster",
 				whyMissing(name), kind, g.Name)
 		}
-		if !found || bytes.Contains(content, []byte(sopsValue)) {
+		if !found || bytes.Contains(content, []byte(sopsValue)) { // sopsValue marks a value that SOPS has encrypted
 			generated.lacksData = true
 			content = nil
 		}
@@ -50,6 +50,7 @@ func (s *stage) copyGenerator(staged *stagedFolder, kind string, g *types.Genera
 	for i, name := range g.EnvSources { // FixKustomization has moved the older field env here
 		g.EnvSources[i] = copyData(name)
 	}
+	// Annotate the generated object with its index among the inputs, so that it can be recognized after the build.
 	g.Options = cmp.Or(g.Options, &types.GeneratorOptions{})
 	if g.Options.Annotations == nil {
 		g.Options.Annotations = map[string]string{}
@@ -74,6 +75,7 @@ func (s *stage) copyPatches(staged *stagedFolder, k *types.Kustomization) {
 			text = s.requiredFile(staged, p.Path)
 			p.Path = s.write(staged, text)
 		}
+		// A patch with a target selector may match nothing. Without one, Kustomize insists that the patched object exists.
 		if p.Target != nil || !s.patchesMissingObject(staged, text) {
 			patches = append(patches, p)
 		}
@@ -116,11 +118,12 @@ func isInline(entry string) bool {
 // Kustomize would fail because the patch has no target, and the routes beside the chart would fail closed for no reason.
 func (s *stage) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
 	targets, _ := manifests.Split("", patch) // Kustomize reports an invalid patch
+	// That is only certain if some resources were left out (s.incomplete), and the build has no object of any kind that the patch names.
 	if !s.incomplete || len(targets) == 0 || slices.ContainsFunc(targets, func(o manifests.Raw) bool { return s.kinds[o.Kind] }) {
 		return false
 	}
 	for _, o := range targets {
-		if s.in.Reads(o.Kind) {
+		if s.in.Reads(o.Kind) { // other kinds do not matter to the migration
 			s.notes.add(report.Different, s.displayName(staged.file),
 				"its patch for %s %s is not applied, because that object comes from a chart or a missing resource; read the cluster instead",
 				o.Kind, o.Key.Name)

@@ -17,7 +17,7 @@ import (
 // cannot resolve stay in place. Call it after all objects are in the input, including those from a cluster.
 func (f *Files) InlineValues(in *framework.Input) {
 	for _, o := range in.Objects("HelmRelease") {
-		spec, _ := o.Key("spec").Peek().(framework.Map)
+		spec, _ := o.Key("spec").Peek().(framework.Map) // the object's own map, so changing it changes the object
 		inlineValues(spec, "valuesFrom", "values", func(ref any) []byte { return f.valuesInConfigMap(in, o, ref) })
 	}
 	for _, o := range in.Objects("Application") {
@@ -40,6 +40,7 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 	}
 	merged := []byte("{}")
 	missing := []any{}
+	// merge applies one layer of values to merged. It returns false unless the text is a YAML mapping.
 	merge := func(text []byte) bool {
 		layer, err := yaml.YAMLToJSON(text)
 		if err != nil || layer[0] != '{' {
@@ -60,6 +61,7 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 	if text, isString := spec["values"].(string); isString && spec[valuesKey] == nil {
 		inlineText = text
 	}
+	// Store the result if the inline values were merged, or if there are none. If they are malformed, leave the release as it is.
 	if merge([]byte(inlineText)) || inlineText == "null" || inlineText == "" {
 		spec[refsKey], spec[valuesKey] = missing, framework.ToMap(json.RawMessage(merged))
 	}
@@ -81,19 +83,22 @@ func (f *Files) valueFile(file string, ref any) []byte {
 // valuesInConfigMap resolves an entry of Flux's valuesFrom. It prefers a ConfigMap from the same build or folder as the release.
 func (f *Files) valuesInConfigMap(in *framework.Input, release *framework.Object, entry any) []byte {
 	var ref struct{ Kind, Name, ValuesKey, TargetPath string }
+	// Values from a Secret, and single values with a targetPath, are not resolved.
 	if json.Unmarshal([]byte(report.Compact(entry)), &ref) != nil || ref.Kind != "ConfigMap" || ref.TargetPath != "" {
 		return nil
 	}
 	key := cmp.Or(ref.ValuesKey, "values.yaml")
-	if source, isFile := f.sources[release]; isFile {
+	if source, isFile := f.sources[release]; isFile { // the release comes from a file, not from a cluster
 		for _, d := range f.documents {
 			var o struct{ Data map[string]string }
 			sameScope := d.Kind == "ConfigMap" && d.scope == source.scope && d.Key.Namespace == release.Namespace
+			// d.generator is the name of a generated ConfigMap before Kustomize has appended a hash.
 			if sameScope && (d.Key.Name == ref.Name || d.generator == ref.Name) && json.Unmarshal(d.JSON, &o) == nil {
 				return []byte(o.Data[key])
 			}
 		}
 	}
+	// Otherwise use any ConfigMap of that name, unless it comes from a failed build.
 	for _, o := range in.Objects("ConfigMap") {
 		if o.Namespace == release.Namespace && o.Name == ref.Name && f.sources[o].Unreliable == "" {
 			text, _ := o.Key("data").Key(key).Peek().(string)

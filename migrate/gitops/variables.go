@@ -24,12 +24,15 @@ var (
 // no input file, and has the type that the name suggests, such as an IP address for LB_IP. It returns "" if the text is probably not a
 // variable, such as the regex group ${1}.
 func (f *Files) standInFor(name string) string {
+	// A name that starts with a digit is a regex group. Without Flux, only upper-case names count, and none do with KeepVariables,
+	// because they may belong to a shell or to nginx.
 	if name[0] <= '9' || !f.usesFlux && (f.KeepVariables || name != strings.ToUpper(name)) {
 		return ""
 	}
 	for f.standIns[name] == "" {
 		text := standIn(name, f.nextStandIn)
 		f.nextStandIn++
+		// An address or a port may really occur in a file, and then the next number is tried. The names "xvar…" need no such check.
 		if text[0] == 'x' || !slices.ContainsFunc(f.order, func(file string) bool { return bytes.Contains(f.content[file], []byte(text)) }) {
 			f.standIns[name] = text
 		}
@@ -57,8 +60,8 @@ func standIn(name string, n int) string {
 // deployment, and those over the values from ConfigMaps.
 func (f *Files) substitute(content []byte, deploymentValues map[string]string) []byte {
 	return variable.ReplaceAllFunc(content, func(whole []byte) []byte {
-		parts := variable.FindSubmatch(whole)
-		if whole[1] == '$' {
+		parts := variable.FindSubmatch(whole) // 1: the name, 2: the operator before a default, 3: the default
+		if whole[1] == '$' {                  // an escaped variable, which only Flux unescapes
 			if f.usesFlux {
 				return whole[1:]
 			}
@@ -70,7 +73,7 @@ func (f *Files) substitute(content []byte, deploymentValues map[string]string) [
 			}
 		}
 		switch text := f.standInFor(string(parts[1])); {
-		case text == "":
+		case text == "": // not a variable
 			return whole
 		case len(parts[2]) > 0:
 			return f.substitute(parts[3], deploymentValues)
@@ -80,6 +83,7 @@ func (f *Files) substitute(content []byte, deploymentValues map[string]string) [
 	})
 }
 
+// recordUsedStandIns notes the variables whose placeholders occur in a text, so that restorer can report them.
 func (f *Files) recordUsedStandIns(text string) {
 	for name, standIn := range f.standIns {
 		if strings.Contains(text, standIn) {

@@ -21,10 +21,12 @@ var translated = regexp.MustCompile(
 		`server-alias|session-cookie-(name|max-age|expires)|ssl-passthrough|upstream-vhost|use-regex|x-forwarded-prefix)$`)
 
 // reportUntranslated reports the annotations of an Ingress that the conversion to Gateway API loses, and the errors in the Ingress.
+// The claim c is the Ingress as headgate has parsed it. t.Lost is the report's list of lost behaviour.
 func (t *translation) reportUntranslated(c *claim.Claim, in *snapshot.Ingress) {
 	for fullName := range in.Annotations {
 		switch prefix, name, _ := strings.Cut(fullName, "/"); prefix {
 		case cmp.Or(t.Source.AnnotationPrefix, annotations.DefaultPrefix), annotations.ServicePrefix:
+			// This is an annotation of ingress-nginx or headgate. t.access[c] knows which ones have become an EdgePolicy.
 			if !translated.MatchString(name) && !t.access[c].converts(name) {
 				addFinding(&t.Lost, c, "annotation %s: %s", name, adviceFor(name))
 			}
@@ -83,7 +85,7 @@ func whyRestricted(c *claim.Claim, p *claim.Path) string {
 	switch {
 	case c.Invalid != "":
 		return "the Ingress is invalid"
-	case c.Withheld != "":
+	case c.Withheld != "": // its access control is broken or not supported
 		return "it has access control that headgate cannot serve"
 	case len(c.Policies) > 0:
 		return "it names policies"
@@ -91,9 +93,9 @@ func whyRestricted(c *claim.Claim, p *claim.Path) string {
 		return "it has a list of client addresses"
 	case authenticates || c.Listener.ClientCertificates != nil:
 		return "it needs authentication"
-	case !snippetOf(p).Optional():
+	case !snippetOf(p).Optional(): // the snippet restricts access, routes, or sets request headers
 		return "a snippet may control access"
-	case c.Guards != "" || len(p.Filters.Checks) > 0:
+	case c.Guards != "" || len(p.Filters.Checks) > 0: // Guards is non-empty for any other access control
 		return "it has access control or ModSecurity"
 	}
 	return ""

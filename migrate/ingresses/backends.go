@@ -22,11 +22,13 @@ func serviceReference(service string, port uint16) gatewayv1.BackendObjectRefere
 	return gatewayv1.BackendObjectReference{Name: gatewayv1.ObjectName(service), Port: new(gatewayv1.PortNumber(port))}
 }
 
+// usesProtocol reports whether the backend-protocol annotation of an Ingress path selects one of the protocols.
 func (p path) usesProtocol(protocols ...model.Protocol) bool {
 	return p.Settings.Proxying != nil && slices.Contains(protocols, p.Settings.Proxying.Protocol)
 }
 
 // backendPort returns the name and number of a backend's port. One of them may be missing if the Service is not in the input.
+// Throughout this file, findings go to t.Notes if they are informational, and to t.Lost if the conversion loses some behaviour.
 func (t *translation) backendPort(p path) snapshot.ServicePort {
 	b := p.Backend
 	if service := t.services[snapshot.Key{Namespace: p.ingress.Meta.Namespace, Name: b.Service}]; service != nil {
@@ -38,6 +40,7 @@ func (t *translation) backendPort(p path) snapshot.ServicePort {
 				return port
 			}
 		}
+		// An Ingress may also name a port by its targetPort.
 		if port := service.PortWithTarget(b.PortNumber, b.PortName, "TCP"); port != nil && service.Type != snapshot.ServiceExternalName {
 			return *port
 		}
@@ -54,6 +57,7 @@ func (t *translation) convertBackend(p path) (ref gatewayv1.HTTPBackendRef, reas
 	case port.Number == 0:
 		return ref, fmt.Sprintf("the number of port %s is unknown; add Service %s to the input", port.Name, p.Backend.Service)
 	case p.usesProtocol(model.ProtocolFastCGI) || p.Settings.Proxying != nil && p.Settings.Proxying.AutoHTTP:
+		// Gateway API has neither FastCGI nor AUTO_HTTP, which uses TLS to the backend only if the client has used TLS.
 		return ref, "Gateway API lacks its backend-protocol"
 	}
 	ref.BackendObjectReference = serviceReference(p.Backend.Service, port.Number)
@@ -68,7 +72,7 @@ func (t *translation) addBackendTLSPolicy(p path) {
 		return
 	}
 	t.backendsWithTLS[key] = true
-	tls := cmp.Or(p.Settings.PeerTLS, &claim.PeerTLS{})
+	tls := cmp.Or(p.Settings.PeerTLS, &claim.PeerTLS{}) // the proxy-ssl-* annotations
 	name := cmp.Or(string(tls.Name), service+"."+namespace+".svc")
 	ca := cmp.Or(tls.Secret, service+"-ca")
 	addFinding(&t.Lost, p.ingress, "a BackendTLSPolicy always verifies; create ConfigMap %s with the ca.crt that has signed the name %s",
@@ -89,6 +93,7 @@ func (t *translation) addBackendTLSPolicy(p path) {
 	t.out.Add(t.source(p.ingress), gatewayv1.GroupVersion.String(), "BackendTLSPolicy", namespace, service, framework.Map{"spec": spec})
 }
 
+// convertSessionAffinity converts the annotations for a sticky cookie. It returns nil if the path has none.
 func (t *translation) convertSessionAffinity(p path) *gatewayv1.SessionPersistence {
 	b := p.Settings.Balancing
 	if b == nil || !b.Affinity {
@@ -97,10 +102,12 @@ func (t *translation) convertSessionAffinity(p path) *gatewayv1.SessionPersisten
 	addFinding(&t.Notes, p.ingress,
 		"sessionPersistence needs the experimental CRDs; sessions start anew, and each rule needs a cookie name of its own")
 	s := &gatewayv1.SessionPersistence{Type: new(gatewayv1.CookieBasedSessionPersistence)}
+	// Each rule needs its own cookie name, so the name can only be kept if the Ingress has a single path.
 	if len(p.ingress.Hosts) == 1 && len(p.ingress.Hosts[0].Paths) == 1 {
 		s.SessionName = pointerOrNil(b.Cookie.Name)
 	}
 	if life := cmp.Or(b.Cookie.MaxAge, b.Cookie.Expires); life > 0 {
+		// a Gateway API duration has at most five digits per unit
 		s.AbsoluteTimeout = new(gatewayv1.Duration(min(life, 99999*time.Hour).String()))
 		s.CookieConfig = &gatewayv1.CookieConfig{LifetimeType: new(gatewayv1.PermanentCookieLifetimeType)}
 	}
@@ -110,6 +117,7 @@ func (t *translation) convertSessionAffinity(p path) *gatewayv1.SessionPersisten
 // isCanaryOf reports whether p is a convertible canary of the main path. A canary with its own access control is not converted.
 func (p path) isCanaryOf(main path) bool {
 	c := p.ingress
+	// Guarded means access control by annotations, and Restricted by an nginx snippet.
 	return p.sameMatch(main) && c.Meta.Namespace == main.ingress.Meta.Namespace && !c.Canary.Guarded && !c.Canary.Restricted && c.Invalid == ""
 }
 
@@ -130,6 +138,7 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 			continue
 		}
 		c := other.ingress.Canary
+		// A canary has its own backend, but the settings of the main path.
 		inherited := path{&claim.Path{Backend: other.Backend, Settings: p.Settings}, other.ingress}
 		backend, why := t.convertBackend(inherited)
 		if why != "" {
@@ -137,6 +146,7 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 			continue
 		}
 		t.addBackendTLSPolicy(inherited)
+		// The header must have a given value or match a pattern. Without either, the values "always" and "never" choose the backend.
 		switch {
 		case c.Header == "":
 		case c.Value != "":
@@ -151,6 +161,8 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=always(;.*)?", backend)
 			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=never(;.*)?", mainBackends...)
 		}
+		// A canary gets Weight out of Total requests. The first canary's Total is the scale for all weights, and the main backend keeps the
+		// rest.
 		if c.Weight > 0 {
 			if total == 0 {
 				total = min(c.Total, maxWeight)

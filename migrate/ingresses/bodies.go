@@ -11,6 +11,7 @@ import (
 // not name the Ingress, so each appears only once in the report. If an annotation sets either value, it is reported as not translated.
 func (t *translation) noteRequestBodies(p path) {
 	settings := cmp.Or(p.Settings.Proxying, &claim.Proxying{})
+	// An Ingress buffers by default, unless an annotation turns that off, or its backend protocol always streams, as gRPC does.
 	buffers := *cmp.Or(settings.RequestBuffering, new(true)) && !(model.Profile{Protocol: settings.Protocol}).Streams()
 	if buffers {
 		t.Notes = append(t.Notes, "request bodies are no longer buffered, so pods get chunked bodies and slow uploads; "+

@@ -27,7 +27,8 @@ func splitList[T ~string](text string) []T {
 	return all
 }
 
-// convertCORS converts the CORS annotations of an Ingress path into an HTTPRoute filter.
+// convertCORS converts the CORS annotations of an Ingress path into an HTTPRoute filter. The annotations have already been parsed into
+// headgate's own filters, p.Filters. Findings go to t.Lost if behaviour is lost, and otherwise to t.Notes.
 func (t *translation) convertCORS(p path) []gatewayv1.HTTPRouteFilter {
 	c, found := model.FilterOf[cors.Filter](p.Filters.List)
 	if !found {
@@ -54,6 +55,7 @@ func (t *translation) convertCORS(p path) []gatewayv1.HTTPRouteFilter {
 	return []gatewayv1.HTTPRouteFilter{{Type: gatewayv1.HTTPRouteFilterCORS, CORS: f}}
 }
 
+// convertRequestHeaders converts the request headers that the annotations set. Values with nginx variables are reported instead.
 func (t *translation) convertRequestHeaders(p path) []gatewayv1.HTTPRouteFilter {
 	request, _ := model.FilterOf[headers.Request](p.Filters.List)
 	var f gatewayv1.HTTPHeaderFilter
@@ -72,12 +74,14 @@ func (t *translation) convertRequestHeaders(p path) []gatewayv1.HTTPRouteFilter 
 	return []gatewayv1.HTTPRouteFilter{{Type: gatewayv1.HTTPRouteFilterRequestHeaderModifier, RequestHeaderModifier: &f}}
 }
 
+// convertMirror converts the annotation mirror-target, such as http://audit.shop.svc$request_uri.
 func (t *translation) convertMirror(p path) []gatewayv1.HTTPRouteFilter {
 	m, found := model.FilterOf[mirror.Filter](p.Filters.List)
 	if !found {
 		return nil
 	}
 	service, sameNamespace := strings.CutSuffix(strings.TrimSuffix(m.URL.Host, ".cluster.local"), "."+p.ingress.Meta.Namespace+".svc")
+	// RequestMirror always sends the body and the original URI, over plain HTTP.
 	if !sameNamespace || !m.Body || m.URL.TLS || m.Target != requestURI {
 		addFinding(&t.Lost, p.ingress, "mirror-target: only whole copies over http to a Service of the same namespace are translated")
 		return nil

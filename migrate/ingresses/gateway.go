@@ -19,6 +19,7 @@ func (h *host) label() string { return gateways.Label(string(h.name)) }
 
 // convert turns the parsed Ingresses (claims) into a Gateway, routes and policies, using migrate/framework.
 func (t *translation) convert(claims []*claim.Claim) {
+	// Present this converter to the framework as if it were a gateway product.
 	products := []framework.Product{{
 		Name: "Ingress", Command: "ingress", Annotations: []string{annotations.DefaultPrefix}, ReadsSourceRanges: true,
 		Convert: func(c *framework.Conversion) {
@@ -73,6 +74,7 @@ func (t *translation) listFindings(result *framework.Result) {
 			line := source.String() + ": " + f.Message
 			switch {
 			case strings.HasPrefix(f.Subject, closedField): // listed already
+			// Closed: the rule rejects all requests.
 			case f.Level == verdict.Closed:
 				t.Closed = append(t.Closed, line)
 			case f.Level != verdict.NotServed:
@@ -85,6 +87,8 @@ func (t *translation) listFindings(result *framework.Result) {
 // secureListener returns the HTTPS listener of a host, or nil. A host without TLS shares the listener of a wildcard that covers it,
 // because the wildcard's rules would otherwise serve it there.
 func (t *translation) secureListener(h *host, all []*host) *framework.Listener {
+	// covers reports whether another host matches this hostname and terminates TLS. The fields tls and passthrough are nil unless an
+	// Ingress asks for TLS or for TLS passthrough on that host.
 	covers := func(other *host) bool {
 		suffix, isWildcard := strings.CutPrefix(string(other.name), "*")
 		matches := other.name == model.AnyHost || isWildcard && strings.HasSuffix(string(h.name), suffix)
@@ -94,7 +98,7 @@ func (t *translation) secureListener(h *host, all []*host) *framework.Listener {
 	case h.passthrough != nil:
 		return nil
 	case h.tls == nil && slices.ContainsFunc(all, covers):
-		return new(framework.HTTPS("", ""))
+		return new(framework.HTTPS("", "")) // without a Secret, the listener that already covers the host is used
 	case h.tls == nil:
 		return nil
 	}

@@ -15,6 +15,7 @@ import (
 func Convert(c *framework.Conversion, o *framework.Object, hook func(*framework.Route)) {
 	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: o.Namespace, Name: o.Name}}}
 	o.Key("spec").Decode(&in.Spec)
+	// Parse the spec with the daemon's own reader, whose result is called a claim. Any error makes the routes fail closed.
 	t := &translation{}
 	claims := []*claim.Claim{}
 	t.Source.NewReader().Read(&snapshot.Snapshot{Ingresses: []*snapshot.Ingress{in}}, func(_ claim.Key, read *claim.Claim) {
@@ -27,6 +28,7 @@ func Convert(c *framework.Conversion, o *framework.Object, hook func(*framework.
 	})
 	hosts := t.collectHosts(claims)
 	for _, h := range hosts {
+		// On lists the listeners on which the route is served.
 		r := &framework.Route{Source: o, On: []framework.Listener{framework.HTTP()}}
 		if len(hosts) > 1 {
 			r.Name = o.Name + "-" + h.label()
@@ -50,6 +52,7 @@ func Convert(c *framework.Conversion, o *framework.Object, hook func(*framework.
 func (t *translation) plainRule(c *framework.Conversion, o *framework.Object, p path) *framework.Rule {
 	pathField := o.Get("spec.defaultBackend")
 	backend := o.Get("spec.defaultBackend")
+	// A fallback is the default backend. Any other path knows its indexes in spec.rules.
 	if !p.IsFallback() {
 		pathField = o.Get("spec.rules").Items()[p.Rule].Get("http.paths").Items()[p.Index]
 		backend = pathField.Key("backend")
@@ -61,9 +64,9 @@ func (t *translation) plainRule(c *framework.Conversion, o *framework.Object, p 
 	}
 	rule := &framework.Rule{From: []framework.Field{pathField}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{{Path: match}}
-	if p.Backend.Invalid == "" {
+	if p.Backend.Invalid == "" { // an invalid backend is left out
 		port := int(p.Backend.PortNumber)
-		if port == 0 {
+		if port == 0 { // the port is given by name, so look it up in the Service
 			port = c.Port(o.Namespace, p.Backend.Service, backend.Get("service.port.name"))
 		}
 		rule.BackendRefs = append(rule.BackendRefs, c.Backend(o.Namespace, p.Backend.Service, port))
