@@ -29,7 +29,8 @@ type DirectReturn struct {
 	Addresses map[snapshot.Key][]netip.Addr
 	// Draining marks the addresses that no longer use DSR, but keep "ipMode: VIP" until their open connections end.
 	Draining map[netip.Addr]bool
-	// faults holds the probe results of the ports for which some nodes fail.
+	// faults holds the probe results of the ports for which some nodes fail. In a result, LeftOut lists those nodes, and Fallback means
+	// that all nodes fail, so that new connections use NAT instead.
 	faults map[forward.Key]forward.Verdict
 }
 
@@ -45,7 +46,8 @@ func (d DirectReturn) Nodes(port forward.Key) []forward.Peer {
 	})
 }
 
-// Masquerades reports whether the pods of a port see the edge host's own address. See forward.Service.Masquerade.
+// Masquerades reports whether the pods of a port see the edge host's own address. That is necessary when a port uses NAT while its
+// ipMode is still VIP, because kube-proxy in IPVS mode then drops packets from the service address.
 func (d DirectReturn) Masquerades(port forward.Key) bool {
 	return d.Draining[port.Address.Addr()] || d.faults[port].Fallback
 }
@@ -91,6 +93,7 @@ type directRequest struct {
 	sharers []claim.Key
 }
 
+// These texts are parts of several warnings.
 const (
 	policyField  = "spec.externalTrafficPolicy"
 	hiddenClient = "pods do not see the addresses of clients, although the policy is Local: "
@@ -104,7 +107,7 @@ func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 	if e.Served.Kind != "Service" || service == nil || service.LoadBalancer == nil {
 		return
 	}
-	s.services[service.Key] = struct{}{}
+	s.services[service.Key] = struct{}{} // Rebuild the streams when the Service changes.
 	var options claim.StreamOptions
 	if policy := s.upstreams.ServiceAnnotations[service.Key]; policy != nil {
 		options = policy.Stream
@@ -115,11 +118,13 @@ func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 	warn := func(advice string) {
 		s.problems = append(s.problems, e.Served.Warning(policyField, problem.NoDirectReturn, hiddenClient+oneSource+advice))
 	}
+	// proxied means that the TCP ports need a feature of the stream process, such as retries, so the kernel cannot forward them.
+	// LocalTraffic is externalTrafficPolicy: Local, and SendProxy is the version of the PROXY protocol, or 0.
 	switch proxied := has(model.TCP) && options.NeedProcess(); {
 	case !service.LocalTraffic && options.DirectReturn == claim.Yes:
 		s.problems = append(s.problems, e.Served.Warning(annotations.Field(annotations.DirectReturn), problem.UnusedAnnotation,
 			"direct return needs "+policyField+": Local; write that, or remove the annotation"))
-	case !service.LocalTraffic:
+	case !service.LocalTraffic: // The Service does not ask for client IPs.
 	case proxied && options.SendProxy == 0:
 		warn("direct return cannot be combined with retries, the access log or the PROXY protocol: " +
 			"do without them, or set " + annotations.ProxyProtocol + ": v2")
@@ -132,8 +137,9 @@ func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 		s.addRequests(directRequest{entry: e, service: service, explicit: options.DirectReturn == claim.Yes})
 		return
 	}
-	// Drain the old DSR connections, unless the pods now expect the PROXY protocol. While ipMode is VIP, kube-proxy sends in-cluster
-	// clients straight to the pods, without a PROXY header.
+	// DSR is not requested. If headgate has earlier written ipMode VIP into the status (status.Direct), drain the old DSR connections,
+	// unless the pods now expect the PROXY protocol. While ipMode is VIP, kube-proxy sends in-cluster clients straight to the pods,
+	// without a PROXY header.
 	if status := service.LoadBalancer.Status; status.Ours && len(status.Direct) > 0 && options.SendProxy == 0 {
 		s.addRequests(directRequest{entry: e, service: service, ending: true})
 	}
@@ -146,6 +152,7 @@ func (s *streamBuild) addRequests(template directRequest) {
 		request := template
 		for _, c := range served.Streams {
 			stream := s.byKey[streamKey{address: netip.AddrPortFrom(a, c.Port), transport: c.Transport}]
+			// Skip a port that is not served, or that another object has won.
 			if stream != nil && stream.Kind == served.Kind && stream.Namespace == served.Meta.Namespace && stream.Name == served.Meta.Name {
 				request.streams = append(request.streams, stream)
 			}
@@ -157,6 +164,7 @@ func (s *streamBuild) addRequests(template directRequest) {
 	}
 }
 
+// findSharers records, for each request, the other objects that have been assigned the same address.
 func (s *streamBuild) findSharers() {
 	if len(s.direct) == 0 {
 		return
@@ -195,6 +203,7 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 		owner   claim.Key
 		address netip.Addr
 	}
+	// First decide each request on its own.
 	plans := make([]directPlan, len(st.built.direct))
 	possible := map[lease]bool{}
 	for i, request := range st.built.direct {
@@ -210,6 +219,7 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 		faults:    map[forward.Key]forward.Verdict{},
 	}
 	var problems []problem.Problem
+	// Then check for shared addresses. By default, DSR is used only if every user of the address can use it.
 	for _, p := range plans {
 		if p.ending {
 			out.drain(p)
@@ -217,9 +227,10 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 		}
 		if at := slices.IndexFunc(p.sharers, func(k claim.Key) bool { return !possible[lease{k, p.address}] }); at >= 0 {
 			p.refuseSharing(p.sharers[at].String() + ", which has no direct return")
-		} else if slices.Contains(st.Options.VIPs, p.address) {
+		} else if slices.Contains(st.Options.VIPs, p.address) { // Ingresses are served on the configured VIPs.
 			p.refuseSharing("the proxy")
 		}
+		// ByStatus is false if headgate writes no statuses, for example because it reads manifest files. ipMode can then never become VIP.
 		if p.ready && !p.hasIPModeVIP() && !st.Options.Addresses.ByStatus {
 			p.obstacle = cmp.Or(p.obstacle,
 				"nodes accept only an address with the ipMode VIP in the status of the Service, which headgate cannot write into a "+
@@ -311,6 +322,7 @@ func (d DirectReturn) addPlan(p directPlan) {
 	}
 }
 
+// planRequest finds the nodes for each port of a request, and combines the probe results. One obstacle affects all ports.
 func (st *Stage) planRequest(request *directRequest) directPlan {
 	if request.ending {
 		return directPlan{directRequest: request}
@@ -349,12 +361,14 @@ func (st *Stage) clusterIPFor(request *directRequest) netip.Addr {
 }
 
 // nodesOf returns the nodes for a stream, weighted by their number of pods. A pod counts even if it is not probed or cannot be reached
-// from this host, because DSR only needs to reach its node. controls maps nodes to a healthy endpoint (see forward.Direct.Controls).
+// from this host, because DSR only needs to reach its node. controls maps nodes to a healthy endpoint. If a DSR probe fails, a normal
+// connection to that endpoint shows whether DSR is at fault.
 func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[netip.Addr]netip.AddrPort, obstacle string) {
 	if st.upstreams.ShiftedFromHome(s.Upstream) {
 		return nil, nil, "another cluster shares its traffic, and only nodes of the home cluster accept the address: " +
 			"finish the move with `headgate clusters home`, or annotate the Service with headgate.io/clusters: home"
 	}
+	// peers are the addresses that this host connects to, with their health. backend lists the Service's pods and their nodes.
 	peers, backend := st.upstreams.EndpointsOf(s.Upstream)
 	if backend == nil {
 		return nil, nil, ""
@@ -369,6 +383,7 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 		}
 	}
 	controls = map[netip.Addr]netip.AddrPort{}
+	// Make one entry for each pod, with the address of its node. NodesOf merges the entries of a node into a weight.
 	pods := make([]model.Peer, 0, len(backend.Endpoints))
 	for _, e := range backend.Endpoints {
 		node := st.nodeNamed(e.Node)
@@ -388,7 +403,7 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 		if control.IsValid() && len(controls) < forward.MaxControls {
 			controls[address] = control
 		}
-		state := st.upstreams.Ways.Nodes[e.Node]
+		state := st.upstreams.Ways.Nodes[e.Node] // the result of probing the node, or nil
 		pods = append(pods, model.Peer{
 			Address: netip.AddrPortFrom(address, 0), Draining: e.Draining,
 			Down: down[e.Address.Addr()] || down[address] || state != nil && state.Dead,
@@ -415,6 +430,7 @@ func (st *Stage) nodeAddress(node *snapshot.Node, e reach.Endpoint) (a netip.Add
 		probed = state.Addresses[:]
 	}
 	for _, a := range slices.Concat(probed, node.InternalIPs, node.ExternalIPs) {
+		// The address must not be on the deny-list for backends. An API server's address is accepted, because its node can run pods too.
 		if why := st.Denied.Refuse(a); a.Is4() == e.Address.Addr().Is4() && forward.Routable(a) &&
 			(why == reach.Allowed || why == reach.APIServer) {
 			return a, ""

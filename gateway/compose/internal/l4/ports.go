@@ -18,11 +18,11 @@ import (
 func (s *streamBuild) addressesOf(entry *core.Entry, requested *claim.Stream) []netip.AddrPort {
 	var addresses []netip.Addr
 	switch requested.On {
-	case claim.OnHTTPS:
+	case claim.OnHTTPS: // TLS passthrough of an Ingress
 		return s.httpsListeners(requested.Class)
-	case claim.OnAllocated:
+	case claim.OnAllocated: // a LoadBalancer Service
 		addresses = ipam.Addresses(s.leases[entry.Served.Key()])
-	case claim.OnListeners:
+	case claim.OnListeners: // an entry of the tcp-services or udp-services ConfigMap
 		addresses = s.listenerAddresses(entry, requested)
 	case claim.OnGateway: // Gateway API routes use the addresses of their listener instead.
 	}
@@ -33,7 +33,8 @@ func (s *streamBuild) addressesOf(entry *core.Entry, requested *claim.Stream) []
 	return all
 }
 
-// listenersOf returns the configured listeners that serve a class.
+// listenersOf returns the configured listeners that serve an Ingress class. A class can have dedicated addresses. The class "" gets
+// the listeners on all other addresses.
 func (s *streamBuild) listenersOf(class model.ClassName) []model.Listener {
 	classes := s.Options.Settings.Classes
 	if class != "" {
@@ -63,6 +64,7 @@ func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stre
 	if at < 0 {
 		return addresses
 	}
+	// Keep the VIPs that one of the listeners covers, or none if the hosts need the port on the VIPs too.
 	vips := slices.DeleteFunc(slices.Clone(s.Options.VIPs), func(vip netip.Addr) bool {
 		return s.Options.HostPorts[at].OnVIPs || !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return placement.Overlapping(a, vip) })
 	})
@@ -77,12 +79,15 @@ func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stre
 // portIsFree returns false, and records a problem, if an older stream or a listener already uses the stream's port.
 func (s *streamBuild) portIsFree(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
 	address := stream.Address.Addr()
+	// A LoadBalancer Service has either an address from a pool or a configured VIP. A ConfigMap entry is on a VIP if it belongs to an
+	// Ingress class with dedicated addresses.
 	onPoolAddress := requested.On == claim.OnAllocated && !slices.Contains(s.Options.VIPs, address)
 	key := keyOfStream(stream)
 	onVIP := requested.On == claim.OnAllocated && !onPoolAddress || requested.On == claim.OnListeners && requested.Class != ""
 	if s.byKey[key] == nil && onVIP { // A stream on 0.0.0.0 or :: also occupies the configured VIPs, so look for one.
-		key.address = netip.AddrPortFrom(netip.PrefixFrom(address, 0).Masked().Addr(), requested.Port)
+		key.address = netip.AddrPortFrom(netip.PrefixFrom(address, 0).Masked().Addr(), requested.Port) // 0.0.0.0 or ::
 	}
+	// 1. Conflicts with older streams.
 	if owner := s.byKey[key]; owner != nil {
 		reason := problem.PortConflict
 		subject := fmt.Sprintf("%s://%s", stream.Transport, stream.Address)
@@ -94,16 +99,20 @@ func (s *streamBuild) portIsFree(entry *core.Entry, requested *claim.Stream, str
 			subject, owner.Kind, owner.Namespace, owner.Name)
 		return false
 	}
+	// 2. Conflicts of Services and ConfigMap entries with the listeners of Gateways.
 	if owner := s.placement.Gateways.Slots.ListenerAt(stream, onPoolAddress); owner != "" &&
 		(requested.On == claim.OnAllocated || requested.On == claim.OnListeners) {
 		s.report(entry, requested, problem.PortConflict, "port %d/%s belongs to %s; write another port",
 			requested.Port, requested.Transport, owner)
 		return false
 	}
-	if requested.On == claim.OnHTTPS || onPoolAddress && stream.InKernel() { // the kernel takes the packets before any listener sees them
+	// 3. Conflicts with the configured HTTP and HTTPS listeners. TLS passthrough shares their port by design. On a pool address, the
+	// kernel takes the packets before any listener sees them.
+	if requested.On == claim.OnHTTPS || onPoolAddress && stream.InKernel() {
 		return true
 	}
 	for _, l := range s.Options.Listeners {
+		// Skip a listener on another port or address. A listener uses UDP only for HTTP/3.
 		if l.Address.Port() != requested.Port || !placement.Overlapping(l.Address.Addr(), address) ||
 			requested.Transport == model.UDP && !l.HTTP3 {
 			continue
@@ -141,14 +150,14 @@ func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool 
 	}
 	used.serverNames += len(stream.ServerNames)
 	used.sourceRanges += len(stream.Sources)
-	if !stream.InKernel() && stream.ServerName == "" {
+	if !stream.InKernel() && stream.ServerName == "" { // The stream process must open a listening socket for it.
 		used.sockets++
 	}
 	if used.streams <= maxStreams && used.sockets <= maxSockets && used.sourceRanges <= maxSourceRanges && used.serverNames <= maxServerNames {
 		s.used[stream.Namespace] = used
 		return true
 	}
-	s.overQuota = entry
+	s.overQuota = entry // Skip the object's remaining ports.
 	routeLimits := ""
 	if stream.Listener != "" {
 		routeLimits = fmt.Sprintf(", and %d host names of TLSRoutes; a port with several backends counts as %d", maxServerNames, multiBackendCost)

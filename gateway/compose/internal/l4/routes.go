@@ -38,6 +38,7 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 	allowed := *requested
 	var refused []model.HostName
 	allowed.ServerNames, refused = s.excludeDashboardHost(entry, requested, requested.ServerNames)
+	// Block the dashboard's hostname if a remaining wildcard of this route could get its connections on this listener.
 	if len(refused) > 0 && len(allowed.ServerNames) > 0 && !s.isShadowed(listener, refused[0]) {
 		// A stream without backends refuses the connections for the dashboard's hostname.
 		s.addRoute(entry, &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener},
@@ -46,10 +47,12 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 	s.addRoute(entry, requested, listener, s.claimServerNames(entry, &allowed, listener))
 }
 
+// addRoute adds a stream for the given server names on each address of the listener. For TCP and UDP, names is [""].
 func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, listener *placement.Listener, names []model.HostName) {
 	if len(names) == 0 {
 		return
 	}
+	// A client must be on the route's IP allow-list and on that of the configuration.
 	clients := entry.Clients.Intersect(s.Restrictions.Clients)
 	template := model.Stream{
 		Kind: entry.Served.Kind, Namespace: entry.Served.Meta.Namespace, Name: entry.Served.Meta.Name, Transport: requested.Transport,
@@ -71,6 +74,7 @@ func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, liste
 	for _, address := range listener.Addresses {
 		stream := template
 		stream.Address = address
+		// Skip an address whose IP family no backend has, provided that another address of the listener works.
 		if stream.InKernel() && !reachable(address) && slices.ContainsFunc(listener.Addresses, reachable) {
 			continue // the kernel does not translate between families
 		}
@@ -88,7 +92,7 @@ func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Strea
 	if listener.Protocol != claim.ListenTLS {
 		wanted = []model.HostName{""}
 	}
-	reported := false
+	reported := false // Only the first conflict is reported.
 	for _, name := range wanted {
 		switch owner := s.routeSlots[RouteSlot{listener.ID, name}]; {
 		case s.isShadowed(listener, name):
@@ -113,29 +117,31 @@ func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Strea
 // isShadowed reports whether a more specific listener gets the connections for a name on all addresses of this listener. It considers
 // only Gateways in the same namespace; the conflict stage decides between namespaces.
 func (s *streamBuild) isShadowed(listener *placement.Listener, name model.HostName) bool {
-	return !slices.ContainsFunc(listener.Addresses, func(a netip.AddrPort) bool {
+	getsConnectionsOn := func(a netip.AddrPort) bool {
 		listeners := s.placement.Gateways.Slots.Sharing(listener, a.Addr())
 		if len(listeners) > 1 {
-			for pattern := range model.ServerNamePatterns(string(name)) {
+			for pattern := range model.ServerNamePatterns(string(name)) { // most specific first
 				if first := listeners[pattern]; first != nil && first.Gateway.Parsed.Meta.Namespace == listener.Gateway.Parsed.Meta.Namespace {
 					return first == listener
 				}
 			}
 		}
 		return true
-	})
+	}
+	return !slices.ContainsFunc(listener.Addresses, getsConnectionsOn)
 }
 
 // resolveBackends looks up the route's Services, and copies the options from their annotations to the stream. Upstreams are assigned
 // later, because they depend on the stream's address.
 func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream, stream *model.Stream) (backends []routeBackend) {
 	for _, claimed := range requested.Backends {
+		// backendOf and setOptions work on a stream with one backend, so wrap each backend in such a stream.
 		singleBackend := claim.Stream{
 			Field: claimed.Field, On: requested.On, Transport: requested.Transport, Backend: claimed.Backend, Namespace: claimed.Namespace,
 			Options: requested.Options,
 		}
 		b := routeBackend{StreamBackend: model.StreamBackend{Weight: claimed.Weight}}
-		if entry.Closed == "" {
+		if entry.Closed == "" { // Otherwise the whole route refuses connections.
 			b.service, b.port = s.backendOf(entry, &singleBackend)
 		}
 		if b.port != 0 {
@@ -174,6 +180,7 @@ func (s *streamBuild) assignUpstreams(stream *model.Stream, backends []routeBack
 
 // canOpenSocket returns false, and records a problem, if a TCP route needs a socket on a port that nginx listens on for all addresses.
 func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
+	// Only a plain TCP stream that the kernel does not forward needs a socket of its own.
 	if stream.InKernel() || stream.ServerName != "" || stream.Transport != model.TCP ||
 		!slices.ContainsFunc(s.placement.ModelListeners(), func(l model.Listener) bool { return l.Covers(stream.Address) }) {
 		return true
@@ -192,6 +199,7 @@ func (s *streamBuild) excludeDashboardHost(
 ) (rest, refused []model.HostName) {
 	dashboard := s.Options.Dashboard
 	covers := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }
+	// There is nothing to do if the namespace may use the hostname, or if none of the route's names matches it.
 	if !dashboard.Excludes(entry.Served) || !slices.ContainsFunc(slices.Collect(model.ServerNamePatterns(string(dashboard.Host))), covers) {
 		return names, nil
 	}
@@ -200,6 +208,7 @@ func (s *streamBuild) excludeDashboardHost(
 			dashboard.Host)
 	}
 	rest = slices.DeleteFunc(slices.Clone(names), func(name model.HostName) bool { return name == dashboard.Host })
+	// Look for a route of the dashboard's namespace that serves the hostname on this listener.
 	for other := range s.Inputs.WithStreams {
 		if other.Served != nil && !dashboard.Excludes(other.Served) && slices.ContainsFunc(other.Served.Streams, func(o claim.Stream) bool {
 			return o.Listener == requested.Listener && slices.Contains(o.ServerNames, dashboard.Host)

@@ -64,6 +64,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	if !in.DirtyStreams && !collection.Intersect(in.DirtyServices, out.services) {
 		return nil
 	}
+	// Process the oldest object first, because the first one wins a port.
 	entries := slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge)
 	s := &streamBuild{Stage: st, leases: map[claim.Key][]model.ServiceAddress{}, used: map[string]streamUsage{}, streamParts: streamParts{
 		byKey: map[streamKey]*model.Stream{}, onlyWithPeers: map[streamKey]bool{}, refs: map[upstream.Ref]struct{}{},
@@ -77,7 +78,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 		if entry.Served == nil {
 			continue
 		}
-		sources := entry.Clients.Prefixes()
+		sources := entry.Clients.Prefixes() // the client IP ranges that may connect
 		for i := 0; i < len(entry.Served.Streams) && s.overQuota != entry; i++ {
 			if requested := &entry.Served.Streams[i]; requested.On == claim.OnGateway {
 				s.addRouteStreams(entry, requested)
@@ -85,10 +86,12 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 				s.addStreams(entry, requested, sources)
 			}
 		}
+		// Note the requests for direct server return, and after the loop, which of them share their address with other objects.
 		s.collectDirectRequests(entry)
 	}
 	s.findSharers()
 	s.addPassthroughStreams()
+	// Reference the new upstreams before releasing the old ones, so that unchanged upstreams survive.
 	for ref := range s.refs {
 		st.upstreams.Use(ref, nil)
 	}
@@ -140,6 +143,8 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 	for _, address := range addresses {
 		stream := template
 		stream.Address = address
+		// A port from the tcp-services or udp-services ConfigMap uses all addresses of the proxy's listeners. The kernel cannot translate
+		// between IP families, so skip an address whose family the Service lacks, and report it if no address is left.
 		if requested.On == claim.OnListeners && stream.InKernel() && service != nil && !hasFamily(service, address.Addr()) {
 			if !slices.ContainsFunc(addresses, func(a netip.AddrPort) bool { return hasFamily(service, a.Addr()) }) {
 				s.report(entry, requested, problem.InvalidBackend,
@@ -150,9 +155,11 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 		if !s.portIsFree(entry, requested, &stream) || !s.chargeQuota(entry, &stream) {
 			continue
 		}
+		// A stream without an upstream keeps its port, but refuses connections.
 		if port != 0 && entry.Closed == "" {
 			ref := upstream.StreamRef(service.Key, port, &stream)
-			// ByHash is off if there is a cluster. ByStatus cannot be used for this test, because previews turn it off.
+			// A LoadBalancer Service that the administrator has created with `headgate apply` gets a separate upstream, which may point to the
+			// cluster's API server. Addresses are assigned by hash only without a cluster, so that option shows whether there is one.
 			readsCluster := !s.Options.Addresses.ByHash
 			if requested.On == claim.OnAllocated && service.Applied() && readsCluster {
 				ref = ref.ForAppliedService()
@@ -167,6 +174,7 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 	}
 }
 
+// add stores a stream. An unchanged stream keeps its pointer from the previous build.
 func (s *streamBuild) add(stream *model.Stream) {
 	key := keyOfStream(stream)
 	s.byKey[key] = collection.ReuseIfEqual(s.built.byKey[key], stream)
@@ -186,7 +194,8 @@ func (s *streamBuild) setOptions(stream *model.Stream, requested *claim.Stream, 
 	if service != nil && s.upstreams.ServiceAnnotations[service.Key] != nil {
 		serviceOptions = s.upstreams.ServiceAnnotations[service.Key].Stream
 	}
-	// Only the object that owns the port may declare that its clients send the PROXY protocol.
+	// Only the object that owns the port may declare that its clients send the PROXY protocol. For a Service, that means its own load
+	// balancer address (OnAllocated).
 	stream.AcceptProxy = requested.Options.AcceptProxy || serviceOptions.AcceptProxy && requested.On == claim.OnAllocated
 	stream.SendProxy = cmp.Or(serviceOptions.SendProxy, requested.Options.SendProxy)
 	stream.Retry = requested.Options.Retry || serviceOptions.Retry
@@ -207,7 +216,8 @@ func (s *streamBuild) backendOf(entry *core.Entry, requested *claim.Stream) (*sn
 		s.problems = append(s.problems, p.WaitsFor("Service", key))
 		return nil, 0
 	}
-	// If pods expect a PROXY header and the gateway sends none, they would trust a forged header from the client.
+	// The Service asks for the PROXY protocol, but the annotations in effect are an older version without it. Refuse connections, because
+	// pods that expect a PROXY header would trust a forged one from the client.
 	if _, expected := service.Annotations[annotations.ProxyProtocol]; expected &&
 		s.upstreams.LacksProxyProtocol(service) && requested.Transport == model.TCP {
 		s.report(entry, requested, problem.InvalidBackend,

@@ -45,9 +45,10 @@ func (st *Stage) routeNamesChanged(touched []model.HostKey) bool {
 // orderCertificates records the ACME orders of a listener and its routes. The routes' certificates do not count towards the listener's
 // quota, because a tenant could otherwise disable the listener by adding routes.
 func (g *gatewayBuild) orderCertificates(l *Listener) {
-	if l.Order != "" {
+	if l.Order != "" { // the listener's own hostname, if it needs a certificate
 		g.Orders = append(g.Orders, ListenerOrder{claim.Order{Name: l.Order, Object: l.Owner, Field: l.Field + ".hostname"}, l.ID})
 	}
+	// A listener that matches many hostnames orders certificates for those of its routes, unless it is out of service.
 	if !l.OrdersForRoutes || l.Served.Closed {
 		return
 	}
@@ -58,6 +59,7 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 		}
 	}
 	g.routeOrders[l.ID] = routes
+	// Serve the hostnames of the oldest routes first, because the size of the list is limited.
 	list := routeCertificates{bytesLeft: maxOrderedBytes, listed: map[model.HostName]bool{}}
 	for _, host := range slices.SortedFunc(maps.Keys(routes), func(x, y model.HostName) int {
 		return cmp.Or(routes[x].Meta.Created.Compare(routes[y].Meta.Created), cmp.Compare(x, y))
@@ -71,8 +73,8 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 // routeCertificates collects the certificates that a listener serves for the hostnames of its routes.
 type routeCertificates struct {
 	certificates []model.NamedCertificate
-	waiting      []model.HostName
-	listed       map[model.HostName]bool
+	waiting      []model.HostName        // hostnames whose first certificate has not been issued yet
+	listed       map[model.HostName]bool // hostnames that add has seen
 	bytesLeft    int
 }
 
@@ -86,6 +88,7 @@ func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bo
 	if r.bytesLeft < 0 {
 		return false
 	}
+	// Only means that these clients get no other certificate, and that no other clients get this one.
 	r.certificates = append(r.certificates,
 		model.NamedCertificate{ID: cert.Model.ID, Names: []model.HostName{name}, Key: cert.Algorithm, Only: true})
 	return true
@@ -106,6 +109,7 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 	}
 	stored := g.Options.ACME.StoredFor(host)
 	var choice certs.Choice
+	// With an order, prefer the stored certificates. Without one, prefer the listener's Secrets, and explain why nothing is ordered.
 	if why := g.orderForRoute(l, host, route); why == "" {
 		choice = g.chooseCertificate(host, stored, l.Certificates)
 		if choice.Certificate == nil && len(l.certificates) == 0 {
@@ -119,7 +123,8 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 	if choice.Certificate == nil {
 		return
 	}
-	// No entry is needed if the listener serves the chosen certificate anyway, and no wildcard entry can override it.
+	// No entry is needed if the listener offers the chosen certificate anyway, and no wildcard entry can override it. That holds if no
+	// stored certificate matches the host, or if the choice itself is a valid stored certificate.
 	if slices.Contains(l.offered, choice.Key) && (!choice.AnyStored || choice.Stored() && choice.Rank == certs.Valid) {
 		return
 	}
@@ -149,6 +154,7 @@ func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *ve
 		return why
 	case name == l.Order:
 		return "" // the listener's own order covers it
+	// OnlyListed limits the orders to the domains and namespaces in the administrator's ACME settings.
 	case l.OnlyListed && !acme.AppliesByDefault(l.Owner.Namespace, host) && !acme.AppliesByDefault(route.Meta.Namespace, host):
 		return fmt.Sprintf("%s orders no certificate for %s; ask the administrator to add it to acme.domains", l.ID.Describe(), host)
 	}

@@ -18,7 +18,7 @@ func (st *Stage) MarkIfPoolsChanged(next *snapshot.Snapshot) {
 	old := st.Inputs.Last
 	if st.MetalLB.Outdated(old, next) || old.FreedAddresses != next.FreedAddresses ||
 		!sorted.EqualSlices(old.Namespaces, next.Namespaces) || !sorted.EqualSlices(old.Nodes, next.Nodes) {
-		st.Inputs.DirtyStreams = true
+		st.Inputs.DirtyStreams = true // This flag also triggers AllocateAddresses.
 	}
 }
 
@@ -32,15 +32,17 @@ func (st *Stage) AllocateAddresses() {
 	input := ipam.Input{
 		Config: st.Options.Addresses, Previous: st.Leases, Namespaces: s.Namespaces, VIPs: st.Options.VIPs, Reserved: st.reservedAddresses(),
 	}
+	// Add the pools that MetalLB's custom resources define to the configured pools.
 	metalLB := ipam.WithMetalLB(input.Pools, s, input.MetalLBNamespace)
 	input.Pools = metalLB.Pools
+	// Collect the requests, oldest object first. A Gateway's site says whether it shares the hosts' addresses or needs a lease.
 	st.Gateways.Sites = map[claim.Key]*site{}
 	for _, e := range slices.SortedFunc(maps.Keys(st.Inputs.WithStreams), core.CompareAge) {
 		switch {
-		case e.Parsed.Addresses == nil:
+		case e.Parsed.Addresses == nil: // The object requests no address.
 		case e.Ours && e.Parsed.Gateway != nil:
 			st.chooseSite(e, &input)
-		case e.Ours:
+		case e.Ours: // a LoadBalancer Service
 			input.Claims = append(input.Claims, e.Parsed.Claim)
 		default: // Another controller's object: its addresses must not be assigned again.
 			for _, a := range e.Parsed.Addresses.Status.Addresses {
@@ -56,8 +58,8 @@ func (st *Stage) AllocateAddresses() {
 	}
 	leases, problems := ipam.Allocate(input)
 	if slices.ContainsFunc(input.Claims, input.ServesAtOnce) && !slices.EqualFunc(leases, input.Previous, ipam.Lease.Equal) {
-		// Allocate again, to reuse the addresses that were just released. These objects do not wait for a status update, so nothing else
-		// would trigger another build.
+		// Some objects are served without waiting for a status update, so nothing else would trigger another build for them. If the leases
+		// have changed, allocate again, so that they can get the addresses that were just released.
 		input.Previous = leases
 		leases, problems = ipam.Allocate(input)
 	}
@@ -65,6 +67,7 @@ func (st *Stage) AllocateAddresses() {
 	st.MetalLB = metalLB
 	st.AllProblems.Set("addresses", "", append(st.applyLeases(leases, problems), metalLB.Problems...))
 
+	// List the leased addresses that receive traffic, apart from the configured VIPs.
 	byAddress := map[netip.Addr]model.ServiceAddress{}
 	for _, l := range leases {
 		for _, a := range l.Served {
@@ -92,7 +95,8 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 		}
 	}
 	reserve(edgeHost, options.OwnAddresses...)
-	// Leased addresses also appear on this host's interfaces, until shortly after their lease ends. They must not count as the host's own.
+	// Leased addresses also appear on this host's interfaces, until shortly after their lease ends. They must not count as the host's
+	// own. leasedHere remembers them from build to build, for as long as they are on an interface.
 	leased := slices.Clone(st.leasedHere)
 	for _, l := range st.Leases {
 		leased = append(leased, ipam.Addresses(l.Served)...)
@@ -112,7 +116,7 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 	for _, n := range st.Inputs.Last.Nodes {
 		reserve("node "+n.Name, slices.Concat(n.InternalIPs, n.ExternalIPs)...)
 	}
-	for _, vip := range options.VIPs {
+	for _, vip := range options.VIPs { // Objects may request a configured VIP.
 		delete(owners, vip)
 	}
 	return owners

@@ -24,6 +24,7 @@ func (g *gatewayBuild) chooseCertificate(host model.HostName, preferred, others 
 // would accept it.
 func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stored []snapshot.Key) certs.Choice {
 	choice := g.chooseCertificate(host, l.Certificates, stored)
+	// OnlyStored is set if the listener does not request ACME. Clients accept a certificate with the rank Expiring or better.
 	if l.OnlyStored && choice.Stored() && choice.Rank < certs.Expiring {
 		return g.chooseCertificate(host, l.Certificates, nil)
 	}
@@ -35,8 +36,8 @@ func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stor
 func (g *gatewayBuild) chooseOffered(l *Listener) []snapshot.Key {
 	var choice certs.Choice
 	switch {
-	case len(l.Stored) == 0:
-	case l.Order != "":
+	case len(l.Stored) == 0: // There are no candidates from ACME.
+	case l.Order != "": // The listener orders a certificate.
 		choice = g.chooseCertificate(l.Host, l.Stored, l.Certificates)
 	default:
 		choice = g.chooseWithoutOrder(l, l.Host, l.Stored)

@@ -18,7 +18,7 @@ func (st *Stage) RefuseAddresses(own, apiServers, edge []netip.Addr) {
 	options.OwnAddresses = slices.Clone(own)
 	options.APIServers = slices.Clone(apiServers)
 	options.EdgeAddresses = slices.Clone(edge)
-	st.Inputs.DirtyStreams = true
+	st.Inputs.DirtyStreams = true // Also allocate addresses again, because none of these may be assigned.
 	st.rebuildDenyList()
 }
 
@@ -29,6 +29,7 @@ func (st *Stage) rebuildDenyList() {
 	options.VIPs = slices.Concat(options.VIPs, ipam.Addresses(st.ServiceAddresses))
 	options.GatewayPorts = slices.Concat(options.GatewayPorts, st.Gateways.portNumbers)
 	st.Denied = options.DenyList()
+	// Check the URLs in policies and the endpoints of upstreams against the new list.
 	st.policies.MarkAll()
 	st.upstreams.MarkAll()
 }

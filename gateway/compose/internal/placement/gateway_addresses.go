@@ -16,7 +16,7 @@ import (
 // site says on which addresses the listeners of a Gateway are opened. A Gateway either shares the edge hosts' addresses, or leases its
 // own address from a pool.
 type site struct {
-	claim.Placement              // Its Faults are filled in later.
+	claim.Placement              // the outcome to report in the Gateway's status
 	served          []netip.Addr // the addresses to listen on, unless onAllListeners is set
 	onAllListeners  bool         // listen on the addresses of all configured listeners
 	pooled          bool         // the addresses come from a pool
@@ -27,6 +27,7 @@ func (st *Stage) chooseSite(e *core.Entry, input *ipam.Input) {
 	s := &site{}
 	request := *e.Parsed.Addresses
 	st.Gateways.Sites[e.Parsed.Key()] = s
+	// Reject a requested address that the configuration reserves for an Ingress class or for other Gateways.
 	for _, a := range request.Wanted {
 		if class := st.Options.Settings.Classes.ReachedBy(a); class != "" {
 			s.AddressError = fmt.Sprintf("%s is reserved for the Ingress class %s (ingressClasses); write another address", a, class)
@@ -42,7 +43,9 @@ func (st *Stage) chooseSite(e *core.Entry, input *ipam.Input) {
 	isHostAddress := func(a netip.Addr) bool {
 		return !slices.Contains(leased, a) && (st.isConfiguredAddress(a) || input.Reserved[a] == edgeHost)
 	}
-	// headgate may replace the status of a Gateway of its class, whoever wrote it. Pass on only the addresses that can be leases.
+	// headgate may replace the status of a Gateway of its class, whoever wrote it. Pass on to the allocator only the addresses that can
+	// be leases: those that the Gateway has leased already, and those in a pool that do not belong to the edge hosts. A configured VIP or
+	// listener address is never a lease.
 	request.Status = snapshot.AddressStatus{Ours: request.Status.Ours,
 		Addresses: slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
 			inPool := slices.ContainsFunc(input.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
@@ -62,14 +65,17 @@ func (st *Stage) chooseSite(e *core.Entry, input *ipam.Input) {
 		// All requested addresses belong to the edge hosts.
 		s.Addresses = request.Wanted
 		s.served = slices.Compact(slices.SortedFunc(slices.Values(request.Wanted), netip.Addr.Compare))
+		// A public address cannot be bound, because it may belong to a router. Listen on all configured addresses in that case.
 		s.onAllListeners = slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isListenAddress(a) })
 		return
 	case len(request.Wanted) == 0 && !hasLease && (slices.ContainsFunc(inStatus, isHostAddress) || !input.HasAutomaticPool(e.Parsed.Claim)):
-		// A Gateway that already uses the hosts' addresses stays there when a pool is added, because DNS may point to them.
+		// The Gateway requests no address. It uses the hosts' addresses if no pool assigns one automatically. If it uses them already, it
+		// stays there when a pool is added, because DNS may point to them.
 		s.OnHosts = true
 		s.onAllListeners = true
 		return
 	}
+	// In all other cases the Gateway gets its addresses from a pool. It must not mix them with addresses of the edge hosts.
 	s.pooled = true
 	s.AddressError = completeRequest(&request, e.Parsed.Meta.Namespace)
 	if at := slices.IndexFunc(request.Wanted, st.isConfiguredAddress); at >= 0 && !request.Unreadable {
@@ -133,6 +139,7 @@ func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []
 	for _, l := range leases {
 		if s := st.Gateways.Sites[l.Owner]; s != nil {
 			s.Addresses, s.served = ipam.Addresses(l.Assigned), ipam.Addresses(l.Served)
+			// An assigned address is not served until it appears in the Gateway's status.
 			s.Pending = slices.ContainsFunc(s.Addresses, func(a netip.Addr) bool { return !slices.Contains(s.served, a) })
 		}
 	}
@@ -157,9 +164,11 @@ func (st *Stage) addressesAt(s *site, port uint16) []netip.AddrPort {
 	isConfiguredPort := slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Port() == port })
 	for _, l := range st.Options.Listeners { // They are sorted, so 0.0.0.0 and :: come before the addresses that they cover.
 		a := netip.AddrPortFrom(l.Address.Addr(), port)
-		if st.Options.Settings.Classes.At(a.Addr()) != "" || st.Options.IsExclusive(a.Addr()) {
+		if st.Options.Settings.Classes.At(a.Addr()) != "" || st.Options.IsExclusive(a.Addr()) { // The address is dedicated.
 			continue
 		}
+		// On a port that configured listeners use, take only the addresses of those listeners. Skip an address that is in the list already,
+		// or that 0.0.0.0 or :: in the list covers.
 		if (!isConfiguredPort || a == l.Address) && !slices.Contains(all, a) && !slices.Contains(all, model.AllAddresses(a)) {
 			all = append(all, a)
 		}

@@ -28,18 +28,19 @@ type Gateways struct {
 	hostTLS     bool // Some Ingress host has its own client CA or ciphers.
 }
 
+// gatewayParts holds the results that a gatewayBuild collects, and that Gateways keeps afterwards.
 type gatewayParts struct {
-	Placements map[snapshot.Key]*claim.Placement
-	Placed     map[model.ListenerID]*Listener // excludes closed listeners
-	Slots      slots                          // the owner of each address and port
+	Placements map[snapshot.Key]*claim.Placement // the outcome for each Gateway, for its status
+	Placed     map[model.ListenerID]*Listener    // excludes closed listeners
+	Slots      slots                             // the owner of each address and port
 	// seenSecrets are the Secrets that were looked up. servedSecrets are those whose certificates are in the model.
 	seenSecrets, servedSecrets map[snapshot.Key]struct{}
 	Kept                       map[snapshot.Key]*certs.KeptSecret // last good versions of invalid Secrets
 	bundles                    map[string]*clientBundle           // parsed client CAs, by PEM text
 	Refused                    map[netip.AddrPort]string          // ports that this host cannot open, and why
 	Forwarded, UDP             []netip.AddrPort                   // TCP and UDP ports on the hosts' own addresses
-	Orders                     []ListenerOrder
-	routeOrders                routeOrders
+	Orders                     []ListenerOrder                    // ACME orders
+	routeOrders                routeOrders                        // the routes that those orders depend on
 }
 
 // Listener is a Gateway listener together with its addresses and certificates.
@@ -51,7 +52,7 @@ type Listener struct {
 	// offered lists the listener's certificate Secrets, and certificates holds the ones that could be parsed.
 	offered      []snapshot.Key
 	certificates []*model.Certificate
-	Served       *model.PortListener
+	Served       *model.PortListener // the listener as it appears in the model
 }
 
 // gatewayBuild holds the temporary state while all listeners are placed.
@@ -60,7 +61,7 @@ type gatewayBuild struct {
 	gatewayParts
 	leases    map[claim.Key][]model.ServiceAddress
 	clientCAs map[string]string // PEM by the ID of model.ClientAuthorities
-	shares    usageByNamespace
+	shares    usageByNamespace  // quota usage
 	problems  []problem.Problem
 }
 
@@ -77,9 +78,11 @@ func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
 	in := &st.Inputs
 	out := &st.Gateways
 	hostTLS := len(st.ingresses.HostTLS().Servers) > 0
+	// There are no Gateways, there were none before, and no address is reserved for one.
 	if len(out.Sites)+len(out.Placements)+len(st.Options.ExclusiveAddresses) == 0 {
 		return false
 	}
+	// DirtyStreams covers changes to Gateways, load balancers and addresses. The hostnames of routes matter only for ACME orders.
 	changed := in.DirtyStreams || hostTLS != out.hostTLS || collection.Intersect(in.DirtySecrets, out.seenSecrets) ||
 		st.routeNamesChanged(touched) || out.Model == nil
 	if !changed {
@@ -95,6 +98,7 @@ func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
 	for _, l := range st.Leases {
 		g.leases[l.Owner] = l.Served
 	}
+	// Gateways compete by age with the other users of ports, such as LoadBalancer Services.
 	for _, e := range slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge) {
 		if s := out.Sites[e.Parsed.Key()]; s != nil {
 			g.placeGateway(e, s)
@@ -102,6 +106,7 @@ func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
 			g.reserveStreams(e)
 		}
 	}
+	// Update the reference counts of the certificates: add the new uses, and then remove the old ones.
 	for key := range g.servedSecrets {
 		st.certs.CountUsers(key, 1)
 	}
@@ -114,12 +119,13 @@ func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
 	st.Orders.Stale = st.Orders.Stale || !slices.Equal(g.Orders, out.Orders)
 	out.gatewayParts = g.gatewayParts
 	out.hostTLS = hostTLS
-	in.DirtyStreams = true
+	in.DirtyStreams = true // TCP and UDP streams depend on the listeners, so rebuild them.
 	g.assembleModel()
 	st.AllProblems.Set("listeners", "", g.problems)
 	return true
 }
 
+// placeGateway places all listeners of a Gateway, and records the outcome for its status.
 func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
 	p := s.Placement
 	for i := range e.Parsed.Gateway.Listeners {
@@ -157,6 +163,7 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 	for _, a := range l.Addresses {
 		g.checkPort(l, a, &faults)
 	}
+	// Each of these faults is a message, so the concatenation is empty if there is no conflict.
 	if faults.Port+faults.Protocol+faults.Host == "" {
 		faults.Port = g.chargeQuota(l)
 	}
@@ -184,6 +191,7 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 	return faults
 }
 
+// reportFaults turns the faults of a listener into problems. They are only warnings if the listener still serves.
 func (g *gatewayBuild) reportFaults(c *claim.PortListener, faults claim.ListenerFaults) {
 	report := func(field string, reason problem.Reason, message string, missing problem.Ref) {
 		if message == "" {
@@ -208,6 +216,7 @@ func (g *gatewayBuild) assembleModel() {
 	var m *model.Gateways
 	out.listeners = nil
 	if len(out.Sites)+len(g.Options.ExclusiveAddresses) > 0 {
+		// m.Addresses lists the addresses that serve only Gateways: the reserved ones, and those from pools.
 		m = &model.Gateways{Addresses: slices.Collect(maps.Keys(g.Options.ExclusiveAddresses))}
 		out.listeners = slices.Clone(g.Options.Listeners)
 		g.addPorts(m)
@@ -222,6 +231,7 @@ func (g *gatewayBuild) assembleModel() {
 	}
 	out.Model = collection.ReuseIfEqual(out.Model, m)
 
+	// The ports that Gateways open on the hosts' addresses must not be used as backends. OpenedBy is "" for a configured listener.
 	var numbers []uint16
 	for _, l := range out.listeners {
 		if l.OpenedBy != "" && (l.Address.Addr().IsUnspecified() || g.isListenAddress(l.Address.Addr())) {
@@ -239,6 +249,7 @@ func (g *gatewayBuild) assembleModel() {
 func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	listeners := map[model.ListenerID]*model.PortListener{}
 	for _, s := range g.Slots.ServedByProxy() {
+		// A slot is one address and port. It is shared with Ingresses if a configured listener covers it and the address is not dedicated.
 		configured := g.configuredAt(s.address)
 		ownAddress := s.pooled || g.Options.IsExclusive(s.address.Addr())
 		port := &model.Port{
@@ -272,6 +283,8 @@ func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 		l.HTTP2 = l.HTTP2 || s.scheme == model.HTTP // for gRPC
 		return
 	}
+	// A new socket follows the configured listeners. HTTP/2 is on unless one of them turns it off for HTTPS. The PROXY protocol is on if
+	// one of them expects it, except on a pool address.
 	anyListener := func(has func(model.Listener) bool) bool { return slices.ContainsFunc(g.Options.Listeners, has) }
 	out.listeners = append(out.listeners, model.Listener{
 		Address: s.address, Scheme: s.scheme, OpenedBy: s.namespace,
@@ -285,6 +298,7 @@ func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
 	switch {
 	case s.pooled:
 		return g.servesAnyAddress(l, s.scheme)
+	// The address is reserved for certain Gateways, and the listener covers it only by listening on all addresses.
 	case g.Options.IsExclusive(s.address.Addr()) && l.Address != s.address:
 		return s.scheme == model.HTTP || !g.Gateways.hostTLS // the client certificates and ciphers of Ingresses do not apply here
 	}
