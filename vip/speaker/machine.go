@@ -25,15 +25,15 @@ type machine struct {
 
 	started       time.Time
 	settleAt      time.Time // when the start-up wait for the members' messages ends
-	settled       bool      // the start-up wait is over
-	healthKnown   bool      // the proxy's health has been reported at least once
-	health        Health    // the health of the proxy
-	draining      bool
+	settled       bool
+	healthKnown   bool // the proxy's health has been reported at least once
+	health        Health
+	draining      bool             // the administrator wants this host to hand its VIPs over
 	grade         grade.Assessment // the health of the host, apart from the proxy
 	serves        served.Summary   // summarizes the configuration that the proxy has loaded
-	recovery      recovery
-	preparing     bool      // the proxy is still getting ready, for example by opening a port
-	stoppingSince time.Time // when the shutdown began; zero before that
+	recovery      recovery         // delays taking VIPs back after a fault
+	preparing     bool             // the proxy is still getting ready, for example by opening a port
+	stoppingSince time.Time        // when the shutdown began; zero before that
 	stopped       bool
 	requests      []pendingRequest // the administrator's move requests that are being published
 	nonce         uint32           // the ID of the last move request
@@ -48,7 +48,7 @@ type machine struct {
 	applyFailed    bool
 	desiredCache   []Address // the result of desiredAddresses; nil if it is outdated
 	dirty          bool      // another program may have changed the addresses
-	retryAt        time.Time
+	retryAt        time.Time // the earliest time to repeat Kernel.Apply with the same addresses
 	// triedLifetime is the address lifetime in the last Kernel.Apply, whether or not it succeeded.
 	triedLifetime time.Duration
 	linksStale    bool // the links must be read again
@@ -65,11 +65,11 @@ func newMachine(c Config, boot uint64) *machine {
 		Config: c, boot: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true,
 	}
 	m.grade = c.Grade
-	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current)
+	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current) // an unset grade means healthy
 	for _, v := range c.VIPs {
 		vip := newVIPState(v)
-		vip.drainUntil = c.DrainDeadlines[v.Name]
-		vip.impeded = slices.Contains(c.Impeded, v.Name)
+		vip.drainUntil = c.DrainDeadlines[v.Name]        // the previous process may have left connections to drain
+		vip.impeded = slices.Contains(c.Impeded, v.Name) // this host cannot fully serve the VIP
 		m.vipStates = append(m.vipStates, vip)
 	}
 	slices.SortFunc(m.vipStates, func(a, b *vipState) int { return cmp.Compare(a.Name, b.Name) })
@@ -104,6 +104,7 @@ func (m *machine) step(now time.Time) time.Time {
 		m.linksStale = false
 		m.readLinks()
 	}
+	// Older releases know no health grades, so an unhealthy host publishes the lowest priority to keep them from offering it a VIP.
 	for _, vip := range m.vipStates {
 		vip.priorityLowered = m.lowersPriority(vip, now)
 	}
@@ -111,11 +112,13 @@ func (m *machine) step(now time.Time) time.Time {
 	for _, vip := range m.vipStates {
 		m.updateRing(vip, now) // set up forwarding for other hosts' connections first, so that it works as soon as the VIP is taken
 		m.decide(vip, now)
-		m.probePending(vip, now)
+		m.probePending(vip, now) // check that newly added addresses are free
 	}
+	// Apply the decisions: report which hosts serve the BGP VIPs, update the BGP routes, and update the kernel's addresses.
 	m.updateServers(now)
 	m.advertise(now)
 	m.reconcile(now)
+	// Send the gratuitous ARP and NDP packets that are due, now that the kernel has the addresses.
 	for _, vip := range m.vipStates {
 		if vip.isActiveOnLink() && vip.announceDue(now) {
 			m.announce(vip)
@@ -134,11 +137,11 @@ func (m *machine) readLinks() {
 		if vip.Mode.BGP() {
 			m.readPaths(vip)
 		} else if m.Routers != nil {
-			m.readARPPaths(vip)
+			m.readARPPaths(vip) // a VIP that uses ARP may be announced by BGP as well
 		}
 		m.updateImpeded(vip)
 		for _, name := range vip.interfaces {
-			m.links[name] = Link{}
+			m.links[name] = Link{} // only registers the name for the loop below
 		}
 	}
 	for name := range m.links {

@@ -16,13 +16,13 @@ type member struct {
 	host       election.Host
 	id         uint32 // identifies the host in messages
 	alive      bool
-	since      time.Time // when alive last changed
-	reason     string    // why the member is not alive
-	crashed    bool      // the member's process is known to have ended, and is not merely unreachable
-	quietSince time.Time // when its heartbeats last became overdue
-	state      *message
+	since      time.Time
+	reason     string           // why the member is not alive
+	crashed    bool             // the member's process is known to have ended, and is not merely unreachable
+	quietSince time.Time        // when its heartbeats last became overdue
+	state      *message         // nil if none has arrived, or if it could not be decoded
 	err        string           // why its last message could not be decoded, or ""
-	grade      grade.Assessment // decoded from state
+	grade      grade.Assessment // the member's health, decoded from lastMessage
 	encoded    []byte           // the last message as received, to recognize repeats
 
 	ableSince        map[uint32]time.Time // by VIP ID: when the member became able to own the VIP
@@ -77,7 +77,8 @@ func trackSince(since map[uint32]time.Time, id uint32, now time.Time, condition 
 	}
 }
 
-// canOwn reports whether the member could own the VIP that its entry e describes.
+// canOwn reports whether the member could own the VIP that its entry e describes. Its proxy must be ready if the VIP needs one, it
+// must not be shutting down, and it must report no obstacle such as a link that is down (Able). e may be nil.
 func (p *member) canOwn(e *entry) bool {
 	return e != nil && p.readyFor(e) && !p.state.Leaving && e.Able
 }

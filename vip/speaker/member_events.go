@@ -17,18 +17,18 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 		m.members[event.Host] = peer
 	}
 	switch event.Kind {
-	case MemberHeard:
+	case MemberHeard: // a heartbeat has arrived
 		m.handleMemberState(now, peer, event.State)
 	case MemberCrashed:
 		m.reannounceAfterLoss(now, peer)
 		peer.markDead(now, event.Reason)
 		peer.crashed = true
-	case MemberSilent:
+	case MemberSilent: // its heartbeats have timed out
 		m.reannounceAfterLoss(now, peer)
 		peer.markDead(now, event.Reason)
-	case MemberQuiet:
+	case MemberQuiet: // its heartbeats are overdue, but have not timed out yet
 		peer.quietSince = now
-	case MemberGone:
+	case MemberGone: // it was removed from the group
 		peer.markDead(now, event.Reason)
 		// Remember a member that may still have a VIP in its kernel, because the takeover depends on its last state.
 		if m.vipLastOwnedBy(peer) == nil {
@@ -43,6 +43,7 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 func (m *machine) reannounceAfterLoss(now time.Time, peer *member) {
 	for _, vip := range m.vipStates {
 		e := peer.state.find(vip.id)
+		// This host owns the VIP, and the member, alive until now, is either the chosen successor or still reports owning the VIP.
 		if vip.state == Active && peer.alive && (vip.offer.to == peer.host || e != nil && e.Claim == claimActive) {
 			vip.scheduleAnnounces(now, m.Timing.Lifetime)
 		}
@@ -52,6 +53,8 @@ func (m *machine) reannounceAfterLoss(now time.Time, peer *member) {
 // vipLastOwnedBy returns a VIP whose last known owner is the member, or nil.
 func (m *machine) vipLastOwnedBy(peer *member) *vipState {
 	for _, vip := range m.vipStates {
+		// The member must have claimed the VIP with the highest term, a counter that rises with each change of owner. A VIP that all hosts
+		// announce (ByAll) has no owner.
 		if e := peer.state.find(vip.id); e != nil && vip.Mode != ByAll && e.Claim == claimActive && e.Term >= vip.highestMemberTerm {
 			return vip
 		}
@@ -62,6 +65,7 @@ func (m *machine) vipLastOwnedBy(peer *member) *vipState {
 // handleMemberState marks the member as alive, and processes its encoded state. The state is empty if the member has published nothing
 // yet.
 func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte) {
+	// The heartbeat carries no new state.
 	if len(encoded) == 0 || bytes.Equal(encoded, peer.encoded) {
 		if len(encoded) == 0 && !peer.alive && peer.crashed {
 			// The member has restarted after a crash, so the state of its previous process no longer applies.
@@ -70,6 +74,7 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 		}
 		revived := !peer.alive
 		peer.markAlive(now)
+		// The member was wrongly declared dead. Process its unchanged state again, because markDead has cleared the timers derived from it.
 		if revived && peer.state != nil {
 			m.handleClaimChanges(now, peer, peer.state)
 			for _, e := range peer.state.Entries {
@@ -89,7 +94,7 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 		peer.err = err.Error()
 		return
 	}
-	m.markIndependent(state)
+	m.markIndependent(state) // flags the entries of VIPs that need no proxy
 	old, isNewer := peer.updateState(now, state, bytes.Clone(encoded))
 	if !isNewer {
 		return
@@ -110,13 +115,14 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 			continue
 		}
 		gaveUp := before != nil && before.Claim == claimActive && after.Claim != claimActive
+		// If the latest owner has given the VIP up, record that, so that the VIP can be taken without first probing it with ARP.
 		if gaveUp && after.Claim != claimAdopting && before.Term >= vip.highestTerm() {
 			vip.lastRelease = releaseNotice{before.Term, now, peer.host}
 		}
 		vip.highestMemberTerm = max(vip.highestMemberTerm, after.Term)
 		wasAdopting := before != nil && before.Claim == claimAdopting
 		switch {
-		case vip.state != Active:
+		case vip.state != Active: // only the owner announces the VIP
 		case after.Claim == claimAdopting && !wasAdopting: // the member's previous process may have announced the VIP
 			vip.scheduleAnnounces(now, m.Timing.Lifetime)
 		case gaveUp, wasAdopting && after.Claim == claimNone:

@@ -73,11 +73,11 @@ type message struct {
 	Boot         uint64 // the random ID of the sending process
 	Sequence     uint64 // rises with each message of that process
 	Ready        bool   // the proxy serves a complete configuration
-	Draining     bool
-	Leaving      bool // the process is shutting down
-	LongLifetime bool // the host's addresses expire after Timing.LongLifetime
-	Ring         bool // the host's release can forward packets of other hosts' connections (see Next)
-	Sharing      bool // that forwarding is enabled
+	Draining     bool   // the administrator wants the host to hand its VIPs over
+	Leaving      bool   // the process is shutting down
+	LongLifetime bool   // the host's addresses expire after Timing.LongLifetime
+	Ring         bool   // the host's release can forward packets of other hosts' connections (see Next)
+	Sharing      bool   // that forwarding is enabled
 	Hardware     []net.HardwareAddr
 	Entries      []entry
 	Requests     []request
@@ -102,7 +102,7 @@ const (
 	gradeImpeded   = 1 << 9
 )
 
-// records returns the real requests, followed by the fake requests that carry Serves and the grade.
+// records returns the real requests, followed by the fake requests that carry LoadedConfig and the grade.
 func (m *message) records() []request {
 	if !m.Graded {
 		return m.Requests
@@ -123,6 +123,7 @@ func summaryRecords(s served.Summary) []request {
 	if s == (served.Summary{}) {
 		return nil
 	}
+	// Nonce and To merely serve as two 32-bit slots, and 64-bit values use both. The field VIP stays 0, which is gradeRecord.
 	return []request{
 		{Nonce: s.Scope, To: s.Digest},
 		{Nonce: uint32(s.AsOf >> 32), To: uint32(s.AsOf)},
@@ -269,6 +270,7 @@ func (m *message) successors() []uint32 {
 }
 
 func (e entry) appendTo(b []byte, successors []uint32) []byte {
+	// Without an offer, Index returns -1, so the successor bits are 0.
 	bits := byte(e.Claim) | byte(1+slices.Index(successors, e.Offered))<<entrySuccessorShift
 	if e.Able {
 		bits |= entryAble

@@ -3,7 +3,8 @@ package speaker
 // This file decides on voluntary moves of a virtual IP (VIP), which are not forced by a dead host or by a command. A VIP moves
 // voluntarily when another host of the group (a member) is healthier, has a newer configuration, or has a higher priority.
 //
-// served.Compare rates a member against this host, and the functions here add the delays. In rising order, its verdicts are:
+// served.Compare rates a member against this host by their health levels, from 0 (healthy) to 3 (down), and by their loaded
+// configurations. The functions here add the delays. In rising order, the verdicts are:
 //   - Worse, Unrelated (not comparable) and Equal;
 //   - Preferred: the member is the better choice for an unowned VIP, but that does not justify a move;
 //   - Steadier: both serve the same configuration, but only the member can read updates to it;
@@ -29,6 +30,7 @@ func (m *machine) ownHost(vip *vipState) served.Host {
 	return served.Host{Grade: m.grade, Level: m.level(vip), State: m.serves}
 }
 
+// memberHost is like ownHost for a member. peerEntry is the member's published state for the VIP.
 func (m *machine) memberHost(peer *member, peerEntry *entry) served.Host {
 	if peerEntry.independent {
 		return served.Host{Level: m.levelOf(peer, peerEntry)}
@@ -40,9 +42,10 @@ func (m *machine) memberHost(peer *member, peerEntry *entry) served.Host {
 func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) served.Verdict {
 	own, other := m.ownHost(vip), m.memberHost(peer, peerEntry)
 	v := served.Compare(&own, &other)
+	// Do not move the VIP to a member that may only seem better. A third host cannot reach the cluster's nodes, and this member does not
+	// probe them (it is "blind"), so it may have the same fault. It could also pass the VIP on to the third host, which would pass it
+	// back here.
 	if v > served.Preferred && other.Blind() && !own.Blind() && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
-		// A third host cannot reach the cluster's nodes, and this member does not probe them (it is "blind"), so it may have the same fault.
-		// It could also pass the VIP on to the third host, which would pass it back here.
 		return served.Preferred
 	}
 	return v
@@ -76,14 +79,17 @@ func awaitsGroupCheck(host, partner served.Summary) bool {
 
 // updateHandoverTimers starts or resets the two timers that isHandoverDue reads. best is the highest verdict among the members.
 func (m *machine) updateHandoverTimers(vip *vipState, best served.Verdict, now time.Time) {
+	// With IgnoreGrade, this host keeps its VIPs regardless of health, except those that it cannot fully serve (impeded VIPs).
 	if m.IgnoreGrade && !vip.impeded {
 		best = served.Equal
 	}
+	// The timer for the short delay runs while a member is LessImpaired or Better.
 	if best < served.LessImpaired {
 		vip.outrankedSince = time.Time{}
 	} else if vip.outrankedSince.IsZero() {
 		vip.outrankedSince = now
 	}
+	// The timer for the long delay also runs while a member is merely Steadier.
 	if best < served.Steadier {
 		vip.lessSteadySince = time.Time{}
 	} else if vip.lessSteadySince.IsZero() {
@@ -98,12 +104,15 @@ func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
 		return false
 	}
 	premature := vip.takenAlone && m.isBooting() // this host took the VIP at start-up only because it had not yet heard from any member
-	return now.Sub(vip.lessSteadySince) >= giveWayToSteadier ||
-		!vip.outrankedSince.IsZero() && (vip.impeded || premature || now.Sub(vip.outrankedSince) >= failoverDelay(m.level(vip)))
+	if now.Sub(vip.lessSteadySince) >= giveWayToSteadier {
+		return true
+	}
+	return !vip.outrankedSince.IsZero() && (vip.impeded || premature || now.Sub(vip.outrankedSince) >= failoverDelay(m.level(vip)))
 }
 
 // preferredOwner names the host that should own a VIP that this host owns now.
 func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidates []election.Candidate, now time.Time) election.Host {
+	// A VIP is pinned after the administrator has moved it here. pinnedLevel is this host's best health level since then.
 	vip.pinnedLevel = min(vip.pinnedLevel, m.level(vip))
 	// Health is not compared if this host is draining, or if the administrator has moved the VIP here and this host's health has not
 	// become worse since.
@@ -115,7 +124,8 @@ func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidat
 	// healthier may get the VIP after a delay. rivals are this host and the members that may preempt it by priority.
 	var healthier, rivals []election.Candidate
 	for _, c := range candidates {
-		if peer := m.members[c.Host]; peer != nil {
+		if peer := m.members[c.Host]; peer != nil { // nil for this host's own candidate
+			// Skip members that cannot serve or are drained, and those whose configuration has not been compared with this host's yet.
 			if !c.Ready || c.Draining || !vip.Independent && awaitsGroupCheck(peer.state.Serves, m.serves) {
 				continue
 			}
@@ -136,13 +146,15 @@ func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidat
 	switch {
 	case m.isHandoverDue(vip, now):
 		return election.Rank(vip.Name, healthier)[0].Host
+	// a handover is still waiting for its delay, or no member may preempt this host
 	case !vip.lessSteadySince.IsZero() || len(rivals) == 1:
 		return m.Host
 	}
 	return election.Owner(policy, rivals, m.Host)
 }
 
-// mayPreempt reports whether a member that serves no worse may get the VIP by its priority. Nothing moves between faulty hosts.
+// mayPreempt reports whether a member that serves no worse may get the VIP by its priority. The member must be healthy (level 0), so
+// nothing moves between faulty hosts. It must also not hold back, which it does while it is preparing or recovering from a fault.
 func (m *machine) mayPreempt(vip *vipState, peer *member, level int) bool {
 	return !vip.impeded && !peer.state.HoldsBack && (level == 0 || !vip.Independent && m.bothWithoutDaemon(peer))
 }
@@ -177,16 +189,19 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 		if v > served.Equal || v == served.Equal && peer.host < m.Host {
 			view.ahead++
 		}
-		if peerEntry.Claim != claimActive {
+		if peerEntry.Claim != claimActive { // the member does not announce the VIP
 			continue
 		}
 		view.announcing++
 		if v >= served.Equal && !m.bothWithoutDaemon(peer) {
 			view.asGood++
 		}
+		// The member may have a better configuration: it is not comparable, it is better for a reason other than a partial fault of this
+		// host, or this host has not compared their configurations yet.
 		if v == served.Unrelated || v > served.Equal && v != served.LessImpaired || awaitsGroupCheck(m.serves, peer.state.Serves) {
 			view.risky = true
 		}
+		// Do not leave the VIP to a member whose own configuration is still unchecked.
 		if vip.Independent || !awaitsGroupCheck(peer.state.Serves, m.serves) {
 			view.best = max(view.best, v)
 		}
@@ -204,7 +219,7 @@ func (v ecmpView) half() int { return (v.hosts + 1) / 2 }
 
 // yieldsToHealthier reports whether this host leaves a VIP in the mode ByAll to hosts that serve better.
 func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
-	if vip.state == Active {
+	if vip.state == Active { // this host announces the VIP, and withdraws only after the delay
 		return m.isHandoverDue(vip, now)
 	}
 	view := m.buildECMPView(vip)
@@ -214,5 +229,6 @@ func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
 	// A host that is recovering, starting or still faulty may have an older configuration than the others, even if their health level is
 	// as bad. It joins only if fewer than half of the hosts announce the VIP and serve at least as well.
 	mayBeOutdated := m.holdsBack(now) || m.isBooting() || vip.bgp.withdrawnForHealth && m.level(vip) > 0
+	// Also stay out if joining is risky, if this host does not match a group that already serves the VIP, or if a better host announces it.
 	return view.risky || view.announcing > 0 && m.mismatchesGroup() || view.best > served.Equal || mayBeOutdated && view.asGood >= view.half()
 }

@@ -63,6 +63,7 @@ func (o *ownerHistory) update(status *Status) {
 		known.round = o.round
 		vip.OwnerSince = known.since
 	}
+	// Forget the VIPs that no longer exist.
 	if len(o.byVIP) > len(status.VIPs) {
 		maps.DeleteFunc(o.byVIP, func(_ string, known *ownership) bool { return known.round != o.round })
 	}
@@ -83,7 +84,7 @@ func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
 	switch {
 	case c.From == status.Host || c.To == status.Host:
 		c.Reason = vip.Reason
-	case c.From == "" && !o.settled:
+	case c.From == "" && !o.settled: // this host has only now learned who the owner is
 		c.Reason = Started
 	case c.From == "":
 		c.Reason = Vacant
@@ -96,6 +97,7 @@ func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
 	case c.To == "":
 		c.Reason = OwnerReleased
 	}
+	// Add an explanation, if one is known.
 	switch {
 	case vip.Manual:
 		c.Detail = "the administrator moved it"
@@ -111,6 +113,7 @@ func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
 	return c
 }
 
+// priorityOf returns the priority that a host has published for the VIP, or 0 if it has published none.
 func (v *VIPStatus) priorityOf(host election.Host) uint8 {
 	for _, view := range v.Views {
 		if view.Host == host {

@@ -48,17 +48,21 @@ const silentHolderGrace = 10 * time.Second
 func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 	holders := []Holder{}
 	for _, peer := range m.members {
+		// A host that is no longer alive may still drain connections for KeepFlows, the configured draining time.
 		if peer.lacksRingSupport && (peer.alive || now.Sub(peer.since) < m.KeepFlows) {
 			return nil
 		}
 		e := peer.state.find(vip.id)
 		_, draining := peer.drainingSince[vip.id]
 		draining = draining || peer.endedDuringHandover(e, vip.highestTerm())
+		// The host owns the VIP, or still has it in its kernel after a restart (claimAdopting).
 		owns := e != nil && peer.state.Sharing && (e.Claim == claimActive || e.Claim == claimAdopting)
 		gracePeriod := silentHolderGrace
+		// If only the VIP process has ended, the host's proxy keeps serving its connections for the whole draining time.
 		if peer.crashed {
 			gracePeriod = m.KeepFlows
 		}
+		// A live host is in the ring if it owns or drains the VIP. Any other host stays only if it was draining, and only for the grace period.
 		if peer.alive && (draining || owns) || !peer.alive && draining && now.Sub(peer.since) < gracePeriod {
 			holders = append(holders, Holder{Host: peer.host, Owner: !draining, Ended: !peer.alive})
 		}
@@ -73,18 +77,19 @@ func (p *member) endedDuringHandover(e *entry, highestTerm uint32) bool {
 	return p.crashed && e != nil && p.state.Sharing && e.Claim == claimActive && e.Offered != 0 && highestTerm > e.Term
 }
 
-// isDraining reports whether the host drains connections of the VIP that e describes. It signals that by offering the VIP to itself.
+// isDraining reports whether the host drains connections of the entry's VIP. It signals that by offering the VIP to itself.
 func (p *member) isDraining(e *entry) bool {
 	return p.state.Sharing && e.Claim != claimActive && e.Offered == p.id
 }
 
-// updateRing calls Config.Share if the holders of a VIP have changed.
+// updateRing calls Config.OnHoldersChange if the holders of a VIP have changed.
 func (m *machine) updateRing(vip *vipState, now time.Time) {
-	// during the start-up wait, the list of holders may be incomplete
+	// There is no ring if draining is turned off, and BGP VIPs use a tunnel instead. During the start-up wait, the list may be incomplete.
 	if m.Share == nil || m.KeepFlows == 0 || vip.Mode.BGP() || !m.settled {
 		return
 	}
 	holders := m.ringHolders(vip, now)
+	// Compare for nil separately, because nil (no ring is possible) and an empty list mean different things.
 	if vip.holdersReported && (holders == nil) == (vip.lastHolders == nil) && slices.Equal(holders, vip.lastHolders) {
 		return
 	}

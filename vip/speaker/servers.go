@@ -40,7 +40,7 @@ func (v VIPStatus) ServingHosts() (hosts []string) {
 	return hosts
 }
 
-// updateServers calls Config.Serve for each VIP whose servers have changed.
+// updateServers calls Config.OnServersChange for each VIP whose servers have changed.
 func (m *machine) updateServers(now time.Time) {
 	if !m.settled { // during the start-up wait, this host may not know all other hosts yet
 		return
@@ -71,6 +71,7 @@ func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 	} else if owner, ownerEntry := m.strongestLiveOwner(vip); owner != nil {
 		successor = ownerEntry.Offered
 	}
+	// Add this host.
 	switch {
 	case vip.state == Active:
 		list = append(list, Server{Host: m.Host, Role: Serving})
@@ -79,6 +80,7 @@ func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 	case m.drainsConnections(vip, now):
 		list = append(list, Server{Host: m.Host, Role: Draining})
 	}
+	// Add the other hosts according to their published claims. For a BGP VIP, claimProbing means that the host is about to announce it.
 	for _, peer := range m.members {
 		peerEntry := peer.state.find(vip.id)
 		_, draining := peer.drainingSince[vip.id]
@@ -88,6 +90,7 @@ func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 		case peer.alive && peerEntry != nil && (peerEntry.Claim == claimProbing || successor == peer.id):
 			list = append(list, Server{Host: peer.host, Role: Joining})
 		case draining && (peer.alive || peer.crashed && now.Sub(peer.since) < m.KeepFlows):
+			// A host whose VIP process has ended keeps draining for the configured time, KeepFlows.
 			list = append(list, Server{Host: peer.host, Role: Draining, Ended: !peer.alive})
 		}
 	}

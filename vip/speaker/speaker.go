@@ -173,12 +173,12 @@ type Config struct {
 	KeepFlows time.Duration
 	// DrainDeadlines holds, by VIP name, when that time ends for the VIPs that the previous process has handed over.
 	DrainDeadlines map[string]time.Time
-	// Share is told which other hosts may hold connections of a VIP, so that their packets can be forwarded. It is called from the
-	// goroutine of Run when the list changes, before any resulting transition. holders is nil if a member's release is too old for the
-	// forwarding ring (see Next). Share may be nil.
+	// OnHoldersChange is told which other hosts may hold connections of a VIP, so that their packets can be forwarded. It is called from
+	// the goroutine of Run when the list changes, before any resulting transition. holders is nil if a member's release is too old for
+	// the forwarding ring (see Next). The function may be nil.
 	Share func(vip string, holders []Holder)
-	// Serve is the counterpart of Share for BGP VIPs. It is called from the goroutine of Run when a VIP's servers change, before anything
-	// is announced, withdrawn or published. It may be nil.
+	// OnServersChange is the counterpart of OnHoldersChange for BGP VIPs. It is called from the goroutine of Run when a VIP's servers
+	// change, before anything is announced, withdrawn or published. It may be nil.
 	Serve func(vip string, servers []Server)
 	// Resumed is set if a previous process has served the BGP VIPs, so that this host may still have their connections.
 	Resumed bool
@@ -227,7 +227,7 @@ type Speaker struct {
 	commands chan command
 	results  chan probeResult
 	status   atomic.Pointer[Status]
-	ended    chan struct{}
+	ended    chan struct{} // closed when Run returns
 }
 
 // command is a function that must run in the goroutine of Run, because it accesses the state machine.
@@ -261,6 +261,7 @@ func (c Config) validate() error {
 	if len(c.VIPs) > MaxVIPs {
 		return fmt.Errorf("%d VIPs are too many, at most %d are elected one by one: let addresses move together", len(c.VIPs), MaxVIPs)
 	}
+	// Messages identify a VIP by a hash of its name, so two hashes must not collide.
 	names := map[uint32]string{}
 	owners := map[netip.Addr]string{}
 	for _, v := range c.VIPs {
@@ -297,6 +298,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 	defer close(s.ended)
 	var probes sync.WaitGroup
 	defer probes.Wait()
+	// Probes must outlive ctx, because the loop keeps running during the handovers at shutdown.
 	probeCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	s.machine.launchProbe = func(p probe) {
@@ -317,7 +319,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-stop:
-			stop = nil
+			stop = nil // disables this case, since a closed channel is always ready
 			s.machine.stop(time.Now())
 		case e := <-s.config.MemberEvents:
 			s.machine.handleMemberEvent(time.Now(), e)

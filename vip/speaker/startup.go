@@ -20,12 +20,15 @@ func (m *machine) start(now time.Time) {
 		m.Log.Warn("addresses of the previous run are unknown: none is adopted", "err", err)
 	}
 	isMissing := missingFrom(held)
+	// Add the VIPs whose addresses change at run time. Only addresses that are not in the kernel yet must be probed first.
 	m.setGroups(now, m.Groups, isMissing)
 	for _, vip := range m.vipStates {
 		vip.since = now
+		// If a previous process has served the BGP VIPs, this host may still have their connections, and drains them for KeepFlows.
 		if vip.Mode.BGP() && m.Resumed {
 			vip.drainUntil = now.Add(m.KeepFlows)
 		}
+		// A VIP can be adopted if the kernel still has all of its addresses. Addresses that are only routed via the VIP do not count.
 		vip.adoptable = !vip.Mode.BGP() && len(vip.Addresses) > 0 && !slices.ContainsFunc(vip.Addresses, func(a Address) bool {
 			return !a.Routed && isMissing(a)
 		})
@@ -62,6 +65,7 @@ func (m *machine) endStartupWaitIfDue(now time.Time) {
 			ready++
 		}
 	}
+	// Keep waiting while members are missing and the timeout has not passed, and during the grace period after a stall.
 	if ready < m.Members && now.Before(m.settleAt) || now.Before(m.graceUntil) {
 		return
 	}
@@ -94,6 +98,7 @@ func (m *machine) isLastResort(vip *vipState, now time.Time) bool {
 			alive++
 		}
 	}
+	// Rank lists only the hosts that can serve the VIP.
 	return m.healthKnown && m.health.Why != Forbidden && alive >= m.Members && len(election.Rank(vip.Name, m.candidates(vip, now))) == 0
 }
 
@@ -106,11 +111,12 @@ func (m *machine) handleStall(now time.Time) {
 	if now.Sub(m.lastStep) > stallThreshold {
 		m.graceUntil = now.Add(grace)
 	}
+	// Nothing has expired if this host has no addresses, or has refreshed them within their lifetime.
 	if len(m.triedAddresses) == 0 || now.Sub(m.appliedAt) < m.lifetime {
 		return
 	}
 	why := stateChange{to: Init, reason: Stalled, detail: "not refreshed for " + now.Sub(m.appliedAt).Round(time.Millisecond).String()}
-	if m.applyFailed {
+	if m.applyFailed { // the process did run, but its refreshes failed
 		why.reason = KernelRefused
 	} else {
 		m.stalls++

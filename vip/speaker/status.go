@@ -130,6 +130,7 @@ func (m *machine) snapshot(now time.Time) Status {
 			status.Leaving = peer.state.Leaving
 			own := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.serves}
 			other := served.Host{Grade: peer.grade, Level: peer.state.Level, State: peer.state.Serves}
+			// Old releases send no grade (Graded), so they cannot be compared. Steadier is the lowest verdict that justifies moving a VIP.
 			status.ServesBetter = peer.alive && peer.state.Ready && peer.state.Graded && served.Compare(&own, &other) >= served.Steadier
 		}
 		s.Members = append(s.Members, status)
@@ -170,7 +171,8 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 	return s
 }
 
-// describeIntent says in a few words what this host does about the VIP.
+// describeIntent says in a few words what this host does about the VIP. The state is Active if this host owns the VIP, and Init during
+// the start-up wait.
 func (m *machine) describeIntent(vip *vipState, now time.Time) string {
 	owner, _ := m.strongestLiveOwner(vip)
 	switch {
@@ -184,7 +186,7 @@ func (m *machine) describeIntent(vip *vipState, now time.Time) string {
 		return "gives it to " + string(vip.offer.to)
 	case vip.state == Active && !m.healthFor(vip).Ready:
 		return "keeps it although its proxy is not ready, for no other host can serve it"
-	case vip.state == Active && vip.defendAt.IsZero() && vip.conflictSince.IsZero():
+	case vip.state == Active && vip.defendAt.IsZero() && vip.conflictSince.IsZero(): // no other machine contests the VIP
 		return "serves it"
 	case vip.state == Active:
 		return "serves it and defends it against " + macString(vip.rival)
