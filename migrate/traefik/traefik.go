@@ -16,7 +16,7 @@ const (
 	readTimeoutKey   = "upstreams.readTimeout"
 )
 
-// Product tells the migration framework how to recognize Traefik and convert its objects. The Tunes lists name the fields and
+// Product tells the migration framework how to recognize Traefik and convert its objects. The Harmless lists name the fields and
 // annotations that never restrict access. GuardingValues holds the prefixes of the Helm values that can.
 func Product() framework.Product {
 	product := framework.Product{
@@ -25,6 +25,7 @@ func Product() framework.Product {
 		GuardingValues: strings.Fields("ports providers tlsOptions env volumes extraObjects globalArguments additional deployment.additional"),
 		ChartObjects:   chartObjects, Convert: convert, Table: conversionTable(),
 	}
+	// service.n* covers service.nativelb and service.nodeportlb.
 	for name := range strings.FieldsSeq("router.observability.* service.sticky.* service.n*") {
 		product.Tunes = append(product.Tunes, annotationPrefix+name)
 	}
@@ -106,12 +107,12 @@ type translation struct {
 	installations []*installation
 	// steps caches the converted middlewares, by installation, namespace and name.
 	steps        map[string][]*step
-	certificates []certificate
+	certificates []certificate // all TLS Secrets that the input references
 	// dnsNames caches the DNS names of each certificate Secret.
 	dnsNames map[snapshot.Key][]string
 	// pendingSettings holds keys of headgate.yaml whose values are collected from several places, such as trustedProxies.
 	pendingSettings map[string]*pendingSetting
-	routes          []*framework.Route
+	routes          []*framework.Route // the generated routes, until addRoutes merges them and adds them to the output
 	// mtlsGateways maps each Gateway that requires client certificates to the Gateway that it was split from.
 	mtlsGateways map[string]string
 	// http1Ports marks the Service ports that some router reaches with plain HTTP/1.
@@ -150,13 +151,15 @@ func convert(c *framework.Conversion) {
 		merged: map[*framework.Object]bool{},
 	}
 	t.readInstallations()
+	// So far, c has only the copies of the Gateway API objects that Traefik serves. Adapt those first.
 	for _, r := range c.Routes() {
 		t.adaptGatewayRoute(r)
 	}
 	for _, g := range c.Gateways() {
-		in := t.gatewayAPIInstallation().model
+		in := t.gatewayAPIInstallation().model // the framework's record of the installation
 		in.Gateways = append(in.Gateways, g)
 	}
+	// Turn the other objects into routers on entry points (listening ports), and then convert each entry point.
 	for _, o := range slices.Concat(c.Objects("IngressRoute"), c.Objects("IngressRouteTCP"), c.Objects("IngressRouteUDP"), c.Ingresses()) {
 		t.readRoutes(o)
 	}

@@ -39,6 +39,7 @@ func (m Match) ToGatewayAPI() gatewayv1.HTTPRouteMatch {
 // FromGatewayAPI converts an HTTPRouteMatch, applying Gateway API's defaults for unset fields. It returns an error if the path is an
 // invalid regular expression.
 func FromGatewayAPI(routeMatch gatewayv1.HTTPRouteMatch) (Match, error) {
+	// *cmp.Or(pointer, new(default)) reads an optional field.
 	m := Match{Method: string(*cmp.Or(routeMatch.Method, new(gatewayv1.HTTPMethod)))}
 	path := cmp.Or(routeMatch.Path, &gatewayv1.HTTPPathMatch{})
 	switch text := *cmp.Or(path.Value, new("/")); *cmp.Or(path.Type, new(gatewayv1.PathMatchPathPrefix)) {
@@ -53,6 +54,7 @@ func FromGatewayAPI(routeMatch gatewayv1.HTTPRouteMatch) (Match, error) {
 		if err != nil {
 			return m, fmt.Errorf("read the path: %w", err)
 		}
+		// The prefix that all matching paths share is used later to tell whether two matches can overlap.
 		prefix, _ := unanchored.LiteralPrefix()
 		m.Path = Path{required: []pathMatcher{{kind: Pattern, text: "(?:" + text + ")", literalPrefix: cmp.Or(prefix, "/"), re: anchored}}}
 	default:

@@ -79,7 +79,9 @@ func (h Host) intersect(other Host) (Host, bool) {
 
 // Intersect returns a match for the requests that satisfy both matches. found is false if there are certainly no such requests.
 func (m Match) Intersect(other Match) (both Match, found bool) {
-	if both.Host, found = m.Host.intersect(other.Host); !found || m.Method != other.Method && m.Method != "" && other.Method != "" {
+	both.Host, found = m.Host.intersect(other.Host)
+	methodsConflict := m.Method != other.Method && m.Method != "" && other.Method != ""
+	if !found || methodsConflict {
 		return both, false
 	}
 	var pathsOverlap, headersOverlap, queriesOverlap bool
@@ -89,7 +91,7 @@ func (m Match) Intersect(other Match) (both Match, found bool) {
 	both.Method = cmp.Or(m.Method, other.Method)
 	both.Clients = cmp.Or(m.Clients, other.Clients)
 	both.OmittedMatcher = cmp.Or(m.OmittedMatcher, other.OmittedMatcher)
-	if other.Clients != "" && other.Clients != both.Clients {
+	if other.Clients != "" && other.Clients != both.Clients { // A match has room for only one network.
 		both.OmittedMatcher = "ClientIP twice"
 	}
 	both.DeniedClients = slices.Concat(m.DeniedClients, other.DeniedClients)
@@ -113,8 +115,8 @@ func intersectConditions(own, others []Condition, sameName func(a, b string) boo
 		switch i := slices.IndexFunc(merged, func(known Condition) bool { return sameName(known.Name, c.Name) }); {
 		case i < 0:
 			merged = append(merged, c)
-		case pattern(merged[i]) == pattern(c):
-		case !merged[i].Regex && !c.Regex:
+		case pattern(merged[i]) == pattern(c): // a duplicate
+		case !merged[i].Regex && !c.Regex: // two different exact values
 			return nil, false
 		default:
 			merged[i] = Condition{c.Name, "(?=(?:" + pattern(merged[i]) + ")$)(?:" + pattern(c) + ")", true}
@@ -141,7 +143,7 @@ func (m Match) complement() (all []Match) {
 	switch {
 	case m.Host != Host{}:
 		return []Match{{notHosts: []Host{m.Host}}}
-	case len(m.Path.required) > 0:
+	case len(m.Path.required) > 0: // A Path lists the matchers that a path must satisfy, and those that it must not.
 		return []Match{{Path: Path{excluded: m.Path.required}}}
 	case m.Clients != "":
 		return []Match{{DeniedClients: []string{m.Clients}}}
@@ -177,6 +179,7 @@ func (m Match) resolveHost() (Match, bool) {
 // for paths such as /ab.
 func (m Match) splitStringPrefix() []Match {
 	p := m.Path
+	// Only a single string prefix that can end inside a segment needs to be split.
 	if len(p.required) != 1 || len(p.excluded) > 0 || p.required[0].kind != StringPrefix || strings.HasSuffix(p.required[0].text, "/") {
 		return []Match{m}
 	}

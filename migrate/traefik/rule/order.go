@@ -30,6 +30,7 @@ func Order[T any](claims []Claim[T], interchangeable func(first, second T) bool)
 	// In Gateway API, the prefix /a/ also matches the path /a. Give that path back to any claim that really matches it.
 	for _, c := range slices.Clone(o.claims) {
 		if kind, text := c.Path.ToGatewayAPI(); kind == SegmentPrefix && !c.Path.Has(text) {
+			// Treat the extra path as a claim of the lowest priority, so that every other claim is protected from it.
 			barePath := c
 			barePath.Path = NewPath(Exact, text)
 			barePath.position = math.MaxInt
@@ -64,6 +65,7 @@ func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
 		return Match{}, false
 	}
 	common, found := higher.Intersect(c.Match)
+	// c wins the overlap if it ranks at least as high. It also wins if, in Gateway API, only its own hostname covers the overlap.
 	return common, found && c.Host.Includes(common.Host.Name) &&
 		(!higher.Host.Includes(common.Host.Name) || slices.Compare(rank, higher.rank()) >= 0)
 }
@@ -74,10 +76,14 @@ func (o *ordering[T]) add(c Claim[T]) {
 	// The loop restarts after each narrowing, because the longer pattern may outrank claims that were already checked.
 	for i := 0; i < len(o.claims); i++ {
 		first := &o.claims[i]
+		// Only a claim of the same or a higher priority whose other conditions cover c can make c redundant, or narrow its path.
 		if first.position > c.position || !first.coversIgnoringPath(c.Match) {
 			continue
 		}
 		eitherTargetOK := o.interchangeable(first.Target, c.Target)
+		// Drop c if the existing claim covers it, and one of these holds:
+		//   - Both come from the same input claim, and the existing one ranks at least as high.
+		//   - The existing one has a higher priority, and either must get the requests or has exactly the same ones.
 		if first.Covers(c.Match) && (first.position == c.position && slices.Compare(first.rank(), c.rank()) >= 0 ||
 			first.position < c.position && (!eitherTargetOK || c.Covers(first.Match))) {
 			return
@@ -85,7 +91,7 @@ func (o *ordering[T]) add(c Claim[T]) {
 		if _, stolen := steals(&c, c.rank(), first); stolen && !eitherTargetOK {
 			if narrowed, ok := c.Path.subtract(first.Path); ok && !narrowed.covers(c.Path) {
 				c.Path = narrowed
-				i = -1
+				i = -1 // Restart the loop.
 			}
 		}
 	}

@@ -33,6 +33,8 @@ func Parse(text string) ([]Match, error) {
 	}
 	var matches []Match
 	for _, m := range all {
+		// resolveHost drops an alternative whose host is excluded by a negation. splitStringPrefix turns Traefik's prefix /a into one match
+		// for /a and /a/b, and one for /ab.
 		if m, found := m.resolveHost(); found {
 			matches = append(matches, m.splitStringPrefix()...)
 		}
@@ -76,6 +78,7 @@ func expandNegation(expr ast.Expr) ([]Match, error) {
 			return expandExpr(e.X)
 		}
 	}
+	// A single matcher may have several alternatives. Start with the empty match, which takes all requests, and exclude each of them.
 	matches, err := expandExpr(expr)
 	all := []Match{{}}
 	for i := 0; i < len(matches) && err == nil; i++ {
@@ -132,7 +135,7 @@ func parseMatcherValue(matcher, arg string) ([]Match, error) {
 	case "host", "hostheader", "hostsni":
 		return parseHost(arg), nil
 	case "hostregexp", "hostsniregexp":
-		if templateVariable.MatchString(arg) {
+		if templateVariable.MatchString(arg) { // a template of Traefik 2, such as {sub:[a-z]+}.example.com
 			arg = "^" + templateToRegex(arg, "[^.]+") + "$"
 		}
 		return parseHostRegexp(arg)
@@ -157,7 +160,7 @@ func parseMatcherValue(matcher, arg string) ([]Match, error) {
 	case "clientip":
 		return []Match{{Clients: arg}}, nil
 	case "alpn":
-		return []Match{{OmittedMatcher: "ALPN"}}, nil
+		return []Match{{OmittedMatcher: "ALPN"}}, nil // Gateway API cannot express this matcher.
 	}
 	return nil, errors.New("there is no such matcher")
 }
@@ -186,7 +189,7 @@ func parseConditions(matcher string, args []string) ([]Match, error) {
 	for pair := range slices.Chunk(args, 2) {
 		c := Condition{Name: pair[0], Value: pair[1], Regex: true}
 		switch {
-		case c.Value == "" && (baseName == "headers" || isRegex):
+		case c.Value == "" && (baseName == "headers" || isRegex): // Here an empty value means that any value matches.
 			c.Value = ".*"
 		case c.Value == "":
 			c.Value = "^$" // Gateway API does not allow an empty value.
@@ -194,7 +197,7 @@ func parseConditions(matcher string, args []string) ([]Match, error) {
 			if _, err := regexp.Compile(c.Value); err != nil {
 				return nil, errPattern
 			}
-			c.Value = toFullMatch(c.Value)
+			c.Value = toFullMatch(c.Value) // Traefik searches within the value, but Gateway API matches all of it.
 		case baseName == "query" && templateVariable.MatchString(c.Value):
 			c.Value = templateToRegex(c.Value, ".*")
 		default:

@@ -27,7 +27,7 @@ type pathMatcher struct {
 	text string
 	// literalPrefix is a prefix that all matching paths share.
 	literalPrefix string
-	re            *regexp.Regexp
+	re            *regexp.Regexp // set only for the kind Pattern
 }
 
 func (a pathMatcher) matches(path string) bool {
@@ -56,6 +56,7 @@ func (a pathMatcher) contains(b pathMatcher) bool {
 	case a.kind == Exact || a.kind == Pattern:
 		return false
 	}
+	// a is some kind of prefix. If it depends on the character after its text, b's literal prefix must include that character.
 	return a.matches(b.literalPrefix) && (a.kind == StringPrefix || len(b.literalPrefix) > len(a.text))
 }
 
@@ -64,6 +65,7 @@ func (a pathMatcher) isDisjoint(b pathMatcher) bool {
 	if a.contains(b) || b.contains(a) {
 		return false
 	}
+	// Neither contains the other, so they can only overlap partly. That needs a pattern, and is impossible with an exact path.
 	if a.kind == Exact || b.kind == Exact || a.kind != Pattern && b.kind != Pattern {
 		return true
 	}
@@ -96,7 +98,7 @@ func NewPath(kind Kind, text string) Path {
 		text = strings.TrimRight(text, "/")
 	}
 	if kind == StringPrefix && text == "/" || text == "" {
-		return Path{}
+		return Path{} // These match all paths.
 	}
 	return Path{required: []pathMatcher{{kind: kind, text: text, literalPrefix: text}}}
 }
@@ -129,6 +131,7 @@ func (p Path) ToGatewayAPI() (Kind, string) {
 			return SegmentPrefix, strings.TrimSuffix(a.text, "/")
 		}
 	}
+	// Anything else becomes a regular expression, with a lookahead for each matcher except the first required one.
 	var text strings.Builder
 	for _, a := range p.excluded {
 		text.WriteString("(?!" + a.lookahead() + ")")
@@ -148,6 +151,7 @@ func (p Path) intersect(q Path) (both Path, found bool) {
 		if slices.ContainsFunc(both.required, a.isDisjoint) {
 			return both, false
 		}
+		// Of two nested matchers, keep only the narrower one.
 		if !slices.ContainsFunc(both.required, a.contains) {
 			both.required = append(slices.DeleteFunc(both.required, func(b pathMatcher) bool { return b.contains(a) }), a)
 		}
@@ -170,6 +174,7 @@ func (p Path) excludes(a pathMatcher) bool {
 
 // covers reports whether every path of q is also in p. In doubt it returns false.
 func (p Path) covers(q Path) bool {
+	// Each matcher that p requires must contain one that q requires, and q must exclude everything that p excludes.
 	return !slices.ContainsFunc(p.required, func(a pathMatcher) bool { return !slices.ContainsFunc(q.required, a.contains) }) &&
 		!slices.ContainsFunc(p.excluded, func(a pathMatcher) bool { return !q.excludes(a) })
 }

@@ -42,7 +42,7 @@ func templateToRegex(text, defaultPattern string) (pattern string) {
 			return pattern + regexp.QuoteMeta(text)
 		}
 		inner := defaultPattern
-		if indexes[2] >= 0 {
+		if indexes[2] >= 0 { // The variable has a pattern of its own (group 1).
 			inner = text[indexes[2]:indexes[3]]
 		}
 		pattern, text = pattern+regexp.QuoteMeta(text[:indexes[0]])+"(?:"+inner+")", text[indexes[1]:]
@@ -51,6 +51,7 @@ func templateToRegex(text, defaultPattern string) (pattern string) {
 
 // toFullMatch converts a pattern that may match anywhere into one for the whole text. For example, `^/api` becomes `/api.*`.
 func toFullMatch(pattern string) string {
+	// Mask everything in brackets, so that only the operators at the top level remain.
 	topLevel := pattern
 	for bracketed.MatchString(topLevel) {
 		topLevel = bracketed.ReplaceAllString(topLevel, "x")
@@ -93,7 +94,7 @@ func outlinesOfNode(re *syntax.Regexp) (all []string) {
 		}
 		return []string{string(re.Rune)}
 	case syntax.OpCharClass: // The parser turns a|b into the class [ab], so expand classes of up to four characters.
-		for span := range slices.Chunk(re.Rune, 2) {
+		for span := range slices.Chunk(re.Rune, 2) { // Rune holds pairs of a first and a last character.
 			for r := span[0]; r <= span[1]; r++ {
 				if all = append(all, string(r)); len(all) > 4 {
 					return []string{markOther}
@@ -115,7 +116,7 @@ func outlinesOfNode(re *syntax.Regexp) (all []string) {
 // combineOutlines returns the outlines of a node with children: their cross product for a concatenation, and otherwise their union.
 func combineOutlines(re *syntax.Regexp) (all []string) {
 	if re.Op == syntax.OpQuest || re.Op == syntax.OpConcat {
-		all = []string{""}
+		all = []string{""} // the empty alternative of x?, or the start of a concatenation
 	}
 	for _, sub := range re.Sub {
 		parts := outlinesOfNode(sub)
@@ -137,7 +138,8 @@ func combineOutlines(re *syntax.Regexp) (all []string) {
 	return all
 }
 
-// parseHost converts the argument of a Host matcher.
+// parseHost converts the argument of a Host matcher. A Host value has a hostname for Gateway API and, where that is only an
+// approximation, a regular expression for the names that Traefik accepts. The empty Match takes all requests.
 func parseHost(name string) []Match {
 	switch name = strings.TrimSuffix(strings.ToLower(name), "."); {
 	case name == "*":
@@ -146,7 +148,7 @@ func parseHost(name string) []Match {
 	case ipOrPort.MatchString(name):
 		pattern := regexp.QuoteMeta(name) + `(:\d+)?`
 		return []Match{{Host: Host{traefikPattern: regexp.MustCompile("^" + pattern + "$")}, Headers: []Condition{{"Host", pattern, true}}}}
-	case strings.HasPrefix(name, "*."):
+	case strings.HasPrefix(name, "*."): // In Traefik, the wildcard stands for exactly one label.
 		return []Match{{Host: Host{name, regexp.MustCompile(`^[^.]+` + regexp.QuoteMeta(name[1:]) + "$")}}}
 	}
 	return []Match{{Host: Host{Name: name}}}
@@ -163,13 +165,13 @@ func parseHostRegexp(pattern string) (all []Match, _ error) {
 		text, anchored := strings.CutPrefix(strings.NewReplacer(markDot, ".", markIgnoreCase, "", markEnd, "").Replace(strings.ToLower(text)),
 			markBegin)
 		switch rest := strings.TrimLeft(text, wildcardMarks); {
-		case rest == "":
+		case rest == "": // .* matches all hosts.
 			names = append(names, "")
-		case rest[0] == '.':
+		case rest[0] == '.': // such as .+\.example\.com
 			names = append(names, "*"+rest)
-		case anchored && rest == text:
+		case anchored && rest == text: // such as ^example\.com
 			names = append(names, rest)
-		default:
+		default: // Any text may precede the name, as in .*example\.com.
 			names = append(names, rest, "*."+rest)
 		}
 	}
@@ -195,9 +197,10 @@ func parsePathRegexp(pattern string) (all []Match, _ error) {
 		return nil, errPattern
 	}
 	alternatives := outlines(re)
-	commonPrefix := ""
+	commonPrefix := "" // the literal text with which all alternatives start
 	for i, text := range alternatives {
 		text, anchored := strings.CutPrefix(text, markBegin)
+		// Split the outline at its first mark. The appended mark ensures that there is one.
 		literal := text[:strings.IndexAny(text+markEnd, allMarks)]
 		rest := text[len(literal):]
 		if !anchored {
@@ -210,12 +213,13 @@ func parsePathRegexp(pattern string) (all []Match, _ error) {
 			commonPrefix = commonPrefix[:len(commonPrefix)-1]
 		}
 		switch {
+		// .* matches all paths.
 		case literal == "" && strings.Trim(text, markDotStar+markEnd) == "" && strings.Contains(text, markDotStar):
 			all = append(all, Match{})
-		case !strings.HasPrefix(literal, "/"):
-		case rest == markEnd:
+		case !strings.HasPrefix(literal, "/"): // This alternative needs a regular expression.
+		case rest == markEnd: // such as ^/api$
 			all = append(all, Match{Path: NewPath(Exact, literal)})
-		case strings.TrimSuffix(rest, markEnd) == markDotStar || rest == "":
+		case strings.TrimSuffix(rest, markEnd) == markDotStar || rest == "": // such as ^/api or ^/api.*
 			all = append(all, Match{Path: NewPath(StringPrefix, literal)})
 		}
 	}
@@ -237,9 +241,10 @@ func ExtractLiterals(re *regexp.Regexp) (hosts, paths []string, anyHost, ok bool
 		if _, rest, isURL := strings.Cut(text, "://"); isURL {
 			text = rest
 		}
-		pathStart := strings.IndexByte(text+"/", '/')
+		pathStart := strings.IndexByte(text+"/", '/') // the end of the text if it has no path
 		host := strings.TrimRight(text[:pathStart], wildcardMarks)
 		path := strings.TrimRight(text[pathStart:], markDotStar+markDotPlus)
+		// A name that is followed by a wildcard counts as complete only if it has a dot: example\.com.* does, and www.* does not.
 		if name, _, _ := strings.Cut(host, ":"); hostName.MatchString(name) && (host == text[:pathStart] || strings.Contains(name, ".")) {
 			hosts = append(hosts, name)
 		} else if host != "" {

@@ -22,7 +22,7 @@ func Widen(text string) (all []Match) {
 		if intersection, err := intersectAll(first, Widen(right)); err == nil {
 			return intersection
 		}
-		return first
+		return first // The intersection is too large. One side alone still includes all its requests.
 	}
 	if inner, found := strings.CutPrefix(text, "("); found {
 		return Widen(strings.TrimSuffix(inner, ")"))
@@ -33,7 +33,7 @@ func Widen(text string) (all []Match) {
 		}
 	}
 	if len(all) == 0 || strings.Contains(text, "!") {
-		return []Match{{}}
+		return []Match{{}} // The empty match takes all requests.
 	}
 	return all
 }
@@ -49,7 +49,7 @@ func cutAtTopLevel(text, operator string) (left, right string, found bool) {
 		switch {
 		case r == quote:
 			quote = 0
-		case quote != 0:
+		case quote != 0: // inside quotes
 		case r == '`' || r == '"' || r == '\'':
 			quote = r
 		case r == '(':
