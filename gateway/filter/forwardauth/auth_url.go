@@ -20,7 +20,8 @@ const maxTimeout = time.Minute
 // Server describes an external authentication server, as configured by the annotation auth-url. The proxy calls it for each
 // request. A 2xx response admits the request, 401 and 403 deny it, and any other response results in 500.
 type Server struct {
-	// Upstream, Class, TLS, Host and Target are the resolved URL; see model.Remote.
+	// Upstream, Class, TLS, Host and Target are the resolved URL. Upstream is "" if the URL leads to a route of this gateway itself.
+	// Class then says in which Ingress class to look for that route.
 	Upstream  model.UpstreamID `json:"upstream,omitzero" show:"plain"`
 	Class     *model.ClassName `json:"class,omitzero" show:"plain"`
 	TLS       bool             `json:"tls"`
@@ -49,7 +50,8 @@ type Server struct {
 
 	URL *claim.URL `json:"-"`
 	// HeadersFrom names a ConfigMap with more headers.
-	HeadersFrom                claim.Ref     `json:"-"`
+	HeadersFrom claim.Ref `json:"-"`
+	// These identify the annotations or policy fields, for error messages.
 	URLSetting, HeadersSetting claim.Setting `json:"-"`
 }
 
@@ -90,6 +92,7 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 	remote, problems, err := env.Remote(s.URL, s.URLSetting)
 	for _, p := range problems {
 		p.Message = s.URLSetting.Title + ": " + p.Message
+		// For an Ingress, tell the user that its paths fail closed. For a policy, env.Path and env.Route are nil.
 		if err != nil && env.Path != nil {
 			p = p.Until(problem.PathsClosed)
 		}
@@ -101,6 +104,7 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 	s.Upstream = remote.Upstream
 	s.Class = remote.Class
 	s.Host = remote.Host
+	// An Ingress uses its read timeout. A policy has set its own timeout already.
 	if env.Route != nil {
 		s.TimeoutMs = min(cmp.Or(env.Route.Timeouts.Read, maxTimeout), maxTimeout).Milliseconds()
 	}

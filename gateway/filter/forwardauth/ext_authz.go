@@ -18,6 +18,7 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
+		// Ignored names the JSON fields that do not change who is admitted.
 		Zero: Filter{}, Access: filter.Restricts, Module: "forwardauth.ext_authz", Ignored: []string{"path", "profile"},
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterExternalAuth, fromRule),
 	}
@@ -49,7 +50,9 @@ type Check struct {
 
 func (Filter) Kind() string { return "ext_authz" }
 
+// fromRule validates the ExternalAuth filter of a route's rule, and adds it to the rule.
 func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
+	// readHeaderNames validates the names and converts them to lower case.
 	readHeaderNames := func(field string, list []string) []string {
 		return strings.Fields(strings.ToLower(strings.Join(filter.Tokens(r, field, list), " ")))
 	}
@@ -69,6 +72,7 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	default:
 		r.Refuse(".protocol", "write protocol HTTP with the settings in http, or GRPC with those in grpc")
 	}
+	// Fail closed if the server's backend is unusable. The rule's requests then get 500.
 	if reason := check.Callee.Backend.Invalid; reason != "" {
 		r.Filters.Invalid = "the server of ExternalAuth cannot be asked: " + reason
 	}

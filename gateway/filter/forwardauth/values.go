@@ -77,6 +77,7 @@ func parseSnippet(value string) (pairs [][2]string, _ error) {
 }
 
 var (
+	// cacheRule captures the statuses and the duration of a rule such as "200 202 1h 30m".
 	cacheRule = regexp.MustCompile(`^((?:(?:[1-5][0-9]{2}|any) +)*)((?:[0-9]{1,6}(?:ms|[smhdwMy]) *)+)$`)
 	timePart  = regexp.MustCompile(`([0-9]+)([A-Za-z]+)`)
 )
@@ -114,6 +115,7 @@ func parseNginxDuration(text string) time.Duration {
 	for _, part := range timePart.FindAllStringSubmatch(text, -1) {
 		n, _ := strconv.ParseInt(part[1], 10, 64)
 		unit := int64(units[part[2]])
+		// Cap n before multiplying, to avoid an overflow.
 		sum = min(year, sum+time.Duration(min(n, int64(year)/unit)*unit))
 	}
 	return sum

@@ -42,7 +42,7 @@ func NewEdits(list []Edit) Edits {
 	return Edits{list, strings.Join(summary, ", "), filter.Hash(filter.Append([]byte(`"edits":`), list))}
 }
 
-// describe lists header changes as settings for display. direction is "request" or "response".
+// describe lists header changes as settings for display. direction is "request" or "response", and set holds [name, value] pairs.
 func describe(direction string, edits Edits, set [][2]string) (s filter.Settings) {
 	if name := direction + "HeaderModifier"; edits.List != nil {
 		s = s.Add(name, edits.Summary, "").Secret("values of "+name, filter.HashPrefix+edits.ID)
@@ -93,6 +93,7 @@ func readEdits(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter, reserved ...string
 func readEdit(r *filter.Rule, field, action string, h gatewayv1.HTTPHeader) Edit {
 	r.CheckToken(field, string(h.Name))
 	r.CheckMaxLength(field+".value", len(h.Value), maxEditBytes)
+	// Only the value is checked here, so pass a dummy name.
 	parsed, err := model.ParseHeader("Any", h.Value)
 	if err != nil || parsed.Value == "" && action != Remove {
 		r.Refuse(field+".value", "the value is empty or contains a control character; write plain text on one line")

@@ -18,6 +18,7 @@ func RequestKind() filter.Kind {
 		Zero: Request{}, Access: filter.Open, Module: "headers.request", Skippable: true,
 		Annotations: requestAnnotations(), Ingress: requestFromIngress,
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestHeaderModifier, requestFromRule),
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{Names: "connection-proxy-header", Test: "TestHeaderAnnotations", Difference: "WebSockets keep working."},
 			{Names: "*", Test: "TestHeaderAnnotations"},
@@ -60,6 +61,7 @@ func requestFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
 		action := edit[0]
 		name := edit[1]
 		value := edit[2]
+		// Host may only be set, and only to a valid host. It can be neither added nor removed.
 		if _, err := model.ParsePeerHost(value); strings.EqualFold(name, "host") && (err != nil || action != Set) {
 			r.Refuse("."+action, "a request needs exactly one valid Host; set it to a host name")
 		}
@@ -95,6 +97,7 @@ func requestAnnotations() []annotations.Annotation {
 		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
 	}})
+	// x-forwarded-prefix depends on an annotation outside this family, so its check is added here, where it can see all values.
 	list[0].NoEffectReason = annotations.NoEffectIf("rewrite-target is not set", func(v *annotations.Values) bool {
 		return v.RewriteTarget.Text == ""
 	})

@@ -20,6 +20,7 @@ func ResponseKind() filter.Kind {
 		Zero: Response{}, Access: filter.Open, Module: "headers.response", Skippable: true,
 		Annotations: responseAnnotations(), Ingress: responseFromIngress,
 		GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterResponseHeaderModifier, responseFromRule),
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{Names: "*", Test: "TestHeaderAnnotations", Difference: "A ConfigMap of another namespace must be in sharedConfigMaps."},
 		},
@@ -41,7 +42,9 @@ type configMapHeaders struct {
 	Setting   claim.Setting `json:"-"`
 }
 
-func (Response) Kind() string   { return "response_headers" }
+func (Response) Kind() string { return "response_headers" }
+
+// Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Response) Optional() bool { return true }
 
 func (f Response) Describe() filter.Settings { return describe("response", f.Edits, f.Set) }
@@ -55,11 +58,13 @@ func (f Response) Behind(before []model.Filter) filter.Filter {
 	return Response{Edits: NewEdits(slices.Concat(earlier.List, f.List))}
 }
 
+// Resolve reads the headers from the ConfigMap. It omits the filter if the ConfigMap is empty or may not be used.
 func (f configMapHeaders) Resolve(env *filter.Env) (filter.Filter, error) {
 	configMap, err := env.OptionalConfigMap(f.ConfigMap, f.Setting)
 	if configMap == nil || len(configMap.Data) == 0 {
 		return nil, err
 	}
+	// Once caches the result, because many paths may use the same ConfigMap.
 	f.Set, err = filter.Once(env, configMap, f.Kind(), func() ([][2]string, error) {
 		return parseHeaders(configMap.Data, env.AllowedResponseHeaders)
 	})
@@ -93,7 +98,7 @@ func responseFromIngress(in *filter.Ingress) {
 	if f, isSet := annotations.Lookup[configMapHeaders](in.Values); isSet {
 		f.Setting = in.Setting("custom-headers")
 		in.Add(f)
-		in.Filters.Bytes += claim.MaxConfigMapBytes
+		in.Filters.Bytes += claim.MaxConfigMapBytes // the memory that the headers may take in the proxy
 	}
 }
 

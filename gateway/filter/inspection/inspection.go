@@ -17,6 +17,7 @@ func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.MayRestrict, Module: "inspection.handler", Skippable: true,
 		Annotations: declareAnnotations(), Ingress: fromIngress,
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{{Names: "*", Test: "TestModSecurityDetects", Difference: "Needs the packages of the module and its rules."}},
 	}
 }
@@ -41,7 +42,7 @@ func (Filter) Describe() filter.Settings {
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	requested := f.Firewall
 	options := env.Firewall
-	if env.Route.RespondsItself() {
+	if env.Route.RespondsItself() { // the route has no backend
 		return nil, nil
 	}
 	if missingParts := describeMissing(requested, options); missingParts != "" {
@@ -60,7 +61,9 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	}
 	requested.CoreRules = requested.CoreRules && options.HasCoreRules
 	requested.Block = requested.Block || options.Block
-	if env.Route.Profile.Firewall = requested; !requested.Block && !options.Required {
+	env.Route.Profile.Firewall = requested
+	// A firewall that only logs need not fail closed, so the filter itself is dropped.
+	if !requested.Block && !options.Required {
 		return nil, nil
 	}
 	return f, nil

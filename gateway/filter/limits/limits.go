@@ -115,6 +115,7 @@ func counterID(l *Limit) string {
 	}
 	var conditions []string
 	for _, condition := range l.Claims {
+		// a condition is a claim's name and its values
 		conditions = append(conditions, fmt.Sprintf("%q %q", condition[0], slices.Sorted(slices.Values(condition[1:]))))
 	}
 	return filter.Hash(fmt.Appendf(nil, "%q %s %q %d %s", l.Policy, l.Per, l.By, prefix, conditions))

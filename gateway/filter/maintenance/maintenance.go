@@ -13,6 +13,7 @@ import (
 // Kind describes the filter.
 func Kind() filter.Kind {
 	return filter.Kind{
+		// Ignored names the JSON fields that do not change who is admitted.
 		Zero: Filter{}, Access: filter.Restricts, Module: "maintenance.handler", Ignored: []string{"retryAfter", "summary"},
 		Policy: filter.ReadsBlock("maintenance", readBlock),
 	}
@@ -52,6 +53,7 @@ func readBlock(b *filter.Block, spec *Spec) {
 
 func (Filter) Kind() string { return "maintenance" }
 
+// Resolve returns a copy of the filter whose bypass lists have been pushed to the proxy. A list may be nil.
 func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	f.List = slices.Clone(f.List)
 	for i, e := range f.List {

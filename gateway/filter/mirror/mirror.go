@@ -21,6 +21,7 @@ func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "mirror.handler", Skippable: true,
 		Annotations: declareAnnotations(), Ingress: fromIngress, GatewayAPI: filter.Reads(gatewayv1.HTTPRouteFilterRequestMirror, fromRule),
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{{Names: "*", Test: "TestMirror"}},
 	}
 }
@@ -34,10 +35,11 @@ type Filter struct {
 	// Namespace is the namespace against whose limit the mirrored requests in flight are counted.
 	Namespace string `json:"namespace" show:"plain"`
 	TLS       bool   `json:"tls"`
-	Body      bool   `json:"body"`
+	Body      bool   `json:"body"` // the copies include the request body
 	// Copies are backends that receive the request with its original host and path.
 	Copies []Copy `json:"copies,omitzero"`
 
+	// URL and Setting are only needed by Resolve. Setting identifies the annotation, for error messages.
 	URL     *claim.URL    `json:"-"`
 	Setting claim.Setting `json:"-"`
 }
@@ -49,7 +51,9 @@ type Copy struct {
 	Share [2]int32 `json:"share"`
 }
 
-func (Filter) Kind() string   { return "mirror" }
+func (Filter) Kind() string { return "mirror" }
+
+// Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
 // ReadsBody implements filter.BodyReader.
@@ -89,7 +93,7 @@ func (f *Filter) resolveCopies(env *filter.Env) (usable bool) {
 }
 
 func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
-	if env.Route.RespondsItself() {
+	if env.Route.RespondsItself() { // the route has no backend
 		return false
 	}
 	remote, problems, err := env.Remote(f.URL, f.Setting)
@@ -97,6 +101,7 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 		problems = append(problems, env.Claim.Problem(f.Setting.Field, problem.AddressRefused,
 			"the URL leads back to this gateway; write NAME.NAMESPACE.svc of the Service that is to get the copies"))
 	}
+	// The route works without its mirror, so every problem is only a warning.
 	for _, p := range problems {
 		if !p.Warning {
 			p = p.AsWarning().Until(problem.NotMirrored)
@@ -150,7 +155,7 @@ func fromIngress(in *filter.Ingress) {
 	if f := annotations.Get[Filter](in.Values); f.URL != nil {
 		f.Target, f.Setting = cmp.Or(f.URL.Target, "${request_uri}"), in.Setting("mirror-target")
 		in.Add(f)
-		in.Filters.Bytes += filter.URLBytes
+		in.Filters.Bytes += filter.URLBytes // the memory that the URL takes in the proxy
 	}
 }
 

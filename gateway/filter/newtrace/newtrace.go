@@ -12,6 +12,7 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "newtrace.handler", Skippable: true, Annotations: declareAnnotations(), Ingress: fromIngress,
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{{Names: "*", Test: "TestTracing_Integration", Difference: "Spans are sent over OTLP/HTTP."}},
 	}
 }
@@ -19,7 +20,9 @@ func Kind() filter.Kind {
 // Filter removes the headers traceparent and tracestate. It does so even if headgate's own tracing is not configured.
 type Filter struct{}
 
-func (Filter) Kind() string   { return "new_trace" }
+func (Filter) Kind() string { return "new_trace" }
+
+// Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
 func (Filter) Describe() filter.Settings {
@@ -36,8 +39,9 @@ func fromIngress(in *filter.Ingress) {
 	s, set := annotations.Lookup[settings](in.Values)
 	if set {
 		in.Settings.Trace = &s.RouteTrace
-		in.Filters.Bytes += len(filter.Encode(s.Name))
+		in.Filters.Bytes += len(filter.Encode(s.Name)) // the memory that the span's name takes in the proxy
 	}
+	// With enable-opentelemetry: "false" (Off), the client's trace headers pass unchanged.
 	if s.Distrust && !s.Off {
 		in.Add(Filter{})
 	}

@@ -36,6 +36,7 @@ func Kind() filter.Kind {
 			{Prefix: codePrefix, Zero: Code{}, ShowName: true}, {Prefix: usePrefix, Zero: Use{}},
 			{Prefix: taskPrefix, Zero: Task{}}, {Prefix: taskListName, Zero: TaskList{}, ShowName: true},
 		},
+		// A plugin's configuration may name any entry of a Secret, so the daemon must keep all entries that are small enough.
 		ReadsKey: func(_ string, value []byte) bool { return len(value) <= maxSecretBytes },
 	}
 }
@@ -93,6 +94,7 @@ type Entry struct {
 	Code string `json:"code" show:"plain"`
 	Use  string `json:"use"`
 
+	// Spec and its field path are only needed by Resolve.
 	Spec  *Spec  `json:"-"`
 	Field string `json:"-"`
 }
@@ -117,6 +119,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	return Filter{List: list}, firstErr
 }
 
+// resolve looks up the entry's plugin, validates its configuration, and pushes both to the proxy.
 func (e *Entry) resolve(env *filter.Env) error {
 	b := filter.NewBlock(env.Claim.Meta, e.Field)
 	plugin := env.Plugin(e.Name)
@@ -134,6 +137,7 @@ func (e *Entry) resolve(env *filter.Env) error {
 	if err != nil {
 		return err
 	}
+	// The names are hashes of the content, so equal values are pushed only once.
 	code := Code{Name: plugin.Name, Source: filter.Secret(plugin.Source), Hooks: plugin.Hooks, Finite: plugin.Finite}
 	e.Hooks, e.Code = plugin.Hooks, codePrefix+filter.Hash(filter.Encode(code))
 	e.Use = usePrefix + filter.Hash(fmt.Appendf(nil, "%s %s %s", e.Policy, e.Name, filter.Encode(use)))
@@ -170,7 +174,7 @@ type Code struct {
 	Name   string        `json:"name" show:"plain"`
 	Source filter.Secret `json:"source" show:"hash"`
 	Hooks  []string      `json:"hooks" show:"plain"`
-	Finite bool          `json:"finite,omitzero"`
+	Finite bool          `json:"finite,omitzero"` // the code is known to terminate, so it may be JIT-compiled
 }
 
 func (c Code) Describe() filter.Settings {

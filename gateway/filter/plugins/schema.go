@@ -54,7 +54,9 @@ func CheckField(field *snapshot.PluginField) error {
 	}
 	// Validate the default like a configured value, but without looking up URLs or Secrets.
 	b := filter.NewBlock(&snapshot.Meta{}, "default")
-	if validator(func(_ *filter.Block, _, text string) string { return text }).validate(b, field, field.Default); b.Invalid {
+	withoutLookups := validator(func(_ *filter.Block, _, text string) string { return text })
+	withoutLookups.validate(b, field, field.Default)
+	if b.Invalid {
 		return errors.New(problem.Text(b.Problems[0].Field, b.Problems[0].Message))
 	}
 	return nil

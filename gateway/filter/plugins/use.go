@@ -40,7 +40,7 @@ type Endpoint struct {
 	URL    filter.Secret `json:"url"`
 	Target filter.Secret `json:"target"`
 	Host   string        `json:"host" show:"plain"`
-	To     call.Target   `json:"to"`
+	To     call.Target   `json:"to"` // the upstream and TLS settings
 }
 
 func (u Use) Describe() filter.Settings {
@@ -70,6 +70,7 @@ func buildUse(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, sp
 	}
 	config := spec.Config
 	if schema != nil {
+		// The validator calls c.lookUp for each value that names a Secret or a URL.
 		config = validator(c.lookUp).validateObject(b.At(".config"), schema.Fields, config)
 	}
 	text, _ := json.Marshal(config) // it was read from JSON
@@ -105,7 +106,8 @@ func (c *useBuilder) readSecret(b *filter.Block, text string) string {
 		err = c.env.Refuse(b.Setting(""), problem.InvalidSecret,
 			fmt.Sprintf("Secret %s has no valid key %s; write a text of 1 to %d bytes", secret.Key, key, maxSecretBytes))
 	}
-	if c.err = cmp.Or(c.err, err); err != nil {
+	if err != nil {
+		c.err = cmp.Or(c.err, err)
 		return ""
 	}
 	return string(secret.Data[key])
@@ -125,7 +127,8 @@ func (c *useBuilder) addEndpoint(b *filter.Block, text string) {
 	for _, p := range problems {
 		// A hostname that does not resolve is only a warning. Calls to it fail, and the plugin decides how to handle that.
 		p.Warning = p.Warning || p.Reason == problem.UnresolvedExternalName
-		if c.env.Report(p); !p.Warning {
+		c.env.Report(p)
+		if !p.Warning {
 			c.err = cmp.Or(c.err, errors.New(problem.Text(p.Field, p.Message)))
 		}
 	}
@@ -140,6 +143,7 @@ func (c *useBuilder) addEndpoint(b *filter.Block, text string) {
 
 func parseURL(text string) (*url.URL, *claim.URL, error) {
 	parsed, err := url.Parse(text)
+	// Accept only an absolute URL of printable ASCII, without credentials or a fragment. A "$" in the host would be read as a variable.
 	if err != nil || len(text) > maxURLBytes || parsed.User != nil || parsed.Host == "" || strings.Contains(parsed.Host, "$") ||
 		strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' || r == '#' }) {
 		return nil, nil,

@@ -60,7 +60,7 @@ func (Filter) Describe() filter.Settings { return nil }
 // Fit applies the policy's settings, except those that the Ingress or route object sets itself.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	switch p := f.Settings; {
-	case env.Route.RespondsItself():
+	case env.Route.RespondsItself(): // there is no backend
 	case !env.Claim.Derived: // an Ingress
 		env.Tune(mergeWithAnnotations(p, env.Path.Settings))
 	default: // a Gateway API route
@@ -69,12 +69,14 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 			p.RequestBuffering = nil
 		}
 		env.Tune(&p)
+		// An explicit timeout turns off the longer idle timeout that streams on Gateway API routes otherwise get.
 		env.Route.FixedTimeout = env.Route.FixedTimeout || p.Read > 0
 	}
+	// If the user has asked for buffering, a body that does not fit on the disk is rejected instead of streamed.
 	if buffering := f.Settings.RequestBuffering; buffering != nil && *buffering && !env.Route.Profile.Streams() {
 		env.Route.MustBuffer = true
 	}
-	return nil, nil
+	return nil, nil // there is no filter to push
 }
 
 // mergeWithAnnotations returns the policy's settings, overridden by an Ingress's annotations.
@@ -83,6 +85,7 @@ func mergeWithAnnotations(policy claim.Proxying, ingress *claim.Settings) *claim
 	policy.Send = cmp.Or(annotated.Send, policy.Send)
 	policy.Read = cmp.Or(annotated.Read, policy.Read)
 	policy.MaxBody = cmp.Or(annotated.MaxBody, policy.MaxBody)
+	// OwnBuffering and OwnBuffers come from recordExplicitAnnotations. A zero field in the result leaves the route's value as it is.
 	if ingress.OwnBuffering {
 		policy.RequestBuffering = nil
 	}

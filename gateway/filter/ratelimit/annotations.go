@@ -27,6 +27,7 @@ func fromIngress(in *filter.Ingress) {
 	if !s.limitsRequests() && s.BytesPerSecond == 0 {
 		return
 	}
+	// These come from the administrator's configuration. Only rates can be shared between edge hosts.
 	s.RateStatus = in.LimitRateStatus
 	s.InFlightStatus = in.LimitInFlightStatus
 	s.Group = in.LimitForGroup && s.PerSecond+s.PerMinute > 0

@@ -14,8 +14,10 @@ import (
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Restricts, Module: "ratelimit.handler", Skippable: true,
+		// Ignored names the JSON fields that do not change who is admitted.
 		Ignored:     []string{"zone", "rateStatus", "inFlightStatus"},
 		Annotations: declareAnnotations(), Ingress: fromIngress,
+		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{Names: "limit-whitelist", Test: "TestGoldens"},
 			{Names: "limit-connections", Test: "TestLimitConnections", Difference: "Counted for each edge host."},
@@ -47,12 +49,16 @@ type Filter struct {
 	Allowlist *model.IPAllowList `json:"-"`
 }
 
-func (Filter) Kind() string   { return "limits" }
+func (Filter) Kind() string { return "limits" }
+
+// Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
+// Resolve derives the Zone, pushes the allow-list, and drops a bandwidth limit that cannot work.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	const zoneDigits = 16
-	f.Zone, f.Exempt = filter.Hash([]byte(env.Claim.Key().String()))[:zoneDigits], env.ShareClients(f.Allowlist)
+	f.Zone = filter.Hash([]byte(env.Claim.Key().String()))[:zoneDigits]
+	f.Exempt = env.ShareClients(f.Allowlist)
 	if f.BytesPerSecond > 0 && !env.Route.Profile.Buffering {
 		setting := env.Claim.Object.Setting("limit-rate")
 		env.Warn(setting, problem.UnusedAnnotation,
