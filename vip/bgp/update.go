@@ -38,7 +38,9 @@ func (s *session) syncRoutes() error {
 		return err
 	}
 	s.sent = routes
+	// Publish the result for the status, and for callers that wait until this revision has been sent.
 	p.withLock(func() { p.sent, p.revision, p.state.Unsent = routes, desired.revision, unsentReason })
+	// With no routes yet, End-of-RIB is left to a timer, so that a router with graceful restart keeps the previous routes for a while.
 	if len(routes) > 0 {
 		return s.sendEndOfRIB()
 	}
@@ -60,9 +62,10 @@ func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, p
 			return other.Name != s.peer.Name && bgpconfig.FamilyOf(other.Address.Addr()) == family
 		})
 		switch {
+		// No warning: nothing was dropped, the family is turned off, or this session runs over the other family and another peer covers it.
 		case len(routes) == before, !slices.Contains(s.offeredFamilies(), family), hasSeparatePeer &&
 			bgpconfig.FamilyOf(s.peerPath.source) != family:
-		case slices.Contains(s.families, family):
+		case slices.Contains(s.families, family): // negotiated, so the next hop is what is missing
 			warning = fmt.Sprintf("%s routes have no next hop: give the interface of %s an %s address, or add a peer of that family",
 				family, s.peerPath.source, family)
 		default:
@@ -89,6 +92,7 @@ func (s *session) sendEndOfRIB() error {
 
 // announcements returns the UPDATE messages for the routes that are missing from alreadySent or have different attributes there.
 func (s *session) announcements(routes, alreadySent map[netip.Prefix]bgpconfig.Attributes) (messages []*packet.BGPMessage) {
+	// Prefixes can share an UPDATE if they have the same family and attributes.
 	prefixesByAttributes := map[string][]netip.Prefix{}
 	for prefix, attributes := range routes {
 		if old, found := alreadySent[prefix]; !found || !reflect.DeepEqual(old, attributes) {
@@ -129,6 +133,7 @@ func (s *session) withdrawals(routes map[netip.Prefix]bgpconfig.Attributes) (mes
 	}
 	for family, prefixes := range gone {
 		for chunk := range slices.Chunk(prefixes, prefixesPerUpdate) {
+			// Withdraw a prefix in the form in which it was announced: in the UPDATE's own field, or in a multiprotocol attribute.
 			if s.nextHops[family][0].Is4() {
 				messages = append(messages, packet.NewBGPUpdateMessage(nlri(chunk), nil, nil))
 			} else {
@@ -140,6 +145,7 @@ func (s *session) withdrawals(routes map[netip.Prefix]bgpconfig.Attributes) (mes
 	return messages
 }
 
+// nlri converts prefixes to their form in an UPDATE (network layer reachability information).
 func nlri(prefixes []netip.Prefix) []packet.PathNLRI {
 	list := make([]packet.PathNLRI, len(prefixes))
 	for i, prefix := range prefixes {
@@ -163,9 +169,9 @@ func (s *session) pathAttributes(a bgpconfig.Attributes) []packet.PathAttributeI
 	var large []*packet.LargeCommunity
 	for _, c := range a.Communities[:min(len(a.Communities), maxCommunities)] {
 		switch n := c.Numbers(); len(n) {
-		case 2:
+		case 2: // a standard community, such as 65000:100
 			standard = append(standard, n[0]<<16|n[1])
-		case 3:
+		case 3: // a large community, such as 65000:1:100
 			large = append(large, packet.NewLargeCommunity(n[0], n[1], n[2]))
 		}
 	}

@@ -31,12 +31,13 @@ type Events struct{ socket *nfnetlink.Socket }
 
 // Watch subscribes to the events. The caller must close the subscription.
 func Watch() (*Events, error) {
+	// Netlink's multicast group n is bit n-1 of the mask.
 	const groups = 1<<(unix.NFNLGRP_CONNTRACK_UPDATE-1) | 1<<(unix.NFNLGRP_CONNTRACK_DESTROY-1)
 	s, err := nfnetlink.Open()
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(loadModule(), s.Subscribe(groups, eventFilter(), 16<<20)); err != nil {
+	if err := errors.Join(loadModule(), s.Subscribe(groups, eventFilter(), 16<<20)); err != nil { // with a receive buffer of 16 MiB
 		s.Close()
 		return nil, fmt.Errorf("watch connections (kernel module nf_conntrack_netlink): %w", err)
 	}
@@ -66,7 +67,7 @@ func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 		switch f := decodeFlow(m); {
 		case m.Type == msgDelete:
 			handle(Destroyed, f)
-		case m.Port != 0: // ignore changes that a program has made through netlink
+		case m.Port != 0: // the sender's netlink port: ignore changes that a program has made, rather than a packet
 		case f.State == finWait:
 			handle(HalfClosed, f)
 		case f.Open():

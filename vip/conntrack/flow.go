@@ -64,10 +64,12 @@ const (
 	msgDelete     = msgNew + 2
 	msgStatistics = msgNew + 5
 
+	// The top-level attributes (CTA_*).
 	ctaOriginal, ctaReply, ctaStatus, ctaProtoInfo = 1, 2, 3, 4
 	ctaSourceNAT, ctaTimeout, ctaMark              = 6, 7, 8
 	ctaDestinationNAT, ctaMarkMask                 = 13, 21
 
+	// The attributes that are nested in a tuple, in a NAT range, or in the protocol information.
 	tupleIP, tupleProto                        = 1, 2
 	ipSource4, ipSource6                       = 1, 3 // add 1 for the destination address
 	protoNumber, protoSource, protoDestination = 1, 2, 3
@@ -86,7 +88,7 @@ func decodeFlow(m nfnetlink.Message) Flow {
 		case ctaOriginal:
 			f.Protocol = uint8(value.At(tupleProto).At(protoNumber).Number())
 			f.Client, f.Service = decodeTuple(m.Family, value)
-		case ctaReply:
+		case ctaReply: // the addresses of the replies, which come from the backend
 			f.Peer, f.Source = decodeTuple(m.Family, value)
 		case ctaProtoInfo:
 			f.State = uint8(value.At(infoTCP).At(tcpState).Number())
@@ -125,6 +127,7 @@ func (k Key) family() uint8 {
 	return unix.AF_INET6
 }
 
+// encodeTuple encodes the key as a conntrack tuple from Client to Service. kind is ctaOriginal or ctaReply.
 func (k Key) encodeTuple(kind uint16) nfnetlink.Attributes {
 	source := sourceIPAttribute(k.family())
 	return nfnetlink.Nested(kind,

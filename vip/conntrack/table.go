@@ -15,7 +15,7 @@ import (
 type Table struct {
 	socket     *nfnetlink.Socket
 	yield      func()
-	operations uint
+	operations uint // counts the operations, for yieldPeriodically
 }
 
 // Open opens a Table, which the caller must close. The Table calls yield after every 32 operations, so that the caller can let more
@@ -88,9 +88,12 @@ func (t *Table) Add(f Flow) error {
 	const liberal = 0x08 // IP_CT_TCP_FLAG_BE_LIBERAL: skip window checks, because sequence numbers are not copied
 	var tcp nfnetlink.Attributes
 	if f.Protocol == unix.IPPROTO_TCP {
+		// Each flags attribute has two bytes: the flags and their mask.
 		tcp = nfnetlink.Nested(ctaProtoInfo, nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, Established),
 			nfnetlink.Attribute(tcpFlagsOriginal, liberal, liberal), nfnetlink.Attribute(tcpFlagsReply, liberal, liberal)))
 	}
+	// The reply tuple is given as the plain reverse of the original. The kernel then rewrites it according to the two NAT attributes:
+	// f.Peer is the backend, and f.Source is the source address that the backend sees.
 	return t.request(msgNew, unix.NLM_F_CREATE|unix.NLM_F_EXCL, f.Key, nil, Key{f.Protocol, f.Service, f.Client}.encodeTuple(ctaReply),
 		encodeNAT(ctaDestinationNAT, f.Peer), encodeNAT(ctaSourceNAT, f.Source),
 		encodeUint32(ctaStatus, seenReply|assured|confirmed), encodeUint32(ctaTimeout, f.TimeoutSeconds), encodeUint32(ctaMark, Mark|Active), tcp)
@@ -102,14 +105,18 @@ func (t *Table) Put(f Flow) error {
 	if err := t.Add(f); !errors.Is(err, unix.EEXIST) {
 		return err
 	}
+	// Look for the conflict on the client's side. An entry is identical if it is headgate's (Marked), has the same NAT, and is UDP (state
+	// 0) or established TCP.
 	old, found := t.Find(f.Key)
 	same := found && old.Marked && old.Peer == f.Peer && old.Source == f.Source && (old.State == 0 || old.State == Established)
 	if old.isTransit(f.Key) || same && t.Renew(f) == nil {
 		return nil
 	}
+	// The flow may also pass through this host on the backend's side, after another host has translated it.
 	if old, _ := t.Find(Key{f.Protocol, f.Source, f.Peer}); old.isTransit(Key{f.Protocol, f.Source, f.Peer}) {
 		return nil
 	}
+	// Remove the conflicting entries of both sides, and try again.
 	return errors.Join(t.Delete(f.Key), t.Delete(Key{f.Protocol, f.Peer, f.Source}), t.Add(f))
 }
 
@@ -132,7 +139,7 @@ func (t *Table) RecordClose(f Flow) error { return t.setClosingState(f.Key, time
 
 // setClosingState sets an entry's TCP state, lets it expire in two minutes, and clears the bit Active in its mark.
 func (t *Table) setClosingState(k Key, state byte) error {
-	const closeInitiated, timeoutSeconds = 0x04, 120
+	const closeInitiated, timeoutSeconds = 0x04, 120 // closeInitiated is IP_CT_TCP_FLAG_CLOSE_INIT
 	tcp := nfnetlink.Nested(infoTCP, nfnetlink.Attribute(tcpState, state),
 		nfnetlink.Attribute(tcpFlagsOriginal, closeInitiated, closeInitiated))
 	return t.request(msgNew, 0, k, nil, nfnetlink.Nested(ctaProtoInfo, tcp), encodeUint32(ctaTimeout, timeoutSeconds),

@@ -29,18 +29,19 @@ func (c *Copier) copyBindings(ctx context.Context) {
 	var sent map[conntrack.Key]sentBinding
 	var lastDurations [2]time.Duration // the shorter one counts, because a round may have been starved of CPU
 	for retry.Sleep(ctx, max(bindingPollInterval, pollPauseFactor*min(lastDurations[0], lastDurations[1]))) {
-		if c.resendBindings.Swap(false) {
+		if c.resendBindings.Swap(false) { // a snapshot was requested, for example for a newly connected host
 			sent = nil
 		}
 		c.mu.Lock()
 		received := c.pendingBindings
 		c.pendingBindings = nil
 		c.mu.Unlock()
+		// Write the received bindings to the kernel. Count every failure, but log only the first.
 		if err := c.Edge.Bind(received); err != nil && c.refused.Add(1) == 1 {
 			c.Log.Warn("the kernel refused copies of session affinity; further ones are only counted", "err", err)
 		}
 		began := time.Now()
-		bindings, err := c.Edge.Bindings()
+		bindings, err := c.Edge.Bindings() // the kernel's bindings for the addresses that this host serves
 		if err != nil {
 			c.Log.Debug("session affinity is not copied completely", "err", err)
 		}

@@ -46,7 +46,7 @@ type Config struct {
 	// Listen is this host's address as the others know it; all hosts use the same port.
 	Listen netip.AddrPort
 	Edge   Edge
-	Host   string
+	Host   string // the name of this host
 	// Spread reports whether all hosts serve a VIP at once. If it is nil, no VIP is spread. It must be safe for concurrent use.
 	Spread func(netip.Addr) bool
 	// Home returns the host that allocates a NAT source port of a spread VIP. It must be safe for concurrent use.
@@ -59,12 +59,12 @@ type Config struct {
 // Copier sends this host's flows to the other hosts, and receives their flows. Its methods are safe for concurrent use.
 type Copier struct {
 	Config
-	flush, tookOver, connected chan struct{} // capacity 1; these wake up the sender
-	sentFlows                  atomic.Int64
-	refused, overruns          atomic.Uint64
-	resendBindings             atomic.Bool // all session affinity entries must be sent again
-	portsReassigned            atomic.Bool // the results of Home have changed
-	spreadFlows                spreadRegistry
+	flush, tookOver, connected chan struct{}  // capacity 1; these wake up the sender
+	sentFlows                  atomic.Int64   // the open flows of owned VIPs that have been sent
+	refused, overruns          atomic.Uint64  // the counters of the same names in Status
+	resendBindings             atomic.Bool    // all session affinity entries must be sent again
+	portsReassigned            atomic.Bool    // the results of Home have changed
+	spreadFlows                spreadRegistry // the flows of spread VIPs
 
 	mu              sync.Mutex                       // guards the fields below
 	links           map[string]*link                 // outgoing connections, by host name
@@ -143,6 +143,7 @@ func (c *Copier) Run(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("%w: write another vip.flowPort on all hosts", err)
 	}
+	// The connections outlive ctx for a moment, so that the sender can still transmit its last records.
 	networkCtx, closeConnections := context.WithCancel(context.WithoutCancel(ctx))
 	var running sync.WaitGroup
 	running.Go(func() { c.acceptConnections(networkCtx, listener) })

@@ -30,9 +30,9 @@ const (
 // new connection needs a snapshot of all flows, and afterwards carries the changes.
 type link struct {
 	Config
-	host      string
+	host      string // the name of the other host
 	address   netip.AddrPort
-	stop      func()
+	stop      func()          // ends run
 	wake      chan struct{}   // capacity 1; signals that queue has data
 	connected chan<- struct{} // tells the sender that needsSnapshot was set
 
@@ -65,7 +65,7 @@ func (l *link) status() (s HostStatus) {
 func (l *link) send(records []byte) {
 	l.withLock(func() {
 		switch {
-		case l.abort == nil:
+		case l.abort == nil: // disconnected
 		case len(l.queue) > maxQueueBytes:
 			l.abort(errors.New("it takes the copies too slowly"))
 		default:
@@ -84,6 +84,7 @@ func (l *link) restart(cause error) {
 	})
 }
 
+// run reconnects until ctx ends. It retries less often once the host has been unreachable for several seconds.
 func (l *link) run(ctx context.Context) {
 	for more := true; more; {
 		err := l.runConnection(ctx)
@@ -125,6 +126,7 @@ func (l *link) runConnection(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
+// writeRecords sends the queued records, and a ping every pingInterval. It starts with a ping, to get the first acknowledgement.
 func (l *link) writeRecords(ctx context.Context, conn net.Conn) error {
 	ticker := time.NewTicker(pingInterval)
 	defer ticker.Stop()

@@ -29,6 +29,7 @@ func (c *Copier) acceptConnections(ctx context.Context, listener net.Listener) {
 	for {
 		c.Yield()
 		conn, err := listener.Accept()
+		// Retry after an error, unless ctx has ended.
 		if err != nil && retry.Sleep(ctx, retryInterval) {
 			continue
 		} else if err != nil {
@@ -82,6 +83,7 @@ func (c *Copier) receiveRecords(ctx context.Context, tcpConn net.Conn, host stri
 			return err
 		}
 		op, f := parseRecord(&record)
+		// Count every record that the kernel rejects, but log only the first.
 		if err := r.applyRecord(op, f); err != nil && c.refused.Add(1) == 1 {
 			c.Log.Warn("the kernel refused the copy of a connection; further ones are only counted", "peer", host, "err", err)
 		}
@@ -140,14 +142,15 @@ func (r *receiver) applyRecord(op byte, f conntrack.Flow) error {
 		if err := r.table.Add(f); !errors.Is(err, unix.EEXIST) {
 			return err
 		}
-	case opBind:
+	case opBind: // a session affinity entry
 		r.queueBinding(f)
 	case opDelete:
 		if r.fromOwner(f) {
 			return r.table.DeleteCopy(f.Key)
 		}
 	case opEnd:
-		// The snapshot is complete. Delete the local flows of its addresses that it did not list.
+		// The snapshot is complete. Delete the local flows of its addresses that it did not list. Flows that cannot move between hosts are
+		// never sent, so their absence means nothing.
 		covered := r.snapshotAddresses
 		listed := r.snapshotFlows
 		r.snapshotAddresses, r.snapshotFlows = nil, nil

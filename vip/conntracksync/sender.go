@@ -43,7 +43,7 @@ type sender struct {
 	copies  map[conntrack.Key]time.Time   // when each sent copy expires on the other hosts
 	records []byte                        // encoded records for the next broadcast
 
-	sweepAt, snapshotAt time.Time
+	sweepAt, snapshotAt time.Time // when the next sweep and the next snapshot are due
 	purgeAt             time.Time // when purgeIfDue runs again; zero if it is not scheduled
 	// listInactive makes the next sweep also list the flows without the mark conntrack.Active, such as half-closed connections. It is set
 	// when such flows may be missing from copies.
@@ -71,19 +71,21 @@ func (s *sender) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
-			s.processEvents(minAge)
+			s.processEvents(minAge) // the lookahead sends all pending flows at once
 			return
-		case <-s.flush:
+		case <-s.flush: // an address is about to move
 			s.processEvents(minAge)
-		case <-s.tookOver:
+		case <-s.tookOver: // this host has become the owner of an address
 			s.snapshotAt = time.Now().Add(settleDelay)
-		case <-s.connected:
+		case <-s.connected: // a link to another host needs a snapshot
 		case <-eventsReady:
 		case <-timer.C:
 		}
 		next := time.Now().Add(drainInterval)
 		busy := s.processEvents(0)
 		s.sweepIfDue(time.Now())
+		// Keep polling while events arrive, or while a purge of closed connections has a second pass to come (its result). Otherwise sleep
+		// until the next event, sweep or snapshot.
 		if !s.purgeIfDue(time.Now()) && !busy {
 			wakeup.Send(idle)
 			if next = s.sweepAt; s.snapshotAt.Before(next) {
@@ -137,12 +139,13 @@ func (s *sender) processEvents(lookahead time.Duration) (busy bool) {
 	return busy || len(s.pending) > 0
 }
 
+// handleEvent schedules the copy of a new flow, or queues the deletion of the copies of a flow that has ended.
 func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
 	if s.Spread(f.Service.Addr()) {
 		s.handleSpreadEvent(change, f, now)
 		return
 	}
-	if change == conntrack.HalfClosed {
+	if change == conntrack.HalfClosed { // data can still flow in one direction, so the copies stay
 		return
 	}
 	if change == conntrack.Opened {
@@ -155,6 +158,7 @@ func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time
 		}
 		return
 	}
+	// The flow was closed, or the kernel has destroyed its entry.
 	_, wasPending := s.pending[f.Key]
 	_, copied := s.copies[f.Key]
 	delete(s.pending, f.Key)
@@ -182,6 +186,7 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 	s.records = appendRecord(s.records, opPut, f)
 }
 
+// broadcast sends the queued records to all other hosts.
 func (s *sender) broadcast() {
 	s.sentFlows.Store(int64(len(s.copies)))
 	if len(s.records) > 0 {
@@ -215,6 +220,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 		}
 	}
 	if isSnapshot {
+		// Forget what was sent, so that the sweep sends every flow again. Session affinity entries (bindings) are resent too.
 		clear(s.copies)
 		s.listInactive = true
 		s.resendBindings.Store(true)
@@ -222,6 +228,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 	}
 	if err := errors.Join(s.sweep(isLocal, now), s.sweepSpread(newLinks, now)); err != nil {
 		s.Log.Error("connections are not copied completely", "err", err)
+		// An incomplete snapshot would make the receivers delete live flows. Discard it, and try again at the next sweep.
 		s.records = nil
 		s.snapshotAt = s.sweepAt
 		for _, l := range newLinks {
@@ -252,6 +259,7 @@ func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 		if !f.Open() || !f.Movable() || !isLocal[f.Service.Addr()] {
 			return
 		}
+		// A copy is good enough if it outlasts half of the local entry's remaining time, plus two sweeps.
 		if expires := old[f.Key]; expires.Sub(now) > time.Duration(f.TimeoutSeconds)*time.Second/2+2*sweepInterval {
 			s.copies[f.Key] = expires
 		} else {
@@ -261,6 +269,7 @@ func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 	if err := s.table.List(mark, renew); err != nil {
 		return err
 	}
+	// Check the flows that were sent earlier, but were not in the listing.
 	for key := range old {
 		if _, listed := s.copies[key]; listed || !isLocal[key.Service.Addr()] {
 			continue

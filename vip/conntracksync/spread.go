@@ -21,6 +21,10 @@ import (
 // Each flow has a "home": the host that allocates its NAT source port. At the first FIN or reset, the home takes the flow over. The
 // other hosts delete their entries, and forward the remaining packets. So the home never reuses a port that another host still
 // translates.
+//
+// In a conntrack.Flow, Service is the spread address, and Source is the source address after NAT. State is 0 for UDP. TCP states below
+// Established belong to the opening handshake, and higher ones to the closing. Marked flows are the flows that headgate forwards, and
+// Movable flows are the flows that another host could take over.
 
 const (
 	// spreadLifetime is the timeout of a TCP connection's entries. They are renewed after half of it, so a connection may be idle for a day.
@@ -43,10 +47,10 @@ type spreadRegistry struct {
 }
 
 type spreadEntry struct {
-	sourcePort uint16
-	closing    bool // the entry is kept, because this host may still have to report a FIN
-	expires    time.Time
-	updated    time.Time
+	sourcePort uint16    // the NAT source port
+	closing    bool      // the entry is kept, because this host may still have to report a FIN
+	expires    time.Time // when the copies expire
+	updated    time.Time // when this entry was last written
 }
 
 // find returns the entry of a flow. It returns false if there is none, or if the entry has a different NAT source port and thus
@@ -111,6 +115,7 @@ func (c *Copier) applySpreadRecord(table *conntrack.Table, op byte, f conntrack.
 		}
 		return err
 	}
+	// All other records say that the flow is ending.
 	c.spreadFlows.markClosing(f, now)
 	c.spreadFlows.closeMu.Lock()
 	defer c.spreadFlows.closeMu.Unlock()
@@ -135,10 +140,13 @@ func worthCopying(f conntrack.Flow) bool {
 	return f.Movable() && (f.State == conntrack.Established || f.Protocol == unix.IPPROTO_UDP && f.Assured)
 }
 
+// handleSpreadEvent reacts to an event of the local conntrack table. New flows wait in s.pending for minAge before they are sent.
 func (s *sender) handleSpreadEvent(change conntrack.Change, f conntrack.Flow, now time.Time) {
 	e, copied := s.spreadFlows.find(f)
 	switch change {
 	case conntrack.Opened:
+		// Send the flow unless the other hosts already have it. A closing entry belongs to an earlier connection. A UDP flow is always sent,
+		// because UDP has no close that would mark an earlier entry as outdated.
 		if worthCopying(f) && (!copied || e.closing || f.Protocol == unix.IPPROTO_UDP) {
 			s.pending[f.Key] = pendingFlow{f, now.Add(minAge)}
 		}
@@ -152,6 +160,7 @@ func (s *sender) handleSpreadEvent(change conntrack.Change, f conntrack.Flow, no
 	}
 }
 
+// queueSpreadCopy queues a record that adds or renews the flow on all other hosts.
 func (s *sender) queueSpreadCopy(f conntrack.Flow, now time.Time) {
 	if f.Protocol == unix.IPPROTO_TCP {
 		f = withTimeout(f, spreadLifetime)
@@ -167,7 +176,7 @@ func (s *sender) queueSpreadCopy(f conntrack.Flow, now time.Time) {
 func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 	op := byte(opClosed)
 	home := s.Home(f.Source.Port())
-	if f.Open() {
+	if f.Open() { // only half closed
 		op = opFIN
 	}
 	s.broadcast() // a queued copy of this flow must be sent first
@@ -180,6 +189,7 @@ func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 			l.send(appendRecord(nil, opDelete, f))
 		}
 	})
+	// Finally update this host's own entry.
 	switch {
 	case handedOver:
 		op = opDelete
@@ -202,6 +212,7 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 	var renewed []conntrack.Flow
 	listed := map[conntrack.Key]bool{}
 	homeFlows := int64(0)
+	// Active selects the flows that have seen no FIN yet.
 	err := s.table.List(conntrack.Mark|conntrack.Active, func(f conntrack.Flow) {
 		if _, isPending := s.pending[f.Key]; isPending || !s.Spread(f.Service.Addr()) || !worthCopying(f) {
 			return
@@ -212,6 +223,7 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 		}
 		listedAt := time.Now()
 		needsLocalRenewal := s.renewSpread(f, listedAt)
+		// Use the copies' remaining time both for the local entry and for the snapshot, so that all entries expire together.
 		if e, known := s.spreadFlows.find(f); known && !e.closing {
 			if f = withTimeout(f, e.expires.Sub(listedAt)); needsLocalRenewal {
 				renewed = append(renewed, f)
@@ -228,11 +240,13 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 	for _, l := range newLinks {
 		l.send(snapshot)
 	}
+	// The table cannot be changed during a listing, so renew the local entries now.
 	for _, f := range renewed {
 		if e, _ := s.spreadFlows.find(f); !e.closing {
 			_ = s.table.Renew(f) // fails if the connection has just ended
 		}
 	}
+	// A flow that has left the listing without an event may be closing. If so, report it now.
 	for _, key := range s.spreadFlows.prune(listed, now) {
 		if f, found := s.table.Find(key); found && f.Marked && f.State > conntrack.Established {
 			s.handOverToHome(f, now)
@@ -245,6 +259,8 @@ func (s *sender) sweepSpread(newLinks []*link, now time.Time) error {
 // be set to match the copies.
 func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 	e, known := s.spreadFlows.find(f)
+	// copyTimeout and localTimeout are the remaining times of the copies and of the local entry. A renewal would give the copies about
+	// wantedTimeout. The local entry is extended if it falls below minLocalTimeout.
 	copyTimeout := e.expires.Sub(now)
 	localTimeout := timeoutOf(f)
 	wantedTimeout := localTimeout
@@ -270,11 +286,11 @@ func (s *sender) renewSpread(f conntrack.Flow, now time.Time) bool {
 // settleDelay catches connections that were still closing. The result says whether that second pass is still to come.
 func (s *sender) purgeIfDue(now time.Time) (secondPassPending bool) {
 	switch {
-	case s.portsReassigned.Swap(false):
+	case s.portsReassigned.Swap(false): // the first pass
 		s.purgeAt = now.Add(settleDelay)
-	case s.purgeAt.IsZero() || now.Before(s.purgeAt):
+	case s.purgeAt.IsZero() || now.Before(s.purgeAt): // no pass is due
 		return !s.purgeAt.IsZero()
-	default:
+	default: // the second pass
 		s.purgeAt = time.Time{}
 	}
 	err := s.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {

@@ -51,10 +51,11 @@ func Owner(p Policy, candidates []Candidate, current Host) Host {
 		return ""
 	}
 	ownerRank := slices.IndexFunc(ranked, func(c Candidate) bool { return c.Host == current })
-	if ownerRank < 0 {
+	if ownerRank < 0 { // there is no owner, or it is not ready
 		return ranked[0].Host
 	}
 	owner := ranked[ownerRank]
+	// The best of the candidates that rank above the owner takes over, provided that it may preempt, or that the owner is draining.
 	for _, c := range ranked[:ownerRank] {
 		mustHandOver := owner.Draining && !c.Draining
 		if mustHandOver || c.Settled && !p.NoPreempt {
@@ -70,6 +71,7 @@ func Owner(p Policy, candidates []Candidate, current Host) Host {
 func Rank(vip string, candidates []Candidate) []Candidate {
 	ready := slices.DeleteFunc(slices.Clone(candidates), func(c Candidate) bool { return !c.Ready })
 	slices.SortFunc(ready, func(a, b Candidate) int { return compare(vip, a, b) })
+	// a host that is listed twice counts once
 	return slices.CompactFunc(ready, func(a, b Candidate) bool { return a.Host == b.Host })
 }
 
@@ -80,6 +82,7 @@ func Better(vip string, a, b Candidate) bool {
 	return compare(vip, a, b) < 0
 }
 
+// compare returns a negative number if a is the better candidate.
 func compare(vip string, a, b Candidate) int {
 	if a.Draining != b.Draining {
 		if a.Draining {

@@ -31,7 +31,7 @@ const interfacePollInterval = 100 * time.Millisecond
 
 // Socket is a packet socket on one interface. It is safe for concurrent use, except that only one goroutine may call Receive.
 type Socket struct {
-	name     string
+	name     string // the name of the interface
 	protocol uint16 // in network byte order
 	conn     *packet.Conn
 	raw      syscall.RawConn
@@ -85,13 +85,13 @@ func (s *Socket) Close() error {
 // Send sends a complete frame, including its Ethernet header. The error wraps ENOBUFS if the interface's queue is full, ENETDOWN if
 // the interface is down, and [ErrNoInterface] if it does not exist.
 func (s *Socket) Send(frame []byte) error {
-	if _, err := s.Index(); err != nil {
+	if _, err := s.Index(); err != nil { // binds again if the interface was recreated
 		return err
 	}
 	var writeErr error
 	err := s.raw.Write(func(fd uintptr) bool {
 		_, writeErr = unix.Write(int(fd), frame)
-		return !errors.Is(writeErr, unix.EAGAIN)
+		return !errors.Is(writeErr, unix.EAGAIN) // false waits until the socket is writable, and retries
 	})
 	if err = errors.Join(err, writeErr); err != nil {
 		s.unbind()
