@@ -61,8 +61,9 @@ const (
 	Joined        Reason = "joined"         // this host has joined the hosts that announce the VIP for ECMP
 )
 
-// These reasons, and HandedOver, are the reasons for becoming Backup or Init. The first four after Started resolve a conflict between
-// two owners. The term is a counter that rises with each change of owner, and the rank is a host's position in the election.
+// These reasons, and HandedOver, are the reasons for becoming Backup or Init. HigherTerm, LowerRank, DeafRival and RivalAnswers
+// resolve a conflict between two owners. The term is a counter that rises with each change of owner, and the rank is a host's position
+// in the election.
 const (
 	Started       Reason = "started"         // the start-up wait has ended
 	HigherTerm    Reason = "higher-term"     // the other owner has a higher term
@@ -106,7 +107,7 @@ const maxRecentTransitions = 32
 type stateChange struct {
 	to     State
 	reason Reason
-	member election.Host
+	member election.Host // the previous or next owner, if known
 	detail string
 }
 
@@ -122,14 +123,17 @@ func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 	vip.state = c.to
 	vip.since = now
 	vip.reason = c.reason
-	m.desiredCache = nil
+	m.desiredCache = nil // the list of addresses for the kernel must be computed again
+	// After a planned move or any BGP withdrawal, this host keeps serving its open connections for the configured time.
 	if t.From == Active && (c.reason == HandedOver || vip.Mode.BGP()) {
 		vip.drainUntil = now.Add(m.KeepFlows)
 	}
+	// If a single owner announces the VIP by BGP, keep announcing it until the routers have learned the new owner's route.
 	if t.From == Active && c.reason == HandedOver && vip.Mode == ByOwner {
 		vip.bgp.lingerUntil = now.Add(convergenceTime)
 	}
 	m.recent = append(m.recent, t)
+	// Keep only the newest transitions, in a new slice, because earlier Status snapshots share the old one.
 	m.recent = slices.Clone(m.recent[max(0, len(m.recent)-maxRecentTransitions):])
 	m.Log.Info("VIP "+t.To.String(), //nolint:sloglint // the state is one of three words
 		slog.String("vip", t.VIP), slog.String("from", t.From.String()), slog.String("reason", string(t.Reason)),

@@ -21,37 +21,38 @@ type vipState struct {
 	interfaces      []string      // the distinct interfaces of the addresses
 	addressStrings  []string      // the addresses formatted for Status, which shares the slice
 	onlyIPv4Slash32 bool          // all addresses are IPv4 /32, so they depend on other routes of the interface
-	group           *addressGroup // nil unless the VIP comes from Config.Groups
+	group           *addressGroup // set only if the VIP's addresses can change at run time
 	bgp             bgpState
 
-	id                uint32
+	id                uint32 // identifies the VIP in messages between hosts
 	state             State
-	since             time.Time
-	reason            Reason
-	term              uint32 // the term with which this host last took the VIP
-	highestMemberTerm uint32 // the highest term that any other host has reported
-	moves             uint64 // how often this host has taken the VIP
-	adoptable         bool   // the previous process has left all addresses in the kernel; only used in Init
+	since             time.Time // when state last changed
+	reason            Reason    // why state last changed
+	term              uint32    // the term with which this host last took the VIP
+	highestMemberTerm uint32    // the highest term that any other host has reported
+	moves             uint64    // how often this host has taken the VIP
+	adoptable         bool      // the previous process has left all addresses in the kernel; only used in Init
 
-	impeded         bool          // this host cannot fully serve the VIP
-	priorityLowered bool          // this host publishes the lowest priority, so that it is not offered the VIP
-	outrankedSince  time.Time     // when another host became healthier than this owner; zero if none is
-	lessSteadySince time.Time     // likewise, but it is enough that only the other host can read configuration updates
+	impeded         bool      // this host cannot fully serve the VIP
+	priorityLowered bool      // this host publishes the lowest priority, so that it is not offered the VIP
+	outrankedSince  time.Time // when another host became healthier than this owner; zero if none is
+	// like outrankedSince, but also set if the other host is better only in that it can still read configuration updates
+	lessSteadySince time.Time
 	takenAlone      bool          // this host took the VIP before it had heard from any other host
 	pinnedLevel     int           // a pinned VIP stays unless this host's health becomes worse than this level
 	released        bool          // the administrator has told this host to give the VIP up
 	pinned          bool          // the administrator has moved the VIP to this host
 	moveTarget      election.Host // the target of a move that the administrator ordered; only while Active
 	moveRequestedAt time.Time
-	unreadySince    time.Time // when the proxy became unable to serve; zero while it can
-	evacuation      evacuation
+	unreadySince    time.Time  // when the proxy became unable to serve; zero while it can
+	evacuation      evacuation // the progress of the handover after the proxy has failed
 
 	drainUntil      time.Time // the end of connection draining after a handover
-	lastHolders     []Holder  // the list that was last passed to Config.Share
-	holdersReported bool      // Config.Share has been called
+	lastHolders     []Holder  // the other hosts with connections, as last passed to Config.OnHoldersChange
+	holdersReported bool      // Config.OnHoldersChange has been called
 
 	blockedUntil time.Time // the end of the backoff after the kernel has refused the addresses
-	refusals     int
+	refusals     int       // consecutive refusals, which lengthen that backoff
 
 	// These fields are used in the state Backup.
 	lastRelease  releaseNotice
@@ -83,7 +84,7 @@ type vipState struct {
 func newVIPState(v VIP) *vipState {
 	s := &vipState{VIP: v, id: v.id(), onlyIPv4Slash32: true}
 	for _, a := range v.Addresses {
-		if v.Mode.BGP() {
+		if v.Mode.BGP() { // such addresses are on the loopback of every host, and depend on no other interface
 			s.addressStrings = append(s.addressStrings, fmt.Sprintf("%s/%d lo", a.IP, a.IP.BitLen()))
 			continue
 		}
@@ -107,7 +108,7 @@ type releaseNotice struct {
 type offer struct {
 	to     election.Host // "" for none
 	at     time.Time
-	manual bool
+	manual bool // the administrator has ordered the move
 }
 
 // earlyProbe is a probe that starts when the owner first misses heartbeats. If the owner becomes silent, the result is already known.
@@ -185,6 +186,7 @@ func announceSchedule() []time.Duration {
 	return []time.Duration{0, 20 * time.Millisecond, 100 * time.Millisecond, 500 * time.Millisecond}
 }
 
+// priority returns the election priority that this host publishes. If all hosts announce the VIP (ByAll), the configured one is ignored.
 func (u *vipState) priority() uint8 {
 	if u.priorityLowered {
 		return election.MinPriority
@@ -225,6 +227,7 @@ func (u *vipState) markContested(now time.Time, d time.Duration) {
 
 // announceDue reports whether to announce now. If so, it updates the schedule as if the announcement had been sent.
 func (u *vipState) announceDue(now time.Time) bool {
+	// An announcement is due in response to a conflict, as a periodic repeat, or as part of the scheduled series.
 	due := !u.defendAt.IsZero() && !now.Before(u.defendAt) || !now.Before(u.nextRepeat(now))
 	for len(u.announces) > 0 && !now.Before(u.announces[0]) {
 		u.announces = u.announces[1:]
