@@ -36,22 +36,25 @@ type parser struct {
 
 func (r *reader) newParser(src *snapshot.Ingress) *parser {
 	p := &parser{reader: r, src: src, Claim: &claim.Claim{Kind: Kind, Meta: &src.Meta, Object: object{src, r.annotations.Prefix()}}}
+	// A class that headgate.yaml lists can have its own annotation defaults and its own addresses.
 	if class := r.listedClassOf(src); class != nil {
 		p.reader = class.reader
 		p.ListedClass = class.Name
-		p.Shadow = class.Shadow
-		p.LosesClientIP = class.LosesClientIP
-		p.Class = class.hostClass()
+		p.Shadow = class.Shadow               // Another controller still owns the class.
+		p.LosesClientIP = class.LosesClientIP // A proxy in front of headgate hides the client IP.
+		p.Class = class.hostClass()           // "" unless the class has its own addresses
 	}
 	return p
 }
 
 func (r *reader) parse(src *snapshot.Ingress) *claim.Claim {
 	p := r.newParser(src)
+	// A canary Ingress inherits most annotations from its main Ingress. They are removed before the others are read.
 	completeCanary := p.prepareCanary(p.reader.annotations)
 	p.readFilters()
-	p.requireClientIP()
+	p.requireClientIP() // fails closed if an IP restriction cannot work
 	completeCanary()
+	// Handle the access control annotations of other ingress controllers.
 	p.readForeign(foreign.Mapper{Mappings: r.Mappings, Objects: r.foreignObjects})
 	p.Policies = append(p.Policies, edgepolicy.RefsFromAnnotations(p.Key(), src.Annotations)...)
 	if src.PolicyLabel { // the policy annotation was written as a label by mistake
@@ -71,6 +74,7 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	if !has {
 		return r.parse(src)
 	}
+	// If there has never been a good version (OnlyDraft), the claim stays empty and invalid.
 	c := r.newParser(src).Claim
 	if c.Invalid = "its manifest has a mistake"; !src.OnlyDraft() {
 		c = r.parse(src)
@@ -103,18 +107,18 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 			}
 			name := strings.TrimPrefix(f.Name, reader.Prefix())
 			in.perhapsRegex = in.perhapsRegex || name == useRegex || name == rewriteTarget
-		case annotations.Unknown, annotations.Idle, annotations.Defaulted:
+		case annotations.Unknown, annotations.Idle, annotations.Defaulted: // an unknown name, no effect, or a bad value with a default
 			if !edgepolicy.Misspelled(f.Name) { // a misspelled policy annotation fails closed and is reported elsewhere
 				in.addProblem(in.Warning(field, f.Kind.Reason(), f.Message))
 			}
 		}
 	}
 	in.checkBackendTLSSecret()
-	in.Clients = reader.Clients(&in.values)
+	in.Clients = reader.Clients(&in.values) // the allowed client IPs, or nil for all
 	if ranges := in.values.SourceRanges; in.Clients != nil && ranges != nil {
 		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil
 	}
-	in.Guards = reader.AccessFingerprint(in.src.Annotations)
+	in.Guards = reader.AccessFingerprint(in.src.Annotations) // shows whether an edit has changed the access checks
 }
 
 // rejectAnnotation reports an invalid annotation, which prevents this version of the Ingress from being served.

@@ -18,5 +18,7 @@ func (s Source) Restrictions(class model.ClassName) claim.Restrictions {
 	}
 	parsed := defaults.newReader().newParser(&snapshot.Ingress{})
 	parsed.readFilters()
+	// Clients is the IP allow-list, Checks are the filters that restrict access, and Guards is a fingerprint of the checks.
+	// Withheld is set if the settings cannot be enforced, and says why requests must fail closed.
 	return claim.Restrictions{Clients: parsed.Clients, Checks: parsed.filters.Checks, Guards: parsed.Guards, Withheld: parsed.Withheld}
 }

@@ -42,6 +42,7 @@ func (in *parser) readRules() {
 		host := &in.Hosts[hostIndex]
 		first := len(host.Paths)
 		in.readPaths(i, rule.HTTP, host)
+		// If the host was only guessed, make the paths of this rule return 503.
 		for k := first; err != nil && k < len(host.Paths); k++ {
 			host.Paths[k].Backend.Invalid = "the host of its rule is invalid"
 		}
@@ -49,6 +50,8 @@ func (in *parser) readRules() {
 	slices.SortFunc(in.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
 }
 
+// restrictsAccess reports whether the Ingress already fails closed (Withheld), limits client IPs (Clients), has other access
+// checks (Guards), or references an EdgePolicy.
 func (in *parser) restrictsAccess() bool {
 	return in.Withheld != "" || in.Clients != nil || in.Guards != "" || len(in.Policies) > 0
 }
@@ -83,6 +86,7 @@ func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (
 		}
 		in.addProblem(in.Problem(pathField(p.Position)+".path", problem.InvalidPath,
 			why+"; until then 503 answers whatever begins as the path does, for it is not open to everybody"))
+		// A later stage turns an unreadable regex into a match for every request that begins with its literal prefix.
 		p.Value = validPathPrefix(p.Value)
 		p.Regex = true
 		p.Unreadable = why
@@ -169,7 +173,7 @@ func (in *parser) readDefaultBackend() {
 	fallback := in.newPath(claim.Position{Rule: claim.FallbackRule}, "/")
 	if hasNoRules {
 		fallback.Filters = forCatchAll(in.filters)
-		in.Root = nil
+		in.Root = nil // Drop the special route for "/", which the annotation app-root adds.
 	} else {
 		fallback.Regex = in.isRegexPath(&fallback.Match)
 	}

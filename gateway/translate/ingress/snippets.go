@@ -42,6 +42,7 @@ func (in *parser) translateSnippets() {
 	if in.isCanary {
 		return
 	}
+	// First tell the translator about the other annotations, because they change the meaning of some directives.
 	values := &in.values
 	src := in.snippetsOf()
 	src.Ignore = in.reader.IgnoreSnippets
@@ -50,6 +51,7 @@ func (in *parser) translateSnippets() {
 	src.GRPC = values.Proxying != nil && (values.Proxying.Protocol == model.ProtocolGRPC || values.Proxying.Protocol == model.ProtocolGRPCS)
 	authServer := forwardauth.ServerOf(values)
 	src.AuthURL = authServer != nil
+	// A sign-in URL counts as an error page, because it replaces the response 401.
 	src.ErrorPages = annotations.Get[errorpages.Filter](values).Statuses != "" || src.AuthURL && authServer.SignIn != ""
 	src.Allowlist = in.hasAnnotation("allowlist-source-range") || in.hasAnnotation("whitelist-source-range")
 	src.PeerSecret = values.PeerTLS != nil && values.PeerTLS.Secret != ""
@@ -63,6 +65,7 @@ func (in *parser) translateSnippets() {
 	for _, s := range in.snippets.Settings {
 		in.applySnippetSetting(s)
 	}
+	// Apply modsecurity-snippet to the ModSecurity settings. Engine is the value of its SecRuleEngine.
 	firewall := annotations.Get[model.Firewall](values)
 	firewall.Enabled = firewall.Enabled && in.snippets.Engine != "off"
 	firewall.CoreRules = firewall.CoreRules || in.snippets.CoreRules
@@ -87,7 +90,7 @@ func (in *parser) literalPaths() []string {
 	for _, rule := range in.src.Spec.Rules {
 		for i := 0; rule.HTTP != nil && i < len(rule.HTTP.Paths); i++ {
 			m := claim.Match{Value: rule.HTTP.Paths[i].Path}
-			if !m.Plain() {
+			if !m.Plain() { // The path may be a regular expression.
 				return nil
 			}
 			paths = append(paths, m.Value)
@@ -116,7 +119,7 @@ func (in *parser) reportSnippetFinding(f snippet.Finding) {
 		in.rejectAnnotation(field, message)
 	case f.Closes:
 		in.addProblem(in.Problem(field, problem.Unsupported, message))
-	case f.Remark:
+	case f.Remark: // The directive is translated, but may not do what its author expects.
 		in.addProblem(in.Warning(field, problem.DoubtfulInput, message))
 	default:
 		in.addProblem(in.Warning(field, problem.Unsupported, message))
@@ -152,11 +155,13 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 		in.reportSnippetFinding(f)
 		return
 	}
+	// Unlike the annotations, the proxy_ssl_* directives take effect even without proxy-ssl-secret.
 	if backendTLS := in.values.PeerTLS; strings.HasPrefix(setting.Annotation, "proxy-ssl-") {
 		backendTLS.WithoutSecret = true
 		backendTLS.NameOfHost = backendTLS.NameOfHost || usesRuleHost
 	}
 	if usesRuleHost {
+		// In the summary for `headgate explain`, replace the last word, which is the variable, with the host.
 		setting.Summary = setting.Summary[:strings.LastIndex(setting.Summary, " ")+1] + setting.Value + " (the host of each rule)"
 	}
 	if rules := &in.snippets.Rules; !slices.Contains(rules.Summary, setting.Summary) {
@@ -183,13 +188,16 @@ func (in *parser) resolveBackendServerName(value string) (name string, usesRuleH
 // addSnippets adds the filter that runs the snippets' rules. Call it after all other filters have been added.
 func (in *parser) addSnippets() {
 	snippets := in.snippets
+	// Snippets that have produced no rule need no filter.
 	if snippets == nil || len(snippets.Rules.Summary) == 0 && !snippets.Rules.Routes {
 		return
 	}
+	// The configured statuses for exceeded limits apply unless a snippet sets its own.
 	httpBlock := &snippets.Rules.Program.HTTP
 	httpBlock.RateStatus = cmp.Or(httpBlock.RateStatus, in.reader.LimitRateStatus)
 	httpBlock.InFlightStatus = cmp.Or(httpBlock.InFlightStatus, in.reader.LimitInFlightStatus)
 	f := snippetfilter.New(snippets)
+	// In ingress-nginx, a restriction in server-snippet applied to the whole host. Record its field, since the author may expect that.
 	if snippets.HostWide {
 		f.HostWide = annotations.Field(in.annotationName(snippet.Server))
 	}
@@ -200,10 +208,12 @@ func (in *parser) addSnippets() {
 	if snippets.Rules.Restricts || in.Guards != "" && (snippets.Rules.Routes || basicauth.SatisfiesAny(&in.values)) {
 		guard := " rules " + f.ID
 		in.Guards += guard
+		// Rules that only block some paths, methods or user agents are recorded separately, because they are no substitute for a login.
 		if snippets.Rules.Restricts && !snippets.MaySelectClients {
 			in.BanGuards = guard
 		}
 	}
+	// List the regular expressions, so that nginx validates them. Those of the administrator's global snippets have no field.
 	for _, text := range slices.Sorted(maps.Keys(snippets.Patterns)) {
 		pattern := claim.Pattern{Text: text}
 		if source := snippets.Patterns[text]; source != "" {
@@ -211,6 +221,7 @@ func (in *parser) addSnippets() {
 		}
 		in.Patterns = append(in.Patterns, pattern)
 	}
+	// With auth-url, keep the headers of the authentication response that auth_request_set reads, and count their memory.
 	if auth, _ := model.FilterOf[basicauth.Filter](in.filters.List); auth.External != nil {
 		auth.External.Kept = snippets.AuthHeaders
 		in.filters.Bytes += len(filter.Encode(snippets.AuthHeaders))

@@ -39,6 +39,8 @@ type serviceReader struct {
 	last []*snapshot.Service
 }
 
+// Read calls change for each LoadBalancer Service that has changed, with a nil claim if it was deleted or has changed its type.
+// It returns false, because the ownership of an unchanged Service never changes.
 func (r *serviceReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	snapshot.EachChange(r.last, s.Services, func(o *snapshot.Service) snapshot.Key { return o.Key },
 		func(key snapshot.Key, old, next *snapshot.Service) {
@@ -52,6 +54,7 @@ func (r *serviceReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim
 	return false
 }
 
+// Owns reports whether headgate is responsible for the Service's loadBalancerClass.
 func (r *serviceReader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 	class := c.Object.(object).class
 	return class == r.Class || class == "" && r.WithoutClass, nil
@@ -75,7 +78,7 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		Kind: Kind, Meta: &s.Meta, Object: object{"Services", "spec.ports", lb.Class},
 		Addresses: &claim.Addresses{Labels: lb.Labels, Status: lb.Status, AnyFamily: !lb.RequireDualStack},
 	}
-	// If the Service has no class, another headgate installation may have written its status.
+	// Ours means that headgate wrote the addresses in the status. If the Service has no class, that may have been another installation.
 	c.Addresses.Status.Ours = lb.Status.Ours && lb.Class != ""
 	readAddressRequest(c, s)
 	c.Addresses.Families = dropOptionalFamily(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
@@ -103,8 +106,8 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 	return c
 }
 
-// familiesOf returns the IP families of a Service. For a manifest file without ipFamilies, it supplies the default, as an API server
-// would.
+// familiesOf returns the IP families of a Service. For a manifest file without ipFamilies, it supplies the default,
+// as an API server would.
 func familiesOf(s *snapshot.Service, wanted []netip.Addr) []snapshot.Family {
 	switch {
 	case len(s.Families) > 0:
@@ -148,7 +151,7 @@ func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 			}
 		}
 	}
-	request.AddressWish = values.Addresses
+	request.AddressWish = values.Addresses // the addresses or the pool that the annotations ask for
 	if s.LoadBalancer.IP == "" {
 		return
 	}
@@ -174,6 +177,7 @@ func annotation(s *snapshot.Service, name string) (string, string) {
 	return "", ""
 }
 
+// readSourceRanges sets the IP allow-list c.Clients. The field in the spec takes precedence over the annotation.
 func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
 	field := "spec.loadBalancerSourceRanges"
 	texts := lb.SourceRanges

@@ -60,11 +60,13 @@ func (p PortMaps) NewReader() claim.Reader {
 
 type portReader struct {
 	PortMaps
-	last map[snapshot.Key]*snapshot.ConfigMap
+	last map[snapshot.Key]*snapshot.ConfigMap // each ConfigMap as of the previous Read; nil if it was missing
 	// lastGood holds the last valid value of each entry, so that a mistake neither closes that entry's port nor blocks the other entries.
 	lastGood map[snapshot.Key]*snapshot.ConfigMap
 }
 
+// Read calls change for each configured ConfigMap that has changed. A missing ConfigMap gets a claim with only a warning.
+// It returns false, because the ownership of these ConfigMaps never changes.
 func (r *portReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
 	for _, key := range r.keys() {
 		next := s.ConfigMap(key)
@@ -109,6 +111,7 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 	c := r.emptyClaim(&in.Meta)
 	data := in.Data
 	before := cmp.Or(r.lastGood[in.Key], &snapshot.ConfigMap{}).Data
+	// If the ConfigMap as a whole could not be loaded, keep all previous entries. Unreadable holds the reason.
 	if in.TooLarge || in.Unreadable != "" {
 		data = before
 		c.Problems = append(c.Problems, c.Problem("", problem.InvalidConfigMap,
@@ -120,6 +123,7 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 		stream, err := parseEntry(port, value)
 		if err != nil {
 			p := c.Problem(stream.Field, problem.InvalidConfigMap, err.Error()).WithEffect(problem.LeftOut)
+			// Try again with the entry's last valid value. If there is none, err stays set and the port is left out.
 			value = before[port]
 			if stream, err = parseEntry(port, value); err == nil {
 				p = p.UntilThen(problem.LastGood, "its last good value holds")
@@ -157,6 +161,7 @@ var entryForm = regexp.MustCompile(`^([a-z0-9-]{1,63})/([a-z0-9.-]{1,253}):([a-z
 // parseEntry parses a value of the form "namespace/service:port[:PROXY[:PROXY]]". The first PROXY accepts the PROXY protocol from clients,
 // and the second sends it to the backend. The result's Field is set even after an error.
 func parseEntry(key, value string) (claim.Stream, error) {
+	// The port opens on the addresses of the proxy's listeners, and only while the Service has endpoints.
 	s := claim.Stream{Field: "data[" + key + "]", On: claim.OnListeners, OnlyWithPeers: true}
 	port, err := strconv.ParseUint(key, 10, 16)
 	if err != nil || port == 0 {
