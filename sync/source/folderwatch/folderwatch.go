@@ -30,9 +30,9 @@ type Config struct {
 type Watch struct {
 	config  Config
 	log     *slog.Logger
-	watcher *inotify      // nil if inotify is unavailable
-	signal  chan struct{} // has capacity 1, so that several changes merge into one signal
-	ended   chan struct{}
+	watcher *inotify                     // nil if inotify is unavailable
+	signal  chan struct{}                // has capacity 1, so that several changes merge into one signal
+	ended   chan struct{}                // closed when listen has returned
 	targets atomic.Pointer[watchTargets] // the entries that affect the followed paths; set by Follow, read by listen
 
 	watched map[string]os.FileInfo // each folder as it was when its watch was added, to detect a replacement
@@ -96,6 +96,7 @@ func (w *Watch) syncWatches(targets *watchTargets) bool {
 			wanted[folder] = info
 		}
 	}
+	// Drop a watch if its folder is no longer needed or was replaced, or if the kernel has removed the watch.
 	alive := w.watcher.watched()
 	for folder, info := range w.watched {
 		if want, ok := wanted[folder]; !ok || !os.SameFile(want, info) || !slices.Contains(alive, folder) {
@@ -108,6 +109,7 @@ func (w *Watch) syncWatches(targets *watchTargets) bool {
 		if w.watched[folder] == nil {
 			added = w.addWatch(folder, info) || added
 		}
+		// Folders that hold followed files also need open and close events, so that Writing can count the open descriptors.
 		if targets.contentFolders[folder] && w.watched[folder] != nil {
 			_ = w.watcher.add(folder, accessEvents) // The folder was watchable a moment ago, so ignore the error.
 		}
@@ -151,7 +153,7 @@ func (w *Watch) Writing(path string) bool {
 	if w.watcher == nil || err != nil {
 		return false
 	}
-	state := w.watcher.activityOf(path)
+	state := w.watcher.activityOf(path) // the events since a writer last closed the file
 	if !state.created && !state.written {
 		return false
 	}

@@ -47,7 +47,7 @@ type fileKey struct {
 
 // activity records the events on a file since a writer last closed it.
 type activity struct {
-	opens            int
+	opens            int // how often the file is open now
 	created, written bool
 }
 
@@ -79,7 +79,8 @@ func (n *inotify) add(folder string, events uint32) error {
 		return err
 	}
 	if _, known := n.folders[folder]; !known {
-		n.folders[folder], n.paths[int32(watch)] = int32(watch), append(n.paths[int32(watch)], folder)
+		n.folders[folder] = int32(watch)
+		n.paths[int32(watch)] = append(n.paths[int32(watch)], folder)
 	}
 	return nil
 }
@@ -92,7 +93,8 @@ func (n *inotify) remove(folder string) {
 		return
 	}
 	delete(n.folders, folder)
-	if n.paths[watch] = slices.DeleteFunc(n.paths[watch], func(path string) bool { return path == folder }); len(n.paths[watch]) == 0 {
+	n.paths[watch] = slices.DeleteFunc(n.paths[watch], func(path string) bool { return path == folder })
+	if len(n.paths[watch]) == 0 {
 		// The kernel may have removed it already.
 		_ = n.conn.Control(func(fd uintptr) { _, _ = unix.InotifyRmWatch(int(fd), uint32(watch)) })
 		n.forget(watch)
@@ -130,6 +132,7 @@ func (n *inotify) activityOf(path string) activity {
 	return n.files[fileKey{n.folders[filepath.Dir(path)], filepath.Base(path)}]
 }
 
+// drain handles all queued events. Each consists of a fixed header and a name that is padded with zero bytes.
 func (n *inotify) drain(fd uintptr) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -154,15 +157,16 @@ func (n *inotify) handle(event unix.InotifyEvent, name string) {
 		n.changed("")
 		return
 	}
+	// Track only files in folders that are still watched. An event without a name is about the folder itself.
 	if event.Mask&unix.IN_ISDIR == 0 && name != "" && n.paths[event.Wd] != nil {
 		n.updateActivity(event, fileKey{event.Wd, name})
 	}
-	if event.Mask&accessEvents == 0 {
+	if event.Mask&accessEvents == 0 { // Opening or reading a file is no change.
 		for _, folder := range n.paths[event.Wd] {
 			n.changed(filepath.Join(folder, name))
 		}
 	}
-	if event.Mask&unix.IN_IGNORED != 0 {
+	if event.Mask&unix.IN_IGNORED != 0 { // The kernel has removed the watch.
 		n.forget(event.Wd)
 	}
 }
@@ -184,13 +188,15 @@ func (n *inotify) updateActivity(event unix.InotifyEvent, file fileKey) {
 		n.cookie = event.Cookie
 		state = activity{}
 	case unix.IN_MOVED_TO:
-		if state = n.moved; event.Cookie != n.cookie {
+		state = n.moved
+		if event.Cookie != n.cookie { // The file comes from a folder that is not watched.
 			state = activity{}
 		}
 	case unix.IN_CLOSE_WRITE, unix.IN_DELETE:
 		state = activity{}
 	}
-	if n.files[file] = state; state == (activity{}) {
+	n.files[file] = state
+	if state == (activity{}) {
 		delete(n.files, file)
 	}
 }

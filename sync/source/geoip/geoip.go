@@ -42,7 +42,8 @@ func Open(c Config) *Updater {
 		}
 		return k
 	}
-	if k.refresh(); !k.Ready() {
+	k.refresh()
+	if !k.Ready() {
 		last, _ := os.ReadFile(c.Table) // Fall back to the table of an earlier run. A read error fails the check below.
 		k.ready.Store(isIntact(last))
 	}
@@ -70,7 +71,8 @@ func (k *Updater) Run(ctx context.Context, onReady func()) {
 	for {
 		watch.Follow([]string{k.config.Database})
 		wasReady := k.Ready()
-		if k.refresh(); !wasReady && k.Ready() {
+		k.refresh()
+		if !wasReady && k.Ready() {
 			onReady()
 		}
 		select {

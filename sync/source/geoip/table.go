@@ -44,6 +44,7 @@ func (f *rangeList) add(network netip.Prefix, country countryCode) {
 
 // startRange starts a new range at an address, unless the previous range has the same country and can simply continue.
 func (f *rangeList) startRange(first netip.Addr, country countryCode) {
+	// first is invalid if the previous range reaches the end of the address space.
 	if n := len(f.codes); !first.IsValid() || n > 0 && countryCode(f.codes[n-len(country):]) == country {
 		return
 	}
@@ -83,6 +84,7 @@ func buildTable(database []byte) ([]byte, error) {
 	if !foundCountry {
 		return nil, errors.New("no record has country.iso_code or country_code")
 	}
+	// The addresses after the last network have no country.
 	v4.startRange(v4.next, countryCode{})
 	v6.startRange(v6.next, countryCode{})
 	table := []byte(magic)

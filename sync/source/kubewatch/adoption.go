@@ -46,7 +46,7 @@ func (t *tables) wantsFilters() bool {
 // configuration reload.
 func (s *session) addFilterKinds(config Config) {
 	if slices.Contains(config.Features, snapshot.ForeignFilters) {
-		return
+		return // The kinds are watched from the start anyway.
 	}
 	for _, kind := range snapshot.Kinds() {
 		if kind.Feature == snapshot.ForeignFilters {

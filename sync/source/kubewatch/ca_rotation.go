@@ -40,7 +40,7 @@ type learnedAuthorities struct {
 	// kubeconfig that has the same anchor.
 	Anchor string `json:"anchor"`
 	Bundle string `json:"bundle"`
-	// RotatedUnder identifies the kubeconfig that was in use when the cluster added a CA.
+	// RotatedUnder is the hash (identity) of the kubeconfig that was in use when the cluster added a CA.
 	RotatedUnder string `json:"rotatedUnder,omitempty"`
 }
 
@@ -59,6 +59,7 @@ func ReadAuthorities(ctx context.Context, config *rest.Config, client *http.Clie
 	if err != nil {
 		return "", err
 	}
+	// optionalRequest keeps a failure of this request from counting as a fault of the connection.
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), optionalTimeout)
 	defer cancel()
 	address := server.JoinPath("/api/v1/namespaces", namespace, "configmaps", rbac.RootCAConfigMap)
@@ -136,6 +137,7 @@ func (k *knownServers) acceptAuthorities(file loadedKubeconfig, bundle string) {
 			next.RotatedUnder = fmt.Sprintf("%x", file.identity)
 		}
 	}
+	// k.known is the state that is saved to disk. k.unsaved is set if the last attempt to save it failed.
 	if next != before || k.unsaved {
 		k.known.Authorities = next
 		k.save()
@@ -152,6 +154,7 @@ func (k *knownServers) predatesRotation(file loadedKubeconfig) bool {
 // followAuthorities polls the bundle until ctx ends. When the trusted CAs change, it requests a new session (client and informers).
 func (s *Source) followAuthorities(ctx context.Context, sess *session) {
 	namespace := OwnNamespace(sess.cluster)
+	// SaveServers is set if this process may save what it learns. Then wait until snapshots come from this session (inUse).
 	if namespace == "" || !s.config.SaveServers || !await(ctx, sess.inUse) {
 		return
 	}
@@ -164,6 +167,7 @@ func (s *Source) followAuthorities(ctx context.Context, sess *session) {
 			s.servers.acceptAuthorities(sess.kubeconfig, bundle)
 		}
 		trusted := s.servers.withAuthorities(sess.kubeconfig).config.CAData
+		// sess.cluster is the client configuration that the session started with. Reconnect, once, if a CA was added or removed since.
 		if !renewing && (addsAuthority(trusted, sess.cluster.CAData) || addsAuthority(sess.cluster.CAData, trusted)) {
 			sess.log.Info("the cluster's CA bundle has changed: connecting again with it")
 			sess.requestRenewal(relist)

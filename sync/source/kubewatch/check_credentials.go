@@ -10,6 +10,7 @@ func (s *Source) CheckCredentials() vipclient.ClusterCredentials {
 	if len(sessions) == 0 {
 		return vipclient.ClusterCredentials{}
 	}
+	// cluster is the client configuration of a session, which is one connection to the cluster.
 	config := sessions[len(sessions)-1].cluster
 	token, err := bearerToken(config)
 	if err != nil || !canFailOver(config) {

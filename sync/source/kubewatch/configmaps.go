@@ -30,6 +30,7 @@ func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 	s.mu.Lock()
 	s.wantedConfigMaps = keys
 	s.mu.Unlock()
+	// A second session exists while a new connection is being prepared. Both get the keys, but only the one in use decides the result.
 	current := s.current.Load()
 	known := false
 	for _, sess := range s.sessions() {
@@ -66,6 +67,7 @@ type configMapWatch struct {
 // start starts the watches, and waits up to namedTimeout for their first results.
 func (c *configMaps) start(ctx context.Context) {
 	c.mu.Lock()
+	// optionalRequest keeps a failure of these watches from counting as a fault of the connection.
 	c.runCtx = context.WithValue(ctx, optionalRequest{}, true)
 	for _, key := range c.pinned {
 		c.put(&snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: "the API server has not sent it yet"})
@@ -124,7 +126,7 @@ func (c *configMaps) syncWatches() (pending []<-chan struct{}) {
 		if c.watches[key] == nil {
 			c.watches[key] = c.startWatch(key)
 		}
-		select {
+		select { // Check without blocking whether the watch has settled.
 		case <-c.watches[key].settled:
 		default:
 			pending = append(pending, c.watches[key].settled)
@@ -210,6 +212,7 @@ func (c *configMaps) markForbidden(key snapshot.Key) {
 	c.warned.Do(func() {
 		c.session.log.Warn("named ConfigMaps cannot be read", "err", resourceRead{verb: "watch", resource: "configmaps"}.advice())
 	})
+	// Unreadable is set only in placeholders. One that gives another reason is replaced.
 	if known := c.session.tables.snapshot().ConfigMap(key); known == nil || known.Unreadable != "" && !known.Forbidden {
 		c.put(&snapshot.ConfigMap{
 			Meta: snapshot.Meta{Key: key}, Forbidden: true,

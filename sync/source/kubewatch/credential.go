@@ -36,6 +36,7 @@ func credentialOf(config *rest.Config) Credential {
 		return token
 	}
 	leaf, err := x509.ParseCertificate(block.Bytes)
+	// Kind is "" if the token has no known expiry.
 	if err != nil || token.Kind != "" && token.Expires.Add(-token.Notice).Before(leaf.NotAfter.Add(-ExpiryNotice)) {
 		return token
 	}
@@ -57,8 +58,8 @@ func TokenOf(config *rest.Config) (Credential, error) {
 	}
 	credential := Credential{Kind: "token", Expires: expires, Notice: ExpiryNotice}
 	switch {
-	case config.BearerTokenFile == "":
-	case issued.IsZero() || issued.After(expires):
+	case config.BearerTokenFile == "": // Nothing renews a token that is written in the kubeconfig.
+	case issued.IsZero() || issued.After(expires): // The lifetime is unknown, so warn only after the expiry.
 		credential.Notice = 0
 	default:
 		credential.Notice = min(ExpiryNotice, expires.Sub(issued)/10)

@@ -17,11 +17,12 @@ import (
 // Installed reports whether the cluster has a kind. In doubt, it returns true. It uses the discovery API, which every user may read. A
 // list request would not do, because without RBAC permission it is denied whether or not the resource exists.
 func Installed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
-	return !kind.Custom || ServedVersion(ctx, client, kind) != ""
+	return !kind.Custom || ServedVersion(ctx, client, kind) != "" // Only a custom resource can be missing.
 }
 
 // ServedVersion returns the newest version of a kind that the API server serves, or "" if the kind is not installed.
 func ServedVersion(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) string {
+	// The loop assigns each version to the local copy of kind, where isServed reads it.
 	for _, kind.Version = range versionsOf(ctx, client, kind) {
 		if !kind.Custom || isServed(ctx, client, kind) {
 			return kind.Version
@@ -45,15 +46,19 @@ func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.
 	return append([]string{kind.Version}, kind.Older...)
 }
 
-// isServed reports whether the API server serves kind.Version. If kind.Beside names a companion resource, that must be served too. If
+// isServed reports whether the API server serves kind.Version. If kind.RequiredSibling names a companion resource, that must be served too. If
 // discovery fails without a definite result, the kind is assumed to exist.
 func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
 	var served metav1.APIResourceList
 	if err := discover(ctx, client, &served, kind.Group, kind.Version); err != nil {
-		// A 404 is definite. For a kind with a companion resource, so is a 503 from an API server that is ready: the group then belongs to
-		// an aggregated API server rather than to CRDs.
-		return !apierrors.IsNotFound(err) &&
-			(kind.RequiredSibling == "" || !apierrors.IsServiceUnavailable(err) || checkReady(ctx, client.Discovery().RESTClient()) != nil)
+		if apierrors.IsNotFound(err) {
+			return false
+		}
+		// For a kind with a companion resource, a 503 from an API server that is ready is definite too: the group then belongs to an
+		// aggregated API server rather than to CRDs.
+		isAggregated := kind.RequiredSibling != "" && apierrors.IsServiceUnavailable(err) &&
+			checkReady(ctx, client.Discovery().RESTClient()) == nil
+		return !isAggregated
 	}
 	hasResource := func(resource string) bool {
 		return slices.ContainsFunc(served.APIResources, func(r metav1.APIResource) bool { return r.Name == resource })

@@ -40,6 +40,7 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 		}
 		newest := sessions[len(sessions)-1]
 		others := s.servers.others(newest.kubeconfig.config)
+		// Do nothing if the server has recovered, or if it is the one in the kubeconfig and no others are known.
 		if newest.health.condition().LastError == "" || len(others) == 0 && !newest.server.IsValid() {
 			continue
 		}

@@ -46,6 +46,7 @@ func (s *session) addGatewayKinds(config Config) {
 		return
 	}
 	for _, kind := range snapshot.Kinds() {
+		// Kinds whose feature is in config.Features are watched from the start.
 		if kind.ForGateways() && !slices.Contains(config.Features, kind.Feature) {
 			s.gateways.kinds = append(s.gateways.kinds, s.newOptional(kind, config))
 		}
@@ -90,7 +91,7 @@ func (t *tables) observe(id objectID, status *snapshot.Observed) {
 
 func (t *tables) setObserved(id objectID, status *snapshot.Observed) {
 	switch status {
-	case t.observed[id]:
+	case t.observed[id]: // unchanged
 		return
 	case nil:
 		delete(t.observed, id)
@@ -117,6 +118,7 @@ func (t *tables) isWithheld(kind snapshot.Kind) bool {
 	if kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.ReferenceGrants {
 		return false
 	}
+	// t.known marks the kinds that have been listed, found not to be installed, or inherited from the previous session.
 	return !t.known[kind.Name] || strings.HasSuffix(kind.Name, "Route") && slices.ContainsFunc(t.kinds, t.holdsRoutesBack)
 }
 
@@ -134,6 +136,7 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 		return nil
 	}
 	for _, kind := range t.kinds {
+		// t.unread holds the reason for each kind that cannot be read. A kind that is not installed, or is still loading, is no fault.
 		reason, unread := t.unread[kind.Name]
 		if !unread || !kind.ForGateways() || reason.Cause == snapshot.NotInstalled || reason == notListedYet(kind) {
 			continue
@@ -145,7 +148,7 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 		switch {
 		case t.holdsRoutesBack(kind):
 			effect = "no route of Gateway API is served"
-		case kind.Foreign():
+		case kind.Foreign(): // a policy of another product
 			effect = "routes are open unless such a policy was read before"
 		case t.known[kind.Name]:
 			effect = "those that were read last stay in force"

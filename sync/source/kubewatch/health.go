@@ -41,7 +41,7 @@ const (
 // because client-go's informers do not report refused connections, and a dead watch looks like an idle one.
 type healthMonitor struct {
 	log        *slog.Logger
-	kubeconfig string
+	kubeconfig string        // its path, for messages
 	pollNow    chan struct{} // capacity 1; triggers an immediate poll after a failed request
 	// recordFault is called for each sign of an unstable connection.
 	recordFault func(reason string)
@@ -53,14 +53,14 @@ type healthMonitor struct {
 
 	mu           sync.Mutex // guards the fields below
 	healthy      bool
-	since        time.Time
+	since        time.Time // when healthy last changed
 	lastError    string
 	unauthorized bool // the last poll got a 401
 	unknownCA    bool // the last poll could not verify the server
 	lastContact  time.Time
-	failures     int
+	failures     int                     // the number of consecutive failed polls
 	forbidden    map[resourceRead]string // for each denied request, the RBAC rule to add
-	missing      []string                // see Health.MissingPermissions
+	missing      []string                // the RBAC permissions that are known to be missing
 }
 
 func newHealthMonitor(log *slog.Logger, kubeconfig string) *healthMonitor {
@@ -83,6 +83,7 @@ func (h *healthMonitor) condition() Health {
 func (h *healthMonitor) run(ctx context.Context, client rest.Interface) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	// recovering is set from any failure until onRecovery succeeds. outage is set if the server counted as unhealthy during that time.
 	recovering, outage := false, false
 	for {
 		select {
@@ -201,6 +202,7 @@ type observer struct {
 // RoundTrip implements http.RoundTripper.
 func (o *observer) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := o.next.RoundTrip(request)
+	// run evaluates the polls itself. The context key optionalRequest marks other requests whose failure is no fault of the connection.
 	if request.URL.Path == readyPath || request.Context().Value(optionalRequest{}) != nil {
 		if err == nil {
 			o.health.recordContact()
@@ -214,7 +216,7 @@ func (o *observer) RoundTrip(request *http.Request) (*http.Response, error) {
 			canceled := func() bool { return request.Context().Err() != nil }
 			response.Body = &observedBody{response.Body, o.health, canceled}
 		}
-	case request.Context().Err() == nil:
+	case request.Context().Err() == nil: // The request failed, and we did not cancel it.
 		o.health.recordFault("a request to the API server failed")
 		o.health.requestPoll()
 	}
@@ -261,9 +263,11 @@ func (h *healthMonitor) recordResponse(request *http.Request, status int) {
 		return
 	}
 	r, ok := parseResourceRead(request)
+	// refusalExpected marks requests for Secrets, which an administrator may deny on purpose.
 	if !ok || status == http.StatusForbidden && request.Context().Value(refusalExpected{}) != nil {
 		return
 	}
+	// After the initial lists, an informer lists again only if it has lost its watch.
 	if status < 300 && h.synced.Load() && isFullList(request, r) {
 		h.recordFault("the " + r.resource + " were listed again")
 	}
@@ -319,6 +323,7 @@ type resourceRead struct {
 // parseResourceRead parses an informer's request, whose path is /api/v1/[namespaces/NS/]RESOURCE or
 // /apis/GROUP/VERSION/[namespaces/NS/]RESOURCE. It returns false for any other request.
 func parseResourceRead(request *http.Request) (resourceRead, bool) {
+	// A list with the page size probeLimit is headgate's own request for the resourceVersion, and not an informer's.
 	if request.Method != http.MethodGet || request.URL.Query().Get("limit") == strconv.Itoa(probeLimit) {
 		return resourceRead{}, false
 	}
