@@ -38,6 +38,7 @@ func (s *Service) Validate() error {
 	case !slices.IsSortedFunc(s.Peers, func(a, b Peer) int { return a.Address.Compare(b.Address) }):
 		return errors.New("the endpoints are not sorted")
 	}
+	// Finally, check the settings for direct server return, which may be nil.
 	return s.Direct.validate(ip)
 }
 

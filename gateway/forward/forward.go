@@ -41,7 +41,7 @@ type Service struct {
 	// Shares splits the connections among several backends or clusters by weight. Peers then includes the peers of all shares.
 	// A peer that belongs to no share gets no new clients.
 	Shares []Share `json:"shares,omitempty"`
-	// BypassedNodePorts get no new connections, but keep their existing UDP flows. See model.Model.BypassedNodePorts.
+	// BypassedNodePorts lead to pods that are now reached directly. They get no new connections, but keep their existing UDP flows.
 	BypassedNodePorts []netip.AddrPort `json:"bypassedNodePorts,omitempty"`
 	// Affinity is how long a client stays with its peer after its last new connection.
 	Affinity time.Duration `json:"affinity,omitempty"`
@@ -111,7 +111,8 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 		service := &Service{Key: KeyOf(stream), Local: !stream.InKernel()}
 		ip := service.Address.Addr()
 		// TLS streams with different server names share a port. The kernel cannot see the name, so it cannot check their source ranges.
-		if service.Restricted = stream.Sources != nil && stream.ServerName == ""; service.Restricted {
+		service.Restricted = stream.Sources != nil && stream.ServerName == ""
+		if service.Restricted {
 			service.Sources = disjointPrefixes(stream.Sources, ip)
 			service.Sources = service.Sources[:min(len(service.Sources), MaxSources+1)] // Keep one too many, so that Validate rejects the service.
 		}
@@ -125,7 +126,9 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 			service.setPeers(m, backends, MaxPeers)
 			nodePorts := m.BypassedNodePorts(stream)
 			service.BypassedNodePorts = nodePorts[:min(len(nodePorts), MaxPeers)]
-			if slotsByNamespace[stream.Namespace] += service.SlotCount(); slotsByNamespace[stream.Namespace] > maxSlotsPerNamespace {
+			// The hash tables use kernel memory. Once a namespace is over its budget, redo the service with fewer peers.
+			slotsByNamespace[stream.Namespace] += service.SlotCount()
+			if slotsByNamespace[stream.Namespace] > maxSlotsPerNamespace {
 				service.setPeers(m, backends, smallTablePeers)
 			}
 		}
@@ -175,7 +178,7 @@ type Stats struct {
 	// Active counts the open connections and UDP flows that this host forwards. Unprotected counts how many of them a failover would break.
 	Active      uint64 `json:"active,omitempty"`
 	Unprotected uint64 `json:"unprotected,omitempty"`
-	Connections uint64 `json:"connections,omitempty"`
+	Connections uint64 `json:"connections,omitempty"` // the total so far
 	// ActiveByPeer breaks Active down by peer, including removed peers. A node that uses direct server return has port 0.
 	ActiveByPeer map[netip.AddrPort]uint64 `json:"activeByPeer,omitempty"`
 	// BytesIn counts the bytes from clients, and BytesOut the bytes to clients. Both include the IP and TCP or UDP headers.

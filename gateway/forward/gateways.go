@@ -17,9 +17,11 @@ func (d Desired) openProxyPorts(m *model.Model) {
 		if _, pooled := d.Addresses[port.Address.Addr()]; !pooled {
 			continue
 		}
+		// Find nginx's listener for the port.
 		for _, listener := range slices.Backward(m.Listeners) { // Go backwards, so that a specific address is tried before 0.0.0.0 or ::.
 			if listener.Covers(port.Address) && listener.Scheme == port.Scheme {
-				if open(Key{port.Address, model.TCP}); listener.HTTP3 {
+				open(Key{port.Address, model.TCP})
+				if listener.HTTP3 {
 					open(Key{port.Address, model.UDP})
 				}
 				break

@@ -18,6 +18,7 @@ type Share struct {
 // maxPeers is divided equally among the backends.
 func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, maxPeers int) {
 	s.Peers, s.Shares = nil, nil
+	// Backends that span several clusters need a share for each cluster.
 	if slices.ContainsFunc(backends, func(b model.StreamBackend) bool { return m.UpstreamNamed(b.Upstream).Clusters != nil }) {
 		s.setClusterPeers(m, backends, maxPeers)
 		return
@@ -27,11 +28,12 @@ func (s *Service) setPeers(m *model.Model, backends []model.StreamBackend, maxPe
 		peers := usablePeers(upstream.Peers, s.Address.Addr())
 		peers = peers[:min(len(peers), max(1, maxPeers/len(backends)))]
 		s.Peers = append(s.Peers, peers...)
-		s.Affinity = max(s.Affinity, upstream.ClientIP)
+		s.Affinity = max(s.Affinity, upstream.ClientIP) // the timeout of client IP affinity
 		if len(backends) > 1 {
 			s.Shares = append(s.Shares, Share{backend.Weight, peers})
 		}
 	}
+	// The peers of a single backend are sorted already.
 	if s.Shares != nil {
 		s.sortPeers()
 	}
@@ -47,7 +49,8 @@ func (s *Service) sortPeers() {
 func (s *Service) sharesAreValid() bool {
 	peers := 0
 	for _, share := range s.Shares {
-		if peers += len(share.Peers); share.Weight == 0 {
+		peers += len(share.Peers)
+		if share.Weight == 0 {
 			return false
 		}
 	}

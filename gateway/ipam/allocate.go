@@ -86,10 +86,10 @@ type port struct {
 // allocator holds the state of one call of Allocate. Objects with the same sharing key may share an address if their ports differ.
 type allocator struct {
 	Input
-	holders            map[netip.Addr][]*request
-	shared             map[string][]netip.Addr // addresses by sharing key, in the order of their allocation
-	ports              map[port]*request       // the user of each port on an address that can be shared
-	foreignOwners      map[netip.Addr]string   // the objects whose addresses another controller has assigned
+	holders            map[netip.Addr][]*request // the objects that use each address
+	shared             map[string][]netip.Addr   // addresses by sharing key, in the order of their allocation
+	ports              map[port]*request         // the user of each port on an address that can be shared
+	foreignOwners      map[netip.Addr]string     // the objects whose addresses another controller has assigned
 	namespaceLabels    map[string]map[string]string
 	holdersByNamespace map[string]map[*request]struct{}
 	problems           []problem.Problem
@@ -132,6 +132,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 		switch {
 		case r.foreign:
 		case !in.ServesAtOnce(r.Claim):
+			// Keep serving the current addresses until the new assignment appears in the status.
 			leases = append(leases, Lease{r.Key(), r.assigned, r.held})
 		default:
 			leases = append(leases, Lease{r.Key(), r.assigned, r.assigned})
@@ -144,9 +145,11 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 func (a *allocator) keepCurrent(r *request) {
 	status := r.Addresses.Status
 	current := status.Addresses
+	// An object that does not depend on its status keeps the addresses of the previous allocation.
 	if a.ServesAtOnce(r.Claim) && len(current) == 0 {
 		current = Addresses(r.previous.Served)
 	}
+	// Named means that the status has a hostname instead of an address, as the status of a cloud's load balancer does.
 	r.foreign = status.Named
 	for _, address := range current {
 		held, ours := a.recognizeAddress(r, address)
@@ -185,10 +188,12 @@ func (a *allocator) keepCurrent(r *request) {
 // recognizeAddress adds the pool to an object's current address. It also reports whether headgate assigned the address, or could have.
 func (a *allocator) recognizeAddress(r *request, address netip.Addr) (model.ServiceAddress, bool) {
 	index := slices.Index(Addresses(r.previous.Served), address)
-	assignedByUs := index >= 0 || r.Addresses.Status.Ours
+	assignedByUs := index >= 0 || r.Addresses.Status.Ours // Ours: headgate wrote the status
 	if pool := a.poolOf(address); pool != nil {
+		// Also adopt an address that another controller has assigned, if this object could have got it from the pool anyway.
 		return pool.serviceAddress(address), assignedByUs || a.Reserved[address] == "" && a.checkPoolAccess(pool, r) == nil
 	}
+	// The address is in no pool, for example because its pool was removed.
 	if index >= 0 {
 		return r.previous.Served[index], true
 	}
@@ -257,7 +262,7 @@ func (a *allocator) markInUse(r *request, address netip.Addr) {
 		if len(a.holders[address]) == 0 {
 			a.shared[key] = append(a.shared[key], address)
 		}
-		for _, s := range r.Streams {
+		for _, s := range r.Streams { // the object's TCP and UDP ports
 			a.ports[port{address, s.Port, s.Transport}] = r
 		}
 	}

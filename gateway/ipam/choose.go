@@ -15,6 +15,7 @@ import (
 
 // choose selects one IP address per IP family for a Service or Gateway, without reserving them. The error tells the user how to fix it.
 func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
+	// An object that already holds an address does not count against the namespace's limit again.
 	if len(req.held) == 0 && a.PerNamespace > 0 && len(a.holdersByNamespace[req.Meta.Namespace]) >= a.PerNamespace {
 		return nil,
 			fmt.Errorf("namespace %s has %d load balancers already; remove one, or have the administrator raise loadBalancer.perNamespace",
@@ -106,6 +107,7 @@ func (a *allocator) chooseWanted(req *request, wanted netip.Addr) (model.Service
 func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Pool) (model.ServiceAddress, error) {
 	var offset uint64
 	// Without a status to agree on, start the search at a hash of the name, so that the hosts independently make the same choice.
+	// An Applied object comes from `headgate apply`, and never has a status.
 	if a.ByHash || req.Meta.Applied() {
 		offset = uint64(crc32.ChecksumIEEE([]byte(cmp.Or(req.Addresses.SharingKey, req.Key().String()))))
 	}
@@ -124,6 +126,7 @@ func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Po
 // DNS records and firewall rules may still point at a released address. It returns the zero value if no address is free.
 func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.Addr) {
 	for address := range addresses {
+		// freedSerials orders the released addresses: a lower serial means longer ago.
 		switch serial, wasUsed := a.freedSerials[address]; {
 		case !a.isFree(address):
 		case !wasUsed:
@@ -196,7 +199,9 @@ func (a *allocator) externalOwner(address netip.Addr) string {
 // checkAvailable returns an error if the address, or a port that the object needs on it, belongs to someone else.
 func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 	owner := a.externalOwner(address)
+	// A Service from `headgate apply` may take the API server's address, because it may be the load balancer for the API servers.
 	balancesAPIServers := owner == APIServer && req.Meta.Applied()
+	// If one of our objects already holds the address, the rules for sharing decide instead.
 	if owner != "" && len(a.holders[address]) == 0 && !balancesAPIServers {
 		return fmt.Errorf("%s belongs to %s; ask for another address", address, owner)
 	}

@@ -97,7 +97,7 @@ func ParseHistory(text string) History {
 			records = append(records, record)
 		}
 	}
-	return History(nil).Merge(records)
+	return History(nil).Merge(records) // Merge sorts, deduplicates and limits the records
 }
 
 // index returns the former addresses of each owner, the most recent one first, and the latest serial of each address.

@@ -25,10 +25,11 @@ func fromIngress(in *filter.Ingress) {
 		in.Add(Filter{Status: cmp.Or(s.TemporalCode, movedTemporarily), To: s.Temporal, Relative: v.RelativeRedirects})
 	case s.Permanent != "":
 		in.Add(Filter{Status: cmp.Or(s.PermanentCode, movedPermanently), To: s.Permanent, Relative: v.RelativeRedirects})
-	case v.RewriteURL != "":
+	case v.RewriteURL != "": // rewrite-target is a URL with variables
 		in.Add(Filter{Status: movedTemporarily, To: v.RewriteURL})
 	}
-	// Use the raw annotations here, so that the backend stays hidden even if the redirect is invalid.
+	// in.Redirects keeps an older version without the redirect from being served after an invalid edit. So compute it from the raw
+	// annotations, valid or not. A rewrite-target with an Origin is a redirect too.
 	permanent, _ := in.Written("permanent-redirect")
 	temporal, _ := in.Written("temporal-redirect")
 	in.Redirects = permanent != "" || temporal != "" || v.RewriteURL != "" || v.RewriteTarget.Origin != ""

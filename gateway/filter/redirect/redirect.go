@@ -52,7 +52,9 @@ type URL struct {
 	Fragment string `json:"fragment,omitzero" show:"value"`
 }
 
-func (Filter) Kind() string     { return "redirect" }
+func (Filter) Kind() string { return "redirect" }
+
+// AnswersAll reports that the filter responds to every request, so the route needs no backend.
 func (Filter) AnswersAll() bool { return true }
 
 // Behind implements filter.Merger. If a route has several redirects, the first one applies.
@@ -79,12 +81,13 @@ func (f Filter) Describe() filter.Settings {
 		Add("relative-redirects", strconv.FormatBool(f.Relative), "false")
 }
 
+// fromRule validates the RequestRedirect filter of an HTTPRoute rule, and adds it to the rule.
 func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
 	to := &URL{Scheme: model.Scheme(filter.Or(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname)}
 	if in.Path != nil {
 		path := *in.Path
-		path.ReplaceFullPath, path.ReplacePrefixMatch = to.extractQueryAndFragment(r, path.ReplaceFullPath), to.extractQueryAndFragment(r,
-			path.ReplacePrefixMatch)
+		path.ReplaceFullPath = to.extractQueryAndFragment(r, path.ReplaceFullPath)
+		path.ReplacePrefixMatch = to.extractQueryAndFragment(r, path.ReplacePrefixMatch)
 		to.Path = rewrite.ReadModifier(r, &path)
 	}
 	if to.Scheme != "" && to.Scheme != model.HTTP && to.Scheme != model.HTTPS {

@@ -44,13 +44,16 @@ func readBlock(b *filter.Block, spec *Spec) {
 	case (status == 204 || status == 304) && spec.Body != "":
 		b.Refuse(".body", "the status %d has no body; remove the field, or write another status", status)
 	}
-	if b.CheckMaxLength(".body", len(spec.Body), maxBodyBytes); !mediaType.MatchString(spec.ContentType) {
+	b.CheckMaxLength(".body", len(spec.Body), maxBodyBytes)
+	if !mediaType.MatchString(spec.ContentType) {
 		b.Refuse(".contentType", `%s is not a media type; write one such as "application/json"`, problem.Quote(spec.ContentType))
 	}
 	b.Add(Filter{Origin: b.Origin, Status: spec.Status, Body: spec.Body, ContentType: spec.ContentType})
 }
 
-func (Filter) Kind() string     { return "respond" }
+func (Filter) Kind() string { return "respond" }
+
+// AnswersAll reports that the filter responds to every request, so the route needs no backend.
 func (Filter) AnswersAll() bool { return true }
 
 func (f Filter) Describe() filter.Settings {

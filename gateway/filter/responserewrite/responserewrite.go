@@ -35,7 +35,9 @@ type Replacement [2]model.Template
 
 func (r Replacement) String() string { return filter.Either(r[0] == "", "", string(r[0]+" "+r[1])) }
 
-func (Filter) Kind() string   { return "response_rewrite" }
+func (Filter) Kind() string { return "response_rewrite" }
+
+// Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
 func (f Filter) Describe() filter.Settings {
@@ -48,6 +50,7 @@ func (f Filter) Describe() filter.Settings {
 
 func fromIngress(in *filter.Ingress) {
 	f := annotations.Get[Filter](in.Values)
+	// Location is rewritten only if both proxy-redirect-from and proxy-redirect-to are set.
 	if f.Location[0] != "" && f.Location[1] != "" {
 		f.Relative = in.Values.RelativeRedirects
 	} else {
@@ -90,7 +93,8 @@ const switchedOff = "off"
 
 var (
 	plainWord = regexp.MustCompile(`^[^ ~][^ ]*$`) // "~" begins a regular expression in nginx
-	wordPair  = regexp.MustCompile(`^([^ ~"][^ "]*|"[^~"][^"]*") +([^ "]+|"[^"]+")$`)
+	// wordPair captures two words, each of which may be in double quotes.
+	wordPair = regexp.MustCompile(`^([^ ~"][^ "]*|"[^~"][^"]*") +([^ "]+|"[^"]+")$`)
 )
 
 // replacementParser returns the Parse function for an annotation whose value is "FROM TO" or "off".

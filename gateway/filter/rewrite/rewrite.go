@@ -59,6 +59,7 @@ func fromRule(r *filter.Rule, u *gatewayv1.HTTPURLRewriteFilter) {
 // ReadHost validates the field hostname of a rewrite or redirect filter, and returns it in lower case.
 func ReadHost(r *filter.Rule, hostname *gatewayv1.PreciseHostname) model.HostName {
 	text := string(filter.Or(hostname, ""))
+	// ParsePeerHost validates a Host header. A port, a wildcard or a variable is not allowed here.
 	if _, err := model.ParsePeerHost(text); text != "" && (err != nil || strings.ContainsAny(text, ":*$")) {
 		r.Refuse(".hostname", "%.80q is not a host name; write one like shop.example, without wildcard or port", text)
 	}

@@ -37,7 +37,7 @@ type Filter struct {
 	// Program is shared by all routes of the Ingress. It is never displayed, because it may contain secrets. ID is its hash.
 	Program json.RawMessage `json:"program" show:"nothing"`
 	ID      string          `json:"id"`
-	Summary []string        `json:"summary" show:"plain"`
+	Summary []string        `json:"summary" show:"plain"` // lines of the form "source: what the rule does"
 	// Path is the route's path, or the literal prefix of its regular expression. The proxy needs it to decide, as nginx would,
 	// whether the route or a location block of server-snippet matches a request better.
 	Path     string         `json:"path" show:"plain"`
@@ -48,10 +48,11 @@ type Filter struct {
 	// NoBackend is set if the route has no backend. Requests for which the program sends no response then get 503.
 	NoBackend bool `json:"noBackend"`
 
+	// AffectsRouting is set if the program responds to some requests itself, or rewrites their path.
 	Routes bool `json:"-"`
 	// SetsHeaders is set if the program changes the headers of requests.
 	SetsHeaders bool         `json:"-"`
-	Tuning      model.Tuning `json:"-"`
+	Tuning      model.Tuning `json:"-"` // nginx directives for the route's location
 	// RequestHeaders are the rules that give a request header a value, anywhere in the program.
 	RequestHeaders []model.HeaderRule `json:"-"`
 	// Statuses are the statuses that have error pages. Intercept says whether the pages also replace the backend's error responses.
@@ -68,6 +69,7 @@ func New(result *snippet.Result) Filter {
 	return Filter{
 		Program: program, ID: filter.Hash(program), Summary: rules.Summary, Restricts: rules.Restricts,
 		Everywhere: rules.Everywhere, Routes: rules.Routes,
+		// Program.Paths holds the rules for each path, and Program.Server those of server-snippet. Send and Input both set request headers.
 		SetsHeaders: len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) > 0, Tuning: result.Tuning, Statuses: result.Statuses,
 		Intercept:      result.Intercept,
 		RequestHeaders: append(requestHeaders(&rules.Program.Server), requestHeaders(&rules.Program.Paths)...),
@@ -78,7 +80,7 @@ func New(result *snippet.Result) Filter {
 func requestHeaders(scope *model.Scope) []model.HeaderRule {
 	rules := slices.DeleteFunc(slices.Concat(scope.Input, scope.Send), func(rule model.HeaderRule) bool { return rule.Value == "" })
 	for _, action := range scope.Actions {
-		if action.Then != nil {
+		if action.Then != nil { // the body of an "if"
 			rules = append(rules, requestHeaders(action.Then)...)
 		}
 	}
@@ -88,7 +90,9 @@ func requestHeaders(scope *model.Scope) []model.HeaderRule {
 	return rules
 }
 
-func (Filter) Kind() string       { return "rules" }
+func (Filter) Kind() string { return "rules" }
+
+// AnswersAll reports whether the filter responds to every request, so that the route needs no backend.
 func (f Filter) AnswersAll() bool { return f.NoBackend }
 
 // Optional reports whether the route may be served without this filter. It may not if the program restricts access,
