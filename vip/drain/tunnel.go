@@ -50,7 +50,8 @@ type TunnelStatus struct {
 	Unreachable []string `json:"unreachable,omitempty"`
 	// FullSizeLost are the hosts in the ring whose small probes arrive here, while their full-size probes do not.
 	FullSizeLost []string `json:"fullSizeLost,omitempty"`
-	// Packets counts packets by their outcome: searched, forwarded, unclaimed, limited or refused.
+	// Packets counts packets by their outcome: "searched" (sent around the ring), "forwarded" (sent straight to one host), "unclaimed"
+	// (no host had the connection), "limited" (dropped by the rate limit) or "refused" (from a machine outside the group).
 	Packets map[string]uint64 `json:"packets,omitempty"`
 	Error   string            `json:"error,omitempty"`
 }

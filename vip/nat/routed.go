@@ -105,16 +105,16 @@ func (t *table) snatToVIP(lowest, highest uint16) part {
 		})
 }
 
-// hasDrainMark matches packets that have one of the packet marks of vip/drain, such as drain.Unsorted.
+// hasDrainMark matches packets that have one of the packet marks of vip/drain, such as drain.Unclassified.
 func hasDrainMark(kind uint32) part {
 	return compare(masked(meta(expr.MetaKeyMARK, regFirst), nativeEndian(markBits), nativeEndian(0)), expr.CmpOpEq, nativeEndian(kind)...)
 }
 
 // writeSort writes the chain that classifies a packet to a routed address by its conntrack state. vip/drain reads the resulting mark,
-// and passes unknown packets to the other hosts. The mark is 0 for a local flow, Stranger for an unknown packet to a service port, and
-// Stray for a possible reply from a backend.
+// and passes unknown packets to the other hosts. The mark is 0 for a local flow, UnknownFlow for an unknown packet to a service port,
+// and PossibleReply for a possible reply from a backend.
 //
-// Stray packets are accepted here, so that the filter rules do not drop them. That is safe, because vip/drain delivers such a packet
+// Possible replies are accepted here, so that the filter rules do not drop them. That is safe, because vip/drain delivers such a packet
 // locally only after it has returned from all other hosts, and it then passes the filter rules.
 func (t *table) writeSort() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED

@@ -66,7 +66,7 @@ type bgpState struct {
 	joiningSince       time.Time // when this host began preparing to announce the VIP; zero if it is not preparing
 	leavingSince       time.Time // when better hosts began to serve the VIP; zero if there are none
 	withdrawnForHealth bool      // the VIP was withdrawn because of this host's health, and has not been announced since
-	servers            []Server  // the list that was last passed to Config.Serve; must not be modified
+	servers            []Server  // the list that was last passed to Config.OnServersChange; must not be modified
 }
 
 // readPaths caches the results of Routers.Path in the VIP's state, because a VIP may have a thousand addresses.

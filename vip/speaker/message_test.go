@@ -130,7 +130,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// The configuration summary (Serves) and the health grade (Level and Facts) are both encoded as extra records. Release 0.4 knows no
+// The configuration summary (LoadedConfig) and the health grade (Level and Facts) are both encoded as extra records. Release 0.4 knows no
 // summary and reads the last extra record as the grade, so the grade must come last.
 func TestSummaryPrecedesTheGrade(t *testing.T) {
 	sent := &message{Graded: true, Level: 2, Facts: 8}

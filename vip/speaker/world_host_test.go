@@ -41,7 +41,7 @@ type simHost struct {
 	linkErr error
 
 	drainDeadlines   map[string]time.Time // by VIP name: when connection draining ends; survives a restart
-	ringHolders      map[string][]Holder  // by VIP name: the last list passed to Config.Share
+	ringHolders      map[string][]Holder  // by VIP name: the last list passed to Config.OnHoldersChange
 	lacksRingSupport bool                 // simulates a release that cannot forward other hosts' connections
 
 	ungraded bool             // simulates release 0.3, which neither sends nor reads a health grade
