@@ -11,7 +11,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// host combines the paths and settings that all Ingresses define for one hostname.
+// host combines the paths and settings that all Ingresses define for one hostname. A claim.Claim is an Ingress as headgate has parsed
+// it. In the migration report, t.Notes lists small differences, and t.Lost the features that are not converted.
 type host struct {
 	name     model.HostName
 	paths    []path // the oldest Ingress first
@@ -34,6 +35,7 @@ type path struct {
 // collectHosts groups the paths of the Ingresses by hostname, including aliases. The result is sorted by name.
 func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 	all := map[model.HostName]*host{}
+	// eachHost visits every host of every Ingress, together with the combined host of that name, which it creates on first use.
 	eachHost := func(visit func(*claim.Claim, *claim.Host, *host)) {
 		for _, c := range claims {
 			for i := range c.Hosts {
@@ -58,6 +60,7 @@ func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 	for _, h := range all {
 		t.applyToHost(h)
 	}
+	// Add the aliases last, because they copy finished hosts. A real host of the same name wins.
 	eachHost(func(c *claim.Claim, from *claim.Host, h *host) {
 		for _, a := range from.Aliases {
 			all[a.Name] = cmp.Or(all[a.Name], h.aliasHost(c, a))
@@ -67,6 +70,7 @@ func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 	return slices.DeleteFunc(sorted, func(h *host) bool { return len(h.paths) == 0 })
 }
 
+// addPath adds a path to a host, unless an older Ingress has the same one. A default backend (a fallback) loses without a note.
 func (t *translation) addPath(h *host, p path) {
 	if p.Path == nil {
 		return
@@ -78,17 +82,20 @@ func (t *translation) addPath(h *host, p path) {
 		h.paths = append(h.paths, p)
 	case !p.IsFallback():
 		addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, h.paths[at].ingress.Key())
-		// Files rarely have creation times, so the winner is unknown.
+		// Files rarely have creation times, so it is unknown which Ingress wins in the cluster. If this one restricts access, fail closed.
 		if p.ingress.Meta.Created.Equal(h.paths[at].ingress.Meta.Created) && whyRestricted(p.ingress, p.Path) != "" {
 			h.closed = "two Ingresses have the same path of its host, and one restricts it"
 		}
 	}
 }
 
+// sameMatch reports whether two paths match the same requests. For prefixes, a trailing slash makes no difference.
 func (p path) sameMatch(o path) bool {
 	return p.Exact == o.Exact && (p.Value == o.Value || !p.Exact && withoutSlash(p.Value) == withoutSlash(o.Value))
 }
 
+// readTLS takes the host's certificate from the spec.tls of an Ingress, unless the host already has one. An entry that names the host
+// is preferred to an entry with a wildcard or without hosts.
 func (h *host) readTLS(c *claim.Claim) {
 	named := c.Listener.TLSForHost(h.name)
 	for i, s := range c.Listener.TLS {
@@ -115,7 +122,7 @@ func (t *translation) applyToHost(h *host) {
 		if p.ingress.Listener.Passthrough && p.Value == "/" && h.name != model.AnyHost {
 			h.passthrough = cmp.Or(h.passthrough, &p)
 		}
-		if p.Filters.ToHTTPS == claim.RedirectAlways {
+		if p.Filters.ToHTTPS == claim.RedirectAlways { // force-ssl-redirect needs an HTTPS listener even without spec.tls
 			h.tls = cmp.Or(h.tls, p.ingress)
 		}
 		if h.name == model.AnyHost || h.name.Wildcard() {
@@ -136,7 +143,9 @@ func (h *host) aliasHost(c *claim.Claim, a claim.Alias) *host {
 	other.name = a.Name
 	other.secret.Name = ""
 	other.passthrough = nil
-	if other.readTLS(c); other.secret.Name == "" {
+	// Use the alias's own certificate if spec.tls has one, and otherwise that of the host.
+	other.readTLS(c)
+	if other.secret.Name == "" {
 		other.secret = h.secret
 	}
 	if a.Redirect {

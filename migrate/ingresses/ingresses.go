@@ -81,6 +81,7 @@ func (m *Migration) YAML() ([]byte, error) {
 	return out, nil
 }
 
+// translation holds the state of one call of Translate. A claim.Claim is an Ingress as the daemon parses it.
 type translation struct {
 	Migration
 	Options
@@ -90,6 +91,7 @@ type translation struct {
 	// access has the access control of each Ingress.
 	access map[*claim.Claim]*access
 
+	// out receives the generated routes and policies.
 	out *framework.Conversion
 	// closedRules counts the rules that fail closed.
 	closedRules int
@@ -129,8 +131,10 @@ func (t *translation) readIngresses(s *snapshot.Snapshot) ([]*claim.Claim, error
 		if other := chosen[in.Key]; other != nil {
 			return nil, fmt.Errorf("%s and %s both define Ingress %s; remove one", other.Origin, in.Origin, in.Key)
 		}
+		// The class comes from spec.ingressClassName, which may be nil, or else from the annotation.
 		class := cmp.Or(*cmp.Or(in.Spec.IngressClassName, new("")), in.Annotations[annotations.IngressClass], NoClass)
-		if classes[class] = true; t.Class == "" || slices.Contains(strings.Split(t.Class, ","), class) {
+		classes[class] = true
+		if t.Class == "" || slices.Contains(strings.Split(t.Class, ","), class) {
 			chosen[in.Key] = in
 		}
 	}
@@ -151,6 +155,7 @@ func (t *translation) readIngresses(s *snapshot.Snapshot) ([]*claim.Claim, error
 	return claims, nil
 }
 
+// addFinding appends a message about an Ingress to one of the lists of Migration.
 func addFinding(list *[]string, c *claim.Claim, format string, args ...any) {
 	*list = append(*list, c.Key().String()+": "+fmt.Sprintf(format, args...))
 }

@@ -29,10 +29,12 @@ type access struct {
 
 func (a *access) converts(annotation string) bool { return slices.Contains(a.converted, annotation) }
 
-// readAccess converts what an EdgePolicy can express. It then reads the Ingress again without these annotations, so that any other
-// access control is found in the same way as the daemon finds it.
+// readAccess converts the access control that an EdgePolicy can express. The claim c is the Ingress as the daemon parses it.
+// readAccess then parses the Ingress again without the converted annotations, to find any remaining access control as the daemon
+// would.
 func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 	a := &access{checks: framework.Map{}, limits: framework.Map{}, rest: c}
+	// Convert nothing if the Ingress is invalid, or has broken or unsupported access control. Its rules fail closed.
 	if c.Invalid != "" || c.Withheld != "" {
 		return a
 	}
@@ -55,7 +57,7 @@ func pathsOf(c *claim.Claim) (all []*claim.Path) {
 		for i := range h.Paths {
 			all = append(all, &h.Paths[i])
 		}
-		if h.Fallback != nil {
+		if h.Fallback != nil { // the default backend
 			all = append(all, h.Fallback)
 		}
 	}
@@ -69,6 +71,7 @@ func networks(clients *model.IPAllowList) (all []string) {
 	return all
 }
 
+// readClients converts the source ranges. c.Clients is the set of allowed networks, from which a deny-list is already subtracted.
 func (a *access) readClients(c *claim.Claim, in *snapshot.Ingress) {
 	if c.Clients == nil {
 		return
@@ -96,6 +99,7 @@ func (a *access) readPolicyRefs(c *claim.Claim) {
 	}
 	a.converted = append(a.converted, "policies")
 	for _, ref := range c.Policies {
+		// A policy in the same namespace is referenced by its plain name.
 		a.policyRefs = append(a.policyRefs, strings.TrimPrefix(ref.String(), c.Meta.Namespace+"/"))
 	}
 }
@@ -104,6 +108,8 @@ func (a *access) readPolicyRefs(c *claim.Claim) {
 func (a *access) readBasicAuth(c *claim.Claim, p *claim.Path) {
 	f, _ := model.FilterOf[basicauth.Filter](p.Filters.List)
 	password := f.Password
+	// Not supported: "satisfy: any" (Any), exempt paths, digest authentication, a Secret with one entry per user (Map) or with another
+	// key than "auth", and a Secret in another namespace.
 	if password == nil || f.Any || len(f.Except) > 0 || password.Digest || password.Map || password.Key != "" ||
 		password.Secret.In(c.Meta.Namespace).Namespace != c.Meta.Namespace {
 		return
@@ -124,7 +130,7 @@ func (a *access) readLimits(p *claim.Path) {
 			return
 		}
 		limit := framework.Map{"requests": requests, "per": per}
-		if f.Group {
+		if f.Group { // the limit counts across all edge hosts
 			limit["scope"] = "group"
 		}
 		limits = append(limits, limit)
@@ -143,10 +149,12 @@ func (a *access) readLimits(p *claim.Path) {
 
 // whyUnconverted describes the access control of a path that its EdgePolicies do not cover, or returns "".
 func (a *access) whyUnconverted(p path) string {
-	// Check the original path, because removing annotations can change how a snippet is classified.
+	// A snippet that is not Optional restricts access, routes, or sets request headers. Check the original path, because removing
+	// annotations can change how a snippet is classified.
 	if !snippetOf(p.Path).Optional() {
 		return "a snippet may control access"
 	}
+	// Find the same path in the Ingress without the converted annotations. If it is not there, judge the original.
 	rest := pathsOf(a.rest)
 	at := slices.IndexFunc(rest, func(other *claim.Path) bool { return other.Position == p.Position })
 	if at < 0 {

@@ -16,8 +16,8 @@ const permanentRedirect = 308
 
 // route holds the rules of one Ingress for one host.
 type route struct {
-	ingress   *claim.Claim
-	onlyHTTPS bool
+	ingress   *claim.Claim // the parsed Ingress
+	onlyHTTPS bool         // HTTP requests are redirected to HTTPS
 	rules     []*framework.Rule
 	redirects []*framework.Rule // the HTTPS redirects for port 80, used if onlyHTTPS is set
 }
@@ -38,9 +38,11 @@ func (t *translation) addRoutes(h *host, secure *framework.Listener) {
 			Source: t.source(r.ingress), Kind: kind, Name: r.ingress.Meta.Name, Hostnames: names, Rules: r.rules,
 			Annotations: t.access[r.ingress].routeAnnotations(),
 		}
+		// Add the hostname to the route's name if the Ingress has several hosts, or if this host is an alias.
 		if len(r.ingress.Hosts) > 1 || r.ingress.Hosts[0].Name != h.name {
 			out.Name += "-" + h.label()
 		}
+		// out.On lists the listeners that serve the route.
 		if !r.onlyHTTPS {
 			out.On = append(out.On, framework.HTTP())
 		}
@@ -59,6 +61,7 @@ func (t *translation) addRoutes(h *host, secure *framework.Listener) {
 	}
 }
 
+// addPassthrough adds the TLSRoute for ssl-passthrough. If the host restricts access, it reports the feature as lost instead.
 func (t *translation) addPassthrough(h *host, names []string) {
 	p := *h.passthrough
 	backend, why := t.convertBackend(p)
@@ -73,6 +76,7 @@ func (t *translation) addPassthrough(h *host, names []string) {
 	})
 }
 
+// routesOf converts the paths of a host, and groups their rules into routes by Ingress and by the redirect to HTTPS.
 func (t *translation) routesOf(h *host) []*route {
 	var routes []*route
 	for _, p := range h.paths {
@@ -81,6 +85,7 @@ func (t *translation) routesOf(h *host) []*route {
 			continue
 		}
 		_, isRedirect := model.FilterOf[redirect.Filter](p.Filters.List)
+		// A host with TLS redirects HTTP to HTTPS, unless ssl-redirect is off, or the path already redirects elsewhere.
 		onlyHTTPS := h.tls != nil && p.Filters.ToHTTPS != claim.RedirectNever && !isRedirect
 		// Keep the rules of a path and its canaries in one route, because their order matters.
 		at := slices.IndexFunc(routes, func(r *route) bool {
@@ -92,6 +97,7 @@ func (t *translation) routesOf(h *host) []*route {
 		}
 		r := routes[at]
 		r.rules = append(r.rules, rules...)
+		// The last rule is that of the path itself. The rules before it belong to canaries.
 		toHTTPS := gatewayv1.HTTPRouteRule{
 			Matches: rules[len(rules)-1].Matches, Filters: []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(permanentRedirect)},
 		}
@@ -103,6 +109,7 @@ func (t *translation) routesOf(h *host) []*route {
 // fitsGRPC reports whether GRPCRoutes can express all rules of a host. It is all or nothing, because other Gateway API implementations
 // may not let GRPCRoutes and HTTPRoutes share a hostname.
 func (t *translation) fitsGRPC(h *host, routes []*route) bool {
+	// All backends must speak gRPC, all rules must have a gRPC equivalent, and all routes must agree on the redirect to HTTPS.
 	fits := !slices.ContainsFunc(h.paths, func(p path) bool { return !p.usesProtocol(model.ProtocolGRPC, model.ProtocolGRPCS) })
 	for _, r := range routes {
 		var rules []gatewayv1.HTTPRouteRule

@@ -33,7 +33,8 @@ func withoutSlash(p string) string { return cmp.Or(strings.TrimRight(p, "/"), "/
 
 func escapePath(p string) string { return (&url.URL{Path: p}).EscapedPath() }
 
-// convertPath converts an Ingress path into HTTPRoute rules. The rules for its canaries come first, and its own rule last.
+// convertPath converts an Ingress path into HTTPRoute rules. The rules for its canaries come first, and its own rule last. Findings go
+// to t.Closed if the rule must reject all requests, and to t.Notes if they are small differences.
 func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	match := t.convertMatch(p)
 	if *match.Type != gatewayv1.PathMatchRegularExpression && unmatchable.MatchString(*match.Value) {
@@ -46,6 +47,7 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	if to, found := model.FilterOf[redirect.Filter](p.Filters.List); found {
 		closedReason = t.addRedirect(p, to, &rule) // An Ingress redirects before it checks access.
 	} else {
+		// The first reason wins: unconverted access control of the path or of its host, or an unusable backend. addBackend always runs.
 		closedReason = cmp.Or(t.access[p.ingress].whyUnconverted(p), h.closed, t.addBackend(h, p, &rule))
 		policies = t.policies(p.ingress)
 	}
@@ -60,17 +62,19 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	return converted
 }
 
+// convertMatch converts the path itself. p.Regex means that the Ingress treats its paths as regular expressions.
 func (t *translation) convertMatch(p path) *gatewayv1.HTTPPathMatch {
 	kind, value := gatewayv1.PathMatchPathPrefix, escapePath(withoutSlash(p.Value))
 	switch parts := prefixPattern.FindStringSubmatch(p.Value); {
-	case p.Exact && (!p.Regex || p.Plain()):
+	case p.Exact && (!p.Regex || p.Plain()): // Plain: the text is an ordinary path, although regexes are enabled
 		kind, value = gatewayv1.PathMatchExact, escapePath(p.Value)
-	case !p.Regex:
-	case parts != nil:
+	case !p.Regex: // an ordinary prefix
+	case parts != nil: // a regex that only stands for a prefix
 		value = withoutSlash(parts[1])
 		addFinding(&t.Notes, p.ingress, "path %s becomes the prefix %s, which compares whole elements and is case-sensitive", p.Value, value)
 	default:
 		kind = gatewayv1.PathMatchRegularExpression
+		// ingress-nginx ignores case, and anchors the regex only at the start.
 		value = "(?i)(?:" + p.Value + ").*"
 		addFinding(&t.Notes, p.ingress, "path %s stays a regular expression, which now goes before longer prefixes", p.Value)
 	}
@@ -114,12 +118,13 @@ func (t *translation) addBackend(h *host, p path, rule *gatewayv1.HTTPRouteRule)
 			closedReason = "its rewrite-target replaces neither a prefix nor the whole path"
 		}
 	}
+	// upstream-vhost (PeerHost) sets the Host header for the backend, and may contain variables such as $service_name. Fill them in.
 	fields := map[claim.PeerHostField]string{
 		claim.RequestHost: cmp.Or(string(h.name), "*"), claim.RouteNamespace: p.ingress.Meta.Namespace, claim.RouteName: p.ingress.Meta.Name,
 		claim.RouteService: p.Backend.Service, claim.RoutePort: p.Backend.Port(),
 	}
 	name := p.Settings.PeerHost.Expand(func(f claim.PeerHostField) string { return fields[f] })
-	if strings.ContainsAny(name, ":*_") {
+	if strings.ContainsAny(name, ":*_") { // a port, a wildcard or an underscore
 		closedReason = "its upstream-vhost is not a plain host name"
 	} else {
 		rewrite.Hostname = pointerOrNil(gatewayv1.PreciseHostname(strings.ToLower(name)))
@@ -134,6 +139,7 @@ func (t *translation) addBackend(h *host, p path, rule *gatewayv1.HTTPRouteRule)
 // the path "/api(/|$)(.*)".
 func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 	target := p.Filters.Rewrite
+	// Origin is set if the target is a full URL, which makes it a redirect.
 	if target.Origin != "" || strings.Contains(target.Text, "?") {
 		return nil
 	}
@@ -142,6 +148,7 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 		return &gatewayv1.HTTPPathModifier{Type: gatewayv1.FullPathHTTPPathModifier, ReplaceFullPath: new(escapePath(start))}
 	}
 	parts := prefixPattern.FindStringSubmatch(p.Value)
+	// The target must end with a reference to the path's last capture group, whose number is the count of opening parentheses.
 	if parts == nil || group != strconv.Itoa(strings.Count(parts[2], "(")) {
 		return nil
 	}

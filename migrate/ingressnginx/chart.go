@@ -182,6 +182,7 @@ func (c *chart) args() []string {
 	if !c.isDisabled("controller.admissionWebhooks.enabled") {
 		flag("validating-webhook", ":"+c.valueOr("controller.admissionWebhooks.port", "8443"))
 	}
+	// Each pair is a boolean value of the chart, and the flag that it turns on.
 	for _, pair := range [][2]string{
 		{"ingressClassByName", "ingress-class-by-name"},
 		{"watchIngressWithoutClass", "watch-ingress-without-class"},
@@ -248,6 +249,7 @@ func (c *chart) workload() framework.Map {
 		"name": "controller", "image": image, "args": c.args(), "ports": ports, "env": env,
 		"volumeMounts": c.Values.Get("controller.extraVolumeMounts").Peek(),
 	}}
+	// Mount the custom nginx template, so that the migration warns that it is not carried over.
 	if c.valueOr("controller.customTemplate.configMapName", "") != "" {
 		container, _ := containers[0].(framework.Map)
 		mounts, _ := container["volumeMounts"].([]any)

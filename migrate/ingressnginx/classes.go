@@ -17,6 +17,8 @@ import (
 
 // groupMigration migrates several ingress-nginx controllers to one group of edge hosts, the machines that run headgate. Each
 // controller becomes a class: an entry of ingressClasses in headgate.yaml, with its own addresses.
+//
+// The findings in the report have a level: Alike is a mere note, Different needs a review, and NotServed means that requests would fail.
 type groupMigration struct {
 	// The embedded migration holds the merged configuration and the report. It belongs to the primary controller, whose ConfigMap all
 	// classes share.
@@ -34,7 +36,7 @@ func migrateGroup(in *Input, controllers []*controller, options Options) (*Repor
 		part := newMigration(in, all, old, options)
 		// Drop the findings about the input, because the group reports them only once.
 		part.report.Findings = part.report.Findings[len(in.findings):]
-		part.class = &config.IngressClass{}
+		part.class = &config.IngressClass{} // makes deriveKeys put the per-class settings here
 		part.deriveKeys()
 		g.parts = append(g.parts, part)
 	}
@@ -43,7 +45,7 @@ func migrateGroup(in *Input, controllers []*controller, options Options) (*Repor
 		return nil, err
 	}
 	for _, part := range g.parts {
-		part.file = g.file
+		part.file = g.file // file is the generated headgate.yaml
 		part.review()
 		g.mergeReport(part)
 	}
@@ -69,6 +71,7 @@ func (g *groupMigration) configureClasses() error {
 	if name := g.controller.flag("configmap"); name != "" {
 		g.setKey("compat.ingressNginx.configMap", "the settings that nginx has only once come from "+g.controller.String(), name)
 	}
+	// Move the findings to the group before applying --set, because an override can resolve a finding.
 	for _, part := range g.parts {
 		g.report.Findings = append(g.report.Findings, part.report.Findings...)
 		part.report.Findings = nil
@@ -144,14 +147,15 @@ func (g *groupMigration) mergeKey(key string) {
 		origin = cmp.Or(origin, partOrigin)
 		values = append(values, partValues)
 	}
+	// The controllers agree if all of them set the key, and to the same values.
 	agreed := len(partsWithoutKey) == 0 && len(slices.CompactFunc(slices.Clone(values), slices.Equal)) == 1
 	switch {
 	case agreed:
 		g.setKey(key, origin, values[0]...)
-	case key == "sharedConfigMaps", key == "proxy.workerProcesses":
+	case key == "sharedConfigMaps", key == "proxy.workerProcesses": // these keys take the union of the values
 		g.setKey(key, origin, sortedUnique(slices.Concat(values...))...)
 	case key == "namespaces":
-		if len(partsWithoutKey) == 0 {
+		if len(partsWithoutKey) == 0 { // a controller without the key watches all namespaces
 			g.setKey(key, "the namespaces of all controllers", sortedUnique(slices.Concat(values...))...)
 		}
 		g.addFinding(Different, key, "the controllers watch different namespaces, but headgate has one list for all classes; "+
@@ -272,7 +276,7 @@ func (g *groupMigration) mergeReport(part *migration) {
 	merged.Summary = report.Summarize(merged.Ingresses)
 	merged.Summary.Others = max(0, len(g.objects.Ingresses)-len(merged.Ingresses))
 	if part.controller == g.controller {
-		g.effective = part.effective
+		g.effective = part.effective // the configuration including the primary controller's ConfigMap
 	}
 }
 
@@ -294,6 +298,7 @@ func (g *groupMigration) planGroup() {
 	if statusStep.Text != "" {
 		g.addStep(statusStep, statusRollback)
 	}
+	// First move the clients of all classes, and then remove all controllers. WayBack holds the rollback steps, in reverse order.
 	for _, stage := range []func(*migration){(*migration).planClients, (*migration).planRemoval} {
 		for _, part := range g.parts {
 			part.report.Plan = nil

@@ -71,6 +71,7 @@ func (w *workload) asController(ref Ref) *controller {
 		if found := imageVersion.FindStringSubmatch(container.Image); found != nil {
 			c.version = found[1]
 		}
+		// without the binary (index -1), all words are arguments
 		c.flags = parseFlags(words[binaryIndex+1:], environment(container, ref.Namespace))
 		return c
 	}
@@ -82,6 +83,7 @@ func (w *workload) asController(ref Ref) *controller {
 func commandLine(c corev1.Container) []string {
 	var words []string
 	for _, word := range slices.Concat(c.Command, c.Args) {
+		// Only a shell script has the binary's name followed by a space. Keep all other words as they are.
 		if strings.HasPrefix(word, "-") || !strings.Contains(word, controllerBinary+" ") {
 			words = append(words, word)
 			continue
@@ -138,8 +140,8 @@ func parseFlags(words []string, env map[string]string) map[string]string {
 		name, _, _ = strings.Cut(name, " ")
 		definition, isKnown := known[name]
 		switch {
-		case hasValue:
-		case isKnown && !definition.isBool && i+1 < len(words):
+		case hasValue: // --name=value
+		case isKnown && !definition.isBool && i+1 < len(words): // --name value
 			i++
 			value = expandVariables(words[i], env)
 		default:
@@ -215,7 +217,7 @@ func (in *Input) selectControllers(name string) ([]*controller, error) {
 }
 
 // reviewPod reports the parts of the installation that are not migrated: files mounted below /etc/nginx, sidecars, and the controllers
-// that the user has not selected.
+// that the user has not selected. The level Different asks for a review, and Alike is a mere note.
 func (m *migration) reviewPod() {
 	for _, mount := range m.controller.container().VolumeMounts {
 		if strings.Contains(mount.MountPath+"/", "/etc/nginx/") {
@@ -229,7 +231,7 @@ func (m *migration) reviewPod() {
 		}
 	}
 	for _, c := range m.input.controllers {
-		if c != m.controller && m.class == nil {
+		if c != m.controller && m.class == nil { // m.class is only set if all controllers are migrated together
 			m.addFinding(Alike, c.String(), fmt.Sprintf(
 				"this controller, of class %q, stays as it is; leave out --controller to move all of them together", c.class()))
 		}

@@ -35,10 +35,15 @@ type comparison struct {
 
 func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose.Result) *comparison {
 	c := &comparison{
-		m, map[string]model.Host{}, map[[2]string]bool{}, map[string][]snapshot.Key{}, map[snapshot.Key][]*snapshot.EndpointSlice{},
-		m.riskyAnnotations(),
+		migration:      m,
+		builtHosts:     map[string]model.Host{},
+		paths:          map[[2]string]bool{},
+		serverSnippets: map[string][]snapshot.Key{},
+		endpoints:      map[snapshot.Key][]*snapshot.EndpointSlice{},
+		risky:          m.riskyAnnotations(),
 	}
 	for _, host := range result.Model.Hosts {
+		// If several controllers are migrated, m.class is this controller's class, and only its hosts count.
 		if m.class == nil || string(host.Class) == m.class.Name {
 			c.builtHosts[string(host.Name)] = *host
 		}
@@ -47,6 +52,7 @@ func (m *migration) newComparison(ingresses []*snapshot.Ingress, result *compose
 		for host, path := range ingressPaths(ing) {
 			c.paths[[2]string{host, path.Path}] = true
 		}
+		// m.effective is the new configuration, which ignores snippets if ingress-nginx does.
 		if m.annotation(ing, "server-snippet") != "" && m.effective.Snippets != config.IgnoreSnippets {
 			for _, host := range ingressHosts(ing) {
 				c.serverSnippets[host] = append(c.serverSnippets[host], ing.Key)
@@ -65,6 +71,7 @@ func (m *migration) riskyAnnotations() (names []string) {
 	const defaultHighSinceMinor = 12
 	level := m.configMapValue("annotations-risk-level")
 	if level == "" {
+		// Assume no limit if the ConfigMap is missing from the input, or if the version is older or unknown.
 		if !m.knowsSettings() || !m.controller.versionAtLeast(defaultHighSinceMinor) {
 			return nil
 		}
@@ -73,6 +80,7 @@ func (m *migration) riskyAnnotations() (names []string) {
 	risks := []annotations.Risk{annotations.Low, annotations.Medium, annotations.High, annotations.Critical}
 	maxAllowedRisk := max(0, slices.IndexFunc(risks, func(r annotations.Risk) bool { return strings.EqualFold(string(r), level) }))
 	for _, a := range filters.Annotations() {
+		// `known` is false for the annotations that only headgate has.
 		if _, known := m.Difference(a.Name); known && slices.Index(risks, a.Risk) > maxAllowedRisk {
 			names = append(names, a.Name)
 		}
@@ -131,6 +139,7 @@ func (c *comparison) pathDifferences(ing *snapshot.Ingress) (findings []Finding)
 		withoutSlash, hasTrailingSlash := strings.CutSuffix(path.Path, "/")
 		switch {
 		case hasTrailingSlash && withoutSlash != "" && !c.builtHosts[host].Regex && !c.paths[[2]string{host, withoutSlash}]:
+			// nginx redirects /a to the path /a/, unless the host uses regular expressions or has a rule for /a.
 			headgateBehavior := "serves it without a redirect, which can break relative links"
 			if exact {
 				headgateBehavior = "does not send it to this rule"
@@ -149,6 +158,7 @@ func (c *comparison) pathDifferences(ing *snapshot.Ingress) (findings []Finding)
 func (c *comparison) hostDifferences(ing *snapshot.Ingress) (findings []Finding) {
 	for _, host := range ingressHosts(ing) {
 		_, parentDomain, _ := strings.Cut(host, ".")
+		// The host has no TLS of its own in headgate, but the wildcard for its parent domain has.
 		if builtHost, built := c.builtHosts[host]; built && !builtHost.TLS && builtHost.Certificate == "" && c.builtHosts["*."+parentDomain].TLS {
 			findings = append(findings,
 				newDifference("ingress-nginx gives %s the certificate of *.%s, and its redirect to https; headgate does not across namespaces; "+
@@ -179,6 +189,7 @@ func (c *comparison) annotationDifferences(ing *snapshot.Ingress) (findings []Fi
 	if isTrue(c.annotation(ing, "ssl-passthrough")) && !c.controller.flagEnabled("enable-ssl-passthrough") {
 		f := newDifference("ingress-nginx ends TLS itself, because it lacks --enable-ssl-passthrough; headgate passes TLS through; " +
 			"remove the annotation to keep today's behaviour")
+		// the trailing "-" removes the annotation
 		f.Lines = []string{report.Kubectl(ing.Namespace, "annotate", "ingress", ing.Name, c.fullAnnotationName("ssl-passthrough")+"-")}
 		findings = append(findings, f)
 	}
