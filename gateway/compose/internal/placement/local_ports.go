@@ -15,19 +15,24 @@ import (
 // port, so that the daemon can check whether another program uses it.
 func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
 	servedByNginx := schemeOf(l.Protocol) != ""
+	// Check only the sockets of nginx, and the TCP ports that are forwarded on the hosts' addresses. No other program uses an address
+	// from a pool, and checkUDP handles UDP.
 	if !servedByNginx && (l.pooled || l.Protocol != claim.ListenTCP) {
 		return ""
 	}
-	// Reserve the ports of Kubernetes even if they are free now. The program may be restarting, and would then fail to start.
+	// Reserve the ports of Kubernetes even if they are free now. The program may be restarting, and would then fail to start. The
+	// exception is a port on which the administrator has configured a listener.
 	if program := kubernetesProgram(l.Port); program != "" && g.configuredAt(a) < 0 && g.runsKubernetes() {
 		return fmt.Sprintf("an edge host is a node of the cluster, and keeps port %d for %s; write another port", l.Port, program)
 	}
 	if !servedByNginx {
+		// Forwarding a port of a VIP does not affect the programs on the host's own addresses.
 		if slices.Contains(g.Options.VIPs, a.Addr()) {
 			return ""
 		}
 		g.Forwarded = append(g.Forwarded, a)
 	}
+	// The daemon has reported the ports that it could not open after earlier builds.
 	why := g.refusedPorts[a]
 	if why != "" {
 		g.Refused[a] = why
@@ -77,7 +82,7 @@ type TakenPort struct {
 func (st *Stage) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 	if !maps.Equal(taken, st.TakenUDP) {
 		st.TakenUDP = maps.Clone(taken)
-		st.Inputs.DirtyStreams = true
+		st.Inputs.DirtyStreams = true // Makes the next build place the listeners again.
 	}
 }
 
@@ -101,6 +106,7 @@ func (g *gatewayBuild) checkUDP(l *Listener, f *claim.ListenerFaults) {
 		}
 	}
 	const advice = "; write another port, or give this Gateway an address of its own"
+	// PortInPart is only a warning, whereas Closed takes the listener out of service.
 	switch {
 	case fullConflict != "" && onVIP:
 		f.PortInPart = fullConflict + ", so the listener is served only on the VIPs there" + advice

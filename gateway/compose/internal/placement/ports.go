@@ -27,6 +27,7 @@ type portNumber struct {
 	transport model.Transport
 }
 
+// slots indexes all slots by port and transport, and then by IP address.
 type slots map[portNumber]map[netip.Addr]*slot
 
 // schemeOf returns the scheme with which nginx accepts a protocol, or "" for TCP and UDP.
@@ -47,6 +48,7 @@ func (l *Listener) transport() model.Transport {
 	return model.TCP
 }
 
+// title names the listener in messages, for example "Gateway shop/web (spec.listeners[0])".
 func (l *Listener) title() string {
 	return fmt.Sprintf("%s %s/%s (%s)", l.Owner.Kind, l.Owner.Namespace, l.Owner.Name, l.Field)
 }
@@ -124,12 +126,14 @@ func (all slots) ListenerAt(stream *model.Stream, dedicated bool) string {
 func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 	for i := range e.Served.Streams {
 		c := &e.Served.Streams[i]
+		// A Service listens on its allocated addresses, and a port map on those of the configured listeners. Skip the streams of routes.
 		if c.On != claim.OnAllocated && c.On != claim.OnListeners {
 			continue
 		}
 		where := site{onAllListeners: c.On == claim.OnListeners, served: ipam.Addresses(g.leases[e.Served.Key()])}
 		for _, a := range g.addressesAt(&where, c.Port) {
 			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr())
+			// A pool address can always be reserved. On the hosts' addresses, an older object or a configured listener keeps the port.
 			if dedicated || len(g.Slots.overlapping(a, c.Transport, dedicated)) == 0 && g.configuredAt(a) < 0 {
 				g.Slots.getOrAdd(&slot{address: a, pooled: dedicated, owner: e.Served.Key().String()}, c.Transport)
 			}
@@ -151,24 +155,27 @@ func (st *Stage) configuredAt(a netip.AddrPort) int {
 func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.ListenerFaults) {
 	const advice = "write another %s, or give this Gateway an address of its own"
 	scheme := schemeOf(l.Protocol)
-	// The hosts reserve ports such as SSH. An nginx socket on any address would keep sshd from listening on 0.0.0.0, whereas kernel
-	// forwarding rules for a VIP would not.
+	// The hosts reserve ports such as SSH, unless a configured listener has the port anyway. An nginx socket (scheme != "") always
+	// conflicts, because on any address it would keep sshd from listening on 0.0.0.0. Kernel forwarding conflicts only on the hosts' own
+	// addresses, and on a VIP if the port is reserved there too.
 	reserved := slices.IndexFunc(g.Options.HostPorts, func(p core.HostPort) bool { return p.Port == l.Port })
 	if reserved >= 0 && g.configuredAt(a) < 0 &&
 		(scheme != "" || !l.pooled && (g.Options.HostPorts[reserved].OnVIPs || !slices.Contains(g.Options.VIPs, a.Addr()))) {
 		faults.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port",
 			l.Port, g.Options.HostPorts[reserved].Setting)
 	}
+	// A configured listener can share its port only with the same scheme. It leaves the UDP port free unless it serves HTTP/3.
 	if at := g.configuredAt(a); at >= 0 && !l.pooled {
 		if c := g.Options.Listeners[at]; c.Scheme != scheme && (l.Protocol != claim.ListenUDP || c.HTTP3) {
 			faults.Port = fmt.Sprintf("the edge hosts serve %s on port %d (listeners.%s); "+advice, c.Scheme, l.Port, c.Scheme, "port")
 		}
 	}
+	// Compare with the older objects on this port.
 	for _, s := range g.Slots.overlapping(a, l.transport(), l.pooled) {
 		switch other := s.Listeners[l.Host]; {
-		case s.Listeners == nil:
+		case s.Listeners == nil: // A Service or a port map has it.
 			faults.Port = fmt.Sprintf("port %d belongs to the older %s; "+advice, l.Port, s.owner, "port")
-		case s.scheme != scheme || scheme == "":
+		case s.scheme != scheme || scheme == "": // Plain TCP and UDP ports cannot be shared at all.
 			faults.Protocol = fmt.Sprintf("port %d belongs to the older %s, and %s cannot share it; "+advice, l.Port, s.owner, l.Protocol, "port")
 		case s.address != a && (g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())):
 			// No conflict: an exclusive address shares the socket, but has its own set of hostnames.

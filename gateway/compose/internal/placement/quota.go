@@ -56,6 +56,7 @@ func (l *Listener) tlsBytes() map[string]int {
 			sizes[string(c.ID)] += len(der)
 		}
 	}
+	// The hostnames of the certificates are stored with the listener, so they count under its ID.
 	for _, c := range l.Served.Certificates {
 		for _, name := range c.Names {
 			sizes[string(l.ID)] += len(name)
@@ -67,6 +68,7 @@ func (l *Listener) tlsBytes() map[string]int {
 	return sizes
 }
 
+// hasRoomFor reports whether the address's port and socket are either counted already, or still fit into the quota.
 func (s *listenerUsage) hasRoomFor(a netip.AddrPort, quotaFactor int) bool {
 	return (s.ports[a.Port()] || len(s.ports) < quotaFactor*maxListenerPorts) &&
 		(s.sockets[a] || len(s.sockets) < quotaFactor*maxListenerSockets)
@@ -76,6 +78,7 @@ func (s *listenerUsage) hasRoomFor(a netip.AddrPort, quotaFactor int) bool {
 func (g *gatewayBuild) chargeQuota(l *Listener) string {
 	usage := g.shares.forNamespace(l.Owner.Namespace)
 	total := g.shares.forNamespace("")
+	// A certificate or CA that several listeners of the namespace share counts only once.
 	sizes := l.tlsBytes()
 	tlsBytes := usage.tlsBytes
 	for id, size := range sizes {

@@ -66,5 +66,5 @@ func (st *Stage) Inherit(from *Stage) {
 func (st *Stage) AddTo(m *model.Model) {
 	m.Listeners = st.ModelListeners()
 	m.ServiceAddresses = st.ServiceAddresses
-	m.Peering = st.MetalLB.Peering
+	m.Peering = st.MetalLB.Peering // the BGP configuration
 }

@@ -21,6 +21,7 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 	l.offered = g.chooseOffered(l)
 	for _, key := range l.offered {
 		g.seenSecrets[key] = struct{}{}
+		// Read returns nil, nil for a missing Secret. For an invalid Secret, it returns the error with the last good certificate, if any.
 		cert, err := g.certs.Read(key)
 		if cert == nil || err != nil {
 			faults.MissingSecret = certs.Missing(key, err)
@@ -39,7 +40,7 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 		named := model.NamedCertificate{ID: certs.ID(key)}
 		if cert != nil {
 			l.certificates = append(l.certificates, cert.Model)
-			if len(l.offered) > 1 {
+			if len(l.offered) > 1 { // The proxy needs hostnames and key types only to choose between certificates.
 				named = g.describeOffered(l.offered, cert)
 			}
 		}
@@ -47,10 +48,13 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 		// still have the last good certificate.
 		l.Served.Certificates = append(l.Served.Certificates, named)
 	}
+	// Handle a listener that has no usable certificate.
 	switch {
 	case len(l.certificates) > 0:
 	case l.Protocol == claim.ListenHTTPS && l.Order != "": // The ACME order is still pending.
 		l.Served.Waiting = []model.HostName{l.Host}
+	// The listener terminates TLS, and cannot expect ACME certificates for its routes. Its status says that it is closed. It stays in
+	// service only if a broken Secret is listed, because the proxy may still have that certificate.
 	case !l.OrdersForRoutes && (l.Protocol == claim.ListenHTTPS || len(l.Certificates)+len(l.Stored) > 0):
 		faults.Closed = true
 		l.Served.Closed = l.Served.Closed || len(l.Served.Certificates) == 0
@@ -84,6 +88,7 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 		l.Served.Closed = true
 		return
 	}
+	// Listeners with the same CAs share one copy of the PEM text.
 	id := core.HashOfTexts(hashes...)
 	if g.clientCAs[id] == "" {
 		g.clientCAs[id] = strings.Join(texts, "")
@@ -126,6 +131,7 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 			}
 		}
 	}
+	// Listeners overlap if they have the same name, or if one has a wildcard that covers the name of another.
 	for at, ids := range holders {
 		markOverlap(ids, ids)
 		_, parent, _ := strings.Cut(at.name, ".")
@@ -141,6 +147,7 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 	return overlapping
 }
 
+// listenersByCertificateName maps each port and DNS name to the served listeners that have a certificate for that name.
 func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener) map[portName]map[model.ListenerID]bool {
 	const maxNames = 100 // per certificate; the same limit as Let's Encrypt's
 	holders := map[portName]map[model.ListenerID]bool{}

@@ -64,6 +64,8 @@ func Includes(checks, wanted string) bool {
 
 // Satisfies reports whether a request that has passed checks has certainly passed wanted, too.
 func Satisfies(checks, wanted string) bool {
+	// Compare entry by entry only if wanted ends with the separator. A last entry without one, which stands for an object's own checks,
+	// requires the strings to be equal.
 	return checks == wanted || strings.HasSuffix(wanted, separator) && Includes(checks, wanted)
 }
 
@@ -80,6 +82,7 @@ func (b Baseline) Weaker(route, other *model.Route) bool {
 	if StrengthOf(route.Checks) < StrengthOf(other.Checks) {
 		return true
 	}
+	// Compare again without the baseline. A missing rate limit alone does not count here.
 	wanted := StrengthOf(b.ownChecks(other))
 	return wanted > claim.Limits && StrengthOf(b.ownChecks(route)) < wanted
 }

@@ -62,6 +62,7 @@ func WhyHostDenied(policies []*edgepolicy.Policy, namespace string, name model.H
 // the same path. A regex covers everything below the last slash of its literal prefix.
 func ExtentOf(m *claim.Match) edgepolicy.Extent {
 	if !m.Regex {
+		// A prefix leaves the paths below it that are delegated to other namespaces to those namespaces. The last field says so.
 		return edgepolicy.Extent{Path: m.Value, Exact: m.Exact, Yields: !m.Exact}
 	}
 	beginning := urlmatch.ProvenPrefix(m.Value)

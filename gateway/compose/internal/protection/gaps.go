@@ -49,7 +49,7 @@ func InvalidRegex(route *model.Route) Hidden {
 	beginning := urlmatch.LiteralPrefix(written)
 	rule := Rule{Route: route, literalPrefix: model.Lower(beginning), literal: true}
 	rule.match.Path = model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(beginning)}
-	return Hidden{Rules: []Rule{rule}, Why: ByInvalidRegex, regexLength: len(written) + len(")")}
+	return Hidden{Rules: []Rule{rule}, Why: ByInvalidRegex, regexLength: len(written) + len(")")} // Assume a missing parenthesis.
 }
 
 // StringPrefix describes the requests that a protected prefix would get in a gateway that compares prefixes as strings.
@@ -76,7 +76,7 @@ const (
 // Gap is a route that gets requests which another rule protects.
 type Gap struct {
 	Served, Protected *model.Route
-	Closed            bool
+	Closed            bool // The requests are rejected. Otherwise the gap is only reported.
 	Why               hidingReason
 }
 
@@ -106,7 +106,7 @@ func FindGaps(served []Rule, all []Hidden, baseline Baseline, listeners []model.
 type comparison struct {
 	Findings
 	baseline  Baseline
-	listeners []model.Listener
+	listeners []model.Listener // the configured HTTP and HTTPS listeners
 	served    []Rule
 	work      int // pairs of rules compared so far
 	// skipped holds a rule that was not compared because of maxComparisons, for each namespace. The key "" holds any such rule.
@@ -116,12 +116,13 @@ type comparison struct {
 // compare finds the gaps for one list of hidden rules, and closes them where necessary.
 func (c *comparison) compare(hidden *Hidden) {
 	served := c.served
-	if hidden.Why == ByWithdrawn {
+	if hidden.Why == ByWithdrawn { // Only withdrawn routes can hide these rules.
 		served = slices.DeleteFunc(slices.Clone(served), func(r Rule) bool { return !r.Withdrawn })
 	}
 	closedBy := map[*Rule][]int{} // for each served rule, the indexes of the hidden rules that close it
 	for i := range hidden.Rules {
 		protected := &hidden.Rules[i]
+		// Skip a rule that protects nothing or is withdrawn itself. Of a rule with several variants, compare only the first.
 		if protected.Checks == "" || protected.Withdrawn || protected.Variant.Follows() {
 			continue
 		}
@@ -138,6 +139,7 @@ func (c *comparison) compare(hidden *Hidden) {
 			}
 		}
 	}
+	// Close the gaps in the order of the served routes, so that the result does not depend on the order of the map.
 	for k := 0; k < len(served) && len(closedBy) > 0; k++ {
 		for _, i := range closedBy[&served[k]] {
 			c.closeGap(&served[k], hidden, i, closedBy[&served[k]])
@@ -148,14 +150,17 @@ func (c *comparison) compare(hidden *Hidden) {
 // reachedRoutes yields the served routes that may get the requests of protected, which is hidden.Rules[i].
 func (c *comparison) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden, i int) iter.Seq[*Rule] {
 	takesAll := func(r Rule) bool { return !r.Withdrawn && !r.Match.Vague && r.covers(protected) }
+	// A rule normally beats all later routes. A stand-in rule does not, nor does a regex that has precedence only below a prefix (Under).
 	yieldsToLaterRoutes := protected.Match.Vague || protected.Match.Path.Under != ""
 	return func(yield func(*Rule) bool) {
 		first := true
 		for k := range served {
 			r := &served[k]
+			// Skip a route that shares no request with the rule. Also skip a withdrawn route that comes after the rule, and so cannot hide it.
 			if !r.overlaps(protected) || hidden.Why == ByWithdrawn && protected.Index < r.Index && !yieldsToLaterRoutes {
 				continue
 			}
+			// This check is costly, so it runs only once an overlap has been found.
 			if first {
 				first = false
 				c.work = c.work + len(hidden.Before) + i
@@ -178,23 +183,30 @@ func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (found
 	why := hidden.Why
 	hasChecks := Satisfies(served.Checks, protected.Checks)
 	switch {
-	case len(served.Backends) == 0:
+	case len(served.Backends) == 0: // No request reaches a backend through this route.
 		return false, false
+	// The route gets the requests only because of a last good version. It must have all the checks, and must not be exempt from a login
+	// that the protected rule requires.
 	case served.Withdrawn || why == ByWithdrawnHost:
 		closed = !hasChecks || served.SkipsLogin && !protected.SkipsLogin
 		return closed, closed
 	case hasChecks:
 		return false, false
-	case why == ByWholeSegments: // a longer path wins in the old gateway, too
+	// Only a shorter path is a gap, because a longer one won in the old gateway too. Reject only within the same namespace.
+	case why == ByWholeSegments:
 		found = len(served.literalPrefix) < len(protected.literalPrefix)
 		return found, found && served.Source.Namespace == protected.Source.Namespace
 	case why == ByInvalidRegex: // this is a guess, so it must not affect another namespace
 		closed = served.Source.Namespace == protected.Source.Namespace && len(served.literalPrefix) <= hidden.regexLength
 		return closed, closed
-	case why == ByWithdrawn || protected.Checks == c.baseline.Checks || served.narrowerThan(protected) ||
-		hidden.SameMatch && !served.match.Equal(protected.match):
+	case why == ByWithdrawn, // The route is not withdrawn, so it hides nothing.
+		protected.Checks == c.baseline.Checks,                    // The rule has only the global checks.
+		served.narrowerThan(protected),                           // The route would get these requests even without the conflict.
+		hidden.SameMatch && !served.match.Equal(protected.match): // The rule has lost to another route, not to this one.
 		return false, false
 	}
+	// The gap is always reported. Its requests are rejected only if the route has won a conflict, has weaker checks, and can be reached
+	// without a client certificate. Both must be in one namespace, so that no tenant can block the routes of another.
 	unchecked := c.baseline.Weaker(served.Route, protected.Route)
 	return true, why == ByConflict && unchecked && len(c.uncheckedPorts(served, hidden)) > 0 &&
 		served.Source.Namespace == protected.Source.Namespace
@@ -208,6 +220,7 @@ func (c *comparison) uncheckedPorts(r *Rule, hidden *Hidden) (ports []uint16) {
 	if !asks || r.Withdrawn || hidden.Why != ByConflict {
 		return []uint16{port}
 	}
+	// The route verifies client certificates, so only plain HTTP listeners are unchecked, and only if the route allows cleartext.
 	for _, l := range c.listeners {
 		if check.Cleartext && l.Scheme == model.HTTP && cmp.Or(port, l.Address.Port()) == l.Address.Port() {
 			ports = append(ports, l.Address.Port())
@@ -219,7 +232,7 @@ func (c *comparison) uncheckedPorts(r *Rule, hidden *Hidden) (ports []uint16) {
 // closeGap makes a served route reject the requests that hidden.Rules[i] would get. closingRules holds the indexes of all hidden rules
 // that close a part of this route.
 func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules []int) {
-	if _, closed := c.Whole[served.Route]; closed {
+	if _, closed := c.Whole[served.Route]; closed { // The route rejects all requests already.
 		return
 	}
 	protected := &hidden.Rules[i]
@@ -232,25 +245,29 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 		c.recordSkipped(protected, hidden.Why)
 		return
 	}
-	// Exempt the requests that an earlier hidden rule would get, unless that rule closes the route too.
+	// Exempt the requests that an earlier hidden rule would get, unless that rule closes the route too. Ignore withdrawn rules, further
+	// variants, and rules that share no request with both sides.
 	for k := range hidden.Rules[:i] {
 		before := &hidden.Rules[k]
 		if _, closes := slices.BinarySearch(closingRules, k); closes || before.Withdrawn || before.Variant.Follows() ||
 			!before.overlaps(protected) || !before.overlaps(served) {
 			continue
 		}
+		// A stand-in rule never takes requests from another namespace.
 		if before.Match.Vague && before.Source.Namespace != protected.Source.Namespace {
 			continue
 		}
-		if before.covers(served) {
+		if before.covers(served) { // The protected rule would get none of the route's requests.
 			return
 		}
 		rejection.Except = append(rejection.Except, before.match)
 	}
 	c.Gaps = append(c.Gaps, Gap{served.Route, protected.Route, true, hidden.Why})
+	// Add one copy of the rejection for each port. The loop assigns directly to rejection.Port.
 	for _, rejection.Port = range c.uncheckedPorts(served, hidden) {
 		c.Closings[served.Route] = append(c.Closings[served.Route], rejection)
 	}
+	// Reject all requests of the route if the rejection has no limits and covers the route anyway, or if the list has become too large.
 	if rejection.Host == "" && rejection.Port == 0 && rejection.Except == nil && protected.covers(served) ||
 		closingsBytes(c.Closings[served.Route]) > maxClosingsBytes {
 		c.Whole[served.Route] = rejection.For
@@ -260,6 +277,7 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 // recordSkipped records a rule that exceeds maxComparisons. It keeps the strongest such rule of each namespace.
 func (c *comparison) recordSkipped(protected *Rule, why hidingReason) {
 	c.skipped[""] = protected
+	// These rules never close a route of their namespace unless that route is withdrawn, which the entry "" covers.
 	if why == ByWithdrawn || why == ByRight || protected.Checks == c.baseline.Checks {
 		return
 	}
@@ -275,6 +293,7 @@ func (c *comparison) closeForSkipped() {
 		if r.Withdrawn {
 			protected = c.skipped[""]
 		}
+		// A route is at risk if it reaches a backend, and is withdrawn or weaker than the skipped rule.
 		if protected != nil && len(r.Backends) > 0 && (r.Withdrawn || c.baseline.Weaker(r.Route, protected.Route)) {
 			c.Whole[r.Route] = protected.Source
 			c.Gaps = append(c.Gaps, Gap{r.Route, protected.Route, true, ByConflict})

@@ -26,17 +26,19 @@ func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 	rules := make([]Rule, 0, len(routes))
 	for i, r := range routes {
 		rule := Rule{Route: r, Index: i, match: r.Match, literalPrefix: model.Lower(r.Match.Path.Value), literal: true}
+		// Clear the two fields that affect only precedence, so that matches of the same requests compare as equal.
 		rule.match.Vague = false
 		rule.match.Path.Under = ""
 		switch path := &rule.match.Path; path.Type {
 		case model.PathPrefix:
 			rule.literalPrefix = strings.TrimRight(rule.literalPrefix, "/")
 		case model.PathRegex:
-			if host.Listener != "" {
+			if host.Listener != "" { // A Gateway API regex must match the whole path.
 				path.Value = model.WholeRegex(path.Value)
 			}
 			var length int
 			rule.literalPrefix, length = model.LiteralStart(path.Value)
+			// The regex is literal if it consists only of its literal prefix, and does not turn on case-sensitive matching.
 			rule.literal = length == len(path.Value) && !strings.HasPrefix(path.Value, urlmatch.MatchCase)
 		case model.PathExact, model.PathBeginning:
 		}
@@ -49,15 +51,16 @@ func (r *Rule) hasType(t model.PathType) bool { return r.match.Path.Type == t }
 
 // overlaps reports whether a request may match both rules.
 func (r *Rule) overlaps(o *Rule) bool {
+	// Let r be the rule with the shorter literal prefix.
 	if len(r.literalPrefix) > len(o.literalPrefix) {
 		r, o = o, r
 	}
 	rest, begins := strings.CutPrefix(o.literalPrefix, r.literalPrefix)
 	switch {
-	case !begins || rest == "":
+	case !begins || rest == "": // Unrelated prefixes never overlap, and equal ones may.
 		return begins
 	case r.hasType(model.PathPrefix):
-		return rest[0] == '/'
+		return rest[0] == '/' // /a overlaps /a/b, but not /ab.
 	}
 	return !r.hasType(model.PathExact)
 }
@@ -67,8 +70,9 @@ func (r *Rule) covers(o *Rule) bool {
 	ownPath := r.match.Path
 	otherPath := o.match.Path
 	switch {
-	case r.match.When != nil && !r.match.When.Equal(o.match.When):
+	case r.match.When != nil && !r.match.When.Equal(o.match.When): // r has other conditions, such as headers.
 		return false
+	// The paths are equal, or r matches every path, as the Prefix "/" and the regex "/" do.
 	case ownPath == otherPath, r.literal && r.literalPrefix == "", r.literal && r.hasType(model.PathRegex) && r.literalPrefix == "/":
 		return true
 	case r.hasType(model.PathRegex):
@@ -87,6 +91,7 @@ func (r *Rule) narrowerThan(protected *Rule) bool {
 		}
 		return len(strings.TrimRight(rule.literalPrefix, "/"))
 	}
+	// The specificity of a real regex is unknown. Only an Exact path or an ACME challenge counts as narrower.
 	if protected.hasType(model.PathRegex) && !protected.literal && r.match.Path != protected.match.Path {
 		return r.hasType(model.PathExact) || strings.HasPrefix(r.literalPrefix, urlmatch.ACMEChallenges)
 	}

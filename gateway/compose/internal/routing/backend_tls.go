@@ -22,16 +22,18 @@ import (
 func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref) string {
 	settings := c.Path.Settings.PeerTLS
 	speaksTLS := r.Profile.Protocol == model.ProtocolHTTPS || r.Profile.Protocol == model.ProtocolGRPCS
+	// Nothing applies to a cleartext backend. The settings also need a Secret, unless they are marked as valid without one.
 	if settings == nil || settings.Secret == "" && !settings.WithoutSecret || !speaksTLS {
 		return ""
 	}
-	if settings.Secret == "" {
+	if settings.Secret == "" { // Without a Secret there is no CA to verify the backend with.
 		unverified := *settings
 		unverified.Verify = false
 		r.Profile.Identity = h.buildIdentity(&unverified, &certs.KeptSecret{}, ref).ID
 		return ""
 	}
 	key := snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: settings.Secret}
+	// Rebuild the route when the Secret changes, and have the daemon fetch the Secret by name.
 	h.SeenSecrets = append(h.SeenSecrets, key)
 	h.PeerSecretKeys = append(h.PeerSecretKeys, key)
 	secret, err := h.certs.ReadBackendSecret(key)
@@ -54,6 +56,7 @@ func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 	return ""
 }
 
+// reportBackendSecret reports a missing or invalid Secret. That is only a warning if a last good version can be used instead.
 func (h *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood *certs.KeptSecret, err error) {
 	field := c.Version.Object.Setting("proxy-ssl-secret").Field
 	p := c.Version.Problem(field, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err))
@@ -84,7 +87,7 @@ func (h *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.KeptSecre
 	switch {
 	case !settings.Verify && !settings.ServerName:
 		identity.Name = "" // The name is used only for verification and SNI.
-	case settings.NameOfHost:
+	case settings.NameOfHost: // Expect the hostname of the Ingress rule.
 		identity.Name = h.Name
 	case identity.Name == "":
 		// Default to the Service's DNS name. nginx would use the name of its upstream block, which no certificate contains. That remains the

@@ -29,7 +29,7 @@ func (h *Builder) ChooseBalancing(overrides *claim.Balancing, service *snapshot.
 	}
 	c.Variant, c.Cookie = h.upstreams.VariantFor(service, overrides)
 	if c.Variant != "" {
-		collection.Store(&h.overlays, c.Variant, overrides)
+		collection.Store(&h.overlays, c.Variant, overrides) // The upstream stage needs the settings to build the variant.
 	}
 	collection.Store(&h.choices, key, c)
 	return c
@@ -38,7 +38,7 @@ func (h *Builder) ChooseBalancing(overrides *claim.Balancing, service *snapshot.
 // WithWrittenPort records the backend's port in the sticky cookie's settings as the user wrote it, for example "http". It returns the
 // settings unchanged if the user wrote the Service's port number.
 func WithWrittenPort(overrides *claim.Balancing, backend claim.Backend, port uint16) *claim.Balancing {
-	if overrides == nil || !overrides.Affinity || backend.PortNumber == port {
+	if overrides == nil || !overrides.Affinity || backend.PortNumber == port { // Affinity means that there is a sticky cookie.
 		return overrides
 	}
 	named := *overrides

@@ -15,10 +15,11 @@ const maxIdleTimeout = 24 * 24 * time.Hour
 func (h *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 	settings := c.Path.Settings
 	d := settings.Delivery
+	// Patient is set if the rule has its own deadlines, which replace nginx's idle timeouts.
 	if d == nil && !settings.Patient || r.RespondsItself() { // There is nothing to apply, or the route only redirects.
 		return
 	}
-	// Raise nginx's idle timeouts, so that they do not end a request before its deadline.
+	// Raise nginx's idle timeouts, so that they do not end a request before its deadline: that of one try, or else of the whole request.
 	if settings.Patient {
 		idleTimeout := maxIdleTimeout
 		if d != nil {
@@ -37,8 +38,12 @@ func (h *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 // response, so nginx itself may retry only errors and timeouts.
 func supervisedProfile(p model.Profile) model.Profile {
 	const noResponse = model.RetryError | model.RetryTimeout
-	if p.RetryOn != 0 {
-		p.RetryOn = zeroIfDefault(cmp.Or(p.RetryOn&(noResponse|model.RetryNever), model.RetryNever), noResponse)
+	if p.RetryOn != 0 { // RetryOn is a bit set. 0 stands for the default, which is noResponse.
+		remaining := p.RetryOn & (noResponse | model.RetryNever)
+		if remaining == 0 { // Only status codes were listed.
+			remaining = model.RetryNever
+		}
+		p.RetryOn = zeroIfDefault(remaining, noResponse)
 	}
 	p.Supervised = true
 	return p

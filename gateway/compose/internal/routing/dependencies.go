@@ -25,16 +25,17 @@ func (st *Stage) Use(unit core.Unit, out *Output) {
 		st.unitsOfConfigMap.Add(key, unit)
 	}
 	for _, ref := range out.upstreams {
-		st.upstreams.Use(ref, out.overlays[ref.Variant])
+		st.upstreams.Use(ref, out.overlays[ref.Variant]) // An overlay holds the balancing settings that the unit overrides.
 	}
-	for _, key := range out.peerSecrets {
+	for _, key := range out.peerSecrets { // Secrets for authentication and for TLS to backends
 		st.certs.PeerSecretUsers[key]++
 	}
-	st.upstreams.CountCallers(out.called, 1)
-	st.allIdentities.Use(out.identities)
+	st.upstreams.CountCallers(out.called, 1) // upstreams that filters call
+	st.allIdentities.Use(out.identities)     // TLS settings for backends
 	st.allFastCGI.Use(out.fastcgis)
-	st.allClients.Use(out.clients)
+	st.allClients.Use(out.clients) // IP allow-lists
 	st.sharedValues.Use(out.shared)
+	// A profile is a set of proxy settings in nginx.conf. Count those in use, and those requested, which a quota may deny.
 	st.profiles.use(out.Profiles)
 	st.requests.use(out.wanted)
 	if id := out.Host.Certificate; id != "" {
@@ -47,6 +48,7 @@ func (st *Stage) Release(unit core.Unit, out, next *Output) {
 	if next == nil {
 		next = &Output{}
 	}
+	// Remove only the dependencies that the new output lacks, because Use has already registered the new output.
 	release := func(index collection.Index[snapshot.Key, core.Unit], before, after []snapshot.Key) {
 		for _, key := range before {
 			if _, stays := slices.BinarySearchFunc(after, key, snapshot.Key.Compare); !stays {

@@ -28,6 +28,7 @@ func (h *Builder) setFastCGI(path *ClaimedPath, route *model.Route) string {
 	if settings.FastCGIIndex == "" && len(data) == 0 {
 		return ""
 	}
+	// The ID is a hash of the settings, so that routes with equal settings share them.
 	f := &model.FastCGI{Index: settings.FastCGIIndex}
 	hashInput := []byte(settings.FastCGIIndex)
 	for _, name := range slices.Sorted(maps.Keys(data)) {

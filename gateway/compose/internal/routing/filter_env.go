@@ -44,6 +44,7 @@ func (h *Builder) Env(c *ClaimedPath, r *model.Route) *filter.Env {
 
 func (w *filterWorld) Report(p problem.Problem) { w.Problems = append(w.Problems, p) }
 
+// Tune applies proxy settings, such as timeouts and buffer sizes, to the path's route.
 func (w *filterWorld) Tune(p *claim.Proxying) { w.applyProxySettings(w.env.Route, p) }
 
 // Secret returns an Opaque Secret of the object's namespace. content describes the expected entries, for error messages.
@@ -58,6 +59,7 @@ func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content strin
 		return nil, w.env.Refuse(setting, problem.InvalidAnnotation, fmt.Sprintf(
 			"Secret %s is in another namespace; copy it into namespace %s and write its name", key, namespace))
 	}
+	// Rebuild the path when the Secret changes, and have the daemon fetch the Secret by name.
 	w.SeenSecrets = append(w.SeenSecrets, key)
 	w.PeerSecretKeys = append(w.PeerSecretKeys, key)
 	switch secret := w.Inputs.Secrets[key]; {
@@ -76,6 +78,7 @@ func (st *Stage) inUse(secret *snapshot.Secret) bool {
 	return st.Inputs.Secrets[secret.Key] == secret && st.certs.PeerSecretUsers[secret.Key] > 0
 }
 
+// ConfigMap returns a ConfigMap whose entries fit into claim.MaxConfigMapBytes. An error makes the path fail closed.
 func (w *filterWorld) ConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
 	key := ref.In(w.claimedPath.Version.Meta.Namespace)
 	configMap, why, _ := w.findConfigMap(key)
@@ -88,6 +91,7 @@ func (w *filterWorld) ConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot
 	return configMap, nil
 }
 
+// LargeConfigMap is like ConfigMap, but accepts up to 64 KiB.
 func (w *filterWorld) LargeConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
 	key := ref.In(w.claimedPath.Version.Meta.Namespace)
 	configMap, why, _ := w.findConfigMap(key)
@@ -104,6 +108,7 @@ func (w *filterWorld) LargeConfigMap(ref claim.Ref, setting claim.Setting) (*sna
 func (w *filterWorld) refuseConfigMap(key snapshot.Key, setting claim.Setting, why string) error {
 	err := w.env.RefuseConfigMap(key, setting, why)
 	if w.mayReadConfigMap(key) && w.Inputs.ConfigMaps[key] == nil {
+		// Amend the problem that RefuseConfigMap has just appended.
 		w.Problems[len(w.Problems)-1].Missing = problem.Ref{Kind: "ConfigMap", Key: key}
 	}
 	return err
@@ -148,6 +153,7 @@ func (w *filterWorld) findConfigMap(key snapshot.Key) (_ *snapshot.ConfigMap, wh
 func encodedSize(data map[string]string) int {
 	size := 0
 	for key, value := range data {
+		// A quote or a backslash needs one more byte. A tab, escaped as \u0009, needs five more.
 		size += len(`["",""],`) + len(key) + len(value) + strings.Count(value, `"`) + strings.Count(value, `\`) + 5*strings.Count(value, "\t")
 	}
 	return size
@@ -155,6 +161,7 @@ func encodedSize(data map[string]string) int {
 
 // Backend returns the upstream for a Service that a filter calls, such as a mirror.
 func (w *filterWorld) Backend(to claim.Callee) (model.UpstreamID, error) {
+	// Resolve the Service as if it were the backend of a copy of the path.
 	other := *w.claimedPath
 	other.Path = &claim.Path{Position: w.claimedPath.Path.Position, Backend: to.Backend, Settings: to.Settings}
 	ref, _, why := w.resolveBackend(&other)
@@ -179,6 +186,7 @@ func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id mod
 	})
 }
 
+// Remote resolves a URL that a filter calls, such as an auth-url.
 func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remote, []problem.Problem, error) {
 	b := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
 	to, why := b.resolveURL()
@@ -196,6 +204,7 @@ func (w *filterWorld) Share(name string, value func() any) {
 	}
 }
 
+// ShareClients registers an IP allow-list, and returns the name under which the proxy stores it.
 func (w *filterWorld) ShareClients(c *model.IPAllowList) string {
 	return luastate.ClientsName(w.UseAllowList(c))
 }
@@ -205,7 +214,7 @@ func (w *filterWorld) ShareClients(c *model.IPAllowList) string {
 func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
 	ingress := w.DefaultProfile
 	rule := ForFilters(w.httpRouteProfile())
-	ingress.Steps = true
+	ingress.Steps = true // Enables the Lua phases that run filters.
 	rule.BodyFilter = true
 	withBody := ingress
 	withBody.BodyFilter = true
@@ -213,6 +222,7 @@ func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
 	return w.Inputs.Last.Plugin(name)
 }
 
+// Provider returns the fetched state of an identity provider, or nil. The dependency is tracked like a Service, under a special key.
 func (w *filterWorld) Provider(id string) *snapshot.Provider {
 	w.SeenServices = append(w.SeenServices, core.KeyOfProvider(id))
 	return w.Inputs.Providers[id]
@@ -225,11 +235,12 @@ func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.Upstr
 	b := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
 	var id model.UpstreamID
 	var why string
-	if service, certain := snapshot.ServiceOfName(url.Host); certain {
+	if service, certain := snapshot.ServiceOfName(url.Host); certain { // a name such as idp.auth.svc
 		id, why = b.serviceUpstream(service)
 	} else {
 		id, why = b.externalUpstream(url.Host)
 	}
+	// If there is neither an upstream nor an error, the host is this gateway. Own lets the upstream point to the gateway's addresses.
 	switch {
 	case id != "" || why != "":
 	case url.TLS:
@@ -247,6 +258,7 @@ func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.Upstr
 func (w *filterWorld) OwnListener(url *claim.URL) model.UpstreamID {
 	b := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, url: url}
 	resolution := b.Inputs.Resolutions[url.Host]
+	// The URL must use HTTPS on a port of the gateway, and DNS must have responded that the name does not exist.
 	if !url.TLS || !b.atGatewayPort() || resolution == nil || !resolution.Unknown || len(resolution.Addresses) > 0 {
 		return ""
 	}

@@ -38,11 +38,11 @@ func (h *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
 	if why := h.addPolicies(claimed, route); why != "" {
 		return why
 	}
-	if why := h.withholdIdentity(claimed, route); why != "" {
+	if why := h.withholdIdentity(claimed, route); why != "" { // Strips identity headers that the route could forge.
 		return why
 	}
-	h.addDelivery(claimed, route)
-	why := h.dialect.Finish(claimed, route)
+	h.addDelivery(claimed, route)                // Gateway API deadlines, retries and backend TLS
+	why := h.dialect.Finish(claimed, route)      // the steps specific to Ingresses or to Gateway API
 	route.Profile.Steps = len(route.Filters) > 0 // Enable the nginx phases that run filters.
 	return why
 }
@@ -68,6 +68,7 @@ func hasFixedResponse(p *claim.Path) bool {
 // addPolicies gives a route the filters of its EdgePolicies. It returns a reason if the route must fail closed, and otherwise "".
 func (h *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 	attached := claimed.Path.Filters.Attached
+	// Return "" if the path has no policies, or the reason (Closed) if one of them cannot be applied.
 	if attached == nil || attached.Closed != "" {
 		return claimed.Path.Filters.AttachedPolicies().Closed
 	}
@@ -91,6 +92,7 @@ func (h *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 	if len(route.Filters) == 0 {
 		route.Filters = nil
 	}
+	// The keys, pages and IP lists of a policy are sent to the proxy only if a route uses the policy, so register them here.
 	for _, key := range attached.Policies {
 		values, lists := h.PolicyValues(key)
 		for name, value := range values {

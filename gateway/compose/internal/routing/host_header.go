@@ -15,6 +15,7 @@ func (h *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) strin
 	if len(claimed.Path.Settings.PeerHost) == 0 {
 		return ""
 	}
+	// PeerHost is the parsed annotation: a list of literal parts and variables. Look up the hostname only if it contains $host.
 	var name model.HostName
 	if slices.ContainsFunc(claimed.Path.Settings.PeerHost, func(p claim.PeerHostPart) bool { return p.Field == claim.RequestHost }) {
 		name = h.dialect.ServedName()
