@@ -33,6 +33,7 @@ type portRange struct {
 	last uint16
 }
 
+// ports formats the range, for example as "80" or "8000-8010". The separator differs between firewall tools.
 func (s portRange) ports(separator string) string {
 	if s.last == s.Port {
 		return strconv.Itoa(int(s.Port))
@@ -46,6 +47,7 @@ func mergeIntoRanges(openings []Opening) (list []portRange) {
 		return cmp.Or(cmp.Compare(a.Interface, b.Interface), a.From.Compare(b.From), cmp.Compare(a.Protocol, b.Protocol),
 			cmp.Compare(a.Port, b.Port))
 	}) {
+		// Extend the previous range if this opening repeats or directly follows its last port.
 		n := len(list) - 1
 		if n >= 0 && list[n].From == o.From && list[n].Protocol == o.Protocol && list[n].Interface == o.Interface && o.Port-list[n].last <= 1 {
 			list[n].last = o.Port
@@ -94,6 +96,7 @@ func (s *script) insertAcceptRule(c Chain, nftMatch, iptablesMatch string) {
 // iptablesCommand returns the command that edits the table, such as "ip6tables-legacy". It names the backend explicitly, because plain
 // "iptables" may use the other backend.
 func (t *table) iptablesCommand() string {
+	// The family is "ip" or "ip6", and the program is "iptables-nft" or "iptables-legacy".
 	command := t.family + strings.TrimPrefix(string(t.program), "ip")
 	if t.name != "filter" {
 		command += " -t " + t.name
@@ -113,10 +116,11 @@ func (all Chains) OpenCommand(openings []Opening) string {
 	return s.String()
 }
 
+// addOpenCommand adds the command that opens a port range, in the syntax of the tool that manages the chain.
 func (s *script) addOpenCommand(c Chain, o portRange) {
 	anyClient := o.From.IsUnspecified()
 	nftFamily := ipv4
-	richFamily := "ipv4"
+	richFamily := "ipv4" // as firewalld's rich rules name it
 	if o.From.Is6() {
 		nftFamily = ipv6
 		richFamily = "ipv6"
@@ -154,6 +158,7 @@ func (all Chains) AllowForwardingCommand() string {
 	for _, c := range all {
 		switch c.table.program {
 		case ufw: // add the rule after those of 'ufw route', so that they still take precedence
+			// The first argument is "" for IPv4 and "6" for IPv6, as in after6.rules.
 			s.add("sed -i '/^:ufw%s-after-forward /a -A ufw%[1]s-after-forward %s -j ACCEPT' /etc/ufw/after%[1]s.rules",
 				strings.TrimPrefix(c.table.family, ipv4), iptablesMarkMatch())
 			s.reloads = appendNew(s.reloads, "ufw reload")

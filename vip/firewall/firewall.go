@@ -98,6 +98,7 @@ func (all Chains) Closed(h Hook) Chains {
 // Suspects returns the chains that might drop headgate's traffic, either by default or by port. family is any address of the IP family.
 func (all Chains) Suspects(h Hook, family netip.Addr) Chains {
 	return all.filter(func(c Chain) bool {
+		// A rule that accepts forwarded connections clears a forward or output chain, but does not help traffic to local processes.
 		return c.hook == h && c.AppliesTo(family) && (c.dropsByDefault || c.table.dropsPorts) && (h == Input || !c.table.acceptsServices)
 	})
 }

@@ -12,7 +12,7 @@ import (
 // readLegacy reads the base chains of the iptables-legacy table "filter" from the output of iptables-legacy-save. It first checks that
 // the table exists, because running that command would create it.
 func readLegacy(ctx context.Context, family string) (Chains, error) {
-	// the file is missing unless the kernel module is loaded
+	// Ignore the error: the file is missing unless the kernel module is loaded.
 	names, _ := os.ReadFile("/proc/thread-self/net/" + family + "_tables_names")
 	if !slices.Contains(strings.Fields(string(names)), "filter") {
 		return nil, nil
@@ -36,7 +36,7 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 			chains.recordRule(t, words[1], parseLegacyRule(words[2:]))
 		case strings.HasPrefix(words[0], ":"): // a chain and its policy, such as ":INPUT DROP [0:0]"
 			t.detectProgram(words[0][1:])
-			chains.recordRule(t, words[0][1:], rule{drops: words[1] == "DROP"})
+			chains.recordRule(t, words[0][1:], rule{drops: words[1] == "DROP"}) // a policy acts like a rule without conditions
 		}
 	}
 	return chains, nil
@@ -44,6 +44,7 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 
 // parseLegacyRule summarizes a rule from its arguments after the chain name. A rule that starts with -j has no conditions.
 func parseLegacyRule(words []string) rule {
+	// hasAny reports whether the rule contains one of the phrases as whole words.
 	hasAny := func(parts ...string) bool {
 		return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(" "+strings.Join(words, " ")+" ", " "+part+" ") })
 	}

@@ -26,7 +26,7 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 	}
 	defer s.Close()
 	families := map[uint8]string{unix.NFPROTO_INET: inet, unix.NFPROTO_IPV4: ipv4, unix.NFPROTO_IPV6: ipv6}
-	tables := map[[2]string]*table{}
+	tables := map[[2]string]*table{} // by family and name
 	// dump lists all chains or all rules, and calls visit for each of them with its table.
 	dump := func(messageType uint16, visit func(*table, nfnetlink.Attributes)) error {
 		return s.Do(nfnetlink.Message{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | messageType, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
@@ -42,6 +42,7 @@ func ReadNFTables(yield func()) (chains Chains, err error) {
 			visit(tables[key], m.Attributes)
 		})
 	}
+	// First list the chains, and keep the filter chains of the three hooks that matter. Then add what their tables' rules show.
 	err = errors.Join(dump(unix.NFT_MSG_GETCHAIN, func(t *table, a nfnetlink.Attributes) {
 		name := a.At(unix.NFTA_CHAIN_NAME).Text()
 		t.detectProgram(name)
@@ -66,6 +67,7 @@ func (t *table) detectProgram(chain string) {
 		t.program = firewalld
 	case indicatesUFW(chain):
 		t.program = ufw
+	// iptables-nft creates tables and chains with its traditional names, and never uses the family inet.
 	case t.program == nft && t.family != inet && (chain == "INPUT" || chain == "FORWARD") &&
 		slices.Contains([]string{"filter", "mangle", "security"}, t.name):
 		t.program = iptables
@@ -83,6 +85,7 @@ type rule struct {
 
 // recordRule updates the summaries of a table and of one of its chains with a rule.
 func (all Chains) recordRule(t *table, chain string, r rule) {
+	// Dropping a port only for certain addresses is a ban, and does not close the port.
 	t.dropsPorts = t.dropsPorts || r.drops && r.matchesPorts && !r.matchesAddresses
 	t.acceptsServices = t.acceptsServices || r.accepts && r.matchesServices
 	// firewalld assigns an interface to a zone with a jump to the chain filter_IN_<zone>.
@@ -113,13 +116,13 @@ func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 		case "target": // an iptables target
 			r.drops = data.At(unix.NFTA_TARGET_NAME).Text() == "REJECT"
 			continue
-		case "immediate":
+		case "immediate": // a verdict: accept, drop or jump
 			verdict := data.At(unix.NFTA_IMMEDIATE_DATA).At(unix.NFTA_DATA_VERDICT)
 			code := verdict.At(unix.NFTA_VERDICT_CODE)
 			r.target = verdict.At(unix.NFTA_VERDICT_CHAIN).Text()
 			r.drops, r.accepts = code != nil && code.Number() == verdictDrop, code.Number() == verdictAccept
 			continue
-		case "meta":
+		case "meta": // loads packet metadata, which the next "cmp" compares
 			byInterface = data.At(unix.NFTA_META_KEY).Number() == unix.NFT_META_IIFNAME
 		case "cmp":
 			if byInterface {
@@ -132,6 +135,7 @@ func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 		case "payload":
 			base := data.At(unix.NFTA_PAYLOAD_BASE).Number()
 			size := data.At(unix.NFTA_PAYLOAD_LEN).Number()
+			// Guess the field from its size: ports have 2 bytes, and a field of the IP header with more than 1 byte is taken for an address.
 			r.matchesPorts = r.matchesPorts || base == unix.NFT_PAYLOAD_TRANSPORT_HEADER && size == 2
 			r.matchesAddresses = r.matchesAddresses || base == unix.NFT_PAYLOAD_NETWORK_HEADER && size > 1
 		case "match": // an iptables match extension

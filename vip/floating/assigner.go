@@ -155,6 +155,7 @@ func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 		select {
 		case <-ctx.Done():
 		case <-v.recheck:
+			// Let the hosts agree on the owner first. If this host loses, ctx is canceled, and the hook does not run.
 			retry.Sleep(ctx, electionTime)
 			repeatAfter = secondRunAfter
 		case <-time.After(repeatAfter):

@@ -42,8 +42,8 @@ type Group interface {
 type Watcher struct {
 	group Group
 
-	mu    sync.Mutex // guards known
-	known map[Ownership]Assignment
+	mu    sync.Mutex               // guards known
+	known map[Ownership]Assignment // the latest result for each ownership
 }
 
 // NewWatcher returns a Watcher, which starts polling when Run or Await is called.
@@ -104,7 +104,7 @@ func (w *Watcher) refresh(ctx context.Context) {
 	for _, o := range w.group.OwnedElsewhere() {
 		a := w.lookUp(o)
 		switch {
-		case a.Confirmed:
+		case a.Confirmed: // nothing more to ask
 		case !w.group.HasHook(o.Owner):
 			a = Assignment{VIP: o.VIP, Owner: o.Owner, State: NoHook}
 		default:

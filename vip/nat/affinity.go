@@ -11,7 +11,7 @@ import (
 )
 
 // HasAffinity reports whether the kernel keeps session affinity for a service, so that a client IP always reaches the same backend
-// (peer). s may be nil.
+// (peer). s.Affinity is the timeout. A Local service is served by a process on this host, and has no backends. s may be nil.
 func HasAffinity(s *forward.Service) bool { return s != nil && s.Affinity > 0 && !s.Local }
 
 // affinityMaps returns the names of a service's two nftables maps from client IP to backend: one for the address and one for the port.
@@ -22,6 +22,7 @@ func affinityMaps(s *forward.Service) [2]string {
 
 // clearAffinityChain empties the chain "remember", which records each client's backend. The maps that its rules use can then be deleted.
 func (t *table) clearAffinityChain() {
+	// addAffinityRule appends a rule to the chain. It is set only between this call and refillAffinityChain.
 	if t.addAffinityRule == nil {
 		t.addAffinityRule = t.resetBaseChain("remember", nftables.ChainTypeNAT, nftables.ChainHookPostrouting,
 			*nftables.ChainPriorityNATSource-20)
@@ -36,12 +37,15 @@ func (t *table) refillAffinityChain() {
 	if addRule == nil {
 		return
 	}
+	// A part is a sequence of nftables expressions, and a rule is a list of parts. regFirst and regSpare are nftables registers.
 	addServiceRules := func(s *forward.Service, addressMatch part) {
+		// update stores a value in a map under the client's IP, and renews the entry's timeout.
 		update := func(set string, value part) part {
 			return slices.Concat(t.loadIP(source, regFirst), value, part{
 				&expr.Dynset{SrcRegKey: regFirst, SrcRegData: regSpare, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: s.Affinity},
 			})
 		}
+		// Recognize the service by the connection's original protocol, port and address, which conntrack has kept.
 		match := slices.Concat(compare(ct(expr.CtKeyPROTOCOL), expr.CmpOpEq, protocolOf(s.Key)),
 			compare(ct(expr.CtKeyPROTODST), expr.CmpOpEq, bigEndian(s.Address.Port())...), addressMatch)
 		if clients := affinityMaps(s); HasAffinity(s) {
@@ -78,6 +82,7 @@ func (t *table) removeStaleBindings(s *forward.Service) error {
 	var elements [2][]nftables.SetElement
 	backendByClient := map[string]string{}
 	isValidBackend := map[string]bool{}
+	// Read both maps. A client's backend is represented by the bytes of the address, followed by the bytes of the port.
 	for i, set := range affinityMaps(s) {
 		var err error
 		if elements[i], err = t.conn.GetSetElements(t.set(set)); err != nil {
@@ -97,7 +102,7 @@ func (t *table) removeStaleBindings(s *forward.Service) error {
 		for batch := range slices.Chunk(stale, elementsPerMessage) {
 			t.addElements(set, batch...) // add before deleting, because deleting an expired element would fail
 			for j := range batch {
-				batch[j].Val = nil
+				batch[j].Val = nil // a deletion names only the key
 			}
 			t.deleteElements(set, batch...)
 		}

@@ -24,8 +24,10 @@ import (
 // creates a separate table, which disappears when nft exits. If the names were equal, the kernel would reject the whole file.
 const anchorName = "headgate_anchor "
 
+// vipSet names the anchor's set of this host's configured virtual IP addresses.
 const vipSet = "vips"
 
+// newAnchor returns the anchor for the address family of the main table t. It is created in the kernel by the first updateAnchor.
 func newAnchor(t *table) *table {
 	f := t.family
 	f.table = &nftables.Table{Family: f.table.Family, Name: anchorName}
@@ -40,15 +42,19 @@ func (t *table) updateAnchor(services map[forward.Key]*forward.Service, n *Netwo
 			return err
 		}
 	}
+	// Collect the keys of each set. kernelSet has the address, protocol and port of each forwarded service. Its variant with the suffix
+	// anyAddress is for services on the wildcard address. t.includes tests for the table's address family.
 	sets := map[string]map[string]bool{kernelSet: {}, kernelSet + anyAddress: {}, vipSet: {}}
 	shared := map[netip.Addr]bool{}
 	for i, a := range slices.Concat(n.VIPs, n.Pooled) {
 		shared[a] = true
+		// Only the configured VIPs go into vipSet, not the addresses from load balancer pools.
 		if i < len(n.VIPs) && t.includes(a) {
 			sets[vipSet][string(a.AsSlice())] = true
 		}
 	}
 	for k, s := range services {
+		// Protect the services on virtual or wildcard addresses, unless a local process serves them.
 		if a := k.Address.Addr(); t.includes(a) && !s.Local && (shared[a] || a.IsUnspecified()) {
 			key, suffix := serviceSetKey(k)
 			sets[kernelSet+suffix][string(key)] = true
@@ -60,6 +66,7 @@ func (t *table) updateAnchor(services map[forward.Key]*forward.Service, n *Netwo
 	return t.commit()
 }
 
+// openAnchor creates the anchor with its empty sets and its rules. The socket stays open, because the table lives only as long as it.
 func (t *table) openAnchor() (err error) {
 	if t.conn, err = nftables.New(nftables.AsLasting(), nftables.WithSockOptions(t.setUpSocket)); err != nil {
 		return err
@@ -87,6 +94,7 @@ func (t *table) openAnchor() (err error) {
 // library cannot set table flags.
 func (t *table) addOwnedTable() error {
 	const owner = 2 // NFT_TABLE_F_OWNER
+	// nftables accepts changes only between the begin and end messages of a batch. Data starts with a struct nfgenmsg.
 	batch := func(kind netlink.HeaderType) netlink.Message {
 		return netlink.Message{
 			Header: netlink.Header{Type: kind, Flags: netlink.Request},

@@ -19,6 +19,7 @@ type Binding struct {
 	ExpiresIn time.Duration
 }
 
+// familyOf returns the description of the service's IP family, including its nftables table.
 func familyOf(s *forward.Service) family {
 	for _, f := range families() {
 		if f.includes(s.Address.Addr()) {
@@ -38,6 +39,7 @@ func Bindings(s *forward.Service, yield func()) (map[netip.Addr]Binding, error) 
 	defer reader.Close()
 	t := table{family: familyOf(s), yieldCPU: yield, reader: reader}
 	all := map[netip.Addr]Binding{}
+	// read merges an element of either map into the client's binding. The length of the value shows whether it is an address or a port.
 	read := func(key, setElement nfnetlink.Attributes) {
 		client, _ := netip.AddrFromSlice(key)
 		peer, value := all[client].Peer, elementValue(setElement)
@@ -81,9 +83,10 @@ func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
 		return t.conn.SetAddElements(set, elements)
 	}
 	for i, set := range affinityMaps(s) {
+		// An element's value cannot be overwritten, so delete the old elements, and add the new ones in the same transaction.
 		var old, keys, next []nftables.SetElement
 		for _, r := range list {
-			if !s.Has(r.To) || !t.includes(r.Client) {
+			if !s.Has(r.To) || !t.includes(r.Client) { // not a backend of the service, or a client of the other IP family
 				continue
 			}
 			key := r.Client.AsSlice()

@@ -32,7 +32,7 @@ func (r *Rules) Totals() (sum Totals) {
 		// offered counts packets before the firewalls, and passed after them. Read offered first, so that a packet which arrives between the
 		// two reads is not taken for a blocked one.
 		offered, passed := t.readCounter(offeredCounter), t.readCounter(passedCounter)
-		t.drops.update(offered, passed, time.Now())
+		t.drops.update(offered, passed, time.Now()) // feeds Rules.Drops
 		sum.Blocked += offered - min(offered, passed)
 		sum.Passed += passed
 		sum.Unprotected += t.readCounter(unprotectedCounter)
@@ -42,9 +42,10 @@ func (r *Rules) Totals() (sum Totals) {
 	return sum
 }
 
+// readCounter returns the packet count of a named nftables counter, or 0 if it cannot be read.
 func (t *table) readCounter(name string) (packets uint64) {
 	selector := append(nfnetlink.Text(unix.NFTA_OBJ_NAME, name),
-		nfnetlink.Attribute(unix.NFTA_OBJ_TYPE, 0, 0, 0, byte(nftables.ObjTypeCounter))...)
+		nfnetlink.Attribute(unix.NFTA_OBJ_TYPE, 0, 0, 0, byte(nftables.ObjTypeCounter))...) // a big-endian uint32
 	_ = t.reader.Do(t.request(unix.NFT_MSG_GETOBJ, 0, selector...), func(m nfnetlink.Message) {
 		packets = m.Attributes.At(unix.NFTA_OBJ_DATA).At(unix.NFTA_COUNTER_PACKETS).Number()
 	})
@@ -63,6 +64,7 @@ func Figures(yield func()) (map[forward.Key]forward.Stats, error) {
 	for _, f := range families() {
 		t := table{family: f, yieldCPU: yield, reader: reader}
 		err := t.list(unix.NFT_MSG_GETOBJ, func(a nfnetlink.Attributes) {
+			// A counter's object name encodes its service and its meaning. Other objects are skipped.
 			if key, counterName, ok := parseName(a.At(unix.NFTA_OBJ_NAME).Text()); ok {
 				all[key] = withCounter(all[key], counterName, a.At(unix.NFTA_OBJ_DATA))
 			}
@@ -74,7 +76,7 @@ func Figures(yield func()) (map[forward.Key]forward.Stats, error) {
 	return all, nil
 }
 
-// withCounter returns figures with the field for the named counter filled in.
+// withCounter returns stats with the field for the named counter filled in.
 func withCounter(figures forward.Stats, counterName string, counter nfnetlink.Attributes) forward.Stats {
 	packets := counter.At(unix.NFTA_COUNTER_PACKETS).Number()
 	bytes := counter.At(unix.NFTA_COUNTER_BYTES).Number()

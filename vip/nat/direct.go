@@ -23,6 +23,10 @@ import (
 // The rules use two packet fields as variables: the priority holds the hash of the flow, and the mark holds the number of the node.
 // The flow table is keyed by that hash, because nft 1.0.6 can load neither a key with two IPv6 addresses nor a key from the header
 // inside an ICMP error.
+//
+// A rule is a list of parts, which are nftables matches and statements. It stops at the first match that fails. These parts set the
+// hash: flowHash from the client's address and port, and clientHash from the address alone, for session affinity.
+// p.sender() says that the client is the packet's source. syn(CmpOpEq) matches a first SYN, and syn(CmpOpNeq) any other TCP packet.
 const (
 	// directMap is the verdict map from a service port to its chain "known".
 	directMap = "direct"
@@ -57,14 +61,14 @@ func (p directPort) newChain(suffix string) func(...part) {
 }
 
 // writeDirect writes the DSR chains of a service, or removes them if the service has no DSR. It returns the names of the sets in use.
-// addToScreen appends a rule to the service's filter chain, which gets the jump to the DSR chains.
+// addFilterRule appends a rule to the service's filter chain, which gets the jump to the DSR chains.
 func (t *table) writeDirect(s *forward.Service, addToScreen func(...part)) []string {
 	if s.Direct == nil {
 		t.eraseDirect(s.Key)
 		return nil
 	}
 	if old := t.services[s.Key]; old.Service == nil || old.Direct == nil {
-		t.directChanged = true
+		t.directChanged = true // the port is new to DSR, so the base chains must be rewritten
 	}
 	slots := s.Direct.Slots()
 	p := directPort{t, s, serviceObjectName(s.Key, "ready"), serviceObjectName(s.Key, "node_slots"+strconv.Itoa(len(slots))), len(slots)}
@@ -96,6 +100,8 @@ func (t *table) removeChain(c *nftables.Chain) {
 	t.conn.DelChain(&nftables.Chain{Table: t.table, Name: c.Name})
 }
 
+// writeSets creates the port's sets, refills the ready nodes and the slots, and returns the names of the sets. The flow table and the
+// set "closing" keep their contents. Hashes have the type of a packet priority (TypeClassID).
 func (p directPort) writeSets(slots []netip.AddrPort) []string {
 	p.addSet(&nftables.Set{Name: p.objectName(flowsMap), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian,
 		IsMap: true, DataType: nftables.TypeMark, Dynamic: true, HasTimeout: true, Size: dsr.MaxFlows})
@@ -108,7 +114,7 @@ func (p directPort) writeSets(slots []netip.AddrPort) []string {
 		Name: p.slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark,
 	})
 	var ready, filled []nftables.SetElement
-	marks := p.direct[p.Key].marks
+	marks := p.direct[p.Key].marks // the number of each node, by address
 	for _, n := range p.Direct.Nodes {
 		ready = append(ready, nftables.SetElement{Key: nativeEndian(marks[n.Address.Addr()])})
 	}
@@ -162,6 +168,7 @@ func (p directPort) changeClosingSet(operation uint32, timeout time.Duration) pa
 // writeSend writes the chains for a packet whose node and hash are known. "send" records the flow, and "hand_over" sends the duplicate.
 func (p directPort) writeSend() {
 	addRule := p.newChain("hand_over")
+	// Drop a packet whose hop limit is used up, and cap the limit of all others.
 	hops := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1}}
 	addRule(compare(hops, expr.CmpOpLte, 2), drop())
 	addRule(compare(hops, expr.CmpOpGt, directHops), constant(directHops),
@@ -170,6 +177,7 @@ func (p directPort) writeSend() {
 				OperationType: expr.PayloadWrite, SourceRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: p.hopLimitOffset(), Len: 1,
 			},
 		})
+	// Label the packet for the output hook, and note whether an IPv4 packet lacks the DF flag.
 	addRule(setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(duplicatePriority)...)))
 	if p.unspecified.Is4() {
 		const dontFragment = 0x40
@@ -177,25 +185,27 @@ func (p directPort) writeSend() {
 		addRule(compare(masked(flags, []byte{dontFragment, 0}, []byte{0, 0}), expr.CmpOpEq, 0, 0),
 			setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(mayFragmentPriority)...)))
 	}
+	// Send the duplicate to the node's address, and drop the original.
 	addRule(lookupInMap(meta(expr.MetaKeyMARK, regFirst), p.objectName(nodesMap), regFirst), part{&expr.Dup{RegAddr: regFirst}})
 	addRule(drop())
 
 	addRule, handOver := p.newChain("send"), goTo(p.objectName("hand_over"))
 	addRule(count(p.objectName("in")))
 	if p.Affinity > 0 {
+		// Also record the node under the client's hash, and then switch back to the flow's hash.
 		addRule(p.isReady(), p.clientHash(p.sender()), p.recordFlow(max(p.Affinity, p.idleTimeout())))
 		addRule(p.flowHash(p.sender()))
 	}
 	if p.Transport == model.TCP {
-		// Create an entry with the long timeout, and only then shorten it. nft cannot load a saved entry whose remaining time exceeds its
-		// initial timeout.
+		// A closing connection and a new one get only the brief timeout. Their entry is created with the long timeout, and only then
+		// shortened, because nft cannot load a saved entry whose remaining time exceeds its initial timeout.
 		addRule(tcpFlags(finFlag|resetFlag, expr.CmpOpNeq, 0), p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout))
 		addRule(inSet(meta(expr.MetaKeyPRIORITY, regFirst), p.objectName("closing")), p.recordFlow(openTimeout), p.recordFlow(briefTimeout),
 			p.changeClosingSet(unix.NFT_DYNSET_OP_UPDATE, briefTimeout), handOver)
 		addRule(syn(expr.CmpOpEq), p.recordFlow(openTimeout), p.recordFlow(briefTimeout), handOver)
 	}
 	addRule(p.recordFlow(p.idleTimeout()), handOver)
-	addRule(count(unrecordedCounter), handOver)
+	addRule(count(unrecordedCounter), handOver) // reached only if the flow table is full
 }
 
 func (p directPort) idleTimeout() time.Duration {
@@ -218,9 +228,10 @@ func (f family) hopLimitOffset() uint32 {
 // writeKnown writes the fast path for flows that are in the flow table. It runs before connection tracking.
 func (p directPort) writeKnown() {
 	addRule := p.newChain("known")
-	if p.Restricted {
+	if p.Restricted { // only the clients in the set "sources" may connect
 		addRule(notInSet(p.loadIP(source, regFirst), p.objectName("sources")), accept()) // the service's filter chain drops it later
 	}
+	// A TCP connection stays on its node, and a SYN takes the slow path. A UDP flow stays only while its node is ready.
 	if p.Transport == model.TCP {
 		addRule(syn(expr.CmpOpNeq), p.flowHash(p.sender()), lookupNode(p.objectName(flowsMap)), goTo(p.objectName("send")))
 	} else {
@@ -238,26 +249,29 @@ func (p directPort) writeUnknown() {
 	addRule(anyBit(ct(expr.CtKeySTATUS), confirmed), returnToCaller)
 	addRule(isLocal(source, expr.CmpOpEq), returnToCaller)
 	addRule(p.flowHash(p.sender()))
-	var isFirstSYN part
+	var isFirstSYN part // stays empty for UDP, and then matches every packet
 	if p.Transport == model.TCP {
 		isFirstSYN = syn(expr.CmpOpEq)
-		// a connection stays on its node, even if that is not ready
+		// An existing connection stays on its node, even if that node is not ready.
 		for _, table := range []string{p.objectName(flowsMap), p.objectName(pinsMap)} {
 			addRule(syn(expr.CmpOpNeq), lookupNode(table), send)
 		}
-		addRule(isFirstSYN, p.changeClosingSet(dynsetDelete, 0))
+		addRule(isFirstSYN, p.changeClosingSet(dynsetDelete, 0)) // a new connection may reuse the port of a closed one
 	}
+	// Without ready nodes, forget the flow, and let the packet return to the service's filter chain.
 	if len(p.Direct.Nodes) == 0 {
 		addRule(p.deleteFlow())
 		return
 	}
 	addRule(isFirstSYN, count(p.objectName("connections")))
+	// With session affinity, forget the flow's own entry, and do the following lookups with the client's hash.
 	if p.Affinity > 0 {
 		addRule(p.deleteFlow(), p.clientHash(p.sender()))
 	}
+	// pick sends the packet if a lookup yields a ready node. It restores the flow's hash first.
 	pick := func(node part) { addRule(node, p.isReady(), p.flowHash(p.sender()), send) }
 	pick(lookupNode(p.objectName(flowsMap)))
-	addRule(p.deleteFlow())
+	addRule(p.deleteFlow()) // the recorded node, if any, is not ready
 	pick(lookupNode(p.objectName(pinsMap)))
 	pick(p.nodeBySlot(p.sender()))
 }
@@ -266,6 +280,7 @@ func (p directPort) writeUnknown() {
 func (p directPort) writeError() {
 	addRule := p.newChain("error")
 	handOver := goTo(p.objectName("hand_over"))
+	// q is one possible layout of the quoted packet, whose receiver is the client. Look in the same places as for the client's packets.
 	for _, q := range p.quotedPackets(p.Key) {
 		hashes := []part{p.flowHash(q.receiver)}
 		if p.Affinity > 0 {

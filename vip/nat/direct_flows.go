@@ -45,7 +45,7 @@ func (r *Rules) SetPins(pins map[forward.Key]*dsr.Pins) {
 
 // writePins updates the service's pinsMap, and assigns a mark to each node. It must run before the service's rules are written.
 func (t *table) writePins(s *forward.Service) {
-	if s.Direct == nil {
+	if s.Direct == nil { // the service does not use DSR
 		return
 	}
 	state, pins, name := t.direct[s.Key], t.pins[s.Key], serviceObjectName(s.Key, pinsMap)
@@ -55,6 +55,7 @@ func (t *table) writePins(s *forward.Service) {
 	for _, n := range s.Direct.Nodes {
 		t.markOf(s.Key, n.Address.Addr())
 	}
+	// The same pointer means that the pins are unchanged. Otherwise write only the difference.
 	if pins == state.pins {
 		return
 	}
@@ -72,7 +73,7 @@ func (t *table) writePins(s *forward.Service) {
 		}
 	}
 	t.deleteElements(name, deleted...)
-	for batch := range slices.Chunk(added, maxWeight) {
+	for batch := range slices.Chunk(added, maxWeight) { // maxWeight is the size limit of one transaction
 		t.addElements(name, batch...)
 		// Commit in between only if the port already has DSR. New maps must be committed together with their chains.
 		if t.services[s.Key].Service != nil && t.services[s.Key].Direct != nil {
@@ -90,7 +91,7 @@ func (t *table) initDirectState(k forward.Key) *directState {
 		state.marks[node] = mark
 	}
 	t.direct[k] = state
-	t.err = cmp.Or(t.err, err)
+	t.err = cmp.Or(t.err, err) // the next commit reports the first error
 	t.addSet(&nftables.Set{
 		Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: t.address,
 	})
@@ -154,6 +155,7 @@ func DirectFlows(k forward.Key, yield func()) ([]dsr.Flow, error) {
 
 // IsOpen reports whether an entry of the flow table is an established connection or a UDP flow.
 func IsOpen(k forward.Key, f dsr.Flow) bool {
+	// An entry with ClientBit records a client's session affinity, and is no flow.
 	return f.Established() || k.Transport == model.UDP && f.Hash&dsr.ClientBit == 0
 }
 

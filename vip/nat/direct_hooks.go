@@ -20,6 +20,7 @@ func directHooks() (known, errors, copies *nftables.Chain) {
 	hook := func(name string, hook *nftables.ChainHook, priority nftables.ChainPriority) *nftables.Chain {
 		return &nftables.Chain{Name: name, Type: nftables.ChainTypeFilter, Hooknum: hook, Priority: &priority}
 	}
+	// known runs just before the chains that pass draining connections to other hosts. copies runs before all other output chains.
 	return hook("direct_known", nftables.ChainHookPrerouting, drain.Priority-2), hook("direct_errors", nftables.ChainHookPrerouting,
 			afterConntrack),
 		hook("direct_copies", nftables.ChainHookOutput, math.MinInt16)
@@ -36,6 +37,7 @@ func (t *table) unhookDirect() {
 	known, errors, _ := directHooks()
 	t.removeChain(known)
 	t.removeChain(errors)
+	// directMap leads from a service's address, protocol and port to its chain. Create it first, because flushing a missing map fails.
 	t.addSet(&nftables.Set{
 		Name: directMap, KeyType: nftables.MustConcatSetType(t.address, nftables.TypeInetProto, nftables.TypeInetService), IsMap: true,
 		DataType: nftables.TypeVerdict,
@@ -52,7 +54,7 @@ func (t *table) writeDirectHooks() {
 	t.directChanged = false
 	t.directUnhooked = false
 	known, errors, copies := directHooks()
-	if len(t.direct) == 0 {
+	if len(t.direct) == 0 { // no port uses DSR
 		t.conn.DelSet(t.set(directMap))
 		t.removeChain(copies)
 		return
@@ -61,7 +63,9 @@ func (t *table) writeDirectHooks() {
 	t.writeErrorHook(t.resetChain(errors))
 
 	addRule := t.resetChain(copies)
-	// A duplicate is recognized by its priority. Restore its DF flag, and clear the mark and the priority, which the rules used as variables.
+	// Let all packets pass except for the duplicates, which are labelled with one of two priorities. The kernel has set the DF flag in
+	// each duplicate, so clear it if the original did not have it (mayFragmentPriority). Finally clear the mark and the priority, which
+	// the rules used as variables.
 	priority := meta(expr.MetaKeyPRIORITY, regFirst)
 	addRule(compare(priority, expr.CmpOpNeq, nativeEndian(duplicatePriority)...),
 		compare(priority, expr.CmpOpNeq, nativeEndian(mayFragmentPriority)...), accept())
@@ -76,6 +80,8 @@ func (t *table) writeDirectHooks() {
 	addRule(setMeta(expr.MetaKeyMARK, constant(nativeEndian(0)...)), setMeta(expr.MetaKeyPRIORITY, constant(nativeEndian(0)...)))
 }
 
+// writeKnownHook writes the chain that sends each packet for a DSR port to that port's fast path. addRule appends a rule, which
+// consists of parts (nftables matches and statements).
 func (t *table) writeKnownHook(addRule func(...part)) {
 	addRule(dispatch(t.loadServiceKey(destination), directMap))
 	// Drop the SYN-ACK with which a node responds to this host's probe. vip/pathprobe has already read it. Its source is the service
@@ -96,6 +102,7 @@ func (t *table) writeErrorHook(addRule func(...part)) {
 		lowest, highest = 1, 2 // "packet too big" is a type of its own
 	}
 	icmpType := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseTransportHeader, Len: 1}}
+	// Skip everything but ICMP messages of these types.
 	addRule(compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmp), accept())
 	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpLt, lowest), accept())
 	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpGt, highest), accept())
@@ -125,10 +132,14 @@ type quotedPacket struct {
 // quotedPackets returns the supported layouts for a service port. Packets with IPv4 options, or with IPv6 extension headers other than
 // the fragment header, are not supported.
 func (f family) quotedPackets(k forward.Key) []quotedPacket {
+	// The sizes of the ICMP header and of IPv6's fragment header, and the offsets of the protocol number in the IPv4 and IPv6 headers.
 	const icmpBytes, fragmentBytes, protocol4At, protocol6At = 8, 8, 9, 6
+	// load reads bytes of the quoted packet, which follows the ICMP header.
 	load := func(offset, length, register uint32) part {
 		return part{&expr.Payload{DestRegister: register, Base: expr.PayloadBaseTransportHeader, Offset: icmpBytes + offset, Len: length}}
 	}
+	// layout describes a packet with its protocol number and its ports at the given offsets. It matches the protocol and the source port,
+	// and loads the destination address and port.
 	layout := func(precondition part, protocolAt, portsAt uint32) quotedPacket {
 		return quotedPacket{
 			slices.Concat(precondition, compare(load(protocolAt, 1, regFirst), expr.CmpOpEq, protocolOf(k)),
@@ -136,11 +147,12 @@ func (f family) quotedPackets(k forward.Key) []quotedPacket {
 			clientFields{load(f.sourceOffset+f.address.Bytes, f.address.Bytes, regFirst), load(portsAt+2, 2, f.regAfterAddress())},
 		}
 	}
-	headerBytes := f.sourceOffset + 2*f.address.Bytes
+	headerBytes := f.sourceOffset + 2*f.address.Bytes // an IP header ends with its two addresses
 	if f.unspecified.Is4() {
 		return []quotedPacket{layout(nil, protocol4At, headerBytes)}
 	}
 	all := []quotedPacket{layout(nil, protocol6At, headerBytes)}
+	// A large UDP response may have a fragment header, whose first byte then holds the protocol number.
 	if k.Transport == model.UDP {
 		all = append(all,
 			layout(compare(load(protocol6At, 1, regFirst), expr.CmpOpEq, unix.IPPROTO_FRAGMENT), headerBytes, headerBytes+fragmentBytes))

@@ -40,8 +40,8 @@ func (r *Rules) Drops() (list []Drops) {
 // dropDetector compares two counters of the first packets of connections: offered is counted before the firewalls, and passed after them.
 type dropDetector struct {
 	initialized              bool
-	offered, passed, blocked uint64
-	inARow                   uint64
+	offered, passed, blocked uint64 // the last readings, and their highest difference so far
+	inARow                   uint64 // see Drops.InARow
 	lastDrop                 time.Time
 }
 
