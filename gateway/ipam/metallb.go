@@ -39,6 +39,8 @@ func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) Meta
 	if len(m.Peering.Advertisements) > 0 {
 		m.addPeers(namespace)
 	}
+	// s.Unread lists the kinds of objects that could not be read. If reading a MetalLB kind has failed, mark the BGP settings as
+	// incomplete, so that the previous settings stay active.
 	m.Peering.Incomplete = namespace != "" && slices.ContainsFunc(s.Unread, func(u snapshot.Unread) bool {
 		kind, _ := snapshot.KindNamed(u.Kind)
 		return u.Cause == snapshot.Failed && (kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.MetalLBBGP)
@@ -53,7 +55,7 @@ func (m *MetalLB) Outdated(old, next *snapshot.Snapshot) bool {
 		!slices.Equal(old.BGPPeers, next.BGPPeers) || !slices.Equal(old.BGPAdvertisements, next.BGPAdvertisements) ||
 		!slices.Equal(old.BFDProfiles, next.BFDProfiles) || !slices.Equal(old.Communities, next.Communities) ||
 		!slices.Equal(old.Unread, next.Unread) ||
-		old.SecretGrants != next.SecretGrants ||
+		old.SecretGrants != next.SecretGrants || // the namespaces whose Secrets headgate may read
 		slices.ContainsFunc(m.Secrets, func(key snapshot.Key) bool { return findSecret(old, key) != findSecret(next, key) })
 }
 
@@ -82,6 +84,7 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 	}
 	if len(advertised) == 0 {
 		remedy := "add one"
+		// If headgate lacks the permission to read BGPAdvertisements, that is the more likely cause.
 		at := slices.IndexFunc(m.objects.Unread, func(u snapshot.Unread) bool {
 			return u.Kind == "BGPAdvertisement" && u.Cause == snapshot.Forbidden
 		})

@@ -43,7 +43,7 @@ func (m *MetalLB) convertBGPAdvertisements(
 				"write the same selectors in both, or give these Services a pool of their own")
 		}
 		if len(arpSelectors) > 0 {
-			ad.From = bgpconfig.ARPOwner
+			ad.From = bgpconfig.ARPOwner // only the host that answers ARP announces the route
 		}
 		if err != nil {
 			m.report("BGPAdvertisement", &source.Meta, problem.InvalidBGP, fmt.Sprintf("it is not used for pool %s: %v", pool.Name, err))
@@ -148,6 +148,7 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 	// That mode has no BFD. Without BFD, multihop makes no difference for a directly connected router, so it is safe to enable.
 	mayBeDistant := source.BFDProfile == "" && !peer.Internal()
 	peer.Multihop = source.Interface == "" && (source.Multihop || mayBeDistant)
+	// OneFamily limits the session to the IP family of the router's address. An unnumbered peer, given by its interface, has none.
 	if source.OneFamily && source.Interface == "" {
 		peer.Families = []bgpconfig.Family{bgpconfig.FamilyOf(peer.Address.Addr())}
 	}
@@ -193,11 +194,12 @@ func (m *MetalLB) resolveBFDProfile(source *snapshot.BGPPeer) (bgpconfig.BFD, er
 
 // resolvePassword returns the peer's inline password, or reads it from a Secret. It adds that Secret to m.Secrets.
 func (m *MetalLB) resolvePassword(source *snapshot.BGPPeer) (bgpconfig.Password, error) {
-	data := source.Password
+	data := source.Password // has the same form as a Secret's data
 	if source.PasswordSecret != "" {
 		key := snapshot.Key{Namespace: source.Namespace, Name: source.PasswordSecret}
 		m.Secrets = append(m.Secrets, key)
 		secret := findSecret(m.objects, key)
+		// Distinguish a Secret that headgate may not read from one that does not exist.
 		if grants := m.objects.SecretGrants; secret == nil && grants.Forbids(key.Namespace) {
 			return "", fmt.Errorf("spec.passwordSecret: %s", problem.ForbiddenSecret(grants, key))
 		}

@@ -59,6 +59,7 @@ func (p *Pool) Size() uint64 {
 		if p.AvoidBuggyIPs && r.First.Is4() {
 			_, first := toUint128(r.First)
 			_, last := toUint128(r.Last)
+			// Count the multiples of 256 in the range, and then in the range shifted up by one.
 			endingIn0 := last/256 - (first-1)/256
 			endingIn255 := (last+1)/256 - first/256
 			size -= endingIn0 + endingIn255
@@ -94,6 +95,7 @@ func (p *Pool) addresses(family snapshot.Family, offset uint64) iter.Seq[netip.A
 // comparePools orders pools by priority. Among pools without a priority, restricted pools come first, as in MetalLB.
 func comparePools(a, b Pool) int {
 	rank := func(p *Pool) int {
+		// Without a priority, the rank is MaxInt-1 for a restricted pool and MaxInt for any other.
 		return cmp.Or(p.Priority, math.MaxInt-min(1, len(p.Namespaces)+len(p.NamespaceSelectors)+len(p.Selectors)))
 	}
 	return cmp.Compare(rank(&a), rank(&b))
@@ -147,7 +149,7 @@ func (r Range) size() uint64 {
 	firstHigh, firstLow := toUint128(r.First)
 	lastHigh, lastLow := toUint128(r.Last)
 	low, borrow := bits.Sub64(lastLow, firstLow, 0)
-	if lastHigh-firstHigh-borrow > 0 {
+	if lastHigh-firstHigh-borrow > 0 { // the difference does not fit into 64 bits
 		low = math.MaxUint64
 	}
 	return min(low, math.MaxUint32) + 1

@@ -37,9 +37,9 @@ type Key struct {
 	ID        string `json:"kid,omitzero" show:"plain"`
 	Algorithm string `json:"alg,omitzero" show:"plain"`
 	Curve     string `json:"crv,omitzero" show:"plain"`
-	N         string `json:"n,omitzero"`
+	N         string `json:"n,omitzero"` // N and E are the modulus and exponent of an RSA key
 	E         string `json:"e,omitzero"`
-	X         string `json:"x,omitzero"`
+	X         string `json:"x,omitzero"` // X and Y are the point of an elliptic curve key
 	Y         string `json:"y,omitzero"`
 	// K is the shared secret of an HMAC key. It is never set in a key from an identity provider.
 	K secret `json:"k,omitzero"`
@@ -201,7 +201,7 @@ func algorithmsOf(key any) (string, error) {
 		if bits := key.N.BitLen(); bits < minRSABits || bits > maxRSABits {
 			return "", fmt.Errorf("it has %d bits; use an RSA key of %d to %d bits", bits, minRSABits, maxRSABits)
 		}
-		if key.E < 3 || key.E%2 == 0 || key.E>>31 != 0 {
+		if key.E < 3 || key.E%2 == 0 || key.E>>31 != 0 { // the exponent must be odd and fit into 31 bits
 			return "", errors.New("its exponent is invalid")
 		}
 		return "RS256 RS384 RS512 PS256 PS384 PS512", nil

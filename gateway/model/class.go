@@ -58,6 +58,7 @@ func (c Class) Listeners(all []Listener) []Listener {
 	var own []Listener
 	for _, l := range all {
 		for _, address := range c.Addresses {
+			// OpenedBy is set for a listener that exists only because a Gateway needs it.
 			if at := netip.AddrPortFrom(address, l.Address.Port()); l.OpenedBy == "" && l.Covers(at) {
 				narrowed := l
 				narrowed.Address = at

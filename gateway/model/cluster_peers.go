@@ -33,6 +33,7 @@ func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
 	for i, share := range c.Shares {
 		clusters[i].ClusterShare = share
 	}
+	// Keep only the best-ranked peers of each cluster. p.Cluster is an index into Shares.
 	for _, p := range peers {
 		switch cluster := &clusters[p.Cluster]; {
 		case len(cluster.Peers) == 0 || p.rank() == cluster.Peers[0].rank():
@@ -44,7 +45,7 @@ func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
 	serving := servingClusters(clusters)
 	total := 0.0
 	for _, cluster := range serving {
-		total += float64(max(cluster.Weight, 1))
+		total += float64(max(cluster.Weight, 1)) // standbys have weight 0, and share equally
 	}
 	for _, cluster := range serving {
 		cluster.Part = float64(max(cluster.Weight, 1)) / total
@@ -58,7 +59,7 @@ func servingClusters(clusters []ClusterPeers) []*ClusterPeers {
 	var serving []*ClusterPeers
 	for i := range clusters {
 		switch c := &clusters[i]; {
-		case len(c.Peers) == 0 || c.Weight == 0 && !c.Standby:
+		case len(c.Peers) == 0 || c.Weight == 0 && !c.Standby: // this cluster never gets new traffic
 		case len(serving) == 0 || c.Peers[0].rank() == serving[0].Peers[0].rank():
 			serving = append(serving, c)
 		case c.Peers[0].rank() < serving[0].Peers[0].rank():

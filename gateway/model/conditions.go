@@ -7,7 +7,7 @@ import (
 )
 
 // PathBeginning is a plain string prefix, so "/a" also matches "/ab". It is used only in the placeholder for an invalid rule
-// (Match.Vague).
+// (Match.Vague), which rejects the requests that the rule may have been meant to match.
 const PathBeginning PathType = "beginning"
 
 // Conditions are the method, headers and query that a request must have to match a route. Only Gateway API routes have conditions.
@@ -38,7 +38,8 @@ const (
 
 // WholeRegex converts a Gateway API pattern into the regex that the proxy runs, which is case-sensitive and must match the whole text.
 func WholeRegex(pattern string) string {
-	if s := shapeOf(pattern); s.plain && !s.alternatives { // omit the group, so that LiteralStart can find the literal prefix
+	// A pattern with simple syntax and no top-level "|" needs no group. Omit it, so that LiteralStart can find the literal prefix.
+	if s := shapeOf(pattern); s.plain && !s.alternatives {
 		return caseSensitivePrefix + strings.TrimPrefix(pattern, "^") + `\z`
 	}
 	return caseSensitivePrefix + "(?:" + pattern + `)\z`
@@ -110,7 +111,7 @@ func Variants(routes []*Route) []*Route {
 
 // RuleField returns the field path of the route's rule, such as "spec.rules[0]", or "" if it is not known.
 func (r *Route) RuleField() string {
-	if r.Rule == 0 {
+	if r.Rule == 0 { // Rule counts from 1
 		return ""
 	}
 	return "spec.rules[" + strconv.Itoa(int(r.Rule)-1) + "]"
@@ -125,7 +126,7 @@ func (p *Prefixes) Size() (size int) {
 		return 0
 	}
 	for _, prefix := range *p {
-		size += 2*len(prefix) + len(`"",`)
+		size += 2*len(prefix) + len(`"",`) // escaping may double the length
 	}
 	return size
 }

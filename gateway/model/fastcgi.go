@@ -48,6 +48,7 @@ func ParseFastCGIParam(name, value string) (FastCGIParam, error) {
 				strings.Join(FastCGIVariables(), ", $"))
 		}
 	}
+	// Write each variable as ${name}, so that the text after it cannot become part of its name.
 	value = templateVariable.ReplaceAllStringFunc(value, func(written string) string { return "${" + strings.Trim(written, "${}") + "}" })
 	if err := checkFastCGIText(value); err != nil {
 		return FastCGIParam{}, fmt.Errorf("%w: %s: %w", ErrFastCGI, name, err)

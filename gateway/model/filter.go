@@ -51,6 +51,6 @@ type Shared struct {
 func SharedWithPrefix(prefix string, sorted []*Shared) []*Shared {
 	byName := func(s *Shared, name string) int { return strings.Compare(s.Name, name) }
 	from, _ := slices.BinarySearchFunc(sorted, prefix, byName)
-	to, _ := slices.BinarySearchFunc(sorted, prefix+"\xff", byName)
+	to, _ := slices.BinarySearchFunc(sorted, prefix+"\xff", byName) // sorts after every name with the prefix
 	return sorted[from:to]
 }

@@ -94,7 +94,7 @@ func CredentialVariables() []string {
 func ParseLogFormat(text string) (Format, error) {
 	f, err := ParseFormat(text)
 	for _, name := range CredentialVariables() {
-		if f.Uses(name + "}") {
+		if f.Uses(name + "}") { // the brace makes the prefix match the whole name
 			return "", fmt.Errorf("$%s holds credentials, which are never logged; remove it", name)
 		}
 	}
@@ -116,6 +116,7 @@ func ParseFormatHeader(line string) (FormatHeader, error) {
 	if !found {
 		return FormatHeader{}, errors.New(`the header has no colon; write "Name: value"`)
 	}
+	// Validate only the name here.
 	if _, err := ParseTemplateHeader(name, ""); err != nil {
 		return FormatHeader{}, err
 	}

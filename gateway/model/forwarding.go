@@ -77,6 +77,7 @@ var forwardingPrefix = regexp.MustCompile(
 
 // IsForwardingHeader reports whether a request header is removed unless a trusted proxy sent it.
 func IsForwardingHeader(name string) bool {
+	// A header with a HeaderVariable, such as X-Forwarded-For, is set by headgate instead of removed.
 	return forwardingPrefix.MatchString(name) && HeaderVariable(name) == "" ||
 		slices.ContainsFunc(ForwardingHeaders(), func(listed string) bool { return strings.EqualFold(listed, name) })
 }

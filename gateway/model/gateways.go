@@ -23,7 +23,8 @@ func (id ListenerID) Owner() (owner Source, listener string) {
 	owner.Namespace, rest, _ = strings.Cut(string(id), "/")
 	owner.Name, rest, _ = strings.Cut(rest, "/")
 	listener, _, ofSet := strings.Cut(rest, "/")
-	if owner.Kind = "Gateway"; ofSet {
+	owner.Kind = "Gateway"
+	if ofSet {
 		owner.Kind = "ListenerSet"
 	}
 	return owner, listener
@@ -102,5 +103,6 @@ func (l Listener) Covers(a netip.AddrPort) bool {
 
 // AllAddresses returns the same port on the unspecified address of the family.
 func AllAddresses(a netip.AddrPort) netip.AddrPort {
+	// Masking with a prefix length of 0 gives 0.0.0.0 or ::.
 	return netip.AddrPortFrom(netip.PrefixFrom(a.Addr(), 0).Masked().Addr(), a.Port())
 }

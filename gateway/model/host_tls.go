@@ -14,7 +14,7 @@ type TLSServer struct {
 	// CA and CRL (PEM) verify client certificates. Without CA, clients are not asked for one.
 	CA    string `json:"CA,omitempty"`
 	CRL   string `json:"CRL,omitempty"`
-	Depth int    `json:"Depth,omitempty"`
+	Depth int    `json:"Depth,omitempty"` // the maximum number of intermediate CAs
 	Ciphers
 }
 
@@ -52,6 +52,7 @@ const (
 
 // Stricter returns the mode that lets fewer clients in. Neither may be VerifyNothing.
 func (v ClientVerification) Stricter(other ClientVerification) ClientVerification {
+	// other is at least as strict if it is the strictest mode, or if v is the weakest.
 	if other == VerifyAlways || v == VerifyAnyCA {
 		return other
 	}

@@ -70,6 +70,7 @@ func (k HostKey) Compare(o HostKey) int {
 	if order := strings.Compare(string(k.Name[:n]), string(o.Name[:n])); order != 0 {
 		return order
 	}
+	// One name is a prefix of the other, so the text after the name decides.
 	return strings.Compare(k.Text(), o.Text())
 }
 
