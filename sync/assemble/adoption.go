@@ -15,12 +15,15 @@ import (
 // Adoption returns which objects of other controllers the daemon must read from the cluster. During a migration, headgate can "adopt"
 // the Gateways and Ingresses of another product, such as Traefik, and serve them unchanged.
 func Adoption(c config.Config) kubewatch.Adoption {
+	// Filters are the other product's middlewares and plugins.
 	return kubewatch.Adoption{Gateways: len(c.Gateways) > 0, Filters: c.ReadsForeignFilters()}
 }
 
 // adoptedGateways converts the "gateways" list of the configuration, which names the other controller's Gateways that headgate serves.
 func adoptedGateways(c config.Config) (list []gatewayapi.Adopted) {
 	for _, g := range c.Gateways {
+		// Shadow means that the other controller still serves the Gateway too. ExposesIngresses means that the Gateway's addresses also
+		// serve the Ingresses, although these are not published there.
 		list = append(list, gatewayapi.Adopted{
 			Key: objectKeys(g.Name)[0], Addresses: g.Addresses, Shadow: g.Shadow, ExposesIngresses: c.ExposesIngresses(g),
 		})
@@ -28,7 +31,8 @@ func adoptedGateways(c config.Config) (list []gatewayapi.Adopted) {
 	return list
 }
 
-// exclusiveAddresses returns the Gateways that own each exclusive address, or nil if there is no such address.
+// exclusiveAddresses returns the Gateways that own each exclusive address, or nil if there is no such address. Ingresses and other
+// Gateways are not served on an exclusive address.
 func exclusiveAddresses(c config.Config) map[netip.Addr][]snapshot.Key {
 	owners := map[netip.Addr][]snapshot.Key{}
 	for _, g := range c.Gateways {
@@ -67,10 +71,13 @@ func topLevelPolicies(c config.Config) []edgepolicy.Default {
 // defaultPolicies parses policy entries of the configuration. Each entry attaches an EdgePolicy to routes without editing the routes.
 func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default) {
 	for _, p := range entries {
+		// Use is the "namespace/name" of the EdgePolicy.
 		d := edgepolicy.Default{Use: objectKeys(p.Use)[0], Namespaces: p.Namespaces}
 		for _, target := range p.Targets {
 			d.Targets = append(d.Targets, claim.ParseTarget(target))
 		}
+		// Each item names an object or annotation of the other product. The fingerprint identifies the version of its rules that the
+		// administrator has confirmed.
 		for _, r := range p.Replaces {
 			object := claim.ParseTarget(r.Object).Object
 			d.Replaces = append(d.Replaces, claim.Replaced{Object: object, Annotation: r.Annotation, Fingerprint: r.Fingerprint})
@@ -83,6 +90,7 @@ func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default)
 // foreignMappings collects the policy entries that can stand in for another product's access control: entries with "targets" or
 // "replaces".
 func foreignMappings(c config.Config) foreign.Mappings {
+	// Adopting is set during a migration. Following keeps watching the old product's objects for changes afterwards.
 	m := foreign.Mappings{Adopting: c.Adopting(), Following: c.FollowOldGateway}
 	for _, d := range topLevelPolicies(c) {
 		if len(d.Targets) > 0 || len(d.Replaces) > 0 {

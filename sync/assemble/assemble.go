@@ -91,7 +91,7 @@ func PathsOf(c config.Config) Paths {
 		ErrorLog: runtimePath("error.log"), Output: runtimePath("nginx.out"),
 		Lua: runtimePath("lua"), TLS: runtimePath("tls"), Binary: runtimePath("nginx.binary"),
 	}
-	if c.Proxy.Mode == config.External {
+	if c.Proxy.Mode == config.External { // systemd starts nginx, rather than the daemon
 		p.ErrorLog = "stderr" // systemd sends stderr to the journal of the proxy's unit
 		p.PID = runtimePath("proxy", "nginx.pid")
 	}
@@ -116,19 +116,20 @@ func Settings(c config.Config) model.Settings {
 		RedirectPort:          uint16(c.Publish.HTTPSPort), // config keeps it within 1–65535
 		HTTPPort:              uint16(c.Publish.HTTPPort),
 		NoTLSRedirectPrefixes: c.NoTLSRedirectLocations,
-		GuardLoosePaths:       c.GuardLoosePaths,
+		GuardLoosePaths:       c.GuardLoosePaths, // keeps "/Admin" from bypassing the checks of "/admin"
 		RequestMetrics:        c.Metrics.CountsRequests(),
 		Tracing:               c.Tracing.Sampling(),
 		ACME:                  c.ACME.Enabled(),
 		ACMEByTLS:             c.ACME.Enabled() && c.ACME.Challenge == config.TLSALPN01,
-		StrictAnswers:         c.Upstreams.StrictAnswers,
-		ReservedHost:          dashboard(c.Dashboard).Host,
-		ReservedFor:           dashboard(c.Dashboard).Service.Namespace,
-		DefaultCertificate:    model.CertificateID(c.DefaultCertificate),
-		Classes:               classesWithAddresses(c),
-		DefaultProfile:        defaultProfile(c),
-		HTTP:                  httpSettings(c),
-		Rules:                 globalRules(c),
+		StrictAnswers:         c.Upstreams.StrictAnswers, // rejects malformed responses from backends
+		// Only routes in the dashboard's namespace may serve its hostname.
+		ReservedHost:       dashboard(c.Dashboard).Host,
+		ReservedFor:        dashboard(c.Dashboard).Service.Namespace,
+		DefaultCertificate: model.CertificateID(c.DefaultCertificate),
+		Classes:            classesWithAddresses(c),
+		DefaultProfile:     defaultProfile(c),
+		HTTP:               httpSettings(c),
+		Rules:              globalRules(c),
 	}
 }
 
@@ -147,7 +148,7 @@ func retryProfile(u config.Upstreams) model.Profile {
 func upstreamDefaults(c config.Config) compose.Defaults {
 	upstreams := c.Upstreams
 	result := compose.Defaults{
-		SameEndpoints:   c.Compat.IngressNginx.SameEndpoints,
+		SameEndpoints:   c.Compat.IngressNginx.SameEndpoints, // hash to the same endpoints as ingress-nginx
 		Algorithm:       model.Algorithm(upstreams.LoadBalance),
 		ServiceUpstream: upstreams.ServiceUpstream,
 		Timeouts: model.Timeouts{
@@ -155,6 +156,8 @@ func upstreamDefaults(c config.Config) compose.Defaults {
 		},
 		Retry: model.Retry{Tries: upstreams.NextUpstreamTries, Total: time.Duration(upstreams.NextUpstreamTimeout)},
 
+		// Gateway API routes have different defaults for these two settings. So it matters whether the administrator has written a value,
+		// even if that equals the usual default.
 		ExplicitReadTimeout: c.IsExplicitDefault(config.ReadTimeoutKey),
 		ExplicitBuffering:   c.IsExplicitDefault(config.RequestBufferingKey),
 	}
@@ -165,6 +168,7 @@ func upstreamDefaults(c config.Config) compose.Defaults {
 	if budget, err := annotations.ParseRetryBudget(upstreams.RetryBudget); err == nil && upstreams.RetryBudget != builtIn.RetryBudget {
 		result.Budget = budget
 	}
+	// Ejection takes an endpoint out of rotation for a while after repeated failures.
 	if !upstreams.Eject {
 		result.Ejection.Off = true
 		return result
@@ -216,7 +220,7 @@ func MissingFeatures(c config.Config, features nginxproc.Features) (missing []Mi
 // MissingFeature describes a configuration key that is turned on although the installed nginx does not support its feature.
 type MissingFeature struct {
 	Key, Feature string
-	Served       string // the fallback that clients get, such as "HTTP/1.1 and HTTP/2"
+	Served       string // the protocols or responses that clients get instead, such as "HTTP/1.1 and HTTP/2"
 	Needed       string // the software that would provide the feature
 }
 
@@ -245,6 +249,7 @@ func FolderSigns(h manifests.Health) lossguard.SourceHealth {
 
 // ClusterSigns converts the health of the cluster connection into the input of the loss guard.
 func ClusterSigns(h kubewatch.Health) lossguard.SourceHealth {
+	// An error about the kubeconfig makes the source unhealthy, even while the existing connection works.
 	return lossguard.SourceHealth{
 		Healthy: h.Healthy && h.Kubeconfig == "", IsRemote: true, LastFault: h.Troubled, FaultReason: h.Trouble, Listed: h.Listed,
 	}
@@ -284,9 +289,10 @@ func BuildOptions(c config.Config) compose.Options {
 		DefaultMaxBodyBytes: int64(c.MaxBodySize),
 		RuleMaxBodyBytes:    int64(c.HTTPRouteMaxBodySize),
 		Defaults:            upstreamDefaults(c),
-		Reach:               c.Reach.Mode,
-		Reconnect:           time.Duration(c.Reach.ConnectTimeout),
-		ProfileName:         nginxconf.ProfileName,
+		Reach:               c.Reach.Mode, // how this host reaches pods
+		// a short connect timeout, after which the proxy tries a new connection
+		Reconnect:   time.Duration(c.Reach.ConnectTimeout),
+		ProfileName: nginxconf.ProfileName,
 
 		AllowedResponseHeaders: c.AllowedResponseHeaders,
 		RedirectStatus:         c.HTTP.RedirectCode,
@@ -298,6 +304,7 @@ func BuildOptions(c config.Config) compose.Options {
 		ClassPolicies:          classPolicies(c),
 		OwnNamespace:           c.Status.LeaseNamespace,
 		ErrorBackend:           objectKeys(c.ErrorBackend)[0],
+		// NoCountries is the reason why rules by country cannot work, or "". Either is a conditional expression.
 		NoCountries: filter.Either(c.GeoIPDatabase == "",
 			"the edge host has no GeoIP database; have the administrator set geoipDatabase", ""),
 	})
@@ -330,6 +337,7 @@ func vips(v config.VIP) []netip.Addr {
 func publicAddresses(c config.Config) []netip.Addr {
 	var all []netip.Addr
 	for _, text := range slices.Concat(c.Publish.Addresses, classAddresses(c), c.Gossip.Peers) {
+		// An entry may have a port, as in "192.0.2.1:7946".
 		a, err := netip.ParseAddr(text)
 		if addrPort, portErr := netip.ParseAddrPort(text); portErr == nil {
 			a = addrPort.Addr()
@@ -345,7 +353,7 @@ func publicAddresses(c config.Config) []netip.Addr {
 // gatewayPorts returns the ports on which the edge hosts accept requests. All edge hosts have the same listeners.
 func gatewayPorts(c config.Config) []uint16 {
 	settings := Settings(c)
-	ports := []uint16{settings.RedirectPort}
+	ports := []uint16{settings.RedirectPort} // the public HTTPS port
 	if settings.HTTPPort != 0 {
 		ports = append(ports, settings.HTTPPort)
 	}

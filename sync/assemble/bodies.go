@@ -19,7 +19,7 @@ import (
 // Call it before starting nginx. An nginx that is already running may lack write access to p.Bodies, so it keeps its folders until it
 // restarts. If the workers cannot access p.Bodies, the folders stay in memory and the error wraps ErrBodiesInMemory.
 func PlaceBodies(p Paths, worker Account) error {
-	if worker.User != "" {
+	if worker.User != "" { // nginx starts as root, and its workers run as another user
 		// Give the state directory to the workers' group so that they can traverse it. Its files are protected by their own modes.
 		if err := os.Chown(filepath.Dir(p.Bodies), -1, worker.GID); err != nil {
 			return fmt.Errorf("%w: %w", ErrBodiesInMemory, err)
@@ -34,8 +34,9 @@ func PlaceBodies(p Paths, worker Account) error {
 // PlaceCache moves the response cache to disk for a running nginx that an older release started. It does so only if that nginx already
 // stores its bodies on disk, because otherwise nginx may lack write access to p.Bodies.
 func PlaceCache(p Paths) error {
+	// PlaceBodies links all temporary folders together, so it is enough to check the first.
 	if info, err := os.Lstat(filepath.Join(p.Temp, nginxconf.TempFolders()[0])); err == nil && info.Mode()&fs.ModeSymlink != 0 {
-		return linkFoldersToDisk(p, Account{}, nginxconf.CacheFolders())
+		return linkFoldersToDisk(p, Account{}, nginxconf.CacheFolders()) // the zero Account leaves the owners unchanged
 	}
 	return nil
 }

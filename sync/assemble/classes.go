@@ -21,7 +21,7 @@ func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 	for _, class := range c.IngressClasses {
 		converted := ingress.Class{
 			Name: class.Name, Aliases: class.Aliases, OwnAddresses: len(class.Addresses) > 0, WithoutClass: class.WatchIngressWithoutClass,
-			Shadow: class.Shadow,
+			Shadow: class.Shadow, // the previous controller still serves the class too
 		}
 		for _, name := range class.Except {
 			converted.Except = append(converted.Except, objectKeys(name)...)
@@ -30,8 +30,11 @@ func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 		if classConfig := c.OfClass[class.Name]; classConfig != nil {
 			converted.Defaults = new(sourceWithoutClasses(*classConfig, acme))
 			converted.Defaults.AnnotationDefaults = classConfig.ClassAnnotations(c)
+			// The response headers that an Ingress may set always come from the global configuration.
 			converted.Defaults.TypedResponseHeaders = c.AllowedResponseHeaders
+			// The class can turn on ModSecurity's blocking for its own Ingresses.
 			converted.Defaults.FirewallBlocks = classConfig.ModSecurity.Block && !c.ModSecurity.Block
+			// nginx trusts only the globally configured front proxies. If the class needs others, its client IPs are unknown.
 			converted.LosesClientIP = classConfig.LosesClientIP(c)
 		}
 		source.Classes = append(source.Classes, converted)
@@ -39,6 +42,7 @@ func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 	return source
 }
 
+// sourceWithoutClasses returns the translation settings of one configuration, which is either the global one or that of a class.
 func sourceWithoutClasses(c config.Config, acme claim.ACME) ingress.Source {
 	return ingress.Source{
 		ACME:              acme,
@@ -108,6 +112,7 @@ func PublishedByClass(c config.Config) map[string][]string {
 	return byClass
 }
 
+// classPolicies returns the EdgePolicies that apply by default to the Ingresses of each class.
 func classPolicies(c config.Config) map[string][]edgepolicy.Default {
 	if len(c.IngressClasses) == 0 {
 		return nil

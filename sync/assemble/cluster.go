@@ -20,6 +20,7 @@ func HomeWatch(c config.Config, kubeconfig, version string) kubewatch.Config {
 		MetalLBNamespace: c.LoadBalancer.MetalLBNamespace, Controllers: c.ControllerNames, Adoption: Adoption(c),
 	}
 	if c.Status.Enabled {
+		// The edge hosts use this Lease to elect the host that writes the status of objects.
 		watchConfig.Lease = snapshot.Key{Namespace: c.Status.LeaseNamespace, Name: c.Status.LeaseName}
 	}
 	return watchConfig
@@ -37,12 +38,14 @@ func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
 	source := admin.Source{
 		Kind: "cluster", Detail: kubeconfig, Healthy: h.Healthy && len(h.Forbidden) == 0 && h.Kubeconfig == "",
 		Since: h.Since, Error: strings.Join(errs, "; "), APIServer: withoutPassword(h.Server), MissingPermissions: h.MissingPermissions,
+		// The kubeconfig on disk is unusable, but the connection that was made with the previous one still works fully.
 		PreviousKubeconfig: h.Kubeconfig != "" && h.Synced && h.Healthy && h.LastError == "" && len(h.Forbidden) == 0,
 		CARotated:          h.CARotated,
 	}
 	for _, server := range h.OtherServers {
 		source.OtherAPIServers = append(source.OtherAPIServers, withoutPassword(server))
 	}
+	// Notice is how long before the credential's expiry the administrator is warned.
 	if c := h.Credential; c.Kind != "" {
 		source.Credential = &admin.Credential{Kind: c.Kind, Expires: c.Expires, WarnFrom: c.Expires.Add(-c.Notice)}
 	}

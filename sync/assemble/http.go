@@ -32,11 +32,13 @@ func httpSettings(c config.Config) *model.HTTPSettings {
 		MaxConcurrentStreams: c.HTTP.MaxConcurrentStreams,
 
 		Underscores: headers.Underscores, InvalidHeaders: !headers.IgnoreInvalid, ServerTokens: headers.ServerTokens,
+		// This setting passes the backend's Server header on to the client.
 		PeerServerHeader: headers.BackendServer,
 		RealIP:           headers.RealIP, ClientHeader: headers.ForwardedFor, FullForwardedFor: headers.FullForwardedFor,
 		NoRequestID:    !headers.GenerateRequestID,
 		RequestHeaders: parseAll(headers.Request, model.ParseFormatHeader),
 
+		// The Brotli settings have the same fields as the gzip settings, so one conversion serves both.
 		LogFormat: format, LogEscape: c.AccessLog.Escape, Gzip: compression(c.Gzip), Brotli: compression(config.Gzip(c.Brotli)),
 		TLS: model.TLSSettings{
 			Protocols: tlsConfig.Protocols, Ciphers: tlsConfig.Ciphers, Curves: tlsConfig.Curves, BufferBytes: int64(tlsConfig.BufferSize),
@@ -59,7 +61,7 @@ func compression(c config.Gzip) model.Compression {
 // globalRules returns the rules that apply to all routes, such as block lists and response headers. It returns nil if there are none.
 func globalRules(c config.Config) *model.GlobalRules {
 	rules := &model.GlobalRules{
-		Clients:    model.NewIPAllowList(nil, c.Block.CIDRs),
+		Clients:    model.NewIPAllowList(nil, c.Block.CIDRs), // allows everybody except the blocked ranges
 		UserAgents: parseAll(c.Block.UserAgents, model.ParseTextPattern), Referers: parseAll(c.Block.Referers, model.ParseTextPattern),
 		ResponseHeaders: parseAll(c.Headers.Response, model.ParseFormatHeader), HiddenHeaders: c.Headers.Hide,
 		RejectUnknownNames: c.TLS.RejectUnknownNames,
@@ -95,10 +97,12 @@ func parseAll[T any](texts []string, parse func(string) (T, error)) []T {
 // It includes the configured annotation defaults, so that an Ingress without annotations needs no profile of its own.
 func defaultProfile(c config.Config) model.Profile {
 	p := retryProfile(c.Upstreams)
+	// Read the annotations of an imaginary Ingress that has none, which yields the defaults. The package "all" knows every annotation.
 	if values, _ := all.NewReader("").WithDefaults(c.IngressDefaults.Annotations()).Read(nil); values.Proxying != nil {
 		compose.ApplyProxySettings(&p, values.Proxying)
 	}
-	// The proxy recognises a profile that streams request bodies by its name, and the default profile has no name.
+	// The default profile always buffers request bodies. The proxy recognises a profile that streams them by its name, and the default
+	// profile has no name.
 	p.RequestUnbuffered = false
 	p.RetryNonIdempotent = p.RetryNonIdempotent || c.Upstreams.RetryNonIdempotent
 	return p
@@ -111,7 +115,7 @@ func WarnOfMissingFeatures(r *configmap.Result, features nginxproc.Features) {
 	}
 }
 
-// WithProblems returns a result that also has the given problems.
+// WithProblems returns the result of a build with additional problems (errors and warnings about objects). It does not modify r.
 func WithProblems(r *compose.Result, more []problem.Problem) *compose.Result {
 	if len(more) == 0 {
 		return r

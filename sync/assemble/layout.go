@@ -14,11 +14,11 @@ type Machine struct {
 	Features          nginxproc.Features
 	Modules           []string
 	LuaPath, LuaCPath string
-	LuaDir, LuaBuild  string  // the folder and the build ID of headgate's Lua files
-	Worker            Account // the user of nginx's workers
-	OpenFiles         int     // worker_rlimit_nofile, or 0 to keep the inherited limit
-	CAPaths           string  // $SSL_CERT_FILE and $SSL_CERT_DIR, joined by ":"
-	Certificate       defaultcert.Files
+	LuaDir, LuaBuild  string            // the folder and the build ID of headgate's Lua files
+	Worker            Account           // the user of nginx's workers
+	OpenFiles         int               // worker_rlimit_nofile, or 0 to keep the inherited limit
+	CAPaths           string            // $SSL_CERT_FILE and $SSL_CERT_DIR, joined by ":"
+	Certificate       defaultcert.Files // the default TLS certificate and its key
 }
 
 // Layout returns the host-specific values for rendering nginx.conf: paths, modules and the workers' user.
@@ -45,6 +45,7 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 		AccessLog: accessLogPath(c), AccessLogFormat: format,
 		LuaDir: m.LuaDir, LuaBuild: m.LuaBuild, LuaPath: m.LuaPath, LuaCPath: m.LuaCPath,
 		DefaultCertificate: m.Certificate.Certificate, DefaultKey: m.Certificate.Key,
+		// Gateway API routes retry after a read timeout only if the administrator has written the retry conditions explicitly.
 		ExplicitRetries: c.IsExplicitDefault(config.NextUpstreamKey),
 	}
 }

@@ -165,6 +165,7 @@ func DetectHost() config.Host {
 // has recorded since the last boot, because a different binary would not understand the running configuration.
 func NginxSearch(c config.Config) nginxproc.Search {
 	s := nginxproc.Search{Binary: c.Proxy.Binary, Modules: c.Proxy.Modules, LuaPath: c.Proxy.LuaPath, LuaCPath: c.Proxy.LuaCPath}
+	// Read the record with the permissions of the folder's owner, because this process may be root.
 	if text, err := account.ReadAsFolderOwner(PathsOf(c).Binary); err == nil {
 		s.Current = strings.TrimSpace(string(text))
 	}
@@ -188,6 +189,7 @@ func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now 
 		return m, err
 	}
 	if c.Proxy.Mode == config.Managed {
+		// Bodies that stay in memory are not fatal, because nginx still works.
 		if err := PlaceBodies(p, m.Worker); err != nil && !errors.Is(err, ErrBodiesInMemory) {
 			return m, err
 		}

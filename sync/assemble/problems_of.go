@@ -10,6 +10,7 @@ import (
 // ProblemsOf returns up to 20 problems (errors and warnings) of one Kubernetes object. The list must be sorted by problem.Compare.
 func ProblemsOf(sorted []problem.Problem, kind, namespace, name string) []admin.Problem {
 	const maxProblems = 20
+	// A problem with only the object set sorts before all real problems of that object.
 	start, _ := slices.BinarySearchFunc(sorted, problem.Problem{Object: problem.Object{Kind: kind, Namespace: namespace, Name: name}},
 		problem.Compare)
 	var found []admin.Problem

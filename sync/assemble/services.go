@@ -13,6 +13,8 @@ import (
 func withServices(c config.Config, options compose.Options) compose.Options {
 	if lb := c.LoadBalancer; lb.Enabled() {
 		options.Sources = append(options.Sources, services.LoadBalancers{Class: lb.Class, WithoutClass: lb.WithoutClass})
+		// All edge hosts must give a Service the same address. With a cluster, they agree through the Service's status (ByStatus). Without
+		// one, each derives the address from a hash of the name (ByHash).
 		options.Addresses = ipam.Config{
 			MetalLBNamespace: lb.MetalLBNamespace, PerNamespace: lb.PerNamespace, ByStatus: c.Kubeconfig != "", ByHash: c.Kubeconfig == "",
 		}
@@ -31,7 +33,8 @@ func withServices(c config.Config, options compose.Options) compose.Options {
 	return options
 }
 
-// hostPorts lists the ports that headgate uses itself or that the administrator has reserved, each with its configuration key.
+// hostPorts lists the ports that headgate uses itself or that the administrator has reserved, each with its configuration key. OnVIPs
+// reserves a port on the shared virtual IP addresses too.
 func hostPorts(c config.Config) []compose.HostPort {
 	ports := []compose.HostPort{
 		{Port: c.Gossip.Listen.Port(), Setting: "gossip.listen"},

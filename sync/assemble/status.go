@@ -20,16 +20,16 @@ import (
 
 // Reports holds the current state of the daemon's components. Status turns it into the data that `headgate status` shows.
 type Reports struct {
-	Loop        reconcile.Status
-	Process     nginxproc.Condition
-	LogRevision uint64 // the newest revision in the state log, the file that stores the state pushed to nginx
-	LogBytes    int64  // length of the state log
+	Loop        reconcile.Status    // the loop that builds the routing state and pushes it to nginx
+	Process     nginxproc.Condition // the nginx master process
+	LogRevision uint64              // the newest revision in the state log, the file that stores the state pushed to nginx
+	LogBytes    int64               // length of the state log
 	// MasterEnded is true if the last known nginx master process has exited.
 	MasterEnded bool
 	// Logged summarises the state log. It is used after a restart, while nginx serves the stored state because no new state is built yet.
 	Logged lastgood.State
-	Checks healthcheck.Stats
-	Guard  lossguard.Condition
+	Checks healthcheck.Stats   // the active health checks of endpoints
+	Guard  lossguard.Condition // the loss guard, which holds back sudden mass deletions
 }
 
 // Status adds the components' reports to base. The caller fills base with the constant fields and the health of the object source.
@@ -109,7 +109,7 @@ func upstreamsAllDown(list sorted.List[*compose.Check]) []string {
 
 func lossGuardStatus(c lossguard.Condition) admin.LossGuard {
 	out := admin.LossGuard{AgeSeconds: c.Age.Seconds(), MaxAgeSeconds: c.MaxAge.Seconds(), TooOld: c.TooOld, Holds: c.Holds}
-	if !c.Since.IsZero() {
+	if !c.Since.IsZero() { // the guard is holding deletions back now
 		out.Held = Held(c.Report)
 	}
 	return out
@@ -142,6 +142,7 @@ func lastReload(r reconcile.Reload) *admin.Reload {
 
 func proxyStatus(mode string, reports Reports) admin.Proxy {
 	p := reports.Loop.Proxy
+	// Boot is the ID that the running proxy reports. It is empty until the proxy has responded.
 	out := admin.Proxy{
 		Mode: mode, Reachable: reports.Loop.ProxyErr == nil && p.Boot != "", Error: errorText(reports.Loop.ProxyErr),
 		Restarts:  reports.Process.Restarts,
@@ -151,6 +152,7 @@ func proxyStatus(mode string, reports Reports) admin.Proxy {
 	if reports.Process.Err != nil {
 		out.Error = reports.Process.Err.Error() // the process error is more specific than a connection error
 	} else if reports.MasterEnded && out.Reachable {
+		// The proxy is still reachable because the workers have outlived their master process.
 		out.Error = "headgate is starting a new one"
 	}
 	for _, w := range p.Workers {

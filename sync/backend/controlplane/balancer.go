@@ -49,7 +49,7 @@ type Balancer struct {
 	apiPort   uint16
 	endpoints []netip.AddrPort
 	checker   *healthcheck.Checker
-	changed   chan struct{} // signals that an endpoint's result has changed in connected or alive(); capacity 1
+	changed   chan struct{} // signals that the last check has moved an endpoint to another group of selectPeers; capacity 1
 
 	mu          sync.Mutex // guards the fields below
 	results     map[netip.AddrPort]checkResult
@@ -62,6 +62,7 @@ func New(c config.ControlPlane, log *slog.Logger) *Balancer {
 		vip: c.VIP(), apiPort: uint16(c.Port), endpoints: c.Endpoints(),
 		changed: make(chan struct{}, 1), results: map[netip.AddrPort]checkResult{},
 	}
+	// Reuse the checker for ordinary upstreams: it schedules the checks and counts their results, but runs b.probe.
 	b.checker = healthcheck.New(healthcheck.Config{Probe: b.probe, Logger: log})
 	check := &compose.Check{
 		Upstream: config.ControlPlaneVIP,
@@ -124,7 +125,7 @@ func (b *Balancer) selectPeers(port uint16) []forward.Peer {
 		switch last := b.lastResult(endpoint); {
 		case !b.isDown(endpoint):
 			healthy = append(healthy, peer)
-		case last.alive():
+		case last.alive(): // the last check succeeded, or was merely late
 			alive = append(alive, peer)
 		case last.connected:
 			listening = append(listening, peer)
@@ -189,6 +190,7 @@ func (b *Balancer) probe(ctx context.Context, endpoint netip.AddrPort) error {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	// The checker signals only changes between healthy and down. Signal the finer changes that selectPeers depends on.
 	if last := b.results[endpoint]; last.connected != r.connected || last.alive() != r.alive() {
 		wakeup.Send(b.changed)
 	}

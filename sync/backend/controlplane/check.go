@@ -16,9 +16,9 @@ import (
 // checkResult is the outcome of one health check of a control-plane endpoint. The zero value means that it has not been checked yet.
 type checkResult struct {
 	err           error // nil if the endpoint is healthy
-	connected     bool
-	status        int  // HTTP status of /readyz; 0 without a response, and for ports other than the API server's
-	authenticated bool // the request carried the credentials
+	connected     bool  // the TCP connection was established
+	status        int   // HTTP status of /readyz; 0 without a response, and for ports other than the API server's
+	authenticated bool  // the request carried the credentials
 }
 
 func (r checkResult) accessDenied() bool {
@@ -49,6 +49,7 @@ func (r checkResult) String() string {
 func (b *Balancer) check(ctx context.Context, endpoint netip.AddrPort) checkResult {
 	creds, provenValid := b.credentialsFor(endpoint)
 	r := b.requestReadiness(ctx, endpoint, creds)
+	// A server that rejects credentials which another server accepts is not ready.
 	mustBeReady := provenValid && r.authenticated
 	if r.authenticated && r.accessDenied() {
 		r = b.requestReadiness(ctx, endpoint, nil) // retry anonymously, so that an expired token does not hide a public /readyz

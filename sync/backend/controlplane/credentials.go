@@ -30,6 +30,7 @@ func (b *Balancer) SetCredentials(given vipclient.ClusterCredentials) {
 // no error, because the daemon already reports a faulty kubeconfig.
 func parseCredentials(given vipclient.ClusterCredentials) *credentials {
 	c := &credentials{ClusterCredentials: given, roots: x509.NewCertPool()}
+	// A token with a line break is rejected too, because it is written into an HTTP header as it is.
 	if !c.roots.AppendCertsFromPEM([]byte(given.CA)) || given.ServerName == "" || strings.ContainsAny(given.Token, "\r\n") {
 		return nil
 	}
