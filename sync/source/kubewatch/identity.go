@@ -49,6 +49,8 @@ func (s *Source) Reading() Reading {
 // Reconnect lists all objects again over a new connection, for use when the watches may have stalled. It does not interrupt a listing
 // that has just begun. Unlike Relist, it counts as a connection fault, so objects that suddenly vanish are not trusted to be deleted.
 func (s *Source) Reconnect() {
+	// sessions returns the current session, and then the candidate. Renew if there is only a current session, or if the candidate has
+	// been listing for too long (slowSync).
 	if all := s.sessions(); len(all) == 1 && s.current.Load() != nil || len(all) == 2 && time.Since(all[1].began) > slowSync {
 		all[0].requestRenewal(reconnect)
 	}
@@ -60,7 +62,7 @@ func (s *Source) ConfirmKubeconfig() {
 	path := s.path
 	s.mu.Unlock()
 	if file, err := loadKubeconfig(Config{Kubeconfig: path}); err == nil { // Run reports a file that cannot be used
-		s.confirmed.Store(&file.identity)
+		s.confirmed.Store(&file.identity) // A kubeconfig's identity is a hash of its path and content.
 		wakeup.Send(s.reloadKubeconfig)
 	}
 }
@@ -85,12 +87,12 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 	if current.readIdentity(ctx) && !candidate.readsOtherClusterThan(current) {
 		return false // It is the same cluster, whose Service was recreated after the previous read.
 	}
-	s.otherCluster = candidate.kubeconfig.identity
+	s.otherCluster = candidate.kubeconfig.identity // Remember the rejected kubeconfig for chooseKubeconfig.
 	s.mu.Lock()
 	s.candidate = nil
 	s.mu.Unlock()
 	candidate.stop()
-	s.objects.retain(current.tables.has)
+	s.objects.retain(current.tables.has) // Drop the other cluster's objects from the shared cache.
 	return true
 }
 
@@ -139,6 +141,7 @@ func (s *session) followIdentity(ctx context.Context, settled func()) {
 // readIdentity fetches the cluster's identity, and reports whether the response was definite. It lists by name, because headgate's
 // RBAC roles do not include "get".
 func (s *session) readIdentity(ctx context.Context) bool {
+	// optionalRequest keeps a failure from counting against the health of the connection.
 	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), pollTimeout)
 	defer cancel()
 	const name = "kubernetes"

@@ -24,6 +24,7 @@ func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWa
 	version := schema.GroupVersion{Group: kind.Group, Version: kind.Version}
 	applySelector := func(o *metav1.ListOptions) { o.FieldSelector = kind.Selector }
 	if kind.Custom {
+		// A session is one connection to the cluster: s.cluster is its client configuration, and s.http is its HTTP client.
 		client, err := dynamic.NewForConfigAndClient(s.cluster, s.http)
 		if err != nil {
 			return nil, fmt.Errorf("building a client for %s: %w", kind.Resource, err)

@@ -95,6 +95,7 @@ func loadKubeconfig(config Config) (loadedKubeconfig, error) {
 	}
 	hash := sha256.New()
 	for _, part := range [][]byte{[]byte(config.Kubeconfig), raw, cluster.CertData, cluster.KeyData, cluster.CAData} {
+		// The length keeps the boundaries between the parts unambiguous.
 		_, _ = fmt.Fprintf(hash, "%d ", len(part))
 		hash.Write(part)
 	}
@@ -139,6 +140,7 @@ func parseKubeconfig(path string, raw []byte) (*api.Config, error) {
 	default:
 		return nil, errors.New(textfile.ValueError(err))
 	}
+	// ResolveLocalPaths resolves relative paths against LocationOfOrigin.
 	for _, user := range parsed.AuthInfos {
 		user.LocationOfOrigin = path
 	}

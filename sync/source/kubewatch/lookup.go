@@ -30,7 +30,7 @@ func (s *Source) Lookup(ctx context.Context, kind string, key snapshot.Key) snap
 		if err != nil || len(list.Items) == 0 {
 			return nil
 		}
-		return snapshot.FromConfigMap(&list.Items[0]).Bounded()
+		return snapshot.FromConfigMap(&list.Items[0]).Bounded() // Bounded enforces the size limit for ConfigMaps.
 	}
 	selector["type"] = string(corev1.SecretTypeOpaque)
 	list, err := client.CoreV1().Secrets(key.Namespace).List(ctx, metav1.ListOptions{FieldSelector: selector.AsSelector().String()})

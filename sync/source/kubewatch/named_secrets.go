@@ -30,6 +30,7 @@ const namedTimeout = 5 * time.Second
 // isNeededSecretEntry reports whether an entry of a Secret must be kept in memory: certificate data, or an entry that a request filter
 // reads.
 func isNeededSecretEntry(key string, value []byte) bool {
+	// The package "all" is the registry of all request filters.
 	return slices.Contains([]string{"ca.crl", "ca.crt", "tls.crt", "tls.key"}, key) || all.ReadsKey(key, value)
 }
 
@@ -58,7 +59,7 @@ type namedSecrets struct {
 	log          *slog.Logger
 	tables       *tables
 	objects      *objectCache
-	changed      func()
+	changed      func() // called when the tables change
 	onWatchError cache.WatchErrorHandlerWithContext
 	metalLB      string // Config.MetalLBNamespace
 
@@ -141,6 +142,7 @@ func (n *namedSecrets) syncWatches() bool {
 	if n.runCtx == nil {
 		return false
 	}
+	// Keep the Secrets that RBAC allows reading. The second result is false while that is undecided for any of them.
 	readable, known := n.grants.want(n.wanted)
 	watched, overLimit := n.toWatch(readable)
 	n.setOverLimit(overLimit)
@@ -148,7 +150,7 @@ func (n *namedSecrets) syncWatches() bool {
 		if _, stays := watched[key]; !stays {
 			w.cancel()
 			delete(n.watches, key)
-			n.tables.remove(objectID{namedKind, key})
+			n.tables.remove(objectID{namedKind, key}) // The tables store individually watched Secrets under this kind.
 		}
 	}
 	for key := range watched {
@@ -174,6 +176,7 @@ func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, overL
 	for _, key := range keys {
 		counts[key.Namespace]++
 	}
+	// share is the most that one namespace may have, so that the total stays within the limit.
 	share := fairshare.ShareLimit(slices.Collect(maps.Values(counts)), maxNamed)
 	watched = make(map[snapshot.Key]struct{})
 	given := make(map[string]int64)

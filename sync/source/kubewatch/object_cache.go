@@ -46,6 +46,7 @@ func (h *cachedObject) GetObjectMeta() metav1.Object {
 	return &metav1.ObjectMeta{Namespace: h.id.key.Namespace, Name: h.id.key.Name, UID: h.uid, ResourceVersion: h.version}
 }
 
+// sameAs reports whether other has the same converted value and fault, compared by pointer. It ignores the status.
 func (h *cachedObject) sameAs(other any) bool {
 	o, ok := other.(*cachedObject)
 	return ok && h.value == o.value && h.fault == o.fault
@@ -188,7 +189,7 @@ func (h *handler) OnUpdate(before, in any) {
 	if o, ok := in.(*cachedObject); ok && !o.sameAs(before) {
 		h.tables.put(o)
 		h.changed()
-	} else if ok && o.status != nil {
+	} else if ok && o.status != nil { // Only the status may have changed, which needs no new snapshot.
 		h.tables.observe(o.id, o.status)
 	}
 }

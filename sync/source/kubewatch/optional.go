@@ -31,9 +31,9 @@ type optionalKind struct {
 	session    *session
 	kind       snapshot.Kind
 	namespaces []string
-	recheck    time.Duration
+	recheck    time.Duration // the pause before another attempt
 	settled    chan struct{} // closed when the first attempt has succeeded or failed
-	settle     func()
+	settle     func()        // closes settled; may be called repeatedly
 }
 
 func (s *session) newOptional(kind snapshot.Kind, config Config) *optionalKind {
@@ -101,6 +101,7 @@ func await(ctx context.Context, done <-chan struct{}) bool {
 	case <-done:
 	case <-ctx.Done():
 	}
+	// Check again, so that done wins if both are ready.
 	select {
 	case <-done:
 		return true
@@ -112,6 +113,7 @@ func await(ctx context.Context, done <-chan struct{}) bool {
 // run watches the kind until ctx ends. Whenever that fails, it records the reason and tries again later.
 func (o *optionalKind) run(ctx context.Context) {
 	ctx = context.WithValue(ctx, optionalRequest{}, true)
+	// If the first list takes too long, record that in the snapshots.
 	overdue := time.AfterFunc(optionalTimeout, func() {
 		if o.session.tables.markOverdue(o.kind) {
 			o.session.changed()
@@ -137,7 +139,7 @@ func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Ca
 	absent := fmt.Sprintf("the cluster has no %s in %s", o.kind.Resource, o.kind.APIVersion())
 	kind := o.kind
 	for kind.Version = o.servedVersion(ctx); kind.Version != ""; {
-		kind.List = o.kind.ListAt(kind.Version)
+		kind.List = o.kind.ListAt(kind.Version) // the snapshot's list for this API version
 		err := o.runInformers(ctx, kind)
 		switch version := o.servedVersion(ctx); {
 		case version != kind.Version: // the CRD was upgraded or removed
@@ -155,18 +157,20 @@ func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Ca
 // CRDs yet. So if routes depend on the kind, its absence counts only when a ready server confirms it.
 func (o *optionalKind) servedVersion(ctx context.Context) string {
 	client := o.session.client
+	// For another product's kind (Foreign), the cached list of API groups usually shows at once that it is not installed.
 	if o.kind.Foreign() && o.session.groups.lacks(ctx, client, o.kind.Group, o.recheck/2) {
 		return ""
 	}
 	version := ServedVersion(ctx, client, o.kind)
 	inUse := o.session.readsGateways() || o.kind.Name == snapshot.KindEdgePolicy || o.kind.Feature == snapshot.ForeignFilters
+	// Trust the result unless it says that a kind is absent which served routes depend on, and that is news.
 	if version != "" || !affectsRoutes(o.kind) || !inUse || o.session.tables.unreadCause(o.kind.Name) == snapshot.NotInstalled {
 		return version
 	}
 	if checkReady(ctx, client.Discovery().RESTClient()) != nil {
-		return o.kind.Version
+		return o.kind.Version // Assume that the kind exists.
 	}
-	return ServedVersion(ctx, client, o.kind)
+	return ServedVersion(ctx, client, o.kind) // Ask again, now that the server is known to be ready.
 }
 
 func affectsRoutes(kind snapshot.Kind) bool {
@@ -227,9 +231,11 @@ func (o *optionalKind) runInformers(ctx context.Context, kind snapshot.Kind) err
 		// Wait for the watch as well as the list. Otherwise a role that allows only "list" would make the kind look readable for a moment.
 		requests, watching := onFirstWatch(requests)
 		informer, listed := o.session.newInformer(kind, requests, onWatchError)
-		stores, readySignals = append(stores, informer.GetStore()), append(readySignals, watching, listed.Done())
+		stores = append(stores, informer.GetStore())
+		readySignals = append(readySignals, watching, listed.Done())
 		running.Go(func() { informer.RunWithContext(ctx) })
 	}
+	// Wait for each signal in turn. The kind is listed unless ctx ends first.
 	if !slices.ContainsFunc(readySignals, func(step <-chan struct{}) bool { return !await(ctx, step) }) {
 		o.markListed(stores)
 	}
@@ -245,7 +251,7 @@ func (o *optionalKind) markListed(stores []cache.Store) {
 			return exists
 		})
 	})
-	if o.session.health.synced.Load() {
+	if o.session.health.synced.Load() { // Log only after the session's start.
 		o.session.log.Info("an optional kind can be read now", "resource", o.kind.Resource)
 	}
 	o.session.changed()

@@ -85,6 +85,7 @@ func (s *session) reviewPermissions(ctx context.Context) {
 // permissionsInUse returns the permissions that the session relies on. It excludes Secrets, and optional kinds that are not being read.
 func (s *session) permissionsInUse() []Permission {
 	permissions := slices.Concat(s.requiredWatches(), s.writes)
+	// The kinds of Gateway API, and other products' filters, are watched only on demand.
 	optionals := s.optionals
 	for _, group := range []*onDemand{&s.gateways, &s.filters} {
 		if group.isDemanded() {
@@ -102,6 +103,7 @@ func (s *session) permissionsInUse() []Permission {
 	return permissions
 }
 
+// requiredWatches returns the permissions of the informers that the first snapshot waits for, except those for Secrets.
 func (s *session) requiredWatches() (permissions []Permission) {
 	for _, l := range s.lists {
 		if l.secrets == nil {

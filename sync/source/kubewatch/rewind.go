@@ -43,6 +43,7 @@ const (
 // It requests a new session after a restore, and also if the failure was long enough to count as an outage. It returns false if the
 // check failed and must be repeated.
 func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint:revive // an observed fact, not a switch
+	// s.lists are the session's required informers. Compare the last resourceVersion that each has seen with the server's.
 	for _, l := range s.lists {
 		seen := l.seenVersion()
 		if !cache.IsDone(l.done) || seen == "" {

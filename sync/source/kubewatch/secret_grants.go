@@ -31,7 +31,7 @@ const (
 // A scope is either a namespace, written as a key without a name, or a single Secret from Config.Secrets, which a role can grant by name.
 type secretGrants struct {
 	session *session
-	account snapshot.Key
+	account snapshot.Key // headgate's ServiceAccount, which needs the grants
 	// unlisted holds the namespaces in which the session's regular list of Secrets was denied. "" stands for all namespaces.
 	unlisted map[string]bool
 	wake     chan struct{} // capacity 1: a new namespace is wanted
@@ -50,7 +50,7 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 		forbidden: map[snapshot.Key]bool{}, watched: map[snapshot.Key]func(){},
 	}
 	for _, l := range s.lists {
-		if l.secrets.isGivenUp() {
+		if l.secrets.isGivenUp() { // RBAC has denied this list of Secrets.
 			g.unlisted[l.secrets.scope.Namespace] = true
 		}
 	}
@@ -59,7 +59,9 @@ func (s *session) startGrants(ctx context.Context) *secretGrants {
 	}
 	s.log.Info("Secrets are read only in the namespaces that are granted")
 	ctx = context.WithValue(ctx, optionalRequest{}, true)
+	// Begin with the namespaces in which the previous session had Secrets, the Secrets that are requested now, and the likely ones.
 	g.want(slices.Concat(s.previousSecrets, s.named.wantedNow(), likelySecretNamespaces(s.tables.snapshot())))
+	// Check again and again until every scope is either watched or forbidden.
 	for g.check(ctx, g.undecided()); len(g.undecided()) > 0; g.check(ctx, g.undecided()) {
 		select {
 		case <-ctx.Done():
@@ -143,12 +145,12 @@ func (g *secretGrants) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-g.wake:
-		case <-recheck.C:
+		case <-recheck.C: // Look for new grants.
 			g.mu.Lock()
 			maps.DeleteFunc(g.forbidden, func(scope snapshot.Key, _ bool) bool { return !g.wanted[scope] })
 			scopes = slices.Collect(maps.Keys(g.forbidden))
 			g.mu.Unlock()
-		case <-review.C:
+		case <-review.C: // Less often, look for withdrawn grants.
 			g.mu.Lock()
 			scopes = slices.Collect(maps.Keys(g.watched))
 			g.mu.Unlock()
@@ -182,6 +184,7 @@ func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
 		g.session.log.Debug("a grant for Secrets cannot be checked", "err", err)
 	}
 	if g.publish() || slices.Contains(changed, true) {
+		// Update the watches of the Secrets that are read by name, which depend on the same grants.
 		g.session.named.refresh() //nolint:contextcheck // its watches live as long as the session
 		g.session.changed()
 	}
@@ -266,6 +269,7 @@ func (g *secretGrants) forgetSecrets(scope snapshot.Key) {
 		inScope := key == scope || namespaceScope(key) == scope
 		return !inScope || g.watched[key] != nil || g.watched[namespaceScope(key)] != nil
 	})
+	// Drop them from the cache of converted objects too.
 	g.session.objects.retain(func(id objectID) bool { return id.key.Namespace != scope.Namespace || g.session.tables.has(id) })
 }
 

@@ -156,7 +156,7 @@ func (k *knownServers) save() {
 
 // refreshLoop periodically lists the API servers over a connection to the cluster, until ctx ends.
 func (k *knownServers) refreshLoop(ctx context.Context, s *session, recheck time.Duration) {
-	if !await(ctx, s.synced) {
+	if !await(ctx, s.synced) { // Wait for the connection's initial lists.
 		return
 	}
 	for {
