@@ -22,14 +22,14 @@ import (
 )
 
 // exposure describes how clients outside the cluster reach the ingress-nginx controller today. The migration derives headgate's listen
-// ports and allowed client networks from it.
+// ports and allowed client networks from it. In the report, a finding of the level Alike is a mere note, and Different needs a review.
 type exposure struct {
 	// service is the main Service in front of the controller. It is nil if clients connect directly to the nodes' ports, or if the input
 	// does not contain the Service.
 	service *corev1.Service
 	// otherServices are further Services that expose the controller outside the cluster.
 	otherServices []*corev1.Service
-	addresses     []string
+	addresses     []string // the IP addresses or hostnames to which clients connect
 }
 
 func keyOf(s *corev1.Service) snapshot.Key { return snapshot.Key{Namespace: s.Namespace, Name: s.Name} }
@@ -86,7 +86,7 @@ func (m *migration) findExposure() exposure {
 	}
 	for _, ing := range m.objects.Ingresses {
 		if len(e.addresses) == 0 && m.controllerServes(ing) {
-			for _, entry := range ing.Published {
+			for _, entry := range ing.Published { // the addresses in the Ingress's status
 				e.addresses = append(e.addresses, cmp.Or(entry.IP, entry.Hostname))
 			}
 		}
@@ -136,6 +136,7 @@ func (m *migration) externalPorts(protocol corev1.Protocol, containerPort string
 			}
 		}
 	}
+	// If no Service port leads to the container port, try a hostPort, and then the host network.
 	for _, p := range m.controller.container().Ports {
 		known = known || p.HostPort != 0
 		if len(ports) == 0 && p.HostPort != 0 && cmp.Or(p.Protocol, corev1.ProtocolTCP) == protocol && itoa(p.ContainerPort) == containerPort {
@@ -201,7 +202,7 @@ func (m *migration) setSourceRanges() {
 		sourceRanges = settings.SplitList(m.exposure.service.Annotations[snapshot.SourceRangesAnnotation])
 	}
 	allowed := parseNetworks(sourceRanges)
-	if len(sourceRanges) == 0 || slices.Contains(allowed, netip.PrefixFrom(netip.IPv4Unspecified(), 0)) {
+	if len(sourceRanges) == 0 || slices.Contains(allowed, netip.PrefixFrom(netip.IPv4Unspecified(), 0)) { // everybody is allowed
 		return
 	}
 	messagePrefix := "it admits only " + strings.Join(sourceRanges, ", ") + " (loadBalancerSourceRanges); "
@@ -210,10 +211,11 @@ func (m *migration) setSourceRanges() {
 			"restrict the edge hosts to these networks in their firewall before you start headgate")
 		return
 	}
-	if m.class != nil {
+	if m.class != nil { // several controllers are migrated, so restrict only this one's ingress class
 		m.restrictClass(allowed, messagePrefix)
 		return
 	}
+	// block.cidrs in headgate.yaml overrides block-cidrs of the ConfigMap, so it must include those networks too.
 	blocked := slices.Concat(subtractNetworks(netip.PrefixFrom(netip.IPv4Unspecified(), 0), allowed),
 		subtractNetworks(netip.PrefixFrom(netip.IPv6Unspecified(), 0), allowed),
 		parseNetworks(settings.SplitList(m.configMapValue("block-cidrs"))))
@@ -250,6 +252,7 @@ func subtractNetworks(whole netip.Prefix, networks []netip.Prefix) []netip.Prefi
 	if !slices.ContainsFunc(networks, whole.Overlaps) {
 		return []netip.Prefix{whole}
 	}
+	// one network contains all of whole
 	if slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Bits() <= whole.Bits() && n.Overlaps(whole) }) {
 		return nil
 	}
@@ -264,7 +267,7 @@ func subtractNetworks(whole netip.Prefix, networks []netip.Prefix) []netip.Prefi
 // reviewExposure reports what changes for clients, and for load balancers in front of the controller.
 func (m *migration) reviewExposure() {
 	e := m.exposure
-	_, known := m.externalPorts(corev1.ProtocolTCP, "")
+	_, known := m.externalPorts(corev1.ProtocolTCP, "") // no port matches; this only asks whether the exposure is known
 	published, _ := config.ParseKey(m.controller.flag("publish-service"))
 	switch {
 	case !known && published.Name != "" && m.input.services[published] == nil:
@@ -283,12 +286,14 @@ func (m *migration) reviewExposure() {
 	}
 	if m.hidesClientIPs() {
 		level := Alike
+		// The change needs a review if global source ranges exist. m.effective is headgate.yaml combined with the controller's ConfigMap.
 		if len(m.effective.IngressDefaults.AllowlistSourceRange)+len(m.effective.IngressDefaults.DenylistSourceRange) > 0 {
 			level = Different
 		}
 		m.addFinding(level, e.subject(), "with externalTrafficPolicy: Cluster, ingress-nginx usually sees the addresses of nodes; "+
 			"headgate sees those of the clients, in source ranges, limits and X-Forwarded-For")
 	}
+	// The PROXY protocol is inherited from the ConfigMap, and the user has not yet decided about it in headgate.yaml.
 	if m.effective.Listeners.ProxyProtocol && !slices.Contains(m.file.Written, "listeners.proxyProtocol") {
 		m.askForKey("listeners.proxyProtocol", Different, "use-proxy-protocol",
 			"headgate expects the PROXY protocol, too, and refuses clients that connect directly; "+
@@ -314,6 +319,7 @@ func (m *migration) reviewPorts(flag string, protocol corev1.Protocol) {
 	})
 	for _, port := range slices.Sorted(maps.Keys(configMap.Data)) {
 		clientPorts, known := m.externalPorts(protocol, port)
+		// Skip a key that is no port number, a port whose exposure is unknown, and a port that keeps its number.
 		if _, err := strconv.ParseUint(port, 10, 16); err != nil || !known || slices.Contains(clientPorts, port) {
 			continue
 		}

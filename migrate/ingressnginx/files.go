@@ -31,7 +31,7 @@ func product() framework.Product {
 // AddFiles adds to the migration's input the objects that Kustomize, Flux and Argo CD would deploy from the given files. It returns
 // the Helm releases of ingress-nginx that it has found, which the caller can pass to AddReleases.
 func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
-	files.KeepVariables = true
+	files.KeepVariables = true // without Flux, ${NAME} may be a variable of nginx
 	files.ReportAllSyntaxErrors = true
 	frameworkInput := framework.NewInput([]framework.Product{product()})
 	in.restore = files.Read(frameworkInput)
@@ -80,7 +80,7 @@ func (in *Input) AddReleases(releases []framework.Release) {
 		source := release.Values.Object()
 		in.findings = append(in.findings, Finding{Level: Alike, Subject: source.String(),
 			Message: "the controller's flags, ConfigMaps and Services are derived from these values; --kubeconfig reads the real ones"})
-		for _, f := range release.Unread {
+		for _, f := range release.Unread { // fields whose effect on the values is unknown, such as an unresolved valuesFrom
 			in.findings = append(in.findings, Finding{Level: NotServed, Subject: source.String() + ", " + f.Path(),
 				Message: "this part of the release is not read, and may restrict access; add the files or ConfigMaps that it references, " +
 					"or pass the output of 'helm get manifest'"})

@@ -72,9 +72,9 @@ func (r *Report) Ready() bool {
 type migration struct {
 	Options
 	input      *Input
-	objects    *snapshot.Snapshot
-	controller *controller // the ingress-nginx controller that is replaced
-	exposure   exposure    // how clients reach that controller today
+	objects    *snapshot.Snapshot // the input in the form that the daemon works with
+	controller *controller        // the ingress-nginx controller that is replaced
+	exposure   exposure           // how clients reach that controller today
 	// class is the controller's entry of ingressClasses in headgate.yaml. It is nil unless several controllers are migrated together.
 	class *config.IngressClass
 	// built holds the routes and problems that headgate would compute from the objects.
@@ -133,6 +133,7 @@ func (m *migration) finish() (_ *Report, err error) {
 	m.report.Roles = m.renderRoles()
 	m.report.Controller = m.describeController()
 	m.Accepted.Apply(m.report.Findings)
+	// Add a note for each accepted ID that matches no finding. The list is never nil, so that the JSON has an array.
 	m.report.Findings = report.Sorted(append(append([]Finding{}, m.report.Findings...), m.Accepted.Unmatched()...))
 	return m.input.restoreVariables(&m.report)
 }

@@ -70,8 +70,8 @@ func (r Ref) compare(o Ref) int { return cmp.Or(r.Compare(o.Key), cmp.Compare(r.
 // Input collects the Kubernetes objects of an ingress-nginx installation from files and from a cluster. If two objects have the same
 // kind, namespace and name, the first one wins.
 type Input struct {
-	fromCluster bool // at least one object came from an API server
-	seen        map[Ref]bool
+	fromCluster bool                                        // at least one object came from an API server
+	seen        map[Ref]bool                                // all objects that were added, including invalid ones
 	objects     map[string]map[snapshot.Key]snapshot.Object // by kind, then by name
 	faults      map[Ref][]snapshot.Fault                    // errors in the manifests of invalid objects
 	// unreadableKinds holds the kinds that could not be read from the cluster.
@@ -107,13 +107,14 @@ func (in *Input) AddFile(name string, content []byte, namespace string) {
 // addRaw adds an object of a file, and reports whether it is new and of a kind that the migration reads.
 func (in *Input) addRaw(raw manifests.Raw) (ref Ref, added bool) {
 	in.networkPolicies.Add(raw.Key.Namespace, raw.JSON)
-	if slices.Contains([]string{"IngressClass", "Namespace", "ValidatingWebhookConfiguration"}, raw.Kind) {
+	if slices.Contains([]string{"IngressClass", "Namespace", "ValidatingWebhookConfiguration"}, raw.Kind) { // cluster-scoped kinds
 		raw.Key.Namespace = ""
 	}
 	ref = Ref{raw.Kind, raw.Key}
 	if !isRelevantKind(raw) || in.isDuplicate(ref, raw) {
 		return ref, false
 	}
+	// Warnings are ignored. An object with errors is only recorded as faulty.
 	object, faults := raw.Read()
 	if faults = slices.DeleteFunc(faults, func(f snapshot.Fault) bool { return f.Warning }); len(faults) > 0 {
 		in.seen[ref] = true
@@ -147,6 +148,7 @@ func isRelevantKind(raw manifests.Raw) bool {
 			// Only the package netpol reads this kind. A Ref has no API group, so it would confuse Calico's NetworkPolicy with the standard kind.
 			return false
 		}
+		// "extensions" is the obsolete group of Ingresses and Deployments.
 		return k.Kind == raw.Kind && (!hasGroup || group == k.Group || group == "extensions")
 	})
 }
@@ -162,7 +164,7 @@ func (in *Input) AddLive(k framework.Kind, key snapshot.Key, content []byte) err
 		return nil
 	}
 	var object snapshot.Object
-	if kind, known := snapshot.KindNamed(ref.Kind); known {
+	if kind, known := snapshot.KindNamed(ref.Kind); known { // the daemon reads this kind too; for a Deployment, object stays nil
 		apiObject := kind.New()
 		if err := json.Unmarshal(content, apiObject); err != nil {
 			return fmt.Errorf("read %s: %s", ref, textfile.ValueError(err))
@@ -227,6 +229,7 @@ func decode[T any, P interface {
 	return nil
 }
 
+// snapshot returns the objects in the form from which the daemon builds its configuration.
 func (in *Input) snapshot() *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
 	for _, kind := range snapshot.Kinds() {
@@ -251,7 +254,7 @@ func (in *Input) MissingReferences(o Options) ([]Ref, error) {
 }
 
 func (in *Input) missingReferencesOf(old *controller) []Ref {
-	m := &migration{input: in, objects: in.snapshot(), controller: old}
+	m := &migration{input: in, objects: in.snapshot(), controller: old} // only used to read the controller's flags and ConfigMap
 	wanted := map[Ref]bool{}
 	want := func(kind string, names ...string) {
 		for _, name := range names {

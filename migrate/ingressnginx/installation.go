@@ -37,10 +37,11 @@ func (m *migration) keepPrivate() {
 	const key = "block.cidrs"
 	switch installation := m.installation(); installation.Exposure {
 	case framework.Private:
-		if m.class != nil {
+		if m.class != nil { // several controllers are migrated together
 			m.blockClass()
 			return
 		}
+		// Write the key into headgate.yaml, and add a finding that stays until the user overrides that key with --set.
 		m.setKey(key, "all networks, because "+m.controller.String()+" is private", "0.0.0.0/0", "::/0")
 		m.askForKey(key, NotServed, m.controller.String(),
 			fmt.Sprintf("the class %q is reachable only inside the cluster or a tailnet, and headgate "+
@@ -48,7 +49,7 @@ func (m *migration) keepPrivate() {
 				"passthrough, and then give --set %[2]s=", installation.Scope.Classes[0], key))
 	case framework.Internal:
 		m.addFinding(Different, m.controller.String(), "its load balancer may be an internal one; give headgate an address that is as private")
-	case framework.Public:
+	case framework.Public: // nothing to protect
 	}
 }
 

@@ -54,6 +54,7 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 		},
 	}, Step{})
 	start := Step{Text: "Start headgate on each edge host. ingress-nginx still gets all requests."}
+	// m.file is the generated headgate.yaml. If it has no virtual IP (VIP) yet, the user must add one.
 	if len(m.vips()) == 0 {
 		addresses := "a free address for their VIP"
 		if len(m.file.IngressClasses) > 0 {
@@ -61,10 +62,11 @@ func (m *migration) planSideBySide(compareCommands ...string) {
 		}
 		start.Text = "Write the edge hosts and " + addresses + " into headgate.yaml, or give them by --set. " + start.Text
 	}
-	if len(m.vips()) == 0 || len(m.file.Gossip.Peers) > 0 {
+	if len(m.vips()) == 0 || len(m.file.Gossip.Peers) > 0 { // there are, or may be, several edge hosts
 		start.Text += " Hosts that share a VIP need the same key: make it with 'headgate gossip genkey --out " +
 			m.file.Gossip.KeyFile + "', and copy it."
 	}
+	// Install the nginx modules that the ConfigMap or the Ingresses need.
 	if m.effective.IngressDefaults.EnableModSecurity ||
 		slices.ContainsFunc(m.report.Annotations, func(a report.Annotation) bool { return a.Name == "enable-modsecurity" }) {
 		start.Lines = append(start.Lines, "apt install libnginx-mod-http-modsecurity modsecurity-crs")
@@ -148,6 +150,8 @@ func (m *migration) planClients() {
 	takeoverText := "Take " + addresses + " from the Service. headgate answers for it as soon as nobody else does; open connections end."
 	service := m.exposure.service
 	movable := service != nil && len(externalAddresses(service)) > 0 && !m.exposure.isCloudLoadBalancer()
+	// Taking over the address is the main way only if the address can move and the user has already made it a VIP. Otherwise the plan
+	// changes DNS, and offers the takeover as an option.
 	if !movable || !slices.ContainsFunc(m.vips(), func(vip string) bool { return slices.Contains(m.exposure.addresses, vip) }) {
 		m.addStep(Step{
 			Text: "Point the DNS names, or the load balancer in front, at " + m.newAddress() +
@@ -179,7 +183,7 @@ func addressPatches(s *corev1.Service) (release, restore jsonObject) {
 	restore = jsonObject{"type": s.Spec.Type}
 	clearIfSet := func(field string, value any) {
 		if !slices.Contains([]string{`""`, "null"}, report.Compact(value)) {
-			release[field] = nil
+			release[field] = nil // in a merge patch, null removes the field
 			restore[field] = value
 		}
 	}
@@ -188,6 +192,7 @@ func addressPatches(s *corev1.Service) (release, restore jsonObject) {
 	clearIfSet("loadBalancerClass", s.Spec.LoadBalancerClass)
 	clearIfSet("loadBalancerSourceRanges", s.Spec.LoadBalancerSourceRanges)
 	clearIfSet("allocateLoadBalancerNodePorts", s.Spec.AllocateLoadBalancerNodePorts)
+	// The Service requests no particular address, but has been assigned one.
 	if status := s.Status.LoadBalancer.Ingress; s.Spec.LoadBalancerIP == "" && pinnedAddresses(s) == "" && len(status) == 1 {
 		restore["loadBalancerIP"] = status[0].IP // otherwise the Service might get a different address
 	}
@@ -199,7 +204,7 @@ func addressPatches(s *corev1.Service) (release, restore jsonObject) {
 
 // addressKey names the setting that holds the addresses which headgate publishes to clients, for use in the text of a step.
 func (m *migration) addressKey() string {
-	if m.class != nil {
+	if m.class != nil { // several controllers are migrated, each as an ingress class
 		return "the addresses of the class"
 	}
 	return "publish.addresses"
@@ -214,6 +219,7 @@ func (m *migration) statusSteps() (forward, rollback Step) {
 		Text: "Set status.enabled to false and restart headgate on each host. Then let ingress-nginx write the status again. " + dnsNote,
 	}
 	// A patch can append the flag only if the container has plain arguments, and not a shell script that starts the controller.
+	// commandLine splits such a script into words, which changes their number.
 	args := m.controller.container().Args
 	if len(args) > 0 && len(commandLine(*m.controller.container())) == len(args)+len(m.controller.container().Command) {
 		appendArg := func(arg string) []string {

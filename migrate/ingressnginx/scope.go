@@ -26,6 +26,7 @@ func (m *migration) controllerServes(ing *snapshot.Ingress) bool {
 	}
 	if name := ing.Spec.IngressClassName; name != nil {
 		class, exists := m.input.objects["IngressClass"][snapshot.Key{Name: *name}].(*snapshot.IngressClass)
+		// If the input has the IngressClass, its owner decides. Otherwise compare the name with --ingress-class.
 		return exists && m.ownsClass(class) || !exists && *name == m.controller.class()
 	}
 	if class, annotated := ing.Annotations[annotations.IngressClass]; annotated {
@@ -36,6 +37,7 @@ func (m *migration) controllerServes(ing *snapshot.Ingress) bool {
 		ing.UID == "" && slices.ContainsFunc(m.objects.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && m.ownsClass(c) })
 }
 
+// ownsClass reports whether the controller serves an IngressClass, which it recognizes by spec.controller or, optionally, by name.
 func (m *migration) ownsClass(class *snapshot.IngressClass) bool {
 	return class.Controller == m.controller.flag("controller-class") ||
 		m.controller.flagEnabled("ingress-class-by-name") && class.Name == m.controller.class()
@@ -61,7 +63,7 @@ func (m *migration) assumeClass() {
 		return
 	}
 	kind, _ := snapshot.KindNamed(ref.Kind)
-	kind.Patch(m.objects, map[snapshot.Key]snapshot.Object{
+	kind.Patch(m.objects, map[snapshot.Key]snapshot.Object{ // adds the object
 		ref.Key: &snapshot.IngressClass{Meta: snapshot.Meta{Key: ref.Key}, Controller: m.controller.flag("controller-class")},
 	})
 	m.addFinding(Alike, ref.String(), "it is not in the input; the report assumes that it exists and belongs to this controller")
@@ -81,6 +83,7 @@ func (m *migration) setClassNames() {
 	if len(names) == 1 && names[0] == defaultController && m.controller.class() == defaultClass {
 		m.setKey("takeOverIngressNginx", "--controller-class and --ingress-class have their usual values", "true")
 	} else {
+		// Also keep headgate's default controller name, unless there are other controllers, whose separate migrations would all claim it.
 		if len(m.input.controllers) == 1 {
 			names = append(names, m.file.ControllerNames...)
 			origin += ", beside headgate's own name"
@@ -111,6 +114,7 @@ func (m *migration) setNamespaces() {
 		}
 		if len(names) == 0 {
 			m.setKey("namespaces", "the controller's own namespace, because "+selector+" matches none", m.controller.Namespace)
+			// This finding blocks the migration until the user gives the key with --set.
 			m.askForKey("namespaces", NotServed, selector,
 				"it matches no Namespace of the input; add the Namespaces to it, or give --set namespaces=NAME,NAME")
 			return

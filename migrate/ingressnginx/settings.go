@@ -39,6 +39,7 @@ func (m *migration) deriveKeys() {
 		{"default-ssl-certificate", "defaultCertificate"},
 		{"default-backend-service", "errorBackend"},
 	} {
+		// setClass has already stored it
 		isInClass := m.class != nil && (strings.HasPrefix(mapping.key, "compat.") || mapping.key == "defaultCertificate")
 		if value := m.controller.flags[mapping.flag]; value != "" && !isInClass {
 			m.setKey(mapping.key, "--"+mapping.flag, value)
@@ -83,6 +84,7 @@ func (m *migration) overrideConfigMap() {
 // setSharedConfigMaps allows headgate to read the ConfigMaps that ingress-nginx reads across namespaces today.
 func (m *migration) setSharedConfigMaps() {
 	var names, origins []string
+	// The global header ConfigMaps need an entry if they are outside the watched namespaces. An empty list means all namespaces.
 	for _, key := range []string{"add-headers", "proxy-set-headers"} {
 		name, ok := config.ParseKey(m.configMapValue(key))
 		if ok && len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, name.Namespace) {
@@ -92,6 +94,7 @@ func (m *migration) setSharedConfigMaps() {
 	}
 	for _, ing := range m.objects.Ingresses {
 		for _, r := range m.references(ing) {
+			// ingress-nginx always lets custom-headers name another namespace. Other annotations need allow-cross-namespace-resources.
 			allowed := r.annotation == "custom-headers" || m.allowsCrossNamespace()
 			if r.Kind == "ConfigMap" && r.Namespace != ing.Namespace && allowed && m.controllerServes(ing) {
 				names = append(names, r.Key.String())
@@ -129,6 +132,7 @@ func (m *migration) setStatus() {
 		return
 	}
 	suffix := "-" + m.controller.Namespace
+	// If another controller is in the same namespace, the namespace alone is not unique.
 	if slices.ContainsFunc(m.input.controllers, func(c *controller) bool {
 		return c != m.controller && c.Namespace == m.controller.Namespace
 	}) {
@@ -162,7 +166,7 @@ func (m *migration) vips() []string {
 		return all
 	}
 	for _, text := range m.file.VIP.Addresses {
-		address, _, _ := strings.Cut(text, "/")
+		address, _, _ := strings.Cut(text, "/") // drop the prefix length
 		all = append(all, address)
 	}
 	return all
