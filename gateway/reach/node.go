@@ -39,7 +39,7 @@ type node struct {
 	seenOnLink bool           // it has responded to ARP or NDP before
 	dead       bool           // silent in all families
 	linkDown   bool           // this host's link to it is down
-	lostSince  time.Time
+	lostSince  time.Time      // since when it has been unreachable; zero if it is not
 	// state is the current state. lastGood is the last state in which a pod or NodePort was up. published is the state in the Table.
 	state, lastGood, published *NodeState
 }
@@ -74,7 +74,7 @@ type destination struct {
 	outsideBlocks bool   // the address is in none of its node's blocks
 	lender        *node  // the other node whose block contains the address, if any
 	endpoints     []nodeEndpoint
-	// blocker says why a needed route could not be added. waiting is set while the route is being added.
+	// routeError says why a needed route could not be added. routePending is set while the route is being added.
 	blocker string
 	waiting bool
 }
@@ -86,15 +86,17 @@ func (p *Planner) assignDestinations(n *node) {
 		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.settings.Upstream, b.settings.Upstream))
 	})
 	wasManaged, hadRoute := n.previousDestinations()
+	// next has the same layout as n.paths: index 2*f is the host-routed path of a family, and 2*f+1 is its managed path.
 	var next [len(n.paths)][]destination
 	for _, d := range p.buildDestinations(n) {
 		f := familyOf(d.to.Addr())
-		if d.hop.connected || d.hop.To == d.to {
+		if d.hop.connected || d.hop.To == d.to { // the host already has a connected network or an exact route for it
 			next[2*f] = append(next[2*f], d)
 			continue
 		}
-		d.waiting = !wasManaged[d.to]
-		// Somebody has removed the host's route to these pods. Add headgate's route at once, instead of first probing the default route.
+		d.waiting = !wasManaged[d.to] // a new destination has no route yet
+		// Somebody has removed the host's route to these pods: either an exact route is gone, or only the default route is left. If the node
+		// is on a connected network, add headgate's route at once, instead of first probing the default route.
 		if hadRoute[d.to] && (d.waiting || d.hop.To.Bits() <= 0) && n.sites[f].route.direct() {
 			n.managedPath(f).useOwnRoutes = true
 		}
@@ -119,20 +121,24 @@ func (n *node) previousDestinations() (managed, routed map[netip.Prefix]bool) {
 	return managed, routed
 }
 
+// buildDestinations returns the node's destinations, each with its endpoints.
 func (p *Planner) buildDestinations(n *node) []destination {
 	if n.ignored != "" {
 		return nil
 	}
 	var all []destination
 	index := map[netip.Prefix]int{}
+	// add returns the destination for a prefix, and creates it if necessary.
 	add := func(to netip.Prefix) *destination {
 		if at, listed := index[to]; listed {
 			return &all[at]
 		}
 		d := destination{to: to}
 		_, d.hop = p.hops.find(to)
+		// The node's own blocks were validated earlier. Any other address comes from an EndpointSlice, so check that a route to it is safe.
 		if _, owner := p.blocks.find(to); owner != n {
 			d.outsideBlocks, d.lender, d.refused = true, owner, p.guard.refuse(to)
+			// A node of an additional cluster must not divert the traffic to a server that the home (main) cluster uses.
 			if d.refused == "" && !n.cluster.isHome() {
 				d.refused = p.capturedServer(to)
 			}
@@ -150,6 +156,7 @@ func (p *Planner) buildDestinations(n *node) []destination {
 		}
 	}
 	for _, u := range n.endpoints {
+		// Beyond maxPerNode destinations, skip the endpoints that would need a route to a single IP.
 		if to := p.destinationOf(n, u); to.IsValid() && (len(all) < maxPerNode || !to.IsSingleIP()) {
 			d := add(to)
 			d.endpoints = append(d.endpoints, u)
@@ -161,18 +168,22 @@ func (p *Planner) buildDestinations(n *node) []destination {
 // destinationOf returns the prefix by which an endpoint is routed, or the zero prefix if the endpoint is not in the pod network.
 func (p *Planner) destinationOf(n *node, u nodeEndpoint) netip.Prefix {
 	a := u.address.Addr()
+	// No route is needed if the Service only uses NodePorts, or for a special address, or for a hostNetwork pod.
 	if !u.settings.wantsPods() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
 		return netip.Prefix{}
 	}
 	block, owner := p.blocks.find(singleIPPrefix(a))
 	switch {
-	case owner == nil && n.cluster.joinedLater, owner != nil && owner.cluster != n.cluster: // the address may belong to another cluster
+	// The address may belong to another cluster: it is in that cluster's block, or it is in no block and this cluster was not the first.
+	case owner == nil && n.cluster.joinedLater, owner != nil && owner.cluster != n.cluster:
 		return netip.Prefix{}
+	// A manually written endpoint outside the node's blocks is routed only if it is in no other node's block, and within reach.podCIDRs.
 	case owner != n && u.byHand && (owner != nil || !contains(p.guard.podCIDRs, a)):
 		return netip.Prefix{}
 	case owner != n:
 		return singleIPPrefix(a)
 	}
+	// If the host has a route that is more specific than the block, that route decides, so it becomes a destination of its own.
 	if foreign, _ := p.hops.find(singleIPPrefix(a)); foreign.Bits() > block.Bits() {
 		return foreign
 	}
@@ -193,7 +204,9 @@ func (n *node) hasReadyPod(a netip.Addr) bool {
 // updateNode recomputes a node's state from its neighbour state and probes.
 func (p *Planner) updateNode(n *node) {
 	p.readNeighbours(n)
+	// Build the new state in a reused buffer. It is copied at the end, and only if it differs from the current state.
 	next := NodeState{Dead: n.dead, Avoid: !n.object.Ready || n.object.Excluded, Pods: p.spans[:0]}
+	// Advance each path's state machine, and record the state of each destination.
 	for i := range n.paths {
 		podPath := &n.paths[i]
 		p.advancePath(n, podPath)
@@ -211,6 +224,7 @@ func (p *Planner) updateNode(n *node) {
 			next.Pods = append(next.Pods, PrefixState{singleIPPrefix(n.sites[f].neighbour), WayNone, Down})
 		}
 	}
+	// Sort the longest prefixes first, so that the first match is the most specific.
 	slices.SortStableFunc(next.Pods, func(a, b PrefixState) int { return cmp.Compare(b.To.Bits(), a.To.Bits()) })
 	p.spans = next.Pods
 	for f := range families {
@@ -230,7 +244,9 @@ func (p *Planner) updateNodePort(n *node, f family, pods *NodeState) State {
 		p.stopCheck(c)
 		return Down
 	}
+	// A spare node is also probed on the NodePorts of Services whose own nodes are unreachable (see findSpares).
 	spare := len(p.sparePorts[f]) > 0 && slices.Contains(p.spares, n.object.Name)
+	// Choose the ports to probe again if their inputs may have changed.
 	if c.stale || spare || n.state == nil || !slices.Equal(pods.Pods, n.state.Pods) {
 		endpoints := p.endpointsNeedingNodePort(n, f, pods)
 		if spare {
@@ -243,12 +259,14 @@ func (p *Planner) updateNodePort(n *node, f family, pods *NodeState) State {
 		c.stale = spare // so that its candidates are updated when it is no longer a spare
 	}
 	state := p.evaluateCheck(c)
+	// A probe counts a TCP reset as success. But if a TCP NodePort has never accepted a connection, kube-proxy does not forward it.
 	if state == Up && !c.connected && !c.udpOnly {
-		return Down // the node only sends resets, so kube-proxy does not forward the port
+		return Down
 	}
 	return state
 }
 
+// endpointsNeedingNodePort returns the node's endpoints that may use a NodePort, and whose pod IP is down, unsafe or not wanted.
 func (p *Planner) endpointsNeedingNodePort(n *node, f family, pods *NodeState) []nodeEndpoint {
 	var endpoints []nodeEndpoint
 	for _, u := range n.endpoints {
@@ -256,6 +274,7 @@ func (p *Planner) endpointsNeedingNodePort(n *node, f family, pods *NodeState) [
 			continue
 		}
 		way, state := pods.find(u.address.Addr())
+		// If another cluster may have the same pod IPs, an IP is unsafe until a probe has succeeded. WayDirect is never probed.
 		unsafe := (pods.Later || pods.Unproven) && (way == WayDirect || state != Up)
 		if state == Down || unsafe || !u.settings.wantsPods() {
 			endpoints = append(endpoints, u)
@@ -280,10 +299,13 @@ func (p *Planner) findSpares() bool {
 	var ports [families][]nodeEndpoint
 	sparesIn := map[*cluster]int{}
 	for _, n := range p.nodeList {
+		// The first healthy nodes of each cluster are its spares.
 		if sparesIn[n.cluster] < maxSpares && !n.state.Avoid && !n.dead && n.ignored == "" {
 			sparesIn[n.cluster]++
 			spares = append(spares, n.object.Name)
 		}
+		// If a live node's NodePorts are down, its Services need the spares. Collect a few of their ports for probing. Skip Services with
+		// externalTrafficPolicy Local, because other nodes do not forward their traffic.
 		for f := range families {
 			hasPods := n.nodePortChecks[f].active() || len(n.managedPath(f).destinations)+len(n.hostRoutedPath(f).destinations) > 0
 			if hasPods && n.state.NodePorts[f] == Down && !n.dead && len(endpointsInCluster(n.cluster, ports[f])) < MaxProbeTargets {

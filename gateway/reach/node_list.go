@@ -13,7 +13,7 @@ import (
 type listedNode struct {
 	object    *snapshot.Node
 	cluster   *cluster
-	probeName string
+	probeName string // identifies the node in probes; unlike its name, it does not depend on which cluster is the home
 }
 
 func nodesOf(clusters []*cluster) []listedNode {
@@ -21,7 +21,7 @@ func nodesOf(clusters []*cluster) []listedNode {
 	for _, c := range clusters {
 		for _, o := range c.objects.Nodes {
 			listed := listedNode{object: o, cluster: c, probeName: snapshot.QualifiedNode(c.name, o.Name)}
-			if c.qualifier != "" {
+			if c.qualifier != "" { // not the home cluster
 				listed.object = new(*o)
 				listed.object.Name = snapshot.QualifiedNode(c.qualifier, o.Name)
 			}
@@ -58,6 +58,7 @@ func (p *Planner) syncNodes(clusters []*cluster) {
 	for _, n := range p.nodeList {
 		p.nodes[n.object.Name] = n
 	}
+	// Only the deleted nodes are left in old. Reset the connections to their pods if they are dead, and let their routes drain.
 	for _, n := range old {
 		p.abandonDeletedNode(n)
 		p.releaseRoutes(n)
@@ -82,6 +83,7 @@ func machineOf(o *snapshot.Node) machine {
 // node "green/n1" becomes "n1", and "n1" becomes "blue/n1".
 func (p *Planner) followRenames(all []listedNode) {
 	names := make(map[machine]string, len(all))
+	// Iterate backwards, so that the first name wins if a machine is listed twice.
 	for _, listed := range slices.Backward(all) {
 		if listed.object.UID != "" { // Nodes from manifest files have no UID
 			names[machineOf(listed.object)] = listed.object.Name
@@ -95,6 +97,7 @@ func (p *Planner) followRenames(all []listedNode) {
 		return
 	}
 	p.updateBackends(sorted.List[*Backend]{}) // drop all endpoints, because they refer to the old node names
+	// Index the nodes by their new names.
 	p.nodes = map[string]*node{}
 	for _, n := range p.nodeList {
 		if name, stays := names[machineOf(n.object)]; stays && p.nodes[name] == nil {

@@ -36,21 +36,23 @@ type podPath struct {
 	nextTrial             time.Time
 	brokenSince           time.Time // since when a route has been missing from the kernel
 
-	way   Way   // the current method, such as WayDefault or WayVXLAN
-	via   Route // the next hop that the probes test
-	check probeCheck
+	way   Way        // the current method, such as WayDefault or WayVXLAN
+	via   Route      // the next hop that the probes test
+	check probeCheck // the TCP probes of the pods
 	state State
 }
 
 // direct reports whether r leads to a node on a connected network.
 func (r Route) direct() bool { return r.Via.IsValid() && r.Tunnel == Tunnel{} }
 
-// hostRoute returns the route that the host uses if headgate adds none.
+// hostRoute returns the route that the host uses if headgate adds none. It looks at the first destination with endpoints, or else at
+// the first destination.
 func (pa *podPath) hostRoute() *hop {
 	at := slices.IndexFunc(pa.destinations, func(d destination) bool { return len(d.endpoints) > 0 })
 	return &pa.destinations[max(at, 0)].hop
 }
 
+// stateOf returns the state of one destination. It is worse than the path's state if its route has failed or is still being added.
 func (pa *podPath) stateOf(d *destination) State {
 	switch {
 	case d.blocker != "":
@@ -75,6 +77,8 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 	}
 	path.useOwnRoutes = path.useOwnRoutes || !path.hostRouted && p.needsRoutes(n, path)
 	p.updatePathRoutes(n, path)
+	// A silent node does not answer ARP or NDP. That is conclusive if it has answered before, or if headgate's routes are in use. Probing
+	// is also pointless without any route (WayNone).
 	silent := n.dead || n.silent[path.family]
 	if silent && (n.seenOnLink || path.useOwnRoutes) || path.way == WayNone {
 		p.stopCheck(&path.check)
@@ -88,11 +92,13 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 		path.state = Up
 		path.ownWorked = path.ownWorked || path.hasOwnRoutes()
 		path.hostWorked = path.hostWorked || !path.useOwnRoutes
-	// Decide in the next round, when the new probe results of the other nodes are known.
+	// This is the path's first failure. The planner updates all nodes in several rounds, so postpone the decision to the next round, when
+	// the new probe results of the other nodes are known.
 	case state == Down && path.state == Pending && p.round == 0:
-		p.unsettled = true
+		p.unsettled = true // requests another round
 	case state == Down:
 		p.handleProbeFailure(n, path)
+	// There is nothing left to probe, so forget the earlier failure.
 	case path.state == Down && !slices.ContainsFunc(path.destinations, func(d destination) bool { return len(d.endpoints) > 0 }):
 		path.state = Pending
 	}
@@ -104,6 +110,8 @@ func (pa *podPath) rejects() bool { return pa.hasOwnRoutes() && pa.check.rejecte
 
 func (pa *podPath) hasOwnRoutes() bool { return pa.way == WayRoute || pa.way == WayVXLAN }
 
+// canRoute reports whether headgate could add a route: the host has no exact route, the node has a next hop, the process that installs
+// routes is available, and at least one destination is allowed.
 func (p *Planner) canRoute(n *node, path *podPath) bool {
 	return !path.hostRouted && n.sites[path.family].route.Via.IsValid() && p.in.Observed.Unavailable == "" &&
 		slices.ContainsFunc(path.destinations, func(d destination) bool { return d.refused == "" })
@@ -112,7 +120,7 @@ func (p *Planner) canRoute(n *node, path *podPath) bool {
 // needsRoutes reports whether it is clear without a probe that the host's own routes do not work.
 func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 	for i := range path.destinations {
-		// a route is still installed from before a restart, or from before the Node was recreated
+		// A route is still installed from before a restart, or from before the Node was recreated.
 		if p.leftovers[path.destinations[i].to] != nil {
 			return true
 		}
@@ -122,19 +130,22 @@ func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 	}
 	for i := range path.destinations {
 		d := &path.destinations[i]
-		if !d.hop.usable() || n.unproven { // the host's own route may still lead to the cluster that had these addresses
+		// The host has no route, or its route may still lead to another cluster that had the same pod addresses (unproven).
+		if !d.hop.usable() || n.unproven {
 			return true
 		}
-		// d.lender is another node, whose pod CIDR contains this pod's address.
+		// The pod's address is in another node's pod CIDR. If headgate or the host routes that CIDR to that node, the pod needs its own route.
 		if d.lender != nil && (d.lender.managedPath(path.family).useOwnRoutes || slices.Contains(d.lender.addresses, d.hop.Via)) {
-			return true // packets would go to the wrong node
+			return true
 		}
 	}
+	// If this path has no experience of its own yet, follow the other nodes behind the same host route.
 	return path.failedTrials == 0 && !path.hostWorked && p.evidence[n.hostRouteKey(path)] == Down
 }
 
 // updatePathRoutes sets the method of a path and the routes that it needs.
 func (p *Planner) updatePathRoutes(n *node, path *podPath) {
+	// Choose the method. via starts as the template for headgate's routes to this node, which lacks only the destination.
 	hostHop := path.hostRoute()
 	via := n.sites[path.family].route
 	way := WayExisting
@@ -149,11 +160,13 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 		way = WayDefault
 	}
 	changed := way != path.way
+	// A new method or next hop makes the earlier probe results meaningless.
 	if path.way = way; !path.hasOwnRoutes() {
 		via = Route{Via: hostHop.Via, Interface: hostHop.Interface}
 	}
 	path.check.stale = path.check.stale || changed || via != path.via
 	path.via = via
+	// Collect the routes that are allowed, and record for each destination whether its route is installed.
 	routes := p.routeBuffer[:0]
 	broken := false
 	for i := range path.destinations {
@@ -165,7 +178,9 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 				via.To = d.to
 				routes = append(routes, via)
 				blocker, waiting = p.installStatus(via)
-				if broken = broken || blocker != ""; blocker != "" && p.repairing(path) {
+				broken = broken || blocker != ""
+				// Hide a failed installation for repairTime, because the route may be restored by then.
+				if blocker != "" && p.repairing(path) {
 					blocker = ""
 					waiting = d.waiting
 				}
@@ -194,6 +209,7 @@ func (p *Planner) routeBlocker(path *podPath, d *destination) string {
 	if holder := p.holders[d.to]; holder != nil && holder != path {
 		return "another node has the same address"
 	}
+	// At the limit, refuse new routes to single pods, but keep existing routes, including those that are draining (leftovers).
 	if d.outsideBlocks && len(p.holders)+len(p.leftovers) >= maxRoutes && p.holders[d.to] == nil && p.leftovers[d.to] == nil {
 		return "this host has too many routes to single pods"
 	}
@@ -224,11 +240,11 @@ func (p *Planner) repairing(path *podPath) bool {
 // probePath checks the pods whose route is installed.
 func (p *Planner) probePath(n *node, path *podPath) State {
 	c := &path.check
-	if !path.brokenSince.IsZero() && p.repairing(path) {
+	if !path.brokenSince.IsZero() && p.repairing(path) { // a probe would fail while a route is being restored
 		p.stopCheck(c)
 		return Pending
 	}
-	if c.stale {
+	if c.stale { // choose the endpoints to probe again
 		var endpoints []nodeEndpoint
 		// Until headgate's route has been tried, probe only addresses in the node's pod CIDRs. Any other address may be a server elsewhere,
 		// whose response would prove nothing.
@@ -241,11 +257,13 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 				endpoints = append(endpoints, d.endpoints...)
 			}
 		}
+		// The method is part of the probe's key, so changing it discards the old results.
 		method := fmt.Sprintf("%s %t %s %s", path.way, path.hostRouted, path.via.Via, path.via.Tunnel.MAC)
 		p.setCandidates(c, ProbeKey{n.probeName, path.family == ipv6, method}, endpoints)
 	}
 	state := p.evaluateCheck(c)
-	// On the default route, resets alone are no proof of success, because a firewall may send them.
+	// A probe counts a TCP reset as success. But on a default route that has never worked, a firewall may have sent the reset, so require
+	// an accepted connection. UDP-only pods can only send resets, so those are distrusted only if adding a route is the likely fix.
 	if state == Up && !c.connected && path.way == WayDefault && !path.hostWorked &&
 		(!c.udpOnly || p.canRoute(n, path) && p.routeIsLikely(n, path)) {
 		return Down
@@ -259,11 +277,14 @@ func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 	path.state = Down
 	switch {
 	case path.check.searching() && !p.routeIsLikely(n, path): // try the other pods first
+	// The host's routes have failed, so try headgate's. After a first failure, the path is not reported as down until that is done.
 	case !path.useOwnRoutes && p.canRoute(n, path) && !p.waitingUntil(path.nextTrial):
 		path.useOwnRoutes, p.unsettled = true, true
 		if first {
 			path.state = Pending
 		}
+	// headgate's routes have never worked. Give them up if the tunnel gets no reply at all, or if the host's route has worked for this
+	// node or works for another.
 	case path.hasOwnRoutes() && !path.ownWorked &&
 		(path.way == WayVXLAN && !path.rejects() || path.hostWorked || p.evidence[n.hostRouteKey(path)] == Up):
 		// The routes did not help, and would mask a recovery of the host's own route. They never carried a request, so remove them without

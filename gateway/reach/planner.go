@@ -15,13 +15,13 @@ import (
 // Options are the settings in the `reach` section of the configuration file.
 type Options struct {
 	Mode          model.ReachMode
-	Routes, VXLAN bool
-	WatchNodes    bool
+	Routes, VXLAN bool // headgate may add routes; it may use flannel's VXLAN for them
+	WatchNodes    bool // monitor the nodes by ARP and NDP
 	VXLANPort     uint16
-	PodCIDRs      []netip.Prefix
+	PodCIDRs      []netip.Prefix // if set, routes must stay within these networks
 	// Resolvers are name servers besides those of the host.
 	Resolvers            []netip.Addr
-	ProbeInterval, Drain time.Duration
+	ProbeInterval, Drain time.Duration // Drain is how long an unneeded route is kept
 	// SNAT and VIPs decide the source addresses from which Services are probed.
 	SNAT SNAT
 	VIPs []netip.Addr
@@ -31,13 +31,13 @@ type Options struct {
 type Input struct {
 	Options  Options
 	Deny     *DenyList
-	Snapshot *snapshot.Snapshot
-	Backends sorted.List[*Backend]
+	Snapshot *snapshot.Snapshot    // the Kubernetes objects
+	Backends sorted.List[*Backend] // the Service ports with their endpoints
 	// Upstreams tell the planner which servers outside the clusters are in use.
 	Upstreams sorted.List[*model.Upstream]
-	Host      Host
-	Observed  Observed
-	Probes    map[ProbeKey]Probe
+	Host      Host               // this host's networks and routes
+	Observed  Observed           // the installed routes and the ARP or NDP states
+	Probes    map[ProbeKey]Probe // the latest probe results
 	// Applied is true if the proxy already uses the endpoints of the last plan. Until then, no old route counts as drained.
 	Applied bool
 	Now     time.Time
@@ -49,7 +49,7 @@ type Plan struct {
 	Table *Table
 	// Desired is the kernel state to install. It is nil until the existing routes are known, because they may be carrying traffic.
 	Desired *Desired
-	Targets map[ProbeKey][]netip.AddrPort
+	Targets map[ProbeKey][]netip.AddrPort // the addresses that each probe should connect to
 	// Recheck are probes that should run at once.
 	Recheck  []ProbeKey
 	Problems []Problem
@@ -80,8 +80,8 @@ type Planner struct {
 
 	hops   prefixMap[hop]   // the host's routing table without headgate's routes
 	blocks prefixMap[*node] // the owner of each pod CIDR
-	guard  *routeGuard
-	routed []netip.Prefix // see Table.Routed
+	guard  *routeGuard      // decides which routes are forbidden
+	routed []netip.Prefix   // see Table.Routed
 
 	podNetworks map[string]PodNetwork // see Table.PodNetworks
 
@@ -96,16 +96,16 @@ type Planner struct {
 	desired   Desired
 	abandoned map[netip.AddrPort]time.Time // endpoints whose connections are reset, with their expiry
 
-	evidence     map[hostRouteKey]State // whether each of the host's routes leads to pods
-	spares       []string               // nodes whose NodePorts serve as a fallback
-	sparePorts   [families][]nodeEndpoint
-	freezeReason string // if most nodes were lost at once, the reason for keeping their last good state
+	evidence     map[hostRouteKey]State   // whether each of the host's routes leads to pods
+	spares       []string                 // nodes whose NodePorts serve as a fallback
+	sparePorts   [families][]nodeEndpoint // the endpoints whose NodePorts are probed on the spares
+	freezeReason string                   // if most nodes were lost at once, the reason for keeping their last good state
 	frozenSince  time.Time
 
 	// The following fields are the working state of one call of Plan.
 	routesChanged, targetsChanged bool
 	unsettled                     bool // a step for one node may have changed something for another
-	round                         int
+	round                         int  // the iteration of updateUntilStable
 	recheck                       []ProbeKey
 	nextPlanAt                    time.Time
 	spans                         []PrefixState // reused buffer
@@ -129,6 +129,7 @@ func (p *Planner) Plan(in Input) Plan {
 	p.in = in
 	p.recheck = nil
 	p.nextPlanAt = time.Time{}
+	// Bring the nodes, their endpoints and their pod prefixes up to date with the input.
 	if p.updateHomeServers(&previous) || in.topologyChanged(&previous) {
 		p.updateTopology()
 	}
@@ -139,7 +140,10 @@ func (p *Planner) Plan(in Input) Plan {
 			p.assignDestinations(n)
 		}
 	}
+	// Decide the routes and probes of each node.
 	p.updateUntilStable()
+	// Find the removed endpoints on dead nodes, check whether most nodes were lost at once, and remove the routes that have drained. The
+	// order matters, because updateFreeze may clear the state that findAbandoned reads.
 	p.desired.Abandoned = p.findAbandoned()
 	p.updateFreeze()
 	p.sweepLeftovers()
@@ -166,7 +170,7 @@ func (p *Planner) updateUntilStable() {
 		}
 		before := p.evidence
 		p.evidence = p.gatherEvidence()
-		if !p.findSpares() && !p.unsettled && maps.Equal(before, p.evidence) {
+		if !p.findSpares() && !p.unsettled && maps.Equal(before, p.evidence) { // findSpares reports whether the spares have changed
 			return
 		}
 	}
@@ -183,6 +187,7 @@ func (p *Planner) waitingUntil(t time.Time) bool {
 	return true
 }
 
+// buildTable returns the reachability of all nodes. It returns the previous Table if nothing has changed.
 func (p *Planner) buildTable() *Table {
 	old := p.last.Table
 	changed := len(old.Nodes) != len(p.nodeList)
@@ -193,7 +198,7 @@ func (p *Planner) buildTable() *Table {
 			n.published = s
 			changed = true
 		}
-		if n.cluster.joinedLater {
+		if n.cluster.joinedLater { // only the first cluster's probes count for AllProbesFail
 			continue
 		}
 		for i := range n.paths {
@@ -202,7 +207,7 @@ func (p *Planner) buildTable() *Table {
 		}
 	}
 	next := &Table{Spares: p.spares, Blocked: down && !up, Routed: p.routed, PodNetworks: p.podNetworks}
-	if p.freezeReason != "" {
+	if p.freezeReason != "" { // keep the last good value, as for the nodes
 		next.Blocked = old.Blocked
 	}
 	if !changed && next.equalExceptNodes(old) {
@@ -225,10 +230,11 @@ func (p *Planner) buildDesired() *Desired {
 	}
 	d.Watch = p.addressesToWatch()
 	d.Unreachable = p.unreachablePrefixes()
-	d.LowerPriority = p.freezeReason
+	d.LowerPriority = p.freezeReason // while frozen, other hosts should be preferred for the VIPs
 	return new(*d)
 }
 
+// checks returns all probes of a node. Each IP family has two for its pods, and one for its NodePorts.
 func (n *node) checks() [3 * families]*probeCheck {
 	return [...]*probeCheck{
 		&n.paths[0].check, &n.paths[1].check, &n.paths[2].check, &n.paths[3].check, &n.nodePortChecks[ipv4], &n.nodePortChecks[ipv6],
@@ -250,6 +256,7 @@ func (p *Planner) probeTargets() map[ProbeKey][]netip.AddrPort {
 	return targets
 }
 
+// hasPendingWork reports whether a probe of the node is still looking for a pod that answers, or a route to endpoints is being added.
 func (n *node) waiting() bool {
 	for _, c := range n.checks() {
 		if c.active() && c.searching() {

@@ -103,7 +103,8 @@ func (p *Planner) EachWay(visit func(node, family string, way Way, state State))
 	}
 }
 
-// isReported reports whether a path has a line in the report.
+// isReported reports whether a path (a group of a node's pod prefixes) has a line in the report. A node has two paths per IP family.
+// If both are empty, but the node's NodePorts are probed, the path that is not host-routed gets the line for the NodePorts.
 func (n *node) isReported(path *podPath) bool {
 	f := path.family
 	return len(path.destinations) > 0 || !path.hostRouted && len(n.hostRoutedPath(f).destinations) == 0 && n.nodePortChecks[f].active()
@@ -111,6 +112,7 @@ func (n *node) isReported(path *podPath) bool {
 
 // effectiveWay returns the method that requests really use, and its state. This is the NodePort if the path to the pods is down.
 func (n *node) effectiveWay(path *podPath) (Way, State) {
+	// The path's state is the best state of any of its destinations.
 	state := Down
 	for i := range path.destinations {
 		if s := path.stateOf(&path.destinations[i]); s.rank() > state.rank() && !n.linkDown {
@@ -127,6 +129,8 @@ func (n *node) effectiveWay(path *podPath) (Way, State) {
 // Report describes the last plan, without the Services; see Table.Describe.
 func (p *Planner) Report() Report {
 	r := Report{Mode: cmp.Or(p.in.Options.Mode, model.ReachAuto), Frozen: p.freezeReason, Nodes: []NodeReport{}}
+	// Note the kinds of objects that could not be read. Skip kinds that are not installed, and kinds that do not affect reachability:
+	// those of Gateway API, and the policies of other products.
 	for _, u := range p.in.Snapshot.Unread {
 		if kind, _ := snapshot.KindNamed(u.Kind); u.Cause != snapshot.NotInstalled && !kind.ForGateways() && !kind.Foreign() {
 			r.Notes = append(r.Notes, u.Message)
@@ -161,7 +165,7 @@ const silentNode = "the node does not answer ARP or neighbor solicitations"
 // describeIdle reports on a node that has neither routes nor probes.
 func describeIdle(n *node) NodeReport {
 	r := NodeReport{Node: n.object.Name, Way: WayDirect, State: Pending, Why: cmp.Or(n.ignored, "nothing on it needs a route or a probe")}
-	if n.cluster.overlaps != "" && n.ignored == "" {
+	if n.cluster.overlaps != "" && n.ignored == "" { // its cluster has the same pod network as an earlier cluster
 		r.Way = WayNodePort
 		r.Why = n.cluster.whyNodePorts()
 	}
@@ -185,6 +189,7 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 		NodePortProbes: n.nodePortChecks[path.family].result.Attempts,
 	}
 	r.Way, r.State = n.effectiveWay(path)
+	// List the pod prefixes. If headgate adds routes to them, also list each route, with the reason if it is not installed.
 	for _, d := range path.destinations {
 		r.Pods = append(r.Pods, d.to)
 		if path.hasOwnRoutes() {
@@ -195,6 +200,7 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 			r.Routes = append(r.Routes, route)
 		}
 	}
+	// Append hints from the probes.
 	if n.nodePortChecks[path.family].active() && n.state.NodePorts[path.family] == Down {
 		r.Why += "; its NodePorts accept no connection"
 	}
@@ -222,6 +228,7 @@ func (p *Planner) explainState(n *node, path *podPath) string {
 	switch {
 	case path.way == WayNone:
 		return "this host has no route to the pods; " + p.whyNoRoute(n, path)
+	// every destination has a route error
 	case !slices.ContainsFunc(path.destinations, func(d destination) bool { return d.blocker == "" }):
 		return "no route is added: " + path.destinations[0].blocker
 	case path.state == Down && path.hasOwnRoutes():
@@ -259,7 +266,7 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 		return "no route is added: " + s.noRoute
 	case p.in.Observed.Unavailable != "":
 		return noVIPProcess
-	case path.failedTrials == 0:
+	case path.failedTrials == 0: // no route was ever tried, so the destination must be forbidden
 		return "no route is added: " + path.destinations[0].refused
 	case s.route.direct():
 		return "a route through the node did not help"
@@ -273,6 +280,7 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	c := t.Choose(b)
 	r := ServiceReport{Upstream: u.ID, Cluster: b.Cluster, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
+	// With Reserve, the chosen peers are only fallbacks for one regular peer, so their failure does not make the Service unreachable.
 	if !u.Reserve {
 		r.Unreached = c.Unreached
 		r.Unreachable = c.AllDown
@@ -286,7 +294,7 @@ func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 		if !found && (u.Clusters != nil || b.Cluster != "") { // a peer of another cluster
 			continue
 		}
-		if !found {
+		if !found { // neither a pod nor a NodePort, so it is the ClusterIP
 			peer = Peer{Address: served.Address, Way: WayService, State: Up}
 		}
 		if peer.Weight, peer.Draining = served.Weight, served.Draining; served.Down {
@@ -315,6 +323,7 @@ func (r Report) Only(name string) Report {
 	nodes := map[string]bool{name: true}
 	services := []ServiceReport{}
 	for _, s := range r.Services {
+		// If name selects this Service, keep it together with all its nodes. Otherwise treat name as a node, and keep only the peers on it.
 		if id := string(s.Upstream); id == name || strings.Contains(name, "/") && strings.HasPrefix(id, name+"/") {
 			for _, peer := range s.Peers {
 				nodes[peer.Node] = true

@@ -60,6 +60,7 @@ func (g *routeGuard) refuse(to netip.Prefix) string {
 	if to.Bits() < minPrefixLen(to) {
 		return fmt.Sprintf("it is larger than a /%d", minPrefixLen(to))
 	}
+	// Find the first protected address at or after the start of the prefix.
 	at, _ := slices.BinarySearchFunc(g.protected, to.Addr(), func(v protectedAddress, a netip.Addr) int { return v.address.Compare(a) })
 	if at < len(g.protected) && to.Contains(g.protected[at].address) {
 		return fmt.Sprintf("it covers %s, %s", g.protected[at].address, g.protected[at].description)

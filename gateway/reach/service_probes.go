@@ -16,8 +16,8 @@ const ControlPort = 9
 // LoadBalancer has two paths, whose source addresses may differ.
 type ServicePath struct {
 	Backend *Backend
-	// Shared is the virtual IP address (VIP) whose connections the kernel forwards to the Service. It is zero if a local process, such as
-	// nginx, opens the connections.
+	// VIP is the virtual IP address whose connections the kernel forwards to the Service. It is zero if a local process, such as nginx,
+	// opens the connections.
 	Shared netip.Addr
 }
 
@@ -26,8 +26,8 @@ type ServiceProbes struct {
 	// Paths lists the Services to probe, and may be nil. It is a function because it walks all Services: the prober calls it once per
 	// batch of probes, instead of after every change.
 	Paths func() []ServicePath
-	Table *Table
-	Host  Host
+	Table *Table // which pods and nodes are reachable
+	Host  Host   // this host's networks
 	SNAT  SNAT
 }
 
@@ -37,6 +37,7 @@ func (t *Table) Sample(b *Backend) []Peer {
 	var sample, sameNode []Peer
 	peers := t.Choose(b).Peers
 	for _, p := range peers {
+		// The first two cases skip the peer. Peers on a node that is already in the sample only fill up the sample at the end.
 		switch {
 		case !worthProbing(p):
 		case len(sample) > 0 && !sameKind(sample[0], p):
@@ -56,7 +57,7 @@ func (t *Table) Sample(b *Backend) []Peer {
 // worthProbing reports whether packets are known to reach a peer's node, so that a timeout can be blamed on the Service. This is also
 // true if no pod on the node responds, as long as the node is alive and headgate's own route leads to it.
 func worthProbing(p Peer) bool {
-	if p.Draining || p.Way == WayDirect {
+	if p.Draining || p.Way == WayDirect { // with WayDirect, the path to the node is never probed
 		return false
 	}
 	return p.State == Up || p.State == Down && p.Way == WayRoute
@@ -81,7 +82,7 @@ type Source struct {
 	Interface string
 }
 
-// Source returns the source address that pods see. vip is ServicePath.Shared, and hostAddress is the address from which the host
+// Source returns the source address that pods see. vip is ServicePath.VIP, and hostAddress is the address from which the host
 // itself connects to these pods. The second result is false if probing is impossible: for a source VIP outside the host's subnets, a
 // router decides which host gets the replies.
 func (s SNAT) Source(host Host, vip, hostAddress netip.Addr) (Source, bool) {
@@ -92,6 +93,7 @@ func (s SNAT) Source(host Host, vip, hostAddress netip.Addr) (Source, bool) {
 	if at < 0 {
 		return Source{Address: hostAddress}, !s.Always && !s.BGP
 	}
+	// By default, the VIP is the source only if the traffic to the pods leaves through the VIP's own interface.
 	link := host.Networks[at].Interface
 	leadsToPods := slices.ContainsFunc(host.Networks, func(n Network) bool { return n.Interface == link && n.Prefix.Contains(hostAddress) })
 	if leadsToPods || s.Always {

@@ -25,7 +25,7 @@ const (
 // ServiceVerdict is the probe result for one Service and source address.
 type ServiceVerdict struct {
 	Upstream model.UpstreamID `json:"-"`
-	// Shared is the VIP through which traffic enters the Service, or zero. Source is the address that the probes came from.
+	// VIP is the virtual IP address through which traffic enters the Service, or zero. Source is the address that the probes came from.
 	Shared netip.Addr   `json:"shared,omitzero"`
 	Source netip.Addr   `json:"source"`
 	State  ServiceState `json:"state"`
@@ -76,6 +76,7 @@ func (j *ServiceMonitor) WantsControl() bool { return j.untilControl == 0 }
 
 // RecordRound updates the verdict with the result of a round.
 func (j *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
+	// Start from scratch in the first round, and whenever the source address changes.
 	if j.Verdict.Source != round.Source.Address {
 		*j = ServiceMonitor{Verdict: ServiceVerdict{Upstream: path.Backend.Upstream, Shared: path.Shared, Source: round.Source.Address}}
 	}
@@ -86,7 +87,7 @@ func (j *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
 		j.recordSuccess(ServiceOpen, round)
 	case slices.Contains(round.Outcomes, ProbeRefused):
 		j.recordSuccess(ServiceRefusing, round)
-	case controlAnswered && !rejected && !j.rejected:
+	case controlAnswered && !rejected && !j.rejected: // the pod is reachable, but its accept queue is full
 		j.recordSuccess(ServiceFull, round)
 	case rejected || slices.Contains(round.Outcomes, ProbeTimedOut):
 		j.rejected = j.rejected || rejected
@@ -116,7 +117,7 @@ func (j *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
 	}
 	b := path.Backend
 	from := round.Source.Address.String() + " (an edge host)"
-	if round.Source.Interface != "" {
+	if round.Source.Interface != "" { // the source is a VIP
 		from = round.Source.Address.String() + " (the load balancer's address, which the pods see as the source)"
 	}
 	rule := fmt.Sprintf("add this ingress rule to a NetworkPolicy that selects the pods in namespace %s: %s",
@@ -124,11 +125,11 @@ func (j *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
 	const possibleCauses = "either they accept no more connections, or a NetworkPolicy or a firewall drops them"
 	j.Verdict.State = ServiceSilent
 	switch viaNodePort := round.Sample[0].Way == WayNodePort; {
-	case viaNodePort && !b.Local: // kube-proxy replaces the source address
+	case viaNodePort && !b.Local: // unless externalTrafficPolicy is Local, kube-proxy replaces the source address
 		j.Verdict.Advice = fmt.Sprintf("the pods do not answer through NodePort %d: %s; a NetworkPolicy in namespace %s needs an ipBlock "+
 			"for the addresses of the nodes and for their pod blocks, because the nodes replace the source address",
 			b.NodePort, possibleCauses, b.Service.Namespace)
-	case viaNodePort || j.controlClosed && !j.rejected:
+	case viaNodePort || j.controlClosed && !j.rejected: // the control port cannot tell the two causes apart
 		j.Verdict.Advice = fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, possibleCauses, rule)
 	default:
 		j.Verdict.State = ServiceBlocked

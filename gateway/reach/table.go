@@ -35,7 +35,7 @@ type Table struct {
 
 // NodeState says which pods and NodePorts of one node are reachable.
 type NodeState struct {
-	Dead bool `json:"dead,omitempty"`
+	Dead bool `json:"dead,omitempty"` // the node does not answer ARP or NDP
 	// Avoid is set for a node that is not ready, or excluded from load balancers: its NodePort is the second choice.
 	Avoid bool `json:"avoid,omitempty"`
 	// Rejects is set if the node rejects connections to its pods, as some CNIs do for a NetworkPolicy.
@@ -96,7 +96,7 @@ func (t *Table) equalExceptNodes(o *Table) bool {
 		maps.EqualFunc(t.PodNetworks, o.PodNetworks, PodNetwork.equal)
 }
 
-// Affects returns a function that reports whether the changes from old to t may change the result of Choose for a backend.
+// Affects returns a function that reports whether the changes from old to t may change the load-balancing targets of a backend.
 func (t *Table) Affects(old *Table) func(*Backend) bool {
 	if !maps.EqualFunc(t.PodNetworks, old.PodNetworks, PodNetwork.equal) {
 		return func(*Backend) bool { return true }
@@ -113,6 +113,8 @@ func (t *Table) Affects(old *Table) func(*Backend) bool {
 	routesChanged := !slices.Equal(t.Routed, old.Routed)
 	sparesChanged := !slices.Equal(t.Spares, old.Spares) || slices.ContainsFunc(t.Spares, func(name string) bool { return changed[name] })
 	return func(b *Backend) bool {
+		// AllProbesFail and the spares only matter to backends that may use NodePorts. The host's routes only matter for the choice between
+		// the IPv4 and the IPv6 address of a pod. Any backend is affected if the node of one of its endpoints has changed.
 		return (blockedChanged || sparesChanged) && b.allowsNodePort() || routesChanged && b.hasIPv6() ||
 			slices.ContainsFunc(b.Endpoints, func(e Endpoint) bool { return changed[e.Node] })
 	}

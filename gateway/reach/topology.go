@@ -21,6 +21,7 @@ type hop struct {
 
 func (h hop) usable() bool { return h.To.IsValid() && !h.Discards }
 
+// hopsOf builds the host's routing table. The first entry for a prefix wins, so connected networks go first, and then routes by metric.
 func hopsOf(h Host) prefixMap[hop] {
 	var hops prefixMap[hop]
 	for _, down := range []bool{false, true} { // working links come first, so they win if two links lead to one network
@@ -42,8 +43,8 @@ func hopsOf(h Host) prefixMap[hop] {
 type site struct {
 	address netip.Addr // for NodePorts; zero if the node has none
 	hop     hop        // the host's route to address
-	// route is the template for routes to the node's pods, without a destination. It is zero if no route is possible, and noRoute then
-	// says why.
+	// route is the template for routes to the node's pods, without a destination. It is zero if no route is possible, and noRouteReason
+	// then says why.
 	route   Route
 	noRoute string
 	// neighbour is the node's address on a connected network, or zero.
@@ -58,6 +59,7 @@ func (p *Planner) updateTopology() {
 	for _, c := range clusters {
 		p.readClusterNodes(c)
 	}
+	// With several clusters, resolve overlapping pod networks, and protect the home (main) cluster from the nodes of the others.
 	p.separateClusters(clusters)
 	p.home = clusters[max(0, slices.IndexFunc(clusters, (*cluster).isHome))]
 	p.dropNodesInHomeBlocks()
@@ -65,9 +67,11 @@ func (p *Planner) updateTopology() {
 	for _, c := range clusters {
 		c.objects = nil // otherwise the nodes would keep an old snapshot in memory
 	}
+	// Accept the blocks to which a route is safe.
 	p.guard = p.newRouteGuard()
 	p.assignBlocks()
 	p.recordPodNetworks()
+	// List the host's routes that lead somewhere other than a node's block.
 	p.routed = nil
 	for to, h := range p.hops.values {
 		if _, owner := p.blocks.find(to); h.usable() && owner == nil {
@@ -90,7 +94,7 @@ func (p *Planner) readClusterNodes(c *cluster) {
 		if n.cluster != c {
 			continue
 		}
-		name := strings.TrimPrefix(n.object.Name, c.qualifier+"/")
+		name := strings.TrimPrefix(n.object.Name, c.qualifier+"/") // nodes of additional clusters have a prefix, as in "green/n1"
 		switch object := n.object; {
 		case len(cilium[name].PodCIDRs) > 0:
 			n.blocks = cilium[name].PodCIDRs
@@ -121,6 +125,7 @@ func (p *Planner) readClusterNodes(c *cluster) {
 // probes.
 func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	object := n.object
+	// Each CNI records a node's addresses in its own place. The caller passes Cilium's.
 	switch {
 	case object.Flannel != nil:
 		cniAddresses = []netip.Addr{object.Flannel.IPv4.PublicIP, object.Flannel.IPv6.PublicIP}
@@ -160,6 +165,7 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	}
 }
 
+// siteOf works out how this host reaches a node in one IP family, given the node's allowed addresses.
 func (p *Planner) siteOf(object *snapshot.Node, f family, addresses []netip.Addr) site {
 	var s site
 	for _, a := range addresses {
@@ -185,7 +191,7 @@ func (p *Planner) siteOf(object *snapshot.Node, f family, addresses []netip.Addr
 		s.noRoute = "the node has no " + f.String() + " address"
 	case !s.hop.usable():
 		s.noRoute = "this host has no route to the node"
-	case !s.neighbour.IsValid():
+	case !s.neighbour.IsValid(): // the node is not on a connected network
 		s.route, s.noRoute = p.tunnelTo(object, f, addresses)
 	}
 	return s
@@ -216,6 +222,7 @@ func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	networks := map[netip.Prefix]bool{}
 	for _, n := range p.nodeList {
 		for _, block := range n.blocks {
+			// This host's own node is ignored, and its block contains the host's address on the connected network.
 			if _, h := p.hops.find(block); n.ignored != "" && h.connected && block.Contains(h.Source) {
 				networks[h.To] = true
 			}
@@ -235,6 +242,7 @@ func (p *Planner) assignBlocks() {
 		n.blocks = nil
 		for _, block := range claimed {
 			why := p.guard.refuse(block)
+			// A block of an additional cluster must not cover a server that the home cluster uses.
 			if why == "" && !n.cluster.isHome() {
 				why = p.capturedServer(block)
 			}
@@ -242,10 +250,13 @@ func (p *Planner) assignBlocks() {
 				why = fmt.Sprintf("it lies in %s of the older node %s", outer, owner.object.Name)
 			}
 			switch _, h := p.hops.find(block); {
-			case n.ignored != "", why != "" && podNetworks[h.To]: // no route is needed, so this is not a problem
+			// Drop the block silently if no route is needed: the node is ignored, or this host is already connected to the pod network.
+			case n.ignored != "", why != "" && podNetworks[h.To]:
 			case why == "":
 				n.blocks = append(n.blocks, block)
 				p.blocks.add(block, n)
+			// Report the refusal, unless routes are disabled or the host already has its own route to exactly this block. A connected network
+			// or a default route does not count as such a route.
 			case p.in.Options.Routes && (h.To != block || h.connected || block.Bits() == 0):
 				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block", block, n.blocksFrom, why))
 			}
