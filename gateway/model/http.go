@@ -60,9 +60,9 @@ type Compression struct {
 // PoolSettings limit the idle keepalive connections to backends. If Connections is 0, no connection is kept.
 type PoolSettings struct {
 	Connections int           `json:"Connections"`
-	Requests    int           `json:"Requests"`
-	Time        time.Duration `json:"Time"`
-	Timeout     time.Duration `json:"Timeout"`
+	Requests    int           `json:"Requests"` // requests per connection
+	Time        time.Duration `json:"Time"`     // the lifetime of a connection
+	Timeout     time.Duration `json:"Timeout"`  // how long a connection may be idle
 }
 
 // DefaultHTTP returns the defaults of ingress-nginx, except that idle connections to pods are closed after a second. Servers such as

@@ -25,6 +25,7 @@ func LiteralStart(pattern string) (text string, length int) {
 		return "", 0
 	}
 	var b strings.Builder
+	// Read one literal character at a time, plain or escaped, until the first metacharacter.
 	for length < len(rest) {
 		c := rest[length]
 		size := 1
@@ -47,13 +48,13 @@ func LiteralStart(pattern string) (text string, length int) {
 		b.WriteByte(c)
 		length += size
 		if after == '+' {
-			break
+			break // the character occurs at least once, but the text after it has no fixed position
 		}
 	}
 	if length == 0 {
 		return "", 0
 	}
-	return Lower(b.String()), length + len(pattern) - len(rest)
+	return Lower(b.String()), length + len(pattern) - len(rest) // the length includes caseSensitivePrefix
 }
 
 // Joins reports whether a pattern can safely be joined with others by "|". It must have no named groups or back references, whose meaning
@@ -71,16 +72,17 @@ type regexShape struct {
 	unjoinable   bool // it has a named group, a back reference, or a group with a {n} count
 }
 
+// shapeOf scans a pattern. It gives up at syntax that it does not parse, and then returns the zero value, which is not plain.
 func shapeOf(pattern string) regexShape {
 	var s regexShape
 	depth := 0
 	for i := 0; i < len(pattern); i++ {
 		switch rest := pattern[i:]; rest[0] {
 		case '\\':
-			if len(rest) == 1 || strings.IndexByte("QEc", rest[1]) >= 0 {
+			if len(rest) == 1 || strings.IndexByte("QEc", rest[1]) >= 0 { // \Q, \E and \c change how the next bytes are read
 				return regexShape{}
 			}
-			s.unjoinable = s.unjoinable || strings.IndexByte("123456789gkK", rest[1]) >= 0
+			s.unjoinable = s.unjoinable || strings.IndexByte("123456789gkK", rest[1]) >= 0 // back references, and \K
 			i++
 		case '[':
 			length := classLength(rest)
@@ -111,7 +113,7 @@ func shapeOf(pattern string) regexShape {
 
 // escapable reports whether a backslash followed by c means the literal c. That holds for all ASCII except letters and digits.
 func escapable(c byte) bool {
-	letter := 'a' <= c|0x20 && c|0x20 <= 'z'
+	letter := 'a' <= c|0x20 && c|0x20 <= 'z' // bit 0x20 makes a letter lower case
 	return c < 0x80 && !letter && (c < '0' || c > '9')
 }
 

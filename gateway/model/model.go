@@ -200,7 +200,7 @@ type Match struct {
 // Route sends matching requests through its filters to its backends. "Not pushed" below means that nginx never receives the field.
 type Route struct {
 	Match   Match
-	Variant Variant `json:",omitzero"`
+	Variant Variant `json:",omitzero"` // set if several routes split the traffic of one rule
 	// Rule is the number of the rule in its HTTPRoute or GRPCRoute, starting at 1. It is only for display, and is not pushed.
 	Rule uint16 `json:",omitzero"`
 	// Invalid makes an Unavailable route answer 500, as Gateway API demands for a backend or filter that is not resolved.
@@ -211,9 +211,9 @@ type Route struct {
 	MustBuffer bool `json:",omitzero"`
 	// FixedTimeout is set on a Gateway API route whose read timeout a user has chosen. Without it, a response that has no
 	// Content-Length may be silent for an hour.
-	FixedTimeout bool `json:",omitzero"`
-	Inline       []Inline
-	// Filters need Profile.Steps.
+	FixedTimeout bool     `json:",omitzero"`
+	Inline       []Inline // a redirect to HTTPS or a rewrite, which the router applies itself
+	// Filters only run if the route's profile has the Lua phases for them (Profile.Steps).
 	Filters []Filter
 	// Backends share the requests by weight. Empty means Unavailable: 503, unless a filter redirects every client.
 	Backends []Backend
@@ -224,7 +224,7 @@ type Route struct {
 	Retry       Retry
 	// MaxBodyBytes caps the request body (413 above); 0 means no limit.
 	MaxBodyBytes int64
-	Profile      Profile
+	Profile      Profile // the nginx directives of the route's location
 	// CookiePath is the path of the rule. It becomes the Path of a sticky cookie, unless the upstream sets its own. "" means "/".
 	CookiePath string
 	// PeerHost is the Host header for the backend, validated by ParsePeerHost. It needs Profile.PeerHost, and may contain HostOfRequest.

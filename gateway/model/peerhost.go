@@ -31,6 +31,7 @@ func ParsePeerHost(s string) (string, error) {
 	}
 	for i := range len(name) {
 		c := name[i]
+		// Setting bit 0x20 makes a letter lower case.
 		if c != '-' && c != '_' && c != '.' && (c < '0' || c > '9') && (c|0x20 < 'a' || c|0x20 > 'z') {
 			return "", fmt.Errorf("%w: %.80q holds %q; write letters, digits, \".\", \"-\" and \"_\" only", ErrPeerHost, s, name[i:i+1])
 		}

@@ -59,14 +59,14 @@ type Scope struct {
 	Set   []HeaderRule `json:"set,omitempty"`
 
 	// Each of the following fields is inherited from the outer scope if it is empty.
-	Access         []AddressRule `json:"access,omitempty"`
-	Rates          []Limit       `json:"rates,omitempty"`
-	InFlight       []Limit       `json:"inFlight,omitempty"`
+	Access         []AddressRule `json:"access,omitempty"`   // allow and deny
+	Rates          []Limit       `json:"rates,omitempty"`    // limit_req
+	InFlight       []Limit       `json:"inFlight,omitempty"` // limit_conn
 	RateStatus     int           `json:"rateStatus,omitempty"`
 	InFlightStatus int           `json:"inFlightStatus,omitempty"`
 	Target         Template      `json:"target,omitempty"` // the encoded path and query for the backend
 	Hide           []string      `json:"hide,omitempty"`   // backend response headers to remove
-	Add            []HeaderRule  `json:"add,omitempty"`
+	Add            []HeaderRule  `json:"add,omitempty"`    // add_header
 	Expires        Template      `json:"expires,omitempty"`
 	ContentType    string        `json:"contentType,omitempty"` // for responses that the gateway generates
 	Cookies        []CookieRule  `json:"cookies,omitempty"`
@@ -142,7 +142,7 @@ type AddressRule struct {
 
 // Limit allows Requests per Seconds for each Key. If Seconds is 0, it limits concurrent requests. Requests with an empty key are exempt.
 type Limit struct {
-	Zone     string   `json:"zone"`
+	Zone     string   `json:"zone"` // limits with the same zone share their counters
 	Key      Template `json:"key"`
 	Requests int      `json:"requests"`
 	Seconds  int      `json:"seconds,omitempty"`
@@ -162,7 +162,7 @@ type CookieRule struct {
 type ErrorRule struct {
 	Statuses []int    `json:"statuses"`
 	Value    Template `json:"value"`
-	// Status replaces the status of the error. If UsePageStatus is set, the error page's own status is used.
+	// Status replaces the status of the error. If OfPage is set, the error page's own status is used.
 	Status int  `json:"status,omitempty"`
 	OfPage bool `json:"ofPage,omitempty"`
 }

@@ -66,6 +66,7 @@ const AnyServerName HostName = "*"
 func ServerNamePatterns(name string) iter.Seq[HostName] {
 	return func(yield func(HostName) bool) {
 		rest := asciiLower(name)
+		// A name that is too long matches nothing. Without a name, only AnyServerName matches.
 		if len(rest) > maxHostNameBytes || rest != "" && !yield(HostName(rest)) {
 			return
 		}

@@ -21,6 +21,8 @@ func Captures() []string { return []string{"1", "2", "3", "4", "5", "6", "7", "8
 const MaxTemplateBytes = 4096
 
 var (
+	// templateVariable matches any $name or ${name}. namedVariable matches the names that select a header, cookie or argument.
+	// plausibleVariable matches text that was probably meant as a variable.
 	templateVariable = regexp.MustCompile(`\$(\{\w+\}|\w*)`)
 	namedVariable    = regexp.MustCompile(`^(http|cookie|arg)_\w{1,128}$`)
 	usualVariable    = regexp.MustCompile(`^\$\{?[a-z_]{0,40}\d?\}?$`)

@@ -15,7 +15,7 @@ type Tuning struct {
 	// Replace lets a snippet substitute text in response bodies. Only the first occurrence is replaced, unless ReplaceAll is set.
 	Replace          bool `json:"Replace"`
 	ReplaceAll       bool `json:"ReplaceAll"`
-	KeepLastModified bool `json:"KeepLastModified"`
+	KeepLastModified bool `json:"KeepLastModified"` // keep Last-Modified although the body is changed
 	// BodySeconds and SendSeconds are how long a client may pause in sending and in reading.
 	BodySeconds  uint32  `json:"BodySeconds"`
 	SendSeconds  uint32  `json:"SendSeconds"`
