@@ -18,9 +18,10 @@ import (
 const acceptedMode = 0o640
 
 // saveAcceptedConfig saves a copy of headgate.yaml after the daemon has accepted it as c. If the file is invalid at the next start,
-// that copy is used instead. A daemon that is started by hand and manages its own nginx saves no copy, because it should exit on a
-// mistake.
+// that copy is used instead. A daemon that is started by hand and manages its own nginx saves no copy, because it should exit
+// on a mistake.
 func (rl *reloader) saveAcceptedConfig(c config.Config) {
+	// External means that nginx has its own service. systemd sets NOTIFY_SOCKET if it has started the daemon.
 	if rl.env.config.Proxy.Mode != config.External && os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
@@ -32,7 +33,7 @@ func (rl *reloader) saveAcceptedConfig(c config.Config) {
 
 func (rl *reloader) copyFile(c config.Config) error {
 	accepted := assemble.AcceptedFile(rl.env.config.StateDir)
-	if rl.file == "" {
+	if rl.file == "" { // The daemon runs without a configuration file, so an earlier copy is obsolete.
 		return statefile.Remove(accepted)
 	}
 	text, err := os.ReadFile(rl.file)
@@ -48,6 +49,7 @@ func (rl *reloader) copyFile(c config.Config) error {
 
 // testWithNginx returns a *nginxproc.ConfError if nginx rejects the settings of c, such as an unknown cipher. It ignores other errors.
 func (ct *configTranslator) testWithNginx(ctx context.Context, c config.Config) error {
+	// The test uses an nginx.conf with these settings, but without routes or included files.
 	if confErr, ok := errors.AsType[*nginxproc.ConfError](ct.newTrial(c).Validate(ctx, nil)); ok {
 		return confErr
 	}
@@ -96,7 +98,7 @@ func (rl *reloader) recordValidation(validationErr error) {
 func (rl *reloader) recordValidationLocked(content []byte, validationErr error) {
 	errText := config.Explain(validationErr)
 	switch errText {
-	case rl.validation.errText:
+	case rl.validation.errText: // unchanged
 	case "":
 		rl.env.log.Info("the configuration file is valid again", "file", rl.file)
 	default:

@@ -41,15 +41,17 @@ func (ct *configTranslator) translate(c config.Config, includeFiles includedFile
 	active := &activeConfig{
 		config: c, options: assemble.BuildOptions(c), layout: assemble.Layout(c, ct.env.paths, machine), included: includeFiles,
 	}
+	// A private gateway is the temporary gateway of a command such as `headgate explain`. It listens only on Unix sockets.
 	active.layout.Private = ct.env.private
 	active.layout.Includes = includeFiles.Files
-	if ct.env.listens { // the temporary gateway of `headgate plugin test`
+	if ct.env.listens { // `headgate plugin test` needs real ports on its temporary gateway.
 		active.layout.Private = false
 		active.layout.ErrorQueue = ""
 		active.layout.Includes = nil
 	}
 	active.options.Dashboard.Address, _ = ct.dashboard.Address() // The address is empty if the dashboard could not open its port.
 	active.options.Firewall = assemble.Firewall(c, active.layout)
+	// If no country table is available, record the reason for the policies that match on countries.
 	if fault := ct.geoip.Fault(); fault != nil && !ct.geoip.Ready() {
 		active.options.NoCountries = "geoipDatabase cannot be used: " + fault.Error()
 	}

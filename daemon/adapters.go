@@ -27,14 +27,14 @@ import (
 type loopBuilder struct {
 	*compose.Builder
 	apiServers   func() []netip.Addr
-	edge         *edgeHosts
-	reachability *podreach.Manager  // nil if pods are neither routed nor probed
-	kernel       *forwarding.Client // nil if the kernel forwards no TCP or UDP ports
-	reach        reach.Options
-	configMap    configMapState
-	components   *component.Set
-	observe      func(time.Duration)
-	timer        *symptoms.BuildTimer
+	edge         *edgeHosts           // the other gateway hosts
+	reachability *podreach.Manager    // nil if pods are neither routed nor probed
+	kernel       *forwarding.Client   // nil if the kernel forwards no TCP or UDP ports
+	reach        reach.Options        // the settings for reaching pods
+	configMap    configMapState       // the settings and problems of the ingress-nginx ConfigMap
+	components   *component.Set       // optional features, which may add to a build's result
+	observe      func(time.Duration)  // records a build's duration in the metrics
+	timer        *symptoms.BuildTimer // detects slow builds for the health report
 	log          *slog.Logger
 
 	options compose.Options
@@ -51,6 +51,7 @@ func (b *loopBuilder) renew(o compose.Options) *loopBuilder {
 
 // Build implements the loop's Builder.
 func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
+	// After a panic, start over with empty caches.
 	if b.unfinished {
 		b.Builder = b.Renew(b.options)
 	}
@@ -61,16 +62,20 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 		b.RefuseAddresses(own, b.apiServers(), b.edge.addresses(time.Now()))
 	}
 	if b.kernel != nil {
+		// Tell the builder which ports the hosts can serve with direct server return.
 		b.UseDirectVerdicts(b.kernel.Verdicts())
 	}
 	b.timer.Start(time.Now())
 	defer func() { b.observe(b.timer.Stop(time.Now())) }()
-	result := b.components.AfterBuild(b.configMap.addToBuild(b.planReachability(b.Builder.Build(s, now), s, now)))
+	result := b.Builder.Build(s, now)
+	result = b.planReachability(result, s, now) // Choose how to reach each backend: directly, or through a NodePort.
+	result = b.configMap.addToBuild(result)
+	result = b.components.AfterBuild(result)
 	b.unfinished = false
 	return result
 }
 
-// nginxValidator implements admission.Proxy with this host's nginx.
+// nginxValidator asks this host's nginx whether it accepts regular expressions and settings. It implements admission.Proxy.
 type nginxValidator struct {
 	*luapush.Client
 	env     *environment
@@ -95,6 +100,7 @@ func (p nginxValidator) Refused(ctx context.Context, m *model.Model) (map[string
 	// Render the public server blocks even in a private gateway, because they contain the settings to test.
 	layout.Private = false
 	candidate.Listeners = slices.Clone(active.options.Listeners)
+	// Only a private gateway replaces the addresses.
 	for i := 0; p.env.private && i < len(candidate.Listeners); i++ {
 		candidate.Listeners[i].Address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(privateTestPort+i))
 	}

@@ -20,21 +20,21 @@ import (
 // apiServer serves the REST API on the admin socket and on the dashboard's port. No other part of the daemon depends on it.
 type apiServer struct {
 	env        *environment
-	inputs     *buildInputs
-	plane      *dataPlane
+	inputs     *buildInputs // the Kubernetes objects and the state of the backends
+	plane      *dataPlane   // nginx and the other processes that carry traffic
 	telemetry  *telemetry
 	translator *configTranslator
-	components *components
-	syncer     *syncer
+	components *components // optional features, such as ACME
+	syncer     *syncer     // the reconcile loop
 	reloader   *reloader
-	reporter   *reporter
+	reporter   *reporter // the host's status and health
 	socket     *admin.Socket
 	site       *dashboard.Site
 	events     *api.Events
 
 	// buildHandlers sets the following fields.
 	api     *api.Server
-	trail   *audit.Trail
+	trail   *audit.Trail // the audit log
 	apply   apply.Service
 	explain *explainService
 }
@@ -94,8 +94,10 @@ func (srv *apiServer) adminRoutes() map[string]http.Handler {
 		"/api/": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			srv.api.Serve(w, r, api.LocalCaller(r))
 		}),
-		"GET /v1/applied":              diff.Handler(srv.syncer.appliedState),
-		"POST /v1/applied":             diff.PreviewSettings(srv.translator.previewConfigMaps),
+		// `headgate diff` fetches the served state, and previews the effect of changed ConfigMaps.
+		"GET /v1/applied":  diff.Handler(srv.syncer.appliedState),
+		"POST /v1/applied": diff.PreviewSettings(srv.translator.previewConfigMaps),
+		// The VIP process, which manages the virtual IPs, asks whether a Gateway is applied here, and how healthy this host is.
 		"POST " + admin.ProgrammedPath: srv.inputs.source.programmed,
 		"POST " + admin.GradePath:      http.HandlerFunc(srv.reporter.serveGrade),
 		// like the API's /peers, but without pagination
@@ -112,9 +114,11 @@ func (srv *apiServer) adminRoutes() map[string]http.Handler {
 }
 
 func (srv *apiServer) serveAdmin(ctx context.Context) error {
+	// End the event streams and the long polls for the host's health, so that they do not delay the shutdown.
 	context.AfterFunc(ctx, srv.events.Close)
 	context.AfterFunc(ctx, func() { close(srv.reporter.grading.stopped) })
 	return srv.socket.Serve(ctx, admin.Handlers{
+		// withFailures adds the recently failed requests to a status.
 		Status: func() admin.Status { return srv.reporter.withFailures(ctx, srv.reporter.status) },
 		Await: func(ctx context.Context) admin.Status {
 			return srv.reporter.withFailures(ctx, srv.reporter.awaitStatus)

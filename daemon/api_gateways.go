@@ -10,7 +10,7 @@ import (
 
 type gatewaysQuery struct {
 	gateways.Query
-	api.Narrowing
+	api.Narrowing // the text search and the paging
 }
 
 // gatewaysPage is one page of the output of `headgate gateways`.

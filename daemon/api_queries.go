@@ -22,6 +22,7 @@ func (srv *apiServer) queryOperations() []api.Operation {
 	return []api.Operation{
 		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.",
 			func(ctx context.Context, _ api.None) (admin.Status, error) {
+				// Add the recently failed requests. Normal prepares the status for JSON, for example by replacing nil lists.
 				return srv.reporter.withFailures(ctx, srv.reporter.status).Normal(), nil
 			}),
 		api.Read("listProblems", "GET /problems", "What is wrong with objects.", srv.listProblems),
@@ -47,6 +48,7 @@ func (srv *apiServer) queryOperations() []api.Operation {
 				return status, withStatus(http.StatusServiceUnavailable, err)
 			}),
 		api.Read("explain", "POST /explain", "The way of a request, as `headgate explain`.", srv.explainRequest),
+		// A Poll is an event for subscribers, whose value the server reads at this interval.
 		api.Poll("revision", "The desired revision and the one that the proxy serves.", time.Second/2,
 			func(context.Context) (admin.Revision, error) {
 				s := srv.syncer.loop.Status()

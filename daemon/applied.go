@@ -16,17 +16,21 @@ const appliedTimeout = 8 * time.Second
 func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 	ctx, cancel := context.WithTimeout(ctx, appliedTimeout)
 	defer cancel()
+	// Get a consistent copy of the reconcile loop's state, taken between two passes.
 	moment, err := sy.loop.Moment(ctx)
 	if err != nil {
 		return diff.DaemonState{}, err
 	}
 	active := sy.env.active.Load()
 	options := active.options
+	// Backends must not use the addresses of this host or of the API servers, so the repeated build needs them too.
 	if options.OwnAddresses, err = assemble.OwnAddresses(); err != nil {
 		return diff.DaemonState{}, err
 	}
 	options.APIServers = sy.apiServers()
 	loopStatus := sy.loop.Status()
+	// Pointers and Bodies describe the objects that nginx holds: their names with content hashes, and their contents.
+	// Resolutions are DNS results, and Verdicts are nginx's validation results for regular expressions.
 	response := diff.Applied{
 		Version: sy.env.base.Version, Revision: moment.Applied.Revision, Known: moment.Applied.Known,
 		Config: moment.Applied.Config, LuaBuild: moment.Applied.LuaBuild, Schema: moment.Applied.Schema,
@@ -38,12 +42,13 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 		Providers: sy.inputs.issuers.Known(), Manifests: sy.env.config.Manifests, Objects: loopStatus.Objects,
 	}
 	sy.addExtraSources(&response)
+	// Add the facts that only this host knows.
 	if build := loopStatus.Result; build != nil {
-		response.Ways = build.Ways
-		response.Streams = build.Model.Streams
-		response.Leases = build.Leases
-		response.RefusedPorts = build.RefusedPorts
-		response.TakenUDP = build.TakenUDP
+		response.Ways = build.Ways                 // how it reaches the pods
+		response.Streams = build.Model.Streams     // its TCP and UDP services
+		response.Leases = build.Leases             // the addresses that are assigned from pools
+		response.RefusedPorts = build.RefusedPorts // the ports that it cannot open
+		response.TakenUDP = build.TakenUDP         // the UDP ports that other programs have bound
 	}
 	for _, p := range moment.Problems {
 		response.Problems = append(response.Problems, assemble.Problem(p))

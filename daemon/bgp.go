@@ -22,6 +22,7 @@ const advertisementsKey = "bgp.advertisements"
 // That process applies either all BGP changes or none.
 func markBGPKeysForRestart(r *admin.Reconfiguration) {
 	isBGP := func(key string) bool { return strings.HasPrefix(key, "bgp.") }
+	// Move the keys from the list of settings that a reload applies to the list that needs a restart.
 	for _, key := range slices.Concat(r.Reload, []string{advertisementsKey}) {
 		if isBGP(key) && !slices.Contains(r.RestartVIP, key) {
 			r.RestartVIP = append(r.RestartVIP, key)
@@ -43,6 +44,7 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 	if err == nil || c.BGPPlan().Empty() || !c.SharesAddresses() {
 		return false
 	}
+	// A refusal or a timeout means that the process is running with its old settings. Other errors mean that it is probably not running.
 	if needsRestart = errors.Is(err, vipclient.ErrRefused) || ctx.Err() != nil; needsRestart {
 		dp.env.log.Warn("the VIP process keeps its BGP settings", "err", err)
 	}

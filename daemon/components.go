@@ -30,8 +30,8 @@ type components struct {
 	clusters     *clusters.Manager    // nil in a private gateway
 	home         *home.Coordinator    // tracks the primary cluster; nil if objects come from files
 	servedState  *servedstate.Monitor // compares this host with the others; nil in a private gateway
-	quarantine   *quarantine.Guard
-	groupTraffic *traffic.Group
+	quarantine   *quarantine.Guard    // withholds quarantined endpoints until `headgate accept`
+	groupTraffic *traffic.Group       // the traffic statistics of all hosts
 
 	// servesACME is true if snapshots contain certificates from ACME. Stored certificates are served even while ACME is off.
 	servesACME bool
@@ -72,7 +72,7 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 		servedState:  stateKeeper,
 		quarantine:   quarantineGuard,
 		groupTraffic: groupTraffic,
-		servesACME:   acmeComponent.Layer != nil,
+		servesACME:   acmeComponent.Layer != nil, // A Layer is how a feature adds objects.
 	}
 }
 
@@ -80,9 +80,9 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 func servedStateAccess(inputs *buildInputs, getSyncer func() *syncer) servedstate.Daemon {
 	return servedstate.Daemon{
 		Watch:   inputs.source.watch,
-		Failing: func() bool { return inputs.source.health().Failing() },
-		Holding: func() bool { return !inputs.guard.Condition().Since.IsZero() },
-		Beats:   func() uint64 { return getSyncer().loop.Beats() },
+		Failing: func() bool { return inputs.source.health().Failing() },         // The cluster cannot be read.
+		Holding: func() bool { return !inputs.guard.Condition().Since.IsZero() }, // A suspicious mass deletion is held back.
+		Beats:   func() uint64 { return getSyncer().loop.Beats() },               // the loop's heartbeat counter
 	}
 }
 

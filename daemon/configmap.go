@@ -75,11 +75,14 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 	return func(ctx context.Context, c *reconcile.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
 		last := active.configMap
 		inputs, wanted := configmap.Inputs(sy.env.config, s)
+		// Nothing has changed, neither the ConfigMaps nor the errors from reading them.
 		if last.inputs != nil && slices.Equal(inputs.ConfigMaps, last.inputs.ConfigMaps) && slices.Equal(inputs.Faults, last.inputs.Faults) {
 			sy.env.active.Store(active) // The loop may have reverted to this configuration after a failed reload.
+			// Kept holds the last good values. Complete substitutes them for unreadable ConfigMaps of TCP or UDP ports.
 			return last.Kept.Complete(s), nil
 		}
 		result := sy.translator.applyConfigMap(ctx, active, inputs)
+		// Unknown is the reason why a ConfigMap has never been read, so that there are no earlier values to fall back to.
 		if result.Unknown != "" {
 			return nil, fmt.Errorf("nothing is applied until ConfigMap %s has been read, because it may restrict access: %s",
 				result.UnknownConfigMap, result.Unknown)
@@ -90,6 +93,7 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 		if err := result.Kept.Save(sy.env.config.StateDir); err != nil {
 			sy.env.log.Warn("the values of the ConfigMap will not outlast a restart", "err", err)
 		}
+		// A new builder has to rebuild everything, so create one only if the settings really differ.
 		next := *active
 		nextBuilder := builder
 		if !reflect.DeepEqual(result.Config, active.config) {
@@ -116,6 +120,7 @@ func changedKeys(from, to config.Config) []string {
 		if classConfig == nil {
 			continue
 		}
+		// A class that had no settings of its own used the global settings.
 		for _, k := range cmp.Or(from.OfClass[class.Name], &from).Changes(*classConfig) {
 			if config.PerClass(k.Name) {
 				names = append(names, k.Name+" of class "+class.Name)
@@ -137,7 +142,7 @@ func (ct *configTranslator) applyConfigMap(ctx context.Context, active *activeCo
 
 // verifyTLS asks nginx whether OpenSSL supports the ciphers and curves. If nginx cannot be run, the settings are accepted.
 func (ct *configTranslator) verifyTLS(ctx context.Context, c config.Config, layout nginxconf.Layout) error {
-	layout.Private = true
+	layout.Private = true // Use only Unix sockets, so that the test binds no public port.
 	conf, err := nginxconf.Render(&model.Model{Settings: assemble.Settings(c), Listeners: assemble.Listeners(c)}, layout)
 	if err != nil {
 		return err
@@ -152,6 +157,7 @@ func (ct *configTranslator) verifyTLS(ctx context.Context, c config.Config, layo
 // verifyPatterns has the running nginx compile the regular expressions in c, and returns the first error.
 func (ct *configTranslator) verifyPatterns(ctx context.Context, c, file config.Config) error {
 	var regexes []string
+	// Check the snippets only if they come from the ConfigMap. file is the configuration from headgate.yaml alone.
 	if s := c.GlobalSnippets; s != file.GlobalSnippets {
 		regexes = snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}.Patterns()
 	}

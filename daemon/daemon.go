@@ -57,7 +57,7 @@ func (d *daemon) build(ctx context.Context, o Options) error {
 	if env.machine, nginxBinary, err = env.prepareMachine(ctx); err != nil {
 		return err
 	}
-	src, err := newSource(env.config, env.base.Version, env.log)
+	src, err := newSource(env.config, env.base.Version, env.log) // the cluster, or a folder of manifests
 	if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (d *daemon) componentHost(tokens *auth.Keyring) *component.Host {
 		Name:            env.hostName(),
 		Version:         env.base.Version,
 		Private:         env.private,
-		FirstStart:      d.plane.stateLog.Revision() == 0,
+		FirstStart:      d.plane.stateLog.Revision() == 0, // Nothing has ever been sent to nginx.
 		Log:             env.log,
 		Paths:           env.paths,
 		Machine:         env.machine,
@@ -116,14 +116,14 @@ func (d *daemon) componentHost(tokens *auth.Keyring) *component.Host {
 		CurrentConfig:   func() *config.Config { return &env.active.Load().config },
 		CurrentOptions:  func() *compose.Options { return &env.active.Load().options },
 		CurrentIncludes: func() []nginxconf.Include { return env.active.Load().included.LastGood },
-		LoggedPointers:  d.plane.loggedPointers,
+		LoggedPointers:  d.plane.loggedPointers, // lists the objects in nginx's state log on disk
 		Loop:            d.loopStatus,
 		NewestObjects:   func() *snapshot.Snapshot { return d.syncer.newestObjects() }, // a closure, because d.syncer is still nil
 		Manifests:       d.inputs.manifests,
 		Cluster:         d.inputs.source.cluster,
 		Proxy:           d.plane.control,
 		ProxyProcess:    func() *nginxproc.Proxy { return d.plane.proxy },
-		Forwarded:       d.plane.kernel.Figures,
+		Forwarded:       d.plane.kernel.Figures, // fetches the kernel's TCP and UDP counters
 		Validator:       d.plane.validator(),
 		Traffic:         &d.telemetry.traffic,
 		Metrics:         d.telemetry.metrics,

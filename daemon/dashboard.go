@@ -46,6 +46,7 @@ func listenForDashboard(ctx context.Context, c config.Config, log *slog.Logger) 
 		}
 	}
 	for _, other := range others {
+		// Port 0 picks a free port. Otherwise the port conflicts on the same address, or with a listener on all addresses.
 		if address.Port() != 0 && other.Port() == address.Port() && (other == address || other.Addr().IsUnspecified()) {
 			return dashboard.Disabled(
 				"the configuration uses " + other.String() + " for something else: write another dashboard.listen and restart the daemon")

@@ -69,6 +69,7 @@ func (dp *dataPlane) close() error {
 }
 
 func (dp *dataPlane) openStateLog() {
+	// Read the time of the last write first, because opening the log may cut off a damaged end.
 	written := lastgood.LastWritten(dp.env.paths.StateLog)
 	dp.storedState = sync.OnceValue(func() lastgood.State {
 		state, err := lastgood.ReadState(dp.stateLog, written)
@@ -87,6 +88,7 @@ func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Co
 	c := nginxproc.Config{
 		Binary: binary, Prefix: dp.env.config.RuntimeDir, Conf: dp.env.paths.Conf, FilesDir: dp.env.paths.TLS, Sockets: sockets,
 		Output: dp.env.paths.Output, RunAs: dp.env.nginxAs, Observer: dp.control, Log: dp.env.log.With("component", "nginxproc"),
+		// nginx writes its error messages to this file, so the file must exist and be writable before `nginx -t` runs.
 		BeforeTest: func() error { return assemble.ShareErrorQueue(dp.env.paths.ErrorQueue) },
 	}
 	if dp.env.paths.ErrorLog != "stderr" {

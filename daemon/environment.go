@@ -31,7 +31,7 @@ type environment struct {
 
 	// private is set in the temporary gateway of a command such as `headgate explain`. Its proxy listens only on Unix sockets.
 	private bool
-	// listens makes a private gateway open the configured TCP listeners anyway, for `headgate plugin test`.
+	// opensListeners makes a private gateway open the configured TCP listeners anyway, for `headgate plugin test`.
 	// Such a gateway ignores the administrator's custom nginx directives, and writes its error log directly.
 	listens bool
 	// nginxAs is the user under which nginx runs when this process is root. If it is nil, nginx runs as the same user as this process.

@@ -31,13 +31,14 @@ func newExplainService(env *environment, plane *dataPlane, loop *reconcile.Loop,
 	}
 }
 
-// Peers implements explain.Proxy.
+// Peers returns nginx's view of the endpoints of an upstream. It implements explain.Proxy.
 func (s *explainService) Peers(ctx context.Context, upstream string) (json.RawMessage, error) {
 	return s.control.Peers(ctx, upstream)
 }
 
 func (s *explainService) explainRequest(ctx context.Context, request explain.Question) (explain.Explanation, error) {
 	options, loopStatus := s.active().options, s.status()
+	// Result is the latest build of the routes. Opened lists the listeners that Gateways have added to the configured listeners.
 	return explain.Explain(ctx, request, s, explain.DaemonState{
 		Listeners: options.Listeners, Opened: loopStatus.Opened, Settings: options.Settings, Result: loopStatus.Result,
 		Snapshot: loopStatus.Objects, Now: time.Now(), Observe: s.observe,

@@ -21,10 +21,10 @@ const (
 	maxIgnoredIngresses  = 5
 )
 
-// writeTrafficEvents periodically creates Kubernetes Events that tell the owners of routes why their requests fail. It runs until ctx
-// ends.
+// writeTrafficEvents periodically creates Kubernetes Events that tell the owners of routes why their requests fail.
+// It runs until ctx ends.
 func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
-	if rp.inputs.source.reportTraffic == nil {
+	if rp.inputs.source.reportTraffic == nil { // The source of the objects cannot receive Events.
 		return idle(ctx)
 	}
 	for {
@@ -44,6 +44,7 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 func (rp *reporter) withFailures(ctx context.Context, status func(context.Context) admin.Status) admin.Status {
 	var groupTraffic *traffic.GroupTraffic
 	var fetching sync.WaitGroup
+	// Query the other hosts while the local status is computed. The temporary ("private") gateway of a command has no group.
 	if c := rp.env.active.Load().config; c.InGroup() && !rp.env.private {
 		fetching.Go(func() {
 			groupTraffic, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, "") // This can only fail if a host name is given.
@@ -53,6 +54,7 @@ func (rp *reporter) withFailures(ctx context.Context, status func(context.Contex
 	fetching.Wait()
 	if groupTraffic != nil {
 		s.FailedRequests = groupTraffic.Failures
+		// Add a health condition for each failing route, unless this host reports it already. whyClosed explains routes that fail closed.
 		for _, c := range symptoms.FailingRoutes(groupTraffic.Failing, groupTraffic.Failures, rp.whyClosed) {
 			if !slices.ContainsFunc(s.Conditions, func(own health.Condition) bool { return isSameCondition(own, c) }) {
 				s.Conditions = append(s.Conditions, c)
@@ -107,6 +109,7 @@ func (v endpointViews) View(ctx context.Context, upstream string) (luapush.Upstr
 // Overview lists all upstreams. For each upstream whose backend currently causes failures, it adds the reason.
 func (v endpointViews) Overview(ctx context.Context) (luapush.Overview, error) {
 	overview, err := v.proxy.Overview(ctx)
+	// Keep only the current failures that are real faults of a backend.
 	faults := slices.DeleteFunc(v.meter.Failures(), func(s failure.Summary) bool {
 		return s.Failed == 0 || s.Class != failure.Fault || !failure.Describe(s.Reason).AboutBackend
 	})

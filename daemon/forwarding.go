@@ -24,6 +24,7 @@ func (dp *dataPlane) applyForwarding(ctx context.Context, build *compose.Result)
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
 	desired := forward.Plan(build.Model, dp.env.active.Load().options.VIPs...)
+	// Some ports use direct server return (DSR). Draining lists the addresses that have stopped using it, but still have connections.
 	desired.SetDirectReturn(build.Direct.Ports)
 	desired.SetMasquerade(build.Direct.Draining)
 	dp.kernel.Set(ctx, desired)

@@ -38,7 +38,7 @@ func newGrading() grading {
 
 // assess computes the grade from the daemon's status. It ignores nginx, because the VIP process checks nginx itself, and much more often.
 func assess(s admin.Status, loop reconcile.Status) grade.Assessment {
-	if loop.LastPass.IsZero() {
+	if loop.LastPass.IsZero() { // The reconcile loop has not completed a pass yet.
 		return s.Assess().With(grade.Starting, "")
 	}
 	return s.Assess()
@@ -50,10 +50,12 @@ func (rp *reporter) displayedGrade(s admin.Status, ofVIPProcess grade.Assessment
 	if ofVIPProcess.Grade != "" {
 		return ofVIPProcess
 	}
+	// Without that assessment, take the daemon's own, and lower it for the processes that do not respond.
 	a := s.Grade
 	if !s.Proxy.Reachable {
 		a = a.With(grade.Proxy, "")
 	}
+	// The VIP process matters only if this host can have VIPs.
 	if p := s.VIPProcess; p != nil && p.Error != "" && rp.env.active.Load().config.SharesAddresses() {
 		a = a.With(grade.Unheard, "its VIP process does not answer")
 	}
@@ -99,6 +101,7 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 			if s.Grade.IsFault() {
 				wakeup.Send(rp.grading.faulty)
 			}
+			// A host that is Preparing keeps its VIPs, but takes none from an equally healthy host.
 			report = admin.GradeReport{Assessment: s.Grade, Preparing: sample.openingPorts || s.Group.LacksUnknown}
 			// The host does not know yet whether it lacks files that other hosts have. Shortly after the start, it will probably find out soon,
 			// so assess again at the next tick.

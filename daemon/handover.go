@@ -25,7 +25,7 @@ func (rp *reporter) closeIdleConnectionsAfterHandover(ctx context.Context) error
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-rp.grading.faulty:
+		case <-rp.grading.faulty: // The daemon has found a fault on this host.
 		case <-nextPoll:
 		}
 		nextPoll = nil
@@ -36,9 +36,9 @@ func (rp *reporter) closeIdleConnectionsAfterHandover(ctx context.Context) error
 			continue
 		}
 		switch current, active := epochOf(status); {
-		case active:
+		case active: // The handover is not complete yet.
 			nextPoll = tick.After(handoverInterval)
-		case current.activations > 0 && current != handled:
+		case current.activations > 0 && current != handled: // The host has had a VIP since the last reload.
 			handled = current
 			rp.env.log.Info("reloading the proxy, so that clients with keep-alive connections move to a healthier host")
 			if err := rp.plane.proxy.Reload(ctx); err != nil {
@@ -51,6 +51,7 @@ func (rp *reporter) closeIdleConnectionsAfterHandover(ctx context.Context) error
 // hasHealthierPartner reports whether this host is faulty and another host is healthier. A lower grade level is healthier.
 func hasHealthierPartner(s speaker.Status) bool {
 	return s.Grade.IsFault() && slices.ContainsFunc(s.Members, func(m speaker.MemberStatus) bool {
+		// ServesBetter means that the member has another advantage, such as a newer configuration.
 		return m.ServesBetter || m.Grade.Grade.Level() < s.Grade.Grade.Level()
 	})
 }
@@ -65,7 +66,7 @@ type ownershipEpoch struct {
 func epochOf(s vipclient.Status) (epoch ownershipEpoch, active bool) {
 	epoch.pid = s.PID
 	for _, vip := range s.VIPs {
-		epoch.activations += vip.Moves
+		epoch.activations += vip.Moves // how often this host has taken the VIP
 		active = active || vip.State == speaker.Active
 	}
 	return epoch, active

@@ -19,7 +19,7 @@ import (
 func homeAccess(inputs *buildInputs, manager *clusters.Manager, getSyncer func() *syncer) home.Daemon {
 	return home.Daemon{
 		Watch:    inputs.source.watch,
-		Guarded:  inputs.guard,
+		Guarded:  inputs.guard, // the cluster's objects, protected against suspicious mass deletions
 		Clusters: manager,
 		Applied:  func(ctx context.Context) (home.Baseline, error) { return getSyncer().homeBaseline(ctx) },
 		Pointers: func() (map[string]string, bool) { return getSyncer().proxyPointers() },
@@ -36,6 +36,7 @@ func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
 		return home.Baseline{}, err
 	}
 	compare := func(ctx context.Context, objects *snapshot.Snapshot, reachability *reach.Table) (diffreport.Report, *compose.Result, error) {
+		// Repeat the current build with the new home's objects, and with its table of how pods are reached.
 		moment.Answer.Ways = reachability
 		// A broken route in the new home must not fall back to the rules of the route with the same name in the old home.
 		moment.Answer.Objects = objects
@@ -71,12 +72,14 @@ type namedOrStored struct {
 	keeper *home.Coordinator
 }
 
+// Want requests the objects, and reports whether the reconcile loop can go on without waiting for them.
 func (n namedOrStored) Want(keys []snapshot.Key) bool {
 	return n.OnDemandFetcher.Want(keys) || n.keeper.Stored() != nil
 }
 
 // checkClusters refuses a configuration that would remove a cluster in use, or change the home without `headgate clusters home`.
 func (rl *reloader) checkClusters(next config.Config) error {
+	// HandlesReload is true if the old or the new configuration lists clusters.
 	if keeper := rl.components.home; keeper != nil && home.HandlesReload(rl.env.active.Load().config, next) {
 		if err := keeper.CheckReload(rl.file, next); err != nil {
 			return err
