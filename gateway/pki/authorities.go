@@ -36,6 +36,7 @@ func parseCABundle(data []byte, rules certListRules) ([]byte, error) {
 func ParseRevocationLists(data []byte) (string, error) {
 	const derSequenceTag = 0x30 // the ASN.1 SEQUENCE tag, with which a CRL in DER begins
 	blocks, err := pemBlocks(data)
+	// Data that is not PEM is accepted if it looks like DER, and is then treated as a single block.
 	if err != nil && data[0] != derSequenceTag {
 		return "", fmt.Errorf("ca.crl %w", err)
 	}

@@ -90,7 +90,7 @@ func parseChain(data []byte) ([]*x509.Certificate, error) {
 	chain, err := certListRules{
 		maxCount: maxChainLength, adviceIfEmpty: expectedContent, adviceIfTooLong: "the leaf and its intermediates only",
 	}.parse(data)
-	for i, c := range chain {
+	for i, c := range chain { // the chain is empty after an error
 		if err := checkStrength(c); err != nil {
 			return nil, fmt.Errorf("holds a certificate (number %d) that OpenSSL refuses: %w", i+1, err)
 		}

@@ -83,6 +83,7 @@ func (hide Hider) URL(text string) string {
 	text, query, hasQuery := strings.Cut(text, "?")
 	for _, credentials := range []*regexp.Regexp{userinfo, bareUserinfo} {
 		if m := credentials.FindStringSubmatch(text); m != nil {
+			// Keep the scheme, hide the credentials, and keep the rest from the "@" on.
 			text = m[1] + hide(m[2]) + text[len(m[0])-1:]
 		}
 	}

@@ -36,11 +36,12 @@ func (c Check) String() string {
 
 // Checks lists a route's access checks: first the check of the client IP, and then the filters that restrict access, in their order.
 func Checks(route *model.Route) (checks []Check) {
-	if route.Clients != "" {
+	if route.Clients != "" { // the route has an IP allow-list
 		checks = append(checks, Check{Name: SourceRange, Kind: route.Source.Kind, Object: SourceName(route)})
 	}
 	for _, kind := range all.Kinds() {
 		i := slices.IndexFunc(route.Filters, func(f model.Filter) bool { return f.Kind() == kind.Name() })
+		// Skip the kinds that the route lacks, those that never restrict access (Open), and snippets without deny rules.
 		if i < 0 || kind.Access == filter.Open {
 			continue
 		}
@@ -54,6 +55,7 @@ func Checks(route *model.Route) (checks []Check) {
 				Name: cmp.Or(kind.Policy.Name, kind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions(),
 			})
 		}
+		// The filter comes from the annotations or rules of the route's own object.
 		if len(origins) == 0 && kind.Policy.Name == "" {
 			checks = append(checks, Check{Name: kind.Name(), Kind: route.Source.Kind, Object: SourceName(route)})
 		}
@@ -96,6 +98,7 @@ func CheckedPaths(built *compose.Result, wanted func(*model.Route) bool) (paths 
 				continue
 			}
 			p := CheckedPath{
+				// The append makes Checks non-nil, so that its JSON is [] rather than null.
 				Kind: route.Source.Kind, Object: SourceName(route), Checks: append([]Check{}, Checks(route)...), Closed: route.Unavailable,
 				Path: strings.TrimSpace(cmp.Or(string(host.Name), "*") + cmp.Or(route.Match.Path.Value, "/") + " " +
 					redact.Hider(redact.Blank).Conditions(route.Match.When).String()),

@@ -57,5 +57,6 @@ func fromBlockAffinity(in *rawBlockAffinity) *BlockAffinity {
 	if !confirmed || deleted || spec.Type == "virtual" || spec.Node == "" || len(blocks) == 0 {
 		return nil
 	}
+	// Drop the resource version, so that edits of other fields do not count as changes. intern lets equal names share their memory.
 	return &BlockAffinity{Meta: unversioned(fromMeta(&in.ObjectMeta)), Node: intern(spec.Node), CIDR: blocks[0]}
 }

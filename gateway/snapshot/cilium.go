@@ -39,6 +39,7 @@ func fromCiliumNode(in *rawCiliumNode) *CiliumNode {
 	for _, pool := range in.Spec.IPAM.Pools.Allocated {
 		blocks = append(blocks, pool.CIDRs...)
 	}
+	// Drop the resource version, so that edits of other fields do not count as changes.
 	out := &CiliumNode{Meta: unversioned(fromMeta(&in.ObjectMeta)), PodCIDRs: parsePrefixes(blocks)}
 	for _, a := range in.Spec.Addresses {
 		if a.Type == "InternalIP" {

@@ -32,6 +32,7 @@ type Classless struct {
 func FromLease(in *coordinationv1.Lease, now time.Time) *Classless {
 	text, annotated := in.Annotations[ClasslessAnnotation]
 	if !annotated {
+		// If the Lease has no annotation but was renewed recently, an older release holds it.
 		renewed := in.Spec.RenewTime
 		return &Classless{All: renewed != nil && now.Sub(renewed.Time) < maxLeaseAge}
 	}
@@ -63,8 +64,11 @@ func ClasslessText(keys []Key) (text string, omitted int) {
 
 // Has reports whether the hosts serve this Ingress without a class. It returns false for a nil Classless.
 func (c *Classless) Has(key Key) bool {
-	if c == nil || c.All {
-		return c != nil
+	if c == nil {
+		return false
+	}
+	if c.All {
+		return true
 	}
 	_, has := slices.BinarySearchFunc(c.Served, key, Key.Compare)
 	return has
