@@ -23,6 +23,7 @@ import (
 // withholdFromAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
 // route must fail closed, and otherwise "".
 func (h *Builder) withholdFromAuthServers(c *ClaimedPath, r *model.Route) string {
+	// There are three sources of such requests: the auth-url annotation, Gateway API's ExternalAuth filter, and EdgePolicies.
 	h.withholdFromAuthURL(r)
 
 	why := h.withholdFromExternalAuth(c, r)
@@ -50,18 +51,21 @@ func (h *Builder) serviceOfServer(server *forwardauth.Server) (snapshot.Key, boo
 
 // withholdFromAuthURL removes the headers only from the request to the server of auth-url. The route's backend still gets them.
 func (h *Builder) withholdFromAuthURL(r *model.Route) {
+	// The basicauth filter also implements auth-url. External is the server that the annotation names.
 	auth, _ := model.FilterOf[basicauth.Filter](r.Filters)
 	service, isService := h.serviceOfServer(auth.External)
 	if !isService {
 		return
 	}
 	forgeable := h.FindForgeableHeaders(r, service)
-	if forgeable.target == (snapshot.Key{}) {
+	if forgeable.target == (snapshot.Key{}) { // The server is not reached across namespaces without a grant.
 		return
 	}
 
+	// Remove the headers that the target trusts, and the identity headers that the route sets itself.
 	trusted := h.trustedNames(forgeable.target)
 	names := slices.Concat(trusted, forgeable.fromRoute)
+	// Also check the {name, value} pairs that the route adds to the authentication request.
 	for _, header := range auth.External.Headers {
 		name := normalizeHeaderName(header[0])
 		// A constant value, without a variable, cannot be a verified identity.
@@ -102,6 +106,7 @@ func (h *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) strin
 		}
 		forgeable := h.FindForgeableHeaders(r, service)
 		trusted := h.trustedNames(forgeable.target)
+		// Drop the headers that the target trusts, and the identity headers that the route sets, but keep the credentials.
 		allowed := slices.DeleteFunc(slices.Clone(check.Headers), func(name string) bool {
 			return !isCredentialHeader(name) && (slices.Contains(trusted, normalizeHeaderName(name)) || slices.Contains(forgeable.fromRoute, name))
 		})

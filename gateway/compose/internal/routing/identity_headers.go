@@ -40,7 +40,7 @@ func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) 
 	}
 	for _, f := range filters {
 		switch f := any(f).(type) {
-		case forward.Filter:
+		case forward.Filter: // An EdgePolicy forwards claims, as {header, claim} pairs.
 			for _, entry := range f.List {
 				for _, header := range entry.Headers {
 					if header[1] != forward.NoClaim {
@@ -48,11 +48,11 @@ func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) 
 					}
 				}
 			}
-		case basicauth.Filter:
+		case basicauth.Filter: // auth-url copies headers from the server's response.
 			if server := f.External; server != nil && server.URL != nil {
 				add(fmt.Sprint(*server.URL), server.Copied...)
 			}
-		case forwardauth.Filter:
+		case forwardauth.Filter: // Gateway API's ExternalAuth does the same.
 			for _, check := range f.Checks {
 				add(fmt.Sprint(check.Callee.Backend, check.Prefix), check.Copied...)
 			}
@@ -75,7 +75,8 @@ func (h *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) for
 	if !ungranted {
 		return forgeableHeaders{}
 	}
-	h.SeenServices = append(h.SeenServices, core.KeyOfTrust(target))
+	h.SeenServices = append(h.SeenServices, core.KeyOfTrust(target)) // Rebuild when the trusted headers change.
+	// trusted has each header together with its source, a policy or an authentication server. isTrusted has only the names.
 	trusted := h.Inputs.Trusted[target]
 	isTrusted := map[string]bool{}
 	for _, name := range h.trustedNames(target) {
@@ -91,6 +92,7 @@ func (h *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) for
 			fromRoute = append(fromRoute, own.Name)
 		}
 	}
+	// Check the headers that the route's author sets: those that the target trusts, and well-known identity headers.
 	for _, rule := range headerRulesOf(r) {
 		name := normalizeHeaderName(rule.Name)
 		// With a check on the route, a variable may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`.
@@ -112,7 +114,7 @@ func headerRulesOf(r *model.Route) []model.HeaderRule {
 	program, _ := model.FilterOf[snippet.Filter](r.Filters)
 	rules := slices.Clone(program.RequestHeaders)
 	modifier, _ := model.FilterOf[headers.Request](r.Filters)
-	for _, edit := range modifier.List {
+	for _, edit := range modifier.List { // Each edit is {operation, name, value}.
 		if edit[0] != headers.Remove {
 			rules = append(rules, model.HeaderRule{Name: edit[1]})
 		}
@@ -129,7 +131,8 @@ func (h *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
 	}
 	why = cmp.Or(why, h.Withhold(c, r, h.FindForgeableHeaders(r, c.Version.ServiceOf(c.Path.Backend))))
 	if pages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List); pages.Service != "" {
-		// Error pages are often shared between namespaces. If their Service trusts no header, leave the headers in place for the real backend.
+		// Error pages are often shared between namespaces. If their Service trusts no header, leave the headers in place for the real
+		// backend. onStandby means that there is no real backend, so that the Service of the error pages gets all requests.
 		forgeable := h.FindForgeableHeaders(r, c.Version.ServiceOf(claim.Backend{Service: pages.Service}))
 		if c.onStandby || len(h.Inputs.Trusted[forgeable.target]) > 0 {
 			why = cmp.Or(why, h.Withhold(c, r, forgeable))
@@ -151,6 +154,7 @@ func (h *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
 		return h.Withhold(c, r, forgeable) != ""
 	}
 	mirrors, _ := model.FilterOf[mirror.Filter](r.Filters)
+	// An Ingress has a single mirror with a URL. A Gateway API route has a list of Services, Copies.
 	if mirrors.URL != nil {
 		if service, isService := h.upstreams.ServiceMeantBy(mirrors.URL.Host); isService && mustLeaveOut(service) {
 			r.Filters = withoutKind(r.Filters, mirrors.Kind())
@@ -161,7 +165,7 @@ func (h *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
 		return mustLeaveOut(c.Version.ServiceOf(target.Callee.Backend))
 	})
 	switch len(kept) {
-	case len(mirrors.Copies):
+	case len(mirrors.Copies): // No mirror was dropped.
 	case 0:
 		r.Filters = withoutKind(r.Filters, mirrors.Kind())
 	default:
@@ -186,10 +190,12 @@ func (h *Builder) Withhold(c *ClaimedPath, r *model.Route, forgeable forgeableHe
 	if len(forgeable.fromRoute) > 0 {
 		h.warnOfForgeries(c, forgeable, "these headers are removed")
 	}
+	// First removal: strip the client's values on arrival, merged into the route's filter for forwarded identities.
 	if len(forgeable.fromClient) > 0 {
 		onArrival := forward.Removing(filter.Origin{Policy: "Service " + forgeable.target.String()}, forgeable.fromClient).Behind(r.Filters)
 		r.Filters = append(withoutKind(r.Filters, onArrival.Kind()), onArrival)
 	}
+	// Second removal: append to the route's final header edits.
 	modifier, _ := model.FilterOf[headers.Request](r.Filters)
 	edits := slices.Clone(modifier.List)
 	for _, name := range names {
@@ -220,6 +226,7 @@ func (h *Builder) ungrantedTarget(key snapshot.Key) (target snapshot.Key, ungran
 		if alias == nil || alias.Type != snapshot.ServiceExternalName {
 			break
 		}
+		// SeenServices records what the route depends on. It also takes special keys for DNS names and ReferenceGrants.
 		h.SeenServices = append(h.SeenServices, core.KeyOfName(alias.ExternalHost()))
 		next, isService := h.upstreams.ServiceMeantBy(alias.ExternalHost())
 		if !isService {

@@ -74,13 +74,14 @@ func (p *profileRequests) release(all []profileRequest) {
 // if it differs from the default only in a common body size limit or in running filters, because there are few such profiles.
 func (h *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 	normalized := p
-	normalized.Steps = false
+	normalized.Steps = false // Steps says whether the profile runs filters.
 	if p.BodyClass.Shared() || h.isConfiguredBody(p.BodyClass.Bytes()) {
 		normalized.BodyClass = h.DefaultProfile.BodyClass
 	}
 	if normalized == h.DefaultProfile {
 		return ""
 	}
+	// Keep one request for each namespace and profile, on behalf of the oldest object. wantedAt holds its index in wanted.
 	namespace := c.Version.Meta.Namespace
 	key := profileKey{namespace, p}
 	at, known := h.wantedAt[key]
@@ -116,7 +117,7 @@ func (st *Stage) LimitProfiles(servers int, units iter.Seq2[core.Unit, *Output],
 	for namespace := range st.requests.changed {
 		_, over := st.requests.overQuota[namespace]
 		switch {
-		case len(st.requests.hosts[namespace]) > st.requests.quota:
+		case len(st.requests.hosts[namespace]) > st.requests.quota: // Deny the youngest requests.
 			st.setDenied(units, namespace, oldestRequests(units, namespace)[st.requests.quota:])
 		case over:
 			st.setDenied(units, namespace, nil)
@@ -139,6 +140,7 @@ func (st *Stage) profileQuota(servers int) int {
 	for _, profiles := range st.requests.hosts {
 		demands = append(demands, int64(min(len(profiles), st.NamespaceProfiles)))
 	}
+	// Three limits apply: the fixed limit per namespace, the size of nginx.conf, and a fair share of the total.
 	quota := min(st.NamespaceProfiles, profileQuotaForServers(st.requests.hosts, servers))
 	return int(min(int64(quota), fairshare.ShareLimit(demands, st.TotalProfiles)))
 }
@@ -168,6 +170,7 @@ func oldestRequests(units iter.Seq2[core.Unit, *Output], namespace string) []mod
 
 // setDenied replaces the denied profiles of a namespace, and marks the affected hosts and routes for rebuilding.
 func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string, denied []model.Profile) {
+	// Collect the profiles that are newly denied, and those that are no longer denied.
 	changed := map[model.Profile]struct{}{}
 	next := map[profileKey]struct{}{}
 	for _, p := range denied {
@@ -219,6 +222,7 @@ func profileQuotaForServers(requests map[string]map[model.Profile]int, servers i
 		}
 		demands = append(demands, cost)
 	}
+	// Each profile appears once in the default server block, and once in each additional block.
 	level := fairshare.ShareLimit(demands, profileCost*maxLocations/int64(1+servers))
 	return int(min(core.MaxProfiles, max(minProfiles, level/profileCost)))
 }

@@ -15,8 +15,8 @@ import (
 type profileCounts struct {
 	users map[model.Profile]*profileUsers
 	list  []model.Profile // the cached result of sorted, or nil if it is stale
-	// These profiles count as used even if no route has them: preloaded while there is a Gateway, and verified while filters call servers
-	// over TLS.
+	// These profiles count as used even if no route has them: preloaded while there is a Gateway, and forTLSCalls while filters call
+	// servers over TLS.
 	preloaded, verified []model.Profile
 }
 
@@ -61,10 +61,11 @@ const grpcBodyBufferKiB = 65
 
 // ForFilters returns the variant of a profile that can run any Gateway API filter.
 func ForFilters(p model.Profile) model.Profile {
+	// Turn on the Lua phases that run filters, and the nginx directives that Gateway API filters and header edits need.
 	p.Steps = true
 	p.Filters = true
 	p.Tuning.Headers = true
-	if p.Streams() {
+	if p.Streams() { // The request body is not buffered.
 		p.BodyBuffer = max(p.BodyBuffer, grpcBodyBufferKiB)
 	}
 	return p
@@ -73,6 +74,8 @@ func ForFilters(p model.Profile) model.Profile {
 // preloadedProfiles returns the profiles that stay in nginx.conf while there is a Gateway, so that adding a route or filter needs no
 // reload.
 func (st *Stage) preloadedProfiles() []model.Profile {
+	// Derive two variants of the default profile of HTTPRoutes: one for cleartext HTTP/2 backends, which nginx reaches with its gRPC
+	// module, and one that buffers the request body.
 	h2c := st.httpRouteProfile()
 	buffered := st.httpRouteProfile()
 	h2c.Protocol = model.ProtocolGRPC
@@ -81,13 +84,15 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes
 	// These are for redirects, and for rules that need the whole request body.
 	all := append([]model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}, supervisedProfiles(ForFilters(buffered))...)
+	// Each protocol needs its plain profile, the variant for filters, and the "supervised" variants for deadlines and retries.
 	for _, p := range []model.Profile{st.httpRouteProfile(), h2c, st.grpcProfile()} {
 		all = append(all, supervisedProfiles(ForFilters(p))...)
-		if all = append(all, ForFilters(p)); p != st.DefaultProfile {
+		all = append(all, ForFilters(p))
+		if p != st.DefaultProfile {
 			all = append(all, p)
 		}
 	}
-	return append(all, call.Profiles()...)
+	return append(all, call.Profiles()...) // the profiles for the requests that filters send themselves
 }
 
 // modelProfiles returns the profiles of all routes, and the preloaded ones.
@@ -100,7 +105,7 @@ func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
 		c.release(c.preloaded)
 		c.preloaded = nil
 	}
-	// Policies can call servers over TLS even if there is no Gateway.
+	// Policies can call servers over TLS even if there is no Gateway. Their TLS settings then appear among the shared values.
 	if wanted := len(model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0; wanted && st.profiles.verified == nil {
 		st.profiles.verified = []model.Profile{call.VerifiedProfile()}
 		st.profiles.use(st.profiles.verified)

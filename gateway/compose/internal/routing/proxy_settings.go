@@ -15,6 +15,7 @@ func (h *Builder) applySettings(r *model.Route, settings *claim.Settings) {
 	if settings.Proxying != nil {
 		h.applyProxySettings(r, settings.Proxying)
 	}
+	// If the object has explicitly asked for request buffering, the proxy must not fall back to streaming.
 	r.MustBuffer = settings.OwnBuffering && !r.Profile.Streams()
 }
 
@@ -41,6 +42,7 @@ func (h *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 	ApplyToProfile(&r.Profile, settings)
 	r.Profile.BodyClass = h.bodyClass(r)
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
+	// BodyMinutes is the idle timeout for reading the request body. A streamed body may pause for as long as the backend's timeouts allow.
 	r.Profile.BodyMinutes = h.DefaultProfile.BodyMinutes
 	if r.Profile.Streams() {
 		r.Profile.BodyMinutes = bodyMinutes(max(r.Timeouts.Send, r.Timeouts.Read))
@@ -55,7 +57,7 @@ func (h *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	limit := r.MaxBodyBytes
 	defaultLimit := st.Options.DefaultMaxBodyBytes
-	if st.isConfiguredBody(limit) || limit == 0 || r.Profile.Streams() || r.Profile.Supervised {
+	if st.isConfiguredBody(limit) || limit == 0 || r.Profile.Streams() || r.Profile.Supervised { // 0 means no limit.
 		return model.ExactBody(limit)
 	}
 	class := sharedBodyClass(limit)
@@ -75,6 +77,7 @@ func sharedBodyClass(limit int64) model.BodyClass {
 	return model.BodyUnlimited
 }
 
+// isConfiguredBody reports whether a body size limit is the configured default for Ingresses or for HTTPRoutes.
 func (st *Stage) isConfiguredBody(limit int64) bool {
 	return limit == st.Options.DefaultMaxBodyBytes || limit == st.Options.RuleMaxBodyBytes
 }
@@ -96,9 +99,9 @@ func bodyMinutes(timeout time.Duration) uint16 {
 // ApplyToProfile applies proxy settings to a profile. Default values are stored as zero, so that equivalent profiles compare as equal.
 func ApplyToProfile(profile *model.Profile, settings *claim.Proxying) {
 	switch settings.Protocol {
-	case "":
+	case "": // not set
 	case model.ProtocolHTTP:
-		profile.Protocol = ""
+		profile.Protocol = "" // HTTP is the default.
 	default:
 		profile.Protocol = settings.Protocol
 		profile.AutoHTTP = settings.AutoHTTP
@@ -132,6 +135,7 @@ const (
 	defaultBodyBufferKiB = 8
 )
 
+// applyBufferSettings applies nginx's proxy_buffer_size, proxy_buffers and proxy_busy_buffers_size. Sizes are in KiB.
 func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 	if settings.BufferSize > 0 {
 		profile.BufferSize = zeroIfDefault(model.Profile{BufferSize: settings.BufferSize}.BufferKiB(), model.DefaultBufferKiB)

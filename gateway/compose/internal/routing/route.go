@@ -57,11 +57,14 @@ func (h *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 		route.Source.Port = claimed.Path.Backend.Port()
 	}
 	h.applySettings(route, claimed.Path.Settings)
-	// Derived is true for Gateway API routes, and false for Ingresses.
+	// Derived is true for Gateway API routes, and false for Ingresses. Unless FixedTimeout is set, the proxy extends the read timeout of
+	// a Gateway API route for streamed responses.
 	route.FixedTimeout = claimed.Version.Derived && h.hasCustomReadTimeout()
+	// If the administrator has asked for request buffering on all Ingresses, the proxy must not fall back to streaming.
 	if h.Options.Defaults.ExplicitBuffering && !claimed.Version.Derived && !route.Profile.Streams() {
 		route.MustBuffer = true
 	}
+	// The route must fail if its whole object is blocked, or if its match cannot be run.
 	closedReason := cmp.Or(claimed.Entry.Closed, h.WhyUnmatchable(claimed.Path))
 	if route.RespondsItself() || hasFixedResponse(claimed.Path) {
 		route.Unavailable = closedReason
@@ -69,13 +72,14 @@ func (h *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 		h.finishRoute(claimed, route)
 		return route
 	}
+	// Find the backend. If there is none, a snippet such as "return 301" may still be able to respond.
 	ref, cookie, why := h.resolveOrStandby(claimed)
 	if why != "" && closedReason == "" && h.respondWithoutBackend(claimed, route) {
 		return route
 	}
 	backend := h.cachedBackend(ref)
 	if why == "" && !claimed.onStandby {
-		route.Source.Port = backend.port
+		route.Source.Port = backend.port // Replace a port name by its number.
 	}
 	route.Unavailable = cmp.Or(closedReason, why, h.CheckForeignProtection(claimed, ref.Service))
 	if route.Unavailable == "" {
@@ -177,12 +181,16 @@ func (h *Builder) profileRejected(claimed *ClaimedPath, p model.Profile) string 
 // control from another product. Otherwise it returns "". Gateway API routes were already checked when they were translated.
 func (h *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key) string {
 	service := h.Inputs.Services[key]
+	// There is nothing to check unless the Service has annotations of another product (Foreign), or its manifest has an invalid edit
+	// (Draft) that may add some. Derived marks a Gateway API route.
 	if service == nil || len(service.Foreign) == 0 && service.Draft == nil || claimed.Version.Derived {
 		return ""
 	}
 	mapper := foreign.Mapper{Mappings: h.Options.Mappings, Objects: h.Inputs.Foreign}
-	// The attach stage has already added the replacement policies.
+	// Each finding is a foreign setting that headgate does not enforce. Drop those that the configuration replaces by a policy, which the
+	// attach stage has already added.
 	findings, _ := mapper.Replace(foreign.OfService(service), foreign.Place{})
+	// An annotation on the Ingress or on the Service can accept the risk of serving without that access control.
 	if claimed.Entry.Parsed.IgnoresForeign || snapshot.IgnoresForeign(service.Annotations) {
 		foreign.AcceptRisk(findings)
 	}

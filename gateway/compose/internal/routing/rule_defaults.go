@@ -29,6 +29,7 @@ func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 			proxying.Protocol = model.ProtocolGRPC
 		}
 	}
+	// Turn off request buffering, unless the protocol always streams (gRPC) or the rule needs the whole body.
 	if !(model.Profile{Protocol: proxying.Protocol}).Streams() && !needsWholeBody(p) {
 		proxying.RequestBuffering = new(false)
 	}

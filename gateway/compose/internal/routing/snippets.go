@@ -17,6 +17,7 @@ func replaceSnippet(r *model.Route, f snippet.Filter) {
 // That is common for an Ingress that only redirects. It reports whether the path has such a snippet.
 func (h *Builder) respondWithoutBackend(c *ClaimedPath, r *model.Route) bool {
 	f, _ := model.FilterOf[snippet.Filter](r.Filters)
+	// The snippet must be one that responds or rewrites the path. A malformed backend, unlike a missing one, is never tolerated.
 	if !f.Routes || c.Path.Backend.Invalid != "" {
 		return false
 	}
@@ -42,7 +43,7 @@ func (h *Builder) completeSnippet(c *ClaimedPath, r *model.Route) {
 	profile := &r.Profile
 	profile.Tuning = f.Tuning
 	profile.ErrorPages = model.NewStatuses(append(profile.ErrorPages.List(), f.Statuses...))
-	if f.Intercept != 0 {
+	if f.Intercept != 0 { // The snippet sets proxy_intercept_errors.
 		profile.InterceptErrors = f.Intercept == model.ToggleOn && profile.ErrorPages != ""
 	}
 	if _, has := model.FilterOf[errorpages.Filter](r.Filters); !has && profile.InterceptErrors {

@@ -97,6 +97,7 @@ func (st *Stage) RejectProfileOfChanges(profileName, why string) {
 // CertificateSecrets returns the certificate Secrets that must be fetched by name, sorted. It omits the Secrets that are already
 // fetched for backend TLS or authentication.
 func (st *Stage) CertificateSecrets() []snapshot.Key {
+	// Forget the Secrets that no unit references any more, and then add the default certificates.
 	maps.DeleteFunc(st.unlistedSecrets, func(key snapshot.Key, _ struct{}) bool { return st.unitsOfSecret[key] == nil })
 	keys := slices.Collect(maps.Keys(st.unlistedSecrets))
 	defaults := []model.CertificateID{st.Options.Settings.DefaultCertificate}

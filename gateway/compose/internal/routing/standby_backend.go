@@ -17,6 +17,7 @@ import (
 // the Service from the default-backend annotation. why is set if there is no upstream at all.
 func (h *Builder) resolveOrStandby(c *ClaimedPath) (ref upstream.Ref, cookie bool, why string) {
 	problemIndex := len(h.Problems)
+	// There is no fallback if the backend was found, or if the reference is malformed.
 	if ref, cookie, why = h.resolveBackend(c); why == "" || c.Path.Backend.Invalid != "" {
 		return ref, cookie, why
 	}
@@ -29,6 +30,7 @@ func (h *Builder) resolveOrStandby(c *ClaimedPath) (ref upstream.Ref, cookie boo
 	return ref, false, ""
 }
 
+// findStandby returns the upstream of the default-backend annotation, whose Service is stored in the filter for error pages.
 func (h *Builder) findStandby(c *ClaimedPath) (upstream.Ref, bool) {
 	errorPages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List)
 	if errorPages.Service == "" {
@@ -66,6 +68,7 @@ func (h *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
 // proxy switches to a default backend only after the path's access checks have run, so it could not apply that policy.
 func (h *Builder) bypassesPolicy(c *ClaimedPath, key snapshot.Key, setting claim.Setting) bool {
 	for _, ref := range h.policiesOfService(key) {
+		// The policy replaces access rules of another gateway product. why is set if those have changed since that was confirmed.
 		why := h.Inputs.Foreign.Verify(ref.Replaces)
 		if ref.Name != "" && !slices.Contains(c.Path.Filters.AttachedPolicies().Policies, ref.Key) {
 			why = fmt.Sprintf("Service %s is protected by EdgePolicy %s, which this Ingress lacks; add that policy to %s, or use another Service",

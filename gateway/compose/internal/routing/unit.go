@@ -30,11 +30,11 @@ type Output struct {
 
 // needs holds the shared values that the routes of a unit reference, besides upstreams. Most of the fields are usually nil.
 type needs struct {
-	identities map[model.IdentityID]*model.Identity
+	identities map[model.IdentityID]*model.Identity // TLS settings for backends
 	fastcgis   map[model.FastCGIID]*model.FastCGI
 	overlays   map[string]*claim.Balancing // balancing overrides, by upstream variant
 	clients    map[model.IPAllowListID]*model.IPAllowList
-	shared     map[string]*model.Shared
+	shared     map[string]*model.Shared // keys, pages and other values that filters reference by name
 	// wanted lists the profiles that the routes request, even if a quota denies them. Each appears once per namespace.
 	wanted []profileRequest
 }
@@ -57,7 +57,7 @@ type Builder struct {
 	preloaded []model.Profile
 
 	dialect      Dialect
-	Name         model.HostName
+	Name         model.HostName // the hostname that is being built
 	Problems     []problem.Problem
 	backendCache BackendCache
 
@@ -70,7 +70,7 @@ type Builder struct {
 	remoteUpstreams []upstream.Ref
 	// PeerSecretKeys are the Secrets that may have another type than kubernetes.io/tls.
 	PeerSecretKeys []snapshot.Key
-	choices        map[choiceKey]balancingChoice
+	choices        map[choiceKey]balancingChoice // caches the results of ChooseBalancing
 	needs
 	wantedAt map[profileKey]int // indexes into wanted
 }
@@ -117,6 +117,7 @@ func profilesOf(h *model.Host, defaultProfile model.Profile) []model.Profile {
 		seen[last] = struct{}{}
 		all = append(all, last)
 	}
+	// Rest is the route for requests that match no path.
 	if h.Rest != nil && h.Rest.Profile != defaultProfile && !slices.Contains(all, h.Rest.Profile) {
 		all = append(all, h.Rest.Profile)
 	}

@@ -32,6 +32,7 @@ type urlResolver struct {
 func (b *urlResolver) resolveURL() (remote model.Remote, why string) {
 	url := b.url
 	remote = model.Remote{TLS: url.TLS, Target: url.Target}
+	// HostOfRequest stands for $host. A URL such as https://$host/auth leads back to this gateway.
 	if url.Host == model.HostOfRequest && b.atGatewayPort() {
 		return remote, ""
 	}
@@ -44,22 +45,26 @@ func (b *urlResolver) resolveURL() (remote model.Remote, why string) {
 		host = strings.ReplaceAll(host, model.HostOfRequest, string(name))
 	}
 	remote.Host = host
+	// A name such as auth.shop.svc is certainly a Service. The route's own hostname on a port of the gateway needs no upstream. Any other
+	// name is resolved through DNS.
 	if service, certain := snapshot.ServiceOfName(remote.Host); certain {
 		remote.Upstream, why = b.serviceUpstream(service)
 	} else if !b.atGatewayPort() || !b.dialect.HasName(model.HostName(remote.Host)) {
 		remote.Upstream, why = b.externalUpstream(remote.Host)
 		remote.Class = b.class
 	}
-	if strings.Contains(remote.Host, ":") {
+	if strings.Contains(remote.Host, ":") { // an IPv6 address
 		remote.Host = "[" + remote.Host + "]"
 	}
 	return remote, why
 }
 
+// atGatewayPort reports whether the URL has the default port of its scheme, or another port on which this gateway listens.
 func (b *urlResolver) atGatewayPort() bool {
 	return b.url.Port == b.url.DefaultPort() || slices.Contains(b.Options.GatewayPorts, b.url.Port)
 }
 
+// fail records a problem with the URL, and returns why.
 func (b *urlResolver) fail(reason problem.Reason, why, advice string) string {
 	b.problems = append(b.problems, b.version.Problem(b.field, reason, why+"; "+advice))
 	return why
@@ -70,6 +75,7 @@ func (b *urlResolver) useUpstream(ref upstream.Ref) model.UpstreamID {
 	return ref.ID()
 }
 
+// serviceUpstream returns the upstream for a Service that the URL names, or the reason why there is none.
 func (b *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, string) {
 	// A URL without a field is not the object's own. It comes from the administrator's configuration, as globalAuth.url does.
 	if b.Options.RequireReferenceGrants && b.field != "" && key.Namespace != b.version.Meta.Namespace {
@@ -100,10 +106,12 @@ func (b *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, strin
 // externalUpstream returns the upstream for a hostname or IP address, or "" if it points to this gateway. Only DNS decides that. It is
 // not enough that some Ingress has the hostname, because any tenant could then impersonate the real server.
 func (b *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
+	// Depend on the DNS result. Register the upstream even if it ends up unused, so that the daemon keeps resolving the name.
 	b.SeenServices = append(b.SeenServices, core.KeyOfName(name))
 	id := b.useUpstream(upstream.Ref{
 		Service: snapshot.Key{Namespace: b.version.Meta.Namespace, Name: name}, Port: b.url.Port, Variant: core.ByURL,
 	})
+	// A short name such as auth.shop may turn out to mean a Service.
 	if key, isService := b.upstreams.ServiceMeantBy(name); isService {
 		b.SeenServices = append(b.SeenServices, key)
 		if b.Inputs.Services[key] != nil {
@@ -113,7 +121,7 @@ func (b *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 	addresses := b.addressesOf(name)
 	refused := upstream.Refusals{}
 	for _, a := range addresses {
-		if b.atGatewayPort() && b.Denied.IsEdge(a) {
+		if b.atGatewayPort() && b.Denied.IsEdge(a) { // The address is this gateway's.
 			if classes := b.Options.Settings.Classes; len(classes) > 0 {
 				b.class = new(classes.ReachedBy(a))
 			}
@@ -133,6 +141,7 @@ func (b *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 	return id, ""
 }
 
+// addressesOf returns the IP addresses of a hostname or an IP literal, and reports DNS errors.
 func (b *urlResolver) addressesOf(name string) []netip.Addr {
 	if a, err := netip.ParseAddr(name); err == nil {
 		return []netip.Addr{a}

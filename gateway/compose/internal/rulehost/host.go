@@ -24,7 +24,7 @@ type Part struct {
 	cost    int64         // counts against the host's quota
 	// protected counts the routes with their own access control. withdrawn counts the routes that exist only in a last good version.
 	protected, withdrawn int
-	removed              bool
+	removed              bool // set once the part has left its host; reorder then drops its routes
 }
 
 // Host merges the parts of all objects that share a hostname on a listener.
@@ -36,7 +36,7 @@ type Host struct {
 	// Order lists the routes by precedence, as of the last merge. pending lists the routes that were added or removed since.
 	Order, pending []*rankedRoute
 	Routes         []*model.Route // the same routes as Order; never changed in place
-	Host           *model.Host
+	Host           *model.Host    // the result for the model, after the quota is applied
 }
 
 // buildParts rebuilds or removes the parts of an object, and adds the affected hosts to toMerge.
@@ -45,6 +45,7 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 	h.Builder = st.routing.NewBuilder(h, "", backends)
 	var parts []*Part
 	var next *routing.Output
+	// Build the object if it is still served, and replace its recorded dependencies.
 	if e := st.Inputs.ByObject[name]; e != nil {
 		h.hosts = e.Served.Hosts
 		parts, next = h.buildObject(name, e)
@@ -54,6 +55,7 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 		st.routing.Release(core.Unit{Object: name}, last, next)
 	}
 	collection.PutOrDelete(st.Outputs, name, next)
+	// Replace the object's old parts by the new ones.
 	for _, part := range st.ruleParts[name] {
 		st.Hosts[part.host].remove(part)
 		toMerge[part.host] = struct{}{}
@@ -74,6 +76,7 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 
 // buildObject builds the parts of one object. Hosts with the same rules share their routes, unless a route depends on the hostname.
 func (h *ruleBuild) buildObject(object versions.ObjectName, e *core.Entry) ([]*Part, *routing.Output) {
+	// This temporary host only collects the routes, so that Done can list the nginx profiles that they need.
 	all := &model.Host{}
 	parts := make([]*Part, 0, len(e.Served.Hosts))
 	for _, list := range versions.RuleLists(e.Served.Hosts) {
@@ -83,7 +86,7 @@ func (h *ruleBuild) buildObject(object versions.ObjectName, e *core.Entry) ([]*P
 				continue
 			}
 			h.Name = host.Name
-			h.dependsOnHost = false
+			h.dependsOnHost = false // Building a route sets this if it reads the hostname.
 			part := h.buildPart(object, host, e, list.Paths)
 			for k := range part.routes {
 				all.Routes = append(all.Routes, part.routes[k].route)
@@ -106,9 +109,11 @@ func (h *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, e 
 		}
 		routes, filterBytes := h.buildMatchRoutes(e, paths[:n])
 		for _, r := range routes {
-			r.Rule, r.Checks, r.Withdrawn = uint16(paths[0].Rule+1), h.ChecksOfPath(e, &paths[0]), paths[0].Withdrawn
-			r.Yields = paths[0].Yields
-			if r.Checks != h.CommonChecks {
+			r.Rule = uint16(paths[0].Rule + 1) // counted from 1
+			r.Checks = h.ChecksOfPath(e, &paths[0])
+			r.Withdrawn = paths[0].Withdrawn
+			r.Yields = paths[0].Yields      // the prefixes below this path that belong to other namespaces
+			if r.Checks != h.CommonChecks { // It has more than the global access control.
 				part.protected++
 			}
 			if r.Withdrawn {
@@ -182,6 +187,7 @@ func (r *Host) reorder() {
 	}
 	order := make([]*rankedRoute, 0, size)
 	routes := make([]*model.Route, 0, size)
+	// For each pending route, copy the old routes that precede it. Then either skip it in the old list, or insert it.
 	for _, ranked := range r.pending {
 		at, _ := slices.BinarySearchFunc(r.Order, ranked, comparePrecedence)
 		order = append(order, r.Order[:at]...)
@@ -204,7 +210,7 @@ func (r *Host) reorder() {
 func (st *Stage) mergeParts(key model.HostKey) {
 	host := st.Hosts[key]
 	host.reorder()
-	// Flag the host if a route might hide a protected one. A later stage checks that.
+	// Flag the host if a route might hide a protected one, because it is withdrawn or has the same match. A later stage checks that.
 	collection.Mark(st.Gaps.Suspects, key,
 		host.withdrawn > 0 || host.Protected > 0 && protection.Duplicates(host.Routes, st.CommonChecks) != nil)
 	switch routes := st.enforceQuota(key, host); {

@@ -44,7 +44,7 @@ func rankOf(m *claim.Match) matchRank {
 		r[0] = classRoot
 	}
 	if m.When != nil {
-		r[2] = min(1, len(m.When.Method))
+		r[2] = min(1, len(m.When.Method)) // 1 if the match has a method
 		r[3] = len(m.When.Headers)
 		r[4] = len(m.When.Query)
 	}

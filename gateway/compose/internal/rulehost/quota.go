@@ -25,11 +25,13 @@ const (
 // ruleCost returns the cost of one match. variants holds its routes, one for each backend.
 func ruleCost(variants []*model.Route, filterBytes int) int64 {
 	m := variants[0].Match
+	// Large matches cost more. Count the bytes of the path, the other conditions (When), the filters and the excluded prefixes.
 	cost := len(variants) + (len(m.Path.Value)+len(m.When.String())+filterBytes+variants[0].Yields.Size())/bytesPerCost
+	// A regex is run separately if the match has further conditions, or if its syntax prevents combining it.
 	if m.Path.Type == model.PathRegex && (m.When != nil || !model.Joins(m.Path.Value)) {
 		cost += slowRegexCost
 	}
-	for _, v := range m.When.Values() {
+	for _, v := range m.When.Values() { // header and query conditions
 		cost++
 		if v.Type == model.ValueRegex {
 			cost += slowRegexCost
@@ -49,11 +51,12 @@ func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 	routes := make([]*model.Route, 0, len(host.Order))
 	for _, ranked := range host.Order {
 		switch part := ranked.Part; overQuota[part] {
-		case fairshare.Served:
+		case fairshare.Served: // This is the zero value, so it covers the parts that are not in the map.
 			routes = append(routes, ranked.route)
 		case fairshare.Closed:
 			overQuota[part] = fairshare.Omitted // The 503 route takes the position of the object's first route. Skip its others.
 			routes = append(routes, &model.Route{
+				// The match is flagged as a placeholder, so that it never overrides a route of another namespace.
 				Match:       model.Match{Path: model.PathMatch{Type: model.PathBeginning, Value: part.commonPrefix()}, Vague: true},
 				Unavailable: routing.NoRoomInHost, Checks: ranked.route.Checks, Profile: st.DefaultProfile, Source: part.Version.Source(),
 			})
@@ -63,7 +66,7 @@ func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 	return routes
 }
 
-// partsOverQuota finds the objects that exceed the quota. Each is either Closed (it returns 503) or Left (it is omitted).
+// partsOverQuota finds the objects that exceed the quota. Each is either Closed (it returns 503) or Omitted.
 func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairshare.Verdict, []problem.Problem) {
 	if host.cost <= fairshare.MaxPerOwner(maxRuleCost) {
 		return nil, nil
