@@ -38,14 +38,14 @@ type session struct {
 
 	host      string // the server URL in the kubeconfig, which identifies the cluster
 	log       *slog.Logger
-	cluster   *rest.Config
-	objects   *objectCache
+	cluster   *rest.Config // the client configuration
+	objects   *objectCache // the converted objects; shared with other sessions
 	client    kubernetes.Interface
 	http      *http.Client
 	tables    *tables // the objects, from which snapshots are made
 	health    *healthMonitor
-	addresses *serverAddresses
-	named     *namedSecrets // the Secrets that are watched individually
+	addresses *serverAddresses // the IP addresses of the API server
+	named     *namedSecrets    // the Secrets that are watched individually
 
 	configMaps *configMaps
 
@@ -55,12 +55,12 @@ type session struct {
 	configuredSecrets []snapshot.Key // Config.Secrets
 	previousSecrets   []snapshot.Key // the namespaces in which the previous session had Secrets
 
-	changed func() // called when the tables change
-	lease   snapshot.Key
+	changed func()       // called when the tables change
+	lease   snapshot.Key // the Lease on which the hosts share records
 
 	// These kinds are watched only once they are needed: Gateway API's kinds, and other products' middlewares and plugins.
 	gateways, filters onDemand
-	groups            apiGroups
+	groups            apiGroups // caches which API groups the cluster has
 
 	optionals []*optionalKind    // kinds that may be forbidden or not installed
 	lists     []requiredInformer // the informers that the first snapshot waits for
@@ -110,10 +110,10 @@ func newSession(
 	}
 	changed := callbacks.changed
 	s.changed = changed
-	s.tables.lists.Kubeconfig = kubeconfig.path
+	s.tables.lists.Kubeconfig = kubeconfig.path // Each snapshot names the kubeconfig that it comes from.
 	s.lease = config.Lease
 	s.health = newHealthMonitor(s.log, kubeconfig.path)
-	s.health.onRecovery = s.detectRewind
+	s.health.onRecovery = s.detectRewind // After a failure, check whether etcd was restored from a backup.
 	s.health.recordFault = func(reason string) {
 		if !s.stopping.Load() {
 			callbacks.recordFault(reason)
@@ -155,7 +155,7 @@ func newSession(
 func (s *session) addInformers(config Config) error {
 	var errs []error
 	for _, kind := range snapshot.KindsFor(config.Features) {
-		if kind.ByName {
+		if kind.ByName { // Objects of such a kind are watched individually, once something references them.
 			continue
 		}
 		if kind.Optional() {
@@ -275,7 +275,7 @@ func (s *session) awaitSync(ctx context.Context) {
 			case <-ctx.Done():
 				return
 			case <-l.done.Done():
-			case <-l.secrets.refusals():
+			case <-l.secrets.refusals(): // Listing Secrets got a 403. That may be deliberate, and the list is then given up.
 				s.confirmRefusal(ctx, l.secrets)
 			case <-slow.C:
 				errAttr := slog.Any("err", nil)
@@ -296,6 +296,7 @@ func (s *session) awaitSync(ctx context.Context) {
 	if s.filters.isDemanded() {
 		s.awaitOptionals(ctx, s.filters.kinds)
 	}
+	// If listing all Secrets is forbidden, startGrants first reads them from the namespaces that allow it.
 	s.named.start(ctx, s.startGrants(ctx))
 	s.configMaps.start(ctx)
 	leaseRead := make(chan struct{})

@@ -75,10 +75,10 @@ type Source struct {
 	config    Config
 	log       *slog.Logger
 	changed   chan struct{} // has capacity 1, so that several changes merge into one signal
-	objects   *objectCache  // owned by Run
+	objects   *objectCache  // caches converted objects across sessions; owned by Run
 	callbacks *callbacks
-	store     *store
-	servers   *knownServers
+	store     *store                  // saves Gateway API objects on disk
+	servers   *knownServers           // the cluster's API servers, for failover
 	token     fingerprint             // the tokenFile's content when the last session began; owned by Run
 	current   atomic.Pointer[session] // nil until the first session has synced
 
@@ -93,9 +93,9 @@ type Source struct {
 	serverFailed     chan struct{} // capacity 1: a session has failed a health check
 	reloadKubeconfig chan struct{} // capacity 1: UseKubeconfig or ConfirmKubeconfig was called
 
-	mu               sync.Mutex // guards the fields below
-	path             string     // the kubeconfig to use; Run copies it to config
-	candidate        *session
+	mu               sync.Mutex     // guards the fields below
+	path             string         // the kubeconfig to use; Run copies it to config
+	candidate        *session       // the session that is still listing objects, or nil
 	swapped          time.Time      // when the current session took over
 	renewing         bool           // candidate has the same credentials as the current session
 	plannedRelist    bool           // candidate was started by Relist, not by a fault
@@ -221,6 +221,8 @@ func (s *Source) Health() Health {
 		if h.Healthy && since.After(h.Since) {
 			h.Since = since
 		}
+		// Report a replaced kubeconfig whose session has not synced yet. A mere reconnect is no problem, and neither is a switch with
+		// UseKubeconfig that is going well.
 		if candidate != nil && !renewing && trouble == "" && !candidate.isPlannedSwitch(current) {
 			trouble = "the new kubeconfig is being tried; the previous connection stays until it works"
 			if tried := candidate.health.condition(); tried.LastError != "" {
@@ -243,7 +245,7 @@ func (s *Source) healthOf(sess *session) Health {
 	h.Server = sess.cluster.Host
 	h.CARotated = s.servers.predatesRotation(sess.kubeconfig)
 	h.Credential = *sess.credential.Load()
-	if sess.server.IsValid() {
+	if sess.server.IsValid() { // After a failover, the kubeconfig's own server is one of the alternatives.
 		h.OtherServers = []string{sess.host}
 	}
 	for _, server := range s.servers.others(sess.kubeconfig.config) {
@@ -315,7 +317,7 @@ func (s *Source) Run(ctx context.Context) error {
 			s.failOver(ctx, m)
 		case reason := <-s.renewalRequests():
 			lastTried = fingerprint{}
-			if reason == rewind {
+			if reason == rewind { // etcd was restored, so a resourceVersion may now stand for other content.
 				s.objects = newObjectCache()
 			}
 			s.mu.Lock()
@@ -340,6 +342,7 @@ func (s *Source) connectIfChanged(ctx context.Context, credentials *folderwatch.
 		s.setKubeconfigError(err.Error())
 		return lastTried
 	}
+	// If the file was rejected for naming another cluster, this returns the previous kubeconfig and a warning.
 	file, refusal := s.chooseKubeconfig(file)
 	s.setKubeconfigError(refusal)
 	// A new session with the same kubeconfig stays on the API server in use. A changed kubeconfig starts with the server that it names.
@@ -376,16 +379,18 @@ func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, serve
 		s.servers.refreshLoop(ctx, candidate, s.config.Recheck)
 	}
 	current := s.current.Load()
+	// If Secrets are readable only in some namespaces, the candidate must read these before it takes over.
 	if current != nil {
 		for _, secret := range current.tables.snapshot().Secrets {
 			candidate.previousSecrets = append(candidate.previousSecrets, namespaceScope(secret.Key))
 		}
-		candidate.previousSecrets = slices.Clone(slices.Compact(candidate.previousSecrets))
+		candidate.previousSecrets = slices.Clone(slices.Compact(candidate.previousSecrets)) // Clone frees the large array.
 	}
 	s.mu.Lock()
 	old := s.candidate
 	s.candidate = candidate
 	s.renewing = current != nil && current.kubeconfig.identity == kubeconfig.identity
+	// This kubeconfig is tried for the first time.
 	if !s.renewing && (old == nil || old.kubeconfig.identity != kubeconfig.identity) {
 		s.since = time.Now()
 	}
@@ -398,6 +403,7 @@ func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, serve
 	if old != nil {
 		old.stop()
 	}
+	// If headgate served Gateways before, watch their kinds at once, without waiting for a GatewayClass.
 	if candidate.tables.usesGateways(s.previousState(candidate, func(kind string) bool { return kind == gatewayClassKind }).lists) {
 		candidate.enableGatewayWatches()
 	}
@@ -501,7 +507,7 @@ func (s *Source) promoteCandidate() {
 	s.log.Info("the cluster is read completely", "apiServer", candidate.cluster.Host, "objects", candidate.tables.size())
 	if old != nil {
 		old.stop()
-		s.objects.retain(candidate.tables.has)
+		s.objects.retain(candidate.tables.has) // Drop cached objects that only the old session had.
 	}
 	s.signal()
 }

@@ -87,7 +87,10 @@ func copyKind(kind snapshot.Kind, to, from *snapshot.Snapshot) {
 func (st *store) run(ctx context.Context, current func() *session) {
 	pause := storePeriod
 	failing := false
-	for last := st.dir == ""; !last; {
+	if st.dir == "" {
+		return
+	}
+	for last := false; !last; {
 		select {
 		case <-ctx.Done():
 			last = true
@@ -123,7 +126,7 @@ func (st *store) save(s *session) error {
 		}
 		if changed {
 			if err := st.write(kind, s.host, state.lists); err != nil {
-				st.saved = knownState{}
+				st.saved = knownState{} // Write all kinds next time.
 				return fmt.Errorf("write %s: %w", st.path(kind), err)
 			}
 		}

@@ -43,7 +43,7 @@ func (s *Source) applyKubeconfigPath() (changed bool) {
 	obsolete := s.candidate
 	s.candidate = nil
 	s.mu.Unlock()
-	s.objects = newObjectCache()
+	s.objects = newObjectCache() // The cached objects belong to the previous cluster.
 	if obsolete != nil {
 		obsolete.stop()
 	}

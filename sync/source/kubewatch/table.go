@@ -18,14 +18,14 @@ type tables struct {
 	objects   map[objectID]snapshot.Object
 	changes   map[string]map[snapshot.Key]snapshot.Object // by kind; not yet applied to lists; nil means deleted
 	lists     snapshot.Snapshot                           // the sorted objects of the last snapshot
-	faults    map[objectID]snapshot.Fault
-	unread    map[string]snapshot.Unread // for each optional kind that cannot be read, the reason
-	classless *snapshot.Classless        // the served Ingresses without a class, as recorded on the Lease
-	latest    *snapshot.Snapshot         // the cached snapshot; nil after a change
+	faults    map[objectID]snapshot.Fault                 // the objects that could not be converted
+	unread    map[string]snapshot.Unread                  // for each optional kind that cannot be read, the reason
+	classless *snapshot.Classless                         // the served Ingresses without a class, as recorded on the Lease
+	latest    *snapshot.Snapshot                          // the cached snapshot; nil after a change
 
-	known         map[string]bool // optional kinds that were listed, found absent, or inherited
-	controllers   []string
-	adoption      Adoption
+	known         map[string]bool                 // optional kinds that were listed, found absent, or inherited
+	controllers   []string                        // the controller names of headgate's GatewayClasses
+	adoption      Adoption                        // which objects of other controllers are served too
 	observed      map[objectID]*snapshot.Observed // the statuses of Gateway API objects
 	statusChanged func(kind string, key snapshot.Key)
 }
@@ -62,7 +62,7 @@ func (t *tables) set(id objectID, o snapshot.Object) {
 	t.latest = nil
 	delete(t.faults, id)
 	switch o {
-	case t.objects[id]:
+	case t.objects[id]: // unchanged
 		return
 	case nil:
 		delete(t.objects, id)
@@ -231,6 +231,7 @@ func (t *tables) snapshotLocked() *snapshot.Snapshot {
 		return t.latest
 	}
 	for _, kind := range t.kinds {
+		// The changes of a Gateway API kind stay pending until it and its policies are fully listed, so that no route appears unprotected.
 		if !t.isWithheld(kind) {
 			kind.Patch(&t.lists, t.changes[kind.Name])
 			delete(t.changes, kind.Name)

@@ -45,6 +45,7 @@ func (k *Store) Load() compose.Kept {
 // Read is like Load, but never modifies the file. A missing file counts as empty.
 func Read(path string) (compose.Kept, error) { return statefile.Read(path, parse) }
 
+// parse decodes the file, and drops null entries, which a damaged file may contain.
 func parse(text []byte) (compose.Kept, error) {
 	kept, err := statefile.JSON[compose.Kept](text)
 	kept.Ingresses = withoutNils(kept.Ingresses)

@@ -50,7 +50,8 @@ func (l Limits) orDefaults() Limits {
 	return l
 }
 
-// isMassDeletion reports whether any count has dropped by at least Minimum and by more than Share.
+// isMassDeletion reports whether any count has dropped by at least Minimum and by more than Share. Sizes holds the counts of a
+// snapshot, such as its number of routes.
 func (l Limits) isMassDeletion(before, now Sizes) bool {
 	return before.anyPair(now, func(before, now int) bool {
 		lost := before - now
@@ -107,15 +108,15 @@ const (
 type Filter struct {
 	limits Limits
 
-	inputCounter, outputCounter               counter
+	inputCounter, outputCounter               counter            // count the source's snapshot and the served one
 	latest                                    *snapshot.Snapshot // the source's most recent snapshot
 	in, out                                   *snapshot.Snapshot // out is the served snapshot, built from in; in is nil if out must be rebuilt
 	checkpoints                               []checkpoint       // recent outputs, oldest first
 	withheldSince                             time.Time          // when the whole first snapshot was withheld, or zero
 	remembered                                Sizes              // the counts that the previous process served
-	holdReason                                string
+	holdReason                                string             // why the current loss is suspicious
 	lastRelease                               ReleaseReason
-	heldByKind                                []heldSet
+	heldByKind                                []heldSet // the held objects
 	sourceSizes, sizesBeforeLoss, servedSizes Sizes
 }
 
@@ -181,8 +182,8 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 	switch {
 	case !massive && !f.withheldSince.IsZero():
 		f.lastRelease = CameBack
-	case !massive || (f.withheldSince.IsZero() && !unstable):
-	case f.withheldSince.IsZero():
+	case !massive || (f.withheldSince.IsZero() && !unstable): // There is no mass deletion, or no reason to doubt it.
+	case f.withheldSince.IsZero(): // Start withholding.
 		f.withheldSince = now
 		f.holdReason = why
 		f.sizesBeforeLoss = f.remembered
@@ -190,9 +191,10 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 	case now.Sub(f.withheldSince) >= f.limits.Hold:
 		f.lastRelease = TimeOver
 	case !f.remembered.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, f.withheldSince):
+		// A second listing confirms the loss. That is not enough for a total loss, which waits for the timeout or the administrator.
 		f.lastRelease = Confirmed
 	default:
-		return nil
+		return nil // Keep withholding.
 	}
 	f.withheldSince = time.Time{}
 	f.in, f.out = s, s
@@ -275,7 +277,7 @@ func (f *Filter) withHeldObjects(s *snapshot.Snapshot) *snapshot.Snapshot {
 	}
 	out := *s
 	for _, k := range f.heldByKind {
-		k.dropReassigned(s)
+		k.dropReassigned(s) // Pod addresses get reused, so do not keep an endpoint whose address has a new owner.
 		k.addTo(&out)
 	}
 	return &out
