@@ -102,7 +102,7 @@ func resolveLiteral(address netip.Addr) lookupResult {
 // lookupFamily resolves either A or AAAA records. It follows CNAMEs, and sends another query if a reply ends in the middle of the chain.
 func (c *client) lookupFamily(ctx context.Context, name string, qtype uint16) familyResult {
 	seen := map[string]bool{}
-	ttl := ^uint32(0)
+	ttl := ^uint32(0) // the maximum, which each record can only lower
 	for range maxQueries {
 		reply, err := c.query(ctx, name, qtype)
 		if err != nil {
@@ -330,6 +330,7 @@ func readResolvConf(path string) (serverConfig, error) {
 	if err != nil {
 		return serverConfig{}, fmt.Errorf("reading the resolver configuration %s: %w", path, err)
 	}
+	// Keep the options within the limits that resolv.conf(5) documents.
 	result := serverConfig{
 		timeout:  min(max(time.Duration(parsed.Timeout)*time.Second, time.Second), 30*time.Second),
 		attempts: min(max(parsed.Attempts, 1), 5),

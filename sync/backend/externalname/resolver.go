@@ -59,9 +59,9 @@ type Resolver struct {
 	log    *slog.Logger
 	lookup func(ctx context.Context, name string) lookupResult
 
-	changed   chan struct{} // returned by Changed; capacity 1, so signals coalesce
-	wake      chan struct{} // tells Run that wanted has changed; capacity 1
-	published atomic.Pointer[[]*snapshot.Resolution]
+	changed   chan struct{}                          // returned by Changed; capacity 1, so signals coalesce
+	wake      chan struct{}                          // tells Run that wanted has changed; capacity 1
+	published atomic.Pointer[[]*snapshot.Resolution] // the result of Resolutions
 
 	mu     sync.Mutex // guards wanted
 	wanted []string
@@ -82,10 +82,10 @@ type familyResult struct {
 
 // nameState tracks one wanted name. Only the goroutine of Run accesses it.
 type nameState struct {
-	v4, v6     []netip.Addr // last good addresses
-	resolution *snapshot.Resolution
-	due        time.Time // time of the next lookup
-	failures   int       // consecutive failures, for the backoff
+	v4, v6     []netip.Addr         // last good addresses
+	resolution *snapshot.Resolution // the published result; nil until the first lookup has finished
+	due        time.Time            // time of the next lookup
+	failures   int                  // consecutive failures, for the backoff
 	running    bool
 }
 
@@ -185,6 +185,7 @@ func (r *Resolver) Run(ctx context.Context) error {
 		case <-timer.C:
 		case found := <-results:
 			running--
+			// Drop the result if the name was removed during the lookup. If it was added again since, its new state may not be running.
 			if s := states[found.name]; s != nil && s.running {
 				r.recordResult(s, found)
 				r.publish(states)
@@ -266,9 +267,11 @@ func (r *Resolver) recordResult(s *nameState, found completedLookup) {
 	s.due = time.Now().Add(wait)
 	next := &snapshot.Resolution{Name: found.name, Addresses: mergeAddresses(s.v4, s.v6)}
 	if err != nil {
+		// Unknown means that DNS has definitely no addresses for the name, as opposed to a server failure or a timeout.
 		next.Err, next.Unknown = err.Error(), errors.Is(err, errNoSuchName) || errors.Is(err, errNoAddresses)
 	}
 	r.logTransition(s.resolution, next)
+	// Keep the old pointer if nothing has changed, because publish compares pointers.
 	if s.resolution == nil || !equalResolutions(s.resolution, next) {
 		s.resolution = next
 	}

@@ -22,6 +22,7 @@ func (c *Checker) Delayed() []string { return *c.delayed.Load() }
 
 // publishDelayed updates the result of Delayed, and signals the checker's Changed channel if it differs.
 func (w *scheduler) publishDelayed(now time.Time) {
+	// A tenant is a namespace. Its waiting checks are in a heap, so the first one is the most overdue.
 	for name, t := range w.tenants {
 		if len(t.waiting) > 0 && now.Sub(t.waiting[0].due) > delayReportThreshold {
 			w.delayedAt[name] = now

@@ -57,10 +57,10 @@ type Checker struct {
 	log         *slog.Logger
 	runCheck    func(ctx context.Context, address netip.AddrPort, p *policy) error
 
-	changed   chan struct{} // returned by Changed; capacity 1, so signals coalesce
-	wake      chan struct{} // tells Run that wanted has changed; capacity 1
-	published atomic.Pointer[[]snapshot.Verdict]
-	delayed   atomic.Pointer[[]string]
+	changed   chan struct{}                      // returned by Changed; capacity 1, so signals coalesce
+	wake      chan struct{}                      // tells Run that wanted has changed; capacity 1
+	published atomic.Pointer[[]snapshot.Verdict] // the result of Verdicts
+	delayed   atomic.Pointer[[]string]           // the namespaces whose checks are late because of their concurrency limit
 	stats     atomic.Pointer[Stats]
 
 	mu     sync.Mutex // guards wanted
@@ -133,21 +133,22 @@ type outcome struct {
 	stallTotalAtStart time.Duration // value of stalls.total when the check started
 }
 
-// scheduler holds the state of Run, and is accessed only by its goroutine. Each probe is the recurring check of one peer.
+// scheduler holds the state of Run, and is accessed only by its goroutine. Each probe is the recurring check of one peer with one set
+// of settings, its policy. Several upstreams can share a probe, and are then its users.
 type scheduler struct {
 	*Checker
 	applied        sorted.List[*compose.Check] // the wanted checks that probes currently reflects
 	probes         map[probeKey]*probe
 	watched        map[model.UpstreamID]*checkedUpstream
-	queue          queue
+	queue          queue              // the probes that are not running, ordered by due time
 	tenants        map[string]*tenant // namespaces that have a running or waiting check
-	stalls         stallDetector
-	running        int
+	stalls         stallDetector      // measures how long this process itself did not run
+	running        int                // the number of checks in progress
 	results        chan outcome
 	counters       Stats
-	dirty          bool // the verdicts must be published
-	changeLog      changeLog
-	shortageLogged bool // the lack of resources has been logged
+	dirty          bool      // the verdicts must be published
+	changeLog      changeLog // logs peers that go down or come up, at a limited rate
+	shortageLogged bool      // the lack of resources has been logged
 	tasks          sync.WaitGroup
 
 	delayedAt map[string]time.Time // when the checks of a namespace were last seen late
@@ -220,6 +221,7 @@ func (w *scheduler) publishStats(now time.Time) {
 // spreadOverdueChecks reschedules the checks that became due during a stall, so that they do not all start at once.
 func (w *scheduler) spreadOverdueChecks(now time.Time) {
 	for p := w.queue.popDue(now); p != nil; p = w.queue.popDue(now) {
+		// Add 1 ns, so that the probe is no longer due and this loop does not pop it again.
 		p.due = now.Add(1 + randomDelay(min(p.policy.Interval, maxFirstDelay)))
 		w.queue.add(p)
 	}
@@ -233,7 +235,7 @@ func (w *scheduler) startDueChecks(ctx context.Context) {
 		if p == nil {
 			return
 		}
-		if !w.acquireSlot(p) {
+		if !w.acquireSlot(p) { // its namespace is at its limit, so the probe now waits in that namespace's queue
 			continue
 		}
 		stalled := w.stalls.total
@@ -260,6 +262,7 @@ func (w *scheduler) handleOutcome(done outcome) {
 		w.counters.Succeeded++
 		w.applyResult(p, nil)
 	case w.stalls.mayExplainTimeout(done.stallTotalAtStart, p.policy.Timeout), w.lacksResources(done.failure):
+		// The failure may be this host's fault, so it does not count against the peer. Retry soon.
 		w.counters.Void++
 		p.due = now.Add(randomDelay(min(voidRetryDelay, p.policy.Interval)))
 		w.queue.add(p)
@@ -335,6 +338,7 @@ func (w *scheduler) applyWantedChecks(ticker *time.Ticker) {
 	w.mu.Unlock()
 	idle := len(w.probes) == 0
 	var removed []model.UpstreamID
+	// Changes yields the old and the new version of each check that differs. The new version is nil if the check was removed.
 	for old, check := range w.applied.Changes(wanted) {
 		if check == nil {
 			removed = append(removed, old.Upstream)
@@ -392,6 +396,7 @@ func (w *scheduler) acquireProbes(check compose.Check, p *policy, old *checkedUp
 		k := probeKey{check.Peers[i].Address, p.fingerprint}
 		peerProbe := w.probes[k]
 		if peerProbe == nil {
+			// A heapIndex of -1 means that the probe is in no queue yet.
 			peerProbe = &probe{address: k.address, policy: p, users: map[model.UpstreamID]struct{}{}, heapIndex: -1}
 			if old != nil {
 				peerProbe.inheritState(old.probes)
@@ -403,6 +408,7 @@ func (w *scheduler) acquireProbes(check compose.Check, p *policy, old *checkedUp
 		}
 		if _, known := peerProbe.users[check.Upstream]; !known {
 			peerProbe.users[check.Upstream] = struct{}{}
+			// Verdicts are listed per upstream, so a new user of a probe that is down adds one.
 			w.dirty = w.dirty || peerProbe.state == down
 		}
 		probes = append(probes, peerProbe)

@@ -27,9 +27,9 @@ const (
 // policy holds the settings of an active health check, with defaults filled in and the HTTP request prepared.
 type policy struct {
 	model.HealthCheck
-	fingerprint   string // equal for equal settings, so that identical checks of an endpoint can be merged
-	requestPrefix string // the HTTP request, up to and including "Host: "
-	tls           *tls.Config
+	fingerprint   string      // equal for equal settings, so that identical checks of an endpoint can be merged
+	requestPrefix string      // the HTTP request, up to and including "Host: "
+	tls           *tls.Config // nil unless the protocol is HTTPS
 }
 
 // errPolicy reports invalid health check settings.

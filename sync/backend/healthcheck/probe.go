@@ -11,7 +11,7 @@ import (
 // probeKey identifies a probe. Upstreams that check the same endpoint with the same settings (policy) share one probe.
 type probeKey struct {
 	address netip.AddrPort
-	policy  string
+	policy  string // the fingerprint of the settings
 }
 
 // probe is the recurring health check of one endpoint, with its schedule and current state.
@@ -52,13 +52,8 @@ func (p *probe) recordResult(failure error) bool {
 	if failing == (p.state == down) { // the result confirms the current state
 		p.streak = 0
 		if !failing {
-			p.state = up
+			p.state = up // the state may have been unknown
 		}
-		return false
-	}
-	if p.state == unknown && !failing {
-		p.state = up
-		p.streak = 0
 		return false
 	}
 	p.streak++

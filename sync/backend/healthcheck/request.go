@@ -44,9 +44,10 @@ func newCheckClient() *checkClient {
 	return &checkClient{sync.Pool{New: func() any { return bufio.NewReaderSize(nil, readBuffer) }}}
 }
 
-// check returns nil if the endpoint is healthy. It gives up at the policy's timeout, or when ctx is cancelled.
+// check returns nil if the endpoint is healthy. The policy holds the check's settings. check gives up at the policy's timeout, or when
+// ctx is cancelled.
 func (w *checkClient) check(ctx context.Context, address netip.AddrPort, p *policy) error {
-	if p.Port != 0 {
+	if p.Port != 0 { // the check uses another port than the traffic
 		address = netip.AddrPortFrom(address.Addr(), p.Port)
 	}
 	deadline := time.Now().Add(p.Timeout)
@@ -137,6 +138,7 @@ func skipHeaders(reader *bufio.Reader, bytesLeft *int) error {
 		if err != nil || len(line) == 0 {
 			return err
 		}
+		// A line must either continue the previous header (folding), or have a name followed by a colon.
 		if folded := line[0] == ' ' || line[0] == '\t'; !folded && bytes.IndexByte(line, ':') <= 0 {
 			return errNotHTTP
 		}
@@ -149,7 +151,7 @@ func readLine(reader *bufio.Reader, bytesLeft *int) ([]byte, error) {
 	line, err := reader.ReadSlice('\n')
 	*bytesLeft -= len(line)
 	if errors.Is(err, bufio.ErrBufferFull) {
-		line = bytes.Clone(line)
+		line = bytes.Clone(line) // the next read overwrites the buffer
 	}
 	for errors.Is(err, bufio.ErrBufferFull) && *bytesLeft > 0 {
 		var more []byte
@@ -168,6 +170,7 @@ func readLine(reader *bufio.Reader, bytesLeft *int) ([]byte, error) {
 // parseStatusLine reads "HTTP/1.1 200 OK" (RFC 9112 section 4); the reason and the space before it may be missing.
 func parseStatusLine(line []byte) (int, bool) {
 	const form = "HTTP/1.x 200"
+	// The indexes are positions in form: 7 is the minor version, 8 the space, and 9 to 11 the status.
 	if len(line) < len(form) || string(line[:7]) != "HTTP/1." || line[7] < '0' || line[7] > '9' || line[8] != ' ' {
 		return 0, false
 	}

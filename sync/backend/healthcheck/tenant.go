@@ -13,7 +13,7 @@ import (
 // alone gets at most half of the slots, and several busy namespaces get equal shares while some slots stay free.
 type tenant struct {
 	name    string
-	running int
+	running int   // the number of its checks in progress
 	waiting queue // due checks that exceed its share; always empty if running is 0
 }
 
@@ -24,7 +24,7 @@ func (c *Checker) totalSlots() int { return 2 * c.concurrency }
 // busy one. So a namespace cannot delay another's check by configuring the same check.
 func (w *scheduler) tenantOf(p *probe) *tenant {
 	var leastBusy *tenant
-	for id := range p.users {
+	for id := range p.users { // the upstreams that share the probe
 		name := namespaceOf(id)
 		t := w.tenants[name]
 		if t == nil {
@@ -65,7 +65,7 @@ func (w *scheduler) releaseSlot(p *probe, now time.Time) {
 	t.running--
 	w.running--
 	p.tenant = nil
-	// If that was the namespace's last running check, move all of them, because no later call would do it.
+	// If that was the namespace's last running check, move all of its waiting probes, because no later call would do it.
 	for free := w.totalSlots() - w.running - t.running; free > 0 || t.running == 0; free-- {
 		next := t.waiting.popDue(now)
 		if next == nil {

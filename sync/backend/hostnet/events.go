@@ -58,6 +58,7 @@ func (e *Events) Run(ctx context.Context, onChange func() bool) error {
 		if !onChange() {
 			next = retryDelay
 		}
+		// First wait for the minimum pause, and then for the next event or timeout.
 		select {
 		case <-ctx.Done():
 		case <-time.After(minPause + time.Duration(e.reader.routeCount)*pausePerRoute):
@@ -81,7 +82,7 @@ func (e *Events) listen(ctx context.Context) error {
 		case err != nil && ctx.Err() == nil:
 			return fmt.Errorf("read events of links and routes: %w", err)
 		}
-		e.reader.yield()
+		e.reader.yield() // lets the caller run more urgent work
 	}
 	return nil
 }
@@ -89,6 +90,7 @@ func (e *Events) listen(ctx context.Context) error {
 // isRelevant reports whether an event should trigger the callback. It ignores routes outside the main and local tables, and the local
 // routes that appear and disappear when a virtual IP moves.
 func (e *Events) isRelevant(m netlink.Message) bool {
+	// Link events are always relevant, and so are messages that are too short to parse.
 	if m.Header.Type != unix.RTM_NEWROUTE && m.Header.Type != unix.RTM_DELROUTE || len(m.Data) < unix.SizeofRtMsg {
 		return true
 	}

@@ -24,7 +24,7 @@ const Protocol netlink.RouteProtocol = 171
 
 // State is a snapshot of the host's network configuration.
 type State struct {
-	reach.Host
+	reach.Host // the addresses, connected networks, name servers, and the routes of other programs
 	// Links are all interfaces, by index.
 	Links map[int]netlink.Link
 	// Own are the routes in the main table that headgate has installed.
@@ -93,6 +93,7 @@ func (r *Reader) readOnce() (State, error) {
 	builder.addAddresses(addresses)
 	r.routeCount = 0
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
+		// The empty filter lists all routes of the main table.
 		err := r.Netlink.RouteListFilteredIter(family, &netlink.Route{}, 0, func(route netlink.Route) bool {
 			r.yield()
 			r.routeCount++

@@ -32,6 +32,7 @@ func (v *stateBuilder) addAddresses(addresses []netlink.Addr) {
 		unusable   = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED
 		lastResort = unix.IFA_F_SECONDARY | unix.IFA_F_DEPRECATED // in IPv6 the first flag means "temporary"
 	)
+	// Move the last-resort addresses to the end, so that the others are preferred as sources.
 	slices.SortStableFunc(addresses, func(a, b netlink.Addr) int { return cmp.Compare(a.Flags&lastResort, b.Flags&lastResort) })
 	for _, a := range addresses {
 		ip := Addr(a.IP)
@@ -68,14 +69,14 @@ func (v *stateBuilder) addRoute(r netlink.Route) {
 	to := Prefix(r.Dst)
 	switch {
 	case !to.IsValid(), to.Addr().IsLinkLocalUnicast(), to.Addr().IsMulticast(), to.Addr().IsLoopback(): // ignored
-	case len(r.MultiPath) > 0:
+	case len(r.MultiPath) > 0: // record each next hop as a route of its own
 		for _, hop := range r.MultiPath {
 			r.LinkIndex = hop.LinkIndex
 			r.Gw = hop.Gw
 			r.Via = hop.Via
 			v.addForeignRoute(to, r)
 		}
-	case r.Protocol == Protocol:
+	case r.Protocol == Protocol: // installed by headgate
 		v.Own = append(v.Own, r)
 	default:
 		v.addForeignRoute(to, r)
@@ -84,6 +85,7 @@ func (v *stateBuilder) addRoute(r netlink.Route) {
 
 // addForeignRoute classifies a route that headgate has not installed: as a default route, a connected network, or an ordinary route.
 func (v *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
+	// Discards is set for routes of types such as blackhole and unreachable.
 	foreign := reach.ForeignRoute{
 		To: to, Via: Addr(r.Gw), Protocol: r.Protocol.String(), Metric: r.Priority, Discards: r.Type != unix.RTN_UNICAST,
 	}
@@ -106,7 +108,8 @@ func (v *stateBuilder) addForeignRoute(to netip.Prefix, r netlink.Route) {
 			v.addNetwork(to, r.LinkIndex, foreign.Source)
 		}
 	case r.Protocol == unix.RTPROT_KERNEL && (to.Addr().Is6() || !foreign.Source.IsValid()), v.vips[Addr(r.Src)]:
-		// Ignore the network of a VIP, or of an address that is not usable yet.
+		// Ignore the network of a VIP, or of an address that is not usable yet. The kernel has added such a route for an address that
+		// addAddresses has skipped, or the route names a VIP as its source.
 	default:
 		v.Routes = append(v.Routes, foreign)
 	}
