@@ -20,6 +20,7 @@ import (
 // verdict in the report, relative to ingress-nginx: Alike, Different or NotServed.
 func (m *migration) evaluateIngresses() {
 	result := m.buildRoutes()
+	// Index the problems by object. Those of an EndpointSlice count for its Service, which is what an Ingress references.
 	problems := map[Ref][]problem.Problem{}
 	for _, p := range result.Problems {
 		ref := Ref{p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}
@@ -54,6 +55,7 @@ func (m *migration) evaluateIngresses() {
 	m.reviewSettings(problems)
 	m.reviewDefaultBackend(relevantIngresses)
 	m.countAnnotations(relevantIngresses)
+	// Apply the user's --accept options before counting the verdicts.
 	m.Accepted.ApplyToRoutes(m.report.Ingresses)
 	m.report.Summary = report.Summarize(m.report.Ingresses)
 	m.report.Summary.Others = len(m.objects.Ingresses) - len(relevantIngresses)
@@ -61,6 +63,7 @@ func (m *migration) evaluateIngresses() {
 
 // headgateServes reports whether headgate would serve an Ingress as the replacement for this controller.
 func (m *migration) headgateServes(key snapshot.Key) bool {
+	// If several controllers are migrated, each has its own class (m.class), and the Ingress must end up in this controller's class.
 	if m.class != nil {
 		return m.built.ListedClasses[key] == m.class.Name
 	}
@@ -87,6 +90,7 @@ func (m *migration) configMaps() []snapshot.Key {
 // ModSecurity is available, because the migration plan installs it. It also assumes that all regular expressions are valid, because
 // ingress-nginx compiles them with the same library.
 func (m *migration) buildRoutes() *compose.Result {
+	// Leave out the objects of the namespaces that the daemon would not watch.
 	objects := *m.objects
 	if namespaces := m.file.Namespaces; len(namespaces) > 0 {
 		objects.Ingresses = slices.DeleteFunc(slices.Clone(objects.Ingresses), func(o *snapshot.Ingress) bool {
@@ -96,6 +100,7 @@ func (m *migration) buildRoutes() *compose.Result {
 			return !slices.Contains(namespaces, o.Namespace)
 		})
 	}
+	// The effective configuration is headgate.yaml combined with the ingress-nginx ConfigMap. A class may have its own variant.
 	applied := configmap.Apply(m.file.Config, &objects, configmap.Kept{}, nil)
 	m.effective = applied.Config
 	if m.class != nil && applied.Config.OfClass[m.class.Name] != nil {
@@ -107,6 +112,7 @@ func (m *migration) buildRoutes() *compose.Result {
 	options.Firewall.Block = m.effective.ModSecurity.Block
 	builder := compose.New(options)
 	result := builder.Build(&objects, m.Now)
+	// The daemon would now ask nginx to compile the regular expressions. Declare them valid instead, and build again.
 	if len(result.UnknownRegexes) > 0 {
 		valid := map[string]string{}
 		for _, pattern := range result.UnknownRegexes {
@@ -170,6 +176,7 @@ func (m *migration) problemToFinding(p problem.Problem) Finding {
 	}
 	switch p.Reason {
 	case problem.BackendNotFound, problem.SecretNotFound, problem.InvalidConfigMap:
+		// p.Missing is the referenced object that was not found. It is only a note if the input has no such object at all.
 		if ref := (Ref{p.Missing.Kind, p.Missing.Key}); !p.Missing.IsZero() && !m.input.seen[ref] {
 			return m.missingObjectFinding(ref)
 		}
@@ -177,6 +184,7 @@ func (m *migration) problemToFinding(p problem.Problem) Finding {
 		f.Level = Alike
 	case problem.UnknownAnnotation, problem.UnusedAnnotation, problem.TLSHostUnused, problem.UnusedAddress,
 		problem.CertificateMismatch, problem.CertificateExpired, problem.CertificateNotYetValid:
+		// These warnings describe the same behaviour in both products, except for a warning about ssl-passthrough.
 		if p.Warning && p.Field != annotations.Field(m.fullAnnotationName("ssl-passthrough")) {
 			f.Level = Alike
 		}
@@ -246,7 +254,7 @@ func (m *migration) reviewSettings(problems map[Ref][]problem.Problem) {
 			case p.Reason == problem.UnusedSetting && !isNoticeable:
 				f.Level = Alike
 				f.Lines = nil
-			case p.Reason == problem.InvalidConfigMap && f.Level == Alike:
+			case p.Reason == problem.InvalidConfigMap && f.Level == Alike: // the key references a ConfigMap that the input lacks
 				f.Level = Different
 				f.Message = name + ": " + f.Message
 			}
@@ -277,12 +285,13 @@ func (m *migration) reviewDefaultBackend(relevantIngresses []*snapshot.Ingress) 
 	const flag = "--default-backend-service"
 	key, named := config.ParseKey(m.controller.flag(strings.TrimPrefix(flag, "--")))
 	switch {
-	case !named:
+	case !named: // the flag is not set
 	case len(m.file.Namespaces) > 0 && !slices.Contains(m.file.Namespaces, key.Namespace):
 		m.addFinding(Different, flag, "its namespace is not watched, so headgate sends its own error pages; move the Service into a watched one")
 	case !slices.ContainsFunc(relevantIngresses, func(ing *snapshot.Ingress) bool {
 		return ing.Spec.DefaultBackend != nil && len(ing.Spec.Rules) == 0
 	}):
+		// No catch-all Ingress exists, so suggest one.
 		port := "80"
 		if s := m.input.services[key]; s != nil && len(s.Spec.Ports) > 0 {
 			port = itoa(s.Spec.Ports[0].Port)

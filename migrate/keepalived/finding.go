@@ -59,7 +59,7 @@ func (f Finding) String() string {
 		switch {
 		case i == maxPlaces:
 			fmt.Fprintf(&b, " and %d more", len(f.Places)-i)
-		case i > maxPlaces:
+		case i > maxPlaces: // already counted in "and N more"
 		case i > 0 && p.File == f.Places[i-1].File:
 			fmt.Fprintf(&b, ",%d", p.Line)
 		case i > 0:
@@ -81,7 +81,7 @@ const (
 type findings struct {
 	list    []Finding
 	index   map[string]int // by kind and message
-	dropped int
+	dropped int            // how many findings exceeded maxFindings
 }
 
 func (f *findings) add(k Kind, at Place, format string, args ...any) {
@@ -116,6 +116,7 @@ func (f *findings) sorted() []Finding {
 		list[i].Places = slices.Compact(places)
 	}
 	slices.SortStableFunc(list, func(a, b Finding) int {
+		// Findings about the whole file have no places, and go last.
 		if len(a.Places) == 0 || len(b.Places) == 0 {
 			return cmp.Compare(len(b.Places), len(a.Places))
 		}

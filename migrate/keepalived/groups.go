@@ -41,6 +41,7 @@ func (t *translator) buildConfig() config.Config {
 	names := map[string]bool{}
 	for _, g := range groups {
 		inst := g.primary()
+		// nopreemptPlace is the line that has the keyword nopreempt. Line 0 means that the instance lacks it.
 		v := config.VIPGroup{Name: t.nameOf(g, names), Interface: g.iface, Priority: inst.priority, NoPreempt: inst.nopreempt.Line > 0}
 		if inst.delay != nil {
 			v.PreemptDelay = config.Duration(*inst.delay)
@@ -54,7 +55,7 @@ func (t *translator) buildConfig() config.Config {
 	}
 	t.applyPreemptDelays(&c.VIP, groups)
 	hoistSharedSettings(&c.VIP)
-	c.VIP.Notify = t.notify.argv
+	c.VIP.Notify = t.notify.argv // the script to run when a VIP moves
 	t.configureMembers(&c)
 	return c
 }
@@ -72,7 +73,7 @@ func (t *translator) buildGroups() []*group {
 	for n, inst := range t.instances {
 		set, member := sets[inst]
 		if !member {
-			set = -1 - n
+			set = -1 - n // a negative number that no other instance has
 		}
 		for _, a := range inst.addresses {
 			k := key{set, cmp.Or(a.dev, inst.iface)}
@@ -152,6 +153,8 @@ func (t *translator) nameOf(g *group, taken map[string]bool) string {
 		base = "vrrp-" + sanitizeName(inst.name)
 		t.findings.add(Differs, inst.place, "%s: no virtual_router_id: the VIP is called %s; it must have the same name on all hosts", inst, base)
 	}
+	// List the candidates: "vrrp-51", then "vrrp-51-eth0". The plain name is reserved for the instance's own interface. An IPv6-only
+	// group tries "vrrp-51-v6" second, because VRRP allows the same router ID in both families. Numbers are the last resort.
 	names := []string{base, base + "-" + sanitizeName(g.iface)}
 	if g.iface != inst.iface {
 		names = names[1:]
@@ -240,6 +243,7 @@ func (t *translator) reportDifferences(g *group) {
 // groups without a delay get the default explicitly.
 func (t *translator) applyPreemptDelays(v *config.VIP, groups []*group) {
 	anyZero := slices.ContainsFunc(groups, func(g *group) bool { d := g.primary().delay; return d != nil && *d == 0 })
+	// some group preempts, but has no delay of its own
 	anyUnset := slices.ContainsFunc(groups, func(g *group) bool { return g.primary().delay == nil && g.primary().nopreempt.Line == 0 })
 	defaultDelay := v.PreemptDelay
 	if anyUnset {
@@ -302,17 +306,17 @@ func (t *translator) configureMembers(c *config.Config) {
 		t.findings.add(Differs, Place{},
 			"gossip.members names each host once: the file has addresses of IPv4 and IPv6, and those of one family are left out")
 	}
-	hosts, useIPv6 := hostsV4, len(hostsV6) > len(hostsV4)
-	if useIPv6 {
+	// Keep the address family with more hosts.
+	hosts = hostsV4
+	if len(hostsV6) > len(hostsV4) {
 		hosts = hostsV6
-	}
-	if useIPv6 {
 		c.Gossip.Listen = netip.AddrPortFrom(netip.IPv6Unspecified(), c.Gossip.Listen.Port())
 		c.VIP.Listen = netip.AddrPortFrom(netip.IPv6Unspecified(), c.VIP.Listen.Port())
 	}
 	for _, h := range hosts {
 		c.Gossip.Peers = append(c.Gossip.Peers, h.String())
 	}
+	// Report the instances that use multicast, unless the user has listed the hosts with --member.
 	for _, p := range t.multicast {
 		if t.peersGiven {
 			break

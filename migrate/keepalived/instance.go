@@ -24,7 +24,7 @@ type instance struct {
 	master     bool           // state MASTER
 	nopreempt  Place          // the line of nopreempt; zero if not set
 	delay      *time.Duration // preempt_delay; nil if not set
-	delayPlace Place
+	delayPlace Place          // the line of preempt_delay
 	addresses  []address
 	multicast  bool // no unicast_peer
 }
@@ -54,6 +54,7 @@ func (t *translator) readInstance(s *statement) {
 	for _, inner := range s.block {
 		t.instanceKeyword(inst, inner)
 	}
+	// track_interface needs no conversion for an interface that has one of the instance's addresses, so collect those first.
 	vipInterfaces := map[string]bool{inst.iface: true}
 	for _, a := range inst.addresses {
 		vipInterfaces[a.dev] = true
@@ -113,7 +114,7 @@ func (t *translator) instanceKeyword(inst *instance, s *statement) {
 			t.reportKeyword(s, t.keywords.instance)
 		}
 	default:
-		t.reportKeyword(s, t.keywords.instance)
+		t.reportKeyword(s, t.keywords.instance) // prints the keyword's remark from keywords.go
 	}
 }
 
@@ -144,7 +145,7 @@ func (t *translator) readNumber(inst *instance, s *statement, lowest, highest in
 func (t *translator) readPriority(inst *instance, s *statement) {
 	n := t.readNumber(inst, s, 1, ownerPriority)
 	switch n {
-	case 0:
+	case 0: // invalid, which readNumber has reported
 		t.findings.add(Differs, s.place, "%s: its priority becomes %d", inst, defaultPriority)
 		return
 	case ownerPriority:
@@ -157,6 +158,7 @@ func (t *translator) readPriority(inst *instance, s *statement) {
 
 func (t *translator) readPreemptDelay(inst *instance, s *statement) {
 	seconds, err := strconv.ParseFloat(s.word(1), 64)
+	// The negated comparison also rejects NaN.
 	if err != nil || !(seconds >= 0 && seconds <= maxPreemptDelay) {
 		t.findings.add(LeftOut, s.place, "%s: preempt_delay %s: no number of seconds from 0 to %d; it becomes vip.preemptDelay",
 			inst, displayName(s.word(1)), maxPreemptDelay)
@@ -186,6 +188,7 @@ func (t *translator) dropPreemptionForMaster(inst *instance) {
 
 func (t *translator) readUnicastPeers(inst *instance, s *statement) {
 	lines := s.block
+	// Treat arguments on the keyword's own line as a first line of the block.
 	if len(s.words) > 1 {
 		lines = append([]*statement{{place: s.place, words: s.words[1:]}}, lines...)
 	}
@@ -194,7 +197,7 @@ func (t *translator) readUnicastPeers(inst *instance, s *statement) {
 		for n := 0; n < len(words); n++ {
 			switch words[n] {
 			case "min_ttl", "max_ttl":
-				n++
+				n++ // skip the option's value
 				t.findings.add(Note, inner.place, "min_ttl and max_ttl are left out: heartbeats are authenticated")
 			default:
 				t.addHost(inst, inner.place, words[n])
@@ -251,6 +254,7 @@ var hostName = regexp.MustCompile(`^[A-Za-z0-9._-]*[A-Za-z][A-Za-z0-9._-]*$`)
 
 func (t *translator) readAddresses(inst *instance, s *statement) {
 	lines := s.block
+	// Treat arguments on the keyword's own line as a first line of the block.
 	if len(s.words) > 1 {
 		lines = append([]*statement{{place: s.place, words: s.words[1:]}}, lines...)
 	}
@@ -275,8 +279,10 @@ func (t *translator) readAddressLine(inst *instance, s *statement) {
 				inst, displayName(s.word(n+1)))
 			n++
 		case known:
+			// An option without a counterpart. Skip its argument, and report it, unless the argument matches headgate's behaviour anyway.
 			n += option.argCount
 			if option.message != "" && (option.argCount == 0 || s.word(n) != option.neutralValue) {
+				// The kind's label, such as "left out", is printed anyway, so do not repeat it.
 				t.findings.add(option.kind, s.place, "%s: %s", word, strings.TrimPrefix(option.message, option.kind.String()+": "))
 			}
 		default:

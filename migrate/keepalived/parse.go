@@ -42,6 +42,7 @@ func parse(lines []line) ([]*statement, error) {
 	root := &statement{hasBlock: true}
 	open := []*statement{root} // the stack of unclosed blocks
 	for _, l := range lines {
+		// A line may contain several statements and braces. Each round takes the text up to the next brace, and then that brace.
 		for rest := l.text; rest != ""; {
 			end := indexBrace(rest)
 			words, err := splitWords(rest[:end])
@@ -57,7 +58,7 @@ func parse(lines []line) ([]*statement, error) {
 			}
 			if rest[end] == '{' {
 				open, err = openBlock(open)
-			} else if open = open[:len(open)-1]; len(open) == 0 {
+			} else if open = open[:len(open)-1]; len(open) == 0 { // a } closes the innermost block
 				err = "a } without its {: remove it"
 			}
 			if err != "" {
@@ -98,7 +99,7 @@ func indexBrace(text string) int {
 			i++
 		case c == '"':
 			quoted = !quoted
-		case quoted:
+		case quoted: // braces in quotes do not count
 		case c == '$':
 			if at := bracedParameter.FindStringIndex(text[i:]); at != nil {
 				i += at[1] - 1

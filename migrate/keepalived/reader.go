@@ -50,10 +50,11 @@ type reader struct {
 	params   map[string]string // multi-line values contain \n
 	findings findings
 	lines    []line
-	budget   struct{ bytes, expanded, files int }
+	budget   struct{ bytes, expanded, files int } // how much of each limit is left
 }
 
 func newReader(o Options) *reader {
+	// keepalived predefines ${_HASH} and ${_BANG} for the two comment characters, and ${_PWD} for the current file's folder.
 	r := &reader{id: o.ID, include: o.Include, params: map[string]string{"_HASH": "#", "_BANG": "!"}}
 	r.budget.bytes = MaxBytes
 	r.budget.expanded = maxExpanded
@@ -111,6 +112,7 @@ func uncomment(text string) (rest, mistake string) {
 		switch c := text[i]; {
 		case c == '\\' && i+1 < len(text):
 			i++
+			// Keep the backslash, unless it only protects a comment character.
 			if quoted || text[i] != '#' && text[i] != '!' {
 				b.WriteByte(c)
 			}
@@ -122,7 +124,7 @@ func uncomment(text string) (rest, mistake string) {
 			}
 			return rest, ""
 		default:
-			quoted = quoted != (c == '"')
+			quoted = quoted != (c == '"') // a double quote toggles the state
 			b.WriteByte(c)
 		}
 	}
@@ -137,7 +139,7 @@ func (r *reader) joinDefinitions(raw []line) []line {
 	var out []line
 	for i := 0; i < len(raw); i++ {
 		l := raw[i]
-		_, text := r.evalCondition(l)
+		_, text := r.evalCondition(l) // a definition may follow an @id condition
 		if body, more := strings.CutSuffix(l.text, `\`); more && definition.MatchString(text) {
 			lines := []string{strings.TrimRight(body, " \t")}
 			for more && i+1 < len(raw) {
@@ -158,9 +160,12 @@ func (r *reader) joinDefinitions(raw []line) []line {
 }
 
 var (
+	// definition matches $NAME=value.
 	definition = regexp.MustCompile(`(?s)^\$([A-Za-z_][A-Za-z0-9_]*)=[ \t]*(.*)$`)
-	parameter  = regexp.MustCompile(`\$(?:\{([A-Za-z_][A-Za-z0-9_]*)\}|([A-Za-z_][A-Za-z0-9_]*)(?:[ \t]|$))`)
-	includes   = regexp.MustCompile(`^include[rmwba]?[ \t]+(.+)$`)
+	// parameter matches ${NAME} (group 1), or $NAME before white space or the end of the line (group 2).
+	parameter = regexp.MustCompile(`\$(?:\{([A-Za-z_][A-Za-z0-9_]*)\}|([A-Za-z_][A-Za-z0-9_]*)(?:[ \t]|$))`)
+	// includes matches the keyword include and its variants, such as includer.
+	includes = regexp.MustCompile(`^include[rmwba]?[ \t]+(.+)$`)
 )
 
 // evalCondition evaluates a leading "@id" or "@^id". It reports whether the line applies to this host, and returns the rest of the line.
@@ -174,6 +179,7 @@ func (r *reader) evalCondition(l line) (applies bool, text string) {
 	if end < 0 {
 		return false, ""
 	}
+	// "@id" applies if the ID is this host's, and "@^id" if it is not.
 	return (id[:end] == r.id && r.id != "") != negated, strings.TrimLeft(id[end:], " \t")
 }
 
@@ -203,13 +209,14 @@ func (r *reader) processLines(queue []line, file string, depth int) error {
 			if err := r.readInclude(l.place, found[1], depth); err != nil {
 				return err
 			}
-			r.params["_PWD"] = path.Dir(file)
+			r.params["_PWD"] = path.Dir(file) // the included file has changed it
 			continue
 		}
 		if strings.HasPrefix(text, "~") {
 			r.findings.add(LeftOut, l.place, "~SEQ and ~LST are not expanded: write the lines out that they stand for")
 			continue
 		}
+		// A line without parameters is finished. Otherwise its expansion goes back on the stack, because it may contain more.
 		expanded, err := r.expand(l.place, text)
 		if err != nil {
 			return err
@@ -233,10 +240,10 @@ func (r *reader) expand(at Place, text string) ([]line, error) {
 		start := found[0]
 		end := found[1]
 		name := ""
-		if found[2] >= 0 {
+		if found[2] >= 0 { // ${NAME}
 			name = text[found[2]:found[3]]
 		} else {
-			name, end = text[found[4]:found[5]], found[5]
+			name, end = text[found[4]:found[5]], found[5] // $NAME; the white space after it stays
 		}
 		value, defined := r.params[name]
 		if !defined {

@@ -24,7 +24,7 @@ func readCommand(raw string) (command, error) {
 	if err != nil {
 		return command{}, err
 	}
-	if len(words) < 2 {
+	if len(words) < 2 { // words[0] is the keyword
 		return command{}, errNoProgram
 	}
 	argv, err := splitArguments(words[1])
