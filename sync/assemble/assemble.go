@@ -156,8 +156,9 @@ func upstreamDefaults(c config.Config) compose.Defaults {
 		},
 		Retry: model.Retry{Tries: upstreams.NextUpstreamTries, Total: time.Duration(upstreams.NextUpstreamTimeout)},
 
-		// Gateway API routes have different defaults for these two settings. So it matters whether the administrator has written a value,
-		// even if that equals the usual default.
+		// These two defaults are enforced more strictly if the administrator has written them explicitly. The read timeout then also applies
+		// to streamed responses of Gateway API routes, and an Ingress refuses a request body that does not fit on the disk instead of
+		// streaming it.
 		ExplicitReadTimeout: c.IsExplicitDefault(config.ReadTimeoutKey),
 		ExplicitBuffering:   c.IsExplicitDefault(config.RequestBufferingKey),
 	}
