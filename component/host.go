@@ -75,7 +75,7 @@ type Host struct {
 	Forwarded func(context.Context) (map[forward.Key]forward.Stats, error)
 	// Validator asks nginx whether it would accept a regular expression or a setting.
 	Validator admission.Proxy
-	Traffic   *traffic.Meter
+	Traffic   *traffic.Meter // this host's request statistics
 	Metrics   *admin.Metrics
 	// Tokens checks the bearer tokens of the API.
 	Tokens *auth.Keyring
@@ -104,6 +104,7 @@ func (h *Host) Channel(topic gossip.Topic) group.Channel {
 	return channel{Group: vipclient.Group{Paths: vipclient.PathsOf(h.Config), Topic: topic}, host: h}
 }
 
+// channel talks to the other hosts through the local VIP process. It has no members while this host is not in a group.
 type channel struct {
 	vipclient.Group
 	host *Host

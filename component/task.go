@@ -48,7 +48,7 @@ func (s *supervisor) fail(err error) {
 // task has finished or ctx has ended.
 func (s *supervisor) run(ctx context.Context) {
 	for {
-		if s.failure.Load() == nil {
+		if s.failure.Load() == nil { // the last start has succeeded
 			if s.task.Run == nil {
 				return
 			}

@@ -33,11 +33,12 @@ var (
 func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	m.ca.accountMu.Lock()
 	defer m.ca.accountMu.Unlock()
+	// Load the account key, or create one. A missing record is returned as an empty record.
 	record := m.store.Get(accountPrefix + m.cfg.Directory())
 	if record.Issued.Key == nil {
-		// only the replication can fail here, and other hosts fetch missed records later
+		// The error is ignored, because only the replication can fail here, and other hosts fetch missed records later.
 		record, _ = m.editRecord(ctx, record.Name, func(record *replica.Record) error {
-			if record.Issued.Key == nil {
+			if record.Issued.Key == nil { // check again, because a key may have arrived in the meantime
 				_, key := newKey()
 				record.Issued = m.nextAccount(record, key)
 			}
@@ -48,6 +49,7 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 	if err != nil {
 		return acme.Account{}, fmt.Errorf("the stored key of the account %w", err)
 	}
+	// Use the cached account if it belongs to this key. Otherwise, look the key up at the CA.
 	if known := m.ca.account; known.PrivateKey != nil && reflect.DeepEqual(known.PrivateKey.Public(), key.Public()) {
 		return known, nil
 	}
@@ -79,6 +81,7 @@ func (m *Manager) nextAccount(current *replica.Record, key replica.Key) replica.
 
 func (m *Manager) register(ctx context.Context, key crypto.Signer) (acme.Account, error) {
 	account := acme.Account{PrivateKey: key, Contact: []string{"mailto:" + m.cfg.Email}, TermsOfServiceAgreed: true}
+	// Some CAs require an external account binding (EAB), which ties the new account to a customer's credentials.
 	if eab := m.cfg.EAB; eab.KeyID != "" {
 		secret, err := dns01.ReadCredential(eab.KeyFile)
 		if err == nil {
@@ -99,12 +102,14 @@ func (m *Manager) register(ctx context.Context, key crypto.Signer) (acme.Account
 // errors from the CA, because CAs report a lost account in different ways. Caddy 2.6, for example, responds with status 500.
 func (m *Manager) recheckAccount(ctx context.Context, failed failure) error {
 	kind := failed.kind()
+	// Keep the account after a local error (kind ""), a rate limit or a failed validation, and if the account's lookup itself has failed.
 	if kind == "" || kind == acme.ProblemTypeRateLimited || failed.isValidationFailure() || failed.isAccountFailure() {
 		return failed.err
 	}
 	m.ca.accountMu.Lock()
 	m.ca.account = acme.Account{}
 	m.ca.accountMu.Unlock()
+	// "Unauthorized" may mean that the CA has closed the account. Look it up now to report the real cause.
 	if kind == acme.ProblemTypeUnauthorized {
 		if _, err := m.account(ctx); errors.Is(err, errAccountClosed) {
 			return err
@@ -130,7 +135,7 @@ func (m *Manager) ReplaceAccount(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", errors.New(failure{err: err}.String())
 	}
-	// an unreachable host fetches the record later
+	// The error is ignored, because an unreachable host fetches the record later.
 	_, _ = m.editRecord(ctx, accountPrefix+m.cfg.Directory(), func(record *replica.Record) error {
 		record.Issued = m.nextAccount(record, keyPEM)
 		return nil

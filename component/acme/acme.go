@@ -58,9 +58,9 @@ type Config struct {
 // Manager orders, renews and replicates certificates. It is safe for concurrent use.
 type Manager struct {
 	cfg        Config
-	store      *replica.Store
+	store      *replica.Store // the replicated records
 	ca         *authority
-	group      *group
+	group      *group // the other gateway hosts
 	challenges *challenges
 	dns        *dns01.Client
 	overlay    overlay               // provides the certificates as Secrets
@@ -69,9 +69,9 @@ type Manager struct {
 
 	resolve       func(ctx context.Context, name string) ([]netip.Addr, error) // tests replace it
 	publicRoots   *x509.CertPool                                               // nil means the system's roots; tests replace it
-	settings      settingsWatch
-	txtRecords    recordLocks
-	addingRecords chan struct{} // a semaphore for maxOrders calls of the DNS provider
+	settings      settingsWatch                                                // detects changes of the settings
+	txtRecords    recordLocks                                                  // lets one order at a time use a TXT record
+	addingRecords chan struct{}                                                // a semaphore for maxOrders calls of the DNS provider
 
 	mu      sync.Mutex           // guards the fields below
 	wanted  []claim.Order        // sorted by name
@@ -94,7 +94,7 @@ func New(cfg Config) *Manager {
 	m.challenges = &challenges{store: m.store, setTokens: cfg.SetTokens, now: m.ca.now}
 	m.dns = dns01.New(cfg.DNS, cfg.Resolver, cfg.Log)
 	m.overlay.Notifier = layers.NewNotifier()
-	m.overlay.restoring = true
+	m.overlay.restoring = true // builds wait until the stored certificates are loaded
 	return m
 }
 
@@ -126,6 +126,8 @@ func (m *Manager) loadRecords(context.Context) error {
 	}
 	m.loadErr.Store(nil)
 	m.wantServed()
+	// Hand the stored certificates to the daemon, and let its builds proceed. Without any, builds keep waiting for the records from the
+	// other hosts or from the cluster.
 	if len(m.store.All()) > 0 {
 		m.publish()
 		m.overlay.markRestored()
@@ -141,7 +143,7 @@ func (m *Manager) wantServed() {
 	}
 	var orders []claim.Order
 	for _, name := range slices.Sorted(slices.Values(m.cfg.Served())) {
-		if r := m.store.Get(name); r.Leaf() != nil {
+		if r := m.store.Get(name); r.Leaf() != nil { // the record has a certificate
 			orders = append(orders, claim.Order{Name: model.HostName(name), Object: problem.Object{Namespace: r.State.Namespace}})
 		}
 	}
@@ -175,12 +177,14 @@ const (
 func (m *Manager) schedule(ctx context.Context) error {
 	var background sync.WaitGroup
 	defer background.Wait()
+	// Watch the records that are stored in Kubernetes Secrets.
 	if m.cfg.Cluster != nil {
 		background.Go(func() { m.cfg.Cluster.Follow(ctx, m.store, m.wakeScheduler) })
 	}
 	s := &scheduler{Manager: m, orders: &background, locks: map[string]seenLock{}, renewalPolls: map[string]renewalPoll{}}
 	for {
 		s.runRound(ctx)
+		// Always pause for minPeriod, and then wait for a wake-up or for the rest of idlePeriod. Both calls return false when ctx ends.
 		if !retry.Sleep(ctx, minPeriod) || !retry.SleepOrWake(ctx, idlePeriod-minPeriod, m.wake) {
 			return nil
 		}
@@ -195,6 +199,7 @@ func (m *Manager) editRecord(ctx context.Context, name string, change func(*repl
 		return nil, err
 	}
 	if m.cfg.Cluster != nil {
+		// Skip the write while the cluster's Secrets cannot even be read.
 		if _, unreadable := m.cfg.Cluster.Condition(); unreadable == nil {
 			_ = m.cfg.Cluster.Write(ctx, m.store, name) // the next round tries again, and reports it
 		}

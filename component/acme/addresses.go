@@ -86,7 +86,7 @@ func (w *addressWatch) keepOnly(names []string, now time.Time) (stale []string) 
 		if isWatched {
 			kept[name] = seen
 		}
-		if !isWatched || now.Sub(seen.at).Abs() >= lookupPeriod {
+		if !isWatched || now.Sub(seen.at).Abs() >= lookupPeriod { // Abs, because the clock may have jumped back
 			stale = append(stale, name)
 		}
 	}
@@ -120,7 +120,7 @@ func (s *scheduler) watchAddresses(ctx context.Context, waiting []*replica.Recor
 		return
 	}
 	s.addresses.busy.Store(true)
-	s.orders.Go(func() {
+	s.orders.Go(func() { // the scheduler waits for this group of goroutines before it stops
 		defer s.addresses.busy.Store(false)
 		gatewayAddresses := s.cfg.Addresses()
 		var lookups errgroup.Group

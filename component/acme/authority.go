@@ -62,7 +62,7 @@ func newAuthority(cfg Config) *authority {
 		UserAgent:    cfg.UserAgent,
 		HTTPClient:   &http.Client{Transport: observingTransport{transport}, Timeout: requestTimeout},
 		PollInterval: orderPollPeriod,
-		Logger:       slog.New(debugOnly{cfg.Log.Handler()}),
+		Logger:       slog.New(debugOnly{cfg.Log.Handler()}), // lowers the library's messages to the debug level
 	}
 	return &authority{Client: client, transport: transport, wall: cfg.Now, probeNow: make(chan struct{}, 1), err: errStarting}
 }
@@ -79,7 +79,7 @@ func (a *authority) loadRoots(caFile string) error {
 		}
 		a.transport.TLSClientConfig = &tls.Config{RootCAs: roots}
 	}
-	a.err = errStarting
+	a.err = errStarting // orders still wait for the first successful probe
 	a.rootsLoaded.Store(true)
 	return nil
 }
@@ -102,7 +102,7 @@ func (a *authority) now() time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.dateReadAt.IsZero() {
-		return a.wall().UTC().Round(0)
+		return a.wall().UTC().Round(0) // Round(0) drops the monotonic clock reading
 	}
 	return a.date.Add(time.Since(a.dateReadAt))
 }
@@ -211,7 +211,8 @@ func (n observingTransport) RoundTrip(request *http.Request) (*http.Response, er
 	if err != nil || !ok {
 		return response, err
 	}
-	if hints.serverError.Store(response.StatusCode >= http.StatusInternalServerError); response.StatusCode < http.StatusBadRequest {
+	hints.serverError.Store(response.StatusCode >= http.StatusInternalServerError)
+	if response.StatusCode < http.StatusBadRequest {
 		return response, nil
 	}
 	const maxSeconds = 7 * 24 * 60 * 60

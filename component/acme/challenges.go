@@ -77,22 +77,25 @@ type sharedSolver struct {
 
 var validToken = regexp.MustCompile(`^[A-Za-z0-9_-]{1,256}$`)
 
+// Present stores the challenge in the name's record, replicates the record, and hands an HTTP-01 token to the local proxy.
 func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
 	if !validToken.MatchString(c.Token) {
 		return errors.New("the CA's token is not valid")
 	}
 	r, err := s.editRecord(ctx, s.name, func(r *replica.Record) error {
 		r.State.Challenge = replica.Challenge{Type: c.Type, Token: c.Token, KeyAuthorization: c.KeyAuthorization}
-		return s.checkOwnLock(r)
+		return s.checkOwnLock(r) // fails if this host no longer owns the order
 	})
+	// A nil record means that the edit itself has failed. With a record, err only says that another host was not reached.
 	if r == nil {
 		return err
 	}
-	if s.replicationErr = err; s.cfg.Cluster != nil && s.cfg.Group == nil {
+	s.replicationErr = err
+	if s.cfg.Cluster != nil && s.cfg.Group == nil {
 		retry.Sleep(ctx, time.Second) // without a direct channel, other hosts need a moment to see the record in its Kubernetes Secret
 	}
 	if err = s.challenges.syncTokens(ctx); err != nil && (s.cfg.Group != nil || s.cfg.Cluster != nil) {
-		// Continue anyway, because the CA may contact another host.
+		// The local proxy has failed, but there may be other hosts. Continue, because the CA may contact one of them.
 		s.replicationErr = fmt.Errorf("edge host %s has not taken the challenge: %w", s.cfg.Host, err)
 		return nil
 	}

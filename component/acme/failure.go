@@ -41,7 +41,9 @@ func (f failure) kind() string {
 	caProblem, fromCA := errors.AsType[acme.Problem](f.err)
 	_, isNetworkError := errors.AsType[*url.Error](f.err)
 	switch {
-	case fromCA && caProblem.Type == acme.ProblemTypeRateLimited: // a rate limit keeps its type even with a 5xx status
+	// The first case falls out of the switch, so that a rate limit keeps its type even with a 5xx status.
+	case fromCA && caProblem.Type == acme.ProblemTypeRateLimited:
+	// A network error counts against the CA only if it did not occur while calling the DNS provider.
 	case f.serverError, fromCA && caProblem.Status >= http.StatusInternalServerError, isNetworkError && !errors.Is(f.err, dns01.ErrProvider):
 		return kindUnavailable
 	case fromCA && len(caProblem.Subproblems) == 1:

@@ -67,6 +67,7 @@ func (m *Manager) handleRequest(ctx context.Context, req request) (resp groupRes
 			return groupResponse{Error: err.Error()}
 		}
 		resp.Record = m.store.Merge(theirs).Encode()
+		// Hand a challenge to the proxy before responding, because the sender lets the CA validate right afterwards.
 		if theirs.State.Challenge != (replica.Challenge{}) {
 			if err := m.challenges.syncTokens(ctx); err != nil {
 				resp.Error = err.Error()
@@ -75,10 +76,12 @@ func (m *Manager) handleRequest(ctx context.Context, req request) (resp groupRes
 	case req.Get != "":
 		resp.Record = m.store.Get(req.Get).Encode()
 	case req.ListAfter != nil:
+		// Fill at most about half of a message. The records are sorted by name.
 		bytesLeft := gossip.MaxQueryBytes / 2
 		for _, r := range m.store.All() {
 			if r.Name > *req.ListAfter && bytesLeft > 0 {
-				resp.List, bytesLeft = append(resp.List, [2]string{r.Name, r.Digest()}), bytesLeft-len(r.Name)-len(r.Digest())-len(`["",""],`)
+				resp.List = append(resp.List, [2]string{r.Name, r.Digest()})
+				bytesLeft -= len(r.Name) + len(r.Digest()) + len(`["",""],`)
 			}
 		}
 	default:
@@ -120,7 +123,7 @@ const sourceGracePeriod = 30 * time.Second
 // cannotOrder returns why this host cannot order at the moment, or nil. The caller holds m.mu.
 func (m *Manager) cannotOrder() error {
 	switch {
-	case m.built:
+	case m.built: // the Kubernetes objects have been read, so the wanted names are known
 		return cmp.Or(m.checkRecordsLoaded(), m.ca.availabilityError())
 	case len(m.wanted) > 0 && time.Since(m.group.startedAt) > sourceGracePeriod:
 		return m.ca.availabilityError() // the records of these names are on disk, so the cluster is not needed
@@ -222,6 +225,7 @@ func (g *group) poll(ctx context.Context, wants string) error {
 	if g.Group == nil {
 		return nil
 	}
+	// Start from what applies if a member does not respond. pollMember overwrites it for each member that does.
 	for _, m := range g.known {
 		m.reachable = time.Since(m.lastResponse) < memberTimeout
 		m.agrees = false
@@ -243,6 +247,7 @@ func (g *group) pollMember(ctx context.Context, host string, m *member, wants st
 		return err
 	}
 	ownDigest := digestOf(g.store)
+	// Pull if the records differ, unless the last pull was for the same pair of digests.
 	if bothDigests := response.Records + ownDigest; response.Records != ownDigest && bothDigests != m.pulledDigests {
 		if err := g.pull(ctx, host); err != nil {
 			return err
@@ -262,11 +267,13 @@ func (g *group) pollMember(ctx context.Context, host string, m *member, wants st
 func (g *group) pull(ctx context.Context, host string) error {
 	for after := ""; ; {
 		page, err := g.call(ctx, host, request{ListAfter: &after})
+		// Stop at an empty page, or if the page's last name does not advance, which would loop forever.
 		if err != nil || len(page.List) == 0 || page.List[len(page.List)-1][0] <= after {
 			return err
 		}
 		for _, entry := range page.List {
-			if after = entry[0]; g.store.Get(after).Digest() != entry[1] {
+			after = entry[0] // an entry is [name, digest]
+			if g.store.Get(after).Digest() != entry[1] {
 				if _, err := g.call(ctx, host, request{Get: after}); err != nil {
 					return err
 				}
@@ -308,9 +315,9 @@ func (g *group) isReachable(host string) bool {
 	return host == g.host || m != nil && m.reachable
 }
 
-// hasNewerCASetting is called when host has used a different CA than this host would, the duration ago before now. It reports whether
-// this host's setting acme.ca is the newer one. That is assumed if this host has started since then, or if host now uses the same CA.
-// The check keeps two hosts with different CAs from replacing each other's certificates forever.
+// hasNewerCASetting is called when another host has used a different CA than this host would. age is the time since then. It reports
+// whether this host's setting acme.ca is the newer one. That is assumed if this host has started since then, or if the other host now
+// uses the same CA. The check keeps two hosts with different CAs from replacing each other's certificates forever.
 func (g *group) hasNewerCASetting(host string, ago time.Duration) bool {
 	m := g.known[host]
 	return host == g.host || m != nil && m.agrees || ago > time.Since(g.startedAt)
