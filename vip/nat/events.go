@@ -26,6 +26,7 @@ func (r *Rules) LimitEvents() {
 }
 
 // addEventMaskRule adds a rule that sets the event mask of the connections that match conditions. It does nothing without LimitEvents.
+// A part is a fragment of an nftables rule, and addRule appends a rule to some chain.
 func (t *table) addEventMaskRule(addRule func(...part), events uint32, conditions ...part) {
 	if t.limitsEvents {
 		addRule(append(conditions, setEvents(events))...)
@@ -44,13 +45,15 @@ func setEvents(events uint32) part {
 // already applies to the current packet, because the kernel emits a packet's events after its last chain.
 func (t *table) addStateEventRules(addRule func(...part)) {
 	if t.limitsEvents {
-		addRule(tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0), setEvents(stateEvents), accept())
-		// If all hosts serve an address at once, the two directions may pass through different hosts. So each host must report every FIN.
+		addRule(tcpFlags(synFlag|finFlag, expr.CmpOpEq, 0), setEvents(stateEvents), accept()) // neither SYN nor FIN
+		// All hosts serve the addresses in t.spread at once, so a connection's two directions may pass through different hosts. Each host
+		// must therefore report every FIN.
 		for _, addresses := range t.spread {
 			addRule(tcpFlags(finFlag, expr.CmpOpNeq, 0), addresses.matches(ct(expr.CtKeyDST)), setEvents(stateEvents),
 				unmarkFlow(conntrack.Active), accept())
 		}
 	}
-	// A FIN also clears the mark Active. Source NAT reads that bit from a connection's first packet, which is never a FIN, so this is safe.
+	// A FIN also clears conntrack.Active, the mark bit by which listings skip closing connections. Source NAT reads that bit too, but
+	// only for a connection's first packet, which is never a FIN.
 	t.addEventMaskRule(addRule, openEvents, tcpFlags(finFlag, expr.CmpOpNeq, 0), unmarkFlow(conntrack.Active))
 }

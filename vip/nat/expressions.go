@@ -16,22 +16,24 @@ import (
 type family struct {
 	table        *nftables.Table
 	address      nftables.SetDatatype
-	sourceOffset uint32 // of the source address in the IP header; the destination follows it
-	icmp         byte   // the protocol number of ICMP or ICMPv6
-	unreachable  uint8  // the code for "port unreachable"
-	loopback     []byte // the leading bytes of a loopback address
-	unspecified  netip.Addr
+	sourceOffset uint32     // of the source address in the IP header; the destination follows it
+	icmp         byte       // the protocol number of ICMP or ICMPv6
+	unreachable  uint8      // the code for "port unreachable"
+	loopback     []byte     // the leading bytes of a loopback address
+	unspecified  netip.Addr // 0.0.0.0 or ::
 }
 
 func families() []family {
 	return []family{
 		{
-			&nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName}, nftables.TypeIPAddr, 12, unix.IPPROTO_ICMP, 3, []byte{127},
-			netip.IPv4Unspecified(),
+			table:   &nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName},
+			address: nftables.TypeIPAddr, sourceOffset: 12, icmp: unix.IPPROTO_ICMP, unreachable: 3,
+			loopback: []byte{127}, unspecified: netip.IPv4Unspecified(),
 		},
 		{
-			&nftables.Table{Family: nftables.TableFamilyIPv6, Name: TableName}, nftables.TypeIP6Addr, 8, unix.IPPROTO_ICMPV6, 4,
-			netip.IPv6Loopback().AsSlice(), netip.IPv6Unspecified(),
+			table:   &nftables.Table{Family: nftables.TableFamilyIPv6, Name: TableName},
+			address: nftables.TypeIP6Addr, sourceOffset: 8, icmp: unix.IPPROTO_ICMPV6, unreachable: 4,
+			loopback: netip.IPv6Loopback().AsSlice(), unspecified: netip.IPv6Unspecified(),
 		},
 	}
 }
@@ -52,7 +54,7 @@ const (
 // regAfterAddress returns the register that follows an address in regFirst. Each register has 4 bytes.
 func (f family) regAfterAddress() uint32 { return regFirst + f.address.Bytes/4 }
 
-// packetEnd selects the source or the destination of a packet.
+// packetEnd selects the source or the destination of a packet. Its value is the field's position, because headers have the source first.
 type packetEnd uint32
 
 const source, destination packetEnd = 0, 1
@@ -83,6 +85,7 @@ func meta(key expr.MetaKey, register uint32) part {
 	return part{&expr.Meta{Key: key, Register: register}}
 }
 
+// ct loads a property of the packet's conntrack entry. Addresses and ports are the original ones, before NAT.
 func ct(key expr.CtKey) part { return part{&expr.Ct{Key: key, Register: regFirst}} }
 
 func nativeEndian(n uint32) []byte { return binary.NativeEndian.AppendUint32(nil, n) }
@@ -97,6 +100,7 @@ func inNetwork(address part, network netip.Prefix) part {
 	return addrRange{network.Addr(), lastAddress(network)}.matches(address)
 }
 
+// masked computes (value & mask) ^ xor.
 func masked(value part, mask, xor []byte) part {
 	return slices.Concat(value, part{
 		&expr.Bitwise{SourceRegister: regFirst, DestRegister: regFirst, Len: uint32(len(mask)), Mask: mask, Xor: xor},
@@ -132,6 +136,7 @@ const finFlag, synFlag, resetFlag, ackFlag = 0x01, 0x02, 0x04, 0x10
 // syn matches the TCP packets that open a connection if op is CmpOpEq, and all other TCP packets if op is CmpOpNeq.
 func syn(op expr.CmpOp) part { return tcpFlags(synFlag|ackFlag, op, synFlag) }
 
+// tcpFlags matches TCP packets by comparing the flags in mask with a value.
 func tcpFlags(mask byte, op expr.CmpOp, with byte) part {
 	const flagsAt = 13
 	flags := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseTransportHeader, Offset: flagsAt, Len: 1}}
@@ -154,6 +159,7 @@ func markFlow(bit uint32) part { return setFlowMark(bit, bit) }
 
 func unmarkFlow(bit uint32) part { return setFlowMark(bit, 0) }
 
+// setFlowMark replaces the bits in mask of the connection's conntrack mark.
 func setFlowMark(mask, bits uint32) part {
 	return append(masked(ct(expr.CtKeyMARK), nativeEndian(^mask), nativeEndian(bits)),
 		&expr.Ct{Key: expr.CtKeyMARK, Register: regFirst, SourceRegister: true})
@@ -172,7 +178,7 @@ func bridged() part {
 	hardware := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseLLHeader, Len: hardwareBytes}}
 	return slices.Concat(compare(meta(oifKind, regFirst), expr.CmpOpEq, interfaceText("bridge")...),
 		compare(meta(expr.MetaKeyIIFTYPE, regFirst), expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...),
-		notInSet(hardware, hardwareSet))
+		notInSet(hardware, hardwareSet)) // not addressed to an interface of this host
 }
 
 // interfaceText pads the name or kind of an interface to the fixed length with which the kernel compares it.
@@ -184,6 +190,7 @@ func interfaceText(text string) []byte {
 
 // hasSocket matches packets that a socket of this host would get.
 func hasSocket() part {
+	// The socket expression ends the rule if there is no socket. Otherwise it yields 0 or 1, so the comparison is always true.
 	return compare(part{&expr.Socket{Key: expr.SocketKeyTransparent, Register: regFirst}}, expr.CmpOpLte, 1)
 }
 

@@ -18,6 +18,7 @@ func (f family) sender() clientFields {
 	return clientFields{f.loadIP(source, regFirst), loadPort(source, f.regAfterAddress())}
 }
 
+// setMeta stores a value in a field of the packet's metadata, such as its mark.
 func setMeta(key expr.MetaKey, value part) part {
 	return slices.Concat(value, part{&expr.Meta{Key: key, Register: regFirst, SourceRegister: true}})
 }
@@ -37,7 +38,7 @@ func (f family) hash(c clientFields, modulus, offset uint32) part {
 			part{&expr.Hash{SourceRegister: regFirst, DestRegister: regFirst, Length: length, Modulus: modulus, Seed: hashSeed, Offset: offset}}))
 }
 
-// flowHash identifies a flow by a 31-bit hash of the client's address and port.
+// flowHash identifies a flow by a 31-bit hash of the client's address and port. dsr.ClientBit is 1<<31.
 func (f family) flowHash(c clientFields) part { return f.hash(c, dsr.ClientBit, 0) }
 
 // clientHash identifies a client for session affinity by its address. Its top bit is set, so it never equals a flowHash.

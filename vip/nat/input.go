@@ -26,6 +26,7 @@ const (
 // recordPort returns a rule that adds the destination port of an incoming TCP connection to a set. It is meant for chains of the type
 // nat, which see only the first packet of a connection.
 func (t *table) recordPort(set string) part {
+	// Match a first SYN from another host to an address from a load balancer pool.
 	return slices.Concat(inSet(t.loadIP(destination, regFirst), pooledSet), syn(expr.CmpOpEq), isLocal(source, expr.CmpOpNeq),
 		loadPort(destination, regFirst),
 		part{&expr.Dynset{SrcRegKey: regFirst, SetName: set, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: portRecordTimeout}})
@@ -38,7 +39,8 @@ func (t *table) writeInput() {
 	}
 	addRule := t.resetBaseChain("delivered", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-10)
 	addRule(t.recordPort(passedPorts))
-	// These connections are not replicated to other hosts, so they need only the basic conntrack events.
+	// Connections to local processes on virtual IP addresses (sharedSet) are not replicated to other hosts, so they need only the basic
+	// conntrack events.
 	t.addEventMaskRule(addRule, loggedEvents, inSet(t.loadIP(destination, regFirst), sharedSet))
 }
 

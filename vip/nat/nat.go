@@ -71,6 +71,7 @@ func Open(stateFile string, yield func()) (*Rules, error) {
 	if r.reader, err = nfnetlink.Open(); err != nil {
 		return nil, err
 	}
+	// A previous process may have left addresses whose connections are still being passed to another host. Keep allowing that.
 	inherited := drain.Addresses()
 	for _, f := range families() {
 		t := &table{family: f, yieldCPU: yield, reader: r.reader, kept: map[string]bool{}}
@@ -107,11 +108,12 @@ func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) err
 	var errs []error
 	for i, t := range r.tables {
 		if err := r.applyFamily(i, services, n); err != nil {
-			t.close()
+			t.close() // makes the next Apply rewrite the table
 			r.network[i] = nil
 			errs = append(errs, fmt.Errorf("nftables table %s %s: %w", familyName(uint8(t.table.Family)), TableName, err))
 		} else if !r.forwards[i] || r.anchors[i].updateAnchor(services, n) != nil {
-			r.anchors[i].close() // the services work without the anchor, and the next Apply tries again
+			// The anchor is not needed, or could not be written. The services work without it, and the next Apply tries again.
+			r.anchors[i].close()
 		}
 	}
 	// Once neither family forwards, turn conntrack's liberal TCP mode off again if this package has turned it on.
@@ -122,8 +124,10 @@ func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) err
 	return errors.Join(errs...)
 }
 
+// applyFamily does the work of Apply for the address family with index i.
 func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n *Network) error {
 	t := r.tables[i]
+	// The table is needed for any pooled address or service. IP forwarding is needed for a service that no local process serves (s.Local).
 	needed := slices.ContainsFunc(n.Pooled, t.includes)
 	forwards := false
 	for key, s := range services {
@@ -137,6 +141,8 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 	}
 	// Keep forwarding on while the table exists. A service that a local process now serves may still have forwarded connections.
 	forwards = forwards || needed && (r.forwards[i] || !r.changes.Forwarding[i].equal(forwardingScope{}))
+	// The general setup must be redone if the network or the need for forwarding has changed, or if the table must be created or removed.
+	// t.conn is set while this process maintains the table.
 	stale := r.network[i] != n || r.forwards[i] != forwards || needed != (t.conn != nil)
 	r.network[i] = n
 	r.forwards[i] = forwards
@@ -150,7 +156,7 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 			return err
 		}
 	}
-	t.replaceSet(keptSet, t.kept)
+	t.replaceSet(keptSet, t.kept) // the addresses from allowDraining
 	return t.updateServices(services)
 }
 
@@ -175,6 +181,7 @@ func (r *Rules) configure(i int, n *Network) error {
 		}
 	}
 	t.fillAddresses(n)
+	// Rewrite the source NAT chains if any of their inputs has changed.
 	routed := t.coveringRanges(n, n.Routed)
 	spread := t.coveringRanges(n, n.Spread)
 	unanswered := t.coveringRanges(n, n.Unanswered)
@@ -187,6 +194,7 @@ func (r *Rules) configure(i int, n *Network) error {
 		t.writeMovable()
 		t.writeSource(n.Returns)
 	}
+	// Find out where IP forwarding must be turned on, and which of the host's source routing rules need adapting.
 	routing := sourceRouting{networks: t.sourceRouted}
 	if r.forwards[i] {
 		next.Forwarding[i] = t.forwardingSysctls().neededScope(next.Forwarding[i], n.Links)
@@ -194,6 +202,7 @@ func (r *Rules) configure(i int, n *Network) error {
 			routing = plan
 		}
 	}
+	// Rewrite the chains that restrict forwarding and that mark packets for routing, if their inputs have changed.
 	if spreadChanged || !t.forwarding.equal(next.Forwarding[i]) || !slices.Equal(t.sourceRouted, routing.networks) {
 		t.forwarding = next.Forwarding[i]
 		t.sourceRouted = routing.networks
@@ -204,11 +213,12 @@ func (r *Rules) configure(i int, n *Network) error {
 		return err
 	}
 	if isNewTable {
-		t.handle = t.readHandle()
+		t.handle = t.readHandle() // lets Intact notice if the table is replaced
 	}
 	if !r.forwards[i] {
 		return nil
 	}
+	// Finally change the sysctls. Record them in the state file first, so that they can be restored after a crash.
 	next.Liberal = next.Liberal || sysctl(liberalKey) == "0"
 	if next.Liberal != r.changes.Liberal || !t.forwarding.equal(r.changes.Forwarding[i]) {
 		if err := next.store(r.stateFile); err != nil {
@@ -219,6 +229,7 @@ func (r *Rules) configure(i int, n *Network) error {
 	return errors.Join(setSysctl(liberalKey, "1"), t.forwardingSysctls().set(t.forwarding, n.Links, "1"), routing.apply())
 }
 
+// fillAddresses updates the nftables sets with the shared addresses and with the MAC addresses of the host.
 func (t *table) fillAddresses(n *Network) {
 	pooled := map[string]bool{}
 	shared := map[string]bool{}

@@ -35,6 +35,7 @@ func settingObstacles(readSysctl func(key string) string) []Obstacle {
 		add("events", 1, "new connections are copied to the other hosts seconds late")
 	}
 	used, _ := strconv.Atoi(readSysctl("count")) // count and max are missing until the kernel module is loaded
+	// Warn if the table is small, or more than three quarters full.
 	if capacity, _ := strconv.Atoi(readSysctl("max")); capacity > 0 && (capacity < minConntrackEntries || used > capacity/4*3) {
 		add("max", max(2*capacity, 4*minConntrackEntries),
 			fmt.Sprintf("%d entries are in use, and a full table drops new connections, also those of the proxy", used))

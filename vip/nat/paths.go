@@ -39,6 +39,7 @@ func (r *Rules) NewPathChecker(defaultInterfaces []string) *PathChecker {
 
 // Obstacle returns the setting that blocks a service on the given address and interface, or false if there is none.
 func (p *PathChecker) Obstacle(s *forward.Service, address netip.Addr, iface string) (Obstacle, bool) {
+	// Nothing is forwarded if a local process serves the port, or if there are no backends.
 	if s.Local || len(s.Peers) == 0 {
 		return Obstacle{}, false
 	}
@@ -57,6 +58,7 @@ func (p *PathChecker) reversePathObstacle(s *forward.Service, address netip.Addr
 		return Obstacle{}, false
 	}
 	if _, known := p.strictRPFilter[iface]; !known {
+		// The kernel uses the higher of the two settings. 1 is strict, and 2 is loose.
 		p.strictRPFilter[iface] = max(sysctl("ipv4/conf/all/rp_filter"), sysctl("ipv4/conf/"+iface+"/rp_filter")) == "1"
 	}
 	if !p.strictRPFilter[iface] || p.hasRule(s.Peers[0].Address.Addr()) {
@@ -115,7 +117,7 @@ func filteringBridge(name, tables string) int {
 	if err != nil || link.Type() != "bridge" {
 		return 0
 	}
-	// without sysfs, the global setting decides
+	// Ignore the error: without sysfs, the global setting decides.
 	bridgeSetting, _ := os.ReadFile("/sys/class/net/" + link.Attrs().Name + "/bridge/nf_call_" + tables)
 	if globalSetting == "0" && strings.TrimSpace(string(bridgeSetting)) != "1" {
 		return 0

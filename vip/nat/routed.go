@@ -32,6 +32,7 @@ func (f family) coveringRanges(n *Network, selected []netip.Addr) (list []addrRa
 	for _, a := range selected {
 		wanted[a] = f.includes(a)
 	}
+	// Walk through all VIPs in order. A selected VIP extends the current range, unless an unselected VIP lies in between.
 	previousWanted := false
 	for _, a := range slices.SortedFunc(slices.Values(slices.Concat(n.Pooled, n.VIPs)), netip.Addr.Compare) {
 		if wanted[a] && previousWanted {
@@ -62,7 +63,7 @@ func (r *Rules) SetPorts(lowest, highest uint16) error {
 	var errs []error
 	for _, t := range r.tables {
 		t.ports = [2]uint16{lowest, highest}
-		if t.conn == nil {
+		if t.conn == nil { // the table has not been written yet
 			continue
 		}
 		t.writeSpread()
@@ -82,13 +83,16 @@ func (t *table) writeMovable() {
 	for _, addresses := range t.spread {
 		addRule(addresses.matches(ct(expr.CtKeyDST)), goTo(spreadChain))
 	}
+	// On other VIPs, TCP may use any source port from lowestPort on. The last rule covers UDP, and sets no port range.
 	addRule(protocol(unix.IPPROTO_TCP), t.snatToVIP(lowestPort, math.MaxUint16))
 	addRule(ct(expr.CtKeyDST), part{&expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst}})
 }
 
+// writeSpread writes the source NAT for spread addresses, with this host's share of the ports.
 func (t *table) writeSpread() {
 	addRule := t.resetChain(&nftables.Chain{Name: spreadChain})
 	if t.ports[0] == 0 {
+		// There is no share yet. Masquerade, and count the connection as one that a failover would break.
 		addRule(count(unprotectedCounter), part{&expr.Masq{}})
 		return
 	}
@@ -121,16 +125,20 @@ func (t *table) writeSort() {
 	addRule := t.resetChain(&nftables.Chain{Name: sortChain})
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
 	tracked := anyBit(ct(expr.CtKeySTATUS), confirmed)
+	// Flows that this host knows: forwarded ones, and then any other tracked ones.
 	addRule(isServiceFlow(), setDrainMark(0), returnToCaller)
 	addRule(tracked, protocol(unix.IPPROTO_TCP), returnToCaller) // leave the decision to the socket lookup
 	addRule(tracked, setDrainMark(0), returnToCaller)
+	// Conntrack says nothing about ICMP and untracked packets, so leave their mark alone.
 	addRule(protocol(t.icmp), returnToCaller)
 	addRule(ctState(expr.CtStateBitUNTRACKED), returnToCaller)
+	// An unknown packet to a service port. Services on the wildcard address do not apply to addresses from a pool (pooledSet).
 	wildcardService := slices.Concat(notInSet(t.loadIP(destination, regFirst), pooledSet),
 		inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress))
 	for _, service := range []part{inSet(t.loadServiceKey(destination), serviceSet), wildcardService} {
 		addRule(service, setDrainMark(drain.Stranger), returnToCaller) // continue with the source ranges and direct server return
 	}
+	// On a configured VIP, a local socket takes precedence. Any other packet to a port in the NAT source range may be a backend's reply.
 	addRule(notInSet(t.loadIP(destination, regFirst), pooledSet), hasSocket(), returnToCaller)
 	addRule(compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...), setDrainMark(drain.Stray), accept())
 }

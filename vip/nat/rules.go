@@ -16,6 +16,10 @@ import (
 //
 // The four names from serviceSet to pickMap are keyed by address, protocol and port. With the suffix anyAddress, they hold the
 // services on the wildcard address, keyed by protocol and port.
+//
+// A rule is a list of parts, which are nftables matches and actions. syn(CmpOpEq) matches a first SYN, and syn(CmpOpNeq) any other TCP
+// packet. isServiceFlow matches the connections that these rules have translated. The package vip/drain has its own table, which
+// passes the packets of unknown connections to another host, such as a VIP's previous owner.
 const (
 	pooledSet   = "service_addresses"  // virtual IP addresses (VIPs) that services got from a pool
 	sharedSet   = "shared_addresses"   // all VIPs, pooled or configured
@@ -39,7 +43,7 @@ const (
 
 const (
 	forwardChain = "forward"
-	lowestPort   = drain.LowestPort
+	lowestPort   = drain.LowestPort // the first port of the NAT source range
 	// afterConntrack is the first priority after connection tracking, which distinguishes requests from replies to the same port.
 	afterConntrack = -199
 )
@@ -49,7 +53,7 @@ func (t *table) resetChain(c *nftables.Chain) func(...part) {
 	c.Table = t.table
 	t.conn.FlushChain(t.conn.AddChain(c))
 	return func(parts ...part) {
-		t.weight += ruleWeight
+		t.weight += ruleWeight // tracks the size of the pending transaction
 		t.conn.AddRule(&nftables.Rule{Table: t.table, Chain: c, Exprs: slices.Concat(parts...)})
 	}
 }
@@ -69,7 +73,7 @@ func (t *table) writeBase() {
 	t.addSet(&nftables.Set{Name: hardwareSet, KeyType: nftables.TypeEtherAddr})
 	fields := []nftables.SetDatatype{t.address, nftables.TypeInetProto, nftables.TypeInetService}
 	for i, suffix := range []string{"", anyAddress} {
-		key := nftables.MustConcatSetType(fields[i:]...)
+		key := nftables.MustConcatSetType(fields[i:]...) // the wildcard variant has no address field
 		t.addSet(&nftables.Set{Name: serviceSet + suffix, KeyType: key})
 		t.conn.FlushSet(t.set(serviceSet + suffix))
 		t.addSet(&nftables.Set{Name: kernelSet + suffix, KeyType: key})
@@ -132,9 +136,11 @@ func mayBeReply() part {
 func (t *table) writeExemption() {
 	addRule := t.resetBaseChain("exempt", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.Priority-1)
 	addRule(notInSet(t.loadIP(destination, regFirst), keptSet), accept())
+	// Exempt requests to forwarded services. A wildcard service counts only if the address has no service of its own on that port.
 	addRule(inSet(t.loadServiceKey(destination), kernelSet), setDrainMark(drain.Exempt), accept())
 	addRule(inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress), notInSet(t.loadServiceKey(destination), serviceSet),
 		setDrainMark(drain.Exempt), accept())
+	// Exempt possible replies from backends, unless a local socket has the port.
 	addRule(mayBeReply(), hasSocket(), accept())
 	addRule(mayBeReply(), setDrainMark(drain.Exempt))
 }
@@ -146,6 +152,7 @@ func (t *table) writeMarks() {
 	t.writeRoutingMarks()
 }
 
+// markBits are the two bits of the packet mark that vip/drain uses.
 const markBits = drain.Exempt | drain.Foreign
 
 // setDrainMark sets the two bits of the packet mark that vip/drain reads, and keeps all other bits.
@@ -165,6 +172,7 @@ func (t *table) writeScreen() {
 	t.writeClosed()
 	t.writeSort()
 
+	// The chain for incoming packets. Packets to VIPs that are announced over BGP are first classified for vip/drain.
 	addRule = t.resetBaseChain("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
 	addRule(hasDrainMark(drain.Unsorted), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: sortChain}})
 	addRule(isReply(), accept())
@@ -178,12 +186,15 @@ func (t *table) writeScreen() {
 			inSet(t.loadIP(destination, regFirst), keptSet), setDrainMark(drain.Foreign))
 	}
 	t.dispatchToService(addRule, destination, screenMap, nil)
+	// No service has matched. All other ports of a pooled address are closed, but a configured VIP may serve any local program.
 	addRule(inSet(t.loadIP(destination, regFirst), pooledSet), goTo("closed"))
 	addRule(unknown, mayBeReply(), inSet(t.loadIP(destination, regFirst), sharedSet), syn(expr.CmpOpNeq), goTo("stray"))
 
+	// Connections from this host itself do not pass prerouting, so screen them on output.
 	addRule = t.resetBaseChain("screen_local", nftables.ChainTypeFilter, nftables.ChainHookOutput, afterConntrack)
 	t.dispatchToService(addRule, destination, screenMap, ctState(expr.CtStateBitNEW))
 
+	// Count replies after NAT has restored the service's address as their source.
 	addRule = t.resetBaseChain("count_replies", nftables.ChainTypeFilter, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource+1)
 	t.dispatchToService(addRule, source, screenMap, isReply())
 }
@@ -207,10 +218,12 @@ func (t *table) writeTranslation() {
 	t.preferLocalListeners(addRule)
 	t.dispatchToService(addRule, destination, pickMap, nil)
 
+	// The same for connections from this host itself.
 	addRule = t.resetBaseChain("pick_local", nftables.ChainTypeNAT, nftables.ChainHookOutput, *nftables.ChainPriorityNATDest+20)
 	addRule(isLocal(destination, expr.CmpOpNeq), accept())
 	t.dispatchToService(addRule, destination, pickMap, nil)
 
+	// Count the new connections that all firewalls have let through, by using a late priority.
 	addRule = t.resetBaseChain("forwarded", nftables.ChainTypeFilter, nftables.ChainHookForward, 1000)
 	addRule(ctState(expr.CtStateBitNEW), isServiceFlow(), count(passedCounter))
 }
@@ -221,16 +234,20 @@ func (t *table) writeSource(returns []Return) {
 	addRule := t.resetBaseChain("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
 	service := ct(expr.CtKeyDST)
 	masquerade := part{&expr.Masq{}}
-	t.addEventMaskRule(addRule, openEvents, isServiceFlow(), syn(expr.CmpOpEq))
-	addRule(isServiceFlow(), isLocal(source, expr.CmpOpEq), masquerade)
+	t.addEventMaskRule(addRule, openEvents, isServiceFlow(), syn(expr.CmpOpEq)) // avoids needless conntrack events
+	addRule(isServiceFlow(), isLocal(source, expr.CmpOpEq), masquerade)         // the client is this host itself
 	// A flow without the bit Active must not get a VIP as its source. The bit replaces a set lookup of the original destination, which
 	// would crash "nft list" in the form in which the library encodes it.
 	addRule(isServiceFlow(),
 		compare(masked(ct(expr.CtKeyMARK), nativeEndian(conntrack.Active), nativeEndian(0)), expr.CmpOpEq, nativeEndian(0)...), masquerade)
+	// A NAT chain sees only a connection's first packet. If that is no SYN, the connection has arrived without its replicated entry.
 	addRule(isServiceFlow(), syn(expr.CmpOpNeq), count(uncopiedCounter))
+	// Backends cannot reply to VIPs for which no host answers ARP.
 	for _, addresses := range t.unanswered {
 		addRule(isServiceFlow(), addresses.matches(service), count(unprotectedCounter), masquerade)
 	}
+	// Each Return names an interface and the VIPs to which its backends can reply; the zero value means all. The chain "movable" makes
+	// the VIP the source.
 	for _, r := range returns {
 		if r == (Return{}) {
 			addRule(isServiceFlow(), goTo("movable"))
@@ -246,6 +263,7 @@ func (t *table) writeSource(returns []Return) {
 // writeForward keeps the host from becoming a general router. Where this package has turned IP forwarding on, the chain drops all
 // routed packets except for those of services. Other firewalls can still drop the packets that it accepts.
 func (t *table) writeForward(g forwardingScope) {
+	// "translated" sees the packets of services before any firewall does.
 	addRule := t.resetChain(&nftables.Chain{Name: "translated"})
 	addRule(ctState(expr.CtStateBitNEW), count(offeredCounter))
 	t.unmarkRouted(addRule)

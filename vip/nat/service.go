@@ -35,6 +35,7 @@ func serviceObjectName(k forward.Key, objectKind string) string {
 	return fmt.Sprintf("%s/%s/%d/%s", k.Transport, strings.ReplaceAll(k.Address.Addr().String(), ":", "_"), k.Address.Port(), objectKind)
 }
 
+// parseName is the inverse of serviceObjectName.
 func parseName(text string) (k forward.Key, objectKind string, ok bool) {
 	words := strings.Split(text, "/")
 	if len(words) != 4 {
@@ -47,6 +48,7 @@ func parseName(text string) (k forward.Key, objectKind string, ok bool) {
 	}, words[3], ipErr == nil && err == nil
 }
 
+// slotsName returns the name of the map from slots to backends. It includes the size, because the size of a map cannot change.
 func slotsName(s *forward.Service) string {
 	return serviceObjectName(s.Key, "slots"+strconv.Itoa(s.SlotCount()))
 }
@@ -70,6 +72,7 @@ func serviceSetKey(k forward.Key) (key []byte, suffix string) {
 	return append(k.Address.Addr().AsSlice(), key...), ""
 }
 
+// peerBytes encodes a backend as a value of that map: the address, and the port padded to 4 bytes.
 func peerBytes(p netip.AddrPort) []byte {
 	return slices.Concat(p.Addr().AsSlice(), bigEndian(p.Port()), []byte{0, 0})
 }
@@ -83,11 +86,13 @@ type installedService struct {
 // writeService adds or replaces the rules of a service. It keeps the service's counters and session affinity entries.
 func (t *table) writeService(s *forward.Service) {
 	old := t.services[s.Key]
+	// If only the backends (peers) have changed, the rules stay, and only the slots are updated.
 	if s.EqualExceptPeers(old.Service) && s.SlotCount() == old.SlotCount() {
 		t.writeSlots(s, old.Slots())
 		t.services[s.Key] = installedService{s, old.sets}
 		return
 	}
+	// The shared session affinity chain refers to the service's maps, so empty it first. It is refilled before the commit.
 	t.clearAffinityChain()
 	for _, objectKind := range serviceCounters() {
 		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: serviceObjectName(s.Key, objectKind)})
@@ -99,6 +104,7 @@ func (t *table) writeService(s *forward.Service) {
 		}
 	}
 	t.registerService(s.Key)
+	// kernelSet lists only forwarded services, so take a service out again if a local process serves it.
 	if key, suffix := serviceSetKey(s.Key); s.Local {
 		t.deleteElements(kernelSet+suffix, nftables.SetElement{Key: key})
 	}
@@ -119,6 +125,7 @@ func (t *table) registerService(k forward.Key) {
 	})
 }
 
+// deleteService removes a service's objects. It removes each reference before the object that it refers to.
 func (t *table) deleteService(k forward.Key) {
 	t.clearAffinityChain()
 	t.registerService(k)
@@ -129,7 +136,7 @@ func (t *table) deleteService(k forward.Key) {
 	for _, objectKind := range []string{"screen", "pick"} {
 		t.conn.DelChain(&nftables.Chain{Table: t.table, Name: serviceObjectName(k, objectKind)})
 	}
-	t.eraseDirect(k)
+	t.eraseDirect(k) // the chains for direct server return
 	for _, set := range t.services[k].sets {
 		t.conn.DelSet(t.set(set))
 	}
@@ -153,6 +160,7 @@ func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 		addRule(notInSet(t.loadIP(source, regFirst), set), count(serviceObjectName(s.Key, "denied")), drop())
 		sets = append(sets, set)
 	}
+	// With direct server return, jump to its chains, which normally take the packet.
 	sets = append(sets, t.writeDirect(s, addRule)...)
 	if !s.Local {
 		// Invalid and untracked packets are not translated, and would reach the host itself.
@@ -190,10 +198,11 @@ func lastAddress(p netip.Prefix) netip.Addr {
 func (t *table) writePick(s *forward.Service) []string {
 	addRule := t.resetChain(&nftables.Chain{Name: serviceObjectName(s.Key, "pick")})
 	if s.Local { // a local process serves the port, so there is nothing to translate
-		addRule(t.recordPort(offeredPorts))
+		addRule(t.recordPort(offeredPorts)) // for the detection of blocking firewalls
 		addRule(count(serviceObjectName(s.Key, "connections")), accept())
 		return nil
 	}
+	// Create and fill the map from slots to backends.
 	slots := slotsName(s)
 	peer := nftables.MustConcatSetType(t.address, nftables.TypeInetService)
 	sets := []string{slots}
@@ -208,11 +217,14 @@ func (t *table) writePick(s *forward.Service) []string {
 	hash := append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, regFirst)...)
 	transport := protocol(protocolOf(s.Key))
 	dnat := part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: t.regAfterAddress()}}
+	// Mark the connection as headgate's. The bit Active lets it use the virtual IP address (sharedSet) as its NAT source. Without that
+	// bit, it gets the host's own address.
 	addRule(count(serviceObjectName(s.Key, "connections")), markFlow(conntrack.Mark))
-	if !s.Masquerade { // writeSource masquerades the flows that lack this mark
+	if !s.Masquerade {
 		addRule(inSet(t.loadIP(destination, regFirst), sharedSet), markFlow(conntrack.Active))
 	}
 	if s.Affinity > 0 {
+		// Two maps hold each known client's backend: clients[0] has its address, and clients[1] its port.
 		clients := affinityMaps(s)
 		for i, value := range []nftables.SetDatatype{t.address, nftables.TypeInetService} {
 			t.addSet(&nftables.Set{
@@ -224,6 +236,7 @@ func (t *table) writePick(s *forward.Service) []string {
 			part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: regSpare}})
 	}
 	addRule(transport, lookupInMap(hash, slots, regFirst), dnat)
+	// The slot has no backend.
 	refuse := reset()
 	if s.Transport == model.UDP {
 		refuse = part{&expr.Reject{Type: unix.NFT_REJECT_ICMP_UNREACH, Code: t.unreachable}}
@@ -235,7 +248,7 @@ func (t *table) writePick(s *forward.Service) []string {
 // writeSlots updates the slots whose backend has changed. A slot without a backend has no element, so its connections are rejected.
 func (t *table) writeSlots(s *forward.Service, old []netip.AddrPort) {
 	var deleted, added []nftables.SetElement
-	next := s.Slots()
+	next := s.Slots() // like old, nil if there are no backends
 	for i := range s.SlotCount() {
 		if old != nil && next != nil && old[i] == next[i] {
 			continue

@@ -51,7 +51,7 @@ func setSysctl(key, value string) error {
 
 // forwardingSysctls holds the names of the sysctls that enable forwarding for one address family.
 type forwardingSysctls struct {
-	conf string
+	conf string // the folder of the per-interface settings, such as "ipv4/conf/"
 	// perInterface is the setting for a single interface. It is "" for IPv6 before Linux 6.17, which has only a global setting.
 	perInterface string
 }
@@ -78,6 +78,7 @@ func (s forwardingSysctls) neededScope(old forwardingScope, links []net.Interfac
 	}
 	var scope forwardingScope
 	for _, l := range links {
+		// Include an interface if this package has turned its forwarding on earlier, or if its forwarding is off.
 		if l.Flags&net.FlagLoopback == 0 && (slices.Contains(old.Interfaces, l.Index) || sysctl(s.conf+l.Name+s.perInterface) == "0") {
 			scope.Interfaces = append(scope.Interfaces, l.Index)
 		}
@@ -106,7 +107,7 @@ func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error 
 		return nil
 	}
 	var errs []error
-	var restore [][2]string
+	var restore [][2]string // pairs of a key and its previous value
 	for _, l := range append([]net.Interface{{Name: "default"}}, links...) {
 		forwardingKey := s.conf + l.Name + "/forwarding"
 		acceptRAKey := s.conf + l.Name + "/accept_ra"
@@ -126,12 +127,14 @@ func (s forwardingSysctls) setGlobal(links []net.Interface, value string) error 
 // SettingsChanged reports whether another program has changed a sysctl or a routing rule that Apply depends on.
 func (r *Rules) SettingsChanged() bool {
 	for i, t := range r.tables {
-		if !r.forwards[i] || r.network[i] == nil {
+		if !r.forwards[i] || r.network[i] == nil { // this family does not forward, or has not been applied
 			continue
 		}
 		s := t.forwardingSysctls()
 		links := r.network[i].Links
+		// With an empty old scope, neededScope returns only the places where forwarding is currently off.
 		isOff := !s.neededScope(forwardingScope{}, links).equal(forwardingScope{})
+		// The second test notices a different scope, for example because the administrator has enabled forwarding globally.
 		if isOff || !s.neededScope(t.forwarding, links).equal(t.forwarding) || sysctl(liberalKey) == "0" || t.sourceRoutingChanged(r.network[i]) {
 			return true
 		}

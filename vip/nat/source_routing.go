@@ -24,7 +24,8 @@ import (
 const (
 	// twinProtocol is the protocol number that identifies the twins and jumps as headgate's. Its routes have the same number.
 	twinProtocol = 171
-	// A reply's mark consists of markBits and the index of its network. The index is shifted above the bits that other programs commonly use.
+	// A reply's mark consists of markBits, the two bits that headgate reserves in the packet mark, and the index of its network. The
+	// index is shifted above the bits that other programs commonly use. Requests use the highest index, which no network gets.
 	networkShift, maxNetworks = 20, 255
 	networkBits               = maxNetworks << networkShift
 	requestMark               = markBits | networkBits
@@ -48,6 +49,7 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 		return plan, err
 	}
 	shared := slices.Concat(n.Pooled, n.VIPs)
+	// Find the source networks that contain a VIP. headgate's own rules start as stale, until planRule finds that they are still needed.
 	for _, r := range rules {
 		if from := sourceOf(r); r.Protocol == twinProtocol {
 			plan.stale = append(plan.stale, r)
@@ -57,6 +59,7 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	}
 	slices.SortFunc(plan.networks, func(a, b netip.Prefix) int { return cmp.Or(b.Bits()-a.Bits(), a.Addr().Compare(b.Addr())) })
 	plan.networks = plan.networks[:min(len(plan.networks), maxNetworks)]
+	// A reply carries the mark of its most specific network. So a rule needs one twin for each network that it covers.
 	for _, r := range rules {
 		for number, network := range plan.networks {
 			if from := sourceOf(r); from.Bits() <= network.Bits() && from.Contains(network.Addr()) {
@@ -80,11 +83,11 @@ func (s *sourceRouting) planJumps(rules []netlink.Rule) {
 	var jump *netlink.Rule
 	for _, r := range rules {
 		switch {
-		case jump == nil && !mustNotSkip[r.Priority]:
+		case jump == nil && !mustNotSkip[r.Priority]: // a sequence of skippable rules begins
 			jump = netlink.NewRule()
 			jump.Family = r.Family
 			jump.Priority = r.Priority - 1
-		case jump != nil && mustNotSkip[r.Priority]:
+		case jump != nil && mustNotSkip[r.Priority]: // the sequence ends at this rule
 			jump.Goto = r.Priority
 			s.planRule(*jump, requestMark)
 			jump = nil
@@ -154,7 +157,7 @@ func (t *table) writeRoutingMarks() {
 	addRule := t.resetBaseChain(name, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, *nftables.ChainPriorityNATDest+30)
 	unmarked := compare(meta(expr.MetaKeyMARK, regFirst), expr.CmpOpEq, nativeEndian(0)...)
 	request := compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, 0)
-	for number, network := range t.sourceRouted {
+	for number, network := range t.sourceRouted { // the networks of the applied plan
 		addRule(isReply(), isServiceFlow(), unmarked, inNetwork(ct(expr.CtKeyDST), network), setMark(networkMark(number)))
 		addRule(request, isServiceFlow(), unmarked, inNetwork(t.loadIP(source, regFirst), network), setMark(requestMark))
 	}
