@@ -139,7 +139,7 @@ func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Ca
 	absent := fmt.Sprintf("the cluster has no %s in %s", o.kind.Resource, o.kind.APIVersion())
 	kind := o.kind
 	for kind.Version = o.servedVersion(ctx); kind.Version != ""; {
-		kind.List = o.kind.ListAt(kind.Version) // the snapshot's list for this API version
+		kind.List = o.kind.ListAt(kind.Version) // converts the objects of this API version
 		err := o.runInformers(ctx, kind)
 		switch version := o.servedVersion(ctx); {
 		case version != kind.Version: // the CRD was upgraded or removed
