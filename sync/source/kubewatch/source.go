@@ -184,8 +184,8 @@ type Health struct {
 	MissingPermissions []string
 	// Synced is true once Snapshot is complete.
 	Synced bool
-	// Troubled is the time of the connection's last fault, and Trouble describes it: a failed request, a broken watch, an error status, a
-	// repeated list, or new credentials. Objects that vanish soon afterwards may not really be gone.
+	// LastFault is the time of the connection's last fault, and FaultReason describes it: a failed request, a broken watch, an error
+	// status, a repeated list, or new credentials. Objects that vanish soon afterwards may not really be gone.
 	Troubled time.Time
 	Trouble  string
 	// Listed is when the current session began listing objects, or zero if there is no current session.
