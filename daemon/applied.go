@@ -29,8 +29,8 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 	}
 	options.APIServers = sy.apiServers()
 	loopStatus := sy.loop.Status()
-	// Pointers and Bodies describe the objects that nginx holds: their names with content hashes, and their contents.
-	// Resolutions are DNS results, and Verdicts are nginx's validation results for regular expressions.
+	// Pointers maps the name of each object in nginx to its content hash, and Bodies maps each hash to a size.
+	// Resolutions are DNS results, and Verdicts are the results of the active health checks.
 	response := diff.Applied{
 		Version: sy.env.base.Version, Revision: moment.Applied.Revision, Known: moment.Applied.Known,
 		Config: moment.Applied.Config, LuaBuild: moment.Applied.LuaBuild, Schema: moment.Applied.Schema,

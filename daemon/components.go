@@ -30,7 +30,7 @@ type components struct {
 	clusters     *clusters.Manager    // nil in a private gateway
 	home         *home.Coordinator    // tracks the primary cluster; nil if objects come from files
 	servedState  *servedstate.Monitor // compares this host with the others; nil in a private gateway
-	quarantine   *quarantine.Guard    // withholds quarantined endpoints until `headgate accept`
+	quarantine   *quarantine.Guard    // keeps requests away from pod addresses that may have been reused
 	groupTraffic *traffic.Group       // the traffic statistics of all hosts
 
 	// servesACME is true if snapshots contain certificates from ACME. Stored certificates are served even while ACME is off.
