@@ -21,11 +21,14 @@ func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapVa
 	if ct.env.private {
 		return includedFiles{}
 	}
+	// Test with the effective settings: headgate.yaml plus the last known values of the ingress-nginx ConfigMap.
 	trial := ct.newTrial(configmap.Restore(ct.env.config, configMapValues).Config)
 	lastGood, err := includes.Load(ct.env.paths.Includes)
 	if err != nil {
 		ct.env.log.Warn("the last good versions of the nginx directives are lost", "err", err)
 	}
+	// A host is new if it has never sent anything to nginx. Without last good versions, the files on disk are the only record of the
+	// intended access control, so AcceptFirst reports each rejected file as missing.
 	if isNewHost := len(lastGood) == 0 && ct.plane.stateLog.Revision() == 0; isNewHost || err != nil {
 		return ct.logIncluded(trial.AcceptFirst(ctx))
 	}
@@ -35,6 +38,7 @@ func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapVa
 // loadIncludesForReload reads the files again, and tests them with the next configuration.
 func (ct *configTranslator) loadIncludesForReload(ctx context.Context, next config.Config) includedFiles {
 	active := ct.env.active.Load()
+	// Take the settings of next that a reload can change, and add the last known values of the ingress-nginx ConfigMap.
 	trial := ct.newTrial(configmap.Restore(active.configMap.file.Reloaded(next), active.configMap.Kept).Config)
 	return ct.logIncluded(trial.Accept(ctx, active.included.LastGood))
 }
@@ -49,6 +53,7 @@ func (ct *configTranslator) newTrial(c config.Config) includes.Validator {
 	}
 }
 
+// logIncluded logs the files that nginx has rejected, and those of which no version is in effect. It returns its argument.
 func (ct *configTranslator) logIncluded(files includedFiles) includedFiles {
 	for _, why := range files.Refused {
 		ct.env.log.Warn("nginx directives are refused", "err", why)

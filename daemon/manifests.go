@@ -20,7 +20,7 @@ import (
 func appliedManifests(h *component.Host) component.Component {
 	return component.Component{
 		Name:      "applied-manifests",
-		Layer:     h.Manifests,
+		Layer:     h.Manifests, // The stored objects are laid over the cluster's objects.
 		AfterSync: func(run component.Sync) { h.Manifests.Applied(run.Result.Problems) },
 	}
 }
@@ -31,12 +31,14 @@ func (sy *syncer) dryRun(ctx context.Context, objects *snapshot.Snapshot) (diffr
 	if err != nil {
 		return diffreport.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
 	}
+	// objects already includes the applied manifests. Add the objects of the later components, such as ACME certificates.
 	return moment.Compare(ctx, sy.objects.PreviewAbove(sy.inputs.manifests, objects), sy.plane.control)
 }
 
 // newStandaloneSource returns an always empty, always healthy source. It is for a host that gets all objects from `headgate apply`.
 func newStandaloneSource() source {
 	health := admin.Source{Kind: "standalone", Detail: "(headgate apply)", Healthy: true, Since: time.Now()}
+	// There is nothing to watch and no status to write, so the callbacks do nothing.
 	return source{
 		kind: health.Kind, objects: &noObjects{}, run: idle, runStatusWriter: idle,
 		health:     func() admin.Source { return health },

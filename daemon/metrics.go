@@ -15,10 +15,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// registerMetrics adds the metrics of the TCP and UDP services, the VIP process and the components to every scrape.
+// registerMetrics adds the metrics of the TCP and UDP services, the VIP process and the components.
 func (rp *reporter) registerMetrics() {
 	metrics := rp.telemetry.metrics
 	metrics.Include(rp.serviceMetrics)
+	// The VIP process also has its own metrics port, so its metrics are only added to a scrape of the whole host.
 	metrics.IncludeForHost(rp.plane.vipMetrics)
 	metrics.SetTranslator(rp.writeIngressNginxMetrics)
 	rp.components.all.RegisterMetrics(metrics)

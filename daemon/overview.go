@@ -47,6 +47,7 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 	if err != nil {
 		return overview.Overview{}, api.Errorf(http.StatusBadRequest, "host: %v", err)
 	}
+	// Closed explains the routes that fail closed, and Leases are the addresses that are assigned from pools.
 	return overview.Of(overview.Facts{
 		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: srv.plane.groupStatus(ctx),
 		Traffic:      srv.telemetry.traffic.Traffic(routeCount),

@@ -38,11 +38,12 @@ func enablePoolsInVIPProcess(ctx context.Context, c config.Config, pendingKeys [
 	}
 	ctx, cancel := context.WithTimeout(ctx, statsTimeout)
 	defer cancel()
+	// The process already manages addresses.
 	if status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(c)); err == nil && !status.RoutesOnly {
 		return pendingKeys
 	}
 	if _, err := vipclient.Command(ctx, vipclient.PathsOf(c), "start-over", vipclient.Order{}); err != nil {
 		return append(pendingKeys, acceptedconfig.PoolsKey)
 	}
-	return nil
+	return nil // The process has reread all of its settings.
 }

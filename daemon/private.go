@@ -77,6 +77,7 @@ func runPrivately(
 	if err := os.Chmod(dir, 0o755); err != nil { // nginx workers run as another user
 		return fmt.Errorf("open the folder to nginx: %w", err)
 	}
+	// Isolate the gateway from a real installation: no cluster, no administrative ports, and its own folders and nginx.
 	c.Kubeconfig = ""
 	c.Metrics.Listen = ""
 	c.Metrics.Remote.Listen = ""
@@ -96,6 +97,7 @@ func runPrivately(
 	daemonAccount, switchUser := account.Find("", account.Daemon)
 	switchUser = switchUser && os.Geteuid() == 0
 	if switchUser {
+		// Make the files that this process creates from now on accessible to that account.
 		stopSharing, err := daemonAccount.ShareNewFiles()
 		if err != nil {
 			return err

@@ -35,7 +35,7 @@ func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clus
 			return all, home
 		},
 		StoredUpstreams: func() ([]luastate.StoredUpstream, error) {
-			pointers, _ := stateLog.Held()
+			pointers, _ := stateLog.Held() // the names and content hashes of the objects that nginx has stored on disk
 			return luastate.ReadUpstreams(pointers, stateLog.Body)
 		},
 	}
@@ -53,6 +53,7 @@ func (dp *dataPlane) storedCorrections(guard *quarantine.Guard) func(context.Con
 		if upstreams == nil {
 			return nil
 		}
+		// The stream process (relay) serves some of the services, and the kernel forwards the others.
 		dp.relay.ExcludeStoredPeers(excluded)
 		if stored, err := services(); err != nil {
 			dp.env.log.Error("quarantined endpoints stay in the TCP and UDP services", "err", err)

@@ -12,15 +12,18 @@ import (
 // planReachability decides how this host reaches each backend of a build: through an IP route to the pod, or through a NodePort.
 // If that changes which endpoints are usable, it builds again. It also adds a problem for each Service whose pods are blocked.
 func (b *loopBuilder) planReachability(result *compose.Result, objects *snapshot.Snapshot, now time.Time) *compose.Result {
-	if b.reachability == nil {
+	if b.reachability == nil { // This gateway neither routes to pods nor probes them.
 		return result
 	}
 	plan := b.reachability.Plan(reach.Input{
 		Options: b.reach, Deny: b.DenyList(), Snapshot: objects, Backends: result.Backends, Upstreams: result.Model.Upstreams, Now: now,
 	})
+	// Give the builder the chosen method for each node. The call reports whether that may change the result.
 	if b.UseWays(plan.Table, plan.Problems) {
 		result = b.Builder.Build(objects, now)
 	}
+	// Probe the Services from the source addresses that real traffic would have. Those depend on the source NAT settings,
+	// and on whether the virtual IPs are announced with BGP instead of ARP.
 	snat := b.reach.SNAT
 	snat.BGP = snat.BGP || result.Model.Peering.ReplacesARP()
 	vips := b.reach.VIPs // Copy the field, because the prober calls paths from another goroutine.

@@ -27,7 +27,7 @@ func (dp *dataPlane) newRelay() *relayproc.Supervisor {
 			},
 			Output: filepath.Join(dp.env.config.RuntimeDir, "stream.out"), StopWithDaemon: dp.env.config.Proxy.StopWithDaemon,
 		}
-		if w := dp.env.machine.Worker; w.User != "" {
+		if w := dp.env.machine.Worker; w.User != "" { // Run it as the same user as nginx's workers.
 			c.Managed.RunAs = &syscall.Credential{Uid: uint32(w.UID), Gid: uint32(w.GID)}
 		}
 	}

@@ -54,11 +54,12 @@ func (rl *reloader) Preview(ctx context.Context) (admin.Reconfiguration, error) 
 	return rl.classifyChanges(next, rl.translator.loadIncludesForReload(ctx, next)), nil
 }
 
-// classifyChanges lists the changed settings, grouped by what applies them: a reload, a restart of the daemon, or a restart of the VIP
-// process.
+// classifyChanges lists the changed settings, grouped by what applies them: a reload, a restart of the daemon, or a restart of
+// the VIP process.
 func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFiles) admin.Reconfiguration {
 	report := admin.Reconfiguration{File: rl.file, Refused: includeFiles.Refused}
 	current := rl.env.active.Load()
+	// Compare with configMap.file, the settings from headgate.yaml alone, without those from the ingress-nginx ConfigMap.
 	for _, key := range current.configMap.file.Changes(next) {
 		// A new kubeconfig normally needs a restart, but not when `headgate clusters home` manages the switch of clusters.
 		if key.Name == "kubeconfig" && home.HandlesReload(current.configMap.file, next) {
@@ -70,9 +71,11 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 		case config.ByRestart:
 			report.Restart = append(report.Restart, key.Name)
 		case config.ByVIPRestart:
+			// A renamed key is reported under its old name, because scripts parse this output.
 			report.RestartVIP = append(report.RestartVIP, config.FormerName(key.Name))
 		}
 	}
+	// Also report changes to the content of referenced files: custom nginx directives, and BGP passwords.
 	if !includeFiles.Files.Equal(current.included.Files) && !slices.Contains(report.Reload, includeDirKey) {
 		report.Reload = append(report.Reload, includeDirKey)
 	}
@@ -101,11 +104,12 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		return configAfterReload(file, next)
 	})
 	switch {
-	case errors.Is(err, reconcile.ErrPending):
+	case errors.Is(err, reconcile.ErrPending): // The loop has accepted the configuration, and will retry sending it to nginx.
 		report.Pending = err.Error()
 	case err != nil:
 		rl.env.log.Warn("the configuration is not reloaded", "err", err)
 		err = fmt.Errorf("%s: %w", strings.Join(report.Reload, ", "), err)
+		// Mark the file as invalid only if it can be the cause: the reload was not cancelled, and the file has changes.
 		if ctx.Err() == nil && len(rl.env.active.Load().configMap.file.Changes(next)) > 0 {
 			rl.recordValidation(err)
 		}
@@ -116,9 +120,11 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	rl.recordValidation(nil)
 	rl.awaitingRestart.Store(new(slices.Clone(report.Restart)))
 	rl.passwords.Store(hashPasswordFiles(next))
+	// Finally update the VIP process. If this host had no virtual IPs so far, a first address pool makes that process start over.
 	if !before.config.SharesAddresses() {
 		report.RestartVIP = enablePoolsInVIPProcess(ctx, active.config, report.RestartVIP)
 	}
+	// reloadBGP returns true if the process could not apply the changes.
 	if rl.plane.reloadBGP(ctx, active.config) && before.config.SharesAddresses() {
 		markBGPKeysForRestart(&report)
 	}
@@ -174,6 +180,7 @@ func (rl *reloader) applyToOtherParts(active *activeConfig) {
 		rl.inputs.source.setAdoption(assemble.Adoption(active.config))
 	}
 	if rl.inputs.source.watch != nil {
+		// An explicit reload allows the kubeconfig on disk to name another cluster.
 		rl.inputs.source.watch.ConfirmKubeconfig()
 	}
 	rl.components.all.Reconfigure(&active.config)
@@ -186,6 +193,7 @@ func (rl *reloader) loadNext() (config.Config, error) {
 	if err != nil {
 		return next, err
 	}
+	// Reject paths to missing files, and the removal of clusters or address pools that are still in use.
 	if err := acceptedconfig.CheckNewPaths(rl.file, rl.env.config, next); err != nil {
 		return next, err
 	}

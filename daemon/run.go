@@ -50,6 +50,7 @@ func Run(ctx context.Context, c config.Config, opts Options) error {
 		d.reloader.saveAcceptedConfig(c)
 	}
 	d.reloader.passwords.Store(hashPasswordFiles(c))
+	// The first address pool may have been added while the daemon was not running. If so, the VIP process must start over.
 	enablePoolsInVIPProcess(ctx, c, nil)
 	d.env.log.Info("headgate starts", "version", opts.Version, "source", d.inputs.source.kind, "proxy", c.Proxy.Mode)
 	if err := d.run(ctx); err != nil {
@@ -63,6 +64,7 @@ func Run(ctx context.Context, c config.Config, opts Options) error {
 // configuration, provided that works. configErr then says why c was not used.
 func openOrFallBack(ctx context.Context, c config.Config, opts Options) (d *daemon, configErr, err error) {
 	d, err = openWith(ctx, c, opts)
+	// There is no fallback if c is already the accepted configuration, if there is none, or if the two are equal.
 	if opts.ConfigErr != nil || opts.LoadAccepted == nil {
 		return d, opts.ConfigErr, err
 	}
@@ -70,6 +72,7 @@ func openOrFallBack(ctx context.Context, c config.Config, opts Options) (d *daem
 	if acceptedErr != nil || len(accepted.Changes(c)) == 0 {
 		return d, nil, err
 	}
+	// If the daemon has opened, fall back only if nginx rejects c but accepts the earlier configuration.
 	if configErr = err; err == nil {
 		if configErr = d.translator.testWithNginx(ctx, c); configErr == nil || d.translator.testWithNginx(ctx, accepted) != nil {
 			return d, nil, nil //nolint:nilerr // if nginx refuses both configurations, the file is not the cause
@@ -79,7 +82,7 @@ func openOrFallBack(ctx context.Context, c config.Config, opts Options) (d *daem
 		}
 	}
 	if d, err = openWith(ctx, accepted, opts); err != nil {
-		return nil, nil, configErr
+		return nil, nil, configErr // The fallback fails too, so report the original error.
 	}
 	return d, configErr, nil
 }

@@ -35,6 +35,7 @@ type servicesPage struct {
 
 func (srv *apiServer) listServices(ctx context.Context, in api.Narrowing) (servicesPage, error) {
 	list, err := srv.reporter.services(ctx)
+	// The text search covers these fields.
 	page := api.Narrow(in, list.Services, func(s services.Service) string {
 		return fmt.Sprintf("%s %s/%s %s %d/%s %s %s %s %s",
 			s.Kind, s.Namespace, s.Name, s.Address, s.Port, s.Protocol, s.ServerName, s.Pool, s.Way, s.State)
@@ -51,10 +52,12 @@ func (rp *reporter) services(ctx context.Context) (services.List, error) {
 		return services.List{}, api.Errorf(http.StatusServiceUnavailable,
 			"the daemon has not read the source yet; services stay as they were: see headgate status")
 	}
+	// Add the Services whose status another controller keeps overwriting.
 	if rp.inputs.source.conflicts != nil {
 		result = result.WithProblems(rp.inputs.source.conflicts())
 	}
 	list := services.FromBuild(result, rp.plane.observeStreams(ctx, result.Model))
+	// Mention the kinds of objects that address pools depend on, but that could not be read.
 	if s := loopStatus.Objects; s != nil {
 		for _, u := range s.Unread {
 			if kind, _ := snapshot.KindNamed(u.Kind); kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.NamespaceLabels {
@@ -111,6 +114,7 @@ func (f *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string
 	case stream.InKernel() && f.kernelErr != nil:
 		return nil, f.kernelErr.Error()
 	case stream.InKernel() && inKernel:
+		// Unprotected counts the connections that would break if this host failed. For the stream process below, that is all of them.
 		return &services.Traffic{
 			Active: kernel.Active, Unprotected: kernel.Unprotected, Connections: kernel.Connections, ReceivedBytes: kernel.BytesIn,
 			SentBytes: kernel.BytesOut,

@@ -49,7 +49,7 @@ type source struct {
 	setAdoption func(kubewatch.Adoption)
 	// apiServers returns the addresses of the API servers, which backends must not use.
 	apiServers func() []netip.Addr
-	// signs reports indications that the source is faulty, for the loss guard. relist rereads all objects, and may be nil.
+	// faultSigns reports indications that the source is faulty, for the loss guard. relist rereads all objects, and may be nil.
 	signs  func() lossguard.SourceHealth
 	relist func()
 	// rescan rereads the folders, and returns once the objects are up to date. It is nil for other sources.
@@ -127,16 +127,19 @@ func shortenHTTP2Timeouts() error {
 	return nil
 }
 
+// newClusterSource returns a source that watches a cluster and, if enabled, writes statuses and Events to it.
 func newClusterSource(c config.Config, version string, host *programmed.Host, log *slog.Logger) (source, error) {
 	if err := shortenHTTP2Timeouts(); err != nil {
 		return source{}, err
 	}
+	// The "home" is the cluster that defines the routes. `headgate clusters home` can override the kubeconfig of the file.
 	watchConfig := assemble.HomeWatch(c, home.InForce(c).Kubeconfig, version)
 	watchConfig.Logger = log.With("component", "kubewatch")
 	watchConfig.GatewayDir = assemble.PathsOf(c).Gateways
 	watchConfig.ServersFile = assemble.PathsOf(c).APIServers
 	watchConfig.SaveServers = true
 	watchConfig.Writes = writePermissions(c)
+	// The watcher and the status writer need each other. The callback only runs after both have been created and started.
 	var writer *kubestatus.Writer
 	if c.Status.Enabled {
 		watchConfig.StatusChanged = func(kind string, key snapshot.Key) { writer.StatusChanged(kind, key) }

@@ -76,10 +76,10 @@ func (rp *reporter) collectReports(loop reconcile.Status) (admin.Status, assembl
 	if keys := rp.reloader.awaitingRestart.Load(); keys != nil {
 		base.PendingRestart = pendingRestart("headgate", *keys)
 	}
-	base.Reach = rp.inputs.reachability.Summary()
-	base.Forwarding = rp.plane.kernel.Trouble()
+	base.Reach = rp.inputs.reachability.Summary() // how the pods are reached
+	base.Forwarding = rp.plane.kernel.Trouble()   // a lasting error in sending the TCP and UDP services to the kernel, or ""
 	base.Tracing = admin.Tracing(rp.telemetry.traces.Stats())
-	base.Conditions = rp.observeSymptoms()
+	base.Conditions = rp.observeSymptoms() // failing routes, sudden losses of routes, and slow builds
 	rp.components.all.Status(&base)
 	if rp.inputs.source.conflicts != nil {
 		loop.Problems = slices.Concat(loop.Problems, rp.inputs.source.conflicts())
@@ -135,7 +135,7 @@ func (dp *dataPlane) vipProcessStatus(ctx context.Context, reachability reach.Su
 	s, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(c))
 	if err == nil {
 		conditions := s.HostConditions(c)
-		faults := conditions.Degrading().Messages()
+		faults := conditions.Degrading().Messages() // only the conditions that make the host degraded
 		return &admin.Process{PID: s.PID, Version: s.Version, Faults: faults, ChangedKeys: s.ChangedKeys}, s.Grade, conditions
 	}
 	// The process is needed for VIPs, forwarded ports and IP routes. An unreachable node counts too, because it may just lack its route.
@@ -156,6 +156,7 @@ func (dp *dataPlane) streamProcessStatus(ctx context.Context) *admin.Process {
 		return nil
 	}
 	p := &admin.Process{PID: s.PID, Version: s.Version}
+	// The last update has failed, and the process runs another table of streams than the daemon wants.
 	if wanted.Err != nil && s.Table != wanted.Table {
 		p.Faults = []string{"the stream process does not have the newest streams: " + wanted.Err.Error()}
 	}
@@ -191,6 +192,7 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	addPendingIf(!rp.env.private && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
 	own := rp.statusAt(loop)
 	s := rp.withProcesses(context.WithoutCancel(ctx), own)
+	// The daemon considers the host up to date, but the grade that the VIP process reports still says otherwise.
 	addPendingIf(own.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale,
 		"the VIP process does not know yet that this host is current")
 	s.Pending = pending

@@ -27,11 +27,11 @@ type symptomState struct {
 	mu            sync.Mutex // guards the fields below
 	losses        symptoms.LossDetector
 	storedLosses  symptoms.ReportedLosses // the content of lossFile
-	acceptUntil   time.Time
-	inventory     symptoms.Inventory // the current numbers of routes and endpoints
-	counted       *compose.Result    // the build that inventory describes
+	acceptUntil   time.Time               // Losses are dismissed until this time.
+	inventory     symptoms.Inventory      // the current numbers of routes and endpoints
+	counted       *compose.Result         // the build that inventory describes
 	failingRoutes health.List
-	rankedAt      time.Time
+	rankedAt      time.Time // when failingRoutes was last computed
 }
 
 // observeSymptoms updates the history, and returns the resulting health conditions. It runs whenever the status is read.
@@ -41,6 +41,7 @@ func (rp *reporter) observeSymptoms() health.List {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
+	// Count the routes and endpoints once for each build. At the first build, also restore the losses from before a restart.
 	if loop := rp.syncer.loop.Status(); loop.Result != nil && loop.Objects != nil && loop.Result != s.counted {
 		if s.counted == nil {
 			s.storedLosses, _ = statefile.Load(rp.lossFile(), statefile.JSON[symptoms.ReportedLosses]) // A missing file means no losses.

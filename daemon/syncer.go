@@ -58,7 +58,7 @@ func newSyncer(env *environment, inputs *buildInputs, plane *dataPlane, translat
 	}
 	sy.stackLayers()
 	sy.outline.Store(new(sync.OnceValue(func() *compose.Result {
-		pointers, _ := plane.stateLog.Held()
+		pointers, _ := plane.stateLog.Held() // the names and content hashes of the stored objects
 		return &compose.Result{Model: luastate.Outline(pointers, plane.stateLog.Body)}
 	})))
 	return sy
@@ -73,6 +73,7 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 		Builder: compose.New(active.options), apiServers: sy.apiServers, edge: &edgeHosts{socket: vipclient.PathsOf(sy.env.config).Socket},
 		components: sy.components.all, observe: metrics.ObserveBuild, timer: &sy.buildTimer, log: sy.env.log,
 	}
+	// Restore the last valid versions of the objects that are currently invalid.
 	lastGood := sy.inputs.lastGood.Load()
 	// Classless lists the Ingresses without a class that stay served because they were served before.
 	// Older releases did not store that list, so use all Ingresses that they served.
@@ -91,11 +92,12 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 	if !sy.env.private { // The temporary gateway of a command must not contact backends or change the host's network.
 		c.Checker = sy.inputs.checker
 		c.Forward = sy.plane.applyForwarding
-		c.Forwarded = sy.plane.kernel.Changed()
+		c.Forwarded = sy.plane.kernel.Changed() // signals changes that concern the kernel's forwarding
 		builder.kernel = sy.plane.kernel
 		c.Reachability = sy.inputs.reachability
 		builder.reachability = sy.inputs.reachability
 		c.Streams = sy.plane.relay
+		// While nginx serves the state from disk, remove the endpoints whose addresses may have been reused.
 		c.Corrections = sy.plane.storedCorrections(sy.components.quarantine)
 	}
 	sy.configure(&c, active, builder)
@@ -108,16 +110,18 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 	c.Layout = active.layout
 	c.Settings = active.options.Settings
 	c.Listeners = active.options.Listeners
+	// Changes that arrive within Window of each other are applied together, but delayed by at most MaxDelay.
 	c.Window = time.Duration(active.config.Reconcile.Window)
 	c.MaxDelay = time.Duration(active.config.Reconcile.MaxDelay)
 	builder.reach = assemble.ReachOptions(active.config)
 	builder.configMap = active.configMap
 	builder.options = active.options
-	c.Adapt = sy.followConfigMap(active, builder)
+	c.Adapt = sy.followConfigMap(active, builder) // applies the ingress-nginx ConfigMap before each build
 	if active.configMap.lost {
 		// The ConfigMap's access restrictions are unknown, so nginx must not start listening with the routes from disk.
 		c.Listeners = nil
 	}
+	// Once nginx has run with the custom directives, save them as the last valid versions.
 	saveIncluded := sync.OnceFunc(func() { sy.translator.saveIncluded(active.included) })
 	// Applied runs after each successful pass. It saves the state, and notifies the components and the status writer.
 	c.Applied = func(pass reconcile.Pass) {
@@ -134,8 +138,11 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 			Classless: lastGood.Classless,
 		})
 		gateways := gatewayapi.StatusesOf(pass.Result.Report)
+		// Record which Gateways this host serves, because the host that writes their status will ask.
 		sy.inputs.source.programmed.Set(programmed.Applied{Statuses: gateways, Leases: pass.Result.Leases, VIPs: active.options.VIPs})
+		// Write no status or Events for "shadowed" objects, which another controller still owns.
 		ingresses, problems := withoutShadowed(pass.Result)
+		// Leases and Freed are the assigned and the released pool addresses. Direct lists the addresses with direct server return.
 		sy.inputs.source.afterPass(kubestatus.Desired{
 			Snapshot: pass.Objects, Served: ingresses, Problems: problems, Classless: lastGood.Classless, Freed: lastGood.Freed,
 			Classes: pass.Result.ListedClasses,
@@ -148,10 +155,11 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 // newestObjects returns the latest objects, even if the loop has not applied them yet.
 func (sy *syncer) newestObjects() *snapshot.Snapshot {
 	objects, complete := sy.inputs.source.objects.Snapshot()
+	// Until the cluster has been read completely, prefer the stored copy of its objects.
 	if keeper := sy.components.home; keeper != nil && !complete {
 		objects = cmp.Or(keeper.Stored(), objects)
 	}
-	return sy.objects.Preview(objects)
+	return sy.objects.Preview(objects) // adds the objects of the components
 }
 
 // latestResult returns the last build. If the source has been unreachable since the start, there is no build yet.

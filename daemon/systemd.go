@@ -27,6 +27,7 @@ func (rp *reporter) notifySystemd(ctx context.Context) error {
 		}
 		return s
 	}
+	// Beats is the reconcile loop's heartbeat counter, which shows whether the loop hangs.
 	return notify.Run(ctx, status, rp.syncer.loop.Beats, notify.Send)
 }
 
@@ -42,6 +43,7 @@ func (rp *reporter) watchProcesses(ctx context.Context) error {
 			return nil
 		case <-tick.After(pause):
 		}
+		// Start from an empty status. Only the pod reachability is needed, to decide whether the VIP process has to run.
 		others := rp.withProcesses(ctx, admin.Status{Reach: rp.inputs.reachability.Summary()})
 		rp.otherProcesses.Store(&others)
 	}
