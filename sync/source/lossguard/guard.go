@@ -65,11 +65,11 @@ type Guard struct {
 	changed chan struct{} // has capacity 1, so that several changes merge into one signal
 
 	mu          sync.Mutex // guards the fields below
-	filter      *Filter
-	upToDateAt  time.Time // when the source was last complete and healthy
-	wasUpToDate bool      // whether that has happened in this process
-	tooOld      bool      // MaxAge is exceeded, and that has been logged
-	holds       uint64
+	filter      *Filter    // decides which objects are held
+	upToDateAt  time.Time  // when the source was last complete and healthy
+	wasUpToDate bool       // whether that has happened in this process
+	tooOld      bool       // MaxAge is exceeded, and that has been logged
+	holds       uint64     // how many holds have begun since the start
 	relistedAt  time.Time
 	returned    *snapshot.Snapshot // the last result of Snapshot
 	loggedSizes Sizes              // the held amount that was last logged
@@ -101,7 +101,7 @@ func New(config Config) *Guard {
 	if g.saved.Source != config.Identity {
 		g.saved = record{}
 	} else if !g.saved.Seen.IsZero() && g.saved.Seen.Before(g.upToDateAt) {
-		g.upToDateAt = g.saved.Seen
+		g.upToDateAt = g.saved.Seen // The age of the served state carries over a restart.
 	}
 	g.filter = NewFilter(config.Limits, g.saved.Sizes)
 	return g
@@ -153,7 +153,7 @@ func (g *Guard) resetIfSourceChanged(s *snapshot.Snapshot) {
 	}
 }
 
-// logChanges logs when a hold begins, grows or ends.
+// logChanges logs when a hold begins, grows or ends. A Report's Since is zero while nothing is held.
 func (g *Guard) logChanges(now time.Time, before, after Report) {
 	switch {
 	case before.Since.IsZero() && !after.Since.IsZero():

@@ -74,6 +74,7 @@ func (s Sizes) isTotalLoss(now Sizes) bool {
 
 // measure counts a snapshot incrementally, from its differences to the snapshot of the previous call.
 func (c *counter) measure(s *snapshot.Snapshot) Sizes {
+	// Whether an Ingress counts depends on the IngressClasses. If they have changed, count all Ingresses again.
 	if !slices.Equal(c.last.IngressClasses, s.IngressClasses) {
 		c.classes = map[string]struct{}{}
 		for _, class := range s.IngressClasses {
@@ -101,11 +102,11 @@ func (c *counter) measure(s *snapshot.Snapshot) Sizes {
 // counter computes Sizes. It keeps the previous snapshot and result, and copies of the settings in Limits that affect the counts.
 type counter struct {
 	last        snapshot.Snapshot
-	classes     map[string]struct{}
+	classes     map[string]struct{} // the names of the IngressClasses in last
 	sizes       Sizes
-	controllers []string
-	gateways    []snapshot.Key
-	class       string
+	controllers []string       // the controller names of headgate's GatewayClasses
+	gateways    []snapshot.Key // Gateways that are served regardless of their class
+	class       string         // the Ingress class that is served even without an IngressClass
 }
 
 // setClass sets Limits.Class. If it has changed, the next measure counts all routes again.

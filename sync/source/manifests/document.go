@@ -41,9 +41,10 @@ func (e *syntaxError) Error() string { return e.text }
 // file may be served, because a mistake in one document can swallow the separator of the next. The result then still has the valid
 // documents, and salvaged versions of the others.
 func parseDocuments(name string, content []byte) ([]document, error) {
-	content, err := textfile.Decode(content)
+	content, err := textfile.Decode(content) // converts the text to UTF-8
 	var firstErr, jsonErr *syntaxError
 	if undecoded := (*textfile.Error)(nil); errors.As(err, &undecoded) {
+		// The encoding is broken. Remove zero bytes, as in UTF-16 text, so that the rest can still be salvaged.
 		firstErr = notYAML(undecoded, rawDocument{})
 		content = bytes.ReplaceAll(content, []byte{0}, nil)
 	} else if looksLikeJSON(content) {
@@ -52,6 +53,7 @@ func parseDocuments(name string, content []byte) ([]document, error) {
 			return list, nil
 		}
 	}
+	// Invalid JSON gets here too, because it may be valid YAML.
 	var list []document
 	reader := newYAMLReader(content)
 	for _, p := range splitDocuments(content) {
@@ -125,6 +127,7 @@ func splitDocuments(content []byte) []rawDocument {
 	before, line := 0, 0
 	for raw := range lines(content) {
 		switch {
+		// The prefix tests only save the cost of the regex.
 		case (bytes.HasPrefix(raw, []byte("---")) || bytes.HasPrefix(raw, []byte("..."))) && documentMarker.Match(raw):
 			parts = append(parts, rawDocument{text, before})
 			// Text after a marker on the same line belongs to the new document. Spaces replace the marker to preserve the columns.
@@ -211,7 +214,7 @@ const noBreakSpace = "\u00a0"
 // letter. So the document may parse, but lose its nesting or have different values than its author sees.
 func findNoBreakSpace(node *yaml.Node) *yaml.Node {
 	for _, inner := range node.Content {
-		if inner.Style == 0 && strings.Trim(inner.Value, noBreakSpace) != inner.Value {
+		if inner.Style == 0 && strings.Trim(inner.Value, noBreakSpace) != inner.Value { // Style 0 means unquoted.
 			return inner
 		}
 		if word := findNoBreakSpace(inner); word != nil {

@@ -15,7 +15,7 @@ import (
 // For example, someone adds authentication to an Ingress but makes a typo. Serving the last good version would leave the paths
 // unprotected, so the draft is attached to that version (snapshot.Meta.Draft), and the paths that it protects reject requests.
 type draft struct {
-	*object
+	*object // the guessed object, with its kind and name (id)
 	// text is saved across restarts. Its JSON is nil unless parsing it would produce this draft again.
 	text objectText
 	// unknownNamespace is true if the manifest's namespace is invalid.
@@ -39,8 +39,10 @@ func (s draftSet) add(d *draft) {
 	case roleOf(d.id.kind) == roleProtectsPaths:
 		if d.renamed == nil {
 			o := &object{id: d.id, value: copyOfObject(d.value)}
+			// The name stays below Kubernetes' limit, and is made unique by the start of the document's hash.
 			o.id.key.Name = fmt.Sprintf("%.200s-duplicate-%.4x", d.id.key.Name, d.sum.content)
-			o.meta().Key, d.renamed = o.id.key, &draft{object: o}
+			o.meta().Key = o.id.key
+			d.renamed = &draft{object: o}
 		}
 		s[d.renamed.id] = d.renamed
 	}
@@ -113,6 +115,7 @@ func (r *parseResult) addDraft(fileName string, d document) {
 	if value == nil {
 		return
 	}
+	// Give the draft a valid name and namespace. The validation functions return a list of errors.
 	meta := value.Metadata()
 	meta.Namespace = strings.ToLower(cmp.Or(meta.Namespace, "default"))
 	meta.Name = strings.ToLower(meta.Name)
@@ -132,12 +135,13 @@ func (r *parseResult) addDraft(fileName string, d document) {
 func (r *parseResult) readBroken(name string, documents []document) {
 	var rest parseResult
 	for _, d := range documents {
-		if d.salvaged {
+		if d.salvaged { // The document had a syntax error, and was repaired as far as possible.
 			rest.addDraft(name, d)
 		} else {
 			rest.addDocument(name, d, header{})
 		}
 	}
+	// Leave out the texts of the drafts, so that they are not saved.
 	for _, d := range rest.drafts {
 		r.drafts = append(r.drafts, &draft{object: d.object, unknownNamespace: d.unknownNamespace})
 	}
@@ -148,6 +152,7 @@ func (r *parseResult) readBroken(name string, documents []document) {
 func (r *parseResult) mergeDrafts(before parsed, served []*object) []*draft {
 	drafts := r.drafts
 	known := map[objectID]bool{}
+	// r.objects starts with the valid objects of the new content, one for each entry of r.texts. Carried-over versions follow them.
 	for _, o := range r.objects[:len(r.texts)] {
 		known[o.id] = true
 	}
@@ -209,18 +214,21 @@ func (o *object) asDraftOf(first snapshot.Object) *draft {
 // The same base gives the same pointer, so that the object does not look changed.
 func (d *draft) join(base snapshot.Object) snapshot.Object {
 	switch role := roleOf(d.id.kind); {
+	// An invalid grant is dropped. Without a last good version, so is any kind whose draft has no effect by itself.
 	case role == roleGrant, base == nil && role != roleProtectsPaths && role != roleBackendTLS && role != roleForeignPolicy:
 		return nil
 	case role == roleBackendTLS:
 		return cmp.Or(base, d.value)
-	case d.joined != nil && d.base == base:
+	case d.joined != nil && d.base == base: // cached
 		return d.joined
 	case role == roleForeignPolicy:
 		d.base, d.joined = base, withTargetsOf(base, d.value)
 		return d.joined
 	}
+	// Attach the draft to a copy of the last good version. Without such a version, the draft stands in for it and points to itself.
 	newest := copyOfObject(d.value)
-	if d.base, d.joined = base, newest; base != nil {
+	d.base, d.joined = base, newest
+	if base != nil {
 		d.joined = copyOfObject(base)
 		newest.Metadata().Created = base.Metadata().Created
 	}
@@ -228,6 +236,7 @@ func (d *draft) join(base snapshot.Object) snapshot.Object {
 	return d.joined
 }
 
+// copyOfObject returns a shallow copy.
 func copyOfObject(o snapshot.Object) snapshot.Object {
 	other := reflect.New(reflect.TypeOf(o).Elem())
 	other.Elem().Set(reflect.ValueOf(o).Elem())

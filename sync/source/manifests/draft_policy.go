@@ -50,6 +50,7 @@ func findServiceRefs(raw []byte) []policyTarget {
 	for _, field := range slices.Sorted(maps.Keys(policy.Spec)) {
 		var single policyTarget
 		var list []policyTarget
+		// The field may hold one reference or a list, so try both.
 		_, _ = json.Unmarshal(policy.Spec[field], &single), json.Unmarshal(policy.Spec[field], &list)
 		refs = append(append(refs, single), list...)
 	}

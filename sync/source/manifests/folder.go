@@ -187,6 +187,7 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 		known = &file{}
 		f.files[name] = known
 	}
+	// The time to serve objects that the file lacks is over. Clear the stamp, so that the file is parsed again.
 	if !known.keptUntil.IsZero() && !now.Before(known.keptUntil) {
 		known.stamp = fileStamp{}
 		known.stable = false
@@ -198,7 +199,7 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 		if isNew {
 			known.parsed = f.saved.restore(path, f.origin(name))
 		}
-		*known = file{parsed: known.parsed}
+		*known = file{parsed: known.parsed} // Keep the objects, but read the file again next time.
 		known.faults = []snapshot.Fault{{Origin: f.origin(name), Message: whyUnreadable(err)}}
 	case read.text == nil: // unchanged
 	case f.beingWritten(path, known, read):
@@ -235,6 +236,8 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 	result := parse(f.origin(name), read.text)
 	// At startup, a program may still be writing the file without the watch having seen that.
 	mayBeIncomplete := !f.everRead && f.watch != nil && mayHaveEarlierWriter(read, now)
+	// After a restart, the previous objects exist only in the saved copy. They are needed if the file may be incomplete, has a syntax
+	// error (broken), or has objects that are invalid (failed) or lack a name or a kind.
 	if isNew && (mayBeIncomplete || result.broken || result.nameless || len(result.failed)+len(result.kindless) > 0) {
 		known.parsed = f.saved.restore(path, f.origin(name))
 	}
@@ -284,6 +287,7 @@ func (f *folder) readFile(root *os.Root, name string, known *file) (fileContent,
 	if len(text) > maxFileBytes {
 		return fileContent{}, errTooLarge
 	}
+	// The append makes the text non-nil even for an empty file, because nil means unchanged.
 	return fileContent{append([]byte{}, text...), current, f.checkWriter(opened)}, nil
 }
 

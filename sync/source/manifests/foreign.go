@@ -46,7 +46,7 @@ func withTargetsOf(base, newest snapshot.Object) snapshot.Object {
 	if last, has := base.(*snapshot.ForeignPolicy); has {
 		merged.Targets = slices.Concat(last.Targets, merged.Targets)
 		merged.Restricts = merged.Restricts || last.Restricts
-		merged.Ignored = merged.Ignored && last.Ignored
+		merged.Ignored = merged.Ignored && last.Ignored // An annotation can tell headgate to ignore a policy.
 	}
 	return &merged
 }

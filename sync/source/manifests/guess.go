@@ -41,11 +41,13 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	if json.Unmarshal(d.json, &manifest) != nil || manifest == nil {
 		manifest = map[string]any{}
 	}
+	// d.json is the document as far as it could be parsed or repaired. d.text is its raw text if it had a syntax error.
 	text := yamlComment.ReplaceAll(d.text, nil)
 	fromText := map[string]any{}
-	for _, entry := range slices.Backward(textEntry.FindAllSubmatch(text, -1)) {
+	for _, entry := range slices.Backward(textEntry.FindAllSubmatch(text, -1)) { // Go backwards, so that the first occurrence wins.
 		fromText[string(entry[1])] = string(bytes.Trim(entry[2], `"', `))
 	}
+	// Fill the gaps from the raw text. If the manifest has metadata, take only the kind from there.
 	for _, key := range []string{"apiVersion", "kind", "name", "namespace"} {
 		if _, has := manifest["metadata"]; manifest[key] == nil && (!has || key == "kind") && fromText[key] != nil {
 			manifest[key] = fromText[key]
@@ -75,10 +77,11 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	}
 	unplaced := append(reader.strays, fromText)
 	addAnnotations(api.(metav1.Object), reader.strays, text)
+	// A filter was lost if the original mentions more access filters than the fitted manifest does.
 	lostAccessFilter := len(accessFilter.FindAll(raw, -1)) < max(len(accessFilter.FindAll(text, -1)), len(accessFilter.FindAll(d.json, -1)))
 	switch api := api.(type) {
 	case *networkingv1.Ingress:
-		if d.json == nil {
+		if d.json == nil { // Nothing could be parsed.
 			specFromText(&api.Spec, text)
 		}
 		recoverPaths(api, reader.strays)
@@ -122,6 +125,7 @@ func liftSpec(manifest map[string]any) {
 func itemsOf(d document) (items []document) {
 	var whole any
 	_ = json.Unmarshal(d.json, &whole) // nil has no items
+	// The list may be the document itself or, unless that has a spec, any of its fields: "items" may be misspelled.
 	lists := []any{whole}
 	if fields, isMapping := whole.(map[string]any); isMapping && fields["spec"] == nil {
 		for _, key := range slices.Sorted(maps.Keys(fields)) {
@@ -161,13 +165,14 @@ func guessKind(manifest map[string]any) (snapshot.Kind, bool) {
 // closestKind finds the supported kind that a name was meant to be. Ingresses and HTTP or gRPC routes may have up to two typos. The
 // API group must be plausible too, because other projects use the same kind names.
 func closestKind(apiVersion, name string) (snapshot.Kind, bool) {
-	const maxNameLength = 40
+	const maxNameLength = 40 // limits the cost of computing edit distances
 	group, _, grouped := strings.Cut(apiVersion, "/")
-	// a CRD's group has a dot
+	// The group of a CRD always has a dot, so any other group is taken for a built-in one.
 	builtIn := !grouped || !strings.Contains(group, ".") || group == "networking.k8s.io" || group == "discovery.k8s.io"
 	ofKubernetes := strings.HasSuffix(group, ".k8s.io")
 	for _, typos := range []int{0, 1, 2} {
 		for _, k := range snapshot.Kinds() {
+			// Skip the kinds of other products. Allow typos only for Ingresses and routes, which have the role roleProtectsPaths.
 			if k.Foreign() || max(len(name), len(group)) > maxNameLength || typos > 0 && roleOf(k.Name) != roleProtectsPaths {
 				continue
 			}
@@ -237,6 +242,7 @@ func specFromText(spec *networkingv1.IngressSpec, text []byte) {
 func recoverPaths(in *networkingv1.Ingress, strays []any) {
 	var stray []networkingv1.HTTPIngressPath
 	eachEntry(strays, func(key string, value any) {
+		// Any value that starts with "/" counts as a path, unless its key has a slash, as annotations do.
 		if text, _ := value.(string); key == "path" || strings.HasPrefix(text, "/") && !strings.Contains(key, "/") {
 			stray = append(stray, networkingv1.HTTPIngressPath{Path: text})
 		}
@@ -250,6 +256,7 @@ func recoverPaths(in *networkingv1.Ingress, strays []any) {
 		if stray != nil {
 			rule.HTTP.Paths = slices.DeleteFunc(rule.HTTP.Paths, func(p networkingv1.HTTPIngressPath) bool { return p.Path == "" })
 		}
+		// The first test finds a rule that had no paths, or an empty one.
 		if len(rule.HTTP.Paths) < max(originalCount, 1) || len(in.Spec.Rules) == 1 {
 			rule.HTTP.Paths = append(rule.HTTP.Paths, stray...)
 		}
