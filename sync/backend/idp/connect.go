@@ -30,6 +30,7 @@ func (a *fetchAttempt) newTransport(ctx context.Context, u provider.URL) (*http.
 	if err != nil {
 		return nil, err
 	}
+	// a.fetch holds the provider's settings. The server is normally the URL's own host, but the setting internalURL can replace it.
 	server := a.fetch.ServerOf(u)
 	tlsConfig := &tls.Config{ServerName: server.Host, MinVersion: tls.VersionTLS12}
 	if a.fetch.CA != nil {
@@ -55,6 +56,7 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 	a.origins = withOrigin(a.origins, origin)
 	cache.update(a.fetch.ID, func(p *snapshot.Provider) { p.Origins = withOrigin(p.Origins, origin) })
 	for {
+		// Read the results of the latest build. The channel built is closed when the next build has finished.
 		cache.mu.Lock()
 		fetch := cache.wanted[a.fetch.ID]
 		upstreams := cache.upstreams
@@ -64,7 +66,7 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 		if fetch != nil {
 			server = fetch.Servers[origin]
 		}
-		if server.Refused != "" {
+		if server.Refused != "" { // the reason why this server must not be contacted
 			return nil, errors.New(server.Refused)
 		}
 		if u := upstreams.Find(server.Upstream.SortKey()); u != nil && len(u.PeersInUse()) > 0 {

@@ -32,8 +32,8 @@ const (
 // fetchAttempt is one attempt to fetch an identity provider's OpenID metadata and signing keys.
 type fetchAttempt struct {
 	cache   *Cache
-	fetch   *provider.Fetch
-	origins []string // the servers that this attempt has needed so far
+	fetch   *provider.Fetch // the provider's settings, such as its issuer and trusted CAs
+	origins []string        // the servers that this attempt has needed so far
 }
 
 // fetchResult is the outcome of an attempt. After a failure, only origins is meaningful.
@@ -57,7 +57,8 @@ func (a *fetchAttempt) run(ctx context.Context) (r fetchResult, err error) {
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()
 	defer func() { r.origins = a.origins }()
-	if r.endpoints.Keys = a.fetch.KeysURL; r.endpoints.Keys == "" {
+	r.endpoints.Keys = a.fetch.KeysURL
+	if r.endpoints.Keys == "" {
 		if r.endpoints, err = a.discover(ctx); err != nil {
 			return r, err
 		}
@@ -99,6 +100,7 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 	if m.Issuer != a.fetch.Issuer {
 		return endpoints, errorAtURL(found.url, fmt.Errorf("the provider calls itself %s; write exactly that as issuer", problem.Quote(m.Issuer)))
 	}
+	// Both helpers validate a URL from the document. required stores the first failure in err, and optional drops an invalid URL.
 	required := func(name, url string) string {
 		if _, cause := parseReferencedURL(found.url, url); cause != nil && err == nil {
 			err = errorAtURL(found.url, fmt.Errorf("its %s cannot be used: %w", name, cause))
@@ -111,7 +113,8 @@ func (a *fetchAttempt) discover(ctx context.Context) (endpoints snapshot.Provide
 		}
 		return url
 	}
-	if endpoints.Keys = required("jwks_uri", m.Keys); a.fetch.Login {
+	endpoints.Keys = required("jwks_uri", m.Keys)
+	if a.fetch.Login {
 		endpoints.Authorization, endpoints.Token = required("authorization_endpoint", m.Authorization), required("token_endpoint", m.Token)
 		endpoints.UserInfo, endpoints.Revocation, endpoints.EndSession = optional(m.UserInfo), optional(m.Revocation), optional(m.EndSession)
 		endpoints.Offline = slices.Contains(m.Scopes, "offline_access")
@@ -168,7 +171,9 @@ func (a *fetchAttempt) getOnce(ctx context.Context, url string, u provider.URL) 
 		return document{}, "", sanitizeError(err)
 	}
 	request.Header = http.Header{"Accept": {"application/json"}, "User-Agent": {"headgate"}}
-	if a.fetch.IsInternal(u) { // many providers build their issuer from Host and this header
+	// With the setting internalURL, the request bypasses the provider's public address. Many providers build their issuer from Host and
+	// this header.
+	if a.fetch.IsInternal(u) {
 		request.Header.Set("X-Forwarded-Proto", "https")
 	}
 	response, err := transport.RoundTrip(request)

@@ -44,11 +44,11 @@ type Cache struct {
 
 	mu        sync.Mutex                 // guards the fields below
 	shared    []*model.Shared            // argument of the last Want, to detect changes
-	wanted    map[string]*provider.Fetch // nil before the first build
+	wanted    map[string]*provider.Fetch // each provider's settings by its ID; nil before the first build
 	upstreams sorted.List[*model.Upstream]
-	built     chan struct{} // each Want closes and replaces it, to wake the fetches that wait for a build
-	known     map[string]*snapshot.Provider
-	sorted    []*snapshot.Provider // cached result of Known; nil after a change
+	built     chan struct{}                 // each Want closes and replaces it, to wake the fetches that wait for a build
+	known     map[string]*snapshot.Provider // the fetched keys and endpoints by provider ID
+	sorted    []*snapshot.Provider          // cached result of Known; nil after a change
 }
 
 // New reads the last good keys from a file. It fetches nothing before Run.
@@ -67,7 +67,8 @@ func New(file string, log *slog.Logger) *Cache {
 	return c
 }
 
-// Want sets the providers to refresh, and the upstreams through which they are reached. Both come from the same build. It never blocks.
+// Want sets the providers to refresh, and the upstreams through which they are reached. Both come from the same build. Each element of
+// shared must wrap a provider.Provider. Want never blocks.
 func (k *Cache) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstream]) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -111,7 +112,7 @@ func (k *Cache) Run(ctx context.Context) error {
 	defer running.Wait()
 	jobs := map[string]refreshJob{}
 	unusedSince := map[string]time.Time{}
-	var sweep <-chan time.Time
+	var sweep <-chan time.Time // fires when unused providers may be due for eviction
 	for {
 		select {
 		case <-ctx.Done():
@@ -126,7 +127,8 @@ func (k *Cache) Run(ctx context.Context) error {
 		wanted := k.wanted
 		k.mu.Unlock()
 		k.syncJobs(ctx, &running, jobs, wanted)
-		if k.evictUnused(wanted, unusedSince); len(unusedSince) > 0 {
+		k.evictUnused(wanted, unusedSince)
+		if len(unusedSince) > 0 {
 			sweep = time.After(unusedRetention)
 		}
 	}
@@ -184,7 +186,8 @@ func (k *Cache) evictUnused(wanted map[string]*provider.Fetch, unusedSince map[s
 		case p.Keys == nil || noted && time.Since(since) >= unusedRetention:
 			delete(k.known, id)
 			delete(unusedSince, id)
-			if k.sorted = nil; p.Keys != nil {
+			k.sorted = nil
+			if p.Keys != nil { // only providers with keys are in the file
 				wakeup.Send(k.unsaved)
 			}
 		case !noted:
@@ -207,7 +210,8 @@ func (k *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan st
 				return
 			}
 			k.recordResult(fetch, found, err)
-			if pause = found.lifetime; err == nil {
+			if err == nil {
+				pause = found.lifetime
 				retryDelay = minRetry
 			} else {
 				pause = retryDelay
@@ -226,7 +230,8 @@ func (k *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan st
 // recordResult stores and logs the outcome of a fetch. A failed fetch keeps the previous keys and endpoints.
 func (k *Cache) recordResult(fetch *provider.Fetch, found fetchResult, err error) {
 	before, after := k.update(fetch.ID, func(p *snapshot.Provider) {
-		if p.Origins = found.origins; err != nil {
+		p.Origins = found.origins // the servers that the builds must keep resolving
+		if err != nil {
 			p.Err = err.Error()
 			return
 		}
@@ -252,11 +257,13 @@ func (k *Cache) recordResult(fetch *provider.Fetch, found fetchResult, err error
 func (k *Cache) update(id string, change func(*snapshot.Provider)) (before, after snapshot.Provider) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if before.ID = id; k.known[id] != nil {
+	before.ID = id
+	if k.known[id] != nil {
 		before = *k.known[id]
 	}
 	after = before
-	if change(&after); !reflect.DeepEqual(before, after) {
+	change(&after)
+	if !reflect.DeepEqual(before, after) {
 		k.known[id] = new(after)
 		k.sorted = nil
 		wakeup.Send(k.changed)

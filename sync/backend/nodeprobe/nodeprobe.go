@@ -44,14 +44,14 @@ type Prober struct {
 
 	mu      sync.Mutex // guards the fields below, and all entries
 	entries map[reach.ProbeKey]*entry
-	queue   []*entry // entries whose next round is due
-	running int
+	queue   []*entry                       // entries whose next round is due
+	running int                            // the number of rounds in progress
 	results map[reach.ProbeKey]reach.Probe // cached result of Results; nil after a change
 }
 
 // entry is the state of one key.
 type entry struct {
-	verdict
+	verdict                  // whether the path is Up, with the attempts of the last round
 	targets []netip.AddrPort // nil: the key was removed
 	timer   *time.Timer
 	busy    bool // queued or in a round, instead of waiting for timer
@@ -96,7 +96,8 @@ func (p *Prober) Set(keys map[reach.ProbeKey][]netip.AddrPort) {
 			e = &entry{}
 			p.entries[key] = e
 		}
-		if e.targets = slices.Clone(targets); !e.Up {
+		e.targets = slices.Clone(targets)
+		if !e.Up {
 			p.enqueue(e)
 		}
 	}
@@ -121,7 +122,7 @@ func (p *Prober) Results() map[reach.ProbeKey]reach.Probe {
 	if p.results == nil {
 		p.results = make(map[reach.ProbeKey]reach.Probe, len(p.entries))
 		for key, e := range p.entries {
-			if e.known {
+			if e.known { // at least one round was conclusive
 				p.results[key] = e.Probe
 			}
 		}
@@ -158,7 +159,8 @@ func (e *entry) stopTimer() {
 
 // enqueue schedules a round for the entry, or requests a rerun if the entry is busy. The caller must hold p.mu.
 func (p *Prober) enqueue(e *entry) {
-	if e.rerun = e.busy; e.busy {
+	e.rerun = e.busy
+	if e.busy {
 		return
 	}
 	e.stopTimer()
@@ -211,12 +213,13 @@ func (p *Prober) finishRound(e *entry, attempts []reach.Attempt) bool {
 	defer p.mu.Unlock()
 	p.running--
 	p.signal()
-	if e.targets == nil {
+	if e.targets == nil { // the key was removed during the round
 		return false
 	}
 	before := e.Probe
 	wait := e.recordRound(attempts, p.config)
-	if e.busy = false; e.rerun {
+	e.busy = false
+	if e.rerun {
 		wait = 0
 	}
 	e.timer = time.AfterFunc(wait, func() {

@@ -83,7 +83,7 @@ func (s *Services) Failing() []reach.ServiceVerdict {
 	return s.failing
 }
 
-// Verdicts returns all verdicts, sorted.
+// Verdicts returns the verdicts of all paths that have one, sorted.
 func (s *Services) Verdicts() []reach.ServiceVerdict {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -155,7 +155,7 @@ func (s *Services) nextBatch(now time.Time) []*pathEntry {
 	var suspects, others []*pathEntry
 	for _, e := range s.entries {
 		switch {
-		case e.due.After(now):
+		case e.due.After(now): // not due
 		case e.judge.Suspicious():
 			suspects = keepOldest(suspects, e, batchSize/2)
 		default:
@@ -182,7 +182,7 @@ func (s *Services) probeBatch(ctx context.Context, wanted *reach.ServiceProbes) 
 	for _, e := range s.nextBatch(now) {
 		round, possible := s.prepareRound(wanted, e.path, localAddresses)
 		if !possible {
-			s.mu.Lock()
+			s.mu.Lock() // the old verdict is discarded, because it can no longer be verified
 			e.judge = reach.ServiceMonitor{}
 			e.due = now.Add(s.config.Interval)
 			s.mu.Unlock()
@@ -203,6 +203,8 @@ func (s *Services) prepareRound(
 		return round, false
 	}
 	defaultSource := s.network.sourceFor(round.Sample[0].Address)
+	// Probe from the same source address as the real traffic. If that is the shared address, source.Interface names its interface. known
+	// is false if the replies might reach another host.
 	source, known := wanted.SNAT.Source(wanted.Host, path.Shared, defaultSource)
 	if !defaultSource.IsValid() || !known {
 		return round, false
@@ -211,6 +213,7 @@ func (s *Services) prepareRound(
 	if source.Interface == "" {
 		return round, true
 	}
+	// The replies to the shared address arrive here only while this host has that address.
 	if _, read := localAddresses[source.Interface]; !read {
 		localAddresses[source.Interface] = s.network.addressesOf(source.Interface)
 	}
@@ -234,7 +237,7 @@ func (s *Services) runRound(ctx context.Context, e *pathEntry, round reach.Servi
 		outcomes := s.connectAll(ctx, round.Source, slices.Concat(targets[1:], controls))
 		round.Outcomes = append(round.Outcomes, outcomes[:len(targets)-1]...)
 		round.Controls = outcomes[len(targets)-1:]
-	case e.judge.WantsControl() && len(controls) > 0:
+	case e.judge.WantsControl() && len(controls) > 0: // the monitor occasionally tests the control port of a working Service too
 		round.Controls = s.connectAll(ctx, round.Source, controls[:1])
 	}
 
@@ -246,7 +249,7 @@ func (s *Services) runRound(ctx context.Context, e *pathEntry, round reach.Servi
 	switch {
 	case e.judge.Verdict.Failing():
 		e.due = started.Add(s.config.Interval)
-	case e.judge.Suspicious():
+	case e.judge.Suspicious(): // a failure is not confirmed yet, so probe again in the next batch
 		e.due = started
 	default:
 		e.due = started.Add(healthyIntervals * s.config.Interval)

@@ -14,7 +14,7 @@ const confirmDelay = time.Second
 
 // verdict tracks whether the network path to one node is up. It is updated after each round, a set of connection attempts over that path.
 type verdict struct {
-	reach.Probe
+	reach.Probe                  // the published result: Up, and the Attempts of the last round
 	known          bool          // at least one round was conclusive
 	contradictions int           // consecutive rounds that contradict Up
 	backoff        time.Duration // the last delay between rounds while the path is down

@@ -28,7 +28,7 @@ type connectionAborter struct {
 	config          Config
 	socket          *nl.SocketHandle
 	openErr         error // set if the netlink socket could not be opened
-	warned          bool
+	warned          bool  // a failure has been logged
 	lastUnreachable []netip.Prefix
 	changedAt       time.Time // when lastUnreachable changed
 	nextScan        time.Time
@@ -64,7 +64,7 @@ func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
 }
 
 // resetAbandoned aborts all connections to the endpoints that were added to the list since the last call. That includes idle
-// connections, such as a quiet WebSocket.
+// connections, such as a quiet WebSocket. An endpoint is abandoned if the cluster has removed it and its node is dead.
 func (a *connectionAborter) resetAbandoned(abandoned []netip.AddrPort) {
 	added := map[netip.AddrPort]bool{}
 	for _, endpoint := range abandoned {
@@ -79,6 +79,7 @@ func (a *connectionAborter) resetAbandoned(abandoned []netip.AddrPort) {
 	}
 	stuck, _, err := a.findSockets(func(s tcpSocket) bool { return added[netip.AddrPortFrom(s.remote(), s.remotePort())] })
 	a.destroySockets(stuck, err)
+	// Connections that the kernel forwards have no socket, and must be reset separately.
 	if a.config.ResetForwarded != nil {
 		a.config.ResetForwarded(added)
 	}
@@ -87,7 +88,7 @@ func (a *connectionAborter) resetAbandoned(abandoned []netip.AddrPort) {
 // destroySockets destroys the sockets that findSockets has returned, and logs the result. err is the error of findSockets.
 func (a *connectionAborter) destroySockets(stuck []tcpSocket, err error) {
 	for _, s := range stuck {
-		a.config.Rest()
+		a.config.Rest() // lets this real-time process pause
 		_, failure := a.newDiagRequest(nl.SOCK_DESTROY, unix.NLM_F_ACK, s.family(), s.id()).Execute(unix.NETLINK_SOCK_DIAG, 0)
 		err = cmp.Or(err, ignoreNotFound(failure))
 	}
@@ -117,7 +118,7 @@ func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []t
 		switch s := tcpSocket(message); {
 		case s.state() == netlink.TCP_LISTEN:
 			listening[s.localPort()] = true
-		case !a.config.IsProxy(s.uid()):
+		case !a.config.IsProxy(s.uid()): // the socket belongs to another user
 		case slices.Contains(edgeHosts, s.remote()): // aborting a heartbeat connection to another edge host would look like a crash
 		case isStuck(s):
 			stuck = append(stuck, s)
@@ -125,6 +126,7 @@ func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []t
 		return true
 	}
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
+		// a dump needs no socket ID, so it is all zeros
 		dump := a.newDiagRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP, family, tcpSocket{}.id())
 		if err := dump.ExecuteIter(unix.NETLINK_SOCK_DIAG, nl.SOCK_DIAG_BY_FAMILY, visit); ignoreNotFound(err) != nil {
 			return nil, listed, fmt.Errorf("list TCP sockets: %w", err)

@@ -37,7 +37,7 @@ type Client struct {
 	log        *slog.Logger
 	readRoutes func() (map[netip.Prefix]reach.RouteState, error)
 	ready      chan struct{}
-	once       sync.Once
+	once       sync.Once // closes ready
 
 	mu        sync.Mutex     // guards the fields below
 	desired   *reach.Desired // nil before the first Set
@@ -59,6 +59,7 @@ func NewClient(path string, changed func(), log *slog.Logger) *Client {
 func (c *Client) Set(d reach.Desired) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// Do nothing if all fields are unchanged.
 	if old := c.desired; old != nil && old.LowerPriority == d.LowerPriority && slices.Equal(old.Routes, d.Routes) &&
 		slices.Equal(old.Watch, d.Watch) && slices.Equal(old.Unreachable, d.Unreachable) && slices.Equal(old.Abandoned, d.Abandoned) {
 		return
@@ -91,7 +92,7 @@ func (c *Client) Run(ctx context.Context) error {
 	connected := false
 	for ctx.Err() == nil {
 		err := c.exchange(ctx, &s)
-		if errors.Is(err, context.Canceled) || ctx.Err() != nil {
+		if errors.Is(err, context.Canceled) || ctx.Err() != nil { // Set has interrupted the long poll, or the client is stopping
 			continue
 		}
 		if err == nil {
@@ -99,6 +100,7 @@ func (c *Client) Run(ctx context.Context) error {
 			connected = true
 			continue
 		}
+		// The connection has just been lost. Start a new session, and do not report the failure yet.
 		if connected {
 			s, connected, nextReport = session{}, false, time.Now().Add(restartGrace)
 		}

@@ -18,12 +18,13 @@ import (
 const overhead4, overhead6 = 50, 70
 
 // ensureDevice returns the VXLAN device through which this host sends to the pods of an overlay network. It creates or recreates the
-// device if needed. underlay is the interface that carries the encapsulated packets.
+// device if needed. id has the overlay's network identifier (VNI) and UDP port, and underlay is the interface that carries the
+// encapsulated packets.
 // A device that cannot be configured is left in place. Removing it would cause a netlink event, which would trigger another attempt,
 // in an endless loop.
 func (p *reconcilePass) ensureDevice(id tunnelID, source netip.Addr, underlay *netlink.LinkAttrs) (*device, error) {
 	name := id.name()
-	d := p.current.devices[name]
+	d := p.current.devices[name] // as read from the kernel at the start of this pass
 	if d != nil && (hostnet.Addr(d.SrcAddr) != source || d.VxlanId != int(id.vni) || d.Port != int(id.port)) {
 		if err := ignoreNotFound(p.Netlink.LinkDel(d.Vxlan)); err != nil {
 			return nil, fmt.Errorf("remove the outdated %s: %w", name, err)
@@ -43,7 +44,7 @@ func (p *reconcilePass) ensureDevice(id tunnelID, source netip.Addr, underlay *n
 		} else if err != nil {
 			return nil, fmt.Errorf("add the VXLAN device %s (kernel module vxlan): %w", name, err)
 		}
-		d = &device{link, newEntries()}
+		d = &device{link, newEntries()} // its neighbour and forwarding tables are still empty
 	}
 	if err := p.configureDevice(d.Vxlan, underlay); err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
@@ -62,6 +63,7 @@ func (k *kernel) configureDevice(link *netlink.Vxlan, underlay *netlink.LinkAttr
 			return fmt.Errorf("set the MTU to %d: %w", mtu, err)
 		}
 	}
+	// The alias records the underlying interface, so that it can be read back from the kernel.
 	if link.Alias != underlay.Name {
 		if err := k.Netlink.LinkSetAlias(link, underlay.Name); err != nil {
 			return fmt.Errorf("set the alias: %w", err)

@@ -84,7 +84,7 @@ func writeDesired(w io.Writer, d reach.Desired, yield func()) error {
 			add(line{Abandoned: endpoint})
 		}
 		if d.LowerPriority != "" {
-			add(line{LowerPriority: fmt.Sprintf("%.500s", d.LowerPriority)})
+			add(line{LowerPriority: fmt.Sprintf("%.500s", d.LowerPriority)}) // truncated, so that the line stays below maxLineBytes
 		}
 	})
 }

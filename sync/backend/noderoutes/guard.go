@@ -61,7 +61,8 @@ func linksByName(s hostnet.State) map[string]*netlink.LinkAttrs {
 	return links
 }
 
-// validate returns the route's interface, or an error if the route is unsafe or cannot be installed.
+// validate returns the route's interface, or an error if the route is unsafe or cannot be installed. r.To is a node's pod network, and
+// r.Via is the node's address.
 func (g *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
 	if err := checkWellFormed(r); err != nil {
 		return nil, err
@@ -78,6 +79,7 @@ func (g *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
 		return nil, fmt.Errorf("%s is down", r.Interface)
 	case !slices.Contains(g.host.Addresses, r.Source):
 		return nil, fmt.Errorf("the source %s is not a fixed address of this host", r.Source)
+	// without a tunnel, the node must be directly connected
 	case r.Tunnel == reach.Tunnel{} && !slices.ContainsFunc(g.host.Networks, onLink):
 		return nil, fmt.Errorf("the node %s is not on a network of %s", r.Via, r.Interface)
 	}
@@ -89,6 +91,7 @@ func (g *routeValidator) checkNoConflict(r reach.Route) error {
 	if g.own[r.Via] {
 		return fmt.Errorf("the node's address %s belongs to this host or is a VIP", r.Via)
 	}
+	// It is enough to check the first protected address at or after the start of the network.
 	at, _ := slices.BinarySearchFunc(g.protected, r.To.Addr(), func(p protectedAddress, a netip.Addr) int { return p.address.Compare(a) })
 	if at < len(g.protected) && r.To.Contains(g.protected[at].address) {
 		return fmt.Errorf("%s covers %s, %s", r.To, g.protected[at].address, g.protected[at].description)
@@ -114,6 +117,7 @@ func checkWellFormed(r reach.Route) error {
 	case r.To.Bits() < shortest:
 		return fmt.Errorf("%s is too large for the pods of a node: the limit is /%d", r.To, shortest)
 	case !isRoutableUnicast(to) || r.To.Contains(netip.AddrFrom4([4]byte{169, 254})):
+		// The second test catches a prefix that starts below the link-local range 169.254.0.0/16, but includes it.
 		return fmt.Errorf("%s holds loopback, link-local, multicast or unspecified addresses", r.To)
 	case !isRoutableUnicast(r.Via):
 		return fmt.Errorf("the node's address %s is not a routable unicast address", r.Via)

@@ -69,7 +69,7 @@ func (c kernelState) routes() map[netip.Prefix]reach.RouteState {
 	states := map[netip.Prefix]reach.RouteState{}
 	for _, own := range c.Own {
 		link := c.Links[own.LinkIndex]
-		if link == nil || own.Priority != Metric {
+		if link == nil || own.Priority != Metric { // netlink calls the metric Priority
 			continue
 		}
 		r := reach.Route{To: hostnet.Prefix(own.Dst), Via: hostnet.Addr(own.Gw), Interface: link.Attrs().Name, Source: hostnet.Addr(own.Src)}
@@ -98,5 +98,6 @@ func Remove() (int, error) {
 	if err != nil {
 		return 0, err
 	}
+	// Reconciling with an empty list of desired routes removes everything.
 	return len(current.Own), (&reconcilePass{kernel: k, current: current}).apply(nil)
 }

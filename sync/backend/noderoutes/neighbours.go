@@ -74,6 +74,7 @@ func (n *neighbourMonitor) check(watch []netip.Addr, host hostnet.State) map[net
 	return verdicts
 }
 
+// update advances the state of each watched node. It skips nodes that are not on a directly connected link with ARP or NDP.
 func (n *neighbourMonitor) update(watch []netip.Addr, host hostnet.State) error {
 	list, err := n.netlink.NeighList(0, netlink.FAMILY_ALL)
 	if err != nil {
@@ -124,17 +125,18 @@ func interfaceOf(address netip.Addr, host reach.Host) string {
 // advance returns the node's next state, given its entry in the neighbour table (zero if it has none). If a probe is due, it also
 // returns the netlink request that starts it.
 func (n nodeLiveness) advance(entry netlink.Neigh) (nodeLiveness, *netlink.Neigh) {
+	// The request repeats the entry's router flag, which it would otherwise clear.
 	probe := &netlink.Neigh{State: unix.NUD_PROBE, Flags: entry.Flags & unix.NTF_ROUTER}
 	switch {
 	case entry.State&(unix.NUD_PERMANENT|unix.NUD_NOARP) != 0, entry.Flags&unix.NTF_EXT_LEARNED != 0, entry.FlagsExt != 0:
 		return nodeLiveness{}, nil // the entry is static, or another program manages it
-	case entry.State == unix.NUD_REACHABLE && entry.Confirmed < freshCentiseconds:
+	case entry.State == unix.NUD_REACHABLE && entry.Confirmed < freshCentiseconds: // Confirmed is the age of the last confirmation
 		return nodeLiveness{verdict: reach.NeighbourAlive}, nil
 	case entry.State == unix.NUD_REACHABLE:
-		return nodeLiveness{reach.NeighbourAlive, 1}, probe
+		return nodeLiveness{verdict: reach.NeighbourAlive, unanswered: 1}, probe
 	case entry.State == unix.NUD_STALE, entry.State == unix.NUD_DELAY:
-		return nodeLiveness{n.verdict, 1}, probe
-	case entry.State == unix.NUD_PROBE:
+		return nodeLiveness{verdict: n.verdict, unanswered: 1}, probe
+	case entry.State == unix.NUD_PROBE: // the kernel is still probing
 		return nodeLiveness{n.verdict, n.unanswered + 1}, nil
 	}
 	// The entry is missing, FAILED or INCOMPLETE. Any traffic turns FAILED into INCOMPLETE, so they are treated alike. NTF_USE makes the
