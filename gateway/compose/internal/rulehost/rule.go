@@ -24,10 +24,11 @@ const maxRuleBytes = luastate.MaxValueBytes / 2
 type ruleBuild struct {
 	routing.Builder
 	stage         *Stage
-	hosts         []claim.Host
-	dependsOnHost bool // ServedName was called, so other hosts cannot share the routes.
+	hosts         []claim.Host // all hosts of the object, sorted
+	dependsOnHost bool         // ServedName was called, so other hosts cannot share the routes.
 }
 
+// ServedName returns the hostname that is being built, and notes that the routes depend on it.
 func (h *ruleBuild) ServedName() model.HostName {
 	h.dependsOnHost = true
 	return h.Name
@@ -36,6 +37,7 @@ func (h *ruleBuild) ServedName() model.HostName {
 // HasName reports whether name is the hostname being built. It calls ServedName only if the object has that hostname at all, so that
 // in the common case all hosts can still share their routes.
 func (h *ruleBuild) HasName(name model.HostName) bool {
+	// Find the first host with this name on any listener, by searching for a key that sorts before all of them.
 	at, _ := claim.FindHost(h.hosts, name.BeforeListeners())
 	return at < len(h.hosts) && h.hosts[at].Name == name && name == h.ServedName()
 }
@@ -45,6 +47,7 @@ func (h *ruleBuild) HasName(name model.HostName) bool {
 func (h *ruleBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	if len(r.Filters) > 0 {
 		r.Profile = routing.ForFilters(r.Profile)
+		// Profile.Filters marks the always-loaded profile, which cannot hash passwords.
 		r.Profile.Filters = !slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
 			hasher, ok := f.(filter.Hasher)
 			return ok && hasher.HashesPasswords()
@@ -76,7 +79,7 @@ func (h *ruleBuild) buildMatchRoutes(e *core.Entry, variants []claim.Path) (rout
 	return routes, size
 }
 
-// failingRoute returns a route that responds with 500, or with 503 for gRPC, which clients report as UNAVAILABLE.
+// failingRoute returns a route that responds with 500 (Invalid is set), or with 503 for gRPC, which clients report as UNAVAILABLE.
 func (st *Stage) failingRoute(v *versions.Version, p *claim.Path, match model.Match, why string) *model.Route {
 	return &model.Route{
 		Match: match, Unavailable: why, Invalid: !p.GRPC, Profile: st.DefaultProfile, Source: v.Source(),
@@ -84,7 +87,9 @@ func (st *Stage) failingRoute(v *versions.Version, p *claim.Path, match model.Ma
 	}
 }
 
+// buildVariantRoute builds the route for one backend of a match.
 func (h *ruleBuild) buildVariantRoute(e *core.Entry, p claim.Path, match model.Match) *model.Route {
+	// Fail closed if the rule, a filter, a policy or the global access control cannot be applied. Each field holds a reason, or "".
 	if why := cmp.Or(p.Broken, p.Filters.Invalid, p.Filters.AttachedPolicies().Closed, h.Restrictions.Withheld); why != "" {
 		return h.stage.failingRoute(e.Served, &p, match, why)
 	}
@@ -95,23 +100,25 @@ func (h *ruleBuild) buildVariantRoute(e *core.Entry, p claim.Path, match model.M
 		r.Source.Service = namespace + "/" + r.Source.Service
 	}
 	if r.Unavailable == "" {
-		r.Clients = h.UseAllowList(h.Restrictions.Clients)
+		r.Clients = h.UseAllowList(h.Restrictions.Clients) // the global IP allow-list
 	} else {
+		// Gateway API demands 500 instead of 503 for an invalid backend, except with gRPC.
 		r.Invalid = !p.GRPC && (r.Invalid || p.Backend.Invalid != "")
 	}
 	return r
 }
 
 // buildMatch converts the match of a path. If part of it cannot be run, such as an invalid regex, it returns the reason, and a broader
-// ("vague") match without that part, so that the affected requests can be rejected.
+// placeholder match without that part, so that the affected requests can be rejected.
 func (h *ruleBuild) buildMatch(v *versions.Version, p *claim.Path) (m model.Match, why string) {
 	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: p.Value}, When: p.When}
-	why = p.Unreadable
+	why = p.Unreadable // set if the match is already known to be invalid
 	isUnusable := func(pattern string) bool {
 		verdict := h.validateRegex(v, p, pattern)
 		why = cmp.Or(why, verdict)
 		return verdict != ""
 	}
+	// When holds the conditions on the method, headers and query parameters.
 	if slices.ContainsFunc(p.When.Values(), func(v model.ValueMatch) bool { return v.Type == model.ValueRegex }) {
 		m.When = &model.Conditions{
 			Method: p.When.Method, Headers: relaxUnusableRegexes(p.When.Headers, isUnusable), Query: relaxUnusableRegexes(p.When.Query, isUnusable),
@@ -121,7 +128,7 @@ func (h *ruleBuild) buildMatch(v *versions.Version, p *claim.Path) (m model.Matc
 	case p.Exact:
 		m.Path.Type = model.PathExact
 	case !p.Regex:
-	case isUnusable(p.Value) || why != "":
+	case isUnusable(p.Value) || why != "": // Match by the regex's literal prefix instead.
 		m.Path = model.PathMatch{Type: model.PathBeginning, Value: urlmatch.IntendedPrefix(p.Value)}
 	default:
 		m.Path.Type = model.PathRegex
@@ -133,10 +140,11 @@ func (h *ruleBuild) buildMatch(v *versions.Version, p *claim.Path) (m model.Matc
 // warnOfDroppedHeaders reports matches on headers that nginx drops before any rule sees them.
 func (h *ruleBuild) warnOfDroppedHeaders(v *versions.Version, p *claim.Path) {
 	settings := h.Options.Settings.HTTP
-	if p.When == nil || settings != nil && settings.InvalidHeaders {
+	if p.When == nil || settings != nil && settings.InvalidHeaders { // No conditions, or nginx passes all headers.
 		return
 	}
 	for _, header := range p.When.Headers {
+		// Find the setting that would make nginx accept the header's name, or skip the header if nginx accepts it already.
 		setting := "headers.ignoreInvalid: false"
 		switch invalidChars := strings.Trim(header.Name, "abcdefghijklmnopqrstuvwxyz0123456789-_"); {
 		case invalidChars != "":

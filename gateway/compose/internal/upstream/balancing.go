@@ -19,8 +19,8 @@ type balancing struct {
 	upstream model.Upstream // without ID and Peers
 	// useClusterIP sends traffic to the Service's cluster IP instead of its pods.
 	useClusterIP bool
-	mode         model.ReachMode
-	clusters     claim.ClusterScope
+	mode         model.ReachMode    // how pods are reached, for example directly or through a NodePort
+	clusters     claim.ClusterScope // whether other clusters may contribute endpoints
 }
 
 // balancingOf merges the configured defaults, the Service's annotations and the overrides of an Ingress or route. Later settings win.
@@ -33,7 +33,7 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 		mode:         st.Options.Reach,
 	}
 	if service != nil {
-		merged.upstream.ClientIP = service.ClientIP
+		merged.upstream.ClientIP = service.ClientIP // sessionAffinity: ClientIP
 		merged.apply(st.ServiceAnnotations[service.Key])
 	}
 	for _, override := range overrides {
@@ -66,6 +66,7 @@ func addressAsText(parts []model.HashPart) []model.HashPart {
 // cookieKey derives the secret key for sticky cookies from the Service's UID, which all edge hosts know and clients do not. A Service
 // from a manifest file has no UID, so its name is used.
 func cookieKey(m *snapshot.Meta) string {
+	// FormerUID is the UID that the Service had in its previous cluster. Using it lets sessions survive a move.
 	secret := cmp.Or(m.FormerUID, m.UID, m.String())
 	sum := sha256.Sum256([]byte("headgate sticky cookie " + secret))
 	return hex.EncodeToString(sum[:16])
@@ -86,7 +87,7 @@ func (p *balancing) apply(override *claim.Balancing) {
 		u.Subset = override.Subset()
 		u.ClientIP = 0 // Affinity by client IP would take precedence over the hash.
 	}
-	if override.Affinity {
+	if override.Affinity { // sticky sessions by cookie
 		cookie := override.Cookie
 		u.Cookie = &cookie
 	}
@@ -133,6 +134,8 @@ func normalizeLimits(l model.Limits) model.Limits {
 // defaultEjectMax is used when model.Ejection.Max is zero.
 const defaultEjectMax = 300 * time.Second
 
+// applyEjection overrides the settings for taking failing endpoints out of rotation. Base is the duration of the first ejection, and
+// Max is the longest duration.
 func applyEjection(e model.Ejection, override *claim.Balancing) model.Ejection {
 	if override.Eject != nil {
 		e.Off = !*override.Eject

@@ -32,6 +32,7 @@ type upstreamOutput struct {
 
 // buildMarked rebuilds the upstreams whose inputs have changed, and drops those that no host uses.
 func (st *Stage) buildMarked() {
+	// Find the upstreams that depend on a changed Service, on its endpoints, or on a changed DNS name.
 	maps.Copy(st.Inputs.DirtyEndpoints, st.Inputs.DirtyServices)
 	for key := range st.Inputs.DirtyEndpoints {
 		st.upstreamsOfService.Each(key, func(id model.UpstreamID) { st.dirtyUpstreams[id] = struct{}{} })
@@ -41,6 +42,7 @@ func (st *Stage) buildMarked() {
 	}
 	for id := range st.dirtyUpstreams {
 		out := st.upstreams[id]
+		// Remove the old dependencies. buildUpstream records the new ones.
 		for _, name := range out.names {
 			st.upstreamsOfName.Remove(name, id)
 		}
@@ -66,9 +68,10 @@ func (st *Stage) buildMarked() {
 	collection.Reset(&st.Inputs.DirtyNames)
 }
 
+// buildUpstream computes the settings and the peers of one upstream, and records its dependencies and problems.
 func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(out.ref), ref: out.ref, id: id}
-	u.followAliases()
+	u.followAliases() // Follows ExternalName Services to the Service that has the endpoints.
 	u.balancing = st.balancingOf(u.service, append(u.aliases, out.overrides)...)
 	u.collectPeers()
 	next := u.balancing.upstream
@@ -119,29 +122,30 @@ func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 // upstreamBuild holds the temporary state while one upstream is built.
 type upstreamBuild struct {
 	*Stage
-	cluster   clusterIndex
+	cluster   clusterIndex      // the cluster whose endpoints are read
 	service   *snapshot.Service // nil if the Service is gone, and a host that uses it has not been rebuilt yet
 	ref       Ref
 	balancing balancing
 	id        model.UpstreamID
-	endpoints []reach.Endpoint
-	backends  []*reach.Backend
-	peers     []model.Peer // an address may occur more than once
-	reserve   bool         // traffic goes to the cluster IP, and the endpoints are only a fallback
-	outside   bool         // some peers may be outside the cluster
+	endpoints []reach.Endpoint // the usable endpoints from the EndpointSlices
+	backends  []*reach.Backend // the endpoints of each cluster, for planning how to reach them
+	peers     []model.Peer     // an address may occur more than once
+	reserve   bool             // traffic goes to the cluster IP, and the endpoints are only a fallback
+	outside   bool             // some peers may be outside the cluster
 	names     []string
 	followed  []snapshot.Key
 	aliases   []*claim.Balancing // annotations of the ExternalName Services that led here, in reverse order
 	problems  []problem.Problem
 	// unreachable is set if the probes of all peers fail.
 	unreachable bool
-	pods        map[netip.AddrPort]netip.AddrPort // see model.Upstream.Pods
-	nodePorts   map[netip.AddrPort]netip.AddrPort // see model.Upstream.NodePorts
+	pods        map[netip.AddrPort]netip.AddrPort // NodePort peer -> the only pod behind it, for sticky sessions
+	nodePorts   map[netip.AddrPort]netip.AddrPort // directly reached UDP pod -> the NodePort on its node
 }
 
 func (u *upstreamBuild) collectPeers() {
 	switch {
 	case u.service == nil:
+	// One configured Service stands for headgate's own dashboard.
 	case u.ref.Service == u.Options.Dashboard.Service && u.ref.Variant != core.ByURL:
 		u.addDashboardPeer()
 	case u.service.Type == snapshot.ServiceExternalName:
@@ -157,13 +161,16 @@ func (u *upstreamBuild) collectPeers() {
 
 // addHomePeers adds the peers in the home cluster, which is the primary or only cluster.
 func (u *upstreamBuild) addHomePeers() {
-	// Avoid the cluster IP if another cluster has the same pod network. It probably has the same cluster IPs too, and might get the traffic.
+	// Avoid the cluster IP if another cluster has the same pod network as the home cluster (""). It probably has the same cluster IPs
+	// too, and might get the traffic.
 	if u.usesClusterIP() && u.Ways.PodNetworks[""].Overlaps == "" {
 		u.addClusterIP()
 	}
 	u.addEndpointSlices()
 }
 
+// usesClusterIP reports whether traffic goes to the cluster IP. The service-upstream setting applies only to HTTP, so a TCP or UDP
+// stream needs the mode "service".
 func (u *upstreamBuild) usesClusterIP() bool {
 	return u.balancing.useClusterIP && (!u.ref.isStream() || u.balancing.mode == model.ReachService)
 }
@@ -209,7 +216,7 @@ func (u *upstreamBuild) addEndpointSlices() {
 		if !ok {
 			continue
 		}
-		u.outside = u.outside || slice.ByHand
+		u.outside = u.outside || slice.ByHand // A hand-written slice can list any address.
 		refused := Refusals{}
 		u.endpoints = slices.Grow(u.endpoints, len(slice.Endpoints))
 		for i := range slice.Endpoints {
@@ -230,7 +237,7 @@ func (u *upstreamBuild) addEndpointSlices() {
 			})
 		}
 	}
-	u.choosePeers(port)
+	u.choosePeers(port) // Decides between pod IPs and NodePorts.
 }
 
 // endpointSlices returns the slices of the Service. If the administrator has created a load balancer and its slices with `headgate
@@ -245,6 +252,7 @@ func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 
 // addEndpoint adds an endpoint if it is ready, or terminating but still serving. As discovery/v1 specifies, only its first address counts.
 func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.Endpoint, port uint16, refused Refusals) {
+	// TCP and UDP streams also honour publishNotReadyAddresses.
 	ready := e.Ready || u.service.PublishNotReady && u.ref.isStream() && !e.Terminating
 	draining := !ready && e.Serving && e.Terminating
 	if !ready && !draining {
@@ -255,6 +263,7 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 	}
 	address := e.Addresses[0]
 	why := u.Denied.RefuseAt(netip.AddrPortFrom(address, port))
+	// Only the administrator may forward to the API server, by creating both the Service and the slice with `headgate apply`.
 	if why == reach.APIServer && u.ref.isAppliedService() && slice.Applied() {
 		why = reach.Allowed
 	}

@@ -25,6 +25,7 @@ func (st *Stage) homeIndex() clusterIndex {
 // UpdateClusters indexes the clusters other than the home, and marks the upstreams that their changes affect.
 func (st *Stage) UpdateClusters(s *snapshot.Snapshot) {
 	last := st.Inputs.Last
+	// A change to the list of clusters, their traffic shares or their test clients can affect every upstream.
 	if !slices.EqualFunc(last.Clusters, s.Clusters, sameSettings) || !slices.Equal(last.ClusterTestNetworks, s.ClusterTestNetworks) {
 		for id := range st.upstreams {
 			st.dirtyUpstreams[id] = struct{}{}

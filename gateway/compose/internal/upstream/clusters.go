@@ -39,6 +39,7 @@ func (u *upstreamBuild) whyHomeOnly() string {
 		return "it has the annotation " + clustersAnnotation + ": home"
 	case annotated, u.balancing.clusters == claim.AllClusters:
 		return ""
+	// Check both the Service that has the endpoints and the one that routes name. They differ if the latter is an ExternalName.
 	case u.callers[u.service.Key] > 0 || u.callers[u.upstreams[u.id].ref.Service] > 0:
 		return "the gateway itself calls it, for example to authenticate clients"
 	case u.usesClusterIP():
@@ -47,12 +48,14 @@ func (u *upstreamBuild) whyHomeOnly() string {
 	return ""
 }
 
+// addPeersOfClusters merges the peers of all given clusters, and records each cluster's share of the traffic.
 func (u *upstreamBuild) addPeersOfClusters(covering []*snapshot.Cluster) {
 	if why := u.whyHomeOnly(); why != "" {
 		u.addHomePeersOnly(covering, why)
 		return
 	}
 	last := u.Inputs.Last
+	// Sticky sessions from before there were several clusters belong to the first one. Clients in TestNetworks may pick a cluster by header.
 	clusters := &model.Clusters{First: last.Clusters[0].Name, TestNetworks: last.ClusterTestNetworks}
 	parts := make([]*upstreamBuild, len(covering))
 	for i, c := range covering {
@@ -96,6 +99,7 @@ func (u *upstreamBuild) addHomePeersOnly(covering []*snapshot.Cluster, why strin
 	}
 }
 
+// buildPart collects the peers of the Service with the same name in one cluster.
 func (u *upstreamBuild) buildPart(c *snapshot.Cluster) *upstreamBuild {
 	part := &upstreamBuild{Stage: u.Stage, cluster: u.cluster, ref: u.ref, id: u.id, balancing: u.balancing}
 	if !c.Home {
@@ -108,8 +112,10 @@ func (u *upstreamBuild) buildPart(c *snapshot.Cluster) *upstreamBuild {
 	return part
 }
 
+// joinPart adds the peers of one cluster to the upstream. index is the cluster's position in the list of shares.
 func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapshot.Share) {
 	u.backends = append(u.backends, part.backends...)
+	// Merge the tables that map NodePorts to pods and back.
 	for nodePort, pod := range part.pods {
 		collection.Store(&u.pods, nodePort, pod)
 	}

@@ -28,6 +28,7 @@ func (u *upstreamBuild) followAliases() {
 	for u.service != nil && u.service.Type == snapshot.ServiceExternalName && u.ref.Variant != core.ByURL {
 		name := u.service.ExternalHost()
 		key, isService := u.ServiceMeantBy(name)
+		// Stop at a real external name. Never follow an alias to the Service of headgate's dashboard.
 		if !isService || key == u.Options.Dashboard.Service {
 			return
 		}
@@ -38,13 +39,13 @@ func (u *upstreamBuild) followAliases() {
 			u.service = nil
 			return
 		}
-		u.followed = append(u.followed, key)
+		u.followed = append(u.followed, key) // Rebuild when the target changes or appears.
 		target := u.Inputs.Services[key]
 		if target == nil {
 			return
 		}
 		if _, certain := snapshot.ServiceOfName(name); !certain {
-			u.names = append(u.names, name)
+			u.names = append(u.names, name) // as above
 		}
 		port, reason, why := u.targetPort(target)
 		if why != "" {
@@ -52,6 +53,7 @@ func (u *upstreamBuild) followAliases() {
 			u.service = nil
 			return
 		}
+		// Keep the alias's annotations. They are applied in order, so the alias nearest to the route wins.
 		u.aliases = slices.Insert(u.aliases, 0, u.ServiceAnnotations[u.service.Key])
 		u.service = target
 		u.ref.Service = key
@@ -64,7 +66,7 @@ func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
 	if !u.Options.RequireReferenceGrants {
 		return true
 	}
-	u.followed = append(u.followed, core.KeyOfGrants(target.Namespace))
+	u.followed = append(u.followed, core.KeyOfGrants(target.Namespace)) // Rebuild when the grants change.
 	from := core.ExternalNameReferrer(u.service.Namespace)
 	if u.Inputs.Granted(from, target) {
 		return true
@@ -80,6 +82,7 @@ func (u *upstreamBuild) targetPort(target *snapshot.Service) (uint16, problem.Re
 		return 0, problem.InvalidExternalName, fmt.Sprintf(
 			"more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", snapshot.MaxAliases)
 	}
+	// Refuse a target whose annotations expect access control from another gateway product, unless it accepts that risk.
 	if f := foreign.FirstFailClosed(foreign.OfService(target), ""); f != nil && !snapshot.IgnoresForeign(target.Annotations) {
 		return 0, problem.ClosedForProtection,
 			fmt.Sprintf(`%s; write another name, or accept that risk with %s: "true" there`, f.Why(), snapshot.IgnoreForeign)
@@ -96,6 +99,7 @@ func (u *upstreamBuild) externalPort() uint16 {
 	return u.ref.Port
 }
 
+// addExternalNamePeers adds the addresses of an ExternalName Service, which holds either an IP address or a DNS name.
 func (u *upstreamBuild) addExternalNamePeers() {
 	u.outside = true
 	port := u.externalPort()

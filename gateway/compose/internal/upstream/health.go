@@ -116,6 +116,7 @@ func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer
 			podPort = number
 		}
 	}
+	// A peer is either a pod or a NodePort. The check has only one port number, so all peers must agree on it.
 	for _, p := range peers {
 		number := podPort
 		if p.Way == reach.WayNodePort {

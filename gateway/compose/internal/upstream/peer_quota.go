@@ -26,6 +26,7 @@ type peerQuota struct {
 	sumChanged     bool
 }
 
+// count sets the number of peers that an upstream asks for, and updates the total.
 func (p *peerQuota) count(out *upstreamOutput, peers int) {
 	if change := int64(peers - out.peers); change != 0 {
 		p.sum += change
@@ -38,6 +39,7 @@ func (p *peerQuota) count(out *upstreamOutput, peers int) {
 // the upstreams of each namespace. Every upstream keeps at least one peer.
 func (st *Stage) enforcePeerQuota() {
 	quota := &st.peerQuota
+	// There is nothing to do if the total is unchanged, or if it fits into the share of one namespace and no limit is left to lift.
 	if !quota.sumChanged || quota.sum <= fairshare.MaxPerOwner(st.TotalPeers) && len(quota.maxPerUpstream) == 0 {
 		return
 	}

@@ -26,13 +26,15 @@ func (u *upstreamBuild) distinctPeers() []model.Peer {
 	return peers
 }
 
-// maxFallbackPeers limits the endpoints that are kept as a fallback when traffic goes to the Service's cluster IP (u.reserve). Users
-// often choose the cluster IP precisely to avoid a long list of endpoints.
+// maxFallbackPeers limits the endpoints that are kept as a fallback when traffic goes to the Service's cluster IP. Users often choose
+// the cluster IP precisely to avoid a long list of endpoints.
 const maxFallbackPeers = 1000
 
+// sortedPeers returns the distinct peers, sorted by address, without the fallback endpoints that exceed the limit.
 func (u *upstreamBuild) sortedPeers() []model.Peer {
 	peers := u.distinctPeers()
 	if u.reserve && len(peers) > maxFallbackPeers {
+		// Fallback endpoints are marked as draining, so this order keeps the cluster IP itself.
 		slices.SortFunc(peers, func(a, b model.Peer) int {
 			return cmp.Or(cmp.Compare(drainingLast(a), drainingLast(b)), comparePeers(a, b))
 		})

@@ -67,7 +67,8 @@ func servicePort(service *snapshot.Service, number uint16, protocol string) *sna
 	return nil
 }
 
-// slicePort returns the EndpointSlice's port number for a Service port. If the slice omits the number, the Service's number is used.
+// slicePort returns the EndpointSlice's port number for a Service port. If the slice omits the number, the Service's targetPort is
+// used, or else its port.
 func slicePort(slice *snapshot.EndpointSlice, port *snapshot.ServicePort) (uint16, bool) {
 	for _, p := range slice.Ports {
 		if p.Name == port.Name && p.Protocol == port.Protocol {

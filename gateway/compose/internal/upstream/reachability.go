@@ -45,6 +45,8 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	s := u.service
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
 	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.termsOf(port)}
+	// A companion is a NodePort Service that headgate creates for pods that it cannot reach. It is not needed if the mode "service" sends
+	// the traffic to the cluster IP.
 	backend.NeedsCompanion = u.Ways.NeedsCompanion(backend) && (!u.reserve || backend.Mode != model.ReachService)
 	u.backends = append(u.backends, backend)
 	choice := u.Ways.Choose(backend)
@@ -54,25 +56,28 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	probed := false
 	for _, p := range choice.Peers {
 		if p.Way == reach.WayNodePort {
-			if u.Denied.RefuseAt(p.Address) == reach.Gateway {
+			if u.Denied.RefuseAt(p.Address) == reach.Gateway { // The NodePort would lead back into this gateway.
 				continue
 			}
 			nodePorts++
 		}
+		// Record the only pod behind a NodePort, so that sticky sessions can be bound to the pod.
 		if p.OnlyPod.IsValid() {
 			collection.Store(&u.pods, p.Address, p.OnlyPod)
 		}
+		// For a UDP pod that is reached directly, record the NodePort that would lead to its node.
 		if backend.UDP {
 			if nodePort, found := u.Ways.BypassedNodePort(backend, p); found {
 				collection.Store(&u.nodePorts, p.Address, nodePort)
 			}
 		}
 		probed = probed || p.Way != reach.WayDirect
+		// If the traffic goes to the cluster IP, these peers are only a fallback, which is expressed as draining.
 		u.addPeer(model.Peer{Address: p.Address, Weight: p.Weight, Draining: p.Draining || u.reserve})
 	}
 	policy := &u.balancing.upstream
 	// Reconnect abandons a slow connection attempt early. Enable it where packets may get lost: on NodePorts, on probed routes, and on
-	// cluster IPs (u.reserve). Sticky sessions on probed routes do without it, because one lost SYN must not move a session.
+	// cluster IPs. Sticky sessions on probed routes do without it, because one lost SYN must not move a session.
 	sticky := policy.Cookie != nil || policy.ClientIP > 0 || len(policy.Hash) > 0
 	if nodePorts > 0 || probed && !sticky || u.reserve && len(choice.Peers) > 0 {
 		policy.Reconnect = u.Options.Reconnect
@@ -80,6 +85,7 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	if policy.Check != nil && u.ref.isUDP() {
 		policy.Check = u.checkOverTCP(*policy.Check, choice.Peers)
 	}
+	// If all peers are NodePorts, default to kube-proxy's health check, which says whether a node has a ready pod of the Service.
 	if policy.Check == nil && s.HealthCheckNodePort != 0 && nodePorts > 0 && nodePorts == len(u.distinctPeers()) {
 		policy.Check = &model.HealthCheck{
 			Protocol: model.ProtocolHTTP, Port: s.HealthCheckNodePort, Path: "/healthz", Interval: 2 * time.Second, Rise: 1, Fall: 2,
@@ -111,10 +117,11 @@ func (u *upstreamBuild) termsOf(port *snapshot.ServicePort) reach.BackendSetting
 	return terms
 }
 
+// reportReachability reports pods that this host cannot reach, and Services whose mode "nodeport" cannot be applied.
 func (u *upstreamBuild) reportReachability(backend *reach.Backend, choice reach.Choice, nodePorts int) {
 	p := problem.Problem{Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.NoNodePort, Warning: true}
 	switch {
-	case len(choice.Unreached) > 0:
+	case len(choice.Unreached) > 0: // the nodes whose pods fail their probes
 		p = problem.New(p.Object, "", problem.PodsUnreachable, u.unreachedMessage(backend, choice))
 		if !choice.AllDown {
 			p = p.AsWarning()

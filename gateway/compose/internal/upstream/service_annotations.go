@@ -18,8 +18,8 @@ type KeptService struct {
 
 // serviceAnnotations are the last good annotations of a Service.
 type serviceAnnotations struct {
-	kept   *KeptService
-	values *claim.Balancing
+	kept   *KeptService      // the raw annotations, in the form that survives a restart
+	values *claim.Balancing  // the parsed annotations
 	source *snapshot.Service // the version that they come from, or nil if they were restored after a restart
 }
 
@@ -91,7 +91,7 @@ func (st *Stage) Kept() (kept []*KeptService) {
 	return kept
 }
 
-// Remember restores what Kept returned before a restart.
+// Restore takes back what LastGoodServices returned before a restart.
 func (st *Stage) Remember(kept []*KeptService) {
 	for _, service := range kept {
 		if values, valid, _ := st.parseAnnotations(service.Annotations); valid {

@@ -118,6 +118,7 @@ func (st *Stage) Release(ref Ref) {
 func (st *Stage) MarkAll() {
 	for id, out := range st.upstreams {
 		if out.ref.Variant == core.ByURL {
+			// Routes watch the hostname of a URL like a Service, under a special key.
 			st.Inputs.DirtyServices[core.KeyOfName(out.ref.Service.Name)] = struct{}{}
 		}
 		st.dirtyUpstreams[id] = struct{}{}

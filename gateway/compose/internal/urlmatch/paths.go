@@ -26,7 +26,7 @@ scan:
 	for i := 0; i < len(pattern); i++ {
 		c := pattern[i]
 		switch {
-		case c == '\\' && i+1 < len(pattern) && !isWordByte(pattern[i+1]):
+		case c == '\\' && i+1 < len(pattern) && !isWordByte(pattern[i+1]): // an escaped literal, such as \.
 			i++
 			c = pattern[i]
 		case c == '?' || c == '*' || c == '{': // The preceding character is optional.
@@ -79,6 +79,7 @@ func ProvenPrefix(pattern string) string {
 	if err != nil {
 		return "/"
 	}
+	// Find the first element of the parsed pattern, after any "^".
 	parts := []*syntax.Regexp{re}
 	if re.Op == syntax.OpConcat {
 		parts = re.Sub
@@ -88,6 +89,7 @@ func ProvenPrefix(pattern string) string {
 	}
 	parsed := string(parts[0].Rune)
 	guessed := IntendedPrefix(pattern)
+	// That element must be a case-sensitive literal. Return the shorter of the two prefixes if they agree.
 	switch {
 	case parts[0].Op != syntax.OpLiteral || parts[0].Flags&syntax.FoldCase != 0:
 	case strings.HasPrefix(parsed, guessed):
