@@ -76,7 +76,7 @@ func (m *Manager) handleImport(ctx context.Context, in importInput) (ImportResul
 		return ImportResult{}, api.Errorf(http.StatusConflict,
 			"ACME is off, so nothing would renew the certificate; set acme.email in headgate.yaml, and restart the daemon")
 	}
-	if err := m.loadErr.Load(); err != nil {
+	if err := m.loadErr.Load(); err != nil { // the stored certificates could not be read from disk
 		return ImportResult{}, api.Errorf(http.StatusConflict, "%v", *err)
 	}
 	if m.overlay.isRestoring() {
@@ -106,6 +106,7 @@ func (m *Manager) Import(ctx context.Context, request ImportRequest) (ImportResu
 		return ImportResult{}, fmt.Errorf("the chain and the key have more than %d KiB; leave out the root certificate", maxImportedBytes>>10)
 	}
 
+	// Store and replicate one record per name.
 	result := ImportResult{NotAfter: pair.Leaf.NotAfter}
 	var pushErr error
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(pair.Leaf.DNSNames))) {
@@ -210,6 +211,7 @@ func (m *Manager) renewalNote(r *replica.Record) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
+	// some Kubernetes object uses the name
 	case slices.ContainsFunc(m.wanted, func(o claim.Order) bool { return string(o.Name) == r.Name }):
 		return "ACME replaces it from " + renewalTime(r).UTC().Format(time.DateOnly)
 	case model.HostName(r.Name).Wildcard() && !slices.Contains(m.cfg.Wildcards, r.Name):

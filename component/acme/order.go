@@ -43,7 +43,7 @@ func (m *Manager) checkOwnLock(r *replica.Record) error {
 // order locks a name and orders its next certificate. seen is the record on which the scheduler based its decision. If any host has
 // changed the record since then, order does nothing.
 func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace string) {
-	// wait for the TXT record before locking the name, so that the wait does not count against the order's timeout
+	// Wait for the TXT record before locking the name, so that the wait does not count against the order's timeout.
 	if m.challengeFor(seen.Name) == config.DNS01 {
 		release, err := m.txtRecords.acquire(ctx, m.dns.RecordName(ctx, seen.Name))
 		if err != nil {
@@ -51,20 +51,24 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 		}
 		defer release()
 	}
-	r, _ := m.editRecord(ctx, seen.Name, func(r *replica.Record) error { // an unreachable host fetches the lock later
+	// Take the lock. editRecord replicates the change, and returns the record merged with the other hosts' copies, or nil if the edit
+	// failed. A replication error is ignored, because an unreachable host fetches the lock later.
+	r, _ := m.editRecord(ctx, seen.Name, func(r *replica.Record) error {
 		if r.Digest() != seen.Digest() {
 			return errLockedByOther
 		}
 		r.State.Ordering = m.cfg.Host
 		r.State.Challenge = replica.Challenge{}
-		r.State.Namespace, r.State.Started, r.State.Renewal = namespace, m.ca.now(), r.Leaf() != nil
+		r.State.Namespace = namespace
+		r.State.Started = m.ca.now()
+		r.State.Renewal = r.Leaf() != nil // the name already has a certificate
 		return nil
 	})
 	if r == nil || m.checkOwnLock(r) != nil { // the lock is also lost if another host turned out to have a newer certificate
 		return
 	}
 	issued, failed := m.obtain(ctx, r)
-	// Record nothing if a shutdown has interrupted the order, or if another host has taken it over.
+	// Record nothing if a shutdown has interrupted the order before it got a certificate (Number is 0), or if another host has taken it over.
 	if ctx.Err() != nil && issued.Number == 0 || errors.Is(failed.err, errLockedByOther) {
 		return
 	}
@@ -76,6 +80,7 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second) // do not lose a certificate to a shutdown
 	defer cancel()
 	r, err := m.editRecord(ctx, name, func(r *replica.Record) error {
+		// Only the holder of the lock may record a failure. A certificate is stored in any case.
 		if failed.err != nil && m.checkOwnLock(r) != nil {
 			return errLockedByOther
 		}
@@ -117,7 +122,7 @@ func (m *Manager) recordSuccess(r *replica.Record) {
 	state.FailedWith = replica.Circumstances{}
 	state.RetryAt = time.Time{}
 	state.EarliestRetry = time.Time{}
-	if m.isNewToCA(r) {
+	if m.isNewToCA(r) { // the certificate counts against the CA's weekly limit for its domain
 		state.FirstIssued = m.ca.now()
 	}
 }
@@ -134,6 +139,7 @@ func (m *Manager) recordFailure(r *replica.Record, failed failure) {
 	state.FailedWith = failed.circumstances
 	state.FailedWith.CABusy = failed.kind() == kindUnavailable || failed.kind() == acme.ProblemTypeRateLimited
 	state.EarliestRetry = now.Add(failed.retryAfter)
+	// CAs limit failed validations with a token bucket. Take a token from our copy of that bucket, and wait until it has another.
 	if failed.isValidationFailure() {
 		state.ValidationsFullAt = failedValidations().spend(state.ValidationsFullAt, now)
 		state.EarliestRetry = later(state.EarliestRetry, failedValidations().nextToken(state.ValidationsFullAt))
@@ -141,6 +147,7 @@ func (m *Manager) recordFailure(r *replica.Record, failed failure) {
 	state.RetryAt = later(now.Add(failed.retryDelay(state.Failures, r.Leaf(), now)), state.EarliestRetry)
 }
 
+// challengeFor returns the challenge type for a name. Wildcards, and the domains that are configured for it, use DNS-01.
 func (m *Manager) challengeFor(name string) config.Challenge {
 	if strings.HasPrefix(name, "*.") || claim.InAnyDomain(name, m.cfg.DNS.Domains) {
 		return config.DNS01
@@ -171,15 +178,17 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 		issued = m.attempt(ctx, r, solver, &failed)
 		failed.replicationErr = solver.replicationErr
 	}
-	failed.err = m.recheckAccount(ctx, failed)
+	failed.err = m.recheckAccount(ctx, failed) // drops the cached account if it may be the cause
 	if failed.kind() == kindUnavailable {
-		m.ca.suspendUntilProbed()
+		m.ca.suspendUntilProbed() // hold all orders back until the CA responds again
 	}
 	return issued, failed
 }
 
 // attempt sends an order to the CA. It stores the error and the CA's retry hints in failed.
 func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.Solver, failed *failure) replica.Issued {
+	// The HTTP transport finds these two in the context. It records Retry-After in hints, and cancels the context, with the CA's error as
+	// the cause, if the CA keeps a failed challenge open.
 	ctx, hints := withRetryHints(ctx)
 	ctx, stop := withStallWatch(ctx, failed.challenge)
 	defer stop()
@@ -218,9 +227,10 @@ func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, 
 	if err != nil {
 		return replica.Issued{}, err
 	}
-	if len(chains) == 0 || len(chains[0].ChainPEM) > gossip.MaxQueryBytes/2 {
+	if len(chains) == 0 || len(chains[0].ChainPEM) > gossip.MaxQueryBytes/2 { // the chain must fit into a message to the other hosts
 		return replica.Issued{}, errors.New("the CA sent no certificate chain of at most 16 KiB")
 	}
+	// The certificate with the highest number wins when hosts merge their records.
 	number := max(r.Issued.Number+1, m.ca.now().Unix())
 	return replica.Issued{Number: number, By: m.cfg.Host, CA: m.cfg.Directory(), Chain: chains[0].ChainPEM, Key: csr.key}, nil
 }

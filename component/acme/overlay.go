@@ -79,6 +79,7 @@ func secretOf(r *replica.Record) *snapshot.Secret {
 		Meta: snapshot.Meta{Key: claim.IssuedKey(model.HostName(r.Name))},
 		Type: "kubernetes.io/tls", Data: snapshot.SecretData{"tls.crt": r.Issued.Chain, "tls.key": r.Issued.Key},
 	}
+	// Mark a certificate from a test CA, because clients do not trust it.
 	if isStagingCA(r.Issued.CA) {
 		secret.Data[claim.StagingMark] = []byte(r.Issued.CA)
 	}
@@ -120,7 +121,7 @@ func (m *Manager) publish() {
 	defer o.mu.Unlock()
 	var issued []*snapshot.Secret
 	for _, r := range records {
-		if r.Leaf() == nil {
+		if r.Leaf() == nil { // the name has no certificate yet
 			continue
 		}
 		key := claim.IssuedKey(model.HostName(r.Name))

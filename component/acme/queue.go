@@ -29,11 +29,11 @@ const (
 	doubtful
 	// failedBefore means that the last order has failed, and nothing has changed since.
 	failedBefore
-	prospectCount
+	prospectCount // the number of prospects
 )
 
 func (s *scheduler) prospectOf(r *replica.Record) prospect {
-	if r.State.Failures > 0 && r.State.FailedCA == s.cfg.Directory() {
+	if r.State.Failures > 0 && r.State.FailedCA == s.cfg.Directory() { // a failure at a previously configured CA does not count
 		return failedBefore
 	}
 	if seen, known := s.addresses.latest(r.Name); known && !seen.pointsHere {
@@ -101,7 +101,7 @@ func (s *scheduler) startOrders(ctx context.Context, due []candidate) {
 	}
 }
 
-// admit enters the order of a name into s.running, unless it has to wait.
+// admit adds the order of a name to s.openOrders, and returns false instead if the order has to wait.
 func (s *scheduler) admit(c candidate) bool {
 	next := openOrder{lane{c.prospect, s.challengeFor(c.Name) == config.DNS01}, c.namespace, time.Now()}
 	// example.com and *.example.com use the same TXT record, so they must not be ordered at the same time. The local lock on the record
@@ -110,7 +110,8 @@ func (s *scheduler) admit(c candidate) bool {
 		return false
 	}
 	now := s.ca.now()
-	// With Let's Encrypt, retries of failing names draw from a token bucket, so that they cannot use up the account's order limit.
+	// With Let's Encrypt, retries of failing names draw from a token bucket, so that they cannot use up the account's order limit. A
+	// retry is free if the order failed only because the CA was unavailable or rate-limited (CABusy).
 	needsRetryToken := c.prospect == failedBefore && s.cfg.UsesLetsEncrypt() && !c.State.FailedWith.CABusy
 	if needsRetryToken && now.Before(scheduledRetries().nextToken(s.retriesFullAt)) {
 		return false

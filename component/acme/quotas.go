@@ -16,7 +16,7 @@ import (
 // All namespaces share the CA's rate limits. This file enforces two quotas, so that one tenant cannot use them up: new orders per
 // namespace, and new certificates per registered domain. Renewals are exempt from both.
 //
-// A name's prospect says how likely its order is to succeed. From best to worst, it is promising, doubtful (DNS points elsewhere) or
+// A name's prospect says how likely its order is to succeed. From best to worst, it is likelyToSucceed, dnsPointsElsewhere or
 // failedBefore. Names with a worse prospect do not use up the quota of names with a better prospect.
 
 const (
@@ -75,15 +75,16 @@ func countIn[K comparable](tallies map[K]tally, key K, p prospect) {
 type namespaceQuota struct {
 	limit int
 	now   time.Time
-	used  map[string]tally
+	used  map[string]tally // by namespace
 }
 
+// countOrders returns a quota that is filled with each namespace's recent orders for new names.
 func (s *scheduler) countOrders(now time.Time) namespaceQuota {
 	quota := namespaceQuota{limit: s.cfg.OrdersPerNamespace, now: now, used: map[string]tally{}}
 	for _, r := range s.store.All() {
 		switch {
 		case !quota.includes(r):
-		case r.Leaf() != nil:
+		case r.Leaf() != nil: // the order has succeeded
 			countIn(quota.used, r.State.Namespace, promising)
 		default:
 			countIn(quota.used, r.State.Namespace, s.prospectOf(r))
@@ -101,6 +102,7 @@ func (n namespaceQuota) includes(r *replica.Record) bool {
 // most twice the limit.
 func (n namespaceQuota) denyReason(c candidate) string {
 	used := n.used[c.namespace]
+	// A renewal (the name has a certificate) and a name that is already counted are always allowed. Other names must be within both limits.
 	if c.Leaf() != nil || n.includes(c.Record) || used.atLeastAsGood(c.prospect) < n.limit && used.atLeastAsGood(failedBefore) < 2*n.limit {
 		return ""
 	}
@@ -148,6 +150,7 @@ func (m *Manager) isNewToCA(r *replica.Record) bool {
 	return r.Leaf() == nil || r.Issued.CA == staging && m.cfg.Directory() != staging
 }
 
+// countCertificates returns a quota that is filled with the running orders and the stored certificates of each domain.
 func (s *scheduler) countCertificates(now time.Time) domainQuota {
 	perWeek := s.cfg.DomainLimit()
 	if perWeek == 0 {
@@ -160,13 +163,14 @@ func (s *scheduler) countCertificates(now time.Time) domainQuota {
 	}
 	var issued []*replica.Record
 	for _, r := range s.store.All() {
-		if r.State.Ordering != "" {
+		if r.State.Ordering != "" { // some host is ordering the name
 			quota.add(candidate{r, r.State.Namespace, s.prospectOf(r)})
 		}
 		if !r.State.FirstIssued.IsZero() && r.Issued.CA == s.cfg.Directory() {
 			issued = append(issued, r)
 		}
 	}
+	// Replay the first certificates of all names in chronological order, to reconstruct the CA's token buckets.
 	slices.SortFunc(issued, func(a, b *replica.Record) int { return a.State.FirstIssued.Compare(b.State.FirstIssued) })
 	for _, r := range issued {
 		domain := registeredDomain(r.Name)
@@ -189,6 +193,7 @@ func (d domainQuota) denyReason(c candidate) string {
 	}
 	domain := registeredDomain(c.Name)
 	user := domainAndNamespace{domain, c.namespace}
+	// free is the number of tokens left for the domain, and own is the number that this namespace has used or is about to use.
 	spent := d.limit.spent(d.fullAt[domain], d.now)
 	free := d.limit.tokens - spent - d.ordered[domain].atLeastAsGood(c.prospect)
 	own := min(d.issued[user], spent) + d.orderedBy[user].atLeastAsGood(c.prospect)

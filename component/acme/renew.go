@@ -36,6 +36,7 @@ func (m *Manager) renewAll(scope renewScope) (counts renewCounts) {
 		}
 		now := m.ca.now()
 		record := m.store.Get(certificate.Name)
+		// A pending name that has not failed needs no change, because it is already due.
 		if waitsAfterFailure(record) {
 			m.endBackoff(record)
 		} else if certificate.State == Valid {
@@ -54,7 +55,7 @@ func (m *Manager) renewAll(scope renewScope) (counts renewCounts) {
 }
 
 func (m *Manager) renewValid(name string, now time.Time) {
-	// Edit only rejects unusable certificates, and the certificate does not change here
+	// The error is ignored, because Edit only rejects unusable certificates, and the certificate does not change here.
 	_, _ = m.store.Edit(name, func(r *replica.Record) error {
 		markForRenewal(r, now)
 		return nil

@@ -27,9 +27,11 @@ type renewalPoll struct {
 // fetchRenewalInfo polls ARI in the background for the certificates whose poll is due, one at a time. It skips certificates from
 // another CA, and names whose order is in progress.
 func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Record) {
+	// Only one polling goroutine runs at a time. It owns renewalPolls while pollingARI is set, so the map needs no lock.
 	if s.pollingARI.Load() {
 		return
 	}
+	// Rebuild the map, so that it keeps only the future polls of current certificates.
 	var due []*replica.Record
 	known := s.renewalPolls
 	s.renewalPolls = make(map[string]renewalPoll, len(current))
@@ -81,7 +83,7 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 			return errUnchanged
 		}
 		state.RenewAt = renewAt
-		state.RenewFor = r.Issued.Number
+		state.RenewFor = r.Issued.Number // RenewAt applies only to this certificate
 		state.Forced = false
 		return nil
 	})

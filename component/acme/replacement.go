@@ -66,7 +66,7 @@ func (m *Manager) storeCertificate(r *replica.Record, issued replica.Issued) {
 		r.State.RetryAt = r.Leaf().NotAfter
 		r.State.Forced = false
 		r.State.RenewFor = 0 // a forced renewal is now done, so the default renewal time applies again
-	case issued.Number > r.Issued.Number:
+	case issued.Number > r.Issued.Number: // numbers grow with time, so a newer certificate that arrived meanwhile stays
 		r.Issued = issued
 	}
 }
@@ -78,6 +78,7 @@ const stagingNote = "the order at the staging CA has succeeded, but the trusted 
 // keptDespiteStaging reports whether stagingNote applies to a record.
 func (m *Manager) keptDespiteStaging(r *replica.Record) bool {
 	ca := m.cfg.Directory()
+	// Recognize the state that storeCertificate leaves behind: a backoff until the certificate expires, but no failure message.
 	return isStagingCA(ca) && r.State.FailedCA == ca && r.State.Failure == "" &&
 		hasTrustedCertificate(r, m.ca.now()) && r.State.RetryAt.Equal(r.Leaf().NotAfter)
 }

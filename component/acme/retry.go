@@ -30,6 +30,7 @@ type earlyRetries struct{ all, guesses int }
 
 // retryAfterChanges ends the backoff of each name whose DNS addresses or settings have changed since its order failed.
 func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) {
+	// The counts are rebuilt each time, so that a name which no longer waits starts from zero again.
 	counts := map[string]earlyRetries{}
 	var settings settingsVersion
 	for _, r := range waiting {
@@ -38,12 +39,13 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 		if !waitsAfterFailure(r) || count.all >= maxEarlyRetries {
 			continue
 		}
-		if settings.hash == "" {
+		if settings.hash == "" { // compute this only when needed, because it reads file metadata
 			settings = s.currentSettings()
 		}
 		failedWith := r.State.FailedWith
 		lookup, isKnown := s.addresses.latest(r.Name)
-		// A host of release 0.3 drops FailedWith from the record, and then there are no addresses to compare with.
+		// The addresses can be compared only if the lookup is newer than the failed order, and if FailedWith is set. A host of release 0.3
+		// drops that field from the record.
 		canCompare := isKnown && failedWith.Settings != "" && lookup.at.After(r.State.Started)
 		var reason string
 		switch {

@@ -25,14 +25,14 @@ const (
 // the group starts orders. It locks a name by writing its own name into the record's field State.Ordering.
 type scheduler struct {
 	*Manager
-	orders *sync.WaitGroup
+	orders *sync.WaitGroup     // the goroutines of orders, DNS lookups and ARI polls
 	locks  map[string]seenLock // the locks of other hosts, by name
 	// pollingARI is set while a goroutine fetches renewal information (ARI) from the CA. Only that goroutine may use renewalPolls then.
 	pollingARI   atomic.Bool
 	renewalPolls map[string]renewalPoll
 
-	addresses    addressWatch
-	retriedEarly map[string]earlyRetries
+	addresses    addressWatch            // the DNS addresses of the names that wait for a certificate
+	retriedEarly map[string]earlyRetries // how often each name's backoff was cut short
 	// retriesFullAt is the state of the token bucket scheduledRetries.
 	retriesFullAt time.Time
 
@@ -55,6 +55,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 	}
 	// The list of certificates is complete once the other hosts and the cluster have been read, or have had enough time.
 	restored := s.group.hasJoined() && (!errors.Is(s.checkRecordsLoaded(), errStarting) || time.Since(s.group.startedAt) > joinTimeout)
+	// Hand the certificates to the daemon at the end. This is deferred so that it runs after s.mu is released.
 	defer func() {
 		if s.publish(); restored {
 			s.overlay.markRestored()
@@ -64,12 +65,13 @@ func (s *scheduler) runRound(ctx context.Context) {
 	wanted := s.wanted
 	blocked := s.cannotOrder()
 	s.mu.Unlock()
+	// Sort the wanted names into three lists.
 	var due []candidate
-	var current []*replica.Record
+	var current []*replica.Record // names whose certificate is not due yet
 	var waiting []*replica.Record // names that are due, are being ordered, or have failed
 	now := s.ca.now()
 	for i, order := range wanted {
-		if i > 0 && order.Name == wanted[i-1].Name {
+		if i > 0 && order.Name == wanted[i-1].Name { // several objects may want the same name
 			continue
 		}
 		r := s.store.Get(string(order.Name))
@@ -83,6 +85,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 			waiting = append(waiting, r)
 		}
 	}
+	// Apply the quotas. Then either record why this host cannot order, or start the work if it is the leader.
 	postponed := map[string]string{}
 	due = s.applyQuotas(due, now, postponed)
 	switch {
@@ -110,7 +113,7 @@ func (s *scheduler) dropOwnLocks() {
 			continue
 		}
 		_, _ = s.store.Edit(r.Name, func(r *replica.Record) error { // the other hosts fetch the change later
-			if r.State.Ordering != s.cfg.Host || s.isBeingOrdered(r) {
+			if r.State.Ordering != s.cfg.Host || s.isBeingOrdered(r) { // keep the lock of an order that is really running
 				return errUnchanged
 			}
 			r.State.Ordering = ""
@@ -131,13 +134,15 @@ func (s *scheduler) syncRecords(ctx context.Context) {
 	s.groupErr = s.group.poll(ctx, s.wantsDigest())
 	s.writeErr = nil
 	if c := s.cfg.Cluster; c != nil && s.group.isLeader() {
-		if listed, err := c.Condition(); listed && err == nil {
+		if listed, err := c.Condition(); listed && err == nil { // the cluster's Secrets have been read
 			s.writeErr = c.Reconcile(ctx, s.store)
 		}
 	}
 	s.lastSync = time.Now()
 }
 
+// isObsolete reports whether a record can be deleted: it is not an account, has no recent order and no pending retry, and its
+// certificate, if it has one, expired long ago.
 func isObsolete(r *replica.Record, now time.Time) bool {
 	return !strings.HasPrefix(r.Name, accountPrefix) && now.Sub(r.State.Started) > recordRetention && now.After(r.State.RetryAt) &&
 		(r.Leaf() == nil || now.Sub(r.Leaf().NotAfter) > recordRetention)
@@ -150,13 +155,13 @@ func (s *scheduler) findFaults() (faults []string) {
 	if s.cfg.Cluster != nil {
 		_, unreadable = s.cfg.Cluster.Condition()
 	}
-	for _, err := range []error{s.store.Save(), cmp.Or(unreadable, s.writeErr), s.groupErr} {
+	for _, err := range []error{s.store.Save(), cmp.Or(unreadable, s.writeErr), s.groupErr} { // this also writes the records to disk
 		if err != nil {
 			faults = append(faults, err.Error())
 		}
 	}
 	if skew := s.cfg.Now().Sub(s.ca.now()); skew.Abs() > toleratedSkew {
-		if (skew - s.skew).Abs() > toleratedSkew {
+		if (skew - s.skew).Abs() > toleratedSkew { // the difference is new or has jumped
 			s.ca.suspendUntilProbed() // read the CA's clock again, because the estimate falls behind while a host is suspended
 		}
 		s.skew = skew
@@ -167,7 +172,7 @@ func (s *scheduler) findFaults() (faults []string) {
 
 // renewalTime returns when to replace a certificate: at the stored time if there is one, and otherwise after two thirds of its lifetime.
 func renewalTime(r *replica.Record) time.Time {
-	if r.State.RenewFor == r.Issued.Number {
+	if r.State.RenewFor == r.Issued.Number { // the stored time belongs to the current certificate
 		return r.State.RenewAt
 	}
 	leaf := r.Leaf()
@@ -189,7 +194,8 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 	leaf := r.Leaf()
 	ordered := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
 	switch {
-	// Wait during an order or a backoff. A backoff no longer applies once this host has switched to another CA.
+	// Wait during an order or a backoff. A backoff no longer applies once this host has switched to another CA. hasNewerCASetting checks
+	// that this host's choice of CA is newer than that of the host which wrote the record.
 	case s.isBeingOrdered(r), now.Before(state.RetryAt) &&
 		(state.FailedCA == ca || !s.group.hasNewerCASetting(state.Writer, now.Sub(state.Started))):
 		return false
@@ -202,11 +208,13 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 	if s.isCutOffFrom(r.Issued.By) { // the host that ordered last may be renewing too, so wait to avoid a duplicate
 		renewAt = renewAt.Add(min(leaf.NotAfter.Sub(renewAt)/2, maxPartitionDelay))
 	}
+	// Renew at renewAt, but not before the certificate has reached minRenewalAge, or a quarter of its lifetime if that is shorter.
 	return !now.Before(renewAt) && !now.Before(ordered.Add(min(minRenewalAge, leaf.NotAfter.Sub(leaf.NotBefore)/4)))
 }
 
 // isCutOffFrom reports whether this host cannot currently exchange records with the given host.
 func (s *scheduler) isCutOffFrom(host string) bool {
+	// Without a direct channel, hosts exchange records only through the cluster's Secrets.
 	if s.cfg.Group == nil && s.cfg.Cluster != nil {
 		_, err := s.cfg.Cluster.Condition()
 		return err != nil && host != s.cfg.Host
@@ -217,6 +225,7 @@ func (s *scheduler) isCutOffFrom(host string) bool {
 // isBeingOrdered reports whether this host is ordering the name, or another host holds a lock on it that has not timed out.
 func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
 	lockHolder := r.State.Ordering
+	// No other live host holds the lock, so only this host's own orders count.
 	if lockHolder == "" || lockHolder == s.cfg.Host || s.group.isGone(lockHolder) {
 		delete(s.locks, r.Name)
 		s.mu.Lock()
@@ -224,6 +233,7 @@ func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
 		_, runs := s.running[r.Name]
 		return runs
 	}
+	// Time another host's lock from when this host first saw it, which does not depend on that host's clock.
 	if !s.locks[r.Name].started.Equal(r.State.Started) {
 		s.locks[r.Name] = seenLock{r.State.Started, time.Now()}
 	}

@@ -48,9 +48,11 @@ func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 // blockingReason returns why a name does not get its certificate, or "". It ignores a failure at a CA that is no longer configured.
 // The caller holds m.mu.
 func (m *Manager) blockingReason(r *replica.Record) string {
+	// A staging (test) CA never replaces a trusted certificate. That becomes a problem once the certificate is due.
 	if m.keptDespiteStaging(r) && m.ca.now().After(renewalTime(r)) {
 		return stagingNote
 	}
+	// postponed holds the reason why this host delays an order, such as a quota.
 	if r.State.FailedCA != m.cfg.Directory() {
 		return m.postponed[r.Name]
 	}
@@ -65,7 +67,7 @@ func (m *Manager) List() (list []Managed) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, order := range m.wanted {
-		if len(list) == 0 || list[len(list)-1].Name != string(order.Name) {
+		if len(list) == 0 || list[len(list)-1].Name != string(order.Name) { // several objects may want the same name
 			list = append(list, m.describe(order))
 		}
 	}
@@ -84,7 +86,7 @@ func (m *Manager) describe(order claim.Order) Managed {
 	if leaf := r.Leaf(); leaf != nil {
 		status.Issuer, status.NotAfter, status.NextOrder = leaf.Issuer.String(), leaf.NotAfter, renewalTime(r)
 		status.Imported = r.Issued.CA == replica.Imported
-		if m.keptDespiteStaging(r) {
+		if m.keptDespiteStaging(r) { // a staging CA's certificate was discarded in favour of the trusted one
 			status.NextOrder = r.State.RetryAt
 			status.Note = stagingNote
 		} else if m.comesFromOtherCA(r) {
@@ -123,7 +125,7 @@ func (m *Manager) forceRenewal(ctx context.Context, name string) error {
 		markForRenewal(r, m.ca.now())
 		return nil
 	})
-	if r == nil {
+	if r == nil { // the edit itself has failed
 		return err
 	}
 	return nil // a replication error is harmless, because other hosts fetch missed changes
@@ -185,6 +187,7 @@ func (m *Manager) revokeAtCA(ctx context.Context, r *replica.Record, reason int)
 	if reason == acme.ReasonKeyCompromise {
 		return errors.New(failed.String())
 	}
+	// The account may be the cause, so look it up again to report the real error.
 	if failed.err = m.recheckAccount(ctx, failed); failed.kind() == acme.ProblemTypeUnauthorized {
 		return fmt.Errorf("%s; a certificate of a closed or earlier account can be revoked only with the reason keyCompromise", failed)
 	}

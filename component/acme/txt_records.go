@@ -32,7 +32,7 @@ func (l *recordLocks) acquire(ctx context.Context, record string) (release func(
 		l.mu.Lock()
 		released, isHeld := l.held[record]
 		if !isHeld {
-			break
+			break // l.mu stays locked until the deferred Unlock below
 		}
 		l.mu.Unlock()
 		select {
