@@ -31,7 +31,7 @@ func FromIngress(in *networkingv1.Ingress) *Ingress {
 	return &Ingress{
 		Meta:        fromMeta(&in.ObjectMeta),
 		Annotations: copyAnnotations(in.Annotations),
-		PolicyLabel: in.Labels[PoliciesAnnotation] != "",
+		PolicyLabel: in.Labels[PoliciesAnnotation] != "", // a mistake: the policies belong in an annotation
 		Spec:        copyIngressSpec(&in.Spec),
 		Published:   copyPublished(in.Status.LoadBalancer.Ingress),
 	}
@@ -55,11 +55,11 @@ func FromService(in *corev1.Service) *Service {
 		ClusterIPs:  parseAddresses(in.Spec.ClusterIPs),
 		ClientIP:    fromSessionAffinity(&in.Spec),
 		Annotations: serviceAnnotations(in.Annotations),
-		Foreign:     foreignAnnotations(in.Annotations),
+		Foreign:     foreignAnnotations(in.Annotations), // access rules of other products
 
 		LoadBalancer:        fromLoadBalancer(in),
 		PublishNotReady:     in.Spec.PublishNotReadyAddresses,
-		CompanionOf:         companionOf(in),
+		CompanionOf:         companionOf(in), // set on a Service that headgate created to give another Service a NodePort
 		HasSelector:         len(in.Spec.Selector) > 0,
 		LocalTraffic:        in.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
 		HealthCheckNodePort: portNumber(in.Spec.HealthCheckNodePort),
@@ -88,6 +88,7 @@ func FromEndpointSlice(in *discoveryv1.EndpointSlice) *EndpointSlice {
 	}
 	out := &EndpointSlice{Meta: fromMeta(&in.ObjectMeta)}
 	out.Service = Key{Namespace: out.Namespace, Name: intern(in.Labels[discoveryv1.LabelServiceName])}
+	// A slice counts as handwritten unless Kubernetes' own controller derived it from the selector of a Service.
 	out.ByHand = in.Labels[discoveryv1.LabelManagedBy] != "endpointslice-controller.k8s.io"
 	for i := range in.Ports {
 		p := &in.Ports[i]
@@ -280,6 +281,7 @@ func fromServicePort(in *corev1.ServicePort) ServicePort {
 }
 
 func fromEndpoint(in *discoveryv1.Endpoint) Endpoint {
+	// The EndpointSlice API defines a missing Ready or Serving condition as true.
 	return Endpoint{
 		Addresses:   endpointAddresses(in.Addresses),
 		Ready:       in.Conditions.Ready == nil || *in.Conditions.Ready,

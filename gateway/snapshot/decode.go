@@ -40,6 +40,7 @@ func DecodeStrictly(raw []byte, into any) (wrongFields []error, err error) {
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(raw, &object); err != nil {
 		return nil, err
 	}
+	// The unknown fields may be the sessionPersistence of Gateway API 1.7. If so, they get their 1.6 names, and decoding is repeated.
 	if !renameSessionFields(object) {
 		return wrongFields, nil
 	}
@@ -66,6 +67,7 @@ func (k Kind) DecodeFromCluster(raw []byte) (Object, error) {
 		return nil, fmt.Errorf("headgate does not know the field %.200q, which may limit the grant, so the grant permits nothing; "+
 			"remove the field, or upgrade headgate", unknown[0])
 	}
+	// Trim copies the fields that headgate reads. It returns nil for an unusable object.
 	object, err := k.Trim(api)
 	if object != nil {
 		object.Metadata().UnknownFields = FieldPaths(strings.Join(unknown, "\n"))
@@ -73,6 +75,7 @@ func (k Kind) DecodeFromCluster(raw []byte) (Object, error) {
 	return object, err
 }
 
+// decodeInto decodes raw into api. For a Gateway API kind, it also returns the paths of the unknown fields in the spec.
 func (k Kind) decodeInto(raw []byte, api any) (unknown []string, err error) {
 	if k.Group != GatewayGroup { // the Go types of other custom resources have only the fields that headgate reads
 		return nil, json.Unmarshal(raw, api)
@@ -91,7 +94,8 @@ func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 		return nil, err
 	}
 	object = map[string]any{"spec": object["spec"]}
-	renameSessionFields(object)
+	renameSessionFields(object) // from their names in Gateway API 1.7 to those in 1.6
+	// An empty `filters` field has no effect, so it is not reported even where headgate knows no such field.
 	removeFields(object, "", func(path string, value any) bool { return strings.HasSuffix(path, ".filters") && hasNoFilters(value) })
 
 	var unknown []string

@@ -53,6 +53,7 @@ func fromEdgePolicy(in *rawPolicy) (*EdgePolicy, error) {
 		}
 	}
 	fields, _ := (*in)["spec"].(map[string]any)
+	// Look for targets of any kind, both inside the spec and beside it. The parser is the one for other products' policies.
 	kind := PolicyKind{onServices: true, onIngresses: true}
 	out.Targets = append(kind.targets(fields), kind.targets(*in)...)
 	return out, nil

@@ -32,6 +32,7 @@ func (endpointSliceList) All(s *Snapshot) iter.Seq[Object] {
 }
 
 func (l endpointSliceList) Find(s *Snapshot, key Key) Object {
+	// l.object turns a nil pointer into a nil interface.
 	return l.object(s.EndpointSlices.Find(key.SortKey()))
 }
 

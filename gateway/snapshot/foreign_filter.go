@@ -23,6 +23,8 @@ const (
 	KindNginxPolicy       = "Policy"
 )
 
+// traefikFilters describes Traefik's kinds. The function `restricts` reports whether a spec may keep clients out. mentions(words)
+// builds such a function, which searches the whole spec for any of the words.
 func traefikFilters() []PolicyKind {
 	var kinds []PolicyKind
 	for _, apiVersion := range []string{"traefik.io/v1alpha1", "traefik.containo.us/v1alpha1"} {
@@ -63,6 +65,7 @@ func ForeignFilterKind(apiVersion, name string) (Kind, bool) {
 	return kind, found && kind.Feature == ForeignFilters
 }
 
+// foreignFilterKinds returns a Kind, which tells headgate how to watch and read the objects, for each filter of each known product.
 func foreignFilterKinds() []Kind {
 	var kinds []Kind
 	for _, product := range Products() {
@@ -76,6 +79,7 @@ func foreignFilterKinds() []Kind {
 	return kinds
 }
 
+// readFilter summarizes a filter, given as untyped JSON: whether it restricts access, and a hash of its access rules.
 func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	meta := decodeLeniently[metav1.ObjectMeta](in["metadata"])
 	// Kong's plugins have no spec. Their fields are at the top level, next to the metadata.
@@ -90,12 +94,13 @@ func (k PolicyKind) readFilter(product string, in rawPolicy) *ForeignPolicy {
 	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Restricts: k.restricts(rules), Digest: k.digest(rules)}
 	if k.Kind == KindMiddleware {
 		out.Members = decodeLeniently[struct{ Middlewares []Key }](rules["chain"]).Middlewares
+		// A Middleware that only changes the path prefix or the scheme turns no client away.
 		out.AdmitsAll = !hasFieldsOtherThan("addPrefix redirectScheme stripPrefix stripPrefixRegex")(rules)
 	}
 	if k.Kind == KindIngressRoute {
 		out.Routers = readRouters(rules, meta.Annotations)
 	}
-	out.Ignored = IgnoresForeign(meta.Annotations)
+	out.Ignored = IgnoresForeign(meta.Annotations) // its author accepts that it is not enforced
 	return out
 }
 
@@ -104,6 +109,7 @@ func (k PolicyKind) digest(spec map[string]any) string {
 	rules := map[string]any{}
 	if k.restricts(spec) {
 		for field, value := range spec {
+			// Test each field alone, as if it were the whole spec.
 			if value != nil && k.restricts(map[string]any{field: value}) {
 				rules[field] = value
 			}

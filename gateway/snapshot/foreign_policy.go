@@ -84,6 +84,7 @@ func ForeignKind(apiVersion, name string) (Kind, bool) {
 	if len(kinds) == 0 {
 		return Kind{}, false
 	}
+	// Prefer the kind with exactly this group. Without one, IndexFunc returns -1, and the first candidate is used.
 	return kinds[max(0, slices.IndexFunc(kinds, func(k Kind) bool { return k.Group == group }))], true
 }
 
@@ -106,6 +107,7 @@ func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 	name := k.Kind + "." + group
 	list := foreignList{name: name}
 	list.convert = func(in *rawPolicy) (*ForeignPolicy, error) { return read(*in), nil }
+	// A map entry has no address, so this accessor points to a copy and is only good for reading. foreignList.Patch does the writing.
 	list.field = func(s *Snapshot) *[]*ForeignPolicy { return new(s.ForeignPolicies[name]) }
 	return Kind{Name: name, Group: group, Version: version, Resource: k.Resource, Namespaced: !k.clusterWide, Custom: true, List: list}
 }
@@ -121,12 +123,15 @@ func (l foreignList) Patch(s *Snapshot, changes map[Key]Object) {
 	if len(changes) == 0 {
 		return
 	}
+	// typedList.Patch writes its result through l.field, so point that at a local variable. l is a copy, so the change does not last.
 	list := s.ForeignPolicies[l.name]
-	all := map[string][]*ForeignPolicy{}
 	l.field = func(*Snapshot) *[]*ForeignPolicy { return &list }
 	l.typedList.Patch(s, changes)
+
+	all := map[string][]*ForeignPolicy{}
 	maps.Copy(all, s.ForeignPolicies)
-	if all[l.name] = list; len(list) == 0 {
+	all[l.name] = list
+	if len(list) == 0 {
 		delete(all, l.name)
 	}
 	s.ForeignPolicies = all
@@ -143,15 +148,18 @@ func (k PolicyKind) readPolicy(product string, in rawPolicy) *ForeignPolicy {
 	spec := map[string]any{}
 	for _, field := range slices.Sorted(maps.Keys(in)) {
 		switch inner, isMapping := in[field].(map[string]any); {
-		case slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, field):
+		case slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, field): // not part of the spec
 		case isMapping && (strings.EqualFold(field, "spec") || in["spec"] == nil && !namesTargets(field, inner)):
+			// This is the spec. If no field is called "spec", any mapping that lists no targets is taken for a misspelt spec.
 			maps.Copy(spec, inner)
 		default: // indented too little
 			spec[field] = in[field]
 		}
 	}
+	// Take the targets out of the spec, so that only the access rules remain.
 	out.Targets = k.targets(spec)
 	maps.DeleteFunc(spec, namesTargets)
+	// Istio's policies can also attach to a Gateway by selecting its pods.
 	for _, field := range []string{"selector", "workloadSelector"} {
 		if name := selectedGateway(spec[field]); name != "" {
 			out.Targets = append(out.Targets, PolicyTarget{Kind: "Gateway", Name: name})
@@ -227,13 +235,15 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	}
 	ref := decodeLeniently[struct{ Group, Kind, Namespace, Name, SectionName string }](entry)
 	t := PolicyTarget{Kind: targetKind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name, Section: ref.SectionName}
+	// onIngresses and onServices tell whether the product enforces this kind of policy on such targets.
 	switch ofGatewayAPI := strings.HasPrefix(ref.Group, "gateway.net"); {
 	case strings.EqualFold(ref.Kind, "Ingress") && k.onIngresses:
 		t.Kind = "Ingress"
 	case ref.Kind == "Service" && k.onServices:
 		t.Kind = ref.Kind
 		t.Section = ""
-	case t.Kind == "" && ref.Kind != "" && !ofGatewayAPI, ref.Group == "networking.istio.io": // Istio has a Gateway of its own
+	case t.Kind == "" && ref.Kind != "" && !ofGatewayAPI, ref.Group == "networking.istio.io":
+		// The target is of a kind outside Gateway API, or it is Istio's own kind named Gateway.
 		return t, false
 	}
 	if t.Name != "" {

@@ -21,6 +21,7 @@ type ForeignRouter struct {
 	TLSOption   Key   `json:"TLSOption,omitzero"`
 }
 
+// readRouters extracts the routes from the spec of an IngressRoute. Fields of the wrong type are ignored.
 func readRouters(fields map[string]any, annotations map[string]string) (routers []ForeignRouter) {
 	spec := decodeLeniently[struct {
 		IngressClassName string

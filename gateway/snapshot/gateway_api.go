@@ -122,6 +122,9 @@ func (k Kind) HasGatewayStatus() bool { return k.Group == GatewayGroup && k.Name
 // HasStatus reports whether headgate writes conditions to the objects of the kind.
 func (k Kind) HasStatus() bool { return k.HasGatewayStatus() || k.Name == KindEdgePolicy }
 
+// gatewayKinds describes the kinds of Gateway API, followed by the policies that other products attach to them. In each entry, Older
+// lists the fallback API versions, Why becomes a comment in the generated RBAC role, and List pairs the conversion function with the
+// field of Snapshot that stores the results.
 func gatewayKinds() []Kind {
 	policies := func(s *Snapshot) *[]*BackendTLSPolicy { return &s.BackendTLSPolicies }
 	kinds := []Kind{{
@@ -176,6 +179,7 @@ func gatewayKinds() []Kind {
 			k.Feature = ReferenceGrants
 		}
 	}
+	// A kind is watched only while its Feature is in use. GatewayClass has its own, because it reveals whether the others are needed.
 	kinds[0].Feature = GatewayClasses
 	return append(kinds, foreignKinds()...)
 }
@@ -193,7 +197,7 @@ func fromGateway(in *gatewayv1.Gateway) *Gateway {
 		if a, err := netip.ParseAddr(entry.Value); err == nil {
 			out.Status.Addresses = append(out.Status.Addresses, a.Unmap().WithZone(""))
 		} else {
-			out.Status.Named = true
+			out.Status.Named = true // a host name instead of an IP address
 		}
 	}
 	out.Status.Ours = wroteStatus(in.ManagedFields, "addresses")

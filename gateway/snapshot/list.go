@@ -95,13 +95,14 @@ func (l typedList[API, T, P]) Patch(s *Snapshot, changes map[Key]Object) {
 	if len(changes) == 0 {
 		return
 	}
+	// Merge the sorted changes into the sorted list. rest is the part of the old list that has not been copied yet.
 	rest := *l.field(s)
 	next := make([]*T, 0, len(rest)+len(changes))
 	for _, key := range slices.SortedFunc(maps.Keys(changes), Key.Compare) {
 		at, found := l.search(rest, key)
 		next = append(next, rest[:at]...)
 		if found {
-			at++
+			at++ // skip the old version
 		}
 		rest = rest[at:]
 		if o := changes[key]; o != nil {

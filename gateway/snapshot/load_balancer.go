@@ -125,6 +125,7 @@ func wroteStatus(managers []metav1.ManagedFieldsEntry, list string) bool {
 			return false
 		}
 		fields, err := m.FieldsV1.MarshalJSON()
+		// managedFields lists each field that a manager owns as "f:<name>".
 		return err == nil && bytes.Contains(fields, []byte(`"f:`+list+`"`))
 	})
 }

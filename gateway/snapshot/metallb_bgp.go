@@ -17,7 +17,7 @@ type BGPPeer struct {
 	Port       uint16        `json:"Port"`
 	ASN        uint32        `json:"ASN"`
 	LocalASN   uint32        `json:"LocalASN"`
-	DynamicASN string        `json:"DynamicASN"`
+	DynamicASN string        `json:"DynamicASN"` // "internal" or "external", as an alternative to ASN
 	HoldTime   time.Duration `json:"HoldTime"`
 	Multihop   bool          `json:"Multihop"`
 	OneFamily  bool          `json:"OneFamily"` // spec.disableMP: no multiprotocol BGP
@@ -67,6 +67,8 @@ type Community struct {
 	Values map[string]string `json:"Values"`
 }
 
+// metalLBKinds describes MetalLB's kinds for BGP. Why becomes a comment in the generated RBAC role. List pairs the conversion function
+// with the field of Snapshot that stores the results.
 func metalLBKinds() []Kind {
 	kinds := []Kind{{
 		Name: "BGPPeer", Version: "v1beta2", Older: []string{"v1beta1"}, Resource: "bgppeers",
