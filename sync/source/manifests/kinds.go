@@ -27,11 +27,13 @@ type kind struct {
 func kindOf(apiVersion, name string) (*kind, string) {
 	group, version, _ := strings.Cut(apiVersion, "/")
 	known, ok := snapshot.KindNamed(name)
+	// If two supported kinds have the same name, one is registered as NAME.GROUP. The policies of other gateway products (Foreign) are
+	// named that way too, and are handled below.
 	if other, found := snapshot.KindNamed(name + "." + group); found && !other.Foreign() {
 		known = other
 	}
 	if ok && (apiVersion == known.APIVersion() || group == known.Group && slices.Contains(known.Older, version)) {
-		known.List = known.ListAt(version)
+		known.List = known.ListAt(version) // Use the conversion for this API version.
 		return &kind{known, func(raw []byte) (snapshot.Object, []finding) { return readObject(known, raw) }}, ""
 	}
 	if policy, ok := foreignKind(apiVersion, name); ok {
@@ -46,9 +48,11 @@ func kindOf(apiVersion, name string) (*kind, string) {
 	return nil, suggestKind(apiVersion, name)
 }
 
+// readObject decodes and validates a manifest, and trims it to the fields that headgate uses.
 func readObject(k snapshot.Kind, raw []byte) (snapshot.Object, []finding) {
 	in := k.New()
 	decode := decodeStrict
+	// The Go types of these custom resources have only the fields that headgate uses, so unknown fields are no mistake.
 	if k.Custom && k.Group != snapshot.GatewayGroup {
 		decode = decodeLenient
 	}
@@ -326,7 +330,7 @@ func (c kindCount) fault() *snapshot.Fault {
 	}
 	var list, known []string
 	for _, k := range snapshot.Kinds() {
-		if k.Name == k.BareName() {
+		if k.Name == k.BareName() { // Leave out the kinds whose names include a group.
 			known = append(known, k.Name)
 		}
 	}

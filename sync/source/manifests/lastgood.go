@@ -90,7 +90,7 @@ func (l *lastGood) restore(path, origin string) parsed {
 
 // enqueue schedules a file's parse result for saving, unless the file has a syntax error.
 func (l *lastGood) enqueue(path string, result *parseResult) {
-	if l != nil && l.log != nil && !result.broken {
+	if l != nil && l.log != nil && !result.broken { // A store without a logger is read-only.
 		l.pending[path] = result
 	}
 }
@@ -120,6 +120,8 @@ func (l *lastGood) save(folders []*folder) {
 	l.logFailure(errors.Join(faults...))
 }
 
+// write replaces one copy. It saves the last good versions, the valid objects, and the invalid objects (drafts), whose access control
+// must still fail closed after a restart.
 func (l *lastGood) write(name string, result *parseResult) error {
 	path := filepath.Join(l.dir, name)
 	before, err := os.ReadFile(path)
@@ -147,6 +149,7 @@ func (l *lastGood) write(name string, result *parseResult) error {
 
 // stillServed returns the objects from the previous copy that are still served in place of the file's invalid objects.
 func stillServed(result *parseResult, before []byte) []objectText {
+	// result.objects has all served objects, and result.texts only those that are valid in the file now.
 	if len(result.texts) == len(result.objects) {
 		return nil
 	}

@@ -42,7 +42,7 @@ type checksum struct {
 // parseResult is the result of parsing one version of a manifest file. An invalid object yields a fault for the user, and a draft: a
 // best-effort reading that lets its access control fail closed.
 type parseResult struct {
-	parsed
+	parsed                // the objects, drafts and faults, and the counts of ignored kinds
 	broken   bool         // the file has a syntax error, so none of its objects is used
 	failed   []objectID   // the objects that are present but invalid
 	nameless bool         // some object has no readable name
@@ -102,6 +102,7 @@ func (r *parseResult) mergeWith(before parsed) parsed {
 		}
 		present[o.id] = true
 	}
+	// Carry over the last good version of each object that is now invalid, and say so in its faults.
 	for _, o := range before.objects {
 		if present[o.id] || !r.mayStillHave(o.id) {
 			continue
@@ -112,6 +113,7 @@ func (r *parseResult) mergeWith(before parsed) parsed {
 			f := &r.faults[i]
 			if f.Kind == o.id.kind && f.Key == o.id.key && !f.Warning {
 				f.Message += roleOf(o.id.kind).messageSuffix()
+				// An invalid ReferenceGrant or EdgePolicy fails closed, so its last good version has no effect.
 				f.LastGood = roleOf(o.id.kind) != roleGrant && roleOf(o.id.kind) != roleEdgePolicy
 			}
 		}
@@ -181,7 +183,7 @@ func (r *parseResult) addDocument(name string, d document, outer header) {
 		r.addFault(name, d, objectID{kind: h.Kind, key: snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}},
 			finding{"", problem})
 		r.addDraft(name, d)
-	case k == nil:
+	case k == nil: // an unsupported kind
 		r.ignored.add(kindCount{h.Kind: 1})
 	default:
 		r.addObject(name, d, h, k)
@@ -255,10 +257,10 @@ func (r *parseResult) addObject(name string, d document, h header, k *kind) {
 		r.addDraft(name, d)
 		return
 	}
-	if value == nil {
+	if value == nil { // The object is valid, but headgate has no use for it.
 		return
 	}
-	if h.APIVersion != k.APIVersion() && !k.Foreign() {
+	if h.APIVersion != k.APIVersion() && !k.Foreign() { // Another product's policy (Foreign) may have any version.
 		r.faults = append(r.faults, snapshot.Fault{Origin: formatOrigin(name, d.line), Kind: id.kind, Key: id.key, Warning: true,
 			Message: h.APIVersion + " is an old version that no cluster serves any more; it was converted: write apiVersion: " + k.APIVersion() +
 				renamedFields(value)})

@@ -61,7 +61,9 @@ func splitUnmarked(whole rawDocument) []rawDocument {
 	seen := map[string]bool{}
 	number := whole.linesBefore
 	for line := range lines(whole.text) {
-		if start := objectStart(line); start != "" && !bytes.HasPrefix(line, []byte("{{")) {
+		if start := objectStart(line); start != "" && !bytes.HasPrefix(line, []byte("{{")) { // "{{" begins a Helm template action.
+			// A repeated start begins a new object. The exception is a key that is repeated before the other key has appeared, which is more
+			// likely a duplicated line.
 			if seen[start] && (len(seen) > 1 || start == "{") {
 				parts = append(parts, rawDocument{linesBefore: number})
 				clear(seen)
@@ -105,7 +107,7 @@ func makeJSONCompatible(node *yaml.Node) {
 			key := pair[0]
 			value := pair[1]
 			switch first := values[key.Value]; {
-			case key.Kind != yaml.ScalarNode || key.Tag == "!!null":
+			case key.Kind != yaml.ScalarNode || key.Tag == "!!null": // Drop the entry.
 			case first != nil && first.Kind == value.Kind && len(value.Content) > 0 && value.Anchor == "" && first.Anchor == "":
 				first.Content = append(first.Content, value.Content...)
 			default:
@@ -174,7 +176,7 @@ func (y *yamlReader) bestEdit(d repairLines, errorLine int) (repairLines, int) {
 		}
 	}
 	if best == nil {
-		best = withLine(d.neighbour(errorLine+1, -1), "")
+		best = withLine(d.neighbour(errorLine+1, -1), "") // the last line with content, up to the error
 		furthest = y.firstMistake(best)
 	}
 	return best, furthest
@@ -263,10 +265,11 @@ func (d repairLines) likelyIndent(i int) int {
 	spaces := !strings.Contains(after[:indentOf(after)], "\t")
 	switch {
 	case opensBlock(before) && spaces && !opensBlock(d[i]) && indentOf(after) > keyIndent(before):
+		// The line is the first of a block that the next line continues. Align its key with that line, allowing for a list's dash.
 		return indentOf(after) - (keyIndent(d[i]) - indentOf(d[i]))
-	case opensBlock(before):
+	case opensBlock(before): // One level deeper than the line that opens the block.
 		return keyIndent(before) + 2
-	case opensBlock(d[i]) && spaces:
+	case opensBlock(d[i]) && spaces: // One level above the block that the line opens.
 		return indentOf(after) - 2
 	}
 	return keyIndent(before)
@@ -304,7 +307,8 @@ func closers(line string) string {
 }
 
 var (
-	keyAndValue  = regexp.MustCompile(`^([\s-]*[\w./-]+):\s+(\S.*)$`)
+	keyAndValue = regexp.MustCompile(`^([\s-]*[\w./-]+):\s+(\S.*)$`)
+	// missingColon matches a key and a value without ": " between them, such as "name=web", "name:web" or "name web".
 	missingColon = regexp.MustCompile(`^([\s-]*[\w./-]+)(?:\s*=\s*|:|\s+|$)([^:]*|.*://.*)$`)
 	// lineTail matches trailing spaces, brackets and commas. A missing closing quote is inserted before them.
 	lineTail = regexp.MustCompile(`([\s\]},]*)$`)
@@ -324,6 +328,7 @@ func (d repairLines) corrections(i int) []string {
 	for _, other := range []int{d.likelyIndent(i), indent + 1, indent - 1, indent - 2, indent + 2} {
 		list = append(list, indented(line, other))
 	}
+	// Try closing brackets, a comma, and a closing quote. Then try quoting the whole value, and finally removing a line without a key.
 	list = append(list, line+closers(line), line+",", lineTail.ReplaceAllString(line, `"$1`), lineTail.ReplaceAllString(line, `'$1`))
 	if m := keyAndValue.FindStringSubmatch(line); m != nil {
 		list = append(list, m[1]+": "+strconv.Quote(strings.Trim(m[2], `"' `)))

@@ -74,9 +74,9 @@ type Source struct {
 
 	// Only Run's goroutine uses the fields below.
 	folders []*folder
-	seen    *firstSeen
-	unsaved bool // seen could not be saved
-	good    *lastGood
+	seen    *firstSeen // when each object was first seen, which stands in for its creation time
+	unsaved bool       // seen could not be saved
+	good    *lastGood  // the copies of the served objects on disk
 }
 
 // New validates the configuration and returns a Source. It reads nothing until Run is called.
@@ -107,7 +107,7 @@ func New(config Config) (*Source, error) {
 	}
 	if len(s.folders) > 1 {
 		for _, f := range s.folders {
-			f.prefix = f.path
+			f.prefix = f.path // Messages must then say which folder a file is in.
 		}
 	}
 	return s, nil
@@ -139,7 +139,7 @@ type Health struct {
 	Since   time.Time // when Healthy last changed
 	// Reason names the folders that cannot be read, and what to do; "" when there is none. Their objects stay.
 	Reason string
-	// Troubled is when a folder was last found unreadable, replaced or empty, or a file was emptied. Trouble describes that event.
+	// LastFault is when a folder was last found unreadable, replaced or empty, or a file was emptied. FaultReason describes that event.
 	// Objects that vanish soon afterwards may not have been deleted on purpose.
 	Troubled time.Time
 	Trouble  string
@@ -154,7 +154,7 @@ func (s *Source) Health() Health { return *s.health.Load() }
 func (s *Source) updateHealth(previousReasons []string, now time.Time) {
 	var reasons []string
 	for i, f := range s.folders {
-		if f.reason != "" {
+		if f.reason != "" { // why the folder cannot be read
 			reasons = append(reasons, f.reason)
 		}
 		switch f.reason {
@@ -174,7 +174,7 @@ func (s *Source) updateHealth(previousReasons []string, now time.Time) {
 		next.Since = last.Since
 	}
 	for _, f := range s.folders {
-		if f.suspicion != "" {
+		if f.suspicion != "" { // why deletions in the last scan may be accidental
 			next.Troubled = now
 			next.Trouble = f.suspicion
 		}
@@ -211,6 +211,7 @@ func (s *Source) Run(ctx context.Context) error {
 		w.Follow(s.paths()) // Also watch the targets of links that the scan has found.
 		s.saveSeen()
 		s.good.save(s.folders)
+		// rescanAfter is set while a file may be incomplete. Calls of Rescan must wait for that to end.
 		if !slices.ContainsFunc(s.folders, func(f *folder) bool { return f.rescanAfter > 0 }) {
 			for _, scanned := range waiting {
 				close(scanned)
@@ -320,10 +321,10 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 		if f.fault != nil {
 			next.Faults = append(next.Faults, *f.fault)
 		}
-		next.Faults = append(next.Faults, f.misnamed...)
+		next.Faults = append(next.Faults, f.misnamed...) // warnings about names such as app.yaml.txt
 		for _, manifest := range f.sorted() {
 			next.Faults = append(next.Faults, manifest.faults...)
-			if manifest.waiting != nil {
+			if manifest.waiting != nil { // The file is still being written, or may be incomplete.
 				next.Faults = append(next.Faults, *manifest.waiting)
 			}
 			ignored.add(manifest.ignored)
@@ -340,6 +341,7 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 			}
 		}
 	}
+	// Combine each draft with its object's last good version. Some kinds, such as a ReferenceGrant, fail closed by being removed.
 	for id, d := range drafts {
 		if joined := d.join(byKind[id.kind][id.key]); joined != nil {
 			add(&object{id: id, value: joined})

@@ -28,6 +28,7 @@ func (r *tolerantDecoder) fit(value any, t reflect.Type) any {
 	case t.Kind() == reflect.Pointer:
 		return r.fit(value, t.Elem())
 	case reflect.PointerTo(t).Implements(reflect.TypeFor[json.Unmarshaler]()):
+		// A type with its own decoder, such as a time, cannot be reshaped. Keep the value only if it is valid.
 		if raw, _ := json.Marshal(value); json.Unmarshal(raw, reflect.New(t).Interface()) != nil {
 			return nil
 		}
@@ -57,6 +58,7 @@ func (r *tolerantDecoder) fit(value any, t reflect.Type) any {
 	case t.Kind() == reflect.Bool:
 		return strings.EqualFold(asText(value), "true")
 	}
+	// The remaining types are integers.
 	if n, err := strconv.ParseInt(asText(value), 10, 32); err == nil {
 		return n
 	}
@@ -132,6 +134,7 @@ func closestField(key string, fields map[string]reflect.Type, input map[string]a
 		}
 		lower := strings.ToLower(name)
 		distance := spelling.Distance(key, lower)
+		// More than two typos rule the field out, unless it matches partially.
 		if distance >= partialMatchDistance {
 			distance = partialMatchDistance + 1
 			if len(key) >= minPartialLength && (strings.HasPrefix(key, lower) || strings.HasPrefix(lower, key) || strings.HasSuffix(lower, key)) {

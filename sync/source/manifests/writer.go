@@ -52,17 +52,18 @@ func writerByLease(opened *os.File) writerState {
 	return unknownWriter
 }
 
-// beingWritten reports whether the content that was just read may be incomplete.
+// beingWritten reports whether the content that was just read may be incomplete. known is the state of the file from earlier scans. A
+// stamp is the metadata, such as size and times, by which a change is detected.
 func (f *folder) beingWritten(path string, known *file, read fileContent) bool {
 	switch {
 	case read.writer == activeWriter:
 		return true
 	case f.watch == nil:
 		return false // The folder is read only once, so there would be no second attempt.
-	case read.writer == unknownWriter && f.watch.Writing(path):
+	case read.writer == unknownWriter && f.watch.Writing(path): // inotify has seen a write, but no close yet.
 		return true
 	case read.writer == unknownWriter && len(read.text) == 0 && len(known.objects) > 0 && within(time.Now(), read.stamp.ctime, truncationLag):
-		return true
+		return true // The file was emptied a moment ago.
 	}
 	// A writer may have finished since the content was read.
 	info, err := os.Stat(path)
@@ -76,7 +77,8 @@ func (f *folder) postpone(name string, known *file, now time.Time) {
 	if known.writtenSince.IsZero() {
 		known.writtenSince = now
 	}
-	if known.stable = false; !known.keptUntil.IsZero() {
+	known.stable = false // Read the file again, even if its stamp stays the same.
+	if !known.keptUntil.IsZero() {
 		known.keptUntil, known.stamp = time.Time{}, fileStamp{} // A writer is now confirmed, so end the guess that keepMissing made.
 	}
 	waited := now.Sub(known.writtenSince)
@@ -103,9 +105,10 @@ func (f *folder) keepMissing(name string, known *file, r *parseResult) {
 	for _, o := range r.objects {
 		present[o.id] = true
 	}
-	for _, id := range r.failed {
+	for _, id := range r.failed { // objects that are in the file, but invalid
 		present[id] = true
 	}
+	// A file with a syntax error (broken) keeps all its previous objects anyway.
 	if r.broken || !slices.ContainsFunc(known.objects, func(o *object) bool { return !present[o.id] }) {
 		return
 	}
