@@ -13,11 +13,14 @@ import (
 // "satisfy: any", passing a guard bypasses the allow-list, so replacing the guards by an allow-list counts as a change.
 func (v *Version) StandsInFor(newer *Version) bool {
 	switch {
-	case v.ListedClass != newer.ListedClass: // the other class may be public, or lack a policy
+	case v.ListedClass != newer.ListedClass: // The Ingress class differs; the old one may be public, or lack a policy.
 		return false
-	case newer.Withheld != "", newer.Redirects && !v.Redirects, v.Canary != nil && newer.Canary == nil:
+	case newer.Withheld != "", // The newer version has access control that cannot be enforced.
+		newer.Redirects && !v.Redirects,        // The newer version redirects requests that v would pass to the backend.
+		v.Canary != nil && newer.Canary == nil: // A canary has no access control of its own.
 		return false
 	}
+	// The guards must be the same, unless the newer version has neither guards nor an IP allow-list.
 	return v.NamedGuards() == newer.NamedGuards() || newer.NamedGuards() == "" && newer.Clients == nil
 }
 
@@ -29,15 +32,17 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 		return v, nil
 	}
 	c := versionMerger{newest: newest.Claim, lists: map[[2]*claim.Path][]claim.Path{}}
-	if newest.Canary != nil {
+	if newest.Canary != nil { // A canary owns no paths, so all old paths count as removed.
 		c.newest = &claim.Claim{}
 	}
+	// Merge each old host with its newest version, which is empty if the host was removed.
 	merged := *v.Claim
 	merged.Newest = nil
 	merged.Hosts = make([]claim.Host, 0, len(v.Hosts))
 	for i := range v.Hosts {
 		merged.Hosts = append(merged.Hosts, c.mergeHost(&v.Hosts[i], cmp.Or(c.newest.Host(v.Hosts[i].HostKey), &claim.Host{})))
 	}
+	// Add the new hosts that have protected paths.
 	for i := range c.newest.Hosts {
 		if newHost := &c.newest.Hosts[i]; v.Host(newHost.HostKey) == nil {
 			if host := c.mergeHost(&claim.Host{HostKey: newHost.HostKey}, newHost); host.Paths != nil || host.Fallback != nil {
@@ -57,10 +62,11 @@ type versionMerger struct {
 	newest *claim.Claim
 	// lists caches the merged paths, because the hosts of a route share one list. The key is the address of each input's first element.
 	lists   map[[2]*claim.Path][]claim.Path
-	closed  []claim.Path
-	changed bool
+	closed  []claim.Path // the closed paths that were added
+	changed bool         // set if the result differs from the last good version
 }
 
+// mergeHost merges the paths, the default backend (Fallback) and the aliases of one host.
 func (c *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 	first := func(paths []claim.Path) *claim.Path {
 		if len(paths) == 0 {
@@ -86,6 +92,7 @@ func (c *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 		host.Aliases = append(host.Aliases, alias)
 		c.changed = c.changed || alias.Withdrawn
 	}
+	// If the newest version has access control, also take its new aliases, so that no public host gets their requests.
 	for _, alias := range newHost.Aliases {
 		if !alias.Redirect && !slices.Contains(oldHost.Aliases, alias) && c.newest.ProtectsAny() {
 			host.Aliases = append(host.Aliases, alias)
@@ -95,27 +102,37 @@ func (c *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 	return host
 }
 
+// mergePaths returns the old paths that are still safe to serve, followed by a closed path for each newly protected one.
 func (c *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []claim.Path) {
 	before := c.newest.ByMatch(oldPaths)
 	after := c.newest.ByMatch(newPaths)
+	// oldLacksCheck reports whether the newest version protects its path p in a way that the old version does not.
 	lacksCheck := func(p *claim.Path) bool {
 		old := before[c.newest.KeyOf(p)]
-		return c.newest.Protects(p) &&
-			(old == nil || p.Guards != "" && p.Guards != old.Guards || p.Filters.Unserved != "" && old.Filters.Unserved == "" ||
-				!protection.Includes(old.Filters.AttachedPolicies().Guards, p.Filters.AttachedPolicies().Guards))
+		if !c.newest.Protects(p) {
+			return false
+		}
+		if old == nil {
+			return true
+		}
+		hasOtherChecks := p.Guards != "" && p.Guards != old.Guards
+		hasNewUnenforceableCheck := p.Filters.Unserved != "" && old.Filters.Unserved == ""
+		hasNewPolicy := !protection.Includes(old.Filters.AttachedPolicies().Guards, p.Filters.AttachedPolicies().Guards)
+		return hasOtherChecks || hasNewUnenforceableCheck || hasNewPolicy
 	}
 	var closed []claim.Path
 	for i := range newPaths {
+		// If several paths have the same match, consider only the one in the index.
 		if p := &newPaths[i]; after[c.newest.KeyOf(p)] == p && lacksCheck(p) {
 			closed = append(closed, closedPath(*p, UnservedVersion))
 		}
 	}
 	for _, p := range oldPaths {
 		switch next := after[c.newest.KeyOf(&p)]; {
-		case next == nil, p.Regex && !next.Regex:
+		case next == nil, p.Regex && !next.Regex: // The path was removed, or is no longer a regex.
 			p.Withdrawn = true
 			c.changed = true
-		case lacksCheck(next):
+		case lacksCheck(next): // The closed path replaces it.
 			continue
 		case next.Regex && !p.Regex && c.newest.Protects(next): // The protected path has become a regex, which matches more requests.
 			p.Match = next.Match
@@ -123,7 +140,8 @@ func (c *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 		}
 		merged = append(merged, p)
 	}
-	c.closed, c.changed = append(c.closed, closed...), c.changed || closed != nil
+	c.closed = append(c.closed, closed...)
+	c.changed = c.changed || closed != nil
 	return append(merged, closed...)
 }
 
@@ -147,6 +165,7 @@ func (v *Version) WithPathsOf(before *Version, wanted func(*claim.Path) bool) *V
 	merged := *v.Claim
 	merged.Hosts = slices.Clone(v.Hosts)
 	for _, oldHost := range before.Hosts {
+		// Skip a hostname that a policy does not delegate to this namespace.
 		if protection.WhyHostDenied(v.Delegators, v.Meta.Namespace, oldHost.Name) != "" {
 			continue
 		}

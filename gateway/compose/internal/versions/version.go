@@ -74,6 +74,7 @@ func (v *Version) HasGuards() bool { return v.Guards+v.PolicyGuards != "" }
 func (v *Version) NamedGuards() string {
 	guards := v.Guards
 	for _, ref := range v.Policies {
+		// The policies have not been looked up, so assume that each has the highest strength.
 		guards += protection.Entry(ref.String()+ref.Invalid, claim.Selects)
 	}
 	return guards
@@ -115,9 +116,10 @@ func New(c *claim.Claim) *Version {
 		}
 		return v
 	}
-	for _, pattern := range c.Patterns {
+	for _, pattern := range c.Patterns { // regexes in annotations
 		v.Regexes = append(v.Regexes, pattern.Text)
 	}
+	// These patterns belong to route matches that are held back until the proxy has validated them.
 	for _, pattern := range c.Unchecked {
 		v.Regexes = append(v.Regexes, urlmatch.RegexForms(pattern)...)
 	}
@@ -131,7 +133,7 @@ func New(c *claim.Claim) *Version {
 	for i := range c.Hosts {
 		for j := range c.Hosts[i].Paths {
 			switch p := &c.Hosts[i].Paths[j]; {
-			case p.Unreadable != "" || p.Plain():
+			case p.Unreadable != "" || p.Plain(): // Already known to be invalid, or certain to compile.
 			case p.Regex:
 				v.Regexes = append(v.Regexes, p.Value)
 			default:
