@@ -36,11 +36,13 @@ type routers struct {
 	wanted []netip.Addr
 }
 
+// openRouters sets up BGP. p.bgp runs the BGP sessions, and is not the speaker that moves the VIPs.
 func (p *Process) openRouters() {
 	p.bgp = bgp.New(p.host, p.log.With("component", "bgp"))
 	r := &routers{
 		host: p.host, bgp: p.bgp, configured: configuredVIPs(p.config), alone: p.expectedMembers() == 0, changed: make(chan struct{}, 1),
 	}
+	// If this process dies, the addresses must outlast the draining of connections (KeepFlows) and a restart (longLifetime).
 	r.loopback = newLoopback(p.paths.Loopback, time.Duration(p.config.VIP.KeepFlows)+longLifetime, p.log.With("component", "addr"),
 		p.throttle.yield, r.signalChange)
 	r.resumed = r.loopback.existed()
@@ -52,6 +54,7 @@ func (p *Process) openRouters() {
 func configuredVIPs(c config.Config) (vips []speaker.VIP) {
 	plan := c.BGPPlan()
 	for _, g := range c.VIP.All() {
+		// An Independent VIP works without nginx and the cluster, so their health does not affect who owns it.
 		v := speaker.VIP{
 			Name: g.Name, Priority: uint8(g.Priority), NoPreempt: g.NoPreempt,
 			PreemptDelay: time.Duration(g.PreemptDelay), Mode: modeOf(g.Mode(plan)), Independent: c.VIP.IsControlPlane(g),
@@ -127,13 +130,19 @@ func (r *routers) announcing() bool {
 // Path implements speaker.Routers. It reports whether this host is able and allowed to announce an address.
 func (r *routers) Path(a netip.Addr) speaker.Path {
 	plan := r.plan.Load()
-	withARP := plan.AddsToARP(a)
-	hosts := plan.Hosts(a)
+	withARP := plan.AddsToARP(a) // The address is announced by both ARP and BGP.
+	hosts := plan.Hosts(a)       // the hosts that may announce it; nil means all
 	reach := r.bgp.Reachability(a)
 	return speaker.Path{
-		WithARP: withARP, Impeded: reach == bgp.Doubtful || reach == bgp.Unreachable && withARP && len(plan.Peers) > 0,
-		Refusal: (*r.loopback.failures.Load())[a], Excluded: hosts != nil && !slices.Contains(hosts, r.host),
-		Connected: reach != bgp.Unreachable && !r.waiting.Load() && !r.isolated.Load(), KernelOnly: (*r.kernelOnly.Load())[a],
+		WithARP: withARP,
+		// Other hosts are preferred if BFD has failed on all sessions for the address (Doubtful), or if it should also be
+		// announced by BGP but only ARP works.
+		Impeded: reach == bgp.Doubtful || reach == bgp.Unreachable && withARP && len(plan.Peers) > 0,
+		// This is the error from putting the address on the loopback interface, or "".
+		Refusal:    (*r.loopback.failures.Load())[a],
+		Excluded:   hosts != nil && !slices.Contains(hosts, r.host),
+		Connected:  reach != bgp.Unreachable && !r.waiting.Load() && !r.isolated.Load(),
+		KernelOnly: (*r.kernelOnly.Load())[a],
 	}
 }
 
@@ -142,6 +151,7 @@ func (r *routers) setServices(state *serviceState) {
 	kernelOnly := map[netip.Addr]bool{}
 	for key, s := range state.services {
 		if a := key.Address.Addr(); state.modes[a].BGP() && !slices.Contains(state.network.VIPs, a) {
+			// One port that a local process serves is enough to make the entry false.
 			earlier, known := kernelOnly[a]
 			kernelOnly[a] = !s.Local && (earlier || !known)
 		}
@@ -169,7 +179,7 @@ func (r *routers) run(ctx context.Context) error {
 		switch up := r.bgp.Established(); {
 		case up && establishedAt.IsZero():
 			establishedAt = time.Now()
-		case !up && !establishedAt.IsZero():
+		case !up && !establishedAt.IsZero(): // The last session has just been lost.
 			establishedAt = time.Time{}
 			r.setIsolated(!r.alone)
 		}
@@ -205,6 +215,7 @@ func (p *Process) holdBGPAddresses(groups []speaker.VIP) {
 // onServersChanged is called from the speaker's goroutine when the set of hosts that serve a BGP VIP changes.
 func (p *Process) onServersChanged(vip string, servers []speaker.Server) {
 	p.log.Debug("the servers of a VIP changed", "vip", vip, "servers", servers)
+	// Routers will now hash some open connections to other hosts. Tell the tunnel that returns such packets to the right host.
 	p.rehash.expectRehash()
 }
 

@@ -30,6 +30,7 @@ func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
 	now := time.Now()
 	s := p.bgpStatus(now)
 	response := vipclient.BGP{
+		// The lists start empty instead of nil, so that the JSON has [] instead of null.
 		Host: p.host, Time: now, Problems: append([]string{}, s.Problems()...), Sessions: s.Sessions, Routes: []bgpconfig.Route{},
 	}
 	if p.bgp != nil {
@@ -38,7 +39,7 @@ func (p *Process) serveBGP(w http.ResponseWriter, _ *http.Request) {
 			return ad.From == bgpconfig.ARPOwner
 		})
 	}
-	p.throttle.yield()
+	p.throttle.yield() // This process has real-time priority, so it pauses for others before longer work.
 	socket.WriteJSON(w, http.StatusOK, response)
 }
 
@@ -57,6 +58,7 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.configured = next.BGPPlan()
+	// If the TCP and UDP services are known, and were set up with other BGP settings, set them up again.
 	if s.updateBGPPlan(); s.desired != nil && !s.served.Load().plan.Equal(s.plan()) {
 		s.reconcile(ctx, nil)
 	}

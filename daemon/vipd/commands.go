@@ -25,7 +25,7 @@ const maxCommandBytes = 4096
 // execute returns the message to show to the administrator.
 func (p *Process) commandHandler(execute func(context.Context, vipclient.Order) (string, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if p.speaker == nil {
+		if p.speaker == nil { // Only a process with VIPs has a speaker, the state machine that moves them.
 			socket.WriteJSON(w, http.StatusConflict, vipclient.Done{
 				Error: "the VIP process was started without a VIP: configure one, then restart headgate-vip",
 			})
@@ -104,9 +104,11 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 		return "", err
 	}
 	if p.awaitStatus(ctx, isDrained) {
+		// Wait until the withdrawals have been sent to the routers.
 		if err := p.bgp.Flush(ctx); err != nil {
 			return "", fmt.Errorf("drained, but a router may still send traffic here: %w", err)
 		}
+		// If a hosting provider moves the addresses by an API call (vip.hook), wait for that too.
 		notes, err := p.floating.finishDrain(ctx, before)
 		if err != nil {
 			return "", err
@@ -120,16 +122,19 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 		strings.Join(ownedVIPs(p.status()), ", "), vipclient.MoveTimeout)
 }
 
-// hasLeft reports whether this host no longer gets new connections for the VIP.
+// hasLeft reports whether this host no longer gets new connections for the VIP. Converging is set while routers may still send
+// packets here after a withdrawal.
 func hasLeft(s vipclient.Status, v speaker.VIPStatus) bool { return v.Owner != s.Host && !v.Converging }
 
 // isDrained reports whether this host has given up every VIP that another host can serve.
 func isDrained(s vipclient.Status) bool {
 	return !slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool {
+		// With ARP, Lasting says that no other host could take over. With BGP, Needed says the same for each VIP.
 		hasNoSuccessor := s.Lasting
 		if v.Mode.BGP() {
 			hasNoSuccessor = v.Owner == s.Host && v.Needed
 		}
+		// A VIP that is still here delays the drain, unless the drain has taken effect and no host can take the VIP.
 		return !hasLeft(s, v) && (!s.Draining || !hasNoSuccessor)
 	})
 }

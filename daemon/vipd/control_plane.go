@@ -15,7 +15,7 @@ const maxCredentialBytes = 1 << 20
 func (s *services) applyControlPlane(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.desired = new(s.controlPlane.AddTo(*s.desired))
+	s.desired = new(s.controlPlane.AddTo(*s.desired)) // replaces the API servers' entry among the desired services
 	s.reconcile(ctx, nil)
 }
 

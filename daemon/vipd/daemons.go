@@ -15,10 +15,9 @@ import (
 	"headgate/internal/socket"
 )
 
-// deliveryTimeout limits a request to the local daemon. It gives the daemon time to write a file, but is shorter than the timeout of
-// the remote host that sent the message.
 const (
-	// deliveryTimeout is below the deadline of the host that asks. The daemon may write a file meanwhile.
+	// deliveryTimeout limits a request to the local daemon. It gives the daemon time to write a file, but is shorter than the
+	// timeout of the remote host that sent the message.
 	deliveryTimeout = 2500 * time.Millisecond
 	// maxDeliveries limits the concurrent requests to the daemon, so that a hanging daemon cannot use up all gossip connections.
 	maxDeliveries = 24
@@ -28,12 +27,13 @@ const (
 // VIP processes.
 func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
 	var message vipclient.Message
+	// The limit leaves room for the JSON encoding of the payload.
 	err := json.NewDecoder(io.LimitReader(r.Body, 2*gossip.MaxQueryBytes)).Decode(&message)
 	if err != nil || p.gossip == nil || !message.Topic.ForDaemon() {
 		http.Error(w, "there is no such host or topic", http.StatusBadRequest)
 		return
 	}
-	p.throttle.yield()
+	p.throttle.yield() // This process has real-time priority, so it pauses for others before longer work.
 	var response vipclient.RelayResponse
 	if response.Answer, err = p.gossip.Query(r.Context(), message.Host, message.Topic, message.Text); err != nil {
 		response.Error = err.Error()
@@ -44,14 +44,14 @@ func (p *Process) serveMessage(w http.ResponseWriter, r *http.Request) {
 // queryHandler returns the handler for queries from other hosts. It passes any topic that it does not handle itself to the local daemon.
 // Its error messages are displayed on the other host, so they say "its daemon" and "there".
 func (p *Process) queryHandler(ctx context.Context) gossip.QueryHandler {
-	deliveries := make(chan struct{}, maxDeliveries)
+	deliveries := make(chan struct{}, maxDeliveries) // a semaphore
 	return func(topic gossip.Topic, request []byte) ([]byte, error) {
 		switch topic {
-		case gossip.Holder:
+		case gossip.Holder: // a request for the host that holds a VIP
 			return p.handleHolderQuery(ctx, request)
-		case gossip.Direct:
+		case gossip.Direct: // about direct server return
 			return p.services.direct.HandleRequest(request)
-		case gossip.Floating:
+		case gossip.Floating: // the state of the program vip.hook
 			return p.handleFloatingQuery()
 		case gossip.Connect:
 			return p.handleConnectQuery(ctx, request)
@@ -73,7 +73,7 @@ func (p *Process) deliverToDaemon(ctx context.Context, topic gossip.Topic, reque
 		Body: bytes.NewReader(request), Timeout: deliveryTimeout, Most: gossip.MaxQueryBytes,
 	})
 	switch {
-	case code == http.StatusNotFound:
+	case code == http.StatusNotFound: // The daemon does not know the topic.
 		return nil, gossip.ErrOlderRelease
 	case err != nil || code != http.StatusOK:
 		return nil, errors.New("its daemon does not answer: see systemctl status headgate there")

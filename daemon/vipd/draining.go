@@ -89,6 +89,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 		host: election.Host(host), holders: map[string][]speaker.Holder{}, nextHops: map[string]nextHop{}, takeoverIDs: map[string]uint32{},
 		addressesOf: func(string) []netip.Addr { return nil }, throttle: throttle,
 	}
+	// OnLink selects the VIPs that are announced by ARP or NDP, and not by BGP.
 	for _, g := range c.OnLink().All() {
 		d.configured.interfaces[g.Name] = g.Interface
 		for _, text := range g.Addresses {
@@ -99,6 +100,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 		}
 	}
 	d.current.Store(&d.configured)
+	// Draining is turned off, or there is no other host.
 	if d.keep == 0 || len(c.Gossip.Peers) == 0 {
 		return d
 	}
@@ -168,7 +170,7 @@ func (k *drainer) onTransition(t speaker.Transition) {
 		k.takeoverIDs[t.VIP] = rand.Uint32() | 1 // only needs to be new and nonzero
 	}
 	switch {
-	case k.flows == nil, len(k.addresses(t.VIP)) == 0:
+	case k.flows == nil, len(k.addresses(t.VIP)) == 0: // Draining is off, or does not apply to this VIP.
 	case t.Reason == speaker.HandedOver && t.From == speaker.Active: // This host hands the VIP over.
 		if err := k.flows.Keep(k.addresses(t.VIP), now.Add(k.keep)); err != nil {
 			k.log.Warn("open connections may not survive the move", "vip", t.VIP, "err", err)
@@ -193,6 +195,7 @@ func (k *drainer) setHolders(vip string, holders []speaker.Holder) {
 	k.holders[vip] = holders
 	// If another host is taking over this host's VIP, onTransition is about to update the ring.
 	beingTakenOver := k.owns(vip) && slices.ContainsFunc(holders, func(h speaker.Holder) bool { return h.Owner })
+	// Otherwise update it here, provided that this host is a part of the ring.
 	if k.flows != nil && k.hasRing(vip) && !beingTakenOver && k.ownsOrDrains(vip) {
 		k.forwardToNextInRing(vip, k.applyAsync)
 	}
@@ -232,8 +235,9 @@ func (k *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 	}
 }
 
-// canSendCopies reports whether copies of packets may be sent around the ring. That requires that all hosts except the owner have
-// reported a handover. Any other host would reset the connection.
+// canSendCopies reports whether copies of packets may be sent around the ring. A host sends a copy if it is unsure whether a
+// packet belongs to one of its own connections. That requires that all hosts except the owner have reported a handover,
+// because any other host would reset the connection.
 func (k *drainer) canSendCopies(vip string) bool {
 	owners := 0
 	for _, h := range k.holders[vip] {
@@ -241,6 +245,7 @@ func (k *drainer) canSendCopies(vip string) bool {
 			owners++
 		}
 	}
+	// At most one host may act as the owner, including this host.
 	return owners == 0 || owners == 1 && !k.owns(vip)
 }
 
@@ -310,7 +315,9 @@ func (k *drainer) forwardTo(vips []netip.Addr, update forwardUpdate) error {
 		if a.Is6() != vips[0].Is6() {
 			continue
 		}
-		if a.IsLinkLocalUnicast() { // It can be IPv4 too, if the host has no other address on that link.
+		// A link-local address needs its interface as the zone. It can be IPv4 too, if the host has no other address on that link.
+		// Only IPv6 addresses can have a zone, so convert it to that form.
+		if a.IsLinkLocalUnicast() {
 			a = netip.AddrFrom16(a.As16()).WithZone(k.current.Load().interfaces[update.vip])
 		}
 		if err = k.flows.ForwardInRing(vips, a, update.ring, update.until); err == nil {

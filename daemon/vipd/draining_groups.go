@@ -32,6 +32,7 @@ func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forw
 	for _, g := range groups {
 		for _, a := range g.Addresses {
 			if next.all = append(next.all, a.IP); local[a.IP] && !g.Mode.BGP() {
+				// Clip forces a copy, because the list may be shared with the configured VIPs.
 				next.vips[g.Name] = append(slices.Clip(next.vips[g.Name]), a.IP)
 				next.interfaces[g.Name] = a.Interface
 			}

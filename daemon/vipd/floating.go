@@ -24,8 +24,7 @@ const acceptDuration = 20 * time.Second
 
 // floatingIPs supports hosting providers at which a virtual IP (VIP) is moved by an API call. The administrator's program vip.hook
 // makes that call on the new owner. This type connects the logic in vip/floating to that program, to the other hosts and to the
-// kernel.
-// It implements floating.Group.
+// kernel. It implements floating.Group.
 type floatingIPs struct {
 	process   *Process
 	addresses map[string][]netip.Addr // by VIP name; immutable
@@ -39,6 +38,7 @@ func (p *Process) openFloatingIPs() {
 	if len(p.config.VIP.Hook) == 0 {
 		return
 	}
+	// The hook applies to the configured VIPs that are announced by ARP (OnLink). The connection drainer, p.flows, has that list.
 	f := &floatingIPs{process: p, addresses: p.flows.configured.vips, timeout: time.Duration(p.config.VIP.HookTimeout)}
 	var names []string
 	for _, g := range p.config.OnLink().All() {
@@ -51,7 +51,7 @@ func (p *Process) openFloatingIPs() {
 	p.floating = f
 }
 
-// runHook implements floating.Hook.
+// runHook runs vip.hook with the VIP's addresses as further arguments. It implements floating.Hook.
 func (f *floatingIPs) runHook(ctx context.Context, vip string) error {
 	argv := slices.Clone(f.process.config.VIP.Hook)
 	for _, a := range f.addresses[vip] {
@@ -86,7 +86,7 @@ func (f *floatingIPs) onTransition(t speaker.Transition) {
 	}
 }
 
-// OwnedElsewhere implements floating.Group.
+// OwnedElsewhere lists the hook's VIPs that other hosts own. Term rises with each change of owner. It implements floating.Group.
 func (f *floatingIPs) OwnedElsewhere() []floating.Ownership {
 	var list []floating.Ownership
 	s := f.process.speaker.Status()
@@ -101,7 +101,7 @@ func (f *floatingIPs) OwnedElsewhere() []floating.Ownership {
 // HasHook implements floating.Group.
 func (f *floatingIPs) HasHook(host string) bool { return !f.process.members.find(host).lacksHook }
 
-// Ask implements floating.Group.
+// Ask fetches the state of another host's hooks. It implements floating.Group.
 func (f *floatingIPs) Ask(ctx context.Context, host string) ([]floating.Assignment, error) {
 	response, err := f.process.gossip.Query(ctx, host, gossip.Floating, nil)
 	if err != nil {
@@ -124,6 +124,7 @@ func (p *Process) handleFloatingQuery() ([]byte, error) {
 
 // Accept implements floating.Group. It keeps the VIP on the loopback interface, because the provider may still route it to this host.
 func (f *floatingIPs) Accept(vip string) {
+	// Use the mechanism of connection draining, which is nil if draining is off. Renew the deadline only when half of it has passed.
 	kernel := f.process.flows.flows
 	addresses := f.addresses[vip]
 	if kernel == nil || time.Until(kernel.KeptUntil(addresses[0])) > acceptDuration/2 {
@@ -167,9 +168,10 @@ func (f *floatingIPs) finishDrain(ctx context.Context, before vipclient.Status) 
 		return notes, nil
 	}
 	failure := fmt.Errorf("the provider may still route to this host after %s (vip.hookTimeout): %s", f.timeout, strings.Join(reasons, "; "))
-	if before.Draining {
+	if before.Draining { // The host was already drained before this command, so there is nothing to undo.
 		return "", fmt.Errorf("%w. This host keeps serving that traffic, so do not stop it", failure)
 	}
+	// Take back the VIPs that this host owned, and whose hook has not succeeded yet.
 	moved := slices.DeleteFunc(ownedVIPs(before), func(vip string) bool { return !slices.Contains(pending, vip) })
 	if err := f.undoDrain(ctx, moved); err != nil {
 		return "", fmt.Errorf("%w. This host keeps serving that traffic, so do not stop it. The drain could not be undone: %w", failure, err)

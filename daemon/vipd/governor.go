@@ -86,7 +86,7 @@ func becomeGovernor() (*unix.SchedAttr, error) {
 
 // awaitBurst sleeps until the process has used another cpuBurst, and reports whether it used more than half a core meanwhile.
 func awaitBurst() bool {
-	begin, usedBefore := processClock()
+	begin, usedBefore := processClock() // the elapsed time, and the CPU time of the process
 	t := unix.NsecToTimespec(int64(cpuBurst))
 	if unix.ClockNanosleep(unix.CLOCK_PROCESS_CPUTIME_ID, 0, &t, nil) != nil {
 		time.Sleep(time.Millisecond) //nolint:forbidigo // never spin at this priority

@@ -67,6 +67,7 @@ func (g *grader) setReport(ctx context.Context, r admin.GradeReport) {
 	}
 }
 
+// publish passes the report to the speaker, with the network fault added. The caller must hold g.mu.
 func (g *grader) publish(ctx context.Context) {
 	r := g.report
 	if g.network != "" {
@@ -97,13 +98,14 @@ func (g *grader) run(ctx context.Context) error {
 				pause = slowRetry
 			}
 		case history.recordFailure(requestedAt, now):
+			// The grace period is over. Lower the last known grade, if the daemon has ever reported one.
 			pause = slowRetry
 			if history.last.Assessment.Grade != "" {
 				lost := admin.GradeReport{Assessment: history.last.Assessment.With(grade.DaemonLost, ""), Serves: history.last.Serves}
 				lost.Serves.Flags &^= servedstate.Changing // Without the daemon, nginx's routes no longer change.
 				g.setReport(ctx, lost)
 			}
-		default:
+		default: // still within the grace period
 			pause = quickRetry
 		}
 		if pause > 0 {
@@ -133,9 +135,10 @@ func (h *daemonHistory) recordResponse(now time.Time, r admin.GradeReport) admin
 	case !r.Assessment.Has(grade.Starting):
 		h.synced = r
 		h.syncedAt = now
+	// grade.Source means that the cluster cannot be read.
 	case !r.Assessment.Has(grade.Source) && !h.syncedAt.IsZero() && now.Sub(h.syncedAt) < restartGrace:
 		kept := h.synced
-		kept.Serves.Flags &^= servedstate.Changing
+		kept.Serves.Flags &^= servedstate.Changing // nginx's routes do not change until the first sync.
 		return kept
 	}
 	return r

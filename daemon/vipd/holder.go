@@ -51,7 +51,7 @@ func (p *Process) holderOf(vip netip.Addr) string {
 	if p.speaker == nil {
 		return ""
 	}
-	p.throttle.yield()
+	p.throttle.yield() // This process has real-time priority, so it pauses for others before longer work.
 	address := vip.String()
 	v := findVIP(vipclient.Status{Status: p.speaker.Status()}, address)
 	if v == nil {

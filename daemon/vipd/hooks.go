@@ -103,6 +103,7 @@ func (h *hooks) call(ctx context.Context, t speaker.Transition) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, notifyTimeout)
 	defer cancel()
+	// These are the arguments that keepalived passes to its scripts.
 	argv := append(slices.Clone(h.argv), "INSTANCE", t.VIP, hookState(t), strconv.Itoa(int(t.Priority)))
 	if output, err := runProgram(ctx, argv); err != nil {
 		h.log.Warn("vip.notify failed", "vip", t.VIP, "state", hookState(t), "err", err, "output", string(output))
@@ -133,7 +134,7 @@ func runProgram(ctx context.Context, argv []string) (outputTail, error) {
 }
 
 func startWithNormalPriority(cmd *exec.Cmd) error {
-	schedulingMu.Lock()
+	schedulingMu.Lock() // keeps this process's CPU governor from making the thread real-time again
 	err := unix.SchedSetAttr(0, &unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_NORMAL}, 0)
 	schedulingMu.Unlock()
 	if err != nil {

@@ -40,7 +40,7 @@ func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, l
 		ipv4: map[string]bool{}, bareVIPs: map[string]netip.Addr{}, muteReasons: map[string]string{}, muteStates: map[string]muteState{},
 		recheckTimer: time.AfterFunc(muteRecheckInterval, addresses.Recheck),
 	}
-	k.recheckTimer.Stop()
+	k.recheckTimer.Stop() // muteReason starts it when needed.
 	for _, g := range vips {
 		for _, text := range g.Addresses {
 			p, err := config.ParseVIP(text)
@@ -56,7 +56,8 @@ func newKernel(addresses *addr.Set, markerFile string, vips []config.VIPGroup, l
 	return k
 }
 
-// prepareInterfaces prepares the interfaces that will have IPv4 VIPs.
+// prepareInterfaces makes sure that the interfaces with IPv4 VIPs keep their routes when those VIPs are removed.
+// The kernel would drop the routes of an interface that loses its last IPv4 address.
 func (k *kernel) prepareInterfaces() {
 	for name := range k.ipv4 {
 		if err := k.addresses.PrepareInterface(name); err != nil {
@@ -98,7 +99,7 @@ func (k *kernel) updateMarker(lifetime time.Duration) {
 	k.markerExists = keep
 }
 
-// Held implements speaker.Kernel.
+// Held lists the VIPs that are currently on the interfaces. It implements speaker.Kernel.
 func (k *kernel) Held() ([]speaker.Address, error) {
 	held, err := k.addresses.Held()
 	if err != nil {
@@ -137,6 +138,7 @@ func (k *kernel) muteReason(name string, vip netip.Addr) string {
 		why += fmt.Sprintf(": give it an address of that network, or write the VIP with the length of its prefix, such as %s/24", vip)
 		k.recheckTimer.Reset(muteRecheckInterval)
 	}
+	// Tolerate a brief loss of the address, as during a reconfiguration of the interface, so that it causes no failover.
 	state := k.muteStates[name].next(why != "", time.Now())
 	k.muteStates[name] = state
 	if state.inGracePeriod {
@@ -166,8 +168,8 @@ func Cleanup(c config.Config, log *slog.Logger) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = lock.Close() }() // nothing was written
-	if _, err := os.Stat(p.Keep); err == nil {
+	defer func() { _ = lock.Close() }()        // nothing was written
+	if _, err := os.Stat(p.Keep); err == nil { // The marker file exists.
 		return "the addresses stay: no other host could take them; they expire within a minute unless the next start adopts them", nil
 	}
 	if err := drainAfterCrash(c, log); err != nil {
