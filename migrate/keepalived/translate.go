@@ -11,17 +11,17 @@ import (
 // finding for everything that is left out or behaves differently.
 type translator struct {
 	findings         *findings
-	scripts          map[string]*checkScript
+	scripts          map[string]*checkScript // by name
 	instances        []*instance
 	syncGroups       []*syncGroup
-	defaultInterface string
-	hosts            []netip.Addr
-	peersGiven       bool    // Options.Peers names the members
-	multicast        []Place // the instances without unicast_peer
+	defaultInterface string       // for instances that name none
+	hosts            []netip.Addr // the addresses of the hosts that share the VIPs
+	peersGiven       bool         // Options.Peers names the members
+	multicast        []Place      // the instances without unicast_peer
 	notify           notification
-	origins          []string // for each VIP group, the instances that it came from
-	keywords         struct{ top, global, instance map[string]remark }
-	options          map[string]option
+	origins          []string                                          // for each VIP group, the instances that it came from
+	keywords         struct{ top, global, instance map[string]remark } // the findings for keywords without a counterpart, by section
+	options          map[string]option                                 // the same for the options after an address
 }
 
 func newTranslator(f *findings, peers []netip.Addr) *translator {
@@ -38,7 +38,7 @@ type checkScript struct {
 	place       Place
 	title       string // keyword and name, for messages
 	checksProxy bool   // it checks the proxy, which headgate does by itself
-	used        bool
+	used        bool   // an instance or sync group tracks it
 	hasWeight   bool
 }
 
@@ -62,7 +62,7 @@ func (t *translator) translateFile(block []*statement) {
 	}
 	for _, s := range block {
 		switch s.keyword() {
-		case "vrrp_script", "vrrp_track_process", "global_defs":
+		case "vrrp_script", "vrrp_track_process", "global_defs": // already read
 		case "vrrp_instance":
 			t.readInstance(s)
 		case "vrrp_sync_group":
@@ -85,7 +85,7 @@ func (t *translator) reportKeyword(s *statement, table map[string]remark) {
 	switch {
 	case !known:
 		t.findings.add(LeftOut, s.place, "%s: no keyword that is known here (keepalived.conf(5) of version 2.2.7); is it misspelt?", name)
-	case r.message != "" && r.kind == LeftOut:
+	case r.message != "" && r.kind == LeftOut: // the kind's label "left out" is printed anyway
 		t.findings.add(r.kind, s.place, "%s: %s", name, strings.TrimPrefix(r.message, "left out: "))
 	case r.message != "":
 		t.findings.add(r.kind, s.place, "%s: %s", name, r.message)
@@ -133,6 +133,7 @@ func (t *translator) reportTrackedScripts(s *statement, owner string) {
 			continue
 		}
 		c.used = true
+		// The weight may be in the script's definition, or in this line, as in "check_nginx weight 10".
 		hasWeight := c.hasWeight || inner.word(1) == "weight" && inner.word(2) != "0"
 		switch {
 		case !c.checksProxy:
@@ -189,6 +190,7 @@ type notification struct {
 	place Place
 }
 
+// readNotify converts a `notify` statement into vip.notify. The variants for one state, such as notify_master, are only reported.
 func (t *translator) readNotify(s *statement, owner string) {
 	c, err := readCommand(s.raw)
 	switch {

@@ -74,12 +74,15 @@ func (c *converter) consumersOf(class string) []*consumer {
 func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 	secret := field.Text()
 	data, known := c.SecretData(user.Namespace, secret)
+	// The type is in a label of the Secret, or in the older entry kongCredType.
 	switch kind := cmp.Or(c.SecretLabel(user.Namespace, secret, prefix+"credential"), data["kongCredType"]); kind {
 	case keyAuth:
 		user.keys = append(user.keys, framework.Value{Namespace: user.Namespace, Secret: secret, Key: "key"})
+		// A key must fit on one line, and must not expire (ttl).
 		return data["key"] != "" && !strings.ContainsAny(data["key"], "\r\n") && data["ttl"] == ""
 	case basicAuth:
 		sum := sha1.Sum([]byte(data["password"])) // a salt would change the output with each run
+		// Hidden keeps the value out of the report
 		user.logins = append(user.logins, framework.Value{Hidden: data["username"] + ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:])})
 		user.hasAlias = user.hasAlias || data["username"] != user.name
 		return data["username"] != "" && data["password"] != "" && !strings.ContainsAny(data["username"], ":\r\n")
@@ -94,12 +97,13 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 		user.groups = append(user.groups, data["group"])
 		return data["group"] != ""
 	default:
-		return known && kind != ""
+		return known && kind != "" // a credential of another known type does no harm
 	}
 }
 
 // aclAllows reports whether the rule's acl plugin allows a consumer. Without that plugin, all consumers are allowed.
 func (r *rule) aclAllows(user *consumer) bool {
+	// r.plugins holds the plugin of each type that applies to the rule.
 	if r.plugins[acl] == nil {
 		return true
 	}
@@ -107,6 +111,7 @@ func (r *rule) aclAllows(user *consumer) bool {
 	member := func(group string) bool { return slices.Contains(user.groups, group) }
 	allow := config.Key("allow").Texts()
 	deny := config.Key("deny").Texts()
+	// The consumer must be in no denied group. It must also be in an allowed group, unless the plugin has only a deny list.
 	return !slices.ContainsFunc(deny, member) && (slices.ContainsFunc(allow, member) || allow == nil && deny != nil)
 }
 
@@ -128,14 +133,15 @@ func (r *rule) authPluginCount() int {
 
 // consumersWith returns the consumers that have a certain type of credential, and converts their own plugins.
 func (r *rule) consumersWith(credential func(*consumer) bool) (all []*consumer) {
-	if r.class == "" {
+	if r.class == "" { // it is unknown which Kong installation serves the route
 		r.failClosed(r.at, "each of the classes %s has its own consumers, and it names none; convert one installation at a time",
 			strings.Join(r.classes, ", "))
 		return nil
 	}
 	for _, user := range r.consumersOf(r.class) {
-		r.From = append(r.From, user.Field)
-		if user.Annotation(prefix + "plugins").Use(); credential(user) {
+		r.From = append(r.From, user.Field) // findings about the consumer now affect this rule
+		user.Annotation(prefix + "plugins").Use()
+		if credential(user) {
 			r.applyConsumerPlugins(user)
 			all = append(all, user)
 		}
@@ -155,11 +161,13 @@ func (r *rule) readPreflight(config framework.Field) {
 	}
 }
 
+// convertKeyAuth converts key-auth. The generated Secret has the keys of all consumers, and an `allow` block applies the acl.
 func (r *rule) convertKeyAuth(config framework.Field) {
 	keys := map[string][]framework.Value{}
 	admitted := []string{}
 	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.keys) > 0 }) {
-		if keys[user.name] = user.keys; r.aclAllows(user) {
+		keys[user.name] = user.keys
+		if r.aclAllows(user) {
 			admitted = append(admitted, user.name)
 		}
 	}
@@ -184,6 +192,7 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 	if !r.prepareAuthentication(len(admitted)) {
 		return
 	}
+	// The Secret combines keys from all namespaces, so it goes into the namespace of the main Gateway.
 	secret := r.Secret(config, r.Gateway("").Namespace, r.class+"-keys", keys)
 	methods := []framework.Map{}
 	for _, header := range headers {
@@ -230,6 +239,7 @@ func (r *rule) convertBasicAuth(config framework.Field) {
 	}
 }
 
+// dropUsernameHeader removes X-Consumer-Username, for a rule in which headgate knows only the credential's name and not the consumer's.
 func (r *rule) dropUsernameHeader(config framework.Field) {
 	config.Object().Key("plugin").Differs(
 		"some credentials have other names than their consumers; backends get no %s, and a consumer's own limit misses them", usernameHeader)
@@ -248,7 +258,7 @@ func (r *rule) consumerClaim() string {
 // rule fails closed. It also removes Kong's identity headers from requests, because backends trust them.
 func (r *rule) prepareAuthentication(admitted int) bool {
 	switch {
-	case r.class == "": // it is closed
+	case r.class == "": // consumersWith has already made the rule fail closed
 	case r.authPluginCount() > 1:
 		r.failClosed(r.at, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
 	case admitted == 0:
@@ -278,10 +288,12 @@ func (r *rule) applyConsumerPlugins(user *consumer) {
 		case o.Key("disabled").Bool():
 			o.Note("it is disabled, and is left out")
 		case slices.Contains(r.attached[r.class], o) && !slices.Contains(r.referenced, o):
+			// Other routes or Services reference the plugin, but this rule does not, so the plugin does not apply here.
 		case o.Key("plugin").Text() == rateLimiting:
 			r.From = append(r.From, o.Field)
 			r.addLimits(o.Key("config"), framework.Map{"claims": framework.Map{r.consumerClaim(): []string{user.name}}})
-			if reportUnreadConfig(o); r.plugins[rateLimiting] != nil {
+			reportUnreadConfig(o)
+			if r.plugins[rateLimiting] != nil {
 				field.Differs("the limit of a route applies beside this one, and is not replaced")
 			}
 		case isHarmless(o.Key("plugin").Text()):
@@ -304,7 +316,7 @@ func (r *rule) convertIPRestriction(config framework.Field) {
 			field.Differs("refused clients get 403 with headgate's page")
 		}
 	}
-	if r.seesOnlyProxy {
+	if r.seesOnlyProxy { // Kong gets client IPs from a proxy, and that setting was not converted
 		config.Close("headgate would judge the address of the proxy in front of it; write that proxy's networks into trusted_ips")
 	}
 	if len(clients) == 0 {

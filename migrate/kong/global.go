@@ -12,7 +12,7 @@ import (
 // Routes that are added after the migration need these checks too. A Check without a Policy is one that cannot be put on the Gateway.
 func (c *converter) guardGateways(rules []*rule) {
 	if len(c.OwnInstallations()) == 0 { // the input has neither a controller nor a route
-		class := cmp.Or(cmp.Or(c.classes...), defaultClass)
+		class := cmp.Or(cmp.Or(c.classes...), defaultClass) // the first known class, or the default
 		c.AddInstallation(&framework.Installation{Name: class, Scope: framework.Scope{Classes: []string{class}}})
 	}
 	for _, in := range c.OwnInstallations() {
@@ -36,14 +36,16 @@ func (c *converter) guardByPlugins(in *framework.Installation, rules []*rule) {
 	if len(global) == 0 {
 		return
 	}
+	// Select these plugins for the placeholder, and convert them into placeholder.spec, the spec of an EdgePolicy.
 	placeholder.overridePlugins(placeholder.at, global)
 	placeholder.applyPlugins()
-	// a plugin could not be converted
+	// Closes reports that a plugin could not be converted, and has made its routes fail closed.
 	if at := slices.IndexFunc(global, func(o *framework.Object) bool { return o.Closes() }); at >= 0 {
 		in.AddCheck(&framework.Check{From: global[at].Field})
 		return
 	}
-	// These cannot be enforced on a Gateway: a redirect is a filter of a rule, and a route's own `respond` would override the Gateway's.
+	// A Gateway cannot enforce the plugins either if their combination fails closed, if one redirects, which needs a filter of a rule, or
+	// if one sends a fixed response (`respond`), which a route's own `respond` would override.
 	if source.Closes() || placeholder.plugins["redirect"] != nil || placeholder.spec["respond"] != nil {
 		in.AddCheck(&framework.Check{From: global[0].Field})
 		return

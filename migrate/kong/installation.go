@@ -47,12 +47,13 @@ func (c *converter) readControllers() {
 			c.addController(container, options)
 		}
 	}
+	// Without a workload in the input, read the same options from the values of Helm releases.
 	if len(c.Workloads()) > 0 {
 		return
 	}
 	for _, values := range c.Values() {
 		controller := values.Key("ingressController")
-		// the Helm chart "ingress" nests the values
+		// The Helm chart "ingress" nests the values.
 		if wrapped := values.Object().Get("spec.values.controller.ingressController"); wrapped.Exists() {
 			controller = wrapped
 		}
@@ -72,6 +73,7 @@ func (c *converter) readControllers() {
 	}
 }
 
+// addController records which class and namespaces one controller serves, and reports its unknown options.
 func (c *converter) addController(from framework.Field, options framework.Settings) {
 	c.AddInstallation(&framework.Installation{From: from, Scope: framework.Scope{
 		Classes:    []string{cmp.Or(options.Take("ingress-class").Value, defaultClass)},
@@ -93,9 +95,10 @@ func (c *converter) readInstallations() {
 			}
 		}
 		_, listens := settings["proxy_listen"]
+		// The workload is a Kong proxy if its proxy listener is on, or if it has Kong's database setting and the default listener.
 		if listens && peek(settings["proxy_listen"]) != "off" || settings["database"].Exists() && !listens {
 			c.readSettings(pod, settings)
-			for _, s := range c.ReadExposure(o) {
+			for _, s := range c.ReadExposure(o) { // the proxy's Services; a private proxy makes all routes fail closed
 				c.readSourceRanges(s.Field)
 			}
 		}
@@ -133,19 +136,22 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 			rest[name] = framework.Setting{}
 		}
 	}
-	c.ListUnknown(at, rest, harmlessSetting)
+	c.ListUnknown(at, rest, harmlessSetting) // reports the remaining settings for review
 	trusted, has := settings["trusted_ips"]
 	if !has {
 		return
 	}
 	networks := splitList(peek(trusted))
 	header := cmp.Or(peek(settings["real_ip_header"]), "X-Real-IP")
+	// The trust cannot be converted if its networks are unknown, if it uses the PROXY protocol, or if it covers all addresses.
 	if len(networks) == 0 || header == "proxy_protocol" ||
 		slices.ContainsFunc(networks, func(n string) bool { return strings.HasSuffix(n, "/0") }) {
 		trusted.Differs("headgate sees the address of a proxy in front of it, until trustedProxies of headgate.yaml names its networks")
+		// This makes the plugin ip-restriction fail closed.
 		c.seesOnlyProxy = true
 		return
 	}
+	// c.Set writes a key of headgate.yaml.
 	c.Set(trusted, "trustedProxies", networks...)
 	c.Set(trusted, "useForwardedHeaders", "true")
 	c.Set(trusted, "headers.forwardedFor", header)
@@ -155,6 +161,7 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 // readSourceRanges converts loadBalancerSourceRanges of the proxy's Service, or of its Helm values, into a policy.
 func (c *converter) readSourceRanges(service framework.Field) {
 	for _, ranges := range framework.SourceRangesIn(service) {
+		// The ranges check the connection's source, but with a trusted proxy, the policy would check the forwarded client IP.
 		if c.trustsProxy || len(c.sourceRanges) > 0 {
 			c.CloseAll(ranges,
 				"it is not converted beside trusted_ips or a second list; restrict the address in a firewall, and remove it from the input")

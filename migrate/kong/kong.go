@@ -18,7 +18,10 @@ const (
 
 	controllerImage = "kong/kubernetes-ingress-controller"
 
-	kindPlugin, kindClusterPlugin, kindConsumer, kindGroup = "KongPlugin", "KongClusterPlugin", "KongConsumer", "KongConsumerGroup"
+	kindPlugin        = "KongPlugin"
+	kindClusterPlugin = "KongClusterPlugin"
+	kindConsumer      = "KongConsumer"
+	kindGroup         = "KongConsumerGroup"
 
 	// Kong reads routeAnnotations only on Ingresses and routes, and serviceAnnotations only on Services.
 	routeAnnotations = "strip-path preserve-host protocols https-redirect-status-code methods snis host-aliases regex-priority " +
@@ -39,11 +42,14 @@ func Product() framework.Product {
 			{Group: group, Kind: "UDPIngress", Resource: "udpingresses", Routes: true},
 		},
 		Controllers: []string{"ingress-controllers.konghq.com/", prefix}, Classes: []string{defaultClass},
+		// The wrapper chart "ingress" has the values of the chart "kong" under the key "gateway".
 		Images: []string{controllerImage}, Charts: []string{"kong"}, Wrappers: map[string]string{"ingress": "gateway"},
+		// These Helm values can restrict access. This package converts loadBalancerSourceRanges itself.
 		GuardingValues: []string{"env", "proxy.type", "extraObjects", "gateway.env", "gateway.extraObjects"}, ReadsSourceRanges: true,
 		Annotations: []string{prefix, "plugins.konghq.com", group},
-		Tunes:       []string{prefix + "connect-timeout", prefix + "upstream-policy", prefix + "path-handling"},
-		Convert:     convert, Table: conversionTable(),
+		// These annotations never restrict access, so they do not close a route if they are not converted.
+		Tunes:   []string{prefix + "connect-timeout", prefix + "upstream-policy", prefix + "path-handling"},
+		Convert: convert, Table: conversionTable(),
 	}
 }
 
@@ -71,7 +77,7 @@ func convert(conversion *framework.Conversion) {
 		counters: map[[2]*framework.Object]*framework.Object{},
 	}
 	for _, g := range c.Gateways() {
-		// the controller writes these itself, so they need no conversion
+		// The controller writes these annotations itself, so just mark them as converted.
 		for _, name := range []string{"gateway-unmanaged", "publish-service"} {
 			g.Source.Annotation(prefix + name).AcceptText()
 		}
@@ -82,6 +88,7 @@ func convert(conversion *framework.Conversion) {
 	c.readControllers()
 	c.readInstallations()
 	c.findClasses()
+	// Create all rules before converting any, because a consumer's plugin depends on which routes reference it.
 	routes := c.Routes()
 	var rules []*rule
 	for _, r := range routes {
@@ -91,12 +98,13 @@ func convert(conversion *framework.Conversion) {
 	for _, r := range rules {
 		r.convert()
 	}
+	// Then handle the effects that routes have on each other.
 	keepPrecedence(rules)
 	shareTLS(routes)
 	for _, r := range routes {
 		c.requireHTTPS(r)
 	}
-	c.Assign(c.classOf)
+	c.Assign(c.classOf) // links each route to the installation of its class
 	c.guardGateways(rules)
 }
 
@@ -125,7 +133,7 @@ func (c *converter) classOf(r *framework.Route) string {
 	if own := framework.ClassOf(r.Source); own != "" || len(c.classes) > 1 {
 		return own
 	}
-	return cmp.Or(cmp.Or(c.classes...), defaultClass)
+	return cmp.Or(cmp.Or(c.classes...), defaultClass) // the only known class, or the default
 }
 
 // prepareRoute converts the settings that apply to a whole route. Each class gets its own Gateway, because one of them may be private.
@@ -134,7 +142,7 @@ func (c *converter) prepareRoute(r *framework.Route) {
 	if len(c.classes) > 1 && class != defaultClass {
 		label = cmp.Or(class, "default")
 	}
-	for i := range r.On {
+	for i := range r.On { // the listeners to generate for a converted Ingress
 		r.On[i].Gateway = c.SeparateGateway(r.Source, class, label)
 	}
 	if r.Source.Kind == "HTTPRoute" {
@@ -163,7 +171,8 @@ func noteIgnored(o *framework.Object, names string) {
 // splitList splits an annotation at its commas.
 func splitList(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
-// conversionTable returns the rows of the manual's table of conversions.
+// conversionTable returns the rows of the manual's table of conversions. "Listed" means that the migration report mentions a setting
+// instead of converting it.
 func conversionTable() []framework.Row {
 	return []framework.Row{
 		{

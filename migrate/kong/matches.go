@@ -43,9 +43,12 @@ func matchIngress(r *framework.Route) {
 	methods := methodsOf(r.Source)
 	for _, rule := range r.Rules {
 		match := gatewayv1.HTTPRouteMatch{Path: pathMatch(rule), Headers: headers}
+		// rule.From[0] is the path's entry in the Ingress. Kong compares an ImplementationSpecific path as a string, so /app also matches
+		// /apple. StringPrefix makes the framework preserve that.
 		if pathField := rule.From[0]; *match.Path.Type == gatewayv1.PathMatchPathPrefix && pathField.Key("pathType").Text() != "Prefix" {
 			rule.StringPrefix, _ = url.PathUnescape(pathField.Key("path").Text()) // an undecodable path matches no request anyway
 		}
+		// A match can have only one method, so repeat it for each.
 		rule.Matches = nil
 		for _, method := range methods {
 			match.Method = new(gatewayv1.HTTPMethod(method))
@@ -61,7 +64,7 @@ func matchIngress(r *framework.Route) {
 // so metacharacters take effect there too.
 func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 	pathField := rule.From[0]
-	plain := rule.Matches[0].Path
+	plain := rule.Matches[0].Path // the result of the generic conversion, which the empty cases below keep
 	path := pathField.Key("path").Text()
 	kind := pathField.Key("pathType").Text()
 	pattern, marked := strings.CutPrefix(path, regexMarker(pathField.Object()))
@@ -75,7 +78,7 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 	case kind == "Exact" && special:
 		return startsWith(path + "$")
 	case kind == "Exact":
-	case marked:
+	case marked: // from here on, the path type is ImplementationSpecific
 		return startsWith(pattern)
 	case special:
 		pathField.Close("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; " +
@@ -96,6 +99,7 @@ var percentEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
 func closeLostPatterns(r *framework.Route, marker string) {
 	for _, entry := range r.Source.Get("spec.rules").Items() {
 		for _, pathField := range entry.Get("http.paths").Items() {
+			// Look for a regex path of this route's host that has no rule. The route has at most one hostname.
 			if peek(entry.Key("host")) == strings.Join(r.Hostnames, "") && strings.HasPrefix(peek(pathField.Key("path")), marker) &&
 				!slices.ContainsFunc(r.Rules, func(rule *framework.Rule) bool { return rule.From[0].Path() == pathField.Path() }) {
 				pathField.Close("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
@@ -133,6 +137,7 @@ func headerMatches(o *framework.Object) (all []gatewayv1.HTTPHeaderMatch) {
 		for i, value := range values {
 			value = strings.TrimSpace(value)
 			values[i] = regexp.QuoteMeta(value)
+			// Kong treats a single value that starts with ~* as a regular expression.
 			if pattern, is := strings.CutPrefix(value, "~*"); is && len(values) == 1 {
 				values[i] = contains(pattern)
 			}

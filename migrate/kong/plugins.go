@@ -12,7 +12,12 @@ import (
 // This file decides which Kong plugins apply to a rule, and calls the converter for each. Reading a framework.Field, or calling Use,
 // marks it as converted. Note and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
 const (
-	keyAuth, basicAuth, jwt, acl, rateLimiting = "key-auth", "basic-auth", "jwt", "acl", "rate-limiting"
+	// Types of Kong plugins.
+	keyAuth      = "key-auth"
+	basicAuth    = "basic-auth"
+	jwt          = "jwt"
+	acl          = "acl"
+	rateLimiting = "rate-limiting"
 
 	missingPlugin = "a plugin that it names may restrict access, and the input lacks it, " +
 		"or its ReferenceGrant if it is in another namespace; add them"
@@ -82,6 +87,7 @@ func (r *rule) choosePlugins() {
 		field := o.Annotation(prefix + "plugins")
 		plugins := r.pluginsOf(o)
 		field.AcceptText()
+		// At the level of the route, also add the plugins of the rule's ExtensionRef filters.
 		for _, e := range r.Extensions {
 			if o != r.service && e.Group == group && e.Kind == kindPlugin {
 				e.Field.Use()
@@ -90,7 +96,7 @@ func (r *rule) choosePlugins() {
 		}
 		r.overridePlugins(field, plugins)
 		r.referenced = append(r.referenced, plugins...)
-		r.routePlugins = plugins
+		r.routePlugins = plugins // the route comes last in the loop, so its plugins remain
 	}
 }
 
@@ -107,6 +113,7 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 			continue
 		}
 		kind := o.Key("plugin").Text()
+		// If a consumer or a consumer group references the same plugin, Kong applies it only to that consumer's requests on this route.
 		consumerScoped := o.Labels["global"] != "true" &&
 			slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *framework.Object) bool {
 				return !r.isForeign(consumer) && slices.Contains(r.pluginsOf(consumer), o)
@@ -116,6 +123,7 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 		case consumerScoped:
 			r.failClosed(field, "%s holds only for the consumers that name it, which is not converted", o)
 		case o.Kind == kindClusterPlugin && r.plugins[kind] != o && (r.isForeign(o) || framework.ClassOf(o) == "" && r.plugins[kind] != nil):
+			// This cluster plugin is not in effect yet. It belongs to another class, or it has no class and would displace another plugin.
 			r.failClosed(field,
 				"Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", o)
 		case chosen[kind] != nil && chosen[kind] != o:
@@ -127,6 +135,7 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 	maps.Copy(r.plugins, chosen)
 }
 
+// applyPlugins converts the plugins in r.plugins into filters, and into blocks of the rule's EdgePolicy.
 func (r *rule) applyPlugins() {
 	converters := map[string]func(framework.Field){
 		keyAuth: r.convertKeyAuth, basicAuth: r.convertBasicAuth, jwt: r.convertJWT, acl: r.convertACL,
@@ -141,7 +150,9 @@ func (r *rule) applyPlugins() {
 	}
 	for _, kind := range kinds {
 		o := r.plugins[kind]
-		if r.From = append(r.From, o.Field); !isHarmless(kind) && !strings.HasSuffix(kind, "-transformer") {
+		r.From = append(r.From, o.Field) // findings about the plugin now affect this rule
+		// accessKey identifies the rule's access control, so that rules with different checks can be told apart.
+		if !isHarmless(kind) && !strings.HasSuffix(kind, "-transformer") {
 			r.accessKey += o.String()
 		}
 		switch convert := converters[kind]; {
@@ -167,7 +178,7 @@ func reportUnreadConfig(o *framework.Object) {
 	}
 	for _, field := range o.Key("config").Unread() {
 		switch items, isList := field.Peek().([]any); {
-		case isList && len(items) == 0:
+		case isList && len(items) == 0: // an empty list has no effect
 		case isHarmless(o.Key("plugin").Text()):
 			field.Differs("it is not converted")
 		default:

@@ -19,9 +19,9 @@ type selector struct {
 	gateway                      *framework.Gateway
 	installation, listener, host string
 	kind                         gatewayv1.PathMatchType
-	// stem is the literal prefix of all paths that it matches.
+	// literalPrefix is the text with which all matching paths begin. method is "" for all methods.
 	stem, method              string
-	length, headers, priority int // the length of the written path; the number of header conditions; regex-priority
+	length, headers, priority int
 	// unconverted counts the conditions that could not be converted. Such a rule fails closed.
 	unconverted int
 }
@@ -35,11 +35,14 @@ func keepPrecedence(rules []*rule) {
 			all = append(all, r.selectors()...)
 		}
 	}
+	// Visit each rule once, by its first selector.
 	for _, s := range slices.CompactFunc(slices.Clone(all), func(a, b selector) bool { return a.rule == b.rule }) {
 		s.blockBarePath(all)
 	}
 	for _, guarded := range all {
 		for _, s := range all {
+			// A pair only matters if `guarded` restricts access, s has different checks and a backend, both can match one request, and Kong
+			// prefers `guarded`. Skip all other pairs.
 			if guarded.accessKey == "" || guarded.accessKey == s.accessKey || len(s.BackendRefs) == 0 || !guarded.overlaps(s) ||
 				slices.Compare(guarded.rankInKong(s), s.rankInKong(guarded)) <= 0 {
 				continue
@@ -55,6 +58,8 @@ func keepPrecedence(rules []*rule) {
 // blockBarePath handles a prefix such as /a/, which in Gateway API also matches /a. If Kong sends /a to a rule with different access
 // checks, an extra rule responds to /a with 404.
 func (s selector) blockBarePath(all []selector) {
+	// StringPrefix is the path as written (/a/), and literalPrefix is the converted prefix (/a). Act only if another rule, with other
+	// checks and another prefix, matches /a.
 	if !strings.HasSuffix(s.StringPrefix, "/") || s.stem == "/" || !slices.ContainsFunc(all, func(other selector) bool {
 		return other.accessKey != "" && other.accessKey != s.accessKey && other.overlaps(s) && other.stem != s.stem && other.mayMatch(s.stem)
 	}) {
@@ -69,11 +74,14 @@ func (s selector) blockBarePath(all []selector) {
 	})
 }
 
+// selectors returns a selector for each combination of the rule's hosts, listeners and matches.
 func (r *rule) selectors() (all []selector) {
 	matches := r.Matches
 	if len(matches) == 0 {
 		matches = []gatewayv1.HTTPRouteMatch{{}}
 	}
+	// Count the conditions that are not converted, because they raise the rule's rank in Kong. The annotations for methods and headers
+	// are only converted for Ingresses.
 	lost := len(r.route.Source.Annotations(prefix + "snis"))
 	if o := r.route.Source; o.Kind != "Ingress" {
 		lost += len(o.Annotations(prefix+"methods")) + min(1, len(o.Annotations(prefix+"headers.")))
@@ -84,7 +92,7 @@ func (r *rule) selectors() (all []selector) {
 			s.kind, s.stem = framework.PathOf(m)
 			s.length, s.headers, s.method = len(s.stem), len(m.Headers), string(*cmp.Or(m.Method, new(gatewayv1.HTTPMethod)))
 			if s.kind == gatewayv1.PathMatchRegularExpression {
-				s.stem = framework.LiteralPrefix(strings.Replace(s.stem, "(?:^", "(?:", 1))
+				s.stem = framework.LiteralPrefix(strings.Replace(s.stem, "(?:^", "(?:", 1)) // drop a leading ^ first
 			}
 			all = append(all, s)
 		}
@@ -99,20 +107,23 @@ func (r *rule) hostsAndListeners() (all []selector) {
 		hosts = []string{""}
 	}
 	for _, host := range hosts {
-		if len(r.route.On) > 0 { // all converted Ingresses of a host have the same listeners
+		if len(r.route.On) > 0 { // a converted Ingress; all those of one host have the same listeners
 			all = append(all, selector{installation: r.class, host: host})
 		}
+		// A Gateway API route: Parents[i] is its reference to Gateways[i].
 		for i, ref := range r.route.Parents {
 			g := r.route.Gateways[i]
 			s := selector{gateway: g, installation: string(g.Spec.GatewayClassName), host: host}
-			if ref.Kind != nil && *ref.Kind != "Gateway" {
+			if ref.Kind != nil && *ref.Kind != "Gateway" { // a ListenerSet
 				s.listener = string(ref.Name) + "/" + string(*cmp.Or(ref.SectionName, new(gatewayv1.SectionName)))
 				all = append(all, s)
 				continue
 			}
 			for _, l := range g.Spec.Listeners {
 				own := string(*cmp.Or(l.Hostname, new(gatewayv1.Hostname)))
-				if s.listener, s.host = string(l.Name), host; covers(host, own) {
+				// The selector gets the narrower of the route's and the listener's hostname.
+				s.listener, s.host = string(l.Name), host
+				if covers(host, own) {
 					s.host = own
 				}
 				if framework.Attaches(ref, l) && covers(own, s.host) {
@@ -139,9 +150,10 @@ func sharesHost(r, other *framework.Route) bool {
 // overlaps reports whether a request in Kong may match both selectors. It is unknown which installation serves a Gateway's routes, so
 // they may overlap with any Ingress.
 func (s selector) overlaps(other selector) bool {
-	return (s.installation == other.installation || (s.gateway == nil) != (other.gateway == nil)) &&
-		(covers(s.host, other.host) || covers(other.host, s.host)) && (s.method == other.method || s.method == "" || other.method == "") &&
-		(s.mayMatch(other.stem) || other.mayMatch(s.stem))
+	sameInstallation := s.installation == other.installation || (s.gateway == nil) != (other.gateway == nil)
+	hostsOverlap := covers(s.host, other.host) || covers(other.host, s.host)
+	methodsOverlap := s.method == other.method || s.method == "" || other.method == ""
+	return sameInstallation && hostsOverlap && methodsOverlap && (s.mayMatch(other.stem) || other.mayMatch(s.stem))
 }
 
 // mayMatch reports whether the selector may match a path.
@@ -149,7 +161,7 @@ func (s selector) mayMatch(path string) bool {
 	switch {
 	case s.kind == gatewayv1.PathMatchExact:
 		return path == s.stem
-	case s.kind == gatewayv1.PathMatchRegularExpression || s.StringPrefix != "":
+	case s.kind == gatewayv1.PathMatchRegularExpression || s.StringPrefix != "": // compared as strings, not by whole segments
 		return strings.HasPrefix(path, s.stem)
 	}
 	return strings.HasPrefix(path+"/", strings.TrimSuffix(s.stem, "/")+"/")
@@ -163,23 +175,25 @@ func (s selector) rankInKong(rival selector) []int {
 	pattern := 0
 	priority := 0
 	length := len(s.stem)
-	if s.at.Path() == "spec.defaultBackend" {
+	if s.at.Path() == "spec.defaultBackend" { // Kong gives a default backend neither a host nor a path
 		host = ""
 		length = 0
 	}
+	// Rank it as a regex if it is an exact or regex path. A prefix with a regex-priority also competes as a regex against such a path.
 	if s.kind != gatewayv1.PathMatchPathPrefix || s.priority > 0 && rival.kind != gatewayv1.PathMatchPathPrefix {
 		pattern = 1
 		priority = s.priority
 		length = 0
 	}
+	// min(1, n) is 1 if the selector has that kind of condition. plainHost is 1 only for a hostname without a wildcard.
+	conditionKinds := min(1, len(host)) + min(1, len(s.method)) + min(1, s.headers) + s.unconverted
 	plainHost := min(1, len(host)) - strings.Count(host, "*")
-	return []int{
-		min(1, len(host)) + min(1, len(s.method)) + min(1, s.headers) + s.unconverted, plainHost, s.headers, pattern, priority, length,
-	}
+	return []int{conditionKinds, plainHost, s.headers, pattern, priority, length}
 }
 
 // rank returns the selector's sort key in headgate; the higher key wins.
 func (s selector) rank() []int {
+	// An exact hostname beats all wildcards, and a longer wildcard beats a shorter one.
 	host := len(s.host)
 	if s.host != "" && s.host[0] != '*' {
 		host = math.MaxInt
@@ -188,8 +202,8 @@ func (s selector) rank() []int {
 	return []int{host, slices.Index(order, s.kind), s.length, min(1, len(s.method)), s.headers}
 }
 
-// replaces reports whether s is the same match as guarded, is on the same listener as open, and outranks open. The protected requests
-// then still go to the right rule.
+// keepsRequestsOf reports whether s is the same match as guarded, is on the same listener as rival, and outranks rival in headgate.
+// The protected requests then still go to the right rule.
 func (s selector) replaces(guarded, open selector) bool {
 	return s.rule == guarded.rule && s.kind == guarded.kind && s.stem == guarded.stem && s.method == guarded.method &&
 		s.gateway == open.gateway && s.listener == open.listener && (covers(s.host, guarded.host) || covers(s.host, open.host)) &&

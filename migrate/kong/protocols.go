@@ -15,13 +15,15 @@ const statusFound, statusUpgradeRequired = 302, 426
 // both protocols, so without this, the other Ingress would get the HTTPS requests. r.On lists a route's listeners, and has one entry
 // for a route with only HTTP.
 func shareTLS(routes []*framework.Route) {
+	// Start with the converted Ingresses that have HTTPS or require it. Gateway API routes have no entries in r.On.
 	secure := slices.DeleteFunc(slices.Clone(routes), func(r *framework.Route) bool {
 		return len(r.On) == 0 || len(r.On) == 1 && httpsStatus(r) == 0
 	})
 	for i := 0; i < len(secure); i++ { // the list grows, because each added route may cover further hosts
 		for _, r := range routes {
+			// Add HTTPS to an HTTP-only route on the same Gateway, if it requires HTTPS itself or shares a host with a route that has it.
 			if len(r.On) == 1 && r.On[0].Gateway == secure[i].On[0].Gateway && (r == secure[i] || sharesHost(r, secure[i])) {
-				https := framework.HTTPS("", "")
+				https := framework.HTTPS("", "") // without a Secret, the host's existing certificate is used
 				https.Gateway = r.On[0].Gateway
 				r.On, secure = append(r.On, https), append(secure, r)
 			}
@@ -66,7 +68,7 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 		return
 	}
 	httpRoute := &framework.Route{Source: r.Source, Name: cmp.Or(r.Name, r.Source.Name) + "-to-https", Hostnames: r.Hostnames}
-	if len(r.On) > 0 {
+	if len(r.On) > 0 { // a converted Ingress, whose first listener is the one for HTTP
 		httpRoute.On, r.On = r.On[:1], r.On[1:]
 	}
 	parents := r.Parents
@@ -77,6 +79,8 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 		field.Close("it is not converted for gRPC and ListenerSets; name only HTTPS listeners, and remove the annotation")
 		return
 	}
+	// For a Gateway API route, replace each parent reference by one per listener. HTTP listeners go to the new route, and HTTPS listeners
+	// stay with r. parents[i] refers to gateways[i].
 	r.Parents, r.Gateways = nil, nil
 	for i, ref := range parents {
 		for _, l := range gateways[i].Spec.Listeners {
@@ -87,9 +91,11 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 			}
 		}
 	}
+	// Give the new route the same matches.
 	for _, rule := range r.Rules {
 		httpRule := &framework.Rule{HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: rule.Matches}, StringPrefix: rule.StringPrefix}
-		if httpRoute.Rules = append(httpRoute.Rules, httpRule); status != statusUpgradeRequired {
+		httpRoute.Rules = append(httpRoute.Rules, httpRule)
+		if status != statusUpgradeRequired {
 			httpRule.Filters = []gatewayv1.HTTPRouteFilter{framework.ToHTTPS(status)}
 			continue
 		}

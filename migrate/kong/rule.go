@@ -49,7 +49,7 @@ func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 				converter: c, Rule: part, route: route, class: c.classOf(route), at: route.Source.Get("metadata.name"), spec: framework.Map{},
 				proxy: framework.Map{},
 			}
-			if len(part.From) > 0 {
+			if len(part.From) > 0 { // From lists the input fields of the rule, beginning with its own
 				r.at = part.From[0]
 			}
 			r.findService()
@@ -76,7 +76,7 @@ func (c *converter) split(route *framework.Route, whole *framework.Rule) (parts 
 		part := &framework.Rule{
 			HTTPRouteRule: *whole.DeepCopy(), From: slices.Clone(whole.From), Extensions: whole.Extensions, StringPrefix: whole.StringPrefix,
 		}
-		part.Name = nil
+		part.Name = nil // rule names must be unique
 		part.Matches = part.Matches[i : i+1]
 		parts = append(parts, part)
 	}
@@ -96,11 +96,12 @@ func (r *rule) serviceAnnotation(name string) framework.Field {
 
 // failClosed makes the rule fail closed, because a field may restrict access and cannot be converted.
 func (r *rule) failClosed(field framework.Field, format string, args ...any) {
-	r.accessKey += fmt.Sprint(field.Object(), field.Path())
+	r.accessKey += fmt.Sprint(field.Object(), field.Path()) // failing closed counts as a kind of access control
 	r.From = append(r.From, field)
 	field.Close(format, args...)
 }
 
+// convert converts the rule's annotations and plugins into filters and an EdgePolicy.
 func (r *rule) convert() {
 	if !r.route.IsHTTP() {
 		for kind, plugin := range r.plugins {
@@ -111,7 +112,7 @@ func (r *rule) convert() {
 		}
 		return
 	}
-	// these stay unread, so the rule fails closed
+	// These annotations are never read, so the framework makes the rule fail closed. Record that as its access control.
 	for _, name := range []string{prefix + "snis", prefix + "override", "plugins.konghq.com", group} {
 		if r.route.Source.Annotation(name).Exists() || r.service != nil && r.service.Annotation(name).Exists() {
 			r.accessKey += r.route.Source.String()
@@ -137,7 +138,7 @@ func (r *rule) convert() {
 
 // findService sets r.service. All backends must have the same Kong annotations, because these become settings of the whole rule.
 func (r *rule) findService() {
-	var settings []string
+	var settings []string // for each backend, its Kong annotations as one text
 	for _, b := range r.BackendRefs {
 		annotations := ""
 		if service := r.Find("Service", r.route.NamespaceOf(b.BackendObjectReference), string(b.Name)); service == nil {
@@ -169,10 +170,11 @@ func (r *rule) reportMissingService(namespace, name string) {
 			return
 		}
 	}
+	// Check whether the Service could reference a restricting plugin: one in its namespace, or a cluster plugin that is not global.
 	restricting := slices.ContainsFunc(append(r.Objects(kindPlugin), r.Objects(kindClusterPlugin)...), func(plugin *framework.Object) bool {
 		return cmp.Or(plugin.Namespace, namespace) == namespace && plugin.Labels["global"] != "true" && mayRestrict(plugin)
 	})
-	if restricting && !r.ReadsCluster() {
+	if restricting && !r.ReadsCluster() { // in a cluster, a missing Service really does not exist
 		r.at.Differs("the input lacks Service %s, whose annotations may name a plugin that restricts access; %s", name, remedy)
 	} else {
 		r.at.Note("the input lacks Service %s; if its annotations name plugins, add it and convert again", name)
@@ -183,7 +185,9 @@ func (r *rule) reportMissingService(namespace, name string) {
 func (r *rule) rewritePath() {
 	strip := r.annotation("strip-path").Bool()
 	base := strings.TrimSuffix(r.serviceAnnotation("path").Text(), "/")
+	// The new path begins with base, followed by the matched path unless that is stripped. A rule without matches counts as the prefix "/".
 	kind, kept := framework.PathOf(append(slices.Clone(r.Matches), gatewayv1.HTTPRouteMatch{})[0])
+	// There is nothing to do if the path stays the same, or if the rule redirects.
 	if base == "" && (!strip || kept == "/") || r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 		return
 	}
@@ -201,7 +205,9 @@ func (r *rule) rewritePath() {
 	}
 }
 
+// applyProxySettings converts the annotations for the Host header, timeouts, buffering, retries and the backend protocol.
 func (r *rule) applyProxySettings() {
+	// host-header only takes effect with preserve-host: false.
 	if host, preserve := r.serviceAnnotation("host-header").Text(), r.annotation("preserve-host"); preserve.Exists() && !preserve.Bool() {
 		if host == "" {
 			preserve.Differs("the backend gets the client's Host, and not its own address; write a hostname in URLRewrite")
@@ -209,6 +215,7 @@ func (r *rule) applyProxySettings() {
 			r.Rewrite().Hostname = new(gatewayv1.PreciseHostname(host))
 		}
 	}
+	// headgate has one idle timeout for both directions, in whole seconds from 1 s to 24 h.
 	idle := time.Duration(max(r.serviceAnnotation("read-timeout").Int(), r.serviceAnnotation("write-timeout").Int())) * time.Millisecond
 	if idle > 0 {
 		r.proxy["idleTimeout"] = units.FormatDuration(min(max(idle.Round(time.Second), time.Second), 24*time.Hour))

@@ -22,6 +22,8 @@ type signer struct {
 
 // readSigner parses the data of a credential's Secret, and reports whether headgate can use it.
 func readSigner(data map[string]string, key framework.Value) (signer, bool) {
+	// Kong calls the issuer "key". s.key refers to the Secret's entry with the signing key: a public key, or for HS256 and its relatives
+	// a shared secret.
 	s := signer{issuer: data["key"], file: "key.pem", key: key}
 	s.key.Key = "rsa_public_key"
 	_, err := jwk.FromPEM([]byte(data[s.key.Key]))
@@ -30,6 +32,7 @@ func readSigner(data map[string]string, key framework.Value) (signer, bool) {
 		s.key.Key = "secret"
 		_, err = jwk.FromSecret([]byte(data[s.key.Key]))
 	}
+	// The issuer appears in the output, so it must differ from the secret.
 	return s, err == nil && s.issuer != "" && s.issuer != data["secret"]
 }
 
@@ -38,7 +41,7 @@ func readSigner(data map[string]string, key framework.Value) (signer, bool) {
 func (r *rule) convertJWT(config framework.Field) {
 	places := tokenPlaces(config)
 	methods := []framework.Map{}
-	alias := false
+	alias := false // whether any issuer differs from its consumer's name
 	users := slices.DeleteFunc(r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 }),
 		func(user *consumer) bool { return !r.aclAllows(user) })
 	r.readPreflight(config)
@@ -59,12 +62,14 @@ func (r *rule) convertJWT(config framework.Field) {
 	}
 	for _, user := range users {
 		for _, s := range user.signers {
+			// The issuer comes from a Secret. Unless it equals the consumer's public name, it may only be written with --with-secrets.
 			if s.issuer != user.name && !r.Disclose(s.issuer) {
 				r.failClosed(r.at,
 					"its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
 				return
 			}
 			alias = alias || s.issuer != user.name
+			// Copy the key into the namespace of the main Gateway, where the policy will be.
 			secret := r.Secret(config, r.Gateway("").Namespace, s.key.Namespace+"-"+s.key.Secret, map[string][]framework.Value{s.file: {s.key}})
 			for _, place := range places {
 				methods = append(methods, framework.Map{
@@ -81,7 +86,7 @@ func (r *rule) convertJWT(config framework.Field) {
 	if groups := r.plugins[acl]; groups != nil {
 		groups.Key("plugin").Note("with jwt, consumers of other groups get 401 instead of 403")
 	}
-	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"}
+	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"} // the request headers that get a claim
 	if alias {
 		delete(forward, usernameHeader)
 		r.dropUsernameHeader(config)
@@ -94,7 +99,7 @@ const maxMethods = 16
 
 // tokenPlaces returns the headers and cookies that may hold the token, in the syntax of jwt.from.
 func tokenPlaces(config framework.Field) []string {
-	if field := config.Key("uri_param_names"); len(field.Texts()) > 0 || !field.Exists() {
+	if field := config.Key("uri_param_names"); len(field.Texts()) > 0 || !field.Exists() { // Kong reads a query parameter by default
 		field.Differs("a token in the query is not read, so such requests get 401")
 	}
 	field := config.Key("header_names")
