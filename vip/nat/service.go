@@ -92,7 +92,7 @@ func (t *table) writeService(s *forward.Service) {
 		t.services[s.Key] = installedService{s, old.sets}
 		return
 	}
-	// The shared session affinity chain refers to the service's maps, so empty it first. It is refilled before the commit.
+	// The shared session affinity chain refers to the service's maps, so empty it first. It is refilled after the last service.
 	t.clearAffinityChain()
 	for _, objectKind := range serviceCounters() {
 		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: serviceObjectName(s.Key, objectKind)})
