@@ -33,35 +33,35 @@ const (
 // transaction, which commit sends to the kernel.
 type table struct {
 	family
-	yieldCPU     func() // called during bulk work, so that other goroutines can run
-	reader       *nfnetlink.Socket
-	limitsEvents bool // suppress unneeded conntrack events
+	yieldCPU     func()            // called during bulk work, so that other goroutines can run
+	reader       *nfnetlink.Socket // for queries; changes go through conn
+	limitsEvents bool              // suppress unneeded conntrack events
 
 	conn            *nftables.Conn // nil while the kernel's state is unknown
-	socket          *netlink.Conn
-	weight          int           // the size of the pending transaction
-	addAffinityRule func(...part) // set while the session affinity chain waits to be refilled
-	err             error         // the first error in the pending transaction
+	socket          *netlink.Conn  // the socket of conn, for setting deadlines
+	weight          int            // the size of the pending transaction
+	addAffinityRule func(...part)  // set while the session affinity chain waits to be refilled
+	err             error          // the first error in the pending transaction
 
-	handle      uint64 // the kernel's handle of the table that this process has written
-	loading     bool   // the base chains exist, but not all services yet
-	services    map[forward.Key]installedService
-	setContents map[string]map[string]bool // the keys that replaceSet has last written, by set name
+	handle      uint64                           // the kernel's handle of the table that this process has written
+	loading     bool                             // the base chains exist, but not all services yet
+	services    map[forward.Key]installedService // the services whose rules are in the kernel
+	setContents map[string]map[string]bool       // the keys that replaceSet has last written, by set name
 	// kept holds the addresses whose packets vip/drain may pass to another host. It never shrinks, because connections are drained for a
 	// while after their service has been removed.
 	kept       map[string]bool
-	forwarding forwardingScope
-	returns    []Return
-	// routed, spread and unanswered are the Network's address lists of the same names, as ranges. ports is this host's range of NAT
-	// source ports on the spread addresses, which all hosts serve at once.
+	forwarding forwardingScope // where this package has turned IP forwarding on
+	returns    []Return        // where a virtual IP address can be the NAT source
+	// routed lists the virtual IP addresses that are announced over BGP. Among them, all hosts serve the spread addresses at once, and no
+	// host answers ARP for the unanswered ones. ports is this host's range of NAT source ports on the spread addresses.
 	routed, spread, unanswered []addrRange
 	ports                      [2]uint16
 	// sourceRouted lists the networks whose packets are marked for source routing rules.
 	sourceRouted []netip.Prefix
-	drops        dropDetector
+	drops        dropDetector // notices connections that a firewall drops
 
-	pins   map[forward.Key]*dsr.Pins // the desired flow-to-node overrides of direct server return
-	direct map[forward.Key]*directState
+	pins   map[forward.Key]*dsr.Pins    // the desired flow-to-node overrides of direct server return
+	direct map[forward.Key]*directState // the overrides and node numbers that are in the kernel
 	// directChanged is set if direct server return was turned on or off for a port. directUnhooked is set while its base chains are removed.
 	directChanged, directUnhooked bool
 }
@@ -73,6 +73,7 @@ func (t *table) open() error {
 	t.direct = map[forward.Key]*directState{}
 	t.directChanged = false
 	t.directUnhooked = false
+	// The names of a service's chains and sets contain its address and port, which parseName extracts.
 	err := errors.Join(
 		t.list(unix.NFT_MSG_GETCHAIN, func(a nfnetlink.Attributes) {
 			if key, _, ok := parseName(a.At(unix.NFTA_CHAIN_NAME).Text()); ok {
@@ -103,6 +104,7 @@ func (t *table) setUpSocket(c *netlink.Conn) error {
 	return errors.Join(c.SetWriteBuffer(size), c.SetReadBuffer(size))
 }
 
+// close discards the pending transaction and closes the connection. The rules stay in the kernel.
 func (t *table) close() {
 	if t.conn != nil {
 		_ = t.conn.CloseLasting() // nothing is buffered
@@ -154,6 +156,7 @@ func (t *table) readHandle() (handle uint64) {
 
 // intact returns false if another program has deleted, replaced or flushed the table.
 func (t *table) intact() bool {
+	// A flush keeps the table and its handle, but empties the chains. The forward chain always has rules otherwise.
 	rules := 0
 	err := t.list(unix.NFT_MSG_GETRULE, func(nfnetlink.Attributes) { rules++ }, nfnetlink.Text(unix.NFTA_RULE_CHAIN, forwardChain)...)
 	return err == nil && rules > 0 && t.readHandle() == t.handle
@@ -222,10 +225,10 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 	var changedWithAffinity []*forward.Service
 	for key, s := range services {
 		old, known := t.services[key]
-		if !t.includes(key.Address.Addr()) {
+		if !t.includes(key.Address.Addr()) { // the other address family
 			continue
 		}
-		t.writePins(s)
+		t.writePins(s) // the overrides of direct server return can change even if the service does not
 		if s.Equal(old.Service) {
 			continue
 		}
@@ -245,6 +248,7 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 			return err
 		}
 	}
+	// Finish the chains that all services share. Once all services are loaded, closed ports may respond with a reset.
 	t.refillAffinityChain()
 	t.writeDirectHooks()
 	if t.loading {

@@ -60,6 +60,7 @@ func (l *linkLocalCache) read(index int) netip.Addr {
 	return findLinkLocal(string(text), index)
 }
 
+// findLinkLocal returns the first usable link-local address of an interface in the text of addressListPath, or ::.
 func findLinkLocal(text string, index int) netip.Addr {
 	for line := range strings.Lines(text) {
 		words := strings.Fields(line)

@@ -51,10 +51,10 @@ func buildFrame(localMAC net.HardwareAddr, from, group netip.Addr, message ndp.M
 	}
 	to := group.As16()
 	f := make([]byte, 0, etherBytes+ipv6Bytes+len(payload))
-	f = append(f, 0x33, 0x33, to[12], to[13], to[14], to[15])
+	f = append(f, 0x33, 0x33, to[12], to[13], to[14], to[15]) // the group's multicast MAC address
 	f = append(f, localMAC...)
 	f = binary.BigEndian.AppendUint16(f, unix.ETH_P_IPV6)
-	f = append(f, version6, 0, 0, 0)
+	f = append(f, version6, 0, 0, 0) // traffic class and flow label are 0
 	f = binary.BigEndian.AppendUint16(f, uint16(len(payload)))
 	f = append(f, unix.IPPROTO_ICMPV6, ndp.HopLimit)
 	f = append(f, from.AsSlice()...)

@@ -47,8 +47,8 @@ const (
 type Link struct {
 	log       *slog.Logger
 	sender    *ether.Socket
-	messages  *ipv6.PacketConn
-	conflicts *addrconflict.Tracker
+	messages  *ipv6.PacketConn      // receives ICMPv6 messages
+	conflicts *addrconflict.Tracker // turns other hosts' messages into conflicts and probe responses
 	closed    chan struct{}
 	once      sync.Once
 	reader    sync.WaitGroup
@@ -58,7 +58,7 @@ type Link struct {
 // Open starts listening on an interface in the network namespace of the calling thread. It needs CAP_NET_RAW, and the caller must
 // close the Link. For a missing or unsuitable interface, the error wraps ether.ErrNoInterface or ether.ErrNotEthernet.
 func Open(iface string, log *slog.Logger) (*Link, error) {
-	sender, err := ether.Open(iface, 0)
+	sender, err := ether.Open(iface, 0) // EtherType 0: the socket only sends
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func openReceiver() (*ipv6.PacketConn, error) {
 	}
 	messages := ipv6.NewPacketConn(conn)
 	var filter ipv6.ICMPFilter
-	filter.SetAll(true)
+	filter.SetAll(true) // block all message types but the following
 	filter.Accept(ipv6.ICMPTypeNeighborAdvertisement)
 	filter.Accept(ipv6.ICMPTypeNeighborSolicitation)
 	err = errors.Join(
@@ -199,6 +199,7 @@ func (l *Link) Watch(vips []netip.Addr) { l.conflicts.Watch(vips) }
 // solicitation from it, that has another host's hardware address. The caller need not read the channel.
 func (l *Link) Conflicts() <-chan Conflict { return l.conflicts.Conflicts() }
 
+// listen reads messages until the socket is closed, and reports those in which another host claims a watched or probed address.
 func (l *Link) listen() {
 	buffer := make([]byte, messageBytes)
 	for {

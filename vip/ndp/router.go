@@ -85,7 +85,7 @@ func openRouterSocket(iface string) (*routerSocket, error) {
 	}
 	conn := ipv6.NewPacketConn(raw)
 	var filter ipv6.ICMPFilter
-	filter.SetAll(true)
+	filter.SetAll(true) // block all message types but the following
 	filter.Accept(ipv6.ICMPTypeRouterAdvertisement)
 	err = errors.Join(
 		conn.SetICMPFilter(&filter),
@@ -99,6 +99,7 @@ func openRouterSocket(iface string) (*routerSocket, error) {
 
 func (s *routerSocket) close() { _ = s.conn.Close() } // nothing is buffered
 
+// ownHardwareAddress returns the option that carries the interface's MAC address, or nil if it has none.
 func (s *routerSocket) ownHardwareAddress() []ndp.Option {
 	const ethernetBytes = 6
 	if len(s.link.HardwareAddr) != ethernetBytes {

@@ -98,6 +98,7 @@ func (s *Socket) Wait(ctx context.Context) error {
 func (s *Socket) Do(m Message, handle func(Message)) error {
 	order := binary.NativeEndian
 	s.sequence++
+	// Write struct nlmsghdr (length, type, flags, sequence number, port ID 0), and then struct nfgenmsg (family, version, resource ID 0).
 	b := order.AppendUint32(s.buffer[:0], uint32(HeaderBytes+len(m.Attributes)))
 	b = order.AppendUint16(order.AppendUint16(b, m.Type), m.Flags|unix.NLM_F_REQUEST|unix.NLM_F_ACK)
 	b = append(order.AppendUint32(b, s.sequence), 0, 0, 0, 0, m.Family, unix.NFNETLINK_V0, 0, 0)
@@ -113,6 +114,7 @@ func (s *Socket) Do(m Message, handle func(Message)) error {
 			switch response := parseMessage(raw); {
 			case order.Uint32(raw[8:]) != s.sequence: // skip the responses to earlier requests
 			case response.Type == unix.NLMSG_ERROR || response.Type == unix.NLMSG_DONE:
+				// Either message ends the response. Its payload starts with a negative errno, or with 0 for success.
 				if code := int32(order.Uint32(raw[unix.NLMSG_HDRLEN:])); code < 0 {
 					return unix.Errno(-code)
 				}
@@ -124,6 +126,7 @@ func (s *Socket) Do(m Message, handle func(Message)) error {
 	}
 }
 
+// splitMessages iterates over the messages of one datagram. Each message starts with its length.
 func splitMessages(b []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		for len(b) >= HeaderBytes {
@@ -143,6 +146,7 @@ func parseMessage(b []byte) Message {
 	}
 }
 
+// aligned rounds a length up to a multiple of 4, as netlink requires.
 func aligned(n int) int { return (n + 3) &^ 3 }
 
 // Attributes is a list of netlink attributes, or the value of one.

@@ -24,9 +24,9 @@ import (
 // one of the host's own addresses.
 type handshake struct {
 	conn *packet.Conn
-	node *packet.Addr
-	port *os.File // see reservePort
-	syn  segment
+	node *packet.Addr // the node's hardware address
+	port *os.File     // see reservePort
+	syn  segment      // the SYN, which is the same for every attempt
 }
 
 // openHandshake prepares a handshake, but sends no SYN yet. The caller must close the handshake.
@@ -120,8 +120,8 @@ func responseFilter(to netip.AddrPort) []bpf.Instruction {
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(to.Port()), SkipTrue: 3},
 		bpf.LoadAbsolute{Off: header - 4, Size: 4},
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(address[12:]), SkipTrue: 1},
-		bpf.RetConstant{Val: headersBytes},
-		bpf.RetConstant{Val: 0},
+		bpf.RetConstant{Val: headersBytes}, // accept, and keep only the headers
+		bpf.RetConstant{Val: 0},            // drop
 	}
 }
 
@@ -182,6 +182,7 @@ func resolveMAC(ctx context.Context, linkIndex int, node netip.Addr) (net.Hardwa
 				entry = e
 			}
 		}
+		// Trigger a resolution, unless the entry is static, was confirmed recently, or is managed by another program.
 		if entry.State&(fixed|netlink.NUD_REACHABLE) == 0 && entry.Flags&netlink.NTF_EXT_LEARNED == 0 {
 			use := &netlink.Neigh{LinkIndex: linkIndex, Family: family, IP: node.AsSlice(), Flags: netlink.NTF_USE}
 			if err := netlink.NeighSet(use); err != nil {

@@ -46,7 +46,7 @@ func (s segment) packet() []byte {
 	binary.BigEndian.PutUint16(tcp[2:], s.to.Port())
 	binary.BigEndian.PutUint32(tcp[4:], s.sequence)
 	binary.BigEndian.PutUint32(tcp[8:], s.acknowledged)
-	tcp[12] = tcpHeaderBytes / 4 << 4
+	tcp[12] = tcpHeaderBytes / 4 << 4 // the header length in 32-bit words, in the upper four bits
 	tcp[13] = s.flags
 	binary.BigEndian.PutUint16(tcp[14:], window)
 	binary.BigEndian.PutUint16(tcp[16:], transportChecksum(s.from.Addr(), s.to.Addr(), unix.IPPROTO_TCP, tcp))
@@ -55,7 +55,7 @@ func (s segment) packet() []byte {
 
 // parseSegment parses the IP and TCP headers of a packet. It returns false for other protocols, IP options and extension headers.
 func parseSegment(p []byte) (segment, bool) {
-	const plainIPv4 = 4<<4 | ipv4HeaderBytes/4
+	const plainIPv4 = 4<<4 | ipv4HeaderBytes/4 // the first byte: version 4, and a header without options
 	var from, to netip.Addr
 	var tcp []byte
 	switch {
@@ -104,6 +104,7 @@ func unreachablePacket(source netip.Addr, about segment) []byte {
 // ipPacket puts the header of IPv4 (RFC 791) or IPv6 (RFC 8200) before a payload.
 func ipPacket(from, to netip.Addr, protocol byte, payload []byte) []byte {
 	if from.Is6() {
+		// The keys in these literals are byte offsets. Each literal covers the header up to the addresses.
 		header := []byte{0: 6 << 4, 6: protocol, 7: hopLimit}
 		binary.BigEndian.PutUint16(header[4:], uint16(len(payload)))
 		return slices.Concat(header, from.AsSlice(), to.AsSlice(), payload)

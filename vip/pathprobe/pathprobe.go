@@ -74,6 +74,7 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 	if !answered || !first.isSynAck() {
 		return false, ErrNoHandshake
 	}
+	// isNew accepts only a SYN-ACK with a new sequence number. It also notes whether the server still responds at all.
 	gotSynAckAgain := false
 	isNew := func(s segment) bool {
 		gotSynAckAgain = gotSynAckAgain || s.isSynAck()
@@ -89,6 +90,7 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 			return renewed, err
 		}
 	}
+	// Silence proves nothing. Only a repeated old SYN-ACK shows that the error was lost.
 	if !gotSynAckAgain {
 		return false, ErrNoHandshake
 	}

@@ -28,7 +28,8 @@ type Summary struct {
 	// AsOf is the last time at which the state was known to be up to date, on the clock that the Trackers share.
 	AsOf   time.Duration `json:"asOf"`
 	Routes uint32        `json:"routes"`
-	// Shares is a hash of how the host divides traffic among clusters. Shift is the number of the last `headgate clusters` command applied.
+	// Shares is a hash of how the host divides traffic among clusters. The command `headgate clusters` changes that division, and Shift
+	// is the serial number of the last such command that the host has applied.
 	Shares uint32 `json:"shares"`
 	Shift  uint64 `json:"shift"`
 	// Unread has one bit set for each source that the host cannot read; see Source.Bit.
@@ -56,6 +57,7 @@ func (s Summary) Known() bool { return s.Scope != 0 }
 
 // Host is a candidate for owning an address, with its health grade and its state.
 type Host struct {
+	// Grade holds the host's known faults. The levels, from best to worst, are Current, Impaired, Stale and Down.
 	Grade grade.Assessment
 	// Level is the numeric level of Grade, where higher is worse. It is the level of grade.Down if the host cannot serve this address.
 	Level int
@@ -83,21 +85,23 @@ func Compare(own, other *Host) Verdict {
 	ownDown, otherDown := own.downComparedTo(other), other.downComparedTo(own)
 	switch {
 	case ownUnfit && !otherUnfit && other.Blind() && !other.State.Known():
+		// The other host only looks fit because its daemon has not reported any state. That does not justify a move.
 		return Preferred
 	case ownUnfit != otherUnfit:
 		return verdictIfOwnFault(ownUnfit, Better)
 	case own.State.Cluster != other.State.Cluster && own.State.Cluster != 0 && other.State.Cluster != 0:
-		return Unrelated
+		return Unrelated // the hosts read different clusters
 	case ownDown != otherDown:
 		return verdictIfOwnFault(ownDown, Better)
 	case !own.State.Known() || own.State.Scope != other.State.Scope:
-		return compareGrades(own, other)
+		return compareGrades(own, other) // the digests cannot be compared
 	}
+	// Both states are comparable. A negative age means that this host's state is the older one.
 	switch age := compareAge(own.State, other.State); {
 	case age == 0:
 		return compareFaults(own, other)
 	case age < 0 && other.lacksFilesOf(own), age > 0 && own.lacksFilesOf(other):
-		return Unrelated
+		return Unrelated // the host with the newer state lacks files, so each host is better in one respect
 	case age > 0:
 		return Worse
 	case own.Level < grade.Stale.Level():
@@ -116,9 +120,11 @@ func verdictIfOwnFault(isOwnFault bool, verdict Verdict) Verdict { //nolint:revi
 
 // compareAge returns a negative number if a's state is older than b's, a positive number if it is newer, and 0 if they count as equal.
 func compareAge(a, b Summary) int {
+	// While both states keep changing, a small lag is normal.
 	if a.Digest == b.Digest || a.Is(Changing) && b.Is(Changing) && (a.AsOf-b.AsOf).Abs() < usualLag {
 		return 0
 	}
+	// If the times are equal, a host that is waiting for a change has the older state.
 	return cmp.Or(cmp.Compare(a.AsOf, b.AsOf), cmp.Compare(b.Flags&Waiting, a.Flags&Waiting))
 }
 
@@ -151,8 +157,9 @@ func compareFaults(own, other *Host) Verdict {
 	case ownUnread&^otherUnread != 0 && otherUnread&^ownUnread != 0:
 		return Equal // each host misses a source that the other can read
 	case ownUnread != otherUnread:
+		// one host misses all the sources that the other misses, and more
 		return verdictIfOwnFault(ownUnread&^otherUnread != 0, Steadier)
-	case own.Grade.Has(grade.Disk) != other.Grade.Has(grade.Disk):
+	case own.Grade.Has(grade.Disk) != other.Grade.Has(grade.Disk): // only one host has a full or unwritable disk
 		return verdictIfOwnFault(own.Grade.Has(grade.Disk), LessImpaired)
 	}
 	return Equal
@@ -162,8 +169,9 @@ func compareFaults(own, other *Host) Verdict {
 func (h *Host) unreadSources() uint32 {
 	switch {
 	case h.withoutDaemon():
-		return ^uint32(0)
+		return ^uint32(0) // all sources
 	case h.Grade.Has(grade.Starting), h.Grade.Has(grade.Behind), h.Grade.Has(grade.Source) && h.State.Unread == 0:
+		// The daemon has not finished its first sync, the proxy lags behind, or an unspecified source fails. Count that against the main source.
 		return h.State.Unread | HomeBit
 	}
 	return h.State.Unread
@@ -176,12 +184,14 @@ func (h *Host) withoutDaemon() bool {
 // Blind reports whether the host is not probing the cluster's nodes, so that it would not notice if they became unreachable.
 func (h *Host) Blind() bool { return h.withoutDaemon() || h.Grade.Has(grade.Starting) }
 
+// lacksFilesOf reports whether h is missing installed files while other is not.
 func (h *Host) lacksFilesOf(other *Host) bool {
 	return h.Grade.Has(grade.Files) && !other.Grade.Has(grade.Files)
 }
 
-// downComparedTo reports whether h counts as down when it is compared with other. Unreachable nodes do not count if other is Blind,
-// because other may have the same problem without knowing it. They do count if h runs only the VIP process.
+// downComparedTo reports whether h counts as down when it is compared with other. There is one exception for a host that is down: if
+// it cannot reach the nodes (grade.Network), and other looks healthier but is Blind, then other may have the same problem without
+// knowing it. The exception does not apply if the daemon of h has never responded (grade.NoDaemon).
 func (h *Host) downComparedTo(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false
@@ -193,10 +203,12 @@ func (h *Host) downComparedTo(other *Host) bool {
 // for outdated shares and missing routes, because the Tracker cannot make them while the other host's daemon is stopped.
 func (h *Host) UnfitComparedTo(other *Host) bool {
 	ours, theirs := &h.State, &other.State
+	// An unfit host is no standard to compare with, and an unknown state cannot be compared. Only the flag counts then.
 	if ours.Is(Unfit) || theirs.Is(Unfit) || !ours.Known() {
 		return ours.Is(Unfit)
 	}
 	sameCluster := ours.Cluster == theirs.Cluster
+	// h has missed a command that changed the division of traffic.
 	if sameCluster && ours.Shift < theirs.Shift && ours.Shares != theirs.Shares {
 		return true
 	}

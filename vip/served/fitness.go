@@ -5,6 +5,16 @@ import (
 	"time"
 )
 
+// This file decides whether a gateway host is fit to serve, by comparing it with the other hosts of its group, its partners.
+// t.memory holds the facts about this host that survive a restart:
+//   - State is the routing state that it serves. State.Sums, its checksums, are nil while no state is known.
+//   - Group is the cluster that the group has agreed on.
+//   - Established is set once the host has served the routes of its group. Lacking is set while it is known to lack most of them.
+//   - MostRoutes is the highest number of routes that it has ever served.
+//
+// t.live reports whether this process has read its source yet. t.observed.ChangingHome is set during a deliberate move to another
+// cluster, when differences are expected.
+//
 // establishedAfter is how long a new host must serve routes, if it has no other host to compare with, before it no longer counts as new.
 const establishedAfter = time.Minute
 
@@ -12,7 +22,7 @@ const establishedAfter = time.Minute
 // with the wrong kubeconfig. Every host stores it, and when hosts disagree, the value with the highest Number wins.
 type GroupCluster struct {
 	Identity string `json:"identity,omitempty"`
-	Number   uint64 `json:"number,omitempty"`
+	Number   uint64 `json:"number,omitempty"` // increases with each confirmation
 	// Home is the name of the main cluster as chosen by `headgate clusters home`, at the time of the confirmation. It keeps a second host
 	// from confirming the same change again.
 	Home string `json:"home,omitempty"`
@@ -60,6 +70,8 @@ func (t *Tracker) allReadOurCluster() bool {
 	if t.memory.Group.Identity == "" {
 		return agreeing > 0 // one partner suffices at first, because older releases report no cluster
 	}
+	// Replacing a confirmed cluster needs all other hosts, both the configured (expected) and the live ones (members). t.checked is false
+	// right after a start, until a partner has reported or the wait for that has ended.
 	return agreeing >= max(t.expected, len(t.members)) && t.checked
 }
 
@@ -75,6 +87,7 @@ func (t *Tracker) updateFitness(now time.Time) {
 		t.unfitSince = t.Clock(now)
 	}
 	t.unfit = found
+	// Lacking stays set until the routes have arrived, even if the partner that revealed the fault disappears.
 	memory.Lacking = memory.Lacking || found.Fault == MissingRoutes
 	if found.Fault == "" && (memory.Lacking || !memory.Established) && t.hasRoutesOfGroup(now) {
 		memory.Established = true
@@ -82,6 +95,7 @@ func (t *Tracker) updateFitness(now time.Time) {
 	}
 }
 
+// findFault returns the first reason why this host is unfit, or the zero Finding.
 func (t *Tracker) findFault() Finding {
 	own := &t.memory.State
 	if knownToDiffer(own.Cluster, t.memory.Group.Identity) && !t.observed.ChangingHome {
@@ -89,8 +103,9 @@ func (t *Tracker) findFault() Finding {
 	}
 	for _, p := range t.partners {
 		switch {
-		case own.Sums == nil || !t.isReference(p):
+		case own.Sums == nil || !t.isReference(p): // nothing to compare
 		case p.State.Shift > own.Shift && p.State.Shares != own.Shares && !t.observed.ChangingHome:
+			// The partner has applied a later `headgate clusters` command (Shift), and now divides the traffic differently (Shares).
 			return Finding{Fault: OutdatedShares, Partner: p.name}
 		case t.lacksRoutesOf(p):
 			return Finding{Fault: MissingRoutes, Partner: p.name}
@@ -109,8 +124,10 @@ func (t *Tracker) isReference(p *partner) bool {
 // deletions), so it is the partner that has missed a deliberate change.
 func (t *Tracker) lacksRoutesOf(p *partner) bool {
 	memory := &t.memory
-	isCurrent := p.Live && p.Unread&HomeBit == 0
+	isCurrent := p.Live && p.Unread&HomeBit == 0 // the partner has read its main source, and still can
 	sameCluster := memory.State.Cluster != "" && memory.State.Cluster == p.State.Cluster
+	// Having fewer routes is a fault if the partner's loss guard is holding on to them, if the fault is already known, or if this host is
+	// new. A new host ignores an outdated partner on the same cluster, whose extra routes may have been deleted since.
 	return isLessThanHalf(memory.MostRoutes, p.State.Routes) &&
 		(p.Holding || memory.Lacking || !memory.Established && (isCurrent || !sameCluster))
 }
@@ -126,6 +143,7 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 		if t.isReference(p) && isLessThanHalf(t.memory.MostRoutes, p.State.Routes) {
 			return false
 		}
+		// A partner without routes proves something only if all live hosts have reported.
 		compared = compared || t.isReference(p) && (p.State.Routes > 0 || len(t.partners) >= len(t.members))
 	}
 	return compared || !t.memory.Lacking && t.memory.State.Routes > 0 && now.Sub(t.liveSince) >= establishedAfter
@@ -140,6 +158,7 @@ func (t *Tracker) Accept(now time.Time) (Fault, error) {
 	memory := &t.memory
 	fault := t.unfit.Fault
 	mostRoutes := memory.MostRoutes
+	// Find the highest number of routes, and refuse if a partner on another cluster suggests that this host is misconfigured.
 	for _, p := range t.partners {
 		if !t.isReference(p) {
 			continue
@@ -166,10 +185,10 @@ func (t *Tracker) Accept(now time.Time) (Fault, error) {
 	case fault == OtherCluster:
 		t.confirmCluster()
 	case fault == MissingRoutes:
-		memory.MostRoutes = mostRoutes
+		memory.MostRoutes = mostRoutes // act as if this host had once served them
 	default:
 		return "", nil
 	}
-	t.evaluate(now)
+	t.evaluate(now) // recompute the fitness
 	return fault, nil
 }

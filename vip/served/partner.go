@@ -13,6 +13,14 @@ const maxMissed = 32
 // States are compared by bucket. Each Kubernetes object belongs to one of 256 buckets, and a bucket's "sum" is the checksum of its
 // objects. A "listing" is a complete re-read of the cluster, which proves that a host's state was current at that time. All times are
 // durations on the clock that the hosts share.
+//
+// The comparison uses these fields of the partner p, and of this host's Tracker t:
+//   - p.AsOf, t.memory.AsOf: the last time at which the state was known to be up to date
+//   - p.Listed, t.listedAt: the start of the last listing
+//   - p.Live: the partner has read its source since it started
+//   - p.Waiting: the partner itself lacks a change that another host has
+//   - t.history: the sums that this host had recently, and until when it had each
+//   - t.busyAt: the last time at which this host was busy applying a state, which excuses a delay
 type partner struct {
 	Report
 	name        string
@@ -24,7 +32,7 @@ type partner struct {
 // difference is a bucket in which two hosts have different sums.
 type difference struct {
 	ours, theirs uint32
-	since        time.Duration
+	since        time.Duration // when this pair of sums was first seen
 	// permanent is set if the sums still differ after both hosts have made a new listing, for example because they read different
 	// manifest folders. Neither host is then behind the other.
 	permanent bool
@@ -50,6 +58,7 @@ func (t *Tracker) findOrAddPartner(name string) *partner {
 
 func (t *Tracker) isAlive(p *partner) bool { return slices.Contains(t.members, p.name) }
 
+// canCompare reports whether both states are known and have the same Scope (release and watched objects), and the partner is fit.
 func (t *Tracker) canCompare(p *partner) bool {
 	own := &t.memory.State
 	return own.Sums != nil && p.State.Sums != nil && own.Scope == p.State.Scope && !p.Unfit
@@ -89,6 +98,8 @@ func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
 	p.differences[bucket] = diff
 
 	missed := p.missed[bucket]
+	// Find the newest missed change that is settled: this host now has its sum, has made a listing since, or has already passed through
+	// the partner's current sum after the change was reported.
 	for i, change := range slices.Backward(missed) {
 		if change.sum == ours || change.asOf <= t.listedAt || t.history[bucketSum{bucket, theirs}] > change.receivedAt {
 			missed = missed[i+1:] // this host has caught up with that change, and so with the earlier ones
@@ -96,6 +107,7 @@ func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
 		}
 	}
 	isRecorded := len(missed) > 0 && missed[len(missed)-1].sum == theirs
+	// Record nothing if this host has made a listing since the difference appeared, because its own sum is then proven.
 	if !isRecorded && len(missed) < maxMissed && t.listedAt <= diff.since && t.partnerIsAhead(p, bucket) {
 		missed = append(missed, missedChange{sum: theirs, asOf: p.AsOf, receivedAt: clock})
 	}
@@ -113,12 +125,14 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	hadUntil, hadSameSum := t.history[bucketSum{bucket, theirs}]
 	switch {
 	case p.AsOf <= t.listedAt:
-		return false
+		return false // this host's listing is at least as recent
 	case hadSameSum:
 		// This host had the partner's sum earlier, so usually the partner is behind. The exception is a state that has gone back, because
 		// etcd was restored or a new object was deleted again.
 		return p.Listed > hadUntil || justChanged && p.previous[bucket] == t.memory.State.Sums[bucket]
 	}
+	// This host has never had that sum. The partner is ahead if its state is more recent. A live partner that misses nothing is also
+	// ahead if it has just changed the bucket, or if both states have the same time.
 	return p.AsOf > t.memory.AsOf || p.Live && !p.Waiting && (justChanged || p.AsOf == t.memory.AsOf)
 }
 
@@ -152,10 +166,11 @@ func (t *Tracker) needsListing(clock time.Duration) bool {
 		if t.missedFor(p, clock) >= listAfter {
 			return true
 		}
-		if p.Waiting || p.AsOf < t.memory.AsOf {
+		if p.Waiting || p.AsOf < t.memory.AsOf { // the partner is behind
 			continue
 		}
 		for _, d := range p.differences {
+			// The difference is older than the threshold listAfter, and this host has made no listing since it appeared.
 			if !d.permanent && t.listedAt <= d.since && clock-max(d.since, t.busyAt) >= listAfter {
 				return true
 			}
