@@ -16,15 +16,16 @@ import (
 )
 
 // reconcilePass makes the kernel's routes to pods match the desired routes, once. It writes only the differences, and adds new routes
-// before it removes old ones.
+// before it removes old ones. All routes that headgate installs have the same metric, the constant Metric, which netlink calls
+// Priority.
 type reconcilePass struct {
-	*kernel
-	current   kernelState // the kernel's state at the start of the pass
-	validator *routeValidator
+	*kernel                   // the netlink sockets, and yield, which lets this real-time process pause
+	current   kernelState     // the kernel's state at the start of the pass
+	validator *routeValidator // rejects routes that could cut this host off
 
 	own     map[netip.Prefix]*netlink.Route // our existing routes that have our Metric, by destination
 	foreign map[netip.Prefix]bool           // destinations for which another program's route has our Metric
-	tunnels map[tunnelID]*tunnel
+	tunnels map[tunnelID]*tunnel            // the VXLAN devices that the desired routes need
 
 	states                   map[netip.Prefix]reach.RouteState // the outcome for each desired route
 	added, replaced, removed int
@@ -68,7 +69,7 @@ func (p *reconcilePass) indexExistingRoutes() {
 // installedFirst moves the routes that are already installed to the front. So a working VXLAN route wins against a new route that
 // conflicts with its MAC address or its device.
 func (p *reconcilePass) installedFirst(routes []reach.Route) []reach.Route {
-	if len(p.current.devices) == 0 {
+	if len(p.current.devices) == 0 { // there are no VXLAN devices, so the order does not matter
 		return routes
 	}
 	installed := reach.Observed{Routes: p.current.routes()}
@@ -95,6 +96,8 @@ func (p *reconcilePass) install(r reach.Route) error {
 		Dst: &net.IPNet{IP: r.To.Addr().AsSlice(), Mask: net.CIDRMask(r.To.Bits(), r.To.Addr().BitLen())},
 		Gw:  r.Via.AsSlice(), LinkIndex: link.Index, Src: r.Source.AsSlice(), Protocol: hostnet.Protocol, Priority: Metric,
 	}
+	// A route through VXLAN uses the tunnel device and a placeholder gateway. ONLINK makes the kernel accept that gateway although it is
+	// in no connected network.
 	if r.Tunnel != (reach.Tunnel{}) {
 		index, gateway, err := p.prepareTunnel(r, link)
 		if err != nil {
@@ -102,6 +105,7 @@ func (p *reconcilePass) install(r reach.Route) error {
 		}
 		want.LinkIndex, want.Gw, want.Flags = index, gateway.AsSlice(), unix.RTNH_F_ONLINK
 	}
+	// Add the route, or replace our existing one if it differs.
 	write := p.Netlink.RouteAdd
 	count := &p.added
 	if have := p.own[r.To]; have != nil {
@@ -123,6 +127,7 @@ func (p *reconcilePass) removeObsoleteRoutes() error {
 	var firstErr error
 	for i, r := range p.current.Own {
 		to := hostnet.Prefix(r.Dst)
+		// The pointer comparison keeps only the indexed route, and so removes duplicates for the same destination.
 		if state, wanted := p.states[to]; wanted && state.Error == "" && p.own[to] == &p.current.Own[i] {
 			continue
 		}

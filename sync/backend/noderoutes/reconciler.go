@@ -50,19 +50,19 @@ const desiredStateTTL = time.Minute
 type Reconciler struct {
 	config     Config
 	kernel     *kernel
-	events     *hostnet.Events
-	neighbours *neighbourMonitor
-	aborter    *connectionAborter
-	unsaved    chan struct{} // signals that desired must be saved; capacity 1
-	ended      chan struct{} // closed when Run returns
-	failing    bool          // the last pass failed
+	events     *hostnet.Events    // triggers a pass when the kernel's links or routes change
+	neighbours *neighbourMonitor  // detects dead nodes
+	aborter    *connectionAborter // aborts the proxy's connections to dead nodes
+	unsaved    chan struct{}      // signals that desired must be saved; capacity 1
+	ended      chan struct{}      // closed when Run returns
+	failing    bool               // the last pass failed
 
 	mu                sync.Mutex // guards the fields below; their slices and maps are replaced, never modified
 	desired           reach.Desired
-	generation        uint64    // number of desired states received from the daemon; while 0, the routes are inherited
-	appliedGeneration uint64    // the generation that the last completed pass has applied
-	lastContact       time.Time // time of the daemon's last request
-	host              hostnet.State
+	generation        uint64         // number of desired states received from the daemon; while 0, the routes are inherited
+	appliedGeneration uint64         // the generation that the last completed pass has applied
+	lastContact       time.Time      // time of the daemon's last request
+	host              hostnet.State  // the host's networks as of the last pass, for the neighbour checks
 	observed          reach.Observed // Routes is nil before the first pass
 	version           string         // random ID that changes whenever observed does
 	updated           chan struct{}  // closed and replaced after each pass, and when a neighbour's state changes
@@ -138,8 +138,8 @@ func (k *Reconciler) reconcile(stored []reach.Route) error {
 	generation := k.generation
 	before := k.observed.Routes
 	k.mu.Unlock()
+	// After a successful pass, skip reading the routing table if no route is installed or desired, and no node is watched.
 	if before != nil && len(before)+len(desired.Routes)+len(desired.Watch) == 0 && !k.failing {
-		// nothing is desired or installed, so skip reading the routing table
 		k.publish(desired.Routes, generation, hostnet.State{}, before)
 		return nil
 	}
@@ -147,7 +147,7 @@ func (k *Reconciler) reconcile(stored []reach.Route) error {
 	if err != nil {
 		return err
 	}
-	if before == nil && generation == 0 {
+	if before == nil && generation == 0 { // the first pass, before the daemon has sent anything
 		desired.Routes = inheritedRoutes(stored, current.routes())
 	}
 	p := &reconcilePass{kernel: k.kernel, current: current, validator: newRouteValidator(current.State, k.config.VIPs, k.config.Hosts())}
@@ -176,7 +176,7 @@ func inheritedRoutes(stored []reach.Route, installed map[netip.Prefix]reach.Rout
 func (k *Reconciler) publish(routes []reach.Route, generation uint64, host hostnet.State, states map[netip.Prefix]reach.RouteState) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.generation == 0 {
+	if k.generation == 0 { // until the daemon sends a state, the inherited routes count as desired
 		k.desired.Routes = routes
 	}
 	if k.observed.Routes == nil || !maps.Equal(k.observed.Routes, states) {
@@ -230,6 +230,7 @@ func (k *Reconciler) monitor(ctx context.Context) {
 			k.notifyWaiters()
 		}
 		k.mu.Unlock()
+		// Unreachable lists the networks of unreachable nodes. Abandoned lists the removed endpoints whose nodes are dead.
 		k.aborter.abortStuck(desired.Unreachable)
 		k.aborter.resetAbandoned(desired.Abandoned)
 	}

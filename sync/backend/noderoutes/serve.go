@@ -22,7 +22,7 @@ const (
 // ServeHTTP responds with the observed state of the routes and neighbours. A PUT first replaces the desired state, and waits until it
 // is applied.
 func (k *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var generation uint64
+	var generation uint64 // numbers the desired states; it stays 0 for a GET, which waits for none
 	switch r.Method {
 	case http.MethodGet:
 	case http.MethodPut:
@@ -56,9 +56,9 @@ func (k *Reconciler) awaitState(ctx context.Context, generation uint64, knownVer
 	defer cancel()
 	for {
 		k.mu.Lock()
-		k.lastContact = time.Now()
+		k.lastContact = time.Now() // shows that the daemon is alive, so that its desired state does not expire
 		hasState := k.observed.Routes != nil
-		updated := k.updated
+		updated := k.updated // closed at the next change
 		ready := hasState && k.appliedGeneration >= generation && k.version != knownVersion
 		k.mu.Unlock()
 		if ready {

@@ -29,7 +29,7 @@ func (k *Reconciler) saveLoop(ctx context.Context, saved []reach.Route) {
 		select {
 		case <-ctx.Done():
 			stopping = true
-		case <-k.unsaved:
+		case <-k.unsaved: // the daemon has sent a new desired state
 		case <-retry:
 		}
 		k.mu.Lock()

@@ -56,6 +56,7 @@ type tunnel struct {
 	wanted tunnelEntries
 }
 
+// readDevice reads a device's neighbour table (AF_UNSPEC) and its forwarding database (AF_BRIDGE).
 func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
 	d := &device{link, newEntries()}
 	for _, family := range []int{unix.AF_UNSPEC, unix.AF_BRIDGE} {
@@ -66,7 +67,7 @@ func (k *kernel) readDevice(link *netlink.Vxlan) (*device, error) {
 		for _, n := range list {
 			k.yield()
 			switch {
-			case n.State&unix.NUD_PERMANENT == 0:
+			case n.State&unix.NUD_PERMANENT == 0: // not ours, because headgate adds only permanent entries
 			case n.Family == unix.AF_BRIDGE:
 				d.nodes[n.HardwareAddr.String()] = hostnet.Addr(n.IP)
 			default:
@@ -106,9 +107,11 @@ func (p *reconcilePass) prepareTunnel(r reach.Route, underlay *netlink.LinkAttrs
 	return t.device.Index, gateway, p.addEntries(t, gateway, mac.String(), r.Via)
 }
 
+// checkTunnel validates the VXLAN parameters from a Node object. It returns the MAC address of the node's VXLAN device (its VtepMAC).
 func checkTunnel(t reach.Tunnel) (net.HardwareAddr, error) {
 	mac, err := net.ParseMAC(t.MAC)
 	switch {
+	// the lowest bit of the first byte marks multicast
 	case err != nil || len(mac) != 6 || mac[0]&1 != 0 || [6]byte(mac) == [6]byte{}:
 		return nil, fmt.Errorf("the VtepMAC %.32q is not a unicast Ethernet address", t.MAC)
 	case t.VNI >= 1<<24:
@@ -121,6 +124,7 @@ func checkTunnel(t reach.Tunnel) (net.HardwareAddr, error) {
 
 // addEntries adds a node to the tunnel's tables. It fails if an earlier route of this pass needs a conflicting entry.
 func (p *reconcilePass) addEntries(t *tunnel, gateway netip.Addr, mac string, node netip.Addr) error {
+	// cmp.Or returns the existing entry if there is one, so other differs only in a conflict.
 	if other := cmp.Or(t.wanted.nodes[mac], node); other != node {
 		return fmt.Errorf("the node %s has the same VtepMAC, %s", other, mac)
 	}

@@ -39,10 +39,10 @@ type Config struct {
 type Manager struct {
 	host     *hostnet.Watcher // nil if the network cannot be read
 	hostErr  error
-	routes   *noderoutes.Client
-	prober   *nodeprobe.Prober
-	services *nodeprobe.Services
-	changed  chan struct{} // capacity 1: changes coalesce
+	routes   *noderoutes.Client  // asks the VIP process to install routes
+	prober   *nodeprobe.Prober   // probes the path to each node
+	services *nodeprobe.Services // probes the pods of each Service
+	changed  chan struct{}       // capacity 1: changes coalesce
 	// noNodes is set while the cluster has no Nodes. Reports of the VIP process then trigger a new plan only if routes are still installed.
 	noNodes atomic.Bool
 
@@ -50,7 +50,7 @@ type Manager struct {
 	planner   *reach.Planner
 	plan      reach.Plan
 	aborting  []netip.Prefix // the unreachable networks of the last plan that the proxy has received
-	applied   *reach.Table   // the table of that plan
+	applied   *reach.Table   // that plan's table of reachable pods; compared by pointer
 	timer     *time.Timer    // signals Changed when the plan asks to be recomputed
 	changeLog changeLogger
 }
@@ -80,6 +80,7 @@ func (k *Manager) Run(ctx context.Context) error {
 	if k.hostErr == nil {
 		g.Go(func() error { return k.host.Run(ctx) })
 	}
+	// Plan again as soon as the existing routes are known.
 	select {
 	case <-k.routes.Ready():
 		k.routesChanged()
@@ -108,6 +109,7 @@ func (k *Manager) Plan(input reach.Input) reach.Plan {
 		return k.plan
 	}
 	k.noNodes.Store(!reach.HasNodes(input.Snapshot))
+	// Add the observations. Applied tells the planner whether the proxy has received the previous plan.
 	input.Host, input.Probes, input.Applied = k.host.Host(), k.prober.Results(), k.applied == k.plan.Table
 	awaitingRoutes := false
 	select {
@@ -119,9 +121,10 @@ func (k *Manager) Plan(input reach.Input) reach.Plan {
 	before := k.plan.Table
 	k.plan = k.planner.Plan(input)
 	k.plan.Waiting = k.plan.Waiting || awaitingRoutes
+	// Carry out the plan: request its routes, start its probes, and schedule the next plan.
 	if d := k.plan.Desired; d != nil {
 		k.routes.Set(restrictUnreachable(*d, k.aborting))
-		k.changeLog.logFreeze(d.LowerPriority)
+		k.changeLog.logFreeze(d.LowerPriority) // set while most nodes are unreachable at once
 	}
 	k.prober.Set(k.plan.Targets)
 	k.prober.Recheck(k.plan.Recheck...)

@@ -50,6 +50,7 @@ func Ensure(stateDir string, now time.Time) (Files, error) {
 			if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
 				continue
 			}
+			// SetAside renames the file, and returns the given error with a note about the new name. So the notes on both files accumulate.
 			files.Refused = statefile.SetAside(path, cmp.Or(files.Refused, cause))
 			if errors.Is(files.Refused, statefile.ErrStillThere) {
 				return Files{}, fmt.Errorf("%w: remove %s and %s to get a new pair", files.Refused, files.Certificate, files.Key)

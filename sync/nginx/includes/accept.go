@@ -44,6 +44,7 @@ func (t Validator) Accept(ctx context.Context, lastGood Set) Result {
 	if len(wanted) == 0 || t.Validate(ctx, wanted) == nil {
 		return Result{Files: wanted, LastGood: wanted, Refused: refused}
 	}
+	// Some file is invalid. Start from the last good set, and then try the changes one by one.
 	accepted := lastGood
 	if err := t.Validate(ctx, lastGood); err != nil {
 		if len(lastGood) == 0 || t.Validate(ctx, nil) != nil {
@@ -59,8 +60,10 @@ func (t Validator) Accept(ctx context.Context, lastGood Set) Result {
 	lostFiles := func() Set {
 		return slices.DeleteFunc(slices.Clone(lastGood), func(file nginxconf.Include) bool { return accepted.has(file) || !wanted.has(file) })
 	}
+	// Try the last good version of each file that was lost. This helps if the old set as a whole was invalid.
 	accepted, _ = t.applyChanges(ctx, accepted, lostFiles())
 	result := Result{Files: accepted, LastGood: accepted, Refused: append(refused, reasons...)}
+	// Replace the files that are still lost with their fallbacks.
 	for _, file := range lostFiles() {
 		replacement, effect, needed := fallbackFor(file)
 		if needed {
@@ -117,6 +120,7 @@ func (t Validator) Validate(ctx context.Context, files Set) error {
 // changedFiles lists the added, modified and removed files. A removed file has an empty Hash.
 func changedFiles(from, to Set) (changed Set) {
 	for _, file := range to {
+		// Copy returns the generated name under which nginx reads a file. It contains a hash of the contents.
 		if !slices.ContainsFunc(from, func(i nginxconf.Include) bool { return i.Copy() == file.Copy() }) {
 			changed = append(changed, file)
 		}
@@ -152,13 +156,13 @@ func (t Validator) describeError(changed nginxconf.Include, files Set, err error
 			if file.Copy() != match[1] {
 				continue
 			}
-			if compareByContextAndName(file, changed) != 0 {
+			if compareByContextAndName(file, changed) != 0 { // the change has caused an error in another file, so name both
 				path += ": " + pathOf(t.Dir, file)
 			}
 			return fmt.Sprintf("%s: line %s: %s%s", path, match[2], message[:len(message)-len(match[0])], fixHint(file, message))
 		}
 	}
-	// nginx gives no line number, so search for the variable
+	// For an unknown variable, nginx gives no line number, so search for the variable in the changed file.
 	if variable := unknownVariable.FindStringSubmatch(message); variable != nil {
 		if position := regexp.MustCompile(`\$\{?` + variable[1] + `\b`).FindIndex(changed.Text); position != nil {
 			return fmt.Sprintf("%s: line %d: %s", path, 1+bytes.Count(changed.Text[:position[0]], []byte("\n")), message)

@@ -25,7 +25,8 @@ func fallbackFor(file nginxconf.Include) (replacement nginxconf.Include, effect 
 		switch {
 		case file.Context == nginxconf.MainContext: // the main context has no access control
 		case file.Context == nginxconf.HTTPContext:
-			// Ignore the restrictions inside the file's own server blocks, because those servers disappear with the file.
+			// In the http context, only a requirement for client certificates counts. Ignore the restrictions inside the file's own server
+			// blocks, because those servers disappear with the file.
 			failClosed = failClosed || d.Name == "ssl_verify_client"
 		case isAddressRule(d):
 			fmt.Fprintf(&rules, "%s %s;\n", d.Name, d.Args[0])

@@ -65,6 +65,7 @@ func readAll(dir string, lastGood Set) (wanted Set, refused []string) {
 			}
 		}
 	}
+	// Files directly in dir belong to no context, and are reported below.
 	misplaced, err := adminfile.List(dir, suffix)
 	if err != nil {
 		keepLastGood(dir, err, func(nginxconf.Include) bool { return true })

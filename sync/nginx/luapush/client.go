@@ -46,7 +46,7 @@ type Client struct {
 // These limits keep a faulty proxy from using up the daemon's memory.
 const (
 	maxResponseBytes = 1 << 20
-	maxKeysBytes     = 256 << 20
+	maxKeysBytes     = 256 << 20 // for the list of all stored objects
 )
 
 // New makes a client; it opens no connection.
@@ -68,7 +68,7 @@ func New(c Config) *Client {
 				DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 					ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 					defer cancel()
-					return dialWithDropDetection(ctx, c.Socket)
+					return dialWithDropDetection(ctx, c.Socket) // recognizes a worker that has no free connection
 				},
 				// nginx closes the connection after each response. So a pool would hold only the unused connections of cancelled requests, and
 				// such a connection would keep an old worker from exiting.
@@ -107,8 +107,10 @@ func (c *Client) call(ctx context.Context, req controlRequest) (controlResponse,
 	defer cancel()
 	var lastRejection controlResponse // returned if the timeout expires
 	for {
+		// retryWhileFull calls sendOnce, and repeats that while the proxy has no free connection.
 		resp, err := c.retryWhileFull(ctx, req)
 		switch {
+		// the timeout has interrupted a retry, and the rejection says more than that error
 		case err != nil && lastRejection.status != 0 && ctx.Err() != nil:
 			return lastRejection, nil
 		case err != nil || !resp.isFromExitingWorker():

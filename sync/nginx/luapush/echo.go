@@ -25,8 +25,8 @@ const (
 // Ping and AwaitReply may be called from two different goroutines.
 type Echo struct {
 	conn     net.Conn
-	raw      rawio.Conn
-	accepted bool // the worker has sent its 101 response
+	raw      rawio.Conn // wraps conn, with sends that never block
+	accepted bool       // the worker has sent its 101 response
 	reply    [1]byte
 }
 

@@ -125,7 +125,7 @@ type RouteView struct {
 // UpstreamView describes the chosen upstream, as the responding worker sees it.
 type UpstreamView struct {
 	ID        string `json:"id"`
-	Known     bool   `json:"known"`
+	Known     bool   `json:"known"` // the worker has the upstream's data
 	Count     int    `json:"count"` // number of endpoints
 	Algorithm string `json:"algorithm"`
 }
@@ -254,6 +254,7 @@ func (s *ProbeResult) parseHeaders(h http.Header) error {
 	if err := json.Unmarshal([]byte(text), &sent); err != nil {
 		return fmt.Errorf("decode what the backend was sent: %w", err)
 	}
+	// Split the request line. The target may contain spaces, so look for the protocol version from the end.
 	method, rest, _ := strings.Cut(sent.Request, " ")
 	if end := strings.LastIndex(rest, " HTTP/"); end >= 0 {
 		rest = rest[:end]
