@@ -27,7 +27,7 @@ import (
 // Service whose pods the gateway cannot reach directly. The setting reach.companions enables them. In the daemon's list of components,
 // this one must come after the component that owns manager.
 func Companions(h *component.Host, manager *Manager) component.Component {
-	if h.Private {
+	if h.Private { // the temporary gateway of a command must not write to any cluster
 		return component.Component{Name: "companions"}
 	}
 	c := &companions{Notifier: layers.NewNotifier(), host: h, wake: make(chan struct{}, 1), reconcilers: map[string]*clusterReconciler{}}
@@ -99,6 +99,7 @@ func (c *companions) run(ctx context.Context) error {
 // distribute tells each cluster's reconciler which Services need a companion, and starts and stops reconcilers. If reach.companions is
 // off, a reconciler runs only until it has removed the remaining companions.
 func (c *companions) distribute(ctx context.Context, run *component.Sync, running *sync.WaitGroup) {
+	// A backend is a Service port in one cluster, and says whether it needs a companion. With the setting off, the list stays empty.
 	var backends sorted.List[*reach.Backend]
 	if run.Config.Reach.Companions {
 		backends = run.Result.Backends
@@ -106,7 +107,7 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 	sameBackends := companion.SameDemands(c.backends, backends)
 	c.backends = backends
 	all := run.Objects.Clusters
-	if len(all) == 0 {
+	if len(all) == 0 { // only one cluster is configured
 		all = []*snapshot.Cluster{{Home: true}}
 	}
 	c.mu.Lock()
@@ -121,6 +122,7 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 		}
 		c.lastServices[cluster.Name] = services
 		reconciler := c.reconcilers[cluster.Name]
+		// Keep things as they are if the backends' needs, the cluster's Services and its role as home are all unchanged.
 		if sameBackends && sorted.SameSlice(services, previousServices[cluster.Name]) && (reconciler == nil || reconciler.home == cluster.Home) {
 			if reconciler != nil {
 				active[cluster.Name] = reconciler
@@ -139,6 +141,7 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 		reconciler.Want(demands)
 		active[cluster.Name] = reconciler
 	}
+	// Stop the reconcilers that have nothing left to do.
 	for name, reconciler := range c.reconcilers {
 		if active[name] == nil {
 			reconciler.stop()
@@ -170,11 +173,13 @@ func (c *companions) observeHealth(status *admin.Status) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for name, reconciler := range c.reconcilers {
+		// Source is the connection to a cluster's API server
 		unreachable := slices.ContainsFunc(status.Clusters, func(other admin.Cluster) bool { return other.Name == name && !other.Source.Healthy })
 		reconciler.SetCurrent(status.Source.Healthy && !unreachable)
 	}
 }
 
+// addProblems adds warnings about companions that could not be written, or that are being removed although they are needed.
 func (c *companions) addProblems(result *compose.Result) *compose.Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -204,7 +209,7 @@ func (k *clusterReconciler) stillNeeded(name string, backends []*reach.Backend) 
 	cluster := snapshot.Cluster{Name: name, Home: k.home}
 	needed := map[snapshot.Key]bool{}
 	for _, b := range backends {
-		if b.Companion && b.NeedsCompanion && b.Cluster == cluster.Qualifier() {
+		if b.Companion && b.NeedsCompanion && b.Cluster == cluster.Qualifier() { // it uses a companion and still needs it
 			needed[b.Service] = true
 		}
 	}

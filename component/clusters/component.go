@@ -21,11 +21,12 @@ func Component(h *component.Host) (component.Component, *Manager) {
 	}
 	c.Tasks = []component.Task{{Start: m.start, Run: m.run}, {Run: m.followGroup}}
 	c.Stop = component.StopWithSources
-	c.Layer = m
+	c.Layer = m // adds the objects of the other clusters to the daemon's input
 	c.Reconfigure = m.configure
 	c.AfterSync = m.afterSync
 	c.CatchUp = m.catchUp
 	c.Status = func(s *admin.Status) { s.Clusters = m.states() }
+	// Other gateway hosts call these handlers.
 	c.Topics = map[gossip.Topic]http.Handler{recordTopic: m.groupHandler(), drainTopic: m.drainHandler()}
 	c.Metrics = metricTable().Collector(m.Details)
 	return c, m

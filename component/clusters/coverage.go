@@ -18,7 +18,7 @@ type coverage struct {
 	run *component.Sync
 	// backends holds the backends of each upstream by Cluster.Qualifier. That is "" for the home cluster, which defines the routes.
 	backends map[model.UpstreamID]map[string]*reach.Backend
-	// served lists the upstreams in sorted order, each represented by its first backend.
+	// upstreams lists the upstreams in sorted order, each represented by its first backend.
 	served []*reach.Backend
 }
 
@@ -44,6 +44,7 @@ func (c coverage) whyCannotServe(cluster *snapshot.Cluster, served *reach.Backen
 		return "no ready endpoint"
 	}
 	why := "its pods cannot be reached; see `headgate reach`"
+	// A companion is a NodePort Service that headgate can create. This backend needs one, but has none.
 	if b.NeedsCompanion && !b.Companion {
 		why = "its pods cannot be reached without a NodePort; give it one, or use reach.companions"
 	}
@@ -51,7 +52,7 @@ func (c coverage) whyCannotServe(cluster *snapshot.Cluster, served *reach.Backen
 	// The peers are the addresses that the gateway connects to for this backend: pods or NodePorts. One usable peer is enough.
 	for _, peer := range c.run.Result.Ways.Choose(b).Peers {
 		switch {
-		case peer.Draining, peer.State == reach.Down:
+		case peer.Draining, peer.State == reach.Down: // unusable; keep looking
 		case peer.State == reach.Pending:
 			why = "its pods are being probed"
 		case failsHealthCheck(upstream, peer.Address):
@@ -91,6 +92,7 @@ func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
 	}
 	d.Services = len(services) - len(missing)
 	d.Endpoints = len(pods)
+	// Name the other cluster that has the same pod network, if there is one.
 	d.Overlaps = c.run.Result.Ways.PodNetworks[cluster.Qualifier()].Overlaps
 	for _, key := range slices.SortedFunc(maps.Keys(missing), snapshot.Key.Compare) {
 		d.Missing = append(d.Missing, missing[key])
@@ -124,6 +126,7 @@ func (c coverage) servicesLostWith(next []*snapshot.Cluster) []string {
 func (c coverage) outageReason(clusters []*snapshot.Cluster, served *reach.Backend) string {
 	why := "no cluster with a weight lists its namespace"
 	for _, cluster := range clusters {
+		// Skip a cluster that is not configured for the namespace, or that gets none of its traffic.
 		if namespace := served.Service.Namespace; !cluster.Covers(namespace) || !cluster.ShareIn(namespace).InUse() {
 			continue
 		}

@@ -116,6 +116,8 @@ func (a *AcmeSh) call(ctx context.Context, function string, r Record, home strin
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
+	// The adapter gets the path of acme.sh as $0, followed by the script, the function, and the record's name and value. The credentials
+	// are passed in the environment, together with a list of their names.
 	cmd := command(ctx, "/bin/sh", "-c", adapter, installed.Program, installed.Script, function, strings.TrimSuffix(r.Name, "."), r.Value)
 	var names []string
 	for _, v := range credentials {
@@ -140,7 +142,8 @@ type limitedOutput struct {
 }
 
 func (o *limitedOutput) Write(p []byte) (int, error) {
-	if o.full = o.full || len(o.text)+len(p) > 256<<10; !o.full {
+	o.full = o.full || len(o.text)+len(p) > 256<<10
+	if !o.full {
 		o.text = append(o.text, p...)
 	}
 	return len(p), nil

@@ -84,8 +84,8 @@ func (c *Client) RecordName(ctx context.Context, hostname string) string {
 // Solver implements acmez.Solver and acmez.Waiter for one order of one name.
 type Solver struct {
 	client  *Client
-	added   Record
-	warning string
+	added   Record // the record that Present has added, for Wait and CleanUp
+	warning string // see PropagationWarning
 }
 
 // NewSolver returns the Solver for one order.
@@ -151,7 +151,8 @@ func (s *Solver) PropagationWarning() string { return s.warning }
 // CleanUp removes the record, also after ctx has ended. It logs a failure instead of returning it, because the order goes on either way.
 func (s *Solver) CleanUp(ctx context.Context, _ acme.Challenge) error {
 	record := s.added
-	if s.added = (Record{}); record.Name == "" {
+	s.added = Record{}
+	if record.Name == "" { // nothing was added, or it was already removed
 		return nil
 	}
 	if err := s.client.remove(ctx, record); err != nil {

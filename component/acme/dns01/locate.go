@@ -33,6 +33,7 @@ func (l lookup) locate(ctx context.Context, name string, aliasesLeft int) ([]Rec
 	case aliasesLeft == 0:
 		return nil, fmt.Errorf("%s is behind more than %d CNAME records", name, maxAliases)
 	}
+	// The name has a CNAME, so follow it. An error here is fatal only if the CNAME does not come from a wildcard.
 	var atTarget []Record
 	if plainName.MatchString(target) {
 		atTarget, err = l.locate(ctx, target, aliasesLeft-1)

@@ -72,6 +72,7 @@ func (l lookup) poll(ctx context.Context, record Record, missedPolls map[string]
 	}
 	queries.Wait()
 
+	// Keep waiting if a server lacks the record, or has only just stopped responding.
 	var missing error
 	for i, server := range servers {
 		if statuses[i] == noResponse {
@@ -89,6 +90,7 @@ func (l lookup) poll(ctx context.Context, record Record, missedPolls map[string]
 	if missing != nil || slices.Contains(statuses, present) {
 		return missing
 	}
+	// All name servers are being ignored, so fall back to the resolver.
 	if response, err := l.query(ctx, record.Name, dns.TypeTXT); err == nil && containsTXT(response, record) {
 		return nil
 	}

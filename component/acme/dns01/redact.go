@@ -47,6 +47,7 @@ func redact(output string, credentials []Variable) string {
 		for from := 0; strings.Contains(output[from:], form.Value); {
 			start := from + strings.Index(output[from:], form.Value)
 			from = start + len(form.Value)
+			// A short value is redacted only if no letter stands directly before or after it.
 			if len(form.Value) >= minLengthInWord || !isLetter(output, start-1) && !isLetter(output, from) {
 				mark(start, from, form.Name)
 			}
@@ -57,6 +58,7 @@ func redact(output string, credentials []Variable) string {
 			mark(at[0], at[1], "hidden")
 		}
 	}
+	// Replace each run of marked bytes by the label of its first byte.
 	var redacted strings.Builder
 	for i, label := range labels {
 		if label == "" {
@@ -78,6 +80,7 @@ func spellings(value string) []string {
 		return nil
 	}
 	quoted, _ := json.Marshal(value) // a string cannot fail
+	// The plain value and two styles of JSON escaping. Then URL escaping, with "+" or "%20" for a space, in upper and lower case hex.
 	all := []string{value, string(quoted[1 : len(quoted)-1]), strings.NewReplacer(`\`, `\\`, `"`, `\"`, "/", `\/`).Replace(value)}
 	inQuery := url.QueryEscape(value)
 	for _, escaped := range []string{inQuery, strings.ReplaceAll(inQuery, "+", "%20")} {

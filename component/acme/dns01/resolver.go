@@ -84,7 +84,7 @@ func (l lookup) addresses(ctx context.Context, name string) (found []netip.Addr,
 			return nil, err
 		}
 		for _, record := range response.Answer {
-			if record.Header().Rrtype != recordType {
+			if record.Header().Rrtype != recordType { // such as the CNAME records that lead to the addresses
 				continue
 			}
 			if address, err := netip.ParseAddr(dns.Field(record, 1)); err == nil {

@@ -138,7 +138,7 @@ func Parse(text []byte) (*Record, error) {
 // finalize computes the digest, and parses and validates the certificate.
 func (r *Record) finalize() error {
 	r.digest = filter.Hash(r.Encode())
-	if r.leaf != nil || len(r.Issued.Chain) == 0 {
+	if r.leaf != nil || len(r.Issued.Chain) == 0 { // already parsed, or no certificate
 		return nil
 	}
 	pair, err := tls.X509KeyPair(r.Issued.Chain, r.Issued.Key)
@@ -171,6 +171,7 @@ func merge(ours, theirs *Record) *Record {
 	return &merged
 }
 
+// compareStates ranks the newer state higher. The encoded bytes are only a tie-breaker, so that all hosts make the same choice.
 func compareStates(a, b State) int {
 	return cmp.Or(cmp.Compare(a.After, b.After), cmp.Compare(a.Version, b.Version), cmp.Compare(a.Writer, b.Writer),
 		bytes.Compare((&Record{State: a}).Encode(), (&Record{State: b}).Encode()))

@@ -78,7 +78,7 @@ func readAll(dir string, read func(path string) (*Record, error)) (records []*Re
 		}
 		if r, err := read(filepath.Join(dir, e.Name())); err != nil {
 			return nil, err
-		} else if r != nil && e.Name() == FileName(r.Name)+".json" {
+		} else if r != nil && e.Name() == FileName(r.Name)+".json" { // skip a file under another name, such as a backup copy
 			records = append(records, r)
 		}
 	}
@@ -134,6 +134,7 @@ func (s *Store) Merge(theirs *Record) *Record {
 	defer s.writing.Unlock()
 	ours := s.lookup(theirs.Name)
 	merged := merge(ours, theirs)
+	// Store a changed record, unless it is new to this host and has already expired.
 	if merged != ours && (ours != nil || s.expired == nil || !s.expired(merged)) {
 		s.put(merged)
 	}
@@ -150,8 +151,9 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 		return nil, err
 	}
 	if next.Issued.Number != before.Issued.Number {
-		next.leaf = nil
+		next.leaf = nil // the certificate is new, so finalize must parse it
 	}
+	// These three fields decide which state wins when hosts merge their copies.
 	next.State.After = next.Issued.Number
 	next.State.Version = before.State.Version + 1
 	next.State.Writer = s.host
@@ -165,9 +167,11 @@ func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
 // put stores a record in memory and on disk. If the write fails, the record is still used, and Save retries the write.
 func (s *Store) put(r *Record) {
 	err := s.write(r)
-	if delete(s.unsaved, r.Name); err != nil {
+	delete(s.unsaved, r.Name)
+	if err != nil {
 		s.unsaved[r.Name] = true
 	}
+	// Insert or replace the record in a new slice, because readers may still hold the old slice.
 	all := s.All()
 	at, found := find(all, r.Name)
 	after := all[at:]

@@ -41,8 +41,8 @@ type Cluster struct {
 	mu     sync.Mutex                // guards the fields below
 	known  map[string]*corev1.Secret // the metadata of each Secret, by name
 	digest map[string]string         // the digest of the record in each Secret; "" if it cannot be parsed
-	listed bool
-	err    error
+	listed bool                      // the Secrets have been listed at least once
+	err    error                     // the current read error
 }
 
 // New creates a Cluster. Call Follow to start reading the Secrets.
@@ -73,7 +73,7 @@ func (c *Cluster) wrapError(verb string, err error) error {
 	return fmt.Errorf("the Secrets in namespace %s cannot be %s: %w", c.namespace, verb, err)
 }
 
-// Follow merges all Secrets into the store, and their changes, until ctx ends. It calls changed when Condition may have changed.
+// Follow merges all Secrets into the store, and their changes, until ctx ends. It calls changed when ReadStatus may have changed.
 func (c *Cluster) Follow(ctx context.Context, store *replica.Store, changed func()) {
 	for {
 		pause := retryPause
@@ -101,6 +101,7 @@ func (c *Cluster) followClient(ctx context.Context, store *replica.Store, change
 	defer cancel()
 	ended := make(chan error)
 	go func() { ended <- c.listAndWatch(ctx, store, changed) }()
+	// Check periodically whether the client has been replaced.
 	for c.client() == client {
 		select {
 		case err := <-ended:
@@ -223,7 +224,7 @@ func (c *Cluster) writeOnce(ctx context.Context, api typed.SecretInterface, stor
 	if known == nil {
 		secret, err = api.Create(ctx, secret, metav1.CreateOptions{})
 	} else {
-		secret.ObjectMeta = known.ObjectMeta
+		secret.ObjectMeta = known.ObjectMeta // its resourceVersion makes a concurrent change fail with a conflict
 		secret, err = api.Update(ctx, secret, metav1.UpdateOptions{})
 	}
 	if err == nil {
