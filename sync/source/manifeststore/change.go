@@ -38,8 +38,8 @@ type Draft struct {
 	// Plugin is set if the manifest is a Lua plugin.
 	Plugin *snapshot.Plugin
 
-	record record
-	next   state
+	record record // the version as it is written to disk
+	next   state  // all manifests after the change
 }
 
 // Put returns a Draft that creates or replaces the named manifest.
@@ -69,7 +69,7 @@ func (o *Overlay) Rollback(r Request, to int) (*Draft, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i, v := range history {
+	for i, v := range history { // The newest version comes first, so index 0 is the current one.
 		if to == 0 && i > 0 && !v.Deleted && !v.Damaged {
 			to = v.Version
 		}
@@ -102,17 +102,22 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 	if err != nil {
 		return nil, err
 	}
+	// Applying the same content again creates no version. Version.Version is the number in the embedded Version struct.
 	if stored, err := o.disk.read(r.Name, current.Version.Version); err == nil && !stored.Damaged && stored.Deleted == next.Deleted &&
 		stored.Plugin == next.Plugin && stored.Text == next.Text {
 		return &Draft{Version: current.Version}, nil
 	}
-	next.Name, next.Version.Version, next.Time, next.By = r.Name, current.Version.Version+1, time.Now().UTC(), r.By
+	next.Name = r.Name
+	next.Version.Version = current.Version.Version + 1
+	next.Time = time.Now().UTC()
+	next.By = r.By
+	// Existing objects keep their creation times, because the older object wins a conflict.
 	next.Created = map[string]time.Time{}
 	for _, object := range current.objects {
 		next.Created[object.ID()] = object.Metadata().Created
 	}
 	parsed := next.parse()
-	parsed.Objects, next.Objects = len(parsed.objects), len(parsed.objects)
+	parsed.Objects, next.Objects = len(parsed.objects), len(parsed.objects) // Objects is a count, for listings.
 	if parsed.plugin != nil {
 		if other := base.Plugin(parsed.plugin.Name); other != nil && current.plugin == nil {
 			return nil, Refuse(http.StatusConflict, "the plugin is installed already", []string{
@@ -124,6 +129,7 @@ func (o *Overlay) newDraft(r Request, next record) (*Draft, error) {
 			return nil, err
 		}
 	}
+	// Objects that are new in this manifest must not exist in the cluster, the folders or another manifest.
 	added := slices.DeleteFunc(slices.Clone(parsed.objects), func(object manifests.Object) bool { return !next.Created[object.ID()].IsZero() })
 	if err := checkNoConflicts(all.over(base), added); err != nil {
 		return nil, err
@@ -210,6 +216,7 @@ func (o *Overlay) Commit(d *Draft) error {
 	}
 	// Ignore errors while removing old versions; a later change tries again.
 	_ = o.disk.prune(d.Version.Name, keptVersions)
+	// Keep the history of only the most recently deleted manifests.
 	deleted := slices.DeleteFunc(slices.Collect(maps.Values(d.next)), manifest.exists)
 	slices.SortFunc(deleted, func(a, b manifest) int { return b.Time.Compare(a.Time) })
 	for _, m := range deleted[min(keptDeleted, len(deleted)):] {

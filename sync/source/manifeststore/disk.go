@@ -63,6 +63,7 @@ func (d diskStore) versions(name string) ([]int, error) {
 	var numbers []int
 	for _, e := range list {
 		n, _ := strconv.Atoi(strings.TrimSuffix(e.Name(), ".json"))
+		// The name must be canonical, so 07.json does not count.
 		if n > 0 && e.Name() == filepath.Base(d.file(name, n)) && e.Type().IsRegular() {
 			numbers = append(numbers, n)
 		}
@@ -97,6 +98,7 @@ func (d diskStore) write(r record) error {
 	if err := statefile.Save(file, r, 0o600); err != nil {
 		return err
 	}
+	// The folders may be new too, so sync each level.
 	for _, parent := range []string{folder, string(d), filepath.Dir(string(d))} {
 		if err := statefile.SyncFolder(parent); err != nil {
 			return errors.Join(err, os.Remove(file))

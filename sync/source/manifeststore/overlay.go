@@ -23,7 +23,8 @@ func (st state) over(base *snapshot.Snapshot) *snapshot.Snapshot {
 	var plugins []*snapshot.Plugin
 	var faults []snapshot.Fault
 	for _, name := range slices.Sorted(maps.Keys(st)) {
-		objects, faults = append(objects, st[name].objects...), append(faults, st[name].faults...)
+		objects = append(objects, st[name].objects...)
+		faults = append(faults, st[name].faults...)
 		if p := st[name].plugin; p != nil {
 			plugins = append(plugins, p)
 		}
@@ -114,6 +115,7 @@ func (o *Overlay) Track(base *snapshot.Snapshot, version uint64) {
 
 // Applied is called by the reconcile loop when the proxy serves the version that was last passed to Track.
 func (o *Overlay) Applied(problems []problem.Problem) {
+	// The problem SettingsWait means that an object waits for a reload. The origin of an applied object is a prefix and "MANIFEST:LINE".
 	waiting := map[string]bool{}
 	for _, p := range problems {
 		if origin, applied := strings.CutPrefix(p.Object.Origin, snapshot.AppliedOrigin); applied && p.Reason == problem.SettingsWait {

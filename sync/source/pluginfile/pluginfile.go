@@ -78,7 +78,8 @@ func analyze(p *snapshot.Plugin) *Error {
 			inlineHooks++
 		}
 	}
-	if slices.Sort(p.Hooks); len(p.Hooks) == 0 {
+	slices.Sort(p.Hooks)
+	if len(p.Hooks) == 0 {
 		return &Error{Line: table.Line(), Message: "the plugin has no hook; write access, header, body, log or task"}
 	}
 	// The plugin's own code cannot loop forever if all hooks are written inline, and their "function" keywords are the only ones counted.

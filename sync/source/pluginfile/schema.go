@@ -93,7 +93,7 @@ func evalTable(table *ast.TableExpr) (value any, ok bool) {
 	entries := map[string]any{}
 	for _, field := range table.Fields {
 		switch value, ok := evalLiteral(field.Value); {
-		case !ok, field.Key != nil && keyOf(field) == "":
+		case !ok, field.Key != nil && keyOf(field) == "": // The value is no constant, or the key is no string.
 			return nil, false
 		case field.Key == nil:
 			list = append(list, value)

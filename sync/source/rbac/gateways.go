@@ -15,6 +15,7 @@ const (
 // Optional reports whether headgate can serve Ingresses and write their status without this rule.
 func (r Rule) Optional() bool {
 	kind, _ := snapshot.KindNamed(r.Kind)
+	// serversRole allows failing over to other API servers, and caRole allows following a rotation of the cluster's CA.
 	return kind.Optional() || r.role == serversRole || r.role == caRole || r.role == gatewayRole || r.role == gatewayServicesRole
 }
 
@@ -37,10 +38,11 @@ func (o Options) gatewayRules() (rules []Rule) {
 		}
 	}
 	for _, kind := range snapshot.Kinds() {
+		// A kind whose feature is in o.Features already has a rule in the regular roles.
 		if kind.ForGateways() && !slices.Contains(o.Features, kind.Feature) {
 			add(kind, gatewayRole, o.watchRule(kind))
 		}
-		if o.Status && kind.HasGatewayStatus() {
+		if o.Status && kind.HasGatewayStatus() { // Status enables writing statuses.
 			add(kind, gatewayRole, Rule{
 				Why: "The conditions of each " + kind.Name + " of ours.", Resource: kind.Resource + "/status", Verbs: []string{"patch"},
 			})

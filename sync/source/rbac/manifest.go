@@ -80,7 +80,7 @@ func describeRole(role string) string {
 // namespacesToCreate returns headgate's own namespaces: for its ServiceAccount, its Leases and its ACME Secrets.
 func namespacesToCreate(o Options) []string {
 	list := []string{o.Account.Namespace}
-	if (o.Status || o.Companions) && !slices.Contains(list, o.LeaseNamespace) {
+	if (o.Status || o.Companions) && !slices.Contains(list, o.LeaseNamespace) { // Both features elect one host through a Lease.
 		list = append(list, o.LeaseNamespace)
 	}
 	if o.ACMENamespace != "" && !slices.Contains(list, o.ACMENamespace) {

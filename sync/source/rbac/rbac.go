@@ -179,6 +179,7 @@ func (o Options) watchRule(kind snapshot.Kind) Rule {
 	case kind.Name == "Ingress" && o.Status:
 		r.Verbs = []string{"get", "list", "watch"}
 		r.Why += " get: publish.clearOnStop looks again before it takes the addresses out."
+	// With a list of namespaces there is no readRole, so cluster-scoped kinds need their own.
 	case !kind.Namespaced && len(o.Namespaces) > 0:
 		r.role = classesRole
 	}
