@@ -95,12 +95,13 @@ func fromFlannel(annotations map[string]string) *FlannelNode {
 		return nil
 	}
 	return &FlannelNode{
-		Backend: intern(backend),
+		Backend: intern(backend), // All nodes share one copy of the string.
 		IPv4:    flannelEnd(annotations[prefix+"public-ip"], annotations[prefix+"backend-data"], netip.Addr.Is4),
 		IPv6:    flannelEnd(annotations[prefix+"public-ipv6"], annotations[prefix+"backend-v6-data"], netip.Addr.Is6),
 	}
 }
 
+// parseFlannelEnd parses the annotations of one IP family. data is JSON, such as {"VNI":1,"VtepMAC":"aa:bb:cc:dd:ee:ff"}.
 func flannelEnd(publicIP, data string, ofFamily func(netip.Addr) bool) FlannelEnd {
 	addresses := hostAddresses(publicIP)
 	if len(addresses) == 0 || !ofFamily(addresses[0]) {
@@ -111,7 +112,7 @@ func flannelEnd(publicIP, data string, ofFamily func(netip.Addr) bool) FlannelEn
 		VNI     uint32
 		VtepMAC string
 	}{VNI: 1} // flannel's default, which its old releases do not write
-	if json.Unmarshal([]byte(data), &device) != nil || device.VNI == 0 || device.VNI >= 1<<24 {
+	if json.Unmarshal([]byte(data), &device) != nil || device.VNI == 0 || device.VNI >= 1<<24 { // A VXLAN network ID has 24 bits.
 		return end
 	}
 	if mac, ok := parseUnicastMAC(device.VtepMAC); ok {
@@ -134,7 +135,7 @@ func parseUnicastMAC(text string) (mac [6]byte, ok bool) {
 		}
 		mac[i] = byte(n)
 	}
-	return mac, mac != [6]byte{} && mac[0]&1 == 0
+	return mac, mac != [6]byte{} && mac[0]&1 == 0 // The lowest bit of the first byte marks multicast.
 }
 
 func fromCalico(annotations map[string]string) *CalicoNode {

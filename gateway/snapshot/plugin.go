@@ -11,7 +11,7 @@ type Plugin struct {
 	Name string `json:"Name"`
 	// Origin is the path of the file. For a plugin from `headgate apply`, it begins with AppliedOrigin.
 	Origin string `json:"Origin"`
-	Source string `json:"-"`
+	Source string `json:"-"` // the Lua code
 	// Hooks lists the hook functions that the plugin defines, such as "access", sorted.
 	Hooks []string `json:"Hooks"`
 	// Finite is set if the code has no loop and no function besides its hooks, so it cannot run forever.
@@ -48,6 +48,7 @@ func (s *Snapshot) WithPlugins(plugins []*Plugin, faults []Fault) *Snapshot {
 		return s
 	}
 	next := *s
+	// The new plugins come first and the sort is stable, so CompactFunc keeps them when names are equal.
 	all := slices.Concat(plugins, s.Plugins)
 	slices.SortStableFunc(all, func(a, b *Plugin) int { return strings.Compare(a.Name, b.Name) })
 	next.Plugins = slices.CompactFunc(all, func(a, b *Plugin) bool { return a.Name == b.Name })

@@ -21,7 +21,8 @@ type Product struct {
 	Warnings []string
 	// ServiceAnnotations lists the annotations that restrict access when they are set on a backend's Service.
 	ServiceAnnotations []string
-	Policies           []PolicyKind
+	// Policies are the custom resources that select their targets themselves, for example with targetRefs.
+	Policies []PolicyKind
 	// Filters are the kinds that its annotations, or the ExtensionRef filters of routes, refer to by name.
 	Filters []PolicyKind
 }
@@ -187,7 +188,8 @@ func hasFieldsOtherThan(harmless string) func(map[string]any) bool {
 	return func(spec map[string]any) bool {
 		for field, value := range spec {
 			settings, _ := value.(map[string]any)
-			if off := len(settings) == 1 && settings["disable"] != nil; value != nil && !off && !slices.Contains(strings.Fields(harmless), field) {
+			onlyDisables := len(settings) == 1 && settings["disable"] != nil
+			if value != nil && !onlyDisables && !slices.Contains(strings.Fields(harmless), field) {
 				return true
 			}
 		}

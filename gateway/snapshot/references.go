@@ -13,7 +13,7 @@ const MaxAliases = 8
 // ServiceOfName parses a cluster DNS name of the form NAME.NAMESPACE[.svc[.DOMAIN]], and returns the zero key for any other name.
 // The result is certain if the name ends in ".svc" or ".svc.cluster.local". A name such as "web.shop" could also be a public one.
 func ServiceOfName(host string) (key Key, certain bool) {
-	labels := strings.SplitN(host, ".", 4)
+	labels := strings.SplitN(host, ".", 4) // name, namespace, "svc", and the whole domain
 	if len(labels) < 2 || len(labels) > 2 && labels[2] != "svc" {
 		return Key{}, false
 	}
@@ -25,7 +25,8 @@ func ServiceOfName(host string) (key Key, certain bool) {
 // hijacks a real server such as auth.eu.svc.example.com.
 func ServiceForDNSName(name string, resolution *Resolution) (Key, bool) {
 	key, certain := ServiceOfName(name)
-	return key, certain || key != Key{} && resolution != nil && resolution.Unknown && len(resolution.Addresses) == 0
+	notInDNS := resolution != nil && resolution.Unknown && len(resolution.Addresses) == 0
+	return key, certain || key != Key{} && notInDNS
 }
 
 // ExternalHost returns spec.externalName in the form in which it is resolved: in lower case and without a final dot.

@@ -10,6 +10,7 @@ import (
 // Route is a route of any kind of Gateway API.
 type Route interface {
 	Object
+	// Marked returns the route's labels and the annotations that headgate reads.
 	Marked() *Marks
 }
 
@@ -28,6 +29,7 @@ type RuleOutline struct {
 	AuthServers []string
 }
 
+// outlineRef, outlineFilter and outlineMatch are decoded from a route's JSON. They have only the fields that the outline needs.
 type outlineRef struct{ Kind, Namespace, Name, SectionName string }
 
 type outlineFilter struct {
@@ -42,6 +44,7 @@ type outlineMatch struct {
 	Headers, QueryParams []struct{ Name, Value string }
 }
 
+// String formats the match with Gateway API's defaults filled in, so that an omitted value equals the default.
 func (m outlineMatch) String() string {
 	if grpc, isMapping := m.Method.(map[string]any); isMapping {
 		m.Method = []any{grpc["service"], grpc["method"]}
@@ -78,7 +81,7 @@ func OutlineOf(route Route) RouteOutline {
 }
 
 func outlineOfRule(matches []outlineMatch, filters []outlineFilter) (rule RuleOutline) {
-	if len(matches) == 0 {
+	if len(matches) == 0 { // A rule without matches has the default match, the prefix "/".
 		matches = []outlineMatch{{}}
 	}
 	for _, match := range matches {
@@ -102,6 +105,7 @@ func (g *Gateway) ClientValidation() (texts []string) {
 		return nil
 	}
 	frontend := g.Spec.TLS.Frontend
+	// The default settings are listed as port 0.
 	for _, port := range append([]gatewayv1.TLSPortConfig{{TLS: frontend.Default}}, frontend.PerPort...) {
 		texts = append(texts, fmt.Sprint("port ", port.Port))
 		if v := port.TLS.Validation; v != nil {

@@ -7,6 +7,7 @@ func renameSessionFields(route map[string]any) (renamed bool) {
 	for _, item := range asList(spec["rules"]) {
 		rule, _ := item.(map[string]any)
 		session, _ := rule["sessionPersistence"].(map[string]any)
+		// In 1.7, the settings are nested under "cookie" or "header", depending on the session's type.
 		carrier := "cookie"
 		if session["type"] == "Header" {
 			carrier = "header"

@@ -155,7 +155,7 @@ type Meta struct {
 // HasDraft is the message for access control that fails closed because its object has a Draft.
 const HasDraft = "its manifest has a mistake, and its last good version may admit somebody who was removed; fix the manifest"
 
-// OnlyDraft reports whether the object has no good version.
+// OnlyDraft reports whether the object has no good version. Its Draft then points to the object itself.
 func (m *Meta) OnlyDraft() bool { return m.Draft != nil && m.Draft.Metadata() == m }
 
 // Ingress is a networking.k8s.io/v1 Ingress.
@@ -221,6 +221,7 @@ type Service struct {
 // PortWithTarget returns the first port whose targetPort has the number or the name, or nil.
 func (s *Service) PortWithTarget(number uint16, name, protocol string) *ServicePort {
 	for i, p := range s.Ports {
+		// Either number or name is set. The unset one must not match a port whose target is unset too.
 		if p.Protocol == protocol && p.Number != 0 && (number != 0 && p.TargetNumber == number || name != "" && p.TargetName == name) {
 			return &s.Ports[i]
 		}
