@@ -30,7 +30,7 @@ type Sums [Buckets]uint32
 
 // fold combines all buckets into a single checksum.
 func (s *Sums) fold() (digest uint32) {
-	const prime = 16777619
+	const prime = 16777619 // the 32-bit FNV prime
 	for _, sum := range s {
 		digest = digest*prime + sum
 	}
@@ -57,7 +57,7 @@ type State struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Sums is shared between copies of the State, and must not be modified.
 	Sums   *Sums  `json:"sums,omitempty"`
-	Routes uint32 `json:"routes"`
+	Routes uint32 `json:"routes"` // the number of routes
 	// Shares describes how the host divides traffic among clusters. Shift is the number of the last `headgate clusters` command applied.
 	Shares string `json:"shares,omitempty"`
 	Shift  uint64 `json:"shift,omitempty"`
@@ -85,7 +85,7 @@ type Observation struct {
 type Memory struct {
 	State State         `json:"state"`
 	AsOf  time.Duration `json:"asOf"`
-	Group GroupCluster  `json:"group"`
+	Group GroupCluster  `json:"group"` // the cluster that all hosts should read
 	// Established is set once the host has served the routes of its group. Lacking is set while it is known to lack most of them.
 	Established bool `json:"established,omitempty"`
 	Lacking     bool `json:"lacking,omitempty"`
@@ -96,15 +96,15 @@ type Memory struct {
 // Report is the message that a daemon sends to the other hosts' daemons. Reports can be compared with ==.
 type Report struct {
 	State  State         `json:"state"`
-	AsOf   time.Duration `json:"asOf"`
-	Listed time.Duration `json:"listed"`
-	Group  GroupCluster  `json:"group"`
-	Unread uint32        `json:"unread,omitempty"`
+	AsOf   time.Duration `json:"asOf"`             // when State was last known to be up to date
+	Listed time.Duration `json:"listed"`           // when the last listing began
+	Group  GroupCluster  `json:"group"`            // the cluster that all hosts should read
+	Unread uint32        `json:"unread,omitempty"` // the bits of the failing sources
 	// Live is false while State comes from the host's Memory.
 	Live    bool `json:"live,omitempty"`
-	Holding bool `json:"holding,omitempty"`
-	Unfit   bool `json:"unfit,omitempty"`
-	Waiting bool `json:"waiting,omitempty"`
+	Holding bool `json:"holding,omitempty"` // see Observation.Holding
+	Unfit   bool `json:"unfit,omitempty"`   // the host should not serve, for example because it reads the wrong cluster
+	Waiting bool `json:"waiting,omitempty"` // another host has a change that this host lacks
 }
 
 // Tracker compares this host's state with the states of the other gateway hosts, its partners. It determines how recent the state is,
@@ -114,8 +114,8 @@ type Report struct {
 // forward when a partner reports a later time. So it depends neither on wall clocks nor on resourceVersions.
 type Tracker struct {
 	memory   Memory
-	observed Observation
-	digest   uint32
+	observed Observation                 // the last argument of Observe
+	digest   uint32                      // all of memory.State.Sums in one checksum
 	cluster  uint32                      // the hash of memory.State.Cluster
 	unread   uint32                      // the bits of the sources that are failing
 	history  map[bucketSum]time.Duration // the sums that this host has had, and until when
@@ -127,15 +127,15 @@ type Tracker struct {
 	liveSince   time.Time     // when this process first applied a state
 	listedLocal time.Time     // the start of the last listing
 	listedAt    time.Duration // the same time on the group's clock
-	changedAt   time.Duration
-	busyAt      time.Duration
-	prunedAt    time.Duration
+	changedAt   time.Duration // when the state last changed
+	busyAt      time.Duration // when the daemon was last Busy
+	prunedAt    time.Duration // when history was last pruned
 
-	nextListing  time.Time
-	listingPause time.Duration
+	nextListing  time.Time     // the earliest time for another listing
+	listingPause time.Duration // the current backoff between listings
 
-	checked    bool // a partner's Report has arrived, or SkipCheck was called
-	unfit      Finding
+	checked    bool    // a partner's Report has arrived, or SkipCheck was called
+	unfit      Finding // why this host is unfit; the zero value if it is fit
 	unfitSince time.Duration
 }
 
@@ -146,6 +146,7 @@ type bucketSum struct {
 
 // NewTracker returns a Tracker that continues from the Memory that the previous process has saved. A new host passes the zero Memory.
 func NewTracker(now time.Time, m Memory) *Tracker {
+	// Resume the clock shortly after the saved time. usualLag is the normal delay between two healthy hosts.
 	t := &Tracker{memory: m, epoch: now.Add(-m.AsOf - usualLag), history: map[bucketSum]time.Duration{}}
 	if m.State.Sums != nil {
 		t.digest = m.State.Sums.fold()
@@ -161,6 +162,7 @@ func (t *Tracker) Clock(now time.Time) time.Duration { return now.Sub(t.epoch) }
 // Memory returns the data that the caller must save for the next start.
 func (t *Tracker) Memory() Memory { return t.memory }
 
+// live reports whether this process has read and applied a state, as opposed to knowing only the saved one.
 func (t *Tracker) live() bool { return !t.liveSince.IsZero() }
 
 // SetMembers sets the names of the other hosts that are alive. expected is the number of other hosts, including those that are down.
@@ -196,6 +198,7 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 	t.evaluate(now)
 	if changed {
 		t.changedAt = clock
+		// A change shows that the state is up to date now, or at least up to the first change that this host has missed.
 		t.memory.AsOf = max(t.memory.AsOf, t.completeUntil(clock))
 	}
 	if clock-t.prunedAt > historyRetention {
@@ -204,6 +207,7 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 	}
 }
 
+// setState stores a new state, and moves the sums that it replaces into the history. It reports whether any sum has changed.
 func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	old := t.memory.State
 	t.memory.State = next
@@ -211,6 +215,7 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 	if next.Cluster != old.Cluster {
 		t.cluster = crc32.ChecksumIEEE([]byte(next.Cluster))
 	}
+	// The operator has chosen a new home cluster. Make it the group's cluster, unless another host has already done so.
 	if next.Home != "" && next.Home != old.Home && next.Home != t.memory.Group.Home {
 		t.confirmCluster()
 	}
@@ -250,6 +255,7 @@ func (t *Tracker) updateListingTime() {
 
 // ReceiveReport processes a partner's Report. clock is the partner's result of Clock when it sent the Report.
 func (t *Tracker) ReceiveReport(now time.Time, host string, clock time.Duration, r Report) {
+	// Advance the clock if the partner's is ahead.
 	if ahead := clock - t.Clock(now); ahead > 0 {
 		t.epoch = t.epoch.Add(-ahead)
 		if len(t.partners) == 0 && t.listedAt > 0 { // the listing was timed before this daemon knew the group's clock
@@ -261,12 +267,14 @@ func (t *Tracker) ReceiveReport(now time.Time, host string, clock time.Duration,
 	p.previous = p.State.Sums
 	p.Report = r
 	t.checked = true
+	// Adopt a more recent decision about the group's cluster.
 	if r.Group.Number > t.memory.Group.Number {
 		t.memory.Group = r.Group
 	}
 	t.evaluate(now)
 }
 
+// evaluate recomputes this host's fitness, the changes that it has missed, and how recent its state is.
 func (t *Tracker) evaluate(now time.Time) {
 	t.updateFitness(now)
 	for _, p := range t.partners {
@@ -333,9 +341,12 @@ func (t *Tracker) StartListing(now time.Time) bool {
 	for _, s := range t.observed.Sources {
 		readable = readable || !s.Failing
 	}
+	// List only if it can help: a source is readable, the first sync is done, and the loss guard would not hold the result back. Also,
+	// the pause must be over, and a difference from a partner must have lasted for listAfter.
 	if !readable || !t.live() || t.observed.Holding || now.Before(t.nextListing) || !t.needsListing(t.Clock(now)) {
 		return false
 	}
+	// Reset the backoff after a quiet period.
 	if now.Sub(t.nextListing) > t.listingPause {
 		t.listingPause = 0
 	}

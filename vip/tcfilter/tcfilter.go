@@ -42,8 +42,9 @@ func Add(conn *rawnetlink.Conn, index int, program []unix.SockFilter) error {
 	options := nl.NewRtAttr(nl.TCA_OPTIONS, nil)
 	options.AddRtAttr(nl.TCA_BPF_OPS_LEN, nl.Uint16Attr(uint16(len(program))))
 	options.AddRtAttr(nl.TCA_BPF_OPS, code)
-	options.AddRtAttr(nl.TCA_BPF_FLAGS, nl.Uint32Attr(nl.TCA_BPF_FLAG_ACT_DIRECT))
+	options.AddRtAttr(nl.TCA_BPF_FLAGS, nl.Uint32Attr(nl.TCA_BPF_FLAG_ACT_DIRECT)) // the program's result is the verdict
 	qdisc := nl.TcMsg{Ifindex: int32(index), Handle: ingressHandle, Parent: netlink.HANDLE_INGRESS}
+	// Info packs the filter's priority and its protocol, in network byte order.
 	filter := nl.TcMsg{Ifindex: int32(index), Handle: 1, Parent: ingressHandle, Info: netlink.MakeHandle(priority, nl.Swap16(unix.ETH_P_ALL))}
 	if err = createIfMissing(conn, unix.RTM_NEWQDISC, qdisc.Serialize(), kindAttribute("ingress")); err == nil {
 		err = createIfMissing(conn, unix.RTM_NEWTFILTER, filter.Serialize(), kindAttribute("bpf"), options.Serialize())
