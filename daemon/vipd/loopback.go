@@ -65,6 +65,7 @@ func (l *loopback) refresh() {
 
 // applyLocked updates the kernel, and publishes which addresses could not be added. The caller must hold l.mu.
 func (l *loopback) applyLocked() {
+	// Do nothing on a host that needs no addresses, and has none left over from an earlier process.
 	if l.set == nil && len(l.wanted) == 0 && !l.existed() {
 		return
 	}

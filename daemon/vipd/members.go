@@ -72,6 +72,7 @@ func (m *members) publishMetadata() {
 		text += " " + hookWord
 	}
 	for _, a := range m.own() {
+		// Gossip limits the size of the metadata, so leave out the addresses that do not fit.
 		if longer := text + " " + a.String(); len(longer) <= gossip.MaxMeta {
 			text = longer
 		}
@@ -135,7 +136,7 @@ func (m *members) run(ctx context.Context) error {
 			wakeup.Send(m.history.changed)
 		case <-m.metadataChanged:
 			m.publishMetadata()
-		case <-tick.After(time.Second):
+		case <-tick.After(time.Second): // Sync at least once a second, so that lost hosts expire.
 		case <-m.regrouped:
 			m.publishMetadata()
 		case <-meta:
@@ -195,6 +196,7 @@ func (m *members) isAlive(name string) bool {
 
 // forwardEvent translates an event of the heartbeat detector, and sends it to the speaker.
 func (m *members) forwardEvent(ctx context.Context, e heartbeat.Event) {
+	// While the returning host was cut off, it may have claimed the provider's floating IPs. So run this host's vip.hook again.
 	if e.Kind == heartbeat.Up && m.floating != nil {
 		m.floating.assigner.Recheck()
 	}
@@ -204,9 +206,9 @@ func (m *members) forwardEvent(ctx context.Context, e heartbeat.Event) {
 		out.Kind = speaker.MemberHeard
 	case heartbeat.Crashed, heartbeat.Left:
 		out.Kind = speaker.MemberCrashed // Like a crash, a goodbye message proves that the process has exited.
-	case heartbeat.Quiet:
+	case heartbeat.Quiet: // an early warning that the heartbeats are about to time out
 		out.Kind = speaker.MemberQuiet
-	case heartbeat.Silent:
+	case heartbeat.Silent: // They have timed out.
 		out.Kind = speaker.MemberSilent
 	case heartbeat.Lost, heartbeat.Regained, heartbeat.Clash: // These only appear in the log and the status.
 		return

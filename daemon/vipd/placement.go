@@ -51,8 +51,8 @@ func groupName(a netip.Addr, plan bgpconfig.Plan) string {
 
 // hostNetwork describes the networks to which this host is connected.
 type hostNetwork struct {
-	reach.Host
-	links []net.Interface
+	reach.Host // its Addresses, its subnets (Networks) and its default routes (Defaults)
+	links      []net.Interface
 	// tunnels lists the tunnel interfaces that lead to pods, keyed by their underlying interface.
 	tunnels map[string][]string
 	edge    []netip.Addr // the addresses of the gateway hosts
@@ -67,6 +67,7 @@ func (s hostNetwork) networkOf(a netip.Addr) int {
 // default route. It returns "" if there is neither.
 func (s hostNetwork) uplink(plan bgpconfig.Plan) string {
 	for _, peer := range plan.Peers {
+		// An unnumbered peer is configured by its interface instead of an address.
 		if peer.Unnumbered() && slices.ContainsFunc(s.links, func(l net.Interface) bool { return l.Name == peer.Interface() }) {
 			return peer.Interface()
 		}
@@ -83,21 +84,23 @@ func (s hostNetwork) uplink(plan bgpconfig.Plan) string {
 // placement assigns the shared addresses to network interfaces and failover groups. It is immutable once it has been built.
 // It validates the addresses again, because the daemon derives them from untrusted objects, and the network may differ after a reboot.
 type placement struct {
-	network    *nat.Network
-	plan       bgpconfig.Plan
-	groups     []speaker.VIP
+	network    *nat.Network          // the input for the kernel's NAT rules
+	plan       bgpconfig.Plan        // the BGP settings
+	groups     []speaker.VIP         // the failover groups of the service addresses
 	elected    int                   // number of groups that do not just follow a configured VIP
 	offLink    []netip.Addr          // addresses outside the host's subnets, and not known to be routed to it
 	vipOf      map[netip.Addr]string // the name of the VIP or group of each shared address
 	interfaces map[netip.Addr]string
 	modes      map[netip.Addr]speaker.Mode // ARP or BGP
-	refused    map[netip.Addr]error
-	taken      map[netip.Addr]string // addresses that no service may use, with the reason
-	own        map[netip.Addr]bool   // all addresses of the gateway hosts, including shared addresses
+	refused    map[netip.Addr]error        // the service addresses that cannot be served, with the reason
+	taken      map[netip.Addr]string       // addresses that no service may use, with the reason
+	own        map[netip.Addr]bool         // all addresses of the gateway hosts, including shared addresses
 
 	controlPlane netip.Addr // the VIP of the Kubernetes API, or zero
 }
 
+// newPlacement places the VIPs of the configuration, and then the service addresses. addresses maps each service address to
+// the interface that its pool specifies, or to "".
 func newPlacement(c config.Config, plan bgpconfig.Plan, s hostNetwork, addresses map[netip.Addr]string) *placement {
 	p := &placement{
 		network: &nat.Network{Links: s.links}, plan: plan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
@@ -114,10 +117,12 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, s hostNetwork, addresses
 			if v.Mode.BGP() {
 				p.interfaces[a.IP] = cmp.Or(s.uplink(plan), a.Interface)
 			} else if a.Bits < a.IP.BitLen() {
+				// A VIP with a prefix length, such as /24, connects this host to that subnet.
 				s.Networks = append(s.Networks, reach.Network{Prefix: netip.PrefixFrom(a.IP, a.Bits).Masked(), Interface: a.Interface})
 			}
 		}
 	}
+	// Reserve the addresses that no service may take.
 	for _, a := range slices.Concat(s.Addresses, s.edge, p.network.VIPs) {
 		p.taken[a] = "an address of an edge host"
 		p.own[a] = true
@@ -150,7 +155,7 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, s hostNet
 		return errors.New("it is not a routable unicast address: take it out of its pool")
 	case p.taken[a] != "":
 		return fmt.Errorf("it is %s: take it out of its pool", p.taken[a])
-	case len(p.network.Pooled) == ipam.MaxAddresses:
+	case len(p.network.Pooled) == ipam.MaxAddresses: // Pooled lists the service addresses so far.
 		return fmt.Errorf("the limit is %d: let Services share addresses", ipam.MaxAddresses)
 	}
 	group := speaker.VIP{Name: groupName(a, p.plan), Mode: modeOf(p.plan.Mode(a))}
@@ -186,6 +191,7 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, s hostNet
 // interfaceOf chooses the interface for an ARP address: the pool's interface, else the interface of its subnet, else vip.interface.
 func (s hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (string, error) {
 	if at := s.networkOf(a); at >= 0 {
+		// Within its subnet, the address must pass the same validation as a configured VIP.
 		if _, err := config.ParseVIP(netip.PrefixFrom(a, s.Networks[at].Prefix.Bits()).String()); err != nil {
 			return "", err
 		}
@@ -210,15 +216,15 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 	name := group.Name
 	at := slices.IndexFunc(p.groups, func(v speaker.VIP) bool { return v.Name == name })
 	switch {
-	case at >= 0:
-	case a.Routed:
+	case at >= 0: // The group exists.
+	case a.Routed: // The group only follows a configured VIP, and needs no election.
 		at = len(p.groups)
 		p.groups = append(p.groups, group)
 	case slices.ContainsFunc(configured, func(g config.VIPGroup) bool { return g.Name == name }):
 		return fmt.Errorf("a configured VIP has the name of its group, %s: rename that one", name)
 	case len(configured)+p.elected >= speaker.MaxVIPs:
 		return fmt.Errorf("there are too many VIPs: configure at most %d, by joining addresses in vip.groups", speaker.MaxVIPs-2*groupsPerFamily)
-	default:
+	default: // Create a group with its own election.
 		at = len(p.groups)
 		p.elected = p.elected + 1
 		group.Priority = uint8(c.Priority)

@@ -53,7 +53,7 @@ func (p *Process) checkPorts(ctx context.Context, report *vipclient.PortCheck) {
 	var outbound sync.WaitGroup
 	defer outbound.Wait()
 	outbound.Go(func() {
-		// never fails
+		// connectInBatches only returns errors of the callback, and this callback has none.
 		_ = connectInBatches(pendingAttempts(report.Outbound), p.host, report.Began, func(batch []netip.AddrPort) ([]vipclient.Outcome, error) {
 			return connectAll(ctx, batch, targets, p.throttle.yield), nil
 		})
@@ -80,6 +80,7 @@ func pendingAttempts(all []vipclient.Attempt) (list []*vipclient.Attempt) {
 		}
 	}
 	slices.SortStableFunc(list, func(a, b *vipclient.Attempt) int {
+		// After those come the listeners on the hosts' own addresses, then VIP ports that a process serves, then forwarded ports.
 		order := []vipclient.Use{vipclient.BetweenHosts, vipclient.OwnListener, vipclient.InProcess, vipclient.InKernel}
 		return cmp.Compare(slices.Index(order, a.Use), slices.Index(order, b.Use))
 	})

@@ -47,6 +47,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			t := portTarget{
 				vipclient.Target{Address: netip.AddrPortFrom(a, addrPort.Port()), Use: vipclient.InProcess, Host: owners[state.vipOf[a]]}, service,
 			}
+			// A local service is served by a process such as nginx. The kernel forwards all others.
 			if service != nil && !service.Local {
 				t.Use = vipclient.InKernel
 			}
@@ -57,6 +58,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			}
 		}
 	}
+	// Add the ports of nginx and of the stream process (the user-space TCP proxy, or "relay"), and then the kernel's services.
 	streams, _ := relay.FetchStatus(ctx, assemble.PathsOf(p.config).ProxyDir) // an error is normal: most hosts run no relay
 	for _, s := range streams.Streams {
 		if s.Transport == model.TCP && s.Error == "" {
@@ -67,10 +69,12 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 		addVIPPort(addrPort, nil)
 	}
 	for key, s := range state.services {
+		// yield pauses this real-time process now and then, so that a long loop does not starve others.
 		if p.throttle.yield(); key.Transport == model.TCP {
 			addVIPPort(key.Address, s)
 		}
 	}
+	// Add the daemon's own ports, which may listen on a VIP.
 	vipOwners := map[netip.Addr]string{}
 	for _, a := range state.openVIPs() {
 		vipOwners[a] = owners[state.vipOf[a]]
@@ -101,6 +105,7 @@ func (p *Process) addHostTargets(targets map[netip.AddrPort]portTarget, group vi
 	}
 	for host, hostPorts := range ports {
 		hostIP := hostPorts[0].Addr()
+		// The port for replicating connection tracking entries only matters if the kernel forwards any service.
 		if c := p.services.copier; c != nil && p.services.served.Load().countInKernel() > 0 {
 			hostPorts = append(hostPorts, netip.AddrPortFrom(hostIP, c.Listen.Port()))
 		}
@@ -108,6 +113,7 @@ func (p *Process) addHostTargets(targets map[netip.AddrPort]portTarget, group vi
 			targets[addrPort] = portTarget{Target: vipclient.Target{Address: addrPort, Use: vipclient.BetweenHosts, Host: host}}
 		}
 		for _, l := range listeners {
+			// A listener on 0.0.0.0 or :: is also reachable on the host's own address of that family.
 			if addrPort := netip.AddrPortFrom(hostIP, l.Port()); l == model.AllAddresses(addrPort) {
 				targets[addrPort] = portTarget{Target: vipclient.Target{Address: addrPort, Use: vipclient.OwnListener, Host: host}}
 			}

@@ -55,29 +55,30 @@ type Process struct {
 	scheduler        string    // such as "SCHED_RR 10", for the status
 	throttle         *throttle // nil unless the process has real-time priority
 	socket           *socket.Socket
-	metrics          *component.Set // nil if metrics are off
-	addresses        *addr.Set
-	kernel           *kernel
-	wire             *wire // ARP and NDP
-	bgp              *bgp.Speaker
-	routers          *routers
+	metrics          *component.Set      // nil if metrics are off
+	addresses        *addr.Set           // the VIPs that are on the interfaces
+	kernel           *kernel             // the speaker's access to those addresses
+	wire             *wire               // ARP and NDP
+	bgp              *bgp.Speaker        // the BGP sessions
+	routers          *routers            // the speaker's access to BGP
 	rehash           *rehash             // keeps connections alive when BGP routers pick another host
 	gossip           *gossip.Gossip      // nil on a single host
 	detector         *heartbeat.Detector // nil on a single host
-	members          *members
-	proxy            *proxyCheck
-	grader           *grader // fetches the host's health from the daemon
-	hooks            *hooks
-	floating         *floatingIPs // nil without vip.hook
-	flows            *drainer
+	members          *members            // connects gossip and heartbeats to the speaker
+	proxy            *proxyCheck         // the health check of nginx
+	grader           *grader             // fetches the host's health from the daemon
+	hooks            *hooks              // runs the program vip.notify
+	floating         *floatingIPs        // nil without vip.hook
+	flows            *drainer            // keeps connections alive when a VIP moves
 	transitionCounts *transitionCounts
-	routes           *noderoutes.Reconciler
-	services         *services
-	keys             *keys
-	startOver        chan struct{}    // signals that the first VIP has been configured; capacity 1
-	speaker          *speaker.Speaker // nil without VIPs; then only socket, routes and services exist
-	faults           []string         // wrong kernel settings that were found at startup
+	routes           *noderoutes.Reconciler // the IP routes to pods
+	services         *services              // the kernel's TCP and UDP services
+	keys             *keys                  // the group's shared secrets
+	startOver        chan struct{}          // signals that the first VIP has been configured; capacity 1
+	speaker          *speaker.Speaker       // nil without VIPs; then only socket, routes and services exist
+	faults           []string               // wrong kernel settings that were found at startup
 
+	// These channels tell the speaker about the other hosts, and about the health of nginx.
 	memberEvents chan speaker.MemberEvent
 	health       chan speaker.Health
 }
@@ -119,7 +120,7 @@ func (p *Process) open(ctx context.Context) error {
 		return nil
 	}
 	p.prepareMetrics()
-	onLink := p.config.OnLink()
+	onLink := p.config.OnLink() // the VIPs that are announced by ARP or NDP
 	p.faults = p.applySysctls(onLink.Interfaces())
 	p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Yield: p.throttle.yield})
 	if err != nil {
@@ -140,6 +141,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.openRouters()
 	p.openRehash()
 	p.openServices(ctx)
+	// The host must accept packets for its BGP addresses before the speaker announces them.
 	p.holdBGPAddresses(p.services.announced.groups)
 	return p.openSpeaker()
 }
@@ -242,6 +244,7 @@ func (p *Process) openSpeaker() error {
 	if drained {
 		p.log.Info("this host is drained, as before the restart: 'headgate undrain' ends that")
 	}
+	// Groups are the addresses of Services, Impeded names the VIPs that this host cannot fully serve, and Grade is its health level.
 	p.speaker, err = speaker.New(speaker.Config{
 		Host: election.Host(p.host), VIPs: p.routers.configured, Groups: p.services.announced.groups, Impeded: p.services.impeded.Load().vips,
 		Grade: initialGrade(), Members: p.expectedMembers(), Draining: drained, Timing: speaker.Timing{LongLifetime: longLifetime},
@@ -264,6 +267,7 @@ func (p *Process) Publish(state []byte) {
 	if p.detector == nil {
 		return
 	}
+	// A new state may move a VIP, so replicate the newest connection tracking entries to the other hosts without delay.
 	if c := p.services.copier; c != nil {
 		c.Flush()
 	}
@@ -279,7 +283,7 @@ func (p *Process) onTransition(t speaker.Transition) {
 	if p.floating != nil {
 		p.floating.onTransition(t)
 	}
-	p.throttle.yield()
+	p.throttle.yield() // Pause briefly if this real-time process has been running for long.
 	p.flows.onTransition(t)
 	if p.services != nil && p.services.copier != nil && t.To == speaker.Active {
 		p.services.copier.NotifyTakeover()
@@ -293,6 +297,7 @@ func (p *Process) Run(ctx context.Context) error {
 	second, endSecond := context.WithCancel(context.WithoutCancel(ctx))
 	third, endThird := context.WithCancel(context.WithoutCancel(ctx))
 	defer endThird()
+	// StartStage runs its functions with one stage's context, and cancels the next stage once they have all returned.
 	runs := []func(context.Context) error{p.routes.Run, p.services.run}
 	if p.speaker == nil {
 		shutdown.StartStage(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)

@@ -34,7 +34,7 @@ type proxyCheck struct {
 	diagnose func(pids []int) stallCause
 	veto     func() string // returns another reason why this host must not serve, or ""
 
-	relay relayCheck
+	relay relayCheck // the health check of the stream process
 
 	pids             []int  // of the workers, from the last response
 	luaBuild         string // version of nginx's Lua code, from the last response
@@ -80,7 +80,7 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 	first := true
 	ticker := time.NewTicker(statePollInterval)
 	defer ticker.Stop()
-	var echoes *echoSession
+	var echoes *echoSession // the previous session, or nil; its methods accept nil
 	for {
 		current := p.checkOnce(ctx, echoes.overdue)
 		echoes.end()
@@ -101,7 +101,7 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 			send(current)
 		}
 		if current.Ready {
-			echoes = p.runEchoSession(ctx)
+			echoes = p.runEchoSession(ctx) // blocks until the next full poll is due
 		}
 		select {
 		case <-ctx.Done():
@@ -139,6 +139,7 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 			return speaker.Health{}
 		case timerOnTime:
 			timeouts++
+			// Give up at once if the workers hang. A shortened timeout only counts for that if the echo is still unanswered too.
 			if p.diagnose(p.pids) == hung && (!shortened || echoOverdue()) {
 				timeouts = starvedTimeouts
 			}
@@ -175,7 +176,8 @@ func awaitResult(ctx context.Context, results <-chan pollResult, limit time.Dura
 	}
 }
 
-// evaluate derives nginx's health from a poll, and remembers the workers.
+// evaluate derives nginx's health from a poll, and remembers the workers. Dead means that nginx certainly cannot serve,
+// and Silent that it may only be busy.
 func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 	switch {
 	case errors.Is(result.err, luapush.ErrFull):
@@ -194,7 +196,7 @@ func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 	}
 	p.newWorkers = before != nil && !slices.Equal(before, p.pids)
 	switch {
-	case result.state.Revision == 0:
+	case result.state.Revision == 0: // nginx has not received any routes yet.
 		return speaker.Health{Why: speaker.Dead, Reason: "the proxy has no complete revision yet"}
 	case len(result.state.Workers) == 0:
 		return speaker.Health{Why: speaker.Dead, Reason: "no worker of the proxy reports"}
@@ -239,6 +241,7 @@ func runnable() int {
 	if err != nil || len(words) < 4 {
 		return 0
 	}
+	// The fourth field is "runnable/total", such as "3/412".
 	running, _, _ := strings.Cut(words[3], "/")
 	n, err := strconv.Atoi(running)
 	if err != nil {

@@ -41,6 +41,7 @@ type echoSession struct {
 // late, if this host must stop serving for another reason, or after maxStatePollInterval.
 // The caller must call end on the result, which is nil if no session was started.
 func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
+	// Echoes are disabled, or the running version of nginx's Lua code is known not to support them.
 	if p.echo == nil || p.buildWithoutEcho == p.luaBuild {
 		return nil
 	}
@@ -54,12 +55,13 @@ func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 	e.unanswered.Store(true) // Opening the connection counts as the first echo.
 	go func() { stop(e.readReplies()) }()
 	sentAt := time.Now()
+	// Align the poll with the process's other periodic timers. The half interval makes the echo at that moment the last one.
 	pollAt := time.Now().Add(tick.Until(maxStatePollInterval) - echoInterval/2)
 	_ = p.every(ctx, echoInterval, func() { // If the timer fails, the caller falls back to polling.
 		now := time.Now()
 		switch unanswered := e.unanswered.Load(); {
 		case unanswered && now.Sub(sentAt) < echoInterval*9/10: // The worker has not had a full interval yet.
-		case unanswered || p.relay.lost() || p.veto() != "":
+		case unanswered || p.relay.lost() || p.veto() != "": // The reply is late, or the host has another fault.
 			stop(nil)
 		default:
 			sentAt = now

@@ -77,6 +77,8 @@ func (r *rehash) setShares(s drain.Shares) {
 // ownerOfPort returns the host whose range contains a NAT source port.
 func (r *rehash) ownerOfPort(port uint16) string { return r.shares.Load().Home(port) }
 
+// run keeps the tunnel and the range of source ports up to date until ctx ends. plan.Routed lists the BGP addresses.
+// Without any, it only waits for a change.
 func (r *rehash) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if r.tunnel != nil {
@@ -117,6 +119,7 @@ func (r *rehash) run(ctx context.Context) error {
 	}
 }
 
+// watchTables has the tunnel verify its rules whenever nftables changes.
 func (r *rehash) watchTables(ctx context.Context) error {
 	if err := nat.Watch(ctx, r.tunnel.Check); err != nil {
 		r.p.log.Warn("checking the nftables rules of the tunnel only once a second, because their changes are not reported", "err", err)
@@ -141,7 +144,8 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	return true
 }
 
-// prepared reports whether this host can receive traffic without breaking the connections of other hosts.
+// prepared reports whether this host can receive traffic without breaking the connections of other hosts. All hosts must have it
+// in their rings, and for direct server return, it must know to which node each open connection belongs ("pins").
 func (r *rehash) prepared() bool { return r.tunnel.Prepared() && r.p.services.direct.PinsSynced() }
 
 // rejoined reports whether this host may announce again after its BGP sessions came back at the given time.
@@ -149,6 +153,7 @@ func (r *rehash) prepared() bool { return r.tunnel.Prepared() && r.p.services.di
 func (r *rehash) rejoined(since time.Time) bool {
 	s := r.status()
 	waited := time.Since(since)
+	// Waiting is pointless if there is no working tunnel, and it must not last forever.
 	if s == nil || s.Error != "" || len(s.Unreachable) > 0 || waited > joinTimeout {
 		return true
 	}
@@ -156,6 +161,7 @@ func (r *rehash) rejoined(since time.Time) bool {
 	return r.prepared() && (s.Hosts > 1 || waited > heartbeatWait)
 }
 
+// plan returns the tunnel's input: the BGP addresses (Routed), those that all hosts announce at once (Spread), and the hosts.
 func (r *rehash) plan() drain.Plan {
 	network := r.p.services.served.Load().network
 	plan := drain.Plan{Routed: network.Routed, Spread: network.Spread}
@@ -221,6 +227,7 @@ func (p *placement) addBGPAddresses(s hostNetwork, autoSNAT bool) { //nolint:rev
 		if p.modes[a].BGP() {
 			p.network.Routed = append(p.network.Routed, a)
 		}
+		// Inside a local subnet, pods would use ARP for the address and get no answer. So it cannot be the source of NAT.
 		if p.modes[a].BGP() && autoSNAT && s.networkOf(a) >= 0 {
 			p.network.Unanswered = append(p.network.Unanswered, a)
 		}
@@ -238,6 +245,7 @@ func (p *placement) addBGPAddresses(s hostNetwork, autoSNAT bool) { //nolint:rev
 // isECMP reports whether all hosts announce the address.
 func (s *services) isECMP(a netip.Addr) bool { return s.served.Load().modes[a] == speaker.ByAll }
 
+// setPorts applies this host's range of NAT source ports to the kernel's rules.
 func (s *services) setPorts(ports [2]uint16) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
