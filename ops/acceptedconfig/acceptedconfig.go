@@ -65,6 +65,7 @@ func (l Loader) ForStart(need config.SourceRequirement) (c config.Config, refuse
 		}
 		return c, nil, nil
 	}
+	// No accepted configuration with a source exists. Try the file, and then the accepted copy, with the caller's own requirement.
 	if c, refused = l.Load(need); refused == nil {
 		return c, nil, nil
 	}
@@ -91,7 +92,7 @@ func (l Loader) ForStartOrDefaults() (c config.Config, refused, err error) {
 	if c.RuntimeDir, c.StateDir = l.SalvageFolders(); c.RuntimeDir == "" || c.StateDir == "" {
 		return c, nil, err
 	}
-	return c, err, nil
+	return c, err, nil // The load error becomes refused.
 }
 
 // ForClient loads the configuration for a command that only talks to a running process, such as status or drain. An invalid
@@ -127,6 +128,7 @@ func (l Loader) isFaultOfFile() bool {
 	if err != nil || l.NamedFileIsMissing() {
 		return false
 	}
+	// If the flags are valid with an empty file, the file must be at fault.
 	_, err = assemble.DetectHost().Load(os.DevNull, overrides, config.SourceOptional)
 	return err == nil
 }

@@ -51,7 +51,7 @@ func CheckPools(file string, c config.Config, leases func() []ipam.Lease) error 
 		return nil
 	}
 	for _, l := range leases() {
-		if l.Owner.Kind == services.Kind && len(l.Served) > 0 {
+		if l.Owner.Kind == services.Kind && len(l.Served) > 0 { // a Service that has an address in use
 			return &config.FieldError{Place: file, Key: PoolsKey, Message: fmt.Sprintf("there is no pool any more, but %s is served at %s: "+
 				"write the pools again, or loadBalancer: {pools: []} to stop serving all Services of type LoadBalancer", l.Owner, l.Served[0].Address)}
 		}

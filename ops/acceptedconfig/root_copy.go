@@ -75,8 +75,10 @@ func (l Loader) isWorthSaving(file string) bool {
 	}
 	saved, err := l.loadRootCopy()
 	if err != nil {
+		// There is no usable copy yet. Save any file that names a source of objects, such as a kubeconfig, or uses shared addresses.
 		return c.HasSource() || c.SharesAddresses()
 	}
+	// A file that has lost its source was probably emptied by accident.
 	return (c.HasSource() || !saved.HasSource()) && CheckNewPaths(file, saved, c) == nil
 }
 

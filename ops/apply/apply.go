@@ -49,7 +49,7 @@ type Config struct {
 	Compare func(context.Context, *snapshot.Snapshot) (diffreport.Report, *compose.Result, error)
 	// Allowed reports whether manifests may be changed.
 	Allowed func() bool
-	Proxy   pluginfile.Loader
+	Proxy   pluginfile.Loader // tries to load a plugin in nginx before it is stored
 }
 
 // Service implements the API operations on manifests.
@@ -88,6 +88,7 @@ func (s *Service) applyChange(ctx context.Context, in changeInput, prepare draft
 		return Result{}, err
 	}
 	defer s.changeLock.release()
+	// The exchange has the authenticated caller and the headers of the response. Only an Owner, such as root, may install plugins.
 	exchange := api.ExchangeOf(ctx)
 	pending, err := prepare(manifeststore.Request{
 		Name: in.Name, By: exchange.Caller.Name, IfMatch: in.IfMatch, IfNoneMatch: in.IfNoneMatch, MayInstall: exchange.Caller.Owner,
@@ -143,6 +144,7 @@ func blockingProblems(pending *manifeststore.Draft, report diffreport.Report, bu
 			found = append(found, p.Line())
 		}
 	}
+	// An Ingress of another class causes no problem, but would be ignored silently. built.Served lists the served objects, sorted.
 	for _, o := range pending.Objects {
 		_, ours := slices.BinarySearchFunc(built.Served[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
 		if o.Kind == ingress.Kind && !ours && len(found) == 0 {

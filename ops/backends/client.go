@@ -19,7 +19,7 @@ func FetchList(ctx context.Context, runtimeDir string) (List, error) {
 		err := admin.Call(ctx, runtimeDir, admin.Request{Path: fmt.Sprint("/peers?limit=1000&offset=", len(all.Upstreams))}, &page)
 		all.Revision = page.Revision
 		all.Upstreams = append(all.Upstreams, page.Upstreams...)
-		if err != nil || page.Next == 0 {
+		if err != nil || page.Next == 0 { // Next is 0 on the last page.
 			return all, err
 		}
 	}

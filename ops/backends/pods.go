@@ -57,8 +57,8 @@ type Service struct {
 	// Stream marks a TCP or UDP service. Its traffic bypasses the proxy, so there are no load figures.
 	Stream    bool   `json:"stream"`
 	Algorithm string `json:"algorithm,omitempty"`
-	Panic     bool   `json:"panic"`
-	Queued    int    `json:"queued"`
+	Panic     bool   `json:"panic"`  // too few peers are usable, so the proxy also uses failed ones
+	Queued    int    `json:"queued"` // the number of requests that wait for a peer
 	// Clusters is missing unless several clusters may serve the upstream.
 	Clusters []luapush.ClusterShare `json:"clusters,omitempty"`
 	// ProxyError says why load and ejections are not known.
@@ -110,7 +110,8 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 	if err != nil {
 		service.ProxyError = err.Error()
 	}
-	if service.Clusters = view.Clusters; service.Clusters == nil {
+	service.Clusters = view.Clusters
+	if service.Clusters == nil { // Without live figures, use the configured shares.
 		service.Clusters = luapush.ClusterSharesOf(u)
 	}
 	objects = cmp.Or(objects, &snapshot.Snapshot{})
@@ -132,6 +133,7 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 	return service, pods, nil
 }
 
+// serviceOf extracts the Service from an upstream's ID, such as "shop/web/80".
 func serviceOf(upstream string) snapshot.Key {
 	namespace, rest, _ := strings.Cut(upstream, "/")
 	name, _, _ := strings.Cut(rest, "/")
@@ -182,6 +184,7 @@ func nonPeerPods(built *compose.Result, part clusterPart, endpoints []snapshot.E
 	for _, p := range u.Peers {
 		isPeer[p.Address.Addr()] = true
 	}
+	// built.Backends has the pod addresses that could serve the upstream, before it is decided how this host reaches them.
 	if backend := built.Backends.Find(reach.BackendKey(u.ID, part.qualifier)); backend != nil {
 		for _, e := range backend.Endpoints {
 			eligible[e.Address.Addr()] = true

@@ -41,11 +41,11 @@ func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*ad
 	}
 	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), d.isOwnAddress)
 	switch {
-	case opts.SameHost:
-		if c.Gossip.Host == "" {
+	case opts.SameHost: // --same-host
+		if c.Gossip.Host == "" { // Without gossip.host, a member is named after its host.
 			d.member = host.Hostname
 		}
-	case opts.Name != "":
+	case opts.Name != "": // --name
 		d.member = opts.Name
 		d.fromPartner = opts.Name != archive.Member
 	case host.Hostname != archive.Hostname:
@@ -76,6 +76,7 @@ func (d *adapter) adapt(text []byte) ([]byte, error) {
 			*node = yaml.Node{Kind: yaml.ScalarNode, Tag: node.Alias.Tag, Style: node.Alias.Style, Value: node.Alias.Value}
 		}
 	})
+	// The member name differs from the host name, so it must be written into gossip.host.
 	if d.config.Gossip.Host == "" && d.member != d.hostname {
 		name := mappingValue(mappingValue(root, "gossip", yaml.MappingNode), "host", yaml.ScalarNode)
 		name.SetString("") // the walk below fills it in
@@ -184,6 +185,7 @@ func (d *adapter) addressFor(key, value string) string {
 		return value
 	}
 	subnet := oldPrefixes[at].Masked()
+	// Prefer an --address in the old subnet, then an --address of the same family, then an address of this host in the old subnet.
 	candidates := filter(d.options.Addresses, subnet.Contains)
 	if len(candidates) == 0 {
 		candidates = filter(d.options.Addresses, func(a netip.Addr) bool { return a.Is4() == old.Is4() })
@@ -229,6 +231,7 @@ func (d *adapter) interfaceFor(key, old string) string {
 		return d.options.Interface
 	case len(inSameSubnet) == 1:
 		return inSameSubnet[0].Name
+	// The backup knows nothing about the interface, or this host has one of that name.
 	case len(oldInterfaces) == 0 || slices.ContainsFunc(d.interfaces, hasOldName):
 		return old
 	case d.options.Interface != "":
@@ -243,6 +246,7 @@ func (d *adapter) interfaceFor(key, old string) string {
 func (d *adapter) reviewGroup() {
 	mayBeThisHost := func(member string) bool {
 		address, _ := splitAddress(member)
+		// An entry that is not an IP address is a DNS name, which may resolve to this host.
 		return !address.IsValid() || d.isOwnAddress(address) || slices.Contains(d.options.Addresses, address)
 	}
 	if members := d.config.Gossip.Peers; len(members) > 0 && !slices.ContainsFunc(members, mayBeThisHost) {

@@ -72,8 +72,8 @@ func (h Host) Collect(s Subject) (*Archive, error) {
 
 // collector gathers the entries of an archive. It goes on after an error, so that one run reports all of them.
 type collector struct {
-	tree         tree
-	state        stateFolder
+	tree         tree        // opens files without following an unprivileged user's symbolic links
+	state        stateFolder // knows which files in stateDir to leave out
 	entries      map[string]Entry
 	totalBytes   int
 	requirements []Requirement
@@ -125,7 +125,7 @@ func (c *collector) addConfiguredPaths(named config.NamedPaths) {
 	for _, path := range named.Paths {
 		switch named.Kind {
 		case config.InputPath:
-			if named.Default {
+			if named.Default { // A default path need not exist, so give no warning.
 				c.add(path)
 			} else {
 				c.addInput(fromWorkingDirectory(path), named.Key)
@@ -157,6 +157,7 @@ func (c *collector) addInput(path, neededBy string) {
 func (c *collector) add(path string) bool { return c.addAtDepth(path, 0) }
 
 func (c *collector) addAtDepth(path string, depth int) bool {
+	// Skip a path that has been added with its content, and paths such as /dev/stdout.
 	if kind := c.entries[path].Kind; (kind != "" && kind != Parent) || isKernelPath(path) {
 		return true
 	}
@@ -169,7 +170,7 @@ func (c *collector) addAtDepth(path string, depth int) bool {
 		return true
 	}
 	e, names, err := c.read(path)
-	_, isForeignLink := errors.AsType[*foreignLinkError](err)
+	_, isForeignLink := errors.AsType[*foreignLinkError](err) // a symbolic link that an unprivileged user owns
 	switch {
 	case isMissing(err):
 		return false
