@@ -32,16 +32,17 @@ func (c *Client) retryWhileFull(ctx context.Context, req controlRequest) (contro
 		return controlResponse{}, fmt.Errorf("%s %s: %w", req.method, req.path, ErrFull)
 	}
 	for attempt := 1; ; attempt++ {
+		// net/http passes the context's values on to dialWithDropDetection, whose connection sets this flag. Each request dials anew.
 		var dropped atomic.Bool
 		resp, err := c.sendOnce(context.WithValue(ctx, droppedKey{}, &dropped), req)
 		switch {
 		case err == nil:
 			return resp, nil
-		case attempt > dropsUntilFull && ctx.Err() != nil:
+		case attempt > dropsUntilFull && ctx.Err() != nil: // the timeout has interrupted a retry, but the real cause is known
 			return fullError()
-		case !dropped.Load():
+		case !dropped.Load(): // some other error
 			return resp, err
-		case attempt < dropsUntilFull:
+		case attempt < dropsUntilFull: // not conclusive yet, so retry without a delay
 			continue
 		case c.failFastWhenFull:
 			return fullError()
@@ -54,6 +55,7 @@ func (c *Client) retryWhileFull(ctx context.Context, req controlRequest) (contro
 	}
 }
 
+// dialWithDropDetection is the dial function of the client's HTTP transport.
 func dialWithDropDetection(ctx context.Context, path string) (net.Conn, error) {
 	conn, err := socket.Dial(ctx, path)
 	if dropped, ok := ctx.Value(droppedKey{}).(*atomic.Bool); ok && err == nil {

@@ -29,7 +29,9 @@ func (c *Client) PutRecords(ctx context.Context, records []byte, hosts int) erro
 }
 
 // ListRecords returns one page of the proxy's ticket keys and quotas. Pass an empty cursor for the first page; next is empty on the last.
-// An origin is the random ID under which a host counts quotas. The page omits the origins in skip. The result origin is this proxy's ID.
+//
+// Each host counts its quotas under a random ID, called its origin. The page omits the counts of the origins in skip. The returned
+// origin is that of this proxy.
 func (c *Client) ListRecords(ctx context.Context, cursor string, skip []string) (records []byte, origin, next string, err error) {
 	query := url.Values{"cursor": {cursor}, "skip": {strings.Join(skip, ",")}}
 	resp, err := c.call(ctx, controlRequest{method: http.MethodGet, path: groupPath + "?" + query.Encode()})

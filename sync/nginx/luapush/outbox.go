@@ -36,7 +36,7 @@ func (c *Client) drainQueue(ctx context.Context, path string) (items []byte, dro
 		}
 		items = append(items, batch.items...)
 		dropped = dropped + batch.dropped
-		if batch.remaining == 0 {
+		if batch.remaining == 0 { // also true after an error, because the batch is then empty
 			break
 		}
 	}

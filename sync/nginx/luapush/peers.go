@@ -41,12 +41,13 @@ type PeerView struct {
 	Share float64 `json:"share"`
 	// EWMAMs is the exponentially weighted moving average of the response time, or 0 if the balancing algorithm does not track it.
 	EWMAMs float64 `json:"ewmaMs"`
-	// LastError is the newest failure of the last five minutes. The daemon adds it.
+	// LastError is the newest failure of the last five minutes. The proxy does not report it; the daemon fills it in afterwards.
 	LastError *failure.EndpointError `json:"lastError,omitempty"`
 }
 
 // UnmarshalJSON accepts {} for the list of peers, because Lua's JSON encoder writes an empty list that way.
 func (u *UpstreamPeers) UnmarshalJSON(b []byte) error {
+	// plain has no UnmarshalJSON method, which avoids endless recursion. The outer field Peers shadows the embedded one.
 	type plain UpstreamPeers
 	v := struct {
 		*plain
@@ -83,7 +84,7 @@ type UpstreamSummary struct {
 	Ejected  int    `json:"ejected"`
 	InFlight int    `json:"inFlight"`
 	Panic    bool   `json:"panic"`
-	// FailureReason is the most frequent fault of the last half minute. The daemon adds it.
+	// FailureReason is the most frequent fault of the last half minute. The proxy does not report it; the daemon fills it in afterwards.
 	FailureReason failure.Reason `json:"failureReason,omitempty"`
 }
 

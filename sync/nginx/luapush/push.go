@@ -67,7 +67,7 @@ func (c *Client) Push(ctx context.Context, p Push) (uint64, error) {
 			return 0, fmt.Errorf("push revision %d, part %d of %d: decode the acknowledgement: %w",
 				p.Revision, i+1, len(parts), err)
 		}
-		committed = ack.Revision
+		committed = ack.Revision // only the acknowledgement of the last part counts
 	}
 	if committed != p.Revision {
 		return committed, fmt.Errorf("push revision %d: the proxy acknowledged revision %d", p.Revision, committed)

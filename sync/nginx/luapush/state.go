@@ -25,7 +25,7 @@ type State struct {
 	Listeners *int `json:"listeners,omitempty"`
 	// Revision is the committed revision; 0 while nothing was pushed.
 	Revision uint64 `json:"revision"`
-	// Checksum is luastate.Checksum of the dict; nil if the proxy does not know it.
+	// Checksum is a checksum of the shared dict's contents (luastate.Checksum), or nil if the proxy does not know it.
 	Checksum *uint32 `json:"checksum,omitempty"`
 	// NginxVersion is the proxy's version, as nginx prints it ("1.22.1").
 	NginxVersion string `json:"nginxVersion"`
@@ -87,6 +87,7 @@ func decodeLuaList[T any](raw json.RawMessage) ([]T, error) {
 
 // UnmarshalJSON accepts {} for an empty list of workers.
 func (s *State) UnmarshalJSON(b []byte) error {
+	// plain has no UnmarshalJSON method, which avoids endless recursion. The outer field Workers shadows the embedded one.
 	type plain State
 	v := struct {
 		*plain

@@ -59,6 +59,7 @@ func (p *Proxy) Test(ctx context.Context, c Conf) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	err := p.writeCandidate(ctx, c)
+	// Remove the candidate again, and the files that only it refers to.
 	return errors.Join(err, statefile.Remove(p.candidatePath()), p.pruneFiles())
 }
 
@@ -106,6 +107,7 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 	cmd.Env = nginxEnv()
 	cmd.SysProcAttr = processAttributes(p.cfg.RunAs)
 	out, err := cmd.CombinedOutput()
+	// Even a failed test may have created log files. They belong to this process's user, but nginx's user must be able to write them.
 	if err := shareLogs(p.cfg.LogDir); err != nil {
 		return fmt.Errorf("let the proxy write its log files: %w", err)
 	}
@@ -115,7 +117,7 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 		return nil
 	case ctx.Err() != nil:
 		return fmt.Errorf("run nginx -t: %w", ctx.Err())
-	case errors.As(err, &exit) && exit.Exited():
+	case errors.As(err, &exit) && exit.Exited(): // nginx has rejected the configuration, rather than being killed by a signal
 		return parseTestOutput(strings.ReplaceAll(string(out), tested, path), path)
 	}
 	return fmt.Errorf("run nginx -t: %w: %.200s", err, out)
@@ -138,6 +140,7 @@ func parseTestOutput(output, path string) *ConfError {
 		return confErr
 	}
 	confErr.Message = matches[first][2]
+	// The message usually ends with " in PATH:LINE".
 	before, line, found := cutLast(confErr.Message, " in "+path+":")
 	if n, err := strconv.Atoi(line); found && err == nil {
 		confErr.Message = before

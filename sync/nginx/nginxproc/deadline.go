@@ -32,6 +32,7 @@ func (p *Proxy) pollMaster(ctx context.Context, master process, period time.Dura
 		if done() {
 			return true
 		}
+		// Shortly before the deadline, extend it if nginx is still busy.
 		if time.Until(deadline) < idleGrace && isStartingWorkers(master, oldChildren) {
 			deadline = time.Now().Add(idleGrace + time.Second) // the extra second limits reads of /proc to one per second
 		}

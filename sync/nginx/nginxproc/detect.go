@@ -159,6 +159,7 @@ func parseVersion(text string) (buildInfo, error) {
 		return buildInfo{}, fmt.Errorf("%.100q contains no nginx version", text)
 	}
 	info := buildInfo{version: m[2], openResty: strings.EqualFold(m[1], "openresty")}
+	// Read the configure arguments, which nginx may print in single quotes.
 	for arg := range strings.FieldsSeq(text) {
 		info.hasThreads = info.hasThreads || strings.Trim(arg, "'") == "--with-threads"
 		info.hasHTTP3 = info.hasHTTP3 || strings.Trim(arg, "'") == "--with-http_v3_module"
@@ -200,6 +201,7 @@ func nginxEnv() []string {
 	return []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL=C"}
 }
 
+// findLuaModules returns the paths of the NDK and Lua modules that must be loaded, which excludes built-in modules.
 func (s Search) findLuaModules(info buildInfo) ([]string, error) {
 	if info.hasLua {
 		return nil, nil
@@ -300,7 +302,7 @@ func (s Search) chooseBinary(inst *Installation) {
 		inst.Reason = IsSet
 	case len(installed) == 0:
 		return
-	case slices.Index(installed, s.Current) > 0:
+	case slices.Index(installed, s.Current) > 0: // if Current is first anyway, the reason stays IsFirst
 		inst.Binary = s.Current
 		inst.Reason = IsCurrent
 	default:

@@ -74,7 +74,7 @@ func (p *Proxy) removeTestPIDs() error {
 	var errs []error
 	for _, path := range found {
 		pid, err := strconv.Atoi(strings.TrimPrefix(path, p.testPIDPrefix()))
-		if err == nil && pid > 0 && errors.Is(unix.Kill(pid, 0), unix.ESRCH) {
+		if err == nil && pid > 0 && errors.Is(unix.Kill(pid, 0), unix.ESRCH) { // signal 0 only tests whether the process exists
 			errs = append(errs, statefile.Remove(path))
 		}
 	}

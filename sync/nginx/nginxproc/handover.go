@@ -29,7 +29,7 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 	}
 	defer p.mu.Unlock()
 	p.reapOldMasters()
-	if p.master.pid == 0 {
+	if p.master.pid == 0 { // no master process is being tracked
 		return false, nil
 	}
 	oldMaster, newMaster, ok := p.findUpgradePair()
@@ -44,13 +44,15 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 		return false, fmt.Errorf("hand over from master %d to %d: %w", oldMaster.pid, newMaster.pid, err)
 	}
 	p.cfg.Log.Info("proxy handed over to a new binary", "pid", newMaster.pid, "formerPid", oldMaster.pid)
-	if p.master == newMaster {
+	if p.master == newMaster { // the new master was already being tracked
 		return true, nil
 	}
+	// If this process has started the old master as its child, it must reap that child later.
 	if p.child != nil {
 		p.oldMasters = append(p.oldMasters, p.child)
 	}
 	p.setMaster(newMaster, nil)
+	// Interrupt the wait for the old master's exit, so that the new master is watched instead.
 	if p.unwatch != nil {
 		p.unwatch()
 	}
@@ -58,7 +60,7 @@ func (p *Proxy) HandOver(ctx context.Context) (bool, error) {
 }
 
 // findUpgradePair returns the two masters of an upgrade in progress. The new master is a child of the old master, and p.master may be
-// either of them. The other master must have a worker that accepts requests.
+// either of them. The other master must belong to this proxy too, and must have a worker that accepts requests.
 func (p *Proxy) findUpgradePair() (oldMaster, newMaster process, ok bool) {
 	for _, pid := range hostprocess.ByPID(p.master.pid).Children() {
 		if c, ok := inspectMaster(pid); ok && p.isOwnMaster(c) && hasActiveWorker(c) {
@@ -127,7 +129,7 @@ func (p *Proxy) reapOldMasters() {
 	running := p.oldMasters[:0]
 	for _, master := range p.oldMasters {
 		pid, err := unix.Wait4(master.Pid, nil, unix.WNOHANG, nil)
-		if pid == 0 && err == nil {
+		if pid == 0 && err == nil { // it is still running
 			running = append(running, master)
 			continue
 		}

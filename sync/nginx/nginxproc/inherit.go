@@ -84,7 +84,7 @@ func (l *inheritedSockets) copyFrom(worker process, seen map[string]bool) error 
 		}
 		address := listeningAddressOf(copied)
 		if address == "" && isUDPListener(copied) {
-			address = "udp " + link
+			address = "udp " + link // the link has the socket's inode number, so each UDP socket gets its own key
 		}
 		socket, isUnix := strings.CutPrefix(address, "unix:")
 		// Also skip a Unix socket whose file was deleted, because nginx does not recreate the file of an inherited socket.
@@ -164,7 +164,7 @@ func (l *inheritedSockets) close() {
 
 // replaceOrphans waits until the new master has a worker that accepts connections, and then stops the orphans. If the new master fails
 // to start a worker, the orphans keep serving. Only the previously known orphans are stopped, so the new workers also keep serving if
-// the new master dies at this moment.
+// the new master dies at this moment. logs has nginx's messages since the new master was started.
 func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, newMaster process, inherited inheritedSockets) error {
 	var failed error
 	err := p.pollMaster(ctx, newMaster, 5*time.Millisecond, func() bool {
@@ -182,6 +182,7 @@ func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, newMaster pr
 		return err
 	}
 	orphans := inherited.workers
+	// If the old master is still alive, kill it first, because it would restart the workers.
 	if old := inherited.master; old.pid != 0 {
 		orphans = append(orphans, children(old.pid)...) // the old master may have started another worker since
 		if err := old.kill(ctx, maxRestartDelay); err != nil {

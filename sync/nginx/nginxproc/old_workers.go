@@ -38,6 +38,7 @@ func (p *Proxy) signalReload(master process) error {
 // DrainingGenerations estimates how many previous configurations still have workers. It also returns the limit.
 func (p *Proxy) DrainingGenerations() (count, limit int) {
 	draining, activeCount := classifyWorkers(children(p.Condition().MasterPID))
+	// Each generation is assumed to have as many workers as the active one. The division rounds up.
 	return (len(draining) + activeCount - 1) / activeCount, maxDrainingGenerations
 }
 
