@@ -22,12 +22,16 @@ import (
 // convertRateLimit converts rate-limiting. In Kong, routes share the counter of a global plugin or of a Service's plugin. The
 // converted routes count separately, which is reported.
 func (r *rule) convertRateLimit(config framework.Field) {
+	// A plugin of the route itself has its own counter anyway. Otherwise, identify the counter by the plugin (config.Object()) and,
+	// unless the plugin is global, by the Service that references it.
 	if !slices.Contains(r.routePlugins, config.Object()) {
 		counter := [2]*framework.Object{config.Object()}
 		if slices.Contains(r.referenced, config.Object()) {
 			counter[1] = r.service
 		}
-		if r.counters[counter] = cmp.Or(r.counters[counter], r.route.Source); r.counters[counter] != r.route.Source {
+		// r.counters remembers the first route that uses each counter. Report the difference as soon as there is a second one.
+		r.counters[counter] = cmp.Or(r.counters[counter], r.route.Source)
+		if r.counters[counter] != r.route.Source {
 			config.Object().Key("plugin").
 				Differs("each Ingress or route counts for itself; to count them together, name one EdgePolicy with limits in all")
 		}
@@ -39,15 +43,15 @@ func (r *rule) convertRateLimit(config framework.Field) {
 func (r *rule) addLimits(config framework.Field, common framework.Map) {
 	switch by := config.Key("limit_by"); by.Text() {
 	case "", "consumer", "credential":
-		if r.authPluginCount() > 0 {
+		if r.authPluginCount() > 0 { // without authentication, Kong also falls back to the client IP
 			common["by"] = r.consumerClaim()
 		}
-	case "ip":
+	case "ip": // headgate's default
 	default:
 		by.Differs("the limit counts for each client address instead")
 	}
 	if policy := config.Key("policy").Text(); policy == "redis" || policy == "cluster" {
-		common["scope"] = "group"
+		common["scope"] = "group" // counted across all edge hosts
 	}
 	for _, name := range config.Keys() { // headgate's hosts share their counts without Redis
 		if strings.HasPrefix(name, "redis") || name == "fault_tolerant" || name == "sync_rate" {
@@ -142,6 +146,7 @@ func (r *rule) convertTermination(config framework.Field) {
 	r.spec["respond"] = respond
 }
 
+// redirectURL splits a URL into scheme, host, port and path.
 var location = regexp.MustCompile(`^(https?)://([-.a-z0-9]+)(?::(\d{1,5}))?(/[^?#]*)?$`)
 
 func (r *rule) convertRedirect(config framework.Field) {
@@ -161,6 +166,7 @@ func (r *rule) convertRedirect(config framework.Field) {
 		to.Path = framework.ReplacePath(cmp.Or(parts[4], "/"))
 		config.Key("location").Note("the query of the request is kept")
 	}
+	// A rule with a redirect may have no backends, no rewrite and no second redirect.
 	r.BackendRefs, r.Retry = nil, nil
 	r.Filters = append(slices.DeleteFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool {
 		return f.URLRewrite != nil || f.RequestRedirect != nil
@@ -177,6 +183,7 @@ func (r *rule) transformResponse(config framework.Field) { transform(config, r.R
 // transform converts the header changes of a transformer plugin. Kong's "add" applies only if the header is missing, and "replace"
 // only if it is present, but a Gateway API filter always sets it. setHost is nil for responses.
 func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
+	// isListed reports whether the plugin lists a header under a verb. Each entry is "Name" or "Name:value".
 	named := func(verb, name string) bool {
 		return slices.ContainsFunc(config.Get(verb+".headers").Texts(), func(entry string) bool {
 			other, _, _ := strings.Cut(entry, ":")
@@ -195,12 +202,14 @@ func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter
 			case verb == "append":
 				filter().Add = append(filter().Add, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
 			case verb == "replace" && !named("add", name) && setHost != nil:
+				// For a request header that is only replaced, always setting it could give a client something that the backend trusts.
 				field.Close("a filter would also set %s for clients that do not send it; if that is right, list it under add, too", name)
 			default:
+				// Always setting the header is only equivalent if Kong removes it first, or both adds and replaces it.
 				if verb != "remove" && !named("remove", name) && (!named("add", name) || !named("replace", name)) {
 					field.Differs("%s is set whether or not it is there", name)
 				}
-				framework.SetHeader(filter(), name, value)
+				framework.SetHeader(filter(), name, value) // the empty value of "remove" removes the header
 			}
 		}
 	}

@@ -28,17 +28,18 @@ func (m *Migration) convertBGP(read ipam.MetalLB, s *snapshot.Snapshot, namespac
 	if len(read.Peering.Advertisements) == 0 {
 		return nil
 	}
+	// Without routers, BGP can be dropped, unless some pool is announced by BGP only.
 	if len(s.BGPPeers) == 0 && !read.Peering.ReplacesARP() {
 		m.addNote("the input has no BGPPeer, so the pools with both kinds of advertisement are announced by ARP only")
 		return nil
 	}
 	out := &config.BGP{}
 	for _, p := range read.Peering.Peers {
-		if p.ASN == 0 {
+		if p.ASN == 0 { // the router's ASN is not fixed
 			m.reportNotServed("BGPPeer %s has dynamicASN: external; write the router into bgp.peers, with its asn", p.Name)
 			continue
 		}
-		if out.ASN == 0 {
+		if out.ASN == 0 { // the first peer's local ASN becomes the default
 			out.ASN = int(p.LocalASN)
 		}
 		key := snapshot.Key{Namespace: namespace, Name: p.Name}
@@ -50,7 +51,7 @@ func (m *Migration) convertBGP(read ipam.MetalLB, s *snapshot.Snapshot, namespac
 	}
 	for _, a := range read.Peering.Advertisements {
 		ad, hasPeer := convertAdvertisement(a, read.Pools, out.Peers)
-		if a.From == bgpconfig.ARPOwner {
+		if a.From == bgpconfig.ARPOwner { // only the host that answers ARP for an address announces it by BGP
 			m.addNote("pool %s is announced by both ARP and BGP, from one host at a time; if no client is in its subnet, write from: all",
 				ad.Pools[0])
 		}
@@ -68,12 +69,13 @@ func (m *Migration) convertBGP(read ipam.MetalLB, s *snapshot.Snapshot, namespac
 	return out
 }
 
+// convertPeer converts a router into an entry of bgp.peers. p is its parsed form, and original is MetalLB's BGPPeer.
 func (m *Migration) convertPeer(p bgpconfig.Peer, in *snapshot.BGPPeer, defaultASN int) config.BGPPeer {
 	out := config.BGPPeer{
 		Name: p.Name, Address: p.Address.Addr().String(), ASN: int(p.ASN), Multihop: p.Multihop, Families: toStrings(p.Families),
 		HoldTime: config.Duration(in.HoldTime),
 	}
-	if p.Unnumbered() {
+	if p.Unnumbered() { // identified by an interface instead of an address
 		out.Address = ""
 		out.Interface = p.Interface()
 		m.addNote("BGPPeer %s is on the interface %s of the nodes; change that name if it differs on the edge hosts", in.Key, out.Interface)
@@ -104,11 +106,13 @@ func (m *Migration) convertPeer(p bgpconfig.Peer, in *snapshot.BGPPeer, defaultA
 // convertAdvertisement converts an advertisement, and reports whether any converted peer receives it. If none does, the unknown peer names
 // are kept, so that headgate.yaml is rejected. An empty list would announce the pool to all peers.
 func convertAdvertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []config.BGPPeer) (_ config.BGPAdvertisement, hasPeer bool) {
+	// A parsed advertisement has address ranges instead of a pool's name, so find the pool by its first address.
 	pool := pools[slices.IndexFunc(pools, func(p ipam.Pool) bool { return a.Ranges.Contain(p.Ranges[0].First) })]
 	out := config.BGPAdvertisement{Pools: []string{pool.Name}, Communities: toStrings(a.Communities), Peers: a.Peers}
 	if a.From == bgpconfig.ARPOwner {
 		out.From = string(a.From)
 	}
+	// /32 and /128 mean no aggregation, which is the default.
 	if a.Length4 < 32 {
 		out.AggregationLength = a.Length4
 	}

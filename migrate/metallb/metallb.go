@@ -99,7 +99,7 @@ func (m *Migration) convertPoolsAndBGP(input *snapshot.Snapshot) ([]ipam.Pool, *
 	// The passwords and node selectors of BGP peers cannot be carried over to headgate.yaml, so parse a copy without them.
 	stripped := *input
 	stripped.BGPPeers = portablePeers(input.BGPPeers)
-	parsed := ipam.WithMetalLB(nil, &stripped, namespace)
+	parsed := ipam.WithMetalLB(nil, &stripped, namespace) // the daemon's own parser of MetalLB objects
 	for _, p := range parsed.Problems {
 		m.reportNotServed("%s: %s", p.Object, p.Message)
 	}
@@ -130,11 +130,12 @@ func (m *Migration) reviewServices(all []*snapshot.Service, pools []ipam.Pool) l
 			m.addNote("Service %s has %v, which is not in these pools; headgate leaves it to its controller", service.Key, lb.Status.Addresses)
 			continue
 		}
+		// headgate serves one load balancer class, and optionally the Services without a class. The first class that appears is chosen.
 		classes[lb.Class], out.Class = true, cmp.Or(out.Class, lb.Class)
 		if lb.Class != "" && lb.Class != out.Class {
 			m.reportNotServed("Service %s has the class %s, and headgate serves only one; recreate it with %s", service.Key, lb.Class, out.Class)
 		}
-		if service.LocalTraffic {
+		if service.LocalTraffic { // externalTrafficPolicy: Local; direct server return preserves the client IP
 			out.DirectReturn = true
 			m.addNote("Service %s has externalTrafficPolicy: Local; its pods see the addresses of clients only if their nodes are on a link of "+
 				"the edge hosts", service.Key)

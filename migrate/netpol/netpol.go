@@ -153,6 +153,7 @@ func (p *Policies) Review(service snapshot.Key, port Port) (findings []report.Fi
 		return nil // A Service without a selector does not point to pods of its own namespace.
 	}
 	workloads := p.podsOf(service.Namespace, spec, port)
+	// The result for a workload is no, unknown or yes, in this order. The lowest result of all workloads counts.
 	strictest := verdict{admits: yes}
 	for _, pods := range workloads {
 		if v := p.evaluate(service.Namespace, pods); v.admits < strictest.admits {

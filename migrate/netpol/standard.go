@@ -96,6 +96,7 @@ func (p targetPods) selectedBy(podSelector *metav1.LabelSelector) tristate {
 	requirements, _ := selector.Requirements()
 	result := yes
 	for _, requirement := range requirements {
+		// Without a pod template, a label that the Service does not select may or may not exist.
 		if p.hasTemplate || p.labels.Has(requirement.Key()) {
 			result = min(result, tristateOf(requirement.Matches(p.labels)))
 		} else {
@@ -110,11 +111,11 @@ func (p targetPods) matchesPort(port networkingv1.NetworkPolicyPort) tristate {
 	switch {
 	case *cmp.Or(port.Protocol, new(corev1.ProtocolTCP)) != p.protocol:
 		return no
-	case port.Port == nil:
+	case port.Port == nil: // all ports of the protocol
 		return yes
-	case port.Port.Type == intstr.String && (p.portName != "" || p.hasTemplate):
+	case port.Port.Type == intstr.String && (p.portName != "" || p.hasTemplate): // a named port, and the pods' port name is known
 		return tristateOf(port.Port.StrVal == p.portName)
-	case port.Port.Type == intstr.Int && p.portNumber != 0:
+	case port.Port.Type == intstr.Int && p.portNumber != 0: // a number or a range, and the pods' port number is known
 		return tristateOf(port.Port.IntVal <= p.portNumber && p.portNumber <= *cmp.Or(port.EndPort, &port.Port.IntVal))
 	}
 	return unknown
@@ -138,11 +139,12 @@ func (p *Policies) evaluate(namespace string, target targetPods) verdict {
 		isolated, admitted := no, no
 		for _, policy := range p.standard[namespace] {
 			if types := policy.Spec.PolicyTypes; len(types) > 0 && !slices.Contains(types, networkingv1.PolicyTypeIngress) {
-				continue
+				continue // the policy only restricts outgoing traffic
 			}
 			selected := target.selectedBy(&policy.Spec.PodSelector)
 			admits := rulesAdmit(policy.Spec.Ingress, edge, target)
 			admitted = max(admitted, min(selected, admits))
+			// A policy that does not select the pods, or that allows this host, cannot be the cause of a block.
 			if selected == no || admits == yes {
 				continue
 			}
@@ -180,7 +182,7 @@ func ipBlockContains(block *networkingv1.IPBlock, edge netip.Addr) tristate {
 		return err == nil && network.Contains(edge)
 	}
 	switch {
-	case block == nil:
+	case block == nil: // the source is a selector for pods or namespaces, which never matches an edge host
 		return no
 	case edge.IsValid():
 		return tristateOf(contains(block.CIDR) && !slices.ContainsFunc(block.Except, contains))

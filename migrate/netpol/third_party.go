@@ -69,7 +69,7 @@ func (s thirdPartySpec) concernsIngress() bool {
 // labels with a different value. A missing label proves nothing, because Cilium adds its own labels to pods.
 func (s thirdPartySpec) maySelect(target targetPods) bool {
 	for key, wanted := range s.EndpointSelector.MatchLabels {
-		key = strings.TrimPrefix(strings.TrimPrefix(key, "k8s:"), "any:")
+		key = strings.TrimPrefix(strings.TrimPrefix(key, "k8s:"), "any:") // Cilium's prefixes for the source of a label
 		if target.labels.Has(key) && target.labels.Get(key) != wanted {
 			return false
 		}

@@ -85,9 +85,11 @@ func (l *location) convertAction(routeOrMatch framework.Field) {
 		splitLocation := *l
 		splitLocation.Rule = &framework.Rule{}
 		splitLocation.Matches = slices.Clone(l.Matches)
-		if splitLocation.convertProxyAction(split.Get("action")); splitLocation.BackendRefs != nil {
+		splitLocation.convertProxyAction(split.Get("action"))
+		if splitLocation.BackendRefs != nil {
 			splitLocation.BackendRefs[0].Filters, splitLocation.BackendRefs[0].Weight = splitLocation.Filters, framework.Weight(split, splits)
 		}
+		// Merge the split's rule into the real rule.
 		l.Matches = splitLocation.Matches
 		l.BackendRefs = append(l.BackendRefs, splitLocation.BackendRefs...)
 		l.From = append(l.From, splitLocation.From...)
@@ -103,6 +105,7 @@ func (l *location) convertAction(routeOrMatch framework.Field) {
 var redirectTarget = regexp.MustCompile(
 	`^(?:(https?|\$\{?scheme\}?)://([a-z0-9.-]+|\$\{?host\}?)(?::(\d{1,5}))?)?(?:(/[^$]*)|(\$\{?request_uri\}?))?$`)
 
+// addRedirect adds a RequestRedirect filter. If the scheme, host or path is a variable, it is left unset, so the request's value is kept.
 func (l *location) addRedirect(field framework.Field, url string, status int) {
 	parts := redirectTarget.FindStringSubmatch(url)
 	if parts == nil {
@@ -151,6 +154,7 @@ func (l *location) findUpstream(name framework.Field) (gatewayv1.HTTPBackendRef,
 				subset.Close("a backend is a whole Service; write a Service that selects these pods")
 			}
 			namespace, service := parseReference(l.source.Namespace, upstream.Get("service").Text())
+			// dependOn makes findings about the upstream affect this rule, and returns its argument.
 			return l.Backend(namespace, service, upstream.Get("port").Int()), l.dependOn(upstream)
 		}
 	}
@@ -171,6 +175,7 @@ func (l *location) convertProxyAction(action framework.Field) {
 	}
 	l.BackendRefs = append(l.BackendRefs, backend)
 	l.convertUpstream(backend, upstream)
+	// If the location is a regular expression (l.pattern), the target replaces the whole path. Otherwise it replaces the prefix.
 	if target := proxy.Get("rewritePath"); target.Text() != "" && l.pattern != "" {
 		l.rewritePath(target, target.Text())
 	} else if target.Text() != "" {
@@ -198,6 +203,7 @@ func (l *location) convertProxyAction(action framework.Field) {
 
 // convertUpstream converts an upstream's protocol, load balancing, retries, limits, session cookie and health check.
 func (l *location) convertUpstream(backend gatewayv1.HTTPBackendRef, upstream framework.Field) {
+	// tls and grpc stay empty fields unless the feature is on. They are fields, so that findings can point to them.
 	var tls, grpc framework.Field
 	if field := upstream.Get("tls.enable"); field.Bool() {
 		tls = field

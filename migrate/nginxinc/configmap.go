@@ -30,7 +30,7 @@ func (c *converter) convertConfigMap(entries framework.Field) {
 	for _, key := range entries.Keys() {
 		switch field := entries.Key(key); {
 		case isAnnotationDefault(key): // These keys are converted together with each Ingress.
-		case key == "proxy-protocol" || key == "server-tokens":
+		case key == "proxy-protocol" || key == "server-tokens": // booleans, which may be written as "True"
 			c.Set(field, plainSettings[key], strings.ToLower(field.Text()))
 		case plainSettings[key] != "":
 			c.Set(field, plainSettings[key], field.Text())
@@ -70,7 +70,7 @@ func (c *converter) globalSnippets(object *framework.Object) (fields []framework
 		keys = []string{"main-template", "stream-snippets", "transportserver-template"}
 	}
 	for _, key := range keys {
-		if field := c.defaultsOf(object).Key(key); field.Exists() {
+		if field := c.defaultsOf(object).Key(key); field.Exists() { // the ConfigMap of the controller that serves the object
 			fields = append(fields, field)
 		}
 	}

@@ -45,7 +45,7 @@ func (in ingress) inherited(name string) framework.Field {
 		return in.orDefault(masterField, name)
 	}
 	if masterField.Exists() {
-		masterField.Use()
+		masterField.Use() // overridden, so it counts as converted
 	}
 	return field
 }
@@ -73,11 +73,11 @@ func (c *converter) convertIngresses() {
 		}
 		ingresses.Convert(c.Conversion, object, func(route *framework.Route) {
 			in := ingress{c, object, object}
-			hostname := strings.Join(route.Hostnames, "")
+			hostname := strings.Join(route.Hostnames, "") // each route has at most one hostname
 			if mergeableType(object) == "minion" {
 				in.master = c.joinMaster(route, hostname)
 			} else {
-				c.closeUnlessOwner(route)
+				c.closeUnlessOwner(route) // the controller gives each host to only one object
 			}
 			key := serverKey{in.master, hostname}
 			if servers[key] == nil {
@@ -114,6 +114,7 @@ func (c *converter) joinMaster(route *framework.Route, host string) *framework.O
 			Close("no master of its host is in the input, and that may restrict access; add it")
 		return route.Source
 	}
+	// route.On lists the listeners: HTTP, and HTTPS with the first entry of the master's spec.tls that names the host.
 	route.On = []framework.Listener{framework.HTTP()}
 	route.From = append(route.From, master.Field)
 	for _, entry := range master.Get("spec.tls").Items() {
@@ -134,18 +135,21 @@ func (in ingress) convertRoute(route *framework.Route, srv *server) {
 	in.applyListenPorts(route)
 	srv.redirectCode = in.redirectStatus(route)
 	httpsIndex := slices.IndexFunc(route.On, framework.Listener.IsHTTPS)
-	if httpsIndex >= 0 && route.On[httpsIndex].Port != framework.HTTPS("", "").Port {
+	if httpsIndex >= 0 && route.On[httpsIndex].Port != framework.HTTPS("", "").Port { // not the default port 443
 		srv.httpsPort = route.On[httpsIndex].Port
 	}
 	routePart := serverRoute{route: route}
 	for _, rule := range route.Rules {
 		loc := &location{converter: in.converter, Rule: rule, source: in.object}
+		// nginx compares prefixes as strings, so /app also matches /apple. StringPrefix makes the framework preserve that.
 		loc.StringPrefix = in.convertPath(loc)
+		// HSTS is sent if it is enabled and the host has HTTPS, either here or at a proxy in front.
 		if seconds, directives := in.hsts(); directives != nil && (in.serverAnnotation("hsts-behind-proxy").Bool() || httpsIndex >= 0) {
 			loc.setHSTS(seconds, directives...)
 		}
 		routePart.locations = append(routePart.locations, loc)
 	}
+	// app-root redirects "/" for the whole host, so add it only to the host's first route.
 	if root := in.serverAnnotation("app-root"); root.Text() != "" && len(srv.serverRoutes) == 0 {
 		loc := &location{converter: in.converter, Rule: &framework.Rule{From: []framework.Field{root}}, source: in.object}
 		loc.Matches = []gatewayv1.HTTPRouteMatch{framework.Exact("/")}
@@ -176,7 +180,7 @@ func (in ingress) applyListenPorts(route *framework.Route) {
 			listeners = append(listeners, listener)
 		}
 	}
-	httpsPorts.AcceptText()
+	httpsPorts.AcceptText() // counts as converted even if there is no HTTPS listener
 	if listeners != nil {
 		route.On = listeners
 	}
@@ -196,6 +200,7 @@ func (in ingress) redirectStatus(route *framework.Route) int {
 		behindProxy.Differs(
 			"it is for a load balancer that ends TLS, and the host is served over http; give it a certificate, and redirect with a filter")
 	}
+	// The redirect is on by default. It is off only if ssl-redirect is false and redirect-to-https is not true.
 	if sslRedirect.Exists() && !sslRedirect.Bool() && !behindProxy.Bool() {
 		return 0
 	}
@@ -205,6 +210,7 @@ func (in ingress) redirectStatus(route *framework.Route) int {
 // convertPath sets the match of one Ingress path, and applies the annotations to its rule. It returns the path for a prefix match, and
 // "" for an exact match or a regular expression.
 func (in ingress) convertPath(loc *location) (prefix string) {
+	// loc.From[0] is the path's entry in the Ingress.
 	path := loc.From[0].Get("path").Text()
 	pathType := loc.From[0].Get("pathType").Text()
 	switch regex := in.object.Annotation(orgPrefix + "path-regex"); {
@@ -259,6 +265,7 @@ func entryFor(field framework.Field, service string) []string {
 	return nil
 }
 
+// convertBackend converts the annotations that apply to one Service: protocol, load balancing, rewrite and sticky sessions.
 func (in ingress) convertBackend(loc *location, backend gatewayv1.HTTPBackendRef) {
 	service := string(backend.Name)
 	// ifListed returns the named annotation if it lists this Service, and otherwise an empty field.
@@ -274,7 +281,7 @@ func (in ingress) convertBackend(loc *location, backend gatewayv1.HTTPBackendRef
 	if words := entryFor(in.object.Annotation(orgPrefix+"rewrites"), service); words != nil {
 		loc.replacePrefix(strings.TrimPrefix(words[0], "rewrite="))
 	}
-	for _, edition := range []string{plusPrefix, orgPrefix} {
+	for _, edition := range []string{plusPrefix, orgPrefix} { // the annotation prefixes of NGINX Plus and of the open source edition
 		field := in.object.Annotation(edition + "sticky-cookie-services")
 		if words := entryFor(field, service); words != nil {
 			var lifetime time.Duration
@@ -298,6 +305,8 @@ func (l *location) enableStickySessions(field framework.Field, lifetime time.Dur
 	}
 }
 
+// convertHeaderAnnotations converts the annotations that hide, set or add headers. dependOn makes findings about an annotation affect
+// the rule, and returns that annotation.
 func (in ingress) convertHeaderAnnotations(loc *location) {
 	for _, name := range splitList(loc.dependOn(in.serverAnnotation("proxy-hide-headers")).Text()) {
 		framework.SetHeader(loc.ResponseHeaders(), name, "")
