@@ -34,6 +34,7 @@ func (e *Events) Publish(name string, data any) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.lastID++
+	// Drop the oldest event if the history is full.
 	e.history = append(e.history[max(0, len(e.history)+1-eventHistorySize):], event{e.lastID, name, data})
 	close(e.arrived)
 	e.arrived = make(chan struct{})

@@ -51,6 +51,7 @@ type Parameter struct {
 	fieldIndex    []int
 }
 
+// inputOf finds the parameters and the body among the fields of a handler's input struct.
 func inputOf(t reflect.Type) Input {
 	input := Input{structType: t}
 	for _, field := range reflect.VisibleFields(t) {
@@ -104,6 +105,7 @@ func (i Input) parseParameters(r *http.Request, target reflect.Value) error {
 	return nil
 }
 
+// set parses text into the parameter's field. An empty text leaves the zero value.
 func (p Parameter) set(field reflect.Value, text string) error {
 	switch {
 	case text == "":
@@ -163,6 +165,7 @@ func (i Input) formatForAudit(target reflect.Value) string {
 			words = append(words, fmt.Sprintf("%s=%v", p.Name, value))
 		}
 	}
+	// Leave out a body that is empty or may hold secrets: a YAML manifest, or a type that is marked as Confidential.
 	if i.Body != nil && !i.Raw() && !i.Body.Implements(reflect.TypeFor[Confidential]()) && !target.FieldByName(bodyFieldName).IsZero() {
 		body, _ := json.Marshal(target.FieldByName(bodyFieldName).Interface()) // cannot fail, because the value was decoded from JSON
 		words = append(words, string(body))

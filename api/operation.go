@@ -72,7 +72,8 @@ func Event[T any](name, summary string) Operation {
 // If get fails, nothing is sent for that interval.
 func Poll[T any](name, summary string, interval time.Duration, get func(context.Context) (T, error)) Operation {
 	o := Event[T](name, summary)
-	o.interval, o.poll = interval, func(ctx context.Context) (any, error) { return get(ctx) }
+	o.interval = interval
+	o.poll = func(ctx context.Context) (any, error) { return get(ctx) }
 	return o
 }
 

@@ -66,7 +66,7 @@ func withCaller(w http.ResponseWriter, r *http.Request, c Caller) *http.Request 
 // runAndAudit runs an operation. If the operation changes state, it also records the attempt in the audit trail.
 func (s *Server) runAndAudit(w http.ResponseWriter, r *http.Request, o Operation) (any, error) {
 	caller := ExchangeOf(r.Context()).Caller
-	in := reflect.New(o.Input.structType).Elem()
+	in := reflect.New(o.Input.structType).Elem() // an empty input struct, which run fills from the request
 	out, err := o.run(w, r, caller, in)
 	if o.audited && caller.Role != Anonymous { // anonymous callers must not be able to flood the audit trail
 		entry := audit.Entry{Who: caller.Name, Action: o.ID, Detail: o.Input.formatForAudit(in)}
@@ -80,6 +80,7 @@ func (s *Server) runAndAudit(w http.ResponseWriter, r *http.Request, o Operation
 	return out, err
 }
 
+// run checks the caller's role, decodes the request into the struct in, and calls the handler.
 func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, in reflect.Value) (any, error) {
 	if err := o.authorizeAndParse(r, caller, in); err != nil {
 		return nil, err
@@ -91,7 +92,7 @@ func (o Operation) run(w http.ResponseWriter, r *http.Request, caller Caller, in
 	if err := o.Input.readBody(w, r, in, maxBytes); err != nil {
 		return nil, err
 	}
-	if !o.audited {
+	if !o.audited { // a read-only operation
 		return o.call(r.Context(), in)
 	}
 	// A change must not stop halfway because the client has disconnected.
@@ -123,6 +124,7 @@ const NoSuchOperation = "no such operation: " + Prefix + "/openapi.json lists th
 // serveUnknownRoute responds with 404, or with 405 if the path exists for other methods. Unlike ServeMux, it responds in JSON.
 func (s *Server) serveUnknownRoute(w http.ResponseWriter, r *http.Request) {
 	var allowed []string
+	// Ask the mux which route each method would get. The pattern "/" is this handler itself, so it means that there is none.
 	probe := r.Clone(r.Context())
 	for _, probe.Method = range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete} {
 		if _, pattern := s.mux.Handler(probe); pattern != "/" {

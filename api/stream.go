@@ -69,10 +69,11 @@ func (s *streamHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "text/event-stream")
-	w.Header().Set("X-Accel-Buffering", "no")
+	w.Header().Set("X-Accel-Buffering", "no") // Keeps nginx from buffering the stream.
 	if r.Method == http.MethodHead {
 		return
 	}
+	// Without a Last-Event-ID, start after the newest event. The callback ends the stream if the credential is revoked or a write fails.
 	s.sendEvents(r.Context(), wanted, cmp.Or(in.After, s.events.newestID()), func(frames string) bool {
 		if caller.Revoked != nil && caller.Revoked() {
 			return false
@@ -90,7 +91,8 @@ func (s *streamHandler) selectTopics(types string) (map[string]*topic, error) {
 	}
 	wanted := map[string]*topic{}
 	for name := range strings.SplitSeq(types+","+Reset().ID, ",") {
-		if wanted[name] = s.topics[name]; wanted[name] == nil {
+		wanted[name] = s.topics[name]
+		if wanted[name] == nil {
 			return nil, badRequest("types: %q is not known: write some of %s", name, strings.Join(slices.Sorted(maps.Keys(s.topics)), ","))
 		}
 	}
@@ -113,10 +115,12 @@ func (s *streamHandler) sendEvents(ctx context.Context, wanted map[string]*topic
 	keepAlive := time.NewTicker(keepAliveInterval)
 	defer keepAlive.Stop()
 	frames := fmt.Sprintf("retry: 2000\nid: %d\n\n", lastID) // tells the client to reconnect after 2 s, and where to resume
+	// Each round sends the frames from the previous wait together with any new events, and then waits again.
 	for {
 		events, arrived := s.events.eventsAfter(lastID)
 		for _, e := range events {
-			if lastID = e.id; wanted[e.name] != nil {
+			lastID = e.id
+			if wanted[e.name] != nil {
 				frames += fmt.Sprintf("id: %d\n%s", e.id, encodeFrame(e.name, e.data))
 			}
 		}

@@ -25,7 +25,8 @@ func Await(ctx context.Context, runtimeDir, version string, maxWait time.Duratio
 	for {
 		status, err := fetchStatusAt(ctx, runtimeDir, "/v1/status?wait="+max(time.Until(deadline), minLongPoll).String())
 		status.BinaryVersion = version
-		if err == nil && len(status.Degraded()) == 0 || !time.Now().Before(deadline) || isAccessDenied(runtimeDir) {
+		isHealthy := err == nil && len(status.Degraded()) == 0
+		if isHealthy || !time.Now().Before(deadline) || isAccessDenied(runtimeDir) {
 			return status, err
 		}
 		select {

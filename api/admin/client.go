@@ -65,6 +65,7 @@ func FetchStatus(ctx context.Context, runtimeDir string) (Status, error) {
 
 func fetchStatusAt(ctx context.Context, runtimeDir, path string) (s Status, err error) {
 	body, err := Send(ctx, runtimeDir, Request{Path: path})
+	// A daemon that cannot even report its status counts as unreachable.
 	if errors.Is(err, ErrRefused) {
 		return s, fmt.Errorf("%w on %s: %w", ErrUnreachable, SocketPath(runtimeDir), err)
 	} else if err != nil {

@@ -64,7 +64,7 @@ func (s Status) proxyConditions() (list health.List) {
 			c = c.LoweringGrade(s.Error)
 		}
 		list = append(list, c)
-	} else if s.Source.Synced && !s.Ready {
+	} else if s.Source.Synced && !s.Ready { // All objects have been read, but not all applied.
 		list.Add(health.StateIncomplete, "the proxy has not acknowledged a complete state yet")
 	}
 	if s.Rival != "" {
@@ -82,7 +82,7 @@ func (s Status) workerConditions() (list health.List) {
 		if len(worker.Errors) > 0 {
 			list = append(list, health.New(health.WorkerErrors, "worker %s reports %d errors", pid, len(worker.Errors)).About(pid))
 		}
-		if worker.SeenMs > hungAfter.Milliseconds() {
+		if worker.SeenMs > hungAfter.Milliseconds() { // SeenMs is the time since the worker last reported.
 			c := health.New(health.WorkerHung, "worker %s hangs, and so do its connections: run `kill -KILL %[1]s`, and nginx replaces it", pid)
 			list = append(list, c.About(pid).WithRemedy("kill -KILL "+pid))
 		}
@@ -90,6 +90,7 @@ func (s Status) workerConditions() (list health.List) {
 			list = append(list, health.New(health.PluginTaskFailing, "the task of %s fails: %s", plugin, worker.FailingTasks[plugin]).About(plugin))
 		}
 	}
+	// LastCrashMs is the time since the last crash.
 	if s.Proxy.WorkerCrashes > 0 && s.Proxy.LastCrashMs < crashShownFor.Milliseconds() {
 		list.Add(health.WorkerCrashed, "an nginx worker has crashed or was killed, which cut its connections; crashes since nginx started: %d",
 			s.Proxy.WorkerCrashes)
@@ -150,6 +151,8 @@ func (s Status) configConditions() (list health.List) {
 	for _, refused := range s.RefusedIncludes {
 		list.Add(health.DirectivesRefused, "nginx directives are refused: %s", refused)
 	}
+	// Two kinds of files can be missing: files that the other hosts of the group have, and files with nginx directives. Each condition
+	// gives the whole list as the reason for the lower grade.
 	allMissing := strings.Join(slices.Concat(s.Group.Lacks, s.MissingIncludes), ", ")
 	if len(s.MissingIncludes) > 0 {
 		c := health.New(health.DirectivesMissing, "nginx directives are not in force: %s", strings.Join(s.MissingIncludes, ", "))
@@ -167,6 +170,7 @@ func (g Group) conditions() (list health.List) {
 	for _, d := range g.Differences {
 		list = append(list, health.New(health.HostsDiffer, "%s", d).About(firstOrEmpty(d.Hosts)))
 	}
+	// Behind maps each host that does not receive this host's counters to the reason.
 	for _, host := range slices.Sorted(maps.Keys(g.Replication.Behind)) {
 		c := health.New(health.CountsNotShared, "limits and sessions are not shared with %s: %s", host, g.Replication.Behind[host])
 		list = append(list, c.About(host))

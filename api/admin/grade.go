@@ -21,7 +21,7 @@ import (
 func (s Status) Assess() grade.Assessment {
 	assessment := grade.Healthy()
 	for _, c := range s.AllConditions() {
-		if c.GradeFact != "" {
+		if c.GradeFact != "" { // Only the conditions that lower the grade have a fact.
 			assessment = assessment.With(grade.Fact(c.GradeFact), OneLine(c.GradeDetail))
 		}
 	}
@@ -31,6 +31,7 @@ func (s Status) Assess() grade.Assessment {
 // Failing reports whether reading the cluster or the manifests currently fails. It becomes true with the first failed request, seconds
 // before Healthy changes. That is safe, because the process that manages VIPs has its own delay before it moves them.
 func (s Source) Failing() bool {
+	// A source that has fallen back to its previous kubeconfig reports an error about the new one, but still reads the cluster.
 	return (s.Error != "" || s.Synced && !s.Healthy) && !s.PreviousKubeconfig
 }
 
@@ -49,7 +50,7 @@ func (s Status) fullDisk() (disk Resource, full bool) {
 		switch {
 		case r.Kind == "disk" && r.Name == "stateDir":
 			disk = r
-		case r.Kind == "body-space":
+		case r.Kind == "body-space": // the disk space that buffered request bodies use
 			temporary = r.Used
 		}
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // Group is the part of the status about the other edge hosts with which this host forms a high-availability group.
-// Only missing files (Lacks) make this host degraded.
+// Only missing files make this host degraded.
 type Group struct {
 	// Compared is the number of other hosts that have reported their version and state for comparison.
 	Compared int `json:"compared"`

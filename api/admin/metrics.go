@@ -31,11 +31,12 @@ type Metrics struct {
 	includedForHost   []func(context.Context) Collector     // more metrics only for /metrics/host
 	translate         Translator                            // repeats nginx's metrics under other names; may be nil
 
-	exemplars Exemplars
+	exemplars Exemplars // links histogram buckets to sample traces
 }
 
 // NewMetrics creates the metrics in a new registry. status is called on each scrape.
 func NewMetrics(status func() Status) *Metrics {
+	// NewBuckets takes the upper bound of the first bucket in seconds, and the number of buckets.
 	m := &Metrics{
 		registry: prometheus.NewRegistry(), buildDurations: metric.NewBuckets(0.0005, 13), pushDurations: metric.NewBuckets(0.0002, 14),
 	}

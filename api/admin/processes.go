@@ -46,6 +46,7 @@ type processKind struct {
 	upgradeAdvice, upgradeRemedy string
 }
 
+// conditionsOf returns the conditions of one helper process. p is nil if the process neither runs nor is needed.
 func (s Status) conditionsOf(p *Process, kind processKind) (list health.List) {
 	switch {
 	case p == nil:
