@@ -72,6 +72,7 @@ func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
 	if !isListed(m.state.Load().clusters, in.Name) {
 		return Drain{}, api.Errorf(http.StatusNotFound, "there is no cluster %q: `headgate clusters` lists them", in.Name)
 	}
+	// Fail at once if waiting is pointless, because the cluster will keep getting traffic.
 	if run, c := m.servedCluster(in.Name); c != nil {
 		if why := cmp.Or(whyNeverDrains(run.Result, c), whyStillNeeded(run, c)); why != "" {
 			return Drain{}, api.Errorf(http.StatusConflict, "%s", why)
@@ -103,7 +104,8 @@ func whyNeverDrains(r *compose.Result, c *snapshot.Cluster) string {
 			return fmt.Sprintf("cluster %s still has a share of namespace %s: run `headgate clusters shift %[1]s=0` first", c.Name, namespace)
 		}
 	}
-	// The home cluster, which defines the routes, keeps the traffic of Services that are not spread over clusters.
+	// The home cluster, which defines the routes, keeps the traffic of Services that are not spread over clusters. Their backends have
+	// the cluster "", and their upstreams have no Clusters.
 	homeOnly := map[string]bool{}
 	for b := range r.Backends.All() {
 		if c.Home && b.Cluster == "" && len(b.Endpoints) > 0 && r.Model.UpstreamNamed(b.Upstream).Clusters == nil {
@@ -127,6 +129,7 @@ func whyStillNeeded(run *component.Sync, c *snapshot.Cluster) string {
 	return ""
 }
 
+// drainHandler responds to the other hosts. The request's Head is the name of the cluster.
 func (m *Manager) drainHandler() http.Handler {
 	return group.Handler(func(ctx context.Context, in group.Message[string]) group.Message[HostDrain] {
 		return group.Message[HostDrain]{Head: m.drainHere(ctx, in.Head)}

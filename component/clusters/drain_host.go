@@ -25,11 +25,13 @@ func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 		h.Error = fmt.Sprintf("it has not applied a configuration with cluster %s: see `headgate status` on that host", name)
 		return h
 	}
+	// Counting is pointless while the cluster still gets new traffic, or is the only one that can serve some Service.
 	if h.Error = cmp.Or(whyNeverDrains(run.Result, c), whyStillNeeded(run, c)); h.Error != "" {
 		return h
 	}
 	addresses := backendAddresses(run, c)
 	err := m.countSockets(ctx, &h, run.Result.Model, name, addresses)
+	// Some TCP and UDP Services are forwarded by the kernel. Their connections have no sockets, so read the kernel's counters.
 	if err == nil && slices.ContainsFunc(run.Result.Model.Streams, (*model.Stream).InKernel) {
 		var counters map[forward.Key]forward.Stats
 		if counters, err = m.host.Forwarded(ctx); err == nil {
@@ -51,6 +53,7 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 			addresses[netip.AddrPortFrom(ip.Unmap(), port)] = true
 		}
 	}
+	// Find the cluster's Services that the gateway uses, and their NodePorts. Then add the addresses of their pods and of all nodes.
 	served := map[snapshot.Key]bool{}
 	nodePorts := map[uint16]bool{0: true}
 	for b := range run.Result.Backends.All() {
@@ -101,6 +104,7 @@ func (m *Manager) countSockets(
 	if slices.ContainsFunc(served.Streams, func(s *model.Stream) bool { return s.Transport == model.UDP && !s.InKernel() }) {
 		transports = append(transports, model.UDP)
 	}
+	// List the open sockets of other processes. A socket is busy unless nginx reports it as an idle keepalive connection.
 	for _, transport := range transports {
 		open, err := connections.OfOtherProcesses(transport, func(remote netip.AddrPort) bool { return addresses[remote] })
 		if err != nil {

@@ -80,21 +80,24 @@ func fingerprint(clusters []*snapshot.Cluster) string {
 	return hex.EncodeToString(sum[:8])
 }
 
+// wantedFingerprint returns the fingerprint of the shares that the record asks for.
 func (m *Manager) wantedFingerprint() string {
 	s := m.state.Load()
 	return fingerprint(s.record.settings(s.clusters, s.record.HomeAmong(s.clusters)))
 }
 
+// servedFingerprint returns the fingerprint of the shares that the proxy uses now.
 func (m *Manager) servedFingerprint() string {
 	if run := m.served.Load(); run != nil {
 		return fingerprint(run.Objects.Clusters)
 	}
 	if len(m.state.Load().clusters) > 0 {
-		return "not synced"
+		return "not synced" // differs from every real fingerprint
 	}
 	return ""
 }
 
+// groupHandler responds to the requests of other hosts. A message's Head is its payload.
 func (m *Manager) groupHandler() http.Handler {
 	return group.Handler(func(_ context.Context, in group.Message[request]) group.Message[response] {
 		if in.Head.Proposal {
@@ -127,6 +130,7 @@ func (m *Manager) mergeRecord(own, received *state) *state {
 // exchange syncs the record with the other hosts. It returns one Partner for each host, with an error if the host does not respond or
 // does not divide the traffic as the record says.
 func (m *Manager) exchange(ctx context.Context) []Partner {
+	// Send this host's record to all hosts, and merge the record in each response into m.state.
 	results, err := group.Sync(ctx, m.state, group.SyncProtocol[state, response]{
 		Channel:         m.channel,
 		Announce:        group.NewCall[response](m.channel, request{Record: m.Record()}),
@@ -173,7 +177,7 @@ func (m *Manager) followGroup(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-m.groupDue:
+		case <-m.groupDue: // the configuration was reloaded
 		case <-due:
 		}
 	}
@@ -185,18 +189,21 @@ func (m *Manager) followGroup(ctx context.Context) error {
 func (m *Manager) Update(ctx context.Context, change func(*Record) error) error {
 	m.commands.Lock()
 	defer m.commands.Unlock()
+	// Fetch the newest record first, so that the change builds on it.
 	m.exchange(ctx)
 	before := m.Record()
 	next := before.clone()
 	if err := change(&next); err != nil {
 		return err
 	}
-	if text, err := json.Marshal(next); err != nil || len(text) > group.MaxBodyBytes {
+	if text, err := json.Marshal(next); err != nil || len(text) > group.MaxBodyBytes { // the record must fit into one message
 		return api.Errorf(http.StatusConflict, "too many namespaces have shares of their own: shift all traffic, or reset some namespaces")
 	}
 	next.Number = group.NextVersion(before.Number, time.Now())
 	next.Author = m.host.Name
-	next.Forgotten = 0
+	next.Forgotten = 0 // this counts local removals of clusters since the last version
+	// Store the new version, unless another host's record has arrived in the meantime. modify discards the change if the function returns
+	// false.
 	changedConcurrently := false
 	m.modify(func(s *state) bool {
 		changedConcurrently = s.record.Number != before.Number
@@ -210,6 +217,7 @@ func (m *Manager) Update(ctx context.Context, change func(*Record) error) error 
 	return m.awaitServed(ctx)
 }
 
+// awaitServed keeps sending the record to the other hosts until all hosts serve it, or applyTimeout has passed.
 func (m *Manager) awaitServed(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()

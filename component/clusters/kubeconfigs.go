@@ -32,6 +32,7 @@ func (m *Manager) VetKubeconfig(path, server string) error {
 	s := m.state.Load()
 	digest := digestOfServer(server)
 	own := s.members[s.ownerOf(path)]
+	// Accept the file if it belongs to no member, or if its API server is unchanged or was not known before.
 	if own == nil || slices.Contains([]string{"", digest}, own.endpoints.Load().Server) {
 		return nil
 	}
@@ -51,6 +52,7 @@ func (s *state) duplicateOf(candidate *member, home string, homeObjects *snapsho
 	if sameCluster(objects, homeObjects) {
 		return home
 	}
+	// Order lists the clusters in the order in which they were added.
 	for _, name := range s.record.Order {
 		if name == candidate.name {
 			break

@@ -34,8 +34,8 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	out.Clusters = s.record.settings(s.clusters, home)
 	for _, c := range out.Clusters {
 		switch cluster := s.members[c.Name]; {
-		case c.Home:
-		case cluster == nil || s.duplicateOf(cluster, home, base) != "":
+		case c.Home: // its objects are base itself
+		case cluster == nil || s.duplicateOf(cluster, home, base) != "": // it is not watched, or is a duplicate
 			c.Objects = &snapshot.Snapshot{}
 		default:
 			c.Objects = cluster.endpoints.Load().Objects
@@ -91,6 +91,7 @@ func (m *Manager) stillReading() string {
 	return ""
 }
 
+// catchUp waits until every cluster has been read or has failed.
 func (m *Manager) catchUp(ctx context.Context) error {
 	if await(ctx, func() bool { return !m.starting.Load() && m.stillReading() == "" }) {
 		return nil
@@ -98,6 +99,7 @@ func (m *Manager) catchUp(ctx context.Context) error {
 	return fmt.Errorf("the endpoints of cluster %s are being read", cmp.Or(m.stillReading(), m.Home()))
 }
 
+// afterSync remembers the configuration that the proxy has accepted.
 func (m *Manager) afterSync(run component.Sync) {
 	if len(run.Objects.Clusters) == 0 {
 		m.served.Store(nil)

@@ -49,7 +49,7 @@ type Manager struct {
 // state is never modified once it is published.
 type state struct {
 	clusters     []config.Cluster
-	testNetworks []netip.Prefix
+	testNetworks []netip.Prefix // client IPs that may choose a cluster with a request header
 	members      map[string]*member
 	record       Record
 	// recordWasDamaged is set if the record's file was corrupt. The status reports that until a command or another host provides a record.
@@ -65,6 +65,7 @@ func newManager(h *component.Host, channel group.Channel) *Manager {
 	return m
 }
 
+// start loads the stored record, and applies the configuration.
 func (m *Manager) start(context.Context) error {
 	stored, err := statefile.Load(recordFile(m.host.Config.StateDir), statefile.JSON[storedRecord])
 	if err != nil {
@@ -73,6 +74,7 @@ func (m *Manager) start(context.Context) error {
 	// statefile.Load renames a corrupt file. If such a renamed file exists, an earlier start has found the damage.
 	_, asideErr := os.Stat(statefile.AsidePath(recordFile(m.host.Config.StateDir)))
 	before := &state{record: stored.Record, recordWasDamaged: err != nil || asideErr == nil}
+	// Restore the previous list of clusters, so that configure notices clusters that were removed while the daemon was down.
 	for _, name := range stored.Configured {
 		before.clusters = append(before.clusters, config.Cluster{Name: name})
 	}
@@ -86,7 +88,7 @@ func (m *Manager) start(context.Context) error {
 // keep that share, and a new cluster of the same name would inherit it.
 func (m *Manager) CheckReload(file string, next config.Config) error {
 	s := m.state.Load()
-	if s.record.Shifted.IsZero() {
+	if s.record.Shifted.IsZero() { // no command has shifted any traffic
 		return nil
 	}
 	for _, c := range s.record.settings(s.clusters, m.Home()) {
@@ -121,7 +123,7 @@ func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[st
 		previous := before[cluster.Name]
 		switch {
 		case cluster.Kubeconfig == "": // the objects come from a folder of manifests, so there is nothing to watch
-		case previous != nil && previous.identity == identityOf(c, cluster):
+		case previous != nil && previous.identity == identityOf(c, cluster): // same kubeconfig and namespaces
 			previous.guard.SetLimits(assemble.LossGuard(*c), 0)
 			previous.source.ConfirmKubeconfig()
 			members[cluster.Name] = previous
@@ -163,6 +165,7 @@ func (m *Manager) run(ctx context.Context) error {
 	stops := map[*member]func(){}
 	for {
 		members := m.state.Load().members
+		// Stop the members that were removed or replaced, and then start the new members.
 		for old, stop := range stops {
 			if members[old.name] != old {
 				stop()
@@ -240,7 +243,7 @@ func (m *Manager) APIServers(homeServers []netip.Addr) []netip.Addr {
 // faulty API server. Accept returns the report of one guard that was holding something back, or the zero value.
 func (m *Manager) Accept() (released lossguard.Report) {
 	for _, watcher := range m.state.Load().members {
-		if report := watcher.guard.Accept(); !report.Since.IsZero() {
+		if report := watcher.guard.Accept(); !report.Since.IsZero() { // Since is set if the guard was holding deletions back
 			released = report
 		}
 	}

@@ -37,7 +37,7 @@ type member struct {
 	name       string
 	kubeconfig string
 	identity   string // see identityOf
-	folder     string
+	folder     string // holds the cache file
 	log        *slog.Logger
 	source     *kubewatch.Source
 	guard      *lossguard.Guard // holds back mass deletions that may come from a faulty API server
@@ -86,6 +86,7 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 		name: cluster.Name, kubeconfig: cluster.Kubeconfig, identity: identityOf(c, cluster),
 		folder: memberFolder(c.StateDir, cluster.Name), log: m.log.With("cluster", cluster.Name), unsaved: make(chan struct{}, 1),
 	}
+	// Besides Services and endpoints, only the objects that are needed to reach the pods are read.
 	features := slices.DeleteFunc(c.Features(), func(f snapshot.Feature) bool {
 		return f != snapshot.NodeAddresses && f != snapshot.PodBlocks
 	})
@@ -139,6 +140,7 @@ func parseEndpoints(text []byte) (endpoints, error) {
 	if err != nil || s == nil {
 		return endpoints{}, err
 	}
+	// A null in the file would become a nil pointer, and crash the code that uses the objects.
 	if slices.Contains(s.Services, nil) || slices.Contains(s.Nodes, nil) ||
 		slices.Contains(s.CiliumNodes, nil) || slices.Contains(slices.Concat(s.BlockAffinities, s.BlockAffinitiesV3), nil) {
 		return endpoints{}, errors.New("a list of objects contains null")
@@ -160,6 +162,7 @@ func (m *member) run(ctx context.Context, changed func()) {
 			return
 		case <-m.guard.Changed():
 		}
+		// Read the objects through the guard, which withholds suspicious deletions.
 		if objects, complete := m.guard.Snapshot(); complete {
 			_, server := m.source.Kubeconfig()
 			m.endpoints.Store(&endpoints{
@@ -181,7 +184,7 @@ func (m *member) saveLoop(ctx context.Context) {
 		}
 		retry.Sleep(ctx, saveInterval)
 	}
-	if len(m.unsaved) > 0 {
+	if len(m.unsaved) > 0 { // save the last change before stopping
 		m.save()
 	}
 }
@@ -192,10 +195,10 @@ func (m *member) save() {
 		m.saveError.Store(nil)
 		return
 	}
-	if m.saveError.Swap(&err) == nil {
+	if m.saveError.Swap(&err) == nil { // log only the first of consecutive failures
 		m.log.Warn("cannot store the endpoints of the cluster", "err", err)
 	}
-	wakeup.Send(m.unsaved)
+	wakeup.Send(m.unsaved) // try again later
 }
 
 func (m *member) health() admin.Source {
@@ -205,7 +208,8 @@ func (m *member) health() admin.Source {
 	return source
 }
 
-// isStillReading reports whether the first attempt to read the cluster is still under way.
+// isStillReading reports whether the first attempt to read the cluster is still under way: it has neither succeeded nor failed, and
+// the guard is not withholding its result.
 func (m *member) isStillReading() bool {
 	return !m.endpoints.Load().live && m.health().Error == "" && !m.guard.Condition().Withheld
 }
@@ -216,7 +220,7 @@ func (m *member) problems() []string {
 	if held := m.guard.Condition().Report; !held.Since.IsZero() {
 		problems = append(problems, held.String()+"; still serving the old endpoints; if they are really gone, run `headgate accept`")
 	}
-	for _, unread := range m.endpoints.Load().Objects.Unread {
+	for _, unread := range m.endpoints.Load().Objects.Unread { // the kinds of objects that could not be read
 		if unread.Kind == "Node" {
 			problems = append(problems, unread.Message)
 		}

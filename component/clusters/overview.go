@@ -37,7 +37,7 @@ func (m *Manager) partners(ctx context.Context) []Partner {
 func (m *Manager) Details() []Details {
 	all := m.summaries()
 	run := m.served.Load()
-	if run == nil {
+	if run == nil { // the proxy does not run a configuration with clusters yet
 		return all
 	}
 	covered := newCoverage(run)
@@ -69,7 +69,7 @@ func (m *Manager) summaries() []Details {
 	all := make([]Details, len(clusters))
 	for i, c := range clusters {
 		all[i] = Details{Cluster: m.stateOf(s, c), Namespaces: c.Namespaces, NamespaceShares: c.NamespaceShares}
-		all[i].Percent = allTraffic * float64(c.Share.Weight) / float64(max(1, allWeights))
+		all[i].Percent = allTraffic * float64(c.Share.Weight) / float64(max(1, allWeights)) // allTraffic is 100
 	}
 	return all
 }
@@ -81,7 +81,7 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 		out.Problems = s.problemsOfRecord(m.state.SaveError())
 	}
 	watcher := s.members[c.Name]
-	if watcher == nil {
+	if watcher == nil { // the objects come from files, so there is no API server to watch
 		out.Source = admin.Source{Kind: "manifests", Synced: true, Healthy: true}
 		return out
 	}
@@ -89,13 +89,14 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	if out.Source.Error != "" {
 		out.Problems = append(out.Problems, out.Source.Error)
 	}
-	if known := watcher.endpoints.Load(); !known.live {
+	if known := watcher.endpoints.Load(); !known.live { // the endpoints come from a stored copy
 		out.StoredAt = known.Read
 	}
 	if c.Home { // the home is the daemon's main cluster, whose problems appear elsewhere in the status
 		return out
 	}
 	out.Problems = append(out.Problems, watcher.problems()...)
+	// Report a kubeconfig that mistakenly leads to another configured cluster.
 	if run := m.served.Load(); run != nil && s.homeOf(run.Objects) != c.Name {
 		if duplicate := s.duplicateOf(watcher, s.homeOf(run.Objects), run.Objects); duplicate != "" {
 			out.Problems = append(out.Problems, fmt.Sprintf("%s leads to cluster %s, so it adds no endpoints: replace it with a kubeconfig of %s",
@@ -112,11 +113,11 @@ func (s *state) problemsOfRecord(saveError error) []string {
 	if saveError != nil {
 		problems = append(problems, fmt.Sprintf("its share cannot be stored for the next restart: %v", saveError))
 	}
-	if s.recordWasDamaged && s.record.Number == 0 {
+	if s.recordWasDamaged && s.record.Number == 0 { // no command or other host has supplied a record since
 		problems = append(problems, "its share and the home come from the configuration file, because the stored record was damaged: "+
 			"start another host of the group, or repeat `headgate clusters shift` and `headgate clusters home`")
 	}
-	// after a finished migration, the record may name a cluster that has since been renamed
+	// After a finished migration, the record may name a cluster that has since been renamed, which is not a problem.
 	if s.record.isMigrationFinished(len(s.clusters)) {
 		return problems
 	}

@@ -80,6 +80,7 @@ func (r Record) replaces(own Record, clusters []config.Cluster) bool {
 		return order > 0
 	}
 	// The versions are equal. If a cluster was removed and added again on this host only, restore its share from a host that kept it.
+	// That is the case if r has forgotten fewer clusters, and all of its clusters are configured here.
 	unknown := func(name string) bool { return !isListed(clusters, name) }
 	return r.Number > 0 && r.Forgotten < own.Forgotten && !slices.ContainsFunc(r.Order, unknown)
 }
@@ -179,7 +180,7 @@ func (r Record) sharesIn(namespace string, clusters []config.Cluster) Shares {
 		}
 		for name, before := range shares {
 			share, named := shifted[name]
-			if !named {
+			if !named { // added after the shift: it gets no weight, but stays a standby if it was one
 				share.Standby = before.Standby
 			}
 			shares[name] = share

@@ -28,7 +28,7 @@ func (m *Manager) SecondariesInUse() (others []SecondaryCluster) {
 	}
 	for _, c := range run.Objects.Clusters {
 		if watcher := m.state.Load().members[c.Name]; watcher != nil && !c.Home && c.InUse() {
-			holding := !watcher.guard.Condition().Since.IsZero()
+			holding := !watcher.guard.Condition().Since.IsZero() // Since is when the guard began to hold deletions back
 			others = append(others, SecondaryCluster{Name: c.Name, Watch: watcher.source, Failing: watcher.health().Failing(), Holding: holding})
 		}
 	}
@@ -57,11 +57,13 @@ func (m *Manager) Division(run *component.Sync) (d Division) {
 	if slices.ContainsFunc(run.Objects.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && c.InUse() }) {
 		d.Shares = serves
 	}
+	// The record holds the group's replicated shares and home. This host applies it in full if it has all the clusters that the record
+	// needs, and its proxy already uses those shares.
 	knowsAllClusters := s.record.isMigrationFinished(len(s.clusters)) || len(s.record.missingFrom(s.clusters)) == 0
 	if knowsAllClusters && serves == m.wantedFingerprint() {
 		d.Shift = s.record.Number
 	}
-	if isListed(s.clusters, s.record.Home) {
+	if isListed(s.clusters, s.record.Home) { // a command has chosen a home that this host knows
 		if d.ChangingHome = s.homeOf(run.Objects) != s.record.Home; !d.ChangingHome {
 			d.ChosenHome = s.record.Home
 		}

@@ -77,7 +77,7 @@ func (s Shift) validate(clusters []*snapshot.Cluster) error {
 	switch {
 	case len(clusters) < 2:
 		return errors.New("there is only one cluster: add another to the key clusters of the configuration, and run `headgate reload`")
-	case s.Reset == (len(named) > 0):
+	case s.Reset == (len(named) > 0): // both or neither
 		return errors.New("give either new shares, such as green=10, or --reset")
 	case s.Namespace != "" && len(validation.IsDNS1123Label(s.Namespace)) > 0:
 		return fmt.Errorf("%q is not the name of a namespace", s.Namespace)
@@ -96,6 +96,7 @@ func (s Shift) validate(clusters []*snapshot.Cluster) error {
 			return fmt.Errorf("cluster %s is named twice: give it one share", name)
 		case percent < 0 || percent > allTraffic:
 			return fmt.Errorf("%s=%d is out of range: write a percentage from 0 to 100", name, percent)
+		// A cluster that is not configured for the namespace may only be given 0%. A name without a percentage is a standby.
 		case s.Namespace != "" && !clusters[at].Covers(s.Namespace) && (percent > 0 || !hasPercent):
 			return fmt.Errorf("cluster %s may not serve namespace %s: add it to the cluster's namespaces in the configuration", name, s.Namespace)
 		}
@@ -145,7 +146,7 @@ func (s Shift) divide(before Shares) (Shares, error) {
 }
 
 func weighted(percent int) snapshot.Share {
-	return snapshot.Share{Weight: uint16(percent)} // Shift.check allows 0 to 100
+	return snapshot.Share{Weight: uint16(percent)} // Shift.validate allows only 0 to 100
 }
 
 // unknownNamespace returns an error message if no routed Service is in the shift's namespace. A shift with a misspelt namespace would
@@ -189,8 +190,8 @@ func firstFew(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// objectionOfPartners runs objection on the other hosts. Their result can differ, for example if a firewall blocks one of them from
-// the new cluster.
+// whyPartnersCannotApply runs whyCannotApply on the other hosts. Their result can differ, for example if a firewall blocks one of them
+// from the new cluster.
 func (m *Manager) objectionOfPartners(ctx context.Context, r Record) string {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()

@@ -31,11 +31,13 @@ func (d Demand) equal(other Demand) bool {
 // equals qualifier count. That is the cluster's name, or "" for the main cluster.
 func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, qualifier string) Demands {
 	demands := Demands{}
+	// Start with the existing companions. CompanionOf is the name of the original Service.
 	for _, service := range services {
 		if service.CompanionOf != "" {
 			demands[snapshot.Key{Namespace: service.Namespace, Name: service.CompanionOf}] = Demand{companionVersion: service.ResourceVersion}
 		}
 	}
+	// Add the ports of this cluster's backends whose Service has or needs a companion.
 	for _, backend := range backends {
 		demand, exists := demands[backend.Service]
 		if backend.Cluster != qualifier || !exists && !backend.NeedsCompanion {
@@ -54,6 +56,7 @@ func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, qualifie
 	if len(demands) == 0 {
 		return nil
 	}
+	// Finally, record the version of each original Service.
 	for _, service := range services {
 		if demand, exists := demands[service.Key]; exists {
 			demand.originalVersion = service.ResourceVersion

@@ -64,8 +64,8 @@ type entry struct {
 	Demand
 	due     time.Time // zero while there is nothing to do
 	retry   time.Duration
-	refusal string
-	idle    map[Port]idlePort
+	refusal string            // why the last write was refused, for the user
+	idle    map[Port]idlePort // the timers of the ports that wait for their removal
 }
 
 func (e *entry) schedule(at time.Time) {
@@ -184,6 +184,7 @@ func (k *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 	e.retry = retry.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}.Next(e.retry)
 	e.due = time.Now().Add(e.retry)
 	switch text := explainRefusal(err); text {
+	// Warn only about a new refusal. An error that is no refusal, or that repeats, is only logged for debugging.
 	case "", e.refusal:
 		k.config.Logger.Debug("companion Service not written yet", "service", key.String(), "err", err)
 	default:

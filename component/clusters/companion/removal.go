@@ -46,14 +46,14 @@ func (e *entry) retire(ports map[Port]bool, period time.Duration, now time.Time)
 		}
 		idle, known := before[port]
 		switch {
-		case !known || idle.marked != marked:
+		case !known || idle.marked != marked: // newly unneeded, or another host has changed the mark: start the timer
 			idle = idlePort{since: now, marked: marked}
-		case now.Sub(idle.since) < wait:
-		case marked:
+		case now.Sub(idle.since) < wait: // keep waiting
+		case marked: // the second period is over
 			delete(ports, port)
 			e.idle[port] = idle // keep the timer, in case the removal cannot be written
 			continue
-		default:
+		default: // the first period is over
 			ports[port] = true
 			idle = idlePort{since: now, marked: true}
 		}
