@@ -123,7 +123,9 @@ func (a ACME) StorageNamespace() string {
 	return a.SecretNamespace
 }
 
+// validateACME checks the acme section. v.fail records an error for a configuration key.
 func (v *checker) validateACME(a ACME) {
+	// Require a bare address. The parser would also accept "Name <ops@example.com>".
 	if address, err := mail.ParseAddress(a.Email); a.Enabled() && (err != nil || address.Address != a.Email) {
 		v.fail("acme.email", "%q is not an email address: write one such as ops@example.com", a.Email)
 	}
@@ -166,6 +168,7 @@ func (v *checker) validateACME(a ACME) {
 // validateDomains requires valid host names in lower case. prefix is "*." if every name must be a wildcard, and "" if none may be.
 func (v *checker) validateDomains(key string, list []string, prefix string) {
 	for _, text := range list {
+		// The parser normalizes a name, so a different result means that the text was not in its canonical form.
 		if name, err := model.ParseHostName(text); err != nil || string(name) != text || text == "" || name.Wildcard() != (prefix != "") {
 			v.fail(key, "%q is not valid: write a name such as %sexample.com, in lower case", text, prefix)
 		}

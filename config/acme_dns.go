@@ -89,7 +89,7 @@ var acmeShProvider = regexp.MustCompile(`^dns_[A-Za-z0-9_]{1,60}$`)
 
 func (v *checker) validateAcmeSh(a AcmeSh) {
 	switch {
-	case a.Provider == "" && a != AcmeSh{}:
+	case a.Provider == "" && a != AcmeSh{}: // other keys of acmeSh are set
 		v.fail("acme.dns.acmeSh.provider", "it is missing: write the name of a DNS provider of acme.sh, such as dns_hetzner")
 	case a.Provider != "" && !acmeShProvider.MatchString(a.Provider):
 		v.fail("acme.dns.acmeSh.provider", "%q is not a DNS provider of acme.sh: write a name such as dns_hetzner, without .sh", a.Provider)

@@ -53,6 +53,7 @@ var (
 	fingerprintPattern = regexp.MustCompile(`^(|` + foreign.Unchecked + `|[0-9a-f]{16}(\.[0-9a-f]{16})*)$`)
 )
 
+// validateGateways checks the gateways list. v.fail records an error for a configuration key.
 func (v *checker) validateGateways(c *Config) {
 	var names []string
 	for i, g := range c.Gateways {
@@ -100,7 +101,7 @@ func (c Config) ExposesIngresses(g Gateway) bool {
 
 // isOwnAddress reports whether an address is a virtual IP (VIP) of the edge hosts or the address of an HTTP or HTTPS listener.
 func (c Config) isOwnAddress(a netip.Addr) bool {
-	for _, group := range c.VIP.WithoutControlPlane().All() {
+	for _, group := range c.VIP.WithoutControlPlane().All() { // the API server's VIP serves no routes
 		for _, text := range group.Addresses {
 			if vip, err := ParseVIP(text); err == nil && vip.Addr() == a {
 				return true
@@ -116,8 +117,8 @@ func (v *checker) validatePolicyAttachments(c *Config, listKey string, list []De
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
 		switch {
-		case p.Targets == nil:
-		case listKey != "policies":
+		case p.Targets == nil: // the key is absent, which is valid
+		case listKey != "policies": // the list belongs to an entry of ingressClasses
 			v.fail(key+".targets", "a policy of a class applies to the whole class: move the entry to the top-level key policies")
 		case len(p.Targets) == 0:
 			v.fail(key+".targets", "the list is empty: name an object, or remove the entry")
@@ -137,11 +138,11 @@ func (v *checker) validateReplaced(c *Config, key string, r Replaced) {
 	v.requireMatch(key+".fingerprint", r.Fingerprint, fingerprintPattern,
 		"a fingerprint: copy it from 'headgate status', or write "+foreign.Unchecked)
 	switch {
-	case (r.Object == "") == (r.Annotation == ""):
+	case (r.Object == "") == (r.Annotation == ""): // both or neither
 		v.fail(key, "write either object, such as Middleware/shop/auth, or annotation, such as haproxy.org/allow-list")
 	case r.Object != "":
 		v.validateReplacedObject(c, key, r)
-	case foreign.ReferredKind(r.Annotation) != "":
+	case foreign.ReferredKind(r.Annotation) != "": // the annotation lists objects, such as Traefik Middlewares
 		v.fail(key+".annotation", "%s only names other objects: replace each of them, with object: %s/NAMESPACE/NAME",
 			r.Annotation, foreign.ReferredKind(r.Annotation))
 	default:
@@ -159,11 +160,11 @@ func (v *checker) validateReplacedObject(c *Config, key string, r Replaced) {
 	case !foreign.ValidObject(r.Object) || needsNamespace != (object.Namespace != ""):
 		v.fail(key+".object", "%q does not name an object: write Kind/namespace/name, KongClusterPlugin/name, or Middleware/name@file",
 			r.Object)
-	case r.Fingerprint == foreign.Unchecked:
+	case r.Fingerprint == foreign.Unchecked: // valid: the check is turned off
 	case !foreign.Readable(object):
 		v.fail(key+".object", "headgate cannot read %s, so it would not notice a change: correct the kind, or write fingerprint: %s",
 			r.Object, foreign.Unchecked)
-	case needsNamespace && len(c.Namespaces) > 0 && !slices.Contains(c.Namespaces, object.Namespace):
+	case needsNamespace && len(c.Namespaces) > 0 && !slices.Contains(c.Namespaces, object.Namespace): // empty means all namespaces
 		v.fail(key+".object", "the namespace of %s is not watched, so headgate would not notice a change: add it to namespaces, "+
 			"or write fingerprint: %s", r.Object, foreign.Unchecked)
 	}

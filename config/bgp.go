@@ -93,6 +93,7 @@ func addrOrZero(text string) netip.Addr {
 
 func (p BGPPeer) name() string { return cmp.Or(p.Name, p.Address, p.Interface) }
 
+// address returns the router's IP. An unnumbered peer has only an interface, and gets a placeholder until its address is discovered.
 func (p BGPPeer) address() netip.Addr {
 	if p.Interface != "" {
 		return bgpconfig.UnnumberedAddress(p.Interface)

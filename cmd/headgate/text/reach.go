@@ -23,7 +23,7 @@ func Reach(w io.Writer, report reach.Report) error {
 	for _, note := range report.Notes {
 		fmt.Fprintf(table, "note: %s\n", note)
 	}
-	for _, route := range report.Leftovers {
+	for _, route := range report.Leftovers { // kernel routes that are no longer needed
 		fmt.Fprintf(table, "removed once it is drained: %s\n", formatPodRoute(reach.RouteState{Route: route}))
 	}
 	if len(report.Nodes) > 0 {
@@ -71,7 +71,7 @@ func printServiceVerdicts(w io.Writer, services []reach.ServiceReport) {
 func formatPodRoute(s reach.RouteState) string {
 	r := s.Route
 	line := fmt.Sprintf("%s via %s dev %s src %s", r.To, r.Via, r.Interface, r.Source)
-	if r.Tunnel.VNI != 0 {
+	if r.Tunnel.VNI != 0 { // a VXLAN network ID means that the route uses a tunnel
 		line += fmt.Sprintf(" (VXLAN %d, port %d)", r.Tunnel.VNI, r.Tunnel.Port)
 	}
 	if s.Error != "" {
@@ -91,6 +91,7 @@ func printProbeResults(w io.Writer, title string, attempts []reach.Attempt) {
 	}
 }
 
+// printServiceEndpoints prints one row for each endpoint (peer) of a Service, and one for each node whose pods cannot be reached.
 func printServiceEndpoints(w io.Writer, service reach.ServiceReport) {
 	if len(service.Peers) == 0 && service.Cluster != "" {
 		fmt.Fprintf(w, "%s\t%s\t-\t-\t-\tno endpoints in cluster %s\n", service.Upstream, service.Mode, service.Cluster)
@@ -99,6 +100,7 @@ func printServiceEndpoints(w io.Writer, service reach.ServiceReport) {
 	}
 	for _, p := range service.Peers {
 		state := string(p.State)
+		// The gateway does not probe endpoints that it leaves to the host's own routing (WayDirect) or reaches by ClusterIP (WayService).
 		if p.State == reach.Up && (p.Way == reach.WayDirect || p.Way == reach.WayService) {
 			state = "not probed"
 		} else if p.State == reach.Up { // the state describes the network; the pod itself may still refuse connections
@@ -107,7 +109,7 @@ func printServiceEndpoints(w io.Writer, service reach.ServiceReport) {
 		if p.Draining {
 			state += ", draining"
 		}
-		if service.Unreachable {
+		if service.Unreachable { // none of the Service's endpoints can be reached
 			state += ", kept because no other is left"
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", service.Upstream, service.Mode, p.Address, cmp.Or(p.Node, "-"), p.Way, state)

@@ -39,7 +39,7 @@ func (p *statusPage) printResources(s admin.Status) {
 			default:
 				continue
 			}
-			label = ""
+			label = "" // only the first line has the label
 		}
 	}
 	if s.Proxy.DroppedLogLines > 0 {

@@ -26,13 +26,13 @@ func Services(w io.Writer, list services.List) error {
 		// If the port does not come from a plain Service, add a hint to the name: the kind of object, the TLS server name or the backend.
 		if backend, _, _ := strings.Cut(s.Upstream, "#"); s.MoreServerNames > 0 {
 			name += fmt.Sprintf(" (%s %s and %d more)", s.Kind, s.ServerName, s.MoreServerNames)
-		} else if s.Listener != "" {
+		} else if s.Listener != "" { // a Gateway API route
 			name += " (" + strings.TrimSpace(s.Kind+" "+s.ServerName) + ")"
 		} else if s.Kind != "Service" {
 			name += " (" + cmp.Or(s.ServerName, backend, s.Kind) + ")"
 		}
-		if s.State != services.Pending {
-			portColumns = fmt.Sprintf("%d/%s\t%d/%d\t%s", s.Port, s.Protocol, s.Ready, s.Peers, s.Way)
+		if s.State != services.Pending { // a pending service is not being served yet, so these columns stay empty
+			portColumns = fmt.Sprintf("%d/%s\t%d/%d\t%s", s.Port, s.Protocol, s.Ready, s.Peers, s.Way) // ready and total pods
 		}
 		if s.Traffic != nil {
 			connectionColumns = fmt.Sprintf("%d\t%d", s.Traffic.Active, s.Traffic.Connections)
@@ -41,7 +41,7 @@ func Services(w io.Writer, list services.List) error {
 		if s.NotDirect != "" {
 			s.Reason = cmp.Or(s.Reason, "without direct return, because "+s.NotDirect)
 		}
-		if s.Clusters != nil {
+		if s.Clusters != nil { // the traffic is divided among several clusters
 			s.Reason = strings.TrimPrefix(s.Reason+"; "+formatClusterShares(s.Clusters), "; ")
 		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n",

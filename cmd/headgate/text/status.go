@@ -67,7 +67,7 @@ func formatState(state health.State) string {
 func (p *statusPage) printSummary(s admin.Status) {
 	conditions := s.AllConditions()
 	p.addLine("headgate", "%s", formatState(conditions.State()))
-	for _, c := range conditions.Abridged() {
+	for _, c := range conditions.Abridged() { // at most ten of each kind
 		p.addLine("", "- %s", admin.OneLine(c.Message))
 		p.addLine("", "  %s (%s) → %s", c.Code, c.Severity, c.Remedy)
 	}
@@ -99,6 +99,7 @@ func ifElse(condition bool, ifTrue, ifFalse string) string { //nolint:revive // 
 
 func (p *statusPage) printRevision(s admin.Status) {
 	p.addLine("revision", "desired %d, applied %d", s.Revision.Desired, s.Revision.Applied)
+	// LastKnownGood means that nginx serves the state saved on disk (the state log), because the source has not been read yet.
 	if s.LastKnownGood && s.Counts == (admin.Counts{}) {
 		p.addLine("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
 	} else {
@@ -113,7 +114,7 @@ func (p *statusPage) printRevision(s admin.Status) {
 		p.addLine("", "the last known good state, revision %d%s", l.Revision, age)
 	}
 	if len(s.Certificates) > 0 {
-		first := s.Certificates[0]
+		first := s.Certificates[0] // the list is sorted by expiry
 		p.addLine("", "first to expire: %s on %s", first.ID, first.NotAfter.UTC().Format(time.DateOnly))
 	}
 	if c := s.Counts; c.Gateways > 0 {
@@ -129,7 +130,7 @@ func (p *statusPage) printProxy(s admin.Status) {
 	}
 	p.addLine("proxy", "%s, nginx %s, master PID %d, generation %s",
 		proxy.Mode, proxy.NginxVersion, proxy.MasterPID, shortenHash(proxy.Generation))
-	if proxy.DictCapacityBytes > 0 {
+	if proxy.DictCapacityBytes > 0 { // the shared memory that holds the routing state
 		used := proxy.DictCapacityBytes - proxy.DictFreeBytes
 		p.addLine("", "state memory %s of %s used", formatBytes(used), formatBytes(proxy.DictCapacityBytes))
 	}
@@ -160,7 +161,7 @@ func (p *statusPage) printProcess(label string, process *admin.Process) {
 // printGroup prints whether this host differs from the other edge hosts, if it knows any. The details of a difference are printed with
 // the conditions in the summary.
 func (p *statusPage) printGroup(g admin.Group) {
-	if g.Compared+len(g.Replication.Behind) == 0 {
+	if g.Compared+len(g.Replication.Behind) == 0 { // Behind lists the hosts with which replication fails
 		return
 	}
 	p.addLine("group", "compared with %d other host%s: %s",

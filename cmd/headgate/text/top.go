@@ -43,7 +43,7 @@ func (v TopView) Top(w io.Writer, o overview.Overview) error {
 	title := ""
 	if g := o.GroupTraffic; g != nil {
 		shown = g.Traffic
-		title = admin.OneLine(cmp.Or(g.Only, "GROUP"))
+		title = admin.OneLine(cmp.Or(g.Only, "GROUP")) // Only names a host if the figures are limited to it
 	}
 	printTrafficSummary(table, shown, title)
 	v.printHostsAndVIPs(table, o)
@@ -88,7 +88,7 @@ func (v TopView) printAttentionItems(w io.Writer, o overview.Overview) {
 	for _, a := range o.Attention[:shown] {
 		fmt.Fprintf(w, "%s\t%s\n\t→ %s\n", strings.ToUpper(string(a.Severity)), a.Sentence, a.Remedy)
 	}
-	if n := len(o.Attention) - shown + o.MoreAttention; n > 0 {
+	if n := len(o.Attention) - shown + o.MoreAttention; n > 0 { // MoreAttention counts the items that the daemon has omitted
 		fmt.Fprintf(w, "and %d more: headgate top --once, headgate status\n", n)
 	}
 }
@@ -121,7 +121,7 @@ func sparkline(values []*float64) (line string, peak float64) {
 	drawn := slices.Repeat([]rune{'·'}, sparkWidth)
 	for i, value := range columns {
 		if value >= 0 {
-			drawn[i] = bars[int(value/cmp.Or(peak, 1)*float64(len(bars)-1)+0.5)]
+			drawn[i] = bars[int(value/cmp.Or(peak, 1)*float64(len(bars)-1)+0.5)] // rounds to the nearest bar; a peak of 0 is replaced by 1
 		}
 	}
 	return string(drawn), peak
@@ -168,7 +168,7 @@ func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {
 	fmt.Fprintln(w)
 	for _, h := range o.Hosts {
 		reason := h.Reason
-		if h.State == health.Degraded && h.Grade.Grade.Level() > 0 {
+		if h.State == health.Degraded && h.Grade.Grade.Level() > 0 { // level 0 is the best health grade
 			reason = "grade " + h.Grade.String()
 		}
 		state := cmp.Or(formatState(h.State), h.Health) // a daemon of release 0.4 or older sends no state
@@ -190,7 +190,7 @@ func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {
 func formatVIPDetails(vip overview.VIP) string {
 	var addresses, parts []string
 	for _, withInterface := range vip.Addresses {
-		if address, _, _ := strings.Cut(withInterface, "/"); address != vip.Name {
+		if address, _, _ := strings.Cut(withInterface, "/"); address != vip.Name { // drops the prefix length and the interface
 			addresses = append(addresses, address)
 		}
 	}

@@ -21,7 +21,7 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 	p.printSummary(s)
 	for _, v := range s.VIPs {
 		p.printVIP(v)
-		if a, found := s.Assignment(v.Name); found {
+		if a, found := s.Assignment(v.Name); found { // only if a hosting provider's API routes the VIP
 			p.addLine("provider", "%s", a)
 		}
 	}
@@ -33,7 +33,7 @@ func VIPStatus(w io.Writer, s vipclient.Status) error {
 	if s.Routes != (vipclient.Routes{}) {
 		p.addLine("routes", "%d to pods installed, %d failed; see 'headgate reach'", s.Routes.Installed, s.Routes.Failed)
 	}
-	for i, e := range s.ControlPlane {
+	for i, e := range s.ControlPlane { // the Kubernetes API servers behind a control plane VIP
 		p.addLine(ifElse(i == 0, "API servers", ""), "%s: %s%s", e.Address, ifElse(e.Down, "DOWN: ", ""), e.Detail)
 	}
 	p.printServices(s.Services)
@@ -122,7 +122,7 @@ func hostNotes(s vipclient.Status) string {
 	if s.Stopping {
 		notes = append(notes, "stopping")
 	}
-	// The note about addresses that outlive the process does not apply if all VIPs are announced by BGP.
+	// Lasting means that the addresses would outlive this process. That is not worth a note if all VIPs are announced by BGP.
 	if s.Lasting && (len(s.VIPs) == 0 || slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return !v.Mode.BGP() })) {
 		notes = append(notes, "no other member could take over: if this process ends, the addresses stay for a minute")
 	}
@@ -144,7 +144,7 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 	}
 	const maxAddresses = 4
 	p.addLine("", "%s%s", strings.Join(v.Addresses[:min(len(v.Addresses), maxAddresses)], ", "), andMore(len(v.Addresses)-maxAddresses))
-	p.addLine("", "this host is %s with priority %d, and %s", v.State, v.Priority, v.Wants)
+	p.addLine("", "this host is %s with priority %d, and %s", v.State, v.Priority, v.Wants) // Wants is a phrase such as "stands by"
 	if v.Reason != "" {
 		p.addLine("", "it has been %s%s, because %s", v.State, p.forDuration(v.Since), explainReason(v.Reason))
 	}
@@ -155,14 +155,15 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 		p.addLine("", "cannot be taken here: %s", v.Why)
 	}
 	if v.Conflicts > 0 {
+		// Rival is a MAC address
 		p.addLine("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.Rival)
 	}
-	for _, s := range v.Servers {
+	for _, s := range v.Servers { // with BGP, the hosts that have or are about to get connections
 		if s.Role != speaker.Serving {
 			p.addLine("", "%s is %s", s.Host, s.Role)
 		}
 	}
-	if v.Mode != speaker.ByAll {
+	if v.Mode != speaker.ByAll { // a VIP that all hosts announce has no owner to agree on
 		p.printMemberViews(v.Views)
 	}
 }
@@ -187,6 +188,7 @@ func andMore(n int) string {
 
 // printHosts prints the known members, then the members that have sent no heartbeat yet, and finally unknown senders.
 func (p *vipPage) printHosts(s vipclient.Status) {
+	// s.Detectors has the heartbeat statistics of each host. Hosts are removed from this map as they are printed.
 	detectors := map[string]heartbeat.MemberStatus{}
 	for _, d := range s.Detectors {
 		detectors[d.Host] = d
@@ -221,7 +223,7 @@ func (p *vipPage) printMember(member speaker.MemberStatus, heartbeats heartbeat.
 	if member.Alive && member.Grade.Grade != "" {
 		p.addLine("", "grade %s", member.Grade)
 	}
-	for _, detector := range heartbeats.Detectors {
+	for _, detector := range heartbeats.Detectors { // one for each way in which heartbeats are received
 		lost := ""
 		if detector.Lost {
 			lost = ", LOST"
