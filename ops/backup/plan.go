@@ -67,7 +67,7 @@ type Plan struct {
 	// Todo lists the steps that the administrator must still do or check.
 	Todo []string
 
-	tree       tree
+	tree       tree // accesses files without following an unprivileged user's symbolic links
 	configFile string
 }
 
@@ -97,7 +97,7 @@ func (h Host) Plan(archive *Archive, o Options) (*Plan, error) {
 	state := stateFolderOf(p.Config)
 	var errs []error
 	for _, e := range entries {
-		if p.FromPartner && state.isHostOnly(e.Path) {
+		if p.FromPartner && state.isHostOnly(e.Path) { // Credentials of one host must not become valid on another.
 			continue
 		}
 		if isDirectiveFile(e, p.Config.Proxy.IncludeDir) && configAdapter.mentionsOldAddress(string(e.Content)) {
@@ -166,6 +166,7 @@ func (p *Plan) planEntry(e Entry) error {
 	case exists && e.Kind == SystemFile && !bytes.Equal(old.Content, e.Content):
 		p.addTodo("check %s: it differs from the backup, and stays because a package may own it", e.Path)
 		return nil
+	// Existing logs, system files and parent folders such as /etc stay as they are.
 	case exists && e.Kind != File && e.Kind != Folder:
 		return nil
 	}

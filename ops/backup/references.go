@@ -64,7 +64,7 @@ func (c *collector) addProgram(path, neededBy string) {
 		if len(words) > 0 {
 			c.require(words[0], path)
 		}
-	case e.Kind == SystemFile:
+	case e.Kind == SystemFile: // The binary is in a folder of the distribution, such as /usr/bin.
 		delete(c.entries, path)
 		c.totalBytes -= len(e.Content)
 		c.require(path, neededBy)
@@ -95,7 +95,7 @@ func (c *collector) addKubeconfigFiles(path string) {
 	current := kubeconfig.Contexts[kubeconfig.CurrentContext]
 	var files []string
 	for _, name := range slices.Sorted(maps.Keys(kubeconfig.Clusters)) {
-		if current == nil || current.Cluster == name {
+		if current == nil || current.Cluster == name { // Without a valid current context, take all clusters and users.
 			files = append(files, kubeconfig.Clusters[name].CertificateAuthority)
 		}
 	}
@@ -186,6 +186,7 @@ func (c *collector) addDirectiveFile(d nginxsyntax.Directive, neededBy string) {
 			c.require(path, neededBy)
 		}
 	case strings.HasSuffix(d.Name, "_cache_path") || strings.HasSuffix(d.Name, "_temp_path"):
+		// Unless the backup has the folder already, add it without its content. If that fails, the administrator must create it.
 		if c.entries[path].Kind == "" && path != "/" && !isKernelPath(path) && c.addEmpty(path, Parent) != nil {
 			c.require(path, neededBy)
 		}
@@ -195,6 +196,7 @@ func (c *collector) addDirectiveFile(d nginxsyntax.Directive, neededBy string) {
 // warnOfVersionsInUse warns if the host runs the last good version of a plugin or directive file instead of the file on disk. The backup
 // has only the file on disk, so a restored host would behave differently.
 func (c *collector) warnOfVersionsInUse(settings config.Config) {
+	// Read the daemon's copies of the directive files, and then those of the plugins.
 	inUse := map[string][]byte{}
 	includesFile := filepath.Join(string(c.tree), assemble.PathsOf(settings).Includes)
 	_ = account.AsOwner(func() error { // Errors are ignored, because the daemon reports a damaged copy.

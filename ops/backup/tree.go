@@ -61,7 +61,7 @@ func (t tree) openUpToLink(path string) (file *os.File, redirect string, err err
 	}
 	defer func() { _ = unix.Close(folder) }()
 	names := strings.Split(filepath.Clean(path)[1:], "/")
-	if names[0] == "" {
+	if names[0] == "" { // The path is "/".
 		names[0] = "."
 	}
 	for i, name := range names {

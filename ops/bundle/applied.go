@@ -20,6 +20,7 @@ func collectState(ctx context.Context, g *collector) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	// The state maps each entry's key, called a pointer, to its content and the hash of that content.
 	var objects map[string]struct {
 		Hash string
 		Body json.RawMessage

@@ -127,7 +127,7 @@ func collectGateways(ctx context.Context, g *collector) ([]byte, error) {
 }
 
 func collectVIPStatus(ctx context.Context, g *collector) ([]byte, error) {
-	if !g.Config.SharesAddresses() {
+	if !g.Config.SharesAddresses() { // The host has no virtual IPs.
 		return nil, errNotApplicable
 	}
 	return indentedJSON(vipclient.FetchStatus(ctx, vipclient.PathsOf(g.Config)))
@@ -258,7 +258,7 @@ func listFiles(_ context.Context, g *collector) ([]byte, error) {
 	var b bytes.Buffer
 	var missing []error
 	for _, dir := range []string{filepath.Dir(g.File), g.Config.StateDir, g.Config.RuntimeDir} {
-		if dir == "." {
+		if dir == "." { // There is no configuration file.
 			continue
 		}
 		fmt.Fprintf(&b, "== %s\n", dir)

@@ -116,6 +116,7 @@ func (s *scrubber) scrubLog(in []byte) []byte {
 func (s *scrubber) hashSecondGroup(pattern *regexp.Regexp, text string) string {
 	var out bytes.Buffer
 	last := 0
+	// m[4] and m[5] are the start and the end of the second group.
 	for _, m := range pattern.FindAllStringSubmatchIndex(text, -1) {
 		out.WriteString(text[last:m[4]])
 		if value := text[m[4]:m[5]]; strings.HasPrefix(value, "[secret ") || strings.HasPrefix(value, "[redacted") {

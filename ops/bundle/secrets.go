@@ -27,6 +27,7 @@ import (
 // Their secrets could only appear in the output of headgate's processes, which redact them already.
 func learnSecrets(s *scrubber, c config.Config) {
 	learnGossipKeys(s, c.Gossip.KeyFile)
+	// The daemon's user can write to these folders, so read them with that user's permissions.
 	_ = account.AsOwner(func() error {
 		learnGossipKeys(s, vipclient.PathsOf(c).Keyring)
 		learnFile(s, filepath.Join(c.StateDir, "default.key"))

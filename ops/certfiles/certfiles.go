@@ -157,6 +157,7 @@ func (s *search) walk(folder string, depth int) {
 			if depth > 0 && !strings.HasPrefix(entry.Name(), ".") {
 				s.walk(path, depth-1)
 			}
+		// Skip files with other names.
 		case entry.Name() != "acme.json" && !slices.Contains([]string{".pem", ".crt", ".cer", ".key", ".ca-bundle"}, filepath.Ext(path)):
 		case errors.Is(err, fs.ErrNotExist):
 			s.fail(path, errors.New("it is a link to a file that does not exist; copy the folder with cp -rL, or copy all of /etc/letsencrypt"))

@@ -47,7 +47,7 @@ func (s *search) readPEM(source string, text []byte) error {
 			}
 			chain.Chain = append(chain.Chain, encoded...)
 			chain.certificates = append(chain.certificates, c)
-			if chain.leaf == nil && (!c.IsCA || len(c.DNSNames) > 0) {
+			if chain.leaf == nil && (!c.IsCA || len(c.DNSNames) > 0) { // A self-signed host certificate may be marked as a CA.
 				chain.leaf = c
 			}
 		case strings.HasSuffix(block.Type, "PRIVATE KEY"):
@@ -62,7 +62,7 @@ func (s *search) readPEM(source string, text []byte) error {
 	switch {
 	case chain.leaf != nil:
 		s.addChain(chain)
-	case hasKey:
+	case hasKey: // The file has a key, but no host certificate.
 	case chain.Chain != nil:
 		s.bundles = append(s.bundles, caBundle{source: source, certificates: chain.certificates})
 		return errOnlyAuthorities
@@ -96,6 +96,7 @@ func (s *search) pairChainsWithKeys() {
 			s.fail(chain.Source, s.missingKeyError(chain))
 		}
 	}
+	// Nothing but keys was found.
 	if len(s.chains)+len(s.found)+len(s.failed) == 0 && len(s.keys) > 0 {
 		s.fail(s.keys[0].source, errors.New("it holds a private key, but no certificate was found; also name the file with the certificate"))
 	}

@@ -118,7 +118,7 @@ func listenersOf(m *model.Model) map[model.CertificateID][]model.ListenerID {
 			users[c.ID] = append(users[c.ID], l.ID)
 		}
 	}
-	for _, s := range m.Streams {
+	for _, s := range m.Streams { // TCP listeners that terminate TLS
 		for _, id := range s.Certificates {
 			if !slices.Contains(users[id], s.Listener) {
 				users[id] = append(users[id], s.Listener)
