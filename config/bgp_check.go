@@ -30,6 +30,7 @@ func (v *checker) validateBGP(c *Config) {
 			// A peer without a list of hosts applies to every edge host.
 			sharesHost := len(p.Hosts) == 0 || len(earlier.Hosts) == 0 ||
 				slices.ContainsFunc(p.Hosts, func(h string) bool { return slices.Contains(earlier.Hosts, h) })
+			// On one host, two peers may have the same address only if their sessions have different sources.
 			if sharesHost && (earlier.name() == p.name() || earlier.address() == p.address() && earlier.Source == p.Source) {
 				v.fail(key, "bgp.peers[%d] has the same name or address: keep one, or give them different hosts", j)
 			}
@@ -42,7 +43,7 @@ func (v *checker) validateBGP(c *Config) {
 		for j, earlier := range b.Advertisements[:i] {
 			sharesAddresses := slices.ContainsFunc(c.VIP.All(), func(g VIPGroup) bool { return a.selectsVIP(g) && earlier.selectsVIP(g) }) ||
 				slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return a.selectsPool(p) && earlier.selectsPool(p) })
-			if sharesAddresses && a.mode() != earlier.mode() {
+			if sharesAddresses && a.mode() != earlier.mode() { // the mode is the key `from`: which hosts announce
 				v.fail(key+".from", "bgp.advertisements[%d] announces some of the same addresses from %s: write the same in both", j, earlier.mode())
 			}
 		}
@@ -79,6 +80,7 @@ func (v *checker) validateBGPPeer(key string, p BGPPeer) {
 		v.requireMatch(key+".interface", p.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
 	case !address.IsValid() || address.IsUnspecified() || address.IsMulticast():
 		v.fail(key+".address", "%q is not the address of a router: write one such as 192.0.2.1 or 2001:db8::1", p.Address)
+	// A link-local address must have an interface as its zone, and any other address must not.
 	case linkLocal != interfaceName.MatchString(address.Zone()):
 		v.fail(key+".address", "%q: a link-local IPv6 address needs an interface, and no other takes one: write one such as fe80::1%%eth0",
 			p.Address)
@@ -146,10 +148,11 @@ func (v *checker) validateBGPSelection(key string, a BGPAdvertisement, c *Config
 			v.fail(fmt.Sprintf("%s.pools[%d]", key, i), "%q is not a pool: write a name of loadBalancer.pools", name)
 		}
 	}
-	if a.selectsAll() && len(vips)+len(c.LoadBalancer.Pools) == 0 {
+	if a.selectsAll() && len(vips)+len(c.LoadBalancer.Pools) == 0 { // it names no VIPs and no pools
 		v.fail(key, "there is nothing to announce: write vip.addresses or loadBalancer.pools")
 	}
 	for i, name := range a.Peers {
+		// With MetalLB, the peer may be defined in the cluster, so its name cannot be checked here.
 		if c.LoadBalancer.MetalLBNamespace == "" && !slices.ContainsFunc(c.BGP.Peers, func(p BGPPeer) bool { return p.name() == name }) {
 			v.fail(fmt.Sprintf("%s.peers[%d]", key, i), "%q is not a peer: write a name of bgp.peers, or the address of one that has no name", name)
 		}
@@ -161,6 +164,7 @@ func (v *checker) validateBGPSelection(key string, a BGPAdvertisement, c *Config
 	if a.AggregationLengthV6 != 0 {
 		requireInRange(v, key+".aggregationLengthV6", a.AggregationLengthV6, 16, 128)
 	}
+	// An aggregate is one route for several addresses. If only their owner announces it, they must all belong to the same VIP.
 	aggregates := cmp.Or(a.AggregationLength, 32) < 32 || cmp.Or(a.AggregationLengthV6, 128) < 128
 	if aggregates && a.mode() == bgpconfig.Owner && (len(a.VIPs) != 1 || len(a.Pools) > 0) {
 		v.fail(key+".from", "the addresses of an aggregate may have different owners: write from: all, or select one VIP and no pool")

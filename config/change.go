@@ -16,9 +16,10 @@ func (c Config) HasSource() bool { return c.Standalone || c.Kubeconfig != "" || 
 func (c Config) Changes(next Config) []Key {
 	var changed []Key
 	for _, k := range Keys() {
-		// A key can change without a new value, if it is set to its default in one file and left out of the other. This matters when an
-		// ingress-nginx ConfigMap may set the keys that the file leaves out (Written), and for the few keys whose implicit default has
-		// exceptions (IsExplicitDefault).
+		// A key can change without a new value, if it is set to its default in one file and left out of the other. That matters in two cases:
+		//   - An ingress-nginx ConfigMap may set the reloadable keys that the file leaves out. Written lists the keys in the file, and is
+		//     nil without such a ConfigMap.
+		//   - A few keys have an implicit default with exceptions, which an explicit value removes (IsExplicitDefault).
 		presenceChanged := c.Written != nil && next.Written != nil && k.Change == ByReload &&
 			contains(c.Written, k.Name) != contains(next.Written, k.Name)
 		presenceChanged = presenceChanged || c.IsExplicitDefault(k.Name) != next.IsExplicitDefault(k.Name)

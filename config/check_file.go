@@ -93,7 +93,7 @@ func (l *loader) checkSection(node *yaml.Node, wantType reflect.Type, key string
 	for i := range wantType.NumField() {
 		fields[wantType.Field(i).Tag.Get("mapstructure")] = wantType.Field(i).Type
 	}
-	delete(fields, notAKey)
+	delete(fields, notAKey) // the tag of fields that cannot be set in the file
 	var errs []*FieldError
 	firstLine := map[string]int{}
 	// The content of a mapping node alternates between keys and values.

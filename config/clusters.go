@@ -67,7 +67,7 @@ func (v *checker) validateClusters(c *Config) {
 	if len(c.Clusters) > maxClusters {
 		v.fail("clusters", "%d clusters are too many: list at most %d", len(c.Clusters), maxClusters)
 	}
-	c.Clusters = slices.Clone(c.Clusters)
+	c.Clusters = slices.Clone(c.Clusters) // other copies of the Config share the list
 	home := slices.IndexFunc(c.Clusters, func(cluster Cluster) bool { return cluster.Home })
 	if home < 0 {
 		v.fail("clusters", "no cluster is the home: list the cluster that has the routes too, such as {name: blue, home: true}")
@@ -91,7 +91,7 @@ func (v *checker) completeHomeCluster(key string, c *Config, home *Cluster) {
 		home.Namespaces = []string{snapshot.AllNamespaces}
 	}
 	switch {
-	case !c.HasSource():
+	case !c.HasSource(): // no top-level key names a source
 		c.Kubeconfig = home.Kubeconfig
 	case home.Kubeconfig == "" || c.Kubeconfig == "": // a flag such as --manifests replaces the home's kubeconfig
 		home.Kubeconfig = c.Kubeconfig

@@ -88,7 +88,7 @@ func (v *checker) validateControlPlane(c *Config) {
 			v.fail(key, "%q is not the IP address of a node: write one without a port, such as 192.0.2.21", text)
 		case plane.VIP().IsValid() && node.Is4() != plane.VIP().Is4():
 			v.fail(key, "%s and the VIP %s are of different IP families: write addresses of one family", node, plane.VIP())
-		case node == plane.VIP() || c.isOwnAddress(node) || c.Gossip.hasMember(node):
+		case node == plane.VIP() || c.isOwnAddress(node) || c.Gossip.hasMember(node): // a VIP, a listener or an edge host
 			v.fail(key, "%s is an address of the edge hosts, which cannot forward to themselves: write that of another machine", node)
 		case slices.Contains(seen, node):
 			v.fail(key, "%s is listed twice: keep one", node)

@@ -22,7 +22,7 @@ func (c Config) IsExplicitDefault(key string) bool { return slices.Contains(c.Ex
 // the default.
 func (c *Config) MarkExplicit(key string) {
 	if slices.Contains(keysWithExceptions(), key) && !c.IsExplicitDefault(key) && c.Text(key) == Default().Text(key) {
-		// Clip forces a new array, because copies of c share the old one
+		// Clip forces a new array, because copies of c share the old one.
 		c.ExplicitDefaults = append(slices.Clip(c.ExplicitDefaults), key)
 	}
 }

@@ -7,13 +7,13 @@ import "headgate/gateway/snapshot"
 // NodePorts.
 func (c Config) Features() []snapshot.Feature {
 	features := []snapshot.Feature{snapshot.NamedConfigMaps, snapshot.NodeAddresses, snapshot.GatewayClasses, snapshot.EdgePolicies}
-	if c.Reach.Routes {
+	if c.Reach.Routes { // headgate installs kernel routes to pods, so it needs their address blocks
 		features = append(features, snapshot.PodBlocks)
 	}
 	if c.Upstreams.RequireReferenceGrants { // ReferenceGrants are then needed even if Gateway API is not in use
 		features = append(features, snapshot.ReferenceGrants)
 	}
-	if c.ReadsForeignFilters() {
+	if c.ReadsForeignFilters() { // the middlewares and plugins of other gateway products
 		features = append(features, snapshot.ForeignFilters)
 	}
 	return append(features, c.LoadBalancer.features()...)

@@ -52,6 +52,7 @@ func Explain(err error) string {
 	if err == nil {
 		return ""
 	}
+	// Explain each error of an errors.Join separately.
 	var joined interface {
 		error
 		Unwrap() []error
@@ -64,8 +65,8 @@ func Explain(err error) string {
 		return strings.Join(lines, "\n")
 	}
 	if fieldErr, ok := errors.AsType[*FieldError](err); ok {
-		key, _, _ := strings.Cut(fieldErr.Key, "[") // drop a list index such as "[1]"
-		if keyNamed(key).Name != "" && !IsSafeToShow(key) {
+		key, _, _ := strings.Cut(fieldErr.Key, "[")         // drop a list index such as "[1]"
+		if keyNamed(key).Name != "" && !IsSafeToShow(key) { // a known key whose value may be secret
 			return (&FieldError{Place: fieldErr.Place, Key: fieldErr.Key, Message: "the value is invalid"}).Error()
 		}
 	}

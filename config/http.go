@@ -231,7 +231,7 @@ func checkHeaderName(name string) error {
 	if strings.HasPrefix(name, "-") || len(name) > maxLength {
 		return fmt.Errorf("%s is not a header name; write at most %d characters, beginning with a letter", model.QuoteWord(name), maxLength)
 	}
-	_, err := model.ParseTemplateHeader(name, "")
+	_, err := model.ParseTemplateHeader(name, "") // checks the characters of the name
 	return err
 }
 
