@@ -14,7 +14,7 @@ import (
 type UpstreamPeers struct {
 	Upstream  string `json:"upstream"`
 	Revision  uint64 `json:"revision"`
-	Pool      string `json:"pool"`
+	Pool      string `json:"pool"` // the name of the pool of keepalive connections
 	Algorithm string `json:"algorithm"`
 	// Panic is true if so many endpoints are down or ejected that the balancer ignores their health and uses all of them.
 	Panic  bool       `json:"panic"`
