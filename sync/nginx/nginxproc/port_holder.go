@@ -54,6 +54,7 @@ func (h Holder) String() string {
 // Remedy is the command that frees the address.
 func (h Holder) Remedy() string {
 	switch {
+	// user@UID.service runs all of a user's own services
 	case strings.HasSuffix(h.Unit, ".service") && !strings.HasPrefix(h.Unit, "user@"):
 		return "systemctl disable --now " + h.Unit
 	case h.PID != 0:
@@ -122,11 +123,12 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 	if p.cfg.Unit != "" && h.Unit == p.cfg.Unit {
 		return true
 	}
-	if h.PID == 0 {
+	if h.PID == 0 { // the process is hidden, so only a different unit proves that it is another program
 		return h.Unit == ""
 	}
 	holderProcess, ok := inspect(h.PID)
-	// A master that is starting still has its command line instead of a title.
+	// inspect fails if the process has exited. A master is recognised by the configuration file in its command line, which works even
+	// before nginx has set its process title.
 	if !ok || strings.Contains(holderProcess.title+" ", " -c "+p.cfg.Conf+" ") {
 		return true
 	}
@@ -225,7 +227,7 @@ func (r diagRequest) Serialize() []byte {
 		state = stateClose
 	}
 	b[0], b[1] = r.family, protocol
-	binary.NativeEndian.PutUint32(b[4:], 1<<state)
+	binary.NativeEndian.PutUint32(b[4:], 1<<state) // a bit mask of the wanted socket states
 	return b
 }
 
@@ -302,6 +304,7 @@ func (l listeningSocket) holder() Holder {
 		return h
 	}
 	h.Unit = unitOfCgroup(dir)
+	// Any process of the cgroup may have the socket, so name one only if all run the same program.
 	if pids := cgroupPIDs(dir); len(pids) > 0 && allRunSameProgram(pids) {
 		h.PID, h.Name = pids[0], hostprocess.ByPID(pids[0]).Name()
 	}

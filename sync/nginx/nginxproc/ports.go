@@ -35,9 +35,11 @@ func (p *Proxy) examinePort(addr netip.AddrPort) (reason string, supervised bool
 	case !errors.Is(err, unix.EADDRINUSE):
 		return fmt.Sprintf("this edge host cannot listen on %s: %v; write another port", addr, err), false
 	}
+	// The address is in use. Find out whether nginx itself or another program has it.
 	conf, _ := os.ReadFile(p.cfg.Conf) // if it is missing, nginx has no sockets
 	configured := parseListenAddresses(conf)
 	sockets, err := listListeningSockets()
+	// If the sockets cannot be listed, assume that nginx has the addresses in its configuration.
 	if err != nil && slices.Contains(configured, listenAddress{AddrPort: addr}) {
 		return "", false
 	}
@@ -78,6 +80,7 @@ func (p *Proxy) InUse(addr netip.AddrPort) (reason string, supervised bool) {
 // mayBeStreamProcess reports whether the holder may be headgate's TCP proxy, `headgate stream run`.
 // It does not check the program's name, which can change with an upgrade.
 func (h Holder) mayBeStreamProcess() bool {
+	// A hidden process (PID 0) in this process's own systemd unit gets the benefit of the doubt.
 	if h.PID == 0 && h.Unit == unitOf(os.Getpid()) || h.Unit == "headgate-stream.service" {
 		return true
 	}
@@ -86,8 +89,8 @@ func (h Holder) mayBeStreamProcess() bool {
 }
 
 func describeConflict(addr netip.AddrPort, holder Holder) (reason string, supervised bool) {
-	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", addr, holder), holder.Unit != "" &&
-		holder.Unit != unitOf(os.Getpid())
+	supervised = holder.Unit != "" && holder.Unit != unitOf(os.Getpid())
+	return fmt.Sprintf("%s is taken by %s on an edge host; write another port", addr, holder), supervised
 }
 
 // tryBind binds the address with the same socket options as nginx, and closes it again. It does not call listen, so it neither

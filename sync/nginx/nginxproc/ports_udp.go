@@ -11,7 +11,7 @@ import (
 // UDPSocket is an unconnected UDP socket of another program.
 type UDPSocket struct {
 	Address netip.AddrPort
-	Holder  Holder
+	Holder  Holder // the process that has the socket
 }
 
 // UDPInUse finds port conflicts for the UDP addresses that headgate wants to forward to Services. It maps each conflicting address to
@@ -25,6 +25,7 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 	slices.SortFunc(sockets, func(a, b listeningSocket) int {
 		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.inode, b.inode))
 	})
+	// Index the sockets by port. Loopback sockets do not conflict, because loopback traffic is not forwarded.
 	byPort := map[uint16][]listeningSocket{}
 	for _, s := range sockets {
 		if s.address = netip.AddrPortFrom(s.address.Addr().Unmap(), s.address.Port()); !s.address.Addr().IsLoopback() {
@@ -42,11 +43,13 @@ func (p *Proxy) UDPInUse(wanted []netip.AddrPort) map[netip.AddrPort]UDPSocket {
 			if earlier, ok := found[a]; ok && (earlier.Address.Addr().IsUnspecified() || !s.address.Addr().IsUnspecified()) {
 				continue
 			}
+			// Finding a socket's process is expensive, so reuse the result of the previous call.
 			holder, cached := p.udpHolders[s.inode]
 			if !cached {
 				holder = p.otherProgram(s)
 			}
-			if holders[s.inode] = holder; holder != nil {
+			holders[s.inode] = holder
+			if holder != nil {
 				found[a] = UDPSocket{s.address, *holder}
 			}
 		}

@@ -42,7 +42,7 @@ func inspect(pid int) (process, bool) {
 	if err != nil {
 		return process{}, false
 	}
-	forkedOnly := stat.Flags&forkedFlag != 0 && stat.Session != pid
+	forkedOnly := stat.Flags&forkedFlag != 0 && stat.Session != pid // setsid would have made the process its own session leader
 	return process{pid: pid, started: stat.Starttime, parent: stat.PPID, title: title, forkedOnly: forkedOnly}, true
 }
 
@@ -124,6 +124,7 @@ func (p process) wait(ctx context.Context) error {
 	// A pidfd becomes readable when its process exits. On cancellation, a deadline in the past interrupts the read.
 	stop := context.AfterFunc(ctx, func() { _ = f.SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
+	// Go's poller calls the function again whenever the pidfd may be readable, until it returns true.
 	err = conn.Read(func(fd uintptr) bool {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLIN}}, 0)
 		return err == nil && n == 1

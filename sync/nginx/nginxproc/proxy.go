@@ -165,6 +165,7 @@ func (p *Proxy) Condition() Condition { return *p.condition.Load() }
 
 // HasEnded reports whether a managed master with this PID no longer runs. Its workers may still serve, and report that PID.
 func (p *Proxy) HasEnded(masterPID int) bool {
+	// signal 0 only tests whether the process exists
 	return p.cfg.Mode == Managed && masterPID > 0 && errors.Is(unix.Kill(masterPID, 0), unix.ESRCH)
 }
 
@@ -197,10 +198,11 @@ func (p *Proxy) Resume(ctx context.Context) (running bool, err error) {
 	}
 	if _, err := os.Stat(p.cfg.Conf); err != nil {
 		if errors.Is(err, os.ErrNotExist) {
-			return false, p.cleanUpBeforeStart(ctx)
+			return false, p.cleanUpBeforeStart(ctx) // there is no configuration yet, so only clear the way for the first Apply
 		}
 		return false, fmt.Errorf("look for the last good configuration: %w", err)
 	}
+	// The empty generation accepts a worker of any configuration.
 	if err := p.start(ctx, ""); err != nil {
 		return false, err
 	}
@@ -225,6 +227,7 @@ func (p *Proxy) Apply(ctx context.Context, c Conf) error {
 }
 
 func (p *Proxy) apply(ctx context.Context, c Conf) error {
+	// Test the configuration at the candidate path, and then move it into place.
 	if err := p.writeCandidate(ctx, c); err != nil {
 		return err
 	}
@@ -241,6 +244,7 @@ func (p *Proxy) apply(ctx context.Context, c Conf) error {
 	}
 	switch {
 	case running:
+		// Only the newly added listen addresses can conflict with other programs.
 		err = p.reload(ctx, c.Generation, addedAddresses(c.Text, previousConf))
 	case p.cfg.Mode == Managed:
 		err = p.start(ctx, c.Generation)
@@ -329,7 +333,7 @@ func (p *Proxy) findUsableMaster(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	p.forgetMaster()
-	p.pendingCondition.Restarts++
+	p.pendingCondition.Restarts++ // the caller starts the next master
 	return false, nil
 }
 
@@ -417,6 +421,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 			cancel()
 			continue
 		}
+		// supervise returns nil when the master has exited.
 		err := p.supervise(watchCtx, master)
 		cancel()
 		if err != nil {

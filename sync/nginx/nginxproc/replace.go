@@ -24,13 +24,15 @@ func (p *Proxy) replaceManaged(ctx context.Context) error {
 	oldChild := p.child
 	inherited := inheritedSockets{workers: children(p.master.pid), master: p.master}
 	defer inherited.close()
-	if err := inherited.copyFrom(p.master, map[string]bool{}); err != nil {
+	if err := inherited.copyFrom(p.master, map[string]bool{}); err != nil { // the map lists addresses to skip: none
 		return fmt.Errorf("pass the listening sockets to the new nginx: %w", err)
 	}
-	// Finish the switch even if the daemon is being stopped. Aborting after the old workers have exited would cause an outage.
+	// Finish the switch even if the daemon is being stopped. Aborting after the old workers have exited would cause an outage. The empty
+	// argument means that no particular configuration ID is awaited, because the configuration has not changed.
 	if err := p.startWith(context.WithoutCancel(ctx), "", inherited); err != nil {
 		return err
 	}
+	// The old master must be reaped later, so that it does not remain as a zombie.
 	if oldChild != nil {
 		p.oldMasters = append(p.oldMasters, oldChild)
 	}
@@ -48,7 +50,7 @@ func (p *Proxy) killPreviousMaster(ctx context.Context, current process) error {
 	if err := p.retireWorkers(ctx, parent); err != nil {
 		return fmt.Errorf("finish the previous upgrade: %w", err)
 	}
-	return parent.kill(ctx, maxRestartDelay)
+	return parent.kill(ctx, maxRestartDelay) // the duration only limits the wait for the exit
 }
 
 // WithoutReloads calls f, and makes Apply and Reload wait until it returns. f must not call the methods of p.

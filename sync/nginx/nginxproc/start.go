@@ -123,6 +123,7 @@ func (p *Proxy) start(ctx context.Context, generation string) error {
 	return p.startWith(ctx, generation, inherited)
 }
 
+// startWith is like start, but gets the listening sockets to inherit, which may be none.
 func (p *Proxy) startWith(ctx context.Context, generation string, inherited inheritedSockets) error {
 	if inherited.isEmpty() {
 		if err := p.cleanUpBeforeStart(ctx); err != nil {
@@ -147,14 +148,16 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 	inherited.close() // if nginx exited, open copies would make new connections hang
 	pid := cmd.Process.Pid
 	master, ok := inspect(pid)
-	if !ok {
+	if !ok { // nginx has already exited; the waits below report that
 		master = process{pid: pid}
 	}
+	// Stop the old workers as soon as a new worker accepts connections.
 	if !inherited.isEmpty() {
 		if err := p.replaceOrphans(ctx, logs, master, inherited); err != nil {
 			return errors.Join(p.newReloadError("start", logs, err), p.abortStart(ctx, cmd.Process, master))
 		}
 	}
+	// Wait until the control socket shows the new master with the expected configuration.
 	err = p.awaitState(ctx, logs, func(s luapush.State) bool { return s.MasterPID == pid && hasWorkerOf(s, generation) }, master)
 	if err != nil {
 		return errors.Join(p.newReloadError("start", logs, err), p.abortStart(ctx, cmd.Process, master))
@@ -195,6 +198,7 @@ const bindTimeout = 3 * time.Second
 func (p *Proxy) awaitState(ctx context.Context, logs *logTails, done func(luapush.State) bool, master process) error {
 	var failure error
 	nextPortCheck := time.Now().Add(bindTimeout)
+	// pollMaster extends its deadline while nginx is busy starting workers.
 	err := p.pollMaster(ctx, master, 10*time.Millisecond, func() bool {
 		if !master.alive() {
 			failure = errExited

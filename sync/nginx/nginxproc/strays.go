@@ -50,6 +50,7 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 	if p.master.pid == 0 || !hasActiveWorker(p.master) {
 		return nil // the strays may be the only processes that serve requests
 	}
+	// Every master and worker of this proxy has the control socket (the first socket) open.
 	all, err := socketHolders(p.cfg.Sockets[0])
 	if err != nil {
 		return err

@@ -74,9 +74,11 @@ func (p *Proxy) Launch(ctx context.Context) error {
 			return err
 		}
 	}
+	// Remove a stale PID file, so that awaitLaunch reads only the new master's PID.
 	if err := statefile.Remove(p.cfg.PIDFile); err != nil {
 		return err
 	}
+	// nginx logs to standard error here, so there is no log file to follow. The addresses let an error name any port conflicts.
 	logs := &logTails{binds: p.configuredAddresses()}
 	child, err := p.startDetached(ctx, &inherited)
 	if err != nil {
@@ -87,6 +89,8 @@ func (p *Proxy) Launch(ctx context.Context) error {
 	if err != nil {
 		return p.newReloadError("start", logs, err)
 	}
+	// The new master has a worker now. Stop the orphans, and then wait until the control socket shows the new master. The empty
+	// generation (configuration ID) matches any worker.
 	if err := p.stopOrphansIf(ctx, func(o process) bool { return containsProcess(inherited.workers, o) }); err != nil {
 		return err
 	}
@@ -234,13 +238,14 @@ func (p *Proxy) Upgrade(ctx context.Context) (stillDraining bool, err error) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.cfg.Mode == Managed {
+	if p.cfg.Mode == Managed { // nginx is the daemon's child instead of a systemd unit, and ignores USR2
 		return false, p.replaceManaged(ctx)
 	}
 	oldMaster, ok := p.masterByPIDFile()
 	if !ok {
 		return false, ErrNotRunning
 	}
+	// nginx ignores USR2 while the master from before an earlier upgrade is still alive.
 	if err := p.killPreviousMaster(ctx, oldMaster); err != nil {
 		return false, err
 	}
