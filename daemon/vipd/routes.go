@@ -28,6 +28,7 @@ func (p *Process) openRoutes() error {
 	var err error
 	p.routes, err = noderoutes.New(noderoutes.Config{
 		File: p.paths.Routes, VIPs: vips, Hosts: p.edgeHosts, LowerPriority: p.reportNetworkFault, IsProxy: proxyUsers(),
+		// Connections to removed pods on a dead node are reset. This is a closure, because p.services is created later.
 		ResetForwarded: func(abandoned map[netip.AddrPort]bool) { p.services.resetConnections(abandoned) },
 		Rest:           p.throttle.yield, Log: p.log.With("component", "routes"),
 	})
@@ -66,7 +67,7 @@ func (p *Process) edgeHosts() []netip.Addr {
 
 // reportNetworkFault lowers this host's health if it cannot reach most nodes, so that its virtual IPs (VIPs) move. "" clears the fault.
 func (p *Process) reportNetworkFault(ctx context.Context, why string) {
-	if p.speaker != nil {
+	if p.speaker != nil { // The host has VIPs.
 		p.grader.setNetwork(ctx, why)
 	}
 }

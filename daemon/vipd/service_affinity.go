@@ -28,6 +28,7 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 		if at := slices.IndexFunc(state.network.VIPs, func(a netip.Addr) bool { return ip.IsUnspecified() && a.Is4() == ip.Is4() }); at >= 0 {
 			ip = state.network.VIPs[at]
 		}
+		// Skip the addresses of other hosts. With ECMP, all hosts serve the address.
 		if _, servedHere := s.Owner(ip); !servedHere && !s.isECMP(ip) {
 			continue
 		}
@@ -37,6 +38,7 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 		bindings, err := nat.Bindings(service, s.p.throttle.yield)
 		errs = errors.Join(errs, err)
 		for client, b := range bindings {
+			// An entry travels in the form of a tracked connection, with 0 as the client's port.
 			all = append(all, conntrack.Flow{
 				Key:  conntrack.Key{Protocol: protocol, Client: netip.AddrPortFrom(client, 0), Service: netip.AddrPortFrom(ip, key.Address.Port())},
 				Peer: b.Peer, TimeoutSeconds: uint32(b.ExpiresIn / time.Second),
@@ -56,6 +58,7 @@ func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
 		}
 	}
 	for service, list := range lists {
+		// To replace an entry, the kernel update needs the client's current pod, which is zero for a new client.
 		current, err := nat.Bindings(service, s.p.throttle.yield)
 		for i := range list {
 			list[i].From = current[list[i].Client].Peer

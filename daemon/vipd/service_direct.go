@@ -79,16 +79,22 @@ func (s *services) reapply(ctx context.Context) {
 
 // adaptDirect decides for each service whether it can use DSR now, and updates state.services. The caller must hold s.mu.
 func (s *services) adaptDirect(state *serviceState) {
-	state.admitted = maps.Clone(state.services)
-	s.rules.SetPins(s.direct.Adapt(state.services, func(service *forward.Service) dsr.Place {
-		return dsr.Place{Interface: state.interfaces[service.Address.Addr()], Obstacle: s.directObstacle(state,
-			service), Networks: s.site.Networks}
-	}))
+	state.admitted = maps.Clone(state.services) // Save the validated services, because Adapt replaces entries of the map.
+	// The returned "pins" keep open connections on the nodes that have them.
+	pins := s.direct.Adapt(state.services, func(service *forward.Service) dsr.Place {
+		return dsr.Place{
+			Interface: state.interfaces[service.Address.Addr()],
+			Obstacle:  s.directObstacle(state, service),
+			Networks:  s.site.Networks,
+		}
+	})
+	s.rules.SetPins(pins)
 }
 
 // directObstacle returns the reason why this host cannot use DSR for a service, or "".
 func (s *services) directObstacle(state *serviceState, service *forward.Service) string {
 	address := service.Address.Addr()
+	// DSR needs the nftables statement "dup". Test for it once for each IP family.
 	if _, tried := s.copyable[address.Is4()]; !tried {
 		s.copyable[address.Is4()] = nat.CheckDupSupport(address)
 	}
@@ -98,6 +104,7 @@ func (s *services) directObstacle(state *serviceState, service *forward.Service)
 	if state.vipOf[address] == "" {
 		return fmt.Sprintf("edge host %s does not have the address as a shared one: see 'headgate vip status' there", s.p.host)
 	}
+	// networkOf returns the index of this host's subnet that contains the address, or -1.
 	serviceNetwork := s.site.networkOf(address)
 	for _, n := range service.Direct.Nodes {
 		switch node, nodeNetwork := n.Address.Addr(), s.site.networkOf(n.Address.Addr()); {
@@ -126,6 +133,7 @@ func (s *services) countDirect(state *serviceState, all map[forward.Key]forward.
 			continue
 		}
 		stats := all[key]
+		// ByAll means that all hosts serve the address at once (ECMP).
 		if _, servedHere := s.Owner(key.Address.Addr()); servedHere || state.modes[key.Address.Addr()] == speaker.ByAll {
 			flows, err := nat.DirectFlows(key, s.p.throttle.yield)
 			if err != nil {

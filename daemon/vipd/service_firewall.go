@@ -36,6 +36,7 @@ func (s *services) readCounters() {
 	old := s.counters.Load()
 	next := &counters{totals: s.rules.Totals()}
 	next.drops = s.rules.Drops()
+	// There is one entry for each IP family. If its drops look suspicious, search for a firewall chain that explains them.
 	for _, d := range next.drops {
 		if d.InARow < minSuspiciousDrops {
 			continue

@@ -41,7 +41,7 @@ func (s *services) maintainFlows(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(minPause + 2*time.Since(began)):
+		case <-time.After(minPause + 2*time.Since(began)): // Spend at most a third of the time on scans.
 		}
 	}
 }
@@ -66,6 +66,7 @@ func (s *services) deleteStaleFlows() error {
 		return err
 	}
 	defer table.Close()
+	// The mark 0 selects all flows, including those that headgate's rules did not create.
 	return table.DeleteFunc(0, func(f conntrack.Flow) bool {
 		if !s.served.Load().isStale(f) {
 			return false
@@ -79,18 +80,23 @@ func (s *services) deleteStaleFlows() error {
 
 // isStale reports whether a flow must be deleted, so that its next packet is load-balanced again.
 // An established TCP connection stays with its pod as long as its service exists.
+//
+// f.Service is the destination that the client used, and f.Peer is the destination after NAT. v.own has the addresses of the
+// gateway hosts. A Local service is served by a process on this host, and is not forwarded.
 func (v *serviceState) isStale(f conntrack.Flow) bool {
 	s := v.serviceOf(f)
 	switch {
-	case v.err != nil:
+	case v.err != nil: // The last update has failed, so the kernel may have other services.
 		return false
 	case !f.Marked:
 		// headgate's rules did not create this flow. A UDP flow that is older than its service would bypass the service for as long as the
 		// client keeps sending.
 		return s != nil && !s.Local && f.Protocol == unix.IPPROTO_UDP && f.Peer == f.Service && v.own[f.Service.Addr()] && !v.own[f.Client.Addr()]
 	case s == nil: // The service has been removed.
+		// Its address may be gone too. Movable then still identifies the flow, because that address is also its NAT source.
 		return v.own[f.Service.Addr()] || f.Movable()
 	}
+	// Move UDP flows and unanswered connection attempts away from endpoints that were removed.
 	return (f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent) && !s.KeepsFlowsTo(f.Peer)
 }
 
@@ -102,9 +108,13 @@ func (v *serviceState) mayHaveStaleFlows(old *serviceState) bool {
 			return true
 		}
 	}
+	// Flows can also have bypassed the rules before a service was added, while another program had flushed the rules, or
+	// while the updates were failing.
 	return len(v.services) > len(old.services) || v.flushes != old.flushes || old.err != nil && v.err == nil
 }
 
+// losesEndpoints reports whether flows may lead to an endpoint that next no longer allows. BypassedNodePorts get no new
+// connections, but keep their existing flows.
 func losesEndpoints(before, next *forward.Service) bool {
 	return !slices.Equal(before.BypassedNodePorts, next.BypassedNodePorts) ||
 		slices.ContainsFunc(before.Peers, func(p forward.Peer) bool { return !next.Has(p.Address) })

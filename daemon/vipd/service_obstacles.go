@@ -27,11 +27,13 @@ func findBlockedServices(state *serviceState, paths *nat.PathChecker, applyErr e
 	found := &blockedServices{services: map[forward.Key]nat.Obstacle{}}
 	vips := map[string]bool{}
 	for key, s := range state.services {
+		// A service on a wildcard address is served on all VIPs of its IP family.
 		addresses := []netip.Addr{key.Address.Addr()}
 		if addresses[0].IsUnspecified() {
 			addresses = state.openVIPs()
 		}
 		for _, a := range addresses {
+			// Skip services that a local process serves, addresses that are not shared, and the other IP family.
 			if s.Local || state.vipOf[a] == "" || a.Is4() != key.Address.Addr().Is4() {
 				continue
 			}
@@ -68,6 +70,7 @@ func (s *services) checkObstacles(ctx context.Context, state *serviceState, appl
 	}
 	old := s.impeded.Load()
 	next := findBlockedServices(state, s.rules.NewPathChecker(defaultInterfaces), applyErr)
+	// A host that reaches no Kubernetes API server should not own the API's VIP.
 	if s.controlPlane != nil && s.controlPlane.Unreachable() {
 		next.vips = append(next.vips, config.ControlPlaneVIP)
 	}

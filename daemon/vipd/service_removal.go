@@ -49,6 +49,7 @@ func removeServices(paths vipclient.Paths) error {
 		return err
 	}
 	defer table.Close()
+	// Applying no services removes the rules. Then delete the connections that those rules have marked and translated.
 	err = errors.Join(rules.Apply(nil, &nat.Network{Links: links}),
 		table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool { return f.Peer != f.Service }))
 	if err != nil {

@@ -24,6 +24,7 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 	}
 	defer table.Close()
 	var deleted []conntrack.Key
+	// The mark selects the connections of forwarded services. f.Peer is the endpoint.
 	err = table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
 		hangs := f.Protocol == unix.IPPROTO_TCP && f.Open() && abandoned[f.Peer] && s.forwardsHere(f)
 		if hangs {
@@ -46,5 +47,6 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 // Only that host may decide, from its own probes, that the node is dead.
 func (s *services) forwardsHere(f conntrack.Flow) bool {
 	_, servedHere := s.Owner(f.Service.Addr())
+	// An address that is no virtual IP belongs to this host alone.
 	return servedHere || s.served.Load().vipOf[f.Service.Addr()] == ""
 }

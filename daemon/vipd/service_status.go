@@ -43,6 +43,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	status.Unserved = hostWide.problems()
 	status.Conditions.AddEach(health.ForwardingFailed, status.Unserved)
 	status.Conditions.AddEach(health.ForwardingIncomplete, state.serviceProblems())
+	// Name the first address outside this host's subnets whose pool specifies no interface, since its traffic may never arrive.
 	if at := slices.IndexFunc(state.offLink, func(a netip.Addr) bool { return state.desired.Addresses[a] == "" }); at >= 0 {
 		status.OffLink = state.offLink[at].String()
 	}
@@ -60,6 +61,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 		addOutage(health.ForwardingFirewalled, text)
 		status.Firewalled = append(status.Firewalled, text)
 	}
+	// The copier replicates tracked connections to the other hosts, so that they survive a failover.
 	if s.copier == nil || status.InKernel == 0 {
 		return status
 	}
@@ -80,7 +82,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 func (v *serviceState) serviceProblems() []string {
 	ofServices := *v
 	ofServices.err = nil
-	ofServices.refused = nil
+	ofServices.refused = nil // the errors of whole addresses
 	ofServices.faults = maps.Clone(v.faults)
 	maps.DeleteFunc(ofServices.faults, func(key forward.Key, _ error) bool { return v.refused[key.Address.Addr()] != nil })
 	return ofServices.problems()
@@ -99,6 +101,7 @@ func (s *services) Figures() (map[forward.Key]forward.Stats, error) {
 			return nil, err
 		}
 	}
+	// Give each service its most fundamental error. An address is "occupied" if another device on the network answers for it.
 	group := s.p.groupStatus()
 	occupied := map[string]error{}
 	for mac, addresses := range group.OccupiedAddresses() {
@@ -153,11 +156,14 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 		if service == nil || !flow.Open() {
 			return
 		}
+		// A flow is Movable if another host could take it over. With BGP, a flow that is not movable counts even if another host
+		// owns the address.
 		isReplica := shared && owner != s.p.host && (flow.Movable() || !state.modes[flow.Service.Addr()].BGP())
 		if isReplica {
 			return
 		}
 		stats := all[service.Key]
+		// Unprotected counts the connections that a failover would break.
 		if stats.AddActive(flow.Peer); !shared || !flow.Movable() {
 			stats.Unprotected++
 		}

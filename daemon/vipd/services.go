@@ -62,24 +62,24 @@ type services struct {
 	configured bgpconfig.Plan   // from the key bgp in the configuration file
 	desired    *forward.Desired // nil while the services are unknown, in which case the kernel is left unchanged
 	rules      *nat.Rules
-	host       *hostnet.Watcher
-	site       hostNetwork    // the host's network, as it was last read
-	announced  *placement     // the addresses and groups that the speaker was last given
-	flushes    int            // how often another program has removed the rules
-	copyable   map[bool]error // the cached result of nat.CheckDupSupport; the key is true for IPv4
-	ports      [2]uint16      // the source port range for addresses that several hosts serve at once (ECMP)
+	host       *hostnet.Watcher // watches the host's addresses and subnets
+	site       hostNetwork      // the host's network, as it was last read
+	announced  *placement       // the addresses and groups that the speaker was last given
+	flushes    int              // how often another program has removed the rules
+	copyable   map[bool]error   // the cached result of nat.CheckDupSupport; the key is true for IPv4
+	ports      [2]uint16        // the source port range for addresses that several hosts serve at once (ECMP)
 }
 
 // serviceState is the result of the last attempt to apply the services to the kernel.
 type serviceState struct {
-	*placement
-	desired  forward.Desired
-	services map[forward.Key]*forward.Service
+	*placement                                  // the interface and the failover group of each address
+	desired    forward.Desired                  // the services as the daemon has requested them
+	services   map[forward.Key]*forward.Service // the services as they were written to the kernel
 	// admitted holds the validated services, before direct server return was turned on or off for them.
 	admitted map[forward.Key]*forward.Service
 	faults   map[forward.Key]error // the validation error of each invalid service
 	err      error                 // set if the update as a whole has failed
-	flushes  int
+	flushes  int                   // the value of services.flushes at that time
 }
 
 // openServices creates p.services and applies the services that are stored on disk. Their rules must be in the kernel before the
@@ -111,13 +111,14 @@ func (p *Process) openServices(ctx context.Context) {
 	}
 }
 
-// Apply implements forwarding.Kernel.
+// Apply replaces the desired services. It implements forwarding.Kernel.
 func (s *services) Apply(ctx context.Context, desired forward.Desired) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.controlPlane != nil {
 		desired = s.controlPlane.AddTo(desired)
 	}
+	// Peering holds the BGP settings that the daemon has read from the cluster.
 	peeringChanged := s.desired == nil && !desired.Peering.Empty() || s.desired != nil && !s.desired.Peering.Equal(desired.Peering)
 	if s.desired = &desired; peeringChanged {
 		s.updateBGPPlan()
@@ -136,9 +137,11 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 		} else if old.err != nil || old.desired.Empty() || !old.plan.Equal(s.plan()) || !maps.Equal(old.desired.Addresses, s.desired.Addresses) {
 			next.placement = s.placeAddresses()
 		}
+		// Validate the services, decide which of them can use direct server return, and write them to the kernel.
 		next.admit(old)
 		s.adaptDirect(next)
-		if next.placement != old.placement && old.err == nil { // must run before the speaker takes the new addresses
+		// Find the VIPs that a setting of this host blocks, before the speaker takes the new addresses.
+		if next.placement != old.placement && old.err == nil {
 			s.checkObstacles(ctx, next, nil)
 		}
 		if next.err = s.install(ctx, next); next.err == nil {
@@ -147,6 +150,7 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 	} else if s.desired.Empty() {
 		next.err = nil // a host without netfilter has nothing to remove
 	}
+	// Publish the state, and notify the parts that depend on it: the tunnel between the hosts, BGP, and the cleanup of flows.
 	s.served.Store(next)
 	s.p.rehash.refresh()
 	if s.p.routers != nil {
@@ -172,7 +176,7 @@ func (s *services) ensureOpen() (err error) {
 		}
 		s.inheritDirect()
 		if s.copier != nil {
-			s.rules.LimitEvents()
+			s.rules.LimitEvents() // Let the kernel skip the connection events that the copier would discard.
 		}
 		_ = s.rules.SetPorts(s.ports[0], s.ports[1]) // cannot fail, because nothing is written before the first Apply
 	}
@@ -185,7 +189,7 @@ func (s *services) ensureOpen() (err error) {
 	return nil
 }
 
-// refreshNetwork reads the host's network into s.site, and reports whether it has changed.
+// refreshNetwork reads the host's network into s.localNetwork, and reports whether it has changed.
 func (s *services) refreshNetwork() bool {
 	next := hostNetwork{edge: s.p.edgeHosts()}
 	var err error
@@ -195,7 +199,7 @@ func (s *services) refreshNetwork() bool {
 	}
 	if s.host != nil {
 		next.Host = s.host.Host()
-		next.Routes = nil
+		next.Routes = nil // Changes to other routes must not count as a change.
 	}
 	slices.SortFunc(next.edge, netip.Addr.Compare)
 	old := s.site
@@ -245,6 +249,7 @@ func (v *serviceState) admit(old *serviceState) {
 				v.faults[key] = err
 			}
 		}
+		// The service is invalid, although its address is usable.
 		if service == nil && v.refused[key.Address.Addr()] == nil {
 			service = old.admitted[key] // keep the last valid version, so that its source ranges still apply
 		}
@@ -258,6 +263,7 @@ func (v *serviceState) admit(old *serviceState) {
 // before the address is added to the host, and until after it is removed.
 func (s *services) install(ctx context.Context, state *serviceState) error {
 	if state.placement != s.announced {
+		// The addresses have changed. Cover both the old and the new pool addresses with rules until the speaker has switched.
 		removed := slices.DeleteFunc(slices.Clone(s.announced.network.Pooled), func(a netip.Addr) bool { return state.vipOf[a] != "" })
 		oldAndNew := *state.network
 		oldAndNew.Pooled = slices.Concat(oldAndNew.Pooled, removed)
@@ -337,6 +343,7 @@ func (s *services) watchTables(ctx context.Context) error {
 	if err := nat.Watch(ctx, check); err != nil {
 		s.log.Warn("polling the nftables rules of the services, because their changes are not reported", "err", err)
 	}
+	// Watch only returns early after an error. In that case, fall back to polling.
 	for ctx.Err() == nil {
 		check()
 	}

@@ -54,13 +54,13 @@ func (p *Process) status() vipclient.Status {
 	s.Scheduler = p.scheduler
 	s.Routes = p.countRoutes()
 	if p.speaker != nil {
-		s.Flows = p.flows.status()
-		s.Hook = p.floating.status()
+		s.Flows = p.flows.status()   // the VIPs whose connections are being drained
+		s.Hook = p.floating.status() // the state of vip.hook, which moves a provider's floating IPs
 		s.Counts = p.transitionCounts.list()
 	}
 	s.Services = p.services.status(s)
 	s.ControlPlane = p.services.controlPlaneStatus()
-	s.Tunnel = p.rehash.status()
+	s.Tunnel = p.rehash.status() // the tunnel that keeps connections alive when BGP routers pick another host
 	s.ConfigFaults = p.ConfigFaults
 	if keys := p.changedKeys.Load(); keys != nil {
 		s.ChangedKeys = *keys
@@ -69,7 +69,7 @@ func (p *Process) status() vipclient.Status {
 	toWallClock(&s, now)
 	var setupProblems health.List
 	setupProblems.AddEach(health.VIPSetupIncomplete, slices.Concat(p.rehash.problems(), p.faults, p.metricsProblems()))
-	s.Diagnose(setupProblems...)
+	s.Diagnose(setupProblems...) // derives the remaining problems from the fields above
 	return s
 }
 

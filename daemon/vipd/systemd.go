@@ -53,6 +53,7 @@ func (p *Process) runNotifyLoop(ctx context.Context, readState func() unitState)
 		}
 		select {
 		case <-ctx.Done():
+			// With ErrStartOver, the process only reinitializes itself, and the unit keeps running.
 			if !errors.Is(context.Cause(ctx), ErrStartOver) {
 				p.sendToSystemd(daemon.SdNotifyStopping)
 			}

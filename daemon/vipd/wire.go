@@ -159,7 +159,8 @@ func (w *wire) forwardConflicts(next func() (speaker.Conflict, bool)) {
 	}
 }
 
-// Announce implements speaker.Wire.
+// Announce tells the neighbours that this host has the address. A Routed address needs no announcement, because the router
+// forwards it to another VIP. It implements speaker.Wire.
 func (w *wire) Announce(a speaker.Address) error {
 	if a.Routed {
 		return nil
@@ -172,7 +173,7 @@ func (w *wire) Announce(a speaker.Address) error {
 	return l.Announce(a.IP)
 }
 
-// Probe implements speaker.Wire.
+// Probe reports whether another device has the address, and returns its MAC address. It implements speaker.Wire.
 func (w *wire) Probe(ctx context.Context, a speaker.Address) (net.HardwareAddr, bool, error) {
 	if slices.Contains(w.unprobed, a.IP) {
 		return nil, false, nil
@@ -188,7 +189,7 @@ func (w *wire) Probe(ctx context.Context, a speaker.Address) (net.HardwareAddr, 
 	return l.Probe(ctx, a.IP)
 }
 
-// Watch implements speaker.Wire.
+// Watch replaces the list of addresses for which conflicts are reported. It implements speaker.Wire.
 func (w *wire) Watch(addresses []speaker.Address) {
 	ipsByLink := map[linkKey][]netip.Addr{}
 	for _, a := range addresses {
