@@ -90,6 +90,7 @@ func (m *Metrics) serveScrape(w http.ResponseWriter, r *http.Request, included [
 	families, report := m.queryProxy(ctx)
 	collecting.Wait()
 	gatherers = append(gatherers, staticGatherer(families, nil))
+	// Protobuf and OpenMetrics need all series in memory. If there are too many for that, fall back to streaming the text format.
 	if !m.wantsTextFormat(r) {
 		if expanded, ok := m.expandToFamilies(report); ok {
 			m.exemplars.attach(expanded)
@@ -119,7 +120,7 @@ func staticGatherer(families []*dto.MetricFamily, err error) prometheus.Gatherer
 func acceptsGzip(header string) bool {
 	for entry := range strings.SplitSeq(strings.ReplaceAll(header, " ", ""), ",") {
 		if coding, weight, hasWeight := strings.Cut(entry, ";q="); coding == "gzip" {
-			return !hasWeight || strings.Trim(weight, "0.") != ""
+			return !hasWeight || strings.Trim(weight, "0.") != "" // Nothing is left of a weight such as "0" or "0.0".
 		}
 	}
 	return false
@@ -164,8 +165,10 @@ func (m *Metrics) expandReport(out io.Writer, report proxymetrics.Report) {
 // expandToFamilies expands the report and parses the result, which the Prometheus library needs for protobuf and OpenMetrics.
 // It returns false if the result exceeds maxParsedBytes or is invalid.
 func (m *Metrics) expandToFamilies(report proxymetrics.Report) ([]*dto.MetricFamily, bool) {
+	// Expand twice. The first pass only counts the bytes, so that an oversized report is never held in memory.
 	var size byteCounter
-	if m.expandReport(&size, report); size > maxParsedBytes {
+	m.expandReport(&size, report)
+	if size > maxParsedBytes {
 		return nil, false
 	}
 	text := bytes.NewBuffer(make([]byte, 0, size))

@@ -53,6 +53,7 @@ func (r Resource) String() string {
 	text := fmt.Sprintf("%s (%s): %s of %s (%d%%)", r.Kind, r.Name, r.formatAmount(r.Used), r.formatAmount(r.Limit), r.Percent())
 	var users []string
 	for _, user := range r.Users {
+		// Show a consumer's amount if it is known, unless that would only repeat the total.
 		if user.Used > 0 && user.Used != r.Used {
 			user.Name += " (" + r.formatAmount(user.Used) + ")"
 		}

@@ -7,6 +7,7 @@ import (
 	"headgate/internal/health"
 )
 
+// caRotated is the end of a message that begins with the name of a cluster.
 const caRotated = "has published a new CA, which this host now trusts; " +
 	"replace the kubeconfig before the old CA and the old ServiceAccount key are removed"
 
@@ -14,6 +15,7 @@ const caRotated = "has published a new CA, which this host now trusts; " +
 // The source is a cluster or folders of manifests. With several clusters, it is the "home" cluster, which defines the routes.
 func (s Status) sourceConditions() (list health.List) {
 	if c, found := s.Source.condition(); found {
+		// A lower health grade makes the host hand its virtual IP addresses to a healthier host.
 		if s.Source.Failing() {
 			c = c.LoweringGrade(s.Source.Error)
 		}
@@ -22,6 +24,7 @@ func (s Status) sourceConditions() (list health.List) {
 	if len(s.Source.MissingPermissions) > 0 {
 		list.Add(health.PermissionMissing, "%s", s.Source.describeMissingPermissions())
 	}
+	// With several clusters, a saved copy stands in for a home cluster that has not been read since the daemon started.
 	if !s.Source.StoredAt.IsZero() {
 		list.Add(health.HomeClusterUnavailable, "the routes and the endpoints of the home cluster come from its stored copy of %s: "+
 			"repair that cluster, or run `headgate clusters home`", formatTime(s.Source.StoredAt))
@@ -72,6 +75,7 @@ func (s Source) condition() (health.Condition, bool) {
 
 // servedStateConditions returns the reasons why the host serves an older state than the source currently has.
 func (s Status) servedStateConditions() (list health.List) {
+	// The loss guard holds back a sudden mass deletion, in case the API server is faulty.
 	if held := s.LossGuard.Held; held != nil {
 		list.Add(health.DeletionHeld, "the source suddenly lists far fewer objects: %s; at %s it listed %s (%s); "+
 			"still serving the old ones, until %s at the latest; if they are really gone, run `headgate accept`",
@@ -81,6 +85,7 @@ func (s Status) servedStateConditions() (list health.List) {
 		list.Add(health.StateTooOld, "the served state is %s old, and lossGuard.maxAge is %s: still serving it; repair the source",
 			roundedDuration(s.LossGuard.AgeSeconds), roundedDuration(s.LossGuard.MaxAgeSeconds))
 	}
+	// Frozen is a message that is set while more than half of the nodes fail this host's probes.
 	if lost := s.Reach.Frozen; lost != "" {
 		c := health.New(health.MostNodesLost,
 			"%s: their endpoints are kept, and this host is graded down; check its link, and see `headgate reach`", lost)
@@ -109,6 +114,8 @@ func (c Cluster) conditions() (list health.List) {
 			list = append(list, health.New(health.ClusterProblem, "cluster %s: %s", c.Name, problem).About(c.Name))
 		}
 	}
+	// The rest applies only to the other clusters, for the same reason. One condition is enough to lower the grade for a failing source,
+	// so reuse the first problem if there is one.
 	if !c.Home && c.Source.Failing() {
 		detail := "cluster " + c.Name + ": " + c.Source.Error
 		if len(list) == 0 {

@@ -16,7 +16,7 @@ import (
 	"headgate/vip/grade"
 )
 
-// Status is a snapshot of one edge host. `headgate status -o json` prints it, so fields must never be removed or renamed.
+// Status is a snapshot of one edge host. `headgate status -o json` prints it, so JSON keys must never be removed or renamed.
 //
 // The daemon reads Kubernetes objects from a source (a cluster or files). In each sync pass, it computes the desired state and pushes
 // the changes to the proxy (nginx). Each push has a revision number, and is also appended to the state log on disk.
@@ -28,10 +28,10 @@ type Status struct {
 	// BinaryVersion is the version of the CLI that requested the status. The CLI sets it.
 	BinaryVersion string `json:"binaryVersion,omitempty"`
 
-	// State sums up the conditions: "ok", "needs attention", "drained" or "degraded". Normal sets it.
+	// State sums up the conditions: "ok", "needs attention", "drained" or "degraded". Normalized sets it.
 	State health.State `json:"state,omitempty"`
-	// Conditions lists the faults of the host. Until Normal is called, it has only those that components and other processes reported.
-	// Use AllConditions, which always returns the complete list.
+	// Conditions lists the faults of the host. Until Normalized is called, it has only those that components and other processes
+	// reported. Use AllConditions, which always returns the complete list.
 	Conditions health.List `json:"conditions"`
 	// Grade rates the health of the host. A group of hosts prefers the best-graded hosts for its virtual IP addresses (VIPs).
 	Grade grade.Assessment `json:"grade,omitzero"`
@@ -185,7 +185,7 @@ type Proxy struct {
 	Restarts     int      `json:"restarts"`        // how often the daemon has restarted a dead nginx
 	MasterPID    int      `json:"masterPid"`
 	NginxVersion string   `json:"nginxVersion"`
-	LuaBuild     string   `json:"luaBuild"`
+	LuaBuild     string   `json:"luaBuild"`   // identifies the loaded Lua code
 	Generation   string   `json:"generation"` // identifies the loaded nginx.conf
 	Workers      []Worker `json:"workers"`
 	// The shared dict for pushed state, in bytes; 0 when unknown.
@@ -313,7 +313,7 @@ func (p Problem) Object() string {
 	if p.Namespace != "" {
 		name = p.Namespace + "/" + name
 	}
-	if name == "" {
+	if name == "" { // an unreadable manifest, of which only the position is known
 		return p.Origin
 	}
 	name = p.Kind + " " + name

@@ -70,7 +70,7 @@ func (x Exemplars) enabled() bool { return x.Enabled != nil && x.Enabled() }
 
 // attach adds the exemplars to the buckets of the proxy's request duration histogram.
 func (x Exemplars) attach(families []*dto.MetricFamily) {
-	labels := map[string]string{}
+	labels := map[string]string{} // reused, because all series have the same label names
 	for _, family := range families {
 		if family.GetName() != proxyPrefix+"request_duration_seconds" || !x.enabled() {
 			continue

@@ -44,7 +44,9 @@ func New(log *slog.Logger, notify func(Entry)) *Trail { return &Trail{log: log, 
 
 // Record adds an entry and sets its time.
 func (t *Trail) Record(ctx context.Context, e Entry) {
-	e.Time, e.Detail, e.Error = time.Now(), shorten(e.Detail), shorten(e.Error)
+	e.Time = time.Now()
+	e.Detail = shorten(e.Detail)
+	e.Error = shorten(e.Error)
 	line := slog.NewRecord(e.Time, slog.LevelInfo, "audit", 0)
 	line.Add("who", e.Who, "action", e.Action)
 	if e.Detail != "" {
@@ -57,7 +59,7 @@ func (t *Trail) Record(ctx context.Context, e Entry) {
 	_ = t.log.Handler().Handle(ctx, line) // there is nowhere to report a failure of the log
 
 	t.mu.Lock()
-	t.latest = append(t.latest[max(0, len(t.latest)+1-maxEntries):], e)
+	t.latest = append(t.latest[max(0, len(t.latest)+1-maxEntries):], e) // Drops the oldest entry if the list is full.
 	t.mu.Unlock()
 	if t.notify != nil {
 		t.notify(e)
@@ -94,7 +96,8 @@ func (t *Trail) Handler(action string, h http.Handler) http.Handler {
 		r.Body = io.NopCloser(io.TeeReader(r.Body, &body))
 		recorder := &errorRecorder{ResponseWriter: w}
 		h.ServeHTTP(recorder, r)
-		e.Detail, e.Error = strings.TrimPrefix(body.String(), "{}"), recorder.text.String()
+		e.Detail = strings.TrimPrefix(body.String(), "{}") // An empty JSON object is not worth recording.
+		e.Error = recorder.text.String()
 		t.Record(r.Context(), e)
 	})
 }

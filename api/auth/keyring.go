@@ -93,7 +93,7 @@ func (k *Keyring) Configure(tokens map[string]Credential) {
 	k.configured = nil
 	for hash, c := range tokens {
 		c.Kind = Token
-		c.Issuer = "dashboard.tokens"
+		c.Issuer = "dashboard.tokens" // the key in the configuration
 		k.configured = append(k.configured, entry{Credential: c, Hash: hash})
 	}
 }

@@ -24,7 +24,7 @@ func (k *Keyring) CreateLink(grant Grant, issuer string) (Issued, error) {
 	e.Lifetime = cmp.Or(grant.lifetime(), SessionLifetime)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.links = append(k.links[max(0, len(k.links)+1-maxSessions):], e)
+	k.links = append(k.links[max(0, len(k.links)+1-maxSessions):], e) // Drops the oldest link if the list is full.
 	return issued, nil
 }
 
@@ -59,6 +59,7 @@ func (k *Keyring) openSession(c Credential, lifetime time.Duration, tokenHash st
 	e.Name = issued.Name
 	e.Parent = tokenHash
 	k.issued = append(k.validIssued(), e)
+	// Count the sessions of the same token, or all sessions from links. The list is in order of creation, so the first is the oldest.
 	siblings := slices.DeleteFunc(slices.Clone(k.issued), func(o entry) bool { return o.Kind != Session || o.Parent != tokenHash })
 	if len(siblings) > maxSessions {
 		k.issued = slices.DeleteFunc(k.issued, hasName(siblings[0].Name))

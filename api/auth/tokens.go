@@ -80,6 +80,7 @@ func (k *Keyring) Revoke(name string) (Credential, error) {
 	}
 	revoked := k.issued[index].Credential
 	k.issued = slices.Delete(k.issued, index, index+1)
+	// Filter again, because revoking a token also ends its sessions.
 	if err := k.save(k.validIssued()); err != nil {
 		return revoked, fmt.Errorf("%s is revoked only until the daemon restarts: %w", name, err)
 	}

@@ -36,6 +36,7 @@ func (s *Site) Operations() []api.Operation {
 		api.Read("getSession", "GET /session", "Who is calling, and with which role.", func(ctx context.Context, _ api.None) (api.Caller, error) {
 			return api.ExchangeOf(ctx).Caller, nil
 		}),
+		// logIn and logOut are declared as reads, because the audit trail records the body of a write, which here would be the token.
 		api.Read("logIn", "POST /session", "Log a browser in with a token.", s.logIn).WithRole(api.Anonymous),
 		api.Read("logOut", "DELETE /session", "End the session of this browser.", s.logOut),
 		api.Write("createLink", "POST /links", "Make a one-time link to the dashboard.", s.createLink).WithRole(api.Local),
@@ -100,7 +101,8 @@ func (s *Site) logIn(ctx context.Context, in loginInput) (api.Caller, error) {
 // startBrowserSession sets the cookie of a new session, and records the login in the audit trail.
 func (s *Site) startBrowserSession(ctx context.Context, responseHeader http.Header, r *http.Request, session auth.Issued) api.Caller {
 	cookie := s.sessionCookie(r)
-	cookie.Value, cookie.MaxAge = session.Secret, int(session.Expires.Sub(session.Created).Seconds())
+	cookie.Value = session.Secret
+	cookie.MaxAge = int(session.Expires.Sub(session.Created).Seconds())
 	responseHeader.Add("Set-Cookie", cookie.String())
 	caller := api.Caller{Name: s.auditName(r, session.Credential), Role: session.Role}
 	s.Trail.Record(ctx, audit.Entry{Who: caller.Name, Action: "logIn", Detail: "role=" + string(caller.Role)})
@@ -110,7 +112,7 @@ func (s *Site) startBrowserSession(ctx context.Context, responseHeader http.Head
 func (s *Site) logOut(ctx context.Context, _ api.None) (_ api.None, err error) {
 	exchange := api.ExchangeOf(ctx)
 	cookie := s.sessionCookie(exchange.Request)
-	cookie.MaxAge = -1
+	cookie.MaxAge = -1 // Tells the browser to delete the cookie.
 	exchange.Header.Add("Set-Cookie", cookie.String())
 	if session, ok := s.Keyring.Check(auth.Session, s.sessionSecret(exchange.Request)); ok {
 		_, err = s.Keyring.Revoke(session.Name)

@@ -78,6 +78,7 @@ func (s *Site) targetOrigin(r *http.Request) string {
 	if a, err := netip.ParseAddr(name); name == "localhost" || err == nil && a.IsLoopback() {
 		return "http://" + host
 	}
+	// The public hostname counts only over HTTPS, so refuse it if the reverse proxy reports plain HTTP.
 	if public, err := url.Parse(s.PublicURL()); err == nil && public.Hostname() == name && r.Header.Get("X-Forwarded-Proto") != "http" {
 		return public.String()
 	}
@@ -101,8 +102,9 @@ func (s *Site) serveAPI(w http.ResponseWriter, r *http.Request) {
 // ports and subdomains. Handler has already rejected foreign Origin headers, so any Origin header here is the dashboard's own.
 func isFromOwnPage(r *http.Request) bool {
 	if site := r.Header.Get("Sec-Fetch-Site"); site != "" {
-		return site == "same-origin" || site == "none"
+		return site == "same-origin" || site == "none" // "none" means that the user typed the URL.
 	}
+	// The browser is too old for that header. Allow reads, and require an Origin header for anything else.
 	return r.Method == http.MethodGet || r.Method == http.MethodHead || r.Header.Get("Origin") != ""
 }
 
