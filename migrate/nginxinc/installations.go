@@ -22,6 +22,7 @@ const defaultClass = "nginx"
 // An object fails closed if it is unclear which ConfigMap applies to it.
 func (c *converter) findInstallations() {
 	c.configMaps = map[string]framework.Field{}
+	// First read the values of Helm releases. They only define an installation if the input has no workload of the controller.
 	for _, values := range c.Values() {
 		class, _ := values.Get("controller.ingressClass").Peek().(string) // older charts
 		class = cmp.Or(class, values.Get("controller.ingressClass.name").Text(), defaultClass)
@@ -32,8 +33,9 @@ func (c *converter) findInstallations() {
 			}
 			c.addInstallation(values, class, setting("controller.watchNamespace"), setting("controller.watchNamespaceLabel"))
 		}
-		c.ChartExposure(values, values.Get("controller.service"))
+		c.ChartExposure(values, values.Get("controller.service")) // makes all routes fail closed if the Service is private
 	}
+	// Then read the controller's Deployments and DaemonSets.
 	for _, workload := range c.Workloads() {
 		c.ReadExposure(workload)
 		for _, container := range workload.Get("spec.template.spec.containers").Items() {
@@ -46,12 +48,15 @@ func (c *converter) findInstallations() {
 		// Many applications store the files of their own nginx in a ConfigMap named nginx-config. Keys such as "nginx.conf" reveal that.
 		isFile := func(key string) bool { return strings.Contains(key, ".") }
 		data := configMap.Get("data")
+		// Fall back to nginx-config only if there is at most one controller, whose ConfigMap is still unknown, and the input is not a live
+		// cluster, where the flags would have named it.
 		class := cmp.Or(cmp.Or(slices.Collect(maps.Keys(c.configMaps))...), defaultClass)
 		if configMap.Name == "nginx-config" && len(c.configMaps) < 2 && !c.configMaps[class].Exists() &&
 			!slices.ContainsFunc(data.Keys(), isFile) && !c.Runs() {
 			c.configMaps[class] = data
 		}
 	}
+	// Collect the classes in use. With several ConfigMaps, an object whose class has none fails closed.
 	for _, object := range slices.Concat(c.Ingresses(), c.Objects(kindServer), c.Objects(kindTransport)) {
 		if class := framework.ClassOf(object); class != "" && !slices.Contains(c.classes, class) {
 			c.classes = append(c.classes, class)
@@ -110,12 +115,13 @@ func (c *converter) readFlags(args framework.Field) {
 	c.addInstallation(args, cmp.Or(class, defaultClass), flags.Take("watch-namespace"), flags.Take("watch-namespace-label"))
 	controllerNamespace := args.Object().Namespace
 	namespace, name := parseReference(controllerNamespace, flags.Take("nginx-configmaps").Value)
-	c.ListUnknown(args, flags, harmlessFlag)
-	if strings.HasPrefix(namespace, "$") { // a variable such as $(POD_NAMESPACE)
+	c.ListUnknown(args, flags, harmlessFlag) // reports the flags that were not taken above
+	if strings.HasPrefix(namespace, "$") {   // a variable such as $(POD_NAMESPACE)
 		namespace = controllerNamespace
 	}
 	if configMap := c.Find("ConfigMap", namespace, name); configMap != nil {
 		class = cmp.Or(class, defaultClass)
+		// Entries from Helm values may be replaced, but two different ConfigMaps for one class are a conflict.
 		if other := c.configMaps[class].Object(); other != nil && other.Kind == "ConfigMap" && other != configMap {
 			c.CloseAll(args, "another controller has the same class and uses %s; convert one installation at a time", other)
 		}
@@ -123,7 +129,7 @@ func (c *converter) readFlags(args framework.Field) {
 	} else if name != "" && !c.Runs() {
 		c.CloseAll(args, "ConfigMap %s/%s is not in the input, and its snippets may restrict access; add it", namespace, name)
 	} else if class != "" && !c.configMaps[class].Exists() {
-		c.configMaps[class] = framework.Field{}
+		c.configMaps[class] = framework.Field{} // the class is known, and has no entries
 	}
 }
 
@@ -158,8 +164,9 @@ func (c *converter) gatewayOf(object *framework.Object) string {
 // the controller applies them to every route that has no snippet of its own.
 func (c *converter) addGatewayChecks() {
 	for _, installation := range c.OwnInstallations() {
-		entries := c.entriesForClass(cmp.Or(installation.Scope.Classes...))
+		entries := c.entriesForClass(cmp.Or(installation.Scope.Classes...)) // the installation's only class
 		for _, key := range globalSnippetKeys() {
+			// These entries cannot be converted and have made the routes fail closed. A Check without a Policy does the same for new hosts.
 			if entries.Key(key).Closes() {
 				installation.AddCheck(&framework.Check{From: entries.Key(key)})
 			}
@@ -178,6 +185,7 @@ func (c *converter) addSnippetCheck(installation *framework.Installation, snippe
 	placeholder := &location{converter: c, Rule: &framework.Rule{}, source: snippet.Object()}
 	placeholder.convertSnippet(snippet)
 	check := &framework.Check{From: snippet}
+	// List the existing rules that were built from this snippet, because they already enforce it.
 	isSnippet := func(f framework.Field) bool { return f.Object() == snippet.Object() && f.Path() == snippet.Path() }
 	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {

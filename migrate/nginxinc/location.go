@@ -69,9 +69,9 @@ func (l *location) matchRegex(flags, pattern string) {
 	case strings.Contains(withoutGroups(pattern), "|"): // In "^a|b$", each anchor belongs to only one alternative.
 		inner = "(?:" + pattern + ").*"
 		anchored = false
-	case endsWithDollar && !strings.HasSuffix(withoutDollar, `\`):
+	case endsWithDollar && !strings.HasSuffix(withoutDollar, `\`): // anchored at the end, unless the $ is escaped
 		inner = withoutDollar
-	case !strings.HasSuffix(strings.TrimSuffix(inner, ")"), ".*"):
+	case !strings.HasSuffix(strings.TrimSuffix(inner, ")"), ".*"): // unless it already ends with .* or .*)
 		inner += ".*"
 	}
 	if !anchored {
@@ -143,6 +143,7 @@ func (l *location) setRequestHeader(field framework.Field, name, value string) {
 	switch {
 	case lowerName == "connection" || lowerName == "upgrade" || slices.Contains(sentByDefault[lowerName], withoutBraces) ||
 		withoutBraces == "$http_"+strings.ReplaceAll(lowerName, "-", "_"):
+		// Nothing to do: headgate manages the header itself, sends the same value, or forwards the client's value anyway.
 	case strings.Contains(value, "$"):
 		field.Differs("a value cannot have variables, so the header %s is not set, and what a client sends under that name is removed", name)
 		if lowerName != "host" {
@@ -216,7 +217,7 @@ func (l *location) convertLoadBalancing(backend gatewayv1.HTTPBackendRef, get fu
 	}
 	if fails := get("max-fails"); fails.Int() > 0 {
 		l.annotateBackend(fails, backend, "eject-failures", fails.Text())
-	} else if fails.Exists() {
+	} else if fails.Exists() { // max-fails: 0 turns the failure detection off
 		l.annotateBackend(fails, backend, "eject", "off")
 	}
 	if failTimeout := get("fail-timeout"); failTimeout.Text() != "" {
@@ -245,7 +246,7 @@ func (l *location) convertRetries(get func(suffix string) framework.Field) {
 	}
 	const defaultTries = 3 // nginx has no limit
 	if n := tries.Int(); codes != nil || n > 0 {
-		l.SetRetry(tries, cmp.Or(n, defaultTries)-1, codes)
+		l.SetRetry(tries, cmp.Or(n, defaultTries)-1, codes) // the first try is no retry
 	}
 }
 
@@ -254,7 +255,8 @@ func (l *location) convertRetries(get func(suffix string) framework.Field) {
 func (l *location) setBackendProtocol(backend gatewayv1.HTTPBackendRef, tls, grpc framework.Field) {
 	switch namespace, name, port := l.namespaceOf(backend), string(backend.Name), int(*backend.Port); {
 	case tls.Exists():
-		if l.AppProtocol(tls, namespace, name, port, "https"); grpc.Exists() {
+		l.AppProtocol(tls, namespace, name, port, "https")
+		if grpc.Exists() {
 			grpc.Differs("the backend gets HTTP/1.1 over TLS; for gRPC, give it a BackendTLSPolicy and the appProtocol kubernetes.io/h2c")
 		}
 	case grpc.Exists():

@@ -76,6 +76,7 @@ func convert(conversion *framework.Conversion) {
 	for _, server := range slices.DeleteFunc(c.Objects(kindTransport), rejected) {
 		c.convertTransportServer(server)
 	}
+	// links each route to the installation of its class
 	c.Assign(func(r *framework.Route) string { return framework.ClassOf(r.Source) })
 	c.addGatewayChecks()
 }

@@ -36,6 +36,7 @@ func (l *location) applyPolicies(serverRefs, locationRefs []policyRef) {
 	byType := map[string][]framework.Field{}
 	var types []string
 	for _, refs := range [][]policyRef{serverRefs, locationRefs} {
+		// The first policy of a type at this level discards those of the level before. Further ones at the same level are added.
 		var replaced []string
 		for _, ref := range refs {
 			policy := l.Find(kindPolicy, ref.namespace, ref.name)
@@ -101,7 +102,8 @@ func (l *location) applyPoliciesOfType(policyType string, specs []framework.Fiel
 	case "jwt", "oidc":
 		l.failClosed(spec, noIssuerMessage)
 	case "waf":
-		if spec.Use(); spec.Get("enable").Bool() {
+		spec.Use() // a disabled firewall needs no conversion
+		if spec.Get("enable").Bool() {
 			l.failClosed(spec, noWAFMessage)
 		}
 	}
@@ -169,6 +171,7 @@ func (l *location) convertAPIKey(spec framework.Field) {
 func (l *location) convertExternalAuth(spec framework.Field) {
 	namespace, service := parseReference(spec.Object().Namespace, spec.Get("authServiceName").Text())
 	ports := spec.Get("authServicePorts").Items()
+	// If the policy names no port, use the first port of the Service.
 	if authService := l.Find("Service", namespace, service); ports == nil && authService != nil {
 		for _, port := range authService.Get("spec.ports").Items() {
 			ports = append(ports, port.Get("port"))
@@ -223,6 +226,7 @@ func (l *location) convertIngressMTLS(spec framework.Field) {
 	}
 }
 
+// convertEgressMTLS converts the TLS settings for backends. If they verify the server, each backend gets a BackendTLSPolicy.
 func (l *location) convertEgressMTLS(spec framework.Field) {
 	if certificate := spec.Get("tlsSecret"); certificate.Text() != "" {
 		certificate.Differs(
@@ -235,7 +239,7 @@ func (l *location) convertEgressMTLS(spec framework.Field) {
 			field.Note("headgate's own settings for TLS to backends apply")
 		}
 	}
-	ca.AcceptText()
+	ca.AcceptText() // counts as converted even without verification
 	if !spec.Get("verifyServer").Bool() {
 		return
 	}

@@ -80,7 +80,7 @@ func (c *converter) closeUnlessOwner(r *framework.Route) {
 		if owner := c.ownerOf(r.Source, field.Text()); owner != r.Source && slices.Contains(r.Hostnames, field.Text()) {
 			field.Close(hostConflictMessage, owner)
 			for _, rule := range r.Rules {
-				rule.From = append(rule.From, field)
+				rule.From = append(rule.From, field) // the finding only affects the rules that list its field
 			}
 		}
 	}
@@ -96,7 +96,8 @@ func (s *server) finish() {
 				mtlsLocation = l
 			}
 			all = append(all, l)
-			if l.addProxyPolicy(); l.pattern != "" {
+			l.addProxyPolicy()
+			if l.pattern != "" { // a regex location
 				regexes = append(regexes, l)
 			}
 		}
@@ -105,7 +106,9 @@ func (s *server) finish() {
 	excludePriorityPrefixes(all)
 	preserveRegexOrder(regexes)
 	for _, entry := range s.serverRoutes {
-		entry.route.Rules, entry.route.From = nil, append(entry.route.From, s.globalSnippets(s.root)...)
+		// The route depends on the raw nginx configuration in the ConfigMap, and fails closed if there is any.
+		entry.route.From = append(entry.route.From, s.globalSnippets(s.root)...)
+		entry.route.Rules = nil
 		for _, l := range entry.locations {
 			entry.route.Rules = append(entry.route.Rules, l.Rule)
 		}
@@ -120,10 +123,12 @@ func (s *server) applyTLS(route *framework.Route, mtlsLocation *location) {
 	hasTLS := slices.ContainsFunc(route.On, framework.Listener.IsHTTPS)
 	gateway := s.gatewayOf(s.root)
 	if mtlsLocation != nil {
-		if route.From = append(route.From, mtlsLocation.clientCertPolicy); !hasTLS {
+		route.From = append(route.From, mtlsLocation.clientCertPolicy)
+		if !hasTLS {
 			mtlsLocation.clientCertPolicy.Close("it asks for client certificates, and host %s has no TLS; give it a certificate",
 				strings.Join(route.Hostnames, ""))
 		}
+		// Gateway API verifies client certificates for a whole port, so the host moves to a separate Gateway.
 		gateway = s.VerifyingGateway(gateway, mtlsLocation.clientCA, mtlsLocation.clientCertMode)
 		status = cmp.Or(status, statusMovedPermanently) // Always redirect, because plain HTTP would bypass the certificate check.
 	}
@@ -144,10 +149,12 @@ func (s *server) applyTLS(route *framework.Route, mtlsLocation *location) {
 // slash, so the two prefixes would otherwise be identical.
 func separateTrailingSlashes(all []*location) {
 	for _, l := range all {
+		// StringPrefix is the path of a prefix location as it was written, and "" for other locations.
 		if l.StringPrefix == "" || !slices.ContainsFunc(all, func(other *location) bool { return other.StringPrefix == l.StringPrefix+"/" }) {
 			continue
 		}
 		l.Matches[0].Path = framework.Exact(l.StringPrefix).Path
+		// An exact match cannot replace a prefix. Setting the rewrite again turns it into a replacement of the whole path.
 		if l.Has(gatewayv1.HTTPRouteFilterURLRewrite) && l.Rewrite().Path != nil && l.Rewrite().Path.ReplacePrefixMatch != nil {
 			l.replacePrefix(*l.Rewrite().Path.ReplacePrefixMatch)
 		}
@@ -159,6 +166,8 @@ func separateTrailingSlashes(all []*location) {
 // A ^~ prefix beats all regular expressions. A prefix that was converted from a regular expression beats only the later ones.
 func excludePriorityPrefixes(all []*location) {
 	for i, l := range all {
+		// priorityPrefix is "" unless the location beats regular expressions. In that case, the last loop changes nothing.
+		// priorityPrefix is only set for a location that beats regular expressions. For all other locations, nothing changes.
 		excluded := regexp.QuoteMeta(l.priorityPrefix)
 		lowerPriority := all
 		for _, p := range all { // nginx honors ^~ only on the longest matching prefix, so make an exception for longer prefixes.
@@ -186,7 +195,7 @@ func (l *location) literalPrefix() string {
 	if strings.Contains(withoutGroups(l.pattern), "|") {
 		return ""
 	}
-	return strings.TrimPrefix(text[:max(0, len(text)-1)], "^")
+	return strings.TrimPrefix(text[:max(0, len(text)-1)], "^") // drop the last character, which may be optional
 }
 
 func mayOverlap(a, b string) bool { return strings.HasPrefix(a, b) || strings.HasPrefix(b, a) }

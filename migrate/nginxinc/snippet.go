@@ -21,6 +21,7 @@ func (l *location) convertSnippet(field framework.Field) {
 	var allow, deny []string
 	deniesAll := false
 	for _, directive := range directives {
+		// firstArg is "" for a directive without arguments.
 		switch firstArg := strings.Join(directive.Args[:min(1, len(directive.Args))], ""); {
 		case directive.Name == "deny" && firstArg == "all":
 			deniesAll = true
@@ -67,6 +68,7 @@ func (l *location) convertDirective(field framework.Field, directive nginxsyntax
 		field.Note("the directive %s in line %d is left out; headgate's own setting applies", directive.Name, directive.Line)
 	case strings.HasPrefix(directive.Name, "gzip") || strings.HasPrefix(directive.Name, "proxy_cache") ||
 		strings.HasSuffix(directive.Name, "_timeout") || strings.HasSuffix(directive.Name, "_log") || directive.Name == "expires":
+		// These directives change behaviour, but cannot restrict access.
 		field.Differs("the directive %s in line %d is not converted", directive.Name, directive.Line)
 	default:
 		return false

@@ -17,6 +17,7 @@ type virtualServer struct {
 	listeners []framework.Listener
 }
 
+// convertVirtualServers converts each VirtualServer that the controller has accepted, and reports the unused VirtualServerRoutes.
 func (c *converter) convertVirtualServers() {
 	referenced := map[*framework.Object]bool{}
 	for _, root := range slices.DeleteFunc(c.Objects(kindServer), rejected) {
@@ -24,6 +25,7 @@ func (c *converter) convertVirtualServers() {
 		v.readListeners()
 		rootRoute := v.newServerRoute(root, nil)
 		for _, route := range root.Get("spec.routes").Items() {
+			// An entry either has its own action, or delegates its path to the VirtualServerRoute that its field `route` names.
 			if !route.Get("route").Exists() {
 				v.convertRoute(&rootRoute, route, route)
 			} else if child := v.convertDelegation(&rootRoute, route); child != nil {
@@ -42,6 +44,7 @@ func (c *converter) convertVirtualServers() {
 				}
 			}
 		}
+		// If several objects have the same host, the controller serves only the oldest.
 		if owner := c.ownerOf(root, root.Get("spec.host").Text()); owner != root {
 			root.Get("spec.host").Close(hostConflictMessage, owner)
 		}
@@ -69,6 +72,7 @@ func (v *virtualServer) readListeners() {
 			issuer.Differs("the Certificate is deleted with the VirtualServer; write one of your own for the same Secret")
 		}
 	}
+	// spec.listener.http and spec.listener.https name custom listeners. A protocol that is not named there is not served.
 	if custom := spec.Get("listener"); custom.Exists() {
 		defaults := v.listeners
 		v.listeners = nil
@@ -133,6 +137,7 @@ func (v *virtualServer) newLocation(target *serverRoute, route framework.Field) 
 	case strings.HasPrefix(path, "="):
 		l.Matches = []gatewayv1.HTTPRouteMatch{framework.Exact(rest)}
 	default:
+		// nginx compares prefixes as strings, so /app also matches /apple. StringPrefix makes the framework preserve that.
 		l.StringPrefix = cmp.Or(strings.TrimSpace(strings.TrimPrefix(path, "^~")), "/")
 		l.Matches = []gatewayv1.HTTPRouteMatch{framework.Prefix(l.StringPrefix)}
 	}
@@ -146,7 +151,8 @@ func (v *virtualServer) newLocation(target *serverRoute, route framework.Field) 
 // route, from which a subroute inherits policies and snippets. For a top-level route, it is the route itself.
 func (v *virtualServer) convertRoute(target *serverRoute, route, parent framework.Field) {
 	inherited := func(key string) framework.Field {
-		if parent.Get(key).Use(); route.Get(key).Exists() {
+		parent.Get(key).Use() // counts as converted even if the route overrides it
+		if route.Get(key).Exists() {
 			return route.Get(key)
 		}
 		return parent.Get(key)
@@ -165,6 +171,7 @@ func (v *virtualServer) convertRoute(target *serverRoute, route, parent framewor
 		previousRank = l.precedence()
 		l.convertAction(routeOrMatch)
 		l.applyPolicies(policyRefs(v.root.Get("spec.policies")), policyRefs(inherited("policies")))
+		// the default comes from the controller's ConfigMap
 		l.convertSnippet(v.orDefault(v.root.Get("spec.server-snippets"), "server-snippets"))
 		l.convertSnippet(v.orDefault(inherited("location-snippets"), "location-snippets"))
 		target.locations = append(target.locations, l)
@@ -207,14 +214,15 @@ func (c *converter) convertTransportServer(object *framework.Object) {
 	}
 	protocol := spec.Get("listener.protocol").Text()
 	name := spec.Get("listener.name")
+	// TLS passthrough always uses port 443. Any other listener is defined in the GlobalConfiguration.
 	if listener.Passthrough = protocol == "TLS_PASSTHROUGH"; listener.Passthrough {
 		name.AcceptText()
 	} else if listener.Port = c.listenerPort(name); listener.Port == 0 {
-		return
+		return // listenerPort has reported the missing listener
 	}
 	switch secret := spec.Get("tls.secret").Text(); {
-	case listener.Passthrough:
-	case secret != "":
+	case listener.Passthrough: // stays a TLSRoute
+	case secret != "": // TLS is terminated; without a hostname, there is nothing to route by
 		listener.Secret = framework.HTTPS(object.Namespace, secret).Secret
 		if route.Hostnames == nil {
 			route.Kind = "TCPRoute"

@@ -93,6 +93,7 @@ func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, [
 	if !edited || bytes.Equal(current, generated) {
 		return generated, nil
 	}
+	// The level Alike makes a finding a mere note, and Different asks for a review.
 	finding := func(level report.Level, message string) report.Finding {
 		return report.Finding{Level: level, Subject: ObjectsFile, Message: message}
 	}

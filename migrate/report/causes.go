@@ -41,6 +41,7 @@ func Causes(routes []Route) []Cause {
 	return causes
 }
 
+// addRoute adds a route to the cause, and merges the commands that its finding suggests into c.Lines.
 func (c *Cause) addRoute(r Route, commands []string) {
 	c.Routes = append(c.Routes, r)
 	for _, command := range commands {
@@ -66,7 +67,7 @@ func (c Cause) summaryLine() string {
 // accepted.
 func (f Finding) acceptHint() string {
 	switch {
-	case f.Cause == "" || f.Level == Alike:
+	case f.Cause == "" || f.Level == Alike: // f.Cause is the finding's ID, and Alike is the level of a note
 		return ""
 	case f.Level == Closed:
 		return "to serve without it, if it restricts nothing: --accept " + f.Cause
@@ -128,7 +129,7 @@ func (a Accepted) Apply(findings []Finding) {
 func (a Accepted) ApplyToRoutes(routes []Route) {
 	for i := range routes {
 		a.Apply(routes[i].Findings)
-		routes[i].AddFindings()
+		routes[i].AddFindings() // with no arguments, this only recomputes the verdict
 	}
 }
 
