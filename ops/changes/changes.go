@@ -48,8 +48,8 @@ type record struct {
 	Entry
 	pass     uint64           // the pass of the reconcile loop, which links a reload to its push
 	edits    []reconcile.Edit // in the order of Pushes; bodies that were too large are nil
-	bytes    int
-	glossary *diff.Glossary // resolves the IDs in the bodies to readable descriptions
+	bytes    int              // the memory that the bodies take
+	glossary *diff.Glossary   // resolves the IDs in the bodies to readable descriptions
 }
 
 // recordList is a bounded list of records, oldest first.
@@ -88,7 +88,7 @@ func (l *recordList) takeLast(wanted func(*record) bool) *record {
 
 // History implements reconcile.Recorder. It is safe for concurrent use.
 type History struct {
-	defaultBody func() int64
+	defaultBody func() int64 // returns the default size limit of request bodies
 	announce    func(Entry)
 
 	mu sync.Mutex // guards all below
@@ -96,9 +96,9 @@ type History struct {
 	upstreams, others recordList
 	lastID            uint64
 	glossary          *diff.Glossary
-	generation        string // the generation of nginx.conf that glossary belongs to
-	streams           []*model.Stream
-	streamsKnown      bool
+	generation        string          // the generation of nginx.conf that glossary belongs to
+	streams           []*model.Stream // the TCP and UDP ports that were recorded last
+	streamsKnown      bool            // false until the ports have been recorded once
 }
 
 // New returns an empty history. defaultBody returns the default size limit of request bodies. announce is called with each new entry,
@@ -133,12 +133,14 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	r.glossary = h.glossaryOf(p)
+	// Look for a successful reload of this pass that has no push yet. The push takes over its entry.
 	if reload := h.others.takeLast(func(r *record) bool { return r.pass == pass && r.Revision == 0 && r.Error == "" }); reload != nil {
 		r.ID, r.Time, r.Reload, r.TookMs = reload.ID, reload.Time, reload.Reload, milliseconds(p.Time.Add(p.Took).Sub(reload.Time))
 	} else {
 		h.lastID++
 		r.ID = h.lastID
 	}
+	// Only upstreams have changed.
 	if r.Reload == nil && !slices.ContainsFunc(p.Edits, func(e reconcile.Edit) bool { return !isUpstream(e) }) {
 		h.upstreams.add(r)
 	} else {
@@ -236,7 +238,8 @@ func (h *History) Entry(id uint64) (e Entry, found bool) {
 		return Entry{}, false
 	}
 	r := records[at]
-	if e = r.Entry; len(r.edits) == 0 {
+	e = r.Entry
+	if len(r.edits) == 0 {
 		return e, true
 	}
 	e.Pushes = slices.Clone(e.Pushes)

@@ -45,7 +45,7 @@ func (h *History) RecordPorts(now time.Time, streams []*model.Stream) {
 			}
 		}
 	}
-	h.others.add(&record{Entry: entry})
+	h.others.add(&record{Entry: entry}) // the list of all changes that are not only about upstreams
 	h.announce(entry)
 }
 

@@ -99,6 +99,7 @@ func (c *Cluster) Apply(ctx context.Context, plan Plan) error {
 			return err
 		}
 	}
+	// An additional cluster that only supplies endpoints needs no CRD and no classes.
 	if err := c.reviewOtherBindings(ctx, objects, plan); err != nil || plan.Roles.EndpointsOnly {
 		return err
 	}

@@ -218,6 +218,8 @@ func (c *Cluster) reviewOtherBindings(ctx context.Context, planned []*unstructur
 // the whole cluster.
 func (c *Cluster) LimitedTo(ctx context.Context, account rbac.Account) ([]string, error) {
 	grants, err := c.grantsOf(ctx, account)
+	// The account reads the whole cluster if it may read all Secrets. If Secrets are granted by namespace, which the empty NoSecretsRole
+	// marks, the cluster-wide ReadRole shows that instead.
 	if bindsRole(grants, account.SecretsRole()) || bindsRole(grants, account.NoSecretsRole()) && bindsRole(grants, account.ReadRole()) {
 		return nil, nil
 	}

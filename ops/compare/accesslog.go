@@ -42,7 +42,7 @@ func (p *Plan) FromLog(name string, log io.Reader) error {
 	if err := lines.Err(); err != nil {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
-	delete(skippedByReason, "")
+	delete(skippedByReason, "") // "" has counted the lines that were used.
 	for _, why := range slices.Sorted(maps.Keys(skippedByReason)) {
 		p.Note("%s: lines left out %s: %d", name, why, skippedByReason[why])
 	}
@@ -91,6 +91,7 @@ func (p *Plan) hostsFor(e logEntry, path string) []string {
 		}
 		return []string{e.host}
 	}
+	// A rule is a host and a path of an Ingress or route. p.Hosts holds the names from --host.
 	rules := p.byUpstream[withoutPort(e.upstream)]
 	if len(rules) == 0 && len(p.Hosts) > 0 {
 		return p.Hosts
@@ -109,7 +110,7 @@ func (p *Plan) hostsFor(e logEntry, path string) []string {
 			}
 		}
 		if e.upstream == "" && len(hosts) > 1 {
-			return nil
+			return nil // The path alone is ambiguous.
 		}
 	}
 	return hosts
@@ -143,7 +144,8 @@ func parseLine(line string) (e logEntry, ok bool) {
 		e.scheme = ""
 	}
 	e.host, _ = splitPorts(strings.ToLower(e.host))
-	if e.host = strings.TrimSuffix(e.host, "."); e.host == "_" {
+	e.host = strings.TrimSuffix(e.host, ".")
+	if e.host == "_" { // the name of nginx's catch-all server
 		e.host = ""
 	}
 	return e, e.method != "" && validTarget.MatchString(e.target) && (e.host == "" || hostName.MatchString(e.host))

@@ -28,6 +28,7 @@ func untestedObjects(requests []request, verdicts []*verdict) []string {
 	tested := map[string]bool{}
 	for i, v := range verdicts {
 		if object := requests[i].object; v != nil && object != "" {
+			// A request counts if it found a difference, or if it got a response (status) that depended on the selected cluster.
 			tested[object] = tested[object] || len(v.findings) > 0 || v.status != 0 && !v.unselected
 		}
 	}

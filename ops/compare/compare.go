@@ -54,6 +54,7 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	r := runner{Options: o, oldGateway: connect(ctx, o.Old, schemes, o.Timeout), newGateway: connect(ctx, o.New, schemes, o.Timeout)}
 	defer r.oldGateway.close()
 	defer r.newGateway.close()
+	// A gateway has a transport for each scheme whose port is open, and an error for each of the others.
 	if len(r.oldGateway.transports) == 0 {
 		return Report{}, fmt.Errorf("the old gateway does not answer: %w", r.oldGateway.closed[schemes[0]])
 	}
@@ -113,13 +114,15 @@ func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict 
 		group.Go(func() {
 			for i := range next {
 				v := r.compareOne(ctx, requests[i])
+				// When two clusters are compared, a response proves nothing if the choice of the cluster had no effect on it.
 				v.unselected = r.NewCluster != "" && v.status != 0 && !r.selectsCluster(ctx, requests[i], v.status)
 				if ctx.Err() != nil {
 					continue
 				}
 				verdicts[i] = &v
 				mu.Lock()
-				if done++; r.Progress != nil {
+				done++
+				if r.Progress != nil {
 					r.Progress(done, len(requests))
 				}
 				mu.Unlock()

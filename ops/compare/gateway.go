@@ -68,7 +68,7 @@ func (g *gateway) send(ctx context.Context, r request, extraHeaders http.Header)
 	out := &http.Request{Method: r.method, URL: r.url(), Header: http.Header{"User-Agent": {probeLabel}, "Accept": {"*/*"}}}
 	maps.Copy(out.Header, extraHeaders)
 	maps.Copy(out.Header, r.header)
-	sent := secretsOf(r.target, out.Header)
+	sent := secretsOf(r.target, out.Header) // The response may echo these values, and the report must hide them.
 	if g.cluster != "" {
 		out.Header.Set(model.ClusterHeader, g.cluster)
 	}

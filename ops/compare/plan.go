@@ -24,10 +24,10 @@ type Plan struct {
 	// MaxFromLog limits the requests that FromLog adds; 0 means no limit.
 	MaxFromLog int
 
-	rules              []*rule
+	rules              []*rule // the hosts and paths of the Ingresses and routes
 	byHost, byUpstream map[string][]*rule
 	requests           []request
-	seen               map[string]bool
+	seen               map[string]bool // the keys of the requests so far, to skip duplicates
 	notes              []string
 }
 
@@ -85,6 +85,7 @@ func (p *Plan) FromObjects() {
 			}
 		}
 	}
+	// Also request the root of each host. The empty rule has no method, and so allows all of them.
 	for _, r := range p.rules {
 		for _, host := range p.namesFor(r.host) {
 			for _, method := range p.methodsFor(&rule{}) {
@@ -161,6 +162,7 @@ func (r *rule) targets() []string {
 func (p *Plan) objectFor(host, path string) string {
 	best := &rule{}
 	for _, r := range p.byHost[p.matchingRuleHost(host)] {
+		// Rules that also match on headers or the query are left out.
 		if len(r.path) > len(best.path) && len(r.header)+len(r.query) == 0 && r.matches(path) {
 			best = r
 		}

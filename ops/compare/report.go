@@ -78,6 +78,7 @@ const (
 // Causes returns all causes, the most severe first.
 func Causes() []Cause { return []Cause{NoAnswer, Status, Certificate, Redirect, Body, Cookie, Header} }
 
+// String describes an aspect, which is the part of a response that differs: a cause and a subject, such as "header etag".
 func (a aspect) String() string { return strings.TrimSpace(string(a.cause) + " " + a.subject) }
 
 // Ignore names differences that are accepted.
@@ -105,6 +106,7 @@ func (list Ignore) has(a aspect) bool {
 // summarize builds the report from the verdict of each request. A nil verdict means that the run was interrupted before that request.
 func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 	report := Report{Statuses: map[int]int{}, Differences: []Difference{}, Noise: map[string]int{}, Ignored: map[string]int{}}
+	// groups holds the affected objects of each kind of difference, by name.
 	groups := map[aspect]map[string]Object{}
 	for i, v := range verdicts {
 		if v == nil {
