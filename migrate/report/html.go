@@ -89,11 +89,12 @@ func (r *Page) htmlBody() *html.Node {
 	// addSection adds a section and its navigation link, unless the section has no items.
 	addSection := func(id, title string, itemCount int, content any) {
 		if itemCount > 0 {
-			linkText, _, _ := strings.Cut(title, ",")
+			linkText, _, _ := strings.Cut(title, ",") // the link shows the title up to its first comma
 			nav.AppendChild(element("a", attributes{"href", "#" + id}, linkText))
 			body.AppendChild(element("section", element("h2", attributes{"id", id}, title), content))
 		}
 	}
+	// A cause is one finding together with all routes that it affects.
 	causes := Causes(r.Routes)
 	// Causes that make routes fail closed are sorted first, so their count splits the list.
 	closedCount := len(slices.DeleteFunc(slices.Clone(causes), func(c Cause) bool { return c.Level != Closed }))
@@ -126,7 +127,7 @@ func commandBlock(lines []string) []*html.Node {
 	return []*html.Node{element("pre", strings.Join(lines, "\n"))}
 }
 
-func (f Finding) htmlNode() *html.Node { return f.htmlRow(f.acceptHint()) }
+func (f Finding) htmlNode() *html.Node { return f.htmlRow(f.acceptHint()) } // the hint names the --accept flag for the finding
 
 func (c Cause) node() *html.Node {
 	var names []string

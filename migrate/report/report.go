@@ -63,7 +63,7 @@ type Route struct {
 	Kind      string    `json:"kind,omitempty"`
 	Namespace string    `json:"namespace"`
 	Name      string    `json:"name"`
-	Origin    string    `json:"origin,omitempty"`
+	Origin    string    `json:"origin,omitempty"` // the file and line; "" for an object from a cluster
 	Hosts     []string  `json:"hosts,omitempty"`
 	Verdict   Level     `json:"verdict"`
 	Findings  []Finding `json:"findings,omitempty"`
@@ -117,14 +117,14 @@ func (s Summary) Total() int { return s.Alike + s.Different + s.NotServed + s.Cl
 type Annotation struct {
 	Name       string `json:"name"`
 	Ingresses  int    `json:"ingresses"`
-	Difference string `json:"difference,omitempty"`
+	Difference string `json:"difference,omitempty"` // how headgate treats it differently, if at all
 }
 
 // Setting is a key of the generated headgate.yaml. Possible secrets in Value are redacted.
 type Setting struct {
 	Key    string `json:"key"`
 	Value  string `json:"value"`
-	Origin string `json:"origin"`
+	Origin string `json:"origin"` // where the value comes from
 }
 
 // Step is one step of the migration or rollback plan. Lines are shell commands, in which uppercase words are placeholders.

@@ -50,7 +50,7 @@ func (t *textWriter) writeFindings(indent string, all []Finding) {
 			t.writeLine("%s%-11s %s", indent, "", hint)
 		}
 		if i+1 == len(all) || fmt.Sprint(all[i+1].Lines) != fmt.Sprint(f.Lines) {
-			t.writeCommands(indent+strings.Repeat(" ", 14), f.Lines)
+			t.writeCommands(indent+strings.Repeat(" ", 14), f.Lines) // two columns further in than the message
 		}
 	}
 }
@@ -82,7 +82,7 @@ func (t *textWriter) writeCauses(all []Cause, level Level) {
 		}
 		if heading != "" {
 			t.writeHeading(heading)
-			heading = ""
+			heading = "" // write it only once
 		}
 		t.writeLine("  %s", c.fullMessage())
 		t.writeCommands("      ", c.Lines)

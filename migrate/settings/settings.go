@@ -89,7 +89,7 @@ func (f *File) Override(pairs []string) error {
 			return fmt.Errorf("--set %s: write key=value, such as --set vip.interface=eth0", key)
 		case index < 0:
 			return fmt.Errorf("--set %s: unknown key; 'headgate help keys' lists them", key)
-		case strings.Contains(keys[index].Values, "{"):
+		case strings.Contains(keys[index].Values, "{"): // the key's documented syntax shows objects, such as {name, addresses}
 			return fmt.Errorf("--set %s: its entries have fields; write it into headgate.yaml afterwards", key)
 		}
 		values := []string{value}
@@ -178,6 +178,7 @@ func ensureSection(parent *yaml.Node, name string) *yaml.Node {
 	return inner
 }
 
+// valueNode returns the YAML for a key's values, given the key's Go type. Strings are tagged, so that "true" or "80" gets quotes.
 func valueNode(valueType reflect.Type, values []string) *yaml.Node {
 	const maxInlineItems = 4
 	switch valueType.Kind() {
