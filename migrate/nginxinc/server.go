@@ -166,7 +166,6 @@ func separateTrailingSlashes(all []*location) {
 // A ^~ prefix beats all regular expressions. A prefix that was converted from a regular expression beats only the later ones.
 func excludePriorityPrefixes(all []*location) {
 	for i, l := range all {
-		// priorityPrefix is "" unless the location beats regular expressions. In that case, the last loop changes nothing.
 		// priorityPrefix is only set for a location that beats regular expressions. For all other locations, nothing changes.
 		excluded := regexp.QuoteMeta(l.priorityPrefix)
 		lowerPriority := all
