@@ -49,7 +49,7 @@ func newCommonHashes(objects []*luastate.Object, providers []*model.Shared) comm
 
 // of returns the hash of o's body after each reference to another object has been replaced by that object's common hash.
 func (c commonHashes) of(o *luastate.Object) string {
-	if c.shared == nil || o.Keep {
+	if c.shared == nil || o.Keep { // an object with Keep is a placeholder without a body
 		return o.Hash
 	}
 	if hash, found := c.cache[o.Hash]; found {

@@ -72,6 +72,7 @@ func desiredCompanion(original, existing *corev1.Service, ports map[Port]bool) *
 	spec.IPFamilyPolicy = original.Spec.IPFamilyPolicy
 	spec.Ports = nil
 
+	// Copy the published ports from the original, and keep the NodePorts that are already allocated.
 	allocated := portsOf(existing)
 	var unused []string
 	for _, port := range original.Spec.Ports {

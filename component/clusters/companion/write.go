@@ -50,6 +50,8 @@ func (k *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	if original != nil && original.DeletionTimestamp != nil {
 		return nil // the garbage collector removes the companion
 	}
+	// ports has the existing and the needed ports, each with a flag that marks it as unused. retire sets that flag on a port that has not
+	// been needed for a while, and later deletes the port.
 	ports := keptPorts(existing, e.Needed)
 	// Only the leader removes unneeded ports, and only while its view of the cluster is up to date.
 	if k.isLeader.Load() && k.upToDate.Load() {

@@ -75,6 +75,7 @@ func (k *Coordinator) changeHome(ctx context.Context, r Request) (Change, error)
 			return Change{}, api.Errorf(http.StatusConflict, "the home is still %s: %v", change.From, err)
 		}
 	}
+	// Also wait if the cluster already was the home, so that repeating the command reports the hosts that still lag behind.
 	if change.Changed || change.From == change.To && !r.DryRun {
 		change.Pending = k.awaitHosts(ctx, readTimeout, func(a hostResponse) bool { return a.Home == r.Cluster })
 	}
@@ -113,6 +114,7 @@ func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *C
 		return nil
 	}
 
+	// Store the handover on this host under a new version number. awaitHosts announces that number, which makes the other hosts fetch it.
 	p.handover.Number = group.NextVersion(k.layer.current.Load().Number, time.Now())
 	p.handover.To = r.Cluster
 	k.layer.current.Adopt(p.handover)
@@ -123,6 +125,7 @@ func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *C
 	if len(lacking) > 0 && !r.Force {
 		return fmt.Errorf("the addresses and keys to carry over have not reached %s: try again", strings.Join(lacking, ", "))
 	}
+	// Switch the home in the record that all hosts share.
 	if err := k.recordHome(ctx, r.Cluster); err != nil {
 		return err
 	}
@@ -155,6 +158,7 @@ func (k *Coordinator) checkCandidate(ctx context.Context, name string) error {
 	if client == nil {
 		return errors.New("it has no connection to the cluster: run `headgate clusters` there")
 	}
+	// Test the permissions by listing one Ingress. A kubeconfig that was made only for endpoints may not do that.
 	namespace := metav1.NamespaceAll
 	if len(c.Namespaces) > 0 {
 		namespace = c.Namespaces[0]

@@ -11,10 +11,10 @@ import (
 )
 
 // InForce returns c with the effective home, which is the Kubernetes cluster that defines the routes. The configuration file names a
-// home, but `headgate clusters home` can override it, and stores its choice in a record in the state folder. InForce needs no running
+// home, but `headgate clusters home` can override it, and stores its choice in a record in the state folder. It needs no running
 // daemon. If the user may not read the record, it returns c unchanged.
 func InForce(c config.Config) config.Config {
-	if len(c.Clusters) == 0 || c.Kubeconfig == "" {
+	if len(c.Clusters) == 0 || c.Kubeconfig == "" { // there is only one cluster, or the routes do not come from a cluster
 		return c
 	}
 	record, _ := clusters.ReadRecord(c.StateDir) // the daemon reports a damaged record
@@ -26,7 +26,7 @@ func InForce(c config.Config) config.Config {
 	c.Clusters = slices.Clone(c.Clusters)
 	for i := range c.Clusters {
 		cluster := &c.Clusters[i]
-		// make the weight explicit first, because its default depends on the field Home
+		// Make the weight explicit first, because its default depends on the field Home.
 		cluster.Weight = new(int(cluster.Share().Weight))
 		cluster.Home = cluster.Name == record.Home
 	}
@@ -42,6 +42,7 @@ func HandlesReload(before, next config.Config) bool {
 // CheckReload rejects a configuration that would change the home, because only the command may do that. The path of the home's
 // kubeconfig may change, as long as the file names the same API server.
 func (k *Coordinator) CheckReload(file string, next config.Config) error {
+	// Find the home's API server. Prefer the address that the running watch uses, because the file may have been edited since.
 	present := k.wantedKubeconfig()
 	watched, server := k.daemon.Watch.Kubeconfig()
 	if watched != present || server == "" {
@@ -60,14 +61,17 @@ func (k *Coordinator) CheckReload(file string, next config.Config) error {
 // reports whether a kubeconfig points to the current home.
 func reloadError(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
 	chosen := record.Home
-	// The other hosts have chosen a home that this host's configuration lacked. Allow the reload that adds it, so that this host can follow.
+	// The other hosts have chosen a home that this host's configuration lacked. Allow the reload that adds it, so that this host can
+	// follow. Forgotten == 0 shows that the cluster is not missing because it was removed here.
 	if record.Forgotten == 0 && clusterNamed(before, chosen) == nil && isHome(next.Kubeconfig) {
 		return "", ""
 	}
-	// The file may go on naming the previous home while the command's choice overrides it.
+	// Allow the reload if the effective home stays the same. The file's own home must be that cluster, or be unchanged: it may go on
+	// naming the previous home while the command's choice overrides it.
 	if isHome(homeKubeconfig(next, chosen)) && (next.Kubeconfig == before.Kubeconfig || isHome(next.Kubeconfig)) {
 		return "", ""
 	}
+	// The reload would change the home. Choose the message that fits the mistake.
 	present := homeKubeconfig(before, chosen)
 	home := "the cluster of " + present
 	if name := nameOf(before, present); name != "" {

@@ -69,8 +69,8 @@ type Coordinator struct {
 	daemon   Daemon
 	log      *slog.Logger
 	channel  group.Channel
-	layer    *layer
-	fallback *fallback
+	layer    *layer    // holds the handover, and applies it to the objects
+	fallback *fallback // keeps the copy of the home's objects on disk
 
 	wake     chan struct{}          // wakes follow
 	behind   atomic.Bool            // another host has a newer handover
@@ -179,6 +179,7 @@ func (k *Coordinator) recordHome(ctx context.Context, name string) error {
 func (k *Coordinator) overwrittenHome(wanted string) string {
 	watched, _ := k.daemon.Watch.Kubeconfig()
 	name := nameOf(k.host.CurrentConfig(), watched)
+	// The watch is about to leave a cluster that the last handover made the home, although the record names no other home.
 	if wanted != watched && k.daemon.Clusters.Record().Home == "" && k.layer.current.Load().To == name {
 		return name
 	}
@@ -190,6 +191,7 @@ func (k *Coordinator) overwrittenHome(wanted string) string {
 func (k *Coordinator) follow(ctx context.Context) error {
 	var exchanged time.Time
 	for {
+		// wanted and watched are paths of kubeconfigs. name is the name of the wanted home, or "" if the configuration lists no clusters.
 		wanted := k.wantedKubeconfig()
 		if lost := k.overwrittenHome(wanted); lost != "" {
 			if err := k.recordHome(ctx, lost); err != nil {
@@ -202,6 +204,7 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		// A host that was down may learn of the new home before it has the handover. It must not switch yet, or it would assign new addresses.
 		lacksHandover := func() bool { return wanted != watched && name != "" && k.layer.current.Load().To != name }
 		active := name != "" || !k.layer.current.Load().empty()
+		// Sync the handover if another host has a newer one, if it is missing, or if the periodic sync is due.
 		var err error
 		if k.behind.Swap(false) || lacksHandover() || active && time.Since(exchanged) >= exchangePeriod {
 			err = k.syncHandover(ctx)
@@ -210,7 +213,7 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		if err != nil && lacksHandover() {
 			return fmt.Errorf("cluster %s is the home now, and this host waits for the addresses and keys from the previous one: %w", name, err)
 		}
-		k.daemon.Watch.UseKubeconfig(wanted)
+		k.daemon.Watch.UseKubeconfig(wanted) // does nothing if the watch already uses it
 		if err := k.layer.save(); err != nil {
 			return err
 		}

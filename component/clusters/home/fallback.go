@@ -78,6 +78,7 @@ func (f *fallback) Snapshot() (*snapshot.Snapshot, bool) {
 	objects, complete := f.source.Snapshot()
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	// The home has not been read yet, so use the stored copy if there is one.
 	if !complete {
 		if f.stored == nil {
 			return objects, false
@@ -85,6 +86,7 @@ func (f *fallback) Snapshot() (*snapshot.Snapshot, bool) {
 		f.lastSnapshot = f.stored.Objects
 		return f.lastSnapshot, true
 	}
+	// Live objects replace the copy. Delete the file if more than endpoints and nodes have changed.
 	if f.onDisk && !sameRules(f.lastSnapshot, objects) {
 		f.removeFile()
 	}
@@ -154,6 +156,7 @@ func (f *fallback) run(ctx context.Context) error {
 		if stopping {
 			return nil //nolint:nilerr // the end of ctx is the normal way to stop
 		}
+		// Pause, and then wait until there is something new to save.
 		select {
 		case <-ctx.Done():
 		case <-time.After(min(savePause+saveDurationFactor*time.Since(began), maxSavePause)):
@@ -170,6 +173,7 @@ func (f *fallback) restore() (decided bool) {
 	f.mu.Lock()
 	hasObjects := f.lastSnapshot != nil || f.stored != nil
 	f.mu.Unlock()
+	// With objects, the copy is not needed. Without objects and without a failure, it is too early to decide.
 	if hasObjects || !f.failing() {
 		return hasObjects
 	}
@@ -207,7 +211,7 @@ func (f *fallback) save() error {
 	}
 	pending := f.pending
 	readAt := time.Now()
-	if f.stored != nil {
+	if f.stored != nil { // objects that came from the copy keep their original time
 		readAt = f.stored.ReadAt
 	}
 	f.mu.Unlock()
@@ -221,7 +225,7 @@ func (f *fallback) save() error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.pending == pending {
+	if f.pending == pending { // a newer state that arrived meanwhile stays pending
 		f.pending = nil
 	}
 	// Discard the copy if the rules have changed while it was being written.

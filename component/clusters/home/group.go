@@ -43,10 +43,11 @@ type hostResponse struct {
 
 func digestOf(text []byte) string { return fmt.Sprintf("%x", sha256.Sum256(text)) }
 
+// handleRequest responds to another host. A message has a JSON Head and an optional raw Body.
 func (k *Coordinator) handleRequest(ctx context.Context, in group.Message[hostRequest]) group.Message[hostResponse] {
 	request := in.Head
 	current := k.layer.current.Load()
-	if request.Number > current.Number {
+	if request.Number > current.Number { // the sender has a newer handover, so have the background loop fetch it
 		k.behind.Store(true)
 		k.wakeUp()
 	}
@@ -106,7 +107,7 @@ func (k *Coordinator) syncHandover(ctx context.Context) error {
 		return unknownHostsError(err)
 	}
 	for _, result := range results {
-		if result.Err != nil && !result.Unsupported() {
+		if result.Err != nil && !result.Unsupported() { // ignore a host whose release does not know this topic
 			err = errors.Join(err, fmt.Errorf("host %s: %w", result.Host, result.Err))
 		}
 	}
@@ -125,7 +126,7 @@ func (k *Coordinator) fetchNewerHandover(ctx context.Context, host string, respo
 			return nil, err
 		}
 		text = append(text, part.Body...)
-		if len(part.Body) > 0 && len(text) < min(part.Head.Size, maxHandoverBytes) {
+		if len(part.Body) > 0 && len(text) < min(part.Head.Size, maxHandoverBytes) { // there are more chunks
 			continue
 		}
 		fetched := &handover{}

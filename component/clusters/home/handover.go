@@ -86,9 +86,11 @@ func (h *handover) next(current gatewayState, objects *snapshot.Snapshot, webhoo
 			next.Sessions = append(next.Sessions, entry)
 		}
 	}
+	// A lease holds the IP addresses that are allocated to a Service or Gateway.
 	for _, lease := range current.result.Leases {
 		next.carryAddresses(lease, find(objects, lease.Owner))
 	}
+	// Carry the UIDs that key the session cookies. After an earlier change of the home, that is the object's FormerUID.
 	for _, key := range stickyObjects(current) {
 		old, successor := find(current.objects, key), find(objects, key)
 		if old != nil && successor != nil {
@@ -110,6 +112,7 @@ func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
 	if status == nil || len(addresses) == 0 || slices.Equal(status.Addresses, addresses) {
 		return
 	}
+	// The status is ours to set if headgate wrote it, or if it is empty: it has neither an address nor a hostname (Named).
 	if status.Ours || len(status.Addresses) == 0 && !status.Named {
 		h.Addresses = append(h.Addresses, carriedAddresses{objectRef{lease.Owner, successor.Metadata().UID}, addresses, status.Addresses})
 	}
@@ -171,6 +174,7 @@ func serviceOf(id model.UpstreamID) snapshot.Key {
 	return snapshot.Key{Namespace: namespace, Name: name}
 }
 
+// find returns the referenced object, or nil if it is missing or has another UID.
 func (r objectRef) find(s *snapshot.Snapshot) snapshot.Object {
 	if object := find(s, r.Object); object != nil && object.Metadata().UID == r.UID {
 		return object

@@ -90,7 +90,7 @@ func writePrivate(path string, text []byte) error {
 	return statefile.WriteExact(path, text, fileMode)
 }
 
-// Track implements layers.Tracker.
+// Track implements layers.Tracker. It remembers the snapshot for save, but only while there is a handover to prune.
 func (l *layer) Track(base *snapshot.Snapshot, _ uint64) {
 	if l.current.Load().empty() {
 		base = nil
@@ -119,6 +119,7 @@ func (l *layer) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 // changesTo returns modified copies of the objects that inherit something.
 func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Object {
 	changes := map[claim.Key]snapshot.Object{}
+	// modifiable returns the object's copy in changes, and creates that copy on first use.
 	modifiable := func(key claim.Key, object snapshot.Object) snapshot.Object {
 		if changes[key] == nil {
 			changes[key] = copyOf(object)
@@ -132,6 +133,7 @@ func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Obj
 	}
 	for _, entry := range h.Addresses {
 		if object := entry.find(base); entry.appliesTo(object) {
+			// Pretend that headgate has written these addresses. Carried says that the real status does not have them yet.
 			*addressStatus(modifiable(entry.Object, object)) = snapshot.AddressStatus{Addresses: entry.Addresses, Ours: true, Carried: true}
 		}
 	}

@@ -93,7 +93,7 @@ func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
 	before := indexBy(oldHost.Routes, matchOf)
 	after := indexBy(nextHost.Routes, matchOf)
 	for _, old := range oldHost.Routes {
-		if match := matchOf(old); before[match] == old {
+		if match := matchOf(old); before[match] == old { // of several routes with the same match, only the first is served
 			c.compareRoute(fmt.Sprintf("%s %s of %s", oldHost.Key(), old.Match.Path.Value, ownerOf(old.Source)), old, after[match])
 		}
 	}
@@ -110,10 +110,11 @@ func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
 }
 
 // compareRoute reports at most one loss for a route. next is nil if the new home lacks the route.
+// A route's Unavailable is the reason why it only returns errors, and Checks is a fingerprint of its access control. Both may be "".
 func (c *comparison) compareRoute(name string, old, next *model.Route) {
 	switch {
 	case next == nil:
-		// even a failing route matters if it has a check, because its requests would fall through to an unprotected route
+		// Even a failing route matters if it has a check, because its requests would fall through to an unprotected route.
 		if old.Unavailable == "" || old.Checks != "" {
 			c.addLoss("route", "%s would disappear", name)
 		}
@@ -121,6 +122,7 @@ func (c *comparison) compareRoute(name string, old, next *model.Route) {
 		if old.Unavailable == "" {
 			c.addLoss("route", "%s would return an error: %s", name, next.Unavailable)
 		}
+	// Another object gets the route, although the present owner exists in the new home too.
 	case ownerOf(old.Source) != ownerOf(next.Source) && find(c.next.objects, ownerOf(old.Source)) != nil:
 		c.addLoss("conflict", "%s would go to %s; of two objects that conflict, the older one wins", name, ownerOf(next.Source))
 	case !keepsChecks(old, next):
@@ -152,7 +154,7 @@ func keepsChecks(old, next *model.Route) bool {
 	if old.Checks == "" {
 		return true
 	}
-	if !strings.Contains(next.Checks, old.Checks) {
+	if !strings.Contains(next.Checks, old.Checks) { // next may have additional checks
 		return false
 	}
 	// Checks has only the names of policies and Secrets. Their content shows in the filters.
@@ -164,6 +166,7 @@ func keepsChecks(old, next *model.Route) bool {
 	return true
 }
 
+// isCheck reports whether a filter is of a kind that controls access.
 func isCheck(f model.Filter) bool {
 	return slices.ContainsFunc(all.Kinds(), func(k filter.Kind) bool { return k.Access != filter.Open && k.Zero.Kind() == f.Kind() })
 }
@@ -184,7 +187,7 @@ func (c *comparison) compareListeners() {
 	for _, old := range listenersOf(c.old) {
 		next := listeners[old.ID]
 		switch {
-		case old.Closed:
+		case old.Closed: // it serves nothing now, so nothing is lost
 		case next == nil || next.Closed:
 			c.addLoss("route", "listener %s would not be served", old.ID)
 		case old.Clients != nil && !reflect.DeepEqual(old.Clients, next.Clients):
@@ -243,6 +246,7 @@ func (c *comparison) compareStreams() {
 	}
 }
 
+// compareAddresses reports each IP address that a Service or Gateway serves now, and would not be assigned in the new home.
 func (c *comparison) compareAddresses() {
 	leases := indexBy(c.next.result.Leases, func(l ipam.Lease) claim.Key { return l.Owner })
 	for _, old := range c.old.result.Leases {
@@ -305,7 +309,7 @@ func (c *comparison) compareLogins() {
 	cookieKey := func(s *snapshot.Secret) string {
 		return cmp.Or(strings.TrimSpace(string(s.Data["cookieKey"])), strings.TrimSpace(string(s.Data["clientSecret"])))
 	}
-	for _, key := range c.old.result.PeerSecrets {
+	for _, key := range c.old.result.PeerSecrets { // the Secrets that are referenced for authentication or for TLS to backends
 		old, next := findSecret(c.old.objects, key), findSecret(c.next.objects, key)
 		if old != nil && next != nil && cookieKey(old) != cookieKey(next) {
 			c.addLoss("login", "Secret %s has another cookieKey or clientSecret, so its users would have to log in again; copy the Secret", key)

@@ -72,6 +72,8 @@ func union(lists ...[]snapshot.Key) []snapshot.Key {
 	return slices.Compact(slices.SortedFunc(slices.Values(slices.Concat(lists...)), snapshot.Key.Compare))
 }
 
+// awaitObjects waits until the watch has read the whole cluster, including the given Secrets and ConfigMaps. Want requests such
+// objects, and reports whether they have been read.
 func awaitObjects(ctx context.Context, watch *kubewatch.Source, secrets, configMaps []snapshot.Key) (*snapshot.Snapshot, error) {
 	for began := time.Now(); ; {
 		hasSecrets := watch.Want(secrets)                    //nolint:contextcheck // the watches end with watch.Run
@@ -106,7 +108,8 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 	loop := k.host.Loop()
 	current := gatewayState{loop.Objects, loop.Result}
 	if current.result == nil || current.objects == nil {
-		// this file at least has the assigned addresses; the daemon reports damage elsewhere
+		// The present home has never been read. The file of last good state at least has the assigned addresses, so compare with those. The
+		// error is ignored, because the daemon reports damage elsewhere.
 		kept, _ := lastgood.Read(k.host.Paths.LastGood)
 		current = gatewayState{&snapshot.Snapshot{}, &compose.Result{Model: &model.Model{}, Leases: kept.Leases}}
 		p.losses = []Loss{{Kind: "unknown", Message: "this host has not read the present home since its start, and has no copy of it. " +
@@ -114,6 +117,7 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 	}
 	webhook, _ := config.ParseKey(k.host.Config.Webhook.WatchedSecret()) // the zero key without a webhook
 	p.handover = k.layer.current.Load().next(current, objects, webhook)
+	// Apply the handover to the objects, and then the daemon's other additions, such as ACME certificates.
 	objects = k.daemon.PreviewAbove(k.layer, withObjects(objects, p.handover.changesTo(objects)))
 
 	ways := withHome(baseline.Ways, nameOf(k.host.CurrentConfig(), current.objects.Kubeconfig), name)

@@ -114,6 +114,7 @@ func sameRules(old, next *snapshot.Snapshot) bool {
 	if old == nil || old.Kubeconfig != next.Kubeconfig {
 		return false
 	}
+	// Faults lists unreadable inputs, and Classless says which Ingresses without a class are served. Both can change the routes.
 	same := slices.Equal(old.Faults, next.Faults) && old.Classless.Equal(next.Classless)
 	for _, kind := range snapshot.Kinds() {
 		if same && kind.Name != "EndpointSlice" && kind.Feature != snapshot.NodeAddresses && kind.Feature != snapshot.PodBlocks {
