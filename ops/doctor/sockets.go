@@ -133,6 +133,7 @@ func (r *checker) describeProcess(pid int) holder {
 	commandLine, _ := p.CommandLine()
 	h := holder{pid: pid, name: cmp.Or(p.Name(), unknownProcess), commandLine: commandLine + " "}
 	for _, cgroup := range p.Cgroups() {
+		// Skip user@UID.service, the manager of a user's session, because it does not identify the program.
 		if base := filepath.Base(cgroup); strings.HasSuffix(base, ".service") && !strings.HasPrefix(base, "user@") {
 			h.unit = base
 		}

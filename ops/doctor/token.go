@@ -22,6 +22,7 @@ import (
 
 // checkTokenExposure reports what an attacker could do with this host's kubeconfig, and whether its token can be revoked separately.
 func (r *checker) checkTokenExposure(ctx context.Context, client kubernetes.Interface, config *rest.Config) {
+	// The area is the heading under which findings are reported. r.ok reports a passed check. r.warn takes the fix, and then the finding.
 	previousArea := r.area
 	defer func() { r.area = previousArea }()
 	r.area = "token"
@@ -67,6 +68,7 @@ func (r *checker) reportReadableSecrets(ctx context.Context, client kubernetes.I
 		r.ok("the credentials can read every Secret of the cluster; headgate bootstrap --secrets granted limits that")
 		return nil
 	}
+	// Test each known namespace as a whole, and then the individual Secrets that the configuration names.
 	namespaces := r.knownNamespaces(ctx, config)
 	var scopes []snapshot.Key
 	for _, namespace := range namespaces {
@@ -98,7 +100,7 @@ func (r *checker) knownNamespaces(ctx context.Context, config *rest.Config) []st
 				continue
 			}
 			for _, o := range list.Items {
-				names = append(names, cmp.Or(o.Namespace, o.Name))
+				names = append(names, cmp.Or(o.Namespace, o.Name)) // For a Namespace object, it is the object's own name.
 			}
 			break
 		}

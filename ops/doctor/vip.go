@@ -129,6 +129,7 @@ func toPrefixes(addresses []net.Addr) []netip.Prefix {
 func (r *checker) reportVIPSubnet(vip netip.Addr, iface string, subnets []netip.Prefix) {
 	var networks []string
 	for _, p := range subnets {
+		// Skip the VIP itself, the other IP family, and link-local addresses.
 		if p.Addr() == vip || p.Addr().Is4() != vip.Is4() || p.Addr().IsLinkLocalUnicast() {
 			continue
 		}
@@ -212,7 +213,7 @@ func (l vipCheck) checkBGPGroup(group config.VIPGroup) {
 		case v.Name != group.Name:
 		case !v.Mode.BGP():
 			l.fail("systemctl restart headgate-vip", "the VIP process still announces %s by ARP or NDP", group.Name)
-		case len(hosts) > 0 && !v.Unrouted:
+		case len(hosts) > 0 && !v.Unrouted: // Unrouted means that a BGP session is missing.
 			l.ok("%s is announced by BGP from %s", group.Name, strings.Join(hosts, ", "))
 		}
 	}
@@ -259,6 +260,7 @@ func (l vipCheck) checkHolder(ctx context.Context, group config.VIPGroup, vipPre
 	case answered:
 		l.identifyResponder(ctx, group, ip, link, mac)
 	case l.status != nil && l.owner(group.Name) != "" && l.owner(group.Name) != string(l.status.Host):
+		// Nobody has answered, although the VIP process believes that another host owns the VIP.
 		l.warn("check whether both hosts are on one link (VLAN, switch)", "%s is at %s, which does not answer for it on %s",
 			ip, l.owner(group.Name), link.Name)
 	default:
@@ -274,6 +276,7 @@ func (l vipCheck) identifyResponder(ctx context.Context, group config.VIPGroup, 
 			l.ok("%s is at %s (hardware address %s)", ip, owner, mac)
 			return
 		}
+		// The responder is known to be an edge host, but it has not joined the group.
 		if host := l.status.EdgeHostAt(mac.String()); host != "" && l.status.MissesHosts() {
 			l.ok("%s is at the edge host %q (hardware address %s), which is not a member", ip, host, mac)
 			return

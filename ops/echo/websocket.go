@@ -96,7 +96,7 @@ func readFrame(from io.Reader) (byte, []byte, error) {
 	size := uint64(head[1] & 0x7F)
 	// The values 126 and 127 mean that the real length follows in the next 2 or 8 bytes.
 	if extra := map[uint64]int{126: 2, 127: 8}[size]; extra > 0 {
-		var extendedLength [8]byte
+		var extendedLength [8]byte // A 2-byte length is read into the last two bytes.
 		if _, err := io.ReadFull(from, extendedLength[8-extra:]); err != nil {
 			return 0, nil, fmt.Errorf("read length of frame: %w", err)
 		}

@@ -43,6 +43,7 @@ func (e *explainer) classesWithHost() []model.Class {
 // sharedAddressesHaveHost reports whether the request's hostname is served outside the classes with dedicated addresses, by an Ingress
 // or a Gateway listener. It returns false if there are no such classes.
 func (e *explainer) sharedAddressesHaveHost() bool {
+	// e.Result is the daemon's routing model. It is nil until the Kubernetes objects have been read.
 	if e.Result == nil || len(e.Settings.Classes) == 0 {
 		return false
 	}
@@ -65,6 +66,7 @@ func (e *explainer) ingressHost(name string, class model.ClassName) *model.Host 
 // findClassListener returns the listener that receives the request on a dedicated address of class. If the user gave a client IP, the
 // listener must have the same IP family. Otherwise the request gets a placeholder client IP of the listener's family.
 func (e *explainer) findClassListener(class model.Class) (model.Listener, bool) {
+	// If the user gave one of the class's addresses, consider only that address. class is a copy.
 	if slices.Contains(class.Addresses, e.input.destination) {
 		class.Addresses = []netip.Addr{e.input.destination}
 	}

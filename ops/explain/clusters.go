@@ -31,9 +31,11 @@ func (e *explainer) explainClusterChoice() {
 		return
 	}
 	upstream := e.Result.Model.UpstreamNamed(model.UpstreamID(e.Upstream.ID))
+	// If the proxy has not reported the clusters' shares, take them from the daemon's model.
 	if e.Upstream.Clusters == nil {
 		e.Upstream.Clusters = luapush.ClusterSharesOf(upstream)
 	}
+	// The proxy found no usable endpoint, although the model has endpoints in some cluster.
 	if e.Reason == NoEndpoints && upstream.Clusters != nil && len(upstream.Peers) > 0 {
 		e.Why = "only clusters at weight 0 have endpoints for the Service"
 		e.Hints = nil // the earlier hints only cover the EndpointSlices of the home cluster
@@ -48,7 +50,7 @@ func (e *explainer) explainClusterChoice() {
 	case !slices.ContainsFunc(upstream.Clusters.TestNetworks, func(p netip.Prefix) bool { return p.Contains(e.input.client) }):
 		e.hint("the header %s is ignored, because %s is not in clusterTestNetworks; --client names another address",
 			model.ClusterHeader, e.input.client)
-	case e.Outcome == Backend:
+	case e.Outcome == Backend: // The request is forwarded, so the header takes effect.
 		e.selectCluster(name)
 	}
 }

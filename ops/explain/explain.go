@@ -137,7 +137,7 @@ type Source struct {
 	Kind      string `json:"kind"`
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
-	Origin    string `json:"origin,omitempty"`
+	Origin    string `json:"origin,omitempty"`  // the manifest file, if the object does not come from a cluster
 	Rule      string `json:"rule,omitempty"`    // "spec.rules[0] (name)"
 	Service   string `json:"service,omitempty"` // "namespace/name" if it is in another namespace
 	Port      string `json:"port,omitempty"`
@@ -236,7 +236,7 @@ func Explain(ctx context.Context, q Question, proxy Proxy, state DaemonState) (E
 	if state.Result == nil {
 		e.hint("the daemon has not read its source yet: the proxy serves the last known good state")
 	}
-	if request.transport != "" {
+	if request.transport != "" { // a tcp:// or udp:// URL
 		e.explainConnection(ctx)
 		return e.Explanation, nil
 	}
@@ -312,6 +312,7 @@ func (e *explainer) explainNoListener() {
 
 // addUpstream adds the chosen upstream, and fetches its current endpoints from an nginx worker.
 func (e *explainer) addUpstream(ctx context.Context, proxy Proxy) error {
+	// Router is the report of the proxy's Lua router. It is nil if the probe did not get that far.
 	routing := e.probeResult.Router
 	if routing == nil || routing.Upstream == nil {
 		return nil
@@ -321,13 +322,14 @@ func (e *explainer) addUpstream(ctx context.Context, proxy Proxy) error {
 		upstream.Among = routing.Route.Backends
 	}
 	e.Upstream = upstream
-	if routing.Upstream.Count == 0 {
+	if routing.Upstream.Count == 0 { // The upstream has no endpoints.
 		return nil
 	}
 	raw, err := proxy.Peers(ctx, upstream.ID)
 	if err != nil {
 		return err
 	}
+	// The response is decoded twice: into the endpoints' live state, and by ParsePeers into the plain list.
 	var view luapush.UpstreamPeers
 	if err := json.Unmarshal(raw, &view); err != nil {
 		return fmt.Errorf("decode the endpoints: %w", err)
@@ -458,6 +460,7 @@ func isSamePathMatch(p model.PathMatch, found *luapush.RouteView) bool {
 // addCertificate describes the certificate of the probe's TLS handshake, and adds a hint if clients would reject it.
 func (e *explainer) addCertificate() {
 	leaf := e.probeResult.Certificate
+	// Show no certificate for plain HTTP, or if the proxy closes the connection without a response.
 	if leaf == nil || e.probeResult.Router != nil && e.probeResult.Router.Closed {
 		return
 	}
@@ -474,6 +477,7 @@ func (e *explainer) addCertificate() {
 	if leaf.Subject.CommonName == "headgate default certificate" {
 		cert.ID = "default"
 	}
+	// Find the Secret whose first certificate is the presented certificate.
 	if e.Result != nil {
 		for _, known := range e.Result.Model.Certificates {
 			if len(known.Chain) > 0 && string(known.Chain[0]) == string(leaf.Raw) {
@@ -501,6 +505,7 @@ func (e *explainer) addProblems() {
 	if e.Result == nil {
 		return
 	}
+	// Collect the involved objects: the route's own object, its Service with the EndpointSlices, its policies and its certificate.
 	type object struct{ kind, namespace, name string }
 	involved := map[object]bool{}
 	if s := e.Source; s != nil {

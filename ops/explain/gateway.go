@@ -42,7 +42,7 @@ func (e *explainer) addGatewayListener(id model.ListenerID) {
 		return
 	}
 	e.Gateway = &Gateway{ListenerSet: key.String(), Listener: name}
-	if e.Result == nil {
+	if e.Result == nil { // The daemon has not read the Kubernetes objects yet.
 		return
 	}
 	for _, set := range gatewayapi.StatusesOf(e.Result.Report).ListenerSets {
@@ -72,6 +72,7 @@ func (e *explainer) addSource(s Source) {
 // addRule records which rule of an HTTPRoute or GRPCRoute matched. If the rule splits its traffic by weight, a hint lists the shares.
 func (e *explainer) addRule() {
 	matched := e.modelRoute()
+	// Rules are numbered from 1. Routes of other kinds have 0.
 	if matched == nil || matched.Rule == 0 {
 		return
 	}
@@ -88,7 +89,7 @@ func (e *explainer) addRule() {
 		e.Source.Rule += " (" + name + ")"
 	}
 	e.Source.Rule += version
-	if matched.Variant.Number == 0 {
+	if matched.Variant.Number == 0 { // The rule does not split its traffic.
 		return
 	}
 	// Each share of the split is a route of its own, called a variant. Variants are adjacent and numbered from 1, so the slice below
@@ -139,6 +140,7 @@ func (e *explainer) explainNoMatchingRule() {
 	for _, h := range e.hostsOn(id, e.Request.Host) {
 		for _, r := range h.Routes {
 			if !r.Variant.Follows() { // list a rule with a traffic split only once
+				// Hide the values of conditions that may be secret.
 				matches = append(matches, model.Match{Path: r.Match.Path, When: redact.Hider(redact.Blank).Conditions(r.Match.When)}.String())
 			}
 		}

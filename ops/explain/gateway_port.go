@@ -45,6 +45,7 @@ func hostPatterns(name string) iter.Seq[model.HostName] {
 // pinnedListener returns the listener to which port.Kept pins the hostname, and the pattern that matched. A pin protects a route's
 // hostname from Ingresses and other listeners, unless they have a more specific pattern. id is "" if no pin applies.
 func (e *explainer) pinnedListener(port *model.Port, name string) (id model.ListenerID, host model.HostName) {
+	// The most specific pattern that anything uses decides. If that pattern has no pin, the returned ID is "".
 	for host := range hostPatterns(name) {
 		servedByIngress := port.Shared && host.Covers(name) && findIngressHost(e.Result.Model.Hosts, string(host)) != nil
 		if port.Kept[host] != "" || port.Listeners[host] != "" || servedByIngress {
@@ -119,6 +120,7 @@ func (e *explainer) ingressHostMatch(port *model.Port, name string) hostMatch {
 	case name != "" && cmp.Or(findIngressHost(hosts, name), findIngressHost(hosts, "*."+parent)) != nil:
 		return routeNamesHost
 	case findIngressHost(hosts, "") != nil, len(e.ingressesOfHost()) > 0:
+		// An Ingress that names the host but is not served counts too, so that the explanation shows its problems.
 		return catchAllRoute
 	}
 	return noHostMatch
@@ -146,11 +148,12 @@ func (e *explainer) candidatePorts(scheme model.Scheme) []*model.Port {
 		switch address := port.Address.Addr(); {
 		case port.Scheme != scheme, request.port != 0 && request.port != port.Address.Port(), !request.clientOmitted &&
 			address.Is4() != request.client.Is4():
-		// The case above skips ports with the wrong scheme, number or IP family.
+		// Skip ports with the wrong scheme, number or IP family.
 		case address == request.destination:
 			exact = append(exact, port)
 		case !request.destination.IsValid(), address.IsUnspecified() && address.Is4() == request.destination.Is4() &&
 			!e.targetsGatewayOnlyAddress():
+			// The user gave no address, or the port's wildcard address covers the given address.
 			others = append(others, port)
 		}
 	}
@@ -176,6 +179,7 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 		return match
 	}
 	best := slices.MaxFunc(ports, func(a, b *model.Port) int { return cmp.Compare(rank(a), rank(b)) })
+	// A destination address from the user leaves no choice if only Gateways use it, or if the best port has the requested number.
 	fixedByAddress := e.targetsGatewayOnlyAddress() || e.input.destination.IsValid() && best.Address.Port() == number
 	chosen, _ := e.listenerOf(best, name)
 	bestMatch := e.gatewayHostMatch(best, name)
@@ -249,14 +253,16 @@ func (e *explainer) findListenerWithoutModel() (l model.Listener, ok bool) {
 // name (SNI). It returns false for all other connections.
 func (e *explainer) explainTLSRoute(ctx context.Context, port *model.Port) bool {
 	name := e.input.serverName()
+	// On a shared port, connections without SNI and names that an Ingress serves do not go to a TLSRoute.
 	if port == nil || port.Shared && (name == "" || e.ingressHostMatch(port, name) == routeNamesHost) {
 		return false
 	}
 	id, _ := e.listenerOf(port, name)
+	// Stream marks a listener of the protocol TLS.
 	if !slices.ContainsFunc(e.Result.Model.Gateways.Listeners, func(l *model.PortListener) bool { return l.ID == id && l.Stream }) {
 		return false
 	}
-	e.Outcome = Failure
+	e.Outcome = Failure // the default, which explainStream may replace
 	e.Request.Host = name
 	if s := e.findTLSStream(port, id, name); s != nil {
 		e.explainStream(ctx, s)
