@@ -122,6 +122,7 @@ type classChecker struct {
 
 func (v *checker) validateIngressClassList(c *Config) {
 	classes := classChecker{checker: v, config: c, reservedBy: map[string]string{}}
+	// The global settings come first: they reserve their ConfigMaps of ports, and the Ingresses without a class.
 	classes.reservedBy["ports "+c.Compat.IngressNginx.TCPServices] = "compat.ingressNginx.tcpServices"
 	classes.reservedBy["ports "+c.Compat.IngressNginx.UDPServices] = "compat.ingressNginx.udpServices"
 	if c.WatchIngressWithoutClass {
@@ -191,12 +192,12 @@ func (v classChecker) validateClassReferences(key string, class IngressClass) {
 	} {
 		fieldKey := key + "." + field.name
 		switch _, valid := ParseKey(field.value); {
-		case field.value == "":
+		case field.value == "": // not set
 		case !valid:
 			v.fail(fieldKey, "%q does not name a %s: write namespace/name", field.value, field.kind)
 		case len(class.Addresses) == 0:
 			v.fail(fieldKey, "only a class with addresses of its own can have this key: add addresses, or remove the key")
-		case strings.HasSuffix(field.name, "Services"):
+		case strings.HasSuffix(field.name, "Services"): // tcpServices and udpServices
 			if earlier := v.reserve("ports "+field.value, fieldKey); earlier != "" {
 				v.fail(fieldKey, "%s is already in %s: give the class a ConfigMap of its own", field.value, earlier)
 			}

@@ -80,7 +80,7 @@ func annotationText(name string, value any) string {
 	case Size:
 		return strconv.FormatInt(int64(v), 10)
 	case bool:
-		if strings.HasSuffix(name, "-buffering") {
+		if strings.HasSuffix(name, "-buffering") { // these annotations take nginx's on and off
 			if v {
 				return "on"
 			}
@@ -105,6 +105,7 @@ func describeAnnotationType(field reflect.Type) string {
 
 // validateIngressDefaults validates each changed value with the parser of its annotation.
 func (v *checker) validateIngressDefaults(d *IngressDefaults) {
+	// reader knows the parsers of all annotations. It writes into a throwaway value, because only its error matters.
 	changed, reader := d.Annotations().Values, all.NewReader("")
 	d.forEachField(func(key, name string, value any) {
 		if list, isIPList := value.([]netip.Prefix); isIPList {

@@ -67,7 +67,7 @@ func Default() Config {
 			target.Set(k.defaultValue)
 		}
 	}
-	setSharedDefaults(&c)
+	setSharedDefaults(&c) // the defaults that have no tag
 	return c
 }
 
@@ -110,6 +110,7 @@ func keysOf(section reflect.Type, parent Key) []Key {
 	return keys
 }
 
+// withTags fills in a key from the struct tags of its field.
 func withTags(k Key, f reflect.StructField) Key {
 	k.pathKind = PathKind(f.Tag.Get("path"))
 	k.Values = cmp.Or(f.Tag.Get("values"), f.Tag.Get("range"), f.Tag.Get("enum"))

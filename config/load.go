@@ -48,14 +48,17 @@ func (h Host) Load(file string, overrides []Override, need SourceRequirement) (C
 	if err != nil {
 		return Config{}, err
 	}
+	// First check the file's structure. An error without a key concerns the whole file, such as a syntax error.
 	errs := l.checkFile(text)
 	if len(errs) > 0 && errs[0].Key == "" || l.hasDuplicate {
 		return Config{}, joinFieldErrors(errs) // viper cannot read the file, so all its keys would seem to be missing
 	}
 	errs = append(errs, l.checkNames()...)
+	// Decode all sources over the defaults, and move the values of renamed keys to their new names.
 	c := h.defaults()
 	errs = append(errs, withoutFollowUpErrors(l.merge(text, &c), errs)...)
 	errs = append(errs, withoutFollowUpErrors(l.moveRenamed(&c), errs)...)
+	// Validate the values. Each error then gets the key's name as the user wrote it, and the place where it was set.
 	validationErrs := slices.Concat(validate(&c), h.checkSupported(&c), c.snippetErrors())
 	if need == SourceRequired {
 		validationErrs = append(validationErrs, l.checkSource(&c)...)
@@ -109,6 +112,7 @@ type loader struct {
 	hasDuplicate bool
 }
 
+// read returns the text of the configuration file, converted to UTF-8.
 func (l *loader) read() ([]byte, error) {
 	named := l.file != ""
 	if !named {
@@ -138,7 +142,7 @@ const testPrefix = EnvPrefix + "_TEST_"
 func (l *loader) checkNames() []*FieldError {
 	known := keyNames()
 	for _, r := range renamedKeys() {
-		known = append(known, r.former)
+		known = append(known, r.former) // the old names still work
 	}
 	var variables []string
 	for _, key := range known {
@@ -227,6 +231,7 @@ func (l *loader) originOf(key string) string {
 	if _, set := os.LookupEnv(EnvName(withoutIndex)); set && withoutIndex != "" {
 		return EnvName(withoutIndex)
 	}
+	// Use the line of the most specific part that the file has: the list entry, the key, or its top-level section.
 	section, _, _ := strings.Cut(withoutIndex, ".")
 	for _, k := range []string{key, withoutIndex, section} {
 		if line := l.lines[strings.ToLower(k)]; line > 0 {
@@ -247,7 +252,7 @@ func (l *loader) checkSource(c *Config) []*FieldError {
 					"headgate apply also works beside a cluster or a folder",
 			},
 		}
-	case c.Standalone:
+	case c.Standalone: // valid
 	case c.Kubeconfig != "" && len(c.Manifests) > 0:
 		return []*FieldError{{Key: "manifests", Message: "kubeconfig is set as well, and there is one source only: remove kubeconfig (" +
 			originOrDefault(l.originOf("kubeconfig")) + ") or manifests (" + originOrDefault(l.originOf("manifests")) + ")"}}

@@ -84,8 +84,8 @@ func (v *checker) validateRemoteMetrics(c *Config) {
 	}
 	address := remote.Address()
 	switch {
-	case remote.Listen == "":
-	case address.Port() == 0:
+	case remote.Listen == "": // the listener is off
+	case address.Port() == 0: // also if Listen cannot be parsed
 		v.fail(prefix+"listen", "%q is not address:port: write an address of this host, such as 192.0.2.11:9789, or 0.0.0.0:9789 for all",
 			remote.Listen)
 	case len(remote.Allow) == 0:
@@ -104,6 +104,8 @@ func (c *Config) conflictsWithListener(address netip.AddrPort) bool {
 			others = append(others, other)
 		}
 	}
+	// FlowPort, on which hosts replicate connection state, counts on every address. Other listeners conflict if they have the same port,
+	// and the same address or a wildcard.
 	return int(address.Port()) == c.VIP.FlowPort || slices.ContainsFunc(others, func(other netip.AddrPort) bool {
 		return other.Port() == address.Port() && (other == address || other.Addr().IsUnspecified() || address.Addr().IsUnspecified())
 	})

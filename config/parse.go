@@ -76,7 +76,7 @@ func parsePrefix(text string) (netip.Prefix, error) {
 // dnsPort is the default port of a name server (RFC 1035 section 4.2).
 const dnsPort = 53
 
-// parseAddrPort reads address:port. An address alone gets port 0, which only dns.servers allows.
+// parseAddrPort reads address:port. An address alone gets port 0, which only the lists of DNS servers allow.
 func parseAddrPort(text string) (netip.AddrPort, error) {
 	if a, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil && a.Zone() == "" {
 		return netip.AddrPortFrom(a.Unmap(), 0), nil

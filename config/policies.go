@@ -24,7 +24,7 @@ func (v *checker) validatePolicies(list []DefaultPolicy) { v.validatePolicyList(
 func (v *checker) validatePolicyList(listKey string, list []DefaultPolicy) {
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
-		// Use is optional in an entry with Replaces.
+		// Use may be empty in an entry with Replaces. In all other cases, it must name a policy.
 		if p.Use != "" || len(p.Replaces) == 0 {
 			v.requireMatch(key+".use", p.Use, objectKey, "the name of an EdgePolicy: write namespace/name")
 		}

@@ -41,7 +41,7 @@ func (l *loader) moveRenamed(c *Config) (errs []*FieldError) {
 // asWritten returns a key under the name that the administrator used for it.
 func (l *loader) asWritten(key string) string {
 	for _, r := range renamedKeys() {
-		if index, ok := strings.CutPrefix(key, r.key); ok && l.isSet(r.former) {
+		if index, ok := strings.CutPrefix(key, r.key); ok && l.isSet(r.former) { // the rest is a list index such as "[1]", or ""
 			return r.former + index
 		}
 	}

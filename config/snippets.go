@@ -35,7 +35,8 @@ func (c Config) snippetErrors() []*FieldError {
 	v := &checker{}
 	s := c.GlobalSnippets
 	for _, finding := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
-		if !finding.Remark {
+		if !finding.Remark { // a remark is only informational
+			// Source is a name such as "server-snippet"
 			v.fail("globalSnippets."+strings.TrimSuffix(finding.Source, "-snippet"), "%s", finding.Cause)
 		}
 	}

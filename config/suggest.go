@@ -17,6 +17,7 @@ func suggestKey(word string, candidates []string) string {
 		if strings.EqualFold(candidate, word) || strings.EqualFold(lastSegment(candidate), lastSegment(word)) {
 			return ": write " + candidate
 		}
+		// The first match may be exactly at the limit. A later one must be closer, so that earlier candidates win ties.
 		if d := spelling.Distance(strings.ToLower(word), strings.ToLower(candidate)); d <= bestDistance && (best == "" || d < bestDistance) {
 			best = candidate
 			bestDistance = d
