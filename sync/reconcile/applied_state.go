@@ -52,6 +52,7 @@ func (l *Loop) copyState() StateSnapshot {
 	state.Applied.Config.Files = nil
 	state.Applied.Config.Identities = nil
 	state.Applied.Config.HostTLS.Servers = nil // large, and comparisons need only their hashes
+	// Copy the maps that describe nginx's shared memory, because the loop keeps changing them.
 	state.Applied.Pointers = maps.Clone(l.applied.Pointers)
 	state.Applied.Bodies = maps.Clone(l.applied.Bodies)
 	if l.result != nil {

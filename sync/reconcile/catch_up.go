@@ -15,7 +15,7 @@ func (l *Loop) CatchUp(ctx context.Context) (s Status, pending string, err error
 	reply := make(chan catchUpResult, 1) // buffered, so that the loop never waits for the caller
 	select {
 	case l.catchUpRequests <- reply:
-	case <-ctx.Done():
+	case <-ctx.Done(): // the second select returns the error
 	}
 	select {
 	case c := <-reply:
@@ -32,7 +32,7 @@ type catchUpResult struct {
 
 // catchUp is the part of CatchUp that runs on Run's goroutine.
 func (l *Loop) catchUp(ctx context.Context) catchUpResult {
-	l.observe(ctx)
+	l.observe(ctx) // polls nginx's state
 	if l.nextStatus.Err == nil {
 		_ = l.passNow(ctx) // reported by Status and the log
 	}
@@ -49,7 +49,7 @@ func (l *Loop) describePendingWork() string {
 		return "nginx has rejected the configuration, and the setting at fault is being searched for"
 	case len(l.pace.throttled) > 0 || len(l.ports.throttled) > 0:
 		return "new settings or ports wait for their turn to reload nginx"
-	case l.result == nil || !l.retry.due().IsZero():
+	case l.result == nil || !l.retry.due().IsZero(): // the pass ended early without an error, and is repeated later
 		return "the sync run waits for Secrets, ConfigMaps, DNS answers or probes"
 	case time.Now().Before(l.conflict.until()):
 		return "another daemon has pushed to the proxy"

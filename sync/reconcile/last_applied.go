@@ -15,13 +15,16 @@ func LastApplied(cfg Config) (c nginxproc.Conf, found bool, err error) {
 	if l.storedConfig, err = readStoredConfig(cfg.AppliedFile); err != nil {
 		return nginxproc.Conf{}, false, err
 	}
+	// Routes are not part of nginx.conf, so a model with only the settings, listeners and TLS server blocks is enough.
 	listeners, _ := l.storedListeners()
 	m := &model.Model{Settings: cfg.Settings, Listeners: listeners, HostTLS: l.storedConfig.HostTLS}
-	found = l.storedConfig.Generation != ""
-	l.cfg.Layout.Private = !found
+	found = l.storedConfig.Generation != "" // the generation is the ID of an nginx.conf
+	l.cfg.Layout.Private = !found           // a private nginx.conf has no public listeners
 	if found {
 		m.Settings.DefaultProfile = l.storedConfig.Default
 	}
+	// The stored routes must fit into the shared memory, so it must not shrink. They also refer to profiles (sets of proxy settings in
+	// nginx.conf), which must be kept.
 	var config nginxconf.Config
 	config, err = l.render(m, max(m.Settings.StateMemoryBytes, l.storedConfig.StateBytes), l.keptProfiles())
 	return confOf(config), found, err

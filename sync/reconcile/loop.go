@@ -210,26 +210,27 @@ type Loop struct {
 	servedDeps       profileDeps        // the objects that servedProfiles refer to
 	revision         uint64             // the highest revision used so far
 	stateLogInSync   bool               // the state log matches nginx's state
-	result           *compose.Result    // the result of the last build
+	result           *compose.Result    // nil before the first build
 	composed         *snapshot.Snapshot // the snapshot of the last build
-	storedConfig     storedConfig
-	rejectedProfiles map[string]bool // names of the profiles that nginx does not accept
-	failedReload     reloadBackoff
-	search           *profileSearch // the running search for profiles that nginx rejects, or nil
+	storedConfig     storedConfig       // the contents of Config.AppliedFile
+	rejectedProfiles map[string]bool    // names of the profiles that nginx does not accept
+	failedReload     reloadBackoff      // delays another attempt after a failed reload
+	search           *profileSearch     // the running search for profiles that nginx rejects, or nil
 	// validProfiles names the profiles that a search has found valid, and that nginx does not run yet.
 	validProfiles    map[string]bool
-	unreachableCause error     // the known cause of nginx not responding, or nil
-	waitingSince     time.Time // when the first pass began to wait for DNS or probes
-	fetches          struct{ secrets, configMaps fetchWait }
+	unreachableCause error                                   // the known cause of nginx not responding, or nil
+	waitingSince     time.Time                               // when the first pass began to wait for DNS or probes
+	fetches          struct{ secrets, configMaps fetchWait } // the waits for objects that are fetched on demand
 	renderCache      nginxconf.Cache
 	debounce         debouncer
 	retry            retrySchedule
-	conflict         daemonConflict
-	pace             reloadLimiter // limits how often a namespace may cause a reload
-	ports            portTracker
+	conflict         daemonConflict // the backoff while a second daemon pushes to the same nginx
+	pace             reloadLimiter  // limits how often a namespace may cause a reload
+	ports            portTracker    // which listener ports this host can open
 	// wantedSecrets caches the last request for Secrets, so that a changed endpoint does not repeat it.
 	wantedSecrets wantedSecrets
-	// copyChecksUntil is zero unless workers of release 0.3 may still route requests.
+	// copyChecksUntil is the time until which large access checks are copied into the routes instead of being referenced. It is zero
+	// unless workers of release 0.3, which need that, may still route requests.
 	copyChecksUntil time.Time
 	// certificatesChanged is the last Result.CertificatesChange for which a pass was requested.
 	certificatesChanged time.Time
@@ -324,6 +325,7 @@ func (l *Loop) checkCertificateValidity(now time.Time) {
 	if l.result == nil {
 		return
 	}
+	// CertificatesChange is the next such time according to the last build. Request only one pass for it.
 	if at := l.result.CertificatesChange; !at.IsZero() && !now.Before(at) && !at.Equal(l.certificatesChanged) {
 		l.certificatesChanged = at
 		l.debounce.noteChange(now)
@@ -334,6 +336,7 @@ func (l *Loop) checkCertificateValidity(now time.Time) {
 // longest step, a call to the control socket, may take a minute. Any goroutine may call it.
 func (l *Loop) Beats() uint64 { return l.heartbeats.Load() }
 
+// resolverChanged and the next two methods return a nil channel, which never fires, if the dependency is not configured.
 func (l *Loop) resolverChanged() <-chan struct{} {
 	if l.cfg.Resolver == nil {
 		return nil
@@ -385,6 +388,7 @@ func (l *Loop) runPass(ctx context.Context, now time.Time) error {
 	l.debounce.notePass(now)
 	l.retry.clear()
 	err := l.pass(ctx)
+	// Restart the debounce window at the end too, so that a slow pass is followed by a pause.
 	l.debounce.notePass(time.Now())
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -398,7 +402,7 @@ func (l *Loop) runPass(ctx context.Context, now time.Time) error {
 		return nil
 	}
 	l.nextStatus.Failures++
-	if errors.Is(err, errPanic) {
+	if errors.Is(err, errPanic) { // no retry, because the same input would panic again
 		l.nextStatus.Err = err
 		return err
 	}

@@ -14,6 +14,9 @@ import (
 
 // observe polls the state of nginx (the proxy). It schedules a reconciliation pass if that state is not the state that the loop has
 // applied, for example because nginx was restarted.
+//
+// l.applied is the loop's record of nginx's state. Setting l.appliedIsStale makes the next pass read that state again, and clearing
+// l.applied.Known makes it read the list of stored objects too. l.debounce.noteChange schedules a pass.
 func (l *Loop) observe(ctx context.Context) {
 	l.handOver(ctx)
 	observed, err := l.fetchProxyState(ctx)
@@ -24,7 +27,7 @@ func (l *Loop) observe(ctx context.Context) {
 		return // nginx has no free connection, but it is alive and has kept its state
 	}
 	if err != nil {
-		if !l.stale && l.nextStatus.Synced {
+		if !l.stale && l.nextStatus.Synced { // warn only once, and not during start-up
 			l.log.Warn("proxy does not answer", "err", err)
 		}
 		l.noteUnreachable()
@@ -64,6 +67,8 @@ func (l *Loop) noteUnreachable() {
 	}
 }
 
+// matchesApplied compares the IDs of nginx's shared memory (Boot), of the last push (Revision), of nginx.conf (Generation), and of the
+// Lua code.
 func (l *Loop) matchesApplied(observed luapush.State) bool {
 	return observed.Boot == l.applied.BootID && observed.Revision == l.applied.Revision &&
 		observed.Generation == l.applied.Config.Generation && observed.LuaBuild == l.applied.LuaBuild
@@ -121,6 +126,7 @@ func (l *Loop) fetchProxyState(ctx context.Context) (luapush.State, error) {
 func (l *Loop) resync(ctx context.Context) error {
 	observed, err := l.fetchProxyState(ctx)
 	if errors.Is(err, luapush.ErrUnreachable) {
+		// Remember only whether the shared memory has turned out to be too small.
 		l.applied = plan.Applied{MemoryRefused: l.applied.MemoryRefused}
 		l.publish() // report the outage now, because restarting nginx may take a while
 		return ctx.Err()
@@ -132,6 +138,7 @@ func (l *Loop) resync(ctx context.Context) error {
 		return errOtherDaemon
 	}
 	config := l.configOf(observed)
+	// If the shared dict is unchanged, at most a reload has happened, so its contents need not be read again.
 	if l.applied.Known && observed.Boot == l.applied.BootID && observed.Revision == l.applied.Revision {
 		l.applied.Config = config
 		l.applied.LuaBuild = observed.LuaBuild
@@ -143,6 +150,7 @@ func (l *Loop) resync(ctx context.Context) error {
 		Config: config, Revision: observed.Revision, LuaBuild: observed.LuaBuild, Schema: observed.Schema, BootID: observed.Boot,
 		StateBytes: observed.Dict.Capacity, MemoryRefused: l.applied.MemoryRefused,
 	}
+	// The contents are of no use if the Lua code has another version of the state format.
 	if observed.Schema == luastate.Schema {
 		if err := l.readKeys(ctx, observed, &actual); err != nil {
 			return err
@@ -150,7 +158,7 @@ func (l *Loop) resync(ctx context.Context) error {
 	}
 	l.applied = actual
 	l.stale = false
-	l.stateLogInSync = false
+	l.stateLogInSync = false // the state log on disk must be compared with the new contents
 	l.revision = max(l.revision, actual.Revision)
 	return nil
 }

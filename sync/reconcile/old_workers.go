@@ -23,17 +23,18 @@ const oldWorkerMargin = 2 * time.Minute
 func (l *Loop) adaptToOldWorkers(proxyState luapush.State, now time.Time) {
 	copying := !l.copyChecksUntil.IsZero()
 	switch {
+	// nginx runs older Lua code that does not support the references
 	case !proxyState.StoredChecks && proxyState.LuaBuild != l.cfg.Layout.LuaBuild:
 		if !copying {
 			l.encoder = luastate.NewEncoder()
-			// this limit suffices, because the old release fit all its copies into this shared memory
+			// Limit the copies to the size of the shared memory. That suffices, because the old release fit all its copies into it.
 			l.encoder.CopyChecks(proxyState.Dict.Capacity)
 		}
 		settings := cmp.Or(l.cfg.Settings.HTTP, model.DefaultHTTP())
 		l.copyChecksUntil = now.Add(settings.HeaderTimeout + oldWorkerMargin)
 	case copying && now.After(l.copyChecksUntil):
 		if l.encoder.HasCopiedChecks() {
-			l.debounce.noteChange(now)
+			l.debounce.noteChange(now) // schedule a pass that replaces the copies with references
 		}
 		l.encoder = luastate.NewEncoder()
 		l.copyChecksUntil = time.Time{}

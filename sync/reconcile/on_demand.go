@@ -34,6 +34,7 @@ func (w wantedSecrets) same(other wantedSecrets) bool {
 func (l *Loop) mustWaitForFetches(result *compose.Result, objects *snapshot.Snapshot) bool {
 	waitForSecrets := false
 	wanted := wantedSecrets{result.PeerSecrets, result.CertificateSecrets, objects.Secrets}
+	// Skip the request if the last one was complete and its inputs are unchanged, which is the usual case.
 	if !l.fetches.secrets.complete || !wanted.same(l.wantedSecrets) {
 		l.wantedSecrets = wanted
 		// The source fetches only a limited number of Secrets. List the certificates last, so that certificates that are not issued yet
@@ -46,7 +47,7 @@ func (l *Loop) mustWaitForFetches(result *compose.Result, objects *snapshot.Snap
 // mustWaitFor requests the wanted objects. If the loop has to wait for them, it schedules a retry and returns true.
 // The wait ends after secretTimeout at the latest.
 func (l *Loop) mustWaitFor(source OnDemandFetcher, fetch *fetchWait, wanted []snapshot.Key) bool {
-	fetch.complete = source == nil || source.Want(wanted)
+	fetch.complete = source == nil || source.Want(wanted) // without a source, snapshots already contain all objects
 	if source == nil {
 		return false
 	}
@@ -55,6 +56,7 @@ func (l *Loop) mustWaitFor(source OnDemandFetcher, fetch *fetchWait, wanted []sn
 		_, found := slices.BinarySearchFunc(fetch.finished, key, snapshot.Key.Compare)
 		return found
 	}
+	// No wait is needed if all objects were looked up, or if each of them has already been waited for.
 	if fetch.complete || !slices.ContainsFunc(wanted, func(key snapshot.Key) bool { return !isFinished(key) }) {
 		waited := !fetch.since.IsZero()
 		fetch.since = time.Time{}

@@ -66,13 +66,13 @@ func (l *Log) nextTask() maintenanceTask {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
-	case l.detached && l.appended:
+	case l.detached && l.appended: // this process has pushes that the file lacks
 		return dueCompaction
 	case l.detached:
 		// This process has pushed nothing, so leave the file alone. It may be the proxy's only copy of the state, or another process may be
 		// writing it.
 		return dueNothing
-	case l.size > 2*l.liveSize && l.size > l.cfg.CompactBytes: // more than half of the file is obsolete
+	case l.size > 2*l.liveSize && l.size > l.cfg.CompactBytes: // more than half of the file is obsolete, and the file is not tiny
 		return dueCompaction
 	case l.dirty:
 		return dueSync
@@ -151,7 +151,7 @@ type stateSnapshot struct {
 func (l *Log) beginCompaction() (stateSnapshot, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if err := l.takeLock(); err != nil {
+	if err := l.takeLock(); err != nil { // the file lock that keeps other processes from writing the log
 		return stateSnapshot{}, err
 	}
 	l.tail = &tail{bodyOffsets: make(map[string]int64)}
@@ -160,6 +160,7 @@ func (l *Log) beginCompaction() (stateSnapshot, error) {
 
 // writeSnapshot writes and syncs a new file at path. It returns the open file, the offset of each body by hash, and the file's size.
 func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[string]int64, int64, error) {
+	// Encode the file's magic bytes and one push: the schema version, all bodies, all pointers, and the commit record with the revision.
 	w := newWriter(magic, state.revision, int(liveBytes(state.pointers, state.bodies)), len(state.bodies))
 	w.add(schemaRecord())
 	for _, hash := range slices.Sorted(maps.Keys(state.bodies)) {
@@ -208,6 +209,7 @@ func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64
 	if l.file != nil {
 		_ = l.file.Close() // it was replaced, so an error does not matter
 	}
+	// Update the location of each body. A body is either in the snapshot, or in the collected pushes that follow it.
 	for hash, p := range l.bodies {
 		offset, ok := bodyOffsets[hash]
 		if !ok {

@@ -44,6 +44,7 @@ func (e *IncompatibleError) Error() string {
 	return "not a state log of this version: " + e.Reason
 }
 
+// bodyBytes and pointerBytes return the size of a record in the file.
 func bodyBytes(hash string, size int) int64 {
 	return int64(luastate.RecordHeaderBytes + len(hash) + size)
 }
@@ -88,6 +89,7 @@ func encode(revision uint64, records []luastate.Record) encodedPush {
 	return w.finish()
 }
 
+// schemaRecord returns the record with the schema version, which has the form of a body with a reserved key.
 func schemaRecord() luastate.Record {
 	return luastate.Record{Op: luastate.OpBody, Key: luastate.SchemaKey, Value: strconv.AppendInt(nil, luastate.Schema, 10)}
 }
@@ -110,7 +112,7 @@ func newWriter(prefix string, revision uint64, payloadBytes, bodyCount int) *wri
 	return w
 }
 
-func (w *writer) beginBatch() {
+func (w *writer) beginBatch() { // endBatch fills in the header later
 	w.batchStart = len(w.out)
 	w.out = append(w.out, make([]byte, batchHeaderBytes)...)
 }
@@ -178,7 +180,7 @@ func readFrom(r io.ReaderAt, total int64) (contents, error) {
 	if magic[:len(head)] != string(head) {
 		return c, &IncompatibleError{Reason: "it does not begin with " + magic}
 	}
-	if len(head) < len(magic) {
+	if len(head) < len(magic) { // a crash has left only a part of the magic, which counts as an empty log
 		return c, nil
 	}
 	c.end = int64(len(magic))
@@ -251,6 +253,7 @@ func readBatch(r io.ReaderAt, offset, total int64) (payload []byte, flags uint32
 	}
 	flags = binary.BigEndian.Uint32(header[4:])
 	length := int64(binary.BigEndian.Uint32(header[16:]))
+	// Reject a wrong magic, unknown flags, and a length that is impossible or exceeds the file.
 	if string(header[:4]) != batchMagic || flags&^flagLast != 0 ||
 		length > maxBatchBytes || length > total-offset-batchHeaderBytes {
 		return nil, 0, 0, errCorruptPush
@@ -287,7 +290,7 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 		parsed := parsedRecord{op: rec.Op, key: rec.Key, size: len(rec.Value)}
 		switch rec.Op {
 		case luastate.OpBody:
-			parsed.offset = offset + int64(len(payload)-len(rest)-len(rec.Value))
+			parsed.offset = offset + int64(len(payload)-len(rest)-len(rec.Value)) // the value is the last part of the record
 		case luastate.OpPointer:
 			parsed.hash = string(rec.Value)
 		case luastate.OpRevision:
@@ -295,7 +298,7 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 				return errCorruptPush
 			}
 			p.commits++
-		case luastate.OpDelete, luastate.OpDrop:
+		case luastate.OpDelete, luastate.OpDrop: // they remove a pointer and a body, and need only the key
 		default:
 			return errCorruptPush
 		}

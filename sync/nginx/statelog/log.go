@@ -53,12 +53,12 @@ type Log struct {
 	pointers map[string]string       // name → hash
 	bodies   map[string]bodyLocation // hash → location
 	revision uint64
-	appended bool  // Append was called in this process
-	detached bool  // the file is behind the state in memory, and must be rewritten
-	dirty    bool  // something was written and not yet fsynced
-	err      error // why the last attempt to write failed; nil when all is well
-	failures uint64
-	tail     *tail // pushes that arrive during a compaction; otherwise nil
+	appended bool   // Append was called in this process
+	detached bool   // the file is behind the state in memory, and must be rewritten
+	dirty    bool   // something was written and not yet fsynced
+	err      error  // why the last attempt to write failed; nil when all is well
+	failures uint64 // the number of failed attempts to write
+	tail     *tail  // pushes that arrive during a compaction; otherwise nil
 }
 
 // bodyLocation says where a body is stored: in the file, or in memory if the file could not be written.
@@ -108,6 +108,7 @@ func Open(cfg Config) (*Log, Recovery) {
 
 // loadFile loads the state from the file, and repairs or creates the file. After an error, l is still usable in memory.
 func (l *Log) loadFile() (Recovery, error) {
+	// Without the lock, the file is still read, but never changed.
 	lockErr := l.takeLock()
 	f, err := openLog(l.cfg.Path)
 	if errors.Is(err, os.ErrNotExist) {
@@ -160,7 +161,7 @@ func (l *Log) truncateCorruptTail(c contents) error {
 	if err := l.setPermissions(l.file); err != nil {
 		return err
 	}
-	if c.total == c.end && c.end > 0 {
+	if c.total == c.end && c.end > 0 { // the file ends exactly after its header or its last complete push
 		return nil
 	}
 	if c.total > c.end {
@@ -264,12 +265,12 @@ func (l *Log) applyInMemory(revision uint64, records []luastate.Record, data enc
 				l.liveSize += pointerBytes(r.Key)
 			}
 			l.pointers[r.Key] = string(r.Value)
-		case luastate.OpDelete:
+		case luastate.OpDelete: // removes a pointer
 			if _, exists := l.pointers[r.Key]; exists {
 				l.liveSize -= pointerBytes(r.Key)
 			}
 			delete(l.pointers, r.Key)
-		case luastate.OpDrop:
+		case luastate.OpDrop: // removes a body
 			if p, exists := l.bodies[r.Key]; exists {
 				l.liveSize -= bodyBytes(r.Key, p.size)
 			}
