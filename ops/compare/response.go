@@ -59,7 +59,7 @@ var (
 // factCollector collects the facts of one response.
 type factCollector struct {
 	facts   map[aspect]fact
-	secrets secrets
+	secrets secrets // values to redact from the report
 }
 
 // summarizeResponse extracts the facts of a response. sent holds the request's secrets, which are redacted if the response echoes them.
@@ -179,7 +179,7 @@ func (in *factCollector) addBody(response *http.Response) {
 		digest = "incomplete"
 	case status/100 == 3 && response.Header.Get("Location") != "",
 		status >= 400 && (builtInPage.Match(content) || string(bytes.TrimSpace(content)) == http.StatusText(status)):
-		text, digest = builtIn, builtIn
+		text, digest = builtIn, builtIn // a redirect, or a gateway's own error page
 	case response.Uncompressed:
 		response.Header.Set("Content-Encoding", "gzip") // the transport has removed it
 	}

@@ -87,7 +87,8 @@ func (p *Plan) addRule(r rule) {
 		p.byHost, p.byUpstream = map[string][]*rule{}, map[string][]*rule{}
 	}
 	r.host = strings.ToLower(r.host)
-	p.rules, p.byHost[r.host] = append(p.rules, &r), append(p.byHost[r.host], &r)
+	p.rules = append(p.rules, &r)
+	p.byHost[r.host] = append(p.byHost[r.host], &r)
 	for _, upstream := range r.upstreams {
 		// ingress-nginx logs namespace-service-port.
 		for _, name := range []string{strings.ReplaceAll(upstream, "/", "-"), withoutPort(upstream)} {
@@ -111,6 +112,7 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 	if name := annotation("canary-by-header"); name != "" {
 		base.header = http.Header{name: {cmp.Or(annotation("canary-by-header-value"), sample(annotation("canary-by-header-pattern")), "always")}}
 	}
+	// fallback stands for the default backend, which gets the requests that match no path.
 	fallback := base
 	fallback.upstreams = upstreamsOf(in.Namespace, in.Spec.DefaultBackend)
 	if len(in.Spec.Rules) == 0 && in.Spec.DefaultBackend != nil {
@@ -122,8 +124,10 @@ func (p *Plan) addIngress(in *snapshot.Ingress) {
 			// Add "www." to the host, or remove it if the host already has it.
 			hosts = append(hosts, strings.TrimPrefix("www."+r.Host, "www.www."))
 		}
-		for _, base.host = range hosts {
-			if fallback.host = base.host; r.HTTP == nil || in.Spec.DefaultBackend != nil {
+		for _, host := range hosts {
+			base.host = host
+			fallback.host = host
+			if r.HTTP == nil || in.Spec.DefaultBackend != nil {
 				p.addRule(fallback)
 			}
 			for _, path := range deref(r.HTTP).Paths {

@@ -54,6 +54,7 @@ func withoutLookarounds(pattern string) string {
 		if at == nil {
 			return pattern
 		}
+		// Find the parenthesis that closes the assertion.
 		end := at[1]
 		for depth := 1; depth > 0 && end < len(pattern); end++ {
 			switch pattern[end] {
@@ -97,7 +98,8 @@ func (s *sampler) write(re *syntax.Regexp) {
 	case syntax.OpStar, syntax.OpQuest:
 		times = s.repeats
 	case syntax.OpRepeat:
-		if times = re.Min; re.Max != 0 {
+		times = re.Min
+		if re.Max != 0 { // x{0} must not be written at all.
 			times = max(times, s.repeats)
 		}
 	default:

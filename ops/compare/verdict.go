@@ -30,6 +30,7 @@ type finding struct {
 func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 	v := verdict{status: newResponses[0].status}
 	responded := func(a responseSummary) bool { return a.failure == "" }
+	// The new certificate differs if none of the old gateway's responses had it.
 	if i := slices.IndexFunc(oldResponses, responded); i >= 0 && responded(newResponses[0]) {
 		newCertificate := newResponses[0].certificate
 		if !slices.ContainsFunc(oldResponses, func(a responseSummary) bool {
@@ -57,7 +58,8 @@ func compareResponses(oldResponses, newResponses []responseSummary) verdict {
 	return v
 }
 
-// compareFacts compares all aspects of responses that have the same status.
+// compareFacts compares all aspects of responses that have the same status. A fact is a response's value for one aspect: value is
+// compared, and is "" if the aspect is absent, and shown is the redacted text for the report.
 func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 	all := map[aspect]fact{}
 	for _, a := range slices.Concat(oldResponses, newResponses) {
@@ -81,6 +83,7 @@ func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 			// The redirect's target already differs, so its parameters add nothing.
 		case !slices.ContainsFunc(newResponses, same):
 			v.add(part, before.shown, after.shown)
+			// Two different values may be chance, but a value that one side lacks is not rechecked.
 			v.needsRecheck = v.needsRecheck || before.value != "" && after.value != ""
 		}
 	}

@@ -127,7 +127,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 	options.ProfileName = nginxconf.ProfileName
 	options.Addresses.ByStatus = false // show new IP addresses as served without waiting for the Kubernetes status
 	builder := compose.New(options)
-	if c.current.Ways != nil {
+	if c.current.Ways != nil { // Reach the pods as the daemon does: directly, or through NodePorts.
 		builder.UseWays(c.current.Ways, nil)
 	}
 	// The daemon keeps serving the last valid version of a broken object, so this build needs those versions too.
@@ -136,7 +136,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 		c.addNote(
 			"what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
 	}
-	lastGood.Leases = c.current.Leases
+	lastGood.Leases = c.current.Leases // Load balancers keep the IP addresses that they have now.
 	if len(s.HTTPRoutes)+len(s.GRPCRoutes)+len(s.TLSRoutes)+len(s.TCPRoutes)+len(s.UDPRoutes) > 0 {
 		c.addValidRoutes(&lastGood.Kept, now)
 	}
@@ -241,7 +241,8 @@ func (c *comparison) reportPushes(ctx context.Context, delta plan.Delta, desired
 			old = c.fetchObject(ctx, p.Name, oldHash)
 		}
 		change.Kind, change.Name = displayName(p.Name)
-		if change.Details = []string{}; old != nil || !exists {
+		change.Details = []string{}
+		if old != nil || !exists { // An edit has no details if the old version could not be fetched.
 			change.Details = diffParts(old.parts(p.Name, references), objectOf(bodies[p.Name]).parts(p.Name, references))
 		}
 		c.report.Pushes = append(c.report.Pushes, change)
@@ -304,6 +305,7 @@ func foundOnlyByDaemon(p admin.Problem, orders []claim.Order) bool {
 	case problem.NodeUnreachable, problem.NodeLeftOut, problem.RouteRefused:
 		return true
 	case problem.CertificateNotIssued, problem.CertificateNotRenewed:
+		// The problem stays as long as its object still orders the certificate.
 		return slices.ContainsFunc(orders, func(o claim.Order) bool {
 			return o.Object.Kind == p.Kind && o.Object.Namespace == p.Namespace && o.Object.Name == p.Name && o.Field == p.Field
 		})

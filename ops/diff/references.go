@@ -136,7 +136,7 @@ func (p profileDescriber) listSettings(profile model.Profile) filter.Settings {
 // compression returns the value of the compress annotation that produces this profile, or "" if the annotation is not set.
 func compression(profile model.Profile) string {
 	switch {
-	case profile.NoBrotli:
+	case profile.NoBrotli: // Only "compress: false" turns Brotli off.
 		return "false"
 	case profile.Tuning.Gzip == model.ToggleOn:
 		return "true"
