@@ -68,7 +68,7 @@ const maxBodyBytes = 256
 func Handler(level *slog.LevelVar, log *slog.Logger) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.Method {
-		case http.MethodGet:
+		case http.MethodGet: // The response is written below.
 		case http.MethodPut:
 			var wanted Answer
 			if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBodyBytes)).Decode(&wanted); err != nil {

@@ -18,6 +18,7 @@ type canaryLabels struct {
 	labels      string // such as `canary="shop-preview-80",canary_ingress="next",`
 }
 
+// canariesOf finds all canaries in the model. They are stored in a filter on the route of their main Ingress.
 func canariesOf(m *model.Model) canaries {
 	all := canaries{}
 	for _, host := range m.Hosts {

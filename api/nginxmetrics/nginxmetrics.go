@@ -128,6 +128,7 @@ func relabel(routes []*proxymetrics.Route, controller string, canaries canaries)
 		if isCanary {
 			key.Ingress = canary.mainIngress
 		}
+		// The labels are kept in pieces, which are named after the label that follows them. Insert the new ones in alphabetical order.
 		labels := key.Labels()
 		labels.BeforeMethod = canary.labels + controller + "," + labels.BeforeMethod
 		labels.BeforeReason = label("namespace", namespace) + labels.BeforeReason
@@ -165,7 +166,7 @@ func (e exposition) addReloads(s admin.Status) {
 	for _, n := range s.Reloads {
 		count += n
 	}
-	e.add("success", float64(count))
+	e.add("success", float64(count)) // ingress-nginx's name for the number of reloads
 	e.add("config_hash", float64(crc32.ChecksumIEEE([]byte(s.Proxy.Generation))))
 	last := s.LastReload
 	if last == nil {

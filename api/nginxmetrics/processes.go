@@ -21,6 +21,7 @@ func (e exposition) addProcesses(proxy admin.Proxy) {
 		if stat, err := p.Stat(); err == nil && (stat.PID == proxy.MasterPID || stat.PPID == proxy.MasterPID) {
 			count++
 			resident += float64(stat.ResidentMemory())
+			// Add the user and system time of the process itself, and of its children that have exited.
 			ticks += float64(stat.UTime+stat.STime) + float64(stat.CUTime+stat.CSTime)
 		}
 	}

@@ -108,6 +108,7 @@ func writeCounter(w *Writer, name string, value float64, labels RouteLabels) {
 	}
 }
 
+// write writes one part of the histogram: "bucket", "sum" or "count".
 func (h *histogram) write(w *Writer, part, name string, labels RouteLabels) {
 	if h.count == 0 {
 		return

@@ -46,7 +46,7 @@ type Route struct {
 const bucketCount = 12
 
 type histogram struct {
-	milliseconds float64
+	milliseconds float64 // the sum of all durations
 	count        float64
 	buckets      [bucketCount]float64 // not cumulative
 }
@@ -57,10 +57,11 @@ type namedCount struct {
 }
 
 type upstream struct {
-	label                           string  // such as upstream="shop/cart/80"
-	peers, ejected, down, panicking float64 // endpoints by state; panicking is the line's field "panic"
+	label string // such as upstream="shop/cart/80"
+	// panicking is 1 while so many endpoints are down or ejected that the proxy uses all of them.
+	peers, ejected, down, panicking float64 // endpoints: in all, ejected after failures, and failing their health check
 	inFlight                        float64
-	countsInFlight                  bool
+	countsInFlight                  bool // false if the proxy does not count requests in flight for this upstream
 }
 
 // Parse reads a response of GET /v1/metrics. It fails if a compact line is malformed, or if the response is cut off within a line.
@@ -103,6 +104,7 @@ type parser struct {
 // addRoute parses a #route line. It adds up lines with equal keys, because Prometheus rejects duplicate series. For example, the proxy
 // has one line for requests that matched no host, and one for requests that matched no path of the catch-all host.
 func (p *parser) addRoute(line string) {
+	// The package comment lists the fields in order.
 	var fields [11]string
 	splitInto(fields[:], line)
 	key := RouteKey{Host: fields[6], Ingress: fields[7], Service: fields[8], Port: fields[9], Kind: fields[10]}
@@ -167,6 +169,7 @@ func (p *parser) addUpstream(line string) {
 	})
 }
 
+// number parses a number. It records a failure in p.err.
 func (p *parser) number(text string) float64 {
 	value, err := strconv.ParseFloat(text, 64)
 	if p.err == nil {

@@ -30,11 +30,14 @@ func (w *Writer) Family(name, kind, help string) {
 func (w *Writer) Sample(name string, value float64, labels ...string) {
 	text := append(w.buffer, w.heading...)
 	w.heading = ""
-	text = append(append(text, name...), '{')
+	text = append(text, name...)
+	text = append(text, '{')
 	for _, piece := range labels {
 		text = append(text, piece...)
 	}
-	w.buffer = append(appendNumber(append(text, "} "...), value), '\n')
+	text = append(text, "} "...)
+	text = appendNumber(text, value)
+	w.buffer = append(text, '\n')
 	if len(w.buffer) >= flushBytes {
 		w.Flush()
 	}

@@ -55,7 +55,7 @@ func (r registry) nonNullSchemaOf(t reflect.Type) *schema {
 	case t == reflect.TypeFor[time.Time]():
 		return &schema{Type: "string", Format: "date-time"}
 	case k == reflect.Interface, t.Implements(reflect.TypeFor[json.Marshaler]()):
-		return &schema{Nullable: true}
+		return &schema{Nullable: true} // A schema without a type allows any value.
 	case k == reflect.String, t.Implements(reflect.TypeFor[encoding.TextMarshaler]()):
 		return &schema{Type: "string"}
 	case k == reflect.Bool:
@@ -72,7 +72,7 @@ func (r registry) nonNullSchemaOf(t reflect.Type) *schema {
 		return &schema{Type: "array", Items: r.schemaOf(t.Elem())}
 	case k == reflect.Map:
 		return &schema{Type: "object", Values: r.schemaOf(t.Elem())}
-	case t.Name() == "":
+	case t.Name() == "": // An unnamed struct is described inline.
 		return r.structSchema(t)
 	}
 	name := schemaName(t)
@@ -107,7 +107,8 @@ func (r registry) structSchema(t reflect.Type) *schema {
 		name = cmp.Or(name, f.Name)
 		s.order = append(s.order, name)
 		optional := strings.Contains(options, "omit")
-		if s.Properties[name] = r.schemaOf(f.Type); optional || f.Tag.Get("nullable") == "false" {
+		s.Properties[name] = r.schemaOf(f.Type)
+		if optional || f.Tag.Get("nullable") == "false" {
 			s.Properties[name] = r.nonNullSchemaOf(f.Type)
 		}
 		if !optional {
@@ -120,7 +121,9 @@ func (r registry) structSchema(t reflect.Type) *schema {
 			if s.Properties[name] != nil {
 				continue // the outer field hides it
 			}
-			s.order, s.Properties[name] = append(s.order, name), inner.Properties[name]
+			s.order = append(s.order, name)
+			s.Properties[name] = inner.Properties[name]
+			// The fields of an embedded pointer are missing while it is nil, so they are never required.
 			if e.Kind() != reflect.Pointer && slices.Contains(inner.Required, name) {
 				s.Required = append(s.Required, name)
 			}
@@ -149,14 +152,16 @@ func releasedPackageName(name string) string {
 
 // schemaName returns the name of a type's schema: AdminStatus for admin.Status, and AdminProblemPage for api.Page[admin.Problem].
 func schemaName(t reflect.Type) string {
+	// Collect the parts of the name with dots between them, such as "admin.Problem.Page", and then capitalize and join them.
 	words := path.Base(t.PkgPath()) + "." + t.Name()
 	if generic, argument, found := strings.Cut(t.Name(), "["); found {
 		words = path.Base(strings.TrimSuffix(argument, "]")) + "." + generic
 	}
 	packageName, typeName, _ := strings.Cut(words, ".")
 	words = releasedPackageName(packageName) + "." + typeName
+	// This Go type has been renamed since its schema was released.
 	if words == "detect.RejectedSender" {
-		return "DetectStranger" // the released name
+		return "DetectStranger"
 	}
 	var name strings.Builder
 	for word := range strings.SplitSeq(words, ".") {

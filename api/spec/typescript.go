@@ -45,7 +45,8 @@ func (r registry) querySchema(o api.Operation) *schema {
 	s := &schema{Type: "object", Properties: map[string]*schema{}}
 	for _, p := range o.Input.Parameters {
 		if p.In == "query" {
-			s.order, s.Properties[p.Name] = append(s.order, p.Name), r.schemaOf(p.Type)
+			s.order = append(s.order, p.Name)
+			s.Properties[p.Name] = r.schemaOf(p.Type)
 		}
 	}
 	return s
@@ -57,7 +58,7 @@ func (s *schema) typeScript(indent string) string {
 	switch {
 	case s.Ref != "":
 		text = strings.TrimPrefix(s.Ref, schemaRefPrefix)
-	case s.AllOf != nil:
+	case s.AllOf != nil: // only used to wrap a nullable reference
 		text = s.AllOf[0].typeScript(indent)
 	case s.Type == "":
 		return "unknown"
@@ -95,7 +96,7 @@ func (s *schema) typeScriptObject(indent string) string {
 
 // propertyName returns name as a TypeScript property name, in quotes if it is not a valid identifier.
 func propertyName(name string) string {
-	if strings.ContainsAny(name, "-./ ") || name[0] <= '9' {
+	if strings.ContainsAny(name, "-./ ") || name[0] <= '9' { // The second test catches a leading digit.
 		return strconv.Quote(name)
 	}
 	return name

@@ -41,6 +41,7 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 	for _, v := range s.VIPs {
 		running[v.Name] = v.Mode
 	}
+	// Each configured VIP must be announced in the configured way: by all hosts, only by its owner, or not by BGP at all.
 	for _, configured := range c.VIP.All() {
 		wanted, actual := configured.Mode(plan), running[configured.Name]
 		if (wanted == bgpconfig.All) != (actual == speaker.ByAll) || (wanted == bgpconfig.Owner) != (actual == speaker.ByOwner) {
@@ -48,12 +49,14 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 		}
 		delete(running, configured.Name)
 	}
+	// The VIPs that remain in the map are not configured. Only those that the process has created for pools may still be announced.
 	for _, v := range s.VIPs {
 		// Skip this check if c has no BGP settings at all. The user may have given only --runtime-dir, so that c is not the real configuration.
 		if !plan.Empty() && running[v.Name].BGP() && !strings.HasPrefix(v.Name, ServiceGroupPrefix) {
 			return "the VIP process still has the VIP " + v.Name + ", which is no longer configured", restart
 		}
 	}
+	// Each configured router needs a session. An unnumbered peer has no configured address, so its session is matched by interface.
 	lacksPeer := slices.ContainsFunc(plan.PeersOf(string(s.Host)), func(p bgpconfig.Peer) bool {
 		return !slices.ContainsFunc(s.BGP, func(s bgpconfig.Session) bool {
 			discovered := p.Unnumbered() && s.Address.Zone() == p.Interface()
@@ -63,7 +66,7 @@ func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 	switch {
 	case !lacksPeer:
 		return "", ""
-	case s.RoutesOnly:
+	case s.RoutesOnly: // The process only manages routes to pods.
 		return "the VIP process was started before VIPs or pools were configured, so it has no BGP peers", restart
 	}
 	return "the VIP process does not have the BGP peers of the configuration yet", "headgate reload"

@@ -73,6 +73,7 @@ func Command(ctx context.Context, p Paths, name string, o Order) (string, error)
 	code, text, err := send(ctx, socket.Request{
 		Socket: p.Socket, Method: http.MethodPost, Path: "/v1/" + name, Body: bytes.NewReader(body), Timeout: callTimeout + hookTime,
 	})
+	// The caller has given up waiting, for example with Ctrl-C, but the drain continues in the VIP process.
 	if hookTime > 0 && err != nil && ctx.Err() != nil {
 		return "", fmt.Errorf("%w yet: the drain is still waiting for vip.hook; 'headgate vip status' will show the result", ErrRefused)
 	}

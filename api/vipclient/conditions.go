@@ -34,7 +34,7 @@ func without(all, unwanted []string) []string {
 }
 
 func (s Status) deriveConditions() (list health.List) {
-	if !s.RoutesOnly {
+	if !s.RoutesOnly { // A process that started without VIPs only manages routes to pods.
 		list = slices.Concat(s.ownConditions(), s.memberConditions(), s.linkConditions(), s.controlPlaneConditions())
 	}
 	if s.Services != nil {
@@ -47,7 +47,7 @@ func (s Status) deriveConditions() (list health.List) {
 
 // ownConditions returns the faults of this host and of its VIPs.
 func (s Status) ownConditions() (list health.List) {
-	if s.Gossip != nil && s.Gossip.Clash != "" {
+	if s.Gossip != nil && s.Gossip.Clash != "" { // Two hosts use the same name.
 		list.Add(health.HostNameClash, "%s", s.Gossip.Clash)
 	}
 	for _, v := range s.VIPs {
@@ -62,6 +62,7 @@ func (s Status) ownConditions() (list health.List) {
 	if !s.Ready {
 		list.Add(health.VIPProxyNotReady, "the proxy of this host cannot serve: %s", s.Health)
 	}
+	// This reason is set while the host's health grade is so low that it hands its VIPs to healthier hosts.
 	if s.Lowered != "" {
 		own := cmp.Or(s.Grade.Grade, grade.Down) // a process of an older release lowers its priority only when it is down
 		command := "headgate status"
@@ -80,15 +81,19 @@ func (s Status) ownConditions() (list health.List) {
 // vipCondition explains why no host holds a VIP, or why this host could not take it. It returns false if neither is the case.
 func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
 	switch {
-	case len(v.Occupied) > 0 && len(v.Addresses) == 0: // the conditions of the Services already report this
-	case v.Owner == "" && v.Occupant != "":
+	// Other machines use all Service addresses of this VIP. The conditions of the Services already report that.
+	case len(v.Occupied) > 0 && len(v.Addresses) == 0:
+	case v.Owner == "" && v.Occupant != "": // Another machine, with this MAC address, uses the VIP.
 		return health.New(health.VIPWithoutOwner, "%s has no owner: %s", v.Name, s.describeOccupant(v.Occupant)), true
 	case v.Unrouted:
 		return health.New(health.VIPNotRouted, "%s reaches no router, because no BGP session carries it: see 'headgate bgp status'", v.Name), true
+	// A missing owner is normal in the state Init, while this host waits for the others. In the mode ByAll, every healthy host should
+	// announce the VIP by BGP.
 	case v.Owner == "" && v.State != speaker.Init && v.Mode == speaker.ByAll:
 		return health.New(health.VIPWithoutOwner, "no host announces %s: this host %s", v.Name, v.Wants), true
 	case v.Owner == "" && v.State != speaker.Init:
 		return health.New(health.VIPWithoutOwner, "%s has no owner: this host %s", v.Name, v.Wants), true
+	// Something, such as a link that is down, keeps this host from taking the VIP. That is no fault if the BGP settings exclude this host.
 	case v.Why != "" && !v.Excluded:
 		return health.New(health.VIPNotEligible, "this host cannot take %s: %s", v.Name, v.Why), true
 	}
@@ -113,10 +118,11 @@ func (s Status) memberConditions() (list health.List) {
 		}
 		list = append(list, c.About(string(m.Host)))
 	}
+	// The process gives its addresses a long lifetime exactly when no member could take over. That is a fault only in a group.
 	if s.Lasting && len(s.Members) > 0 {
 		list.Add(health.NoStandby, "no other host could take over")
 	}
-	if len(s.Members) >= speaker.MaxHosts {
+	if len(s.Members) >= speaker.MaxHosts { // Members does not include this host.
 		list.Add(health.GroupTooLarge, "the group has %d hosts, and at most %d are supported: split it into groups with VIPs of their own",
 			len(s.Members)+1, speaker.MaxHosts)
 	}
@@ -141,7 +147,7 @@ func StateOf(m speaker.MemberStatus) health.State {
 	switch {
 	case !m.Alive:
 		return health.Down
-	case m.Error != "" || m.Leaving || !m.Ready || m.Grade.Grade.Level() > 0:
+	case m.Error != "" || m.Leaving || !m.Ready || m.Grade.Grade.Level() > 0: // Level 0 is the best health grade.
 		return health.Degraded
 	case m.Draining:
 		return health.Drained
@@ -151,6 +157,7 @@ func StateOf(m speaker.MemberStatus) health.State {
 
 // linkConditions lists the heartbeat paths and gossip connections that fail.
 func (s Status) linkConditions() (list health.List) {
+	// A detector is one path for heartbeats. It is lost if it is silent while another path still hears the member.
 	for _, member := range s.Detectors {
 		for _, d := range member.Detectors {
 			if d.Lost {

@@ -21,6 +21,7 @@ func (s Status) HostConditions(c config.Config) (list health.List) {
 	if s.Stopping {
 		return health.List{health.New(health.VIPProcessStopping, "the VIP process is stopping")}
 	}
+	// VIPProxyNotReady is left out here, and added below only if it matters.
 	list = slices.Concat(s.AllConditions().Without(health.VIPProxyNotReady), s.pendingVIPs(), s.runningHooks())
 	if len(s.VIPs) > 0 && !s.Ready { // without VIPs, the daemon's own check of the proxy is enough
 		list.Add(health.VIPProxyNotReady, "this host takes no VIPs, because its proxy cannot serve: %s", s.Health)
@@ -34,9 +35,10 @@ func (s Status) pendingVIPs() (list health.List) {
 		_, hasFault := s.vipCondition(v)
 		joining := slices.Contains(v.Servers, speaker.Server{Host: s.Host, Role: speaker.Joining})
 		switch {
-		case hasFault, v.Released && v.Owner != "":
+		case hasFault, v.Released && v.Owner != "": // AllConditions reports both cases.
 		case v.Owner == "" && len(v.Addresses) > 0:
 			list = append(list, health.New(health.VIPPending, "%s has no owner yet: the VIP process is starting", v.Name).About(v.Name))
+		// All hosts announce this VIP by BGP, but this host is still starting or about to announce it.
 		case v.Mode == speaker.ByAll && (v.State == speaker.Init || joining):
 			list = append(list, health.New(health.VIPPending, "%s is not announced by this host yet", v.Name).About(v.Name))
 		}

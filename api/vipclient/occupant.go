@@ -10,6 +10,7 @@ import (
 // EdgeHostAt returns the name of the edge host with this MAC address, if this host has rejected heartbeats from it, for example
 // because of a wrong key. Otherwise it returns "". The name comes from the rejected heartbeats, so it is not authenticated.
 func (s Status) EdgeHostAt(mac string) string {
+	// Search the rejected senders from the end of the list. Each has its MAC address, and the host name that its packets claim.
 	for _, sender := range slices.Backward(s.Strangers) {
 		if sender.From == mac && sender.Claims != "" {
 			return sender.Claims
@@ -21,6 +22,7 @@ func (s Status) EdgeHostAt(mac string) string {
 // MissesHosts reports whether this host may have lost contact with some of the hosts in gossip.members.
 func (s Status) MissesHosts() bool {
 	dead := func(m speaker.MemberStatus) bool { return !m.Alive }
+	// That is the case in a group (Gossip is set) if gossip reports a fault, if no member is known, or if a member is down.
 	return s.Gossip != nil && (len(s.Gossip.Conditions) > 0 || len(s.Members) == 0 || slices.ContainsFunc(s.Members, dead))
 }
 

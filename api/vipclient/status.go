@@ -21,7 +21,7 @@ type Status struct {
 	PID       int       `json:"pid"`
 	Started   time.Time `json:"started"`
 	Time      time.Time `json:"time"`
-	Scheduler string    `json:"scheduler"`
+	Scheduler string    `json:"scheduler"` // the kernel's scheduling policy for the process
 	// Degraded has a message for each fault that affects the VIPs or their failover. It is empty if there is none.
 	Degraded []string `json:"degraded"`
 	// Conditions has the same entries with their codes. Read it through AllConditions, which also covers older releases.
@@ -31,12 +31,12 @@ type Status struct {
 
 	// Detectors has the heartbeat statistics for each other host. This field and the next three are empty on a host without a group.
 	Detectors []heartbeat.MemberStatus   `json:"detectors"`
-	Strangers []heartbeat.RejectedSender `json:"strangers"` // senders whose heartbeats are rejected
+	Strangers []heartbeat.RejectedSender `json:"strangers"`
 	Gossip    *gossip.Status             `json:"gossip,omitempty"`
 	Flows     []Flow                     `json:"flows"` // the VIPs whose connections are being drained
 	// DetectorStalls counts how often failure detection paused because this process itself had stalled.
 	DetectorStalls uint64  `json:"detectorStalls"`
-	Counts         []Count `json:"counts"`
+	Counts         []Count `json:"counts"` // state changes of the VIPs
 	Routes         Routes  `json:"routes,omitzero"`
 	// Hook is nil without vip.hook.
 	Hook *Hook `json:"hook,omitempty"`
