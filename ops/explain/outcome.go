@@ -15,7 +15,7 @@ import (
 // addOutcome decides whether the request being explained is forwarded, redirected, served by the gateway itself, or rejected. For a
 // rejection it also sets the reason. It works from the result of the probe, which is the proxy's dry run of the request.
 func (e *explainer) addOutcome() {
-	if e.probeResult.Sent != nil && e.Upstream != nil {
+	if e.probeResult.Sent != nil && e.Upstream != nil { // The proxy would have sent the request to an endpoint.
 		e.Outcome = Backend
 		return
 	}
@@ -31,14 +31,15 @@ func (e *explainer) addOutcome() {
 	switch routing := e.probeResult.Router; {
 	case routing == nil:
 		e.explainInvalidRequest()
-	case routing.Route == nil && e.Status == http.StatusOK:
+	case routing.Route == nil && e.Status == http.StatusOK: // The gateway responded successfully without any route.
 		e.Outcome = DirectResponse
 		e.Hints = append(e.Hints, routing.Notes...)
-	case routing.Host == nil && len(routing.Notes) > 0:
+	case routing.Host == nil && len(routing.Notes) > 0: // A rule for all hosts stopped the request.
 		e.explainFilterResponse(routing.Notes[0])
 	case routing.Refusal != "":
 		e.explainListenerRefusal()
 	case routing.Listener != "" && routing.Route == nil && !routing.Broken && routing.Error == "":
+		// The request reached a Gateway's listener, the host's entry is readable and no regex has failed, but no rule matches.
 		e.explainNoMatchingRule()
 	case routing.Host == nil:
 		e.explainNoHost(routing.Broken)
@@ -53,7 +54,7 @@ func (e *explainer) addOutcome() {
 		if route := e.modelRoute(); route != nil && route.Unavailable != "" {
 			e.Why = route.Unavailable
 		}
-	case routing.Ambiguity != "":
+	case routing.Ambiguity != "": // A backend could read the URL as a route with other access checks.
 		e.Reason = Ambiguous
 		e.Why = routing.Ambiguity
 		e.hint("have the client send the URL in its plain form, or give both paths the same checks")
@@ -145,6 +146,7 @@ func (e *explainer) explainNoHost(broken bool) { //nolint:revive // an observed 
 	e.Reason = HostNotFound
 	e.Why = fmt.Sprintf("no served Ingress or route matches host %q, and there is no catch-all rule", name)
 	e.hintAtUnservedIngresses()
+	// Point out an Ingress wildcard that only seems to match: *.example.com does not cover a.b.example.com.
 	if _, parent, found := strings.Cut(name, "."); found && e.Result != nil {
 		for _, h := range e.Result.Model.Hosts {
 			wildcardDomain, isWildcard := strings.CutPrefix(string(h.Name), "*.")

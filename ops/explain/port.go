@@ -36,6 +36,7 @@ func (e *explainer) explainConnection(ctx context.Context) {
 		return
 	}
 	stream, listener := e.findPortOwner()
+	// No service has the port, so try the Gateways' listeners for TLS and HTTP.
 	if stream == nil && e.input.transport == model.TCP {
 		port := cmp.Or(e.guessGatewayPort(model.HTTPS), e.guessGatewayPort(model.HTTP))
 		if e.explainTLSRoute(ctx, port) {
@@ -55,6 +56,7 @@ func (e *explainer) explainConnection(ctx context.Context) {
 	default:
 		e.Reason = NoListener
 		e.Why = "no service has this address and port; headgate services lists them"
+		// Show the problems that may have kept a service from getting the port.
 		e.addMatchingProblems(func(p problem.Problem) bool {
 			// "data[53]" is the entry for port 53 in a ConfigMap of TCP or UDP services.
 			return p.Field == fmt.Sprintf("data[%d]", e.input.port) ||
@@ -75,6 +77,8 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 			(!address.IsValid() || a.Addr() == address || a.Addr().IsUnspecified() && a.Addr().Is4() == address.Is4() && !fromPool)
 	}
 	var candidates []*model.Stream
+	// Closed streams are included, so that the user learns why they are not served. ServerName is set for the TLS passthrough of
+	// an Ingress. ServerNames is set for a TLSRoute, which the caller handles separately.
 	for _, s := range slices.Concat(e.Result.Model.Streams, e.Result.ClosedStreams) {
 		switch {
 		case s.Transport != e.input.transport || !covers(s.Address) || len(s.ServerNames) > 0:
@@ -94,11 +98,11 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 		e.hint("this is a guess; --address chooses among the services with this port: %s", strings.Join(urls, ", "))
 	}
 	for i, l := range e.Listeners {
-		if covers(l.Address) && (e.input.transport == model.TCP || l.HTTP3) {
+		if covers(l.Address) && (e.input.transport == model.TCP || l.HTTP3) { // HTTP/3 uses UDP.
 			return nil, &e.Listeners[i]
 		}
 	}
-	return cmp.Or(candidates...), nil
+	return cmp.Or(candidates...), nil // the first candidate, or nil
 }
 
 // maxListed limits the length of lists in an explanation.
@@ -116,7 +120,7 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 	e.Listener = fmt.Sprintf("%s, method: %s", services.URL(stream), service.Way)
 	e.Filters = services.Features(stream)
 	e.Source = &Source{Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name}
-	if stream.Listener != "" {
+	if stream.Listener != "" { // The stream belongs to a Gateway.
 		e.addSource(*e.Source)
 		e.addGatewayListener(stream.Listener)
 		e.Filters = append(e.Filters, services.Targets(stream)...)
@@ -129,7 +133,7 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 	for _, n := range service.Nodes[:min(len(service.Nodes), maxListed)] {
 		e.Filters = append(e.Filters, fmt.Sprintf("hands packets to the node %s with weight %d", n.Address, n.Pods))
 	}
-	if upstream.ClientIP > 0 {
+	if upstream.ClientIP > 0 { // the duration of session affinity by client IP
 		e.Filters = append(e.Filters, fmt.Sprintf("binds each client to an endpoint for %s", upstream.ClientIP))
 	}
 	if service.Upstream != "" {
@@ -148,7 +152,7 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 		if e.input.clientOmitted {
 			e.hint("name the address of a client with --client")
 		}
-	case service.Upstream == "":
+	case service.Upstream == "": // It has no usable backend.
 		e.Reason = RouteUnavailable
 	case service.State == services.Refusing:
 		e.Reason = NoEndpoints

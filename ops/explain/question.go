@@ -109,6 +109,7 @@ func (p *parsedQuestion) parseAuthority(text string) error {
 	}
 	p.hostHeader = text
 	p.urlHost = text
+	// The last colon starts the port, unless it is inside an IPv6 address such as "[::1]".
 	if at := strings.LastIndexByte(text, ':'); at >= 0 && !strings.HasSuffix(text, "]") {
 		port, err := strconv.ParseUint(text[at+1:], 10, 16)
 		if err != nil || port == 0 {

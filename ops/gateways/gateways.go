@@ -192,6 +192,7 @@ func (l listBuilder) addGateway(s *gatewayapi.Status[gatewayv1.GatewayStatus]) *
 	for _, a := range s.Status.Addresses {
 		g.Addresses = append(g.Addresses, Address{Value: a.Value})
 	}
+	// Also list the entries of spec.addresses that the Gateway did not get.
 	for _, requested := range s.Wishes {
 		if requested.Refused != "" && requested.Value != "" {
 			g.Addresses = append(g.Addresses, Address(requested))
@@ -255,6 +256,7 @@ func (l listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteS
 	for g := range conditions {
 		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: summarizeConditions(conditions[g], "")}
 		hasServingListener := false
+		// On lists all listeners that the route is attached to. Take those of this Gateway.
 		for _, id := range s.On {
 			if _, name := id.Owner(); l.byListener[id] == g {
 				r.Listeners, hasServingListener = append(r.Listeners, name), hasServingListener || !l.notServing[id]

@@ -112,6 +112,7 @@ func (a *assumptions) assumeParent(
 ) (_ snapshot.Key, assumed bool) {
 	parent := gatewayapi.ParentKey(child.Namespace, ref)
 	kind, _ := snapshot.KindNamed(parent.Kind)
+	// Assume nothing for a parent of another kind or API group, or for a parent that the files contain.
 	if kind.Name != gatewayapi.KindGateway && kind.Name != gatewayapi.KindListenerSet || kind.Find(a.Snapshot, parent.Key) != nil ||
 		ref.Group != nil && *ref.Group != snapshot.GatewayGroup {
 		return snapshot.Key{}, false
@@ -167,8 +168,10 @@ func (a *assumptions) adjustProblems(problems []problem.Problem) []problem.Probl
 			// The packages installed on this machine do not matter, and Report.Notes already lists the objects of other classes.
 			continue
 		case problem.AllocationFailed:
+			// Without pools in lint's configuration, the real hosts may still have some.
 			p.Warning = p.Warning || !a.config.LoadBalancer.Enabled()
 		case problem.Reason(gatewayv1.RouteReasonNotAllowedByListeners):
+			// A listener's selector might admit the namespace by labels that the files do not show.
 			labelsUnknown := namespaces.Find(a.Snapshot, snapshot.Key{Name: p.Object.Namespace}) == nil
 			p.Warning = p.Warning || labelsUnknown && slices.ContainsFunc(a.Gateways, selectsNamespaces)
 		default:

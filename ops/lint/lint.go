@@ -93,6 +93,7 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	objects := parseFiles(files, options.Namespace, now)
 	// Load the installed plugins, but ignore errors in the plugin folder.
 	objects.Plugins = pluginfolder.Read(ctx, options.Config.PluginDir, options.Config.StateDir, &snapshot.Snapshot{}).Plugins
+	// Apply the settings of the ingress-nginx ConfigMap, if the files contain it.
 	effective := configmap.Apply(options.Config, objects, configmap.Kept{}, nil)
 	cfg := effective.Config
 	cfg.WatchIngressWithoutClass = true    // the default class of the cluster is not known
@@ -100,6 +101,7 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	assumed := addAssumedObjects(objects, cfg, options.GatewayClass)
 	settings := admission.Config{Options: assemble.BuildOptions(cfg), StrictPathTypes: cfg.Webhook.StrictPathTypes}
 	verdict, built := admission.New(settings).ReviewAll(ctx, objects, now)
+	// Only nginx can validate some values, such as regular expressions. If there are any, start nginx and review everything again.
 	if len(verdict.Unchecked) > 0 && options.WithProxy != nil {
 		err := options.WithProxy(ctx, cfg, func(proxy admission.Proxy) {
 			settings.Proxy = proxy
@@ -177,6 +179,7 @@ func (r *Report) countObjects(s *snapshot.Snapshot, built *compose.Result) {
 func (r *Report) addFindings(files []File, problems []problem.Problem) {
 	fileIndex := map[string]int{}
 	lines := map[string]manifests.Lines{}
+	// Iterate backwards, so that the first of two files with the same name wins.
 	for i, f := range slices.Backward(files) {
 		fileIndex[f.Name] = i
 	}

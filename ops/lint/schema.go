@@ -68,6 +68,7 @@ func addSchemaProblems(problems, invalid []problem.Problem, built *compose.Resul
 	for _, p := range invalid {
 		key := snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}
 		_, ours := slices.BinarySearchFunc(built.Served[p.Object.Kind], key, snapshot.Key.Compare)
+		// An error counts as the same if it is about this field, or about a field that contains it or lies within it.
 		reported := slices.ContainsFunc(existing, func(other problem.Problem) bool {
 			return !other.Warning && other.Object == p.Object && (strings.HasPrefix(p.Field, other.Field) || strings.HasPrefix(other.Field, p.Field))
 		})

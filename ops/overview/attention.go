@@ -57,6 +57,7 @@ func listAttentionItems(f Facts) (items []Attention, omitted int) {
 	}
 	a.addExpiringCertificates(f.Status)
 	a.addProblems(f.Status.Problems)
+	// Severities are strings, and "critical" sorts before "warning".
 	slices.SortStableFunc(a.items, func(x, y Attention) int { return cmp.Compare(x.Severity, y.Severity) })
 	return a.items, a.omitted
 }
