@@ -116,7 +116,7 @@ func (v *checker) validateRangesAndEnums(c *Config) {
 		if k.enum != nil {
 			requireOneOf(v, k.Name, fmt.Sprint(value), k.enum...)
 		}
-		if k.low.IsValid() && (value.Int() < k.low.Int() || value.Int() > k.high.Int()) {
+		if k.low.IsValid() && (value.Int() < k.low.Int() || value.Int() > k.high.Int()) { // low is valid only if the key has a range
 			v.fail(k.Name, outOfRange, value, k.low, k.high)
 		}
 	}

@@ -232,10 +232,10 @@ func ParseVIP(text string) (netip.Prefix, error) {
 		return netip.Prefix{}, fmt.Errorf("%q mixes IPv4 and IPv6: write %s", text, a.Unmap())
 	case !a.IsGlobalUnicast() || p.Bits() == 0:
 		return netip.Prefix{}, fmt.Errorf("%q cannot be a VIP: write a unicast address that clients reach, such as 192.0.2.10", text)
-	case a == p.Masked().Addr() && p.Bits() < a.BitLen()-1:
+	case a == p.Masked().Addr() && p.Bits() < a.BitLen()-1: // /31, /32, /127 and /128 reserve no address
 		return netip.Prefix{}, fmt.Errorf("%q is the address of the network itself: write one of a host in it, such as %s/%d",
 			text, a.Next(), p.Bits())
-	case a.Is4() && p.Bits() < a.BitLen()-1 && !p.Contains(a.Next()):
+	case a.Is4() && p.Bits() < a.BitLen()-1 && !p.Contains(a.Next()): // the last address of an IPv4 network
 		return netip.Prefix{}, fmt.Errorf("%q is the broadcast address of its network: write one of a host in it, such as %s/%d",
 			text, a.Prev(), p.Bits())
 	}
@@ -267,7 +267,7 @@ func (v *checker) validateGossip(g *Gossip) {
 			continue
 		}
 		if err != nil {
-			host = member
+			host = member // the entry has no port
 		}
 		if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err != nil && !dnsName.MatchString(host) {
 			v.fail(key, "%q is neither an address nor a DNS name in lower case: write one such as 10.0.0.12 or edge2.example.com:7946", member)
@@ -448,6 +448,7 @@ func (g Gossip) OtherMembers(name string) int {
 		if err != nil {
 			host = peer
 		}
+		// Compare a DNS name by its first label, and an address in its canonical notation.
 		short, _, _ := strings.Cut(host, ".")
 		if ip, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
 			short = ip.String()

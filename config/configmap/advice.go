@@ -29,7 +29,7 @@ func (r *applier) reportOverrides() {
 				continue
 			}
 			overridden = true
-			if !config.IsSafeToShow(setting) {
+			if !config.IsSafeToShow(setting) { // the value may be a secret
 				r.warn(name, problem.OverriddenSetting, "%s differs from %s in headgate.yaml, which wins; remove one of them", name, setting)
 				continue
 			}
@@ -59,7 +59,7 @@ func (r *applier) warnAboutSurprises() {
 		}
 	}
 	_, hasTrustedCIDRs := values[proxyRealIPCIDR]
-	for _, name := range clientIPTrustKeys(values, r.file) {
+	for _, name := range clientIPTrustKeys(values, r.file) { // the enabled keys that take the client IP from a front proxy
 		warnIf(name, !hasTrustedCIDRs && !r.file.IsSetByAdmin("trustedProxies"), problem.DoubtfulInput,
 			"lets every IPv4 client choose its own address, as in ingress-nginx; write the networks of your load balancers into proxy-real-ip-cidr")
 	}
@@ -67,12 +67,13 @@ func (r *applier) warnAboutSurprises() {
 		"does not change the client's address while the PROXY protocol is on: the address is that of the PROXY header")
 	warnIf(logFormatUpstream, c.AccessLog.Path == "", problem.UnusedSetting,
 		"has no effect because there is no access log; set accessLog.path in headgate.yaml")
-	_, blanked := blankVariables(values[logFormatUpstream])
+	_, blanked := blankVariables(values[logFormatUpstream]) // the log variables that headgate replaces by "-"
 	warnIf(logFormatUpstream, len(blanked) > 0, problem.DoubtfulInput,
 		`logs "-" for `+strings.Join(blanked, ", ")+": credentials and bodies are never logged, and there is no GeoIP or OpenTracing module")
 	warnIf("custom-http-errors", c.ErrorBackend == "", problem.DoubtfulInput,
 		"sends plain pages for Ingresses without default-backend; write the Service of ingress-nginx's --default-backend-service into "+
 			"errorBackend in headgate.yaml")
+	// Warn if anything is left after removing SecRuleEngine lines and comments.
 	warnIf("modsecurity-snippet", strings.TrimSpace(engineOrComment.ReplaceAllString(values["modsecurity-snippet"], "")) != "",
 		problem.UnusedSetting,
 		"has no effect but for SecRuleEngine: its rules and exclusions do not run; put them into /etc/modsecurity/crs on the edge hosts")
@@ -93,7 +94,7 @@ func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) err
 	}
 	*target = value
 	for _, finding := range snippets.Check() {
-		if finding.Closes && finding.Source == key {
+		if finding.Closes && finding.Source == key { // Closes: the paths would fail closed
 			return errors.New(finding.Message)
 		}
 	}
@@ -105,7 +106,7 @@ func (r *applier) checkSnippets() {
 	s := r.Config.GlobalSnippets
 	for _, finding := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
 		switch {
-		case !slices.Contains(r.Applied, finding.Source):
+		case !slices.Contains(r.Applied, finding.Source): // the snippet does not come from the ConfigMap
 		case finding.Closes:
 			r.fail(finding.Source, "%s: %s", finding.Source, finding.Message)
 		default:

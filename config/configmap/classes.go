@@ -11,6 +11,9 @@ import (
 
 // applyClasses applies the ingress-nginx ConfigMap of each Ingress class that has its own. It runs after the common ConfigMap has been
 // applied. lastGood has the last good values by class name. A ConfigMap "key" maps to one or more "settings" of headgate.yaml.
+//
+// An applier starts from r.file, which is headgate.yaml. Its results are Config (the effective configuration), Kept (the accepted
+// values, saved for the next run), Applied (the keys in effect) and Problems.
 func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 	var classes []*classApplier
 	for i, class := range r.file.IngressClasses {
@@ -27,6 +30,7 @@ func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 	if classes == nil {
 		return
 	}
+	// Merge the results of the classes into the common result.
 	r.Config.OfClass = map[string]*config.Config{}
 	r.Kept.Classes = map[string]Kept{}
 	r.AppliedToClass = map[string][]string{}
@@ -69,6 +73,7 @@ func (r *classApplier) reportConflicts(common config.Config) {
 			if setting == "modsecurity.block" && r.Config.ModSecurity.Block { // a class can turn blocking on for itself, but not off
 				continue
 			}
+			// The class's value has no effect, unless it is a block list, which is merged with the others.
 			if !isBlockList(setting) {
 				r.Applied = slices.DeleteFunc(r.Applied, func(applied string) bool { return applied == name })
 			}

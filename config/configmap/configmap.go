@@ -55,7 +55,7 @@ func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) R
 	r := &applier{file: file, snapshot: s, last: last, keys: keysByName(), namedBy: "compat.ingressNginx.configMap"}
 	r.apply(file.Compat.IngressNginx.ConfigMap, verify)
 	r.applyClasses(last.Classes, verify)
-	r.keepPorts(last.Ports)
+	r.keepPorts(last.Ports) // also saves the ConfigMaps of TCP and UDP ports
 	slices.SortFunc(r.Problems, problem.Compare)
 	return r.Result
 }
@@ -66,7 +66,7 @@ func (r *applier) apply(configMap string, verify Verify) {
 	if r.last.ConfigMap != name.String() { // the last good values belong to a different ConfigMap
 		r.last = Kept{servedWithout: r.last.servedWithout}
 	}
-	r.last.Classes = nil
+	r.last.Classes = nil // applyClasses handles the values of the classes
 	r.Config = r.file
 	r.object = problem.ObjectOf("ConfigMap", &snapshot.Meta{Key: name})
 	if named {
@@ -108,6 +108,7 @@ func Inputs(file config.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, []sna
 			inputs.ConfigMaps = append(inputs.ConfigMaps, found)
 		}
 	}
+	// Keep the source's errors about unreadable ConfigMaps of settings.
 	for _, f := range s.Faults {
 		if f.Kind == "ConfigMap" && slices.Contains(settings, f.Key.String()) && !f.Warning {
 			inputs.Faults = append(inputs.Faults, f)
@@ -127,6 +128,7 @@ type applier struct {
 	namedBy string
 }
 
+// read validates the entries of a ConfigMap, or falls back to its last good values. It then builds the configuration and the warnings.
 func (r *applier) read(name snapshot.Key, verify Verify) {
 	found := r.snapshot.ConfigMap(name)
 	if found == nil || found.Unreadable != "" {
@@ -168,6 +170,7 @@ func (r *applier) withDraftRestrictions(found *snapshot.ConfigMap) map[string]st
 // placeholder is nil if the source has no such ConfigMap.
 func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.ConfigMap) {
 	r.Kept = r.last
+	// Find out whether the ConfigMap exists but cannot be read. `unreadable` stays empty if it does not exist.
 	unreadable := ""
 	isFault := func(f snapshot.Fault) bool { return f.Kind == "ConfigMap" && f.Key == name && !f.Warning }
 	if at := slices.IndexFunc(r.snapshot.Faults, isFault); at >= 0 {
@@ -185,7 +188,7 @@ func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.Co
 		r.fail("", "it cannot be read: %s; until then none of its keys applies", unreadable)
 	case wasReadBefore:
 		r.fail("", "it no longer exists, and its last values apply; to drop them, create it without data or remove %s", r.namedBy)
-	case r.last.servedWithout:
+	case r.last.servedWithout: // this host has already served traffic without ever seeing it
 		r.Problems = append(r.Problems, problem.New(r.object, "", problem.InvalidConfigMap, "it does not exist; this host has always served "+
 			"without it and continues, but a new host would serve nothing; create it, or remove "+r.namedBy).AsWarning())
 	default:
@@ -203,13 +206,14 @@ func (r *applier) acceptEntry(name, value string) {
 	case !known:
 		r.warn(name, problem.UnusedSetting, "%s has no effect because ingress-nginx has no such key%s", problem.Quote(name), r.suggestKey(name))
 		return
-	case value == "" && !key.mayBeEmpty:
+	case value == "" && !key.mayBeEmpty: // an empty value counts as an absent key
 		return
-	case len(key.Settings) == 0:
+	case len(key.Settings) == 0: // a known key that headgate does not support
 		r.warn(name, problem.UnusedSetting, "%s has no effect because %s%s", name, key.Note, describeDroppedDirectives(name, value))
 		return
 	}
 	var err error
+	// These two keys name another ConfigMap. Replace that name by the headers that it contains.
 	if name == addHeaders || name == proxySetHeaders {
 		value, err = readHeaderConfigMap(r.snapshot, value)
 	}
@@ -232,13 +236,14 @@ func (r *applier) acceptEntry(name, value string) {
 func (r *applier) substitute(key Key, value string, err error, check func(string) error) {
 	delete(r.Kept.Values, key.Name)
 	meanwhile := "the default applies"
+	// Broken lists the access restrictions that had no good value. What was stored for them is a stopgap, and no last good value.
 	switch last, found := r.last.Values[key.Name]; {
 	case r.file.IsSetByAdmin(key.Settings[0]):
 		meanwhile = "nothing changes, because " + key.Settings[0] + " in headgate.yaml wins anyway"
 	case found && !slices.Contains(r.last.Broken, key.Name) && check(last) == nil:
 		r.Kept.Values[key.Name] = last
 		meanwhile = "its last good value applies"
-	case isGlobalSnippet(key.Name) && key.validate(value) == nil:
+	case isGlobalSnippet(key.Name) && key.validate(value) == nil: // only nginx rejects it; replaceRejectedValues puts it back
 		meanwhile = "each Ingress keeps its last good version, or answers 503"
 	case key.restriction == authentication:
 		r.Kept.Broken = append(r.Kept.Broken, key.Name)
@@ -288,7 +293,7 @@ func (r *applier) overlay(k Kept) config.Config {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		_ = r.keys[name].applyTo(&c, values, r.file.IsSetByAdmin) // the values were validated earlier
 	}
-	// Global authentication fails closed if one of its keys is invalid.
+	// Global authentication fails closed if one of its keys is invalid, provided that a URL is set or the URL itself is the invalid key.
 	for _, name := range k.Broken {
 		if key := r.keys[name]; key.restriction == authentication && !r.file.IsSetByAdmin(key.Settings[0]) {
 			c.GlobalAuth.Closed = c.GlobalAuth.Closed || c.GlobalAuth.URL != "" || name == globalAuthURL

@@ -72,7 +72,7 @@ func (k Key) applyTo(c *config.Config, values map[string]string, isSetByAdmin fu
 		}
 		if !isSetByAdmin(setting) {
 			err = errors.Join(err, c.Set(setting, settingValues...))
-			c.MarkExplicit(setting)
+			c.MarkExplicit(setting) // a ConfigMap value counts as explicit even if it equals the default
 		}
 	}
 	return err
