@@ -37,8 +37,8 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 	comparer := drift.New(drift.Config{
 		Host:    h.Name,
 		Channel: h.Channel(driftTopic),
-		Facts:   func() drift.Facts { return facts(h) },
-		Stamp:   func() any { return stampOf(h) },
+		Facts:   func() drift.Facts { return facts(h) }, // everything that should be equal on all hosts
+		Stamp:   func() any { return stampOf(h) },       // a cheap value that changes whenever the facts may have changed
 	})
 	files := missingfiles.New(missingfiles.Config{
 		File:      h.Paths.Expected,
@@ -74,6 +74,7 @@ func mayHaveGroupLimits(h *component.Host) bool {
 	if h.CurrentConfig().LimitScope == config.GroupScope {
 		return true
 	}
+	// Any EdgePolicy may define such a limit.
 	objects := h.Loop().Objects
 	return objects != nil && len(objects.EdgePolicies) > 0
 }

@@ -66,7 +66,7 @@ func installedFiles(h *component.Host) (names []string, known bool) {
 	for _, file := range h.CurrentIncludes() {
 		names = append(names, fmt.Sprintf("nginx file %s/%s", file.Context, file.Name))
 	}
-	if h.CurrentOptions().NoCountries == "" {
+	if h.CurrentOptions().NoCountries == "" { // this field holds the reason why there is no country database
 		names = append(names, "country database")
 	}
 	return names, true
@@ -89,6 +89,7 @@ func servedItems(pushed luastate.State, r *compose.Result) iter.Seq2[string, str
 				return
 			}
 		}
+		// Streams are the TCP, UDP and TLS passthrough routes.
 		for _, s := range r.Model.Streams {
 			text, _ = json.Marshal(s) // cannot fail for this type
 			name := fmt.Sprintf("%s %s/%s at %s/%s %s", s.Kind, s.Namespace, s.Name, s.Address, string(s.Transport), string(s.ServerName))
@@ -109,8 +110,8 @@ func pushedItems(pushed luastate.State, providers []*model.Shared, yield func(na
 	for _, o := range objects {
 		kind, name, _ := strings.Cut(o.Pointer, "/")
 		switch {
-		case kind == "upstream":
-		case kind != "setting":
+		case kind == "upstream": // servedItems lists the endpoints instead
+		case kind != "setting": // hosts, certificates and their SNI entries
 			if !yield(strings.TrimSpace(kind+" "+name), hashes.of(o)) {
 				return false
 			}

@@ -63,7 +63,7 @@ func Read(ctx context.Context, path, stateDir string, base *snapshot.Snapshot) *
 	if path == "" { // a daemon of an older release reports no plugin folder
 		return base
 	}
-	// ignore the error, because the user may lack permission
+	// The error is ignored, because the user may lack the permission to read the file.
 	good, _ := statefile.Read(goodFile(stateDir), statefile.JSON[map[string]string])
 	f := newFolder(path, good)
 	f.scan(ctx)
@@ -75,7 +75,8 @@ func (f *folder) pathOf(name string) string { return filepath.Join(f.path, name+
 // scan reads all plugin files. If the folder cannot be read, the known plugins stay unchanged.
 func (f *folder) scan(ctx context.Context) {
 	files, err := adminfile.List(f.path, pluginfile.Extension)
-	if f.fault = nil; err != nil {
+	f.fault = nil
+	if err != nil {
 		f.fault = &snapshot.Fault{
 			Origin: f.path, Message: fmt.Sprintf("the folder of plugins is not read: %v; the plugins stay as they were", err),
 		}
@@ -96,6 +97,7 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 		f.files[name] = &pluginState{}
 	}
 	known, path := f.files[name], f.pathOf(name)
+	// Parse the file if it has changed. One extra byte is read, so that the parser notices a file that is too large.
 	switch text, err := adminfile.Read(path, pluginfile.MaxBytes+1); {
 	case f.writing != nil && f.writing(path):
 		return // the file is scanned again when the writer closes it
@@ -105,17 +107,18 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 		known.text = string(text)
 		known.newest, known.loadErr = pluginfile.Parse(name, path, text)
 	}
+	// Decide whether the parsed version becomes the last good version.
 	switch {
-	case known.newest == nil:
-	case known.good != nil && known.good.Source == known.newest.Source:
+	case known.newest == nil: // the file is broken
+	case known.good != nil && known.good.Source == known.newest.Source: // unchanged; share the pointer, which marks it as tested
 		known.newest = known.good
-	case f.proxy == nil:
+	case f.proxy == nil: // it cannot be tested, so accept it
 		known.good = known.newest
 	default:
 		if loadErr, responded := pluginfile.TryLoad(ctx, f.proxy, known.newest); loadErr != nil {
 			known.newest = nil
 			known.loadErr = loadErr
-		} else if responded {
+		} else if responded { // otherwise the next scan tests it again
 			known.good = known.newest
 		}
 	}
@@ -128,6 +131,7 @@ func (f *folder) hasUntested() bool {
 	})
 }
 
+// content returns the plugins to serve, and a fault for each broken file.
 func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault) {
 	if f.fault != nil {
 		faults = append(faults, *f.fault)

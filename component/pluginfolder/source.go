@@ -70,7 +70,7 @@ func (s *Source) Run(ctx context.Context) error {
 	f := newFolder(s.config.Path, saved)
 	f.proxy = s.config.Proxy
 	f.writing = watcher.Writing
-	var scanned chan struct{}
+	var scanned chan struct{} // set while a caller of Rescan waits for the next scan
 	for {
 		watcher.Follow([]string{f.path})
 		f.scan(ctx)
@@ -78,9 +78,10 @@ func (s *Source) Run(ctx context.Context) error {
 		s.publish(f.content())
 		if scanned != nil {
 			close(scanned)
+			scanned = nil
 		}
 		wait := rescanInterval
-		if scanned = nil; f.hasUntested() {
+		if f.hasUntested() {
 			wait = retryInterval
 		}
 		select {

@@ -29,7 +29,7 @@ func Component(h *component.Host) component.Component {
 		enabled:    func() bool { return h.CurrentConfig().Proxy.AutoUpgrade },
 		installing: func() bool { return anyLocked(packageManagerLocks()) },
 		upgrade:    func(ctx context.Context) error { return upgradeFromDaemon(ctx, h) },
-		turns:      &turns{channel: h.Channel(turnTopic)},
+		turns:      &turns{channel: h.Channel(turnTopic)}, // lets only one gateway host upgrade at a time
 		failures:   failureFileOf(h.Paths),
 		log:        h.Log.With("component", c.Name),
 	}
@@ -46,6 +46,7 @@ func Component(h *component.Host) component.Component {
 	c.Conditions = w.status.conditions
 	c.Metrics = metricTable().Collector(w.status.Load)
 	c.Topics = map[gossip.Topic]http.Handler{turnTopic: w.turns.handler()}
+	// If nginx is a child of the daemon, `headgate proxy upgrade` has to ask the daemon to do the work.
 	if h.Config.Proxy.Mode == config.Managed {
 		c.Routes = map[string]http.Handler{"POST " + upgradePath: upgradeHandler(h)}
 	}

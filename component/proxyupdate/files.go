@@ -31,15 +31,17 @@ type comparison struct {
 // fileComparer makes comparisons. While nothing changes, a comparison costs one stat(2) for each file, and no request to the proxy.
 type fileComparer struct {
 	askProxy func(context.Context) (luapush.LoadedFiles, error)
-	paths    []string
-	workers  string // identifies the workers that have reported paths; a reload can add a module
+	paths    []string // the files that nginx has loaded, as last reported
+	workers  string   // identifies the workers that have reported paths; a reload can add a module
 	last     comparison
 }
 
 func (c *fileComparer) compare(ctx context.Context, proxy luapush.State) (comparison, error) {
 	// The stamp is taken before the request, so that the next call notices a file that changes in between.
 	found := comparison{masterPID: proxy.MasterPID, diskStamp: stampOf(c.paths)}
+	// Generation changes with nginx.conf, and Boot with a new start of nginx.
 	workers := proxy.Generation + "/" + proxy.Boot
+	// Skip the request if nothing was replaced last time, and neither the workers nor the files have changed since.
 	if c.paths != nil && workers == c.workers && found.diskStamp == c.last.diskStamp && len(c.last.replaced) == 0 {
 		return found, nil
 	}
@@ -56,6 +58,8 @@ func (c *fileComparer) compare(ctx context.Context, proxy luapush.State) (compar
 	return found, nil
 }
 
+// replacedFiles lists the updated files. The proxy itself reports which binaries were replaced. For Lua libraries, it reports the
+// checksum of the loaded text, which is compared with the file.
 func replacedFiles(loaded luapush.LoadedFiles) []string {
 	var paths []string
 	for path, replaced := range loaded.Binaries {

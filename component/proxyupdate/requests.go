@@ -40,6 +40,7 @@ func upgradeFromDaemon(ctx context.Context, h *component.Host) error {
 	}
 	// systemd merges two reloads that overlap, so the daemon's own reloads have to wait.
 	err := h.ProxyProcess().WithoutReloads(func() error { return askUnit(ctx, h.Paths) })
+	// The unit writes the real cause of a failure into the failure file.
 	if recorded := failures.read(); err != nil && recorded.Error != "" {
 		return errors.New(recorded.Error)
 	}
@@ -53,6 +54,7 @@ func askUnit(ctx context.Context, paths assemble.Paths) error {
 		return err
 	}
 	err := nginxproc.ReloadUnit(ctx, assemble.ProxyUnit)
+	// If the request file still exists, the unit has not acted on it.
 	if ignored := TakeRequest(paths); ignored && err == nil {
 		return fmt.Errorf("%s was reloaded, but has not upgraded nginx: run headgate proxy upgrade", assemble.ProxyUnit)
 	}

@@ -74,7 +74,7 @@ func (t Trial) Run(ctx context.Context) (_ Lacking, err error) {
 	proxy := nginxproc.New(process)
 	defer func() { err = errors.Join(err, proxy.Quit(context.WithoutCancel(ctx))) }()
 
-	if _, err = proxy.Resume(ctx); err == nil {
+	if _, err = proxy.Resume(ctx); err == nil { // starts nginx
 		err = sendRequests(ctx, layout)
 	}
 	if err != nil {
@@ -95,7 +95,7 @@ func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, er
 	c.Proxy.WorkerConnections = 256
 	c.Proxy.User = t.User
 	if t.As != nil {
-		stopSharing, err := t.As.ShareNewFiles()
+		stopSharing, err := t.As.ShareNewFiles() // so that the account can use the files created below
 		if err != nil {
 			return layout, "", err
 		}
@@ -110,7 +110,7 @@ func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, er
 		return layout, "", err
 	}
 	layout = assemble.Layout(c, paths, machine)
-	layout.Private = true
+	layout.Private = true  // listen only on unix sockets
 	layout.ErrorQueue = "" // errors of requests must be in the log at once
 	conf, err := nginxconf.Render(&model.Model{Settings: assemble.Settings(c), Listeners: assemble.Listeners(c)}, layout)
 	if err != nil {
@@ -131,6 +131,7 @@ func sendRequests(ctx context.Context, layout nginxconf.Layout) error {
 		if err != nil {
 			return fmt.Errorf("%s request: %w", scheme, err)
 		}
+		// Router is the Lua router's report, so nil means that it did not run
 		if response.Router == nil || response.Status == http.StatusInternalServerError {
 			return fmt.Errorf("%s request: the router has failed with status %d", scheme, response.Status)
 		}

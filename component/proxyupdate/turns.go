@@ -63,6 +63,7 @@ func (t *turns) take(ctx context.Context) (obstacle string) {
 	if err != nil {
 		first.silence = err.Error()
 	}
+	// Track since when some host has been silent. It delays the switch only for maxSilence.
 	if first.silence == "" {
 		t.stopWaiting()
 	} else if t.silentSince.IsZero() {
@@ -74,6 +75,7 @@ func (t *turns) take(ctx context.Context) (obstacle string) {
 	if first.silence != "" && time.Since(t.silentSince) < maxSilence {
 		return "waiting for up to two minutes, because " + first.silence
 	}
+	// Claim the turn, and ask the responsive hosts again. Withdraw if one of them has claimed it too, or no longer responds.
 	previous := t.claimedUntil.Swap(new(time.Now().Add(maxTurn)))
 	second := t.poll(ctx, first.responsive)
 	if obstacle = cmp.Or(second.claim, second.silence); obstacle != "" {

@@ -100,6 +100,7 @@ func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, running 
 	if err != nil {
 		return err
 	}
+	// An nginx with the http2 directive needs a different nginx.conf for cleartext HTTP/2 (h2c), so the running file's workaround is lost.
 	if found.Features.HTTP2Directive {
 		lacking["h2c"] = "HTTP/2 without TLS is refused until you restart headgate, because this nginx needs other directives for it"
 	}

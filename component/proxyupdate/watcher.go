@@ -42,7 +42,7 @@ func (w *watcher) check(ctx context.Context) {
 	}
 	stillChanging := found.diskStamp != w.diskStamp
 	w.diskStamp = found.diskStamp
-	if len(found.replaced) == 0 {
+	if len(found.replaced) == 0 { // the proxy is up to date
 		w.status.Store(nil)
 		w.lastFailure = failure{}
 		w.failures.clear()
@@ -86,6 +86,7 @@ func (w *watcher) attempt(ctx context.Context, found comparison) {
 
 // report publishes why the update is not in effect. A failure takes precedence, so that its alert keeps firing during the retries.
 func (w *watcher) report(found comparison, why reason, detail string) {
+	// A recorded failure counts only while the nginx master that it refers to is still running.
 	for _, f := range []failure{w.lastFailure, w.failures.read()} {
 		if f.Error != "" && f.MasterPID == found.masterPID {
 			why = reasonFailed

@@ -78,12 +78,14 @@ func New(h *component.Host, d Daemon) *Guard {
 // Component connects the Guard to the daemon.
 func (g *Guard) Component() component.Component {
 	c := component.Component{Name: "quarantine"}
+	// a command's temporary gateway, or a daemon that reads no cluster
 	if g.host.Private || g.host.Cluster == nil && len(g.host.Config.Clusters) == 0 {
 		return c
 	}
 	c.Tasks = []component.Task{{Start: g.load}, {Run: g.followClusters}, {Run: g.probeWhileUnconfirmed}}
 	c.Layer = g
 	c.AfterBuild = g.removeFromBuild
+	// Report the endpoints that were really removed from a build, or all quarantined endpoints before the first build.
 	c.Conditions = func() health.List { return Conditions(*cmp.Or(g.removed.Load(), g.inForce.Load())) }
 	return c
 }
@@ -152,14 +154,14 @@ func (g *Guard) save(quarantined []Endpoint) error {
 	return statefile.Save(g.host.Paths.Quarantine, quarantined, 0o640)
 }
 
-// applyRules updates the quarantine from the probe results. If a withheld listing shows that an address now belongs to another
-// Service, that endpoint is quarantined at once.
+// applyRules updates the quarantine from the probe results. A listing is withheld if the loss guard distrusts it, and the proxy keeps
+// its stored state. If such a listing shows that an address now belongs to another Service, that endpoint is quarantined at once.
 func (g *Guard) applyRules(unconfirmed map[string]clusterState) {
 	var reassigned []Endpoint
 	for _, state := range unconfirmed {
 		if state.withheld {
 			reassigned = g.served().reassigned(unconfirmed)
-			break
+			break // that one call covers all clusters
 		}
 	}
 	g.mu.Lock()

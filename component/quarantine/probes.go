@@ -54,7 +54,7 @@ func (g *Guard) probeAll(ctx context.Context, targets []Endpoint) {
 			defer g.mu.Unlock()
 			if accepted {
 				g.tracker.noteAccepted(time.Now(), e)
-			} else if conclusive {
+			} else if conclusive { // an inconclusive probe says nothing about the endpoint
 				g.tracker.noteFailure(time.Now(), e)
 			}
 			return nil

@@ -29,9 +29,10 @@ func (g *Guard) served() servedView {
 	if view.objects == nil {
 		view.objects = g.host.NewestObjects() // even without a cluster, this has the Services from `headgate apply`
 	}
-	return view.withoutUnaffected()
+	return view.withoutUnaffected() // drops the upstreams that do not lead into a cluster
 }
 
+// storedUpstreams returns the upstreams that were saved before the daemon's start. It reads them once, and only before the first build.
 func (g *Guard) storedUpstreams() []luastate.StoredUpstream {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -46,7 +47,7 @@ func (g *Guard) storedUpstreams() []luastate.StoredUpstream {
 
 // removeFromBuild returns the build result without the quarantined peers. That covers HTTP, TCP and UDP traffic alike.
 func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
-	if g.built.Swap(r) == nil {
+	if g.built.Swap(r) == nil { // this is the first build, so the stored upstreams are no longer needed
 		g.mu.Lock()
 		g.stored = nil
 		g.mu.Unlock()
@@ -57,10 +58,11 @@ func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 		g.removed.Store(inForce)
 		return r
 	}
+	// Work on a copy, because the build result is shared.
 	next := *r
 	next.Model = new(*r.Model)
 	view := g.served()
-	g.removed.Store(new(view.wouldServe(quarantined)))
+	g.removed.Store(new(view.wouldServe(quarantined))) // for the status
 	for _, u := range view.upstreams {
 		if peers := view.remainingPeers(u, quarantined); len(peers) < len(u.Peers) {
 			smaller := *u

@@ -44,7 +44,7 @@ func (v servedView) findService(u *model.Upstream) *snapshot.Service {
 func (v servedView) leadsToACluster(u *model.Upstream) bool {
 	service := v.findService(u)
 	if service == nil || service.Type == snapshot.ServiceExternalName {
-		return !u.Outside
+		return !u.Outside // Outside is set if some peers may not be pods
 	}
 	return !service.Applied()
 }
@@ -63,6 +63,7 @@ func (v servedView) withoutUnaffected() servedView {
 
 func (v servedView) endpointOf(u *model.Upstream, p model.Peer) Endpoint {
 	e := Endpoint{Address: p.Address}
+	// In an upstream that spans several clusters, a peer's Cluster is an index into Shares.
 	if u.Clusters != nil && u.Clusters.Shares[p.Cluster].Name != v.home {
 		e.Cluster = u.Clusters.Shares[p.Cluster].Name
 	}
@@ -100,6 +101,7 @@ func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint
 // possiblePeers lists all pods, and the NodePorts on their nodes. The current peers are not enough: the pods of a node that is down
 // are in no upstream, but would be used again as soon as anything responds at their addresses.
 func (v servedView) possiblePeers() (list []Endpoint) {
+	// Index the node IPs by node name. Nodes outside the home have their cluster's name as a prefix.
 	nodeIPs := map[string][]netip.Addr{}
 	for _, node := range v.objects.Nodes {
 		nodeIPs[node.Name] = node.InternalIPs
@@ -130,6 +132,7 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 func (v servedView) reassigned(unconfirmed map[string]clusterState) []Endpoint {
 	hasItsService := map[Endpoint]bool{}
 	for u, e := range v.endpoints() {
+		// listing maps each address to its current owners (Service and pod). Consider only the addresses that a withheld listing contains.
 		if state := unconfirmed[e.Cluster]; state.withheld && len(state.listing[e.Address]) > 0 {
 			isPod := func(owner lossguard.Owner) bool { return owner.Pod != "" }
 			if v.isAmbiguous(u) && !slices.ContainsFunc(state.listing[e.Address], isPod) {

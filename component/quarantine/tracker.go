@@ -62,14 +62,14 @@ func newTracker(quarantined []Endpoint) *tracker {
 
 // noteAccepted records a probe that has connected. That does not end a quarantine, because another pod may have responded.
 func (t *tracker) noteAccepted(now time.Time, e Endpoint) {
-	t.quarantineIfSilent(now, e)
+	t.quarantineIfSilent(now, e) // the silence that ends now may have been long enough
 	t.histories[e] = history{lastAccepted: now}
 }
 
 // noteFailure records a probe that has not connected.
 func (t *tracker) noteFailure(now time.Time, e Endpoint) {
 	h := t.histories[e]
-	h.lastAccepted = cmp.Or(h.lastAccepted, now)
+	h.lastAccepted = cmp.Or(h.lastAccepted, now) // without any success, count from the first failure
 	h.failures++
 	t.histories[e] = h
 }

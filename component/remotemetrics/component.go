@@ -32,6 +32,7 @@ func Component(h *component.Host) component.Component {
 		}
 		return listener.Start(ctx)
 	}
+	// The TLS files are checked in a separate task, so that a bad file is reported without keeping the port closed.
 	c.Tasks = []component.Task{{Start: start, Run: listener.Run}, {Start: server.checkFiles}}
 	c.Stop = component.StopLast
 	return c
