@@ -55,7 +55,7 @@ Exit codes:
 				return failed(err)
 			}
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), "wrote %s and %s\nnext: headgate plugin test %[1]s\n", path, plugintest.CasesPath(path))
-			return failed(err)
+			return failed(err) // failed adds exit code 1 to an error, and returns nil for nil
 		},
 	}
 }
@@ -85,6 +85,7 @@ Exit codes:
 			var suites []*plugintest.Suite
 			for _, path := range args {
 				suite, err := plugintest.Read(path)
+				// A mistake in the plugin counts as a failed test. Unreadable test cases are a usage error.
 				if _, isPluginError := errors.AsType[*pluginfile.Error](err); isPluginError {
 					return failed(err)
 				} else if err != nil {
@@ -92,6 +93,7 @@ Exit codes:
 				}
 				suites = append(suites, suite)
 			}
+			// startGateway runs a private gateway, and calls use with the problems of its objects and the path of nginx's error log.
 			startGateway := func(ctx context.Context, c config.Config, use func([]problem.Problem, string)) error {
 				return daemon.WithListeners(ctx, c, version, use)
 			}
@@ -100,7 +102,7 @@ Exit codes:
 				err = printErr
 			}
 			if err == nil && failures > 0 {
-				return &exitError{code: exitFailed}
+				return &exitError{code: exitFailed} // the results already say what has failed
 			}
 			return failed(err)
 		},

@@ -51,7 +51,7 @@ func proxyCommandAs(runAsUnit unit, cmd *cobra.Command, run func(*cobra.Command,
 // openProxy loads the configuration, and returns the object that controls nginx. An invalid configuration file does not keep nginx
 // from starting: the last accepted configuration or the defaults are used instead.
 func openProxy(cmd *cobra.Command) (*proxyunit.Proxy, error) {
-	c, fileErr, err := configLoader(cmd).ForStartOrDefaults()
+	c, fileErr, err := configLoader(cmd).ForStartOrDefaults() // fileErr says why the file was not used, if so
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +106,7 @@ there is a new one. If the daemon has asked for an upgrade of nginx, reload does
 		Example: `  systemctl reload headgate-proxy`,
 	}, func(cmd *cobra.Command, proxy *proxyunit.Proxy) error {
 		upgrade, err := proxy.Reload(cmd.Context())
-		if upgrade != nil {
+		if upgrade != nil { // the reload has performed a pending upgrade
 			return reportUpgrade(cmd, *upgrade, err)
 		}
 		return err

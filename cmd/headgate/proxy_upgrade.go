@@ -63,6 +63,7 @@ func withMainPIDUpdate(upgrade runFunc) runFunc {
 		}
 		after, afterErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
 		known := beforeErr == nil && afterErr == nil && before != 0
+		// Reload the unit only if systemd still tracks the old master, and that process is still running.
 		if !known || before != after || !isRunning(before) {
 			return nil // there is no unit, or systemd knows the new PID
 		}
@@ -85,7 +86,7 @@ func reportUpgrade(cmd *cobra.Command, result proxyupdate.Result, err error) err
 	case err != nil:
 		return err
 	}
-	if result.Overridden != "" {
+	if result.Overridden != "" { // the trial of the new nginx has failed, but --force was given
 		cmd.PrintErrln("Warning:", result.Overridden)
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "nginx was replaced: PID %d serves\n", result.MasterPID)

@@ -19,7 +19,8 @@ type roleFlags struct {
 	secrets string // allSecrets, grantedSecrets, or "" without the flag
 
 	gatewayAPI, gatewayServices bool
-	companions, endpointsOnly   bool
+	companions                  bool // allow writing the NodePort Services through which headgate reaches pods
+	endpointsOnly               bool // the cluster only contributes endpoints to another cluster's routes
 	noStatusPolicy              bool
 }
 

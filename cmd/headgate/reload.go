@@ -52,9 +52,10 @@ Exit codes:
 			} else if err != nil {
 				return err
 			}
-			if result.Done {
-				refreshRootCopy(cmd)
+			if result.Done { // false for a dry run
+				refreshRootCopy(cmd) // root's copy of the configuration, which `vip save-config` has written
 			}
+			// Print the result. The exit code is 1 if any file of proxy.includeDir was refused.
 			return printWithFaults(cmd, output, result, writeReload, len(result.Refused))
 		},
 	}
@@ -71,7 +72,7 @@ func runtimeDir(cmd *cobra.Command) (string, error) {
 	if err == nil {
 		return c.RuntimeDir, nil
 	}
-	if dir, _ := configLoader(cmd).SalvageFolders(); dir != "" {
+	if dir, _ := configLoader(cmd).SalvageFolders(); dir != "" { // reads only runtimeDir and stateDir from the invalid file
 		return dir, nil
 	}
 	return "", err
@@ -84,10 +85,10 @@ func writeReload(w io.Writer, result admin.Reconfiguration) error {
 	if result.Done {
 		verb = "in force"
 	}
-	if len(result.Reload) > 0 {
+	if len(result.Reload) > 0 { // the keys that take effect without a restart
 		fmt.Fprintf(&b, "%s: %s\n", verb, strings.Join(result.Reload, ", "))
 	}
-	if result.Pending != "" {
+	if result.Pending != "" { // why nginx does not have the changes yet
 		fmt.Fprintf(&b, "waiting: %s\n", result.Pending)
 	}
 	for _, refused := range result.Refused {

@@ -79,6 +79,7 @@ func writeRendered(cmd *cobra.Command, rendered render.Output, outDir string, fo
 			return err
 		}
 	}
+	// The text output is either the two files themselves, or a line that says where they were written.
 	text := linePrinter("%s\n%s", rendered.NginxConf, rendered.State)
 	if outDir != "" {
 		text = linePrinter("%s, in %s and %s", rendered.Summary(), filepath.Join(outDir, "nginx.conf"), filepath.Join(outDir, "state.json"))

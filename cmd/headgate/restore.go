@@ -79,6 +79,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, source string) error {
 	if err != nil {
 		return failed(err)
 	}
+	// Work out all changes first. A real restore also needs stopped services, and consent to replace files.
 	plan, err := host.Plan(archive, f.options)
 	if err == nil && !f.dryRun {
 		err = errors.Join(requireStopped(plan.Config), f.requireConsent(plan))
@@ -133,7 +134,7 @@ func readBackup(cmd *cobra.Command, source string) (*backup.Archive, error) {
 // requireStopped returns an error if the daemon or the VIP process is running, because it would overwrite the restored state.
 func requireStopped(c config.Config) error {
 	for _, lock := range []string{admin.LockPath(c.RuntimeDir), vipclient.PathsOf(c).Lock} {
-		if socket.Holder(lock) != "" {
+		if socket.Holder(lock) != "" { // a process holds the lock
 			return errors.New("headgate is running and would overwrite the state: run 'systemctl stop headgate headgate-vip' first")
 		}
 	}
@@ -162,7 +163,7 @@ func describeRestore(archive *backup.Archive, plan *backup.Plan) string {
 	for _, step := range plan.Steps {
 		// The daemon's user chooses the names of state files, so they may contain control characters.
 		quoted := fmt.Sprintf("%q", step.Entry.Path)
-		steps = append(steps, fmt.Sprintf("%-7s %s", step.Action, quoted[1:len(quoted)-1]))
+		steps = append(steps, fmt.Sprintf("%-7s %s", step.Action, quoted[1:len(quoted)-1])) // escaped, but without the quotes
 	}
 	if len(steps) == 0 {
 		steps = []string{"all files are as in the backup"}

@@ -44,6 +44,7 @@ Exit codes:
 			if configLoader(cmd).NamedFileIsMissing() {
 				return fileErr // a misspelt --config must not start the daemon with that earlier configuration
 			}
+			// Log lines are written from a queue, so that a slow log destination cannot block the daemon.
 			var queue logqueue.Queue
 			defer queue.Flush()
 			log, level, err := newQueuedLogger(cfg.Log, cmd.ErrOrStderr(), &queue)

@@ -73,7 +73,7 @@ func (f *scrapeFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return usageError(err)
 	}
-	if scrape.Pinned() {
+	if scrape.Pinned() { // a CA has issued the certificate, but that CA is not known here
 		cmd.PrintErrln(
 			"headgate: Prometheus will trust only the current certificate of this host: give --ca-file, so that it accepts a renewed one")
 	}

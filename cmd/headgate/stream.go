@@ -69,7 +69,7 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	acceptedconfig.LogRefused(log, fileErr)
+	acceptedconfig.LogRefused(log, fileErr) // warns if the file is invalid, so that a fallback configuration is in use
 	const maxEventLoops = 16
 	paths := assemble.PathsOf(c)
 	config := relay.Config{
@@ -79,9 +79,10 @@ func runStream(cmd *cobra.Command, _ []string) error {
 		Ready: func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports a missing notification itself
 	}
 	if waits, _ := cmd.Flags().GetBool(waitForDaemonFlag); !waits {
-		config.TableFile = paths.Streams
+		config.TableFile = paths.Streams // start with the ports that the daemon stored last
 	}
-	// systemd's file descriptor store keeps the connections open across a restart.
+	// systemd's file descriptor store keeps the connections open across a restart. The relay puts its sockets there when it ends, and
+	// takes over those of the previous process now.
 	if fdstore.Available() {
 		config.Keep = fdstore.Put
 		if config.Kept, err = fdstore.Take(); err != nil {
@@ -89,6 +90,7 @@ func runStream(cmd *cobra.Command, _ []string) error {
 		}
 	}
 	config.Binary, _ = os.Executable() // if the path is unknown, the process cannot upgrade itself
+	// Allow one thread for each event loop, and one for all other goroutines.
 	runtime.GOMAXPROCS(config.Loops + 1)
 	return failed(relay.Run(cmd.Context(), config))
 }

@@ -77,6 +77,7 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "the configuration is refused, so the default paths are used: %v\n", err)
 	}
 	return bundle.Subject{
+		// withActiveHome selects the cluster from which the daemon really reads its routes, which may differ from the file.
 		Config: withActiveHome(cmd, c), File: file, Now: time.Now(),
 		Version: versions(),
 		Doctor: func(context.Context) ([]byte, error) {
@@ -105,6 +106,7 @@ func writeBundle(cmd *cobra.Command, path string, subject bundle.Subject) error 
 	for name, why := range manifest.Missing {
 		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing or incomplete: %s\n", name, why)
 	}
+	// The count includes manifest.json, which does not list itself.
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "wrote %s: %d files, with hashes for secrets\n", path, len(manifest.Files)+1)
 	if err != nil {
 		return fmt.Errorf("print: %w", err)

@@ -35,7 +35,7 @@ func (u unit) targetAccount(cmd *cobra.Command) (target account.Account, mustSwi
 	if err != nil {
 		return target, false, err
 	}
-	target, mustSwitch = account.Owner(folders...)
+	target, mustSwitch = account.Owner(folders...) // the owner of the first folder that is not root's
 	switch target.Name {
 	case account.Daemon, account.Proxy:
 		// In a packaged installation, use the unit's own user if it has one.

@@ -25,10 +25,10 @@ import (
 // top holds the flags and the state of `headgate top`, the live overview in a terminal.
 type top struct {
 	runtimeDir        string
-	host              string
+	host              string // --host; "" shows the whole group
 	view              text.TopView
 	interval          time.Duration
-	routes            int
+	routes            int // the maximum number of routes in a list
 	servicesFetchedAt time.Time
 }
 
@@ -79,6 +79,7 @@ Exit codes:
 				return daemonCallError(err)
 			}
 			screen, ok := cmd.OutOrStdout().(*os.File)
+			// Print only once if the user asks for that, or if the output is no terminal that can be redrawn.
 			if once || output != textOutput || !ok || !term.IsTerminal(int(screen.Fd())) || os.Getenv("TERM") == "dumb" {
 				return printResult(cmd.OutOrStdout(), output, current, t.view.Top)
 			}
@@ -114,7 +115,7 @@ func (t *top) fetchOverview(ctx context.Context) (current overview.Overview, err
 
 // runLive redraws the screen until the user quits or a signal arrives, and then restores the terminal.
 func (t *top) runLive(ctx context.Context, screen *os.File) error {
-	// switch to the alternate screen and hide the cursor, and back
+	// These escape sequences switch to the alternate screen and hide the cursor, and undo that.
 	const enter, leave = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 	ctx, quit := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer quit()
@@ -156,7 +157,7 @@ func readTopKeys(in io.Reader, toggled chan<- struct{}, quit func()) {
 		case 'q', ctrlC, ctrlD:
 			return
 		case 'e':
-			wakeup.Send(toggled)
+			wakeup.Send(toggled) // never blocks
 		}
 	}
 }
@@ -179,6 +180,7 @@ func (t *top) draw(ctx context.Context, screen *os.File) error {
 		return err
 	}
 	keys := strings.TrimSpace(t.view.Fit("q: quit  e: busiest or failing routes"))
+	// Go to the top left, write the page, erase the rest, and put the keys on the last row. Raw mode needs \r\n.
 	_, err = fmt.Fprintf(screen, "%s%s%s\x1b[%dH%s", home, strings.ReplaceAll(page.String(), "\n", eraseLine+"\r\n"), eraseBelow, height, keys)
 	return err
 }
