@@ -26,7 +26,7 @@ func (r *checker) checkACMEFiles(context.Context) {
 	if settings.CAFile != "" {
 		_, err := acme.ReadRoots(settings.CAFile)
 		reportError("caFile", err)
-		if daemon, ok := r.daemonAccount(); ok {
+		if daemon, ok := r.daemonAccount(); ok { // ok is true if root checks a packaged installation.
 			r.checkReadable(daemon, settings.CAFile, "the root of the CA")
 		}
 	}

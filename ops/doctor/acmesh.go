@@ -44,7 +44,7 @@ func (r *checker) checkAcmeSh(settings config.AcmeSh) {
 			"acme.dns.acmeSh.credentialsFile: %s uses none of the variables in %s", installed.Script, settings.CredentialsFile)
 	}
 	r.checkAcmeShTools(settings.Provider)
-	if len(r.lines) == linesBefore {
+	if len(r.lines) == linesBefore { // No problem was reported.
 		r.ok("acme.sh has the DNS provider %s, in %s", settings.Provider, filepath.Dir(installed.Script))
 	}
 }

@@ -18,6 +18,7 @@ import (
 // checkBGP reports the BGP sessions of the VIP process (headgate-vip). It connects to the routers itself only if that process is not
 // running, because a router accepts only one session per address.
 func (r *checker) checkBGP(ctx context.Context) {
+	// The plan has the configured BGP peers. MetalLB's objects in the cluster can add more.
 	plan := r.Config.BGPPlan()
 	if plan.Empty() && r.Config.LoadBalancer.MetalLBNamespace == "" {
 		return
@@ -25,12 +26,13 @@ func (r *checker) checkBGP(ctx context.Context) {
 	host, _ := r.Config.Gossip.Name() // checkGossip reports this error
 	status, err := vipclient.FetchBGP(ctx, vipclient.PathsOf(r.Config))
 	switch {
-	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED):
+	case errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED): // The VIP process is not running.
 		status.Sessions = bgp.Try(ctx, host, plan.PeersOf(host)).Sessions
 	case err != nil && !plan.Empty():
 		r.warn("run headgate doctor as root; after an upgrade, systemctl restart headgate-vip", "the BGP sessions are not known: %v", err)
 		return
 	case err == nil:
+		// Report BGP settings that were edited, but that the running process has not applied yet.
 		process, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(r.Config))
 		if message, fix := process.UnappliedBGP(r.Config); err == nil && message != "" {
 			r.fail(fix, "%s", message)
@@ -55,9 +57,10 @@ func (r *checker) checkBGPSession(ctx context.Context, session bgpconfig.Session
 	switch {
 	case message == "":
 		r.ok("BGP peer %s (AS %d) accepts this host as %s (AS %d)", session.Peer, session.ASN, session.Source, session.LocalASN)
+	// The session has failed, or it cannot send some prefixes (Unsent).
 	case !session.Established && session.Fault != "", session.Unsent != "":
 		r.fail(fix, "BGP peer %s: %s", session.Peer, message)
-	case session.Established:
+	case session.Established: // The session works but has a problem, such as BFD being down.
 		r.warn(fix+r.bfdFirewallHint(ctx, session.Address, session.Source), "BGP peer %s: %s", session.Peer, message)
 	default:
 		r.warn("headgate doctor, again", "BGP peer %s has not answered yet", session.Peer)

@@ -14,7 +14,7 @@ import (
 type capability struct {
 	name string
 	bit  uint
-	why  string
+	why  string // what the process needs it for
 	// required is false if a missing capability only deserves a warning.
 	required bool
 }

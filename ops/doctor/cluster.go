@@ -64,7 +64,7 @@ func (r *checker) checkCluster(ctx context.Context, config *rest.Config) {
 	if r.deep {
 		r.checkTokenExposure(ctx, clientset, config)
 	}
-	if r.endpointsCluster != "" {
+	if r.endpointsCluster != "" { // An additional cluster only supplies endpoints, so the rest does not apply.
 		return
 	}
 	r.checkConfigMaps(ctx, r.readConfigMaps(ctx, clientset))

@@ -41,7 +41,7 @@ func (r *checker) reportConditions() {
 	if r.daemonStatus != nil && len(r.conditions) == 0 {
 		r.ok("nothing needs attention on the running host")
 	}
-	for _, c := range r.conditions.Abridged() {
+	for _, c := range r.conditions.Abridged() { // at most ten conditions with the same code
 		if c.FailsDoctor() {
 			r.addCondition(Fail, c)
 		} else {
@@ -70,6 +70,8 @@ func (r *checker) reportVIPConditions(conditions health.List) {
 
 // reportedElsewhere is true for a condition of the VIP process that another area of the report covers.
 func (r *checker) reportedElsewhere(c health.Condition) bool {
+	// The daemon may have reported the same code. BGP and forwarding have their own checks, which also report a firewall if the test
+	// between the hosts has found dropped packets.
 	return r.conditions.Has(c.Code) || c.Code == health.BGPSessionFailing || c.Code == health.ForwardingBlocked ||
 		c.Code == health.ForwardingFirewalled && len(r.portTest.Drops) > 0
 }

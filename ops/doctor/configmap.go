@@ -20,7 +20,7 @@ func (r *checker) checkConfigMaps(ctx context.Context, objects *snapshot.Snapsho
 	if len(r.Config.SettingsConfigMaps()) == 0 {
 		return
 	}
-	defer func(area string) { r.area = area }(r.area)
+	defer func(area string) { r.area = area }(r.area) // Restore the area of the report on return.
 	r.area = "configmap"
 	lastGood, _ := configmap.Load(r.Config) // the caller may lack access to the stored values; invalid keys are reported anyway
 	result := configmap.Apply(r.Config, objects, lastGood, configmap.VerifyTLS(r.Config.TLS, func(c config.Config) error {

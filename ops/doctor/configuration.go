@@ -53,7 +53,8 @@ func (r *checker) compareWithDaemon(ctx context.Context, status admin.Status) {
 	} else {
 		r.ok("a daemon of this version runs (PID %d)", status.PID)
 	}
-	if status.Source.Kind == "cluster" != (r.Config.Kubeconfig != "") {
+	daemonReadsCluster := status.Source.Kind == "cluster"
+	if daemonReadsCluster != (r.Config.Kubeconfig != "") {
 		r.warn(byRestart, "the running daemon reads %s %s, and the configuration says otherwise", status.Source.Kind, status.Source.Detail)
 	}
 	r.checkPendingChanges(requestCtx, status)

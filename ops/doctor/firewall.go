@@ -65,6 +65,7 @@ func (r *checker) fixForClientPorts(ctx context.Context, ports []netip.AddrPort)
 // describeHostPorts lists the ports that the gateway hosts use among themselves: for gossip, heartbeats and connection sync.
 func (r *checker) describeHostPorts() string {
 	text := fmt.Sprintf("TCP and UDP ports %d and %d", r.Config.Gossip.Listen.Port(), r.Config.VIP.Listen.Port())
+	// FlowPort is the port for connection sync, over TCP. With BGP, the hosts also use it for a tunnel over UDP.
 	if port := r.Config.VIP.FlowPort; port != 0 && len(r.Config.BGP.Peers) > 0 {
 		text += fmt.Sprintf(" and %d", port)
 	} else if port != 0 {

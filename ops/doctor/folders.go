@@ -152,7 +152,7 @@ func (r *checker) checkDiskSpace(path string) {
 	wanted := logCopies * r.Config.Proxy.StateMemory
 	mib := func(n config.Size) int64 { return int64(n / config.MiB) }
 	switch {
-	case free < minFreeSpace, s.Files > 0 && s.Ffree < minFreeInodes:
+	case free < minFreeSpace, s.Files > 0 && s.Ffree < minFreeInodes: // A file system without a limit on inodes reports 0 files.
 		r.fail("make room on the file system of "+path, "%d MiB and %d files are left for %s: the state log cannot be written",
 			mib(free), s.Ffree, path)
 	case free < wanted:

@@ -30,6 +30,8 @@ func (r *checker) checkForwarding(ctx context.Context) {
 	}
 	r.checkForwardChains(ctx)
 	r.checkBlockedPorts(ctx)
+	// OffLink is a Service address outside this host's subnets, with no setting that says how its traffic arrives. That matters only in a
+	// group of hosts with VIPs.
 	if serviceStatus.OffLink != "" && len(r.Config.Gossip.Peers) > 0 && len(r.Config.VIP.All()) > 0 {
 		r.warn("if the router sends it to a VIP, write vip.routed: [{to: BLOCK, via: VIP}] on all hosts; "+
 			"if the router has its network on the link, give its pool an interface",
@@ -60,15 +62,18 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 	if err != nil {
 		r.warn("run headgate doctor as root", "the firewall is not checked: %v", err)
 	}
+	// r.portTest.Inbound holds the test connections from the other hosts. InKernel selects the ports that the kernel forwards to pods.
 	unexplained := attempts(r.portTest.Inbound).failedFor(vipclient.InKernel) // failed test connections that no drop explains yet
 	dropByDefault := chains.Closed(firewall.Forward)
 	var reportedChains firewall.Chains
+	// Drops has an entry for each IP family in which forwarded packets were dropped. The family is written as 0.0.0.0 or ::.
 	for _, drops := range r.portTest.Drops {
 		suspects := chains.Suspects(firewall.Forward, drops.Family)
 		fix := suspects.AllowForwardingCommand()
 		if fix == "" {
 			fix = "find the rule with 'nft list ruleset' or 'iptables-legacy-save -c', and accept '" + firewall.MarkMatch() + "' before it"
 		}
+		// A drop during the test explains the failed test connections of its family.
 		dropped := unexplained.filter(func(a vipclient.Attempt) bool {
 			return anyAddressOf(a.Address.Addr()) == drops.Family && drops.Last.After(r.portTest.Began)
 		})
@@ -107,6 +112,7 @@ func (r *checker) checkBlockedPorts(ctx context.Context) {
 	ports, _ := nat.BlockedPorts() // if this fails, checkForwardChains has already warned that the firewall is unreadable
 	ports = slices.DeleteFunc(ports, func(at netip.AddrPort) bool {
 		return slices.ContainsFunc(r.portTest.Inbound, func(a vipclient.Attempt) bool {
+			// InProcess marks a test of a port that a local process serves. A blocked port has the address 0.0.0.0 or ::, for its family.
 			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == at.Port() && anyAddressOf(a.Address.Addr()) == at.Addr()
 		})
 	})

@@ -18,12 +18,12 @@ import (
 // controller names. A missing permission to list GatewayClasses causes no warning, because the CRDs may belong to another controller.
 func (r *checker) neededRoles(ctx context.Context, client kubernetes.Interface) rbac.Options {
 	options := rbac.From(r.Config)
-	if r.endpointsCluster != "" {
+	if r.endpointsCluster != "" { // An additional cluster only supplies endpoints.
 		return options.ForEndpoints()
 	}
 	kind, _ := snapshot.KindNamed("GatewayClass")
 	version := kubewatch.ServedVersion(ctx, client, kind)
-	if version == "" {
+	if version == "" { // Gateway API is not installed.
 		return options
 	}
 	ctx, cancel := context.WithTimeout(ctx, apiTimeout)
