@@ -205,7 +205,7 @@ func detectorMetrics() metric.Table[vipclient.Status] {
 			"Members of the group that gossip knows, including this one.",
 			func(s vipclient.Status) float64 {
 				if s.Gossip == nil {
-					return 1
+					return 1 // Without a group, this host is the only member.
 				}
 				return float64(len(s.Gossip.Members))
 			}),

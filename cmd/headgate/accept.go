@@ -51,13 +51,13 @@ Exit codes:
 			}
 			printMessage := linePrinter("there is no loss to accept: exactly what the source lists is served")
 			switch {
-			case accepted.Held != nil:
+			case accepted.Held != nil: // A deletion was being held back.
 				printMessage = linePrinter("accepted: the source listed %s before, and now lists %s", accepted.Held.Before, accepted.Held.Now)
 			case accepted.Endpoints > 0:
 				printMessage = linePrinter("accepted: the quarantine of endpoints has ended (%d)", accepted.Endpoints)
-			case accepted.Group != "":
+			case accepted.Group != "": // The change concerns all edge hosts.
 				printMessage = linePrinter("accepted: %s", accepted.Group)
-			case accepted.Dismissed:
+			case accepted.Dismissed: // Only a warning was cleared.
 				printMessage = linePrinter("accepted: the status no longer reports the loss of routes or endpoints")
 			}
 			return printAs(cmd.OutOrStdout(), output, accepted, printMessage)

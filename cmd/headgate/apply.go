@@ -50,6 +50,7 @@ func (f *changeFlags) send(cmd *cobra.Command, request admin.Request, query url.
 	query.Set("dryRun", strconv.FormatBool(f.dryRun))
 	query.Set("force", strconv.FormatBool(f.force))
 	request.Path += "?" + query.Encode()
+	// --if-version becomes a conditional request. An explicit 0 requires that the manifest does not exist.
 	if f.ifVersion != 0 {
 		request.Header = http.Header{"If-Match": {manifeststore.Version{Version: f.ifVersion}.ETag()}}
 	} else if cmd.Flags().Changed("if-version") {
@@ -143,6 +144,7 @@ A file whose name ends in .lua is a plugin, and is stored under that name. Only 
 				return err
 			}
 			query := url.Values{}
+			// The content is a plugin if the file ends in .lua. For standard input, the NAME argument decides.
 			if filepath.Ext(file.String()) == pluginfile.Extension || file == "-" && filepath.Ext(path) == pluginfile.Extension {
 				query.Set("plugin", "true")
 			}
@@ -218,7 +220,7 @@ without comments and without the values of Secrets.` + exitCodesOfCalls,
   headgate get shop --version 3`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 && !history && version == 0 {
+			if len(args) == 0 && !history && version == 0 { // Without a name, --history and --version fail below.
 				return printList(cmd, output, "/manifests", text.Versions)
 			}
 			path, err := manifestPath(args, "")

@@ -49,6 +49,7 @@ Exit codes:
 	return cmd
 }
 
+// run writes the backup. usageError and failed give an error the exit code 3 or 1. failed(nil) is nil.
 func (f *backupFlags) run(cmd *cobra.Command) error {
 	if f.out == "-" && isTerminalOutput(cmd) {
 		return usageError(errors.New("--out -: standard output is a terminal; redirect it, or write a file name"))

@@ -58,7 +58,7 @@ Exit codes:
 			if message, fix := processStatus.UnappliedBGP(cfg); message != "" {
 				bgpStatus.Problems = append(bgpStatus.Problems, message+": "+fix)
 			}
-			return printWithFaults(cmd, format, bgpStatus, text.BGPStatus, len(bgpStatus.Problems))
+			return printWithFaults(cmd, format, bgpStatus, text.BGPStatus, len(bgpStatus.Problems)) // exit code 1 if there are problems
 		},
 	}
 	addConfigFlags(cmd, "runtime-dir")

@@ -94,6 +94,7 @@ Exit codes:
 	return cmd
 }
 
+// run prepares the cluster. usageError and failed give an error the exit code 3 or 1. failed(nil) is nil.
 func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 	c, err := loadConfig(cmd, config.SourceOptional)
 	if err != nil {
@@ -115,6 +116,7 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 		return failed(err)
 	}
 	ctx := cmd.Context()
+	// Do not widen an existing installation to all namespaces by accident.
 	currentNamespaces, err := cluster.LimitedTo(ctx, plan.Roles.Account)
 	if err != nil {
 		return failed(err)
@@ -131,12 +133,16 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 	if f.roles.secrets == "" && !plan.Roles.EndpointsOnly {
 		plan.Roles.GrantedSecrets = grantsByNamespace
 	}
-	if err := cluster.Apply(ctx, plan); err != nil || f.out == "" {
+	if err := cluster.Apply(ctx, plan); err != nil {
 		return failed(err)
+	}
+	if f.out == "" {
+		return nil
 	}
 	return failed(f.writeKubeconfigs(ctx, cmd.OutOrStdout(), cluster, plan.Roles.Account))
 }
 
+// writeKubeconfigs writes one kubeconfig for all edge hosts, or one for each host in --hosts.
 func (f *bootstrapFlags) writeKubeconfigs(ctx context.Context, report io.Writer, cluster *clustersetup.Cluster, a rbac.Account) error {
 	write := func(host, path, advice string) error {
 		text, err := cluster.Kubeconfig(ctx, a, host, f.server, f.lifetime)
@@ -212,6 +218,7 @@ func (f *bootstrapFlags) validateHosts(account rbac.Account) error {
 		return fmt.Errorf("--out: %s is a file, but --hosts writes a file for each host: name a folder", f.out)
 	}
 	for i, host := range f.hosts {
+		// Both the name and the name of the host's Secret must be valid in Kubernetes. The validator returns a list of errors.
 		if len(validation.IsDNS1123Subdomain(host))+len(validation.IsDNS1123Subdomain(clustersetup.HostSecret(account, host))) > 0 {
 			return fmt.Errorf("--hosts: %q is not a valid name: use lower-case letters, digits, '-' and '.', as in edge1", host)
 		}
@@ -229,7 +236,8 @@ func (f *bootstrapFlags) validateHosts(account rbac.Account) error {
 // --out ~/.kube/config from destroying the administrator's credentials.
 func checkOverwrite(path string) error {
 	existing, err := kubewatch.ReadKubeconfig(path)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && existing.CurrentContext == clustersetup.ContextName && len(existing.Contexts) == 1 {
+	isOurs := err == nil && existing.CurrentContext == clustersetup.ContextName && len(existing.Contexts) == 1
+	if errors.Is(err, fs.ErrNotExist) || isOurs {
 		return nil
 	}
 	return fmt.Errorf("--out: %s exists, and is not a kubeconfig that bootstrap has written: remove it, or name another file", path)

@@ -69,5 +69,6 @@ func runCheck(cmd *cobra.Command, checks func(context.Context, doctor.Subject) d
 	if file == "" {
 		file = config.DefaultFile
 	}
+	// With several clusters, check the one from which the daemon really reads its routes, which may differ from the file.
 	return checks(cmd.Context(), doctor.Subject{Config: withActiveHome(cmd, c), File: file, Version: version, Host: doctor.LocalHost()}), nil
 }

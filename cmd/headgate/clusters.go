@@ -109,7 +109,7 @@ Exit codes:
 
 // parseShares adds arguments such as green=10 and blue=standby to a shift.
 func parseShares(args []string, shift *clusters.Shift) error {
-	if shift.Reset == (len(args) > 0) {
+	if shift.Reset == (len(args) > 0) { // both or neither
 		return errors.New("write either shares such as green=10, or --reset")
 	}
 	shift.Percent = map[string]int{}

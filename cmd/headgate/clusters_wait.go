@@ -74,7 +74,9 @@ func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, fetch func() (
 		case <-time.After(drainPollInterval):
 		}
 		drain, err := fetch()
-		if err != nil || drain.Drained && last.Drained || !drain.Drained && time.Now().After(deadline) {
+		isConfirmed := drain.Drained && last.Drained
+		hasTimedOut := !drain.Drained && time.Now().After(deadline)
+		if err != nil || isConfirmed || hasTimedOut {
 			return drain, err
 		}
 		if left := strings.Join(remainingTraffic(drain), "\n"); left != "" && left != printed {

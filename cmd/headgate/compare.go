@@ -109,6 +109,7 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	if err := f.planRequests(cmd, c, files); err != nil {
 		return err
 	}
+	// Show a progress bar, which overwrites its line if standard error is a terminal.
 	stderrFile, isFile := cmd.ErrOrStderr().(*os.File)
 	bar := text.Bar{W: cmd.ErrOrStderr(), Overwrite: isFile && term.IsTerminal(int(stderrFile.Fd()))}
 	began := time.Now()
@@ -128,7 +129,7 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	switch {
 	case cmd.Context().Err() != nil:
 		return &exitError{exitUnreachable, errors.New("interrupted")}
-	case report.Alike == 0 && report.Unselected > 0:
+	case report.Alike == 0 && report.Unselected > 0: // The gateway ignored the header that selects a cluster.
 		return &exitError{exitUnreachable, errNoClusterSelected}
 	case report.Alike == 0:
 		return &exitError{exitUnreachable, errors.New("neither gateway answered a request; check the addresses and ports")}
@@ -153,12 +154,15 @@ func (f *compareFlags) parseOptions(files []string) (err error) {
 		return errors.New("standard input can hold the objects or the log, not both")
 	}
 	for i, method := range f.plan.Methods {
-		if f.plan.Methods[i] = strings.ToUpper(method); !httpguts.ValidHeaderFieldName(method) || f.plan.Methods[i] == http.MethodConnect {
+		f.plan.Methods[i] = strings.ToUpper(method)
+		// A method has the same syntax as a header name.
+		if !httpguts.ValidHeaderFieldName(method) || f.plan.Methods[i] == http.MethodConnect {
 			return fmt.Errorf("--methods %q: write methods such as GET,HEAD,OPTIONS", method)
 		}
 	}
 	for i, host := range f.plan.Hosts {
-		if f.plan.Hosts[i] = strings.ToLower(host); !compare.IsHostName(f.plan.Hosts[i]) {
+		f.plan.Hosts[i] = strings.ToLower(host)
+		if !compare.IsHostName(f.plan.Hosts[i]) {
 			return fmt.Errorf("--host %q: write a name such as shop.example.com", host)
 		}
 	}

@@ -49,6 +49,7 @@ func (f *compareFlags) parseAddresses(c config.Config) (err error) {
 // ownAddress returns the address of this host's first HTTP and HTTPS listeners. It uses 127.0.0.1 for wildcard listeners.
 func ownAddress(c config.Config) compare.Address {
 	a := compare.Address{Host: "127.0.0.1"}
+	// firstPort also sets a.Host if the listener has a specific address. HTTP is read last, so its address wins.
 	firstPort := func(listeners []netip.AddrPort) uint16 {
 		if len(listeners) == 0 {
 			return 0
@@ -105,5 +106,6 @@ func currentHome(ctx context.Context, c config.Config) string {
 			return cluster.Name
 		}
 	}
+	// An empty Record has no override, so this returns the home that the file names.
 	return clusters.Record{}.HomeAmong(c.Clusters)
 }

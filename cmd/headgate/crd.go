@@ -22,7 +22,7 @@ Exit codes:
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := cmd.OutOrStdout().Write(schema.CRD())
-			return failed(err)
+			return failed(err) // nil stays nil; an error gets the exit code 1
 		},
 	}
 }
