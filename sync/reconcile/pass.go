@@ -22,7 +22,9 @@ import (
 // This file implements one reconciliation "pass": build the routing model from a snapshot of the Kubernetes objects, reload nginx (the
 // proxy) if nginx.conf has changed, and push the changed routes and endpoints into nginx's shared memory.
 // Each push is first appended to the state log on disk, from which nginx can restart without the daemon.
-//
+// l.applied is the loop's record of nginx's state. Its BootID is empty if nginx does not respond, and Known is true if the contents of the
+// shared memory (Pointers and Bodies) have been read.
+
 // errRebuild makes the pass build and apply again, because it has learned of a new constraint.
 var errRebuild = errors.New("build again")
 
@@ -63,9 +65,9 @@ func (l *Loop) pass(ctx context.Context) error {
 	started := time.Now()
 	snap, complete := l.cfg.Source.Snapshot()
 	if !complete {
-		return l.correctStoredState(ctx)
+		return l.correctStoredState(ctx) // meanwhile, only fix outdated endpoints in the stored state
 	}
-	if l.cfg.Adapt != nil {
+	if l.cfg.Adapt != nil { // applies settings that come from Kubernetes objects, such as a ConfigMap
 		var err error
 		if snap, err = l.cfg.Adapt(ctx, &l.cfg, snap); err != nil {
 			return err
@@ -75,11 +77,12 @@ func (l *Loop) pass(ctx context.Context) error {
 	l.nextStatus.Passes++
 	changed := false
 	for range maxBuilds {
-		l.heartbeats.Add(1)
+		l.heartbeats.Add(1) // shows the watchdog that the loop is not stuck
 		result, err := l.buildOrRecover(ctx, snap)
-		if result == nil {
+		if result == nil { // the build has failed, or has to wait
 			return err
 		}
+		// Update the kernel's TCP and UDP forwarding, then the stream process, and then nginx.
 		if l.cfg.Forward != nil {
 			l.cfg.Forward(ctx, result)
 		}
@@ -89,6 +92,7 @@ func (l *Loop) pass(ctx context.Context) error {
 		if errors.Is(err, errRebuild) {
 			continue
 		}
+		// Add the warnings about postponed reloads and late health checks.
 		result = l.withLateCheckWarnings(l.pace.withWaitingProblems(result, snap), snap)
 		l.result = result
 		l.nextStatus.Objects = l.composed
@@ -142,6 +146,7 @@ func (l *Loop) build(ctx context.Context, snap *snapshot.Snapshot) (*compose.Res
 	if l.mustWaitForDNS(objects, result.ExternalNames) || l.mustWaitForFetches(result, objects) || l.mustWaitForProbes() {
 		return nil, nil
 	}
+	// The build leaves out rules whose regular expressions nginx has not validated yet. Validate them, and build again.
 	if len(result.UnknownRegexes) == 0 {
 		return result, nil
 	}
@@ -256,7 +261,7 @@ func (l *Loop) refreshApplied(ctx context.Context) error {
 // apply reloads nginx and pushes changes as the build result requires. changed reports whether it did either.
 // If the reload fails, it still pushes the changes that do not depend on the reload.
 func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool, err error) {
-	l.handOver(ctx)
+	l.handOver(ctx) // completes a binary upgrade of nginx, if one is in progress
 	if err := l.refreshApplied(ctx); err != nil {
 		return false, err
 	}
@@ -267,6 +272,7 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 	}
 	diff := plan.Diff(l.applied, desired)
 	served := result.Model
+	// If a namespace has caused too many reloads, serve an interim model without its new settings, which needs no reload.
 	if interim := l.postponeReload(served, diff); interim != nil {
 		served = interim
 		encoded = l.encoder.Encode(served)
@@ -276,7 +282,7 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 		diff = plan.Diff(l.applied, desired)
 	}
 	var reloadErr error
-	if len(diff.Reload) > 0 {
+	if len(diff.Reload) > 0 { // it lists the reasons for a reload
 		reloadErr = l.reload(ctx, served, diff)
 		switch {
 		case errors.Is(reloadErr, errRebuild):
@@ -293,6 +299,8 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 				return changed, errors.Join(reloadErr, err)
 			}
 		}
+		// Compare again, because the reload has changed nginx's state. While a search for faulty profiles runs, virtual hosts that need a
+		// new profile keep their previous version, except those with access control. Otherwise these two helpers change nothing.
 		served = l.updateProtectedHosts(served)
 		desired.State = l.restoreKeptObjects(l.freezeWaitingHosts(served, l.encoder.Encode(served)))
 		diff = plan.Diff(l.applied, desired)
@@ -356,6 +364,7 @@ func (l *Loop) computeDesired(m *model.Model, encoded luastate.State) (plan.Desi
 	if err != nil {
 		return plan.Desired{}, err
 	}
+	// Refused lists the profiles that could not be rendered. Build again without them.
 	if len(config.Refused) > 0 {
 		for name, why := range config.Refused {
 			l.rejectProfile(name, why)
@@ -369,7 +378,7 @@ func (l *Loop) computeDesired(m *model.Model, encoded luastate.State) (plan.Desi
 func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta) error {
 	l.revision = max(l.revision, l.applied.Revision, l.cfg.StateLog.Revision()) + 1
 	records := delta.Records(l.revision)
-	recordCommit := l.recordPush(state, delta)
+	recordCommit := l.recordPush(state, delta) // prepares the history entry while the old objects are still known
 	l.appendToStateLog(l.revision, state, records)
 	l.heartbeats.Add(1)
 	pushCtx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -423,9 +432,9 @@ func (l *Loop) handlePushError(err error) error {
 		if l.applied.MemoryRefused {
 			return err // enlarging the shared memory did not help
 		}
-		l.applied.MemoryRefused = true
+		l.applied.MemoryRefused = true // makes the next attempt enlarge the shared memory
 		return errRebuild
-	case errors.Is(err, luapush.ErrBusy) && errors.As(err, &responseErr):
+	case errors.Is(err, luapush.ErrBusy) && errors.As(err, &responseErr): // another process holds the push lock
 		if l.conflict.otherDaemon != responseErr.Pusher {
 			l.log.Warn("another daemon pushes to this proxy", "pusher", responseErr.Pusher)
 		}

@@ -67,14 +67,18 @@ func (l *Loop) buildWithUsablePorts(s *snapshot.Snapshot) *compose.Result {
 // Builder and returns nil, and the caller must build again.
 func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	l.ports.requesters = nil
+	// Check the UDP ports if they have changed. checkUDP reports whether the conflicts have changed too.
 	if l.cfg.Ports != nil && !slices.Equal(l.ports.udp, result.UDPPorts) {
-		if l.ports.udp = result.UDPPorts; l.checkUDP() {
+		l.ports.udp = result.UDPPorts
+		if l.checkUDP() {
 			return nil
 		}
 	}
+	// There is nothing to check if there is no Gateway, and no port is left over from earlier Gateways.
 	if l.cfg.Ports == nil || result.Model.Gateways == nil && len(l.storedConfig.Opened)+len(l.ports.refused)+len(l.ports.forwarded) == 0 {
 		return result
 	}
+	// Start with the refusals that this build already knew. Any additional refusal requires another build.
 	refused := map[netip.AddrPort]string{}
 	maps.Copy(refused, result.RefusedPorts)
 	refusedBefore := len(refused)
@@ -93,6 +97,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 			refused[listener.Address] = reason
 		}
 	}
+	// If all ports are usable, the change needs a reload, which the limit on reloads per namespace may postpone.
 	if running && len(refused) == refusedBefore && l.throttlePortChanges(slices.Concat(added, removed)) {
 		// The reload has to wait, so keep the old listeners. Refuse each new listener for now, unless an open socket already covers it.
 		m.Listeners = append(slices.DeleteFunc(m.Listeners, func(listener model.Listener) bool { return slices.Contains(added, listener) }),
@@ -132,6 +137,7 @@ func (l *Loop) unavailableReason(listener model.Listener, all []model.Listener) 
 func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPort]string) {
 	unused := make(map[netip.AddrPort]bool, len(wanted))
 	for _, a := range wanted {
+		// Check each port only once. A private instance (Layout.Private) opens no public ports, and needs no check.
 		if refused[a] == "" && !l.ports.forwarded[a] && !l.cfg.Layout.Private {
 			if reason := l.checkPort(a, l.cfg.Ports.InUse); reason != "" {
 				refused[a] = reason
@@ -189,6 +195,7 @@ func subtractGatewayListeners(listeners, others []model.Listener) []model.Listen
 func keepWildcards(wanted, open []model.Listener) []model.Listener {
 	all := slices.Clone(wanted)
 	for _, listener := range open {
+		// Keep a Gateway's wildcard listener if it covers a wanted Gateway listener, but is no longer wanted itself.
 		if listener.OpenedBy != "" && listener.Address.Addr().IsUnspecified() &&
 			slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.OpenedBy != "" && listener.Covers(w.Address) }) &&
 			!slices.ContainsFunc(wanted, func(w model.Listener) bool { return w.Address == listener.Address }) {
@@ -216,6 +223,7 @@ func (l *Loop) isReloadThrottled(namespaces []string) bool {
 	if len(namespaces) == 0 {
 		return false
 	}
+	// The delay also depends on how many earlier configurations still have workers with open connections.
 	draining, maxDraining := l.cfg.Proxy.DrainingGenerations()
 	return l.pace.Wait(namespaces, draining, maxDraining, time.Now()) > 0
 }
@@ -238,6 +246,7 @@ func (l *Loop) retryPostponedChanges() {
 	if throttleEnded {
 		l.ports.throttled = nil
 	}
+	// The last condition covers a reload that was postponed for new settings instead of ports.
 	if throttleEnded || len(l.ports.refused) < refusedBefore || len(l.pace.throttled) > 0 && !l.isReloadThrottled(l.pace.throttled) {
 		l.cfg.Builder.RefusePorts(l.ports.refused)
 		l.debounce.noteChange(time.Now())
@@ -265,7 +274,7 @@ func (l *Loop) storedListeners() (all []model.Listener, lost bool) {
 	for _, listener := range opened {
 		i := slices.IndexFunc(l.cfg.Listeners, func(c model.Listener) bool { return listener.Covers(c.Address) })
 		switch {
-		case i >= 0:
+		case i >= 0: // a configured listener has this address; restore the cleartext HTTP/2 that a Gateway has enabled on it
 			all[i].HTTP2 = all[i].HTTP2 || all[i].Scheme == model.HTTP
 		case listener.OpenedBy == "": // a configured listener that has since been removed
 		case l.unavailableReason(listener, all) != "":

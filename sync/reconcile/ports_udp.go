@@ -20,6 +20,7 @@ func (l *Loop) checkUDP() bool {
 				conflict = socket.Address
 			}
 			taken[wanted] = compose.TakenPort{
+				// The user sees Why as a problem of the Gateway.
 				Why: fmt.Sprintf("UDP port %s is taken by %s on an edge host", conflict, socket.Holder), InPart: conflict != wanted,
 			}
 		}

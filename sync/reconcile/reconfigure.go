@@ -76,7 +76,7 @@ func (l *Loop) setConfig(c Config) {
 func (l *Loop) passNow(ctx context.Context) error {
 	now := time.Now()
 	if now.Before(l.conflict.until()) {
-		l.debounce.noteChange(now)
+		l.debounce.noteChange(now) // schedules a pass for the end of the backoff
 		return errOtherDaemon
 	}
 	return l.runPass(ctx, now)

@@ -61,7 +61,7 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func
 		}
 		oldHash, existed := l.applied.Pointers[pointer]
 		e := Edit{Pointer: pointer, Existed: existed, Before: findBody(l.applied.State, pointer, oldHash), After: findBody(state, pointer, hash)}
-		if existed && e.Before == nil {
+		if existed && e.Before == nil { // for example after a restart, when only the state log on disk has the old version
 			e.Before, _ = l.cfg.StateLog.Body(oldHash) // after an error, the edit is listed without the old version
 		}
 		p.Edits = append(p.Edits, e)

@@ -26,12 +26,13 @@ func FindRejected(
 		if err != nil {
 			return err
 		}
-		for name, why := range rendered.Refused {
+		for name, why := range rendered.Refused { // profiles that could not even be rendered
 			refused[name] = why
 		}
 		return test(ctx, confOf(rendered))
 	}
 	err := testSubset(m.Profiles, m.HostTLS.Servers)
+	// Stop if nginx accepts everything, or if the test itself could not run.
 	if _, isRefusal := errors.AsType[*nginxproc.ConfError](err); !isRefusal {
 		return refused, err
 	}

@@ -18,7 +18,7 @@ import (
 // This file renders nginx.conf and reloads nginx. Routes and endpoints need no reload: they are "pushed" into nginx's shared memory,
 // the shared dict. But each profile, a combination of buffer, protocol and TLS settings, needs a location in nginx.conf.
 // The ID of an nginx.conf is called its generation.
-//
+
 // reloadBackoff delays retries of a configuration that nginx failed to run. Each attempt restarts the workers, which closes all idle
 // client connections.
 type reloadBackoff struct {
@@ -79,7 +79,8 @@ func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	kept := l.keptDeps()
 	layout.KeepIdentities = kept.identities
 	layout.KeepFastCGI = kept.fastcgi
-	// Until this daemon's first push, nginx serves a previous daemon's state, which needs the features in storedConfig.
+	// Until this daemon's first push, nginx serves a previous daemon's state, which needs the optional features in storedConfig: Lua code
+	// in the log phase, concurrency limits (Limited), and TLS passthrough.
 	layout.KeepLogPhase = l.servedProfiles == nil && l.storedConfig.LogPhase
 	layout.KeepLimited = l.servedProfiles == nil && l.storedConfig.Limited
 	layout.KeepPassthrough = l.result == nil && l.storedConfig.Passthrough
@@ -170,7 +171,7 @@ func (l *Loop) giveUp(generation string, reasons []plan.Reason, err error) {
 // the caller may still find and remove the faulty profile.
 func (l *Loop) loadConfig(ctx context.Context, config nginxconf.Config, m *model.Model, p plan.Plan) error {
 	started := time.Now()
-	l.heartbeats.Add(1)
+	l.heartbeats.Add(1) // shows the watchdog that the loop is not stuck
 	err := l.cfg.Proxy.Apply(ctx, confOf(config))
 	l.heartbeats.Add(1)
 	if ctx.Err() != nil {
@@ -197,6 +198,7 @@ func (l *Loop) loadConfig(ctx context.Context, config nginxconf.Config, m *model
 
 func (l *Loop) recordSuccessfulReload(config nginxconf.Config, m *model.Model, p plan.Plan) {
 	l.failedReload = reloadBackoff{}
+	// Charge the reload to the namespaces that have caused it, because each may cause only a limited number.
 	l.pace.Record(slices.Concat(l.pace.requesters, l.ports.requesters), time.Now())
 	l.nextStatus.ReloadCount++
 	for _, r := range p.Reload {
@@ -204,7 +206,7 @@ func (l *Loop) recordSuccessfulReload(config nginxconf.Config, m *model.Model, p
 	}
 	l.log.Info("proxy reloaded", "reasons", p.Reload, "took", l.nextStatus.LastReload.Took)
 	l.applied.Config = config
-	l.applied.MemoryRefused = false
+	l.applied.MemoryRefused = false // the reload may have enlarged the shared dict
 	l.storeConfig(config, m, p)
 }
 
@@ -292,6 +294,7 @@ func explainPortConflict(err error, listeners []model.Listener) error {
 	return &portConflictError{message: strings.Join(messages, "; "), cause: err}
 }
 
+// storeConfig records the applied configuration on disk, for the next start of the daemon.
 func (l *Loop) storeConfig(config nginxconf.Config, m *model.Model, p plan.Plan) {
 	l.storedConfig = newStoredConfig(config, m.Settings.DefaultProfile, p.StateBytes)
 	l.storedConfig.Opened = listenersFromGateways(m.Listeners, l.cfg.Listeners)

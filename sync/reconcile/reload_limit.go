@@ -29,9 +29,12 @@ func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Mo
 	l.pace.waiting = nil
 	l.pace.requesters = nil
 	l.pace.throttled = nil
+	// Nothing is postponed if no reload is needed, if it also has a cause other than tenants' settings, if nginx is not running a known
+	// configuration, or while a search for faulty profiles is in progress.
 	if len(changes.Reload) == 0 || len(withoutTenantReasons(changes.Reload)) > 0 || !l.proxyRunsKnownConfig() || l.search != nil {
 		return nil
 	}
+	// Find the namespaces that need the reload: for a new profile, or for new TLS handshake settings.
 	isMissingInNginx := func(profile model.Profile) bool { return l.isProfileMissing(desired, profile) }
 	requesters := plan.NamespacesNeedingReload(desired, isMissingInNginx)
 	handshakes := plan.WaitingHandshakes(l.applied.Config.HostTLS, desired.HostTLS)
@@ -41,6 +44,7 @@ func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Mo
 	slices.Sort(requesters)
 	requesters = slices.Compact(requesters)
 	now := time.Now()
+	// The delay also depends on how many earlier configurations still have workers with open connections.
 	draining, maxDraining := l.cfg.Proxy.DrainingGenerations()
 	wait := l.pace.Wait(requesters, draining, maxDraining, now)
 	if len(requesters) == 0 || wait == 0 {
@@ -63,7 +67,7 @@ func (p *reloadLimiter) withWaitingProblems(r *compose.Result, s *snapshot.Snaps
 	var problems []problem.Problem
 	for _, w := range p.waiting {
 		meanwhile := "the path keeps its previous settings"
-		if !w.Served {
+		if !w.Served { // there is no previous version that could be served
 			meanwhile = "the path returns 503"
 		}
 		problems = append(problems, problem.Problem{
@@ -76,6 +80,7 @@ func (p *reloadLimiter) withWaitingProblems(r *compose.Result, s *snapshot.Snaps
 	return r.WithProblems(problems)
 }
 
+// objectOf returns the reference under which a problem of the source object is reported, with its metadata if the snapshot has it.
 func objectOf(source model.Source, s *snapshot.Snapshot) problem.Object {
 	o := problem.Object{Kind: source.Kind, Namespace: source.Namespace, Name: source.Name}
 	if kind, known := snapshot.KindNamed(source.Kind); known {

@@ -91,7 +91,7 @@ func (l *Loop) finishSearch(result searchResult) {
 		l.validProfiles[nginxconf.ProfileName(p)] = true
 	}
 	for _, id := range result.validServers {
-		l.validProfiles[id] = true
+		l.validProfiles[id] = true // this set holds the IDs of TLS servers too
 	}
 	l.debounce.noteChange(time.Now())
 }
@@ -104,7 +104,7 @@ func (l *Loop) searchSynchronously(
 	test := l.newProfileTester(ctx, m, dictBytes, fullConf)
 	searchServers := l.newServerSearch(ctx, m, dictBytes, fullConf)
 	return l.rejectFaulty(searchServers(searchProfiles(suspects, others, func(profiles []model.Profile) error {
-		l.heartbeats.Add(1)
+		l.heartbeats.Add(1) // shows the watchdog that the loop is not stuck
 		return test(profiles)
 	})), confErr)
 }
@@ -137,6 +137,7 @@ func (l *Loop) rejectProfile(name, why string) {
 func (l *Loop) splitSuspects(fullConf nginxconf.Config) (suspects, others []model.Profile) {
 	for _, p := range fullConf.ProfileList {
 		name := nginxconf.ProfileName(p)
+		// Profiles maps a name to a hash of the profile's text in nginx.conf. If that text has changed, the profile is a suspect again.
 		if hash, known := l.applied.Config.Profiles[name]; l.validProfiles[name] || known && hash == fullConf.Profiles[name] {
 			others = append(others, p)
 		} else {
@@ -225,6 +226,7 @@ func withoutTenantReasons(reasons []plan.Reason) []plan.Reason {
 // reloadDuringSearch reloads nginx with only the profiles that are known to be valid: the running profiles, and new profiles that an
 // earlier search has validated. So a steady stream of faulty profiles cannot delay valid profiles forever.
 func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Plan, fullConf nginxconf.Config) error {
+	// Keep everything that the running nginx.conf has, and add the optional features that the new one needs.
 	running := l.applied.Config
 	layout := l.layout(slices.Clone(running.ProfileList))
 	layout.KeepIdentities = slices.Concat(running.Identities, fullConf.Identities)
@@ -232,12 +234,14 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	layout.KeepLogPhase = running.LogPhase || m.LogPhase()
 	layout.KeepLimited = running.Limited || fullConf.Limited
 	layout.KeepPassthrough = running.Passthrough || fullConf.Passthrough
+	// Add the new profiles that have been validated.
 	for _, profile := range fullConf.ProfileList {
 		if l.validProfiles[nginxconf.ProfileName(profile)] && l.isProfileMissing(m, profile) {
 			layout.KeepProfiles = append(layout.KeepProfiles, profile)
 		}
 	}
 	handshakes := l.hostTLSDuringSearch(m.HostTLS)
+	// If neither profiles nor TLS settings would change, only the other reasons justify a reload.
 	if len(layout.KeepProfiles) == len(running.ProfileList) && len(plan.ChangedHandshakes(running.HostTLS, handshakes)) == 0 {
 		p.Reload = withoutTenantReasons(p.Reload)
 	}
@@ -269,12 +273,13 @@ func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 		return m
 	}
 	restrictsAccess := func(r *model.Route) bool {
+		// The route fails closed, has an IP allow-list, or has a filter that must not be skipped.
 		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Filters)
 	}
 	next, _ := plan.Postpone(m, l.pace.lastServed, func(p model.Profile) bool { return l.isProfileMissing(m, p) })
 	// Postpone has removed the new profiles from all hosts. Undo that for the unprotected hosts, which freezeWaitingHosts handles.
 	for i, h := range m.Hosts {
-		if h.Listener == "" && !slices.ContainsFunc(h.Routes, restrictsAccess) {
+		if h.Listener == "" && !slices.ContainsFunc(h.Routes, restrictsAccess) { // only the hosts of Gateways have a Listener
 			next.Hosts[i] = h
 		}
 	}
@@ -297,6 +302,8 @@ func (l *Loop) freezeWaitingHosts(m *model.Model, desired luastate.State) luasta
 	if len(frozen) == 0 {
 		return desired
 	}
+	// Start with all of nginx's objects that others can refer to, and strike out those that are still desired. Keep marks an object that
+	// nginx leaves unchanged.
 	removedDeps := maps.Clone(l.applied.Pointers)
 	maps.DeleteFunc(removedDeps, func(pointer, _ string) bool { return luastate.HasReferences(pointer) })
 	objects := desired.Objects()

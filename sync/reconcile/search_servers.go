@@ -36,6 +36,7 @@ func (l *Loop) newServerSearch(
 		result.err = bisect(suspects, test, func(s *model.TLSServer, why string) {
 			result.faultyServers = append(result.faultyServers, faultyServer{s.ID, why})
 		})
+		// with no culprit, the failure is unexplained, so nothing counts as valid
 		if result.err != nil || len(result.faultyServers)+len(result.faultyProfiles) == 0 {
 			return result
 		}
@@ -55,6 +56,7 @@ type faultyServer struct{ id, reason string }
 
 // isServerAccepted reports whether nginx already runs a TLS server, or has accepted it in a search.
 func (l *Loop) isServerAccepted(s *model.TLSServer) bool {
+	// validProfiles holds the IDs of validated servers too.
 	return l.validProfiles[s.ID] ||
 		slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(running *model.TLSServer) bool { return running.ID == s.ID })
 }
@@ -76,7 +78,7 @@ func (l *Loop) hostTLSDuringSearch(desired model.HostTLS) model.HostTLS {
 	}
 	var next model.HostTLS
 	for _, h := range desired.Hosts {
-		if h.Server != "" && accepted[h.Server] == nil {
+		if h.Server != "" && accepted[h.Server] == nil { // it needs a server of its own, which is untested
 			if h = former[h.Key()]; h.Name == "" {
 				continue // the hostname has no previous server
 			}

@@ -20,16 +20,16 @@ type storedConfig struct {
 	// Identities (TLS settings for backends) and FastCGI are the objects that the profiles refer to.
 	Identities []storedIdentity `json:"identities,omitempty"`
 	FastCGI    []*model.FastCGI `json:"fastcgi,omitempty"`
-	HostTLS    model.HostTLS    `json:"hostTLS,omitzero"`
+	HostTLS    model.HostTLS    `json:"hostTLS,omitzero"` // the server blocks of hostnames with their own TLS settings
 	// Default is the profile of routes without special settings.
 	Default    model.Profile `json:"default"`
 	Listeners  []string      `json:"listeners"`
-	LogPhase   bool          `json:"logPhase"`
-	Limited    bool          `json:"limited,omitzero"`
-	Globals    string        `json:"globals"`
-	StateBytes int64         `json:"stateBytes"`
+	LogPhase   bool          `json:"logPhase"`         // requests run Lua code in nginx's log phase
+	Limited    bool          `json:"limited,omitzero"` // nginx.conf supports concurrency limits for backends
+	Globals    string        `json:"globals"`          // a hash of the global settings
+	StateBytes int64         `json:"stateBytes"`       // the size of nginx's shared memory for routes
 
-	Passthrough bool `json:"passthrough,omitempty"`
+	Passthrough bool `json:"passthrough,omitempty"` // nginx.conf supports TLS passthrough
 	// Opened lists the listeners that Gateways have added to the configured listeners.
 	Opened []model.Listener `json:"opened,omitempty"`
 }

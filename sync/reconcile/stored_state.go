@@ -20,6 +20,7 @@ func (l *Loop) correctStoredState(ctx context.Context) error {
 	if len(corrections) == 0 {
 		return nil
 	}
+	// Read nginx's actual state into l.applied. Known is true if its objects could be listed.
 	if err := l.refreshApplied(ctx); err != nil {
 		return err
 	}

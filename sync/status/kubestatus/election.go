@@ -38,12 +38,13 @@ func (e Election) Run(ctx context.Context) {
 		case <-tick.After(defaultRetryPeriod):
 		}
 	}
+	// The first callback would get each Lease that is read, which is not needed here. The second gets errors, and nil after a recovery.
 	config := electionConfig(Config{
 		Client: func() kubernetes.Interface {
 			if newest := e.Client(); newest != nil {
 				return newest
 			}
-			return client
+			return client // the connection is gone for now, so keep using the first client
 		},
 		LeaseNamespace: e.Lease.Namespace, LeaseName: e.Lease.Name, Identity: e.Identity,
 		LeaseDuration: defaultLeaseDuration, RenewDeadline: defaultRenewDeadline, RetryPeriod: defaultRetryPeriod,
@@ -52,7 +53,7 @@ func (e Election) Run(ctx context.Context) {
 			e.Fault(err)
 		}
 	})
-	var mu sync.Mutex // serializes the calls of Leads: client-go may report the start of leadership after its end
+	var mu sync.Mutex // serializes the calls of OnLeadershipChange: client-go may report the start of leadership after its end
 	config.Callbacks.OnStartedLeading = func(term context.Context) {
 		mu.Lock()
 		defer mu.Unlock()
