@@ -28,7 +28,9 @@ func Keys() []Key {
 	return all
 }
 
-// mapKey maps the ConfigMap key name to settings, a space-separated list of settings in headgate.yaml. convert translates the value.
+// mapKey maps the ConfigMap key name to settings, a space-separated list of settings in headgate.yaml. convert translates the value:
+// verbatim copies it, verbatimUnless(x) copies any value but x, and boolTo(a, b) turns true into a and false into b, where "" sets
+// nothing.
 func mapKey(name, settings string, convert converter) Key {
 	return Key{Name: name, Settings: strings.Fields(settings), convert: convert}
 }

@@ -47,7 +47,7 @@ func Load(c config.Config) (Kept, error) {
 		class.servedWithout = class.ConfigMap == ""
 		k.Classes[name] = class
 	}
-	k.Ports = slices.DeleteFunc(k.Ports, func(o *snapshot.ConfigMap) bool { return o == nil })
+	k.Ports = slices.DeleteFunc(k.Ports, func(o *snapshot.ConfigMap) bool { return o == nil }) // a damaged file may contain null
 	return k, nil
 }
 
@@ -58,7 +58,7 @@ func (k Kept) Save(stateDir string) error { return statefile.Save(File(stateDir)
 func (k Kept) Complete(s *snapshot.Snapshot) *snapshot.Snapshot {
 	for _, kept := range k.Ports {
 		if found := s.ConfigMap(kept.Key); found != nil && found.Unreadable != "" {
-			next := *s
+			next := *s // snapshots are immutable, so change a copy
 			next.ConfigMaps = slices.Clone(s.ConfigMaps)
 			next.ConfigMaps[slices.Index(s.ConfigMaps, found)] = kept
 			s = &next
@@ -75,11 +75,11 @@ func (r *applier) keepPorts(last []*snapshot.ConfigMap) {
 	for _, name := range r.file.PortConfigMaps() {
 		key, _ := config.ParseKey(name)
 		found := completed.ConfigMap(key)
-		if found == nil || found.Unreadable != "" {
+		if found == nil || found.Unreadable != "" { // deleted, or unreadable without a last good version
 			continue
 		}
 		r.Kept.Ports = append(r.Kept.Ports, found)
-		if why := r.snapshot.ConfigMap(key).Unreadable; why != "" {
+		if why := r.snapshot.ConfigMap(key).Unreadable; why != "" { // found is the last good version
 			r.Problems = append(r.Problems, problem.Problem{
 				Object: problem.ObjectOf("ConfigMap", &found.Meta), Reason: problem.InvalidConfigMap,
 				Message: "it cannot be read: " + why + "; until then its last ports are served",

@@ -257,6 +257,7 @@ func readHeaderConfigMap(s *snapshot.Snapshot, name string) (string, error) {
 	return text.String(), nil
 }
 
+// engineOrComment matches a SecRuleEngine directive, whose mode it captures, or a comment line.
 var engineOrComment = regexp.MustCompile(`(?im)^\s*(?:SecRuleEngine\s+"?(\w+)"?|#.*)`)
 
 // toModSecurityBlock returns "true" if the last SecRuleEngine directive of a ModSecurity snippet is On, and "false" for any other mode.

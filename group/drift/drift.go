@@ -98,8 +98,8 @@ func (m *mismatch) isPersistent() bool {
 
 // member is this host's knowledge of another host.
 type member struct {
-	hasOurSummary bool // whether that host has received our current summary
-	backoff       time.Duration
+	hasOurSummary bool          // whether that host has received our current summary
+	backoff       time.Duration // the current delay after failed requests
 	nextAttempt   time.Time
 	summary       *summary  // nil while it is not known
 	silentSince   time.Time // zero while the host responds
@@ -135,6 +135,7 @@ func (c *Comparer) Run(ctx context.Context) error {
 		roundCtx, cancel := context.WithTimeout(ctx, interval)
 		// On an error, the list is empty and all hosts are forgotten, because their changes could be missed meanwhile.
 		names, _ := c.cfg.Channel.Members(roundCtx)
+		// Computing the facts is expensive, so do it only after a change, and only if there is a host to compare with.
 		if now := c.cfg.Stamp(); now != stamp && len(names) > 0 {
 			stamp = now
 			c.setFacts(c.cfg.Facts())
@@ -144,6 +145,7 @@ func (c *Comparer) Run(ctx context.Context) error {
 	}
 }
 
+// setFacts stores this host's items. If their summary has changed, all members must get it again.
 func (c *Comparer) setFacts(f Facts) {
 	s := f.summarize()
 	c.mu.Lock()
@@ -198,7 +200,7 @@ func (c *Comparer) updateMismatches(m *member, theirs *summary) {
 			if next.values[side] != value || next.since[side].IsZero() {
 				next.values[side] = value
 				next.since[side] = time.Now()
-				next.namesKnown = id.Part == Version
+				next.namesKnown = id.Part == Version // the item names must be fetched again, but a version has none
 			}
 		}
 		if id.Part == Version {
@@ -234,6 +236,7 @@ func (c *Comparer) exchangeSummaries(ctx context.Context, name string, m *member
 		m.backoff = group.Backoff(m.backoff, err)
 		m.nextAttempt = time.Now().Add(m.backoff)
 	}
+	// An older release does not know this request. Report that as a different version, and not as a silent host.
 	if errors.Is(err, gossip.ErrOlderRelease) {
 		reply.Head.Summary = &summary{Version: olderRelease}
 		err = nil
@@ -256,6 +259,7 @@ func (m *member) persistentBuckets(part Part) (ids []bucketID, more bool) {
 	return ids[:min(len(ids), maxNames)], len(ids) > maxNames
 }
 
+// bucketsWithoutNames returns the buckets that will be reported, and whose differing items have not been fetched yet.
 func (m *member) bucketsWithoutNames() (ids []bucketID) {
 	for _, part := range Parts() {
 		first, _ := m.persistentBuckets(part)
@@ -295,6 +299,7 @@ func (c *Comparer) Handler() http.Handler {
 		}
 		c.mu.Lock()
 		defer c.mu.Unlock()
+		// The sender is evidently alive, so end its backoff.
 		m := c.getOrAddMember(received.Head.From)
 		m.nextAttempt = time.Time{}
 		m.silentSince = time.Time{}
@@ -319,6 +324,7 @@ func (c *Comparer) Differences() (compared int, list []Difference) {
 			if !differs {
 				continue
 			}
+			// Hosts that differ in the same items share one entry.
 			at := slices.IndexFunc(list, func(e Difference) bool { return e.Part == part && slices.Equal(e.Items, d.Items) })
 			if at < 0 {
 				at = len(list)

@@ -80,6 +80,7 @@ func (s summary) mismatches(other summary) iter.Seq2[bucketID, [2]string] {
 		}
 		for part, ours := range s.Sums {
 			theirs := other.Sums[part]
+			// different lengths: the other host does not know this part
 			if len(theirs) != len(ours) || part == State && s.Version != other.Version {
 				continue
 			}
@@ -111,7 +112,7 @@ func (f Facts) listBucket(id bucketID) listing {
 		if bucketOf(name) != id.Bucket {
 			continue
 		}
-		if bytes += len(name) + len(`"":4294967295,`); bytes > maxListBytes {
+		if bytes += len(name) + len(`"":4294967295,`); bytes > maxListBytes { // the JSON around each name, at its longest
 			l.Truncated = true
 			break
 		}

@@ -33,6 +33,7 @@ func (e *refusedError) Error() string { return fmt.Sprintf("refused (%s)", e.gre
 // channelConfig returns the TLS configuration of one side. The caller must check the peer with provesSecret.
 func channelConfig(secret Secret, us greeting) (*tls.Config, error) {
 	subject := pkix.Name{CommonName: us.Host, Organization: []string{us.Cluster}, SerialNumber: us.KeyID}
+	// Cluster is the name of the group. A server sets Retired if the client asks for a key that a rotation has replaced.
 	if us.Retired != "" {
 		subject.OrganizationalUnit = []string{us.Retired}
 	}
@@ -110,7 +111,7 @@ func (c Caller) checkServer(state tls.ConnectionState) error {
 // can report both key IDs.
 func (g *Gossip) serverConfig(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 	g.cfg.Yield()
-	ring := g.ring.Load()
+	ring := g.ring.Load() // the keys that this host accepts; the first is its current key
 	secret, accepted := ring.byID(hello.ServerName)
 	if !accepted {
 		secret = ring.Secrets[0]
@@ -120,6 +121,7 @@ func (g *Gossip) serverConfig(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 
 // admitsClient reports whether the client of a connection is in this group and has a key that is valid now.
 func (g *Gossip) admitsClient(remoteAddress string, state tls.ConnectionState) bool {
+	// authenticate looks up the key that the greeting names, and tests it with proves. The verdict `welcome` means accepted.
 	proves := func(secret Secret) bool { return provesSecret(state, secret) }
 	return g.authenticate(hostOf(remoteAddress), greetingOf(state), proves).Verdict == welcome
 }

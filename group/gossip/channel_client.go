@@ -75,6 +75,8 @@ func (c *channelClient) exchange(ctx context.Context, r request) (greeting, peer
 // post sends the request with the method POST, which net/http never retries once it was sent.
 // A duplicated message could count requests twice in a rate limit.
 func (c *channelClient) post(ctx context.Context, r request) (*http.Response, error) {
+	// A feature's request goes to the path of its topic, with its payload as the body. The gossip layer's own control requests, such as
+	// the steps of a key rotation, are sent as JSON.
 	path := topicPath + string(r.Op)
 	body := r.Payload
 	if r.Op.isControl() {
@@ -88,6 +90,7 @@ func (c *channelClient) post(ctx context.Context, r request) (*http.Response, er
 	return c.transport.RoundTrip(post)
 }
 
+// readResponse decodes the response to an operation. A failure on the other host goes into result.Error, and err is for local failures.
 func readResponse(op operation, response *http.Response) (result peerResponse, err error) {
 	body, err := io.ReadAll(io.LimitReader(response.Body, MaxQueryBytes+1))
 	switch {

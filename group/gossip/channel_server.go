@@ -93,6 +93,7 @@ func (s *channelServer) requireValidKey(next http.Handler) http.HandlerFunc {
 	}
 }
 
+// serveControl handles a request for the gossip layer itself, such as a step of a key rotation.
 func (s *channelServer) serveControl(w http.ResponseWriter, r *http.Request) {
 	var control request
 	if err := json.NewDecoder(r.Body).Decode(&control); err != nil {
@@ -102,6 +103,7 @@ func (s *channelServer) serveControl(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, http.StatusOK, s.gossip.handleControl(hostOf(r.RemoteAddr), greetingOf(*r.TLS), control))
 }
 
+// serveTopic passes a request to the feature that has registered its topic.
 func (s *channelServer) serveTopic(w http.ResponseWriter, r *http.Request) {
 	query, err := io.ReadAll(r.Body)
 	if err != nil {
@@ -110,7 +112,7 @@ func (s *channelServer) serveTopic(w http.ResponseWriter, r *http.Request) {
 	}
 	payload, err := s.gossip.handleQuery(Topic(r.PathValue("topic")), query)
 	switch {
-	case errors.Is(err, ErrOlderRelease):
+	case errors.Is(err, ErrOlderRelease): // this host does not know the topic
 		http.NotFound(w, r)
 	case err != nil:
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
