@@ -76,7 +76,7 @@ func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration
 	default:
 		err = progress.End("%d connections to the VIPs are still open after %s; the host is drained nevertheless", stillOpen, timeout)
 	}
-	return failed(err)
+	return failed(err) // nil stays nil; an error gets the exit code 1
 }
 
 func newUndrain() *cobra.Command {

@@ -97,6 +97,7 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 		err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/explain", Body: request}, &explanation)
 		return explanation, err
 	}
+	// The lookup function is used only if the explanation of a TCP or UDP port depends on the address of its hostname.
 	explanation, err := explain.WithDNSLookup(f.request, explainRequest, func(name string) ([]netip.Addr, error) {
 		ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)
 		defer cancel()

@@ -51,7 +51,7 @@ func addConfigFlags(cmd *cobra.Command, names ...string) {
 	flags.StringArray("set", nil, "set a configuration key as `key=value`, with lists separated by commas; may be given several times")
 	for _, f := range keyFlags() {
 		switch {
-		case !slices.Contains(names, f.name):
+		case !slices.Contains(names, f.name): // The command does not take this flag.
 		case f.name == "manifests":
 			flags.StringArray(f.name, nil, f.usage)
 		case f.name == "stop-proxy-with-daemon", f.name == "standalone":

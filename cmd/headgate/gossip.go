@@ -50,7 +50,7 @@ Exit codes:
 			} else {
 				_, err = io.WriteString(cmd.OutOrStdout(), secret.Reveal()+"\n")
 			}
-			return failed(err)
+			return failed(err) // nil stays nil; an error gets the exit code 1
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "new `file` to write to, with mode 0600, instead of standard output")
@@ -157,7 +157,7 @@ func runKeyRotation(
 	if err != nil {
 		return failed(err)
 	}
-	if !rotation.Finished {
+	if !rotation.Finished { // Some host lacks the new key.
 		return &exitError{code: exitFailed}
 	}
 	return nil

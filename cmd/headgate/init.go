@@ -23,12 +23,12 @@ import (
 type setupFlags struct {
 	config     string
 	kubeconfig string
-	access     setup.ClusterAccess
+	access     setup.ClusterAccess // --api-server, --token-file and --ca
 	manifests  []string
 	standalone bool
 	iface      string
 	address    string
-	routers    setup.Routers
+	routers    setup.Routers // the --bgp-* flags
 	acmeEmail  string
 	force      bool
 	start      bool
@@ -244,6 +244,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 			return failed(err)
 		}
 	}
+	// Parse the network flags. The VIPs and the routers' addresses then reveal the host's interface and its own address.
 	bgp, err := f.routers.ApplyTo(config.BGP{})
 	if err != nil {
 		return usageError(err)
@@ -255,6 +256,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	if err := f.detectNetwork(setup.InterfaceHints(setup.WithControlPlane(config.VIP{Addresses: f.vips}, plane), bgp)); err != nil {
 		return usageError(err)
 	}
+	// Collect all values, and build the configuration from them. Nothing is written before it is known to be valid.
 	kubeconfigPath, kubeconfig, err := f.prepareKubeconfig()
 	if err != nil {
 		return usageError(err)
@@ -333,7 +335,7 @@ func (f *setupFlags) promptForKubeconfig(ctx context.Context, terminal *setup.Te
 		if answer == "" {
 			return errors.New("write the path of a kubeconfig, or quit and give --manifests DIR")
 		}
-		_, err := setup.CopyKubeconfig(setup.ExpandHome(answer))
+		_, err := setup.CopyKubeconfig(setup.ExpandHome(answer)) // Only reads and validates the file.
 		return err
 	})
 	f.kubeconfig = setup.ExpandHome(answer)

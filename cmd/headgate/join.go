@@ -98,6 +98,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	// These addresses lie in the host's own network, and so reveal which interface to use.
 	neighbours := setup.InterfaceHints(setup.WithControlPlane(config.VIP{Addresses: invitation.Addresses, Groups: invitation.Groups},
 		invitation.ControlPlane), invitation.BGP)
+	// Prompt for missing values, unless standard input has already been used for the join string.
 	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
 		t := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
 		if invitation.ControlPlane == nil { // otherwise the cluster may not exist yet
@@ -165,6 +166,7 @@ func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, invitati
 		steps = append(steps, "check this host: headgate doctor --config "+shell.Quote(f.config),
 			"start it: systemctl enable --now headgate && systemctl restart headgate-vip")
 	}
+	// Peers lists the hosts that the group's configuration names.
 	if !slices.Contains(invitation.Peers, f.address) {
 		steps = append(steps, "add "+f.address+" to gossip.peers (or gossip.members) on the other hosts, "+
 			"so that each finds this one by itself, and restart headgate-vip there")
@@ -212,6 +214,7 @@ func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
 func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
 	paths := vipclient.PathsOf(c)
 	var secrets []gossip.Secret
+	// Read the keyring as the user who owns the state directory, even if this command runs as root.
 	err := account.AsOwner(func() (err error) {
 		secrets, err = gossip.ReadSecretFile(paths.Keyring)
 		return err
@@ -229,6 +232,7 @@ func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
 	if fromKeyFile, err := gossip.ReadSecretFile(c.Gossip.KeyFile); err == nil {
 		secrets = append(secrets, fromKeyFile...)
 	}
+	// The first key ID in the status is that of the key in use.
 	for _, s := range secrets {
 		if s.ID() == status.Keys[0] {
 			return s, nil

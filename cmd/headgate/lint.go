@@ -85,6 +85,7 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 	}
 	report := lint.Run(cmd.Context(), files, lint.Options{
 		Config: c, GatewayClass: f.gatewayClass, Namespace: f.namespace, Checks: f.checks,
+		// WithProxy starts a temporary nginx, which checks regular expressions and cipher lists.
 		WithProxy: func(ctx context.Context, c config.Config, use func(admission.Proxy)) error {
 			return daemon.WithProxy(ctx, c, version, use)
 		},

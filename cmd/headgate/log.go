@@ -26,12 +26,13 @@ func newLogger(c config.Log, w io.Writer) (*slog.Logger, *slog.LevelVar, error) 
 // newQueuedLogger is like newLogger, but writes through a queue, so that a stalled journal cannot block a long-running process. Flush
 // the queue before exiting. With a nil queue, the logger writes directly.
 func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Logger, *slog.LevelVar, error) {
+	// Test this before w is wrapped, because only the original file shows whether it leads to the journal.
 	toJournal := isJournal(w)
 	if queue != nil {
 		w = queue.Writer(w)
 	}
 	if toJournal {
-		w = priorityWriter{w}
+		w = priorityWriter{w} // Prefixes each line with its journal priority.
 	}
 	level := new(slog.LevelVar)
 	level.Set(loglevel.ToSlog(c.Level))
