@@ -95,7 +95,7 @@ func (r *checker) readKeyring() (secrets []gossip.Secret, err error) {
 
 // reportMembers reports the members and the problems that the running VIP process knows.
 func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
-	if status.Clash != "" {
+	if status.Clash != "" { // Two hosts have the same name.
 		r.fail("write another gossip.host on one of them, and restart headgate-vip there", "%s", status.Clash)
 	}
 	for _, c := range status.Conditions {
@@ -109,6 +109,7 @@ func (r *checker) reportMembers(ctx context.Context, status gossip.Status) {
 		if m.Name != status.Host {
 			r.ok("%s (%s) is a member, with our key", m.Name, m.Address)
 		}
+		// A member's Meta lists the features of its release, as words.
 		if len(m.Meta) > 0 && !slices.Contains(strings.Fields(string(m.Meta)), gossip.KnowsPolicies) {
 			r.warn("upgrade headgate on "+m.Name+", and restart headgate and headgate-vip there, before any object names a policy",
 				"%s runs a release that is too old for EdgePolicies: it serves an Ingress with headgate.io/policies without their checks", m.Name)
@@ -171,6 +172,7 @@ func (r *checker) checkGossipPorts() {
 			free = append(free, p.at.String())
 		case errors.Is(err, unix.EADDRINUSE):
 			who := "another process"
+			// holderOf finds the process that has the port. Its function recognizes headgate's own process, which is not running here.
 			if h := holderOf(p.at, held, func(string) bool { return false }); h != nil && h.pid != 0 {
 				who = fmt.Sprintf("%s (PID %d)", h.name, h.pid)
 			}

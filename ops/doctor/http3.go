@@ -23,7 +23,7 @@ func (r *checker) checkHTTP3Ports() {
 		portOwner := holderOf(address, udpSockets, r.isOwnProxy)
 		switch {
 		case portOwner != nil && portOwner.ours: // headgate's own nginx has the port
-		case portOwner != nil && portOwner.pid != 0:
+		case portOwner != nil && portOwner.pid != 0: // The PID is 0 if this user cannot see the process.
 			r.fail("stop "+portOwner.name+", or write http3: false in listeners", "UDP port %s is taken by %s (PID %d), and HTTP/3 needs it",
 				address, portOwner.name, portOwner.pid)
 		case r.Host.UID == 0: // other users cannot see the owner, which may be headgate's nginx

@@ -25,7 +25,7 @@ func (r *checker) checkKubeconfig(ctx context.Context) {
 	}
 	// The daemon records the cluster's other API servers in this file, to fail over to them.
 	serversFile := assemble.PathsOf(r.Config).APIServers
-	if r.endpointsCluster != "" {
+	if r.endpointsCluster != "" { // the name of an additional cluster that only supplies endpoints
 		serversFile = clusters.ServersFile(r.Config.StateDir, r.endpointsCluster)
 	}
 	client, err := kubewatch.ClientConfig(kubewatch.Config{

@@ -79,7 +79,7 @@ func (r *checker) reportPortInUse(address netip.AddrPort, h holder) {
 // unit owns a socket.
 func (r *checker) reportUnknownPortOwner(address netip.AddrPort) {
 	h, ok := nginxproc.HolderOf(address)
-	if r.Host.Root != "" || !ok {
+	if r.Host.Root != "" || !ok { // Root is set only in tests, which must not report the real host's processes.
 		r.fail("run headgate check as root to see by whom", "%s is taken by another process", address)
 		return
 	}

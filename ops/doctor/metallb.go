@@ -12,10 +12,10 @@ import (
 // such pools only by ARP, so after an upgrade the hosts start to connect to routers and announce new routes. The check warns about
 // that until a BGP session is established.
 func (r *checker) checkMetalLBPools(ctx context.Context) {
-	if r.built == nil {
+	if r.built == nil { // The routing configuration could not be built.
 		return
 	}
-	fromMetalLB := r.built.Model.Peering
+	fromMetalLB := r.built.Model.Peering // the BGP peers and advertisements from MetalLB's objects
 	var pools []string
 	for _, pool := range r.built.Pools {
 		if len(pool.Ranges) > 0 && fromMetalLB.AddsToARP(pool.Ranges[0].First) {

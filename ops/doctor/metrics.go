@@ -37,8 +37,8 @@ func (r *checker) checkMetricsAddress(address netip.AddrPort) {
 	if !errors.Is(r.Host.Bind(address), unix.EADDRINUSE) {
 		return
 	}
-	held, _ := r.listeningSockets() // checkListeners reports this error
-	isDaemon := func(commandLine string) bool { return strings.Contains(commandLine, " run ") }
+	held, _ := r.listeningSockets()                                                             // checkListeners reports this error
+	isDaemon := func(commandLine string) bool { return strings.Contains(commandLine, " run ") } // the command line of `headgate run`
 	// An unknown owner (PID 0) is not reported, because it may be the daemon itself.
 	if portOwner := holderOf(address, held, isDaemon); portOwner != nil && portOwner.pid != 0 && !portOwner.ours {
 		r.fail("write another port in metrics.remote.listen",

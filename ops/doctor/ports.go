@@ -69,10 +69,11 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	result, err := vipclient.CheckPorts(ctx, vipclient.PathsOf(r.Config))
 	r.portTest = result
 	switch {
+	// ErrUnreachable means that no VIP process runs.
 	case err != nil && !errors.Is(err, vipclient.ErrUnreachable) && len(r.Config.Gossip.Peers) > 0:
 		r.warn("systemctl restart headgate-vip", "not tried: %v", err)
 		return
-	case len(result.Outbound) == 0:
+	case len(result.Outbound) == 0: // No other host could be tested.
 		r.reportNoPortTest(ctx)
 		return
 	}
@@ -88,6 +89,7 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 	for _, g := range succeeded.groupBy(func(a vipclient.Attempt) string { return a.From + " " + a.Host }) {
 		r.ok("%s has connected to %s at %s", g[0].From, g[0].Host, shortList(g.addresses()))
 	}
+	// An attempt without From had no host that could have made it.
 	skipped := all.filter(func(a vipclient.Attempt) bool { return !a.Tried() && a.From != "" })
 	for _, g := range skipped.groupBy(func(a vipclient.Attempt) string { return a.From + " " + string(a.Outcome) }) {
 		r.ok("not tried from %s: %s: %s", g[0].From, shortList(g.addresses()), g[0].Outcome)
@@ -116,6 +118,7 @@ func (r *checker) reportInbound(ctx context.Context, all attempts) {
 		return a.Outcome == vipclient.Refused && errors.Is(connectTo(ctx, a.Address), unix.ECONNREFUSED)
 	})
 	all = all.filter(func(a vipclient.Attempt) bool { return !slices.Contains(notListening, a) })
+	// Leave out OwnListener here, because nginx may listen only on the VIPs.
 	if notListening = notListening.failedFor(vipclient.BetweenHosts, vipclient.InProcess); len(notListening) > 0 {
 		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", notListening.describeFailure())
 	}
@@ -151,6 +154,7 @@ func (r *checker) reportDaemonPorts(ctx context.Context, all attempts) {
 	}
 	for _, listener := range vipclient.DaemonListeners(r.Config) {
 		tried := all.filter(func(a vipclient.Attempt) bool { return a.Use == listener.Use && a.Tried() })
+		// Prefer the attempts on the listener's exact address over those on other addresses with its port.
 		if exact := tried.filter(func(a vipclient.Attempt) bool { return a.Address == listener.Address }); len(exact) > 0 {
 			tried = exact
 		}

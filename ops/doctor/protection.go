@@ -47,6 +47,7 @@ func (r *checker) checkProtection(ctx context.Context) {
 		r.warn("edit "+p.Object.String(), "%s: %s", p.Object, p.Message)
 	}
 	for _, s := range result.Model.Streams {
+		// The default source ranges also apply to the TCP and UDP listeners of Gateways, which may be a surprise.
 		if s.Listener != "" && len(defaults.AllowlistSourceRange)+len(defaults.DenylistSourceRange) > 0 {
 			r.ok("%s %s/%s on %s admits only clients that the default source ranges allow", s.Kind, s.Namespace, s.Name, s.Address)
 		}
@@ -58,6 +59,7 @@ func (r *checker) checkProtection(ctx context.Context) {
 
 // protectionProblems returns the problems that make the gateway reject requests, or that leave an access check unenforced.
 func protectionProblems(result *compose.Result) (found []problem.Problem) {
+	// explained marks the objects with a problem that already says why their requests fail.
 	explained := map[problem.Object]bool{}
 	for _, p := range result.Problems {
 		// A Gateway gets no address if it asks for a MetalLB or Cilium pool that headgate does not have.
@@ -96,6 +98,7 @@ func (r *checker) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compo
 	c := r.Config
 	var lastGoodObjects compose.Kept
 	var lastGoodSettings configmap.Kept
+	// Read the files with the permissions of the user who owns the state folder.
 	err = account.AsOwner(func() error {
 		// The caller may not be allowed to read the state folder. All objects are then treated as new.
 		lastGoodObjects, _ = lastgood.Read(assemble.PathsOf(c).LastGood)
@@ -153,6 +156,7 @@ func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defa
 	running.Go(func() { _ = source.Run(ctx) }) // Run always returns nil
 	var secrets, configMaps []snapshot.Key
 	for {
+		// Want starts watching the objects, and reports whether all of them have been looked up.
 		hasSecrets := source.Want(secrets)                    //nolint:contextcheck // the watches end with source.Run
 		hasConfigMaps := source.ConfigMaps().Want(configMaps) //nolint:contextcheck // the watches end with source.Run
 		s, complete := source.Snapshot()
@@ -169,6 +173,7 @@ func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defa
 			return nil, defaults, err
 		}
 		known := len(secrets) + len(configMaps)
+		// Secrets for backends, and certificates
 		secrets = appendNew(secrets, slices.Concat(result.PeerSecrets, result.CertificateSecrets))
 		configMaps = appendNew(configMaps, result.ConfigMaps)
 		if len(secrets)+len(configMaps) == known {

@@ -90,6 +90,7 @@ func (r *checker) warnOfDelayedHeaders(nginx nginxproc.Installation) {
 // reportBinaryChoice fails if the running nginx is not the selected binary. If several are installed, it explains which one is used.
 func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 	if pid := r.proxyPID(); pid != 0 && r.Config.Proxy.Mode == config.External {
+		// nginx sets its command line to "nginx: master process BINARY ARGUMENTS".
 		_, line, _ := strings.Cut(r.describeProcess(pid).commandLine, "master process ")
 		if running, _, _ := strings.Cut(line, " "); running != "" && !nginxproc.SameProgram(running, nginx.Binary) {
 			r.fail("systemctl restart headgate-proxy headgate", "%s runs (PID %d), but %s should; the restart refuses no request",
@@ -154,7 +155,7 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 	cfg := nginxproc.Config{Prefix: c.RuntimeDir, Conf: paths.Conf, Binary: nginx.Binary, Output: paths.Output}
 	nginxAccount, dropPrivileges := r.nginxUser()
 	if dropPrivileges {
-		end, err := nginxAccount.ShareNewFiles()
+		end, err := nginxAccount.ShareNewFiles() // Let that user read the files that are created until end is called.
 		if err != nil {
 			return err
 		}
