@@ -19,7 +19,7 @@ func (r *checker) checkStreamProcess(ctx context.Context) {
 		return
 	}
 	fix := "journalctl -u headgate-stream; systemctl restart headgate-stream"
-	if r.Config.Proxy.Mode == config.Managed {
+	if r.Config.Proxy.Mode == config.Managed { // The daemon starts the process itself, instead of systemd.
 		fix = "start the daemon; if it runs, read " + filepath.Join(r.Config.RuntimeDir, "stream.out")
 	}
 	status, err := relay.FetchStatus(ctx, paths.ProxyDir)

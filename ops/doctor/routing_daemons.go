@@ -26,6 +26,8 @@ var (
 // keeps its BGP addresses on lo even while it cannot serve them, so that daemon's routes would keep attracting traffic after headgate
 // has withdrawn its own.
 func (r *checker) checkRoutingDaemons(context.Context) {
+	// The check applies only if some address is announced by BGP alone, according to the configuration or to MetalLB's objects. r.built
+	// is nil if the objects could not be read.
 	fromMetalLB := r.built != nil && r.built.Model.Peering.ReplacesARP()
 	if !r.Config.BGPPlan().ReplacesARP() && !fromMetalLB {
 		return

@@ -39,7 +39,7 @@ func (r *checker) checkConflictingServices(context.Context) {
 				s.process, names[s.process], s.effect)
 		case names[s.process] != 0:
 			r.warn("systemctl disable --now "+s.unit+", unless it is meant", "%s runs (PID %d): it %s", s.process, names[s.process], s.effect)
-		case err == nil:
+		case err == nil: // The unit is enabled.
 			r.warn("systemctl disable "+s.unit+", unless it is meant", "%s starts when this host boots: it %s", s.unit, s.effect)
 		}
 	}
@@ -72,7 +72,7 @@ func (r *checker) checkNetworkd() {
 			continue // the check of the VIPs reports a missing interface
 		}
 		text, err := os.ReadFile(r.path("/run/systemd/netif/links/" + strconv.Itoa(link.Index)))
-		if err != nil || !strings.Contains(string(text), "NETWORK_FILE=") {
+		if err != nil || !strings.Contains(string(text), "NETWORK_FILE=") { // networkd does not manage the interface.
 			continue
 		}
 		r.checkNetworkdSettings(name)

@@ -78,7 +78,8 @@ func (r *checker) reportCluster(c clusters.Details) {
 	for _, problem := range c.Problems {
 		report("headgate clusters", "%s: the daemon reports: %s", c.Name, problem)
 	}
-	lacking := c.Lacking()
+	lacking := c.Lacking() // the Services that the routes need, but this cluster does not provide
+	// Overlaps names a cluster with the same pod addresses. Companions, the NodePort Services that headgate creates, would solve that.
 	if c.Overlaps != "" && !r.Config.Reach.Companions {
 		r.warn("run headgate bootstrap --companions against "+c.Name+", set reach.companions: true, and run headgate reload",
 			"%s: its pod network overlaps that of %s, so only its Services with a NodePort can be reached", c.Name, c.Overlaps)
