@@ -126,7 +126,7 @@ func (s *Server) requireAuth(next http.Handler) http.HandlerFunc {
 }
 
 func (s *Server) authorize(r *http.Request) error {
-	if !s.allows(r.RemoteAddr) {
+	if !s.allows(r.RemoteAddr) { // check again, because a reload may have changed the list since the connection was accepted
 		return errNetwork
 	}
 	if _, valid := s.Keyring.Check(auth.Token, auth.Bearer(r)); valid { // every role may read metrics

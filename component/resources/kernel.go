@@ -18,10 +18,10 @@ type sample struct {
 	proc    string // where procfs is mounted
 	config  *config.Config
 	proxy   luapush.Resources // the usage that nginx has reported
-	busiest busiestEndpoint
-	model   *model.Model // the proxy's configuration; nil before the first build
+	busiest busiestEndpoint   // the backend address with the most connections
+	model   *model.Model      // the proxy's configuration; nil before the first build
 
-	conntrackUsers map[string]int64
+	conntrackUsers map[string]int64 // the Service and the client with the most conntrack entries
 }
 
 // readSysctl returns the numbers in a file below /proc/sys. They are zero if the file is missing, as it is for a module that is not loaded.
@@ -44,7 +44,7 @@ func kernelTable(used, limit int64) luapush.Usage {
 
 // fileDescriptors measures the whole system and the daemon. nginx's workers run as another user, and report their usage themselves.
 func (s *sample) fileDescriptors() map[string]luapush.Usage {
-	files := readSysctl(s.proc, "fs/file-nr")
+	files := readSysctl(s.proc, "fs/file-nr") // allocated, unused, maximum
 	usages := map[string]luapush.Usage{"system": kernelTable(files[0], files[2])}
 	var limit unix.Rlimit
 	if self, err := procfs.Self(); err == nil && unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) == nil {

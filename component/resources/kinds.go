@@ -92,7 +92,7 @@ func (k kind) evaluate(name string, usage luapush.Usage) admin.Resource {
 		return cmp.Or(cmp.Compare(b.Used, a.Used), cmp.Compare(a.Name, b.Name))
 	})
 	switch {
-	case usage.Refused:
+	case usage.Refused: // the host already rejects something for lack of this resource
 		r.State = admin.ResourceExhausted
 		r.Remedy = k.remedy
 	case r.Percent() >= k.lowPercent:

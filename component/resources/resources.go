@@ -25,7 +25,7 @@ const (
 // Component returns the monitor of the host's resources.
 func Component(h *component.Host) component.Component {
 	c := component.Component{Name: "resources", MetricDocs: metricTable().Docs()}
-	if h.Private {
+	if h.Private { // the temporary gateway of a command needs no monitoring
 		return c
 	}
 	m := &monitor{host: h}
@@ -39,10 +39,11 @@ func Component(h *component.Host) component.Component {
 }
 
 type monitor struct {
-	host            *component.Host
-	newest          atomic.Pointer[[]admin.Resource]
-	busiest         atomic.Pointer[busiestEndpoint]
-	conntrackUsers  atomic.Pointer[map[string]int64]
+	host   *component.Host
+	newest atomic.Pointer[[]admin.Resource] // the latest sample
+	// scanSockets updates these two less often, because scanning all sockets is expensive.
+	busiest         atomic.Pointer[busiestEndpoint]  // the backend address with the most connections
+	conntrackUsers  atomic.Pointer[map[string]int64] // the Service and the client with the most conntrack entries
 	droppedLogLines atomic.Uint64
 }
 
@@ -56,7 +57,7 @@ func (m *monitor) sampleResources(ctx context.Context) error {
 		if err == nil {
 			reported = time.Now()
 		} else if time.Since(reported) < maxReportAge {
-			report = s.proxy
+			report = s.proxy // reuse the report of the previous sample
 		}
 		s = sample{proc: procDir, config: m.host.CurrentConfig(), proxy: report, busiest: *m.busiest.Load()}
 		s.conntrackUsers = *m.conntrackUsers.Load()

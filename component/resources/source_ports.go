@@ -29,7 +29,7 @@ type busiestEndpoint struct {
 }
 
 func (s *sample) sourcePorts() map[string]luapush.Usage {
-	portRange := readSysctl(s.proc, portRangeSysctl)
+	portRange := readSysctl(s.proc, portRangeSysctl) // the first and the last ephemeral port
 	if portRange[1] == 0 {
 		return nil
 	}
@@ -46,6 +46,7 @@ func (s *sample) sourcePorts() map[string]luapush.Usage {
 	return map[string]luapush.Usage{"busiest-endpoint": usage}
 }
 
+// scanSockets periodically finds the busiest endpoint and the largest users of conntrack, until ctx ends.
 func (m *monitor) scanSockets(ctx context.Context) error {
 	var due time.Time
 	for {
@@ -70,7 +71,7 @@ func (m *monitor) scanConntrack(ctx context.Context, served *model.Model) map[st
 	}
 	requestCtx, cancel := context.WithTimeout(ctx, sampleInterval)
 	defer cancel()
-	// on error, connections that the kernel forwards are missing, but sockets still count
+	// After an error, the connections that the kernel forwards are missing, but the sockets still count.
 	forwarded, _ := m.host.Forwarded(requestCtx)
 	return findConntrackUsers(ctx, procDir, served, forwarded)
 }
@@ -79,6 +80,7 @@ func findBusiestEndpoint(ctx context.Context, proc string, upstreams []*model.Up
 	portRange := readSysctl(proc, portRangeSysctl)
 	reuse := readSysctl(proc, "net/ipv4/tcp_tw_reuse")[0] // 1: ports in TIME_WAIT can be reused; 2: only on loopback
 	ports := map[netip.AddrPort]int64{}
+	// Count the ephemeral ports that are tied up for each remote address.
 	count := func(local, remote netip.AddrPort, state string) {
 		reusable := state == stateTimeWait && (reuse == 1 || reuse == 2 && remote.Addr().IsLoopback())
 		if port := int64(local.Port()); port >= portRange[0] && port <= portRange[1] && !reusable {

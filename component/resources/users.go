@@ -51,7 +51,7 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 		outgoing := int64(local.Port()) >= portRange[0] && int64(local.Port()) <= portRange[1]
 		if service, found := serviceAt[remote]; found {
 			services[service]++
-		} else if !outgoing && remote.Port() != 0 {
+		} else if !outgoing && remote.Port() != 0 { // an incoming connection; a listening socket has the remote port 0
 			clients["client "+remote.Addr().String()]++
 		}
 	}
@@ -63,6 +63,7 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 		}
 	}
 
+	// Name the top Service and the top client, but only if they have more than 5 % of the entries.
 	users := map[string]int64{}
 	negligible := conntrackTable(proc).Used / 20
 	for _, amounts := range []map[string]int64{services, clients} {

@@ -52,9 +52,9 @@ type Monitor struct {
 
 	mu       sync.Mutex // guards the fields below
 	tracker  *served.Tracker
-	members  []string
-	expected int  // the number of configured partners
-	observed bool // the tracker has seen a configuration that this process has built
+	members  []string // the names of the known partners
+	expected int      // the number of configured partners
+	observed bool     // the tracker has seen a configuration that this process has built
 }
 
 // Component always runs, because a reload can add the host to a group. The Monitor is nil in the temporary gateway of a command.
@@ -119,7 +119,7 @@ func (k *Monitor) saveLoop(ctx context.Context) error {
 			k.log.Warn("cannot save the record of the served state", "err", err)
 		}
 		if failing = err != nil; failing {
-			wakeup.Send(k.unsaved)
+			wakeup.Send(k.unsaved) // try again after the pause
 		}
 	}
 	for ctx.Err() == nil {
@@ -133,7 +133,7 @@ func (k *Monitor) saveLoop(ctx context.Context) error {
 		case <-tick.After(savePause):
 		}
 	}
-	if len(k.unsaved) > 0 {
+	if len(k.unsaved) > 0 { // save the last change before stopping
 		save()
 	}
 	return nil
@@ -198,5 +198,6 @@ func Conditions(found served.Finding) health.List {
 	default:
 		return nil
 	}
+	// A lower health grade makes this host hand its virtual IPs to a better host.
 	return health.List{health.New(code, "%s: %s", what, advice).LoweringGrade(what)}
 }

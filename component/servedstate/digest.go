@@ -36,6 +36,7 @@ func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 			next[c.Name] = c.Objects
 		}
 	}
+	// Subtract the objects of clusters that are no longer in use, and then apply the changes of the other clusters.
 	for name, old := range d.last {
 		if next[name] == nil {
 			d.apply(name, old, &snapshot.Snapshot{})
@@ -70,10 +71,10 @@ func (d *digest) checksum(o snapshot.Object) uint32 {
 		return 0
 	}
 	meta := o.Metadata()
-	if meta.UID != "" {
+	if meta.UID != "" { // an object from a cluster
 		return hash(meta.UID, meta.ResourceVersion, meta.Generation)
 	}
-	if !d.local || meta.Origin == "" {
+	if !d.local || meta.Origin == "" { // only manifests (Origin is their file) count, and only if they are the source of the routes
 		return 0
 	}
 	// A manifest has no version, so its content counts. Its file and the time at which it was first seen differ between hosts.

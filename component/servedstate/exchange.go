@@ -40,10 +40,10 @@ type message struct {
 // partnerState is the state of the exchange with one partner. The goroutine that has set busy owns the other fields.
 type partnerState struct {
 	busy     atomic.Bool
-	sent     served.Report
+	sent     served.Report // the last report that the partner has received
 	sentAt   time.Time
 	failures int
-	pause    time.Duration
+	pause    time.Duration // the current backoff
 	retryAt  time.Time
 }
 
@@ -56,7 +56,7 @@ func (k *Monitor) ownMessage() (m group.Message[message]) {
 
 func (k *Monitor) handleMessage(m message) {
 	k.withTracker(func(t *served.Tracker, now time.Time) {
-		if !slices.Contains(k.members, m.From) {
+		if !slices.Contains(k.members, m.From) { // a partner may call before this host has listed it
 			k.members = append(slices.Clip(k.members), m.From)
 			t.SetMembers(k.members, k.expected)
 		}
@@ -76,6 +76,7 @@ func (k *Monitor) exchange(ctx context.Context) error {
 	partners := map[string]*partnerState{}
 	var listedAt time.Time
 	for {
+		// List the members in every round while some are still missing, and otherwise every membersInterval.
 		if k.host.InGroup() && (len(partners) < k.expected || time.Since(listedAt) >= membersInterval) {
 			listedAt = time.Now()
 			k.updateMembers(ctx, partners)
@@ -109,6 +110,7 @@ func (k *Monitor) updateMembers(ctx context.Context, partners map[string]*partne
 	k.withTracker(func(t *served.Tracker, _ time.Time) {
 		k.members = names
 		t.SetMembers(names, k.expected)
+		// A starting host normally compares itself with a partner before it takes virtual IPs. Without partners, skip that check.
 		if k.expected == 0 && len(names) == 0 {
 			t.SkipCheck()
 		}
@@ -118,6 +120,7 @@ func (k *Monitor) updateMembers(ctx context.Context, partners map[string]*partne
 func (k *Monitor) send(ctx context.Context, name string, partner *partnerState) {
 	defer partner.busy.Store(false)
 	request := k.ownMessage()
+	// Send nothing if the partner has recently received this very report, or during the backoff after a failure.
 	if request.Head.Report == partner.sent && time.Since(partner.sentAt) < repeatInterval || time.Now().Before(partner.retryAt) {
 		return
 	}
@@ -126,7 +129,7 @@ func (k *Monitor) send(ctx context.Context, name string, partner *partnerState) 
 	response, err := group.SendMessage[message](ctx, k.host.Channel(topic), name, request)
 	if err != nil {
 		partner.failures++
-		// nil avoids the long backoff for older releases, which need the report as soon as they are upgraded
+		// Pass no error to Backoff, which would pause very long for an older release. Such a host needs the report as soon as it is upgraded.
 		partner.pause = group.Backoff(partner.pause, nil)
 		partner.retryAt = time.Now().Add(partner.pause)
 		if partner.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {

@@ -26,13 +26,13 @@ type observer struct {
 	state    served.State
 	// readings describes, for each cluster, the last full listing that has reached the proxy. The key "" is the home.
 	readings map[string]kubewatch.Reading
-	beats    uint64
+	beats    uint64 // the last seen value of the reconcile loop's heartbeat counter
 	beatenAt time.Time
 }
 
 func (k *Monitor) observe(ctx context.Context) error {
 	o := observer{Monitor: k, digest: digest{local: k.daemon.Watch == nil}, readings: map[string]kubewatch.Reading{}}
-	if o.digest.local {
+	if o.digest.local { // the routes come from manifest files, which count as listed from the start
 		o.readings[""] = kubewatch.Reading{Began: time.Now()}
 	}
 	for {
@@ -72,6 +72,7 @@ func (o *observer) step() {
 	}
 }
 
+// observation describes the health of each cluster's watch and, once the home has been read, the state that the proxy serves.
 func (o *observer) observation(run *component.Sync) served.Observation {
 	if beats := o.daemon.Beats(); beats != o.beats {
 		o.beats = beats
@@ -79,12 +80,13 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	}
 	home := o.appliedReading("", o.daemon.Watch, run)
 	others := o.clusters.SecondariesInUse()
-	division := o.clusters.Division(run)
+	division := o.clusters.Division(run) // the clusters' shares of the traffic, and the chosen home
 	result := served.Observation{
-		Sources:      []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: home.Began}},
-		Local:        o.digest.local && len(others) == 0,
-		Holding:      o.daemon.Holding(),
-		Busy:         time.Since(o.beatenAt) > busyAfter,
+		Sources: []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: home.Began}},
+		Local:   o.digest.local && len(others) == 0,
+		Holding: o.daemon.Holding(), // a suspicious mass deletion is being held back
+		Busy:    time.Since(o.beatenAt) > busyAfter,
+		// A change of the home counts only while the watch reports no problem with its kubeconfig.
 		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().Kubeconfig == "",
 	}
 	var names []string
@@ -107,7 +109,7 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	o.state.Cluster = home.Cluster
 	o.state.Shares = division.Shares
 	o.state.Shift = division.Shift
-	// while the home is changing, do not report the new name together with the old cluster's identity
+	// While the home is changing, do not report the new name together with the old cluster's identity.
 	if home.Kubeconfig == run.Objects.Kubeconfig {
 		o.state.Home = division.ChosenHome
 	}
@@ -118,6 +120,7 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 // appliedReading returns a cluster's latest listing that has reached the proxy.
 func (o *observer) appliedReading(name string, watch *kubewatch.Source, run *component.Sync) kubewatch.Reading {
 	if watch != nil && run != nil {
+		// InUse is when snapshots began to come from that listing. The run includes the listing only if it started later.
 		if r := watch.Reading(); !r.InUse.IsZero() && r.InUse.Before(run.Started) {
 			o.readings[name] = r
 		}

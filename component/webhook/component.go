@@ -24,7 +24,7 @@ func Component(h *component.Host) component.Component {
 	port := component.TCPServer{
 		Key:     "webhook.listen",
 		Address: address.String(),
-		Options: net.ListenConfig{Control: freeBind},
+		Options: net.ListenConfig{Control: freeBind}, // allows listening on a virtual IP that another host has
 		Serve:   s.serve,
 	}
 	c.Tasks = []component.Task{{Start: s.restoreKeys, Run: s.reviewer.run}, {Start: s.checkClientCA}, port.Task()}

@@ -61,13 +61,16 @@ func (r *keyring) update(s *snapshot.Snapshot) {
 	switch keys, parseErr := ParseKeys(text); {
 	case !exists:
 		r.log.Warn("the webhook is not registered: run headgate webhook install", "secret", r.config.Secret.String())
-		r.keys, err = nil, statefile.Remove(r.config.File)
+		r.keys = nil
+		err = statefile.Remove(r.config.File)
 	case parseErr != nil:
 		r.log.Error("the Secret of the webhook cannot be used: run headgate webhook uninstall, then install",
 			"secret", r.config.Secret.String(), "err", parseErr)
 	default:
 		r.log.Info("the webhook has its keys", "address", keys.Address, "caExpiry", keys.Expiry())
-		r.keys, r.serving, err = keys, nil, statefile.Write(r.config.File, text, 0o600)
+		r.keys = keys
+		r.serving = nil // issue a new certificate from the new CA
+		err = statefile.Write(r.config.File, text, 0o600)
 	}
 	if err != nil {
 		r.log.Warn("the keys of the webhook are not stored for a restart", "err", err)

@@ -59,6 +59,7 @@ func CheckAddress(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	number, _ := strconv.ParseUint(port, 10, 17) // an invalid port yields 0 or a number above 65535
 	ip := net.ParseIP(host)
+	// The port must be valid, and the host must be a specific IP address or a DNS name.
 	if err != nil || number == 0 || number > 65535 || ip.IsUnspecified() || ip == nil && !hostName.MatchString(host) {
 		return fmt.Errorf("%q is no address that the API server could call: write a VIP or its DNS name with the port, such as 192.0.2.10:9443",
 			address)
@@ -69,7 +70,7 @@ func CheckAddress(address string) error {
 // NewKeys generates three fresh generations for a new registration.
 func NewKeys(address string, now time.Time) (*Keys, error) {
 	k := &Keys{Address: address}
-	for range k.generations() {
+	for range k.generations() { // three rotations fill all three generations
 		if err := k.Rotate(now); err != nil {
 			return nil, err
 		}
@@ -84,6 +85,7 @@ func ParseKeys(text []byte) (*Keys, error) {
 		return nil, errors.New("it is not the JSON that headgate webhook install writes")
 	}
 	for _, g := range k.generations() {
+		// A path must be at least as long as a generated path, or it could be guessed.
 		if _, _, err := g.parseCA(); err != nil || len(g.Path) < len("/"+rand.Text()) {
 			return nil, errors.New("one of its CAs or paths is damaged")
 		}

@@ -93,6 +93,7 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 // them.
 func (s *Server) inScope(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool) {
 	kind, _ := snapshot.KindNamed(r.Kind.Kind)
+	// It must create or update the object itself (not its status), be of a checked kind, and be in a watched namespace or be the probe.
 	return kind, (r.Operation == admissionv1.Create || r.Operation == admissionv1.Update) && r.SubResource == "" &&
 		slices.Contains(admission.Kinds(), kind.Name) && kind.Group == r.Kind.Group &&
 		(len(s.config.Namespaces) == 0 || slices.Contains(s.config.Namespaces, r.Namespace) || isProbe(r))
@@ -107,6 +108,7 @@ func isDryRun(r *admissionv1.AdmissionRequest) bool { return r.DryRun != nil && 
 // decodeChange decodes the new object and, for an update, the old object.
 func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admission.Change, err error) {
 	decode := func(raw []byte) (snapshot.Object, error) {
+		// Decode with the Go type for the request's API version.
 		versioned := kind
 		versioned.List = kind.ListAt(r.Kind.Version)
 		o, err := versioned.DecodeFromCluster(raw)
@@ -130,7 +132,7 @@ func describe(v admission.Verdict, kind, name string) (refusals, warnings []stri
 	}
 	for _, p := range v.Problems {
 		text := fmt.Sprintf("%s: %s", p.Reason, problem.Text(p.Field, p.Message))
-		if p.Object.Kind != kind || p.Object.Name != name {
+		if p.Object.Kind != kind || p.Object.Name != name { // the problem concerns another object, so name it
 			text = fmt.Sprintf("%s %s: %s", p.Object.Kind, p.Object.Name, text)
 		}
 		if p.Warning {
@@ -145,6 +147,7 @@ func describe(v admission.Verdict, kind, name string) (refusals, warnings []stri
 // describeChecks lists the access checks that policies apply to each path of the object, so that a dry run shows them to the author.
 // It hides which requests are exempt from another namespace's policy.
 func describeChecks(v admission.Verdict, kind string, key snapshot.Key) (lines []string) {
+	// v.Built is the configuration that would be served with the change. Select this object's routes that have a policy.
 	for _, path := range routecheck.CheckedPaths(v.Built, func(r *model.Route) bool {
 		return len(r.Policies) > 0 && r.Source.Name == key.Name && r.Source.Namespace == key.Namespace && r.Source.Kind == kind
 	}) {

@@ -88,6 +88,7 @@ func (c *reviewer) rebuild(ctx context.Context, p *Pass) {
 // may create a Service and then its Ingress before the next pass.
 func (c *reviewer) refreshObjects(p *Pass) {
 	objects := *c.config.Objects()
+	// The DNS results for ExternalName Services and the list of classless Ingresses come from the last pass.
 	objects.Resolutions = p.Objects.Resolutions
 	objects.Classless = &snapshot.Classless{Served: p.Classless}
 	c.state.Objects = &objects
@@ -120,7 +121,7 @@ func (c *reviewer) review(ctx context.Context, change admission.Change) (admissi
 func (c *reviewer) withRecover(build func()) (err error) {
 	defer func() {
 		cause := recover()
-		if cause != nil && !c.panicked {
+		if cause != nil && !c.panicked { // log only the first of consecutive panics
 			c.config.Log.Error("the build of the admission webhook has panicked", "err", cause, "stack", string(debug.Stack()))
 		}
 		if c.panicked = cause != nil; c.panicked {
