@@ -38,7 +38,8 @@ func (e Election) Run(ctx context.Context) {
 		case <-tick.After(defaultRetryPeriod):
 		}
 	}
-	// The first callback would get each Lease that is read, which is not needed here. The second gets errors, and nil after a recovery.
+	// The first callback could annotate the Lease before each write, which is not needed here. The second gets errors, and nil after a
+	// recovery.
 	config := electionConfig(Config{
 		Client: func() kubernetes.Interface {
 			if newest := e.Client(); newest != nil {
