@@ -108,7 +108,7 @@ func setUpConvertCommand(cmd *cobra.Command, sourceProducts []framework.Product)
 }
 
 func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
-	if cmd.HasSubCommands() && len(paths)+cmd.Flags().NFlag() == 0 {
+	if cmd.HasSubCommands() && len(paths)+cmd.Flags().NFlag() == 0 { // a bare `headgate migrate`
 		return cmd.Help()
 	}
 	files, err := f.readFiles(cmd, paths)
@@ -118,8 +118,11 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	if f.InPlace, err = f.inPlace.parse(); err != nil {
 		return usageError(err)
 	}
+	// Collect the input from the files, and then from the cluster. Template variables in the files become placeholders, and Restore turns
+	// them back in the output.
 	input := framework.NewInput(f.Products)
 	f.Restore = files.Read(input)
+	// Pass the flags --set and --accept on to the converter's options.
 	f.Set = f.set
 	f.Accepted = report.Accept(f.accept)
 	f.Now = time.Now()
@@ -129,6 +132,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 			return err
 		}
 	}
+	// Add the Helm values that releases reference, and then the values files that no object references.
 	files.InlineValues(input)
 	files.AddLoneValues(input, f.Products)
 	result, err := convert.Run(cmd.Context(), input, f.Options)
@@ -146,6 +150,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	if len(result.Secrets) > 0 {
 		written[outputdir.SecretsFile] = result.Secrets
 	}
+	// Exit with 1 unless the result is ready, which means that it needs no manual review.
 	if err := f.writeResults(cmd, result, result.Page(), written); err != nil || result.Ready() {
 		return err
 	}
@@ -161,7 +166,7 @@ func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, 
 	if err != nil {
 		return clusterError(err)
 	}
-	input.Live = true
+	input.Live = true // An object that is not found then really does not exist.
 	input.FetchSecret = func(key snapshot.Key) (secret framework.Map) {
 		err := cluster.Get(ctx, framework.SecretKind(), key, func(_ framework.Kind, o *unstructured.Unstructured) error {
 			secret = framework.ToMap(o.Object)
@@ -173,6 +178,7 @@ func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, 
 		return secret
 	}
 	kinds := framework.Kinds(f.Products)
+	// Record which version of each Gateway API kind the cluster serves.
 	for _, k := range kinds {
 		if served := cluster.VersionOf(k); k.Group == snapshot.GatewayGroup && served != "" {
 			input.Versions[k.Kind] = k.Group + "/" + served

@@ -63,6 +63,7 @@ func (f *migrationFlags) validate(inputPaths []string, outputFiles ...string) er
 }
 
 // writeResults writes the files and the report into the output folder. It then prints the report, or with -o json the value result.
+// These commands use the exit code exitUnreachable (2) also for files that cannot be written.
 func (f *migrationFlags) writeResults(cmd *cobra.Command, result any, page *report.Page, files map[string][]byte) (err error) {
 	names := append(slices.Sorted(maps.Keys(files)), "report.txt", "report.html")
 	files["report.txt"] = page.Text()

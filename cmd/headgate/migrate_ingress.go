@@ -76,6 +76,7 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 		}
 		add(name, content)
 	}
+	// Without files, read the cluster. With several clusters, that is the one from which the daemon reads its routes.
 	if len(files) == 0 {
 		if c.Kubeconfig == "" {
 			return usageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))

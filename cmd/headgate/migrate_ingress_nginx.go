@@ -68,8 +68,9 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	if err := f.validate(paths, "headgate.yaml", "rbac.yaml"); err != nil {
 		return usageError(err)
 	}
-	f.Difference = reference.Difference
+	f.Difference = reference.Difference // looks up how headgate treats an annotation differently
 	f.Now = time.Now()
+	// Pass the flags --set and --accept on to the migration's options.
 	f.Set = f.set
 	f.Accepted = report.Accept(f.accept)
 	input := ingressnginx.NewInput()
@@ -88,6 +89,7 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 		return usageError(err)
 	}
 	files := map[string][]byte{"headgate.yaml": result.Config, "rbac.yaml": result.Roles}
+	// Exit with 1 unless the result is ready, which means that it needs no manual change.
 	if err := f.writeResults(cmd, result, result.Page(), files); err != nil || result.Ready() {
 		return err
 	}

@@ -63,12 +63,13 @@ func (i *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 		return failed(err)
 	}
 	result, err := keepalived.Import(mainFile, options)
+	// Print the findings even after an error, because they may explain it.
 	for _, f := range result.Findings {
 		if _, err := fmt.Fprintln(cmd.ErrOrStderr(), f); err != nil {
 			return failed(fmt.Errorf("print what was found: %w", err))
 		}
 	}
-	if errors.Is(err, keepalived.ErrNothing) {
+	if errors.Is(err, keepalived.ErrNothing) { // The file has no VIP.
 		err = fmt.Errorf("%s: %w", args[0], err)
 	}
 	if err != nil {
