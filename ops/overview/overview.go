@@ -24,7 +24,7 @@ const (
 type Facts struct {
 	// Host is the name of this host. It is used if the VIP process reports no name.
 	Host    string
-	Status  admin.Status
+	Status  admin.Status // the daemon's own status report
 	Group   Group
 	Traffic traffic.Traffic
 	// Upstreams are the backends in the current routing model. The field is nil until the daemon has built a model.
@@ -58,6 +58,7 @@ func Of(f Facts) Overview {
 	fillUsedBy(result.VIPs, f.Leases)
 	result.Services, result.Pods = f.countBackends()
 	result.Attention, result.MoreAttention = listAttentionItems(f)
+	// List this host first, then the other members. A grade is a host's own rating of how well it can serve.
 	self := EdgeHost{Name: result.Host, Self: true, State: status.AllConditions().State(), Since: status.Started, Grade: status.Grade}
 	self.Health, self.Reason = f.localHealth()
 	result.Hosts = []EdgeHost{self}
@@ -66,6 +67,7 @@ func Of(f Facts) Overview {
 		h.Health, h.Reason = memberHealth(member)
 		result.Hosts = append(result.Hosts, h)
 	}
+	// Count the VIPs that each host serves.
 	for i := range result.Hosts {
 		for j := range allVIPs {
 			if slices.Contains(allVIPs[j].ServingHosts(), result.Hosts[i].Name) {
@@ -100,11 +102,12 @@ func (f Facts) countBackends() (services, pods int) {
 
 // localHealth returns the health of this host, and the reason if it is not healthy.
 func (f Facts) localHealth() (health, reason string) {
-	degraded := f.Status.Degraded()
+	degraded := f.Status.Degraded() // one sentence for each current fault
 	switch g := f.Group; {
 	case !f.Status.Proxy.Reachable:
 		return "unready", "its proxy does not answer"
 	case len(g.VIPs) > 0 && !g.Ready:
+		// The VIP process considers the proxy unable to serve, and g.Health holds its reason.
 		return "unready", g.Health
 	case g.Draining:
 		return "drained", drainedReason
@@ -131,7 +134,7 @@ func memberHealth(m speaker.MemberStatus) (health, reason string) {
 		return "unready", "its proxy cannot serve"
 	case m.Draining:
 		return "drained", drainedReason
-	case m.Grade.Grade.Level() > 0:
+	case m.Grade.Grade.Level() > 0: // level 0 is the best grade
 		return "degraded", m.Grade.Why()
 	}
 	return "healthy", ""

@@ -25,6 +25,7 @@ func (g Group) Owners() VIPs {
 }
 
 func (g Group) describeVIPs(list []speaker.VIPStatus) []VIP {
+	// g.Members lists only the other hosts, so add an entry for this host.
 	hosts := map[election.Host]speaker.MemberStatus{
 		g.Host: {Alive: true, Ready: g.Ready, Draining: g.Draining, Leaving: g.Stopping, Grade: g.Grade},
 	}
@@ -37,7 +38,7 @@ func (g Group) describeVIPs(list []speaker.VIPStatus) []VIP {
 			Name: v.Name, Addresses: v.Addresses, Owner: strings.Join(v.ServingHosts(), ", "), Since: v.OwnerSince,
 			Candidates: rankCandidates(v, g.Host, hosts),
 		}
-		vips[i].ECMP = v.Mode == speaker.ByAll
+		vips[i].ECMP = v.Mode == speaker.ByAll // all healthy hosts announce the VIP
 	}
 	return vips
 }
@@ -72,13 +73,13 @@ func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.
 		_, reason := memberHealth(host)
 		switch {
 		case !host.Alive || !host.Ready || host.Leaving: // ineligible, and the host's health is the reason
-		case view.Able:
+		case view.Able: // the host's link is up, its kernel accepts the address, and no administrator has released the VIP
 			eligible = append(eligible, election.Candidate{
 				Host: view.Host, Priority: view.Priority, Ready: true, Draining: host.Draining, Level: host.Grade.Grade.Level(),
 			})
 			continue
 		case view.Host == self:
-			reason = v.Why
+			reason = v.Why // the exact obstacle, such as a link that is down, is only known for this host
 		default:
 			reason = "it cannot take the address; 'headgate vip status' there says why"
 		}
@@ -98,6 +99,7 @@ func summarizeMoves(changes []speaker.OwnerChange) []VIPMove {
 	lastMoveIndex := map[string]int{}
 	for _, c := range changes {
 		i, found := lastMoveIndex[c.VIP]
+		// This is the second half of a failover if the VIP has just lost its owner, and a different host now takes it.
 		if found && list[i].To == "" && list[i].From != string(c.To) && c.At.Sub(list[i].Time) < maxFailoverGap {
 			list[i].To = string(c.To)
 			continue

@@ -44,8 +44,8 @@ const (
 
 // gateway is the temporary gateway through which the test requests are sent.
 type gateway struct {
-	address  netip.AddrPort
-	errorLog string
+	address  netip.AddrPort // the path of nginx's error log
+	errorLog string         // the errors and warnings about the test cases' Kubernetes objects
 	problems []problem.Problem
 }
 
@@ -120,6 +120,7 @@ func (t *caseRunner) run(ctx context.Context, g gateway) (differences, logged []
 	if lastResponse != nil {
 		differences = append(differences, t.Expect.differences("response", lastResponse)...)
 	}
+	// The plugin may call the external service in the background, so wait for that request.
 	if t.Expect.Service != nil {
 		select {
 		case <-t.service.received:
@@ -128,9 +129,11 @@ func (t *caseRunner) run(ctx context.Context, g gateway) (differences, logged []
 	}
 	differences = slices.Concat(differences, t.Expect.Backend.differences("backend", t.backend.lastRequest.Load()),
 		t.Expect.Service.differences("service", t.service.lastRequest.Load()))
+	// If a failed case does not check the status, show the status anyway, because it often explains the failure.
 	if len(differences) > 0 && lastResponse != nil && t.Expect.Status == 0 {
 		differences = append(differences, fmt.Sprintf("(the response has the status %d)", lastResponse.status))
 	}
+	// Check the log. An error in the plugin fails the case, unless the case expects a particular log line.
 	logged = slices.DeleteFunc(t.readPluginLog(g.errorLog), func(line string) bool { return line == taskSucceeded })
 	if t.Expect.Log != "" && !slices.ContainsFunc(logged, containing(t.Expect.Log)) {
 		differences = append(differences, fmt.Sprintf("expected a line with %q in the log", t.Expect.Log))
@@ -206,6 +209,8 @@ func (t *caseRunner) send(ctx context.Context, g gateway, host string) (*message
 // readPluginLog returns the messages that this case's plugin wrote to the error log, without the context that nginx adds to each line.
 func (t *caseRunner) readPluginLog(errorLog string) (lines []string) {
 	text, _ := os.ReadFile(errorLog) // nginx may not have written one
+	// The proxy prefixes each message with the plugin and its EdgePolicy, which is named "<namespace>/test". The group captures the
+	// message, without suffixes such as " while sending to client" and ", client: 127.0.0.1".
 	pluginLine := regexp.MustCompile(`(?m) of policy ` + t.namespace + `/test:? (.*?)(?: while [a-z ]+)?(?:, client: .*|, context: .*)?$`)
 	for _, found := range pluginLine.FindAllSubmatch(text, -1) {
 		lines = append(lines, string(found[1]))

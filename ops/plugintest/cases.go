@@ -50,10 +50,10 @@ type Suite struct {
 // testCase is one entry of the YAML file.
 type testCase struct {
 	Name     string                       `json:"name"`
-	Config   map[string]any               `json:"config"`
-	Optional bool                         `json:"optional"`
-	Secrets  map[string]map[string]string `json:"secrets"`
-	Claims   map[string]any               `json:"claims"` // if set, the client is authenticated with these JWT claims
+	Config   map[string]any               `json:"config"`   // the plugin's options, as in an EdgePolicy
+	Optional bool                         `json:"optional"` // let the request continue if the plugin fails (fail open)
+	Secrets  map[string]map[string]string `json:"secrets"`  // the data of each Kubernetes Secret, by name
+	Claims   map[string]any               `json:"claims"`   // if set, the client is authenticated with these JWT claims
 	Request  request                      `json:"request"`
 	Repeat   int                          `json:"repeat"` // how often to send the request; the last response is checked
 	// Backend and Service are the responses of two stub servers: the route's backend, and an external service that the plugin can call.
@@ -142,6 +142,7 @@ func (e *expected) differences(label string, actual *message) (found []string) {
 	if actual == nil {
 		return []string{label + ": no request has come"}
 	}
+	// compare skips the field if want equals unset. Passing nil as unset makes it compare even an empty value.
 	compare := func(field string, got, want, unset any) {
 		if want != unset && got != want {
 			found = append(found, fmt.Sprintf("%s: %s is %#v, expected %#v", label, field, got, want))

@@ -36,6 +36,7 @@ func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*
 			t.close()
 		}
 	}()
+	// Write the plugins, and one manifest per test case, into the folder that the gateway reads.
 	for _, s := range suites {
 		if slices.ContainsFunc(runners, func(t *caseRunner) bool { return t.plugin.Name == s.plugin.Name }) {
 			return "", 0, fmt.Errorf("two plugins are called %s: test them one after the other", s.plugin.Name)
@@ -103,7 +104,7 @@ func runAll(ctx context.Context, runners []*caseRunner, g gateway, report *strin
 		verdict := "ok  "
 		if len(differences) > 0 {
 			verdict = "FAIL"
-			failures = failures + 1
+			failures++
 		}
 		fmt.Fprintf(report, "%s %s: %s\n", verdict, t.plugin.Name, t.Name)
 		for _, line := range differences {

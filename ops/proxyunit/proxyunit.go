@@ -29,7 +29,7 @@ type Proxy struct {
 	config        config.Config
 	paths         assemble.Paths
 	installation  nginxproc.Installation
-	control       *luapush.Client
+	control       *luapush.Client // talks to the Lua code in nginx over the control socket
 	processConfig nginxproc.Config
 	nginx         *nginxproc.Proxy
 	log           *slog.Logger
@@ -63,7 +63,7 @@ func (u *Proxy) Close() { u.control.Close() }
 func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Config, error)) error {
 	u.processConfig.ProxyDir = u.paths.ProxyDir // unlike the unit's other commands, this one runs as the daemon's user
 	u.nginx = nginxproc.New(u.processConfig)
-	acceptedconfig.LogRefused(u.log, u.configErr)
+	acceptedconfig.LogRefused(u.log, u.configErr) // logs nothing if configErr is nil
 	machine, err := assemble.Prepare(u.config, u.paths, u.installation, time.Now())
 	if err != nil {
 		return err
@@ -77,6 +77,7 @@ func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 		return nil // a usable nginx.conf exists
 	}
 	cfg, everApplied, err := u.installLastApplied(ctx, u.config, machine)
+	// If that failed and the last accepted configuration differs from the current file, retry with the accepted one.
 	if accepted, acceptedErr := loadAccepted(); err != nil && acceptedErr == nil && len(accepted.Changes(u.config)) > 0 {
 		// The file may have a mistake that only nginx finds, such as an unknown cipher.
 		installErr := err
@@ -108,6 +109,7 @@ func (u *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 func (u *Proxy) installLastApplied(
 	ctx context.Context, c config.Config, machine assemble.Machine,
 ) (cfg reconcile.Config, everApplied bool, err error) {
+	// Apply the settings from the ingress-nginx ConfigMap, of which the daemon keeps a copy on disk.
 	savedConfigMap, configMapErr := configmap.Load(c)
 	c = configmap.Restore(c, savedConfigMap).Config
 	machine.OpenFiles = assemble.OpenFilesLimit(c)
@@ -131,6 +133,7 @@ func (u *Proxy) Start(ctx context.Context) error {
 	if _, err := nginxproc.EnsureOwnedFolders(u.paths.Temp); err != nil {
 		return err
 	}
+	// The temporary folders are in memory. PlaceBodies replaces those for large bodies with symlinks to a folder on disk.
 	_, err := nginxproc.EnsureOwnedFolders(u.paths.Bodies)
 	if err == nil {
 		err = assemble.PlaceBodies(u.paths, assemble.Account{})
@@ -148,6 +151,7 @@ func (u *Proxy) Reload(ctx context.Context) (upgrade *proxyupdate.Result, err er
 	if err := u.RepairFolders(); err != nil {
 		return nil, err
 	}
+	// An nginx that an older release started may still keep its response cache in memory. Move the cache to disk.
 	if err := assemble.PlaceCache(u.paths); err != nil {
 		u.log.Warn("the response cache takes memory: the proxy's unit must be able to write to its folder", "folder", u.paths.Bodies, "err", err)
 	}
@@ -166,7 +170,7 @@ func (u *Proxy) Upgrade(ctx context.Context, force bool) (proxyupdate.Result, er
 	return proxyupdate.Upgrade{Config: u.config, Proxy: u.nginx, Control: u.control, Force: force}.Run(ctx)
 }
 
-// RepairFolders makes nginx the owner of its temporary folders again. See assemble.PlaceBodies for their two locations.
+// RepairFolders makes nginx the owner of its temporary folders again, both in memory (paths.Temp) and on disk (paths.Bodies).
 func (u *Proxy) RepairFolders() error {
 	var errs []error
 	for _, dir := range []string{u.paths.Temp, u.paths.Bodies} {
@@ -184,6 +188,7 @@ func (u *Proxy) RepairFolders() error {
 
 // Stop ends nginx. If systemd is about to start the unit again, the workers keep serving until Start takes over their listeners.
 func (u *Proxy) Stop(ctx context.Context) error {
+	// systemd also runs this command during a restart and after a crash. In both cases, isFinalStop is false.
 	stop, err := nginxproc.Stopping(ctx, assemble.ProxyUnit)
 	if err != nil {
 		u.log.Warn("cannot query systemd: assuming a stop", "err", err)

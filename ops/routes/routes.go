@@ -115,8 +115,10 @@ func (t Table) countEndpoints(id model.UpstreamID) int {
 	return len(t.Model.UpstreamNamed(id).PeersInUse())
 }
 
+// unavailableReason returns why the route responds with an error, or "" if it works.
 func (t Table) unavailableReason(r *model.Route) string {
 	served := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return t.countEndpoints(b.Upstream) > 0 })
+	// Missing endpoints do not matter if the gateway generates the response itself, as it does for a redirect.
 	if r.Unavailable == "" && len(r.Backends) > 0 && !served && !r.RespondsItself() {
 		return "its Service has no ready endpoints"
 	}
@@ -131,11 +133,13 @@ func (t Table) Closed(key traffic.RouteKey) string {
 			continue
 		}
 		for _, r := range h.Routes {
+			// A route's traffic key is computed by formatting the label under which the proxy counts its requests, and parsing that label.
 			switch {
 			case traffic.ParseLabel(string(traffic.AppendLabel(nil, h.Name, r.Source))) != key: // skip routes with another key
 			case r.Unavailable != "":
 				return r.Match.Path.Value + " is closed: " + r.Unavailable
 			case len(r.Closings) > 0:
+				// A closing describes requests that this route rejects because another object, c.For, protects them.
 				c := r.Closings[0]
 				return fmt.Sprintf("%s is closed: %s %s/%s restricts access to it", c.Match.Path.Value, c.For.Kind, c.For.Namespace, c.For.Name)
 			}
@@ -161,7 +165,7 @@ func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 	// Drop the problems that concern other paths of the same object. For a Gateway API route, these are the problems of other rules. For
 	// an Ingress path that has a backend, these are the problems about missing backends.
 	found = slices.DeleteFunc(found, func(p admin.Problem) bool {
-		if r.Rule > 0 {
+		if r.Rule > 0 { // only Gateway API routes have a rule number
 			return strings.HasPrefix(p.Field, "spec.rules[") && !strings.HasPrefix(p.Field, r.RuleField())
 		}
 		return len(r.Backends) > 0 && p.Reason == string(problem.BackendNotFound) && strings.HasPrefix(p.Field, "spec.")
@@ -173,14 +177,15 @@ func (t Table) problems(h *model.Host, r *model.Route) []admin.Problem {
 	return found
 }
 
+// appendFilterNames appends the names of the route's filters, and of the built-in features that are displayed as filters.
 func appendFilterNames(names []string, h *model.Host, r *model.Route) []string {
 	if h.Passthrough {
 		names = append(names, "tls_passthrough")
 	}
-	if r.Clients != "" {
+	if r.Clients != "" { // the route has an IP allow-list
 		names = append(names, routecheck.SourceRange)
 	}
-	for _, f := range r.Inline {
+	for _, f := range r.Inline { // simple actions that the router applies itself
 		switch f.(type) {
 		case model.RedirectHTTPS:
 			names = append(names, "to_https")

@@ -98,6 +98,7 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 		return true
 	}
 	m.text, m.filters = m.text[:0], appendFilterNames(m.filters[:0], h, r)
+	// A Gateway API route can also be found by its listener, its kind and its match conditions. Secret values are not searchable.
 	if h.Listener != "" {
 		m.appendText(string(h.Listener), " ", strings.ToLower(r.Source.Kind+" "+redact.Hider(redact.Blank).Conditions(r.Match.When).String()))
 	}
@@ -121,6 +122,7 @@ func (m *matcher) matches(h *model.Host, r *model.Route) bool {
 	for _, name := range r.Policies {
 		m.appendText(name)
 	}
+	// The route matches if no search term is missing from the text.
 	return !slices.ContainsFunc(m.words, func(word []byte) bool { return !bytes.Contains(m.text, word) })
 }
 

@@ -60,11 +60,13 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 		Settings: t.Model.Settings, Hosts: []*model.Host{{HSTS: hit.host.HSTS, Routes: []*model.Route{hit.route}}},
 	}
 	host := singleRouteModel.Hosts[0]
+	// A Gateway API route belongs to a listener. If it splits its traffic, it has one variant per backend, each with its own settings.
 	if hit.host.Listener != "" {
 		host.Name = hit.host.Name
 		host.Listener = hit.host.Listener
 		host.Routes = hit.variants
 	}
+	// The small model must be self-contained, so copy in the access checks and the IP allow-list (Clients) that the route refers to.
 	host.Routes = luastate.WithChecksInlined(host.Routes)
 	if at := slices.IndexFunc(t.Model.Clients, func(c *model.IPAllowList) bool { return c.ID == hit.route.Clients }); at >= 0 {
 		singleRouteModel.Clients = t.Model.Clients[at : at+1]
@@ -84,6 +86,7 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 	}
 	var settings []Setting
 	pointer := luastate.HostPointer(host)
+	// Describe returns one part for each route of the host, which here means one for each variant.
 	for i, part := range luastate.Describe(pointer, bodies[pointer],
 		glossary.References(func(pointer string) []byte { return bodies[pointer] })) {
 		for _, s := range part.Settings {

@@ -27,8 +27,8 @@ type Options struct {
 	// Credentials names the Secret with the token or client certificate. For prometheus.yml, it is the name of their files without the
 	// extension.
 	Credentials       string
-	ClientCertificate bool
-	Namespace         string
+	ClientCertificate bool   // authenticate with a client certificate instead of a token
+	Namespace         string // the namespace of the generated Kubernetes objects
 	Labels            map[string]string
 	// KeepNamespace turns off the rewriting of the label "namespace" in the ingress-nginx compatible metrics.
 	KeepNamespace bool
@@ -36,12 +36,13 @@ type Options struct {
 
 // Scrape holds the validated settings for scraping one host.
 type Scrape struct {
-	options                  Options
-	host, name               string // name is used for the generated objects and files, such as "headgate-edge-1"
-	address                  string // host:port
-	serverName               string // the TLS name to verify; "" if the certificate is valid for the address
-	trusted                  []byte // the certificates that Prometheus trusts, as PEM
-	pinned, relabelNamespace bool
+	options          Options
+	host, name       string // name is used for the generated objects and files, such as "headgate-edge-1"
+	address          string // host:port
+	serverName       string // the TLS name to verify; "" if the certificate is valid for the address
+	trusted          []byte // the certificates that Prometheus trusts, as PEM
+	pinned           bool   // see Pinned
+	relabelNamespace bool   // see relabelings
 }
 
 type object = map[string]any
@@ -56,6 +57,7 @@ func New(target remotemetrics.Target, options Options) (*Scrape, error) {
 	if options.ClientCertificate && !target.ClientCertificates {
 		return nil, errors.New("--client-certificate: this host accepts none: set metrics.remote.clientCAFile, and run 'headgate reload'")
 	}
+	// target.IngressNginx is set if the host also exports ingress-nginx compatible metrics.
 	s := &Scrape{
 		options: options, host: target.Host, relabelNamespace: target.IngressNginx && !options.KeepNamespace,
 		name: strings.TrimSuffix(invalidNameChars.ReplaceAllString("headgate-"+strings.ToLower(target.Host), "-"), "-"),
@@ -85,6 +87,7 @@ func (s *Scrape) configureTLS(der [][]byte, scrapeHost string) error {
 		return errors.Join(errors.New("the certificate of the host cannot be read: check metrics.remote.certificateFile"), err)
 	}
 	leaf := chain[0]
+	// If the certificate does not cover the scraped address, make Prometheus verify one of the certificate's DNS names instead.
 	if leaf.VerifyHostname(scrapeHost) != nil {
 		if len(leaf.DNSNames) == 0 {
 			return fmt.Errorf("the certificate of the host is valid neither for %s nor for any DNS name: give another --address, or replace it",
@@ -94,6 +97,7 @@ func (s *Scrape) configureTLS(der [][]byte, scrapeHost string) error {
 	}
 	if s.options.Authority == nil {
 		s.trusted = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: chain[len(chain)-1].Raw})
+		// A single certificate that is not self-signed means that its CA is missing from the chain.
 		s.pinned = len(chain) == 1 && !bytes.Equal(leaf.RawIssuer, leaf.RawSubject)
 		return nil
 	}
