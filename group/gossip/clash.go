@@ -28,16 +28,16 @@ const (
 type clash struct {
 	address     string // the other process's address
 	failedPolls int
-	refused     bool // this host refuses to serve, because it has lost or the result is still open
-	message     string
+	refused     bool   // this host refuses to serve, because it has lost or the result is still open
+	message     string // the explanation for the operator
 }
 
 // clashParty describes one of the two processes that have the same name.
 type clashParty struct {
 	address  string
-	instance uint64
+	instance uint64 // a random number that each process draws at its start
 	age      time.Duration
-	refused  bool
+	refused  bool // the process already refuses to serve
 }
 
 // Clash returns a message if this host must not serve because an older process has its name. Otherwise it returns "".
@@ -64,7 +64,7 @@ func (g *Gossip) suspectClash(address netip.AddrPort) {
 		}
 	}
 	g.mu.Unlock()
-	wakeup.Send(g.clashSuspected)
+	wakeup.Send(g.clashSuspected) // wakes watchClash
 	wakeup.Send(g.changed)
 }
 
@@ -131,13 +131,14 @@ func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
 	them, response, err := g.introduce(ctx, address)
 	switch {
 	case ctx.Err() != nil:
+	// authenticated, our name, but another process
 	case err == nil && them.Verdict == welcome && them.Host == g.cfg.Host && response.Instance != g.instance:
 		g.decideClash(clashParty{
 			address: address, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refused: response.Refused,
 		})
 	case err == nil && them.Host != g.cfg.Host || err == nil && response.Instance == g.instance:
 		g.endClash(address)
-	default:
+	default: // no response, or one that is not authenticated
 		g.mu.Lock()
 		g.clash.failedPolls++
 		gone := g.clash.failedPolls >= maxClashPollFailures

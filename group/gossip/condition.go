@@ -40,8 +40,8 @@ type Condition struct {
 	// Peer is normally an address. For Unresolved it is the configured DNS name, and for UDPBlocked the peer's host name.
 	Peer    string    `json:"peer"`
 	Message string    `json:"message"`
-	Since   time.Time `json:"since"`
-	Last    time.Time `json:"last"`
+	Since   time.Time `json:"since"` // the first occurrence
+	Last    time.Time `json:"last"`  // the latest occurrence
 	Count   uint64    `json:"count"`
 }
 
@@ -70,7 +70,7 @@ type conditionTracker struct {
 
 type trackedCondition struct {
 	Condition
-	logged time.Time
+	logged time.Time // when the condition was last logged
 }
 
 func newConditionTracker(log *slog.Logger) *conditionTracker {

@@ -95,7 +95,7 @@ func (g greeting) validate() error {
 
 // prepareRequest fills in the fields of r that describe this process. It also returns the identity with which to send r.
 func (g *Gossip) prepareRequest(r request) (Caller, request) {
-	ring := g.ring.Load()
+	ring := g.ring.Load() // the keyring; its first secret is the one in use
 	r.Instance = g.instance
 	r.AgeMs = g.age().Milliseconds()
 	r.Refused = g.refusesToServe()
@@ -149,6 +149,7 @@ func (g *Gossip) authenticate(peer string, them greeting, proves func(Secret) bo
 // the current secrets.
 func (g *Gossip) handleControl(peer string, them greeting, r request) peerResponse {
 	response := g.applyOperation(r)
+	// Another process has our name. Decide which of the two must give way.
 	if them.Host == g.cfg.Host && r.Instance != g.instance {
 		if _, err := netip.ParseAddrPort(r.Address); err != nil {
 			r.Address = peer

@@ -40,6 +40,7 @@ func parseMeta(b []byte) []byte {
 	return append([]byte{}, bytes.TrimSuffix(b[metaHeaderBytes:], []byte(supportsTLS))...)
 }
 
+// processOf identifies the process behind a member, from the member's metadata.
 func processOf(n *memberlist.Node) process {
 	p := process{host: n.Name, address: addressOf(n).String()}
 	if len(n.Meta) >= metaHeaderBytes && n.Meta[0] == metaVersion {
@@ -69,6 +70,7 @@ func (d *delegate) NotifyJoin(n *memberlist.Node) {
 		return
 	}
 	d.g.cfg.Log.Info("a host joined", "host", m.Name, "address", m.Address.String())
+	// End the faults that were recorded for this host. They are keyed by its address, with or without the port.
 	for _, peer := range []string{m.Address.String(), m.Address.Addr().String()} {
 		d.g.conditions.clear(peer, Unreachable, JoinFailed, WrongKey, RetiredKey, BehindKey, OtherCluster)
 	}
@@ -83,7 +85,7 @@ func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	left := n.State == memberlist.StateLeft
 	d.g.mu.Lock()
 	delete(d.g.members, name)
-	d.g.removeLink(name)
+	d.g.removeLink(name) // closes the connections for requests to that host
 	d.g.mu.Unlock()
 	wakeup.Send(d.g.changed)
 	if name != d.g.cfg.Host {
@@ -112,7 +114,7 @@ func addressOf(n *memberlist.Node) netip.AddrPort {
 func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 	name, existingAddress, otherAddress := existing.Name, addressOf(existing), addressOf(other)
 	if name == d.g.cfg.Host {
-		d.g.suspectClash(otherAddress)
+		d.g.suspectClash(otherAddress) // another process may have this host's own name
 		return
 	}
 	d.g.conditions.record(NameClash, otherAddress.String(), "this host and the one at "+existingAddress.String()+" are both called "+name+

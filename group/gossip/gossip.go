@@ -168,12 +168,12 @@ type Gossip struct {
 	started    time.Time
 	address    netip.AddrPort // advertised to the others
 	list       *memberlist.Memberlist
-	keys       *memberlist.Keyring
-	ring       atomic.Pointer[keyring]
-	meta       atomic.Pointer[[]byte]
-	queries    atomic.Pointer[QueryHandler]
-	channel    *channelServer
-	conditions *conditionTracker
+	keys       *memberlist.Keyring          // memberlist's encryption keys, derived from ring
+	ring       atomic.Pointer[keyring]      // the shared secrets
+	meta       atomic.Pointer[[]byte]       // the value of SetMeta
+	queries    atomic.Pointer[QueryHandler] // handles the requests of other hosts
+	channel    *channelServer               // serves the TLS connections on the gossip port
+	conditions *conditionTracker            // the current faults
 
 	ringMu         sync.Mutex    // serializes changes of the keyring
 	rotating       sync.Mutex    // one rotation at a time
@@ -186,7 +186,7 @@ type Gossip struct {
 	mu      sync.Mutex // guards the fields below
 	members map[string]Member
 	links   map[string]*link // one for each member
-	clash   clash
+	clash   clash            // set while another process has this host's name
 }
 
 // New opens the port and immediately starts responding to other hosts, because memberlist cannot separate the two steps.
@@ -200,7 +200,7 @@ func New(cfg Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
 	}
-	cfg.Secrets = nil
+	cfg.Secrets = nil // from here on, only the keyring holds the secrets
 	var random [8]byte
 	_, _ = rand.Read(random[:]) // never fails (crypto/rand)
 	g := &Gossip{
@@ -220,6 +220,7 @@ func New(cfg Config) (*Gossip, error) {
 // gossipLabel is the label with which memberlist's encryption key is derived from a secret.
 const gossipLabel = "gossip"
 
+// open binds the gossip port, and starts memberlist and the server for requests.
 func (g *Gossip) open() error {
 	var err error
 	secrets := g.ring.Load().Secrets
@@ -244,6 +245,7 @@ func (g *Gossip) open() error {
 	conf.AdvertiseAddr = g.address.Addr().String()
 	conf.AdvertisePort = int(g.address.Port())
 	g.channel = startChannelServer(g)
+	// The transport passes TLS connections and those in the legacy protocol to these handlers, and all other traffic to memberlist.
 	t.start(g.conditions.record, g.channel.handshake, g.serveLegacy)
 	if g.list, err = memberlist.Create(conf); err != nil {
 		g.channel.stop()
@@ -313,7 +315,7 @@ func (g *Gossip) Close() error {
 	var err error
 	g.closeOnce.Do(func() {
 		if !g.refusesToServe() {
-			if err := g.spread(g.list.Leave); err != nil {
+			if err := g.spread(g.list.Leave); err != nil { // spread makes a broadcast reach the other hosts quickly
 				g.cfg.Log.Info("the others may see this host leave late", "err", err)
 			}
 		}

@@ -89,7 +89,7 @@ func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 			g.conditions.clear(peer, Unreachable, JoinFailed)
 		}
 	}()
-	them, response, err := g.introduce(ctx, peer)
+	them, response, err := g.introduce(ctx, peer) // them is the peer's identity, with its verdict about this host
 	switch {
 	case ctx.Err() != nil:
 		return
@@ -160,6 +160,7 @@ func (g *Gossip) handleVerdict(peer string, them greeting, response peerResponse
 			fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file",
 				them.Host, ours.Secrets[0].ID(), them.Retired))
 	case unknownKey:
+		// The peer does not know our key. Its own key shows why: we still accept it, we have retired it, or we have never known it.
 		if _, accepted := ours.byID(them.KeyID); accepted {
 			g.conditions.record(BehindKey, peer,
 				fmt.Sprintf("host %q was away during the rotation and still uses the key %s: it fetches the new one when it reaches this host",

@@ -114,6 +114,7 @@ func validID(text string) bool {
 	return len(text) == 8 && strings.Trim(text, "0123456789abcdef") == ""
 }
 
+// retire records that a secret is no longer valid. Only the last maxRetired entries are kept.
 func (k *keyring) retire(id string, at time.Time) {
 	k.Retired = slices.DeleteFunc(slices.Clone(k.Retired), func(r retiredKey) bool { return r.ID == id })
 	k.Retired = append(k.Retired, retiredKey{ID: id, At: at})
@@ -173,9 +174,10 @@ func openKeyring(path string, configured []Secret, log *slog.Logger) (keyring, e
 		log.Error("the keyring cannot be used: it is put aside, and the configured secret is used", "path", path,
 			"aside", statefile.AsidePath(path), "err", statefile.SetAside(path, err))
 		return fresh, writeKeyring(path, fresh)
-	case stored.Seed == fresh.Seed:
+	case stored.Seed == fresh.Seed: // the configured secrets are unchanged, so keep the result of any rotation
 		return stored, nil
 	}
+	// The configured secrets have changed. Put them first, and keep as many stored secrets as fit.
 	next := keyring{Secrets: slices.Clone(configured), Retired: stored.Retired, Seed: fresh.Seed, Turn: stored.Turn}
 	if configured[0] != stored.Secrets[0] {
 		next.Turn++

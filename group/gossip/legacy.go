@@ -121,9 +121,11 @@ func (g *Gossip) serveLegacy(conn net.Conn) {
 	}
 }
 
+// replyLegacy authenticates a request, handles it, and returns the response frame.
 func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envelope {
 	var seal sealer
 	var r request
+	// The client proves that it knows the secret if its request can be decrypted. The callback also fills in seal and r.
 	us := g.authenticate(peer, e.Greeting, func(secret Secret) bool {
 		seal = newSealer(secret, serverRandom, e.Random)
 		return len(e.Random) == randomBytes && seal.open(fromClient, e, &r) == nil
@@ -144,7 +146,7 @@ func (g *Gossip) handleLegacy(peer string, them greeting, r request) peerRespons
 	if r.Op != opHello && !legacyMember {
 		return peerResponse{Error: "it does not list this host as a member that needs the legacy protocol: see headgate gossip status there"}
 	}
-	if r.Op.isControl() {
+	if r.Op.isControl() { // a hello or a step of a key rotation; anything else is a feature's request
 		return g.handleControl(peer, them, r)
 	}
 	payload, err := g.handleQuery(Topic(r.Op), r.Payload)

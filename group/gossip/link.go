@@ -37,7 +37,7 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, pe
 	if l == nil {
 		return greeting{}, peerResponse{}, errNoMember
 	}
-	caller, r := g.prepareRequest(r)
+	caller, r := g.prepareRequest(r) // caller holds this host's name and current key
 	if l.legacy {
 		them, response, err := l.sendLegacy(ctx, caller, r)
 		if !errors.Is(err, errSupportsTLS) { // otherwise the member was upgraded, and its new metadata is still on the way

@@ -55,7 +55,7 @@ func (g *Gossip) Query(ctx context.Context, host string, topic Topic, payload []
 	switch {
 	case errors.Is(err, errNoMember):
 		return nil, err
-	case err != nil || them.Verdict != welcome:
+	case err != nil || them.Verdict != welcome: // no connection, or the host has refused our key or group
 		g.cfg.Log.Debug("a query failed", "host", host, "verdict", string(them.Verdict), "err", err)
 		return nil, errors.New("it does not answer: see headgate gossip status")
 	case response.Error == unknownOperation(operation(topic)).Error():
