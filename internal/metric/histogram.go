@@ -7,6 +7,7 @@ type Buckets struct{ histogram prometheus.Histogram }
 
 // NewBuckets returns buckets whose upper bounds double. For example, NewBuckets(0.5, 3) has the bounds 0.5, 1 and 2.
 func NewBuckets(firstBound float64, count int) *Buckets {
+	// Histogram supplies the real name
 	options := prometheus.HistogramOpts{Name: "unnamed", Buckets: prometheus.ExponentialBuckets(firstBound, 2, count)}
 	return &Buckets{prometheus.NewHistogram(options)}
 }

@@ -168,7 +168,7 @@ func (p Process) readFile(name string) (string, error) {
 	for {
 		n, err := unix.Read(fd, buffer[:])
 		switch {
-		case errors.Is(err, unix.EINTR):
+		case errors.Is(err, unix.EINTR): // interrupted, so read again
 		case err != nil:
 			return "", err
 		case n == 0:

@@ -99,6 +99,7 @@ func parseSocketAddress(text string) netip.AddrPort {
 	if addressErr != nil || portErr != nil {
 		return netip.AddrPort{}
 	}
+	// Convert each 32-bit word to network byte order, in place.
 	for word := raw; len(word) >= 4; word = word[4:] {
 		binary.NativeEndian.PutUint32(word, binary.BigEndian.Uint32(word))
 	}

@@ -95,7 +95,7 @@ func (c Conn) send(b, to []byte) error {
 	switch {
 	case err != nil:
 		return err
-	case errno == unix.EAGAIN || errno == 0 && int(n) < len(b):
+	case errno == unix.EAGAIN || errno == 0 && int(n) < len(b): // nothing, or only a part, was sent
 		return ErrFull
 	case errno != 0:
 		return os.NewSyscallError("sendto", errno)

@@ -61,7 +61,7 @@ func switchThreadTo(owner unix.Stat_t) error {
 	// The calls are setgroups(0, NULL), setresgid(-1, gid, -1) and setresuid(-1, uid, -1).
 	for _, call := range []struct {
 		name                         string
-		number, outerArgs, middleArg uintptr
+		number, outerArgs, middleArg uintptr // outerArgs is both the first and the third argument
 	}{
 		{"setgroups", unix.SYS_SETGROUPS, 0, 0},
 		{"setresgid", unix.SYS_SETRESGID, unchanged, uintptr(owner.Gid)},

@@ -96,6 +96,7 @@ func (l List[E]) All() iter.Seq[E] {
 
 // ContainsFunc reports whether an element matches.
 func (l List[E]) ContainsFunc(matches func(E) bool) bool {
+	// walk stops, and returns false, at the first match.
 	return !l.root.walk(func(e E) bool { return !matches(e) })
 }
 

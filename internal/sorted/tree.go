@@ -48,6 +48,7 @@ func buildTree[E Element](leaves []*node[E]) *node[E] {
 	if len(leaves) == 0 {
 		return nil
 	}
+	// The node with the highest priority becomes the root.
 	top := 0
 	for i, leaf := range leaves {
 		if leaf.isAbove(leaves[top]) {
@@ -110,7 +111,7 @@ func (n *node[E]) walk(yield func(E) bool) bool {
 func diff[E Element](old, next *node[E], yield func(old, next E) bool) bool {
 	var none E
 	switch {
-	case old == next:
+	case old == next: // a shared subtree has no differences
 		return true
 	case next == nil, old != nil && old.isAbove(next): // the root of old was removed
 		before, _, after := next.split(old.key())
@@ -119,6 +120,7 @@ func diff[E Element](old, next *node[E], yield func(old, next E) bool) bool {
 		before, _, after := old.split(next.key())
 		return diff(before, next.left, yield) && yield(none, next.element) && diff(after, next.right, yield)
 	}
+	// Both roots have the same key.
 	return diff(old.left, next.left, yield) &&
 		(old.element == next.element || yield(old.element, next.element)) &&
 		diff(old.right, next.right, yield)

@@ -22,8 +22,8 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 		return nil, err
 	}
 	var blocks []*pem.Block
-	var current []byte // the lines of the current block; nil between blocks
-	buffer := make([]byte, 0, len(text)+1)
+	var current []byte                     // the lines of the current block; nil between blocks
+	buffer := make([]byte, 0, len(text)+1) // reused as the memory of each block
 	lineNumber, beginLine := 0, 0
 	for rawLine := range bytes.Lines(text) {
 		lineNumber++
@@ -37,18 +37,19 @@ func Blocks(data []byte) ([]*pem.Block, error) {
 			}
 			continue
 		}
+		// If one line ends a block and begins the next, split it in two. That is why the loop below may see several lines.
 		if bytes.LastIndex(rawLine, []byte("-----BEGIN ")) > 0 {
 			rawLine = joinedBlocks.ReplaceAll(rawLine, []byte("-----\n-----BEGIN "))
 		}
 		for line := range bytes.Lines(rawLine) {
 			marker := boundary.FindSubmatch(line)
-			if current == nil && marker == nil {
+			if current == nil && marker == nil { // text between blocks
 				continue
 			}
-			if current == nil {
+			if current == nil { // a marker opens a block; if it is not a valid BEGIN, decoding fails below
 				current = buffer
 				beginLine = lineNumber
-			} else if marker != nil && string(marker[1]) == "BEGIN" {
+			} else if marker != nil && string(marker[1]) == "BEGIN" { // the open block has no END
 				return nil, damagedBlock(beginLine)
 			}
 			current = append(append(current, bytes.TrimSpace(line)...), '\n')

@@ -51,6 +51,7 @@ var (
 
 // YAMLError converts an error of a YAML library into a line number and a message that reveals no values from text.
 func YAMLError(err error, text []byte) *Error {
+	// Split the error into the library's prefix, which may have a line number, and the message itself. The pattern matches any text.
 	prefix := yamlPrefix.FindStringSubmatch(err.Error())
 	message := err.Error()[len(prefix[0]):]
 	reason, offset := explainYAML(message, text)
@@ -98,6 +99,7 @@ func explainYAML(message string, text []byte) (reason string, offset int) {
 		return "an alias has no complete anchor before it: put a value that begins with * into quotes", bytes.Index(text, []byte("*"+m[1]))
 	}
 	if m := wrongTag.FindStringSubmatch(message); m != nil {
+		// only one of the two groups has matched
 		return "a value does not fit its tag: remove the tag, or put the value into quotes", bytes.Index(text, []byte(m[1]+m[2]))
 	}
 	if m := repeatedKey.FindStringSubmatch(message); m != nil {
@@ -136,6 +138,7 @@ func findForbiddenCharacter(text []byte) (reason string, offset int) {
 			return "it has bytes that are not UTF-8: save it as UTF-8", offset
 		case r == '\uFEFF':
 			return "there is a byte order mark (BOM) within the line: remove it", offset
+		// These are the C0 controls except tab and line ends, DEL and the C1 controls except NEL, and two non-characters.
 		case r < ' ' && r != '\t' && r != '\n' && r != '\r', r >= 0x7f && r < 0xa0 && r != 0x85, r == 0xfffe, r == 0xffff:
 			return "control characters are not allowed", offset
 		}

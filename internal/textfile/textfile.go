@@ -28,6 +28,7 @@ func (e *Error) Error() string { return fmt.Sprintf("line %d: %s", e.Line, e.Rea
 //
 // If the data is binary or damaged, Decode returns an *Error together with its best attempt. The result may share memory with data.
 func Decode(data []byte) ([]byte, error) {
+	// Fast path: valid UTF-8 without NUL bytes, CRs or BOMs needs no conversion.
 	if bytes.IndexByte(data, 0) < 0 && bytes.IndexByte(data, '\r') < 0 && !bytes.Contains(data, []byte(BOM)) && utf8.Valid(data) {
 		return data, nil
 	}
@@ -67,10 +68,12 @@ func detectUTF16(data []byte, previous binary.ByteOrder) binary.ByteOrder {
 		return binary.BigEndian
 	case len(start) < 4:
 		return previous
+	// Without a BOM, two ASCII characters that alternate with zero bytes indicate UTF-16.
 	case isASCII(start[0]) && start[1] == 0 && isASCII(start[2]) && start[3] == 0:
 		return binary.LittleEndian
 	case start[0] == 0 && isASCII(start[1]) && start[2] == 0 && isASCII(start[3]):
 		return binary.BigEndian
+	// A UTF-8 BOM, or nothing but ASCII, rules UTF-16 out.
 	case bytes.HasPrefix(start, []byte(BOM)), !slices.ContainsFunc(start, func(c byte) bool { return !isASCII(c) }):
 		return nil
 	}
@@ -102,14 +105,14 @@ func cutUTF16Line(data []byte, order binary.ByteOrder) (line, rest []byte) {
 				data = data[2:]
 			}
 		}
-		if utf16.IsSurrogate(r) {
+		if utf16.IsSurrogate(r) { // half of a surrogate pair
 			r = 0
 		}
 		if line = utf8.AppendRune(line, r); r == '\r' || r == '\n' {
 			return line, data
 		}
 	}
-	if len(data) > 0 {
+	if len(data) > 0 { // an odd byte is left over
 		line = append(line, 0)
 	}
 	return line, nil

@@ -43,6 +43,7 @@ func Every(ctx context.Context, period time.Duration, f func()) error {
 		return err
 	}
 	<-ctx.Done()
+	// Remove the callback. The last user of a timer also stops it.
 	mu.Lock()
 	t.callbacks = slices.DeleteFunc(t.callbacks, func(other *func()) bool { return other == &call })
 	last := len(t.callbacks) == 0
@@ -92,7 +93,7 @@ func newTimer(period time.Duration) (*timer, error) {
 // run calls the callbacks at each tick. It returns when the timerfd is closed, which is the only reason why a read can fail.
 func (t *timer) run(expirations rawio.Conn) {
 	defer close(t.ended)
-	for count := make([]byte, 8); ; {
+	for count := make([]byte, 8); ; { // a read blocks until the next tick, and returns the number of ticks
 		if _, err := expirations.Read(count); err != nil {
 			return
 		}
