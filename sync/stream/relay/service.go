@@ -9,7 +9,7 @@ import (
 // have ended.
 type service struct {
 	Stream
-	split trafficSplit
+	split trafficSplit // picks a backend and an endpoint for each connection
 	share *namespaceShare
 	// removedAt is when the stream was removed from the configuration, or zero if it is still there.
 	removedAt time.Time

@@ -93,12 +93,16 @@ func TableOf(m *model.Model) Table {
 			Key: KeyOf(s), Sources: s.Sources, AcceptProxy: s.AcceptProxy, SendProxy: s.SendProxy, Retry: s.Retry, AccessLog: s.AccessLog,
 		}
 		https := func(l model.Listener) bool { return l.Scheme == model.HTTPS && l.Covers(s.Address) }
+		// nginx owns the port of a stream that is selected by TLS server name, if that port is a Gateway's listener or an HTTPS listener.
 		if s.ServerName != "" && (s.Listener != "" || slices.ContainsFunc(m.Listeners, https)) {
 			out.HandedOver = true
 			t.TrustedProxies = m.Settings.TrustedProxies
 		}
 		u := m.UpstreamNamed(s.Upstream)
-		out.Affinity, out.Peers, out.ServerNames, out.Certificates = u.ClientIP, usablePeers(u.PeersInUse()), s.ServerNames, s.Certificates
+		out.Affinity = u.ClientIP
+		out.Peers = usablePeers(u.PeersInUse())
+		out.ServerNames = s.ServerNames
+		out.Certificates = s.Certificates
 		out.Clusters = clustersOf(u)
 		out.BypassedNodePorts = m.BypassedNodePorts(s)
 		for _, b := range s.Backends {

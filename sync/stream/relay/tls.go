@@ -34,6 +34,7 @@ func (c *connection) beginHandshake(l *loop, h *handshake) {
 	c.sendToTLSChild(l)
 }
 
+// handshakeSide returns the socket of the handshake: Back leads to the peer, and Front to the client.
 func (c *connection) handshakeSide() *side {
 	if c.Handshake.WithPeer {
 		return &c.Back
@@ -64,8 +65,9 @@ func (c *connection) sendToTLSChild(l *loop) {
 	}
 	l.unwatch(s.FD) // closing alone would leave it in epoll, because the child holds a copy
 	closeFD(s.FD)
-	*s, c.Handshake.SentToChild = side{FD: plain, conn: c}, true
-	if l.watch(plain, socketEvents, s) != nil {
+	*s = side{FD: plain, conn: c}
+	c.Handshake.SentToChild = true
+	if l.watch(plain, socketEvents, s) != nil { // epoll cannot take another socket.
 		c.end(l, overLimit)
 	}
 }
@@ -85,7 +87,7 @@ func (c *connection) readHandshakeResult(l *loop, s *side) {
 	case c.Handshake.WithPeer:
 		c.Handshake = nil
 		c.Connected = true
-		s.readable = true
+		s.readable = true // Data may already follow the result byte.
 		c.copy(l)
 	default:
 		c.Handshake = nil

@@ -27,7 +27,7 @@ type session struct {
 	FD       int           `json:"FD"`
 	BytesIn  uint64        `json:"BytesIn"`
 	BytesOut uint64        `json:"BytesOut"`
-	Answered bool          `json:"Answered"`
+	Answered bool          `json:"Answered"` // set once the peer has replied
 	Timeout  time.Duration `json:"Timeout"`
 
 	listener     *listener
@@ -37,7 +37,7 @@ type session struct {
 // receive reads the datagrams that are queued on a UDP listener, and forwards them.
 func (li *listener) receive(l *loop) {
 	var control [64]byte
-	for range maxRounds {
+	for range maxRounds { // The limit keeps one busy listener from starving the event loop.
 		n, controlLength, _, from, err := unix.Recvmsg(li.fd, l.buffer, control[:], 0)
 		if err != nil {
 			return
@@ -55,7 +55,7 @@ func (li *listener) receive(l *loop) {
 func destinationAddr(control []byte, listenAddr netip.Addr) netip.Addr {
 	switch data := control[min(len(control), unix.CmsgLen(0)):]; {
 	case listenAddr.Is4() && len(data) >= unix.SizeofInet4Pktinfo:
-		return netip.AddrFrom4([4]byte(data[4:]))
+		return netip.AddrFrom4([4]byte(data[4:])) // The local address follows the 4-byte interface index.
 	case listenAddr.Is6() && len(data) >= unix.SizeofInet6Pktinfo:
 		return netip.AddrFrom16([16]byte(data))
 	}
@@ -85,11 +85,13 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 	if s == nil {
 		s = &session{connState: connState{flow: clientFlow, Started: l.now}, Sender: sender, FD: noFD, Timeout: queryTimeout}
 		s.register(l, li)
+		// admit applies the limits on connections. The outcome "served" means success.
 		if result := s.admit(svc, sender.Client.Addr()); result != served {
 			s.end(l, result)
 			return
 		}
-		if s.pickBackend(); !s.connect(l) {
+		s.pickBackend()
+		if !s.connect(l) {
 			return
 		}
 	}
@@ -98,7 +100,9 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 
 // register adds the session to its listener, and to the loop's periodic timeout check.
 func (s *session) register(l *loop, li *listener) {
-	s.listener, li.sessions[s.Sender], l.sweepers[s] = li, s, struct{}{}
+	s.listener = li
+	li.sessions[s.Sender] = s
+	l.sweepers[s] = struct{}{}
 }
 
 // stillConfigured reports whether the session's service and peer are still in the relay's configuration.
@@ -106,6 +110,7 @@ func (s *session) stillConfigured() bool {
 	if s.listener.services[""] != s.service {
 		return false
 	}
+	// Look the peer up in the session's backend. A bypassed NodePort gets no new sessions, but keeps its existing ones.
 	return s.service.split.findOrNew(s.Upstream).balancer.has(s.peer()) || slices.Contains(s.service.BypassedNodePorts, s.peer())
 }
 
@@ -113,7 +118,8 @@ func (s *session) stillConfigured() bool {
 func (s *session) connect(l *loop) bool {
 	l.close(s.FD)
 	var result outcome
-	if s.FD, result = s.dialNext(unix.SOCK_DGRAM, l.now); result == served && l.watch(s.FD, unix.EPOLLIN, s) != nil {
+	s.FD, result = s.dialNext(unix.SOCK_DGRAM, l.now)
+	if result == served && l.watch(s.FD, unix.EPOLLIN, s) != nil {
 		result = overLimit
 	}
 	if result != served {

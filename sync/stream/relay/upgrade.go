@@ -71,7 +71,7 @@ func (r *relay) upgrade(ctx context.Context, binary string) error {
 	if !slices.Contains(strings.Fields(string(formats)), StateFormat) {
 		return errors.New("the new binary cannot take over connections; stop the stream process, and start it again")
 	}
-	defer r.pause()()
+	defer r.pause()() // Pause the event loops now, and resume them if the upgrade fails.
 	r.access.flush(r.log)
 	file, err := r.save().write()
 	if err != nil {
@@ -125,6 +125,7 @@ func (r *relay) save() *state {
 	for _, s := range r.services {
 		stateOf(s)
 	}
+	// descriptors yields each open file descriptor, with the object that handles its events.
 	for fd, w := range r.descriptors() {
 		switch w := w.(type) {
 		case handoverConn:
@@ -137,7 +138,7 @@ func (r *relay) save() *state {
 		case *side:
 			switch s, c := stateOf(w.conn.service), w.conn; {
 			case w != &c.Front: // a connection has two sides, and is saved only for its client side
-			case c.Handshake != nil || c.PeerTLS && !c.Connected:
+			case c.Handshake != nil || c.PeerTLS && !c.Connected: // A handshake is running, or is still to come with the endpoint.
 				s.AwaitingTLS = append(s.AwaitingTLS, c)
 			default:
 				s.Connections = append(s.Connections, c)
@@ -150,7 +151,7 @@ func (r *relay) save() *state {
 func (s *service) save() *serviceState {
 	out := &serviceState{Stream: s.Stream, Removed: s.removedAt, Counters: s.status(), BoundTo: map[model.UpstreamID]map[netip.Addr]binding{}}
 	for _, b := range s.split.backends {
-		if b.Upstream == "" {
+		if b.Upstream == "" { // The stream has no Stream.Backends, but only its own endpoints.
 			out.Bound = b.balancer.bound
 		} else {
 			out.BoundTo[b.Upstream] = b.balancer.bound
@@ -204,7 +205,7 @@ func (r *relay) restore(previous *state) error {
 		for i, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {
 			c.service, c.backend = s, s.split.findOrNew(c.Upstream)
 			s.acquire()
-			errs = append(errs, c.register(r.loops[i%len(r.loops)]))
+			errs = append(errs, c.register(r.loops[i%len(r.loops)])) // Spread the connections over the event loops.
 		}
 		for _, udpSession := range saved.Sessions {
 			l := r.loopsOf(s.port())[0]

@@ -17,8 +17,9 @@ const maxEntries, entriesPerStream, bytesPerEntry = 100_000, 20, 50
 // streams. A certificate or TLS identity that several streams share is charged only to the first of them.
 func applyNamespaceQuotas(all relay.Table) (kept relay.Table, dropped []relay.Key) {
 	kept = all
-	kept.Streams, kept.Certificates, kept.Identities = nil, map[model.CertificateID]relaytls.Certificate{},
-		map[model.BackendTLSID]*relaytls.Peer{}
+	kept.Streams = nil
+	kept.Certificates = map[model.CertificateID]relaytls.Certificate{}
+	kept.Identities = map[model.BackendTLSID]*relaytls.Peer{}
 	usedByNamespace := map[string]int{}
 	for _, s := range all.Streams {
 		entries := entriesPerStream + len(s.Peers) + countClusterPeers(s.Clusters) + len(s.Sources)
@@ -37,11 +38,13 @@ func applyNamespaceQuotas(all relay.Table) (kept relay.Table, dropped []relay.Ke
 				bytes = bytes + len(p.CA) + len(p.Certificate) + len(p.Key)
 			}
 		}
-		if entries += usedByNamespace[s.Namespace] + bytes/bytesPerEntry; entries > maxEntries {
+		total := usedByNamespace[s.Namespace] + entries + bytes/bytesPerEntry
+		if total > maxEntries {
 			dropped = append(dropped, s.Key)
 			continue
 		}
-		usedByNamespace[s.Namespace], kept.Streams = entries, append(kept.Streams, s)
+		usedByNamespace[s.Namespace] = total
+		kept.Streams = append(kept.Streams, s)
 		maps.Copy(kept.Certificates, certificates)
 		maps.Copy(kept.Identities, identities)
 	}

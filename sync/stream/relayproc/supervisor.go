@@ -58,7 +58,7 @@ type Supervisor struct {
 	err          error                // the error of the last sync
 
 	// Only the goroutine of Run uses the fields below.
-	sent, stored *desiredTable
+	sent, stored *desiredTable // the tables that were last sent, and last written to the file
 	storeFailed  bool
 	settledEmpty *desiredTable // an empty table that needs no more syncs, because the process has it or is not running
 }
@@ -69,7 +69,7 @@ type desiredTable struct {
 	requested relay.Table // the table before any streams were dropped
 	encoded   []byte
 	hash      string
-	fromDisk  bool
+	fromDisk  bool          // read from the file at startup, rather than built from the model
 	dropped   []relay.Key   // streams left out because their namespace is over its quota
 	tried     chan struct{} // closed after the first attempt to send this table
 }
@@ -106,6 +106,7 @@ func (k *Supervisor) Apply(ctx context.Context, m *model.Model) {
 	}
 	k.mu.Lock()
 	k.original = nil
+	// A missing table is treated like one from the file: both are always replaced.
 	before := cmp.Or(k.want, &desiredTable{fromDisk: true})
 	addTLS(&t, m, before.Table)
 	if before.fromDisk || !reflect.DeepEqual(before.requested, t) { // cheaper than encoding: unchanged slices compare by pointer
@@ -212,7 +213,8 @@ func (k *Supervisor) recordResult(want *desiredTable, status relay.Status, err e
 	streamErrors := map[relay.Key]string{}
 	k.acked = nil
 	k.err = err
-	if k.failures++; err == nil {
+	k.failures++
+	if err == nil {
 		k.failures = 0
 		k.acked = want
 	} else if k.failures <= toleratedFailures {

@@ -53,7 +53,7 @@ func Serve(ctx context.Context, socket *os.File) error {
 	defer context.AfterFunc(ctx, func() { _ = jobs.Close() })()
 	cache := settingsCache{}
 	message := make([]byte, maxJobBytes)
-	control := make([]byte, unix.CmsgSpace(4*jobFiles))
+	control := make([]byte, unix.CmsgSpace(4*jobFiles)) // Each descriptor takes 4 bytes.
 	for {
 		n, controlLength, _, _, err := jobs.ReadMsgUnix(message, control)
 		switch {

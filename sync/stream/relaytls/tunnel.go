@@ -53,6 +53,7 @@ func (t *tunnel) run(ctx context.Context) {
 	_ = copyData(tlsConn, t.plain)
 	// Close only the encrypting direction (half-close). These calls fail only if the other end is already gone.
 	_, _, _ = t.plain.CloseRead(), tlsConn.CloseWrite(), t.CloseWrite()
+	// The other direction may still carry data, so wait for it before the deferred calls close the sockets.
 	if raw, err := t.plain.SyscallConn(); err == nil {
 		_ = raw.Read(hungUp) // blocks until hungUp returns true
 	}
@@ -132,7 +133,8 @@ func (t *tunnel) Write(b []byte) (int, error) {
 	for written := 0; ; {
 		_ = t.SetWriteDeadline(time.Now().Add(orphanTimeout)) // if this fails, the write below fails too
 		n, err := t.TCPConn.Write(b[written:])
-		if written += n; !errors.Is(err, os.ErrDeadlineExceeded) || t.orphaned() {
+		written += n
+		if !errors.Is(err, os.ErrDeadlineExceeded) || t.orphaned() {
 			return written, err
 		}
 	}
