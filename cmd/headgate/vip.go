@@ -95,6 +95,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 		return usageError(err)
 	}
 	acceptedconfig.LogRefused(log, fileErr)
+	// Only a host that has VIPs, or may get some from an address pool, needs the real-time scheduler to send its heartbeats on time.
 	if c.VIP.Realtime && c.SharesAddresses() {
 		if err := vipd.EnableRealtime(); err != nil {
 			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, "+
@@ -105,7 +106,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return failed(err)
 	}
-	process.LogLevel = loglevel.Handler(level, log)
+	process.LogLevel = loglevel.Handler(level, log) // lets a client change the log level at run time
 	log.Info("the VIP process starts", "version", version, "scheduler", vipd.Scheduler())
 	if fault != "" {
 		log.Error("a part of the last accepted configuration is not used", "err", fault)

@@ -130,6 +130,8 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	} else if err != nil {
 		return failed(err)
 	}
+	// The webhook is registered with initialPolicy first and tested. policy is the failure policy that it should end up with. Both
+	// default to the policy that is registered now.
 	initialPolicy := cluster.Policy()
 	address := cmp.Or(f.address, keys.Address)
 	policy = cmp.Or(policy, initialPolicy)
@@ -141,6 +143,7 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 		return failed(err)
 	}
 	status, err := cluster.Status(cmd.Context(), f.wait)
+	// Switch to Fail only if the test has shown that the API server can reach the webhook.
 	if err == nil && status.Problem == "" && policy == webhooksetup.Fail {
 		status.FailurePolicy = policy
 		err = cluster.Install(cmd.Context(), keys, c.Namespaces, policy)

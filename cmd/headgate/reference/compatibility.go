@@ -54,6 +54,8 @@ func writeAnnotationSupport(b *strings.Builder) {
 		supportTableHeader("annotation"))
 	for _, a := range all.Annotations() {
 		proof, found := findProof(a.Name)
+		// Besides "yes", the column can say "reported" (headgate ignores the annotation and warns) or "accepted" (it is allowed, but has no
+		// effect).
 		support := "yes"
 		switch {
 		case !found:

@@ -65,6 +65,7 @@ func writeCommandSection(b *strings.Builder, cmd *cobra.Command, common *pflag.F
 	ownFlags := &pflag.FlagSet{}
 	commonNames := []string{}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		// The first command that has one of the shared flags supplies its description for the whole page.
 		if common.Lookup(f.Name) == nil &&
 			slices.Contains([]string{"config", "log-format", "log-level", "output", "runtime-dir", "set", "state-dir"}, f.Name) {
 			common.AddFlag(f)

@@ -34,11 +34,11 @@ func upstreamNote(u backends.Upstream) string {
 		return "no endpoints: 503"
 	case u.FailureReason != "":
 		return "requests fail: " + string(u.FailureReason)
-	case u.Panic:
+	case u.Panic: // the load balancer ignores health, because too few endpoints are usable
 		return "most endpoints are down or ejected, so all of them are tried"
-	case u.Clusters != nil && u.Down < u.Peers:
+	case u.Clusters != nil && u.Down < u.Peers: // several clusters serve the upstream, and some endpoint is up
 		return formatClusterShares(u.Clusters)
-	case u.Down >= u.Peers-u.Draining && u.Down > 0:
+	case u.Down >= u.Peers-u.Draining && u.Down > 0: // every endpoint that could take new requests is down
 		return "all are down, so all are used"
 	}
 	return "-"

@@ -25,10 +25,12 @@ func Clusters(w io.Writer, overview clusters.Overview) error {
 		_, err := fmt.Fprintln(w, "the configuration lists no clusters: to serve several, add the key clusters to headgate.yaml")
 		return err
 	}
+	// A page collects lines that consist of a label and a text. It replaces control characters in the text with spaces.
 	p := &page{labelWidth: 10, controlReplacement: ' '}
 	table := tabwriter.NewWriter(&p.text, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintln(table, "CLUSTER\tTRAFFIC\tAPI SERVER\tSERVICES\tENDPOINTS\tNAMESPACES")
 	for _, c := range overview.Clusters {
+		// The SERVICES column shows served/expected. Lacking returns the Services that the cluster should serve but does not.
 		fmt.Fprintf(table, "%s\t%s\t%s\t%d/%d\t%d\t%s\n", clusterName(c.Cluster), clusterShare(c.Cluster), apiServerState(c.Cluster),
 			c.Services, c.Services+len(c.Lacking()), c.Endpoints, ifElse(c.Home, "*", strings.Join(c.Namespaces, ",")))
 	}
@@ -100,6 +102,7 @@ func (p *page) printShifts(overview clusters.Overview) {
 
 func (p *page) printClusterFindings(c clusters.Details) {
 	for _, problem := range c.Problems {
+		// A problem is only a warning if the cluster supplies no routes and cannot get traffic, not even as a standby.
 		p.addLine(ifElse(c.InUse || c.Home, "PROBLEM", "warning"), "%s: %s", c.Name, problem)
 	}
 	if !c.StoredAt.IsZero() {
@@ -109,6 +112,7 @@ func (p *page) printClusterFindings(c clusters.Details) {
 		p.addLine("note", "%s: its pod network overlaps that of %s, so it is reached only through NodePorts", c.Name, c.Overlaps)
 	}
 	p.printMissingServices("missing", c.Name, c.Lacking())
+	// Some Services are missing on purpose, because only the home may serve them, such as an authentication server.
 	p.printMissingServices("home only", c.Name,
 		slices.DeleteFunc(slices.Clone(c.Missing), func(m clusters.Missing) bool { return !m.HomeOnly }))
 }

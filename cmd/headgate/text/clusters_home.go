@@ -28,6 +28,7 @@ func HomeChange(w io.Writer, change home.Change) error {
 	default:
 		fmt.Fprintf(&b, "%s can become the home without a loss; nothing was changed\n", change.To)
 	}
+	// Pending names the edge hosts that are still trying to switch to the new home.
 	if len(change.Pending) > 0 {
 		fmt.Fprintf(&b, "not serving the routes of %s yet: %s; run 'headgate status' there\n", change.To, strings.Join(change.Pending, ", "))
 	}

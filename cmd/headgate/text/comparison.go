@@ -17,6 +17,7 @@ const maxPrintedObjects = 10
 // Comparison prints the report of `headgate compare`, which sends the same requests to an old gateway and to its replacement. The
 // differences between the responses come first, and the totals last.
 func Comparison(w io.Writer, report compare.Report) error {
+	// A page collects lines that consist of a label and a text. An empty label continues the previous entry.
 	p := &page{labelWidth: 9, controlReplacement: ' '}
 	for _, difference := range report.Differences {
 		p.addLine("differs", "%s (requests: %d, objects: %d)", difference.Title(), difference.Requests, len(difference.Objects))
@@ -75,7 +76,7 @@ type Bar struct {
 // Show draws the bar, and estimates the time that is left.
 func (b *Bar) Show(done, total int, elapsed time.Duration) {
 	const width = 30
-	prefix := eraseLine
+	prefix := eraseLine // a terminal escape sequence that removes the previous bar
 	suffix := ""
 	if !b.Overwrite {
 		if done*10/total < b.nextTenth {
