@@ -53,12 +53,14 @@ func (w *Writer) eventJobs(now time.Time) ([]job, time.Time) {
 
 // eventJobsMatching is like eventJobs, but only for the Events that wanted accepts.
 func (w *Writer) eventJobsMatching(now time.Time, wanted func(*trackedEvent) bool) (jobs []job, next time.Time) {
+	// Each problem in an object gets a Warning Event, and a Normal Event (a resolution) when it ends. occurrences counts how often the
+	// problem has begun, and reported is that count at the last write.
 	var refreshes []job
 	for _, tracked := range w.trackedEvents.warnings {
 		due := tracked.stored.lastObserved.Add(w.trackedEvents.period)
 		switch {
-		case !tracked.resolvedAt.IsZero() || !wanted(tracked):
-		case tracked.reported < tracked.occurrences:
+		case !tracked.resolvedAt.IsZero() || !wanted(tracked): // resolved or filtered out
+		case tracked.reported < tracked.occurrences: // new, or has recurred
 			jobs = append(jobs, w.eventJob(tracked, tracked.occurrences))
 		case !due.After(now):
 			refreshes = append(refreshes, w.eventJob(tracked, tracked.occurrences))
@@ -93,7 +95,7 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 	return job{
 		name:            tracked.name,
 		forbiddenAdvice: eventsDenied,
-		anyHost:         tracked.isHostSpecific(),
+		anyHost:         tracked.isHostSpecific(), // other hosts may not see this problem, so even a follower writes it
 		do: func(ctx context.Context) error {
 			stored, err := w.writeEvent(ctx, w.buildEvent(tracked), known, recurred)
 			if err != nil {
@@ -102,7 +104,7 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			tracked.stored = stored
-			if w.trackedEvents.markReported(tracked, occurrences) {
+			if w.trackedEvents.markReported(tracked, occurrences) { // the problem has ended during the write, so its resolution is due
 				w.signal()
 			}
 			return nil
@@ -148,7 +150,7 @@ func (w *Writer) createEvent(ctx context.Context, event *eventsv1.Event) (stored
 	if err := waitForRateLimit(ctx, w.eventLimiter); err != nil {
 		return storedEvent{}, err
 	}
-	stored := storedEvent{1, event.EventTime.Time}
+	stored := storedEvent{count: 1, lastObserved: event.EventTime.Time}
 	_, err := w.config.Client().EventsV1().Events(event.Namespace).Create(ctx, event, metav1.CreateOptions{FieldManager: fieldManager})
 	if err == nil || apierrors.IsNotFound(err) || apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause) {
 		return stored, nil // a deleted or terminating namespace needs no Event, so that counts as a success

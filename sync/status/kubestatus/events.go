@@ -50,7 +50,7 @@ type trackedEvent struct {
 	reported      int            // the value of occurrences when the Event was last written
 	resolvedAt    time.Time      // when the problem ended; zero while it lasts
 
-	name   string      // cached name of the Event; empty until a write is first queued
+	name   string      // cached name of the job that writes the Event; empty until a write is first queued
 	stored storedEvent // the last known state of the Event in the cluster; zero if unknown
 }
 
@@ -87,7 +87,7 @@ func (n *eventTracker) update(d *Desired, now time.Time) {
 		switch {
 		case existing == nil:
 			n.warnings[key] = &trackedEvent{key: key, object: p.Object, problemReason: p.Reason, eventType: corev1.EventTypeWarning, occurrences: 1}
-		case !existing.resolvedAt.IsZero():
+		case !existing.resolvedAt.IsZero(): // a resolved problem has recurred
 			existing.occurrences++
 			existing.resolvedAt = time.Time{}
 			delete(n.resolutions, eventKey{key.uid, reasonResolved, resolutionMessage(existing)})
@@ -95,8 +95,8 @@ func (n *eventTracker) update(d *Desired, now time.Time) {
 	}
 	for key, tracked := range n.warnings {
 		switch {
-		case present[key]:
-		case tracked.resolvedAt.IsZero():
+		case present[key]: // the problem lasts
+		case tracked.resolvedAt.IsZero(): // it has just ended
 			tracked.resolvedAt = now
 			// Report the resolution only if the problem itself was reported, and the object has no other problem with the same reason. If its
 			// Warning is being written right now, markReported adds the resolution later.
@@ -118,6 +118,7 @@ func (n *eventTracker) markReported(tracked *trackedEvent, occurrences int) bool
 	if !first || tracked.eventType != corev1.EventTypeWarning || tracked.resolvedAt.IsZero() {
 		return false
 	}
+	// As in update, there is no resolution while the object has another problem with the same reason.
 	for key, other := range n.warnings {
 		if key.uid == tracked.key.uid && key.reason == tracked.key.reason && other.resolvedAt.IsZero() {
 			return false
@@ -188,7 +189,7 @@ func (n *trackedEvent) namespace() string {
 func (n *trackedEvent) eventName() string {
 	hash := sha256.New()
 	for _, part := range []string{n.key.uid, string(n.key.reason), n.key.message} {
-		_, _ = fmt.Fprintf(hash, "%d %s", len(part), part)
+		_, _ = fmt.Fprintf(hash, "%d %s", len(part), part) // the length keeps different splits of the same text from colliding
 	}
 	object := n.object.Name
 	return strings.TrimRight(object[:min(len(object), 200)], ".-") + ".headgate." + hex.EncodeToString(hash.Sum(nil)[:8])

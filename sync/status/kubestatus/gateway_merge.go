@@ -36,7 +36,7 @@ type gatewayStatus struct {
 	AttachedListenerSets *int32                           `json:"attachedListenerSets"`
 	Parents              []statusEntry                    `json:"parents"`
 	Ancestors            []statusEntry                    `json:"ancestors"`
-	Users                *int                             `json:"users"`
+	Users                *int                             `json:"users"` // of an EdgePolicy: how many objects use it
 	ObservedGeneration   *int64                           `json:"observedGeneration"`
 }
 
@@ -133,6 +133,7 @@ func (m statusMerger) mergeConditions(have, want []metav1.Condition) []metav1.Co
 		c.LastTransitionTime, c.Message = m.now, truncate(c.Message, maxMessage)
 		apimeta.SetStatusCondition(&out, c)
 	}
+	// Stay within the CRD's limit. If the object already has more conditions, its CRD evidently allows that many.
 	return out[:min(len(out), max(maxConditions, len(have)))]
 }
 
@@ -165,17 +166,17 @@ func (m statusMerger) mergeEntries(have, want []statusEntry, limit int) (out []s
 		at := slices.IndexFunc(want, func(w statusEntry) bool {
 			return w.Controller == e.Controller && reflect.DeepEqual(w.normalizedRef(), e.normalizedRef())
 		})
-		if at < 0 {
+		if at < 0 { // our entry is no longer wanted
 			changed = true
 			continue
 		}
 		if next := m.mergeConditions(e.Conditions, want[at].Conditions); !equality.Semantic.DeepEqual(next, e.Conditions) {
 			e.Conditions = next
-			e.raw = nil
+			e.raw = nil // so that the changed fields are encoded
 			changed = true
 		}
 		out = append(out, e)
-		want = slices.Delete(want, at, at+1)
+		want = slices.Delete(want, at, at+1) // the entries that remain in want are new
 	}
 	for _, e := range want {
 		if len(out) < limit {

@@ -57,6 +57,8 @@ func serviceKey(gateway snapshot.Key) snapshot.Key {
 // enqueueServiceChanges queues a sync of a Gateway's Service if the Gateway, the Service or its EndpointSlices have changed. The
 // caller must hold g.lock.
 func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
+	// g.owners maps a Service's key to its Gateway. g.services maps a Gateway to its last written Service, or to nil if it must be
+	// checked again. A Gateway without a Service has no entry.
 	invalidate := func(service snapshot.Key) {
 		if gateway, found := g.owners[service]; found {
 			if g.services[gateway] != nil {
@@ -68,7 +70,8 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 	g.kinds[gatewayapi.KindGateway].EachChange(old, next, func(key snapshot.Key, _, next snapshot.Object) {
 		service := serviceKey(key)
 		g.owners[service] = key
-		if invalidate(service); next == nil {
+		invalidate(service)
+		if next == nil { // the Gateway was deleted
 			delete(g.owners, service)
 		}
 	})
@@ -91,12 +94,14 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewaya
 	if status == nil || status.Shadow { // Shadow means that another controller still serves the Gateway
 		return nil
 	}
+	// A Gateway without a UID comes from a manifest file, and cannot own objects in the cluster.
 	if status.UID == "" || status.Gateway.Spec.Infrastructure == nil ||
 		!apimeta.IsStatusConditionTrue(status.Status.Conditions, conditionAccepted) {
 		return nil
 	}
 	observed := g.config.Observed(gatewayapi.KindGateway, status.Key)
 	spec := &status.Gateway.Spec
+	// The Gateway may have been deleted or recreated since the status was computed.
 	if observed == nil || observed.UID != status.UID {
 		return nil
 	}
@@ -108,13 +113,16 @@ func (g *gatewayWriter) wantedService(all *gatewayapi.Statuses, status *gatewaya
 		labels: toStringMap(spec.Infrastructure.Labels), annotations: toStringMap(spec.Infrastructure.Annotations),
 		addresses: slices.DeleteFunc(ipAddresses(g.gatewayAddresses(status)), func(a netip.Addr) bool { return !a.IsGlobalUnicast() }),
 	}
+	// The standard labels replace any values from spec.infrastructure. A name that is no valid label value is left out.
 	for label, value := range map[string]string{
 		gatewayv1.GatewayNameLabelKey: status.Name, gatewayv1.GatewayClassNameLabelKey: string(spec.GatewayClassName),
 	} {
-		if delete(want.labels, label); len(validation.IsValidLabelValue(value)) == 0 {
+		delete(want.labels, label)
+		if len(validation.IsValidLabelValue(value)) == 0 {
 			want.labels[label] = value
 		}
 	}
+	// Add the ports of the Gateway's own listeners, and then those of its ListenerSets. The specs are in the same order as the statuses.
 	for i, l := range status.Status.Listeners {
 		want.addPort(status.Listeners[i], l.Conditions)
 	}
@@ -155,6 +163,7 @@ func (s *gatewayService) addPort(l gatewayv1.Listener, conditions []metav1.Condi
 // syncService creates, updates or deletes the Service of the Gateway with this key. It reports permanent failures as a problem of the
 // Gateway.
 func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapshot.Key) error {
+	// While Gateways or their classes cannot be read, a missing Gateway proves nothing.
 	if parentsUnread(d.Snapshot) && g.config.Observed(gatewayapi.KindGateway, key) == nil {
 		return nil
 	}
@@ -162,7 +171,8 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 	want := g.wantedService(d.Gateways, status)
 	g.lock.Lock()
 	last, wasOurs := g.services[key]
-	if g.services[key] = want; want == nil {
+	g.services[key] = want
+	if want == nil {
 		delete(g.services, key)
 	}
 	g.lock.Unlock()
@@ -174,14 +184,15 @@ func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapsho
 	case want != nil && !reflect.DeepEqual(want, last):
 		err = g.writeService(ctx, serviceKey(key), want)
 	case want == nil && (wasOurs || status != nil && g.kinds["Service"].Find(d.Snapshot, serviceKey(key)) != nil):
+		// No Service is wanted, but one may be left over, even from before a restart. It is deleted only if the Gateway owns it.
 		err = g.removeService(ctx, serviceKey(key), types.UID(gateway.Metadata().UID))
 	}
 	if err == nil {
-		g.setGatewayProblem(key, problem.Problem{})
+		g.setGatewayProblem(key, problem.Problem{}) // clears an earlier problem
 		return nil
 	}
 	g.lock.Lock()
-	g.services[key] = nil
+	g.services[key] = nil // the retry must compare with the cluster again
 	g.lock.Unlock()
 	if errors.Is(err, errNotOwned) || apierrors.IsInvalid(err) || apierrors.IsForbidden(err) {
 		message := err.Error()

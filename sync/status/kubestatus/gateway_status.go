@@ -54,6 +54,7 @@ func (p *statusHistory) rewriteDelay(now time.Time) time.Duration {
 // again after that time.
 func (g *gatewayWriter) syncStatus(ctx context.Context, desired *Desired, item workItem) (requeueAfter time.Duration, err error) {
 	observed := g.config.Observed(item.kind, item.key)
+	// Take the history out of the map. It is put back below, unless the object has been deleted.
 	g.lock.Lock()
 	history := g.histories[item]
 	delete(g.histories, item)
@@ -96,11 +97,18 @@ func (g *gatewayWriter) updateStatus(
 	want := g.desiredStatus(desired, item)
 	if want != nil {
 		history.wasOurs = true
-	} else if want = g.withdrawnStatus(desired.Snapshot, built, have, history); want == nil || parentsUnread(desired.Snapshot) {
-		return 0, nil
+	} else {
+		// headgate does not serve the object, so it withdraws its part of the status, if there is one. It does not while Gateways or their
+		// classes cannot be read, because the object may then only appear not to be ours.
+		want = g.withdrawnStatus(desired.Snapshot, built, have, history)
+		if want == nil || parentsUnread(desired.Snapshot) {
+			return 0, nil
+		}
 	}
-	if g.confirmProgrammed(ctx, programmed.Request{Kind: item.kind, Key: item.key, UID: observed.UID, Generation: observed.Generation}, have,
-		want) {
+	// The condition Programmed may be True only when the host that has the Gateway's address confirms that it serves this generation.
+	// Otherwise confirmProgrammed changes the condition in want to Pending, and the host is asked again later.
+	query := programmed.Request{Kind: item.kind, Key: item.key, UID: observed.UID, Generation: observed.Generation}
+	if g.confirmProgrammed(ctx, query, have, want) {
 		history.pendingSince = time.Time{}
 	} else {
 		setDefault(&history.pendingSince, time.Now())
@@ -130,6 +138,7 @@ func (g *gatewayWriter) writeStatus(
 	hash := sha256.Sum256(text)
 	rewrites := 0
 	now := time.Now()
+	// The same status was written before, yet the object differs from it.
 	if hash == history.statusHash {
 		if observed.ResourceVersion == history.versionAfter {
 			return 0, nil // unchanged since our write, so an older CRD must have pruned the differing fields
@@ -137,7 +146,7 @@ func (g *gatewayWriter) writeStatus(
 		if delay := history.rewriteDelay(now); delay > 0 {
 			return delay, nil
 		}
-		if now.Sub(history.writtenAt) < 2*longestRetry {
+		if now.Sub(history.writtenAt) < 2*longestRetry { // another writer has changed it again soon, so count this as a conflict
 			rewrites = history.rewrites + 1
 		}
 	}
@@ -149,7 +158,7 @@ func (g *gatewayWriter) writeStatus(
 	if err != nil {
 		return 0, err
 	}
-	if version == observed.ResourceVersion {
+	if version == observed.ResourceVersion { // the patch has changed nothing, so there is no conflict
 		rewrites = 0
 	}
 	if rewrites == undelayedRewrites && g.logged.firstTime("contested "+item.kind) {

@@ -53,7 +53,7 @@ func (g *gatewayWriter) desiredStatus(d *Desired, item workItem) *gatewayStatus 
 			want.Ancestors = slices.DeleteFunc(want.Ancestors, isForShadowedGateway)
 			return want
 		}
-	default:
+	default: // all kinds of routes
 		if s := gatewayapi.FindStatus(statuses.Routes[item.kind], item.key); s != nil {
 			for _, p := range s.Status.Parents {
 				want.Parents = append(want.Parents, statusEntry{
@@ -115,6 +115,7 @@ func (g *gatewayWriter) withdrawnStatus(
 	case *snapshot.GatewayClass, *snapshot.EdgePolicy:
 		return nil
 	case *snapshot.Gateway:
+		// Status.Ours means that headgate wrote the Gateway's addresses, possibly on another host or before a restart.
 		if !history.wasOurs && !o.Status.Ours || g.hasController(s, o.Key) {
 			return nil
 		}
@@ -162,6 +163,7 @@ func (g *gatewayWriter) confirmProgrammed(ctx context.Context, query programmed.
 	var response *programmed.Response
 	confirmed := true
 	addressesChanged := !equality.Semantic.DeepEqual(have.Addresses, want.Addresses)
+	// check handles the conditions of one listener, given by its index, or those of the whole object. The hosts are asked at most once.
 	check := func(have []metav1.Condition, want *[]metav1.Condition, listener int) {
 		previous := apimeta.FindStatusCondition(have, conditionProgrammed)
 		if !apimeta.IsStatusConditionTrue(*want, conditionProgrammed) ||
@@ -172,7 +174,7 @@ func (g *gatewayWriter) confirmProgrammed(ctx context.Context, query programmed.
 			response = new(g.config.Programmed(ctx, query))
 		}
 		if why := response.PendingReason(listener); why != "" {
-			*want, confirmed = slices.Clone(*want), false
+			*want, confirmed = slices.Clone(*want), false // copy the conditions, because they are shared with the desired state
 			c := apimeta.FindStatusCondition(*want, conditionProgrammed)
 			c.Status = metav1.ConditionFalse
 			c.Reason = reasonPending

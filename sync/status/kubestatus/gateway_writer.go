@@ -44,9 +44,9 @@ type workQueue = workqueue.TypedRateLimitingInterface[workItem]
 // leader. It syncs only objects whose desired or observed state has changed.
 type gatewayWriter struct {
 	*Writer
-	kinds     map[string]snapshot.Kind
-	changed   chan struct{} // wakes dispatch; capacity 1, so signals coalesce
-	resyncAll atomic.Bool   // the next dispatch must queue every object
+	kinds     map[string]snapshot.Kind // by name: functions to find and compare the objects of a kind
+	changed   chan struct{}            // wakes dispatch; capacity 1, so signals coalesce
+	resyncAll atomic.Bool              // the next dispatch must queue every object
 	limiter   flowcontrol.RateLimiter
 	logged    *writeTracker // only used to log each warning once
 	// current is the desired state that the workers use. They must not read Writer.latest: dispatch may skip a state, and would then not
@@ -134,6 +134,8 @@ func (g *gatewayWriter) applyLatest() {
 	if old != nil {
 		g.enqueueDifferences(old, next)
 	}
+	// Sync everything on request, the first time, and after a change that can affect which objects are ours: the parent kinds have become
+	// readable or unreadable, or the controller names have changed.
 	if g.resyncAll.Swap(false) || old == nil || parentsUnread(old.Snapshot) != parentsUnread(next.Snapshot) ||
 		!slices.Equal(old.Gateways.Controllers, next.Gateways.Controllers) {
 		g.enqueueDifferences(empty, next) // queues every object
@@ -174,10 +176,12 @@ func (g *gatewayWriter) enqueueDifferences(old, next *Desired) {
 	g.enqueueServiceChanges(old.Snapshot, next.Snapshot)
 }
 
+// enqueueChanges queues the objects of one kind whose desired status has changed.
 func enqueueChanges[T any](g *gatewayWriter, kind string, old, next []*gatewayapi.Status[T]) {
 	keyOf := func(s *gatewayapi.Status[T]) snapshot.Key { return s.Key }
 	snapshot.EachChange(old, next, keyOf, func(key snapshot.Key, old, next *gatewayapi.Status[T]) {
 		g.enqueue(workItem{kind, key})
+		// A change of a Gateway or ListenerSet (only these have Parent set) can also affect the Gateway's Service.
 		for _, s := range []*gatewayapi.Status[T]{old, next} {
 			if s != nil && s.Parent != nil && s.Gateway != nil {
 				g.enqueue(workItem{kindInfrastructure, s.Gateway.Key})

@@ -44,6 +44,7 @@ func (h servedHistory) update(d *Desired) {
 		for len(served) > 0 && served[0].Compare(ingress.Key) < 0 {
 			served = served[1:]
 		}
+		// An Ingress without a UID comes from a manifest file, and has no status in the cluster.
 		isServed := len(served) > 0 && served[0] == ingress.Key && ingress.UID != ""
 		wasServed, known := h[ingress.UID]
 		if isServed != wasServed {
@@ -53,7 +54,7 @@ func (h servedHistory) update(d *Desired) {
 			present++
 		}
 	}
-	if present < len(h) {
+	if present < len(h) { // some entries belong to deleted Ingresses
 		h.removeDeleted(d.Snapshot.Ingresses)
 	}
 }
@@ -101,7 +102,7 @@ func (w *Writer) statusJobs(d *Desired, tracker *writeTracker) []job {
 		wanted := w.addressesOf(d.Classes[ingress.Key])
 		switch {
 		case isServed && len(wanted) > 0:
-			if !sameAddresses(ingress.Published, wanted) {
+			if !sameAddresses(ingress.Published, wanted) { // Published is the current status
 				jobs = append(jobs, w.statusJob(ingress, wanted, tracker))
 			}
 		case w.isOurs(ingress.Published): // no longer served, or its class has no addresses to publish

@@ -62,7 +62,7 @@ func (t *writeTracker) dueJobs(jobs []job, now time.Time) ([]job, time.Time) {
 				due = append(due, j)
 				continue
 			}
-			at = now
+			at = now // due now, but it has to wait for the next batch
 		}
 		if next.IsZero() || at.Before(next) {
 			next = at
@@ -148,7 +148,7 @@ func (w *Writer) runJob(ctx context.Context, j job, tracker *writeTracker) {
 	switch {
 	case err == nil:
 		tracker.recordSuccess(j.name)
-	case errors.Is(err, context.Canceled):
+	case errors.Is(err, context.Canceled): // the daemon is shutting down
 	case apierrors.IsForbidden(err):
 		tracker.recordFailure(j.name, time.Now())
 		if tracker.firstTime(j.forbiddenAdvice) {
@@ -158,7 +158,7 @@ func (w *Writer) runJob(ctx context.Context, j job, tracker *writeTracker) {
 		// Another writer changed the object first. The next snapshot will have the new version.
 		tracker.recordFailure(j.name, time.Now())
 	default:
-		if times := tracker.recordFailure(j.name, time.Now()); times == 3 {
+		if times := tracker.recordFailure(j.name, time.Now()); times == 3 { // log once, when the failure has proved to be lasting
 			w.log.Warn("a write to the cluster failed: retrying", "what", j.name, "err", err)
 		}
 	}

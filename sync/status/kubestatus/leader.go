@@ -73,6 +73,7 @@ func (l *leadership) stopLeading() bool {
 
 // runElection takes part in the leader election until ctx is cancelled. After losing the Lease, it tries to acquire it again.
 func (w *Writer) runElection(ctx context.Context) {
+	// This context ends releaseGrace after ctx, and so limits the time for releasing the Lease at shutdown.
 	releasing, cancel := grace.After(ctx, releaseGrace)
 	defer cancel()
 	for ctx.Err() == nil {
@@ -115,7 +116,7 @@ func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElect
 	config.Callbacks = leaderelection.LeaderCallbacks{
 		OnStartedLeading: func(ctx context.Context) {
 			w.mu.Lock()
-			w.trackedEvents.forgetStoredState()
+			w.trackedEvents.forgetStoredState() // the previous leader may have changed the Events
 			w.mu.Unlock()
 			if w.leader.startLeading(ctx) {
 				w.log.Info("this host writes status and Events")
@@ -230,7 +231,7 @@ type reportingLock struct {
 // Get implements resourcelock.Interface.
 func (l *reportingLock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []byte, error) {
 	record, raw, err := l.LeaseLock.Get(ctx)
-	if !apierrors.IsNotFound(err) {
+	if !apierrors.IsNotFound(err) { // a missing Lease is normal, and is created next
 		l.recordResult(ctx, "get", err)
 	}
 	return record, raw, err
