@@ -22,7 +22,7 @@ const (
 	statusMovedPermanently, statusFound = 301, 302
 )
 
-// Product tells the migration framework how to recognize the controller and convert its objects. The Tunes lists name the fields and
+// Product tells the migration framework how to recognize the controller and convert its objects. The Harmless lists name the fields and
 // annotations that never restrict access. GuardingValues names the Helm values that can.
 func Product() framework.Product {
 	tuningFields := []string{"spec.gunzip", "spec.externalDNS", "spec.routes.errorPages", "spec.subroutes.errorPages", "spec.upstreams"}
