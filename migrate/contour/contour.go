@@ -28,7 +28,7 @@ const (
 func Product() framework.Product {
 	return framework.Product{
 		Name: "Contour", Command: "contour",
-		// Routes marks the kind that defines routes. Tunes lists fields that never restrict access, and so never close a route.
+		// DefinesRoutes marks the kind that defines routes. Harmless lists fields that never restrict access, and so never close a route.
 		Kinds: []framework.Kind{
 			{Group: group, Kind: kindProxy, Resource: "httpproxies", Routes: true, Tunes: tuningFields()},
 			{Group: group, Kind: kindDelegation, Resource: "tlscertificatedelegations"},
