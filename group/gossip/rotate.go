@@ -53,11 +53,12 @@ func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
 	}
 	defer g.rotating.Unlock()
 	ring := *g.ring.Load()
-	oldSecret, newSecret := ring.Secrets[0], NewSecret()
+	oldSecret, newSecret := ring.Secrets[0], NewSecret() // the first secret is the key in use
 	rotation := Rotation{Old: oldSecret.ID(), New: newSecret.ID()}
 	if err := g.checkCanRotate(ring); err != nil {
 		return rotation, err
 	}
+	// Step 1: accept the new key, here and on the other members.
 	if err := g.updateKeyring(func(k keyring) (keyring, error) { return acceptKey(k, newSecret) }); err != nil {
 		return rotation, fmt.Errorf("%w: %w", ErrRotation, err)
 	}
@@ -68,12 +69,14 @@ func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
 		rotation.Hosts = addOutcomes
 		return rotation, errors.Join(fmt.Errorf("%w: a member could not take the new key, so it was taken back everywhere", ErrRotation), err)
 	}
+	// Step 2: encrypt with the new key.
 	if err := g.updateKeyring(func(k keyring) (keyring, error) { return useKey(k, newSecret.ID(), time.Now()) }); err != nil {
 		return rotation, fmt.Errorf("%w: %w", ErrRotation, err)
 	}
 	rotation.Used = true
 	outcomes, failed := g.sendToOtherMembers(ctx, request{Op: opUse, ID: newSecret.ID()})
 	rotation.Hosts = append([]Outcome{{Host: g.cfg.Host, OK: true, Message: "uses the new key"}}, outcomes...)
+	// Step 3: retire the old key, unless some host may still depend on it.
 	absentPeers := g.absentPeerOutcomes(ctx)
 	rotation.Hosts = append(rotation.Hosts, absentPeers...)
 	if failed || len(absentPeers) > 0 {
@@ -86,7 +89,7 @@ func (g *Gossip) checkCanRotate(ring keyring) error {
 	switch {
 	case g.cfg.Keyring == "":
 		return fmt.Errorf("%w: no keyring file is configured, so a restart would bring the old key back", ErrRotation)
-	case g.refusesToServe():
+	case g.refusesToServe(): // another host has the same name
 		return fmt.Errorf("%w: %s", ErrRotation, g.Clash())
 	case len(ring.Secrets) > 1:
 		return fmt.Errorf("%w: the rotation before is not finished (%d keys are accepted): finish it first", ErrRotation, len(ring.Secrets))
@@ -149,6 +152,7 @@ func (g *Gossip) sendToOtherMembers(ctx context.Context, req request) ([]Outcome
 }
 
 func (g *Gossip) sendToMember(ctx context.Context, m Member, req request) Outcome {
+	// identity is the result of the handshake: which host has responded, and whether it has admitted this host.
 	identity, response, err := g.send(ctx, m.Name, req)
 	outcome := Outcome{Host: m.Name}
 	switch {
@@ -228,6 +232,7 @@ func acceptKey(k keyring, s Secret) (keyring, error) {
 	case len(k.Secrets) > 1:
 		return k, fmt.Errorf("the rotation before is not finished here (%d keys are accepted)", len(k.Secrets))
 	}
+	// no key is retired, so no time of retirement is needed
 	return k.withSecrets(append(slices.Clone(k.Secrets), s), time.Time{}), nil
 }
 
@@ -292,7 +297,7 @@ func (g *Gossip) updateKeyring(step func(keyring) (keyring, error)) error {
 	defer g.ringMu.Unlock()
 	k := *g.ring.Load()
 	next, err := step(k)
-	if err != nil || slices.Equal(k.Secrets, next.Secrets) && k.Turn == next.Turn {
+	if err != nil || slices.Equal(k.Secrets, next.Secrets) && k.Turn == next.Turn { // failed, or nothing has changed
 		return err
 	}
 	if g.cfg.Keyring != "" {

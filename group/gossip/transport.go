@@ -150,6 +150,7 @@ const labelByte = 244
 func (t *transport) dispatch(conn net.Conn) {
 	finished := make(chan struct{})
 	defer close(finished)
+	// Close the connection if the transport shuts down during this call.
 	t.running.Go(func() {
 		select {
 		case <-t.done:
@@ -191,6 +192,7 @@ func readHeader(conn net.Conn) ([]byte, error) {
 	if _, err := io.ReadFull(conn, head); err != nil {
 		return nil, fmt.Errorf("read: %w", err)
 	}
+	// A label header has two bytes plus the label, whose length is in the second byte.
 	if rest := 2 + int(head[1]) - len(head); head[0] == labelByte && rest > 0 {
 		more := make([]byte, rest)
 		if _, err := io.ReadFull(conn, more); err != nil {

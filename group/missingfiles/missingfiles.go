@@ -5,7 +5,6 @@
 //
 // Files that appear on other hosts later do not count as missing. The administrator changes one host at a time, and such a rollout
 // must not make a host give up its virtual IPs. Package group/drift reports those differences.
-// the other, and that must not make a host give up its addresses. group/drift reports such differences.
 package missingfiles
 
 import (
@@ -140,7 +139,7 @@ func (c *Checker) refresh(ctx context.Context) {
 	case responded == 0: // no new information
 	case next.Unasked:
 		next = expectation{Files: peerFiles}
-	case failed == 0:
+	case failed == 0: // all hosts have responded, so peerFiles is complete
 		gone := without(next.Files, peerFiles) // the administrator has removed these from all other hosts
 		next.Files = without(next.Files, gone)
 	}

@@ -63,6 +63,7 @@ func (r *Replicator) push(ctx context.Context, m *member) {
 	var backoff time.Duration
 	for {
 		req := group.Message[request]{Head: request{From: r.cfg.Host}}
+		// Normally, wait for something to send. After a failure, wait for the backoff instead, and then send only the Missed notice.
 		if backoff == 0 {
 			select {
 			case <-ctx.Done():
@@ -90,7 +91,7 @@ func (r *Replicator) push(ctx context.Context, m *member) {
 func (r *Replicator) pull(ctx context.Context, m *member) {
 	var backoff time.Duration
 	for cursor := ""; ; {
-		if cursor == "" && backoff == 0 {
+		if cursor == "" && backoff == 0 { // no pull is in progress, so wait until one is needed
 			select {
 			case <-ctx.Done():
 				return

@@ -94,14 +94,14 @@ func (p *sendQueue) add(r record, now time.Time) bool {
 		}
 		p[r.kind][r.key] = queued
 	case r.kind == kindRate:
-		r.a = uint32(min(uint64(r.a)+uint64(queued.a), math.MaxUint32))
+		r.a = uint32(min(uint64(r.a)+uint64(queued.a), math.MaxUint32)) // add up the usage, without overflow
 	case r.kind == kindQuota:
-		r.a = max(r.a, queued.a)
+		r.a = max(r.a, queued.a) // keep the higher count
 	}
 	queued.record = r
 	queued.urgency = queued.urgency + 1
 	if r.kind == kindRate {
-		queued.urgency = float64(r.a) / float64(max(1, r.b))
+		queued.urgency = float64(r.a) / float64(max(1, r.b)) // the usage relative to the bucket's depth
 	}
 	return true
 }
@@ -120,10 +120,12 @@ func (p *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dr
 		return now.Sub(queued.queuedAt) > time.Duration(queued.b)*time.Millisecond
 	})
 	dropped -= len(p[kindRate])
+	// Kinds with queued records take their turns in this order. Space that one kind does not need goes to the following kinds.
 	order := slices.DeleteFunc([]recordKind{kindTicketKey, kindLogin, kindBinding, kindQuota, kindRate},
 		func(k recordKind) bool { return len(p[k]) == 0 })
 	for i, k := range order {
 		shareEnd := len(message) + (maxBytes-len(message))/(len(order)-i)
+		// Equally urgent records are sorted by text, so that the records of one quota file are adjacent.
 		byUrgency := slices.SortedFunc(maps.Values(p[k]), func(a, b *queuedRecord) int {
 			return cmp.Or(cmp.Compare(b.urgency, a.urgency), cmp.Compare(a.text, b.text))
 		})
@@ -133,6 +135,7 @@ func (p *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dr
 			if k == kindQuota && r.text == previousText {
 				r.text = "" // an empty name means the same quota file as in the previous record
 			}
+			// The last record of a kind may exceed the kind's share, but not the message's limit.
 			if len(message) < shareEnd && len(message)+r.size() <= maxBytes {
 				message = r.appendTo(message)
 				previousText = queued.text

@@ -252,6 +252,7 @@ func (r *Replicator) receive(ctx context.Context, req request, records []byte) {
 	if req.Missed {
 		wakeup.Send(sender.reachable)
 	}
+	// At least two hosts share the counts: this host and the sender.
 	putFailed := len(records) > 0 && r.cfg.Proxy.PutRecords(ctx, records, max(2, activeHosts)) != nil
 	if putFailed || req.Missed {
 		wakeup.Send(sender.pullNeeded)

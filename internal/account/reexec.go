@@ -38,7 +38,7 @@ func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.
 	cmd.WaitDelay = outputTimeout
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGTERM}
 	hangups := make(chan os.Signal, 1)
-	if !signal.Ignored(syscall.SIGHUP) {
+	if !signal.Ignored(syscall.SIGHUP) { // for example, nohup ignores it
 		signal.Notify(hangups, syscall.SIGHUP)
 		defer signal.Stop(hangups)
 	}
@@ -61,11 +61,12 @@ func (a Account) Reexec(ctx context.Context, capabilities []int, out, errOut io.
 			}
 		}
 	})
+	// An exit code other than 0, or output that is still open after the exit, is not a failure to run the child.
 	var exit *exec.ExitError
 	if err != nil && !errors.As(err, &exit) && !errors.Is(err, exec.ErrWaitDelay) {
 		return 0, err
 	}
-	if code = cmd.ProcessState.ExitCode(); code < 0 {
+	if code = cmd.ProcessState.ExitCode(); code < 0 { // the child was killed by a signal
 		return 0, fmt.Errorf("run as %s: %s", a.Name, cmd.ProcessState)
 	}
 	return code, nil
@@ -133,6 +134,7 @@ func (a Account) dropThreadPrivileges(capabilities []int) error {
 			return fmt.Errorf("drop capability %d: %w", c, err)
 		}
 	}
+	// NO_NEW_PRIVS disables set-user-ID programs. KEEPCAPS keeps the capabilities across the change of user below.
 	if err := errors.Join(
 		unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), unix.Prctl(unix.PR_SET_KEEPCAPS, 1, 0, 0, 0), a.setThreadGroups(),
 	); err != nil {

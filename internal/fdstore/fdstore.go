@@ -35,6 +35,7 @@ func Available() bool { return os.Getenv(socketVariable) != "" }
 func Put(fds map[int]int) error {
 	var carriers []int
 	defer func() { closeAll(carriers) }()
+	// Fill one socket pair after another. The descriptors are sent into one end, and the other end becomes the carrier.
 	for keys := slices.Collect(maps.Keys(fds)); len(keys) > 0; {
 		pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 		if err != nil {
@@ -91,7 +92,7 @@ func unloadCarriers(carriers []*os.File) (map[int]int, error) {
 // drainCarrier receives all descriptors that wait in the socket, and adds them to the map by key.
 func drainCarrier(socket int, into map[int]int) error {
 	payload := make([]byte, keyBytes*fdsPerMessage)
-	control := make([]byte, unix.CmsgSpace(4*fdsPerMessage))
+	control := make([]byte, unix.CmsgSpace(4*fdsPerMessage)) // a descriptor takes 4 bytes
 	for {
 		n, controlLength, _, _, err := unix.Recvmsg(socket, payload, control, unix.MSG_DONTWAIT|unix.MSG_CMSG_CLOEXEC)
 		if err != nil {
@@ -110,7 +111,7 @@ func drainCarrier(socket int, into map[int]int) error {
 			return fmt.Errorf("receive descriptors: %w", unix.EMFILE)
 		}
 		for i, fd := range descriptors {
-			into[int(int32(binary.NativeEndian.Uint32(payload[i*keyBytes:])))] = fd
+			into[int(int32(binary.NativeEndian.Uint32(payload[i*keyBytes:])))] = fd // int32 restores the sign of a negative key
 		}
 	}
 }
