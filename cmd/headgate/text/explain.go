@@ -15,6 +15,7 @@ import (
 // Explanation prints the output of `headgate explain`, which shows how the gateway would handle a given request. The outcome and its
 // reason come first, followed by the routing details, one per line.
 func Explanation(w io.Writer, e explain.Explanation) error {
+	// A page collects lines that consist of a label and a text. An empty label continues the previous entry.
 	p := &explainPage{page{labelWidth: 12, controlReplacement: '�'}}
 	p.printOutcome(e)
 	p.printRouting(e)
@@ -91,9 +92,11 @@ func (p *explainPage) printRouting(e explain.Explanation) {
 	if e.Request.Path != "" {
 		p.addLine("path", "%s", e.Request.Path)
 	}
+	// Source is the Kubernetes object that defines the matched route, such as an Ingress.
 	if s := e.Source; s != nil {
 		p.addLine(strings.ToLower(s.Kind), "%s %s", withOrigin(s.Namespace+"/"+s.Name, s.Origin), s.Rule)
 		if s.Service != "" {
+			// omits " port " if there is none
 			p.addLine("service", "%s", strings.TrimSuffix(s.ServiceKey().String()+" port "+s.Port, " port "))
 		}
 	}
@@ -106,6 +109,7 @@ func (p *explainPage) printRouting(e explain.Explanation) {
 	for i, f := range listFilters(e) {
 		p.addLine(labelIfFirst(i, "filters"), "%s", f)
 	}
+	// Sent is the request as the backend would receive it.
 	if s := e.Sent; s != nil {
 		p.addLine("sent", "%s %s, Host: %s", s.Method, s.URI, s.Host)
 	}
@@ -136,6 +140,7 @@ func (p *explainPage) printEndpoints(e explain.Explanation) {
 		return
 	}
 	p.addLine("upstream", "%s", strings.TrimSuffix(upstream.ID+", "+upstream.Algorithm, ", "))
+	// If the route splits its traffic, Among lists all of its upstreams. The upstream above was picked for this request.
 	if len(upstream.Among) > 0 {
 		p.addLine("", "one of %s, by weight", strings.Join(upstream.Among, ", "))
 	}
@@ -152,6 +157,7 @@ func (p *explainPage) printEndpoints(e explain.Explanation) {
 		if peer.Weight > 1 {
 			text += fmt.Sprintf(", weight %d", peer.Weight)
 		}
+		// Troubled lists only the endpoints that are down, ejected or have failed recently. All others are healthy.
 		state := luapush.PeerView{Draining: peer.Draining}
 		if at := slices.IndexFunc(upstream.Troubled, func(v luapush.PeerView) bool { return v.Address == peer.Address }); at >= 0 {
 			state = upstream.Troubled[at]

@@ -43,8 +43,9 @@ func printGateway(w io.Writer, g *gateways.Gateway) {
 		printRow("on the addresses of the edge hosts")
 	}
 	for _, a := range g.Addresses {
-		printRow("address " + a.Value + ifElse(a.Refused == "", "", " is not used: "+a.Refused))
+		printRow("address " + a.Value + ifElse(a.Refused == "", "", " is not used: "+a.Refused)) // Refused holds the reason
 	}
+	// ListenerSets and policies are listed only if something is wrong with them. A Verdict is a state together with its reasons.
 	for _, set := range g.ListenerSets {
 		if set.State == gateways.NotServing {
 			printRow("ListenerSet " + set.Name + ": " + stateWithReasons(set.Verdict))

@@ -13,7 +13,7 @@ import (
 // followed by the member hosts and the encryption keys.
 func GossipStatus(w io.Writer, status gossip.Status) error {
 	p := &page{labelWidth: 11, controlReplacement: ' '}
-	if status.Clash != "" {
+	if status.Clash != "" { // this host must not serve, because another host has the same name
 		p.addLine("REFUSED", "%s", status.Clash)
 	}
 	for _, c := range status.Conditions {
@@ -54,7 +54,7 @@ func Rotation(w io.Writer, rotation gossip.Rotation) error {
 	switch {
 	case rotation.Finished:
 		fmt.Fprintf(&b, "the key %s is in use, and no other is accepted\n", rotation.New)
-	case rotation.Used:
+	case rotation.Used: // the new key already encrypts messages
 		fmt.Fprintf(&b,
 			"the key %s is in use, and %s is still accepted: when every host has the new one, run 'headgate gossip rotate-key --finish'\n",
 			rotation.New, rotation.Old)

@@ -15,11 +15,12 @@ func Lint(w io.Writer, report lint.Report) error {
 	p := page{controlReplacement: ' '}
 	for _, f := range report.Findings {
 		template := ""
-		if f.Template != "" {
+		if f.Template != "" { // the Helm template that produced the object
 			template = " (from " + f.Template + ")"
 		}
 		p.addLine(fmt.Sprintf("%s:%d:", f.File, f.Line), "%s: %s [%s]%s", f.Severity, findingText(f), f.Reason, template)
 	}
+	// If the user asked for it, the report also lists the access checks that protect each URL path.
 	for _, path := range report.Paths {
 		p.addLine("checks:", "%s %s: %s", path.Kind, path.Object, path)
 	}
