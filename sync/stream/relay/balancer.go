@@ -30,9 +30,9 @@ type balancer struct {
 
 type peer struct {
 	Peer
-	hash       uint64
-	credit     int // current weight in the smooth weighted round robin
-	avoidUntil time.Time
+	hash       uint64    // of the address, for rendezvous hashing
+	credit     int       // current weight in the smooth weighted round robin
+	avoidUntil time.Time // set after a failed connection
 }
 
 // binding ties a client to a peer. It is saved across upgrades.
@@ -53,6 +53,7 @@ func (b *balancer) update(s Backend, maxBound int) {
 	b.updateClusters(s.Clusters)
 }
 
+// updatePeers replaces the peers. A peer that stays keeps its round-robin credit and its avoidUntil.
 func (b *balancer) updatePeers(wanted []Peer) {
 	if slices.EqualFunc(b.peers, wanted, func(have *peer, want Peer) bool { return have.Peer == want }) {
 		return
@@ -95,6 +96,7 @@ func (b *balancer) pickEligible(client netip.Addr, tried []netip.AddrPort, now t
 	if p == nil || now.After(last.Until) || !eligible(p) {
 		p = b.pickUnbound(client, tried, eligible)
 	}
+	// Refresh an existing binding, but add a new one only while there is room.
 	if p != nil && (known || len(b.bound) < b.maxBound) {
 		b.bound[client] = binding{p.Address, now.Add(b.affinity)}
 	}
@@ -116,6 +118,7 @@ func (b *balancer) pickAmong(peers []*peer, client netip.Addr, eligible func(*pe
 	return rendezvous(peers, client, eligible)
 }
 
+// roundRobin is smooth weighted round robin: each peer gains its weight as credit, and the richest is picked and pays the total.
 func roundRobin(peers []*peer, eligible func(*peer) bool) *peer {
 	var best *peer
 	total := 0

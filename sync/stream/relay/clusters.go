@@ -26,6 +26,7 @@ func clustersOf(u *model.Upstream) []Cluster {
 	}
 	var clusters []Cluster
 	for _, c := range u.Clusters.Divide(u.Peers) {
+		// Part is the share of the traffic that the cluster really gets. A standby that has taken over has no weight, so it counts as 1.
 		if c.Part > 0 {
 			clusters = append(clusters, Cluster{Name: c.Name, Weight: max(c.Weight, 1), Peers: usablePeers(c.Peers)})
 		} else if c.Healthy() {
@@ -68,6 +69,7 @@ type cluster struct {
 
 // updateClusters replaces the clusters. It must be called after updatePeers, because it uses b.byAddress.
 func (b *balancer) updateClusters(wanted []Cluster) {
+	// If the names and weights are unchanged, continue the round robin where it is.
 	same := slices.EqualFunc(b.clusters, wanted, func(c *cluster, want Cluster) bool { return c.Name == want.Name && c.Weight == want.Weight })
 	var clusters []*cluster
 	for i, want := range wanted {

@@ -31,7 +31,7 @@ type flow struct {
 // connState is the state that TCP connections and UDP sessions have in common. The exported fields of all three types are saved as JSON
 // when the relay upgrades its binary.
 type connState struct {
-	service *service
+	service *service // the route that the connection belongs to, with its counters
 	// backend is nil until one is picked. After an upgrade, it is found again through Upstream.
 	backend  *backend
 	Upstream model.UpstreamID `json:"Upstream,omitempty"`
@@ -52,7 +52,7 @@ func (v *connState) admit(s *service, sender netip.Addr) outcome {
 	switch {
 	case !s.admits(sender):
 		return denied
-	case s.share.exceeded():
+	case s.share.exceeded(): // The namespace has used up its share of the connections.
 		return overLimit
 	}
 	return served
@@ -60,6 +60,7 @@ func (v *connState) admit(s *service, sender netip.Addr) outcome {
 
 func (v *connState) peer() netip.AddrPort { return v.Tried[len(v.Tried)-1] }
 
+// pickBackend chooses one of the service's weighted backends.
 func (v *connState) pickBackend() {
 	v.backend = v.service.split.pick(v.Client.Addr())
 	v.Upstream = v.backend.Upstream
@@ -71,8 +72,8 @@ func (v *connState) mayRetry() bool {
 	return v.service.Retry && len(v.Tried) < maxAttempts && v.backend.hasUntried(v.Tried)
 }
 
-// dialNext starts a non-blocking connect to the first peer, or to the next one after a failure. It returns the socket, or the reason
-// why no peer is left.
+// dialNext starts a non-blocking connect to the first peer, or to the next one after a failure. It returns the socket and the outcome
+// served, or else the reason why no peer is left.
 func (v *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 	for {
 		if len(v.Tried) > 0 {
@@ -117,6 +118,7 @@ func newConnection(fd int, f flow, now time.Time) *connection {
 	}
 }
 
+// start admits a new connection to a service. It registers even a rejected connection, because end undoes the registration.
 func (c *connection) start(l *loop, s *service) {
 	result := c.admit(s, c.Sender)
 	switch err := c.register(l); {
@@ -124,7 +126,7 @@ func (c *connection) start(l *loop, s *service) {
 		c.end(l, result)
 	case err != nil:
 		c.end(l, overLimit)
-	case !c.NeedsHeader && !c.NeedsName:
+	case !c.NeedsHeader && !c.NeedsName: // There is no preface to wait for.
 		c.route(l)
 	}
 }
@@ -143,7 +145,7 @@ func (c *connection) register(l *loop) error {
 
 // readPreface reads the available data from the client, and proceeds once the preface is complete.
 func (c *connection) readPreface(l *loop) {
-	ended := false
+	ended := false // set at the end of the stream, after an error, or at the size limit
 	for !ended {
 		n, errno := receive(c.Front.FD, l.buffer[:readSize])
 		if errno == unix.EAGAIN {
@@ -161,6 +163,8 @@ func (c *connection) readPreface(l *loop) {
 	}
 }
 
+// parsePreface consumes the PROXY header, and reads the server name. The ClientHello stays in the buffer. With errIncomplete, the
+// outcome is the one to report if no more data arrives.
 func (c *connection) parsePreface(l *loop) (outcome, error) {
 	if c.NeedsHeader {
 		fromHeader, rest, err := parseProxyHeader(c.Front.Pending, c.flow)
@@ -188,7 +192,8 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 // route picks the backend, and then terminates TLS or connects. If the backend has no peers, the connection is rejected without a
 // handshake.
 func (c *connection) route(l *loop) {
-	if c.pickBackend(); len(c.service.Certificates) > 0 && len(c.backend.Peers) > 0 {
+	c.pickBackend()
+	if len(c.service.Certificates) > 0 && len(c.backend.Peers) > 0 {
 		c.beginHandshake(l, &handshake{})
 		return
 	}
@@ -199,7 +204,8 @@ func (c *connection) route(l *loop) {
 // the header is sent before the handshake instead.
 func (c *connection) forward(l *loop) {
 	c.Front.count(len(c.Front.Pending), &c.service.bytesIn)
-	if c.PeerTLS = c.backend.Identity != ""; !c.PeerTLS && c.backend.SendProxy != 0 {
+	c.PeerTLS = c.backend.Identity != "" // Identity names the backend's TLS settings.
+	if !c.PeerTLS && c.backend.SendProxy != 0 {
 		c.Front.Pending = append(c.proxyHeader(), c.Front.Pending...)
 	}
 	c.connect(l)
@@ -212,6 +218,7 @@ func (c *connection) proxyHeader() []byte {
 	return proxyHeader(c.backend.SendProxy, unix.SOCK_STREAM, c.flow)
 }
 
+// connect starts the next attempt to connect to a peer, and closes the socket of the previous attempt, if any.
 func (c *connection) connect(l *loop) {
 	l.close(c.Back.FD)
 	fd, result := c.dialNext(unix.SOCK_STREAM, l.now)
@@ -243,7 +250,7 @@ func (c *connection) advance(l *loop, s *side, events uint32) {
 	case events&unix.EPOLLERR != 0 && !hasData(s.FD): // retry, unless the peer sent an error message before its reset
 		c.connect(l)
 		return
-	case c.PeerTLS:
+	case c.PeerTLS: // The connect has succeeded.
 		c.beginHandshake(l, &handshake{WithPeer: true})
 		return
 	default:
@@ -271,7 +278,7 @@ func (c *connection) sweep(l *loop) {
 		c.end(l, badHeader)
 	case c.NeedsName:
 		c.end(l, badName)
-	default:
+	default: // The connect has timed out, so try the next peer.
 		c.connect(l)
 	}
 }

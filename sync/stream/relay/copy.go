@@ -73,6 +73,7 @@ func (s *side) forwardFIN(to *side) {
 func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 	useSplice := false
 	for range maxRounds {
+		// Write the leftover data first. Nothing more is read until it is gone.
 		if len(from.Pending) > 0 && to.writable {
 			from.Pending = to.write(from.Pending)
 		}
@@ -97,9 +98,10 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 			from.Done = true
 		default:
 			from.count(n, total)
+			// Write at once, and keep a copy of what the socket does not accept, because all connections of the loop share the buffer.
 			from.Pending = bytes.Clone(to.write(l.buffer[:n]))
 			useSplice = n == readSize
-			from.readable = useSplice || from.mustDrain
+			from.readable = useSplice || from.mustDrain // A short read has emptied the socket.
 		}
 	}
 	// More data may be waiting. Re-arm both sockets, so that epoll reports them again after the other connections. That fails only for a

@@ -57,6 +57,7 @@ func (li *listener) bind(siblings []int) error {
 	if li.Address.Addr().Is6() {
 		errs = append(errs, enableOption(fd, unix.IPPROTO_IPV6, unix.IPV6_V6ONLY))
 	}
+	// A UDP socket must report the destination address of each datagram (PKTINFO), so that replies can be sent from that address.
 	switch {
 	case socketType == unix.SOCK_STREAM:
 		noDelay(fd)
@@ -84,7 +85,8 @@ func (li *listener) bind(siblings []int) error {
 // loopsOf returns the event loops that watch a port: all of them for TCP, but only one for UDP, which then owns all sessions of the port.
 func (r *relay) loopsOf(p port) []*loop {
 	if p.Transport == model.UDP {
-		return r.loops[hashOf(p.Address.AppendTo(nil))%uint64(len(r.loops)):][:1]
+		i := hashOf(p.Address.AppendTo(nil)) % uint64(len(r.loops))
+		return r.loops[i : i+1]
 	}
 	return r.loops
 }
@@ -140,6 +142,7 @@ func (li *listener) ready(l *loop, _ uint32) {
 	if li.Address.Addr().IsUnspecified() {
 		c.Local = localAddress(fd)
 	}
+	// If the port has no single service for all connections, the server name must be read first.
 	s := li.services[""]
 	if s == nil {
 		s = li.unnamed

@@ -38,10 +38,10 @@ type loop struct {
 	// mu is held while events are handled. It guards the fields below, and the state of the loop's connections.
 	mu             sync.Mutex
 	watched        map[int]registration
-	serial         int32
+	serial         int32 // the serial number of the latest registration
 	sweepers       map[sweeper]struct{}
 	now, lastSweep time.Time
-	buffer         []byte
+	buffer         []byte // scratch space for reads, shared by all connections
 }
 
 // registration is a watched descriptor. Descriptor numbers are reused, so each epoll event carries the serial number in its Pad field.
@@ -62,6 +62,7 @@ func newLoop(r *relay) (*loop, error) {
 	}
 	// Enlarge the pipe, because each packet fragment occupies a whole page of it. If that fails, splicing only needs more calls.
 	_, _ = unix.FcntlInt(uintptr(l.pipe[0]), unix.F_SETPIPE_SZ, 4*spliceSize)
+	// r.stop is an eventfd that only wakes the loop at shutdown, so it needs no handler.
 	return l, l.watch(r.stop, unix.EPOLLIN, nil)
 }
 
@@ -139,6 +140,7 @@ func (l *loop) handleEvents(events []unix.EpollEvent) int {
 func (l *loop) startBalanced(start func(*loop)) {
 	const slack = 16
 	for _, other := range l.relay.loops {
+		// Only try the lock, because two loops that wait for each other would deadlock.
 		if other.load.Load()+slack < l.load.Load() && other.mu.TryLock() {
 			other.now = l.now
 			start(other)

@@ -66,6 +66,7 @@ func (l *loop) takeOver(fd int, message []byte) bool {
 	if err != nil || s == nil {
 		return false
 	}
+	// Use the addresses from nginx's PROXY header only if the socket's peer is a trusted proxy.
 	if fromHeader, err := parseFlow(words[1:]); err == nil && containsAddr(l.relay.trusted, f.Client.Addr()) {
 		f = fromHeader
 	}

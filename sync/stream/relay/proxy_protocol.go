@@ -32,6 +32,7 @@ var (
 // parseProxyHeader returns the client and destination addresses of the header at the start of b, and the bytes after it. If the header
 // has no addresses, as in a load balancer's health check, it returns fallback.
 func parseProxyHeader(b []byte, fallback flow) (flow, []byte, error) {
+	// b may be shorter than the signature, so compare only the bytes that have arrived.
 	mayStartWith := func(signature string) bool {
 		return strings.HasPrefix(signature, string(b[:min(len(b), len(signature))]))
 	}
@@ -44,12 +45,13 @@ func parseProxyHeader(b []byte, fallback flow) (flow, []byte, error) {
 	return fallback, nil, errMalformed
 }
 
+// parseV1 parses the text format, such as "PROXY TCP4 192.0.2.7 192.0.2.1 40000 443\r\n".
 func parseV1(b []byte, fallback flow) (flow, []byte, error) {
 	line, _, found := bytes.Cut(b[:min(len(b), maxLineV1)], []byte("\r\n"))
 	switch words := strings.Split(string(line), " "); {
 	case !found && len(b) < maxLineV1:
 		return fallback, nil, errIncomplete
-	case !found:
+	case !found: // The line is too long.
 	case words[1] == "UNKNOWN":
 		return fallback, b[len(line)+2:], nil
 	case words[1] == "TCP4" || words[1] == "TCP6":
@@ -79,7 +81,10 @@ func parseV2(b []byte, fallback flow) (flow, []byte, error) {
 	if len(b) < fixedHeaderSizeV2 {
 		return fallback, nil, errIncomplete
 	}
-	command, family, end := b[12], b[13]&0xf0, fixedHeaderSizeV2+int(binary.BigEndian.Uint16(b[14:]))
+	// The 12 bytes of the signature are followed by the command, the family (in the high nibble), and the length of the rest.
+	command := b[12]
+	family := b[13] & 0xf0
+	end := fixedHeaderSizeV2 + int(binary.BigEndian.Uint16(b[14:]))
 	size := net.IPv4len
 	if family == familyIPv6 {
 		size = net.IPv6len
@@ -91,7 +96,7 @@ func parseV2(b []byte, fallback flow) (flow, []byte, error) {
 		return fallback, nil, errIncomplete
 	case command == commandLocal || family != familyIPv4 && family != familyIPv6:
 		return fallback, b[end:], nil
-	case end < fixedHeaderSizeV2+2*size+4:
+	case end < fixedHeaderSizeV2+2*size+4: // too short for two addresses and two ports
 		return fallback, nil, errMalformed
 	}
 	// The header has both IP addresses, followed by both ports. i is 0 for the source and 1 for the destination.
@@ -108,13 +113,16 @@ func proxyHeader(version uint8, socketType byte, f flow) []byte {
 	to := f.Local.Addr()
 	protocol := "TCP4"
 	family := byte(familyIPv4)
-	if !from.Is4() || !to.Is4() {
-		from, to, protocol, family = netip.AddrFrom16(from.As16()), netip.AddrFrom16(to.As16()), "TCP6", familyIPv6
+	if !from.Is4() || !to.Is4() { // Both addresses must have the same family, so map an IPv4 address to IPv6.
+		from = netip.AddrFrom16(from.As16())
+		to = netip.AddrFrom16(to.As16())
+		protocol = "TCP6"
+		family = familyIPv6
 	}
 	if version == 1 {
 		return fmt.Appendf(nil, "%s%s %s %s %d %d\r\n", signatureV1, protocol, from, to, f.Client.Port(), f.Local.Port())
 	}
-	// The length field covers two IP addresses and two ports.
+	// The two-byte length field covers two IP addresses (2 * BitLen/8 bytes) and two ports (4 bytes).
 	b := slices.Concat([]byte(signatureV2), []byte{commandProxy, family | socketType, 0, byte(from.BitLen()/4 + 4)},
 		from.AsSlice(), to.AsSlice())
 	return binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(b, f.Client.Port()), f.Local.Port())

@@ -34,13 +34,13 @@ type relay struct {
 	files    runtimeFiles
 	free     atomic.Int64 // how many more connections the limit allows
 	access   accessLog
-	upgrades int
+	upgrades int // how often the process has replaced its binary
 	version  string
 
 	// The fields below change only while the loops are paused (see pause). To read them, hold either mu or the mutex of any loop.
 	mu         sync.Mutex
-	encoded    []byte // the current Table as JSON
-	hash       string
+	encoded    []byte                     // the current Table as JSON
+	hash       string                     // of encoded
 	trusted    []netip.Prefix             // proxies whose PROXY header is believed for handed-over connections
 	listed     []*service                 // the services of the current Table, in its order
 	services   map[Key]*service           // also includes removed services that linger or still have connections
@@ -95,7 +95,7 @@ func (r *relay) loadTable(encoded []byte) error {
 	hash := Hash(encoded)
 	routes := tlsRoutesOf(t.Streams)
 	r.access.setPath(t.AccessLog)
-	defer r.pause()()
+	defer r.pause()() // Pauses the loops now, and resumes them on return.
 	r.encoded = encoded
 	r.hash = hash
 	r.trusted = t.TrustedProxies
@@ -118,6 +118,7 @@ func (r *relay) ensureService(k Key) *service {
 	return r.services[k]
 }
 
+// updateServices marks all services as removed, and then revives or creates those that the new Table lists.
 func (r *relay) updateServices(streams []Stream, now time.Time) {
 	for _, s := range r.listed {
 		s.removedAt = now
@@ -133,6 +134,7 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 		s := r.ensureService(want.Key)
 		s.Stream = want
 		s.removedAt = time.Time{}
+		// Divide maxBindings equally among the namespaces with affinity, and then among the sticky streams of each.
 		s.split.update(want.allBackends(), maxBindings/max(1, len(stickyStreamsByNamespace)*stickyStreamsByNamespace[want.Namespace]))
 		r.listed = append(r.listed, s)
 	}
@@ -151,6 +153,7 @@ func (r *relay) pruneServices(now time.Time) {
 			continue
 		}
 		r.shares[k.Namespace] = s.share
+		// Index only the passthrough Ingresses. The TLSRoutes of a Gateway listener are found through r.routes.
 		if expired || !s.HandedOver || s.Listener != "" {
 			continue
 		}
@@ -172,15 +175,17 @@ func (r *relay) ensureListener(p port) *listener {
 	return r.listeners[p]
 }
 
+// updateListeners assigns the services to their ports, and closes the ports that have none left.
 func (r *relay) updateListeners() {
 	for _, li := range r.listeners {
 		clear(li.services)
 	}
 	for _, s := range r.listed {
-		if s.HandedOver {
+		if s.HandedOver { // nginx listens on this port.
 			continue
 		}
 		li := r.ensureListener(s.port())
+		// A port that is shared by server name needs a placeholder service for the connections whose name has not been read yet.
 		if s.ServerName != "" && len(li.services) == 0 {
 			li.unnamed = r.ensureService(Key{Address: s.Address, Transport: model.TCP})
 			li.unnamed.AcceptProxy = s.AcceptProxy
@@ -195,6 +200,7 @@ func (r *relay) updateListeners() {
 	}
 }
 
+// openListeners opens the ports that are not open yet. It logs only the first failure and the recovery.
 func (r *relay) openListeners() {
 	for _, li := range r.listeners {
 		if li.fd != noFD {
@@ -273,7 +279,7 @@ func (r *relay) stopLoops() {
 func (r *relay) close() {
 	defer r.pause()()
 	defer closeFD(r.files.Lock) // release the lock last, so that the next process finds the ports free
-	r.updateTLS(&Table{})
+	r.updateTLS(&Table{})       // An empty Table releases the TLS settings.
 	for fd := range r.descriptors() {
 		if fd != r.files.Lock {
 			closeFD(fd)

@@ -15,8 +15,9 @@ const stateKey = -2
 // saveForRestart passes the state and all sockets to keep. The event loops must have stopped. The lock file is not passed, because the
 // next process takes the lock itself.
 func (r *relay) saveForRestart(keep func(map[int]int) error) error {
-	defer r.pause()()
+	defer r.pause()() // Pauses the loops now, and resumes them on return.
 	saved := r.save()
+	// Unlike an upgrade, a restart creates a new process, which inherits neither the upgrade count, the TLS child processes nor the lock.
 	saved.Upgrades = 0
 	saved.Children = nil
 	saved.Folder.Lock = noFD
@@ -48,7 +49,7 @@ func (r *relay) resumeAfterRestart(dir string, kept map[int]int) error {
 	if missing := saved.renumber(kept); missing > 0 {
 		return fmt.Errorf("%d of its sockets are missing", missing)
 	}
-	if saved.Folder, err = saved.Folder.open(dir); err != nil {
+	if saved.Folder, err = saved.Folder.open(dir); err != nil { // Takes the lock, and reuses the Unix sockets.
 		return err
 	}
 	if err := r.restore(saved); err != nil {
@@ -70,16 +71,17 @@ func (s *state) renumber(kept map[int]int) (missing int) {
 		}
 		return noFD
 	}
+	// These are the Unix sockets for the daemon's requests and for the connections that nginx hands over.
 	s.Folder.Control, s.Folder.Intake = newFD(s.Folder.Control), newFD(s.Folder.Intake)
 	listeners := map[int]port{}
 	for fd, p := range s.Listeners {
 		listeners[newFD(fd)] = p
 	}
 	s.Listeners = listeners
-	for i, d := range s.Deliveries {
+	for i, d := range s.Deliveries { // connections from nginx whose message has not been read yet
 		s.Deliveries[i] = handoverConn(newFD(int(d)))
 	}
-	for _, saved := range s.Services {
+	for _, saved := range s.Services { // TCP connections have two sockets, and UDP sessions one.
 		for _, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {
 			c.Front.FD, c.Back.FD = newFD(c.Front.FD), newFD(c.Back.FD)
 		}

@@ -54,7 +54,7 @@ func (r *relay) findHandoverService(target string, local netip.AddrPort, hello [
 	if err != nil {
 		return nil
 	}
-	for pattern := range model.ServerNamePatterns(name) {
+	for pattern := range model.ServerNamePatterns(name) { // the name itself, then ever wider wildcards
 		if at, found := names[pattern]; found {
 			return r.listed[at]
 		}

@@ -79,10 +79,11 @@ func Run(ctx context.Context, c Config) error {
 		g.Go(l.run)
 	}
 	g.Go(func() error { return socket.Serve(ctx, control, r.controlHandler(tableLoaded, stop)) })
-	r.maintain(ctx, c, tableLoaded)
+	r.maintain(ctx, c, tableLoaded) // Blocks until ctx ends.
 	r.stopLoops()
 	err = g.Wait()
 	r.access.flush(r.log)
+	// If the sockets can be passed on to the next process, their files must stay. Otherwise remove them.
 	if err == nil && c.Keep != nil {
 		keepErr := r.saveForRestart(c.Keep)
 		if keepErr == nil {
@@ -111,6 +112,7 @@ func (r *relay) initState(c Config) (err error) {
 		}
 		r.loadStored(c.TableFile)
 	}
+	// Every loop accepts the TLS connections that nginx hands over.
 	for _, l := range r.loops {
 		if err := l.watch(r.files.Intake, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, handoverListener(r.files.Intake)); err != nil {
 			return err
@@ -153,7 +155,7 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 			r.removeExpired(now)
 		case <-tableLoaded:
 			if onDisk, err := os.Stat(c.Binary); err == nil && !os.SameFile(binary, onDisk) {
-				binary = onDisk
+				binary = onDisk                 // Try each new binary only once.
 				err := r.upgrade(ctx, c.Binary) // replaces this process, and so returns only on failure
 				r.log.Error("not upgraded: the running binary keeps serving", "binary", c.Binary, "err", err)
 			}

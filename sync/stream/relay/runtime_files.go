@@ -28,6 +28,7 @@ func (f runtimeFiles) open(dir string) (runtimeFiles, error) {
 		return runtimeFiles{}, err
 	}
 	var errs [4]error
+	// Keep a raw duplicate of the lock's descriptor. The lock stays held after the os.File is closed below.
 	f.Lock, errs[0] = unix.FcntlInt(lock.Fd(), unix.F_DUPFD_CLOEXEC, 0)
 	f.Intake, errs[1] = listenUnix(filepath.Join(dir, passthroughSocket), unix.SOCK_SEQPACKET, f.Intake)
 	f.Control, errs[2] = listenUnix(filepath.Join(dir, controlSocket), unix.SOCK_STREAM, f.Control)
