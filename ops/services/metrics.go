@@ -28,6 +28,7 @@ func metricTable() metric.Table[List] {
 		metric.GaugeVec("headgate_service_direct_return",
 			"1 for a port with direct return, 0 for one that asks for it and is served without; others have no series.",
 			portLabels(), perPort(func(s Service, emit metric.Emit) {
+				// Way is the port's forwarding mechanism. NotDirect holds the reason why a request for direct return was not honored.
 				if s.Way == Direct {
 					emit(1)
 				} else if s.NotDirect != "" {
@@ -54,7 +55,7 @@ func metricTable() metric.Table[List] {
 			"Packets or connections that reached no endpoint, by reason: denied (source ranges), no_peer.",
 			portLabels("reason"), perPort(fromTraffic(func(t *Traffic, emit metric.Emit) {
 				emit(float64(t.Denied), "denied")
-				emit(float64(t.Drops-t.Denied), "no_peer")
+				emit(float64(t.Drops-t.Denied), "no_peer") // Drops includes Denied
 			}))),
 		metric.GaugeVec("headgate_service_states",
 			"TCP and UDP ports by state: serving, refusing (no endpoint), failed (on this host), "+

@@ -129,6 +129,7 @@ type Observer func(*model.Stream) (traffic *Traffic, failure string)
 func FromBuild(build *compose.Result, observe Observer) List {
 	list := List{Services: []Service{}, Pools: describePools(build), Notes: []string{}}
 	listed := map[problem.Object]bool{}
+	// ClosedStreams are left out of the model until they have endpoints, but the user should still see them.
 	for _, stream := range slices.Concat(build.Model.Streams, build.ClosedStreams) {
 		list.Services = append(list.Services, Describe(build, stream, observe))
 		listed[problem.Object{Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name}] = true
@@ -153,10 +154,12 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 		ServerName: string(stream.ServerName), MoreServerNames: max(0, len(stream.ServerNames)-1), Listener: string(stream.Listener),
 		Way: WayOf(stream), State: Serving,
 	}
+	// Find the pool that the address comes from.
 	byAddress := func(a model.ServiceAddress, b netip.Addr) int { return a.Address.Compare(b) }
 	if at, found := slices.BinarySearchFunc(build.Model.ServiceAddresses, stream.Address.Addr(), byAddress); found {
 		service.Pool = build.Model.ServiceAddresses[at].Pool
 	}
+	// build.Direct says which ports use direct return, and why other ports that ask for it cannot. A node's weight is its number of pods.
 	if build.Direct.Serves(forward.KeyOf(stream)) {
 		service.Way = Direct
 		for _, n := range build.Direct.Nodes(forward.KeyOf(stream)) {
@@ -164,6 +167,7 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 		}
 	}
 	service.NotDirect = build.Direct.Obstacles[forward.KeyOf(stream)]
+	// Count the endpoints. refusedWeight sums the weights of the backends that have none.
 	var refusedWeight uint32
 	blockedReason := ""
 	for _, backend := range stream.AllBackends() {
@@ -179,7 +183,7 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 			refusedWeight += backend.Weight
 		}
 		service.Upstream = cmp.Or(service.Upstream, string(backend.Upstream))
-		if stream.Listener != "" {
+		if stream.Listener != "" { // the stream belongs to a Gateway API route
 			service.Backends = append(service.Backends, Backend{string(backend.Upstream), backend.Weight, len(peers)})
 		}
 	}
@@ -187,6 +191,7 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 	if observe != nil {
 		service.Traffic, service.Reason = observe(stream)
 	}
+	// Choose the state. The most fundamental problem comes first.
 	switch {
 	case service.Upstream == "":
 		service.State = Refusing
@@ -203,7 +208,7 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 		service.Reason = formatShare(stream, refusedWeight) +
 			" of the connections are refused, because a backend is invalid or has no ready endpoint"
 	default:
-		service.Reason = build.Direct.Note(forward.KeyOf(stream))
+		service.Reason = build.Direct.Note(forward.KeyOf(stream)) // a remark about direct return, usually empty
 	}
 	return service
 }
@@ -233,10 +238,11 @@ func Targets(stream *model.Stream) []string {
 		if len(stream.Backends) > 1 {
 			line = formatShare(stream, b.Weight) + " " + line
 		}
+		// SendProxy is the version of the PROXY protocol. Features lists the stream's version, so mention only a backend that differs.
 		if b.SendProxy != stream.SendProxy {
 			line += fmt.Sprintf(" with the PROXY protocol v%d", b.SendProxy)
 		}
-		if b.Identity != "" {
+		if b.Identity != "" { // the hash of the backend's TLS settings
 			line += fmt.Sprintf(" over TLS (BackendTLSPolicy, hash %.8s)", b.Identity)
 		}
 		lines = append(lines, line)
@@ -277,6 +283,7 @@ func describePending(build *compose.Result, lease ipam.Lease) Service {
 	service := Service{
 		Kind: lease.Owner.Kind, Namespace: lease.Owner.Namespace, Name: lease.Owner.Name, State: Pending, Reason: "it has no ports",
 	}
+	// An address has been assigned, but it receives no traffic until it appears in the object's status.
 	if len(lease.Served) == 0 && len(lease.Assigned) > 0 {
 		service.Reason = fmt.Sprintf("%s is not in its status yet; that needs status.enabled and the roles of `headgate rbac`; "+
 			"if another controller removes the address, the Service has the Event StatusConflict", lease.Assigned[0].Address)
@@ -287,6 +294,7 @@ func describePending(build *compose.Result, lease ipam.Lease) Service {
 		}
 		return service
 	}
+	// Otherwise, use one of the object's errors. A failed address allocation takes precedence.
 	for _, p := range build.Problems {
 		if o := p.Object; !p.Warning && o.Name == service.Name && o.Namespace == service.Namespace && o.Kind == service.Kind {
 			service.Reason = p.Message

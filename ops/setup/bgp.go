@@ -63,6 +63,7 @@ func bgpForJoinString(bgp config.BGP) *config.BGP {
 		out.Peers[i].Source = ""
 	}
 	for _, a := range bgp.Advertisements {
+		// Drop an advertisement that selects only pools. Without its pools, it would select every address.
 		if len(a.VIPs) > 0 || len(a.Pools) == 0 {
 			a.Pools = nil
 			out.Advertisements = append(out.Advertisements, a)

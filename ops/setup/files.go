@@ -141,7 +141,7 @@ func LoadOrCreateSecret(path string) (secret gossip.Secret, created bool, err er
 	found, err := gossip.ReadSecretFile(path)
 	switch {
 	case err == nil:
-		return found[0], false, nil
+		return found[0], false, nil // the first secret in the file is the active one
 	case !errors.Is(err, fs.ErrNotExist):
 		return gossip.Secret{}, false, err
 	}
@@ -154,7 +154,7 @@ func LoadOrCreateSecret(path string) (secret gossip.Secret, created bool, err er
 func InstallSecret(path string, secret gossip.Secret, policy OverwritePolicy) error {
 	found, err := gossip.ReadSecretFile(path)
 	switch {
-	case err == nil && found[0].ID() == secret.ID():
+	case err == nil && found[0].ID() == secret.ID(): // the file's first (active) secret is already the right one
 		return grantGroupRead(path)
 	case errors.Is(err, fs.ErrNotExist):
 		return writeGossipSecret(path, secret)

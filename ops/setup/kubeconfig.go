@@ -82,6 +82,7 @@ func CopyKubeconfig(path string) ([]byte, error) {
 	if c.CurrentContext == "" || c.Contexts[c.CurrentContext] == nil {
 		return nil, fmt.Errorf("--kubeconfig: %s has no current-context: choose one with kubectl config use-context", path)
 	}
+	// Keep only the current context, then embed the files that it refers to.
 	if err := api.MinifyConfig(c); err != nil {
 		return nil, fmt.Errorf("--kubeconfig: %s: %w", path, err)
 	}

@@ -17,9 +17,9 @@ import (
 // Answers holds the administrator's choices, from command-line flags or interactive questions. One of Kubeconfig, Manifests and
 // Standalone must be set, to say where headgate reads its Kubernetes objects.
 type Answers struct {
-	Kubeconfig string
-	Manifests  []string
-	Standalone bool
+	Kubeconfig string   // the path of the kubeconfig of a cluster
+	Manifests  []string // folders with YAML manifests
+	Standalone bool     // the objects come from `headgate apply`
 	// Interface is the network interface for the VIPs.
 	Interface string
 	// VIPs are the virtual IP addresses that fail over between the hosts, such as "192.0.2.10" or "192.0.2.10/24". The list is empty if
@@ -46,7 +46,8 @@ func (a Answers) BuildConfig() (config.Config, error) {
 	c.Kubeconfig = a.Kubeconfig
 	c.Manifests = a.Manifests
 	c.Standalone = a.Standalone
-	c.LoadBalancer.DirectReturn = a.Kubeconfig != "" // direct return needs the status of Services, and so a cluster
+	// With direct return, pods respond to clients without passing through this host. It needs the status of Services, and so a cluster.
+	c.LoadBalancer.DirectReturn = a.Kubeconfig != ""
 	if a.Cluster != "" {
 		c.Gossip.Cluster = a.Cluster
 	}
@@ -54,6 +55,7 @@ func (a Answers) BuildConfig() (config.Config, error) {
 	c.VIP.Addresses = a.VIPs
 	c.VIP = WithControlPlane(c.VIP, a.ControlPlane)
 	c.BGP = a.BGP
+	// The hosts that share VIPs coordinate by gossip, which needs the shared secret and the list of all members.
 	if c.SharesAddresses() {
 		c.Gossip.KeyFile = a.KeyFile
 	}

@@ -51,6 +51,7 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 			if len(events) < maxDetailedEvents {
 				diagnosis = cmp.Or(whyNoEndpoints(summary, objects), describeCause(summary, observations, built.Model)+". "+summary.Advice)
 			}
+			// Failures that are not caused by something broken (a Fault) are Minor. Minor Events get only part of the rate limit.
 			events = append(events, kubestatus.TrafficEvent{
 				Object: object, Reason: "RequestsFailing", Cause: string(summary.Reason) + " " + summary.Service, Minor: summary.Class != failure.Fault,
 				Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s",
@@ -78,6 +79,7 @@ func deservesEvent(summary failure.Summary) bool {
 	if summary.Reason == failure.Application400 && summary.Share() < minBadRequestShare {
 		return false
 	}
+	// Routine failures, such as 401 and 404, happen on every healthy site. Share is the fraction of the route's requests that failed.
 	return summary.Class != failure.Routine && summary.Recent >= minRecentFailures && summary.Share() >= minErrorShare
 }
 
@@ -96,7 +98,7 @@ func findObject(objects *snapshot.Snapshot, summary failure.Summary) problem.Obj
 
 // describeCause adds the Service and its pods to the explanation, if they are at fault and belong to the route's namespace.
 func describeCause(summary failure.Summary, observations Observations, m *model.Model) string {
-	inOtherNamespace := strings.Contains(summary.Service, "/")
+	inOtherNamespace := strings.Contains(summary.Service, "/") // such a Service is written as "namespace/name"
 	if summary.Service == "" || inOtherNamespace || !failure.Describe(summary.Reason).AboutBackend {
 		return summary.Explanation
 	}

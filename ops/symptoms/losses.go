@@ -126,6 +126,7 @@ func (d *declineTracker) observe(now time.Time, count int) {
 	if !isMostLost(d.before, count) || count > 0 && now.Sub(d.lostAt) > lossShownFor {
 		d.before = 0
 	}
+	// Start reporting if the count is far below its recent maximum.
 	if peak := d.peaks[0].count; !d.isLost() && isMostLost(peak, count) {
 		d.before = peak
 		d.lostAt = now

@@ -24,6 +24,7 @@ func missingGatewayEvents(observations Observations, objects *snapshot.Snapshot)
 	}
 	wasUnrouted := func(host gatewayv1.Hostname) bool { return observations.WasUnrouted(string(host)) }
 	addEventIfOrphaned := func(kind string, route *snapshot.Meta, parents []gatewayv1.ParentReference, hosts []gatewayv1.Hostname) {
+		// A route without a UID does not come from a cluster, so it cannot have Events.
 		if route.UID == "" || !allParentsMissing(route.Namespace, parents, gateways) || !slices.ContainsFunc(hosts, wasUnrouted) {
 			return
 		}

@@ -25,6 +25,7 @@ func whyNoEndpoints(summary failure.Summary, objects *snapshot.Snapshot) string 
 	if !found || !service.HasSelector || service.Type == snapshot.ServiceExternalName {
 		return ""
 	}
+	// Find the Service port that the route refers to, by name or by number.
 	index := slices.IndexFunc(service.Ports, func(p snapshot.ServicePort) bool {
 		return p.Protocol == "TCP" && (p.Name == summary.Port || strconv.Itoa(int(p.Number)) == summary.Port)
 	})
