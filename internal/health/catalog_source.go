@@ -25,6 +25,7 @@ const (
 // sourceKinds returns the catalog entries for these codes. Degrades makes the host count as degraded in `headgate status`. GradeFact
 // names the input of the host's health grade that the condition can set. A host with a worse grade hands its virtual IPs to a
 // healthier host. Remedy is the command that is suggested to the operator.
+// The "home" is the cluster that defines the routes. The "loss guard" holds back suspicious mass deletions.
 func sourceKinds() []Kind {
 	return []Kind{
 		{

@@ -25,7 +25,7 @@ type Queue struct {
 	OnRecovery func(dropped int)
 
 	mu      sync.Mutex
-	waiting []func()
+	waiting []func() // each function writes one line
 	dropped int
 	drained chan struct{} // closed when the goroutine ends; nil while there is none
 }
@@ -100,7 +100,7 @@ type writer struct {
 }
 
 func (w writer) Write(line []byte) (int, error) {
-	line = bytes.Clone(line)
+	line = bytes.Clone(line)                                 // the caller may reuse its buffer
 	w.queue.add(func() { _, _ = w.destination.Write(line) }) // there is nowhere to report the error
 	return len(line), nil
 }
