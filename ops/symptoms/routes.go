@@ -38,6 +38,7 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 			continue
 		}
 		reported[route.RouteKey] = true
+		// Find the highest-ranked recorded reason that can explain the route's 5xx responses.
 		index := slices.IndexFunc(failures, func(summary failure.Summary) bool {
 			return traffic.RouteOf(summary) == route.RouteKey && summary.Failed > 0 && failure.Describe(summary.Reason).CanBeServerError()
 		})
@@ -50,6 +51,7 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 	// Add the routes whose faults do not show in the status code, such as a 200 response that is aborted halfway.
 	for _, summary := range failures {
 		isFrequentFault := summary.Class == failure.Fault && summary.Failed >= minErrors && summary.Share() >= minErrorShare
+		// Object is "" without a route.
 		if isFrequentFault && summary.Object != "" && !reported[traffic.RouteOf(summary)] && len(list) < maxConditions {
 			reported[traffic.RouteOf(summary)] = true
 			list = append(list, conditionWithReason(summary, whyClosed))
@@ -62,6 +64,7 @@ func FailingRoutes(routes []traffic.RouteFigures, failures []failure.Summary, wh
 func conditionWithReason(summary failure.Summary, whyClosed func(traffic.RouteKey) string) health.Condition {
 	cause := summary.Explanation + ". " + summary.Advice
 	target := summary.Kind + " " + summary.Object
+	// Make up a URL for the route. A wildcard such as *.example.com becomes www.example.com.
 	remedy := "headgate explain " + shell.Quote("https://"+strings.Replace(cmp.Or(summary.Host, "example.com"), "*", "www", 1)+"/")
 	if summary.Reason == failure.RouteClosed {
 		cause = cmp.Or(whyClosed(traffic.RouteOf(summary)), cause)
@@ -83,6 +86,7 @@ func conditionWithoutReason(route traffic.RouteFigures, whyClosed string) health
 			requests, route.Kind, route.Object, whyClosed).
 			WithRemedy("headgate status")
 	}
+	// route.Service includes its namespace only if that differs from the route's. ServiceName handles both forms.
 	namespace, _, _ := strings.Cut(route.Object, "/")
 	namespace, service := model.Source{Namespace: namespace, Service: route.Service}.ServiceName()
 	return health.New(health.RouteFailing, "%s to the Service %s/%s end with a status of 500 or above", requests, namespace, service).

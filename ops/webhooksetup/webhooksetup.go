@@ -147,7 +147,7 @@ func (c *Cluster) Install(ctx context.Context, keys *webhook.Keys, namespaces []
 	}
 	next := keys.Registration(c.name.Name, namespaces, policy)
 	if c.registration != nil {
-		next.ObjectMeta = c.registration.ObjectMeta
+		next.ObjectMeta = c.registration.ObjectMeta // Includes the resourceVersion, which detects a concurrent change.
 	}
 	return c.storeRegistration(ctx, next)
 }
@@ -236,7 +236,8 @@ func (c *Cluster) Status(ctx context.Context, maxWait time.Duration) (Status, er
 	}
 	s := Status{Address: keys.Address, FailurePolicy: c.Policy(), CAExpiry: keys.Expiry()}
 	for deadline := time.Now().Add(maxWait); ; {
-		if s.Problem = c.probe(ctx, keys); s.Problem == "" || time.Now().After(deadline) {
+		s.Problem = c.probe(ctx, keys)
+		if s.Problem == "" || time.Now().After(deadline) {
 			return s, nil
 		}
 		select {
