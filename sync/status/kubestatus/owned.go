@@ -72,8 +72,9 @@ func ensureOwned[T any, P apiObject[T]](
 
 // copyMetadata replaces the labels and annotations that were previously copied from the Gateway with the current ones.
 func (s *gatewayService) copyMetadata(o metav1.Object) {
+	// replace returns the new labels or annotations, and the new list of copied keys.
 	replace := func(have, want map[string]string, keysAnnotation string) (map[string]string, string) {
-		out := toStringMap(have)
+		out := toStringMap(have) // a copy that is never nil
 		for key := range strings.FieldsSeq(o.GetAnnotations()[keysAnnotation]) {
 			delete(out, key)
 		}

@@ -29,7 +29,7 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 		return nil
 	}
 	policy := d.Policies[at]
-	// Users counts the objects that reference the policy
+	// Users counts the objects that reference the policy.
 	want := &gatewayStatus{Users: new(policy.Users), ObservedGeneration: new(policy.Object.Generation)}
 	// addCondition appends a condition that is True with the given message, or False if fault is set.
 	addCondition := func(name string, fault problem.Problem, message string) *metav1.Condition {
@@ -42,12 +42,13 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 		want.Conditions = append(want.Conditions, c)
 		return &want.Conditions[len(want.Conditions)-1]
 	}
+	// Invalid is the first mistake in the policy, and Unresolved its first unusable reference, such as a missing Secret.
 	addCondition(conditionAccepted, policy.Invalid, "The policy is valid")
-	if c := addCondition(conditionResolvedRefs, policy.Unresolved, "All references are resolved"); policy.Served == nil &&
-		policy.Unresolved.Reason == "" {
-		c.Status = metav1.ConditionUnknown
-		c.Reason = reasonPending
-		c.Message = "The references are checked once the policy is valid"
+	resolvedRefs := addCondition(conditionResolvedRefs, policy.Unresolved, "All references are resolved")
+	if policy.Served == nil && policy.Unresolved.Reason == "" { // no version of the policy is usable, so nothing was checked
+		resolvedRefs.Status = metav1.ConditionUnknown
+		resolvedRefs.Reason = reasonPending
+		resolvedRefs.Message = "The references are checked once the policy is valid"
 	}
 	switch policy.Provider {
 	case edgepolicy.NoProvider:
@@ -58,6 +59,7 @@ func policyStatus(d *Desired, key snapshot.Key) *gatewayStatus {
 	case edgepolicy.ProviderReady, edgepolicy.ProviderFailing:
 		addCondition(conditionProviderReady, policy.ProviderFault, "The identity provider has given its keys")
 	}
+	// For a policy with a login, this purely informative condition says how sessions notice that the provider has deleted a user.
 	if policy.SessionCheck.Mode != "" {
 		addCondition(conditionSessionCheck, problem.Problem{}, policy.SessionCheck.Message).Reason = policy.SessionCheck.Mode
 	}

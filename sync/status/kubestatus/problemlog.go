@@ -15,8 +15,8 @@ const maxLines = 100
 // it works on every host, and also for objects from manifest files. It is not safe for concurrent use.
 type ProblemLog struct {
 	log  *slog.Logger
-	last []problem.Problem
-	seen map[problem.Problem]struct{}
+	last []problem.Problem            // the argument of the previous call of Observe
+	seen map[problem.Problem]struct{} // the same problems as a set
 }
 
 // NewProblemLog returns a ProblemLog that writes to log. A nil logger discards the output.
@@ -63,7 +63,7 @@ func (l *ProblemLog) Observe(problems []problem.Problem) {
 			continue
 		}
 		l.log.Warn("problem", "object", p.Object.String(), "field", p.Field, "reason", string(p.Reason),
-			"message", p.Message, "served", p.Warning)
+			"message", p.Message, "served", p.Warning) // an object with only a warning is still served
 	}
 	ended := 0
 	for p := range l.seen {

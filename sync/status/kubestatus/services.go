@@ -37,6 +37,7 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 		addresses := ipam.Addresses(lease.Assigned)
 		direct := d.Direct[lease.Owner.Key] // the addresses that use direct server return
 		switch {
+		// nothing to write
 		case !found || service.LoadBalancer == nil || statusIsCurrent(service.LoadBalancer.Status, addresses, direct):
 		case tracker.serviceWrites[service.UID] == service.ResourceVersion:
 			patched[service.UID] = service.ResourceVersion // already written, but the snapshot does not show it yet
@@ -63,6 +64,8 @@ func statusIsCurrent(status snapshot.AddressStatus, addresses, direct []netip.Ad
 		return false
 	}
 	directModeMissing := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
+	// status.Direct lists the addresses with the mode VIP, and Ours is set if headgate wrote the status. LacksModes means that the API
+	// server is too old to store modes.
 	modesFit := status.LacksModes || !directModeMissing && (!status.Ours || len(direct) == len(status.Direct))
 	return modesFit && slices.Equal(sortedCopy(addresses), sortedCopy(status.Addresses))
 }

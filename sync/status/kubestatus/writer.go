@@ -121,10 +121,10 @@ type Writer struct {
 	mu            sync.Mutex // guards the fields below
 	addresses     []networkingv1.IngressLoadBalancerIngress
 	clearOnStop   bool
-	served        servedHistory
+	served        servedHistory // the Ingresses whose status headgate manages
 	trackedEvents *eventTracker
 	problems      map[snapshot.Key]problem.Problem // by Gateway: the failure to write its Service
-	rewrites      map[string]*rewriteRecord        // by the UID of a Service
+	rewrites      map[string]*rewriteRecord        // by the UID of a Service: how often the same status had to be written
 	conflicts     []problem.Problem                // Services whose status another controller keeps overwriting, sorted
 	// ingressesUpToDate is set while no Ingress needs a write. It avoids comparing all Ingresses after each change of an endpoint.
 	ingressesUpToDate bool
@@ -172,7 +172,7 @@ func New(config Config) (*Writer, error) {
 	if w.log == nil {
 		w.log = slog.New(slog.DiscardHandler)
 	}
-	if _, err := w.newElector(nil); err != nil {
+	if _, err := w.newElector(nil); err != nil { // only validates the election's settings
 		return nil, fmt.Errorf("lease times: %w", err)
 	}
 	return w, nil
@@ -241,7 +241,8 @@ func (w *Writer) setGatewayProblem(gateway snapshot.Key, p problem.Problem) {
 	if w.problems[gateway] == p {
 		return
 	}
-	if w.problems[gateway] = p; p == (problem.Problem{}) {
+	w.problems[gateway] = p
+	if p == (problem.Problem{}) {
 		delete(w.problems, gateway)
 	}
 	w.updateTrackedEvents(*w.latest.Load())
@@ -298,6 +299,7 @@ func (w *Writer) Run(ctx context.Context) error {
 	}
 	w.writeLoop(ctx)
 	background.Wait()
+	// Only the host that was the leader until the shutdown may clear the addresses.
 	if addresses, clearOnStop := w.published(); w.leader.ledAtStop() && clearOnStop && len(addresses)+len(w.classAddresses) > 0 {
 		w.clearStatusesIfLastHost(context.WithoutCancel(ctx))
 	}
@@ -312,7 +314,7 @@ func (w *Writer) awaitClient(ctx context.Context) bool {
 		case <-w.wake:
 		}
 	}
-	w.signal()
+	w.signal() // the loop above may have consumed the signal of the first Update
 	return true
 }
 
@@ -346,6 +348,7 @@ func (w *Writer) writeBatch(ctx context.Context, tracker *writeTracker) time.Tim
 	if isLeader {
 		jobs, later = w.leaderJobs(w.latest.Load(), tracker, now)
 	} else {
+		// A follower writes no statuses, so it has no conflicts. It writes only the Events that no other host would write.
 		clear(w.rewrites)
 		w.reportConflicts()
 		jobs, later = w.eventJobsMatching(now, (*trackedEvent).isHostSpecific)

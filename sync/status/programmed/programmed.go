@@ -76,7 +76,7 @@ func (h *Host) Set(a Applied) { h.applied.Store(&a) }
 // Query combines the responses of this host and of every host that holds one of the object's addresses.
 func (h *Host) Query(ctx context.Context, request Request) Response {
 	combined, vips := h.localResponse(request)
-	for _, request.Address = range vips {
+	for _, request.Address = range vips { // sets the request's Address to each VIP in turn
 		var response Response
 		encoded, _ := json.Marshal(request) // cannot fail for these field types
 		host, text, err := h.CallHolder(ctx, request.Address, encoded)
@@ -113,6 +113,7 @@ func (h *Host) localResponse(request Request) (response Response, vips []netip.A
 	}
 	p := applied.findParent(request)
 	switch {
+	// Meta is nil if this host does not know the object
 	case p.Meta == nil || p.UID != request.UID || p.Generation != request.Generation:
 		return Response{Pending: "this generation is not applied yet"}, nil
 	case !isProgrammed(p.conditions):
@@ -137,7 +138,7 @@ func isProgrammed(conditions []metav1.Condition) bool {
 // parent holds the status fields that Gateways and ListenerSets have in common.
 type parent struct {
 	*snapshot.Meta
-	gateway    snapshot.Key
+	gateway    snapshot.Key // the Gateway itself, or the Gateway of the ListenerSet
 	conditions []metav1.Condition
 	listeners  [][]metav1.Condition
 }
@@ -164,6 +165,7 @@ func (a *Applied) vips(gateway snapshot.Key) (vips []netip.Addr, served bool) {
 	if s == nil || s.OnHosts { // OnHosts means that the Gateway has no address of its own
 		return a.VIPs, s != nil
 	}
+	// Collect the Gateway's static VIPs, and then its addresses from pools.
 	for _, address := range s.Status.Addresses {
 		if ip, err := netip.ParseAddr(address.Value); err == nil && slices.Contains(a.VIPs, ip) {
 			vips = append(vips, ip)

@@ -43,7 +43,7 @@ type Client struct {
 	mu          sync.Mutex       // guards the fields below
 	desired     *forward.Desired // nil before the first Set
 	attemptDone chan struct{}    // closed when the next attempt to send has finished
-	trouble     string           // result of Trouble
+	trouble     string           // result of FailureMessage
 	acked       *forward.Desired // the state that the last attempt has delivered; nil if it failed
 	verdicts    map[forward.Key]forward.Verdict
 }
@@ -117,7 +117,7 @@ func (c *Client) Run(ctx context.Context) error {
 			continue
 		}
 		err := c.send(ctx, desired)
-		if errors.Is(err, errRestarted) {
+		if errors.Is(err, errRestarted) { // the new process does not know the base of the PATCH; the second call sends a PUT
 			err = c.send(ctx, desired)
 		}
 		var acked *forward.Desired
@@ -153,12 +153,13 @@ func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 	} else if c.sent != d {
 		lines = diffLines(*c.sent, *d)
 	}
-	c.sent = nil
+	c.sent = nil // if the call fails, the other side's state is unknown
 	response, version, err := c.call(ctx, method, c.version, lines)
 	if err == nil {
 		c.sent = d
 		c.version = version
 	}
+	// The response has lines only if the verdicts on direct server return must be updated. Its first line then just says so.
 	if err == nil && len(response) > 0 && response[0].Verdicts {
 		c.storeVerdicts(response[1:])
 	}
@@ -212,6 +213,7 @@ func (c *Client) Figures(ctx context.Context) (map[forward.Key]forward.Stats, er
 // call sends one request, and returns the lines and the version of the response.
 func (c *Client) call(ctx context.Context, method, version string, lines []line) ([]line, string, error) {
 	var body bytes.Buffer
+	// The empty function is a hook for pausing, which only the VIP process needs.
 	if err := writeLines(&body, lines, func() {}); err != nil {
 		return nil, "", err
 	}

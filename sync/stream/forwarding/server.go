@@ -18,7 +18,7 @@ import (
 
 // Kernel configures the kernel's forwarding of TCP and UDP services.
 type Kernel interface {
-	// Apply installs the desired state before it returns. It reports failures through Figures, and retries by itself.
+	// Apply installs the desired state before it returns. It reports failures as an error of Stats, and retries by itself.
 	Apply(ctx context.Context, d forward.Desired)
 	// Figures returns the traffic counters of each service.
 	Figures() (map[forward.Key]forward.Stats, error)
@@ -103,14 +103,15 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 	var base forward.Desired
 	if r.Method == http.MethodPatch {
-		if base = s.desired; s.version == "" || r.Header.Get(versionHeader) != s.version {
+		base = s.desired
+		if s.version == "" || r.Header.Get(versionHeader) != s.version {
 			http.Error(w, "unknown version: send everything with PUT", http.StatusConflict)
 			return
 		}
 	}
-	if r.Method == http.MethodPut || len(lines) > 0 {
+	if r.Method == http.MethodPut || len(lines) > 0 { // an empty PATCH only verifies the version
 		d := applyLines(base, lines)
-		if d.Peering.Incomplete {
+		if d.Peering.Incomplete { // the daemon has not read all of the BGP configuration yet, so keep the previous one
 			d.Peering = s.desired.Peering
 		}
 		if len(d.Services)+len(d.Addresses) > maxEntries {
@@ -141,6 +142,7 @@ func (s *Server) Run(ctx context.Context) error {
 	savedVersion := ""
 	failed := false
 	for stopping := false; !stopping; {
+		// Wait for a change, unless a failed write must be retried.
 		if !failed {
 			select {
 			case <-ctx.Done():

@@ -18,8 +18,8 @@ const maxEntries = 32 << 10
 
 // accessLogEntry describes one finished TCP connection or UDP session.
 type accessLogEntry struct {
-	Time time.Time `json:"time"`
-	Key
+	Time     time.Time        `json:"time"`
+	Key                       // identifies the route and its listener
 	Client   netip.AddrPort   `json:"client"`
 	Peers    []netip.AddrPort `json:"peers,omitempty"` // the endpoints that were tried, in order
 	Result   outcome          `json:"result"`
@@ -96,6 +96,7 @@ func appendEntries(path string, entries []accessLogEntry) error {
 			return err
 		}
 	}
+	// O_NONBLOCK keeps the call from hanging if the path is a FIFO without a reader.
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE|unix.O_NONBLOCK, 0o640)
 	if err != nil {
 		return err

@@ -33,8 +33,8 @@ func (s *trafficSplit) findOrNew(id model.UpstreamID) *backend {
 	return &backend{}
 }
 
-// update replaces the backends. It restarts the round robin only if the backends or their weights have changed. maxBound is the number
-// of sticky clients that all backends together may remember.
+// update replaces the backends. It restarts the round robin only if the backends or their weights have changed. maxStickyClients is
+// the number of sticky clients that all backends together may remember.
 func (s *trafficSplit) update(wanted []Backend, maxBound int) {
 	same := slices.EqualFunc(s.backends, wanted, func(b *backend, want Backend) bool {
 		return b.Upstream == want.Upstream && b.Weight == want.Weight
@@ -44,7 +44,8 @@ func (s *trafficSplit) update(wanted []Backend, maxBound int) {
 	s.sticky = false
 	for _, want := range wanted {
 		b := s.findOrNew(want.Upstream)
-		if b.Backend = want; !same {
+		b.Backend = want
+		if !same {
 			b.credit = 0
 		}
 		b.balancer.update(want, maxBound/len(wanted))
@@ -73,6 +74,7 @@ func (s *trafficSplit) pick(client netip.Addr) *backend {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// Each backend earns its weight as credit. The one with the most credit is chosen, and pays the total weight.
 	best := s.backends[0]
 	for _, b := range s.backends {
 		if b.credit += int64(b.Weight); b.credit > best.credit {
