@@ -18,7 +18,7 @@ import (
 
 // Kernel configures the kernel's forwarding of TCP and UDP services.
 type Kernel interface {
-	// Apply installs the desired state before it returns. It reports failures as an error of Stats, and retries by itself.
+	// Apply installs the desired state before it returns. It reports failures in each service's result of Stats, and retries by itself.
 	Apply(ctx context.Context, d forward.Desired)
 	// Figures returns the traffic counters of each service.
 	Figures() (map[forward.Key]forward.Stats, error)
