@@ -112,42 +112,42 @@ func parseTarget(b []byte, addressBytes int) (target, bool) {
 // VIP, the map old_owner holds the next host, its interface, and three values that the listing uses by name:
 //
 //   - limit is the hop limit for forwarded packets.
-//
 //   - copies is the hop limit for copies, or 0 if the other hosts do not recognize copies.
-//
 //   - take is the takeover ID: a number for the VIP's latest planned move to this host, or 0 if there was none.
 //
-//     chain arriving {
-//     type filter hook prerouting priority -305
-//     meta mark & Exempt != 0 accept
-//     iif != lo meta l4proto tcp ip daddr @kept ip ttl 9-15 tcp flags & (syn|ack) != syn goto copied
-//     iif != lo meta l4proto tcp ip daddr @old_owner take != 0 tcp flags & (syn|ack) == syn \
-//     update @opened { connection . take timeout 30s }
-//     iif != lo meta l4proto tcp ip daddr @old_owner tcp flags & (syn|ack) != syn goto unknown
-//     iif != lo meta l4proto icmp ip daddr @old_owner icmp type destination-unreachable jump copy
-//     }
-//     chain unknown {
-//     socket wildcard 1 goto away               # only a listener
-//     socket wildcard 0 accept                  # a local connection
-//     socket transparent <= 1 goto remembered   # a socket in its handshake or in TIME_WAIT
-//     goto away                                 # no socket
-//     }
-//     chain remembered {
-//     take != 0 connection . take @opened accept
-//     take != 0 copies == 0 goto away
-//     ip ttl > 7 copies != 0 dup with ip ttl set copies
-//     ip ttl 3-7 copies != 0 dup with ip ttl set ip ttl | 8
-//     accept
-//     }
-//     chain copied {
-//     socket wildcard 0 accept
-//     ip ttl > 10 copies != 0 dup
-//     socket wildcard 1 drop
-//     socket transparent <= 1 accept
-//     drop
-//     }
-//     chain copy { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner }
-//     chain away { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner drop }
+// The chains are:
+//
+//	chain arriving {
+//	    type filter hook prerouting priority -305
+//	    meta mark & Exempt != 0 accept
+//	    iif != lo meta l4proto tcp ip daddr @kept ip ttl 9-15 tcp flags & (syn|ack) != syn goto copied
+//	    iif != lo meta l4proto tcp ip daddr @old_owner take != 0 tcp flags & (syn|ack) == syn \
+//	        update @opened { connection . take timeout 30s }
+//	    iif != lo meta l4proto tcp ip daddr @old_owner tcp flags & (syn|ack) != syn goto unknown
+//	    iif != lo meta l4proto icmp ip daddr @old_owner icmp type destination-unreachable jump copy
+//	}
+//	chain unknown {
+//	    socket wildcard 1 goto away               # only a listener
+//	    socket wildcard 0 accept                  # a local connection
+//	    socket transparent <= 1 goto remembered   # a socket in its handshake or in TIME_WAIT
+//	    goto away                                 # no socket
+//	}
+//	chain remembered {
+//	    take != 0 connection . take @opened accept
+//	    take != 0 copies == 0 goto away
+//	    ip ttl > 7 copies != 0 dup with ip ttl set copies
+//	    ip ttl 3-7 copies != 0 dup with ip ttl set ip ttl | 8
+//	    accept
+//	}
+//	chain copied {
+//	    socket wildcard 0 accept
+//	    ip ttl > 10 copies != 0 dup
+//	    socket wildcard 1 drop
+//	    socket transparent <= 1 accept
+//	    drop
+//	}
+//	chain copy { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner }
+//	chain away { ip ttl > 7 ip ttl set limit;  ip ttl > 1 dup to ip daddr map @old_owner drop }
 //
 // The chain "remembered" exists because nftables cannot distinguish a socket in its handshake from a socket in TIME_WAIT. A TIME_WAIT
 // socket may be left over from an old connection, while the client has reused the port for a connection on another host. So each host
