@@ -50,10 +50,11 @@ type Stats struct {
 // Exporter fetches a record for each traced request from the proxy (nginx), converts the records to spans, and sends them to an OTLP
 // receiver. A bounded queue lies in between, so a slow receiver never slows down the proxy.
 type Exporter struct {
-	Exemplars
+	Exemplars // example traces that the metrics link to from the histogram of request durations
 
-	config     Config
-	sender     sender
+	config Config
+	sender sender
+	// post sends one encoded batch and returns the number of spans that the receiver rejected. Tests replace it.
 	post       func(context.Context, config.Tracing, []byte) (uint64, error)
 	batchReady chan struct{} // signals that the queue holds a full batch; capacity 1
 
@@ -82,8 +83,10 @@ func (e *Exporter) Stats() Stats {
 // daemon's next start.
 func (e *Exporter) Run(ctx context.Context) error {
 	defer e.sender.close()
+	// Sending outlives ctx by flushTimeout, which gives the final drain time to finish.
 	sendCtx, cancelSend := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancelSend()
+	// Fetching has its own goroutine, so that it continues while an export is being retried.
 	var fetcher sync.WaitGroup
 	fetcher.Go(func() {
 		for retry.Sleep(ctx, min(fetchInterval, time.Duration(e.config.Settings().Interval))) {
@@ -91,6 +94,7 @@ func (e *Exporter) Run(ctx context.Context) error {
 		}
 		time.AfterFunc(flushTimeout, cancelSend)
 	})
+	// Export once per interval, or earlier if a full batch is waiting.
 	for retry.SleepOrWake(ctx, time.Duration(e.config.Settings().Interval), e.batchReady) {
 		e.drain(sendCtx)
 	}
@@ -131,7 +135,7 @@ func (e *Exporter) drain(ctx context.Context) {
 		e.mu.Lock()
 		batch := slices.Clone(e.queue[:min(len(e.queue), settings.BatchSize)])
 		if settings.Endpoint == "" {
-			e.stats.Error = ""
+			e.stats.Error = "" // tracing was turned off, so the last error no longer matters
 		}
 		e.mu.Unlock()
 		if len(batch) == 0 {
@@ -153,7 +157,8 @@ func (e *Exporter) export(ctx context.Context, settings config.Tracing, batch []
 	served := e.config.Model()
 	for _, line := range batch {
 		if r, ok := parseRecord(line); ok {
-			records, spans = append(records, r), append(spans, r.spans(served, settings.OperationName)...)
+			records = append(records, r)
+			spans = append(spans, r.spans(served, settings.OperationName)...)
 		}
 	}
 	var resource attributes
@@ -183,7 +188,7 @@ func (e *Exporter) deliver(ctx context.Context, body []byte) bool {
 		if err == nil {
 			return true
 		}
-		pause := delay/2 + rand.N(delay/2)
+		pause := delay/2 + rand.N(delay/2) // jitter keeps several hosts from retrying at the same moment
 		if statusErr, ok := errors.AsType[*statusError](err); ok {
 			if !statusErr.retryable() {
 				return false

@@ -27,9 +27,9 @@ func (m message) appendFixed64(field protowire.Number, value int64) message {
 func (m message) appendAttributes(field protowire.Number, list attributes) message {
 	const key, value = 1, 2            // fields of KeyValue
 	const stringValue, intValue = 1, 3 // fields of AnyValue
-	var pair, anyValue message
+	var pair, anyValue message         // buffers that are reused for each attribute
 	for _, a := range list {
-		if a.text != "" {
+		if a.text != "" { // an attribute holds either a text or a number
 			anyValue = anyValue[:0].appendString(stringValue, a.text)
 		} else {
 			anyValue = anyValue[:0].appendVarint(intValue, uint64(a.number))
@@ -58,9 +58,14 @@ func (m message) appendSpan(s span) message {
 		code      = 3 // field of Status
 		codeError = 2 // its value STATUS_CODE_ERROR
 	)
-	m = m.appendBytes(traceID, s.trace).appendBytes(spanID, s.id).appendString(traceState, s.state).appendBytes(parentSpanID,
-		s.parent).appendString(name, s.name).
-		appendVarint(kind, s.kind).appendFixed64(startTime, s.start.UnixNano()).appendFixed64(endTime, s.end.UnixNano()).
+	m = m.appendBytes(traceID, s.trace).
+		appendBytes(spanID, s.id).
+		appendString(traceState, s.state).
+		appendBytes(parentSpanID, s.parent).
+		appendString(name, s.name).
+		appendVarint(kind, s.kind).
+		appendFixed64(startTime, s.start.UnixNano()).
+		appendFixed64(endTime, s.end.UnixNano()).
 		appendAttributes(attributes, s.attributes)
 	if s.failed {
 		m = m.appendBytes(status, message{}.appendVarint(code, codeError))
@@ -101,6 +106,7 @@ func (m message) field(number protowire.Number, wireType protowire.Type) []byte 
 
 // rejectedSpans reads partial_success.rejected_spans of an ExportTraceServiceResponse.
 func rejectedSpans(response message) uint64 {
+	// Both fields have the number 1. A missing field gives 0.
 	partial, _ := protowire.ConsumeBytes(response.field(1, protowire.BytesType))
 	n, _ := protowire.ConsumeVarint(message(partial).field(1, protowire.VarintType))
 	return n

@@ -25,10 +25,12 @@ type record struct {
 	Route, MetricsLabel string
 	Seconds             float64
 
+	// Name is the route's template for the span name, if it has one. The other fields describe the HTTP request and its response.
 	Name, Method, Scheme, Host, Port, Path, Protocol       string
 	Client, UserAgent, RequestID, BytesReceived, BytesSent string
 	Status                                                 int
 
+	// Upstream identifies the backend. Pool names the pool of keepalive connections through which nginx reached it.
 	Upstream, Pool string
 	// These fields hold nginx's $upstream_* variables, which are lists with one value per attempt.
 	Peers, Statuses, ConnectTimes, HeaderTimes, ResponseTimes string
@@ -57,6 +59,8 @@ func parseRecord(line []byte) (*record, bool) {
 			*field, rest = value, after
 		}
 	}
+	// The field "numbers" is a list of integers: the status, the start time, the duration for the metrics (in nanoseconds), the duration
+	// of the span, and then the Picks.
 	var values []int64
 	for word := range strings.FieldsSeq(numbers) {
 		value, err := strconv.ParseInt(word, 10, 64)
@@ -68,7 +72,11 @@ func parseRecord(line []byte) (*record, bool) {
 	if len(values) < 4 {
 		return nil, false
 	}
-	r.Status, r.StartMs, r.Seconds, r.Micros, r.Picks = int(values[0]), values[1], float64(values[2])/1e9, values[3], values[4:]
+	r.Status = int(values[0])
+	r.StartMs = values[1]
+	r.Seconds = float64(values[2]) / 1e9
+	r.Micros = values[3]
+	r.Picks = values[4:]
 	r.traceID, r.lastAttemptID = parseTraceparent(r.Context)
 	_, r.parentID = parseTraceparent(r.Parent)
 	return r, r.traceID != nil
@@ -101,11 +109,12 @@ type attempt struct {
 	peer                  netip.AddrPort // invalid if no endpoint was chosen
 	status                int
 	connected, responded  bool
-	pickStart, begin, end int64
+	pickStart, begin, end int64 // the endpoint is chosen from pickStart to begin, and used from begin to end
 }
 
 // errorType returns the value of the span attribute error.type, or "" if the attempt succeeded.
 func (t attempt) errorType() string {
+	// If the backend did not respond, nginx supplies the status itself: 504 for a timeout, and 502 for other errors.
 	switch {
 	case t.responded && t.status >= 400:
 		return strconv.Itoa(t.status)
@@ -149,6 +158,7 @@ func (r *record) attempts() []attempt {
 	end := r.Micros
 	for i := n - 1; i >= 0; i-- {
 		t := attempt{connected: connect(i) != "-", responded: header(i) != "-", end: end}
+		// Every attempt has an endpoint, except a last attempt that the load balancer refused.
 		if i < n-1 || !strings.HasSuffix(r.PeerMark, "-") {
 			t.peer, _ = netip.ParseAddrPort(peer(i)) // fails for the pool's fallback server, which responds with 503
 		}
@@ -156,7 +166,7 @@ func (r *record) attempts() []attempt {
 		seconds, _ := strconv.ParseFloat(took(i), 64) // 0 for "-"
 		micros := int64(seconds * 1e6)
 		t.pickStart, t.begin = end-micros, end-micros
-		if len(r.Picks) == 2*n {
+		if len(r.Picks) == 2*n { // exact times were recorded for every attempt
 			t.pickStart, t.begin = r.Picks[2*i], r.Picks[2*i+1]
 			// A slow client may still be reading a buffered response long after the attempt has ended. A gap of up to 10 ms is ignored, because
 			// nginx's clock is that coarse.

@@ -135,6 +135,7 @@ func (s *sender) post(ctx context.Context, c config.Tracing, body []byte) (uint6
 	if request.URL.Path == "" || request.URL.Path == "/" {
 		request.URL.Path = "/v1/traces"
 	}
+	// Both files are read for every request, so that renewed credentials and CAs apply without a reload.
 	request.Header, err = readHeaders(c.HeadersFile)
 	if err = errors.Join(err, s.updateTransport(c.CAFile)); err != nil {
 		return 0, err

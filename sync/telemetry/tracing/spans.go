@@ -28,8 +28,9 @@ const maxNameBytes = 512
 
 // span is an OpenTelemetry span. This file builds the spans from a record, which is the proxy's description of one traced request.
 type span struct {
+	// These are the trace ID, this span's ID, and the ID of its parent span.
 	trace, id, parent []byte
-	state, name       string
+	state, name       string // state is the W3C tracestate header
 	kind              uint64
 	start, end        time.Time
 	attributes        attributes
@@ -76,6 +77,7 @@ func (r *record) newSpan(name string, kind uint64, parent []byte, from, to int64
 		trace: r.traceID, id: binary.BigEndian.AppendUint64(nil, rand.Uint64()|1), parent: parent, name: name, kind: kind,
 		start: r.timeAt(from), end: r.timeAt(max(from, to)),
 	}
+	// The client's tracestate applies only if the proxy continued the client's trace.
 	if r.parentID != nil {
 		s.state = r.State
 	}
@@ -88,12 +90,13 @@ func (r *record) spans(m *model.Model, operationName string) []span {
 	request := r.requestSpan(m, operationName)
 	spans := []span{request}
 	tries := r.attempts()
-	reason := "first" // why the next attempt was made
-	lastClientSpan := 0
+	reason := "first"   // why the next attempt was made
+	lastClientSpan := 0 // an index into spans, or 0 if there is no client span
 	for i, t := range tries {
 		pick := r.newSpan("pick", kindInternal, request.id, t.pickStart, t.begin)
 		pick.attributes.addString("headgate.upstream", r.Upstream)
 		pick.attributes.addString("headgate.try.reason", reason)
+		// The load balancer chose no endpoint, so this attempt has only a failed "pick" span.
 		if !t.peer.IsValid() {
 			reason := "retry_refused"
 			if i == 0 {
@@ -108,6 +111,7 @@ func (r *record) spans(m *model.Model, operationName string) []span {
 		s.attributes.addInt("http.request.resend_count", i)
 		s.attributes.addString("headgate.try.reason", reason)
 		spans = append(spans, pick, s)
+		// A further attempt is either a retry after this attempt's error, or follows an internal redirect in nginx.
 		reason = cmp.Or(t.errorType(), "redirect")
 		lastClientSpan = len(spans) - 1
 	}
@@ -131,10 +135,12 @@ func (r *record) method() (attribute, name string) {
 }
 
 func (r *record) requestSpan(m *model.Model, operationName string) span {
+	// A label encodes a route's host, Kubernetes object and Service. MetricsLabel can differ from Route, for example for a canary.
 	key := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.Route))
 	routePath := r.matchedPath(m)
 	method, name := r.method()
 	s := r.newSpan(strings.TrimSpace(name+" "+routePath), kindServer, r.parentID, 0, r.Micros)
+	// The route's own template for span names (r.Name) overrides the global template.
 	if template := cmp.Or(r.Name, operationName); template != "" {
 		s.name = r.expandSpanName(template, routePath, key)
 	}
@@ -151,6 +157,7 @@ func (r *record) requestSpan(m *model.Model, operationName string) span {
 	a.addParsedInt("server.port", r.Port)
 	a.addString("client.address", r.Client)
 	a.addString("user_agent.original", r.UserAgent)
+	// The conventions write the HTTP versions as "1.0", "1.1", "2" and "3".
 	version := strings.TrimPrefix(r.Protocol, "HTTP/")
 	if version != "1.0" {
 		version = strings.TrimSuffix(version, ".0")
@@ -165,6 +172,7 @@ func (r *record) requestSpan(m *model.Model, operationName string) span {
 	a.addString("headgate.upstream", r.Upstream)
 	a.addString("headgate.sampling.reason", r.Reason)
 	a.addString("headgate.failure.reason", r.Failure)
+	// A failure of the class Fault means that something is broken. Other failures, such as a 404, are not span errors.
 	if r.Status >= 500 {
 		s.setError(strconv.Itoa(r.Status))
 	} else if r.Failure != "" && failure.Describe(failure.Reason(r.Failure)).Class == failure.Fault {
@@ -177,6 +185,7 @@ func (r *record) attemptSpan(t attempt, parent []byte) span {
 	method, name := r.method()
 	s := r.newSpan(name, kindClient, parent, t.begin, t.end)
 	scheme := "http"
+	// The name of the connection pool includes the backend's protocol.
 	if strings.Contains(r.Pool, string(model.ProtocolHTTPS)) || strings.Contains(r.Pool, string(model.ProtocolGRPCS)) {
 		scheme = "https"
 	}
@@ -187,6 +196,8 @@ func (r *record) attemptSpan(t attempt, parent []byte) span {
 		a.addString(prefix+".address", t.peer.Addr().String())
 		a.addInt(prefix+".port", int(t.peer.Port()))
 	}
+	// Report the status only if the backend sent it, and not if nginx generated a 502 or 504 itself. A response that triggered a retry
+	// does not count as responded, but its error type is its status.
 	if t.responded || t.errorType() == strconv.Itoa(t.status) {
 		a.addInt("http.response.status_code", t.status)
 	}
@@ -222,7 +233,7 @@ func (r *record) matchedPath(m *model.Model) string {
 	name := model.HostName(traffic.ParseLabel(r.Route).Host)
 	// Search the host of Ingresses first, and then the hosts with the same name on Gateway listeners.
 	for _, first := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
-		at, _ := model.FindHost(m.Hosts, first)
+		at, _ := model.FindHost(m.Hosts, first) // m.Hosts is sorted, so this is the first host at or after the key
 		for _, h := range m.Hosts[at:] {
 			if h.Name != name {
 				break
@@ -235,6 +246,8 @@ func (r *record) matchedPath(m *model.Model) string {
 	return ""
 }
 
+// matchedPathInHost looks among the host's routes that have the record's label. It returns the first exact or prefix path that matches
+// the request. Regular expressions are not evaluated: one is returned only if it is the sole candidate.
 func (r *record) matchedPathInHost(h *model.Host) string {
 	requestPath, _ := url.PathUnescape(r.Path) // "" if the path was truncated in the middle of an escape
 	cleaned := path.Clean(requestPath) + "/"

@@ -21,9 +21,9 @@ type failureLog struct {
 	log *slog.Logger
 
 	periodStart time.Time
-	byRoute     map[routeAndReason]int
-	byClass     map[failure.Class]int
-	leftOut     int // failed requests of this period that were not logged
+	byRoute     map[routeAndReason]int // lines logged in this period
+	byClass     map[failure.Class]int  // lines logged in this period
+	leftOut     int                    // failed requests of this period that were not logged
 }
 
 // write logs the sample requests in one failure report from the proxy. Call it for empty reports too, so that it logs the number of
@@ -36,6 +36,7 @@ func (l *failureLog) write(now time.Time, groups []failureGroup) {
 		*l = failureLog{log: l.log, periodStart: now, byRoute: map[routeAndReason]int{}, byClass: map[failure.Class]int{}}
 	}
 	for _, group := range groups {
+		// A group counts the failures of one route and reason, and holds a few of these requests as samples.
 		key := routeAndReason{group.Route, group.Reason}
 		lines := min(len(group.Samples), linesPerRouteAndReason-l.byRoute[key], linesPerClass-l.byClass[group.class])
 		l.leftOut += int(group.Count) - lines

@@ -34,7 +34,7 @@ type failureGroup struct {
 	Overflow bool            `json:"overflow"`
 	Samples  []failureSample `json:"samples"`
 
-	class failure.Class
+	class failure.Class // derived from Reason; a Fault means that something is broken, while Routine covers failures such as 404
 }
 
 // failureSample describes one failed request. Most of its strings come from the client, and cannot be trusted.
@@ -50,7 +50,7 @@ type failureSample struct {
 
 // decodeFailures parses a report with one JSON object per line. It skips malformed lines.
 func decodeFailures(report []byte) (groups []failureGroup) {
-	classes := map[failure.Reason]failure.Class{}
+	classes := map[failure.Reason]failure.Class{} // caches the lookups
 	for line := range bytes.Lines(report) {
 		var group failureGroup
 		if json.Unmarshal(line, &group) != nil {
@@ -104,6 +104,7 @@ func (m *Meter) addFailures(now time.Time, groups []failureGroup) {
 	maps.DeleteFunc(h.endpoints, func(_ string, e endpointFailure) bool { return expired(e.at) })
 	maps.DeleteFunc(h.unrouted, func(_ string, at time.Time) bool { return expired(at) })
 	for _, group := range groups {
+		// A timestamp in the future is treated as now.
 		if at := time.Unix(min(group.Second, now.Unix()), 0).UTC(); !group.Overflow && !expired(at) {
 			h.count(at, group)
 			h.rememberDetails(at, group)
@@ -121,7 +122,7 @@ func (h *failureHistory) count(at time.Time, group failureGroup) {
 	}
 	h.routes[key].last = at
 	step := &h.routes[key].steps[stepOf(at)%recentSteps]
-	if step.number != stepOf(at) {
+	if step.number != stepOf(at) { // the slot still holds an older step
 		step.number = stepOf(at)
 		step.count = 0
 	}
@@ -136,6 +137,7 @@ func (h *failureHistory) rememberDetails(at time.Time, group failureGroup) {
 		}
 	}
 	for _, sample := range group.Samples {
+		// A route label without a Service stands for requests that matched no route.
 		if ParseLabel(group.Route).Service == "" && len(h.unrouted) < maxRemembered {
 			h.unrouted[sample.Host] = at
 		}
@@ -167,6 +169,7 @@ func (m *Meter) summarizeFailures(limit int) (list []failure.Summary) {
 				s.Failed += uint64(step.count)
 			}
 		}
+		// Add the route's total number of requests in the current window, so that the share of failures can be computed.
 		if steps := m.routes[key.route]; steps != nil {
 			s.Requests = uint64(ring(steps[:]).window(currentStep).Requests)
 		}

@@ -50,21 +50,21 @@ type HostTraffic struct {
 // is called. It is safe for concurrent use.
 type Group struct {
 	Meter   *Meter
-	Host    string
-	Channel group.Channel
+	Host    string        // the name of this host
+	Channel group.Channel // sends requests to the other hosts
 
 	mu            sync.Mutex // guards the fields below
 	fetchedAt     time.Time
-	fetchedRoutes int // how many routes the last fetch requested
-	others        map[string]*hostStats
+	fetchedRoutes int                   // how many routes the last fetch requested
+	others        map[string]*hostStats // by host name
 }
 
 // hostStats is a copy of one host's statistics: its last hour in 10-second steps, and the current counts of its top routes.
 type hostStats struct {
 	statsHeader
-	hour       [hourSteps + 2]step
-	newestStep uint32
-	routes     map[string]counts
+	hour       [hourSteps + 2]step // a ring buffer of request counts, indexed by step number
+	newestStep uint32              // a step's number is its Unix time divided by 10
+	routes     map[string]counts   // by route label, a string that identifies the route
 }
 
 // statsRequest asks another host for its statistics, with the given number of top routes.
@@ -90,6 +90,7 @@ type statsHeader struct {
 func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
+	// m.now is the time at which the proxy was last polled, and m.err is the error of that poll.
 	last := stepOf(cmp.Or(m.now, time.Now()))
 	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.seconds), Window: ring(m.hour[:]).window(last)}}
 	if m.err != nil {
@@ -104,6 +105,7 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	busiest, failing := m.rank(request.Routes)
 	var headBytes int
 	response.Head.Failures, headBytes = m.sharedFailures()
+	// Take routes from the two rankings in turn, so that both keep their top entries if the message fills up.
 	for i := range request.Routes {
 		for _, r := range [][]routeCount{busiest.best, failing.best} {
 			if i >= len(r) || slices.Contains(response.Head.Labels, r[i].label) {
@@ -123,7 +125,7 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 // update calls fetch repeatedly until it has received the newest step. It starts a few steps before the newest known step, because
 // those steps were still incomplete at the last update.
 func (s *hostStats) update(routes int, fetch func(statsRequest) (group.Message[statsHeader], error)) {
-	for since := max(s.newestStep, windowSteps) - windowSteps; ; since = s.newestStep + 1 {
+	for since := max(s.newestStep, windowSteps) - windowSteps; ; since = s.newestStep + 1 { // max prevents an unsigned underflow
 		response, err := fetch(statsRequest{since, routes})
 		if err == nil {
 			err = s.applyResponse(response)
@@ -132,6 +134,7 @@ func (s *hostStats) update(routes int, fetch func(statsRequest) (group.Message[s
 			s.statsHeader = statsHeader{Unavailable: err.Error()}
 			s.routes = nil
 		}
+		// Stop after an error, after a response that was not full, or if the response brought no newer step.
 		if s.Steps < stepsPerResponse || s.newestStep < since {
 			return
 		}
@@ -149,7 +152,8 @@ func (s *hostStats) applyResponse(response group.Message[statsHeader]) error {
 	s.statsHeader = response.Head
 	s.routes = map[string]counts{}
 	for _, received := range steps {
-		*ring(s.hour[:]).getOrReset(received.Number), s.newestStep = received.Counts, received.Number
+		*ring(s.hour[:]).getOrReset(received.Number) = received.Counts
+		s.newestStep = received.Number
 	}
 	for i, label := range response.Head.Labels {
 		s.routes[label] = routes[i]
@@ -170,13 +174,16 @@ func (g *Group) refresh(ctx context.Context, routes int) {
 	if time.Since(g.fetchedAt) < readInterval && routes <= g.fetchedRoutes {
 		return
 	}
-	// not canceled with this caller, because the result is cached
+	// The fetch is not canceled with this caller, because other callers will use the cached result.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), fetchTimeout)
 	defer cancel()
+	// Keep every host that has data from the last hour, and mark it as gone. The fetch below clears that mark for current members.
 	others := map[string]*hostStats{}
 	for name, s := range g.others {
 		if s.newestStep+hourSteps > stepOf(time.Now()) {
-			s.statsHeader, s.routes, others[name] = statsHeader{Unavailable: "it is not a member of the group"}, nil, s
+			s.statsHeader = statsHeader{Unavailable: "it is not a member of the group"}
+			s.routes = nil
+			others[name] = s
 		}
 	}
 	// The error means that the VIP process, which knows the group's members, is down. The status overview already reports that.
@@ -208,6 +215,7 @@ func (g *Group) Traffic(ctx context.Context, top int, onlyHost string) (*GroupTr
 	if len(g.others) == 0 {
 		return nil, nil
 	}
+	// Read this host's statistics through the same code as the remote ones, so that all have the same form.
 	own := new(hostStats)
 	own.update(top+spareRoutes, func(request statsRequest) (group.Message[statsHeader], error) {
 		return g.Meter.statsResponse(request), nil
@@ -237,11 +245,12 @@ func (t *total) add(c counts, seconds float64) {
 	t.rate += float64(c.Requests) / max(1, seconds)
 }
 
+// figures computes rates and percentiles. It passes the period, in seconds, for which the requests give exactly the summed rate.
 func (t *total) figures() Figures { return t.counts.figures(float64(t.Requests) / t.rate) }
 
 // mergeHostStats merges the statistics of several hosts. The result is marked Unavailable only if all hosts are unavailable.
 func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
-	sum := &Meter{now: time.Now()}
+	sum := &Meter{now: time.Now()} // used only to add up the hosts' time series
 	window := total{}
 	routes := map[string]*total{}
 	for _, s := range hosts {
@@ -255,7 +264,7 @@ func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
 			routes[label] = cmp.Or(routes[label], new(total))
 			routes[label].add(c, s.Seconds)
 		}
-		t.WindowSeconds = max(t.WindowSeconds, round(s.Seconds, 10))
+		t.WindowSeconds = max(t.WindowSeconds, round(s.Seconds, 10)) // rounded to one decimal
 	}
 	if !slices.ContainsFunc(hosts, func(s *hostStats) bool { return s.Unavailable == "" }) {
 		t.Unavailable = hosts[0].Unavailable
@@ -267,7 +276,10 @@ func mergeHostStats(hosts []*hostStats, top int) (t Traffic) {
 		failing.add(routeCount{label, r.Errors})
 	}
 	figures := func(label string) Figures { return routes[label].figures() }
-	t.Now, t.Hour, t.Busiest, t.Failing = window.figures(), sum.series(), busiest.list(figures), failing.list(figures)
+	t.Now = window.figures()
+	t.Hour = sum.series()
+	t.Busiest = busiest.list(figures)
+	t.Failing = failing.list(figures)
 	t.Failures = mergeFailures(hosts, routes)
 	return t
 }

@@ -39,6 +39,7 @@ func (r ring) getOrReset(number uint32) *counts {
 	return &s.Counts
 }
 
+// find returns the counts of a step, and whether the ring holds that step. The number 0 marks an unused slot.
 func (r ring) find(number uint32) (*counts, bool) {
 	s := &r[int(number)%len(r)]
 	return &s.Counts, s.Number == number && number != 0
@@ -60,7 +61,7 @@ func stepOf(t time.Time) uint32 { return uint32(t.Unix() / stepSeconds) }
 // value is ready to use. It is safe for concurrent use.
 type Meter struct {
 	mu     sync.RWMutex
-	hour   [hourSteps + 2]step
+	hour   [hourSteps + 2]step           // the host's totals, used as a ring
 	routes map[string]*[windowSteps]step // by route label; see AppendLabel
 	now    time.Time                     // when the proxy was last polled
 	// seconds is how much of the window has been measured. It is the divisor for rates.
@@ -83,7 +84,7 @@ func (m *Meter) advance(now time.Time) {
 	if len(m.routes) == 0 {
 		m.routes = map[string]*[windowSteps]step{} // frees the old map's memory, since Go maps never shrink
 	}
-	if m.began.IsZero() || now.Before(m.began) {
+	if m.began.IsZero() || now.Before(m.began) { // the first poll, or the clock was set back
 		m.began = now
 	}
 	m.now = now
@@ -97,14 +98,16 @@ func (m *Meter) Add(now time.Time, report []byte) {
 	currentStep := stepOf(now)
 	ring(m.hour[:]).getOrReset(currentStep) // creates the step, so that it shows as zero and not as unmeasured
 	m.err = decodeReport(report, func(second uint32, label []byte, c *counts) {
-		number := min(second/stepSeconds, currentStep)
+		number := min(second/stepSeconds, currentStep) // a timestamp in the future counts as now
 		if currentStep-number > hourSteps {
 			return
 		}
+		// The proxy may have queued records before the first poll. Extend the measured period back to them, or rates would be too high.
 		if begin := int64(second) - 1; begin < m.began.Unix() {
 			m.began = time.Unix(begin, 0)
 		}
 		ring(m.hour[:]).getOrReset(number).add(c)
+		// Counts per route are kept only for the current window. An overflow record sums up all routes, so it belongs to none.
 		if currentStep-number >= windowSteps || string(label) == overflowLabel {
 			return
 		}
@@ -206,6 +209,7 @@ func (m *Meter) figuresOf(label string) Figures {
 	return new(ring(m.routes[label][:]).window(stepOf(m.now))).figures(m.seconds)
 }
 
+// rank returns the top routes of the current window, by number of requests and by number of errors.
 func (m *Meter) rank(top int) (busiest, failing ranking) {
 	currentStep := stepOf(m.now)
 	busiest = ranking{limit: top}
@@ -214,8 +218,8 @@ func (m *Meter) rank(top int) (busiest, failing ranking) {
 		var requests, errors uint32
 		for i := range steps {
 			if s := &steps[i]; currentStep-s.Number < windowSteps {
-				requests = requests + s.Counts.Requests
-				errors = errors + s.Counts.Errors
+				requests += s.Counts.Requests
+				errors += s.Counts.Errors
 			}
 		}
 		busiest.add(routeCount{label, requests})
@@ -237,7 +241,7 @@ func (m *Meter) series() Series {
 			f := c.figures(stepSeconds)
 			s.Rate[i] = &f.Rate
 			s.ErrorShare[i] = &f.ErrorShare
-			if f.P99Ms > 0 {
+			if f.P99Ms > 0 { // percentiles stay null for a step without requests
 				s.P50Ms[i] = &f.P50Ms
 				s.P99Ms[i] = &f.P99Ms
 			}
@@ -266,6 +270,7 @@ type ranking struct {
 }
 
 func (r *ranking) add(route routeCount) {
+	// If the list is already full, also skip a route that ranks below its last entry.
 	if route.count == 0 || r.limit <= 0 || len(r.best) == r.limit && route.compare(r.best[r.limit-1]) > 0 {
 		return
 	}

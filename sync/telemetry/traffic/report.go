@@ -23,7 +23,7 @@ func decodeReport(report []byte, visit func(second uint32, label []byte, c *coun
 	var c counts
 	word := func(i int) uint32 { return binary.NativeEndian.Uint32(report[4*i:]) }
 	for len(report) > 0 {
-		if len(report) < recordBytes || len(report)-recordBytes < int(word(1)) {
+		if len(report) < recordBytes || len(report)-recordBytes < int(word(1)) { // word 1 is the length of the label
 			return errTruncatedReport
 		}
 		c.Requests, c.ClientErrors, c.Errors = word(2), word(3), word(4)

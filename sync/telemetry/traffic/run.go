@@ -73,6 +73,7 @@ func (m *Meter) load(file string, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.advance(now)
+	// A step holds the request counts of ten seconds. Copy the steps of the last hour into the ring buffer m.hour.
 	for _, s := range steps {
 		if stepOf(now)-s.Number <= hourSteps {
 			*ring(m.hour[:]).getOrReset(s.Number) = s.Counts

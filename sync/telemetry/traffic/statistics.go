@@ -121,6 +121,7 @@ func (c *counts) figures(seconds float64) Figures {
 
 // quantile estimates a duration quantile in milliseconds. It uses the method of Prometheus's histogram_quantile, so that both agree.
 func (c *counts) quantile(q float64) float64 {
+	// rank is the position of the wanted request among all requests, sorted by duration. lower is the current bucket's lower bound.
 	var rank, lower float64
 	for _, n := range &c.Durations {
 		rank += float64(n)
@@ -136,7 +137,7 @@ func (c *counts) quantile(q float64) float64 {
 		rank = rank - n
 		lower = upper
 	}
-	return lower
+	return lower // the last bucket has no upper bound
 }
 
 // round rounds x to a multiple of 1/scale. For example, a scale of 10 keeps one decimal.
