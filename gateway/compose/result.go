@@ -107,8 +107,8 @@ func (r *Result) IsShadowed(o problem.Object) bool {
 func (r *Result) Services() []reach.ServiceReport {
 	reports := make([]reach.ServiceReport, 0, r.Backends.Len())
 	for b := range r.Backends.All() {
-		// Cluster is "" for the primary cluster. Skip a backend in another cluster if HomeOnly gives a reason why only the primary cluster
-		// may serve the upstream.
+		// Cluster is "" for the home (primary) cluster. Skip a backend in another cluster if there is a reason why only the home cluster may
+		// serve the upstream.
 		if b.Cluster == "" || b.HomeOnly == "" {
 			reports = append(reports, r.Ways.Describe(b, r.Model.UpstreamNamed(b.Upstream)))
 		}

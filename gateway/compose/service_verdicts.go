@@ -101,8 +101,8 @@ func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, s *snapshot
 // Blocked returns advice for the operator if a NetworkPolicy or firewall blocks connections from the stream to the upstream. Otherwise
 // it returns "".
 func (r *Result) Blocked(s *model.Stream, upstream model.UpstreamID) string {
-	// A probe result names the VIP whose traffic it stands for in its field Shared. That is the stream's address if the kernel forwards
-	// from one specific address without masquerading. Otherwise it is zero, which stands for the host's own address.
+	// Each probe result names the VIP whose traffic it stands for. That is the stream's address if the kernel forwards from one specific
+	// address without masquerading. Otherwise it is zero, which stands for the host's own address.
 	var shared netip.Addr
 	if s.InKernel() && !s.Address.Addr().IsUnspecified() && !r.Direct.Masquerades(forward.KeyOf(s)) {
 		shared = s.Address.Addr()

@@ -64,7 +64,7 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 // checksWithoutPolicies returns the checks of a path that do not come from policies. Derived is false for an Ingress, whose checks
 // apply to the whole object, and true for a Gateway API route, where each rule has its own.
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
-	// Guards is the fingerprint of the rule's own checks. Unserved describes checks that it asks for but that cannot be enforced.
+	// Combine the fingerprint of the rule's own checks (Guards) with the description of any checks that cannot be enforced.
 	own := p.Guards + p.Filters.Unserved
 	switch {
 	// An Ingress path gets the checks of its object if the path is invalid, has access control, or is subject to an IP list.

@@ -134,7 +134,7 @@ func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 	if f, found := model.FilterOf[redirect.Filter](list); found {
 		filters = append(filters, f)
 	}
-	// Routes is set if the snippet responds to some requests itself or rewrites their path. Adapt the copy to a route that matches every
+	// Include the snippet if it responds to some requests itself or rewrites their path. Adapt the copy to a route that matches every
 	// path and has no backend.
 	if f, _ := model.FilterOf[snippet.Filter](list); f.Routes {
 		f.Path = "/"

@@ -174,7 +174,7 @@ func (h *ingressBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 }
 
 // warnOfHostWideSnippet warns if a server-snippet restricts access on a host that has several Ingresses. ingress-nginx applied such a
-// restriction to the whole host. f.HostWide is the field path of that snippet, or "".
+// restriction to the whole host. f.HostWideField is the field path of that snippet, or "".
 func (h *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
 	f, _ := model.FilterOf[snippet.Filter](r.Filters)
 	if f.HostWide != "" && len(h.entries) > 1 {

@@ -106,7 +106,7 @@ func (g *gatewayBuild) checkUDP(l *Listener, f *claim.ListenerFaults) {
 		}
 	}
 	const advice = "; write another port, or give this Gateway an address of its own"
-	// PortInPart is only a warning, whereas Closed takes the listener out of service.
+	// A conflict on only some addresses is a warning, whereas Closed takes the listener out of service.
 	switch {
 	case fullConflict != "" && onVIP:
 		f.PortInPart = fullConflict + ", so the listener is served only on the VIPs there" + advice

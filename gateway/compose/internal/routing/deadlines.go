@@ -15,7 +15,7 @@ const maxIdleTimeout = 24 * 24 * time.Hour
 func (h *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 	settings := c.Path.Settings
 	d := settings.Delivery
-	// Patient is set if the rule has its own deadlines, which replace nginx's idle timeouts.
+	// NoIdleTimeout is set if only the rule's own deadlines, if any, may limit the wait for the backend.
 	if d == nil && !settings.Patient || r.RespondsItself() { // There is nothing to apply, or the route only redirects.
 		return
 	}

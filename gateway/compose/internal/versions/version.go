@@ -119,7 +119,7 @@ func New(c *claim.Claim) *Version {
 	for _, pattern := range c.Patterns { // regexes in annotations
 		v.Regexes = append(v.Regexes, pattern.Text)
 	}
-	// These patterns belong to route matches that are held back until the proxy has validated them.
+	// These patterns come from route matches, and the proxy has not validated them yet.
 	for _, pattern := range c.Unchecked {
 		v.Regexes = append(v.Regexes, urlmatch.RegexForms(pattern)...)
 	}
