@@ -53,14 +53,14 @@ func Paginate[T any](p Paging, items []T, searchText func(T) string) Page[T] {
 }
 
 // Narrow is like Paginate, but has no default or maximum page size.
-func Narrow[T any](p Narrowing, items []T, text func(T) string) Page[T] {
+func Narrow[T any](p Narrowing, items []T, searchText func(T) string) Page[T] {
 	limit := cmp.Or(p.Limit, len(items))
 	words := strings.Fields(strings.ToLower(p.Q))
 	slices.Sort(words)
 	words = slices.Compact(words)
 	page := Page[T]{Items: []T{}}
 	for _, item := range items {
-		if text != nil && len(words) > 0 && !containsAll(strings.ToLower(text(item)), words) {
+		if searchText != nil && len(words) > 0 && !containsAll(strings.ToLower(searchText(item)), words) {
 			continue
 		}
 		if page.Total >= p.Offset && len(page.Items) < limit {

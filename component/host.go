@@ -53,11 +53,11 @@ type Host struct {
 	// CurrentIncludes returns the administrator's nginx directives that are in force. Do not modify the result.
 	CurrentIncludes func() []nginxconf.Include
 
-	// LoggedPointers returns the names of the objects in the saved proxy state (the state log), such as "cert/shop/tls". The proxy serves
+	// SavedObjectNames returns the names of the objects in the saved proxy state (the state log), such as "cert/shop/tls". The proxy serves
 	// these objects until the daemon has built its first configuration.
-	LoggedPointers func() []string
-	// Loop returns the state of the reconcile loop, including the last build result.
-	Loop func() reconcile.Status
+	SavedObjectNames func() []string
+	// LoopStatus returns the state of the reconcile loop, including the last build result.
+	LoopStatus func() reconcile.Status
 	// NewestObjects returns the current Kubernetes objects, including the objects that components add. It does not wait for the reconcile
 	// loop, and includes mass deletions that the loop is still holding back as suspicious (the loss guard). The result is complete after
 	// the first call of Component.AfterSync.
@@ -71,8 +71,8 @@ type Host struct {
 	Proxy *luapush.Client
 	// ProxyProcess returns the supervisor that starts and reloads nginx.
 	ProxyProcess func() *nginxproc.Proxy
-	// Forwarded asks the VIP process for the kernel's counters of the TCP and UDP services. Do not call it if Private is set.
-	Forwarded func(context.Context) (map[forward.Key]forward.Stats, error)
+	// ForwardingStats asks the VIP process for the kernel's counters of the TCP and UDP services. Do not call it if Private is set.
+	ForwardingStats func(context.Context) (map[forward.Key]forward.Stats, error)
 	// Validator asks nginx whether it would accept a regular expression or a setting.
 	Validator admission.Proxy
 	Traffic   *traffic.Meter // this host's request statistics

@@ -449,11 +449,11 @@ func (g Gossip) OtherMembers(name string) int {
 			host = peer
 		}
 		// Compare a DNS name by its first label, and an address in its canonical notation.
-		short, _, _ := strings.Cut(host, ".")
+		nameOrIP, _, _ := strings.Cut(host, ".")
 		if ip, err := netip.ParseAddr(strings.Trim(host, "[]")); err == nil {
-			short = ip.String()
+			nameOrIP = ip.String()
 		}
-		if !own[short] {
+		if !own[nameOrIP] {
 			others++
 		}
 	}

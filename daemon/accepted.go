@@ -25,13 +25,13 @@ func (rl *reloader) saveAcceptedConfig(c config.Config) {
 	if rl.env.config.Proxy.Mode != config.External && os.Getenv("NOTIFY_SOCKET") == "" {
 		return
 	}
-	if err := rl.copyFile(c); err != nil {
+	if err := rl.copyConfigFile(c); err != nil {
 		rl.env.log.Warn("cannot save a copy of the configuration: if the file is invalid at the next start, an older copy or none is used",
 			"err", err)
 	}
 }
 
-func (rl *reloader) copyFile(c config.Config) error {
+func (rl *reloader) copyConfigFile(c config.Config) error {
 	accepted := assemble.AcceptedFile(rl.env.config.StateDir)
 	if rl.file == "" { // The daemon runs without a configuration file, so an earlier copy is obsolete.
 		return statefile.Remove(accepted)
@@ -50,7 +50,7 @@ func (rl *reloader) copyFile(c config.Config) error {
 // testWithNginx returns a *nginxproc.ConfError if nginx rejects the settings of c, such as an unknown cipher. It ignores other errors.
 func (ct *configTranslator) testWithNginx(ctx context.Context, c config.Config) error {
 	// The test uses an nginx.conf with these settings, but without routes or included files.
-	if confErr, ok := errors.AsType[*nginxproc.ConfError](ct.newTrial(c).Validate(ctx, nil)); ok {
+	if confErr, ok := errors.AsType[*nginxproc.ConfError](ct.newIncludeValidator(c).Validate(ctx, nil)); ok {
 		return confErr
 	}
 	return nil

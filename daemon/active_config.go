@@ -44,7 +44,7 @@ func (ct *configTranslator) translate(c config.Config, includeFiles includedFile
 	// A private gateway is the temporary gateway of a command such as `headgate explain`. It listens only on Unix sockets.
 	active.layout.Private = ct.env.private
 	active.layout.Includes = includeFiles.Files
-	if ct.env.listens { // `headgate plugin test` needs real ports on its temporary gateway.
+	if ct.env.opensListeners { // `headgate plugin test` needs real ports on its temporary gateway.
 		active.layout.Private = false
 		active.layout.ErrorQueue = ""
 		active.layout.Includes = nil
@@ -57,7 +57,7 @@ func (ct *configTranslator) translate(c config.Config, includeFiles includedFile
 	}
 	for _, missing := range assemble.MissingFeatures(c, machine.Features) {
 		ct.env.log.Warn("the proxy does not support what is configured",
-			"key", missing.Key, "feature", missing.Feature, "served", missing.Served, "needed", missing.Needed)
+			"key", missing.Key, "feature", missing.Feature, "served", missing.Fallback, "needed", missing.RequiredSoftware)
 	}
 	active.options.Listeners = assemble.EffectiveListeners(active.options.Listeners, machine.Features)
 	if c.UseForwardedHeaders && len(c.TrustedProxies) == 0 {

@@ -63,12 +63,12 @@ func (srv *apiServer) changeOperations() []api.Operation {
 			func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
 				r, err := srv.reloader.Preview(ctx)
 				// Normal replaces nil lists with empty lists, for the JSON response.
-				return r.Normal(), withStatus(http.StatusConflict, err)
+				return r.Normalized(), withStatus(http.StatusConflict, err)
 			}).WithRole(api.Admin), // Only for administrators, because errors quote the configuration file.
 		api.Write("reload", "POST /reload", "Read the configuration file again.",
 			func(ctx context.Context, _ api.None) (admin.Reconfiguration, error) {
 				r, err := srv.reloader.Reload(ctx)
-				return r.Normal(), withStatus(http.StatusConflict, err)
+				return r.Normalized(), withStatus(http.StatusConflict, err)
 			}),
 		api.Read("getLogLevel", "GET /log-level", "The log level.", func(ctx context.Context, in processInput) (loglevel.Answer, error) {
 			return srv.logLevel(ctx, in, "")
@@ -129,8 +129,8 @@ func (srv *apiServer) accept() (result admin.Acceptance, err error) {
 		return result, nil
 	}
 	result.Dismissed = srv.reporter.symptoms.acceptLosses(0) // no grace period, because no further deletions are expected
-	if keeper := srv.components.servedState; keeper != nil && !result.Dismissed {
-		result.Group, err = keeper.Accept()
+	if monitor := srv.components.servedState; monitor != nil && !result.Dismissed {
+		result.Group, err = monitor.Accept()
 	}
 	return result, err
 }

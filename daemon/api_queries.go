@@ -23,7 +23,7 @@ func (srv *apiServer) queryOperations() []api.Operation {
 		api.Read("getStatus", "GET /status", "The state of this host, as `headgate status`.",
 			func(ctx context.Context, _ api.None) (admin.Status, error) {
 				// Add the recently failed requests. Normal prepares the status for JSON, for example by replacing nil lists.
-				return srv.reporter.withFailures(ctx, srv.reporter.status).Normal(), nil
+				return srv.reporter.withFailures(ctx, srv.reporter.status).Normalized(), nil
 			}),
 		api.Read("listProblems", "GET /problems", "What is wrong with objects.", srv.listProblems),
 		api.Read("listPeers", "GET /peers", "All upstreams, as `headgate backends`.", srv.listPeers),
@@ -103,7 +103,7 @@ func (srv *apiServer) getPeers(ctx context.Context, in peersInput) (luapush.Upst
 	return view, withStatus(http.StatusBadGateway, err)
 }
 
-func (srv *apiServer) explainRequest(ctx context.Context, in struct{ Body explain.Question }) (explain.Explanation, error) {
+func (srv *apiServer) explainRequest(ctx context.Context, in struct{ Body explain.Query }) (explain.Explanation, error) {
 	e, err := srv.explain.explainRequest(ctx, in.Body)
 	if errors.Is(err, explain.ErrQuestion) {
 		return e, withStatus(http.StatusBadRequest, err)

@@ -17,7 +17,7 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 	ctx, cancel := context.WithTimeout(ctx, appliedTimeout)
 	defer cancel()
 	// Get a consistent copy of the reconcile loop's state, taken between two passes.
-	moment, err := sy.loop.Moment(ctx)
+	loopState, err := sy.loop.CurrentState(ctx)
 	if err != nil {
 		return diff.DaemonState{}, err
 	}
@@ -32,13 +32,13 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 	// Pointers maps the name of each object in nginx to its content hash, and Bodies maps each hash to a size.
 	// Resolutions are DNS results, and Verdicts are the results of the active health checks.
 	response := diff.Applied{
-		Version: sy.env.base.Version, Revision: moment.Applied.Revision, Known: moment.Applied.Known,
-		Config: moment.Applied.Config, LuaBuild: moment.Applied.LuaBuild, Schema: moment.Applied.Schema,
-		StateBytes: moment.Applied.StateBytes, MemoryRefused: moment.Applied.MemoryRefused,
-		Pointers: moment.Applied.Pointers, Bodies: moment.Applied.Bodies, Identities: diff.Identities(moment.Identities),
+		Version: sy.env.base.Version, Revision: loopState.Applied.Revision, Known: loopState.Applied.Known,
+		Config: loopState.Applied.Config, LuaBuild: loopState.Applied.LuaBuild, Schema: loopState.Applied.Schema,
+		StateBytes: loopState.Applied.StateBytes, MemoryRefused: loopState.Applied.MemoryRefused,
+		Pointers: loopState.Applied.Pointers, Bodies: loopState.Applied.Bodies, Identities: diff.Identities(loopState.Identities),
 		Options: diff.Options{Options: options}, Layout: active.layout, PreviewSettings: sy.translator.previewConfigMaps,
 		IngressNginx: sy.env.config.Compat.IngressNginx, IngressClasses: sy.env.config.IngressClasses,
-		Resolutions: moment.Resolutions, Verdicts: moment.Verdicts, StateDir: sy.env.config.StateDir, LastGood: sy.env.paths.LastGood,
+		Resolutions: loopState.Resolutions, Verdicts: loopState.Verdicts, StateDir: sy.env.config.StateDir, LastGood: sy.env.paths.LastGood,
 		Providers: sy.inputs.issuers.Known(), Manifests: sy.env.config.Manifests, Objects: loopStatus.Objects,
 	}
 	sy.addExtraSources(&response)
@@ -50,10 +50,10 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 		response.RefusedPorts = build.RefusedPorts // the ports that it cannot open
 		response.TakenUDP = build.TakenUDP         // the UDP ports that other programs have bound
 	}
-	for _, p := range moment.Problems {
+	for _, p := range loopState.Problems {
 		response.Problems = append(response.Problems, assemble.Problem(p))
 	}
-	return diff.DaemonState{Answer: response, State: moment.State}, nil
+	return diff.DaemonState{Answer: response, State: loopState.State}, nil
 }
 
 // addExtraSources adds the inputs that do not come from the main cluster: plugins, additional clusters and ACME certificates.

@@ -43,10 +43,10 @@ type components struct {
 // The syncer (the reconcile loop) depends on the features, so it is created later. They must not call getSyncer before they are started.
 func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog.Log, getSyncer func() *syncer) *components {
 	clustersComponent, clusterManager := clusters.Component(host)
-	homeComponent, homeKeeper := home.Component(host, homeAccess(inputs, clusterManager, getSyncer))
+	homeComponent, homeCoordinator := home.Component(host, homeAccess(inputs, clusterManager, getSyncer))
 	acmeComponent, acmeManager := acme.Component(host)
 	groupComponent, groupTraffic := groupsync.Component(host)
-	stateComponent, stateKeeper := servedstate.Component(host, servedStateAccess(inputs, getSyncer), clusterManager)
+	stateComponent, stateMonitor := servedstate.Component(host, servedStateAccess(inputs, getSyncer), clusterManager)
 	quarantineGuard := quarantine.New(host, quarantineAccess(inputs, stateLog, clusterManager))
 	return &components{
 		all: component.NewSet(host.Log,
@@ -68,8 +68,8 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 		),
 		acme:         acmeManager,
 		clusters:     clusterManager,
-		home:         homeKeeper,
-		servedState:  stateKeeper,
+		home:         homeCoordinator,
+		servedState:  stateMonitor,
 		quarantine:   quarantineGuard,
 		groupTraffic: groupTraffic,
 		servesACME:   acmeComponent.Layer != nil, // A Layer is how a feature adds objects.
@@ -104,8 +104,8 @@ func (cs *components) managedCertificates() []acme.Managed {
 
 // servedSummary returns a summary of what this host serves, and the result of comparing it with the other hosts.
 func (cs *components) servedSummary() (served.Summary, served.Finding) {
-	if keeper := cs.servedState; keeper != nil {
-		return keeper.Summary()
+	if monitor := cs.servedState; monitor != nil {
+		return monitor.Summary()
 	}
 	return served.Summary{}, served.Finding{}
 }

@@ -48,8 +48,8 @@ func (o configMapState) addToBuild(r *compose.Result) *compose.Result {
 }
 
 // restore combines headgate.yaml with the last known values of the ConfigMap.
-func (ct *configTranslator) restore(file config.Config, kept configmap.Kept, includeFiles includedFiles) *activeConfig {
-	restored := configmap.Restore(file, kept)
+func (ct *configTranslator) restore(file config.Config, lastKnown configmap.Kept, includeFiles includedFiles) *activeConfig {
+	restored := configmap.Restore(file, lastKnown)
 	active := ct.translate(restored.Config, includeFiles)
 	active.configMap = configMapState{Result: restored, file: file}
 	return active
@@ -57,11 +57,11 @@ func (ct *configTranslator) restore(file config.Config, kept configmap.Kept, inc
 
 // initialConfig returns the configuration that applies until the cluster has been read.
 func (ct *configTranslator) initialConfig(ctx context.Context) *activeConfig {
-	kept, err := configmap.Load(ct.env.config)
+	lastKnown, err := configmap.Load(ct.env.config)
 	if err != nil {
 		ct.env.log.Warn("the last values of the ConfigMap are lost: nothing is applied until it is read", "err", err)
 	}
-	active := ct.restore(ct.env.config, kept, ct.loadIncludesAtStart(ctx, kept))
+	active := ct.restore(ct.env.config, lastKnown, ct.loadIncludesAtStart(ctx, lastKnown))
 	active.configMap.lost = err != nil
 	return active
 }

@@ -105,29 +105,29 @@ func (d *daemon) loopStatus() reconcile.Status { return d.syncer.loop.Status() }
 func (d *daemon) componentHost(tokens *auth.Keyring) *component.Host {
 	env := d.env
 	return &component.Host{
-		Name:            env.hostName(),
-		Version:         env.base.Version,
-		Private:         env.private,
-		FirstStart:      d.plane.stateLog.Revision() == 0, // Nothing has ever been sent to nginx.
-		Log:             env.log,
-		Paths:           env.paths,
-		Machine:         env.machine,
-		Config:          env.config,
-		CurrentConfig:   func() *config.Config { return &env.active.Load().config },
-		CurrentOptions:  func() *compose.Options { return &env.active.Load().options },
-		CurrentIncludes: func() []nginxconf.Include { return env.active.Load().included.LastGood },
-		LoggedPointers:  d.plane.loggedPointers, // lists the objects in nginx's state log on disk
-		Loop:            d.loopStatus,
-		NewestObjects:   func() *snapshot.Snapshot { return d.syncer.newestObjects() }, // a closure, because d.syncer is still nil
-		Manifests:       d.inputs.manifests,
-		Cluster:         d.inputs.source.cluster,
-		Proxy:           d.plane.control,
-		ProxyProcess:    func() *nginxproc.Proxy { return d.plane.proxy },
-		Forwarded:       d.plane.kernel.Figures, // fetches the kernel's TCP and UDP counters
-		Validator:       d.plane.validator(),
-		Traffic:         &d.telemetry.traffic,
-		Metrics:         d.telemetry.metrics,
-		Tokens:          tokens,
+		Name:             env.hostName(),
+		Version:          env.base.Version,
+		Private:          env.private,
+		FirstStart:       d.plane.stateLog.Revision() == 0, // Nothing has ever been sent to nginx.
+		Log:              env.log,
+		Paths:            env.paths,
+		Machine:          env.machine,
+		Config:           env.config,
+		CurrentConfig:    func() *config.Config { return &env.active.Load().config },
+		CurrentOptions:   func() *compose.Options { return &env.active.Load().options },
+		CurrentIncludes:  func() []nginxconf.Include { return env.active.Load().included.LastGood },
+		SavedObjectNames: d.plane.loggedPointers, // lists the objects in nginx's state log on disk
+		LoopStatus:       d.loopStatus,
+		NewestObjects:    func() *snapshot.Snapshot { return d.syncer.newestObjects() }, // a closure, because d.syncer is still nil
+		Manifests:        d.inputs.manifests,
+		Cluster:          d.inputs.source.cluster,
+		Proxy:            d.plane.control,
+		ProxyProcess:     func() *nginxproc.Proxy { return d.plane.proxy },
+		ForwardingStats:  d.plane.kernel.Figures, // fetches the kernel's TCP and UDP counters
+		Validator:        d.plane.validator(),
+		Traffic:          &d.telemetry.traffic,
+		Metrics:          d.telemetry.metrics,
+		Tokens:           tokens,
 	}
 }
 

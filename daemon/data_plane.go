@@ -111,6 +111,6 @@ func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Co
 
 // loggedPointers returns the keys of all objects in the state log.
 func (dp *dataPlane) loggedPointers() []string {
-	pointers, _ := dp.stateLog.Held()
-	return slices.Collect(maps.Keys(pointers))
+	hashByKey, _ := dp.stateLog.Held()
+	return slices.Collect(maps.Keys(hashByKey))
 }

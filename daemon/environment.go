@@ -33,7 +33,7 @@ type environment struct {
 	private bool
 	// opensListeners makes a private gateway open the configured TCP listeners anyway, for `headgate plugin test`.
 	// Such a gateway ignores the administrator's custom nginx directives, and writes its error log directly.
-	listens bool
+	opensListeners bool
 	// nginxAs is the user under which nginx runs when this process is root. If it is nil, nginx runs as the same user as this process.
 	nginxAs *syscall.Credential
 }
@@ -57,7 +57,7 @@ func (env *environment) prepareMachine(ctx context.Context) (assemble.Machine, s
 	if m, err = assemble.Prepare(env.config, env.paths, found, time.Now()); err != nil {
 		return m, "", err
 	}
-	if refused := m.Certificate.Refused; refused != nil {
+	if refused := m.Certificate.SetAsideErr; refused != nil {
 		env.log.Warn("a new default certificate was made: the one that was there cannot be used", "err", refused)
 	}
 	env.base.Certificates = []admin.Certificate{{ID: "default", NotAfter: m.Certificate.NotAfter}}

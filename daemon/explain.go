@@ -36,11 +36,11 @@ func (s *explainService) Peers(ctx context.Context, upstream string) (json.RawMe
 	return s.control.Peers(ctx, upstream)
 }
 
-func (s *explainService) explainRequest(ctx context.Context, request explain.Question) (explain.Explanation, error) {
+func (s *explainService) explainRequest(ctx context.Context, request explain.Query) (explain.Explanation, error) {
 	options, loopStatus := s.active().options, s.status()
 	// Result is the latest build of the routes. Opened lists the listeners that Gateways have added to the configured listeners.
 	return explain.Explain(ctx, request, s, explain.DaemonState{
-		Listeners: options.Listeners, Opened: loopStatus.Opened, Settings: options.Settings, Result: loopStatus.Result,
+		Listeners: options.Listeners, GatewayListeners: loopStatus.Opened, Settings: options.Settings, Result: loopStatus.Result,
 		Snapshot: loopStatus.Objects, Now: time.Now(), Observe: s.observe,
 		History: s.history,
 	})

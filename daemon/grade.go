@@ -93,7 +93,7 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 	var nextAssessment time.Time
 	for waited := false; ; waited = true {
 		loop := rp.syncer.loop.Status()
-		serves, finding := rp.components.servedSummary()
+		servedSummary, finding := rp.components.servedSummary()
 		if sample := rp.sampleHealth(loop, finding); sample != last || !time.Now().Before(nextAssessment) {
 			last = sample
 			nextAssessment = time.Now().Add(gradeInterval - fastSampleInterval) // The margin allows for a slightly early tick.
@@ -102,10 +102,10 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 				wakeup.Send(rp.grading.faulty)
 			}
 			// A host that is Preparing keeps its VIPs, but takes none from an equally healthy host.
-			report = admin.GradeReport{Assessment: s.Grade, Preparing: sample.openingPorts || s.Group.LacksUnknown}
+			report = admin.GradeReport{Assessment: s.Grade, Preparing: sample.openingPorts || s.Group.MissingFilesUnknown}
 			// The host does not know yet whether it lacks files that other hosts have. Shortly after the start, it will probably find out soon,
 			// so assess again at the next tick.
-			if s.Group.LacksUnknown && time.Since(s.Started) < time.Minute {
+			if s.Group.MissingFilesUnknown && time.Since(s.Started) < time.Minute {
 				nextAssessment = time.Time{}
 			}
 		}
@@ -113,7 +113,7 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 		// interval, so that the two processes do not spin.
 		report.Serves = known.Serves
 		if waited || !report.Equal(known) {
-			report.Serves = serves
+			report.Serves = servedSummary
 		}
 		if !report.Equal(known) {
 			return report

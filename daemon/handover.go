@@ -35,8 +35,8 @@ func (rp *reporter) closeIdleConnectionsAfterHandover(ctx context.Context) error
 		if err != nil || !hasHealthierPartner(status.Status) {
 			continue
 		}
-		switch current, active := epochOf(status); {
-		case active: // The handover is not complete yet.
+		switch current, hasVIP := epochOf(status); {
+		case hasVIP: // The handover is not complete yet.
 			nextPoll = tick.After(handoverInterval)
 		case current.activations > 0 && current != handled: // The host has had a VIP since the last reload.
 			handled = current

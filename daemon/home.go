@@ -18,11 +18,11 @@ import (
 // the cluster from which headgate reads its routes. An administrator can switch it with `headgate clusters home`.
 func homeAccess(inputs *buildInputs, manager *clusters.Manager, getSyncer func() *syncer) home.Daemon {
 	return home.Daemon{
-		Watch:    inputs.source.watch,
-		Guarded:  inputs.guard, // the cluster's objects, protected against suspicious mass deletions
-		Clusters: manager,
-		Applied:  func(ctx context.Context) (home.Baseline, error) { return getSyncer().homeBaseline(ctx) },
-		Pointers: func() (map[string]string, bool) { return getSyncer().proxyPointers() },
+		Watch:           inputs.source.watch,
+		Guarded:         inputs.guard, // the cluster's objects, protected against suspicious mass deletions
+		Clusters:        manager,
+		CurrentBaseline: func(ctx context.Context) (home.Baseline, error) { return getSyncer().homeBaseline(ctx) },
+		Pointers:        func() (map[string]string, bool) { return getSyncer().proxyPointers() },
 		PreviewAbove: func(layer layers.Layer, base *snapshot.Snapshot) *snapshot.Snapshot {
 			return getSyncer().objects.PreviewAbove(layer, base)
 		},
@@ -31,18 +31,18 @@ func homeAccess(inputs *buildInputs, manager *clusters.Manager, getSyncer func()
 
 // homeBaseline captures the currently served state, so that the routes of a new home cluster can be compared with it.
 func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
-	moment, err := sy.appliedState(ctx)
+	applied, err := sy.appliedState(ctx)
 	if err != nil {
 		return home.Baseline{}, err
 	}
 	compare := func(ctx context.Context, objects *snapshot.Snapshot, reachability *reach.Table) (diffreport.Report, *compose.Result, error) {
 		// Repeat the current build with the new home's objects, and with its table of how pods are reached.
-		moment.Answer.Ways = reachability
+		applied.Answer.Ways = reachability
 		// A broken route in the new home must not fall back to the rules of the route with the same name in the old home.
-		moment.Answer.Objects = objects
-		return moment.Compare(ctx, objects, sy.plane.control)
+		applied.Answer.Objects = objects
+		return applied.Compare(ctx, objects, sy.plane.control)
 	}
-	return home.Baseline{Ways: moment.Answer.Ways, Compare: compare}, nil
+	return home.Baseline{Ways: applied.Answer.Ways, Compare: compare}, nil
 }
 
 // proxyPointers returns the index of the objects that nginx serves, taken from the state log on disk. known is false until nginx has
@@ -57,31 +57,31 @@ func (sy *syncer) proxyPointers() (pointers map[string]string, known bool) {
 // A stored copy of the home cluster's objects can replace the live objects.
 func (sy *syncer) stackLayers() {
 	var base layers.Source = sy.inputs.guard
-	if keeper := sy.components.home; keeper != nil {
-		base = keeper.Source()
-		sy.inputs.source.secrets = namedOrStored{sy.inputs.source.secrets, keeper}
-		sy.inputs.source.configMaps = namedOrStored{sy.inputs.source.configMaps, keeper}
+	if coordinator := sy.components.home; coordinator != nil {
+		base = coordinator.Source()
+		sy.inputs.source.secrets = storedCopyFetcher{sy.inputs.source.secrets, coordinator}
+		sy.inputs.source.configMaps = storedCopyFetcher{sy.inputs.source.configMaps, coordinator}
 	}
 	sy.objects = layers.NewStack(base, sy.components.all.Layers()...)
 }
 
-// namedOrStored wraps the watcher of referenced Secrets or ConfigMaps. While the stored copy of the home cluster is in use, it reports
+// storedCopyFetcher wraps the watcher of referenced Secrets or ConfigMaps. While the stored copy of the home cluster is in use, it reports
 // them as loaded, so that the reconcile loop does not wait for the API server.
-type namedOrStored struct {
+type storedCopyFetcher struct {
 	reconcile.OnDemandFetcher
-	keeper *home.Coordinator
+	coordinator *home.Coordinator
 }
 
 // Want requests the objects, and reports whether the reconcile loop can go on without waiting for them.
-func (n namedOrStored) Want(keys []snapshot.Key) bool {
-	return n.OnDemandFetcher.Want(keys) || n.keeper.Stored() != nil
+func (n storedCopyFetcher) Want(keys []snapshot.Key) bool {
+	return n.OnDemandFetcher.Want(keys) || n.coordinator.Stored() != nil
 }
 
 // checkClusters refuses a configuration that would remove a cluster in use, or change the home without `headgate clusters home`.
 func (rl *reloader) checkClusters(next config.Config) error {
 	// HandlesReload is true if the old or the new configuration lists clusters.
-	if keeper := rl.components.home; keeper != nil && home.HandlesReload(rl.env.active.Load().config, next) {
-		if err := keeper.CheckReload(rl.file, next); err != nil {
+	if coordinator := rl.components.home; coordinator != nil && home.HandlesReload(rl.env.active.Load().config, next) {
+		if err := coordinator.CheckReload(rl.file, next); err != nil {
 			return err
 		}
 	}

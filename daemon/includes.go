@@ -22,7 +22,7 @@ func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapVa
 		return includedFiles{}
 	}
 	// Test with the effective settings: headgate.yaml plus the last known values of the ingress-nginx ConfigMap.
-	trial := ct.newTrial(configmap.Restore(ct.env.config, configMapValues).Config)
+	validator := ct.newIncludeValidator(configmap.Restore(ct.env.config, configMapValues).Config)
 	lastGood, err := includes.Load(ct.env.paths.Includes)
 	if err != nil {
 		ct.env.log.Warn("the last good versions of the nginx directives are lost", "err", err)
@@ -30,21 +30,21 @@ func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapVa
 	// A host is new if it has never sent anything to nginx. Without last good versions, the files on disk are the only record of the
 	// intended access control, so AcceptFirst reports each rejected file as missing.
 	if isNewHost := len(lastGood) == 0 && ct.plane.stateLog.Revision() == 0; isNewHost || err != nil {
-		return ct.logIncluded(trial.AcceptFirst(ctx))
+		return ct.logIncluded(validator.AcceptFirst(ctx))
 	}
-	return ct.logIncluded(trial.Accept(ctx, lastGood))
+	return ct.logIncluded(validator.Accept(ctx, lastGood))
 }
 
 // loadIncludesForReload reads the files again, and tests them with the next configuration.
 func (ct *configTranslator) loadIncludesForReload(ctx context.Context, next config.Config) includedFiles {
 	active := ct.env.active.Load()
 	// Take the settings of next that a reload can change, and add the last known values of the ingress-nginx ConfigMap.
-	trial := ct.newTrial(configmap.Restore(active.configMap.file.Reloaded(next), active.configMap.Kept).Config)
-	return ct.logIncluded(trial.Accept(ctx, active.included.LastGood))
+	validator := ct.newIncludeValidator(configmap.Restore(active.configMap.file.Reloaded(next), active.configMap.Kept).Config)
+	return ct.logIncluded(validator.Accept(ctx, active.included.LastGood))
 }
 
-// newTrial prepares a test of the files in an nginx.conf that has the settings of c, but no routes.
-func (ct *configTranslator) newTrial(c config.Config) includes.Validator {
+// newIncludeValidator prepares a test of the files in an nginx.conf that has the settings of c, but no routes.
+func (ct *configTranslator) newIncludeValidator(c config.Config) includes.Validator {
 	return includes.Validator{
 		Dir: c.Proxy.IncludeDir, Layout: assemble.Layout(c, ct.env.paths, ct.env.machine), Test: ct.plane.proxy.Test,
 		Model: &model.Model{

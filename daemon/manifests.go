@@ -27,12 +27,12 @@ func appliedManifests(h *component.Host) component.Component {
 
 // dryRun builds the configuration for a set of objects without applying it, and compares the result with the served configuration.
 func (sy *syncer) dryRun(ctx context.Context, objects *snapshot.Snapshot) (diffreport.Report, *compose.Result, error) {
-	moment, err := sy.appliedState(ctx)
+	applied, err := sy.appliedState(ctx)
 	if err != nil {
 		return diffreport.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
 	}
 	// objects already includes the applied manifests. Add the objects of the later components, such as ACME certificates.
-	return moment.Compare(ctx, sy.objects.PreviewAbove(sy.inputs.manifests, objects), sy.plane.control)
+	return applied.Compare(ctx, sy.objects.PreviewAbove(sy.inputs.manifests, objects), sy.plane.control)
 }
 
 // newStandaloneSource returns an always empty, always healthy source. It is for a host that gets all objects from `headgate apply`.
@@ -45,7 +45,7 @@ func newStandaloneSource() source {
 		afterPass:  func(kubestatus.Desired) {},
 		publish:    func(config.Publish) error { return nil },
 		apiServers: func() []netip.Addr { return nil },
-		signs:      func() lossguard.SourceHealth { return lossguard.SourceHealth{Healthy: true} },
+		faultSigns: func() lossguard.SourceHealth { return lossguard.SourceHealth{Healthy: true} },
 	}
 }
 

@@ -22,7 +22,7 @@ import (
 const privateTimeout = time.Minute
 
 // ExplainManifests runs a private gateway with the manifests of c, and explains how it would handle one request.
-func ExplainManifests(ctx context.Context, c config.Config, version string, q explain.Question) (e explain.Explanation, err error) {
+func ExplainManifests(ctx context.Context, c config.Config, version string, q explain.Query) (e explain.Explanation, err error) {
 	// Fail early on a missing folder, because the daemon would wait for it to appear.
 	if _, err := manifests.Read(manifests.Config{Folders: c.Manifests}, time.Now()); err != nil {
 		return e, err
@@ -49,7 +49,7 @@ func WithProxy(ctx context.Context, c config.Config, version string, use func(ad
 // use receives the problems of the objects, and the path of nginx's error log.
 func WithListeners(ctx context.Context, c config.Config, version string, use func(problems []problem.Problem, errorLog string)) error {
 	listen := func(env *environment) {
-		env.listens = true
+		env.opensListeners = true
 		env.paths.ErrorLog = filepath.Join(env.paths.ProxyDir, "error.log")
 	}
 	return runPrivately(ctx, c, version, listen, func(ctx context.Context, d *daemon) error {
@@ -119,12 +119,12 @@ func runPrivately(
 	if err != nil {
 		return err
 	}
-	runErr := make(chan error, 1) // buffered, so that the goroutine never blocks
+	runResult := make(chan error, 1) // buffered, so that the goroutine never blocks
 	runCtx, stop := context.WithCancel(ctx)
-	go func() { runErr <- d.run(runCtx) }()
+	go func() { runResult <- d.run(runCtx) }()
 	defer func() {
 		stop()
-		err = errors.Join(err, <-runErr)
+		err = errors.Join(err, <-runResult)
 	}()
 	if err := d.syncer.awaitReady(ctx); err != nil {
 		return err

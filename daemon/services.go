@@ -108,12 +108,12 @@ type streamStats struct {
 
 // trafficOf returns the counters of one stream, and an error message or "".
 func (f *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string) {
-	kernel, inKernel := f.kernel[forward.KeyOf(stream)]
-	process, inProcess := f.process[relay.KeyOf(stream)]
+	kernel, hasKernelStats := f.kernel[forward.KeyOf(stream)]
+	process, hasProcessStats := f.process[relay.KeyOf(stream)]
 	switch {
 	case stream.InKernel() && f.kernelErr != nil:
 		return nil, f.kernelErr.Error()
-	case stream.InKernel() && inKernel:
+	case stream.InKernel() && hasKernelStats:
 		// Unprotected counts the connections that would break if this host failed. For the stream process below, that is all of them.
 		return &services.Traffic{
 			Active: kernel.Active, Unprotected: kernel.Unprotected, Connections: kernel.Connections, ReceivedBytes: kernel.BytesIn,
@@ -124,7 +124,7 @@ func (f *streamStats) trafficOf(stream *model.Stream) (*services.Traffic, string
 		return nil, "the kernel does not have it yet"
 	case f.processErr != nil:
 		return nil, fmt.Sprintf("the stream process does not answer (systemctl status headgate-stream): %v", f.processErr)
-	case !inProcess:
+	case !hasProcessStats:
 		return nil, "the stream process does not have it yet"
 	}
 	// Include the kernel's denials, because it checks the source ranges before a connection reaches the process.

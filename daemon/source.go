@@ -50,8 +50,8 @@ type source struct {
 	// apiServers returns the addresses of the API servers, which backends must not use.
 	apiServers func() []netip.Addr
 	// faultSigns reports indications that the source is faulty, for the loss guard. relist rereads all objects, and may be nil.
-	signs  func() lossguard.SourceHealth
-	relist func()
+	faultSigns func() lossguard.SourceHealth
+	relist     func()
 	// rescan rereads the folders, and returns once the objects are up to date. It is nil for other sources.
 	rescan func(context.Context) error
 	// secrets and configMaps watch individual objects once something references them. They are nil if the source reads all objects.
@@ -74,7 +74,7 @@ func (s *source) newLossGuard(c config.Config, file string, log *slog.Logger) *l
 		}
 	}
 	return lossguard.New(lossguard.Config{
-		Source: s.objects, Health: s.signs, Relist: s.relist, Limits: assemble.LossGuard(c), MaxAge: time.Duration(c.LossGuard.MaxAge),
+		Source: s.objects, Health: s.faultSigns, Relist: s.relist, Limits: assemble.LossGuard(c), MaxAge: time.Duration(c.LossGuard.MaxAge),
 		File: file, Identity: assemble.SourceIdentity(c), IdentityOf: identityOf, Logger: log.With("component", "lossguard"),
 	})
 }
@@ -109,7 +109,7 @@ func newFolderSource(c config.Config, log *slog.Logger) (source, error) {
 		afterPass:  func(kubestatus.Desired) {},
 		publish:    func(config.Publish) error { return nil },
 		apiServers: func() []netip.Addr { return nil },
-		signs:      func() lossguard.SourceHealth { return assemble.FolderSigns(folders.Health()) },
+		faultSigns: func() lossguard.SourceHealth { return assemble.FolderSourceHealth(folders.Health()) },
 	}, nil
 }
 
@@ -133,7 +133,7 @@ func newClusterSource(c config.Config, version string, host *programmed.Host, lo
 		return source{}, err
 	}
 	// The "home" is the cluster that defines the routes. `headgate clusters home` can override the kubeconfig of the file.
-	watchConfig := assemble.HomeWatch(c, home.InForce(c).Kubeconfig, version)
+	watchConfig := assemble.HomeWatch(c, home.EffectiveConfig(c).Kubeconfig, version)
 	watchConfig.Logger = log.With("component", "kubewatch")
 	watchConfig.GatewayDir = assemble.PathsOf(c).Gateways
 	watchConfig.ServersFile = assemble.PathsOf(c).APIServers
@@ -157,7 +157,7 @@ func newClusterSource(c config.Config, version string, host *programmed.Host, lo
 		afterPass:  func(kubestatus.Desired) {},
 		publish:    func(config.Publish) error { return nil },
 		apiServers: cluster.APIServers,
-		signs:      func() lossguard.SourceHealth { return assemble.ClusterSigns(cluster.Health()) },
+		faultSigns: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(cluster.Health()) },
 		relist:     cluster.Relist,
 		secrets:    cluster,
 		configMaps: cluster.ConfigMaps(),

@@ -76,8 +76,8 @@ func (rp *reporter) collectReports(loop reconcile.Status) (admin.Status, assembl
 	if keys := rp.reloader.awaitingRestart.Load(); keys != nil {
 		base.PendingRestart = pendingRestart("headgate", *keys)
 	}
-	base.Reach = rp.inputs.reachability.Summary() // how the pods are reached
-	base.Forwarding = rp.plane.kernel.Trouble()   // a lasting error in sending the TCP and UDP services to the kernel, or ""
+	base.Reach = rp.inputs.reachability.Summary()           // how the pods are reached
+	base.ForwardingError = rp.plane.kernel.FailureMessage() // a lasting error in sending the TCP and UDP services to the kernel, or ""
 	base.Tracing = admin.Tracing(rp.telemetry.traces.Stats())
 	base.Conditions = rp.observeSymptoms() // failing routes, sudden losses of routes, and slow builds
 	rp.components.all.Status(&base)
@@ -188,7 +188,7 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 	if len(pending) == 0 && loop.Ready {
 		addPendingIf(!rp.plane.awaitWorkers(ctx, &loop), fmt.Sprintf("not all workers of the proxy have reported revision %d", loop.Applied))
 	}
-	addPendingIf(!rp.plane.kernel.Current(), "the VIP process has not acknowledged the TCP and UDP services")
+	addPendingIf(!rp.plane.kernel.IsAcknowledged(), "the VIP process has not acknowledged the TCP and UDP services")
 	addPendingIf(!rp.env.private && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
 	own := rp.statusAt(loop)
 	s := rp.withProcesses(context.WithoutCancel(ctx), own)

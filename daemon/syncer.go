@@ -80,7 +80,7 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 	if lastGood.Classless == nil {
 		lastGood.Classless = sy.plane.storedState().Served()
 	}
-	builder.Remember(lastGood)
+	builder.Restore(lastGood)
 	sy.history = changes.New(sy.env.defaultMaxBodyBytes, func(e changes.Entry) { events.Publish("change", e) })
 	c := reconcile.Config{
 		Source: sy.objects, Resolver: sy.inputs.resolver, Providers: sy.inputs.issuers,
@@ -156,8 +156,8 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 func (sy *syncer) newestObjects() *snapshot.Snapshot {
 	objects, complete := sy.inputs.source.objects.Snapshot()
 	// Until the cluster has been read completely, prefer the stored copy of its objects.
-	if keeper := sy.components.home; keeper != nil && !complete {
-		objects = cmp.Or(keeper.Stored(), objects)
+	if coordinator := sy.components.home; coordinator != nil && !complete {
+		objects = cmp.Or(coordinator.Stored(), objects)
 	}
 	return sy.objects.Preview(objects) // adds the objects of the components
 }

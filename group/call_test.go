@@ -24,7 +24,7 @@ type fakeChannel struct {
 
 func (c fakeChannel) Members(context.Context) ([]string, error) { return c.members, c.listError }
 
-func (c fakeChannel) Ask(ctx context.Context, host string, request []byte) ([]byte, error) {
+func (c fakeChannel) Call(ctx context.Context, host string, request []byte) ([]byte, error) {
 	if host == c.olderHost {
 		return nil, gossip.ErrOlderRelease
 	}

@@ -26,8 +26,8 @@ const MaxBodyBytes = gossip.MaxQueryBytes - 2<<10
 type Channel interface {
 	// Members returns the names of the other hosts that are alive.
 	Members(ctx context.Context) ([]string, error)
-	// Ask sends a request to a host and returns its response. It returns gossip.ErrOlderRelease if the host does not know the topic.
-	Ask(ctx context.Context, host string, request []byte) ([]byte, error)
+	// Call sends a request to a host and returns its response. It returns gossip.ErrOlderRelease if the host does not know the topic.
+	Call(ctx context.Context, host string, request []byte) ([]byte, error)
 }
 
 // Message is a request or a response. Head and Error are encoded in the line of JSON, and Body follows that line.
@@ -60,7 +60,7 @@ func SendMessage[Response, Request any](
 ) (Message[Response], error) {
 	text, err := request.encode()
 	if err == nil {
-		text, err = channel.Ask(ctx, host, text)
+		text, err = channel.Call(ctx, host, text)
 	}
 	if err != nil {
 		return Message[Response]{}, err

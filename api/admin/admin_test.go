@@ -127,7 +127,7 @@ func compareGolden(t *testing.T, name string, got []byte) {
 func TestJSON(t *testing.T) {
 	for name, s := range sampleStatuses() {
 		t.Run(name, func(t *testing.T) {
-			out, err := json.MarshalIndent(s.Normal(), "", "  ")
+			out, err := json.MarshalIndent(s.Normalized(), "", "  ")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -153,7 +153,7 @@ func TestDegraded(t *testing.T) {
 		"unhealthy": {func(s *Status) { s.Source.Healthy = false }, "cannot be read since 2026-11-29T02:00:00Z: unknown"},
 		"last good": {func(s *Status) { s.LastKnownGood = true }, "last known good"},
 		"proxy":     {func(s *Status) { s.Proxy.Reachable = false }, "does not answer: unknown"},
-		"rival":     {func(s *Status) { s.Rival = "abc" }, "another daemon (abc)"},
+		"rival":     {func(s *Status) { s.RivalDaemon = "abc" }, "another daemon (abc)"},
 		"too large": {func(s *Status) { s.TooLarge = []string{"host/a", "host/b"} }, "2 objects are too large for the proxy, such as host/a"},
 		"pass":      {func(s *Status) { s.Error = "x" }, "retried: x"},
 		"not ready": {func(s *Status) { s.Ready = false }, "a complete state yet"},
@@ -220,7 +220,7 @@ func TestFetchStatus(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(healthyStatus().Normal(), got); diff != "" {
+	if diff := cmp.Diff(healthyStatus().Normalized(), got); diff != "" {
 		t.Errorf("status over the socket (-want +got):\n%s", diff)
 	}
 	info, err := os.Stat(filepath.Join(dir, "admin"))

@@ -46,7 +46,7 @@ func isAccessDenied(runtimeDir string) bool {
 // serveStatus is the daemon's side of a status request. With the parameter wait, it first waits for pending changes to be applied.
 func (a Handlers) serveStatus(w http.ResponseWriter, r *http.Request) {
 	if !r.URL.Query().Has("wait") || a.Await == nil {
-		writeJSON(w, a.Status().Normal())
+		writeJSON(w, a.Status().Normalized())
 		return
 	}
 	wait, err := time.ParseDuration(r.URL.Query().Get("wait"))
@@ -56,5 +56,5 @@ func (a Handlers) serveStatus(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), min(wait, maxLongPoll))
 	defer cancel()
-	writeJSON(w, a.Await(ctx).Normal())
+	writeJSON(w, a.Await(ctx).Normalized())
 }

@@ -85,8 +85,8 @@ func FetchApplied(ctx context.Context, runtimeDir, pointer string) ([]byte, erro
 
 // Send sends a request for exactly r.Path, without the API's prefix, and returns the undecoded response body.
 func Send(ctx context.Context, runtimeDir string, r Request) ([]byte, error) {
-	content, raw := r.Body.(api.YAML)
-	if !raw && r.Body != nil {
+	content, isYAML := r.Body.(api.YAML)
+	if !isYAML && r.Body != nil {
 		var err error
 		if content, err = json.Marshal(r.Body); err != nil {
 			return nil, fmt.Errorf("encode the request: %w", err)
@@ -94,7 +94,7 @@ func Send(ctx context.Context, runtimeDir string, r Request) ([]byte, error) {
 	}
 	request := socket.Request{
 		Socket: SocketPath(runtimeDir), Method: cmp.Or(r.Method, http.MethodGet), Path: r.Path, Header: r.Header,
-		Body: bytes.NewReader(content), Timeout: cmp.Or(r.Timeout, time.Minute), Most: maxResponseBytes,
+		Body: bytes.NewReader(content), Timeout: cmp.Or(r.Timeout, time.Minute), MaxBytes: maxResponseBytes,
 	}
 	if request.Method == http.MethodGet {
 		request.Timeout = cmp.Or(r.Timeout, 10*time.Second)

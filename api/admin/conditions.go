@@ -67,8 +67,8 @@ func (s Status) proxyConditions() (list health.List) {
 	} else if s.Source.Synced && !s.Ready { // All objects have been read, but not all applied.
 		list.Add(health.StateIncomplete, "the proxy has not acknowledged a complete state yet")
 	}
-	if s.Rival != "" {
-		list.Add(health.RivalDaemon, "another daemon (%s) pushes to the same proxy: run only one, or give each its own runtimeDir", s.Rival)
+	if s.RivalDaemon != "" {
+		list.Add(health.RivalDaemon, "another daemon (%s) pushes to the same proxy: run only one, or give each its own runtimeDir", s.RivalDaemon)
 	}
 	if len(s.TooLarge) > 0 {
 		list.Add(health.ObjectsTooLarge, "%d objects are too large for the proxy, such as %s", len(s.TooLarge), s.TooLarge[0])
@@ -120,8 +120,8 @@ func (s Status) resourceConditions() (list health.List) {
 }
 
 func (s Status) featureConditions() (list health.List) {
-	if s.Forwarding != "" {
-		list.Add(health.ForwardingOutdated, "TCP and UDP services are not updated in the kernel: %s", s.Forwarding)
+	if s.ForwardingError != "" {
+		list.Add(health.ForwardingOutdated, "TCP and UDP services are not updated in the kernel: %s", s.ForwardingError)
 	}
 	for _, failed := range s.FailedComponents {
 		c := health.New(health.ComponentFailed, "component %s has failed and is being retried: %s", failed.Name, failed.Error)
@@ -153,12 +153,12 @@ func (s Status) configConditions() (list health.List) {
 	}
 	// Two kinds of files can be missing: files that the other hosts of the group have, and files with nginx directives. Each condition
 	// gives the whole list as the reason for the lower grade.
-	allMissing := strings.Join(slices.Concat(s.Group.Lacks, s.MissingIncludes), ", ")
+	allMissing := strings.Join(slices.Concat(s.Group.MissingFiles, s.MissingIncludes), ", ")
 	if len(s.MissingIncludes) > 0 {
 		c := health.New(health.DirectivesMissing, "nginx directives are not in force: %s", strings.Join(s.MissingIncludes, ", "))
 		list = append(list, c.LoweringGrade(allMissing))
 	}
-	for _, file := range s.Group.Lacks {
+	for _, file := range s.Group.MissingFiles {
 		c := health.New(health.FilesMissing,
 			"this host lacks the %s, which its group has: copy it from another host and run `headgate reload`", file)
 		list = append(list, c.About(file).LoweringGrade(allMissing))

@@ -95,7 +95,7 @@ func AwaitGrade(ctx context.Context, runtimeDir string, known GradeReport) (Grad
 	}
 	code, text, err := socket.Call(ctx, socket.Request{
 		Socket: SocketPath(runtimeDir), Method: http.MethodPost, Path: GradePath, Body: bytes.NewReader(body),
-		Timeout: gradeTimeout, Most: MaxGradeBytes,
+		Timeout: gradeTimeout, MaxBytes: MaxGradeBytes,
 	})
 	switch {
 	case err != nil:

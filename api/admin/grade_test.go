@@ -23,7 +23,7 @@ func TestOnlyFactsAboutTheHostSetTheGrade(t *testing.T) {
 		{"nothing", func(*Status) {}, grade.Current},
 		{"an expired token", func(s *Status) { s.Source.Healthy, s.Source.Error = false, "401" }, grade.Stale},
 		{"a failed push", failedPush, grade.Stale},
-		{"a missing plugin", func(s *Status) { s.Group.Lacks = []string{"plugin tenant"} }, grade.Stale},
+		{"a missing plugin", func(s *Status) { s.Group.MissingFiles = []string{"plugin tenant"} }, grade.Stale},
 		{"missing directives", func(s *Status) { s.MissingIncludes = []string{"site.conf"} }, grade.Stale},
 		{"a full disk", func(s *Status) { s.Resources = []Resource{fullDisk} }, grade.Impaired},
 		{"a read-only disk", func(s *Status) { s.StateLog.Error = "read-only file system" }, grade.Impaired},

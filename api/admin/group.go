@@ -15,12 +15,12 @@ type Group struct {
 	Differences []drift.Difference `json:"differences,omitempty"`
 	// Replication describes the exchange of rate limit counters and sessions with the other hosts.
 	Replication replication.Statistics `json:"replication"`
-	// Lacks lists the files that the other hosts had when this host was set up, and that are still missing here.
+	// MissingFiles lists the files that the other hosts had when this host was set up, and that are still missing here.
 	// An example is "plugin tenant.lua".
-	Lacks []string `json:"lacks,omitempty"`
-	// LacksUnknown is true until a new host has learned which files the other hosts have.
+	MissingFiles []string `json:"lacks,omitempty"`
+	// MissingFilesUnknown is true until a new host has learned which files the other hosts have.
 	// Until then, it does not take a virtual IP address from a healthy host.
-	LacksUnknown bool `json:"-"`
+	MissingFilesUnknown bool `json:"-"`
 }
 
 func groupMetrics() metric.Table[Status] {

@@ -42,7 +42,7 @@ func NewMetrics(status func() Status) *Metrics {
 	}
 	m.registry.MustRegister(
 		durationMetrics().Collector(func() *Metrics { return m }),
-		statusMetrics().Collector(func() Status { return status().Normal() }),
+		statusMetrics().Collector(func() Status { return status().Normalized() }),
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return m
 }

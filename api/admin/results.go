@@ -17,8 +17,8 @@ type Reconfiguration struct {
 	Refused []string `json:"refused,omitempty"`
 }
 
-// Normal returns a copy whose lists of keys are never nil, so that JSON shows [] instead of null.
-func (r Reconfiguration) Normal() Reconfiguration {
+// Normalized returns a copy whose lists of keys are never nil, so that JSON shows [] instead of null.
+func (r Reconfiguration) Normalized() Reconfiguration {
 	r.Reload = append([]string{}, r.Reload...)
 	r.Restart = append([]string{}, r.Restart...)
 	r.RestartVIP = append([]string{}, r.RestartVIP...)

@@ -82,7 +82,7 @@ func (s *Socket) Close() error { return s.socket.Close() }
 func (a Handlers) handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/status", a.serveStatus)
-	mux.HandleFunc("GET /v1/problems", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.Status().Normal().Problems) })
+	mux.HandleFunc("GET /v1/problems", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.Status().Normalized().Problems) })
 	for pattern, handler := range a.Routes {
 		mux.Handle(pattern, handler)
 	}

@@ -67,8 +67,8 @@ type Status struct {
 	Ready bool `json:"ready"`
 	// Error is the error of the last sync pass, which will be retried. It is empty if the pass succeeded.
 	Error string `json:"error,omitempty"`
-	// Forwarding explains why the kernel's rules for TCP and UDP Services could not be updated.
-	Forwarding string `json:"forwarding,omitempty"`
+	// ForwardingError explains why the kernel's rules for TCP and UDP Services could not be updated.
+	ForwardingError string `json:"forwarding,omitempty"`
 	// RefusedConfig says why the configuration file on disk is invalid. The host uses the last accepted configuration instead.
 	RefusedConfig string `json:"refusedConfig,omitempty"`
 	// PendingRestart lists the changed keys of the configuration that wait for a restart. Each entry names the command for one unit.
@@ -81,8 +81,8 @@ type Status struct {
 	FailedComponents []FailedComponent `json:"failedComponents,omitempty"`
 	// ACME lists the faults of this host's ACME client.
 	ACME []string `json:"acme,omitempty"`
-	// Rival names another daemon that pushes to the same proxy; "" when there is none.
-	Rival string `json:"rival,omitempty"`
+	// RivalDaemon names another daemon that pushes to the same proxy; "" when there is none.
+	RivalDaemon string `json:"rival,omitempty"`
 	// TooLarge names the objects that are too large for the proxy, such as "host/shop.example.com". The proxy keeps their previous versions.
 	TooLarge []string `json:"tooLarge,omitempty"`
 
@@ -363,14 +363,14 @@ func firstOrEmpty(list []string) string {
 	return list[0]
 }
 
-func roundedDuration(s float64) time.Duration {
-	return time.Duration(s * float64(time.Second)).Round(time.Second)
+func roundedDuration(seconds float64) time.Duration {
+	return time.Duration(seconds * float64(time.Second)).Round(time.Second)
 }
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// Normal completes the conditions, replaces nil lists and maps by empty ones, and sorts the certificates by expiry.
-func (s Status) Normal() Status {
+// Normalized completes the conditions, replaces nil lists and maps by empty ones, and sorts the certificates by expiry.
+func (s Status) Normalized() Status {
 	s.Conditions = append(health.List{}, s.AllConditions()...)
 	s.State = s.Conditions.State()
 	if s.Reloads == nil {

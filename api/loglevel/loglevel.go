@@ -121,7 +121,7 @@ func GetOrSet(ctx context.Context, path string, wanted config.LogLevel) (config.
 		body = `{"level":"` + string(wanted) + `"}`
 	}
 	status, text, err := socket.Call(ctx, socket.Request{
-		Socket: path, Method: method, Path: Path, Body: strings.NewReader(body), Timeout: timeout, Most: maxBodyBytes,
+		Socket: path, Method: method, Path: Path, Body: strings.NewReader(body), Timeout: timeout, MaxBytes: maxBodyBytes,
 	})
 	var response Answer
 	switch {

@@ -37,30 +37,30 @@ func FetchBGP(ctx context.Context, p Paths) (BGP, error) { return getJSON[BGP](c
 func (s Status) UnappliedBGP(c config.Config) (difference, fix string) {
 	const restart = "systemctl restart headgate-vip"
 	plan := c.BGPPlan()
-	running := map[string]speaker.Mode{}
+	runningModes := map[string]speaker.Mode{}
 	for _, v := range s.VIPs {
-		running[v.Name] = v.Mode
+		runningModes[v.Name] = v.Mode
 	}
 	// Each configured VIP must be announced in the configured way: by all hosts, only by its owner, or not by BGP at all.
 	for _, configured := range c.VIP.All() {
-		wanted, actual := configured.Mode(plan), running[configured.Name]
+		wanted, actual := configured.Mode(plan), runningModes[configured.Name]
 		if (wanted == bgpconfig.All) != (actual == speaker.ByAll) || (wanted == bgpconfig.Owner) != (actual == speaker.ByOwner) {
 			return "the VIP process does not announce " + configured.Name + " as bgp.advertisements says", restart
 		}
-		delete(running, configured.Name)
+		delete(runningModes, configured.Name)
 	}
 	// The VIPs that remain in the map are not configured. Only those that the process has created for pools may still be announced.
 	for _, v := range s.VIPs {
 		// Skip this check if c has no BGP settings at all. The user may have given only --runtime-dir, so that c is not the real configuration.
-		if !plan.Empty() && running[v.Name].BGP() && !strings.HasPrefix(v.Name, ServiceGroupPrefix) {
+		if !plan.Empty() && runningModes[v.Name].BGP() && !strings.HasPrefix(v.Name, ServiceGroupPrefix) {
 			return "the VIP process still has the VIP " + v.Name + ", which is no longer configured", restart
 		}
 	}
 	// Each configured router needs a session. An unnumbered peer has no configured address, so its session is matched by interface.
 	lacksPeer := slices.ContainsFunc(plan.PeersOf(string(s.Host)), func(p bgpconfig.Peer) bool {
-		return !slices.ContainsFunc(s.BGP, func(s bgpconfig.Session) bool {
-			discovered := p.Unnumbered() && s.Address.Zone() == p.Interface()
-			return s.Peer == p.Name && (s.Address == p.Address.Addr() || discovered)
+		return !slices.ContainsFunc(s.BGP, func(session bgpconfig.Session) bool {
+			discovered := p.Unnumbered() && session.Address.Zone() == p.Interface()
+			return session.Peer == p.Name && (session.Address == p.Address.Addr() || discovered)
 		})
 	})
 	switch {

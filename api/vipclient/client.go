@@ -107,7 +107,7 @@ func call(ctx context.Context, p Paths, method, path string, body io.Reader) (in
 }
 
 func send(ctx context.Context, request socket.Request) (int, []byte, error) {
-	request.Most = maxResponseBytes
+	request.MaxBytes = maxResponseBytes
 	code, text, err := socket.Call(ctx, request)
 	if err != nil {
 		why := socket.DescribeError(err, "'headgate vip run' does not run, or it has another runtimeDir (give --config or --runtime-dir)")

@@ -63,13 +63,13 @@ func (s Status) ownConditions() (list health.List) {
 		list.Add(health.VIPProxyNotReady, "the proxy of this host cannot serve: %s", s.Health)
 	}
 	// This reason is set while the host's health grade is so low that it hands its VIPs to healthier hosts.
-	if s.Lowered != "" {
-		own := cmp.Or(s.Grade.Grade, grade.Down) // a process of an older release lowers its priority only when it is down
+	if s.DegradedReason != "" {
+		ownGrade := cmp.Or(s.Grade.Grade, grade.Down) // a process of an older release lowers its priority only when it is down
 		command := "headgate status"
 		if s.Grade.Has(grade.Network) {
 			command = "headgate reach"
 		}
-		c := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s; see '%s'", own, s.Lowered, command)
+		c := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s; see '%s'", ownGrade, s.DegradedReason, command)
 		list = append(list, c.WithRemedy(command))
 	}
 	if s.Draining {
@@ -90,12 +90,12 @@ func (s Status) vipCondition(v speaker.VIPStatus) (health.Condition, bool) {
 	// A missing owner is normal in the state Init, while this host waits for the others. In the mode ByAll, every healthy host should
 	// announce the VIP by BGP.
 	case v.Owner == "" && v.State != speaker.Init && v.Mode == speaker.ByAll:
-		return health.New(health.VIPWithoutOwner, "no host announces %s: this host %s", v.Name, v.Wants), true
+		return health.New(health.VIPWithoutOwner, "no host announces %s: this host %s", v.Name, v.Intent), true
 	case v.Owner == "" && v.State != speaker.Init:
-		return health.New(health.VIPWithoutOwner, "%s has no owner: this host %s", v.Name, v.Wants), true
+		return health.New(health.VIPWithoutOwner, "%s has no owner: this host %s", v.Name, v.Intent), true
 	// Something, such as a link that is down, keeps this host from taking the VIP. That is no fault if the BGP settings exclude this host.
-	case v.Why != "" && !v.Excluded:
-		return health.New(health.VIPNotEligible, "this host cannot take %s: %s", v.Name, v.Why), true
+	case v.Obstacle != "" && !v.Excluded:
+		return health.New(health.VIPNotEligible, "this host cannot take %s: %s", v.Name, v.Obstacle), true
 	}
 	return health.Condition{}, false
 }
@@ -119,7 +119,7 @@ func (s Status) memberConditions() (list health.List) {
 		list = append(list, c.About(string(m.Host)))
 	}
 	// The process gives its addresses a long lifetime exactly when no member could take over. That is a fault only in a group.
-	if s.Lasting && len(s.Members) > 0 {
+	if s.HasLongLifetime && len(s.Members) > 0 {
 		list.Add(health.NoStandby, "no other host could take over")
 	}
 	if len(s.Members) >= speaker.MaxHosts { // Members does not include this host.

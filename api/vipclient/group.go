@@ -38,8 +38,8 @@ func (g Group) Members(ctx context.Context) (others []string, err error) {
 	return others, nil
 }
 
-// Ask sends a request to the daemon of one host, and returns its response.
-func (g Group) Ask(ctx context.Context, host string, request []byte) ([]byte, error) {
+// Call sends a request to the daemon of one host, and returns its response.
+func (g Group) Call(ctx context.Context, host string, request []byte) ([]byte, error) {
 	reply, err := relay(ctx, g.Paths, MessagePath, Message{host, g.Topic, request})
 	// Errors cross the socket as text, so restore this sentinel error for errors.Is.
 	if reply.Error == gossip.ErrOlderRelease.Error() {

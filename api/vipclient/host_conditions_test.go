@@ -17,11 +17,11 @@ func TestHostConditionsThatDegrade(t *testing.T) {
 	}{
 		"standby":            {func(*Status, *speaker.VIPStatus) {}, ""},
 		"drained":            {func(s *Status, _ *speaker.VIPStatus) { s.Draining = true }, ""},
-		"released":           {func(_ *Status, v *speaker.VIPStatus) { v.Released, v.Why = true, "released" }, ""},
+		"released":           {func(_ *Status, v *speaker.VIPStatus) { v.Released, v.Obstacle = true, "released" }, ""},
 		"a member is away":   {func(s *Status, _ *speaker.VIPStatus) { s.Members = []speaker.MemberStatus{{Host: "c"}} }, ""},
 		"a Service's fault":  {func(s *Status, _ *speaker.VIPStatus) { s.Services = &Services{Problems: []string{"a peer"}} }, ""},
 		"the kernel's fault": {func(s *Status, _ *speaker.VIPStatus) { s.Services = &Services{Unserved: []string{"refused"}} }, "refused"},
-		"link down":          {func(_ *Status, v *speaker.VIPStatus) { v.Why = "eth0 is down" }, "cannot take web: eth0 is down"},
+		"link down":          {func(_ *Status, v *speaker.VIPStatus) { v.Obstacle = "eth0 is down" }, "cannot take web: eth0 is down"},
 		"released to nobody": {func(_ *Status, v *speaker.VIPStatus) { v.Released, v.Owner = true, "" }, "web has no owner"},
 		"starting":           {func(_ *Status, v *speaker.VIPStatus) { v.Owner, v.State = "", speaker.Init }, "no owner yet"},
 		"stopping":           {func(s *Status, _ *speaker.VIPStatus) { s.Stopping = true }, "is stopping"},

@@ -11,9 +11,9 @@ import (
 // because of a wrong key. Otherwise it returns "". The name comes from the rejected heartbeats, so it is not authenticated.
 func (s Status) EdgeHostAt(mac string) string {
 	// Search the rejected senders from the end of the list. Each has its MAC address, and the host name that its packets claim.
-	for _, sender := range slices.Backward(s.Strangers) {
-		if sender.From == mac && sender.Claims != "" {
-			return sender.Claims
+	for _, sender := range slices.Backward(s.RejectedSenders) {
+		if sender.From == mac && sender.ClaimedHost != "" {
+			return sender.ClaimedHost
 		}
 	}
 	return ""

@@ -13,7 +13,7 @@ import (
 // if it cannot be an edge host that has lost contact with the group, because that advice would cause an outage.
 func TestOccupantAdviceNeverTargetsAnEdgeHost(t *testing.T) {
 	const mac, removeAdvice = "aa:00:00:00:00:01", "remove the address there"
-	inGroup, rejectedFromB := new(gossip.Status), []heartbeat.RejectedSender{{From: mac, Claims: "b"}}
+	inGroup, rejectedFromB := new(gossip.Status), []heartbeat.RejectedSender{{From: mac, ClaimedHost: "b"}}
 	for name, c := range map[string]struct {
 		gossip          *gossip.Status
 		members         []speaker.MemberStatus
@@ -30,7 +30,7 @@ func TestOccupantAdviceNeverTargetsAnEdgeHost(t *testing.T) {
 			rejectedFromB, `the edge host "b"`,
 		},
 	} {
-		s := Status{Status: speaker.Status{Members: c.members}, Gossip: c.gossip, Strangers: c.rejectedSenders}
+		s := Status{Status: speaker.Status{Members: c.members}, Gossip: c.gossip, RejectedSenders: c.rejectedSenders}
 		if got := s.describeOccupant(mac); !strings.Contains(got, c.want) || strings.Contains(got, removeAdvice) != (c.want == removeAdvice) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}

@@ -39,7 +39,7 @@ type Attempt struct {
 }
 
 // Tried reports whether a packet was sent.
-func (a Attempt) Tried() bool { return a.Outcome == Open || a.Outcome.Closed() }
+func (a Attempt) Tried() bool { return a.Outcome == Open || a.Outcome.Failed() }
 
 // Target is a TCP port of an edge host, either on its own address or on a virtual IP address (VIP).
 type Target struct {
@@ -92,8 +92,8 @@ const (
 	Silent   Outcome = "no answer"
 )
 
-// Closed reports that the connection was tried and failed.
-func (o Outcome) Closed() bool { return o == Refused || o == Rejected || o == Silent }
+// Failed reports that the connection was tried and failed.
+func (o Outcome) Failed() bool { return o == Refused || o == Rejected || o == Silent }
 
 // CheckPorts makes the VIP process run a port check, which takes some seconds if ports are blocked.
 // The error wraps ErrUnreachable if the process is not running.

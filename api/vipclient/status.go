@@ -30,10 +30,10 @@ type Status struct {
 	speaker.Status
 
 	// Detectors has the heartbeat statistics for each other host. This field and the next three are empty on a host without a group.
-	Detectors []heartbeat.MemberStatus   `json:"detectors"`
-	Strangers []heartbeat.RejectedSender `json:"strangers"`
-	Gossip    *gossip.Status             `json:"gossip,omitempty"`
-	Flows     []Flow                     `json:"flows"` // the VIPs whose connections are being drained
+	Detectors       []heartbeat.MemberStatus   `json:"detectors"`
+	RejectedSenders []heartbeat.RejectedSender `json:"strangers"`
+	Gossip          *gossip.Status             `json:"gossip,omitempty"`
+	Flows           []Flow                     `json:"flows"` // the VIPs whose connections are being drained
 	// DetectorStalls counts how often failure detection paused because this process itself had stalled.
 	DetectorStalls uint64  `json:"detectorStalls"`
 	Counts         []Count `json:"counts"` // state changes of the VIPs

@@ -76,7 +76,7 @@ func metricList() metric.Table[vipclient.Status] {
 			func(s vipclient.Status) float64 { return metric.Bool(s.Draining) }),
 		metric.Gauge("headgate_vip_priority_lowered",
 			"1 while this host gives way to healthier hosts because of its grade.",
-			func(s vipclient.Status) float64 { return metric.Bool(s.Lowered != "") }),
+			func(s vipclient.Status) float64 { return metric.Bool(s.DegradedReason != "") }),
 		metric.GaugeVec("headgate_vip_grade",
 			"1 for the health grade of this host, even while its daemon is down.",
 			[]string{"grade"}, emitOwnGrade),

@@ -107,11 +107,11 @@ func (f *bootstrapFlags) run(cmd *cobra.Command) error {
 	if f.print {
 		return printPlan(cmd, plan)
 	}
-	admin, err := webhooksetup.AdminConfig(f.adminKubeconfig)
+	adminConfig, err := webhooksetup.AdminConfig(f.adminKubeconfig)
 	if err != nil {
 		return failed(err)
 	}
-	cluster, err := clustersetup.New(admin, cmd.OutOrStdout())
+	cluster, err := clustersetup.New(adminConfig, cmd.OutOrStdout())
 	if err != nil {
 		return failed(err)
 	}

@@ -67,7 +67,7 @@ func withActiveHome(cmd *cobra.Command, c config.Config) config.Config {
 	}
 	// Read the daemon's stored choice as the owner of the state directory. If that fails, keep the home from the file.
 	_ = account.AsOwner(func() error {
-		c = home.InForce(c)
+		c = home.EffectiveConfig(c)
 		return nil
 	}, c.StateDir)
 	return c

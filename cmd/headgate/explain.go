@@ -19,7 +19,7 @@ import (
 )
 
 type explainFlags struct {
-	request explain.Question
+	request explain.Query
 	output  outputFormat
 }
 
@@ -90,7 +90,7 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 	if err := f.request.Check(); err != nil {
 		return usageError(err)
 	}
-	explainRequest := func(request explain.Question) (explanation explain.Explanation, err error) {
+	explainRequest := func(request explain.Query) (explanation explain.Explanation, err error) {
 		if cmd.Flags().Changed("manifests") {
 			return daemon.ExplainManifests(cmd.Context(), c, version, request)
 		}

@@ -249,11 +249,11 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return usageError(err)
 	}
-	plane, err := setup.ParseControlPlane(f.controlPlane, f.controlPlanePorts)
+	controlPlane, err := setup.ParseControlPlane(f.controlPlane, f.controlPlanePorts)
 	if err != nil {
 		return usageError(err)
 	}
-	if err := f.detectNetwork(setup.InterfaceHints(setup.WithControlPlane(config.VIP{Addresses: f.vips}, plane), bgp)); err != nil {
+	if err := f.detectNetwork(setup.InterfaceHints(setup.WithControlPlane(config.VIP{Addresses: f.vips}, controlPlane), bgp)); err != nil {
 		return usageError(err)
 	}
 	// Collect all values, and build the configuration from them. Nothing is written before it is known to be valid.
@@ -264,7 +264,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	answers := setup.Answers{
 		Kubeconfig: kubeconfigPath, Interface: f.iface, VIPs: f.vips, OwnAddress: f.address, Peers: f.members, Cluster: f.group, BGP: bgp,
 	}
-	answers.ControlPlane = plane
+	answers.ControlPlane = controlPlane
 	answers.Standalone = f.standalone
 	answers.ACMEEmail = f.acmeEmail
 	if answers.Manifests, err = f.manifestDirs(); err != nil {

@@ -134,7 +134,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	}
 	// Add the Helm values that releases reference, and then the values files that no object references.
 	files.InlineValues(input)
-	files.AddLoneValues(input, f.Products)
+	files.AddUnreferencedValues(input, f.Products)
 	result, err := convert.Run(cmd.Context(), input, f.Options)
 	if secretErr != nil {
 		return secretErr
@@ -142,9 +142,9 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 		return usageError(err)
 	}
 	f.generatedObjects = result.Objects
-	f.closed = outputdir.ClosingCausesOf(result.Routes)
+	f.closingCauses = outputdir.ClosingCausesOf(result.Routes)
 	// Merge the user's edits of an earlier objects.yaml into the new one.
-	objects, editFindings := outputdir.KeepEdits(f.out, result.Objects, f.closed)
+	objects, editFindings := outputdir.KeepEdits(f.out, result.Objects, f.closingCauses)
 	result.Findings = report.Sorted(append(result.Findings, editFindings...))
 	written := map[string][]byte{"headgate.yaml": result.Config, outputdir.ObjectsFile: objects, "rbac.yaml": result.Roles}
 	if len(result.Secrets) > 0 {

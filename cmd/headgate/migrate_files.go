@@ -27,8 +27,8 @@ type migrationFlags struct {
 	output                     outputFormat
 	// generatedObjects is the content of objects.yaml before the user's edits from an earlier run were merged into it.
 	generatedObjects []byte
-	// closed holds the reasons why routes in generatedObjects fail closed, such as access control that could not be converted.
-	closed outputdir.ClosingCauses
+	// closingCauses holds the reasons why routes in generatedObjects fail closed, such as access control that could not be converted.
+	closingCauses outputdir.ClosingCauses
 }
 
 func (f *migrationFlags) addTo(cmd *cobra.Command) {
@@ -70,7 +70,7 @@ func (f *migrationFlags) writeResults(cmd *cobra.Command, result any, page *repo
 	if files["report.html"], err = page.HTML(); err != nil {
 		return &exitError{exitUnreachable, err}
 	}
-	backups, err := outputdir.Write(f.out, names, files, f.generatedObjects, f.closed)
+	backups, err := outputdir.Write(f.out, names, files, f.generatedObjects, f.closingCauses)
 	if err != nil {
 		return &exitError{exitUnreachable, err}
 	}

@@ -68,7 +68,7 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	if err := f.validate(paths, "headgate.yaml", "rbac.yaml"); err != nil {
 		return usageError(err)
 	}
-	f.Difference = reference.Difference // looks up how headgate treats an annotation differently
+	f.CompatibilityNote = reference.Difference // looks up how headgate treats an annotation differently
 	f.Now = time.Now()
 	// Pass the flags --set and --accept on to the migration's options.
 	f.Set = f.set

@@ -32,8 +32,8 @@ Exit codes:
   3  invalid usage or configuration`,
 		Example: `  headgate proxy upgrade
   headgate proxy upgrade --force`,
-	}, func(cmd *cobra.Command, u *proxyunit.Proxy) error {
-		result, err := u.Upgrade(cmd.Context(), force)
+	}, func(cmd *cobra.Command, proxy *proxyunit.Proxy) error {
+		result, err := proxy.Upgrade(cmd.Context(), force)
 		return reportUpgrade(cmd, result, err)
 	})
 	cmd.Flags().BoolVar(&force, "force", false, "switch even if the new nginx fails the trial, or lacks a feature that is in use")
@@ -86,8 +86,8 @@ func reportUpgrade(cmd *cobra.Command, result proxyupdate.Result, err error) err
 	case err != nil:
 		return err
 	}
-	if result.Overridden != "" { // the trial of the new nginx has failed, but --force was given
-		cmd.PrintErrln("Warning:", result.Overridden)
+	if result.IgnoredTrialError != "" { // the trial of the new nginx has failed, but --force was given
+		cmd.PrintErrln("Warning:", result.IgnoredTrialError)
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "nginx was replaced: PID %d serves\n", result.MasterPID)
 	return err

@@ -94,12 +94,12 @@ func (f *restoreFlags) run(cmd *cobra.Command, source string) error {
 			report += fmt.Sprintf("Note that %v\n", err)
 		}
 	} else {
-		saved, err := plan.Apply(time.Now())
-		if saved != "" {
-			report += fmt.Sprintf("\nThe files that were replaced or removed are saved in %s.\n", saved)
+		savedArchive, err := plan.Apply(time.Now())
+		if savedArchive != "" {
+			report += fmt.Sprintf("\nThe files that were replaced or removed are saved in %s.\n", savedArchive)
 		}
-		if err != nil && saved != "" {
-			err = fmt.Errorf("%w; the earlier files are saved in %s", err, saved)
+		if err != nil && savedArchive != "" {
+			err = fmt.Errorf("%w; the earlier files are saved in %s", err, savedArchive)
 		}
 		if err != nil {
 			return failed(err)

@@ -68,7 +68,7 @@ Exit codes:
 				return &exitError{exitUnreachable, fmt.Errorf("ask the daemon: %w", err)}
 			}
 			// Normal completes and sorts the status for output. The exit code is 1 if there is any reason why the host is degraded.
-			return printWithFaults(cmd, output, status.Normal(), text.Status, len(status.Degraded()))
+			return printWithFaults(cmd, output, status.Normalized(), text.Status, len(status.Degraded()))
 		},
 	}
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait at most this `time` until the newest state is in force and the host is not degraded")

@@ -245,8 +245,8 @@ func requireArgs(names ...string) cobra.PositionalArgs {
 }
 
 // sendVIPCommand sends a command, such as "move", to the VIP process and prints the response.
-func sendVIPCommand(cmd *cobra.Command, c config.Config, name string, o vipclient.Order) error {
-	message, err := vipclient.Command(cmd.Context(), vipclient.PathsOf(c), name, o)
+func sendVIPCommand(cmd *cobra.Command, c config.Config, name string, order vipclient.Order) error {
+	message, err := vipclient.Command(cmd.Context(), vipclient.PathsOf(c), name, order)
 	if errors.Is(err, vipclient.ErrRefused) {
 		return failed(err)
 	}
@@ -265,14 +265,14 @@ func forwardToVIPProcess(cmd *cobra.Command, name string) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		var o vipclient.Order
+		var order vipclient.Order
 		if len(args) > 0 {
-			o.VIP = args[0]
+			order.VIP = args[0]
 		}
 		if len(args) > 1 {
-			o.Host = args[1]
+			order.Host = args[1]
 		}
-		return sendVIPCommand(cmd, c, name, o)
+		return sendVIPCommand(cmd, c, name, order)
 	}
 	addConfigFlags(cmd, "runtime-dir")
 	return cmd

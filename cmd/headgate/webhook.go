@@ -156,7 +156,7 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 // its exit code.
 func (f *webhookFlags) newKeys(c config.Config) (*webhook.Keys, error) {
 	address := f.address
-	if listen, on := c.Webhook.Address(); address == "" && on {
+	if listen, enabled := c.Webhook.Address(); address == "" && enabled {
 		if vips := assemble.BuildOptions(c).VIPs; listen.Addr().IsUnspecified() && len(vips) > 0 {
 			listen = netip.AddrPortFrom(vips[0], listen.Port())
 		}

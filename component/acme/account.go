@@ -50,8 +50,8 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 		return acme.Account{}, fmt.Errorf("the stored key of the account %w", err)
 	}
 	// Use the cached account if it belongs to this key. Otherwise, look the key up at the CA.
-	if known := m.ca.account; known.PrivateKey != nil && reflect.DeepEqual(known.PrivateKey.Public(), key.Public()) {
-		return known, nil
+	if cached := m.ca.account; cached.PrivateKey != nil && reflect.DeepEqual(cached.PrivateKey.Public(), key.Public()) {
+		return cached, nil
 	}
 	account, err := m.ca.GetAccount(ctx, acme.Account{PrivateKey: key})
 	switch kind := (failure{err: err}).kind(); {

@@ -73,10 +73,10 @@ type Manager struct {
 	txtRecords    recordLocks                                                  // lets one order at a time use a TXT record
 	addingRecords chan struct{}                                                // a semaphore for maxOrders calls of the DNS provider
 
-	mu      sync.Mutex           // guards the fields below
-	wanted  []claim.Order        // sorted by name
-	built   bool                 // Want has been called; before that, wanted only lists the names from Config.Served
-	running map[string]openOrder // this host's orders in progress, by name
+	mu             sync.Mutex           // guards the fields below
+	wanted         []claim.Order        // sorted by name
+	hasBuildResult bool                 // Want has been called; before that, wanted only lists the names from Config.Served
+	openOrders     map[string]openOrder // this host's orders in progress, by name
 	// postponed holds, by name, the reason why this host delays an order.
 	postponed map[string]string
 	faults    []string          // the current ACME problems of this host, for the status
@@ -85,7 +85,7 @@ type Manager struct {
 
 // New returns a Manager that does nothing until its Tasks run.
 func New(cfg Config) *Manager {
-	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), running: map[string]openOrder{}, results: map[string]uint64{}}
+	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), openOrders: map[string]openOrder{}, results: map[string]uint64{}}
 	m.resolve = cfg.Resolver.Addresses
 	m.addingRecords = make(chan struct{}, maxOrders)
 	m.ca = newAuthority(cfg)
@@ -149,7 +149,7 @@ func (m *Manager) wantServed() {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.built {
+	if !m.hasBuildResult {
 		m.wanted = orders
 	}
 }
@@ -160,9 +160,9 @@ func (m *Manager) wakeScheduler() { wakeup.Send(m.wake) }
 func (m *Manager) Want(orders []claim.Order) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !sorted.EqualSlices(orders, m.wanted) || !m.built {
+	if !sorted.EqualSlices(orders, m.wanted) || !m.hasBuildResult {
 		m.wanted = orders
-		m.built = true
+		m.hasBuildResult = true
 		m.wakeScheduler()
 	}
 }
@@ -181,7 +181,7 @@ func (m *Manager) schedule(ctx context.Context) error {
 	if m.cfg.Cluster != nil {
 		background.Go(func() { m.cfg.Cluster.Follow(ctx, m.store, m.wakeScheduler) })
 	}
-	s := &scheduler{Manager: m, orders: &background, locks: map[string]seenLock{}, renewalPolls: map[string]renewalPoll{}}
+	s := &scheduler{Manager: m, background: &background, locks: map[string]seenLock{}, renewalPolls: map[string]renewalPoll{}}
 	for {
 		s.runRound(ctx)
 		// Always pause for minPeriod, and then wait for a wake-up or for the rest of idlePeriod. Both calls return false when ctx ends.
@@ -200,7 +200,7 @@ func (m *Manager) editRecord(ctx context.Context, name string, change func(*repl
 	}
 	if m.cfg.Cluster != nil {
 		// Skip the write while the cluster's Secrets cannot even be read.
-		if _, unreadable := m.cfg.Cluster.Condition(); unreadable == nil {
+		if _, readErr := m.cfg.Cluster.ReadStatus(); readErr == nil {
 			_ = m.cfg.Cluster.Write(ctx, m.store, name) // the next round tries again, and reports it
 		}
 	}

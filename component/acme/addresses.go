@@ -25,10 +25,10 @@ const (
 	maxLookups   = 32 // the number of concurrent lookups
 )
 
-// destination describes the addresses to which a name resolves. The zero value means that the lookup has failed.
-type destination struct {
-	// addresses is a hash of the addresses, or "" if there are none.
-	addresses string
+// dnsAnswer describes the addresses to which a name resolves. The zero value means that the lookup has failed.
+type dnsAnswer struct {
+	// addressHash is a hash of the addresses, or "" if there are none.
+	addressHash string
 	// pointsHere is set if the name has addresses, and all belong to this gateway. Behind NAT, that requires the public addresses to be
 	// listed in the setting publish.addresses.
 	pointsHere bool
@@ -37,15 +37,15 @@ type destination struct {
 }
 
 // lookUp resolves a name, and compares the result with the addresses of the gateway.
-func (m *Manager) lookUp(ctx context.Context, name string, gatewayAddresses []netip.Addr) (destination, error) {
+func (m *Manager) lookUp(ctx context.Context, name string, gatewayAddresses []netip.Addr) (dnsAnswer, error) {
 	found, err := m.resolve(ctx, name)
 	if err != nil {
-		return destination{}, err
+		return dnsAnswer{}, err
 	}
 	if len(found) == 0 {
-		return destination{hint: "the name has no address in DNS"}, nil
+		return dnsAnswer{hint: "the name has no address in DNS"}, nil
 	}
-	d := destination{addresses: filter.Hash(fmt.Append(nil, found)), pointsHere: true}
+	d := dnsAnswer{addressHash: filter.Hash(fmt.Append(nil, found)), pointsHere: true}
 	if i := slices.IndexFunc(found, func(a netip.Addr) bool { return !slices.Contains(gatewayAddresses, a) }); i >= 0 {
 		d.pointsHere = false
 		d.hint = fmt.Sprintf("the name leads to %s, which this gateway does not have", found[i])
@@ -63,7 +63,7 @@ type addressWatch struct {
 
 // lookupResult is the outcome of one lookup.
 type lookupResult struct {
-	destination
+	dnsAnswer
 	at     time.Time // when the lookup began, by the CA's clock
 	failed bool
 }
@@ -100,7 +100,7 @@ func (w *addressWatch) record(name string, seen lookupResult) bool {
 	defer w.mu.Unlock()
 	before := w.seen[name]
 	w.seen[name] = seen
-	return before.destination != seen.destination
+	return before.dnsAnswer != seen.dnsAnswer
 }
 
 // watchAddresses looks the names up in the background, and wakes the scheduler if a result changes. It skips names that use the DNS-01
@@ -120,7 +120,7 @@ func (s *scheduler) watchAddresses(ctx context.Context, waiting []*replica.Recor
 		return
 	}
 	s.addresses.busy.Store(true)
-	s.orders.Go(func() { // the scheduler waits for this group of goroutines before it stops
+	s.background.Go(func() { // the scheduler waits for this group of goroutines before it stops
 		defer s.addresses.busy.Store(false)
 		gatewayAddresses := s.cfg.Addresses()
 		var lookups errgroup.Group
@@ -129,7 +129,7 @@ func (s *scheduler) watchAddresses(ctx context.Context, waiting []*replica.Recor
 			lookups.Go(func() error {
 				began := s.ca.now()
 				found, err := s.lookUp(ctx, name, gatewayAddresses)
-				if s.addresses.record(name, lookupResult{destination: found, at: began, failed: err != nil}) {
+				if s.addresses.record(name, lookupResult{dnsAnswer: found, at: began, failed: err != nil}) {
 					s.wakeScheduler()
 				}
 				return nil

@@ -39,8 +39,8 @@ const (
 // Expiry is computed with that clock, so that a jump of this host's clock does not trigger renewals.
 type authority struct {
 	*acme.Client
-	wall     func() time.Time // this host's clock
-	probeNow chan struct{}    // asks monitor for an immediate probe
+	hostClock func() time.Time // this host's clock
+	probeNow  chan struct{}    // asks monitor for an immediate probe
 
 	transport *http.Transport
 	// rootsLoaded is set once the transport trusts acme.caFile. No request may be sent before that.
@@ -64,7 +64,7 @@ func newAuthority(cfg Config) *authority {
 		PollInterval: orderPollPeriod,
 		Logger:       slog.New(debugOnly{cfg.Log.Handler()}), // lowers the library's messages to the debug level
 	}
-	return &authority{Client: client, transport: transport, wall: cfg.Now, probeNow: make(chan struct{}, 1), err: errStarting}
+	return &authority{Client: client, transport: transport, hostClock: cfg.Now, probeNow: make(chan struct{}, 1), err: errStarting}
 }
 
 // loadRoots makes the client trust the certificates in caFile, or the system's if caFile is "". While it fails, all orders wait.
@@ -102,7 +102,7 @@ func (a *authority) now() time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.dateReadAt.IsZero() {
-		return a.wall().UTC().Round(0) // Round(0) drops the monotonic clock reading
+		return a.hostClock().UTC().Round(0) // Round(0) drops the monotonic clock reading
 	}
 	return a.date.Add(time.Since(a.dateReadAt))
 }
@@ -140,7 +140,7 @@ func (a *authority) monitor(ctx context.Context, changed func()) {
 			wait = backoff.Initial
 			retry.SleepOrWake(ctx, probePeriod, a.probeNow)
 		} else {
-			retry.Sleep(ctx, max(wait, hints.wait()))
+			retry.Sleep(ctx, max(wait, hints.retryDelay()))
 			wait = backoff.Next(wait)
 		}
 		if ctx.Err() != nil {
@@ -168,7 +168,7 @@ func (a *authority) probe(ctx context.Context) (time.Time, error) {
 		return time.Time{}, fmt.Errorf("the CA %s answers with status %d", a.Directory, response.StatusCode)
 	}
 	date, err := http.ParseTime(response.Header.Get("Date"))
-	if own := a.wall().UTC().Round(0); err != nil || own.Sub(date).Abs() < 2*time.Second {
+	if own := a.hostClock().UTC().Round(0); err != nil || own.Sub(date).Abs() < 2*time.Second {
 		return own, nil //nolint:nilerr // a missing Date header is not a failure
 	}
 	return date, nil
@@ -189,7 +189,7 @@ type retryHints struct {
 	serverError atomic.Bool
 }
 
-func (r *retryHints) wait() time.Duration { return time.Duration(r.retryAfter.Load()) }
+func (r *retryHints) retryDelay() time.Duration { return time.Duration(r.retryAfter.Load()) }
 
 type retryHintsKey struct{}
 

@@ -69,7 +69,7 @@ func configOf(h *component.Host) Config {
 		SetTokens: h.Proxy.SetTokens,
 		Socket:    h.Paths.ACMESocket,
 		Resolver:  h.Config.DNS.Servers,
-		Served:    func() []string { return issuedNames(h.LoggedPointers()) },
+		Served:    func() []string { return issuedNames(h.SavedObjectNames()) },
 		Addresses: func() []netip.Addr { return publicAddresses(h) },
 		Listeners: h.Config.Listeners,
 		UserAgent: "headgate/" + h.Version,
@@ -104,7 +104,7 @@ func publicAddresses(h *component.Host) []netip.Addr {
 	own, _ := assemble.OwnAddresses() // an incomplete list only affects error hints and early retries
 	options := h.CurrentOptions()
 	all := slices.Concat(own, options.VIPs, options.PublicAddresses)
-	if r := h.Loop().Result; r != nil && r.Model.Gateways != nil {
+	if r := h.LoopStatus().Result; r != nil && r.Model.Gateways != nil {
 		all = append(all, r.Model.Gateways.Addresses...)
 	}
 	return all

@@ -67,25 +67,25 @@ func (f failure) isAccountFailure() bool {
 // retryDelay returns the time until the next attempt. leaf is the name's current certificate, or nil. With the default backoff, a name
 // gets four attempts in the first hour, which stays below the five failed validations that Let's Encrypt allows.
 func (f failure) retryDelay(failures int, leaf *x509.Certificate, now time.Time) time.Duration {
-	first := time.Minute
-	longest := 6 * time.Hour
+	initialDelay := time.Minute
+	maxDelay := 6 * time.Hour
 	switch f.kind() {
 	case kindUnavailable, acme.ProblemTypeBadNonce, acme.ProblemTypeAccountDoesNotExist:
-		first = 2 * time.Second
-		longest = 15 * time.Minute
+		initialDelay = 2 * time.Second
+		maxDelay = 15 * time.Minute
 	case acme.ProblemTypeRateLimited:
 		if f.retryAfter > 0 {
 			return f.retryAfter
 		}
-		first = time.Hour
+		initialDelay = time.Hour
 	case acme.ProblemTypeCAA, acme.ProblemTypeRejectedIdentifier:
-		first = time.Hour
-		longest = 24 * time.Hour
+		initialDelay = time.Hour
+		maxDelay = 24 * time.Hour
 	}
 	if leaf != nil && leaf.NotAfter.After(now) { // leave time for several attempts before the certificate expires
-		longest = min(longest, max(leaf.NotAfter.Sub(now)/4, 15*time.Minute))
+		maxDelay = min(maxDelay, max(leaf.NotAfter.Sub(now)/4, 15*time.Minute))
 	}
-	return max(f.retryAfter, retry.Backoff{Initial: first, Max: longest, Factor: 4}.Delay(failures-1))
+	return max(f.retryAfter, retry.Backoff{Initial: initialDelay, Max: maxDelay, Factor: 4}.Delay(failures-1))
 }
 
 var challengeURL = regexp.MustCompile(`(/acme-challenge/)[\w-]+`)

@@ -102,11 +102,11 @@ func digestOf(store *replica.Store) string {
 func (m *Manager) wantsDigest() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.cannotOrder() != nil {
+	if m.whyCannotOrder() != nil {
 		return ""
 	}
 	all := []byte(m.cfg.Directory())
-	if !m.built {
+	if !m.hasBuildResult {
 		// This host has not read the Kubernetes objects yet. Make the digest differ, so that up-to-date members do not wait for it.
 		all = append(all, " only renewals of"...)
 	}
@@ -120,10 +120,10 @@ func (m *Manager) wantsDigest() string {
 // already serves.
 const sourceGracePeriod = 30 * time.Second
 
-// cannotOrder returns why this host cannot order at the moment, or nil. The caller holds m.mu.
-func (m *Manager) cannotOrder() error {
+// whyCannotOrder returns why this host cannot order at the moment, or nil. The caller holds m.mu.
+func (m *Manager) whyCannotOrder() error {
 	switch {
-	case m.built: // the Kubernetes objects have been read, so the wanted names are known
+	case m.hasBuildResult: // the Kubernetes objects have been read, so the wanted names are known
 		return cmp.Or(m.checkRecordsLoaded(), m.ca.availabilityError())
 	case len(m.wanted) > 0 && time.Since(m.group.startedAt) > sourceGracePeriod:
 		return m.ca.availabilityError() // the records of these names are on disk, so the cluster is not needed
@@ -135,7 +135,7 @@ func (m *Manager) cannotOrder() error {
 // host orders no new names, because duplicate orders use up the CA's rate limits.
 func (m *Manager) checkRecordsLoaded() error {
 	if m.cfg.Cluster != nil {
-		if listed, err := m.cfg.Cluster.Condition(); !listed {
+		if listed, err := m.cfg.Cluster.ReadStatus(); !listed {
 			return cmp.Or(err, errStarting)
 		}
 	}
@@ -162,7 +162,7 @@ type group struct {
 
 	// Only the scheduler updates the fields below.
 	startedAt time.Time
-	known     map[string]*member
+	members   map[string]*member
 }
 
 type member struct {
@@ -177,13 +177,13 @@ type member struct {
 }
 
 func newGroup(cfg Config, store *replica.Store) *group {
-	return &group{Group: cfg.Group, host: cfg.Host, store: store, startedAt: time.Now(), known: map[string]*member{}}
+	return &group{Group: cfg.Group, host: cfg.Host, store: store, startedAt: time.Now(), members: map[string]*member{}}
 }
 
 // call sends a request to one host. If the response contains a record, it is merged into the local store.
 func (g *group) call(ctx context.Context, host string, req request) (resp groupResponse, err error) {
 	text, _ := json.Marshal(req) // cannot fail for this type
-	if text, err = g.Ask(ctx, host, text); err != nil {
+	if text, err = g.Call(ctx, host, text); err != nil {
 		return resp, err
 	}
 	if json.Unmarshal(text, &resp) != nil {
@@ -226,16 +226,16 @@ func (g *group) poll(ctx context.Context, wants string) error {
 		return nil
 	}
 	// Start from what applies if a member does not respond. pollMember overwrites it for each member that does.
-	for _, m := range g.known {
+	for _, m := range g.members {
 		m.reachable = time.Since(m.lastResponse) < memberTimeout
 		m.agrees = false
 	}
 	results, err := hostgroup.CallAll(ctx, g.Group, func(ctx context.Context, host string) (*member, error) {
-		m := cmp.Or(g.known[host], &member{lastAgreed: time.Now()})
+		m := cmp.Or(g.members[host], &member{lastAgreed: time.Now()})
 		return m, g.pollMember(ctx, host, m, wants)
 	})
 	for _, result := range results {
-		g.known[result.Host] = result.Response // a host that did not respond is still a member
+		g.members[result.Host] = result.Response // a host that did not respond is still a member
 	}
 	return err
 }
@@ -287,7 +287,7 @@ const joinTimeout = 10 * time.Second
 
 // hasJoined reports whether this host has synced with a member, or has waited long enough.
 func (g *group) hasJoined() bool {
-	for _, m := range g.known {
+	for _, m := range g.members {
 		if m.reachable {
 			return true
 		}
@@ -298,7 +298,7 @@ func (g *group) hasJoined() bool {
 // isLeader reports whether this host should order. It defers to a reachable member whose name sorts first, unless that member has
 // wanted other certificates for longer than memberGracePeriod.
 func (g *group) isLeader() bool {
-	for host, m := range g.known {
+	for host, m := range g.members {
 		if host < g.host && m.reachable && time.Since(m.lastAgreed) < memberGracePeriod {
 			return false
 		}
@@ -307,18 +307,18 @@ func (g *group) isLeader() bool {
 }
 
 // isGone reports whether a host was a member, and has left or is cut off.
-func (g *group) isGone(host string) bool { m := g.known[host]; return m != nil && !m.reachable }
+func (g *group) isGone(host string) bool { m := g.members[host]; return m != nil && !m.reachable }
 
 // isReachable reports whether host is this host or a member that responds.
 func (g *group) isReachable(host string) bool {
-	m := g.known[host]
+	m := g.members[host]
 	return host == g.host || m != nil && m.reachable
 }
 
 // hasNewerCASetting is called when another host has used a different CA than this host would. age is the time since then. It reports
 // whether this host's setting acme.ca is the newer one. That is assumed if this host has started since then, or if the other host now
 // uses the same CA. The check keeps two hosts with different CAs from replacing each other's certificates forever.
-func (g *group) hasNewerCASetting(host string, ago time.Duration) bool {
-	m := g.known[host]
-	return host == g.host || m != nil && m.agrees || ago > time.Since(g.startedAt)
+func (g *group) hasNewerCASetting(host string, age time.Duration) bool {
+	m := g.members[host]
+	return host == g.host || m != nil && m.agrees || age > time.Since(g.startedAt)
 }

@@ -29,7 +29,7 @@ type fakeChannel struct {
 
 func (l *fakeChannel) Members(context.Context) ([]string, error) { return []string{l.to.cfg.Host}, nil }
 
-func (l *fakeChannel) Ask(ctx context.Context, _ string, text []byte) ([]byte, error) {
+func (l *fakeChannel) Call(ctx context.Context, _ string, text []byte) ([]byte, error) {
 	var q request
 	if err := errors.Join(l.err, json.Unmarshal(text, &q)); err != nil {
 		return nil, err
@@ -95,7 +95,7 @@ func TestOrderIsTakenOverOnlyAfterTheMemberTimeout(t *testing.T) {
 	if b.syncRecords(t.Context()); b.group.isLeader() || b.isDue(r, time.Now()) {
 		t.Error("b orders, too")
 	}
-	b.group.known["a"].lastResponse = time.Now().Add(-time.Minute)
+	b.group.members["a"].lastResponse = time.Now().Add(-time.Minute)
 	if b.syncRecords(t.Context()); !b.group.isLeader() || !b.isDue(r, time.Now()) {
 		t.Error("b does not take over")
 	}
@@ -177,11 +177,11 @@ func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	if err := m.Renew(t.Context(), "a.test"); err != nil {
 		t.Errorf("renew: %v", err)
 	}
-	if m.cannotOrder() == nil {
+	if m.whyCannotOrder() == nil {
 		t.Error("the host orders before its source has had time to answer")
 	}
 	m.group.startedAt = time.Now().Add(-time.Minute)
-	if err := m.cannotOrder(); err != nil {
+	if err := m.whyCannotOrder(); err != nil {
 		t.Errorf("the host renews nothing: %v", err)
 	}
 	if b.Want(m.wanted); b.wantsDigest() == m.wantsDigest() {

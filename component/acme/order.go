@@ -169,7 +169,7 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 	} else {
 		found, _ := m.lookUp(ctx, r.Name, m.cfg.Addresses()) // only a diagnostic, so a failed lookup does not stop the order
 		failed.dnsHint = found.hint
-		failed.circumstances.Addresses = found.addresses
+		failed.circumstances.Addresses = found.addressHash
 		failed.circumstances.PointedHere = found.pointsHere
 		if found.hint != "" {
 			m.cfg.Log.Warn("a name may not lead to this gateway: it is ordered nevertheless", "name", r.Name, "reason", found.hint)
@@ -198,7 +198,7 @@ func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.S
 		err = stalled
 	}
 	failed.err = err
-	failed.retryAfter = hints.wait()
+	failed.retryAfter = hints.retryDelay()
 	failed.serverError = err != nil && hints.serverError.Load()
 	return issued
 }

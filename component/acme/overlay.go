@@ -146,7 +146,7 @@ func (m *Manager) publish() {
 func (m *Manager) findProblems() (found []problem.Problem) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.built {
+	if !m.hasBuildResult {
 		return nil // the Kubernetes objects have not been read yet
 	}
 	for _, order := range m.wanted {

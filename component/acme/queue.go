@@ -23,10 +23,10 @@ const (
 type prospect int
 
 const (
-	// promising means that nothing is known to be wrong.
-	promising prospect = iota
-	// doubtful means that DNS does not point at this gateway. The order still succeeds behind NAT or a CDN.
-	doubtful
+	// likelyToSucceed means that nothing is known to be wrong.
+	likelyToSucceed prospect = iota
+	// dnsPointsElsewhere means that DNS does not point at this gateway. The order still succeeds behind NAT or a CDN.
+	dnsPointsElsewhere
 	// failedBefore means that the last order has failed, and nothing has changed since.
 	failedBefore
 	prospectCount // the number of prospects
@@ -37,9 +37,9 @@ func (s *scheduler) prospectOf(r *replica.Record) prospect {
 		return failedBefore
 	}
 	if seen, known := s.addresses.latest(r.Name); known && !seen.pointsHere {
-		return doubtful
+		return dnsPointsElsewhere
 	}
-	return promising
+	return likelyToSucceed
 }
 
 // candidate is the record of a host name whose certificate is due to be ordered.
@@ -66,7 +66,7 @@ type openOrder struct {
 // hasRoomFor reports whether the limits of its lane allow the next order. The caller holds s.mu.
 func (s *scheduler) hasRoomFor(next openOrder) bool {
 	var open, starting, namespaceOpen, namespaceStarting int
-	for _, o := range s.running {
+	for _, o := range s.openOrders {
 		if o.lane != next.lane {
 			continue
 		}
@@ -91,11 +91,11 @@ func (s *scheduler) startOrders(ctx context.Context, due []candidate) {
 		if !s.admit(c) {
 			continue
 		}
-		s.orders.Go(func() {
+		s.background.Go(func() {
 			s.order(ctx, c.Record, c.namespace)
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			delete(s.running, c.Name)
+			delete(s.openOrders, c.Name)
 			s.wakeScheduler()
 		})
 	}
@@ -124,6 +124,6 @@ func (s *scheduler) admit(c candidate) bool {
 	if needsRetryToken {
 		s.retriesFullAt = scheduledRetries().spend(s.retriesFullAt, now)
 	}
-	s.running[c.Name] = next
+	s.openOrders[c.Name] = next
 	return true
 }

@@ -78,13 +78,13 @@ func TestOrdersThatWaitForDNSHoldUpNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.HTTP01, DNS: config.ACMEDNS{Domains: []string{"slow.test"}}})
 		for _, name := range numberedNames("n%d.slow.test", maxOpenOrders) {
-			s.admit(newCandidate(name, "a", promising))
+			s.admit(newCandidate(name, "a", likelyToSucceed))
 			time.Sleep(time.Second) // on the clock of synctest
 		}
-		if len(s.running) != maxOpenOrders/2 {
-			t.Errorf("one namespace has %d open orders, want %d", len(s.running), maxOpenOrders/2)
+		if len(s.openOrders) != maxOpenOrders/2 {
+			t.Errorf("one namespace has %d open orders, want %d", len(s.openOrders), maxOpenOrders/2)
 		}
-		if !s.admit(newCandidate(shop, "a", promising)) || !s.admit(newCandidate("b.slow.test", "b", promising)) {
+		if !s.admit(newCandidate(shop, "a", likelyToSucceed)) || !s.admit(newCandidate("b.slow.test", "b", likelyToSucceed)) {
 			t.Error("a name with another challenge or of another namespace has to wait")
 		}
 	})
@@ -111,9 +111,9 @@ func TestRetriesLeaveLetsEncryptsOrdersToOtherNames(t *testing.T) {
 		if s.admit(newCandidate(fmt.Sprint("old", i, ".test"), "a", failedBefore)) {
 			admitted++
 		}
-		clear(s.running)
+		clear(s.openOrders)
 	}
-	if admitted < 100 || admitted > 105 || !s.admit(newCandidate(shop, "a", promising)) {
+	if admitted < 100 || admitted > 105 || !s.admit(newCandidate(shop, "a", likelyToSucceed)) {
 		t.Errorf("%d retries were admitted, want 100 and then a new name", admitted)
 	}
 }
@@ -122,7 +122,7 @@ func TestOneOrderAtATimeUsesATXTRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.DNS01})
 		s.store.Merge(&replica.Record{Name: "example.com", State: replica.State{Version: 1, Ordering: "b", Started: time.Now()}})
-		if s.admit(newCandidate("*.example.com", "a", promising)) {
+		if s.admit(newCandidate("*.example.com", "a", likelyToSucceed)) {
 			t.Error("the wildcard is ordered while another host orders its domain")
 		}
 

@@ -33,16 +33,16 @@ func (s *scheduler) applyQuotas(due []candidate, now time.Time, postponed map[st
 		return nil
 	}
 	slices.SortStableFunc(due, func(a, b candidate) int { return cmp.Compare(a.prospect, b.prospect) })
-	namespaces := s.countOrders(now)
-	domains := s.countCertificates(now)
+	perNamespace := s.countOrders(now)
+	perDomain := s.countCertificates(now)
 	queuePosition := map[string]int{}
 	for _, c := range due {
-		if why := cmp.Or(namespaces.denyReason(c), domains.denyReason(c)); why != "" {
+		if why := cmp.Or(perNamespace.denyReason(c), perDomain.denyReason(c)); why != "" {
 			postponed[c.Name] = why
 			continue
 		}
-		queuePosition[c.Name] = namespaces.add(c)
-		domains.add(c)
+		queuePosition[c.Name] = perNamespace.add(c)
+		perDomain.add(c)
 		admitted = append(admitted, c)
 	}
 	slices.SortStableFunc(admitted, func(a, b candidate) int {
@@ -54,18 +54,18 @@ func (s *scheduler) applyQuotas(due []candidate, now time.Time, postponed map[st
 	return admitted
 }
 
-// tally counts names by their prospect.
-type tally [prospectCount]int
+// prospectCounts counts names by their prospect.
+type prospectCounts [prospectCount]int
 
 // atLeastAsGood returns the number of names whose prospect is p or better.
-func (t tally) atLeastAsGood(p prospect) (count int) {
+func (t prospectCounts) atLeastAsGood(p prospect) (count int) {
 	for _, n := range t[:p+1] {
 		count += n
 	}
 	return count
 }
 
-func countIn[K comparable](tallies map[K]tally, key K, p prospect) {
+func countIn[K comparable](tallies map[K]prospectCounts, key K, p prospect) {
 	t := tallies[key]
 	t[p]++
 	tallies[key] = t
@@ -75,17 +75,17 @@ func countIn[K comparable](tallies map[K]tally, key K, p prospect) {
 type namespaceQuota struct {
 	limit int
 	now   time.Time
-	used  map[string]tally // by namespace
+	used  map[string]prospectCounts // by namespace
 }
 
 // countOrders returns a quota that is filled with each namespace's recent orders for new names.
 func (s *scheduler) countOrders(now time.Time) namespaceQuota {
-	quota := namespaceQuota{limit: s.cfg.OrdersPerNamespace, now: now, used: map[string]tally{}}
+	quota := namespaceQuota{limit: s.cfg.OrdersPerNamespace, now: now, used: map[string]prospectCounts{}}
 	for _, r := range s.store.All() {
 		switch {
 		case !quota.includes(r):
 		case r.Leaf() != nil: // the order has succeeded
-			countIn(quota.used, r.State.Namespace, promising)
+			countIn(quota.used, r.State.Namespace, likelyToSucceed)
 		default:
 			countIn(quota.used, r.State.Namespace, s.prospectOf(r))
 		}
@@ -130,8 +130,8 @@ type domainQuota struct {
 	fullAt map[string]time.Time
 	// issued counts the new certificates of the last week. ordered and orderedBy count the orders that are running or admitted.
 	issued    map[domainAndNamespace]int
-	ordered   map[string]tally
-	orderedBy map[domainAndNamespace]tally
+	ordered   map[string]prospectCounts
+	orderedBy map[domainAndNamespace]prospectCounts
 }
 
 type domainAndNamespace struct{ domain, namespace string }
@@ -158,8 +158,8 @@ func (s *scheduler) countCertificates(now time.Time) domainQuota {
 	}
 	quota := domainQuota{
 		limit: rateLimit{tokens: perWeek, refill: domainPeriod / time.Duration(perWeek)}, now: now, isNew: s.isNewToCA,
-		fullAt: map[string]time.Time{}, issued: map[domainAndNamespace]int{}, ordered: map[string]tally{},
-		orderedBy: map[domainAndNamespace]tally{},
+		fullAt: map[string]time.Time{}, issued: map[domainAndNamespace]int{}, ordered: map[string]prospectCounts{},
+		orderedBy: map[domainAndNamespace]prospectCounts{},
 	}
 	var issued []*replica.Record
 	for _, r := range s.store.All() {
@@ -192,11 +192,11 @@ func (d domainQuota) denyReason(c candidate) string {
 		return ""
 	}
 	domain := registeredDomain(c.Name)
-	user := domainAndNamespace{domain, c.namespace}
+	key := domainAndNamespace{domain, c.namespace}
 	// free is the number of tokens left for the domain, and own is the number that this namespace has used or is about to use.
 	spent := d.limit.spent(d.fullAt[domain], d.now)
 	free := d.limit.tokens - spent - d.ordered[domain].atLeastAsGood(c.prospect)
-	own := min(d.issued[user], spent) + d.orderedBy[user].atLeastAsGood(c.prospect)
+	own := min(d.issued[key], spent) + d.orderedBy[key].atLeastAsGood(c.prospect)
 	if own < 4*free { // the same as own < 4/5 * (own + free)
 		return ""
 	}

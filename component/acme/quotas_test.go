@@ -50,10 +50,10 @@ func TestSharesOfARegisteredDomain(t *testing.T) {
 		var due []candidate
 		for _, namespace := range []string{"a", "b", "c"} {
 			for _, name := range numberedNames("n%d."+namespace+".example.co.uk", 60) {
-				due = append(due, newCandidate(name, namespace, promising))
+				due = append(due, newCandidate(name, namespace, likelyToSucceed))
 			}
 		}
-		due = append(due, newCandidate("*.example.co.uk", "d", promising), newCandidate("another.co.uk", "d", promising))
+		due = append(due, newCandidate("*.example.co.uk", "d", likelyToSucceed), newCandidate("another.co.uk", "d", likelyToSucceed))
 		got := map[string]int{}
 		for _, c := range s.applyQuotas(due, time.Now(), map[string]string{}) {
 			got[c.namespace]++
@@ -71,7 +71,7 @@ func TestFailedNamesDoNotUseUpTheShareOfTheirNamespace(t *testing.T) {
 		failed := replica.State{Version: 1, Namespace: "a", Started: time.Now(), Failures: 1, FailedCA: theCA}
 		s.store.Merge(&replica.Record{Name: name, State: failed})
 		postponed := map[string]string{}
-		s.applyQuotas([]candidate{newCandidate(shop, "a", promising)}, time.Now(), postponed)
+		s.applyQuotas([]candidate{newCandidate(shop, "a", likelyToSucceed)}, time.Now(), postponed)
 		// That upper bound exists because failed orders count against the CA's limit for the account too.
 		if isPostponed := strings.Contains(postponed[shop], "acme.ordersPerNamespace"); isPostponed != (i == 3) {
 			t.Errorf("after %d failed names: %q", i+1, postponed[shop])

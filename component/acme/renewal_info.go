@@ -33,10 +33,10 @@ func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Rec
 	}
 	// Rebuild the map, so that it keeps only the future polls of current certificates.
 	var due []*replica.Record
-	known := s.renewalPolls
+	previousPolls := s.renewalPolls
 	s.renewalPolls = make(map[string]renewalPoll, len(current))
 	for _, r := range current {
-		if poll := known[r.Name]; poll.number == r.Issued.Number && time.Now().Before(poll.next) {
+		if poll := previousPolls[r.Name]; poll.number == r.Issued.Number && time.Now().Before(poll.next) {
 			s.renewalPolls[r.Name] = poll
 		} else if r.Issued.CA == s.cfg.Directory() && r.State.Ordering == "" {
 			due = append(due, r)
@@ -46,7 +46,7 @@ func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Rec
 		return
 	}
 	s.pollingARI.Store(true)
-	s.orders.Go(func() {
+	s.background.Go(func() {
 		defer s.pollingARI.Store(false)
 		for _, r := range due {
 			if ctx.Err() == nil {
@@ -67,10 +67,10 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 	}
 	// Whatever the CA suggests, renew early enough to leave a tenth of the certificate's lifetime for retries.
 	leaf := polled.Leaf()
-	latest := leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 10)
+	deadline := leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 10)
 	renewAt := info.SelectedTime
-	if renewAt.After(latest) {
-		renewAt = latest
+	if renewAt.After(deadline) {
+		renewAt = deadline
 	}
 	_, _ = m.editRecord(ctx, polled.Name, func(r *replica.Record) error { // an unreachable host fetches the change later
 		state := &r.State

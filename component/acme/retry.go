@@ -55,7 +55,7 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 			reason = "the settings have changed"
 		case canCompare && lookup.pointsHere && !failedWith.PointedHere:
 			reason = "DNS now points at this gateway"
-		case canCompare && lookup.addresses != "" && lookup.addresses != failedWith.Addresses && count.guesses < maxGuesses:
+		case canCompare && lookup.addressHash != "" && lookup.addressHash != failedWith.Addresses && count.guesses < maxGuesses:
 			reason = "the name has other addresses in DNS"
 			count.guesses++
 		default:

@@ -25,8 +25,8 @@ const (
 // the group starts orders. It locks a name by writing its own name into the record's field State.Ordering.
 type scheduler struct {
 	*Manager
-	orders *sync.WaitGroup     // the goroutines of orders, DNS lookups and ARI polls
-	locks  map[string]seenLock // the locks of other hosts, by name
+	background *sync.WaitGroup     // the goroutines of orders, DNS lookups and ARI polls
+	locks      map[string]seenLock // the locks of other hosts, by name
 	// pollingARI is set while a goroutine fetches renewal information (ARI) from the CA. Only that goroutine may use renewalPolls then.
 	pollingARI   atomic.Bool
 	renewalPolls map[string]renewalPoll
@@ -63,7 +63,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 	}()
 	s.mu.Lock()
 	wanted := s.wanted
-	blocked := s.cannotOrder()
+	orderErr := s.whyCannotOrder()
 	s.mu.Unlock()
 	// Sort the wanted names into three lists.
 	var due []candidate
@@ -89,11 +89,11 @@ func (s *scheduler) runRound(ctx context.Context) {
 	postponed := map[string]string{}
 	due = s.applyQuotas(due, now, postponed)
 	switch {
-	case blocked != nil && !errors.Is(blocked, errStarting):
+	case orderErr != nil && !errors.Is(orderErr, errStarting):
 		for _, c := range due {
-			postponed[c.Name] = blocked.Error()
+			postponed[c.Name] = orderErr.Error()
 		}
-	case blocked == nil && s.group.isLeader():
+	case orderErr == nil && s.group.isLeader():
 		s.watchAddresses(ctx, waiting)
 		s.retryAfterChanges(waiting, now)
 		s.startOrders(ctx, due)
@@ -134,7 +134,7 @@ func (s *scheduler) syncRecords(ctx context.Context) {
 	s.groupErr = s.group.poll(ctx, s.wantsDigest())
 	s.writeErr = nil
 	if c := s.cfg.Cluster; c != nil && s.group.isLeader() {
-		if listed, err := c.Condition(); listed && err == nil { // the cluster's Secrets have been read
+		if listed, err := c.ReadStatus(); listed && err == nil { // the cluster's Secrets have been read
 			s.writeErr = c.Reconcile(ctx, s.store)
 		}
 	}
@@ -151,11 +151,11 @@ func isObsolete(r *replica.Record, now time.Time) bool {
 // findFaults lists this host's ACME problems for its status. An unreachable CA is not listed, because it affects all hosts alike, and
 // is reported on the Kubernetes objects that need a certificate.
 func (s *scheduler) findFaults() (faults []string) {
-	var unreadable error
+	var readErr error
 	if s.cfg.Cluster != nil {
-		_, unreadable = s.cfg.Cluster.Condition()
+		_, readErr = s.cfg.Cluster.ReadStatus()
 	}
-	for _, err := range []error{s.store.Save(), cmp.Or(unreadable, s.writeErr), s.groupErr} { // this also writes the records to disk
+	for _, err := range []error{s.store.Save(), cmp.Or(readErr, s.writeErr), s.groupErr} { // this also writes the records to disk
 		if err != nil {
 			faults = append(faults, err.Error())
 		}
@@ -192,7 +192,7 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 	ca := s.cfg.Directory()
 	state := &r.State
 	leaf := r.Leaf()
-	ordered := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
+	orderedAt := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
 	switch {
 	// Wait during an order or a backoff. A backoff no longer applies once this host has switched to another CA. hasNewerCASetting checks
 	// that this host's choice of CA is newer than that of the host which wrote the record.
@@ -201,7 +201,7 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 		return false
 	// Order at once if there is no certificate, if a renewal was forced, or if this host has switched to another CA.
 	case leaf == nil, state.Forced && state.RenewFor == r.Issued.Number, s.comesFromOtherCA(r) &&
-		s.group.hasNewerCASetting(r.Issued.By, now.Sub(ordered)):
+		s.group.hasNewerCASetting(r.Issued.By, now.Sub(orderedAt)):
 		return true
 	}
 	renewAt := renewalTime(r)
@@ -209,14 +209,14 @@ func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
 		renewAt = renewAt.Add(min(leaf.NotAfter.Sub(renewAt)/2, maxPartitionDelay))
 	}
 	// Renew at renewAt, but not before the certificate has reached minRenewalAge, or a quarter of its lifetime if that is shorter.
-	return !now.Before(renewAt) && !now.Before(ordered.Add(min(minRenewalAge, leaf.NotAfter.Sub(leaf.NotBefore)/4)))
+	return !now.Before(renewAt) && !now.Before(orderedAt.Add(min(minRenewalAge, leaf.NotAfter.Sub(leaf.NotBefore)/4)))
 }
 
 // isCutOffFrom reports whether this host cannot currently exchange records with the given host.
 func (s *scheduler) isCutOffFrom(host string) bool {
 	// Without a direct channel, hosts exchange records only through the cluster's Secrets.
 	if s.cfg.Group == nil && s.cfg.Cluster != nil {
-		_, err := s.cfg.Cluster.Condition()
+		_, err := s.cfg.Cluster.ReadStatus()
 		return err != nil && host != s.cfg.Host
 	}
 	return s.cfg.Group != nil && !s.group.isReachable(host)
@@ -230,8 +230,8 @@ func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
 		delete(s.locks, r.Name)
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		_, runs := s.running[r.Name]
-		return runs
+		_, isRunning := s.openOrders[r.Name]
+		return isRunning
 	}
 	// Time another host's lock from when this host first saw it, which does not depend on that host's clock.
 	if !s.locks[r.Name].started.Equal(r.State.Started) {

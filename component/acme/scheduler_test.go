@@ -77,7 +77,7 @@ func TestWhenACertificateIsDue(t *testing.T) {
 		s := &scheduler{
 			Manager: &Manager{
 				cfg:   cfg,
-				group: &group{host: "b", startedAt: time.Now(), known: map[string]*member{"a": {reachable: c.aIsReachable, agrees: c.aIsReachable}}},
+				group: &group{host: "b", startedAt: time.Now(), members: map[string]*member{"a": {reachable: c.aIsReachable, agrees: c.aIsReachable}}},
 			}, locks: map[string]seenLock{},
 		}
 		r := issuedRecord(t, c.state)

@@ -77,7 +77,7 @@ func (m *Manager) List() (list []Managed) {
 func (m *Manager) describe(order claim.Order) Managed {
 	r := m.store.Get(string(order.Name))
 	status := Managed{Name: r.Name, State: Pending, Error: m.blockingReason(r)}
-	if m.built {
+	if m.hasBuildResult {
 		status.Object = order.Object.String()
 	}
 	if status.Error == r.State.Failure {

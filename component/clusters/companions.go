@@ -59,7 +59,7 @@ type companions struct {
 type clusterReconciler struct {
 	*companion.Reconciler
 	stop     context.CancelFunc
-	home     bool
+	isHome   bool
 	services []*snapshot.Service
 }
 
@@ -123,7 +123,7 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 		c.lastServices[cluster.Name] = services
 		reconciler := c.reconcilers[cluster.Name]
 		// Keep things as they are if the backends' needs, the cluster's Services and its role as home are all unchanged.
-		if sameBackends && sorted.SameSlice(services, previousServices[cluster.Name]) && (reconciler == nil || reconciler.home == cluster.Home) {
+		if sameBackends && sorted.SameSlice(services, previousServices[cluster.Name]) && (reconciler == nil || reconciler.isHome == cluster.Home) {
 			if reconciler != nil {
 				active[cluster.Name] = reconciler
 			}
@@ -136,7 +136,7 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 		if reconciler == nil {
 			reconciler = c.start(ctx, cluster.Name, running)
 		}
-		reconciler.home = cluster.Home
+		reconciler.isHome = cluster.Home
 		reconciler.services = services
 		reconciler.Want(demands)
 		active[cluster.Name] = reconciler
@@ -175,7 +175,7 @@ func (c *companions) observeHealth(status *admin.Status) {
 	for name, reconciler := range c.reconcilers {
 		// Source is the connection to a cluster's API server
 		unreachable := slices.ContainsFunc(status.Clusters, func(other admin.Cluster) bool { return other.Name == name && !other.Source.Healthy })
-		reconciler.SetCurrent(status.Source.Healthy && !unreachable)
+		reconciler.SetUpToDate(status.Source.Healthy && !unreachable)
 	}
 }
 
@@ -206,7 +206,7 @@ func (c *companions) addProblems(result *compose.Result) *compose.Result {
 
 // stillNeeded warns about the Services that will be unreachable once their companions are removed.
 func (k *clusterReconciler) stillNeeded(name string, backends []*reach.Backend) (problems []problem.Problem) {
-	cluster := snapshot.Cluster{Name: name, Home: k.home}
+	cluster := snapshot.Cluster{Name: name, Home: k.isHome}
 	needed := map[snapshot.Key]bool{}
 	for _, b := range backends {
 		if b.Companion && b.NeedsCompanion && b.Cluster == cluster.Qualifier() { // it uses a companion and still needs it
@@ -226,7 +226,7 @@ func (k *clusterReconciler) stillNeeded(name string, backends []*reach.Backend) 
 func (k *clusterReconciler) problemOf(cluster string, service *snapshot.Service, what, why string) problem.Problem {
 	object := problem.ObjectOf("Service", &service.Meta)
 	where := ""
-	if !k.home {
+	if !k.isHome {
 		where = " in cluster " + cluster
 		object.UID = "" // Events are written in the home, which has no object with this UID
 	}

@@ -19,7 +19,7 @@ type coverage struct {
 	// backends holds the backends of each upstream by Cluster.Qualifier. That is "" for the home cluster, which defines the routes.
 	backends map[model.UpstreamID]map[string]*reach.Backend
 	// upstreams lists the upstreams in sorted order, each represented by its first backend.
-	served []*reach.Backend
+	upstreams []*reach.Backend
 }
 
 func newCoverage(run *component.Sync) coverage {
@@ -27,7 +27,7 @@ func newCoverage(run *component.Sync) coverage {
 	for b := range run.Result.Backends.All() {
 		if c.backends[b.Upstream] == nil {
 			c.backends[b.Upstream] = map[string]*reach.Backend{}
-			c.served = append(c.served, b)
+			c.upstreams = append(c.upstreams, b)
 		}
 		c.backends[b.Upstream][b.Cluster] = b
 	}
@@ -74,14 +74,14 @@ func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
 	missing := map[snapshot.Key]Missing{}
 	services := map[snapshot.Key]bool{}
 	pods := map[netip.Addr]bool{}
-	for _, served := range c.served {
+	for _, served := range c.upstreams {
 		key := served.Service
 		services[key] = true
 		switch {
 		case !cluster.Covers(key.Namespace):
 			missing[key] = Missing{Service: key.String(), Why: "the cluster's entry does not list the namespace", HomeOnly: true}
-		case !cluster.Home && served.HomeOnly != "":
-			missing[key] = Missing{Service: key.String(), Why: served.HomeOnly, HomeOnly: true}
+		case !cluster.Home && served.HomeOnlyReason != "":
+			missing[key] = Missing{Service: key.String(), Why: served.HomeOnlyReason, HomeOnly: true}
 		default:
 			if why := c.whyCannotServe(cluster, served); why != "" {
 				missing[key] = Missing{Service: key.String(), Why: why}
@@ -110,7 +110,7 @@ func addReady(pods map[netip.Addr]bool, b *reach.Backend) {
 // servicesLostWith lists the Services that work now, but would have no healthy endpoint with the clusters and traffic shares in next.
 func (c coverage) servicesLostWith(next []*snapshot.Cluster) []string {
 	var lost []string
-	for _, served := range c.served {
+	for _, served := range c.upstreams {
 		// Skip an upstream that only the home serves, whatever the shares, and an upstream that is down already.
 		if c.run.Result.Model.UpstreamNamed(served.Upstream).Clusters == nil || c.outageReason(c.run.Objects.Clusters, served) != "" {
 			continue

@@ -84,7 +84,7 @@ func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
 
 // servedCluster returns the configuration that the proxy runs, and the named cluster in it. Both are nil if it has no such cluster.
 func (m *Manager) servedCluster(name string) (*component.Sync, *snapshot.Cluster) {
-	if run := m.served.Load(); run != nil {
+	if run := m.lastSync.Load(); run != nil {
 		for _, c := range run.Objects.Clusters {
 			if c.Name == name {
 				return run, c

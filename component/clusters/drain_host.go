@@ -34,7 +34,7 @@ func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
 	// Some TCP and UDP Services are forwarded by the kernel. Their connections have no sockets, so read the kernel's counters.
 	if err == nil && slices.ContainsFunc(run.Result.Model.Streams, (*model.Stream).InKernel) {
 		var counters map[forward.Key]forward.Stats
-		if counters, err = m.host.Forwarded(ctx); err == nil {
+		if counters, err = m.host.ForwardingStats(ctx); err == nil {
 			err = h.countKernelFlows(run.Result.Model, counters, addresses)
 		}
 	}
@@ -54,17 +54,17 @@ func backendAddresses(run *component.Sync, c *snapshot.Cluster) map[netip.AddrPo
 		}
 	}
 	// Find the cluster's Services that the gateway uses, and their NodePorts. Then add the addresses of their pods and of all nodes.
-	served := map[snapshot.Key]bool{}
+	usedServices := map[snapshot.Key]bool{}
 	nodePorts := map[uint16]bool{0: true}
 	for b := range run.Result.Backends.All() {
 		if b.Cluster == c.Qualifier() {
-			served[b.Service] = true
+			usedServices[b.Service] = true
 			nodePorts[b.NodePort] = true
 		}
 	}
 	objects := cmp.Or(c.Objects, run.Objects) // c.Objects is nil for the main (home) cluster
 	for slice := range objects.EndpointSlices.All() {
-		if !served[slice.Service] {
+		if !usedServices[slice.Service] {
 			continue
 		}
 		for _, endpoint := range slice.Endpoints {
@@ -124,11 +124,11 @@ func (m *Manager) countSockets(
 // countKernelFlows counts the connections to the given addresses that the kernel forwards without a proxy.
 func (h *HostDrain) countKernelFlows(served *model.Model, counters map[forward.Key]forward.Stats, addresses map[netip.AddrPort]bool) error {
 	for _, s := range served.Streams {
-		f := counters[forward.KeyOf(s)]
-		if s.InKernel() && f.Active > 0 && f.ActiveByPeer == nil {
+		stats := counters[forward.KeyOf(s)]
+		if s.InKernel() && stats.Active > 0 && stats.ActiveByPeer == nil {
 			return errors.New("its VIP process is of an older release, and cannot count connections by cluster: restart headgate-vip")
 		}
-		for peer, active := range f.ActiveByPeer {
+		for peer, active := range stats.ActiveByPeer {
 			if addresses[peer] {
 				h.KernelConnections += active
 				h.KernelServices = append(h.KernelServices, fmt.Sprintf("%s/%s (%s)", s.Namespace, s.Name, s.Transport))

@@ -83,12 +83,12 @@ func fingerprint(clusters []*snapshot.Cluster) string {
 // wantedFingerprint returns the fingerprint of the shares that the record asks for.
 func (m *Manager) wantedFingerprint() string {
 	s := m.state.Load()
-	return fingerprint(s.record.settings(s.clusters, s.record.HomeAmong(s.clusters)))
+	return fingerprint(s.record.effectiveClusters(s.clusters, s.record.HomeAmong(s.clusters)))
 }
 
 // servedFingerprint returns the fingerprint of the shares that the proxy uses now.
 func (m *Manager) servedFingerprint() string {
-	if run := m.served.Load(); run != nil {
+	if run := m.lastSync.Load(); run != nil {
 		return fingerprint(run.Objects.Clusters)
 	}
 	if len(m.state.Load().clusters) > 0 {
@@ -101,7 +101,7 @@ func (m *Manager) servedFingerprint() string {
 func (m *Manager) groupHandler() http.Handler {
 	return group.Handler(func(_ context.Context, in group.Message[request]) group.Message[response] {
 		if in.Head.Proposal {
-			return group.Message[response]{Error: m.objection(in.Head.Record)}
+			return group.Message[response]{Error: m.whyCannotApply(in.Head.Record)}
 		}
 		m.adopt(in.Head.Record)
 		out := response{Record: m.Record(), Serves: m.servedFingerprint(), Troubled: map[string]bool{}}
@@ -177,7 +177,7 @@ func (m *Manager) followGroup(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-m.groupDue: // the configuration was reloaded
+		case <-m.exchangeNow: // the configuration was reloaded
 		case <-due:
 		}
 	}

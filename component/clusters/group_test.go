@@ -94,7 +94,7 @@ func (h *edgeHost) Members(context.Context) ([]string, error) {
 	return []string{h.partner.host.Name}, nil
 }
 
-func (h *edgeHost) Ask(ctx context.Context, _ string, body []byte) ([]byte, error) {
+func (h *edgeHost) Call(ctx context.Context, _ string, body []byte) ([]byte, error) {
 	if h.partner.older {
 		return nil, gossip.ErrOlderRelease
 	}
@@ -113,7 +113,7 @@ func (h *edgeHost) shiftToGreen(t *testing.T, percent int) {
 func (h *edgeHost) wantGreenWeight(t *testing.T, weight uint16) {
 	t.Helper()
 	synctest.Wait()
-	if green := h.served.Load().Objects.Clusters[1]; green.Name != "green" || green.Share.Weight != weight {
+	if green := h.lastSync.Load().Objects.Clusters[1]; green.Name != "green" || green.Share.Weight != weight {
 		t.Fatalf("%s serves %s with weight %d, want green with %d", h.host.Name, green.Name, green.Share.Weight, weight)
 	}
 }

@@ -33,11 +33,11 @@ func (m *Manager) VetKubeconfig(path, server string) error {
 	digest := digestOfServer(server)
 	own := s.members[s.ownerOf(path)]
 	// Accept the file if it belongs to no member, or if its API server is unchanged or was not known before.
-	if own == nil || slices.Contains([]string{"", digest}, own.endpoints.Load().Server) {
+	if own == nil || slices.Contains([]string{"", digest}, own.endpoints.Load().ServerDigest) {
 		return nil
 	}
 	for name, other := range s.members {
-		if other.endpoints.Load().Server == digest {
+		if other.endpoints.Load().ServerDigest == digest {
 			return fmt.Errorf("%s belongs to cluster %s, but now names the API server of cluster %s: restore the file; "+
 				"if the change is intended, remove the outdated entry from clusters first", path, own.name, name)
 		}

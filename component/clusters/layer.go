@@ -31,7 +31,7 @@ func (m *Manager) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	home := s.homeOf(base)
 	out := *base
 	out.ClusterTestNetworks = s.testNetworks
-	out.Clusters = s.record.settings(s.clusters, home)
+	out.Clusters = s.record.effectiveClusters(s.clusters, home)
 	for _, c := range out.Clusters {
 		switch cluster := s.members[c.Name]; {
 		case c.Home: // its objects are base itself
@@ -102,9 +102,9 @@ func (m *Manager) catchUp(ctx context.Context) error {
 // afterSync remembers the configuration that the proxy has accepted.
 func (m *Manager) afterSync(run component.Sync) {
 	if len(run.Objects.Clusters) == 0 {
-		m.served.Store(nil)
+		m.lastSync.Store(nil)
 	} else {
-		m.served.Store(new(run))
+		m.lastSync.Store(new(run))
 	}
 }
 

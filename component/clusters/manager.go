@@ -39,10 +39,10 @@ type Manager struct {
 	commands sync.Mutex // serializes Update
 
 	membersChanged chan struct{} // capacity 1: wakes run
-	groupDue       chan struct{} // capacity 1: wakes followGroup
+	exchangeNow    chan struct{} // capacity 1: wakes followGroup
 
 	starting  atomic.Bool                    // the first build waits until the clusters have been read
-	served    atomic.Pointer[component.Sync] // the configuration that the proxy runs; nil without clusters
+	lastSync  atomic.Pointer[component.Sync] // the configuration that the proxy runs; nil without clusters
 	homeInUse atomic.Pointer[string]         // the cluster from which the daemon last read the routes
 }
 
@@ -59,7 +59,7 @@ type state struct {
 func newManager(h *component.Host, channel group.Channel) *Manager {
 	m := &Manager{
 		Notifier: layers.NewNotifier(), host: h, channel: channel, log: h.Log.With("component", "clusters"),
-		membersChanged: make(chan struct{}, 1), groupDue: make(chan struct{}, 1),
+		membersChanged: make(chan struct{}, 1), exchangeNow: make(chan struct{}, 1),
 	}
 	m.state = group.NewReplicated(group.ReplicatedConfig[state]{Merge: m.mergeRecord, Save: m.saveRecord, OnChange: m.Notify})
 	return m
@@ -91,7 +91,7 @@ func (m *Manager) CheckReload(file string, next config.Config) error {
 	if s.record.Shifted.IsZero() { // no command has shifted any traffic
 		return nil
 	}
-	for _, c := range s.record.settings(s.clusters, m.Home()) {
+	for _, c := range s.record.effectiveClusters(s.clusters, m.Home()) {
 		if c.InUse() && !c.Home && !isListed(next.Clusters, c.Name) {
 			return &config.FieldError{Place: file, Key: "clusters", Message: fmt.Sprintf(
 				"cluster %s still has a share or is a standby: run `headgate clusters shift %[1]s=0` before you remove it", c.Name)}
@@ -113,7 +113,7 @@ func (m *Manager) configure(c *config.Config) {
 		return true
 	})
 	wakeup.Send(m.membersChanged)
-	wakeup.Send(m.groupDue)
+	wakeup.Send(m.exchangeNow)
 }
 
 // membersFor returns a member for each configured cluster. It reuses the members whose settings have not changed.

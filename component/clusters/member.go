@@ -52,8 +52,8 @@ type endpoints struct {
 	Read       time.Time          `json:"read"` // zero if the cluster was never read
 	Objects    *snapshot.Snapshot `json:"objects"`
 	APIServers []netip.Addr       `json:"apiServers,omitempty"`
-	// Server is a hash of the API server's URL in the kubeconfig.
-	Server string `json:"server,omitempty"`
+	// ServerDigest is a hash of the API server's URL in the kubeconfig.
+	ServerDigest string `json:"server,omitempty"`
 	// live is true if the objects come from the current watch, and false if they were cached or inherited.
 	live bool
 }
@@ -101,7 +101,7 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 	next.source.SetKubeconfigValidator(m.VetKubeconfig)
 	next.guard = lossguard.New(lossguard.Config{
 		Source: next.source, Relist: next.source.Relist, Limits: assemble.LossGuard(*c),
-		Health: func() lossguard.SourceHealth { return assemble.ClusterSigns(next.source.Health()) },
+		Health: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(next.source.Health()) },
 		File:   filepath.Join(next.folder, "guard.json"), Identity: next.identity, Logger: next.log,
 	})
 	if previous == nil {
@@ -166,7 +166,7 @@ func (m *member) run(ctx context.Context, changed func()) {
 		if objects, complete := m.guard.Snapshot(); complete {
 			_, server := m.source.Kubeconfig()
 			m.endpoints.Store(&endpoints{
-				Read: time.Now(), Objects: objects, APIServers: m.source.APIServers(), Server: digestOfServer(server), live: true,
+				Read: time.Now(), Objects: objects, APIServers: m.source.APIServers(), ServerDigest: digestOfServer(server), live: true,
 			})
 			wakeup.Send(m.unsaved)
 			changed()

@@ -36,7 +36,7 @@ func (m *Manager) partners(ctx context.Context) []Partner {
 // Details describes the clusters without asking other hosts. It checks every routed Service, so it is slower than summaries.
 func (m *Manager) Details() []Details {
 	all := m.summaries()
-	run := m.served.Load()
+	run := m.lastSync.Load()
 	if run == nil { // the proxy does not run a configuration with clusters yet
 		return all
 	}
@@ -61,7 +61,7 @@ func (m *Manager) states() []admin.Cluster {
 // summaries returns the Details without the fields about Services.
 func (m *Manager) summaries() []Details {
 	s := m.state.Load()
-	clusters := s.record.settings(s.clusters, m.Home())
+	clusters := s.record.effectiveClusters(s.clusters, m.Home())
 	allWeights := 0
 	for _, c := range clusters {
 		allWeights += int(c.Share.Weight)
@@ -97,7 +97,7 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	}
 	out.Problems = append(out.Problems, watcher.problems()...)
 	// Report a kubeconfig that mistakenly leads to another configured cluster.
-	if run := m.served.Load(); run != nil && s.homeOf(run.Objects) != c.Name {
+	if run := m.lastSync.Load(); run != nil && s.homeOf(run.Objects) != c.Name {
 		if duplicate := s.duplicateOf(watcher, s.homeOf(run.Objects), run.Objects); duplicate != "" {
 			out.Problems = append(out.Problems, fmt.Sprintf("%s leads to cluster %s, so it adds no endpoints: replace it with a kubeconfig of %s",
 				watcher.kubeconfig, duplicate, c.Name))

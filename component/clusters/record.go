@@ -145,15 +145,15 @@ func (r Record) HomeAmong(clusters []config.Cluster) string {
 
 // missingFrom returns the clusters that are the group's home or have a share, but are not in a host's list.
 func (r Record) missingFrom(clusters []config.Cluster) []string {
-	used := r.withShare()
+	used := r.clustersWithShare()
 	if r.Home != "" && !slices.Contains(used, r.Home) {
 		used = append(used, r.Home)
 	}
 	return slices.DeleteFunc(used, func(name string) bool { return isListed(clusters, name) })
 }
 
-// withShare returns the sorted names of the clusters to which a shift has given a share, in any namespace.
-func (r Record) withShare() []string {
+// clustersWithShare returns the sorted names of the clusters to which a shift has given a share, in any namespace.
+func (r Record) clustersWithShare() []string {
 	var names []string
 	for _, shares := range append(slices.Collect(maps.Values(r.NamespaceShares)), r.Shares) {
 		for name, share := range shares {
@@ -189,8 +189,8 @@ func (r Record) sharesIn(namespace string, clusters []config.Cluster) Shares {
 	return shares
 }
 
-// settings combines the configured clusters with the record, sorted by Order. The field Objects of the results is not set.
-func (r Record) settings(clusters []config.Cluster, home string) []*snapshot.Cluster {
+// effectiveClusters combines the configured clusters with the record, sorted by Order. The field Objects of the results is not set.
+func (r Record) effectiveClusters(clusters []config.Cluster, home string) []*snapshot.Cluster {
 	common := r.sharesIn("", clusters)
 	all := make([]*snapshot.Cluster, len(clusters))
 	for i, c := range clusters {

@@ -22,7 +22,7 @@ type SecondaryCluster struct {
 
 // SecondariesInUse returns the secondary clusters in the configuration that the proxy runs, sorted by name.
 func (m *Manager) SecondariesInUse() (others []SecondaryCluster) {
-	run := m.served.Load()
+	run := m.lastSync.Load()
 	if run == nil {
 		return nil
 	}
@@ -53,14 +53,14 @@ func (m *Manager) Division(run *component.Sync) (d Division) {
 		return d
 	}
 	s := m.state.Load()
-	serves := fingerprint(run.Objects.Clusters)
+	servedShares := fingerprint(run.Objects.Clusters)
 	if slices.ContainsFunc(run.Objects.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && c.InUse() }) {
-		d.Shares = serves
+		d.Shares = servedShares
 	}
 	// The record holds the group's replicated shares and home. This host applies it in full if it has all the clusters that the record
 	// needs, and its proxy already uses those shares.
 	knowsAllClusters := s.record.isMigrationFinished(len(s.clusters)) || len(s.record.missingFrom(s.clusters)) == 0
-	if knowsAllClusters && serves == m.wantedFingerprint() {
+	if knowsAllClusters && servedShares == m.wantedFingerprint() {
 		d.Shift = s.record.Number
 	}
 	if isListed(s.clusters, s.record.Home) { // a command has chosen a home that this host knows

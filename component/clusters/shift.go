@@ -33,7 +33,7 @@ func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 		if shift.Force {
 			return nil
 		}
-		if why := cmp.Or(m.unknownNamespace(shift), m.objection(*r), m.objectionOfPartners(ctx, *r)); why != "" {
+		if why := cmp.Or(m.unknownNamespace(shift), m.whyCannotApply(*r), m.whyPartnersCannotApply(ctx, *r)); why != "" {
 			return api.Errorf(http.StatusConflict, "nothing was shifted (--force shifts anyway): %s", why)
 		}
 		return nil
@@ -46,7 +46,7 @@ func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 
 // applyTo writes the new shares into the replicated record. A shift of all traffic also ends the shifts of single namespaces.
 func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
-	if err := s.validate(r.settings(clusters, r.HomeAmong(clusters))); err != nil {
+	if err := s.validate(r.effectiveClusters(clusters, r.HomeAmong(clusters))); err != nil {
 		return err
 	}
 	var shares Shares
@@ -152,7 +152,7 @@ func weighted(percent int) snapshot.Share {
 // unknownNamespace returns an error message if no routed Service is in the shift's namespace. A shift with a misspelt namespace would
 // otherwise seem to succeed.
 func (m *Manager) unknownNamespace(shift Shift) string {
-	run := m.served.Load()
+	run := m.lastSync.Load()
 	inNamespace := func(b *reach.Backend) bool { return b.Service.Namespace == shift.Namespace }
 	if shift.Namespace == "" || shift.Reset || run == nil || run.Result.Backends.ContainsFunc(inNamespace) {
 		return ""
@@ -160,22 +160,22 @@ func (m *Manager) unknownNamespace(shift Shift) string {
 	return "no Service of namespace " + shift.Namespace + " is served"
 }
 
-// objection says why this host should not serve the shares of a record, or returns "".
-func (m *Manager) objection(r Record) string {
+// whyCannotApply says why this host should not serve the shares of a record, or returns "".
+func (m *Manager) whyCannotApply(r Record) string {
 	clusters := m.state.Load().clusters
-	for _, name := range r.withShare() {
+	for _, name := range r.clustersWithShare() {
 		if !isListed(clusters, name) {
 			return "its configuration has no cluster " + name + " (add it, and run `headgate reload`)"
 		}
 	}
-	run := m.served.Load()
+	run := m.lastSync.Load()
 	switch {
 	case len(clusters) == 0:
 		return ""
 	case run == nil:
 		return "the daemon has not completed a sync run with the clusters yet (see `headgate status`)"
 	}
-	if lost := newCoverage(run).servicesLostWith(r.settings(clusters, m.Home())); len(lost) > 0 {
+	if lost := newCoverage(run).servicesLostWith(r.effectiveClusters(clusters, m.Home())); len(lost) > 0 {
 		return "these Services would lose all their endpoints: " + firstFew(lost)
 	}
 	return ""
@@ -192,7 +192,7 @@ func firstFew(names []string) string {
 
 // whyPartnersCannotApply runs whyCannotApply on the other hosts. Their result can differ, for example if a firewall blocks one of them
 // from the new cluster.
-func (m *Manager) objectionOfPartners(ctx context.Context, r Record) string {
+func (m *Manager) whyPartnersCannotApply(ctx context.Context, r Record) string {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 	results, err := group.CallAll(ctx, m.channel, group.NewCall[response](m.channel, request{Record: r, Proposal: true}))

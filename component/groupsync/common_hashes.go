@@ -57,18 +57,18 @@ func (c commonHashes) of(o *luastate.Object) string {
 	}
 	c.cache[o.Hash] = o.Hash // ends the recursion if a body contains its own name
 	var body []byte
-	replaced := false
+	hasReplacedReference := false
 	// The body is JSON, so splitting at the quotes isolates each string that may be a reference.
 	for text := range bytes.SplitSeq(o.Body, []byte(`"`)) {
 		if len(text) >= hashDigits {
 			if target := c.shared[string(text)]; target != nil && c.of(target) != target.Hash {
 				text = []byte(c.of(target))
-				replaced = true
+				hasReplacedReference = true
 			}
 		}
 		body = append(append(body, text...), '"')
 	}
-	if replaced {
+	if hasReplacedReference {
 		c.cache[o.Hash] = filter.Hash(body)
 	}
 	return c.cache[o.Hash]

@@ -56,8 +56,8 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 			if h.InGroup() {
 				s.Group.Compared, s.Group.Differences = comparer.Differences()
 				s.Group.Replication = replicator.Statistics()
-				s.Group.LacksUnknown = files.AwaitsFileList() // read this first, or a response that arrives between the two calls could be missed
-				s.Group.Lacks = files.Missing()
+				s.Group.MissingFilesUnknown = files.AwaitsFileList() // read this first, or a response that arrives between the two calls could be missed
+				s.Group.MissingFiles = files.Missing()
 			}
 		},
 		Topics: map[gossip.Topic]http.Handler{
@@ -75,6 +75,6 @@ func mayHaveGroupLimits(h *component.Host) bool {
 		return true
 	}
 	// Any EdgePolicy may define such a limit.
-	objects := h.Loop().Objects
+	objects := h.LoopStatus().Objects
 	return objects != nil && len(objects.EdgePolicies) > 0
 }

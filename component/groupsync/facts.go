@@ -28,7 +28,7 @@ type stamp struct {
 }
 
 func stampOf(h *component.Host) stamp {
-	loop := h.Loop()
+	loop := h.LoopStatus()
 	return stamp{config: h.CurrentConfig(), passes: loop.Passes, result: loop.Result}
 }
 
@@ -47,7 +47,7 @@ func facts(h *component.Host) drift.Facts {
 		items[drift.Files] = maps.All(names)
 	}
 	// A daemon that has restarted while its cluster is unreachable has built nothing, so it cannot describe what its proxy serves.
-	if loop := h.Loop(); loop.Result != nil && !loop.Pushed.Empty() {
+	if loop := h.LoopStatus(); loop.Result != nil && !loop.Pushed.Empty() {
 		items[drift.State] = servedItems(loop.Pushed, loop.Result)
 	}
 	return drift.Facts{Version: h.Version, Items: items}
@@ -56,7 +56,7 @@ func facts(h *component.Host) drift.Facts {
 // installedFiles names the plugins, nginx directives and country database that are in force. They are known after the first build.
 // Hosts of other releases compare these names, so the wording must not change.
 func installedFiles(h *component.Host) (names []string, known bool) {
-	objects := h.Loop().Objects
+	objects := h.LoopStatus().Objects
 	if objects == nil {
 		return nil, false
 	}

@@ -36,8 +36,8 @@ func hostWith(t *testing.T, loop reconcile.Status) *component.Host {
 		CurrentIncludes: func() []nginxconf.Include {
 			return []nginxconf.Include{{Context: nginxconf.HTTPContext, Name: "site.conf"}}
 		},
-		Loop:      func() reconcile.Status { return loop },
-		Manifests: manifeststore.NewOverlay(store),
+		LoopStatus: func() reconcile.Status { return loop },
+		Manifests:  manifeststore.NewOverlay(store),
 	}
 }
 

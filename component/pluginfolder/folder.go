@@ -20,8 +20,8 @@ type folder struct {
 	path string
 	// proxy test-loads new versions. It is nil in commands that only read the folder.
 	proxy pluginfile.Loader
-	// writing reports whether a program is writing a file; it may be nil.
-	writing func(path string) bool
+	// isBeingWritten reports whether a program is writing a file; it may be nil.
+	isBeingWritten func(path string) bool
 
 	files map[string]*pluginState // by the name of the plugin
 	fault *snapshot.Fault         // why the folder cannot be read
@@ -96,30 +96,30 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 	if f.files[name] == nil {
 		f.files[name] = &pluginState{}
 	}
-	known, path := f.files[name], f.pathOf(name)
+	state, path := f.files[name], f.pathOf(name)
 	// Parse the file if it has changed. One extra byte is read, so that the parser notices a file that is too large.
 	switch text, err := adminfile.Read(path, pluginfile.MaxBytes+1); {
-	case f.writing != nil && f.writing(path):
+	case f.isBeingWritten != nil && f.isBeingWritten(path):
 		return // the file is scanned again when the writer closes it
 	case err != nil:
-		*known = pluginState{good: known.good, loadErr: &pluginfile.Error{Origin: path, Message: "the file is not read: " + err.Error()}}
-	case string(text) != known.text || known.text == "":
-		known.text = string(text)
-		known.newest, known.loadErr = pluginfile.Parse(name, path, text)
+		*state = pluginState{good: state.good, loadErr: &pluginfile.Error{Origin: path, Message: "the file is not read: " + err.Error()}}
+	case string(text) != state.text || state.text == "":
+		state.text = string(text)
+		state.newest, state.loadErr = pluginfile.Parse(name, path, text)
 	}
 	// Decide whether the parsed version becomes the last good version.
 	switch {
-	case known.newest == nil: // the file is broken
-	case known.good != nil && known.good.Source == known.newest.Source: // unchanged; share the pointer, which marks it as tested
-		known.newest = known.good
+	case state.newest == nil: // the file is broken
+	case state.good != nil && state.good.Source == state.newest.Source: // unchanged; share the pointer, which marks it as tested
+		state.newest = state.good
 	case f.proxy == nil: // it cannot be tested, so accept it
-		known.good = known.newest
+		state.good = state.newest
 	default:
-		if loadErr, responded := pluginfile.TryLoad(ctx, f.proxy, known.newest); loadErr != nil {
-			known.newest = nil
-			known.loadErr = loadErr
+		if loadErr, responded := pluginfile.TryLoad(ctx, f.proxy, state.newest); loadErr != nil {
+			state.newest = nil
+			state.loadErr = loadErr
 		} else if responded { // otherwise the next scan tests it again
-			known.good = known.newest
+			state.good = state.newest
 		}
 	}
 }

@@ -69,7 +69,7 @@ func (s *Source) Run(ctx context.Context) error {
 	defer watcher.Close()
 	f := newFolder(s.config.Path, saved)
 	f.proxy = s.config.Proxy
-	f.writing = watcher.Writing
+	f.isBeingWritten = watcher.Writing
 	var scanned chan struct{} // set while a caller of Rescan waits for the next scan
 	for {
 		watcher.Follow([]string{f.path})

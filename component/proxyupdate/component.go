@@ -25,7 +25,7 @@ func Component(h *component.Host) component.Component {
 	}
 	files := &fileComparer{askProxy: h.Proxy.LoadedFiles}
 	w := &watcher{
-		compare:    func(ctx context.Context) (comparison, error) { return files.compare(ctx, h.Loop().Proxy) },
+		compare:    func(ctx context.Context) (comparison, error) { return files.compare(ctx, h.LoopStatus().Proxy) },
 		enabled:    func() bool { return h.CurrentConfig().Proxy.AutoUpgrade },
 		installing: func() bool { return anyLocked(packageManagerLocks()) },
 		upgrade:    func(ctx context.Context) error { return upgradeFromDaemon(ctx, h) },

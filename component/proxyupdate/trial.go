@@ -29,17 +29,17 @@ type Trial struct {
 	Installation nginxproc.Installation
 	// User is the setting proxy.user.
 	User string
-	// As is the account that a root process runs nginx as. With nil, nginx runs as this process's user.
-	As *account.Account
+	// RunAs is the account that a root process runs nginx as. With nil, nginx runs as this process's user.
+	RunAs *account.Account
 }
 
-// Lacking maps each feature that a worker had to turn off, such as "overload", to an explanation. A worker turns a feature off if the
+// MissingFeatures maps each feature that a worker had to turn off, such as "overload", to an explanation. A worker turns a feature off if the
 // internal structures of this nginx do not match lua/headgate/ffi/layout.lua.
-type Lacking map[string]string
+type MissingFeatures map[string]string
 
-// lackingFeatures collects the workers' errors of the form "nginx/<feature>: <explanation>".
-func lackingFeatures(state luapush.State) Lacking {
-	lacking := Lacking{}
+// missingFeaturesOf collects the workers' errors of the form "nginx/<feature>: <explanation>".
+func missingFeaturesOf(state luapush.State) MissingFeatures {
+	lacking := MissingFeatures{}
 	for _, worker := range state.Workers {
 		for _, entry := range worker.Errors {
 			pointer, explanation, _ := strings.Cut(entry, ": ")
@@ -52,7 +52,7 @@ func lackingFeatures(state luapush.State) Lacking {
 }
 
 // Run returns an error if the worker cannot serve. It leaves no process and no file behind.
-func (t Trial) Run(ctx context.Context) (_ Lacking, err error) {
+func (t Trial) Run(ctx context.Context) (_ MissingFeatures, err error) {
 	dir, err := assemble.TemporaryFolder("headgate-trial-")
 	if err != nil {
 		return nil, err
@@ -68,8 +68,8 @@ func (t Trial) Run(ctx context.Context) (_ Lacking, err error) {
 		Mode: nginxproc.Managed, Binary: t.Installation.Binary, Prefix: dir, Conf: conf, Output: filepath.Join(dir, "nginx.out"),
 		Sockets: layout.Sockets(), Observer: control,
 	}
-	if t.As != nil {
-		process.RunAs = t.As.Credential()
+	if t.RunAs != nil {
+		process.RunAs = t.RunAs.Credential()
 	}
 	proxy := nginxproc.New(process)
 	defer func() { err = errors.Join(err, proxy.Quit(context.WithoutCancel(ctx))) }()
@@ -81,7 +81,7 @@ func (t Trial) Run(ctx context.Context) (_ Lacking, err error) {
 		return nil, fmt.Errorf("a trial worker of %s cannot serve: %w", t.Installation.Binary, firstError(process.Output, err))
 	}
 	state, err := control.State(ctx)
-	return lackingFeatures(state), err
+	return missingFeaturesOf(state), err
 }
 
 // prepare writes all that nginx needs into dir, and returns the path of nginx.conf.
@@ -94,13 +94,13 @@ func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, er
 	c.Proxy.WorkerProcesses = 1
 	c.Proxy.WorkerConnections = 256
 	c.Proxy.User = t.User
-	if t.As != nil {
-		stopSharing, err := t.As.ShareNewFiles() // so that the account can use the files created below
+	if t.RunAs != nil {
+		stopSharing, err := t.RunAs.ShareNewFiles() // so that the account can use the files created below
 		if err != nil {
 			return layout, "", err
 		}
 		defer stopSharing()
-		c.Proxy.User = t.As.Name
+		c.Proxy.User = t.RunAs.Name
 	}
 	paths := assemble.PathsOf(c)
 	paths.PID = filepath.Join(paths.ProxyDir, "nginx.pid")

@@ -32,8 +32,8 @@ type Upgrade struct {
 // Result describes an upgrade that has succeeded.
 type Result struct {
 	MasterPID int `json:"masterPid"`
-	// Overridden is the error of the trial if Force has ignored it, and otherwise "".
-	Overridden string `json:"overridden,omitempty"`
+	// IgnoredTrialError is the error of the trial if Force has ignored it, and otherwise "".
+	IgnoredTrialError string `json:"overridden,omitempty"`
 }
 
 // Run upgrades the proxy, and records a failure for `headgate status`. It returns nginxproc.ErrNotRunning if there is nothing to upgrade.
@@ -52,21 +52,21 @@ func (u Upgrade) Run(ctx context.Context) (Result, error) {
 	}
 	stateCtx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	running, _ := u.Control.State(stateCtx) // if the running proxy does not respond, assume that it has all features
+	runningState, _ := u.Control.State(stateCtx) // if the running proxy does not respond, assume that it has all features
 
 	var result Result
-	err = u.tryNewProxy(ctx, paths, running)
+	err = u.tryNewProxy(ctx, paths, runningState)
 	if err != nil && u.Force {
-		result.Overridden = err.Error()
+		result.IgnoredTrialError = err.Error()
 		err = nil
 	}
 	if err == nil {
 		_, err = u.Proxy.Upgrade(ctx)
 	}
 	if err != nil {
-		err = rejection(err, result.Overridden)
+		err = rejection(err, result.IgnoredTrialError)
 		if ctx.Err() == nil {
-			err = errors.Join(err, failureFileOf(paths).write(failure{MasterPID: running.MasterPID, Error: err.Error()}))
+			err = errors.Join(err, failureFileOf(paths).write(failure{MasterPID: runningState.MasterPID, Error: err.Error()}))
 		}
 		return Result{}, err
 	}
@@ -83,15 +83,15 @@ func (e *RejectedError) Unwrap() error { return e.Cause }
 
 // rejection describes a failed upgrade. If Force has ignored an error of the trial, the message starts with that error, because the
 // switch itself often reports only a timeout.
-func rejection(cause error, overridden string) *RejectedError {
-	if overridden != "" {
-		cause = fmt.Errorf("%s; the forced switch has failed too: %w", overridden, cause)
+func rejection(cause error, trialError string) *RejectedError {
+	if trialError != "" {
+		cause = fmt.Errorf("%s; the forced switch has failed too: %w", trialError, cause)
 	}
 	return &RejectedError{Cause: cause}
 }
 
 // tryNewProxy returns an error if the nginx on disk cannot serve, or would serve worse than the running one.
-func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, running luapush.State) error {
+func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, runningState luapush.State) error {
 	found, err := nginxproc.Detect(ctx, assemble.NginxSearch(u.Config))
 	if err != nil {
 		return err
@@ -108,14 +108,14 @@ func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, running 
 	if err != nil {
 		return err
 	}
-	if lost := lostFeatures(lackingFeatures(running), lacking, conf); len(lost) > 0 {
+	if lost := lostFeatures(missingFeaturesOf(runningState), lacking, conf); len(lost) > 0 {
 		return fmt.Errorf("the new nginx lacks features that are in use: %s", strings.Join(lost, "; "))
 	}
 	return nil
 }
 
 // lostFeatures describes the features that only the new proxy lacks, and that the running nginx.conf uses.
-func lostFeatures(before, after Lacking, conf []byte) []string {
+func lostFeatures(before, after MissingFeatures, conf []byte) []string {
 	// nginx.conf contains these words only while it uses the feature. All other features, such as overload protection, are always in use.
 	markers := map[string]string{"cache": "cache_folder = ", "h2c": "headgate.switch_to_h2c(", "challenges": "headgate.end_steps()"}
 	var lost []string

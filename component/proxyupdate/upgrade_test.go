@@ -30,7 +30,7 @@ func TestOnlyAFeatureInUseCountsAsALoss(t *testing.T) {
 		return conf.Text
 	}
 	for feature, lossesIfUnused := range map[string]int{"cache": 0, "h2c": 0, "challenges": 0, "overload": 1, "unknown": 1} {
-		lacking := Lacking{feature: "it is off"}
+		lacking := MissingFeatures{feature: "it is off"}
 		if lost := lostFeatures(nil, lacking, render("")); len(lost) != lossesIfUnused {
 			t.Errorf("%s with the default configuration: got the losses %q", feature, lost)
 		}

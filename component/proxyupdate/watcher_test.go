@@ -32,7 +32,7 @@ type fakeGroup struct {
 
 func (g *fakeGroup) Members(context.Context) ([]string, error) { return g.others, g.err }
 
-func (g *fakeGroup) Ask(ctx context.Context, host string, request []byte) ([]byte, error) {
+func (g *fakeGroup) Call(ctx context.Context, host string, request []byte) ([]byte, error) {
 	<-time.After(300 * time.Millisecond) // a slow network makes hosts compete for the same turn
 	switch host {
 	case "old":

@@ -53,10 +53,10 @@ type Guard struct {
 	log         *slog.Logger
 	probeNeeded chan struct{} // starts a round of probes
 
-	// built is the last proxy configuration before quarantined endpoints were removed. It is nil before the first build.
-	built atomic.Pointer[compose.Result]
-	// inForce is the sorted list of the quarantined endpoints. It is never nil.
-	inForce atomic.Pointer[[]Endpoint]
+	// lastBuild is the last proxy configuration before quarantined endpoints were removed. It is nil before the first build.
+	lastBuild atomic.Pointer[compose.Result]
+	// quarantined is the sorted list of the quarantined endpoints. It is never nil.
+	quarantined atomic.Pointer[[]Endpoint]
 	// removed lists the quarantined endpoints that the last build would have used. It is nil before the first build.
 	removed atomic.Pointer[[]Endpoint]
 
@@ -71,7 +71,7 @@ func New(h *component.Host, d Daemon) *Guard {
 		Notifier: layers.NewNotifier(), host: h, daemon: d, log: h.Log.With("component", "quarantine"),
 		probeNeeded: make(chan struct{}, 1), tracker: newTracker(nil),
 	}
-	g.inForce.Store(new([]Endpoint))
+	g.quarantined.Store(new([]Endpoint))
 	return g
 }
 
@@ -86,7 +86,7 @@ func (g *Guard) Component() component.Component {
 	c.Layer = g
 	c.AfterBuild = g.removeFromBuild
 	// Report the endpoints that were really removed from a build, or all quarantined endpoints before the first build.
-	c.Conditions = func() health.List { return Conditions(*cmp.Or(g.removed.Load(), g.inForce.Load())) }
+	c.Conditions = func() health.List { return Conditions(*cmp.Or(g.removed.Load(), g.quarantined.Load())) }
 	return c
 }
 
@@ -135,7 +135,7 @@ func (g *Guard) followClusters(ctx context.Context) error {
 		case <-tick.After(time.Second):
 		}
 		g.applyRules(g.unconfirmedClusters())
-		if current := g.inForce.Load(); current != saved {
+		if current := g.quarantined.Load(); current != saved {
 			err := g.save(*current)
 			if err == nil {
 				saved = current
@@ -176,10 +176,10 @@ func (g *Guard) applyRules(unconfirmed map[string]clusterState) {
 // publish makes the tracker's list effective, and triggers a rebuild if it has changed. The caller holds g.mu.
 func (g *Guard) publish() {
 	list := g.tracker.list()
-	if slices.Equal(list, *g.inForce.Load()) {
+	if slices.Equal(list, *g.quarantined.Load()) {
 		return
 	}
-	g.inForce.Store(&list)
+	g.quarantined.Store(&list)
 	g.Notify()
 	if len(list) == 0 {
 		g.log.Info("no endpoint is in quarantine any more")
@@ -201,7 +201,7 @@ func (g *Guard) unconfirmedClusters() map[string]clusterState {
 			unconfirmed[name] = clusterState{listing: listing, withheld: report.Withheld}
 		}
 		// A daemon that is still reading a working cluster for the first time has no reason to probe.
-		if _, doubtful := unconfirmed[name]; doubtful && (connection.Synced || connection.LastError != "") {
+		if _, isUnconfirmed := unconfirmed[name]; isUnconfirmed && (connection.Synced || connection.LastError != "") {
 			wakeup.Send(g.probeNeeded)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 func (g *Guard) served() servedView {
 	var view servedView
 	_, view.home = g.daemon.Clusters()
-	built := g.built.Load()
+	built := g.lastBuild.Load()
 	view.stored = built == nil
 	if built != nil {
 		view.upstreams = built.Model.Upstreams.Slice()
@@ -25,7 +25,7 @@ func (g *Guard) served() servedView {
 			view.upstreams = append(view.upstreams, u.Upstream)
 		}
 	}
-	view.objects = g.host.Loop().Objects
+	view.objects = g.host.LoopStatus().Objects
 	if view.objects == nil {
 		view.objects = g.host.NewestObjects() // even without a cluster, this has the Services from `headgate apply`
 	}
@@ -36,7 +36,7 @@ func (g *Guard) served() servedView {
 func (g *Guard) storedUpstreams() []luastate.StoredUpstream {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.stored == nil && g.built.Load() == nil {
+	if g.stored == nil && g.lastBuild.Load() == nil {
 		var err error
 		if g.stored, err = g.daemon.StoredUpstreams(); err != nil {
 			g.log.Warn("the stored endpoints cannot be checked", "err", err)
@@ -47,12 +47,12 @@ func (g *Guard) storedUpstreams() []luastate.StoredUpstream {
 
 // removeFromBuild returns the build result without the quarantined peers. That covers HTTP, TCP and UDP traffic alike.
 func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
-	if g.built.Swap(r) == nil { // this is the first build, so the stored upstreams are no longer needed
+	if g.lastBuild.Swap(r) == nil { // this is the first build, so the stored upstreams are no longer needed
 		g.mu.Lock()
 		g.stored = nil
 		g.mu.Unlock()
 	}
-	inForce := g.inForce.Load()
+	inForce := g.quarantined.Load()
 	quarantined := *inForce
 	if len(quarantined) == 0 {
 		g.removed.Store(inForce)
@@ -81,7 +81,7 @@ func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded
 	if g.Version() == initialVersion {
 		return nil, nil
 	}
-	quarantined := *g.inForce.Load()
+	quarantined := *g.quarantined.Load()
 	view := g.served()
 	remaining := map[model.UpstreamID][]model.Peer{}
 	for _, u := range view.upstreams {

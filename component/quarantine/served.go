@@ -91,8 +91,8 @@ func (v servedView) probeTargets(unconfirmed map[string]clusterState) []Endpoint
 		}
 	}
 	targets = slices.DeleteFunc(targets, func(e Endpoint) bool {
-		_, doubtful := unconfirmed[e.Cluster]
-		return !doubtful
+		_, isUnconfirmed := unconfirmed[e.Cluster]
+		return !isUnconfirmed
 	})
 	slices.SortFunc(targets, compareEndpoints)
 	return slices.Compact(targets)

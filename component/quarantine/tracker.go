@@ -93,8 +93,8 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 	// An address in a listing that is in use is safe too. The loss guard removes it from the old objects, so only its current owner gets
 	// requests.
 	confirmed := func(e Endpoint) bool {
-		state, doubtful := unconfirmed[e.Cluster]
-		return !doubtful || !state.withheld && len(state.listing[e.Address]) > 0
+		state, isUnconfirmed := unconfirmed[e.Cluster]
+		return !isUnconfirmed || !state.withheld && len(state.listing[e.Address]) > 0
 	}
 	maps.DeleteFunc(t.histories, func(e Endpoint, _ history) bool { return confirmed(e) })
 	maps.DeleteFunc(t.quarantined, func(e Endpoint, _ bool) bool { return confirmed(e) })

@@ -49,19 +49,19 @@ type monitor struct {
 
 func (m *monitor) sampleResources(ctx context.Context) error {
 	var s sample
-	var reported time.Time
+	var reportedAt time.Time
 	for {
 		requestCtx, cancel := context.WithTimeout(ctx, sampleInterval)
 		report, err := m.host.Proxy.Resources(requestCtx)
 		cancel()
 		if err == nil {
-			reported = time.Now()
-		} else if time.Since(reported) < maxReportAge {
+			reportedAt = time.Now()
+		} else if time.Since(reportedAt) < maxReportAge {
 			report = s.proxy // reuse the report of the previous sample
 		}
 		s = sample{proc: procDir, config: m.host.CurrentConfig(), proxy: report, busiest: *m.busiest.Load()}
 		s.conntrackUsers = *m.conntrackUsers.Load()
-		if result := m.host.Loop().Result; result != nil {
+		if result := m.host.LoopStatus().Result; result != nil {
 			s.model = result.Model
 		}
 		m.newest.Store(new(s.resources()))

@@ -56,7 +56,7 @@ func (m *monitor) scanSockets(ctx context.Context) error {
 		case <-tick.After(scanInterval):
 		}
 		start := time.Now()
-		if result := m.host.Loop().Result; result != nil && start.After(due) {
+		if result := m.host.LoopStatus().Result; result != nil && start.After(due) {
 			m.busiest.Store(new(findBusiestEndpoint(ctx, procDir, result.Model.Upstreams.Slice())))
 			m.conntrackUsers.Store(new(m.scanConntrack(ctx, result.Model)))
 			due = start.Add(pausePerScanTime * time.Since(start))
@@ -72,7 +72,7 @@ func (m *monitor) scanConntrack(ctx context.Context, served *model.Model) map[st
 	requestCtx, cancel := context.WithTimeout(ctx, sampleInterval)
 	defer cancel()
 	// After an error, the connections that the kernel forwards are missing, but the sockets still count.
-	forwarded, _ := m.host.Forwarded(requestCtx)
+	forwarded, _ := m.host.ForwardingStats(requestCtx)
 	return findConntrackUsers(ctx, procDir, served, forwarded)
 }
 

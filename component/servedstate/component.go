@@ -144,7 +144,7 @@ func (k *Monitor) Summary() (s served.Summary, found served.Finding) {
 	if !k.host.InGroup() {
 		return s, found
 	}
-	hasSynced := !k.host.Loop().LastPass.IsZero()
+	hasSynced := !k.host.LoopStatus().LastPass.IsZero()
 	k.withTracker(func(t *served.Tracker, now time.Time) {
 		s = t.Summary(now)
 		found = t.Finding(now)

@@ -25,9 +25,9 @@ type observer struct {
 	digested *component.Sync // the last run that digest has processed
 	state    served.State
 	// readings describes, for each cluster, the last full listing that has reached the proxy. The key "" is the home.
-	readings map[string]kubewatch.Reading
-	beats    uint64 // the last seen value of the reconcile loop's heartbeat counter
-	beatenAt time.Time
+	readings   map[string]kubewatch.Reading
+	beats      uint64 // the last seen value of the reconcile loop's heartbeat counter
+	lastBeatAt time.Time
 }
 
 func (k *Monitor) observe(ctx context.Context) error {
@@ -64,7 +64,7 @@ func (o *observer) step() {
 	if o.daemon.Watch != nil {
 		o.log.Info("the state of this host keeps differing from a partner's: listing the cluster again")
 		o.daemon.Watch.Reconnect()
-	} else if !o.daemon.Failing() && o.host.Loop().Err == nil {
+	} else if !o.daemon.Failing() && o.host.LoopStatus().Err == nil {
 		o.readings[""] = kubewatch.Reading{Began: time.Now()} // a folder that can be read is always up to date
 	}
 	for _, other := range o.clusters.SecondariesInUse() {
@@ -76,7 +76,7 @@ func (o *observer) step() {
 func (o *observer) observation(run *component.Sync) served.Observation {
 	if beats := o.daemon.Beats(); beats != o.beats {
 		o.beats = beats
-		o.beatenAt = time.Now()
+		o.lastBeatAt = time.Now()
 	}
 	home := o.appliedReading("", o.daemon.Watch, run)
 	others := o.clusters.SecondariesInUse()
@@ -85,7 +85,7 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 		Sources: []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: home.Began}},
 		Local:   o.digest.local && len(others) == 0,
 		Holding: o.daemon.Holding(), // a suspicious mass deletion is being held back
-		Busy:    time.Since(o.beatenAt) > busyAfter,
+		Busy:    time.Since(o.lastBeatAt) > busyAfter,
 		// A change of the home counts only while the watch reports no problem with its kubeconfig.
 		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().Kubeconfig == "",
 	}

@@ -15,7 +15,7 @@ type metrics struct {
 
 func newMetrics() metrics {
 	return metrics{
-		reviews:      map[outcome]*atomic.Uint64{admitted: {}, warned: {}, refused: {}, unjudged: {}},
+		reviews:      map[outcome]*atomic.Uint64{admitted: {}, warned: {}, refused: {}, notChecked: {}},
 		duration:     metric.NewBuckets(0.000625, 14), // 14 doubling buckets, from 0.625 ms to about 5 s
 		unauthorized: new(atomic.Uint64),
 	}

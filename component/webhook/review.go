@@ -40,10 +40,10 @@ const (
 type outcome string
 
 const (
-	admitted outcome = "admitted"
-	warned   outcome = "warned"
-	refused  outcome = "refused"
-	unjudged outcome = "unjudged" // admitted because the check itself failed
+	admitted   outcome = "admitted"
+	warned     outcome = "warned"
+	refused    outcome = "refused"
+	notChecked outcome = "unjudged" // admitted because the check itself failed
 )
 
 // review decides on one admission request. It fails open: if the object cannot be checked, it is admitted with a warning. That is safe
@@ -64,7 +64,7 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 	switch {
 	case err != nil:
 		response.Warnings = []string{oneLine(NotChecked + err.Error())}
-		return response, unjudged
+		return response, notChecked
 	case isProbe(r):
 		response.Warnings = []string{ProbeResponse + address}
 		return response, admitted

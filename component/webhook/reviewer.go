@@ -79,7 +79,7 @@ func (c *reviewer) rebuild(ctx context.Context, p *Pass) {
 			Options: *p.Options, StrictPathTypes: p.StrictPathTypes, Proxy: c.config.Proxy, Lookup: c.config.Lookup,
 		})
 	}
-	c.state.Own, c.state.APIServers = c.config.Addresses()
+	c.state.OwnAddresses, c.state.APIServers = c.config.Addresses()
 	c.refreshObjects(p)
 	c.validator.Sync(ctx, c.state, time.Now())
 }

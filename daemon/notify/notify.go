@@ -43,8 +43,8 @@ func Run(ctx context.Context, status func() admin.Status, heartbeats func() uint
 	lastLine := ""
 	lastHeartbeat := uint64(0)
 	for {
-		if now := heartbeats(); now != lastHeartbeat {
-			lastHeartbeat = now
+		if heartbeat := heartbeats(); heartbeat != lastHeartbeat {
+			lastHeartbeat = heartbeat
 			if err := send(daemon.SdNotifyWatchdog); err != nil {
 				return err
 			}
@@ -58,9 +58,9 @@ func Run(ctx context.Context, status func() admin.Status, heartbeats func() uint
 				return err
 			}
 		}
-		if now := statusLine(s); now != lastLine {
-			lastLine = now
-			if err := send("STATUS=" + now); err != nil {
+		if line := statusLine(s); line != lastLine {
+			lastLine = line
+			if err := send("STATUS=" + line); err != nil {
 				return err
 			}
 		}

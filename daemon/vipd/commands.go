@@ -130,9 +130,9 @@ func hasLeft(s vipclient.Status, v speaker.VIPStatus) bool { return v.Owner != s
 func isDrained(s vipclient.Status) bool {
 	return !slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool {
 		// With ARP, Lasting says that no other host could take over. With BGP, Needed says the same for each VIP.
-		hasNoSuccessor := s.Lasting
+		hasNoSuccessor := s.HasLongLifetime
 		if v.Mode.BGP() {
-			hasNoSuccessor = v.Owner == s.Host && v.Needed
+			hasNoSuccessor = v.Owner == s.Host && v.IsLastServer
 		}
 		// A VIP that is still here delays the drain, unless the drain has taken effect and no host can take the VIP.
 		return !hasLeft(s, v) && (!s.Draining || !hasNoSuccessor)

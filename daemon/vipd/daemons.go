@@ -70,7 +70,7 @@ func (p *Process) deliverToDaemon(ctx context.Context, topic gossip.Topic, reque
 	p.throttle.yield()
 	code, response, err := socket.Call(ctx, socket.Request{
 		Socket: admin.SocketPath(p.config.RuntimeDir), Method: http.MethodPost, Path: admin.TopicPath + string(topic),
-		Body: bytes.NewReader(request), Timeout: deliveryTimeout, Most: gossip.MaxQueryBytes,
+		Body: bytes.NewReader(request), Timeout: deliveryTimeout, MaxBytes: gossip.MaxQueryBytes,
 	})
 	switch {
 	case code == http.StatusNotFound: // The daemon does not know the topic.

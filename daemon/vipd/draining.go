@@ -30,17 +30,17 @@ import (
 // If no ring is possible, they form a chain, in which each host forwards to the previous owner.
 // The "speaker" is the state machine that moves the VIPs, and calls the drainer.
 type drainer struct {
-	throttle    func()         // yields the CPU between kernel updates
-	flows       *drain.Drainer // nil if draining is off
-	keep        time.Duration  // how long connections are kept after a move
-	log         *slog.Logger
-	configured  drainableVIPs                 // the VIPs from headgate.yaml
-	current     atomic.Pointer[drainableVIPs] // configured, plus the addresses of Services
-	regrouped   chan struct{}                 // signals that the interfaces in current have changed; capacity 1
-	unavailable map[bool]string               // why draining is impossible; the key is true for IPv6
-	queue       chan forwardUpdate            // updates that run applies in the background
-	host        election.Host
-	addressesOf func(host string) []netip.Addr // returns the addresses of another host
+	throttle          func()         // yields the CPU between kernel updates
+	flows             *drain.Drainer // nil if draining is off
+	keepDuration      time.Duration  // how long connections are kept after a move
+	log               *slog.Logger
+	configured        drainableVIPs                 // the VIPs from headgate.yaml
+	current           atomic.Pointer[drainableVIPs] // configured, plus the addresses of Services
+	interfacesChanged chan struct{}                 // signals that the interfaces in current have changed; capacity 1
+	unavailable       map[bool]string               // why draining is impossible; the key is true for IPv6
+	queue             chan forwardUpdate            // updates that run applies in the background
+	host              election.Host
+	addressesOf       func(host string) []netip.Addr // returns the addresses of another host
 
 	// These maps are keyed by VIP name. Only the speaker's goroutine uses them.
 	holders     map[string][]speaker.Holder // the other hosts of the ring; nil if there is no ring
@@ -83,7 +83,7 @@ var errNoAddress = errors.New("the old owner reported no address in a network of
 // newDrainer never fails. If draining is not possible, a move cuts connections, as it does with VRRP.
 func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throttle func()) *drainer {
 	d := &drainer{
-		keep: time.Duration(c.VIP.KeepFlows), log: log, regrouped: make(chan struct{}, 1),
+		keepDuration: time.Duration(c.VIP.KeepFlows), log: log, interfacesChanged: make(chan struct{}, 1),
 		configured:  drainableVIPs{vips: map[string][]netip.Addr{}, interfaces: map[string]string{}},
 		unavailable: map[bool]string{}, queue: make(chan forwardUpdate, maxQueued), lastSequence: map[string]int{}, owned: map[string]bool{},
 		host: election.Host(host), holders: map[string][]speaker.Holder{}, nextHops: map[string]nextHop{}, takeoverIDs: map[string]uint32{},
@@ -101,7 +101,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 	}
 	d.current.Store(&d.configured)
 	// Draining is turned off, or there is no other host.
-	if d.keep == 0 || len(c.Gossip.Peers) == 0 {
+	if d.keepDuration == 0 || len(c.Gossip.Peers) == 0 {
 		return d
 	}
 	f, err := drain.New(drain.Config{StateFile: stateFile, Interfaces: c.OnLink().Interfaces(), Log: log, Yield: throttle})
@@ -172,7 +172,7 @@ func (k *drainer) onTransition(t speaker.Transition) {
 	switch {
 	case k.flows == nil, len(k.addresses(t.VIP)) == 0: // Draining is off, or does not apply to this VIP.
 	case t.Reason == speaker.HandedOver && t.From == speaker.Active: // This host hands the VIP over.
-		if err := k.flows.Keep(k.addresses(t.VIP), now.Add(k.keep)); err != nil {
+		if err := k.flows.Keep(k.addresses(t.VIP), now.Add(k.keepDuration)); err != nil {
 			k.log.Warn("open connections may not survive the move", "vip", t.VIP, "err", err)
 		}
 		if k.hasRing(t.VIP) { // A chain needs no update on the old owner.
@@ -184,7 +184,7 @@ func (k *drainer) onTransition(t speaker.Transition) {
 		k.forward(t.VIP, t.Member, drain.Ring{TakeoverID: k.takeoverIDs[t.VIP]}, k.applyNow)
 	case t.Reason == speaker.OwnerCrashed: // Earlier forwarding expires on its own.
 		delete(k.nextHops, t.VIP) // The crashed host rejoins the ring after its restart.
-		k.forwardToCrashedOwner(forwardUpdate{vip: t.VIP, targets: k.addressesOf(string(t.Member)), until: now.Add(min(k.keep, crashGrace))})
+		k.forwardToCrashedOwner(forwardUpdate{vip: t.VIP, targets: k.addressesOf(string(t.Member)), until: now.Add(min(k.keepDuration, crashGrace))})
 	case t.To == speaker.Active && k.hasRing(t.VIP): // This host takes the VIP without a handover.
 		k.forwardToNextInRing(t.VIP, k.applyAsync)
 	}
@@ -231,7 +231,7 @@ func (k *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 	if last := k.nextHops[vip]; last.to != "" {
 		delete(k.nextHops, vip)
 		last.ring.Copies = false // That host may have been the owner, which reported no handover; see canSendCopies.
-		apply(forwardUpdate{vip: vip, targets: k.addressesOf(string(last.to)), ring: last.ring, until: time.Now().Add(min(k.keep, crashGrace))})
+		apply(forwardUpdate{vip: vip, targets: k.addressesOf(string(last.to)), ring: last.ring, until: time.Now().Add(min(k.keepDuration, crashGrace))})
 	}
 }
 
@@ -288,11 +288,11 @@ func (k *drainer) forward(vip string, to election.Host, ring drain.Ring, apply f
 	const recent = time.Second
 	next := nextHop{to, ring, time.Now()}
 	before := k.nextHops[vip]
-	if before.to == to && before.ring == ring && next.updatedAt.Sub(before.updatedAt) < min(recent, k.keep/2) {
+	if before.to == to && before.ring == ring && next.updatedAt.Sub(before.updatedAt) < min(recent, k.keepDuration/2) {
 		return
 	}
 	k.nextHops[vip] = next
-	apply(forwardUpdate{vip: vip, targets: k.addressesOf(string(to)), ring: ring, until: next.updatedAt.Add(k.keep)})
+	apply(forwardUpdate{vip: vip, targets: k.addressesOf(string(to)), ring: ring, until: next.updatedAt.Add(k.keepDuration)})
 }
 
 func (k *drainer) applyToKernel(update forwardUpdate) {
@@ -412,16 +412,16 @@ func (k *drainer) drainDuration() time.Duration {
 	if k.flows == nil || len(k.unavailable) > 0 {
 		return 0
 	}
-	return k.keep
+	return k.keepDuration
 }
 
 // drainAfterCrash lets nginx finish its current requests after the VIP process has died. It must run before the addresses are removed.
 func drainAfterCrash(c config.Config, log *slog.Logger) error {
-	p := vipclient.PathsOf(c)
+	paths := vipclient.PathsOf(c)
 	if c.VIP.KeepFlows == 0 || len(c.Gossip.Peers) == 0 {
 		return nil
 	}
-	set, err := addr.New(addr.Config{StateFile: p.Addresses, Log: log})
+	set, err := addr.New(addr.Config{StateFile: paths.Addresses, Log: log})
 	if err != nil {
 		return fmt.Errorf("addresses: %w", err)
 	}
@@ -430,7 +430,7 @@ func drainAfterCrash(c config.Config, log *slog.Logger) error {
 	if err != nil || len(held) == 0 {
 		return err
 	}
-	f, err := drain.New(drain.Config{StateFile: p.Flows, Interfaces: c.OnLink().Interfaces(), Log: log})
+	f, err := drain.New(drain.Config{StateFile: paths.Flows, Interfaces: c.OnLink().Interfaces(), Log: log})
 	if err != nil {
 		return fmt.Errorf("connections: %w", err)
 	}

@@ -39,7 +39,7 @@ func (k *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forw
 		}
 	}
 	if old := k.current.Swap(next); !maps.Equal(old.interfaces, next.interfaces) {
-		wakeup.Send(k.regrouped)
+		wakeup.Send(k.interfacesChanged)
 	}
 }
 

@@ -101,8 +101,8 @@ func (f *floatingIPs) OwnedElsewhere() []floating.Ownership {
 // HasHook implements floating.Group.
 func (f *floatingIPs) HasHook(host string) bool { return !f.process.members.find(host).lacksHook }
 
-// Ask fetches the state of another host's hooks. It implements floating.Group.
-func (f *floatingIPs) Ask(ctx context.Context, host string) ([]floating.Assignment, error) {
+// FetchAssignments fetches the state of another host's hooks. It implements floating.Group.
+func (f *floatingIPs) FetchAssignments(ctx context.Context, host string) ([]floating.Assignment, error) {
 	response, err := f.process.gossip.Query(ctx, host, gossip.Floating, nil)
 	if err != nil {
 		return nil, err
@@ -125,12 +125,12 @@ func (p *Process) handleFloatingQuery() ([]byte, error) {
 // Accept implements floating.Group. It keeps the VIP on the loopback interface, because the provider may still route it to this host.
 func (f *floatingIPs) Accept(vip string) {
 	// Use the mechanism of connection draining, which is nil if draining is off. Renew the deadline only when half of it has passed.
-	kernel := f.process.flows.flows
+	kernelDrainer := f.process.flows.flows
 	addresses := f.addresses[vip]
-	if kernel == nil || time.Until(kernel.KeptUntil(addresses[0])) > acceptDuration/2 {
+	if kernelDrainer == nil || time.Until(kernelDrainer.KeptUntil(addresses[0])) > acceptDuration/2 {
 		return
 	}
-	if err := kernel.Keep(addresses, time.Now().Add(acceptDuration)); err != nil {
+	if err := kernelDrainer.Keep(addresses, time.Now().Add(acceptDuration)); err != nil {
 		f.process.log.Warn("this host cannot accept traffic that the provider may still route to it", "vip", vip, "err", err)
 	}
 }

@@ -72,7 +72,7 @@ func (p *Process) handleHolderQuery(ctx context.Context, text []byte) ([]byte, e
 	}
 	code, response, err := socket.Call(ctx, socket.Request{
 		Socket: admin.SocketPath(p.config.RuntimeDir), Method: http.MethodPost, Path: admin.ProgrammedPath,
-		Body: bytes.NewReader(request.Question), Timeout: daemonTimeout, Most: maxCommandBytes,
+		Body: bytes.NewReader(request.Question), Timeout: daemonTimeout, MaxBytes: maxCommandBytes,
 	})
 	if err != nil || code != http.StatusOK || len(response) == 0 {
 		return nil, errors.New("its daemon does not answer: see systemctl status headgate there")

@@ -160,22 +160,22 @@ func (k *kernel) muteReason(name string, vip netip.Addr) string {
 // nginx can still finish its current requests. If no other host could take over, the VIPs stay until they expire or the next process
 // adopts them.
 func Cleanup(c config.Config, log *slog.Logger) (string, error) {
-	p := vipclient.PathsOf(c)
-	lock, err := lockRuntimeDir(p)
+	paths := vipclient.PathsOf(c)
+	lock, err := lockRuntimeDir(paths)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "nothing to clean up: no VIP process has run here", nil
 	}
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = lock.Close() }()        // nothing was written
-	if _, err := os.Stat(p.Keep); err == nil { // The marker file exists.
+	defer func() { _ = lock.Close() }()            // nothing was written
+	if _, err := os.Stat(paths.Keep); err == nil { // The marker file exists.
 		return "the addresses stay: no other host could take them; they expire within a minute unless the next start adopts them", nil
 	}
 	if err := drainAfterCrash(c, log); err != nil {
 		log.Warn("connections that are under way are cut", "err", err)
 	}
-	if err := addr.Cleanup(p.Addresses); err != nil {
+	if err := addr.Cleanup(paths.Addresses); err != nil {
 		return "", fmt.Errorf("clean up: %w", err)
 	}
 	return "the addresses of the VIPs are off", nil

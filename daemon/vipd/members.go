@@ -23,16 +23,16 @@ import (
 // members connects the three layers that track the other gateway hosts. Gossip discovers them, the heartbeat detector notices when
 // they fail, and the speaker moves the virtual IPs (VIPs) accordingly. members also publishes this host's gossip metadata.
 type members struct {
-	gossip          *gossip.Gossip
-	detector        *heartbeat.Detector
-	port            uint16                     // for heartbeats
-	events          chan<- speaker.MemberEvent // to the speaker
-	own             func() []netip.Addr        // this host's addresses on the VIPs' networks
-	log             *slog.Logger
-	regrouped       <-chan struct{} // signals that own may have changed
-	direct          *dsr.Manager    // direct server return; must be set before run
-	metadataChanged chan struct{}   // signals that the metadata of direct has changed; capacity 1
-	published       string          // the metadata that was last published
+	gossip            *gossip.Gossip
+	detector          *heartbeat.Detector
+	port              uint16                     // for heartbeats
+	events            chan<- speaker.MemberEvent // to the speaker
+	own               func() []netip.Addr        // this host's addresses on the VIPs' networks
+	log               *slog.Logger
+	interfacesChanged <-chan struct{} // signals that own may have changed
+	direct            *dsr.Manager    // direct server return; must be set before run
+	metadataChanged   chan struct{}   // signals that the metadata of direct has changed; capacity 1
+	published         string          // the metadata that was last published
 
 	floating *floatingIPs // nil without vip.hook
 	history  *memberHistory
@@ -125,7 +125,7 @@ func (m *members) address(host string) netip.Addr { return m.find(host).address.
 
 // run keeps the detector's list of hosts in sync with gossip, and forwards the detector's events, until ctx ends.
 func (m *members) run(ctx context.Context) error {
-	meta := tick.After(metadataInterval)
+	metadataDue := tick.After(metadataInterval)
 	for {
 		m.syncDetector(ctx)
 		select {
@@ -137,10 +137,10 @@ func (m *members) run(ctx context.Context) error {
 		case <-m.metadataChanged:
 			m.publishMetadata()
 		case <-tick.After(time.Second): // Sync at least once a second, so that lost hosts expire.
-		case <-m.regrouped:
+		case <-m.interfacesChanged:
 			m.publishMetadata()
-		case <-meta:
-			meta = tick.After(metadataInterval)
+		case <-metadataDue:
+			metadataDue = tick.After(metadataInterval)
 			m.publishMetadata()
 		case e := <-m.detector.Events():
 			m.forwardEvent(ctx, e)

@@ -101,12 +101,12 @@ type placement struct {
 
 // newPlacement places the VIPs of the configuration, and then the service addresses. addresses maps each service address to
 // the interface that its pool specifies, or to "".
-func newPlacement(c config.Config, plan bgpconfig.Plan, s hostNetwork, addresses map[netip.Addr]string) *placement {
+func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addresses map[netip.Addr]string) *placement {
 	p := &placement{
-		network: &nat.Network{Links: s.links}, plan: plan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
+		network: &nat.Network{Links: host.links}, plan: plan, interfaces: map[netip.Addr]string{}, modes: map[netip.Addr]speaker.Mode{},
 		vipOf: map[netip.Addr]string{}, refused: map[netip.Addr]error{}, taken: map[netip.Addr]string{}, own: map[netip.Addr]bool{},
 	}
-	s.Networks = slices.Clone(s.Networks)
+	host.Networks = slices.Clone(host.Networks)
 	configured := c.VIP.All()
 	for _, v := range configuredVIPs(c) {
 		for _, a := range v.Addresses {
@@ -115,26 +115,26 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, s hostNetwork, addresses
 			p.modes[a.IP] = v.Mode
 			p.interfaces[a.IP] = a.Interface
 			if v.Mode.BGP() {
-				p.interfaces[a.IP] = cmp.Or(s.uplink(plan), a.Interface)
+				p.interfaces[a.IP] = cmp.Or(host.uplink(plan), a.Interface)
 			} else if a.Bits < a.IP.BitLen() {
 				// A VIP with a prefix length, such as /24, connects this host to that subnet.
-				s.Networks = append(s.Networks, reach.Network{Prefix: netip.PrefixFrom(a.IP, a.Bits).Masked(), Interface: a.Interface})
+				host.Networks = append(host.Networks, reach.Network{Prefix: netip.PrefixFrom(a.IP, a.Bits).Masked(), Interface: a.Interface})
 			}
 		}
 	}
 	// Reserve the addresses that no service may take.
-	for _, a := range slices.Concat(s.Addresses, s.edge, p.network.VIPs) {
+	for _, a := range slices.Concat(host.Addresses, host.edge, p.network.VIPs) {
 		p.taken[a] = "an address of an edge host"
 		p.own[a] = true
 	}
-	for _, d := range s.Defaults {
+	for _, d := range host.Defaults {
 		p.taken[d.Via] = "the default gateway"
 	}
 	for _, a := range slices.SortedFunc(maps.Keys(addresses), netip.Addr.Compare) {
 		if p.vipOf[a] != "" { // A pool may contain a configured VIP, which has been placed above.
 			continue
 		}
-		if err := p.add(c, configured, s, a, addresses[a]); err != nil {
+		if err := p.add(c, configured, host, a, addresses[a]); err != nil {
 			p.refused[a] = fmt.Errorf("the service address %s is not served: %w", a, err)
 		}
 	}
@@ -143,13 +143,13 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, s hostNetwork, addresses
 		p.controlPlane = plane.VIP()
 		p.network.Pooled = append(p.network.Pooled, p.controlPlane)
 	}
-	p.network.Returns = s.returnPaths(c.VIP.SNAT)
-	p.addBGPAddresses(s, c.VIP.SNAT == config.SNATAuto)
+	p.network.Returns = host.returnPaths(c.VIP.SNAT)
+	p.addBGPAddresses(host, c.VIP.SNAT == config.SNATAuto)
 	return p
 }
 
 // add places a service address. iface is the interface that its pool specifies, or "".
-func (p *placement) add(c config.Config, configured []config.VIPGroup, s hostNetwork, a netip.Addr, iface string) (err error) {
+func (p *placement) add(c config.Config, configured []config.VIPGroup, host hostNetwork, a netip.Addr, iface string) (err error) {
 	switch {
 	case !forward.Routable(a):
 		return errors.New("it is not a routable unicast address: take it out of its pool")
@@ -169,11 +169,11 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, s hostNet
 	}
 	// An address that is also announced by BGP does not have to be in one of this host's subnets.
 	alsoByBGP := p.plan.AddsToARP(a)
-	if alsoByBGP && s.networkOf(a) < 0 {
-		iface = cmp.Or(iface, c.VIP.Interface, s.uplink(p.plan))
+	if alsoByBGP && host.networkOf(a) < 0 {
+		iface = cmp.Or(iface, c.VIP.Interface, host.uplink(p.plan))
 	}
 	if !group.Mode.BGP() {
-		if address.Interface, err = s.interfaceOf(c, a, iface); err != nil {
+		if address.Interface, err = host.interfaceOf(c, a, iface); err != nil {
 			return err
 		}
 	}
@@ -181,8 +181,8 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, s hostNet
 		return err
 	}
 	if group.Mode.BGP() {
-		p.interfaces[a] = cmp.Or(iface, s.uplink(p.plan), c.VIP.Interface)
-	} else if !address.Routed && !alsoByBGP && s.networkOf(a) < 0 {
+		p.interfaces[a] = cmp.Or(iface, host.uplink(p.plan), c.VIP.Interface)
+	} else if !address.Routed && !alsoByBGP && host.networkOf(a) < 0 {
 		p.offLink = append(p.offLink, a)
 	}
 	return nil

@@ -97,7 +97,7 @@ func (t portTarget) connect(ctx context.Context, localNetworks []netip.Prefix) v
 	outcome := dial(ctx, t.Address)
 	// A failure to reach a VIP through a router proves nothing about real clients, because routers often do not forward a packet back
 	// into the network that it came from. InProcess and InKernel are the two kinds of ports on a VIP.
-	if outcome.Closed() && (t.Use == vipclient.InProcess || t.Use == vipclient.InKernel) && !anyContains(localNetworks, t.Address.Addr()) {
+	if outcome.Failed() && (t.Use == vipclient.InProcess || t.Use == vipclient.InKernel) && !anyContains(localNetworks, t.Address.Addr()) {
 		return skippedBehindRouter
 	}
 	return outcome

@@ -214,7 +214,7 @@ func (p *Process) openMembers() error {
 	p.addOptionalHeartbeatLinks(nil)
 	keys.attachDetector(p.detector, p.log)
 	p.members = &members{
-		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.ownAddresses, regrouped: p.flows.regrouped,
+		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.ownAddresses, interfacesChanged: p.flows.interfacesChanged,
 		log: p.log.With("component", "members"), known: map[string]member{}, metadataChanged: make(chan struct{}, 1),
 	}
 	p.members.floating = p.floating
@@ -246,12 +246,12 @@ func (p *Process) openSpeaker() error {
 	}
 	// Groups are the addresses of Services, Impeded names the VIPs that this host cannot fully serve, and Grade is its health level.
 	p.speaker, err = speaker.New(speaker.Config{
-		Host: election.Host(p.host), VIPs: p.routers.configured, Groups: p.services.announced.groups, Impeded: p.services.impeded.Load().vips,
-		Grade: initialGrade(), Members: p.expectedMembers(), Draining: drained, Timing: speaker.Timing{LongLifetime: longLifetime},
+		Host: election.Host(p.host), VIPs: p.routers.configured, Groups: p.services.announced.groups, Impeded: p.services.blocked.Load().vips,
+		Grade: initialGrade(), ExpectedMembers: p.expectedMembers(), Draining: drained, Timing: speaker.Timing{LongLifetime: longLifetime},
 		IgnoreGrade: !p.config.VIP.MoveByGrade,
 		Kernel:      p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.onTransition,
-		KeepFlows: p.flows.drainDuration(), DrainDeadlines: p.flows.drainDeadlines(), Share: p.flows.setHolders,
-		Routers: p.routers, RoutersChanged: p.routers.changed, Serve: p.onServersChanged, Resumed: p.routers.resumed,
+		KeepFlows: p.flows.drainDuration(), DrainDeadlines: p.flows.drainDeadlines(), OnHoldersChange: p.flows.setHolders,
+		Routers: p.routers, RoutersChanged: p.routers.changed, OnServersChange: p.onServersChanged, Resumed: p.routers.resumed,
 		MemberEvents: p.memberEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),
 	})
 	return err
@@ -298,22 +298,22 @@ func (p *Process) Run(ctx context.Context) error {
 	third, endThird := context.WithCancel(context.WithoutCancel(ctx))
 	defer endThird()
 	// StartStage runs its functions with one stage's context, and cancels the next stage once they have all returned.
-	runs := []func(context.Context) error{p.routes.Run, p.services.run}
+	secondStage := []func(context.Context) error{p.routes.Run, p.services.run}
 	if p.speaker == nil {
 		shutdown.StartStage(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
 		shutdown.StartStage(first, g, endSecond, p.runSpeaker)
-		runs = append(runs, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, p.grader.run)
-		runs = append(runs, p.runProxyCheck, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
+		secondStage = append(secondStage, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, p.grader.run)
+		secondStage = append(secondStage, p.runProxyCheck, p.hooks.run, p.flows.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
 	if p.floating != nil {
-		runs = append(runs, p.floating.assigner.Run, p.floating.watcher.Run)
+		secondStage = append(secondStage, p.floating.assigner.Run, p.floating.watcher.Run)
 	}
 	if p.gossip != nil {
 		p.gossip.HandleQueries(p.queryHandler(second))
-		runs = append(runs, p.gossip.Run, p.detector.Run, p.members.run, p.members.history.run)
+		secondStage = append(secondStage, p.gossip.Run, p.detector.Run, p.members.run, p.members.history.run)
 	}
-	shutdown.StartStage(second, g, endThird, runs...)
+	shutdown.StartStage(second, g, endThird, secondStage...)
 	shutdown.StartStage(third, g, func() {}, p.serveSocket, p.serveMetrics, p.govern)
 	err := g.Wait()
 	if closeErr := p.close(); err == nil {

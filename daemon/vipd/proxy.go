@@ -89,7 +89,7 @@ func (p *proxyCheck) run(ctx context.Context, send func(speaker.Health)) error {
 			return nil
 		}
 		if current.Ready && p.relay.lost() {
-			current = speaker.Health{Why: speaker.Silent, Reason: "the stream process does not answer: systemctl restart headgate-stream"}
+			current = speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the stream process does not answer: systemctl restart headgate-stream"}
 		}
 		if why := p.veto(); why != "" {
 			current = speaker.Health{Reason: why}
@@ -145,7 +145,7 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 			}
 		}
 	}
-	return speaker.Health{Why: speaker.Silent, Reason: fmt.Sprintf("the proxy says nothing for %s", p.timeout)}
+	return speaker.Health{Why: speaker.ProxyUnresponsive, Reason: fmt.Sprintf("the proxy says nothing for %s", p.timeout)}
 }
 
 // poll requests the proxy's state. If a worker crashes while it responds, poll tries again at once: a client may have caused the crash,
@@ -184,9 +184,9 @@ func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 		// Moving the VIP would cut every connection of this host, and bring the same load to the next one.
 		return speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"}
 	case errors.Is(result.err, luapush.ErrUnreachable):
-		return speaker.Health{Why: speaker.Dead, Reason: "nobody answers on the proxy's control socket"}
+		return speaker.Health{Why: speaker.ProxyDead, Reason: "nobody answers on the proxy's control socket"}
 	case result.err != nil:
-		return speaker.Health{Why: speaker.Silent, Reason: "the proxy's control socket: " + result.err.Error()}
+		return speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy's control socket: " + result.err.Error()}
 	}
 	before := p.pids
 	p.pids = nil
@@ -197,12 +197,12 @@ func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 	p.newWorkers = before != nil && !slices.Equal(before, p.pids)
 	switch {
 	case result.state.Revision == 0: // nginx has not received any routes yet.
-		return speaker.Health{Why: speaker.Dead, Reason: "the proxy has no complete revision yet"}
+		return speaker.Health{Why: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"}
 	case len(result.state.Workers) == 0:
-		return speaker.Health{Why: speaker.Dead, Reason: "no worker of the proxy reports"}
+		return speaker.Health{Why: speaker.ProxyDead, Reason: "no worker of the proxy reports"}
 	case result.state.Listeners != nil && *result.state.Listeners == 0:
 		// If anything accepts connections on the VIP's ports, it must be another program.
-		return speaker.Health{Why: speaker.Dead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}
+		return speaker.Health{Why: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}
 	}
 	return speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}
 }

@@ -66,32 +66,32 @@ func TestProxyHealth(t *testing.T) {
 			speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 90 * time.Millisecond,
 		},
 		"hung": {
-			fakeProxy{delay: -1}, hung, speaker.Health{Why: speaker.Silent, Reason: "the proxy says nothing for 100ms"}, 100 * time.Millisecond,
+			fakeProxy{delay: -1}, hung, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"}, 100 * time.Millisecond,
 		},
 		"starved": {
 			fakeProxy{state: healthyProxyState(), delay: 350 * time.Millisecond}, starved,
 			speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 350 * time.Millisecond,
 		},
 		"starved too long": {
-			fakeProxy{delay: -1}, starved, speaker.Health{Why: speaker.Silent, Reason: "the proxy says nothing for 100ms"}, time.Second,
+			fakeProxy{delay: -1}, starved, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"}, time.Second,
 		},
 		"full": {
 			fakeProxy{err: luapush.ErrFull}, hung, speaker.Health{Ready: true, Reason: "the proxy is running, but has no free connection"}, 0,
 		},
 		"dead": {
 			fakeProxy{err: fmt.Errorf("dial: %w", luapush.ErrUnreachable)}, hung,
-			speaker.Health{Why: speaker.Dead, Reason: "nobody answers on the proxy's control socket"}, 0,
+			speaker.Health{Why: speaker.ProxyDead, Reason: "nobody answers on the proxy's control socket"}, 0,
 		},
 		"no revision": {
 			fakeProxy{state: luapush.State{Workers: []luapush.Worker{{PID: 1}}}}, hung,
-			speaker.Health{Why: speaker.Dead, Reason: "the proxy has no complete revision yet"}, 0,
+			speaker.Health{Why: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"}, 0,
 		},
 		"no listener": {
 			fakeProxy{state: luapush.State{Revision: 1, Workers: []luapush.Worker{{PID: 1}}, Listeners: new(int)}}, hung,
-			speaker.Health{Why: speaker.Dead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}, 0,
+			speaker.Health{Why: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}, 0,
 		},
 		"no worker": {
-			fakeProxy{state: luapush.State{Revision: 1}}, hung, speaker.Health{Why: speaker.Dead, Reason: "no worker of the proxy reports"}, 0,
+			fakeProxy{state: luapush.State{Revision: 1}}, hung, speaker.Health{Why: speaker.ProxyDead, Reason: "no worker of the proxy reports"}, 0,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

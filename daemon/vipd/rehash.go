@@ -75,7 +75,7 @@ func (r *rehash) setShares(s drain.Shares) {
 }
 
 // ownerOfPort returns the host whose range contains a NAT source port.
-func (r *rehash) ownerOfPort(port uint16) string { return r.shares.Load().Home(port) }
+func (r *rehash) ownerOfPort(port uint16) string { return r.shares.Load().HostOfPort(port) }
 
 // run keeps the tunnel and the range of source ports up to date until ctx ends. plan.Routed lists the BGP addresses.
 // Without any, it only waits for a change.
@@ -88,7 +88,7 @@ func (r *rehash) run(ctx context.Context) error {
 		r.p.log.Warn("the tunnel of an earlier configuration stays", "err", err)
 	}
 	var joinDeadline time.Time // zero until there is a BGP address
-	var again <-chan time.Time
+	var recheck <-chan time.Time
 	for {
 		plan := r.plan()
 		var next <-chan time.Time
@@ -112,8 +112,8 @@ func (r *rehash) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return g.Wait()
 		case <-r.wake:
-			again = time.After(joinPollInterval) // Check again soon, because the VIP status lags behind the notification.
-		case <-again:
+			recheck = time.After(joinPollInterval) // Check again soon, because the VIP status lags behind the notification.
+		case <-recheck:
 		case <-next:
 		}
 	}

@@ -27,10 +27,10 @@ func (p *Process) openRoutes() error {
 	}
 	var err error
 	p.routes, err = noderoutes.New(noderoutes.Config{
-		File: p.paths.Routes, VIPs: vips, Hosts: p.edgeHosts, LowerPriority: p.reportNetworkFault, IsProxy: proxyUsers(),
+		File: p.paths.Routes, VIPs: vips, OtherEdgeHosts: p.edgeHosts, LowerPriority: p.reportNetworkFault, IsProxy: proxyUsers(),
 		// Connections to removed pods on a dead node are reset. This is a closure, because p.services is created later.
 		ResetForwarded: func(abandoned map[netip.AddrPort]bool) { p.services.resetConnections(abandoned) },
-		Rest:           p.throttle.yield, Log: p.log.With("component", "routes"),
+		Yield:          p.throttle.yield, Log: p.log.With("component", "routes"),
 	})
 	if err != nil {
 		return fmt.Errorf("routes to pods: %w", err)
@@ -87,22 +87,22 @@ func (p *Process) countRoutes() vipclient.Routes {
 // RemoveAll removes the VIPs, the routes to pods and the TCP and UDP services from the kernel and from disk, and returns a summary.
 // It fails with ErrRunning if the VIP process is running.
 func RemoveAll(c config.Config) (string, error) {
-	p := vipclient.PathsOf(c)
-	lock, err := lockRuntimeDir(p)
+	paths := vipclient.PathsOf(c)
+	lock, err := lockRuntimeDir(paths)
 	if err == nil {
 		defer func() { _ = lock.Close() }() // nothing was written
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
 	// Remove the addresses first, because a service address without its rules would expose all ports of the host.
-	if err := removeAddresses(p); err != nil {
+	if err := removeAddresses(paths); err != nil {
 		return "", fmt.Errorf("remove the addresses: %w", err)
 	}
 	count, err := noderoutes.Remove()
-	if err = errors.Join(err, removeServices(p)); err != nil {
+	if err = errors.Join(err, removeServices(paths)); err != nil {
 		return "", err
 	}
-	if err := statefile.Remove(p.Routes); err != nil {
+	if err := statefile.Remove(paths.Routes); err != nil {
 		return "", fmt.Errorf("forget the routes: %w", err)
 	}
 	return fmt.Sprintf("the addresses of the VIPs and the TCP and UDP services are off\nroutes to pods removed: %d", count), nil

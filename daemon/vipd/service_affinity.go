@@ -51,13 +51,13 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 // Bind stores the session affinity entries that another host has sent.
 func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
 	state := s.served.Load()
-	lists := map[*forward.Service][]nat.Rebinding{}
+	rebindingsByService := map[*forward.Service][]nat.Rebinding{}
 	for key, peer := range peers {
 		if service := state.serviceOf(conntrack.Flow{Key: key}); nat.HasAffinity(service) {
-			lists[service] = append(lists[service], nat.Rebinding{Client: key.Client.Addr(), To: peer})
+			rebindingsByService[service] = append(rebindingsByService[service], nat.Rebinding{Client: key.Client.Addr(), To: peer})
 		}
 	}
-	for service, list := range lists {
+	for service, list := range rebindingsByService {
 		// To replace an entry, the kernel update needs the client's current pod, which is zero for a new client.
 		current, err := nat.Bindings(service, s.p.throttle.yield)
 		for i := range list {

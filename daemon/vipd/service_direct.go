@@ -20,9 +20,9 @@ import (
 // responds directly to the client.
 func (s *services) openDirect() {
 	p := s.p
-	s.copyable = map[bool]error{}
+	s.dupSupportErrors = map[bool]error{}
 	s.direct = dsr.New(dsr.Config{
-		Host: p.host, Paths: pathprobe.Prober{},
+		Host: p.host, PathProber: pathprobe.Prober{},
 		Members: p.othersMetadata, Probe: p.probeLink, Changed: s.reapply, Yield: p.throttle.yield, Log: s.log,
 		Flows: func(k forward.Key) ([]dsr.Flow, error) { return nat.DirectFlows(k, p.throttle.yield) },
 		Call: func(ctx context.Context, host string, request []byte) ([]byte, error) {
@@ -85,7 +85,7 @@ func (s *services) adaptDirect(state *serviceState) {
 		return dsr.Place{
 			Interface: state.interfaces[service.Address.Addr()],
 			Obstacle:  s.directObstacle(state, service),
-			Networks:  s.site.Networks,
+			Networks:  s.localNetwork.Networks,
 		}
 	})
 	s.rules.SetPins(pins)
@@ -95,28 +95,28 @@ func (s *services) adaptDirect(state *serviceState) {
 func (s *services) directObstacle(state *serviceState, service *forward.Service) string {
 	address := service.Address.Addr()
 	// DSR needs the nftables statement "dup". Test for it once for each IP family.
-	if _, tried := s.copyable[address.Is4()]; !tried {
-		s.copyable[address.Is4()] = nat.CheckDupSupport(address)
+	if _, tried := s.dupSupportErrors[address.Is4()]; !tried {
+		s.dupSupportErrors[address.Is4()] = nat.CheckDupSupport(address)
 	}
-	if err := s.copyable[address.Is4()]; err != nil {
+	if err := s.dupSupportErrors[address.Is4()]; err != nil {
 		return fmt.Sprintf("on edge host %s, %v: load the modules nft_dup_ipv4 and nft_dup_ipv6, and restart headgate-vip", s.p.host, err)
 	}
 	if state.vipOf[address] == "" {
 		return fmt.Sprintf("edge host %s does not have the address as a shared one: see 'headgate vip status' there", s.p.host)
 	}
 	// networkOf returns the index of this host's subnet that contains the address, or -1.
-	serviceNetwork := s.site.networkOf(address)
+	serviceNetwork := s.localNetwork.networkOf(address)
 	for _, n := range service.Direct.Nodes {
-		switch node, nodeNetwork := n.Address.Addr(), s.site.networkOf(n.Address.Addr()); {
+		switch node, nodeNetwork := n.Address.Addr(), s.localNetwork.networkOf(n.Address.Addr()); {
 		case state.own[node]:
 			return fmt.Sprintf("the node %s is an edge host: run the pods on other nodes", node)
 		case nodeNetwork < 0:
 			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts",
 				node, s.p.host)
-		case serviceNetwork >= 0 && s.site.Networks[serviceNetwork].Interface != s.site.Networks[nodeNetwork].Interface:
+		case serviceNetwork >= 0 && s.localNetwork.Networks[serviceNetwork].Interface != s.localNetwork.Networks[nodeNetwork].Interface:
 			return fmt.Sprintf("on edge host %s, the node %s is behind %s and the address on %s, so the node's answers would take another way: "+
 				"use an address in the network of the nodes",
-				s.p.host, node, s.site.Networks[nodeNetwork].Interface, s.site.Networks[serviceNetwork].Interface)
+				s.p.host, node, s.localNetwork.Networks[nodeNetwork].Interface, s.localNetwork.Networks[serviceNetwork].Interface)
 		}
 	}
 	return ""

@@ -47,7 +47,7 @@ func (s *services) readCounters() {
 		}
 		if time.Since(next.chainsReadAt) > firewallCheckInterval {
 			chains, _ := firewall.ReadNFTables(s.p.throttle.yield) // the next check tries again
-			next.blockingChains = chains.Closed(firewall.Forward)
+			next.blockingChains = chains.DroppingByDefault(firewall.Forward)
 			next.chainsReadAt = time.Now()
 		}
 		if slices.ContainsFunc(next.blockingChains, func(c firewall.Chain) bool { return c.AppliesTo(d.Family) }) {

@@ -22,7 +22,7 @@ func (s *services) maintainFlows(ctx context.Context) error {
 	const minPause = 100 * time.Millisecond // Pause between rounds, because each may scan all connections.
 	var copying sync.WaitGroup
 	defer copying.Wait()
-	start := sync.OnceFunc(func() { copying.Go(func() { s.copyFlows(ctx) }) })
+	startCopier := sync.OnceFunc(func() { copying.Go(func() { s.copyFlows(ctx) }) })
 	for {
 		select {
 		case <-ctx.Done():
@@ -30,9 +30,9 @@ func (s *services) maintainFlows(ctx context.Context) error {
 		case <-s.changed:
 		}
 		if s.copier != nil && s.served.Load().countInKernel() > 0 {
-			start()
+			startCopier()
 		}
-		if !s.outdated.Swap(false) {
+		if !s.hasStaleFlows.Swap(false) {
 			continue
 		}
 		began := time.Now()

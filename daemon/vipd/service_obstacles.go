@@ -63,12 +63,12 @@ func findBlockedServices(state *serviceState, paths *nat.PathChecker, applyErr e
 // checkObstacles updates the blocked services, and tells the VIP state machine (the speaker) which VIPs this host cannot serve.
 func (s *services) checkObstacles(ctx context.Context, state *serviceState, applyErr error) {
 	var defaultInterfaces []string
-	for _, route := range s.site.Defaults {
+	for _, route := range s.localNetwork.Defaults {
 		if route.To.Addr().Is4() {
 			defaultInterfaces = append(defaultInterfaces, route.Interface)
 		}
 	}
-	old := s.impeded.Load()
+	old := s.blocked.Load()
 	next := findBlockedServices(state, s.rules.NewPathChecker(defaultInterfaces), applyErr)
 	// A host that reaches no Kubernetes API server should not own the API's VIP.
 	if s.controlPlane != nil && s.controlPlane.Unreachable() {
@@ -80,7 +80,7 @@ func (s *services) checkObstacles(ctx context.Context, state *serviceState, appl
 		}
 		s.log.Info("the VIPs that this host leaves to other hosts have changed", "vips", next.vips)
 	}
-	s.impeded.Store(next)
+	s.blocked.Store(next)
 	for _, obstacle := range next.obstacles {
 		if !slices.Contains(old.obstacles, obstacle) {
 			s.log.Error("a setting of this host blocks TCP and UDP services", "err", obstacle.Message, "fix", obstacle.Fix)

@@ -47,7 +47,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	if at := slices.IndexFunc(state.offLink, func(a netip.Addr) bool { return state.desired.Addresses[a] == "" }); at >= 0 {
 		status.OffLink = state.offLink[at].String()
 	}
-	status.Obstacles = s.impeded.Load().obstacles
+	status.Obstacles = s.blocked.Load().obstacles
 	for _, o := range status.Obstacles {
 		addOutage(health.ForwardingBlocked, o.Message)
 	}
@@ -94,7 +94,7 @@ func (s *services) Figures() (map[forward.Key]forward.Stats, error) {
 	all := map[forward.Key]forward.Stats{}
 	if len(state.services) > 0 && state.err == nil {
 		var err error
-		if all, err = nat.Figures(s.p.throttle.yield); err == nil {
+		if all, err = nat.ReadServiceStats(s.p.throttle.yield); err == nil {
 			err = errors.Join(s.countActive(state, all), s.countDirect(state, all))
 		}
 		if err != nil {
@@ -122,7 +122,7 @@ func (s *services) Figures() (map[forward.Key]forward.Stats, error) {
 
 // blockedHere returns an error if this host owns the service's address, and a kernel setting or a firewall blocks the service.
 func (s *services) blockedHere(state *serviceState, key forward.Key) error {
-	obstacle, blocked := s.impeded.Load().services[key]
+	obstacle, blocked := s.blocked.Load().services[key]
 	for _, d := range s.counters.Load().firewalled {
 		if service := state.services[key]; service != nil && !service.Local && d.Family.Is4() == key.Address.Addr().Is4() {
 			obstacle.Message = d.String()

@@ -50,24 +50,24 @@ type services struct {
 
 	// These three pointers are never nil. Their values are immutable, and are replaced as a whole.
 	served   atomic.Pointer[serviceState]
-	impeded  atomic.Pointer[blockedServices]
+	blocked  atomic.Pointer[blockedServices]
 	counters atomic.Pointer[counters]
 
-	copyError atomic.Value  // the error of the flow replication, as a string
-	outdated  atomic.Bool   // some conntrack flows may no longer match their service
-	changed   chan struct{} // signals a new value of served; capacity 1
-	watching  chan struct{} // closed once host is set
+	copyError     atomic.Value  // the error of the flow replication, as a string
+	hasStaleFlows atomic.Bool   // some conntrack flows may no longer match their service
+	changed       chan struct{} // signals a new value of served; capacity 1
+	watching      chan struct{} // closed once host is set
 
-	mu         sync.Mutex       // guards the fields below
-	configured bgpconfig.Plan   // from the key bgp in the configuration file
-	desired    *forward.Desired // nil while the services are unknown, in which case the kernel is left unchanged
-	rules      *nat.Rules
-	host       *hostnet.Watcher // watches the host's addresses and subnets
-	site       hostNetwork      // the host's network, as it was last read
-	announced  *placement       // the addresses and groups that the speaker was last given
-	flushes    int              // how often another program has removed the rules
-	copyable   map[bool]error   // the cached result of nat.CheckDupSupport; the key is true for IPv4
-	ports      [2]uint16        // the source port range for addresses that several hosts serve at once (ECMP)
+	mu               sync.Mutex       // guards the fields below
+	configured       bgpconfig.Plan   // from the key bgp in the configuration file
+	desired          *forward.Desired // nil while the services are unknown, in which case the kernel is left unchanged
+	rules            *nat.Rules
+	host             *hostnet.Watcher // watches the host's addresses and subnets
+	localNetwork     hostNetwork      // the host's network, as it was last read
+	announced        *placement       // the addresses and groups that the speaker was last given
+	flushes          int              // how often another program has removed the rules
+	dupSupportErrors map[bool]error   // the cached result of nat.CheckDupSupport; the key is true for IPv4
+	ports            [2]uint16        // the source port range for addresses that several hosts serve at once (ECMP)
 }
 
 // serviceState is the result of the last attempt to apply the services to the kernel.
@@ -86,11 +86,11 @@ type serviceState struct {
 // speaker takes an address.
 func (p *Process) openServices(ctx context.Context) {
 	s := &services{p: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watching: make(chan struct{})}
-	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Rest: p.throttle.yield, Log: s.log}
+	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Yield: p.throttle.yield, Log: s.log}
 	s.announced = newPlacement(p.config, s.plan(), hostNetwork{}, nil)
 	s.configured = p.config.BGPPlan()
 	s.served.Store(&serviceState{placement: s.announced})
-	s.impeded.Store(new(blockedServices))
+	s.blocked.Store(new(blockedServices))
 	s.counters.Store(new(counters))
 	if port := p.config.VIP.FlowPort; p.gossip != nil && port != 0 {
 		s.copier = conntracksync.New(conntracksync.Config{
@@ -157,7 +157,7 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 		s.p.routers.setServices(next)
 	}
 	if next.mayHaveStaleFlows(old) {
-		s.outdated.Store(true)
+		s.hasStaleFlows.Store(true)
 	}
 	wakeup.Send(s.changed)
 	knownProblems := old.problems()
@@ -202,8 +202,8 @@ func (s *services) refreshNetwork() bool {
 		next.Routes = nil // Changes to other routes must not count as a change.
 	}
 	slices.SortFunc(next.edge, netip.Addr.Compare)
-	old := s.site
-	s.site = next
+	old := s.localNetwork
+	s.localNetwork = next
 	return !reflect.DeepEqual(old, next)
 }
 
@@ -219,7 +219,7 @@ func (s *services) plan() bgpconfig.Plan {
 func (s *services) placeAddresses() *placement {
 	s.refreshNetwork()
 	if !s.p.config.SharesAddresses() {
-		placed := newPlacement(s.p.config, s.plan(), s.site, nil)
+		placed := newPlacement(s.p.config, s.plan(), s.localNetwork, nil)
 		for a := range s.desired.Addresses {
 			placed.refused[a] = errors.New("the VIP process was started before an address pool was configured: systemctl restart headgate-vip")
 		}
@@ -230,12 +230,12 @@ func (s *services) placeAddresses() *placement {
 	addresses := maps.Clone(s.desired.Addresses)
 	for _, g := range s.announced.groups {
 		for _, a := range g.Addresses {
-			if iface, wanted := addresses[a.IP]; wanted && iface == "" && s.site.networkOf(a.IP) < 0 {
+			if iface, wanted := addresses[a.IP]; wanted && iface == "" && s.localNetwork.networkOf(a.IP) < 0 {
 				addresses[a.IP] = a.Interface
 			}
 		}
 	}
-	return newPlacement(s.p.config, s.plan(), s.site, addresses)
+	return newPlacement(s.p.config, s.plan(), s.localNetwork, addresses)
 }
 
 // admit fills in the services and their errors. It validates only the services that have changed, unless the placement is new.

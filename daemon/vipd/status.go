@@ -77,7 +77,7 @@ func (p *Process) status() vipclient.Status {
 // that they are encoded as [] in JSON.
 func (p *Process) groupStatus() vipclient.Status {
 	s := vipclient.Status{
-		Detectors: []heartbeat.MemberStatus{}, Strangers: []heartbeat.RejectedSender{}, Flows: []vipclient.Flow{},
+		Detectors: []heartbeat.MemberStatus{}, RejectedSenders: []heartbeat.RejectedSender{}, Flows: []vipclient.Flow{},
 		Counts: []vipclient.Count{}, Degraded: []string{},
 	}
 	if p.speaker == nil { // no VIP is configured
@@ -92,7 +92,7 @@ func (p *Process) groupStatus() vipclient.Status {
 		g := p.gossip.Status()
 		s.Gossip = &g
 		s.Detectors = append(s.Detectors, p.detector.Status()...)
-		s.Strangers = append(s.Strangers, p.detector.RejectedSenders()...)
+		s.RejectedSenders = append(s.RejectedSenders, p.detector.RejectedSenders()...)
 		s.DetectorStalls = p.detector.Stalls()
 	}
 	return s
@@ -128,12 +128,12 @@ func toWallClock(s *vipclient.Status, now time.Time) {
 	for i := range s.Detectors {
 		adjust(&s.Detectors[i].Since)
 		for j := range s.Detectors[i].Detectors {
-			adjust(&s.Detectors[i].Detectors[j].Heard)
+			adjust(&s.Detectors[i].Detectors[j].LastReceived)
 		}
 	}
-	for i := range s.Strangers {
-		adjust(&s.Strangers[i].First)
-		adjust(&s.Strangers[i].Last)
+	for i := range s.RejectedSenders {
+		adjust(&s.RejectedSenders[i].First)
+		adjust(&s.RejectedSenders[i].Last)
 	}
 	for i := range s.Flows {
 		adjust(&s.Flows[i].Until)

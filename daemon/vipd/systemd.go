@@ -112,7 +112,7 @@ func unitStatusText(s speaker.Status) string {
 		text += "; drained"
 	case !s.Ready:
 		text += "; the proxy is not ready"
-	case s.Lowered != "": // the host's grade (its health level) is lowered
+	case s.DegradedReason != "": // the host's grade (its health level) is lowered
 		text += "; " + string(s.Grade.Grade)
 	}
 	return text

@@ -53,7 +53,7 @@ func healthyStatus() vipclient.Status {
 				{
 					Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Active, Owner: "edge1", Term: 3,
 					Since:  now.Add(-time.Minute),
-					Reason: speaker.OwnerCrashed, Priority: 100, Able: true, Wants: "serves it", Moves: 2,
+					Reason: speaker.OwnerCrashed, Priority: 100, Able: true, Intent: "serves it", Moves: 2,
 					Views: []speaker.View{
 						{Host: "edge1", Claim: "active", Able: true, Priority: 100, Term: 3},
 						{Host: "edge2", Claim: "none", Able: true, Priority: 90, Term: 3},
@@ -61,7 +61,7 @@ func healthyStatus() vipclient.Status {
 				},
 				{
 					Name: "web", Addresses: []string{"192.0.2.11/32 eth0", "2001:db8::11/128 eth0"}, State: speaker.Backup, Owner: "edge2", Term: 1,
-					Since: now.Add(-time.Hour), Reason: speaker.Started, Priority: 100, Able: true, Wants: "stands by",
+					Since: now.Add(-time.Hour), Reason: speaker.Started, Priority: 100, Able: true, Intent: "stands by",
 				},
 			},
 			Members: []speaker.MemberStatus{{Host: "edge2", Alive: true, Since: now.Add(-time.Hour), Ready: true}},
@@ -74,7 +74,7 @@ func healthyStatus() vipclient.Status {
 		},
 		Detectors: []heartbeat.MemberStatus{{
 			Host: "edge2", Address: netip.MustParseAddrPort("10.0.0.12:7947"), Verdict: heartbeat.Up, VerdictName: "up", Crashes: 1,
-			Detectors: []heartbeat.DetectorStatus{{Detector: heartbeat.Session, Heard: now.Add(-20 * time.Millisecond), Heartbeats: 9}},
+			Detectors: []heartbeat.DetectorStatus{{Detector: heartbeat.Session, LastReceived: now.Add(-20 * time.Millisecond), Heartbeats: 9}},
 		}},
 		Gossip: &gossip.Status{Members: []gossip.Member{{Name: "edge1"}, {Name: "edge2"}}, Counts: map[gossip.Kind]uint64{gossip.UDPBlocked: 1}},
 		Flows:  []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: now.Add(4 * time.Minute)}},
@@ -88,14 +88,14 @@ func healthyStatus() vipclient.Status {
 func brokenStatus() vipclient.Status {
 	s := healthyStatus()
 	s.Ready, s.Health = false, "the proxy says nothing for 100ms"
-	s.Draining, s.Stopping, s.Lasting = true, true, true
+	s.Draining, s.Stopping, s.HasLongLifetime = true, true, true
 	s.Stalls = 2
 	s.VIPs[0] = speaker.VIPStatus{
 		Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Backup, Reason: speaker.Started, Priority: 100,
-		Since: fixedTime(), Occupant: "aa:00:00:00:00:01", Wants: "refuses to take it", Released: true, Why: "eth0 is down or does not exist",
+		Since: fixedTime(), Occupant: "aa:00:00:00:00:01", Intent: "refuses to take it", Released: true, Obstacle: "eth0 is down or does not exist",
 		Conflicts: 4, Rival: "aa:00:00:00:00:01",
 	}
-	s.VIPs[1].Owner, s.VIPs[1].Wants, s.VIPs[1].Manual = "", "waits for the proxy", true
+	s.VIPs[1].Owner, s.VIPs[1].Intent, s.VIPs[1].Manual = "", "waits for the proxy", true
 	s.Members = []speaker.MemberStatus{
 		{
 			Host: "edge2", Reason: "nothing for 150ms\nVIP fake", Since: fixedTime().Add(-time.Second), Crashed: true, Draining: true, Leaving: true,
@@ -104,7 +104,7 @@ func brokenStatus() vipclient.Status {
 	}
 	s.Detectors[0].Detectors[0].Lost = true
 	s.Detectors = append(s.Detectors, heartbeat.MemberStatus{Host: "edge9", Address: netip.MustParseAddrPort("10.0.0.19:7947")})
-	s.Strangers = []heartbeat.RejectedSender{
+	s.RejectedSenders = []heartbeat.RejectedSender{
 		{Detector: heartbeat.UDP, From: "10.0.0.99:1", Count: 3, Last: fixedTime(), Reason: "made with a key that this host does not have"},
 	}
 	s.Gossip.Clash = "another host is called edge1"

@@ -65,7 +65,7 @@ type State struct {
 	// Served is the last build of the daemon. It may be a little older than Objects.
 	Served *compose.Result
 	// OwnAddresses and APIServers are the IP addresses of the gateway itself and of the Kubernetes API servers. No backend may use them.
-	Own, APIServers []netip.Addr
+	OwnAddresses, APIServers []netip.Addr
 }
 
 // Change is a request to create or update one object. The Validator takes ownership of both versions and may modify them.
@@ -106,7 +106,7 @@ func (j *Validator) Sync(ctx context.Context, state State, now time.Time) {
 	j.recheckUnverifiedRegexes(ctx)
 	// Give the Builder the same facts about this host as the daemon has: the addresses that no backend may use, the ports that cannot
 	// be opened, and the UDP ports that other programs use.
-	j.builder.RefuseAddresses(state.Own, state.APIServers, nil)
+	j.builder.RefuseAddresses(state.OwnAddresses, state.APIServers, nil)
 	j.builder.RefusePorts(state.Served.RefusedPorts)
 	j.builder.ReportTakenUDP(state.Served.TakenUDP)
 	if result := j.builder.Build(state.Objects, now); j.checkNewRegexes(ctx, result, &Verdict{}) {
@@ -254,9 +254,9 @@ func (j *Validator) fetchUnwatched(
 		}
 		kind, _ := snapshot.KindNamed(kindName)
 		for _, key := range keys {
-			_, known := slices.BinarySearchFunc(watched, key, snapshot.Key.Compare)
+			_, isWatched := slices.BinarySearchFunc(watched, key, snapshot.Key.Compare)
 			// Skip an object that is watched, was already looked up, or is in the snapshot anyway. Stop looking up at the limit.
-			if known || lookedUp[objectID{kindName, key}] || len(lookedUp) == maxLookups || kind.Find(s, key) != nil {
+			if isWatched || lookedUp[objectID{kindName, key}] || len(lookedUp) == maxLookups || kind.Find(s, key) != nil {
 				continue
 			}
 			lookedUp[objectID{kindName, key}] = true

@@ -71,12 +71,12 @@ func relevantProblems(build, other *compose.Result, subject problem.Object) []pr
 			continue
 		}
 		// The next problem is usually the same in both lists, so try that before a binary search.
-		at := 0
+		index := 0
 		inBoth := len(rest) > 0 && rest[0] == *p
 		if !inBoth {
-			at, inBoth = slices.BinarySearchFunc(rest, *p, problem.Compare)
+			index, inBoth = slices.BinarySearchFunc(rest, *p, problem.Compare)
 		}
-		if rest = rest[at:]; inBoth {
+		if rest = rest[index:]; inBoth {
 			rest = rest[1:]
 		}
 		if !inBoth || isAbout(*p, subject) {
@@ -145,7 +145,7 @@ func (j *Validator) pathTypeProblems(build *compose.Result, object snapshot.Obje
 		return nil
 	}
 	// Skip an Ingress that headgate does not serve, for example because it has another class.
-	if _, ours := slices.BinarySearchFunc(build.Served[ingress.Kind], in.Key, snapshot.Key.Compare); !ours {
+	if _, isServed := slices.BinarySearchFunc(build.Served[ingress.Kind], in.Key, snapshot.Key.Compare); !isServed {
 		return nil
 	}
 	var problems []problem.Problem

@@ -199,14 +199,14 @@ type Reader struct {
 	misplaced map[string]struct{}
 	preset    preset // the administrator's defaults
 	// headgateReader knows headgate's own Ingress annotations, which have a different prefix. It is nil for other kinds of objects.
-	typed *Reader
+	headgateReader *Reader
 }
 
 // NewReader makes a Reader of the annotations of an Ingress; "" means DefaultPrefix. It is safe for concurrent use.
 func NewReader(prefix string, list []Annotation) *Reader {
 	r := newReader(cmp.Or(prefix, DefaultPrefix), list)
 	r.unknownConsequence = "the Ingress is served without it"
-	r.typed = newTypedReader(r.unknownConsequence)
+	r.headgateReader = newTypedReader(r.unknownConsequence)
 	for _, annotation := range OfService() {
 		r.misplaced[ServicePrefix+"/"+annotation.Name] = struct{}{}
 	}
@@ -243,7 +243,7 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 	for fullName, value := range annotations {
 		// Skip the annotations that other packages parse: the "typed" replacements for nginx snippets (such as headgate.io/deny-paths),
 		// ignore-foreign-access-control and, on an Ingress, the annotations for ACME and for policies.
-		isIngress := r.typed != nil
+		isIngress := r.headgateReader != nil
 		if r.isTyped(fullName) || fullName == snapshot.IgnoreForeign ||
 			isIngress && (fullName == claim.ACMEAnnotation || fullName == snapshot.PoliciesAnnotation) {
 			continue
@@ -258,10 +258,10 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 		} else if reason := r.ignoredReason(annotation, annotations); reason != "" && annotation.ImpliesRestriction &&
 			strings.TrimSpace(value) != "" {
 			// The author meant to restrict access, but the annotation that enables the check is missing, so fail closed.
-			faults, allValid = append(faults, Fault{Name: fullName, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
+			faults, allValid = append(faults, Fault{Name: fullName, Kind: Invalid, FailsClosed: true, Message: fmt.Sprintf(
 				"annotation %s: %s is not set; add it, or remove this one to open the paths to everybody", fullName, annotation.Needs)}), false
 		} else if reason != "" {
-			faults = append(faults, Fault{Name: fullName, Kind: Idle, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason)})
+			faults = append(faults, Fault{Name: fullName, Kind: NoEffect, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason)})
 		} else if err := annotation.Parse(annotation.Trim(value), &values); err != nil {
 			f := r.handleParseError(annotation, err, annotations, &values)
 			faults = append(faults, f)
@@ -308,7 +308,7 @@ func (r *Reader) checkCombinations(annotations map[string]string, values *Values
 			continue
 		}
 		if annotation.Incomplete != nil && annotation.Incomplete(values) {
-			faults = append(faults, Fault{Name: fullName, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
+			faults = append(faults, Fault{Name: fullName, Kind: Invalid, FailsClosed: true, Message: fmt.Sprintf(
 				"annotation %s: %s, or remove this one to open the paths to everybody", fullName, annotation.NoEffectReason(values))})
 			continue
 		}
@@ -320,7 +320,7 @@ func (r *Reader) checkCombinations(annotations map[string]string, values *Values
 		}
 		if annotation.NoEffectReason != nil && !slices.ContainsFunc(earlierFaults, func(f Fault) bool { return f.Name == fullName }) {
 			if reason := annotation.NoEffectReason(values); reason != "" {
-				faults = append(faults, Fault{Name: fullName, Kind: Idle, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason)})
+				faults = append(faults, Fault{Name: fullName, Kind: NoEffect, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason)})
 			}
 		}
 	}
@@ -330,13 +330,13 @@ func (r *Reader) checkCombinations(annotations map[string]string, values *Values
 // AccessFingerprint returns a fingerprint of the annotations that restrict access, or "" if there are none. It leaves out the lists of
 // client IPs, because the lists of two versions of an Ingress can be intersected instead of compared.
 func (r *Reader) AccessFingerprint(annotations map[string]string) string {
-	var guards []string
+	var restrictions []string
 	for fullName, value := range annotations {
 		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
 		if hasPrefix && r.known[name].Guards && r.ignoredReason(r.known[name], annotations) == "" && !strings.HasSuffix(name, "-source-range") {
-			guards = append(guards, name+strconv.Quote(value))
+			restrictions = append(restrictions, name+strconv.Quote(value))
 		}
 	}
-	slices.Sort(guards)
-	return strings.Join(guards, "")
+	slices.Sort(restrictions)
+	return strings.Join(restrictions, "")
 }

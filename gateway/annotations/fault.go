@@ -13,7 +13,7 @@ type FaultKind string
 const (
 	Invalid   FaultKind = "invalid"   // the value does not parse, or conflicts with other annotations
 	Unknown   FaultKind = "unknown"   // headgate has no annotation of this name
-	Idle      FaultKind = "idle"      // the annotation has no effect, for example because it depends on a missing one
+	NoEffect  FaultKind = "idle"      // the annotation has no effect, for example because it depends on a missing one
 	Defaulted FaultKind = "defaulted" // the value does not parse, and the default is used
 )
 
@@ -22,8 +22,8 @@ type Fault struct {
 	Name    string // with the prefix, as written
 	Kind    FaultKind
 	Message string // what is wrong and what to write instead
-	// Closes is set if an Invalid annotation restricts access. The paths then fail closed and return 503.
-	Closes bool
+	// FailsClosed is set if an Invalid annotation restricts access. The paths then fail closed and return 503.
+	FailsClosed bool
 }
 
 // Field returns the field path of an annotation for problem reports. The name includes its prefix.
@@ -34,7 +34,7 @@ func (k FaultKind) Reason() problem.Reason {
 	switch k {
 	case Invalid, Defaulted:
 		return problem.InvalidAnnotation
-	case Idle:
+	case NoEffect:
 		return problem.UnusedAnnotation
 	case Unknown:
 	}

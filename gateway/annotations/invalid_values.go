@@ -56,7 +56,7 @@ func (r *Reader) handleParseError(a Annotation, err error, annotations map[strin
 
 func (a Of[S]) invalidFault(fullName string, err error) Fault {
 	return Fault{
-		Name: fullName, Kind: Invalid, Closes: a.Guards, Message: "annotation " + fullName + ": " + withExample(err.Error(), a.Example),
+		Name: fullName, Kind: Invalid, FailsClosed: a.Guards, Message: "annotation " + fullName + ": " + withExample(err.Error(), a.Example),
 	}
 }
 

@@ -33,11 +33,11 @@ const maxNameBytes = 63
 // A misspelled access restriction makes the paths fail closed, because ignoring it would open them to everybody.
 func (r *Reader) unknownFault(fullName string, annotations map[string]string) (Fault, bool) {
 	if _, misplaced := r.misplaced[fullName]; misplaced {
-		return Fault{Name: fullName, Kind: Idle,
+		return Fault{Name: fullName, Kind: NoEffect,
 			Message: fmt.Sprintf("annotation %s has no effect on an Ingress; write it on the Service of the paths", fullName)}, true
 	}
 	if intended := r.misspelledRestriction(fullName, annotations); intended != "" {
-		return Fault{Name: fullName, Kind: Invalid, Closes: true, Message: fmt.Sprintf(
+		return Fault{Name: fullName, Kind: Invalid, FailsClosed: true, Message: fmt.Sprintf(
 			"annotation %q is unknown, and looks like one that restricts access; write %s", fullName, intended)}, true
 	}
 	for _, reader := range r.readers() {
@@ -56,10 +56,10 @@ func (r *Reader) unknownFault(fullName string, annotations map[string]string) (F
 // readers returns one Reader for each annotation prefix that the object may use. An Ingress may use the prefix of ingress-nginx
 // and headgate's own prefix. Other objects have only one prefix, and their headgateReader is nil.
 func (r *Reader) readers() []*Reader {
-	if r.typed == nil {
+	if r.headgateReader == nil {
 		return []*Reader{r}
 	}
-	return []*Reader{r, r.typed}
+	return []*Reader{r, r.headgateReader}
 }
 
 // misspelledRestriction returns the access-restricting annotation that fullName is probably a misspelling of, or "". The mistake may be in
@@ -75,9 +75,9 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 	name := strings.ToLower(strings.ReplaceAll(strings.TrimSpace(fullName[nameStart:]), "_", "-"))
 	for _, reader := range r.readers() {
 		intended := reader.closestName(name)
-		a := reader.known[intended]
+		annotation := reader.known[intended]
 		// Count only annotations that restrict access (Guards) by themselves, without depending on another annotation (Needs).
-		if a.Guards && a.Needs == "" && spelling.Distance(name, intended) <= 1 && annotations[reader.prefix+intended] == "" {
+		if annotation.Guards && annotation.Needs == "" && spelling.Distance(name, intended) <= 1 && annotations[reader.prefix+intended] == "" {
 			return reader.prefix + intended
 		}
 	}
@@ -88,15 +88,15 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 // a misspelling: if headgate is configured with another prefix, annotations with DefaultPrefix are meant for another controller.
 func (r *Reader) resemblesOwnPrefix(prefix string) bool {
 	// Objects other than Ingresses (no headgateReader) only accept the exact prefix.
-	if prefix == r.prefix || r.typed == nil || prefix == DefaultPrefix+"/" {
+	if prefix == r.prefix || r.headgateReader == nil || prefix == DefaultPrefix+"/" {
 		return prefix == r.prefix
 	}
 	has := func(word string) bool { return strings.Contains(prefix, word) }
-	near := func(ours string) bool {
+	isTypoOf := func(ours string) bool {
 		const maxTypos = 2
 		// Compare the lengths first, because that is cheaper than the edit distance.
 		return max(len(prefix)-len(ours), len(ours)-len(prefix)) <= maxTypos && spelling.Distance(prefix, ours) <= maxTypos
 	}
 	// The second case covers mangled forms of ingress-nginx's prefix, such as "nginx.kubernetes.io/".
-	return prefix == "" || has("nginx") && (has("ingress") || has("kubernetes") || has("k8s")) || near(r.prefix) || near(r.typed.prefix)
+	return prefix == "" || has("nginx") && (has("ingress") || has("kubernetes") || has("k8s")) || isTypoOf(r.prefix) || isTypoOf(r.headgateReader.prefix)
 }

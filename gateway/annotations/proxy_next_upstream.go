@@ -21,7 +21,7 @@ const (
 // retryCondition maps a keyword of nginx's proxy_next_upstream to its retry flag.
 type retryCondition struct {
 	word string
-	on   model.RetryOn
+	flag model.RetryOn
 }
 
 func retryConditions() []retryCondition {
@@ -69,7 +69,7 @@ func FormatNextUpstream(retryOn model.RetryOn, alsoNonIdempotent bool) string { 
 	}
 	var words []string
 	for _, c := range retryConditions() {
-		if retryOn&c.on != 0 {
+		if retryOn&c.flag != 0 {
 			words = append(words, c.word)
 		}
 	}
@@ -116,7 +116,7 @@ func ParseNextUpstream(value string) (model.RetryOn, bool, error) {
 func conditionOf(word string) model.RetryOn {
 	for _, c := range retryConditions() {
 		if c.word == word {
-			return c.on
+			return c.flag
 		}
 	}
 	return 0

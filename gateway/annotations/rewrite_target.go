@@ -56,7 +56,7 @@ var (
 	// The text after the host must begin with "/", so that a crafted link cannot extend the hostname and redirect to another site.
 	urlWithVariables = regexp.MustCompile(
 		`^(https?|\$scheme)://([A-Za-z0-9.-]|\$(host|http_host|server_name)\b)+(:[0-9]+)?((/|\$(request_)?uri\b)[^ #]*)?$`)
-	withQuery = regexp.MustCompile(`\$\{(request_uri|args|query_string)\}`)
+	queryVariable = regexp.MustCompile(`\$\{(request_uri|args|query_string)\}`)
 )
 
 // parseRewriteURL parses a redirect URL with variables. As in nginx, the client's query is appended unless the URL ends in "?".
@@ -67,7 +67,7 @@ func parseRewriteURL(value string, into *Values) error {
 	switch {
 	case err != nil:
 		return err
-	case dropsQuery || withQuery.MatchString(string(location)): // append nothing
+	case dropsQuery || queryVariable.MatchString(string(location)): // append nothing
 	case strings.Contains(value, "?"):
 		location += "&${args}"
 	default:

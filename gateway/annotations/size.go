@@ -67,11 +67,11 @@ func sizeValues(low, high int64) string {
 // formatSize formats a number of bytes with the largest unit that divides it, for example 8192 as "8k".
 func formatSize(n int64) string {
 	for _, unit := range []struct {
-		length int64
-		name   string
+		bytes int64
+		name  string
 	}{{gib, "g"}, {mib, "m"}, {kib, "k"}} {
-		if n >= unit.length && n%unit.length == 0 {
-			return strconv.FormatInt(n/unit.length, 10) + unit.name
+		if n >= unit.bytes && n%unit.bytes == 0 {
+			return strconv.FormatInt(n/unit.bytes, 10) + unit.name
 		}
 	}
 	return strconv.FormatInt(n, 10)

@@ -13,7 +13,7 @@ func (r *Reader) Set(name, value string, into *Values) error { return r.known[na
 // common uses of raw nginx snippets, and gateway/snippet parses them instead of this package.
 func (r *Reader) isTyped(fullName string) bool {
 	name, hasPrefix := strings.CutPrefix(fullName, snippet.TypedPrefix)
-	return hasPrefix && r.typed != nil && r.typed.known[name].Name != ""
+	return hasPrefix && r.headgateReader != nil && r.headgateReader.known[name].Name != ""
 }
 
 // newTypedReader returns a Reader that knows only the names of the typed annotations, so that misspellings can be reported.
@@ -21,7 +21,7 @@ func newTypedReader(unknownConsequence string) *Reader {
 	r := newReader(ServicePrefix, nil)
 	r.unknownConsequence = unknownConsequence
 	for _, a := range snippet.Typed() {
-		r.known[a.Name] = Annotation{Name: a.Name, Guards: a.Guards}
+		r.known[a.Name] = Annotation{Name: a.Name, Guards: a.RestrictsAccess}
 	}
 	return r
 }

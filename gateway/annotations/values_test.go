@@ -320,31 +320,31 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 		},
 		"as much memory as there may be": {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "256"}, nil, ""},
 		"cookie without affinity": {
-			set{"session-cookie-name": "x"}, map[string]annotations.FaultKind{"session-cookie-name": annotations.Idle}, "affinity",
+			set{"session-cookie-name": "x"}, map[string]annotations.FaultKind{"session-cookie-name": annotations.NoEffect}, "affinity",
 		},
 		"cookie with affinity": {set{"session-cookie-name": "x", "affinity": "cookie"}, nil, ""},
 		"conditional none without none": {
 			set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "true"},
-			map[string]annotations.FaultKind{"session-cookie-conditional-samesite-none": annotations.Idle}, "None",
+			map[string]annotations.FaultKind{"session-cookie-conditional-samesite-none": annotations.NoEffect}, "None",
 		},
 		"conditional none off without none": {set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "false"}, nil, ""},
 		"http version of gRPC": {
-			set{"backend-protocol": "GRPC", "proxy-http-version": "1.0"}, map[string]annotations.FaultKind{"proxy-http-version": annotations.Idle},
+			set{"backend-protocol": "GRPC", "proxy-http-version": "1.0"}, map[string]annotations.FaultKind{"proxy-http-version": annotations.NoEffect},
 			"HTTP",
 		},
 		"verify without secret": {
-			set{"backend-protocol": "HTTPS", "proxy-ssl-verify": "on"}, map[string]annotations.FaultKind{"proxy-ssl-verify": annotations.Idle},
+			set{"backend-protocol": "HTTPS", "proxy-ssl-verify": "on"}, map[string]annotations.FaultKind{"proxy-ssl-verify": annotations.NoEffect},
 			"proxy-ssl-secret",
 		},
 		"secret without TLS": {
-			set{"backend-protocol": "GRPC", "proxy-ssl-secret": "x"}, map[string]annotations.FaultKind{"proxy-ssl-secret": annotations.Idle},
+			set{"backend-protocol": "GRPC", "proxy-ssl-secret": "x"}, map[string]annotations.FaultKind{"proxy-ssl-secret": annotations.NoEffect},
 			"GRPCS",
 		},
 		"secret with TLS": {set{"backend-protocol": "GRPCS", "proxy-ssl-secret": "x", "proxy-ssl-name": "y"}, nil, ""},
 		// An invalid affinity falls back to the default, which is no affinity. So the cookie's name has no effect.
 		"cookie beside a broken affinity": {
 			set{"session-cookie-name": "x", "affinity": "ip"},
-			map[string]annotations.FaultKind{"affinity": annotations.Defaulted, "session-cookie-name": annotations.Idle}, "cookie",
+			map[string]annotations.FaultKind{"affinity": annotations.Defaulted, "session-cookie-name": annotations.NoEffect}, "cookie",
 		},
 	} {
 		in := map[string]string{}
@@ -392,7 +392,7 @@ func TestServiceAnnotationOnAnIngress(t *testing.T) {
 	if diff := cmp.Diff(annotations.Values{}, values); diff != "" {
 		t.Errorf("values (-want +got):\n%s", diff)
 	}
-	if len(faults) != 1 || faults[0].Name != "headgate.io/eject" || faults[0].Kind != annotations.Idle ||
+	if len(faults) != 1 || faults[0].Name != "headgate.io/eject" || faults[0].Kind != annotations.NoEffect ||
 		!strings.Contains(faults[0].Message, "on the Service") {
 		t.Errorf("faults %+v", faults)
 	}

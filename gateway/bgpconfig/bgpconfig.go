@@ -66,10 +66,10 @@ func (p Plan) ReplacesARP() bool {
 // Merge combines two plans, giving priority to the peers of p. A peer of the other plan is dropped if p has a peer with the same name
 // or address, or if it is unnumbered and p has a peer on the same interface.
 func (p Plan) Merge(other Plan) Plan {
-	added := slices.DeleteFunc(slices.Clone(other.Peers), func(o Peer) bool {
+	added := slices.DeleteFunc(slices.Clone(other.Peers), func(candidate Peer) bool {
 		return slices.ContainsFunc(p.Peers, func(own Peer) bool {
-			sameLink := o.Unnumbered() && own.Interface() == o.Interface()
-			return own.Name == o.Name || own.Address.Addr() == o.Address.Addr() || sameLink
+			sameLink := candidate.Unnumbered() && own.Interface() == candidate.Interface()
+			return own.Name == candidate.Name || own.Address.Addr() == candidate.Address.Addr() || sameLink
 		})
 	})
 	return Plan{Peers: slices.Concat(p.Peers, added), Advertisements: slices.Concat(p.Advertisements, other.Advertisements)}

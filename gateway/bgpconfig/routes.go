@@ -180,11 +180,11 @@ func ParseCommunity(text string) (Community, error) {
 		return c, nil
 	}
 	digits, large := strings.CutPrefix(text, "large:")
-	switch n := Community(digits).Numbers(); {
-	case len(n) == 3:
-		return Community(fmt.Sprintf("%d:%d:%d", n[0], n[1], n[2])), nil
-	case len(n) == 2 && !large:
-		return Community(fmt.Sprintf("%d:%d", n[0], n[1])), nil
+	switch numbers := Community(digits).Numbers(); {
+	case len(numbers) == 3:
+		return Community(fmt.Sprintf("%d:%d:%d", numbers[0], numbers[1], numbers[2])), nil
+	case len(numbers) == 2 && !large:
+		return Community(fmt.Sprintf("%d:%d", numbers[0], numbers[1])), nil
 	}
 	return "", fmt.Errorf("%.60q is not a community: write two numbers up to 65535 (64512:100), three for a large one (64512:1:100), "+
 		"or a name such as no-export", text)

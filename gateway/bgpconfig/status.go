@@ -34,8 +34,8 @@ type Session struct {
 	HoldSeconds int      `json:"holdSeconds,omitempty"`
 	// Announced counts the prefixes that the peer has been sent.
 	Announced int `json:"announced"`
-	// Unsent says why some prefixes cannot be sent.
-	Unsent string `json:"unsent,omitempty"`
+	// UnsentReason says why some prefixes cannot be sent.
+	UnsentReason string `json:"unsent,omitempty"`
 	// BFD is "up", "init" or "down", and empty if it is off.
 	BFD string `json:"bfd,omitempty"`
 	// BFDDetectionMillis is how long the router waits for a BFD packet before it considers this host dead. It applies while BFD is up.
@@ -67,8 +67,8 @@ func (s Session) Problem() string {
 		return "connecting"
 	case !s.Established:
 		return s.Message
-	case s.Unsent != "":
-		return s.Unsent
+	case s.UnsentReason != "":
+		return s.UnsentReason
 	case s.BFD != "" && s.BFD != "up":
 		return "BFD is not up, so the router notices the death of this host only after the hold time: " +
 			"turn BFD on for this neighbor on the router, " +

@@ -92,8 +92,8 @@ type ListenerFaults struct {
 	Closed bool
 	// Port says why the port is unavailable. Protocol and Host describe a conflict with a listener of another Gateway.
 	Port, Protocol, Host string
-	// PortInPart says why the port is unavailable on some addresses, while the listener serves on others.
-	PortInPart string
+	// PortOnSomeAddresses says why the port is unavailable on some addresses, while the listener serves on others.
+	PortOnSomeAddresses string
 	// Certificate and Authority describe an unusable reference to a certificate or a CA. NoAuthority is set if no CA bundle is usable.
 	Certificate, Authority string
 	NoAuthority            bool

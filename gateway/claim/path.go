@@ -44,8 +44,8 @@ type Path struct {
 	Guards string
 	// Withdrawn is set by gateway/compose if the path exists only in the last good version of the object, and not in the newest version.
 	Withdrawn bool
-	// Yields lists the prefixes below this path that are delegated to other namespaces. gateway/compose sets it.
-	Yields *model.Prefixes
+	// DelegatedPrefixes lists the prefixes below this path that are delegated to other namespaces. gateway/compose sets it.
+	DelegatedPrefixes *model.Prefixes
 }
 
 // Position locates a path within its object. It orders the object's paths, and Object.PathFields turns it into a field name.
@@ -105,8 +105,8 @@ type Filters struct {
 	Bytes int
 	// Invalid says why a filter cannot be applied. The requests get 500.
 	Invalid string
-	// Unserved says why access control that the author asked for cannot be served. The requests get an error.
-	Unserved string
+	// UnenforceableReason says why access control that the author asked for cannot be served. The requests get an error.
+	UnenforceableReason string
 }
 
 // Callee is a backend to which a filter sends its own requests, such as an authentication server.

@@ -33,7 +33,7 @@ func (c *Claim) ProtectsItself(p *Path) bool {
 	f := p.Filters
 	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
 	switch {
-	case p.Guards != "" || f.Unserved != "" || c.Withheld != "" || c.Clients != nil:
+	case p.Guards != "" || f.UnenforceableReason != "" || c.Withheld != "" || c.Clients != nil:
 		// The rule has its own checks, or the path or object fails closed because its checks cannot be enforced, or the object has an
 		// IP allow-list (Clients).
 		return true

@@ -21,8 +21,8 @@ type Settings struct {
 	Balancing *Balancing
 	PeerTLS   *PeerTLS
 	Delivery  *model.Delivery // TLS, timeouts, retries and sticky sessions that Lua code enforces
-	// Patient lifts the idle timeout, so that only the timeouts in Delivery, if any, limit the wait for the backend.
-	Patient bool
+	// NoIdleTimeout lifts the idle timeout, so that only the timeouts in Delivery, if any, limit the wait for the backend.
+	NoIdleTimeout bool
 	// OwnBuffering is set if the object itself has set Proxying.RequestBuffering, and OwnBuffers if it has set the response buffers.
 	// Otherwise the values are defaults from the configuration, which a policy may override.
 	OwnBuffering, OwnBuffers bool

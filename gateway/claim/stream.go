@@ -22,8 +22,8 @@ type Stream struct {
 	Namespace string
 	// Options are combined with the options that the backend's Service sets.
 	Options StreamOptions
-	// OnlyWithPeers keeps the port closed while the backend has no endpoints.
-	OnlyWithPeers bool
+	// RequiresEndpoints keeps the port closed while the backend has no endpoints.
+	RequiresEndpoints bool
 
 	// With OnGateway, Listener is used instead of Port, and Backends instead of Backend.
 	Listener model.ListenerID

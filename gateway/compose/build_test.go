@@ -164,7 +164,7 @@ func TestLastGoodOverRestart(t *testing.T) {
 	s := snapshotWithHosts(3)
 	b := compose.New(composetest.Defaults())
 	b.Build(s, composetest.Now())
-	if kept := b.LastGood(); !kept.Equal(compose.Kept{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}) {
+	if kept := b.LastGood(); !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}) {
 		t.Errorf("last good versions although none is broken: %v", kept)
 	}
 	broken := appIngress(s.Ingresses[1].Key, 1, "/new/%d")
@@ -173,12 +173,12 @@ func TestLastGoodOverRestart(t *testing.T) {
 	next.Ingresses = withReplaced(s.Ingresses, 1, broken)
 	before := b.Build(&next, composetest.Now())
 	kept := b.LastGood()
-	if !kept.Equal(compose.Kept{Kept: snapshot.Kept{Ingresses: s.Ingresses[1:2], Classless: []snapshot.Key{}}}) {
+	if !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Ingresses: s.Ingresses[1:2], Classless: []snapshot.Key{}}}) {
 		t.Fatalf("last good versions %v", kept)
 	}
 
 	restarted := compose.New(composetest.Defaults())
-	restarted.Remember(kept)
+	restarted.Restore(kept)
 	after := restarted.Build(&next, composetest.Now())
 	if diff := cmp.Diff(string(composetest.Dump(before)), string(composetest.Dump(after))); diff != "" {
 		t.Errorf("the model changed over a restart (-before +after):\n%s", diff)
@@ -239,7 +239,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	}
 	for name, s := range map[string]*snapshot.Snapshot{"broken": broken, "missing": snapshotWith(service("u1", "best"))} {
 		restarted := compose.New(composetest.Defaults())
-		restarted.Remember(kept)
+		restarted.Restore(kept)
 		after := buildWithRegexes(restarted, s)
 		if diff := cmp.Diff(before.Model, after.Model, cmp.Transformer("Slice", sorted.List[*model.Upstream].Slice)); diff != "" {
 			t.Errorf("%s: the model changed over a restart (-before +after):\n%s", name, diff)
@@ -249,7 +249,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		}
 	}
 	restarted := compose.New(composetest.Defaults())
-	restarted.Remember(kept)
+	restarted.Restore(kept)
 	if r := buildWithRegexes(restarted,
 		snapshotWith(service("u2", "best")+certificate)); r.Model.Upstreams.Slice()[0].Algorithm == model.PowerOfTwo {
 		t.Error("another Service of the name inherits the annotations of its predecessor")

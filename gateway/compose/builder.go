@@ -64,8 +64,8 @@ type Builder struct {
 	conflicts *conflict.Stage
 
 	// These two caches stay valid while only endpoints change. nil means that the value must be computed again.
-	references *references // the Secrets, ConfigMaps and regular expressions that objects reference
-	kept       *Kept       // the costly parts of the state that survives a restart
+	references *references      // the Secrets, ConfigMaps and regular expressions that objects reference
+	persistent *PersistentState // the costly parts of the state that survives a restart
 }
 
 // New returns a Builder that has seen no snapshot yet.
@@ -104,19 +104,19 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 
 	// Build the hosts, listeners and streams. Addresses come first, because no route may send requests to them.
 	b.placement.AllocateAddresses()
-	touched := b.buildHosts()
-	if changed := b.placement.PlaceListeners(touched); changed {
+	changedHosts := b.buildHosts()
+	if changed := b.placement.PlaceListeners(changedHosts); changed {
 		b.conflicts.UpdateListeners()
 	}
-	if places := b.streams.Build(); places != nil {
-		b.conflicts.UpdateTLSRoutes(places)
+	if tlsRoutes := b.streams.Build(); tlsRoutes != nil {
+		b.conflicts.UpdateTLSRoutes(tlsRoutes)
 	}
 
 	// Resolve the conflicts: decide which namespace owns each hostname, and so may order an ACME certificate for it. Then reject the
 	// requests that would bypass an access check because one route hides another.
-	b.conflicts.AssignHostNames(touched)
-	b.conflicts.ListOrders(touched)
-	b.conflicts.CloseGaps(touched)
+	b.conflicts.AssignHostNames(changedHosts)
+	b.conflicts.ListOrders(changedHosts)
+	b.conflicts.CloseGaps(changedHosts)
 
 	// Add the upstreams and certificates that they use.
 	b.upstreams.Build()
@@ -124,24 +124,24 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 
 	if objectsChanged || b.references == nil {
 		b.references = b.listReferences()
-		b.kept = nil
+		b.persistent = nil
 	}
 	return b.collectResult(s)
 }
 
 // buildHosts rebuilds the virtual hosts that the changes affect. It returns the hosts whose objects may have changed.
 func (b *Builder) buildHosts() []model.HostKey {
-	touched := make([]model.HostKey, 0, len(b.state.Inputs.DirtyHosts))
-	touched = slices.AppendSeq(touched, maps.Keys(b.state.Inputs.DirtyHosts))
+	changedHosts := make([]model.HostKey, 0, len(b.state.Inputs.DirtyHosts))
+	changedHosts = slices.AppendSeq(changedHosts, maps.Keys(b.state.Inputs.DirtyHosts))
 	b.routing.MarkDependents() // Marks the hosts and routes that depend on a changed Service or Secret as dirty.
-	touched = slices.AppendSeq(touched, b.buildMarkedHosts())
+	changedHosts = slices.AppendSeq(changedHosts, b.buildMarkedHosts())
 
 	// Each namespace may add only a limited number of server blocks and proxy profiles to nginx.conf. Its demand is known only after the
 	// hosts are built, so a host is built a second time if the limits change its share.
 	rebuild := func() { b.buildMarkedHosts() }
 	b.ingresses.LimitServers(rebuild)
 	b.routing.LimitProfiles(len(b.ingresses.HostTLS().Servers), b.units, rebuild)
-	return touched
+	return changedHosts
 }
 
 // buildMarkedHosts builds all hosts that are marked as dirty. It returns only the hosts that belong to Gateway listeners.

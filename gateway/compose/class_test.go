@@ -89,7 +89,7 @@ func TestTheDefaultClass(t *testing.T) {
 			source.WatchWithoutClass = c.watchWithoutClass
 			o.Sources[0] = source
 			b := compose.New(o)
-			b.Remember(compose.Kept{Kept: snapshot.Kept{Classless: c.servedBefore}})
+			b.Restore(compose.PersistentState{Kept: snapshot.Kept{Classless: c.servedBefore}})
 			r := b.Build(&snapshot.Snapshot{Ingresses: all, IngressClasses: c.classes, Classless: c.sharedRecord}, composetest.Now())
 			if got := servedNames(r); got != c.want {
 				t.Errorf("served %q, want %q", got, c.want)
@@ -112,7 +112,7 @@ func TestTheDefaultClass(t *testing.T) {
 func TestClasslessIngressStaysServed(t *testing.T) {
 	b := compose.New(composetest.Defaults())
 	old := withoutClass("old", "1")
-	b.Remember(compose.Kept{Kept: snapshot.Kept{Classless: []snapshot.Key{old.Key}}})
+	b.Restore(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{old.Key}}})
 	allClasses := []*snapshot.IngressClass{
 		defaultIngressClass("edge", "headgate.io/ingress"), {Meta: snapshot.Meta{Key: snapshot.Key{Name: "other"}}, Controller: "other"},
 	}
@@ -129,7 +129,7 @@ func TestClasslessIngressStaysServed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var kept compose.Kept
+		var kept compose.PersistentState
 		if err := json.Unmarshal(text, &kept); err != nil {
 			t.Fatal(err)
 		}
@@ -137,7 +137,7 @@ func TestClasslessIngressStaysServed(t *testing.T) {
 			t.Error("an empty list of classless Ingresses was restored as nil")
 		}
 		b = compose.New(composetest.Defaults())
-		b.Remember(kept)
+		b.Restore(kept)
 	}
 	expectServed("at first", "old", allClasses, old)
 	expectServed("the class is gone", "old", nil, old)

@@ -105,7 +105,7 @@ func TestDelegationFollowsItsPolicy(t *testing.T) {
 // An Ingress, a server alias or a TLSRoute takes over a whole hostname, so its namespace needs the delegation of "/".
 func TestOnlyTheOwnerOfAllPathsTakesAWholeHost(t *testing.T) {
 	w := newDelegatedWorld(t, "")
-	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "p", Name: "paths"}}}
+	w.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "p", Name: "paths"}}}
 	w.putIngress("a/i", "/blog", "")
 	w.putWithPolicies("Ingress a/alias",
 		"", "ingressClassName: headgate, rules: [{host: y.example, http: {paths: [{path: /y, pathType: Prefix, backend: "+appPort+"}]}}]",

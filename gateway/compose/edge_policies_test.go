@@ -109,7 +109,7 @@ func (w policyWorld) expectProblems(texts ...string) {
 func TestAllChecksApplyAndTheMostSpecificBlockWins(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Options.Policies = []edgepolicy.Default{
-		{Use: snapshot.Key{Namespace: "p", Name: "base"}}, {Use: snapshot.Key{Namespace: "p", Name: "gone"}, Namespaces: []string{"b*"}},
+		{Policy: snapshot.Key{Namespace: "p", Name: "base"}}, {Policy: snapshot.Key{Namespace: "p", Name: "gone"}, Namespaces: []string{"b*"}},
 	}
 	w.Spec("EdgePolicy p/base", officeOnly, "breaker: {pause: 1m}")
 	for _, name := range []string{"edge", "route", "rule"} {
@@ -312,7 +312,7 @@ func TestPoliciesAmongOtherIngresses(t *testing.T) {
 func TestALimitIsNoSubstituteForAnotherCheck(t *testing.T) {
 	const limited = "/ policy_limits:a/limit"
 	w := newPolicyWorld(t)
-	w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "a", Name: "limit"}}}
+	w.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "a", Name: "limit"}}}
 	w.Spec("EdgePolicy a/limit", "limits: [{requests: 5, per: second, by: address}]")
 	w.Spec("EdgePolicy a/check", officeOnly)
 	w.putIngress("a/main", "/", "")

@@ -32,7 +32,7 @@ func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newPolicyWorld(t)
 			if c.defaultPolicy != "" {
-				w.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "a", Name: c.defaultPolicy}}}
+				w.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "a", Name: c.defaultPolicy}}}
 			}
 			w.Apply("Secret a/keys", someKeys)
 			w.Spec("EdgePolicy a/keys", withKeys)

@@ -62,7 +62,7 @@ func TestGatewayIsServedOnTheAddressInItsStatus(t *testing.T) {
 	wantPorts(t, w)
 	offered := w.Build().Leases[0].Assigned[0].Address
 	putGateway(w, "a/new", "", onPort80).Status.Addresses = []netip.Addr{offered}
-	putGateway(w, "a/before-pools", "", onPort80).Status = snapshot.AddressStatus{Ours: true, Addresses: []netip.Addr{vip}}
+	putGateway(w, "a/before-pools", "", onPort80).Status = snapshot.AddressStatus{WrittenByHeadgate: true, Addresses: []netip.Addr{vip}}
 	wantPorts(t, w, "0.0.0.0:80 shared=true map[(any host):a/before-pools/web]", "192.0.2.11:80 shared=false map[(any host):a/new/web]")
 }
 

@@ -254,7 +254,7 @@ func TestProtectedRegexStaysClosedAfterInvalidEdit(t *testing.T) {
 			check(b)
 			check(b.Renew(b.state.Options))
 			restarted := New(Options{Sources: ourIngresses()})
-			restarted.Remember(b.LastGood())
+			restarted.Restore(b.LastGood())
 			check(restarted)
 			// The old version was stored only to close its paths. It must not be served after another invalid edit.
 			r := buildIngresses(restarted, site, admin(good, "load-balance", "2"))

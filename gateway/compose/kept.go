@@ -11,20 +11,20 @@ import (
 	"headgate/internal/sorted"
 )
 
-// Kept is the persistent state of a Builder, which cannot be computed from a snapshot: mainly the last good versions of invalid
+// PersistentState is the persistent state of a Builder, which cannot be computed from a snapshot: mainly the last good versions of invalid
 // objects, and the assigned addresses. The daemon stores it, so that it serves the same configuration after a restart. The lists are
 // sorted by key, and an unchanged entry keeps its pointer.
-type Kept struct {
+type PersistentState struct {
 	// The embedded struct holds the last good versions of Ingresses, routes and EdgePolicies.
 	snapshot.Kept
 	// Services holds the last good version of each Service whose current annotations are invalid.
-	Services []*KeptService `json:"Services"`
+	Services []*LastGoodService `json:"Services"`
 	// PeerSecrets holds the last good version of every Secret that is referenced for TLS to backends. Valid Secrets are included, so that
 	// routes do not return 503 if a Secret cannot be read when the daemon starts.
-	PeerSecrets []*KeptSecret `json:"PeerSecrets"`
+	PeerSecrets []*LastGoodSecret `json:"PeerSecrets"`
 	// Certificates holds the last good version of each invalid Secret that a Gateway listener uses. The listener's status must keep
 	// reporting that the old certificate is served.
-	Certificates []*KeptSecret `json:"Certificates,omitempty"`
+	Certificates []*LastGoodSecret `json:"Certificates,omitempty"`
 	// Leases records the IP addresses assigned to each object, oldest object first. It keeps an address stable if no object status
 	// records the address, or if its pool has been deleted.
 	Leases []ipam.Lease `json:"Leases,omitempty"`
@@ -33,45 +33,45 @@ type Kept struct {
 }
 
 type (
-	// KeptService is the last good version of a Service whose annotations are broken.
-	KeptService = upstream.KeptService
-	// KeptSecret is the last good version of a Secret for TLS.
-	KeptSecret = certs.KeptSecret
-	// KeptData is a private key. It is redacted in all output except JSON.
-	KeptData = certs.KeptData
+	// LastGoodService is the last good version of a Service whose annotations are broken.
+	LastGoodService = upstream.LastGoodService
+	// LastGoodSecret is the last good version of a Secret for TLS.
+	LastGoodSecret = certs.LastGoodSecret
+	// RedactedKey is a private key. It is redacted in all output except JSON.
+	RedactedKey = certs.RedactedKey
 )
 
 // Equal reports whether the two states are the same. It compares objects by pointer.
-func (k Kept) Equal(other Kept) bool {
+func (k PersistentState) Equal(other PersistentState) bool {
 	return k.Kept.Equal(other.Kept) && slices.Equal(k.Services, other.Services) && sorted.EqualSlices(k.PeerSecrets, other.PeerSecrets) &&
 		slices.Equal(k.Certificates, other.Certificates) && slices.EqualFunc(k.Leases, other.Leases, ipam.Lease.Equal) &&
 		sorted.EqualSlices(k.Freed, other.Freed)
 }
 
 // LastGood returns the state that must survive a restart of the daemon.
-func (b *Builder) LastGood() Kept {
-	if b.kept == nil { // Cached, because computing these lists visits all Services, Secrets and policies.
-		b.kept = &Kept{Services: b.upstreams.Kept(), PeerSecrets: b.certs.Kept()}
-		b.kept.EdgePolicies = b.policies.Kept()
+func (b *Builder) LastGood() PersistentState {
+	if b.persistent == nil { // Cached, because computing these lists visits all Services, Secrets and policies.
+		b.persistent = &PersistentState{Services: b.upstreams.Kept(), PeerSecrets: b.certs.Kept()}
+		b.persistent.EdgePolicies = b.policies.Kept()
 	}
-	k := *b.kept
+	k := *b.persistent
 	k.Kept = b.intake.Kept()
-	k.EdgePolicies = b.kept.EdgePolicies // The previous line has overwritten this field of the embedded struct.
+	k.EdgePolicies = b.persistent.EdgePolicies // The previous line has overwritten this field of the embedded struct.
 	k.Certificates = certs.SortedSecrets(b.placement.Gateways.Kept)
 	k.Leases = b.placement.Leases
 	k.Freed = b.placement.Freed
 	return k
 }
 
-// Remember restores what LastGood returned before a restart. Call it before the first Build. It drops the versions that are invalid
+// Restore restores what LastGood returned before a restart. Call it before the first Build. It drops the versions that are invalid
 // under the present options.
-func (b *Builder) Remember(k Kept) {
+func (b *Builder) Restore(k PersistentState) {
 	b.placement.Leases = k.Leases
 	b.placement.Freed = k.Freed
-	b.certs.Remember(k.Certificates, k.PeerSecrets)
-	b.policies.Remember(k.EdgePolicies)
-	b.intake.Remember(k.Kept)
-	b.upstreams.Remember(k.Services)
+	b.certs.Restore(k.Certificates, k.PeerSecrets)
+	b.policies.Restore(k.EdgePolicies)
+	b.intake.Restore(k.Kept)
+	b.upstreams.Restore(k.Services)
 }
 
 // Renew returns a new Builder for a changed configuration. The new Builder inherits the state of b, and its first Build is a full

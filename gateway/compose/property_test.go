@@ -232,7 +232,7 @@ func randomService(t *rapid.T, key snapshot.Key) *snapshot.Service {
 	if pick(t, "clusterIP", true, false) {
 		s.ClusterIPs = []netip.Addr{netip.MustParseAddr("10.96.0.1")}
 	}
-	s.ClientIP = pick(t, "clientIP", 0, 0, 3*time.Hour)
+	s.ClientIPAffinity = pick(t, "clientIP", 0, 0, 3*time.Hour)
 	if s.Type == snapshot.ServiceExternalName {
 		s.ExternalName = pick(t, "externalName", "up.example", "Down.Example.", "bad_name", "192.0.2.9", "127.0.0.1",
 			"s.n.svc", "t.m.svc.cluster.local", "u.n.svc.example")

@@ -109,7 +109,7 @@ func (r *Result) Services() []reach.ServiceReport {
 	for b := range r.Backends.All() {
 		// Cluster is "" for the home (primary) cluster. Skip a backend in another cluster if there is a reason why only the home cluster may
 		// serve the upstream.
-		if b.Cluster == "" || b.HomeOnly == "" {
+		if b.Cluster == "" || b.HomeOnlyReason == "" {
 			reports = append(reports, r.Ways.Describe(b, r.Model.UpstreamNamed(b.Upstream)))
 		}
 	}

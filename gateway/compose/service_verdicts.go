@@ -35,8 +35,8 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 			paths = append(paths, reach.ServicePath{Backend: b})
 		}
 		slices.SortFunc(addresses, netip.Addr.Compare)
-		for _, shared := range slices.Compact(addresses) {
-			paths = append(paths, reach.ServicePath{Backend: b, Shared: shared})
+		for _, vip := range slices.Compact(addresses) {
+			paths = append(paths, reach.ServicePath{Backend: b, VIP: vip})
 		}
 	}
 	return paths
@@ -52,12 +52,12 @@ func (r *Result) sharedAddresses(s *model.Stream, vips []netip.Addr) []netip.Add
 	address := s.Address.Addr()
 	addresses := []netip.Addr{{}} // The zero address stands for the host's own address.
 	// Find out whether the address was assigned from an address pool.
-	_, pooled := slices.BinarySearchFunc(r.Model.ServiceAddresses, address, func(a model.ServiceAddress, b netip.Addr) int {
+	_, isFromPool := slices.BinarySearchFunc(r.Model.ServiceAddresses, address, func(a model.ServiceAddress, b netip.Addr) int {
 		return a.Address.Compare(b)
 	})
 	switch {
 	case !s.InKernel(), r.Direct.Masquerades(forward.KeyOf(s)): // Connections come from the host's own address only.
-	case pooled || slices.Contains(vips, address):
+	case isFromPool || slices.Contains(vips, address):
 		return []netip.Addr{address}
 	case address.IsUnspecified(): // The stream listens on all addresses, including each VIP of its IP family.
 		for _, vip := range vips {
@@ -98,17 +98,17 @@ func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, s *snapshot
 	return next
 }
 
-// Blocked returns advice for the operator if a NetworkPolicy or firewall blocks connections from the stream to the upstream. Otherwise
+// AdviceIfBlocked returns advice for the operator if a NetworkPolicy or firewall blocks connections from the stream to the upstream. Otherwise
 // it returns "".
-func (r *Result) Blocked(s *model.Stream, upstream model.UpstreamID) string {
+func (r *Result) AdviceIfBlocked(s *model.Stream, upstream model.UpstreamID) string {
 	// Each probe result names the VIP whose traffic it stands for. That is the stream's address if the kernel forwards from one specific
 	// address without masquerading. Otherwise it is zero, which stands for the host's own address.
-	var shared netip.Addr
+	var vip netip.Addr
 	if s.InKernel() && !s.Address.Addr().IsUnspecified() && !r.Direct.Masquerades(forward.KeyOf(s)) {
-		shared = s.Address.Addr()
+		vip = s.Address.Addr()
 	}
 	for _, v := range r.FailingServices {
-		if v.Upstream == upstream && v.Shared == shared && v.State == reach.ServiceBlocked {
+		if v.Upstream == upstream && v.VIP == vip && v.State == reach.ServiceBlocked {
 			return v.Advice
 		}
 	}

@@ -29,8 +29,8 @@ type Extent struct {
 	// The rule matches only Path if Exact is set. Otherwise it can match Path and every path below it.
 	Path  string
 	Exact bool
-	// Yields is set if rules with a longer prefix take precedence over this rule. That is true for a prefix match, but not for a regex.
-	Yields bool
+	// LongerPrefixesWin is set if rules with a longer prefix take precedence over this rule. That is true for a prefix match, but not for a regex.
+	LongerPrefixesWin bool
 }
 
 // WholeHost returns the Extent of a feature that captures all requests for a hostname, so that no route receives them.
@@ -103,7 +103,7 @@ func (d *Delegation) ForbiddenPath(namespace string, extent Extent) string {
 	if !matchesAny(d.Paths[prefix], namespace) {
 		return extent.Path
 	}
-	if extent.Exact || extent.Yields {
+	if extent.Exact || extent.LongerPrefixesWin {
 		return ""
 	}
 	// The rule could also capture deeper paths that belong to other namespaces. Return the first of them, if any.

@@ -44,9 +44,9 @@ type Policy struct {
 	mayHideCheck bool
 	// Strength says how restrictive the policy's strictest check is.
 	Strength claim.Strength
-	// Closes lists the objects that the policy selects with a field such as targetRefs, as policies of other gateways do. headgate does
+	// FailClosedTargets lists the objects that the policy selects with a field such as targetRefs, as policies of other gateways do. headgate does
 	// not support that. Because the author believes that these objects are protected, their requests are rejected (fail closed).
-	Closes []snapshot.PolicyTarget
+	FailClosedTargets []snapshot.PolicyTarget
 }
 
 // Block is one feature of a policy.
@@ -109,7 +109,7 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	mayRestrict := p.HasChecks() || len(p.Delegate) > 0 || p.mayHideCheck
 	p.recordOutcome(targets.Outcome)
 	if mayRestrict && p.mayHideCheck {
-		p.Closes = object.AllTargets()
+		p.FailClosedTargets = object.AllTargets()
 	}
 	text, _ := json.Marshal(accessFields) // This cannot fail, because the values were parsed from JSON.
 	p.accessHash = filter.Hash(text)
@@ -137,13 +137,13 @@ func refuseTargets(block *filter.Block, spec map[string]any) {
 
 func (p *Policy) readBlock(kind *filter.Kind, rawValue any) {
 	block := filter.NewBlock(&p.Meta, "spec."+kind.Policy.Name)
-	check := kind.Access != filter.Open
-	if check {
+	isCheck := kind.Access != filter.Open
+	if isCheck {
 		block.Origin.Except = p.Exceptions // each check carries the policy's exceptions to nginx
 	}
 	kind.Policy.Read(block, rawValue)
 	p.Strength = max(p.Strength, strengthOf(kind, block))
-	p.Blocks = append(p.Blocks, Block{kind.Policy.Name, check, block.Filters})
+	p.Blocks = append(p.Blocks, Block{kind.Policy.Name, isCheck, block.Filters})
 	p.recordOutcome(block.Outcome)
 }
 

@@ -81,7 +81,7 @@ func Misspelled(name string) bool {
 // Default is an entry of the list "policies" in headgate.yaml. It attaches a policy to objects that do not reference it themselves.
 type Default struct {
 	// Policy names the EdgePolicy to attach.
-	Use snapshot.Key `json:"Use"`
+	Policy snapshot.Key `json:"Use"`
 	// Namespaces holds patterns such as "team-*". An empty list means all namespaces.
 	Namespaces []string `json:"Namespaces,omitempty"`
 	// Targets selects individual objects. It is an alternative to Namespaces.
@@ -94,7 +94,7 @@ type Default struct {
 
 // Ref returns the policy reference that is added to each selected object.
 func (d Default) Ref() claim.PolicyRef {
-	return claim.PolicyRef{Key: d.Use, Replaces: claim.FingerprintsOf(d.Replaces)}
+	return claim.PolicyRef{Key: d.Policy, Replaces: claim.FingerprintsOf(d.Replaces)}
 }
 
 // AppliesIn reports whether the entry selects all Ingresses and routes in the namespace.

@@ -46,8 +46,8 @@ func TestBlockIsDecodedWithItsDefaults(t *testing.T) {
 
 func TestBlockIsDecodedStrictly(t *testing.T) {
 	for _, c := range []struct {
-		text, want  string // the block in YAML, and a part of the expected error
-		wantUnknown bool   // whether the error may hide a misplaced access check (Outcome.MayHideCheck)
+		text, want       string // the block in YAML, and a part of the expected error
+		wantMayHideCheck bool   // whether the error may hide a misplaced access check (Outcome.Unknown)
 	}{
 		{`[{secret: s, Claim: {}}]`, `spec.sample[0].Claim: the field is unknown; did you mean "claims"?`, true},
 		{`[{secret: s, inner: {"a\nb": 1}}]`, `spec.sample[0].inner."a\nb": the field is unknown; write one of enabled`, true},
@@ -65,7 +65,7 @@ func TestBlockIsDecodedStrictly(t *testing.T) {
 	} {
 		kind := sampleKind(new([]sampleSpec))
 		blocktest.Refuses(t, kind, c.text, c.want)
-		if got := blocktest.Read(t, kind, c.text).Unknown; got != c.wantUnknown {
+		if got := blocktest.Read(t, kind, c.text).Unknown; got != c.wantMayHideCheck {
 			t.Errorf("%s may hide a check: %t", c.text, got)
 		}
 	}

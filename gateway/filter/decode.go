@@ -66,7 +66,7 @@ func (b *Block) decode(input any, into reflect.Value) {
 		into.Set(reflect.New(into.Type().Elem()))
 		b.decode(input, into.Elem())
 	case hasUnmarshaler, kind == reflect.Interface:
-		if err := reencode(input, into); err != nil {
+		if err := decodeViaJSON(input, into); err != nil {
 			b.Refuse("", "%v", err)
 			// A rejected list or mapping may contain a misplaced access check.
 			b.Unknown = b.Unknown || isList || isMapping
@@ -86,14 +86,14 @@ func (b *Block) decode(input any, into reflect.Value) {
 			b.At("[%d]", i).decode(element, into.Index(i))
 		}
 	// All other input goes through encoding/json, which stores a scalar of the right type and rejects everything else.
-	case reencode(input, into) != nil:
+	case decodeViaJSON(input, into) != nil:
 		b.Refuse("", "%s has the wrong type; write %s", describeInput(input), describeType(into.Type()))
 		b.Unknown = b.Unknown || isList || isMapping
 	}
 }
 
 // decodeViaJSON stores input in into, by encoding it as JSON and decoding that again.
-func reencode(input any, into reflect.Value) error {
+func decodeViaJSON(input any, into reflect.Value) error {
 	text, _ := json.Marshal(input) // it was read from JSON
 	return json.Unmarshal(text, into.Addr().Interface())
 }

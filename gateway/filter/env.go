@@ -20,8 +20,8 @@ type Env struct {
 	// Route has the backend's settings and the filters that were resolved so far. A filter may change the route's Profile
 	// (its buffer, protocol and TLS settings), but a new profile requires a reload of nginx.
 	Route *model.Route
-	// OnStandby is set if the path's Service is missing, and the Service for its error pages responds instead.
-	OnStandby bool
+	// UsesErrorBackend is set if the path's Service is missing, and the Service for its error pages responds instead.
+	UsesErrorBackend bool
 	Options
 	Memo Memo
 }
@@ -32,8 +32,8 @@ type Options struct {
 	// ErrorBackend is the Service for the error pages of objects that name none; the zero value means the gateway's own pages.
 	ErrorBackend snapshot.Key
 	Firewall     FirewallOptions
-	// NoCountries says why the country of a client cannot be found; "" if it can.
-	NoCountries string
+	// NoCountriesReason says why the country of a client cannot be found; "" if it can.
+	NoCountriesReason string
 }
 
 // FirewallOptions describe which parts of ModSecurity are installed on this host, and how it is used.

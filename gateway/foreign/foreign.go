@@ -47,12 +47,12 @@ type Finding struct {
 }
 
 // OfPolicy returns the finding for one target of a policy.
-func OfPolicy(p *snapshot.ForeignPolicy, on claim.Key, section string) Finding {
-	f := Finding{On: on, Section: section, Description: fmt.Sprintf("%s %s (%s)", p.Kind, p.Key, p.Product), Policy: p.Kind + "/" + p.Name}
-	f.Object = claim.Key{Kind: p.Kind, Key: p.Key}
-	if !p.Restricts {
+func OfPolicy(policy *snapshot.ForeignPolicy, on claim.Key, section string) Finding {
+	f := Finding{On: on, Section: section, Description: fmt.Sprintf("%s %s (%s)", policy.Kind, policy.Key, policy.Product), Policy: policy.Kind + "/" + policy.Name}
+	f.Object = claim.Key{Kind: policy.Kind, Key: policy.Key}
+	if !policy.Restricts {
 		f.Effect = Harmless
-	} else if p.Ignored { // The policy has the annotation that accepts the risk.
+	} else if policy.Ignored { // The policy has the annotation that accepts the risk.
 		f.Effect = RiskAccepted
 	}
 	return f

@@ -150,7 +150,7 @@ func (a *allocator) keepCurrent(r *request) {
 		current = Addresses(r.previous.Served)
 	}
 	// Named means that the status has a hostname instead of an address, as the status of a cloud's load balancer does.
-	r.foreign = status.Named
+	r.foreign = status.HasHostname
 	for _, address := range current {
 		held, ours := a.recognizeAddress(r, address)
 		r.held = append(r.held, held)
@@ -188,7 +188,7 @@ func (a *allocator) keepCurrent(r *request) {
 // recognizeAddress adds the pool to an object's current address. It also reports whether headgate assigned the address, or could have.
 func (a *allocator) recognizeAddress(r *request, address netip.Addr) (model.ServiceAddress, bool) {
 	index := slices.Index(Addresses(r.previous.Served), address)
-	assignedByUs := index >= 0 || r.Addresses.Status.Ours // Ours: headgate wrote the status
+	assignedByUs := index >= 0 || r.Addresses.Status.WrittenByHeadgate // Ours: headgate wrote the status
 	if pool := a.poolOf(address); pool != nil {
 		// Also adopt an address that another controller has assigned, if this object could have got it from the pool anyway.
 		return pool.serviceAddress(address), assignedByUs || a.Reserved[address] == "" && a.checkPoolAccess(pool, r) == nil

@@ -9,41 +9,41 @@ import (
 	"headgate/gateway/model"
 )
 
-// clientsPointer is the prefix of the keys ("pointers") under which the proxy stores IP allow-lists. They use the existing kind "setting",
+// allowListPointer is the prefix of the keys ("pointers") under which the proxy stores IP allow-lists. They use the existing kind "setting",
 // because an older proxy rejects an update that contains an unknown kind.
-const clientsPointer = "setting/" + model.ClientsPrefix
+const allowListPointer = "setting/" + model.ClientsPrefix
 
-// ClientsName returns the name by which routes and filters reference an allow-list, or "" for an empty ID.
-func ClientsName(id model.IPAllowListID) string {
+// AllowListName returns the name by which routes and filters reference an allow-list, or "" for an empty ID.
+func AllowListName(id model.IPAllowListID) string {
 	return filter.Either(id == "", "", id.Name())
 }
 
-func clientsBefore(a, b *model.IPAllowList) bool { return a.ID < b.ID }
+func allowListBefore(a, b *model.IPAllowList) bool { return a.ID < b.ID }
 
-// clientsObject encodes an allow-list as the ascending bounds of its ranges. Each range contributes its first address and the
+// allowListObject encodes an allow-list as the ascending bounds of its ranges. Each range contributes its first address and the
 // address after its end. IPv4 bounds are numbers, and IPv6 bounds are hexadecimal. For 10.0.0.0/8 and 2001:db8::/32, the result is:
 //
 //	{"ipv4": [167772160, 184549376], "ipv6": ["20010db8", "20010db9"]}
 //
 // An address is allowed if an odd number of its family's bounds is less than or equal to it.
-func clientsObject(c *model.IPAllowList) *Object {
+func allowListObject(list *model.IPAllowList) *Object {
 	var j jsonWriter
-	j.clients(c)
-	return newObject(clientsPointer+string(c.ID), j.buf)
+	j.allowList(list)
+	return newObject(allowListPointer+string(list.ID), j.buf)
 }
 
 // allowList writes the JSON that is described at allowListObject.
-func (j *jsonWriter) clients(c *model.IPAllowList) {
+func (j *jsonWriter) allowList(list *model.IPAllowList) {
 	j.object(func() {
-		j.field(fieldIPv4).array(2*len(c.IPv4), func(i int) {
-			r := c.IPv4[i/2]
+		j.field(fieldIPv4).array(2*len(list.IPv4), func(i int) {
+			r := list.IPv4[i/2]
 			if i%2 == 0 {
 				j.number(ipv4ToNumber(r.First))
 			} else {
 				j.number(ipv4ToNumber(r.Last) + 1)
 			}
 		})
-		bounds := ipv6Bounds(c.IPv6)
+		bounds := ipv6Bounds(list.IPv6)
 		j.field(fieldIPv6).array(len(bounds), func(i int) { j.text(bounds[i]) })
 	})
 }

@@ -27,7 +27,7 @@ func encodeClusters(j *jsonWriter, u *model.Upstream) {
 		})
 		j.nonEmpty(fieldFirst, c.First)
 		if len(c.TestNetworks) > 0 {
-			j.field(fieldTestClients).clients(testClients(c))
+			j.field(fieldTestClients).allowList(testClients(c))
 		}
 	})
 }
@@ -83,9 +83,9 @@ func describeClusters(upstream fields) []Part {
 		return nil
 	}
 	common := filter.Settings{}.Add("oldest cluster", c.First, "")
-	if testers := read[fields](read[fields](upstream, fieldClusters), fieldTestClients); testers != nil {
+	if testClientList := read[fields](read[fields](upstream, fieldClusters), fieldTestClients); testClientList != nil {
 		// The three texts are the note for a list that is too long to show, the label for allowed ranges, and the label for denied ranges.
-		common = append(common, describeClients("see the configuration", testers, "clusterTestNetworks", "outside clusterTestNetworks")...)
+		common = append(common, describeAllowList("see the configuration", testClientList, "clusterTestNetworks", "outside clusterTestNetworks")...)
 	}
 	parts := []Part{{Name: "clusters", Settings: common}}
 	for _, share := range c.Shares {

@@ -12,24 +12,24 @@ import (
 
 // checkCopies tracks the memory budget, in bytes, of the virtual hosts that have such copies.
 type checkCopies struct {
-	free   int64
-	byHost map[model.HostKey]int64
+	freeBytes   int64
+	bytesByHost map[model.HostKey]int64
 }
 
 // CopyChecks makes the encoder copy large checks into their routes. The hosts with copies take at most maxBytes together, and any
 // further hosts keep their references. Call it before the first Encode.
 func (e *Encoder) CopyChecks(maxBytes int64) {
-	e.copies = &checkCopies{free: maxBytes, byHost: map[model.HostKey]int64{}}
+	e.copies = &checkCopies{freeBytes: maxBytes, bytesByHost: map[model.HostKey]int64{}}
 }
 
 // HasCopiedChecks reports whether any host currently has copied checks.
-func (e *Encoder) HasCopiedChecks() bool { return e.copies != nil && len(e.copies.byHost) > 0 }
+func (e *Encoder) HasCopiedChecks() bool { return e.copies != nil && len(e.copies.bytesByHost) > 0 }
 
 // withCopies returns a copy of the host with its checks inlined. It returns h itself if there is nothing to inline, or no room for it.
 func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *model.Host {
 	// Give back the budget that the previous version of this host used.
-	c.free += c.byHost[h.Key()]
-	delete(c.byHost, h.Key())
+	c.freeBytes += c.bytesByHost[h.Key()]
+	delete(c.bytesByHost, h.Key())
 	// Also handle h.Rest, the route for requests that match no path. Clip keeps append from writing into the model's slice.
 	routes := slices.Clip(h.Routes)
 	if h.Rest != nil {
@@ -51,11 +51,11 @@ func (c *checkCopies) withCopies(h *model.Host, defaultProfile model.Profile) *m
 	if h.Listener != "" {
 		largestBody = largestRule(routes, routeSizes)
 	}
-	if total > c.free || largestBody > MaxHostRouteBytes {
+	if total > c.freeBytes || largestBody > MaxHostRouteBytes {
 		return h
 	}
-	c.free -= total
-	c.byHost[h.Key()] = total
+	c.freeBytes -= total
+	c.bytesByHost[h.Key()] = total
 
 	copied := *h
 	copied.Routes = routes[:len(h.Routes)]

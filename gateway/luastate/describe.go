@@ -23,7 +23,7 @@ type Part struct {
 type References struct {
 	// Profile returns the proxy settings of a profile, such as its buffer sizes. "" names the default profile.
 	Profile func(name string) filter.Settings
-	// BodyOf returns the JSON of another object, or nil if the key is unknown. It is used for IP allow-lists, and for the pages into
+	// Clients returns the JSON of another object, or nil if the key is unknown. It is used for IP allow-lists, and for the pages into
 	// which the rules of a large host are split.
 	Clients func(pointer string) []byte
 	// MaxBody limits request bodies, in bytes, on routes of the default profile that name no limit. DefaultBody is the limit
@@ -49,8 +49,8 @@ func Describe(pointer string, body []byte, refs References) []Part {
 		return []Part{{Settings: describeCertificate(object)}}
 	case kind == "sni": // maps a hostname to its certificate
 		return []Part{{Settings: filter.Settings{}.Add("secretName", read[string](object, fieldCertificate), "")}}
-	case strings.HasPrefix(pointer, clientsPointer):
-		return []Part{{Settings: describeClients(strings.TrimPrefix(pointer, "setting/"), object, "addresses", "all addresses but")}}
+	case strings.HasPrefix(pointer, allowListPointer):
+		return []Part{{Settings: describeAllowList(strings.TrimPrefix(pointer, "setting/"), object, "addresses", "all addresses but")}}
 	case sharedTypeAt(pointer) != nil:
 		// The object is a value that several routes share, such as a large access check. Zero gives the Go type to decode it into.
 		value := decodeAs(sharedTypeAt(pointer).Zero, body)

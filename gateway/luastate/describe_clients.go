@@ -15,21 +15,21 @@ import (
 // maxShownRanges limits how many ranges of an IP allow-list appear in its description.
 const maxShownRanges = 10
 
-// describeClientsOfRoute describes the IP allow-list that a route references. If the list cannot be found, it shows only the name.
-func describeClientsOfRoute(name string, refs References) filter.Settings {
+// describeAllowListOfRoute describes the IP allow-list that a route references. If the list cannot be found, it shows only the name.
+func describeAllowListOfRoute(name string, refs References) filter.Settings {
 	if refs.Clients != nil {
 		var f fields
 		if json.Unmarshal(refs.Clients("setting/"+name), &f) == nil {
-			return describeClients(name, f, "allowlist-source-range", "denylist-source-range")
+			return describeAllowList(name, f, "allowlist-source-range", "denylist-source-range")
 		}
 	}
 	return filter.Settings{}.Add("allowlist-source-range", name, "")
 }
 
-// describeClients describes an encoded allow-list, whose bounds alternate between the first address of a range and the address after it.
+// describeAllowList describes an encoded allow-list, whose bounds alternate between the first address of a range and the address after it.
 // Normally it shows the allowed ranges under allowedLabel. If the list allows both 0.0.0.0 and ::, it is really a deny-list,
 // so the gaps are shown under deniedLabel.
-func describeClients(name string, list fields, allowedLabel, deniedLabel string) filter.Settings {
+func describeAllowList(name string, list fields, allowedLabel, deniedLabel string) filter.Settings {
 	v4 := read[[]uint64](list, fieldIPv4)
 	v6 := read[[]string](list, fieldIPv6)
 	var bounds4, bounds6 []netip.Addr
@@ -41,10 +41,10 @@ func describeClients(name string, list fields, allowedLabel, deniedLabel string)
 	}
 	// IPv6 bounds are hexadecimal, without trailing zero bytes.
 	for _, digits := range v6 {
-		var whole [16]byte
-		if b, err := hex.DecodeString(digits); err == nil && len(b) <= len(whole) {
-			copy(whole[:], b)
-			bounds6 = append(bounds6, netip.AddrFrom16(whole))
+		var padded [16]byte
+		if b, err := hex.DecodeString(digits); err == nil && len(b) <= len(padded) {
+			copy(padded[:], b)
+			bounds6 = append(bounds6, netip.AddrFrom16(padded))
 		}
 	}
 	label := allowedLabel

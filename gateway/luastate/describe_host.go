@@ -97,7 +97,7 @@ func describeRoute(object fields, refs References) filter.Settings {
 	origin := read[string](object, fieldOrigin)
 	settings := append(describeBackend(object, source), closings...)
 	if list := read[string](object, fieldClients); list != "" {
-		settings = append(settings, describeClientsOfRoute(list, refs)...)
+		settings = append(settings, describeAllowListOfRoute(list, refs)...)
 	}
 	redirect := read[fields](object, fieldRedirect)
 	settings = settings.Add("redirect to https", filter.Number(read[int64](redirect, fieldStatus), "off"), "off")
@@ -108,7 +108,7 @@ func describeRoute(object fields, refs References) filter.Settings {
 	settings = settings.Add("session-cookie-path", readOr(object, fieldCookiePath, "/"), "/")
 	settings = settings.Add("enable-access-log", strconv.FormatBool(!read[bool](object, fieldNoLog)), "true")
 	settings = append(settings, describeTrace(object)...)
-	settings = append(settings, describePolicy(read[string](object, fieldPolicy))...)
+	settings = append(settings, describeTimeoutsAndRetries(read[string](object, fieldPolicy))...)
 	if read[bool](object, fieldMustBuffer) {
 		settings = settings.Add("a body without buffer space", "refused", "streamed")
 	}
@@ -157,8 +157,8 @@ func describeBackend(object fields, source []string) filter.Settings {
 	return filter.Settings{}.Add("backend", value, "").Add("service", service, "")
 }
 
-// describePolicy decodes a route's comma-separated timeouts and retry limits. A missing value has its default.
-func describePolicy(text string) filter.Settings {
+// describeTimeoutsAndRetries decodes a route's comma-separated timeouts and retry limits. A missing value has its default.
+func describeTimeoutsAndRetries(text string) filter.Settings {
 	values := []int64{defaultConnect.Milliseconds(), defaultSend.Milliseconds(), defaultRead.Milliseconds(), defaultTries, 0}
 	defaults := slices.Clone(values)
 	for i, part := range strings.Split(text, ",") {

@@ -12,12 +12,12 @@ import (
 
 // The defaults that the Lua code applies if an upstream sets nothing (see model.Limits, model.Ejection and model.RetryBudget).
 const (
-	defaultQueue         = time.Second
-	defaultEjectFailures = 3
-	defaultEjectBase     = 5 * time.Second
-	defaultEjectMax      = 300 * time.Second
-	defaultBudget        = 20
-	defaultRetries       = 3
+	defaultQueueTimeout        = time.Second
+	defaultEjectFailures       = 3
+	defaultEjectBase           = 5 * time.Second
+	defaultEjectMax            = 300 * time.Second
+	defaultRetryBudgetPercent  = 20
+	defaultMinRetriesPerSecond = 3
 )
 
 // describeUpstream turns the JSON that nginx gets for an upstream (a Service port) into human-readable settings.
@@ -38,13 +38,13 @@ func describeUpstream(upstream fields) []Part {
 	settings = append(settings, describeEjection(read[fields](upstream, fieldEjection))...)
 	// The retry budget limits retries to a percentage of the requests.
 	budget := read[fields](upstream, fieldBudget)
-	share := strconv.FormatInt(readOr[int64](budget, fieldPercent, defaultBudget), 10) + "%"
+	budgetText := strconv.FormatInt(readOr[int64](budget, fieldPercent, defaultRetryBudgetPercent), 10) + "%"
 	if read[bool](budget, fieldUnlimited) {
-		share = "off"
+		budgetText = "off"
 	}
-	settings = settings.Add("headgate.io/retry-budget", share, strconv.Itoa(defaultBudget)+"%")
+	settings = settings.Add("headgate.io/retry-budget", budgetText, strconv.Itoa(defaultRetryBudgetPercent)+"%")
 	settings = settings.Add("retries a second that are always allowed",
-		strconv.FormatInt(readOr[int64](budget, fieldMin, defaultRetries), 10), strconv.Itoa(defaultRetries))
+		strconv.FormatInt(readOr[int64](budget, fieldMin, defaultMinRetriesPerSecond), 10), strconv.Itoa(defaultMinRetriesPerSecond))
 	settings = settings.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](upstream, fieldSlowStartMs)), "0s")
 	// Derived marks values that headgate computes and users do not set. They are reported only when they change.
 	settings = settings.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](upstream, fieldReconnectMs)))
@@ -109,8 +109,8 @@ func describeCookie(upstream fields) filter.Settings {
 func describeLimits(limits fields) filter.Settings {
 	settings := filter.Settings{}.Add("headgate.io/max-requests-per-peer", filter.Number(read[int64](limits, fieldPeer), ""), "")
 	settings = settings.Add("headgate.io/queue", filter.Number(read[int64](limits, fieldQueue), "0"), "0")
-	settings = settings.Add("headgate.io/queue-timeout", filter.Milliseconds(readOr(limits, fieldQueueMs, defaultQueue.Milliseconds())),
-		timeText(defaultQueue))
+	settings = settings.Add("headgate.io/queue-timeout", filter.Milliseconds(readOr(limits, fieldQueueMs, defaultQueueTimeout.Milliseconds())),
+		timeText(defaultQueueTimeout))
 	return settings.Add("headgate.io/max-requests", filter.Number(read[int64](limits, fieldRequests), ""), "")
 }
 

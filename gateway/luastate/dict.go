@@ -12,8 +12,8 @@ const (
 	// SlabPageBytes is the size of a page of the slab.
 	SlabPageBytes    = 4096
 	entryHeaderBytes = 32 + 36 // the tree node and the header
-	slabLargestBytes = SlabPageBytes / 2
-	slabLeastBytes   = 8
+	maxSlabSlotBytes = SlabPageBytes / 2
+	minSlabSlotBytes = 8
 	hashBytes        = 32
 	bodyKeyBytes     = len("body/") + hashBytes
 )
@@ -35,10 +35,10 @@ func (o *Object) dictBytes() int64 {
 
 func entryBytes(keyLength, valueLength int) int64 {
 	n := entryHeaderBytes + keyLength + valueLength
-	if n > slabLargestBytes {
+	if n > maxSlabSlotBytes {
 		return int64((n + SlabPageBytes - 1) / SlabPageBytes * SlabPageBytes)
 	}
-	return int64(max(slabLeastBytes, 1<<bits.Len(uint(n-1)))) // rounds n up to a power of two
+	return int64(max(minSlabSlotBytes, 1<<bits.Len(uint(n-1)))) // rounds n up to a power of two
 }
 
 // Checksum computes the same checksum of a dict's contents as lua/headgate/control/checksum.lua. It is the sum of the CRC-32 of each

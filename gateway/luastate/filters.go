@@ -89,7 +89,7 @@ type storedCheckRef struct {
 }
 
 // splitReferences returns a pushed filter without its references, and one reference for each policy that has some.
-func splitReferences(body []byte) (copied []byte, references []storedCheckRef) {
+func splitReferences(body []byte) (inlined []byte, references []storedCheckRef) {
 	var check struct {
 		List []json.RawMessage `json:"list"`
 	}

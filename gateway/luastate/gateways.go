@@ -63,19 +63,19 @@ func (s *gatewaySection) encode(g *model.Gateways, classes model.Classes) (chang
 		j.object(func() { fields(&j) })
 		s.objects = append(s.objects, newObject(pointer, j.buf))
 	}
-	streams := map[model.ListenerID]bool{}
-	authorities := map[string]bool{}
+	isStreamListener := map[model.ListenerID]bool{}
+	addedAuthorities := map[string]bool{}
 	for _, l := range g.Listeners {
-		streams[l.ID] = l.Stream
+		isStreamListener[l.ID] = l.Stream
 		add(ListenerPointer+string(l.ID), func(j *jsonWriter) { encodeListener(j, l) })
 		// Clients holds the CAs for mutual TLS. Listeners with the same CAs share one object.
-		if c := l.Clients; c != nil && !authorities[c.ID] {
-			authorities[c.ID] = true
+		if c := l.Clients; c != nil && !addedAuthorities[c.ID] {
+			addedAuthorities[c.ID] = true
 			add(AuthoritiesPointer+c.ID, func(j *jsonWriter) { j.field(fieldPEM).text(c.PEM) })
 		}
 	}
 	for _, p := range g.Ports {
-		add(PortPointer+p.Address.String(), func(j *jsonWriter) { encodePort(j, p, streams) })
+		add(PortPointer+p.Address.String(), func(j *jsonWriter) { encodePort(j, p, isStreamListener) })
 	}
 	add(PortsPointer, func(j *jsonWriter) {
 		j.field(fieldAddresses).array(len(g.Addresses), func(i int) { j.text(g.Addresses[i].String()) })
@@ -111,17 +111,17 @@ func encodeListener(j *jsonWriter, l *model.PortListener) {
 	}
 }
 
-func encodePort(j *jsonWriter, p *model.Port, streams map[model.ListenerID]bool) {
+func encodePort(j *jsonWriter, p *model.Port, isStreamListener map[model.ListenerID]bool) {
 	j.field(fieldTLS).bool(p.Scheme == model.HTTPS)
 	j.field(fieldShared).bool(p.Shared) // Ingresses are served on this port too
-	stream := false
+	hasStreamListener := false
 	j.field(fieldListeners).object(func() {
 		for _, name := range slices.Sorted(maps.Keys(p.Listeners)) {
 			j.field(string(name)).text(string(p.Listeners[name]))
-			stream = stream || streams[p.Listeners[name]]
+			hasStreamListener = hasStreamListener || isStreamListener[p.Listeners[name]]
 		}
 	})
-	j.field(fieldStream).bool(stream)
+	j.field(fieldStream).bool(hasStreamListener)
 	// These hostnames of routes are pinned to their listener. An Ingress or another listener can take one only with a more specific hostname.
 	if len(p.Kept) > 0 {
 		j.field(fieldKept).object(func() {
@@ -150,9 +150,9 @@ func describeGateways(pointer string, f fields) []Part {
 		for _, name := range slices.Sorted(maps.Keys(listeners)) {
 			settings = settings.Add("listener for "+name.String(), listeners[name], "")
 		}
-		kept := read[map[model.HostName]string](f, fieldKept)
-		for _, name := range slices.Sorted(maps.Keys(kept)) {
-			settings = settings.Add("listener that keeps "+name.String(), kept[name], "")
+		pinned := read[map[model.HostName]string](f, fieldKept)
+		for _, name := range slices.Sorted(maps.Keys(pinned)) {
+			settings = settings.Add("listener that keeps "+name.String(), pinned[name], "")
 		}
 	case pointer == PortsPointer:
 		settings = settings.Add("addresses", strings.Join(read[[]string](f, fieldAddresses), ", "), "").
@@ -165,15 +165,15 @@ func describeGateways(pointer string, f fields) []Part {
 }
 
 func describeListener(f fields) filter.Settings {
-	var secrets, choices []string
+	var secrets, namesAndAlgorithms []string
 	for _, c := range read[[]fields](f, fieldCertificates) {
 		secrets = append(secrets, read[string](c, fieldCertificate))
-		choices = append(choices, strings.Join(append(read[[]string](c, fieldNames), read[string](c, fieldAlgorithm)), " "))
+		namesAndAlgorithms = append(namesAndAlgorithms, strings.Join(append(read[[]string](c, fieldNames), read[string](c, fieldAlgorithm)), " "))
 	}
 	return filter.Settings{}.Add("closed", filter.OnOff(read[bool](f, fieldClosed)), "off").
 		Add("protocol TLS", filter.OnOff(read[bool](f, fieldStream)), "off").
 		Add("certificateRefs", strings.Join(secrets, ", "), "").
-		Derived("certificates are for", strings.Join(choices, ", ")).
+		Derived("certificates are for", strings.Join(namesAndAlgorithms, ", ")).
 		Add("waits for ACME", strings.Join(read[[]string](f, fieldWaiting), ", "), "").
 		Add("caCertificateRefs", read[string](f, fieldAuthorities), "").
 		Add("AllowInsecureFallback", filter.OnOff(read[bool](f, fieldOptional)), "off")

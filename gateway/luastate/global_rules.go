@@ -25,7 +25,7 @@ func encodeGlobalRules(j *jsonWriter, r *model.GlobalRules) {
 	}
 	if r.Clients != nil {
 		j.field(fieldAdmitted)
-		j.buf = append(j.buf, clientsObject(r.Clients).Body...)
+		j.buf = append(j.buf, allowListObject(r.Clients).Body...)
 	}
 	encodeNonEmptyList(j, fieldUserAgents, r.UserAgents)
 	encodeNonEmptyList(j, fieldReferers, r.Referers)
@@ -53,7 +53,7 @@ func describeGlobalRules(settings filter.Settings, encoded fields) filter.Settin
 	if admitted := read[fields](encoded, fieldAdmitted); admitted != nil {
 		// The JSON lists the allowed addresses, but block.cidrs shows the blocked addresses. So allowed ranges get the label "all but ", and
 		// denied ranges get no label. The hash identifies a list that is too long to show in full.
-		list := describeClients(Hash(encoded[fieldAdmitted]), admitted, "all but ", "")[0]
+		list := describeAllowList(Hash(encoded[fieldAdmitted]), admitted, "all but ", "")[0]
 		blocked = list.Name + list.Value
 	}
 	settings = settings.Add("block.cidrs", blocked, "")

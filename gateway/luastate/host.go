@@ -16,7 +16,7 @@ const (
 	defaultTries   = 3
 )
 
-// hostBody encodes an Ingress host as JSON for the Lua router:
+// encodeIngressHost encodes an Ingress host as JSON for the Lua router:
 //
 //	{"name", "exact": {path: n}, "prefix": {path: n}, "lengths": [prefix lengths, longest first],
 //	 "regex": [[pattern, n, literal, joins]], "routes": [route], "rest": route, "hsts": true, "passthrough": true}
@@ -28,10 +28,10 @@ const (
 //
 // Prefixes that a regex may outrank go into "elder": {"prefix", "lengths", "under": [model.PathMatch.Under of each regex]}.
 // An older worker that does not know "elder" responds with 404 for them, so it cannot expose a protected path.
-func hostBody(h *model.Host, names *profileNames) []byte {
+func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 	exact := map[string]int{}
 	prefix := map[string]int{}
-	elder := map[string]int{}
+	outrankedPrefix := map[string]int{}
 	literals := newRegexPrefixes(h)
 	var regexes []regex
 	routes := newRouteList(names)
@@ -43,7 +43,7 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 		case model.PathPrefix:
 			path := strings.TrimRight(r.Match.Path.Value, "/")
 			if literals.outranks(path) {
-				addFirst(elder, path, n)
+				addFirst(outrankedPrefix, path, n)
 			} else {
 				addFirst(prefix, path, n)
 			}
@@ -62,9 +62,9 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 			j.trueField(fieldHSTS)
 		}
 		encodePlainPaths(&j, exact, prefix)
-		if len(elder) > 0 {
+		if len(outrankedPrefix) > 0 {
 			j.field(fieldElder).object(func() {
-				encodePlainPaths(&j, nil, elder)
+				encodePlainPaths(&j, nil, outrankedPrefix)
 				j.field(fieldUnder).array(len(regexes), func(i int) { j.text(regexes[i].path.Under) })
 			})
 		}
@@ -85,14 +85,14 @@ func hostBody(h *model.Host, names *profileNames) []byte {
 type regexPrefixes []string
 
 func newRegexPrefixes(h *model.Host) regexPrefixes {
-	var under regexPrefixes
+	var prefixes regexPrefixes
 	for _, r := range h.Routes {
 		if r.Match.Path.Under != "" {
-			under = append(under, r.Match.Path.Under)
+			prefixes = append(prefixes, r.Match.Path.Under)
 		}
 	}
-	slices.Sort(under)
-	return under
+	slices.Sort(prefixes)
+	return prefixes
 }
 
 // outranks reports whether some regex is more specific than a prefix path. For example, "/api/v[12]" outranks "/api".
@@ -145,28 +145,28 @@ func (l *routeList) add(r *model.Route) int {
 
 // regex is a pattern and the number of its route.
 type regex struct {
-	path model.PathMatch
-	n    int
+	path        model.PathMatch
+	routeNumber int
 }
 
 // encodeRegex writes [pattern, route number, length of the literal prefix, 1 if it may be combined], without trailing zeros.
 func encodeRegex(j *jsonWriter, r regex) {
-	_, literal := model.LiteralStart(r.path.Value)
-	fields := 4
+	_, literalLength := model.LiteralStart(r.path.Value)
+	elementCount := 4
 	switch joins := model.Joins(r.path.Value); {
-	case !joins && literal == 0:
-		fields = 2
+	case !joins && literalLength == 0:
+		elementCount = 2
 	case !joins:
-		fields = 3
+		elementCount = 3
 	}
-	j.array(fields, func(i int) {
+	j.array(elementCount, func(i int) {
 		switch i {
 		case 0:
 			j.text(r.path.Value)
 		case 1:
-			j.number(int64(r.n))
+			j.number(int64(r.routeNumber))
 		case 2:
-			j.number(int64(literal))
+			j.number(int64(literalLength))
 		default:
 			j.number(1)
 		}
@@ -206,14 +206,14 @@ func prefixLengths(prefix map[string]int) []int64 {
 func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.object(func() {
 		// Nest the route if it is usable and has one of the features listed above.
-		if !unavailable(r) && (len(r.Filters) > 0 || r.Clients != "" || r.RespondsItself() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
+		if !isUnavailable(r) && (len(r.Filters) > 0 || r.Clients != "" || r.RespondsItself() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
 			j.trueField(fieldUnavailable)
 			wrapper := fieldGuarded
 			if len(r.Filters) > 0 {
 				wrapper = fieldStepped
 			}
 			j.field(wrapper).object(func() {
-				j.nonEmpty(fieldClients, ClientsName(r.Clients))
+				j.nonEmpty(fieldClients, AllowListName(r.Clients))
 				encodeRouteFields(j, r, names)
 			})
 		} else {
@@ -236,23 +236,23 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 	for _, f := range r.Inline {
 		encodeInlineFilter(j, f)
 	}
-	if len(r.Filters) > 0 && !unavailable(r) {
+	if len(r.Filters) > 0 && !isUnavailable(r) {
 		encodeFilters(j, r.Filters)
 	}
 	if p := balancerPolicy(r); p != "" {
 		j.field(fieldPolicy).text(p)
 	}
-	named := r.Profile != names.defaultProfile
-	if named {
+	hasOwnProfile := r.Profile != names.defaultProfile
+	if hasOwnProfile {
 		j.field(fieldProfile).text(names.of(r.Profile))
 	}
-	if named && names.forGateway {
+	if hasOwnProfile && names.forGateway {
 		// Tell the router which requests the default nginx location can serve anyway, to save the jump to the profile's location.
-		encodeInline(j, r.Profile, names.defaultProfile)
+		encodeInlineBodyLimit(j, r.Profile, names.defaultProfile)
 	}
 	j.nonEmpty(fieldPool, r.Profile.Pool()) // the keepalive pool for backend connections
 	// nginx itself enforces the body size limit of the default profile, for every kind of body.
-	if r.MaxBodyBytes > 0 && (named || r.MaxBodyBytes != names.defaultProfile.BodyClass.Bytes()) {
+	if r.MaxBodyBytes > 0 && (hasOwnProfile || r.MaxBodyBytes != names.defaultProfile.BodyClass.Bytes()) {
 		j.field(fieldMaxBody).number(r.MaxBodyBytes)
 	}
 	if r.CookiePath != "/" {
@@ -273,7 +273,7 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 
 // isUnavailable reports whether a route returns an error to everybody. That is the case if its object is invalid, if its profile lacks
 // the Lua phases (Steps) that run its filters, or if it needs a backend and has none with a positive weight.
-func unavailable(r *model.Route) bool {
+func isUnavailable(r *model.Route) bool {
 	return r.Unavailable != "" || len(r.Filters) > 0 && !r.Profile.Steps ||
 		!r.RespondsItself() && !slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
 }
@@ -285,8 +285,8 @@ type profileNames struct {
 	forGateway     bool // the routes belong to a Gateway's listener
 }
 
-func newProfileNames(inlined model.Profile) *profileNames {
-	return &profileNames{defaultProfile: inlined, names: map[model.Profile]string{}}
+func newProfileNames(defaultProfile model.Profile) *profileNames {
+	return &profileNames{defaultProfile: defaultProfile, names: map[model.Profile]string{}}
 }
 
 func (n *profileNames) of(p model.Profile) string {
@@ -300,14 +300,14 @@ func (n *profileNames) of(p model.Profile) string {
 
 func encodeBackends(j *jsonWriter, r *model.Route) {
 	var used []model.Backend
-	equal := true
+	equalWeights := true
 	for _, b := range r.Backends {
 		if b.Weight > 0 {
 			used = append(used, b)
-			equal = equal && b.Weight == used[0].Weight
+			equalWeights = equalWeights && b.Weight == used[0].Weight
 		}
 	}
-	if unavailable(r) {
+	if isUnavailable(r) {
 		j.field(fieldUnavailable).bool(true)
 		if r.Invalid { // respond with 500 instead of 503, as Gateway API requires
 			j.trueField(fieldInvalid)
@@ -318,7 +318,7 @@ func encodeBackends(j *jsonWriter, r *model.Route) {
 		return // redirects need none
 	}
 	j.field(fieldBackends).array(len(used), func(i int) { j.text(string(used[i].Upstream)) })
-	if !equal {
+	if !equalWeights {
 		j.field(fieldWeights).array(len(used), func(i int) { j.number(int64(used[i].Weight)) })
 	}
 }
@@ -359,9 +359,9 @@ func needsWholeConnectTimeout(p *model.Profile) bool {
 // milliseconds, and a total of 0 means no limit. A final ",1" forbids shortening the connect timeout.
 // It is one string, because it reaches the balancer in one nginx variable.
 func balancerPolicy(r *model.Route) string {
-	milliseconds := func(d, unset time.Duration) int64 {
+	milliseconds := func(d, fallback time.Duration) int64 {
 		if d <= 0 {
-			d = unset
+			d = fallback
 		}
 		return max(1, d.Milliseconds())
 	}

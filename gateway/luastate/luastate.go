@@ -44,7 +44,7 @@ type Encoder struct {
 	certificates section[model.Certificate]
 	hosts, snis  section[model.Host] // snis map hostnames to certificates
 	upstreams    upstreamSection
-	clients      section[model.IPAllowList]
+	allowLists   section[model.IPAllowList]
 	shared       section[model.Shared] // values that several routes reference
 	gateways     gatewaySection
 	pages        pagedHosts       // the rules of large Gateway API hosts, split into several objects
@@ -83,7 +83,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 			h = e.copies.withCopies(h, m.Settings.DefaultProfile)
 		}
 		if h.Listener == "" { // an Ingress host
-			return newObject(HostPointer(h), hostBody(h, e.profiles))
+			return newObject(HostPointer(h), encodeIngressHost(h, e.profiles))
 		}
 		// This is a Gateway API host. delta does not track pages, so the state must be rebuilt if the host has or had any.
 		hadPages := e.pages[h.Key()] != nil
@@ -98,7 +98,7 @@ func (e *Encoder) Encode(m *model.Model) State {
 	}
 	e.snis.encode(&delta, m.Hosts, hostBefore, sniObject)
 	e.upstreams.encode(&delta, m.Upstreams)
-	e.clients.encode(&delta, m.Clients, clientsBefore, clientsObject)
+	e.allowLists.encode(&delta, m.Clients, allowListBefore, allowListObject)
 	// WithTaskList adds one more shared value, which lists the tasks of all plugins.
 	e.shared.encode(&delta, plugins.WithTaskList(m.Shared), sharedBefore, sharedObject)
 	delta.needsRebuild = e.gateways.encode(m.Gateways, m.Settings.Classes) || delta.needsRebuild
@@ -127,7 +127,7 @@ func (e *Encoder) assembleState(settings *Object) State {
 	}
 	// These pointers all start with "setting/". They need sorting, because shared values can fall anywhere between the others.
 	byPointer := func(a, b *Object) int { return strings.Compare(a.Pointer, b.Pointer) }
-	settingObjects := slices.Concat(e.clients.objects, []*Object{settings}, e.gateways.objects, e.pages.objects(), e.shared.objects)
+	settingObjects := slices.Concat(e.allowLists.objects, []*Object{settings}, e.gateways.objects, e.pages.objects(), e.shared.objects)
 	slices.SortStableFunc(settingObjects, byPointer)
 	all := slices.Concat(e.certificates.objects, e.hosts.objects, settingObjects, snis, e.upstreams.objects)
 	if !isStrictlySorted(all, e.last.Objects()) {

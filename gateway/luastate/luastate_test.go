@@ -78,7 +78,7 @@ func TestEncodedJSON(t *testing.T) {
 		"no routes": {&model.Host{Name: "a.test"}, `{"name":"a.test","routes":[]}`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got := string(hostBody(c.host, newProfileNames(model.Profile{})))
+			got := string(encodeIngressHost(c.host, newProfileNames(model.Profile{})))
 			if diff := cmp.Diff(c.want, got); diff != "" {
 				t.Errorf("-want +got\n%s", diff)
 			}

@@ -18,10 +18,10 @@ const (
 	OpPointer Op = 'P'
 	// OpRevision commits: the revision becomes the decimal value. The key is empty.
 	OpRevision Op = 'R'
-	// OpDelete removes a pointer. The value is empty.
-	OpDelete Op = 'D'
-	// OpDrop removes the body of a hash. The value is empty.
-	OpDrop Op = 'X'
+	// OpDeletePointer removes a pointer. The value is empty.
+	OpDeletePointer Op = 'D'
+	// OpDeleteBody removes the body of a hash. The value is empty.
+	OpDeleteBody Op = 'X'
 )
 
 // Limits of a record. The receiver keeps a whole record in memory, never in a temporary file.
@@ -69,7 +69,7 @@ func (r Record) Check() error {
 
 func (o Op) known() bool {
 	switch o {
-	case OpBody, OpPointer, OpRevision, OpDelete, OpDrop:
+	case OpBody, OpPointer, OpRevision, OpDeletePointer, OpDeleteBody:
 		return true
 	}
 	return false

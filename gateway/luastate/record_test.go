@@ -14,8 +14,8 @@ func TestRecordsRoundTrip(t *testing.T) {
 		{Op: OpBody, Key: strings.Repeat("0", 32), Value: []byte(`{"a":1}`)},
 		{Op: OpPointer, Key: "host/", Value: []byte(strings.Repeat("0", 32))},
 		{Op: OpRevision, Value: []byte("7")},
-		{Op: OpDelete, Key: "host/a.test"},
-		{Op: OpDrop, Key: strings.Repeat("f", 32)},
+		{Op: OpDeletePointer, Key: "host/a.test"},
+		{Op: OpDeleteBody, Key: strings.Repeat("f", 32)},
 		{Op: OpBody, Key: strings.Repeat("k", MaxKeyBytes), Value: bytes.Repeat([]byte("v"), MaxValueBytes)},
 	}
 	var b []byte

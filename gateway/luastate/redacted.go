@@ -27,19 +27,19 @@ func Redacted(s State) []byte {
 // Concealed returns the state as indented JSON for users. It is like Redacted, but also passes every digest through hide, as well as
 // the hash of every body that contains a secret. The bodies may already be redacted.
 func Concealed(s State, hide redact.Hider) []byte {
-	unnamed := 0
+	hiddenKeys := 0
 	return renderState(s, func(o *Object) Object {
 		shown := Object{Pointer: ConcealedPointer(o.Pointer, hide), Hash: o.Hash}
 		// Hidden keys all look the same, so number them to keep them unique.
 		if shown.Pointer != o.Pointer && strings.HasSuffix(shown.Pointer, redact.Mark) {
-			unnamed++
-			shown.Pointer += "-" + strconv.Itoa(unnamed)
+			hiddenKeys++
+			shown.Pointer += "-" + strconv.Itoa(hiddenKeys)
 		}
 		if o.Keep { // a placeholder without a body: the proxy keeps its current value
 			return shown
 		}
 		// The callback runs for each secret in the body. As a side effect, it also hides the body's hash, which would allow guessing the secret.
-		r := redactor{hidesPages: true, hide: func(secret string) string {
+		r := redactor{hidePageHashes: true, hide: func(secret string) string {
 			shown.Hash = hide(o.Hash)
 			return hide(redact.Digest(secret))
 		}}
@@ -56,7 +56,7 @@ func ConcealedPointer(pointer string, hide redact.Hider) string {
 		return sharedPointer + shared.Prefix + hide(redact.Digest(strings.TrimPrefix(pointer, sharedPointer)))
 	}
 	// A page, which holds some of the rules of a large host, is also named after its hash.
-	if hash, is := strings.CutPrefix(pointer, pagePointer); is {
+	if hash, isPage := strings.CutPrefix(pointer, pagePointer); isPage {
 		return pagePointer + hide(redact.Digest(hash))
 	}
 	return pointer
@@ -100,8 +100,8 @@ func renderState(s State, show func(*Object) Object) []byte {
 // redactor copies JSON and redacts it on the way. Visible values keep their order and their bytes, even if they are not valid UTF-8.
 type redactor struct {
 	jsonWriter
-	hide       redact.Hider // returns the replacement for a secret; its methods URL, Header and Value replace only the secret parts
-	hidesPages bool
+	hide           redact.Hider // returns the replacement for a secret; its methods URL, Header and Value replace only the secret parts
+	hidePageHashes bool
 }
 
 // A redactionRule writes the redacted form of one value of compact JSON. redactionRules holds such rules by field name.
@@ -125,15 +125,15 @@ func splitJSON(value []byte) [][]byte {
 	var parts [][]byte
 	start := 1
 	depth := 0
-	inText := false
+	inString := false
 	// Scan the bytes between the outer brackets, and split at each separator that is neither nested nor inside a string.
 	for i := 1; i < len(value)-1; i++ {
 		switch c := value[i]; {
 		case c == '\\':
 			i++ // skip the escaped character
 		case c == '"':
-			inText = !inText
-		case inText:
+			inString = !inString
+		case inString:
 		case c == '[' || c == '{':
 			depth++
 		case c == ']' || c == '}':
@@ -205,8 +205,8 @@ func objectRule(plainFields string, others redactionRules) redactionRule {
 	}
 	maps.Copy(all, others)
 	ruleForField := func(name string) redactionRule {
-		if m, marked := all[name]; marked {
-			return m
+		if rule, found := all[name]; found {
+			return rule
 		}
 		return hideStrings
 	}
@@ -239,7 +239,7 @@ func hashSecretKey(r *redactor, value []byte) {
 
 // redactPageHashes is the rule for the hashes of a large host's pages. Redacted keeps them, because Describe finds the pages by them.
 func redactPageHashes(r *redactor, value []byte) {
-	if r.hidesPages {
+	if r.hidePageHashes {
 		hideStrings(r, value)
 	} else {
 		showStrings(r, value)

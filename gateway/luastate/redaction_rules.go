@@ -26,14 +26,14 @@ func ruleForPointer(pointer string) redactionRule {
 	if IsPage(pointer) {
 		kind = "host"
 	} else if kind == "setting" {
-		for _, prefix := range []string{clientsPointer, AuthoritiesPointer, ListenerPointer, PortPointer, PortsPointer, settingsPointer} {
+		for _, prefix := range []string{allowListPointer, AuthoritiesPointer, ListenerPointer, PortPointer, PortsPointer, settingsPointer} {
 			if strings.HasPrefix(pointer, prefix) {
 				kind = prefix
 			}
 		}
 	}
-	if m, marked := rulesByKind[kind]; marked {
-		return m
+	if rule, found := rulesByKind[kind]; found {
+		return rule
 	}
 	return hideStrings
 }
@@ -50,7 +50,7 @@ var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, an
 	"cert": objectRule("chain", redactionRules{"key": hashSecretKey}),
 	"sni":  objectRule("certificate", nil),
 
-	clientsPointer:     objectRule("ipv6", nil),
+	allowListPointer:   objectRule("ipv6", nil),
 	AuthoritiesPointer: objectRule("pem", nil),
 	ListenerPointer:    objectRule("authorities waiting", redactionRules{"certificates": objectRule("certificate algorithm names", nil)}),
 	PortPointer:        objectRule("", redactionRules{"listeners": showMapValues, "kept": showMapValues}),
@@ -62,9 +62,9 @@ var rulesByKind = redactionRules{ //nolint:gochecknoglobals // never changed, an
 // matchRule returns the rule for an object that has a request match (path, method, headers and query) and the given extra fields.
 func matchRule(plainFields string, others redactionRules) redactionRule {
 	// Each condition is [name, type, value], so the name is at index 0, and the values start at index 2.
-	both := redactionRules{"headers": nameValueRule(0, 2), "query": nameValueRule(0, 2)}
-	maps.Copy(both, others)
-	return objectRule("type path method "+plainFields, both)
+	rules := redactionRules{"headers": nameValueRule(0, 2), "query": nameValueRule(0, 2)}
+	maps.Copy(rules, others)
+	return objectRule("type path method "+plainFields, rules)
 }
 
 // routeRule returns the rule for a route. A route with an IP allow-list or with filters ("steps") nests its fields in "guarded" or

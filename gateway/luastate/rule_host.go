@@ -11,26 +11,26 @@ const (
 	fieldRuleList = "rules"
 	fieldPages    = "pages"
 
-	fieldRuleType    = "type"
-	fieldRuleMethod  = "method"
-	fieldRuleHeaders = "headers"
-	fieldRuleQuery   = "query"
-	fieldRuleVague   = "vague"  // marks the placeholder for a rule with an invalid match
-	fieldRuleYields  = "yields" // prefixes that are delegated to other namespaces
-	fieldRuleTo      = "to"     // the numbers of the rule's routes
+	fieldRuleType              = "type"
+	fieldRuleMethod            = "method"
+	fieldRuleHeaders           = "headers"
+	fieldRuleQuery             = "query"
+	fieldRulePlaceholder       = "vague"  // marks the placeholder for a rule with an invalid match
+	fieldRuleDelegatedPrefixes = "yields" // prefixes that are delegated to other namespaces
+	fieldRuleTo                = "to"     // the numbers of the rule's routes
 
 	fieldInvalid = "invalid" // the route responds with 500 instead of 503
 	fieldInline  = "inline"  // see encodeInlineBodyLimit
 )
 
-// rulesBody encodes the routes of a Gateway API host for the Lua router, in their order of precedence:
+// encodeRules encodes the routes of a Gateway API host for the Lua router, in their order of precedence:
 //
 //	{"routes": [route], "rules": [{"type", "path", "regex", "method", "headers": [condition], "query": [condition],
 //	 "vague": true, "yields": [prefix], "to": [route number], "weights": [weight]}]}
 //
 // A condition is [name, model.ValueType, value]. A regex condition has the anchored pattern as a fourth element.
 // An older worker that does not know "rules" matches no path. The hostname is omitted, so that all hosts of an HTTPRoute share one body.
-func rulesBody(all []*model.Route, names *profileNames) []byte {
+func encodeRules(all []*model.Route, names *profileNames) []byte {
 	routes := newRouteList(&profileNames{defaultProfile: names.defaultProfile, names: names.names, forGateway: true})
 	// Group the routes by rule.
 	var rules [][]*model.Route
@@ -68,10 +68,10 @@ func encodeRule(j *jsonWriter, variants []*model.Route, routes *routeList) {
 		}
 		encodeConditions(j, m.When)
 		if m.Vague {
-			j.trueField(fieldRuleVague)
+			j.trueField(fieldRulePlaceholder)
 		}
-		if yields := variants[0].Yields; yields != nil {
-			j.field(fieldRuleYields).array(len(*yields), func(i int) { j.text((*yields)[i]) })
+		if delegated := variants[0].Yields; delegated != nil {
+			j.field(fieldRuleDelegatedPrefixes).array(len(*delegated), func(i int) { j.text((*delegated)[i]) })
 		}
 		j.field(fieldRuleTo).array(len(variants), func(i int) { j.number(int64(routes.add(variants[i]))) })
 		if len(variants) > 1 {
@@ -110,9 +110,9 @@ func encodeValueMatches(j *jsonWriter, field string, values []model.ValueMatch) 
 	})
 }
 
-// encodeInline lets most requests skip the jump to the nginx location of the route's profile (its set of proxy settings).
+// encodeInlineBodyLimit lets most requests skip the jump to the nginx location of the route's profile (its set of proxy settings).
 // If that profile differs from the default only in the handling of bodies, it writes the largest body that the default location can serve.
-func encodeInline(j *jsonWriter, profile, defaultProfile model.Profile) {
+func encodeInlineBodyLimit(j *jsonWriter, profile, defaultProfile model.Profile) {
 	maxBodyBytes := defaultProfile.BodyClass.Bytes()
 	// Reset the body settings in this copy of the profile to their defaults, and then check whether any difference remains.
 	if profile.RequestUnbuffered {

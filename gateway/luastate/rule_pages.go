@@ -57,11 +57,11 @@ func (e ruleEncoding) encodeHost(h *model.Host) *Object {
 		}
 	}
 	// Split the routes into pages, and reuse each unchanged page from the host's previous version.
-	known := e.paged[h.Key()]
-	pages := make(map[*model.Route]*page, len(known))
+	previousPages := e.paged[h.Key()]
+	pages := make(map[*model.Route]*page, len(previousPages))
 	var objects []*Object
 	for rest := h.Routes; len(rest) > 0; {
-		next := known[rest[0]]
+		next := previousPages[rest[0]]
 		if !next.isFirstPageOf(rest) {
 			next = e.firstPage(rest)
 		}
@@ -85,7 +85,7 @@ func (e ruleEncoding) encodeUnpaged(routes []*model.Route) *Object {
 		first = routes[0]
 	}
 	if p := e.unpaged[first]; p == nil || !slices.Equal(p.routes, routes) {
-		e.unpaged[first] = &page{routes: routes, objects: []*Object{newObject("", rulesBody(routes, e.names))}}
+		e.unpaged[first] = &page{routes: routes, objects: []*Object{newObject("", encodeRules(routes, e.names))}}
 	}
 	return e.unpaged[first].objects[0]
 }
@@ -127,7 +127,7 @@ func cutPage(routes []*model.Route) *page {
 
 // pageObjects encodes the routes of a page. If the JSON is too large for one object, it halves the routes recursively.
 func pageObjects(routes []*model.Route, names *profileNames) []*Object {
-	body := rulesBody(routes, names)
+	body := encodeRules(routes, names)
 	half := max(len(routes)/2, variantCount(routes)) // the first half has at least one whole rule
 	if len(body) > MaxValueBytes && half < len(routes) {
 		// Move the cut back to the start of a rule.

@@ -14,10 +14,10 @@ import (
 // decodedRule is a Gateway API rule, decoded from the JSON that nginx gets. A rule with several weighted backends has one
 // decodedRule per backend (variant).
 type decodedRule struct {
-	match   model.Match
-	variant model.Variant
-	route   fields
-	yields  []string // prefixes that are delegated to other namespaces
+	match             model.Match
+	variant           model.Variant
+	route             fields
+	delegatedPrefixes []string // prefixes that are delegated to other namespaces
 }
 
 // readRules decodes the rules of a host in order. It calls load for the pages into which a large host is split.
@@ -32,7 +32,7 @@ func readRules(host fields, load func(pointer string) fields) []decodedRule {
 	}
 	routes := read[[]fields](host, fieldRoutes)
 	for _, rule := range read[[]fields](host, fieldRuleList) {
-		decoded := decodedRule{match: readMatch(rule), yields: read[[]string](rule, fieldRuleYields)}
+		decoded := decodedRule{match: readMatch(rule), delegatedPrefixes: read[[]string](rule, fieldRuleDelegatedPrefixes)}
 		weights := read[[]uint32](rule, fieldWeights)
 		// "to" has one route number per backend, starting at 1. Only a rule with several backends has weights.
 		for i, routeNumber := range read[[]int](rule, fieldRuleTo) {
@@ -56,7 +56,7 @@ func readMatch(rule fields) model.Match {
 	m := model.Match{
 		Path:  model.PathMatch{Type: read[model.PathType](rule, fieldRuleType), Value: cmp.Or(read[string](rule, fieldPath), "/")},
 		When:  &model.Conditions{Method: read[string](rule, fieldRuleMethod), Headers: values(fieldRuleHeaders), Query: values(fieldRuleQuery)},
-		Vague: read[bool](rule, fieldRuleVague), // the rule is a placeholder for a rule with an invalid match
+		Vague: read[bool](rule, fieldRulePlaceholder), // the rule is a placeholder for a rule with an invalid match
 	}
 	if m.When.Equal(&model.Conditions{}) {
 		m.When = nil
@@ -88,7 +88,7 @@ func describeRuleHost(host fields, refs References) []Part {
 		}
 		settings := filter.Settings(describeRoute(r.route, refs)).Add("weight", weight, "").Add("stands in for a broken match",
 			filter.OnOff(r.match.Vague), "off")
-		settings = settings.Add("delegated to other namespaces", strings.Join(r.yields, ", "), "")
+		settings = settings.Add("delegated to other namespaces", strings.Join(r.delegatedPrefixes, ", "), "")
 		// describeRoute names the body size limit after an Ingress annotation. For Gateway API it is a global setting, so rename it and mark
 		// it as a default.
 		for i := range settings {

@@ -48,15 +48,15 @@ func (s *section[T]) encode(c *changes, items []*T, less func(a, b *T) bool, enc
 	// Walk through the old and the new list together, and reuse the objects of items that are in both.
 	objects := make([]*Object, len(items))
 	oldIndex := 0
-	for i, p := range items {
-		for oldIndex < len(s.items) && s.items[oldIndex] != p && less(s.items[oldIndex], p) {
+	for i, item := range items {
+		for oldIndex < len(s.items) && s.items[oldIndex] != item && less(s.items[oldIndex], item) {
 			oldIndex++
 		}
-		if oldIndex < len(s.items) && s.items[oldIndex] == p {
+		if oldIndex < len(s.items) && s.items[oldIndex] == item {
 			objects[i] = s.objects[oldIndex]
 			oldIndex++
 		} else {
-			objects[i] = encode(p)
+			objects[i] = encode(item)
 		}
 	}
 	s.items = items
@@ -65,10 +65,10 @@ func (s *section[T]) encode(c *changes, items []*T, less func(a, b *T) bool, enc
 }
 
 // changedIndexes lists the indexes at which items differs from the cached list. It stops after maxInPlaceChanges+1 indexes.
-func (s *section[T]) changedIndexes(parts []*T) []int {
+func (s *section[T]) changedIndexes(items []*T) []int {
 	var indexes []int
-	for i, p := range parts {
-		if p != s.items[i] {
+	for i, item := range items {
+		if item != s.items[i] {
 			indexes = append(indexes, i)
 			if len(indexes) > maxInPlaceChanges {
 				break

@@ -5,7 +5,7 @@ import "headgate/gateway/model"
 // encodeSettings returns the global settings that the proxy's Lua code needs, as JSON. All other settings are in nginx.conf.
 //
 //	{"redirectPort" (left out for 443), "noTLSRedirect": [path prefix], "defaultCertificate": id, "loginHosts": [name]}
-func encodeSettings(s model.Settings, logins []model.HostName) []byte {
+func encodeSettings(s model.Settings, loginHostNames []model.HostName) []byte {
 	var j jsonWriter
 	j.object(func() {
 		if s.RedirectPort != 443 && s.RedirectPort != 0 {
@@ -17,8 +17,8 @@ func encodeSettings(s model.Settings, logins []model.HostName) []byte {
 			})
 		}
 		// On these hostnames, the proxy hides the session cookies of logins from backends.
-		if len(logins) > 0 {
-			j.field(fieldLoginHosts).array(len(logins), func(i int) { j.text(string(logins[i])) })
+		if len(loginHostNames) > 0 {
+			j.field(fieldLoginHosts).array(len(loginHostNames), func(i int) { j.text(string(loginHostNames[i])) })
 		}
 		encodeGlobalRules(&j, s.Rules)
 		if s.DefaultCertificate != "" {

@@ -22,7 +22,7 @@ func TestRouteSizesAreUpperBounds(t *testing.T) {
 		for i := range pathSizes {
 			sum += pathSizes[i] + routeSizes[i]
 		}
-		if body := int64(len(hostBody(h, newProfileNames(model.Profile{})))); body > sum+MaxValueBytes-MaxHostRouteBytes {
+		if body := int64(len(encodeIngressHost(h, newProfileNames(model.Profile{})))); body > sum+MaxValueBytes-MaxHostRouteBytes {
 			t.Errorf("%s: the JSON has %d bytes, but the estimate is only %d", name, body, sum)
 		}
 	}

@@ -20,7 +20,7 @@ type Object struct {
 // TooLarge reports whether the object exceeds the size limits of the push protocol.
 func (o *Object) TooLarge() bool { return len(o.Body) > MaxValueBytes || len(o.Pointer) > MaxKeyBytes }
 
-// IsSkipped reports whether the object is not pushed, so that the proxy keeps its current value.
+// Kept reports whether the object is not pushed, so that the proxy keeps its current value.
 func (o *Object) Kept() bool { return o.Keep || o.TooLarge() }
 
 // State is the immutable set of all objects, sorted by their unique pointers. The zero value is empty.
@@ -28,7 +28,7 @@ func (o *Object) Kept() bool { return o.Keep || o.TooLarge() }
 // and does not touch the other objects.
 type State struct {
 	chunks    []*chunk
-	kept      []*Object // the objects that are not pushed
+	skipped   []*Object // the objects that are not pushed
 	dictBytes int64
 }
 
@@ -71,7 +71,7 @@ func NewState(objects ...*Object) State {
 			r.buckets[i] = bucketOf(o.Hash)
 			s.dictBytes += o.dictBytes()
 			if o.Kept() {
-				s.kept = append(s.kept, o)
+				s.skipped = append(s.skipped, o)
 			}
 		}
 		r.markOccupied()
@@ -97,8 +97,8 @@ func (s State) unsharedObjects(other State) []*Object {
 // Empty reports that there is no object.
 func (s State) Empty() bool { return len(s.chunks) == 0 }
 
-// Skipped returns the objects that are not pushed (see Object.IsSkipped). The list must not be changed.
-func (s State) Kept() []*Object { return s.kept }
+// Kept returns the objects that are not pushed (see Object.Kept). The list must not be changed.
+func (s State) Kept() []*Object { return s.skipped }
 
 // DictBytes returns the memory that the objects need in nginx's shared dict. A body that several pointers share counts each time.
 func (s State) DictBytes() int64 { return s.dictBytes }

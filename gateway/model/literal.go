@@ -38,16 +38,16 @@ func LiteralStart(pattern string) (text string, length int) {
 		} else if strings.IndexByte(`^$.[]|()?*+{}`, c) >= 0 {
 			break
 		}
-		after := byte(0)
+		next := byte(0)
 		if length+size < len(rest) {
-			after = rest[length+size]
+			next = rest[length+size]
 		}
-		if c >= 0x80 || after == '?' || after == '*' || after == '{' {
+		if c >= 0x80 || next == '?' || next == '*' || next == '{' {
 			break // the character may be optional, or is not ASCII, whose case folding only PCRE knows
 		}
 		b.WriteByte(c)
 		length += size
-		if after == '+' {
+		if next == '+' {
 			break // the character occurs at least once, but the text after it has no fixed position
 		}
 	}

@@ -162,9 +162,9 @@ type CookieRule struct {
 type ErrorRule struct {
 	Statuses []int    `json:"statuses"`
 	Value    Template `json:"value"`
-	// Status replaces the status of the error. If OfPage is set, the error page's own status is used.
-	Status int  `json:"status,omitempty"`
-	OfPage bool `json:"ofPage,omitempty"`
+	// Status replaces the status of the error. If UsePageStatus is set, the error page's own status is used.
+	Status        int  `json:"status,omitempty"`
+	UsePageStatus bool `json:"ofPage,omitempty"`
 }
 
 // Table is nginx's map or geo directive. It derives a variable from Key, or from the client IP if Networks is set.

@@ -23,15 +23,15 @@ const MaxTemplateBytes = 4096
 var (
 	// templateVariable matches any $name or ${name}. namedVariable matches the names that select a header, cookie or argument.
 	// plausibleVariable matches text that was probably meant as a variable.
-	templateVariable = regexp.MustCompile(`\$(\{\w+\}|\w*)`)
-	namedVariable    = regexp.MustCompile(`^(http|cookie|arg)_\w{1,128}$`)
-	usualVariable    = regexp.MustCompile(`^\$\{?[a-z_]{0,40}\d?\}?$`)
+	templateVariable  = regexp.MustCompile(`\$(\{\w+\}|\w*)`)
+	namedVariable     = regexp.MustCompile(`^(http|cookie|arg)_\w{1,128}$`)
+	plausibleVariable = regexp.MustCompile(`^\$\{?[a-z_]{0,40}\d?\}?$`)
 )
 
 // QuoteVariable quotes an unknown variable for an error message. If the text does not look like a variable name, it may be part of
 // a password that contains "$", so it is not revealed.
 func QuoteVariable(written string) string {
-	if usualVariable.MatchString(written) {
+	if plausibleVariable.MatchString(written) {
 		return strconv.Quote(written)
 	}
 	return `the text behind a "$"`

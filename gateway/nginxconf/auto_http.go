@@ -11,10 +11,10 @@ func (c conf) writeAutoHTTP(w *writer) {
 		return
 	}
 	// Declare the pool for plain HTTP. Its only static server is a placeholder socket, because the Lua balancer chooses the endpoints.
-	c.writeKeepalivePool(w, literal("headgate_auto"), c.unavailable)
+	c.writeKeepalivePool(w, literal("headgate_auto"), c.unavailableSocket)
 	plainPool := literal("headgate_auto")
 	// Upstreams with concurrency limits use separate pools, whose names start with "limited_".
-	if c.limited {
+	if c.hasConcurrencyLimits {
 		plainPool = "$headgate_auto_pool"
 		w.lines(`map $hg_pool $headgate_auto_pool { default headgate_auto; "~^limited_" limited_http; }`)
 	}

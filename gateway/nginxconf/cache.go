@@ -19,8 +19,8 @@ type renderInput struct {
 	model  model.Model // without hosts, upstreams and certificates
 	layout Layout
 	// The next two fields summarize the hosts and upstreams that model omits.
-	logPhase bool // Lua must run at the end of each request
-	limited  bool // some upstream has a concurrency limit
+	logPhase  bool // Lua must run at the end of each request
+	hasLimits bool // some upstream has a concurrency limit
 }
 
 // Render is like the function Render. The caller must not change the result.

@@ -12,7 +12,7 @@ func (c conf) writeCallsServer(w *writer) {
 		return
 	}
 	w.block(func() {
-		w.directive("listen", path{"unix:" + c.calls.text}, literal("backlog=4096"))
+		w.directive("listen", path{"unix:" + c.callsSocket.text}, literal("backlog=4096"))
 		c.writeLargerHeaderBuffers(w)
 		w.lines(
 			"access_log off;",

@@ -24,7 +24,7 @@ const explainedSocket = "explained.sock"
 // listener. It forwards to a fake backend, and does not wait for a body that is announced but never sent.
 func (c conf) writeExplainServers(w *writer) {
 	w.block(func() {
-		w.directive("server", path{"unix:" + c.explained.text}, literal("max_fails=0"))
+		w.directive("server", path{"unix:" + c.explainedSocket.text}, literal("max_fails=0"))
 	}, "upstream headgate_explained")
 	for _, s := range []model.Scheme{model.HTTP, model.HTTPS} {
 		// The HTTP server always exists. The HTTPS server exists only if there is a real HTTPS listener.
@@ -34,7 +34,7 @@ func (c conf) writeExplainServers(w *writer) {
 	}
 	// This is the fake backend.
 	w.block(func() {
-		w.directive("listen", path{"unix:" + c.explained.text})
+		w.directive("listen", path{"unix:" + c.explainedSocket.text})
 		w.lines(
 			"access_log off;",
 			"keepalive_timeout 0;",
@@ -70,10 +70,10 @@ func (c conf) writeExplainClientIP(w *writer) {
 func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
 	w.block(func() {
 		if scheme == model.HTTPS {
-			w.directive("listen", path{"unix:" + c.explainHTTPS.text}, literal("ssl proxy_protocol"))
+			w.directive("listen", path{"unix:" + c.explainHTTPSSocket.text}, literal("ssl proxy_protocol"))
 			c.writeCertificates(w)
 		} else {
-			w.directive("listen", path{"unix:" + c.explainHTTP.text}, literal("proxy_protocol"))
+			w.directive("listen", path{"unix:" + c.explainHTTPSocket.text}, literal("proxy_protocol"))
 		}
 		c.writeExplainClientIP(w)
 		w.lines(

@@ -102,7 +102,7 @@ func (c conf) enableFirewall(w *writer, p profile) {
 	var log value = c.errorLog
 	if c.hasErrorQueue {
 		log = c.errorQueue
-	} else if c.stderr {
+	} else if c.logsToStderr {
 		log = literal("stderr")
 	}
 	w.directive("error_log", log, literal("info")) // ModSecurity logs its findings at this level

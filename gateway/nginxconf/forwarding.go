@@ -50,10 +50,10 @@ func (c conf) clientPort(l model.Listener) number {
 		published = c.settings.RedirectPort // the published HTTPS port
 	}
 	// OpenedBy is set for a listener that a Gateway has opened. Published ports apply only to the listeners from headgate.yaml.
-	direct := func(other model.Listener) bool {
+	bindsPublishedPort := func(other model.Listener) bool {
 		return other.OpenedBy == "" && other.Scheme == l.Scheme && other.Address.Port() == published
 	}
-	if published == 0 || l.OpenedBy != "" || slices.ContainsFunc(c.listeners, direct) {
+	if published == 0 || l.OpenedBy != "" || slices.ContainsFunc(c.listeners, bindsPublishedPort) {
 		return number(l.Address.Port())
 	}
 	return number(published)
@@ -74,20 +74,20 @@ func (c conf) declareForwardedPort(w *writer) {
 				w.directive("", key, client)
 			}
 		}
-	}, "map $scheme$server_port "+c.listenerPort())
+	}, "map $scheme$server_port "+c.listenerPortVariable())
 	// Map X-Forwarded-Proto to the published port of that scheme.
-	https := number(c.settings.RedirectPort)
-	http := number(c.settings.HTTPPort)
-	if https == 0 {
-		https = 443
+	publishedHTTPS := number(c.settings.RedirectPort)
+	publishedHTTP := number(c.settings.HTTPPort)
+	if publishedHTTPS == 0 {
+		publishedHTTPS = 443
 	}
-	if http == 0 {
-		http = 80
+	if publishedHTTP == 0 {
+		publishedHTTP = 80
 	}
 	w.block(func() {
 		w.lines("default $headgate_own_port;")
-		w.directive(`"~*^\s*(?:https|wss)\b"`, https)
-		w.directive(`"~*^\s*(?:http|ws)\b"`, http)
+		w.directive(`"~*^\s*(?:https|wss)\b"`, publishedHTTPS)
+		w.directive(`"~*^\s*(?:http|ws)\b"`, publishedHTTP)
 	}, "map $http_x_forwarded_proto $headgate_scheme_port")
 	// Prefer the port of the first host in X-Forwarded-Host, and X-Forwarded-Port above all. Ignore these headers from untrusted clients.
 	w.lines(

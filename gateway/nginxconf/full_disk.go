@@ -24,7 +24,7 @@ func (c conf) writeFullDiskPage(w *writer, p profile) {
 	}
 	// A location with its own error_page inherits none, so repeat the server's. A location with filters (Steps) already has a replacement.
 	if !p.Steps {
-		w.lines(refusedPage)
+		w.lines(declinedRetryPage)
 	}
 	w.lines("error_page 500 = @headgate_failed;")
 }

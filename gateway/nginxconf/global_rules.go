@@ -63,9 +63,9 @@ func (c conf) declareFormatVariables(w *writer) {
 		w.lines(`map "` + all + `" $headgate_route { default ""; }`) // Lua can set a variable only if nginx.conf reads it
 	}
 	// declare writes "directive $variable { body }" if the variable is used. Formats write "${name}", so the "}" makes the match exact.
-	declare := func(head, variable, body literal) {
+	declare := func(directive, variable, body literal) {
 		if c.formatsUse(string(variable) + "}") {
-			w.lines(head + " $" + variable + " { " + body + " }")
+			w.lines(directive + " $" + variable + " { " + body + " }")
 		}
 	}
 	declare(`map ""`, "headgate_empty", `default "";`)

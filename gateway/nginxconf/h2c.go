@@ -5,7 +5,7 @@ import "headgate/gateway/model"
 // switchesToH2C reports whether Lua must detect cleartext HTTP/2 (h2c) on a listener. nginx versions without the http2 directive
 // cannot serve it on the same port as HTTP/1.1. See lua/headgate/listener/h2c.lua.
 func (c conf) switchesToH2C(l model.Listener) bool {
-	return l.Scheme == model.HTTP && l.HTTP2 && !c.http2Directive
+	return l.Scheme == model.HTTP && l.HTTP2 && !c.hasHTTP2Directive
 }
 
 // writeRouterPhase writes the directive that runs the Lua router on a listener, and the h2c detection if it is needed.

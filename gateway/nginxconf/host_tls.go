@@ -60,7 +60,7 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 		result.servers = append(result.servers, tlsServer{s, addFile(s.ID+".clients", s.CA), addFile(s.ID+".crl", s.CRL)})
 	}
 	// Assign each host to its server. verifiedHosts collects the assignments that affect client verification, to be hashed below.
-	var verified []byte
+	var verifiedHosts []byte
 	for _, h := range m.Hosts {
 		host, err := model.ParseHostName(string(h.Name))
 		// Skip a host whose server is invalid, or whose name, class or CA ID (Authority, in hex) is unsafe to write into nginx.conf.
@@ -75,11 +75,11 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 		// A host without a CA matters too if there is a wildcard host, because it may be an exception to that wildcard. Wildcards sort
 		// first, so checking the first host is enough.
 		if h.Authority != "" || m.Hosts[0].Name.Wildcard() {
-			verified = fmt.Appendf(verified, "%s %s\n", key, h.Server)
+			verifiedHosts = fmt.Appendf(verifiedHosts, "%s %s\n", key, h.Server)
 		}
 	}
-	if len(verified) > 0 {
-		result.sessions = name("_" + shortHash(verified))
+	if len(verifiedHosts) > 0 {
+		result.sessions = name("_" + shortHash(verifiedHosts))
 	}
 	return result
 }
@@ -156,7 +156,7 @@ func (c conf) groupHTTPSListeners() [][]model.Listener {
 func (c conf) writeSecondaryListen(w *writer, group []model.Listener) {
 	for _, l := range group {
 		flags := literal("ssl")
-		if l.HTTP2 && !c.http2Directive { // older nginx versions enable HTTP/2 in the listen directive
+		if l.HTTP2 && !c.hasHTTP2Directive { // older nginx versions enable HTTP/2 in the listen directive
 			flags = "ssl http2"
 		}
 		w.directive("listen", address(l.Address), flags)
@@ -164,7 +164,7 @@ func (c conf) writeSecondaryListen(w *writer, group []model.Listener) {
 			w.directive("listen", address(l.Address), literal("quic"))
 		}
 	}
-	if group[0].HTTP2 && c.http2Directive {
+	if group[0].HTTP2 && c.hasHTTP2Directive {
 		w.lines("http2 on;")
 	}
 }

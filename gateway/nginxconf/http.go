@@ -159,11 +159,11 @@ func (c conf) writeTLSSettings(w *writer) {
 const noKeepalive = literal("keepalive_requests 1;")
 
 // writeKeepalive configures the reuse of backend connections in an upstream block.
-func (c conf) writeKeepalive(w *writer, idle time.Duration) {
+func (c conf) writeKeepalive(w *writer, idleTimeout time.Duration) {
 	if p := c.http.Pool; p.Connections > 0 {
 		w.directive("keepalive", number(p.Connections))
 		w.directive("keepalive_time", formatDuration(p.Time))
-		w.directive("keepalive_timeout", formatDuration(idle))
+		w.directive("keepalive_timeout", formatDuration(idleTimeout))
 		w.directive("keepalive_requests", number(p.Requests))
 	} else {
 		w.lines(noKeepalive)

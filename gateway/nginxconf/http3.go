@@ -43,10 +43,10 @@ func (c conf) declareHostVariable(w *writer) {
 		seen := map[number]bool{}
 		for _, l := range c.listeners {
 			port := number(l.Address.Port())
-			client := c.clientPort(l)
-			if l.HTTP3 && client != httpsPort && !seen[port] {
+			publishedPort := c.clientPort(l)
+			if l.HTTP3 && publishedPort != httpsPort && !seen[port] {
 				seen[port] = true
-				w.directive("", port, join{literal("$host:"), client})
+				w.directive("", port, join{literal("$host:"), publishedPort})
 			}
 		}
 	}, "map $server_port $headgate_authority")

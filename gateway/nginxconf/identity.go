@@ -15,9 +15,9 @@ type identity struct {
 	certificate *path // nil: no client certificate is sent
 	key         path
 	ca          *path // nil: nothing is verified
-	depth       number
+	verifyDepth number
 	host        name // the name that the backend's certificate must have
-	serverName  bool
+	sendSNI     bool
 	protocols   []value
 	ciphers     name
 	files       []File
@@ -36,7 +36,7 @@ var (
 
 // newIdentity validates the model again, because its values go into nginx.conf. It does not parse the PEM files, which are placed in dir.
 func newIdentity(settings *model.Identity, dir path) (*identity, error) {
-	out := &identity{id: name(settings.ID), depth: max(1, number(settings.Depth)), serverName: settings.ServerName}
+	out := &identity{id: name(settings.ID), verifyDepth: max(1, number(settings.Depth)), sendSNI: settings.ServerName}
 	// The ID becomes part of file and pool names, so it must be hexadecimal.
 	if settings.ID == "" || strings.Trim(string(settings.ID), "0123456789abcdef") != "" {
 		return nil, errIdentityID
@@ -99,12 +99,12 @@ func (i *identity) writeDirectives(w *writer, module literal) {
 	if i.host != "" {
 		w.directive(module+"_ssl_name", i.host)
 	}
-	if i.serverName {
+	if i.sendSNI {
 		w.lines(module + "_ssl_server_name on;")
 	}
 	if i.ca != nil {
 		w.lines(module + "_ssl_verify on;")
-		w.directive(module+"_ssl_verify_depth", i.depth)
+		w.directive(module+"_ssl_verify_depth", i.verifyDepth)
 		w.directive(module+"_ssl_trusted_certificate", *i.ca)
 	}
 	if i.certificate != nil {

@@ -69,8 +69,8 @@ func NewInclude(context Context, file string, text []byte) (Include, error) {
 
 var includeName = regexp.MustCompile(`^[A-Za-z0-9._-]{1,128}$`)
 
-// Copy is the name of the file that nginx reads, in Layout.TLSDir.
-func (i Include) Copy() string { return i.Hash + "-" + string(i.Context) + "-" + i.Name }
+// CopyName is the name of the file that nginx reads, in Layout.TLSDir.
+func (i Include) CopyName() string { return i.Hash + "-" + string(i.Context) + "-" + i.Name }
 
 // directiveRule forbids or allows some directives in some contexts.
 type directiveRule struct {
@@ -159,7 +159,7 @@ func (c *conf) checkIncludes(l Layout) error {
 	}
 	c.includes = map[Context][]path{}
 	for _, i := range l.Includes {
-		copied, err := parsePath(l.TLSDir + "/" + i.Copy())
+		copied, err := parsePath(l.TLSDir + "/" + i.CopyName())
 		if err != nil {
 			return fmt.Errorf("%w: Includes: %w", ErrLayout, err)
 		}

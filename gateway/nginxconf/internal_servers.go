@@ -13,7 +13,7 @@ const controlBody = literal("2m")
 // so the body buffer is as large as the body limit, and nothing is ever written to a temporary file.
 func (c conf) writeControlServer(w *writer) {
 	w.block(func() {
-		w.directive("listen", path{"unix:" + c.control.text})
+		w.directive("listen", path{"unix:" + c.controlSocket.text})
 		w.lines("access_log off;")
 		w.directive("client_max_body_size", controlBody)
 		w.directive("client_body_buffer_size", controlBody)
@@ -31,20 +31,20 @@ func (c conf) writeControlServer(w *writer) {
 // writeUnavailableServers writes internal servers that respond with 503, one for each backend protocol in use.
 // The balancer sends a request there if its Service has no endpoint.
 func (c conf) writeUnavailableServers(w *writer) {
-	c.writeUnavailableServer(w, c.unavailable)
+	c.writeUnavailableServer(w, c.unavailableSocket)
 	uses := func(protocols ...model.Protocol) bool {
 		return slices.ContainsFunc(c.profiles, func(p profile) bool { return slices.Contains(protocols, p.Protocol) })
 	}
 	// Older nginx versions enable HTTP/2 with a listen option. Newer versions need a directive, so the option is left empty.
 	http2 := literal("http2")
-	if c.http2Directive {
+	if c.hasHTTP2Directive {
 		http2 = ""
 	}
 	if uses(model.ProtocolGRPC) {
-		c.writeUnavailableServer(w, c.unavailableHTTP2, http2)
+		c.writeUnavailableServer(w, c.unavailableHTTP2Socket, http2)
 	}
-	if uses(model.ProtocolHTTPS, model.ProtocolGRPCS) && c.certificate.text != "" {
-		c.writeUnavailableServer(w, c.unavailableTLS, "ssl", http2)
+	if uses(model.ProtocolHTTPS, model.ProtocolGRPCS) && c.defaultCertificate.text != "" {
+		c.writeUnavailableServer(w, c.unavailableTLSSocket, "ssl", http2)
 	}
 }
 
@@ -58,12 +58,12 @@ func (c conf) writeUnavailableServer(w *writer, socket path, options ...literal)
 			}
 		}
 		w.directive("listen", listen...)
-		if len(options) > 0 && c.http2Directive {
+		if len(options) > 0 && c.hasHTTP2Directive {
 			w.lines("http2 on;")
 		}
 		if slices.Contains(options, "ssl") {
-			w.directive("ssl_certificate", c.certificate)
-			w.directive("ssl_certificate_key", c.key)
+			w.directive("ssl_certificate", c.defaultCertificate)
+			w.directive("ssl_certificate_key", c.defaultKey)
 		}
 		w.lines(
 			"access_log off;",

@@ -152,39 +152,39 @@ type conf struct {
 	includesSetStreamBuffer bool // see Include.SetsStreamBuffer
 
 	// Most of the remaining fields are the validated forms of the Layout fields with similar names.
-	modules                           []path
-	user, group                       name
-	daemon                            bool
-	openFiles                         int
-	pidFile, tempDir                  path
-	control, unavailable              path
-	unavailableHTTP2, unavailableTLS  path
-	explainHTTP, explainHTTPS         path
-	explained, retry, calls           path
-	errorLog, accessLog, stateLog     path
-	errorQueue                        path
-	luaDir, tlsDir                    path
-	luaBuild                          name
-	luaPath, luaCPath                 path
-	certificate, key                  path
-	accessLogFormat                   AccessLogFormat
-	stderr, hasAccessLog, hasStateLog bool
-	hasErrorQueue                     bool
-	hasPIDFile                        bool
-	brotli, proxyProtocol             bool
-	private, logPhase, passthrough    bool
-	limited                           bool
-	caPaths                           string
-	inGroup                           bool
-	explicitRetries                   bool
-	http2Directive, noThreads         bool
-	listener                          *model.Listener // the listener whose server block is being written; otherwise nil
+	modules                                      []path
+	user, group                                  name
+	daemon                                       bool
+	openFiles                                    int
+	pidFile, tempDir                             path
+	controlSocket, unavailableSocket             path
+	unavailableHTTP2Socket, unavailableTLSSocket path
+	explainHTTPSocket, explainHTTPSSocket        path
+	explainedSocket, retrySocket, callsSocket    path
+	errorLog, accessLog, stateLog                path
+	errorQueue                                   path
+	luaDir, tlsDir                               path
+	luaBuild                                     name
+	luaPath, luaCPath                            path
+	defaultCertificate, defaultKey               path
+	accessLogFormat                              AccessLogFormat
+	logsToStderr, hasAccessLog, hasStateLog      bool
+	hasErrorQueue                                bool
+	hasPIDFile                                   bool
+	brotli, proxyProtocol                        bool
+	private, logPhase, passthrough               bool
+	hasConcurrencyLimits                         bool
+	caPaths                                      string
+	inGroup                                      bool
+	explicitRetries                              bool
+	hasHTTP2Directive, noThreads                 bool
+	listener                                     *model.Listener // the listener whose server block is being written; otherwise nil
 }
 
 // check validates the layout, and converts it into values that are safe to write into nginx.conf.
 func (l Layout) check(m *model.Model) (conf, error) {
 	c := conf{
-		daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, inGroup: l.InGroup && !l.Private, http2Directive: l.HTTP2Directive,
+		daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, inGroup: l.InGroup && !l.Private, hasHTTP2Directive: l.HTTP2Directive,
 		noThreads: l.NoThreads,
 	}
 	c.explicitRetries = l.ExplicitRetries
@@ -207,15 +207,15 @@ func (l Layout) check(m *model.Model) (conf, error) {
 	c.hasPIDFile = setOptionalPath("PIDFile", l.PIDFile, &c.pidFile)
 	setPath("TempDir", l.TempDir, &c.tempDir)
 	setPath("LuaDir", l.LuaDir, &c.luaDir)
-	setPath("ControlSocket", l.ControlSocket, &c.control)
+	setPath("ControlSocket", l.ControlSocket, &c.controlSocket)
 	// This list has the same order as l.Sockets, without its first entry, the control socket.
 	for i, to := range []*path{
-		&c.unavailable, &c.unavailableHTTP2, &c.unavailableTLS, &c.explainHTTP, &c.explainHTTPS, &c.explained, &c.retry, &c.calls,
+		&c.unavailableSocket, &c.unavailableHTTP2Socket, &c.unavailableTLSSocket, &c.explainHTTPSocket, &c.explainHTTPSSocket, &c.explainedSocket, &c.retrySocket, &c.callsSocket,
 	} {
 		setPath("ControlSocket", l.Sockets()[i+1], to)
 	}
-	c.stderr = l.ErrorLog == "stderr"
-	if !c.stderr {
+	c.logsToStderr = l.ErrorLog == "stderr"
+	if !c.logsToStderr {
 		setPath("ErrorLog", l.ErrorLog, &c.errorLog)
 	}
 	c.hasAccessLog = setOptionalPath("AccessLog", l.AccessLog, &c.accessLog)
@@ -229,13 +229,13 @@ func (l Layout) check(m *model.Model) (conf, error) {
 		c.modules = append(c.modules, path{})
 		setPath("Modules", module, &c.modules[i])
 	}
-	https := slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.Scheme == model.HTTPS })
-	if https || l.DefaultCertificate != "" || l.DefaultKey != "" {
-		setPath("DefaultCertificate", l.DefaultCertificate, &c.certificate)
-		setPath("DefaultKey", l.DefaultKey, &c.key)
+	hasHTTPS := slices.ContainsFunc(m.Listeners, func(li model.Listener) bool { return li.Scheme == model.HTTPS })
+	if hasHTTPS || l.DefaultCertificate != "" || l.DefaultKey != "" {
+		setPath("DefaultCertificate", l.DefaultCertificate, &c.defaultCertificate)
+		setPath("DefaultKey", l.DefaultKey, &c.defaultKey)
 	}
 	// All sockets are in one folder, so it is enough to check the socket with the longest name.
-	if longest := c.explainHTTPS.text; len(longest) > maxSocketBytes {
+	if longest := c.explainHTTPSSocket.text; len(longest) > maxSocketBytes {
 		errs = append(errs, fmt.Errorf("%w: ControlSocket: %q is too long for a unix socket; choose a runtime directory with a shorter name",
 			ErrLayout, longest))
 	}
@@ -245,16 +245,16 @@ func (l Layout) check(m *model.Model) (conf, error) {
 }
 
 func (c *conf) checkLua(l Layout) error {
-	var err, cerr error
+	var err, cPathErr error
 	c.luaPath, err = parseSearchPath(l.LuaPath)
-	c.luaCPath, cerr = parseSearchPath(l.LuaCPath)
+	c.luaCPath, cPathErr = parseSearchPath(l.LuaCPath)
 	if err != nil {
 		err = fmt.Errorf("%w: LuaPath: %w", ErrLayout, err)
 	}
-	if cerr != nil {
-		cerr = fmt.Errorf("%w: LuaCPath: %w", ErrLayout, cerr)
+	if cPathErr != nil {
+		cPathErr = fmt.Errorf("%w: LuaCPath: %w", ErrLayout, cPathErr)
 	}
-	return errors.Join(err, cerr)
+	return errors.Join(err, cPathErr)
 }
 
 func (c *conf) checkNames(l Layout) error {

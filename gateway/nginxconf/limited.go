@@ -24,7 +24,7 @@ func (p profile) location() literal {
 
 // writeLimitedLocations writes the "_limited" copies. gRPC needs none, because its servers stop working on a cancelled request.
 func (c conf) writeLimitedLocations(w *writer) {
-	if !c.limited {
+	if !c.hasConcurrencyLimits {
 		return
 	}
 	// c and p are copies, so the limited flag affects only the locations written here. The locations for uploads get "_limited" copies too.
@@ -47,15 +47,15 @@ func ignoreClientAbort(w *writer, module literal, p profile) {
 }
 
 func (c conf) writeLimitedPools(w *writer) {
-	if c.limited {
-		writePoolWithoutKeepalive(w, "limited_http", c.unavailable)
-		writePoolWithoutKeepalive(w, "limited_https", c.unavailableTLS)
+	if c.hasConcurrencyLimits {
+		writePoolWithoutKeepalive(w, "limited_http", c.unavailableSocket)
+		writePoolWithoutKeepalive(w, "limited_https", c.unavailableTLSSocket)
 	}
 }
 
 // writeLimitedSettings tells Lua that the copies exist, and above which Content-Length "location /" responds with 413.
 func (c conf) writeLimitedSettings(w *writer) {
-	if !c.limited {
+	if !c.hasConcurrencyLimits {
 		return
 	}
 	bodyLimit := c.defaultProfile.BodyClass.Bytes()

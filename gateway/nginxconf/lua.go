@@ -107,7 +107,7 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 			if c.hasStateLog {
 				c.assignValue(w, "state_log", c.stateLog)
 			}
-			c.assignValue(w, "retry_socket", path{"unix:" + c.retry.text}) // for a self-test of nginx's retry behaviour
+			c.assignValue(w, "retry_socket", path{"unix:" + c.retrySocket.text}) // for a self-test of nginx's retry behaviour
 			// A profile is a set of proxy settings with its own location. Lua gets the names of the profiles that stream request bodies, of the
 			// profiles that set their own request headers, and finally of all profiles.
 			var streaming, ownHeaders []name

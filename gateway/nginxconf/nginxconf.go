@@ -87,10 +87,10 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	c.profiles, refused = collectProfiles(m, l.KeepProfiles, resolver)
 	c.hostTLS = newHostTLS(m.HostTLS, c.tlsDir, refused)
 	// Decide which optional parts the file needs. The Keep fields of the layout retain a part that the running nginx already has.
-	c.logPhase = m.LogPhase() || l.KeepLogPhase || c.usesCache() || c.countsResponses() || c.hasAccessLog
-	c.limited = l.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
+	c.logPhase = m.LogPhase() || l.KeepLogPhase || c.usesCache() || c.reservesDiskForResponses() || c.hasAccessLog
+	c.hasConcurrencyLimits = l.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
 	// This enables the ClientHello hook, which TLS passthrough, some Gateway listeners and ACME's TLS-ALPN-01 challenge need.
-	c.passthrough = passesThrough(m) || needsClientHelloPhase(m.Gateways) || l.KeepPassthrough || m.Settings.ACMEByTLS
+	c.passthrough = usesPassthrough(m) || needsClientHelloPhase(m.Gateways) || l.KeepPassthrough || m.Settings.ACMEByTLS
 
 	// The file contains its own hash. So render it with a placeholder, hash it, and then replace the placeholder.
 	text := c.renderFile(generationMark)
@@ -109,7 +109,7 @@ func Render(m *model.Model, l Layout) (Config, error) {
 		config.Profiles[p.Name()] = shortHash(w.bytes())
 		config.ProfileList = append(config.ProfileList, p.Profile)
 	}
-	config.Limited = c.limited
+	config.Limited = c.hasConcurrencyLimits
 	config.HostTLS = m.HostTLS
 	config.Files = slices.Concat(c.hostTLS.files, c.includeFiles)
 	config.addProfileResources(c.profiles, resolver)
@@ -148,7 +148,7 @@ func (c conf) hashGlobalSettings() string {
 	// c is a copy, so these changes do not reach the caller.
 	c.profiles = nil
 	c.logPhase = false
-	c.limited = false
+	c.hasConcurrencyLimits = false
 	c.hostTLS = hostTLS{}
 	c.passthrough = false
 	// One listener of each scheme covers what all servers have in common.

@@ -7,15 +7,15 @@ import (
 	"headgate/gateway/model"
 )
 
-// passesThrough reports whether any hostname uses TLS passthrough, so that nginx must inspect the SNI of each handshake.
+// usesPassthrough reports whether any hostname uses TLS passthrough, so that nginx must inspect the SNI of each handshake.
 // The hostnames themselves are sent to Lua at run time.
-func passesThrough(m *model.Model) bool {
+func usesPassthrough(m *model.Model) bool {
 	return slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return s.ServerName != "" })
 }
 
 // passthroughSocket is the socket through which nginx hands such connections to the headgate-stream process.
 func (c conf) passthroughSocket() path {
-	return path{filepath.Join(filepath.Dir(c.control.text), "passthrough.sock")}
+	return path{filepath.Join(filepath.Dir(c.controlSocket.text), "passthrough.sock")}
 }
 
 // writeClientHelloPhase writes the phase that handles passthrough and shared session ticket keys. Every HTTPS server needs it,

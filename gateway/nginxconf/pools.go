@@ -18,7 +18,7 @@ const poolLengths = 8
 func (c conf) writePools(w *writer) {
 	// The pools for plain HTTP always exist.
 	for i := range Pools {
-		c.writeKeepalivePool(w, poolName(i), c.unavailable)
+		c.writeKeepalivePool(w, poolName(i), c.unavailableSocket)
 	}
 	// Every other protocol gets its own set of pools if a profile (a set of proxy settings) uses it.
 	for _, p := range []struct {
@@ -26,8 +26,8 @@ func (c conf) writePools(w *writer) {
 		suffix   literal
 		fallback path
 	}{
-		{model.ProtocolHTTPS, "_https", c.unavailableTLS}, {model.ProtocolGRPC, "_grpc", c.unavailableHTTP2},
-		{model.ProtocolGRPCS, "_grpcs", c.unavailableTLS},
+		{model.ProtocolHTTPS, "_https", c.unavailableTLSSocket}, {model.ProtocolGRPC, "_grpc", c.unavailableHTTP2Socket},
+		{model.ProtocolGRPCS, "_grpcs", c.unavailableTLSSocket},
 	} {
 		if slices.ContainsFunc(c.profiles, func(used profile) bool {
 			// Profiles with their own TLS settings (identity), or with TLS settings from Lua, use the separate pools below instead.
@@ -67,10 +67,10 @@ func (c conf) writeDedicatedPools(w *writer) {
 		switch {
 		case p.identity != nil && !seen[key]:
 			seen[key] = true
-			c.writeKeepalivePool(w, p.pool(), c.unavailableTLS)
+			c.writeKeepalivePool(w, p.pool(), c.unavailableTLSSocket)
 		case p.Protocol == model.ProtocolFastCGI && !seen[poolKey{p.Protocol, ""}]:
 			seen[poolKey{p.Protocol, ""}] = true
-			w.block(func() { writeLuaBalancer(w, c.unavailable) }, "upstream", fastCGIPool)
+			w.block(func() { writeLuaBalancer(w, c.unavailableSocket) }, "upstream", fastCGIPool)
 		}
 	}
 }

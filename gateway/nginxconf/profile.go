@@ -245,21 +245,21 @@ const (
 // (ngx_http_proxy_module.c, ngx_http_proxy_merge_loc_conf).
 func writeResponseBuffers(w *writer, module literal, p profile) {
 	w.lines(onOff(module+"_buffering", p.Buffering), onOff(module+"_request_buffering", !p.RequestUnbuffered))
-	size := number(p.BufferKiB())
+	sizeKiB := number(p.BufferKiB())
 	count := max(2, cmp.Or(number(p.Buffers), defaultBuffers))
 	// The http block sets the defaults only for the proxy module, so FastCGI always needs these directives.
-	if size != defaultBufferKiB || count != defaultBuffers || module != "proxy" {
-		w.directive(module+"_buffer_size", join{size, literal("k")})
-		w.directive(module+"_buffers", count, join{size, literal("k")})
+	if sizeKiB != defaultBufferKiB || count != defaultBuffers || module != "proxy" {
+		w.directive(module+"_buffer_size", join{sizeKiB, literal("k")})
+		w.directive(module+"_buffers", count, join{sizeKiB, literal("k")})
 	}
 	// nginx's default busy size is two buffers.
-	busy := cmp.Or(number(p.BusyBuffers), 2*size)
-	if busy = min(max(busy, size), (count-1)*size); busy != 2*size {
-		w.directive(module+"_busy_buffers_size", join{busy, literal("k")})
+	busyKiB := cmp.Or(number(p.BusyBuffers), 2*sizeKiB)
+	if busyKiB = min(max(busyKiB, sizeKiB), (count-1)*sizeKiB); busyKiB != 2*sizeKiB {
+		w.directive(module+"_busy_buffers_size", join{busyKiB, literal("k")})
 	}
 	if p.buffersOnDisk() {
-		temp := max(cmp.Or(number(p.MaxTempFile), defaultTempMiB), (2*size+kibPerMiB-1)/kibPerMiB) // at least two buffers, rounded up
-		w.directive(module+"_max_temp_file_size", join{temp, literal("m")})
+		tempFileMiB := max(cmp.Or(number(p.MaxTempFile), defaultTempMiB), (2*sizeKiB+kibPerMiB-1)/kibPerMiB) // at least two buffers, rounded up
+		w.directive(module+"_max_temp_file_size", join{tempFileMiB, literal("m")})
 	} else if p.MaxTempFile < 0 || module != "proxy" { // a negative size disables temporary files
 		w.lines(module + "_max_temp_file_size 0;")
 	}
@@ -267,23 +267,23 @@ func writeResponseBuffers(w *writer, module literal, p profile) {
 
 // writeRetryConditions writes the next_upstream directive. The FastCGI module does not support http_502 and http_504.
 func writeRetryConditions(w *writer, module literal, p profile) {
-	on := cmp.Or(p.RetryOn, model.RetryError|model.RetryTimeout)
-	if on&model.RetryNever != 0 {
+	retryOn := cmp.Or(p.RetryOn, model.RetryError|model.RetryTimeout)
+	if retryOn&model.RetryNever != 0 {
 		w.lines(module + "_next_upstream off;")
 		return
 	}
 	var conditions []value
 	for _, c := range []struct {
-		bit     model.RetryOn
-		word    literal
-		fastCGI bool
+		bit              model.RetryOn
+		word             literal
+		worksWithFastCGI bool
 	}{
 		{model.RetryError, "error", true}, {model.RetryTimeout, "timeout", true}, {model.RetryInvalidHeader, "invalid_header", true},
 		{model.Retry500, "http_500", true}, {model.Retry502, "http_502", false}, {model.Retry503, "http_503", true},
 		{model.Retry504, "http_504", false}, {model.Retry403, "http_403", true}, {model.Retry404, "http_404", true},
 		{model.Retry429, "http_429", true},
 	} {
-		if on&c.bit != 0 && (c.fastCGI || module != "fastcgi") {
+		if retryOn&c.bit != 0 && (c.worksWithFastCGI || module != "fastcgi") {
 			conditions = append(conditions, c.word)
 		}
 	}
@@ -310,12 +310,12 @@ func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 		writeMaxBodySize(w, p.BodyClass)
 	}
 	// A client may pause longer in a streamed body than the global timeout allows. A snippet's own timeout (Tuning) takes precedence.
-	pause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute)
-	if p.Streams() && pause > c.bodyTimeout() && p.Tuning.BodySeconds == 0 {
-		w.directive("client_body_timeout", join{seconds(pause), literal("s")})
+	maxPause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute)
+	if p.Streams() && maxPause > c.bodyTimeout() && p.Tuning.BodySeconds == 0 {
+		w.directive("client_body_timeout", join{seconds(maxPause), literal("s")})
 	}
-	if size := cmp.Or(number(p.BodyBuffer), defaultBodyKiB); size != defaultBodyKiB {
-		w.directive("client_body_buffer_size", join{size, literal("k")})
+	if sizeKiB := cmp.Or(number(p.BodyBuffer), defaultBodyKiB); sizeKiB != defaultBodyKiB {
+		w.directive("client_body_buffer_size", join{sizeKiB, literal("k")})
 	}
 }
 
@@ -377,7 +377,7 @@ func newFastCGI(f *model.FastCGI) (fastcgi, error) {
 	return out, nil
 }
 
-func (f fastcgi) sets(n name) bool {
+func (f fastcgi) hasParam(n name) bool {
 	return slices.ContainsFunc(f.params, func(p param) bool { return p.name == n })
 }
 
@@ -398,7 +398,7 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 		w.directive("fastcgi_index", p.fastcgi.index)
 	}
 	writeDefaultParam := func(n name, v value, flags ...value) {
-		if !p.fastcgi.sets(n) {
+		if !p.fastcgi.hasParam(n) {
 			w.directive("fastcgi_param", append([]value{n, v}, flags...)...)
 		}
 	}

@@ -87,8 +87,8 @@ func (c conf) declareTrustVariables(w *writer) {
 	)
 }
 
-// ownScheme returns the variable for the client's scheme, before X-Forwarded-Proto is applied.
-func (c conf) ownScheme() literal {
+// clientSchemeVariable returns the variable for the client's scheme, before X-Forwarded-Proto is applied.
+func (c conf) clientSchemeVariable() literal {
 	if c.proxyProtocol {
 		return "$headgate_own_scheme"
 	}
@@ -97,7 +97,7 @@ func (c conf) ownScheme() literal {
 
 // listenerPortVariable returns the variable that receives a listener's published port. Without the PROXY protocol, nothing overrides
 // that port, so it goes straight into $headgate_own_port, the client's port before X-Forwarded-Port is applied.
-func (c conf) listenerPort() literal {
+func (c conf) listenerPortVariable() literal {
 	if c.proxyProtocol {
 		return "$headgate_listener_port"
 	}

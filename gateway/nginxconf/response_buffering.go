@@ -12,9 +12,9 @@ func (p profile) buffersOnDisk() bool {
 	return p.Buffering && p.MaxTempFile >= 0 && !p.Calls && p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS
 }
 
-// countsResponses reports whether some responses reserve disk space from the budget proxy.bodySpace.
+// reservesDiskForResponses reports whether some responses reserve disk space from the budget proxy.bodySpace.
 // The log phase is then needed to release that space.
-func (c conf) countsResponses() bool {
+func (c conf) reservesDiskForResponses() bool {
 	return c.settings.BodySpaceBytes > 0 && (c.defaultProfile.buffersOnDisk() || slices.ContainsFunc(c.profiles, profile.buffersOnDisk))
 }
 

@@ -54,13 +54,13 @@ func (c conf) writeCacheZones(w *writer) {
 	if !c.usesCache() {
 		return
 	}
-	size := c.cacheSpace() / cacheZones
-	keys := min(max(size/diskPerKeyByte>>10, minKeysKiB), maxKeysKiB)
+	zoneBytes := c.cacheSpace() / cacheZones
+	keysKiB := min(max(zoneBytes/diskPerKeyByte>>10, minKeysKiB), maxKeysKiB)
 	for i, folder := range CacheFolders() {
 		zone := folder + strings.Repeat("_", i%zoneLengths)
 		w.directive("proxy_cache_path", path{c.tempDir.text + "/" + folder},
-			join{literal("keys_zone="), name(zone), literal(":"), keys, literal("k")},
-			join{literal("max_size="), size}, literal("min_free=256m inactive=7d use_temp_path=off"))
+			join{literal("keys_zone="), name(zone), literal(":"), keysKiB, literal("k")},
+			join{literal("max_size="), zoneBytes}, literal("min_free=256m inactive=7d use_temp_path=off"))
 	}
 	// Lua sets the zone ($hg_cache) and the key for each request. Caching is off until it does.
 	w.lines(

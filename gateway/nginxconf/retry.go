@@ -8,11 +8,11 @@ const retrySocket = "retry.sock"
 // The response header Tries lists the attempts that nginx made.
 func (c conf) writeRetryTestServer(w *writer) {
 	w.block(func() {
-		w.directive("server", path{"unix:" + c.retry.text}, literal("max_fails=0"))
+		w.directive("server", path{"unix:" + c.retrySocket.text}, literal("max_fails=0"))
 		w.lines("balancer_by_lua_block { headgate.balance_retry() }", "keepalive 1;")
 	}, "upstream headgate_retry")
 	w.block(func() {
-		w.directive("listen", path{"unix:" + c.retry.text})
+		w.directive("listen", path{"unix:" + c.retrySocket.text})
 		if c.http.KeepAliveTimeout == 0 || c.http.KeepAliveRequests == 1 { // the test needs keepalive, even if it is disabled globally
 			w.lines("keepalive_timeout 75s;", "keepalive_requests 1000;")
 		}

@@ -39,7 +39,7 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 	if c.settings.Rules.HasResponseRules() {
 		w.lines("lua_transform_underscores_in_response_headers off;", "lua_use_default_type off;")
 	}
-	w.lines(refusedPage)
+	w.lines(declinedRetryPage)
 	// Without trusted proxies, each server sets its own headers, with a constant scheme and port. Otherwise it inherits the http block's.
 	if !c.trustsProxies() {
 		c.writeRequestHeaders(w, c.serverHeaders())
@@ -78,7 +78,7 @@ func (c conf) serverHeaders() []header {
 }
 
 // declinedRetryPage sends nginx's own 502 to the handler that writeDeclinedRetryHandler writes.
-const refusedPage = literal("error_page 502 = @headgate_refused;")
+const declinedRetryPage = literal("error_page 502 = @headgate_refused;")
 
 // writeDeclinedRetryHandler restores the original error after the Lua balancer has declined a retry. nginx always responds with 502 then
 // (NGX_BUSY in ngx_http_upstream_connect). So the balancer appends a marker to $headgate_peer: "t-" after a timeout,
@@ -103,8 +103,8 @@ func writeDeclinedRetryHandler(w *writer) {
 const cookieHeader = literal("add_header Set-Cookie $headgate_cookie always;")
 
 func (c conf) writeCertificates(w *writer) {
-	w.directive("ssl_certificate", c.certificate)
-	w.directive("ssl_certificate_key", c.key)
+	w.directive("ssl_certificate", c.defaultCertificate)
+	w.directive("ssl_certificate_key", c.defaultKey)
 	w.lines(`ssl_certificate_by_lua_block { headgate.choose_certificate() }`)
 }
 
@@ -128,7 +128,7 @@ func schemeOf(s model.Scheme) literal {
 
 func (c conf) listen(w *writer, l model.Listener) {
 	c.listenTCP(w, l)
-	if l.HTTP2 && c.http2Directive {
+	if l.HTTP2 && c.hasHTTP2Directive {
 		w.lines("http2 on;")
 	}
 	c.listenQUIC(w, l)
@@ -138,7 +138,7 @@ func (c conf) listenTCP(w *writer, l model.Listener) {
 	values := []value{address(l.Address), literal("default_server")}
 	if l.Scheme == model.HTTPS {
 		values = append(values, literal("ssl"))
-		if l.HTTP2 && !c.http2Directive { // older nginx versions enable HTTP/2 in the listen directive
+		if l.HTTP2 && !c.hasHTTP2Directive { // older nginx versions enable HTTP/2 in the listen directive
 			values = append(values, literal("http2"))
 		}
 	}

@@ -35,13 +35,13 @@ func (c conf) writeDynamicTLSPools(w *writer) {
 	}
 	for i := number(1); i <= dynamicTLSPools; i++ {
 		w.block(func() {
-			writeLuaBalancer(w, c.unavailableTLS)
+			writeLuaBalancer(w, c.unavailableTLSSocket)
 			c.writeKeepalive(w, min(c.http.Pool.Timeout, dynamicTLSMaxIdle))
 		}, "upstream", join{literal("headgate_https_"), i})
 	}
 	// Lua uses these pools without keepalive for gRPC, and for HTTPS if none of the pools above is available.
-	writePoolWithoutKeepalive(w, "headgate_https_unkept", c.unavailableTLS)
-	writePoolWithoutKeepalive(w, "headgate_grpcs_unkept", c.unavailableTLS)
+	writePoolWithoutKeepalive(w, "headgate_https_unkept", c.unavailableTLSSocket)
+	writePoolWithoutKeepalive(w, "headgate_grpcs_unkept", c.unavailableTLSSocket)
 }
 
 // retryLocation returns the name of the location that retries a request. The streaming copies of a location need no separate

@@ -79,7 +79,7 @@ func (c conf) writeMainContext(w *writer) {
 	if c.hasPIDFile {
 		w.directive("pid", c.pidFile)
 	}
-	if c.stderr {
+	if c.logsToStderr {
 		w.lines("error_log stderr notice;")
 	} else {
 		w.directive("error_log", c.errorLog, literal("notice"))

@@ -9,8 +9,8 @@ type uploadCopy literal
 const (
 	// streamedCopy forwards a body as it arrives, instead of buffering it. It serves bodies that do not fit on the disk.
 	streamedCopy uploadCopy = "_streamed"
-	// wideCopy also has a large body buffer, which nginx uses as the HTTP/2 flow control window of a streamed body.
-	wideCopy uploadCopy = "_wide"
+	// wideWindowCopy also has a large body buffer, which nginx uses as the HTTP/2 flow control window of a streamed body.
+	wideWindowCopy uploadCopy = "_wide"
 )
 
 // uploadWindowKiB fills a link of 80 Mbit/s with a round trip of 100 ms.
@@ -37,7 +37,7 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 	// Respect a buffer size that the user has chosen. In a profile for Gateway API filters (p.Filters), headgate has set the size itself.
 	userSetBuffer := p.BodyBuffer != 0 && !p.Filters
 	if (p.Streams() || allowsLarge) && !userSetBuffer {
-		copies = append(copies, wideCopy)
+		copies = append(copies, wideWindowCopy)
 	}
 	return copies
 }
@@ -47,7 +47,7 @@ func (p profile) asCopy(kind uploadCopy) profile {
 	p.copyOf = p.Name()
 	p.uploadCopy = kind
 	p.RequestUnbuffered = true
-	if kind == wideCopy {
+	if kind == wideWindowCopy {
 		p.BodyBuffer = max(p.BodyBuffer, uploadWindowKiB)
 	}
 	return p
@@ -84,5 +84,5 @@ func (c conf) writeUploadSettings(w *writer) {
 		}
 	}
 	assignNames(w, "streamed_copies", profilesByCopy[streamedCopy])
-	assignNames(w, "wide_copies", profilesByCopy[wideCopy])
+	assignNames(w, "wide_copies", profilesByCopy[wideWindowCopy])
 }

@@ -68,12 +68,12 @@ func (c conf) declareVariables(w *writer) {
 	c.declareTrustVariables(w)
 	// $headgate_scheme and $headgate_best_host follow X-Forwarded-Proto and X-Forwarded-Host, but only if the sender is trusted.
 	w.lines(
-		`map $http_x_forwarded_proto $headgate_forwarded_scheme { default $http_x_forwarded_proto; "" `+c.ownScheme()+`; }`,
+		`map $http_x_forwarded_proto $headgate_forwarded_scheme { default $http_x_forwarded_proto; "" `+c.clientSchemeVariable()+`; }`,
 		`map $http_x_forwarded_host $headgate_forwarded_host {`,
 		`    default $headgate_host;`,
 		`    "~^\s*(?<headgate_first_host>[^,\s]+)" $headgate_first_host;`,
 		`}`,
-		`map $headgate_trusted $headgate_scheme { default `+c.ownScheme()+`; 1 $headgate_forwarded_scheme; }`,
+		`map $headgate_trusted $headgate_scheme { default `+c.clientSchemeVariable()+`; 1 $headgate_forwarded_scheme; }`,
 		`map $headgate_scheme $headgate_https { default ""; https on; }`,
 		`map $headgate_trusted $headgate_best_host { default $headgate_host; 1 $headgate_forwarded_host; }`,
 	)

@@ -46,12 +46,12 @@ func (d Delta) Empty() bool {
 func Changes(pointers map[string]string, bodies map[string]int, state luastate.State) Delta {
 	var d Delta
 	objects := state.Objects()
-	wanted := make(map[string]struct{}, len(objects)) // hashes that stay
-	seen := 0                                         // pointers that stay
+	usedHashes := make(map[string]struct{}, len(objects)) // hashes that stay
+	remainingPointers := 0                                // pointers that stay
 	for _, o := range objects {
 		currentHash, ok := pointers[o.Pointer]
 		if ok {
-			seen++
+			remainingPointers++
 		}
 		hash := o.Hash
 		keep := o.Keep
@@ -66,8 +66,8 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 			continue
 		}
 		// Add each missing body once, even if several pointers share it.
-		if _, duplicate := wanted[hash]; !duplicate {
-			wanted[hash] = struct{}{}
+		if _, duplicate := usedHashes[hash]; !duplicate {
+			usedHashes[hash] = struct{}{}
 			if _, stored := bodies[hash]; !stored && !keep {
 				d.Add = append(d.Add, Body{Hash: hash, Data: o.Body})
 			}
@@ -77,11 +77,11 @@ func Changes(pointers map[string]string, bodies map[string]int, state luastate.S
 		}
 	}
 	// Search for obsolete pointers only if the count shows that there are any.
-	if seen < len(pointers) {
+	if remainingPointers < len(pointers) {
 		d.Delete = obsoletePointers(pointers, objects)
 	}
 	for hash := range bodies {
-		if _, ok := wanted[hash]; !ok {
+		if _, ok := usedHashes[hash]; !ok {
 			d.Drop = append(d.Drop, hash)
 		}
 	}
@@ -136,10 +136,10 @@ func (d Delta) Records(revision uint64) []luastate.Record {
 	}
 	rs = append(rs, luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)})
 	for _, name := range d.Delete {
-		rs = append(rs, luastate.Record{Op: luastate.OpDelete, Key: name})
+		rs = append(rs, luastate.Record{Op: luastate.OpDeletePointer, Key: name})
 	}
 	for _, hash := range d.Drop {
-		rs = append(rs, luastate.Record{Op: luastate.OpDrop, Key: hash})
+		rs = append(rs, luastate.Record{Op: luastate.OpDeleteBody, Key: hash})
 	}
 	return rs
 }

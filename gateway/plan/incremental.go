@@ -74,7 +74,7 @@ func (s *deltaBuilder) dropUnusedBodies(next luastate.State) {
 		delete(s.maybeUnused, s.applied.Pointers[o.Pointer])
 	}
 	for hash := range s.maybeUnused {
-		if _, there := s.applied.Bodies[hash]; there {
+		if _, stored := s.applied.Bodies[hash]; stored {
 			s.delta.Drop = append(s.delta.Drop, hash)
 		}
 	}

@@ -5,9 +5,9 @@ import "headgate/gateway/luastate"
 // MaxStateBytes limits the nginx shared dict that holds the routing configuration to 1 TiB. A larger estimate must be wrong.
 const MaxStateBytes = int64(1) << 40
 
-// needBytes estimates the dict memory that an update needs. New values (bodies) are written before the old values are dropped,
+// estimateDictBytes estimates the dict memory that an update needs. New values (bodies) are written before the old values are dropped,
 // so both must fit. A quarter is added for fragmentation, and for old values that the proxy keeps.
-func needBytes(bodies map[string]int, state luastate.State, d Delta) int64 {
+func estimateDictBytes(bodies map[string]int, state luastate.State, d Delta) int64 {
 	sum := state.DictBytes()
 	for _, hash := range d.Drop {
 		sum += luastate.BodyBytes(bodies[hash])
@@ -37,11 +37,11 @@ func DictSizeFor(pointers map[string]string, bodies map[string]int, minBytes int
 // larger than the estimate, its size cannot be the cause, and doubling it forever would exhaust the host's memory.
 const maxOversizeFactor = 8
 
-// stateBytes returns the size that the dict should have: the current one, doubled until the state fits, and doubled once more if
+// desiredDictBytes returns the size that the dict should have: the current one, doubled until the state fits, and doubled once more if
 // the proxy refused a push for lack of memory. It never shrinks.
-func stateBytes(applied Applied, desired Desired, delta Delta) int64 {
+func desiredDictBytes(applied Applied, desired Desired, delta Delta) int64 {
 	size := max(applied.StateBytes, desired.StateBytes, luastate.SlabPageBytes)
-	need := needBytes(applied.Bodies, desired.State, delta)
+	need := estimateDictBytes(applied.Bodies, desired.State, delta)
 	if applied.MemoryRefused && size < maxOversizeFactor*need && size < MaxStateBytes {
 		size *= 2
 	}

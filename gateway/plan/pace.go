@@ -22,7 +22,7 @@ const (
 // generations is limited, and beyond that limit the oldest connections are cut. A namespace may reload at once as long as it has caused
 // fewer reloads in the last hour than there are free slots. So one namespace alone can fill half of the slots, and then has to wait.
 // Without long-lived connections, nothing waits. The zero value is ready to use.
-type ReloadLimiter struct{ caused []reloadRecord }
+type ReloadLimiter struct{ recentReloads []reloadRecord }
 
 type reloadRecord struct {
 	at         time.Time
@@ -32,7 +32,7 @@ type reloadRecord struct {
 // Wait returns how long a reload for these namespaces must wait, given the number of draining generations and their limit. 0 means
 // now.
 func (p *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now time.Time) time.Duration {
-	p.caused = slices.DeleteFunc(p.caused, func(c reloadRecord) bool { return now.Sub(c.at) >= reloadWindow })
+	p.recentReloads = slices.DeleteFunc(p.recentReloads, func(c reloadRecord) bool { return now.Sub(c.at) >= reloadWindow })
 	// Reload at once if any of the namespaces occupies fewer slots than are free. It occupies at most as many slots as are draining.
 	for _, namespace := range namespaces {
 		if min(p.count(namespace), draining) < maxDraining-draining {
@@ -40,15 +40,15 @@ func (p *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now
 		}
 	}
 	// Otherwise, wait until MaxReloadDelay has passed since the last reload.
-	if len(p.caused) == 0 {
+	if len(p.recentReloads) == 0 {
 		return 0
 	}
-	return max(0, p.caused[len(p.caused)-1].at.Add(MaxReloadDelay).Sub(now))
+	return max(0, p.recentReloads[len(p.recentReloads)-1].at.Add(MaxReloadDelay).Sub(now))
 }
 
 func (p *ReloadLimiter) count(namespace string) int {
 	n := 0
-	for _, c := range p.caused {
+	for _, c := range p.recentReloads {
 		if slices.Contains(c.namespaces, namespace) {
 			n++
 		}
@@ -59,14 +59,14 @@ func (p *ReloadLimiter) count(namespace string) int {
 // Record counts a reload against the namespaces that needed it.
 func (p *ReloadLimiter) Record(namespaces []string, now time.Time) {
 	if len(namespaces) > 0 {
-		p.caused = append(p.caused, reloadRecord{now, namespaces})
+		p.recentReloads = append(p.recentReloads, reloadRecord{now, namespaces})
 	}
 }
 
 // NamespacesNeedingReload returns the sorted namespaces whose routes need a profile that the running nginx.conf lacks.
-func NamespacesNeedingReload(m *model.Model, lacks func(model.Profile) bool) []string {
+func NamespacesNeedingReload(m *model.Model, isMissing func(model.Profile) bool) []string {
 	var namespaces []string
-	forEachRouteWithMissingProfile(m, lacks, func(_, _ int, r *model.Route) { namespaces = append(namespaces, r.Source.Namespace) })
+	forEachRouteWithMissingProfile(m, isMissing, func(_, _ int, r *model.Route) { namespaces = append(namespaces, r.Source.Namespace) })
 	slices.Sort(namespaces)
 	return slices.Compact(namespaces)
 }
@@ -84,12 +84,12 @@ const waitingMessage = "its new settings wait for a reload of nginx"
 // Postpone returns a copy of m that can be served without a reload. A route whose profile is missing from nginx.conf keeps the profile
 // that it had in the previous model (before), and gets all its other changes. It responds with 503 if it is new, or if the old profile
 // cannot enforce its access control.
-func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Model, []Waiting) {
+func Postpone(m, before *model.Model, isMissing func(model.Profile) bool) (*model.Model, []Waiting) {
 	next := *m
 	next.Hosts = slices.Clone(m.Hosts)
-	next.Profiles = slices.DeleteFunc(slices.Clone(m.Profiles), lacks)
+	next.Profiles = slices.DeleteFunc(slices.Clone(m.Profiles), isMissing)
 	var waiting []Waiting
-	forEachRouteWithMissingProfile(m, lacks, func(host, route int, r *model.Route) {
+	forEachRouteWithMissingProfile(m, isMissing, func(host, route int, r *model.Route) {
 		h := next.Hosts[host]
 		// Copy the host before its first change, because m must not be modified.
 		if h == m.Hosts[host] {
@@ -102,7 +102,7 @@ func Postpone(m, before *model.Model, lacks func(model.Profile) bool) (*model.Mo
 		changed := *r
 		// Decide whether the old profile is safe to use. It must still be in nginx.conf, and must be able to run Lua filters (Steps), unless
 		// all of the route's filters are optional. Each of the following checks can only withdraw that permission.
-		served := previous != nil && !lacks(previous.Profile) && (previous.Profile.Steps || model.AllOptional(r.Filters))
+		served := previous != nil && !isMissing(previous.Profile) && (previous.Profile.Steps || model.AllOptional(r.Filters))
 		// A route that ModSecurity inspects needs the same firewall settings.
 		if _, inspected := model.FilterOf[inspection.Filter](r.Filters); served && inspected {
 			served = previous.Profile.Firewall == r.Profile.Firewall
@@ -161,13 +161,13 @@ func previousRoute(before *model.Model, host model.HostKey, r *model.Route) *mod
 	return nil
 }
 
-func forEachRouteWithMissingProfile(m *model.Model, lacks func(model.Profile) bool, visit func(host, route int, r *model.Route)) {
+func forEachRouteWithMissingProfile(m *model.Model, isMissing func(model.Profile) bool, visit func(host, route int, r *model.Route)) {
 	last := m.Settings.DefaultProfile // neighbouring routes usually share a profile, so reuse the last result
 	missing := false
 	for i, h := range m.Hosts {
 		for k, r := range h.Routes {
 			if r.Profile != last {
-				last, missing = r.Profile, lacks(r.Profile)
+				last, missing = r.Profile, isMissing(r.Profile)
 			}
 			if missing {
 				visit(i, k, r)

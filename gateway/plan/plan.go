@@ -92,49 +92,49 @@ type Plan struct {
 	Delta Delta
 }
 
-// Nothing reports whether the proxy is already up to date.
-func (p Plan) Nothing() bool { return len(p.Reload) == 0 && !p.Push }
+// IsEmpty reports whether the proxy is already up to date.
+func (p Plan) IsEmpty() bool { return len(p.Reload) == 0 && !p.Push }
 
 // Diff plans the change from applied to desired. If Applied.Known is false, the delta is computed against whatever Applied holds,
 // and Push is set even for an empty delta, because its commit makes the state known.
 func Diff(applied Applied, desired Desired) Plan {
 	p := Plan{Delta: applied.changes(desired.State)}
-	p.StateBytes = stateBytes(applied, desired, p.Delta)
+	p.StateBytes = desiredDictBytes(applied, desired, p.Delta)
 	p.Reload = reloadReasons(applied, desired, p.StateBytes)
 	p.Push = !p.Delta.Empty() || !applied.Known
 	return p
 }
 
 // reloadReasons lists the reasons for a reload, if there are any. neededBytes is the size that the shared dict should have.
-func reloadReasons(applied Applied, desired Desired, size int64) []Reason {
-	var rs []Reason
+func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason {
+	var reasons []Reason
 	add := func(r Reason, due bool) {
 		if due {
-			rs = append(rs, r)
+			reasons = append(reasons, r)
 		}
 	}
-	unknown := applied.Config.Generation == ""
-	add(FirstStart, unknown)
+	configUnknown := applied.Config.Generation == ""
+	add(FirstStart, configUnknown)
 	add(LuaVersion, applied.LuaBuild != "" && (applied.LuaBuild != desired.LuaBuild || applied.Schema != luastate.Schema))
-	if !unknown {
+	if !configUnknown {
 		add(Listener, !slices.Equal(applied.Config.Listeners, desired.Config.Listeners) ||
 			desired.Config.Passthrough && !applied.Config.Passthrough)
-		profile, identity := newProfiles(applied.Config, desired.Config)
+		hasNewProfile, hasNewIdentity := newProfiles(applied.Config, desired.Config)
 		// Limited means that nginx.conf has the extra locations for Services with concurrency limits.
-		add(NewProfile, profile || desired.Config.Limited && !applied.Config.Limited)
-		add(NewIdentity, identity)
+		add(NewProfile, hasNewProfile || desired.Config.Limited && !applied.Config.Limited)
+		add(NewIdentity, hasNewIdentity)
 		add(HostTLS, len(ChangedHandshakes(applied.Config.HostTLS, desired.Config.HostTLS)) > 0)
 		// A log phase that is no longer needed stays until the next reload: it costs less than a reload.
 		add(LogPhase, desired.Config.LogPhase && !applied.Config.LogPhase)
 		add(GlobalSetting, applied.Config.Globals != desired.Config.Globals)
 	}
 	// If a running proxy has not reported the size of its dict, assume the configured size.
-	running := applied.StateBytes
-	if running == 0 && !unknown {
-		running = desired.StateBytes
+	currentBytes := applied.StateBytes
+	if currentBytes == 0 && !configUnknown {
+		currentBytes = desired.StateBytes
 	}
-	add(Resize, running > 0 && size > running)
-	return rs
+	add(Resize, currentBytes > 0 && neededBytes > currentBytes)
+	return reasons
 }
 
 // newProfiles reports whether nginx.conf needs new profiles (locations with their own proxy settings). A profile with a new TLS
@@ -144,19 +144,19 @@ func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
 	if maps.Equal(applied.Profiles, desired.Profiles) {
 		return false, false // a shortcut, because Profile.Name is expensive
 	}
-	known := map[model.IdentityID]bool{"": true}
+	knownIdentities := map[model.IdentityID]bool{"": true}
 	identityByProfile := map[string]model.IdentityID{}
 	for _, p := range applied.ProfileList {
-		known[p.Identity] = true
+		knownIdentities[p.Identity] = true
 	}
 	for _, p := range desired.ProfileList {
 		identityByProfile[p.Name()] = p.Identity
 	}
 	for name, hash := range desired.Profiles {
-		if have, ok := applied.Profiles[name]; ok && have == hash {
+		if appliedHash, ok := applied.Profiles[name]; ok && appliedHash == hash {
 			continue
 		}
-		hasNewIdentity := !known[identityByProfile[name]]
+		hasNewIdentity := !knownIdentities[identityByProfile[name]]
 		identity = identity || hasNewIdentity
 		profile = profile || !hasNewIdentity
 	}

@@ -190,8 +190,8 @@ func TestDelta(t *testing.T) {
 			if p.Push != tc.push {
 				t.Errorf("push %v", p.Push)
 			}
-			if p.Nothing() == tc.push {
-				t.Errorf("nothing %v", p.Nothing())
+			if p.IsEmpty() == tc.push {
+				t.Errorf("nothing %v", p.IsEmpty())
 			}
 		})
 	}

@@ -84,8 +84,8 @@ func (p *Planner) abandonDeletedNode(n *node) {
 	if !p.isSurelyDead(n) {
 		return
 	}
-	for _, u := range n.endpoints {
-		p.recordRemoval(n, u.settings, Endpoint{Address: u.address, ByHand: u.byHand})
+	for _, endpoint := range n.endpoints {
+		p.recordRemoval(n, endpoint.settings, Endpoint{Address: endpoint.address, ByHand: endpoint.byHand})
 	}
 	p.abandonRemovals(n)
 }
@@ -93,9 +93,9 @@ func (p *Planner) abandonDeletedNode(n *node) {
 // excludeEndpointsInUse removes addresses from the abandoned set if another Service still lists them, or a new pod has reused them.
 func (p *Planner) excludeEndpointsInUse() {
 	for _, n := range p.nodeList {
-		for _, u := range n.endpoints {
-			delete(p.abandoned, u.address)
-			delete(p.abandoned, n.nodePortFor(u.address, u.settings.NodePort))
+		for _, endpoint := range n.endpoints {
+			delete(p.abandoned, endpoint.address)
+			delete(p.abandoned, n.nodePortFor(endpoint.address, endpoint.settings.NodePort))
 		}
 	}
 }

@@ -20,9 +20,9 @@ type Backend struct {
 	// NeedsCompanion is set if this port can only be reached through a NodePort, but has none. A companion is an additional NodePort
 	// Service that headgate creates for the same pods.
 	NeedsCompanion bool
-	// HomeOnly explains why only the home cluster (the cluster that defines the routes) serves the upstream, although other clusters are
+	// HomeOnlyReason explains why only the home cluster (the cluster that defines the routes) serves the upstream, although other clusters are
 	// configured for its namespace.
-	HomeOnly string
+	HomeOnlyReason string
 }
 
 // BackendSettings are the settings of a Service that decide how one of its ports is reached.
@@ -61,7 +61,7 @@ func (e Endpoint) Compare(o Endpoint) int {
 // Equal reports whether two backends, which may be nil, have the same content.
 func (b *Backend) Equal(o *Backend) bool {
 	return b == o || b != nil && o != nil && b.BackendSettings == o.BackendSettings && b.NeedsCompanion == o.NeedsCompanion &&
-		b.HomeOnly == o.HomeOnly &&
+		b.HomeOnlyReason == o.HomeOnlyReason &&
 		slices.Equal(b.Endpoints, o.Endpoints)
 }
 

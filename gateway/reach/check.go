@@ -77,8 +77,8 @@ func (p *Planner) setCandidates(c *probeCheck, key ProbeKey, endpoints []nodeEnd
 		p.stopCheck(c)
 	}
 	// Probes use TCP, so use UDP endpoints only if there is no ready TCP endpoint.
-	c.udpOnly = !slices.ContainsFunc(endpoints, func(u nodeEndpoint) bool { return !u.settings.UDP && !u.draining })
-	if isUDP := func(u nodeEndpoint) bool { return u.settings.UDP }; !c.udpOnly && slices.ContainsFunc(endpoints, isUDP) {
+	c.udpOnly = !slices.ContainsFunc(endpoints, func(endpoint nodeEndpoint) bool { return !endpoint.settings.UDP && !endpoint.draining })
+	if isUDP := func(endpoint nodeEndpoint) bool { return endpoint.settings.UDP }; !c.udpOnly && slices.ContainsFunc(endpoints, isUDP) {
 		endpoints = slices.DeleteFunc(slices.Clone(endpoints), isUDP)
 	}
 	old := c.candidates
@@ -106,28 +106,28 @@ const sampledBackends = 4 * MaxProbeTargets
 // backend, because a NetworkPolicy usually blocks a whole namespace or Service. Terminating pods are skipped, because their failure to
 // respond says nothing about the network.
 func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample int) {
-	var ofNamespaces, ofBackends, rest []netip.AddrPort
+	var onePerNamespace, onePerBackend, rest []netip.AddrPort
 	listed := make(map[netip.AddrPort]bool, len(endpoints))
 	namespaces := map[string]bool{}
 	backends := make(map[*BackendSettings]bool, len(endpoints))
-	for _, u := range endpoints {
+	for _, endpoint := range endpoints {
 		list := &rest
-		namespace := u.settings.namespace()
+		namespace := endpoint.settings.namespace()
 		switch {
-		case u.draining || listed[u.address]:
+		case endpoint.draining || listed[endpoint.address]:
 			continue
 		case !namespaces[namespace]:
-			list = &ofNamespaces
+			list = &onePerNamespace
 			namespaces[namespace] = true
-		case !backends[u.settings]:
-			list = &ofBackends
+		case !backends[endpoint.settings]:
+			list = &onePerBackend
 		}
 		if len(*list) < maxPerNode {
-			*list, listed[u.address], backends[u.settings] = append(*list, u.address), true, true
+			*list, listed[endpoint.address], backends[endpoint.settings] = append(*list, endpoint.address), true, true
 		}
 	}
 	// The sample covers all namespaces, and is filled with further backends up to sampledBackends.
-	return slices.Concat(ofNamespaces, ofBackends, rest), max(len(ofNamespaces), min(len(ofNamespaces)+len(ofBackends), sampledBackends))
+	return slices.Concat(onePerNamespace, onePerBackend, rest), max(len(onePerNamespace), min(len(onePerNamespace)+len(onePerBackend), sampledBackends))
 }
 
 // setTargets makes the first MaxProbeTargets distinct addresses of a list the check's targets.

@@ -96,9 +96,9 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 	n := t.Nodes[e.Node]
 	// A pod is unprobed if its probe is pending or its node is unknown. Such a pod is unlikely to answer if all other probes fail, or if
 	// its cluster joined after another cluster, which may have the same pod IPs.
-	doubtful := (t.Blocked || n != nil && n.Later) && (pod.State == Pending || n == nil && e.Node != "")
+	podUnlikelyToAnswer := (t.AllProbesFail || n != nil && n.JoinedLater) && (pod.State == Pending || n == nil && e.Node != "")
 	// Use the pod IP if NodePorts are not allowed, or if pod IPs are wanted and this one looks usable.
-	if !b.allowsNodePort() || b.wantsPods() && pod.State != Down && !doubtful {
+	if !b.allowsNodePort() || b.wantsPods() && pod.State != Down && !podUnlikelyToAnswer {
 		return pod
 	}
 	f := familyOf(e.Address.Addr())
@@ -113,14 +113,14 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 	if b.wantsPods() && n.NodePorts[f] == Down && !pod.ambiguous {
 		return pod
 	}
-	port := pod
-	port.ambiguous = false
+	nodePort := pod
+	nodePort.ambiguous = false
 	// With externalTrafficPolicy Local, the NodePort leads to this very pod. Record that for the two cases described at Peer.OnlyPod.
 	if b.Local && (b.Companion || n.Unproven) {
-		port.OnlyPod = e.Address
+		nodePort.OnlyPod = e.Address
 	}
-	port.Address, port.Way, port.State = netip.AddrPortFrom(n.Addresses[f], b.NodePort), WayNodePort, n.NodePorts[f]
-	return port
+	nodePort.Address, nodePort.Way, nodePort.State = netip.AddrPortFrom(n.Addresses[f], b.NodePort), WayNodePort, n.NodePorts[f]
+	return nodePort
 }
 
 // BypassedNodePort returns the backend's NodePort on the node of a pod that is reached directly, if there is one.
@@ -135,7 +135,7 @@ func (t *Table) BypassedNodePort(b *Backend, pod Peer) (nodePort netip.AddrPort,
 
 // rank orders peers by state. The NodePort of a node that is not ready, or is excluded from load balancers, is only a second choice.
 func (t *Table) rank(p Peer) int {
-	if p.Way == WayNodePort && p.State == Up && t.Nodes[p.Node].Avoid {
+	if p.Way == WayNodePort && p.State == Up && t.Nodes[p.Node].AvoidNodePort {
 		return Pending.rank()
 	}
 	return p.State.rank()
@@ -164,15 +164,15 @@ func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
 	}
 	out := peers[:first6]
 	for _, v6 := range peers[first6:] {
-		i, both := indexOf[pod{v6.Node, v6.Pod}]
-		if !both || v6.Pod == "" {
+		i, hasIPv4 := indexOf[pod{v6.Node, v6.Pod}]
+		if !hasIPv4 || v6.Pod == "" {
 			out = append(out, v6)
 			continue
 		}
 		preference4 := t.preference(out[i])
 		preference6 := t.preference(v6)
 		switch {
-		case preference4 == preference6 && preference4 <= meritDefaultRoute && v6.Way == WayDirect:
+		case preference4 == preference6 && preference4 <= preferenceDefaultRoute && v6.Way == WayDirect:
 			out = append(out, v6) // it is unknown which family works, so keep both and rely on retries
 		case preference6 > preference4 || preference6 == preference4 && b.PreferIPv6:
 			out[i] = v6
@@ -183,35 +183,35 @@ func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
 
 // The results of Table.preference, from worst to best.
 const (
-	meritDown = iota
-	meritNoRoute
-	meritDefaultRoute
-	meritPendingNodePort
-	meritPendingPod
-	meritNodePort
-	meritPod
+	preferenceDown = iota
+	preferenceNoRoute
+	preferenceDefaultRoute
+	preferencePendingNodePort
+	preferencePendingPod
+	preferenceNodePort
+	preferencePod
 )
 
 func (t *Table) preference(p Peer) int {
 	a := p.Address.Addr()
 	switch {
 	case p.State == Down:
-		return meritDown
+		return preferenceDown
 	case p.Way == WayNodePort && p.State == Up:
-		return meritNodePort
+		return preferenceNodePort
 	case p.Way == WayNodePort:
-		return meritPendingNodePort
+		return preferencePendingNodePort
 	case p.State == Pending:
-		return meritPendingPod
+		return preferencePendingPod
 	// A pod gets the top score if it was probed, is on loopback, or has a specific route. t.Routed lists the destinations of the host's
 	// routes.
 	case p.Way != WayDirect || a.IsLoopback() ||
 		slices.ContainsFunc(t.Routed, func(to netip.Prefix) bool { return to.Bits() > 0 && to.Contains(a) }):
-		return meritPod
+		return preferencePod
 	case contains(t.Routed, a): // only a default route leads there
-		return meritDefaultRoute
+		return preferenceDefaultRoute
 	}
-	return meritNoRoute
+	return preferenceNoRoute
 }
 
 // sparePeers returns the NodePorts of the spare nodes, which are used if a pod's own node is unreachable. The endpoints are sorted, so the

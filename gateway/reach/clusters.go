@@ -17,8 +17,8 @@ type cluster struct {
 	objects   *snapshot.Snapshot
 	// joinedLater is set for every cluster but the one that joined first.
 	joinedLater bool
-	// overlaps names the earlier cluster that has, or may have, the same pod addresses.
-	overlaps string
+	// overlappingCluster names the earlier cluster that has, or may have, the same pod addresses.
+	overlappingCluster string
 	// blocks is the set of the pod CIDRs of its nodes.
 	blocks prefixMap[bool]
 }
@@ -87,12 +87,12 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 	p.podNetworks = map[string]PodNetwork{}
 	for i, c := range clusters {
 		if at := slices.IndexFunc(clusters[:i], c.mayOverlap); at >= 0 {
-			c.overlaps = clusters[at].name
-			p.podNetworks[c.qualifier] = PodNetwork{Overlaps: c.overlaps}
+			c.overlappingCluster = clusters[at].name
+			p.podNetworks[c.qualifier] = PodNetwork{Overlaps: c.overlappingCluster}
 		}
 	}
 	for _, n := range p.nodeList {
-		if n.cluster.overlaps != "" {
+		if n.cluster.overlappingCluster != "" {
 			n.blocks = nil
 			n.unproven = true // use the node's pod IPs only after a probe has succeeded
 		}
@@ -133,8 +133,8 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	case n == nil: // the pod's node is unknown
 		// A pod IP is unsafe if its cluster may not own its pod network: it is not the home cluster (""), or the home cluster overlaps an
 		// earlier cluster. An endpoint without a node name may not be a pod, so it is unsafe only inside another cluster's blocks.
-		later := b.Cluster != "" || t.PodNetworks[""].Overlaps != ""
-		return later && pod.Node != "" || t.inOtherCluster(b.Cluster, a)
+		mayNotOwnAddresses := b.Cluster != "" || t.PodNetworks[""].Overlaps != ""
+		return mayNotOwnAddresses && pod.Node != "" || t.inOtherCluster(b.Cluster, a)
 	case slices.Contains(n.Addresses[:], a): // a pod in the host network
 		return false
 	case n.Unproven: // the pod networks overlap or did so earlier, so require a successful probe
@@ -144,7 +144,7 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 		return false
 	}
 	// The address is outside its node's prefixes. Trust it only in the cluster that joined first, and only outside other clusters' blocks.
-	return n.Later || t.inOtherCluster(b.Cluster, a)
+	return n.JoinedLater || t.inOtherCluster(b.Cluster, a)
 }
 
 func (t *Table) inOtherCluster(qualifier string, a netip.Addr) bool {
@@ -162,5 +162,5 @@ func (p *Planner) inUse(c *cluster) bool {
 }
 
 func (c *cluster) whyNodePorts() string {
-	return "its pod network overlaps that of cluster " + c.overlaps + ", so only NodePorts are used"
+	return "its pod network overlaps that of cluster " + c.overlappingCluster + ", so only NodePorts are used"
 }

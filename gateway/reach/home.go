@@ -71,8 +71,8 @@ func (in *Input) externalPeers(u *model.Upstream) (servers []netip.Addr) {
 	return servers
 }
 
-// capturedServer returns a message if a route into another cluster would hijack the traffic to one of homeServers, and otherwise "".
-func (p *Planner) capturedServer(to netip.Prefix) string {
+// hijackReason returns a message if a route into another cluster would hijack the traffic to one of homeServers, and otherwise "".
+func (p *Planner) hijackReason(to netip.Prefix) string {
 	// homeServers is sorted, so the addresses inside the prefix are adjacent.
 	at, _ := slices.BinarySearchFunc(p.homeServers, to.Addr(), netip.Addr.Compare)
 	for ; at < len(p.homeServers) && to.Contains(p.homeServers[at]); at++ {
@@ -87,7 +87,7 @@ func (p *Planner) capturedServer(to netip.Prefix) string {
 // dropNodesInHomeBlocks disables each node of another cluster whose address is inside a pod block of the home cluster. No route may
 // cover a node's address, so such a node would otherwise cause the route to that block to be removed.
 func (p *Planner) dropNodesInHomeBlocks() {
-	if p.home.overlaps != "" { // there are no routes to the home cluster's pods anyway
+	if p.home.overlappingCluster != "" { // there are no routes to the home cluster's pods anyway
 		return
 	}
 	for _, n := range p.nodeList {

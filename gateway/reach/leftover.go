@@ -21,16 +21,16 @@ func (p *Planner) setRoutes(podPath *podPath, next []Route) {
 	}
 	// First turn all old routes into leftovers, and then take back the routes that next still contains, recording this path as their owner.
 	for _, r := range podPath.routes {
-		delete(p.holders, r.To)
+		delete(p.routeOwners, r.To)
 		p.leftovers[r.To] = &leftover{route: r}
 	}
 	for _, r := range next {
-		p.holders[r.To] = podPath
+		p.routeOwners[r.To] = podPath
 		delete(p.leftovers, r.To)
 	}
 	podPath.routes = slices.Clone(next)
 	p.routesChanged = true
-	p.unsettled = true // other nodes may be affected, so the planner must look at them again
+	p.needsAnotherRound = true // other nodes may be affected, so the planner must look at them again
 }
 
 // adoptInstalledRoutes takes over the routes that are installed when the daemon starts. Only the VIP process, which installs the routes,
@@ -39,12 +39,12 @@ func (p *Planner) adoptInstalledRoutes() {
 	if p.adopted {
 		return
 	}
-	p.adopted = p.in.Observed.Unavailable == "" // the VIP process has responded
+	p.adopted = p.in.Observed.UnavailableReason == "" // the VIP process has responded
 	p.routesChanged = true
 	for to, state := range p.in.Observed.Routes {
 		// Adopt each route that no path owns. Until the VIP process responds, the list comes from the kernel, and only routes without a
 		// tunnel are adopted.
-		if p.holders[to] == nil && (p.adopted || state.Route.direct()) {
+		if p.routeOwners[to] == nil && (p.adopted || state.Route.isOnLink()) {
 			p.leftovers[to] = &leftover{route: state.Route}
 		}
 	}
@@ -74,11 +74,11 @@ func (p *Planner) sweepLeftovers() {
 	}
 	needed := p.neededLeftovers(&due)
 	for to, l := range due.values {
-		first := l.nextCheck.IsZero()
+		isFirstCheck := l.nextCheck.IsZero()
 		// Also keep the route while the proxy may still use the peers of an earlier plan.
-		keep := needed[to] || !first && !p.in.Applied
+		keep := needed[to] || !isFirstCheck && !p.in.Applied
 		// Remove a route only if it was unneeded at two consecutive checks, which are one drain period apart.
-		if !first && !keep && !l.needed {
+		if !isFirstCheck && !keep && !l.needed {
 			delete(p.leftovers, to)
 			p.routesChanged = true
 			continue
@@ -92,11 +92,11 @@ func (p *Planner) sweepLeftovers() {
 func (p *Planner) isHarmful(r Route) bool {
 	options := &p.in.Options
 	// The route is forbidden if routes are disabled, if it needs a tunnel and VXLAN is disabled, or if its destination or next hop is denied.
-	if !options.Routes || !r.direct() && !options.VXLAN || p.guard.refuse(r.To) != "" || p.in.Deny.refuseNode(r.Via) != Allowed {
+	if !options.Routes || !r.isOnLink() && !options.VXLAN || p.guard.refuse(r.To) != "" || p.in.Deny.refuseNode(r.Via) != Allowed {
 		return true
 	}
 	// A route to a node of an additional cluster must not divert the traffic to a server that the main cluster uses.
-	if p.otherNodes[r.Via] && p.capturedServer(r.To) != "" {
+	if p.otherNodes[r.Via] && p.hijackReason(r.To) != "" {
 		return true
 	}
 	// The route is wrong if its pod CIDR now belongs to a node other than the next hop, and that node has endpoints in it.

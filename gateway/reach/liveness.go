@@ -205,7 +205,7 @@ func (p *Planner) unreachablePrefixes() []netip.Prefix {
 				d := &podPath.destinations[k]
 				// List the pod prefixes of a path that is down, except where a route to them is forbidden or could not be added. Single pod IPs
 				// outside the node's pod CIDRs can be numerous, so they are added only while the list is short.
-				if podPath.state == Down && d.refused == "" && d.blocker == "" && (!d.outsideBlocks || len(list) < maxRoutes/2) {
+				if podPath.state == Down && d.refusalReason == "" && d.routeError == "" && (!d.outsideBlocks || len(list) < maxRoutes/2) {
 					list = append(list, d.to)
 				}
 			}

@@ -16,8 +16,8 @@ type Desired struct {
 	Unreachable []netip.Prefix `json:"unreachable,omitempty"`
 	// Abandoned are endpoints that the cluster has removed, and whose node is dead. All TCP connections to them are reset.
 	Abandoned []netip.AddrPort `json:"abandoned,omitempty"`
-	// LowerPriority is the reason why other hosts should be preferred as owners of the VIPs, or "" if there is none.
-	LowerPriority string `json:"lowerPriority,omitempty"`
+	// LowerPriorityReason is the reason why other hosts should be preferred as owners of the VIPs, or "" if there is none.
+	LowerPriorityReason string `json:"lowerPriority,omitempty"`
 }
 
 // Route leads to pods of one node. All its addresses are of one family. It is comparable.
@@ -43,9 +43,9 @@ type Tunnel struct {
 
 // Observed is the kernel state that the VIP process has found. It may lag behind the newest Desired. Its maps are immutable.
 type Observed struct {
-	// Unavailable says why the VIP process does not answer; "" if it does. Routes is then read from the kernel, because routes
+	// UnavailableReason says why the VIP process does not answer; "" if it does. Routes is then read from the kernel, because routes
 	// outlive the process, and Neighbours is empty.
-	Unavailable string
+	UnavailableReason string
 	// Routes has an entry, by destination, for each desired route that the VIP process has tried to install.
 	Routes map[netip.Prefix]RouteState
 	// Neighbours has an entry for each watched address whose state is known.

@@ -13,13 +13,13 @@ import (
 // node is the planner's state for a Kubernetes Node: how this host reaches the node's pods and NodePorts, and whether that works. A
 // "block" is a pod CIDR. Arrays of size families are indexed by IP family.
 type node struct {
-	object     *snapshot.Node // outside the home cluster, its name has a cluster prefix, as in "green/n1"
-	addresses  []netip.Addr   // all addresses in the Node object
-	sites      [families]site // its address and next hop
-	ignored    string         // why it gets neither routes nor probes
-	blocks     []netip.Prefix
-	blocksFrom string    // the source from which the blocks were read
-	problems   []Problem // problems with its addresses and blocks
+	object       *snapshot.Node // outside the home cluster, its name has a cluster prefix, as in "green/n1"
+	addresses    []netip.Addr   // all addresses in the Node object
+	sites        [families]site // its address and next hop
+	ignoreReason string         // why it gets neither routes nor probes
+	blocks       []netip.Prefix
+	blocksFrom   string    // the source from which the blocks were read
+	problems     []Problem // problems with its addresses and blocks
 
 	cluster *cluster
 	// probeName identifies the node in probe keys. It stays the same if the node's cluster prefix changes.
@@ -70,13 +70,13 @@ const maxPerNode = 1024
 type destination struct {
 	to            netip.Prefix
 	hop           hop    // the next hop that the host uses if headgate adds no route
-	refused       string // why headgate must not add a route, or ""
+	refusalReason string // why headgate must not add a route, or ""
 	outsideBlocks bool   // the address is in none of its node's blocks
-	lender        *node  // the other node whose block contains the address, if any
+	blockOwner    *node  // the other node whose block contains the address, if any
 	endpoints     []nodeEndpoint
 	// routeError says why a needed route could not be added. routePending is set while the route is being added.
-	blocker string
-	waiting bool
+	routeError   string
+	routePending bool
 }
 
 // assignDestinations groups the endpoints of a node into destinations, and assigns each destination to one of the node's paths.
@@ -94,10 +94,10 @@ func (p *Planner) assignDestinations(n *node) {
 			next[2*f] = append(next[2*f], d)
 			continue
 		}
-		d.waiting = !wasManaged[d.to] // a new destination has no route yet
+		d.routePending = !wasManaged[d.to] // a new destination has no route yet
 		// Somebody has removed the host's route to these pods: either an exact route is gone, or only the default route is left. If the node
 		// is on a connected network, add headgate's route at once, instead of first probing the default route.
-		if hadRoute[d.to] && (d.waiting || d.hop.To.Bits() <= 0) && n.sites[f].route.direct() {
+		if hadRoute[d.to] && (d.routePending || d.hop.To.Bits() <= 0) && n.sites[f].route.isOnLink() {
 			n.managedPath(f).useOwnRoutes = true
 		}
 		next[2*f+1] = append(next[2*f+1], d)
@@ -123,7 +123,7 @@ func (n *node) previousDestinations() (managed, routed map[netip.Prefix]bool) {
 
 // buildDestinations returns the node's destinations, each with its endpoints.
 func (p *Planner) buildDestinations(n *node) []destination {
-	if n.ignored != "" {
+	if n.ignoreReason != "" {
 		return nil
 	}
 	var all []destination
@@ -137,13 +137,13 @@ func (p *Planner) buildDestinations(n *node) []destination {
 		_, d.hop = p.hops.find(to)
 		// The node's own blocks were validated earlier. Any other address comes from an EndpointSlice, so check that a route to it is safe.
 		if _, owner := p.blocks.find(to); owner != n {
-			d.outsideBlocks, d.lender, d.refused = true, owner, p.guard.refuse(to)
+			d.outsideBlocks, d.blockOwner, d.refusalReason = true, owner, p.guard.refuse(to)
 			// A node of an additional cluster must not divert the traffic to a server that the home (main) cluster uses.
-			if d.refused == "" && !n.cluster.isHome() {
-				d.refused = p.capturedServer(to)
+			if d.refusalReason == "" && !n.cluster.isHome() {
+				d.refusalReason = p.hijackReason(to)
 			}
-			if d.refused == "" && owner == nil && len(p.guard.podCIDRs) == 0 && !isPrivate(to.Addr()) {
-				d.refused = "it is a public address in no node's block; list its network in reach.podCIDRs"
+			if d.refusalReason == "" && owner == nil && len(p.guard.podCIDRs) == 0 && !isPrivate(to.Addr()) {
+				d.refusalReason = "it is a public address in no node's block; list its network in reach.podCIDRs"
 			}
 		}
 		index[to] = len(all)
@@ -155,21 +155,21 @@ func (p *Planner) buildDestinations(n *node) []destination {
 			add(block)
 		}
 	}
-	for _, u := range n.endpoints {
+	for _, endpoint := range n.endpoints {
 		// Beyond maxPerNode destinations, skip the endpoints that would need a route to a single IP.
-		if to := p.destinationOf(n, u); to.IsValid() && (len(all) < maxPerNode || !to.IsSingleIP()) {
+		if to := p.destinationOf(n, endpoint); to.IsValid() && (len(all) < maxPerNode || !to.IsSingleIP()) {
 			d := add(to)
-			d.endpoints = append(d.endpoints, u)
+			d.endpoints = append(d.endpoints, endpoint)
 		}
 	}
 	return all
 }
 
 // destinationOf returns the prefix by which an endpoint is routed, or the zero prefix if the endpoint is not in the pod network.
-func (p *Planner) destinationOf(n *node, u nodeEndpoint) netip.Prefix {
-	a := u.address.Addr()
+func (p *Planner) destinationOf(n *node, endpoint nodeEndpoint) netip.Prefix {
+	a := endpoint.address.Addr()
 	// No route is needed if the Service only uses NodePorts, or for a special address, or for a hostNetwork pod.
-	if !u.settings.wantsPods() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
+	if !endpoint.settings.wantsPods() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
 		return netip.Prefix{}
 	}
 	block, owner := p.blocks.find(singleIPPrefix(a))
@@ -178,21 +178,21 @@ func (p *Planner) destinationOf(n *node, u nodeEndpoint) netip.Prefix {
 	case owner == nil && n.cluster.joinedLater, owner != nil && owner.cluster != n.cluster:
 		return netip.Prefix{}
 	// A manually written endpoint outside the node's blocks is routed only if it is in no other node's block, and within reach.podCIDRs.
-	case owner != n && u.byHand && (owner != nil || !contains(p.guard.podCIDRs, a)):
+	case owner != n && endpoint.byHand && (owner != nil || !contains(p.guard.podCIDRs, a)):
 		return netip.Prefix{}
 	case owner != n:
 		return singleIPPrefix(a)
 	}
 	// If the host has a route that is more specific than the block, that route decides, so it becomes a destination of its own.
-	if foreign, _ := p.hops.find(singleIPPrefix(a)); foreign.Bits() > block.Bits() {
-		return foreign
+	if hostRoute, _ := p.hops.find(singleIPPrefix(a)); hostRoute.Bits() > block.Bits() {
+		return hostRoute
 	}
 	return block
 }
 
 // hasReadyPod reports whether a ready pod of this node has the address.
 func (n *node) hasReadyPod(a netip.Addr) bool {
-	at, _ := slices.BinarySearchFunc(n.endpoints, a, func(u nodeEndpoint, a netip.Addr) int { return u.address.Addr().Compare(a) })
+	at, _ := slices.BinarySearchFunc(n.endpoints, a, func(endpoint nodeEndpoint, a netip.Addr) int { return endpoint.address.Addr().Compare(a) })
 	for ; at < len(n.endpoints) && n.endpoints[at].address.Addr() == a; at++ {
 		if !n.endpoints[at].draining {
 			return true
@@ -205,7 +205,7 @@ func (n *node) hasReadyPod(a netip.Addr) bool {
 func (p *Planner) updateNode(n *node) {
 	p.readNeighbours(n)
 	// Build the new state in a reused buffer. It is copied at the end, and only if it differs from the current state.
-	next := NodeState{Dead: n.dead, Avoid: !n.object.Ready || n.object.Excluded, Pods: p.spans[:0]}
+	next := NodeState{Dead: n.dead, AvoidNodePort: !n.object.Ready || n.object.Excluded, Pods: p.prefixBuffer[:0]}
 	// Advance each path's state machine, and record the state of each destination.
 	for i := range n.paths {
 		podPath := &n.paths[i]
@@ -217,8 +217,8 @@ func (p *Planner) updateNode(n *node) {
 			next.Pods = append(next.Pods, PrefixState{d.to, podPath.way, podPath.stateOf(d)})
 		}
 	}
-	next.Later = n.cluster.joinedLater && n.ignored == ""
-	next.Unproven = n.unproven && n.ignored == ""
+	next.JoinedLater = n.cluster.joinedLater && n.ignoreReason == ""
+	next.Unproven = n.unproven && n.ignoreReason == ""
 	for f, silent := range n.silent {
 		if silent { // mark the node's own address as down too, for hostNetwork pods
 			next.Pods = append(next.Pods, PrefixState{singleIPPrefix(n.sites[f].neighbour), WayNone, Down})
@@ -226,7 +226,7 @@ func (p *Planner) updateNode(n *node) {
 	}
 	// Sort the longest prefixes first, so that the first match is the most specific.
 	slices.SortStableFunc(next.Pods, func(a, b PrefixState) int { return cmp.Compare(b.To.Bits(), a.To.Bits()) })
-	p.spans = next.Pods
+	p.prefixBuffer = next.Pods
 	for f := range families {
 		next.Addresses[f], next.NodePorts[f] = n.sites[f].address, p.updateNodePort(n, f, &next)
 	}
@@ -237,47 +237,47 @@ func (p *Planner) updateNode(n *node) {
 }
 
 // updateNodePort returns the state of a node's NodePorts. They are probed only while some backend needs them.
-func (p *Planner) updateNodePort(n *node, f family, pods *NodeState) State {
-	s := &n.sites[f]
-	c := &n.nodePortChecks[f]
-	if !s.hop.usable() || n.dead || n.silent[f] || n.linkDown {
-		p.stopCheck(c)
+func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State {
+	nodeSite := &n.sites[f]
+	check := &n.nodePortChecks[f]
+	if !nodeSite.hop.usable() || n.dead || n.silent[f] || n.linkDown {
+		p.stopCheck(check)
 		return Down
 	}
 	// A spare node is also probed on the NodePorts of Services whose own nodes are unreachable (see findSpares).
-	spare := len(p.sparePorts[f]) > 0 && slices.Contains(p.spares, n.object.Name)
+	isSpare := len(p.sparePorts[f]) > 0 && slices.Contains(p.spares, n.object.Name)
 	// Choose the ports to probe again if their inputs may have changed.
-	if c.stale || spare || n.state == nil || !slices.Equal(pods.Pods, n.state.Pods) {
-		endpoints := p.endpointsNeedingNodePort(n, f, pods)
-		if spare {
+	if check.stale || isSpare || n.state == nil || !slices.Equal(nodeState.Pods, n.state.Pods) {
+		endpoints := p.endpointsNeedingNodePort(n, f, nodeState)
+		if isSpare {
 			endpoints = append(endpoints, endpointsInCluster(n.cluster, p.sparePorts[f])...)
 		}
-		for i, u := range endpoints {
-			endpoints[i].address = netip.AddrPortFrom(s.address, u.settings.NodePort)
+		for i, endpoint := range endpoints {
+			endpoints[i].address = netip.AddrPortFrom(nodeSite.address, endpoint.settings.NodePort)
 		}
-		p.setCandidates(c, ProbeKey{n.probeName, f == ipv6, string(WayNodePort) + " " + s.address.String()}, endpoints)
-		c.stale = spare // so that its candidates are updated when it is no longer a spare
+		p.setCandidates(check, ProbeKey{n.probeName, f == ipv6, string(WayNodePort) + " " + nodeSite.address.String()}, endpoints)
+		check.stale = isSpare // so that its candidates are updated when it is no longer a spare
 	}
-	state := p.evaluateCheck(c)
+	state := p.evaluateCheck(check)
 	// A probe counts a TCP reset as success. But if a TCP NodePort has never accepted a connection, kube-proxy does not forward it.
-	if state == Up && !c.connected && !c.udpOnly {
+	if state == Up && !check.connected && !check.udpOnly {
 		return Down
 	}
 	return state
 }
 
 // endpointsNeedingNodePort returns the node's endpoints that may use a NodePort, and whose pod IP is down, unsafe or not wanted.
-func (p *Planner) endpointsNeedingNodePort(n *node, f family, pods *NodeState) []nodeEndpoint {
+func (p *Planner) endpointsNeedingNodePort(n *node, f family, nodeState *NodeState) []nodeEndpoint {
 	var endpoints []nodeEndpoint
-	for _, u := range n.endpoints {
-		if !u.settings.allowsNodePort() || familyOf(u.address.Addr()) != f {
+	for _, endpoint := range n.endpoints {
+		if !endpoint.settings.allowsNodePort() || familyOf(endpoint.address.Addr()) != f {
 			continue
 		}
-		way, state := pods.find(u.address.Addr())
+		way, state := nodeState.find(endpoint.address.Addr())
 		// If another cluster may have the same pod IPs, an IP is unsafe until a probe has succeeded. WayDirect is never probed.
-		unsafe := (pods.Later || pods.Unproven) && (way == WayDirect || state != Up)
-		if state == Down || unsafe || !u.settings.wantsPods() {
-			endpoints = append(endpoints, u)
+		unsafe := (nodeState.JoinedLater || nodeState.Unproven) && (way == WayDirect || state != Up)
+		if state == Down || unsafe || !endpoint.settings.wantsPods() {
+			endpoints = append(endpoints, endpoint)
 		}
 	}
 	return endpoints
@@ -286,7 +286,7 @@ func (p *Planner) endpointsNeedingNodePort(n *node, f family, pods *NodeState) [
 // endpointsInCluster returns the endpoints of one cluster. This matters because the same NodePort leads to a different Service in each
 // cluster.
 func endpointsInCluster(c *cluster, endpoints []nodeEndpoint) []nodeEndpoint {
-	return slices.DeleteFunc(slices.Clone(endpoints), func(u nodeEndpoint) bool { return u.settings.Cluster != c.qualifier })
+	return slices.DeleteFunc(slices.Clone(endpoints), func(endpoint nodeEndpoint) bool { return endpoint.settings.Cluster != c.qualifier })
 }
 
 // maxSpares is the number of spare nodes per cluster. Their NodePorts are used if a pod's own node is unreachable. Three are enough to
@@ -300,7 +300,7 @@ func (p *Planner) findSpares() bool {
 	sparesIn := map[*cluster]int{}
 	for _, n := range p.nodeList {
 		// The first healthy nodes of each cluster are its spares.
-		if sparesIn[n.cluster] < maxSpares && !n.state.Avoid && !n.dead && n.ignored == "" {
+		if sparesIn[n.cluster] < maxSpares && !n.state.AvoidNodePort && !n.dead && n.ignoreReason == "" {
 			sparesIn[n.cluster]++
 			spares = append(spares, n.object.Name)
 		}
@@ -310,7 +310,7 @@ func (p *Planner) findSpares() bool {
 			hasPods := n.nodePortChecks[f].active() || len(n.managedPath(f).destinations)+len(n.hostRoutedPath(f).destinations) > 0
 			if hasPods && n.state.NodePorts[f] == Down && !n.dead && len(endpointsInCluster(n.cluster, ports[f])) < MaxProbeTargets {
 				ports[f] = append(ports[f],
-					slices.DeleteFunc(p.endpointsNeedingNodePort(n, f, n.state), func(u nodeEndpoint) bool { return u.settings.Local })...)
+					slices.DeleteFunc(p.endpointsNeedingNodePort(n, f, n.state), func(endpoint nodeEndpoint) bool { return endpoint.settings.Local })...)
 			}
 		}
 	}

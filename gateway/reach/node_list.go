@@ -90,8 +90,8 @@ func (p *Planner) followRenames(all []listedNode) {
 		}
 	}
 	renamed := func(n *node) bool {
-		name, stays := names[machineOf(n.object)]
-		return stays && name != n.object.Name
+		name, stillExists := names[machineOf(n.object)]
+		return stillExists && name != n.object.Name
 	}
 	if !slices.ContainsFunc(p.nodeList, renamed) {
 		return
@@ -100,7 +100,7 @@ func (p *Planner) followRenames(all []listedNode) {
 	// Index the nodes by their new names.
 	p.nodes = map[string]*node{}
 	for _, n := range p.nodeList {
-		if name, stays := names[machineOf(n.object)]; stays && p.nodes[name] == nil {
+		if name, stillExists := names[machineOf(n.object)]; stillExists && p.nodes[name] == nil {
 			p.nodes[name] = n
 			n.published = nil // forces a new Table
 		} else {

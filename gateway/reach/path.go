@@ -42,8 +42,8 @@ type podPath struct {
 	state State
 }
 
-// direct reports whether r leads to a node on a connected network.
-func (r Route) direct() bool { return r.Via.IsValid() && r.Tunnel == Tunnel{} }
+// isOnLink reports whether r leads to a node on a connected network.
+func (r Route) isOnLink() bool { return r.Via.IsValid() && r.Tunnel == Tunnel{} }
 
 // hostRoute returns the route that the host uses if headgate adds none. It looks at the first destination with endpoints, or else at
 // the first destination.
@@ -55,9 +55,9 @@ func (pa *podPath) hostRoute() *hop {
 // stateOf returns the state of one destination. It is worse than the path's state if its route has failed or is still being added.
 func (pa *podPath) stateOf(d *destination) State {
 	switch {
-	case d.blocker != "":
+	case d.routeError != "":
 		return Down
-	case d.waiting && pa.state == Up:
+	case d.routePending && pa.state == Up:
 		return Pending
 	}
 	return pa.state
@@ -95,7 +95,7 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 	// This is the path's first failure. The planner updates all nodes in several rounds, so postpone the decision to the next round, when
 	// the new probe results of the other nodes are known.
 	case state == Down && path.state == Pending && p.round == 0:
-		p.unsettled = true // requests another round
+		p.needsAnotherRound = true // requests another round
 	case state == Down:
 		p.handleProbeFailure(n, path)
 	// There is nothing left to probe, so forget the earlier failure.
@@ -113,8 +113,8 @@ func (pa *podPath) hasOwnRoutes() bool { return pa.way == WayRoute || pa.way == 
 // canRoute reports whether headgate could add a route: the host has no exact route, the node has a next hop, the process that installs
 // routes is available, and at least one destination is allowed.
 func (p *Planner) canRoute(n *node, path *podPath) bool {
-	return !path.hostRouted && n.sites[path.family].route.Via.IsValid() && p.in.Observed.Unavailable == "" &&
-		slices.ContainsFunc(path.destinations, func(d destination) bool { return d.refused == "" })
+	return !path.hostRouted && n.sites[path.family].route.Via.IsValid() && p.in.Observed.UnavailableReason == "" &&
+		slices.ContainsFunc(path.destinations, func(d destination) bool { return d.refusalReason == "" })
 }
 
 // needsRoutes reports whether it is clear without a probe that the host's own routes do not work.
@@ -135,12 +135,12 @@ func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 			return true
 		}
 		// The pod's address is in another node's pod CIDR. If headgate or the host routes that CIDR to that node, the pod needs its own route.
-		if d.lender != nil && (d.lender.managedPath(path.family).useOwnRoutes || slices.Contains(d.lender.addresses, d.hop.Via)) {
+		if d.blockOwner != nil && (d.blockOwner.managedPath(path.family).useOwnRoutes || slices.Contains(d.blockOwner.addresses, d.hop.Via)) {
 			return true
 		}
 	}
 	// If this path has no experience of its own yet, follow the other nodes behind the same host route.
-	return path.failedTrials == 0 && !path.hostWorked && p.evidence[n.hostRouteKey(path)] == Down
+	return path.failedTrials == 0 && !path.hostWorked && p.hostRouteStates[n.hostRouteKey(path)] == Down
 }
 
 // updatePathRoutes sets the method of a path and the routes that it needs.
@@ -150,7 +150,7 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 	via := n.sites[path.family].route
 	way := WayExisting
 	switch {
-	case path.useOwnRoutes && via.direct():
+	case path.useOwnRoutes && via.isOnLink():
 		way = WayRoute
 	case path.useOwnRoutes && via.Via.IsValid():
 		way = WayVXLAN
@@ -168,49 +168,49 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 	path.via = via
 	// Collect the routes that are allowed, and record for each destination whether its route is installed.
 	routes := p.routeBuffer[:0]
-	broken := false
+	installFailed := false
 	for i := range path.destinations {
 		d := &path.destinations[i]
-		blocker := ""
-		waiting := false
+		routeError := ""
+		routePending := false
 		if path.hasOwnRoutes() {
-			if blocker = p.routeBlocker(path, d); blocker == "" {
+			if routeError = p.whyRouteIsForbidden(path, d); routeError == "" {
 				via.To = d.to
 				routes = append(routes, via)
-				blocker, waiting = p.installStatus(via)
-				broken = broken || blocker != ""
+				routeError, routePending = p.installStatus(via)
+				installFailed = installFailed || routeError != ""
 				// Hide a failed installation for repairTime, because the route may be restored by then.
-				if blocker != "" && p.repairing(path) {
-					blocker = ""
-					waiting = d.waiting
+				if routeError != "" && p.repairing(path) {
+					routeError = ""
+					routePending = d.routePending
 				}
 			}
 		}
-		path.check.stale = path.check.stale || blocker != d.blocker || waiting != d.waiting
-		d.blocker = blocker
-		d.waiting = waiting
+		path.check.stale = path.check.stale || routeError != d.routeError || routePending != d.routePending
+		d.routeError = routeError
+		d.routePending = routePending
 	}
-	if !broken {
+	if !installFailed {
 		path.brokenSince = time.Time{}
 	}
 	p.routeBuffer = routes
 	p.setRoutes(path, routes)
 }
 
-// routeBlocker returns the reason why a destination gets no route, or "". Among other things, it keeps an EndpointSlice from hijacking the
+// whyRouteIsForbidden returns the reason why a destination gets no route, or "". Among other things, it keeps an EndpointSlice from hijacking the
 // address of another pod.
-func (p *Planner) routeBlocker(path *podPath, d *destination) string {
-	if d.refused != "" {
-		return d.refused
+func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
+	if d.refusalReason != "" {
+		return d.refusalReason
 	}
-	if d.lender != nil && d.lender.hasReadyPod(d.to.Addr()) {
-		return "a pod on node " + d.lender.object.Name + " has the same address"
+	if d.blockOwner != nil && d.blockOwner.hasReadyPod(d.to.Addr()) {
+		return "a pod on node " + d.blockOwner.object.Name + " has the same address"
 	}
-	if holder := p.holders[d.to]; holder != nil && holder != path {
+	if holder := p.routeOwners[d.to]; holder != nil && holder != path {
 		return "another node has the same address"
 	}
 	// At the limit, refuse new routes to single pods, but keep existing routes, including those that are draining (leftovers).
-	if d.outsideBlocks && len(p.holders)+len(p.leftovers) >= maxRoutes && p.holders[d.to] == nil && p.leftovers[d.to] == nil {
+	if d.outsideBlocks && len(p.routeOwners)+len(p.leftovers) >= maxRoutes && p.routeOwners[d.to] == nil && p.leftovers[d.to] == nil {
 		return "this host has too many routes to single pods"
 	}
 	return ""
@@ -221,7 +221,7 @@ func (p *Planner) installStatus(r Route) (failure string, waiting bool) {
 	switch o := p.in.Observed.Routes[r.To]; {
 	case o.Route == r:
 		return o.Error, false
-	case p.in.Observed.Unavailable != "":
+	case p.in.Observed.UnavailableReason != "":
 		return noVIPProcess, false
 	}
 	return "", true
@@ -239,12 +239,12 @@ func (p *Planner) repairing(path *podPath) bool {
 
 // probePath checks the pods whose route is installed.
 func (p *Planner) probePath(n *node, path *podPath) State {
-	c := &path.check
+	check := &path.check
 	if !path.brokenSince.IsZero() && p.repairing(path) { // a probe would fail while a route is being restored
-		p.stopCheck(c)
+		p.stopCheck(check)
 		return Pending
 	}
-	if c.stale { // choose the endpoints to probe again
+	if check.stale { // choose the endpoints to probe again
 		var endpoints []nodeEndpoint
 		// Until headgate's route has been tried, probe only addresses in the node's pod CIDRs. Any other address may be a server elsewhere,
 		// whose response would prove nothing.
@@ -253,19 +253,19 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 		}
 		blocksOnly := !path.useOwnRoutes && path.failedTrials == 0 && p.canRoute(n, path) && slices.ContainsFunc(path.destinations, inBlock)
 		for _, d := range path.destinations {
-			if d.blocker == "" && !d.waiting && (!blocksOnly || !d.outsideBlocks) {
+			if d.routeError == "" && !d.routePending && (!blocksOnly || !d.outsideBlocks) {
 				endpoints = append(endpoints, d.endpoints...)
 			}
 		}
 		// The method is part of the probe's key, so changing it discards the old results.
 		method := fmt.Sprintf("%s %t %s %s", path.way, path.hostRouted, path.via.Via, path.via.Tunnel.MAC)
-		p.setCandidates(c, ProbeKey{n.probeName, path.family == ipv6, method}, endpoints)
+		p.setCandidates(check, ProbeKey{n.probeName, path.family == ipv6, method}, endpoints)
 	}
-	state := p.evaluateCheck(c)
+	state := p.evaluateCheck(check)
 	// A probe counts a TCP reset as success. But on a default route that has never worked, a firewall may have sent the reset, so require
 	// an accepted connection. UDP-only pods can only send resets, so those are distrusted only if adding a route is the likely fix.
-	if state == Up && !c.connected && path.way == WayDefault && !path.hostWorked &&
-		(!c.udpOnly || p.canRoute(n, path) && p.routeIsLikely(n, path)) {
+	if state == Up && !check.connected && path.way == WayDefault && !path.hostWorked &&
+		(!check.udpOnly || p.canRoute(n, path) && p.routeIsLikely(n, path)) {
 		return Down
 	}
 	return state
@@ -273,20 +273,20 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 
 // handleProbeFailure marks a path as down, and switches between the host's routes and headgate's routes if that may help.
 func (p *Planner) handleProbeFailure(n *node, path *podPath) {
-	first := path.state != Down
+	isFirstFailure := path.state != Down
 	path.state = Down
 	switch {
 	case path.check.searching() && !p.routeIsLikely(n, path): // try the other pods first
 	// The host's routes have failed, so try headgate's. After a first failure, the path is not reported as down until that is done.
 	case !path.useOwnRoutes && p.canRoute(n, path) && !p.waitingUntil(path.nextTrial):
-		path.useOwnRoutes, p.unsettled = true, true
-		if first {
+		path.useOwnRoutes, p.needsAnotherRound = true, true
+		if isFirstFailure {
 			path.state = Pending
 		}
 	// headgate's routes have never worked. Give them up if the tunnel gets no reply at all, or if the host's route has worked for this
 	// node or works for another.
 	case path.hasOwnRoutes() && !path.ownWorked &&
-		(path.way == WayVXLAN && !path.rejects() || path.hostWorked || p.evidence[n.hostRouteKey(path)] == Up):
+		(path.way == WayVXLAN && !path.rejects() || path.hostWorked || p.hostRouteStates[n.hostRouteKey(path)] == Up):
 		// The routes did not help, and would mask a recovery of the host's own route. They never carried a request, so remove them without
 		// draining.
 		routes := path.routes
@@ -298,7 +298,7 @@ func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 		backoff := retry.Backoff{Initial: firstDelay, Max: firstDelay << maxDoublings}
 		path.nextTrial = p.in.Now.Add(backoff.Delay(path.failedTrials))
 		path.useOwnRoutes = false
-		p.unsettled = true
+		p.needsAnotherRound = true
 		path.failedTrials++
 	}
 }
@@ -306,7 +306,7 @@ func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 // routeIsLikely reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is the
 // usual case: the node is on a connected network, and nothing suggests that the default route leads to pods.
 func (p *Planner) routeIsLikely(n *node, path *podPath) bool {
-	return path.way == WayDefault && n.sites[path.family].route.direct() && !path.hostWorked && p.evidence[n.hostRouteKey(path)] != Up
+	return path.way == WayDefault && n.sites[path.family].route.isOnLink() && !path.hostWorked && p.hostRouteStates[n.hostRouteKey(path)] != Up
 }
 
 // hostRouteKey identifies one of the host's routes, as used for the pods of one cluster.
@@ -319,9 +319,9 @@ func (n *node) hostRouteKey(path *podPath) hostRouteKey {
 	return hostRouteKey{path.hostRoute().To, n.cluster.name}
 }
 
-// gatherEvidence records for each of the host's routes whether it leads to pods: Up if it works for some node, and Down if only
+// collectHostRouteStates records for each of the host's routes whether it leads to pods: Up if it works for some node, and Down if only
 // headgate's routes work. The result is applied to nodes that have no pods to probe.
-func (p *Planner) gatherEvidence() map[hostRouteKey]State {
+func (p *Planner) collectHostRouteStates() map[hostRouteKey]State {
 	evidence := map[hostRouteKey]State{}
 	for _, n := range p.nodeList {
 		for f := range families {

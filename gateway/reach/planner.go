@@ -90,25 +90,25 @@ type Planner struct {
 	// otherNodes is true for the node addresses of clusters other than the home. It remembers a deleted node while a route leads to it.
 	otherNodes map[netip.Addr]bool
 
-	adopted   bool                       // the routes from before the daemon's start are known
-	holders   map[netip.Prefix]*podPath  // the path that owns each route
-	leftovers map[netip.Prefix]*leftover // routes that are draining before their removal
-	desired   Desired
-	abandoned map[netip.AddrPort]time.Time // endpoints whose connections are reset, with their expiry
+	adopted     bool                       // the routes from before the daemon's start are known
+	routeOwners map[netip.Prefix]*podPath  // the path that owns each route
+	leftovers   map[netip.Prefix]*leftover // routes that are draining before their removal
+	desired     Desired
+	abandoned   map[netip.AddrPort]time.Time // endpoints whose connections are reset, with their expiry
 
-	evidence     map[hostRouteKey]State   // whether each of the host's routes leads to pods
-	spares       []string                 // nodes whose NodePorts serve as a fallback
-	sparePorts   [families][]nodeEndpoint // the endpoints whose NodePorts are probed on the spares
-	freezeReason string                   // if most nodes were lost at once, the reason for keeping their last good state
-	frozenSince  time.Time
+	hostRouteStates map[hostRouteKey]State   // whether each of the host's routes leads to pods
+	spares          []string                 // nodes whose NodePorts serve as a fallback
+	sparePorts      [families][]nodeEndpoint // the endpoints whose NodePorts are probed on the spares
+	freezeReason    string                   // if most nodes were lost at once, the reason for keeping their last good state
+	frozenSince     time.Time
 
 	// The following fields are the working state of one call of Plan.
 	routesChanged, targetsChanged bool
-	unsettled                     bool // a step for one node may have changed something for another
+	needsAnotherRound             bool // a step for one node may have changed something for another
 	round                         int  // the iteration of updateUntilStable
 	recheck                       []ProbeKey
 	nextPlanAt                    time.Time
-	spans                         []PrefixState // reused buffer
+	prefixBuffer                  []PrefixState // reused buffer
 	routeBuffer                   []Route
 }
 
@@ -116,7 +116,7 @@ type Planner struct {
 func NewPlanner() *Planner {
 	return &Planner{
 		in: Input{Snapshot: &snapshot.Snapshot{}}, last: Plan{Table: &Table{}}, abandoned: map[netip.AddrPort]time.Time{},
-		settings: map[string]*BackendSettings{}, holders: map[netip.Prefix]*podPath{}, leftovers: map[netip.Prefix]*leftover{},
+		settings: map[string]*BackendSettings{}, routeOwners: map[netip.Prefix]*podPath{}, leftovers: map[netip.Prefix]*leftover{},
 	}
 }
 
@@ -149,7 +149,7 @@ func (p *Planner) Plan(in Input) Plan {
 	p.sweepLeftovers()
 	p.last = Plan{
 		Table: p.buildTable(), Desired: p.buildDesired(), Targets: p.probeTargets(), Recheck: p.recheck,
-		Problems: p.problems(), Waiting: slices.ContainsFunc(p.nodeList, (*node).waiting), Next: p.nextPlanAt,
+		Problems: p.problems(), Waiting: slices.ContainsFunc(p.nodeList, (*node).hasPendingWork), Next: p.nextPlanAt,
 	}
 	p.routesChanged = false
 	p.targetsChanged = false
@@ -164,13 +164,13 @@ func (in *Input) topologyChanged(old *Input) bool {
 // updateUntilStable updates all nodes repeatedly until nothing changes, because one node's result can affect the others.
 func (p *Planner) updateUntilStable() {
 	for p.round = range maxRounds {
-		p.unsettled = false
+		p.needsAnotherRound = false
 		for _, n := range p.nodeList {
 			p.updateNode(n)
 		}
-		before := p.evidence
-		p.evidence = p.gatherEvidence()
-		if !p.findSpares() && !p.unsettled && maps.Equal(before, p.evidence) { // findSpares reports whether the spares have changed
+		before := p.hostRouteStates
+		p.hostRouteStates = p.collectHostRouteStates()
+		if !p.findSpares() && !p.needsAnotherRound && maps.Equal(before, p.hostRouteStates) { // findSpares reports whether the spares have changed
 			return
 		}
 	}
@@ -191,8 +191,8 @@ func (p *Planner) waitingUntil(t time.Time) bool {
 func (p *Planner) buildTable() *Table {
 	old := p.last.Table
 	changed := len(old.Nodes) != len(p.nodeList)
-	up := false
-	down := false
+	anyProbeUp := false
+	anyProbeDown := false
 	for _, n := range p.nodeList {
 		if s := p.stateToPublish(n); s != n.published && !s.equal(n.published) {
 			n.published = s
@@ -203,12 +203,12 @@ func (p *Planner) buildTable() *Table {
 		}
 		for i := range n.paths {
 			path := &n.paths[i]
-			up, down = up || path.state == Up && path.check.active(), down || path.state == Down && path.check.active()
+			anyProbeUp, anyProbeDown = anyProbeUp || path.state == Up && path.check.active(), anyProbeDown || path.state == Down && path.check.active()
 		}
 	}
-	next := &Table{Spares: p.spares, Blocked: down && !up, Routed: p.routed, PodNetworks: p.podNetworks}
+	next := &Table{Spares: p.spares, AllProbesFail: anyProbeDown && !anyProbeUp, Routed: p.routed, PodNetworks: p.podNetworks}
 	if p.freezeReason != "" { // keep the last good value, as for the nodes
-		next.Blocked = old.Blocked
+		next.AllProbesFail = old.AllProbesFail
 	}
 	if !changed && next.equalExceptNodes(old) {
 		return old
@@ -230,7 +230,7 @@ func (p *Planner) buildDesired() *Desired {
 	}
 	d.Watch = p.addressesToWatch()
 	d.Unreachable = p.unreachablePrefixes()
-	d.LowerPriority = p.freezeReason // while frozen, other hosts should be preferred for the VIPs
+	d.LowerPriorityReason = p.freezeReason // while frozen, other hosts should be preferred for the VIPs
 	return new(*d)
 }
 
@@ -257,13 +257,13 @@ func (p *Planner) probeTargets() map[ProbeKey][]netip.AddrPort {
 }
 
 // hasPendingWork reports whether a probe of the node is still looking for a pod that answers, or a route to endpoints is being added.
-func (n *node) waiting() bool {
+func (n *node) hasPendingWork() bool {
 	for _, c := range n.checks() {
 		if c.active() && c.searching() {
 			return true
 		}
 	}
-	waits := func(d destination) bool { return d.waiting && len(d.endpoints) > 0 }
+	waits := func(d destination) bool { return d.routePending && len(d.endpoints) > 0 }
 	return slices.ContainsFunc(n.managedPath(ipv4).destinations, waits) || slices.ContainsFunc(n.managedPath(ipv6).destinations, waits)
 }
 

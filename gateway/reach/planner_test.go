@@ -97,7 +97,7 @@ func TestARouteIsRemovedOnlyAfterDraining(t *testing.T) {
 func TestARestartChangesNothing(t *testing.T) {
 	for name, change := range map[string]func(*world){
 		"plain":                   func(*world) {},
-		"without the VIP process": func(w *world) { w.Observed.Unavailable = "gone" },
+		"without the VIP process": func(w *world) { w.Observed.UnavailableReason = "gone" },
 		"without Nodes":           func(w *world) { w.cluster.Nodes = nil },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -107,7 +107,7 @@ func TestARestartChangesNothing(t *testing.T) {
 			change(w)
 			for i := range 12 {
 				if w.Now = w.Now.Add(time.Hour); i == 6 {
-					w.Observed.Unavailable = ""
+					w.Observed.UnavailableReason = ""
 				}
 				w.step()
 				w.expectNow(allRoutes, allPods)
@@ -134,10 +134,10 @@ func TestStaleRoutes(t *testing.T) {
 // The VIP process installs the routes. While it is down, NodePorts are used.
 func TestWithoutTheVIPProcess(t *testing.T) {
 	w := newWorld(t)
-	w.Observed.Unavailable, w.web.NodePort = "gone", 30000
+	w.Observed.UnavailableReason, w.web.NodePort = "gone", 30000
 	w.expect("", allNodePorts)
 	w.expectWay("n1", reach.WayNodePort, "headgate-vip")
-	w.Observed.Unavailable = ""
+	w.Observed.UnavailableReason = ""
 	w.expect(allRoutes, allPods)
 }
 
@@ -290,7 +290,7 @@ func TestAPolicyThatRejects(t *testing.T) {
 				t.Helper()
 				w.expect(allRoutes, allPods)
 				w.expectWay("n1", way, why)
-				if c := w.choice(); c.Rejected != rejected || c.AllDown != rejected || w.plan.Desired.LowerPriority != "" {
+				if c := w.choice(); c.Rejected != rejected || c.AllDown != rejected || w.plan.Desired.LowerPriorityReason != "" {
 					t.Fatalf("%+v, %+v", c, w.plan.Desired)
 				}
 			}
@@ -307,7 +307,7 @@ func TestAPolicyThatRejects(t *testing.T) {
 }
 
 // A dead node loses its traffic. But if most nodes die at once, the planner suspects its own host: it keeps their endpoints
-// ("freezes"), and sets LowerPriority to a message such as "2 of 3 ready nodes …".
+// ("freezes"), and sets LowerPriorityReason to a message such as "2 of 3 ready nodes …".
 func TestDeathAndFreeze(t *testing.T) {
 	for name, world := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
 		t.Run(name, func(t *testing.T) {
@@ -316,8 +316,8 @@ func TestDeathAndFreeze(t *testing.T) {
 			w.others = []*reach.Backend{{BackendSettings: reach.BackendSettings{Upstream: "blog/web/80"}, Endpoints: w.web.Endpoints}}
 			expect := func(peers, frozen string) {
 				t.Helper()
-				if w.expect(allRoutes, peers); strings.SplitN(w.plan.Desired.LowerPriority, " ready", 2)[0] != frozen {
-					t.Fatalf("%q, want %q", w.plan.Desired.LowerPriority, frozen)
+				if w.expect(allRoutes, peers); strings.SplitN(w.plan.Desired.LowerPriorityReason, " ready", 2)[0] != frozen {
+					t.Fatalf("%q, want %q", w.plan.Desired.LowerPriorityReason, frozen)
 				}
 			}
 			expect(allPods, "")
@@ -425,7 +425,7 @@ func TestRandomHistories(t *testing.T) {
 					func() { w.drops = podTraffic },
 					func() { w.drops, w.deadNodes = noTraffic, nil },
 					func() { w.web.NodePort, w.web.Mode = uint16(30000*r.IntN(2)), model.ReachModes()[r.IntN(3)] },
-					func() { w.Observed.Unavailable = []string{"", "gone"}[r.IntN(2)] },
+					func() { w.Observed.UnavailableReason = []string{"", "gone"}[r.IntN(2)] },
 					func() { w.routerKnowsPods = !w.routerKnowsPods },
 					func() { w.Now = w.Now.Add(40 * time.Second) },
 					w.restart, w.step,
@@ -436,7 +436,7 @@ func TestRandomHistories(t *testing.T) {
 				}
 				w.planner.Report()
 			}
-			w.drops, w.deadNodes, w.cluster.Nodes, w.Observed.Unavailable, w.web.Mode = noTraffic, nil, nodes, "", model.ReachAuto
+			w.drops, w.deadNodes, w.cluster.Nodes, w.Observed.UnavailableReason, w.web.Mode = noTraffic, nil, nodes, "", model.ReachAuto
 			for range 4 {
 				w.wait(time.Hour)
 			}

@@ -119,9 +119,9 @@ func (n *node) effectiveWay(path *podPath) (Way, State) {
 			state = s
 		}
 	}
-	port := n.state.NodePorts[path.family]
-	if len(path.destinations) == 0 || state == Down && port != Down && n.nodePortChecks[path.family].active() {
-		return WayNodePort, port
+	nodePortState := n.state.NodePorts[path.family]
+	if len(path.destinations) == 0 || state == Down && nodePortState != Down && n.nodePortChecks[path.family].active() {
+		return WayNodePort, nodePortState
 	}
 	return cmp.Or(path.way, WayNone), state
 }
@@ -138,17 +138,17 @@ func (p *Planner) Report() Report {
 	}
 	if len(p.nodeList) == 0 {
 		r.Notes = append(r.Notes, "no Nodes are known: endpoints are used as they are, without routes and probes")
-	} else if why := p.in.Observed.Unavailable; why != "" {
+	} else if why := p.in.Observed.UnavailableReason; why != "" {
 		r.Notes = append(r.Notes, "routes are not updated, and dead nodes are noticed late: "+why)
 	}
 	for _, n := range p.nodeList {
-		listed := len(r.Nodes)
+		countBefore := len(r.Nodes)
 		for i := range n.paths {
 			if n.isReported(&n.paths[i]) {
 				r.Nodes = append(r.Nodes, p.describePath(n, &n.paths[i]))
 			}
 		}
-		if len(r.Nodes) == listed {
+		if len(r.Nodes) == countBefore {
 			r.Nodes = append(r.Nodes, describeIdle(n))
 		}
 	}
@@ -164,8 +164,8 @@ const silentNode = "the node does not answer ARP or neighbor solicitations"
 
 // describeIdle reports on a node that has neither routes nor probes.
 func describeIdle(n *node) NodeReport {
-	r := NodeReport{Node: n.object.Name, Way: WayDirect, State: Pending, Why: cmp.Or(n.ignored, "nothing on it needs a route or a probe")}
-	if n.cluster.overlaps != "" && n.ignored == "" { // its cluster has the same pod network as an earlier cluster
+	r := NodeReport{Node: n.object.Name, Way: WayDirect, State: Pending, Why: cmp.Or(n.ignoreReason, "nothing on it needs a route or a probe")}
+	if n.cluster.overlappingCluster != "" && n.ignoreReason == "" { // its cluster has the same pod network as an earlier cluster
 		r.Way = WayNodePort
 		r.Why = n.cluster.whyNodePorts()
 	}
@@ -182,9 +182,9 @@ func describeIdle(n *node) NodeReport {
 }
 
 func (p *Planner) describePath(n *node, path *podPath) NodeReport {
-	s := &n.sites[path.family]
+	nodeSite := &n.sites[path.family]
 	r := NodeReport{
-		Node: n.object.Name, Family: path.family.String(), Address: s.address, Neighbour: p.in.Observed.Neighbours[s.neighbour],
+		Node: n.object.Name, Family: path.family.String(), Address: nodeSite.address, Neighbour: p.in.Observed.Neighbours[nodeSite.neighbour],
 		Why: p.explainState(n, path), BlocksFrom: n.blocksFrom, Probes: path.check.result.Attempts,
 		NodePortProbes: n.nodePortChecks[path.family].result.Attempts,
 	}
@@ -193,8 +193,8 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 	for _, d := range path.destinations {
 		r.Pods = append(r.Pods, d.to)
 		if path.hasOwnRoutes() {
-			route := RouteState{Route: path.via, Error: d.blocker}
-			if route.Route.To = d.to; d.blocker == "" && !p.in.Observed.Installed(route.Route) {
+			route := RouteState{Route: path.via, Error: d.routeError}
+			if route.Route.To = d.to; d.routeError == "" && !p.in.Observed.Installed(route.Route) {
 				route.Error = cmp.Or(p.in.Observed.Routes[d.to].Error, "it is being added")
 			}
 			r.Routes = append(r.Routes, route)
@@ -219,7 +219,7 @@ func (p *Planner) explainState(n *node, path *podPath) string {
 		return "the link of this host to the node is down"
 	case n.dead || n.silent[path.family]:
 		return silentNode
-	case n.cluster.overlaps != "":
+	case n.cluster.overlappingCluster != "":
 		return n.cluster.whyNodePorts()
 	case len(path.destinations) == 0:
 		return "only its NodePorts are needed"
@@ -229,8 +229,8 @@ func (p *Planner) explainState(n *node, path *podPath) string {
 	case path.way == WayNone:
 		return "this host has no route to the pods; " + p.whyNoRoute(n, path)
 	// every destination has a route error
-	case !slices.ContainsFunc(path.destinations, func(d destination) bool { return d.blocker == "" }):
-		return "no route is added: " + path.destinations[0].blocker
+	case !slices.ContainsFunc(path.destinations, func(d destination) bool { return d.routeError == "" }):
+		return "no route is added: " + path.destinations[0].routeError
 	case path.state == Down && path.hasOwnRoutes():
 		return "pods do not answer through " + through
 	case path.state == Down:
@@ -262,13 +262,13 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 	switch s := &n.sites[path.family]; {
 	case path.hostRouted:
 		return "headgate never overrides a route to the same destination: correct or remove that to " + path.hostRoute().To.String()
-	case s.noRoute != "":
-		return "no route is added: " + s.noRoute
-	case p.in.Observed.Unavailable != "":
+	case s.noRouteReason != "":
+		return "no route is added: " + s.noRouteReason
+	case p.in.Observed.UnavailableReason != "":
 		return noVIPProcess
 	case path.failedTrials == 0: // no route was ever tried, so the destination must be forbidden
-		return "no route is added: " + path.destinations[0].refused
-	case s.route.direct():
+		return "no route is added: " + path.destinations[0].refusalReason
+	case s.route.isOnLink():
 		return "a route through the node did not help"
 	}
 	return fmt.Sprintf(
@@ -278,15 +278,15 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 
 // Describe says how the final peers of an upstream are reached.
 func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
-	c := t.Choose(b)
+	choice := t.Choose(b)
 	r := ServiceReport{Upstream: u.ID, Cluster: b.Cluster, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
 	// With Reserve, the chosen peers are only fallbacks for one regular peer, so their failure does not make the Service unreachable.
 	if !u.Reserve {
-		r.Unreached = c.Unreached
-		r.Unreachable = c.AllDown
+		r.Unreached = choice.Unreached
+		r.Unreachable = choice.AllDown
 	}
-	chosen := make(map[netip.AddrPort]Peer, len(c.Peers))
-	for _, peer := range c.Peers {
+	chosen := make(map[netip.AddrPort]Peer, len(choice.Peers))
+	for _, peer := range choice.Peers {
 		chosen[peer.Address] = peer
 	}
 	for _, served := range u.Peers {
@@ -318,8 +318,8 @@ func (r *Report) AddVerdicts(verdicts []ServiceVerdict) {
 	}
 }
 
-// Only filters the report by a node name, or by a Service given as "namespace/name" or "namespace/name/port".
-func (r Report) Only(name string) Report {
+// FilterByName filters the report by a node name, or by a Service given as "namespace/name" or "namespace/name/port".
+func (r Report) FilterByName(name string) Report {
 	nodes := map[string]bool{name: true}
 	services := []ServiceReport{}
 	for _, s := range r.Services {

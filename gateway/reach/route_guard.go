@@ -10,7 +10,7 @@ import (
 // routeGuard decides which IP routes to pods headgate must not add. It is stricter than the deny-list for upstreams, because a route
 // diverts the traffic of the whole host. Here, the setting upstreams.allow only overrides upstreams.deny, and no built-in rule.
 type routeGuard struct {
-	list      *DenyList
+	denyList  *DenyList
 	podCIDRs  []netip.Prefix
 	networks  []netip.Prefix     // the connected and the reserved networks
 	protected []protectedAddress // sorted by address
@@ -25,7 +25,7 @@ type protectedAddress struct {
 func (p *Planner) newRouteGuard() *routeGuard {
 	host := &p.in.Host
 	list := p.in.Deny
-	g := &routeGuard{list: list, podCIDRs: normalizePrefixes(p.in.Options.PodCIDRs)}
+	g := &routeGuard{denyList: list, podCIDRs: normalizePrefixes(p.in.Options.PodCIDRs)}
 	for _, reserved := range []string{
 		"0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32", "::/8", "fe80::/10", "ff00::/8",
 	} {
@@ -68,8 +68,8 @@ func (g *routeGuard) refuse(to netip.Prefix) string {
 	if i := slices.IndexFunc(g.networks, to.Overlaps); i >= 0 {
 		return fmt.Sprintf("it overlaps %s, a connected or reserved network", g.networks[i])
 	}
-	if i := slices.IndexFunc(g.list.deny, to.Overlaps); i >= 0 && !slices.ContainsFunc(g.list.allow, coversIt) {
-		return fmt.Sprintf("it overlaps %s of upstreams.deny", g.list.deny[i])
+	if i := slices.IndexFunc(g.denyList.deny, to.Overlaps); i >= 0 && !slices.ContainsFunc(g.denyList.allow, coversIt) {
+		return fmt.Sprintf("it overlaps %s of upstreams.deny", g.denyList.deny[i])
 	}
 	if len(g.podCIDRs) > 0 && !slices.ContainsFunc(g.podCIDRs, coversIt) {
 		return "it is outside reach.podCIDRs"

@@ -18,7 +18,7 @@ type ServicePath struct {
 	Backend *Backend
 	// VIP is the virtual IP address whose connections the kernel forwards to the Service. It is zero if a local process, such as nginx,
 	// opens the connections.
-	Shared netip.Addr
+	VIP netip.Addr
 }
 
 // ServiceProbes is the input of the Service prober. It is immutable.

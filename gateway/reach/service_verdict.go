@@ -26,7 +26,7 @@ const (
 type ServiceVerdict struct {
 	Upstream model.UpstreamID `json:"-"`
 	// VIP is the virtual IP address through which traffic enters the Service, or zero. Source is the address that the probes came from.
-	Shared netip.Addr   `json:"shared,omitzero"`
+	VIP    netip.Addr   `json:"shared,omitzero"`
 	Source netip.Addr   `json:"source"`
 	State  ServiceState `json:"state"`
 	// Advice explains the states blocked and silent, and names the NetworkPolicy rule that admits the source.
@@ -78,7 +78,7 @@ func (j *ServiceMonitor) WantsControl() bool { return j.untilControl == 0 }
 func (j *ServiceMonitor) RecordRound(path ServicePath, round ServiceRound) {
 	// Start from scratch in the first round, and whenever the source address changes.
 	if j.Verdict.Source != round.Source.Address {
-		*j = ServiceMonitor{Verdict: ServiceVerdict{Upstream: path.Backend.Upstream, Shared: path.Shared, Source: round.Source.Address}}
+		*j = ServiceMonitor{Verdict: ServiceVerdict{Upstream: path.Backend.Upstream, VIP: path.VIP, Source: round.Source.Address}}
 	}
 	controlAnswered := slices.ContainsFunc(round.Controls, Outcome.Answered)
 	rejected := slices.Contains(round.Outcomes, ProbeRejected)

@@ -25,8 +25,8 @@ type Table struct {
 	Nodes map[string]*NodeState `json:"nodes,omitempty"`
 	// Spares are the nodes whose NodePorts are used if a pod's own node is unreachable.
 	Spares []string `json:"spares,omitempty"`
-	// Blocked is set if probes fail and none succeeds: pods that are not probed yet will probably not answer either.
-	Blocked bool `json:"blocked,omitempty"`
+	// AllProbesFail is set if probes fail and none succeeds: pods that are not probed yet will probably not answer either.
+	AllProbesFail bool `json:"blocked,omitempty"`
 	// Routed lists the destinations of the host's existing routes, except for the pod CIDRs of nodes.
 	Routed []netip.Prefix `json:"routed,omitempty"`
 	// PodNetworks has the pod network of each cluster by name, where "" is the home cluster. It is empty if there is only one cluster.
@@ -36,12 +36,12 @@ type Table struct {
 // NodeState says which pods and NodePorts of one node are reachable.
 type NodeState struct {
 	Dead bool `json:"dead,omitempty"` // the node does not answer ARP or NDP
-	// Avoid is set for a node that is not ready, or excluded from load balancers: its NodePort is the second choice.
-	Avoid bool `json:"avoid,omitempty"`
+	// AvoidNodePort is set for a node that is not ready, or excluded from load balancers: its NodePort is the second choice.
+	AvoidNodePort bool `json:"avoid,omitempty"`
 	// Rejects is set if the node rejects connections to its pods, as some CNIs do for a NetworkPolicy.
 	Rejects bool `json:"rejects,omitempty"`
-	// Later is set if the node's cluster was added after another cluster. Its pod IPs are used only inside its known pod CIDRs.
-	Later bool `json:"later,omitempty"`
+	// JoinedLater is set if the node's cluster was added after another cluster. Its pod IPs are used only inside its known pod CIDRs.
+	JoinedLater bool `json:"later,omitempty"`
 	// Unproven is set if another cluster has, or had, the same pod addresses. Pods are used only once they have answered a probe.
 	Unproven bool `json:"unproven,omitempty"`
 	// Pods is sorted with the longest prefixes first. An endpoint outside all of them is used without a probe.
@@ -74,8 +74,8 @@ const (
 )
 
 func (s *NodeState) equal(o *NodeState) bool {
-	return o != nil && s.Dead == o.Dead && s.Avoid == o.Avoid && s.Rejects == o.Rejects && s.Addresses == o.Addresses &&
-		s.Later == o.Later && s.Unproven == o.Unproven && s.NodePorts == o.NodePorts && slices.Equal(s.Pods, o.Pods)
+	return o != nil && s.Dead == o.Dead && s.AvoidNodePort == o.AvoidNodePort && s.Rejects == o.Rejects && s.Addresses == o.Addresses &&
+		s.JoinedLater == o.JoinedLater && s.Unproven == o.Unproven && s.NodePorts == o.NodePorts && slices.Equal(s.Pods, o.Pods)
 }
 
 // find returns how a pod of this node is reached.
@@ -84,15 +84,15 @@ func (s *NodeState) find(a netip.Addr) (Way, State) {
 		return WayNone, Down
 	}
 	for i := range s.Pods {
-		if span := &s.Pods[i]; span.To.Contains(a) {
-			return span.Way, span.State
+		if prefix := &s.Pods[i]; prefix.To.Contains(a) {
+			return prefix.Way, prefix.State
 		}
 	}
 	return WayDirect, Up
 }
 
 func (t *Table) equalExceptNodes(o *Table) bool {
-	return t.Blocked == o.Blocked && slices.Equal(t.Spares, o.Spares) && slices.Equal(t.Routed, o.Routed) &&
+	return t.AllProbesFail == o.AllProbesFail && slices.Equal(t.Spares, o.Spares) && slices.Equal(t.Routed, o.Routed) &&
 		maps.EqualFunc(t.PodNetworks, o.PodNetworks, PodNetwork.equal)
 }
 
@@ -109,7 +109,7 @@ func (t *Table) Affects(old *Table) func(*Backend) bool {
 			}
 		}
 	}
-	blockedChanged := t.Blocked != old.Blocked
+	blockedChanged := t.AllProbesFail != old.AllProbesFail
 	routesChanged := !slices.Equal(t.Routed, old.Routed)
 	sparesChanged := !slices.Equal(t.Spares, old.Spares) || slices.ContainsFunc(t.Spares, func(name string) bool { return changed[name] })
 	return func(b *Backend) bool {

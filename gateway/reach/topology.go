@@ -45,8 +45,8 @@ type site struct {
 	hop     hop        // the host's route to address
 	// route is the template for routes to the node's pods, without a destination. It is zero if no route is possible, and noRouteReason
 	// then says why.
-	route   Route
-	noRoute string
+	route         Route
+	noRouteReason string
 	// neighbour is the node's address on a connected network, or zero.
 	neighbour netip.Addr
 }
@@ -137,29 +137,29 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	n.addresses = slices.DeleteFunc(slices.Concat(object.InternalIPs, cniAddresses, object.ExternalIPs),
 		func(a netip.Addr) bool { return !a.IsValid() })
 	n.sites = [families]site{}
-	n.ignored = "the node has no address"
+	n.ignoreReason = "the node has no address"
 	var usable []netip.Addr
 	var refused string
 	for _, a := range n.addresses {
 		switch why := p.in.Deny.refuseNode(a); {
 		case why == Loopback || why == Own || slices.Contains(p.in.Host.Addresses, a):
-			n.ignored = fmt.Sprintf("its address %s is one of this host", a)
+			n.ignoreReason = fmt.Sprintf("its address %s is one of this host", a)
 			return
 		case why != Allowed:
 			refused = fmt.Sprintf("its address %s is %s", a, why)
 		case slices.ContainsFunc(n.blocks, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) }):
-			n.ignored = fmt.Sprintf("its address %s lies in its own pod block", a)
+			n.ignoreReason = fmt.Sprintf("its address %s lies in its own pod block", a)
 		default:
 			usable = append(usable, a)
 		}
 	}
 	if len(usable) > 0 {
-		n.ignored = ""
+		n.ignoreReason = ""
 		for f := range families {
 			n.sites[f] = p.siteOf(object, f, usable)
 		}
 	} else if refused != "" {
-		n.ignored = refused
+		n.ignoreReason = refused
 		n.addRefusal("status.addresses", "no route leads through this node, and its NodePorts are not used: "+refused+
 			"; correct the address, or allow it with upstreams.allow")
 	}
@@ -186,13 +186,13 @@ func (p *Planner) siteOf(object *snapshot.Node, f family, addresses []netip.Addr
 	switch {
 	case !p.in.Options.Routes:
 		s.route = Route{}
-		s.noRoute = "reach.routes is off"
+		s.noRouteReason = "reach.routes is off"
 	case !s.address.IsValid():
-		s.noRoute = "the node has no " + f.String() + " address"
+		s.noRouteReason = "the node has no " + f.String() + " address"
 	case !s.hop.usable():
-		s.noRoute = "this host has no route to the node"
+		s.noRouteReason = "this host has no route to the node"
 	case !s.neighbour.IsValid(): // the node is not on a connected network
-		s.route, s.noRoute = p.tunnelTo(object, f, addresses)
+		s.route, s.noRouteReason = p.tunnelTo(object, f, addresses)
 	}
 	return s
 }
@@ -223,7 +223,7 @@ func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	for _, n := range p.nodeList {
 		for _, block := range n.blocks {
 			// This host's own node is ignored, and its block contains the host's address on the connected network.
-			if _, h := p.hops.find(block); n.ignored != "" && h.connected && block.Contains(h.Source) {
+			if _, h := p.hops.find(block); n.ignoreReason != "" && h.connected && block.Contains(h.Source) {
 				networks[h.To] = true
 			}
 		}
@@ -241,24 +241,24 @@ func (p *Planner) assignBlocks() {
 		claimed := n.blocks
 		n.blocks = nil
 		for _, block := range claimed {
-			why := p.guard.refuse(block)
+			refusal := p.guard.refuse(block)
 			// A block of an additional cluster must not cover a server that the home cluster uses.
-			if why == "" && !n.cluster.isHome() {
-				why = p.capturedServer(block)
+			if refusal == "" && !n.cluster.isHome() {
+				refusal = p.hijackReason(block)
 			}
-			if outer, owner := p.blocks.find(block); why == "" && owner != nil && owner != n {
-				why = fmt.Sprintf("it lies in %s of the older node %s", outer, owner.object.Name)
+			if outer, owner := p.blocks.find(block); refusal == "" && owner != nil && owner != n {
+				refusal = fmt.Sprintf("it lies in %s of the older node %s", outer, owner.object.Name)
 			}
 			switch _, h := p.hops.find(block); {
 			// Drop the block silently if no route is needed: the node is ignored, or this host is already connected to the pod network.
-			case n.ignored != "", why != "" && podNetworks[h.To]:
-			case why == "":
+			case n.ignoreReason != "", refusal != "" && podNetworks[h.To]:
+			case refusal == "":
 				n.blocks = append(n.blocks, block)
 				p.blocks.add(block, n)
 			// Report the refusal, unless routes are disabled or the host already has its own route to exactly this block. A connected network
 			// or a default route does not count as such a route.
 			case p.in.Options.Routes && (h.To != block || h.connected || block.Bits() == 0):
-				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block", block, n.blocksFrom, why))
+				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block", block, n.blocksFrom, refusal))
 			}
 		}
 	}

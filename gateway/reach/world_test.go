@@ -128,7 +128,7 @@ func (w *world) nodeAt(a netip.Addr) string {
 
 // step carries out the last plan by installing its routes and running its probes, and then plans again.
 func (w *world) step() {
-	if d := w.plan.Desired; d != nil && w.Observed.Unavailable == "" {
+	if d := w.plan.Desired; d != nil && w.Observed.UnavailableReason == "" {
 		w.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
 		for _, r := range d.Routes {
 			w.Observed.Routes[r.To] = reach.RouteState{Route: r}
@@ -240,7 +240,7 @@ func (w *world) expect(routes, peers string) {
 // expectWay checks that the report names this method for a node, and that its explanation contains why.
 func (w *world) expectWay(node string, way reach.Way, why string) {
 	w.t.Helper()
-	if got := w.planner.Report().Only(node).Nodes[0]; got.Way != way || !strings.Contains(got.Why, why) {
+	if got := w.planner.Report().FilterByName(node).Nodes[0]; got.Way != way || !strings.Contains(got.Why, why) {
 		w.t.Fatalf("%+v, want %s and %q", got, way, why)
 	}
 }

@@ -50,12 +50,12 @@ func FromIngressClass(in *networkingv1.IngressClass) *IngressClass {
 // "None" of a headless service, are left out.
 func FromService(in *corev1.Service) *Service {
 	out := &Service{
-		Meta:        fromMeta(&in.ObjectMeta),
-		Type:        fromServiceType(in.Spec.Type),
-		ClusterIPs:  parseAddresses(in.Spec.ClusterIPs),
-		ClientIP:    fromSessionAffinity(&in.Spec),
-		Annotations: serviceAnnotations(in.Annotations),
-		Foreign:     foreignAnnotations(in.Annotations), // access rules of other products
+		Meta:             fromMeta(&in.ObjectMeta),
+		Type:             fromServiceType(in.Spec.Type),
+		ClusterIPs:       parseAddresses(in.Spec.ClusterIPs),
+		ClientIPAffinity: fromSessionAffinity(&in.Spec),
+		Annotations:      serviceAnnotations(in.Annotations),
+		Foreign:          foreignAnnotations(in.Annotations), // access rules of other products
 
 		LoadBalancer:        fromLoadBalancer(in),
 		PublishNotReady:     in.Spec.PublishNotReadyAddresses,

@@ -197,10 +197,10 @@ func fromGateway(in *gatewayv1.Gateway) *Gateway {
 		if a, err := netip.ParseAddr(entry.Value); err == nil {
 			out.Status.Addresses = append(out.Status.Addresses, a.Unmap().WithZone(""))
 		} else {
-			out.Status.Named = true // a host name instead of an IP address
+			out.Status.HasHostname = true // a host name instead of an IP address
 		}
 	}
-	out.Status.Ours = wroteStatus(in.ManagedFields, "addresses")
+	out.Status.WrittenByHeadgate = wroteStatus(in.ManagedFields, "addresses")
 	return out
 }
 

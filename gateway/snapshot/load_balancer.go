@@ -52,10 +52,10 @@ type AddressStatus struct {
 	Direct []netip.Addr `json:"Direct,omitempty"`
 	// LacksModes is set if the API server drops the field ipMode, as it does before Kubernetes 1.30.
 	LacksModes bool `json:"-"`
-	// Named is set if there is an entry without an address, such as the host name of a cloud's load balancer.
-	Named bool `json:"Named"`
-	// Ours is set if headgate wrote the addresses.
-	Ours bool `json:"Ours"`
+	// HasHostname is set if there is an entry without an address, such as the host name of a cloud's load balancer.
+	HasHostname bool `json:"Named"`
+	// WrittenByHeadgate is set if headgate wrote the addresses.
+	WrittenByHeadgate bool `json:"Ours"`
 	// Carried is set after a move to another cluster, while the addresses from the old cluster are not yet written to this status.
 	Carried bool `json:"Carried,omitempty"`
 	// OtherWriter is the last field manager other than headgate that wrote to the Service's status, such as "cilium-operator-lb-ipam".
@@ -98,10 +98,10 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 				out.Status.Direct = append(out.Status.Direct, a.Unmap().WithZone(""))
 			}
 		} else {
-			out.Status.Named = true
+			out.Status.HasHostname = true
 		}
 	}
-	out.Status.Ours = wroteStatus(in.ManagedFields, "ingress")
+	out.Status.WrittenByHeadgate = wroteStatus(in.ManagedFields, "ingress")
 	out.Status.OtherWriter = otherStatusWriter(in.ManagedFields)
 	return out
 }

@@ -96,13 +96,13 @@ func fromFlannel(annotations map[string]string) *FlannelNode {
 	}
 	return &FlannelNode{
 		Backend: intern(backend), // All nodes share one copy of the string.
-		IPv4:    flannelEnd(annotations[prefix+"public-ip"], annotations[prefix+"backend-data"], netip.Addr.Is4),
-		IPv6:    flannelEnd(annotations[prefix+"public-ipv6"], annotations[prefix+"backend-v6-data"], netip.Addr.Is6),
+		IPv4:    parseFlannelEnd(annotations[prefix+"public-ip"], annotations[prefix+"backend-data"], netip.Addr.Is4),
+		IPv6:    parseFlannelEnd(annotations[prefix+"public-ipv6"], annotations[prefix+"backend-v6-data"], netip.Addr.Is6),
 	}
 }
 
 // parseFlannelEnd parses the annotations of one IP family. data is JSON, such as {"VNI":1,"VtepMAC":"aa:bb:cc:dd:ee:ff"}.
-func flannelEnd(publicIP, data string, ofFamily func(netip.Addr) bool) FlannelEnd {
+func parseFlannelEnd(publicIP, data string, ofFamily func(netip.Addr) bool) FlannelEnd {
 	addresses := hostAddresses(publicIP)
 	if len(addresses) == 0 || !ofFamily(addresses[0]) {
 		return FlannelEnd{}

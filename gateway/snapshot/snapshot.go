@@ -210,8 +210,8 @@ type Service struct {
 	HasSelector bool `json:"HasSelector"`
 	// CompanionOf is set if headgate has created this Service to provide a NodePort for another Service. It is that Service's name.
 	CompanionOf string `json:"CompanionOf,omitempty"`
-	// ClientIP is the timeout of spec.sessionAffinity: ClientIP; 0 for None.
-	ClientIP time.Duration `json:"ClientIP"`
+	// ClientIPAffinity is the timeout of spec.sessionAffinity: ClientIP; 0 for None.
+	ClientIPAffinity time.Duration `json:"ClientIP"`
 	// Annotations are those under "headgate.io/": how the service is balanced and checked.
 	Annotations map[string]string `json:"Annotations"`
 	// Foreign are the annotations by which other products restrict access to it.

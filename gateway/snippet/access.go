@@ -53,7 +53,7 @@ func (b block) allowOrDeny(d directive) error {
 		return err
 	}
 	// The Ingress also has an allow-list annotation, and the directive is outside of any location. A remark is only a warning.
-	if b.in.Allowlist && b.level <= inPaths {
+	if b.in.HasAllowlist && b.level <= inPaths {
 		return remark("as in ingress-nginx it has no effect, because allowlist-source-range decides first; " +
 			"write the address there or in denylist-source-range")
 	}
@@ -118,9 +118,9 @@ func (b block) limitOf(d directive, name string) (limit model.Limit, zone direct
 		return limit, zone, fmt.Errorf("there are too many limits; write at most %d", maxLimits)
 	}
 	// The key, such as $binary_remote_addr, is the zone's first argument that is not an option.
-	at := slices.IndexFunc(zone.Args, func(arg string) bool { return !strings.HasPrefix(arg, "zone=") && !strings.HasPrefix(arg, "rate=") })
+	keyIndex := slices.IndexFunc(zone.Args, func(arg string) bool { return !strings.HasPrefix(arg, "zone=") && !strings.HasPrefix(arg, "rate=") })
 	limit.Zone = name
-	limit.Key, err = b.template(zone.Args[max(at, 0)])
+	limit.Key, err = b.template(zone.Args[max(keyIndex, 0)])
 	return limit, zone, err
 }
 

@@ -112,9 +112,9 @@ func withoutQuery(target string) string {
 
 // rewrite translates "rewrite regex target [flag]". As in nginx, a target that ends with "?" drops the request's query.
 func (b block) rewrite(d directive) error {
-	target, drop := strings.CutSuffix(d.Args[1], "?")
+	target, dropQuery := strings.CutSuffix(d.Args[1], "?")
 	path, query, _ := strings.Cut(target, "?")
-	action := model.Action{Verb: model.DoRewrite, DropQuery: drop}
+	action := model.Action{Verb: model.DoRewrite, DropQuery: dropQuery}
 	if absoluteURL.MatchString(target) {
 		action.Status = statusFound
 	}
@@ -167,8 +167,8 @@ func (b block) ifDirective(d directive) error {
 	b.inner(inIf, action.Then, "if "+strings.Join(words, " ")).translateAll(d.Block)
 	b.addAction(action)
 	// At the server level, an "if" may change headers or the backend's path only if it also sends the response.
-	s := action.Then
-	if b.level == inServer && len(s.Add)+len(s.Set)+len(s.Input)+len(s.Expires)+len(s.Target) > 0 &&
+	thenScope := action.Then
+	if b.level == inServer && len(thenScope.Add)+len(thenScope.Set)+len(thenScope.Input)+len(thenScope.Expires)+len(thenScope.Target) > 0 &&
 		!slices.ContainsFunc(d.Block, named("return")) {
 		return errors.New(`in server-snippet it can change headers only together with "return"; move it to configuration-snippet`)
 	}
@@ -224,7 +224,7 @@ func (b block) errorPage(d directive) (err error) {
 	target := d.Args[len(d.Args)-1]
 	// An optional "=200" before the target replaces the response's status. A bare "=" means that the page's own status is used.
 	if status, replaced := strings.CutPrefix(statuses[len(statuses)-1], "="); replaced && len(statuses) > 1 {
-		if statuses, rule.OfPage = statuses[:len(statuses)-1], status == ""; !rule.OfPage {
+		if statuses, rule.UsePageStatus = statuses[:len(statuses)-1], status == ""; !rule.UsePageStatus {
 			if rule.Status, err = parseStatus(status); err != nil {
 				return err
 			}

@@ -65,11 +65,11 @@ func (b block) recordFailure(d directive, err error) {
 		err = fmt.Errorf("line %d: %s: %w", d.Line, describeDirective(d, known), err)
 	}
 	// Other snippets may depend on a directive that sets variables, the client IP or the path.
-	shared := strings.HasPrefix(d.Name, "set") || strings.HasPrefix(d.Name, "real_ip") || d.Name == "if" || d.Name == "rewrite"
+	affectsOtherSnippets := strings.HasPrefix(d.Name, "set") || strings.HasPrefix(d.Name, "real_ip") || d.Name == "if" || d.Name == "rewrite"
 	// Dropping the directive must not let any additional client in. In the administrator's global snippet, a harmless error is
 	// enough. Elsewhere, the directive must also neither contain other directives nor restrict access.
 	dispensable := errors.As(err, new(harmlessError)) && (b.src.global || b.standsAlone(d) && !restricts(d))
-	b.failures = append(b.failures, failure{b.src, err, shared, dispensable})
+	b.failures = append(b.failures, failure{b.src, err, affectsOtherSnippets, dispensable})
 }
 
 // standsAlone reports whether dropping this directive drops no other. It could contain others in its block, or in its arguments after
@@ -90,18 +90,18 @@ func (b block) translate(d directive) error {
 	if passesSplitCookie(d) {
 		return nil
 	}
-	k, known := b.kinds[d.Name]
+	spec, known := b.kinds[d.Name]
 	// A directive needs a block exactly if its usage text ends with "}".
 	switch {
 	case !known:
 		return explainUnsupported(d)
-	case k.levels&b.level == 0:
+	case spec.levels&b.level == 0:
 		return errors.New("it is not valid in this place; move it to the top level of configuration-snippet")
-	case len(d.Args) < k.minArgs || len(d.Args) > k.maxArgs || d.HasBlock != strings.HasSuffix(k.usage, "}"):
-		return fmt.Errorf(`its arguments are wrong, or a ";" is missing; write %s %s`, d.Name, k.usage)
+	case len(d.Args) < spec.minArgs || len(d.Args) > spec.maxArgs || d.HasBlock != strings.HasSuffix(spec.usage, "}"):
+		return fmt.Errorf(`its arguments are wrong, or a ";" is missing; write %s %s`, d.Name, spec.usage)
 	}
-	b.at = d
-	return k.translate(b, d)
+	b.currentDirective = d
+	return spec.translate(b, d)
 }
 
 // summarize adds a line to the snippet's summary, which `headgate explain` shows.
@@ -140,7 +140,7 @@ func (b block) location(d directive) error {
 	// If part of a location cannot be translated, its requests go to the backend, as if the location did not exist.
 	incomplete := slices.ContainsFunc(b.failures[failuresBefore:], func(f failure) bool { return !errors.As(f.err, new(remark)) })
 	// A named location ("@") never proxies, and neither does a location that responds to every request itself.
-	loc.Proxies = loc.Match != "@" && !answersAll(d.Block) && (incomplete || slices.ContainsFunc(d.Block, expectsBackend))
+	loc.Proxies = loc.Match != "@" && !respondsToAll(d.Block) && (incomplete || slices.ContainsFunc(d.Block, expectsBackend))
 	// The gateway has no files, so "try_files ... =403" always responds with its final status. For other directives, the status is 0.
 	for _, child := range d.Block {
 		status := statusWithoutFiles(child)
@@ -164,8 +164,8 @@ func (b block) location(d directive) error {
 
 func named(name string) func(directive) bool { return func(d directive) bool { return d.Name == name } }
 
-// answersAll reports whether a location responds to every request itself, with "return" or "deny all".
-func answersAll(list []directive) bool {
+// respondsToAll reports whether a location responds to every request itself, with "return" or "deny all".
+func respondsToAll(list []directive) bool {
 	deniesAll := func(d directive) bool { return d.Name == "deny" && slices.Contains(d.Args, "all") }
 	return slices.ContainsFunc(list, named("return")) || slices.ContainsFunc(list, deniesAll) && !slices.ContainsFunc(list, named("allow"))
 }

@@ -14,7 +14,7 @@ import (
 // unsupported ones with their advice. The compatibility page of the manual is generated from these tables.
 //
 // maxListItems is the maximum number of arguments for a directive that takes a list.
-const many = 100
+const maxListItems = 100
 
 // translateFunc translates one directive within its enclosing block.
 type translateFunc func(block, directive) error
@@ -55,16 +55,16 @@ func requestKinds() []directiveKind {
 			"proxy_pass", "http://upstream_balancer", 1, 1, inLocations | inIf, "Only to upstream_balancer, the backend of the path.",
 			block.proxyPass,
 		},
-		{"try_files", "FILES =STATUS", 2, many, inScript,
+		{"try_files", "FILES =STATUS", 2, maxListItems, inScript,
 			`Only in a location and with a status from 400, which it answers: the gateway has no files. For a single-page application write "` +
 				singlePageAppAdvice + `".`, block.tryFiles},
 		{"proxy_set_header grpc_set_header", "NAME VALUE", 2, 2, inBlocks,
 			"Replaces Host and X-Forwarded-* instead of sending a second line. The gateway alone sets Connection and Upgrade.",
 			block.proxySetHeader},
-		{"more_set_input_headers more_clear_input_headers", `"NAME: VALUE"`, 1, many, anywhere, "", block.moreHeaders},
+		{"more_set_input_headers more_clear_input_headers", `"NAME: VALUE"`, 1, maxListItems, anywhere, "", block.moreHeaders},
 		{"auth_request_set", "$name VALUE", 2, 2, inBlocks, "", block.authRequestSet},
 		{"allow deny", "ADDRESS", 1, 1, anywhere | inLimitExcept, "Also valid within if.", block.allowOrDeny},
-		{"limit_except", "METHODS { … }", 1, many, inLocations, "", block.limitExcept},
+		{"limit_except", "METHODS { … }", 1, maxListItems, inLocations, "", block.limitExcept},
 		{"internal", "alone", 0, 0, inLocations, "", block.internal},
 		{
 			"limit_req", "zone=NAME [burst=N] [nodelay]", 1, 3, inBlocks,
@@ -93,22 +93,22 @@ func responseKinds() []directiveKind {
 			"add_header", "NAME VALUE [always]", 2, 3, anywhere, "Content-Type and Strict-Transport-Security are replaced, not sent twice.",
 			block.addHeader,
 		},
-		{"more_set_headers more_clear_headers", `"NAME: VALUE"`, 1, many, anywhere, "", block.moreHeaders},
+		{"more_set_headers more_clear_headers", `"NAME: VALUE"`, 1, maxListItems, anywhere, "", block.moreHeaders},
 		{"proxy_hide_header grpc_hide_header fastcgi_hide_header", "NAME", 1, 1, inBlocks, "", block.hideHeader},
 		{"proxy_pass_header", "NAME", 1, 1, inBlocks, "", block.passHeader},
 		{"expires", "TIME", 1, 2, anywhere, "No modified and no time of day.", block.expires},
 		{"default_type", "TYPE", 1, 1, anywhere, "", block.defaultType},
 		{"proxy_cookie_flags", "COOKIE FLAGS", 1, 4, inBlocks, "", block.cookieFlags},
 		{"proxy_redirect", "FROM TO", 1, 2, inBlocks, "One prefix; no regular expression.", routeWide(block.proxyRedirect)},
-		{"error_page", "STATUSES [=STATUS] TARGET", 2, many, anywhere,
+		{"error_page", "STATUSES [=STATUS] TARGET", 2, maxListItems, anywhere,
 			"Statuses from 400. A page of another Ingress must be in the same namespace, with a plain HTTP backend and no access control.",
 			block.errorPage},
 		{"sub_filter", "TEXT REPLACEMENT", 2, 2, inBlocks, "At most 16.", block.subFilter},
-		{"sub_filter_types", "TYPES", 1, many, inBlocks, "", block.subFilterTypes},
-		{"gzip_types gzip_proxied", "WORDS", 1, many, inBlocks, "About 60 common media types, or *.", routeWide(block.gzipWords)},
+		{"sub_filter_types", "TYPES", 1, maxListItems, inBlocks, "", block.subFilterTypes},
+		{"gzip_types gzip_proxied", "WORDS", 1, maxListItems, inBlocks, "About 60 common media types, or *.", routeWide(block.gzipWords)},
 		{"gzip_comp_level", "NUMBER", 1, 1, inBlocks, "", routeWide(block.gzipLevel)},
 		{"gzip_min_length", "SIZE", 1, 1, inBlocks, "", routeWide(block.gzipMinLength)},
-		{"access_log", "off", 1, many, anywhere, "Only off.", block.accessLog},
+		{"access_log", "off", 1, maxListItems, anywhere, "Only off.", block.accessLog},
 		flag("gzip", "compression", func(b block, v model.Toggle) { b.Tuning.Gzip = v }),
 		flag("gzip_vary", "Vary with compression", func(b block, v model.Toggle) { b.Tuning.GzipVary = v }),
 		flag("sub_filter_once", "replace only once", func(b block, v model.Toggle) { b.Tuning.ReplaceAll = v == model.ToggleOff }),
@@ -160,7 +160,7 @@ func ineffectiveKind() directiveKind {
 			"sendfile tcp_nodelay tcp_nopush gzip_disable gzip_buffers gzip_http_version gzip_static proxy_cache_bypass proxy_no_cache " +
 			"proxy_socket_keepalive grpc_socket_keepalive proxy_ssl_session_reuse proxy_headers_hash_max_size proxy_headers_hash_bucket_size " +
 			"proxy_temp_file_write_size limit_req_log_level limit_conn_log_level",
-		"VALUE", 1, many, anywhere, "Accepted without a report.", skipDirective,
+		"VALUE", 1, maxListItems, anywhere, "Accepted without a report.", skipDirective,
 	}
 }
 

@@ -25,7 +25,7 @@ type failure struct {
 	src *source // the snippet or annotation that contains it
 	err error
 	// affectsOtherSnippets is set if other snippets may depend on the directive: it sets variables or the path.
-	shared bool
+	affectsOtherSnippets bool
 	// dispensable is set if dropping the directive cannot let any additional client in.
 	dispensable bool
 }
@@ -37,26 +37,26 @@ const (
 
 // reportFailures turns the failures into Findings. Their number is limited, but the first one that closes the paths is always included.
 func (x *translation) reportFailures() {
-	closes := false
+	reportedFailClosed := false
 	for _, failed := range x.failures {
-		s := failed.src
-		f := Finding{Source: s.name, Global: s.global, Message: failed.err.Error(), Cause: failed.err.Error()}
+		src := failed.src
+		f := Finding{Source: src.name, Global: src.global, Message: failed.err.Error(), Cause: failed.err.Error()}
 		switch {
 		case errors.As(failed.err, new(remark)):
 			f.Remark = true
-		case s.typed: // a headgate.io annotation, not a snippet
+		case src.typed: // a headgate.io annotation, not a snippet
 			f.Invalid = true
-			f.Closes = s.restricts
-		case !failed.dispensable && (s.restricts || failed.shared && x.Rules.Restricts):
+			f.Closes = src.restricts
+		case !failed.dispensable && (src.restricts || failed.affectsOtherSnippets && x.Rules.Restricts):
 			// The lost directive may have mattered for access control: either in its own snippet, or in another that depends on it.
 			f.Closes = true
 			f.Message = f.Message + failClosedSuffix
 		default:
 			f.Message += servedWithoutSuffix
 		}
-		if len(x.Findings) < maxFindings || f.Invalid || f.Closes && !closes {
+		if len(x.Findings) < maxFindings || f.Invalid || f.Closes && !reportedFailClosed {
 			x.Findings = append(x.Findings, f)
-			closes = closes || f.Closes
+			reportedFailClosed = reportedFailClosed || f.Closes
 		}
 	}
 }

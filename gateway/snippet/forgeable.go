@@ -14,7 +14,7 @@ import (
 // X-Forwarded-For. Only proxies should send such headers, but conditions and limits see the client's own value, which may be forged.
 func (x *translation) recordForgeableHeader(variable string) {
 	name, isHeader := strings.CutPrefix(variable, "http_")
-	if !isHeader || !slices.Contains([]string{"if", "set", "set_escape_uri", "limit_req", "limit_conn"}, x.at.Name) {
+	if !isHeader || !slices.Contains([]string{"if", "set", "set_escape_uri", "limit_req", "limit_conn"}, x.currentDirective.Name) {
 		return
 	}
 	name = textproto.CanonicalMIMEHeaderKey(strings.ReplaceAll(name, "_", "-"))
@@ -27,7 +27,7 @@ func (x *translation) recordForgeableHeader(variable string) {
 	}
 	x.forgeable[name] = failure{
 		src: x.src, err: remark(fmt.Sprintf("line %d: directive %q reads the header %s, which clients can forge or leave out; "+
-			"restrict access by $remote_addr, $host or auth-url instead", x.at.Line, x.at.Name, name)),
+			"restrict access by $remote_addr, $host or auth-url instead", x.currentDirective.Line, x.currentDirective.Name, name)),
 	}
 }
 

@@ -29,7 +29,7 @@ var (
 // headerRule validates a header's name and value. If only the variables in the value are invalid, it returns both an error
 // and a rule that has the name.
 func (b block) headerRule(name, value string) (model.HeaderRule, error) {
-	if b.headers++; b.headers > maxHeaders {
+	if b.headerCount++; b.headerCount > maxHeaders {
 		return model.HeaderRule{}, fmt.Errorf("too many headers are changed; write at most %d", maxHeaders)
 	}
 	h, err := model.ParseHeader(name, lineBreak.ReplaceAllString(value, " "))
@@ -132,7 +132,7 @@ func parseHeadersMoreOptions(args []string) (options model.HeaderRule, lines []s
 		}
 	}
 	// Limit the number of statuses and types, and the total length of the types.
-	if len(options.Statuses)+len(options.Types) > many || len(strings.Join(options.Types, "")) > 8*many {
+	if len(options.Statuses)+len(options.Types) > maxListItems || len(strings.Join(options.Types, "")) > 8*maxListItems {
 		err = errors.New("the options are too long; write fewer statuses or types")
 	}
 	return options, lines, err
@@ -257,9 +257,9 @@ func (b block) subFilter(d directive) error {
 	if err = cmp.Or(err, parseErr); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}
-	const longest = 255 // see lua/headgate/filter/snippet/response.lua
-	if len(b.scope.Replace) == model.MaxReplacements || from == "" || len(from) > longest {
-		return fmt.Errorf("the texts to replace are too many or too long; write at most %d, of 1 to %d bytes", model.MaxReplacements, longest)
+	const maxSearchBytes = 255 // see lua/headgate/filter/snippet/response.lua
+	if len(b.scope.Replace) == model.MaxReplacements || from == "" || len(from) > maxSearchBytes {
+		return fmt.Errorf("the texts to replace are too many or too long; write at most %d, of 1 to %d bytes", model.MaxReplacements, maxSearchBytes)
 	}
 	b.scope.Replace, b.Tuning.Replace = append(b.scope.Replace, [2]model.Template{from, to}), true
 	b.summarize("replace %q in the response body", d.Args[0])

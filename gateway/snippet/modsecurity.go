@@ -70,7 +70,7 @@ func (x *translation) readModSecurity() {
 	x.src.restricts = x.Engine != "off" && x.Engine != "detectiononly" &&
 		slices.ContainsFunc(x.failures, func(f failure) bool { return !errors.As(f.err, new(harmlessError)) })
 	// If the administrator has turned snippets off, even "SecRuleEngine On" is lost, so it also makes the paths fail closed.
-	if x.in.Ignore {
+	if x.in.SnippetsDisabled {
 		x.ignoreSnippet(source{name: ModSecurity, restricts: x.src.restricts || x.Engine == "on" && x.in.Firewall})
 	} else {
 		if !x.in.Firewall && x.Engine != "off" {
@@ -79,7 +79,7 @@ func (x *translation) readModSecurity() {
 		x.reportFailures()
 	}
 	// If snippets or ModSecurity are turned off, undo the translation.
-	if x.in.Ignore || !x.in.Firewall {
+	if x.in.SnippetsDisabled || !x.in.Firewall {
 		x.Engine = ""
 		x.CoreRules = false
 		x.Tuning.SkippedRules = ""

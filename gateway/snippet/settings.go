@@ -72,7 +72,7 @@ var flagsInPath = regexp.MustCompile(`^/ /(; *[\w=]+){1,3};?$`)
 // sameAsAnnotation describes directives that are equivalent to an annotation. title names the setting in the summary.
 func sameAsAnnotation(names, annotation, title string) directiveKind {
 	return directiveKind{
-		names, "VALUE", 1, many, anywhere, "As the annotation " + annotation + ", which takes precedence.",
+		names, "VALUE", 1, maxListItems, anywhere, "As the annotation " + annotation + ", which takes precedence.",
 		routeWide(func(b block, d directive) error {
 			value := strings.Join(d.Args, " ")
 			switch {
@@ -87,7 +87,7 @@ func sameAsAnnotation(names, annotation, title string) directiveKind {
 				value = strings.Join(slices.Compact(slices.Sorted(strings.FieldsSeq("error timeout "+value))), " ")
 			case annotation == "proxy-ssl-verify" && value == "off":
 				return nil // This is the default.
-			case annotation == "proxy-ssl-verify" && (!b.in.PeerSecret || value != "on"):
+			case annotation == "proxy-ssl-verify" && (!b.in.HasProxySSLSecret || value != "on"):
 				return errors.New(`it needs "on" and certificate authorities; name their Secret in the annotation proxy-ssl-secret`)
 			case annotation == "proxy-cookie-path" && flagsInPath.MatchString(value):
 				// Translate the idiom as proxy_cookie_flags for all cookies: "/ /; Secure" becomes "~ Secure".
@@ -148,14 +148,14 @@ func (b block) clientTimeout(d directive) error {
 	if err != nil {
 		return err
 	}
-	into := &b.Tuning.BodySeconds
+	target := &b.Tuning.BodySeconds
 	title := "request body time-out"
 	if d.Name == "send_timeout" {
-		into = &b.Tuning.SendSeconds
+		target = &b.Tuning.SendSeconds
 		title = "send time-out"
 	}
-	*into = uint32(min(max(duration, time.Second), day) / time.Second)
-	b.summarize("%s: %ds", title, *into)
+	*target = uint32(min(max(duration, time.Second), day) / time.Second)
+	b.summarize("%s: %ds", title, *target)
 	return nil
 }
 
@@ -183,19 +183,19 @@ func (b block) gzipMinLength(d directive) error {
 
 // gzipWords translates gzip_types and gzip_proxied. Both are stored as a bit set over a fixed list of known words.
 func (b block) gzipWords(d directive) (err error) {
-	into := &b.Tuning.GzipTypes
+	bitSet := &b.Tuning.GzipTypes
 	words := model.GzipTypeWords()
 	title := "compressed types"
 	if d.Name == "gzip_proxied" {
-		into, words, title = &b.Tuning.GzipProxied, model.GzipProxiedWords(), "compression for proxies"
+		bitSet, words, title = &b.Tuning.GzipProxied, model.GzipProxiedWords(), "compression for proxies"
 	}
 	for _, arg := range d.Args {
 		if at := slices.Index(words, strings.ToLower(arg)); at >= 0 {
-			*into |= 1 << at
+			*bitSet |= 1 << at
 		} else {
 			err = harmlessError(fmt.Sprintf(`%.50q is not known; remove it, or write "*" for all types`, arg))
 		}
 	}
-	b.summarize("%s: %s", title, strings.Join(into.Of(words), " "))
+	b.summarize("%s: %s", title, strings.Join(bitSet.Of(words), " "))
 	return err
 }

@@ -41,13 +41,13 @@ type Ingress struct {
 	// Annotations are all annotations of the Ingress. Only those listed by Typed are read.
 	Annotations map[string]string
 	// SnippetsDisabled turns the translation of the three snippets off. Typed annotations may then set only AllowedHeaders on responses.
-	Ignore         bool
-	AllowedHeaders []string
+	SnippetsDisabled bool
+	AllowedHeaders   []string
 	// Paths lists the paths of the Ingress, or is nil if any of them is a regular expression.
 	Paths []string
 	// These flags describe the other annotations: a gRPC backend, auth-url, an IP allow-list, custom error pages, proxy-ssl-secret and
 	// enable-modsecurity.
-	GRPC, AuthURL, Allowlist, ErrorPages, PeerSecret, Firewall bool
+	GRPC, HasAuthURL, HasAllowlist, ErrorPages, HasProxySSLSecret, Firewall bool
 }
 
 // Finding reports a part of a snippet that is not served as written.
@@ -201,19 +201,19 @@ type translation struct {
 	src         *source        // the source that is being translated
 	failures    []failure      // the directives that could not be translated
 	// currentDirective is the directive that is being translated.
-	at directive
+	currentDirective directive
 	// forgeable has a warning for each header that clients can forge and that an access rule may depend on.
 	forgeable map[string]failure
 	// The numbers of regular expressions and header rules so far.
-	patterns, headers int
+	patternCount, headerCount int
 }
 
 func (t *Translator) translate(in Ingress, own []source) *Result {
 	// With auth-url or custom error pages, the paths do not inherit the server's add_header or error_page, respectively.
-	x := &translation{in: in, program: &model.Program{OwnAdd: in.AuthURL, OwnErrorPages: in.ErrorPages}, definitions: newDefinitions()}
+	x := &translation{in: in, program: &model.Program{OwnAdd: in.HasAuthURL, OwnErrorPages: in.ErrorPages}, definitions: newDefinitions()}
 	x.Rules.Program = x.program
 	x.Patterns = map[string]string{}
-	if in.Ignore {
+	if in.SnippetsDisabled {
 		own = slices.DeleteFunc(own, x.ignoreSnippet)
 	}
 	// Order the sources from the outermost nginx context inwards. Collect all definitions first, because a directive may use a
@@ -244,9 +244,9 @@ func (x *translation) translateSource(s *source) {
 	block{translation: x, level: s.level, scope: scopes[s.level]}.translateAll(s.list)
 	x.Rules.Restricts = x.Rules.Restricts || s.restricts
 	// Does the Ingress itself restrict access outside of any location, and therefore on all of its paths?
-	everywhere := !s.global && slices.ContainsFunc(s.list, func(d directive) bool { return d.Name != "location" && restricts(d) })
-	x.Rules.Everywhere = x.Rules.Everywhere || everywhere
+	restrictsAllPaths := !s.global && slices.ContainsFunc(s.list, func(d directive) bool { return d.Name != "location" && restricts(d) })
+	x.Rules.Everywhere = x.Rules.Everywhere || restrictsAllPaths
 	// Among the typed annotations, only require-headers selects clients. The others block things such as methods or paths.
-	x.MaySelectClients = x.MaySelectClients || everywhere && (!s.typed || s.name == TypedPrefix+"require-headers")
+	x.MaySelectClients = x.MaySelectClients || restrictsAllPaths && (!s.typed || s.name == TypedPrefix+"require-headers")
 	x.HostWide = x.HostWide || s.restricts && s.name == Server && !s.global
 }

@@ -77,7 +77,7 @@ var outcomes = map[string]string{
 
 func TestRestrictionsFailClosed(t *testing.T) {
 	for text, want := range outcomes {
-		on, off := translate(Ingress{Configuration: text}), translate(Ingress{Configuration: text, Ignore: true})
+		on, off := translate(Ingress{Configuration: text}), translate(Ingress{Configuration: text, SnippetsDisabled: true})
 		if got := outcome(on.Findings) + " " + outcome(off.Findings); got != want || off.Rules.Summary != nil {
 			t.Errorf("%q: got %s, want %s: %v", text, got, want, on.Findings)
 		}
@@ -118,7 +118,7 @@ func TestModSecurity(t *testing.T) {
 		"Include /own/rules.conf":             "closed closed",
 		"SecAuditEngine Off SecRuleEngine On": "closed closed",
 	} {
-		on, off := translate(Ingress{ModSecurity: text, Firewall: true}), translate(Ingress{ModSecurity: text, Firewall: true, Ignore: true})
+		on, off := translate(Ingress{ModSecurity: text, Firewall: true}), translate(Ingress{ModSecurity: text, Firewall: true, SnippetsDisabled: true})
 		if got := outcome(on.Findings) + " " + outcome(off.Findings); got != want || off.Engine != "" {
 			t.Errorf("%q: got %s, want %s: %v", text, got, want, on.Findings)
 		}
@@ -154,7 +154,7 @@ func TestGlobal(t *testing.T) {
 func TestTypedResponseHeadersNeedPermissionWithoutSnippets(t *testing.T) {
 	for value, want := range map[string]string{"x-a: 1": "whole", "X-B: 1": "reported"} {
 		r := translate(Ingress{
-			Ignore: true, AllowedHeaders: []string{"X-A"}, Annotations: map[string]string{TypedPrefix + "response-headers": value},
+			SnippetsDisabled: true, AllowedHeaders: []string{"X-A"}, Annotations: map[string]string{TypedPrefix + "response-headers": value},
 		})
 		if outcome(r.Findings) != want {
 			t.Errorf("%s: %v", value, r.Findings)

@@ -17,7 +17,7 @@ type Annotation struct {
 	Name, Values, Doc, Example string // for the manual and for error messages
 	level                      level  // the nginx context of the directives
 	// RestrictsAccess is set if the annotation restricts access.
-	Guards bool
+	RestrictsAccess bool
 	// line must match each line of the value. build converts its capture groups into directives.
 	line  *regexp.Regexp
 	build func(groups []string) []directive
@@ -187,7 +187,7 @@ func typedSources(in Ingress) []source {
 	var sources []source
 	for _, a := range Typed() {
 		if value, set := in.Annotations[TypedPrefix+a.Name]; set {
-			s := source{name: TypedPrefix + a.Name, typed: true, level: a.level, restricts: a.Guards}
+			s := source{name: TypedPrefix + a.Name, typed: true, level: a.level, restricts: a.RestrictsAccess}
 			s.list, s.err = a.directives(value, in)
 			sources = append(sources, s)
 		}
@@ -209,18 +209,18 @@ func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 		switch {
 		case strings.TrimSpace(line) == "":
 			continue
-		case i >= many:
-			return nil, fmt.Errorf("there are too many lines; write at most %d", many)
+		case i >= maxListItems:
+			return nil, fmt.Errorf("there are too many lines; write at most %d", maxListItems)
 		case groups == nil:
 			return nil, fmt.Errorf("line %d is not valid; write %s, for example %q", i+1, a.Values, a.Example)
-		case a.Name == "response-headers" && in.Ignore && !slices.ContainsFunc(in.AllowedHeaders, func(name string) bool {
+		case a.Name == "response-headers" && in.SnippetsDisabled && !slices.ContainsFunc(in.AllowedHeaders, func(name string) bool {
 			return strings.EqualFold(name, groups[1])
 		}):
 			return nil, fmt.Errorf("header %.40s is not allowed; remove it, or have the administrator add it to allowedResponseHeaders", groups[1])
 		}
 		list = append(list, a.build(groups[1:])...)
 	}
-	if list == nil && a.Guards {
+	if list == nil && a.RestrictsAccess {
 		return nil, errors.New("the value is empty; write " + a.Values + "; removing the annotation lets in what it would keep out")
 	}
 	return list, nil

@@ -100,7 +100,7 @@ func (x *translation) settableName(written string) (string, error) {
 		return "", errors.New("the first argument is not a variable; write $name")
 	}
 	// A snippet may not set the result of a table, a control variable, or a built-in variable that is not shadowable.
-	if _, derived := x.tables[name]; derived || controlVariables.MatchString(name) || isBuiltIn(name) && !shadowable.MatchString(name) {
+	if _, isTable := x.tables[name]; isTable || controlVariables.MatchString(name) || isBuiltIn(name) && !shadowable.MatchString(name) {
 		return "", fmt.Errorf(
 			"$%s belongs to the gateway; write another name, proxy_set_header for a header, or a canary Ingress for another backend", name)
 	}
@@ -127,14 +127,14 @@ func (x *translation) template(text string) (model.Template, error) {
 // useVariable checks that a variable exists, and adds its definition to the program that the proxy runs.
 func (x *translation) useVariable(written string) error {
 	name := variableName(written)
-	_, derived := x.tables[name]
+	_, isTable := x.tables[name]
 	switch {
 	case name == "":
 		return errors.New(`a "$" has no name behind it; remove it`)
-	case isBuiltIn(name) && (!derived || !shadowable.MatchString(name)):
+	case isBuiltIn(name) && (!isTable || !shadowable.MatchString(name)):
 		// The built-in variable applies, because no table shadows it. Warn if it is a header that clients can forge.
 		x.recordForgeableHeader(name)
-	case derived:
+	case isTable:
 		return x.useTable(name)
 	case !x.declared[name]:
 		return fmt.Errorf("%s is not a known variable; give it a value with set, or have the administrator define it in globalSnippets.http",
@@ -147,7 +147,7 @@ func (x *translation) useVariable(written string) error {
 
 // pattern returns a regular expression with its flags, and records it so that nginx can validate it later. operator is "~" or "~*".
 func (x *translation) pattern(operator, text string) (string, error) {
-	if x.patterns++; x.patterns > maxPatterns || len(text) > model.MaxTemplateBytes {
+	if x.patternCount++; x.patternCount > maxPatterns || len(text) > model.MaxTemplateBytes {
 		return "", fmt.Errorf("the regular expressions are too many or too long; write at most %d of %d bytes",
 			maxPatterns, model.MaxTemplateBytes)
 	}

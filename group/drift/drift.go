@@ -136,8 +136,8 @@ func (c *Comparer) Run(ctx context.Context) error {
 		// On an error, the list is empty and all hosts are forgotten, because their changes could be missed meanwhile.
 		names, _ := c.cfg.Channel.Members(roundCtx)
 		// Computing the facts is expensive, so do it only after a change, and only if there is a host to compare with.
-		if now := c.cfg.Stamp(); now != stamp && len(names) > 0 {
-			stamp = now
+		if current := c.cfg.Stamp(); current != stamp && len(names) > 0 {
+			stamp = current
 			c.setFacts(c.cfg.Facts())
 		}
 		c.runRound(roundCtx, names)

@@ -84,7 +84,7 @@ func (h *host) set(name, value string) {
 
 func (h *host) Members(context.Context) ([]string, error) { return []string{h.other.cfg.Host}, nil }
 
-func (h *host) Ask(_ context.Context, _ string, text []byte) ([]byte, error) {
+func (h *host) Call(_ context.Context, _ string, text []byte) ([]byte, error) {
 	if h.other.requestsReceived.Add(1); h.other.older.Load() || h.older.Load() {
 		return nil, gossip.ErrOlderRelease
 	}

@@ -44,13 +44,13 @@ type Config struct {
 
 // expectation is the content of Config.File. The file exists only while the host waits for the list or for a file on it.
 type expectation struct {
-	// Unasked is true until another host has listed its files.
-	Unasked bool `json:"unasked,omitempty"`
+	// AwaitsList is true until another host has listed its files.
+	AwaitsList bool `json:"unasked,omitempty"`
 	// Files are the sorted names of the files that other hosts have and that were never installed on this host.
 	Files []string `json:"files,omitempty"`
 }
 
-func (e expectation) isMet() bool { return !e.Unasked && len(e.Files) == 0 }
+func (e expectation) isMet() bool { return !e.AwaitsList && len(e.Files) == 0 }
 
 // Checker tracks the files that the local host is missing. It is safe for concurrent use.
 type Checker struct {
@@ -73,7 +73,7 @@ func (c *Checker) Start(context.Context) error {
 	defer c.mu.Unlock()
 	c.expected = stored
 	if c.cfg.IsNew && stored.isMet() {
-		c.store(expectation{Unasked: true})
+		c.store(expectation{AwaitsList: true})
 	}
 	return nil
 }
@@ -82,7 +82,7 @@ func (c *Checker) Start(context.Context) error {
 func (c *Checker) Run(ctx context.Context) error {
 	for started := time.Now(); !c.current().isMet(); {
 		pause := pollInterval
-		if c.current().Unasked && time.Since(started) < fastPollPeriod {
+		if c.current().AwaitsList && time.Since(started) < fastPollPeriod {
 			pause = fastPollInterval
 		}
 		select {
@@ -106,7 +106,7 @@ func (c *Checker) CatchUp(ctx context.Context) error {
 }
 
 // AwaitsFileList reports whether this host is new and has not yet received the file list of any other host.
-func (c *Checker) AwaitsFileList() bool { return c.current().Unasked }
+func (c *Checker) AwaitsFileList() bool { return c.current().AwaitsList }
 
 // Missing returns the expected files that are not installed, sorted.
 func (c *Checker) Missing() []string {
@@ -137,14 +137,14 @@ func (c *Checker) refresh(ctx context.Context) {
 	next := c.expected
 	switch {
 	case responded == 0: // no new information
-	case next.Unasked:
+	case next.AwaitsList:
 		next = expectation{Files: peerFiles}
 	case failed == 0: // all hosts have responded, so peerFiles is complete
 		gone := without(next.Files, peerFiles) // the administrator has removed these from all other hosts
 		next.Files = without(next.Files, gone)
 	}
 	next.Files = without(next.Files, installed)
-	if next.Unasked != c.expected.Unasked || !slices.Equal(next.Files, c.expected.Files) {
+	if next.AwaitsList != c.expected.AwaitsList || !slices.Equal(next.Files, c.expected.Files) {
 		c.store(next)
 	}
 }

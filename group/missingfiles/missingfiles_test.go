@@ -79,7 +79,7 @@ func (h *host) installed() (files []string, known bool) {
 
 func (h *host) Members(context.Context) ([]string, error) { return []string{"partner"}, nil }
 
-func (h *host) Ask(_ context.Context, _ string, text []byte) (_ []byte, err error) {
+func (h *host) Call(_ context.Context, _ string, text []byte) (_ []byte, err error) {
 	var checker *Checker
 	h.partner.withLock(func() {
 		h.partner.requestsReceived++

@@ -73,7 +73,7 @@ func (h *host) Members(context.Context) ([]string, error) {
 	return slices.DeleteFunc(slices.Collect(maps.Keys(h.net.hosts)), func(name string) bool { return name == h.name }), nil
 }
 
-func (h *host) Ask(_ context.Context, to string, text []byte) (_ []byte, err error) {
+func (h *host) Call(_ context.Context, to string, text []byte) (_ []byte, err error) {
 	h.net.withLock(func() {
 		h.net.messages++
 		err = errors.Join(h.net.faults[to], h.net.faults[h.name])

@@ -185,13 +185,13 @@ func WriteJSON(w http.ResponseWriter, status int, v any) {
 
 // Request is an HTTP request to the process that listens at Socket.
 type Request struct {
-	Socket  string
-	Method  string
-	Path    string // including any query, such as "/v1/status"
-	Header  http.Header
-	Body    io.Reader     // may be nil
-	Timeout time.Duration // for the request and its response; 0 means no timeout
-	Most    int64         // a longer response body is truncated
+	Socket   string
+	Method   string
+	Path     string // including any query, such as "/v1/status"
+	Header   http.Header
+	Body     io.Reader     // may be nil
+	Timeout  time.Duration // for the request and its response; 0 means no timeout
+	MaxBytes int64         // a longer response body is truncated
 }
 
 // Call sends the request, and returns the status code and the body of the response.
@@ -207,7 +207,7 @@ func Call(ctx context.Context, req Request) (int, []byte, error) {
 		return 0, nil, err
 	}
 	defer func() { _ = res.Body.Close() }()
-	body, err := io.ReadAll(io.LimitReader(res.Body, req.Most))
+	body, err := io.ReadAll(io.LimitReader(res.Body, req.MaxBytes))
 	return res.StatusCode, body, err
 }
 

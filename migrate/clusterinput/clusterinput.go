@@ -187,19 +187,19 @@ func subjectOfKind(k framework.Kind) string {
 // ListManifests calls add with the name and the JSON of each object of a kind in the configured namespaces.
 // If the kind's CRD is not installed, it does nothing.
 func ListManifests(ctx context.Context, c config.Config, headgateVersion, kindName string, add func(name string, content []byte)) error {
-	client, rest, err := dynamicClient(c.Kubeconfig, headgateVersion)
+	client, restConfig, err := dynamicClient(c.Kubeconfig, headgateVersion)
 	if err != nil {
 		return err
 	}
 	if len(c.Namespaces) == 0 {
 		c.Namespaces = []string{metav1.NamespaceAll}
 	}
-	discovery, err := kubernetes.NewForConfig(rest)
+	clientset, err := kubernetes.NewForConfig(restConfig)
 	if err != nil {
 		return fmt.Errorf("use %s: %w", c.Kubeconfig, err)
 	}
 	kind, _ := snapshot.KindNamed(kindName) // callers name known kinds
-	resource := schema.GroupVersionResource{Group: kind.Group, Version: kubewatch.ServedVersion(ctx, discovery, kind), Resource: kind.Resource}
+	resource := schema.GroupVersionResource{Group: kind.Group, Version: kubewatch.ServedVersion(ctx, clientset, kind), Resource: kind.Resource}
 	if resource.Version == "" {
 		return nil
 	}

@@ -21,7 +21,7 @@ func (h *host) convertAccessControl(rule *framework.Rule, r *route) {
 	h.convertIPFilters(rule, r.field)
 	h.convertRateLimit(rule, r.field)
 	h.convertJWT(rule, r.field.Get("jwtVerificationPolicy"))
-	h.convertAuthorization(rule, h.spec.Get("authorization"), r.field.Get("authPolicy"))
+	h.convertAuthorization(rule, h.virtualHost.Get("authorization"), r.field.Get("authPolicy"))
 }
 
 // noteOverridden marks the virtual host's checks that no route uses, so that they do not count as unconverted. With a tcpproxy they
@@ -30,13 +30,13 @@ func (h *host) noteOverridden() {
 	if h.root.Get("spec.tcpproxy").Exists() {
 		return
 	}
-	for _, provider := range h.spec.Get("jwtProviders").Items() {
-		if !h.used[provider.Path()] {
+	for _, provider := range h.virtualHost.Get("jwtProviders").Items() {
+		if !h.usedChecks[provider.Path()] {
 			provider.Note("no route requires it")
 		}
 	}
 	for _, key := range []string{"authorization", "ipAllowPolicy", "ipDenyPolicy", "rateLimitPolicy"} {
-		if field := h.spec.Get(key); field.Exists() && !h.used[field.Path()] {
+		if field := h.virtualHost.Get(key); field.Exists() && !h.usedChecks[field.Path()] {
 			field.Note("every route overrides it")
 		}
 	}
@@ -47,19 +47,19 @@ func (h *host) noteOverridden() {
 func (h *host) addSourceField(rule *framework.Rule, field framework.Field) {
 	rule.From = append(rule.From, field)
 	if field.Object() == h.root {
-		h.used[field.Path()] = true
+		h.usedChecks[field.Path()] = true
 	}
 }
 
 // convertIPFilters turns a route's IP lists into the `clients` block of an EdgePolicy. A route without lists inherits those of the
 // virtual host.
-func (h *host) convertIPFilters(rule *framework.Rule, holder framework.Field) {
-	if len(holder.Get("ipAllowPolicy").Items())+len(holder.Get("ipDenyPolicy").Items()) == 0 {
-		holder = h.spec
+func (h *host) convertIPFilters(rule *framework.Rule, section framework.Field) {
+	if len(section.Get("ipAllowPolicy").Items())+len(section.Get("ipDenyPolicy").Items()) == 0 {
+		section = h.virtualHost
 	}
 	// Each pair is the name of a list in Contour and in an EdgePolicy.
 	for _, pair := range [][2]string{{"ipAllowPolicy", "allow"}, {"ipDenyPolicy", "deny"}} {
-		field := holder.Get(pair[0])
+		field := section.Get(pair[0])
 		var networks []string
 		for _, item := range field.Items() {
 			item.Get("source").AcceptText() // Peer and Remote are the same, because clients connect to headgate directly
@@ -68,7 +68,7 @@ func (h *host) convertIPFilters(rule *framework.Rule, holder framework.Field) {
 		if networks != nil {
 			h.addSourceField(rule, field)
 			rule.Policies = append(rule.Policies,
-				h.Policy(field, holder.Object().Name+"-clients", framework.Map{"clients": framework.Map{pair[1]: networks}}))
+				h.Policy(field, section.Object().Name+"-clients", framework.Map{"clients": framework.Map{pair[1]: networks}}))
 		}
 	}
 }
@@ -76,7 +76,7 @@ func (h *host) convertIPFilters(rule *framework.Rule, holder framework.Field) {
 // convertRateLimit converts the local rate limit of the route, or else that of the virtual host. Global limits are only reported.
 func (h *host) convertRateLimit(rule *framework.Rule, route framework.Field) {
 	local := route.Get("rateLimitPolicy.local")
-	hostPolicy := h.spec.Get("rateLimitPolicy")
+	hostPolicy := h.virtualHost.Get("rateLimitPolicy")
 	if !local.Exists() {
 		local = hostPolicy.Get("local")
 		h.addSourceField(rule, hostPolicy)
@@ -95,23 +95,23 @@ func (h *host) convertRateLimit(rule *framework.Rule, route framework.Field) {
 
 func (h *host) convertJWT(rule *framework.Rule, policy framework.Field) {
 	required := policy.Get("require").Text()
-	providers := h.spec.Get("jwtProviders").Items()
+	providers := h.virtualHost.Get("jwtProviders").Items()
 	if policy.Get("disabled").Bool() && required == "" {
 		return
 	}
 	// Find the provider that the route requires, or the default provider if it names none.
-	at := slices.IndexFunc(providers, func(p framework.Field) bool {
+	providerIndex := slices.IndexFunc(providers, func(p framework.Field) bool {
 		name := p.Get("name").Text()
 		isDefault := p.Get("default").Bool()
 		return required == "" && isDefault || required != "" && name == required
 	})
-	if at < 0 {
+	if providerIndex < 0 {
 		if required != "" {
 			policy.Close("%s has no such provider; add it to jwtProviders", h.root)
 		}
 		return
 	}
-	provider := providers[at]
+	provider := providers[providerIndex]
 	h.addSourceField(rule, provider)
 	if !provider.Get("forwardJWT").Bool() {
 		framework.SetHeader(rule.RequestHeaders(), "Authorization", "") // the empty value removes the header
@@ -157,12 +157,12 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 
 // convertAuthorization adds the virtual host's authorization server to a rule, or else the global server, unless authorization is disabled.
 func (h *host) convertAuthorization(rule *framework.Rule, hostPolicy, routePolicy framework.Field) {
-	server := h.authorization
+	server := h.globalAuth
 	if hostPolicy.Get("extensionRef.name").Text() != "" {
 		server = hostPolicy
 	}
 	// The most specific level decides whether authorization is disabled: the route, then the virtual host, then the global settings.
-	disabled := h.authorization.Get("authPolicy.disabled").Bool()
+	disabled := h.globalAuth.Get("authPolicy.disabled").Bool()
 	if hostPolicy.Exists() { // an authorization section enables the global server even without an authPolicy
 		disabled = hostPolicy.Get("authPolicy.disabled").Bool()
 	}
@@ -175,23 +175,23 @@ func (h *host) convertAuthorization(rule *framework.Rule, hostPolicy, routePolic
 	}
 	h.addSourceField(rule, hostPolicy)
 	if context := routePolicy.Get("context"); len(context.Keys()) > 0 {
-		context.Close(noContext)
+		context.Close(contextUnsupportedMessage)
 	}
 	h.addExternalAuth(rule, server)
 }
 
 func (c *converter) hasGlobalAuth() bool {
-	return c.authorization.Exists() && !c.authorization.Get("authPolicy.disabled").Bool()
+	return c.globalAuth.Exists() && !c.globalAuth.Get("authPolicy.disabled").Bool()
 }
 
 // addGlobalAuth adds globalExtAuth to a rule of an Ingress or a Gateway API route, which cannot name its own server.
 func (c *converter) addGlobalAuth(rule *framework.Rule) {
 	if c.hasGlobalAuth() {
-		c.addExternalAuth(rule, c.authorization)
+		c.addExternalAuth(rule, c.globalAuth)
 	}
 }
 
-const noContext = "ExternalAuth sends no context, and the server may decide by it; " +
+const contextUnsupportedMessage = "ExternalAuth sends no context, and the server may decide by it; " +
 	"have the server decide by host and path, and remove the field"
 
 // addExternalAuth adds an ExternalAuth filter to a rule. server is a virtual host's `authorization` section, or globalExtAuth.
@@ -229,7 +229,7 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 	}
 	// Report the settings that have no equivalent.
 	if context := server.Get("authPolicy.context"); len(context.Keys()) > 0 {
-		context.Close(noContext)
+		context.Close(contextUnsupportedMessage)
 	}
 	if open := server.Get("failOpen"); open.Bool() {
 		open.Differs("requests get 500 while the server does not answer")

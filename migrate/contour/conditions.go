@@ -19,9 +19,9 @@ import (
 // conditions combines the conditions of a route with the conditions of all includes that lead to it.
 type conditions struct {
 	// path is "" if no condition has a path. Contour compares prefixes as strings, so /app also matches /apple.
-	path   string
-	kind   pathKind
-	values []condition // on headers and query parameters
+	path            string
+	kind            pathKind
+	valueConditions []condition // on headers and query parameters
 }
 
 type pathKind uint8
@@ -34,9 +34,9 @@ const (
 
 // condition is a condition on a header or a query parameter.
 type condition struct {
-	field framework.Field
-	query bool
-	name  string
+	field   framework.Field
+	isQuery bool
+	name    string
 	// pattern is a regular expression for the value. exact is also set if the condition is a plain comparison.
 	pattern, exact string
 	// orMissing means that a negated condition also matches if the header is missing.
@@ -47,7 +47,7 @@ var slashes = regexp.MustCompile(`//+`)
 
 // and returns c combined with a list of further conditions. Paths are concatenated.
 func (c conditions) and(list framework.Field) conditions {
-	c.values = slices.Clone(c.values)
+	c.valueConditions = slices.Clone(c.valueConditions)
 	paths := 0
 	for _, item := range list.Items() {
 		// The keys are in the order of the pathKind constants.
@@ -66,10 +66,10 @@ func (c conditions) and(list framework.Field) conditions {
 			c.path = slashes.ReplaceAllString(c.path+text, "/")
 		}
 		if header := item.Get("header"); header.Exists() {
-			c.values = append(c.values, readCondition(condition{field: header, name: header.Get("name").Text()}))
+			c.valueConditions = append(c.valueConditions, readCondition(condition{field: header, name: header.Get("name").Text()}))
 		}
 		if parameter := item.Get("queryParameter"); parameter.Exists() {
-			c.values = append(c.values, readCondition(condition{field: parameter, name: parameter.Get("name").Text(), query: true}))
+			c.valueConditions = append(c.valueConditions, readCondition(condition{field: parameter, name: parameter.Get("name").Text(), isQuery: true}))
 		}
 	}
 	return c
@@ -111,8 +111,8 @@ func readCondition(c condition) condition {
 // key is the same for conditions that match the same requests.
 func (c conditions) key() string {
 	var values []string
-	for _, v := range c.values {
-		values = append(values, fmt.Sprint(v.query, strings.ToLower(v.name), " ", v.pattern, v.negated, v.orMissing))
+	for _, v := range c.valueConditions {
+		values = append(values, fmt.Sprint(v.isQuery, strings.ToLower(v.name), " ", v.pattern, v.negated, v.orMissing))
 	}
 	slices.Sort(values)
 	return fmt.Sprint(c.kind, cmp.Or(c.path, "/"), slices.Compact(values))
@@ -128,12 +128,12 @@ func (h *host) resolveRouteOverlaps() {
 		earlier := byKey[r.key()]
 		switch {
 		case earlier == nil: // the first route with these conditions
-		case r.broken: // the placeholder for an invalid include never displaces a route
+		case r.invalidInclude: // the placeholder for an invalid include never displaces a route
 			r.replaced = true
 			continue
 		default:
 			earlier.replaced = true
-			if !earlier.broken {
+			if !earlier.invalidInclude {
 				earlier.field.Note("%s of %s has the same conditions, and Contour serves that one", r.field.Path(), r.field.Object())
 			}
 		}
@@ -143,15 +143,15 @@ func (h *host) resolveRouteOverlaps() {
 		withSlash := r.conditions
 		withSlash.path += "/"
 		if r.kind == byPrefix && r.path != "" && byKey[withSlash.key()] != nil {
-			r.kind, r.narrowed = byExact, r.path // Another route has the prefix /a/, so this route's prefix /a keeps only the exact path.
+			r.kind, r.originalPrefix = byExact, r.path // Another route has the prefix /a/, so this route's prefix /a keeps only the exact path.
 		}
 		// A condition that matches a missing header is left out of the Gateway API match. That is only correct if a route with the opposite
 		// condition exists, because that route is more specific and takes the other requests.
-		for i, v := range r.values {
+		for i, v := range r.valueConditions {
 			opposite := r.conditions
-			opposite.values = slices.Clone(r.values)
-			opposite.values[i].negated = false
-			opposite.values[i].orMissing = false
+			opposite.valueConditions = slices.Clone(r.valueConditions)
+			opposite.valueConditions[i].negated = false
+			opposite.valueConditions[i].orMissing = false
 			if v.orMissing && !r.replaced && byKey[opposite.key()] == nil {
 				v.field.Close("Gateway API cannot match a missing header; add a route with the opposite condition, which then goes first")
 			}
@@ -175,7 +175,7 @@ func (h *host) keepBarePaths() {
 			continue
 		}
 		exact := *outer
-		exact.kind, exact.path, exact.narrowed = byExact, bare, cmp.Or(outer.path, "/")
+		exact.kind, exact.path, exact.originalPrefix = byExact, bare, cmp.Or(outer.path, "/")
 		routes = append(routes, &exact)
 		// Add the new route to the HTTPProxy that defines the outer route.
 		for _, m := range h.members {
@@ -191,7 +191,7 @@ func (h *host) keepBarePaths() {
 func outerRoute(routes []*route, path string) (found *route) {
 	for _, r := range routes {
 		switch {
-		case r.values != nil: // skip routes with header or query conditions
+		case r.valueConditions != nil: // skip routes with header or query conditions
 		case r.kind == byExact && r.path == path:
 			return r
 		case r.kind == byRegex:
@@ -208,7 +208,7 @@ func outerRoute(routes []*route, path string) (found *route) {
 
 // accessKey returns a string that is equal for routes with the same access control.
 func (r *route) accessKey() string {
-	text := strconv.FormatBool(r.broken)
+	text := strconv.FormatBool(r.invalidInclude)
 	for _, key := range []string{"ipAllowPolicy", "ipDenyPolicy", "jwtVerificationPolicy", "authPolicy", "directResponsePolicy"} {
 		text += fmt.Sprint(key, r.field.Get(key).Peek())
 	}
@@ -226,14 +226,14 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 	case byPrefix:
 	}
 	// Conditions that match a missing header are left out; see resolveRouteOverlaps.
-	values := slices.DeleteFunc(slices.Clone(c.values), func(v condition) bool { return v.orMissing })
+	values := slices.DeleteFunc(slices.Clone(c.valueConditions), func(v condition) bool { return v.orMissing })
 	// Gateway API uses only the first match for each name, so all conditions on one name are merged into one regular expression.
 	for len(values) > 0 {
 		first := values[0]
 		var same []condition
 		// Move the conditions with the same name as the first one to `same`. Only header names are case-insensitive.
 		values = slices.DeleteFunc(values, func(v condition) bool {
-			if v.query == first.query && (v.name == first.name || !v.query && strings.EqualFold(v.name, first.name)) {
+			if v.isQuery == first.isQuery && (v.name == first.name || !v.isQuery && strings.EqualFold(v.name, first.name)) {
 				same = append(same, v)
 				return true
 			}
@@ -265,7 +265,7 @@ func addValue(m *gatewayv1.HTTPRouteMatch, same []condition) {
 		name = "Host"
 	}
 	switch {
-	case first.query:
+	case first.isQuery:
 		m.QueryParams = append(m.QueryParams, gatewayv1.HTTPQueryParamMatch{Name: gatewayv1.HTTPHeaderName(name), Value: value})
 		if !isExact {
 			m.QueryParams[len(m.QueryParams)-1].Type = new(gatewayv1.QueryParamMatchRegularExpression)

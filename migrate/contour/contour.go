@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	group  = "projectcontour.io"
-	prefix = group + "/"
+	group            = "projectcontour.io"
+	annotationPrefix = group + "/"
 
 	defaultClass = "contour"
 
@@ -30,18 +30,18 @@ func Product() framework.Product {
 		Name: "Contour", Command: "contour",
 		// DefinesRoutes marks the kind that defines routes. Harmless lists fields that never restrict access, and so never close a route.
 		Kinds: []framework.Kind{
-			{Group: group, Kind: kindProxy, Resource: "httpproxies", Routes: true, Tunes: tuningFields()},
+			{Group: group, Kind: kindProxy, Resource: "httpproxies", DefinesRoutes: true, Harmless: tuningFields()},
 			{Group: group, Kind: kindDelegation, Resource: "tlscertificatedelegations"},
-			{Group: group, Kind: kindExtension, Resource: "extensionservices", Tunes: []string{
+			{Group: group, Kind: kindExtension, Resource: "extensionservices", Harmless: []string{
 				"spec.loadBalancerPolicy", "spec.timeoutPolicy", "spec.circuitBreakerPolicy",
 			}},
-			{Group: group, Kind: kindConfiguration, Resource: "contourconfigurations", Tunes: []string{"spec"}},
-			{Group: group, Kind: kindDeployment, Resource: "contourdeployments", Tunes: []string{"spec"}},
+			{Group: group, Kind: kindConfiguration, Resource: "contourconfigurations", Harmless: []string{"spec"}},
+			{Group: group, Kind: kindDeployment, Resource: "contourdeployments", Harmless: []string{"spec"}},
 		},
-		Controllers: []string{prefix}, Classes: []string{defaultClass},
+		Controllers: []string{annotationPrefix}, Classes: []string{defaultClass},
 		Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
 		GuardingValues: []string{"configInline", "existingConfigMap"}, // the Helm values that can restrict access
-		Annotations:    []string{prefix}, Tunes: []string{prefix + "max-*", prefix + "num-retries", prefix + "per-try-timeout"},
+		Annotations:    []string{annotationPrefix}, Harmless: []string{annotationPrefix + "max-*", annotationPrefix + "num-retries", annotationPrefix + "per-try-timeout"},
 		Convert: convert, Table: conversionTable(),
 	}
 }
@@ -63,13 +63,13 @@ type converter struct {
 	settings
 	// included is the set of HTTPProxies that are reachable from a root HTTPProxy.
 	included map[*framework.Object]bool
-	// ownProtocol has the ports, as "namespace/name:port", whose protocol an HTTPProxy sets. That overrides the annotations of the Service.
-	ownProtocol map[string]bool
+	// portsWithProtocol has the ports, as "namespace/name:port", whose protocol an HTTPProxy sets. That overrides the annotations of the Service.
+	portsWithProtocol map[string]bool
 }
 
 // convert reads Contour's global settings, and then converts its Gateway API routes, HTTPProxies, Ingresses and Services.
 func convert(conversion *framework.Conversion) {
-	c := &converter{Conversion: conversion, included: map[*framework.Object]bool{}, ownProtocol: map[string]bool{}}
+	c := &converter{Conversion: conversion, included: map[*framework.Object]bool{}, portsWithProtocol: map[string]bool{}}
 	c.readSettings()
 	for _, delegation := range c.Objects(kindDelegation) {
 		delegation.Get("spec.delegations").Use() // mark as converted; the framework writes ReferenceGrants where needed
@@ -95,7 +95,7 @@ func convert(conversion *framework.Conversion) {
 	if c.hasGlobalAuth() {
 		for _, in := range c.OwnInstallations() {
 			// Record that all routes need this check, because ExternalAuth cannot be set on a whole Gateway.
-			in.AddCheck(&framework.Check{From: c.authorization})
+			in.AddCheck(&framework.Check{From: c.globalAuth})
 		}
 	}
 }

@@ -67,7 +67,7 @@ func (h *host) delegatedPaths() map[string][]string {
 		granted[path] = append(granted[path], m.proxy.Namespace)
 		// A delegation cannot express an include's conditions on headers or query parameters. Report that at the include itself, which is
 		// the last one in the chain m.via.
-		if m.proxy.Namespace != h.root.Namespace && len(m.conditions.values) > 0 {
+		if m.proxy.Namespace != h.root.Namespace && len(m.conditions.valueConditions) > 0 {
 			m.via[len(m.via)-1].Get("conditions").
 				Note("namespace %s is confined to its path, but may now write routes without the other conditions", m.proxy.Namespace)
 		}

@@ -16,16 +16,16 @@ import (
 type host struct {
 	*converter
 	root *framework.Object
-	// spec is the root's spec.virtualhost.
-	spec framework.Field
-	name string
+	// virtualHost is the root's spec.virtualhost.
+	virtualHost framework.Field
+	name        string
 	// gateway names the Gateway that serves the host. "" means the default Gateway for Contour.
 	gateway string
-	// from lists the root's fields that all routes of the host depend on.
-	from    []framework.Field
-	members []*member
-	// used holds the field paths of the root's access checks that at least one route uses.
-	used map[string]bool
+	// sharedFields lists the root's fields that all routes of the host depend on.
+	sharedFields []framework.Field
+	members      []*member
+	// usedChecks holds the field paths of the root's access checks that at least one route uses.
+	usedChecks map[string]bool
 }
 
 // member is an HTTPProxy at one place in the tree of includes.
@@ -43,9 +43,9 @@ type route struct {
 	conditions
 	namespace string
 	// invalidInclude is set for the placeholder of an invalid include. replaced is set if another route with the same conditions wins.
-	broken, replaced bool
-	// narrowed is the original prefix, if the route was changed from a prefix match to an exact match.
-	narrowed string
+	invalidInclude, replaced bool
+	// originalPrefix is the original prefix, if the route was changed from a prefix match to an exact match.
+	originalPrefix string
 }
 
 // maxMembers limits the size of an include tree, which doubles at every level if each HTTPProxy includes the next one twice.
@@ -56,15 +56,15 @@ func (c *converter) convertProxies() (hosts []*host) {
 	for _, proxy := range c.Objects(kindProxy) {
 		if spec := proxy.Get("spec.virtualhost"); spec.Exists() {
 			hosts = append(hosts, &host{
-				converter: c, root: proxy, spec: spec, name: strings.ToLower(spec.Get("fqdn").Text()),
-				gateway: c.gatewayOf(proxy), used: map[string]bool{},
+				converter: c, root: proxy, virtualHost: spec, name: strings.ToLower(spec.Get("fqdn").Text()),
+				gateway: c.gatewayOf(proxy), usedChecks: map[string]bool{},
 			})
 		}
 	}
 	// Close the hosts that Contour refuses to serve, so that the migration does not publish them.
 	for _, h := range hosts {
 		duplicate := slices.IndexFunc(hosts, func(other *host) bool { return other != h && other.name == h.name && other.gateway == h.gateway })
-		switch fqdn := h.spec.Get("fqdn"); {
+		switch fqdn := h.virtualHost.Get("fqdn"); {
 		case duplicate >= 0:
 			fqdn.Close("%s has the same host name, so Contour serves neither; remove one of them", hosts[duplicate].root)
 		case c.rootNamespaces != nil && !slices.Contains(c.rootNamespaces, h.root.Namespace):
@@ -94,7 +94,7 @@ func (c *converter) convertProxies() (hosts []*host) {
 
 // classOf returns the class that an HTTPProxy or an Ingress names, or "".
 func classOf(o *framework.Object) string {
-	return cmp.Or(o.Annotation(prefix+"ingress.class").Text(), o.Annotation("kubernetes.io/ingress.class").Text(),
+	return cmp.Or(o.Annotation(annotationPrefix+"ingress.class").Text(), o.Annotation("kubernetes.io/ingress.class").Text(),
 		o.Get("spec.ingressClassName").Text())
 }
 
@@ -111,28 +111,28 @@ func (c *converter) gatewayOf(o *framework.Object) string {
 func (h *host) convert() {
 	// Routes can override these fields, so only the rules that really use them depend on them.
 	overridable := []string{"authorization", "jwtProviders", "ipAllowPolicy", "ipDenyPolicy", "rateLimitPolicy"}
-	for _, key := range h.spec.Keys() {
+	for _, key := range h.virtualHost.Keys() {
 		if !slices.Contains(overridable, key) {
-			h.from = append(h.from, h.spec.Key(key))
+			h.sharedFields = append(h.sharedFields, h.virtualHost.Key(key))
 		}
 	}
 	for _, key := range h.root.Get("spec").Keys() {
 		if !slices.Contains([]string{"virtualhost", "routes", "includes", "tcpproxy"}, key) {
-			h.from = append(h.from, h.root.Get("spec").Key(key))
+			h.sharedFields = append(h.sharedFields, h.root.Get("spec").Key(key))
 		}
 	}
 	if strings.HasPrefix(h.name, "*") {
-		h.spec.Get("fqdn").Note("the wildcard also matches names with further labels")
+		h.virtualHost.Get("fqdn").Note("the wildcard also matches names with further labels")
 	}
-	secure := h.secureListener() // nil if the host has no TLS
+	tlsListener := h.secureListener() // nil if the host has no TLS
 	h.include(&member{proxy: h.root}, nil)
 	h.resolveRouteOverlaps()
 	h.keepBarePaths()
 	if h.root.Get("spec.tcpproxy").Exists() {
-		h.convertTCP(secure)
+		h.convertTCP(tlsListener)
 	}
 	for _, m := range h.members {
-		h.addRoutes(m, secure)
+		h.addRoutes(m, tlsListener)
 	}
 	h.noteOverridden()
 }
@@ -142,19 +142,19 @@ func (h *host) convert() {
 func (h *host) include(m *member, ancestors []*framework.Object) {
 	h.included[m.proxy], ancestors = true, append(slices.Clip(ancestors), m.proxy)
 	classOf(m.proxy) // only marks the class as read; the root's class applies
-	var seen []string
+	var includedKeys []string
 	for _, include := range m.proxy.Get("spec.includes").Items() {
 		namespace := cmp.Or(include.Get("namespace").Text(), m.proxy.Namespace)
 		name := include.Get("name").Text()
 		child := h.Find(kindProxy, namespace, name)
-		all := m.conditions.and(include.Get("conditions"))
-		key := all.key()
+		combined := m.conditions.and(include.Get("conditions"))
+		key := combined.key()
 		switch {
 		// Duplicates are only ignored if they add a condition. Several includes without conditions are normal.
-		case key != m.conditions.key() && slices.Contains(seen, key):
+		case key != m.conditions.key() && slices.Contains(includedKeys, key):
 			include.Note("an earlier include has the same conditions, so Contour ignores this one")
 			continue
-		case all.kind != m.conditions.kind:
+		case combined.kind != m.conditions.kind:
 			include.Close("an include may have no exact or regex condition, so Contour ignores it")
 		case child == nil:
 			include.Close("HTTPProxy %s/%s is not in the input; add it, or remove the include", namespace, name)
@@ -165,12 +165,12 @@ func (h *host) include(m *member, ancestors []*framework.Object) {
 		case len(h.members)+len(ancestors) > maxMembers:
 			include.Close("the host has more than %d includes; split it", maxMembers)
 		default:
-			seen = append(seen, key)
-			h.include(&member{proxy: child, conditions: all, via: append(slices.Clip(m.via), include)}, ancestors)
+			includedKeys = append(includedKeys, key)
+			h.include(&member{proxy: child, conditions: combined, via: append(slices.Clip(m.via), include)}, ancestors)
 			continue
 		}
 		// The include is invalid. Add a placeholder route, so that its paths fail closed and do not fall through to another route.
-		m.routes = append(m.routes, &route{field: include, conditions: all, namespace: m.proxy.Namespace, broken: true})
+		m.routes = append(m.routes, &route{field: include, conditions: combined, namespace: m.proxy.Namespace, invalidInclude: true})
 	}
 	for _, field := range m.proxy.Get("spec.routes").Items() {
 		m.routes = append(m.routes, &route{field: field, conditions: m.conditions.and(field.Get("conditions")), namespace: m.proxy.Namespace})
@@ -186,12 +186,12 @@ func (h *host) routes() (all []*route) {
 }
 
 // addRoutes writes up to two routes for a member: one for the rules that redirect HTTP to HTTPS, and one for the other rules.
-func (h *host) addRoutes(m *member, secure *framework.Listener) {
+func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 	plain := framework.HTTP()
 	plain.Gateway = h.gateway
-	on := []framework.Listener{plain}
-	if secure != nil && !h.root.Get("spec.tcpproxy").Exists() {
-		on = append(on, *secure)
+	listeners := []framework.Listener{plain}
+	if tlsListener != nil && !h.root.Get("spec.tcpproxy").Exists() {
+		listeners = append(listeners, *tlsListener)
 	}
 	var redirected, direct []*framework.Rule
 	for _, r := range m.routes {
@@ -199,7 +199,7 @@ func (h *host) addRoutes(m *member, secure *framework.Listener) {
 			continue
 		}
 		// A host with TLS redirects HTTP, unless the route permits insecure requests and Contour's configuration allows that.
-		if insecure := r.field.Get("permitInsecure").Bool(); secure != nil && (!insecure || h.alwaysSecure) {
+		if insecure := r.field.Get("permitInsecure").Bool(); tlsListener != nil && (!insecure || h.disablePermitInsecure) {
 			redirected = append(redirected, h.convertRoute(m, r))
 		} else {
 			direct = append(direct, h.convertRoute(m, r))
@@ -208,12 +208,12 @@ func (h *host) addRoutes(m *member, secure *framework.Listener) {
 	name := "" // the empty name stands for the name of the HTTPProxy
 	add := func(rules []*framework.Rule) *framework.Route {
 		return h.AddRoute(&framework.Route{
-			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(on), Rules: rules, From: slices.Concat(h.from, m.via),
+			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(listeners), Rules: rules, From: slices.Concat(h.sharedFields, m.via),
 		})
 	}
 	switch {
 	case redirected == nil: // there is nothing to redirect
-	case len(on) == 1: // the tcpproxy takes all TLS traffic, so these rules only redirect
+	case len(listeners) == 1: // the tcpproxy takes all TLS traffic, so these rules only redirect
 		for _, rule := range redirected {
 			rule.Filters = append(rule.Filters[:0], framework.ToHTTPS(httpsRedirectStatus))
 			rule.BackendRefs = nil

@@ -13,7 +13,7 @@ import (
 // convertIngress converts an Ingress with Contour's annotations into Gateway API routes. r.On lists the listeners of a route. Close
 // reports an annotation to the user, and makes the route fail closed.
 func (c *converter) convertIngress(ingress *framework.Object) {
-	annotation := func(name string) framework.Field { return ingress.Annotation(prefix + name) }
+	annotation := func(name string) framework.Field { return ingress.Annotation(annotationPrefix + name) }
 	annotation("websocket-routes").AcceptText() // needs no conversion, because headgate always allows WebSockets
 	warnAboutTLSVersions(annotation("tls-minimum-protocol-version"), annotation("tls-maximum-protocol-version"))
 	gateway := c.gatewayOf(ingress)
@@ -46,18 +46,18 @@ func (c *converter) convertIngress(ingress *framework.Object) {
 
 // convertPath applies the annotations to the rule for one Ingress path, which is rule.From[0].
 func (c *converter) convertPath(rule *framework.Rule, ingress *framework.Object) {
-	kind := rule.From[0].Get("pathType").Text()
+	pathType := rule.From[0].Get("pathType").Text()
 	path := rule.From[0].Get("path").Text()
 	// Contour treats an ImplementationSpecific path with these characters as a regular expression.
-	if kind != "Prefix" && kind != "Exact" && strings.ContainsAny(path, "^+*[]%") {
+	if pathType != "Prefix" && pathType != "Exact" && strings.ContainsAny(path, "^+*[]%") {
 		rule.Matches = []gatewayv1.HTTPRouteMatch{framework.Regex(path)}
 	}
-	setRequestTimeout(rule, ingress.Annotation(prefix+"response-timeout"))
-	if on := ingress.Annotation(prefix + "retry-on"); on.Text() != "" {
-		setRetries(rule, ingress.Annotation(prefix+"num-retries"), ingress.Annotation(prefix+"per-try-timeout"),
-			retriedCodes(on, splitList(on.Text()), nil))
+	setRequestTimeout(rule, ingress.Annotation(annotationPrefix+"response-timeout"))
+	if retryOn := ingress.Annotation(annotationPrefix + "retry-on"); retryOn.Text() != "" {
+		setRetries(rule, ingress.Annotation(annotationPrefix+"num-retries"), ingress.Annotation(annotationPrefix+"per-try-timeout"),
+			retriedCodes(retryOn, splitList(retryOn.Text()), nil))
 	}
-	if c.headersOfIngresses {
+	if c.applyHeadersToIngresses {
 		// Contour's global header policies
 		editHeaders(rule, c.requestHeaders, c.responseHeaders, variablesOf(ingress.Namespace, rule.BackendRefs))
 	}

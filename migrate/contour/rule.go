@@ -19,13 +19,13 @@ import (
 func (h *host) convertRoute(m *member, r *route) *framework.Rule {
 	rule := &framework.Rule{From: []framework.Field{r.field}}
 	rule.Matches = []gatewayv1.HTTPRouteMatch{r.match()}
-	if !r.broken { // the placeholder for an invalid include has no settings, and fails closed
+	if !r.invalidInclude { // the placeholder for an invalid include has no settings, and fails closed
 		h.convertRouteSettings(rule, r)
 	}
 	// In Contour, the prefix /app also matches /apple. StringPrefix preserves that, except for the prefix that is delegated to another
 	// namespace.
 	switch {
-	case r.kind != byPrefix && r.narrowed != r.path || strings.HasSuffix(r.path, "/"):
+	case r.kind != byPrefix && r.originalPrefix != r.path || strings.HasSuffix(r.path, "/"):
 		// Nothing to preserve: the path was not a prefix in Contour, or it ends with a slash.
 	case r.namespace != h.root.Namespace && r.path == m.conditions.path:
 		// The path is exactly the prefix at which the root HTTPProxy includes another namespace.
@@ -43,7 +43,7 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 	h.convertAccessControl(rule, r)
 	switch redirect, direct := field.Get("requestRedirectPolicy"), field.Get("directResponsePolicy"); {
 	case redirect.Exists():
-		rule.Filters = append(rule.Filters, r.redirect(redirect))
+		rule.Filters = append(rule.Filters, r.redirectFilter(redirect))
 	case direct.Exists():
 		response := framework.Map{"status": direct.Get("statusCode").Int()}
 		if body := direct.Get("body").Text(); body != "" {
@@ -52,7 +52,7 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 		rule.Policies = append(rule.Policies, h.Policy(direct, field.Object().Name+"-answer", framework.Map{"respond": response}))
 	default:
 		h.addBackends(rule, r)
-		r.rewrite(rule)
+		r.convertPrefixRewrite(rule)
 		h.applyProxySettings(rule, field)
 	}
 	// Apply Contour's global header policies first, so that the route's own policies override them.
@@ -61,7 +61,7 @@ func (h *host) convertRouteSettings(rule *framework.Rule, r *route) {
 	editHeaders(rule, field.Get("requestHeadersPolicy"), field.Get("responseHeadersPolicy"), variables)
 	rule.From = append(rule.From, h.requestHeaders, h.responseHeaders)
 	// The backend trusts this header, so remove the client's value.
-	if h.spec.Get("tls.clientValidation.forwardClientCertificate").Exists() {
+	if h.virtualHost.Get("tls.clientValidation.forwardClientCertificate").Exists() {
 		framework.SetHeader(rule.RequestHeaders(), "X-Forwarded-Client-Cert", "")
 	}
 }
@@ -71,19 +71,19 @@ func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	if r.kind != byPrefix {
 		// An exact match cannot replace a prefix, so compute the whole new path. r.originalPrefix is set if the route was a prefix match in
 		// Contour.
-		return framework.ReplacePath(replacement + strings.TrimPrefix(r.path, cmp.Or(r.narrowed, r.path)))
+		return framework.ReplacePath(replacement + strings.TrimPrefix(r.path, cmp.Or(r.originalPrefix, r.path)))
 	}
 	return framework.ReplacePrefix(replacement)
 }
 
-// rewrite converts replacePrefix. It uses the entry for the route's full prefix, including the prefixes of its includes, or else the
+// convertPrefixRewrite converts replacePrefix. It uses the entry for the route's full prefix, including the prefixes of its includes, or else the
 // entry without a prefix.
-func (r *route) rewrite(rule *framework.Rule) {
+func (r *route) convertPrefixRewrite(rule *framework.Rule) {
 	replacements := map[string]string{}
 	for _, item := range r.field.Get("pathRewritePolicy.replacePrefix").Items() {
 		replacements[item.Get("prefix").Text()] = item.Get("replacement").Text()
 	}
-	if replacement := cmp.Or(replacements[cmp.Or(r.narrowed, r.path, "/")], replacements[""]); replacement != "" {
+	if replacement := cmp.Or(replacements[cmp.Or(r.originalPrefix, r.path, "/")], replacements[""]); replacement != "" {
 		rule.Rewrite().Path = r.newPath(replacement)
 		// When the prefix "/" is replaced, Envoy drops the slash after the replacement, and headgate keeps it.
 		if cmp.Or(r.path, "/") == "/" && !strings.HasSuffix(replacement, "/") {
@@ -93,9 +93,9 @@ func (r *route) rewrite(rule *framework.Rule) {
 	}
 }
 
-func (r *route) redirect(field framework.Field) gatewayv1.HTTPRouteFilter {
-	const found = 302
-	to := &gatewayv1.HTTPRequestRedirectFilter{StatusCode: new(cmp.Or(field.Get("statusCode").Int(), found))}
+func (r *route) redirectFilter(field framework.Field) gatewayv1.HTTPRouteFilter {
+	const statusFound = 302
+	to := &gatewayv1.HTTPRequestRedirectFilter{StatusCode: new(cmp.Or(field.Get("statusCode").Int(), statusFound))}
 	if scheme := field.Get("scheme").Text(); scheme != "" {
 		to.Scheme = &scheme
 	}
@@ -141,7 +141,7 @@ func (h *host) applyProxySettings(rule *framework.Rule, field framework.Field) {
 // noteAffinityCookie accepts a cookie rewrite for Contour's session cookie if headgate's session cookie already has the same attributes.
 func (h *host) noteAffinityCookie(route framework.Field) {
 	defaults := framework.Map{
-		"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax", "secure": h.spec.Get("tls").Exists(),
+		"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax", "secure": h.virtualHost.Get("tls").Exists(),
 	}
 	for _, policy := range route.Get("cookieRewritePolicies").Items() {
 		// Check that no attribute of the policy differs from the defaults.
@@ -216,7 +216,7 @@ var (
 )
 
 func (h *host) convertCORS(rule *framework.Rule) {
-	field := h.spec.Get("corsPolicy")
+	field := h.virtualHost.Get("corsPolicy")
 	if !field.Exists() {
 		return
 	}

@@ -67,14 +67,14 @@ func portKey(namespace string, backend gatewayv1.HTTPBackendRef) string {
 
 // convertBackendProtocol sets the protocol and the TLS verification of a backend. section has the fields `protocol` and `validation`.
 // The protocol is "tls" for HTTPS, "h2" or "h2c" for HTTP/2 with or without TLS, or "" to use the Service's annotations.
-func (c *converter) convertBackendProtocol(holder framework.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
-	namespace := holder.Object().Namespace
+func (c *converter) convertBackendProtocol(section framework.Field, backend gatewayv1.HTTPBackendRef, protocol string) {
+	namespace := section.Object().Namespace
 	name := string(backend.Name)
 	port := int(*backend.Port)
 	if protocol == "" {
 		protocol, _ = c.annotatedProtocol(namespace, name, port)
 	}
-	validation := holder.Get("validation")
+	validation := section.Get("validation")
 	switch {
 	case protocol != "tls" && protocol != "h2":
 		if validation.Exists() {
@@ -88,8 +88,8 @@ func (c *converter) convertBackendProtocol(holder framework.Field, backend gatew
 		c.VerifyBackend(validation, parseKey(namespace, name), port, c.secret(validation.Get("caSecret")), names...)
 		protocol = map[string]string{"h2": "h2c"}[protocol] // the BackendTLSPolicy adds TLS, so only HTTP/2 remains to be set
 	}
-	c.ownProtocol[portKey(namespace, backend)] = true // keeps readServices from applying the Service's annotation as well
-	c.setProtocol(holder.Get("protocol"), namespace, name, port, protocol)
+	c.portsWithProtocol[portKey(namespace, backend)] = true // keeps readServices from applying the Service's annotation as well
+	c.setProtocol(section.Get("protocol"), namespace, name, port, protocol)
 }
 
 // setProtocol adds a step to the migration plan that sets the appProtocol of a Service's port.
@@ -122,7 +122,7 @@ func (c *converter) annotatedProtocol(namespace, name string, port int) (protoco
 		}
 	}
 	for _, candidate := range []string{"h2", "h2c", "tls"} {
-		field := service.Annotation(prefix + "upstream-protocol." + candidate)
+		field := service.Annotation(annotationPrefix + "upstream-protocol." + candidate)
 		if slices.ContainsFunc(splitList(field.Text()), func(listed string) bool { return slices.Contains(names, listed) }) {
 			protocol = candidate
 			annotation = field
@@ -146,12 +146,12 @@ func (c *converter) readServices() {
 					continue
 				}
 				// The annotation only applies if no HTTPProxy has set the protocol of this port.
-				if protocol, field := c.annotatedProtocol(namespace, name, int(*backend.Port)); !c.ownProtocol[portKey(namespace, backend)] {
+				if protocol, field := c.annotatedProtocol(namespace, name, int(*backend.Port)); !c.portsWithProtocol[portKey(namespace, backend)] {
 					c.setProtocol(field, namespace, name, int(*backend.Port), protocol)
 				}
 				// Each pair is the name of an annotation in Contour and in headgate.
 				for _, pair := range [][2]string{{"max-requests", "max-requests"}, {"per-host-max-connections", "max-requests-per-peer"}} {
-					if field := service.Annotation(prefix + pair[0]); field.Int() > 0 {
+					if field := service.Annotation(annotationPrefix + pair[0]); field.Int() > 0 {
 						c.AnnotateService(field, namespace, name, "headgate.io/"+pair[1], field.Text())
 					}
 				}
@@ -162,13 +162,13 @@ func (c *converter) readServices() {
 
 // convertLoadBalancing converts the load balancing and the health check of a route or a tcpproxy into Service annotations.
 // checkType is "http" or "tcp".
-func (c *converter) convertLoadBalancing(rule *framework.Rule, holder framework.Field, check string) {
+func (c *converter) convertLoadBalancing(rule *framework.Rule, section framework.Field, checkType string) {
 	annotate := func(field framework.Field, name, value string) {
 		for _, backend := range rule.BackendRefs {
-			c.AnnotateService(field, holder.Object().Namespace, string(backend.Name), "headgate.io/"+name, value)
+			c.AnnotateService(field, section.Object().Namespace, string(backend.Name), "headgate.io/"+name, value)
 		}
 	}
-	switch policy := holder.Get("loadBalancerPolicy"); policy.Get("strategy").Text() {
+	switch policy := section.Get("loadBalancerPolicy"); policy.Get("strategy").Text() {
 	case "WeightedLeastRequest":
 		annotate(policy, "load-balance", "p2c")
 	case "Random":
@@ -179,21 +179,21 @@ func (c *converter) convertLoadBalancing(rule *framework.Rule, holder framework.
 		policy.Differs("a route cannot hash requests, so its pods take turns; to keep a client on one pod, write sessionPersistence, " +
 			"or sessionAffinity in the Service")
 	}
-	health := holder.Get("healthCheckPolicy")
+	health := section.Get("healthCheckPolicy")
 	if health.Peek() == nil {
 		return
 	}
-	if check == "http" {
+	if checkType == "http" {
 		annotate(health, "health-check-path", cmp.Or(health.Get("path").Text(), "/"))
 		annotate(health, "health-check-status", expectedStatuses(health))
 		if name := health.Get("host").Text(); name != "" {
 			annotate(health, "health-check-host", name)
 		}
-		if slices.ContainsFunc(holder.Get("services").Items(), c.usesTLS) {
-			check = "https"
+		if slices.ContainsFunc(section.Get("services").Items(), c.usesTLS) {
+			checkType = "https"
 		}
 	}
-	annotate(health, "health-check", check)
+	annotate(health, "health-check", checkType)
 	// The defaults are an interval of 10 s and a timeout of 2 s. The timeout is capped at the interval, and at 60 s.
 	interval := cmp.Or(health.Get("intervalSeconds").Int(), 10)
 	annotate(health, "health-check-interval", fmt.Sprint(interval, "s"))

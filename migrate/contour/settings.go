@@ -12,13 +12,13 @@ import (
 
 // settings holds the parts of Contour's global configuration that affect routes.
 type settings struct {
-	alwaysSecure   bool     // routes cannot opt out of the redirect to HTTPS
-	rootNamespaces []string // the only namespaces that may have root HTTPProxies; nil allows all
-	// authorization is globalExtAuth, the server for all hosts that name none.
-	authorization framework.Field
+	disablePermitInsecure bool     // routes cannot opt out of the redirect to HTTPS
+	rootNamespaces        []string // the only namespaces that may have root HTTPProxies; nil allows all
+	// globalAuth is globalExtAuth, the server for all hosts that name none.
+	globalAuth framework.Field
 	// The default header policies, and whether Ingresses get them.
 	requestHeaders, responseHeaders framework.Field
-	headersOfIngresses              bool
+	applyHeadersToIngresses         bool
 }
 
 // readSettings reads Contour's global configuration from contour.yaml (in a ConfigMap or in Helm values), from its custom resources,
@@ -34,8 +34,8 @@ func (c *converter) readSettings() {
 	}
 	for _, values := range c.Values() {
 		// The chart refers to a ConfigMap that the input files lack. If the input is a cluster that runs Contour, nothing can be missing.
-		if own := values.Get("existingConfigMap"); own.Text() != "" && files == nil && !c.Runs() {
-			c.CloseAll(own, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
+		if existingConfigMap := values.Get("existingConfigMap"); existingConfigMap.Text() != "" && files == nil && !c.RunsInCluster() {
+			c.CloseAll(existingConfigMap, "this ConfigMap is not in the input, and its globalExtAuth may restrict access; add it")
 		}
 		files = append(files, values.Get("configInline"))
 		c.ChartExposure(values, values.Get("envoy.service")) // closes all routes if Envoy's Service is private
@@ -83,7 +83,7 @@ func (c *converter) readSettings() {
 			}
 			c.readFlags(args)
 			// The flags name a configuration, but the input files contain none.
-			if len(files)+len(specs) == 0 && !c.Runs() && slices.ContainsFunc(args.Texts(), isConfigFlag) {
+			if len(files)+len(specs) == 0 && !c.RunsInCluster() && slices.ContainsFunc(args.Texts(), isConfigFlag) {
 				c.CloseAll(args, "the configuration that they name is not in the input, and its globalExtAuth may restrict access; add it")
 			}
 		}
@@ -140,11 +140,11 @@ func (c *converter) warnBehindLoadBalancer(field framework.Field, key string) {
 // readConfiguration converts one configuration. contour.yaml and the custom resource spell most keys differently, so get takes both
 // spellings and returns the right field.
 func (c *converter) readConfiguration(config framework.Field, get func(inFile, inResource string) framework.Field) {
-	c.alwaysSecure = get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() || c.alwaysSecure
+	c.disablePermitInsecure = get("disablePermitInsecure", "httpproxy.disablePermitInsecure").Bool() || c.disablePermitInsecure
 	if auth := config.Get("globalExtAuth"); len(auth.Keys()) > 0 {
 		// Only one global authorization server can be converted. A second one is marked as read (Use), and must equal the first.
-		if first := c.authorization; !first.Exists() {
-			c.authorization = auth
+		if first := c.globalAuth; !first.Exists() {
+			c.globalAuth = auth
 		} else if auth.Use(); !reflect.DeepEqual(first.Peek(), auth.Peek()) {
 			c.CloseAll(auth, "%s has another server, and nothing says which routes each one checks; give the files of one installation at a time",
 				first.Object())
@@ -153,7 +153,7 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 	if config.Get("policy").Exists() {
 		c.requestHeaders, c.responseHeaders = get("policy.request-headers", "policy.requestHeaders"),
 			get("policy.response-headers", "policy.responseHeaders")
-		c.headersOfIngresses = config.Get("policy.applyToIngress").Bool()
+		c.applyHeadersToIngresses = config.Get("policy.applyToIngress").Bool()
 	}
 	// c.Set writes a key of headgate.yaml.
 	if version := get("tls.minimum-protocol-version", "envoy.listener.tls.minimumProtocolVersion"); version.Text() == "1.3" {

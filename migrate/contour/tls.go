@@ -30,26 +30,26 @@ func (c *converter) secret(field framework.Field) snapshot.Key {
 // requireDelegation returns the Secret's key if it is in the same namespace or a TLSCertificateDelegation allows its use. Otherwise it
 // returns the zero key, so that no ReferenceGrant is generated for it.
 func (c *converter) requireDelegation(field framework.Field, secret snapshot.Key) snapshot.Key {
-	user := field.Object().Namespace
-	if secret.Namespace == user {
+	userNamespace := field.Object().Namespace
+	if secret.Namespace == userNamespace {
 		return secret
 	}
 	for _, delegation := range c.Objects(kindDelegation) {
 		for _, item := range delegation.Get("spec.delegations").Items() {
 			targets := item.Get("targetNamespaces").Texts()
 			if delegation.Namespace == secret.Namespace && item.Get("secretName").Text() == secret.Name &&
-				(slices.Contains(targets, "*") || slices.Contains(targets, user)) {
+				(slices.Contains(targets, "*") || slices.Contains(targets, userNamespace)) {
 				return secret
 			}
 		}
 	}
-	field.Close("no TLSCertificateDelegation in the input gives Secret %s to namespace %s; add it", secret, user)
+	field.Close("no TLSCertificateDelegation in the input gives Secret %s to namespace %s; add it", secret, userNamespace)
 	return snapshot.Key{}
 }
 
 // secureListener returns the HTTPS or TLS listener of a virtual host, or nil if the host has no TLS.
 func (h *host) secureListener() *framework.Listener {
-	tls := h.spec.Get("tls")
+	tls := h.virtualHost.Get("tls")
 	if tls.Peek() == nil {
 		return nil
 	}
@@ -109,26 +109,26 @@ func (h *host) verifyClients(field framework.Field) {
 }
 
 // convertTCP converts a tcpproxy into a TLSRoute. It follows the includes to the HTTPProxy that lists the Services.
-func (h *host) convertTCP(secure *framework.Listener) {
-	if secure == nil {
+func (h *host) convertTCP(tlsListener *framework.Listener) {
+	if tlsListener == nil {
 		h.root.Get("spec.tcpproxy").Close("a tcpproxy needs tls.secretName or tls.passthrough, so Contour does not serve it")
 		return
 	}
 	// On lists the listeners of the route, and From lists the input fields whose findings affect it.
-	out := &framework.Route{
-		Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []framework.Listener{*secure}, From: []framework.Field{h.spec},
+	tlsRoute := &framework.Route{
+		Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []framework.Listener{*tlsListener}, From: []framework.Field{h.virtualHost},
 	}
 	rule := &framework.Rule{}
 	visited := []*framework.Object{}
 	field := h.root.Get("spec.tcpproxy")
 	for field.Get("services").Items() == nil {
-		visited = append(visited, out.Source)
-		out.From = append(out.From, field)
+		visited = append(visited, tlsRoute.Source)
+		tlsRoute.From = append(tlsRoute.From, field)
 		include := field.Get("include")
 		if !include.Exists() {
 			include = field.Get("includes") // Contour's deprecated spelling
 		}
-		child := h.Find(kindProxy, cmp.Or(include.Get("namespace").Text(), out.Source.Namespace), include.Get("name").Text())
+		child := h.Find(kindProxy, cmp.Or(include.Get("namespace").Text(), tlsRoute.Source.Namespace), include.Get("name").Text())
 		if child == nil || slices.Contains(visited, child) || child.Get("spec.virtualhost").Exists() {
 			field.Close("it has no services, and its include is missing from the input, a root, or part of a cycle")
 			break
@@ -136,7 +136,7 @@ func (h *host) convertTCP(secure *framework.Listener) {
 		classOf(child)           // only marks the class as read
 		h.included[child] = true // so that it is not reported as an orphan
 		// The route moves to the child, whose namespace has the Services.
-		out.Source, field = child, child.Get("spec.tcpproxy")
+		tlsRoute.Source, field = child, child.Get("spec.tcpproxy")
 	}
 	services := field.Get("services").Items()
 	for _, service := range services {
@@ -150,6 +150,6 @@ func (h *host) convertTCP(secure *framework.Listener) {
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
 	h.convertLoadBalancing(rule, field, "tcp")
-	rule.From, out.Rules = []framework.Field{field}, []*framework.Rule{rule}
-	h.AddRoute(out)
+	rule.From, tlsRoute.Rules = []framework.Field{field}, []*framework.Rule{rule}
+	h.AddRoute(tlsRoute)
 }

@@ -115,11 +115,11 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 		return nil, err
 	}
 	// Run the converters. They need to know the ports that the edge hosts already use.
-	edge := assemble.BuildOptions(m.configFile.Config)
+	buildOptions := assemble.BuildOptions(m.configFile.Config)
 	m.Result = framework.Convert(in, o.Products, framework.Options{
 		Gateway: o.Gateway, OwnNamespace: m.configFile.Status.LeaseNamespace, GatewayClass: o.GatewayClass,
 		Controller: cmp.Or(m.configFile.ControllerNames...),
-		TakeOver:   o.TakeOver, WithSecrets: o.WithSecrets, Listeners: edge.Listeners, HostPorts: edge.HostPorts,
+		TakeOver:   o.TakeOver, WithSecrets: o.WithSecrets, Listeners: buildOptions.Listeners, HostPorts: buildOptions.HostPorts,
 		Members: m.configFile.Gossip.Peers, Accepted: o.Accepted, IngressClass: m.configFile.IngressClass,
 		InPlace: o.InPlace,
 		// A converter may set a key of headgate.yaml, unless the user has set that key with --set.
@@ -180,17 +180,17 @@ func (m *migration) reviewInput() {
 // findSharedHosts reports the Ingresses that headgate may already serve, and that would conflict with a converted route on the same
 // address.
 func (m *migration) findSharedHosts() {
-	converted := map[string]bool{}
+	mayConflict := map[string]bool{}
 	for _, v := range m.Verdicts {
 		for _, host := range v.Hosts {
 			// WhyPool is set if the Gateways need an address pool. Each then has its own address, so there is no conflict.
-			converted[host] = m.WhyPool == ""
+			mayConflict[host] = m.WhyPool == ""
 		}
 	}
 	for _, o := range m.Others {
 		for _, rule := range o.Get("spec.rules").Items() {
 			host, _ := rule.Get("host").Peek().(string)
-			if converted[host] && slices.Contains([]string{"nginx", m.configFile.IngressClass}, framework.ClassOf(o)) {
+			if mayConflict[host] && slices.Contains([]string{"nginx", m.configFile.IngressClass}, framework.ClassOf(o)) {
 				m.addGeneralFinding(report.Different, o.String(),
 					"a converted route has its host %s, and one address serves only one of the two; give the Gateway an address of its own", host)
 			}
@@ -244,9 +244,9 @@ func (m *migration) summarize() {
 // renderOutput produces the final report and files. All output passes through here, so that Secret values are redacted, and template
 // variables are restored.
 func (m *migration) renderOutput() (*Report, error) {
-	hider := m.in.Redactor()
+	redactor := m.in.Redactor()
 	restore := cmp.Or(m.Restore, strings.NewReplacer()).Replace
-	sanitize := func(text string) string { return restore(hider.Replace(text)) }
+	sanitize := func(text string) string { return restore(redactor.Replace(text)) }
 	// Convert the report to generic JSON and back, in order to sanitize every string in it.
 	var generic any
 	out := &Report{Services: m.Services}

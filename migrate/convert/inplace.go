@@ -86,14 +86,14 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 	}
 	// Put each unchanged object and each new EdgePolicy into a file of its own, so that a finding's file name identifies its object.
 	files := slices.Clone(dependencies)
-	byFile := map[string]*framework.Object{}
+	adoptedByFile := map[string]*framework.Object{}
 	add := func(manifest framework.Map) string {
 		name := fmt.Sprint("in-place-", len(files))
 		files = append(files, lint.File{Name: name, Content: []byte(report.Compact(manifest))})
 		return name
 	}
 	for _, o := range m.Adoption.Kept {
-		byFile[add(o.Copy())] = o
+		adoptedByFile[add(o.Copy())] = o
 	}
 	policies := map[string]*framework.Manifest{}
 	for _, o := range m.Manifests {
@@ -112,7 +112,7 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 		lintConfig.Gateways[i].Shadow = false
 	}
 	for _, f := range lint.Run(ctx, files, lint.Options{Config: lintConfig, GatewayClass: m.GatewayClass}, m.Now).Findings {
-		if o := byFile[f.File]; o != nil {
+		if o := adoptedByFile[f.File]; o != nil {
 			m.addAdoptedFinding(o, f)
 		} else if policy := policies[f.File]; policy != nil {
 			m.addFinding(policy, f)

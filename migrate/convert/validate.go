@@ -40,7 +40,7 @@ func (m *migration) validateOutput(ctx context.Context) {
 		lintConfig := m.configFile.Config
 		lintConfig.Gateways = nil           // Gateways that are served in place are not among these files.
 		lintConfig.FollowOldGateway = false // Neither are the old gateway's objects.
-		if gateway.OwnAddress != "" {       // the Gateway needs an address from a pool
+		if gateway.WhyOwnAddress != "" {    // the Gateway needs an address from a pool
 			// Use a large dummy pool, because lint also assigns addresses to the Gateways that it assumes to exist.
 			lintConfig.LoadBalancer.Pools = []config.Pool{{Name: framework.Pool, Addresses: []string{"198.51.100.0/24"}}}
 		}
@@ -114,12 +114,12 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 	// Policies of other products, ReferenceGrants and BackendTLSPolicies apply without being referenced, so they are always included. So
 	// are the filters of other products if objects are served in place. Other objects are only included if the output names them.
 	for _, k := range framework.Kinds(m.Options.Products) {
-		_, policy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
-		_, filter := snapshot.ForeignFilterKind(k.Group+"/v1", k.Kind)
-		always := policy || filter && m.hasAdoption() || k.Kind == "ReferenceGrant" || k.Kind == "BackendTLSPolicy"
+		_, isForeignPolicy := snapshot.ForeignKind(k.Group+"/v1", k.Kind)
+		_, isForeignFilter := snapshot.ForeignFilterKind(k.Group+"/v1", k.Kind)
+		alwaysIncluded := isForeignPolicy || isForeignFilter && m.hasAdoption() || k.Kind == "ReferenceGrant" || k.Kind == "BackendTLSPolicy"
 		for _, o := range m.in.Objects(k.Kind) {
 			if o.Group == k.Group &&
-				(always || words[o.Name] && slices.Contains([]string{"Service", "ConfigMap", "Namespace", "EdgePolicy"}, k.Kind)) {
+				(alwaysIncluded || words[o.Name] && slices.Contains([]string{"Service", "ConfigMap", "Namespace", "EdgePolicy"}, k.Kind)) {
 				add(o.Copy())
 			}
 		}
@@ -132,9 +132,9 @@ func collectSecretRefs(value any, key, namespace string, found map[snapshot.Key]
 	switch value := value.(type) {
 	case framework.Map:
 		name, _ := value["name"].(string)
-		other, _ := value["namespace"].(string)
+		refNamespace, _ := value["namespace"].(string)
 		if strings.Contains(strings.ToLower(key), "certificateref") && value["kind"] != "ConfigMap" {
-			found[snapshot.Key{Namespace: cmp.Or(other, namespace), Name: name}] = true
+			found[snapshot.Key{Namespace: cmp.Or(refNamespace, namespace), Name: name}] = true
 		}
 		for key, inner := range value {
 			collectSecretRefs(inner, key, namespace, found)

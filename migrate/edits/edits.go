@@ -36,15 +36,15 @@ type Result struct {
 	ClosedAgain []string
 }
 
-// Keep merges the three versions of a file. It fails if one of them is not a list of Kubernetes objects.
+// Merge merges the three versions of a file. It fails if one of them is not a list of Kubernetes objects.
 //
 // withNewCause names the objects of the input, such as "IngressRoute shop/web", that fail closed for a cause that the last run did not
 // have. The files cannot show that, because a closed route looks the same for one cause as for two.
-func Keep(lastGenerated, edited, generated []byte, withNewCause []string) (Result, error) {
+func Merge(lastGenerated, edited, generated []byte, withNewCause []string) (Result, error) {
 	var files [3][]document
 	for i, text := range [][]byte{lastGenerated, edited, generated} {
 		var err error
-		if files[i], err = split(text); err != nil {
+		if files[i], err = parseDocuments(text); err != nil {
 			return Result{}, err
 		}
 	}
@@ -138,7 +138,7 @@ func (d document) opens(generated document) bool {
 	return d.value != nil && closedRules(d.value) < closedRules(generated.value)
 }
 
-func split(file []byte) (all []document, err error) {
+func parseDocuments(file []byte) (all []document, err error) {
 	if file, err = textfile.Decode(file); err != nil {
 		return nil, err
 	}

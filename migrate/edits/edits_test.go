@@ -31,7 +31,7 @@ func TestKeep(t *testing.T) {
 		"a route that is gone":     {closed + other, open + other, other, other, "", "HTTPRoute a"},
 		"line ends of Windows":     {closed, strings.ReplaceAll(closed, "\n", "\r\n"), other, other, "", ""},
 	} {
-		got, err := edits.Keep([]byte(c.last), []byte(c.edited), []byte(c.generated), nil)
+		got, err := edits.Merge([]byte(c.last), []byte(c.edited), []byte(c.generated), nil)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
@@ -44,7 +44,7 @@ func TestKeep(t *testing.T) {
 func TestKeepRefusesAFileThatItCannotRead(t *testing.T) {
 	generated := route("a", "held", "none")
 	for _, edited := range []string{"kind: [", "kind: HTTPRoute\n", generated + generated} {
-		if _, err := edits.Keep([]byte(generated), []byte(edited), []byte(generated), nil); err == nil {
+		if _, err := edits.Merge([]byte(generated), []byte(edited), []byte(generated), nil); err == nil {
 			t.Errorf("%q is accepted", edited)
 		}
 	}

@@ -88,13 +88,13 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 	}
 	rule.From = append(rule.From, o.Field)
 	endpoint := o.Get("spec.endpoints").Items()[0]
-	number := cmp.Or(endpoint.Get("ip.port").Int(), endpoint.Get("fqdn.port").Int())
+	portNumber := cmp.Or(endpoint.Get("ip.port").Int(), endpoint.Get("fqdn.port").Int())
 	host := cmp.Or(endpoint.Get("ip.address").Text(), endpoint.Get("fqdn.hostname").Text())
 	// Any other type stays unread, and is reported as not converted.
 	if f := o.Get("spec.type"); f.Peek() == "Endpoints" {
 		f.Use()
 	}
-	port := withoutEmpty(framework.Map{"port": number, "appProtocol": appProtocol(o.Key("spec"))})
+	port := withoutEmpty(framework.Map{"port": portNumber, "appProtocol": appProtocol(o.Key("spec"))})
 	spec := framework.Map{"ports": []framework.Map{port}}
 	address, err := netip.ParseAddr(host)
 	if err != nil { // the host is a name, not an IP address
@@ -112,8 +112,8 @@ func (c conversion) serviceFor(rule *framework.Rule, namespace, name string) (re
 			"ports": spec["ports"], "endpoints": []framework.Map{{"addresses": []string{host}}},
 		})
 	}
-	c.addBackendTLSPolicy(o, service, number, endpoint.Get("fqdn.hostname").Text())
-	return c.Backend(namespace, service.Name, number).BackendObjectReference, true
+	c.addBackendTLSPolicy(o, service, portNumber, endpoint.Get("fqdn.hostname").Text())
+	return c.Backend(namespace, service.Name, portNumber).BackendObjectReference, true
 }
 
 // appProtocol returns the appProtocol for the Service that replaces a Backend. "https" means TLS without verification. Verified TLS
@@ -181,11 +181,11 @@ func (c conversion) reportBackendTLS(r *framework.Route, rule *framework.Rule) {
 // mayUseBackendTLS reports whether a rule uses a Backend, or mentions any target of a BackendTLSPolicy.
 func (c conversion) mayUseBackendTLS(rule *framework.Rule) bool {
 	// Search the rule's JSON for the targets' names, which also finds the backends of filters.
-	written := report.Compact(rule.HTTPRouteRule)
+	ruleJSON := report.Compact(rule.HTTPRouteRule)
 	return slices.ContainsFunc(rule.From, func(f framework.Field) bool { return f.Object().Kind == "Backend" }) ||
 		slices.ContainsFunc(c.Objects("BackendTLSPolicy"), func(p *framework.Object) bool {
 			return slices.ContainsFunc(p.Get("spec.targetRefs").Items(), func(t framework.Field) bool {
-				return strings.Contains(written, report.Compact(t.Key("name").Peek()))
+				return strings.Contains(ruleJSON, report.Compact(t.Key("name").Peek()))
 			})
 		})
 }

@@ -144,12 +144,12 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 		return nil
 	}
 	// Collect the headers and cookies in which the token may be.
-	from := provider.Key("extractFrom")
-	var places []string
-	for _, header := range from.Key("headers").Items() {
+	extractFrom := provider.Key("extractFrom")
+	var tokenSources []string
+	for _, header := range extractFrom.Key("headers").Items() {
 		name := header.Key("name").Text()
 		prefix := header.Key("valuePrefix").Text()
-		places = append(places, name)
+		tokenSources = append(tokenSources, name)
 		usualPrefix := ""
 		if strings.EqualFold(name, "Authorization") {
 			usualPrefix = "Bearer "
@@ -158,22 +158,22 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 			header.Differs("the token follows the word Bearer in Authorization, and stands alone in any other header")
 		}
 	}
-	for _, name := range from.Key("cookies").Texts() {
-		places = append(places, "cookie:"+name)
+	for _, name := range extractFrom.Key("cookies").Texts() {
+		tokenSources = append(tokenSources, "cookie:"+name)
 	}
-	if from.Key("params").Exists() {
-		from.Key("params").Differs("a token in the query is not read, so such requests get 401")
+	if extractFrom.Key("params").Exists() {
+		extractFrom.Key("params").Differs("a token in the query is not read, so such requests get 401")
 	}
-	if !from.Exists() {
-		from.Note("a token in the query parameter access_token is not read")
+	if !extractFrom.Exists() {
+		extractFrom.Note("a token in the query parameter access_token is not read")
 	}
-	if len(places) == 0 && from.Exists() {
-		from.Close("headgate reads tokens from headers and cookies; name one")
+	if len(tokenSources) == 0 && extractFrom.Exists() {
+		extractFrom.Close("headgate reads tokens from headers and cookies; name one")
 	}
-	if len(places) == 0 {
+	if len(tokenSources) == 0 {
 		return []framework.Map{{"jwt": method}}
 	}
-	for _, place := range places {
+	for _, place := range tokenSources {
 		method["from"] = place
 		methods = append(methods, framework.Map{"jwt": maps.Clone(method)})
 	}
@@ -183,7 +183,7 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 // convertAuthorization converts authorization rules into the blocks `clients` and `allow` of the policy `out`. Envoy applies the first
 // matching rule, but headgate applies all deny rules first. That can only be stricter.
 func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, out framework.Map) {
-	var deny, networks []string
+	var deniedNetworks, allowedNetworks []string
 	var allow []framework.Map
 	// If all Allow rules consist only of networks, the simpler `clients` block can express them.
 	onlyNetworks := true
@@ -197,11 +197,11 @@ func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, 
 		if rule.Key("action").Text() == "Allow" {
 			entry := allowRule(rule, cidrs)
 			allow = append(allow, entry)
-			networks = append(networks, cidrs...)
+			allowedNetworks = append(allowedNetworks, cidrs...)
 			onlyNetworks = onlyNetworks && len(entry) == 1 && len(cidrs) > 0
 			continue
 		}
-		deny = append(deny, cidrs...)
+		deniedNetworks = append(deniedNetworks, cidrs...)
 		if len(cidrs) == 0 {
 			rule.Close("a rule that denies is converted only if it has nothing but clientCIDRs")
 		} else if len(allow) > 0 {
@@ -210,14 +210,14 @@ func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, 
 	}
 	switch {
 	case f.Key("defaultAction").Text() == "Allow":
-		networks = nil // everybody who is not denied is allowed, so the Allow rules are unnecessary
+		allowedNetworks = nil // everybody who is not denied is allowed, so the Allow rules are unnecessary
 	case len(allow) == 0:
-		deny = []string{"0.0.0.0/0", "::/0"} // the default is Deny, and no rule allows anybody
+		deniedNetworks = []string{"0.0.0.0/0", "::/0"} // the default is Deny, and no rule allows anybody
 	case !onlyNetworks:
 		out["allow"] = allow
-		networks = nil // the entries of the `allow` block contain the networks
+		allowedNetworks = nil // the entries of the `allow` block contain the networks
 	}
-	if clients := withoutEmpty(framework.Map{"allow": networks, "deny": deny}); len(clients) > 0 {
+	if clients := withoutEmpty(framework.Map{"allow": allowedNetworks, "deny": deniedNetworks}); len(clients) > 0 {
 		out["clients"] = clients
 	}
 }
@@ -240,46 +240,46 @@ func allowRule(rule framework.Field, networks []string) framework.Map {
 // requiredClaims converts a JWT principal into the required values of each claim. An allow rule cannot name a provider, so it identifies
 // the provider by its issuer and, if needed, its audiences.
 func requiredClaims(f framework.Field) map[string][]string {
-	all := map[string][]string{}
+	claims := map[string][]string{}
 	providers := f.Object().Get("spec.jwt.providers").Items()
-	at := slices.IndexFunc(providers, func(provider framework.Field) bool { return provider.Key("name").Text() == f.Key("provider").Text() })
-	if at < 0 {
+	providerIndex := slices.IndexFunc(providers, func(provider framework.Field) bool { return provider.Key("name").Text() == f.Key("provider").Text() })
+	if providerIndex < 0 {
 		f.Close("jwt.providers of this policy lacks its provider")
-		return all
+		return claims
 	}
-	issuer := providers[at].Key("issuer").Text()
-	audiences := providers[at].Key("audiences").Texts()
-	all["iss"] = []string{issuer}
+	issuer := providers[providerIndex].Key("issuer").Text()
+	audiences := providers[providerIndex].Key("audiences").Texts()
+	claims["iss"] = []string{issuer}
 	for i, other := range providers {
-		if i == at || other.Key("issuer").Text() != issuer {
+		if i == providerIndex || other.Key("issuer").Text() != issuer {
 			continue
 		}
 		otherAudiences := other.Key("audiences").Texts()
-		all["aud"] = audiences
+		claims["aud"] = audiences
 		// Another provider has the same issuer. The audiences only tell them apart if both have some, and none in common.
 		if len(audiences) == 0 || len(otherAudiences) == 0 || slices.ContainsFunc(otherAudiences, func(a string) bool {
 			return slices.Contains(audiences, a)
 		}) {
 			f.Close("headgate tells providers apart by issuer and audiences; give those with the same issuer distinct audiences")
-			delete(all, "aud")
+			delete(claims, "aud")
 		}
 	}
 	if scopes := f.Key("scopes").Texts(); len(scopes) > 1 {
 		f.Key("scopes").Close("a rule of headgate cannot demand several scopes at once")
 	} else if len(scopes) == 1 {
-		all["scope"] = scopes
+		claims["scope"] = scopes
 	}
 	for _, claim := range f.Key("claims").Items() {
 		claim.Key("valueType").Use()
 		name := claim.Key("name").Text()
 		values := claim.Key("values").Texts()
 		// Fail closed for a claim that is required twice, for a scope claim, and for an email address with a wildcard.
-		if all[name] != nil || name == "scope" || name == "scp" || name == "email" && strings.Contains(strings.Join(values, ""), "*") {
+		if claims[name] != nil || name == "scope" || name == "scp" || name == "email" && strings.Contains(strings.Join(values, ""), "*") {
 			claim.Close("headgate would admit more: it has one list for each claim, splits scopes at spaces, and reads * in email as any address")
 		} else if name == "email" {
 			claim.Differs("the address counts only if the token has email_verified, and its case is ignored")
 		}
-		all[name] = values
+		claims[name] = values
 	}
-	return all
+	return claims
 }

@@ -43,7 +43,7 @@ func (c conversion) convertClientTraffic(spec framework.Field, t framework.Targe
 		acceptIfValue(f, "DropHeader")
 	}
 	acceptDefaultRequestSettings(spec, t.Gateway)
-	c.clientTimeouts(spec.Get("timeout.http"))
+	c.convertClientTimeouts(spec.Get("timeout.http"))
 	c.convertClientIPDetection(spec)
 	if f := spec.Get("tls.clientValidation"); f.Exists() {
 		c.convertClientValidation(f, t)
@@ -67,8 +67,8 @@ func acceptDefaultRequestSettings(spec framework.Field, g *framework.Gateway) {
 			header.Use()
 		}
 	}
-	verifies := spec.Get("tls.clientValidation").Exists() || g.Spec.TLS != nil
-	if f := spec.Get("headers.xForwardedClientCert"); f.Exists() && !verifies && f.Key("mode").Peek() != "AlwaysForwardOnly" {
+	verifiesClients := spec.Get("tls.clientValidation").Exists() || g.Spec.TLS != nil
+	if f := spec.Get("headers.xForwardedClientCert"); f.Exists() && !verifiesClients && f.Key("mode").Peek() != "AlwaysForwardOnly" {
 		f.Note("without client certificates, Envoy only removes this header; so does headgate, unless it comes from one of trustedProxies")
 	}
 }
@@ -90,7 +90,7 @@ func dropRealIP(rule *framework.Rule) {
 	})
 }
 
-func (c conversion) clientTimeouts(http framework.Field) {
+func (c conversion) convertClientTimeouts(http framework.Field) {
 	c.setTimeout(http.Key("idleTimeout"), longestTimeout, "http.keepAliveTimeout")
 	c.setTimeout(http.Key("streamIdleTimeout"), longestTimeout, "upstreams.readTimeout", "upstreams.sendTimeout")
 	if f := http.Key("requestHeadersReceivedTimeout"); f.Duration() > 0 {
@@ -140,11 +140,11 @@ func (c conversion) trustedProxies() []string {
 			return strings.Contains(report.Compact(o.Peek()), `"`+field+`"`)
 		})
 	}
-	others := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(withOneHop, g) })
+	hasOtherGateways := slices.ContainsFunc(c.Gateways(), func(g *framework.Gateway) bool { return !slices.Contains(withOneHop, g) })
 	// Trust no proxy if no Gateway asks for it, or if a forged X-Forwarded-For could bypass an IP rule: that of another product, a source
 	// range of the load balancer, or the clientCIDRs on a Gateway that trusts no hop.
 	if len(withOneHop) == 0 || len(c.Products) > 1 || uses("EnvoyProxy", "loadBalancerSourceRanges") ||
-		others && uses("SecurityPolicy", "clientCIDRs") {
+		hasOtherGateways && uses("SecurityPolicy", "clientCIDRs") {
 		return nil
 	}
 	return strings.Fields(privateNetworks)
@@ -198,11 +198,11 @@ func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
 		if f.Object().Kind != "ClientTrafficPolicy" {
 			continue
 		}
-		own := f.Key("spec").Get(trustedCIDRs).Texts()
-		if len(otherDetections(f.Key("spec"))) > 0 || own != nil && !slices.Equal(own, c.trusted) {
+		gatewayCIDRs := f.Key("spec").Get(trustedCIDRs).Texts()
+		if len(otherDetections(f.Key("spec"))) > 0 || gatewayCIDRs != nil && !slices.Equal(gatewayCIDRs, c.trusted) {
 			return true
 		}
-		agrees = agrees || own != nil
+		agrees = agrees || gatewayCIDRs != nil
 	}
 	return !agrees
 }

@@ -19,7 +19,7 @@ import (
 func Product() framework.Product {
 	// tuningFields lists the fields that cannot restrict access, so routes are still served if they are not converted.
 	kind := func(name, resource, tuningFields string) framework.Kind {
-		return framework.Kind{Group: "gateway.envoyproxy.io", Kind: name, Resource: resource, Tunes: strings.Fields(tuningFields)}
+		return framework.Kind{Group: "gateway.envoyproxy.io", Kind: name, Resource: resource, Harmless: strings.Fields(tuningFields)}
 	}
 	return framework.Product{
 		Name: "Envoy Gateway", Command: "envoy-gateway", Controllers: []string{"gateway.envoyproxy.io/"},
@@ -107,14 +107,14 @@ type conversion struct {
 	installations map[*framework.Gateway]*framework.Installation
 }
 
-func convert(all *framework.Conversion) {
-	c := conversion{Conversion: all, applied: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{}}
+func convert(base *framework.Conversion) {
+	c := conversion{Conversion: base, applied: map[*framework.Object]bool{}, installations: map[*framework.Gateway]*framework.Installation{}}
 	c.trusted = c.trustedProxies()
 	// First convert the settings that apply to whole Gateways.
 	for _, o := range c.Objects("EnvoyProxy") {
 		skipDeploymentFields(o.Key("spec"))
 	}
-	clients := c.attachPolicies("ClientTrafficPolicy")
+	clientPolicies := c.attachPolicies("ClientTrafficPolicy")
 	// These two kinds are not converted. Attaching them makes their targets fail closed, because their fields stay unread.
 	c.attachPolicies("EnvoyExtensionPolicy")
 	c.attachPolicies("EnvoyPatchPolicy")
@@ -126,27 +126,27 @@ func convert(all *framework.Conversion) {
 		c.convertEnvoyService(g)
 	}
 	// Then convert each rule, with the policies that cover it.
-	traffic := c.attachPolicies("BackendTrafficPolicy")
-	security := c.attachPolicies("SecurityPolicy")
+	trafficPolicies := c.attachPolicies("BackendTrafficPolicy")
+	securityPolicies := c.attachPolicies("SecurityPolicy")
 	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {
 			c.convertRouteFilters(r, rule)
 			for i := range rule.BackendRefs {
 				c.convertBackendRef(r, rule, &rule.BackendRefs[i].BackendObjectReference)
 			}
-			if specs := effectivePolicies(traffic[rule]); len(specs) > 0 {
+			if specs := effectivePolicies(trafficPolicies[rule]); len(specs) > 0 {
 				c.convertBackendTraffic(specs, r, rule)
 			}
-			c.applySecurityPolicies(security[rule], r, rule)
-			if len(clients[rule]) > 0 && r.IsHTTP() {
-				convertLateHeaders(clients[rule][0].spec.Get("headers.lateResponseHeaders"), rule) // only the most specific policy applies
+			c.applySecurityPolicies(securityPolicies[rule], r, rule)
+			if len(clientPolicies[rule]) > 0 && r.IsHTTP() {
+				convertLateHeaders(clientPolicies[rule][0].spec.Get("headers.lateResponseHeaders"), rule) // only the most specific policy applies
 			}
 			dropRealIP(rule)
 			reportHeaderVariables(r, rule)
 			c.reportBackendTLS(r, rule)
 		}
 	}
-	c.guardGateways()
+	c.addGatewayWideChecks()
 	c.preserveOrder()
 	// Finally, explain why overridden policies are missing from the output.
 	for _, kind := range []string{"BackendTrafficPolicy", "SecurityPolicy"} {
@@ -170,14 +170,14 @@ const (
 	onRoute
 	onListener
 	onGateway
-	// onNothing is for a section that does not exist. Such a policy replaces no other.
-	onNothing
+	// onMissingSection is for a section that does not exist. Such a policy replaces no other.
+	onMissingSection
 )
 
 // attachPolicies returns, for each rule, the policies of a kind that cover it: the most specific first, and then the oldest. It also
 // records that the targets depend on these policies, and converts ClientTrafficPolicies.
 func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment {
-	all := map[*framework.Rule][]attachment{}
+	byRule := map[*framework.Rule][]attachment{}
 	for _, o := range c.Objects(kind) {
 		targets := c.Targets(o)
 		if len(targets) == 0 {
@@ -196,24 +196,24 @@ func (c conversion) attachPolicies(kind string) map[*framework.Rule][]attachment
 			for _, r := range c.Routes() {
 				rules, distance := coveredRules(o, t, r)
 				for _, rule := range rules {
-					if !slices.ContainsFunc(all[rule], func(a attachment) bool { return a.spec.Object() == o }) {
-						all[rule] = append(all[rule], attachment{o.Key("spec"), distance})
+					if !slices.ContainsFunc(byRule[rule], func(a attachment) bool { return a.spec.Object() == o }) {
+						byRule[rule] = append(byRule[rule], attachment{o.Key("spec"), distance})
 					}
 				}
 			}
 		}
 	}
-	for _, list := range all {
+	for _, list := range byRule {
 		slices.SortStableFunc(list, func(a, b attachment) int {
 			return cmp.Or(a.distance-b.distance, a.spec.Object().Created.Compare(b.spec.Object().Created))
 		})
 	}
-	return all
+	return byRule
 }
 
 // coveredRules returns the rules of a route that a policy's target covers, and the distance of that target.
 func coveredRules(policy *framework.Object, t framework.Target, r *framework.Route) (rules []*framework.Rule, distance int) {
-	const wider = "it holds for all of %s, and not only for the section %s"
+	const widerScopeMessage = "it holds for all of %s, and not only for the section %s"
 	// The policy targets this route. t.Section, if set, names one of its rules.
 	if r == t.Route {
 		rules = slices.DeleteFunc(slices.Clone(r.Rules), func(rule *framework.Rule) bool {
@@ -223,8 +223,8 @@ func coveredRules(policy *framework.Object, t framework.Target, r *framework.Rou
 			return rules, onRule
 		}
 		if t.Section != "" {
-			policy.Get("spec.targetRefs").Differs(wider, r.Source, t.Section)
-			return r.Rules, onNothing
+			policy.Get("spec.targetRefs").Differs(widerScopeMessage, r.Source, t.Section)
+			return r.Rules, onMissingSection
 		}
 		return r.Rules, onRoute
 	}
@@ -237,7 +237,7 @@ func coveredRules(policy *framework.Object, t framework.Target, r *framework.Rou
 		case section == nil || string(*section) == t.Section:
 			// The converted policy is attached to the rules, so it also applies on the route's other listeners.
 			if policy.Kind != "ClientTrafficPolicy" && (section == nil || len(r.Parents) > 1) {
-				policy.Get("spec.targetRefs").Differs(wider, "its routes", t.Section)
+				policy.Get("spec.targetRefs").Differs(widerScopeMessage, "its routes", t.Section)
 			}
 			return r.Rules, onListener
 		}
@@ -245,12 +245,12 @@ func coveredRules(policy *framework.Object, t framework.Target, r *framework.Rou
 	return nil, 0
 }
 
-// layers holds the specs of the policies that apply to a rule, the most specific first.
-type layers []framework.Field
+// policyStack holds the specs of the policies that apply to a rule, the most specific first.
+type policyStack []framework.Field
 
 // effectivePolicies selects the policies that apply, as Envoy Gateway does. The most specific policy replaces all others, unless its
 // mergeType merges it with the Gateway's policy.
-func effectivePolicies(all []attachment) (specs layers) {
+func effectivePolicies(all []attachment) (specs policyStack) {
 	for i, a := range all {
 		// Only a policy on a listener or a Gateway can be merged into the first one.
 		if i > 0 && a.distance < onListener {
@@ -265,7 +265,7 @@ func effectivePolicies(all []attachment) (specs layers) {
 }
 
 // get returns a field from the most specific policy that sets it. If none does, it returns the missing field of the first policy.
-func (l layers) get(path string) framework.Field {
+func (l policyStack) get(path string) framework.Field {
 	return l[max(0, slices.IndexFunc(l, func(spec framework.Field) bool { return spec.Get(path).Exists() }))].Get(path)
 }
 
@@ -294,7 +294,7 @@ func (c conversion) secretKey(ref framework.Field, key string) []framework.Value
 // withoutEmpty deletes the empty strings and the empty lists of strings from m, and returns m.
 func withoutEmpty(m framework.Map) framework.Map {
 	for name, value := range m {
-		if list, is := value.([]string); value == "" || is && len(list) == 0 {
+		if list, isList := value.([]string); value == "" || isList && len(list) == 0 {
 			delete(m, name)
 		}
 	}

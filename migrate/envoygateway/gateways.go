@@ -42,20 +42,20 @@ func (c conversion) convertClientValidation(f framework.Field, t framework.Targe
 	}
 	spec.TLS = cmp.Or(spec.TLS, &gatewayv1.GatewayTLSConfig{})
 	// The policy targets the listener that t.Section names. If there is none, it applies to the whole Gateway.
-	at := slices.IndexFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == t.Section })
+	listenerIndex := slices.IndexFunc(spec.Listeners, func(l gatewayv1.Listener) bool { return string(l.Name) == t.Section })
 	switch {
 	case len(validation.CACertificateRefs) == 0, spec.TLS.Frontend != nil:
 		f.Close("only one clientValidation of a Gateway is converted, and it needs caCertificateRefs")
 	case slices.ContainsFunc(spec.Listeners, func(l gatewayv1.Listener) bool {
-		return l.Protocol == gatewayv1.TLSProtocolType && (at < 0 || string(l.Name) == t.Section)
+		return l.Protocol == gatewayv1.TLSProtocolType && (listenerIndex < 0 || string(l.Name) == t.Section)
 	}):
 		// The policy covers a listener with the protocol TLS.
 		f.Close("Gateway API asks for client certificates only on HTTPS listeners; move those for TLS to another Gateway")
-	case at < 0:
+	case listenerIndex < 0:
 		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{Default: gatewayv1.TLSConfig{Validation: validation}}
 	default:
 		// Gateway API can limit the validation to a port, but not to one listener.
-		port := spec.Listeners[at].Port
+		port := spec.Listeners[listenerIndex].Port
 		spec.TLS.Frontend = &gatewayv1.FrontendTLSConfig{
 			PerPort: []gatewayv1.TLSPortConfig{{Port: port, TLS: gatewayv1.TLSConfig{Validation: validation}}},
 		}
@@ -86,7 +86,7 @@ func skipDeploymentFields(spec framework.Field) {
 
 // proxiesOf returns the specs of the Gateway's own EnvoyProxy and of its GatewayClass's, in this order. If a referenced EnvoyProxy is
 // missing from the input, the framework makes the Gateway fail closed.
-func (c conversion) proxiesOf(g *framework.Gateway) (specs layers) {
+func (c conversion) proxiesOf(g *framework.Gateway) (specs policyStack) {
 	add := func(ref framework.Field, namespace string) {
 		if o := c.Find("EnvoyProxy", namespace, ref.Key("name").Text()); o != nil {
 			specs = append(specs, o.Key("spec"))
@@ -154,13 +154,13 @@ func convertServiceAnnotations(g *framework.Gateway, annotations framework.Field
 		case framework.AsksForAddress(name):
 			addresses += "," + f.Text()
 		case strings.HasPrefix(name, "external-dns"):
-			in := cmp.Or(g.Spec.Infrastructure, &gatewayv1.GatewayInfrastructure{})
-			g.Spec.Infrastructure = in
-			if in.Annotations == nil {
-				in.Annotations = map[gatewayv1.AnnotationKey]gatewayv1.AnnotationValue{}
+			infrastructure := cmp.Or(g.Spec.Infrastructure, &gatewayv1.GatewayInfrastructure{})
+			g.Spec.Infrastructure = infrastructure
+			if infrastructure.Annotations == nil {
+				infrastructure.Annotations = map[gatewayv1.AnnotationKey]gatewayv1.AnnotationValue{}
 			}
 			key := gatewayv1.AnnotationKey(name)
-			in.Annotations[key] = cmp.Or(in.Annotations[key], gatewayv1.AnnotationValue(f.Text()))
+			infrastructure.Annotations[key] = cmp.Or(infrastructure.Annotations[key], gatewayv1.AnnotationValue(f.Text()))
 		}
 	}
 	return addresses

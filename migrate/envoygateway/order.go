@@ -124,9 +124,9 @@ func reportCompetitor(r, other *framework.Route) {
 			return lacksExternalAuth || slices.ContainsFunc(guarded.Policies, missing)
 		})
 	}
-	if at := r.Source.Get("metadata.name"); slices.ContainsFunc(other.Rules, lacksCheck) {
-		at.Close(message, other.Source)
+	if nameField := r.Source.Get("metadata.name"); slices.ContainsFunc(other.Rules, lacksCheck) {
+		nameField.Close(message, other.Source)
 	} else {
-		at.Differs(message, other.Source)
+		nameField.Differs(message, other.Source)
 	}
 }

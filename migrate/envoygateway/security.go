@@ -20,16 +20,16 @@ import (
 func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, rule *framework.Rule) {
 	specs := effectivePolicies(all) // the most specific policy, and any that it merges with
 	for i, a := range slices.Backward(all) {
-		merged := slices.ContainsFunc(specs, func(spec framework.Field) bool { return spec.Object() == a.spec.Object() })
+		isEffective := slices.ContainsFunc(specs, func(spec framework.Field) bool { return spec.Object() == a.spec.Object() })
 		// Skip a policy that is certainly overridden: the winner targets the route or the rule, is more specific, and merges with nothing.
-		if !merged && len(specs) == 1 && all[0].distance < min(a.distance, onListener) {
+		if !isEffective && len(specs) == 1 && all[0].distance < min(a.distance, onListener) {
 			continue
 		}
 		c.applied[a.spec.Object()] = true
 		// Warn if the result is stricter than in Envoy Gateway, where this policy would lose, or where the winner's block of the same kind
 		// would replace its block.
 		if i > 0 &&
-			(!merged || slices.ContainsFunc(strings.Fields("basicAuth apiKeyAuth jwt oidc extAuth authorization"), func(block string) bool {
+			(!isEffective || slices.ContainsFunc(strings.Fields("basicAuth apiKeyAuth jwt oidc extAuth authorization"), func(block string) bool {
 				return a.spec.Key(block).Exists() && specs[0].Key(block).Exists()
 			})) {
 			r.Source.Get("metadata.name").Differs("the checks of %s apply beside those of %s", a.spec.Object(), specs[0].Object())
@@ -46,25 +46,25 @@ func (c conversion) applySecurityPolicies(all []attachment, r *framework.Route, 
 	}
 }
 
-// guardGateways records the SecurityPolicies that target a Gateway or a listener as gateway-wide checks, which routes that are added
+// addGatewayWideChecks records the SecurityPolicies that target a Gateway or a listener as gateway-wide checks, which routes that are added
 // later need too.
-func (c conversion) guardGateways() {
+func (c conversion) addGatewayWideChecks() {
 	for _, o := range c.Objects("SecurityPolicy") {
 		for _, t := range c.Targets(o) {
 			if t.Gateway == nil {
 				continue
 			}
-			spec, in := o.Key("spec"), c.installations[t.Gateway]
+			spec, installation := o.Key("spec"), c.installations[t.Gateway]
 			// Convert the policy for an imaginary route of this Gateway.
 			laterRoute := &framework.Route{Source: t.Gateway.Source, Kind: "HTTPRoute", Gateways: []*framework.Gateway{t.Gateway}}
 			for _, block := range c.accessPolicies(spec, laterRoute) {
-				in.AddCheck(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
+				installation.AddCheck(&framework.Check{From: spec, Policy: c.Policy(spec, o.Name, block)})
 			}
 			if server := spec.Key("extAuth"); server.Exists() { // ExternalAuth is a filter of a rule, so there is no policy for it
 				if !c.applied[o] { // no existing rule has read these settings
 					server.Use()
 				}
-				in.AddCheck(&framework.Check{From: server})
+				installation.AddCheck(&framework.Check{From: server})
 			}
 		}
 	}
@@ -280,9 +280,9 @@ func matchedHeaders(route *framework.Object) (names []string) {
 // closeUngrantedReferences prevents a side effect of the ReferenceGrant that is generated for an authentication server. That grant
 // covers all routes of a namespace, so it would also enable existing references to the server that had no grant.
 // These references fail closed.
-func (c conversion) closeUngrantedReferences(from, namespace string, server gatewayv1.ObjectName) {
+func (c conversion) closeUngrantedReferences(routeNamespace, serverNamespace string, server gatewayv1.ObjectName) {
 	for _, r := range c.Routes() {
-		if r.Source.Namespace != from || c.Granted(r.Source, "Service", namespace, string(server)) {
+		if r.Source.Namespace != routeNamespace || c.Granted(r.Source, "Service", serverNamespace, string(server)) {
 			continue
 		}
 		for _, rule := range r.Source.Get("spec.rules").Items() {
@@ -291,9 +291,9 @@ func (c conversion) closeUngrantedReferences(from, namespace string, server gate
 				refs = append(refs, filter.Get("requestMirror.backendRef"), filter.Get("externalAuth.backendRef"))
 			}
 			for _, ref := range refs {
-				if ref.Key("name").Peek() == string(server) && ref.Key("namespace").Peek() == namespace {
+				if ref.Key("name").Peek() == string(server) && ref.Key("namespace").Peek() == serverNamespace {
 					ref.Close("no ReferenceGrant in the input lets it name Service %s/%s, and the new one is meant only for authentication",
-						namespace, server)
+						serverNamespace, server)
 				}
 			}
 		}

@@ -20,7 +20,7 @@ import (
 // and Differs add a line to the migration report, and Close also makes the affected routes fail closed.
 //
 // convertBackendTraffic applies the policies in specs, the most specific first, to one rule.
-func (c conversion) convertBackendTraffic(specs layers, r *framework.Route, rule *framework.Rule) {
+func (c conversion) convertBackendTraffic(specs policyStack, r *framework.Route, rule *framework.Rule) {
 	for _, spec := range specs {
 		c.applied[spec.Object()] = true
 		skipTuningFields(spec, "tcpKeepalive connection.bufferLimit timeout.http.connectionIdleTimeout timeout.http.maxConnectionDuration")
@@ -57,31 +57,31 @@ func (c conversion) convertBackendTraffic(specs layers, r *framework.Route, rule
 		}
 	}
 	// The remaining settings become blocks of an EdgePolicy.
-	out := framework.Map{}
+	policySpec := framework.Map{}
 	for _, name := range []string{"compression", "compressor"} {
 		if f := specs.get(name); len(f.Items()) > 0 {
 			f.Note("answers are compressed with gzip")
-			out["compress"] = true
+			policySpec["compress"] = true
 		}
 	}
 	if proxy := proxyBlock(specs); len(proxy) > 0 {
-		out["proxy"] = proxy
+		policySpec["proxy"] = proxy
 	}
-	nearest := specs[0].Object()
-	all := append(convertRateLimits(specs.get("rateLimit.local"), ""), convertRateLimits(specs.get("rateLimit.global"), "group")...)
-	if len(all) > 0 {
+	mostSpecific := specs[0].Object()
+	limits := append(convertRateLimits(specs.get("rateLimit.local"), ""), convertRateLimits(specs.get("rateLimit.global"), "group")...)
+	if len(limits) > 0 {
 		// Each route has separate counters, so it needs its own policy.
-		rule.Policies = append(rule.Policies, c.PolicyIn(r.Source.Namespace, specs[0], r.Source.Name+"-limits", framework.Map{"limits": all}))
+		rule.Policies = append(rule.Policies, c.PolicyIn(r.Source.Namespace, specs[0], r.Source.Name+"-limits", framework.Map{"limits": limits}))
 	}
 	if f := specs.get("responseOverride"); f.Exists() {
 		if pages := c.errorPages(f); len(pages) > 0 {
-			out["pages"] = framework.Map{
-				"configMap": c.Add(f.Object(), "v1", "ConfigMap", nearest.Namespace, f.Object().Name+"-pages", framework.Map{"data": pages}),
+			policySpec["pages"] = framework.Map{
+				"configMap": c.Add(f.Object(), "v1", "ConfigMap", mostSpecific.Namespace, f.Object().Name+"-pages", framework.Map{"data": pages}),
 			}
 		}
 	}
-	if len(out) > 0 {
-		rule.Policies = append(rule.Policies, c.Policy(specs[0], nearest.Name, out))
+	if len(policySpec) > 0 {
+		rule.Policies = append(rule.Policies, c.Policy(specs[0], mostSpecific.Name, policySpec))
 	}
 }
 
@@ -105,7 +105,7 @@ func acceptCompressorPatches(spec framework.Field) {
 }
 
 // proxyBlock returns the `proxy` block of an EdgePolicy, with the body size limit and the idle timeout.
-func proxyBlock(specs layers) framework.Map {
+func proxyBlock(specs policyStack) framework.Map {
 	proxy := framework.Map{}
 	if f := specs.get("requestBuffer.limit"); f.Exists() {
 		if size, err := resource.ParseQuantity(f.Text()); err == nil && size.Value() > 0 {
@@ -122,7 +122,7 @@ func proxyBlock(specs layers) framework.Map {
 	return proxy
 }
 
-func convertTimeoutsAndRetry(specs layers, rule *framework.Rule) {
+func convertTimeoutsAndRetry(specs policyStack, rule *framework.Rule) {
 	if f := specs.get("timeout.http.requestTimeout"); f.Text() != "" {
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
 		rule.Timeouts.Request = cmp.Or(rule.Timeouts.Request, framework.Duration(f.Duration()))
@@ -162,12 +162,12 @@ func convertRetry(f framework.Field, rule *framework.Rule) {
 }
 
 // retriedStatuses translates a retryOn section into status codes. Envoy Gateway's default is 503.
-func retriedStatuses(on framework.Field) (codes []int) {
+func retriedStatuses(retryOn framework.Field) (codes []int) {
 	var listed []int
-	if !on.Key("httpStatusCodes").Decode(&listed) {
+	if !retryOn.Key("httpStatusCodes").Decode(&listed) {
 		listed = []int{503}
 	}
-	triggers := on.Key("triggers").Texts()
+	triggers := retryOn.Key("triggers").Texts()
 	if triggers == nil {
 		return listed
 	}

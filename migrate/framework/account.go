@@ -96,7 +96,7 @@ func (c *Conversion) assignVerdicts() {
 	routesOf := map[*Object][]*Route{}
 	for _, r := range c.routes {
 		// Every route depends on the installation-wide settings that could not be converted.
-		r.From = slices.Concat(r.From, c.unknown)
+		r.From = slices.Concat(r.From, c.affectsAllRoutes)
 		c.checkRules(r)
 		if c.options.InPlace == nil { // An in-place migration does this later, only for the objects that it copies.
 			warnIfManaged(r.Source)
@@ -146,9 +146,9 @@ func (c *Conversion) reviewInput(used map[*Object]bool) {
 		// kind is nil unless the object is one of the product's custom resources. c.owners says which product serves a standard object, such
 		// as an Ingress, an HTTPRoute or a Gateway.
 		kind := c.kindOf(o)
-		definesRoutes := kind != nil && kind.Routes || c.owners[o] == c && o.Kind != "Gateway" && o.Kind != "ListenerSet"
+		definesRoutes := kind != nil && kind.DefinesRoutes || c.owners[o] == c && o.Kind != "Gateway" && o.Kind != "ListenerSet"
 		switch {
-		case kind != nil && !kind.Routes && !used[o] && !o.Touched(): // Touched means that a field was read or has a finding.
+		case kind != nil && !kind.DefinesRoutes && !used[o] && !o.Touched(): // Touched means that a field was read or has a finding.
 			o.Note("no route uses it, so it is not converted")
 		case kind != nil || used[o] || c.owners[o] == c:
 			c.reportUnreadFields(o)
@@ -163,7 +163,7 @@ func (c *Conversion) reviewInput(used map[*Object]bool) {
 func (c *Conversion) reportSourcesWithoutRoutes(used map[*Object]bool) {
 	for _, o := range c.sources {
 		// Skip the objects that have a verdict, and the objects of which only the annotations are converted, such as Services.
-		if _, judged := c.Verdicts[o]; judged || !c.convertsWhole(o) {
+		if _, hasVerdict := c.Verdicts[o]; hasVerdict || !c.convertsWhole(o) {
 			continue
 		}
 		c.addToVerdict(o, o.findings)
@@ -178,7 +178,7 @@ func (c *Conversion) reportSourcesWithoutRoutes(used map[*Object]bool) {
 // A finding on the source that belongs to none of their rules applies to the whole route.
 func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 	// First collect the findings that apply to the whole route.
-	all := findingsAffecting(r.fields())
+	findings := findingsAffecting(r.fields())
 	for _, f := range r.Source.findings {
 		belongsToRule := slices.ContainsFunc(siblings, func(other *Route) bool {
 			return slices.ContainsFunc(other.Rules, func(rule *Rule) bool {
@@ -186,20 +186,20 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 			})
 		})
 		if !belongsToRule {
-			all = append(all, f)
+			findings = append(findings, f)
 		}
 	}
 	for _, g := range r.Gateways { // Mere notes about a Gateway are not repeated under each route.
-		all = append(all, slices.DeleteFunc(findingsAffecting(g.fields()), func(f *finding) bool { return f.level == report.Alike })...)
+		findings = append(findings, slices.DeleteFunc(findingsAffecting(g.fields()), func(f *finding) bool { return f.level == report.Alike })...)
 	}
 	closes := func(f *finding) bool { return f.level == report.Closed }
-	wholeRouteClosed := slices.ContainsFunc(all, closes)
+	wholeRouteClosed := slices.ContainsFunc(findings, closes)
 	for _, rule := range r.Rules {
-		own := findingsAffecting(rule.fields())
-		rule.closed = wholeRouteClosed || slices.ContainsFunc(own, closes)
-		all = append(all, own...)
+		ruleFindings := findingsAffecting(rule.fields())
+		rule.closed = wholeRouteClosed || slices.ContainsFunc(ruleFindings, closes)
+		findings = append(findings, ruleFindings...)
 	}
-	c.addToVerdict(r.Source, all)
+	c.addToVerdict(r.Source, findings)
 	v := c.Verdicts[r.Source]
 	v.Hosts = slices.Compact(slices.Sorted(slices.Values(slices.Concat(v.Hosts, r.Hostnames))))
 }

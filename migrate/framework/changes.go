@@ -37,8 +37,8 @@ func (c *Conversion) Set(from Field, key string, values ...string) {
 
 // applySettings applies the requested settings. It retries as long as it makes progress, because some keys are valid only after others.
 func (c *Conversion) applySettings() {
-	for before := 0; before != len(c.pendingSettings); {
-		before = len(c.pendingSettings)
+	for previousCount := 0; previousCount != len(c.pendingSettings); {
+		previousCount = len(c.pendingSettings)
 		// options.Set reports whether it has accepted the value, so only the rejected requests stay pending.
 		c.pendingSettings = slices.DeleteFunc(c.pendingSettings, func(request *settingRequest) bool {
 			return c.options.Set(request.key, request.from.origin(), request.values...)

@@ -133,7 +133,7 @@ func (c *Conversion) attachChecksToGateways() {
 	for _, installation := range c.installations {
 		for _, g := range installation.Gateways {
 			// Close the Gateway if its own settings, or settings that affect all routes, may restrict access and were not converted.
-			g.Closed = g.Closed || closesRoutes(slices.Concat(c.unknown, g.fields())...)
+			g.Closed = g.Closed || closesRoutes(slices.Concat(c.affectsAllRoutes, g.fields())...)
 			for _, check := range installation.Checks {
 				if _, placed := exempt[placement{g, check.Policy}]; placed || !check.appliesToGateway(g) {
 					continue

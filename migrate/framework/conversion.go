@@ -24,13 +24,13 @@ type Conversion struct {
 	policies        []*Policy
 	pendingSettings []*settingRequest
 	// servesClassless is set if this product serves the Ingresses that name no class.
-	classless bool
+	servesClassless bool
 	// values caches the result of Values.
 	values []Field
 	// replaced holds the Services that replace a Helm release's private Service, by the namespace and name of the release.
 	replaced map[string][]*Object
 	// affectsAllRoutes lists configuration that could not be read or converted. Its findings affect all routes.
-	unknown []Field
+	affectsAllRoutes []Field
 	// installations lists the deployments of this product. exposures describes its workloads and Helm releases that are not public.
 	installations []*Installation
 	exposures     map[*Object]Exposure
@@ -39,8 +39,8 @@ type Conversion struct {
 // Objects returns the input objects of a kind, sorted by namespace and name. For the product's own kinds, the API group must match too.
 func (c *Conversion) Objects(kind string) []*Object {
 	return slices.DeleteFunc(c.in.Objects(kind), func(o *Object) bool {
-		named := slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind })
-		return named && c.kindOf(o) == nil
+		isProductKind := slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind })
+		return isProductKind && c.kindOf(o) == nil
 	})
 }
 
@@ -59,7 +59,7 @@ func (c *Conversion) Find(kind, namespace, name string) *Object {
 		if k.Kind != kind {
 			continue
 		}
-		if k.Cluster { // The kind is cluster-scoped.
+		if k.ClusterScoped { // The kind is cluster-scoped.
 			namespace = ""
 		}
 		if o := c.in.objects[objectID{k.Group, kind, namespace, name}]; o != nil {
@@ -142,7 +142,7 @@ func (c *Conversion) Ingresses() []*Object {
 			return !owns || len(c.Workloads())+len(c.Values()) == 0 && !slices.ContainsFunc(c.Objects("Ingress"), c.hasProductAnnotation)
 		}
 		// Keep the Ingress if its class name or its annotations suggest this product, or if it has no class and the product serves those.
-		return !owns && !c.hasProductAnnotation(o) && (class != "" || !c.classless)
+		return !owns && !c.hasProductAnnotation(o) && (class != "" || !c.servesClassless)
 	})
 }
 
@@ -178,16 +178,16 @@ func (c *Conversion) Values() []Field {
 		}
 		// Values in other files may restrict access. That does not apply to a product without annotations, whose chart only installs its
 		// controller.
-		if len(externalValues.Items()) > 0 && !c.Runs() && len(c.product.Annotations) > 0 {
+		if len(externalValues.Items()) > 0 && !c.RunsInCluster() && len(c.product.Annotations) > 0 {
 			c.CloseAll(externalValues,
 				"these values of the chart are not read, and may restrict access; add their files or ConfigMaps to the input, "+
 					"or give the output of 'helm template' in place of the release")
 		}
-		own := values[max(0, slices.IndexFunc(values, Field.Exists))].YAML()
+		productValues := values[max(0, slices.IndexFunc(values, Field.Exists))].YAML()
 		if wraps {
-			own = own.Key(key)
+			productValues = productValues.Key(key)
 		}
-		c.values = append(c.values, own)
+		c.values = append(c.values, productValues)
 	}
 	for _, o := range c.Objects("HelmRelease") {
 		addRelease(c.chartOf(o), o.Get("spec.valuesFrom"), o.Get("spec.values"))
@@ -245,8 +245,8 @@ func (c *Conversion) addChartObjects() {
 	}
 }
 
-// Runs reports whether the input is a live cluster that runs the product. All objects that Helm generates are then in the input.
-func (c *Conversion) Runs() bool { return c.in.Live && len(c.Workloads()) > 0 }
+// RunsInCluster reports whether the input is a live cluster that runs the product. All objects that Helm generates are then in the input.
+func (c *Conversion) RunsInCluster() bool { return c.in.Live && len(c.Workloads()) > 0 }
 
 // ReadsCluster reports whether the input is a cluster, so that a missing object does not exist.
 func (c *Conversion) ReadsCluster() bool { return c.in.Live }
@@ -257,7 +257,7 @@ func (c *Conversion) OwnNamespace() string { return c.options.OwnNamespace }
 // CloseAll closes all routes of the product. It is for configuration that may restrict any of them, and cannot be read.
 func (c *Conversion) CloseAll(at Field, format string, args ...any) {
 	at.Close(format, args...)
-	c.unknown = append(c.unknown, at)
+	c.affectsAllRoutes = append(c.affectsAllRoutes, at)
 }
 
 // SecretKeys returns the keys of a Secret, and whether the input has it.

@@ -25,11 +25,11 @@ const policyGroup = "headgate.io"
 // well-known product, it assumes so when the input has policies of this product.
 func (c *Conversion) ownsGateway(o *Object) bool {
 	class := o.Get("spec.gatewayClassName").peekText()
-	owns, known := c.ownsClass("GatewayClass", class)
+	owns, classInInput := c.ownsClass("GatewayClass", class)
 	if owner := c.owners[o]; owner != nil {
 		return owner == c
 	}
-	if owns || known {
+	if owns || classInInput {
 		return owns
 	}
 	if containsAny(class, strings.Fields("cilium istio nginx traefik kong contour headgate gateway-api gke kgateway agentgateway")) {
@@ -57,7 +57,7 @@ func (c *Conversion) copyGatewayAPI() {
 	for _, o := range c.Objects("ListenerSet") {
 		if g, _ := c.findParent(o, o.Get("spec.parentRef")); g != nil {
 			c.owners[o] = c
-			g.sets = append(g.sets, o)
+			g.listenerSets = append(g.listenerSets, o)
 			g.From = append(g.From, o.Field) // Findings about the ListenerSet also affect the Gateway.
 			o.Key("spec").Use()
 			var listeners []gatewayv1.Listener
@@ -92,7 +92,7 @@ func (c *Conversion) findParent(child *Object, ref Field) (*Gateway, *Object) {
 	o := c.Find(cmp.Or(ref.Key("kind").peekText(), "Gateway"), cmp.Or(ref.Key("namespace").peekText(), child.Namespace),
 		ref.Key("name").peekText())
 	for _, g := range c.gateways {
-		if o != nil && (g.Source == o || slices.Contains(g.sets, o)) {
+		if o != nil && (g.Source == o || slices.Contains(g.listenerSets, o)) {
 			return g, o
 		}
 	}
@@ -263,17 +263,17 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 	}
 	for _, t := range policy.Targets {
 		// A target must be in the policy's own namespace. An empty kind matches any kind, and a target without a name is a label selector.
-		isTarget := func(x *Object) bool {
-			return x != nil && x.Namespace == cmp.Or(t.Namespace, o.Namespace) && x.Namespace == o.Namespace && cmp.Or(t.Kind, x.Kind) == x.Kind &&
-				(t.Name == x.Name || t.Name == "" && t.Selects(x.Labels))
+		isTarget := func(candidate *Object) bool {
+			return candidate != nil && candidate.Namespace == cmp.Or(t.Namespace, o.Namespace) && candidate.Namespace == o.Namespace && cmp.Or(t.Kind, candidate.Kind) == candidate.Kind &&
+				(t.Name == candidate.Name || t.Name == "" && t.Selects(candidate.Labels))
 		}
 		for _, g := range c.gateways {
-			onSet := slices.ContainsFunc(g.sets, isTarget)
-			if onSet && policy.Restricts {
+			onListenerSet := slices.ContainsFunc(g.listenerSets, isTarget)
+			if onListenerSet && policy.Restricts {
 				o.Get("spec.targetRefs").Close("a policy on a ListenerSet is not converted")
 			}
 			// The policy may target the Gateway itself, one of its ListenerSets, or its class. A generated Gateway has no Source.
-			if isTarget(g.Source) || onSet || g.Source != nil && t.Kind == "GatewayClass" && t.Name == string(g.Spec.GatewayClassName) {
+			if isTarget(g.Source) || onListenerSet || g.Source != nil && t.Kind == "GatewayClass" && t.Name == string(g.Spec.GatewayClassName) {
 				all = append(all, Target{Gateway: g, Section: t.Section})
 			}
 		}

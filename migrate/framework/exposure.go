@@ -62,7 +62,7 @@ func (c *Conversion) ReadExposure(proxy *Object) []*Object {
 
 // ChartExposure is like ReadExposure, but reads the values of a Helm chart. service is the section that describes the proxy's Service.
 func (c *Conversion) ChartExposure(values, service Field) []*Object {
-	if c.Runs() { // The real Services are then in the input, and ReadExposure reads them.
+	if c.RunsInCluster() { // The real Services are then in the input, and ReadExposure reads them.
 		return nil
 	}
 	c.markIfInternal(values.object, service.Key("annotations"))
@@ -154,7 +154,7 @@ func ReportInternal(annotations Field) []Field {
 // markIfInternal records that a proxy is behind an internal load balancer, if the annotations say so. proxy is a workload or Helm release.
 func (c *Conversion) markIfInternal(proxy *Object, annotations Field) {
 	if found := ReportInternal(annotations); len(found) > 0 {
-		c.unknown = append(c.unknown, found...)
+		c.affectsAllRoutes = append(c.affectsAllRoutes, found...)
 		c.exposures[proxy] = max(c.exposures[proxy], Internal)
 	}
 }

@@ -150,12 +150,12 @@ func (f Field) Text() string {
 }
 
 // parseField reads a field as text and parses it. expected describes a valid value, for the finding about an invalid one.
-func parseField[T any](f Field, expected string, read func(string) (T, error)) (value T) {
+func parseField[T any](f Field, expected string, parse func(string) (T, error)) (value T) {
 	text := strings.TrimSpace(f.Text())
 	if text == "" {
 		return value
 	}
-	parsed, err := read(text)
+	parsed, err := parse(text)
 	if err != nil {
 		f.reportWrongType(expected)
 		return value

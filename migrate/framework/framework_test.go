@@ -19,8 +19,8 @@ import (
 // no other field. In these tests, a "closed" rule rejects all requests.
 func fakeProduct() framework.Product {
 	return framework.Product{
-		Name: "Acme", Command: "acme", Classes: []string{"acme"}, Annotations: []string{"acme.test/"}, Tunes: []string{"acme.test/buffer-*"},
-		Kinds: []framework.Kind{{Group: "acme.test", Kind: "Site", Routes: true, Tunes: []string{"spec.rules.colour"}}},
+		Name: "Acme", Command: "acme", Classes: []string{"acme"}, Annotations: []string{"acme.test/"}, Harmless: []string{"acme.test/buffer-*"},
+		Kinds: []framework.Kind{{Group: "acme.test", Kind: "Site", DefinesRoutes: true, Harmless: []string{"spec.rules.colour"}}},
 		Convert: func(c *framework.Conversion) {
 			if settings := c.Find("ConfigMap", "shop", "acme"); settings != nil {
 				settings.Get("data.mode").Text()

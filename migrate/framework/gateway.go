@@ -38,8 +38,8 @@ type Gateway struct {
 	// ClosedPolicy, so that routes that are added later fail closed too.
 	Closed bool
 
-	label string // tells generated Gateways apart, such as "internal"; "" for the main one
-	sets  []*Object
+	label        string // tells generated Gateways apart, such as "internal"; "" for the main one
+	listenerSets []*Object
 	// listeners holds the listeners of each ListenerSet.
 	listeners map[*Object][]gatewayv1.Listener
 	layout    gateways.Layout // builds the listeners of a generated Gateway
@@ -54,20 +54,20 @@ type Gateway struct {
 }
 
 // Gateway returns the generated Gateway with the given label; "" is the main one. It appears in the output only if it gets a route.
-func (c *Conversion) Gateway(name string) *Gateway { return c.ensureGateway(name) }
+func (c *Conversion) Gateway(label string) *Gateway { return c.ensureGateway(label) }
 
 // ensureGateway creates the Gateway with this label, unless it exists.
-func (c *Conversion) ensureGateway(name string) *Gateway {
-	at := slices.IndexFunc(c.gateways, func(g *Gateway) bool { return g.Source == nil && g.label == name })
+func (c *Conversion) ensureGateway(label string) *Gateway {
+	at := slices.IndexFunc(c.gateways, func(g *Gateway) bool { return g.Source == nil && g.label == label })
 	if at >= 0 {
 		return c.gateways[at]
 	}
 	g := &Gateway{
-		label: name, Namespace: c.options.Gateway.Namespace, Name: cmp.Or(c.options.Gateway.Name, c.product.Command),
+		label: label, Namespace: c.options.Gateway.Namespace, Name: cmp.Or(c.options.Gateway.Name, c.product.Command),
 		Annotations: map[string]string{}, secrets: map[string]snapshot.Key{},
 	}
-	if name != "" {
-		g.Name += "-" + name
+	if label != "" {
+		g.Name += "-" + label
 	}
 	c.gateways = append(c.gateways, g)
 	return g
@@ -78,7 +78,7 @@ func (c *Conversion) Gateways() []*Gateway { return slices.Clone(c.gateways) }
 
 // ListenersOf returns the listeners of the Gateway or ListenerSet that a route's parentRef names. The caller may modify them.
 func (g *Gateway) ListenersOf(r *Route, ref gatewayv1.ParentReference) []gatewayv1.Listener {
-	for _, set := range g.sets {
+	for _, set := range g.listenerSets {
 		// A parentRef without a namespace means the namespace of the route.
 		if ref.Kind != nil && string(*ref.Kind) == set.Kind && string(ref.Name) == set.Name &&
 			string(*cmp.Or(ref.Namespace, new(gatewayv1.Namespace(r.Source.Namespace)))) == set.Namespace {
@@ -101,7 +101,7 @@ func (c *Conversion) attachRoutes() {
 		g.Name, _ = c.reserveName(objectID{snapshot.GatewayGroup, "Gateway", g.Namespace, g.Name}, nil)
 		g.layout.Key = snapshot.Key{Namespace: g.Namespace, Name: g.Name}
 		renamed[g.Source] = g.Name
-		for _, set := range g.sets {
+		for _, set := range g.listenerSets {
 			renamed[set], _ = c.reserveName(objectID{set.Group, set.Kind, set.Namespace, set.Name}, nil)
 		}
 	}
@@ -203,10 +203,10 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 		g.layout.Listen(l.Port, l.Protocol, host, gateways.Passthrough())
 	case l.Secret.Name != "":
 		// A listener has one certificate, so the first Secret for a port, protocol and host wins.
-		at := fmt.Sprint(l.Port, l.Protocol, host)
-		if g.secrets[at] = cmp.Or(g.secrets[at], l.Secret); g.secrets[at] != l.Secret {
+		listenerKey := fmt.Sprint(l.Port, l.Protocol, host)
+		if g.secrets[listenerKey] = cmp.Or(g.secrets[listenerKey], l.Secret); g.secrets[listenerKey] != l.Secret {
 			r.Source.Get("metadata.name").Note("Secret %s is not used, because another route has given its listener the certificate %s",
-				l.Secret, g.secrets[at])
+				l.Secret, g.secrets[listenerKey])
 		}
 		g.layout.Listen(l.Port, l.Protocol, host, terminateTLS(l.Protocol, l.Secret))
 	case l.ACME && host != "" && !c.ordersCertificates():
@@ -271,13 +271,13 @@ func (c *Conversion) writeGateway(g *Gateway) {
 		return m
 	}
 	// The Gateway itself is the first of the manifests that are added below.
-	first := len(c.Manifests)
+	gatewayIndex := len(c.Manifests)
 	if g.Source == nil {
 		g.layout.Write(g.Spec, func(kind, namespace, name string, spec any) { add(kind, namespace, name, spec) })
 	} else {
 		add("Gateway", g.Namespace, g.Name, g.Spec)
 	}
-	m := c.Manifests[first]
+	m := c.Manifests[gatewayIndex]
 	c.inheritMetadata(m, g.Source)
 	maps.Copy(m.Annotations, g.Annotations)
 	if g.Closed {
@@ -289,15 +289,15 @@ func (c *Conversion) writeGateway(g *Gateway) {
 	c.assignAddresses(m, g)
 	m.Routes = sourcesOf(g.routes)
 	// Copy the ListenerSets, and point them to the Gateway's copy.
-	for _, set := range g.sets {
+	for _, set := range g.listenerSets {
 		spec := ToMap(set.Key("spec").value)
 		spec["listeners"] = g.listeners[set]
 		spec["parentRef"] = Map{"namespace": g.Namespace, "name": g.Name}
 		c.inheritMetadata(add(set.Kind, set.Namespace, c.renamed[set], spec), set)
 	}
 	// Record the first reason, if any, why the Gateway or one of its ListenerSets cannot share the addresses of the edge hosts.
-	for _, part := range c.Manifests[first:] {
-		m.OwnAddress = cmp.Or(m.OwnAddress, c.whyOwnAddress(part))
+	for _, part := range c.Manifests[gatewayIndex:] {
+		m.WhyOwnAddress = cmp.Or(m.WhyOwnAddress, c.whyOwnAddress(part))
 	}
 }
 
@@ -331,7 +331,7 @@ func (c *Conversion) withholdAddresses(m *Manifest) {
 		requestsAddress = requestsAddress || slices.ContainsFunc(names, AsksForAddress)
 	}
 	c.HasAddresses = c.HasAddresses || requestsAddress
-	m.addressed = requestsAddress && c.options.TakeOver
+	m.requestsAddress = requestsAddress && c.options.TakeOver
 	if !c.options.TakeOver {
 		delete(spec, "addresses")
 		maps.DeleteFunc(m.Annotations, func(name, _ string) bool { return AsksForAddress(name) })

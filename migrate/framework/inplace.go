@@ -30,12 +30,12 @@ type Adoption struct {
 	Classes  []config.IngressClass
 	Gateways []config.Gateway
 	Policies []config.DefaultPolicy
-	// Objects are the Ingresses, routes, Gateways and ListenerSets that headgate serves as they are.
+	// Kept are the Ingresses, routes, Gateways and ListenerSets that headgate serves as they are.
 	Kept []*Object
 }
 
-// Keeps reports whether headgate serves an object as it is. The receiver may be nil.
-func (a *Adoption) Keeps(o *Object) bool { return a != nil && slices.Contains(a.Kept, o) }
+// Includes reports whether headgate serves an object as it is. The receiver may be nil.
+func (a *Adoption) Includes(o *Object) bool { return a != nil && slices.Contains(a.Kept, o) }
 
 // servesClass reports whether an Ingress class is adopted. "" stands for the Ingresses without a class. The receiver may be nil.
 func (a *Adoption) servesClass(name string) bool {
@@ -51,7 +51,7 @@ func classIncludes(class config.IngressClass, name string) bool {
 func (c *Conversion) adopt(originals map[any]string) {
 	c.adoptGateways(originals)
 	c.adoptClasses()
-	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.Adoption.Keeps(r.Source) })
+	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.Adoption.Includes(r.Source) })
 	c.dropUnusedGateways()
 	c.confirmUncopied()
 	for _, r := range c.routes {
@@ -70,7 +70,7 @@ func (c *Conversion) dropUnusedGateways() {
 	}
 	// A copied Gateway is unused if its original is adopted. A generated Gateway, which has no Source, is unused if no route needs it.
 	unused := func(g *Gateway) bool {
-		return c.Adoption.Keeps(g.Source) || g.Source == nil && !slices.Contains(needed, g)
+		return c.Adoption.Includes(g.Source) || g.Source == nil && !slices.Contains(needed, g)
 	}
 	c.routes = slices.DeleteFunc(c.routes, func(r *Route) bool { return c.isPortRedirect(r) && slices.ContainsFunc(r.Gateways, unused) })
 	c.gateways = slices.DeleteFunc(c.gateways, unused)

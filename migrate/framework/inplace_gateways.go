@@ -23,7 +23,7 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 	texts := map[any]string{}
 	for _, g := range c.gateways {
 		parts := []any{g.Spec.Listeners, g.Spec.TLS, g.Annotations}
-		for _, set := range g.sets {
+		for _, set := range g.listenerSets {
 			parts = append(parts, g.listeners[set])
 		}
 		texts[g] = report.Compact(parts)
@@ -49,29 +49,29 @@ func (c *Conversion) adoptGateways(originals map[any]string) {
 	changed := func(part any) bool { return originals[part] != converted[part] }
 	// A generated Gateway has no Source, and so no original to adopt.
 	candidates := slices.DeleteFunc(c.Gateways(), func(g *Gateway) bool { return g.Source == nil })
-	copied := map[*Gateway]string{}
+	copyReasons := map[*Gateway]string{}
 	for _, g := range candidates {
-		copied[g] = c.whyGatewayIsCopied(g, changed)
+		copyReasons[g] = c.whyGatewayIsCopied(g, changed)
 	}
-	maps.DeleteFunc(copied, func(_ *Gateway, why string) bool { return why == "" })
+	maps.DeleteFunc(copyReasons, func(_ *Gateway, why string) bool { return why == "" })
 	// If a route has one copied Gateway, all its Gateways must be copied. Repeat until nothing changes.
-	for before := -1; before != len(copied); {
-		before = len(copied)
+	for previousCount := -1; previousCount != len(copyReasons); {
+		previousCount = len(copyReasons)
 		for _, r := range c.routes {
-			if !slices.ContainsFunc(r.Gateways, func(g *Gateway) bool { return copied[g] != "" }) {
+			if !slices.ContainsFunc(r.Gateways, func(g *Gateway) bool { return copyReasons[g] != "" }) {
 				continue
 			}
 			for _, g := range r.Gateways {
-				if copied[g] == "" {
-					copied[g] = fmt.Sprintf("%s also belongs to a Gateway that is copied", r.Source)
+				if copyReasons[g] == "" {
+					copyReasons[g] = fmt.Sprintf("%s also belongs to a Gateway that is copied", r.Source)
 				}
 			}
 		}
 	}
 	for _, g := range candidates {
 		g.addresses = c.options.InPlace.GatewayAddresses[keyOf(g.Source).Key.String()]
-		if why := copied[g]; why == "" {
-			c.keepGateway(g)
+		if why := copyReasons[g]; why == "" {
+			c.adoptGateway(g)
 		} else if len(g.routes) == 0 {
 			reportCopied(g.Source, why)
 		} else {
@@ -137,7 +137,7 @@ func (c *Conversion) whyRouteIsCopied(r *Route) string {
 
 // hasUniformChecks reports whether all rules of the route have the same access control.
 func (r *Route) hasUniformChecks() bool {
-	return !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return r.checksOf(rule) != r.checksOf(r.Rules[0]) })
+	return !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return r.policySignature(rule) != r.policySignature(r.Rules[0]) })
 }
 
 // policiesFollowFilters reports whether all policies of a rule replace its ExtensionRef filters, so that they can be attached wherever
@@ -171,17 +171,17 @@ func (c *Conversion) foreignPolicies(target *Object) (findings []foreign.Finding
 }
 
 // adoptGateway adds a Gateway and its routes to headgate.yaml, together with the policies that they need.
-func (c *Conversion) keepGateway(g *Gateway) {
+func (c *Conversion) adoptGateway(g *Gateway) {
 	name := g.Source.Namespace + "/" + g.Source.Name
 	// Exclusive reserves the addresses for this Gateway. Shadow leaves writing its status to the old controller until --take-over.
 	entry := config.Gateway{Name: name, Addresses: g.addresses, Exclusive: true, Shadow: !c.options.TakeOver}
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
-	c.Adoption.Kept = slices.Concat(c.Adoption.Kept, []*Object{g.Source}, g.sets)
+	c.Adoption.Kept = slices.Concat(c.Adoption.Kept, []*Object{g.Source}, g.listenerSets)
 	findings := append(c.foreignAnnotations(g.Source), c.foreignPolicies(g.Source)...)
 	c.attachTo(g.Source, attachment{policies: g.Policies, closed: g.Closed, findings: findings})
 	for _, r := range g.routes {
-		if !c.Adoption.Keeps(r.Source) {
-			c.keepRoute(r)
+		if !c.Adoption.Includes(r.Source) {
+			c.adoptRoute(r)
 		}
 	}
 }
@@ -198,13 +198,13 @@ func (c *Conversion) assignAddresses(m *Manifest, g *Gateway) {
 		addresses = append(addresses, Map{"type": "IPAddress", "value": a.String()})
 	}
 	spec["addresses"] = addresses
-	m.addressed = true
+	m.requestsAddress = true
 	entry := config.Gateway{Name: g.Namespace + "/" + g.Name, Addresses: g.addresses, Exclusive: true}
 	c.Adoption.Gateways = append(c.Adoption.Gateways, entry)
 }
 
 // adoptRoute serves a route in place, and attaches its policies through headgate.yaml.
-func (c *Conversion) keepRoute(r *Route) {
+func (c *Conversion) adoptRoute(r *Route) {
 	c.Adoption.Kept = append(c.Adoption.Kept, r.Source)
 	if !r.IsHTTP() {
 		return
@@ -224,8 +224,8 @@ func (c *Conversion) keepRoute(r *Route) {
 	})
 	c.attachTo(r.Source, attachment{policies: common, findings: findings})
 	for _, rule := range r.Rules {
-		own := slices.DeleteFunc(r.policiesOf(rule), func(p *Policy) bool { return slices.Contains(common, p) })
-		c.attachTo(r.Source, attachment{section: nameOf(rule.Name), policies: own, closed: rule.closed, findings: filtersOf(r, rule)})
+		rulePolicies := slices.DeleteFunc(r.policiesOf(rule), func(p *Policy) bool { return slices.Contains(common, p) })
+		c.attachTo(r.Source, attachment{section: nameOf(rule.Name), policies: rulePolicies, closed: rule.closed, findings: filtersOf(r, rule)})
 	}
 }
 

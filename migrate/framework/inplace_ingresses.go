@@ -29,7 +29,7 @@ type classPlan struct {
 	addresses []netip.Addr // from --class-address; empty if the class uses the shared addresses
 	ingresses []*Object
 	// copyReasons says why an Ingress cannot be served in place.
-	copied map[*Object]string
+	copyReasons map[*Object]string
 }
 
 // adoptClasses adds the Ingress class of each installation to headgate.yaml, unless all its Ingresses must be copied.
@@ -51,7 +51,7 @@ func (c *Conversion) adoptClasses() {
 	}
 	mode := c.chooseRedirectMode(plans)
 	for _, p := range plans {
-		p.copied = p.findCopies(mode)
+		p.copyReasons = p.findCopies(mode)
 		p.writeClass()
 		for _, risk := range p.installation.RisksInPlace {
 			c.requireReview(p.installation.From, "%s", risk)
@@ -113,8 +113,8 @@ func (p *classPlan) whyNotAdopted() string {
 		}
 	}
 	switch {
-	case p.installation.PrivateDefault != "":
-		return p.installation.PrivateDefault
+	case p.installation.WhyPrivateByDefault != "":
+		return p.installation.WhyPrivateByDefault
 	case p.gateway == nil:
 		return "all of them ask for client certificates"
 	// A Closed Gateway rejects all requests, so an unconverted check does no harm there.
@@ -142,8 +142,8 @@ func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
 			count += len(p.findCopies(mode))
 		}
 		// In a tie, follow the installation, so that an Ingress that is added later is redirected as it would have been.
-		followsPort := mode == redirectAlways && slices.ContainsFunc(c.routes, c.isPortRedirect)
-		if fewest < 0 || count < fewest || count == fewest && followsPort {
+		matchesInstallation := mode == redirectAlways && slices.ContainsFunc(c.routes, c.isPortRedirect)
+		if fewest < 0 || count < fewest || count == fewest && matchesInstallation {
 			fewest = count
 			c.redirects = mode
 		}
@@ -168,8 +168,8 @@ func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
 	}
 	// A host is served either by Ingresses or by routes, so all Ingresses that share a host with a copy must be copied too. That can
 	// spread through their other hosts, so repeat until nothing changes.
-	for before := -1; before != len(copied); {
-		before = len(copied)
+	for previousCount := -1; previousCount != len(copied); {
+		previousCount = len(copied)
 		taken := p.hostsOfCopies(copied)
 		for _, o := range p.ingresses {
 			for _, host := range p.hostsOfIngress(o) {
@@ -244,7 +244,7 @@ func (p *classPlan) whyCopied(o *Object) string {
 			if why := p.whyRuleNeedsCopy(r, rule); why != "" {
 				return why
 			}
-			checks = append(checks, r.checksOf(rule))
+			checks = append(checks, r.policySignature(rule))
 		}
 	}
 	if len(slices.Compact(checks)) != 1 {
@@ -321,16 +321,16 @@ func (p *classPlan) writeClass() {
 	// Shadow leaves writing the status of the Ingresses to the old controller until --take-over.
 	class := config.IngressClass{Name: p.names[0], Aliases: p.names[1:], Addresses: p.addresses, Shadow: !p.options.TakeOver}
 	for _, o := range p.ingresses {
-		if why := p.copied[o]; why != "" {
+		if why := p.copyReasons[o]; why != "" {
 			reportCopied(o, why)
 			continue
 		}
 		class.WatchIngressWithoutClass = class.WatchIngressWithoutClass || ClassOf(o) == ""
-		p.keepIngress(o)
+		p.adoptIngress(o)
 	}
 	// Exclude all Ingresses that are not served in place, even those without routes, such as one on a port that clients cannot reach.
 	for _, o := range p.in.Objects("Ingress") {
-		if classIncludes(class, ClassOf(o)) && !p.Adoption.Keeps(o) && !isSolver(o) {
+		if classIncludes(class, ClassOf(o)) && !p.Adoption.Includes(o) && !isSolver(o) {
 			class.Except = append(class.Except, o.Namespace+"/"+o.Name)
 		}
 	}
@@ -349,8 +349,8 @@ func (p *classPlan) writeClass() {
 	p.Adoption.Classes = append(p.Adoption.Classes, class)
 }
 
-// keepIngress serves an Ingress in place.
-func (p *classPlan) keepIngress(o *Object) {
+// adoptIngress serves an Ingress in place.
+func (p *classPlan) adoptIngress(o *Object) {
 	p.Adoption.Kept = append(p.Adoption.Kept, o)
 	for _, note := range slices.Sorted(maps.Keys(p.compareRequests(o, p.redirects).notes)) {
 		o.Get("metadata.name").Note("%s", note)
@@ -358,8 +358,8 @@ func (p *classPlan) keepIngress(o *Object) {
 	for _, r := range p.routesOf(o) {
 		if at := slices.IndexFunc(r.Rules, func(rule *Rule) bool { return !redirectsToHTTPS(rule) }); at >= 0 {
 			// whyCopied has checked that all other rules have the same policies.
-			ofClass := p.classPolicies()
-			own := slices.DeleteFunc(r.policiesOf(r.Rules[at]), func(policy *Policy) bool { return slices.Contains(ofClass, policy) })
+			inherited := p.classPolicies()
+			own := slices.DeleteFunc(r.policiesOf(r.Rules[at]), func(policy *Policy) bool { return slices.Contains(inherited, policy) })
 			p.attachTo(o, attachment{policies: own, closed: r.Rules[at].closed, findings: p.foreignAnnotations(o)})
 			return
 		}

@@ -106,13 +106,13 @@ func (c *Conversion) attachTo(o *Object, a attachment) {
 
 // mapEverywhere maps a filter without targets, so that its policies apply wherever it is referenced. referrer is an object that
 // references it.
-func (c *Conversion) mapEverywhere(user *Object, filter claim.Key) {
-	replaces := []config.Replaced{c.withFingerprint(user, claim.Replaced{Object: filter})}
+func (c *Conversion) mapEverywhere(referrer *Object, filter claim.Key) {
+	replaces := []config.Replaced{c.withFingerprint(referrer, claim.Replaced{Object: filter})}
 	if len(c.equivalents[filter]) == 0 { // The filter needs no policy, so only mark it as reviewed.
 		c.addEntry(config.DefaultPolicy{Replaces: replaces})
 	}
 	for _, p := range c.equivalents[filter] {
-		c.addEntry(config.DefaultPolicy{Use: c.usePolicyFor(p, user), Replaces: replaces})
+		c.addEntry(config.DefaultPolicy{Use: c.usePolicyFor(p, referrer), Replaces: replaces})
 	}
 }
 
@@ -121,9 +121,9 @@ func (c *Conversion) mapEverywhere(user *Object, filter claim.Key) {
 // checks run, and an Ingress that lacks the check is copied instead.
 func (p *classPlan) classPolicies() []*Policy {
 	policies := slices.DeleteFunc(slices.Clone(p.gateway.Policies), func(policy *Policy) bool { return policy.exemptsHosts })
-	for _, placed := range p.gateway.checks {
-		if placed.Policy != nil && !placed.failedToConvert() {
-			policies = appendUnique(policies, placed.Policy)
+	for _, check := range p.gateway.checks {
+		if check.Policy != nil && !check.failedToConvert() {
+			policies = appendUnique(policies, check.Policy)
 		}
 	}
 	return policies
@@ -150,21 +150,21 @@ func (p *classPlan) classEntries() (entries []config.DefaultPolicy) {
 }
 
 // entryFor attaches a policy in place of the foreign objects that it was made from.
-func (c *Conversion) entryFor(p *Policy, user *Object, targets []string) config.DefaultPolicy {
-	entry := config.DefaultPolicy{Use: c.usePolicyFor(p, user), Targets: targets}
+func (c *Conversion) entryFor(p *Policy, referrer *Object, targets []string) config.DefaultPolicy {
+	entry := config.DefaultPolicy{Use: c.usePolicyFor(p, referrer), Targets: targets}
 	for _, object := range foreignSources([]*Policy{p}) {
-		entry.Replaces = append(entry.Replaces, c.withFingerprint(user, claim.Replaced{Object: object}))
+		entry.Replaces = append(entry.Replaces, c.withFingerprint(referrer, claim.Replaced{Object: object}))
 	}
 	return entry
 }
 
 // usePolicyFor adds a policy to the output, makes it available to the given object, and returns its "namespace/name".
-func (c *Conversion) usePolicyFor(p *Policy, user *Object) string {
+func (c *Conversion) usePolicyFor(p *Policy, referrer *Object) string {
 	var dependents []*Object
-	if c.Verdicts[user] != nil { // Only objects that the report lists as routes have a verdict.
-		dependents = append(dependents, user)
+	if c.Verdicts[referrer] != nil { // Only objects that the report lists as routes have a verdict.
+		dependents = append(dependents, referrer)
 	}
-	c.usePolicy(p, user.Namespace, dependents)
+	c.usePolicy(p, referrer.Namespace, dependents)
 	return p.Namespace + "/" + p.manifest.Name
 }
 
@@ -182,14 +182,14 @@ func readableObjects(fields []Field) (objects []claim.Key) {
 }
 
 // withFingerprint describes a replaced object or annotation with a hash of its current rules, so that the daemon notices later edits.
-func (c *Conversion) withFingerprint(user *Object, needed claim.Replaced) config.Replaced {
+func (c *Conversion) withFingerprint(referrer *Object, needed claim.Replaced) config.Replaced {
 	if needed.Annotation != "" {
 		return config.Replaced{Annotation: needed.Annotation, Fingerprint: needed.Fingerprint}
 	}
 	name := claim.Target{Object: needed.Object}.String()
 	fingerprint := c.mapper().Objects.Fingerprint(name)
 	if fingerprint == foreign.Unchecked {
-		user.Get("metadata.name").Note("headgate cannot read %s, so it will not notice if that changes", name)
+		referrer.Get("metadata.name").Note("headgate cannot read %s, so it will not notice if that changes", name)
 	}
 	return config.Replaced{Object: name, Fingerprint: fingerprint}
 }

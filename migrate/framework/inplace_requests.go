@@ -62,30 +62,30 @@ type matchedRule struct {
 // and by the Ingresses as headgate reads them. For example, Traefik gives /admin.php to the prefix /admin, and headgate gives it to /.
 func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 	result := comparison{notes: map[string]bool{}}
-	for _, own := range pathsOf(o) {
-		if strings.ContainsAny(own.path, `*+?()[]{}|^$\`) {
-			result.conflict = fmt.Sprintf("its path %s may be a pattern", own.path)
+	for _, ownPath := range pathsOf(o) {
+		if strings.ContainsAny(ownPath.path, `*+?()[]{}|^$\`) {
+			result.conflict = fmt.Sprintf("its path %s may be a pattern", ownPath.path)
 			return result
 		}
 		// neighbors are the paths that all Ingresses of the class have on this host.
 		var neighbors []ingressPath
 		for _, other := range p.ingresses {
-			neighbors = append(neighbors, slices.DeleteFunc(pathsOf(other), func(path ingressPath) bool { return path.host != own.host })...)
+			neighbors = append(neighbors, slices.DeleteFunc(pathsOf(other), func(path ingressPath) bool { return path.host != ownPath.host })...)
 		}
-		redirects := mode == redirectAlways || mode == redirectWithTLS && len(p.secretsFor(own.host)) > 0
-		for _, path := range p.samplePaths(own.host, neighbors) {
+		redirects := mode == redirectAlways || mode == redirectWithTLS && len(p.secretsFor(ownPath.host)) > 0
+		for _, path := range p.samplePaths(ownPath.host, neighbors) {
 			inHeadgate := chooseIngressPath(neighbors, path)
-			plain := p.chooseRule(gatewayv1.HTTPProtocolType, own.host, path)
-			secure := p.chooseRule(gatewayv1.HTTPSProtocolType, own.host, path)
+			plain := p.chooseRule(gatewayv1.HTTPProtocolType, ownPath.host, path)
+			secure := p.chooseRule(gatewayv1.HTTPSProtocolType, ownPath.host, path)
 			// Add a note if no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route.
-			other := cmp.Or(secure.route, plain.route)
-			if inHeadgate.ingress == nil && other != nil && !p.isPortRedirect(other) && other.Source != o {
-				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", other.Source)] = true
+			oldRoute := cmp.Or(secure.route, plain.route)
+			if inHeadgate.ingress == nil && oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != o {
+				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", oldRoute.Source)] = true
 			}
 			if inHeadgate.ingress != o && !plain.comesFrom(o) && !secure.comesFrom(o) {
 				continue // The request concerns only other objects.
 			}
-			p.compareSchemes(&result, sample{own.host, path, inHeadgate, redirects}, plain, secure)
+			p.compareSchemes(&result, sample{ownPath.host, path, inHeadgate, redirects}, plain, secure)
 			if result.conflict != "" {
 				return result
 			}
@@ -130,21 +130,21 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, plain, secure m
 // compareBackends compares the backend and the policies that a sample gets in headgate with those of the old gateway's rule (before).
 func (p *classPlan) compareBackends(result *comparison, s sample, before matchedRule) {
 	request := cmp.Or(s.host, "HOST") + s.path
-	sameChecks := before.rule != nil && s.inHeadgate.ingress != nil &&
-		before.route.checksOf(before.rule) == p.checksOfIngress(s.inHeadgate.ingress)
+	samePolicies := before.rule != nil && s.inHeadgate.ingress != nil &&
+		before.route.policySignature(before.rule) == p.ingressPolicySignature(s.inHeadgate.ingress)
 	switch {
 	case before.rule == nil && s.inHeadgate.ingress == nil: // Both return 404.
-	case sameChecks && before.leadsTo(s.inHeadgate): // Nothing changes.
+	case samePolicies && before.leadsTo(s.inHeadgate): // Nothing changes.
 	case before.rule == nil && strings.TrimSuffix(s.inHeadgate.path, "/") == s.path: // such as /app for the prefix /app/
 		result.notes[fmt.Sprintf("%s is served, too, because an Ingress ignores the slash at the end of a prefix", request)] = true
 	case before.rule == nil:
 		result.conflict = fmt.Sprintf("headgate would serve %s, which gets 404 today", request)
-	case (sameChecks || s.inHeadgate.ingress == nil) && before.continuesSegment(s.path):
+	case (samePolicies || s.inHeadgate.ingress == nil) && before.continuesSegment(s.path):
 		const note = "a prefix of an Ingress matches whole segments, so a request such as %s no longer reaches this path"
 		result.notes[fmt.Sprintf(note, request)] = true
-	case sameChecks && strings.TrimSuffix(s.inHeadgate.path, "/") == s.path:
+	case samePolicies && strings.TrimSuffix(s.inHeadgate.path, "/") == s.path:
 		result.notes[fmt.Sprintf("%s now goes to the path %s", request, s.inHeadgate.path)] = true
-	case sameChecks || s.inHeadgate.ingress == nil:
+	case samePolicies || s.inHeadgate.ingress == nil:
 		result.conflict = fmt.Sprintf("headgate would not send %s to the same backend", request)
 	default:
 		result.conflict = fmt.Sprintf("headgate would not apply the same policies to %s", request)
@@ -154,9 +154,9 @@ func (p *classPlan) compareBackends(result *comparison, s sample, before matched
 // samplePaths returns request paths at and around the boundaries of a host's paths, and of all converted rules that may get its
 // requests. "~" stands for arbitrary text. For /admin, the samples are /admin, /admin/, /admin/~, /admin~ and /~/admin.
 func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
-	var borders []string
+	var boundaries []string
 	for _, path := range paths {
-		borders = append(borders, path.path)
+		boundaries = append(boundaries, path.path)
 	}
 	for _, r := range p.gateway.routes {
 		if _, serves := rankHost(r.Hostnames, host); !serves {
@@ -168,13 +168,13 @@ func (p *classPlan) samplePaths(host string, paths []ingressPath) []string {
 				if kind == gatewayv1.PathMatchRegularExpression {
 					value = LiteralPrefix(value)
 				}
-				borders = append(borders, value)
+				boundaries = append(boundaries, value)
 			}
 		}
 	}
 	samples := []string{"/", "/~"}
-	for _, border := range borders {
-		if base := strings.TrimSuffix(border, "/"); base != "" {
+	for _, boundary := range boundaries {
+		if base := strings.TrimSuffix(boundary, "/"); base != "" {
 			samples = append(samples, base, base+"/", base+"/~", base+"~", "/~"+base)
 		}
 	}
@@ -283,7 +283,7 @@ func redirectsToHTTPS(rule *Rule) bool {
 
 // policySignature returns a text that is equal for two rules if they have the same policies, compared by pointer, and if either both
 // or neither of them reject all requests (closed).
-func (r *Route) checksOf(rule *Rule) string {
+func (r *Route) policySignature(rule *Rule) string {
 	text := fmt.Sprint(rule.closed)
 	for _, p := range r.policiesOf(rule) {
 		text += fmt.Sprintf(" %p", p)
@@ -294,11 +294,11 @@ func (r *Route) checksOf(rule *Rule) string {
 func (r *Route) policiesOf(rule *Rule) []*Policy { return slices.Concat(r.Policies, rule.Policies) }
 
 // ingressPolicySignature returns the policySignature of the first rule of an Ingress that is not an HTTPS redirect.
-func (p *classPlan) checksOfIngress(o *Object) string {
+func (p *classPlan) ingressPolicySignature(o *Object) string {
 	for _, r := range p.routesOf(o) {
 		for _, rule := range r.Rules {
 			if !redirectsToHTTPS(rule) {
-				return r.checksOf(rule)
+				return r.policySignature(rule)
 			}
 		}
 	}

@@ -29,7 +29,7 @@ type Object struct {
 	Created time.Time
 	// UnreliableReason explains why the cluster's version of the object may differ from this one. It is used for general kinds, such as
 	// ConfigMap, and is reported only if a converter reads the object.
-	Doubt string
+	UnreliableReason string
 
 	// used holds the paths of the converted fields, and entered the paths of their parents. "" is the path of the whole object.
 	used, entered map[string]bool
@@ -139,7 +139,7 @@ func (in *Input) Add(o *Object) {
 	if at < 0 {
 		return
 	}
-	if in.kinds[at].Cluster { // The kind is cluster-scoped.
+	if in.kinds[at].ClusterScoped { // The kind is cluster-scoped.
 		o.Namespace = ""
 	}
 	if o.Group == snapshot.GatewayGroup {
@@ -160,23 +160,23 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
 	at := Field{object: o, path: "metadata.name"} // A finding at this path applies to the whole object.
 	annotationsOf := func(x *Object) string { return report.Compact(x.Get("metadata.annotations").value) }
-	_, policy := snapshot.ForeignKind(o.APIVersion, o.Kind)
-	differs := func(name string) bool {
+	_, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind)
+	productAnnotationDiffers := func(name string) bool {
 		return productOf(name) != nil && o.Annotation(name).peekText() != other.Annotation(name).peekText()
 	}
 	// at.Close makes the affected routes reject all requests, whereas at.Differs only adds a warning.
 	switch {
-	case o.Kind == "Service" && slices.ContainsFunc(append(o.Annotations(""), other.Annotations("")...), differs):
+	case o.Kind == "Service" && slices.ContainsFunc(append(o.Annotations(""), other.Annotations("")...), productAnnotationDiffers):
 		// The versions differ in an annotation of a gateway product, which may restrict access.
 		at.Close(message, other.Origin)
 	case netpol.Reads(o.Group, o.Kind),
 		slices.Contains([]string{"Namespace", "ConfigMap", "Certificate", "Application", "HelmRelease", "OCIRepository"}, o.Kind):
 		// Most objects of these kinds have nothing to do with the gateway, so report the duplicate only if it is read.
-		o.Doubt = fmt.Sprintf(message, other.Origin)
-	case o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind), slices.Contains(kind.Tunes, "spec"):
+		o.UnreliableReason = fmt.Sprintf(message, other.Origin)
+	case o.Group == snapshot.GatewayGroup && !slices.Contains(RouteKinds(), o.Kind), slices.Contains(kind.Harmless, "spec"):
 		// Only warn about Gateway API kinds other than routes, and about kinds whose whole spec never restricts access.
 		at.Differs(message, other.Origin)
-	case policy, annotationsOf(o) != annotationsOf(other), o.Kind != "Ingress":
+	case isPolicy, annotationsOf(o) != annotationsOf(other), o.Kind != "Ingress":
 		at.Close(message, other.Origin)
 	default: // two versions of an Ingress with the same annotations
 		at.Differs(message, other.Origin)
@@ -207,7 +207,7 @@ func (in *Input) all() []*Object { return slices.SortedFunc(maps.Values(in.objec
 
 // Secret returns a Secret, or nil. With a cluster, it fetches each Secret on first use.
 func (in *Input) Secret(key snapshot.Key) *Object {
-	if _, asked := in.secrets[key]; !asked && in.FetchSecret != nil {
+	if _, cached := in.secrets[key]; !cached && in.FetchSecret != nil {
 		in.secrets[key] = nil // Cache a miss too, so that the cluster is asked only once.
 		if key.Name != "" {
 			if manifest := in.FetchSecret(key); manifest != nil {

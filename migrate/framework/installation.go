@@ -25,9 +25,9 @@ type Installation struct {
 	Gateways []*Gateway
 	// Closed is set if a setting that may restrict all of its routes is not converted.
 	Closed bool
-	// PrivateDefault explains why headgate would expose an Ingress without annotations more widely than before, or is "". If it is set,
+	// WhyPrivateByDefault explains why headgate would expose an Ingress without annotations more widely than before, or is "". If it is set,
 	// the Ingresses are converted to routes, instead of being served unchanged ("in place").
-	PrivateDefault string
+	WhyPrivateByDefault string
 	// Defaults are settings for all its routes to which access control could be added later, such as Traefik's default TLSOption.
 	Defaults []Field
 	// RisksInPlace are other ways in which serving its class in place could publish an Ingress that is added later.
@@ -163,8 +163,8 @@ func (c *Conversion) completeInstallations() {
 		for proxy, exposure := range c.exposures {
 			// Kong and Contour run proxies and controllers as separate workloads, and the input does not show which belong together. So a proxy
 			// that is not an installation itself counts for all of them.
-			ofAnother := slices.ContainsFunc(c.installations, func(other *Installation) bool { return other.From.object == proxy })
-			if installation.From.object == proxy || !ofAnother {
+			isInstallation := slices.ContainsFunc(c.installations, func(other *Installation) bool { return other.From.object == proxy })
+			if installation.From.object == proxy || !isInstallation {
 				installation.Exposure = max(installation.Exposure, exposure) // The higher value is the more private one.
 			}
 		}

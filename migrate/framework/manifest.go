@@ -28,15 +28,15 @@ type Manifest struct {
 	// From is the input object that it was made from, or nil. Routes lists the input routes whose verdicts in the report depend on it.
 	From   *Object
 	Routes []*Object
-	// OwnAddress says why a Gateway cannot be served on the addresses of the edge hosts, or is "".
-	OwnAddress string
+	// WhyOwnAddress says why a Gateway cannot be served on the addresses of the edge hosts, or is "".
+	WhyOwnAddress string
 
-	addressed bool // set for a Gateway that asks for a specific address
+	requestsAddress bool // set for a Gateway that asks for a specific address
 }
 
-func newManifest(from *Object, apiVersion string, at objectID, body Map) *Manifest {
+func newManifest(from *Object, apiVersion string, id objectID, body Map) *Manifest {
 	m := &Manifest{
-		APIVersion: apiVersion, Kind: at.kind, Namespace: at.namespace, Name: at.name, Body: ToMap(body), From: from,
+		APIVersion: apiVersion, Kind: id.kind, Namespace: id.namespace, Name: id.name, Body: ToMap(body), From: from,
 		Labels: map[string]string{}, Annotations: map[string]string{FromAnnotation: "headgate migrate"},
 	}
 	if from != nil {
@@ -62,18 +62,18 @@ func (m *Manifest) Map() Map {
 // Add adds an arbitrary object to the output, and returns its final name. body holds the top-level fields except metadata; labels may
 // be passed under the key "labels". Adding an identical object again has no effect.
 func (c *Conversion) Add(from *Object, apiVersion, kind, namespace, name string, body Map) string {
-	at := objectID{kind: kind, namespace: namespace, name: name}
+	id := objectID{kind: kind, namespace: namespace, name: name}
 	if group, _, grouped := strings.Cut(apiVersion, "/"); grouped {
-		at.group = group
+		id.group = group
 	}
 	var isNew bool
-	if at.name, isNew = c.reserveName(at, body); isNew {
-		m := newManifest(from, apiVersion, at, body)
+	if id.name, isNew = c.reserveName(id, body); isNew {
+		m := newManifest(from, apiVersion, id, body)
 		m.Labels = Field{value: m.Body["labels"]}.TextMap()
 		delete(m.Body, "labels")
 		c.Manifests = append(c.Manifests, m)
 	}
-	return at.name
+	return id.name
 }
 
 var invalidNameChars = regexp.MustCompile(`[^a-z0-9.-]+`)
@@ -93,16 +93,16 @@ func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool
 	}
 	// Try name, name-2, name-3 and so on. r.names holds the content of each reserved name as JSON.
 	text := report.Compact(content)
-	for n, at := 2, wanted; ; n++ {
-		held, taken := r.names[at]
-		if taken && content != nil && held == text {
-			return at.name, false
+	for n, id := 2, wanted; ; n++ {
+		reservedContent, taken := r.names[id]
+		if taken && content != nil && reservedContent == text {
+			return id.name, false
 		}
-		if !taken && r.in.objects[at] == nil {
-			r.names[at] = text
-			return at.name, true
+		if !taken && r.in.objects[id] == nil {
+			r.names[id] = text
+			return id.name, true
 		}
-		at.name = fmt.Sprintf("%s-%d", wanted.name, n)
+		id.name = fmt.Sprintf("%s-%d", wanted.name, n)
 	}
 }
 
@@ -161,13 +161,13 @@ func (c *Conversion) hideFromExternalDNS(m *Manifest) {
 // usePolicy adds a policy to the output on first use, and shares it with a namespace. It returns the reference to use in that namespace.
 func (c *Conversion) usePolicy(p *Policy, namespace string, routes []*Object) string {
 	if p.manifest == nil {
-		at := objectID{policyGroup, snapshot.KindEdgePolicy, p.Namespace, p.Name}
-		at.name, _ = c.reserveName(at, nil)
+		id := objectID{policyGroup, snapshot.KindEdgePolicy, p.Namespace, p.Name}
+		id.name, _ = c.reserveName(id, nil)
 		var from *Object
 		if len(p.from) > 0 {
 			from = p.from[0].object
 		}
-		p.manifest = newManifest(from, policyGroup+"/v1alpha1", at, Map{"spec": p.Spec})
+		p.manifest = newManifest(from, policyGroup+"/v1alpha1", id, Map{"spec": p.Spec})
 		c.Manifests = append(c.Manifests, p.manifest)
 	}
 	p.manifest.Routes = append(p.manifest.Routes, routes...)
@@ -204,9 +204,9 @@ func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Pol
 		if o == nil {
 			continue
 		}
-		_, policy := snapshot.ForeignKind(o.APIVersion, o.Kind)
+		_, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind)
 		// An entry has no namespace, so it can name only objects beside m. kindOf is nil for the policies of a third product.
-		if policy && o.Namespace == m.Namespace && c.kindOf(o) != nil ||
+		if isPolicy && o.Namespace == m.Namespace && c.kindOf(o) != nil ||
 			o.Kind == "Service" && o.Namespace == m.Namespace && hasAccessControl(o) {
 			m.appendToAnnotation(snapshot.Replaces, o.Kind+"/"+o.Name)
 		}

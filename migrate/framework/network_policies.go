@@ -15,7 +15,7 @@ func NetworkPolicyKinds() []Kind {
 	}}
 	for _, k := range netpol.PolicyKinds() {
 		kinds = append(kinds, Kind{
-			Group: k.Group, Kind: k.Kind, Resource: k.Resource, Cluster: k.Cluster, OnlyForNetworkPolicies: true,
+			Group: k.Group, Kind: k.Kind, Resource: k.Resource, ClusterScoped: k.Cluster, OnlyForNetworkPolicies: true,
 			IfUnreadable: "policies that lock the edge hosts out are not found",
 		})
 	}

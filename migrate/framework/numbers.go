@@ -15,17 +15,17 @@ const maxWeight, maxRate, maxQuota = 1_000_000, 1_000_000, 1_000_000_000
 
 // Weight reads the "weight" of one entry in a list of backends. If any weight is too large for Gateway API, all are scaled down equally.
 func Weight(entry Field, list []Field) *int32 {
-	own := entry.Key("weight")
+	weight := entry.Key("weight")
 	largest := maxWeight
 	for _, other := range list {
 		largest = max(largest, other.Key("weight").Int())
 	}
-	if own.Int() < 0 {
+	if weight.Int() < 0 {
 		// Close adds a finding to the migration report, and makes the affected rules reject all requests.
-		own.Close("the weight is negative; write 0 or more")
+		weight.Close("the weight is negative; write 0 or more")
 	}
 	// largest is at least maxWeight, so weights that fit are unchanged. Round up, so that a small weight does not become 0.
-	return new(int32(min(maxWeight, math.Ceil(float64(max(0, own.Int()))*maxWeight/float64(largest)))))
+	return new(int32(min(maxWeight, math.Ceil(float64(max(0, weight.Int()))*maxWeight/float64(largest)))))
 }
 
 // validLimits clamps rate limits to the range that an EdgePolicy accepts. Of limits that differ only in "requests", it keeps the lowest.

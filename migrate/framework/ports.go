@@ -66,13 +66,13 @@ func (c *Conversion) dropRefusedListeners() {
 	}
 	// Drop the ListenerSets and Gateways that lose all their listeners. A generated Gateway has no listeners yet, and stays.
 	c.gateways = slices.DeleteFunc(c.gateways, func(g *Gateway) bool {
-		g.sets = slices.DeleteFunc(g.sets, func(set *Object) bool {
+		g.listenerSets = slices.DeleteFunc(g.listenerSets, func(set *Object) bool {
 			g.listeners[set] = c.withoutRefused(set, g.listeners[set])
 			return len(g.listeners[set]) == 0
 		})
-		before := len(g.Spec.Listeners)
+		originalCount := len(g.Spec.Listeners)
 		g.Spec.Listeners = c.withoutRefused(g.Source, g.Spec.Listeners)
-		return before > 0 && len(g.Spec.Listeners)+len(g.sets) == 0
+		return originalCount > 0 && len(g.Spec.Listeners)+len(g.listenerSets) == 0
 	})
 }
 

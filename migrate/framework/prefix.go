@@ -68,35 +68,35 @@ const WholeSegments = "Gateway API replaces only whole segments"
 func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle string) {
 	prefix := rule.StringPrefix
 	// Collect the competing regexes, and the longer prefixes that the new regex must leave out.
-	var longer, patterns []string
-	c.eachCompetingMatch(r, func(other *Route, rival *Rule, m gatewayv1.HTTPRouteMatch) {
+	var exclusions, otherRegexes []string
+	c.eachCompetingMatch(r, func(other *Route, otherRule *Rule, m gatewayv1.HTTPRouteMatch) {
 		path := *m.Path.Value
 		rest, continues := strings.CutPrefix(path, prefix)
 		switch {
 		case *m.Path.Type == gatewayv1.PathMatchRegularExpression:
-			patterns = append(patterns, path)
+			otherRegexes = append(otherRegexes, path)
 		// The regex takes no requests from this match.
 		case *m.Path.Type == gatewayv1.PathMatchExact || !continues || rest == "" || rest[0] == '/':
 		// The longer prefix takes only some of its requests, which a regex on the path cannot express.
 		case m.Method != nil || len(m.Headers)+len(m.QueryParams) > 0 || !slices.Equal(r.Hostnames, other.Hostnames):
 			obstacle = "some requests for " + path + " belong to another rule"
-		case rival.StringPrefix == path && !strings.HasSuffix(path, "/"): // The longer prefix is compared as a string too.
-			longer = append(longer, regexp.QuoteMeta(rest))
+		case otherRule.StringPrefix == path && !strings.HasSuffix(path, "/"): // The longer prefix is compared as a string too.
+			exclusions = append(exclusions, regexp.QuoteMeta(rest))
 		default: // The longer prefix matches whole segments.
-			longer = append(longer, regexp.QuoteMeta(strings.TrimSuffix(rest, "/"))+"(/|$)")
+			exclusions = append(exclusions, regexp.QuoteMeta(strings.TrimSuffix(rest, "/"))+"(/|$)")
 		}
 	})
 	pattern = regexp.QuoteMeta(prefix)
-	if slices.Sort(longer); len(longer) > 0 {
+	if slices.Sort(exclusions); len(exclusions) > 0 {
 		// A negative lookahead leaves longer prefixes, such as /administrator, to their own rules.
-		pattern += "(?!" + strings.Join(slices.Compact(longer), "|") + ")"
+		pattern += "(?!" + strings.Join(slices.Compact(exclusions), "|") + ")"
 	}
 	pattern += "[^/].*"
 	// The new regex would take requests from another regex that is not longer, and that may match the same paths.
-	for _, rival := range patterns {
-		lead := LiteralPrefix(rival)
-		if len(rival) <= len(pattern) && (strings.HasPrefix(prefix, lead) || strings.HasPrefix(lead, prefix) && lead[len(prefix)] != '/') {
-			obstacle = "a pattern for them would go before " + rival
+	for _, otherRegex := range otherRegexes {
+		literal := LiteralPrefix(otherRegex)
+		if len(otherRegex) <= len(pattern) && (strings.HasPrefix(prefix, literal) || strings.HasPrefix(literal, prefix) && literal[len(prefix)] != '/') {
+			obstacle = "a pattern for them would go before " + otherRegex
 		}
 	}
 	if slices.ContainsFunc(rule.Filters, replacesPrefix) {

@@ -42,7 +42,7 @@ type Product struct {
 	ReadsSourceRanges bool
 	// Annotations are the prefixes of its annotations. Harmless lists the annotations that never restrict access, such as timeouts; a
 	// trailing "*" is a wildcard.
-	Annotations, Tunes []string
+	Annotations, Harmless []string
 	// ChartObjects, if set, returns the objects that its chart would generate from the values, which are missing when the input is files.
 	ChartObjects func(values Field) []Map
 	// Convert reads the objects, and adds or changes routes.
@@ -57,12 +57,12 @@ type Row struct{ From, To, Note string }
 // Kind is a kind of object, in any version.
 type Kind struct {
 	Group, Kind, Resource string
-	// Cluster is set if its objects have no namespace.
-	Cluster bool
-	// Routes is set if its objects define routes, and so get a verdict in the report.
-	Routes bool
-	// Tunes lists the fields that never restrict access, including their children. The paths omit list indexes.
-	Tunes []string
+	// ClusterScoped is set if its objects have no namespace.
+	ClusterScoped bool
+	// DefinesRoutes is set if its objects define routes, and so get a verdict in the report.
+	DefinesRoutes bool
+	// Harmless lists the fields that never restrict access, including their children. The paths omit list indexes.
+	Harmless []string
 
 	// FieldSelector and LabelSelector limit which objects are listed in a cluster.
 	FieldSelector, LabelSelector string
@@ -94,7 +94,7 @@ func Kinds(products []Product) []Kind {
 		Kind{Group: "apps", Kind: "DaemonSet", Resource: "daemonsets"},
 		Kind{Group: "cert-manager.io", Kind: "Certificate", Resource: "certificates"},
 		Kind{Group: "cert-manager.io", Kind: "Issuer", Resource: "issuers"},
-		Kind{Group: "cert-manager.io", Kind: "ClusterIssuer", Resource: "clusterissuers", Cluster: true},
+		Kind{Group: "cert-manager.io", Kind: "ClusterIssuer", Resource: "clusterissuers", ClusterScoped: true},
 		Kind{Group: "helm.toolkit.fluxcd.io", Kind: "HelmRelease", Resource: "helmreleases"},
 		Kind{Group: "source.toolkit.fluxcd.io", Kind: "OCIRepository", Resource: "ocirepositories"},
 		Kind{Group: "helm.cattle.io", Kind: "HelmChart", Resource: "helmcharts"},
@@ -107,7 +107,7 @@ func Kinds(products []Product) []Kind {
 	for _, k := range snapshot.Kinds() {
 		known := slices.ContainsFunc(all, func(other Kind) bool { return other.Group == k.Group && other.Kind == k.BareName() })
 		if !known && (k.Feature == snapshot.ForeignPolicies || k.Group == snapshot.GatewayGroup || slices.Contains(names, k.Name)) {
-			all = append(all, Kind{Group: k.Group, Kind: k.BareName(), Resource: k.Resource, Cluster: !k.Namespaced})
+			all = append(all, Kind{Group: k.Group, Kind: k.BareName(), Resource: k.Resource, ClusterScoped: !k.Namespaced})
 		}
 	}
 	optional := []string{"Certificate", "HelmRelease", "OCIRepository", "Application", "EndpointSlice", "Namespace"}

@@ -106,7 +106,7 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	// annotations serves Ingresses. In this pass, it gets those without a class only if it is the sole candidate.
 	var found []*Conversion
 	for _, p := range products {
-		c := &Conversion{run: r, product: p, replaced: map[string][]*Object{}, classless: len(products) == 1 && len(p.Annotations) > 0}
+		c := &Conversion{run: r, product: p, replaced: map[string][]*Object{}, servesClassless: len(products) == 1 && len(p.Annotations) > 0}
 		c.exposures = map[*Object]Exposure{}
 		c.addChartObjects()
 		if c.productInUse() {
@@ -117,7 +117,7 @@ func Convert(in *Input, products []Product, o Options) *Result {
 	}
 	for _, c := range found {
 		// Claim again, so that the remaining Ingresses without a class go to the first product that serves Ingresses.
-		c.classless = len(c.product.Annotations) > 0
+		c.servesClassless = len(c.product.Annotations) > 0
 		c.claimIngresses()
 		c.copyGatewayAPI()
 		c.reportValueOverrides()
@@ -163,8 +163,8 @@ func (r *run) finish() {
 			continue
 		}
 		// Warn if a converter has read (Touched) an object that may be different in the cluster.
-		if o.Doubt != "" && o.Touched() && o.Kind != "Service" {
-			o.Get("metadata.name").Differs("%s", o.Doubt)
+		if o.UnreliableReason != "" && o.Touched() && o.Kind != "Service" {
+			o.Get("metadata.name").Differs("%s", o.UnreliableReason)
 		}
 		for _, f := range o.findings {
 			if f.listed { // The report already shows it under a route.
@@ -184,11 +184,11 @@ func (r *run) finish() {
 	// Gateways that cannot share the edge hosts' addresses get one from a pool, unless they ask for a specific address.
 	gatewayManifests := slices.DeleteFunc(slices.Clone(r.Manifests), func(m *Manifest) bool { return m.Kind != "Gateway" })
 	for _, m := range gatewayManifests {
-		why := m.OwnAddress
+		why := m.WhyOwnAddress
 		if len(gatewayManifests) > 1 || r.needsSeparateAddress(m) {
 			why = "on one address, the routes of a private Gateway would become public"
 		}
-		if why != "" && !m.addressed {
+		if why != "" && !m.requestsAddress {
 			m.Annotations[PoolAnnotation] = Pool
 			r.WhyPool = why
 		}

@@ -35,7 +35,7 @@ func (c *Conversion) reportValueOverrides() {
 			f.Differs("this value is not read; write it into %s, and convert again", readField)
 		}
 	}
-	if c.Runs() { // A live cluster has the rendered objects.
+	if c.RunsInCluster() { // A live cluster has the rendered objects.
 		return
 	}
 	for _, values := range c.Values() {
@@ -90,7 +90,7 @@ func (c *Conversion) sourceRangesByBalancer() map[string][]Field {
 			}
 		}
 	}
-	if c.Runs() { // A live cluster has the rendered Services, so the chart's values add nothing.
+	if c.RunsInCluster() { // A live cluster has the rendered Services, so the chart's values add nothing.
 		return all
 	}
 	for _, values := range c.Values() {

@@ -45,14 +45,14 @@ func (c *Conversion) convertsWhole(o *Object) bool { return c.owners[o] == c || 
 // harmlessPaths returns the fields and annotations of an object that are known not to restrict access.
 func (c *Conversion) harmlessPaths(o *Object) (paths []string) {
 	if k := c.kindOf(o); k != nil {
-		paths = slices.Clone(k.Tunes)
+		paths = slices.Clone(k.Harmless)
 	}
 	for _, name := range o.Annotations("") {
 		matches := func(pattern string) bool {
 			prefix, isWildcard := strings.CutSuffix(pattern, "*")
 			return name == pattern || isWildcard && strings.HasPrefix(name, prefix)
 		}
-		if slices.ContainsFunc(c.product.Tunes, matches) {
+		if slices.ContainsFunc(c.product.Harmless, matches) {
 			paths = append(paths, o.Annotation(name).path)
 		}
 	}

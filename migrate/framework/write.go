@@ -42,9 +42,9 @@ func (r *Route) split() (parts []*routePart) {
 			routePolicies = original.Policies
 		}
 		// Split a rule with too many matches into several. The loop also runs once for a rule without matches.
-		for from := 0; from == 0 || from < len(original.Matches); from += maxMatches {
+		for start := 0; start == 0 || start < len(original.Matches); start += maxMatches {
 			rule := *original
-			rule.Matches = original.Matches[from:min(len(original.Matches), from+maxMatches)]
+			rule.Matches = original.Matches[start:min(len(original.Matches), start+maxMatches)]
 			if routePolicies != nil {
 				rule.Policies = nil
 			}
@@ -77,7 +77,7 @@ func (c *Conversion) writeRoute(r *Route) {
 }
 
 func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
-	at := objectID{snapshot.GatewayGroup, cmp.Or(r.Kind, "HTTPRoute"), r.Source.Namespace, cmp.Or(r.Name, r.Source.Name)}
+	id := objectID{snapshot.GatewayGroup, cmp.Or(r.Kind, "HTTPRoute"), r.Source.Namespace, cmp.Or(r.Name, r.Source.Name)}
 	sources := []*Object{r.Source}
 	var rules []gatewayv1.HTTPRouteRule
 	from := slices.Clone(r.From) // all input fields that this object is made from
@@ -88,12 +88,12 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	spec := Map{"parentRefs": r.parentsFor(hosts), "rules": rules}
 	// All rules have the form of an HTTPRoute so far. Adapt them to the other kinds.
 	switch {
-	case at.kind == "GRPCRoute" && r.Source.Kind == at.kind: // a copy of an existing GRPCRoute
+	case id.kind == "GRPCRoute" && r.Source.Kind == id.kind: // a copy of an existing GRPCRoute
 		spec["rules"] = restoreGRPCMatches(p.rules, rules)
-	case at.kind == "GRPCRoute" && GRPCRules(rules) != nil:
+	case id.kind == "GRPCRoute" && GRPCRules(rules) != nil:
 		spec["rules"] = GRPCRules(rules)
-	case at.kind == "GRPCRoute": // The rules have no gRPC equivalent, so use an HTTPRoute with h2c backends.
-		at.kind = "HTTPRoute"
+	case id.kind == "GRPCRoute": // The rules have no gRPC equivalent, so use an HTTPRoute with h2c backends.
+		id.kind = "HTTPRoute"
 		for _, rule := range p.rules {
 			for _, b := range rule.BackendRefs {
 				key := serviceOf(r, &b.BackendObjectReference)
@@ -104,12 +104,12 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	case !r.IsHTTP():
 		spec["rules"] = []Map{{"backendRefs": rules[0].BackendRefs}}
 	}
-	if len(hosts) > 0 && at.kind != "TCPRoute" && at.kind != "UDPRoute" {
+	if len(hosts) > 0 && id.kind != "TCPRoute" && id.kind != "UDPRoute" {
 		spec["hostnames"] = hosts
 	}
-	at.name, _ = c.reserveName(at, nil)
-	m := newManifest(r.Source, gatewayAPI, at, Map{"spec": spec})
-	if r.Source.Kind == at.kind {
+	id.name, _ = c.reserveName(id, nil)
+	m := newManifest(r.Source, gatewayAPI, id, Map{"spec": spec})
+	if r.Source.Kind == id.kind {
 		m.APIVersion = r.Source.APIVersion
 	}
 	dropDefaults(m)

@@ -111,7 +111,7 @@ func (y *Layout) Attach(port int, protocol gatewayv1.ProtocolType, host string, 
 	}
 	y.routeNamespaces[i] = append(y.routeNamespaces[i], namespaces...)
 	ref := &gatewayv1.ParentReference{
-		Namespace: new(gatewayv1.Namespace(y.Key.Namespace)), Name: gatewayv1.ObjectName(y.holder(i)), SectionName: new(y.listeners[i].Name),
+		Namespace: new(gatewayv1.Namespace(y.Key.Namespace)), Name: gatewayv1.ObjectName(y.parentName(i)), SectionName: new(y.listeners[i].Name),
 	}
 	if i >= maxListeners {
 		ref.Kind = new(gatewayv1.Kind("ListenerSet"))
@@ -120,7 +120,7 @@ func (y *Layout) Attach(port int, protocol gatewayv1.ProtocolType, host string, 
 }
 
 // parentName returns the name of the Gateway or ListenerSet that has the i-th listener.
-func (y *Layout) holder(i int) string {
+func (y *Layout) parentName(i int) string {
 	if i < maxListeners {
 		return y.Key.Name
 	}
@@ -129,7 +129,7 @@ func (y *Layout) holder(i int) string {
 
 // allowedRoutes returns the setting that admits routes from the namespaces. It returns nil if the default, which is the Gateway's own
 // namespace, is enough.
-func (y *Layout) allowed(namespaces []string) *gatewayv1.AllowedRoutes {
+func (y *Layout) allowedRoutes(namespaces []string) *gatewayv1.AllowedRoutes {
 	namespaces = slices.Compact(slices.Sorted(slices.Values(namespaces)))
 	if len(namespaces) == 0 || len(namespaces) == 1 && namespaces[0] == y.Key.Namespace {
 		return nil
@@ -147,7 +147,7 @@ func (y *Layout) allowed(namespaces []string) *gatewayv1.AllowedRoutes {
 func (y *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, name string, spec any)) {
 	secrets := map[string][]string{} // the certificates in other namespaces, by namespace
 	for i, l := range y.listeners {
-		y.listeners[i].AllowedRoutes = y.allowed(y.routeNamespaces[i])
+		y.listeners[i].AllowedRoutes = y.allowedRoutes(y.routeNamespaces[i])
 		// Passthrough() has no certificates, and only avoids a nil pointer
 		for _, ref := range cmp.Or(l.TLS, Passthrough()).CertificateRefs {
 			if namespace := string(*ref.Namespace); namespace != y.Key.Namespace && !slices.Contains(secrets[namespace], string(ref.Name)) {
@@ -156,10 +156,10 @@ func (y *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, nam
 		}
 	}
 	spec.Listeners = y.listeners[:min(len(y.listeners), maxListeners)]
-	from := []string{"Gateway"}
+	referringKinds := []string{"Gateway"}
 	if len(y.listeners) > maxListeners {
 		spec.AllowedListeners = &gatewayv1.AllowedListeners{Namespaces: &gatewayv1.ListenerNamespaces{From: new(gatewayv1.NamespacesFromSame)}}
-		from = append(from, "ListenerSet")
+		referringKinds = append(referringKinds, "ListenerSet")
 	}
 	add("Gateway", y.Key.Namespace, y.Key.Name, spec)
 	for i := maxListeners; i < len(y.listeners); i += maxListeners {
@@ -167,10 +167,10 @@ func (y *Layout) Write(spec gatewayv1.GatewaySpec, add func(kind, namespace, nam
 		for _, l := range y.listeners[i:min(len(y.listeners), i+maxListeners)] {
 			set.Listeners = append(set.Listeners, gatewayv1.ListenerEntry(l))
 		}
-		add("ListenerSet", y.Key.Namespace, y.holder(i), set)
+		add("ListenerSet", y.Key.Namespace, y.parentName(i), set)
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(secrets)) {
-		for _, grant := range Grants(from, y.Key.Namespace, "Secret", secrets[namespace]) {
+		for _, grant := range Grants(referringKinds, y.Key.Namespace, "Secret", secrets[namespace]) {
 			add("ReferenceGrant", namespace, y.Key.Name+"-certificates", grant)
 		}
 	}

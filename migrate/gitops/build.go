@@ -82,8 +82,8 @@ func (f *Files) buildDeployment(d deployment) *build {
 	}
 	top := s.copyFolder(d.Folder, nil)
 	// Argo CD does not run Kustomize on a folder without a kustomization. For such a folder, top.file is the folder itself.
-	plain := d.By == byArgo && top.file == top.folder && len(s.folders) == 1
-	if b.failure == "" && !plain {
+	isPlainFolder := d.By == byArgo && top.file == top.folder && len(s.folders) == 1
+	if b.failure == "" && !isPlainFolder {
 		if err := s.runKustomize(top); err != nil {
 			s.failWith(top, err)
 		}
@@ -92,7 +92,7 @@ func (f *Files) buildDeployment(d deployment) *build {
 		b.notes.add(report.NotServed, b.failedFile, "it cannot be built: %s. Correct it, or pass the output of 'kubectl kustomize' instead",
 			b.failure)
 	}
-	if b.failure != "" || plain {
+	if b.failure != "" || isPlainFolder {
 		// Kustomize has not produced anything, so use the objects as they are written, without the generated ones.
 		b.objects = slices.DeleteFunc(s.inputs, func(o object) bool { return o.generator != "" })
 	}
@@ -113,7 +113,7 @@ func (s *stage) runKustomize(top *stagedFolder) (err error) {
 	if err != nil {
 		return err
 	}
-	var lacking []object
+	var withoutData []object
 	for _, resource := range resources.Resources() {
 		text, err := resource.MarshalJSON()
 		if err != nil {
@@ -124,12 +124,12 @@ func (s *stage) runKustomize(top *stagedFolder) (err error) {
 			return err
 		}
 		if o := s.sourceOf(manifest, top); o.lacksData {
-			lacking = append(lacking, o)
+			withoutData = append(withoutData, o)
 		} else {
 			s.objects = append(s.objects, o)
 		}
 	}
-	s.reportUnknownHashes(lacking)
+	s.reportUnknownHashes(withoutData)
 	return nil
 }
 
@@ -153,8 +153,8 @@ func (s *stage) sourceOf(manifest framework.Map, top *stagedFolder) object {
 }
 
 // reportUnknownHashes reports references to generated objects whose data could not be read. Their names end with a hash of that data.
-func (s *stage) reportUnknownHashes(lacking []object) {
-	for _, generated := range lacking {
+func (s *stage) reportUnknownHashes(withoutData []object) {
+	for _, generated := range withoutData {
 		name := framework.NewObject("", generated.manifest, "").Name
 		for _, o := range s.objects {
 			// If the name equals the generator's, it has no hash suffix and is therefore right.
@@ -176,16 +176,16 @@ var (
 )
 
 // failWith records an error of Kustomize for the kustomization that has caused it.
-func (s *stage) failWith(at *stagedFolder, err error) {
+func (s *stage) failWith(folder *stagedFolder, err error) {
 	text := err.Error()
 	if found := failedFolder.FindAllStringSubmatchIndex(text, -1); found != nil {
 		last := found[len(found)-1] // last[1] is the end of the match, and last[2:4] locates the folder's number
 		if index, err := strconv.Atoi(text[last[2]:last[3]]); err == nil && index < len(s.folders) {
-			at = s.folders[index]
+			folder = s.folders[index]
 			text = text[last[1]:]
 		}
 	}
-	s.fail(at.file, "%s", withoutContent(text))
+	s.fail(folder.file, "%s", withoutContent(text))
 }
 
 // withoutContent shortens an error of Kustomize. Some of them quote a whole patch or object, which may be a Secret.

@@ -52,10 +52,10 @@ func (r release) manifest(read func(file string) []byte) framework.Map {
 	return framework.Map{"apiVersion": "helm.toolkit.fluxcd.io/v2", "kind": "HelmRelease", "metadata": metadata, "spec": spec}
 }
 
-// AddLoneValues reads Helm values files that no object references, such as traefik/values.yaml. Users pass them to Helm by hand, or
+// AddUnreferencedValues reads Helm values files that no object references, such as traefik/values.yaml. Users pass them to Helm by hand, or
 // they belong to a wrapper chart. They matter because they may restrict all routes. A product is skipped if the input already has a
 // workload or a release of it.
-func (f *Files) AddLoneValues(in *framework.Input, products []framework.Product) {
+func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.Product) {
 	for _, p := range products {
 		if len(p.Charts) == 0 || in.Installs(p) {
 			continue

@@ -22,8 +22,8 @@ const sopsValue = "ENC[AES256_GCM,"
 
 var (
 	// kindLine finds the kind in YAML or in single-line JSON.
-	kindLine  = regexp.MustCompile(`(?m)(?:^|^\{.*?\b)kind"?:\s*["']?(\w+)`)
-	separator = regexp.MustCompile(`(?m)^---.*\n`)
+	kindLine          = regexp.MustCompile(`(?m)(?:^|^\{.*?\b)kind"?:\s*["']?(\w+)`)
+	documentSeparator = regexp.MustCompile(`(?m)^---.*\n`)
 )
 
 // notes collects findings about the input files. Each Kustomize build has its own, because a later round may discard that build.
@@ -83,7 +83,7 @@ func (f *Files) parseFile(file string, content []byte, fileRole role, found *not
 	linesBefore := 0
 	start := 0
 	// Each `end` is the start and end offset of a separator. An empty one at the end of the file terminates the last document.
-	for _, end := range append(separator.FindAllIndex(content, -1), []int{len(content), len(content)}) {
+	for _, end := range append(documentSeparator.FindAllIndex(content, -1), []int{len(content), len(content)}) {
 		text := content[start:end[0]]
 		origin := fmt.Sprintf("%s:%d", name, linesBefore+1)
 		// Pad the document with newlines, so that errors have the file's line numbers.
@@ -168,7 +168,7 @@ func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
 	if slices.ContainsFunc(kinds, func(k framework.Kind) bool { return k.Group == group && k.Kind == d.Kind }) {
 		return false
 	}
-	var meant framework.Kind
+	var closest framework.Kind
 	fewest := maxTypos + 1
 	for _, k := range kinds {
 		typos := spelling.Distance(strings.ToLower(d.Kind), strings.ToLower(k.Kind)) + spelling.Distance(group, k.Group)
@@ -176,20 +176,20 @@ func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
 		otherProtocol := typos == maxTypos && strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
 		// Either the group or the kind may be misspelt, but not both.
 		if typos < fewest && !otherProtocol && (k.Group == group || strings.EqualFold(k.Kind, d.Kind)) {
-			meant = k
+			closest = k
 			fewest = typos
 		}
 	}
-	if meant.Kind == "" {
+	if closest.Kind == "" {
 		return false
 	}
-	advice := "kind: " + meant.Kind
-	if meant.Group != group {
-		advice += " in the group " + meant.Group
+	advice := "kind: " + closest.Kind
+	if closest.Group != group {
+		advice += " in the group " + closest.Group
 	}
 	found.add(report.NotServed, d.Origin, "there is no kind %s in apiVersion %s, so %q is left out; did you mean %s?",
 		d.Kind, d.APIVersion, d.Key.Name, advice)
-	found.recordUnreadablePolicy(meant.Kind, d.Origin, string(d.JSON))
+	found.recordUnreadablePolicy(closest.Kind, d.Origin, string(d.JSON))
 	return true
 }
 

@@ -50,7 +50,7 @@ type Files struct {
 	// a value.
 	configMapVariables, standIns map[string]string
 	nextStandIn                  int             // the number of the next placeholder
-	used                         map[string]bool // the variables whose placeholders occur in routes or policies
+	variablesInOutput            map[string]bool // the variables whose placeholders occur in routes or policies
 	usesFlux                     bool            // whether any file mentions a Flux Kustomization
 }
 
@@ -92,7 +92,7 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 		f.addFinding(report.Different, folder, "this folder is hidden or a symbolic link, so it is not searched; "+
 			"if it has overlays of the input, name it, too")
 	}
-	f.used = map[string]bool{}
+	f.variablesInOutput = map[string]bool{}
 	f.standIns = map[string]string{}
 	f.sources = map[*framework.Object]Document{}
 	f.usesFlux = slices.ContainsFunc(f.order, func(file string) bool { return bytes.Contains(f.content[file], []byte(fluxGroup)) })
@@ -177,7 +177,7 @@ func (f *Files) addObject(d Document) {
 	case f.affectsRouting(o.Kind), o.Kind == "Service":
 		o.Get("metadata.name").Close("%s", d.Unreliable) // the routes that depend on the object fail closed
 	default:
-		o.Doubt = d.Unreliable // only reported if a converter reads the object
+		o.UnreliableReason = d.Unreliable // only reported if a converter reads the object
 	}
 	// Note the variables that will reach the output. Objects with FromAnnotation are the output of an earlier migration.
 	if !o.Annotation(framework.FromAnnotation).Exists() && f.affectsRouting(o.Kind) {

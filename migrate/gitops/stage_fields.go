@@ -137,17 +137,17 @@ func (s *stage) copyAllPlugins(staged *stagedFolder, k *types.Kustomization) {
 	generators := k.Generators
 	k.Generators = nil
 	for _, entry := range generators {
-		if name, plugin := s.copyPlugins(staged, entry); plugin == "" {
+		if name, refusedKind := s.copyPlugins(staged, entry); refusedKind == "" {
 			k.Generators = append(k.Generators, name)
 		} else {
 			s.notes.add(report.Different, s.displayName(staged.file), "its generator %s is a plugin, and migrate runs no plugins; "+
-				"if it generates routes or policies, pass the output of 'kustomize build' instead", plugin)
+				"if it generates routes or policies, pass the output of 'kustomize build' instead", refusedKind)
 		}
 	}
 	for i, entry := range k.Transformers {
-		name, plugin := s.copyPlugins(staged, entry)
-		if plugin != "" {
-			s.fail(staged.file, "its transformer %s is a plugin, and migrate runs no plugins", plugin)
+		name, refusedKind := s.copyPlugins(staged, entry)
+		if refusedKind != "" {
+			s.fail(staged.file, "its transformer %s is a plugin, and migrate runs no plugins", refusedKind)
 		}
 		k.Transformers[i] = name
 	}
@@ -155,7 +155,7 @@ func (s *stage) copyAllPlugins(staged *stagedFolder, k *types.Kustomization) {
 }
 
 // copyPlugins copies one entry, and returns the name of the copy. It also returns the kind of a plugin that cannot be run, or "".
-func (s *stage) copyPlugins(staged *stagedFolder, entry string) (name, refused string) {
+func (s *stage) copyPlugins(staged *stagedFolder, entry string) (name, refusedKind string) {
 	const builtIn = `AnnotationsTransformer ConfigMapGenerator HashTransformer ImageTagTransformer LabelTransformer NamespaceTransformer
 		PatchJson6902Transformer PatchStrategicMergeTransformer PatchTransformer PrefixSuffixTransformer PrefixTransformer
 		ReplacementTransformer ReplicaCountTransformer SecretGenerator SuffixTransformer`

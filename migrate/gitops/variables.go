@@ -87,7 +87,7 @@ func (f *Files) substitute(content []byte, deploymentValues map[string]string) [
 func (f *Files) recordUsedStandIns(text string) {
 	for name, standIn := range f.standIns {
 		if strings.Contains(text, standIn) {
-			f.used[name] = true
+			f.variablesInOutput[name] = true
 		}
 	}
 }
@@ -103,10 +103,10 @@ func (f *Files) variablesForStandIns() *strings.Replacer {
 
 // restorer reports the variables that stay in the output, and returns the replacer that restores them.
 func (f *Files) restorer() *strings.Replacer {
-	if len(f.used) > 0 {
+	if len(f.variablesInOutput) > 0 {
 		f.addFinding(report.Alike,
 			"variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",
-			strings.Join(sortedKeys(f.used), ", "))
+			strings.Join(sortedKeys(f.variablesInOutput), ", "))
 	}
 	return f.variablesForStandIns()
 }

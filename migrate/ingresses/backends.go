@@ -137,7 +137,7 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 		if !other.isCanaryOf(p) || len(mainBackends) == 0 {
 			continue
 		}
-		c := other.ingress.Canary
+		canary := other.ingress.Canary
 		// A canary has its own backend, but the settings of the main path.
 		inherited := path{&claim.Path{Backend: other.Backend, Settings: p.Settings}, other.ingress}
 		backend, why := t.convertBackend(inherited)
@@ -148,27 +148,27 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 		t.addBackendTLSPolicy(inherited)
 		// The header must have a given value or match a pattern. Without either, the values "always" and "never" choose the backend.
 		switch {
-		case c.Header == "":
-		case c.Value != "":
-			addHeaderRule(gatewayv1.HeaderMatchExact, c.Header, c.Value, backend)
-		case c.Pattern != "":
-			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, c.Header, ".*(?:"+c.Pattern+").*", backend)
+		case canary.Header == "":
+		case canary.Value != "":
+			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, canary.Value, backend)
+		case canary.Pattern != "":
+			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, canary.Header, ".*(?:"+canary.Pattern+").*", backend)
 		default:
-			addHeaderRule(gatewayv1.HeaderMatchExact, c.Header, "always", backend)
-			addHeaderRule(gatewayv1.HeaderMatchExact, c.Header, "never", mainBackends...)
+			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, "always", backend)
+			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, "never", mainBackends...)
 		}
-		if cookie := `(.*; ?)?` + regexp.QuoteMeta(c.Cookie); c.Cookie != "" {
+		if cookie := `(.*; ?)?` + regexp.QuoteMeta(canary.Cookie); canary.Cookie != "" {
 			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=always(;.*)?", backend)
 			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=never(;.*)?", mainBackends...)
 		}
 		// A canary gets Weight out of Total requests. The first canary's Total is the scale for all weights, and the main backend keeps the
 		// rest.
-		if c.Weight > 0 {
+		if canary.Weight > 0 {
 			if total == 0 {
-				total = min(c.Total, maxWeight)
-				mainWeight = min(c.Total, maxWeight)
+				total = min(canary.Total, maxWeight)
+				mainWeight = min(canary.Total, maxWeight)
 			}
-			weight := max(1, min(c.Weight, c.Total)*total/c.Total)
+			weight := max(1, min(canary.Weight, canary.Total)*total/canary.Total)
 			mainWeight = max(0, mainWeight-weight)
 			backend.Weight, main.BackendRefs[0].Weight = new(int32(weight)), new(int32(mainWeight))
 			main.BackendRefs = append(main.BackendRefs, backend)

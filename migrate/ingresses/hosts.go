@@ -20,8 +20,8 @@ type host struct {
 	// tls is the Ingress that enables TLS, or nil. secret is its certificate; an empty name means the default certificate.
 	tls    *claim.Claim
 	secret snapshot.Key
-	// closed is the reason why all converted rules of the host must fail closed, or "".
-	closed string
+	// closedReason is the reason why all converted rules of the host must fail closed, or "".
+	closedReason string
 	// passthrough is the path whose backend gets the host's TLS connections (ssl-passthrough), or nil.
 	passthrough *path
 }
@@ -48,7 +48,7 @@ func (t *translation) collectHosts(claims []*claim.Claim) []*host {
 	eachHost(func(c *claim.Claim, from *claim.Host, h *host) {
 		h.readTLS(c)
 		if c.Listener.ClientCertificates != nil {
-			h.closed = "its host asks for client certificates"
+			h.closedReason = "its host asks for client certificates"
 		}
 		t.addPath(h, path{c.Root, c}) // the redirect of app-root, if any
 		for i := range from.Paths {
@@ -75,16 +75,16 @@ func (t *translation) addPath(h *host, p path) {
 	if p.Path == nil {
 		return
 	}
-	switch at := slices.IndexFunc(h.paths, p.sameMatch); {
+	switch duplicateIndex := slices.IndexFunc(h.paths, p.sameMatch); {
 	case p.ingress.Canary != nil:
 		h.canaries = append(h.canaries, p)
-	case at < 0:
+	case duplicateIndex < 0:
 		h.paths = append(h.paths, p)
 	case !p.IsFallback():
-		addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, h.paths[at].ingress.Key())
+		addFinding(&t.Notes, p.ingress, "path %s%s is left out: %s has it first", string(h.name), p.Value, h.paths[duplicateIndex].ingress.Key())
 		// Files rarely have creation times, so it is unknown which Ingress wins in the cluster. If this one restricts access, fail closed.
-		if p.ingress.Meta.Created.Equal(h.paths[at].ingress.Meta.Created) && whyRestricted(p.ingress, p.Path) != "" {
-			h.closed = "two Ingresses have the same path of its host, and one restricts it"
+		if p.ingress.Meta.Created.Equal(h.paths[duplicateIndex].ingress.Meta.Created) && whyRestricted(p.ingress, p.Path) != "" {
+			h.closedReason = "two Ingresses have the same path of its host, and one restricts it"
 		}
 	}
 }
@@ -97,27 +97,27 @@ func (p path) sameMatch(o path) bool {
 // readTLS takes the host's certificate from the spec.tls of an Ingress, unless the host already has one. An entry that names the host
 // is preferred to an entry with a wildcard or without hosts.
 func (h *host) readTLS(c *claim.Claim) {
-	named := c.Listener.TLSForHost(h.name)
+	entry := c.Listener.TLSForHost(h.name)
 	for i, s := range c.Listener.TLS {
 		if len(s.Hosts) == 0 || slices.ContainsFunc(s.Hosts, func(n model.HostName) bool { return n.Covers(string(h.name)) }) {
-			named = cmp.Or(named, &c.Listener.TLS[i])
+			entry = cmp.Or(entry, &c.Listener.TLS[i])
 		}
 	}
-	if named != nil && h.secret.Name == "" {
+	if entry != nil && h.secret.Name == "" {
 		h.tls = c
-		h.secret = snapshot.Key{Namespace: c.Meta.Namespace, Name: named.Secret}
+		h.secret = snapshot.Key{Namespace: c.Meta.Namespace, Name: entry.Secret}
 	}
 }
 
 // applyToHost applies the settings of a path that affect its whole host.
 func (t *translation) applyToHost(h *host) {
-	regex := slices.ContainsFunc(h.paths, func(p path) bool { return p.Regex })
+	hasRegexPath := slices.ContainsFunc(h.paths, func(p path) bool { return p.Regex })
 	for _, p := range h.paths {
 		switch {
-		case snippetOf(p.Path).HostWide != "":
-			h.closed = "a server-snippet restricts its host"
-		case regex && whyRestricted(p.ingress, p.Path) != "":
-			h.closed = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
+		case snippetOf(p.Path).HostWideField != "":
+			h.closedReason = "a server-snippet restricts its host"
+		case hasRegexPath && whyRestricted(p.ingress, p.Path) != "":
+			h.closedReason = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
 		}
 		if p.ingress.Listener.Passthrough && p.Value == "/" && h.name != model.AnyHost {
 			h.passthrough = cmp.Or(h.passthrough, &p)

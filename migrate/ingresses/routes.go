@@ -65,7 +65,7 @@ func (t *translation) addRoutes(h *host, secure *framework.Listener) {
 func (t *translation) addPassthrough(h *host, names []string) {
 	p := *h.passthrough
 	backend, why := t.convertBackend(p)
-	if why = cmp.Or(whyRestricted(p.ingress, p.Path), h.closed, why); why != "" { // an EdgePolicy checks only HTTP requests
+	if why = cmp.Or(whyRestricted(p.ingress, p.Path), h.closedReason, why); why != "" { // an EdgePolicy checks only HTTP requests
 		addFinding(&t.Lost, p.ingress, "host %s gets no TLSRoute: %s", h.name, why)
 		return
 	}

@@ -48,7 +48,7 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 		closedReason = t.addRedirect(p, to, &rule) // An Ingress redirects before it checks access.
 	} else {
 		// The first reason wins: unconverted access control of the path or of its host, or an unusable backend. addBackend always runs.
-		closedReason = cmp.Or(t.access[p.ingress].whyUnconverted(p), h.closed, t.addBackend(h, p, &rule))
+		closedReason = cmp.Or(t.access[p.ingress].whyUnconverted(p), h.closedReason, t.addBackend(h, p, &rule))
 		policies = t.policies(p.ingress)
 	}
 	if closedReason != "" {

@@ -81,7 +81,7 @@ func (m *migration) riskyAnnotations() (names []string) {
 	maxAllowedRisk := max(0, slices.IndexFunc(risks, func(r annotations.Risk) bool { return strings.EqualFold(string(r), level) }))
 	for _, a := range filters.Annotations() {
 		// `known` is false for the annotations that only headgate has.
-		if _, known := m.Difference(a.Name); known && slices.Index(risks, a.Risk) > maxAllowedRisk {
+		if _, known := m.CompatibilityNote(a.Name); known && slices.Index(risks, a.Risk) > maxAllowedRisk {
 			names = append(names, a.Name)
 		}
 	}

@@ -41,7 +41,7 @@ func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
 	}
 	if len(in.controllers) == 0 {
 		// No manifest defines a controller, so try the Helm values files that no release references.
-		files.AddLoneValues(frameworkInput, []framework.Product{product()})
+		files.AddUnreferencedValues(frameworkInput, []framework.Product{product()})
 	}
 	in.findings = append(in.findings, frameworkInput.Findings...)
 	return frameworkInput.Releases(product())

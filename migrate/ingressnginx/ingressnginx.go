@@ -28,8 +28,8 @@ type Options struct {
 	Set []string
 	// Accepted lists the differences that the user has declared harmless.
 	Accepted report.Accepted
-	// Difference returns the manual's compatibility note for an annotation, and whether ingress-nginx knows that annotation.
-	Difference func(annotation string) (string, bool)
+	// CompatibilityNote returns the manual's compatibility note for an annotation, and whether ingress-nginx knows that annotation.
+	CompatibilityNote func(annotation string) (string, bool)
 	// Now is the time at which the validity of certificates is checked.
 	Now time.Time
 }

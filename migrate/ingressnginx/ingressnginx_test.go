@@ -24,7 +24,7 @@ var update = flag.Bool("update", false, "rewrite the expected parts of testdata"
 
 // testOptions returns options with a fixed time. They treat every annotation as known, and have a compatibility note for limit-rps.
 func testOptions() Options {
-	return Options{Now: time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), Difference: func(name string) (string, bool) {
+	return Options{Now: time.Date(2026, 6, 1, 0, 0, 0, 0, time.UTC), CompatibilityNote: func(name string) (string, bool) {
 		return map[string]string{"limit-rps": "Counted for each edge host."}[name], true
 	}}
 }

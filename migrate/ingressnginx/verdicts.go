@@ -320,7 +320,7 @@ func (m *migration) countAnnotations(relevantIngresses []*snapshot.Ingress) {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
-		if difference, known := m.Difference(name); known {
+		if difference, known := m.CompatibilityNote(name); known {
 			m.report.Annotations = append(m.report.Annotations, report.Annotation{Name: name, Ingresses: counts[name], Difference: difference})
 		}
 	}

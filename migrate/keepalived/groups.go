@@ -42,9 +42,9 @@ func (t *translator) buildConfig() config.Config {
 	for _, g := range groups {
 		inst := g.primary()
 		// nopreemptPlace is the line that has the keyword nopreempt. Line 0 means that the instance lacks it.
-		v := config.VIPGroup{Name: t.nameOf(g, names), Interface: g.iface, Priority: inst.priority, NoPreempt: inst.nopreempt.Line > 0}
-		if inst.delay != nil {
-			v.PreemptDelay = config.Duration(*inst.delay)
+		v := config.VIPGroup{Name: t.nameOf(g, names), Interface: g.iface, Priority: inst.priority, NoPreempt: inst.nopreemptPlace.Line > 0}
+		if inst.preemptDelay != nil {
+			v.PreemptDelay = config.Duration(*inst.preemptDelay)
 		}
 		for _, a := range g.addresses {
 			v.Addresses = append(v.Addresses, formatVIP(a.prefix))
@@ -63,20 +63,20 @@ func (t *translator) buildConfig() config.Config {
 // buildGroups returns one group for each interface of an instance or vrrp_sync_group, in the order of the file.
 func (t *translator) buildGroups() []*group {
 	type key struct {
-		set   int // index of the sync group; negative for an instance without one
-		iface string
+		syncGroup int // index of the sync group; negative for an instance without one
+		iface     string
 	}
 	sets := t.syncGroupIndexes()
 	byKey := map[key]*group{}
 	taken := map[netip.Addr]Place{}
 	var all []*group
 	for n, inst := range t.instances {
-		set, member := sets[inst]
-		if !member {
-			set = -1 - n // a negative number that no other instance has
+		syncGroup, isMember := sets[inst]
+		if !isMember {
+			syncGroup = -1 - n // a negative number that no other instance has
 		}
 		for _, a := range inst.addresses {
-			k := key{set, cmp.Or(a.dev, inst.iface)}
+			k := key{syncGroup, cmp.Or(a.dev, inst.iface)}
 			if !t.canImport(taken, a, inst) {
 				continue
 			}
@@ -222,7 +222,7 @@ func (t *translator) reportDifferences(g *group) {
 		if other.priority != inst.priority {
 			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so its priority becomes %d", other, inst, inst.priority)
 		}
-		if (other.nopreempt.Line > 0) != (inst.nopreempt.Line > 0) {
+		if (other.nopreemptPlace.Line > 0) != (inst.nopreemptPlace.Line > 0) {
 			t.findings.add(Differs, other.place, "%s: it moves together with %s, and so nopreempt is as there", other, inst)
 		}
 	}
@@ -230,10 +230,10 @@ func (t *translator) reportDifferences(g *group) {
 		t.findings.add(Differs, g.addresses[0].place,
 			"%s: addresses on %s are a VIP of their own: they move on their own when only that link fails", inst, displayName(g.iface))
 	}
-	if inst.nopreempt.Line > 0 {
-		t.findings.add(Differs, inst.nopreempt, "nopreempt: the owner of a VIP decides whether it gives it back: write the same on all hosts")
+	if inst.nopreemptPlace.Line > 0 {
+		t.findings.add(Differs, inst.nopreemptPlace, "nopreempt: the owner of a VIP decides whether it gives it back: write the same on all hosts")
 	}
-	if inst.delay != nil {
+	if inst.preemptDelay != nil {
 		t.findings.add(Differs, inst.delayPlace,
 			"preempt_delay: the owner of a VIP waits that long for a better host to stay ready: write the same on all hosts")
 	}
@@ -242,9 +242,9 @@ func (t *translator) reportDifferences(g *group) {
 // applyPreemptDelays handles "preempt_delay 0". In an entry of vip.groups, 0 means "inherit". So the global delay is set to 0, and
 // groups without a delay get the default explicitly.
 func (t *translator) applyPreemptDelays(v *config.VIP, groups []*group) {
-	anyZero := slices.ContainsFunc(groups, func(g *group) bool { d := g.primary().delay; return d != nil && *d == 0 })
+	anyZero := slices.ContainsFunc(groups, func(g *group) bool { d := g.primary().preemptDelay; return d != nil && *d == 0 })
 	// some group preempts, but has no delay of its own
-	anyUnset := slices.ContainsFunc(groups, func(g *group) bool { return g.primary().delay == nil && g.primary().nopreempt.Line == 0 })
+	anyUnset := slices.ContainsFunc(groups, func(g *group) bool { return g.primary().preemptDelay == nil && g.primary().nopreemptPlace.Line == 0 })
 	defaultDelay := v.PreemptDelay
 	if anyUnset {
 		t.findings.add(Differs, Place{}, "a better host that comes back gets its VIPs when it was ready for %s (vip.preemptDelay); "+
@@ -255,7 +255,7 @@ func (t *translator) applyPreemptDelays(v *config.VIP, groups []*group) {
 	}
 	v.PreemptDelay = 0
 	for n, g := range groups {
-		if g.primary().delay == nil {
+		if g.primary().preemptDelay == nil {
 			v.Groups[n].PreemptDelay = defaultDelay
 		}
 	}

@@ -16,17 +16,17 @@ import (
 // instance is a parsed vrrp_instance block of keepalived.conf. The translator methods in this file fill it, and add a finding for each
 // setting that is left out or behaves differently in headgate.
 type instance struct {
-	place      Place
-	name       string
-	iface      string // "" if not set
-	vrid       int    // virtual_router_id; 0 if not set
-	priority   int
-	master     bool           // state MASTER
-	nopreempt  Place          // the line of nopreempt; zero if not set
-	delay      *time.Duration // preempt_delay; nil if not set
-	delayPlace Place          // the line of preempt_delay
-	addresses  []address
-	multicast  bool // no unicast_peer
+	place          Place
+	name           string
+	iface          string // "" if not set
+	vrid           int    // virtual_router_id; 0 if not set
+	priority       int
+	master         bool           // state MASTER
+	nopreemptPlace Place          // the line of nopreempt; zero if not set
+	preemptDelay   *time.Duration // preempt_delay; nil if not set
+	delayPlace     Place          // the line of preempt_delay
+	addresses      []address
+	multicast      bool // no unicast_peer
 }
 
 // address is an entry of virtual_ipaddress.
@@ -52,7 +52,7 @@ var interfaceName = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,15}$`)
 func (t *translator) readInstance(s *statement) {
 	inst := &instance{place: s.place, name: s.word(1), priority: defaultPriority, multicast: true}
 	for _, inner := range s.block {
-		t.instanceKeyword(inst, inner)
+		t.readInstanceStatement(inst, inner)
 	}
 	// track_interface needs no conversion for an interface that has one of the instance's addresses, so collect those first.
 	vipInterfaces := map[string]bool{inst.iface: true}
@@ -61,7 +61,7 @@ func (t *translator) readInstance(s *statement) {
 	}
 	for _, inner := range s.block {
 		if inner.keyword() == "track_interface" {
-			t.trackInterface(inner, inst.String(), vipInterfaces)
+			t.reportTrackedInterfaces(inner, inst.String(), vipInterfaces)
 		}
 	}
 	t.dropPreemptionForMaster(inst)
@@ -79,7 +79,7 @@ func (t *translator) readInstance(s *statement) {
 	t.instances = append(t.instances, inst)
 }
 
-func (t *translator) instanceKeyword(inst *instance, s *statement) {
+func (t *translator) readInstanceStatement(inst *instance, s *statement) {
 	switch s.keyword() {
 	case "state":
 		t.readState(inst, s)
@@ -94,7 +94,7 @@ func (t *translator) instanceKeyword(inst *instance, s *statement) {
 	case "priority":
 		t.readPriority(inst, s)
 	case "nopreempt":
-		inst.nopreempt = s.place
+		inst.nopreemptPlace = s.place
 	case "preempt_delay":
 		t.readPreemptDelay(inst, s)
 	case "virtual_ipaddress", "virtual_ipaddress_excluded":
@@ -165,7 +165,7 @@ func (t *translator) readPreemptDelay(inst *instance, s *statement) {
 		return
 	}
 	d := time.Duration(seconds * float64(time.Second)).Round(time.Millisecond)
-	inst.delay = &d
+	inst.preemptDelay = &d
 	inst.delayPlace = s.place
 }
 
@@ -174,15 +174,15 @@ func (t *translator) dropPreemptionForMaster(inst *instance) {
 	if !inst.master {
 		return
 	}
-	if inst.nopreempt.Line > 0 {
-		t.findings.add(Differs, inst.nopreempt,
+	if inst.nopreemptPlace.Line > 0 {
+		t.findings.add(Differs, inst.nopreemptPlace,
 			"%s: nopreempt is left out: with state MASTER keepalived ignores it, too; write nopreempt: true on all hosts if you want it", inst)
-		inst.nopreempt = Place{}
+		inst.nopreemptPlace = Place{}
 	}
-	if inst.delay != nil {
+	if inst.preemptDelay != nil {
 		t.findings.add(Differs, inst.delayPlace,
 			"%s: preempt_delay is left out: with state MASTER keepalived ignores it, too; see vip.preemptDelay", inst)
-		inst.delay = nil
+		inst.preemptDelay = nil
 	}
 }
 

@@ -45,9 +45,9 @@ func parse(lines []line) ([]*statement, error) {
 		// A line may contain several statements and braces. Each round takes the text up to the next brace, and then that brace.
 		for rest := l.text; rest != ""; {
 			end := indexBrace(rest)
-			words, err := splitWords(rest[:end])
-			if err != "" {
-				return nil, &SyntaxError{l.place, err}
+			words, mistake := splitWords(rest[:end])
+			if mistake != "" {
+				return nil, &SyntaxError{l.place, mistake}
 			}
 			top := open[len(open)-1]
 			if len(words) > 0 {
@@ -57,12 +57,12 @@ func parse(lines []line) ([]*statement, error) {
 				break
 			}
 			if rest[end] == '{' {
-				open, err = openBlock(open)
+				open, mistake = openBlock(open)
 			} else if open = open[:len(open)-1]; len(open) == 0 { // a } closes the innermost block
-				err = "a } without its {: remove it"
+				mistake = "a } without its {: remove it"
 			}
-			if err != "" {
-				return nil, &SyntaxError{l.place, err}
+			if mistake != "" {
+				return nil, &SyntaxError{l.place, mistake}
 			}
 			rest = rest[end+1:]
 		}

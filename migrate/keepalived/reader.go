@@ -91,9 +91,9 @@ func stripComments(s Source) ([]line, error) {
 		if j := bytes.IndexFunc(b, func(c rune) bool { return c < ' ' && c != '\t' && c != '\r' || c == 0x7f }); j >= 0 {
 			return nil, &SyntaxError{at, fmt.Sprintf("it contains the byte 0x%02x: this is not a text file, and not a keepalived.conf", b[j])}
 		}
-		text, err := uncomment(strings.Trim(string(b), " \t\r"))
-		if err != "" {
-			return nil, &SyntaxError{at, err}
+		text, mistake := uncomment(strings.Trim(string(b), " \t\r"))
+		if mistake != "" {
+			return nil, &SyntaxError{at, mistake}
 		}
 		if !utf8.ValidString(text) {
 			return nil, &SyntaxError{at, "bytes that are not UTF-8, outside of a comment: write the file in UTF-8"}

@@ -159,7 +159,7 @@ func (t *translator) readSyncGroup(s *statement) {
 		case "track_script", "track_process":
 			t.reportTrackedScripts(inner, owner)
 		case "track_interface":
-			t.trackInterface(inner, owner, nil)
+			t.reportTrackedInterfaces(inner, owner, nil)
 		case "notify", "notify_master", "notify_backup", "notify_fault", "notify_stop":
 			t.readNotify(inner, owner)
 		default:
@@ -169,8 +169,8 @@ func (t *translator) readSyncGroup(s *statement) {
 	t.syncGroups = append(t.syncGroups, set)
 }
 
-// trackInterface adds the findings for a track_interface block. headgate watches only the interfaces that carry VIPs.
-func (t *translator) trackInterface(s *statement, owner string, vipInterfaces map[string]bool) {
+// reportTrackedInterfaces adds the findings for a track_interface block. headgate watches only the interfaces that carry VIPs.
+func (t *translator) reportTrackedInterfaces(s *statement, owner string, vipInterfaces map[string]bool) {
 	for _, inner := range s.block {
 		name := inner.keyword()
 		switch {

@@ -32,7 +32,7 @@ type consumer struct {
 
 const usernameHeader = "X-Consumer-Username"
 
-var secretKey = regexp.MustCompile(`^\w[-.\w]{0,200}$`)
+var validSecretKey = regexp.MustCompile(`^\w[-.\w]{0,200}$`)
 
 // consumersOf returns the consumers of an ingress class. A Kong installation ignores the consumers of other classes.
 func (c *converter) consumersOf(class string) []*consumer {
@@ -48,7 +48,7 @@ func (c *converter) consumersOf(class string) []*consumer {
 		if id := o.Key("custom_id"); id.Exists() {
 			id.Differs("backends do not get X-Consumer-Custom-ID")
 		}
-		if !secretKey.MatchString(user.name) || slices.ContainsFunc(all, func(other *consumer) bool { return other.name == user.name }) {
+		if !validSecretKey.MatchString(user.name) || slices.ContainsFunc(all, func(other *consumer) bool { return other.name == user.name }) {
 			user.name = o.Namespace + "_" + o.Name
 			o.Key("username").Differs("it is missing, repeated or no valid key of a Secret, so the consumer is called %s", user.name)
 		}
@@ -75,7 +75,7 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 	secret := field.Text()
 	data, known := c.SecretData(user.Namespace, secret)
 	// The type is in a label of the Secret, or in the older entry kongCredType.
-	switch kind := cmp.Or(c.SecretLabel(user.Namespace, secret, prefix+"credential"), data["kongCredType"]); kind {
+	switch kind := cmp.Or(c.SecretLabel(user.Namespace, secret, annotationPrefix+"credential"), data["kongCredType"]); kind {
 	case keyAuth:
 		user.keys = append(user.keys, framework.Value{Namespace: user.Namespace, Secret: secret, Key: "key"})
 		// A key must fit on one line, and must not expire (ttl).
@@ -122,7 +122,7 @@ func (r *rule) convertACL(config framework.Field) {
 		hide.Differs("backends do not get X-Consumer-Groups")
 	}
 	if r.authPluginCount() == 0 {
-		r.failClosed(r.at, "its acl needs consumers, and only key-auth, basic-auth and jwt are converted")
+		r.failClosed(r.reportField, "its acl needs consumers, and only key-auth, basic-auth and jwt are converted")
 	}
 }
 
@@ -132,21 +132,21 @@ func (r *rule) authPluginCount() int {
 }
 
 // consumersWith returns the consumers that have a certain type of credential, and converts their own plugins.
-func (r *rule) consumersWith(credential func(*consumer) bool) (all []*consumer) {
+func (r *rule) consumersWith(hasCredential func(*consumer) bool) (all []*consumer) {
 	if r.class == "" { // it is unknown which Kong installation serves the route
-		r.failClosed(r.at, "each of the classes %s has its own consumers, and it names none; convert one installation at a time",
+		r.failClosed(r.reportField, "each of the classes %s has its own consumers, and it names none; convert one installation at a time",
 			strings.Join(r.classes, ", "))
 		return nil
 	}
 	for _, user := range r.consumersOf(r.class) {
 		r.From = append(r.From, user.Field) // findings about the consumer now affect this rule
-		user.Annotation(prefix + "plugins").Use()
-		if credential(user) {
+		user.Annotation(annotationPrefix + "plugins").Use()
+		if hasCredential(user) {
 			r.applyConsumerPlugins(user)
 			all = append(all, user)
 		}
 		if r.plugins[jwt] != nil && len(user.unusableJWTs) > 0 {
-			r.at.Differs("the jwt credential %s of %s is left out; it needs a key, and either a public key or a secret of 32 bytes or more",
+			r.reportField.Differs("the jwt credential %s of %s is left out; it needs a key, and either a public key or a secret of 32 bytes or more",
 				user.unusableJWTs[0], user)
 		}
 	}
@@ -211,12 +211,12 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 // it would reveal user names that come from Secrets.
 func (r *rule) convertBasicAuth(config framework.Field) {
 	var logins []framework.Value
-	alias := false
+	anyAlias := false
 	name := r.class + "-users"
 	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.logins) > 0 }) {
 		if r.aclAllows(user) {
 			logins = append(logins, user.logins...)
-			alias = alias || user.hasAlias
+			anyAlias = anyAlias || user.hasAlias
 		}
 	}
 	basic := framework.Map{"realm": cmp.Or(config.Key("realm").Text(), "service")}
@@ -226,13 +226,13 @@ func (r *rule) convertBasicAuth(config framework.Field) {
 	if !r.prepareAuthentication(len(logins)) {
 		return
 	}
-	if groups := r.plugins[acl]; groups != nil {
-		name += "-" + groups.Name
-		groups.Key("plugin").Note("with basic-auth, users of other groups get 401 instead of 403")
+	if aclPlugin := r.plugins[acl]; aclPlugin != nil {
+		name += "-" + aclPlugin.Name
+		aclPlugin.Key("plugin").Note("with basic-auth, users of other groups get 401 instead of 403")
 	}
 	basic["secret"] = r.Secret(config, r.Gateway("").Namespace, name, map[string][]framework.Value{"auth": logins})
 	r.spec["authenticate"] = []framework.Map{{"basic": basic}}
-	if alias {
+	if anyAlias {
 		r.dropUsernameHeader(config)
 	} else {
 		r.spec["forward"] = framework.Map{usernameHeader: "sub"}
@@ -260,9 +260,9 @@ func (r *rule) prepareAuthentication(admitted int) bool {
 	switch {
 	case r.class == "": // consumersWith has already made the rule fail closed
 	case r.authPluginCount() > 1:
-		r.failClosed(r.at, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
+		r.failClosed(r.reportField, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
 	case admitted == 0:
-		r.failClosed(r.at, "the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster",
+		r.failClosed(r.reportField, "the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster",
 			r.class)
 	default:
 		for name := range strings.FieldsSeq(
@@ -271,7 +271,7 @@ func (r *rule) prepareAuthentication(admitted int) bool {
 				framework.SetHeader(r.RequestHeaders(), name, "")
 			}
 		}
-		r.at.Note("backends get no X-Consumer-ID")
+		r.reportField.Note("backends get no X-Consumer-ID")
 		return true
 	}
 	return false
@@ -280,11 +280,11 @@ func (r *rule) prepareAuthentication(admitted int) bool {
 // applyConsumerPlugins converts the plugins that are attached to a consumer. If a plugin is also attached to some routes or Services, Kong
 // applies it only on those.
 func (r *rule) applyConsumerPlugins(user *consumer) {
-	field := user.Annotation(prefix + "plugins")
+	field := user.Annotation(annotationPrefix + "plugins")
 	for _, o := range r.pluginsOf(user.Object) {
 		switch {
 		case o == nil:
-			field.Close(missingPlugin)
+			field.Close(missingPluginMessage)
 		case o.Key("disabled").Bool():
 			o.Note("it is disabled, and is left out")
 		case slices.Contains(r.attached[r.class], o) && !slices.Contains(r.referenced, o):
@@ -299,7 +299,7 @@ func (r *rule) applyConsumerPlugins(user *consumer) {
 		case isHarmless(o.Key("plugin").Text()):
 			field.Differs("%s is not converted for one consumer", o)
 		default:
-			r.failClosed(r.at, "%s of %s may restrict access, and is not converted for one consumer", o, user)
+			r.failClosed(r.reportField, "%s of %s may restrict access, and is not converted for one consumer", o, user)
 		}
 	}
 }

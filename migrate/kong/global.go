@@ -8,28 +8,28 @@ import (
 	"headgate/migrate/framework"
 )
 
-// guardGateways records the access checks that Kong applies to all routes: the load balancer's source ranges and the global plugins.
+// addGatewayWideChecks records the access checks that Kong applies to all routes: the load balancer's source ranges and the global plugins.
 // Routes that are added after the migration need these checks too. A Check without a Policy is one that cannot be put on the Gateway.
-func (c *converter) guardGateways(rules []*rule) {
+func (c *converter) addGatewayWideChecks(rules []*rule) {
 	if len(c.OwnInstallations()) == 0 { // the input has neither a controller nor a route
 		class := cmp.Or(cmp.Or(c.classes...), defaultClass) // the first known class, or the default
 		c.AddInstallation(&framework.Installation{Name: class, Scope: framework.Scope{Classes: []string{class}}})
 	}
-	for _, in := range c.OwnInstallations() {
+	for _, installation := range c.OwnInstallations() {
 		for _, policy := range c.sourceRanges {
-			in.AddCheck(&framework.Check{From: policy.From(), Policy: policy})
+			installation.AddCheck(&framework.Check{From: policy.From(), Policy: policy})
 		}
-		c.guardByPlugins(in, rules)
+		c.addGlobalPluginChecks(installation, rules)
 	}
 }
 
-// guardByPlugins converts the global plugins for a placeholder route, which stands for any future route. The existing rules keep their
+// addGlobalPluginChecks converts the global plugins for a placeholder route, which stands for any future route. The existing rules keep their
 // own policies, because those combine global and route plugins, such as a global key-auth with the route's acl.
-func (c *converter) guardByPlugins(in *framework.Installation, rules []*rule) {
+func (c *converter) addGlobalPluginChecks(installation *framework.Installation, rules []*rule) {
 	// Findings about the placeholder are not reported, because it is not part of the input.
 	source := framework.NewObject("", framework.Map{}, "")
 	placeholder := &rule{
-		converter: c, Rule: &framework.Rule{}, route: &framework.Route{Source: source}, class: cmp.Or(in.Scope.Classes...), at: source.Field,
+		converter: c, Rule: &framework.Rule{}, route: &framework.Route{Source: source}, class: cmp.Or(installation.Scope.Classes...), reportField: source.Field,
 		plugins: map[string]*framework.Object{}, spec: framework.Map{}, proxy: framework.Map{},
 	}
 	global := slices.DeleteFunc(placeholder.globalPlugins(), func(o *framework.Object) bool { return !mayRestrict(o) })
@@ -37,17 +37,17 @@ func (c *converter) guardByPlugins(in *framework.Installation, rules []*rule) {
 		return
 	}
 	// Select these plugins for the placeholder, and convert them into placeholder.spec, the spec of an EdgePolicy.
-	placeholder.overridePlugins(placeholder.at, global)
+	placeholder.overridePlugins(placeholder.reportField, global)
 	placeholder.applyPlugins()
 	// Closes reports that a plugin could not be converted, and has made its routes fail closed.
 	if at := slices.IndexFunc(global, func(o *framework.Object) bool { return o.Closes() }); at >= 0 {
-		in.AddCheck(&framework.Check{From: global[at].Field})
+		installation.AddCheck(&framework.Check{From: global[at].Field})
 		return
 	}
 	// A Gateway cannot enforce the plugins either if their combination fails closed, if one redirects, which needs a filter of a rule, or
 	// if one sends a fixed response (`respond`), which a route's own `respond` would override.
 	if source.Closes() || placeholder.plugins["redirect"] != nil || placeholder.spec["respond"] != nil {
-		in.AddCheck(&framework.Check{From: global[0].Field})
+		installation.AddCheck(&framework.Check{From: global[0].Field})
 		return
 	}
 	delete(placeholder.spec, "limits") // a consumer's limits stay with the rules, so that no request is counted twice
@@ -65,5 +65,5 @@ func (c *converter) guardByPlugins(in *framework.Installation, rules []*rule) {
 			check.Rules = append(check.Rules, r.Rule)
 		}
 	}
-	in.AddCheck(check)
+	installation.AddCheck(check)
 }

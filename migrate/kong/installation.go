@@ -14,8 +14,8 @@ import (
 // This file reads the settings of Kong installations from their workloads and Helm values. Field.Differs adds a warning to the
 // migration report. CloseAll makes all routes fail closed, and is used for a global access restriction that cannot be converted.
 //
-// guardingDirective matches the settings that inject an nginx directive which may reject clients.
-var guardingDirective = regexp.MustCompile(
+// restrictingDirective matches the settings that inject an nginx directive which may reject clients.
+var restrictingDirective = regexp.MustCompile(
 	`^nginx_(http|proxy|location|stream|sproxy)_(include|allow|deny|return|auth_|ssl_verify_client|.*_by_lua)`)
 
 // harmlessSetting matches the settings of kong.conf that are converted, or that cannot restrict access.
@@ -103,7 +103,7 @@ func (c *converter) readInstallations() {
 			}
 		}
 	}
-	if c.Runs() { // the running workloads are known, so the Helm values are not needed
+	if c.RunsInCluster() { // the running workloads are known, so the Helm values are not needed
 		return
 	}
 	for _, values := range c.Values() {
@@ -129,7 +129,7 @@ func (c *converter) readInstallations() {
 func (c *converter) readSettings(at framework.Field, settings map[string]framework.Field) {
 	rest := framework.Settings{}
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		if guardingDirective.MatchString(name) {
+		if restrictingDirective.MatchString(name) {
 			c.CloseAll(settings[name], "the directive of %s may restrict access; write an EdgePolicy in its place, and remove it from the input",
 				name)
 		} else {

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	group, prefix = "configuration.konghq.com", "konghq.com/"
-	defaultClass  = "kong"
+	group, annotationPrefix = "configuration.konghq.com", "konghq.com/"
+	defaultClass            = "kong"
 
 	controllerImage = "kong/kubernetes-ingress-controller"
 
@@ -35,21 +35,21 @@ func Product() framework.Product {
 		Name: "Kong", Command: "kong",
 		Kinds: []framework.Kind{
 			{Group: group, Kind: kindPlugin, Resource: "kongplugins"},
-			{Group: group, Kind: kindClusterPlugin, Resource: "kongclusterplugins", Cluster: true},
+			{Group: group, Kind: kindClusterPlugin, Resource: "kongclusterplugins", ClusterScoped: true},
 			{Group: group, Kind: kindConsumer, Resource: "kongconsumers"},
 			{Group: group, Kind: kindGroup, Resource: "kongconsumergroups"},
-			{Group: group, Kind: "TCPIngress", Resource: "tcpingresses", Routes: true},
-			{Group: group, Kind: "UDPIngress", Resource: "udpingresses", Routes: true},
+			{Group: group, Kind: "TCPIngress", Resource: "tcpingresses", DefinesRoutes: true},
+			{Group: group, Kind: "UDPIngress", Resource: "udpingresses", DefinesRoutes: true},
 		},
-		Controllers: []string{"ingress-controllers.konghq.com/", prefix}, Classes: []string{defaultClass},
+		Controllers: []string{"ingress-controllers.konghq.com/", annotationPrefix}, Classes: []string{defaultClass},
 		// The wrapper chart "ingress" has the values of the chart "kong" under the key "gateway".
 		Images: []string{controllerImage}, Charts: []string{"kong"}, Wrappers: map[string]string{"ingress": "gateway"},
 		// These Helm values can restrict access. This package converts loadBalancerSourceRanges itself.
 		GuardingValues: []string{"env", "proxy.type", "extraObjects", "gateway.env", "gateway.extraObjects"}, ReadsSourceRanges: true,
-		Annotations: []string{prefix, "plugins.konghq.com", group},
+		Annotations: []string{annotationPrefix, "plugins.konghq.com", group},
 		// These annotations never restrict access, so they do not close a route if they are not converted.
-		Tunes:   []string{prefix + "connect-timeout", prefix + "upstream-policy", prefix + "path-handling"},
-		Convert: convert, Table: conversionTable(),
+		Harmless: []string{annotationPrefix + "connect-timeout", annotationPrefix + "upstream-policy", annotationPrefix + "path-handling"},
+		Convert:  convert, Table: conversionTable(),
 	}
 }
 
@@ -79,7 +79,7 @@ func convert(conversion *framework.Conversion) {
 	for _, g := range c.Gateways() {
 		// The controller writes these annotations itself, so just mark them as converted.
 		for _, name := range []string{"gateway-unmanaged", "publish-service"} {
-			g.Source.Annotation(prefix + name).AcceptText()
+			g.Source.Annotation(annotationPrefix + name).AcceptText()
 		}
 	}
 	for _, o := range c.Ingresses() {
@@ -105,13 +105,13 @@ func convert(conversion *framework.Conversion) {
 		c.requireHTTPS(r)
 	}
 	c.Assign(c.classOf) // links each route to the installation of its class
-	c.guardGateways(rules)
+	c.addGatewayWideChecks(rules)
 }
 
 // findClasses collects Kong's ingress classes from the IngressClass objects, or else from the Ingresses, or else from the consumers.
 func (c *converter) findClasses() {
 	for _, o := range c.Objects("IngressClass") {
-		if strings.Contains(peek(o.Get("spec.controller")), prefix) {
+		if strings.Contains(peek(o.Get("spec.controller")), annotationPrefix) {
 			c.classes = append(c.classes, o.Name)
 		}
 	}
@@ -153,16 +153,16 @@ func (c *converter) prepareRoute(r *framework.Route) {
 	}
 	r.Policies = append(r.Policies, c.sourceRanges...)
 	noteIgnored(r.Source, serviceAnnotations)
-	if field := r.Source.Annotation(prefix + "response-buffering"); field.Exists() {
+	if field := r.Source.Annotation(annotationPrefix + "response-buffering"); field.Exists() {
 		field.Note("headgate passes answers on as they arrive")
 	}
 }
 
 // noteIgnored reports the listed annotations as skipped, because Kong does not read them on this kind of object.
 func noteIgnored(o *framework.Object, names string) {
-	o.Annotation(prefix + "tags").Use() // tags only label entities in Kong's admin API
+	o.Annotation(annotationPrefix + "tags").Use() // tags only label entities in Kong's admin API
 	for name := range strings.FieldsSeq(names) {
-		if field := o.Annotation(prefix + name); field.Exists() {
+		if field := o.Annotation(annotationPrefix + name); field.Exists() {
 			field.Note("Kong ignores it on this kind of object, so it is left out")
 		}
 	}

@@ -20,17 +20,17 @@ var (
 	hostName      = regexp.MustCompile(`^(\*\.)?[a-z0-9]([-.a-z0-9]*[a-z0-9])?$`)
 )
 
-// startsWith converts one of Kong's path regexes, which are anchored only at the start.
-func startsWith(pattern string) *gatewayv1.HTTPPathMatch {
+// prefixRegexMatch converts one of Kong's path regexes, which are anchored only at the start.
+func prefixRegexMatch(pattern string) *gatewayv1.HTTPPathMatch {
 	return framework.Regex("(?:" + pattern + ")(?s).*").Path
 }
 
-// contains converts one of Kong's header regexes, which are not anchored.
-func contains(pattern string) string { return ".*(?:" + pattern + ").*" }
+// unanchoredRegex converts one of Kong's header regexes, which are not anchored.
+func unanchoredRegex(pattern string) string { return ".*(?:" + pattern + ").*" }
 
 // regexMarker returns the prefix that marks an Ingress path as a regular expression.
 func regexMarker(ingress *framework.Object) string {
-	if field := ingress.Annotation(prefix + "regex-prefix"); field.Exists() {
+	if field := ingress.Annotation(annotationPrefix + "regex-prefix"); field.Exists() {
 		return field.Text()
 	}
 	return "/~"
@@ -67,24 +67,24 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 	plain := rule.Matches[0].Path // the result of the generic conversion, which the empty cases below keep
 	path := pathField.Key("path").Text()
 	kind := pathField.Key("pathType").Text()
-	pattern, marked := strings.CutPrefix(path, regexMarker(pathField.Object()))
-	switch special := patternSyntax.MatchString(path); {
+	pattern, hasRegexMarker := strings.CutPrefix(path, regexMarker(pathField.Object()))
+	switch hasMetacharacters := patternSyntax.MatchString(path); {
 	case path == "":
-	case kind == "Prefix" && marked:
-		return startsWith(strings.TrimRight(pattern, "/") + "/")
-	case kind == "Prefix" && special:
+	case kind == "Prefix" && hasRegexMarker:
+		return prefixRegexMatch(strings.TrimRight(pattern, "/") + "/")
+	case kind == "Prefix" && hasMetacharacters:
 		path = strings.TrimRight(path, "/")
-		return startsWith(path + "$|" + regexp.QuoteMeta(path) + "/")
-	case kind == "Exact" && special:
-		return startsWith(path + "$")
+		return prefixRegexMatch(path + "$|" + regexp.QuoteMeta(path) + "/")
+	case kind == "Exact" && hasMetacharacters:
+		return prefixRegexMatch(path + "$")
 	case kind == "Exact":
-	case marked: // from here on, the path type is ImplementationSpecific
-		return startsWith(pattern)
-	case special:
+	case hasRegexMarker: // from here on, the path type is ImplementationSpecific
+		return prefixRegexMatch(pattern)
+	case hasMetacharacters:
 		pathField.Close("it is a regular expression before Kong 3 and with enableLegacyRegexDetection, and a plain prefix otherwise; " +
 			"write /~ before a regular expression")
 		if _, err := regexp.Compile(path); err == nil {
-			return startsWith(path)
+			return prefixRegexMatch(path)
 		}
 	}
 	return &gatewayv1.HTTPPathMatch{Type: plain.Type, Value: new(percentEncoded.ReplaceAllString(*plain.Value, "%$1"))}
@@ -114,7 +114,7 @@ func closeLostPatterns(r *framework.Route, marker string) {
 // methodsOf returns the methods of the annotation, or nil for all methods. A method that Gateway API does not know fails closed,
 // because the API server would reject the whole route.
 func methodsOf(ingress *framework.Object) []string {
-	field := ingress.Annotation(prefix + "methods")
+	field := ingress.Annotation(annotationPrefix + "methods")
 	methods := splitList(strings.ToUpper(field.Text()))
 	for _, method := range methods {
 		if !slices.Contains(strings.Fields("GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH"), method) {
@@ -127,8 +127,8 @@ func methodsOf(ingress *framework.Object) []string {
 
 // headerMatches converts the headers.* annotations. A header matches if it has any of the listed values, ignoring case.
 func headerMatches(o *framework.Object) (all []gatewayv1.HTTPHeaderMatch) {
-	separator := cmp.Or(o.Annotation(prefix+"headers-separator").Text(), ",")
-	for _, name := range o.Annotations(prefix + "headers.") {
+	separator := cmp.Or(o.Annotation(annotationPrefix+"headers-separator").Text(), ",")
+	for _, name := range o.Annotations(annotationPrefix + "headers.") {
 		text := o.Annotation(name).Text()
 		if text == "" {
 			continue
@@ -139,11 +139,11 @@ func headerMatches(o *framework.Object) (all []gatewayv1.HTTPHeaderMatch) {
 			values[i] = regexp.QuoteMeta(value)
 			// Kong treats a single value that starts with ~* as a regular expression.
 			if pattern, is := strings.CutPrefix(value, "~*"); is && len(values) == 1 {
-				values[i] = contains(pattern)
+				values[i] = unanchoredRegex(pattern)
 			}
 		}
 		all = append(all, gatewayv1.HTTPHeaderMatch{
-			Type: new(gatewayv1.HeaderMatchRegularExpression), Name: gatewayv1.HTTPHeaderName(strings.TrimPrefix(name, prefix+"headers.")),
+			Type: new(gatewayv1.HeaderMatchRegularExpression), Name: gatewayv1.HTTPHeaderName(strings.TrimPrefix(name, annotationPrefix+"headers.")),
 			Value: "(?i)(?:" + strings.Join(values, "|") + ")",
 		})
 	}
@@ -155,11 +155,11 @@ func widenPatterns(r *framework.Route) {
 	for _, rule := range r.Rules {
 		for i, m := range rule.Matches {
 			if kind, value := framework.PathOf(m); kind == gatewayv1.PathMatchRegularExpression {
-				rule.Matches[i].Path = startsWith(value)
+				rule.Matches[i].Path = prefixRegexMatch(value)
 			}
 			for j, header := range m.Headers {
 				if header.Type != nil && *header.Type == gatewayv1.HeaderMatchRegularExpression {
-					m.Headers[j].Value = "(?i)" + contains(header.Value)
+					m.Headers[j].Value = "(?i)" + unanchoredRegex(header.Value)
 				}
 			}
 		}
@@ -168,7 +168,7 @@ func widenPatterns(r *framework.Route) {
 
 // addAliases adds the host-aliases to a route's hostnames. As in Kong, a route without a host then matches only its aliases.
 func addAliases(r *framework.Route) {
-	field := r.Source.Annotation(prefix + "host-aliases")
+	field := r.Source.Annotation(annotationPrefix + "host-aliases")
 	for _, alias := range splitList(strings.ToLower(field.Text())) {
 		if !hostName.MatchString(alias) {
 			field.Close("Gateway API cannot match the host %s; write whole names, or a wildcard at the start", alias)

@@ -19,7 +19,7 @@ const (
 	acl          = "acl"
 	rateLimiting = "rate-limiting"
 
-	missingPlugin = "a plugin that it names may restrict access, and the input lacks it, " +
+	missingPluginMessage = "a plugin that it names may restrict access, and the input lacks it, " +
 		"or its ReferenceGrant if it is in another namespace; add them"
 )
 
@@ -38,7 +38,7 @@ func peek(field framework.Field) string {
 // findPlugin looks up a plugin by NAME or NAMESPACE:NAME. It returns nil if the plugin is missing or lacks a ReferenceGrant.
 func (c *converter) findPlugin(from *framework.Object, name string) *framework.Object {
 	namespace := from.Namespace
-	if other, rest, is := strings.Cut(name, ":"); is {
+	if other, rest, hasNamespace := strings.Cut(name, ":"); hasNamespace {
 		namespace = other
 		name = rest
 	}
@@ -50,7 +50,7 @@ func (c *converter) findPlugin(from *framework.Object, name string) *framework.O
 
 // pluginsOf returns the plugins in an object's annotation, with nil for each missing plugin. It does not mark the annotation as converted.
 func (c *converter) pluginsOf(o *framework.Object) (all []*framework.Object) {
-	for _, name := range splitList(peek(o.Annotation(prefix + "plugins"))) {
+	for _, name := range splitList(peek(o.Annotation(annotationPrefix + "plugins"))) {
 		all = append(all, c.findPlugin(o, name))
 	}
 	return all
@@ -79,19 +79,19 @@ func mayRestrict(plugin *framework.Object) bool {
 // choosePlugins selects one plugin of each type. As in Kong, the route's plugins override the Service's, which override the global ones.
 func (r *rule) choosePlugins() {
 	r.plugins = map[string]*framework.Object{}
-	r.overridePlugins(r.at, r.globalPlugins())
+	r.overridePlugins(r.reportField, r.globalPlugins())
 	for _, o := range []*framework.Object{r.service, r.route.Source} {
 		if o == nil {
 			continue
 		}
-		field := o.Annotation(prefix + "plugins")
+		field := o.Annotation(annotationPrefix + "plugins")
 		plugins := r.pluginsOf(o)
 		field.AcceptText()
 		// At the level of the route, also add the plugins of the rule's ExtensionRef filters.
 		for _, e := range r.Extensions {
 			if o != r.service && e.Group == group && e.Kind == kindPlugin {
 				e.Field.Use()
-				field, plugins = r.at, append(plugins, r.findPlugin(o, e.Name))
+				field, plugins = r.reportField, append(plugins, r.findPlugin(o, e.Name))
 			}
 		}
 		r.overridePlugins(field, plugins)
@@ -105,7 +105,7 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 	chosen := map[string]*framework.Object{}
 	for _, o := range plugins {
 		if o == nil {
-			r.failClosed(field, missingPlugin)
+			r.failClosed(field, missingPluginMessage)
 			continue
 		}
 		if o.Key("disabled").Bool() {

@@ -20,8 +20,8 @@ type selector struct {
 	installation, listener, host string
 	kind                         gatewayv1.PathMatchType
 	// literalPrefix is the text with which all matching paths begin. method is "" for all methods.
-	stem, method              string
-	length, headers, priority int
+	literalPrefix, method                  string
+	pathLength, headerCount, regexPriority int
 	// unconverted counts the conditions that could not be converted. Such a rule fails closed.
 	unconverted int
 }
@@ -47,8 +47,8 @@ func keepPrecedence(rules []*rule) {
 				slices.Compare(guarded.rankInKong(s), s.rankInKong(guarded)) <= 0 {
 				continue
 			}
-			if !slices.ContainsFunc(all, func(twin selector) bool { return twin.replaces(guarded, s) }) {
-				s.at.Close("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
+			if !slices.ContainsFunc(all, func(twin selector) bool { return twin.keepsRequestsOf(guarded, s) }) {
+				s.reportField.Close("Kong gives some of its requests to %s, which restricts access, and Gateway API would not; "+
 					"make the matches distinct, or give both the same plugins", guarded.route.Source)
 			}
 		}
@@ -60,17 +60,17 @@ func keepPrecedence(rules []*rule) {
 func (s selector) blockBarePath(all []selector) {
 	// StringPrefix is the path as written (/a/), and literalPrefix is the converted prefix (/a). Act only if another rule, with other
 	// checks and another prefix, matches /a.
-	if !strings.HasSuffix(s.StringPrefix, "/") || s.stem == "/" || !slices.ContainsFunc(all, func(other selector) bool {
-		return other.accessKey != "" && other.accessKey != s.accessKey && other.overlaps(s) && other.stem != s.stem && other.mayMatch(s.stem)
+	if !strings.HasSuffix(s.StringPrefix, "/") || s.literalPrefix == "/" || !slices.ContainsFunc(all, func(other selector) bool {
+		return other.accessKey != "" && other.accessKey != s.accessKey && other.overlaps(s) && other.literalPrefix != s.literalPrefix && other.mayMatch(s.literalPrefix)
 	}) {
 		return
 	}
 	match := s.Matches[0]
-	match.Path = framework.Exact(s.stem).Path
-	s.at.Differs("%s, without the last slash, gets 404; Kong gives it to a rule that restricts access", s.stem)
+	match.Path = framework.Exact(s.literalPrefix).Path
+	s.reportField.Differs("%s, without the last slash, gets 404; Kong gives it to a rule that restricts access", s.literalPrefix)
 	s.route.Rules = append(s.route.Rules, &framework.Rule{
 		HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{match}}, From: s.From,
-		Policies: []*framework.Policy{s.Policy(s.at, "not-found", framework.Map{"respond": framework.Map{"status": 404}})},
+		Policies: []*framework.Policy{s.Policy(s.reportField, "not-found", framework.Map{"respond": framework.Map{"status": 404}})},
 	})
 }
 
@@ -82,17 +82,17 @@ func (r *rule) selectors() (all []selector) {
 	}
 	// Count the conditions that are not converted, because they raise the rule's rank in Kong. The annotations for methods and headers
 	// are only converted for Ingresses.
-	lost := len(r.route.Source.Annotations(prefix + "snis"))
+	unconverted := len(r.route.Source.Annotations(annotationPrefix + "snis"))
 	if o := r.route.Source; o.Kind != "Ingress" {
-		lost += len(o.Annotations(prefix+"methods")) + min(1, len(o.Annotations(prefix+"headers.")))
+		unconverted += len(o.Annotations(annotationPrefix+"methods")) + min(1, len(o.Annotations(annotationPrefix+"headers.")))
 	}
 	for _, s := range r.hostsAndListeners() {
-		s.rule, s.unconverted, s.priority = r, lost, r.annotation("regex-priority").Int()
+		s.rule, s.unconverted, s.regexPriority = r, unconverted, r.annotation("regex-priority").Int()
 		for _, m := range matches {
-			s.kind, s.stem = framework.PathOf(m)
-			s.length, s.headers, s.method = len(s.stem), len(m.Headers), string(*cmp.Or(m.Method, new(gatewayv1.HTTPMethod)))
+			s.kind, s.literalPrefix = framework.PathOf(m)
+			s.pathLength, s.headerCount, s.method = len(s.literalPrefix), len(m.Headers), string(*cmp.Or(m.Method, new(gatewayv1.HTTPMethod)))
 			if s.kind == gatewayv1.PathMatchRegularExpression {
-				s.stem = framework.LiteralPrefix(strings.Replace(s.stem, "(?:^", "(?:", 1)) // drop a leading ^ first
+				s.literalPrefix = framework.LiteralPrefix(strings.Replace(s.literalPrefix, "(?:^", "(?:", 1)) // drop a leading ^ first
 			}
 			all = append(all, s)
 		}
@@ -120,13 +120,13 @@ func (r *rule) hostsAndListeners() (all []selector) {
 				continue
 			}
 			for _, l := range g.Spec.Listeners {
-				own := string(*cmp.Or(l.Hostname, new(gatewayv1.Hostname)))
+				listenerHost := string(*cmp.Or(l.Hostname, new(gatewayv1.Hostname)))
 				// The selector gets the narrower of the route's and the listener's hostname.
 				s.listener, s.host = string(l.Name), host
-				if covers(host, own) {
-					s.host = own
+				if covers(host, listenerHost) {
+					s.host = listenerHost
 				}
-				if framework.Attaches(ref, l) && covers(own, s.host) {
+				if framework.Attaches(ref, l) && covers(listenerHost, s.host) {
 					all = append(all, s)
 				}
 			}
@@ -153,18 +153,18 @@ func (s selector) overlaps(other selector) bool {
 	sameInstallation := s.installation == other.installation || (s.gateway == nil) != (other.gateway == nil)
 	hostsOverlap := covers(s.host, other.host) || covers(other.host, s.host)
 	methodsOverlap := s.method == other.method || s.method == "" || other.method == ""
-	return sameInstallation && hostsOverlap && methodsOverlap && (s.mayMatch(other.stem) || other.mayMatch(s.stem))
+	return sameInstallation && hostsOverlap && methodsOverlap && (s.mayMatch(other.literalPrefix) || other.mayMatch(s.literalPrefix))
 }
 
 // mayMatch reports whether the selector may match a path.
 func (s selector) mayMatch(path string) bool {
 	switch {
 	case s.kind == gatewayv1.PathMatchExact:
-		return path == s.stem
+		return path == s.literalPrefix
 	case s.kind == gatewayv1.PathMatchRegularExpression || s.StringPrefix != "": // compared as strings, not by whole segments
-		return strings.HasPrefix(path, s.stem)
+		return strings.HasPrefix(path, s.literalPrefix)
 	}
-	return strings.HasPrefix(path+"/", strings.TrimSuffix(s.stem, "/")+"/")
+	return strings.HasPrefix(path+"/", strings.TrimSuffix(s.literalPrefix, "/")+"/")
 }
 
 // rankInKong returns the selector's sort key in Kong's default router; the higher key wins. The criteria are: the number of kinds of
@@ -172,23 +172,23 @@ func (s selector) mayMatch(path string) bool {
 // exact path as a regex, and also uses a regex to let the prefix /a match /a itself.
 func (s selector) rankInKong(rival selector) []int {
 	host := s.host
-	pattern := 0
+	regexRank := 0
 	priority := 0
-	length := len(s.stem)
-	if s.at.Path() == "spec.defaultBackend" { // Kong gives a default backend neither a host nor a path
+	length := len(s.literalPrefix)
+	if s.reportField.Path() == "spec.defaultBackend" { // Kong gives a default backend neither a host nor a path
 		host = ""
 		length = 0
 	}
 	// Rank it as a regex if it is an exact or regex path. A prefix with a regex-priority also competes as a regex against such a path.
-	if s.kind != gatewayv1.PathMatchPathPrefix || s.priority > 0 && rival.kind != gatewayv1.PathMatchPathPrefix {
-		pattern = 1
-		priority = s.priority
+	if s.kind != gatewayv1.PathMatchPathPrefix || s.regexPriority > 0 && rival.kind != gatewayv1.PathMatchPathPrefix {
+		regexRank = 1
+		priority = s.regexPriority
 		length = 0
 	}
 	// min(1, n) is 1 if the selector has that kind of condition. plainHost is 1 only for a hostname without a wildcard.
-	conditionKinds := min(1, len(host)) + min(1, len(s.method)) + min(1, s.headers) + s.unconverted
+	conditionKinds := min(1, len(host)) + min(1, len(s.method)) + min(1, s.headerCount) + s.unconverted
 	plainHost := min(1, len(host)) - strings.Count(host, "*")
-	return []int{conditionKinds, plainHost, s.headers, pattern, priority, length}
+	return []int{conditionKinds, plainHost, s.headerCount, regexRank, priority, length}
 }
 
 // rank returns the selector's sort key in headgate; the higher key wins.
@@ -199,13 +199,13 @@ func (s selector) rank() []int {
 		host = math.MaxInt
 	}
 	order := []gatewayv1.PathMatchType{gatewayv1.PathMatchPathPrefix, gatewayv1.PathMatchRegularExpression, gatewayv1.PathMatchExact}
-	return []int{host, slices.Index(order, s.kind), s.length, min(1, len(s.method)), s.headers}
+	return []int{host, slices.Index(order, s.kind), s.pathLength, min(1, len(s.method)), s.headerCount}
 }
 
 // keepsRequestsOf reports whether s is the same match as guarded, is on the same listener as rival, and outranks rival in headgate.
 // The protected requests then still go to the right rule.
-func (s selector) replaces(guarded, open selector) bool {
-	return s.rule == guarded.rule && s.kind == guarded.kind && s.stem == guarded.stem && s.method == guarded.method &&
-		s.gateway == open.gateway && s.listener == open.listener && (covers(s.host, guarded.host) || covers(s.host, open.host)) &&
-		slices.Compare(s.rank(), open.rank()) > 0
+func (s selector) keepsRequestsOf(guarded, rival selector) bool {
+	return s.rule == guarded.rule && s.kind == guarded.kind && s.literalPrefix == guarded.literalPrefix && s.method == guarded.method &&
+		s.gateway == rival.gateway && s.listener == rival.listener && (covers(s.host, guarded.host) || covers(s.host, rival.host)) &&
+		slices.Compare(s.rank(), rival.rank()) > 0
 }

@@ -40,17 +40,17 @@ func shareTLS(routes []*framework.Route) {
 // httpsStatus returns the status for plain HTTP requests if a route requires HTTPS, and otherwise 0. There is no opposite case,
 // because Kong serves an HTTP-only route over HTTPS too.
 func httpsStatus(r *framework.Route) int {
-	names := splitList(r.Source.Annotation(prefix + "protocols").Text())
+	protocols := splitList(r.Source.Annotation(annotationPrefix + "protocols").Text())
 	status := statusUpgradeRequired
 	if r.Source.Annotation("ingress.kubernetes.io/force-ssl-redirect").Bool() {
-		names = []string{"https"}
+		protocols = []string{"https"}
 		status = statusFound
 	}
-	annotated := r.Source.Annotation(prefix + "https-redirect-status-code").Int()
+	annotated := r.Source.Annotation(annotationPrefix + "https-redirect-status-code").Int()
 	if slices.Contains([]int{301, 302, 307, 308, statusUpgradeRequired}, annotated) {
 		status = annotated
 	}
-	if len(names) == 0 || slices.Contains(names, "http") || slices.Contains(names, "grpc") {
+	if len(protocols) == 0 || slices.Contains(protocols, "http") || slices.Contains(protocols, "grpc") {
 		return 0
 	}
 	return status
@@ -62,7 +62,7 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 	if !r.IsHTTP() {
 		return
 	}
-	field := r.Source.Annotation(prefix + "protocols")
+	field := r.Source.Annotation(annotationPrefix + "protocols")
 	status := httpsStatus(r)
 	if status == 0 {
 		return

@@ -24,8 +24,8 @@ type rule struct {
 	route *framework.Route
 	// class is the ingress class of the rule's Kong installation, or "" if it is unknown.
 	class string
-	// at is the input field on which findings about this rule are reported.
-	at framework.Field
+	// reportField is the input field on which findings about this rule are reported.
+	reportField framework.Field
 	// service is the first backend Service that exists in the input, or nil.
 	service *framework.Object
 	// plugins has the effective plugin of each type. referenced lists all plugins of the route and its Service, and routePlugins only the
@@ -44,13 +44,13 @@ func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	originals := route.Rules
 	route.Rules = nil
 	for _, original := range originals {
-		for _, part := range c.split(route, original) {
+		for _, part := range c.splitRule(route, original) {
 			r := &rule{
-				converter: c, Rule: part, route: route, class: c.classOf(route), at: route.Source.Get("metadata.name"), spec: framework.Map{},
+				converter: c, Rule: part, route: route, class: c.classOf(route), reportField: route.Source.Get("metadata.name"), spec: framework.Map{},
 				proxy: framework.Map{},
 			}
 			if len(part.From) > 0 { // From lists the input fields of the rule, beginning with its own
-				r.at = part.From[0]
+				r.reportField = part.From[0]
 			}
 			r.findService()
 			r.choosePlugins()
@@ -62,12 +62,12 @@ func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 	return all
 }
 
-// split gives each match a rule of its own where a path may be rewritten, or where an Ingress has several methods.
-func (c *converter) split(route *framework.Route, whole *framework.Rule) (parts []*framework.Rule) {
-	rewrites := route.Source.Annotation(prefix+"strip-path").Exists() ||
+// splitRule gives each match a rule of its own where a path may be rewritten, or where an Ingress has several methods.
+func (c *converter) splitRule(route *framework.Route, whole *framework.Rule) (parts []*framework.Rule) {
+	rewrites := route.Source.Annotation(annotationPrefix+"strip-path").Exists() ||
 		slices.ContainsFunc(whole.BackendRefs, func(b gatewayv1.HTTPBackendRef) bool {
 			service := c.Find("Service", route.NamespaceOf(b.BackendObjectReference), string(b.Name))
-			return service != nil && service.Annotation(prefix+"path").Exists()
+			return service != nil && service.Annotation(annotationPrefix+"path").Exists()
 		})
 	if len(whole.Matches) < 2 || !rewrites && route.Source.Kind != "Ingress" {
 		return []*framework.Rule{whole}
@@ -84,14 +84,14 @@ func (c *converter) split(route *framework.Route, whole *framework.Rule) (parts 
 }
 
 func (r *rule) annotation(name string) framework.Field {
-	return r.route.Source.Annotation(prefix + name)
+	return r.route.Source.Annotation(annotationPrefix + name)
 }
 
 func (r *rule) serviceAnnotation(name string) framework.Field {
 	if r.service == nil {
 		return framework.Field{}
 	}
-	return r.service.Annotation(prefix + name)
+	return r.service.Annotation(annotationPrefix + name)
 }
 
 // failClosed makes the rule fail closed, because a field may restrict access and cannot be converted.
@@ -106,14 +106,14 @@ func (r *rule) convert() {
 	if !r.route.IsHTTP() {
 		for kind, plugin := range r.plugins {
 			if !isHarmless(kind) {
-				r.failClosed(r.at, "plugins are not converted for a %s, and may restrict access", r.route.Kind)
+				r.failClosed(r.reportField, "plugins are not converted for a %s, and may restrict access", r.route.Kind)
 			}
 			r.From = append(r.From, plugin.Field)
 		}
 		return
 	}
 	// These annotations are never read, so the framework makes the rule fail closed. Record that as its access control.
-	for _, name := range []string{prefix + "snis", prefix + "override", "plugins.konghq.com", group} {
+	for _, name := range []string{annotationPrefix + "snis", annotationPrefix + "override", "plugins.konghq.com", group} {
 		if r.route.Source.Annotation(name).Exists() || r.service != nil && r.service.Annotation(name).Exists() {
 			r.accessKey += r.route.Source.String()
 		}
@@ -146,7 +146,7 @@ func (r *rule) findService() {
 		} else {
 			r.service, r.From = cmp.Or(r.service, service), append(r.From, service.Get("metadata.name"))
 			noteIgnored(service, routeAnnotations)
-			for _, name := range service.Annotations(prefix) {
+			for _, name := range service.Annotations(annotationPrefix) {
 				annotations += fmt.Sprintln(service.Namespace, name, service.Annotation(name).Peek())
 				if service != r.service { // only the first Service's annotations are converted
 					service.Annotation(name).Use()
@@ -156,7 +156,7 @@ func (r *rule) findService() {
 		settings = append(settings, annotations)
 	}
 	if len(slices.Compact(settings)) > 1 {
-		r.failClosed(r.at, "its Services differ in their annotations for Kong; give them the same ones")
+		r.failClosed(r.reportField, "its Services differ in their annotations for Kong; give them the same ones")
 	}
 }
 
@@ -165,8 +165,8 @@ func (r *rule) findService() {
 func (r *rule) reportMissingService(namespace, name string) {
 	const remedy = "add the Service to the input, or read the cluster"
 	for _, release := range r.ReleasesIn(namespace) {
-		if strings.Contains(report.Compact(release.Peek()), prefix+"plugins") {
-			r.failClosed(r.at, "the input lacks Service %s, and %s may give it plugins that restrict access; %s", name, release, remedy)
+		if strings.Contains(report.Compact(release.Peek()), annotationPrefix+"plugins") {
+			r.failClosed(r.reportField, "the input lacks Service %s, and %s may give it plugins that restrict access; %s", name, release, remedy)
 			return
 		}
 	}
@@ -175,9 +175,9 @@ func (r *rule) reportMissingService(namespace, name string) {
 		return cmp.Or(plugin.Namespace, namespace) == namespace && plugin.Labels["global"] != "true" && mayRestrict(plugin)
 	})
 	if restricting && !r.ReadsCluster() { // in a cluster, a missing Service really does not exist
-		r.at.Differs("the input lacks Service %s, whose annotations may name a plugin that restricts access; %s", name, remedy)
+		r.reportField.Differs("the input lacks Service %s, whose annotations may name a plugin that restricts access; %s", name, remedy)
 	} else {
-		r.at.Note("the input lacks Service %s; if its annotations name plugins, add it and convert again", name)
+		r.reportField.Note("the input lacks Service %s; if its annotations name plugins, add it and convert again", name)
 	}
 }
 
@@ -186,22 +186,22 @@ func (r *rule) rewritePath() {
 	strip := r.annotation("strip-path").Bool()
 	base := strings.TrimSuffix(r.serviceAnnotation("path").Text(), "/")
 	// The new path begins with base, followed by the matched path unless that is stripped. A rule without matches counts as the prefix "/".
-	kind, kept := framework.PathOf(append(slices.Clone(r.Matches), gatewayv1.HTTPRouteMatch{})[0])
+	kind, keptPath := framework.PathOf(append(slices.Clone(r.Matches), gatewayv1.HTTPRouteMatch{})[0])
 	// There is nothing to do if the path stays the same, or if the rule redirects.
-	if base == "" && (!strip || kept == "/") || r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+	if base == "" && (!strip || keptPath == "/") || r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
 		return
 	}
 	if strip {
-		kept = ""
+		keptPath = ""
 	}
 	switch {
 	case kind == gatewayv1.PathMatchRegularExpression || r.Rewrite().Path != nil:
-		r.failClosed(r.at,
+		r.failClosed(r.reportField,
 			"strip-path and path are not converted with a regular expression or another rewrite; write a prefix and one URLRewrite")
 	case kind == gatewayv1.PathMatchExact:
-		r.Rewrite().Path = framework.ReplacePath(cmp.Or(base+kept, "/"))
+		r.Rewrite().Path = framework.ReplacePath(cmp.Or(base+keptPath, "/"))
 	default:
-		r.Rewrite().Path = framework.ReplacePrefix(cmp.Or(strings.TrimSuffix(base+kept, "/"), "/"))
+		r.Rewrite().Path = framework.ReplacePrefix(cmp.Or(strings.TrimSuffix(base+keptPath, "/"), "/"))
 	}
 }
 

@@ -41,7 +41,7 @@ func readSigner(data map[string]string, key framework.Value) (signer, bool) {
 func (r *rule) convertJWT(config framework.Field) {
 	places := tokenPlaces(config)
 	methods := []framework.Map{}
-	alias := false // whether any issuer differs from its consumer's name
+	anyAlias := false // whether any issuer differs from its consumer's name
 	users := slices.DeleteFunc(r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 }),
 		func(user *consumer) bool { return !r.aclAllows(user) })
 	r.readPreflight(config)
@@ -64,11 +64,11 @@ func (r *rule) convertJWT(config framework.Field) {
 		for _, s := range user.signers {
 			// The issuer comes from a Secret. Unless it equals the consumer's public name, it may only be written with --with-secrets.
 			if s.issuer != user.name && !r.Disclose(s.issuer) {
-				r.failClosed(r.at,
+				r.failClosed(r.reportField,
 					"its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
 				return
 			}
-			alias = alias || s.issuer != user.name
+			anyAlias = anyAlias || s.issuer != user.name
 			// Copy the key into the namespace of the main Gateway, where the policy will be.
 			secret := r.Secret(config, r.Gateway("").Namespace, s.key.Namespace+"-"+s.key.Secret, map[string][]framework.Value{s.file: {s.key}})
 			for _, place := range places {
@@ -79,15 +79,15 @@ func (r *rule) convertJWT(config framework.Field) {
 		}
 	}
 	if len(methods) == 0 || len(methods) > maxMethods {
-		r.failClosed(r.at, "its credentials, headers and cookies make %d methods, and a policy has 1 to %d; issue the tokens from one provider",
+		r.failClosed(r.reportField, "its credentials, headers and cookies make %d methods, and a policy has 1 to %d; issue the tokens from one provider",
 			len(methods), maxMethods)
 		return
 	}
-	if groups := r.plugins[acl]; groups != nil {
-		groups.Key("plugin").Note("with jwt, consumers of other groups get 401 instead of 403")
+	if aclPlugin := r.plugins[acl]; aclPlugin != nil {
+		aclPlugin.Key("plugin").Note("with jwt, consumers of other groups get 401 instead of 403")
 	}
 	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"} // the request headers that get a claim
-	if alias {
+	if anyAlias {
 		delete(forward, usernameHeader)
 		r.dropUsernameHeader(config)
 	}

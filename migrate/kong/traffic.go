@@ -147,13 +147,13 @@ func (r *rule) convertTermination(config framework.Field) {
 }
 
 // redirectURL splits a URL into scheme, host, port and path.
-var location = regexp.MustCompile(`^(https?)://([-.a-z0-9]+)(?::(\d{1,5}))?(/[^?#]*)?$`)
+var redirectURL = regexp.MustCompile(`^(https?)://([-.a-z0-9]+)(?::(\d{1,5}))?(/[^?#]*)?$`)
 
 func (r *rule) convertRedirect(config framework.Field) {
 	const movedPermanently = 301
 	status := cmp.Or(config.Key("status_code").Int(), movedPermanently)
 	keepPath := config.Key("keep_incoming_path").Bool()
-	parts := location.FindStringSubmatch(config.Key("location").Text())
+	parts := redirectURL.FindStringSubmatch(config.Key("location").Text())
 	if parts == nil {
 		config.Key("location").Close("a redirect takes a scheme, a host, a port and a path; write a URL without a query")
 		return
@@ -184,7 +184,7 @@ func (r *rule) transformResponse(config framework.Field) { transform(config, r.R
 // only if it is present, but a Gateway API filter always sets it. setHost is nil for responses.
 func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter, setHost func(string)) {
 	// isListed reports whether the plugin lists a header under a verb. Each entry is "Name" or "Name:value".
-	named := func(verb, name string) bool {
+	isListed := func(verb, name string) bool {
 		return slices.ContainsFunc(config.Get(verb+".headers").Texts(), func(entry string) bool {
 			other, _, _ := strings.Cut(entry, ":")
 			return strings.EqualFold(other, name)
@@ -201,12 +201,12 @@ func transform(config framework.Field, filter func() *gatewayv1.HTTPHeaderFilter
 				setHost(value)
 			case verb == "append":
 				filter().Add = append(filter().Add, gatewayv1.HTTPHeader{Name: gatewayv1.HTTPHeaderName(name), Value: value})
-			case verb == "replace" && !named("add", name) && setHost != nil:
+			case verb == "replace" && !isListed("add", name) && setHost != nil:
 				// For a request header that is only replaced, always setting it could give a client something that the backend trusts.
 				field.Close("a filter would also set %s for clients that do not send it; if that is right, list it under add, too", name)
 			default:
 				// Always setting the header is only equivalent if Kong removes it first, or both adds and replaces it.
-				if verb != "remove" && !named("remove", name) && (!named("add", name) || !named("replace", name)) {
+				if verb != "remove" && !isListed("remove", name) && (!isListed("add", name) || !isListed("replace", name)) {
 					field.Differs("%s is set whether or not it is there", name)
 				}
 				framework.SetHeader(filter(), name, value) // the empty value of "remove" removes the header

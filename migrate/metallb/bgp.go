@@ -24,17 +24,17 @@ func portablePeers(peers []*snapshot.BGPPeer) (list []*snapshot.BGPPeer) {
 
 // convertBGP returns the `bgp` section of headgate.yaml, or nil if no pool is announced by BGP.
 // It reports the settings that cannot be converted.
-func (m *Migration) convertBGP(read ipam.MetalLB, s *snapshot.Snapshot, namespace string) *config.BGP {
-	if len(read.Peering.Advertisements) == 0 {
+func (m *Migration) convertBGP(parsed ipam.MetalLB, s *snapshot.Snapshot, namespace string) *config.BGP {
+	if len(parsed.Peering.Advertisements) == 0 {
 		return nil
 	}
 	// Without routers, BGP can be dropped, unless some pool is announced by BGP only.
-	if len(s.BGPPeers) == 0 && !read.Peering.ReplacesARP() {
+	if len(s.BGPPeers) == 0 && !parsed.Peering.ReplacesARP() {
 		m.addNote("the input has no BGPPeer, so the pools with both kinds of advertisement are announced by ARP only")
 		return nil
 	}
 	out := &config.BGP{}
-	for _, p := range read.Peering.Peers {
+	for _, p := range parsed.Peering.Peers {
 		if p.ASN == 0 { // the router's ASN is not fixed
 			m.reportNotServed("BGPPeer %s has dynamicASN: external; write the router into bgp.peers, with its asn", p.Name)
 			continue
@@ -49,8 +49,8 @@ func (m *Migration) convertBGP(read ipam.MetalLB, s *snapshot.Snapshot, namespac
 	if len(out.Peers) == 0 {
 		m.reportNotServed("there is no BGPPeer that can be used; write the routers into bgp.peers")
 	}
-	for _, a := range read.Peering.Advertisements {
-		ad, hasPeer := convertAdvertisement(a, read.Pools, out.Peers)
+	for _, a := range parsed.Peering.Advertisements {
+		ad, hasPeer := convertAdvertisement(a, parsed.Pools, out.Peers)
 		if a.From == bgpconfig.ARPOwner { // only the host that answers ARP for an address announces it by BGP
 			m.addNote("pool %s is announced by both ARP and BGP, from one host at a time; if no client is in its subnet, write from: all",
 				ad.Pools[0])
@@ -70,15 +70,15 @@ func (m *Migration) convertBGP(read ipam.MetalLB, s *snapshot.Snapshot, namespac
 }
 
 // convertPeer converts a router into an entry of bgp.peers. p is its parsed form, and original is MetalLB's BGPPeer.
-func (m *Migration) convertPeer(p bgpconfig.Peer, in *snapshot.BGPPeer, defaultASN int) config.BGPPeer {
+func (m *Migration) convertPeer(p bgpconfig.Peer, original *snapshot.BGPPeer, defaultASN int) config.BGPPeer {
 	out := config.BGPPeer{
 		Name: p.Name, Address: p.Address.Addr().String(), ASN: int(p.ASN), Multihop: p.Multihop, Families: toStrings(p.Families),
-		HoldTime: config.Duration(in.HoldTime),
+		HoldTime: config.Duration(original.HoldTime),
 	}
 	if p.Unnumbered() { // identified by an interface instead of an address
 		out.Address = ""
 		out.Interface = p.Interface()
-		m.addNote("BGPPeer %s is on the interface %s of the nodes; change that name if it differs on the edge hosts", in.Key, out.Interface)
+		m.addNote("BGPPeer %s is on the interface %s of the nodes; change that name if it differs on the edge hosts", original.Key, out.Interface)
 	}
 	if p.Address.Port() != bgpconfig.DefaultPort {
 		out.Port = int(p.Address.Port())
@@ -89,16 +89,16 @@ func (m *Migration) convertPeer(p bgpconfig.Peer, in *snapshot.BGPPeer, defaultA
 	if p.BFD != (bgpconfig.BFD{}) {
 		out.BFD, out.BFDInterval, out.BFDMultiplier = true, config.Duration(max(p.BFD.Transmit, p.BFD.Receive)), int(p.BFD.Multiplier)
 	}
-	if in.Password != nil || in.PasswordSecret != "" {
+	if original.Password != nil || original.PasswordSecret != "" {
 		out.PasswordFile = "/etc/headgate/bgp-" + p.Name + ".password"
 		m.addNote("BGPPeer %s has a password; write it into %s on each edge host, with mode 0640 and the group headgate",
-			in.Key, out.PasswordFile)
+			original.Key, out.PasswordFile)
 	}
-	if len(in.NodeSelectors) > 0 {
-		m.addNote("BGPPeer %s is for the nodes %q; all edge hosts connect to it, unless you add hosts", in.Key, in.NodeSelectors)
+	if len(original.NodeSelectors) > 0 {
+		m.addNote("BGPPeer %s is for the nodes %q; all edge hosts connect to it, unless you add hosts", original.Key, original.NodeSelectors)
 	}
-	if in.Source != "" || in.RouterID != "" {
-		m.addNote("BGPPeer %s has the sourceAddress or routerID of a node; each edge host uses its own address", in.Key)
+	if original.Source != "" || original.RouterID != "" {
+		m.addNote("BGPPeer %s has the sourceAddress or routerID of a node; each edge host uses its own address", original.Key)
 	}
 	return out
 }

@@ -52,7 +52,7 @@ func (c *converter) findInstallations() {
 		// cluster, where the flags would have named it.
 		class := cmp.Or(cmp.Or(slices.Collect(maps.Keys(c.configMaps))...), defaultClass)
 		if configMap.Name == "nginx-config" && len(c.configMaps) < 2 && !c.configMaps[class].Exists() &&
-			!slices.ContainsFunc(data.Keys(), isFile) && !c.Runs() {
+			!slices.ContainsFunc(data.Keys(), isFile) && !c.RunsInCluster() {
 			c.configMaps[class] = data
 		}
 	}
@@ -71,7 +71,7 @@ func (c *converter) findInstallations() {
 // helmConfigEntries returns the ConfigMap entries of a Helm release. They are either in the values or in a custom ConfigMap.
 func (c *converter) helmConfigEntries(values framework.Field) framework.Field {
 	custom := values.Get("controller.customConfigMap")
-	if custom.Text() == "" || c.Runs() { // In a live cluster, readFlags finds the custom ConfigMap.
+	if custom.Text() == "" || c.RunsInCluster() { // In a live cluster, readFlags finds the custom ConfigMap.
 		return values.Get("controller.config.entries")
 	}
 	candidates := slices.DeleteFunc(c.Objects("ConfigMap"), func(object *framework.Object) bool { return object.Name != custom.Text() })
@@ -126,7 +126,7 @@ func (c *converter) readFlags(args framework.Field) {
 			c.CloseAll(args, "another controller has the same class and uses %s; convert one installation at a time", other)
 		}
 		c.configMaps[class] = configMap.Get("data")
-	} else if name != "" && !c.Runs() {
+	} else if name != "" && !c.RunsInCluster() {
 		c.CloseAll(args, "ConfigMap %s/%s is not in the input, and its snippets may restrict access; add it", namespace, name)
 	} else if class != "" && !c.configMaps[class].Exists() {
 		c.configMaps[class] = framework.Field{} // the class is known, and has no entries

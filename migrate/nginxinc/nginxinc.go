@@ -29,13 +29,13 @@ func Product() framework.Product {
 	return framework.Product{
 		Name: "NGINX Ingress Controller", Command: "nginx-inc",
 		Kinds: []framework.Kind{
-			{Group: apiGroup, Kind: kindServer, Resource: "virtualservers", Routes: true, Tunes: tuningFields},
-			{Group: apiGroup, Kind: kindServerRoute, Resource: "virtualserverroutes", Routes: true, Tunes: tuningFields},
+			{Group: apiGroup, Kind: kindServer, Resource: "virtualservers", DefinesRoutes: true, Harmless: tuningFields},
+			{Group: apiGroup, Kind: kindServerRoute, Resource: "virtualserverroutes", DefinesRoutes: true, Harmless: tuningFields},
 			{
-				Group: apiGroup, Kind: kindTransport, Resource: "transportservers", Routes: true,
-				Tunes: []string{"spec.upstreams", "spec.upstreamParameters", "spec.sessionParameters"},
+				Group: apiGroup, Kind: kindTransport, Resource: "transportservers", DefinesRoutes: true,
+				Harmless: []string{"spec.upstreams", "spec.upstreamParameters", "spec.sessionParameters"},
 			},
-			{Group: apiGroup, Kind: kindPolicy, Resource: "policies", Tunes: []string{"spec.cache", "spec.rateLimit", "spec.cors", "spec.hsts"}},
+			{Group: apiGroup, Kind: kindPolicy, Resource: "policies", Harmless: []string{"spec.cache", "spec.rateLimit", "spec.cors", "spec.hsts"}},
 			{Group: apiGroup, Kind: kindGlobal, Resource: "globalconfigurations"},
 		},
 		Controllers: []string{orgPrefix + "ingress-controller"},
@@ -43,7 +43,7 @@ func Product() framework.Product {
 		Classes:     []string{defaultClass}, Charts: []string{"nginx-ingress"},
 		GuardingValues: []string{"controller.config", "controller.customConfigMap"},
 		Annotations:    []string{orgPrefix, plusPrefix, "appprotect.f5.com/", "appprotectdos.f5.com/"},
-		Tunes: []string{
+		Harmless: []string{
 			orgPrefix + "proxy-*", orgPrefix + "limit-req-*", orgPrefix + "hsts*", orgPrefix + "add-header*", orgPrefix + "custom-http-errors",
 			orgPrefix + "use-cluster-ip", orgPrefix + "ssl-ciphers",
 			orgPrefix + "ssl-prefer-server-ciphers", orgPrefix + "basic-auth-realm", plusPrefix + "health-checks*", plusPrefix + "slow-start",
@@ -73,7 +73,7 @@ func convert(conversion *framework.Conversion) {
 	c.assignHostOwners()
 	c.convertIngresses()
 	c.convertVirtualServers()
-	for _, server := range slices.DeleteFunc(c.Objects(kindTransport), rejected) {
+	for _, server := range slices.DeleteFunc(c.Objects(kindTransport), reportIfRejected) {
 		c.convertTransportServer(server)
 	}
 	// links each route to the installation of its class

@@ -37,7 +37,7 @@ func (l *location) applyPolicies(serverRefs, locationRefs []policyRef) {
 	var types []string
 	for _, refs := range [][]policyRef{serverRefs, locationRefs} {
 		// The first policy of a type at this level discards those of the level before. Further ones at the same level are added.
-		var replaced []string
+		var typesAtThisLevel []string
 		for _, ref := range refs {
 			policy := l.Find(kindPolicy, ref.namespace, ref.name)
 			if policy == nil {
@@ -46,8 +46,8 @@ func (l *location) applyPolicies(serverRefs, locationRefs []policyRef) {
 			}
 			policy.Get("spec.ingressClassName").AcceptText()
 			for _, policyType := range policy.Get("spec").Keys() {
-				if !slices.Contains(replaced, policyType) {
-					replaced = append(replaced, policyType)
+				if !slices.Contains(typesAtThisLevel, policyType) {
+					typesAtThisLevel = append(typesAtThisLevel, policyType)
 					byType[policyType] = nil
 				}
 				types = append(types, policyType)

@@ -32,8 +32,8 @@ func (c *converter) ownerOf(object *framework.Object, host string) *framework.Ob
 	return c.owners[gatewayHost{c.gatewayOf(object), host}]
 }
 
-// rejected reports whether the controller has marked a custom resource as invalid. If so, it adds a finding to the migration report.
-func rejected(object *framework.Object) bool {
+// reportIfRejected reports whether the controller has marked a custom resource as invalid. If so, it adds a finding to the migration report.
+func reportIfRejected(object *framework.Object) bool {
 	state := object.Get("status.state")
 	if state.Peek() == "Invalid" {
 		object.Get("spec").Differs("the controller has rejected it, so it is not converted; correct what its status says, or delete it")
@@ -50,7 +50,7 @@ type serverRoute struct {
 // assignHostOwners makes the oldest Ingress or VirtualServer of each host its owner. The controller ignores newer objects for the same
 // host, so the migration must not expose them. A minion Ingress only adds paths to its master's host, and never owns one.
 func (c *converter) assignHostOwners() {
-	objects := slices.DeleteFunc(slices.Concat(c.Ingresses(), c.Objects(kindServer)), rejected)
+	objects := slices.DeleteFunc(slices.Concat(c.Ingresses(), c.Objects(kindServer)), reportIfRejected)
 	slices.SortStableFunc(objects, func(a, b *framework.Object) int { return a.Created.Compare(b.Created) })
 	c.owners = map[gatewayHost]*framework.Object{}
 	for _, object := range objects {

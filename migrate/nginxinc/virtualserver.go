@@ -20,7 +20,7 @@ type virtualServer struct {
 // convertVirtualServers converts each VirtualServer that the controller has accepted, and reports the unused VirtualServerRoutes.
 func (c *converter) convertVirtualServers() {
 	referenced := map[*framework.Object]bool{}
-	for _, root := range slices.DeleteFunc(c.Objects(kindServer), rejected) {
+	for _, root := range slices.DeleteFunc(c.Objects(kindServer), reportIfRejected) {
 		v := &virtualServer{server: server{converter: c, root: root}}
 		v.readListeners()
 		rootRoute := v.newServerRoute(root, nil)
@@ -106,7 +106,7 @@ func (v *virtualServer) convertDelegation(rootRoute *serverRoute, route framewor
 	child := v.Find(kindServerRoute, namespace, name)
 	path := route.Get("path").Text()
 	isOutsidePath := func(sub framework.Field) bool { return !strings.HasPrefix(sub.Get("path").Text(), path) }
-	if child == nil || rejected(child) || child.Get("spec.host").Text() != v.root.Get("spec.host").Text() ||
+	if child == nil || reportIfRejected(child) || child.Get("spec.host").Text() != v.root.Get("spec.host").Text() ||
 		slices.ContainsFunc(child.Get("spec.subroutes").Items(), isOutsidePath) {
 		l := v.newLocation(rootRoute, route)
 		l.failClosed(route,

@@ -101,7 +101,7 @@ func KeepEdits(folder string, generated []byte, closed ClosingCauses) ([]byte, [
 	if last.Digests[ObjectsFile] == "" {
 		return generated, []report.Finding{finding(report.Alike, "the folder has no record of the last run, so no edits are kept"+redoHint)}
 	}
-	merged, err := edits.Keep([]byte(last.Objects), current, generated, closed.routesWithNewCauses(last.Closed))
+	merged, err := edits.Merge([]byte(last.Objects), current, generated, closed.routesWithNewCauses(last.Closed))
 	if err != nil {
 		return generated, []report.Finding{finding(report.Different, "your edits are not kept, because "+err.Error()+redoHint)}
 	}

@@ -98,9 +98,9 @@ func (r *Page) htmlBody() *html.Node {
 	causes := Causes(r.Routes)
 	// Causes that make routes fail closed are sorted first, so their count splits the list.
 	closedCount := len(slices.DeleteFunc(slices.Clone(causes), func(c Cause) bool { return c.Level != Closed }))
-	addSection("closed", "Closed, so that nothing opens", closedCount, renderEach(causes[:closedCount], Cause.node))
+	addSection("closed", "Closed, so that nothing opens", closedCount, renderEach(causes[:closedCount], Cause.htmlNodeWithRoutes))
 	addSection("installation", "The installation", len(r.Findings), renderEach(r.Findings, Finding.htmlNode))
-	addSection("causes", "Differences and notes", len(causes)-closedCount, renderEach(causes[closedCount:], Cause.node))
+	addSection("causes", "Differences and notes", len(causes)-closedCount, renderEach(causes[closedCount:], Cause.htmlNodeWithRoutes))
 	addSection(strings.ToLower(r.Noun), r.Noun, len(r.Routes), renderEach(r.Routes, Route.htmlNode))
 	addSection("annotations", "Annotations in use", len(r.Annotations),
 		table(r.Annotations, []string{"annotation", "Ingresses", "difference from " + r.From},
@@ -129,7 +129,7 @@ func commandBlock(lines []string) []*html.Node {
 
 func (f Finding) htmlNode() *html.Node { return f.htmlRow(f.acceptHint()) } // the hint names the --accept flag for the finding
 
-func (c Cause) node() *html.Node {
+func (c Cause) htmlNodeWithRoutes() *html.Node {
 	var names []string
 	for _, r := range c.Routes {
 		names = append(names, r.name())

@@ -29,8 +29,8 @@ func (t *translation) convertIPAllowList(s scope, config framework.Field) framew
 	strategy := config.Get("ipStrategy")
 	depth := strategy.Get("depth").Int()
 	excluded := toCIDRs(strategy.Get("excludedIPs").Texts())
-	switch untrusted := slices.ContainsFunc(excluded, func(network string) bool { return !slices.Contains(trusted, network) }); {
-	case depth > 1 || depth == 1 && len(trusted) == 0 || depth <= 0 && untrusted:
+	switch excludesUntrusted := slices.ContainsFunc(excluded, func(network string) bool { return !slices.Contains(trusted, network) }); {
+	case depth > 1 || depth == 1 && len(trusted) == 0 || depth <= 0 && excludesUntrusted:
 		strategy.Close("headgate finds the client by the addresses of the proxies; list them all in forwardedHeaders.trustedIPs of the entry " +
 			"point, write depth: 1, and convert again")
 	case depth <= 0 && len(excluded) == 0: // Without a strategy, Traefik checks the address of the connection.

@@ -121,7 +121,7 @@ func sameBackends(a, b *service) bool {
 func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string) (steps []*step, possible bool) {
 	hasEffect := func(st *step) bool { return !reflect.DeepEqual(st, &step{from: st.from}) }
 	// The fallback must have the exempt router's effective steps too, in the same order. unmatched holds those not yet found there.
-	shared := slices.DeleteFunc(slices.Clone(exempt.steps), func(st *step) bool { return !hasEffect(st) })
+	unmatched := slices.DeleteFunc(slices.Clone(exempt.steps), func(st *step) bool { return !hasEffect(st) })
 	for _, st := range exempt.steps {
 		if !hasEffect(st) { // An empty step only records an input that the router depends on.
 			steps = append(steps, st)
@@ -131,8 +131,8 @@ func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string)
 		switch {
 		case !hasEffect(st):
 			steps = append(steps, st)
-		case len(shared) > 0 && shared[0] == st:
-			steps, shared = append(steps, st), shared[1:]
+		case len(unmatched) > 0 && unmatched[0] == st:
+			steps, unmatched = append(steps, st), unmatched[1:]
 		case st.restrictsAccess && st.policy != nil:
 			spec := maps.Clone(st.policy.Spec)
 			spec["except"] = []framework.Map{{"clients": toCIDRs(commaList(clients))}}
@@ -143,5 +143,5 @@ func (t *translation) mergeExemptSteps(exempt, fallback *router, clients string)
 			return nil, false
 		}
 	}
-	return steps, len(shared) == 0
+	return steps, len(unmatched) == 0
 }

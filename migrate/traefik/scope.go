@@ -29,7 +29,7 @@ func (t *translation) register(install *installation) {
 	}
 	install.scopeOf("kubernetescrd") // Reading these options marks them as converted, even if the input has no Traefik custom resources.
 	install.model = t.AddInstallation(&framework.Installation{Name: install.name, From: install.from, Scope: scope})
-	install.model.PrivateDefault = install.privateDefaultReason()
+	install.model.WhyPrivateByDefault = install.privateDefaultReason()
 	install.model.RisksInPlace = install.misleadingEntryPoints()
 }
 
@@ -156,7 +156,7 @@ func (t *translation) noteDefaultTLSOptions(e *entryPoint) {
 		e.model.Defaults = append(e.model.Defaults, option)
 		// Peek returns the raw value. Any clientAuth section counts, unless it turns client certificates off.
 		if option.Get("clientAuth").Exists() && option.Get("clientAuth.clientAuthType").Peek() != "NoClientCert" {
-			e.model.PrivateDefault = "its default TLS options ask for client certificates, and headgate would serve a new Ingress without them"
+			e.model.WhyPrivateByDefault = "its default TLS options ask for client certificates, and headgate would serve a new Ingress without them"
 		}
 	}
 }

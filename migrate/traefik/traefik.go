@@ -27,7 +27,7 @@ func Product() framework.Product {
 	}
 	// service.n* covers service.nativelb and service.nodeportlb.
 	for name := range strings.FieldsSeq("router.observability.* service.sticky.* service.n*") {
-		product.Tunes = append(product.Tunes, annotationPrefix+name)
+		product.Harmless = append(product.Harmless, annotationPrefix+name)
 	}
 	balancing := strings.Fields(
 		"spec.routes.services.healthCheck spec.routes.services.passiveHealthCheck spec.routes.services.terminationDelay")
@@ -35,10 +35,10 @@ func Product() framework.Product {
 		for kind := range strings.FieldsSeq(
 			"IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport TLSOption TLSStore") {
 			k := framework.Kind{
-				Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", Routes: strings.HasPrefix(kind, "IngressRoute"), Tunes: balancing,
+				Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", DefinesRoutes: strings.HasPrefix(kind, "IngressRoute"), Harmless: balancing,
 			}
 			if kind == "ServersTransport" || kind == "TLSStore" {
-				k.Tunes = []string{"spec"}
+				k.Harmless = []string{"spec"}
 			}
 			product.Kinds = append(product.Kinds, k)
 		}

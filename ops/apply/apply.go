@@ -146,8 +146,8 @@ func blockingProblems(pending *manifeststore.Draft, report diffreport.Report, bu
 	}
 	// An Ingress of another class causes no problem, but would be ignored silently. built.Served lists the served objects, sorted.
 	for _, o := range pending.Objects {
-		_, ours := slices.BinarySearchFunc(built.Served[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
-		if o.Kind == ingress.Kind && !ours && len(found) == 0 {
+		_, isServed := slices.BinarySearchFunc(built.Served[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
+		if o.Kind == ingress.Kind && !isServed && len(found) == 0 {
 			found = append(found, fmt.Sprintf("%s %s: its class is not one of this gateway: remove the class", o.Metadata().Origin, o.ID()))
 		}
 	}

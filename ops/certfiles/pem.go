@@ -105,8 +105,8 @@ func (s *search) pairChainsWithKeys() {
 // missingKeyError returns the error for a chain without a key. If an unused key was probably meant for it, the error names that file.
 func (s *search) missingKeyError(chain Found) error {
 	for _, key := range s.keys {
-		isSpare := !slices.ContainsFunc(s.chains, func(other Found) bool { return key.belongsTo(other.leaf) })
-		if isSpare && (len(s.keys) == 1 || filepath.Dir(key.source) == filepath.Dir(chain.Source)) {
+		isUnused := !slices.ContainsFunc(s.chains, func(other Found) bool { return key.belongsTo(other.leaf) })
+		if isUnused && (len(s.keys) == 1 || filepath.Dir(key.source) == filepath.Dir(chain.Source)) {
 			return fmt.Errorf("the key in %s does not belong to this certificate; name the key that it was made for", key.source)
 		}
 	}

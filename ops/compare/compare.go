@@ -56,10 +56,10 @@ func Run(ctx context.Context, p *Plan, o Options) (Report, error) {
 	defer r.newGateway.close()
 	// A gateway has a transport for each scheme whose port is open, and an error for each of the others.
 	if len(r.oldGateway.transports) == 0 {
-		return Report{}, fmt.Errorf("the old gateway does not answer: %w", r.oldGateway.closed[schemes[0]])
+		return Report{}, fmt.Errorf("the old gateway does not answer: %w", r.oldGateway.dialErrors[schemes[0]])
 	}
 	if len(r.newGateway.transports) == 0 {
-		return Report{}, fmt.Errorf("the new gateway does not answer: %w", r.newGateway.closed[schemes[0]])
+		return Report{}, fmt.Errorf("the new gateway does not answer: %w", r.newGateway.dialErrors[schemes[0]])
 	}
 	r.oldGateway.cluster, r.newGateway.cluster = o.OldCluster, o.NewCluster
 	if o.NewCluster != "" {
@@ -155,7 +155,7 @@ func (r *runner) compareOne(ctx context.Context, req request) verdict {
 }
 
 func (r *runner) send(ctx context.Context, g *gateway, req request) responseSummary {
-	if err := g.closed[req.scheme]; err != nil {
+	if err := g.dialErrors[req.scheme]; err != nil {
 		// Do not retry a closed port: behind a firewall, every attempt would wait for the timeout.
 		return responseSummary{failure: describeFailure(err)}
 	}

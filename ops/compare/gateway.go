@@ -24,18 +24,18 @@ type gateway struct {
 	cluster    string // sent in model.ClusterHeader, unless it is ""
 	timeout    time.Duration
 	transports map[string]*http.Transport // by scheme, for the ports that are open
-	closed     map[string]error           // by scheme, for the ports that are not
+	dialErrors map[string]error           // by scheme, for the ports that are not
 }
 
 // connect probes the port of each scheme, and creates a transport for each open port. A hostname is resolved only here, because DNS
 // may change during a migration.
 func connect(ctx context.Context, a Address, schemes []string, timeout time.Duration) *gateway {
-	g := &gateway{Address: a, timeout: timeout, transports: map[string]*http.Transport{}, closed: map[string]error{}}
+	g := &gateway{Address: a, timeout: timeout, transports: map[string]*http.Transport{}, dialErrors: map[string]error{}}
 	dialer := net.Dialer{Timeout: timeout}
 	for _, scheme := range schemes {
 		probe, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(a.Host, strconv.Itoa(int(a.port(scheme)))))
 		if err != nil {
-			g.closed[scheme] = err
+			g.dialErrors[scheme] = err
 			continue
 		}
 		remote := probe.RemoteAddr().String()

@@ -140,7 +140,7 @@ func (c *comparison) build(ctx context.Context, s *snapshot.Snapshot, now time.T
 	if len(s.HTTPRoutes)+len(s.GRPCRoutes)+len(s.TLSRoutes)+len(s.TCPRoutes)+len(s.UDPRoutes) > 0 {
 		c.addValidRoutes(&lastGood.Kept, now)
 	}
-	builder.Remember(lastGood)
+	builder.Restore(lastGood)
 	builder.RefusePorts(c.current.RefusedPorts)
 	builder.ReportTakenUDP(c.current.TakenUDP)
 	result := builder.Build(s, now)

@@ -58,7 +58,7 @@ func (r *checker) checkBGPSession(ctx context.Context, session bgpconfig.Session
 	case message == "":
 		r.ok("BGP peer %s (AS %d) accepts this host as %s (AS %d)", session.Peer, session.ASN, session.Source, session.LocalASN)
 	// The session has failed, or it cannot send some prefixes (Unsent).
-	case !session.Established && session.Fault != "", session.Unsent != "":
+	case !session.Established && session.Fault != "", session.UnsentReason != "":
 		r.fail(fix, "BGP peer %s: %s", session.Peer, message)
 	case session.Established: // The session works but has a problem, such as BFD being down.
 		r.warn(fix+r.bfdFirewallHint(ctx, session.Address, session.Source), "BGP peer %s: %s", session.Peer, message)

@@ -97,7 +97,7 @@ type Subject struct {
 type checker struct {
 	Subject
 	installed *nginxproc.Installation // the installed nginx; nil until it has accepted the configuration
-	deep      bool                    // true for Doctor, which runs more checks than Run
+	isDoctor  bool                    // true for Doctor, which runs more checks than Run
 	portTest  vipclient.PortCheck     // the result of the connectivity test between the hosts; zero without a VIP process
 	chains    *firewall.Chains        // cached by firewallChains
 	chainsErr error
@@ -193,7 +193,7 @@ func InvalidConfigReport(err error) Report {
 }
 
 func (r *checker) add(v Verdict, fix, message string) {
-	if r.deep {
+	if r.isDoctor {
 		fix = strings.ReplaceAll(fix, "headgate check", "headgate doctor") // the user ran doctor, and should run that again
 	}
 	r.lines = append(r.lines, Line{Area: r.area, Verdict: v, Message: oneLine(message), Fix: oneLine(fix)})

@@ -306,7 +306,7 @@ func TestChoiceOfProxyBinaryIsExplained(t *testing.T) {
 			[]string{"ok " + openResty + " is used and not " + nginx + ": OpenResty is preferred to nginx"},
 		},
 		{
-			nginxproc.Installation{Binary: nginx, Others: []string{openResty}, Reason: nginxproc.IsSet},
+			nginxproc.Installation{Binary: nginx, Others: []string{openResty}, Reason: nginxproc.IsConfigured},
 			[]string{"ok " + nginx + " is used and not " + openResty + ": proxy.binary names it"},
 		},
 		{

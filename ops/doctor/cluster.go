@@ -61,14 +61,14 @@ func (r *checker) checkCluster(ctx context.Context, config *rest.Config) {
 	r.checkPermissions(ctx, clientset, config)
 	r.checkExcessPermissions(ctx, clientset)
 	r.checkCompanionPolicy(ctx, clientset)
-	if r.deep {
+	if r.isDoctor {
 		r.checkTokenExposure(ctx, clientset, config)
 	}
 	if r.endpointsCluster != "" { // An additional cluster only supplies endpoints, so the rest does not apply.
 		return
 	}
 	r.checkConfigMaps(ctx, r.readConfigMaps(ctx, clientset))
-	if r.deep {
+	if r.isDoctor {
 		r.checkPods(ctx, clientset)
 	}
 }

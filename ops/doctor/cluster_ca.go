@@ -15,7 +15,7 @@ import (
 // may read the ConfigMap in which Kubernetes publishes that CA. Only `headgate doctor` runs this check.
 func (r *checker) checkCARotation(ctx context.Context, config *rest.Config, client *http.Client) {
 	namespace := kubewatch.OwnNamespace(config)
-	if namespace == "" || !r.deep { // The namespace is "" if the kubeconfig has no CA, or names a proxy.
+	if namespace == "" || !r.isDoctor { // The namespace is "" if the kubeconfig has no CA, or names a proxy.
 		return
 	}
 	const notFollowed = "a rotation of the cluster's CA will need a new kubeconfig, because the ConfigMap %s/%s cannot be used: %v"

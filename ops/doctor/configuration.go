@@ -39,7 +39,7 @@ func (r *checker) checkConfiguration(ctx context.Context) {
 	case !r.conditions.Has(health.DaemonUnresponsive):
 		r.ok("no daemon answers in %s", r.Config.RuntimeDir)
 	// Doctor has already reported this as a failure. Run only warns, so that it does not block the restart that would fix it.
-	case !r.deep:
+	case !r.isDoctor:
 		r.addCondition(Warn, r.conditions[0])
 	}
 }

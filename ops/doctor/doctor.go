@@ -14,7 +14,7 @@ import (
 // connections between the hosts to each port that they serve.
 func Doctor(ctx context.Context, s Subject) Report {
 	r := newChecker(s)
-	r.deep = true
+	r.isDoctor = true
 	r.fetchDaemonStatus(ctx)
 	r.reportConditions()
 	// The other hosts are contacted first, so that the kernel knows their hardware addresses, which identify the owner of a VIP.

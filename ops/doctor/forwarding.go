@@ -64,7 +64,7 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 	}
 	// r.portTest.Inbound holds the test connections from the other hosts. InKernel selects the ports that the kernel forwards to pods.
 	unexplained := attempts(r.portTest.Inbound).failedFor(vipclient.InKernel) // failed test connections that no drop explains yet
-	dropByDefault := chains.Closed(firewall.Forward)
+	dropByDefault := chains.DroppingByDefault(firewall.Forward)
 	var reportedChains firewall.Chains
 	// Drops has an entry for each IP family in which forwarded packets were dropped. The family is written as 0.0.0.0 or ::.
 	for _, drops := range r.portTest.Drops {
@@ -97,8 +97,8 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 	}
 	if len(unexplained) > 0 {
 		fix := "headgate explain tcp://" + unexplained[0].Address.String() + " names the pods, and headgate reach shows how they are reached"
-		if closed := chains.Closed(firewall.Output); len(closed) > 0 {
-			fix = "if the port has direct return, accept untracked packets in " + shortList(closed) +
+		if droppingChains := chains.DroppingByDefault(firewall.Output); len(droppingChains) > 0 {
+			fix = "if the port has direct return, accept untracked packets in " + shortList(droppingChains) +
 				", where outgoing packets are dropped by default; otherwise " + fix
 		}
 		r.fail(fix, "%s, and no forward chain of this host has dropped a packet: the pods do not accept it, or their replies do not come back",

@@ -28,7 +28,7 @@ func (all attempts) filter(keep func(vipclient.Attempt) bool) attempts {
 
 // failedFor returns the failed attempts on ports with one of the given uses.
 func (all attempts) failedFor(uses ...vipclient.Use) attempts {
-	return all.filter(func(a vipclient.Attempt) bool { return a.Outcome.Closed() && slices.Contains(uses, a.Use) })
+	return all.filter(func(a vipclient.Attempt) bool { return a.Outcome.Failed() && slices.Contains(uses, a.Use) })
 }
 
 // groupBy splits the attempts by a key, and sorts the groups by that key.
@@ -100,12 +100,12 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 func (r *checker) reportNoPortTest(ctx context.Context) {
 	const text = "not tried: headgate-vip must be running on this host and on another one"
 	chains, _ := r.firewallChains(ctx) // checkForwarding reports this error
-	if closed := chains.Closed(firewall.Input); len(closed) > 0 {
+	if droppingChains := chains.DroppingByDefault(firewall.Input); len(droppingChains) > 0 {
 		listeners := slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS)
 		for _, l := range vipclient.DaemonListeners(r.Config) {
 			listeners = append(listeners, l.Address)
 		}
-		r.ok("%s. Make sure that TCP %s can pass %s", text, portList(listeners), shortList(closed))
+		r.ok("%s. Make sure that TCP %s can pass %s", text, portList(listeners), shortList(droppingChains))
 		return
 	}
 	r.ok(text)

@@ -96,7 +96,7 @@ func (r *checker) buildModel(ctx context.Context) (_ *compose.Result, defaults c
 // buildFrom adds the manifests, plugins and last good versions of this host to a snapshot, and builds the model.
 func (r *checker) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compose.Result, defaults config.IngressDefaults, err error) {
 	c := r.Config
-	var lastGoodObjects compose.Kept
+	var lastGoodObjects compose.PersistentState
 	var lastGoodSettings configmap.Kept
 	// Read the files with the permissions of the user who owns the state folder.
 	err = account.AsOwner(func() error {
@@ -122,7 +122,7 @@ func (r *checker) buildFrom(ctx context.Context, s *snapshot.Snapshot) (_ *compo
 	r.objects = s
 	c = configmap.Apply(c, s, lastGoodSettings, nil).Config
 	builder := compose.New(assemble.BuildOptions(c))
-	builder.Remember(lastGoodObjects)
+	builder.Restore(lastGoodObjects)
 	result := builder.Build(s, r.Host.Now())
 	// The daemon would have nginx validate new regular expressions. Here their validity is estimated instead. An invalid one brings back
 	// an object's last good version, whose expressions need a second round.

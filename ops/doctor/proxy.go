@@ -74,14 +74,14 @@ func (r *checker) checkProxy(ctx context.Context) {
 // reportMissingFeatures warns about settings that the installed nginx does not support, such as HTTP/3.
 func (r *checker) reportMissingFeatures(nginx nginxproc.Installation) {
 	for _, l := range assemble.MissingFeatures(r.Config, nginx.Features) {
-		r.warn("install "+l.Needed+"; or turn off "+l.Key, "%s is on, but %s does not support %s: it serves %s only",
-			l.Key, nginx.Binary, l.Feature, l.Served)
+		r.warn("install "+l.RequiredSoftware+"; or turn off "+l.Key, "%s is on, but %s does not support %s: it serves %s only",
+			l.Key, nginx.Binary, l.Feature, l.Fallback)
 	}
 }
 
 // warnOfDelayedHeaders reports a limitation of old nginx versions. `headgate check` omits it, because the configuration is not at fault.
 func (r *checker) warnOfDelayedHeaders(nginx nginxproc.Installation) {
-	if r.deep && nginx.DelaysHTTP2Headers() {
+	if r.isDoctor && nginx.DelaysHTTP2Headers() {
 		r.warn("if you serve gRPC or event streams, install nginx 1.23 or newer (Debian 13 has 1.26), or OpenResty 1.25 or newer",
 			"nginx %s delays HTTP/2 response headers until the body begins, so a gRPC client that waits for metadata hangs", nginx.Version)
 	}
@@ -103,7 +103,7 @@ func (r *checker) reportBinaryChoice(nginx nginxproc.Installation) {
 	}
 	others := strings.Join(nginx.Others, ", ")
 	switch nginx.Reason {
-	case nginxproc.IsSet:
+	case nginxproc.IsConfigured:
 		r.ok("%s is used and not %s: proxy.binary names it", nginx.Binary, others)
 	case nginxproc.IsCurrent:
 		r.warn("write proxy.binary, with the one that you want, and systemctl restart headgate-proxy headgate",
@@ -188,7 +188,7 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 func (r *checker) checkTestWorker(ctx context.Context, nginx nginxproc.Installation) {
 	trial := proxyupdate.Trial{Installation: nginx, User: r.Config.Proxy.User}
 	if nginxAccount, dropPrivileges := r.nginxUser(); dropPrivileges {
-		trial.As = &nginxAccount
+		trial.RunAs = &nginxAccount
 	}
 	lacking, err := trial.Run(ctx)
 	if err != nil {

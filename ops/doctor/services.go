@@ -30,15 +30,15 @@ func conflictingServices() []conflictingService {
 // checkConflictingServices looks for such programs, whether running or enabled at boot. checkListeners reports actual port conflicts.
 func (r *checker) checkConflictingServices(context.Context) {
 	linesBefore := len(r.lines)
-	names := r.pidsByName()
+	pids := r.pidsByName()
 	for _, s := range conflictingServices() {
 		_, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + s.unit))
 		switch {
-		case names[s.process] != 0 && s.takesVIPs && len(r.Config.VIP.All()) > 0:
+		case pids[s.process] != 0 && s.takesVIPs && len(r.Config.VIP.All()) > 0:
 			r.fail("systemctl disable --now "+s.unit, "%s runs (PID %d) and %s: two of them fight over one VIP",
-				s.process, names[s.process], s.effect)
-		case names[s.process] != 0:
-			r.warn("systemctl disable --now "+s.unit+", unless it is meant", "%s runs (PID %d): it %s", s.process, names[s.process], s.effect)
+				s.process, pids[s.process], s.effect)
+		case pids[s.process] != 0:
+			r.warn("systemctl disable --now "+s.unit+", unless it is meant", "%s runs (PID %d): it %s", s.process, pids[s.process], s.effect)
 		case err == nil: // The unit is enabled.
 			r.warn("systemctl disable "+s.unit+", unless it is meant", "%s starts when this host boots: it %s", s.unit, s.effect)
 		}

@@ -45,7 +45,7 @@ func (r *checker) checkOtherClusters(ctx context.Context) {
 
 // checkOtherCluster runs the kubeconfig checks for one additional cluster, and prefixes each line with the cluster's name.
 func (r *checker) checkOtherCluster(ctx context.Context, cluster config.Cluster) []Line {
-	other := &checker{Subject: r.Subject, deep: r.deep, endpointsCluster: cluster.Name}
+	other := &checker{Subject: r.Subject, isDoctor: r.isDoctor, endpointsCluster: cluster.Name}
 	other.Config.Kubeconfig = cluster.Kubeconfig
 	other.Config.Namespaces = clusters.WatchedNamespaces(&r.Config, cluster)
 	other.checkKubeconfig(ctx)

@@ -58,8 +58,8 @@ func (e *explainer) explainClusterChoice() {
 // hintHomeOnly adds a hint with the reason if the Service ignores the cluster weights and only uses the home cluster.
 func (e *explainer) hintHomeOnly() {
 	for b := range e.Result.Backends.All() {
-		if b.HomeOnly != "" && b.Upstream == model.UpstreamID(e.Upstream.ID) {
-			e.hint("only the home cluster serves this Service, because %s", b.HomeOnly)
+		if b.HomeOnlyReason != "" && b.Upstream == model.UpstreamID(e.Upstream.ID) {
+			e.hint("only the home cluster serves this Service, because %s", b.HomeOnlyReason)
 			return
 		}
 	}

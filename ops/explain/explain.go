@@ -209,8 +209,8 @@ type Proxy interface {
 // proxy alone.
 type DaemonState struct {
 	Listeners []model.Listener
-	// Opened are the sockets that the proxy has opened for Gateways. They are only used while Result is nil.
-	Opened []model.Listener
+	// GatewayListeners are the sockets that the proxy has opened for Gateways. They are only used while Result is nil.
+	GatewayListeners []model.Listener
 	// Settings hold the default profile.
 	Settings model.Settings
 	Result   *compose.Result // the routing model built from Snapshot; nil until the daemon has read the objects
@@ -224,7 +224,7 @@ type DaemonState struct {
 
 // Explain sends the proxy a probe for the request q and describes the result. If q is not a valid request, the error wraps ErrQuestion
 // or luapush.ErrInvalidProbe. If the proxy does not respond, the error wraps luapush.ErrUnreachable.
-func Explain(ctx context.Context, q Question, proxy Proxy, state DaemonState) (Explanation, error) {
+func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Explanation, error) {
 	request, err := q.parse()
 	if err != nil {
 		return Explanation{}, err

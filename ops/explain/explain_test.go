@@ -160,7 +160,7 @@ func TestUnavailableProviderIsShownWithTheResult(t *testing.T) {
 // goldenCase is a request together with the proxy's result for it. The expected explanation is in testdata/<name>.json.
 type goldenCase struct {
 	name        string
-	question    Question
+	question    Query
 	probeResult luapush.ProbeResult
 	peers       string
 	noObjects   bool // the daemon has not read any Kubernetes objects yet
@@ -171,7 +171,7 @@ func goldenCases() []goldenCase {
 	upstreamWith := func(endpointCount int) *luapush.UpstreamView {
 		return &luapush.UpstreamView{ID: "shop/cart/80", Known: true, Count: endpointCount, Algorithm: "round_robin"}
 	}
-	url := func(u string) Question { return Question{URL: u} }
+	url := func(u string) Query { return Query{URL: u} }
 	catchAllHost := ""
 	weighted := cartRoute()
 	weighted.Backends = []string{"shop/cart/80", "shop/new/80"}
@@ -212,7 +212,7 @@ func goldenCases() []goldenCase {
 		{name: "no-listener", question: url("http://shop.test:81/"), wantOutcome: Failure},
 		{name: "refused", question: url("http://shop.test/%zz"), probeResult: luapush.ProbeResult{Status: 400}, wantOutcome: Failure},
 		{
-			name: "method", question: Question{URL: "http://shop.test/", Method: "TRACE"}, probeResult: luapush.ProbeResult{Status: 405},
+			name: "method", question: Query{URL: "http://shop.test/", Method: "TRACE"}, probeResult: luapush.ProbeResult{Status: 405},
 			wantOutcome: Failure,
 		},
 		{
@@ -246,7 +246,7 @@ func goldenCases() []goldenCase {
 			probeResult: luapush.ProbeResult{Status: 503, Router: routerResult("shop.test", &broken, nil)},
 		},
 		{
-			name: "too-large", question: Question{URL: "http://shop.test/cart", Method: "PUT", Header: []string{"Content-Length: 99999999"}},
+			name: "too-large", question: Query{URL: "http://shop.test/cart", Method: "PUT", Header: []string{"Content-Length: 99999999"}},
 			wantOutcome: Failure,
 			probeResult: luapush.ProbeResult{Status: 413, Router: routerResult("shop.test", cartRoute(), nil)},
 		},
@@ -340,31 +340,31 @@ func TestExplanationSurvivesJSON(t *testing.T) {
 func TestProbeIsBuiltFromQuestion(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		q    Question
+		q    Query
 		want luapush.Probe
 	}{
-		{"plain", Question{URL: "http://shop.test"}, luapush.Probe{
+		{"plain", Query{URL: "http://shop.test"}, luapush.Probe{
 			Client: netip.MustParseAddrPort("192.0.2.1:50000"), Listener: netip.MustParseAddrPort("192.0.2.1:80"),
 			Method: "GET", Target: "/", Header: []string{"Host: shop.test"},
 		}},
-		{"tls, with port and fragment", Question{URL: "HTTPS://Shop.test:8443/a%2Fb?c#d", Method: "PUT", Client: "10.0.0.9"}, luapush.Probe{
+		{"tls, with port and fragment", Query{URL: "HTTPS://Shop.test:8443/a%2Fb?c#d", Method: "PUT", Client: "10.0.0.9"}, luapush.Probe{
 			TLS: true, ServerName: "Shop.test", Client: netip.MustParseAddrPort("10.0.0.9:50000"),
 			Listener: netip.MustParseAddrPort("10.1.1.1:8443"),
 			Method:   "PUT", Target: "/a%2Fb?c", Header: []string{"Host: Shop.test:8443"},
 		}},
-		{"default port is left out", Question{URL: "https://shop.test:443?x", Header: []string{"A: b"}}, luapush.Probe{
+		{"default port is left out", Query{URL: "https://shop.test:443?x", Header: []string{"A: b"}}, luapush.Probe{
 			TLS: true, ServerName: "shop.test", Client: netip.MustParseAddrPort("192.0.2.1:50000"),
 			Listener: netip.MustParseAddrPort("192.0.2.1:443"),
 			Method:   "GET", Target: "/?x", Header: []string{"Host: shop.test", "A: b"},
 		}},
 		{
-			"an address has no SNI", Question{URL: "https://[2001:db8::7]/", Client: "2001:db8::9", Header: []string{"host: a", "HOST: b"}},
+			"an address has no SNI", Query{URL: "https://[2001:db8::7]/", Client: "2001:db8::9", Header: []string{"host: a", "HOST: b"}},
 			luapush.Probe{
 				TLS: true, Client: netip.MustParseAddrPort("[2001:db8::9]:50000"), Listener: netip.MustParseAddrPort("[2001:db8::1]:443"),
 				Method: "GET", Target: "/", Header: []string{"host: a", "HOST: b"},
 			},
 		},
-		{"another target", Question{URL: "http://shop.test/x", Target: "*"}, luapush.Probe{
+		{"another target", Query{URL: "http://shop.test/x", Target: "*"}, luapush.Probe{
 			Client: netip.MustParseAddrPort("192.0.2.1:50000"), Listener: netip.MustParseAddrPort("192.0.2.1:80"),
 			Method: "GET", Target: "*", Header: []string{"Host: shop.test"},
 		}},
@@ -383,24 +383,24 @@ func TestProbeIsBuiltFromQuestion(t *testing.T) {
 
 func TestInvalidQuestionsAreRejected(t *testing.T) {
 	for _, c := range []struct {
-		q    Question
+		q    Query
 		want string
 	}{
-		{Question{URL: "shop.test/cart"}, "write a URL such as"},
-		{Question{URL: "ftp://shop.test/"}, "write a URL such as"},
-		{Question{URL: "http:///cart"}, "has no host"},
-		{Question{URL: "http://:80/cart"}, "has no host"},
-		{Question{URL: "http://a:b@shop.test/"}, "credentials"},
-		{Question{URL: "http://shop.test:0/"}, "port from 1 to 65535"},
-		{Question{URL: "http://shop.test:70000/"}, "port from 1 to 65535"},
-		{Question{URL: "http://shop.test:http/"}, "port from 1 to 65535"},
-		{Question{URL: "http://shop.test/", Header: []string{"x"}}, "write 'Name: value'"},
-		{Question{URL: "http://shop.test/", Header: []string{"x: y\r\nz: a"}}, "line end"},
-		{Question{URL: "http://shop.test/a\nb"}, "line end"},
-		{Question{URL: "http://shop.test\n/"}, "line end"},
-		{Question{URL: "http://shop.test/", Method: "GET\r"}, "line end"},
-		{Question{URL: "http://shop.test/", Client: "shop.test"}, "IP address"},
-		{Question{URL: "http://shop.test/", Client: "fe80::1%eth0"}, "IP address"},
+		{Query{URL: "shop.test/cart"}, "write a URL such as"},
+		{Query{URL: "ftp://shop.test/"}, "write a URL such as"},
+		{Query{URL: "http:///cart"}, "has no host"},
+		{Query{URL: "http://:80/cart"}, "has no host"},
+		{Query{URL: "http://a:b@shop.test/"}, "credentials"},
+		{Query{URL: "http://shop.test:0/"}, "port from 1 to 65535"},
+		{Query{URL: "http://shop.test:70000/"}, "port from 1 to 65535"},
+		{Query{URL: "http://shop.test:http/"}, "port from 1 to 65535"},
+		{Query{URL: "http://shop.test/", Header: []string{"x"}}, "write 'Name: value'"},
+		{Query{URL: "http://shop.test/", Header: []string{"x: y\r\nz: a"}}, "line end"},
+		{Query{URL: "http://shop.test/a\nb"}, "line end"},
+		{Query{URL: "http://shop.test\n/"}, "line end"},
+		{Query{URL: "http://shop.test/", Method: "GET\r"}, "line end"},
+		{Query{URL: "http://shop.test/", Client: "shop.test"}, "IP address"},
+		{Query{URL: "http://shop.test/", Client: "fe80::1%eth0"}, "IP address"},
 	} {
 		err := c.q.Check()
 		if !errors.Is(err, ErrQuestion) || !strings.Contains(err.Error(), c.want) {
@@ -410,7 +410,7 @@ func TestInvalidQuestionsAreRejected(t *testing.T) {
 }
 
 func TestUnreachableProxyIsAnError(t *testing.T) {
-	_, err := Explain(t.Context(), Question{URL: "http://shop.test/"}, &fakeProxy{err: luapush.ErrUnreachable}, testDaemonState())
+	_, err := Explain(t.Context(), Query{URL: "http://shop.test/"}, &fakeProxy{err: luapush.ErrUnreachable}, testDaemonState())
 	if !errors.Is(err, luapush.ErrUnreachable) {
 		t.Error(err)
 	}
@@ -426,7 +426,7 @@ func FuzzQuestion(f *testing.F) {
 	}
 	f.Add("http://a/", "GET / HTTP/1.1\r\n", "A: b\n\nGET /")
 	f.Fuzz(func(t *testing.T, url, method, header string) {
-		q := Question{URL: url, Method: method, Header: []string{header}}
+		q := Query{URL: url, Method: method, Header: []string{header}}
 		p, err := q.parse()
 		if err != nil {
 			if !errors.Is(err, ErrQuestion) {

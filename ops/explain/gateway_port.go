@@ -170,17 +170,17 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	if len(ports) == 0 {
 		return nil
 	}
-	number := cmp.Or(e.input.port, defaultPort(scheme))
+	wantedPort := cmp.Or(e.input.port, defaultPort(scheme))
 	rank := func(port *model.Port) hostMatch {
 		match := e.gatewayHostMatch(port, name)
-		if port.Address.Port() == number && match > catchAllListener {
+		if port.Address.Port() == wantedPort && match > catchAllListener {
 			return match + routeNamesHost // a bonus, so that the URL's port number beats all other numbers
 		}
 		return match
 	}
 	best := slices.MaxFunc(ports, func(a, b *model.Port) int { return cmp.Compare(rank(a), rank(b)) })
 	// A destination address from the user leaves no choice if only Gateways use it, or if the best port has the requested number.
-	fixedByAddress := e.targetsGatewayOnlyAddress() || e.input.destination.IsValid() && best.Address.Port() == number
+	fixedByAddress := e.targetsGatewayOnlyAddress() || e.input.destination.IsValid() && best.Address.Port() == wantedPort
 	chosen, _ := e.listenerOf(best, name)
 	bestMatch := e.gatewayHostMatch(best, name)
 	if best.Shared && bestMatch == routeNamesHost && e.ingressHostMatch(best, name) == routeNamesHost {
@@ -190,14 +190,14 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 	if _, configured := e.input.chooseListener(e.Listeners); configured && !fixedByAddress && e.ingressHostMatch(best, name) >= bestMatch {
 		best = nil
 		chosen = ""
-	} else if best.Address.Port() != number {
+	} else if best.Address.Port() != wantedPort {
 		e.hint("the URL names no port; this is the way on port %d", best.Address.Port())
 	}
 	// Tell the user about other addresses that match equally well.
 	var alternatives []string
 	for _, port := range ports {
 		id, _ := e.listenerOf(port, name)
-		if id != chosen && !port.Shared && port.Address.Port() == number && bestMatch > catchAllListener &&
+		if id != chosen && !port.Shared && port.Address.Port() == wantedPort && bestMatch > catchAllListener &&
 			e.gatewayHostMatch(port, name) == bestMatch {
 			alternatives = append(alternatives, fmt.Sprintf("%s (%s)", port.Address.Addr(), id.Describe()))
 		}
@@ -233,10 +233,10 @@ func (e *explainer) findListener() (l model.Listener, port *model.Port, ok bool)
 // findListenerWithoutModel is used until the daemon has read the Kubernetes objects. At that time the daemon knows the proxy's
 // sockets, but not which Gateways use them.
 func (e *explainer) findListenerWithoutModel() (l model.Listener, ok bool) {
-	all := slices.Concat(e.Listeners, e.Opened)
+	all := slices.Concat(e.Listeners, e.GatewayListeners)
 	destination := e.input.destination
 	if !destination.IsValid() {
-		if len(e.Opened) > 0 {
+		if len(e.GatewayListeners) > 0 {
 			e.hint("until then, only --address leads to the VIP of a Gateway for certain")
 		}
 		return e.input.chooseListener(all)

@@ -18,7 +18,7 @@ import (
 const NotForwarded Reason = "NotForwarded"
 
 // parsePortURL parses the argument of a command such as `headgate explain tcp://192.0.2.20:53`. hostPort is the text after "://".
-func (q Question) parsePortURL(transport model.Transport, hostPort string) (parsedQuestion, error) {
+func (q Query) parsePortURL(transport model.Transport, hostPort string) (parsedQuestion, error) {
 	p := parsedQuestion{transport: transport}
 	if err := p.parseAuthority(strings.TrimSuffix(hostPort, "/")); err != nil || p.port == 0 {
 		return p, invalidQuestion("%q: write an address and a port, such as %s://192.0.2.20:53", q.URL, transport)

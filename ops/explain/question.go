@@ -13,8 +13,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// Question is the input of `headgate explain`. It describes the request or connection that the user wants explained.
-type Question struct {
+// Query is the input of `headgate explain`. It describes the request or connection that the user wants explained.
+type Query struct {
 	// URL is an http:// or https:// URL, whose path and query are sent unchanged. For a TCP or UDP service, it has a form such as
 	// tcp://192.0.2.20:53.
 	URL string `json:"url"`
@@ -48,7 +48,7 @@ func placeholderIP(sameFamilyAs netip.Addr) netip.Addr {
 }
 
 // Check validates q without contacting the daemon or the proxy.
-func (q Question) Check() error {
+func (q Query) Check() error {
 	_, err := q.parse()
 	return err
 }
@@ -70,7 +70,7 @@ type parsedQuestion struct {
 	transport model.Transport // "" for HTTP
 }
 
-func (q Question) parse() (parsedQuestion, error) {
+func (q Query) parse() (parsedQuestion, error) {
 	scheme, rest, found := strings.Cut(q.URL, "://")
 	if t := model.Transport(strings.ToLower(scheme)); t == model.TCP || t == model.UDP {
 		return q.parsePortURL(t, rest)
@@ -222,14 +222,14 @@ func (p parsedQuestion) chooseListener(all []model.Listener) (l model.Listener, 
 		return model.Listener{}, false
 	}
 	penalty := func(l model.Listener) int {
-		r := 0
+		points := 0
 		if l.Address.Port() != defaultPort(p.scheme) {
-			r += 2
+			points += 2
 		}
 		if l.Address.Addr().Is4() != p.client.Is4() {
-			r++
+			points++
 		}
-		return r
+		return points
 	}
 	return slices.MinFunc(found, func(a, b model.Listener) int { return penalty(a) - penalty(b) }), true
 }

@@ -11,7 +11,7 @@ import (
 // WithDNSLookup then calls explain again for each address of the name, until it finds a service. If it finds none, it returns the
 // guess, because the name may point to a router in front of this host.
 func WithDNSLookup(
-	q Question, explain func(Question) (Explanation, error), lookup func(name string) ([]netip.Addr, error),
+	q Query, explain func(Query) (Explanation, error), lookup func(name string) ([]netip.Addr, error),
 ) (Explanation, error) {
 	guess, err := explain(q)
 	if err != nil || guess.Unresolved == "" {

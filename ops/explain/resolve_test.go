@@ -12,9 +12,9 @@ func TestDNSLookupSelectsTCPService(t *testing.T) {
 	explanationByAddress := map[string]Explanation{
 		"": {Listener: "a guess", Unresolved: "db.test"}, "192.0.2.1": {Reason: NoListener}, "192.0.2.2": {Listener: "db"},
 	}
-	fakeExplain := func(q Question) (Explanation, error) { return explanationByAddress[q.Address], nil }
+	fakeExplain := func(q Query) (Explanation, error) { return explanationByAddress[q.Address], nil }
 	for wantListener, resolvedAddress := range map[string]string{"db": "::ffff:192.0.2.2", "a guess": "192.0.2.1"} {
-		got, err := WithDNSLookup(Question{URL: "tcp://db.test:5432", Client: "10.0.0.1"}, fakeExplain, func(string) ([]netip.Addr, error) {
+		got, err := WithDNSLookup(Query{URL: "tcp://db.test:5432", Client: "10.0.0.1"}, fakeExplain, func(string) ([]netip.Addr, error) {
 			return []netip.Addr{netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr(resolvedAddress)}, nil
 		})
 		if err != nil || got.Listener != wantListener || len(got.Hints) != 1 {

@@ -54,8 +54,8 @@ func fillUsedBy(vips []VIP, leases []ipam.Lease) {
 		}
 	}
 	for i := range vips {
-		for _, withInterface := range vips[i].Addresses {
-			address, _, _ := strings.Cut(withInterface, "/")
+		for _, addressWithPrefix := range vips[i].Addresses {
+			address, _, _ := strings.Cut(addressWithPrefix, "/")
 			vips[i].UsedBy = append(vips[i].UsedBy, users[address]...)
 		}
 		slices.Sort(vips[i].UsedBy)
@@ -79,7 +79,7 @@ func rankCandidates(v speaker.VIPStatus, self election.Host, hosts map[election.
 			})
 			continue
 		case view.Host == self:
-			reason = v.Why // the exact obstacle, such as a link that is down, is only known for this host
+			reason = v.Obstacle // the exact obstacle, such as a link that is down, is only known for this host
 		default:
 			reason = "it cannot take the address; 'headgate vip status' there says why"
 		}

@@ -96,12 +96,12 @@ func startStubServer(reply response) *stubServer {
 // run executes the test case. It returns the unmet expectations, and the lines that the plugin wrote to nginx's error log.
 func (t *caseRunner) run(ctx context.Context, g gateway) (differences, logged []string) {
 	// No request is sent if the plugin's configuration was rejected, or if the case expects it to be rejected.
-	if refusals := t.configErrors(g.problems); t.Expect.Problem != "" && !slices.ContainsFunc(refusals, containing(t.Expect.Problem)) {
-		return append(refusals, fmt.Sprintf("expected a problem with %q", t.Expect.Problem)), nil
+	if configErrors := t.configErrors(g.problems); t.Expect.Problem != "" && !slices.ContainsFunc(configErrors, containing(t.Expect.Problem)) {
+		return append(configErrors, fmt.Sprintf("expected a problem with %q", t.Expect.Problem)), nil
 	} else if t.Expect.Problem != "" {
 		return nil, nil
-	} else if len(refusals) > 0 {
-		return refusals, nil
+	} else if len(configErrors) > 0 {
+		return configErrors, nil
 	}
 	if err := t.awaitTask(ctx, g); err != nil {
 		return []string{err.Error()}, t.readPluginLog(g.errorLog)

@@ -70,11 +70,11 @@ func Run(ctx context.Context, proxy config.Proxy, start StartGateway, suites []*
 // reads both manifests and plugins from dir.
 func gatewayConfig(ctx context.Context, proxy config.Proxy, dir string) (config.Config, netip.AddrPort, error) {
 	c := config.Default()
-	free, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	portProbe, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
 	if err != nil {
 		return c, netip.AddrPort{}, fmt.Errorf("find a free port: %w", err)
 	}
-	address := free.Addr().(*net.TCPAddr).AddrPort()
+	address := portProbe.Addr().(*net.TCPAddr).AddrPort()
 	c.Proxy = proxy
 	c.Manifests = []string{dir}
 	c.PluginDir = dir
@@ -85,7 +85,7 @@ func gatewayConfig(ctx context.Context, proxy config.Proxy, dir string) (config.
 	c.TrustedProxies = []netip.Prefix{netip.PrefixFrom(netip.MustParseAddr(proxyAddress), 32)}
 	c.Headers.RealIP = true
 	c.Headers.ForwardedFor = clientHeader
-	return c, address, free.Close()
+	return c, address, portProbe.Close()
 }
 
 // pluginLoadError returns an error for the first plugin that the proxy could not load, or nil.

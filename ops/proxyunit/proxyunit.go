@@ -189,11 +189,11 @@ func (u *Proxy) RepairFolders() error {
 // Stop ends nginx. If systemd is about to start the unit again, the workers keep serving until Start takes over their listeners.
 func (u *Proxy) Stop(ctx context.Context) error {
 	// systemd also runs this command during a restart and after a crash. In both cases, isFinalStop is false.
-	stop, err := nginxproc.Stopping(ctx, assemble.ProxyUnit)
+	isFinalStop, err := nginxproc.Stopping(ctx, assemble.ProxyUnit)
 	if err != nil {
 		u.log.Warn("cannot query systemd: assuming a stop", "err", err)
 	}
-	if stop || err != nil {
+	if isFinalStop || err != nil {
 		return u.nginx.Quit(ctx)
 	}
 	return u.nginx.KillMaster(ctx)

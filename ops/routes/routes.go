@@ -117,9 +117,9 @@ func (t Table) countEndpoints(id model.UpstreamID) int {
 
 // unavailableReason returns why the route responds with an error, or "" if it works.
 func (t Table) unavailableReason(r *model.Route) string {
-	served := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return t.countEndpoints(b.Upstream) > 0 })
+	hasEndpoints := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return t.countEndpoints(b.Upstream) > 0 })
 	// Missing endpoints do not matter if the gateway generates the response itself, as it does for a redirect.
-	if r.Unavailable == "" && len(r.Backends) > 0 && !served && !r.RespondsItself() {
+	if r.Unavailable == "" && len(r.Backends) > 0 && !hasEndpoints && !r.RespondsItself() {
 		return "its Service has no ready endpoints"
 	}
 	return r.Unavailable

@@ -178,7 +178,7 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 				service.Ready++
 			}
 		}
-		blockedReason = cmp.Or(blockedReason, build.Blocked(stream, backend.Upstream))
+		blockedReason = cmp.Or(blockedReason, build.AdviceIfBlocked(stream, backend.Upstream))
 		if len(peers) == 0 {
 			refusedWeight += backend.Weight
 		}

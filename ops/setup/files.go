@@ -138,10 +138,10 @@ func WriteCredentials(path string, text []byte, policy OverwritePolicy) (backup 
 // LoadOrCreateSecret reads the gossip secret, the shared key with which headgate hosts authenticate each other. If the file is
 // missing, it generates a secret and stores it there.
 func LoadOrCreateSecret(path string) (secret gossip.Secret, created bool, err error) {
-	found, err := gossip.ReadSecretFile(path)
+	secrets, err := gossip.ReadSecretFile(path)
 	switch {
 	case err == nil:
-		return found[0], false, nil // the first secret in the file is the active one
+		return secrets[0], false, nil // the first secret in the file is the active one
 	case !errors.Is(err, fs.ErrNotExist):
 		return gossip.Secret{}, false, err
 	}
@@ -152,9 +152,9 @@ func LoadOrCreateSecret(path string) (secret gossip.Secret, created bool, err er
 // InstallSecret stores the gossip secret that `headgate join` got from another host. If the file holds a different secret, the policy
 // decides: Replace backs it up first, and KeepExisting returns ErrExists.
 func InstallSecret(path string, secret gossip.Secret, policy OverwritePolicy) error {
-	found, err := gossip.ReadSecretFile(path)
+	secrets, err := gossip.ReadSecretFile(path)
 	switch {
-	case err == nil && found[0].ID() == secret.ID(): // the file's first (active) secret is already the right one
+	case err == nil && secrets[0].ID() == secret.ID(): // the file's first (active) secret is already the right one
 		return grantGroupRead(path)
 	case errors.Is(err, fs.ErrNotExist):
 		return writeGossipSecret(path, secret)

@@ -72,7 +72,7 @@ func topLevelPolicies(c config.Config) []edgepolicy.Default {
 func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default) {
 	for _, p := range entries {
 		// Use is the "namespace/name" of the EdgePolicy.
-		d := edgepolicy.Default{Use: objectKeys(p.Use)[0], Namespaces: p.Namespaces}
+		d := edgepolicy.Default{Policy: objectKeys(p.Use)[0], Namespaces: p.Namespaces}
 		for _, target := range p.Targets {
 			d.Targets = append(d.Targets, claim.ParseTarget(target))
 		}

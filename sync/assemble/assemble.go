@@ -220,9 +220,9 @@ func MissingFeatures(c config.Config, features nginxproc.Features) (missing []Mi
 
 // MissingFeature describes a configuration key that is turned on although the installed nginx does not support its feature.
 type MissingFeature struct {
-	Key, Feature string
-	Served       string // the protocols or responses that clients get instead, such as "HTTP/1.1 and HTTP/2"
-	Needed       string // the software that would provide the feature
+	Key, Feature     string
+	Fallback         string // the protocols or responses that clients get instead, such as "HTTP/1.1 and HTTP/2"
+	RequiredSoftware string // the software that would provide the feature
 }
 
 // LossGuard returns the limits of the loss guard, which keeps serving objects for a while if many of them vanish at once.
@@ -243,16 +243,16 @@ func SourceIdentity(c config.Config) string {
 	return "manifests " + strings.Join(c.Manifests, ",")
 }
 
-// FolderSigns converts the health of the manifest folders into the input of the loss guard.
-func FolderSigns(h manifests.Health) lossguard.SourceHealth {
-	return lossguard.SourceHealth{Healthy: h.Healthy, LastFault: h.Troubled, FaultReason: h.Trouble, Listed: h.Listed}
+// FolderSourceHealth converts the health of the manifest folders into the input of the loss guard.
+func FolderSourceHealth(h manifests.Health) lossguard.SourceHealth {
+	return lossguard.SourceHealth{Healthy: h.Healthy, LastFault: h.LastFault, FaultReason: h.FaultReason, Listed: h.Listed}
 }
 
-// ClusterSigns converts the health of the cluster connection into the input of the loss guard.
-func ClusterSigns(h kubewatch.Health) lossguard.SourceHealth {
+// ClusterSourceHealth converts the health of the cluster connection into the input of the loss guard.
+func ClusterSourceHealth(h kubewatch.Health) lossguard.SourceHealth {
 	// An error about the kubeconfig makes the source unhealthy, even while the existing connection works.
 	return lossguard.SourceHealth{
-		Healthy: h.Healthy && h.Kubeconfig == "", IsRemote: true, LastFault: h.Troubled, FaultReason: h.Trouble, Listed: h.Listed,
+		Healthy: h.Healthy && h.Kubeconfig == "", IsRemote: true, LastFault: h.LastFault, FaultReason: h.FaultReason, Listed: h.Listed,
 	}
 }
 

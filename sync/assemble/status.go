@@ -58,7 +58,7 @@ func StatusWithoutCertificates(base admin.Status, reports Reports) admin.Status 
 	status.Ready = loop.Ready
 	status.LastKnownGood = loop.LastKnownGood
 	status.Error = errorText(loop.Err)
-	status.Rival = loop.OtherDaemon
+	status.RivalDaemon = loop.OtherDaemon
 	status.TooLarge = loop.TooLarge
 	status.StateLog = admin.StateLog{Revision: reports.LogRevision, SizeBytes: reports.LogBytes, Error: errorText(loop.LogErr)}
 	status.Passes = loop.Passes

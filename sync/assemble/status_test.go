@@ -65,7 +65,7 @@ func TestStatus(t *testing.T) {
 			DictCapacityBytes: 100, DictFreeBytes: 40,
 		},
 		StateLog: admin.StateLog{Revision: 6, SizeBytes: 1000, Error: "disk"},
-		Ready:    true, Error: "push", Rival: "r", TooLarge: []string{"host/x"},
+		Ready:    true, Error: "push", RivalDaemon: "r", TooLarge: []string{"host/x"},
 		Counts:     admin.Counts{Hosts: 2, Routes: 3, Upstreams: 1, Peers: 1, Certificates: 2},
 		LastReload: &admin.Reload{Time: now, Reasons: []string{"first-start"}, Error: "no"},
 		Reloads:    map[string]uint64{"first-start": 1}, Passes: 3, Pushes: 2, Failures: 1,

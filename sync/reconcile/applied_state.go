@@ -32,9 +32,9 @@ type StateSnapshot struct {
 // ErrBusy means that the loop did not respond in time.
 var ErrBusy = errors.New("the loop is busy with a pass, or does not run: ask again")
 
-// Moment returns the loop's state at this moment. Run's goroutine makes the copy between two reconciliation passes.
+// CurrentState returns the loop's state at this moment. Run's goroutine makes the copy between two reconciliation passes.
 // If ctx ends first, the error is ErrBusy.
-func (l *Loop) Moment(ctx context.Context) (StateSnapshot, error) {
+func (l *Loop) CurrentState(ctx context.Context) (StateSnapshot, error) {
 	reply := make(chan StateSnapshot, 1) // buffered, so that the loop never waits for the caller
 	select {
 	case l.snapshotRequests <- reply:
@@ -55,9 +55,9 @@ func (l *Loop) copyState() StateSnapshot {
 	// Copy the maps that describe nginx's shared memory, because the loop keeps changing them.
 	state.Applied.Pointers = maps.Clone(l.applied.Pointers)
 	state.Applied.Bodies = maps.Clone(l.applied.Bodies)
-	if l.result != nil {
-		state.State = l.encoder.Encode(l.result.Model)
-		state.Problems = l.result.Problems
+	if l.lastBuild != nil {
+		state.State = l.encoder.Encode(l.lastBuild.Model)
+		state.Problems = l.lastBuild.Problems
 	}
 	if l.cfg.Resolver != nil {
 		state.Resolutions = l.cfg.Resolver.Resolutions()

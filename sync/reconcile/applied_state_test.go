@@ -16,7 +16,7 @@ import (
 func TestMoment(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a b")
-		state, err := env.loop.Moment(t.Context())
+		state, err := env.loop.CurrentState(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -41,7 +41,7 @@ func TestMoment(t *testing.T) {
 
 func TestMomentOfALoopThatDoesNotRun(t *testing.T) {
 	withStoppedLoop(t, func(ctx context.Context, env *loopTestEnv) {
-		if _, err := env.loop.Moment(ctx); !errors.Is(err, ErrBusy) || !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := env.loop.CurrentState(ctx); !errors.Is(err, ErrBusy) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%v", err)
 		}
 	})

@@ -47,15 +47,15 @@ func (l *Loop) describePendingWork() string {
 		return ""
 	case l.search != nil:
 		return "nginx has rejected the configuration, and the setting at fault is being searched for"
-	case len(l.pace.throttled) > 0 || len(l.ports.throttled) > 0:
+	case len(l.reloadLimiter.throttled) > 0 || len(l.ports.throttled) > 0:
 		return "new settings or ports wait for their turn to reload nginx"
-	case l.result == nil || !l.retry.due().IsZero(): // the pass ended early without an error, and is repeated later
+	case l.lastBuild == nil || !l.retry.due().IsZero(): // the pass ended early without an error, and is repeated later
 		return "the sync run waits for Secrets, ConfigMaps, DNS answers or probes"
 	case time.Now().Before(l.conflict.until()):
 		return "another daemon has pushed to the proxy"
-	case l.cfg.Resolver != nil && hasUnresolvedNames(l.composed, l.result.ExternalNames):
+	case l.cfg.Resolver != nil && hasUnresolvedNames(l.builtSnapshot, l.lastBuild.ExternalNames):
 		return "external names are being resolved"
-	case l.cfg.Providers != nil && provider.Pending(l.result.Providers):
+	case l.cfg.Providers != nil && provider.Pending(l.lastBuild.Providers):
 		return "the keys of identity providers are being fetched"
 	case l.cfg.Reachability != nil && l.cfg.Reachability.Waiting():
 		return "new ways to pods are being probed"

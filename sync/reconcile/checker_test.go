@@ -68,7 +68,7 @@ func TestVerdictsReachTheProxy(t *testing.T) {
 		checker.changed <- struct{}{}
 		env.settle()
 		env.expectHostsAndEvents("a z-down-a", "push")
-		m, err := env.loop.Moment(t.Context())
+		m, err := env.loop.CurrentState(t.Context())
 		if err != nil || len(m.Verdicts) != 1 {
 			t.Errorf("the loop reports the verdicts %v, %v", m.Verdicts, err)
 		}

@@ -308,9 +308,9 @@ func (s fakeControlClient) Push(_ context.Context, p luapush.Push) (uint64, erro
 			s.dict.pointers[r.Key] = string(r.Value)
 		case luastate.OpRevision:
 			s.dict.revision, s.pusher = p.Revision, s.name
-		case luastate.OpDelete:
+		case luastate.OpDeletePointer:
 			delete(s.dict.pointers, r.Key)
-		case luastate.OpDrop:
+		case luastate.OpDeleteBody:
 			delete(s.dict.bodies, r.Key)
 		}
 	}

@@ -68,7 +68,7 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 		}
 		env.updateAndExpect("tls-1")
 		// The loop's state snapshot must not expose the files and keys in Applied.
-		m, err := env.loop.Moment(t.Context())
+		m, err := env.loop.CurrentState(t.Context())
 		if err != nil || m.Applied.Config.Files != nil || m.Applied.Config.Identities != nil {
 			t.Errorf("%v %v %v", m.Applied.Config.Files, m.Applied.Config.Identities, err)
 		}

@@ -87,7 +87,7 @@ type Proxy interface {
 	// HandOver detects an upgrade of nginx's binary, and reports whether a new master process has just taken over.
 	HandOver(context.Context) (bool, error)
 	// DrainingGenerations returns how many earlier configurations still have connections, and the limit.
-	DrainingGenerations() (now, most int)
+	DrainingGenerations() (count, limit int)
 }
 
 // Control is the client of nginx's control socket. *luapush.Client implements it.
@@ -205,13 +205,13 @@ type Loop struct {
 	// Only Run's goroutine uses the fields below.
 	nextStatus       Status             // working copy that publish stores in status
 	applied          plan.Applied       // the last known state of nginx
-	stale            bool               // applied may be outdated, and must be read from nginx again
+	appliedIsStale   bool               // applied may be outdated, and must be read from nginx again
 	servedProfiles   []model.Profile    // used by the last pushed state; nil before the first push
 	servedDeps       profileDeps        // the objects that servedProfiles refer to
 	revision         uint64             // the highest revision used so far
 	stateLogInSync   bool               // the state log matches nginx's state
-	result           *compose.Result    // nil before the first build
-	composed         *snapshot.Snapshot // the snapshot of the last build
+	lastBuild        *compose.Result    // nil before the first build
+	builtSnapshot    *snapshot.Snapshot // the snapshot of the last build
 	storedConfig     storedConfig       // the contents of Config.AppliedFile
 	rejectedProfiles map[string]bool    // names of the profiles that nginx does not accept
 	failedReload     reloadBackoff      // delays another attempt after a failed reload
@@ -225,7 +225,7 @@ type Loop struct {
 	debounce         debouncer
 	retry            retrySchedule
 	conflict         daemonConflict // the backoff while a second daemon pushes to the same nginx
-	pace             reloadLimiter  // limits how often a namespace may cause a reload
+	reloadLimiter    reloadLimiter  // limits how often a namespace may cause a reload
 	ports            portTracker    // which listener ports this host can open
 	// wantedSecrets caches the last request for Secrets, so that a changed endpoint does not repeat it.
 	wantedSecrets wantedSecrets
@@ -245,7 +245,7 @@ func New(cfg Config) *Loop {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	l := &Loop{
-		cfg: cfg, log: cfg.Log, encoder: luastate.NewEncoder(), stale: true,
+		cfg: cfg, log: cfg.Log, encoder: luastate.NewEncoder(), appliedIsStale: true,
 		snapshotRequests:    make(chan chan StateSnapshot),
 		reconfigureRequests: make(chan reconfigureRequest),
 		catchUpRequests:     make(chan chan catchUpResult),
@@ -322,11 +322,11 @@ func (l *Loop) Run(ctx context.Context) error {
 // checkCertificateValidity requests a pass when a certificate becomes valid or expires, because a hostname may then need a different
 // certificate.
 func (l *Loop) checkCertificateValidity(now time.Time) {
-	if l.result == nil {
+	if l.lastBuild == nil {
 		return
 	}
 	// CertificatesChange is the next such time according to the last build. Request only one pass for it.
-	if at := l.result.CertificatesChange; !at.IsZero() && !now.Before(at) && !at.Equal(l.certificatesChanged) {
+	if at := l.lastBuild.CertificatesChange; !at.IsZero() && !now.Before(at) && !at.Equal(l.certificatesChanged) {
 		l.certificatesChanged = at
 		l.debounce.noteChange(now)
 	}
@@ -406,7 +406,7 @@ func (l *Loop) runPass(ctx context.Context, now time.Time) error {
 		l.nextStatus.Err = err
 		return err
 	}
-	l.stale = true
+	l.appliedIsStale = true
 	if errors.Is(err, errOtherDaemon) {
 		// The conflict has been logged, and has a back-off of its own.
 		l.retry.scheduleAfter(time.Now(), time.Until(l.conflict.until()))

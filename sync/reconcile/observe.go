@@ -27,7 +27,7 @@ func (l *Loop) observe(ctx context.Context) {
 		return // nginx has no free connection, but it is alive and has kept its state
 	}
 	if err != nil {
-		if !l.stale && l.nextStatus.Synced { // warn only once, and not during start-up
+		if !l.appliedIsStale && l.nextStatus.Synced { // warn only once, and not during start-up
 			l.log.Warn("proxy does not answer", "err", err)
 		}
 		l.noteUnreachable()
@@ -37,10 +37,10 @@ func (l *Loop) observe(ctx context.Context) {
 		l.debounce.noteChange(time.Now())
 		return
 	}
-	if l.stale || l.matchesApplied(observed) {
+	if l.appliedIsStale || l.matchesApplied(observed) {
 		return
 	}
-	l.stale = true
+	l.appliedIsStale = true
 	l.debounce.noteChange(time.Now())
 }
 
@@ -52,7 +52,7 @@ func (l *Loop) handOver(ctx context.Context) {
 		l.log.Warn("proxy not handed over", "err", err)
 	}
 	if switched {
-		l.stale = true
+		l.appliedIsStale = true
 		l.applied.Known = false
 		l.debounce.noteChange(time.Now())
 	}
@@ -60,8 +60,8 @@ func (l *Loop) handOver(ctx context.Context) {
 
 // noteUnreachable marks the applied state as stale. The first time, it schedules a pass, because nginx may have been restarted.
 func (l *Loop) noteUnreachable() {
-	first := !l.stale
-	l.stale = true
+	first := !l.appliedIsStale
+	l.appliedIsStale = true
 	if first {
 		l.debounce.noteChange(time.Now())
 	}
@@ -87,7 +87,7 @@ func (l *Loop) detectConflict(observed luapush.State) bool {
 	if observed.Boot != l.applied.BootID || observed.Revision == l.applied.Revision || !l.isOtherDaemon(observed.Pusher) {
 		return false
 	}
-	l.stale = true
+	l.appliedIsStale = true
 	l.applied.Known = false
 	l.applied.Revision = observed.Revision
 	l.backOffFrom(observed.Pusher)
@@ -143,7 +143,7 @@ func (l *Loop) resync(ctx context.Context) error {
 		l.applied.Config = config
 		l.applied.LuaBuild = observed.LuaBuild
 		l.applied.Schema = observed.Schema
-		l.stale = false
+		l.appliedIsStale = false
 		return nil
 	}
 	actual := plan.Applied{
@@ -157,7 +157,7 @@ func (l *Loop) resync(ctx context.Context) error {
 		}
 	}
 	l.applied = actual
-	l.stale = false
+	l.appliedIsStale = false
 	l.stateLogInSync = false // the state log on disk must be compared with the new contents
 	l.revision = max(l.revision, actual.Revision)
 	return nil

@@ -93,15 +93,15 @@ func (l *Loop) pass(ctx context.Context) error {
 			continue
 		}
 		// Add the warnings about postponed reloads and late health checks.
-		result = l.withLateCheckWarnings(l.pace.withWaitingProblems(result, snap), snap)
-		l.result = result
-		l.nextStatus.Objects = l.composed
+		result = l.withLateCheckWarnings(l.reloadLimiter.withWaitingProblems(result, snap), snap)
+		l.lastBuild = result
+		l.nextStatus.Objects = l.builtSnapshot
 		if err != nil {
 			l.nextStatus.Ready = false
 			return err
 		}
 		l.finishPass(Pass{
-			Result: result, Objects: l.composed, Revision: l.applied.Revision, Changed: changed, Started: started, Took: time.Since(started),
+			Result: result, Objects: l.builtSnapshot, Revision: l.applied.Revision, Changed: changed, Started: started, Took: time.Since(started),
 		})
 		return nil
 	}
@@ -212,7 +212,7 @@ func (l *Loop) withBackgroundResults(snap *snapshot.Snapshot) *snapshot.Snapshot
 
 // mustWaitForDNS reports whether the first pass has to wait for the lookup of ExternalName Services.
 func (l *Loop) mustWaitForDNS(s *snapshot.Snapshot, names []string) bool {
-	return l.cfg.Resolver != nil && l.result == nil && hasUnresolvedNames(s, names) && l.delayFirstPass(resolveTimeout)
+	return l.cfg.Resolver != nil && l.lastBuild == nil && hasUnresolvedNames(s, names) && l.delayFirstPass(resolveTimeout)
 }
 
 func hasUnresolvedNames(s *snapshot.Snapshot, names []string) bool {
@@ -242,7 +242,7 @@ func (l *Loop) delayFirstPass(maxWait time.Duration) bool {
 // refreshApplied reads nginx's actual state into l.applied, unless l.applied is current. If nginx does not respond, refreshApplied
 // tries to restart it with its old configuration.
 func (l *Loop) refreshApplied(ctx context.Context) error {
-	if !l.stale && l.applied.Known {
+	if !l.appliedIsStale && l.applied.Known {
 		return nil
 	}
 	if err := l.resync(ctx); err != nil || l.applied.BootID != "" {
@@ -319,7 +319,7 @@ func (l *Loop) apply(ctx context.Context, result *compose.Result) (changed bool,
 	}
 	l.servedProfiles = confInUse.ProfileList
 	l.servedDeps = profileDeps{confInUse.Identities, confInUse.FastCGI}
-	l.pace.lastServed = served
+	l.reloadLimiter.lastServed = served
 	return changed || diff.Push, reloadErr
 }
 
@@ -337,7 +337,7 @@ func (l *Loop) recordUnreachableCause(cause error) error {
 
 // verifyAfterReload reads nginx's state again, and returns an error if nginx cannot accept pushes.
 func (l *Loop) verifyAfterReload(ctx context.Context, p plan.Plan) error {
-	l.stale = true
+	l.appliedIsStale = true
 	if err := l.resync(ctx); err != nil {
 		return err
 	}
@@ -425,7 +425,7 @@ func (l *Loop) syncStateLog(state luastate.State) {
 func (l *Loop) handlePushError(err error) error {
 	l.applied.Known = false
 	l.stateLogInSync = false
-	l.stale = true
+	l.appliedIsStale = true
 	var responseErr *luapush.ResponseError
 	switch {
 	case errors.Is(err, luapush.ErrMemory):

@@ -55,7 +55,7 @@ func throttledPortMessage() string {
 // buildWithUsablePorts builds the model repeatedly until nginx can open all its ports. The loop ends because each further build knows
 // of more unusable ports.
 func (l *Loop) buildWithUsablePorts(s *snapshot.Snapshot) *compose.Result {
-	l.composed = s
+	l.builtSnapshot = s
 	for {
 		if r := l.checkPorts(l.cfg.Builder.Build(s, time.Now())); r != nil {
 			return r
@@ -86,10 +86,10 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	m := *result.Model
 	m.Listeners = keepWildcards(m.Listeners, l.storedConfig.Opened)
 	// storedConfig.Opened lists the Gateway listeners of the last applied nginx.conf. They are open only if nginx still runs that file.
-	running := !l.stale && l.storedConfig.Generation == l.applied.Config.Generation
+	storedPortsAreOpen := !l.appliedIsStale && l.storedConfig.Generation == l.applied.Config.Generation
 	added := subtractGatewayListeners(m.Listeners, l.storedConfig.Opened)
 	removed := subtractGatewayListeners(l.storedConfig.Opened, m.Listeners)
-	if !running {
+	if !storedPortsAreOpen {
 		added = subtractGatewayListeners(m.Listeners, nil)
 	}
 	for _, listener := range added {
@@ -98,7 +98,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 		}
 	}
 	// If all ports are usable, the change needs a reload, which the limit on reloads per namespace may postpone.
-	if running && len(refused) == refusedBefore && l.throttlePortChanges(slices.Concat(added, removed)) {
+	if storedPortsAreOpen && len(refused) == refusedBefore && l.throttlePortChanges(slices.Concat(added, removed)) {
 		// The reload has to wait, so keep the old listeners. Refuse each new listener for now, unless an open socket already covers it.
 		m.Listeners = append(slices.DeleteFunc(m.Listeners, func(listener model.Listener) bool { return slices.Contains(added, listener) }),
 			removed...)
@@ -135,7 +135,7 @@ func (l *Loop) unavailableReason(listener model.Listener, all []model.Listener) 
 // checkForwarded refuses each new forwarded TCP port on which a program of this host listens. Otherwise the kernel would silently
 // deliver the connections to that program.
 func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPort]string) {
-	unused := make(map[netip.AddrPort]bool, len(wanted))
+	conflictFree := make(map[netip.AddrPort]bool, len(wanted))
 	for _, a := range wanted {
 		// Check each port only once. A private instance (Layout.Private) opens no public ports, and needs no check.
 		if refused[a] == "" && !l.ports.forwarded[a] && !l.cfg.Layout.Private {
@@ -143,9 +143,9 @@ func (l *Loop) checkForwarded(wanted []netip.AddrPort, refused map[netip.AddrPor
 				refused[a] = reason
 			}
 		}
-		unused[a] = refused[a] == ""
+		conflictFree[a] = refused[a] == ""
 	}
-	l.ports.forwarded = unused
+	l.ports.forwarded = conflictFree
 }
 
 // checkPort runs a check of the Ports interface and returns its message. If a systemd service has the port, it also records the time.
@@ -170,7 +170,7 @@ func (l *Loop) shouldRetryPort(a netip.AddrPort) bool {
 	if supervised {
 		l.ports.lastHeld[a] = time.Now()
 	}
-	return !l.stale && slices.ContainsFunc(l.cfg.Listeners, func(configured model.Listener) bool { return configured.Covers(a) })
+	return !l.appliedIsStale && slices.ContainsFunc(l.cfg.Listeners, func(configured model.Listener) bool { return configured.Covers(a) })
 }
 
 // subtractGatewayListeners returns the Gateway listeners that are in listeners but not in others. A Gateway listener has its namespace
@@ -225,7 +225,7 @@ func (l *Loop) isReloadThrottled(namespaces []string) bool {
 	}
 	// The delay also depends on how many earlier configurations still have workers with open connections.
 	draining, maxDraining := l.cfg.Proxy.DrainingGenerations()
-	return l.pace.Wait(namespaces, draining, maxDraining, time.Now()) > 0
+	return l.reloadLimiter.Wait(namespaces, draining, maxDraining, time.Now()) > 0
 }
 
 // retryPostponedChanges runs periodically. It requests a new build if a refused port has become free, if the UDP conflicts have
@@ -247,7 +247,7 @@ func (l *Loop) retryPostponedChanges() {
 		l.ports.throttled = nil
 	}
 	// The last condition covers a reload that was postponed for new settings instead of ports.
-	if throttleEnded || len(l.ports.refused) < refusedBefore || len(l.pace.throttled) > 0 && !l.isReloadThrottled(l.pace.throttled) {
+	if throttleEnded || len(l.ports.refused) < refusedBefore || len(l.reloadLimiter.throttled) > 0 && !l.isReloadThrottled(l.reloadLimiter.throttled) {
 		l.cfg.Builder.RefusePorts(l.ports.refused)
 		l.debounce.noteChange(time.Now())
 	}

@@ -24,5 +24,5 @@ func (l *Loop) reachabilityChanged() <-chan struct{} {
 // mustWaitForProbes reports whether the first build after a start has to wait for the probes. Without their results, it could replace
 // endpoints that work, such as NodePorts, with unreachable pod IPs.
 func (l *Loop) mustWaitForProbes() bool {
-	return l.cfg.Reachability != nil && l.result == nil && l.cfg.Reachability.Waiting() && l.delayFirstPass(probeWaitTimeout)
+	return l.cfg.Reachability != nil && l.lastBuild == nil && l.cfg.Reachability.Waiting() && l.delayFirstPass(probeWaitTimeout)
 }

@@ -83,7 +83,7 @@ func (l *Loop) layout(keep []model.Profile) nginxconf.Layout {
 	// in the log phase, concurrency limits (Limited), and TLS passthrough.
 	layout.KeepLogPhase = l.servedProfiles == nil && l.storedConfig.LogPhase
 	layout.KeepLimited = l.servedProfiles == nil && l.storedConfig.Limited
-	layout.KeepPassthrough = l.result == nil && l.storedConfig.Passthrough
+	layout.KeepPassthrough = l.lastBuild == nil && l.storedConfig.Passthrough
 	return layout
 }
 
@@ -199,7 +199,7 @@ func (l *Loop) loadConfig(ctx context.Context, config nginxconf.Config, m *model
 func (l *Loop) recordSuccessfulReload(config nginxconf.Config, m *model.Model, p plan.Plan) {
 	l.failedReload = reloadBackoff{}
 	// Charge the reload to the namespaces that have caused it, because each may cause only a limited number.
-	l.pace.Record(slices.Concat(l.pace.requesters, l.ports.requesters), time.Now())
+	l.reloadLimiter.Record(slices.Concat(l.reloadLimiter.requesters, l.ports.requesters), time.Now())
 	l.nextStatus.ReloadCount++
 	for _, r := range p.Reload {
 		l.nextStatus.Reloads[r]++

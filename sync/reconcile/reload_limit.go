@@ -26,9 +26,9 @@ type reloadLimiter struct {
 // postponeReload decides whether the planned reload must wait. If so, it returns a model to serve meanwhile, which leaves out the new
 // settings. Otherwise it returns nil. A reload waits only if the settings of Ingresses are its only cause.
 func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Model {
-	l.pace.waiting = nil
-	l.pace.requesters = nil
-	l.pace.throttled = nil
+	l.reloadLimiter.waiting = nil
+	l.reloadLimiter.requesters = nil
+	l.reloadLimiter.throttled = nil
 	// Nothing is postponed if no reload is needed, if it also has a cause other than tenants' settings, if nginx is not running a known
 	// configuration, or while a search for faulty profiles is in progress.
 	if len(changes.Reload) == 0 || len(withoutTenantReasons(changes.Reload)) > 0 || !l.proxyRunsKnownConfig() || l.search != nil {
@@ -46,16 +46,16 @@ func (l *Loop) postponeReload(desired *model.Model, changes plan.Plan) *model.Mo
 	now := time.Now()
 	// The delay also depends on how many earlier configurations still have workers with open connections.
 	draining, maxDraining := l.cfg.Proxy.DrainingGenerations()
-	wait := l.pace.Wait(requesters, draining, maxDraining, now)
+	wait := l.reloadLimiter.Wait(requesters, draining, maxDraining, now)
 	if len(requesters) == 0 || wait == 0 {
-		l.pace.requesters = requesters
+		l.reloadLimiter.requesters = requesters
 		return nil
 	}
 	l.retry.scheduleAfter(now, wait)
-	l.pace.throttled = requesters
-	interim, waiting := plan.Postpone(desired, l.pace.lastServed, isMissingInNginx)
+	l.reloadLimiter.throttled = requesters
+	interim, waiting := plan.Postpone(desired, l.reloadLimiter.lastServed, isMissingInNginx)
 	interim.HostTLS = l.applied.Config.HostTLS
-	l.pace.waiting = slices.Concat(waiting, handshakes)
+	l.reloadLimiter.waiting = slices.Concat(waiting, handshakes)
 	return interim
 }
 

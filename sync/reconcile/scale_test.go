@@ -215,8 +215,8 @@ func serveSite(tb testing.TB, site *snapshot.Snapshot) (*loopTestEnv, *Loop) {
 	if err := loop.runPass(tb.Context(), time.Now()); err != nil {
 		tb.Fatal(err)
 	}
-	if got := len(loop.result.Model.Certificates); got != len(site.Ingresses)/2 {
-		tb.Fatalf("%d certificates, problems %v", got, loop.result.Problems[:min(3, len(loop.result.Problems))])
+	if got := len(loop.lastBuild.Model.Certificates); got != len(site.Ingresses)/2 {
+		tb.Fatalf("%d certificates, problems %v", got, loop.lastBuild.Problems[:min(3, len(loop.lastBuild.Problems))])
 	}
 	return env, loop
 }

@@ -276,7 +276,7 @@ func (l *Loop) updateProtectedHosts(m *model.Model) *model.Model {
 		// The route fails closed, has an IP allow-list, or has a filter that must not be skipped.
 		return r.Unavailable != "" || r.Clients != "" || !model.AllOptional(r.Filters)
 	}
-	next, _ := plan.Postpone(m, l.pace.lastServed, func(p model.Profile) bool { return l.isProfileMissing(m, p) })
+	next, _ := plan.Postpone(m, l.reloadLimiter.lastServed, func(p model.Profile) bool { return l.isProfileMissing(m, p) })
 	// Postpone has removed the new profiles from all hosts. Undo that for the unprotected hosts, which freezeWaitingHosts handles.
 	for i, h := range m.Hosts {
 		if h.Listener == "" && !slices.ContainsFunc(h.Routes, restrictsAccess) { // only the hosts of Gateways have a Listener

@@ -80,10 +80,10 @@ func (l *Loop) publish() {
 	s.LogErr = l.cfg.StateLog.Condition()
 	s.OtherDaemon = l.conflict.otherDaemon
 	s.LastKnownGood = !s.Synced && s.ProxyErr == nil && s.Proxy.Revision > 0
-	s.Result = l.result
+	s.Result = l.lastBuild
 	s.Opened = l.storedConfig.Opened
-	if l.result != nil {
-		s.Problems = l.result.Problems
+	if l.lastBuild != nil {
+		s.Problems = l.lastBuild.Problems
 	}
 	s.Reloads = maps.Clone(l.nextStatus.Reloads)
 	s.TooLarge = slices.Clone(l.nextStatus.TooLarge)

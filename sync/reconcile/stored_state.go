@@ -13,7 +13,7 @@ import (
 // correctStoredState runs after a restart, while the cluster has not been read completely and nginx serves the state stored on disk.
 // It pushes the replacements from Config.Corrections, such as upstreams with updated endpoints, and leaves all other objects as they are.
 func (l *Loop) correctStoredState(ctx context.Context) error {
-	if l.cfg.Corrections == nil || l.result != nil {
+	if l.cfg.Corrections == nil || l.lastBuild != nil {
 		return nil
 	}
 	corrections := l.cfg.Corrections(ctx)

@@ -117,8 +117,8 @@ func New(c Config) (*Set, error) {
 
 // refreshRecord records which lifetime an address was given, and when.
 type refreshRecord struct {
-	lifetime time.Duration
-	began    time.Time
+	lifetime    time.Duration
+	refreshedAt time.Time
 }
 
 // refreshDivisor throttles refreshes: an address is not refreshed during the first 1/refreshDivisor of its lifetime. Otherwise, when
@@ -496,7 +496,7 @@ func (s *Set) isUpToDate(target resolvedAddress, existing inventory) bool {
 		return ok && target.Lifetime == actual.lifetime
 	}
 	last := s.lastRefresh[target.entry()]
-	age := time.Since(last.began)
+	age := time.Since(last.refreshedAt)
 	// The last condition detects a lifetime that another program has shortened. It allows one second, because the kernel rounds.
 	return last.lifetime == target.Lifetime && age < target.Lifetime/refreshDivisor && actual.lifetime >= target.Lifetime-age-time.Second
 }

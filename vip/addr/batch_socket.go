@@ -29,8 +29,8 @@ type batchSocket struct {
 // responseBufferBytes is large enough for either kind of response: a route, or an error that echoes the request.
 const responseBufferBytes = 8 << 10
 
-// responseTimeout is only a safeguard. The kernel queues its response before the call that sends the request returns.
-const responseTimeout = 5
+// responseTimeoutSeconds is only a safeguard. The kernel queues its response before the call that sends the request returns.
+const responseTimeoutSeconds = 5
 
 // openBatchSocket opens the socket in the network namespace of the calling thread.
 func openBatchSocket() (*batchSocket, error) {
@@ -40,7 +40,7 @@ func openBatchSocket() (*batchSocket, error) {
 	}
 	err = errors.Join(
 		unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK}),
-		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: responseTimeout}))
+		unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Sec: responseTimeoutSeconds}))
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open a netlink socket: %w", err), unix.Close(fd))
 	}

@@ -43,9 +43,9 @@ type inventory struct {
 
 // find returns the address that has the same IP, interface and prefix length as target.
 func (i inventory) find(target resolvedAddress) (kernelAddress, bool) {
-	for _, p := range i.byIP[target.IP] {
-		if p.index == target.index && p.bits == target.Bits {
-			return p, true
+	for _, address := range i.byIP[target.IP] {
+		if address.index == target.index && address.bits == target.Bits {
+			return address, true
 		}
 	}
 	return kernelAddress{}, false

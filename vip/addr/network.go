@@ -21,13 +21,13 @@ const loopback = "lo"
 type foreignAddresses map[int][]netip.Prefix
 
 func (s *Set) findForeign(existing inventory) foreignAddresses {
-	o := foreignAddresses{}
-	for _, p := range existing.list {
-		if !s.owned.owns(p) {
-			o[p.index] = append(o[p.index], netip.PrefixFrom(p.ip, p.bits))
+	foreign := foreignAddresses{}
+	for _, address := range existing.list {
+		if !s.owned.owns(address) {
+			foreign[address.index] = append(foreign[address.index], netip.PrefixFrom(address.ip, address.bits))
 		}
 	}
-	return o
+	return foreign
 }
 
 func (o foreignAddresses) hasIPv4(index int) bool {
@@ -69,16 +69,16 @@ func (s *Set) syncPlaceholder(link Link, foreign foreignAddresses) error {
 	placeholder := netip.PrefixFrom(placeholderAddress(link.HardwareAddr), linkLocalBits)
 	hasPlaceholder := slices.Contains(foreign[link.Index], placeholder)
 	// Add the placeholder, unless one of the cases below applies.
-	kind := unix.RTM_NEWADDR
+	messageType := unix.RTM_NEWADDR
 	flags := unix.NLM_F_CREATE | unix.NLM_F_EXCL
 	switch {
 	case hasPlaceholder && foreign.hasRoutableIPv4(link.Index): // the placeholder is no longer needed
-		kind = unix.RTM_DELADDR
+		messageType = unix.RTM_DELADDR
 		flags = 0
 	case link.Name == loopback || foreign.hasIPv4(link.Index): // no placeholder is needed, or it is already there
 		return nil
 	}
-	request := addressRequest(kind, flags, &netlink.Addr{
+	request := addressRequest(messageType, flags, &netlink.Addr{
 		IPNet: &net.IPNet{IP: placeholder.Addr().AsSlice(), Mask: net.CIDRMask(placeholder.Bits(), 32)}, LinkIndex: link.Index,
 		Scope: unix.RT_SCOPE_LINK, Flags: unix.IFA_F_NOPREFIXROUTE,
 	})

@@ -141,8 +141,8 @@ func (r sysctlRule) effectiveValue() (string, error) {
 	if err != nil || r.globalPath == "" {
 		return strconv.Itoa(value), err
 	}
-	other, err := readNumber(r.globalPath)
-	return strconv.Itoa(max(value, other)), err
+	globalValue, err := readNumber(r.globalPath)
+	return strconv.Itoa(max(value, globalValue)), err
 }
 
 func readNumber(path string) (int, error) {

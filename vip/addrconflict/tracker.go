@@ -27,7 +27,7 @@ type Tracker struct {
 	wake      chan struct{} // capacity 1; tells deliverLoop that pending has changed
 	closed    chan struct{} // closed by Close, to stop deliverLoop
 	ended     chan struct{} // closed when deliverLoop has returned
-	closing   sync.Once
+	closeOnce sync.Once
 
 	mu      sync.Mutex // guards the fields below
 	watched map[netip.Addr]bool
@@ -48,7 +48,7 @@ func Open() *Tracker {
 
 // Close stops the goroutine and waits for it. It does not close the Conflicts channel, and may be called more than once.
 func (b *Tracker) Close() {
-	b.closing.Do(func() { close(b.closed) })
+	b.closeOnce.Do(func() { close(b.closed) })
 	<-b.ended
 }
 

@@ -43,7 +43,7 @@ type Link struct {
 	socket    *ether.Socket
 	conflicts *addrconflict.Tracker // turns other hosts' packets into conflicts and probe responses
 	closed    chan struct{}         // closed by Close, to end running probes
-	once      sync.Once
+	closeOnce sync.Once
 	reader    sync.WaitGroup
 }
 
@@ -62,7 +62,7 @@ func Open(iface string, log *slog.Logger) (*Link, error) {
 // Close closes the socket and waits for the reading goroutine to exit. It may be called more than once.
 func (l *Link) Close() error {
 	var err error
-	l.once.Do(func() {
+	l.closeOnce.Do(func() {
 		close(l.closed)
 		err = l.socket.Close()
 		l.reader.Wait()

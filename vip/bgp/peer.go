@@ -216,7 +216,7 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 		p.conn, p.usableFamilies, p.sent = nil, nil, nil
 		p.state.Fault = f.kind
 		p.state.Message = f.message
-		p.state.Unsent = "" // the explanation of why routes are withheld
+		p.state.UnsentReason = "" // the explanation of why routes are withheld
 		p.state.Families = nil
 		p.state.HoldSeconds = 0
 		if previous.Established {
@@ -242,7 +242,7 @@ func (p *peer) status() bgpconfig.Session {
 		path := p.bfd.Status()
 		state.BFD, state.BFDDetectionMillis = path.State, path.Detection.Milliseconds()
 		if path.Broken && state.Established {
-			state.Unsent = "BFD has failed, so this router gets only the routes that no other router or edge host can serve: " +
+			state.UnsentReason = "BFD has failed, so this router gets only the routes that no other router or edge host can serve: " +
 				"check the link to the router, and that UDP port 3784 (multihop: 4784) is open in both directions"
 		}
 	}

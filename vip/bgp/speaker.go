@@ -58,14 +58,14 @@ func New(host string, log *slog.Logger) *Speaker {
 
 // Configure replaces the plan. A session is restarted only if the settings or the password of its peer have changed.
 func (s *Speaker) Configure(plan bgpconfig.Plan) {
-	s.updateDesired(func(w *desiredState) { w.plan = plan })
+	s.updateDesired(func(desired *desiredState) { desired.plan = plan })
 	wakeup.Send(s.configured)
 	wakeup.Send(s.changed)
 }
 
 // Announce replaces the set of addresses that this host announces. It never blocks. Addresses that the plan does not select are ignored.
 func (s *Speaker) Announce(addresses []netip.Addr) {
-	s.updateDesired(func(w *desiredState) { w.addresses = slices.Clone(addresses) })
+	s.updateDesired(func(desired *desiredState) { desired.addresses = slices.Clone(addresses) })
 }
 
 // updateDesired changes the desired state, and wakes up all sessions so that they update their routes.

@@ -39,7 +39,7 @@ func (s *session) syncRoutes() error {
 	}
 	s.sent = routes
 	// Publish the result for the status, and for callers that wait until this revision has been sent.
-	p.withLock(func() { p.sent, p.revision, p.state.Unsent = routes, desired.revision, unsentReason })
+	p.withLock(func() { p.sent, p.revision, p.state.UnsentReason = routes, desired.revision, unsentReason })
 	// With no routes yet, End-of-RIB is left to a timer, so that a router with graceful restart keeps the previous routes for a while.
 	if len(routes) > 0 {
 		return s.sendEndOfRIB()

@@ -58,12 +58,12 @@ type Drainer struct {
 	loopback   *addr.Set     // the VIPs that this host has added to the loopback interface
 	wake       chan struct{} // capacity 1; makes Run recompute the next deadline
 
-	mu           sync.Mutex               // guards the fields below
-	socket       socket                   // the connection to nftables
-	kept         map[netip.Addr]time.Time // the VIPs on the loopback, with their deadlines
-	keptElements map[netip.Addr]time.Time // the elements of the nftables set "kept", with their expiry
-	forwarded    map[netip.Addr]target    // by VIP: where its packets are forwarded
-	tableWritten map[string]bool          // by family: whether the table exists and this process has written it
+	mu                sync.Mutex               // guards the fields below
+	socket            socket                   // the connection to nftables
+	loopbackDeadlines map[netip.Addr]time.Time // the VIPs on the loopback, with their deadlines
+	keptElements      map[netip.Addr]time.Time // the elements of the nftables set "kept", with their expiry
+	forwarded         map[netip.Addr]target    // by VIP: where its packets are forwarded
+	tableWritten      map[string]bool          // by family: whether the table exists and this process has written it
 }
 
 // target is the host to which the packets of a VIP are forwarded.
@@ -88,7 +88,7 @@ func New(c Config) (*Drainer, error) {
 	}
 	d := &Drainer{
 		log: c.Log, interfaces: slices.Clone(c.Interfaces), routes: routes, loopback: set, wake: make(chan struct{}, 1),
-		kept: map[netip.Addr]time.Time{}, keptElements: map[netip.Addr]time.Time{}, forwarded: map[netip.Addr]target{},
+		loopbackDeadlines: map[netip.Addr]time.Time{}, keptElements: map[netip.Addr]time.Time{}, forwarded: map[netip.Addr]target{},
 		tableWritten: map[string]bool{},
 	}
 	if err := d.adoptKernelState(); err != nil {
@@ -115,7 +115,7 @@ func (f *Drainer) adoptKernelState() error {
 	}
 	now := time.Now()
 	for _, a := range held {
-		f.kept[a.IP] = now.Add(a.Lifetime)
+		f.loopbackDeadlines[a.IP] = now.Add(a.Lifetime)
 	}
 	// Each IP family (IPv4 and IPv6) has its own nftables table.
 	for _, fam := range families() {
@@ -365,7 +365,7 @@ func (f *Drainer) Keep(vips []netip.Addr, until time.Time) error {
 	var addresses []addr.Address
 	for _, vip := range vips {
 		if vip = vip.Unmap(); vip.Is6() || arpErr == nil {
-			f.kept[vip] = until
+			f.loopbackDeadlines[vip] = until
 			addresses = append(addresses, addr.Address{IP: vip, Interface: loopback, Lifetime: time.Until(until)})
 		}
 	}
@@ -382,7 +382,7 @@ func (f *Drainer) Keep(vips []netip.Addr, until time.Time) error {
 // on the loopback, so that the rules can recognize packet copies for them.
 func (f *Drainer) desiredKeptElements(fam family) map[netip.Addr]time.Time {
 	list := map[netip.Addr]time.Time{}
-	for vip, until := range f.kept {
+	for vip, until := range f.loopbackDeadlines {
 		if vip.Is4() == fam.isIPv4() && until.After(time.Now()) {
 			list[vip] = keptElementExpiry(until)
 		}
@@ -398,12 +398,12 @@ func (f *Drainer) updateKeptSet(fam family, addresses []addr.Address) error {
 	old := map[netip.Addr]time.Time{}
 	keptElements := map[netip.Addr]time.Time{}
 	for _, a := range addresses {
-		needed := f.kept[a.IP].Add(expiryMargin)
+		minExpiry := f.loopbackDeadlines[a.IP].Add(expiryMargin)
 		// Skip addresses of the other IP family, and addresses whose set element already lives long enough.
-		if a.IP.Is4() != fam.isIPv4() || !f.keptElements[a.IP].Before(needed) {
+		if a.IP.Is4() != fam.isIPv4() || !f.keptElements[a.IP].Before(minExpiry) {
 			continue
 		}
-		keptElements[a.IP] = keptElementExpiry(f.kept[a.IP])
+		keptElements[a.IP] = keptElementExpiry(f.loopbackDeadlines[a.IP])
 		if until, known := f.keptElements[a.IP]; known && until.After(time.Now()) {
 			old[a.IP] = until
 		}
@@ -431,9 +431,9 @@ func (f *Drainer) silenceARP(vips []netip.Addr) error {
 	var errs []error
 	for _, iface := range f.interfaces {
 		// EnsureSysctls corrects several sysctls and returns a result for each. Only failures of the ARP settings matter here.
-		all, err := addr.EnsureSysctls(iface)
+		sysctls, err := addr.EnsureSysctls(iface)
 		errs = append(errs, err)
-		for _, s := range all {
+		for _, s := range sysctls {
 			if s.Err != nil && s.AffectsARP() {
 				errs = append(errs, fmt.Errorf("flows are not kept: %s", s.Warning()))
 			}
@@ -446,11 +446,11 @@ func (f *Drainer) silenceARP(vips []netip.Addr) error {
 func (f *Drainer) syncLoopback() error {
 	now := time.Now()
 	var desired []addr.Address
-	for vip, until := range f.kept {
+	for vip, until := range f.loopbackDeadlines {
 		if until.After(now) {
 			desired = append(desired, addr.Address{IP: vip, Interface: loopback, Lifetime: until.Sub(now)})
 		} else {
-			delete(f.kept, vip)
+			delete(f.loopbackDeadlines, vip)
 		}
 	}
 	slices.SortFunc(desired, func(a, b addr.Address) int { return a.IP.Compare(b.IP) })
@@ -477,7 +477,7 @@ func (f *Drainer) Expire(vips []netip.Addr) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, vip := range vips {
-		delete(f.kept, vip.Unmap())
+		delete(f.loopbackDeadlines, vip.Unmap())
 	}
 	return errors.Join(f.stopForwarding(vips), f.syncLoopback())
 }
@@ -508,7 +508,7 @@ func (f *Drainer) sweep() error {
 func (f *Drainer) Clear() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	clear(f.kept)
+	clear(f.loopbackDeadlines)
 	clear(f.forwarded)
 	return f.sweep()
 }
@@ -552,7 +552,7 @@ func (f *Drainer) untilNextDeadline() (time.Duration, bool) {
 	for _, t := range f.forwarded {
 		consider(t.until)
 	}
-	for _, until := range f.kept {
+	for _, until := range f.loopbackDeadlines {
 		consider(until)
 	}
 	if earliest.IsZero() {

@@ -77,16 +77,16 @@ const wordBytes = 4
 // copies, and the takeover ID. The hop limit for copies is 0 if the other hosts do not recognize copies.
 func (t target) encode() []byte {
 	// Each host subtracts one from the hop limit, and forwarding stops at 1. So the limit is one more than the number of hops.
-	limit := byte(MaxHops + 1)
-	copies := byte(0)
+	forwardHopLimit := byte(MaxHops + 1)
+	copyHopLimit := byte(0)
 	if t.ring.Hosts > 0 {
-		limit = byte(t.ring.Hosts + 1)
+		forwardHopLimit = byte(t.ring.Hosts + 1)
 	}
 	if t.ring.Copies {
-		copies = copyHopsOffset + limit
+		copyHopLimit = copyHopsOffset + forwardHopLimit
 	}
 	b := binary.NativeEndian.AppendUint32(t.host.AsSlice(), uint32(t.linkIndex))
-	b = append(b, limit, 0, 0, 0, copies, 0, 0, 0) // each hop limit is padded to a whole register
+	b = append(b, forwardHopLimit, 0, 0, 0, copyHopLimit, 0, 0, 0) // each hop limit is padded to a whole register
 	return binary.NativeEndian.AppendUint32(b, t.ring.TakeoverID)
 }
 
@@ -253,7 +253,7 @@ func protocol(number byte) []expr.Any {
 }
 
 func (fam family) loadVIP() expr.Any {
-	return &expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.address.offset, Len: fam.address.length}
+	return &expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.destination.offset, Len: fam.destination.length}
 }
 
 // lookupTarget matches packets to a VIP in the map old_owner, and loads the VIP's target into regTarget.
@@ -269,7 +269,7 @@ func (fam family) toKeptVIP() []expr.Any {
 }
 
 // These methods return the registers that hold the fields after the target's address.
-func (fam family) regInterface() uint32  { return regTarget + fam.address.length/wordBytes }
+func (fam family) regInterface() uint32  { return regTarget + fam.destination.length/wordBytes }
 func (fam family) regLimit() uint32      { return fam.regInterface() + 1 }
 func (fam family) regCopies() uint32     { return fam.regInterface() + 2 }
 func (fam family) regTakeoverID() uint32 { return fam.regInterface() + 3 }
@@ -282,18 +282,18 @@ func (fam family) hasTakeoverID() []expr.Any {
 // loadOpenedKey loads the packet's key for the set "opened" into the registers from regVIP on: both addresses, both ports, and the
 // takeover ID.
 func (fam family) loadOpenedKey() []expr.Any {
-	ports := regVIP + 2*fam.address.length/wordBytes
+	regPorts := regVIP + 2*fam.destination.length/wordBytes
 	return []expr.Any{
 		// A mask of all ones simply copies the register. The ID is copied first, because the key may overwrite the target's registers.
 		&expr.Bitwise{
-			SourceRegister: fam.regTakeoverID(), DestRegister: ports + 1, Len: wordBytes, Mask: []byte{255, 255, 255, 255},
+			SourceRegister: fam.regTakeoverID(), DestRegister: regPorts + 1, Len: wordBytes, Mask: []byte{255, 255, 255, 255},
 			Xor: make([]byte, wordBytes),
 		},
 		// The source address directly precedes the destination address in the IP header, so one load reads both.
 		&expr.Payload{
-			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.address.offset - fam.address.length, Len: 2 * fam.address.length,
+			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.destination.offset - fam.destination.length, Len: 2 * fam.destination.length,
 		},
-		&expr.Payload{DestRegister: ports, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: wordBytes},
+		&expr.Payload{DestRegister: regPorts, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: wordBytes},
 	}
 }
 

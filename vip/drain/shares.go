@@ -17,8 +17,8 @@ func (s Shares) Ports(index int) (lowest, highest uint16) {
 	return uint16(LowestPort + portCount*index/len(s)), uint16(LowestPort + portCount*(index+1)/len(s) - 1)
 }
 
-// Home returns the name of the host whose range contains port, or "" if port is below LowestPort.
-func (s Shares) Home(port uint16) string {
+// HostOfPort returns the name of the host whose range contains port, or "" if port is below LowestPort.
+func (s Shares) HostOfPort(port uint16) string {
 	for index, host := range s {
 		if lowest, highest := s.Ports(index); port >= lowest && port <= highest {
 			return host

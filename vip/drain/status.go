@@ -45,7 +45,7 @@ func (f *Drainer) Status() []DrainingVIP {
 		}
 	}
 	// These VIPs have moved away, but stay on this host's loopback interface for their remaining connections.
-	for vip, until := range f.kept {
+	for vip, until := range f.loopbackDeadlines {
 		if until.After(now) {
 			all = append(all, DrainingVIP{VIP: vip, Role: Keeping, Until: until})
 		}
@@ -82,7 +82,7 @@ func Addresses() (all []netip.Addr) {
 func (f *Drainer) KeptUntil(vip netip.Addr) time.Time {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.kept[vip]
+	return f.loopbackDeadlines[vip]
 }
 
 // Forwards reports whether this host forwards packets of any of the VIPs to another host.

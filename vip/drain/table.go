@@ -44,9 +44,9 @@ type family struct {
 	name             string // as in nft syntax: "ip" or "ip6"
 	label            string // for messages: "IPv4" or "IPv6"
 	table            nftables.TableFamily
-	key              nftables.SetDatatype // the nftables type of an address
+	addressType      nftables.SetDatatype // the nftables type of an address
 	dupModule        string               // the kernel's module for dup expressions
-	address          field                // the destination address in the IP header
+	destination      field                // the destination address in the IP header
 	hopLimit         field
 	icmp             byte // the protocol number of ICMP or ICMPv6
 	maxICMPErrorType byte
@@ -60,8 +60,8 @@ func families() []family { return []family{ipv4(), ipv6()} }
 
 func ipv4() family {
 	return family{
-		name: "ip", label: "IPv4", table: nftables.TableFamilyIPv4, key: nftables.TypeIPAddr, dupModule: "nft_dup_ipv4",
-		address: field{16, 4}, hopLimit: field{8, 1},
+		name: "ip", label: "IPv4", table: nftables.TableFamilyIPv4, addressType: nftables.TypeIPAddr, dupModule: "nft_dup_ipv4",
+		destination: field{16, 4}, hopLimit: field{8, 1},
 		// Type 3 is "destination unreachable" (RFC 792), which includes "fragmentation needed".
 		icmp: unix.IPPROTO_ICMP, minICMPErrorType: 3, maxICMPErrorType: 3,
 	}
@@ -69,8 +69,8 @@ func ipv4() family {
 
 func ipv6() family {
 	return family{
-		name: "ip6", label: "IPv6", table: nftables.TableFamilyIPv6, key: nftables.TypeIP6Addr, dupModule: "nft_dup_ipv6",
-		address: field{24, 16}, hopLimit: field{7, 1},
+		name: "ip6", label: "IPv6", table: nftables.TableFamilyIPv6, addressType: nftables.TypeIP6Addr, dupModule: "nft_dup_ipv6",
+		destination: field{24, 16}, hopLimit: field{7, 1},
 		// Types 1 to 4 are the error messages of RFC 4443, including "packet too big".
 		icmp: unix.IPPROTO_ICMPV6, minICMPErrorType: 1, maxICMPErrorType: 4,
 	}
@@ -89,13 +89,13 @@ func familyOf(ip netip.Addr) (family, error) {
 }
 
 func (fam family) keptSet(table *nftables.Table) *nftables.Set {
-	return &nftables.Set{Table: table, ID: keptID, Name: keptName, HasTimeout: true, KeyType: fam.key}
+	return &nftables.Set{Table: table, ID: keptID, Name: keptName, HasTimeout: true, KeyType: fam.addressType}
 }
 
 // openedSet defines the set "opened". Its key has both addresses, both ports in one word, and the takeover ID, which identifies the
 // VIP's latest move to this host. TypeMark merely stands for a 32-bit word.
 func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
-	flow, err := nftables.ConcatSetType(fam.key, fam.key, nftables.TypeMark, nftables.TypeMark)
+	flow, err := nftables.ConcatSetType(fam.addressType, fam.addressType, nftables.TypeMark, nftables.TypeMark)
 	if err != nil {
 		return nil, err
 	}
@@ -107,12 +107,12 @@ func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 // targetMap defines the map "old_owner". Its value has the target's address and interface, and three 32-bit words: the hop limit for
 // forwarded packets, the hop limit for packet copies, and the takeover ID.
 func (fam family) targetMap(table *nftables.Table) (*nftables.Set, error) {
-	value, err := nftables.ConcatSetType(fam.key, nftables.TypeIFIndex, nftables.TypeMark, nftables.TypeMark, nftables.TypeMark)
+	value, err := nftables.ConcatSetType(fam.addressType, nftables.TypeIFIndex, nftables.TypeMark, nftables.TypeMark, nftables.TypeMark)
 	if err != nil {
 		return nil, err
 	}
 	return &nftables.Set{
-		Table: table, ID: mapID, Name: mapName, IsMap: true, HasTimeout: true, KeyType: fam.key, DataType: value,
+		Table: table, ID: mapID, Name: mapName, IsMap: true, HasTimeout: true, KeyType: fam.addressType, DataType: value,
 	}, nil
 }
 
@@ -264,10 +264,10 @@ func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
 	}
 	found := map[netip.Addr]target{}
 	for _, e := range list {
-		vip, known := netip.AddrFromSlice(e.Key)
-		t, ok := parseTarget(e.Val, vip.BitLen()/8)
+		vip, isValidKey := netip.AddrFromSlice(e.Key)
+		t, isValidValue := parseTarget(e.Val, vip.BitLen()/8)
 		// Expires is the element's remaining lifetime.
-		if t.until = now.Add(e.Expires); ok && known && e.Expires > 0 {
+		if t.until = now.Add(e.Expires); isValidValue && isValidKey && e.Expires > 0 {
 			found[vip] = t
 		}
 	}
@@ -286,7 +286,7 @@ func (fam family) tableExists() bool {
 
 // checkKernelSupport tests the required nftables features one by one, and returns an error that names the first missing feature.
 func (fam family) checkKernelSupport() error {
-	for _, part := range []struct {
+	for _, feature := range []struct {
 		missing string                                      // the explanation if the test fails
 		add     func(*nftables.Conn, *nftables.Table) error // adds objects that need the feature; nil tests an empty table
 	}{
@@ -307,8 +307,8 @@ func (fam family) checkKernelSupport() error {
 			return fam.populateTable(c, t, nil, nil, time.Time{})
 		}},
 	} {
-		if err := fam.tryInProbeTable(part.add); err != nil {
-			return fmt.Errorf("flows of %s VIPs cannot be kept after a move: %s: %w", fam.label, part.missing, err)
+		if err := fam.tryInProbeTable(feature.add); err != nil {
+			return fmt.Errorf("flows of %s VIPs cannot be kept after a move: %s: %w", fam.label, feature.missing, err)
 		}
 	}
 	return nil

@@ -207,13 +207,13 @@ func (r remote) mtu() int {
 		return tunnelMTU
 	}
 	// Find the MTU of the underlying network: the route's MTU if it has one, and otherwise the interface's.
-	outer := ethernetMTU
+	underlayMTU := ethernetMTU
 	if routes, err := netlink.RouteGet(r.address.AsSlice()); err == nil && len(routes) > 0 {
 		if routes[0].MTU > 0 {
-			outer = routes[0].MTU
+			underlayMTU = routes[0].MTU
 		} else if link, err := netlink.LinkByIndex(routes[0].LinkIndex); err == nil {
-			outer = link.Attrs().MTU
+			underlayMTU = link.Attrs().MTU
 		}
 	}
-	return max(outer-overheadIPv6, minIPv6MTU)
+	return max(underlayMTU-overheadIPv6, minIPv6MTU)
 }

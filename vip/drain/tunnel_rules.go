@@ -27,8 +27,8 @@ const (
 	copiedHops = 96
 	// directHops marks a packet that is sent straight to the host where its flow was found.
 	directHops = 128
-	// homeHops marks a pod's reply that is sent to the host which allocates the reply's destination port for NAT.
-	homeHops = 144
+	// portOwnerHops marks a pod's reply that is sent to the host which allocates the reply's destination port for NAT.
+	portOwnerHops = 144
 	// noticeHops marks a notice: a duplicate of the searched packet, returned by the host that has accepted it.
 	noticeHops = 160
 )
@@ -37,12 +37,12 @@ const (
 // knows more than the socket lookup, the rules of vip/nat replace Unclassified with one of the other marks, or with 0 for a flow of
 // this host. Exempt and Foreign are the two bits of the packet mark that this package uses.
 const (
-	// Unsorted is the initial mark. It leaves the decision to the socket lookup.
-	Unsorted = Exempt | Foreign
-	// Stranger marks a packet of an unknown flow that is addressed to the port of a service.
-	Stranger = Foreign
-	// Stray marks a packet of an unknown flow that may be a pod's reply.
-	Stray = Exempt
+	// Unclassified is the initial mark. It leaves the decision to the socket lookup.
+	Unclassified = Exempt | Foreign
+	// UnknownFlow marks a packet of an unknown flow that is addressed to the port of a service.
+	UnknownFlow = Foreign
+	// PossibleReply marks a packet of an unknown flow that may be a pod's reply.
+	PossibleReply = Exempt
 )
 
 // Searches are rate-limited, per second and in a burst, because the ring would multiply a flood by the number of hosts. The lower
@@ -110,7 +110,7 @@ func (r ringRules) write() {
 	add(r.loadDestination(), notInSet(routedSet), accept())
 	add(markIs(0), goTo("known"))
 	add(r.tunneledWithHops(searchHops, searchHops), goTo("known"))
-	add(notFromLoopback(), markIs(Unsorted), verdict(expr.VerdictJump, "sockets"))
+	add(notFromLoopback(), markIs(Unclassified), verdict(expr.VerdictJump, "sockets"))
 	add(notFromLoopback(), goTo("unknown"))
 }
 
@@ -123,7 +123,7 @@ func (r ringRules) writeGuard() {
 	// The source address directly precedes the destination address in the IP header.
 	loadSource := []expr.Any{
 		&expr.Payload{
-			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset - r.address.length, Len: r.address.length,
+			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length, Len: r.destination.length,
 		},
 	}
 	toHost := append(r.loadDestination(), &expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: r.listen.Addr().AsSlice()})
@@ -174,9 +174,9 @@ func (r ringRules) writeArriving() {
 
 	// "sort" marks the packets that may need a search: TCP, UDP and ICMP errors.
 	add = r.addRegularChain("sort")
-	add(protocol(unix.IPPROTO_TCP), setMark(Unsorted), accept())
-	add(protocol(unix.IPPROTO_UDP), setMark(Unsorted), accept())
-	add(protocol(r.icmp), r.isICMPError(), setMark(Unsorted), accept())
+	add(protocol(unix.IPPROTO_TCP), setMark(Unclassified), accept())
+	add(protocol(unix.IPPROTO_UDP), setMark(Unclassified), accept())
+	add(protocol(r.icmp), r.isICMPError(), setMark(Unclassified), accept())
 	add(tunneled(expr.CmpOpEq), drop())
 	add(setMark(0), accept())
 
@@ -218,7 +218,7 @@ func (r ringRules) writeUnknown() {
 	for at, id := range r.ring {
 		if lowest, highest := shares.Ports(at); id != r.self {
 			add(tunneled(expr.CmpOpNeq), r.loadDestination(), inSet(spreadSet), portBetween(destinationPort, lowest, highest), setMark(0),
-				r.send(homeHops, id), count(forwardedCounter), drop())
+				r.send(portOwnerHops, id), count(forwardedCounter), drop())
 		}
 	}
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo("direct"))
@@ -234,14 +234,14 @@ func (r ringRules) writeUnknown() {
 	// "datagram" accepts a new UDP flow. Shortly after a rehash it searches first, because another host may already have the flow.
 	add = r.addRegularChain("datagram")
 	add(rehashIsRecent(), withinAmbiguousRate(), goTo("search"))
-	add(markIs(Unsorted), r.recordFlow(deliveredSet, udpIdleTimeout))
+	add(markIs(Unclassified), r.recordFlow(deliveredSet, udpIdleTimeout))
 	add(setMark(0), accept())
 
 	// "unknown" chooses among the chains above. If a packet was sent here directly, the sender's record is outdated, so search again.
 	add = r.addRegularChain("unknown")
 	add(r.tunneledWithHops(searchHops, copiedHops+MaxTunnelHosts), goTo("passing"))
 	add(r.tunneledWithHops(directHops, directHops), goTo("search"))
-	add(markIs(Stray), goTo("stray"))
+	add(markIs(PossibleReply), goTo("stray"))
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo("direct"))
 	add(protocol(unix.IPPROTO_UDP), goTo("datagram"))
 	add(goTo("search"))
@@ -319,12 +319,12 @@ func (r ringRules) loadDestination() []expr.Any { return []expr.Any{r.loadVIP()}
 
 // loadFlow loads both addresses, the protocol and both ports, each into registers of its own.
 func (r ringRules) loadFlow() []expr.Any {
-	words := r.address.length / wordBytes
+	words := r.destination.length / wordBytes
 	return []expr.Any{
 		&expr.Payload{
-			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset - r.address.length, Len: r.address.length,
+			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length, Len: r.destination.length,
 		},
-		&expr.Payload{DestRegister: regVIP + words, Base: expr.PayloadBaseNetworkHeader, Offset: r.address.offset, Len: r.address.length},
+		&expr.Payload{DestRegister: regVIP + words, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset, Len: r.destination.length},
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP + 2*words},
 		&expr.Payload{DestRegister: regVIP + 2*words + 1, Base: expr.PayloadBaseTransportHeader, Offset: sourcePort, Len: 2},
 		&expr.Payload{DestRegister: regVIP + 2*words + 2, Base: expr.PayloadBaseTransportHeader, Offset: destinationPort, Len: 2},
@@ -388,11 +388,11 @@ func toLocal() []expr.Any {
 // markIs matches if the two classification bits of the packet mark equal bits. setMark sets these two bits. Unclassified has both bits
 // set, so it also serves as their mask.
 func markIs(bits uint32) []expr.Any {
-	return append(maskedMark(Unsorted, 0), compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, bits)...))
+	return append(maskedMark(Unclassified, 0), compare(expr.CmpOpEq, binary.NativeEndian.AppendUint32(nil, bits)...))
 }
 
 func setMark(bits uint32) []expr.Any {
-	return append(maskedMark(^Unsorted, bits), &expr.Meta{Key: expr.MetaKeyMARK, Register: regValue, SourceRegister: true})
+	return append(maskedMark(^Unclassified, bits), &expr.Meta{Key: expr.MetaKeyMARK, Register: regValue, SourceRegister: true})
 }
 
 func count(name string) []expr.Any {

@@ -82,9 +82,9 @@ func (fam family) addressElements(addresses []netip.Addr) (matching []nftables.S
 // ringSets defines all sets of the table for a ring with the given number of hosts.
 func (fam family) ringSets(hosts int) []*nftables.Set {
 	// A flow's key has both addresses, the protocol and both ports.
-	flow := nftables.MustConcatSetType(fam.key, fam.key, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeInetService)
+	flow := nftables.MustConcatSetType(fam.addressType, fam.addressType, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeInetService)
 	sets := []*nftables.Set{
-		{Name: membersSet, KeyType: fam.key}, {Name: routedSet, KeyType: fam.key}, {Name: spreadSet, KeyType: fam.key},
+		{Name: membersSet, KeyType: fam.addressType}, {Name: routedSet, KeyType: fam.addressType}, {Name: spreadSet, KeyType: fam.addressType},
 		{Name: recentRehashSet, KeyType: nftables.TypeInetProto, HasTimeout: true},
 	}
 	dynamicSets := []string{remoteFlowsSet, openedName, deliveredSet}

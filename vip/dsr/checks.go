@@ -62,7 +62,7 @@ type check struct {
 	job
 	nextRun     time.Time
 	running     bool
-	last        outcome       // passed, failed or inconclusive
+	lastOutcome outcome       // passed, failed or inconclusive
 	failures    int           // consecutive failures
 	failing     bool          // the failure is confirmed, and the node is excluded
 	lastFailure time.Time     // when a failure was last confirmed
@@ -77,7 +77,7 @@ func (c *check) suspicious() bool { return c.failures > 0 && !c.failing }
 
 // recordOutcome updates the check's state with the result of a run, and schedules the next run.
 func (c *check) recordOutcome(result outcome, now time.Time) {
-	c.last = result
+	c.lastOutcome = result
 	if result == failed {
 		c.failures++
 	} else {
@@ -155,7 +155,7 @@ func (k *Manager) planChecks() {
 	jobs := map[checkKey]job{}
 	for _, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
 		// Check only the ports for which DSR is both requested and turned on. Until then, the nodes do not serve the service address.
-		if p := k.ports[key]; p.on && p.requested != nil {
+		if p := k.ports[key]; p.dsrEnabled && p.requestedDSR != nil {
 			k.addJobs(jobs, p)
 		}
 	}
@@ -176,20 +176,20 @@ func (k *Manager) planChecks() {
 // addJobs adds a source check for each node of a service port and, if the port can be probed, a port check.
 func (k *Manager) addJobs(jobs map[checkKey]job, p *port) {
 	s := p.service
-	for _, n := range p.requested.Nodes {
+	for _, n := range p.requestedDSR.Nodes {
 		node := n.Address.Addr()
 		// A node can be probed only if it is in one of this host's directly connected networks.
-		at := slices.IndexFunc(p.Networks, func(network reach.Network) bool { return network.Prefix.Contains(node) })
-		if at < 0 || len(jobs) >= maxChecks {
+		networkIndex := slices.IndexFunc(p.Networks, func(network reach.Network) bool { return network.Prefix.Contains(node) })
+		if networkIndex < 0 || len(jobs) >= maxChecks {
 			continue
 		}
-		network := p.Networks[at]
+		network := p.Networks[networkIndex]
 		// All service ports share one source check per node, which keeps the first usable ports that it is given.
 		sourceJob := jobs[checkKey{node: node}]
 		sourceJob.node = node
 		sourceJob.network = network
-		if p.requested.HealthPort != 0 {
-			sourceJob.healthPort = cmp.Or(sourceJob.healthPort, netip.AddrPortFrom(node, p.requested.HealthPort))
+		if p.requestedDSR.HealthPort != 0 {
+			sourceJob.healthPort = cmp.Or(sourceJob.healthPort, netip.AddrPortFrom(node, p.requestedDSR.HealthPort))
 		}
 		// UDP has no handshake to probe with. And if the Service is restricted to source ranges, kube-proxy drops the probe unless they
 		// include this host's address (network.Source).
@@ -198,7 +198,7 @@ func (k *Manager) addJobs(jobs map[checkKey]job, p *port) {
 			j := job{checkKey: checkKey{node: node, port: s.Address}, network: network}
 			// Controls names a pod or NodePort on each node. Use it only if it is among the service's endpoints, because only those were
 			// checked for forbidden addresses.
-			if control := p.requested.Controls[node]; s.Has(control) {
+			if control := p.requestedDSR.Controls[node]; s.Has(control) {
 				j.control = control
 			}
 			jobs[j.checkKey] = j
@@ -210,7 +210,7 @@ func (k *Manager) addJobs(jobs map[checkKey]job, p *port) {
 
 // runCheck runs a job and records its outcome. If that excludes the node or ends its exclusion, it triggers an update of the kernel.
 func (k *Manager) runCheck(ctx context.Context, j job) {
-	result, err := j.run(ctx, k.Paths)
+	result, err := j.run(ctx, k.PathProber)
 	if ctx.Err() != nil {
 		return
 	}

@@ -19,22 +19,22 @@ const (
 
 // drainState tracks the remaining connections of a port after DSR was turned off.
 type drainState struct {
-	ended time.Time // when DSR was turned off; zero if it was never on
-	open  bool      // the last scan of this host's flow table found a TCP connection
+	turnedOffAt    time.Time // when DSR was turned off; zero if it was never on
+	hasConnections bool      // the last scan of this host's flow table found a TCP connection
 }
 
 // draining reports whether DSR is off for the port, but this host still has DSR connections to it.
-func (p *port) draining() bool { return !p.on && p.drain.open }
+func (p *port) draining() bool { return !p.dsrEnabled && p.drain.hasConnections }
 
 // inUse reports whether this or another gateway host may still have DSR connections to a port. The caller must hold the lock.
 func (k *Manager) inUse(key forward.Key, p *port) bool {
 	// A port may have an ARP probe, which reports an obstacle if the nodes would reply to ARP for the service address. The nodes must then
 	// give up that address immediately, without draining.
-	if t, needed := p.arpTarget(); needed && k.arpProbes[t].obstacle != "" {
+	if target, hasProbe := p.arpTarget(); hasProbe && k.arpProbes[target].obstacle != "" {
 		return false
 	}
-	switch sinceEnded := time.Since(p.drain.ended); {
-	case p.on, sinceEnded < minDrain:
+	switch sinceEnded := time.Since(p.drain.turnedOffAt); {
+	case p.dsrEnabled, sinceEnded < minDrain:
 		return true
 	case sinceEnded > maxDrain:
 		return false

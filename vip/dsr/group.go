@@ -111,11 +111,11 @@ func (k *Manager) buildOffer() offer {
 			o.Draining = append(o.Draining, fingerprint(key))
 		}
 		// localVerdict says whether this host can serve the port with DSR. While a probe is pending, it has neither Ready nor Obstacle set.
-		switch own := k.localVerdict(k.ports[key]); {
-		case own.Ready:
+		switch verdict := k.localVerdict(k.ports[key]); {
+		case verdict.Ready:
 			o.Able = binary.BigEndian.AppendUint32(o.Able, fingerprint(key))
-		case own.Obstacle != "" && len(o.Obstacles) < maxObstacles:
-			o.Obstacles[fingerprint(key)] = own.Obstacle[:min(len(own.Obstacle), obstacleBytes)]
+		case verdict.Obstacle != "" && len(o.Obstacles) < maxObstacles:
+			o.Obstacles[fingerprint(key)] = verdict.Obstacle[:min(len(verdict.Obstacle), obstacleBytes)]
 		}
 	}
 	return o

@@ -55,8 +55,8 @@ type Config struct {
 	Flows func(forward.Key) ([]Flow, error)
 	// Probe sends an ARP probe for an address, and returns the hardware address of the machine that responds.
 	Probe func(ctx context.Context, iface string, a netip.Addr) (net.HardwareAddr, bool, error)
-	// Paths tests whether DSR works through each node.
-	Paths Prober
+	// PathProber tests whether DSR works through each node.
+	PathProber Prober
 	// Changed is called when Adapt may return a different result, so that the caller updates the kernel.
 	Changed func(context.Context)
 	// MetadataChanged is called when the result of Metadata has changed.
@@ -79,11 +79,11 @@ type Place struct {
 // port is the state of a service port for which DSR is requested, or which still has DSR connections.
 type port struct {
 	Place
-	requested *forward.Direct  // nil if DSR is no longer requested
-	service   *forward.Service // the unmodified input of Adapt
-	on        bool             // DSR is turned on
-	choice    nodeChoice       // the nodes that are excluded because they fail their probes
-	drain     drainState       // the connections that remain after DSR was turned off
+	requestedDSR *forward.Direct  // nil if DSR is no longer requested
+	service      *forward.Service // the unmodified input of Adapt
+	dsrEnabled   bool             // DSR is turned on
+	choice       nodeChoice       // the nodes that are excluded because they fail their probes
+	drain        drainState       // the connections that remain after DSR was turned off
 	// adapted is the last result of Adapt, and installed is the version in the kernel. Each is nil if it has no DSR rules.
 	adapted, installed         *forward.Service
 	adaptedPins, installedPins *Pins
@@ -125,7 +125,7 @@ func (k *Manager) Inherit(ports map[forward.Key]*Pins) {
 	defer k.mu.Unlock()
 	until := time.Now().Add(inheritedPinLifetime)
 	for key, pins := range ports {
-		k.ports[key] = &port{on: true, pendingScans: scansAfterChange}
+		k.ports[key] = &port{dsrEnabled: true, pendingScans: scansAfterChange}
 		for hash, node := range pins.Nodes {
 			k.pinStore.put(key, hash, pin{node: node, until: until})
 		}
@@ -146,15 +146,15 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 		}
 	}
 	k.checks.stale = true // the node checks must be planned again
-	found := k.collectProbeResults()
+	probes := k.collectProbeResults()
 	pins := map[forward.Key]*Pins{}
 	for i, key := range slices.SortedFunc(maps.Keys(k.ports), forward.Key.Compare) {
 		p := k.ports[key]
 		p.service = services[key]
 		s := *p.service // a copy, which is adapted below
-		p.requested = s.Direct
+		p.requestedDSR = s.Direct
 		p.Place = Place{}
-		if p.requested != nil {
+		if p.requestedDSR != nil {
 			p.Place = place(&s)
 			if i >= MaxPorts {
 				p.Obstacle = fmt.Sprintf("the limit is %d ports with direct return: turn it off for some Services", MaxPorts)
@@ -163,39 +163,39 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 		// DSR is on if the Service's status tells the nodes to accept the address (On), the port is not served by a process on this host
 		// (Local), and this host has no obstacle. Another host that is known not to offer the port (a confirmed blocker) keeps DSR from
 		// being turned on, but does not turn it off here.
-		on := p.requested != nil && p.requested.On && !s.Local && k.localVerdict(p).Obstacle == "" && (p.on || !k.blockerOf(key).confirmed)
-		if p.on && !on {
+		dsrEnabled := p.requestedDSR != nil && p.requestedDSR.On && !s.Local && k.localVerdict(p).Obstacle == "" && (p.dsrEnabled || !k.blockerOf(key).confirmed)
+		if p.dsrEnabled && !dsrEnabled {
 			p.pendingScans = scansAfterChange
-			p.drain = drainState{ended: time.Now()}
+			p.drain = drainState{turnedOffAt: time.Now()}
 		}
 		// DSR was turned off before this process started, and other hosts may still have DSR connections.
-		if s.Masquerade && p.drain.ended.IsZero() {
-			p.drain.ended = time.Now()
+		if s.Masquerade && p.drain.turnedOffAt.IsZero() {
+			p.drain.turnedOffAt = time.Now()
 		}
 		// Choose the nodes that get new connections.
 		var nodes []forward.Peer
-		if on {
-			nodes = p.choice.choose(key.Address.Addr(), p.requested.Nodes, found, time.Now())
+		if dsrEnabled {
+			nodes = p.choice.choose(key.Address.Addr(), p.requestedDSR.Nodes, probes, time.Now())
 		} else {
 			p.choice = nodeChoice{}
 		}
 		// If no node is usable, new connections fall back to NAT. They need this host's own address as their source (Masquerade), because
 		// nodes may drop packets from the service address.
 		s.Masquerade = s.Masquerade || p.choice.fallback
-		p.on = on
+		p.dsrEnabled = dsrEnabled
 		p.adapted = &s
 		s.Direct = nil
 		switch {
 		case len(nodes) > 0:
 			s.Direct = &forward.Direct{On: true, Nodes: nodes}
-		case key.Transport == model.TCP && (on || p.pendingScans > 0 || len(k.pinStore.ports[key]) > 0):
+		case key.Transport == model.TCP && (dsrEnabled || p.pendingScans > 0 || len(k.pinStore.ports[key]) > 0):
 			// No new connections use DSR, but existing TCP connections may still need the rules.
 			s.Direct = &forward.Direct{}
-		case p.requested == nil && !s.Masquerade: // nothing is left to track
+		case p.requestedDSR == nil && !s.Masquerade: // nothing is left to track
 			delete(k.ports, key)
 		default: // the port stays tracked, but needs no DSR rules
 			p.adapted = nil
-			p.drain.open = false
+			p.drain.hasConnections = false
 		}
 		p.adaptedPins = k.pinStore.pins(key)
 		services[key] = &s
@@ -315,13 +315,13 @@ func (k *Manager) scanFlows(services []*forward.Service) {
 		k.mu.Lock()
 		p := k.ports[s.Key]
 		if p != nil {
-			p.drain.open = open
+			p.drain.hasConnections = open
 		}
 		// If scanNow is set, the nodes have changed again, so this scan does not count.
 		if p != nil && p.pendingScans > 0 && !p.scanNow {
 			p.pendingScans--
 			// After the last scan of a port whose DSR is off, Adapt may be able to remove its rules.
-			k.changed = k.changed || p.pendingScans == 0 && !p.on
+			k.changed = k.changed || p.pendingScans == 0 && !p.dsrEnabled
 		}
 		k.mu.Unlock()
 	}

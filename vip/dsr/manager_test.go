@@ -83,7 +83,7 @@ func (g *group) start(name string, requested *forward.Direct) *host {
 		h.edit = addControls
 	}
 	h.Manager = New(Config{
-		Host: name, Paths: g.network,
+		Host: name, PathProber: g.network,
 		Members: func() map[string]string {
 			metadata := map[string]string{}
 			for name, other := range g.others(name) {

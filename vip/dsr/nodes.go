@@ -59,7 +59,7 @@ func (k *Manager) collectProbeResults() probeResults {
 		}
 	}
 	for key, c := range k.checks.all {
-		if c.last == passed {
+		if c.lastOutcome == passed {
 			results.working[key.fault()] = true
 		}
 	}

@@ -28,11 +28,11 @@ type arpProbe struct {
 // arpTarget returns the port's probe target, and false if the port needs no probe. IPv6 never needs one, because a node replies to
 // neighbor discovery only for the addresses of the receiving interface.
 func (p *port) arpTarget() (arpTarget, bool) {
-	if p.requested == nil {
+	if p.requestedDSR == nil {
 		return arpTarget{}, false
 	}
 	// No probe is needed if another obstacle already rules out DSR, or if the port's address is on no interface.
-	return arpTarget{p.Interface, p.requested.ClusterIP}, p.Obstacle == "" && p.Interface != "" && p.requested.ClusterIP.Is4()
+	return arpTarget{p.Interface, p.requestedDSR.ClusterIP}, p.Obstacle == "" && p.Interface != "" && p.requestedDSR.ClusterIP.Is4()
 }
 
 // runARPProbes sends the probes that are due, and updates their obstacles.
@@ -77,7 +77,7 @@ func (k *Manager) localVerdict(p *port) forward.Verdict {
 	t, needed := p.arpTarget()
 	result, probed := k.arpProbes[t]
 	switch {
-	case p.requested == nil: // DSR is no longer requested for the port
+	case p.requestedDSR == nil: // DSR is no longer requested for the port
 		return forward.Verdict{}
 	case p.Obstacle != "": // for example, the nodes are not on a directly connected network
 		return forward.Verdict{Obstacle: p.Obstacle}

@@ -31,12 +31,12 @@ const interfacePollInterval = 100 * time.Millisecond
 
 // Socket is a packet socket on one interface. It is safe for concurrent use, except that only one goroutine may call Receive.
 type Socket struct {
-	name     string // the name of the interface
-	protocol uint16 // in network byte order
-	conn     *packet.Conn
-	raw      syscall.RawConn
-	closed   chan struct{}
-	closing  sync.Once
+	name      string // the name of the interface
+	protocol  uint16 // in network byte order
+	conn      *packet.Conn
+	raw       syscall.RawConn
+	closed    chan struct{}
+	closeOnce sync.Once
 
 	mu         sync.Mutex // guards boundIndex, and serializes the calls of bind
 	boundIndex int        // the interface that the socket is bound to; 0 forces a new bind
@@ -75,7 +75,7 @@ func networkOrder(n uint16) uint16 {
 // Close closes the socket and unblocks Receive. It may be called more than once.
 func (s *Socket) Close() error {
 	var err error
-	s.closing.Do(func() {
+	s.closeOnce.Do(func() {
 		close(s.closed)
 		err = s.conn.Close()
 	})

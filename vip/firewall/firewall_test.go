@@ -55,15 +55,15 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 			}
 			all, err := Read(t.Context())
 			// cut off the advice after the command
-			got, _, _ := strings.Cut(all.OpenCommand(openings)+all.Closed(Forward).AllowForwardingCommand(), ", and ")
+			got, _, _ := strings.Cut(all.OpenCommand(openings)+all.DroppingByDefault(Forward).AllowForwardingCommand(), ", and ")
 			if err != nil || got != want {
 				return fmt.Errorf("got %q (%w), want %q", got, err, want)
 			}
 			if out, err := exec.CommandContext(t.Context(), "sh", "-ec", got).CombinedOutput(); err != nil {
 				return fmt.Errorf("%s: %w: %s", got, err, out)
 			}
-			if all, err = Read(t.Context()); err != nil || len(all.Closed(Forward)) > 0 {
-				return fmt.Errorf("still closed after %s: %v (%w)", got, all.Closed(Forward), err)
+			if all, err = Read(t.Context()); err != nil || len(all.DroppingByDefault(Forward)) > 0 {
+				return fmt.Errorf("still closed after %s: %v (%w)", got, all.DroppingByDefault(Forward), err)
 			}
 			return nil
 		})

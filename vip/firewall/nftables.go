@@ -104,7 +104,7 @@ func (all Chains) recordRule(t *table, chain string, r rule) {
 // accepts them with "ct status dnat". The cases that end with continue are actions, and all other expressions are conditions.
 func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 	mark := binary.NativeEndian.AppendUint32(nil, conntrack.Mark)
-	byInterface := false
+	loadedInterfaceName := false
 	for _, e := range expressions.All {
 		data := e.At(unix.NFTA_EXPR_DATA)
 		switch e.At(unix.NFTA_EXPR_NAME).Text() {
@@ -123,11 +123,11 @@ func parseExpressions(expressions nfnetlink.Attributes) (r rule) {
 			r.drops, r.accepts = code != nil && code.Number() == verdictDrop, code.Number() == verdictAccept
 			continue
 		case "meta": // loads packet metadata, which the next "cmp" compares
-			byInterface = data.At(unix.NFTA_META_KEY).Number() == unix.NFT_META_IIFNAME
+			loadedInterfaceName = data.At(unix.NFTA_META_KEY).Number() == unix.NFT_META_IIFNAME
 		case "cmp":
-			if byInterface {
+			if loadedInterfaceName {
 				r.iface = data.At(unix.NFTA_CMP_DATA).At(unix.NFTA_DATA_VALUE).Text()
-				byInterface = false
+				loadedInterfaceName = false
 			}
 		case "ct":
 			key := data.At(unix.NFTA_CT_KEY).Number()

@@ -38,10 +38,10 @@ type Assigner struct {
 }
 
 type assignedVIP struct {
-	name      string
-	taken     chan struct{} // capacity 1; signals that ownership has changed
-	recheck   chan struct{} // capacity 1; signals that another host may have called the provider
-	ownership *ownership    // nil while this host does not own the VIP
+	name             string
+	ownershipChanged chan struct{} // capacity 1; signals that ownership has changed
+	recheck          chan struct{} // capacity 1; signals that another host may have called the provider
+	ownership        *ownership    // nil while this host does not own the VIP
 }
 
 // ownership is one uninterrupted period in which this host owns a VIP.
@@ -54,7 +54,7 @@ type ownership struct {
 func NewAssigner(host string, vips []string, hook Hook, log *slog.Logger) *Assigner {
 	a := &Assigner{host: host, hook: hook, log: log}
 	for _, name := range vips {
-		a.vips = append(a.vips, &assignedVIP{name: name, taken: make(chan struct{}, 1), recheck: make(chan struct{}, 1)})
+		a.vips = append(a.vips, &assignedVIP{name: name, ownershipChanged: make(chan struct{}, 1), recheck: make(chan struct{}, 1)})
 	}
 	return a
 }
@@ -78,7 +78,7 @@ func (a *Assigner) setOwnership(vip string, next *ownership) {
 			v.ownership.cancel()
 		}
 		v.ownership = next
-		wakeup.Send(v.taken)
+		wakeup.Send(v.ownershipChanged)
 	}
 }
 
@@ -111,7 +111,7 @@ func (a *Assigner) Run(ctx context.Context) error {
 				select {
 				case <-ctx.Done():
 					return
-				case <-v.taken:
+				case <-v.ownershipChanged:
 					a.keepAssigned(ctx, v)
 				}
 			}
@@ -165,9 +165,9 @@ func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 }
 
 // record stores the result of a run, and logs it if it differs from the previous one.
-func (a *Assigner) record(t *ownership, err error) {
+func (a *Assigner) record(period *ownership, err error) {
 	a.mu.Lock()
-	before := t.assignment
+	before := period.assignment
 	after := Assignment{VIP: before.VIP, Owner: a.host, State: Assigned, Confirmed: true}
 	if err != nil {
 		after.State = Failing
@@ -175,7 +175,7 @@ func (a *Assigner) record(t *ownership, err error) {
 		after.Failures = before.Failures + 1
 		after.Error = err.Error()
 	}
-	t.assignment = after
+	period.assignment = after
 	a.mu.Unlock()
 
 	switch {

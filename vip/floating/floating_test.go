@@ -147,7 +147,7 @@ func (g *fakeGroup) OwnedElsewhere() (list []Ownership) {
 
 func (g *fakeGroup) HasHook(string) bool { return !g.noHook }
 
-func (g *fakeGroup) Ask(context.Context, string) ([]Assignment, error) {
+func (g *fakeGroup) FetchAssignments(context.Context, string) ([]Assignment, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.asked++

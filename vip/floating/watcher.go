@@ -30,8 +30,8 @@ type Group interface {
 	OwnedElsewhere() []Ownership
 	// HasHook returns false if the host is known to have no hook.
 	HasHook(host string) bool
-	// Ask fetches the state of another host's hooks, as returned by its Assigner.Assignments.
-	Ask(ctx context.Context, host string) ([]Assignment, error)
+	// FetchAssignments fetches the state of another host's hooks, as returned by its Assigner.Assignments.
+	FetchAssignments(ctx context.Context, host string) ([]Assignment, error)
 	// Accept makes this host accept traffic for a VIP during the next seconds, without owning it.
 	Accept(vip string)
 }
@@ -110,7 +110,7 @@ func (w *Watcher) refresh(ctx context.Context) {
 		default:
 			r, asked := responses[o.Owner]
 			if !asked {
-				r.assignments, r.err = w.group.Ask(ctx, o.Owner)
+				r.assignments, r.err = w.group.FetchAssignments(ctx, o.Owner)
 				responses[o.Owner] = r
 			}
 			if ctx.Err() != nil {

@@ -109,22 +109,22 @@ type MemberStatus struct {
 	Silences      uint64 `json:"silences"`
 	FalseCrashes  uint64 `json:"falseCrashes"`
 	FalseSilences uint64 `json:"falseSilences"`
-	// Doubts counts suspected crashes that were never reported, because the member responded to a liveness challenge in time.
-	Doubts    uint64           `json:"doubts"`
-	Detectors []DetectorStatus `json:"detectors"`
+	// DisprovedSuspicions counts suspected crashes that were never reported, because the member responded to a liveness challenge in time.
+	DisprovedSuspicions uint64           `json:"doubts"`
+	Detectors           []DetectorStatus `json:"detectors"`
 }
 
 // DetectorStatus holds the statistics of one detector for one member.
 type DetectorStatus struct {
 	Detector Via `json:"detector"`
-	// Heard is when this detector last accepted a packet from the member. It is zero if that has never happened.
-	Heard time.Time `json:"heard,omitzero"`
+	// LastReceived is when this detector last accepted a packet from the member. It is zero if that has never happened.
+	LastReceived time.Time `json:"heard,omitzero"`
 	// Lost is true while this detector receives nothing, although another detector receives heartbeats.
 	Lost bool `json:"lost"`
 	// Heartbeats counts the accepted packets.
 	Heartbeats uint64 `json:"heartbeats"`
-	// Old counts authentic packets that were dropped as duplicated, reordered or replayed.
-	Old uint64 `json:"old"`
+	// StalePackets counts authentic packets that were dropped as duplicated, reordered or replayed.
+	StalePackets uint64 `json:"old"`
 	// Unproven counts authentic packets from a process that has not proved to be alive. Examples are replays from an earlier process,
 	// packets of a new process before its handshake, and packets of a process that was declared dead.
 	Unproven uint64 `json:"unproven"`

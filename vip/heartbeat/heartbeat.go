@@ -51,17 +51,17 @@ type Config struct {
 	Interval time.Duration
 	// Misses is the number of intervals without any packet after which a host is silent, from 2 to 100. The default is 3.
 	Misses int
-	// Confirm is how long a host that seems to have crashed has to respond to the final challenge, from 1 ms to 1 s. The default is 5 ms.
-	Confirm time.Duration
+	// CrashConfirmTimeout is how long a host that seems to have crashed has to respond to the final challenge, from 1 ms to 1 s. The default is 5 ms.
+	CrashConfirmTimeout time.Duration
 	// Log receives changes in the liveness of members. If it is nil, nothing is logged.
 	Log *slog.Logger
 }
 
 const (
-	realTimeInterval = 50 * time.Millisecond
-	normalInterval   = 100 * time.Millisecond
-	defaultMisses    = 3
-	defaultConfirm   = 5 * time.Millisecond
+	realTimeInterval           = 50 * time.Millisecond
+	normalInterval             = 100 * time.Millisecond
+	defaultMisses              = 3
+	defaultCrashConfirmTimeout = 5 * time.Millisecond
 )
 
 func (c Config) withDefaults() Config {
@@ -74,8 +74,8 @@ func (c Config) withDefaults() Config {
 	if c.Misses == 0 {
 		c.Misses = defaultMisses
 	}
-	if c.Confirm == 0 {
-		c.Confirm = defaultConfirm
+	if c.CrashConfirmTimeout == 0 {
+		c.CrashConfirmTimeout = defaultCrashConfirmTimeout
 	}
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
@@ -93,8 +93,8 @@ func (c Config) validate() error {
 		return fmt.Errorf("interval %v: write 10ms to 10s", c.Interval)
 	case c.Misses < 2 || c.Misses > 100:
 		return fmt.Errorf("misses %d: write 2 to 100", c.Misses)
-	case c.Confirm < time.Millisecond || c.Confirm > time.Second:
-		return fmt.Errorf("confirm %v: write 1ms to 1s", c.Confirm)
+	case c.CrashConfirmTimeout < time.Millisecond || c.CrashConfirmTimeout > time.Second:
+		return fmt.Errorf("confirm %v: write 1ms to 1s", c.CrashConfirmTimeout)
 	}
 	return nil
 }
@@ -128,16 +128,16 @@ type Detector struct {
 
 	// mu guards the fields below and responseLimiter. Each receiving goroutine processes its packets itself under this lock, because
 	// passing them to a central goroutine would wake a second thread for every heartbeat.
-	mu          sync.Mutex
-	monitor     *monitor             // decides which members are alive
-	wanted      []Member             // the last argument of SetMembers, without this host
-	syncMembers func()               // starts and stops dial loops to match wantedMembers; nil before Run
-	members     map[string]*dialLoop // by host name: the goroutine that keeps a TCP session with the member
-	sessions    map[*session]struct{}
-	links       []*link     // the sockets for Ethernet heartbeats, one per interface
-	deadline    *time.Timer // triggers an extra check of the members between two heartbeats
-	beats       uint64      // the number of heartbeat rounds so far
-	stopped     bool
+	mu            sync.Mutex
+	monitor       *monitor             // decides which members are alive
+	wantedMembers []Member             // the last argument of SetMembers, without this host
+	syncMembers   func()               // starts and stops dial loops to match wantedMembers; nil before Run
+	dialLoops     map[string]*dialLoop // by host name: the goroutine that keeps a TCP session with the member
+	sessions      map[*session]struct{}
+	links         []*link     // the sockets for Ethernet heartbeats, one per interface
+	checkTimer    *time.Timer // triggers an extra check of the members between two heartbeats
+	beats         uint64      // the number of heartbeat rounds so far
+	stopped       bool
 }
 
 // New opens the TCP and UDP listeners. If the port is in use, the error names it. Run closes the listeners when it returns; call Close
@@ -157,12 +157,12 @@ func New(cfg Config) (*Detector, error) {
 	d := &Detector{
 		cfg: cfg, incarnation: binary.BigEndian.Uint64(random[:]) | 1, // never 0, which means "unknown"
 		rejected: newRejectionLog(cfg.Log), published: make(chan struct{}, 1), interfacesChanged: make(chan struct{}, 1),
-		eventsQueued: make(chan struct{}, 1), events: make(chan Event), members: map[string]*dialLoop{}, sessions: map[*session]struct{}{},
+		eventsQueued: make(chan struct{}, 1), events: make(chan Event), dialLoops: map[string]*dialLoop{}, sessions: map[*session]struct{}{},
 	}
 	d.keys.Store(&ring)
 	d.state.Store(&[]byte{})
 	d.monitor = newMonitor(
-		monitorConfig{self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, confirm: cfg.Confirm}, time.Now())
+		monitorConfig{self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, crashConfirmTimeout: cfg.CrashConfirmTimeout}, time.Now())
 	for _, name := range cfg.Interfaces {
 		d.links = append(d.links, &link{name: name})
 		d.monitor.detectors = append(d.monitor.detectors, linkVia(name))
@@ -203,7 +203,7 @@ func (d *Detector) SetMembers(members []Member) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	// Before Run has started, the list is only stored.
-	if d.wanted = list; d.syncMembers != nil && !d.stopped {
+	if d.wantedMembers = list; d.syncMembers != nil && !d.stopped {
 		d.syncMembers()
 	}
 	return nil
@@ -257,10 +257,10 @@ func (d *Detector) Stalls() uint64 {
 // whose first heartbeats merely arrived before SetMembers listed it.
 func (d *Detector) RejectedSenders() []RejectedSender {
 	d.mu.Lock()
-	members := d.wanted
+	members := d.wantedMembers
 	d.mu.Unlock()
 	return slices.DeleteFunc(d.rejected.list(), func(s RejectedSender) bool {
-		return s.Reason == reasonNotAMember && slices.ContainsFunc(members, func(m Member) bool { return m.Host == s.Claims })
+		return s.Reason == reasonNotAMember && slices.ContainsFunc(members, func(m Member) bool { return m.Host == s.ClaimedHost })
 	})
 }
 
@@ -272,7 +272,7 @@ func (d *Detector) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	d.mu.Lock()
 	d.monitor.start(time.Now())
-	d.deadline = time.AfterFunc(d.cfg.Interval, func() { d.withLock(d.checkMembers) })
+	d.checkTimer = time.AfterFunc(d.cfg.Interval, func() { d.withLock(d.checkMembers) })
 	d.syncMembers = func() { d.reconcileMembers(ctx, &running) }
 	d.syncMembers()
 	d.mu.Unlock()
@@ -352,13 +352,13 @@ func (d *Detector) withLock(f func(now time.Time)) {
 		wakeup.Send(d.eventsQueued)
 	}
 	if m.advanceNextTick(now) {
-		d.deadline.Reset(time.Until(m.nextTick))
+		d.checkTimer.Reset(time.Until(m.nextTick))
 	}
 }
 
 // checkMembers checks the members for crashes and timeouts. The caller holds d.mu.
 func (d *Detector) checkMembers(now time.Time) {
-	d.deadline.Stop() // withLock sets the timer again if the monitor still needs an early check
+	d.checkTimer.Stop() // withLock sets the timer again if the monitor still needs an early check
 	d.monitor.tick(now)
 }
 

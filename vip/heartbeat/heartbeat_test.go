@@ -161,7 +161,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		"listen: write an address and":        func(c *Config) { c.Listen = netip.AddrPort{} },
 		"interval 1ms: write 10ms to 10s":     func(c *Config) { c.Interval = time.Millisecond },
 		"misses 1: write 2 to 100":            func(c *Config) { c.Misses = 1 },
-		"confirm 1m0s: write 1ms to 1s":       func(c *Config) { c.Confirm = time.Minute },
+		"confirm 1m0s: write 1ms to 1s":       func(c *Config) { c.CrashConfirmTimeout = time.Minute },
 		"no key":                              func(c *Config) { c.Keys = nil },
 		"this host does not have the address": func(c *Config) { c.Listen = netip.MustParseAddrPort("192.0.2.77:0") },
 	} {
@@ -224,7 +224,7 @@ func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
 		for _, via := range []Via{Session, UDP} {
 			netns.Eventually(t, waitTimeout, "a rejected sender on "+string(via), func() bool {
 				return slices.ContainsFunc(c.receiver.RejectedSenders(), func(s RejectedSender) bool {
-					return s.Detector == via && s.From == "127.0.0.1" && s.Claims == c.member && s.Reason == errUnknownKey.Error() && s.Count > 0
+					return s.Detector == via && s.From == "127.0.0.1" && s.ClaimedHost == c.member && s.Reason == errUnknownKey.Error() && s.Count > 0
 				})
 			})
 		}
@@ -445,7 +445,7 @@ func TestIdleSessionIsRedialed(t *testing.T) {
 
 // A firewall that rejects TCP looks like a crash. No crash may be reported if the member responds to a challenge over UDP.
 func TestUDPResponseRefutesASuspectedCrash(t *testing.T) {
-	a := startDetector(t, Config{Host: "a", Misses: 50, Confirm: time.Second})
+	a := startDetector(t, Config{Host: "a", Misses: 50, CrashConfirmTimeout: time.Second})
 	fake := newFakeMember(t, "w", 7)
 	if err := a.SetMembers([]Member{fake.member()}); err != nil {
 		t.Fatal(err)
@@ -456,7 +456,7 @@ func TestUDPResponseRefutesASuspectedCrash(t *testing.T) {
 	_ = fake.listener.Close()
 	_ = conn.Close()
 	fake.respondOverUDP(a)
-	netns.Eventually(t, waitTimeout, "the suspected crash is refuted", func() bool { return a.Status()[0].Doubts == 1 })
+	netns.Eventually(t, waitTimeout, "the suspected crash is refuted", func() bool { return a.Status()[0].DisprovedSuspicions == 1 })
 	if s := a.Status()[0]; s.Crashes != 0 || s.Verdict != Up {
 		t.Errorf("status %+v: want no crash", s)
 	}
@@ -501,13 +501,13 @@ func TestForgedAndReplayedPacketsAreCountedAndRejected(t *testing.T) {
 	forged[len(forged)-1] ^= 1
 	fake.sendUDP(a, forged)
 	netns.Eventually(t, waitTimeout, "the forgery is counted", func() bool {
-		return slices.ContainsFunc(a.RejectedSenders(), func(s RejectedSender) bool { return s.Reason == errForged.Error() && s.Claims == "w" })
+		return slices.ContainsFunc(a.RejectedSenders(), func(s RejectedSender) bool { return s.Reason == errForged.Error() && s.ClaimedHost == "w" })
 	})
 	udpStatus := func() DetectorStatus { return a.Status()[0].Detectors[1] }
 	before := udpStatus()
 	fake.sendUDP(a, recorded)
-	netns.Eventually(t, waitTimeout, "the replay is counted", func() bool { return udpStatus().Old == before.Old+1 })
-	if after := udpStatus(); !after.Heard.Equal(before.Heard) {
+	netns.Eventually(t, waitTimeout, "the replay is counted", func() bool { return udpStatus().StalePackets == before.StalePackets+1 })
+	if after := udpStatus(); !after.LastReceived.Equal(before.LastReceived) {
 		t.Error("a replay counts as heard")
 	}
 	// The member now times out. A heartbeat must not revive it, because a heartbeat could be a replay.
@@ -553,12 +553,12 @@ func TestNewMemberIsNoLongerListedAsRejected(t *testing.T) {
 	a := startDetector(t, Config{Host: "a"})
 	b := startDetector(t, Config{Host: "b"})
 	for _, name := range []string{"b", "c"} {
-		a.rejected.record(RejectedSender{Detector: UDP, From: "127.0.0.1", Claims: name, Reason: reasonNotAMember}, time.Now())
+		a.rejected.record(RejectedSender{Detector: UDP, From: "127.0.0.1", ClaimedHost: name, Reason: reasonNotAMember}, time.Now())
 	}
 	if err := a.SetMembers([]Member{{Host: "b", Address: b.Address()}}); err != nil {
 		t.Fatal(err)
 	}
-	if got := a.RejectedSenders(); len(got) != 1 || got[0].Claims != "c" {
+	if got := a.RejectedSenders(); len(got) != 1 || got[0].ClaimedHost != "c" {
 		t.Errorf("rejected senders %+v, want only c", got)
 	}
 }
@@ -567,7 +567,7 @@ func TestUnknownHostIsLoggedOnlyAfterGracePeriod(t *testing.T) {
 	log := &logBuffer{}
 	rejections := newRejectionLog(slog.New(slog.NewTextHandler(log, nil)))
 	now := time.Unix(1000, 0)
-	early := RejectedSender{Detector: UDP, From: "10.0.0.2", Claims: "b", Reason: reasonNotAMember}
+	early := RejectedSender{Detector: UDP, From: "10.0.0.2", ClaimedHost: "b", Reason: reasonNotAMember}
 	rejections.record(early, now)
 	rejections.record(early, now.Add(unknownHostGrace-1))
 	if log.String() != "" {

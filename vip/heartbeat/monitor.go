@@ -48,11 +48,11 @@ type monitor struct {
 }
 
 type monitorConfig struct {
-	self        string // the name of this host
-	incarnation uint64
-	interval    time.Duration // the time between two heartbeats
-	misses      int           // the number of missed heartbeats after which a member is Silent
-	confirm     time.Duration // how long a member has to disprove a suspected crash
+	self                string // the name of this host
+	incarnation         uint64
+	interval            time.Duration // the time between two heartbeats
+	misses              int           // the number of missed heartbeats after which a member is Silent
+	crashConfirmTimeout time.Duration // how long a member has to disprove a suspected crash
 }
 
 func (r monitorConfig) memberTimeout() time.Duration { return time.Duration(r.misses) * r.interval }
@@ -99,7 +99,7 @@ type member struct {
 	lastClash     time.Time // when Clash was last reported
 
 	// These counters are described in MemberStatus.
-	crashes, silences, falseCrashes, falseSilences, doubts uint64
+	crashes, silences, falseCrashes, falseSilences, disprovedSuspicions uint64
 }
 
 // detectorState is the state of one detector for a member.
@@ -108,9 +108,9 @@ type detectorState struct {
 	counter uint64 // the highest sequence number received
 }
 
-func newMonitor(r monitorConfig, now time.Time) *monitor {
+func newMonitor(c monitorConfig, now time.Time) *monitor {
 	return &monitor{
-		monitorConfig: r, detectors: []Via{Session, UDP}, members: map[string]*member{}, lastTick: now, nextTick: now.Add(r.interval),
+		monitorConfig: c, detectors: []Via{Session, UDP}, members: map[string]*member{}, lastTick: now, nextTick: now.Add(c.interval),
 	}
 }
 
@@ -171,7 +171,7 @@ func (j *monitor) handlePacket(now time.Time, via Via, p packet) {
 		return
 	}
 	if p.counter <= detector.counter {
-		detector.Old++
+		detector.StalePackets++
 		return
 	}
 	if p.kind == kindFarewell {
@@ -183,7 +183,7 @@ func (j *monitor) handlePacket(now time.Time, via Via, p packet) {
 }
 
 func (e *detectorState) recordPacket(now time.Time, counter uint64) {
-	e.Heard = now
+	e.LastReceived = now
 	e.Heartbeats++
 	e.counter = max(e.counter, counter)
 }
@@ -197,7 +197,7 @@ func (j *monitor) isValidResponse(now time.Time, peer *member, p packet) bool {
 func (j *monitor) handleHandshake(now time.Time, host string, incarnation uint64) {
 	if peer := j.members[host]; peer != nil {
 		j.markAlive(now, peer, incarnation)
-		peer.detectors[Session].Heard = now
+		peer.detectors[Session].LastReceived = now
 	}
 }
 
@@ -240,7 +240,7 @@ func (j *monitor) markAlive(now time.Time, peer *member, incarnation uint64) {
 func (j *monitor) clearSuspicion(peer *member) {
 	if peer.suspected {
 		peer.suspected = false
-		peer.doubts++
+		peer.disprovedSuspicions++
 	}
 }
 
@@ -295,7 +295,7 @@ func (j *monitor) handleDialRefused(now time.Time, host, why string) {
 	if peer == nil || peer.verdict != Up || !peer.sessionClosed || peer.suspected {
 		return
 	}
-	peer.suspected, peer.suspicion, peer.crashDeadline = true, "its session ended, and the redial: "+why, now.Add(j.confirm)
+	peer.suspected, peer.suspicion, peer.crashDeadline = true, "its session ended, and the redial: "+why, now.Add(j.crashConfirmTimeout)
 	peer.nonceCreated = time.Time{} // forces a new nonce, because a response in flight may predate the crash
 	j.challenge(now, peer)
 }
@@ -346,7 +346,7 @@ func (j *monitor) confirmCrashes(now time.Time) {
 		switch {
 		case !peer.suspected || now.Before(peer.crashDeadline): // nothing is due
 		case now.Sub(peer.crashDeadline) > j.interval: // this process is late
-			peer.crashDeadline = now.Add(j.confirm)
+			peer.crashDeadline = now.Add(j.crashConfirmTimeout)
 			j.challenge(now, peer)
 		default:
 			peer.suspected = false
@@ -422,17 +422,17 @@ func (j *monitor) checkTimeouts(now time.Time, peer *member) {
 // checkDetector reports Lost if one detector receives nothing while the member is otherwise alive, and Regained when it recovers.
 // memberIdle is the time since the last packet on any detector.
 func (j *monitor) checkDetector(now time.Time, peer *member, detector *detectorState, memberIdle time.Duration) {
-	detectorIdle := now.Sub(later(detector.Heard, peer.since))
+	detectorIdle := now.Sub(later(detector.LastReceived, peer.since))
 	switch {
 	case !detector.Lost && detectorIdle > lostMisses*j.interval && memberIdle <= j.memberTimeout():
 		detector.Lost = true
 		detector.Losses++
 		reason := "quiet for " + detectorIdle.Round(time.Millisecond).String()
-		if detector.Heard.IsZero() {
+		if detector.LastReceived.IsZero() {
 			reason = "never heard there"
 		}
 		j.emit(now, peer, Event{Kind: Lost, Detector: detector.Detector, Reason: reason})
-	case detector.Lost && !detector.Heard.IsZero() && now.Sub(detector.Heard) <= j.memberTimeout():
+	case detector.Lost && !detector.LastReceived.IsZero() && now.Sub(detector.LastReceived) <= j.memberTimeout():
 		detector.Lost = false
 		detector.Regains++
 		j.emit(now, peer, Event{Kind: Regained, Detector: detector.Detector, Reason: "heard again"})
@@ -444,14 +444,14 @@ func (j *monitor) checkDetector(now time.Time, peer *member, detector *detectorS
 // lost, because the member sends a challenge over TCP before it declares this host Silent.
 func (j *monitor) udpSuffices(now time.Time, host string) bool {
 	peer := j.members[host]
-	return len(j.members) >= largeGroupSize && peer != nil && now.Sub(peer.detectors[UDP].Heard) < j.quietThreshold()
+	return len(j.members) >= largeGroupSize && peer != nil && now.Sub(peer.detectors[UDP].LastReceived) < j.quietThreshold()
 }
 
 // lastHeard returns the time of the member's last packet on any detector, or the time of its verdict if that is later.
 func (p *member) lastHeard() time.Time {
 	last := p.since
 	for _, detector := range p.detectors {
-		last = later(last, detector.Heard)
+		last = later(last, detector.LastReceived)
 	}
 	return last
 }
@@ -561,7 +561,7 @@ func (j *monitor) status() []MemberStatus {
 			Host: peer.Host, Address: peer.Address, Verdict: peer.verdict, VerdictName: "unknown", Since: peer.since, Reason: peer.reason,
 			Incarnation: peer.incarnation,
 			Crashes:     peer.crashes, Silences: peer.silences, FalseCrashes: peer.falseCrashes,
-			FalseSilences: peer.falseSilences, Doubts: peer.doubts,
+			FalseSilences: peer.falseSilences, DisprovedSuspicions: peer.disprovedSuspicions,
 		}
 		if peer.verdict != 0 {
 			s.VerdictName = peer.verdict.String()

@@ -28,7 +28,7 @@ const step = 25 * time.Millisecond // a quarter of the heartbeat interval of 100
 
 func newMonitorFixture(t *testing.T) *monitorFixture {
 	start := time.Unix(1000, 0)
-	m := newMonitor(monitorConfig{self: "self", incarnation: 1, interval: 4 * step, misses: 3, confirm: 5 * time.Millisecond}, start)
+	m := newMonitor(monitorConfig{self: "self", incarnation: 1, interval: 4 * step, misses: 3, crashConfirmTimeout: 5 * time.Millisecond}, start)
 	m.detectors = append(m.detectors, linkVia("eth0"))
 	m.setMembers([]Member{
 		{Host: "alpha", Address: netip.MustParseAddrPort("192.0.2.1:1")}, {Host: "beta", Address: netip.MustParseAddrPort("192.0.2.2:1")},
@@ -368,7 +368,7 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	f.handlePacket(f.now, Session, old) // a slower channel
 	f.wantEvents("a duplicate, a reordered packet, a slower channel", "")
 	s := f.status()[1]
-	if s.Detectors[1].Old != 2 || !s.Detectors[1].Heard.Equal(f.now) {
+	if s.Detectors[1].StalePackets != 2 || !s.Detectors[1].LastReceived.Equal(f.now) {
 		t.Errorf("%+v: want two old packets that do not update Heard", s.Detectors[1])
 	}
 	f.advance(time.Second, allDetectors())

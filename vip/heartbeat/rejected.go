@@ -13,9 +13,9 @@ type RejectedSender struct {
 	Detector Via `json:"detector"`
 	// From is the sender's IP or MAC address.
 	From string `json:"from"`
-	// Claims is the unverified host name in the packets. It is empty if they could not be parsed.
-	Claims string `json:"claims,omitempty"`
-	Reason string `json:"reason"`
+	// ClaimedHost is the unverified host name in the packets. It is empty if they could not be parsed.
+	ClaimedHost string `json:"claims,omitempty"`
+	Reason      string `json:"reason"`
 	// Count is the number of rejected packets. First and Last are the times of the first and the last packet.
 	Count uint64    `json:"count"`
 	First time.Time `json:"first"`
@@ -72,14 +72,14 @@ func (s *rejectionLog) record(sender RejectedSender, now time.Time) {
 	}
 	entry.lastLogged = now
 	if s.linesInWindow++; s.linesInWindow <= rejectionLogBurst {
-		s.log.Warn("packet rejected", "detector", string(entry.Detector), "from", entry.From, "claims", entry.Claims,
+		s.log.Warn("packet rejected", "detector", string(entry.Detector), "from", entry.From, "claims", entry.ClaimedHost,
 			"reason", entry.Reason, "count", entry.Count)
 	}
 }
 
 func (s *rejectionLog) findOrAdd(sender RejectedSender, now time.Time) *senderRecord {
 	for _, entry := range s.senders {
-		if entry.Detector == sender.Detector && entry.From == sender.From && entry.Claims == sender.Claims && entry.Reason == sender.Reason {
+		if entry.Detector == sender.Detector && entry.From == sender.From && entry.ClaimedHost == sender.ClaimedHost && entry.Reason == sender.Reason {
 			return entry
 		}
 	}

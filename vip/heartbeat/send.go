@@ -71,7 +71,7 @@ func (d *Detector) sendDatagrams(message outgoing) {
 		d.sendLink(link, message)
 	}
 	sealed := d.seal(message, overUDP)
-	for _, peer := range d.members {
+	for _, peer := range d.dialLoops {
 		_ = d.datagrams.SendTo(sealed, peer.address) // a failed send counts as a lost packet
 	}
 }
@@ -86,7 +86,7 @@ func (d *Detector) sendTo(host string, message outgoing) {
 	for _, link := range d.links {
 		d.sendLink(link, message)
 	}
-	if peer := d.members[host]; peer != nil {
+	if peer := d.dialLoops[host]; peer != nil {
 		d.sendUDP(peer.address, message)
 	}
 }
@@ -96,6 +96,6 @@ func (d *Detector) announceShutdown() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.stopped = true
-	d.deadline.Stop()
+	d.checkTimer.Stop()
 	d.sendAll(outgoing{kind: kindFarewell})
 }

@@ -73,11 +73,11 @@ func newSession(conn net.Conn) (*session, error) {
 // reconcileMembers starts a dial loop for each new or moved member in d.wantedMembers, and stops obsolete loops. It also passes the
 // list to the monitor, which decides whether the members are alive. The caller holds d.mu.
 func (d *Detector) reconcileMembers(ctx context.Context, running *sync.WaitGroup) {
-	d.monitor.setMembers(d.wanted)
+	d.monitor.setMembers(d.wantedMembers)
 	keep := map[string]bool{}
-	for _, peer := range d.wanted {
+	for _, peer := range d.wantedMembers {
 		keep[peer.Host] = true
-		if known := d.members[peer.Host]; known != nil {
+		if known := d.dialLoops[peer.Host]; known != nil {
 			if known.address == peer.Address {
 				continue
 			}
@@ -85,13 +85,13 @@ func (d *Detector) reconcileMembers(ctx context.Context, running *sync.WaitGroup
 		}
 		dialCtx, stop := context.WithCancel(ctx)
 		loop := &dialLoop{address: peer.Address, stop: stop, redialNow: make(chan struct{}, 1)}
-		d.members[peer.Host] = loop
+		d.dialLoops[peer.Host] = loop
 		running.Go(func() { d.keepSession(dialCtx, peer, loop.redialNow) })
 	}
-	for host, loop := range d.members {
+	for host, loop := range d.dialLoops {
 		if !keep[host] {
 			loop.stop()
-			delete(d.members, host)
+			delete(d.dialLoops, host)
 		}
 	}
 	d.sendAll(outgoing{kind: kindHeartbeat})
@@ -175,7 +175,7 @@ func (d *Detector) clientHandshake(s *session) error {
 	}
 	if greeting.from != s.host {
 		d.rejected.record(RejectedSender{
-			Detector: Session, From: s.conn.RemoteAddr().String(), Claims: greeting.from, Reason: "at this address " + s.host + " was expected",
+			Detector: Session, From: s.conn.RemoteAddr().String(), ClaimedHost: greeting.from, Reason: "at this address " + s.host + " was expected",
 		}, time.Now())
 		return errors.New("another host answers at this address")
 		// Respond to the member's challenge, and send this host's challenge in the same write. seal encodes and signs a packet.
@@ -267,7 +267,7 @@ func (d *Detector) serveSession(ctx context.Context, s *session, releaseSlot fun
 	// If the member has closed the session, dial it at once to find out whether it has crashed.
 	if d.runSession(ctx, s) == endedByMember {
 		d.withLock(func(time.Time) {
-			if loop := d.members[s.host]; loop != nil {
+			if loop := d.dialLoops[s.host]; loop != nil {
 				wakeup.Send(loop.redialNow)
 			}
 		})
@@ -352,7 +352,7 @@ func (d *Detector) readPacket(s *session) (packet, error) {
 	}
 	p, err := d.keys.Load().open(b, overSession)
 	if err != nil {
-		d.rejected.record(RejectedSender{Detector: Session, From: s.from.String(), Claims: p.from, Reason: err.Error()}, time.Now())
+		d.rejected.record(RejectedSender{Detector: Session, From: s.from.String(), ClaimedHost: p.from, Reason: err.Error()}, time.Now())
 		return packet{}, err
 	}
 	return p, nil

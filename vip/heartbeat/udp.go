@@ -77,7 +77,7 @@ func (d *Detector) sendUDP(to netip.AddrPort, message outgoing) {
 func (d *Detector) receive(via Via, receivedOn channel, data []byte, from fmt.Stringer, reply func(outgoing)) {
 	p, err := d.keys.Load().open(data, receivedOn)
 	if err != nil {
-		d.rejected.record(RejectedSender{Detector: via, From: from.String(), Claims: p.from, Reason: err.Error()}, time.Now())
+		d.rejected.record(RejectedSender{Detector: via, From: from.String(), ClaimedHost: p.from, Reason: err.Error()}, time.Now())
 		return
 	}
 	d.handleAuthenticated(via, p, from, reply)
@@ -98,7 +98,7 @@ func (d *Detector) handleAuthenticated(via Via, p packet, from fmt.Stringer, rep
 		case p.from == d.cfg.Host: // another process uses this host's name
 			d.monitor.handleOwnName(now, p)
 		case d.monitor.members[p.from] == nil:
-			d.rejected.record(RejectedSender{Detector: via, From: from.String(), Claims: p.from, Reason: reasonNotAMember}, now)
+			d.rejected.record(RejectedSender{Detector: via, From: from.String(), ClaimedHost: p.from, Reason: reasonNotAMember}, now)
 		default:
 			d.monitor.handlePacket(now, via, p)
 		}

@@ -45,9 +45,9 @@ func (t *table) updateAnchor(services map[forward.Key]*forward.Service, n *Netwo
 	// Collect the keys of each set. kernelSet has the address, protocol and port of each forwarded service. Its variant with the suffix
 	// anyAddress is for services on the wildcard address. t.includes tests for the table's address family.
 	sets := map[string]map[string]bool{kernelSet: {}, kernelSet + anyAddress: {}, vipSet: {}}
-	shared := map[netip.Addr]bool{}
+	isVirtual := map[netip.Addr]bool{}
 	for i, a := range slices.Concat(n.VIPs, n.Pooled) {
-		shared[a] = true
+		isVirtual[a] = true
 		// Only the configured VIPs go into vipSet, not the addresses from load balancer pools.
 		if i < len(n.VIPs) && t.includes(a) {
 			sets[vipSet][string(a.AsSlice())] = true
@@ -55,7 +55,7 @@ func (t *table) updateAnchor(services map[forward.Key]*forward.Service, n *Netwo
 	}
 	for k, s := range services {
 		// Protect the services on virtual or wildcard addresses, unless a local process serves them.
-		if a := k.Address.Addr(); t.includes(a) && !s.Local && (shared[a] || a.IsUnspecified()) {
+		if a := k.Address.Addr(); t.includes(a) && !s.Local && (isVirtual[a] || a.IsUnspecified()) {
 			key, suffix := serviceSetKey(k)
 			sets[kernelSet+suffix][string(key)] = true
 		}

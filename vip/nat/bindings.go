@@ -84,7 +84,7 @@ func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
 	}
 	for i, set := range affinityMaps(s) {
 		// An element's value cannot be overwritten, so delete the old elements, and add the new ones in the same transaction.
-		var old, keys, next []nftables.SetElement
+		var old, oldKeys, next []nftables.SetElement
 		for _, r := range list {
 			if !s.Has(r.To) || !t.includes(r.Client) { // not a backend of the service, or a client of the other IP family
 				continue
@@ -92,12 +92,12 @@ func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
 			key := r.Client.AsSlice()
 			if value := encodeBackend(r.From)[i]; value != nil {
 				old = append(old, nftables.SetElement{Key: key, Val: value})
-				keys = append(keys, nftables.SetElement{Key: key})
+				oldKeys = append(oldKeys, nftables.SetElement{Key: key})
 			}
 			next = append(next, nftables.SetElement{Key: key, Val: encodeBackend(r.To)[i], Timeout: s.Affinity})
 		}
 		t.addElements(set, old...) // add before deleting, because deleting an expired element would fail
-		t.deleteElements(set, keys...)
+		t.deleteElements(set, oldKeys...)
 		t.changeElements(addWithTimeout, set, next)
 	}
 	return t.commit()

@@ -52,9 +52,9 @@ func (t *table) readCounter(name string) (packets uint64) {
 	return packets
 }
 
-// Figures reads the traffic counters of each service. It uses its own netlink socket, so it does not delay changes to the rules. It
+// ReadServiceStats reads the traffic counters of each service. It uses its own netlink socket, so it does not delay changes to the rules. It
 // calls yield regularly during a long listing.
-func Figures(yield func()) (map[forward.Key]forward.Stats, error) {
+func ReadServiceStats(yield func()) (map[forward.Key]forward.Stats, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {
 		return nil, err
@@ -77,20 +77,20 @@ func Figures(yield func()) (map[forward.Key]forward.Stats, error) {
 }
 
 // withCounter returns stats with the field for the named counter filled in.
-func withCounter(figures forward.Stats, counterName string, counter nfnetlink.Attributes) forward.Stats {
+func withCounter(stats forward.Stats, counterName string, counter nfnetlink.Attributes) forward.Stats {
 	packets := counter.At(unix.NFTA_COUNTER_PACKETS).Number()
 	bytes := counter.At(unix.NFTA_COUNTER_BYTES).Number()
 	switch counterName {
 	case "connections":
-		figures.Connections = packets
+		stats.Connections = packets
 	case "in":
-		figures.BytesIn = bytes
+		stats.BytesIn = bytes
 	case "out":
-		figures.BytesOut = bytes
+		stats.BytesOut = bytes
 	case "denied":
-		figures.Denied = packets
+		stats.Denied = packets
 	case "refused":
-		figures.Refused = packets
+		stats.Refused = packets
 	}
-	return figures
+	return stats
 }

@@ -62,7 +62,7 @@ func (p directPort) newChain(suffix string) func(...part) {
 
 // writeDirect writes the DSR chains of a service, or removes them if the service has no DSR. It returns the names of the sets in use.
 // addFilterRule appends a rule to the service's filter chain, which gets the jump to the DSR chains.
-func (t *table) writeDirect(s *forward.Service, addToScreen func(...part)) []string {
+func (t *table) writeDirect(s *forward.Service, addFilterRule func(...part)) []string {
 	if s.Direct == nil {
 		t.eraseDirect(s.Key)
 		return nil
@@ -77,7 +77,7 @@ func (t *table) writeDirect(s *forward.Service, addToScreen func(...part)) []str
 	p.writeKnown()
 	p.writeUnknown()
 	p.writeError()
-	addToScreen(part{&expr.Verdict{Kind: expr.VerdictJump, Chain: p.objectName("direct")}})
+	addFilterRule(part{&expr.Verdict{Kind: expr.VerdictJump, Chain: p.objectName("direct")}})
 	return sets
 }
 

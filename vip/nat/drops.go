@@ -30,8 +30,8 @@ func (d Drops) String() string {
 // Drops returns the recent drops, as of the last time that Totals read the counters.
 func (r *Rules) Drops() (list []Drops) {
 	for _, t := range r.tables {
-		if p := t.drops; time.Since(p.lastDrop) < dropWindow {
-			list = append(list, Drops{t.unspecified, p.lastDrop, p.inARow})
+		if detector := t.drops; time.Since(detector.lastDrop) < dropWindow {
+			list = append(list, Drops{t.unspecified, detector.lastDrop, detector.inARow})
 		}
 	}
 	return list

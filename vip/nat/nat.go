@@ -128,11 +128,11 @@ func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) err
 func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n *Network) error {
 	t := r.tables[i]
 	// The table is needed for any pooled address or service. IP forwarding is needed for a service that no local process serves (s.Local).
-	needed := slices.ContainsFunc(n.Pooled, t.includes)
+	needsTable := slices.ContainsFunc(n.Pooled, t.includes)
 	forwards := false
 	for key, s := range services {
 		if t.includes(key.Address.Addr()) {
-			needed = true
+			needsTable = true
 			forwards = forwards || !s.Local
 		}
 		if s.Local {
@@ -140,18 +140,18 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 		}
 	}
 	// Keep forwarding on while the table exists. A service that a local process now serves may still have forwarded connections.
-	forwards = forwards || needed && (r.forwards[i] || !r.changes.Forwarding[i].equal(forwardingScope{}))
+	forwards = forwards || needsTable && (r.forwards[i] || !r.changes.Forwarding[i].equal(forwardingScope{}))
 	// The general setup must be redone if the network or the need for forwarding has changed, or if the table must be created or removed.
 	// t.conn is set while this process maintains the table.
-	stale := r.network[i] != n || r.forwards[i] != forwards || needed != (t.conn != nil)
+	needsSetup := r.network[i] != n || r.forwards[i] != forwards || needsTable != (t.conn != nil)
 	r.network[i] = n
 	r.forwards[i] = forwards
 	switch {
-	case !needed && !stale:
+	case !needsTable && !needsSetup:
 		return nil
-	case !needed:
+	case !needsTable:
 		return r.removeFamily(i, n)
-	case stale:
+	case needsSetup:
 		if err := r.configure(i, n); err != nil {
 			return err
 		}

@@ -136,9 +136,9 @@ func (t *table) writeSort() {
 	wildcardService := slices.Concat(notInSet(t.loadIP(destination, regFirst), pooledSet),
 		inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress))
 	for _, service := range []part{inSet(t.loadServiceKey(destination), serviceSet), wildcardService} {
-		addRule(service, setDrainMark(drain.Stranger), returnToCaller) // continue with the source ranges and direct server return
+		addRule(service, setDrainMark(drain.UnknownFlow), returnToCaller) // continue with the source ranges and direct server return
 	}
 	// On a configured VIP, a local socket takes precedence. Any other packet to a port in the NAT source range may be a backend's reply.
 	addRule(notInSet(t.loadIP(destination, regFirst), pooledSet), hasSocket(), returnToCaller)
-	addRule(compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...), setDrainMark(drain.Stray), accept())
+	addRule(compare(loadPort(destination, regFirst), expr.CmpOpGte, bigEndian(lowestPort)...), setDrainMark(drain.PossibleReply), accept())
 }

@@ -174,7 +174,7 @@ func (t *table) writeScreen() {
 
 	// The chain for incoming packets. Packets to VIPs that are announced over BGP are first classified for vip/drain.
 	addRule = t.resetBaseChain("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
-	addRule(hasDrainMark(drain.Unsorted), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: sortChain}})
+	addRule(hasDrainMark(drain.Unclassified), part{&expr.Verdict{Kind: expr.VerdictJump, Chain: sortChain}})
 	addRule(isReply(), accept())
 	addRule(isServiceFlow(), dispatch(t.loadServiceKey(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.preferLocalListeners(addRule)
@@ -232,7 +232,7 @@ func (t *table) writeTranslation() {
 // otherwise. It runs before any masquerade rule of the host, which would tie all connections to this host.
 func (t *table) writeSource(returns []Return) {
 	addRule := t.resetBaseChain("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
-	service := ct(expr.CtKeyDST)
+	serviceAddress := ct(expr.CtKeyDST)
 	masquerade := part{&expr.Masq{}}
 	t.addEventMaskRule(addRule, openEvents, isServiceFlow(), syn(expr.CmpOpEq)) // avoids needless conntrack events
 	addRule(isServiceFlow(), isLocal(source, expr.CmpOpEq), masquerade)         // the client is this host itself
@@ -244,7 +244,7 @@ func (t *table) writeSource(returns []Return) {
 	addRule(isServiceFlow(), syn(expr.CmpOpNeq), count(uncopiedCounter))
 	// Backends cannot reply to VIPs for which no host answers ARP.
 	for _, addresses := range t.unanswered {
-		addRule(isServiceFlow(), addresses.matches(service), count(unprotectedCounter), masquerade)
+		addRule(isServiceFlow(), addresses.matches(serviceAddress), count(unprotectedCounter), masquerade)
 	}
 	// Each Return names an interface and the VIPs to which its backends can reply; the zero value means all. The chain "movable" makes
 	// the VIP the source.
@@ -254,7 +254,7 @@ func (t *table) writeSource(returns []Return) {
 		}
 		for _, addresses := range t.returnRanges(r) {
 			addRule(isServiceFlow(), compare(meta(expr.MetaKeyOIFNAME, regFirst), expr.CmpOpEq, interfaceText(r.Interface)...),
-				addresses.matches(service), goTo("movable"))
+				addresses.matches(serviceAddress), goTo("movable"))
 		}
 	}
 	addRule(isServiceFlow(), count(unprotectedCounter), masquerade)
@@ -262,7 +262,7 @@ func (t *table) writeSource(returns []Return) {
 
 // writeForward keeps the host from becoming a general router. Where this package has turned IP forwarding on, the chain drops all
 // routed packets except for those of services. Other firewalls can still drop the packets that it accepts.
-func (t *table) writeForward(g forwardingScope) {
+func (t *table) writeForward(scope forwardingScope) {
 	// "translated" sees the packets of services before any firewall does.
 	addRule := t.resetChain(&nftables.Chain{Name: "translated"})
 	addRule(ctState(expr.CtStateBitNEW), count(offeredCounter))
@@ -272,10 +272,10 @@ func (t *table) writeForward(g forwardingScope) {
 	addRule = t.resetBaseChain(forwardChain, nftables.ChainTypeFilter, nftables.ChainHookForward, -1000)
 	addRule(isServiceFlow(), goTo("translated"))
 	addRule(bridged(), accept())
-	for _, index := range g.Interfaces {
+	for _, index := range scope.Interfaces {
 		addRule(compare(meta(expr.MetaKeyIIF, regFirst), expr.CmpOpEq, nativeEndian(uint32(index))...), drop())
 	}
-	if g.All {
+	if scope.All {
 		addRule(drop())
 	}
 }

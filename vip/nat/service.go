@@ -165,7 +165,7 @@ func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 	if !s.Local {
 		// Invalid and untracked packets are not translated, and would reach the host itself.
 		untranslated := ctState(expr.CtStateBitINVALID | expr.CtStateBitUNTRACKED)
-		addRule(untranslated, protocol(unix.IPPROTO_TCP), hasDrainMark(drain.Stranger), accept()) // vip/drain passes it to the other hosts
+		addRule(untranslated, protocol(unix.IPPROTO_TCP), hasDrainMark(drain.UnknownFlow), accept()) // vip/drain passes it to the other hosts
 		addRule(untranslated, drop())
 	}
 	addRule(count(serviceObjectName(s.Key, "in")), accept())

@@ -50,7 +50,7 @@ type Link struct {
 	messages  *ipv6.PacketConn      // receives ICMPv6 messages
 	conflicts *addrconflict.Tracker // turns other hosts' messages into conflicts and probe responses
 	closed    chan struct{}
-	once      sync.Once
+	closeOnce sync.Once
 	reader    sync.WaitGroup
 	linkLocal *linkLocalCache
 }
@@ -111,7 +111,7 @@ func rawSocket() (net.PacketConn, error) {
 // Close closes the sockets and waits for the reading goroutine to exit. It may be called more than once.
 func (l *Link) Close() error {
 	var err error
-	l.once.Do(func() {
+	l.closeOnce.Do(func() {
 		close(l.closed)
 		err = errors.Join(l.sender.Close(), l.messages.Close())
 		l.reader.Wait()

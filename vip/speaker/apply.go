@@ -36,12 +36,12 @@ func (m *machine) applyIfNeeded(now time.Time) bool {
 	// slightly early, so that it can happen while another event is handled, which saves a wake-up.
 	due := m.applyFailed || len(desired) > 0 && !now.Before(m.appliedAt.Add(lifetime/(refreshesPerLifetime+1)))
 	// The flag says that another program may have changed the addresses. Keep it only if one is really missing.
-	m.dirty = m.dirty && m.isAnyAddressMissing(desired)
+	m.addressesMayHaveChanged = m.addressesMayHaveChanged && m.isAnyAddressMissing(desired)
 	// Apply a change at once. A refresh, retry or repair waits for retryAt, which limits their rate.
-	if !changed && (!due && !m.dirty || now.Before(m.retryAt)) {
+	if !changed && (!due && !m.addressesMayHaveChanged || now.Before(m.retryAt)) {
 		return false
 	}
-	removedExternally := m.dirty && !changed
+	removedExternally := m.addressesMayHaveChanged && !changed
 	m.applyAddresses(now, desired, lifetime)
 	if removedExternally {
 		m.handleExternalRemoval(now)
@@ -77,7 +77,7 @@ func sameAddresses(a, b []Address) bool {
 func (m *machine) wantedLifetime() time.Duration {
 	for _, peer := range m.members {
 		// A member could take over if its proxy is ready, it is not shutting down (Leaving), and it is on the same link.
-		if peer.alive && peer.state != nil && peer.state.Ready && !peer.state.Leaving && m.sharesLink(peer) {
+		if peer.alive && peer.lastMessage != nil && peer.lastMessage.Ready && !peer.lastMessage.Leaving && m.sharesLink(peer) {
 			return m.Timing.Lifetime
 		}
 	}
@@ -89,7 +89,7 @@ func (m *machine) wantedLifetime() time.Duration {
 func (m *machine) sharesLink(peer *member) bool {
 	byARP := func(vip *vipState) bool { return !vip.Mode.BGP() }
 	return !slices.ContainsFunc(m.vipStates, byARP) ||
-		slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return byARP(vip) && peer.state.find(vip.id) != nil })
+		slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return byARP(vip) && peer.lastMessage.find(vip.id) != nil })
 }
 
 // isAnyAddressMissing reports whether the kernel lacks one of the desired addresses.
@@ -112,7 +112,7 @@ func (m *machine) handleExternalRemoval(now time.Time) {
 const kernelRetryDelay = 100 * time.Millisecond
 
 func (m *machine) applyAddresses(now time.Time, desired []Address, lifetime time.Duration) {
-	m.dirty = false
+	m.addressesMayHaveChanged = false
 	m.triedAddresses = desired
 	m.triedLifetime = lifetime
 	m.retryAt = now.Add(kernelRetryDelay)
@@ -127,7 +127,7 @@ func (m *machine) applyAddresses(now time.Time, desired []Address, lifetime time
 	m.appliedAt = now
 	for _, vip := range m.vipStates {
 		if vip.state == Active {
-			vip.refusals = 0
+			vip.kernelRefusals = 0
 		}
 	}
 	m.watchForConflicts()
@@ -148,8 +148,8 @@ func (m *machine) handleKernelError(now time.Time, err error) {
 		if !vip.isActiveOnLink() || !incomplete {
 			continue
 		}
-		vip.refusals++
-		pause := retry.Backoff{Initial: refusalPause, Max: maxRefusalPause}.Delay(vip.refusals - 1)
+		vip.kernelRefusals++
+		pause := retry.Backoff{Initial: refusalPause, Max: maxRefusalPause}.Delay(vip.kernelRefusals - 1)
 		m.giveUp(vip, now, stateChange{to: Backup, reason: KernelRefused, detail: err.Error()})
 		vip.blockedUntil = now.Add(pause)
 	}
@@ -207,7 +207,7 @@ func (m *machine) finishStop(now time.Time) {
 
 // publish sends this host's state to the members if it has changed.
 func (m *machine) publish(now time.Time) {
-	m.requests = slices.DeleteFunc(m.requests, func(o pendingRequest) bool { return !now.Before(o.expires) })
+	m.moveRequests = slices.DeleteFunc(m.moveRequests, func(o pendingRequest) bool { return !now.Before(o.expires) })
 	// Encode the message without its sequence number first, so that an unchanged state gives the same bytes.
 	msg := m.buildMessage(now)
 	encoded := msg.encode()
@@ -223,28 +223,28 @@ func (m *machine) publish(now time.Time) {
 // buildMessage describes this host for the members: its health, and one entry per VIP.
 func (m *machine) buildMessage(now time.Time) *message {
 	msg := &message{
-		Boot:         m.boot,
-		Ready:        m.health.Ready,
+		BootID:       m.bootID,
+		Ready:        m.proxyHealth.Ready,
 		Draining:     m.draining,
 		Leaving:      !m.stoppingSince.IsZero(),
 		LongLifetime: m.lifetime >= m.Timing.LongLifetime,
-		Ring:         true,                  // this release can forward the packets of other hosts' connections
-		Sharing:      m.KeepFlows > 0,       // and that forwarding is turned on
+		SupportsRing: true,                  // this release can forward the packets of other hosts' connections
+		RingEnabled:  m.KeepFlows > 0,       // and that forwarding is turned on
 		Graded:       true,                  // unlike old releases, this one sends the fields below
 		Level:        m.grade.Grade.Level(), // from 0 (healthy) to 3 (down)
 		Facts:        m.grade.Bits(),        // the causes of that level
 		HoldsBack:    m.holdsBack(now),      // this host wants no VIPs from equally healthy hosts yet
 		Impeded:      len(m.Impeded) > 0,    // it cannot fully serve the VIPs for which it publishes the lowest priority
-		Serves:       m.serves,
+		LoadedConfig: m.loadedConfig,
 	}
 	// The members use the MAC addresses to recognize this host's ARP and NDP packets.
 	for _, l := range m.links {
 		if len(l.HardwareAddr) == hardwareBytes {
-			msg.Hardware = append(msg.Hardware, l.HardwareAddr)
+			msg.MACAddresses = append(msg.MACAddresses, l.HardwareAddr)
 		}
 	}
-	slices.SortFunc(msg.Hardware, func(a, b net.HardwareAddr) int { return bytes.Compare(a, b) })
-	msg.Hardware = msg.Hardware[:min(len(msg.Hardware), maxHardware)]
+	slices.SortFunc(msg.MACAddresses, func(a, b net.HardwareAddr) int { return bytes.Compare(a, b) })
+	msg.MACAddresses = msg.MACAddresses[:min(len(msg.MACAddresses), maxHardware)]
 	for _, vip := range m.vipStates {
 		// A host whose configuration does not match the group's, for example because it reads another cluster, also counts as impeded.
 		msg.Impeded = msg.Impeded || vip.impeded || vip.priorityLowered && m.mismatchesGroup()
@@ -256,14 +256,14 @@ func (m *machine) buildMessage(now time.Time) *message {
 			e.Term = vip.term
 			e.Manual = vip.offer.manual
 			if vip.offer.to != "" {
-				e.Offered = hostID(vip.offer.to)
+				e.OfferedTo = hostID(vip.offer.to)
 			}
 		} else if m.drainsConnections(vip, now) {
-			e.Offered = hostID(m.Host) // in the wire format, an offer to itself means that the host drains old connections
+			e.OfferedTo = hostID(m.Host) // in the wire format, an offer to itself means that the host drains old connections
 		}
 		msg.Entries = append(msg.Entries, e)
 	}
-	for _, o := range m.requests {
+	for _, o := range m.moveRequests {
 		msg.Requests = append(msg.Requests, o.request)
 	}
 	return msg
@@ -280,7 +280,7 @@ func (m *machine) claimOf(vip *vipState) claimState {
 	case vip.state == Init && vip.adoptable:
 		return claimAdopting
 	// an ARP or NDP probe is running, or a BGP announcement is about to start
-	case vip.probe.token != 0, !vip.bgp.joiningSince.IsZero():
+	case vip.takeoverProbe.token != 0, !vip.bgp.joiningSince.IsZero():
 		return claimProbing
 	}
 	return claimNone
@@ -294,18 +294,18 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 			next = later(t, now)
 		}
 	}
-	if !m.settled {
-		wakeBy(m.settleAt)
+	if !m.startupWaitOver {
+		wakeBy(m.startupWaitEnd)
 	}
 	// After this process was stalled, it takes no VIP until a grace period ends.
-	if now.Before(m.graceUntil) {
-		wakeBy(m.graceUntil)
+	if now.Before(m.stallGraceUntil) {
+		wakeBy(m.stallGraceUntil)
 	}
 	// The addresses must be refreshed before they expire.
 	if len(m.triedAddresses) > 0 {
 		wakeBy(later(m.appliedAt.Add(m.lifetime/refreshesPerLifetime), m.retryAt))
 	}
-	if m.dirty || m.applyFailed {
+	if m.addressesMayHaveChanged || m.applyFailed {
 		wakeBy(m.retryAt)
 	}
 	for _, vip := range m.vipStates {

@@ -116,7 +116,7 @@ func (m *machine) pathObstacle(vip *vipState) string {
 	case p.Refusal != "":
 		return p.Refusal
 	// there is a session, or one of the two exceptions above applies
-	case p.Connected, m.Members == 0 && len(m.members) == 0, vip.state == Active && !m.anotherHostCanServe(vip):
+	case p.Connected, m.ExpectedMembers == 0 && len(m.members) == 0, vip.state == Active && !m.anotherHostCanServe(vip):
 		return ""
 	}
 	return "no BGP session carries it: see 'headgate bgp status'"
@@ -125,7 +125,7 @@ func (m *machine) pathObstacle(vip *vipState) string {
 // anotherHostCanServe reports whether another live host of the group could serve the VIP.
 func (m *machine) anotherHostCanServe(vip *vipState) bool {
 	for _, peer := range m.members {
-		if peer.alive && peer.canOwn(peer.state.find(vip.id)) {
+		if peer.alive && peer.canOwn(peer.lastMessage.find(vip.id)) {
 			return true
 		}
 	}
@@ -143,10 +143,10 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 	case !vip.Mode.BGP(), vip.state != Active && !now.Before(vip.bgp.lingerUntil):
 		// The VIP uses only ARP, or this host neither serves it (the state Active) nor has just handed it over.
 		return announceNone
-	case m.healthFor(vip).Ready, m.health.Why == Silent && !m.isAnnouncedAbove(vip, tierNotReady):
+	case m.healthFor(vip).Ready, m.proxyHealth.Why == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady):
 		// The proxy is ready, or it is unresponsive and no host with a ready proxy announces the VIP.
 		return announceAll
-	case m.health.Why != Forbidden && vip.bgp.path.KernelOnly:
+	case m.proxyHealth.Why != MustNotServe && vip.bgp.path.KernelOnly:
 		return announceKernelOnly
 	}
 	return announceNone
@@ -154,7 +154,7 @@ func (m *machine) wantedScope(vip *vipState, now time.Time) announceScope {
 
 // advertise passes the announced addresses to Routers if they may have changed. m.advertised is the last list, or nil before the first.
 func (m *machine) advertise(now time.Time) {
-	if m.Routers == nil || !m.settled && m.advertised == nil {
+	if m.Routers == nil || !m.startupWaitOver && m.advertised == nil {
 		return // still starting: an empty announcement would make routers drop the routes of the previous process
 	}
 	for _, vip := range m.vipStates {

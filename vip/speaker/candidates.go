@@ -22,7 +22,7 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 	switch {
 	case len(vip.Addresses) == 0: // new addresses are used only after a probe has shown that they are free
 		return "none of its addresses is known to be free"
-	case vip.released:
+	case vip.releasedByAdmin:
 		return "released by the administrator: 'headgate undrain' or 'headgate vip move' makes it a candidate again"
 	case now.Before(vip.blockedUntil):
 		return "the kernel refused its addresses"
@@ -39,7 +39,7 @@ func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate 
 	// hosts runs parallel to list, and has each candidate's health and loaded configuration.
 	hosts := append(make([]served.Host, 0, MaxHosts), m.ownHost(vip))
 	for _, peer := range m.members {
-		peerEntry := peer.state.find(vip.id)
+		peerEntry := peer.lastMessage.find(vip.id)
 		if !peer.alive || peerEntry == nil {
 			continue
 		}
@@ -48,8 +48,8 @@ func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate 
 		// owner with a lower priority.
 		since, able := peer.ableSince[vip.id]
 		list = append(list, election.Candidate{
-			Host: peer.host, Priority: peerEntry.Priority, Draining: peer.state.Draining,
-			Ready:   able && !now.Before(vip.skipped[peer.host]),
+			Host: peer.host, Priority: peerEntry.Priority, Draining: peer.lastMessage.Draining,
+			Ready:   able && !now.Before(vip.skippedUntil[peer.host]),
 			Settled: able && now.Sub(since) >= vip.PreemptDelay,
 		})
 	}
@@ -93,7 +93,7 @@ func (m *machine) strongestOwner(vip *vipState, include func(*member) bool) (*me
 	var best *member
 	var bestEntry *entry
 	for _, peer := range m.members {
-		peerEntry := peer.state.find(vip.id)
+		peerEntry := peer.lastMessage.find(vip.id)
 		if peerEntry == nil || peerEntry.Claim != claimActive || !include(peer) {
 			continue
 		}

@@ -21,8 +21,8 @@ type pendingRequest struct {
 // undrain makes this host a normal candidate for all VIPs again, including VIPs that the administrator has released.
 func (m *machine) undrain() {
 	m.draining = false
-	for _, target := range m.vipStates {
-		target.released = false
+	for _, vip := range m.vipStates {
+		vip.releasedByAdmin = false
 	}
 }
 
@@ -36,66 +36,66 @@ func (m *machine) stop(now time.Time) {
 
 // findVIP looks up a VIP by its name or by one of its IP addresses.
 func (m *machine) findVIP(name string) (*vipState, error) {
-	for _, target := range m.vipStates {
-		if target.Name == name || slices.ContainsFunc(target.Addresses, func(a Address) bool { return a.IP.String() == name }) {
-			return target, nil
+	for _, vip := range m.vipStates {
+		if vip.Name == name || slices.ContainsFunc(vip.Addresses, func(a Address) bool { return a.IP.String() == name }) {
+			return vip, nil
 		}
 	}
 	names := make([]string, len(m.vipStates))
-	for i, target := range m.vipStates {
-		names[i] = target.Name
+	for i, vip := range m.vipStates {
+		names[i] = vip.Name
 	}
 	return nil, fmt.Errorf("no VIP is called %q: write one of %q", name, names)
 }
 
 // move starts a handover of the VIP to the given host. This host may be the current owner, the destination, or neither.
 func (m *machine) move(now time.Time, vipName string, to election.Host) error {
-	target, err := m.findVIP(vipName)
+	vip, err := m.findVIP(vipName)
 	if err != nil {
 		return err
 	}
-	if target.Mode == ByAll {
+	if vip.Mode == ByAll {
 		return fmt.Errorf(
 			"%s has no owner, because all healthy hosts announce it: 'headgate drain' or 'headgate vip release' withdraws it from a host",
-			target.Name)
+			vip.Name)
 	}
-	if err := m.checkMoveTarget(target, to, now); err != nil {
-		return fmt.Errorf("%s cannot be moved to %s: %w", target.Name, to, err)
+	if err := m.checkMoveTarget(vip, to, now); err != nil {
+		return fmt.Errorf("%s cannot be moved to %s: %w", vip.Name, to, err)
 	}
 	if to == m.Host {
-		target.released = false
+		vip.releasedByAdmin = false
 	}
 	// owner is the member that owns the VIP, or nil. If this host owns it, the state is Active.
-	owner, _ := m.strongestLiveOwner(target)
+	owner, _ := m.strongestLiveOwner(vip)
 	switch {
-	case target.state == Active && to == m.Host:
-		m.pin(target) // the VIP is already here; keep a host with a higher priority from taking it back
-	case target.state != Active && owner == nil && to == m.Host: // the VIP has no owner who would need a request
+	case vip.state == Active && to == m.Host:
+		m.pin(vip) // the VIP is already here; keep a host with a higher priority from taking it back
+	case vip.state != Active && owner == nil && to == m.Host: // the VIP has no owner who would need a request
 	default:
-		if target.state == Active {
-			target.requestMove(to, now)
+		if vip.state == Active {
+			vip.requestMove(to, now)
 		}
 		// Publish the request even if this host is the owner. If the destination has released the VIP, the request undoes that.
 		// The nonce is a new ID for each request, so that the members handle it only once.
-		m.nonce = hash32(fmt.Sprint(m.boot, m.nonce))
-		move := request{Nonce: m.nonce, VIP: target.id, To: hostID(to)}
-		m.requests = append(m.requests, pendingRequest{move, now.Add(moveRequestLifetime)})
-		m.requests = m.requests[max(0, len(m.requests)-maxRequests):] // keep only the newest
+		m.nonce = hash32(fmt.Sprint(m.bootID, m.nonce))
+		move := request{Nonce: m.nonce, VIP: vip.id, To: hostID(to)}
+		m.moveRequests = append(m.moveRequests, pendingRequest{move, now.Add(moveRequestLifetime)})
+		m.moveRequests = m.moveRequests[max(0, len(m.moveRequests)-maxRequests):] // keep only the newest
 	}
 	return nil
 }
 
 // checkMoveTarget returns an error that explains why the host cannot take the VIP, or nil if it can.
-func (m *machine) checkMoveTarget(target *vipState, to election.Host, now time.Time) error {
+func (m *machine) checkMoveTarget(vip *vipState, to election.Host, now time.Time) error {
 	if to == m.Host {
 		switch {
-		case !m.healthFor(target).Ready:
-			return fmt.Errorf("its proxy is not ready: %s", m.health.Reason)
+		case !m.healthFor(vip).Ready:
+			return fmt.Errorf("its proxy is not ready: %s", m.proxyHealth.Reason)
 		case m.draining:
 			return fmt.Errorf("it is draining: undrain it first")
 		}
 		// A release is also reported as an obstacle, but the move undoes it.
-		if why := m.obstacle(target, now); why != "" && !target.released {
+		if why := m.obstacle(vip, now); why != "" && !vip.releasedByAdmin {
 			return fmt.Errorf("%s", why)
 		}
 		return nil
@@ -104,13 +104,13 @@ func (m *machine) checkMoveTarget(target *vipState, to election.Host, now time.T
 	if peer == nil {
 		return fmt.Errorf("no host of that name is known: write one of %q", append(slices.Sorted(maps.Keys(m.members)), m.Host))
 	}
-	peerEntry := peer.state.find(target.id)
+	peerEntry := peer.lastMessage.find(vip.id)
 	switch {
 	case !peer.alive:
-		return fmt.Errorf("nothing is heard of it: %s", peer.reason)
+		return fmt.Errorf("nothing is heard of it: %s", peer.downReason)
 	case peerEntry == nil:
 		return fmt.Errorf("it does not have this VIP in its configuration")
-	case peer.state.Draining || peer.state.Leaving:
+	case peer.lastMessage.Draining || peer.lastMessage.Leaving:
 		return fmt.Errorf("it is draining or stopping")
 	case !peer.readyFor(peerEntry):
 		return fmt.Errorf("its proxy is not ready")
@@ -122,36 +122,36 @@ func (m *machine) checkMoveTarget(target *vipState, to election.Host, now time.T
 
 // release makes this host give up the VIP and not take it again, until undrain or a move to this host.
 func (m *machine) release(vipName string) error {
-	target, err := m.findVIP(vipName)
+	vip, err := m.findVIP(vipName)
 	if err != nil {
 		return err
 	}
-	target.released = true
+	vip.releasedByAdmin = true
 	return nil
 }
 
 // handleMoveRequest carries out a move that the administrator has ordered on the host peer.
 func (m *machine) handleMoveRequest(now time.Time, peer *member, r request) {
-	for _, target := range m.vipStates {
-		if target.id != r.VIP {
+	for _, vip := range m.vipStates {
+		if vip.id != r.VIP {
 			continue
 		}
 		// If this host is the destination, it only has to be a candidate. The owner starts the handover.
 		if hostID(m.Host) == r.To {
-			target.released = false
+			vip.releasedByAdmin = false
 			continue
 		}
 		// If this host is the owner, look up the destination by its ID and start the handover.
 		for _, to := range m.members {
-			if to.id != r.To || target.state != Active {
+			if to.id != r.To || vip.state != Active {
 				continue
 			}
-			m.Log.Info("a move is asked for", "vip", target.Name, "to", to.host, "by", peer.host)
-			if err := m.checkMoveTarget(target, to.host, now); err != nil {
-				m.Log.Warn("the move cannot be done", "vip", target.Name, "to", to.host, "err", err)
+			m.Log.Info("a move is asked for", "vip", vip.Name, "to", to.host, "by", peer.host)
+			if err := m.checkMoveTarget(vip, to.host, now); err != nil {
+				m.Log.Warn("the move cannot be done", "vip", vip.Name, "to", to.host, "err", err)
 				continue
 			}
-			target.requestMove(to.host, now)
+			vip.requestMove(to.host, now)
 		}
 	}
 }

@@ -29,12 +29,12 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 		case vip.id != result.vip:
 		case vip.group != nil && vip.group.probe.token == result.token: // a probe of addresses that were added to the VIP at run time
 			m.handlePendingProbe(vip, now, result)
-		case vip.probe.token == result.token: // a probe before taking the VIP
-			vip.probe = runningProbe{}
+		case vip.takeoverProbe.token == result.token: // a probe before taking the VIP
+			vip.takeoverProbe = runningProbe{}
 			m.handleTakeoverProbe(vip, now, result)
-		case vip.early.token == result.token: // see probeEarly
-			vip.early.token = 0
-			vip.early.free = result.err == nil && m.otherResponder(result) == nil
+		case vip.earlyProbe.token == result.token: // see probeEarly
+			vip.earlyProbe.token = 0
+			vip.earlyProbe.free = result.err == nil && m.otherResponder(result) == nil
 		case vip.rivalProbe.token == result.token: // see handleConflict
 			vip.rivalProbe = runningProbe{}
 			m.handleRivalProbe(vip, now, result)
@@ -46,31 +46,31 @@ func (m *machine) handleProbeResult(now time.Time, result probeResult) {
 // failover need not wait for a probe.
 func (m *machine) probeEarly(vip *vipState, owner *member, now time.Time) {
 	// Do nothing if a probe has already started since the owner became quiet, or if it became quiet too long ago.
-	if !owner.quietSince.After(vip.early.began) || now.Sub(owner.quietSince) >= earlyProbeValidity {
+	if !owner.quietSince.After(vip.earlyProbe.began) || now.Sub(owner.quietSince) >= earlyProbeValidity {
 		return
 	}
 	next := election.Rank(vip.Name, slices.DeleteFunc(m.candidates(vip, now), func(c election.Candidate) bool { return c.Host == owner.host }))
 	if len(next) == 0 || next[0].Host != m.Host {
 		return
 	}
-	vip.early = earlyProbe{owner: owner.host, began: now, token: m.startProbe(vip).token}
+	vip.earlyProbe = earlyProbe{owner: owner.host, began: now, token: m.startProbe(vip).token}
 }
 
 // useEarlyProbe is called after the owner has become silent, and reports whether the early probe has found the VIP free. If the early
 // probe is still running, it becomes the regular probe.
 func (m *machine) useEarlyProbe(vip *vipState, now time.Time) bool {
-	e := vip.early
+	early := vip.earlyProbe
 	owner, _ := m.strongestOwner(vip, func(peer *member) bool { return !peer.alive })
 	// The probe counts only if it was made for this owner, during its current gap in heartbeats, and recently.
-	if owner == nil || owner.host != e.owner || e.began.Before(owner.quietSince) || now.Sub(e.began) >= earlyProbeValidity {
+	if owner == nil || owner.host != early.owner || early.began.Before(owner.quietSince) || now.Sub(early.began) >= earlyProbeValidity {
 		return false
 	}
-	vip.early.owner = "" // an early probe is used only once
-	if e.token != 0 {
-		vip.probe = runningProbe{e.token}
-		vip.early.token = 0
+	vip.earlyProbe.owner = "" // an early probe is used only once
+	if early.token != 0 {
+		vip.takeoverProbe = runningProbe{early.token}
+		vip.earlyProbe.token = 0
 	}
-	return e.free && m.mayStillTake(vip, now)
+	return early.free && m.mayStillTake(vip, now)
 }
 
 // handleTakeoverProbe takes an unowned VIP if no other machine has responded to the probe.
@@ -116,29 +116,29 @@ func (m *machine) isOwnMAC(hardware net.HardwareAddr) bool {
 
 // mayStillTake repeats the checks for taking the VIP, because the situation may have changed during the probe.
 func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
-	owner, _ := m.strongestLiveOwner(vip)
+	liveOwner, _ := m.strongestLiveOwner(vip)
 	_, isCandidate := m.claimDelay(vip, now)
 	// If two hosts probe at once, the better-ranked host proceeds. The temporary token makes claimedByOther treat this host as still
 	// probing, so that it compares the ranks.
-	vip.probe.token = m.probeToken
+	vip.takeoverProbe.token = m.probeToken
 	hasPrecedence := !m.claimedByOther(vip, now)
-	vip.probe.token = 0
-	return owner == nil && isCandidate && hasPrecedence && m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
+	vip.takeoverProbe.token = 0
+	return liveOwner == nil && isCandidate && hasPrecedence && m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
 }
 
 // postponeTakeover leaves a VIP to the machine that responds for it, and schedules another probe with backoff.
 func (m *machine) postponeTakeover(vip *vipState, now time.Time, occupant net.HardwareAddr) {
 	peer := m.memberWithMAC(occupant)
-	longest := maxProbePause
+	maxBackoff := maxProbePause
 	if peer == nil {
-		longest = maxForeignPause
+		maxBackoff = maxForeignPause
 	}
-	vip.probeBackoff = min(max(probePause, vip.probeBackoff*3/2), longest)
+	vip.probeBackoff = min(max(probePause, vip.probeBackoff*3/2), maxBackoff)
 	vip.nextProbe = now.Add(vip.probeBackoff)
-	if bytes.Equal(vip.occupant, occupant) { // this machine has already been logged
+	if bytes.Equal(vip.occupantMAC, occupant) { // this machine has already been logged
 		return
 	}
-	vip.occupant = occupant
+	vip.occupantMAC = occupant
 	if peer != nil {
 		m.Log.Warn("the owner says nothing and still answers for the VIP: it is not taken", "vip", vip.Name, "peer", peer.host,
 			"hardware", macString(occupant))
@@ -169,7 +169,7 @@ func (m *machine) handleConflict(now time.Time, c Conflict) {
 			continue // a normal handover: the new owner's announcement may arrive before its heartbeat
 		}
 		vip.conflicts++
-		vip.rival = bytes.Clone(c.HardwareAddr)
+		vip.rivalMAC = bytes.Clone(c.HardwareAddr)
 		// Do not warn about a member whose process has just crashed. Its kernel responds until the address expires, at contestedUntil.
 		if peer == nil || !peer.crashed || !now.Before(vip.contestedUntil) {
 			m.logConflict(vip, now, peer)
@@ -190,7 +190,7 @@ func (m *machine) handleConflict(now time.Time, c Conflict) {
 
 // hasNewerClaim reports whether the member owns the VIP with a higher term. The term rises with each change of owner.
 func (m *machine) hasNewerClaim(vip *vipState, peer *member) bool {
-	e := peer.state.find(vip.id)
+	e := peer.lastMessage.find(vip.id)
 	return e != nil && e.Claim == claimActive && e.Term > vip.term
 }
 
@@ -204,7 +204,7 @@ func (m *machine) logConflict(vip *vipState, now time.Time, peer *member) {
 		host = peer.host
 	}
 	m.Log.Warn("another machine announces a VIP that this host owns: it is answered", "vip", vip.Name,
-		"hardware", macString(vip.rival), "peer", host, "conflicts", vip.conflicts)
+		"hardware", macString(vip.rivalMAC), "peer", host, "conflicts", vip.conflicts)
 }
 
 // handleRivalProbe handles the probe that checks whether another machine responds for a VIP that this host owns. If two members get no
@@ -220,7 +220,7 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 	if expected || peer != nil && peer.alive {
 		return
 	}
-	vip.rival = hardware
+	vip.rivalMAC = hardware
 	vip.conflicts++
 	m.logConflict(vip, now, peer)
 	vip.markContested(now, contestedEvery) // keep repeating this host's announcements
@@ -232,7 +232,7 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 		c.member = peer.host
 	}
 	m.giveUp(vip, now, c)
-	vip.occupant = hardware
+	vip.occupantMAC = hardware
 	vip.nextProbe = now.Add(probePause)
 }
 
@@ -243,7 +243,7 @@ func (m *machine) winsConflict(vip *vipState, peer *member) bool {
 	if peer == nil {
 		return m.healthFor(vip).Ready
 	}
-	e := peer.state.find(vip.id)
+	e := peer.lastMessage.find(vip.id)
 	return e == nil || m.healthFor(vip).Ready && !ranksBefore(vip, peer, e, m.Host, vip.priority())
 }
 

@@ -40,7 +40,7 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 		if why := m.reasonToYield(vip, rival, ownerEntry, now); why != "" {
 			c := stateChange{to: Backup, reason: why, member: rival.host}
 			if why == ProxyNotReady {
-				c.detail = m.health.Reason
+				c.detail = m.proxyHealth.Reason
 			}
 			m.giveUp(vip, now, c)
 			return
@@ -49,7 +49,7 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 		vip.conflictSince = time.Time{}
 	}
 	// An obstacle, such as a link that is down, ends the ownership at once. Only a release by the administrator gets an orderly handover.
-	if why := m.obstacle(vip, now); why != "" && !vip.released {
+	if why := m.obstacle(vip, now); why != "" && !vip.releasedByAdmin {
 		m.giveUp(vip, now, stateChange{to: Backup, reason: LinkDown, detail: why})
 		return
 	}
@@ -133,16 +133,16 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 	if vip.evacuation.successorSince.IsZero() {
 		vip.evacuation.successorSince = now
 	}
-	passed := now.Sub(vip.evacuation.successorSince)
-	if vip.evacuation.hadNoSuccessor && m.health.Why == Silent {
-		passed -= commonStallGrace // all proxies were stalled and another has recovered, so give this host's proxy time to recover too
+	waited := now.Sub(vip.evacuation.successorSince)
+	if vip.evacuation.hadNoSuccessor && m.proxyHealth.Why == ProxyUnresponsive {
+		waited -= commonStallGrace // all proxies were stalled and another has recovered, so give this host's proxy time to recover too
 	}
 	switch {
-	case passed < 0: // still within that grace period
+	case waited < 0: // still within that grace period
 	case vip.offer.to != to: // always make an offer before giving up
 		vip.offer = offer{to: to, at: now}
 	case now.Sub(vip.offer.at) >= evacuationTimeout && !m.isHeartbeatOverdue(to, now):
-		m.giveUp(vip, now, stateChange{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
+		m.giveUp(vip, now, stateChange{to: Backup, reason: ProxyNotReady, detail: m.proxyHealth.Reason})
 	}
 }
 
@@ -152,10 +152,10 @@ func (m *machine) keepUnserved(vip *vipState, now time.Time) {
 	vip.offer = offer{}
 	vip.evacuation = evacuation{hadNoSuccessor: true}
 	switch {
-	case vip.released:
+	case vip.releasedByAdmin:
 		m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "no other host can serve it"})
-	case m.health.Why == Forbidden, m.health.Why == Dead && m.hasSilentMember() && now.Sub(vip.unreadySince) >= evacuationTimeout:
-		m.giveUp(vip, now, stateChange{to: Backup, reason: ProxyNotReady, detail: m.health.Reason})
+	case m.proxyHealth.Why == MustNotServe, m.proxyHealth.Why == ProxyDead && m.hasSilentMember() && now.Sub(vip.unreadySince) >= evacuationTimeout:
+		m.giveUp(vip, now, stateChange{to: Backup, reason: ProxyNotReady, detail: m.proxyHealth.Reason})
 	}
 }
 
@@ -181,7 +181,7 @@ func (m *machine) updateOffer(vip *vipState, now time.Time) {
 	// A VIP is pinned after the administrator has moved it here. A host with a higher priority then does not preempt this one.
 	policy := election.Policy{VIP: vip.Name, NoPreempt: vip.NoPreempt || vip.pinned}
 	to := m.preferredOwner(vip, policy, candidates, now)
-	if !m.stoppingSince.IsZero() || vip.released { // the VIP must leave this host, even if the only successor is draining
+	if !m.stoppingSince.IsZero() || vip.releasedByAdmin { // the VIP must leave this host, even if the only successor is draining
 		others := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool { return c.Host == m.Host })
 		to = election.Owner(policy, others, "")
 	}
@@ -198,7 +198,7 @@ func (m *machine) updateOffer(vip *vipState, now time.Time) {
 	switch {
 	case to == m.Host || to == "":
 		vip.offer = offer{}
-		if vip.released {
+		if vip.releasedByAdmin {
 			m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "no other host can serve it"})
 		}
 	case vip.offer.to != to:
@@ -206,10 +206,10 @@ func (m *machine) updateOffer(vip *vipState, now time.Time) {
 		m.Log.Debug("offering a VIP", "vip", vip.Name, "to", to)
 	case now.Sub(vip.offer.at) >= m.Timing.OfferTimeout:
 		m.Log.Warn("the successor does not take the VIP over: it stays, and the next one is asked", "vip", vip.Name, "successor", to)
-		if vip.skipped == nil {
-			vip.skipped = map[election.Host]time.Time{}
+		if vip.skippedUntil == nil {
+			vip.skippedUntil = map[election.Host]time.Time{}
 		}
-		vip.skipped[to] = now.Add(skipPause)
+		vip.skippedUntil[to] = now.Add(skipPause)
 		vip.moveTarget = ""
 		vip.offer = offer{}
 		m.updateOffer(vip, now) // choose again without the skipped host
@@ -234,15 +234,15 @@ func (m *machine) giveUp(vip *vipState, now time.Time, c stateChange) {
 // decideBackup takes the VIP when it is offered, or when it is free and this host is the best one for it.
 func (m *machine) decideBackup(vip *vipState, now time.Time) {
 	owner, ownerEntry := m.strongestLiveOwner(vip)
-	able := m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
+	canServe := m.healthFor(vip).Ready && m.obstacle(vip, now) == "" && m.stoppingSince.IsZero()
 	if owner != nil {
 		// The VIP has an owner, so cancel any attempt to take it as a free VIP.
 		vip.freeSince = time.Time{}
-		vip.probe = runningProbe{}
+		vip.takeoverProbe = runningProbe{}
 		vip.nextProbe = time.Time{}
-		vip.occupant = nil
+		vip.occupantMAC = nil
 		// Accept an offer to this host, or take the VIP from an owner that cannot serve it and makes no offer.
-		if able && ownerEntry.Offered == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry) {
+		if canServe && ownerEntry.OfferedTo == hostID(m.Host) && !declinesOffer(vip, owner, ownerEntry) {
 			c := stateChange{to: Active, reason: HandedOver, member: owner.host}
 			if !owner.readyFor(ownerEntry) {
 				c.reason = OwnerUnready
@@ -251,9 +251,9 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 			if ownerEntry.Manual { // the administrator has ordered the move
 				m.pin(vip)
 			}
-		} else if able && m.isOfferOverdue(vip, owner, now) {
+		} else if canServe && m.isOfferOverdue(vip, owner, now) {
 			m.takeOwnership(vip, now, stateChange{to: Active, reason: OwnerUnready, member: owner.host, detail: "it offers it to nobody"})
-		} else if able && !vip.Mode.BGP() && !now.Before(m.graceUntil) {
+		} else if canServe && !vip.Mode.BGP() && !now.Before(m.stallGraceUntil) {
 			m.probeEarly(vip, owner, now) // prepares a fast failover if the owner's heartbeats are overdue
 		}
 		return
@@ -263,8 +263,8 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 		vip.freeSince = now
 	}
 	// After this process was stalled, it takes nothing for a moment, because the owner's heartbeats may still be queued.
-	if !able || now.Before(m.graceUntil) {
-		vip.probe = runningProbe{}
+	if !canServe || now.Before(m.stallGraceUntil) {
+		vip.takeoverProbe = runningProbe{}
 		return
 	}
 	wait, isCandidate := m.claimDelay(vip, now)
@@ -280,9 +280,9 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 	case m.useEarlyProbe(vip, now): // a probe that started when the owner's heartbeats stopped has found the VIP free
 		m.takeOwnership(vip, now, free.stateChange)
 	case m.claimedByOther(vip, now):
-		vip.probe = runningProbe{}
-	case vip.probe.token == 0 && !now.Before(vip.nextProbe):
-		vip.probe = m.startProbe(vip)
+		vip.takeoverProbe = runningProbe{}
+	case vip.takeoverProbe.token == 0 && !now.Before(vip.nextProbe):
+		vip.takeoverProbe = m.startProbe(vip)
 	}
 }
 
@@ -290,14 +290,14 @@ func (m *machine) decideBackup(vip *vipState, now time.Time) {
 // receiving this host's heartbeats, so this host takes the VIP without an offer.
 func (m *machine) isOfferOverdue(vip *vipState, owner *member, now time.Time) bool {
 	wait, isCandidate := m.claimDelay(vip, now)
-	if owner.readyFor(owner.state.find(vip.id)) || !isCandidate {
+	if owner.readyFor(owner.lastMessage.find(vip.id)) || !isCandidate {
 		vip.ownerUnreadySince = time.Time{}
 		return false
 	}
 	if vip.ownerUnreadySince.IsZero() {
 		vip.ownerUnreadySince = now
 	}
-	return now.Sub(vip.ownerUnreadySince) >= ownerOfferTimeout+wait && !now.Before(m.graceUntil)
+	return now.Sub(vip.ownerUnreadySince) >= ownerOfferTimeout+wait && !now.Before(m.stallGraceUntil)
 }
 
 // claimDelay returns how long this host waits before it takes a free VIP, and whether it is a candidate. The best candidate does not
@@ -318,8 +318,8 @@ type vacancy struct {
 func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	highestTerm := vip.highestTerm()
 	// The latest owner has recently reported giving the VIP up, so no probe is needed.
-	if f := vip.lastRelease; f.term == highestTerm && f.host != "" && now.Sub(f.at) < releaseValidFor {
-		return vacancy{stateChange: stateChange{to: Active, reason: OwnerReleased, member: f.host}}
+	if release := vip.lastRelease; release.term == highestTerm && release.host != "" && now.Sub(release.at) < releaseValidFor {
+		return vacancy{stateChange: stateChange{to: Active, reason: OwnerReleased, member: release.host}}
 	}
 	// Find the last owner among the members that are no longer alive.
 	owner, ownerEntry := m.strongestOwner(vip, func(peer *member) bool { return !peer.alive })
@@ -332,16 +332,16 @@ func (m *machine) assessVacancy(vip *vipState, now time.Time) vacancy {
 	// The kernel removes a VIP's addresses when their lifetime ends. Assume the long lifetime unless the owner crashed with the short
 	// one. An owner that is cut off from the group switches to the long lifetime, and cannot report that.
 	lifetime := m.Timing.LongLifetime
-	if owner.crashed && !owner.state.LongLifetime {
+	if owner.crashed && !owner.lastMessage.LongLifetime {
 		lifetime = m.Timing.Lifetime
 	}
 	result := vacancy{
-		stateChange: stateChange{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.reason},
+		stateChange: stateChange{to: Active, reason: OwnerSilent, member: owner.host, detail: owner.downReason},
 		needsProbe:  true, contestFor: lifetime,
 	}
 	// After the owner's process has crashed, its kernel responds until the address expires, so a probe would only delay the failover.
 	// After that time, a response would come from another machine, so a probe is needed.
-	if owner.crashed && now.Sub(owner.since) < lifetime+kernelMargin {
+	if owner.crashed && now.Sub(owner.aliveChangedAt) < lifetime+kernelMargin {
 		result.reason = OwnerCrashed
 		result.needsProbe = false
 	}
@@ -355,12 +355,12 @@ func (m *machine) claimedByOther(vip *vipState, now time.Time) bool {
 		return true
 	}
 	for _, peer := range m.members {
-		e := peer.state.find(vip.id)
+		e := peer.lastMessage.find(vip.id)
 		// Consider only live members that report probing, and ignore a member that has been doing so for too long.
 		if !peer.alive || e == nil || e.Claim != claimProbing || now.Sub(peer.claimingSince[vip.id]) > claimTimeout {
 			continue
 		}
-		if vip.probe.token == 0 || ranksBefore(vip, peer, e, m.Host, vip.priority()) {
+		if vip.takeoverProbe.token == 0 || ranksBefore(vip, peer, e, m.Host, vip.priority()) {
 			return true
 		}
 	}
@@ -370,7 +370,7 @@ func (m *machine) claimedByOther(vip *vipState, now time.Time) bool {
 // isMemberAdopting reports whether a member has just restarted with the VIP still in its kernel, and may keep it.
 func (m *machine) isMemberAdopting(vip *vipState, now time.Time) bool {
 	for _, peer := range m.members {
-		e := peer.state.find(vip.id)
+		e := peer.lastMessage.find(vip.id)
 		if peer.alive && e != nil && e.Claim == claimAdopting && now.Sub(peer.claimingSince[vip.id]) <= claimTimeout {
 			return true
 		}
@@ -388,7 +388,7 @@ func (m *machine) takeOwnership(vip *vipState, now time.Time, c stateChange) {
 	vip.reset()
 	vip.term = nextTerm(vip.highestTerm())
 	vip.takenAlone = m.isAlone() // no member has been heard from yet
-	vip.moves++
+	vip.takeovers++
 	vip.lastAnnounced = now
 	vip.scheduleAnnounces(now, free.contestFor)
 	if (c.reason == OwnerCrashed || c.reason == Adopted) && !vip.Mode.BGP() {

@@ -44,8 +44,8 @@ func (m *machine) ownTier() serviceTier {
 func (m *machine) isAnnouncedAbove(vip *vipState, tier serviceTier) bool {
 	for _, peer := range m.members {
 		// The entry is the other host's published state for this VIP. claimActive means that it announces the VIP.
-		e := peer.state.find(vip.id)
-		if peer.alive && e != nil && e.Claim == claimActive && peer.readyFor(e) && tierOf(peer.state) > tier {
+		peerEntry := peer.lastMessage.find(vip.id)
+		if peer.alive && peerEntry != nil && peerEntry.Claim == claimActive && peer.readyFor(peerEntry) && tierOf(peer.lastMessage) > tier {
 			return true
 		}
 	}
@@ -82,15 +82,15 @@ func (m *machine) decideECMP(vip *vipState, now time.Time) {
 // checkWithdrawal reports whether this host should announce the VIP. If not, it also returns the state change with the reason.
 func (m *machine) checkWithdrawal(vip *vipState, now time.Time) (withdrawal stateChange, shouldAnnounce bool) {
 	withdrawal.to = Backup
-	switch why := m.obstacle(vip, now); {
-	case vip.released:
+	switch obstacle := m.obstacle(vip, now); {
+	case vip.releasedByAdmin:
 		withdrawal.reason = Released
-	case why != "": // for example, there is no BGP session
+	case obstacle != "": // for example, there is no BGP session
 		withdrawal.reason = LinkDown
-		withdrawal.detail = why
+		withdrawal.detail = obstacle
 	case !m.healthFor(vip).Ready && !m.servesWithoutReadyProxy(vip):
 		withdrawal.reason = ProxyNotReady
-		withdrawal.detail = m.health.Reason
+		withdrawal.detail = m.proxyHealth.Reason
 	case m.isAnnouncedAbove(vip, m.ownTier()):
 		withdrawal.reason = HandedOver
 		withdrawal.detail = "other hosts announce it"
@@ -106,7 +106,7 @@ func (m *machine) checkWithdrawal(vip *vipState, now time.Time) (withdrawal stat
 // servesWithoutReadyProxy reports whether announcing is useful although the proxy is not ready. Either the kernel serves some
 // addresses by itself, or the proxy is merely unresponsive and no ready host announces the VIP.
 func (m *machine) servesWithoutReadyProxy(vip *vipState) bool {
-	return m.health.Why != Forbidden && vip.bgp.path.KernelOnly || m.health.Why == Silent && !m.isAnnouncedAbove(vip, tierNotReady)
+	return m.proxyHealth.Why != MustNotServe && vip.bgp.path.KernelOnly || m.proxyHealth.Why == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady)
 }
 
 // join announces the VIP after joinDelay, or at once if no other host serves it.
@@ -120,7 +120,7 @@ func (m *machine) join(vip *vipState, now time.Time) {
 	vip.bgp.joiningSince = time.Time{}
 	vip.bgp.withdrawnForHealth = false
 	vip.takenAlone = m.isAlone() // no other host has been heard from yet
-	vip.moves++
+	vip.takeovers++
 	m.changeState(vip, now, stateChange{to: Active, reason: Joined})
 }
 
@@ -137,7 +137,7 @@ func (m *machine) describeECMPIntent(vip *vipState, now time.Time) string {
 	case !vip.bgp.joiningSince.IsZero():
 		return "is about to announce it"
 	case !m.healthFor(vip).Ready:
-		return "waits for the proxy: " + m.health.Reason
+		return "waits for the proxy: " + m.proxyHealth.Reason
 	case withdrawal.reason == Released, withdrawal.reason == LinkDown:
 		return "cannot announce it: " + m.obstacle(vip, now)
 	}

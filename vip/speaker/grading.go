@@ -13,11 +13,11 @@ import (
 // Each host has a health grade. From best to worst, the grades are current, impaired, stale and down, and their levels are 0 to 3. A
 // host hands its virtual IPs (VIPs) to a healthier host of the group (a member). These delays keep VIPs from flapping.
 const (
-	// giveWayAfter is how long another host must be continuously healthier before this host hands a VIP to it. When the Kubernetes API
+	// handoverDelay is how long another host must be continuously healthier before this host hands a VIP to it. When the Kubernetes API
 	// server fails, the hosts notice that up to 3.5 s apart, and no VIP must move during that gap.
-	giveWayAfter = 5 * time.Second
+	handoverDelay = 5 * time.Second
 	// handoverDelayWhenDown replaces handoverDelay for a host that is down, because most of its requests fail meanwhile.
-	giveWayWhenDown = 2 * time.Second
+	handoverDelayWhenDown = 2 * time.Second
 	// initialRecoveryDelay is how long a host must be healthy after a fault before it takes VIPs back. The delay doubles with each
 	// further fault, up to maxRecoveryDelay. It is reset after forgetFaultsAfter without a fault.
 	initialRecoveryDelay = 10 * time.Second
@@ -30,8 +30,8 @@ type Fitness struct {
 	Assessment grade.Assessment // the grade and its causes
 	// Preparing is set while, for example, the proxy opens a port. The host keeps its VIPs, but takes none from an equally healthy host.
 	Preparing bool
-	// Serves summarizes the configuration that the proxy has loaded, so that hosts can compare whose is newer.
-	Serves served.Summary
+	// LoadedConfig summarizes the configuration that the proxy has loaded, so that hosts can compare whose is newer.
+	LoadedConfig served.Summary
 }
 
 // SetFitness updates the health of this host, which was initially Config.Grade.
@@ -39,7 +39,7 @@ func (s *Speaker) SetFitness(ctx context.Context, f Fitness) error {
 	return s.runInLoop(ctx, func(now time.Time) error {
 		s.machine.setGrade(now, f.Assessment)
 		s.machine.preparing = f.Preparing
-		s.machine.serves = f.Serves
+		s.machine.loadedConfig = f.LoadedConfig
 		return nil
 	})
 }
@@ -58,10 +58,10 @@ func (m *machine) setImpeded(vips []string) {
 
 // recovery is the backoff that keeps a host with an intermittent fault from taking VIPs back too soon.
 type recovery struct {
-	faultSince time.Time     // zero while the host has no fault
-	gaveWay    bool          // the present fault has lasted long enough to move VIPs
-	wait       time.Duration // the latest recovery delay
-	until      time.Time     // the end of that delay
+	faultSince     time.Time     // zero while the host has no fault
+	causedHandover bool          // the present fault has lasted long enough to move VIPs
+	wait           time.Duration // the latest recovery delay
+	until          time.Time     // the end of that delay
 }
 
 // setGrade stores this host's grade, logs a change, and updates the recovery backoff.
@@ -77,7 +77,7 @@ func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 	}
 	r := &m.recovery
 	if !r.faultSince.IsZero() && now.Sub(r.faultSince) >= failoverDelay(old.Grade.Level()) {
-		r.gaveWay = true
+		r.causedHandover = true
 	}
 	switch {
 	case assessment.IsFault() && r.faultSince.IsZero():
@@ -89,7 +89,7 @@ func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 
 // endFault records that the host is healthy again. If the fault lasted long enough to move VIPs, a recovery delay begins.
 func (r *recovery) endFault(now time.Time) {
-	if r.gaveWay {
+	if r.causedHandover {
 		if r.faultSince.Sub(r.until) > forgetFaultsAfter {
 			r.wait = 0
 		}
@@ -97,7 +97,7 @@ func (r *recovery) endFault(now time.Time) {
 		r.until = now.Add(r.wait)
 	}
 	r.faultSince = time.Time{}
-	r.gaveWay = false
+	r.causedHandover = false
 }
 
 // holdsBack reports that this host takes no VIP from an equally healthy host for now.
@@ -111,7 +111,7 @@ func (m *machine) isBooting() bool { return m.grade.Has(grade.Starting) || m.gra
 // isAlone reports whether this host has no state from any member.
 func (m *machine) isAlone() bool {
 	for _, peer := range m.members {
-		if peer.state != nil {
+		if peer.lastMessage != nil {
 			return false
 		}
 	}
@@ -121,15 +121,15 @@ func (m *machine) isAlone() bool {
 // failoverDelay is how long a host of this level keeps a VIP that a healthier host could serve.
 func failoverDelay(level int) time.Duration {
 	if level >= grade.Down.Level() {
-		return giveWayWhenDown
+		return handoverDelayWhenDown
 	}
-	return giveWayAfter
+	return handoverDelay
 }
 
 // assessment returns this host's grade for the status output. Unlike m.grade, it includes the state of the proxy.
 func (m *machine) assessment() grade.Assessment {
-	if !m.health.Ready {
-		return m.grade.With(grade.Proxy, m.health.Reason)
+	if !m.proxyHealth.Ready {
+		return m.grade.With(grade.Proxy, m.proxyHealth.Reason)
 	}
 	return m.grade
 }
@@ -140,9 +140,9 @@ func (p *member) assessment() grade.Assessment {
 	case !p.alive:
 		// With adds a cause to an assessment, and lowers the grade accordingly.
 		return grade.Healthy().With(grade.Unheard, "")
-	case p.state == nil: // no message has arrived yet
+	case p.lastMessage == nil: // no message has arrived yet
 		return grade.Assessment{}
-	case !p.state.Ready:
+	case !p.lastMessage.Ready:
 		return p.grade.With(grade.Proxy, "")
 	}
 	return p.grade
@@ -181,15 +181,15 @@ func (m *machine) level(vip *vipState) int {
 // VIPs to the hosts with the older release.
 func (m *machine) levelOf(peer *member, e *entry) int {
 	switch {
-	case e.Priority == election.MinPriority && (!peer.state.Graded || peer.state.Impeded):
+	case e.Priority == election.MinPriority && (!peer.lastMessage.Graded || peer.lastMessage.Impeded):
 		// The lowest priority means "down" if it comes from an older release, or from a member that reports impeded VIPs.
 		return grade.Down.Level()
 	case e.independent:
 		return grade.Current.Level()
-	case !peer.state.Graded:
+	case !peer.lastMessage.Graded:
 		return min(m.grade.Grade.Level(), grade.Stale.Level())
 	}
-	return peer.state.Level
+	return peer.lastMessage.Level
 }
 
 // lowersPriority reports whether this host publishes the lowest priority for the VIP. That is the only signal that older releases
@@ -202,13 +202,13 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 	// This host does not own the VIP and does not want it, because it is unhealthy or still recovering.
 	unwillingBackup := vip.state != Active && (m.grade.Grade != grade.Current || m.holdsBack(now))
 	for _, peer := range m.members {
-		e := peer.state.find(vip.id) // nil if the member is not configured for the VIP
+		e := peer.lastMessage.find(vip.id) // nil if the member is not configured for the VIP
 		// This host's configuration does not match the group's, but the member's release is too old to compare configurations.
-		if e != nil && !peer.state.Serves.Known() && m.mismatchesGroup() {
+		if e != nil && !peer.lastMessage.LoadedConfig.Known() && m.mismatchesGroup() {
 			return true // an older release would hand the VIP to this host again and again
 		}
 		// The member's release knows no grades. If this host is merely unwilling, it stays available to a member that is itself down.
-		if e != nil && !peer.state.Graded && (isDown || unwillingBackup && e.Priority != election.MinPriority) {
+		if e != nil && !peer.lastMessage.Graded && (isDown || unwillingBackup && e.Priority != election.MinPriority) {
 			return true
 		}
 	}
@@ -219,8 +219,8 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 // offer only because it has not yet received this host's lowered priority.
 func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
 	// An offer is never declined if the owner cannot keep the VIP, or if the administrator has ordered the move (Manual).
-	mustLeave := !owner.state.Ready || owner.state.Draining || owner.state.Leaving || !offer.Able
-	return vip.priorityLowered && !owner.state.Graded && !offer.Manual && !mustLeave
+	mustLeave := !owner.lastMessage.Ready || owner.lastMessage.Draining || owner.lastMessage.Leaving || !offer.Able
+	return vip.priorityLowered && !owner.lastMessage.Graded && !offer.Manual && !mustLeave
 }
 
 // pin keeps a VIP that the administrator has moved here, until the health of this host gets worse than it is now.

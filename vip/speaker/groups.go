@@ -110,12 +110,12 @@ func (m *machine) findOrAddVIP(spec VIP, now time.Time) *vipState {
 	vip.drainUntil = m.DrainDeadlines[spec.Name]
 	// The term rises with each change of owner. To take the VIP, this host must exceed the highest term that the other hosts report.
 	for _, peer := range m.members {
-		if e := peer.state.find(vip.id); e != nil {
+		if e := peer.lastMessage.find(vip.id); e != nil {
 			vip.highestMemberTerm = max(vip.highestMemberTerm, e.Term)
 		}
 	}
 	// During start-up, the VIP stays in its initial state like all others. Afterwards it begins as a VIP that this host does not own.
-	if m.settled {
+	if m.startupWaitOver {
 		vip.state = Backup
 		vip.reason = Started
 	}
@@ -160,7 +160,7 @@ func (m *machine) probePending(vip *vipState, now time.Time) {
 // handlePendingProbe admits each probed address unless the probe has failed or an unknown machine has responded.
 func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeResult) {
 	g := vip.group
-	before := len(vip.Addresses)
+	admittedBefore := len(vip.Addresses)
 	g.pause = min(max(probePause, g.pause*3/2), maxForeignPause)
 	g.probe = runningProbe{}
 	g.probeAt = now.Add(g.pause)
@@ -171,7 +171,7 @@ func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeR
 	}
 	m.excludeOccupied(vip, result)
 	// If this host owns the VIP, announce the new addresses with ARP or NDP.
-	if vip.state == Active && len(vip.Addresses) > before {
+	if vip.state == Active && len(vip.Addresses) > admittedBefore {
 		vip.scheduleAnnounces(now, 0)
 	}
 }

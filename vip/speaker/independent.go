@@ -6,10 +6,10 @@ package speaker
 // healthFor returns the proxy's health, or "ready" for an independent VIP. The exception is a host that is forbidden to serve at all,
 // for example because another host has the same name.
 func (m *machine) healthFor(vip *vipState) Health {
-	if vip.Independent && m.health.Why != Forbidden {
+	if vip.Independent && m.proxyHealth.Why != MustNotServe {
 		return Health{Ready: true}
 	}
-	return m.health
+	return m.proxyHealth
 }
 
 // canOwn returns the flag Able that this host publishes for the VIP. obstacle is the reason why it cannot own the VIP, or "".
@@ -34,4 +34,4 @@ func (m *machine) markIndependent(state *message) {
 }
 
 // readyFor is the counterpart of healthFor for another host. e is the entry that this other host has published for the VIP.
-func (p *member) readyFor(e *entry) bool { return p.state.Ready || e.independent && e.Able }
+func (p *member) readyFor(e *entry) bool { return p.lastMessage.Ready || e.independent && e.Able }

@@ -16,45 +16,45 @@ import (
 // current time as an argument, which must never go backwards.
 type machine struct {
 	Config
-	boot        uint64 // the random ID of this process
+	bootID      uint64 // the random ID of this process
 	vipStates   []*vipState
 	members     map[election.Host]*member
 	links       map[string]Link // the network interfaces of the VIPs, by name
 	launchProbe func(probe)     // starts an ARP or NDP probe, whose result goes to handleProbeResult
 	probeToken  uint64          // the ID of the last probe
 
-	started       time.Time
-	settleAt      time.Time // when the start-up wait for the members' messages ends
-	settled       bool
-	healthKnown   bool // the proxy's health has been reported at least once
-	health        Health
-	draining      bool             // the administrator wants this host to hand its VIPs over
-	grade         grade.Assessment // the health of the host, apart from the proxy
-	serves        served.Summary   // summarizes the configuration that the proxy has loaded
-	recovery      recovery         // delays taking VIPs back after a fault
-	preparing     bool             // the proxy is still getting ready, for example by opening a port
-	stoppingSince time.Time        // when the shutdown began; zero before that
-	stopped       bool
-	requests      []pendingRequest // the administrator's move requests that are being published
-	nonce         uint32           // the ID of the last move request
-	sequence      uint64           // the number of the last published message
-	published     []byte           // the last published message without its number, to detect changes
-	recent        []Transition
+	started           time.Time
+	startupWaitEnd    time.Time // when the start-up wait for the members' messages ends
+	startupWaitOver   bool
+	proxyHealthKnown  bool // the proxy's health has been reported at least once
+	proxyHealth       Health
+	draining          bool             // the administrator wants this host to hand its VIPs over
+	grade             grade.Assessment // the health of the host, apart from the proxy
+	loadedConfig      served.Summary   // summarizes the configuration that the proxy has loaded
+	recovery          recovery         // delays taking VIPs back after a fault
+	preparing         bool             // the proxy is still getting ready, for example by opening a port
+	stoppingSince     time.Time        // when the shutdown began; zero before that
+	stopped           bool
+	moveRequests      []pendingRequest // the administrator's move requests that are being published
+	nonce             uint32           // the ID of the last move request
+	sequence          uint64           // the number of the last published message
+	published         []byte           // the last published message without its number, to detect changes
+	recentTransitions []Transition
 
-	nothingApplied bool          // the kernel may still have the addresses of the previous process
-	lifetime       time.Duration // the address lifetime in the last successful Kernel.Apply
-	appliedAt      time.Time
-	triedAddresses []Address // the addresses in the last Kernel.Apply; nil before the first call
-	applyFailed    bool
-	desiredCache   []Address // the result of desiredAddresses; nil if it is outdated
-	dirty          bool      // another program may have changed the addresses
-	retryAt        time.Time // the earliest time to repeat Kernel.Apply with the same addresses
+	nothingApplied          bool          // the kernel may still have the addresses of the previous process
+	lifetime                time.Duration // the address lifetime in the last successful Kernel.Apply
+	appliedAt               time.Time
+	triedAddresses          []Address // the addresses in the last Kernel.Apply; nil before the first call
+	applyFailed             bool
+	desiredCache            []Address // the result of desiredAddresses; nil if it is outdated
+	addressesMayHaveChanged bool      // another program may have changed the addresses
+	retryAt                 time.Time // the earliest time to repeat Kernel.Apply with the same addresses
 	// triedLifetime is the address lifetime in the last Kernel.Apply, whether or not it succeeded.
-	triedLifetime time.Duration
-	linksStale    bool // the links must be read again
-	lastStep      time.Time
-	graceUntil    time.Time // after a stall, no unowned VIP is taken before this time, because events may still be queued
-	stalls        uint64    // how often this process was stalled
+	triedLifetime   time.Duration
+	linksStale      bool // the links must be read again
+	lastStep        time.Time
+	stallGraceUntil time.Time // after a stall, no unowned VIP is taken before this time, because events may still be queued
+	stalls          uint64    // how often this process was stalled
 
 	advertised  []netip.Addr // the addresses last announced by BGP; nil before the first announcement
 	readvertise bool         // advertised may be outdated
@@ -62,7 +62,7 @@ type machine struct {
 
 func newMachine(c Config, boot uint64) *machine {
 	m := &machine{
-		Config: c, boot: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true,
+		Config: c, bootID: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true,
 	}
 	m.grade = c.Grade
 	m.grade.Grade = cmp.Or(c.Grade.Grade, grade.Current) // an unset grade means healthy
@@ -90,11 +90,11 @@ func missingFrom(held []Address) func(Address) bool {
 }
 
 func (m *machine) setHealth(h Health) {
-	m.healthKnown = true
-	m.health = h
+	m.proxyHealthKnown = true
+	m.proxyHealth = h
 }
 
-func (m *machine) kernelChanged() { m.dirty, m.linksStale = true, true }
+func (m *machine) kernelChanged() { m.addressesMayHaveChanged, m.linksStale = true, true }
 
 // step decides the state of each VIP, applies the result to the routers and the kernel, and publishes it to the members. It returns
 // the time by which it must be called again.

@@ -764,8 +764,8 @@ func TestAddressOfAnUnknownMachineIsNotTaken(t *testing.T) {
 	}
 	for _, h := range sim.hosts {
 		s := h.machine.snapshot(h.clock()).VIPs[0]
-		if s.Occupant != "aa:00:00:00:00:01" || s.Wants != "refuses to take it: aa:00:00:00:00:01 answers for it" {
-			t.Errorf("%s: occupant %q, %q", h.name, s.Occupant, s.Wants)
+		if s.Occupant != "aa:00:00:00:00:01" || s.Intent != "refuses to take it: aa:00:00:00:00:01 answers for it" {
+			t.Errorf("%s: occupant %q, %q", h.name, s.Occupant, s.Intent)
 		}
 	}
 	sim.foreign[sim.vips[0].Addresses[0].IP] = false
@@ -787,8 +787,8 @@ func TestForgedAnnouncements(t *testing.T) {
 	}
 	sim.wantStable(time.Minute)
 	sim.wantNoOutage()
-	if state.conflicts != 100 || macString(state.rival) != "aa:00:00:00:00:01" {
-		t.Errorf("%d conflicts with %s", state.conflicts, state.rival)
+	if state.conflicts != 100 || macString(state.rivalMAC) != "aa:00:00:00:00:01" {
+		t.Errorf("%d conflicts with %s", state.conflicts, state.rivalMAC)
 	}
 	// The VIP also stays if the forgeries use the MAC address of the other host, whether that host is running or not.
 	other := sim.hostAfter(old)
@@ -937,7 +937,7 @@ func TestInterfaceGone(t *testing.T) {
 	if took > 20*time.Millisecond {
 		t.Errorf("after %s", took)
 	}
-	if got := h.machine.snapshot(h.clock()).VIPs[0].Why; got != "eth0 is down or does not exist" {
+	if got := h.machine.snapshot(h.clock()).VIPs[0].Obstacle; got != "eth0 is down or does not exist" {
 		t.Error(got)
 	}
 	h.linkErr = nil

@@ -42,7 +42,7 @@ func (m *machine) handleMemberEvent(now time.Time, event MemberEvent) {
 // both cases, its kernel responds until the address expires.
 func (m *machine) reannounceAfterLoss(now time.Time, peer *member) {
 	for _, vip := range m.vipStates {
-		e := peer.state.find(vip.id)
+		e := peer.lastMessage.find(vip.id)
 		// This host owns the VIP, and the member, alive until now, is either the chosen successor or still reports owning the VIP.
 		if vip.state == Active && peer.alive && (vip.offer.to == peer.host || e != nil && e.Claim == claimActive) {
 			vip.scheduleAnnounces(now, m.Timing.Lifetime)
@@ -55,7 +55,7 @@ func (m *machine) vipLastOwnedBy(peer *member) *vipState {
 	for _, vip := range m.vipStates {
 		// The member must have claimed the VIP with the highest term, a counter that rises with each change of owner. A VIP that all hosts
 		// announce (ByAll) has no owner.
-		if e := peer.state.find(vip.id); e != nil && vip.Mode != ByAll && e.Claim == claimActive && e.Term >= vip.highestMemberTerm {
+		if e := peer.lastMessage.find(vip.id); e != nil && vip.Mode != ByAll && e.Claim == claimActive && e.Term >= vip.highestMemberTerm {
 			return vip
 		}
 	}
@@ -69,15 +69,15 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 	if len(encoded) == 0 || bytes.Equal(encoded, peer.encoded) {
 		if len(encoded) == 0 && !peer.alive && peer.crashed {
 			// The member has restarted after a crash, so the state of its previous process no longer applies.
-			peer.state = nil
+			peer.lastMessage = nil
 			peer.encoded = nil
 		}
 		revived := !peer.alive
 		peer.markAlive(now)
 		// The member was wrongly declared dead. Process its unchanged state again, because markDead has cleared the timers derived from it.
-		if revived && peer.state != nil {
-			m.handleClaimChanges(now, peer, peer.state)
-			for _, e := range peer.state.Entries {
+		if revived && peer.lastMessage != nil {
+			m.handleClaimChanges(now, peer, peer.lastMessage)
+			for _, e := range peer.lastMessage.Entries {
 				trackSince(peer.ableSince, e.ID, now, func() bool { return peer.canOwn(&e) })
 			}
 		}
@@ -85,13 +85,13 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 	}
 	state, err := decode(encoded)
 	if err != nil {
-		if peer.err == "" {
+		if peer.decodeError == "" {
 			m.Log.Warn("the messages of a host cannot be read: it is not a candidate", "peer", peer.host, "err", err)
 		}
 		peer.markAlive(now)
-		peer.state = nil
+		peer.lastMessage = nil
 		peer.encoded = bytes.Clone(encoded)
-		peer.err = err.Error()
+		peer.decodeError = err.Error()
 		return
 	}
 	m.markIndependent(state) // flags the entries of VIPs that need no proxy
@@ -110,7 +110,7 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) {
 	for _, vip := range m.vipStates {
 		before := old.find(vip.id)
-		after := peer.state.find(vip.id)
+		after := peer.lastMessage.find(vip.id)
 		if after == nil {
 			continue
 		}

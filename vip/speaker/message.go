@@ -52,10 +52,10 @@ type entry struct {
 	Able     bool   // the link is up, the kernel accepts the address, and the administrator has not released the VIP
 	Priority uint8  // 1–254
 	Term     uint32 // rises with each change of owner; a host that is not the owner sends the highest term that it has seen
-	// Offered is the hostID of the successor that the owner asks to take over, or 0. A host that names itself without owning the VIP is
+	// OfferedTo is the hostID of the successor that the owner asks to take over, or 0. A host that names itself without owning the VIP is
 	// draining its old connections.
-	Offered uint32
-	Manual  bool // the administrator ordered the move, so a better candidate does not preempt the successor
+	OfferedTo uint32
+	Manual    bool // the administrator ordered the move, so a better candidate does not preempt the successor
 
 	independent bool // the VIP needs no proxy; not sent, but set from the receiver's configuration
 }
@@ -70,15 +70,15 @@ type request struct {
 
 // message is the state of one host, published as a whole whenever it changes.
 type message struct {
-	Boot         uint64 // the random ID of the sending process
+	BootID       uint64 // the random ID of the sending process
 	Sequence     uint64 // rises with each message of that process
 	Ready        bool   // the proxy serves a complete configuration
 	Draining     bool   // the administrator wants the host to hand its VIPs over
 	Leaving      bool   // the process is shutting down
 	LongLifetime bool   // the host's addresses expire after Timing.LongLifetime
-	Ring         bool   // the host's release can forward packets of other hosts' connections (see Next)
-	Sharing      bool   // that forwarding is enabled
-	Hardware     []net.HardwareAddr
+	SupportsRing bool   // the host's release can forward packets of other hosts' connections (see Next)
+	RingEnabled  bool   // that forwarding is enabled
+	MACAddresses []net.HardwareAddr
 	Entries      []entry
 	Requests     []request
 
@@ -89,8 +89,8 @@ type message struct {
 	HoldsBack bool   // the host does not yet want VIPs from an equally healthy host
 	Impeded   bool   // the lowest priority in an entry means that the host cannot fully serve that VIP
 
-	// Serves summarizes the configuration that the host's proxy has loaded. Release 0.4 and older do not send it.
-	Serves served.Summary
+	// LoadedConfig summarizes the configuration that the host's proxy has loaded. Release 0.4 and older do not send it.
+	LoadedConfig served.Summary
 }
 
 // Older releases reject a message with additional bytes, but ignore a request for an unknown VIP. So the health grade is sent as a
@@ -114,7 +114,7 @@ func (m *message) records() []request {
 	if m.Impeded {
 		r.Nonce |= gradeImpeded
 	}
-	return slices.Concat(m.Requests, summaryRecords(m.Serves), []request{r})
+	return slices.Concat(m.Requests, summaryRecords(m.LoadedConfig), []request{r})
 }
 
 // summaryRecords packs a summary into six more fake requests with the VIP ID gradeRecord. They precede the grade, because release 0.4
@@ -214,9 +214,9 @@ func hash32(text string) uint32 {
 // are big-endian or, where most of them are small, unsigned varints.
 func (m *message) encode() []byte {
 	b := append(make([]byte, 0, 256), version, m.flags())
-	b = binary.BigEndian.AppendUint64(b, m.Boot)
+	b = binary.BigEndian.AppendUint64(b, m.BootID)
 	b = binary.AppendUvarint(b, m.Sequence)
-	hardware := m.Hardware[:min(len(m.Hardware), maxHardware)]
+	hardware := m.MACAddresses[:min(len(m.MACAddresses), maxHardware)]
 	b = append(b, byte(len(hardware)))
 	for _, a := range hardware {
 		var fixed [6]byte
@@ -248,8 +248,8 @@ func (m *message) flags() byte {
 		set  bool
 		flag byte
 	}{
-		{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.LongLifetime, flagLongLifetime}, {m.Ring, flagRing},
-		{m.Sharing, flagSharing},
+		{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.LongLifetime, flagLongLifetime}, {m.SupportsRing, flagRing},
+		{m.RingEnabled, flagSharing},
 	} {
 		if bit.set {
 			f |= bit.flag
@@ -262,8 +262,8 @@ func (m *message) flags() byte {
 func (m *message) successors() []uint32 {
 	var ids []uint32
 	for _, e := range m.Entries {
-		if e.Offered != 0 && len(ids) < maxSuccessors && !slices.Contains(ids, e.Offered) {
-			ids = append(ids, e.Offered)
+		if e.OfferedTo != 0 && len(ids) < maxSuccessors && !slices.Contains(ids, e.OfferedTo) {
+			ids = append(ids, e.OfferedTo)
 		}
 	}
 	return ids
@@ -271,7 +271,7 @@ func (m *message) successors() []uint32 {
 
 func (e entry) appendTo(b []byte, successors []uint32) []byte {
 	// Without an offer, Index returns -1, so the successor bits are 0.
-	bits := byte(e.Claim) | byte(1+slices.Index(successors, e.Offered))<<entrySuccessorShift
+	bits := byte(e.Claim) | byte(1+slices.Index(successors, e.OfferedTo))<<entrySuccessorShift
 	if e.Able {
 		bits |= entryAble
 	}
@@ -330,11 +330,11 @@ func decode(encoded []byte) (*message, error) {
 	f := r.byte()
 	m := &message{
 		Ready: f&flagReady != 0, Draining: f&flagDraining != 0, Leaving: f&flagLeaving != 0, LongLifetime: f&flagLongLifetime != 0,
-		Ring: f&flagRing != 0, Sharing: f&flagSharing != 0,
-		Boot: r.u64(), Sequence: r.uvarint(1<<63 - 1),
+		SupportsRing: f&flagRing != 0, RingEnabled: f&flagSharing != 0,
+		BootID: r.u64(), Sequence: r.uvarint(1<<63 - 1),
 	}
 	for range r.count() {
-		m.Hardware = append(m.Hardware, bytes.Clone(r.take(6)))
+		m.MACAddresses = append(m.MACAddresses, bytes.Clone(r.take(6)))
 	}
 	var successors []uint32
 	for range r.count() {
@@ -351,8 +351,8 @@ func decode(encoded []byte) (*message, error) {
 			fakeRequests = append(fakeRequests, record)
 		}
 	}
-	m.Serves = summaryOf(fakeRequests)
-	if r.failed() || len(r.rest) > 0 || len(m.Hardware) > maxHardware || len(m.Entries) > MaxVIPs {
+	m.LoadedConfig = summaryOf(fakeRequests)
+	if r.failed() || len(r.rest) > 0 || len(m.MACAddresses) > maxHardware || len(m.Entries) > MaxVIPs {
 		return nil, fmt.Errorf("%w: %d bytes that do not fit version %d", errInvalidMessage, len(encoded), version)
 	}
 	return m, nil
@@ -367,7 +367,7 @@ func (r *reader) entry(successors []uint32) entry {
 	if number := int(bits >> entrySuccessorShift); number > len(successors) {
 		r.fault = true
 	} else if number > 0 {
-		e.Offered = successors[number-1]
+		e.OfferedTo = successors[number-1]
 	}
 	e.Priority = r.byte()
 	e.Term = uint32(r.uvarint(1<<32 - 1))

@@ -16,20 +16,20 @@ import (
 // virtual IP (VIP), and requests to move VIPs.
 func drawMessage(t *rapid.T) *message {
 	m := &message{
-		Boot: rapid.Uint64().Draw(t, "boot"), Sequence: rapid.Uint64Max(1<<63-1).Draw(t, "sequence"),
+		BootID: rapid.Uint64().Draw(t, "boot"), Sequence: rapid.Uint64Max(1<<63-1).Draw(t, "sequence"),
 		Ready: rapid.Bool().Draw(t, "ready"), Draining: rapid.Bool().Draw(t, "draining"),
 		Leaving: rapid.Bool().Draw(t, "leaving"), LongLifetime: rapid.Bool().Draw(t, "lasting"),
-		Ring: rapid.Bool().Draw(t, "ring"), Sharing: rapid.Bool().Draw(t, "sharing"),
+		SupportsRing: rapid.Bool().Draw(t, "ring"), RingEnabled: rapid.Bool().Draw(t, "sharing"),
 	}
 	for range rapid.IntRange(0, maxHardware).Draw(t, "hardware") {
-		m.Hardware = append(m.Hardware, rapid.SliceOfN(rapid.Byte(), 6, 6).Draw(t, "address"))
+		m.MACAddresses = append(m.MACAddresses, rapid.SliceOfN(rapid.Byte(), 6, 6).Draw(t, "address"))
 	}
 	hosts := rapid.SliceOfNDistinct(rapid.Uint32Min(1), 1, maxSuccessors, rapid.ID[uint32]).Draw(t, "hosts")
 	for range rapid.IntRange(0, MaxVIPs).Draw(t, "vips") {
 		m.Entries = append(m.Entries, entry{
 			ID: rapid.Uint32().Draw(t, "id"), Claim: claimState(rapid.IntRange(0, 3).Draw(t, "claim")),
 			Able: rapid.Bool().Draw(t, "able"), Priority: rapid.Byte().Draw(t, "priority"), Term: rapid.Uint32().Draw(t, "term"),
-			Offered: rapid.SampledFrom(append(hosts, 0)).Draw(t, "offered"), Manual: rapid.Bool().Draw(t, "manual"),
+			OfferedTo: rapid.SampledFrom(append(hosts, 0)).Draw(t, "offered"), Manual: rapid.Bool().Draw(t, "manual"),
 		})
 	}
 	for range rapid.IntRange(0, maxRequests).Draw(t, "requests") {
@@ -70,13 +70,13 @@ func TestMessageRoundTrip(t *testing.T) {
 
 // The largest possible message has full lists, and the maximum value in every variable-length number.
 func TestLargestMessageFits(t *testing.T) {
-	m := &message{Boot: math.MaxUint64, Sequence: math.MaxInt64, Graded: true}
-	m.Serves.Scope = 1 // a non-zero summary adds records to the message
+	m := &message{BootID: math.MaxUint64, Sequence: math.MaxInt64, Graded: true}
+	m.LoadedConfig.Scope = 1 // a non-zero summary adds records to the message
 	for range maxHardware {
-		m.Hardware = append(m.Hardware, net.HardwareAddr{1, 2, 3, 4, 5, 6})
+		m.MACAddresses = append(m.MACAddresses, net.HardwareAddr{1, 2, 3, 4, 5, 6})
 	}
 	for i := range MaxVIPs {
-		m.Entries = append(m.Entries, entry{ID: uint32(i), Term: math.MaxUint32, Offered: uint32(1 + i%maxSuccessors)})
+		m.Entries = append(m.Entries, entry{ID: uint32(i), Term: math.MaxUint32, OfferedTo: uint32(1 + i%maxSuccessors)})
 	}
 	for range maxRequests {
 		m.Requests = append(m.Requests, request{math.MaxUint32, math.MaxUint32, math.MaxUint32})
@@ -99,21 +99,21 @@ func TestOtherVersion(t *testing.T) {
 func TestTooManySuccessors(t *testing.T) {
 	m := &message{}
 	for i := range maxSuccessors + 3 {
-		m.Entries = append(m.Entries, entry{ID: uint32(i), Offered: uint32(100 + i)})
+		m.Entries = append(m.Entries, entry{ID: uint32(i), OfferedTo: uint32(100 + i)})
 	}
 	got, err := decode(m.encode())
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i, e := range got.Entries {
-		if want := uint32(100 + i); i < maxSuccessors && e.Offered != want || i >= maxSuccessors && e.Offered != 0 {
-			t.Errorf("entry %d offered to %d", i, e.Offered)
+		if want := uint32(100 + i); i < maxSuccessors && e.OfferedTo != want || i >= maxSuccessors && e.OfferedTo != 0 {
+			t.Errorf("entry %d offered to %d", i, e.OfferedTo)
 		}
 	}
 }
 
 func FuzzDecode(f *testing.F) {
-	f.Add((&message{Boot: 1, Entries: []entry{{ID: 7, Claim: claimActive, Term: 300, Offered: 9}}, Requests: []request{{1, 2, 3}}}).encode())
+	f.Add((&message{BootID: 1, Entries: []entry{{ID: 7, Claim: claimActive, Term: 300, OfferedTo: 9}}, Requests: []request{{1, 2, 3}}}).encode())
 	f.Add([]byte{version})
 	f.Fuzz(func(t *testing.T, encoded []byte) {
 		m, err := decode(encoded)
@@ -134,7 +134,7 @@ func FuzzDecode(f *testing.F) {
 // summary and reads the last extra record as the grade, so the grade must come last.
 func TestSummaryPrecedesTheGrade(t *testing.T) {
 	sent := &message{Graded: true, Level: 2, Facts: 8}
-	sent.Serves = served.Summary{Scope: 1, Cluster: 2, Digest: 3, AsOf: 4<<40 + 5, Routes: 6, Shares: 7, Shift: 8<<40 + 9, Unread: 1, Flags: 2}
+	sent.LoadedConfig = served.Summary{Scope: 1, Cluster: 2, Digest: 3, AsOf: 4<<40 + 5, Routes: 6, Shares: 7, Shift: 8<<40 + 9, Unread: 1, Flags: 2}
 	if got, err := decode(sent.encode()); err != nil || !cmp.Equal(sent, got) {
 		t.Errorf("decoded as %+v, %v", got, err)
 	}

@@ -19,15 +19,15 @@ import (
 	"headgate/vip/served"
 )
 
-// giveWayToSteadier is the delay before a handover to a Steadier member. It is long, because this host has not missed an update yet.
-const giveWayToSteadier = 2 * time.Minute
+// steadierHandoverDelay is the delay before a handover to a Steadier member. It is long, because this host has not missed an update yet.
+const steadierHandoverDelay = 2 * time.Minute
 
 // ownHost describes this host for served.Compare. An independent VIP needs no proxy, so only the health level is set for it.
 func (m *machine) ownHost(vip *vipState) served.Host {
 	if vip.Independent {
 		return served.Host{Level: m.level(vip)}
 	}
-	return served.Host{Grade: m.grade, Level: m.level(vip), State: m.serves}
+	return served.Host{Grade: m.grade, Level: m.level(vip), State: m.loadedConfig}
 }
 
 // memberHost is like ownHost for a member. peerEntry is the member's published state for the VIP.
@@ -35,20 +35,20 @@ func (m *machine) memberHost(peer *member, peerEntry *entry) served.Host {
 	if peerEntry.independent {
 		return served.Host{Level: m.levelOf(peer, peerEntry)}
 	}
-	return served.Host{Grade: peer.grade, Level: m.levelOf(peer, peerEntry), State: peer.state.Serves}
+	return served.Host{Grade: peer.grade, Level: m.levelOf(peer, peerEntry), State: peer.lastMessage.LoadedConfig}
 }
 
 // compareMember says how a member would serve a VIP, compared with this host.
 func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) served.Verdict {
 	own, other := m.ownHost(vip), m.memberHost(peer, peerEntry)
-	v := served.Compare(&own, &other)
+	verdict := served.Compare(&own, &other)
 	// Do not move the VIP to a member that may only seem better. A third host cannot reach the cluster's nodes, and this member does not
 	// probe them (it is "blind"), so it may have the same fault. It could also pass the VIP on to the third host, which would pass it
 	// back here.
-	if v > served.Preferred && other.Blind() && !own.Blind() && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
+	if verdict > served.Preferred && other.Blind() && !own.Blind() && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
 		return served.Preferred
 	}
-	return v
+	return verdict
 }
 
 // onlyOthersLostNodes reports whether a live member cannot reach most nodes of the cluster, while this host can.
@@ -63,13 +63,13 @@ func (m *machine) onlyOthersLostNodes() bool {
 
 // mismatchesGroup reports whether this host's configuration does not match its group, for example because it reads another cluster.
 func (m *machine) mismatchesGroup() bool {
-	own := served.Host{State: m.serves}
+	own := served.Host{State: m.loadedConfig}
 	for _, peer := range m.members {
-		if peer.alive && peer.state != nil && own.UnfitComparedTo(&served.Host{State: peer.state.Serves}) {
+		if peer.alive && peer.lastMessage != nil && own.UnfitComparedTo(&served.Host{State: peer.lastMessage.LoadedConfig}) {
 			return true
 		}
 	}
-	return m.serves.Is(served.Unfit)
+	return m.loadedConfig.Is(served.Unfit)
 }
 
 // awaitsGroupCheck reports whether a host has just started, and has yet to compare its configuration with the partner's.
@@ -104,7 +104,7 @@ func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
 		return false
 	}
 	premature := vip.takenAlone && m.isBooting() // this host took the VIP at start-up only because it had not yet heard from any member
-	if now.Sub(vip.lessSteadySince) >= giveWayToSteadier {
+	if now.Sub(vip.lessSteadySince) >= steadierHandoverDelay {
 		return true
 	}
 	return !vip.outrankedSince.IsZero() && (vip.impeded || premature || now.Sub(vip.outrankedSince) >= failoverDelay(m.level(vip)))
@@ -126,16 +126,16 @@ func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidat
 	for _, c := range candidates {
 		if peer := m.members[c.Host]; peer != nil { // nil for this host's own candidate
 			// Skip members that cannot serve or are drained, and those whose configuration has not been compared with this host's yet.
-			if !c.Ready || c.Draining || !vip.Independent && awaitsGroupCheck(peer.state.Serves, m.serves) {
+			if !c.Ready || c.Draining || !vip.Independent && awaitsGroupCheck(peer.lastMessage.LoadedConfig, m.loadedConfig) {
 				continue
 			}
-			peerEntry := peer.state.find(vip.id)
-			v := m.compareMember(vip, peer, peerEntry)
-			best = max(best, v)
-			if v >= served.Steadier {
+			peerEntry := peer.lastMessage.find(vip.id)
+			verdict := m.compareMember(vip, peer, peerEntry)
+			best = max(best, verdict)
+			if verdict >= served.Steadier {
 				healthier = append(healthier, c)
 			}
-			if v < served.Equal || !m.mayPreempt(vip, peer, m.levelOf(peer, peerEntry)) {
+			if verdict < served.Equal || !m.mayPreempt(vip, peer, m.levelOf(peer, peerEntry)) {
 				continue
 			}
 		}
@@ -156,7 +156,7 @@ func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidat
 // mayPreempt reports whether a member that serves no worse may get the VIP by its priority. The member must be healthy (level 0), so
 // nothing moves between faulty hosts. It must also not hold back, which it does while it is preparing or recovering from a fault.
 func (m *machine) mayPreempt(vip *vipState, peer *member, level int) bool {
-	return !vip.impeded && !peer.state.HoldsBack && (level == 0 || !vip.Independent && m.bothWithoutDaemon(peer))
+	return !vip.impeded && !peer.lastMessage.HoldsBack && (level == 0 || !vip.Independent && m.bothWithoutDaemon(peer))
 }
 
 // bothWithoutDaemon reports whether both hosts run only the VIP process, without the headgate daemon. Such hosts never reach the best
@@ -180,30 +180,30 @@ type ecmpView struct {
 func (m *machine) buildECMPView(vip *vipState) ecmpView {
 	view := ecmpView{hosts: 1}
 	for _, peer := range m.members {
-		peerEntry := peer.state.find(vip.id)
-		if !peer.alive || !peer.canOwn(peerEntry) || peer.state.Draining {
+		peerEntry := peer.lastMessage.find(vip.id)
+		if !peer.alive || !peer.canOwn(peerEntry) || peer.lastMessage.Draining {
 			continue
 		}
 		view.hosts++
-		v := m.compareMember(vip, peer, peerEntry)
-		if v > served.Equal || v == served.Equal && peer.host < m.Host {
+		verdict := m.compareMember(vip, peer, peerEntry)
+		if verdict > served.Equal || verdict == served.Equal && peer.host < m.Host {
 			view.ahead++
 		}
 		if peerEntry.Claim != claimActive { // the member does not announce the VIP
 			continue
 		}
 		view.announcing++
-		if v >= served.Equal && !m.bothWithoutDaemon(peer) {
+		if verdict >= served.Equal && !m.bothWithoutDaemon(peer) {
 			view.asGood++
 		}
 		// The member may have a better configuration: it is not comparable, it is better for a reason other than a partial fault of this
 		// host, or this host has not compared their configurations yet.
-		if v == served.Unrelated || v > served.Equal && v != served.LessImpaired || awaitsGroupCheck(m.serves, peer.state.Serves) {
+		if verdict == served.Unrelated || verdict > served.Equal && verdict != served.LessImpaired || awaitsGroupCheck(m.loadedConfig, peer.lastMessage.LoadedConfig) {
 			view.risky = true
 		}
 		// Do not leave the VIP to a member whose own configuration is still unchecked.
-		if vip.Independent || !awaitsGroupCheck(peer.state.Serves, m.serves) {
-			view.best = max(view.best, v)
+		if vip.Independent || !awaitsGroupCheck(peer.lastMessage.LoadedConfig, m.loadedConfig) {
+			view.best = max(view.best, verdict)
 		}
 	}
 	// An impaired host withdraws only if it is in the worse half of the group, and the better half announces. All hosts compute the

@@ -31,10 +31,10 @@ type ownerHistory struct {
 
 // ownership is the last known owner of one VIP.
 type ownership struct {
-	host    election.Host
-	since   time.Time
-	settled bool   // this host has finished waiting for the other hosts at start-up
-	round   uint64 // the last round in which the VIP existed
+	host            election.Host
+	since           time.Time
+	startupWaitOver bool   // this host has finished waiting for the other hosts at start-up
+	round           uint64 // the last round in which the VIP existed
 }
 
 // update records the changes since the previous snapshot, and fills in the fields OwnerSince and OwnerChanges of this snapshot.
@@ -59,7 +59,7 @@ func (o *ownerHistory) update(status *Status) {
 			known.host = vip.Owner
 			known.since = status.Time
 		}
-		known.settled = vip.State != Init
+		known.startupWaitOver = vip.State != Init
 		known.round = o.round
 		vip.OwnerSince = known.since
 	}
@@ -84,7 +84,7 @@ func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
 	switch {
 	case c.From == status.Host || c.To == status.Host:
 		c.Reason = vip.Reason
-	case c.From == "" && !o.settled: // this host has only now learned who the owner is
+	case c.From == "" && !o.startupWaitOver: // this host has only now learned who the owner is
 		c.Reason = Started
 	case c.From == "":
 		c.Reason = Vacant

@@ -15,17 +15,17 @@ func statesOfRelease04() map[string]*message {
 	vip := vipID("192.0.2.10")
 	return map[string]*message{
 		"owner": {
-			Boot: 1 << 40, Sequence: 300, Ready: true, LongLifetime: true, Ring: true, Sharing: true, Graded: true,
-			Hardware: []net.HardwareAddr{{2, 0, 0, 0, 0, 1}},
-			Entries:  []entry{{ID: vip, Claim: claimActive, Able: true, Priority: 150, Term: 4, Offered: hostID("edge2"), Manual: true}},
+			BootID: 1 << 40, Sequence: 300, Ready: true, LongLifetime: true, SupportsRing: true, RingEnabled: true, Graded: true,
+			MACAddresses: []net.HardwareAddr{{2, 0, 0, 0, 0, 1}},
+			Entries:      []entry{{ID: vip, Claim: claimActive, Able: true, Priority: 150, Term: 4, OfferedTo: hostID("edge2"), Manual: true}},
 		},
 		"degraded": {
-			Boot: 2, Sequence: 1, Ready: true, Draining: true, Ring: true, Graded: true, Level: 2, Facts: 0b101, Impeded: true,
+			BootID: 2, Sequence: 1, Ready: true, Draining: true, SupportsRing: true, Graded: true, Level: 2, Facts: 0b101, Impeded: true,
 			Entries:  []entry{{ID: vip, Claim: claimProbing, Able: true, Priority: 1, Term: 4}},
 			Requests: []request{{Nonce: 9, VIP: vip, To: hostID("edge1")}},
 		},
 		"leaving": {
-			Boot: 3, Sequence: 2, Leaving: true, LongLifetime: true, Ring: true, Graded: true, HoldsBack: true,
+			BootID: 3, Sequence: 2, Leaving: true, LongLifetime: true, SupportsRing: true, Graded: true, HoldsBack: true,
 			Entries: []entry{{ID: vip, Claim: claimAdopting, Priority: 100}},
 		},
 	}

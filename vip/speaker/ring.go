@@ -49,21 +49,21 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 	holders := []Holder{}
 	for _, peer := range m.members {
 		// A host that is no longer alive may still drain connections for KeepFlows, the configured draining time.
-		if peer.lacksRingSupport && (peer.alive || now.Sub(peer.since) < m.KeepFlows) {
+		if peer.lacksRingSupport && (peer.alive || now.Sub(peer.aliveChangedAt) < m.KeepFlows) {
 			return nil
 		}
-		e := peer.state.find(vip.id)
+		peerEntry := peer.lastMessage.find(vip.id)
 		_, draining := peer.drainingSince[vip.id]
-		draining = draining || peer.endedDuringHandover(e, vip.highestTerm())
+		draining = draining || peer.endedDuringHandover(peerEntry, vip.highestTerm())
 		// The host owns the VIP, or still has it in its kernel after a restart (claimAdopting).
-		owns := e != nil && peer.state.Sharing && (e.Claim == claimActive || e.Claim == claimAdopting)
+		owns := peerEntry != nil && peer.lastMessage.RingEnabled && (peerEntry.Claim == claimActive || peerEntry.Claim == claimAdopting)
 		gracePeriod := silentHolderGrace
 		// If only the VIP process has ended, the host's proxy keeps serving its connections for the whole draining time.
 		if peer.crashed {
 			gracePeriod = m.KeepFlows
 		}
 		// A live host is in the ring if it owns or drains the VIP. Any other host stays only if it was draining, and only for the grace period.
-		if peer.alive && (draining || owns) || !peer.alive && draining && now.Sub(peer.since) < gracePeriod {
+		if peer.alive && (draining || owns) || !peer.alive && draining && now.Sub(peer.aliveChangedAt) < gracePeriod {
 			holders = append(holders, Holder{Host: peer.host, Owner: !draining, Ended: !peer.alive})
 		}
 	}
@@ -73,19 +73,19 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 
 // endedDuringHandover reports whether the host's process ended after offering the VIP, and another host has taken the VIP since. A
 // higher term (a counter of owner changes) shows that. The host is then draining, even if its message about that was lost.
-func (p *member) endedDuringHandover(e *entry, highestTerm uint32) bool {
-	return p.crashed && e != nil && p.state.Sharing && e.Claim == claimActive && e.Offered != 0 && highestTerm > e.Term
+func (p *member) endedDuringHandover(peerEntry *entry, highestTerm uint32) bool {
+	return p.crashed && peerEntry != nil && p.lastMessage.RingEnabled && peerEntry.Claim == claimActive && peerEntry.OfferedTo != 0 && highestTerm > peerEntry.Term
 }
 
 // isDraining reports whether the host drains connections of the entry's VIP. It signals that by offering the VIP to itself.
-func (p *member) isDraining(e *entry) bool {
-	return p.state.Sharing && e.Claim != claimActive && e.Offered == p.id
+func (p *member) isDraining(peerEntry *entry) bool {
+	return p.lastMessage.RingEnabled && peerEntry.Claim != claimActive && peerEntry.OfferedTo == p.id
 }
 
 // updateRing calls Config.OnHoldersChange if the holders of a VIP have changed.
 func (m *machine) updateRing(vip *vipState, now time.Time) {
 	// There is no ring if draining is turned off, and BGP VIPs use a tunnel instead. During the start-up wait, the list may be incomplete.
-	if m.Share == nil || m.KeepFlows == 0 || vip.Mode.BGP() || !m.settled {
+	if m.OnHoldersChange == nil || m.KeepFlows == 0 || vip.Mode.BGP() || !m.startupWaitOver {
 		return
 	}
 	holders := m.ringHolders(vip, now)
@@ -95,7 +95,7 @@ func (m *machine) updateRing(vip *vipState, now time.Time) {
 	}
 	vip.lastHolders = holders
 	vip.holdersReported = true
-	m.Share(vip.Name, holders)
+	m.OnHoldersChange(vip.Name, holders)
 }
 
 // drainsConnections reports that this host is draining connections of a VIP that it handed over.

@@ -42,7 +42,7 @@ func (v VIPStatus) ServingHosts() (hosts []string) {
 
 // updateServers calls Config.OnServersChange for each VIP whose servers have changed.
 func (m *machine) updateServers(now time.Time) {
-	if !m.settled { // during the start-up wait, this host may not know all other hosts yet
+	if !m.startupWaitOver { // during the start-up wait, this host may not know all other hosts yet
 		return
 	}
 	for _, vip := range m.vipStates {
@@ -57,8 +57,8 @@ func (m *machine) setServers(vip *vipState, list []Server) {
 		return
 	}
 	vip.bgp.servers = list
-	if m.Serve != nil {
-		m.Serve(vip.Name, list)
+	if m.OnServersChange != nil {
+		m.OnServersChange(vip.Name, list)
 	}
 }
 
@@ -69,7 +69,7 @@ func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 	if vip.offer.to != "" {
 		successor = hostID(vip.offer.to)
 	} else if owner, ownerEntry := m.strongestLiveOwner(vip); owner != nil {
-		successor = ownerEntry.Offered
+		successor = ownerEntry.OfferedTo
 	}
 	// Add this host.
 	switch {
@@ -82,14 +82,14 @@ func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 	}
 	// Add the other hosts according to their published claims. For a BGP VIP, claimProbing means that the host is about to announce it.
 	for _, peer := range m.members {
-		peerEntry := peer.state.find(vip.id)
+		peerEntry := peer.lastMessage.find(vip.id)
 		_, draining := peer.drainingSince[vip.id]
 		switch {
 		case peer.alive && peerEntry != nil && peerEntry.Claim == claimActive:
 			list = append(list, Server{Host: peer.host, Role: Serving})
 		case peer.alive && peerEntry != nil && (peerEntry.Claim == claimProbing || successor == peer.id):
 			list = append(list, Server{Host: peer.host, Role: Joining})
-		case draining && (peer.alive || peer.crashed && now.Sub(peer.since) < m.KeepFlows):
+		case draining && (peer.alive || peer.crashed && now.Sub(peer.aliveChangedAt) < m.KeepFlows):
 			// A host whose VIP process has ended keeps draining for the configured time, KeepFlows.
 			list = append(list, Server{Host: peer.host, Role: Draining, Ended: !peer.alive})
 		}

@@ -119,9 +119,9 @@ type NotReady int
 
 // The reasons why a proxy is not ready.
 const (
-	Forbidden NotReady = iota // this host must not serve: the VIP is given up
-	Dead                      // the proxy is down: the VIP stays, unless a member without heartbeats might serve it
-	Silent                    // the proxy's health check times out, but it may only be busy: the VIP stays
+	MustNotServe      NotReady = iota // this host must not serve: the VIP is given up
+	ProxyDead                         // the proxy is down: the VIP stays, unless a member without heartbeats might serve it
+	ProxyUnresponsive                 // the proxy's health check times out, but it may only be busy: the VIP stays
 )
 
 // VIP is one or more addresses that are elected and move together.
@@ -156,10 +156,10 @@ type Config struct {
 	Grade grade.Assessment
 	// IgnoreGrade makes this host keep its VIPs although another host would serve better.
 	IgnoreGrade bool
-	// Members is how many other hosts are expected; 0 if this host is alone. The start-up wait ends early once that many are ready.
-	Members  int
-	Draining bool // start as if Drain had been called
-	Timing   Timing
+	// ExpectedMembers is how many other hosts are expected; 0 if this host is alone. The start-up wait ends early once that many are ready.
+	ExpectedMembers int
+	Draining        bool // start as if Drain had been called
+	Timing          Timing
 
 	Kernel    Kernel
 	Wire      Wire
@@ -176,10 +176,10 @@ type Config struct {
 	// OnHoldersChange is told which other hosts may hold connections of a VIP, so that their packets can be forwarded. It is called from
 	// the goroutine of Run when the list changes, before any resulting transition. holders is nil if a member's release is too old for
 	// the forwarding ring (see Next). The function may be nil.
-	Share func(vip string, holders []Holder)
+	OnHoldersChange func(vip string, holders []Holder)
 	// OnServersChange is the counterpart of OnHoldersChange for BGP VIPs. It is called from the goroutine of Run when a VIP's servers
 	// change, before anything is announced, withdrawn or published. It may be nil.
-	Serve func(vip string, servers []Server)
+	OnServersChange func(vip string, servers []Server)
 	// Resumed is set if a previous process has served the BGP VIPs, so that this host may still have their connections.
 	Resumed bool
 
@@ -222,12 +222,12 @@ func (t Timing) withDefaults() Timing {
 
 // Speaker runs the state machine. All methods except Run are safe for concurrent use.
 type Speaker struct {
-	machine  *machine
-	config   Config
-	commands chan command
-	results  chan probeResult
-	status   atomic.Pointer[Status]
-	ended    chan struct{} // closed when Run returns
+	machine      *machine
+	config       Config
+	commands     chan command
+	probeResults chan probeResult
+	status       atomic.Pointer[Status]
+	ended        chan struct{} // closed when Run returns
 }
 
 // command is a function that must run in the goroutine of Run, because it accesses the state machine.
@@ -242,7 +242,7 @@ func New(c Config) (*Speaker, error) {
 		return nil, err
 	}
 	c.Timing = c.Timing.withDefaults()
-	s := &Speaker{config: c, commands: make(chan command), results: make(chan probeResult), ended: make(chan struct{})}
+	s := &Speaker{config: c, commands: make(chan command), probeResults: make(chan probeResult), ended: make(chan struct{})}
 	s.machine = newMachine(c, randomBootID())
 	return s, nil
 }
@@ -262,13 +262,13 @@ func (c Config) validate() error {
 		return fmt.Errorf("%d VIPs are too many, at most %d are elected one by one: let addresses move together", len(c.VIPs), MaxVIPs)
 	}
 	// Messages identify a VIP by a hash of its name, so two hashes must not collide.
-	names := map[uint32]string{}
-	owners := map[netip.Addr]string{}
+	nameByID := map[uint32]string{}
+	nameByAddress := map[netip.Addr]string{}
 	for _, v := range c.VIPs {
-		if other, taken := names[v.id()]; taken {
+		if other, taken := nameByID[v.id()]; taken {
 			return fmt.Errorf("VIP %q cannot be distinguished from %q: give it another name", v.Name, other)
 		}
-		names[v.id()] = v.Name
+		nameByID[v.id()] = v.Name
 		if v.Mode.BGP() && c.Routers == nil {
 			return fmt.Errorf("VIP %q is to be announced by BGP, but there are no routers", v.Name)
 		}
@@ -276,10 +276,10 @@ func (c Config) validate() error {
 			return fmt.Errorf("VIP %q has no address", v.Name)
 		}
 		for _, a := range v.Addresses {
-			if other, taken := owners[a.IP]; taken {
+			if other, taken := nameByAddress[a.IP]; taken {
 				return fmt.Errorf("VIP %q and VIP %q have the address %s: leave it in one", other, v.Name, a.IP)
 			}
-			owners[a.IP] = v.Name
+			nameByAddress[a.IP] = v.Name
 		}
 	}
 	return nil
@@ -305,7 +305,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 		probes.Go(func() {
 			result := p.run(probeCtx, s.config.Wire)
 			select {
-			case s.results <- result:
+			case s.probeResults <- result:
 			case <-probeCtx.Done():
 			}
 		})
@@ -336,7 +336,7 @@ func (s *Speaker) Run(ctx context.Context) error {
 			s.machine.kernelChanged()
 		case <-s.config.RoutersChanged:
 			s.machine.linksStale = true
-		case r := <-s.results:
+		case r := <-s.probeResults:
 			s.machine.handleProbeResult(time.Now(), r)
 		case c := <-s.commands:
 			c.done <- c.do(time.Now())

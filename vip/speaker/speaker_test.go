@@ -80,7 +80,7 @@ func startTwoHosts(t *testing.T) (*testHost, *testHost) {
 		h.events, h.health, h.ended = make(chan MemberEvent), make(chan Health), make(chan error, 1)
 		var err error
 		h.Speaker, err = New(Config{
-			Host: h.name, VIPs: []VIP{newVIP("192.0.2.10")}, Members: 1, Kernel: h, Wire: h, Publisher: h,
+			Host: h.name, VIPs: []VIP{newVIP("192.0.2.10")}, ExpectedMembers: 1, Kernel: h, Wire: h, Publisher: h,
 			Log: slog.New(slog.DiscardHandler), MemberEvents: h.events, Health: h.health,
 			Observe: func(tr Transition) { h.transitions = append(h.transitions, tr) },
 		})

@@ -42,34 +42,34 @@ func (m *machine) start(now time.Time) {
 // the address in use.
 func (m *machine) beginStartupWait(now time.Time) {
 	const maxJitter = 150 // ms
-	m.settled = false
-	m.settleAt = now
-	if m.Members > 0 {
+	m.startupWaitOver = false
+	m.startupWaitEnd = now
+	if m.ExpectedMembers > 0 {
 		h := fnv.New32a()
 		_, _ = h.Write([]byte(m.Host)) // documented never to fail
-		m.settleAt = now.Add(m.Timing.Settle + time.Duration(h.Sum32()%maxJitter)*time.Millisecond)
+		m.startupWaitEnd = now.Add(m.Timing.Settle + time.Duration(h.Sum32()%maxJitter)*time.Millisecond)
 	}
 }
 
 // endStartupWaitIfDue ends the start-up wait once the proxy's health is known and all members are ready, or their timeouts have passed.
 func (m *machine) endStartupWaitIfDue(now time.Time) {
-	if m.settled {
+	if m.startupWaitOver {
 		return
 	}
-	if !m.healthKnown && now.Before(m.started.Add(healthTimeout)) {
+	if !m.proxyHealthKnown && now.Before(m.started.Add(healthTimeout)) {
 		return
 	}
 	ready := 0
 	for _, peer := range m.members {
-		if peer.alive && peer.state != nil && peer.state.Ready {
+		if peer.alive && peer.lastMessage != nil && peer.lastMessage.Ready {
 			ready++
 		}
 	}
 	// Keep waiting while members are missing and the timeout has not passed, and during the grace period after a stall.
-	if ready < m.Members && now.Before(m.settleAt) || now.Before(m.graceUntil) {
+	if ready < m.ExpectedMembers && now.Before(m.startupWaitEnd) || now.Before(m.stallGraceUntil) {
 		return
 	}
-	m.settled = true
+	m.startupWaitOver = true
 	for _, vip := range m.vipStates {
 		if vip.state == Init {
 			m.chooseInitialState(vip, now)
@@ -99,7 +99,7 @@ func (m *machine) isLastResort(vip *vipState, now time.Time) bool {
 		}
 	}
 	// Rank lists only the hosts that can serve the VIP.
-	return m.healthKnown && m.health.Why != Forbidden && alive >= m.Members && len(election.Rank(vip.Name, m.candidates(vip, now))) == 0
+	return m.proxyHealthKnown && m.proxyHealth.Why != MustNotServe && alive >= m.ExpectedMembers && len(election.Rank(vip.Name, m.candidates(vip, now))) == 0
 }
 
 // handleStall detects that this process has not run for a while, for example because it was starved of CPU. It then starts a grace
@@ -109,22 +109,22 @@ func (m *machine) handleStall(now time.Time) {
 	const stallThreshold = maxSleep + 100*time.Millisecond
 	const grace = 100 * time.Millisecond
 	if now.Sub(m.lastStep) > stallThreshold {
-		m.graceUntil = now.Add(grace)
+		m.stallGraceUntil = now.Add(grace)
 	}
 	// Nothing has expired if this host has no addresses, or has refreshed them within their lifetime.
 	if len(m.triedAddresses) == 0 || now.Sub(m.appliedAt) < m.lifetime {
 		return
 	}
-	why := stateChange{to: Init, reason: Stalled, detail: "not refreshed for " + now.Sub(m.appliedAt).Round(time.Millisecond).String()}
+	change := stateChange{to: Init, reason: Stalled, detail: "not refreshed for " + now.Sub(m.appliedAt).Round(time.Millisecond).String()}
 	if m.applyFailed { // the process did run, but its refreshes failed
-		why.reason = KernelRefused
+		change.reason = KernelRefused
 	} else {
 		m.stalls++
 		m.Log.Warn("this process did not run for longer than the kernel keeps an address: it gives up its VIPs and starts over")
 	}
 	for _, vip := range m.vipStates {
 		if vip.state == Active {
-			m.giveUp(vip, now, why)
+			m.giveUp(vip, now, change)
 		}
 	}
 	m.beginStartupWait(now)

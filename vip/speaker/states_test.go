@@ -339,7 +339,7 @@ func TestNewerOfTwoStaleHostsServesAfterAnyFault(t *testing.T) {
 		becomeStale := func(h *simHost, version uint32) {
 			h.setFaults(grade.Source)
 			h.command(func(m *machine) {
-				m.serves = served.Summary{Scope: 1, Digest: version, AsOf: time.Duration(version) * time.Hour}
+				m.loadedConfig = served.Summary{Scope: 1, Digest: version, AsOf: time.Duration(version) * time.Hour}
 			})
 		}
 		becomeStale(sim.hostAfter(newer), 1)

@@ -108,7 +108,7 @@ func (s *site) addTrace(words ...any) { s.trace = append(s.trace, fmt.Sprintln(s
 func (s *site) fail(format string, args ...any) {
 	s.t.Helper()
 	for _, e := range s.edges {
-		s.addTrace(e.name, "0.4:", e.runsRelease04, "version", e.version, e.fitness.Assessment.Bits(), e.fitness.Serves)
+		s.addTrace(e.name, "0.4:", e.runsRelease04, "version", e.version, e.fitness.Assessment.Bits(), e.fitness.LoadedConfig)
 	}
 	s.t.Fatalf("HEADGATE_TEST_SEED=%d, mode %q: %s\n%s", s.seed, s.vip.Mode, fmt.Sprintf(format, args...), strings.Join(s.trace, ""))
 }
@@ -182,13 +182,13 @@ func (e *edgeHost) updateHealth(group int) bool {
 	if newGrade {
 		m.setGrade(e.site.now, e.fitness.Assessment)
 	}
-	m.serves = e.fitness.Serves
+	m.loadedConfig = e.fitness.LoadedConfig
 	state := m.vipStates[0]
 	if lowered := m.lowersPriority(state, e.site.now); lowered != state.priorityLowered {
 		state.priorityLowered = lowered
 		return true
 	}
-	return newGrade || last == nil || last.Serves != m.serves || last.HoldsBack != m.holdsBack(e.site.now) || last.Draining != m.draining
+	return newGrade || last == nil || last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.holdsBack(e.site.now) || last.Draining != m.draining
 }
 
 // decide runs one decision of the state machine, and reports whether a move is in progress. ARP probes finish at once, with no response.
@@ -197,8 +197,8 @@ func (e *edgeHost) decide(group int, now time.Time) bool {
 	state := m.vipStates[0]
 	claim, offered := m.claimOf(state), state.offer.to
 	m.decide(state, now)
-	if state.probe.token != 0 {
-		m.handleProbeResult(now, probeResult{token: state.probe.token, vip: state.id})
+	if state.takeoverProbe.token != 0 {
+		m.handleProbeResult(now, probeResult{token: state.takeoverProbe.token, vip: state.id})
 	}
 	return claim != m.claimOf(state) || offered != state.offer.to || !state.bgp.leavingSince.IsZero() || !state.freeSince.IsZero()
 }
@@ -216,7 +216,7 @@ func (e *edgeHost) publish(group int, now time.Time) {
 		}
 		understood := *e.published[group]
 		if other.runsRelease04 {
-			understood.Serves = served.Summary{}
+			understood.LoadedConfig = served.Summary{}
 		}
 		before, _ := m.members[host].updateState(now, &understood, nil)
 		m.handleClaimChanges(now, m.members[host], before)
@@ -231,11 +231,11 @@ func (e *edgeHost) boot() {
 	v.Priority = e.priority
 	for group := range e.machines {
 		m := newMachine(Config{
-			Host: election.Host(e.name), VIPs: []VIP{v}, Members: len(e.site.edges) - 1, IgnoreGrade: group == controlGroup,
+			Host: election.Host(e.name), VIPs: []VIP{v}, ExpectedMembers: len(e.site.edges) - 1, IgnoreGrade: group == controlGroup,
 			Timing: Timing{}.withDefaults(), Log: slog.New(slog.DiscardHandler),
 		}, e.site.rand.Uint64())
 		m.launchProbe = func(probe) {}
-		m.health.Ready = true
+		m.proxyHealth.Ready = true
 		m.links[v.Addresses[0].Interface] = Link{Up: true}
 		m.vipStates[0].state = Backup
 		m.vipStates[0].bgp.path.Connected = true
@@ -350,7 +350,7 @@ func (e *edgeHost) assessHealth() {
 	if !e.hasDaemon() {
 		if now.Sub(e.daemonStoppedAt) >= 8*time.Second {
 			e.fitness.Assessment = e.fitness.Assessment.With(grade.DaemonLost, "")
-			e.fitness.Serves.Flags &^= served.Changing
+			e.fitness.LoadedConfig.Flags &^= served.Changing
 		}
 		return
 	}
@@ -368,7 +368,7 @@ func (e *edgeHost) assessHealth() {
 	add(grade.Network, e.lostNodes && e.state != nil)
 	e.fitness = Fitness{Assessment: a}
 	if !e.runsRelease04 {
-		e.fitness.Serves = e.tracker.Summary(now)
+		e.fitness.LoadedConfig = e.tracker.Summary(now)
 	}
 }
 

@@ -24,13 +24,13 @@ type Status struct {
 	Grade grade.Assessment `json:"grade,omitzero"`
 	// Recovering is set for a while after a fault. The host then takes no VIP back from a healthy host.
 	Recovering bool `json:"recovering,omitempty"`
-	// Lowered explains why this host hands its VIPs to healthier hosts. It repeats the reasons in Grade as text.
-	Lowered string `json:"lowered,omitempty"`
-	// Lasting is set if no member could take over. The addresses then stay in the kernel for Timing.LongLifetime if this process ends.
-	Lasting bool           `json:"lasting"`
-	Stalls  uint64         `json:"stalls"` // how often this process was paused for so long that its addresses expired
-	VIPs    []VIPStatus    `json:"vips"`
-	Members []MemberStatus `json:"peers"`
+	// DegradedReason explains why this host hands its VIPs to healthier hosts. It repeats the reasons in Grade as text.
+	DegradedReason string `json:"lowered,omitempty"`
+	// HasLongLifetime is set if no member could take over. The addresses then stay in the kernel for Timing.LongLifetime if this process ends.
+	HasLongLifetime bool           `json:"lasting"`
+	Stalls          uint64         `json:"stalls"` // how often this process was paused for so long that its addresses expired
+	VIPs            []VIPStatus    `json:"vips"`
+	Members         []MemberStatus `json:"peers"`
 	// Recent lists the latest state changes of VIPs on this host, oldest first.
 	Recent []Transition `json:"recent"`
 	// OwnerChanges lists the latest moves of VIPs between any hosts, oldest first.
@@ -48,8 +48,8 @@ type VIPStatus struct {
 	Reason    Reason        `json:"reason"` // why State last changed
 	Priority  uint8         `json:"priority"`
 	Able      bool          `json:"able"`          // this host could own the VIP, provided that its proxy is ready
-	Why       string        `json:"why,omitempty"` // why Able is false, such as a link that is down
-	Wants     string        `json:"wants"`         // what this host is doing about the VIP, such as "stands by"
+	Obstacle  string        `json:"why,omitempty"` // why Able is false, such as a link that is down
+	Intent    string        `json:"wants"`         // what this host is doing about the VIP, such as "stands by"
 	Successor election.Host `json:"successor"`     // the host to which this host is handing the VIP
 	Occupant  string        `json:"occupant"`      // the MAC address of a machine that already uses the VIP, or ""
 	Conflicts uint64        `json:"conflicts"`     // how often other machines announced the VIP while this host owned it
@@ -70,8 +70,8 @@ type VIPStatus struct {
 	Excluded bool `json:"excluded,omitempty"`
 	// Unrouted is set if this host wants to announce the VIP, but has no established BGP session for it.
 	Unrouted bool `json:"unrouted,omitempty"`
-	// Needed is set if this host announces the VIP, and every other host is drained or unable to serve it.
-	Needed bool `json:"needed,omitempty"`
+	// IsLastServer is set if this host announces the VIP, and every other host is drained or unable to serve it.
+	IsLastServer bool `json:"needed,omitempty"`
 	// Converging is set while routers may still send packets here after a withdrawal.
 	Converging bool `json:"converging,omitempty"`
 }
@@ -112,9 +112,9 @@ type MemberStatus struct {
 // snapshot builds the Status.
 func (m *machine) snapshot(now time.Time) Status {
 	s := Status{
-		Host: m.Host, Time: now, Ready: m.health.Ready, Health: m.health.Reason, Draining: m.draining,
-		Grade: m.assessment(), Recovering: m.grade.Grade == grade.Current && now.Before(m.recovery.until), Lowered: m.degradedReason(),
-		Stopping: !m.stoppingSince.IsZero(), Lasting: m.lifetime >= m.Timing.LongLifetime, Stalls: m.stalls, Recent: m.recent,
+		Host: m.Host, Time: now, Ready: m.proxyHealth.Ready, Health: m.proxyHealth.Reason, Draining: m.draining,
+		Grade: m.assessment(), Recovering: m.grade.Grade == grade.Current && now.Before(m.recovery.until), DegradedReason: m.degradedReason(),
+		Stopping: !m.stoppingSince.IsZero(), HasLongLifetime: m.lifetime >= m.Timing.LongLifetime, Stalls: m.stalls, Recent: m.recentTransitions,
 		VIPs: []VIPStatus{}, Members: []MemberStatus{},
 	}
 	for _, vip := range m.vipStates {
@@ -122,16 +122,16 @@ func (m *machine) snapshot(now time.Time) Status {
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.members)) {
 		peer := m.members[name]
-		status := MemberStatus{Host: peer.host, Alive: peer.alive, Since: peer.since, Reason: peer.reason, Crashed: peer.crashed, Error: peer.err}
+		status := MemberStatus{Host: peer.host, Alive: peer.alive, Since: peer.aliveChangedAt, Reason: peer.downReason, Crashed: peer.crashed, Error: peer.decodeError}
 		status.Grade = peer.assessment()
-		if peer.state != nil {
-			status.Ready = peer.state.Ready
-			status.Draining = peer.state.Draining
-			status.Leaving = peer.state.Leaving
-			own := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.serves}
-			other := served.Host{Grade: peer.grade, Level: peer.state.Level, State: peer.state.Serves}
+		if peer.lastMessage != nil {
+			status.Ready = peer.lastMessage.Ready
+			status.Draining = peer.lastMessage.Draining
+			status.Leaving = peer.lastMessage.Leaving
+			own := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.loadedConfig}
+			other := served.Host{Grade: peer.grade, Level: peer.lastMessage.Level, State: peer.lastMessage.LoadedConfig}
 			// Old releases send no grade (Graded), so they cannot be compared. Steadier is the lowest verdict that justifies moving a VIP.
-			status.ServesBetter = peer.alive && peer.state.Ready && peer.state.Graded && served.Compare(&own, &other) >= served.Steadier
+			status.ServesBetter = peer.alive && peer.lastMessage.Ready && peer.lastMessage.Graded && served.Compare(&own, &other) >= served.Steadier
 		}
 		s.Members = append(s.Members, status)
 	}
@@ -139,32 +139,32 @@ func (m *machine) snapshot(now time.Time) Status {
 }
 
 func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
-	why := m.obstacle(vip, now)
+	obstacle := m.obstacle(vip, now)
 	s := VIPStatus{
 		Name: vip.Name, State: vip.state, Term: vip.highestTerm(), Since: vip.since, Reason: vip.reason, Priority: vip.priority(),
-		Able: why == "", Why: why, Wants: m.describeIntent(vip, now), Successor: vip.offer.to, Occupant: macString(vip.occupant),
-		Conflicts: vip.conflicts, Rival: macString(vip.rival), Manual: vip.pinned, Released: vip.released, Moves: vip.moves,
+		Able: obstacle == "", Obstacle: obstacle, Intent: m.describeIntent(vip, now), Successor: vip.offer.to, Occupant: macString(vip.occupantMAC),
+		Conflicts: vip.conflicts, Rival: macString(vip.rivalMAC), Manual: vip.pinned, Released: vip.releasedByAdmin, Moves: vip.takeovers,
 		Addresses: vip.addressStrings,
 		Mode:      vip.Mode, Servers: vip.bgp.servers, Excluded: vip.bgp.path.Excluded, Converging: vip.converging(now),
 	}
 	if vip.Mode.BGP() && vip.state == Active {
 		s.Unrouted = !vip.bgp.path.Connected
-		s.Needed = !slices.ContainsFunc(m.candidates(vip, now), func(c election.Candidate) bool {
+		s.IsLastServer = !slices.ContainsFunc(m.candidates(vip, now), func(c election.Candidate) bool {
 			return c.Host != m.Host && c.Ready && !c.Draining
 		})
 	}
 	if vip.group != nil {
 		s.Occupied = vip.group.occupied
 	}
-	own := View{Host: m.Host, Claim: m.claimOf(vip).String(), Able: why == "", Priority: vip.priority(), Term: vip.highestTerm()}
+	own := View{Host: m.Host, Claim: m.claimOf(vip).String(), Able: obstacle == "", Priority: vip.priority(), Term: vip.highestTerm()}
 	s.Views = []View{own}
 	if vip.state == Active {
 		s.Owner = m.Host
-	} else if rival, _ := m.strongestLiveOwner(vip); rival != nil {
-		s.Owner = rival.host
+	} else if owner, _ := m.strongestLiveOwner(vip); owner != nil {
+		s.Owner = owner.host
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.members)) {
-		if e := m.members[name].state.find(vip.id); e != nil {
+		if e := m.members[name].lastMessage.find(vip.id); e != nil {
 			s.Views = append(s.Views, View{Host: name, Claim: e.Claim.String(), Able: e.Able, Priority: e.Priority, Term: e.Term})
 		}
 	}
@@ -181,7 +181,7 @@ func (m *machine) describeIntent(vip *vipState, now time.Time) string {
 	case vip.Mode == ByAll:
 		return m.describeECMPIntent(vip, now)
 	case vip.state == Active && vip.Mode == ByOwner && vip.bgp.scope != announceAll:
-		return "keeps it, but has withdrawn what needs the proxy: " + m.health.Reason
+		return "keeps it, but has withdrawn what needs the proxy: " + m.proxyHealth.Reason
 	case vip.state == Active && vip.offer.to != "":
 		return "gives it to " + string(vip.offer.to)
 	case vip.state == Active && !m.healthFor(vip).Ready:
@@ -189,17 +189,17 @@ func (m *machine) describeIntent(vip *vipState, now time.Time) string {
 	case vip.state == Active && vip.defendAt.IsZero() && vip.conflictSince.IsZero(): // no other machine contests the VIP
 		return "serves it"
 	case vip.state == Active:
-		return "serves it and defends it against " + macString(vip.rival)
-	case owner != nil && !vip.Independent && m.health.Ready && m.degradedReason() != "":
+		return "serves it and defends it against " + macString(vip.rivalMAC)
+	case owner != nil && !vip.Independent && m.proxyHealth.Ready && m.degradedReason() != "":
 		return "stands by, because this host is " + string(m.grade.Grade)
 	case owner != nil:
 		return "stands by"
 	case !m.healthFor(vip).Ready:
-		return "waits for the proxy: " + m.health.Reason
+		return "waits for the proxy: " + m.proxyHealth.Reason
 	case m.obstacle(vip, now) != "":
 		return "cannot take it: " + m.obstacle(vip, now)
-	case vip.occupant != nil:
-		return "refuses to take it: " + macString(vip.occupant) + " answers for it"
+	case vip.occupantMAC != nil:
+		return "refuses to take it: " + macString(vip.occupantMAC) + " answers for it"
 	}
 	return "is about to take it, unless a better host does"
 }

@@ -132,9 +132,9 @@ func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 	if t.From == Active && c.reason == HandedOver && vip.Mode == ByOwner {
 		vip.bgp.lingerUntil = now.Add(convergenceTime)
 	}
-	m.recent = append(m.recent, t)
+	m.recentTransitions = append(m.recentTransitions, t)
 	// Keep only the newest transitions, in a new slice, because earlier Status snapshots share the old one.
-	m.recent = slices.Clone(m.recent[max(0, len(m.recent)-maxRecentTransitions):])
+	m.recentTransitions = slices.Clone(m.recentTransitions[max(0, len(m.recentTransitions)-maxRecentTransitions):])
 	m.Log.Info("VIP "+t.To.String(), //nolint:sloglint // the state is one of three words
 		slog.String("vip", t.VIP), slog.String("from", t.From.String()), slog.String("reason", string(t.Reason)),
 		slog.Uint64("term", uint64(t.Term)), slog.String("peer", string(t.Member)), slog.String("detail", t.Detail))

@@ -30,7 +30,7 @@ type vipState struct {
 	reason            Reason    // why state last changed
 	term              uint32    // the term with which this host last took the VIP
 	highestMemberTerm uint32    // the highest term that any other host has reported
-	moves             uint64    // how often this host has taken the VIP
+	takeovers         uint64    // how often this host has taken the VIP
 	adoptable         bool      // the previous process has left all addresses in the kernel; only used in Init
 
 	impeded         bool      // this host cannot fully serve the VIP
@@ -40,7 +40,7 @@ type vipState struct {
 	lessSteadySince time.Time
 	takenAlone      bool          // this host took the VIP before it had heard from any other host
 	pinnedLevel     int           // a pinned VIP stays unless this host's health becomes worse than this level
-	released        bool          // the administrator has told this host to give the VIP up
+	releasedByAdmin bool          // the administrator has told this host to give the VIP up
 	pinned          bool          // the administrator has moved the VIP to this host
 	moveTarget      election.Host // the target of a move that the administrator ordered; only while Active
 	moveRequestedAt time.Time
@@ -51,23 +51,23 @@ type vipState struct {
 	lastHolders     []Holder  // the other hosts with connections, as last passed to Config.OnHoldersChange
 	holdersReported bool      // Config.OnHoldersChange has been called
 
-	blockedUntil time.Time // the end of the backoff after the kernel has refused the addresses
-	refusals     int       // consecutive refusals, which lengthen that backoff
+	blockedUntil   time.Time // the end of the backoff after the kernel has refused the addresses
+	kernelRefusals int       // consecutive refusals, which lengthen that backoff
 
 	// These fields are used in the state Backup.
-	lastRelease  releaseNotice
-	freeSince    time.Time // zero while somebody owns the VIP
-	probe        runningProbe
-	early        earlyProbe
-	nextProbe    time.Time
-	probeBackoff time.Duration    // the backoff between probes while another machine responds
-	occupant     net.HardwareAddr // the MAC address of that machine
+	lastRelease   releaseNotice
+	freeSince     time.Time // zero while somebody owns the VIP
+	takeoverProbe runningProbe
+	earlyProbe    earlyProbe
+	nextProbe     time.Time
+	probeBackoff  time.Duration    // the backoff between probes while another machine responds
+	occupantMAC   net.HardwareAddr // the MAC address of that machine
 	// ownerUnreadySince is when this host noticed that it could serve the VIP, while the owner cannot.
 	ownerUnreadySince time.Time
 
 	// These fields are used in the state Active.
 	offer          offer
-	skipped        map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
+	skippedUntil   map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
 	announces      []time.Time                 // the times of the scheduled announcements, in order
 	contestedUntil time.Time                   // until then, another kernel may respond too, so announcements repeat
 	lastAnnounced  time.Time
@@ -77,7 +77,7 @@ type vipState struct {
 	conflictSince  time.Time    // when conflictHost, which should give way, was first seen owning the VIP too
 	conflictHost   election.Host
 	conflicts      uint64
-	rival          net.HardwareAddr // the other machine in the last conflict
+	rivalMAC       net.HardwareAddr // the other machine in the last conflict
 	conflictLogged time.Time        // when the last conflict was logged
 }
 
@@ -263,7 +263,7 @@ func (u *vipState) nextAnnounce(now time.Time) time.Time {
 func (u *vipState) requestMove(to election.Host, now time.Time) {
 	u.moveTarget = to
 	u.moveRequestedAt = now
-	delete(u.skipped, to)
+	delete(u.skippedUntil, to)
 }
 
 // reset clears the fields that belong to the state Active or Backup. It is called when this host takes or gives up the VIP.
@@ -279,14 +279,14 @@ func (u *vipState) reset() {
 	u.rivalProbeAt = time.Time{}
 	u.conflictSince = time.Time{}
 	u.unreadySince = time.Time{}
-	u.probe = runningProbe{}
+	u.takeoverProbe = runningProbe{}
 	u.rivalProbe = runningProbe{}
-	u.early = earlyProbe{}
-	u.skipped = nil
+	u.earlyProbe = earlyProbe{}
+	u.skippedUntil = nil
 	u.freeSince = time.Time{}
 	u.nextProbe = time.Time{}
 	u.probeBackoff = 0
-	u.occupant = nil
+	u.occupantMAC = nil
 	u.ownerUnreadySince = time.Time{}
 	u.evacuation = evacuation{}
 	u.adoptable = false

@@ -26,7 +26,7 @@ func (h *simHost) Publish(state []byte) {
 		if err != nil {
 			h.sim.fail("%v", err)
 		}
-		m.Ring, m.Sharing = false, false
+		m.SupportsRing, m.RingEnabled = false, false
 		state = m.encode()
 	}
 	if h.ungraded {

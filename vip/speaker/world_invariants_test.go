@@ -52,7 +52,7 @@ func (w *simulation) checkVIP(v VIP) {
 // healthy owner never gives way to an unknown machine. Only the ARP probe before a takeover then prevents a second owner.
 func (h *simHost) eitherKnows(other *simHost) bool {
 	knows := func(a, b *simHost) bool {
-		return a.running() && a.machine.members[b.name] != nil && a.machine.members[b.name].state != nil
+		return a.running() && a.machine.members[b.name] != nil && a.machine.members[b.name].lastMessage != nil
 	}
 	return knows(h, other) || knows(other, h)
 }
@@ -117,7 +117,7 @@ func (h *simHost) serves(v VIP) bool {
 func (h *simHost) observe(t Transition) {
 	h.sim.addTrace("%s %s: %s → %s: %s, term %d, peer %q %s", h.name, t.VIP, t.From, t.To, t.Reason, t.Term, t.Member, t.Detail)
 	if t.From == Active && t.Reason == ProxyNotReady && h.vipState(VIP{Name: t.VIP}).Mode != ByAll && t.Member == "" &&
-		h.machine.health.Why != Forbidden && !h.givingUpHelps(t.VIP) {
+		h.machine.proxyHealth.Why != MustNotServe && !h.givingUpHelps(t.VIP) {
 		h.sim.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
 	}
 	if t.From == Active && t.Reason == HandedOver {
@@ -132,7 +132,7 @@ func (h *simHost) observe(t Transition) {
 func (h *simHost) givingUpHelps(vip string) bool {
 	state, _ := h.machine.findVIP(vip)
 	for _, peer := range h.machine.members {
-		if peer.alive && peer.canOwn(peer.state.find(state.id)) || !peer.alive && !peer.crashed && h.machine.health.Why == Dead {
+		if peer.alive && peer.canOwn(peer.lastMessage.find(state.id)) || !peer.alive && !peer.crashed && h.machine.proxyHealth.Why == ProxyDead {
 			return true
 		}
 	}

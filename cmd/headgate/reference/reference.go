@@ -70,7 +70,7 @@ func writeCommandSection(b *strings.Builder, cmd *cobra.Command, common *pflag.F
 			slices.Contains([]string{"config", "log-format", "log-level", "output", "runtime-dir", "set", "state-dir"}, f.Name) {
 			common.AddFlag(f)
 		}
-		if same := common.Lookup(f.Name); same != nil && same.Usage == f.Usage && same.DefValue == f.DefValue {
+		if commonFlag := common.Lookup(f.Name); commonFlag != nil && commonFlag.Usage == f.Usage && commonFlag.DefValue == f.DefValue {
 			commonNames = append(commonNames, "`--"+f.Name+"`")
 		} else {
 			ownFlags.AddFlag(f)

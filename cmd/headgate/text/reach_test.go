@@ -38,7 +38,7 @@ shop/web/80  auto  -              n2    none    its pods are left out
 		t.Fatal(err)
 	}
 	var got strings.Builder
-	if err := text.Reach(&got, r.Only("shop/web")); err != nil || got.String() != want {
+	if err := text.Reach(&got, r.FilterByName("shop/web")); err != nil || got.String() != want {
 		t.Errorf("error: %v; output:\n%s", err, &got)
 	}
 }

@@ -189,8 +189,8 @@ func (v TopView) printHostsAndVIPs(w io.Writer, o overview.Overview) {
 // address that is also the VIP's name.
 func formatVIPDetails(vip overview.VIP) string {
 	var addresses, parts []string
-	for _, withInterface := range vip.Addresses {
-		if address, _, _ := strings.Cut(withInterface, "/"); address != vip.Name { // drops the prefix length and the interface
+	for _, text := range vip.Addresses {
+		if address, _, _ := strings.Cut(text, "/"); address != vip.Name { // drops the prefix length and the interface
 			addresses = append(addresses, address)
 		}
 	}

@@ -123,7 +123,7 @@ func hostNotes(s vipclient.Status) string {
 		notes = append(notes, "stopping")
 	}
 	// Lasting means that the addresses would outlive this process. That is not worth a note if all VIPs are announced by BGP.
-	if s.Lasting && (len(s.VIPs) == 0 || slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return !v.Mode.BGP() })) {
+	if s.HasLongLifetime && (len(s.VIPs) == 0 || slices.ContainsFunc(s.VIPs, func(v speaker.VIPStatus) bool { return !v.Mode.BGP() })) {
 		notes = append(notes, "no other member could take over: if this process ends, the addresses stay for a minute")
 	}
 	if len(notes) == 0 {
@@ -144,15 +144,15 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 	}
 	const maxAddresses = 4
 	p.addLine("", "%s%s", strings.Join(v.Addresses[:min(len(v.Addresses), maxAddresses)], ", "), andMore(len(v.Addresses)-maxAddresses))
-	p.addLine("", "this host is %s with priority %d, and %s", v.State, v.Priority, v.Wants) // Wants is a phrase such as "stands by"
+	p.addLine("", "this host is %s with priority %d, and %s", v.State, v.Priority, v.Intent) // Wants is a phrase such as "stands by"
 	if v.Reason != "" {
 		p.addLine("", "it has been %s%s, because %s", v.State, p.forDuration(v.Since), explainReason(v.Reason))
 	}
 	if v.Manual {
 		p.addLine("", "moved here by the administrator: it stays while this host can serve it")
 	}
-	if v.Why != "" {
-		p.addLine("", "cannot be taken here: %s", v.Why)
+	if v.Obstacle != "" {
+		p.addLine("", "cannot be taken here: %s", v.Obstacle)
 	}
 	if v.Conflicts > 0 {
 		// Rival is a MAC address
@@ -202,7 +202,7 @@ func (p *vipPage) printHosts(s vipclient.Status) {
 			p.addLine("member", "%s at %s: no heartbeat yet", d.Host, d.Address)
 		}
 	}
-	for _, stranger := range s.Strangers {
+	for _, stranger := range s.RejectedSenders {
 		p.addLine("unknown host", "%s over %s: %d packets, the last %s: %s",
 			stranger.From, stranger.Detector, stranger.Count, p.ago(stranger.Last), stranger.Reason)
 	}
@@ -228,7 +228,7 @@ func (p *vipPage) printMember(member speaker.MemberStatus, heartbeats heartbeat.
 		if detector.Lost {
 			lost = ", LOST"
 		}
-		p.addLine("", "%s: heard %s, %d heartbeats%s", detector.Detector, p.ago(detector.Heard), detector.Heartbeats, lost)
+		p.addLine("", "%s: heard %s, %d heartbeats%s", detector.Detector, p.ago(detector.LastReceived), detector.Heartbeats, lost)
 	}
 	if heartbeats.Host != "" {
 		p.addLine("", "declared dead: %d times after a crash (%d wrongly), %d times after silence (%d wrongly)",

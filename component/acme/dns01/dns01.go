@@ -135,12 +135,12 @@ func (c *Client) findLocations(ctx context.Context, name string) ([]Record, erro
 
 // Wait returns when the name servers have the record, or when the propagation timeout has passed. It fails only if ctx ends.
 func (s *Solver) Wait(ctx context.Context, _ acme.Challenge) error {
-	missing := s.client.lookup.waitForRecord(ctx, s.added, s.client.maxWait)
-	if missing == nil || ctx.Err() != nil {
+	waitErr := s.client.lookup.waitForRecord(ctx, s.added, s.client.maxWait)
+	if waitErr == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
 	s.warning = fmt.Sprintf("after %s, %v (raise acme.dns.propagationTimeout if the DNS provider is slow, "+
-		"or set acme.dns.resolvers if the edge hosts see an internal copy of the zone)", s.client.maxWait, missing)
+		"or set acme.dns.resolvers if the edge hosts see an internal copy of the zone)", s.client.maxWait, waitErr)
 	s.client.log.Warn("a TXT record could not be confirmed; asking the CA anyway", "record", s.added.Name, "reason", s.warning)
 	return nil
 }
@@ -163,9 +163,9 @@ func (s *Solver) CleanUp(ctx context.Context, _ acme.Challenge) error {
 
 // remove removes a record, and keeps trying for cleanupGrace after ctx has ended.
 func (c *Client) remove(ctx context.Context, record Record) error {
-	longer, cancel := grace.After(ctx, cleanupGrace)
+	graceCtx, cancel := grace.After(ctx, cleanupGrace)
 	defer cancel()
-	limited, cancelTimeout := context.WithTimeout(longer, 2*changeTimeout) // acme.sh may first have to wait for another script
+	removeCtx, cancelTimeout := context.WithTimeout(graceCtx, 2*changeTimeout) // acme.sh may first have to wait for another script
 	defer cancelTimeout()
-	return c.provider.Remove(limited, record)
+	return c.provider.Remove(removeCtx, record)
 }

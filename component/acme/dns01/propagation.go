@@ -40,13 +40,13 @@ func (l lookup) waitForRecord(ctx context.Context, record Record, timeout time.D
 	missedPolls := map[string]int{}
 	backoff := retry.Backoff{Initial: maxPollInterval / 32, Max: maxPollInterval}
 	for pause := backoff.Initial; ; pause = backoff.Next(pause) {
-		missing := l.poll(ctx, record, missedPolls)
-		if missing == nil || !time.Now().Before(deadline) {
-			return missing
+		pollErr := l.poll(ctx, record, missedPolls)
+		if pollErr == nil || !time.Now().Before(deadline) {
+			return pollErr
 		}
 		select {
 		case <-ctx.Done():
-			return missing
+			return pollErr
 		case <-time.After(min(pause, time.Until(deadline))):
 		}
 	}
@@ -73,7 +73,7 @@ func (l lookup) poll(ctx context.Context, record Record, missedPolls map[string]
 	queries.Wait()
 
 	// Keep waiting if a server lacks the record, or has only just stopped responding.
-	var missing error
+	var pollErr error
 	for i, server := range servers {
 		if statuses[i] == noResponse {
 			missedPolls[server]++
@@ -82,13 +82,13 @@ func (l lookup) poll(ctx context.Context, record Record, missedPolls map[string]
 		}
 		switch {
 		case statuses[i] == absent:
-			missing = fmt.Errorf("the name server %s did not have the record %s", server, record.Name)
-		case statuses[i] == noResponse && missedPolls[server] < maxMissedPolls && missing == nil:
-			missing = fmt.Errorf("the name server %s did not respond", server)
+			pollErr = fmt.Errorf("the name server %s did not have the record %s", server, record.Name)
+		case statuses[i] == noResponse && missedPolls[server] < maxMissedPolls && pollErr == nil:
+			pollErr = fmt.Errorf("the name server %s did not respond", server)
 		}
 	}
-	if missing != nil || slices.Contains(statuses, present) {
-		return missing
+	if pollErr != nil || slices.Contains(statuses, present) {
+		return pollErr
 	}
 	// All name servers are being ignored, so fall back to the resolver.
 	if response, err := l.query(ctx, record.Name, dns.TypeTXT); err == nil && containsTXT(response, record) {

@@ -26,14 +26,14 @@ var (
 // The value of each variable is replaced by the variable's name in brackets, also where it is encoded for a URL or for JSON. Words that
 // encode a value in base64, as basic authentication does, are hidden too. So are long words with digits, which may be session tokens.
 func redact(output string, credentials []Variable) string {
-	var forms []Variable
+	var secrets []Variable
 	for _, v := range slices.Concat(credentials, proxyPasswords()) {
 		for _, form := range spellings(v.Value) {
-			forms = append(forms, Variable{Name: v.Name, Value: form})
+			secrets = append(secrets, Variable{Name: v.Name, Value: form})
 		}
 	}
 	// The longest comes first, because one value may be the beginning of another.
-	slices.SortStableFunc(forms, func(a, b Variable) int { return cmp.Compare(len(b.Value), len(a.Value)) })
+	slices.SortStableFunc(secrets, func(a, b Variable) int { return cmp.Compare(len(b.Value), len(a.Value)) })
 
 	// Mark the bytes first and replace them afterwards. A short value such as 60 may occur inside a token, and replacing it at once
 	// would leave pieces that no rule recognises.
@@ -43,7 +43,7 @@ func redact(output string, credentials []Variable) string {
 			labels[i] = cmp.Or(labels[i], label)
 		}
 	}
-	for _, form := range forms {
+	for _, form := range secrets {
 		for from := 0; strings.Contains(output[from:], form.Value); {
 			start := from + strings.Index(output[from:], form.Value)
 			from = start + len(form.Value)
@@ -54,7 +54,7 @@ func redact(output string, credentials []Variable) string {
 		}
 	}
 	for _, at := range tokenLike.FindAllStringIndex(output, -1) {
-		if mayBeSecret(output[at[0]:at[1]], forms) {
+		if mayBeSecret(output[at[0]:at[1]], secrets) {
 			mark(at[0], at[1], "hidden")
 		}
 	}
@@ -90,14 +90,14 @@ func spellings(value string) []string {
 }
 
 // mayBeSecret reports whether a word looks like a token, or is the base64 encoding of a text that contains a credential.
-func mayBeSecret(word string, forms []Variable) bool {
+func mayBeSecret(word string, secrets []Variable) bool {
 	const shortestToken = 20
 	if len(word) >= shortestToken && strings.ContainsAny(word, "0123456789") {
 		return true
 	}
 	// After an error, decoded holds the part that was valid.
 	decoded, _ := base64.RawStdEncoding.DecodeString(strings.NewReplacer("-", "+", "_", "/").Replace(word))
-	return slices.ContainsFunc(forms, func(form Variable) bool {
+	return slices.ContainsFunc(secrets, func(form Variable) bool {
 		return len(form.Value) >= minLengthInWord && strings.Contains(string(decoded), form.Value)
 	})
 }

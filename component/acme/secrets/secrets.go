@@ -38,11 +38,11 @@ type Cluster struct {
 	namespace string
 	client    Client
 
-	mu     sync.Mutex                // guards the fields below
-	known  map[string]*corev1.Secret // the metadata of each Secret, by name
-	digest map[string]string         // the digest of the record in each Secret; "" if it cannot be parsed
-	listed bool                      // the Secrets have been listed at least once
-	err    error                     // the current read error
+	mu       sync.Mutex                // guards the fields below
+	metadata map[string]*corev1.Secret // the metadata of each Secret, by name
+	digests  map[string]string         // the digest of the record in each Secret; "" if it cannot be parsed
+	listed   bool                      // the Secrets have been listed at least once
+	err      error                     // the current read error
 }
 
 // New creates a Cluster. Call Follow to start reading the Secrets.
@@ -50,8 +50,8 @@ func New(namespace string, client Client) *Cluster {
 	return &Cluster{namespace: namespace, client: client}
 }
 
-// Condition reports whether the Secrets have been listed at least once, and returns the current read error, if any.
-func (c *Cluster) Condition() (listed bool, err error) {
+// ReadStatus reports whether the Secrets have been listed at least once, and returns the current read error, if any.
+func (c *Cluster) ReadStatus() (listed bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.listed, c.err
@@ -127,8 +127,8 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 		return err
 	}
 	c.mu.Lock()
-	c.known = map[string]*corev1.Secret{}
-	c.digest = map[string]string{}
+	c.metadata = map[string]*corev1.Secret{}
+	c.digests = map[string]string{}
 	c.mu.Unlock()
 	for i := range list.Items {
 		c.mergeSecret(&list.Items[i], store)
@@ -151,8 +151,8 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 			return nil // an error event, usually an expired resource version; the caller lists again
 		case event.Type == watch.Deleted:
 			c.mu.Lock()
-			delete(c.known, secret.Name)
-			delete(c.digest, secret.Name)
+			delete(c.metadata, secret.Name)
+			delete(c.digests, secret.Name)
 			c.mu.Unlock()
 			changed()
 		default:
@@ -172,8 +172,8 @@ func (c *Cluster) mergeSecret(secret *corev1.Secret, store *replica.Store) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.known[secret.Name] = &corev1.Secret{ObjectMeta: secret.ObjectMeta}
-	c.digest[secret.Name] = digest
+	c.metadata[secret.Name] = &corev1.Secret{ObjectMeta: secret.ObjectMeta}
+	c.digests[secret.Name] = digest
 }
 
 // Write updates the Secret for the record with the given name. On a conflict, it merges the other writer's version and tries again.
@@ -208,8 +208,8 @@ func (c *Cluster) Write(ctx context.Context, store *replica.Store, name string) 
 func (c *Cluster) writeOnce(ctx context.Context, api typed.SecretInterface, store *replica.Store, r *replica.Record) (err error) {
 	name := replica.FileName(r.Name)
 	c.mu.Lock()
-	known := c.known[name]
-	digest := c.digest[name]
+	existing := c.metadata[name]
+	digest := c.digests[name]
 	listed := c.listed
 	c.mu.Unlock()
 	if !listed {
@@ -221,10 +221,10 @@ func (c *Cluster) writeOnce(ctx context.Context, api typed.SecretInterface, stor
 		ObjectMeta: metav1.ObjectMeta{Name: name, Annotations: map[string]string{nameAnnotation: r.Name}},
 		Type:       secretType, Data: map[string][]byte{dataKey: r.Encode()},
 	}
-	if known == nil {
+	if existing == nil {
 		secret, err = api.Create(ctx, secret, metav1.CreateOptions{})
 	} else {
-		secret.ObjectMeta = known.ObjectMeta // its resourceVersion makes a concurrent change fail with a conflict
+		secret.ObjectMeta = existing.ObjectMeta // its resourceVersion makes a concurrent change fail with a conflict
 		secret, err = api.Update(ctx, secret, metav1.UpdateOptions{})
 	}
 	if err == nil {
@@ -240,9 +240,9 @@ func (c *Cluster) Reconcile(ctx context.Context, store *replica.Store) error {
 		return err
 	}
 	c.mu.Lock()
-	orphaned := maps.Clone(c.known)
+	orphaned := maps.Clone(c.metadata)
 	// Keep Secrets that cannot be parsed, because a newer release may have written them.
-	maps.DeleteFunc(orphaned, func(name string, _ *corev1.Secret) bool { return c.digest[name] == "" })
+	maps.DeleteFunc(orphaned, func(name string, _ *corev1.Secret) bool { return c.digests[name] == "" })
 	c.mu.Unlock()
 	for _, r := range store.All() {
 		delete(orphaned, replica.FileName(r.Name))

@@ -54,7 +54,7 @@ func TestWatchMovesToTheNewHome(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("the Secrets of the new home are not watched")
 	}
-	if _, err := c.Condition(); err != nil {
+	if _, err := c.ReadStatus(); err != nil {
 		t.Errorf("the change is reported as a fault: %v", err)
 	}
 }

@@ -62,10 +62,10 @@ type Reconciler struct {
 // entry is the state of the work on one Service.
 type entry struct {
 	Demand
-	due     time.Time // zero while there is nothing to do
-	retry   time.Duration
-	refusal string            // why the last write was refused, for the user
-	idle    map[Port]idlePort // the timers of the ports that wait for their removal
+	due        time.Time // zero while there is nothing to do
+	retryDelay time.Duration
+	refusal    string            // why the last write was refused, for the user
+	idle       map[Port]idlePort // the timers of the ports that wait for their removal
 }
 
 func (e *entry) schedule(at time.Time) {
@@ -90,8 +90,8 @@ func (k *Reconciler) Want(demands Demands) {
 	wakeup.Send(k.wake)
 }
 
-// SetCurrent says whether the demands are based on up-to-date objects. While they are not, no port is removed for being unneeded.
-func (k *Reconciler) SetCurrent(current bool) { k.setFlag(&k.upToDate, current) }
+// SetUpToDate says whether the demands are based on up-to-date objects. While they are not, no port is removed for being unneeded.
+func (k *Reconciler) SetUpToDate(current bool) { k.setFlag(&k.upToDate, current) }
 
 func (k *Reconciler) setFlag(flag *atomic.Bool, value bool) {
 	before := flag.Swap(value)
@@ -109,8 +109,8 @@ func (k *Reconciler) Refusals() map[snapshot.Key]string { return *k.refusals.Loa
 func (k *Reconciler) Run(ctx context.Context) {
 	election := kubestatus.Election{
 		Client: k.config.Client, Lease: k.config.Lease, Identity: k.config.Identity,
-		Leads: func(leads bool) { k.setFlag(&k.isLeader, leads) },
-		Fault: func(err error) {
+		OnLeadershipChange: func(leads bool) { k.setFlag(&k.isLeader, leads) },
+		OnError: func(err error) {
 			k.config.Logger.Warn("the Lease cannot be used: unneeded companions are not removed", "lease", k.config.Lease.String(), "err", err)
 		},
 	}
@@ -177,12 +177,12 @@ func (k *Reconciler) attempt(ctx context.Context, key snapshot.Key, e *entry) {
 	e.due = time.Time{}
 	err := k.reconcile(ctx, key, e)
 	if err == nil {
-		e.retry = 0
+		e.retryDelay = 0
 		e.refusal = ""
 		return
 	}
-	e.retry = retry.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}.Next(e.retry)
-	e.due = time.Now().Add(e.retry)
+	e.retryDelay = retry.Backoff{Initial: minRetryDelay, Max: maxRetryDelay}.Next(e.retryDelay)
+	e.due = time.Now().Add(e.retryDelay)
 	switch text := explainRefusal(err); text {
 	// Warn only about a new refusal. An error that is no refusal, or that repeats, is only logged for debugging.
 	case "", e.refusal:

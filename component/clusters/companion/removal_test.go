@@ -29,14 +29,14 @@ func TestWhenAPortIsRemoved(t *testing.T) {
 		"an outage starts the wait again": {outageAt: 9, wantMinutes: 14},
 	} {
 		reconciler := New(Config{})
-		reconciler.SetCurrent(true)
+		reconciler.SetUpToDate(true)
 		reconciler.Want(Demands{key: c.demand})
 		ports := map[Port]bool{port: false} // the value is the "unused" mark
 		got := never
 		for minute := 0; minute < 300 && got == never; minute++ {
 			if minute == c.outageAt {
-				reconciler.SetCurrent(false)
-				reconciler.SetCurrent(true)
+				reconciler.SetUpToDate(false)
+				reconciler.SetUpToDate(true)
 			}
 			reconciler.takeDemands()
 			reconciler.entries[key].retire(ports, defaultLinger, time.Unix(int64(60*minute), 0))

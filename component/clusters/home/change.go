@@ -77,7 +77,7 @@ func (k *Coordinator) changeHome(ctx context.Context, r Request) (Change, error)
 	}
 	// Also wait if the cluster already was the home, so that repeating the command reports the hosts that still lag behind.
 	if change.Changed || change.From == change.To && !r.DryRun {
-		change.Pending = k.awaitHosts(ctx, readTimeout, func(a hostResponse) bool { return a.Home == r.Cluster })
+		change.Pending = k.awaitHosts(ctx, readTimeout, func(response hostResponse) bool { return response.Home == r.Cluster })
 	}
 	return change, nil
 }
@@ -121,7 +121,7 @@ func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *C
 	if err := k.layer.save(); err != nil {
 		return err
 	}
-	lacking := k.awaitHosts(ctx, spreadTimeout, func(a hostResponse) bool { return a.Number == p.handover.Number })
+	lacking := k.awaitHosts(ctx, spreadTimeout, func(response hostResponse) bool { return response.Number == p.handover.Number })
 	if len(lacking) > 0 && !r.Force {
 		return fmt.Errorf("the addresses and keys to carry over have not reached %s: try again", strings.Join(lacking, ", "))
 	}

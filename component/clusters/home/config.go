@@ -10,10 +10,10 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// InForce returns c with the effective home, which is the Kubernetes cluster that defines the routes. The configuration file names a
+// EffectiveConfig returns c with the effective home, which is the Kubernetes cluster that defines the routes. The configuration file names a
 // home, but `headgate clusters home` can override it, and stores its choice in a record in the state folder. It needs no running
 // daemon. If the user may not read the record, it returns c unchanged.
-func InForce(c config.Config) config.Config {
+func EffectiveConfig(c config.Config) config.Config {
 	if len(c.Clusters) == 0 || c.Kubeconfig == "" { // there is only one cluster, or the routes do not come from a cluster
 		return c
 	}
@@ -43,13 +43,13 @@ func HandlesReload(before, next config.Config) bool {
 // kubeconfig may change, as long as the file names the same API server.
 func (k *Coordinator) CheckReload(file string, next config.Config) error {
 	// Find the home's API server. Prefer the address that the running watch uses, because the file may have been edited since.
-	present := k.wantedKubeconfig()
+	homePath := k.wantedKubeconfig()
 	watched, server := k.daemon.Watch.Kubeconfig()
-	if watched != present || server == "" {
-		server = serverOf(present)
+	if watched != homePath || server == "" {
+		server = serverOf(homePath)
 	}
 	key, message := reloadError(k.host.CurrentConfig(), &next, k.daemon.Clusters.Record(), func(kubeconfig string) bool {
-		return kubeconfig != "" && (absolute(kubeconfig) == present || server != "" && serverOf(kubeconfig) == server)
+		return kubeconfig != "" && (absolute(kubeconfig) == homePath || server != "" && serverOf(kubeconfig) == server)
 	})
 	if message == "" {
 		return nil
@@ -72,19 +72,19 @@ func reloadError(before, next *config.Config, record clusters.Record, isHome fun
 		return "", ""
 	}
 	// The reload would change the home. Choose the message that fits the mistake.
-	present := homeKubeconfig(before, chosen)
-	home := "the cluster of " + present
-	if name := nameOf(before, present); name != "" {
-		home = fmt.Sprintf("cluster %s (%s)", name, present)
+	homePath := homeKubeconfig(before, chosen)
+	home := "the cluster of " + homePath
+	if name := nameOf(before, homePath); name != "" {
+		home = fmt.Sprintf("cluster %s (%s)", name, homePath)
 	}
 	const advice = "to move the routes to another cluster, run `headgate clusters home NAME` before you edit the file"
 	switch {
 	case len(next.Clusters) == 0:
-		return "kubeconfig", fmt.Sprintf("%s is the home, and the file no longer names it: write kubeconfig: %s; %s", home, present, advice)
+		return "kubeconfig", fmt.Sprintf("%s is the home, and the file no longer names it: write kubeconfig: %s; %s", home, homePath, advice)
 	case !slices.ContainsFunc(next.Clusters, func(c config.Cluster) bool { return isHome(c.Kubeconfig) }):
 		return "clusters", fmt.Sprintf("%s is the home, and the file no longer lists it: list it again; %s", home, advice)
 	case isHome(next.Kubeconfig):
-		return "clusters", fmt.Sprintf("the name %s belongs to the home (%s): give the other cluster a new name", chosen, present)
+		return "clusters", fmt.Sprintf("the name %s belongs to the home (%s): give the other cluster a new name", chosen, homePath)
 	}
 	return "clusters", fmt.Sprintf("%s is the home, and the file names another one: move home: true to that entry; %s", home, advice)
 }

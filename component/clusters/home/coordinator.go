@@ -47,8 +47,8 @@ type Daemon struct {
 	Guarded layers.Source
 	// Clusters manages the other clusters, and the record in which the group stores its home.
 	Clusters *clusters.Manager
-	// Applied returns what the proxy serves, to compare with.
-	Applied func(context.Context) (Baseline, error)
+	// CurrentBaseline returns what the proxy serves, to compare with.
+	CurrentBaseline func(context.Context) (Baseline, error)
 	// PreviewAbove applies to a snapshot all layers that come after the given layer. A layer adds or changes objects, such as certificates.
 	PreviewAbove func(layers.Layer, *snapshot.Snapshot) *snapshot.Snapshot
 	// Pointers returns the name and hash of each configuration object in the proxy. known is false if the proxy's state is uncertain.
@@ -72,10 +72,10 @@ type Coordinator struct {
 	layer    *layer    // holds the handover, and applies it to the objects
 	fallback *fallback // keeps the copy of the home's objects on disk
 
-	wake     chan struct{}          // wakes follow
-	behind   atomic.Bool            // another host has a newer handover
-	applied  atomic.Pointer[string] // the kubeconfig from which the proxy's current routes were read
-	changing sync.Mutex             // held during a change that this host leads
+	wake              chan struct{}          // wakes follow
+	behind            atomic.Bool            // another host has a newer handover
+	appliedKubeconfig atomic.Pointer[string] // the kubeconfig from which the proxy's current routes were read
+	changing          sync.Mutex             // held during a change that this host leads
 }
 
 // Component connects the feature to the daemon. Its layer must be applied first. The Coordinator is nil unless the home is a cluster.
@@ -114,7 +114,7 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 		return r
 	}
 	c.AfterSync = func(run component.Sync) {
-		k.applied.Store(new(run.Objects.Kubeconfig))
+		k.appliedKubeconfig.Store(new(run.Objects.Kubeconfig))
 		k.fallback.afterSync(run.Result)
 	}
 	c.Reconfigure = func(*config.Config) { k.wakeUp() }
@@ -147,7 +147,7 @@ func (k *Coordinator) addToStatus(s *admin.Status) {
 
 // servedHome is the name of the cluster whose routes the proxy has. It is "" before the first sync run.
 func (k *Coordinator) servedHome() string {
-	if kubeconfig := k.applied.Load(); kubeconfig != nil {
+	if kubeconfig := k.appliedKubeconfig.Load(); kubeconfig != nil {
 		return nameOf(k.host.CurrentConfig(), *kubeconfig)
 	}
 	return ""
@@ -189,7 +189,7 @@ func (k *Coordinator) overwrittenHome(wanted string) string {
 // follow keeps the handover equal on all hosts, and points the watch at the group's home, until ctx ends. With one cluster and no
 // handover, it sets no timer and sends no message.
 func (k *Coordinator) follow(ctx context.Context) error {
-	var exchanged time.Time
+	var lastExchange time.Time
 	for {
 		// wanted and watched are paths of kubeconfigs. name is the name of the wanted home, or "" if the configuration lists no clusters.
 		wanted := k.wantedKubeconfig()
@@ -203,12 +203,12 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		watched, _ := k.daemon.Watch.Kubeconfig()
 		// A host that was down may learn of the new home before it has the handover. It must not switch yet, or it would assign new addresses.
 		lacksHandover := func() bool { return wanted != watched && name != "" && k.layer.current.Load().To != name }
-		active := name != "" || !k.layer.current.Load().empty()
+		needsPeriodicSync := name != "" || !k.layer.current.Load().empty()
 		// Sync the handover if another host has a newer one, if it is missing, or if the periodic sync is due.
 		var err error
-		if k.behind.Swap(false) || lacksHandover() || active && time.Since(exchanged) >= exchangePeriod {
+		if k.behind.Swap(false) || lacksHandover() || needsPeriodicSync && time.Since(lastExchange) >= exchangePeriod {
 			err = k.syncHandover(ctx)
-			exchanged = time.Now()
+			lastExchange = time.Now()
 		}
 		if err != nil && lacksHandover() {
 			return fmt.Errorf("cluster %s is the home now, and this host waits for the addresses and keys from the previous one: %w", name, err)
@@ -217,17 +217,17 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		if err := k.layer.save(); err != nil {
 			return err
 		}
-		var again <-chan time.Time
+		var nextCheck <-chan time.Time
 		if name != "" {
-			again = tick.After(followPeriod)
-		} else if active {
-			again = tick.After(exchangePeriod)
+			nextCheck = tick.After(followPeriod)
+		} else if needsPeriodicSync {
+			nextCheck = tick.After(exchangePeriod)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-k.wake:
-		case <-again:
+		case <-nextCheck:
 		}
 	}
 }

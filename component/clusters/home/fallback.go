@@ -46,7 +46,7 @@ type fallback struct {
 	lastSnapshot *snapshot.Snapshot // the last snapshot returned to the loop
 	pending      *gatewayState      // the state that the proxy has last accepted, until it is saved
 	onDisk       bool               // the file may exist
-	rejected     string             // why the copy is not used
+	rejectReason string             // why the copy is not used
 }
 
 type fallbackConfig struct {
@@ -91,7 +91,7 @@ func (f *fallback) Snapshot() (*snapshot.Snapshot, bool) {
 		f.removeFile()
 	}
 	f.stored = nil
-	f.rejected = ""
+	f.rejectReason = ""
 	f.lastSnapshot = objects
 	return objects, true
 }
@@ -112,7 +112,7 @@ func (f *fallback) removeFile() {
 func (f *fallback) inUse() (stored *storedHome, rejected string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.stored, f.rejected
+	return f.stored, f.rejectReason
 }
 
 // afterSync notes that the proxy has the result of the last snapshot.
@@ -190,7 +190,7 @@ func (f *fallback) restore() (decided bool) {
 	switch {
 	case f.lastSnapshot != nil: // the home has been read meanwhile
 	case err != nil:
-		f.rejected = err.Error()
+		f.rejectReason = err.Error()
 		f.log.Warn("the home cluster cannot be read, and no stored copy can replace it: changes of all clusters wait", "err", err)
 	default:
 		f.stored = stored

@@ -61,7 +61,7 @@ func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
 	f = h.restartDuringOutage()
 	objects, complete := f.Snapshot()
 	if !complete {
-		t.Fatalf("the copy is not used: %s", f.rejected)
+		t.Fatalf("the copy is not used: %s", f.rejectReason)
 	}
 	if got, want := summarize(build(t, objects)), summarize(blue); got != want {
 		t.Errorf("the copy serves\n%s\nwant\n%s", got, want)

@@ -19,7 +19,7 @@ type partner struct{ *Coordinator }
 
 func (partner) Members(context.Context) ([]string, error) { return []string{"partner"}, nil }
 
-func (p partner) Ask(_ context.Context, _ string, request []byte) ([]byte, error) {
+func (p partner) Call(_ context.Context, _ string, request []byte) ([]byte, error) {
 	response := httptest.NewRecorder()
 	group.Handler(p.handleRequest).ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(request)))
 	return response.Body.Bytes(), nil

@@ -113,7 +113,7 @@ func (h *handover) carryAddresses(lease ipam.Lease, successor snapshot.Object) {
 		return
 	}
 	// The status is ours to set if headgate wrote it, or if it is empty: it has neither an address nor a hostname (Named).
-	if status.Ours || len(status.Addresses) == 0 && !status.Named {
+	if status.WrittenByHeadgate || len(status.Addresses) == 0 && !status.HasHostname {
 		h.Addresses = append(h.Addresses, carriedAddresses{objectRef{lease.Owner, successor.Metadata().UID}, addresses, status.Addresses})
 	}
 }

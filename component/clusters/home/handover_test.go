@@ -51,7 +51,7 @@ func build(t *testing.T, objects *snapshot.Snapshot) gatewayState {
 }
 
 func statusWith(address string) snapshot.AddressStatus {
-	return snapshot.AddressStatus{Addresses: []netip.Addr{netip.MustParseAddr(address)}, Ours: true}
+	return snapshot.AddressStatus{Addresses: []netip.Addr{netip.MustParseAddr(address)}, WrittenByHeadgate: true}
 }
 
 // blueHome builds the starting state. Its Service and Gateway have addresses that a fresh allocation would not choose.

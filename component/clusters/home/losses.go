@@ -135,9 +135,9 @@ func (c *comparison) compareRoute(name string, old, next *model.Route) {
 // routeFor returns the first route without conditions that matches a path, or nil. It runs no regular expressions.
 func routeFor(host *model.Host, path string) *model.Route {
 	for _, r := range host.Routes {
-		own := r.Match.Path
-		below := own.Type != model.PathExact && strings.HasPrefix(path+"/", strings.TrimSuffix(own.Value, "/")+"/")
-		if r.Match.When == nil && (below || own.Value == path) {
+		routePath := r.Match.Path
+		below := routePath.Type != model.PathExact && strings.HasPrefix(path+"/", strings.TrimSuffix(routePath.Value, "/")+"/")
+		if r.Match.When == nil && (below || routePath.Value == path) {
 			return r
 		}
 	}

@@ -58,11 +58,11 @@ func (k *Coordinator) preview(ctx context.Context, name string) (*preview, error
 		if err != nil {
 			return nil, err
 		}
-		known := len(secrets) + len(configMaps)
+		countBefore := len(secrets) + len(configMaps)
 		_, settingsConfigMaps := configmap.Inputs(*c, objects)
 		secrets = union(secrets, p.result.PeerSecrets, p.result.CertificateSecrets)
 		configMaps = union(configMaps, p.result.ConfigMaps, settingsConfigMaps)
-		if len(secrets)+len(configMaps) == known {
+		if len(secrets)+len(configMaps) == countBefore {
 			return p, nil
 		}
 	}
@@ -100,12 +100,12 @@ func awaitObjects(ctx context.Context, watch *kubewatch.Source, secrets, configM
 // compare builds the objects of the named cluster as the daemon would, including the handover, and compares the result with the
 // current configuration.
 func (k *Coordinator) compare(ctx context.Context, name string, objects *snapshot.Snapshot) (*preview, error) {
-	baseline, err := k.daemon.Applied(ctx)
+	baseline, err := k.daemon.CurrentBaseline(ctx)
 	if err != nil {
 		return nil, err
 	}
 	p := &preview{}
-	loop := k.host.Loop()
+	loop := k.host.LoopStatus()
 	current := gatewayState{loop.Objects, loop.Result}
 	if current.result == nil || current.objects == nil {
 		// The present home has never been read. The file of last good state at least has the assigned addresses, so compare with those. The
@@ -120,8 +120,8 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 	// Apply the handover to the objects, and then the daemon's other additions, such as ACME certificates.
 	objects = k.daemon.PreviewAbove(k.layer, withObjects(objects, p.handover.changesTo(objects)))
 
-	ways := withHome(baseline.Ways, nameOf(k.host.CurrentConfig(), current.objects.Kubeconfig), name)
-	if p.report, p.result, err = baseline.Compare(ctx, objects, ways); err != nil {
+	reachability := withHome(baseline.Ways, nameOf(k.host.CurrentConfig(), current.objects.Kubeconfig), name)
+	if p.report, p.result, err = baseline.Compare(ctx, objects, reachability); err != nil {
 		return nil, err
 	}
 	p.losses = append(p.losses, findLosses(current, gatewayState{objects, p.result}, time.Now())...)

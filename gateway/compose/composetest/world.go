@@ -70,11 +70,11 @@ func (w *World) Spec(name string, entries ...string) snapshot.Object {
 // Apply creates or replaces an object from YAML.
 func (w *World) Apply(name, text string) snapshot.Object {
 	list, _ := splitName(name)
-	api := list.New()
-	if err := yaml.UnmarshalStrict([]byte(text), api); err != nil {
+	apiObject := list.New()
+	if err := yaml.UnmarshalStrict([]byte(text), apiObject); err != nil {
 		panic(fmt.Sprintf("%s: %v\n%s", name, err, text))
 	}
-	o, err := list.Trim(api) // Converts the Kubernetes object to the smaller form that snapshots hold.
+	o, err := list.Trim(apiObject) // Converts the Kubernetes object to the smaller form that snapshots hold.
 	if err != nil {
 		panic(err)
 	}
@@ -113,7 +113,7 @@ func (w *World) ReportTakenUDP(taken map[netip.AddrPort]compose.TakenPort) {
 func (w *World) FromScratch() *compose.Result { return w.buildWith(w.builder.Renew(w.Options)) }
 
 // Restart simulates a restart of the daemon: a new Builder gets only the state that is stored on disk. It returns that state.
-func (w *World) Restart() (kept compose.Kept) {
+func (w *World) Restart() (kept compose.PersistentState) {
 	text, err := json.Marshal(w.builder.LastGood())
 	if err == nil {
 		err = json.Unmarshal(text, &kept)
@@ -122,7 +122,7 @@ func (w *World) Restart() (kept compose.Kept) {
 		panic(err)
 	}
 	w.builder = compose.New(w.Options)
-	w.builder.Remember(kept)
+	w.builder.Restore(kept)
 	return kept
 }
 

@@ -59,7 +59,7 @@ func TestJWTWithAProvider(t *testing.T) {
 	filtertest.Pushes(t, filter.Encode(p),
 		`{"issuer":"http://id.auth.svc:8080/realm","keys":[{"kty":"OKP","kid":"1","crv":"Ed25519","x":"x"}],"keysID":"`+p.KeysID+
 			`","jwks":{"to":{"upstream":"keys.auth.svc:80"},"host":"keys.auth.svc","target":"/a?b"}}`)
-	if server := p.Fetch.Servers["https://refused.test:443"]; server.Upstream != "" || server.Refused == "" {
+	if server := p.Fetch.Servers["https://refused.test:443"]; server.Upstream != "" || server.RefusalReason == "" {
 		t.Errorf("a refused server is %+v", server)
 	}
 	got := blocktest.Texts(w.Problems)

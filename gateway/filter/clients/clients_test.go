@@ -47,7 +47,7 @@ func TestOnlyCountriesNeedTheGeoIPDatabase(t *testing.T) {
 	for text, wantErr := range map[string]bool{`{deny: [DE]}`: true, `{allow: [DE, 10.0.0.1]}`: true, `{deny: [10.0.0.1]}`: false} {
 		var w blocktest.World
 		env := w.Env()
-		env.NoCountries = "there is no database"
+		env.NoCountriesReason = "there is no database"
 		_, err := blocktest.Read(t, Kind(), text).Filters[0].(filter.Resolver).Resolve(env)
 		if (err != nil) != wantErr || wantErr && w.Problems[0].Reason != problem.GeoIPUnavailable {
 			t.Errorf("%s: %v, with the problems %v", text, err, w.Problems)

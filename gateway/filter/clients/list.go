@@ -88,8 +88,8 @@ func (l *List) Resolve(env *filter.Env) (*List, error) {
 	if l == nil {
 		return nil, nil
 	}
-	if l.Countries != "" && env.NoCountries != "" {
-		return nil, env.Refuse(l.Setting, problem.GeoIPUnavailable, "the list names countries, but "+env.NoCountries)
+	if l.Countries != "" && env.NoCountriesReason != "" {
+		return nil, env.Refuse(l.Setting, problem.GeoIPUnavailable, "the list names countries, but "+env.NoCountriesReason)
 	}
 	resolved := *l
 	resolved.Addresses = env.ShareClients(l.Networks)

@@ -72,7 +72,7 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		f.Upstream, f.Guarded = env.FirstPort(service, f.Setting)
 	}
 	f.Standby = f.Upstream != ""
-	f.BackendMissing = env.OnStandby
+	f.BackendMissing = env.UsesErrorBackend
 	if !f.Standby && f.Statuses == "" {
 		return nil, nil
 	}

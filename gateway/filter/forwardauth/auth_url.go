@@ -114,8 +114,8 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 		}
 	}
 	if s.Cache.Key != "" {
-		m := &env.Path.Match
-		s.Cache.Scope = filter.Hash(fmt.Appendf(nil, "%s %q %t %t %q %s", env.Claim.Key(), m.Value, m.Exact, m.Regex, m.When, filter.Encode(s)))
+		match := &env.Path.Match
+		s.Cache.Scope = filter.Hash(fmt.Appendf(nil, "%s %q %t %t %q %s", env.Claim.Key(), match.Value, match.Exact, match.Regex, match.When, filter.Encode(s)))
 	}
 	return &s, nil
 }

@@ -71,12 +71,12 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 
 // describeMissing describes the requested packages that are not installed, or returns "".
 func describeMissing(requested model.Firewall, options filter.FirewallOptions) string {
-	switch rules := requested.CoreRules && !options.HasCoreRules; {
-	case !options.HasModule && rules:
+	switch lacksRules := requested.CoreRules && !options.HasCoreRules; {
+	case !options.HasModule && lacksRules:
 		return "ModSecurity and its rules (packages libnginx-mod-http-modsecurity and modsecurity-crs)"
 	case !options.HasModule:
 		return "ModSecurity (package libnginx-mod-http-modsecurity)"
-	case rules:
+	case lacksRules:
 		return "the OWASP Core Rule Set (package modsecurity-crs)"
 	}
 	return ""

@@ -131,10 +131,10 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 
 func (f Filter) Describe() filter.Settings {
 	var settings filter.Settings
-	entries := map[string]int{}
+	countByPolicy := map[string]int{}
 	for _, l := range f.List {
-		name := fmt.Sprintf("limits[%d]", entries[l.Policy])
-		entries[l.Policy]++
+		name := fmt.Sprintf("limits[%d]", countByPolicy[l.Policy])
+		countByPolicy[l.Policy]++
 		text := fmt.Sprintf("%d per %s by %s", l.Requests, l.Per, l.By)
 		if len(l.Claims) > 0 {
 			text += " with " + l.Claims.String()

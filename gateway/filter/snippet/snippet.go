@@ -49,7 +49,7 @@ type Filter struct {
 	NoBackend bool `json:"noBackend"`
 
 	// AffectsRouting is set if the program responds to some requests itself, or rewrites their path.
-	Routes bool `json:"-"`
+	AffectsRouting bool `json:"-"`
 	// SetsHeaders is set if the program changes the headers of requests.
 	SetsHeaders bool         `json:"-"`
 	Tuning      model.Tuning `json:"-"` // nginx directives for the route's location
@@ -58,8 +58,8 @@ type Filter struct {
 	// Statuses are the statuses that have error pages. Intercept says whether the pages also replace the backend's error responses.
 	Statuses  []int        `json:"-"`
 	Intercept model.Toggle `json:"-"`
-	// HostWide names the field of a restriction that its author may expect to hold for the whole host, or is "".
-	HostWide string `json:"-"`
+	// HostWideField names the field of a restriction that its author may expect to hold for the whole host, or is "".
+	HostWideField string `json:"-"`
 }
 
 // New creates the filter from a translation's result. gateway/compose later fills in the path of each route.
@@ -68,7 +68,7 @@ func New(result *snippet.Result) Filter {
 	program := result.Rules.Program.JSON()
 	return Filter{
 		Program: program, ID: filter.Hash(program), Summary: rules.Summary, Restricts: rules.Restricts,
-		Everywhere: rules.Everywhere, Routes: rules.Routes,
+		Everywhere: rules.Everywhere, AffectsRouting: rules.Routes,
 		// Program.Paths holds the rules for each path, and Program.Server those of server-snippet. Send and Input both set request headers.
 		SetsHeaders: len(rules.Program.Paths.Send)+len(rules.Program.Paths.Input) > 0, Tuning: result.Tuning, Statuses: result.Statuses,
 		Intercept:      result.Intercept,
@@ -97,7 +97,7 @@ func (f Filter) AnswersAll() bool { return f.NoBackend }
 
 // Optional reports whether the route may be served without this filter. It may not if the program restricts access,
 // affects routing, or sets request headers, which the backend might trust.
-func (f Filter) Optional() bool { return !f.Restricts && !f.Routes && !f.SetsHeaders }
+func (f Filter) Optional() bool { return !f.Restricts && !f.AffectsRouting && !f.SetsHeaders }
 
 func (f Filter) Describe() (s filter.Settings) {
 	for _, line := range f.Summary {

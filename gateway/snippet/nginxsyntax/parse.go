@@ -179,7 +179,7 @@ func unescape(word string) string {
 
 // lua reads the code of a *_by_lua_block up to its closing brace. Braces inside Lua strings and comments do not count.
 func (s *scanner) lua() (string, error) {
-	began := *s
+	start := *s
 	depth := 1
 	for s.text != "" {
 		code, comment := strings.CutPrefix(s.text, "--")
@@ -193,7 +193,7 @@ func (s *scanner) lua() (string, error) {
 		case c == '"' || c == '\'':
 			n := quoteLength(s.text)
 			if n == 0 {
-				return "", unclosed(began.line)
+				return "", unclosed(start.line)
 			}
 			s.take(n - 1) // The closing quote is consumed below.
 		case c == '{':
@@ -202,10 +202,10 @@ func (s *scanner) lua() (string, error) {
 			depth--
 		}
 		if s.take(1); depth == 0 {
-			return began.text[:len(began.text)-len(s.text)-1], nil
+			return start.text[:len(start.text)-len(s.text)-1], nil
 		}
 	}
-	return "", unclosed(began.line)
+	return "", unclosed(start.line)
 }
 
 // longBracketEnd returns "]==]" for a text that begins with "[==[", and "" for one without such a bracket.

@@ -58,9 +58,9 @@ func (g *gateway) adoptAddresses(adopted *Adopted) *claim.Addresses {
 			"its addresses also serve Ingresses and other Gateways, which may be private; write exclusive: true in its entry of gateways "+
 				"in headgate.yaml, or add the addresses to publish.addresses to share them on purpose"))
 	}
-	if g.gateway.Status.Ours { // keep previously assigned addresses only if headgate wrote the status
+	if g.gateway.Status.WrittenByHeadgate { // keep previously assigned addresses only if headgate wrote the status
 		out.Status = g.gateway.Status
-		out.Status.Named = false // Named marks a status entry that is a hostname instead of an IP address.
+		out.Status.HasHostname = false // Named marks a status entry that is a hostname instead of an IP address.
 	}
 	return out
 }

@@ -39,20 +39,20 @@ func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 // to one of the policy's Services. A policy without such a Gateway gets no status.
 func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
 	// deps records what this translation reads, so that it is repeated when any of that changes. deps.reader is the policy's key.
-	objects := r.newLookup(keyOf(KindBackendTLSPolicy, key))
+	deps := r.newLookup(keyOf(KindBackendTLSPolicy, key))
 	policy := find(r.last.BackendTLSPolicies, key)
 	ancestors := map[snapshot.Key]int{}
 	for _, service := range targetedServices(policy) {
-		objects.dependOn(gatewaysOf, service)
+		deps.dependOn(gatewaysOf, service)
 		maps.Copy(ancestors, r.routed[service])
 	}
 	// The policy is unused or deleted, so withdraw its problems and its status.
 	if len(ancestors) == 0 {
-		r.publish(objects.reader, nil)
+		r.publish(deps.reader, nil)
 		r.statuses.policies.set(key, nil)
 		return
 	}
-	conditions, problems := policyConditions(objects, policy)
+	conditions, problems := policyConditions(deps, policy)
 	for i := range conditions {
 		conditions[i].ObservedGeneration = policy.Generation
 	}
@@ -69,6 +69,6 @@ func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
 	policyClaim.Shadow = !slices.ContainsFunc(status.Status.Ancestors, func(a gatewayv1.PolicyAncestorStatus) bool {
 		return a.ControllerName != NoController
 	})
-	r.publish(objects.reader, policyClaim)
+	r.publish(deps.reader, policyClaim)
 	r.statuses.policies.set(key, status)
 }

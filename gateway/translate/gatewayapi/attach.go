@@ -54,7 +54,7 @@ func countHosts(list []attachment) int {
 // bindParents adds a binding to the route for each parent that headgate serves, including default Gateways.
 func (r *reader) bindParents(rt *route) {
 	// routeFault is an error of the whole route. Every parent that would otherwise accept the route reports it.
-	names, invalid := readHostnames(rt.hostnames)
+	names, routeFault := readHostnames(rt.hostnames)
 	maxHosts := maxRouteHosts
 	if rt.kind == KindTLSRoute {
 		maxHosts = maxTLSRouteHosts
@@ -62,9 +62,9 @@ func (r *reader) bindParents(rt *route) {
 	remainingHosts := maxHosts
 	newBinding := func(field string, ref gatewayv1.ParentReference, p *parent) binding {
 		b := binding{field: field, ref: ref, gateway: p.gateway, controller: p.controller}
-		if b.offered, b.unmatched = rt.matchListeners(&b, p, names); invalid != nil && b.unmatched == nil {
+		if b.offered, b.unmatched = rt.matchListeners(&b, p, names); routeFault != nil && b.unmatched == nil {
 			b.offered = nil
-			b.unmatched = invalid
+			b.unmatched = routeFault
 		}
 		return b
 	}
@@ -80,7 +80,7 @@ func (r *reader) bindParents(rt *route) {
 		rt.bindings, remainingHosts = append(rt.bindings, b), remainingHosts-countHosts(b.offered)
 	}
 	if len(rt.common.ParentRefs) > maxParents {
-		invalid = newFault("spec.parentRefs", gatewayv1.RouteReasonUnsupportedValue,
+		routeFault = newFault("spec.parentRefs", gatewayv1.RouteReasonUnsupportedValue,
 			fmt.Sprintf("there are too many parents; write at most %d", maxParents))
 	}
 	// Bind the parents that the route names, and then the default Gateways if it asks for them.
@@ -101,7 +101,7 @@ func (r *reader) bindParents(rt *route) {
 		ref := refToGateway(key)
 		if p := r.parentOf(rt, field, ref); !slices.Contains(explicit, p) {
 			// A default Gateway that does not accept the route gets no binding, and so no entry in the route's status.
-			if b := newBinding(field, ref, p); b.unmatched == nil || b.unmatched == invalid {
+			if b := newBinding(field, ref, p); b.unmatched == nil || b.unmatched == routeFault {
 				add(b)
 			}
 		}

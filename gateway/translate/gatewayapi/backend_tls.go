@@ -49,8 +49,8 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 	policy := ctx.policyBehindAliases(service, port)
 	if policy == nil {
 		// A policy in another namespace is not supported. Its author expects TLS, so fail instead of sending plain text.
-		if foreign := ctx.crossNamespacePolicy(service, port.Name); foreign != nil {
-			return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", foreign.Key)
+		if crossNamespace := ctx.crossNamespacePolicy(service, port.Name); crossNamespace != nil {
+			return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", crossNamespace.Key)
 		}
 		return nil, ""
 	}
@@ -59,22 +59,22 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 		return nil, fmt.Sprintf("BackendTLSPolicy %s cannot be used", policy.Key)
 	}
 	// The Gateway may name a Secret with a client certificate for its backends. The key is empty if it does not.
-	key, invalid := ctx.clientCertificate(ctx.gateway)
+	secretKey, invalid := ctx.clientCertificate(ctx.gateway)
 	if invalid != "" {
 		return nil, invalid
 	}
-	if key.Name == "" {
+	if secretKey.Name == "" {
 		return parsed.tls, ""
 	}
 	// Objects are immutable, so a different pointer means that the Secret has changed and must be parsed again.
-	if secret := ctx.secret(key); parsed.clients[key].secret != secret {
-		parsed.clients[key] = policyClient{secret, withClientCertificate(*parsed.tls, secret)}
+	if secret := ctx.secret(secretKey); parsed.clients[secretKey].secret != secret {
+		parsed.clients[secretKey] = policyClient{secret, withClientCertificate(*parsed.tls, secret)}
 	}
-	if parsed.clients[key].tls == nil {
+	if parsed.clients[secretKey].tls == nil {
 		invalid = fmt.Sprintf("the client certificate of Gateway %s cannot be used; write a chain of at most %d KiB",
 			ctx.gateway.Key, maxClientChainBytes>>10)
 	}
-	return parsed.clients[key].tls, invalid
+	return parsed.clients[secretKey].tls, invalid
 }
 
 // oldestPolicy returns the policy that applies to a named port of a Service, or to the whole Service if section is "".
@@ -168,8 +168,8 @@ func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.Bac
 // It returns false for an empty or invalid name, and for an IP address.
 func parseCertificateName(text string) (string, bool) {
 	name, err := model.ParseHostName(text)
-	_, notAddress := netip.ParseAddr(text)
-	return string(name), err == nil && name != "" && notAddress != nil
+	_, parseAddrErr := netip.ParseAddr(text)
+	return string(name), err == nil && name != "" && parseAddrErr != nil
 }
 
 // policyConditions returns the status conditions and the problems of a policy. The policy is accepted if it applies to at least one

@@ -36,7 +36,7 @@ func (c *routeContext) crossNamespacePolicy(service snapshot.Key, port string) *
 			continue
 		}
 		// Record that the result depends on the Gateway's namespace, so it cannot be reused for every Gateway.
-		if c.byNamespace = true; p.Namespace == c.meta.Namespace || p.Namespace == c.gateway.Namespace {
+		if c.dependsOnGatewayNamespace = true; p.Namespace == c.meta.Namespace || p.Namespace == c.gateway.Namespace {
 			return p
 		}
 	}

@@ -27,7 +27,7 @@ type routeContext struct {
 	// filters caches translated filters and filter lists by field path, if they are the same for all matches of their rule.
 	filters map[string]*claim.Filters
 	// dependsOnGatewayNamespace is set once the result depends on the namespace of the Gateway.
-	byNamespace bool
+	dependsOnGatewayNamespace bool
 	// foreign lists the settings of other gateway products that apply to the route, and that headgate does not enforce.
 	// ignoresForeign is true if the route asks to be served anyway.
 	foreign        []foreign.Finding

@@ -17,8 +17,8 @@ func annotatedPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 	if metadata.Labels[snapshot.PoliciesAnnotation] != "" {
 		refs = append(refs, edgepolicy.MisplacedRef(key, "metadata.labels"))
 	}
-	g, is := obj.(*snapshot.Gateway)
-	if is && g.Spec.Infrastructure != nil && g.Spec.Infrastructure.Annotations[snapshot.PoliciesAnnotation] != "" {
+	g, isGateway := obj.(*snapshot.Gateway)
+	if isGateway && g.Spec.Infrastructure != nil && g.Spec.Infrastructure.Annotations[snapshot.PoliciesAnnotation] != "" {
 		refs = append(refs, edgepolicy.MisplacedRef(key, "spec.infrastructure.annotations"))
 	}
 	return refs

@@ -10,8 +10,8 @@ import (
 
 // ruleAccess holds the parts of a route rule that decide who can reach what: its matches, and a fingerprint of its access checks.
 type ruleAccess struct {
-	matches any
-	guards  string // "" if the rule has no access checks
+	matches           any
+	checksFingerprint string // "" if the rule has no access checks
 }
 
 // isSafeFallbackFor reports whether it is safe to keep serving t, the last valid version of a route, in place of a newer, invalid version.
@@ -31,7 +31,7 @@ func (t *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 	// Every new rule with access checks must already exist in t.
 	hasAccessChecks := false
 	for _, rule := range newRules {
-		if rule.guards != "" {
+		if rule.checksFingerprint != "" {
 			if hasAccessChecks = true; !rule.isIn(oldRules) {
 				return false
 			}
@@ -52,7 +52,7 @@ func (t *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 // isIn reports whether rules contains an equal rule. Empty and nil lists are equal, because storing a route as JSON loses that difference.
 func (a ruleAccess) isIn(rules []ruleAccess) bool {
 	return slices.ContainsFunc(rules, func(other ruleAccess) bool {
-		return equality.Semantic.DeepEqual(a.matches, other.matches) && a.guards == other.guards
+		return equality.Semantic.DeepEqual(a.matches, other.matches) && a.checksFingerprint == other.checksFingerprint
 	})
 }
 

@@ -230,9 +230,9 @@ func (t *route) ruleNames() (names []string) {
 	return names
 }
 
-// closedBy makes the ResolvedRefs condition false because of a finding, and returns the reason why requests fail.
+// recordFailClosed makes the ResolvedRefs condition false because of a finding, and returns the reason why requests fail.
 // For a nil finding, it does nothing and returns "".
-func (f *ruleFaults) closedBy(finding *foreign.Finding, c *claim.Claim) string {
+func (f *ruleFaults) recordFailClosed(finding *foreign.Finding, c *claim.Claim) string {
 	if finding == nil {
 		return ""
 	}
@@ -257,7 +257,7 @@ func (c *routeContext) foreignOnBackend(field string, backend claim.Backend) str
 		foreign.AcceptRisk(findings)
 	}
 	reportForeign(c.claim, findings, field)
-	return c.faults.closedBy(foreign.FirstFailClosed(findings, ""), c.claim)
+	return c.faults.recordFailClosed(foreign.FirstFailClosed(findings, ""), c.claim)
 }
 
 // failClosedFilters returns a copy of the filters that rejects all requests for the given reason. If why is "", it returns them unchanged.
@@ -268,7 +268,7 @@ func failClosedFilters(filters *claim.Filters, why string) *claim.Filters {
 	closed := *filters
 	// Invalid makes the requests fail. Unserved also records that the cause is access control that cannot be enforced.
 	closed.Invalid = cmp.Or(closed.Invalid, why)
-	closed.Unserved = why
+	closed.UnenforceableReason = why
 	return &closed
 }
 
@@ -304,7 +304,7 @@ func (b *binding) reportClosedListeners(c *claim.Claim) {
 		// Consecutive listeners often share one setting of their Gateway. Report it only once.
 		if f := a.listener.foreign; f != nil && (last == nil || *f != *last) {
 			last = f
-			b.closedBy(f, c)
+			b.recordFailClosed(f, c)
 			c.Problems = append(c.Problems, f.Problem(c, b.field))
 		}
 	}

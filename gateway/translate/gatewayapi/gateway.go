@@ -151,7 +151,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	}
 	g.refused = cmp.Or(g.refused, checkListenerCount(obj.Spec.Listeners))
 	// If headgate has written addresses into the status, the Gateway is already in service. An invalid edit must not take it down.
-	if g.refused == nil || obj.Status.Ours && len(obj.Status.Addresses) > 0 {
+	if g.refused == nil || obj.Status.WrittenByHeadgate && len(obj.Status.Addresses) > 0 {
 		gatewayClaim.Addresses = addresses
 		gatewayClaim.Gateway = &claim.Gateway{} // A non-nil value means that the Gateway is served.
 		if g.refused != nil {

@@ -57,7 +57,7 @@ func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
 	obj := g.gateway
 	out = &claim.Addresses{Field: "spec.addresses", Labels: obj.Labels, Status: obj.Status}
 	// On a Service, a host name in the status points to another load balancer. On a Gateway, it was only copied from the spec.
-	out.Status.Named = false
+	out.Status.HasHostname = false
 	if infrastructureLabels := infrastructureOf(obj).Labels; len(infrastructureLabels) > 0 {
 		out.Labels = mergeStringMaps(obj.Labels, infrastructureLabels)
 	}
@@ -109,10 +109,10 @@ func addressSetting(obj *snapshot.Gateway, name string) (field, text string) {
 	if name == "address-pool" {
 		locations = append(locations, location{"spec.infrastructure.labels", infrastructure.Labels}, location{"metadata.labels", obj.Labels})
 	}
-	for _, full := range names {
+	for _, annotation := range names {
 		for _, p := range locations {
-			if text := p.values[full]; text != "" {
-				return p.field + "[" + full + "]", text
+			if text := p.values[annotation]; text != "" {
+				return p.field + "[" + annotation + "]", text
 			}
 		}
 	}

@@ -119,6 +119,6 @@ func TestWantedAddresses(t *testing.T) {
 
 	// An invalid edit does not take down a Gateway that already has an address.
 	g := s.putGateway(webListener, "infrastructure: {parametersRef: {group: x, kind: X, name: x}}")
-	g.Status = snapshot.AddressStatus{Ours: true, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.20")}}
+	g.Status = snapshot.AddressStatus{WrittenByHeadgate: true, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.20")}}
 	s.expect("edge = !Accepted:InvalidParameters", "edge addresses = 192.0.2.20", "edge.web = 0 ok")
 }

@@ -127,7 +127,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
 		s.UseACME([]claim.ACME{{On: true}, {On: true, Namespaces: []string{"b"}}, {On: true, Wildcards: []string{"*.example"}}, {}}[seed])
 		if seed == 3 {
-			s.Options.Policies = []edgepolicy.Default{{Use: snapshot.Key{Namespace: "a", Name: "q"}, Namespaces: []string{"b"}}}
+			s.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "a", Name: "q"}, Namespaces: []string{"b"}}}
 		}
 		if seed%3 > 0 { // without pools, Gateways share the edge host's addresses with the Ingresses
 			s.Options.Addresses.Pools = nil

@@ -101,12 +101,12 @@ func atLeastOne[T any](list []T) []T {
 // paths returns one path for each match and backend. Without a usable backend, a match gets one path with an invalid backend.
 func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 	settings, ok := ruleSettings(ctx, r.field, r.timeouts, r.retry, r.session)
-	broken := r.resolveBackends(ctx, settings)
+	brokenReason := r.resolveBackends(ctx, settings)
 	if !ok {
-		broken = "the timeouts, retry or sessionPersistence of the rule are invalid"
+		brokenReason = "the timeouts, retry or sessionPersistence of the rule are invalid"
 	}
 	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
-	closedReason := ctx.faults.closedBy(foreign.FirstFailClosed(ctx.foreign, r.name), ctx.claim)
+	closedReason := ctx.faults.recordFailClosed(foreign.FirstFailClosed(ctx.foreign, r.name), ctx.claim)
 	closedReason = cmp.Or(closedReason, ctx.checkUnknownRuleFields(r.field))
 	ctx.sections = []string{r.name, strconv.Itoa(r.index)} // the names by which headgate.yaml can select this rule
 	// headgate.yaml can attach policies to a rule by its name or index.
@@ -120,9 +120,9 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 		filters := failClosedFilters(mergeFilters(configured, r.filters(r.field+".filters", match)), closedReason)
 		variants := r.variants(match, filters)
 		// The match must still exist, so that its requests get an error instead of reaching another rule.
-		if len(variants) == 0 || broken != "" {
+		if len(variants) == 0 || brokenReason != "" {
 			none := claim.Backend{Invalid: "the rule has no backendRefs with a weight above 0"}
-			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: none, Broken: broken}}
+			variants = []claim.Path{{Filters: filters, Settings: settings, Backend: none, Broken: brokenReason}}
 		}
 		for _, p := range variants {
 			p.Position = claim.Position{Rule: r.index, Index: i}
@@ -135,10 +135,10 @@ func (r *requestRule) paths(ctx *routeContext) []claim.Path {
 }
 
 // resolveBackends looks up the backends. It returns why the rule as a whole is broken, or "".
-func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Settings) (broken string) {
+func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Settings) (brokenReason string) {
 	if len(r.backends) > maxRuleBackends {
-		broken = fmt.Sprintf("the rule has %d backendRefs; write at most %d", len(r.backends), maxRuleBackends)
-		ctx.reportUnsupported(r.field+".backendRefs", broken)
+		brokenReason = fmt.Sprintf("the rule has %d backendRefs; write at most %d", len(r.backends), maxRuleBackends)
+		ctx.reportUnsupported(r.field+".backendRefs", brokenReason)
 		r.backends = nil
 	}
 	for i := range r.backends {
@@ -156,11 +156,11 @@ func (r *requestRule) resolveBackends(ctx *routeContext, settings *claim.Setting
 		if weight := valueOr(b.ref.Weight, 1); weight >= 0 && weight <= maxRuleWeight {
 			b.path.Variant.Weight = uint32(weight)
 		} else {
-			broken = fmt.Sprintf("the weight %d is out of range; write 0 to %d", weight, maxRuleWeight)
-			ctx.reportUnsupported(b.field+".weight", broken)
+			brokenReason = fmt.Sprintf("the weight %d is out of range; write 0 to %d", weight, maxRuleWeight)
+			ctx.reportUnsupported(b.field+".weight", brokenReason)
 		}
 	}
-	return broken
+	return brokenReason
 }
 
 // variants returns one weighted path for each backend that can receive requests.

@@ -134,12 +134,12 @@ func listenersWithinDraft(g *snapshot.Gateway) []gatewayv1.Listener {
 	}
 	listeners := g.Spec.DeepCopy().Listeners
 	for i := range listeners {
-		at := slices.IndexFunc(draft.Spec.Listeners, func(l gatewayv1.Listener) bool { return l.Name == listeners[i].Name })
+		draftIndex := slices.IndexFunc(draft.Spec.Listeners, func(l gatewayv1.Listener) bool { return l.Name == listeners[i].Name })
 		from, selector := namespaces(&listeners[i])
-		if at < 0 || from == gatewayv1.NamespacesFromSame {
+		if draftIndex < 0 || from == gatewayv1.NamespacesFromSame {
 			continue
 		}
-		switch draftFrom, draftSelector := namespaces(&draft.Spec.Listeners[at]); {
+		switch draftFrom, draftSelector := namespaces(&draft.Spec.Listeners[draftIndex]); {
 		case draftFrom == gatewayv1.NamespacesFromSame, draftFrom == gatewayv1.NamespacesFromSelector && from == gatewayv1.NamespacesFromAll:
 			// The draft is stricter, so use its setting.
 			listeners[i].AllowedRoutes.Namespaces = &gatewayv1.RouteNamespaces{From: &draftFrom, Selector: draftSelector}

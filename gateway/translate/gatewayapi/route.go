@@ -181,12 +181,12 @@ func (t *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) 
 		b := &t.bindings[i]
 		byGateway[b.gateway.Key] = append(byGateway[b.gateway.Key], b)
 	}
-	var last *translation
+	var previous *translation
 	for i := range t.bindings {
 		b := &t.bindings[i]
 		if group := byGateway[b.gateway.Key]; group[0] == b { // once for each Gateway
-			last = t.translateForGateway(group, version, c, last)
-			paths = last.paths
+			previous = t.translateForGateway(group, version, c, previous)
+			paths = previous.paths
 		}
 	}
 	slices.SortFunc(c.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
@@ -202,7 +202,7 @@ type translation struct {
 // isReusableFor reports whether the translation can be reused for another Gateway. Only the Gateway's client certificate
 // and its namespace can change the result.
 func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
-	if t.byNamespace && t.gateway.Namespace != gateway.Namespace {
+	if t.dependsOnGatewayNamespace && t.gateway.Namespace != gateway.Namespace {
 		return false
 	}
 	return t.gateway == gateway || clientCertificateRef(t.gateway) == nil && clientCertificateRef(gateway) == nil

@@ -52,7 +52,7 @@ func ruleSettings(ctx *routeContext, field string, timeouts *gatewayv1.HTTPRoute
 		delivery.Request, delivery.Try = r.duration("timeouts.request", timeouts.Request, 0), r.duration("timeouts.backendRequest",
 			timeouts.BackendRequest, 0)
 		// Explicit timeouts replace the proxy's default idle timeout.
-		settings.Patient = timeouts.Request != nil || timeouts.BackendRequest != nil
+		settings.NoIdleTimeout = timeouts.Request != nil || timeouts.BackendRequest != nil
 		if delivery.Request > 0 && delivery.Try > delivery.Request {
 			r.reportInvalid("timeouts.backendRequest", "it is longer than timeouts.request; write at most "+string(*timeouts.Request))
 		}

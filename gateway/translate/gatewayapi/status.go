@@ -125,15 +125,15 @@ type statusCache struct {
 }
 
 func newStatusCache(s Source) statusCache {
-	b := statusCache{
+	cache := statusCache{
 		last: &Statuses{Controllers: s.ControllerNames}, routes: map[string]*statusList[gatewayv1.RouteStatus]{},
 		staleGateways: map[snapshot.Key]struct{}{}, staleParents: map[claim.Key]struct{}{}, staleRoutes: map[claim.Key]struct{}{},
 		outcomes: map[snapshot.Key]*gatewayOutcome{}, attached: map[model.ListenerID]int32{},
 	}
 	for _, kind := range RouteKinds() {
-		b.routes[kind] = &statusList[gatewayv1.RouteStatus]{}
+		cache.routes[kind] = &statusList[gatewayv1.RouteStatus]{}
 	}
-	return b
+	return cache
 }
 
 // Report updates the statuses with the results of the later stages, and returns them. It implements claim.Reporter.

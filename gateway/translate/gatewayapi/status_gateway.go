@@ -42,24 +42,24 @@ func faultIf[R ~string](field string, reason R, message string) *fault {
 func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 	// placementErrors has a message for each kind of error that gateway/compose has found, or "". Authority is about the CAs for client
 	// certificates, and NoAuthority means that none of them is usable.
-	found := o.Faults[l.id]
+	placementErrors := o.Faults[l.id]
 	verdict := listenerVerdict{
 		conflict: cmp.Or(l.conflict,
-			faultIf(l.field, gatewayv1.ListenerReasonProtocolConflict, found.Protocol),
-			faultIf(l.field, gatewayv1.ListenerReasonHostnameConflict, found.Host)),
+			faultIf(l.field, gatewayv1.ListenerReasonProtocolConflict, placementErrors.Protocol),
+			faultIf(l.field, gatewayv1.ListenerReasonHostnameConflict, placementErrors.Host)),
 		unresolved: cmp.Or(l.unresolved,
-			faultIf(l.field, gatewayv1.ListenerReasonInvalidCertificateRef, found.Certificate),
-			faultIf("", gatewayv1.ListenerReasonInvalidCACertificateRef, found.Authority)),
+			faultIf(l.field, gatewayv1.ListenerReasonInvalidCertificateRef, placementErrors.Certificate),
+			faultIf("", gatewayv1.ListenerReasonInvalidCACertificateRef, placementErrors.Authority)),
 	}
-	verdict.refused = cmp.Or(verdict.conflict, l.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, found.Port))
-	if found.NoAuthority {
-		verdict.refused = cmp.Or(verdict.refused, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, found.Authority))
+	verdict.refused = cmp.Or(verdict.conflict, l.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, placementErrors.Port))
+	if placementErrors.NoAuthority {
+		verdict.refused = cmp.Or(verdict.refused, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, placementErrors.Authority))
 	}
 	// An unresolved reference makes the listener invalid only if it leaves the listener closed or without a certificate.
 	switch cause := cmp.Or(verdict.refused, verdict.unresolved); {
 	case verdict.conflict != nil:
 		verdict.invalid = verdict.conflict
-	case verdict.refused != nil || cause != nil && (l.port.Closed || found.Closed || l.lacksCertificate()):
+	case verdict.refused != nil || cause != nil && (l.port.Closed || placementErrors.Closed || l.lacksCertificate()):
 		verdict.invalid = newFault(cause.field, gatewayv1.ListenerReasonInvalid, cause.message)
 	}
 	return verdict
@@ -111,33 +111,33 @@ func (o *gatewayOutcome) pendingReason() *fault {
 
 // updateParentStatuses recomputes the statuses of the Gateways and ListenerSets that are stale, or whose placement has changed.
 func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placement) {
-	b := &r.statuses
-	for key := range b.staleGateways {
-		delete(b.outcomes, key)
+	cache := &r.statuses
+	for key := range cache.staleGateways {
+		delete(cache.outcomes, key)
 	}
-	clear(b.staleGateways)
+	clear(cache.staleGateways)
 	for key, g := range r.gateways {
-		if o := b.outcomes[key]; o != nil && o.source == placements[key] {
+		if o := cache.outcomes[key]; o != nil && o.source == placements[key] {
 			continue
 		}
 		outcome := &gatewayOutcome{source: placements[key], Placement: valueOr(placements[key], claim.Placement{})}
-		outcome.addressProblem, b.outcomes[key] = g.addressFault(&outcome.Placement), outcome
+		outcome.addressProblem, cache.outcomes[key] = g.addressFault(&outcome.Placement), outcome
 		// The members are the Gateway itself (g.parent) and its ListenerSets.
 		for _, p := range g.members {
-			b.staleParents[p.key()] = struct{}{}
+			cache.staleParents[p.key()] = struct{}{}
 			if p != g.parent && outcome.summarize(p).valid > 0 {
 				outcome.acceptedSets++
 			}
 		}
 	}
-	for key := range b.staleParents {
+	for key := range cache.staleParents {
 		if key.Kind == KindGateway {
-			b.gateways.set(key.Key, b.gatewayStatus(r.gateways[key.Key]))
+			cache.gateways.set(key.Key, cache.gatewayStatus(r.gateways[key.Key]))
 		} else {
-			b.sets.set(key.Key, b.listenerSetStatus(r.parents[key]))
+			cache.sets.set(key.Key, cache.listenerSetStatus(r.parents[key]))
 		}
 	}
-	clear(b.staleParents)
+	clear(cache.staleParents)
 }
 
 // acceptedCondition builds the Accepted condition of a Gateway, ListenerSet or listener. It is False if refused is set.
@@ -225,7 +225,7 @@ func (b *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *
 	s := gatewayv1.ListenerStatus{
 		Name: l.spec.Name, AttachedRoutes: b.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
 			// If the port is unavailable on only some addresses (PortInPart), the listener stays accepted.
-			acceptedCondition(meta, verdict.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortInPart)),
+			acceptedCondition(meta, verdict.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortOnSomeAddresses)),
 			conditionTrueUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(verdict.invalid, outcome.pendingReason())),
 			conditionTrueUnless(meta, gatewayv1.ListenerConditionResolvedRefs, verdict.unresolved),
 			conflicted,

@@ -53,13 +53,13 @@ func (b *statusCache) recordRouteProblems(problems []problem.Problem) {
 
 // updateRouteStatuses recomputes the stale route statuses, and updates the number of attached routes of each listener.
 func (r *reader) updateRouteStatuses() {
-	b := &r.statuses
-	if len(b.staleRoutes) == 0 {
+	cache := &r.statuses
+	if len(cache.staleRoutes) == 0 {
 		return
 	}
 	attachedDelta := map[model.ListenerID]int32{}
-	for key := range b.staleRoutes {
-		list := b.routes[key.Kind]
+	for key := range cache.staleRoutes {
+		list := cache.routes[key.Kind]
 		// On lists the listeners that a route is attached to. Subtract the old list, and add the new list.
 		if old := find(list.list, key.Key); old != nil {
 			for _, id := range old.On {
@@ -68,21 +68,21 @@ func (r *reader) updateRouteStatuses() {
 		}
 		var status *Status[gatewayv1.RouteStatus]
 		if rt := r.routes[key]; rt != nil {
-			status = rt.status(b.rejected[key], cmp.Or(b.unresolved[key]...))
+			status = rt.status(cache.rejected[key], cmp.Or(cache.unresolved[key]...))
 			for _, id := range status.On {
 				attachedDelta[id]++
 			}
 		}
 		list.set(key.Key, status)
 	}
-	b.staleRoutes = map[claim.Key]struct{}{} // clear() would keep the memory of the first build, when all routes are stale
+	cache.staleRoutes = map[claim.Key]struct{}{} // clear() would keep the memory of the first build, when all routes are stale
 	for id, delta := range attachedDelta {
-		if b.attached[id] += delta; b.attached[id] == 0 {
-			delete(b.attached, id)
+		if cache.attached[id] += delta; cache.attached[id] == 0 {
+			delete(cache.attached, id)
 		}
 		// The count is part of the status of the listener's Gateway or ListenerSet.
 		if owner, _ := id.Owner(); delta != 0 {
-			b.staleParents[keyOf(owner.Kind, snapshot.Key{Namespace: owner.Namespace, Name: owner.Name})] = struct{}{}
+			cache.staleParents[keyOf(owner.Kind, snapshot.Key{Namespace: owner.Namespace, Name: owner.Name})] = struct{}{}
 		}
 	}
 }

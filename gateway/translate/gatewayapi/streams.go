@@ -20,7 +20,7 @@ const maxStreamBackends, maxStreamWeight = 16, 1_000_000
 func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments []attachment) []claim.Stream {
 	plain, secured := streamBackends(ctx, rules, attachments)
 	// Fail closed if another gateway product's access rule applies, or if an unknown field might be an access check.
-	closedReason := ctx.faults.closedBy(foreign.FirstFailClosed(ctx.foreign, ""), ctx.claim)
+	closedReason := ctx.faults.recordFailClosed(foreign.FirstFailClosed(ctx.foreign, ""), ctx.claim)
 	closedReason = cmp.Or(closedReason, ctx.checkUnknownRuleFields("spec.rules[0]"))
 	var streams []claim.Stream
 	for _, a := range attachments {

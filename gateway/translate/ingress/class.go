@@ -58,7 +58,7 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 			return true, nil
 		}
 		ours, exists := r.classes.ours[*name]
-		if !exists && r.isOurAnnotation(*name) {
+		if !exists && r.isOurClassName(*name) {
 			if c.Meta.Applied() { // objects from `headgate apply` need no IngressClass
 				return true, nil
 			}
@@ -69,7 +69,7 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 		return ours, nil
 	}
 	if value := src.Annotations[annotations.IngressClass]; value != "" {
-		return c.ListedClass != "" || r.isOurAnnotation(value), nil
+		return c.ListedClass != "" || r.isOurClassName(value), nil
 	}
 	// The Ingress has no class. Serve it if the configuration asks for that, globally or for a listed class, or if it comes
 	// from `headgate apply`.
@@ -170,7 +170,7 @@ func (c *classlessSet) sorted() []snapshot.Key {
 }
 
 // isOurClassName reports whether the configuration makes a class name select headgate, even without an IngressClass object.
-func (r *reader) isOurAnnotation(value string) bool {
+func (r *reader) isOurClassName(value string) bool {
 	return value == r.IngressClass || (r.TakeOver && value == nginxClass)
 }
 

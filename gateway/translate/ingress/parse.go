@@ -102,12 +102,12 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 		switch f.Kind {
 		case annotations.Invalid:
 			in.rejectAnnotation(field, f.Message)
-			if f.Closes { // the annotation controls access, so the paths fail closed
+			if f.FailsClosed { // the annotation controls access, so the paths fail closed
 				in.Withheld = cmp.Or(in.Withheld, f.Message)
 			}
 			name := strings.TrimPrefix(f.Name, reader.Prefix())
 			in.perhapsRegex = in.perhapsRegex || name == useRegex || name == rewriteTarget
-		case annotations.Unknown, annotations.Idle, annotations.Defaulted: // an unknown name, no effect, or a bad value with a default
+		case annotations.Unknown, annotations.NoEffect, annotations.Defaulted: // an unknown name, no effect, or a bad value with a default
 			if !edgepolicy.Misspelled(f.Name) { // a misspelled policy annotation fails closed and is reported elsewhere
 				in.addProblem(in.Warning(field, f.Kind.Reason(), f.Message))
 			}

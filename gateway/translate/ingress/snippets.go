@@ -45,16 +45,16 @@ func (in *parser) translateSnippets() {
 	// First tell the translator about the other annotations, because they change the meaning of some directives.
 	values := &in.values
 	src := in.snippetsOf()
-	src.Ignore = in.reader.IgnoreSnippets
+	src.SnippetsDisabled = in.reader.IgnoreSnippets
 	src.AllowedHeaders = in.reader.TypedResponseHeaders
 	src.Paths = in.literalPaths()
 	src.GRPC = values.Proxying != nil && (values.Proxying.Protocol == model.ProtocolGRPC || values.Proxying.Protocol == model.ProtocolGRPCS)
 	authServer := forwardauth.ServerOf(values)
-	src.AuthURL = authServer != nil
+	src.HasAuthURL = authServer != nil
 	// A sign-in URL counts as an error page, because it replaces the response 401.
-	src.ErrorPages = annotations.Get[errorpages.Filter](values).Statuses != "" || src.AuthURL && authServer.SignIn != ""
-	src.Allowlist = in.hasAnnotation("allowlist-source-range") || in.hasAnnotation("whitelist-source-range")
-	src.PeerSecret = values.PeerTLS != nil && values.PeerTLS.Secret != ""
+	src.ErrorPages = annotations.Get[errorpages.Filter](values).Statuses != "" || src.HasAuthURL && authServer.SignIn != ""
+	src.HasAllowlist = in.hasAnnotation("allowlist-source-range") || in.hasAnnotation("whitelist-source-range")
+	src.HasProxySSLSecret = values.PeerTLS != nil && values.PeerTLS.Secret != ""
 	src.Firewall = annotations.Get[model.Firewall](values).Enabled
 	if in.snippets = in.reader.snippets.Translate(src); in.snippets == nil {
 		return
@@ -199,7 +199,7 @@ func (in *parser) addSnippets() {
 	f := snippetfilter.New(snippets)
 	// In ingress-nginx, a restriction in server-snippet applied to the whole host. Record its field, since the author may expect that.
 	if snippets.HostWide {
-		f.HostWide = annotations.Field(in.annotationName(snippet.Server))
+		f.HostWideField = annotations.Field(in.annotationName(snippet.Server))
 	}
 	if filter.Add(in.filters, f); f.Restricts {
 		in.filters.Checks = append(in.filters.Checks, f)

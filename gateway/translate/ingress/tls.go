@@ -31,7 +31,7 @@ func (in *parser) readTLS() {
 		// An entry without hosts applies to every host. So set an entry aside if all of its hosts were ignored.
 		// It stays available as a spare, because its certificate may still be valid for the hosts of the rules.
 		if len(section.Hosts) == 0 && len(src.Hosts) > 0 {
-			in.Listener.Spare = append(in.Listener.Spare, section)
+			in.Listener.UnmatchedTLS = append(in.Listener.UnmatchedTLS, section)
 			continue
 		}
 		sections = append(sections, section)

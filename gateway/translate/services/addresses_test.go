@@ -69,8 +69,8 @@ func TestOtherControllers(t *testing.T) {
 	c.applyLoadBalancer("theirs", "", "loadBalancerClass: them")
 	c.writeStatus("theirs", snapshot.AddressStatus{Addresses: addresses("192.0.2.1")})
 	for name, status := range map[string]snapshot.AddressStatus{
-		"cloud": {Named: true}, "k3s": {Addresses: addresses("192.0.2.2")}, "adopted": {Addresses: addresses("192.0.2.7")},
-		"twin": {Addresses: addresses("198.51.100.1"), Ours: true},
+		"cloud": {HasHostname: true}, "k3s": {Addresses: addresses("192.0.2.2")}, "adopted": {Addresses: addresses("192.0.2.7")},
+		"twin": {Addresses: addresses("198.51.100.1"), WrittenByHeadgate: true},
 	} {
 		c.applyLoadBalancer(name, "", "")
 		c.writeStatus(name, status)

@@ -83,13 +83,13 @@ func newLAN(t *testing.T) *cluster { return newCluster(t, pool("lan", "192.0.2.1
 
 // restart simulates a restart of the daemon. The new Builder gets the current options and the state that would be saved to disk.
 func (c *cluster) restart() {
-	var kept compose.Kept
+	var kept compose.PersistentState
 	text, _ := json.Marshal(c.builder.LastGood())
 	if err := json.Unmarshal(text, &kept); err != nil {
 		c.t.Fatalf("%v", err)
 	}
 	c.builder = compose.New(c.options)
-	c.builder.Remember(kept)
+	c.builder.Restore(kept)
 }
 
 // apply creates or updates an object from YAML fragments. An existing object keeps its creation time and its load balancer status.
@@ -150,7 +150,7 @@ func (c *cluster) writeAssignedAddresses(l ipam.Lease) bool {
 	if fmt.Sprint(l.Assigned) == fmt.Sprint(l.Served) {
 		return false
 	}
-	c.writeStatus(l.Owner.Key.String(), snapshot.AddressStatus{Addresses: ipam.Addresses(l.Assigned), Ours: true})
+	c.writeStatus(l.Owner.Key.String(), snapshot.AddressStatus{Addresses: ipam.Addresses(l.Assigned), WrittenByHeadgate: true})
 	return true
 }
 

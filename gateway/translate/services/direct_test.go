@@ -45,7 +45,7 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	}
 	expectAfterVerdict(forward.Verdict{}, "[]", false)
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", false)
-	c.writeStatus("x", snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct: addresses("192.0.2.1"), Ours: true})
+	c.writeStatus("x", snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct: addresses("192.0.2.1"), WrittenByHeadgate: true})
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", true)
 	expectAfterVerdict(forward.Verdict{}, "[192.0.2.1]", true)
 	expectAfterVerdict(forward.Verdict{Obstacle: "of a subnet"}, "[]", false, "192.0.2.1 is served without direct return, because of a subnet")
@@ -80,7 +80,7 @@ func newDirectService(t *testing.T) *cluster {
 }
 
 // statusVIP is a status whose address has ipMode VIP.
-var statusVIP = snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct: addresses("192.0.2.1"), Ours: true}
+var statusVIP = snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct: addresses("192.0.2.1"), WrittenByHeadgate: true}
 
 func TestFailingNodesAreReported(t *testing.T) {
 	c := newDirectService(t)

@@ -79,7 +79,7 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		Addresses: &claim.Addresses{Labels: lb.Labels, Status: lb.Status, AnyFamily: !lb.RequireDualStack},
 	}
 	// Ours means that headgate wrote the addresses in the status. If the Service has no class, that may have been another installation.
-	c.Addresses.Status.Ours = lb.Status.Ours && lb.Class != ""
+	c.Addresses.Status.WrittenByHeadgate = lb.Status.WrittenByHeadgate && lb.Class != ""
 	readAddressRequest(c, s)
 	c.Addresses.Families = dropOptionalFamily(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
 	readSourceRanges(c, lb)
@@ -123,7 +123,7 @@ func familiesOf(s *snapshot.Service, wanted []netip.Addr) []snapshot.Family {
 // dropOptionalFamily handles a Service that has one address from another controller. If the second IP family is only preferred, and not
 // required or explicitly requested, it is dropped, so that headgate need not overwrite that controller's status.
 func dropOptionalFamily(families []snapshot.Family, lb *snapshot.LoadBalancer, wanted []netip.Addr) []snapshot.Family {
-	if lb.Status.Ours || lb.RequireDualStack || len(lb.Status.Addresses) != 1 {
+	if lb.Status.WrittenByHeadgate || lb.RequireDualStack || len(lb.Status.Addresses) != 1 {
 		return families
 	}
 	assignedFamily := snapshot.FamilyOf(lb.Status.Addresses[0])
@@ -144,7 +144,7 @@ func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 	}
 	var values annotations.Values
 	for _, a := range annotations.OfAddresses() {
-		if name, value := annotation(s, a.Name); value != "" {
+		if name, value := findAddressAnnotation(s, a.Name); value != "" {
 			request.Field = annotations.Field(name)
 			if err := a.Parse(strings.TrimSpace(value), &values); err != nil {
 				fail(request.Field, err)
@@ -167,8 +167,8 @@ func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 	}
 }
 
-// annotation returns the full name and the value of an annotation. It looks under our prefix, and then under those of MetalLB and Cilium.
-func annotation(s *snapshot.Service, name string) (string, string) {
+// findAddressAnnotation returns the full name and the value of an annotation. It looks under our prefix, and then under those of MetalLB and Cilium.
+func findAddressAnnotation(s *snapshot.Service, name string) (string, string) {
 	for _, full := range snapshot.AddressAnnotations(name) {
 		if value := cmp.Or(s.Annotations[full], s.LoadBalancer.Annotations[full]); value != "" {
 			return full, value

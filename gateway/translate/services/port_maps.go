@@ -110,10 +110,10 @@ func (r *portReader) emptyClaim(meta *snapshot.Meta) *claim.Claim {
 func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 	c := r.emptyClaim(&in.Meta)
 	data := in.Data
-	before := cmp.Or(r.lastGood[in.Key], &snapshot.ConfigMap{}).Data
+	lastGoodData := cmp.Or(r.lastGood[in.Key], &snapshot.ConfigMap{}).Data
 	// If the ConfigMap as a whole could not be loaded, keep all previous entries. Unreadable holds the reason.
 	if in.TooLarge || in.Unreadable != "" {
-		data = before
+		data = lastGoodData
 		c.Problems = append(c.Problems, c.Problem("", problem.InvalidConfigMap,
 			cmp.Or(in.Unreadable, "it is too large; write at most 64 KiB")).UntilThen(problem.LastGood, "its ports stay as they were"))
 	}
@@ -124,7 +124,7 @@ func (r *portReader) claimOf(in *snapshot.ConfigMap) *claim.Claim {
 		if err != nil {
 			p := c.Problem(stream.Field, problem.InvalidConfigMap, err.Error()).WithEffect(problem.LeftOut)
 			// Try again with the entry's last valid value. If there is none, err stays set and the port is left out.
-			value = before[port]
+			value = lastGoodData[port]
 			if stream, err = parseEntry(port, value); err == nil {
 				p = p.UntilThen(problem.LastGood, "its last good value holds")
 			}
@@ -162,7 +162,7 @@ var entryForm = regexp.MustCompile(`^([a-z0-9-]{1,63})/([a-z0-9.-]{1,253}):([a-z
 // and the second sends it to the backend. The result's Field is set even after an error.
 func parseEntry(key, value string) (claim.Stream, error) {
 	// The port opens on the addresses of the proxy's listeners, and only while the Service has endpoints.
-	s := claim.Stream{Field: "data[" + key + "]", On: claim.OnListeners, OnlyWithPeers: true}
+	s := claim.Stream{Field: "data[" + key + "]", On: claim.OnListeners, RequiresEndpoints: true}
 	port, err := strconv.ParseUint(key, 10, 16)
 	if err != nil || port == 0 {
 		return s, fmt.Errorf("%s is not a port; write a number from 1 to 65535", problem.Quote(key))

@@ -88,7 +88,7 @@ end
 function _M.keep()
     local ssl_object = handshake.current()
     if ssl_object then
-        handshake.read_hellos_alone(ssl_object)
+        handshake.defer_read_ahead(ssl_object)
     end
 end
 
@@ -105,7 +105,7 @@ end
 
 --- Fail the handshake unless the client has a valid certificate. Call this after ngx.ssl.verify_client, whose callback accepts
 -- every client. OpenSSL cannot remove a callback, so we replace it with C's abs(), which returns OpenSSL's verdict (0 or 1) unchanged.
-function _M.insist()
+function _M.require_valid_certificate()
     C.headgate_set_verify(assert(handshake.current()), VERIFY_ALWAYS, C.abs)
 end
 

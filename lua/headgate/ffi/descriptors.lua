@@ -82,7 +82,7 @@ function _M.limit()
 end
 
 --- Make writes fail instead of wait. A terminal is left alone, because the user's shell shares it.
-function _M.never_block(fd)
+function _M.set_nonblocking(fd)
     local flags = C.headgate_fd_control(fd, F_GETFL, 0)
     if flags >= 0 and C.headgate_fd_is_terminal(fd) == 0 then
         C.headgate_fd_control(fd, F_SETFL, bit.bor(flags, O_NONBLOCK))

@@ -63,7 +63,7 @@ end
 
 --- Turn off OpenSSL's read-ahead for future connections of this listener, so that early data behind their ClientHello stays
 -- in the socket. Turn it on for the current connection, because nginx expects read-ahead.
-function _M.read_hellos_alone(ssl)
+function _M.defer_read_ahead(ssl)
     if _M.socket(ssl) then
         C.SSL_CTX_ctrl(C.SSL_get_SSL_CTX(ssl), SSL_CTRL_SET_READ_AHEAD, 0, nil)
         C.SSL_set_read_ahead(ssl, 1)

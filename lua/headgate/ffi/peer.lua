@@ -16,7 +16,7 @@ local CACHED, LOG_ERROR, ERROR_ERR, SMALLEST_POINTER = 0x01, 0x30, 0x10, 4096
 
 --- Report whether the previous attempt used a keepalive connection. Call this in the balancer phase of a retry.
 -- @treturn boolean|nil nil if our C declarations do not match the running nginx
-function _M.was_kept()
+function _M.used_keepalive()
     local r = cast(REQUEST, get_request())
     if not fits.upstream or r.upstream == nil then
         return nil

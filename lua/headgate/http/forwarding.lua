@@ -4,7 +4,7 @@
 -- A header is removed if it is in the configured list of names, or starts with one of PREFIXES. nginx.conf removes the listed names
 -- by itself, unless a location sets its own headers or there are trusted proxies. It cannot remove headers by prefix.
 local ffi = require "ffi"
-local needs_special_handling = require("headgate.http.request_head").matters
+local needs_special_handling = require("headgate.http.request_head").needs_special_handling
 
 local byte, ffi_string, sub = string.byte, ffi.string, string.sub
 

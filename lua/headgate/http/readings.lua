@@ -115,7 +115,7 @@ end
 
 --- Report whether some reading of a decoded path has the segment "..". The path is decoded twice more, as further proxies or the
 -- backend might do. Any delimiter that a backend may recognize ends the segment.
-function _M.climbs(path)
+function _M.has_parent_segment(path)
     local decoded = decode(decode(path)) .. "/"
     return find(decoded, "[/\\]%.%.[/\\;?#%%%c]") ~= nil
 end

@@ -13,7 +13,7 @@ local U, X = ("ux"):byte(1, 2)
 --- Could a header be Upgrade, X-Request-ID, X-Forwarded-For or X-Forwarded-Host? A request without
 -- any such header is "usual", and nginx need not search for them.
 -- @tparam cdata key a lower-case header name from header_list.lua, with the fields data and len
-function _M.matters(key)
+function _M.needs_special_handling(key)
     -- For speed, compare only the first letter and the length. A false positive merely takes the slower path.
     local length, first = key.len, key.data[0]
     return first == U and length == #"upgrade" or first == X and (length == #"x-request-id"
@@ -42,7 +42,7 @@ function _M.new(variables, list)
     local function is_usual()
         local headers, n = list()
         for i = 0, n - 1 do
-            if _M.matters(headers[i].key) then
+            if _M.needs_special_handling(headers[i].key) then
                 return false
             end
         end

@@ -46,7 +46,7 @@ function _M.server_name(name)
 end
 
 --- Add a trailing slash to a path, or remove the one that it has.
-function _M.other_ending(path)
+function _M.toggle_trailing_slash(path)
     return #path > 1 and byte(path, -1) == SLASH and sub(path, 1, -2) or path .. "/"
 end
 

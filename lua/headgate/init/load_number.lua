@@ -19,7 +19,7 @@ function _M.claim(meta, number)
 end
 
 --- Report whether workers with a higher load number have started.
-function _M.over(meta, number)
+function _M.is_superseded(meta, number)
     return number < (meta:get("current") or 0)
 end
 

@@ -87,7 +87,7 @@ local function queue_pipes(deps, handled_fds)
     for _, fd in ipairs(descriptors.log_pipes()) do
         if not handled_fds[fd] then
             handled_fds[fd] = true
-            descriptors.never_block(fd)
+            descriptors.set_nonblocking(fd)
             deps.later(0, forward, fd)
         end
     end
@@ -102,7 +102,7 @@ end
 --   later: function(delay, callback, ...), starts a timer (shared/timers.lua)
 function _M.start(deps)
     -- The master and the other workers share the non-blocking flag of stderr, so their messages cannot block either.
-    descriptors.never_block(STDERR)
+    descriptors.set_nonblocking(STDERR)
     queue_pipes(deps, {})
     -- One worker is enough. After a reload, its successor continues where it stopped.
     if deps.error_queue and deps.ngx.worker.id() == 0 then

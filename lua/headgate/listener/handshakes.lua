@@ -140,7 +140,7 @@ function _M.new(deps)
             elseif client_cas and not request_client_certificate(listener) then
                 return deps.reject("client-ca-unavailable")
             elseif client_cas and not listener.optional then
-                connection.insist() -- require a valid client certificate
+                connection.require_valid_certificate() -- require a valid client certificate
             elseif client_cas then
                 connection.tolerate() -- also accept clients without a valid certificate
             end

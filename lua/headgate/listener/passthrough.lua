@@ -41,7 +41,7 @@ local function new_connection_sender(deps)
     --- @treturn string|nil the error message
     local function hand_over(ssl, recipient)
         -- Stop OpenSSL from reading past the ClientHello on future connections. The stream process would miss those bytes.
-        handshake.read_hellos_alone(ssl)
+        handshake.defer_read_ahead(ssl)
         local fd = handshake.socket(ssl)
         if not fd then
             return nil -- QUIC: the client falls back to TCP
@@ -75,7 +75,7 @@ local function new_connection_sender(deps)
 end
 
 -- Exported for ACME, which passes TLS-ALPN-01 connections to the daemon in the same way.
-_M.giver = new_connection_sender
+_M.new_connection_sender = new_connection_sender
 
 --- Make the function that hands a connection to a TLS listener of a Gateway, given its ID. With
 -- "" it closes the connection without an alert. It runs in ssl_client_hello_by_lua.
@@ -105,7 +105,7 @@ function _M.new(deps)
         local ssl = handshake.current()
         if ssl then
             -- This affects future connections, so do it even if this connection stays in nginx.
-            handshake.read_hellos_alone(ssl)
+            handshake.defer_read_ahead(ssl)
         end
         local name = normalize_name(server_name())
         if name:find("/", 1, true) then -- with a slash, the name could match the internal key of another class's host

@@ -44,7 +44,7 @@ local function covers_path(prefix, r)
             return false
         end
     end
-    return not readings.climbs(tostring(r.path))
+    return not readings.has_parent_segment(tostring(r.path))
 end
 
 local function covers_host(wanted, r)
@@ -107,7 +107,7 @@ _M.applies = applies
 local function is_exempt_path(entry, r, path)
     for _, exception in ipairs(entry.except) do
         if applies(exception, r) and (not exception.path
-            or is_at_or_below(path, exception.path) and not readings.climbs(path)) then
+            or is_at_or_below(path, exception.path) and not readings.has_parent_segment(path)) then
             return true
         end
     end
@@ -123,7 +123,7 @@ function _M.is_checked_target(entry, r, upstream, target)
     -- These are the hosts whose rules can match the request. `incomplete` is true if one of them could not be loaded.
     local hosts, incomplete = r:hosts()
     local paths = readings.of_path(escape(target))
-    if incomplete or not paths or readings.climbs(target) then
+    if incomplete or not paths or readings.has_parent_segment(target) then
         return true
     end
     for _, path in ipairs(paths) do
@@ -144,7 +144,7 @@ local function keeps_exempt_part(entry, r, upstream, target)
     for _, source in ipairs(rewrites.sources(r:hosts(), entry.policy, upstream, target)) do
         -- source.prefix is the part of the path that the rewrite replaces.
         if source.path == path and not is_exempt_path(entry, r, source.prefix) then
-            return not readings.climbs(target)
+            return not readings.has_parent_segment(target)
         end
     end
     return false

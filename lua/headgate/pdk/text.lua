@@ -7,7 +7,7 @@ return {
     encode = text.encode, -- percent-encodes the characters that match a pattern
     header_variable = text.header_variable, -- returns the name of a request header's nginx variable
     server_name = text.server_name, -- normalizes a TLS server name
-    other_ending = text.other_ending, -- adds or removes a path's trailing slash
+    toggle_trailing_slash = text.toggle_trailing_slash, -- adds or removes a path's trailing slash
     host_name = redirect.name, -- returns a Host header without its port, if it is safe for a redirect
     without_slash = redirect.without_slash, -- removes the trailing slash of a target without a query
     unmapped = text.unmapped, -- converts an IPv4-mapped IPv6 address to IPv4

@@ -86,7 +86,7 @@ end
 
 --- Wrap the function that builds a host, so that it also adds the own paths. All own paths of one filter share a route.
 -- Its field `own` is the filter's name, and its field `routes` lists the routes of the host that use the filter.
-function _M.adding(build)
+function _M.with_own_paths(build)
     return function(decoded, id, previous)
         local host, err = build(decoded, id, previous)
         local found = host and search_host(host) or NONE

@@ -13,7 +13,7 @@ end
 -- @tparam function build
 -- @tparam function retired returns true if a reload has replaced this worker
 -- @treturn function
-function _M.keeping(build, retired)
+function _M.with_previous_version(build, retired)
     return function(decoded, name, previous)
         local host, err = build(decoded, name, previous)
         if host and previous and retired() then

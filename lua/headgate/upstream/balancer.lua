@@ -200,13 +200,13 @@ function _M.builder(deps)
             clusters.attach(upstream, config, previous, function(peers, before)
                 return new_picker(algorithm, peers, before, opts)
             end, deps)
-            runtime:observe_by(upstream.ready) -- passes response times to the algorithm, if it uses them
+            runtime:set_observer(upstream.ready) -- passes response times to the algorithm, if it uses them
             return upstream
         end
         if #runtime.draining > 0 then
             upstream.draining = new_picker(algorithm, runtime.draining, reusable.draining, opts)
         end
-        runtime:observe_by(upstream.ready)
+        runtime:set_observer(upstream.ready)
         if config.cookie or config.clientIP or config.hash then
             upstream.id = name
             upstream.affinity = affinity.new(config, upstream, {
@@ -332,7 +332,7 @@ function _M.parse_tried_addresses(upstream_addr)
 end
 
 --- The seconds that all tries together took, by $upstream_response_time ("0.001, 0.002 : -").
-function _M.spent(times)
+function _M.sum_response_times(times)
     local sum = 0
     for seconds in gmatch(times or "", "[%d.]+") do
         sum = sum + (tonumber(seconds) or 0)
@@ -478,7 +478,7 @@ function _M.new(deps)
             or (get("upstream_bytes_received") or ""):match("(%d+)%D*$") ~= "0" then
             return false
         end
-        local was_reused = deps.was_kept()
+        local was_reused = deps.used_keepalive()
         if was_reused == nil then
             -- Reuse is unknown, so assume it if the try had a connection (its connect time is not "-"). Guess only once per request,
             -- and only if this nginx does not grant the extra try by itself.
@@ -525,7 +525,7 @@ function _M.new(deps)
             return refuse(mark, status)
         end
         local policy = policy_of(runtime)
-        local out_of_time = policy.total and _M.spent(get("upstream_response_time")) >= policy.total
+        local out_of_time = policy.total and _M.sum_response_times(get("upstream_response_time")) >= policy.total
         local unsent, last_unsent = _M.count_unsent_tries(get("upstream_bytes_sent"))
         -- Some requests must not be repeated after a read timeout. The pod has the request and may still be working on it, unless the
         -- pod is known to be gone.

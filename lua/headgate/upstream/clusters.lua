@@ -19,7 +19,7 @@ local UNKNOWN_CLUSTER = { size = 0 }
 
 --- The cluster that the current request selects with the header Headgate-Cluster.
 -- @treturn table|nil nil if the request has no such header, or its client may not use it
-function _M:tested()
+function _M:requested_test_cluster()
     -- test_clients is the allow-list of client IPs that may use the header. Without such a list, the header is ignored.
     local name = self.test_clients and self.get("http_headgate_cluster")
     if name and address_list.admits(self.test_clients, self.get("binary_remote_addr")) then
@@ -43,7 +43,7 @@ end
 --- Pick the peer for a client's request. This is the interface of an affinity (affinity.lua). ctx holds the constraints of the choice,
 -- such as the peers that were already tried. pick_by_algorithm serves clients without a session.
 function _M:pick(upstream, ctx, pick_by_algorithm)
-    local test_cluster = self:tested()
+    local test_cluster = self:requested_test_cluster()
     if test_cluster and test_cluster.size == 0 then
         return nil
     end
@@ -59,7 +59,7 @@ end
 
 --- Report whether a request may go to the peer that its route's session names (policy/tries.lua). If so, record the request.
 function _M:resume_session(peer)
-    local test_cluster = self:tested()
+    local test_cluster = self:requested_test_cluster()
     if test_cluster and test_cluster ~= peer.cluster then
         return false
     end
@@ -73,7 +73,7 @@ local function reachable_peers(self)
     if self.ngx.get_phase() == "timer" then -- a timer has no request, and therefore no header and no session
         return self.peers_in_use
     end
-    local test_cluster = self:tested()
+    local test_cluster = self:requested_test_cluster()
     if test_cluster then
         -- The header never lowers the count. It must not make an authentication server look absent.
         return math.max(self.peers_in_use, test_cluster.size)
@@ -127,7 +127,7 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
     self.jar = self.sticky.jar -- the canary filter reads the sticky cookie through upstream.affinity.jar
 
     -- Failures of test requests must not eject peers.
-    upstream.runtime.is_test = function() return self:tested() ~= nil end
+    upstream.runtime.is_test = function() return self:requested_test_cluster() ~= nil end
     upstream.clusters = self
     upstream.affinity = self
     upstream.ready = self.choice

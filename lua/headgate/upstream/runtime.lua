@@ -359,7 +359,7 @@ function runtime:set_silence(peer, ejected_until, stage)
 end
 
 --- Register the algorithm to receive response times, if it has a method `observe`.
-function runtime:observe_by(algorithm)
+function runtime:set_observer(algorithm)
     set(self, "observer", algorithm and algorithm.observe and algorithm or nil)
     self:update_log_phase_needs()
 end

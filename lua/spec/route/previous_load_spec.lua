@@ -12,7 +12,7 @@ describe("the previous version of a host in an old worker", function()
 
     it("is the last version before the reload, however many updates follow", function()
         local reloaded = false
-        local build_host = previous_load.keeping(build, function() return reloaded end)
+        local build_host = previous_load.with_previous_version(build, function() return reloaded end)
         local first = build_host({ name = 1 }, "h", nil)
         local second = build_host({ name = 2 }, "h", first)
         assert.is_nil(second.before)

@@ -67,7 +67,7 @@ describe("balancer", function()
             },
             api = api, state = { stamp = function() return 1 end },
             upstreams = { get = function() return upstream end, last = function() end },
-            spare = { given = not request.no_spare }, was_kept = function() return request.kept end,
+            spare = { given = not request.no_spare }, used_keepalive = function() return request.kept end,
         })()
         return calls
     end
@@ -385,8 +385,8 @@ describe("balancer", function()
         assert.same({ ["a:1"] = true, ["[::1]:2"] = true }, tried)
         assert.same({ "[::1]:2", 2 }, { last, n })
         assert.same({}, (balancer.parse_tried_addresses(nil)))
-        assert.equal(0.75, balancer.spent("0.250, 0.500 : -"))
-        assert.equal(0, balancer.spent(nil))
+        assert.equal(0.75, balancer.sum_response_times("0.250, 0.500 : -"))
+        assert.equal(0, balancer.sum_response_times(nil))
     end)
 
     it("reads policies", function()

@@ -529,7 +529,7 @@ describe("peers", function()
     it("report their response times to the algorithm", function()
         local worker, seen = new_worker(), {}
         local runtime = worker:runtime("u", FOUR_PEERS)
-        runtime:observe_by({
+        runtime:set_observer({
             observe = function(_, peer, seconds, failed)
                 seen[#seen + 1] = { peer.address, seconds, failed }
             end,

@@ -75,21 +75,21 @@ func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
 func (o *ordering[T]) add(c Claim[T]) {
 	// The loop restarts after each narrowing, because the longer pattern may outrank claims that were already checked.
 	for i := 0; i < len(o.claims); i++ {
-		first := &o.claims[i]
+		existing := &o.claims[i]
 		// Only a claim of the same or a higher priority whose other conditions cover c can make c redundant, or narrow its path.
-		if first.position > c.position || !first.coversIgnoringPath(c.Match) {
+		if existing.position > c.position || !existing.coversIgnoringPath(c.Match) {
 			continue
 		}
-		eitherTargetOK := o.interchangeable(first.Target, c.Target)
+		eitherTargetOK := o.interchangeable(existing.Target, c.Target)
 		// Drop c if the existing claim covers it, and one of these holds:
 		//   - Both come from the same input claim, and the existing one ranks at least as high.
 		//   - The existing one has a higher priority, and either must get the requests or has exactly the same ones.
-		if first.Covers(c.Match) && (first.position == c.position && slices.Compare(first.rank(), c.rank()) >= 0 ||
-			first.position < c.position && (!eitherTargetOK || c.Covers(first.Match))) {
+		if existing.Covers(c.Match) && (existing.position == c.position && slices.Compare(existing.rank(), c.rank()) >= 0 ||
+			existing.position < c.position && (!eitherTargetOK || c.Covers(existing.Match))) {
 			return
 		}
-		if _, stolen := steals(&c, c.rank(), first); stolen && !eitherTargetOK {
-			if narrowed, ok := c.Path.subtract(first.Path); ok && !narrowed.covers(c.Path) {
+		if _, stolen := steals(&c, c.rank(), existing); stolen && !eitherTargetOK {
+			if narrowed, ok := c.Path.subtract(existing.Path); ok && !narrowed.covers(c.Path) {
 				c.Path = narrowed
 				i = -1 // Restart the loop.
 			}
@@ -101,10 +101,10 @@ func (o *ordering[T]) add(c Claim[T]) {
 
 // addOverlapClaims protects each higher-priority claim from c, by adding a claim for their overlap that outranks c. If that is
 // impossible, it sets c.StealsFrom.
-func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, alike func(first, second T) bool) {
+func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable func(first, second T) bool) {
 	for i := range len(o.claims) {
 		common, stolen := steals(c, rank, &o.claims[i])
-		if !stolen || alike != nil && alike(o.claims[i].Target, c.Target) {
+		if !stolen || interchangeable != nil && interchangeable(o.claims[i].Target, c.Target) {
 			continue
 		}
 		higher := o.claims[i]

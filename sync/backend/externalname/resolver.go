@@ -147,7 +147,7 @@ func (r *Resolver) Resolutions() []*snapshot.Resolution { return *r.published.Lo
 // completedLookup carries a result from a lookup goroutine to Run.
 type completedLookup struct {
 	name   string
-	answer lookupResult
+	result lookupResult
 }
 
 // Run resolves until ctx ends, and returns nil then. It must run at most once.
@@ -159,12 +159,12 @@ func (r *Resolver) Run(ctx context.Context) error {
 
 	results := make(chan completedLookup)
 	states := map[string]*nameState{}
-	running := 0
+	runningLookups := 0
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	r.syncWantedNames(states)
 	for {
-		running += r.startDueLookups(states, r.config.Concurrency-running, func(name string) {
+		runningLookups += r.startDueLookups(states, r.config.Concurrency-runningLookups, func(name string) {
 			lookups.Go(func() {
 				select {
 				case results <- completedLookup{name, r.lookup(ctx, name)}:
@@ -172,7 +172,7 @@ func (r *Resolver) Run(ctx context.Context) error {
 				}
 			})
 		})
-		if running < r.config.Concurrency {
+		if runningLookups < r.config.Concurrency {
 			scheduleNextLookup(timer, states)
 		} else {
 			timer.Stop() // no lookup can start until a running one finishes
@@ -184,7 +184,7 @@ func (r *Resolver) Run(ctx context.Context) error {
 			r.syncWantedNames(states)
 		case <-timer.C:
 		case found := <-results:
-			running--
+			runningLookups--
 			// Drop the result if the name was removed during the lookup. If it was added again since, its new state may not be running.
 			if s := states[found.name]; s != nil && s.running {
 				r.recordResult(s, found)
@@ -253,8 +253,8 @@ func scheduleNextLookup(timer *time.Timer, states map[string]*nameState) {
 // recordResult updates a name's state after a lookup. An address family whose query failed keeps its last good addresses.
 func (r *Resolver) recordResult(s *nameState, found completedLookup) {
 	s.running = false
-	v4 := found.answer.v4
-	v6 := found.answer.v6
+	v4 := found.result.v4
+	v6 := found.result.v6
 	wait, err := r.evaluateLookup(s, v4, v6)
 	if err == nil {
 		if v4.err == nil {

@@ -137,19 +137,19 @@ type outcome struct {
 // of settings, its policy. Several upstreams can share a probe, and are then its users.
 type scheduler struct {
 	*Checker
-	applied        sorted.List[*compose.Check] // the wanted checks that probes currently reflects
-	probes         map[probeKey]*probe
-	watched        map[model.UpstreamID]*checkedUpstream
-	queue          queue              // the probes that are not running, ordered by due time
-	tenants        map[string]*tenant // namespaces that have a running or waiting check
-	stalls         stallDetector      // measures how long this process itself did not run
-	running        int                // the number of checks in progress
-	results        chan outcome
-	counters       Stats
-	dirty          bool      // the verdicts must be published
-	changeLog      changeLog // logs peers that go down or come up, at a limited rate
-	shortageLogged bool      // the lack of resources has been logged
-	tasks          sync.WaitGroup
+	applied         sorted.List[*compose.Check] // the wanted checks that probes currently reflects
+	probes          map[probeKey]*probe
+	upstreams       map[model.UpstreamID]*checkedUpstream
+	queue           queue              // the probes that are not running, ordered by due time
+	tenants         map[string]*tenant // namespaces that have a running or waiting check
+	stalls          stallDetector      // measures how long this process itself did not run
+	running         int                // the number of checks in progress
+	results         chan outcome
+	counters        Stats
+	verdictsChanged bool      // the verdicts must be published
+	changeLog       changeLog // logs peers that go down or come up, at a limited rate
+	shortageLogged  bool      // the lack of resources has been logged
+	tasks           sync.WaitGroup
 
 	delayedAt map[string]time.Time // when the checks of a namespace were last seen late
 }
@@ -165,7 +165,7 @@ type checkedUpstream struct {
 func (c *Checker) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	w := &scheduler{
-		Checker: c, probes: map[probeKey]*probe{}, watched: map[model.UpstreamID]*checkedUpstream{}, results: make(chan outcome),
+		Checker: c, probes: map[probeKey]*probe{}, upstreams: map[model.UpstreamID]*checkedUpstream{}, results: make(chan outcome),
 		tenants: map[string]*tenant{}, changeLog: changeLog{log: c.log}, delayedAt: map[string]time.Time{},
 	}
 	defer w.tasks.Wait()
@@ -203,7 +203,7 @@ func (w *scheduler) tick() {
 	}
 	w.changeLog.flushIfWindowEnded(now)
 	w.publishDelayed(now)
-	if w.dirty {
+	if w.verdictsChanged {
 		w.publish()
 	}
 	w.publishStats(now)
@@ -238,11 +238,11 @@ func (w *scheduler) startDueChecks(ctx context.Context) {
 		if !w.acquireSlot(p) { // its namespace is at its limit, so the probe now waits in that namespace's queue
 			continue
 		}
-		stalled := w.stalls.total
+		stallTotalAtStart := w.stalls.total
 		w.tasks.Go(func() {
 			failure := w.runCheck(ctx, p.address, p.policy)
 			select {
-			case w.results <- outcome{p, failure, stalled}:
+			case w.results <- outcome{p, failure, stallTotalAtStart}:
 			case <-ctx.Done():
 			}
 		})
@@ -311,7 +311,7 @@ func (w *scheduler) applyResult(p *probe, failure error) {
 	if !changed {
 		return
 	}
-	w.dirty = true
+	w.verdictsChanged = true
 	if p.state == down {
 		w.counters.WentDown++
 	} else {
@@ -347,8 +347,8 @@ func (w *scheduler) applyWantedChecks(ticker *time.Ticker) {
 		}
 	}
 	for _, id := range removed { // remove last, so that a probe which moves to another upstream keeps its state
-		old := w.watched[id]
-		delete(w.watched, id)
+		old := w.upstreams[id]
+		delete(w.upstreams, id)
 		w.releaseProbes(id, old.probes)
 	}
 	w.applied = wanted
@@ -356,7 +356,7 @@ func (w *scheduler) applyWantedChecks(ticker *time.Ticker) {
 		w.stalls.observe(time.Now())
 		ticker.Reset(tickInterval)
 	}
-	if w.dirty {
+	if w.verdictsChanged {
 		w.publish()
 	}
 	w.publishStats(time.Now())
@@ -364,13 +364,13 @@ func (w *scheduler) applyWantedChecks(ticker *time.Ticker) {
 
 // applyCheck updates the probes of one upstream, unless its peers and settings are unchanged.
 func (w *scheduler) applyCheck(check compose.Check) {
-	old := w.watched[check.Upstream]
+	old := w.upstreams[check.Upstream]
 	if old != nil && samePeers(old.check.Peers, check.Peers) && sameCheck(old.check.Check, check.Check) {
 		old.check = check
 		return
 	}
 	next := &checkedUpstream{check: check}
-	w.watched[check.Upstream] = next
+	w.upstreams[check.Upstream] = next
 	if old != nil && sameCheck(old.check.Check, check.Check) {
 		next.policy = old.policy
 	} else {
@@ -409,7 +409,7 @@ func (w *scheduler) acquireProbes(check compose.Check, p *policy, old *checkedUp
 		if _, known := peerProbe.users[check.Upstream]; !known {
 			peerProbe.users[check.Upstream] = struct{}{}
 			// Verdicts are listed per upstream, so a new user of a probe that is down adds one.
-			w.dirty = w.dirty || peerProbe.state == down
+			w.verdictsChanged = w.verdictsChanged || peerProbe.state == down
 		}
 		probes = append(probes, peerProbe)
 	}
@@ -440,7 +440,7 @@ func (w *scheduler) releaseUnused(id model.UpstreamID, before, after []*probe) {
 func (w *scheduler) releaseProbes(id model.UpstreamID, probes []*probe) {
 	for _, p := range probes {
 		delete(p.users, id)
-		w.dirty = w.dirty || p.state == down
+		w.verdictsChanged = w.verdictsChanged || p.state == down
 		if len(p.users) > 0 {
 			continue
 		}
@@ -462,7 +462,7 @@ func sameCheck(a, b model.HealthCheck) bool { return reflect.DeepEqual(a, b) }
 
 // publish stores the verdicts, and signals if they have changed.
 func (w *scheduler) publish() {
-	w.dirty = false
+	w.verdictsChanged = false
 	verdicts := []snapshot.Verdict{}
 	for _, p := range w.probes {
 		if p.state != down {

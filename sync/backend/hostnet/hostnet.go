@@ -27,8 +27,8 @@ type State struct {
 	reach.Host // the addresses, connected networks, name servers, and the routes of other programs
 	// Links are all interfaces, by index.
 	Links map[int]netlink.Link
-	// Own are the routes in the main table that headgate has installed.
-	Own []netlink.Route
+	// OwnRoutes are the routes in the main table that headgate has installed.
+	OwnRoutes []netlink.Route
 }
 
 // Reader reads the network namespace in which it was opened. Only one goroutine may call Read.

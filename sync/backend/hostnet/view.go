@@ -20,11 +20,11 @@ type stateBuilder struct {
 }
 
 func newStateBuilder(links []netlink.Link, vips map[netip.Addr]bool) *stateBuilder {
-	v := &stateBuilder{State: State{Links: map[int]netlink.Link{}}, vips: vips, sources: map[int][]netip.Addr{}}
+	builder := &stateBuilder{State: State{Links: map[int]netlink.Link{}}, vips: vips, sources: map[int][]netip.Addr{}}
 	for _, l := range links {
-		v.Links[l.Attrs().Index] = l
+		builder.Links[l.Attrs().Index] = l
 	}
-	return v
+	return builder
 }
 
 func (v *stateBuilder) addAddresses(addresses []netlink.Addr) {
@@ -77,7 +77,7 @@ func (v *stateBuilder) addRoute(r netlink.Route) {
 			v.addForeignRoute(to, r)
 		}
 	case r.Protocol == Protocol: // installed by headgate
-		v.Own = append(v.Own, r)
+		v.OwnRoutes = append(v.OwnRoutes, r)
 	default:
 		v.addForeignRoute(to, r)
 	}

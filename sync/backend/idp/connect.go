@@ -66,8 +66,8 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 		if fetch != nil {
 			server = fetch.Servers[origin]
 		}
-		if server.Refused != "" { // the reason why this server must not be contacted
-			return nil, errors.New(server.Refused)
+		if server.RefusalReason != "" { // the reason why this server must not be contacted
+			return nil, errors.New(server.RefusalReason)
 		}
 		if u := upstreams.Find(server.Upstream.SortKey()); u != nil && len(u.PeersInUse()) > 0 {
 			return u.PeersInUse(), nil

@@ -168,7 +168,7 @@ func (k *Cache) syncJobs(ctx context.Context, running *sync.WaitGroup, jobs map[
 // Servers are caused by a fetch itself, and must not trigger another fetch.
 func needsImmediateRefresh(before, after *provider.Fetch) bool {
 	for origin, server := range before.Servers {
-		if server.Refused != "" && after.Servers[origin].Upstream != "" {
+		if server.RefusalReason != "" && after.Servers[origin].Upstream != "" {
 			return true
 		}
 	}

@@ -49,13 +49,13 @@ type network struct {
 
 type pathKey struct {
 	upstream model.UpstreamID
-	shared   netip.Addr // the load balancer address, or zero for traffic from the host's own address
+	vip      netip.Addr // the load balancer address, or zero for traffic from the host's own address
 }
 
 type pathEntry struct {
-	path  reach.ServicePath
-	judge reach.ServiceMonitor // derives a verdict from the results of successive rounds
-	due   time.Time            // zero for a new path, which therefore goes first
+	path    reach.ServicePath
+	monitor reach.ServiceMonitor // derives a verdict from the results of successive rounds
+	due     time.Time            // zero for a new path, which therefore goes first
 }
 
 // NewServices returns a prober that has nothing to probe yet. It calls c.Changed when the result of Failing changes, and ignores
@@ -93,12 +93,12 @@ func (s *Services) Verdicts() []reach.ServiceVerdict {
 func (s *Services) collect(keep func(reach.ServiceVerdict) bool) []reach.ServiceVerdict {
 	var list []reach.ServiceVerdict
 	for _, e := range s.entries {
-		if keep(e.judge.Verdict) {
-			list = append(list, e.judge.Verdict)
+		if keep(e.monitor.Verdict) {
+			list = append(list, e.monitor.Verdict)
 		}
 	}
 	slices.SortFunc(list, func(a, b reach.ServiceVerdict) int {
-		return cmp.Or(cmp.Compare(a.Upstream, b.Upstream), a.Shared.Compare(b.Shared))
+		return cmp.Or(cmp.Compare(a.Upstream, b.Upstream), a.VIP.Compare(b.VIP))
 	})
 	return list
 }
@@ -138,7 +138,7 @@ func (s *Services) syncEntries(wanted *reach.ServiceProbes) {
 	defer s.mu.Unlock()
 	entries := make(map[pathKey]*pathEntry, len(paths))
 	for _, path := range paths {
-		key := pathKey{path.Backend.Upstream, path.Shared}
+		key := pathKey{path.Backend.Upstream, path.VIP}
 		e := s.entries[key]
 		if e == nil {
 			e = &pathEntry{}
@@ -156,7 +156,7 @@ func (s *Services) nextBatch(now time.Time) []*pathEntry {
 	for _, e := range s.entries {
 		switch {
 		case e.due.After(now): // not due
-		case e.judge.Suspicious():
+		case e.monitor.Suspicious():
 			suspects = keepOldest(suspects, e, batchSize/2)
 		default:
 			others = keepOldest(others, e, batchSize)
@@ -183,7 +183,7 @@ func (s *Services) probeBatch(ctx context.Context, wanted *reach.ServiceProbes) 
 		round, possible := s.prepareRound(wanted, e.path, localAddresses)
 		if !possible {
 			s.mu.Lock() // the old verdict is discarded, because it can no longer be verified
-			e.judge = reach.ServiceMonitor{}
+			e.monitor = reach.ServiceMonitor{}
 			e.due = now.Add(s.config.Interval)
 			s.mu.Unlock()
 			continue
@@ -205,7 +205,7 @@ func (s *Services) prepareRound(
 	defaultSource := s.network.sourceFor(round.Sample[0].Address)
 	// Probe from the same source address as the real traffic. If that is the shared address, source.Interface names its interface. known
 	// is false if the replies might reach another host.
-	source, known := wanted.SNAT.Source(wanted.Host, path.Shared, defaultSource)
+	source, known := wanted.SNAT.Source(wanted.Host, path.VIP, defaultSource)
 	if !defaultSource.IsValid() || !known {
 		return round, false
 	}
@@ -237,19 +237,19 @@ func (s *Services) runRound(ctx context.Context, e *pathEntry, round reach.Servi
 		outcomes := s.connectAll(ctx, round.Source, slices.Concat(targets[1:], controls))
 		round.Outcomes = append(round.Outcomes, outcomes[:len(targets)-1]...)
 		round.Controls = outcomes[len(targets)-1:]
-	case e.judge.WantsControl() && len(controls) > 0: // the monitor occasionally tests the control port of a working Service too
+	case e.monitor.WantsControl() && len(controls) > 0: // the monitor occasionally tests the control port of a working Service too
 		round.Controls = s.connectAll(ctx, round.Source, controls[:1])
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !slices.Contains(round.Outcomes, inconclusive) && !slices.Contains(round.Controls, inconclusive) {
-		e.judge.RecordRound(e.path, round)
+		e.monitor.RecordRound(e.path, round)
 	}
 	switch {
-	case e.judge.Verdict.Failing():
+	case e.monitor.Verdict.Failing():
 		e.due = started.Add(s.config.Interval)
-	case e.judge.Suspicious(): // a failure is not confirmed yet, so probe again in the next batch
+	case e.monitor.Suspicious(): // a failure is not confirmed yet, so probe again in the next batch
 		e.due = started
 	default:
 		e.due = started.Add(healthyIntervals * s.config.Interval)

@@ -202,7 +202,7 @@ func TestALoadBalancerIsProbedFromItsAddressByItsOwner(t *testing.T) {
 				return reach.ProbeConnected
 			}
 		})
-		paths := []reach.ServicePath{{Backend: backend(0)}, {Backend: backend(0), Shared: serviceAddress}}
+		paths := []reach.ServicePath{{Backend: backend(0)}, {Backend: backend(0), VIP: serviceAddress}}
 		c.setPaths(paths...)
 		c.expectVerdicts(t, "10.50.0.101 open")
 

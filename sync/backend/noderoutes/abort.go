@@ -88,7 +88,7 @@ func (a *connectionAborter) resetAbandoned(abandoned []netip.AddrPort) {
 // destroySockets destroys the sockets that findSockets has returned, and logs the result. err is the error of findSockets.
 func (a *connectionAborter) destroySockets(stuck []tcpSocket, err error) {
 	for _, s := range stuck {
-		a.config.Rest() // lets this real-time process pause
+		a.config.Yield() // lets this real-time process pause
 		_, failure := a.newDiagRequest(nl.SOCK_DESTROY, unix.NLM_F_ACK, s.family(), s.id()).Execute(unix.NETLINK_SOCK_DIAG, 0)
 		err = cmp.Or(err, ignoreNotFound(failure))
 	}
@@ -108,9 +108,9 @@ func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []t
 		return nil, 0, a.openErr
 	}
 	listening := map[uint16]bool{}
-	edgeHosts := a.config.Hosts()
+	edgeHosts := a.config.OtherEdgeHosts()
 	visit := func(message []byte) bool {
-		a.config.Rest()
+		a.config.Yield()
 		listed++
 		if len(message) < len(tcpSocket{}) {
 			return true

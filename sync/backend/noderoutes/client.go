@@ -60,7 +60,7 @@ func (c *Client) Set(d reach.Desired) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// Do nothing if all fields are unchanged.
-	if old := c.desired; old != nil && old.LowerPriority == d.LowerPriority && slices.Equal(old.Routes, d.Routes) &&
+	if old := c.desired; old != nil && old.LowerPriorityReason == d.LowerPriorityReason && slices.Equal(old.Routes, d.Routes) &&
 		slices.Equal(old.Watch, d.Watch) && slices.Equal(old.Unreachable, d.Unreachable) && slices.Equal(old.Abandoned, d.Abandoned) {
 		return
 	}
@@ -181,7 +181,7 @@ func (c *Client) publishUnavailable(failure error) {
 		routes = c.Observed().Routes
 	}
 	c.publish(reach.Observed{
-		Routes: routes, Unavailable: socket.DescribeError(failure, "the VIP process is not running: systemctl start headgate-vip"),
+		Routes: routes, UnavailableReason: socket.DescribeError(failure, "the VIP process is not running: systemctl start headgate-vip"),
 	})
 }
 
@@ -198,7 +198,7 @@ func readInstalledRoutes() (map[netip.Prefix]reach.RouteState, error) {
 func (c *Client) publish(o reach.Observed) {
 	c.mu.Lock()
 	old := c.observed
-	same := old.Unavailable == o.Unavailable && maps.Equal(old.Routes, o.Routes) && maps.Equal(old.Neighbours, o.Neighbours)
+	same := old.UnavailableReason == o.UnavailableReason && maps.Equal(old.Routes, o.Routes) && maps.Equal(old.Neighbours, o.Neighbours)
 	if !same {
 		c.observed = o
 	}
@@ -207,7 +207,7 @@ func (c *Client) publish(o reach.Observed) {
 	if !same {
 		c.changed()
 	}
-	if old.Unavailable != o.Unavailable && o.Unavailable != "" && len(o.Routes) > 0 {
-		c.log.Warn("the routes to pods stay, but are not updated", "err", o.Unavailable)
+	if old.UnavailableReason != o.UnavailableReason && o.UnavailableReason != "" && len(o.Routes) > 0 {
+		c.log.Warn("the routes to pods stay, but are not updated", "err", o.UnavailableReason)
 	}
 }

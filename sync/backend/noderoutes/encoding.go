@@ -83,8 +83,8 @@ func writeDesired(w io.Writer, d reach.Desired, yield func()) error {
 		for _, endpoint := range d.Abandoned {
 			add(line{Abandoned: endpoint})
 		}
-		if d.LowerPriority != "" {
-			add(line{LowerPriority: fmt.Sprintf("%.500s", d.LowerPriority)}) // truncated, so that the line stays below maxLineBytes
+		if d.LowerPriorityReason != "" {
+			add(line{LowerPriority: fmt.Sprintf("%.500s", d.LowerPriorityReason)}) // truncated, so that the line stays below maxLineBytes
 		}
 	})
 }
@@ -104,7 +104,7 @@ func readDesired(r io.Reader, yield func()) (reach.Desired, error) {
 		if l.Abandoned.IsValid() {
 			d.Abandoned = append(d.Abandoned, l.Abandoned)
 		}
-		d.LowerPriority = cmp.Or(l.LowerPriority, d.LowerPriority)
+		d.LowerPriorityReason = cmp.Or(l.LowerPriority, d.LowerPriorityReason)
 	})
 	return d, err
 }

@@ -33,13 +33,13 @@ type protectedAddress struct {
 }
 
 func newRouteValidator(s hostnet.State, vips, otherEdgeHosts []netip.Addr) *routeValidator {
-	g := &routeValidator{host: s.Host, links: linksByName(s), own: map[netip.Addr]bool{}}
+	v := &routeValidator{host: s.Host, links: linksByName(s), own: map[netip.Addr]bool{}}
 	for _, a := range slices.Concat(s.Addresses, vips) {
-		g.own[a] = true
+		v.own[a] = true
 	}
 	protect := func(what string, addresses ...netip.Addr) {
 		for _, a := range addresses {
-			g.protected = append(g.protected, protectedAddress{a, what})
+			v.protected = append(v.protected, protectedAddress{a, what})
 		}
 	}
 	protect("an address of this host", s.Addresses...)
@@ -49,8 +49,8 @@ func newRouteValidator(s hostnet.State, vips, otherEdgeHosts []netip.Addr) *rout
 	for _, d := range s.Defaults {
 		protect("the default gateway", d.Via)
 	}
-	slices.SortStableFunc(g.protected, func(a, b protectedAddress) int { return a.address.Compare(b.address) })
-	return g
+	slices.SortStableFunc(v.protected, func(a, b protectedAddress) int { return a.address.Compare(b.address) })
+	return v
 }
 
 func linksByName(s hostnet.State) map[string]*netlink.LinkAttrs {

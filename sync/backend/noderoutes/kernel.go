@@ -67,7 +67,7 @@ func (k *kernel) read() (kernelState, error) {
 // source address.
 func (c kernelState) routes() map[netip.Prefix]reach.RouteState {
 	states := map[netip.Prefix]reach.RouteState{}
-	for _, own := range c.Own {
+	for _, own := range c.OwnRoutes {
 		link := c.Links[own.LinkIndex]
 		if link == nil || own.Priority != Metric { // netlink calls the metric Priority
 			continue
@@ -99,5 +99,5 @@ func Remove() (int, error) {
 		return 0, err
 	}
 	// Reconciling with an empty list of desired routes removes everything.
-	return len(current.Own), (&reconcilePass{kernel: k, current: current}).apply(nil)
+	return len(current.OwnRoutes), (&reconcilePass{kernel: k, current: current}).apply(nil)
 }

@@ -91,10 +91,10 @@ func (l *lab) startReconciler() {
 	var k *Reconciler
 	l.must(l.edge.Do(func() (err error) {
 		k, err = New(Config{
-			File: l.path("routes"), VIPs: []netip.Addr{addr("10.50.0.100"), addr("203.0.113.7")}, Rest: func() {}, Log: l.log(),
-			Hosts:         func() []netip.Addr { return []netip.Addr{addr("10.60.0.3")} },
-			IsProxy:       func(uid int) bool { return uid == 0 },
-			LowerPriority: func(_ context.Context, why string) { l.lowerPriorityReason.Store(why) },
+			File: l.path("routes"), VIPs: []netip.Addr{addr("10.50.0.100"), addr("203.0.113.7")}, Yield: func() {}, Log: l.log(),
+			OtherEdgeHosts: func() []netip.Addr { return []netip.Addr{addr("10.60.0.3")} },
+			IsProxy:        func(uid int) bool { return uid == 0 },
+			LowerPriority:  func(_ context.Context, why string) { l.lowerPriorityReason.Store(why) },
 		})
 		return err
 	}))

@@ -54,9 +54,9 @@ func (p *reconcilePass) apply(routes []reach.Route) error {
 
 func (p *reconcilePass) indexExistingRoutes() {
 	p.own, p.foreign, p.tunnels = map[netip.Prefix]*netlink.Route{}, map[netip.Prefix]bool{}, map[tunnelID]*tunnel{}
-	for i, r := range p.current.Own {
+	for i, r := range p.current.OwnRoutes {
 		if to := hostnet.Prefix(r.Dst); r.Priority == Metric && p.own[to] == nil {
-			p.own[to] = &p.current.Own[i]
+			p.own[to] = &p.current.OwnRoutes[i]
 		}
 	}
 	for _, r := range p.current.Routes {
@@ -125,10 +125,10 @@ func (p *reconcilePass) install(r reach.Route) error {
 // removeObsoleteRoutes removes each of our routes that this pass has not successfully installed or kept.
 func (p *reconcilePass) removeObsoleteRoutes() error {
 	var firstErr error
-	for i, r := range p.current.Own {
+	for i, r := range p.current.OwnRoutes {
 		to := hostnet.Prefix(r.Dst)
 		// The pointer comparison keeps only the indexed route, and so removes duplicates for the same destination.
-		if state, wanted := p.states[to]; wanted && state.Error == "" && p.own[to] == &p.current.Own[i] {
+		if state, wanted := p.states[to]; wanted && state.Error == "" && p.own[to] == &p.current.OwnRoutes[i] {
 			continue
 		}
 		p.yield()

@@ -27,8 +27,8 @@ type Config struct {
 	File string
 	// VIPs are the virtual IP addresses. A route must not use one as its source, or cover one.
 	VIPs []netip.Addr
-	// Hosts returns the addresses of the other edge hosts. No route may cover one.
-	Hosts func() []netip.Addr
+	// OtherEdgeHosts returns the addresses of the other edge hosts. No route may cover one.
+	OtherEdgeHosts func() []netip.Addr
 	// IsProxy reports whether the proxy may run as this user. Connections of other users are never aborted.
 	IsProxy func(uid int) bool
 	// LowerPriority is called when the daemon's request to make this host a less preferred owner of VIPs changes or expires. why is empty
@@ -36,9 +36,9 @@ type Config struct {
 	LowerPriority func(ctx context.Context, why string)
 	// ResetForwarded ends the connections that the kernel forwards to these endpoints. It may be nil.
 	ResetForwarded func(abandoned map[netip.AddrPort]bool)
-	// Rest is called between the steps of long-running work, so that the real-time process can pause. Several goroutines call it.
-	Rest func()
-	Log  *slog.Logger
+	// Yield is called between the steps of long-running work, so that the real-time process can pause. Several goroutines call it.
+	Yield func()
+	Log   *slog.Logger
 }
 
 // desiredStateTTL is how long the desired state stays valid after the daemon's last request, because a dead daemon cannot withdraw it.
@@ -70,7 +70,7 @@ type Reconciler struct {
 
 // New opens the netlink sockets, but changes nothing yet. Close releases them.
 func New(c Config) (*Reconciler, error) {
-	kernel, err := openKernel(c.VIPs, c.Rest)
+	kernel, err := openKernel(c.VIPs, c.Yield)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func New(c Config) (*Reconciler, error) {
 		return nil, err
 	}
 	return &Reconciler{
-		config: c, kernel: kernel, events: events, neighbours: &neighbourMonitor{netlink: kernel.Netlink, yield: c.Rest, log: c.Log},
+		config: c, kernel: kernel, events: events, neighbours: &neighbourMonitor{netlink: kernel.Netlink, yield: c.Yield, log: c.Log},
 		aborter: openAborter(c), unsaved: make(chan struct{}, 1), ended: make(chan struct{}), updated: make(chan struct{}),
 	}, nil
 }
@@ -150,7 +150,7 @@ func (k *Reconciler) reconcile(stored []reach.Route) error {
 	if before == nil && generation == 0 { // the first pass, before the daemon has sent anything
 		desired.Routes = inheritedRoutes(stored, current.routes())
 	}
-	p := &reconcilePass{kernel: k.kernel, current: current, validator: newRouteValidator(current.State, k.config.VIPs, k.config.Hosts())}
+	p := &reconcilePass{kernel: k.kernel, current: current, validator: newRouteValidator(current.State, k.config.VIPs, k.config.OtherEdgeHosts())}
 	err = p.apply(desired.Routes)
 	p.logChanges(k.config.Log, before)
 	k.publish(desired.Routes, generation, current.State, p.states)
@@ -205,7 +205,7 @@ func timeUntilNextCheck() time.Duration {
 
 // monitor periodically checks the neighbours, aborts stuck connections, and passes on the request for a lower priority.
 func (k *Reconciler) monitor(ctx context.Context) {
-	lowered := ""
+	lowerPriorityReason := ""
 	for {
 		select {
 		case <-ctx.Done():
@@ -219,9 +219,9 @@ func (k *Reconciler) monitor(ctx context.Context) {
 			desired = reach.Desired{}
 		}
 		k.mu.Unlock()
-		if desired.LowerPriority != lowered {
-			lowered = desired.LowerPriority
-			k.config.LowerPriority(ctx, lowered)
+		if desired.LowerPriorityReason != lowerPriorityReason {
+			lowerPriorityReason = desired.LowerPriorityReason
+			k.config.LowerPriority(ctx, lowerPriorityReason)
 		}
 		verdicts := k.neighbours.check(desired.Watch, host)
 		k.mu.Lock()

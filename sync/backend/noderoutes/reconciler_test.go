@@ -173,15 +173,17 @@ func TestOutdatedOrCorruptStateFileChangesNoRoute(t *testing.T) {
 func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
-	l.client.Set(reach.Desired{Routes: podRoutes(), LowerPriority: "no node answers"})
+	l.client.Set(reach.Desired{Routes: podRoutes(), LowerPriorityReason: "no node answers"})
 	lowered := func() bool { return l.lowerPriorityReason.CompareAndSwap("no node answers", "seen") }
 	l.waitFor("the lower priority", lowered)
 	l.stopReconciler()
-	l.waitFor("the report", func() bool { return strings.Contains(l.client.Observed().Unavailable, "systemctl start headgate-vip") })
+	l.waitFor("the report", func() bool {
+		return strings.Contains(l.client.Observed().UnavailableReason, "systemctl start headgate-vip")
+	})
 	l.assertReportedInstalled(podRoutes()...)
 	l.startReconciler()
 	l.waitFor("the request is sent again", lowered)
-	l.waitFor("the end of the report", func() bool { return l.client.Observed().Unavailable == "" })
+	l.waitFor("the end of the report", func() bool { return l.client.Observed().UnavailableReason == "" })
 
 	l.stopClient()
 	l.waitFor("the request lapses without a daemon", func() bool {

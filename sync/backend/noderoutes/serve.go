@@ -26,7 +26,7 @@ func (k *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodGet:
 	case http.MethodPut:
-		d, err := readDesired(r.Body, k.config.Rest)
+		d, err := readDesired(r.Body, k.config.Yield)
 		if err != nil {
 			http.Error(w, "invalid list of routes: "+err.Error(), http.StatusBadRequest)
 			return
@@ -46,7 +46,7 @@ func (k *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set(inheritedHeader, strconv.FormatBool(k.generation == 0))
 	k.mu.Unlock()
 	w.Header().Set("Content-Type", "application/jsonl")
-	_ = writeObserved(w, observed, k.config.Rest) // an error only means that the client has disconnected
+	_ = writeObserved(w, observed, k.config.Yield) // an error only means that the client has disconnected
 }
 
 // awaitState waits until the given generation of the desired state is applied, and the observed version differs from knownVersion.

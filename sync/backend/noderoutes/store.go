@@ -13,7 +13,7 @@ import (
 // loadRoutes returns the routes to pods that were saved before the last restart or reboot. A damaged file is logged and moved aside.
 func (k *Reconciler) loadRoutes() []reach.Route {
 	d, err := statefile.Load(k.config.File, func(text []byte) (reach.Desired, error) {
-		return readDesired(bytes.NewReader(text), k.config.Rest)
+		return readDesired(bytes.NewReader(text), k.config.Yield)
 	})
 	if err != nil {
 		k.config.Log.Warn("cannot read the stored routes; the daemon will send them again", "file", k.config.File, "err", err)
@@ -54,7 +54,7 @@ func (k *Reconciler) saveLoop(ctx context.Context, saved []reach.Route) {
 
 func (k *Reconciler) save(routes []reach.Route) error {
 	var text bytes.Buffer
-	if err := writeDesired(&text, reach.Desired{Routes: routes}, k.config.Rest); err != nil {
+	if err := writeDesired(&text, reach.Desired{Routes: routes}, k.config.Yield); err != nil {
 		return err
 	}
 	return statefile.Write(k.config.File, text.Bytes(), 0o600)

@@ -33,24 +33,24 @@ func (j *changeLogger) logFreeze(why string) {
 func (j *changeLogger) logWayChanges(p *reach.Planner) {
 	next := make(map[nodeFamily]reach.Way, len(j.last))
 	p.EachWay(func(node, family string, way reach.Way, state reach.State) {
-		s := nodeFamily{node, family}
+		key := nodeFamily{node, family}
 		switch {
 		case state == reach.Down:
-			next[s] = reach.WayNone
-		case next[s] != "": // an earlier entry has already decided
+			next[key] = reach.WayNone
+		case next[key] != "": // an earlier entry has already decided
 		case state == reach.Up:
-			next[s] = way
+			next[key] = way
 		default: // not known yet, so keep the previous way
-			next[s] = j.last[s]
+			next[key] = j.last[key]
 		}
 	})
-	for s, way := range next {
+	for key, way := range next {
 		switch way {
-		case j.last[s]: // unchanged
+		case j.last[key]: // unchanged
 		case reach.WayNone:
-			j.log.Warn("pods of a node are not reached: see headgate reach", "node", s.node, "family", s.family)
+			j.log.Warn("pods of a node are not reached: see headgate reach", "node", key.node, "family", key.family)
 		default:
-			j.log.Info("pods of a node are reached", "node", s.node, "family", s.family, "way", way)
+			j.log.Info("pods of a node are reached", "node", key.node, "family", key.family, "way", way)
 		}
 	}
 	j.last = next

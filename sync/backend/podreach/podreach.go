@@ -116,7 +116,7 @@ func (k *Manager) Plan(input reach.Input) reach.Plan {
 	case <-k.routes.Ready():
 		input.Observed = k.routes.Observed()
 	default:
-		input.Observed.Unavailable, awaitingRoutes = "it has not answered yet", !k.noNodes.Load()
+		input.Observed.UnavailableReason, awaitingRoutes = "it has not answered yet", !k.noNodes.Load()
 	}
 	before := k.plan.Table
 	k.plan = k.planner.Plan(input)
@@ -124,7 +124,7 @@ func (k *Manager) Plan(input reach.Input) reach.Plan {
 	// Carry out the plan: request its routes, start its probes, and schedule the next plan.
 	if d := k.plan.Desired; d != nil {
 		k.routes.Set(restrictUnreachable(*d, k.aborting))
-		k.changeLog.logFreeze(d.LowerPriority) // set while most nodes are unreachable at once
+		k.changeLog.logFreeze(d.LowerPriorityReason) // set while most nodes are unreachable at once
 	}
 	k.prober.Set(k.plan.Targets)
 	k.prober.Recheck(k.plan.Recheck...)

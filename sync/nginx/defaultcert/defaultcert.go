@@ -32,8 +32,8 @@ const lifetimeYears = 10
 type Files struct {
 	Certificate, Key string
 	NotAfter         time.Time // when the certificate expires
-	// Refused is set if the existing files were unusable. It gives the reason, and the names under which they were kept.
-	Refused error
+	// SetAsideErr is set if the existing files were unusable. It gives the reason, and the names under which they were kept.
+	SetAsideErr error
 }
 
 // Ensure returns the certificate and key in stateDir. It generates them if they are missing, or if a generated certificate has expired.
@@ -51,9 +51,9 @@ func Ensure(stateDir string, now time.Time) (Files, error) {
 				continue
 			}
 			// SetAside renames the file, and returns the given error with a note about the new name. So the notes on both files accumulate.
-			files.Refused = statefile.SetAside(path, cmp.Or(files.Refused, cause))
-			if errors.Is(files.Refused, statefile.ErrStillThere) {
-				return Files{}, fmt.Errorf("%w: remove %s and %s to get a new pair", files.Refused, files.Certificate, files.Key)
+			files.SetAsideErr = statefile.SetAside(path, cmp.Or(files.SetAsideErr, cause))
+			if errors.Is(files.SetAsideErr, statefile.ErrStillThere) {
+				return Files{}, fmt.Errorf("%w: remove %s and %s to get a new pair", files.SetAsideErr, files.Certificate, files.Key)
 			}
 		}
 		return generate(files, now)

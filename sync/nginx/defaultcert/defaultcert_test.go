@@ -55,8 +55,8 @@ func TestCertificateIsGeneratedOnceAndReused(t *testing.T) {
 func TestExpiredCertificateIsRegenerated(t *testing.T) {
 	dir := t.TempDir()
 	_, first := mustEnsure(t, dir, testTime())
-	if files, second := mustEnsure(t, dir, testTime().AddDate(11, 0, 0)); bytes.Equal(first, second) || files.Refused != nil {
-		t.Errorf("an expired certificate was kept, or refused: %v", files.Refused)
+	if files, second := mustEnsure(t, dir, testTime().AddDate(11, 0, 0)); bytes.Equal(first, second) || files.SetAsideErr != nil {
+		t.Errorf("an expired certificate was kept, or refused: %v", files.SetAsideErr)
 	}
 }
 
@@ -94,8 +94,8 @@ func TestUnusableFilesAreRenamedAndReplaced(t *testing.T) {
 			var last []byte
 			for _, name := range c.wantRenamed {
 				path := filepath.Join(dir, name+".refused")
-				if files.Refused == nil || !strings.Contains(files.Refused.Error(), path) {
-					t.Errorf("refused %v does not name %s", files.Refused, path)
+				if files.SetAsideErr == nil || !strings.Contains(files.SetAsideErr.Error(), path) {
+					t.Errorf("refused %v does not name %s", files.SetAsideErr, path)
 				}
 				if _, err := os.Stat(path); err != nil {
 					t.Error(err)
@@ -105,8 +105,8 @@ func TestUnusableFilesAreRenamedAndReplaced(t *testing.T) {
 			if !strings.HasPrefix(string(last), c.wantPrefix) {
 				t.Errorf("set aside: %.40q, want %q", last, c.wantPrefix)
 			}
-			if again, _ := mustEnsure(t, dir, testTime()); again.Refused != nil {
-				t.Errorf("the new pair is refused: %v", again.Refused)
+			if again, _ := mustEnsure(t, dir, testTime()); again.SetAsideErr != nil {
+				t.Errorf("the new pair is refused: %v", again.SetAsideErr)
 			}
 		})
 	}

@@ -121,7 +121,7 @@ func (t Validator) Validate(ctx context.Context, files Set) error {
 func changedFiles(from, to Set) (changed Set) {
 	for _, file := range to {
 		// Copy returns the generated name under which nginx reads a file. It contains a hash of the contents.
-		if !slices.ContainsFunc(from, func(i nginxconf.Include) bool { return i.Copy() == file.Copy() }) {
+		if !slices.ContainsFunc(from, func(i nginxconf.Include) bool { return i.CopyName() == file.CopyName() }) {
 			changed = append(changed, file)
 		}
 	}
@@ -153,7 +153,7 @@ func (t Validator) describeError(changed nginxconf.Include, files Set, err error
 	message := confErr.Message
 	if match := errorLocation.FindStringSubmatch(message); match != nil {
 		for _, file := range files {
-			if file.Copy() != match[1] {
+			if file.CopyName() != match[1] {
 				continue
 			}
 			if compareByContextAndName(file, changed) != 0 { // the change has caused an error in another file, so name both

@@ -32,7 +32,7 @@ func compareByContextAndName(a, b nginxconf.Include) int {
 // Equal reports whether both sets have the same files with the same contents. It compares the names of the copies that nginx reads,
 // which contain a hash of the contents.
 func (s Set) Equal(other Set) bool {
-	return slices.EqualFunc(s, other, func(a, b nginxconf.Include) bool { return a.Copy() == b.Copy() })
+	return slices.EqualFunc(s, other, func(a, b nginxconf.Include) bool { return a.CopyName() == b.CopyName() })
 }
 
 // has reports whether s holds any version of the file.

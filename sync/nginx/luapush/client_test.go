@@ -156,7 +156,7 @@ func TestPush(t *testing.T) {
 		records = append(records, luastate.Record{Op: luastate.OpBody, Key: strconv.Itoa(i), Value: bytes.Repeat([]byte{byte(i)}, 20<<10)})
 	}
 	records = append(records, luastate.Record{Op: luastate.OpBody, Key: "huge", Value: make([]byte, luastate.MaxValueBytes)},
-		luastate.Record{Op: luastate.OpRevision, Value: []byte("42")}, luastate.Record{Op: luastate.OpDrop, Key: "old"})
+		luastate.Record{Op: luastate.OpRevision, Value: []byte("42")}, luastate.Record{Op: luastate.OpDeleteBody, Key: "old"})
 	got, err := c.Push(t.Context(), Push{Base: 41, Revision: 42, Records: records})
 	if err != nil || got != 42 {
 		t.Fatalf("%d, %v", got, err)

@@ -87,14 +87,14 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 			return err
 		}
 	}
-	tested := path
+	testedPath := path
 	// Test a copy that avoids the proxy's folder, where nginx's user could have planted symlinks.
 	if p.cfg.ProxyDir != "" {
 		var err error
-		if tested, err = p.isolatedCopy(path); err != nil {
+		if testedPath, err = p.isolatedCopy(path); err != nil {
 			return err
 		}
-		defer func() { _ = statefile.Remove(tested) }() // a leftover copy is no reason to refuse a configuration
+		defer func() { _ = statefile.Remove(testedPath) }() // a leftover copy is no reason to refuse a configuration
 	}
 	flags := []string{"-t", "-q"}
 	if p.cfg.PIDFile != "" {
@@ -103,7 +103,7 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 		flags = append(flags, pidArgument(pid)...)
 		defer func() { _ = statefile.Remove(pid) }() // a leftover empty file is no reason to refuse a configuration
 	}
-	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(tested, flags...)...)
+	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(testedPath, flags...)...)
 	cmd.Env = nginxEnv()
 	cmd.SysProcAttr = processAttributes(p.cfg.RunAs)
 	out, err := cmd.CombinedOutput()
@@ -118,7 +118,7 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 	case ctx.Err() != nil:
 		return fmt.Errorf("run nginx -t: %w", ctx.Err())
 	case errors.As(err, &exit) && exit.Exited(): // nginx has rejected the configuration, rather than being killed by a signal
-		return parseTestOutput(strings.ReplaceAll(string(out), tested, path), path)
+		return parseTestOutput(strings.ReplaceAll(string(out), testedPath, path), path)
 	}
 	return fmt.Errorf("run nginx -t: %w: %.200s", err, out)
 }

@@ -36,9 +36,9 @@ type Reason int
 
 // These are the values of Reason.
 const (
-	IsFirst   Reason = iota // the first binary found in the search order
-	IsSet                   // configured in Search.Binary
-	IsCurrent               // already in use (Search.Current)
+	IsFirst      Reason = iota // the first binary found in the search order
+	IsConfigured               // configured in Search.Binary
+	IsCurrent                  // already in use (Search.Current)
 )
 
 // Installation describes an installed nginx that can run headgate's configuration.
@@ -299,7 +299,7 @@ func (s Search) chooseBinary(inst *Installation) {
 	switch {
 	case s.Binary != "":
 		inst.Binary = s.Binary
-		inst.Reason = IsSet
+		inst.Reason = IsConfigured
 	case len(installed) == 0:
 		return
 	case slices.Index(installed, s.Current) > 0: // if Current is first anyway, the reason stays IsFirst

@@ -114,7 +114,7 @@ func TestDetect(t *testing.T) {
 				"/opt/resty/lualib/resty/core.lua", "/opt/resty/lualib/resty/lrucache.lua", "/opt/resty/lualib/cjson.so"),
 			search: Search{Binary: "ROOT/opt/resty/bin/openresty"},
 			want: Installation{
-				Binary: "ROOT/opt/resty/bin/openresty", Version: "1.27.1", Reason: IsSet, OpenResty: true,
+				Binary: "ROOT/opt/resty/bin/openresty", Version: "1.27.1", Reason: IsConfigured, OpenResty: true,
 				Features: Features{HTTP2Directive: true, HTTP3: true},
 				LuaPath:  "ROOT/opt/resty/lualib/?.lua;ROOT/opt/resty/lualib/?/init.lua", LuaCPath: "ROOT/opt/resty/lualib/?.so",
 			},
@@ -156,7 +156,7 @@ func TestDetect(t *testing.T) {
 			files:  append(openRestyFiles(), debianFiles()...),
 			search: Search{Binary: "ROOT/usr/sbin/nginx"},
 			want: Installation{
-				Binary: "ROOT/usr/sbin/nginx", Version: "1.22.1", Reason: IsSet, Others: []string{"ROOT" + openResty},
+				Binary: "ROOT/usr/sbin/nginx", Version: "1.22.1", Reason: IsConfigured, Others: []string{"ROOT" + openResty},
 				Modules:  []string{"ROOT/usr/lib/nginx/modules/ndk_http_module.so", "ROOT/usr/lib/nginx/modules/ngx_http_lua_module.so"},
 				LuaPath:  "ROOT/usr/share/lua/5.1/?.lua;ROOT/usr/share/lua/5.1/?/init.lua",
 				LuaCPath: "ROOT/usr/lib/x86_64-linux-gnu/lua/5.1/?.so",
@@ -186,7 +186,7 @@ func TestDetect(t *testing.T) {
 				Binary: "ROOT/opt/nginx", Modules: []string{"ROOT/opt/ndk.so", "ROOT/opt/lua.so"}, LuaPath: "/l/?.lua", LuaCPath: "/c/?.so",
 			},
 			want: Installation{
-				Binary: "ROOT/opt/nginx", Version: "1.22.1", Reason: IsSet,
+				Binary: "ROOT/opt/nginx", Version: "1.22.1", Reason: IsConfigured,
 				Modules: []string{"ROOT/opt/ndk.so", "ROOT/opt/lua.so"}, LuaPath: "/l/?.lua", LuaCPath: "/c/?.so",
 			},
 		},

@@ -74,7 +74,7 @@ func (l *Log) nextTask() maintenanceTask {
 		return dueNothing
 	case l.size > 2*l.liveSize && l.size > l.cfg.CompactBytes: // more than half of the file is obsolete, and the file is not tiny
 		return dueCompaction
-	case l.dirty:
+	case l.needsSync:
 		return dueSync
 	}
 	return dueNothing
@@ -90,7 +90,7 @@ func (l *Log) recordFailure(err error) {
 func (l *Log) sync() error {
 	l.mu.Lock()
 	f := l.file
-	l.dirty = false
+	l.needsSync = false
 	l.mu.Unlock()
 	// Sync without the lock, so that a push does not wait for the disk. That is safe because only this goroutine replaces the file.
 	if err := f.Sync(); err != nil {
@@ -219,14 +219,14 @@ func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64
 	}
 	l.file = f
 	l.size = size + int64(len(collected.bytes))
-	l.dirty = len(collected.bytes) > 0
+	l.needsSync = len(collected.bytes) > 0
 	l.liveSize = liveBytes(l.pointers, l.bodies)
 	if l.detached {
 		l.cfg.Log.Info("state log written again", "revision", l.revision)
 	}
 	l.detached = false
 	l.err = nil
-	if l.dirty {
+	if l.needsSync {
 		l.wakeRun()
 	}
 	return nil

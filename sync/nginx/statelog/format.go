@@ -298,7 +298,7 @@ func (p *parsedPush) parseBatch(payload []byte, offset int64) error {
 				return errCorruptPush
 			}
 			p.commits++
-		case luastate.OpDelete, luastate.OpDrop: // they remove a pointer and a body, and need only the key
+		case luastate.OpDeletePointer, luastate.OpDeleteBody: // they remove a pointer and a body, and need only the key
 		default:
 			return errCorruptPush
 		}
@@ -323,9 +323,9 @@ func (c *contents) apply(p parsedPush) bool {
 			}
 		case luastate.OpPointer:
 			c.pointers[r.key] = r.hash
-		case luastate.OpDelete:
+		case luastate.OpDeletePointer:
 			delete(c.pointers, r.key)
-		case luastate.OpDrop:
+		case luastate.OpDeleteBody:
 			delete(c.bodies, r.key)
 		case luastate.OpRevision: // the revision is set below
 		}
@@ -346,7 +346,7 @@ func (c *contents) hasAllBodies(p parsedPush) bool {
 			if _, exists := c.bodies[r.hash]; !exists && !added[r.hash] {
 				return false
 			}
-		case luastate.OpRevision, luastate.OpDelete, luastate.OpDrop: // these records need no body
+		case luastate.OpRevision, luastate.OpDeletePointer, luastate.OpDeleteBody: // these records need no body
 		}
 	}
 	return true

@@ -45,20 +45,20 @@ type Log struct {
 	cfg  Config
 	wake chan struct{} // wakes Run; capacity 1, so that wake-ups coalesce
 
-	mu       sync.Mutex              // guards everything below
-	lock     *os.File                // the flock file; nil unless this process holds the lock
-	file     *os.File                // nil if the file could not be opened
-	size     int64                   // length of the file up to the end of the last complete push
-	liveSize int64                   // approximate size of the file after a compaction
-	pointers map[string]string       // name → hash
-	bodies   map[string]bodyLocation // hash → location
-	revision uint64
-	appended bool   // Append was called in this process
-	detached bool   // the file is behind the state in memory, and must be rewritten
-	dirty    bool   // something was written and not yet fsynced
-	err      error  // why the last attempt to write failed; nil when all is well
-	failures uint64 // the number of failed attempts to write
-	tail     *tail  // pushes that arrive during a compaction; otherwise nil
+	mu        sync.Mutex              // guards everything below
+	lock      *os.File                // the flock file; nil unless this process holds the lock
+	file      *os.File                // nil if the file could not be opened
+	size      int64                   // length of the file up to the end of the last complete push
+	liveSize  int64                   // approximate size of the file after a compaction
+	pointers  map[string]string       // name → hash
+	bodies    map[string]bodyLocation // hash → location
+	revision  uint64
+	appended  bool   // Append was called in this process
+	detached  bool   // the file is behind the state in memory, and must be rewritten
+	needsSync bool   // something was written and not yet fsynced
+	err       error  // why the last attempt to write failed; nil when all is well
+	failures  uint64 // the number of failed attempts to write
+	tail      *tail  // pushes that arrive during a compaction; otherwise nil
 }
 
 // bodyLocation says where a body is stored: in the file, or in memory if the file could not be written.
@@ -80,8 +80,8 @@ type Recovery struct {
 	Revision uint64
 	// CutBytes is the number of truncated or corrupt bytes that were removed from the end of the file.
 	CutBytes int64
-	// Refused is set if the file had an unknown format. Open then moves the file aside and starts an empty log.
-	Refused error
+	// FormatErr is set if the file had an unknown format. Open then moves the file aside and starts an empty log.
+	FormatErr error
 }
 
 // Open reads the log at cfg.Path and locks it for writing. It always returns a usable Log. If the file cannot be opened or written,
@@ -126,7 +126,7 @@ func (l *Log) loadFile() (Recovery, error) {
 	case errors.As(err, &incompatible):
 		_ = f.Close()
 		if lockErr != nil {
-			return Recovery{Refused: incompatible}, lockErr
+			return Recovery{FormatErr: incompatible}, lockErr
 		}
 		return l.replaceIncompatibleFile(incompatible)
 	case err != nil:
@@ -150,10 +150,10 @@ func (l *Log) loadFile() (Recovery, error) {
 func (l *Log) replaceIncompatibleFile(incompatible *IncompatibleError) (Recovery, error) {
 	err := statefile.SetAside(l.cfg.Path, incompatible)
 	if errors.Is(err, statefile.ErrStillThere) {
-		return Recovery{Refused: incompatible}, err
+		return Recovery{FormatErr: incompatible}, err
 	}
 	l.cfg.Log.Warn("state log refused and moved aside", "err", err, "path", statefile.AsidePath(l.cfg.Path))
-	return Recovery{Refused: incompatible}, l.createEmptyFile()
+	return Recovery{FormatErr: incompatible}, l.createEmptyFile()
 }
 
 // truncateCorruptTail removes all bytes after the last complete push.
@@ -197,7 +197,7 @@ func (l *Log) createEmptyFile() error {
 	}
 	l.file = f
 	l.size = int64(len(magic))
-	l.dirty = true
+	l.needsSync = true
 	l.wakeRun()
 	return nil
 }
@@ -231,7 +231,7 @@ func (l *Log) write(b []byte) (int64, error) {
 		return -1, err
 	}
 	l.size += int64(len(b))
-	l.dirty = true
+	l.needsSync = true
 	return offset, nil
 }
 
@@ -265,12 +265,12 @@ func (l *Log) applyInMemory(revision uint64, records []luastate.Record, data enc
 				l.liveSize += pointerBytes(r.Key)
 			}
 			l.pointers[r.Key] = string(r.Value)
-		case luastate.OpDelete: // removes a pointer
+		case luastate.OpDeletePointer: // removes a pointer
 			if _, exists := l.pointers[r.Key]; exists {
 				l.liveSize -= pointerBytes(r.Key)
 			}
 			delete(l.pointers, r.Key)
-		case luastate.OpDrop: // removes a body
+		case luastate.OpDeleteBody: // removes a body
 			if p, exists := l.bodies[r.Key]; exists {
 				l.liveSize -= bodyBytes(r.Key, p.size)
 			}

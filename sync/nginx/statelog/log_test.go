@@ -34,10 +34,12 @@ func commit(revision uint64) luastate.Record {
 }
 
 func deletePointer(name string) luastate.Record {
-	return luastate.Record{Op: luastate.OpDelete, Key: name}
+	return luastate.Record{Op: luastate.OpDeletePointer, Key: name}
 }
 
-func dropBody(hash string) luastate.Record { return luastate.Record{Op: luastate.OpDrop, Key: hash} }
+func dropBody(hash string) luastate.Record {
+	return luastate.Record{Op: luastate.OpDeleteBody, Key: hash}
+}
 
 // logState is the complete state of a Log, as its methods return it.
 type logState struct {
@@ -151,8 +153,8 @@ func TestCutAtEveryByte(t *testing.T) {
 			t.Fatal(err)
 		}
 		truncated, recovery := Open(Config{Path: cutPath})
-		if truncated.Condition() != nil || recovery.Refused != nil {
-			t.Fatalf("cut at %d: condition %v, refused %v", n, truncated.Condition(), recovery.Refused)
+		if truncated.Condition() != nil || recovery.FormatErr != nil {
+			t.Fatalf("cut at %d: condition %v, refused %v", n, truncated.Condition(), recovery.FormatErr)
 		}
 		got := stateOf(t, truncated)
 		i := lastStateIndex
@@ -235,8 +237,8 @@ func TestIncompatibleFilesAreMovedAside(t *testing.T) {
 				t.Fatal(err)
 			}
 			l, recovery := openForTest(t, path)
-			if recovery.Refused == nil || !strings.Contains(recovery.Refused.Error(), tc.want) {
-				t.Errorf("refused: %v", recovery.Refused)
+			if recovery.FormatErr == nil || !strings.Contains(recovery.FormatErr.Error(), tc.want) {
+				t.Errorf("refused: %v", recovery.FormatErr)
 			}
 			if b, err := os.ReadFile(path + ".refused"); err != nil || string(b) != tc.file {
 				t.Errorf("moved aside: %q, %v", b, err)

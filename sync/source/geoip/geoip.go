@@ -35,19 +35,19 @@ type Updater struct {
 
 // Open returns an Updater after bringing the table up to date. If no database is configured, it removes the table.
 func Open(c Config) *Updater {
-	k := &Updater{config: c}
+	u := &Updater{config: c}
 	if c.Database == "" {
 		if err := statefile.Remove(c.Table); err != nil {
 			c.Log.Warn("the table of countries cannot be removed", "err", err)
 		}
-		return k
+		return u
 	}
-	k.refresh()
-	if !k.Ready() {
+	u.refresh()
+	if !u.Ready() {
 		last, _ := os.ReadFile(c.Table) // Fall back to the table of an earlier run. A read error fails the check below.
-		k.ready.Store(isIntact(last))
+		u.ready.Store(isIntact(last))
 	}
-	return k
+	return u
 }
 
 // Ready reports whether there is a table. Once it is true, it stays true.

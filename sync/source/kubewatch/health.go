@@ -145,14 +145,14 @@ func (h *healthMonitor) recordPoll(err error) bool {
 	}
 	h.failures++
 	h.recordFault("the API server does not answer")
-	first := h.lastError == ""
+	isFirstFailure := h.lastError == ""
 	h.lastError = h.describeError(err)
 	switch {
 	case h.healthy && h.failures >= failuresToReport:
 		h.healthy = false
 		h.since = time.Now()
 		h.log.Warn("the API server cannot be used: what was read last stays", "err", h.lastError)
-	case !h.healthy && first:
+	case !h.healthy && isFirstFailure:
 		h.log.Warn("the API server cannot be used: retrying", "err", h.lastError)
 	}
 	return false

@@ -143,7 +143,7 @@ func (n *namedSecrets) syncWatches() bool {
 		return false
 	}
 	// Keep the Secrets that RBAC allows reading. The second result is false while that is undecided for any of them.
-	readable, known := n.grants.want(n.wanted)
+	readable, allSettled := n.grants.want(n.wanted)
 	watched, overLimit := n.toWatch(readable)
 	n.setOverLimit(overLimit)
 	for key, w := range n.watches {
@@ -159,9 +159,9 @@ func (n *namedSecrets) syncWatches() bool {
 			w = n.startWatch(key)
 			n.watches[key] = w
 		}
-		known = known && cache.IsDone(w.synced)
+		allSettled = allSettled && cache.IsDone(w.synced)
 	}
-	return known
+	return allSettled
 }
 
 // toWatch selects the Secrets to watch individually. It skips Secrets that the list of TLS Secrets already covers.

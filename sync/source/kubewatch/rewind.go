@@ -49,15 +49,15 @@ func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint
 		if !cache.IsDone(l.done) || seen == "" {
 			continue
 		}
-		now, err := l.fetchServerVersion(ctx)
+		serverVersion, err := l.fetchServerVersion(ctx)
 		if apierrors.IsForbidden(err) {
 			continue // The informer may work with the permission to watch alone.
 		}
 		if err != nil {
 			return false
 		}
-		if order, err := resourceversion.CompareResourceVersion(now, seen); err == nil && order < 0 {
-			s.log.Warn("the API server went back to an older state: reading it again", "list", l.name, "seen", seen, "now", now)
+		if order, err := resourceversion.CompareResourceVersion(serverVersion, seen); err == nil && order < 0 {
+			s.log.Warn("the API server went back to an older state: reading it again", "list", l.name, "seen", seen, "now", serverVersion)
 			s.requestRenewal(rewind)
 			return true
 		}

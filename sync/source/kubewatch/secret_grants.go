@@ -243,10 +243,10 @@ func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func
 // Secrets.
 func (g *secretGrants) forbid(scope snapshot.Key, deliberate func() bool) (changed bool) {
 	g.mu.Lock()
-	known := g.forbidden[scope]
+	alreadyForbidden := g.forbidden[scope]
 	stop := g.watched[scope]
 	g.mu.Unlock()
-	if known || stop != nil && !deliberate() {
+	if alreadyForbidden || stop != nil && !deliberate() {
 		return false
 	}
 	if stop != nil {

@@ -186,8 +186,8 @@ type Health struct {
 	Synced bool
 	// LastFault is the time of the connection's last fault, and FaultReason describes it: a failed request, a broken watch, an error
 	// status, a repeated list, or new credentials. Objects that vanish soon afterwards may not really be gone.
-	Troubled time.Time
-	Trouble  string
+	LastFault   time.Time
+	FaultReason string
 	// Listed is when the current session began listing objects, or zero if there is no current session.
 	Listed time.Time
 	// Kubeconfig explains why the kubeconfig on disk is unusable or not in use yet. It is "" if the file is in use.
@@ -207,7 +207,7 @@ type Health struct {
 func (s *Source) Health() Health {
 	current := s.current.Load()
 	s.mu.Lock()
-	trouble := s.kubeconfigError
+	kubeconfigProblem := s.kubeconfigError
 	candidate := s.candidate
 	renewing := s.renewing
 	since := s.since
@@ -223,20 +223,20 @@ func (s *Source) Health() Health {
 		}
 		// Report a replaced kubeconfig whose session has not synced yet. A mere reconnect is no problem, and neither is a switch with
 		// UseKubeconfig that is going well.
-		if candidate != nil && !renewing && trouble == "" && !candidate.isPlannedSwitch(current) {
-			trouble = "the new kubeconfig is being tried; the previous connection stays until it works"
+		if candidate != nil && !renewing && kubeconfigProblem == "" && !candidate.isPlannedSwitch(current) {
+			kubeconfigProblem = "the new kubeconfig is being tried; the previous connection stays until it works"
 			if tried := candidate.health.condition(); tried.LastError != "" {
-				trouble += ": " + tried.LastError
+				kubeconfigProblem += ": " + tried.LastError
 			}
 		}
 	case candidate != nil:
 		h = s.healthOf(candidate)
 	default:
-		h = Health{Since: since, LastError: trouble}
+		h = Health{Since: since, LastError: kubeconfigProblem}
 	}
-	h.Kubeconfig = trouble
+	h.Kubeconfig = kubeconfigProblem
 	h.UnknownCA = !h.Healthy && (h.UnknownCA || s.searchMetUnknownCA.Load())
-	h.Troubled, h.Trouble = s.callbacks.lastFault()
+	h.LastFault, h.FaultReason = s.callbacks.lastFault()
 	return h
 }
 
@@ -313,8 +313,8 @@ func (s *Source) Run(ctx context.Context) error {
 			} else {
 				s.promoteCandidate()
 			}
-		case m := <-failovers:
-			s.failOver(ctx, m)
+		case request := <-failovers:
+			s.failOver(ctx, request)
 		case reason := <-s.renewalRequests():
 			lastTried = fingerprint{}
 			if reason == rewind { // etcd was restored, so a resourceVersion may now stand for other content.

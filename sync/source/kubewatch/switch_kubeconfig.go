@@ -61,6 +61,6 @@ func (s *session) isPlannedSwitch(current *session) bool {
 
 // SetKubeconfigValidator sets a function that checks each new version of the kubeconfig, given its absolute path and server URL. If
 // the function returns an error, the previous connection stays in use. Call this before Run.
-func (s *Source) SetKubeconfigValidator(vet func(path, server string) error) {
-	s.validateKubeconfig = vet
+func (s *Source) SetKubeconfigValidator(validate func(path, server string) error) {
+	s.validateKubeconfig = validate
 }

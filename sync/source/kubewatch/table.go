@@ -45,13 +45,13 @@ func newTables() *tables {
 }
 
 // put stores an object with its status and its conversion fault, if any.
-func (t *tables) put(h *cachedObject) {
+func (t *tables) put(cached *cachedObject) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.set(h.id, h.value)
-	t.setObserved(h.id, h.status)
-	if h.fault != nil {
-		t.faults[h.id] = *h.fault
+	t.set(cached.id, cached.value)
+	t.setObserved(cached.id, cached.status)
+	if cached.fault != nil {
+		t.faults[cached.id] = *cached.fault
 	}
 }
 

@@ -34,7 +34,7 @@ func ingress(name string) *snapshot.Ingress {
 }
 
 // save queues the values in order in a new Store, and flushes it.
-func save(t *testing.T, path string, values ...compose.Kept) {
+func save(t *testing.T, path string, values ...compose.PersistentState) {
 	t.Helper()
 	store := New(path, nil)
 	for _, kept := range values {
@@ -49,26 +49,26 @@ func save(t *testing.T, path string, values ...compose.Kept) {
 
 // sampleVersions returns last good versions of Ingresses, a Service and a Secret. headgate serves such versions while the current
 // objects are invalid.
-func sampleVersions() compose.Kept {
+func sampleVersions() compose.PersistentState {
 	key := snapshot.Key{Namespace: "shop", Name: "peers"}
-	return compose.Kept{
+	return compose.PersistentState{
 		Kept:     snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("a"), ingress("b")}},
-		Services: []*compose.KeptService{{Key: key, UID: "u1", Annotations: map[string]string{"headgate.io/load-balance": "p2c"}}},
-		PeerSecrets: []*compose.KeptSecret{{
-			Key: key, Certificate: []byte("c"), PrivateKey: compose.KeptData("k"), Verified: &compose.KeptSecret{Key: key, CA: []byte("ca")},
+		Services: []*compose.LastGoodService{{Key: key, UID: "u1", Annotations: map[string]string{"headgate.io/load-balance": "p2c"}}},
+		PeerSecrets: []*compose.LastGoodSecret{{
+			Key: key, Certificate: []byte("c"), PrivateKey: compose.RedactedKey("k"), LastWithCA: &compose.LastGoodSecret{Key: key, CA: []byte("ca")},
 		}},
 	}
 }
 
 func TestVersionsSurviveARestart(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "last-good.json")
-	if got := New(path, nil).Load(); !got.Equal(compose.Kept{}) {
+	if got := New(path, nil).Load(); !got.Equal(compose.PersistentState{}) {
 		t.Errorf("without a file: %v", got)
 	}
 	want := sampleVersions()
-	save(t, path, compose.Kept{Kept: snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}}, want)
+	save(t, path, compose.PersistentState{Kept: snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("old")}}}, want)
 	got := New(path, nil).Load()
-	parts := func(k compose.Kept) []any { return []any{k.Ingresses, k.Services, k.PeerSecrets} }
+	parts := func(k compose.PersistentState) []any { return []any{k.Ingresses, k.Services, k.PeerSecrets} }
 	if diff := cmp.Diff(parts(want), parts(got)); diff != "" {
 		t.Errorf("read again (-want +got):\n%s", diff)
 	}
@@ -90,7 +90,7 @@ func TestUnchangedVersionsAreNotWrittenAgain(t *testing.T) {
 	if len(store.pending) != 0 {
 		t.Error("a write was queued although nothing has changed since Load")
 	}
-	store.Keep(compose.Kept{})
+	store.Keep(compose.PersistentState{})
 	if len(store.pending) != 1 {
 		t.Error("no write was queued after the versions were cleared")
 	}
@@ -102,7 +102,7 @@ func TestDamagedFileLoadsAsEmpty(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if got := New(path, nil).Load(); !got.Equal(compose.Kept{}) {
+		if got := New(path, nil).Load(); !got.Equal(compose.PersistentState{}) {
 			t.Errorf("%s: %v", text, got)
 		}
 	}
@@ -121,7 +121,7 @@ func TestLoadRenamesDamagedFileButReadDoesNot(t *testing.T) {
 			t.Errorf("%q: Read changed something: %v", text, err)
 		}
 		var log strings.Builder
-		if got := New(path, slog.New(slog.NewTextHandler(&log, nil))).Load(); !got.Equal(compose.Kept{}) {
+		if got := New(path, slog.New(slog.NewTextHandler(&log, nil))).Load(); !got.Equal(compose.PersistentState{}) {
 			t.Errorf("%q: %v", text, got)
 		}
 		if aside, err := os.ReadFile(path + ".refused"); err != nil || string(aside) != text {
@@ -141,7 +141,7 @@ func FuzzLoad(f *testing.F) {
 			t.Fatal(err)
 		}
 		kept := New(path, nil).Load()
-		compose.New(compose.Options{}).Remember(kept) // This must not panic, whatever was loaded.
+		compose.New(compose.Options{}).Restore(kept) // This must not panic, whatever was loaded.
 		for _, i := range kept.Ingresses {
 			if i == nil {
 				t.Error("a nil Ingress")

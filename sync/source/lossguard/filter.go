@@ -178,11 +178,11 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 		unstable = true
 		why = "the daemon has just started"
 	}
-	massive := f.limits.isMassDeletion(f.remembered, f.sourceSizes)
+	isMassDeletion := f.limits.isMassDeletion(f.remembered, f.sourceSizes)
 	switch {
-	case !massive && !f.withheldSince.IsZero():
+	case !isMassDeletion && !f.withheldSince.IsZero():
 		f.lastRelease = CameBack
-	case !massive || (f.withheldSince.IsZero() && !unstable): // There is no mass deletion, or no reason to doubt it.
+	case !isMassDeletion || (f.withheldSince.IsZero() && !unstable): // There is no mass deletion, or no reason to doubt it.
 	case f.withheldSince.IsZero(): // Start withholding.
 		f.withheldSince = now
 		f.holdReason = why
@@ -206,9 +206,9 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 // holdLostObjects starts holding the objects that s lacks compared with any recent output. It reports whether it added any.
 func (f *Filter) holdLostObjects(now time.Time, s *snapshot.Snapshot, why string) bool {
 	before := f.heldCount()
-	for _, m := range append(slices.Clip(f.checkpoints), checkpoint{out: f.out}) {
-		for _, k := range f.heldByKind {
-			k.holdLost(m.out, s, now)
+	for _, earlier := range append(slices.Clip(f.checkpoints), checkpoint{out: f.out}) {
+		for _, held := range f.heldByKind {
+			held.holdLost(earlier.out, s, now)
 		}
 	}
 	if f.heldCount() == before {
@@ -233,8 +233,8 @@ func (f *Filter) release(now time.Time, s *snapshot.Snapshot, health SourceHealt
 	confirmed := !f.sizesBeforeLoss.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, last)
 	keep := func(since time.Time) bool { return !confirmed && now.Sub(since) < f.limits.Hold }
 	returned, dropped := 0, 0
-	for _, k := range f.heldByKind {
-		kindReturned, kindDropped := k.release(s, keep)
+	for _, held := range f.heldByKind {
+		kindReturned, kindDropped := held.release(s, keep)
 		returned = returned + kindReturned
 		dropped = dropped + kindDropped
 	}
@@ -258,8 +258,8 @@ func (f *Filter) Accept() {
 	if !f.Holding() {
 		return
 	}
-	for _, k := range f.heldByKind {
-		clear(k.objects)
+	for _, held := range f.heldByKind {
+		clear(held.objects)
 	}
 	f.withheldSince = time.Time{}
 	f.remembered = Sizes{}
@@ -276,17 +276,17 @@ func (f *Filter) withHeldObjects(s *snapshot.Snapshot) *snapshot.Snapshot {
 		return s
 	}
 	out := *s
-	for _, k := range f.heldByKind {
-		k.dropReassigned(s) // Pod addresses get reused, so do not keep an endpoint whose address has a new owner.
-		k.addTo(&out)
+	for _, held := range f.heldByKind {
+		held.dropReassigned(s) // Pod addresses get reused, so do not keep an endpoint whose address has a new owner.
+		held.addTo(&out)
 	}
 	return &out
 }
 
 // dropOldCheckpoints removes the checkpoints that were replaced before the window began.
 func (f *Filter) dropOldCheckpoints(now time.Time) {
-	f.checkpoints = slices.DeleteFunc(f.checkpoints, func(m checkpoint) bool {
-		return !m.until.IsZero() && now.Sub(m.until) >= f.limits.Window
+	f.checkpoints = slices.DeleteFunc(f.checkpoints, func(earlier checkpoint) bool {
+		return !earlier.until.IsZero() && now.Sub(earlier.until) >= f.limits.Window
 	})
 }
 
@@ -311,16 +311,16 @@ func (f *Filter) addCheckpoint(now time.Time) {
 // peakSizes returns the highest counts that were served within the window.
 func (f *Filter) peakSizes() Sizes {
 	peak := f.servedSizes
-	for _, m := range f.checkpoints {
-		peak = peak.maxWith(m.sizes)
+	for _, earlier := range f.checkpoints {
+		peak = peak.maxWith(earlier.sizes)
 	}
 	return peak
 }
 
 func (f *Filter) heldCount() int {
 	n := 0
-	for _, k := range f.heldByKind {
-		n += len(k.objects)
+	for _, held := range f.heldByKind {
+		n += len(held.objects)
 	}
 	return n
 }
@@ -333,8 +333,8 @@ func (f *Filter) lossTimes() (first, last time.Time) {
 	if !f.withheldSince.IsZero() {
 		return f.withheldSince, f.withheldSince
 	}
-	for _, k := range f.heldByKind {
-		k.extendTimeRange(&first, &last)
+	for _, held := range f.heldByKind {
+		held.extendTimeRange(&first, &last)
 	}
 	return first, last
 }

@@ -56,11 +56,11 @@ func parseDocuments(name string, content []byte) ([]document, error) {
 	// Invalid JSON gets here too, because it may be valid YAML.
 	var list []document
 	reader := newYAMLReader(content)
-	for _, p := range splitDocuments(content) {
-		d, err := reader.parseDocument(p)
+	for _, part := range splitDocuments(content) {
+		d, err := reader.parseDocument(part)
 		if err != nil {
 			firstErr = cmp.Or(firstErr, err)
-			list = append(list, reader.salvage(p)...)
+			list = append(list, reader.salvage(part)...)
 		} else if d != nil {
 			list = append(list, *d)
 		}
@@ -154,54 +154,54 @@ func newYAMLReader(content []byte) *yamlReader {
 }
 
 // parseDocument parses one document. It returns nil, nil for an empty document.
-func (y *yamlReader) parseDocument(p rawDocument) (*document, *syntaxError) {
-	node, syntaxErr := y.parseTree(p)
+func (y *yamlReader) parseDocument(part rawDocument) (*document, *syntaxError) {
+	node, syntaxErr := y.parseTree(part)
 	if node == nil {
 		return nil, syntaxErr
 	}
 	// Values are read as kubectl reads them (YAML 1.1 booleans, duplicate keys refused).
-	raw, err := kyaml.YAMLToJSONStrict(p.text)
+	raw, err := kyaml.YAMLToJSONStrict(part.text)
 	if err != nil {
-		return nil, notYAML(textfile.YAMLError(err, p.text), p)
+		return nil, notYAML(textfile.YAMLError(err, part.text), part)
 	}
 	if string(raw) == "null" {
 		return nil, nil
 	}
-	return &document{line: p.linesBefore + node.Line, json: raw, node: node, lineOffset: p.linesBefore}, nil
+	return &document{line: part.linesBefore + node.Line, json: raw, node: node, lineOffset: part.linesBefore}, nil
 }
 
 // parseTree parses a document without expanding its aliases, and checks that expanding them would stay within the limits. It returns
 // nil, nil for a blank document.
-func (y *yamlReader) parseTree(p rawDocument) (*yaml.Node, *syntaxError) {
-	if isBlank(p.text) {
+func (y *yamlReader) parseTree(part rawDocument) (*yaml.Node, *syntaxError) {
+	if isBlank(part.text) {
 		return nil, nil
 	}
-	if len(p.text) > maxObjectBytes {
-		return nil, tooLarge(p.linesBefore+1, "the document")
+	if len(part.text) > maxObjectBytes {
+		return nil, tooLarge(part.linesBefore+1, "the document")
 	}
 	var tree yaml.Node
-	decoder := yaml.NewDecoder(bytes.NewReader(p.text))
+	decoder := yaml.NewDecoder(bytes.NewReader(part.text))
 	err := decoder.Decode(&tree)
 	if err == nil {
 		// The YAML libraries silently stop after the first value, so check that nothing follows it.
 		if err = decoder.Decode(new(yaml.Node)); err == nil {
-			return nil, &syntaxError{p.linesBefore + 1, "this is not YAML: a second document follows: write --- on a line of its own"}
+			return nil, &syntaxError{part.linesBefore + 1, "this is not YAML: a second document follows: write --- on a line of its own"}
 		}
 	}
 	if !errors.Is(err, io.EOF) {
-		return nil, notYAML(textfile.YAMLError(err, p.text), p)
+		return nil, notYAML(textfile.YAMLError(err, part.text), part)
 	}
 	if len(tree.Content) == 0 {
 		return nil, nil
 	}
-	if bytes.Contains(p.text, []byte(noBreakSpace)) {
+	if bytes.Contains(part.text, []byte(noBreakSpace)) {
 		if word := findNoBreakSpace(&tree); word != nil {
 			return nil, &syntaxError{
-				p.linesBefore + word.Line, "this is not YAML: write spaces, not non-breaking spaces; quote a value that needs one",
+				part.linesBefore + word.Line, "this is not YAML: write spaces, not non-breaking spaces; quote a value that needs one",
 			}
 		}
 	}
-	if err := y.checkAliasExpansion(tree.Content[0], p); err != nil {
+	if err := y.checkAliasExpansion(tree.Content[0], part); err != nil {
 		return nil, err
 	}
 	return tree.Content[0], nil
@@ -228,8 +228,8 @@ func tooLarge(line int, what string) *syntaxError {
 	return &syntaxError{line, fmt.Sprintf("%s is larger than %d MiB: no API server would take it", what, maxObjectBytes>>20)}
 }
 
-func notYAML(err *textfile.Error, p rawDocument) *syntaxError {
-	return &syntaxError{p.linesBefore + err.Line, "this is not YAML: " + err.Reason}
+func notYAML(err *textfile.Error, part rawDocument) *syntaxError {
+	return &syntaxError{part.linesBefore + err.Line, "this is not YAML: " + err.Reason}
 }
 
 // isBlank is true when there is nothing but comments and directives.

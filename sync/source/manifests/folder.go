@@ -220,12 +220,12 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 // applyContent parses a completely written file, and merges the result with the file's previous objects.
 func (f *folder) applyContent(name string, known *file, read fileContent, now time.Time) {
 	path := filepath.Join(f.path, name)
-	keeping := !known.keptUntil.IsZero()
-	if keeping && read.stamp == known.stamp {
+	keepsMissing := !known.keptUntil.IsZero()
+	if keepsMissing && read.stamp == known.stamp {
 		return
 	}
 	isNew := known.stamp == fileStamp{} && known.content == nil && len(known.objects)+len(known.drafts) == 0
-	unchanged := known.stamp != fileStamp{} && bytes.Equal(known.content, read.text) && !keeping
+	unchanged := known.stamp != fileStamp{} && bytes.Equal(known.content, read.text) && !keepsMissing
 	*known = file{stamp: read.stamp, content: read.text, parsed: known.parsed}
 	if len(read.text) == 0 && len(known.objects) > 0 {
 		f.suspicion = "the file " + path + " has become empty"

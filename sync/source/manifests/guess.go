@@ -49,7 +49,7 @@ func guessObject(d document) (_ snapshot.Object, kind string) {
 	}
 	// Fill the gaps from the raw text. If the manifest has metadata, take only the kind from there.
 	for _, key := range []string{"apiVersion", "kind", "name", "namespace"} {
-		if _, has := manifest["metadata"]; manifest[key] == nil && (!has || key == "kind") && fromText[key] != nil {
+		if _, hasMetadata := manifest["metadata"]; manifest[key] == nil && (!hasMetadata || key == "kind") && fromText[key] != nil {
 			manifest[key] = fromText[key]
 		}
 	}

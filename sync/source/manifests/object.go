@@ -291,10 +291,10 @@ const typeErrorSeparator = "\x00"
 func (r *parseResult) addFault(name string, d document, id objectID, f finding) {
 	line := d.line
 	text := f.text
-	field, kind, wrongKind := strings.Cut(f.field, typeErrorSeparator)
+	field, jsonType, isTypeError := strings.Cut(f.field, typeErrorSeparator)
 	switch {
-	case wrongKind:
-		line = d.lineOfTypeError(field, kind)
+	case isTypeError:
+		line = d.lineOfTypeError(field, jsonType)
 	case field != "":
 		line = d.lineOf(field)
 	}

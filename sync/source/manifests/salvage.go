@@ -262,14 +262,14 @@ func (d repairLines) neighbour(i, step int) int {
 // likelyIndent guesses the right indentation of line i from the lines around it.
 func (d repairLines) likelyIndent(i int) int {
 	before, after := d[d.neighbour(i, -1)], d[d.neighbour(i, 1)]
-	spaces := !strings.Contains(after[:indentOf(after)], "\t")
+	afterUsesSpaces := !strings.Contains(after[:indentOf(after)], "\t")
 	switch {
-	case opensBlock(before) && spaces && !opensBlock(d[i]) && indentOf(after) > keyIndent(before):
+	case opensBlock(before) && afterUsesSpaces && !opensBlock(d[i]) && indentOf(after) > keyIndent(before):
 		// The line is the first of a block that the next line continues. Align its key with that line, allowing for a list's dash.
 		return indentOf(after) - (keyIndent(d[i]) - indentOf(d[i]))
 	case opensBlock(before): // One level deeper than the line that opens the block.
 		return keyIndent(before) + 2
-	case opensBlock(d[i]) && spaces: // One level above the block that the line opens.
+	case opensBlock(d[i]) && afterUsesSpaces: // One level above the block that the line opens.
 		return indentOf(after) - 2
 	}
 	return keyIndent(before)

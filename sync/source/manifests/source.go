@@ -141,8 +141,8 @@ type Health struct {
 	Reason string
 	// LastFault is when a folder was last found unreadable, replaced or empty, or a file was emptied. FaultReason describes that event.
 	// Objects that vanish soon afterwards may not have been deleted on purpose.
-	Troubled time.Time
-	Trouble  string
+	LastFault   time.Time
+	FaultReason string
 	// Listed is when the last scan began.
 	Listed time.Time
 }
@@ -168,15 +168,15 @@ func (s *Source) updateHealth(previousReasons []string, now time.Time) {
 	last := s.Health()
 	next := Health{
 		Healthy: len(reasons) == 0, Since: now, Reason: strings.Join(reasons, "; "),
-		Troubled: last.Troubled, Trouble: last.Trouble, Listed: now,
+		LastFault: last.LastFault, FaultReason: last.FaultReason, Listed: now,
 	}
 	if last.Healthy == next.Healthy {
 		next.Since = last.Since
 	}
 	for _, f := range s.folders {
 		if f.suspicion != "" { // why deletions in the last scan may be accidental
-			next.Troubled = now
-			next.Trouble = f.suspicion
+			next.LastFault = now
+			next.FaultReason = f.suspicion
 		}
 	}
 	s.health.Store(&next)
@@ -281,13 +281,13 @@ func (s *Source) saveSeen() {
 // scan reads all folders, and publishes a new snapshot if anything has changed.
 func (s *Source) scan(now time.Time) {
 	complete := true
-	before := make([]string, len(s.folders))
+	previousReasons := make([]string, len(s.folders))
 	for i, f := range s.folders {
-		before[i] = f.reason
+		previousReasons[i] = f.reason
 		f.scan(now)
 		complete = complete && f.everRead
 	}
-	s.updateHealth(before, now)
+	s.updateHealth(previousReasons, now)
 	next := s.assemble(now)
 	if !complete {
 		return
@@ -332,8 +332,8 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 				drafts.add(d)
 			}
 			for _, o := range manifest.objects {
-				if owner, taken := definedAt[o.id]; taken {
-					next.Faults = append(next.Faults, o.duplicateOf(owner))
+				if firstOrigin, taken := definedAt[o.id]; taken {
+					next.Faults = append(next.Faults, o.duplicateOf(firstOrigin))
 					drafts.add(o.asDraftOf(byKind[o.id.kind][o.id.key]))
 					continue
 				}

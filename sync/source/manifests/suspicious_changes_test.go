@@ -34,8 +34,8 @@ func TestSuspiciousChangesAreReportedInHealth(t *testing.T) {
 		if !h.Listed.Equal(env.now) {
 			t.Errorf("%s: listed at %v, scanned at %v", step, h.Listed, env.now)
 		}
-		if reported := h.Troubled.Equal(env.now); reported != (want != "") || (reported && h.Trouble != want) {
-			t.Errorf("%s: %q at %v (now %v), want %q", step, h.Trouble, h.Troubled, env.now, want)
+		if reported := h.LastFault.Equal(env.now); reported != (want != "") || (reported && h.FaultReason != want) {
+			t.Errorf("%s: %q at %v (now %v), want %q", step, h.FaultReason, h.LastFault, env.now, want)
 		}
 	}
 	scanAndExpect("first", "")

@@ -135,8 +135,8 @@ func (r record) parse() (m manifest) {
 	}
 	set := manifests.Parse(origin, []byte(r.Text))
 	for _, o := range set.Objects {
-		created, older := r.Created[o.ID()]
-		if !older {
+		created, existedBefore := r.Created[o.ID()]
+		if !existedBefore {
 			created = r.Time
 		}
 		o.Metadata().Created = created

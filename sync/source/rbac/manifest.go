@@ -60,7 +60,7 @@ func describeRole(role string) string {
 		return "Without this role headgate trusts only the CA in its kubeconfig."
 	case classesRole:
 		return "What is required and belongs to no namespace."
-	case compatRole:
+	case configMapsRole:
 		return "The ConfigMaps that the configuration names, and no others."
 	case gatewayRole:
 		return "Gateway API. It is read once a GatewayClass names headgate."

@@ -108,19 +108,19 @@ func (r Rule) OnlyName() string {
 
 // The name suffixes of the roles. If headgate is limited to some namespaces, the regular rules of each namespace go into one edgeRole.
 const (
-	readRole     = "read"
-	optionalRole = "optional"
-	secretsRole  = "secrets"
-	statusRole   = "status"
-	leaseRole    = "lease"
-	classesRole  = "classes"
-	edgeRole     = "edge"
-	compatRole   = "configmaps"
-	defaultRole  = "default-certificate"
-	webhookRole  = "webhook"
-	acmeRole     = "acme"
-	serversRole  = "api-servers"
-	caRole       = "cluster-ca"
+	readRole               = "read"
+	optionalRole           = "optional"
+	secretsRole            = "secrets"
+	statusRole             = "status"
+	leaseRole              = "lease"
+	classesRole            = "classes"
+	edgeRole               = "edge"
+	configMapsRole         = "configmaps"
+	defaultCertificateRole = "default-certificate"
+	webhookRole            = "webhook"
+	acmeRole               = "acme"
+	serversRole            = "api-servers"
+	caRole                 = "cluster-ca"
 )
 
 // Rules returns all rules, in the order in which they are printed.
@@ -149,7 +149,7 @@ func Rules(o Options) []Rule {
 	for _, key := range o.ConfigMaps {
 		rules = append(rules, Rule{
 			Why:       "A ConfigMap that the configuration names (compat.ingressNginx, sharedConfigMaps).",
-			Namespace: key.Namespace, Resource: "configmaps", Names: []string{key.Name}, Verbs: []string{"list", "watch"}, role: compatRole,
+			Namespace: key.Namespace, Resource: "configmaps", Names: []string{key.Name}, Verbs: []string{"list", "watch"}, role: configMapsRole,
 		})
 	}
 	if o.ACMENamespace != "" {
@@ -251,7 +251,7 @@ func (o Options) apiServerRules() []Rule {
 // RoleNames returns every name that a role of this account can have, whatever the options.
 func (a Account) RoleNames() []string {
 	names := []string{
-		readRole, optionalRole, secretsRole, statusRole, leaseRole, classesRole, edgeRole, compatRole, defaultRole, webhookRole, acmeRole,
+		readRole, optionalRole, secretsRole, statusRole, leaseRole, classesRole, edgeRole, configMapsRole, defaultCertificateRole, webhookRole, acmeRole,
 		serversRole, caRole, gatewayRole, gatewayServicesRole, companionsRole, companionLeaseRole,
 	}
 	for i, role := range names {

@@ -33,9 +33,9 @@ func (o Options) grantedSecretsRoles() []role {
 
 // configuredSecrets returns the rules for the Secrets that the configuration names, unless another rule covers them.
 func (o Options) configuredSecrets() []Rule {
-	rules := o.namedSecretRules(o.DefaultCertificate, defaultRole, "The default certificate (defaultCertificate)")
+	rules := o.namedSecretRules(o.DefaultCertificate, defaultCertificateRole, "The default certificate (defaultCertificate)")
 	for _, key := range o.ClassCertificates {
-		rules = append(rules, o.namedSecretRules(key, defaultRole, "The default certificate of a class (ingressClasses)")...)
+		rules = append(rules, o.namedSecretRules(key, defaultCertificateRole, "The default certificate of a class (ingressClasses)")...)
 	}
 	return append(rules, o.namedSecretRules(o.WebhookSecret, webhookRole, "The keys of the admission webhook (webhook.secret)")...)
 }

@@ -22,10 +22,10 @@ type Election struct {
 	Client   func() kubernetes.Interface
 	Lease    snapshot.Key
 	Identity string
-	// Leads is called when this host gains or loses the Lease. It must not block.
-	Leads func(bool)
-	// Fault is called when the Lease cannot be used, once for each new cause.
-	Fault func(error)
+	// OnLeadershipChange is called when this host gains or loses the Lease. It must not block.
+	OnLeadershipChange func(bool)
+	// OnError is called when the Lease cannot be used, once for each new cause.
+	OnError func(error)
 }
 
 // Run takes part in the election until ctx ends.
@@ -51,7 +51,7 @@ func (e Election) Run(ctx context.Context) {
 		LeaseDuration: defaultLeaseDuration, RenewDeadline: defaultRenewDeadline, RetryPeriod: defaultRetryPeriod,
 	}, func(*coordinationv1.Lease) {}, func(err error) {
 		if err != nil {
-			e.Fault(err)
+			e.OnError(err)
 		}
 	})
 	var mu sync.Mutex // serializes the calls of OnLeadershipChange: client-go may report the start of leadership after its end
@@ -59,13 +59,13 @@ func (e Election) Run(ctx context.Context) {
 		mu.Lock()
 		defer mu.Unlock()
 		if term.Err() == nil {
-			e.Leads(true)
+			e.OnLeadershipChange(true)
 		}
 	}
 	config.Callbacks.OnStoppedLeading = func() {
 		mu.Lock()
 		defer mu.Unlock()
-		e.Leads(false)
+		e.OnLeadershipChange(false)
 	}
 	for ctx.Err() == nil {
 		leaderelection.RunOrDie(ctx, config) // it panics only if a field of Election is missing

@@ -116,7 +116,7 @@ func (g *gatewayWriter) withdrawnStatus(
 		return nil
 	case *snapshot.Gateway:
 		// Status.Ours means that headgate wrote the Gateway's addresses, possibly on another host or before a restart.
-		if !history.wasOurs && !o.Status.Ours || g.hasController(s, o.Key) {
+		if !history.wasOurs && !o.Status.WrittenByHeadgate || g.hasController(s, o.Key) {
 			return nil
 		}
 	case *snapshot.ListenerSet:

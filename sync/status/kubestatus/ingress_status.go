@@ -39,7 +39,7 @@ func sameServed(a, b *Desired) bool {
 // them side by side. That matters with 10,000 Ingresses.
 func (h servedHistory) update(d *Desired) {
 	served := d.Served
-	present := 0
+	existingEntries := 0
 	for _, ingress := range d.Snapshot.Ingresses {
 		for len(served) > 0 && served[0].Compare(ingress.Key) < 0 {
 			served = served[1:]
@@ -51,10 +51,10 @@ func (h servedHistory) update(d *Desired) {
 			h[ingress.UID] = isServed
 		}
 		if isServed || known {
-			present++
+			existingEntries++
 		}
 	}
-	if present < len(h) { // some entries belong to deleted Ingresses
+	if existingEntries < len(h) { // some entries belong to deleted Ingresses
 		h.removeDeleted(d.Snapshot.Ingresses)
 	}
 }

@@ -134,7 +134,7 @@ func TestAStatusWithoutIPModeIsNotWrittenAgain(t *testing.T) {
 		tracker := newWriteTracker()
 		for version := range 2 * undelayedWrites {
 			desired := contestedService(version, corev1.LoadBalancerIngress{IP: "192.0.2.5"})
-			desired.Snapshot.Services[0].LoadBalancer.Status.Ours = true
+			desired.Snapshot.Services[0].LoadBalancer.Status.WrittenByHeadgate = true
 			w.Update(desired)
 			w.writeBatch(t.Context(), tracker)
 		}

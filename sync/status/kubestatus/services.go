@@ -28,7 +28,7 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 	tracker.mu.Lock()
 	defer tracker.mu.Unlock()
 	needsWrite := map[string]bool{}
-	patched := map[string]string{}
+	unseenWrites := map[string]string{}
 	for _, lease := range d.Leases {
 		if lease.Owner.Kind != kind.Name || len(lease.Assigned) == 0 {
 			continue
@@ -40,7 +40,7 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 		// nothing to write
 		case !found || service.LoadBalancer == nil || statusIsCurrent(service.LoadBalancer.Status, addresses, direct):
 		case tracker.serviceWrites[service.UID] == service.ResourceVersion:
-			patched[service.UID] = service.ResourceVersion // already written, but the snapshot does not show it yet
+			unseenWrites[service.UID] = service.ResourceVersion // already written, but the snapshot does not show it yet
 		default:
 			needsWrite[service.UID] = true
 			if due := w.nextWriteTime(service, addresses, direct); due.After(now) {
@@ -53,7 +53,7 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 			})
 		}
 	}
-	tracker.serviceWrites = patched
+	tracker.serviceWrites = unseenWrites
 	return jobs, earlier(next, w.expireRewriteRecords(needsWrite, now))
 }
 
@@ -66,7 +66,7 @@ func statusIsCurrent(status snapshot.AddressStatus, addresses, direct []netip.Ad
 	directModeMissing := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
 	// status.Direct lists the addresses with the mode VIP, and Ours is set if headgate wrote the status. LacksModes means that the API
 	// server is too old to store modes.
-	modesFit := status.LacksModes || !directModeMissing && (!status.Ours || len(direct) == len(status.Direct))
+	modesFit := status.LacksModes || !directModeMissing && (!status.WrittenByHeadgate || len(direct) == len(status.Direct))
 	return modesFit && slices.Equal(sortedCopy(addresses), sortedCopy(status.Addresses))
 }
 

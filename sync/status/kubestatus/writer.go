@@ -118,14 +118,14 @@ type Writer struct {
 	// classAddresses is the parsed form of Config.ClassAddresses. It never changes.
 	classAddresses map[string][]networkingv1.IngressLoadBalancerIngress
 
-	mu            sync.Mutex // guards the fields below
-	addresses     []networkingv1.IngressLoadBalancerIngress
-	clearOnStop   bool
-	served        servedHistory // the Ingresses whose status headgate manages
-	trackedEvents *eventTracker
-	problems      map[snapshot.Key]problem.Problem // by Gateway: the failure to write its Service
-	rewrites      map[string]*rewriteRecord        // by the UID of a Service: how often the same status had to be written
-	conflicts     []problem.Problem                // Services whose status another controller keeps overwriting, sorted
+	mu              sync.Mutex // guards the fields below
+	addresses       []networkingv1.IngressLoadBalancerIngress
+	clearOnStop     bool
+	served          servedHistory // the Ingresses whose status headgate manages
+	trackedEvents   *eventTracker
+	gatewayProblems map[snapshot.Key]problem.Problem // by Gateway: the failure to write its Service
+	rewrites        map[string]*rewriteRecord        // by the UID of a Service: how often the same status had to be written
+	conflicts       []problem.Problem                // Services whose status another controller keeps overwriting, sorted
 	// ingressesUpToDate is set while no Ingress needs a write. It avoids comparing all Ingresses after each change of an endpoint.
 	ingressesUpToDate bool
 }
@@ -160,13 +160,13 @@ func New(config Config) (*Writer, error) {
 		wake: make(chan struct{}, 1),
 		// At this rate, the first statuses of 10,000 Ingresses take 200 s. Their traffic does not wait for that, and the load on the API
 		// server stays low.
-		statusLimiter: flowcontrol.NewTokenBucketRateLimiter(50, 100),
-		eventLimiter:  flowcontrol.NewTokenBucketRateLimiter(10, 50),
-		served:        servedHistory{},
-		trackedEvents: newEventTracker(),
-		traffic:       trafficBudget{},
-		problems:      map[snapshot.Key]problem.Problem{},
-		rewrites:      map[string]*rewriteRecord{},
+		statusLimiter:   flowcontrol.NewTokenBucketRateLimiter(50, 100),
+		eventLimiter:    flowcontrol.NewTokenBucketRateLimiter(10, 50),
+		served:          servedHistory{},
+		trackedEvents:   newEventTracker(),
+		traffic:         trafficBudget{},
+		gatewayProblems: map[snapshot.Key]problem.Problem{},
+		rewrites:        map[string]*rewriteRecord{},
 	}
 	w.gateways = newGatewayWriter(w)
 	if w.log == nil {
@@ -229,7 +229,7 @@ func onlyEndpointsChanged(a, b *Desired) bool {
 
 // updateTrackedEvents tracks the problems in d together with those that the Writer has found itself. The caller must hold w.mu.
 func (w *Writer) updateTrackedEvents(d Desired) {
-	d.Problems = slices.AppendSeq(slices.Clip(d.Problems), maps.Values(w.problems))
+	d.Problems = slices.AppendSeq(slices.Clip(d.Problems), maps.Values(w.gatewayProblems))
 	d.Problems = append(d.Problems, w.conflicts...)
 	w.trackedEvents.update(&d, time.Now())
 }
@@ -238,12 +238,12 @@ func (w *Writer) updateTrackedEvents(d Desired) {
 func (w *Writer) setGatewayProblem(gateway snapshot.Key, p problem.Problem) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.problems[gateway] == p {
+	if w.gatewayProblems[gateway] == p {
 		return
 	}
-	w.problems[gateway] = p
+	w.gatewayProblems[gateway] = p
 	if p == (problem.Problem{}) {
-		delete(w.problems, gateway)
+		delete(w.gatewayProblems, gateway)
 	}
 	w.updateTrackedEvents(*w.latest.Load())
 	w.signal()

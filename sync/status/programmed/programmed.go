@@ -39,8 +39,8 @@ type Request struct {
 type Response struct {
 	// Pending, if set, explains why the whole object is not served yet.
 	Pending string `json:"pending,omitempty"`
-	// Closed holds the indexes of the listeners that are not served.
-	Closed []int `json:"closed,omitempty"`
+	// UnservedListeners holds the indexes of the listeners that are not served.
+	UnservedListeners []int `json:"closed,omitempty"`
 }
 
 // WholeObject is passed to PendingReason instead of a listener's index, to ask about the Gateway or ListenerSet itself.
@@ -48,7 +48,7 @@ const WholeObject = -1
 
 // PendingReason explains why the listener with this index is not programmed. It returns "" if the listener is programmed.
 func (a Response) PendingReason(listener int) string {
-	if a.Pending == "" && slices.Contains(a.Closed, listener) {
+	if a.Pending == "" && slices.Contains(a.UnservedListeners, listener) {
 		return "the edge host that holds the address does not serve this listener: see headgate status there"
 	}
 	return a.Pending
@@ -89,7 +89,7 @@ func (h *Host) Query(ctx context.Context, request Request) Response {
 		if response.Pending != "" {
 			return Response{Pending: fmt.Sprintf("edge host %s holds %s: %s", host, request.Address, response.Pending)}
 		}
-		combined.Closed = append(combined.Closed, response.Closed...)
+		combined.UnservedListeners = append(combined.UnservedListeners, response.UnservedListeners...)
 	}
 	return combined
 }
@@ -125,7 +125,7 @@ func (h *Host) localResponse(request Request) (response Response, vips []netip.A
 	}
 	for i, conditions := range p.listeners {
 		if !isProgrammed(conditions) {
-			response.Closed = append(response.Closed, i)
+			response.UnservedListeners = append(response.UnservedListeners, i)
 		}
 	}
 	return response, vips

@@ -40,12 +40,12 @@ type Client struct {
 	sent    *forward.Desired
 	version string
 
-	mu          sync.Mutex       // guards the fields below
-	desired     *forward.Desired // nil before the first Set
-	attemptDone chan struct{}    // closed when the next attempt to send has finished
-	trouble     string           // result of FailureMessage
-	acked       *forward.Desired // the state that the last attempt has delivered; nil if it failed
-	verdicts    map[forward.Key]forward.Verdict
+	mu             sync.Mutex       // guards the fields below
+	desired        *forward.Desired // nil before the first Set
+	attemptDone    chan struct{}    // closed when the next attempt to send has finished
+	failureMessage string           // result of FailureMessage
+	acked          *forward.Desired // the state that the last attempt has delivered; nil if it failed
+	verdicts       map[forward.Key]forward.Verdict
 }
 
 // NewClient returns a client for the VIP process's Unix socket at path.
@@ -66,21 +66,21 @@ func (c *Client) Set(ctx context.Context, d forward.Desired) {
 		return
 	}
 	c.desired = &d
-	tried := c.attemptDone
+	attemptDone := c.attemptDone
 	c.mu.Unlock()
 	wakeup.Send(c.wake)
 	select {
-	case <-tried:
+	case <-attemptDone:
 	case <-ctx.Done():
 	}
 }
 
-// Trouble returns the error message if sending has been failing for more than restartGrace. It returns "" otherwise, and if there are
+// FailureMessage returns the error message if sending has been failing for more than restartGrace. It returns "" otherwise, and if there are
 // no services.
-func (c *Client) Trouble() string {
+func (c *Client) FailureMessage() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.trouble
+	return c.failureMessage
 }
 
 // Needed reports whether any services or addresses are desired, so that the VIP process is required.
@@ -90,9 +90,9 @@ func (c *Client) Needed() bool {
 	return c.desired != nil && !c.desired.Empty()
 }
 
-// Current reports whether the VIP process has acknowledged the desired state. An empty state counts as acknowledged even if that
+// IsAcknowledged reports whether the VIP process has acknowledged the desired state. An empty state counts as acknowledged even if that
 // process is not running.
-func (c *Client) Current() bool {
+func (c *Client) IsAcknowledged() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.acked == c.desired
@@ -110,7 +110,7 @@ func (c *Client) Run(ctx context.Context) error {
 		}
 		c.mu.Lock()
 		desired := c.desired
-		tried := c.attemptDone
+		attemptDone := c.attemptDone
 		c.attemptDone = make(chan struct{})
 		c.mu.Unlock()
 		if desired == nil {
@@ -124,24 +124,24 @@ func (c *Client) Run(ctx context.Context) error {
 		if err == nil || desired.Empty() {
 			lastSuccess = time.Now()
 			acked = desired
-			c.setTrouble("")
+			c.setFailureMessage("")
 		} else if ctx.Err() == nil && time.Since(lastSuccess) > restartGrace {
-			c.setTrouble(err.Error())
+			c.setFailureMessage(err.Error())
 		}
 		c.mu.Lock()
 		c.acked = acked
 		c.mu.Unlock()
-		close(tried)
+		close(attemptDone)
 	}
 }
 
-func (c *Client) setTrouble(trouble string) {
+func (c *Client) setFailureMessage(message string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if trouble != "" && c.trouble == "" {
-		c.log.Error("TCP and UDP services are not updated in the kernel", "err", trouble)
+	if message != "" && c.failureMessage == "" {
+		c.log.Error("TCP and UDP services are not updated in the kernel", "err", message)
 	}
-	c.trouble = trouble
+	c.failureMessage = message
 }
 
 // send delivers the state as a PATCH with the differences. The first time, and after a failure, it sends the whole state as a PUT. An
@@ -160,7 +160,7 @@ func (c *Client) send(ctx context.Context, d *forward.Desired) error {
 		c.version = version
 	}
 	// The response has lines only if the verdicts on direct server return must be updated. Its first line then just says so.
-	if err == nil && len(response) > 0 && response[0].Verdicts {
+	if err == nil && len(response) > 0 && response[0].StartsVerdicts {
 		c.storeVerdicts(response[1:])
 	}
 	return err

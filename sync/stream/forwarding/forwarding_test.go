@@ -56,7 +56,7 @@ func TestClientResendsStateAfterServerRestart(t *testing.T) {
 		p := fakeVIPProcess{make(chan *Server, 1), make(chan forward.Desired, 1)}
 		c := NewClient("", slog.New(slog.DiscardHandler))
 		c.http = &http.Client{Transport: p}
-		p.server <- &Server{Kernel: p, Rest: func() {}}
+		p.server <- &Server{Kernel: p, Yield: func() {}}
 		go func() { _ = c.Run(t.Context()) }()
 		for _, d := range []forward.Desired{desiredWithPorts(1, 2), desiredWithPorts(2, 3)} {
 			if c.Set(t.Context(), d); len(p.applied) != 1 || diffLines(<-p.applied, d) != nil {
@@ -67,15 +67,15 @@ func TestClientResendsStateAfterServerRestart(t *testing.T) {
 		<-p.server
 		p.server <- nil
 		time.Sleep(2 * restartGrace) // on the fake clock
-		if c.Trouble() == "" {
+		if c.FailureMessage() == "" {
 			t.Error("a missing VIP process is not reported")
 		}
 		for range 2 { // the second restart happens between two requests, so no connection fails
 			<-p.server
-			p.server <- &Server{Kernel: p, Rest: func() {}}
+			p.server <- &Server{Kernel: p, Yield: func() {}}
 			got := <-p.applied
-			if synctest.Wait(); diffLines(got, desiredWithPorts(2, 3)) != nil || c.Trouble() != "" {
-				t.Errorf("after a restart: %v, %q", got, c.Trouble())
+			if synctest.Wait(); diffLines(got, desiredWithPorts(2, 3)) != nil || c.FailureMessage() != "" {
+				t.Errorf("after a restart: %v, %q", got, c.FailureMessage())
 			}
 		}
 	})
@@ -84,7 +84,7 @@ func TestClientResendsStateAfterServerRestart(t *testing.T) {
 // Truncated or malformed input must be rejected, both as a request and as the stored file.
 func TestDamagedInputChangesNothing(t *testing.T) {
 	for _, text := range []string{"", "{", `{"address":"192.0.2.1"}`, `{"address":"x"}` + "\n" + `{"end":true}`} {
-		s, w := &Server{File: filepath.Join(t.TempDir(), "services"), Rest: func() {}, Log: slog.New(slog.DiscardHandler)}, httptest.NewRecorder()
+		s, w := &Server{File: filepath.Join(t.TempDir(), "services"), Yield: func() {}, Log: slog.New(slog.DiscardHandler)}, httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest(http.MethodPut, Path, strings.NewReader(text)))
 		if err := os.WriteFile(s.File, []byte(text), 0o600); err != nil || w.Code != http.StatusBadRequest || s.Stored() != nil {
 			t.Errorf("%q: status %d, %v", text, w.Code, err)
@@ -97,14 +97,14 @@ func TestDamagedInputChangesNothing(t *testing.T) {
 func TestIncompletePeeringKeepsTheStoredOne(t *testing.T) {
 	p, known := fakeVIPProcess{applied: make(chan forward.Desired, 1)},
 		bgpconfig.Plan{Peers: []bgpconfig.Peer{{Name: "tor", Password: "sesame"}}}
-	s := &Server{File: filepath.Join(t.TempDir(), "services"), Kernel: p, Rest: func() {}}
+	s := &Server{File: filepath.Join(t.TempDir(), "services"), Kernel: p, Yield: func() {}}
 	if err := s.save(forward.Desired{Peering: known}); err != nil || s.Stored() == nil {
 		t.Fatalf("not stored: %v", err)
 	}
 	// Each step is the configuration that is sent, and the one that must be applied.
 	for _, step := range [][2]bgpconfig.Plan{{{Incomplete: true}, known}, {{}, {}}} {
 		var body strings.Builder
-		_ = writeLines(&body, diffLines(forward.Desired{}, forward.Desired{Peering: step[0]}), s.Rest)
+		_ = writeLines(&body, diffLines(forward.Desired{}, forward.Desired{Peering: step[0]}), s.Yield)
 		s.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodPut, Path, strings.NewReader(body.String())))
 		if got := (<-p.applied).Peering; !got.Equal(step[1]) {
 			t.Errorf("after %+v: %+v", step[0], got)

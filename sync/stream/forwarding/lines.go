@@ -40,8 +40,8 @@ type line struct {
 	Figures forward.Stats `json:"figures,omitzero"` // the counters of Service; only in responses
 	// Verdict says whether Service can use direct server return. It occurs only in responses.
 	Verdict forward.Verdict `json:"verdict,omitzero"`
-	// Verdicts is set on the first line of a response whose other lines are the complete list of verdicts.
-	Verdicts bool `json:"verdicts,omitempty"`
+	// StartsVerdicts is set on the first line of a response whose other lines are the complete list of verdicts.
+	StartsVerdicts bool `json:"verdicts,omitempty"`
 	// End marks the last line. Without it, a truncated message would look valid and would remove services.
 	End bool `json:"end,omitempty"`
 }

@@ -31,9 +31,9 @@ type Kernel interface {
 type Server struct {
 	File   string
 	Kernel Kernel
-	// Rest is called between the steps of long-running work, so that the real-time process can pause.
-	Rest func()
-	Log  *slog.Logger
+	// Yield is called between the steps of long-running work, so that the real-time process can pause.
+	Yield func()
+	Log   *slog.Logger
 
 	mu       sync.Mutex // guards desired, version and verdicts, and serializes changes
 	desired  forward.Desired
@@ -55,7 +55,7 @@ func (s *Server) changes() chan struct{} {
 // Stored returns the services that were saved before this process started, or nil if there are none. A damaged file is logged and
 // moved aside.
 func (s *Server) Stored() *forward.Desired {
-	d, err := statefile.Load(s.File, func(text []byte) (*forward.Desired, error) { return parseStored(text, s.Rest) })
+	d, err := statefile.Load(s.File, func(text []byte) (*forward.Desired, error) { return parseStored(text, s.Yield) })
 	if err != nil {
 		s.Log.Warn("cannot read the stored services; the daemon will send them again", "file", s.File, "err", err)
 	}
@@ -72,7 +72,7 @@ func (s *Server) Stored() *forward.Desired {
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.Method {
 	case http.MethodGet:
-		s.serveFigures(w)
+		s.serveStats(w)
 	case http.MethodPut, http.MethodPatch:
 		s.serveChange(w, r)
 	default:
@@ -80,7 +80,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Server) serveFigures(w http.ResponseWriter) {
+func (s *Server) serveStats(w http.ResponseWriter) {
 	all, err := s.Kernel.Figures()
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
@@ -90,11 +90,11 @@ func (s *Server) serveFigures(w http.ResponseWriter) {
 	for key, f := range all {
 		lines = append(lines, line{Service: &forward.Service{Key: key}, Figures: f})
 	}
-	_ = writeLines(w, lines, s.Rest) // an error only means that the client has disconnected
+	_ = writeLines(w, lines, s.Yield) // an error only means that the client has disconnected
 }
 
 func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
-	lines, err := readLines(r.Body, s.Rest)
+	lines, err := readLines(r.Body, s.Yield)
 	if err != nil {
 		http.Error(w, "invalid list of services: "+err.Error(), http.StatusBadRequest)
 		return
@@ -128,12 +128,12 @@ func (s *Server) serveChange(w http.ResponseWriter, r *http.Request) {
 	// with a PUT.
 	if verdicts := s.Kernel.Verdicts(); r.Method == http.MethodPut || !maps.EqualFunc(verdicts, s.verdicts, forward.Verdict.Equal) {
 		s.verdicts = verdicts
-		response = []line{{Verdicts: true}}
+		response = []line{{StartsVerdicts: true}}
 		for key, v := range verdicts {
 			response = append(response, line{Service: &forward.Service{Key: key}, Verdict: v})
 		}
 	}
-	_ = writeLines(w, response, s.Rest) // an error only means that the client has disconnected
+	_ = writeLines(w, response, s.Yield) // an error only means that the client has disconnected
 }
 
 // Run saves the desired state after each change, and once more when ctx is cancelled. Saving in the background keeps a slow disk from
@@ -177,7 +177,7 @@ func (s *Server) save(d forward.Desired) error {
 		return statefile.Remove(s.File)
 	}
 	var text bytes.Buffer
-	if err := writeLines(&text, diffLines(forward.Desired{}, d), s.Rest); err != nil {
+	if err := writeLines(&text, diffLines(forward.Desired{}, d), s.Yield); err != nil {
 		return err
 	}
 	return statefile.Write(s.File, text.Bytes(), 0o600)

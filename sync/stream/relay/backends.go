@@ -35,7 +35,7 @@ func (s *trafficSplit) findOrNew(id model.UpstreamID) *backend {
 
 // update replaces the backends. It restarts the round robin only if the backends or their weights have changed. maxStickyClients is
 // the number of sticky clients that all backends together may remember.
-func (s *trafficSplit) update(wanted []Backend, maxBound int) {
+func (s *trafficSplit) update(wanted []Backend, maxStickyClients int) {
 	same := slices.EqualFunc(s.backends, wanted, func(b *backend, want Backend) bool {
 		return b.Upstream == want.Upstream && b.Weight == want.Weight
 	})
@@ -48,7 +48,7 @@ func (s *trafficSplit) update(wanted []Backend, maxBound int) {
 		if !same {
 			b.credit = 0
 		}
-		b.balancer.update(want, maxBound/len(wanted))
+		b.balancer.update(want, maxStickyClients/len(wanted))
 		next = append(next, b)
 		s.totalWeight = s.totalWeight + int64(want.Weight)
 		s.sticky = s.sticky || want.Affinity > 0

@@ -41,16 +41,16 @@ type binding struct {
 	Until time.Time      `json:"Until"`
 }
 
-func (b *balancer) update(s Backend, maxBound int) {
+func (b *balancer) update(config Backend, maxBound int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.affinity = s.Affinity
+	b.affinity = config.Affinity
 	b.maxBound = maxBound
 	if b.bound == nil {
 		b.bound = map[netip.Addr]binding{}
 	}
-	b.updatePeers(s.allPeers())
-	b.updateClusters(s.Clusters)
+	b.updatePeers(config.allPeers())
+	b.updateClusters(config.Clusters)
 }
 
 // updatePeers replaces the peers. A peer that stays keeps its round-robin credit and its avoidUntil.

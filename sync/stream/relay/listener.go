@@ -95,9 +95,9 @@ func (r *relay) loopsOf(p port) []*loop {
 func (r *relay) openListener(li *listener) error {
 	if li.fd == noFD {
 		var siblings []int
-		for _, o := range r.listeners {
-			if o.fd != noFD && o.Transport == li.Transport && (o.Address == wildcard(li.Address) || li.Address == wildcard(o.Address)) {
-				siblings = append(siblings, o.fd)
+		for _, other := range r.listeners {
+			if other.fd != noFD && other.Transport == li.Transport && (other.Address == wildcard(li.Address) || li.Address == wildcard(other.Address)) {
+				siblings = append(siblings, other.fd)
 			}
 		}
 		if err := li.bind(siblings); err != nil {

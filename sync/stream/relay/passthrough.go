@@ -61,17 +61,17 @@ func (l *loop) takeOver(fd int, message []byte) bool {
 	line, hello, _ := bytes.Cut(message, []byte("\n"))
 	words := strings.Split(string(line), " ")
 	from, err := unix.Getpeername(fd)
-	f := flow{addrPort(from), localAddress(fd)}
-	s := l.relay.findHandoverService(words[0], f.Local, hello)
+	addresses := flow{addrPort(from), localAddress(fd)}
+	s := l.relay.findHandoverService(words[0], addresses.Local, hello)
 	if err != nil || s == nil {
 		return false
 	}
 	// Use the addresses from nginx's PROXY header only if the socket's peer is a trusted proxy.
-	if fromHeader, err := parseFlow(words[1:]); err == nil && containsAddr(l.relay.trusted, f.Client.Addr()) {
-		f = fromHeader
+	if fromHeader, err := parseFlow(words[1:]); err == nil && containsAddr(l.relay.trusted, addresses.Client.Addr()) {
+		addresses = fromHeader
 	}
 	noDelay(fd)
-	c := newConnection(fd, f, l.now)
+	c := newConnection(fd, addresses, l.now)
 	c.Front.Pending = bytes.Clone(hello)
 	l.startBalanced(func(l *loop) { c.start(l, s) })
 	return true

@@ -85,9 +85,9 @@ func parseV2(b []byte, fallback flow) (flow, []byte, error) {
 	command := b[12]
 	family := b[13] & 0xf0
 	end := fixedHeaderSizeV2 + int(binary.BigEndian.Uint16(b[14:]))
-	size := net.IPv4len
+	ipSize := net.IPv4len
 	if family == familyIPv6 {
-		size = net.IPv6len
+		ipSize = net.IPv6len
 	}
 	switch {
 	case command != commandLocal && command != commandProxy:
@@ -96,13 +96,13 @@ func parseV2(b []byte, fallback flow) (flow, []byte, error) {
 		return fallback, nil, errIncomplete
 	case command == commandLocal || family != familyIPv4 && family != familyIPv6:
 		return fallback, b[end:], nil
-	case end < fixedHeaderSizeV2+2*size+4: // too short for two addresses and two ports
+	case end < fixedHeaderSizeV2+2*ipSize+4: // too short for two addresses and two ports
 		return fallback, nil, errMalformed
 	}
 	// The header has both IP addresses, followed by both ports. i is 0 for the source and 1 for the destination.
 	address := func(i int) netip.AddrPort {
-		ip, _ := netip.AddrFromSlice(b[fixedHeaderSizeV2+i*size:][:size])
-		return netip.AddrPortFrom(ip.Unmap(), binary.BigEndian.Uint16(b[fixedHeaderSizeV2+2*size+2*i:]))
+		ip, _ := netip.AddrFromSlice(b[fixedHeaderSizeV2+i*ipSize:][:ipSize])
+		return netip.AddrPortFrom(ip.Unmap(), binary.BigEndian.Uint16(b[fixedHeaderSizeV2+2*ipSize+2*i:]))
 	}
 	return flow{address(0), address(1)}, b[end:], nil
 }

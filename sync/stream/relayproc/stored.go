@@ -33,8 +33,8 @@ func (k *Supervisor) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
 			exclude(&stream.Backends[j].Peers, stream.Backends[j].Clusters)
 		}
 	}
-	if next := newDesiredTable(table); next.hash != k.want.hash {
-		k.want = next
+	if next := newDesiredTable(table); next.hash != k.desired.hash {
+		k.desired = next
 		wakeup.Send(k.wake)
 	}
 }

@@ -51,7 +51,7 @@ type Supervisor struct {
 
 	mu           sync.Mutex    // guards the next six fields
 	original     *desiredTable // the table from the file, until the first Apply
-	want         *desiredTable
+	desired      *desiredTable
 	streamErrors map[relay.Key]string // why each failing stream is not served
 	failures     int                  // consecutive failed syncs
 	acked        *desiredTable        // the table that the process confirmed in the last sync; nil if that sync failed
@@ -86,10 +86,10 @@ func newDesiredTable(t relay.Table) *desiredTable {
 func New(c Config) *Supervisor {
 	k := &Supervisor{cfg: c, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 	if t, _ := statefile.Read(c.File, statefile.JSON[*relay.Table]); t != nil { // the next Apply replaces a damaged file
-		k.want = newDesiredTable(*t)
-		k.stored = k.want
-		k.original = k.want
-		k.want.fromDisk = true
+		k.desired = newDesiredTable(*t)
+		k.stored = k.desired
+		k.original = k.desired
+		k.desired.fromDisk = true
 	}
 	return k
 }
@@ -107,13 +107,13 @@ func (k *Supervisor) Apply(ctx context.Context, m *model.Model) {
 	k.mu.Lock()
 	k.original = nil
 	// A missing table is treated like one from the file: both are always replaced.
-	before := cmp.Or(k.want, &desiredTable{fromDisk: true})
+	before := cmp.Or(k.desired, &desiredTable{fromDisk: true})
 	addTLS(&t, m, before.Table)
 	if before.fromDisk || !reflect.DeepEqual(before.requested, t) { // cheaper than encoding: unchanged slices compare by pointer
-		k.want = newDesiredTable(t)
+		k.desired = newDesiredTable(t)
 		wakeup.Send(k.wake)
 	}
-	tried := k.want.tried
+	tried := k.desired.tried
 	responsive := k.failures == 0
 	k.mu.Unlock()
 	if responsive {
@@ -142,7 +142,7 @@ func (k *Supervisor) Run(ctx context.Context) error {
 // syncOnce stores the desired table, sends it to the process if necessary, and records the result.
 func (k *Supervisor) syncOnce(ctx context.Context) {
 	k.mu.Lock()
-	want := k.want
+	want := k.desired
 	k.mu.Unlock()
 	if want == nil {
 		return
@@ -259,10 +259,10 @@ type Condition struct {
 func (k *Supervisor) Condition() Condition {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.want == nil {
+	if k.desired == nil {
 		return Condition{Current: true}
 	}
-	return Condition{Needed: !k.want.Empty(), Table: k.want.hash, Current: k.acked == k.want, Err: k.err}
+	return Condition{Needed: !k.desired.Empty(), Table: k.desired.hash, Current: k.acked == k.desired, Err: k.err}
 }
 
 // Problems returns a problem for each stream that this host does not serve.

@@ -27,7 +27,7 @@ func TestReportsProblemsWhenStreamProcessIsDown(t *testing.T) {
 		Services: []*snapshot.Service{{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "db"}, UID: "u"}}},
 	}
 	supervisor := New(config)
-	supervisor.want = newDesiredTable(relay.Table{Streams: []relay.Stream{stream("greedy", maxEntries), stream("shop", 0)}})
+	supervisor.desired = newDesiredTable(relay.Table{Streams: []relay.Stream{stream("greedy", maxEntries), stream("shop", 0)}})
 	for range toleratedFailures {
 		supervisor.syncOnce(t.Context())
 	}
@@ -44,7 +44,7 @@ func TestReportsProblemsWhenStreamProcessIsDown(t *testing.T) {
 	if !strings.Contains(byUID["u"], "does not answer") || !strings.Contains(byUID[""], "namespace greedy have too many") {
 		t.Errorf("problems: %v", byUID)
 	}
-	if stored := New(config).want; stored.hash != supervisor.want.hash || stored.Streams[0].Sources == nil {
+	if stored := New(config).desired; stored.hash != supervisor.desired.hash || stored.Streams[0].Sources == nil {
 		t.Errorf("the next daemon reads %s", stored.encoded)
 	}
 

@@ -24,7 +24,7 @@ func TestTheLastGoodCertificateOutlivesTheDaemon(t *testing.T) {
 			Streams:      []*model.Stream{{ServerName: "db", Listener: "l", Certificates: []model.CertificateID{"shop/db"}}},
 		})
 		supervisor.syncOnce(t.Context())
-		if stored := New(config).want.Certificates; len(stored) != 1 || string(stored["shop/db"].Key) != "key" {
+		if stored := New(config).desired.Certificates; len(stored) != 1 || string(stored["shop/db"].Key) != "key" {
 			t.Errorf("with %+v, the table has %v", certificate, stored)
 		}
 	}

@@ -93,11 +93,11 @@ func encodeExportRequest(resourceAttrs attributes, list []span) message {
 // field returns the encoded value of a field, or nil if the field is missing or the message is malformed.
 func (m message) field(number protowire.Number, wireType protowire.Type) []byte {
 	for {
-		found, kind, n := protowire.ConsumeField(m)
+		fieldNumber, fieldType, n := protowire.ConsumeField(m)
 		if n < 0 {
 			return nil
 		}
-		if found == number && kind == wireType {
+		if fieldNumber == number && fieldType == wireType {
 			return m[protowire.SizeTag(number):n]
 		}
 		m = m[n:]

@@ -151,19 +151,19 @@ func splitUpstreamList(list string) (value func(int) string, n int) {
 func (r *record) attempts() []attempt {
 	peer, n := splitUpstreamList(r.Peers)
 	status, _ := splitUpstreamList(r.Statuses)
-	connect, _ := splitUpstreamList(r.ConnectTimes)
-	header, _ := splitUpstreamList(r.HeaderTimes)
-	took, _ := splitUpstreamList(r.ResponseTimes)
+	connectTime, _ := splitUpstreamList(r.ConnectTimes)
+	headerTime, _ := splitUpstreamList(r.HeaderTimes)
+	responseTime, _ := splitUpstreamList(r.ResponseTimes)
 	attempts := make([]attempt, n)
 	end := r.Micros
 	for i := n - 1; i >= 0; i-- {
-		t := attempt{connected: connect(i) != "-", responded: header(i) != "-", end: end}
+		t := attempt{connected: connectTime(i) != "-", responded: headerTime(i) != "-", end: end}
 		// Every attempt has an endpoint, except a last attempt that the load balancer refused.
 		if i < n-1 || !strings.HasSuffix(r.PeerMark, "-") {
 			t.peer, _ = netip.ParseAddrPort(peer(i)) // fails for the pool's fallback server, which responds with 503
 		}
-		t.status, _ = strconv.Atoi(status(i))         // 0 for "-"
-		seconds, _ := strconv.ParseFloat(took(i), 64) // 0 for "-"
+		t.status, _ = strconv.Atoi(status(i))                 // 0 for "-"
+		seconds, _ := strconv.ParseFloat(responseTime(i), 64) // 0 for "-"
 		micros := int64(seconds * 1e6)
 		t.pickStart, t.begin = end-micros, end-micros
 		if len(r.Picks) == 2*n { // exact times were recorded for every attempt

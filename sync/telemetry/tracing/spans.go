@@ -89,20 +89,20 @@ func (r *record) newSpan(name string, kind uint64, parent []byte, from, to int64
 func (r *record) spans(m *model.Model, operationName string) []span {
 	request := r.requestSpan(m, operationName)
 	spans := []span{request}
-	tries := r.attempts()
+	attempts := r.attempts()
 	reason := "first"   // why the next attempt was made
 	lastClientSpan := 0 // an index into spans, or 0 if there is no client span
-	for i, t := range tries {
+	for i, t := range attempts {
 		pick := r.newSpan("pick", kindInternal, request.id, t.pickStart, t.begin)
 		pick.attributes.addString("headgate.upstream", r.Upstream)
 		pick.attributes.addString("headgate.try.reason", reason)
 		// The load balancer chose no endpoint, so this attempt has only a failed "pick" span.
 		if !t.peer.IsValid() {
-			reason := "retry_refused"
+			errorType := "retry_refused"
 			if i == 0 {
-				reason = "no_peer"
+				errorType = "no_peer"
 			}
-			pick.setError(reason)
+			pick.setError(errorType)
 			spans = append(spans, pick)
 			continue
 		}

@@ -91,12 +91,12 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	// m.now is the time at which the proxy was last polled, and m.err is the error of that poll.
-	last := stepOf(cmp.Or(m.now, time.Now()))
-	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.seconds), Window: ring(m.hour[:]).window(last)}}
+	currentStep := stepOf(cmp.Or(m.now, time.Now()))
+	response := group.Message[statsHeader]{Head: statsHeader{Seconds: max(1, m.seconds), Window: ring(m.hour[:]).window(currentStep)}}
 	if m.err != nil {
 		response.Head.Unavailable = m.err.Error()
 	}
-	for number := max(request.Since, last-hourSteps); number <= last && response.Head.Steps < stepsPerResponse; number++ {
+	for number := max(request.Since, currentStep-hourSteps); number <= currentStep && response.Head.Steps < stepsPerResponse; number++ {
 		if c, found := ring(m.hour[:]).find(number); found {
 			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, step{number, *c}) // cannot fail for a fixed-size type
 			response.Head.Steps++
@@ -107,16 +107,16 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 	response.Head.Failures, headBytes = m.sharedFailures()
 	// Take routes from the two rankings in turn, so that both keep their top entries if the message fills up.
 	for i := range request.Routes {
-		for _, r := range [][]routeCount{busiest.best, failing.best} {
-			if i >= len(r) || slices.Contains(response.Head.Labels, r[i].label) {
+		for _, ranked := range [][]routeCount{busiest.best, failing.best} {
+			if i >= len(ranked) || slices.Contains(response.Head.Labels, ranked[i].label) {
 				continue
 			}
 			// In JSON, a label also needs quotes, a comma, and escapes for up to four newlines.
-			if headBytes += len(r[i].label) + len(`"\n\n\n\n",`); len(response.Body)+headBytes > group.MaxBodyBytes {
+			if headBytes += len(ranked[i].label) + len(`"\n\n\n\n",`); len(response.Body)+headBytes > group.MaxBodyBytes {
 				return response
 			}
-			response.Head.Labels = append(response.Head.Labels, r[i].label)
-			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, ring(m.routes[r[i].label][:]).window(last)) // cannot fail
+			response.Head.Labels = append(response.Head.Labels, ranked[i].label)
+			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, ring(m.routes[ranked[i].label][:]).window(currentStep)) // cannot fail
 		}
 	}
 	return response

@@ -23,7 +23,7 @@ func (o fakeChannel) Members(context.Context) ([]string, error) {
 	return slices.Collect(maps.Keys(o)), nil
 }
 
-func (o fakeChannel) Ask(_ context.Context, host string, text []byte) ([]byte, error) {
+func (o fakeChannel) Call(_ context.Context, host string, text []byte) ([]byte, error) {
 	if o[host] == nil {
 		return nil, gossip.ErrOlderRelease
 	}

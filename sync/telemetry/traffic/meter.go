@@ -121,8 +121,8 @@ func (m *Meter) Add(now time.Time, report []byte) {
 		}
 		ring(steps[:]).getOrReset(number).add(c)
 	})
-	first := time.Unix((int64(currentStep)-windowSteps+1)*stepSeconds, 0)
-	m.seconds = max(1, min(m.now.Sub(first), m.now.Sub(m.began)).Seconds())
+	windowStart := time.Unix((int64(currentStep)-windowSteps+1)*stepSeconds, 0)
+	m.seconds = max(1, min(m.now.Sub(windowStart), m.now.Sub(m.began)).Seconds())
 }
 
 // recordFetchError records that fetching a report from the proxy has failed.

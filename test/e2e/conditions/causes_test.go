@@ -132,14 +132,14 @@ func hostCauses() []cause {
 		{health.ProxyUpdateFailed, noFailure, func(h *host) { // test/integration/proxies causes it with a real nginx
 			h.Conditions = health.List{health.New(health.ProxyUpdateFailed, "the update of libssl has failed")}
 		}},
-		{health.RivalDaemon, statusFails, func(h *host) { h.Rival = "other" }},
+		{health.RivalDaemon, statusFails, func(h *host) { h.RivalDaemon = "other" }},
 		{health.ObjectsTooLarge, statusFails, func(h *host) { h.TooLarge = []string{"host/a"} }},
 		{health.DaemonOutdated, statusFails, func(h *host) { h.BinaryVersion = "v2" }},
 		{health.ProcessOutdated, statusFails, func(h *host) { h.VIPProcess = &admin.Process{Version: "v0"} }},
 		{health.VIPProcessUnreachable, statusAndDoctorFail, func(h *host) { h.VIPProcess = &admin.Process{Error: "stopped"} }},
 		{health.StreamProcessUnreachable, statusAndDoctorFail, func(h *host) { h.StreamProcess = &admin.Process{Error: "stopped"} }},
 		{health.StreamsOutdated, statusFails, func(h *host) { h.Conditions.Add(health.StreamsOutdated, "the table is refused") }},
-		{health.ForwardingOutdated, statusFails, func(h *host) { h.Forwarding = "timeout" }},
+		{health.ForwardingOutdated, statusFails, func(h *host) { h.ForwardingError = "timeout" }},
 		{health.MostNodesLost, statusAndDoctorFail, func(h *host) { h.Reach.Frozen = "3 of 3 nodes are lost" }},
 		{health.ResourceExhausted, statusAndDoctorFail, func(h *host) {
 			h.Resources = []admin.Resource{{Kind: "connections", State: admin.ResourceExhausted}}
@@ -161,7 +161,7 @@ func hostCauses() []cause {
 		{health.SharesOutdated, statusFails, worseThanPartner(served.OutdatedShares)},
 		{health.RoutesMissing, statusFails, worseThanPartner(served.MissingRoutes)},
 		{health.BehindPartner, statusFails, worseThanPartner(served.MissedChanges)},
-		{health.FilesMissing, statusFails, func(h *host) { h.Group.Lacks = []string{"plugin tenant.lua"} }},
+		{health.FilesMissing, statusFails, func(h *host) { h.Group.MissingFiles = []string{"plugin tenant.lua"} }},
 		{health.Unknown, statusFails, func(h *host) {
 			h.VIPProcess = &admin.Process{Version: h.Version, Faults: []string{"from an older daemon"}}
 		}},
@@ -174,13 +174,13 @@ func vipCauses() []cause {
 	return []cause{
 		{health.VIPWithoutOwner, statusAndDoctorFail, func(h *host) {
 			h.vip.VIPs[0].Owner = ""
-			h.vip.VIPs[0].Wants = "waits"
+			h.vip.VIPs[0].Intent = "waits"
 		}},
 		{health.VIPNotRouted, statusAndDoctorFail, func(h *host) { h.vip.VIPs[0].Unrouted = true }},
-		{health.VIPNotEligible, statusFails, func(h *host) { h.vip.VIPs[0].Why = "eth0 is down" }},
+		{health.VIPNotEligible, statusFails, func(h *host) { h.vip.VIPs[0].Obstacle = "eth0 is down" }},
 		{health.VIPReleased, noFailure, func(h *host) {
 			h.vip.VIPs[0].Released = true
-			h.vip.VIPs[0].Why = "it was released"
+			h.vip.VIPs[0].Obstacle = "it was released"
 		}},
 		{health.VIPPending, statusFails, func(h *host) {
 			h.vip.VIPs[0].Owner = ""
@@ -213,7 +213,7 @@ func vipCauses() []cause {
 		{health.ControlPlaneNodeDown, noFailure, func(h *host) {
 			h.vip.ControlPlane = []vipclient.ControlPlaneEndpoint{{Down: true, Detail: "connection refused"}}
 		}},
-		{health.HostGivesWay, noFailure, func(h *host) { h.vip.Lowered = "the daemon has stopped answering" }},
+		{health.HostGivesWay, noFailure, func(h *host) { h.vip.DegradedReason = "the daemon has stopped answering" }},
 		{health.HostDrained, noFailure, func(h *host) { h.vip.Draining = true }},
 	}
 }
@@ -228,7 +228,7 @@ func externalCauses() []cause {
 		{health.MemberLinkFailing, noFailure, func(h *host) {
 			h.vip.Gossip = &gossip.Status{Conditions: []gossip.Condition{{Peer: "edge2", Message: "it has another key"}}}
 		}},
-		{health.NoStandby, noFailure, func(h *host) { h.vip.Lasting = true }},
+		{health.NoStandby, noFailure, func(h *host) { h.vip.HasLongLifetime = true }},
 		{health.HostNameClash, noFailure, func(h *host) { h.vip.Gossip = &gossip.Status{Clash: "another host is called edge1"} }},
 		{health.GroupTooLarge, noFailure, func(h *host) { h.vip.Members = slices.Repeat(h.vip.Members, speaker.MaxHosts) }},
 		{health.HostsDiffer, noFailure, func(h *host) {

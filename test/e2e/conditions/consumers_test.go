@@ -33,7 +33,7 @@ func TestEveryConditionHasACause(t *testing.T) {
 }
 
 func TestEveryConsumerShowsEveryCondition(t *testing.T) {
-	if got := healthyHost().status().Normal(); got.State != health.OK {
+	if got := healthyHost().status().Normalized(); got.State != health.OK {
 		t.Fatalf("the healthy host has the conditions %+v", got.Conditions)
 	}
 	for _, c := range causes() {

@@ -386,11 +386,11 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 		}
 	}
 	for name := range pointers {
-		deletedPointers = append(deletedPointers, luastate.Record{Op: luastate.OpDelete, Key: name})
+		deletedPointers = append(deletedPointers, luastate.Record{Op: luastate.OpDeletePointer, Key: name})
 	}
 	for hash := range bodies {
 		if !used[hash] {
-			droppedBodies = append(droppedBodies, luastate.Record{Op: luastate.OpDrop, Key: hash})
+			droppedBodies = append(droppedBodies, luastate.Record{Op: luastate.OpDeleteBody, Key: hash})
 		}
 	}
 	commit := luastate.Record{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, revision, 10)}

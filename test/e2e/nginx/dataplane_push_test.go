@@ -72,7 +72,7 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 		},
 		{
 			"a delete before the commit", pushHeaders(9, "1", "1/1"),
-			encodeRecords([]luastate.Record{{Op: luastate.OpDelete, Key: "host/a.test"}}), 400, "record",
+			encodeRecords([]luastate.Record{{Op: luastate.OpDeletePointer, Key: "host/a.test"}}), 400, "record",
 		},
 	} {
 		response := p.mustCallControl(http.MethodPut, "/v1/state", c.header, c.body)
@@ -479,7 +479,7 @@ func TestDeletesInALaterPart(t *testing.T) {
 	p.revision++
 	commit := []luastate.Record{{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, p.revision, 10)}}
 	deletes := []luastate.Record{
-		{Op: luastate.OpDelete, Key: "host/"}, {Op: luastate.OpDelete, Key: "host/*.w.test"}, {Op: luastate.OpDelete, Key: "host/h.test"},
+		{Op: luastate.OpDeletePointer, Key: "host/"}, {Op: luastate.OpDeletePointer, Key: "host/*.w.test"}, {Op: luastate.OpDeletePointer, Key: "host/h.test"},
 	}
 	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"),
 		encodeRecords(commit)); response.Status != http.StatusAccepted {

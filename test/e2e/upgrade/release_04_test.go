@@ -45,7 +45,7 @@ func TestRelease04IsServedWithoutADaemon(t *testing.T) {
 
 // samples.Decode fails the test if decoding into the current Go type would lose a field of the file.
 func TestFilesOfRelease04LoseNoField(t *testing.T) {
-	samples.Decode[compose.Kept](t, read(t, release04+"/state/last-good.json"))
+	samples.Decode[compose.PersistentState](t, read(t, release04+"/state/last-good.json"))
 	samples.Decode[[]snapshot.Provider](t, read(t, release04+"/state/providers.json"))
 	samples.Decode[configmap.Kept](t, read(t, release04+"/state/configmap.json"))
 	samples.Decode[relay.Table](t, read(t, release04+"/state/streams.json"))

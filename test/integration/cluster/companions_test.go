@@ -157,7 +157,7 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 
 	// Unneeded ports are removed once the leader knows that its view of the cluster is current.
 	follower.requestCompanion(s.shop, "web")
-	leader.SetCurrent(true)
+	leader.SetUpToDate(true)
 	s.awaitCompanion(t, "v2 8081")
 	leader.requestCompanion(s.shop, "web")
 	s.awaitCompanion(t, "none")

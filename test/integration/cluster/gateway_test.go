@@ -133,7 +133,7 @@ func (g *gatewayFixture) testProgrammedCondition(t *testing.T) {
 		g.manifest("ListenerSet/more", "parentRef: {name: second}, listeners: [{name: c, port: 83, protocol: HTTP}]"))
 	g.awaitJSONPath(t, gateway, "{.status.addresses[*].value} "+programmedReasons, "192.0.2.10 Pending: Pending Pending")
 	g.patch(t, gateway, "{op: add, path: /status/conditions/0, value: "+otherControllersCondition+"}", "status")
-	g.servingState.Store(&programmed.Response{Closed: []int{1}}) // only the second listener is not served
+	g.servingState.Store(&programmed.Response{UnservedListeners: []int{1}}) // only the second listener is not served
 	g.awaitJSONPath(t, gateway, programmedReasons, "Programmed: Programmed Pending")
 	g.servingState.Store(&programmed.Response{})
 	g.awaitJSONPath(t, gateway, "{.status.conditions[0].reason} "+programmedReasons, "Seen Programmed: Programmed Programmed")

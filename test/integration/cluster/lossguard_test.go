@@ -19,7 +19,7 @@ func startLossGuard(t *testing.T, source *kubewatch.Source) (*lossguard.Guard, *
 	t.Helper()
 	logs := &product.Log{}
 	guard := lossguard.New(lossguard.Config{
-		Source: source, Health: func() lossguard.SourceHealth { return assemble.ClusterSigns(source.Health()) }, Relist: source.Relist,
+		Source: source, Health: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(source.Health()) }, Relist: source.Relist,
 		Logger: newTestLogger(t, logs),
 	})
 	runInBackground(t, guard.Run)
@@ -111,7 +111,7 @@ func relistReadsEverythingOnceMore(t *testing.T, cluster *apiserver.Cluster) {
 		}
 		return nil
 	})
-	if h := source.Health(); h.Troubled != healthBefore.Troubled {
+	if h := source.Health(); h.LastFault != healthBefore.LastFault {
 		t.Errorf("a requested relist marked the connection as unstable: %+v", h)
 	}
 	if after := awaitFirstSnapshot(t, source); findIngress(after, shop, "a") != findIngress(before, shop, "a") {

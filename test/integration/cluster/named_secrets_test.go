@@ -86,7 +86,7 @@ func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 		source.Want(wanted) // the daemon also repeats its request after each build
 		return hasSecrets("peers Opaque four", tlsSecret)(s)
 	})
-	if h := source.Health(); !h.Troubled.IsZero() || len(h.Forbidden) > 0 {
+	if h := source.Health(); !h.LastFault.IsZero() || len(h.Forbidden) > 0 {
 		t.Errorf("reading Secrets by name is taken for trouble: %+v", h)
 	}
 

@@ -119,7 +119,7 @@ func (g *gateway) explain(ctx context.Context, r request) (explain.Explanation, 
 	}
 	_, port, _ := net.SplitHostPort(address)
 	var e explain.Explanation
-	question := explain.Question{
+	question := explain.Query{
 		URL: scheme + "://" + r.sni + ":" + port, Method: r.method, Target: r.target, Client: "127.0.0.1",
 		Header: append(r.header, "Connection: close"),
 	}

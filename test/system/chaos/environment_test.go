@@ -208,7 +208,7 @@ func (w *environment) awaitStateLogInSync() {
 		}
 		log, recovery := statelog.Open(statelog.Config{Path: copyPath})
 		defer func() { _ = log.Close() }()
-		if recovery.CutBytes > 0 || recovery.Refused != nil {
+		if recovery.CutBytes > 0 || recovery.FormatErr != nil {
 			return fmt.Errorf("the state log is damaged: %+v", recovery)
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)

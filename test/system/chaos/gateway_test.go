@@ -66,7 +66,7 @@ func (g *gateway) startDaemon() {
 // isHealthy reports whether the daemon has read all objects and has no error, and whether both nginx and the state log on disk have
 // the latest revision of the configuration.
 func isHealthy(s admin.Status) bool {
-	return s.Ready && s.Source.Synced && s.Source.Healthy && !s.LastKnownGood && s.Error == "" && s.Rival == "" &&
+	return s.Ready && s.Source.Synced && s.Source.Healthy && !s.LastKnownGood && s.Error == "" && s.RivalDaemon == "" &&
 		s.Proxy.Reachable && s.StateLog.Error == "" && s.Revision.Desired == s.Revision.Applied && s.StateLog.Revision == s.Revision.Applied
 }
 

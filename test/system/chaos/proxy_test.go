@@ -250,7 +250,7 @@ func testTwoDaemons(env *environment) {
 	logOffset := env.logOffset()
 	p := env.beginPush("rival")
 	env.applyChange()
-	env.Await(env.t, "the rival is shown", func(s admin.Status) bool { return s.Rival == "rival" })
+	env.Await(env.t, "the rival is shown", func(s admin.Status) bool { return s.RivalDaemon == "rival" })
 	env.awaitLog(logOffset, "another daemon pushes to this proxy")
 	_ = p.Close()
 	env.awaitChangeServed()
@@ -265,10 +265,10 @@ func testTwoDaemons(env *environment) {
 	next := state.Revision + 1
 	_, err = rival.Push(ctx, luapush.Push{Base: state.Revision, Revision: next, Records: []luastate.Record{
 		{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, next, 10)},
-		{Op: luastate.OpDelete, Key: "host/" + env.lastChangeHost()},
+		{Op: luastate.OpDeletePointer, Key: "host/" + env.lastChangeHost()},
 	}})
 	product.Must(env.t, err)
-	env.Await(env.t, "the usurper is shown", func(s admin.Status) bool { return s.Rival == "usurper" })
+	env.Await(env.t, "the usurper is shown", func(s admin.Status) bool { return s.RivalDaemon == "usurper" })
 	env.awaitChangeServed()
 	clients.stopAndCheck()
 	env.Await(env.t, "the other sender is no longer reported", isHealthy)

@@ -76,7 +76,7 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 	awaitStatus("dns", "10.50.0.102 Proxy, fd00:50::200 Proxy") // 10.50.0.101 is skipped: it is the edge host's own address
 	for name, writtenByHeadgate := range map[string]bool{"dns": true, "theirs": false} {
 		service, err := services.Get(t.Context(), name, metav1.GetOptions{})
-		if err != nil || snapshot.FromService(service).LoadBalancer.Status.Ours != writtenByHeadgate {
+		if err != nil || snapshot.FromService(service).LoadBalancer.Status.WrittenByHeadgate != writtenByHeadgate {
 			t.Errorf("the author of the status of %s is mistaken: %v, %v", name, service.ManagedFields, err)
 		}
 	}

@@ -112,7 +112,7 @@ func TestPackets(t *testing.T) {
 		add chain inet ring late { type filter hook prerouting priority %d; }
 		add rule inet ring early tcp dport %d tcp flags & syn == 0 meta mark set %d; add rule inet ring late tcp dport %[3]d drop'
 		nft 'flush map ip %[5]s tcp/%[6]s/%[3]d/flows; flush map ip6 %[5]s tcp/%[7]s/%[3]d/flows'`,
-		ring.Priority, ring.LatePriority, servicePort, ring.Unsorted, nat.TableName, serviceIPv4,
+		ring.Priority, ring.LatePriority, servicePort, ring.Unclassified, nat.TableName, serviceIPv4,
 		strings.ReplaceAll(serviceIPv6.String(), ":", "_"))
 	requireFlowsIntact(t, "the flow table is empty", hashedFlows)
 	shell(t, edge, "nft delete table inet ring")

@@ -254,7 +254,7 @@ func testTwoStaleHosts(p *pair) {
 	p.a.Stop() // the lab has no nodes, so the test takes the daemon's place and reports them as lost
 	daemon := noderoutes.NewClient(vipSocket(p.a), func() {}, slog.New(slog.DiscardHandler))
 	go func() { _ = daemon.Run(p.t.Context()) }()
-	daemon.Set(reach.Desired{LowerPriority: "2 of 3 nodes do not answer"})
+	daemon.Set(reach.Desired{LowerPriorityReason: "2 of 3 nodes do not answer"})
 	p.awaitFact(p.a, grade.Network)
 	p.requireOwnerStays(p.a, "new")
 }

@@ -92,7 +92,7 @@ func TestLossDuplicatesAndDelayAreTolerated(t *testing.T) {
 	faultySwitch.Set(ends[1], ends[0], fault)
 	begun := time.Now()
 	netns.Eventually(t, waitTimeout, "three seconds pass, and duplicates are seen", func() bool {
-		return a.status(t).Status[0].Detectors[2].Old > 3 && time.Since(begun) > 3*time.Second
+		return a.status(t).Status[0].Detectors[2].StalePackets > 3 && time.Since(begun) > 3*time.Second
 	})
 	for _, h := range hosts {
 		if unexpected := h.eventsOfKind("silent", "crashed", "left", "clash"); len(unexpected) > 0 {
@@ -273,7 +273,7 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 		now := a.status(t)
 		replaysCounted := now.Status[0].Detectors[2].Unproven >= before.Status[0].Detectors[2].Unproven+20
 		forgeriesCounted := slices.ContainsFunc(now.Strangers, func(s heartbeat.RejectedSender) bool {
-			return s.Detector == "link:eth0" && s.From == mac.String() && s.Claims == "b" && s.Count >= 20
+			return s.Detector == "link:eth0" && s.From == mac.String() && s.ClaimedHost == "b" && s.Count >= 20
 		})
 		return replaysCounted && forgeriesCounted
 	})

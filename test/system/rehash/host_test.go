@@ -90,7 +90,7 @@ func (p *hostProcess) run(ctx context.Context) {
 	copier := conntracksync.New(conntracksync.Config{
 		Listen: listen, Edge: p, Host: p.Name, Yield: func() {}, Log: log,
 		Spread: func(a netip.Addr) bool { return slices.Contains(p.Shared, a) },
-		Home:   func(port uint16) string { return p.shares.Load().Home(port) },
+		Home:   func(port uint16) string { return p.shares.Load().HostOfPort(port) },
 	})
 	tunnel := drain.NewTunnel(drain.TunnelConfig{Host: p.Name, Listen: listen, Log: log, OnRingChange: func(s drain.Shares) {
 		p.shares.Store(&s)

@@ -217,7 +217,7 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 				for field, timestamp := range map[string]time.Time{
 					"the start": status.Started, "the VIP's state": status.VIPs[0].Since, "the peer's": status.Members[0].Since,
 					"the last transition":    status.Recent[len(status.Recent)-1].At,
-					"the detector's verdict": status.Detectors[0].Since, "the last heartbeat": status.Detectors[0].Detectors[0].Heard,
+					"the detector's verdict": status.Detectors[0].Since, "the last heartbeat": status.Detectors[0].Detectors[0].LastReceived,
 				} {
 					if age := status.Time.Sub(timestamp); age < 0 || age > 10*time.Minute {
 						t.Errorf("%s reports an age of %s for %s", h.Name, age, field)

@@ -226,7 +226,7 @@ func testForgedHeartbeats(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 	lab.assertTakeovers(t, "heartbeats are replayed", 1)
-	if len(other.Status(t).Strangers) == 0 {
+	if len(other.Status(t).RejectedSenders) == 0 {
 		t.Error("the status lists no rejected sender, so the forged frames were not seen")
 	}
 	owner.StartProxy(t)

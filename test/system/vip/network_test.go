@@ -133,7 +133,7 @@ func testFrameLossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
 	lab.assertTakeoversWithoutOverlap(t, "a fifth is lost and a fifth comes twice", 0)
 	duplicates := uint64(0)
 	for _, d := range other.Status(t).Detectors[0].Detectors {
-		duplicates += d.Old
+		duplicates += d.StalePackets
 	}
 	if duplicates == 0 {
 		t.Error("no duplicate was seen: the fault took no effect")
@@ -243,7 +243,7 @@ func testNoHostHasAddressInSubnet(t *testing.T, proxy *viplab.Proxy) {
 	}
 	for _, h := range lab.Hosts {
 		netns.Eventually(t, viplab.WaitTimeout, h.Name+" says why it does not take the VIP", func() bool {
-			firstError := h.Status(t).VIPs[0].Why
+			firstError := h.Status(t).VIPs[0].Obstacle
 			return strings.Contains(firstError, "neither an IPv4 address of its own nor a route") &&
 				strings.Contains(firstError, viplab.Web4().String()+"/24")
 		})

@@ -28,14 +28,14 @@ func testVIPLeavesHostWithoutNodes(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
 	owner := lab.AwaitSettled(t)
 	daemon := fakeDaemon(t, owner)
-	daemon.Set(reach.Desired{LowerPriority: "3 of 3 nodes do not answer"})
+	daemon.Set(reach.Desired{LowerPriorityReason: "3 of 3 nodes do not answer"})
 	lab.awaitSoleOwner(t, lab.Other(owner), "priority lowered")
 	lab.assertNoRequestFailed(t, "priority lowered")
 	if out, err := owner.Command(t, "vip", "status"); err == nil || !strings.Contains(out, "most nodes cannot be reached (3 of 3 nodes") {
 		t.Errorf("vip status: %v\n%s", err, out)
 	}
 	daemon.Set(reach.Desired{})
-	netns.Eventually(t, viplab.WaitTimeout, "the host has its normal priority again", func() bool { return owner.Status(t).Lowered == "" })
+	netns.Eventually(t, viplab.WaitTimeout, "the host has its normal priority again", func() bool { return owner.Status(t).DegradedReason == "" })
 }
 
 // The host that holds the VIP replaces 1,000 routes five times. That work must not stall the process, move the VIP or fail a request.

@@ -126,7 +126,7 @@ func testHandoverOverSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 		return heard.VerdictName == heartbeat.Up.String() &&
 			slices.ContainsFunc(heard.Detectors, func(d heartbeat.DetectorStatus) bool { return d.Lost })
 	})
-	fakeDaemon(t, a).Set(reach.Desired{LowerPriority: "3 of 3 nodes do not answer"})
+	fakeDaemon(t, a).Set(reach.Desired{LowerPriorityReason: "3 of 3 nodes do not answer"})
 	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool {
 		return hasAddress(t, b, public4(25)) && !hasAddress(t, a, public4(25))
 	})

@@ -46,25 +46,25 @@ type attacher struct {
 // Attach replaces the served version and the newest version of an object by copies that have their policies applied. The two versions
 // differ while the newest one is invalid.
 func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
-	var keys []snapshot.Key
-	same := entry.Served == entry.Newest
+	var policyKeys []snapshot.Key
+	servesNewest := entry.Served == entry.Newest
 	if served := st.attachToVersion(entry.Served); served != nil {
 		entry.Served = served.version
-		keys = served.referencedPolicies
+		policyKeys = served.referencedPolicies
 		problems = served.problems
 		// Derived is set for Gateway API objects. An Ingress is closed as a whole, because all its paths have the same policies.
 		if !entry.Served.Derived {
 			entry.Closed = cmp.Or(entry.Closed, served.closedReason)
 		}
 	}
-	if same {
+	if servesNewest {
 		entry.Newest = entry.Served
 	} else if newest := st.attachToVersion(entry.Newest); newest != nil {
 		entry.Newest = newest.version
-		keys = append(keys, newest.referencedPolicies...)
+		policyKeys = append(policyKeys, newest.referencedPolicies...)
 	}
-	if keys != nil {
-		st.SetUsedPolicies(entry, collection.SortedUnique(keys, snapshot.Key.Compare))
+	if policyKeys != nil {
+		st.SetUsedPolicies(entry, collection.SortedUnique(policyKeys, snapshot.Key.Compare))
 	}
 	return problems
 }
@@ -87,11 +87,11 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 	a := &attacher{Stage: st, version: v, defaults: defaults, pathCache: map[[2]any][]claim.Path{}, filterCache: map[[2]any]*claim.Filters{}}
 	a.backendPolicies = backendPolicies
 	// Work on a copy of the claim, which lists the hosts, paths and streams that the object asks for.
-	c := *v.Claim
-	c.Hosts = slices.Clone(v.Hosts)
-	c.Streams = slices.Clone(v.Streams)
-	for i := range c.Hosts {
-		host := &c.Hosts[i]
+	claimCopy := *v.Claim
+	claimCopy.Hosts = slices.Clone(v.Hosts)
+	claimCopy.Streams = slices.Clone(v.Streams)
+	for i := range claimCopy.Hosts {
+		host := &claimCopy.Hosts[i]
 		host.Paths = a.attachToPaths(host.Paths, host.Policies)
 		if host.Fallback != nil {
 			host.Fallback = &a.attachToPaths([]claim.Path{*host.Fallback}, host.Policies)[0]
@@ -104,16 +104,16 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 		}
 	}
 	if !v.HasRules() {
-		c.Hosts = a.restrictIngress(c.Hosts)
+		claimCopy.Hosts = a.restrictIngress(claimCopy.Hosts)
 	}
-	for i := range c.Streams {
-		a.attachToStream(&c.Streams[i])
+	for i := range claimCopy.Streams {
+		a.attachToStream(&claimCopy.Streams[i])
 	}
 	if len(v.Hosts)+len(v.Streams) == 0 { // A Gateway has no paths, but its own broken references must be reported.
 		a.combinePolicies(v.Policies)
 	}
 	a.version = &versions.Version{
-		Claim: &c, Regexes: v.Regexes, ImplicitRegexes: v.ImplicitRegexes,
+		Claim: &claimCopy, Regexes: v.Regexes, ImplicitRegexes: v.ImplicitRegexes,
 		Written: original, PolicyGuards: a.guards, Delegators: a.delegatingPolicies, NoSolvers: a.noSolvers,
 	}
 	slices.SortFunc(a.problems, problem.Compare)
@@ -175,22 +175,22 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 		if a.needsNoPolicy(ref) {
 			continue
 		}
-		p, why := a.lookUpPolicy(ref)
+		policy, closedReason := a.lookUpPolicy(ref)
 		// Mentions has one entry per reference, whereas Policies and Names have one per policy.
 		out.Mentions = append(out.Mentions, ref.String())
 		firstReference := !slices.Contains(out.Policies, ref.Key)
 		// Guards is a fingerprint of the policies that restrict access. An unusable (nil) policy is included, because it might do so.
-		if firstReference && (p == nil || p.status.Served.HasChecks()) {
-			out.Guards += protection.Entry(ref.String(), p.strength())
+		if firstReference && (policy == nil || policy.status.Served.HasChecks()) {
+			out.Guards += protection.Entry(ref.String(), policy.strength())
 		}
 		// Do not list a reference that is malformed or names no policy.
 		if firstReference && ref.Invalid == "" && ref.Name != "" {
 			out.Policies = append(out.Policies, ref.Key)
 			out.Names = append(out.Names, ref.String())
 		}
-		out.Closed = cmp.Or(out.Closed, why)
-		if p != nil {
-			attached := edgepolicy.AttachedBy(ref, p.blocks)
+		out.Closed = cmp.Or(out.Closed, closedReason)
+		if policy != nil {
+			attached := edgepolicy.AttachedBy(ref, policy.blocks)
 			blocks = blocks.Add(slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.Check && !firstReference }))
 		}
 	}
@@ -293,22 +293,22 @@ func (a *attacher) outcome() problem.Outcome {
 // applied. The checks need HTTP requests, so they cannot be enforced on a stream.
 func (a *attacher) attachToStream(s *claim.Stream) {
 	// A TLSRoute is also refused if its hostname is not delegated to its namespace.
-	why := a.restrictStream(s)
+	refusalReason := a.restrictStream(s)
 	for _, ref := range slices.Concat(a.defaults, s.Policies, a.version.Policies, a.policiesOfStream(s)) {
 		if a.needsNoPolicy(ref) {
 			continue
 		}
-		p, closed := a.lookUpPolicy(ref)
+		p, policyReason := a.lookUpPolicy(ref)
 		if p != nil && p.status.Served.HasChecks() {
-			closed = fmt.Sprintf("EdgePolicy %s checks requests, and the gateway sees none of a %s", ref.Key, a.version.Kind)
-			a.reportProblem(ref, problem.ClosedForProtection, closed+"; write an HTTPRoute, or use a Gateway and a namespace without that policy")
+			policyReason = fmt.Sprintf("EdgePolicy %s checks requests, and the gateway sees none of a %s", ref.Key, a.version.Kind)
+			a.reportProblem(ref, problem.ClosedForProtection, policyReason+"; write an HTTPRoute, or use a Gateway and a namespace without that policy")
 		}
-		why = cmp.Or(why, closed)
+		refusalReason = cmp.Or(refusalReason, policyReason)
 	}
-	if why != "" {
+	if refusalReason != "" {
 		s.Backends = slices.Clone(s.Backends)
 		for i := range s.Backends {
-			s.Backends[i].Invalid = why
+			s.Backends[i].Invalid = refusalReason
 		}
 	}
 }

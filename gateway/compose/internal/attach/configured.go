@@ -38,8 +38,8 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 		}
 	}
 	// mismatches caches the result of verifying each set of confirmed fingerprints. Drop the cache if any result is out of date.
-	for confirmed, before := range st.policies.mismatches {
-		if objects.Verify(confirmed) != before {
+	for fingerprints, cachedResult := range st.policies.mismatches {
+		if objects.Verify(fingerprints) != cachedResult {
 			st.policies.mismatches = nil
 			st.reevaluateAllObjects()
 			return

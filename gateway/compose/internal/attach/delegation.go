@@ -49,16 +49,16 @@ func (a *attacher) restrictRules(host *claim.Host) {
 		return
 	}
 	// Hosts with the same paths and the same delegations share the result.
-	var entries strings.Builder
+	var delegationsKey strings.Builder
 	for _, d := range delegations {
-		entries.WriteString(d.Policy.String() + " " + d.Host + " ")
+		delegationsKey.WriteString(d.Policy.String() + " " + d.Host + " ")
 	}
-	key := [2]any{sliceIdentity(host.Paths), entries.String()}
+	key := [2]any{sliceIdentity(host.Paths), delegationsKey.String()}
 	if a.pathCache[key] == nil {
 		paths := slices.Clone(host.Paths)
 		for i := range paths {
-			if delegation, path := protection.FindDenial(delegations, namespace, protection.ExtentOf(&paths[i].Match)); path != "" {
-				a.refuseMatch(&paths[i], delegation, path, host.Name)
+			if delegation, deniedPath := protection.FindDenial(delegations, namespace, protection.ExtentOf(&paths[i].Match)); deniedPath != "" {
+				a.refuseMatch(&paths[i], delegation, deniedPath, host.Name)
 			} else {
 				a.excludeDelegatedSubpaths(&paths[i], delegations)
 			}
@@ -69,7 +69,7 @@ func (a *attacher) restrictRules(host *claim.Host) {
 }
 
 // maxExcludedPrefixBytes limits the excluded prefixes of a rule, so that the rule fits into one record of the proxy's state.
-const maxYieldsBytes = 128 << 10
+const maxExcludedPrefixBytes = 128 << 10
 
 // excludeDelegatedSubpaths records which paths below a prefix belong to other namespaces. Gateway API ranks hostnames above paths, so
 // without this the owner of "/" on shop.example.com would take the requests for /pay from a route for *.example.com.
@@ -77,20 +77,20 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 	if p.Exact || p.Regex {
 		return
 	}
-	var inner model.Prefixes
+	var excludedPrefixes model.Prefixes
 	for _, d := range delegations {
-		inner = append(inner, d.ForbiddenPrefixesBelow(a.version.Meta.Namespace, p.Value)...)
+		excludedPrefixes = append(excludedPrefixes, d.ForbiddenPrefixesBelow(a.version.Meta.Namespace, p.Value)...)
 	}
-	inner = collection.SortedUnique(inner, strings.Compare)
+	excludedPrefixes = collection.SortedUnique(excludedPrefixes, strings.Compare)
 	switch {
-	case inner.Size() > maxYieldsBytes:
+	case excludedPrefixes.Size() > maxExcludedPrefixBytes:
 		// Setting this reason marks the match as invalid. An earlier reason is kept.
 		p.Unreadable = cmp.Or(p.Unreadable, "the prefix encloses too many paths that are delegated to other namespaces")
 		tooWide := a.version.Problem(a.version.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
 			p.Unreadable+"; write a longer prefix, or an exact host name")
 		a.problems = append(a.problems, tooWide.Until(problem.RequestsFail))
-	case len(inner) > 0:
-		p.Yields = &inner // The match leaves the requests for these prefixes to other routes.
+	case len(excludedPrefixes) > 0:
+		p.DelegatedPrefixes = &excludedPrefixes // The match leaves the requests for these prefixes to other routes.
 	}
 }
 
@@ -130,7 +130,7 @@ func (a *attacher) restrictIngress(hosts []claim.Host) []claim.Host {
 	if a.delegatingPolicies == nil {
 		return hosts
 	}
-	refused := func(name model.HostName) bool {
+	reportIfDenied := func(name model.HostName) bool {
 		why := protection.WhyHostDenied(a.delegatingPolicies, a.version.Meta.Namespace, name)
 		if why != "" {
 			a.problems = append(a.problems, NeedsWholeHost(a.version, why, name))
@@ -138,9 +138,9 @@ func (a *attacher) restrictIngress(hosts []claim.Host) []claim.Host {
 		return why != ""
 	}
 	for i := range hosts {
-		hosts[i].Aliases = slices.DeleteFunc(slices.Clone(hosts[i].Aliases), func(alias claim.Alias) bool { return refused(alias.Name) })
+		hosts[i].Aliases = slices.DeleteFunc(slices.Clone(hosts[i].Aliases), func(alias claim.Alias) bool { return reportIfDenied(alias.Name) })
 	}
-	return slices.DeleteFunc(hosts, func(host claim.Host) bool { return refused(host.Name) })
+	return slices.DeleteFunc(hosts, func(host claim.Host) bool { return reportIfDenied(host.Name) })
 }
 
 // NeedsWholeHost returns the problem for an Ingress whose namespace may not serve every path of a host.
@@ -179,9 +179,9 @@ func (st *Stage) WithheldFrom(ingress, route *versions.Version, host model.HostK
 func (a *attacher) restrictStream(s *claim.Stream) string {
 	policies := a.findDelegatingPolicies(s.Policies)
 	for _, name := range s.ServerNames {
-		if delegation, path := protection.FindDenial(protection.DelegationsOn(policies, urlmatch.HostOfServerName(name)),
-			a.version.Meta.Namespace, edgepolicy.WholeHost()); path != "" {
-			why := delegation.Refusal(a.version.Meta.Namespace, path)
+		if delegation, deniedPath := protection.FindDenial(protection.DelegationsOn(policies, urlmatch.HostOfServerName(name)),
+			a.version.Meta.Namespace, edgepolicy.WholeHost()); deniedPath != "" {
+			why := delegation.Refusal(a.version.Meta.Namespace, deniedPath)
 			a.problems = append(a.problems, a.version.Problem(filter.Either(name == model.AnyServerName, "spec", "spec.hostnames"),
 				problem.PathNotDelegated, fmt.Sprintf(
 					"%s, and a %s needs the whole host; write an HTTPRoute, or another host name; until then connections are refused",

@@ -52,14 +52,14 @@ func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 			if policy == nil || policy.status.Served == nil { // The policy is missing or unusable.
 				continue
 			}
-			for _, shared := range policy.providers {
-				page, isLogin := loginPageOf(shared.Value.(provider.Provider))
+			for _, identityProvider := range policy.providers {
+				page, isLogin := loginPageOf(identityProvider.Value.(provider.Provider))
 				if !isLogin || page.Server.Host != string(host.Name) {
 					continue
 				}
-				target, _, _ := strings.Cut(page.Target, "?")
+				loginPath, _, _ := strings.Cut(page.Target, "?")
 				// There is a loop if this path is the one that serves the login page, and the policy's "except" list does not exempt the page.
-				if bestMatch(host.Paths, target) == path && !policy.status.Served.Exempts(target) {
+				if bestMatch(host.Paths, loginPath) == path && !policy.status.Served.Exempts(loginPath) {
 					a.problems = append(a.problems, a.version.Warning(a.version.Object.PathFields(path.Position).Whole, problem.DoubtfulInput, fmt.Sprintf(
 						"EdgePolicy %s sends users to %s to log in, and requires a login there too, so nobody can log in; "+
 							"remove the policy from this object, or add {host: %[2]s} to its except", key, host.Name)))

@@ -121,41 +121,41 @@ func (st *Stage) Resolve() {
 			}
 		})
 	}
-	var namespaces map[string]struct{}
+	var changedNamespaces map[string]struct{}
 	for key := range st.Inputs.DirtyPolicies {
-		collection.Store(&namespaces, key.Namespace, struct{}{})
-		last := st.policies.byKey[key]
+		collection.Store(&changedNamespaces, key.Namespace, struct{}{})
+		previous := st.policies.byKey[key]
 		unit := core.PolicyUnit(key)
-		next, problems := st.resolvePolicy(key, last)
+		next, problems := st.resolvePolicy(key, previous)
 		st.setTargets(key, next)
 		st.setLoginDomains(key, next)
 		// Register the new dependencies before releasing the old ones, so that the reference counts of unchanged ones never drop to zero.
-		var out *routing.Output
+		var dependencies *routing.Output
 		delete(st.policies.byKey, key)
 		if next != nil {
-			out = next.out
+			dependencies = next.out
 			collection.Store(&st.policies.byKey, key, next)
-			st.routing.Use(unit, out)
+			st.routing.Use(unit, dependencies)
 			st.providers.Use(next.providers)
 		}
-		if last != nil {
-			st.routing.Release(unit, last.out, out)
-			st.providers.Release(last.providers)
+		if previous != nil {
+			st.routing.Release(unit, previous.out, dependencies)
+			st.providers.Release(previous.providers)
 		}
-		if !next.hasSameEffect(last) {
+		if !next.hasSameEffect(previous) {
 			maps.Copy(st.Inputs.DirtyEntries, st.policies.users[key])
 		}
 		collection.Store(&st.policies.stale, key, struct{}{})
 		st.AllProblems.Set("policy", key.String(), problems)
 	}
 	st.Inputs.DirtyPolicies = nil
-	for namespace := range namespaces {
+	for namespace := range changedNamespaces {
 		st.enforceMemoryQuota(namespace)
 	}
 }
 
 // resolvePolicy parses a policy, chooses the version to serve, and resolves its references. It returns nil if the policy does not exist.
-func (st *Stage) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolvedPolicy, []problem.Problem) {
+func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*resolvedPolicy, []problem.Problem) {
 	list := st.Inputs.Last.EdgePolicies
 	at, found := slices.BinarySearchFunc(list, key, (*snapshot.EdgePolicy).Compare)
 	if !found {
@@ -163,12 +163,12 @@ func (st *Stage) resolvePolicy(key snapshot.Key, last *resolvedPolicy) (*resolve
 		return nil, nil
 	}
 	p := &resolvedPolicy{status: edgepolicy.Status{Object: list[at]}}
-	if last != nil {
-		p.quotaProblem = last.quotaProblem // enforceMemoryQuota updates this later.
+	if previous != nil {
+		p.quotaProblem = previous.quotaProblem // enforceMemoryQuota updates this later.
 	}
 	// Parse the object only if it has changed.
-	if last != nil && last.newest.EdgePolicy == list[at] {
-		p.newest = last.newest
+	if previous != nil && previous.newest.EdgePolicy == list[at] {
+		p.newest = previous.newest
 	} else {
 		p.newest = edgepolicy.Read(list[at], all.Kinds())
 	}
@@ -219,27 +219,27 @@ func resolveBlocks(builder *routing.Builder, p *resolvedPolicy) {
 	for _, networks := range p.status.Served.ExemptNetworks {
 		env.ShareClients(networks)
 	}
-	closed := false
+	checkFailed := false
 	for _, block := range p.status.Served.Blocks {
-		reported := len(builder.Problems)
+		firstNewProblem := len(builder.Problems)
 		filters, err := resolveFilters(env, block.Filters)
 		if err == nil {
 			p.blocks = append(p.blocks, edgepolicy.Block{Name: block.Name, Check: block.Check, Filters: filters})
 			continue
 		}
 		// Report the error, unless the filter has already reported one itself.
-		if firstError(builder.Problems[reported:]).Reason == "" {
+		if firstError(builder.Problems[firstNewProblem:]).Reason == "" {
 			builder.Problems = append(builder.Problems, v.Problem("spec."+block.Name, problem.InvalidPolicy, err.Error()))
 		}
-		updateErrors(builder.Problems[reported:], func(p problem.Problem) problem.Problem {
+		updateErrors(builder.Problems[firstNewProblem:], func(p problem.Problem) problem.Problem {
 			if block.Check {
 				return p.Until(problem.PolicyClosed)
 			}
 			return p.UntilThen(problem.LeftOut, "the routes of the policy are served without "+block.Name)
 		})
-		closed = closed || block.Check
+		checkFailed = checkFailed || block.Check
 	}
-	if closed {
+	if checkFailed {
 		p.status.Served = nil
 		p.blocks = nil
 	}
@@ -331,15 +331,15 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 // Kept returns the last good version of each policy whose newest version is invalid. The daemon stores them across restarts.
 func (st *Stage) Kept() (kept []*snapshot.EdgePolicy) {
 	for key, last := range st.lastGoodPolicies {
-		if now := st.policies.byKey[key]; now == nil || now.newest != last {
+		if current := st.policies.byKey[key]; current == nil || current.newest != last {
 			kept = append(kept, last.EdgePolicy)
 		}
 	}
 	return snapshot.SortedBy(kept, keyOfPolicy)
 }
 
-// Restore takes back the policies that LastGoodVersions returned before a restart.
-func (st *Stage) Remember(kept []*snapshot.EdgePolicy) {
+// Restore takes back the policies that Kept returned before a restart.
+func (st *Stage) Restore(kept []*snapshot.EdgePolicy) {
 	for _, object := range kept {
 		if p := edgepolicy.Read(object, all.Kinds()); !p.Invalid {
 			st.lastGoodPolicies[p.Key] = p

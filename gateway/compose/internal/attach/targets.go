@@ -19,7 +19,7 @@ import (
 func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 	var targets []snapshot.PolicyTarget
 	if p != nil {
-		targets = p.newest.Closes // the objects that the policy's targetRefs or a similar field selects
+		targets = p.newest.FailClosedTargets // the objects that the policy's targetRefs or a similar field selects
 	}
 	targetsByPolicy := st.policies.targets[key.Namespace]
 	if slices.Equal(targetsByPolicy[key.Name], targets) {

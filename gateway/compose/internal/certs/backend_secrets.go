@@ -14,30 +14,30 @@ var ErrNoSecret = errors.New("there is no such Secret")
 
 // ReadBackendSecret returns the last good version of a Secret for TLS to backends (the proxy-ssl-secret annotation), or nil. If the
 // current version is missing or invalid, it also returns an error.
-func (st *Stage) ReadBackendSecret(key snapshot.Key) (*KeptSecret, error) {
-	src := st.Inputs.Secrets[key]
-	last := st.lastBackendSecrets[key]
-	if src == nil {
+func (st *Stage) ReadBackendSecret(key snapshot.Key) (*LastGoodSecret, error) {
+	secret := st.Inputs.Secrets[key]
+	lastGood := st.lastBackendSecrets[key]
+	if secret == nil {
 		delete(st.backendSecrets, key)
-		return last, ErrNoSecret
+		return lastGood, ErrNoSecret
 	}
-	parsed := st.backendSecrets.GetOrParse(src, parseBackendSecret)
+	parsed := st.backendSecrets.GetOrParse(secret, parseBackendSecret)
 	// Keep the last good version if the current one is invalid, or if its data is the same.
-	if parsed.Err != nil || last != nil && last.hasSameData(parsed.Value) {
-		return last, parsed.Err
+	if parsed.Err != nil || lastGood != nil && lastGood.hasSameData(parsed.Value) {
+		return lastGood, parsed.Err
 	}
 	next := *parsed.Value
 	// If ca.crt was removed, remember the last version that had it, for routes that must verify their backend.
 	if len(next.CA) == 0 {
-		next.Verified = last.WithCA()
+		next.LastWithCA = lastGood.WithCA()
 	}
 	st.lastBackendSecrets[key] = &next
 	return &next, nil
 }
 
 // parseBackendSecret parses a client certificate (tls.crt and tls.key), a CA (ca.crt), or both.
-func parseBackendSecret(s *snapshot.Secret) (_ *KeptSecret, err error) {
-	out := &KeptSecret{Key: s.Key}
+func parseBackendSecret(s *snapshot.Secret) (_ *LastGoodSecret, err error) {
+	out := &LastGoodSecret{Key: s.Key}
 	if len(s.Data["tls.crt"]) > 0 || len(s.Data["tls.key"]) > 0 {
 		pair, err := pki.ParsePair(s.Data)
 		if err != nil {
@@ -56,20 +56,20 @@ func parseBackendSecret(s *snapshot.Secret) (_ *KeptSecret, err error) {
 
 // restoreBackendSecret validates a Secret that was stored before a restart, and returns nil if it is invalid. If parsing changes
 // nothing, it returns the same pointer.
-func restoreBackendSecret(stored *KeptSecret) *KeptSecret {
+func restoreBackendSecret(stored *LastGoodSecret) *LastGoodSecret {
 	secret, err := parseBackendSecret(stored.toSecret())
 	if err != nil {
 		return nil
 	}
 	// A version without a CA may carry the last earlier version that had one. Restore that version too.
-	if stored.Verified != nil && len(stored.CA) == 0 && len(stored.Verified.CA) > 0 {
-		secret.Verified = restoreBackendSecret(stored.Verified)
+	if stored.LastWithCA != nil && len(stored.CA) == 0 && len(stored.LastWithCA.CA) > 0 {
+		secret.LastWithCA = restoreBackendSecret(stored.LastWithCA)
 	}
 	return collection.ReuseIfEqual(stored, secret)
 }
 
 // ForgetUnused drops the last good versions of the Secrets that are no longer referenced.
 func (st *Stage) ForgetUnused() {
-	maps.DeleteFunc(st.lastBackendSecrets, func(key snapshot.Key, _ *KeptSecret) bool { return st.PeerSecretUsers[key] == 0 })
+	maps.DeleteFunc(st.lastBackendSecrets, func(key snapshot.Key, _ *LastGoodSecret) bool { return st.PeerSecretUsers[key] == 0 })
 	st.backendSecrets.ForgetUnused(st.PeerSecretUsers)
 }

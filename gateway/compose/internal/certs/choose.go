@@ -57,14 +57,14 @@ func (st *Stage) Choose(host model.HostName, candidates []snapshot.Key) Choice {
 	var best Choice
 	for i, key := range candidates {
 		best.Seen = candidates[:i+1]
-		stored := key.Namespace == claim.IssuedNamespace
+		isFromACME := key.Namespace == claim.IssuedNamespace
 		cert, err := st.Read(key)
 		rank := Absent
 		switch {
 		case cert != nil && cert.Covers(host):
 			rank = st.RankOf(cert)
-			best.AnyStored = best.AnyStored || stored
-		case cert == nil && err != nil && !stored: // The user's Secret is broken, and has no last good version.
+			best.AnyStored = best.AnyStored || isFromACME
+		case cert == nil && err != nil && !isFromACME: // The user's Secret is broken, and has no last good version.
 			rank = Unknown
 		}
 		if rank > best.Rank {
@@ -132,8 +132,8 @@ func (st *Stage) secretWarning(key snapshot.Key, reason problem.Reason, message 
 	return []problem.Problem{problem.New(secret, "data[tls.crt]", reason, message).AsWarning()}
 }
 
-// NotRenewed returns the first part of the warning about an ACME certificate that is still served, but is no longer renewed.
-func (c Choice) NotRenewed(host model.HostName) string {
+// NotRenewedWarning returns the first part of the warning about an ACME certificate that is still served, but is no longer renewed.
+func (c Choice) NotRenewedWarning(host model.HostName) string {
 	return fmt.Sprintf("%s is served with the stored certificate for %s, which expires at %s and is not renewed for this object",
 		host, c.Key.Name, c.Certificate.Model.NotAfter.UTC().Format(time.RFC3339))
 }

@@ -9,44 +9,44 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// KeptSecret is the last good version of a TLS Secret, in PEM format. The daemon stores it across restarts. It is immutable.
-type KeptSecret struct {
+// LastGoodSecret is the last good version of a TLS Secret, in PEM format. The daemon stores it across restarts. It is immutable.
+type LastGoodSecret struct {
 	snapshot.Key
-	Certificate []byte   `json:"Certificate,omitempty"`
-	PrivateKey  KeptData `json:"PrivateKey,omitempty"`
-	CA          []byte   `json:"CA,omitempty"`
-	// Verified is set only if this version has no CA. It is the most recent earlier version that had one.
-	Verified *KeptSecret `json:"Verified,omitempty"`
+	Certificate []byte      `json:"Certificate,omitempty"`
+	PrivateKey  RedactedKey `json:"PrivateKey,omitempty"`
+	CA          []byte      `json:"CA,omitempty"`
+	// LastWithCA is set only if this version has no CA. It is the most recent earlier version that had one.
+	LastWithCA *LastGoodSecret `json:"Verified,omitempty"`
 }
 
 // toSecret converts the stored data back into a Secret, so that it can be parsed again.
-func (k *KeptSecret) toSecret() *snapshot.Secret {
+func (k *LastGoodSecret) toSecret() *snapshot.Secret {
 	data := snapshot.SecretData{"tls.crt": k.Certificate, "tls.key": k.PrivateKey, "ca.crt": k.CA}
 	return &snapshot.Secret{Meta: snapshot.Meta{Key: k.Key}, Type: core.TLSSecretType, Data: data}
 }
 
-func (k *KeptSecret) hasSameData(other *KeptSecret) bool {
+func (k *LastGoodSecret) hasSameData(other *LastGoodSecret) bool {
 	return bytes.Equal(k.Certificate, other.Certificate) && bytes.Equal(k.CA, other.CA) && bytes.Equal(k.PrivateKey, other.PrivateKey)
 }
 
 // WithCA returns the newest version that has a CA, or nil.
-func (k *KeptSecret) WithCA() *KeptSecret {
+func (k *LastGoodSecret) WithCA() *LastGoodSecret {
 	if k == nil || len(k.CA) > 0 {
 		return k
 	}
-	return k.Verified
+	return k.LastWithCA
 }
 
 // SortedSecrets returns the values of a map, sorted by key.
-func SortedSecrets(secrets map[snapshot.Key]*KeptSecret) []*KeptSecret {
-	return slices.SortedFunc(maps.Values(secrets), func(a, b *KeptSecret) int { return a.Compare(b.Key) })
+func SortedSecrets(secrets map[snapshot.Key]*LastGoodSecret) []*LastGoodSecret {
+	return slices.SortedFunc(maps.Values(secrets), func(a, b *LastGoodSecret) int { return a.Compare(b.Key) })
 }
 
-// KeptData is a private key. It is redacted when it is printed; only its JSON encoding contains the key.
-type KeptData []byte
+// RedactedKey is a private key. It is redacted when it is printed; only its JSON encoding contains the key.
+type RedactedKey []byte
 
 // String implements fmt.Stringer.
-func (KeptData) String() string { return "[redacted]" }
+func (RedactedKey) String() string { return "[redacted]" }
 
 // GoString implements fmt.GoStringer.
-func (KeptData) GoString() string { return "[redacted]" }
+func (RedactedKey) GoString() string { return "[redacted]" }

@@ -22,15 +22,15 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 		return nil, nil
 	}
 	parsed := st.secrets.GetOrParse(src, Parse)
-	last := st.lastCertificates[key]
+	lastGood := st.lastCertificates[key]
 	if parsed.Err != nil {
-		return last, parsed.Err
+		return lastGood, parsed.Err
 	}
-	if last == parsed.Value {
-		return last, nil
+	if lastGood == parsed.Value {
+		return lastGood, nil
 	}
-	if last != nil && reflect.DeepEqual(last, parsed.Value) {
-		parsed.Value = last // Keep the pointer if only the Secret's metadata changed.
+	if lastGood != nil && reflect.DeepEqual(lastGood, parsed.Value) {
+		parsed.Value = lastGood // Keep the pointer if only the Secret's metadata changed.
 	}
 	st.narrowSteadyPeriod(parsed.Value) // Records when this certificate next becomes valid or expires.
 	st.lastCertificates[key] = parsed.Value
@@ -136,7 +136,7 @@ func (st *Stage) ForgetSecret(key snapshot.Key) {
 }
 
 // restoreCertificates parses the last good certificates that were stored before a restart, and skips the invalid ones.
-func (st *Stage) rememberCertificates(kept []*KeptSecret) {
+func (st *Stage) restoreCertificates(kept []*LastGoodSecret) {
 	for _, k := range kept {
 		if c, err := Parse(k.toSecret()); err == nil {
 			st.lastCertificates[k.Key] = c

@@ -30,8 +30,8 @@ type Stage struct {
 	now, steadyFrom, steadyUntil time.Time
 
 	// backendSecrets caches the Secrets for TLS to backends. lastBackendSecrets holds their last good versions.
-	backendSecrets     Cache[*KeptSecret]
-	lastBackendSecrets map[snapshot.Key]*KeptSecret
+	backendSecrets     Cache[*LastGoodSecret]
+	lastBackendSecrets map[snapshot.Key]*LastGoodSecret
 	// PeerSecretUsers counts the users of each Secret that is read by name: for TLS to backends, or for authentication.
 	PeerSecretUsers map[snapshot.Key]int
 }
@@ -45,8 +45,8 @@ func New(state *core.State) *Stage {
 		certificateUsers:    map[snapshot.Key]int{},
 		placeholders:        map[snapshot.Key]*model.Certificate{},
 		certificatesChanged: true,
-		backendSecrets:      Cache[*KeptSecret]{},
-		lastBackendSecrets:  map[snapshot.Key]*KeptSecret{},
+		backendSecrets:      Cache[*LastGoodSecret]{},
+		lastBackendSecrets:  map[snapshot.Key]*LastGoodSecret{},
 		PeerSecretUsers:     map[snapshot.Key]int{},
 	}
 }
@@ -64,11 +64,11 @@ func (st *Stage) AddTo(m *model.Model) {
 }
 
 // Kept returns the last good versions of the Secrets for TLS to backends, which must survive a restart.
-func (st *Stage) Kept() []*KeptSecret { return SortedSecrets(st.lastBackendSecrets) }
+func (st *Stage) Kept() []*LastGoodSecret { return SortedSecrets(st.lastBackendSecrets) }
 
-// Remember restores the last good versions after a restart, and drops those that have become invalid.
-func (st *Stage) Remember(listenerSecrets, backendSecrets []*KeptSecret) {
-	st.rememberCertificates(listenerSecrets)
+// Restore restores the last good versions after a restart, and drops those that have become invalid.
+func (st *Stage) Restore(listenerSecrets, backendSecrets []*LastGoodSecret) {
+	st.restoreCertificates(listenerSecrets)
 	for _, kept := range backendSecrets {
 		if secret := restoreBackendSecret(kept); secret != nil {
 			st.lastBackendSecrets[kept.Key] = secret

@@ -17,7 +17,7 @@ import (
 // The CA's challenge succeeds for any hostname that points to the gateway, whichever namespace asks. Therefore only the namespace that
 // owns a hostname, on any address, may order its first certificate. Renewals are not restricted, because an older object could
 // otherwise take over the hostname and let its certificate expire.
-func (st *Stage) ListOrders(touched []model.HostKey) {
+func (st *Stage) ListOrders(changedHosts []model.HostKey) {
 	orders := &st.Orders
 	gateways := &st.placement.Gateways
 	// Orders come from Gateway listeners (gateways.Orders) and from Ingress hosts (orders.OfHosts). Ownership can be contested only if
@@ -25,7 +25,7 @@ func (st *Stage) ListOrders(touched []model.HostKey) {
 	contested := len(gateways.Sites) > 0 && len(gateways.Orders)+len(orders.OfHosts) > 0
 	// Keep the previous list unless the orders have changed (Stale) or an owner may have. Any changed host or Secret can change an
 	// owner if ownership is contested now, or was in the previous build.
-	inputsChanged := len(touched)+len(st.Inputs.DirtySecrets) > 0
+	inputsChanged := len(changedHosts)+len(st.Inputs.DirtySecrets) > 0
 	ownersMayDiffer := (contested || orders.Contested) && inputsChanged
 	if !orders.Stale && !ownersMayDiffer {
 		return

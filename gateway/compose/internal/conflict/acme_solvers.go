@@ -35,7 +35,7 @@ func (c *nameContest) placeSolvers() {
 	// last and next hold the virtual hosts with solvers added, by listener, before and after this call.
 	last := c.solverHosts[c.name]
 	var next map[model.ListenerID]*model.Host
-	if _, has := c.ingresses.SolverNames[c.name]; has && c.names.gateways != nil {
+	if _, hasSolver := c.ingresses.SolverNames[c.name]; hasSolver && c.names.gateways != nil {
 		for _, port := range c.names.gateways.Ports {
 			// Challenges arrive on port 80. A router may forward that port to another one, so also accept a port that is shared with Ingresses,
 			// and a port on an address that the administrator has reserved for certain Gateways.
@@ -71,26 +71,26 @@ func (c *nameContest) listenerOn(port *model.Port) model.ListenerID {
 // withSolvers returns the listener's virtual host with the permitted solvers added, or nil if there are none. If the result equals
 // last, it returns last.
 func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.Host {
-	var own, added []*model.Route
+	var listenerRoutes, solverRoutes []*model.Route
 	if r := c.rules.Hosts[c.name.On(id)]; r != nil {
-		own = r.Host.Routes
+		listenerRoutes = r.Host.Routes
 	}
 	admitted := c.solverNamespaces(id)
 	// Go through the paths of all Ingresses that have the hostname.
 	for _, e := range c.Inputs.ByHost[sharedHostKey(c.name)] {
 		for _, p := range c.pathsOf(e).Paths {
-			if !admitted[e.Served.Meta.Namespace] || !urlmatch.IsSolver(p) || len(added) == maxSolvers {
+			if !admitted[e.Served.Meta.Namespace] || !urlmatch.IsSolver(p) || len(solverRoutes) == maxSolvers {
 				continue
 			}
 			if r := c.solverRoute(e, p.Value); r != nil && !c.hasExactRule(id, r.Match.Path) {
-				added = append(added, r)
+				solverRoutes = append(solverRoutes, r)
 			}
 		}
 	}
-	if added == nil {
+	if solverRoutes == nil {
 		return nil
 	}
-	return collection.ReuseIfEqual(last, &model.Host{Name: c.name, Listener: id, Routes: append(added, own...)})
+	return collection.ReuseIfEqual(last, &model.Host{Name: c.name, Listener: id, Routes: append(solverRoutes, listenerRoutes...)})
 }
 
 // solverRoute returns a copy of the Ingress's route that matches exactly the challenge path, and keeps its access checks. It returns
@@ -100,10 +100,10 @@ func (c *nameContest) solverRoute(e *core.Entry, path string) *model.Route {
 	for _, r := range c.ingresses.Hosts[sharedHostKey(c.name)].Host.Routes {
 		// use-regex on another Ingress of the host may have turned the path into a regex. Compare only the part after "/.well-known",
 		// because the dot may be escaped.
-		same := r.Match.Path.Value == path ||
+		samePath := r.Match.Path.Value == path ||
 			r.Match.Path.Type == model.PathRegex && strings.Contains(r.Match.Path.Value, path[len("/.well-known"):])
 		// The route must come from this Ingress. Withdrawn means that only the last good version of the Ingress still has it.
-		if same && versions.KeyOfSource(r.Source) == e.Served.Key() && !r.Withdrawn && !slices.ContainsFunc(r.Inline, rewrites) {
+		if samePath && versions.KeyOfSource(r.Source) == e.Served.Key() && !r.Withdrawn && !slices.ContainsFunc(r.Inline, rewrites) {
 			exact := *r
 			exact.Match = model.Match{Path: model.PathMatch{Type: model.PathExact, Value: path}}
 			return &exact
@@ -172,14 +172,14 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 // That is the oldest other Ingress, or the alias or wildcard Ingress that the solvers have displaced. If there is no competitor, it
 // assigns the hostname to the listener and returns nil.
 func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, oldest *versions.Version) *versions.Version {
-	if _, has := c.ingresses.SolverNames[c.name]; !has || id == "" {
+	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || id == "" {
 		return oldest
 	}
 	// A solver must not help routes to get a hostname that an Ingress would serve without the solver. So the Ingresses still compete if
 	// no route matches, if the routes match only by wildcard while an Ingress is displaced, or if both sides are catch-alls.
-	routes, host := c.servingRoutes(id)
+	routes, routePattern := c.servingRoutes(id)
 	displaced, alias := c.displacedIngress()
-	if routes == nil || host != c.name && displaced != nil || host == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil {
+	if routes == nil || routePattern != c.name && displaced != nil || routePattern == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil {
 		return oldest
 	}
 	oldestRoute := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })
@@ -200,7 +200,7 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 			return e.Served
 		}
 	}
-	c.keep = append(c.keep, keptName{port.Address, c.name, id, oldestRoute.Meta.Created})
+	c.reservations = append(c.reservations, reservation{port.Address, c.name, id, oldestRoute.Meta.Created})
 	return nil
 }
 
@@ -213,7 +213,7 @@ func (c *nameContest) hasNonSolverPaths(e *core.Entry) bool {
 // or nil. alias is set if the Ingress lists exactly this hostname as an alias.
 func (c *nameContest) displacedIngress() (v *versions.Version, alias *core.AliasClaim) {
 	for _, a := range c.Inputs.ByAlias[sharedHostKey(c.name)] {
-		if c.ingresses.RefuseAlias(a) == "" { // There is no reason to refuse the alias.
+		if c.ingresses.WhyAliasRefused(a) == "" { // There is no reason to refuse the alias.
 			return a.Entry.Served, &a
 		}
 	}

@@ -35,9 +35,9 @@ type closedHost struct {
 
 // CloseGaps is the last build step for hosts. It compares the routes of each host with the protected rules that they hide, and rejects
 // the requests that would bypass a check.
-func (st *Stage) CloseGaps(touched []model.HostKey) {
+func (st *Stage) CloseGaps(changedHosts []model.HostKey) {
 	state := &st.Gaps
-	if !state.Changed && len(touched)+len(st.ChangedHosts) == 0 {
+	if !state.Changed && len(changedHosts)+len(st.ChangedHosts) == 0 {
 		return
 	}
 	state.Changed = false
@@ -170,13 +170,13 @@ func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflic
 		all = append(all, protection.Hidden{Rules: lost[i : i+1], Why: protection.ByConflict, SameMatch: true})
 	}
 	// 2. The rules that would get the requests of withdrawn rules: the host's other rules, followed by the rules of wider hosts.
-	withdrawn := func(r protection.Rule) bool { return r.Withdrawn }
-	if slices.ContainsFunc(served, withdrawn) {
-		rules := slices.DeleteFunc(slices.Clone(served), withdrawn)
+	isWithdrawn := func(r protection.Rule) bool { return r.Withdrawn }
+	if slices.ContainsFunc(served, isWithdrawn) {
+		rules := slices.DeleteFunc(slices.Clone(served), isWithdrawn)
 		wider := st.widerHosts(host.Key())
 		// On a Gateway listener, a request falls through all wider hosts. With Ingresses, only one host is tried.
 		for ; len(wider) > 0 && (host.Listener != "" || len(rules) == 0); wider = wider[1:] {
-			for _, r := range slices.DeleteFunc(protection.RulesOf(wider[0].Key(), wider[0].Routes), withdrawn) {
+			for _, r := range slices.DeleteFunc(protection.RulesOf(wider[0].Key(), wider[0].Routes), isWithdrawn) {
 				r.Index = len(served) // Rank it behind all rules of this host.
 				rules = append(rules, r)
 			}
@@ -262,10 +262,10 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 	closed := *host
 	closed.Routes = slices.Clone(host.Routes)
 	for i, r := range host.Routes {
-		if by, whole := findings.Whole[r]; whole {
+		if protectedObject, whole := findings.Whole[r]; whole {
 			closed.Routes[i] = &model.Route{
 				Match: r.Match, Variant: r.Variant, Rule: r.Rule, Checks: r.Checks, Profile: st.DefaultProfile, Source: r.Source, Yields: r.Yields,
-				Unavailable: fmt.Sprintf("%s restricts access to its requests, and it lacks that check", versions.KeyOfSource(by)),
+				Unavailable: fmt.Sprintf("%s restricts access to its requests, and it lacks that check", versions.KeyOfSource(protectedObject)),
 			}
 		} else if findings.Closings[r] != nil {
 			closed.Routes[i] = new(*r)

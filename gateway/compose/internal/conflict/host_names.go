@@ -36,9 +36,9 @@ type hostNames struct {
 	tlsRoutes map[l4.RouteSlot]*core.Entry
 	stale     bool
 
-	contested []*model.Port                 // ports shared with Ingresses, or between namespaces
-	kept      map[model.HostName][]keptName // has an entry for each hostname with a conflict
-	model     *model.Gateways               // the result: gateways with the reserved hostnames added
+	contested    []*model.Port                    // ports shared with Ingresses, or between namespaces
+	reservations map[model.HostName][]reservation // has an entry for each hostname with a conflict
+	model        *model.Gateways                  // the result: gateways with the reserved hostnames added
 }
 
 // listenerOwner describes the Gateway or ListenerSet that declares a listener.
@@ -49,8 +49,8 @@ type listenerOwner struct {
 	gateway snapshot.Key // the Gateway itself, or the parent of the ListenerSet
 }
 
-// keptName reserves a hostname on a port for a listener. since is the creation time of the route that owns the hostname.
-type keptName struct {
+// reservation reserves a hostname on a port for a listener. since is the creation time of the route that owns the hostname.
+type reservation struct {
 	port     netip.AddrPort
 	name     model.HostName
 	listener model.ListenerID
@@ -79,8 +79,8 @@ func (st *Stage) UpdateListeners() {
 	names.listeners = owners
 	names.stale = true
 	names.contested = nil
-	if names.kept == nil {
-		names.kept = map[model.HostName][]keptName{}
+	if names.reservations == nil {
+		names.reservations = map[model.HostName][]reservation{}
 	}
 	for _, port := range cmp.Or(names.gateways, &model.Gateways{}).Ports {
 		namespaces := map[string]bool{}
@@ -94,48 +94,48 @@ func (st *Stage) UpdateListeners() {
 }
 
 // UpdateTLSRoutes records the server names of TLSRoutes after the streams have been built again.
-func (st *Stage) UpdateTLSRoutes(places map[l4.RouteSlot]*core.Entry) {
+func (st *Stage) UpdateTLSRoutes(routes map[l4.RouteSlot]*core.Entry) {
 	// Drop TCPRoutes and UDPRoutes, which have no server name.
-	maps.DeleteFunc(places, func(at l4.RouteSlot, _ *core.Entry) bool { return at.Name == "" })
-	st.names.stale = st.names.stale || !maps.Equal(st.names.tlsRoutes, places)
-	st.names.tlsRoutes = places
+	maps.DeleteFunc(routes, func(at l4.RouteSlot, _ *core.Entry) bool { return at.Name == "" })
+	st.names.stale = st.names.stale || !maps.Equal(st.names.tlsRoutes, routes)
+	st.names.tlsRoutes = routes
 }
 
 // AssignHostNames resolves the conflicts over the hostnames whose objects have changed. If a listener or a wildcard host has changed,
 // it also revisits the other hostnames that this may affect.
-func (st *Stage) AssignHostNames(touched []model.HostKey) {
+func (st *Stage) AssignHostNames(hostsToAssign []model.HostKey) {
 	names := &st.names
 	// Usually there is nothing to do: no port is contested, and no Ingress is an ACME solver (one that responds to a challenge).
 	if len(names.contested)+len(st.ingresses.SolverNames)+len(st.solverHosts) == 0 && !names.stale {
 		return
 	}
-	touched = slices.AppendSeq(touched, maps.Keys(st.ChangedHosts))
+	hostsToAssign = slices.AppendSeq(hostsToAssign, maps.Keys(st.ChangedHosts))
 	isWildcard := func(k model.HostKey) bool { return k.Name == model.AnyHost || k.Name.Wildcard() }
 	// A change to any wildcard can alter which routes serve the hostname of a solver.
-	if names.stale || slices.ContainsFunc(touched, isWildcard) {
+	if names.stale || slices.ContainsFunc(hostsToAssign, isWildcard) {
 		for name := range st.ingresses.SolverNames {
-			touched = append(touched, model.HostKey{Name: name})
+			hostsToAssign = append(hostsToAssign, model.HostKey{Name: name})
 		}
 	}
 	// The wildcard of an Ingress (which has no listener) can compete for any hostname of a route, so revisit them all.
-	if names.stale || slices.ContainsFunc(touched, func(k model.HostKey) bool { return k.Listener == "" && isWildcard(k) }) {
-		touched = slices.AppendSeq(touched, maps.Keys(st.rules.Hosts))
-		for name := range names.kept {
-			touched = append(touched, model.HostKey{Name: name})
+	if names.stale || slices.ContainsFunc(hostsToAssign, func(k model.HostKey) bool { return k.Listener == "" && isWildcard(k) }) {
+		hostsToAssign = slices.AppendSeq(hostsToAssign, maps.Keys(st.rules.Hosts))
+		for name := range names.reservations {
+			hostsToAssign = append(hostsToAssign, model.HostKey{Name: name})
 		}
 		for at := range names.tlsRoutes {
-			touched = append(touched, model.HostKey{Name: urlmatch.HostOfServerName(at.Name)})
+			hostsToAssign = append(hostsToAssign, model.HostKey{Name: urlmatch.HostOfServerName(at.Name)})
 		}
 	}
 	done := map[model.HostName]bool{}
-	for _, key := range touched {
+	for _, key := range hostsToAssign {
 		if !done[key.Name] {
 			done[key.Name] = true
 			st.assignHostName(key.Name)
 		}
 	}
 	if names.stale {
-		names.model = collection.ReuseIfEqual(names.model, names.withKeptNames())
+		names.model = collection.ReuseIfEqual(names.model, names.withReservations())
 		names.stale = false
 	}
 }
@@ -143,10 +143,10 @@ func (st *Stage) AssignHostNames(touched []model.HostKey) {
 // nameContest resolves the conflicts over one hostname, and collects the results.
 type nameContest struct {
 	*Stage
-	name      model.HostName
-	keep      []keptName
-	conflicts []core.HostConflict
-	problems  []problem.Problem
+	name         model.HostName
+	reservations []reservation
+	conflicts    []core.HostConflict
+	problems     []problem.Problem
 }
 
 // assignHostName resolves the conflicts over one hostname on all contested ports, and stores the results.
@@ -157,10 +157,10 @@ func (st *Stage) assignHostName(name model.HostName) {
 	for _, port := range names.contested {
 		c.assignOnPort(port)
 	}
-	names.stale = names.stale || !slices.Equal(names.kept[name], c.keep)
-	delete(names.kept, name)
-	if len(c.keep)+len(c.problems) > 0 {
-		names.kept[name] = c.keep
+	names.stale = names.stale || !slices.Equal(names.reservations[name], c.reservations)
+	delete(names.reservations, name)
+	if len(c.reservations)+len(c.problems) > 0 {
+		names.reservations[name] = c.reservations
 	}
 	// Pass the conflicts on to CloseGaps, which checks that the winner does not bypass the access control of the loser.
 	st.Gaps.SetConflicts("names", sharedHostKey(name), c.conflicts)
@@ -170,7 +170,7 @@ func (st *Stage) assignHostName(name model.HostName) {
 // assignOnPort decides whether an Ingress or a Gateway listener gets the hostname on one port. The older object wins, unless a
 // delegation policy denies the hostname to the Ingress.
 func (c *nameContest) assignOnPort(port *model.Port) {
-	id, keep := c.chooseListener(port)
+	id, mustReserve := c.chooseListener(port)
 	ingress, ingressHostName := c.ingressOn(port)
 	if ingress != nil {
 		// An Ingress that only responds to ACME challenges does not compete. If no other is left, the listener already has the hostname.
@@ -181,8 +181,8 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 	// The proxy does not know the hostnames of TLSRoutes. If their listener has no hostname either, and shares its port with a catch-all
 	// Ingress, the proxy would choose that Ingress. Such a hostname must therefore be reserved.
 	hasCatchAll := c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil
-	keep = keep || port.Shared && id == port.Listeners[model.AnyHost] && hasCatchAll && c.tlsRoute(id) != nil
-	if ingress == nil && !keep {
+	mustReserve = mustReserve || port.Shared && id == port.Listeners[model.AnyHost] && hasCatchAll && c.tlsRoute(id) != nil
+	if ingress == nil && !mustReserve {
 		return
 	}
 	route := c.oldestRoute(id)
@@ -190,8 +190,8 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 		return
 	}
 	// denialReason is set if a delegation policy denies the hostname to the Ingress.
-	switch notDelegated := c.policies.WithheldFrom(ingress, route, c.name.On(id)); {
-	case ingress != nil && notDelegated == "" && !route.Meta.Created.Before(ingress.Meta.Created):
+	switch denialReason := c.policies.WithheldFrom(ingress, route, c.name.On(id)); {
+	case ingress != nil && denialReason == "" && !route.Meta.Created.Before(ingress.Meta.Created):
 		// The Ingress wins.
 		c.warnRoutes(port, id, ingress)
 		conflict := core.HostConflict{
@@ -206,16 +206,16 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 	case ingress != nil && ingressHostName == c.name:
 		// The route wins against an Ingress that names exactly this hostname.
 		conflict := core.HostConflict{Winner: c.name.On(id), Loser: model.HostKey{Name: ingressHostName}, Verified: c.listenerIfMutualTLS(id)}
-		conflict.Withdrawn = notDelegated == "" && c.winsByLastGoodVersion(route, conflict)
+		conflict.Withdrawn = denialReason == "" && c.winsByLastGoodVersion(route, conflict)
 		c.conflicts = append(c.conflicts, conflict)
 		lost := ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.conflictMessage(route, port))
-		if notDelegated != "" {
-			lost = attach.NeedsWholeHost(ingress, notDelegated, c.name)
+		if denialReason != "" {
+			lost = attach.NeedsWholeHost(ingress, denialReason, c.name)
 		}
 		c.problems = append(c.problems, lost)
 		c.warnOfPassthrough(port, id, ingress)
 	}
-	c.keep = append(c.keep, keptName{port.Address, c.name, id, route.Meta.Created})
+	c.reservations = append(c.reservations, reservation{port.Address, c.name, id, route.Meta.Created})
 }
 
 // winsByLastGoodVersion reports whether a conflict would end the other way if the newest versions were served. That happens when an
@@ -277,25 +277,25 @@ func (c *nameContest) conflictMessage(route *versions.Version, port *model.Port)
 // chooseListener returns the Gateway listener that gets the hostname on a port. Normally that is the most specific listener, and
 // always so within one namespace. mustReserve is true if a less specific listener of another namespace wins because its route is
 // older.
-func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID, kept bool) {
-	var namespaces []string
-	var since time.Time
+func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID, mustReserve bool) {
+	var seenNamespaces []string
+	var winnerCreated time.Time
 	owners := c.names.listeners
 	// Visit the matching listeners from most to least specific, but only the first one of each namespace.
 	for pattern := range model.ServerNamePatterns(string(c.name)) {
 		id := port.Listeners[urlmatch.HostOfServerName(pattern)]
-		if id == "" || slices.Contains(namespaces, owners[id].gateway.Namespace) {
+		if id == "" || slices.Contains(seenNamespaces, owners[id].gateway.Namespace) {
 			continue
 		}
-		namespaces = append(namespaces, owners[id].gateway.Namespace)
+		seenNamespaces = append(seenNamespaces, owners[id].gateway.Namespace)
 		if winner == "" {
 			winner = id
-			since = owners[id].created
+			winnerCreated = owners[id].created
 			continue
 		}
 		// This listener takes over if it has a route for the hostname that is older than the current winner. It does not if that route is
 		// from the winner's own namespace, or is also the oldest route on the winner's listener.
-		if route, loser := c.oldestRoute(id), owners[winner]; route != nil && route.Meta.Created.Before(since) &&
+		if route, loser := c.oldestRoute(id), owners[winner]; route != nil && route.Meta.Created.Before(winnerCreated) &&
 			route.Meta.Namespace != loser.Namespace && route != c.oldestRoute(winner) {
 			c.problems = append(c.problems, problem.Problem{
 				Object: loser.Object, Field: loser.field + ".hostname", Reason: problem.HostConflict,
@@ -307,11 +307,11 @@ func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID,
 			conflict.Withdrawn = c.winsByLastGoodVersion(route, conflict)
 			c.conflicts = append(c.conflicts, conflict)
 			winner = id
-			since = route.Meta.Created
-			kept = true
+			winnerCreated = route.Meta.Created
+			mustReserve = true
 		}
 	}
-	return winner, kept
+	return winner, mustReserve
 }
 
 // ingressOn returns the oldest Ingress that would serve the hostname on a port, or nil. It also returns the matching host of that
@@ -365,9 +365,9 @@ func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress 
 
 // withReservations returns the Gateways with the reserved hostnames added to their ports. Each port must fit into one record of the
 // proxy's state, so the hostnames of the oldest routes are added first.
-func (n *hostNames) withKeptNames() *model.Gateways {
-	byPort := map[netip.AddrPort][]keptName{}
-	for _, list := range n.kept {
+func (n *hostNames) withReservations() *model.Gateways {
+	byPort := map[netip.AddrPort][]reservation{}
+	for _, list := range n.reservations {
 		for _, k := range list {
 			byPort[k.port] = append(byPort[k.port], k)
 		}
@@ -386,7 +386,7 @@ func (n *hostNames) withKeptNames() *model.Gateways {
 		for name, id := range port.Listeners {
 			bytesLeft -= placement.NameBytes(name, id)
 		}
-		slices.SortFunc(list, func(x, y keptName) int { return cmp.Or(x.since.Compare(y.since), cmp.Compare(x.name, y.name)) })
+		slices.SortFunc(list, func(x, y reservation) int { return cmp.Or(x.since.Compare(y.since), cmp.Compare(x.name, y.name)) })
 		m.Ports[i] = new(*port)
 		m.Ports[i].Kept = map[model.HostName]model.ListenerID{}
 		for _, k := range list {

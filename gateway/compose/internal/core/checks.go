@@ -65,17 +65,17 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 // apply to the whole object, and true for a Gateway API route, where each rule has its own.
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	// Combine the fingerprint of the rule's own checks (Guards) with the description of any checks that cannot be enforced.
-	own := p.Guards + p.Filters.Unserved
+	ruleChecks := p.Guards + p.Filters.UnenforceableReason
 	switch {
 	// An Ingress path gets the checks of its object if the path is invalid, has access control, or is subject to an IP list.
 	case !e.Served.Derived && (p.Broken != "" || e.Served.ProtectsItself(p) || e.Clients != nil):
 		return e.Checks
 	case !e.Served.Derived:
 		return ""
-	case own == "": // A rule without checks of its own has only the global ones.
+	case ruleChecks == "": // A rule without checks of its own has only the global ones.
 		return st.CommonChecks
 	}
-	return e.Served.Meta.Namespace + "/" + own
+	return e.Served.Meta.Namespace + "/" + ruleChecks
 }
 
 // GuardsStringPrefix reports whether the gateway that headgate replaces applied a route's checks to more paths than the route matches

@@ -49,7 +49,9 @@ type Entry struct {
 }
 
 // AsksForTLS reports whether the served version of an Ingress has an entry in spec.tls, even one that names none of its hosts.
-func (e *Entry) AsksForTLS() bool { return len(e.Served.Listener.TLS)+len(e.Served.Listener.Spare) > 0 }
+func (e *Entry) AsksForTLS() bool {
+	return len(e.Served.Listener.TLS)+len(e.Served.Listener.UnmatchedTLS) > 0
+}
 
 // ReapplyQuota makes the paths of an object return 503 if it exceeds its memory quota. Call it after the object has been re-evaluated,
 // which resets Closed.

@@ -27,8 +27,8 @@ func ExternalNameReferrer(namespace string) snapshot.Referrer {
 	return snapshot.Referrer{Kind: "Service", Namespace: namespace}
 }
 
-// GrantMissing explains a refused reference. It does not reveal whether the Service exists.
-func GrantMissing(service snapshot.Key) string {
+// MissingGrantMessage explains a refused reference. It does not reveal whether the Service exists.
+func MissingGrantMessage(service snapshot.Key) string {
 	return fmt.Sprintf("Service %s is in another namespace, and upstreams.requireReferenceGrants is on", service)
 }
 

@@ -77,7 +77,7 @@ func HostSize(v *versions.Version, host *claim.Host) stateSize {
 		size.Served += int64(perRoute + 4*len(p.Value) + 2*len(p.Filters.Rewrite.Text) + p.Filters.Bytes)
 		size.Closed += int64(perClosedRoute + 2*len(p.Value))
 		// A route needs its match conditions (such as headers) and its excluded prefixes even while it is closed.
-		conditions := int64(4*len(p.When.String()) + p.Yields.Size())
+		conditions := int64(4*len(p.When.String()) + p.DelegatedPrefixes.Size())
 		size.Served = size.Served + conditions
 		size.Closed = size.Closed + conditions
 	}
@@ -122,8 +122,8 @@ func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (filter
 	for i := range paths {
 		p := &paths[i]
 		count(p.Settings.Delivery)
-		for _, to := range p.Filters.Callees { // the backends that filters call, such as an authentication server
-			count(to.Settings.Delivery)
+		for _, callee := range p.Filters.Callees { // the backends that filters call, such as an authentication server
+			count(callee.Settings.Delivery)
 		}
 	}
 	return filters, tls
@@ -136,7 +136,7 @@ func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 	}
 	// Include the snippet if it responds to some requests itself or rewrites their path. Adapt the copy to a route that matches every
 	// path and has no backend.
-	if f, _ := model.FilterOf[snippet.Filter](list); f.Routes {
+	if f, _ := model.FilterOf[snippet.Filter](list); f.AffectsRouting {
 		f.Path = "/"
 		f.PathType = model.PathPrefix
 		f.NoBackend = true

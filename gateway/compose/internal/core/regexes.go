@@ -19,11 +19,11 @@ func (st *State) WhyUnmatchable(p *claim.Path) string {
 	if !p.Regex || p.Plain() { // A plain pattern is certain to compile.
 		return ""
 	}
-	switch verdict, known := st.RegexVerdicts[p.Value]; {
+	switch compileError, known := st.RegexVerdicts[p.Value]; {
 	case !known:
 		return "the proxy has not yet checked the regular expression of the path"
-	case verdict != "":
-		return "the regular expression of the path is not accepted: " + verdict
+	case compileError != "":
+		return "the regular expression of the path is not accepted: " + compileError
 	}
 	return ""
 }
@@ -31,7 +31,7 @@ func (st *State) WhyUnmatchable(p *claim.Path) string {
 // RegexesAccepted reports whether the proxy has successfully compiled every regex in this version of an object.
 func (st *State) RegexesAccepted(v *versions.Version) bool {
 	for _, pattern := range v.Regexes {
-		if verdict, known := st.RegexVerdicts[pattern]; !known || verdict != "" {
+		if compileError, known := st.RegexVerdicts[pattern]; !known || compileError != "" {
 			return false
 		}
 	}
@@ -42,12 +42,12 @@ func (st *State) RegexesAccepted(v *versions.Version) bool {
 // the pattern is compiled. The method implements claim.RegexVerdict.
 func (st *State) RegexVerdict(pattern string) (why string, known bool) {
 	for _, form := range urlmatch.RegexForms(pattern) {
-		switch verdict, checked := st.RegexVerdicts[form]; {
+		switch compileError, checked := st.RegexVerdicts[form]; {
 		case !checked:
 			return "the proxy has not yet checked the regular expressions of the match", false
-		case verdict != "":
+		case compileError != "":
 			return fmt.Sprintf("the regular expression %s is not accepted: %s", problem.Quote(redact.Pattern(pattern)),
-				redact.RegexError(pattern, verdict)), true
+				redact.RegexError(pattern, compileError)), true
 		}
 	}
 	return "", true

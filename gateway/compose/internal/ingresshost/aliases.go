@@ -24,29 +24,29 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 	var winner *core.AliasClaim
 	var problems []problem.Problem
 	var conflicts []core.HostConflict
-	for _, a := range st.Inputs.ByAlias[key] {
+	for _, alias := range st.Inputs.ByAlias[key] {
 		why := ""
 		switch {
-		case a.Entry.Closed == core.NoRoomInState: // The Ingress exceeds its memory quota, which is reported elsewhere.
-		case key.Name == st.Options.Dashboard.Host && st.Options.Dashboard.Excludes(a.Entry.Served):
+		case alias.Entry.Closed == core.NoRoomInState: // The Ingress exceeds its memory quota, which is reported elsewhere.
+		case key.Name == st.Options.Dashboard.Host && st.Options.Dashboard.Excludes(alias.Entry.Served):
 			why = "it is reserved for the dashboard of the gateway; write another name"
 		case len(ingressesWithRule) > 0:
 			why = fmt.Sprintf("%s has a rule for it; remove one of the two", ingressesWithRule[0].Served.Key())
 		case winner == nil:
-			if why = st.RefuseAlias(a); why == "" {
-				winner = &a
+			if why = st.WhyAliasRefused(alias); why == "" {
+				winner = &alias
 			}
 		// A younger request is no conflict if it means the same as the winner: the same original host (Of), and the same kind of alias.
-		case winner.Of != a.Of || winner.Redirect != a.Redirect:
+		case winner.Of != alias.Of || winner.Redirect != alias.Redirect:
 			why = fmt.Sprintf("the older %s uses it for host %q; remove one of the two", winner.Entry.Served.Key(), winner.Of.Name)
 		}
 		if why != "" {
-			problems = append(problems, aliasConflict(a, why))
+			problems = append(problems, aliasConflict(alias, why))
 		}
 		// If an Ingress with access checks loses its alias, the winner must be checked for bypassing them. That is unnecessary if the alias
 		// only redirects, or if the newest version of the Ingress has withdrawn it.
-		if why != "" && !a.Redirect && !a.Withdrawn && a.Entry.Checks != "" {
-			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: a.Of, By: a.Entry.Served.Key()})
+		if why != "" && !alias.Redirect && !alias.Withdrawn && alias.Entry.Checks != "" {
+			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: alias.Of, By: alias.Entry.Served.Key()})
 		}
 	}
 	st.Gaps.SetConflicts("alias", key, conflicts)
@@ -64,8 +64,8 @@ func aliasConflict(a core.AliasClaim, why string) problem.Problem {
 		"%s: the name %q is not used: %s", setting.Title, a.Name, why))
 }
 
-// RefuseAlias explains why an Ingress may not copy its host to an alias, or returns "" if it may.
-func (st *Stage) RefuseAlias(a core.AliasClaim) string {
+// WhyAliasRefused explains why an Ingress may not copy its host to an alias, or returns "" if it may.
+func (st *Stage) WhyAliasRefused(a core.AliasClaim) string {
 	if a.Redirect {
 		return ""
 	}

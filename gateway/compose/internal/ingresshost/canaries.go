@@ -113,15 +113,15 @@ func (h *ingressBuild) addCanaries(main *candidate, r *model.Route) {
 	}
 	f := canary.Filter{Session: sessionName(main.Path.Settings.Balancing)}
 	const maxShare = 1 + 1e-9 // 100%, with a margin for rounding errors
-	shares := 0.0
+	totalShare := 0.0
 	for _, c := range h.canaries[main.canaryKey()] {
 		target, usable := h.buildCanary(&c, main, r)
 		if !usable {
 			continue
 		}
 		f.List = append(f.List, target)
-		shares += float64(target.Weight) / float64(target.Total)
-		if shares > maxShare && target.Weight > 0 {
+		totalShare += float64(target.Weight) / float64(target.Total)
+		if totalShare > maxShare && target.Weight > 0 {
 			h.Problems = append(h.Problems, c.Version.Warning(c.Fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}

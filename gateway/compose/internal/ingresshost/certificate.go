@@ -19,9 +19,9 @@ const maxSectionsTried = 64
 
 // tlsClaim is the spec.tls entry ("section") of one Ingress that applies to the host.
 type tlsClaim struct {
-	version *versions.Version
-	section *claim.TLS
-	named   bool // The section lists the host, or lists no hosts and so applies to all.
+	version           *versions.Version
+	section           *claim.TLS
+	appliesExplicitly bool // The section lists the host, or lists no hosts and so applies to all.
 }
 
 // configuredCertificate returns the certificate of the oldest Ingress that configures TLS for the host, and whether there is such an
@@ -42,7 +42,7 @@ func (h *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		case !ok:
 		case winner.version == nil:
 			winner = c
-		case c.named && c.secret() != winner.secret():
+		case c.appliesExplicitly && c.secret() != winner.secret():
 			h.Problems = append(h.Problems, c.version.Warning(c.version.Object.TLSFields(c.section.Index).Whole, problem.HostConflict, fmt.Sprintf(
 				"TLS of host %q is configured by %s, the oldest that names it; use its Secret too, or remove the host here",
 				h.Name, winner.version.Key())))
@@ -122,8 +122,8 @@ func (h *ingressBuild) findTLSSection(v *versions.Version) (tlsClaim, bool) {
 		}
 	}
 	// UnmatchedTLS holds the entries that list only hosts for which the Ingress has no rule.
-	for i := range v.Listener.Spare[:min(len(v.Listener.Spare), maxSectionsTried)] {
-		if c := (tlsClaim{v, &v.Listener.Spare[i], false}); h.hasCertificateForHost(c) {
+	for i := range v.Listener.UnmatchedTLS[:min(len(v.Listener.UnmatchedTLS), maxSectionsTried)] {
+		if c := (tlsClaim{v, &v.Listener.UnmatchedTLS[i], false}); h.hasCertificateForHost(c) {
 			return c, true
 		}
 	}

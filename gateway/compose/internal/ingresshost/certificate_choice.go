@@ -51,10 +51,10 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 		return p.Reason == problem.SecretNotFound && (h.order != nil || choice.Stored()) ||
 			(p.Reason == problem.CertificateMismatch || p.Reason == problem.InvalidCertificate) && choice.Stored()
 	}
-	problemsBeforeChoice := len(h.Problems)
+	problemsBeforeRemoval := len(h.Problems)
 	h.Problems = h.Problems[:problemsBefore+len(slices.DeleteFunc(h.Problems[problemsBefore:], superseded))]
 	// The host references a Secret if it has a configured certificate, or if a warning about its Secret was just removed.
-	secretFailed := len(h.Problems) < problemsBeforeChoice || configured != ""
+	referencesSecret := len(h.Problems) < problemsBeforeRemoval || configured != ""
 
 	// The configured result stands if no candidate fits, or if the choice is the default certificate that the host would get anyway.
 	if choice.Rank == certs.Absent || configured == "" && !choice.Stored() {
@@ -67,7 +67,7 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	// A stored certificate is not renewed for a host that has not requested ACME, so warn about it. The exception is a host without a
 	// Secret that uses a wildcard from the ACME configuration, which is meant for all hosts that it covers.
 	listedWildcard := h.Options.ACME.On && slices.Contains(h.Options.ACME.Wildcards, choice.Key.Name)
-	if acmeRequester == nil && choice.Stored() && (secretFailed || !listedWildcard) {
+	if acmeRequester == nil && choice.Stored() && (referencesSecret || !listedWildcard) {
 		h.warnNotRenewed(choice)
 	}
 	return certs.ID(choice.Key), true
@@ -80,7 +80,7 @@ func (h *ingressBuild) warnNotRenewed(choice certs.Choice) {
 		fix = "ask the administrator to set acme.email in headgate.yaml"
 	}
 	h.Problems = append(h.Problems, h.entries[0].Served.Warning(claim.ACMEField, problem.CertificateNotRenewed,
-		choice.NotRenewed(h.Name)+"; "+fix+", or give the host a Secret with a valid certificate"))
+		choice.NotRenewedWarning(h.Name)+"; "+fix+", or give the host a Secret with a valid certificate"))
 }
 
 // configuredCandidates returns the host's Secret, followed by the default certificate if that is valid for the host.

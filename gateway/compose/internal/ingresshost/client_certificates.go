@@ -75,12 +75,12 @@ func (h *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
 	if requested {
 		check.Tighten(own)
 	}
-	if first := h.hostWideRequester(c.Entry); first != nil && first != c.Entry {
+	if hostWideIngress := h.hostWideRequester(c.Entry); hostWideIngress != nil && hostWideIngress != c.Entry {
 		requested = true
-		check.Tighten(first.Served.Listener.ClientCertificates)
+		check.Tighten(hostWideIngress.Served.Listener.ClientCertificates)
 		// If that Ingress's CA is unusable, fail closed. A path that is also served over plain HTTP fails only its HTTPS requests.
-		if !h.handshake.verified[first] {
-			if why := h.reportUnusableHostCA(c, first.Served); !check.Cleartext {
+		if !h.handshake.verified[hostWideIngress] {
+			if why := h.reportUnusableHostCA(c, hostWideIngress.Served); !check.Cleartext {
 				return why
 			}
 			check.Authority = noAuthority

@@ -31,20 +31,20 @@ type droppedPaths struct {
 
 // coverSet holds the literal prefixes that block the dropped regexes of one namespace.
 type coverSet struct {
-	whole map[string]struct{}
-	parts map[string]int // each proper prefix of a cover, with the length of the shortest cover that starts with it
+	covers           map[string]struct{}
+	shortestByPrefix map[string]int // each proper prefix of a cover, with the length of the shortest cover that starts with it
 }
 
 // maxLiteralPrefix limits how many bytes of a regex's literal prefix are used.
 const maxLiteralPrefix = 1024
 
-func newDroppedPaths(s *hostQuota, dropped []bool, prefixLength int) *droppedPaths {
+func newDroppedPaths(quota *hostQuota, dropped []bool, prefixLength int) *droppedPaths {
 	c := &droppedPaths{
-		hostQuota: s, dropped: dropped, prefixLength: prefixLength, servedPrefixes: map[string]struct{}{},
+		hostQuota: quota, dropped: dropped, prefixLength: prefixLength, servedPrefixes: map[string]struct{}{},
 		blockedInFull: map[int]struct{}{}, covers: map[model.PathMatch]int{}, regexCovers: map[string]*coverSet{},
 	}
 	// Index the Prefix routes that are still served, except "/".
-	for i, r := range s.routes {
+	for i, r := range quota.routes {
 		if text := model.Lower(urlmatch.WithoutSlash(r.Match.Path.Value)); !dropped[i] && r.Match.Path.Type == model.PathPrefix && text != "/" {
 			c.servedPrefixes[text] = struct{}{}
 			c.lengths = append(c.lengths, len(text))
@@ -53,7 +53,7 @@ func newDroppedPaths(s *hostQuota, dropped []bool, prefixLength int) *droppedPat
 	slices.SortFunc(c.lengths, func(a, b int) int { return cmp.Compare(b, a) })
 	c.lengths = slices.Compact(c.lengths)
 	// The routes are in matching order, so a dropped regex is blocked before the later regexes that could take its requests are examined.
-	for i, r := range s.routes {
+	for i, r := range quota.routes {
 		if r.Match.Path.Type == model.PathRegex {
 			c.blockRegex(i, r.Match.Path)
 		} else if dropped[i] {
@@ -94,29 +94,29 @@ func (c *droppedPaths) blockPlainPath(i int, path string) {
 
 // blockRegex blocks the regex route with index i if it is dropped, or if it could take the requests of a regex that was dropped.
 func (c *droppedPaths) blockRegex(i int, p model.PathMatch) {
-	text, _ := model.LiteralStart(p.Value)
-	if text == "" {
-		text = "/"
+	literalPrefix, _ := model.LiteralStart(p.Value)
+	if literalPrefix == "" {
+		literalPrefix = "/"
 	}
-	text = text[:min(len(text), maxLiteralPrefix)]
-	b := c.regexCovers[c.namespaceOf(i)]
+	literalPrefix = literalPrefix[:min(len(literalPrefix), maxLiteralPrefix)]
+	namespaceCovers := c.regexCovers[c.namespaceOf(i)]
 	// Regexes are tried in the order of the length of their sortKey, longest first.
-	if !c.dropped[i] && !b.mayShadow(text, len(c.candidates[i].sortKey)) {
+	if !c.dropped[i] && !namespaceCovers.mayShadow(literalPrefix, len(c.candidates[i].sortKey)) {
 		return
 	}
 	c.dropped[i] = true
 	// A short regex can block its own requests, unless it was dropped because the host has too many slow regexes.
-	if _, slow := c.slow[i]; !slow && len(p.Value) <= c.prefixLength {
+	if _, slow := c.droppedRegexes[i]; !slow && len(p.Value) <= c.prefixLength {
 		c.blockedInFull[i] = struct{}{}
 		return
 	}
-	if b == nil {
-		b = &coverSet{whole: map[string]struct{}{}, parts: map[string]int{}}
-		c.regexCovers[c.namespaceOf(i)] = b
+	if namespaceCovers == nil {
+		namespaceCovers = &coverSet{covers: map[string]struct{}{}, shortestByPrefix: map[string]int{}}
+		c.regexCovers[c.namespaceOf(i)] = namespaceCovers
 	}
-	end, _ := c.coverLength(text)
-	b.add(text[:end])
-	c.addTextCover(i, text[:end])
+	end, _ := c.coverLength(literalPrefix)
+	namespaceCovers.add(literalPrefix[:end])
+	c.addTextCover(i, literalPrefix[:end])
 }
 
 // addTextCover blocks all paths that start with the text, which must be in lower case.
@@ -133,13 +133,13 @@ func (c *droppedPaths) addCover(i int, p model.PathMatch) {
 }
 
 func (b *coverSet) add(text string) {
-	if _, known := b.whole[text]; known {
+	if _, known := b.covers[text]; known {
 		return
 	}
-	b.whole[text] = struct{}{}
+	b.covers[text] = struct{}{}
 	for n := 1; n < len(text); n++ {
-		if shortest, known := b.parts[text[:n]]; !known || len(text) < shortest {
-			b.parts[text[:n]] = len(text)
+		if shortest, known := b.shortestByPrefix[text[:n]]; !known || len(text) < shortest {
+			b.shortestByPrefix[text[:n]] = len(text)
 		}
 	}
 }
@@ -151,12 +151,12 @@ func (b *coverSet) mayShadow(literalPrefix string, regexLength int) bool {
 		return false
 	}
 	for n := 1; n <= len(literalPrefix); n++ {
-		if _, closed := b.whole[literalPrefix[:n]]; closed {
+		if _, found := b.covers[literalPrefix[:n]]; found {
 			return true
 		}
 	}
-	shortest, closed := b.parts[literalPrefix]
-	return closed && regexLength >= shortest
+	shortest, found := b.shortestByPrefix[literalPrefix]
+	return found && regexLength >= shortest
 }
 
 // minBytes returns a lower bound on the encoded size of the routes.
@@ -192,7 +192,7 @@ func (c *droppedPaths) buildRoutes() []*model.Route {
 			list = append(list, c.blockingRoute(c.covers[covers[0]], covers[0]))
 			covers = covers[1:]
 		}
-		if _, exactly := c.blockedInFull[i]; exactly {
+		if _, blockedInFull := c.blockedInFull[i]; blockedInFull {
 			r = c.blockingRoute(i, r.Match.Path)
 		} else if c.dropped[i] {
 			continue

@@ -105,13 +105,13 @@ func (h *ingressBuild) chooseAuthority() (clientCA *certs.Authority, caIngress *
 		if e.Served.Listener.ClientCertificates == nil {
 			continue
 		}
-		a := h.readClientCA(e.Served)
+		requestedCA := h.readClientCA(e.Served)
 		h.handshake.requesters = append(h.handshake.requesters, e)
-		requestedCAs = append(requestedCAs, a)
-		if clientCA == nil && a != nil && h.whyCannotChangeTLS(e.Served) == "" {
-			clientCA = a
+		requestedCAs = append(requestedCAs, requestedCA)
+		if clientCA == nil && requestedCA != nil && h.whyCannotChangeTLS(e.Served) == "" {
+			clientCA = requestedCA
 			caIngress = e.Served
-			h.handshake.authority = core.HashOfTexts(a.Secret.Namespace, a.Secret.Name)
+			h.handshake.authority = core.HashOfTexts(requestedCA.Secret.Namespace, requestedCA.Secret.Name)
 			h.handshake.verified = map[*core.Entry]bool{}
 		}
 	}

@@ -70,12 +70,12 @@ func (st *Stage) Build(backends routing.BackendCache) {
 // replaceHost stores a rebuilt host, or deletes the host if next is nil. An unchanged host keeps its previous pointer.
 func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	var order *claim.Order
-	var used *routing.Output
+	var dependencies *routing.Output
 	if next != nil {
 		next.Host.Class = key.Class
 		next.Host.HSTS = next.Host.HSTS || st.defaultEnablesHSTS(next.Host)
 		order = next.order
-		used = &next.Output
+		dependencies = &next.Output
 	}
 	// Update the indexes of TLS server blocks, ACME orders, TLS passthrough and ACME challenge paths.
 	st.servers.recordRequest(key, next)
@@ -96,13 +96,13 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 			next.Lost = last.Lost
 		}
 		st.Hosts[key] = next
-		st.routing.Use(core.HostUnit(key), used)
+		st.routing.Use(core.HostUnit(key), dependencies)
 	} else {
 		delete(st.Hosts, key)
 	}
 	// Release the old dependencies, such as Services and Secrets, only after the new ones are registered.
 	if last != nil {
-		st.routing.Release(core.HostUnit(key), &last.Output, used)
+		st.routing.Release(core.HostUnit(key), &last.Output, dependencies)
 	}
 	switch {
 	case next == nil:
@@ -177,8 +177,8 @@ func (h *ingressBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 // restriction to the whole host. f.HostWideField is the field path of that snippet, or "".
 func (h *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
 	f, _ := model.FilterOf[snippet.Filter](r.Filters)
-	if f.HostWide != "" && len(h.entries) > 1 {
-		warning := c.Version.Warning(f.HostWide, problem.HostConflict, fmt.Sprintf(
+	if f.HostWideField != "" && len(h.entries) > 1 {
+		warning := c.Version.Warning(f.HostWideField, problem.HostConflict, fmt.Sprintf(
 			"the restrictions of this snippet hold only for the paths of this %s, and others serve host %q too; "+
 				"check that each has those that it needs",
 			c.Version.Kind, h.Name))

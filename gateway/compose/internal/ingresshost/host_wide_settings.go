@@ -27,6 +27,6 @@ func (i *hostWideSetting) appliesTo(e *core.Entry) bool {
 	if i.oldest == nil {
 		return false
 	}
-	_, same := i.namespaces[e.Parsed.Meta.Namespace]
-	return same || core.CompareAge(e, i.oldest) >= 0
+	_, sameNamespace := i.namespaces[e.Parsed.Meta.Namespace]
+	return sameNamespace || core.CompareAge(e, i.oldest) >= 0
 }

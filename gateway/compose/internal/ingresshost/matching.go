@@ -89,11 +89,11 @@ func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	slices.SortFunc(unaffected, comparePaths)
 	h.hasUnaffectedPaths = len(unaffected) > 0
 	// The final order is: unaffected Exact paths, regexes, unaffected Prefix paths.
-	exact := 0
-	for exact < len(unaffected) && unaffected[exact].Path.Exact {
-		exact++
+	exactCount := 0
+	for exactCount < len(unaffected) && unaffected[exactCount].Path.Exact {
+		exactCount++
 	}
-	return slices.Concat(unaffected[:exact], regexPaths, unaffected[exact:])
+	return slices.Concat(unaffected[:exactCount], regexPaths, unaffected[exactCount:])
 }
 
 // enablesRegexMode reports whether a path switches the host's other paths to regex mode. It must be a valid regex that is served, or
@@ -119,8 +119,8 @@ func (c *candidate) isProtected() bool { return c.Version.Withheld != "" || c.Ve
 // an ordinary path gets a pattern that is equivalent to its normal matching.
 func (h *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 	c.sortKey = c.Path.Value
-	text := regexp.QuoteMeta(c.sortKey)
-	trimmed := regexp.QuoteMeta(urlmatch.WithoutSlash(c.sortKey))
+	quoted := regexp.QuoteMeta(c.sortKey)
+	quotedWithoutSlash := regexp.QuoteMeta(urlmatch.WithoutSlash(c.sortKey))
 	switch {
 	case c.Path.Regex && h.WhyUnmatchable(c.Path) != "":
 		c.matching = byLiteralPrefix
@@ -131,20 +131,20 @@ func (h *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 		c.pattern = c.sortKey
 	case regexMode || c.Entry.Closed != "": // A closed path blocks all requests that it would match in ingress-nginx.
 		c.matching = byText
-		c.pattern = text
-		if !c.Path.Exact && trimmed != text && trimmed != "/" {
-			c.pattern = trimmed + endOfSegment // a Prefix /a/ serves /a, too
+		c.pattern = quoted
+		if !c.Path.Exact && quotedWithoutSlash != quoted && quotedWithoutSlash != "/" {
+			c.pattern = quotedWithoutSlash + endOfSegment // a Prefix /a/ serves /a, too
 		}
 	// The remaining cases imitate Kubernetes matching. The prefix MatchCase makes a pattern case-sensitive.
 	case c.Path.Exact:
 		c.matching = byText
-		c.pattern = urlmatch.MatchCase + text + `\z`
-	case trimmed == "/":
+		c.pattern = urlmatch.MatchCase + quoted + `\z`
+	case quotedWithoutSlash == "/":
 		c.matching = byText
-		c.pattern = trimmed
+		c.pattern = quotedWithoutSlash
 	default:
 		c.matching = byText
-		c.pattern = urlmatch.MatchCase + trimmed + endOfSegment
+		c.pattern = urlmatch.MatchCase + quotedWithoutSlash + endOfSegment
 	}
 }
 
@@ -187,9 +187,9 @@ func (h *ingressBuild) dropCovered(unaffected, regexPaths []candidate) []candida
 		if c.matching != byPattern {
 			return false
 		}
-		beginning := urlmatch.LiteralPrefix(c.Path.Value)
-		owner, covered := prefixes[urlmatch.WithoutSlash(beginning)]
-		covered = covered && strings.HasSuffix(beginning, "/") // The Prefix /a covers "/a/.*", but not "/a.*".
+		literalPrefix := urlmatch.LiteralPrefix(c.Path.Value)
+		owner, covered := prefixes[urlmatch.WithoutSlash(literalPrefix)]
+		covered = covered && strings.HasSuffix(literalPrefix, "/") // The Prefix /a covers "/a/.*", but not "/a.*".
 		if covered && !c.duplicate {
 			h.recordLoss(c, owner)
 		}
@@ -218,13 +218,13 @@ func anchorExactPaths(candidates []candidate) {
 			continue
 		}
 		// The Exact path is the stricter of the two if it is closed, or if only it has access control.
-		closed := c.Entry.Closed != "" || c.isProtected() && !prefix.isProtected()
+		isStricter := c.Entry.Closed != "" || c.isProtected() && !prefix.isProtected()
 		// A stricter regex stays unanchored if the Prefix is invalid or younger, so that it keeps guarding everything that it matches.
-		if closed && c.matching == byPattern && (prefix.matching == byLiteralPrefix || core.CompareAge(c.Entry, prefix.Entry) < 0) {
+		if isStricter && c.matching == byPattern && (prefix.matching == byLiteralPrefix || core.CompareAge(c.Entry, prefix.Entry) < 0) {
 			continue
 		}
 		c.pattern += `\z`
-		if !closed && !strings.HasPrefix(c.pattern, urlmatch.MatchCase) {
+		if !isStricter && !strings.HasPrefix(c.pattern, urlmatch.MatchCase) {
 			c.pattern = urlmatch.MatchCase + c.pattern // Match case-sensitively, so that /a does not take /A.
 		}
 	}

@@ -32,7 +32,7 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 			continue
 		}
 		// The connections go to the backend of this Ingress's path "/". The redirect of an app-root annotation does not count.
-		root := slices.IndexFunc(candidates, func(c candidate) bool { return c.Entry == e && c.Value == "/" && !c.isAppRoot })
+		rootIndex := slices.IndexFunc(candidates, func(c candidate) bool { return c.Entry == e && c.Value == "/" && !c.isAppRoot })
 		reason := problem.HostConflict
 		why := h.whyCannotPassThrough(e)
 		switch {
@@ -41,7 +41,7 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 			reason = problem.UnusedAnnotation
 			why = "the gateway has no https listener; ask the administrator to set listeners.https"
 		// There is no backend to use if an older Ingress already passes the host through, or if "/" is missing or responds by itself.
-		case chosen != nil || root < 0 || routes[root].RespondsItself():
+		case chosen != nil || rootIndex < 0 || routes[rootIndex].RespondsItself():
 			// Only a warning, because ingress-nginx ignores the annotation here, too, and charts rely on that.
 			h.Problems = append(h.Problems, v.Warning(v.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation, fmt.Sprintf(
 				"the annotation is ignored: connections would go to the backend of the path / of host %q, and this %s does not serve "+
@@ -55,7 +55,7 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 			h.Problems = append(h.Problems, v.Problem(v.Object.Setting("ssl-passthrough").Field, reason, why).Until(problem.SettingIgnored))
 			continue
 		}
-		c := &candidates[root]
+		c := &candidates[rootIndex]
 		chosen = &Passthrough{e, claim.Stream{
 			Field: c.Fields().Service, On: claim.OnHTTPS, Transport: model.TCP, ServerName: h.ServedName(), Class: h.key.Class,
 			Backend: c.Path.Backend, Options: claim.StreamOptions{Retry: true},

@@ -102,9 +102,9 @@ type loss struct {
 func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
 	var routes []*model.Route
 	var matches map[*claim.Path][]model.PathMatch
-	for i, l := range h.losses {
-		checks := h.ChecksOfPath(l.Entry, l.Path)
-		if checks == "" || l.Path.Withdrawn { // The loser is public, or its newest version has removed the path.
+	for i, lost := range h.losses {
+		checks := h.ChecksOfPath(lost.Entry, lost.Path)
+		if checks == "" || lost.Path.Withdrawn { // The loser is public, or its newest version has removed the path.
 			continue
 		}
 		// Index the matches of the served paths on first use. A path can have several.
@@ -114,8 +114,8 @@ func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
 				matches[served[i].Path] = append(matches[served[i].Path], h.pathMatch(&served[i]))
 			}
 		}
-		winnerMatches := matches[l.winner]
-		winner := l.winner
+		winnerMatches := matches[lost.winner]
+		winner := lost.winner
 		for _, next := range h.losses[i:] {
 			if winnerMatches != nil {
 				break
@@ -127,7 +127,7 @@ func (h *ingressBuild) lostPaths(served []candidate) []*model.Route {
 		}
 		for _, match := range winnerMatches {
 			routes = append(routes, &model.Route{
-				Match: model.Match{Path: match}, Checks: checks, SkipsLogin: l.Path.SkipsLogin(), Source: l.Version.Source(),
+				Match: model.Match{Path: match}, Checks: checks, SkipsLogin: lost.Path.SkipsLogin(), Source: lost.Version.Source(),
 			})
 		}
 	}

@@ -25,24 +25,24 @@ type hostQuota struct {
 	sizes          []int64        // bytes of each route
 	namespaceBytes int64          // the quota of each namespace
 	// droppedRegexes holds the indexes of the routes that are dropped because the host has too many slow regexes.
-	slow map[int]struct{}
+	droppedRegexes map[int]struct{}
 }
 
 // enforceQuota makes the routes of a host fit into one record of the proxy's state. An oversized record would block all further
 // changes to the host, for every namespace. If a namespace exceeds its quota, the paths of its youngest Ingresses return 503.
 func (h *ingressBuild) enforceQuota(host *model.Host, candidates []candidate) {
-	s := &hostQuota{ingressBuild: h, candidates: candidates, routes: host.Routes, namespaceBytes: fairshare.Unlimited}
-	s.dropSlowRegexes()
+	quota := &hostQuota{ingressBuild: h, candidates: candidates, routes: host.Routes, namespaceBytes: fairshare.Unlimited}
+	quota.dropSlowRegexes()
 	// Fast path: the whole host fits into the share that a single namespace may take.
-	if len(s.slow) == 0 && sizeUpperBound(host) <= fairshare.MaxPerOwner(h.HostBytes) {
+	if len(quota.droppedRegexes) == 0 && sizeUpperBound(host) <= fairshare.MaxPerOwner(h.HostBytes) {
 		return
 	}
-	s.order = oldestFirst(candidates)
-	s.measure()
-	if s.namespaceBytes == fairshare.Unlimited && len(s.slow) == 0 { // The exact sizes fit after all.
+	quota.order = oldestFirst(candidates)
+	quota.measure()
+	if quota.namespaceBytes == fairshare.Unlimited && len(quota.droppedRegexes) == 0 { // The exact sizes fit after all.
 		return
 	}
-	host.Routes = s.fitRoutes()
+	host.Routes = quota.fitRoutes()
 	h.dropUnusedUpstreams(host)
 }
 
@@ -52,15 +52,15 @@ func (s *hostQuota) measure() {
 	for _, i := range s.order {
 		sorted.Routes = append(sorted.Routes, s.routes[i])
 	}
-	paths, rests := luastate.RouteSizes(sorted, s.DefaultProfile)
+	pathBytes, otherBytes := luastate.RouteSizes(sorted, s.DefaultProfile)
 	s.sizes = make([]int64, len(s.order))
-	sums := map[string]int64{}
+	bytesByNamespace := map[string]int64{}
 	for n, i := range s.order {
-		s.sizes[i] = paths[n] + rests[n]
-		sums[s.namespaceOf(i)] += s.sizes[i]
+		s.sizes[i] = pathBytes[n] + otherBytes[n]
+		bytesByNamespace[s.namespaceOf(i)] += s.sizes[i]
 	}
-	demands := make([]int64, 0, len(sums))
-	for _, sum := range sums {
+	demands := make([]int64, 0, len(bytesByNamespace))
+	for _, sum := range bytesByNamespace {
 		demands = append(demands, sum)
 	}
 	s.namespaceBytes = fairshare.ShareLimit(demands, s.HostBytes)
@@ -78,47 +78,47 @@ func fitAttempts() [][2]int {
 // fitRoutes returns the routes that fit into the quota, and the routes that return 503 for the dropped paths.
 func (s *hostQuota) fitRoutes() []*model.Route {
 	const parts = 16
-	var c *droppedPaths
+	var plan *droppedPaths
 	for _, attempt := range fitAttempts() {
 		servedParts, prefixLength := attempt[0], attempt[1]
-		c = newDroppedPaths(s, s.chooseDropped(s.namespaceBytes/parts*int64(servedParts)), prefixLength)
-		if c.minBytes() > s.HostBytes { // a cheap check before the routes are built and measured
+		plan = newDroppedPaths(s, s.chooseDropped(s.namespaceBytes/parts*int64(servedParts)), prefixLength)
+		if plan.minBytes() > s.HostBytes { // a cheap check before the routes are built and measured
 			continue
 		}
-		if routes := c.buildRoutes(); routing.BytesOf(routes, s.DefaultProfile) <= s.HostBytes {
-			s.reportDropped(c.dropped)
+		if routes := plan.buildRoutes(); routing.BytesOf(routes, s.DefaultProfile) <= s.HostBytes {
+			s.reportDropped(plan.dropped)
 			return routes
 		}
 	}
 	// Even one-letter prefixes do not fit, because too many namespaces exceed their quota. Use the last attempt anyway.
-	s.reportDropped(c.dropped)
-	return c.buildRoutes()
+	s.reportDropped(plan.dropped)
+	return plan.buildRoutes()
 }
 
 // chooseDropped marks the routes to drop. A namespace that exceeds its quota keeps its oldest routes, up to servedBytes.
 func (s *hostQuota) chooseDropped(servedBytes int64) []bool {
 	dropped := make([]bool, len(s.routes))
-	for i := range s.slow {
+	for i := range s.droppedRegexes {
 		dropped[i] = true
 	}
 	if s.namespaceBytes == fairshare.Unlimited {
 		return dropped
 	}
-	sums := map[string]int64{}
-	given := map[string]int64{}
+	bytesByNamespace := map[string]int64{}
+	grantedBytes := map[string]int64{}
 	for i, size := range s.sizes {
-		sums[s.namespaceOf(i)] += size
+		bytesByNamespace[s.namespaceOf(i)] += size
 	}
 	for _, i := range s.order {
 		owner := s.namespaceOf(i)
-		if sums[owner] <= s.namespaceBytes || dropped[i] {
+		if bytesByNamespace[owner] <= s.namespaceBytes || dropped[i] {
 			continue
 		}
-		if given[owner]+s.sizes[i] > servedBytes {
+		if grantedBytes[owner]+s.sizes[i] > servedBytes {
 			dropped[i] = true
 			continue
 		}
-		given[owner] += s.sizes[i]
+		grantedBytes[owner] += s.sizes[i]
 	}
 	return dropped
 }
@@ -128,25 +128,25 @@ func (s *hostQuota) dropSlowRegexes() {
 	if !s.regex {
 		return
 	}
-	var slow []int
+	var slowIndexes []int
 	for i, r := range s.routes {
 		if r.Match.Path.Type == model.PathRegex && !model.Joins(r.Match.Path.Value) {
-			slow = append(slow, i)
+			slowIndexes = append(slowIndexes, i)
 		}
 	}
 	// SlowRegexes is the limit for the whole host. Divide it among the namespaces only if one of them could exceed its share.
-	if int64(len(slow)) <= fairshare.MaxPerOwner(s.SlowRegexes) {
+	if int64(len(slowIndexes)) <= fairshare.MaxPerOwner(s.SlowRegexes) {
 		return
 	}
-	slices.SortFunc(slow, func(i, k int) int { return compareCandidates(&s.candidates[i], &s.candidates[k]) })
-	items := make([]fairshare.Item, len(slow))
-	for n, i := range slow {
+	slices.SortFunc(slowIndexes, func(i, k int) int { return compareCandidates(&s.candidates[i], &s.candidates[k]) })
+	items := make([]fairshare.Item, len(slowIndexes))
+	for n, i := range slowIndexes {
 		items[n] = fairshare.Item{Owner: s.namespaceOf(i), Size: 1}
 	}
-	s.slow = map[int]struct{}{}
+	s.droppedRegexes = map[int]struct{}{}
 	for n, v := range fairshare.Divide(items, s.SlowRegexes) {
 		if v != fairshare.Served {
-			s.slow[slow[n]] = struct{}{}
+			s.droppedRegexes[slowIndexes[n]] = struct{}{}
 		}
 	}
 }
@@ -180,19 +180,19 @@ func sizeUpperBound(h *model.Host) int64 {
 	sum := luastate.FiltersSize(h.Routes)
 	for _, r := range h.Routes {
 		s := &r.Source
-		text := len(r.Match.Path.Value) + len(r.Match.Path.Under) + len(r.CookiePath) + len(r.PeerHost) +
+		textBytes := len(r.Match.Path.Value) + len(r.Match.Path.Under) + len(r.CookiePath) + len(r.PeerHost) +
 			len(s.Namespace) + len(s.Name) + len(s.Service) + len(s.Port)
 		for _, b := range r.Backends {
-			text += len(b.Upstream)
+			textBytes += len(b.Upstream)
 		}
 		for _, f := range r.Inline {
 			if rewrite, ok := f.(model.RewritePath); ok {
 				for _, part := range rewrite.Parts {
-					text += len(part.Literal) + 2
+					textBytes += len(part.Literal) + 2
 				}
 			}
 		}
-		sum += fixedBytesPerRoute + escaped*text
+		sum += fixedBytesPerRoute + escaped*textBytes
 	}
 	return int64(sum)
 }
@@ -224,21 +224,21 @@ func (s *hostQuota) reportDropped(dropped []bool) {
 
 // dropUnusedUpstreams removes the upstreams that only dropped routes used.
 func (h *ingressBuild) dropUnusedUpstreams(host *model.Host) {
-	kept := map[model.UpstreamID]struct{}{}
+	stillUsed := map[model.UpstreamID]struct{}{}
 	for _, r := range host.Routes {
 		if pages, ok := model.FilterOf[errorpages.Filter](r.Filters); ok {
-			kept[pages.Upstream] = struct{}{}
+			stillUsed[pages.Upstream] = struct{}{}
 		}
 		for _, b := range r.Backends {
-			kept[b.Upstream] = struct{}{}
+			stillUsed[b.Upstream] = struct{}{}
 		}
 		canaries, _ := model.FilterOf[canary.Filter](r.Filters)
 		for i := range canaries.List {
-			kept[canaries.List[i].Upstream] = struct{}{}
+			stillUsed[canaries.List[i].Upstream] = struct{}{}
 		}
 	}
 	h.UsedUpstreams = slices.DeleteFunc(h.UsedUpstreams, func(ref upstream.Ref) bool {
-		_, keep := kept[ref.ID()]
+		_, keep := stillUsed[ref.ID()]
 		return !keep
 	})
 }

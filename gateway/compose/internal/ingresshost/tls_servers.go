@@ -83,26 +83,26 @@ func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 	// hosts that use the n-th distinct block of their namespace.
 	var rounds [MaxServers][]model.HostKey
 	denied := map[model.HostKey]bool{}
-	hosts := map[string]int{}
-	ids := map[string][]string{}
+	hostCounts := map[string]int{}
+	serverIDs := map[string][]string{}
 	for _, key := range keys {
 		namespace := s.wanted[key].requester.Meta.Namespace
 		id := s.wanted[key].server.ID
-		if len(ids[namespace]) < MaxServers && !slices.Contains(ids[namespace], id) {
-			ids[namespace] = append(ids[namespace], id)
+		if len(serverIDs[namespace]) < MaxServers && !slices.Contains(serverIDs[namespace], id) {
+			serverIDs[namespace] = append(serverIDs[namespace], id)
 		}
-		if round := slices.Index(ids[namespace], id); round >= 0 && hosts[namespace] < maxServerHosts {
-			hosts[namespace]++
+		if round := slices.Index(serverIDs[namespace], id); round >= 0 && hostCounts[namespace] < maxServerHosts {
+			hostCounts[namespace]++
 			rounds[round] = append(rounds[round], key)
 		} else {
 			denied[key] = true
 		}
 	}
 	// Then apply the total limit, round by round.
-	given := map[string]bool{}
+	granted := map[string]bool{}
 	for _, key := range slices.Concat(rounds[:]...) {
-		if id := s.wanted[key].server.ID; given[id] || len(given) < MaxTotalServers {
-			given[id] = true
+		if id := s.wanted[key].server.ID; granted[id] || len(granted) < MaxTotalServers {
+			granted[id] = true
 		} else {
 			denied[key] = true
 		}
@@ -114,18 +114,18 @@ func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 func (st *Stage) listServers() model.HostTLS {
 	hosts := map[model.HostKey]model.TLSHost{}
 	servers := map[string]*model.TLSServer{}
-	wildcards := false
+	hasWildcard := false
 	for key, request := range st.servers.wanted {
 		if !st.servers.denied[key] {
 			hosts[key] = model.TLSHost{
 				Name: key.Name, Class: key.Class, Server: request.server.ID, Authority: request.authority, Source: request.requester.Source(),
 			}
 			servers[request.server.ID] = request.server
-			wildcards = wildcards || key.Name.Wildcard()
+			hasWildcard = hasWildcard || key.Name.Wildcard()
 		}
 	}
 	// A specific host must not inherit the TLS settings of a wildcard that covers it, so list it explicitly with the default server.
-	if wildcards {
+	if hasWildcard {
 		for key := range st.Hosts {
 			if above, covered := hosts[wildcardAbove(key)]; covered && hosts[key].Server == "" {
 				hosts[key] = model.TLSHost{Name: key.Name, Class: key.Class, Source: above.Source}

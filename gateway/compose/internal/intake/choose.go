@@ -20,10 +20,10 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	if dashboard := st.Options.Dashboard; dashboard.Refuses(st.lastGood[id]) {
 		delete(st.lastGood, id)
 	}
-	last := st.lastGood[id]
+	lastGood := st.lastGood[id]
 	var lastClaim *claim.Claim
-	if last != nil {
-		lastClaim = last.Claim
+	if lastGood != nil {
+		lastClaim = lastGood.Claim
 	}
 	// Ask the reader of this kind whether the object is ours, for example by its class.
 	var problems []problem.Problem
@@ -52,7 +52,7 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	}
 	problems = append(problems, entry.Parsed.Problems...) // Copy them, because the loop below changes their messages.
 	problems = append(problems, st.regexProblems(entry.Parsed)...)
-	st.pickServed(entry, last)
+	st.pickServed(entry, lastGood)
 	problems = append(problems, st.policies.Attach(entry)...)
 	problems = append(problems, st.enforceNewestProtection(entry)...)
 	if entry.Closed == "" {

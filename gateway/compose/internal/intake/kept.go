@@ -51,8 +51,8 @@ func (st *Stage) Kept() snapshot.Kept {
 	return st.exportVersions(earlier)
 }
 
-// Restore takes back what PersistentState returned before a restart.
-func (st *Stage) Remember(kept snapshot.Kept) {
+// Restore takes back what Kept returned before a restart.
+func (st *Stage) Restore(kept snapshot.Kept) {
 	for _, v := range st.restoreVersions(kept) {
 		st.rememberRegexes(v)
 		if v.Withheld == "" { // A version whose access control cannot be enforced never counts as good.

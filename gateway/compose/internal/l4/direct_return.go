@@ -109,10 +109,10 @@ func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 	}
 	s.services[service.Key] = struct{}{} // Rebuild the streams when the Service changes.
 	var options claim.StreamOptions
-	if policy := s.upstreams.ServiceAnnotations[service.Key]; policy != nil {
-		options = policy.Stream
+	if serviceAnnotations := s.upstreams.ServiceAnnotations[service.Key]; serviceAnnotations != nil {
+		options = serviceAnnotations.Stream
 	}
-	has := func(t model.Transport) bool {
+	hasPortOf := func(t model.Transport) bool {
 		return slices.ContainsFunc(e.Served.Streams, func(c claim.Stream) bool { return c.Transport == t })
 	}
 	warn := func(advice string) {
@@ -120,7 +120,7 @@ func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 	}
 	// proxied means that the TCP ports need a feature of the stream process, such as retries, so the kernel cannot forward them.
 	// LocalTraffic is externalTrafficPolicy: Local, and SendProxy is the version of the PROXY protocol, or 0.
-	switch proxied := has(model.TCP) && options.NeedProcess(); {
+	switch proxied := hasPortOf(model.TCP) && options.NeedProcess(); {
 	case !service.LocalTraffic && options.DirectReturn == claim.Yes:
 		s.problems = append(s.problems, e.Served.Warning(annotations.Field(annotations.DirectReturn), problem.UnusedAnnotation,
 			"direct return needs "+policyField+": Local; write that, or remove the annotation"))
@@ -128,7 +128,7 @@ func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 	case proxied && options.SendProxy == 0:
 		warn("direct return cannot be combined with retries, the access log or the PROXY protocol: " +
 			"do without them, or set " + annotations.ProxyProtocol + ": v2")
-	case proxied && has(model.UDP):
+	case proxied && hasPortOf(model.UDP):
 		warn("the PROXY protocol names them only on TCP ports; move the UDP ports to a Service with direct return")
 	case proxied: // The PROXY protocol carries the client IP.
 	case options.DirectReturn == claim.No || options.DirectReturn == claim.Unset && !s.Options.DirectReturn:
@@ -140,7 +140,7 @@ func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 	// DSR is not requested. If headgate has earlier written ipMode VIP into the status (status.Direct), drain the old DSR connections,
 	// unless the pods now expect the PROXY protocol. While ipMode is VIP, kube-proxy sends in-cluster clients straight to the pods,
 	// without a PROXY header.
-	if status := service.LoadBalancer.Status; status.Ours && len(status.Direct) > 0 && options.SendProxy == 0 {
+	if status := service.LoadBalancer.Status; status.WrittenByHeadgate && len(status.Direct) > 0 && options.SendProxy == 0 {
 		s.addRequests(directRequest{entry: e, service: service, ending: true})
 	}
 }
@@ -252,7 +252,7 @@ func (st *Stage) inUse(request *directRequest) bool {
 
 // drain keeps the ipMode VIP while connections are open. Cilium forgets an address as soon as its mode is Proxy, and drops them.
 func (d DirectReturn) drain(p directPlan) {
-	if p.draining && p.service.LoadBalancer.Status.Ours {
+	if p.draining && p.service.LoadBalancer.Status.WrittenByHeadgate {
 		d.Addresses[p.service.Key] = append(d.Addresses[p.service.Key], p.address)
 		d.Draining[p.address] = true
 	}

@@ -36,13 +36,13 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 		return // the listener reports why it is closed
 	}
 	allowed := *requested
-	var refused []model.HostName
-	allowed.ServerNames, refused = s.excludeDashboardHost(entry, requested, requested.ServerNames)
+	var blockedNames []model.HostName
+	allowed.ServerNames, blockedNames = s.excludeDashboardHost(entry, requested, requested.ServerNames)
 	// Block the dashboard's hostname if a remaining wildcard of this route could get its connections on this listener.
-	if len(refused) > 0 && len(allowed.ServerNames) > 0 && !s.isShadowed(listener, refused[0]) {
+	if len(blockedNames) > 0 && len(allowed.ServerNames) > 0 && !s.isShadowed(listener, blockedNames[0]) {
 		// A stream without backends refuses the connections for the dashboard's hostname.
 		s.addRoute(entry, &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener},
-			listener, refused)
+			listener, blockedNames)
 	}
 	s.addRoute(entry, requested, listener, s.claimServerNames(entry, &allowed, listener))
 }

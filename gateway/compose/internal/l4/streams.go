@@ -26,11 +26,11 @@ type streamOutputs struct {
 }
 
 type streamParts struct {
-	byKey         map[streamKey]*model.Stream
-	onlyWithPeers map[streamKey]bool        // streams that listen only while they have endpoints
-	refs          map[upstream.Ref]struct{} // the upstreams in use
-	services      map[snapshot.Key]struct{} // the Services that were looked up, even if they do not exist
-	direct        []*directRequest          // requests for direct server return
+	byKey          map[streamKey]*model.Stream
+	needsEndpoints map[streamKey]bool        // streams that listen only while they have endpoints
+	refs           map[upstream.Ref]struct{} // the upstreams in use
+	services       map[snapshot.Key]struct{} // the Services that were looked up, even if they do not exist
+	direct         []*directRequest          // requests for direct server return
 }
 
 // streamKey identifies a stream. Two streams with the same key conflict.
@@ -67,7 +67,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	// Process the oldest object first, because the first one wins a port.
 	entries := slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge)
 	s := &streamBuild{Stage: st, leases: map[claim.Key][]model.ServiceAddress{}, used: map[string]streamUsage{}, streamParts: streamParts{
-		byKey: map[streamKey]*model.Stream{}, onlyWithPeers: map[streamKey]bool{}, refs: map[upstream.Ref]struct{}{},
+		byKey: map[streamKey]*model.Stream{}, needsEndpoints: map[streamKey]bool{}, refs: map[upstream.Ref]struct{}{},
 		services: map[snapshot.Key]struct{}{},
 	}}
 	s.routeSlots = map[RouteSlot]*core.Entry{}
@@ -113,9 +113,9 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 func (st *Stage) Streams() (open, closed []*model.Stream) {
 	out := &st.built
 	open = out.all
-	if len(out.onlyWithPeers) > 0 {
+	if len(out.needsEndpoints) > 0 {
 		open = slices.DeleteFunc(slices.Clone(open), func(s *model.Stream) bool {
-			waits := out.onlyWithPeers[keyOfStream(s)] && (s.Upstream == "" || !st.upstreams.HasPeers(s.Upstream))
+			waits := out.needsEndpoints[keyOfStream(s)] && (s.Upstream == "" || !st.upstreams.HasPeers(s.Upstream))
 			if waits {
 				closed = append(closed, s)
 			}
@@ -168,8 +168,8 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 			s.refs[ref] = struct{}{}
 		}
 		s.add(&stream)
-		if requested.OnlyWithPeers && !stream.InKernel() { // the kernel refuses connections by itself
-			s.onlyWithPeers[keyOfStream(&stream)] = true
+		if requested.RequiresEndpoints && !stream.InKernel() { // the kernel refuses connections by itself
+			s.needsEndpoints[keyOfStream(&stream)] = true
 		}
 	}
 }

@@ -110,15 +110,15 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 	stored := g.Options.ACME.StoredFor(host)
 	var choice certs.Choice
 	// With an order, prefer the stored certificates. Without one, prefer the listener's Secrets, and explain why nothing is ordered.
-	if why := g.orderForRoute(l, host, route); why == "" {
+	if noOrderReason := g.orderForRoute(l, host, route); noOrderReason == "" {
 		choice = g.chooseCertificate(host, stored, l.Certificates)
 		if choice.Certificate == nil && len(l.certificates) == 0 {
 			list.addPending(host)
 		}
 	} else if choice = g.chooseWithoutOrder(l, host, stored); choice.Stored() {
-		warn(problem.CertificateNotRenewed, choice.NotRenewed(host)+": "+why)
+		warn(problem.CertificateNotRenewed, choice.NotRenewedWarning(host)+": "+noOrderReason)
 	} else if len(l.offered) == 0 && !l.OnlyStored {
-		warn(problem.CertificateNotIssued, why) // Warn only if the listener has no certificate of its own.
+		warn(problem.CertificateNotIssued, noOrderReason) // Warn only if the listener has no certificate of its own.
 	}
 	if choice.Certificate == nil {
 		return

@@ -47,7 +47,7 @@ func (g *gatewayBuild) chooseOffered(l *Listener) []snapshot.Key {
 	}
 	if l.Order == "" {
 		g.problems = append(g.problems, problem.New(l.Owner, l.Field+".tls", problem.CertificateNotRenewed,
-			choice.NotRenewed(l.Host)+"; have ACME order it, or name a Secret with a valid certificate").AsWarning())
+			choice.NotRenewedWarning(l.Host)+"; have ACME order it, or name a Secret with a valid certificate").AsWarning())
 	}
 	return []snapshot.Key{choice.Key}
 }

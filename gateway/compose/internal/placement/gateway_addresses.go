@@ -46,7 +46,7 @@ func (st *Stage) chooseSite(e *core.Entry, input *ipam.Input) {
 	// headgate may replace the status of a Gateway of its class, whoever wrote it. Pass on to the allocator only the addresses that can
 	// be leases: those that the Gateway has leased already, and those in a pool that do not belong to the edge hosts. A configured VIP or
 	// listener address is never a lease.
-	request.Status = snapshot.AddressStatus{Ours: request.Status.Ours,
+	request.Status = snapshot.AddressStatus{WrittenByHeadgate: request.Status.WrittenByHeadgate,
 		Addresses: slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
 			inPool := slices.ContainsFunc(input.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
 			return st.isListenAddress(a) ||

@@ -35,12 +35,12 @@ type gatewayParts struct {
 	Slots      slots                             // the owner of each address and port
 	// seenSecrets are the Secrets that were looked up. servedSecrets are those whose certificates are in the model.
 	seenSecrets, servedSecrets map[snapshot.Key]struct{}
-	Kept                       map[snapshot.Key]*certs.KeptSecret // last good versions of invalid Secrets
-	bundles                    map[string]*clientBundle           // parsed client CAs, by PEM text
-	Refused                    map[netip.AddrPort]string          // ports that this host cannot open, and why
-	Forwarded, UDP             []netip.AddrPort                   // TCP and UDP ports on the hosts' own addresses
-	Orders                     []ListenerOrder                    // ACME orders
-	routeOrders                routeOrders                        // the routes that those orders depend on
+	Kept                       map[snapshot.Key]*certs.LastGoodSecret // last good versions of invalid Secrets
+	bundles                    map[string]*clientBundle               // parsed client CAs, by PEM text
+	Refused                    map[netip.AddrPort]string              // ports that this host cannot open, and why
+	Forwarded, UDP             []netip.AddrPort                       // TCP and UDP ports on the hosts' own addresses
+	Orders                     []ListenerOrder                        // ACME orders
+	routeOrders                routeOrders                            // the routes that those orders depend on
 }
 
 // Listener is a Gateway listener together with its addresses and certificates.
@@ -74,7 +74,7 @@ func (st *Stage) RefusePorts(why map[netip.AddrPort]string) {
 }
 
 // PlaceListeners assigns ports to all listeners, starting with the oldest Gateway. It returns false if no input has changed.
-func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
+func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	in := &st.Inputs
 	out := &st.Gateways
 	hostTLS := len(st.ingresses.HostTLS().Servers) > 0
@@ -84,14 +84,14 @@ func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
 	}
 	// DirtyStreams covers changes to Gateways, load balancers and addresses. The hostnames of routes matter only for ACME orders.
 	changed := in.DirtyStreams || hostTLS != out.hostTLS || collection.Intersect(in.DirtySecrets, out.seenSecrets) ||
-		st.routeNamesChanged(touched) || out.Model == nil
+		st.routeNamesChanged(changedHosts) || out.Model == nil
 	if !changed {
 		return false
 	}
 	g := &gatewayBuild{Stage: st, shares: usageByNamespace{}, gatewayParts: gatewayParts{
 		Placements: map[snapshot.Key]*claim.Placement{}, Placed: map[model.ListenerID]*Listener{}, Slots: slots{},
 		seenSecrets: map[snapshot.Key]struct{}{}, servedSecrets: map[snapshot.Key]struct{}{}, bundles: map[string]*clientBundle{},
-		Refused: map[netip.AddrPort]string{}, Kept: map[snapshot.Key]*certs.KeptSecret{}, routeOrders: routeOrders{},
+		Refused: map[netip.AddrPort]string{}, Kept: map[snapshot.Key]*certs.LastGoodSecret{}, routeOrders: routeOrders{},
 	}}
 	g.leases = map[claim.Key][]model.ServiceAddress{}
 	g.clientCAs = map[string]string{}
@@ -127,22 +127,22 @@ func (st *Stage) PlaceListeners(touched []model.HostKey) bool {
 
 // placeGateway places all listeners of a Gateway, and records the outcome for its status.
 func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
-	p := s.Placement
+	outcome := s.Placement
 	for i := range e.Parsed.Gateway.Listeners {
-		c := &e.Parsed.Gateway.Listeners[i]
-		faults := g.placeListener(&Listener{PortListener: c, Gateway: e, Addresses: g.addressesAt(s, c.Port), pooled: s.pooled})
+		listener := &e.Parsed.Gateway.Listeners[i]
+		faults := g.placeListener(&Listener{PortListener: listener, Gateway: e, Addresses: g.addressesAt(s, listener.Port), pooled: s.pooled})
 		if faults == (claim.ListenerFaults{}) {
 			continue
 		}
-		if p.Faults == nil {
-			p.Faults = map[model.ListenerID]claim.ListenerFaults{}
+		if outcome.Faults == nil {
+			outcome.Faults = map[model.ListenerID]claim.ListenerFaults{}
 		}
-		p.Faults[c.ID] = faults
-		g.reportFaults(c, faults)
+		outcome.Faults[listener.ID] = faults
+		g.reportFaults(listener, faults)
 	}
-	p.Overlapping = g.overlappingCertificates(e.Parsed.Gateway.Listeners)
+	outcome.Overlapping = g.overlappingCertificates(e.Parsed.Gateway.Listeners)
 	key := e.Parsed.Meta.Key
-	g.Placements[key] = collection.ReuseIfEqual(g.Gateways.Placements[key], &p)
+	g.Placements[key] = collection.ReuseIfEqual(g.Gateways.Placements[key], &outcome)
 }
 
 // placeListener opens a listener on all its addresses, or on none, and returns its errors.
@@ -192,19 +192,19 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 }
 
 // reportFaults turns the faults of a listener into problems. They are only warnings if the listener still serves.
-func (g *gatewayBuild) reportFaults(c *claim.PortListener, faults claim.ListenerFaults) {
+func (g *gatewayBuild) reportFaults(listener *claim.PortListener, faults claim.ListenerFaults) {
 	report := func(field string, reason problem.Reason, message string, missing problem.Ref) {
 		if message == "" {
 			return
 		}
-		p := problem.New(c.Owner, c.Field+field, reason, message)
+		p := problem.New(listener.Owner, listener.Field+field, reason, message)
 		p.Missing = missing
 		if !faults.Closed {
 			p = p.AsWarning()
 		}
 		g.problems = append(g.problems, p)
 	}
-	report(".port", problem.PortConflict, cmp.Or(faults.Port, faults.Protocol, faults.PortInPart), problem.Ref{})
+	report(".port", problem.PortConflict, cmp.Or(faults.Port, faults.Protocol, faults.PortOnSomeAddresses), problem.Ref{})
 	report(".hostname", problem.HostConflict, faults.Host, problem.Ref{})
 	report(".tls.certificateRefs", problem.InvalidCertificate, faults.Certificate, faults.MissingSecret)
 	report("", problem.InvalidCertificate, faults.Authority, problem.Ref{})
@@ -232,14 +232,14 @@ func (g *gatewayBuild) assembleModel() {
 	out.Model = collection.ReuseIfEqual(out.Model, m)
 
 	// The ports that Gateways open on the hosts' addresses must not be used as backends. OpenedBy is "" for a configured listener.
-	var numbers []uint16
+	var portNumbers []uint16
 	for _, l := range out.listeners {
 		if l.OpenedBy != "" && (l.Address.Addr().IsUnspecified() || g.isListenAddress(l.Address.Addr())) {
-			numbers = append(numbers, l.Address.Port())
+			portNumbers = append(portNumbers, l.Address.Port())
 		}
 	}
-	if !slices.Equal(numbers, out.portNumbers) {
-		out.portNumbers = numbers
+	if !slices.Equal(portNumbers, out.portNumbers) {
+		out.portNumbers = portNumbers
 		g.rebuildDenyList()
 	}
 }
@@ -250,25 +250,25 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	listeners := map[model.ListenerID]*model.PortListener{}
 	for _, s := range g.Slots.ServedByProxy() {
 		// A slot is one address and port. It is shared with Ingresses if a configured listener covers it and the address is not dedicated.
-		configured := g.configuredAt(s.address)
-		ownAddress := s.pooled || g.Options.IsExclusive(s.address.Addr())
+		configuredIndex := g.configuredListenerIndex(s.address)
+		isDedicated := s.pooled || g.Options.IsExclusive(s.address.Addr())
 		port := &model.Port{
-			Address: s.address, Scheme: s.scheme, Shared: !ownAddress && configured >= 0, Listeners: map[model.HostName]model.ListenerID{},
+			Address: s.address, Scheme: s.scheme, Shared: !isDedicated && configuredIndex >= 0, Listeners: map[model.HostName]model.ListenerID{},
 		}
-		open := false
-		for _, from := range g.Slots.overlapping(s.address, model.TCP, ownAddress) {
-			if from != s && !from.address.Addr().IsUnspecified() {
+		hasOpenListener := false
+		for _, overlappingSlot := range g.Slots.overlapping(s.address, model.TCP, isDedicated) {
+			if overlappingSlot != s && !overlappingSlot.address.Addr().IsUnspecified() {
 				continue
 			}
-			for host, l := range from.Listeners {
+			for host, l := range overlappingSlot.Listeners {
 				port.Listeners[host] = l.ID
 				listeners[l.ID] = l.Served
-				open = open || !l.Served.Closed
+				hasOpenListener = hasOpenListener || !l.Served.Closed
 			}
 		}
 		m.Ports = append(m.Ports, port)
-		if open && g.refusedPorts[s.address] == "" {
-			g.addSocket(s, configured)
+		if hasOpenListener && g.refusedPorts[s.address] == "" {
+			g.addSocket(s, configuredIndex)
 		}
 	}
 	m.Listeners = slices.SortedFunc(maps.Values(listeners), func(x, y *model.PortListener) int { return cmp.Compare(x.ID, y.ID) })
@@ -308,11 +308,11 @@ func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
 // servesAnyAddress reports whether a configured listener can also serve a pool address. It cannot if it is set up for a load balancer
 // in front of the hosts (PROXY protocol, or another public port), or if Ingresses have changed its TLS settings.
 func (g *gatewayBuild) servesAnyAddress(l model.Listener, scheme model.Scheme) bool {
-	published := g.Options.Settings.HTTPPort
+	publicPort := g.Options.Settings.HTTPPort
 	if scheme == model.HTTPS {
-		published = g.Options.Settings.RedirectPort
+		publicPort = g.Options.Settings.RedirectPort
 	}
-	return l.Scheme == scheme && !l.ProxyProtocol && (published == 0 || published == l.Address.Port()) &&
+	return l.Scheme == scheme && !l.ProxyProtocol && (publicPort == 0 || publicPort == l.Address.Port()) &&
 		(scheme == model.HTTP || !g.Gateways.hostTLS)
 }
 

@@ -22,7 +22,7 @@ func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
 	}
 	// Reserve the ports of Kubernetes even if they are free now. The program may be restarting, and would then fail to start. The
 	// exception is a port on which the administrator has configured a listener.
-	if program := kubernetesProgram(l.Port); program != "" && g.configuredAt(a) < 0 && g.runsKubernetes() {
+	if program := kubernetesProgram(l.Port); program != "" && g.configuredListenerIndex(a) < 0 && g.runsKubernetes() {
 		return fmt.Sprintf("an edge host is a node of the cluster, and keeps port %d for %s; write another port", l.Port, program)
 	}
 	if !servedByNginx {
@@ -109,11 +109,11 @@ func (g *gatewayBuild) checkUDP(l *Listener, f *claim.ListenerFaults) {
 	// A conflict on only some addresses is a warning, whereas Closed takes the listener out of service.
 	switch {
 	case fullConflict != "" && onVIP:
-		f.PortInPart = fullConflict + ", so the listener is served only on the VIPs there" + advice
+		f.PortOnSomeAddresses = fullConflict + ", so the listener is served only on the VIPs there" + advice
 	case fullConflict != "":
 		f.Port = fullConflict + advice
 		f.Closed = true
 	case partialConflict != "":
-		f.PortInPart = partialConflict + ", so the listener is served only on its other addresses" + advice
+		f.PortOnSomeAddresses = partialConflict + ", so the listener is served only on its other addresses" + advice
 	}
 }

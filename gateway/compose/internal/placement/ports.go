@@ -125,24 +125,24 @@ func (all slots) ListenerAt(stream *model.Stream, dedicated bool) string {
 // reserveStreams reserves the ports of a LoadBalancer Service or a port-map ConfigMap, so that younger Gateways cannot take them.
 func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 	for i := range e.Served.Streams {
-		c := &e.Served.Streams[i]
+		stream := &e.Served.Streams[i]
 		// A Service listens on its allocated addresses, and a port map on those of the configured listeners. Skip the streams of routes.
-		if c.On != claim.OnAllocated && c.On != claim.OnListeners {
+		if stream.On != claim.OnAllocated && stream.On != claim.OnListeners {
 			continue
 		}
-		where := site{onAllListeners: c.On == claim.OnListeners, served: ipam.Addresses(g.leases[e.Served.Key()])}
-		for _, a := range g.addressesAt(&where, c.Port) {
+		where := site{onAllListeners: stream.On == claim.OnListeners, served: ipam.Addresses(g.leases[e.Served.Key()])}
+		for _, a := range g.addressesAt(&where, stream.Port) {
 			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr())
 			// A pool address can always be reserved. On the hosts' addresses, an older object or a configured listener keeps the port.
-			if dedicated || len(g.Slots.overlapping(a, c.Transport, dedicated)) == 0 && g.configuredAt(a) < 0 {
-				g.Slots.getOrAdd(&slot{address: a, pooled: dedicated, owner: e.Served.Key().String()}, c.Transport)
+			if dedicated || len(g.Slots.overlapping(a, stream.Transport, dedicated)) == 0 && g.configuredListenerIndex(a) < 0 {
+				g.Slots.getOrAdd(&slot{address: a, pooled: dedicated, owner: e.Served.Key().String()}, stream.Transport)
 			}
 		}
 	}
 }
 
-// configuredAt returns the index of the configured listener that gets the connections to a, or -1.
-func (st *Stage) configuredAt(a netip.AddrPort) int {
+// configuredListenerIndex returns the index of the configured listener that gets the connections to a, or -1.
+func (st *Stage) configuredListenerIndex(a netip.AddrPort) int {
 	for i, l := range slices.Backward(st.Options.Listeners) {
 		if l.Covers(a) {
 			return i
@@ -158,16 +158,16 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.Li
 	// The hosts reserve ports such as SSH, unless a configured listener has the port anyway. An nginx socket (scheme != "") always
 	// conflicts, because on any address it would keep sshd from listening on 0.0.0.0. Kernel forwarding conflicts only on the hosts' own
 	// addresses, and on a VIP if the port is reserved there too.
-	reserved := slices.IndexFunc(g.Options.HostPorts, func(p core.HostPort) bool { return p.Port == l.Port })
-	if reserved >= 0 && g.configuredAt(a) < 0 &&
-		(scheme != "" || !l.pooled && (g.Options.HostPorts[reserved].OnVIPs || !slices.Contains(g.Options.VIPs, a.Addr()))) {
+	hostPortIndex := slices.IndexFunc(g.Options.HostPorts, func(p core.HostPort) bool { return p.Port == l.Port })
+	if hostPortIndex >= 0 && g.configuredListenerIndex(a) < 0 &&
+		(scheme != "" || !l.pooled && (g.Options.HostPorts[hostPortIndex].OnVIPs || !slices.Contains(g.Options.VIPs, a.Addr()))) {
 		faults.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port",
-			l.Port, g.Options.HostPorts[reserved].Setting)
+			l.Port, g.Options.HostPorts[hostPortIndex].Setting)
 	}
 	// A configured listener can share its port only with the same scheme. It leaves the UDP port free unless it serves HTTP/3.
-	if at := g.configuredAt(a); at >= 0 && !l.pooled {
-		if c := g.Options.Listeners[at]; c.Scheme != scheme && (l.Protocol != claim.ListenUDP || c.HTTP3) {
-			faults.Port = fmt.Sprintf("the edge hosts serve %s on port %d (listeners.%s); "+advice, c.Scheme, l.Port, c.Scheme, "port")
+	if at := g.configuredListenerIndex(a); at >= 0 && !l.pooled {
+		if configured := g.Options.Listeners[at]; configured.Scheme != scheme && (l.Protocol != claim.ListenUDP || configured.HTTP3) {
+			faults.Port = fmt.Sprintf("the edge hosts serve %s on port %d (listeners.%s); "+advice, configured.Scheme, l.Port, configured.Scheme, "port")
 		}
 	}
 	// Compare with the older objects on this port.

@@ -92,7 +92,7 @@ func (g *gatewayBuild) chargeQuota(l *Listener) string {
 	}
 	for _, a := range l.Addresses {
 		switch {
-		case schemeOf(l.Protocol) == "" || g.configuredAt(a) >= 0: // nginx needs no new socket.
+		case schemeOf(l.Protocol) == "" || g.configuredListenerIndex(a) >= 0: // nginx needs no new socket.
 		case !usage.hasRoomFor(a, 1) || !total.hasRoomFor(a, totalQuotaFactor):
 			return fmt.Sprintf("a namespace may open %d ports for HTTP, HTTPS and TLS, %d if each counts once for each address, "+
 				"and all together %d times "+

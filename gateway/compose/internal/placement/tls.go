@@ -132,10 +132,10 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 		}
 	}
 	// Listeners overlap if they have the same name, or if one has a wildcard that covers the name of another.
-	for at, ids := range holders {
+	for certName, ids := range holders {
 		markOverlap(ids, ids)
-		_, parent, _ := strings.Cut(at.name, ".")
-		wildcardHolders := holders[portName{at.port, "*." + parent}]
+		_, parent, _ := strings.Cut(certName.name, ".")
+		wildcardHolders := holders[portName{certName.port, "*." + parent}]
 		markOverlap(ids, wildcardHolders)
 		if len(wildcardHolders) == 1 { // Several holders of one wildcard already overlap with each other.
 			markOverlap(wildcardHolders, ids)
@@ -177,7 +177,7 @@ func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener
 func (g *gatewayBuild) keepCertificate(key snapshot.Key, c *certs.Certificate) {
 	kept := g.Gateways.Kept[key]
 	if kept == nil {
-		kept = &certs.KeptSecret{Key: key, Certificate: pki.CertificatesPEM(c.Model.Chain), PrivateKey: pki.KeyPEM(c.Model.Key)}
+		kept = &certs.LastGoodSecret{Key: key, Certificate: pki.CertificatesPEM(c.Model.Chain), PrivateKey: pki.KeyPEM(c.Model.Key)}
 	}
 	g.Kept[key] = kept
 }

@@ -63,8 +63,8 @@ func WhyHostDenied(policies []*edgepolicy.Policy, namespace string, name model.H
 func ExtentOf(m *claim.Match) edgepolicy.Extent {
 	if !m.Regex {
 		// A prefix leaves the paths below it that are delegated to other namespaces to those namespaces. The last field says so.
-		return edgepolicy.Extent{Path: m.Value, Exact: m.Exact, Yields: !m.Exact}
+		return edgepolicy.Extent{Path: m.Value, Exact: m.Exact, LongerPrefixesWin: !m.Exact}
 	}
-	beginning := urlmatch.ProvenPrefix(m.Value)
-	return edgepolicy.Extent{Path: beginning[:strings.LastIndexByte(beginning, '/')+1]}
+	literalPrefix := urlmatch.ProvenPrefix(m.Value)
+	return edgepolicy.Extent{Path: literalPrefix[:strings.LastIndexByte(literalPrefix, '/')+1]}
 }

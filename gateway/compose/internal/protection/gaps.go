@@ -46,9 +46,9 @@ type Hidden struct {
 // invalid. For "/admin/(.*", those are all that begin with "/admin/". Longer paths go first, so they keep their requests.
 func InvalidRegex(route *model.Route) Hidden {
 	written := route.Match.Path.Value
-	beginning := urlmatch.LiteralPrefix(written)
-	rule := Rule{Route: route, literalPrefix: model.Lower(beginning), literal: true}
-	rule.match.Path = model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(beginning)}
+	literalPrefix := urlmatch.LiteralPrefix(written)
+	rule := Rule{Route: route, literalPrefix: model.Lower(literalPrefix), literal: true}
+	rule.match.Path = model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(literalPrefix)}
 	return Hidden{Rules: []Rule{rule}, Why: ByInvalidRegex, regexLength: len(written) + len(")")} // Assume a missing parenthesis.
 }
 
@@ -105,10 +105,10 @@ func FindGaps(served []Rule, all []Hidden, baseline Baseline, listeners []model.
 // comparison is the state of FindGaps.
 type comparison struct {
 	Findings
-	baseline  Baseline
-	listeners []model.Listener // the configured HTTP and HTTPS listeners
-	served    []Rule
-	work      int // pairs of rules compared so far
+	baseline    Baseline
+	listeners   []model.Listener // the configured HTTP and HTTPS listeners
+	served      []Rule
+	comparisons int // pairs of rules compared so far
 	// skipped holds a rule that was not compared because of maxComparisons, for each namespace. The key "" holds any such rule.
 	skipped map[string]*Rule
 }
@@ -126,15 +126,15 @@ func (c *comparison) compare(hidden *Hidden) {
 		if protected.Checks == "" || protected.Withdrawn || protected.Variant.Follows() {
 			continue
 		}
-		c.work += len(served)
-		if c.work > maxComparisons {
+		c.comparisons += len(served)
+		if c.comparisons > maxComparisons {
 			c.recordSkipped(protected, hidden.Why)
 			continue
 		}
 		for r := range c.reachedRoutes(served, protected, hidden, i) {
-			if found, closed := c.classifyGap(r, protected, hidden); closed {
+			if isGap, mustReject := c.classifyGap(r, protected, hidden); mustReject {
 				closedBy[r] = append(closedBy[r], i)
-			} else if found {
+			} else if isGap {
 				c.Gaps = append(c.Gaps, Gap{r.Route, protected.Route, false, hidden.Why})
 			}
 		}
@@ -151,19 +151,19 @@ func (c *comparison) compare(hidden *Hidden) {
 func (c *comparison) reachedRoutes(served []Rule, protected *Rule, hidden *Hidden, i int) iter.Seq[*Rule] {
 	takesAll := func(r Rule) bool { return !r.Withdrawn && !r.Match.Vague && r.covers(protected) }
 	// A rule normally beats all later routes. A stand-in rule does not, nor does a regex that has precedence only below a prefix (Under).
-	yieldsToLaterRoutes := protected.Match.Vague || protected.Match.Path.Under != ""
+	canLoseToLaterRoutes := protected.Match.Vague || protected.Match.Path.Under != ""
 	return func(yield func(*Rule) bool) {
-		first := true
+		isFirstOverlap := true
 		for k := range served {
 			r := &served[k]
 			// Skip a route that shares no request with the rule. Also skip a withdrawn route that comes after the rule, and so cannot hide it.
-			if !r.overlaps(protected) || hidden.Why == ByWithdrawn && protected.Index < r.Index && !yieldsToLaterRoutes {
+			if !r.overlaps(protected) || hidden.Why == ByWithdrawn && protected.Index < r.Index && !canLoseToLaterRoutes {
 				continue
 			}
 			// This check is costly, so it runs only once an overlap has been found.
-			if first {
-				first = false
-				c.work = c.work + len(hidden.Before) + i
+			if isFirstOverlap {
+				isFirstOverlap = false
+				c.comparisons = c.comparisons + len(hidden.Before) + i
 				// If an earlier rule would take all its requests anyway, the rule protects nothing.
 				if slices.ContainsFunc(hidden.Before, takesAll) || slices.ContainsFunc(hidden.Rules[:i], takesAll) {
 					return
@@ -179,7 +179,7 @@ func (c *comparison) reachedRoutes(served []Rule, protected *Rule, hidden *Hidde
 }
 
 // classifyGap reports whether the served rule lacks a check of the protected rule, and whether those requests must be rejected.
-func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (found, closed bool) {
+func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (isGap, mustReject bool) {
 	why := hidden.Why
 	hasChecks := Satisfies(served.Checks, protected.Checks)
 	switch {
@@ -188,17 +188,17 @@ func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (found
 	// The route gets the requests only because of a last good version. It must have all the checks, and must not be exempt from a login
 	// that the protected rule requires.
 	case served.Withdrawn || why == ByWithdrawnHost:
-		closed = !hasChecks || served.SkipsLogin && !protected.SkipsLogin
-		return closed, closed
+		mustReject = !hasChecks || served.SkipsLogin && !protected.SkipsLogin
+		return mustReject, mustReject
 	case hasChecks:
 		return false, false
 	// Only a shorter path is a gap, because a longer one won in the old gateway too. Reject only within the same namespace.
 	case why == ByWholeSegments:
-		found = len(served.literalPrefix) < len(protected.literalPrefix)
-		return found, found && served.Source.Namespace == protected.Source.Namespace
+		isGap = len(served.literalPrefix) < len(protected.literalPrefix)
+		return isGap, isGap && served.Source.Namespace == protected.Source.Namespace
 	case why == ByInvalidRegex: // this is a guess, so it must not affect another namespace
-		closed = served.Source.Namespace == protected.Source.Namespace && len(served.literalPrefix) <= hidden.regexLength
-		return closed, closed
+		mustReject = served.Source.Namespace == protected.Source.Namespace && len(served.literalPrefix) <= hidden.regexLength
+		return mustReject, mustReject
 	case why == ByWithdrawn, // The route is not withdrawn, so it hides nothing.
 		protected.Checks == c.baseline.Checks,                    // The rule has only the global checks.
 		served.narrowerThan(protected),                           // The route would get these requests even without the conflict.
@@ -207,8 +207,8 @@ func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (found
 	}
 	// The gap is always reported. Its requests are rejected only if the route has won a conflict, has weaker checks, and can be reached
 	// without a client certificate. Both must be in one namespace, so that no tenant can block the routes of another.
-	unchecked := c.baseline.Weaker(served.Route, protected.Route)
-	return true, why == ByConflict && unchecked && len(c.uncheckedPorts(served, hidden)) > 0 &&
+	isWeaker := c.baseline.Weaker(served.Route, protected.Route)
+	return true, why == ByConflict && isWeaker && len(c.uncheckedPorts(served, hidden)) > 0 &&
 		served.Source.Namespace == protected.Source.Namespace
 }
 
@@ -216,8 +216,8 @@ func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (found
 // ports.
 func (c *comparison) uncheckedPorts(r *Rule, hidden *Hidden) (ports []uint16) {
 	port := hidden.Port
-	check, asks := model.FilterOf[clientcertificate.Filter](r.Filters)
-	if !asks || r.Withdrawn || hidden.Why != ByConflict {
+	check, verifiesClients := model.FilterOf[clientcertificate.Filter](r.Filters)
+	if !verifiesClients || r.Withdrawn || hidden.Why != ByConflict {
 		return []uint16{port}
 	}
 	// The route verifies client certificates, so only plain HTTP listeners are unchecked, and only if the route allows cleartext.
@@ -240,27 +240,27 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 		Host: hidden.Name, Match: protected.match,
 		For: model.Source{Kind: protected.Source.Kind, Namespace: protected.Source.Namespace, Name: protected.Source.Name},
 	}
-	c.work += i
-	if c.work > maxComparisons {
+	c.comparisons += i
+	if c.comparisons > maxComparisons {
 		c.recordSkipped(protected, hidden.Why)
 		return
 	}
 	// Exempt the requests that an earlier hidden rule would get, unless that rule closes the route too. Ignore withdrawn rules, further
 	// variants, and rules that share no request with both sides.
 	for k := range hidden.Rules[:i] {
-		before := &hidden.Rules[k]
-		if _, closes := slices.BinarySearch(closingRules, k); closes || before.Withdrawn || before.Variant.Follows() ||
-			!before.overlaps(protected) || !before.overlaps(served) {
+		earlier := &hidden.Rules[k]
+		if _, closes := slices.BinarySearch(closingRules, k); closes || earlier.Withdrawn || earlier.Variant.Follows() ||
+			!earlier.overlaps(protected) || !earlier.overlaps(served) {
 			continue
 		}
 		// A stand-in rule never takes requests from another namespace.
-		if before.Match.Vague && before.Source.Namespace != protected.Source.Namespace {
+		if earlier.Match.Vague && earlier.Source.Namespace != protected.Source.Namespace {
 			continue
 		}
-		if before.covers(served) { // The protected rule would get none of the route's requests.
+		if earlier.covers(served) { // The protected rule would get none of the route's requests.
 			return
 		}
-		rejection.Except = append(rejection.Except, before.match)
+		rejection.Except = append(rejection.Except, earlier.match)
 	}
 	c.Gaps = append(c.Gaps, Gap{served.Route, protected.Route, true, hidden.Why})
 	// Add one copy of the rejection for each port. The loop assigns directly to rejection.Port.

@@ -50,12 +50,12 @@ func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 func (r *Rule) hasType(t model.PathType) bool { return r.match.Path.Type == t }
 
 // overlaps reports whether a request may match both rules.
-func (r *Rule) overlaps(o *Rule) bool {
+func (r *Rule) overlaps(other *Rule) bool {
 	// Let r be the rule with the shorter literal prefix.
-	if len(r.literalPrefix) > len(o.literalPrefix) {
-		r, o = o, r
+	if len(r.literalPrefix) > len(other.literalPrefix) {
+		r, other = other, r
 	}
-	rest, begins := strings.CutPrefix(o.literalPrefix, r.literalPrefix)
+	rest, begins := strings.CutPrefix(other.literalPrefix, r.literalPrefix)
 	switch {
 	case !begins || rest == "": // Unrelated prefixes never overlap, and equal ones may.
 		return begins
@@ -66,18 +66,18 @@ func (r *Rule) overlaps(o *Rule) bool {
 }
 
 // covers reports whether r certainly matches every request that o matches.
-func (r *Rule) covers(o *Rule) bool {
+func (r *Rule) covers(other *Rule) bool {
 	ownPath := r.match.Path
-	otherPath := o.match.Path
+	otherPath := other.match.Path
 	switch {
-	case r.match.When != nil && !r.match.When.Equal(o.match.When): // r has other conditions, such as headers.
+	case r.match.When != nil && !r.match.When.Equal(other.match.When): // r has other conditions, such as headers.
 		return false
 	// The paths are equal, or r matches every path, as the Prefix "/" and the regex "/" do.
 	case ownPath == otherPath, r.literal && r.literalPrefix == "", r.literal && r.hasType(model.PathRegex) && r.literalPrefix == "/":
 		return true
 	case r.hasType(model.PathRegex):
-		return r.literal && strings.HasPrefix(o.literalPrefix, r.literalPrefix)
-	case r.hasType(model.PathPrefix) && (o.hasType(model.PathPrefix) || o.hasType(model.PathExact)):
+		return r.literal && strings.HasPrefix(other.literalPrefix, r.literalPrefix)
+	case r.hasType(model.PathPrefix) && (other.hasType(model.PathPrefix) || other.hasType(model.PathExact)):
 		return strings.HasPrefix(otherPath.Value+"/", strings.TrimRight(ownPath.Value, "/")+"/")
 	}
 	return false

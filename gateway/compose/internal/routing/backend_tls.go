@@ -29,7 +29,7 @@ func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 	if settings.Secret == "" { // Without a Secret there is no CA to verify the backend with.
 		unverified := *settings
 		unverified.Verify = false
-		r.Profile.Identity = h.buildIdentity(&unverified, &certs.KeptSecret{}, ref).ID
+		r.Profile.Identity = h.buildIdentity(&unverified, &certs.LastGoodSecret{}, ref).ID
 		return ""
 	}
 	key := snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: settings.Secret}
@@ -57,7 +57,7 @@ func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 }
 
 // reportBackendSecret reports a missing or invalid Secret. That is only a warning if a last good version can be used instead.
-func (h *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood *certs.KeptSecret, err error) {
+func (h *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood *certs.LastGoodSecret, err error) {
 	field := c.Version.Object.Setting("proxy-ssl-secret").Field
 	p := c.Version.Problem(field, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err))
 	p.Missing = certs.Missing(key, err)
@@ -74,7 +74,7 @@ func (h *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood
 }
 
 // buildIdentity returns the identity for the given settings. Routes of a host with equal settings share one value.
-func (h *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.KeptSecret, ref upstream.Ref) *model.Identity {
+func (h *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodSecret, ref upstream.Ref) *model.Identity {
 	identity := &model.Identity{
 		Certificate: secret.Certificate, Key: model.Secret(secret.PrivateKey), Verify: settings.Verify, Depth: zeroIfDefault(settings.Depth, 1),
 		Name: settings.Name, ServerName: settings.ServerName, Protocols: settings.Protocols, Ciphers: settings.Ciphers,

@@ -16,11 +16,11 @@ func (h *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 	settings := c.Path.Settings
 	d := settings.Delivery
 	// NoIdleTimeout is set if only the rule's own deadlines, if any, may limit the wait for the backend.
-	if d == nil && !settings.Patient || r.RespondsItself() { // There is nothing to apply, or the route only redirects.
+	if d == nil && !settings.NoIdleTimeout || r.RespondsItself() { // There is nothing to apply, or the route only redirects.
 		return
 	}
 	// Raise nginx's idle timeouts, so that they do not end a request before its deadline: that of one try, or else of the whole request.
-	if settings.Patient {
+	if settings.NoIdleTimeout {
 		idleTimeout := maxIdleTimeout
 		if d != nil {
 			idleTimeout = min(idleTimeout, cmp.Or(d.Try, d.Request, idleTimeout)+time.Second) // The extra second lets the deadline expire first.

@@ -34,9 +34,9 @@ func (h *Builder) Env(c *ClaimedPath, r *model.Route) *filter.Env {
 	w := &filterWorld{Builder: h, claimedPath: c}
 	o := &h.Options
 	w.env = filter.Env{
-		World: w, Claim: c.Version.Claim, Path: c.Path, Route: r, OnStandby: c.onStandby, Memo: h.memo,
+		World: w, Claim: c.Version.Claim, Path: c.Path, Route: r, UsesErrorBackend: c.onStandby, Memo: h.memo,
 		Options: filter.Options{
-			AllowedResponseHeaders: o.AllowedResponseHeaders, ErrorBackend: o.ErrorBackend, Firewall: o.Firewall, NoCountries: o.NoCountries,
+			AllowedResponseHeaders: o.AllowedResponseHeaders, ErrorBackend: o.ErrorBackend, Firewall: o.Firewall, NoCountriesReason: o.NoCountries,
 		},
 	}
 	return &w.env
@@ -180,20 +180,20 @@ func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id mod
 		return "", false
 	}
 	w.UsedUpstreams = append(w.UsedUpstreams, ref)
-	own := w.servicesBehind(snapshot.Key{Namespace: w.claimedPath.Version.Meta.Namespace, Name: w.claimedPath.Path.Backend.Service})
+	ownBackends := w.servicesBehind(snapshot.Key{Namespace: w.claimedPath.Version.Meta.Namespace, Name: w.claimedPath.Path.Backend.Service})
 	return ref.ID(), slices.ContainsFunc(w.servicesBehind(key), func(k snapshot.Key) bool {
-		return w.Inputs.Protected[k] > 0 || slices.Contains(own, k) || len(w.policiesOfService(k)) > 0
+		return w.Inputs.Protected[k] > 0 || slices.Contains(ownBackends, k) || len(w.policiesOfService(k)) > 0
 	})
 }
 
 // Remote resolves a URL that a filter calls, such as an auth-url.
 func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remote, []problem.Problem, error) {
-	b := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
-	to, why := b.resolveURL()
+	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
+	to, why := resolver.resolveURL()
 	if why != "" {
-		return to, b.problems, errors.New(why)
+		return to, resolver.problems, errors.New(why)
 	}
-	return to, b.problems, nil
+	return to, resolver.problems, nil
 }
 
 // Share registers a value that is sent to the proxy once for all routes. value is called only if the name is new.
@@ -206,19 +206,19 @@ func (w *filterWorld) Share(name string, value func() any) {
 
 // ShareClients registers an IP allow-list, and returns the name under which the proxy stores it.
 func (w *filterWorld) ShareClients(c *model.IPAllowList) string {
-	return luastate.ClientsName(w.UseAllowList(c))
+	return luastate.AllowListName(w.UseAllowList(c))
 }
 
 // Plugin looks up a plugin. It also keeps the default profiles (sets of nginx directives) in nginx.conf, both with and without a body
 // filter. The plugin can then be installed, and add or remove its body hook, without an nginx reload.
 func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
-	ingress := w.DefaultProfile
-	rule := ForFilters(w.httpRouteProfile())
-	ingress.Steps = true // Enables the Lua phases that run filters.
-	rule.BodyFilter = true
-	withBody := ingress
+	ingressProfile := w.DefaultProfile
+	httpRouteProfile := ForFilters(w.httpRouteProfile())
+	ingressProfile.Steps = true // Enables the Lua phases that run filters.
+	httpRouteProfile.BodyFilter = true
+	withBody := ingressProfile
 	withBody.BodyFilter = true
-	w.preloaded = []model.Profile{ingress, withBody, rule}
+	w.preloaded = []model.Profile{ingressProfile, withBody, httpRouteProfile}
 	return w.Inputs.Last.Plugin(name)
 }
 
@@ -232,43 +232,43 @@ func (w *filterWorld) Provider(id string) *snapshot.Provider {
 // listener, where the certificate authenticates the server. Routing it inside nginx would depend on the listener of the client's
 // request, so a tenant's Gateway could impersonate the provider.
 func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.UpstreamID, []problem.Problem) {
-	b := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
+	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
 	var id model.UpstreamID
 	var why string
 	if service, certain := snapshot.ServiceOfName(url.Host); certain { // a name such as idp.auth.svc
-		id, why = b.serviceUpstream(service)
+		id, why = resolver.serviceUpstream(service)
 	} else {
-		id, why = b.externalUpstream(url.Host)
+		id, why = resolver.externalUpstream(url.Host)
 	}
 	// If there is neither an upstream nor an error, the host is this gateway. Own lets the upstream point to the gateway's addresses.
 	switch {
 	case id != "" || why != "":
 	case url.TLS:
-		id = b.useUpstream(upstream.Ref{
-			Service: snapshot.Key{Namespace: b.version.Meta.Namespace, Name: url.Host}, Port: url.Port, Variant: core.ByURL, Own: true,
+		id = resolver.useUpstream(upstream.Ref{
+			Service: snapshot.Key{Namespace: resolver.version.Meta.Namespace, Name: url.Host}, Port: url.Port, Variant: core.ByURL, Own: true,
 		})
 	default:
-		b.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL is this gateway", url.Host), "write https://")
+		resolver.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL is this gateway", url.Host), "write https://")
 	}
-	return id, b.problems
+	return id, resolver.problems
 }
 
 // OwnListener returns an upstream for this gateway's HTTPS listener, if DNS does not know the URL's host. It does not check that any
 // object serves that host, because the caller verifies the certificate.
 func (w *filterWorld) OwnListener(url *claim.URL) model.UpstreamID {
-	b := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, url: url}
-	resolution := b.Inputs.Resolutions[url.Host]
+	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, url: url}
+	resolution := resolver.Inputs.Resolutions[url.Host]
 	// The URL must use HTTPS on a port of the gateway, and DNS must have responded that the name does not exist.
-	if !url.TLS || !b.atGatewayPort() || resolution == nil || !resolution.Unknown || len(resolution.Addresses) > 0 {
+	if !url.TLS || !resolver.atGatewayPort() || resolution == nil || !resolution.Unknown || len(resolution.Addresses) > 0 {
 		return ""
 	}
-	for _, listener := range b.Options.Listeners {
-		address, reachable := b.localAddressOf(listener)
+	for _, listener := range resolver.Options.Listeners {
+		address, reachable := resolver.localAddressOf(listener)
 		if listener.Scheme != model.HTTPS || listener.ProxyProtocol || !reachable {
 			continue
 		}
-		return b.useUpstream(upstream.Ref{
-			Service: snapshot.Key{Namespace: b.version.Meta.Namespace, Name: address.String()},
+		return resolver.useUpstream(upstream.Ref{
+			Service: snapshot.Key{Namespace: resolver.version.Meta.Namespace, Name: address.String()},
 			Port:    listener.Address.Port(), Variant: core.ByURL, Own: true,
 		})
 	}

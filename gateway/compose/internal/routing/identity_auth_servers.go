@@ -64,20 +64,20 @@ func (h *Builder) withholdFromAuthURL(r *model.Route) {
 
 	// Remove the headers that the target trusts, and the identity headers that the route sets itself.
 	trusted := h.trustedNames(forgeable.target)
-	names := slices.Concat(trusted, forgeable.fromRoute)
+	namesToRemove := slices.Concat(trusted, forgeable.fromRoute)
 	// Also check the {name, value} pairs that the route adds to the authentication request.
 	for _, header := range auth.External.Headers {
 		name := normalizeHeaderName(header[0])
 		// A constant value, without a variable, cannot be a verified identity.
 		isConstantIdentity := model.IsIdentityHeader(name) && header[1] != "" && !strings.Contains(header[1], "$")
 		if isConstantIdentity || slices.Contains(trusted, name) {
-			names = append(names, strings.ToLower(header[0]))
+			namesToRemove = append(namesToRemove, strings.ToLower(header[0]))
 		}
 	}
 
 	server := *auth.External
 	server.Headers = slices.Clone(server.Headers)
-	for _, name := range collection.SortedUnique(names, strings.Compare) {
+	for _, name := range collection.SortedUnique(namesToRemove, strings.Compare) {
 		if !isCredentialHeader(name) {
 			server.Headers = append(server.Headers, [2]string{name, ""}) // An empty value removes the header.
 		}

@@ -32,16 +32,16 @@ type profileKey struct {
 
 // profileRequests tracks which profiles each namespace requests, and which of them are denied.
 type profileRequests struct {
-	hosts     map[string]map[model.Profile]int // namespace -> profile -> number of hosts that request it
-	denied    map[profileKey]struct{}
-	overQuota map[string]struct{} // namespaces with denied profiles
-	changed   map[string]struct{} // namespaces with a rebuilt host
-	quota     int                 // the current number of profiles per namespace
+	hostCounts map[string]map[model.Profile]int // namespace -> profile -> number of hosts that request it
+	denied     map[profileKey]struct{}
+	overQuota  map[string]struct{} // namespaces with denied profiles
+	changed    map[string]struct{} // namespaces with a rebuilt host
+	quota      int                 // the current number of profiles per namespace
 }
 
 func newProfileRequests() profileRequests {
 	return profileRequests{
-		hosts: map[string]map[model.Profile]int{}, denied: map[profileKey]struct{}{}, overQuota: map[string]struct{}{},
+		hostCounts: map[string]map[model.Profile]int{}, denied: map[profileKey]struct{}{}, overQuota: map[string]struct{}{},
 		changed: map[string]struct{}{},
 	}
 }
@@ -49,23 +49,23 @@ func newProfileRequests() profileRequests {
 func (p *profileRequests) use(all []profileRequest) {
 	for _, request := range all {
 		p.changed[request.requester.Meta.Namespace] = struct{}{}
-		if p.hosts[request.requester.Meta.Namespace] == nil {
-			p.hosts[request.requester.Meta.Namespace] = map[model.Profile]int{}
+		if p.hostCounts[request.requester.Meta.Namespace] == nil {
+			p.hostCounts[request.requester.Meta.Namespace] = map[model.Profile]int{}
 		}
-		p.hosts[request.requester.Meta.Namespace][request.profile]++
+		p.hostCounts[request.requester.Meta.Namespace][request.profile]++
 	}
 }
 
 func (p *profileRequests) release(all []profileRequest) {
 	for _, request := range all {
 		p.changed[request.requester.Meta.Namespace] = struct{}{}
-		counts := p.hosts[request.requester.Meta.Namespace]
+		counts := p.hostCounts[request.requester.Meta.Namespace]
 		counts[request.profile]--
 		if counts[request.profile] == 0 {
 			delete(counts, request.profile)
 		}
 		if len(counts) == 0 {
-			delete(p.hosts, request.requester.Meta.Namespace)
+			delete(p.hostCounts, request.requester.Meta.Namespace)
 		}
 	}
 }
@@ -115,11 +115,11 @@ func (st *Stage) LimitProfiles(servers int, units iter.Seq2[core.Unit, *Output],
 		st.ReviewProfiles()
 	}
 	for namespace := range st.requests.changed {
-		_, over := st.requests.overQuota[namespace]
+		_, wasOverQuota := st.requests.overQuota[namespace]
 		switch {
-		case len(st.requests.hosts[namespace]) > st.requests.quota: // Deny the youngest requests.
+		case len(st.requests.hostCounts[namespace]) > st.requests.quota: // Deny the youngest requests.
 			st.setDenied(units, namespace, oldestRequests(units, namespace)[st.requests.quota:])
-		case over:
+		case wasOverQuota:
 			st.setDenied(units, namespace, nil)
 		}
 	}
@@ -129,19 +129,19 @@ func (st *Stage) LimitProfiles(servers int, units iter.Seq2[core.Unit, *Output],
 
 // ReviewProfiles makes the next LimitProfiles look at every namespace.
 func (st *Stage) ReviewProfiles() {
-	for namespace := range st.requests.hosts {
+	for namespace := range st.requests.hostCounts {
 		st.requests.changed[namespace] = struct{}{}
 	}
 }
 
 // profileQuota returns how many profiles each namespace may have.
 func (st *Stage) profileQuota(servers int) int {
-	demands := make([]int64, 0, len(st.requests.hosts))
-	for _, profiles := range st.requests.hosts {
+	demands := make([]int64, 0, len(st.requests.hostCounts))
+	for _, profiles := range st.requests.hostCounts {
 		demands = append(demands, int64(min(len(profiles), st.NamespaceProfiles)))
 	}
 	// Three limits apply: the fixed limit per namespace, the size of nginx.conf, and a fair share of the total.
-	quota := min(st.NamespaceProfiles, profileQuotaForServers(st.requests.hosts, servers))
+	quota := min(st.NamespaceProfiles, profileQuotaForServers(st.requests.hostCounts, servers))
 	return int(min(int64(quota), fairshare.ShareLimit(demands, st.TotalProfiles)))
 }
 
@@ -223,8 +223,8 @@ func profileQuotaForServers(requests map[string]map[model.Profile]int, servers i
 		demands = append(demands, cost)
 	}
 	// Each profile appears once in the default server block, and once in each additional block.
-	level := fairshare.ShareLimit(demands, profileCost*maxLocations/int64(1+servers))
-	return int(min(core.MaxProfiles, max(minProfiles, level/profileCost)))
+	costLimit := fairshare.ShareLimit(demands, profileCost*maxLocations/int64(1+servers))
+	return int(min(core.MaxProfiles, max(minProfiles, costLimit/profileCost)))
 }
 
 const (

@@ -17,7 +17,7 @@ type profileCounts struct {
 	list  []model.Profile // the cached result of sorted, or nil if it is stale
 	// These profiles count as used even if no route has them: preloaded while there is a Gateway, and forTLSCalls while filters call
 	// servers over TLS.
-	preloaded, verified []model.Profile
+	preloaded, forTLSCalls []model.Profile
 }
 
 type profileUsers struct {
@@ -97,21 +97,21 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 
 // modelProfiles returns the profiles of all routes, and the preloaded ones.
 func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
-	switch c, wanted := &st.profiles, gateways != nil; {
-	case wanted && c.preloaded == nil:
-		c.preloaded = st.preloadedProfiles()
-		c.use(c.preloaded)
-	case !wanted:
-		c.release(c.preloaded)
-		c.preloaded = nil
+	switch counts, hasGateways := &st.profiles, gateways != nil; {
+	case hasGateways && counts.preloaded == nil:
+		counts.preloaded = st.preloadedProfiles()
+		counts.use(counts.preloaded)
+	case !hasGateways:
+		counts.release(counts.preloaded)
+		counts.preloaded = nil
 	}
 	// Policies can call servers over TLS even if there is no Gateway. Their TLS settings then appear among the shared values.
-	if wanted := len(model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0; wanted && st.profiles.verified == nil {
-		st.profiles.verified = []model.Profile{call.VerifiedProfile()}
-		st.profiles.use(st.profiles.verified)
-	} else if !wanted {
-		st.profiles.release(st.profiles.verified)
-		st.profiles.verified = nil
+	if hasTLSCalls := len(model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0; hasTLSCalls && st.profiles.forTLSCalls == nil {
+		st.profiles.forTLSCalls = []model.Profile{call.VerifiedProfile()}
+		st.profiles.use(st.profiles.forTLSCalls)
+	} else if !hasTLSCalls {
+		st.profiles.release(st.profiles.forTLSCalls)
+		st.profiles.forTLSCalls = nil
 	}
 	return st.profiles.sorted()
 }

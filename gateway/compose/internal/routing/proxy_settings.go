@@ -166,11 +166,11 @@ func zeroIfDefault[T comparable](value, defaultValue T) T {
 
 // CookiePath percent-encodes a path for the Path attribute of a cookie. Browsers compare that attribute with the encoded request path.
 func CookiePath(path string) string {
-	plain := func(c byte) bool {
+	isSafe := func(c byte) bool {
 		return c > ' ' && c <= '~' && c != ';' && c != ',' && c != '%' && c != '"' && c != '\\'
 	}
 	i := 0
-	for i < len(path) && plain(path[i]) {
+	for i < len(path) && isSafe(path[i]) {
 		i++
 	}
 	if i == len(path) {
@@ -180,7 +180,7 @@ func CookiePath(path string) string {
 	var b strings.Builder
 	b.WriteString(path[:i])
 	for ; i < len(path); i++ {
-		if c := path[i]; plain(c) {
+		if c := path[i]; isSafe(c) {
 			b.WriteByte(c)
 		} else {
 			b.Write([]byte{'%', digits[c>>4], digits[c&0xf]})

@@ -73,15 +73,15 @@ func (h *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 		return route
 	}
 	// Find the backend. If there is none, a snippet such as "return 301" may still be able to respond.
-	ref, cookie, why := h.resolveOrStandby(claimed)
-	if why != "" && closedReason == "" && h.respondWithoutBackend(claimed, route) {
+	ref, hasStickyCookie, backendError := h.resolveOrStandby(claimed)
+	if backendError != "" && closedReason == "" && h.respondWithoutBackend(claimed, route) {
 		return route
 	}
 	backend := h.cachedBackend(ref)
-	if why == "" && !claimed.onStandby {
+	if backendError == "" && !claimed.onStandby {
 		route.Source.Port = backend.port // Replace a port name by its number.
 	}
-	route.Unavailable = cmp.Or(closedReason, why, h.CheckForeignProtection(claimed, ref.Service))
+	route.Unavailable = cmp.Or(closedReason, backendError, h.CheckForeignProtection(claimed, ref.Service))
 	if route.Unavailable == "" {
 		route.Unavailable = cmp.Or(h.setFastCGI(claimed, route), h.setBackendHost(claimed, route), h.setBackendTLS(claimed, route, ref))
 	}
@@ -90,7 +90,7 @@ func (h *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 	}
 	route.Backends = backend.backends
 	h.UsedUpstreams = collection.AppendChanged(h.UsedUpstreams, ref)
-	if cookie && !claimed.Path.Regex {
+	if hasStickyCookie && !claimed.Path.Regex {
 		route.CookiePath = CookiePath(claimed.Value)
 	}
 	return route
@@ -140,11 +140,11 @@ func (h *Builder) cachedBackend(ref upstream.Ref) sharedBackend {
 // resolveBackend returns the upstream of a path, and whether that upstream sets a sticky cookie for the path. If there is no upstream,
 // it records a problem and returns the reason as its last result.
 func (h *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, string) {
-	ref := claimed.Path.Backend
-	if ref.Invalid != "" {
-		return upstream.Ref{}, false, ref.Invalid
+	backend := claimed.Path.Backend
+	if backend.Invalid != "" {
+		return upstream.Ref{}, false, backend.Invalid
 	}
-	key := snapshot.Key{Namespace: cmp.Or(ref.Namespace, claimed.Version.Meta.Namespace), Name: ref.Service}
+	key := snapshot.Key{Namespace: cmp.Or(backend.Namespace, claimed.Version.Meta.Namespace), Name: backend.Service}
 	h.SeenServices = collection.AppendChanged(h.SeenServices, key)
 	service := h.Inputs.Services[key]
 	if service == nil {
@@ -153,13 +153,13 @@ func (h *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, stri
 			why+"; the path returns 503; create the Service or write the name of one that exists").WaitsFor("Service", key))
 		return upstream.Ref{}, false, why
 	}
-	port, why := upstream.FindPort(service, ref)
+	port, why := upstream.FindPort(service, backend)
 	if why != "" {
 		h.Problems = append(h.Problems, claimed.Version.Problem(claimed.Fields().Port, problem.PortNotFound,
 			why+"; the path returns 503"))
 		return upstream.Ref{}, false, why
 	}
-	choice := h.ChooseBalancing(WithWrittenPort(claimed.Path.Settings.Balancing, ref, port), service)
+	choice := h.ChooseBalancing(WithWrittenPort(claimed.Path.Settings.Balancing, backend, port), service)
 	return upstream.Ref{Service: key, Port: port, Variant: choice.Variant}, choice.Cookie, ""
 }
 
@@ -209,10 +209,10 @@ func (h *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 
 // BytesOf returns the encoded size of the routes in their host's record in the proxy.
 func BytesOf(routes []*model.Route, defaultProfile model.Profile) int64 {
-	paths, rests := luastate.RouteSizes(&model.Host{Routes: routes}, defaultProfile)
+	pathSizes, routeSizes := luastate.RouteSizes(&model.Host{Routes: routes}, defaultProfile)
 	var sum int64
-	for i := range paths {
-		sum += paths[i] + rests[i]
+	for i := range pathSizes {
+		sum += pathSizes[i] + routeSizes[i]
 	}
 	return sum
 }

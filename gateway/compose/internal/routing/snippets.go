@@ -18,7 +18,7 @@ func replaceSnippet(r *model.Route, f snippet.Filter) {
 func (h *Builder) respondWithoutBackend(c *ClaimedPath, r *model.Route) bool {
 	f, _ := model.FilterOf[snippet.Filter](r.Filters)
 	// The snippet must be one that responds or rewrites the path. A malformed backend, unlike a missing one, is never tolerated.
-	if !f.Routes || c.Path.Backend.Invalid != "" {
+	if !f.AffectsRouting || c.Path.Backend.Invalid != "" {
 		return false
 	}
 	f.NoBackend = true

@@ -81,7 +81,7 @@ func (b *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, strin
 	if b.Options.RequireReferenceGrants && b.field != "" && key.Namespace != b.version.Meta.Namespace {
 		b.SeenServices = append(b.SeenServices, core.KeyOfGrants(key.Namespace))
 		if from := core.Referrer(b.version.Kind, b.version.Meta.Namespace); !b.Inputs.Granted(from, key) {
-			return "", b.fail(problem.RefNotPermitted, core.GrantMissing(key), core.GrantAdvice(from, key))
+			return "", b.fail(problem.RefNotPermitted, core.MissingGrantMessage(key), core.GrantAdvice(from, key))
 		}
 	}
 	b.SeenServices = append(b.SeenServices, key)

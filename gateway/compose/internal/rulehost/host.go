@@ -103,17 +103,17 @@ func (h *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, e 
 	part := &Part{object: object, host: host, Version: e.Served, routes: make([]rankedRoute, 0, len(paths))}
 	for len(paths) > 0 {
 		// A match with several backends has one consecutive path, called a variant, for each. Build them together.
-		n := 1
-		for n < len(paths) && paths[n].Variant.Follows() {
-			n++
+		variants := 1
+		for variants < len(paths) && paths[variants].Variant.Follows() {
+			variants++
 		}
-		routes, filterBytes := h.buildMatchRoutes(e, paths[:n])
+		routes, filterBytes := h.buildMatchRoutes(e, paths[:variants])
 		for _, r := range routes {
 			r.Rule = uint16(paths[0].Rule + 1) // counted from 1
 			r.Checks = h.ChecksOfPath(e, &paths[0])
 			r.Withdrawn = paths[0].Withdrawn
-			r.Yields = paths[0].Yields      // the prefixes below this path that belong to other namespaces
-			if r.Checks != h.CommonChecks { // It has more than the global access control.
+			r.Yields = paths[0].DelegatedPrefixes // the prefixes below this path that belong to other namespaces
+			if r.Checks != h.CommonChecks {       // It has more than the global access control.
 				part.protected++
 			}
 			if r.Withdrawn {
@@ -122,7 +122,7 @@ func (h *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, e 
 			part.routes = append(part.routes, rankedRoute{r, part, rankOf(&paths[0].Match), len(part.routes)})
 		}
 		part.cost += ruleCost(routes, filterBytes)
-		paths = paths[n:]
+		paths = paths[variants:]
 	}
 	if last := h.stage.Hosts[host]; last != nil && last.Parts[object] != nil {
 		part.keepUnchanged(last.Parts[object])

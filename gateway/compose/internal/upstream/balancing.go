@@ -33,7 +33,7 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 		mode:         st.Options.Reach,
 	}
 	if service != nil {
-		merged.upstream.ClientIP = service.ClientIP // sessionAffinity: ClientIP
+		merged.upstream.ClientIP = service.ClientIPAffinity // sessionAffinity: ClientIP
 		merged.apply(st.ServiceAnnotations[service.Key])
 	}
 	for _, override := range overrides {
@@ -181,9 +181,9 @@ func variantName(override *claim.Balancing) string {
 // VariantFor returns the name of the upstream variant that an object's annotations need, or "" if they change nothing for the Service.
 // pathCookie is set if that upstream has a sticky cookie whose path is that of the rule.
 func (st *Stage) VariantFor(service *snapshot.Service, override *claim.Balancing) (name string, pathCookie bool) {
-	own := st.balancingOf(service, override)
-	if !reflect.DeepEqual(own, st.balancingOf(service)) {
+	withOverride := st.balancingOf(service, override)
+	if !reflect.DeepEqual(withOverride, st.balancingOf(service)) {
 		name = variantName(override)
 	}
-	return name, own.upstream.Cookie != nil && own.upstream.Cookie.Path == ""
+	return name, withOverride.upstream.Cookie != nil && withOverride.upstream.Cookie.Path == ""
 }

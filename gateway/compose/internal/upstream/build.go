@@ -20,14 +20,14 @@ import (
 // upstreamOutput is one upstream of the model and its dependencies. An upstream is a Service port with its "peers", the addresses that
 // get its traffic. Peers are usually pod endpoints, but can also be NodePorts, a cluster IP or external servers.
 type upstreamOutput struct {
-	ref       Ref
-	overrides *claim.Balancing // the balancing settings that ref.Variant stands for
-	users     int              // hosts that send requests to it
-	upstream  *model.Upstream
-	backends  []*reach.Backend // one for each cluster; none where the peers are not endpoints
-	names     []string         // DNS names to resolve
-	followed  []snapshot.Key   // the Services that ExternalNames have led to, existing or not
-	peers     int              // the number of peers before the quota is applied
+	ref              Ref
+	overrides        *claim.Balancing // the balancing settings that ref.Variant stands for
+	users            int              // hosts that send requests to it
+	upstream         *model.Upstream
+	backends         []*reach.Backend // one for each cluster; none where the peers are not endpoints
+	dnsNames         []string         // DNS names to resolve
+	followedServices []snapshot.Key   // the Services that ExternalNames have led to, existing or not
+	peers            int              // the number of peers before the quota is applied
 }
 
 // buildMarked rebuilds the upstreams whose inputs have changed, and drops those that no host uses.
@@ -43,10 +43,10 @@ func (st *Stage) buildMarked() {
 	for id := range st.dirtyUpstreams {
 		out := st.upstreams[id]
 		// Remove the old dependencies. buildUpstream records the new ones.
-		for _, name := range out.names {
+		for _, name := range out.dnsNames {
 			st.upstreamsOfName.Remove(name, id)
 		}
-		for _, key := range out.followed {
+		for _, key := range out.followedServices {
 			if key != out.ref.Service {
 				st.upstreamsOfService.Remove(key, id)
 			}
@@ -79,8 +79,8 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	next.Peers = u.sortedPeers()
 	next.Pods = u.pods
 	next.NodePorts = u.nodePorts
-	next.Reserve = u.reserve
-	next.Outside = u.outside
+	next.Reserve = u.viaClusterIP
+	next.Outside = u.hasExternalPeers
 	st.peerQuota.count(out, len(next.Peers))
 	u.limitPeers(&next)
 	u.markUnhealthy(&next)
@@ -89,12 +89,12 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 		st.changedUpstreams[id.SortKey()] = &next
 	}
 	st.replaceBackends(out, u.backends)
-	out.names = u.names
-	out.followed = u.followed
-	for _, name := range out.names {
+	out.dnsNames = u.dnsNames
+	out.followedServices = u.followedServices
+	for _, name := range out.dnsNames {
 		st.upstreamsOfName.Add(name, id)
 	}
-	for _, key := range out.followed {
+	for _, key := range out.followedServices {
 		st.upstreamsOfService.Add(key, id)
 	}
 	if out.ref.Variant != core.ByURL { // Problems of a URL are reported on the objects that contain it.
@@ -122,20 +122,20 @@ func (st *Stage) replaceBackends(out *upstreamOutput, next []*reach.Backend) {
 // upstreamBuild holds the temporary state while one upstream is built.
 type upstreamBuild struct {
 	*Stage
-	cluster   clusterIndex      // the cluster whose endpoints are read
-	service   *snapshot.Service // nil if the Service is gone, and a host that uses it has not been rebuilt yet
-	ref       Ref
-	balancing balancing
-	id        model.UpstreamID
-	endpoints []reach.Endpoint // the usable endpoints from the EndpointSlices
-	backends  []*reach.Backend // the endpoints of each cluster, for planning how to reach them
-	peers     []model.Peer     // an address may occur more than once
-	reserve   bool             // traffic goes to the cluster IP, and the endpoints are only a fallback
-	outside   bool             // some peers may be outside the cluster
-	names     []string
-	followed  []snapshot.Key
-	aliases   []*claim.Balancing // annotations of the ExternalName Services that led here, in reverse order
-	problems  []problem.Problem
+	cluster          clusterIndex      // the cluster whose endpoints are read
+	service          *snapshot.Service // nil if the Service is gone, and a host that uses it has not been rebuilt yet
+	ref              Ref
+	balancing        balancing
+	id               model.UpstreamID
+	endpoints        []reach.Endpoint // the usable endpoints from the EndpointSlices
+	backends         []*reach.Backend // the endpoints of each cluster, for planning how to reach them
+	peers            []model.Peer     // an address may occur more than once
+	viaClusterIP     bool             // traffic goes to the cluster IP, and the endpoints are only a fallback
+	hasExternalPeers bool             // some peers may be outside the cluster
+	dnsNames         []string
+	followedServices []snapshot.Key
+	aliases          []*claim.Balancing // annotations of the ExternalName Services that led here, in reverse order
+	problems         []problem.Problem
 	// unreachable is set if the probes of all peers fail.
 	unreachable bool
 	pods        map[netip.AddrPort]netip.AddrPort // NodePort peer -> the only pod behind it, for sticky sessions
@@ -202,7 +202,7 @@ func (u *upstreamBuild) addClusterIP() {
 		return
 	}
 	u.addPeer(model.Peer{Address: netip.AddrPortFrom(address.Unmap(), u.ref.Port), Weight: 1})
-	u.reserve = true
+	u.viaClusterIP = true
 }
 
 // addEndpointSlices adds the endpoints of all the Service's EndpointSlices. Their ports are matched by name (KEP-752).
@@ -216,7 +216,7 @@ func (u *upstreamBuild) addEndpointSlices() {
 		if !ok {
 			continue
 		}
-		u.outside = u.outside || slice.ByHand // A hand-written slice can list any address.
+		u.hasExternalPeers = u.hasExternalPeers || slice.ByHand // A hand-written slice can list any address.
 		refused := Refusals{}
 		u.endpoints = slices.Grow(u.endpoints, len(slice.Endpoints))
 		for i := range slice.Endpoints {

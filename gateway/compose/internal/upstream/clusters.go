@@ -95,7 +95,7 @@ func (u *upstreamBuild) addHomePeersOnly(covering []*snapshot.Cluster, why strin
 	}
 	u.addHomePeers()
 	for _, b := range u.backends {
-		b.HomeOnly = why
+		b.HomeOnlyReason = why
 	}
 }
 
@@ -122,7 +122,7 @@ func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapsho
 	for pod, nodePort := range part.nodePorts {
 		collection.Store(&u.nodePorts, pod, nodePort)
 	}
-	u.outside = u.outside || part.outside
+	u.hasExternalPeers = u.hasExternalPeers || part.hasExternalPeers
 	for _, p := range part.peers {
 		p.Cluster = index
 		p.Down = part.unreachable
@@ -163,9 +163,9 @@ func (st *Stage) ShiftedFromHome(id model.UpstreamID) bool {
 		return false
 	}
 	for i, share := range out.upstream.Clusters.Shares {
-		_, other := st.otherClusters[share.Name]
+		_, isOtherCluster := st.otherClusters[share.Name]
 		hasPeers := slices.ContainsFunc(out.upstream.Peers, func(p model.Peer) bool { return int(p.Cluster) == i })
-		if inUse := precedence(share) > 0; other && inUse && hasPeers || !other && !inUse {
+		if inUse := precedence(share) > 0; isOtherCluster && inUse && hasPeers || !isOtherCluster && !inUse {
 			return true
 		}
 	}

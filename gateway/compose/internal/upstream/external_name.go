@@ -34,18 +34,18 @@ func (u *upstreamBuild) followAliases() {
 		}
 		if !u.mayFollow(key) {
 			if _, certain := snapshot.ServiceOfName(name); !certain {
-				u.names = append(u.names, name) // Keep resolving an ambiguous name, because DNS may learn it later.
+				u.dnsNames = append(u.dnsNames, name) // Keep resolving an ambiguous name, because DNS may learn it later.
 			}
 			u.service = nil
 			return
 		}
-		u.followed = append(u.followed, key) // Rebuild when the target changes or appears.
+		u.followedServices = append(u.followedServices, key) // Rebuild when the target changes or appears.
 		target := u.Inputs.Services[key]
 		if target == nil {
 			return
 		}
 		if _, certain := snapshot.ServiceOfName(name); !certain {
-			u.names = append(u.names, name) // as above
+			u.dnsNames = append(u.dnsNames, name) // as above
 		}
 		port, reason, why := u.targetPort(target)
 		if why != "" {
@@ -66,13 +66,13 @@ func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
 	if !u.Options.RequireReferenceGrants {
 		return true
 	}
-	u.followed = append(u.followed, core.KeyOfGrants(target.Namespace)) // Rebuild when the grants change.
+	u.followedServices = append(u.followedServices, core.KeyOfGrants(target.Namespace)) // Rebuild when the grants change.
 	from := core.ExternalNameReferrer(u.service.Namespace)
 	if u.Inputs.Granted(from, target) {
 		return true
 	}
 	u.reportExternalName(problem.RefNotPermitted,
-		core.GrantMissing(target)+"; "+core.GrantAdvice(from, target)+"; until then its paths return 503")
+		core.MissingGrantMessage(target)+"; "+core.GrantAdvice(from, target)+"; until then its paths return 503")
 	return false
 }
 
@@ -101,7 +101,7 @@ func (u *upstreamBuild) externalPort() uint16 {
 
 // addExternalNamePeers adds the addresses of an ExternalName Service, which holds either an IP address or a DNS name.
 func (u *upstreamBuild) addExternalNamePeers() {
-	u.outside = true
+	u.hasExternalPeers = true
 	port := u.externalPort()
 	name := strings.TrimSuffix(u.service.ExternalName, ".")
 	if a, err := netip.ParseAddr(name); err == nil {
@@ -117,7 +117,7 @@ func (u *upstreamBuild) addExternalNamePeers() {
 		return
 	}
 	name = string(host)
-	u.names = append(u.names, name)
+	u.dnsNames = append(u.dnsNames, name)
 	resolution := u.Inputs.Resolutions[name]
 	if resolution == nil {
 		return // The daemon has not resolved the name yet.
@@ -149,8 +149,8 @@ func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
 		}
 		// An upstream with ref.Own deliberately calls this gateway, so the deny-list does not apply to the gateway's addresses. If its name
 		// is an IP address, that is the address of a listener, which may be loopback.
-		own := u.ref.Own && (u.Denied.IsEdge(a) || u.ref.Service.Name == a.String())
-		if why := u.Denied.RefuseAt(netip.AddrPortFrom(a, port)); why != reach.Allowed && !own {
+		isOwnGateway := u.ref.Own && (u.Denied.IsEdge(a) || u.ref.Service.Name == a.String())
+		if why := u.Denied.RefuseAt(netip.AddrPortFrom(a, port)); why != reach.Allowed && !isOwnGateway {
 			refused[a] = why
 			continue
 		}

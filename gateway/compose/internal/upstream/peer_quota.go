@@ -52,18 +52,18 @@ func (st *Stage) enforcePeerQuota() {
 		sums[namespace] += int64(out.peers)
 	}
 	share := fairshare.ShareLimit(slices.Collect(maps.Values(sums)), st.TotalPeers)
-	next := map[string]int64{}
+	newLimits := map[string]int64{}
 	for namespace, sum := range sums {
 		if sum > share {
-			next[namespace] = max(1, fairshare.ShareLimit(peerCounts[namespace], share))
+			newLimits[namespace] = max(1, fairshare.ShareLimit(peerCounts[namespace], share))
 		}
 	}
 	for id, out := range st.upstreams {
-		if namespace := out.ref.Service.Namespace; next[namespace] != quota.maxPerUpstream[namespace] {
+		if namespace := out.ref.Service.Namespace; newLimits[namespace] != quota.maxPerUpstream[namespace] {
 			st.dirtyUpstreams[id] = struct{}{}
 		}
 	}
-	quota.maxPerUpstream = next
+	quota.maxPerUpstream = newLimits
 	st.buildMarked() // Rebuilding does not change the demand, so one pass is enough.
 }
 

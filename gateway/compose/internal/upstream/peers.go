@@ -33,7 +33,7 @@ const maxFallbackPeers = 1000
 // sortedPeers returns the distinct peers, sorted by address, without the fallback endpoints that exceed the limit.
 func (u *upstreamBuild) sortedPeers() []model.Peer {
 	peers := u.distinctPeers()
-	if u.reserve && len(peers) > maxFallbackPeers {
+	if u.viaClusterIP && len(peers) > maxFallbackPeers {
 		// Fallback endpoints are marked as draining, so this order keeps the cluster IP itself.
 		slices.SortFunc(peers, func(a, b model.Peer) int {
 			return cmp.Or(cmp.Compare(drainingLast(a), drainingLast(b)), comparePeers(a, b))

@@ -44,22 +44,22 @@ func (st *Stage) UseWays(table *reach.Table, nodeProblems []reach.Problem) bool 
 func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	s := u.service
 	slices.SortFunc(u.endpoints, reach.Endpoint.Compare)
-	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.termsOf(port)}
+	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.backendSettingsOf(port)}
 	// A companion is a NodePort Service that headgate creates for pods that it cannot reach. It is not needed if the mode "service" sends
 	// the traffic to the cluster IP.
-	backend.NeedsCompanion = u.Ways.NeedsCompanion(backend) && (!u.reserve || backend.Mode != model.ReachService)
+	backend.NeedsCompanion = u.Ways.NeedsCompanion(backend) && (!u.viaClusterIP || backend.Mode != model.ReachService)
 	u.backends = append(u.backends, backend)
 	choice := u.Ways.Choose(backend)
 	u.unreachable = choice.AllDown
 	u.peers = slices.Grow(u.peers, len(choice.Peers))
-	nodePorts := 0
+	nodePortCount := 0
 	probed := false
 	for _, p := range choice.Peers {
 		if p.Way == reach.WayNodePort {
 			if u.Denied.RefuseAt(p.Address) == reach.Gateway { // The NodePort would lead back into this gateway.
 				continue
 			}
-			nodePorts++
+			nodePortCount++
 		}
 		// Record the only pod behind a NodePort, so that sticky sessions can be bound to the pod.
 		if p.OnlyPod.IsValid() {
@@ -73,52 +73,52 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 		}
 		probed = probed || p.Way != reach.WayDirect
 		// If the traffic goes to the cluster IP, these peers are only a fallback, which is expressed as draining.
-		u.addPeer(model.Peer{Address: p.Address, Weight: p.Weight, Draining: p.Draining || u.reserve})
+		u.addPeer(model.Peer{Address: p.Address, Weight: p.Weight, Draining: p.Draining || u.viaClusterIP})
 	}
-	policy := &u.balancing.upstream
+	settings := &u.balancing.upstream
 	// Reconnect abandons a slow connection attempt early. Enable it where packets may get lost: on NodePorts, on probed routes, and on
 	// cluster IPs. Sticky sessions on probed routes do without it, because one lost SYN must not move a session.
-	sticky := policy.Cookie != nil || policy.ClientIP > 0 || len(policy.Hash) > 0
-	if nodePorts > 0 || probed && !sticky || u.reserve && len(choice.Peers) > 0 {
-		policy.Reconnect = u.Options.Reconnect
+	sticky := settings.Cookie != nil || settings.ClientIP > 0 || len(settings.Hash) > 0
+	if nodePortCount > 0 || probed && !sticky || u.viaClusterIP && len(choice.Peers) > 0 {
+		settings.Reconnect = u.Options.Reconnect
 	}
-	if policy.Check != nil && u.ref.isUDP() {
-		policy.Check = u.checkOverTCP(*policy.Check, choice.Peers)
+	if settings.Check != nil && u.ref.isUDP() {
+		settings.Check = u.checkOverTCP(*settings.Check, choice.Peers)
 	}
 	// If all peers are NodePorts, default to kube-proxy's health check, which says whether a node has a ready pod of the Service.
-	if policy.Check == nil && s.HealthCheckNodePort != 0 && nodePorts > 0 && nodePorts == len(u.distinctPeers()) {
-		policy.Check = &model.HealthCheck{
+	if settings.Check == nil && s.HealthCheckNodePort != 0 && nodePortCount > 0 && nodePortCount == len(u.distinctPeers()) {
+		settings.Check = &model.HealthCheck{
 			Protocol: model.ProtocolHTTP, Port: s.HealthCheckNodePort, Path: "/healthz", Interval: 2 * time.Second, Rise: 1, Fall: 2,
 		}
 	}
-	if !u.reserve {
-		u.reportReachability(backend, choice, nodePorts)
+	if !u.viaClusterIP {
+		u.reportReachability(backend, choice, nodePortCount)
 	}
 }
 
-// termsOf describes a Service port for the planner of ways. If the Service has no NodePort, it uses that of its companion, a Service
+// backendSettingsOf describes a Service port for the planner of ways. If the Service has no NodePort, it uses that of its companion, a Service
 // that headgate creates for this purpose.
-func (u *upstreamBuild) termsOf(port *snapshot.ServicePort) reach.BackendSettings {
+func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.BackendSettings {
 	s := u.service
-	terms := reach.BackendSettings{
+	settings := reach.BackendSettings{
 		Upstream: u.id, Cluster: u.cluster.qualifier, Service: s.Key, Port: port.Number, UDP: u.ref.isUDP(),
 		Mode: u.balancing.mode, NodePort: port.NodePort, Local: s.LocalTraffic,
 		PreferIPv6: len(s.Families) > 0 && s.Families[0] == snapshot.IPv6,
 	}
 	companion := u.cluster.services[snapshot.CompanionKey(s.Key)]
 	if port.NodePort != 0 || companion == nil || companion.CompanionOf != s.Name {
-		return terms
+		return settings
 	}
-	if same := servicePort(companion, port.Number, port.Protocol); same != nil && same.NodePort != 0 {
-		terms.Companion = true
-		terms.NodePort = same.NodePort
-		terms.Local = companion.LocalTraffic
+	if companionPort := servicePort(companion, port.Number, port.Protocol); companionPort != nil && companionPort.NodePort != 0 {
+		settings.Companion = true
+		settings.NodePort = companionPort.NodePort
+		settings.Local = companion.LocalTraffic
 	}
-	return terms
+	return settings
 }
 
 // reportReachability reports pods that this host cannot reach, and Services whose mode "nodeport" cannot be applied.
-func (u *upstreamBuild) reportReachability(backend *reach.Backend, choice reach.Choice, nodePorts int) {
+func (u *upstreamBuild) reportReachability(backend *reach.Backend, choice reach.Choice, nodePortCount int) {
 	p := problem.Problem{Object: problem.ObjectOf("Service", &u.service.Meta), Reason: problem.NoNodePort, Warning: true}
 	switch {
 	case len(choice.Unreached) > 0: // the nodes whose pods fail their probes
@@ -133,7 +133,7 @@ func (u *upstreamBuild) reportReachability(backend *reach.Backend, choice reach.
 		p.Message = fmt.Sprintf("the mode nodeport asks for a NodePort, and port %d has none; its pods are used; "+
 			"%s, or annotate it with headgate.io/reach: pod",
 			u.ref.Port, u.nodePortAdvice(backend))
-	case nodePorts == 0 && len(choice.Peers) > 0:
+	case nodePortCount == 0 && len(choice.Peers) > 0:
 		p.Message = "the mode nodeport needs the addresses of the pods' nodes, and none is known; the pods are used; " +
 			"let headgate read Nodes (headgate rbac), or annotate the Service with headgate.io/reach: pod"
 	default:

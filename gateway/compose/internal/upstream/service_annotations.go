@@ -9,8 +9,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// KeptService is the last good version of a Service whose annotations are broken.
-type KeptService struct {
+// LastGoodService is the last good version of a Service whose annotations are broken.
+type LastGoodService struct {
 	snapshot.Key
 	UID         string            `json:"UID"`
 	Annotations map[string]string `json:"Annotations"`
@@ -18,14 +18,14 @@ type KeptService struct {
 
 // serviceAnnotations are the last good annotations of a Service.
 type serviceAnnotations struct {
-	kept   *KeptService      // the raw annotations, in the form that survives a restart
+	stored *LastGoodService  // the raw annotations, in the form that survives a restart
 	values *claim.Balancing  // the parsed annotations
 	source *snapshot.Service // the version that they come from, or nil if they were restored after a restart
 }
 
 // belongsTo reports whether the annotations belong to the Service with this UID, and not to an earlier Service with the same name.
 func (p *serviceAnnotations) belongsTo(uid string) bool {
-	return p != nil && (p.kept.UID == "" || uid == "" || p.kept.UID == uid)
+	return p != nil && (p.stored.UID == "" || uid == "" || p.stored.UID == uid)
 }
 
 // parseAnnotations parses the annotations of a Service. valid is false if any of them is invalid.
@@ -48,7 +48,7 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 	last := st.lastServices[key]
 	switch {
 	case valid:
-		last = &serviceAnnotations{&KeptService{key, service.UID, service.Annotations}, values, service}
+		last = &serviceAnnotations{&LastGoodService{key, service.UID, service.Annotations}, values, service}
 		st.lastServices[key] = last
 	case !last.belongsTo(service.UID):
 		delete(st.lastServices, key)
@@ -77,25 +77,25 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 // LacksProxyProtocol reports whether the annotations in effect, which may be the last good ones, do not set the PROXY protocol.
 func (st *Stage) LacksProxyProtocol(service *snapshot.Service) bool {
 	last := st.lastServices[service.Key]
-	return last == nil || last.kept.Annotations[annotations.ProxyProtocol] == ""
+	return last == nil || last.stored.Annotations[annotations.ProxyProtocol] == ""
 }
 
 // Kept returns the last good annotations that are in force in place of broken ones, sorted by Service.
-func (st *Stage) Kept() (kept []*KeptService) {
+func (st *Stage) Kept() (kept []*LastGoodService) {
 	for key, last := range st.lastServices {
 		if last.source != st.Inputs.Services[key] {
-			kept = append(kept, last.kept)
+			kept = append(kept, last.stored)
 		}
 	}
-	slices.SortFunc(kept, func(a, b *KeptService) int { return a.Compare(b.Key) })
+	slices.SortFunc(kept, func(a, b *LastGoodService) int { return a.Compare(b.Key) })
 	return kept
 }
 
-// Restore takes back what LastGoodServices returned before a restart.
-func (st *Stage) Remember(kept []*KeptService) {
+// Restore takes back what Kept returned before a restart.
+func (st *Stage) Restore(kept []*LastGoodService) {
 	for _, service := range kept {
 		if values, valid, _ := st.parseAnnotations(service.Annotations); valid {
-			st.lastServices[service.Key] = &serviceAnnotations{kept: service, values: values}
+			st.lastServices[service.Key] = &serviceAnnotations{stored: service, values: values}
 		}
 	}
 }

@@ -31,30 +31,30 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	if v.Canary != nil { // A canary inherits the access checks of its main Ingress.
 		return v, nil
 	}
-	c := versionMerger{newest: newest.Claim, lists: map[[2]*claim.Path][]claim.Path{}}
+	merger := versionMerger{newest: newest.Claim, lists: map[[2]*claim.Path][]claim.Path{}}
 	if newest.Canary != nil { // A canary owns no paths, so all old paths count as removed.
-		c.newest = &claim.Claim{}
+		merger.newest = &claim.Claim{}
 	}
 	// Merge each old host with its newest version, which is empty if the host was removed.
 	merged := *v.Claim
 	merged.Newest = nil
 	merged.Hosts = make([]claim.Host, 0, len(v.Hosts))
 	for i := range v.Hosts {
-		merged.Hosts = append(merged.Hosts, c.mergeHost(&v.Hosts[i], cmp.Or(c.newest.Host(v.Hosts[i].HostKey), &claim.Host{})))
+		merged.Hosts = append(merged.Hosts, merger.mergeHost(&v.Hosts[i], cmp.Or(merger.newest.Host(v.Hosts[i].HostKey), &claim.Host{})))
 	}
 	// Add the new hosts that have protected paths.
-	for i := range c.newest.Hosts {
-		if newHost := &c.newest.Hosts[i]; v.Host(newHost.HostKey) == nil {
-			if host := c.mergeHost(&claim.Host{HostKey: newHost.HostKey}, newHost); host.Paths != nil || host.Fallback != nil {
+	for i := range merger.newest.Hosts {
+		if newHost := &merger.newest.Hosts[i]; v.Host(newHost.HostKey) == nil {
+			if host := merger.mergeHost(&claim.Host{HostKey: newHost.HostKey}, newHost); host.Paths != nil || host.Fallback != nil {
 				merged.Hosts = append(merged.Hosts, host)
 			}
 		}
 	}
-	if !c.changed {
+	if !merger.changed {
 		return v, nil
 	}
 	slices.SortFunc(merged.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
-	return v.withClaim(&merged), c.closed
+	return v.withClaim(&merged), merger.closed
 }
 
 // versionMerger holds the state of WithProtectionOf.
@@ -68,24 +68,24 @@ type versionMerger struct {
 
 // mergeHost merges the paths, the default backend (Fallback) and the aliases of one host.
 func (c *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
-	first := func(paths []claim.Path) *claim.Path {
+	firstOrNil := func(paths []claim.Path) *claim.Path {
 		if len(paths) == 0 {
 			return nil
 		}
 		return &paths[0]
 	}
-	list := func(p *claim.Path) []claim.Path {
+	asList := func(p *claim.Path) []claim.Path {
 		if p == nil {
 			return nil
 		}
 		return []claim.Path{*p}
 	}
-	key := [2]*claim.Path{first(oldHost.Paths), first(newHost.Paths)}
+	key := [2]*claim.Path{firstOrNil(oldHost.Paths), firstOrNil(newHost.Paths)}
 	if _, known := c.lists[key]; !known {
 		c.lists[key] = c.mergePaths(oldHost.Paths, newHost.Paths)
 	}
 	host := claim.Host{
-		HostKey: oldHost.HostKey, Paths: c.lists[key], Fallback: first(c.mergePaths(list(oldHost.Fallback), list(newHost.Fallback))),
+		HostKey: oldHost.HostKey, Paths: c.lists[key], Fallback: firstOrNil(c.mergePaths(asList(oldHost.Fallback), asList(newHost.Fallback))),
 	}
 	for _, alias := range oldHost.Aliases {
 		alias.Withdrawn = !slices.Contains(newHost.Aliases, alias)
@@ -104,11 +104,11 @@ func (c *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 
 // mergePaths returns the old paths that are still safe to serve, followed by a closed path for each newly protected one.
 func (c *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []claim.Path) {
-	before := c.newest.ByMatch(oldPaths)
-	after := c.newest.ByMatch(newPaths)
+	oldByMatch := c.newest.ByMatch(oldPaths)
+	newByMatch := c.newest.ByMatch(newPaths)
 	// oldLacksCheck reports whether the newest version protects its path p in a way that the old version does not.
-	lacksCheck := func(p *claim.Path) bool {
-		old := before[c.newest.KeyOf(p)]
+	oldLacksCheck := func(p *claim.Path) bool {
+		old := oldByMatch[c.newest.KeyOf(p)]
 		if !c.newest.Protects(p) {
 			return false
 		}
@@ -116,23 +116,23 @@ func (c *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 			return true
 		}
 		hasOtherChecks := p.Guards != "" && p.Guards != old.Guards
-		hasNewUnenforceableCheck := p.Filters.Unserved != "" && old.Filters.Unserved == ""
+		hasNewUnenforceableCheck := p.Filters.UnenforceableReason != "" && old.Filters.UnenforceableReason == ""
 		hasNewPolicy := !protection.Includes(old.Filters.AttachedPolicies().Guards, p.Filters.AttachedPolicies().Guards)
 		return hasOtherChecks || hasNewUnenforceableCheck || hasNewPolicy
 	}
 	var closed []claim.Path
 	for i := range newPaths {
 		// If several paths have the same match, consider only the one in the index.
-		if p := &newPaths[i]; after[c.newest.KeyOf(p)] == p && lacksCheck(p) {
+		if p := &newPaths[i]; newByMatch[c.newest.KeyOf(p)] == p && oldLacksCheck(p) {
 			closed = append(closed, closedPath(*p, UnservedVersion))
 		}
 	}
 	for _, p := range oldPaths {
-		switch next := after[c.newest.KeyOf(&p)]; {
+		switch next := newByMatch[c.newest.KeyOf(&p)]; {
 		case next == nil, p.Regex && !next.Regex: // The path was removed, or is no longer a regex.
 			p.Withdrawn = true
 			c.changed = true
-		case lacksCheck(next): // The closed path replaces it.
+		case oldLacksCheck(next): // The closed path replaces it.
 			continue
 		case next.Regex && !p.Regex && c.newest.Protects(next): // The protected path has become a regex, which matches more requests.
 			p.Match = next.Match
@@ -147,13 +147,13 @@ func (c *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 
 // closedPath returns a copy of a path that rejects all requests. It keeps only the match, the position, and the names of the checks.
 func closedPath(p claim.Path, why string) claim.Path {
-	filters := &claim.Filters{Unserved: p.Filters.Unserved}
+	filters := &claim.Filters{UnenforceableReason: p.Filters.UnenforceableReason}
 	if attached := p.Filters.Attached; attached != nil {
 		filters.Attached = &claim.Attached{Names: attached.Names, Guards: attached.Guards, Closed: why}
 	}
 	return claim.Path{
 		Position: p.Position, Match: p.Match, Guards: p.Guards, Filters: filters, Settings: &claim.Settings{},
-		Backend: claim.Backend{Invalid: why}, Broken: why, Yields: p.Yields,
+		Backend: claim.Backend{Invalid: why}, Broken: why, DelegatedPrefixes: p.DelegatedPrefixes,
 	}
 }
 

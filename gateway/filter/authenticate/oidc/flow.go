@@ -252,9 +252,9 @@ func (f Flow) describe() filter.Settings {
 
 // SessionCheck says how a login finds out that the provider has deleted or blocked a user, and how long that can take.
 func (c Conf) SessionCheck() (mode, message string) {
-	longest := min(cmp.Or(c.RecheckDeadlineSeconds, c.LifetimeSeconds), c.LifetimeSeconds)
+	maxUncheckedSeconds := min(cmp.Or(c.RecheckDeadlineSeconds, c.LifetimeSeconds), c.LifetimeSeconds)
 	redirect := fmt.Sprintf("checked by a redirect at the first page load after %s, and other requests pass for up to %s",
-		formatSeconds(min(c.RecheckAfterSeconds, longest)), formatSeconds(longest))
+		formatSeconds(min(c.RecheckAfterSeconds, maxUncheckedSeconds)), formatSeconds(maxUncheckedSeconds))
 	if !c.ExpectsRefresh {
 		return "Redirect", "No refresh token is requested. A session is " + redirect
 	}

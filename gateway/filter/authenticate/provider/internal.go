@@ -58,15 +58,15 @@ func (s Source) addInitialServer(r resolver, initialURL URL, fetched snapshot.Pr
 		return r.addServer(initialURL)
 	}
 	problems := r.addServer(initialURL)
-	unresolved := slices.IndexFunc(problems, func(p problem.Problem) bool {
+	dnsErrorIndex := slices.IndexFunc(problems, func(p problem.Problem) bool {
 		return p.Reason == problem.UnresolvedExternalName && !p.Warning
 	})
-	if unresolved < 0 || s.spec.KeysURL != "" {
+	if dnsErrorIndex < 0 || s.spec.KeysURL != "" {
 		return problems
 	}
 	// Only logins have the field internalURL, so only their message suggests it.
 	if s.spec.Login {
-		problems[unresolved] = r.env.Claim.Problem(s.keysField.Field, problem.UnresolvedExternalName,
+		problems[dnsErrorIndex] = r.env.Claim.Problem(s.keysField.Field, problem.UnresolvedExternalName,
 			"host "+problem.Quote(initialURL.Server.Host)+
 				" of the issuer does not resolve; add it to the DNS servers (dns.servers), or keep the issuer and set internalURL to the "+
 				"provider's Service, such as http://keycloak.auth.svc:8080")
@@ -80,6 +80,6 @@ func (s Source) addInitialServer(r resolver, initialURL URL, fetched snapshot.Pr
 	if fetched.Err == "" {
 		return nil // the gateway serves the provider, or the first fetch is about to find out
 	}
-	problems[unresolved].Message += "; meanwhile headgate tries its own HTTPS listener"
+	problems[dnsErrorIndex].Message += "; meanwhile headgate tries its own HTTPS listener"
 	return problems
 }

@@ -74,8 +74,8 @@ type Fetch struct {
 
 // Server has either an Upstream, whose addresses are allowed as backends, or the reason why it must not be contacted.
 type Server struct {
-	Upstream model.UpstreamID
-	Refused  string
+	Upstream      model.UpstreamID
+	RefusalReason string
 }
 
 // Pending reports whether the first fetch of one of these providers had not ended when they were resolved.

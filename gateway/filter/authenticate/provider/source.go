@@ -106,27 +106,27 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	p.Fetch = &Fetch{ID: id, Issuer: s.spec.Issuer, KeysURL: s.spec.KeysURL, Login: s.spec.Login, CA: ca, Servers: map[string]Server{}}
 	p.Fetch.InternalURL = s.spec.InternalURL
 	// Get the result of the daemon's last fetch, which is empty before the first one.
-	known := filter.Or(env.Provider(id), snapshot.Provider{})
+	fetched := filter.Or(env.Provider(id), snapshot.Provider{})
 	r := resolver{env: env, fetch: p.Fetch, setting: s.keysField}
 
 	// Resolve the server of the first request. Its problems are only warnings as long as earlier keys are available.
 	initialURL, _ := ParseURL(cmp.Or(s.spec.KeysURL, s.spec.Issuer)) // Read has checked it
-	for _, serverProblem := range s.addInitialServer(r, initialURL, known) {
-		serverProblem.Warning = serverProblem.Warning || known.Keys != nil
+	for _, serverProblem := range s.addInitialServer(r, initialURL, fetched) {
+		serverProblem.Warning = serverProblem.Warning || fetched.Keys != nil
 		env.Report(serverProblem)
 	}
 	// Resolve the other servers that the fetch has found it needs, such as the host of the keys.
-	for _, origin := range known.Origins {
+	for _, origin := range fetched.Origins {
 		if u, err := ParseURL(origin); err == nil {
 			r.addServer(u) // if the server is refused, the daemon's fetch reports that
 		}
 	}
 	// Copy the fetched data.
-	endpoints := known.Endpoints
-	p.Pending = known.Pending()
-	p.Keys, p.JWKS = known.Keys, r.endpoint(cmp.Or(endpoints.Keys, s.spec.KeysURL))
+	endpoints := fetched.Endpoints
+	p.Pending = fetched.Pending()
+	p.Keys, p.JWKS = fetched.Keys, r.endpoint(cmp.Or(endpoints.Keys, s.spec.KeysURL))
 	// The time since which the keys are in use keeps the ID from repeating if the provider returns to earlier keys.
-	p.KeysID = filter.Hash(filter.Append(fmt.Append(nil, id, known.KeysSince), p.Keys))
+	p.KeysID = filter.Hash(filter.Append(fmt.Append(nil, id, fetched.KeysSince), p.Keys))
 	p.AuthorizationURL = endpoints.Authorization
 	p.EndSessionURL = endpoints.EndSession
 	p.AuthMethods = endpoints.AuthMethods
@@ -134,12 +134,12 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	p.Token, p.UserInfo, p.Revocation = r.endpoint(endpoints.Token), r.endpoint(endpoints.UserInfo), r.endpoint(endpoints.Revocation)
 
 	// Warn if the last fetch has failed, or if the token endpoint is on a server that must not be contacted.
-	reason := known.Err
+	reason := fetched.Err
 	if token, err := ParseURL(endpoints.Token); reason == "" && err == nil && p.Token == nil {
-		reason = "its token_endpoint cannot be used: " + p.Fetch.Servers[token.Origin()].Refused
+		reason = "its token_endpoint cannot be used: " + p.Fetch.Servers[token.Origin()].RefusalReason
 	}
 	if reason != "" {
-		meanwhile := filter.Either(known.Keys == nil, "requests that depend on it get 503", "its last good keys stay in use")
+		meanwhile := filter.Either(fetched.Keys == nil, "requests that depend on it get 503", "its last good keys stay in use")
 		env.Warn(s.keysField, problem.ProviderUnavailable,
 			fmt.Sprintf("provider %s is unavailable: %s; meanwhile %s", s.spec.Issuer, reason, meanwhile))
 	}
@@ -162,7 +162,7 @@ func (r resolver) addServer(u URL) []problem.Problem {
 	server := Server{Upstream: id}
 	for _, p := range problems {
 		if !p.Warning {
-			server = Server{Refused: p.Message}
+			server = Server{RefusalReason: p.Message}
 		}
 	}
 	r.fetch.Servers[u.Origin()] = server

@@ -7,7 +7,7 @@ local access = require "headgate.filter.snippet.access"
 local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
 
-local ipairs, lower, match, toggle_slash = ipairs, string.lower, string.match, text.other_ending
+local ipairs, lower, match, toggle_slash = ipairs, string.lower, string.match, text.toggle_trailing_slash
 
 local _M = {}
 

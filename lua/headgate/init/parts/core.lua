@@ -63,7 +63,7 @@ end
 
 --- Report whether this worker is exiting, or has been replaced by a reload.
 local function retired()
-    return ngx.worker.exiting() or load_number.over(meta, config.load)
+    return ngx.worker.exiting() or load_number.is_superseded(meta, config.load)
 end
 
 -- Fast access to nginx variables, in place of ngx.var.

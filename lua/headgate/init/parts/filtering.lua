@@ -70,7 +70,7 @@ pdk_deps.builtin = {
     -- Report whether the request selects a Kubernetes cluster with the header Headgate-Cluster.
     tests_cluster = function()
         local upstream = pdk_deps.builtin.upstream()
-        return upstream and upstream.clusters and upstream.clusters:tested() ~= nil
+        return upstream and upstream.clusters and upstream.clusters:requested_test_cluster() ~= nil
     end,
     -- Find the route for a filter's subrequest whose URL points back at this gateway.
     own_route = function(name, call, r, class)

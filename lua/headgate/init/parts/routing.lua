@@ -37,7 +37,7 @@ local sessions = balancing.sessions
 
 -- This worker's cache of the routes of each hostname. state:kind runs the builder on each host that the daemon pushes.
 -- `other` builds Ingress hosts. The wrapper lets a worker that a reload has replaced keep each host's previous version too.
-local hosts = state:kind("host", previous_load.keeping(rule_hosts.builder({
+local hosts = state:kind("host", previous_load.with_previous_version(rule_hosts.builder({
     other = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
 }), retired))
 

@@ -13,7 +13,7 @@ local is_surely_complete = require("headgate.ffi.outcome").is_surely_complete
 local reasons = require "headgate.telemetry.reason"
 local response_buffering = require "headgate.ffi.response_buffering"
 local telemetry = require "headgate.init.parts.telemetry"
-local was_connection_reused = require("headgate.ffi.peer").was_kept
+local was_connection_reused = require("headgate.ffi.peer").used_keepalive
 
 local ngx = ngx
 local state = core.state
@@ -44,7 +44,7 @@ _M.balance_retry = spare_try.balance
 --- The balancer_by_lua handler, which picks an endpoint.
 _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get_variable, handover = handover, state = state,
-    upstreams = upstreams, spare = spare_try, policy_tries = retries, was_kept = was_connection_reused,
+    upstreams = upstreams, spare = spare_try, policy_tries = retries, used_keepalive = was_connection_reused,
     claim = response_cache and response_cache.claim, -- returns the upstream of a request that goes through the cache
     -- Gateway API routes are not retried after a read timeout, unless the administrator has configured the retries.
     timeout_is_final = not config.custom_retries and handover.is_gateway_route or nil,

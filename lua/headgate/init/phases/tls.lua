@@ -51,7 +51,7 @@ end
 -- Wrap the handler, so that it first passes ACME TLS-ALPN-01 connections to the daemon.
 if config.acme_socket then
     _M.pass_through = acme.before_hello(_M.pass_through,
-        passthrough.giver({ ngx = ngx, socket = config.acme_socket }), belongs_to_other_class)
+        passthrough.new_connection_sender({ ngx = ngx, socket = config.acme_socket }), belongs_to_other_class)
 end
 
 -- Wrap the handler, so that it first installs the session ticket keys that the edge hosts share.

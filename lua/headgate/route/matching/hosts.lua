@@ -238,7 +238,7 @@ end
 --   decode  decodes JSON
 function _M.builder(deps)
     -- The wrapper adds the paths that filters serve themselves, such as login callbacks.
-    return own_paths.adding(function(decoded, id, previous)
+    return own_paths.with_own_paths(function(decoded, id, previous)
         -- A host with neither rules nor pages belongs to an Ingress. decoded.rest is its fallback route.
         if not decoded.rules and not decoded.pages then
             for _, pushed in ipairs(decoded.routes or NONE) do

@@ -4,7 +4,7 @@
 local conditions = require "headgate.route.matching.conditions"
 local matches_path = require("headgate.route.matching").covers
 local loose = require "headgate.route.protection.loose"
-local toggle_trailing_slash = require("headgate.http.text").other_ending
+local toggle_trailing_slash = require("headgate.http.text").toggle_trailing_slash
 local rewrite = require "headgate.http.rewrite"
 
 local byte, lower, sub = string.byte, string.lower, string.sub

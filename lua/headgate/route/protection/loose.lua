@@ -1,6 +1,6 @@
 --- Finds the rules that match a path "loosely", which means ignoring letter case and a trailing slash. Frameworks such as Express
 -- route that way, so a request for "/Admin/" could bypass the checks of "/admin". The setting guardLoosePaths enables this search.
-local toggle_trailing_slash = require("headgate.http.text").other_ending
+local toggle_trailing_slash = require("headgate.http.text").toggle_trailing_slash
 
 local byte, gsub, lower, sub = string.byte, string.gsub, string.lower, string.sub
 local ipairs, pairs = ipairs, pairs

@@ -154,7 +154,7 @@ describe("a session", function()
     it("keeps all digits of a long number", function()
         id_token[1].id, id_token[1].org = 1234567890123456, { ids = { 7, -123456789012345 } }
         local sealed = sessions.seal(CONF, r, login())
-        local claims = seal.open(KEY, sessions.bound(CONF, r, "session"), sealed).claims
+        local claims = seal.open(KEY, sessions.associated_data(CONF, r, "session"), sealed).claims
         assert.equal("1234567890123456", text_of(claims.id))
         assert.same({ 7, "-123456789012345" }, claims.org.ids)
     end)

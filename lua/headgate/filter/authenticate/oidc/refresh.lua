@@ -68,7 +68,7 @@ function _M.new(deps)
     -- @return the next version of the session, ENDED or POSTPONED
     local function next_version(conf, r, session)
         -- The result can only be decrypted with the old refresh token, so the dict exposes no credentials.
-        local associated_data = sessions.bound(conf, r, "after " .. session.token, session.domain)
+        local associated_data = sessions.associated_data(conf, r, "after " .. session.token, session.domain)
         -- session.late changes with each refresh, so it identifies the version.
         local key = "oidc next " .. session.id .. " " .. session.late
         local stored = dict:get(key)

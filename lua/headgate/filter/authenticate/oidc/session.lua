@@ -69,7 +69,7 @@ end
 
 --- Return the associated data for the encryption. It binds a sealed value to one purpose, policy, provider, OAuth client, scheme and host.
 -- @tparam string|nil domain bind the value to this domain instead of the request's host
-function _M.bound(conf, r, purpose, domain)
+function _M.associated_data(conf, r, purpose, domain)
     local scope = domain and "domain " .. domain or r.get("host") or ""
     return table.concat({ purpose, conf.policy, conf.id, r:scheme(), scope }, "\n")
 end
@@ -80,7 +80,7 @@ end
 local function open_first(conf, r, purpose, is_current)
     for _, jar in ipairs(jars_for_host(conf, r)) do
         for _, value in ipairs(cookies.sent(jar[purpose], r)) do
-            local opened = seal.open(conf.secret, _M.bound(conf, r, purpose, jar.domain), value)
+            local opened = seal.open(conf.secret, _M.associated_data(conf, r, purpose, jar.domain), value)
             if opened and is_current(opened, conf) then
                 return opened
             end
@@ -135,7 +135,7 @@ end
 -- @treturn[2] nil
 -- @treturn[2] number its length, which is more than conf.capacity
 function _M.seal(conf, r, session)
-    local associated_data = _M.bound(conf, r, "session", session.domain)
+    local associated_data = _M.associated_data(conf, r, "session", session.domain)
     stringify_large_numbers(session.claims)
     local value = seal.close(conf.secret, associated_data, session) -- encrypt
     if #value > TRIM_ABOVE_BYTES and not session.domain then
@@ -190,7 +190,7 @@ end
 -- @tparam string value the sealed session
 function _M.send_hint(conf, r, session, value, id_token)
     local cookie = jar_for_session(conf, session).hint
-    local hint = seal.close(conf.secret, _M.bound(conf, r, "hint", session.domain), { id_token })
+    local hint = seal.close(conf.secret, _M.associated_data(conf, r, "hint", session.domain), { id_token })
     local in_session = (session.tokens or EMPTY).idToken
     -- Send no hint if the session already contains the ID token, or if both cookies together would make the Cookie header too long.
     if in_session or #hint > math.min(conf.capacity, conf.capacity + HINT_EXTRA_BYTES - #value) then
