@@ -5,7 +5,7 @@
 -- session.late is the deadline for the next confirmation, and session.began is the time of the login.
 --
 -- Each worker caches decrypted sessions. r.stamp is the version of the proxy's configuration; a new version invalidates the cache.
--- docs/design/0033-login.md explains the design, and docs/internals/pdk.md describes the hooks.
+-- docs/design/login.md explains the design, and docs/internals/pdk.md describes the hooks.
 local base64url = require "headgate.filter.authenticate.base64url"
 local clients = require "headgate.filter.authenticate.oidc.client"
 local cookies = require "headgate.pdk.cookies"
