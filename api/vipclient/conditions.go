@@ -69,7 +69,8 @@ func (s Status) ownConditions() (list health.List) {
 		if s.Grade.Has(grade.Network) {
 			command = "headgate reach"
 		}
-		c := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s; see '%s'", ownGrade, s.DegradedReason, command)
+		c := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s; see '%s'",
+			ownGrade, s.DegradedReason, command)
 		list = append(list, c.WithRemedy(command))
 	}
 	if s.Draining {

@@ -123,7 +123,8 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 		c.lastServices[cluster.Name] = services
 		reconciler := c.reconcilers[cluster.Name]
 		// Keep things as they are if the backends' needs, the cluster's Services and its role as home are all unchanged.
-		if sameBackends && sorted.SameSlice(services, previousServices[cluster.Name]) && (reconciler == nil || reconciler.isHome == cluster.Home) {
+		if sameBackends && sorted.SameSlice(services, previousServices[cluster.Name]) &&
+			(reconciler == nil || reconciler.isHome == cluster.Home) {
 			if reconciler != nil {
 				active[cluster.Name] = reconciler
 			}

@@ -56,7 +56,8 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 			if h.InGroup() {
 				s.Group.Compared, s.Group.Differences = comparer.Differences()
 				s.Group.Replication = replicator.Statistics()
-				s.Group.MissingFilesUnknown = files.AwaitsFileList() // read this first, or a response that arrives between the two calls could be missed
+				// read this first, or a response that arrives between the two calls could be missed
+				s.Group.MissingFilesUnknown = files.AwaitsFileList()
 				s.Group.MissingFiles = files.Missing()
 			}
 		},

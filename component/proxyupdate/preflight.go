@@ -33,8 +33,8 @@ type Trial struct {
 	RunAs *account.Account
 }
 
-// MissingFeatures maps each feature that a worker had to turn off, such as "overload", to an explanation. A worker turns a feature off if the
-// internal structures of this nginx do not match lua/headgate/ffi/layout.lua.
+// MissingFeatures maps each feature that a worker had to turn off, such as "overload", to an explanation. A worker turns a feature off
+// if the internal structures of this nginx do not match lua/headgate/ffi/layout.lua.
 type MissingFeatures map[string]string
 
 // missingFeaturesOf collects the workers' errors of the form "nginx/<feature>: <explanation>".

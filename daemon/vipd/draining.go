@@ -184,7 +184,9 @@ func (k *drainer) onTransition(t speaker.Transition) {
 		k.forward(t.VIP, t.Member, drain.Ring{TakeoverID: k.takeoverIDs[t.VIP]}, k.applyNow)
 	case t.Reason == speaker.OwnerCrashed: // Earlier forwarding expires on its own.
 		delete(k.nextHops, t.VIP) // The crashed host rejoins the ring after its restart.
-		k.forwardToCrashedOwner(forwardUpdate{vip: t.VIP, targets: k.addressesOf(string(t.Member)), until: now.Add(min(k.keepDuration, crashGrace))})
+		k.forwardToCrashedOwner(forwardUpdate{
+			vip: t.VIP, targets: k.addressesOf(string(t.Member)), until: now.Add(min(k.keepDuration, crashGrace)),
+		})
 	case t.To == speaker.Active && k.hasRing(t.VIP): // This host takes the VIP without a handover.
 		k.forwardToNextInRing(t.VIP, k.applyAsync)
 	}
@@ -231,7 +233,9 @@ func (k *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 	if last := k.nextHops[vip]; last.to != "" {
 		delete(k.nextHops, vip)
 		last.ring.Copies = false // That host may have been the owner, which reported no handover; see canSendCopies.
-		apply(forwardUpdate{vip: vip, targets: k.addressesOf(string(last.to)), ring: last.ring, until: time.Now().Add(min(k.keepDuration, crashGrace))})
+		apply(forwardUpdate{
+			vip: vip, targets: k.addressesOf(string(last.to)), ring: last.ring, until: time.Now().Add(min(k.keepDuration, crashGrace)),
+		})
 	}
 }
 

@@ -214,8 +214,9 @@ func (p *Process) openMembers() error {
 	p.addOptionalHeartbeatLinks(nil)
 	keys.attachDetector(p.detector, p.log)
 	p.members = &members{
-		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.ownAddresses, interfacesChanged: p.flows.interfacesChanged,
-		log: p.log.With("component", "members"), known: map[string]member{}, metadataChanged: make(chan struct{}, 1),
+		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, own: p.ownAddresses,
+		interfacesChanged: p.flows.interfacesChanged,
+		log:               p.log.With("component", "members"), known: map[string]member{}, metadataChanged: make(chan struct{}, 1),
 	}
 	p.members.floating = p.floating
 	p.members.history = loadMemberHistory(p.paths.Members, p.gossip.Members, p.members.log)

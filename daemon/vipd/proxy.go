@@ -202,7 +202,9 @@ func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 		return speaker.Health{Why: speaker.ProxyDead, Reason: "no worker of the proxy reports"}
 	case result.state.Listeners != nil && *result.state.Listeners == 0:
 		// If anything accepts connections on the VIP's ports, it must be another program.
-		return speaker.Health{Why: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}
+		return speaker.Health{
+			Why: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded",
+		}
 	}
 	return speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}
 }

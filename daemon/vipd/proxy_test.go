@@ -66,7 +66,8 @@ func TestProxyHealth(t *testing.T) {
 			speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 90 * time.Millisecond,
 		},
 		"hung": {
-			fakeProxy{delay: -1}, hung, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"}, 100 * time.Millisecond,
+			fakeProxy{delay: -1}, hung, speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy says nothing for 100ms"},
+			100 * time.Millisecond,
 		},
 		"starved": {
 			fakeProxy{state: healthyProxyState(), delay: 350 * time.Millisecond}, starved,

@@ -92,7 +92,8 @@ func brokenStatus() vipclient.Status {
 	s.Stalls = 2
 	s.VIPs[0] = speaker.VIPStatus{
 		Name: "192.0.2.10", Addresses: []string{"192.0.2.10/32 eth0"}, State: speaker.Backup, Reason: speaker.Started, Priority: 100,
-		Since: fixedTime(), Occupant: "aa:00:00:00:00:01", Intent: "refuses to take it", Released: true, Obstacle: "eth0 is down or does not exist",
+		Since: fixedTime(), Occupant: "aa:00:00:00:00:01", Intent: "refuses to take it", Released: true,
+		Obstacle:  "eth0 is down or does not exist",
 		Conflicts: 4, Rival: "aa:00:00:00:00:01",
 	}
 	s.VIPs[1].Owner, s.VIPs[1].Intent, s.VIPs[1].Manual = "", "waits for the proxy", true

@@ -320,7 +320,9 @@ func (r *Reader) checkCombinations(annotations map[string]string, values *Values
 		}
 		if annotation.NoEffectReason != nil && !slices.ContainsFunc(earlierFaults, func(f Fault) bool { return f.Name == fullName }) {
 			if reason := annotation.NoEffectReason(values); reason != "" {
-				faults = append(faults, Fault{Name: fullName, Kind: NoEffect, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason)})
+				faults = append(faults, Fault{
+					Name: fullName, Kind: NoEffect, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason),
+				})
 			}
 		}
 	}

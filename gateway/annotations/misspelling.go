@@ -98,5 +98,6 @@ func (r *Reader) resemblesOwnPrefix(prefix string) bool {
 		return max(len(prefix)-len(ours), len(ours)-len(prefix)) <= maxTypos && spelling.Distance(prefix, ours) <= maxTypos
 	}
 	// The second case covers mangled forms of ingress-nginx's prefix, such as "nginx.kubernetes.io/".
-	return prefix == "" || has("nginx") && (has("ingress") || has("kubernetes") || has("k8s")) || isTypoOf(r.prefix) || isTypoOf(r.headgateReader.prefix)
+	return prefix == "" || has("nginx") && (has("ingress") || has("kubernetes") || has("k8s")) || isTypoOf(r.prefix) ||
+		isTypoOf(r.headgateReader.prefix)
 }

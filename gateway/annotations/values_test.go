@@ -329,7 +329,8 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 		},
 		"conditional none off without none": {set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "false"}, nil, ""},
 		"http version of gRPC": {
-			set{"backend-protocol": "GRPC", "proxy-http-version": "1.0"}, map[string]annotations.FaultKind{"proxy-http-version": annotations.NoEffect},
+			set{"backend-protocol": "GRPC", "proxy-http-version": "1.0"},
+			map[string]annotations.FaultKind{"proxy-http-version": annotations.NoEffect},
 			"HTTP",
 		},
 		"verify without secret": {

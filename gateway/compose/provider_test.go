@@ -35,7 +35,8 @@ func TestAPolicyFollowsItsProvider(t *testing.T) {
 	}
 	// The key server resolves to a multicast address, which must never be called.
 	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: "keys.example", Addresses: []netip.Addr{netip.MustParseAddr("224.0.0.1")}}}
-	if server := expectState(edgepolicy.ProviderReady).Servers["https://keys.example:443"]; server.Upstream != "" || server.RefusalReason == "" {
+	if server := expectState(edgepolicy.ProviderReady).Servers["https://keys.example:443"]; server.Upstream != "" ||
+		server.RefusalReason == "" {
 		t.Errorf("with a refused address, the server of the keys is %+v", server)
 	}
 	w.Snapshot.Providers = []*snapshot.Provider{{ID: id, Keys: keys, Err: "it is down"}}

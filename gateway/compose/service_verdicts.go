@@ -98,8 +98,8 @@ func (r *Result) WithServiceVerdicts(failing []reach.ServiceVerdict, s *snapshot
 	return next
 }
 
-// AdviceIfBlocked returns advice for the operator if a NetworkPolicy or firewall blocks connections from the stream to the upstream. Otherwise
-// it returns "".
+// AdviceIfBlocked returns advice for the operator if a NetworkPolicy or firewall blocks connections from the stream to the upstream.
+// Otherwise it returns "".
 func (r *Result) AdviceIfBlocked(s *model.Stream, upstream model.UpstreamID) string {
 	// Each probe result names the VIP whose traffic it stands for. That is the stream's address if the kernel forwards from one specific
 	// address without masquerading. Otherwise it is zero, which stands for the host's own address.

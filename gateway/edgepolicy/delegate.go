@@ -29,7 +29,8 @@ type Extent struct {
 	// The rule matches only Path if Exact is set. Otherwise it can match Path and every path below it.
 	Path  string
 	Exact bool
-	// LongerPrefixesWin is set if rules with a longer prefix take precedence over this rule. That is true for a prefix match, but not for a regex.
+	// LongerPrefixesWin is set if rules with a longer prefix take precedence over this rule.
+	// That is true for a prefix match, but not for a regex.
 	LongerPrefixesWin bool
 }
 

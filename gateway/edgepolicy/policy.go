@@ -44,8 +44,8 @@ type Policy struct {
 	mayHideCheck bool
 	// Strength says how restrictive the policy's strictest check is.
 	Strength claim.Strength
-	// FailClosedTargets lists the objects that the policy selects with a field such as targetRefs, as policies of other gateways do. headgate does
-	// not support that. Because the author believes that these objects are protected, their requests are rejected (fail closed).
+	// FailClosedTargets lists the objects that the policy selects with a field such as targetRefs, as policies of other gateways do.
+	// headgate does not support that. Because the author believes that these objects are protected, their requests are rejected (fail closed).
 	FailClosedTargets []snapshot.PolicyTarget
 }
 

@@ -48,7 +48,10 @@ type Finding struct {
 
 // OfPolicy returns the finding for one target of a policy.
 func OfPolicy(policy *snapshot.ForeignPolicy, on claim.Key, section string) Finding {
-	f := Finding{On: on, Section: section, Description: fmt.Sprintf("%s %s (%s)", policy.Kind, policy.Key, policy.Product), Policy: policy.Kind + "/" + policy.Name}
+	f := Finding{
+		On: on, Section: section, Description: fmt.Sprintf("%s %s (%s)", policy.Kind, policy.Key, policy.Product),
+		Policy: policy.Kind + "/" + policy.Name,
+	}
 	f.Object = claim.Key{Kind: policy.Kind, Key: policy.Key}
 	if !policy.Restricts {
 		f.Effect = Harmless

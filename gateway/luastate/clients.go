@@ -9,8 +9,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// allowListPointer is the prefix of the keys ("pointers") under which the proxy stores IP allow-lists. They use the existing kind "setting",
-// because an older proxy rejects an update that contains an unknown kind.
+// allowListPointer is the prefix of the keys ("pointers") under which the proxy stores IP allow-lists. They use the existing kind
+// "setting", because an older proxy rejects an update that contains an unknown kind.
 const allowListPointer = "setting/" + model.ClientsPrefix
 
 // AllowListName returns the name by which routes and filters reference an allow-list, or "" for an empty ID.

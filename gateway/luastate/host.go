@@ -206,7 +206,8 @@ func prefixLengths(prefix map[string]int) []int64 {
 func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.object(func() {
 		// Nest the route if it is usable and has one of the features listed above.
-		if !isUnavailable(r) && (len(r.Filters) > 0 || r.Clients != "" || r.RespondsItself() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
+		if !isUnavailable(r) &&
+			(len(r.Filters) > 0 || r.Clients != "" || r.RespondsItself() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
 			j.trueField(fieldUnavailable)
 			wrapper := fieldGuarded
 			if len(r.Filters) > 0 {

@@ -210,7 +210,8 @@ func (l Layout) check(m *model.Model) (conf, error) {
 	setPath("ControlSocket", l.ControlSocket, &c.controlSocket)
 	// This list has the same order as l.Sockets, without its first entry, the control socket.
 	for i, to := range []*path{
-		&c.unavailableSocket, &c.unavailableHTTP2Socket, &c.unavailableTLSSocket, &c.explainHTTPSocket, &c.explainHTTPSSocket, &c.explainedSocket, &c.retrySocket, &c.callsSocket,
+		&c.unavailableSocket, &c.unavailableHTTP2Socket, &c.unavailableTLSSocket, &c.explainHTTPSocket, &c.explainHTTPSSocket,
+		&c.explainedSocket, &c.retrySocket, &c.callsSocket,
 	} {
 		setPath("ControlSocket", l.Sockets()[i+1], to)
 	}

@@ -127,7 +127,8 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 		}
 	}
 	// The sample covers all namespaces, and is filled with further backends up to sampledBackends.
-	return slices.Concat(onePerNamespace, onePerBackend, rest), max(len(onePerNamespace), min(len(onePerNamespace)+len(onePerBackend), sampledBackends))
+	return slices.Concat(onePerNamespace, onePerBackend, rest), max(len(onePerNamespace),
+		min(len(onePerNamespace)+len(onePerBackend), sampledBackends))
 }
 
 // setTargets makes the first MaxProbeTargets distinct addresses of a list the check's targets.

@@ -192,7 +192,9 @@ func (p *Planner) destinationOf(n *node, endpoint nodeEndpoint) netip.Prefix {
 
 // hasReadyPod reports whether a ready pod of this node has the address.
 func (n *node) hasReadyPod(a netip.Addr) bool {
-	at, _ := slices.BinarySearchFunc(n.endpoints, a, func(endpoint nodeEndpoint, a netip.Addr) int { return endpoint.address.Addr().Compare(a) })
+	at, _ := slices.BinarySearchFunc(n.endpoints, a, func(endpoint nodeEndpoint, a netip.Addr) int {
+		return endpoint.address.Addr().Compare(a)
+	})
 	for ; at < len(n.endpoints) && n.endpoints[at].address.Addr() == a; at++ {
 		if !n.endpoints[at].draining {
 			return true

@@ -197,8 +197,8 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 	p.setRoutes(path, routes)
 }
 
-// whyRouteIsForbidden returns the reason why a destination gets no route, or "". Among other things, it keeps an EndpointSlice from hijacking the
-// address of another pod.
+// whyRouteIsForbidden returns the reason why a destination gets no route, or "". Among other things, it keeps an EndpointSlice from
+// hijacking the address of another pod.
 func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
 	if d.refusalReason != "" {
 		return d.refusalReason

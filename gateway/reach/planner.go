@@ -170,7 +170,8 @@ func (p *Planner) updateUntilStable() {
 		}
 		before := p.hostRouteStates
 		p.hostRouteStates = p.collectHostRouteStates()
-		if !p.findSpares() && !p.needsAnotherRound && maps.Equal(before, p.hostRouteStates) { // findSpares reports whether the spares have changed
+		// findSpares reports whether the spares have changed
+		if !p.findSpares() && !p.needsAnotherRound && maps.Equal(before, p.hostRouteStates) {
 			return
 		}
 	}
@@ -203,7 +204,8 @@ func (p *Planner) buildTable() *Table {
 		}
 		for i := range n.paths {
 			path := &n.paths[i]
-			anyProbeUp, anyProbeDown = anyProbeUp || path.state == Up && path.check.active(), anyProbeDown || path.state == Down && path.check.active()
+			anyProbeUp, anyProbeDown = anyProbeUp || path.state == Up && path.check.active(), anyProbeDown ||
+				path.state == Down && path.check.active()
 		}
 	}
 	next := &Table{Spares: p.spares, AllProbesFail: anyProbeDown && !anyProbeUp, Routed: p.routed, PodNetworks: p.podNetworks}

@@ -258,7 +258,8 @@ func (p *Planner) assignBlocks() {
 			// Report the refusal, unless routes are disabled or the host already has its own route to exactly this block. A connected network
 			// or a default route does not count as such a route.
 			case p.in.Options.Routes && (h.To != block || h.connected || block.Bits() == 0):
-				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block", block, n.blocksFrom, refusal))
+				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block",
+					block, n.blocksFrom, refusal))
 			}
 		}
 	}

@@ -118,7 +118,9 @@ func (b block) limitOf(d directive, name string) (limit model.Limit, zone direct
 		return limit, zone, fmt.Errorf("there are too many limits; write at most %d", maxLimits)
 	}
 	// The key, such as $binary_remote_addr, is the zone's first argument that is not an option.
-	keyIndex := slices.IndexFunc(zone.Args, func(arg string) bool { return !strings.HasPrefix(arg, "zone=") && !strings.HasPrefix(arg, "rate=") })
+	keyIndex := slices.IndexFunc(zone.Args, func(arg string) bool {
+		return !strings.HasPrefix(arg, "zone=") && !strings.HasPrefix(arg, "rate=")
+	})
 	limit.Zone = name
 	limit.Key, err = b.template(zone.Args[max(keyIndex, 0)])
 	return limit, zone, err

@@ -259,7 +259,8 @@ func (b block) subFilter(d directive) error {
 	}
 	const maxSearchBytes = 255 // see lua/headgate/filter/snippet/response.lua
 	if len(b.scope.Replace) == model.MaxReplacements || from == "" || len(from) > maxSearchBytes {
-		return fmt.Errorf("the texts to replace are too many or too long; write at most %d, of 1 to %d bytes", model.MaxReplacements, maxSearchBytes)
+		return fmt.Errorf("the texts to replace are too many or too long; write at most %d, of 1 to %d bytes",
+			model.MaxReplacements, maxSearchBytes)
 	}
 	b.scope.Replace, b.Tuning.Replace = append(b.scope.Replace, [2]model.Template{from, to}), true
 	b.summarize("replace %q in the response body", d.Args[0])

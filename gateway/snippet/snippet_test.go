@@ -118,7 +118,8 @@ func TestModSecurity(t *testing.T) {
 		"Include /own/rules.conf":             "closed closed",
 		"SecAuditEngine Off SecRuleEngine On": "closed closed",
 	} {
-		on, off := translate(Ingress{ModSecurity: text, Firewall: true}), translate(Ingress{ModSecurity: text, Firewall: true, SnippetsDisabled: true})
+		on, off := translate(Ingress{ModSecurity: text, Firewall: true}),
+			translate(Ingress{ModSecurity: text, Firewall: true, SnippetsDisabled: true})
 		if got := outcome(on.Findings) + " " + outcome(off.Findings); got != want || off.Engine != "" {
 			t.Errorf("%q: got %s, want %s: %v", text, got, want, on.Findings)
 		}

@@ -52,7 +52,9 @@ func (p socketPaths) serve(t *testing.T, h http.HandlerFunc) (stop func()) {
 // get returns the status code and the first 100 bytes of the body.
 func (p socketPaths) get(t *testing.T, path string) (int, string, error) {
 	t.Helper()
-	status, body, err := Call(t.Context(), Request{Socket: p.socket, Method: http.MethodGet, Path: path, Timeout: 10 * time.Second, MaxBytes: 100})
+	status, body, err := Call(t.Context(), Request{
+		Socket: p.socket, Method: http.MethodGet, Path: path, Timeout: 10 * time.Second, MaxBytes: 100,
+	})
 	return status, string(body), err
 }
 

@@ -69,7 +69,8 @@ func (c conditions) and(list framework.Field) conditions {
 			c.valueConditions = append(c.valueConditions, readCondition(condition{field: header, name: header.Get("name").Text()}))
 		}
 		if parameter := item.Get("queryParameter"); parameter.Exists() {
-			c.valueConditions = append(c.valueConditions, readCondition(condition{field: parameter, name: parameter.Get("name").Text(), isQuery: true}))
+			c.valueConditions = append(c.valueConditions,
+				readCondition(condition{field: parameter, name: parameter.Get("name").Text(), isQuery: true}))
 		}
 	}
 	return c

@@ -41,8 +41,9 @@ func Product() framework.Product {
 		Controllers: []string{annotationPrefix}, Classes: []string{defaultClass},
 		Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
 		GuardingValues: []string{"configInline", "existingConfigMap"}, // the Helm values that can restrict access
-		Annotations:    []string{annotationPrefix}, Harmless: []string{annotationPrefix + "max-*", annotationPrefix + "num-retries", annotationPrefix + "per-try-timeout"},
-		Convert: convert, Table: conversionTable(),
+		Annotations:    []string{annotationPrefix},
+		Harmless:       []string{annotationPrefix + "max-*", annotationPrefix + "num-retries", annotationPrefix + "per-try-timeout"},
+		Convert:        convert, Table: conversionTable(),
 	}
 }
 
@@ -63,7 +64,8 @@ type converter struct {
 	settings
 	// included is the set of HTTPProxies that are reachable from a root HTTPProxy.
 	included map[*framework.Object]bool
-	// portsWithProtocol has the ports, as "namespace/name:port", whose protocol an HTTPProxy sets. That overrides the annotations of the Service.
+	// portsWithProtocol has the ports, as "namespace/name:port", whose protocol an HTTPProxy sets.
+	// That overrides the annotations of the Service.
 	portsWithProtocol map[string]bool
 }
 

@@ -208,7 +208,8 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 	name := "" // the empty name stands for the name of the HTTPProxy
 	add := func(rules []*framework.Rule) *framework.Route {
 		return h.AddRoute(&framework.Route{
-			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(listeners), Rules: rules, From: slices.Concat(h.sharedFields, m.via),
+			Source: m.proxy, Name: name, Hostnames: []string{h.name}, On: slices.Clone(listeners), Rules: rules,
+			From: slices.Concat(h.sharedFields, m.via),
 		})
 	}
 	switch {

@@ -76,8 +76,8 @@ func (r *route) newPath(replacement string) *gatewayv1.HTTPPathModifier {
 	return framework.ReplacePrefix(replacement)
 }
 
-// convertPrefixRewrite converts replacePrefix. It uses the entry for the route's full prefix, including the prefixes of its includes, or else the
-// entry without a prefix.
+// convertPrefixRewrite converts replacePrefix. It uses the entry for the route's full prefix, including the prefixes of its includes, or
+// else the entry without a prefix.
 func (r *route) convertPrefixRewrite(rule *framework.Rule) {
 	replacements := map[string]string{}
 	for _, item := range r.field.Get("pathRewritePolicy.replacePrefix").Items() {
@@ -141,7 +141,8 @@ func (h *host) applyProxySettings(rule *framework.Rule, field framework.Field) {
 // noteAffinityCookie accepts a cookie rewrite for Contour's session cookie if headgate's session cookie already has the same attributes.
 func (h *host) noteAffinityCookie(route framework.Field) {
 	defaults := framework.Map{
-		"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax", "secure": h.virtualHost.Get("tls").Exists(),
+		"name": "X-Contour-Session-Affinity", "pathRewrite": framework.Map{"value": "/"}, "sameSite": "Lax",
+		"secure": h.virtualHost.Get("tls").Exists(),
 	}
 	for _, policy := range route.Get("cookieRewritePolicies").Items() {
 		// Check that no attribute of the policy differs from the defaults.

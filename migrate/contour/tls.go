@@ -116,7 +116,8 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 	}
 	// On lists the listeners of the route, and From lists the input fields whose findings affect it.
 	tlsRoute := &framework.Route{
-		Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []framework.Listener{*tlsListener}, From: []framework.Field{h.virtualHost},
+		Source: h.root, Kind: "TLSRoute", Hostnames: []string{h.name}, On: []framework.Listener{*tlsListener},
+		From: []framework.Field{h.virtualHost},
 	}
 	rule := &framework.Rule{}
 	visited := []*framework.Object{}

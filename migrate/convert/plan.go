@@ -162,7 +162,9 @@ func (m *migration) patchServices() (all []framework.Map) {
 	for _, key := range m.servicesToChange() {
 		change := m.Services[key]
 		same := func(namespace, name string) bool { return namespace == key.Namespace && name == key.Name }
-		generatedIndex := slices.IndexFunc(m.Manifests, func(o *framework.Manifest) bool { return o.Kind == "Service" && same(o.Namespace, o.Name) })
+		generatedIndex := slices.IndexFunc(m.Manifests, func(o *framework.Manifest) bool {
+			return o.Kind == "Service" && same(o.Namespace, o.Name)
+		})
 		if generatedIndex >= 0 {
 			maps.Copy(m.Manifests[generatedIndex].Annotations, change.Annotations)
 			setProtocols(m.Manifests[generatedIndex].Body, change)

@@ -242,7 +242,9 @@ func allowRule(rule framework.Field, networks []string) framework.Map {
 func requiredClaims(f framework.Field) map[string][]string {
 	claims := map[string][]string{}
 	providers := f.Object().Get("spec.jwt.providers").Items()
-	providerIndex := slices.IndexFunc(providers, func(provider framework.Field) bool { return provider.Key("name").Text() == f.Key("provider").Text() })
+	providerIndex := slices.IndexFunc(providers, func(provider framework.Field) bool {
+		return provider.Key("name").Text() == f.Key("provider").Text()
+	})
 	if providerIndex < 0 {
 		f.Close("jwt.providers of this policy lacks its provider")
 		return claims

@@ -264,7 +264,8 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 	for _, t := range policy.Targets {
 		// A target must be in the policy's own namespace. An empty kind matches any kind, and a target without a name is a label selector.
 		isTarget := func(candidate *Object) bool {
-			return candidate != nil && candidate.Namespace == cmp.Or(t.Namespace, o.Namespace) && candidate.Namespace == o.Namespace && cmp.Or(t.Kind, candidate.Kind) == candidate.Kind &&
+			return candidate != nil && candidate.Namespace == cmp.Or(t.Namespace, o.Namespace) && candidate.Namespace == o.Namespace &&
+				cmp.Or(t.Kind, candidate.Kind) == candidate.Kind &&
 				(t.Name == candidate.Name || t.Name == "" && t.Selects(candidate.Labels))
 		}
 		for _, g := range c.gateways {

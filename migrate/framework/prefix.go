@@ -95,7 +95,8 @@ func (c *Conversion) continuationRegex(r *Route, rule *Rule) (pattern, obstacle 
 	// The new regex would take requests from another regex that is not longer, and that may match the same paths.
 	for _, otherRegex := range otherRegexes {
 		literal := LiteralPrefix(otherRegex)
-		if len(otherRegex) <= len(pattern) && (strings.HasPrefix(prefix, literal) || strings.HasPrefix(literal, prefix) && literal[len(prefix)] != '/') {
+		if len(otherRegex) <= len(pattern) &&
+			(strings.HasPrefix(prefix, literal) || strings.HasPrefix(literal, prefix) && literal[len(prefix)] != '/') {
 			obstacle = "a pattern for them would go before " + otherRegex
 		}
 	}

@@ -231,7 +231,8 @@ func (t *translator) reportDifferences(g *group) {
 			"%s: addresses on %s are a VIP of their own: they move on their own when only that link fails", inst, displayName(g.iface))
 	}
 	if inst.nopreemptPlace.Line > 0 {
-		t.findings.add(Differs, inst.nopreemptPlace, "nopreempt: the owner of a VIP decides whether it gives it back: write the same on all hosts")
+		t.findings.add(Differs, inst.nopreemptPlace,
+			"nopreempt: the owner of a VIP decides whether it gives it back: write the same on all hosts")
 	}
 	if inst.preemptDelay != nil {
 		t.findings.add(Differs, inst.delayPlace,
@@ -244,7 +245,9 @@ func (t *translator) reportDifferences(g *group) {
 func (t *translator) applyPreemptDelays(v *config.VIP, groups []*group) {
 	anyZero := slices.ContainsFunc(groups, func(g *group) bool { d := g.primary().preemptDelay; return d != nil && *d == 0 })
 	// some group preempts, but has no delay of its own
-	anyUnset := slices.ContainsFunc(groups, func(g *group) bool { return g.primary().preemptDelay == nil && g.primary().nopreemptPlace.Line == 0 })
+	anyUnset := slices.ContainsFunc(groups, func(g *group) bool {
+		return g.primary().preemptDelay == nil && g.primary().nopreemptPlace.Line == 0
+	})
 	defaultDelay := v.PreemptDelay
 	if anyUnset {
 		t.findings.add(Differs, Place{}, "a better host that comes back gets its VIPs when it was ready for %s (vip.preemptDelay); "+

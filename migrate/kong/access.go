@@ -262,7 +262,8 @@ func (r *rule) prepareAuthentication(admitted int) bool {
 	case r.authPluginCount() > 1:
 		r.failClosed(r.reportField, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
 	case admitted == 0:
-		r.failClosed(r.reportField, "the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster",
+		r.failClosed(r.reportField,
+			"the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster",
 			r.class)
 	default:
 		for name := range strings.FieldsSeq(

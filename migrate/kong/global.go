@@ -23,14 +23,15 @@ func (c *converter) addGatewayWideChecks(rules []*rule) {
 	}
 }
 
-// addGlobalPluginChecks converts the global plugins for a placeholder route, which stands for any future route. The existing rules keep their
-// own policies, because those combine global and route plugins, such as a global key-auth with the route's acl.
+// addGlobalPluginChecks converts the global plugins for a placeholder route, which stands for any future route. The existing rules keep
+// their own policies, because those combine global and route plugins, such as a global key-auth with the route's acl.
 func (c *converter) addGlobalPluginChecks(installation *framework.Installation, rules []*rule) {
 	// Findings about the placeholder are not reported, because it is not part of the input.
 	source := framework.NewObject("", framework.Map{}, "")
 	placeholder := &rule{
-		converter: c, Rule: &framework.Rule{}, route: &framework.Route{Source: source}, class: cmp.Or(installation.Scope.Classes...), reportField: source.Field,
-		plugins: map[string]*framework.Object{}, spec: framework.Map{}, proxy: framework.Map{},
+		converter: c, Rule: &framework.Rule{}, route: &framework.Route{Source: source}, class: cmp.Or(installation.Scope.Classes...),
+		reportField: source.Field,
+		plugins:     map[string]*framework.Object{}, spec: framework.Map{}, proxy: framework.Map{},
 	}
 	global := slices.DeleteFunc(placeholder.globalPlugins(), func(o *framework.Object) bool { return !mayRestrict(o) })
 	if len(global) == 0 {

@@ -61,7 +61,8 @@ func (s selector) blockBarePath(all []selector) {
 	// StringPrefix is the path as written (/a/), and literalPrefix is the converted prefix (/a). Act only if another rule, with other
 	// checks and another prefix, matches /a.
 	if !strings.HasSuffix(s.StringPrefix, "/") || s.literalPrefix == "/" || !slices.ContainsFunc(all, func(other selector) bool {
-		return other.accessKey != "" && other.accessKey != s.accessKey && other.overlaps(s) && other.literalPrefix != s.literalPrefix && other.mayMatch(s.literalPrefix)
+		return other.accessKey != "" && other.accessKey != s.accessKey && other.overlaps(s) && other.literalPrefix != s.literalPrefix &&
+			other.mayMatch(s.literalPrefix)
 	}) {
 		return
 	}

@@ -79,7 +79,8 @@ func (r *rule) convertJWT(config framework.Field) {
 		}
 	}
 	if len(methods) == 0 || len(methods) > maxMethods {
-		r.failClosed(r.reportField, "its credentials, headers and cookies make %d methods, and a policy has 1 to %d; issue the tokens from one provider",
+		r.failClosed(r.reportField,
+			"its credentials, headers and cookies make %d methods, and a policy has 1 to %d; issue the tokens from one provider",
 			len(methods), maxMethods)
 		return
 	}

@@ -32,7 +32,8 @@ func (c *converter) ownerOf(object *framework.Object, host string) *framework.Ob
 	return c.owners[gatewayHost{c.gatewayOf(object), host}]
 }
 
-// reportIfRejected reports whether the controller has marked a custom resource as invalid. If so, it adds a finding to the migration report.
+// reportIfRejected reports whether the controller has marked a custom resource as invalid.
+// If so, it adds a finding to the migration report.
 func reportIfRejected(object *framework.Object) bool {
 	state := object.Get("status.state")
 	if state.Peek() == "Invalid" {

@@ -35,7 +35,8 @@ func Product() framework.Product {
 		for kind := range strings.FieldsSeq(
 			"IngressRoute IngressRouteTCP IngressRouteUDP Middleware MiddlewareTCP TraefikService ServersTransport TLSOption TLSStore") {
 			k := framework.Kind{
-				Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", DefinesRoutes: strings.HasPrefix(kind, "IngressRoute"), Harmless: balancing,
+				Group: group, Kind: kind, Resource: strings.ToLower(kind) + "s", DefinesRoutes: strings.HasPrefix(kind, "IngressRoute"),
+				Harmless: balancing,
 			}
 			if kind == "ServersTransport" || kind == "TLSStore" {
 				k.Harmless = []string{"spec"}

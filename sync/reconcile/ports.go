@@ -247,7 +247,8 @@ func (l *Loop) retryPostponedChanges() {
 		l.ports.throttled = nil
 	}
 	// The last condition covers a reload that was postponed for new settings instead of ports.
-	if throttleEnded || len(l.ports.refused) < refusedBefore || len(l.reloadLimiter.throttled) > 0 && !l.isReloadThrottled(l.reloadLimiter.throttled) {
+	if throttleEnded || len(l.ports.refused) < refusedBefore ||
+		len(l.reloadLimiter.throttled) > 0 && !l.isReloadThrottled(l.reloadLimiter.throttled) {
 		l.cfg.Builder.RefusePorts(l.ports.refused)
 		l.debounce.noteChange(time.Now())
 	}

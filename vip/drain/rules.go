@@ -253,7 +253,9 @@ func protocol(number byte) []expr.Any {
 }
 
 func (fam family) loadVIP() expr.Any {
-	return &expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.destination.offset, Len: fam.destination.length}
+	return &expr.Payload{
+		DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.destination.offset, Len: fam.destination.length,
+	}
 }
 
 // lookupTarget matches packets to a VIP in the map old_owner, and loads the VIP's target into regTarget.
@@ -291,7 +293,8 @@ func (fam family) loadOpenedKey() []expr.Any {
 		},
 		// The source address directly precedes the destination address in the IP header, so one load reads both.
 		&expr.Payload{
-			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.destination.offset - fam.destination.length, Len: 2 * fam.destination.length,
+			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: fam.destination.offset - fam.destination.length,
+			Len: 2 * fam.destination.length,
 		},
 		&expr.Payload{DestRegister: regPorts, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: wordBytes},
 	}

@@ -123,7 +123,8 @@ func (r ringRules) writeGuard() {
 	// The source address directly precedes the destination address in the IP header.
 	loadSource := []expr.Any{
 		&expr.Payload{
-			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length, Len: r.destination.length,
+			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length,
+			Len: r.destination.length,
 		},
 	}
 	toHost := append(r.loadDestination(), &expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: r.listen.Addr().AsSlice()})
@@ -322,7 +323,8 @@ func (r ringRules) loadFlow() []expr.Any {
 	words := r.destination.length / wordBytes
 	return []expr.Any{
 		&expr.Payload{
-			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length, Len: r.destination.length,
+			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length,
+			Len: r.destination.length,
 		},
 		&expr.Payload{DestRegister: regVIP + words, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset, Len: r.destination.length},
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP + 2*words},

@@ -82,7 +82,8 @@ func (fam family) addressElements(addresses []netip.Addr) (matching []nftables.S
 // ringSets defines all sets of the table for a ring with the given number of hosts.
 func (fam family) ringSets(hosts int) []*nftables.Set {
 	// A flow's key has both addresses, the protocol and both ports.
-	flow := nftables.MustConcatSetType(fam.addressType, fam.addressType, nftables.TypeInetProto, nftables.TypeInetService, nftables.TypeInetService)
+	flow := nftables.MustConcatSetType(fam.addressType, fam.addressType, nftables.TypeInetProto, nftables.TypeInetService,
+		nftables.TypeInetService)
 	sets := []*nftables.Set{
 		{Name: membersSet, KeyType: fam.addressType}, {Name: routedSet, KeyType: fam.addressType}, {Name: spreadSet, KeyType: fam.addressType},
 		{Name: recentRehashSet, KeyType: nftables.TypeInetProto, HasTimeout: true},

@@ -163,7 +163,8 @@ func (k *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*f
 		// DSR is on if the Service's status tells the nodes to accept the address (On), the port is not served by a process on this host
 		// (Local), and this host has no obstacle. Another host that is known not to offer the port (a confirmed blocker) keeps DSR from
 		// being turned on, but does not turn it off here.
-		dsrEnabled := p.requestedDSR != nil && p.requestedDSR.On && !s.Local && k.localVerdict(p).Obstacle == "" && (p.dsrEnabled || !k.blockerOf(key).confirmed)
+		dsrEnabled := p.requestedDSR != nil && p.requestedDSR.On && !s.Local && k.localVerdict(p).Obstacle == "" &&
+			(p.dsrEnabled || !k.blockerOf(key).confirmed)
 		if p.dsrEnabled && !dsrEnabled {
 			p.pendingScans = scansAfterChange
 			p.drain = drainState{turnedOffAt: time.Now()}

@@ -88,7 +88,8 @@ func (c Chain) AppliesTo(a netip.Addr) bool {
 	return c.table.family == inet || (c.table.family == ipv4) == a.Is4()
 }
 
-// DroppingByDefault returns the chains of a hook that drop packets by default. It omits forward chains that already accept headgate's connections.
+// DroppingByDefault returns the chains of a hook that drop packets by default.
+// It omits forward chains that already accept headgate's connections.
 func (all Chains) DroppingByDefault(h Hook) Chains {
 	return all.filter(func(c Chain) bool {
 		return c.hook == h && c.dropsByDefault && (h != Forward || !c.table.acceptsServices)

@@ -51,7 +51,8 @@ type Config struct {
 	Interval time.Duration
 	// Misses is the number of intervals without any packet after which a host is silent, from 2 to 100. The default is 3.
 	Misses int
-	// CrashConfirmTimeout is how long a host that seems to have crashed has to respond to the final challenge, from 1 ms to 1 s. The default is 5 ms.
+	// CrashConfirmTimeout is how long a host that seems to have crashed has to respond to the final challenge, from 1 ms to 1 s.
+	// The default is 5 ms.
 	CrashConfirmTimeout time.Duration
 	// Log receives changes in the liveness of members. If it is nil, nothing is logged.
 	Log *slog.Logger
@@ -162,7 +163,9 @@ func New(cfg Config) (*Detector, error) {
 	d.keys.Store(&ring)
 	d.state.Store(&[]byte{})
 	d.monitor = newMonitor(
-		monitorConfig{self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, crashConfirmTimeout: cfg.CrashConfirmTimeout}, time.Now())
+		monitorConfig{
+			self: cfg.Host, incarnation: d.incarnation, interval: cfg.Interval, misses: cfg.Misses, crashConfirmTimeout: cfg.CrashConfirmTimeout,
+		}, time.Now())
 	for _, name := range cfg.Interfaces {
 		d.links = append(d.links, &link{name: name})
 		d.monitor.detectors = append(d.monitor.detectors, linkVia(name))

@@ -501,7 +501,9 @@ func TestForgedAndReplayedPacketsAreCountedAndRejected(t *testing.T) {
 	forged[len(forged)-1] ^= 1
 	fake.sendUDP(a, forged)
 	netns.Eventually(t, waitTimeout, "the forgery is counted", func() bool {
-		return slices.ContainsFunc(a.RejectedSenders(), func(s RejectedSender) bool { return s.Reason == errForged.Error() && s.ClaimedHost == "w" })
+		return slices.ContainsFunc(a.RejectedSenders(), func(s RejectedSender) bool {
+			return s.Reason == errForged.Error() && s.ClaimedHost == "w"
+		})
 	})
 	udpStatus := func() DetectorStatus { return a.Status()[0].Detectors[1] }
 	before := udpStatus()

@@ -28,7 +28,8 @@ const step = 25 * time.Millisecond // a quarter of the heartbeat interval of 100
 
 func newMonitorFixture(t *testing.T) *monitorFixture {
 	start := time.Unix(1000, 0)
-	m := newMonitor(monitorConfig{self: "self", incarnation: 1, interval: 4 * step, misses: 3, crashConfirmTimeout: 5 * time.Millisecond}, start)
+	m := newMonitor(monitorConfig{self: "self", incarnation: 1, interval: 4 * step, misses: 3, crashConfirmTimeout: 5 * time.Millisecond},
+		start)
 	m.detectors = append(m.detectors, linkVia("eth0"))
 	m.setMembers([]Member{
 		{Host: "alpha", Address: netip.MustParseAddrPort("192.0.2.1:1")}, {Host: "beta", Address: netip.MustParseAddrPort("192.0.2.2:1")},

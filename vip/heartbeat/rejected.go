@@ -79,7 +79,8 @@ func (s *rejectionLog) record(sender RejectedSender, now time.Time) {
 
 func (s *rejectionLog) findOrAdd(sender RejectedSender, now time.Time) *senderRecord {
 	for _, entry := range s.senders {
-		if entry.Detector == sender.Detector && entry.From == sender.From && entry.ClaimedHost == sender.ClaimedHost && entry.Reason == sender.Reason {
+		if entry.Detector == sender.Detector && entry.From == sender.From && entry.ClaimedHost == sender.ClaimedHost &&
+			entry.Reason == sender.Reason {
 			return entry
 		}
 	}

@@ -52,8 +52,8 @@ func (t *table) readCounter(name string) (packets uint64) {
 	return packets
 }
 
-// ReadServiceStats reads the traffic counters of each service. It uses its own netlink socket, so it does not delay changes to the rules. It
-// calls yield regularly during a long listing.
+// ReadServiceStats reads the traffic counters of each service. It uses its own netlink socket, so it does not delay changes to the
+// rules. It calls yield regularly during a long listing.
 func ReadServiceStats(yield func()) (map[forward.Key]forward.Stats, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {

@@ -154,7 +154,8 @@ func (m *machine) keepUnserved(vip *vipState, now time.Time) {
 	switch {
 	case vip.releasedByAdmin:
 		m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "no other host can serve it"})
-	case m.proxyHealth.Why == MustNotServe, m.proxyHealth.Why == ProxyDead && m.hasSilentMember() && now.Sub(vip.unreadySince) >= evacuationTimeout:
+	case m.proxyHealth.Why == MustNotServe, m.proxyHealth.Why == ProxyDead && m.hasSilentMember() &&
+		now.Sub(vip.unreadySince) >= evacuationTimeout:
 		m.giveUp(vip, now, stateChange{to: Backup, reason: ProxyNotReady, detail: m.proxyHealth.Reason})
 	}
 }

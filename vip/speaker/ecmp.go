@@ -106,7 +106,8 @@ func (m *machine) checkWithdrawal(vip *vipState, now time.Time) (withdrawal stat
 // servesWithoutReadyProxy reports whether announcing is useful although the proxy is not ready. Either the kernel serves some
 // addresses by itself, or the proxy is merely unresponsive and no ready host announces the VIP.
 func (m *machine) servesWithoutReadyProxy(vip *vipState) bool {
-	return m.proxyHealth.Why != MustNotServe && vip.bgp.path.KernelOnly || m.proxyHealth.Why == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady)
+	return m.proxyHealth.Why != MustNotServe && vip.bgp.path.KernelOnly ||
+		m.proxyHealth.Why == ProxyUnresponsive && !m.isAnnouncedAbove(vip, tierNotReady)
 }
 
 // join announces the VIP after joinDelay, or at once if no other host serves it.

@@ -104,7 +104,9 @@ func (p *member) markDead(now time.Time, reason string) {
 
 // hasMAC reports whether a hardware address is one of the member's.
 func (p *member) hasMAC(hardware net.HardwareAddr) bool {
-	return p.lastMessage != nil && slices.ContainsFunc(p.lastMessage.MACAddresses, func(a net.HardwareAddr) bool { return bytes.Equal(a, hardware) })
+	return p.lastMessage != nil && slices.ContainsFunc(p.lastMessage.MACAddresses, func(a net.HardwareAddr) bool {
+		return bytes.Equal(a, hardware)
+	})
 }
 
 // takeNewRequests returns the member's move requests that have not been handled yet, and marks them as handled.

@@ -248,7 +248,8 @@ func (m *message) flags() byte {
 		set  bool
 		flag byte
 	}{
-		{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.LongLifetime, flagLongLifetime}, {m.SupportsRing, flagRing},
+		{m.Ready, flagReady}, {m.Draining, flagDraining}, {m.Leaving, flagLeaving}, {m.LongLifetime, flagLongLifetime},
+		{m.SupportsRing, flagRing},
 		{m.RingEnabled, flagSharing},
 	} {
 		if bit.set {

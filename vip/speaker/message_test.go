@@ -113,7 +113,9 @@ func TestTooManySuccessors(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	f.Add((&message{BootID: 1, Entries: []entry{{ID: 7, Claim: claimActive, Term: 300, OfferedTo: 9}}, Requests: []request{{1, 2, 3}}}).encode())
+	f.Add((&message{
+		BootID: 1, Entries: []entry{{ID: 7, Claim: claimActive, Term: 300, OfferedTo: 9}}, Requests: []request{{1, 2, 3}},
+	}).encode())
 	f.Add([]byte{version})
 	f.Fuzz(func(t *testing.T, encoded []byte) {
 		m, err := decode(encoded)
@@ -134,7 +136,9 @@ func FuzzDecode(f *testing.F) {
 // summary and reads the last extra record as the grade, so the grade must come last.
 func TestSummaryPrecedesTheGrade(t *testing.T) {
 	sent := &message{Graded: true, Level: 2, Facts: 8}
-	sent.LoadedConfig = served.Summary{Scope: 1, Cluster: 2, Digest: 3, AsOf: 4<<40 + 5, Routes: 6, Shares: 7, Shift: 8<<40 + 9, Unread: 1, Flags: 2}
+	sent.LoadedConfig = served.Summary{
+		Scope: 1, Cluster: 2, Digest: 3, AsOf: 4<<40 + 5, Routes: 6, Shares: 7, Shift: 8<<40 + 9, Unread: 1, Flags: 2,
+	}
 	if got, err := decode(sent.encode()); err != nil || !cmp.Equal(sent, got) {
 		t.Errorf("decoded as %+v, %v", got, err)
 	}

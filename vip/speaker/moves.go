@@ -198,7 +198,8 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 		}
 		// The member may have a better configuration: it is not comparable, it is better for a reason other than a partial fault of this
 		// host, or this host has not compared their configurations yet.
-		if verdict == served.Unrelated || verdict > served.Equal && verdict != served.LessImpaired || awaitsGroupCheck(m.loadedConfig, peer.lastMessage.LoadedConfig) {
+		if verdict == served.Unrelated || verdict > served.Equal && verdict != served.LessImpaired ||
+			awaitsGroupCheck(m.loadedConfig, peer.lastMessage.LoadedConfig) {
 			view.risky = true
 		}
 		// Do not leave the VIP to a member whose own configuration is still unchecked.

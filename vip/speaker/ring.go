@@ -74,7 +74,8 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 // endedDuringHandover reports whether the host's process ended after offering the VIP, and another host has taken the VIP since. A
 // higher term (a counter of owner changes) shows that. The host is then draining, even if its message about that was lost.
 func (p *member) endedDuringHandover(peerEntry *entry, highestTerm uint32) bool {
-	return p.crashed && peerEntry != nil && p.lastMessage.RingEnabled && peerEntry.Claim == claimActive && peerEntry.OfferedTo != 0 && highestTerm > peerEntry.Term
+	return p.crashed && peerEntry != nil && p.lastMessage.RingEnabled && peerEntry.Claim == claimActive && peerEntry.OfferedTo != 0 &&
+		highestTerm > peerEntry.Term
 }
 
 // isDraining reports whether the host drains connections of the entry's VIP. It signals that by offering the VIP to itself.

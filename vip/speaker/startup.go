@@ -99,7 +99,8 @@ func (m *machine) isLastResort(vip *vipState, now time.Time) bool {
 		}
 	}
 	// Rank lists only the hosts that can serve the VIP.
-	return m.proxyHealthKnown && m.proxyHealth.Why != MustNotServe && alive >= m.ExpectedMembers && len(election.Rank(vip.Name, m.candidates(vip, now))) == 0
+	return m.proxyHealthKnown && m.proxyHealth.Why != MustNotServe && alive >= m.ExpectedMembers &&
+		len(election.Rank(vip.Name, m.candidates(vip, now))) == 0
 }
 
 // handleStall detects that this process has not run for a while, for example because it was starved of CPU. It then starts a grace

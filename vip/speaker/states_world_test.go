@@ -188,7 +188,8 @@ func (e *edgeHost) updateHealth(group int) bool {
 		state.priorityLowered = lowered
 		return true
 	}
-	return newGrade || last == nil || last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.holdsBack(e.site.now) || last.Draining != m.draining
+	return newGrade || last == nil || last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.holdsBack(e.site.now) ||
+		last.Draining != m.draining
 }
 
 // decide runs one decision of the state machine, and reports whether a move is in progress. ARP probes finish at once, with no response.

@@ -122,7 +122,9 @@ func (m *machine) snapshot(now time.Time) Status {
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.members)) {
 		peer := m.members[name]
-		status := MemberStatus{Host: peer.host, Alive: peer.alive, Since: peer.aliveChangedAt, Reason: peer.downReason, Crashed: peer.crashed, Error: peer.decodeError}
+		status := MemberStatus{
+			Host: peer.host, Alive: peer.alive, Since: peer.aliveChangedAt, Reason: peer.downReason, Crashed: peer.crashed, Error: peer.decodeError,
+		}
 		status.Grade = peer.assessment()
 		if peer.lastMessage != nil {
 			status.Ready = peer.lastMessage.Ready
@@ -142,7 +144,8 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 	obstacle := m.obstacle(vip, now)
 	s := VIPStatus{
 		Name: vip.Name, State: vip.state, Term: vip.highestTerm(), Since: vip.since, Reason: vip.reason, Priority: vip.priority(),
-		Able: obstacle == "", Obstacle: obstacle, Intent: m.describeIntent(vip, now), Successor: vip.offer.to, Occupant: macString(vip.occupantMAC),
+		Able: obstacle == "", Obstacle: obstacle, Intent: m.describeIntent(vip, now), Successor: vip.offer.to,
+		Occupant:  macString(vip.occupantMAC),
 		Conflicts: vip.conflicts, Rival: macString(vip.rivalMAC), Manual: vip.pinned, Released: vip.releasedByAdmin, Moves: vip.takeovers,
 		Addresses: vip.addressStrings,
 		Mode:      vip.Mode, Servers: vip.bgp.servers, Excluded: vip.bgp.path.Excluded, Converging: vip.converging(now),

@@ -90,8 +90,9 @@ func (h *simHost) start() {
 	c := Config{
 		Host: h.name, VIPs: h.sim.vips, ExpectedMembers: len(h.sim.hosts) - 1, Timing: h.sim.timing, Kernel: h, Wire: h, Publisher: h,
 		Log: slog.New(slog.DiscardHandler), Observe: h.observe,
-		KeepFlows: h.sim.keepFlows, DrainDeadlines: h.drainDeadlines, OnHoldersChange: func(vip string, holders []Holder) { h.ringHolders[vip] = holders },
-		Grade: h.grade, Routers: &h.routers, OnServersChange: h.routers.serve, Resumed: h.boot > 1,
+		KeepFlows: h.sim.keepFlows, DrainDeadlines: h.drainDeadlines,
+		OnHoldersChange: func(vip string, holders []Holder) { h.ringHolders[vip] = holders },
+		Grade:           h.grade, Routers: &h.routers, OnServersChange: h.routers.serve, Resumed: h.boot > 1,
 	}
 	h.routers.routes, h.routers.firstRoutes, h.routers.servers = nil, nil, map[string][]Server{}
 	for i := range h.lastHeard {

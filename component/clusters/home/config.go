@@ -10,8 +10,8 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// EffectiveConfig returns c with the effective home, which is the Kubernetes cluster that defines the routes. The configuration file names a
-// home, but `headgate clusters home` can override it, and stores its choice in a record in the state folder. It needs no running
+// EffectiveConfig returns c with the effective home, which is the Kubernetes cluster that defines the routes. The configuration file
+// names a home, but `headgate clusters home` can override it, and stores its choice in a record in the state folder. It needs no running
 // daemon. If the user may not read the record, it returns c unchanged.
 func EffectiveConfig(c config.Config) config.Config {
 	if len(c.Clusters) == 0 || c.Kubeconfig == "" { // there is only one cluster, or the routes do not come from a cluster

@@ -134,7 +134,9 @@ func (h *handover) changesTo(base *snapshot.Snapshot) map[claim.Key]snapshot.Obj
 	for _, entry := range h.Addresses {
 		if object := entry.find(base); entry.appliesTo(object) {
 			// Pretend that headgate has written these addresses. Carried says that the real status does not have them yet.
-			*addressStatus(modifiable(entry.Object, object)) = snapshot.AddressStatus{Addresses: entry.Addresses, WrittenByHeadgate: true, Carried: true}
+			*addressStatus(modifiable(entry.Object, object)) = snapshot.AddressStatus{
+				Addresses: entry.Addresses, WrittenByHeadgate: true, Carried: true,
+			}
 		}
 	}
 	if h.Webhook != nil && findSecret(base, h.Webhook.Meta.Key) == nil {

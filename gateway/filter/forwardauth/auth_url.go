@@ -115,7 +115,8 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 	}
 	if s.Cache.Key != "" {
 		match := &env.Path.Match
-		s.Cache.Scope = filter.Hash(fmt.Appendf(nil, "%s %q %t %t %q %s", env.Claim.Key(), match.Value, match.Exact, match.Regex, match.When, filter.Encode(s)))
+		s.Cache.Scope = filter.Hash(fmt.Appendf(nil, "%s %q %t %t %q %s",
+			env.Claim.Key(), match.Value, match.Exact, match.Regex, match.When, filter.Encode(s)))
 	}
 	return &s, nil
 }

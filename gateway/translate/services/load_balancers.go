@@ -167,7 +167,8 @@ func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 	}
 }
 
-// findAddressAnnotation returns the full name and the value of an annotation. It looks under our prefix, and then under those of MetalLB and Cilium.
+// findAddressAnnotation returns the full name and the value of an annotation.
+// It looks under our prefix, and then under those of MetalLB and Cilium.
 func findAddressAnnotation(s *snapshot.Service, name string) (string, string) {
 	for _, full := range snapshot.AddressAnnotations(name) {
 		if value := cmp.Or(s.Annotations[full], s.LoadBalancer.Annotations[full]); value != "" {

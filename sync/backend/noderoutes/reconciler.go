@@ -150,7 +150,9 @@ func (k *Reconciler) reconcile(stored []reach.Route) error {
 	if before == nil && generation == 0 { // the first pass, before the daemon has sent anything
 		desired.Routes = inheritedRoutes(stored, current.routes())
 	}
-	p := &reconcilePass{kernel: k.kernel, current: current, validator: newRouteValidator(current.State, k.config.VIPs, k.config.OtherEdgeHosts())}
+	p := &reconcilePass{
+		kernel: k.kernel, current: current, validator: newRouteValidator(current.State, k.config.VIPs, k.config.OtherEdgeHosts()),
+	}
 	err = p.apply(desired.Routes)
 	p.logChanges(k.config.Log, before)
 	k.publish(desired.Routes, generation, current.State, p.states)

@@ -46,8 +46,8 @@ func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.
 	return append([]string{kind.Version}, kind.Older...)
 }
 
-// isServed reports whether the API server serves kind.Version. If kind.RequiredSibling names a companion resource, that must be served too. If
-// discovery fails without a definite result, the kind is assumed to exist.
+// isServed reports whether the API server serves kind.Version. If kind.RequiredSibling names a companion resource, that must be served
+// too. If discovery fails without a definite result, the kind is assumed to exist.
 func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Kind) bool {
 	var served metav1.APIResourceList
 	if err := discover(ctx, client, &served, kind.Group, kind.Version); err != nil {

@@ -81,7 +81,8 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 	}
 	current, candidate := all[0], all[1]
 	fileReplaced := candidate.kubeconfig.path == current.kubeconfig.path && candidate.kubeconfig.identity != current.kubeconfig.identity
-	if !fileReplaced || s.isConfirmed(candidate.kubeconfig) || !candidate.readsOtherClusterThan(current) || !current.health.condition().Healthy {
+	if !fileReplaced || s.isConfirmed(candidate.kubeconfig) || !candidate.readsOtherClusterThan(current) ||
+		!current.health.condition().Healthy {
 		return false
 	}
 	if current.readIdentity(ctx) && !candidate.readsOtherClusterThan(current) {

@@ -55,7 +55,8 @@ func sampleVersions() compose.PersistentState {
 		Kept:     snapshot.Kept{Ingresses: []*snapshot.Ingress{ingress("a"), ingress("b")}},
 		Services: []*compose.LastGoodService{{Key: key, UID: "u1", Annotations: map[string]string{"headgate.io/load-balance": "p2c"}}},
 		PeerSecrets: []*compose.LastGoodSecret{{
-			Key: key, Certificate: []byte("c"), PrivateKey: compose.RedactedKey("k"), LastWithCA: &compose.LastGoodSecret{Key: key, CA: []byte("ca")},
+			Key: key, Certificate: []byte("c"), PrivateKey: compose.RedactedKey("k"),
+			LastWithCA: &compose.LastGoodSecret{Key: key, CA: []byte("ca")},
 		}},
 	}
 }

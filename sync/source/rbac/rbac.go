@@ -251,7 +251,8 @@ func (o Options) apiServerRules() []Rule {
 // RoleNames returns every name that a role of this account can have, whatever the options.
 func (a Account) RoleNames() []string {
 	names := []string{
-		readRole, optionalRole, secretsRole, statusRole, leaseRole, classesRole, edgeRole, configMapsRole, defaultCertificateRole, webhookRole, acmeRole,
+		readRole, optionalRole, secretsRole, statusRole, leaseRole, classesRole, edgeRole, configMapsRole, defaultCertificateRole,
+		webhookRole, acmeRole,
 		serversRole, caRole, gatewayRole, gatewayServicesRole, companionsRole, companionLeaseRole,
 	}
 	for i, role := range names {

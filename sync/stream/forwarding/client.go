@@ -75,8 +75,8 @@ func (c *Client) Set(ctx context.Context, d forward.Desired) {
 	}
 }
 
-// FailureMessage returns the error message if sending has been failing for more than restartGrace. It returns "" otherwise, and if there are
-// no services.
+// FailureMessage returns the error message if sending has been failing for more than restartGrace. It returns "" otherwise, and if there
+// are no services.
 func (c *Client) FailureMessage() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -84,7 +84,9 @@ func TestClientResendsStateAfterServerRestart(t *testing.T) {
 // Truncated or malformed input must be rejected, both as a request and as the stored file.
 func TestDamagedInputChangesNothing(t *testing.T) {
 	for _, text := range []string{"", "{", `{"address":"192.0.2.1"}`, `{"address":"x"}` + "\n" + `{"end":true}`} {
-		s, w := &Server{File: filepath.Join(t.TempDir(), "services"), Yield: func() {}, Log: slog.New(slog.DiscardHandler)}, httptest.NewRecorder()
+		s, w := &Server{
+			File: filepath.Join(t.TempDir(), "services"), Yield: func() {}, Log: slog.New(slog.DiscardHandler),
+		}, httptest.NewRecorder()
 		s.ServeHTTP(w, httptest.NewRequest(http.MethodPut, Path, strings.NewReader(text)))
 		if err := os.WriteFile(s.File, []byte(text), 0o600); err != nil || w.Code != http.StatusBadRequest || s.Stored() != nil {
 			t.Errorf("%q: status %d, %v", text, w.Code, err)

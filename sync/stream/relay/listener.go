@@ -96,7 +96,8 @@ func (r *relay) openListener(li *listener) error {
 	if li.fd == noFD {
 		var siblings []int
 		for _, other := range r.listeners {
-			if other.fd != noFD && other.Transport == li.Transport && (other.Address == wildcard(li.Address) || li.Address == wildcard(other.Address)) {
+			if other.fd != noFD && other.Transport == li.Transport &&
+				(other.Address == wildcard(li.Address) || li.Address == wildcard(other.Address)) {
 				siblings = append(siblings, other.fd)
 			}
 		}

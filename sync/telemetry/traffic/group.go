@@ -116,7 +116,8 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 				return response
 			}
 			response.Head.Labels = append(response.Head.Labels, ranked[i].label)
-			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, ring(m.routes[ranked[i].label][:]).window(currentStep)) // cannot fail
+			// cannot fail
+			response.Body, _ = binary.Append(response.Body, binary.LittleEndian, ring(m.routes[ranked[i].label][:]).window(currentStep))
 		}
 	}
 	return response

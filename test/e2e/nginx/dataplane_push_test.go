@@ -479,7 +479,8 @@ func TestDeletesInALaterPart(t *testing.T) {
 	p.revision++
 	commit := []luastate.Record{{Op: luastate.OpRevision, Value: strconv.AppendUint(nil, p.revision, 10)}}
 	deletes := []luastate.Record{
-		{Op: luastate.OpDeletePointer, Key: "host/"}, {Op: luastate.OpDeletePointer, Key: "host/*.w.test"}, {Op: luastate.OpDeletePointer, Key: "host/h.test"},
+		{Op: luastate.OpDeletePointer, Key: "host/"}, {Op: luastate.OpDeletePointer, Key: "host/*.w.test"},
+		{Op: luastate.OpDeletePointer, Key: "host/h.test"},
 	}
 	if response := p.mustCallControl(http.MethodPut, "/v1/state", pushHeaders(p.revision, "*", "1/2"),
 		encodeRecords(commit)); response.Status != http.StatusAccepted {

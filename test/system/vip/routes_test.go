@@ -35,7 +35,9 @@ func testVIPLeavesHostWithoutNodes(t *testing.T, proxy *viplab.Proxy) {
 		t.Errorf("vip status: %v\n%s", err, out)
 	}
 	daemon.Set(reach.Desired{})
-	netns.Eventually(t, viplab.WaitTimeout, "the host has its normal priority again", func() bool { return owner.Status(t).DegradedReason == "" })
+	netns.Eventually(t, viplab.WaitTimeout, "the host has its normal priority again", func() bool {
+		return owner.Status(t).DegradedReason == ""
+	})
 }
 
 // The host that holds the VIP replaces 1,000 routes five times. That work must not stall the process, move the VIP or fail a request.

@@ -301,7 +301,8 @@ func (a *attacher) attachToStream(s *claim.Stream) {
 		p, policyReason := a.lookUpPolicy(ref)
 		if p != nil && p.status.Served.HasChecks() {
 			policyReason = fmt.Sprintf("EdgePolicy %s checks requests, and the gateway sees none of a %s", ref.Key, a.version.Kind)
-			a.reportProblem(ref, problem.ClosedForProtection, policyReason+"; write an HTTPRoute, or use a Gateway and a namespace without that policy")
+			a.reportProblem(ref, problem.ClosedForProtection,
+				policyReason+"; write an HTTPRoute, or use a Gateway and a namespace without that policy")
 		}
 		refusalReason = cmp.Or(refusalReason, policyReason)
 	}

@@ -179,7 +179,8 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 	// no route matches, if the routes match only by wildcard while an Ingress is displaced, or if both sides are catch-alls.
 	routes, routePattern := c.servingRoutes(id)
 	displaced, alias := c.displacedIngress()
-	if routes == nil || routePattern != c.name && displaced != nil || routePattern == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil {
+	if routes == nil || routePattern != c.name && displaced != nil ||
+		routePattern == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil {
 		return oldest
 	}
 	oldestRoute := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })

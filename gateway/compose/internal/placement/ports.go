@@ -167,7 +167,8 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.Li
 	// A configured listener can share its port only with the same scheme. It leaves the UDP port free unless it serves HTTP/3.
 	if at := g.configuredListenerIndex(a); at >= 0 && !l.pooled {
 		if configured := g.Options.Listeners[at]; configured.Scheme != scheme && (l.Protocol != claim.ListenUDP || configured.HTTP3) {
-			faults.Port = fmt.Sprintf("the edge hosts serve %s on port %d (listeners.%s); "+advice, configured.Scheme, l.Port, configured.Scheme, "port")
+			faults.Port = fmt.Sprintf("the edge hosts serve %s on port %d (listeners.%s); "+advice, configured.Scheme, l.Port,
+				configured.Scheme, "port")
 		}
 	}
 	// Compare with the older objects on this port.

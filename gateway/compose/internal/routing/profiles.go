@@ -106,7 +106,8 @@ func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
 		counts.preloaded = nil
 	}
 	// Policies can call servers over TLS even if there is no Gateway. Their TLS settings then appear among the shared values.
-	if hasTLSCalls := len(model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0; hasTLSCalls && st.profiles.forTLSCalls == nil {
+	hasTLSCalls := len(model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0
+	if hasTLSCalls && st.profiles.forTLSCalls == nil {
 		st.profiles.forTLSCalls = []model.Profile{call.VerifiedProfile()}
 		st.profiles.use(st.profiles.forTLSCalls)
 	} else if !hasTLSCalls {

@@ -96,8 +96,8 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	}
 }
 
-// backendSettingsOf describes a Service port for the planner of ways. If the Service has no NodePort, it uses that of its companion, a Service
-// that headgate creates for this purpose.
+// backendSettingsOf describes a Service port for the planner of ways. If the Service has no NodePort, it uses that of its companion, a
+// Service that headgate creates for this purpose.
 func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.BackendSettings {
 	s := u.service
 	settings := reach.BackendSettings{
