@@ -44,7 +44,8 @@ func (p *Process) newGrader() *grader {
 			return admin.AwaitGrade(ctx, p.config.RuntimeDir, known)
 		},
 		set: func(ctx context.Context, r admin.GradeReport) {
-			_ = p.speaker.SetFitness(ctx, speaker.Fitness(r)) // it fails only while the process stops
+			// it fails only while the process stops
+			_ = p.speaker.SetFitness(ctx, speaker.Fitness{Assessment: r.Assessment, Preparing: r.Preparing, LoadedConfig: r.Serves})
 		},
 	}
 }

@@ -116,7 +116,7 @@ func (g *group) start(name string, requested *forward.Direct) *host {
 
 // advanceTime advances synctest's fake clock, and waits until all goroutines are idle.
 func advanceTime(d time.Duration) {
-	time.Sleep(d)
+	time.Sleep(d) // takes no real time
 	synctest.Wait()
 }
 

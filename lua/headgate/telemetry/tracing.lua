@@ -1,5 +1,5 @@
 --- Distributed tracing. This module decides which requests are sampled, sets their traceparent header, and queues a record of each
--- sampled request. The daemon turns the records into spans and exports them (see docs/design/0018).
+-- sampled request. The daemon turns the records into spans and exports them (see docs/design/traces-and-traffic.md).
 local ffi = require "ffi"
 
 local outbox = require "headgate.telemetry.outbox"
