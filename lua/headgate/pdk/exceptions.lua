@@ -4,7 +4,7 @@
 --
 -- Terms: `entry` is the configuration of one check, with the fields policy and except. `r` is the request (pdk/request.lua).
 -- A "target" is the path that the backend receives. route.steps holds the route's filters, where `rules` stands for nginx snippets.
--- readings.of_path() lists the interpretations of a path, and readings.climbs() detects ".." traversal.
+-- readings.of_path() lists the interpretations of a path, and readings.has_parent_segment() detects ".." traversal.
 local escape = require("headgate.http.spelling").escape
 local readings = require "headgate.http.readings"
 local rewrite = require "headgate.http.rewrite"

@@ -387,7 +387,7 @@ end
 --   handover          knows which upstream the router has chosen; see route/handover.lua
 --   state, upstreams  the pushed state and its upstreams; see shared/state.lua
 --   spare             spare.given says whether nginx grants an extra try for a dropped keepalive connection; see spare_try.lua
---   was_kept          function() reports whether the last try reused a connection, or nil if unknown; see ffi/peer.lua
+--   used_keepalive    function() reports whether the last try reused a connection, or nil if unknown; see ffi/peer.lua
 --   policy_tries      optional; applies a route's backend policy (back-off, sessions, TLS) to each try; see policy/tries.lua
 --   claim             optional; returns the upstream of a request that goes through the cache; see cached.lua
 --   timeout_is_final  optional; function() reports that the current request must not be retried after a read timeout

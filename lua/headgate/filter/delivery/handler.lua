@@ -71,7 +71,7 @@ function _M.new(pdk)
             codes = conf.dropped,
             backoff = seconds(conf.backoffMs or 0), -- the pause before a retry
             session = conf.session,
-            associated_data = conf.session and sessions.read(conf.session), -- identifies the endpoint of the client's sticky session
+            bound_name = conf.session and sessions.read(conf.session), -- identifies the endpoint of the client's sticky session
             request = r,
         }
     end

@@ -45,7 +45,7 @@ end
 local function new_client_ip(options)
     local choice, crc32 = options.choice, options.crc32
     local function pick_in_cluster(cluster, ctx, address)
-        return #cluster.ready > 0 and ring_of(cluster, crc32):settle(address, ctx)
+        return #cluster.ready > 0 and ring_of(cluster, crc32):pick_ready(address, ctx)
     end
     -- Replace the hash ring of all peers: a new client first gets a cluster, and then a peer from that cluster's ring.
     options.ring = {

@@ -65,7 +65,7 @@ function _M.new(deps)
     --   codes       the response statuses that cause a retry
     --   streamed    true if the request body can be sent only once
     --   session     the route's session settings
-    --   bound       the peer's name from the request's session token
+    --   bound_name  the peer's name from the request's session token
     --   request     the filters' request object, for custom error pages
     -- This module sets these fields:
     --   new_peer    the peer with which a new session must be started, if any
@@ -105,7 +105,7 @@ function _M.new(deps)
 
     -- Return the peer of the route's session if it is available. Otherwise let the upstream's own affinity or its algorithm pick one.
     local function choose_peer(policy, upstream, ctx, pick_by_algorithm)
-        local bound_peer = policy.associated_data and deps.sessions.peer(policy.session, upstream.runtime, policy.associated_data)
+        local bound_peer = policy.bound_name and deps.sessions.peer(policy.session, upstream.runtime, policy.associated_data)
         ctx.any = false -- do not pick blocked peers, such as ejected ones
         local peer = bound_peer and resumable(bound_peer, ctx.tried) and bound_peer
         -- With several clusters, a test request that selects another cluster must not resume the session.
@@ -175,7 +175,7 @@ function _M.new(deps)
         end
         policy.runtime = upstream.runtime
         -- retry() would choose another peer, but a dropped connection must not move a session.
-        local keeps_peer = dropped and (policy.associated_data or is_sticky(upstream))
+        local keeps_peer = dropped and (policy.bound_name or is_sticky(upstream))
         -- A try that reached the peer is left to retry(), which applies the back-off and the route's number of retries.
         if failure and policy.retries and request_was_sent() and not keeps_peer then
             return upstream, true
@@ -247,7 +247,7 @@ function _M.new(deps)
         -- If the request ends during the back-off, the suffix keeps the log phase from counting this failure again.
         ngx.var.headgate_peer = mark .. REFUSED
         -- Avoid this peer in the next try, unless it is the session's peer and has responded, although with an error.
-        if policy.address and not (policy.associated_data and discarded_status > 0) then
+        if policy.address and not (policy.bound_name and discarded_status > 0) then
             policy.tried = policy.tried or {}
             policy.tried[policy.address] = true
         end
