@@ -105,7 +105,7 @@ function _M.new(deps)
 
     -- Return the peer of the route's session if it is available. Otherwise let the upstream's own affinity or its algorithm pick one.
     local function choose_peer(policy, upstream, ctx, pick_by_algorithm)
-        local bound_peer = policy.bound_name and deps.sessions.peer(policy.session, upstream.runtime, policy.associated_data)
+        local bound_peer = policy.bound_name and deps.sessions.peer(policy.session, upstream.runtime, policy.bound_name)
         ctx.any = false -- do not pick blocked peers, such as ejected ones
         local peer = bound_peer and resumable(bound_peer, ctx.tried) and bound_peer
         -- With several clusters, a test request that selects another cluster must not resume the session.
