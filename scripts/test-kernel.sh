@@ -26,7 +26,7 @@ suite=(
 skip='Thousand|KilledAtAnyMoment'
 if [ -n "${QUICK:-}" ]; then
   skip+='|^TestVIP$/^services:_(all_rules_flushed|an_address_on_a_bridge|source_routing)$'
-  PACKAGES=${PACKAGES:-'^(vip/|sync/|test/system/(direct|vip)$)'}
+  PACKAGES=${PACKAGES:-'^(vip/|sync/|test/system/(dsr|vip)$)'}
 fi
 
 if [ "${1:-}" = --in-guest ]; then
