@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/luastate"
 )
 
-// TestMoment checks that Loop.Moment returns the state that the fake nginx really has, and that the result is a copy.
+// TestMoment checks that Loop.CurrentState returns the state that the fake nginx really has, and that the result is a copy.
 // "a b" lists the Ingresses to serve. Pointers maps the name of each object in nginx to its hash.
 func TestMoment(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {

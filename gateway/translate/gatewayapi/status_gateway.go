@@ -224,7 +224,7 @@ func (b *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *
 	}
 	s := gatewayv1.ListenerStatus{
 		Name: l.spec.Name, AttachedRoutes: b.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
-			// If the port is unavailable on only some addresses (PortInPart), the listener stays accepted.
+			// If the port is unavailable on only some addresses (PortOnSomeAddresses), the listener stays accepted.
 			acceptedCondition(meta, verdict.refused,
 				faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortOnSomeAddresses)),
 			conditionTrueUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(verdict.invalid, outcome.pendingReason())),

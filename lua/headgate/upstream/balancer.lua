@@ -59,7 +59,7 @@ local UNAVAILABLE = 503
 local SUFFIX_BY_STATUS = {
     [GATEWAY_TIMEOUT] = TIMED_OUT .. REFUSED, [CONTENT_TOO_LARGE] = TOO_LARGE .. REFUSED,
 }
--- The statuses for which nginx can retry. refusedRetry in gateway/nginxconf has the same list.
+-- The statuses for which nginx can retry. writeDeclinedRetryHandler in gateway/nginxconf has the same list.
 for _, status in ipairs({ 403, 404, 429, 500, 503 }) do
     SUFFIX_BY_STATUS[status] = status .. REFUSED
 end

@@ -25,7 +25,7 @@ import (
 )
 
 const (
-	// An unresponsive API server is noticed within pollInterval plus pollTimeout. giveWayAfter in vip/speaker, the delay before this host
+	// An unresponsive API server is noticed within pollInterval plus pollTimeout. handoverDelay in vip/speaker, the delay before this host
 	// hands its virtual IPs to a healthier one, must exceed pollInterval. The sum of all three must stay well below the 15 s that such a
 	// handover may take.
 	pollInterval  = 3 * time.Second

@@ -19,7 +19,7 @@ function _M.statuses(text)
 end
 
 --- A `header` hook that restores the real status where nginx reports a 502, for example 504 after a timeout. It is needed in nginx
--- locations that intercept errors, but neither 502 nor 504 (nginxconf.errorPages).
+-- locations that intercept errors, but neither 502 nor 504 (writeErrorPages in gateway/nginxconf).
 function _M.correct_status(_, r)
     if ngx.status == BAD_GATEWAY and r:real_status(BAD_GATEWAY) ~= BAD_GATEWAY then
         ngx.status = r:real_status(BAD_GATEWAY)

@@ -225,7 +225,7 @@ function _M.new(deps)
             and not (snippet and (snippet.internal or snippet.scope.target)) then
             return nil
         end
-        if readings.has_parent_segment(path) and has_stricter_path(r.host, route) then -- climbs: some reading has the segment ".."
+        if readings.has_parent_segment(path) and has_stricter_path(r.host, route) then -- some reading has the segment ".."
             return 'a backend may find ".." in the rewritten path, and so reach a path of the host '
                 .. "that has a check"
         end

@@ -7,7 +7,7 @@
 local _M = {}
 local mt = { __index = _M }
 
--- POOLS must match nginxconf.securedPools. IDLE_SECONDS must be longer than the keepalive timeout of these pools.
+-- POOLS must match nginxconf.dynamicTLSPools. IDLE_SECONDS must be longer than the keepalive timeout of these pools.
 local POOLS, IDLE_SECONDS = 32, 65
 local SWEEP_SECONDS = 10
 
