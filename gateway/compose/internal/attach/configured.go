@@ -23,10 +23,12 @@ import (
 func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 	objects, changed := st.Inputs.Foreign.Update(s)
 	st.Inputs.Foreign = objects
-	// Following is the setting followOldGateway. Look for edits if the foreign objects, or the old gateway's Ingresses or Gateway API
-	// objects, differ from the previous snapshot.
-	if st.Options.Mappings.Following && (changed || !foreign.SameOriginals(st.Inputs.Last, s)) {
-		st.followEdits(s)
+	// With the setting followOldGateway, look for edits whenever any object of the old gateway differs from the previous snapshot.
+	if st.Options.Mappings.Following {
+		oldGatewayChanged := changed || !foreign.SameOriginals(st.Inputs.Last, s)
+		if oldGatewayChanged {
+			st.followEdits(s)
+		}
 	}
 	// Adopting is set if headgate serves objects that were written for another controller.
 	if !changed || !st.Options.Mappings.Adopting {
@@ -82,10 +84,13 @@ func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
 // needsNoPolicy reports whether a reference names no policy and only confirms that some foreign objects can be ignored. It returns
 // false if those objects have changed since.
 func (st *Stage) needsNoPolicy(ref claim.PolicyRef) bool {
-	return ref.Key == snapshot.Key{} && ref.Invalid == "" && st.fingerprintMismatch(ref) == ""
+	namesNoPolicy := ref.Key == snapshot.Key{}
+	isValid := ref.Invalid == ""
+	return namesNoPolicy && isValid && st.fingerprintMismatch(ref) == ""
 }
 
-// policiesOfBackends returns the policies that the configuration attaches to the Services of a version, or nil if there are none.
+// policiesOfBackends returns the policies that the configuration attaches to the backend Services of v, or nil if there are none. v is
+// one version of an Ingress or a route.
 func (st *Stage) policiesOfBackends(v *versions.Version) (byService map[snapshot.Key][]claim.PolicyRef) {
 	if len(st.Options.Mappings.Entries) == 0 { // Each entry of the configuration maps target objects to a policy.
 		return nil
@@ -101,7 +106,8 @@ func (st *Stage) policiesOfBackends(v *versions.Version) (byService map[snapshot
 	}
 	for _, service := range services {
 		key := claim.Key{Kind: "Service", Key: service}
-		if refs := edgepolicy.Targeting(st.Options.Mappings.Entries, func(t claim.Target) bool { return t.Object == key }); refs != nil {
+		targetsService := func(t claim.Target) bool { return t.Object == key }
+		if refs := edgepolicy.Targeting(st.Options.Mappings.Entries, targetsService); refs != nil {
 			collection.Store(&byService, service, refs)
 		}
 	}

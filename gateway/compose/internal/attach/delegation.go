@@ -24,10 +24,13 @@ import (
 // Unusable policies are skipped, because they already make all paths fail closed.
 func (a *attacher) findDelegatingPolicies(gatewayPolicies []claim.PolicyRef) (policies []*edgepolicy.Policy) {
 	for _, ref := range slices.Concat(a.defaults, gatewayPolicies, a.version.Policies) {
-		// status.Served is the version of the policy that is in effect, or nil if the policy is unusable.
-		if p := a.policies.byKey[ref.Key]; p != nil && p.status.Served != nil && len(p.status.Served.Delegate) > 0 &&
-			ref.Namespace != a.version.Meta.Namespace {
-			policies = append(policies, p.status.Served)
+		policy := a.policies.byKey[ref.Key]
+		if policy == nil || policy.status.Served == nil { // The policy is missing, or has no usable version.
+			continue
+		}
+		inEffect := policy.status.Served
+		if len(inEffect.Delegate) > 0 && ref.Namespace != a.version.Meta.Namespace {
+			policies = append(policies, inEffect)
 		}
 	}
 	return policies
@@ -41,8 +44,9 @@ func (a *attacher) restrictRules(host *claim.Host) {
 	namespace := a.version.Meta.Namespace
 	// The namespace may respond to ACME challenges only if the challenge path is known to be delegated to it.
 	_, deniedChallengePath := protection.FindDenial(delegations, namespace, edgepolicy.Extent{Path: urlmatch.ACMEChallenges})
-	// noSolvers collects the hosts on which the namespace may not do so.
-	if deniedChallengePath != "" || slices.ContainsFunc(slices.Concat(a.defaults, host.Policies), a.hasUnknownDelegation) {
+	inheritedPolicies := slices.Concat(a.defaults, host.Policies)
+	if deniedChallengePath != "" || slices.ContainsFunc(inheritedPolicies, a.hasUnknownDelegation) {
+		// Forbid the namespace's ACME solvers, the temporary Ingresses that respond to challenges, on this host.
 		a.noSolvers = append(a.noSolvers, host.HostKey)
 	}
 	if delegations == nil {
@@ -57,7 +61,9 @@ func (a *attacher) restrictRules(host *claim.Host) {
 	if a.pathCache[key] == nil {
 		paths := slices.Clone(host.Paths)
 		for i := range paths {
-			if delegation, deniedPath := protection.FindDenial(delegations, namespace, protection.ExtentOf(&paths[i].Match)); deniedPath != "" {
+			matchedPaths := protection.ExtentOf(&paths[i].Match)
+			delegation, deniedPath := protection.FindDenial(delegations, namespace, matchedPaths)
+			if deniedPath != "" {
 				a.refuseMatch(&paths[i], delegation, deniedPath, host.Name)
 			} else {
 				a.excludeDelegatedSubpaths(&paths[i], delegations)
@@ -96,9 +102,15 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 
 // hasUnknownDelegation reports whether a policy is missing or invalid, so that its delegations are unknown.
 func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
-	p := a.policies.byKey[ref.Key]
-	// Ignore a reference that names no policy. An invalid policy is still known if its last good version is served.
-	return !a.needsNoPolicy(ref) && (p == nil || p.status.Served == nil && p.newest.Invalid)
+	if a.needsNoPolicy(ref) {
+		return false
+	}
+	policy := a.policies.byKey[ref.Key]
+	if policy == nil {
+		return true
+	}
+	// The delegations of an invalid policy are still known if its last good version is served.
+	return policy.status.Served == nil && policy.newest.Invalid
 }
 
 // refuseMatch disables a match whose path is not delegated to the namespace, and records a problem with advice.
@@ -166,8 +178,10 @@ func (st *Stage) WithheldFrom(ingress, route *versions.Version, host model.HostK
 	}
 	var policies []*edgepolicy.Policy
 	for _, ref := range refs {
-		// ref.By is the Gateway that references the policy. ref.Namespace is the policy's own namespace, which it does not restrict.
-		if p := st.lastGoodPolicies[ref.Key]; p != nil && ref.By.Namespace == st.Options.OwnNamespace && ref.Namespace != ingress.Meta.Namespace {
+		fromTrustedGateway := ref.By.Namespace == st.Options.OwnNamespace
+		restrictsIngress := ref.Namespace != ingress.Meta.Namespace // A policy does not restrict its own namespace.
+		p := st.lastGoodPolicies[ref.Key]
+		if p != nil && fromTrustedGateway && restrictsIngress {
 			policies = append(policies, p)
 		}
 	}
@@ -179,15 +193,18 @@ func (st *Stage) WithheldFrom(ingress, route *versions.Version, host model.HostK
 func (a *attacher) restrictStream(s *claim.Stream) string {
 	policies := a.findDelegatingPolicies(s.Policies)
 	for _, name := range s.ServerNames {
-		if delegation, deniedPath := protection.FindDenial(protection.DelegationsOn(policies, urlmatch.HostOfServerName(name)),
-			a.version.Meta.Namespace, edgepolicy.WholeHost()); deniedPath != "" {
-			why := delegation.Refusal(a.version.Meta.Namespace, deniedPath)
-			a.problems = append(a.problems, a.version.Problem(filter.Either(name == model.AnyServerName, "spec", "spec.hostnames"),
-				problem.PathNotDelegated, fmt.Sprintf(
-					"%s, and a %s needs the whole host; write an HTTPRoute, or another host name; until then connections are refused",
-					why, a.version.Kind)))
-			return why
+		delegations := protection.DelegationsOn(policies, urlmatch.HostOfServerName(name))
+		delegation, deniedPath := protection.FindDenial(delegations, a.version.Meta.Namespace, edgepolicy.WholeHost())
+		if deniedPath == "" {
+			continue
 		}
+		why := delegation.Refusal(a.version.Meta.Namespace, deniedPath)
+		field := filter.Either(name == model.AnyServerName, "spec", "spec.hostnames")
+		message := fmt.Sprintf(
+			"%s, and a %s needs the whole host; write an HTTPRoute, or another host name; until then connections are refused",
+			why, a.version.Kind)
+		a.problems = append(a.problems, a.version.Problem(field, problem.PathNotDelegated, message))
+		return why
 	}
 	return ""
 }

@@ -60,9 +60,11 @@ func (a *attacher) warnOfLoginLoop(host *claim.Host) {
 				loginPath, _, _ := strings.Cut(page.Target, "?")
 				// There is a loop if this path is the one that serves the login page, and the policy's "except" list does not exempt the page.
 				if bestMatch(host.Paths, loginPath) == path && !policy.status.Served.Exempts(loginPath) {
-					a.problems = append(a.problems, a.version.Warning(a.version.Object.PathFields(path.Position).Whole, problem.DoubtfulInput, fmt.Sprintf(
+					field := a.version.Object.PathFields(path.Position).Whole
+					message := fmt.Sprintf(
 						"EdgePolicy %s sends users to %s to log in, and requires a login there too, so nobody can log in; "+
-							"remove the policy from this object, or add {host: %[2]s} to its except", key, host.Name)))
+							"remove the policy from this object, or add {host: %[2]s} to its except", key, host.Name)
+					a.problems = append(a.problems, a.version.Warning(field, problem.DoubtfulInput, message))
 				}
 			}
 		}
@@ -84,9 +86,12 @@ func bestMatch(paths []claim.Path, target string) (best *claim.Path) {
 	for i := range paths {
 		path := &paths[i]
 		// A prefix matches whole segments: /app covers /app/login, but not /apple.
-		covers := path.Value == target ||
-			!path.Exact && strings.HasPrefix(target+"/", strings.TrimSuffix(path.Value, "/")+"/")
-		if covers && (best == nil || len(path.Value) > len(best.Value)) {
+		prefix := strings.TrimSuffix(path.Value, "/") + "/"
+		matchesAsPrefix := !path.Exact && strings.HasPrefix(target+"/", prefix)
+		if path.Value != target && !matchesAsPrefix {
+			continue
+		}
+		if best == nil || len(path.Value) > len(best.Value) {
 			best = path
 		}
 	}

@@ -22,6 +22,9 @@ import (
 )
 
 // edgePolicies holds the resolved EdgePolicies of the snapshot, and the objects that reference them ("users").
+//
+// To resolve a policy means to look up the Secrets, ConfigMaps and URLs that it names. For example, when the Secret with a policy's
+// passwords changes, the policy is resolved again, and the Ingresses and routes that use it are marked for re-evaluation.
 type edgePolicies struct {
 	byKey map[snapshot.Key]*resolvedPolicy
 	// users maps a policy to the objects that reference it. It includes references to policies that do not exist.
@@ -30,7 +33,8 @@ type edgePolicies struct {
 	targets map[string]map[string][]snapshot.PolicyTarget
 	// sizes caches the size in bytes of each key set, page and IP list that policies use, by namespace and name of the value.
 	sizes map[string]map[string]int64
-	// mismatches caches the results of foreign.Objects.Verify.
+	// mismatches caches why the access rules of another gateway product differ from the fingerprints that the administrator confirmed for
+	// a migration. The value is "" if they match.
 	mismatches map[claim.Fingerprints]string
 	// readError says why the cluster's policies cannot be read, or is "".
 	readError string
@@ -46,13 +50,12 @@ type resolvedPolicy struct {
 	quotaProblem problem.Problem
 	// blocks holds the resolved sections of the served version, such as "authenticate" or "cache".
 	blocks []edgepolicy.Block
-	// shared (keys, pages) and clients (IP lists) are sent to the proxy only if a route uses the policy. out holds the policy's other
-	// dependencies.
+	// sharedValues (keys, pages) and ipLists are sent to the proxy only if a route uses the policy.
 	shared  map[string]*model.Shared
 	clients map[model.IPAllowListID]*model.IPAllowList
 	out     *routing.Output
-	// providers are the identity providers among shared. They are fetched even if no route uses the policy, so that its status shows
-	// whether it will work.
+	// providers are the identity providers among sharedValues. They are fetched even if no route uses the policy, so that its status
+	// shows whether it will work.
 	providers map[string]*model.Shared
 }
 
@@ -213,7 +216,8 @@ func resolveBlocks(builder *routing.Builder, p *resolvedPolicy) {
 	// Filters are resolved in the context of a path. A policy has none, so use a placeholder.
 	v := &versions.Version{Claim: &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &p.newest.Meta, Object: policyDialect{}}}
 	noPath := &claim.Path{Filters: &claim.Filters{}, Settings: &claim.Settings{}}
-	env := builder.Env(&routing.ClaimedPath{Entry: &core.Entry{Parsed: v, Served: v}, Version: v, Path: noPath}, nil)
+	placeholder := &routing.ClaimedPath{Entry: &core.Entry{Parsed: v, Served: v}, Version: v, Path: noPath}
+	env := builder.Env(placeholder, nil)
 	env.Path = nil // Do not expose the placeholder to the filters.
 	// Register the IP lists of the policy's "except" entries, so that they are sent to the proxy.
 	for _, networks := range p.status.Served.ExemptNetworks {
@@ -303,8 +307,8 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 	changes := map[snapshot.Key]*edgepolicy.Status{}
 	for key := range p.stale {
 		var last, next *edgepolicy.Status
-		if at, found := slices.BinarySearchFunc(p.statuses, key,
-			func(s *edgepolicy.Status, key snapshot.Key) int { return s.Object.Compare(key) }); found {
+		compareKey := func(s *edgepolicy.Status, key snapshot.Key) int { return s.Object.Compare(key) }
+		if at, found := slices.BinarySearchFunc(p.statuses, key, compareKey); found {
 			last = p.statuses[at]
 		}
 		if resolved := p.byKey[key]; resolved != nil {
@@ -315,8 +319,9 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 				next.Unresolved = resolved.quotaProblem
 			}
 		}
-		// The status has changed if it was added, was removed, or has other contents.
-		if last != next && (last == nil || next == nil || *last != *next) {
+		addedOrRemoved := (last == nil) != (next == nil)
+		modified := last != nil && next != nil && *last != *next
+		if addedOrRemoved || modified {
 			changes[key] = next
 		}
 	}

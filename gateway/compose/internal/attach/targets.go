@@ -40,7 +40,8 @@ func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 // recheckTargetsIfGatewaysChanged re-evaluates targets if a Gateway or ListenerSet has changed, because a selector may now match it.
 func (st *Stage) recheckTargetsIfGatewaysChanged(s *snapshot.Snapshot) {
 	for namespace := range st.policies.targets {
-		if last := st.Inputs.Last; !slices.Equal(last.Gateways, s.Gateways) || !slices.Equal(last.ListenerSets, s.ListenerSets) {
+		previous := st.Inputs.Last
+		if !slices.Equal(previous.Gateways, s.Gateways) || !slices.Equal(previous.ListenerSets, s.ListenerSets) {
 			st.reevaluateTargets(namespace)
 		}
 	}
@@ -58,8 +59,11 @@ func (st *Stage) reevaluateTargets(namespace string) {
 
 // withTargetingPolicies returns a version that also references the policies that target it, its backends or its listeners.
 func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
-	// Usually no policy has targets. Otherwise, only objects with HTTP hosts and Gateway API objects (Derived) can be affected.
-	if len(st.policies.targets) == 0 || len(v.Hosts) == 0 && !v.Derived {
+	if len(st.policies.targets) == 0 { // This is the usual case.
+		return v
+	}
+	// Only objects with HTTP hosts, and Gateway API objects (Derived), can be affected.
+	if len(v.Hosts) == 0 && !v.Derived {
 		return v
 	}
 	// Edit a copy of the claim, which lists the hosts, paths and streams that the object asks for.
@@ -92,7 +96,8 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 // backendServices lists the Services that the paths of an object send requests to.
 func backendServices(c *claim.Claim) (services []snapshot.Key) {
 	add := func(backend claim.Backend) {
-		services = collection.AppendChanged(services, snapshot.Key{Namespace: cmp.Or(backend.Namespace, c.Meta.Namespace), Name: backend.Service})
+		service := snapshot.Key{Namespace: cmp.Or(backend.Namespace, c.Meta.Namespace), Name: backend.Service}
+		services = collection.AppendChanged(services, service) // skips consecutive duplicates
 	}
 	for _, host := range c.Hosts {
 		for i := range host.Paths {
@@ -111,7 +116,8 @@ func (st *Stage) policiesTargetingListener(id model.ListenerID) []claim.PolicyRe
 	owner := versions.KeyOfSource(source)
 	refs := st.policiesTargeting(owner, listener)
 	sets := st.Inputs.Last.ListenerSets
-	if at, found := slices.BinarySearchFunc(sets, owner.Key, (*snapshot.ListenerSet).Compare); found && owner.Kind == "ListenerSet" {
+	at, found := slices.BinarySearchFunc(sets, owner.Key, (*snapshot.ListenerSet).Compare)
+	if found && owner.Kind == "ListenerSet" {
 		parent := sets[at].Spec.ParentRef
 		gateway := snapshot.Key{Namespace: owner.Namespace, Name: string(parent.Name)}
 		if parent.Namespace != nil {
@@ -126,13 +132,15 @@ func (st *Stage) policiesTargetingListener(id model.ListenerID) []claim.PolicyRe
 // other listeners are left out.
 func (st *Stage) policiesTargeting(object claim.Key, listener string) (refs []claim.PolicyRef) {
 	matches := func(t snapshot.PolicyTarget) bool {
-		// Rule out a target of another kind, namespace or listener (Section). A target without a kind matches every kind except Service.
-		switch {
-		case t.Kind != object.Kind && (t.Kind != "" || object.Kind == "Service"),
-			t.Namespace != "" && t.Namespace != object.Namespace,
-			t.Section != "" && listener != "" && t.Section != listener:
+		// A target without a kind matches every kind except Service.
+		kindImplied := t.Kind == "" && object.Kind != "Service"
+		otherKind := t.Kind != object.Kind && !kindImplied
+		otherNamespace := t.Namespace != "" && t.Namespace != object.Namespace
+		otherListener := t.Section != "" && listener != "" && t.Section != listener
+		if otherKind || otherNamespace || otherListener {
 			return false
-		case t.Name != "":
+		}
+		if t.Name != "" {
 			return t.Name == object.Name
 		}
 		return st.selects(t, object)

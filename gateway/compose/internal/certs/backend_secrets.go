@@ -22,9 +22,11 @@ func (st *Stage) ReadBackendSecret(key snapshot.Key) (*LastGoodSecret, error) {
 		return lastGood, ErrNoSecret
 	}
 	parsed := st.backendSecrets.GetOrParse(secret, parseBackendSecret)
-	// Keep the last good version if the current one is invalid, or if its data is the same.
-	if parsed.Err != nil || lastGood != nil && lastGood.hasSameData(parsed.Value) {
+	if parsed.Err != nil {
 		return lastGood, parsed.Err
+	}
+	if lastGood != nil && lastGood.hasSameData(parsed.Value) {
+		return lastGood, nil
 	}
 	next := *parsed.Value
 	// If ca.crt was removed, remember the last version that had it, for routes that must verify their backend.

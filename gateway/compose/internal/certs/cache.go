@@ -50,7 +50,10 @@ func (st *Stage) ParseAhead() {
 		}
 		for _, section := range e.Served.Listener.TLS {
 			key := snapshot.Key{Namespace: e.Served.Meta.Namespace, Name: section.Secret}
-			if src, known := st.Inputs.Secrets[key], st.secrets[key]; src != nil && (known == nil || known.src != src) {
+			src := st.Inputs.Secrets[key]
+			cached := st.secrets[key]
+			alreadyParsed := cached != nil && cached.src == src
+			if src != nil && !alreadyParsed {
 				st.secrets[key] = &Parsed[*Certificate]{src: src}
 				pending = append(pending, st.secrets[key])
 			}
@@ -58,7 +61,8 @@ func (st *Stage) ParseAhead() {
 	}
 	// Fill the entries, with at most one goroutine per CPU.
 	var done sync.WaitGroup
-	for part := range slices.Chunk(pending, len(pending)/runtime.GOMAXPROCS(0)+1) {
+	secretsPerCPU := len(pending)/runtime.GOMAXPROCS(0) + 1
+	for part := range slices.Chunk(pending, secretsPerCPU) {
 		done.Go(func() {
 			for _, parsed := range part {
 				parsed.Value, parsed.Err = Parse(parsed.src)

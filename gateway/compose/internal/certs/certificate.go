@@ -41,7 +41,8 @@ func Parse(s *snapshot.Secret) (*Certificate, error) {
 	// headgate's ACME client stores its certificates under the pseudo-namespace IssuedNamespace, and marks those from a staging CA. Other
 	// staging certificates are recognized from the certificate itself.
 	_, marked := s.Data[claim.StagingMark]
-	out.staging = marked && s.Namespace == claim.IssuedNamespace || pki.FromStaging(leaf)
+	markedByHeadgate := marked && s.Namespace == claim.IssuedNamespace
+	out.staging = markedByHeadgate || pki.FromStaging(leaf)
 	if len(out.Names) == 0 {
 		out.Names = []string{leaf.Subject.CommonName}
 		out.IPOnly = len(leaf.IPAddresses) > 0
@@ -64,7 +65,10 @@ func (c *Certificate) Covers(name model.HostName) bool {
 			continue
 		}
 		// A wildcard host needs exactly the same wildcard in the certificate. Other hosts can also be covered by a wildcard.
-		if san == name || (!name.Wildcard() && san.Covers(string(name))) {
+		if san == name {
+			return true
+		}
+		if !name.Wildcard() && san.Covers(string(name)) {
 			return true
 		}
 	}
@@ -110,7 +114,8 @@ func (c *Certificate) Named() model.NamedCertificate {
 	size := 0
 	for _, text := range c.Names {
 		size += len(text) + len(`"",`) // the size as an element of a JSON array
-		if name, err := model.ParseHostName(text); err == nil && name != model.AnyHost && size <= maxNamesBytes {
+		name, err := model.ParseHostName(text)
+		if err == nil && name != model.AnyHost && size <= maxNamesBytes {
 			named.Names = append(named.Names, name)
 		}
 	}

@@ -7,9 +7,12 @@ import "time"
 func (st *Stage) Advance(now time.Time) {
 	previous := st.now
 	st.now = now
-	// No certificate changes its state in the steady period, from steadyFrom to steadyUntil, so there is nothing to do within it. A zero
-	// steadyUntil means that the period has no end. In the first build, previous is zero and the period is not known yet.
-	if !now.Before(st.steadyFrom) && (st.steadyUntil.IsZero() || now.Before(st.steadyUntil)) && !previous.IsZero() {
+	// The steady period, from steadyFrom to steadyUntil, is the time in which no certificate changes its state. A zero steadyUntil
+	// means that the period has no end.
+	periodKnown := !previous.IsZero() // false in the first build
+	periodStarted := !now.Before(st.steadyFrom)
+	periodEnded := !st.steadyUntil.IsZero() && !now.Before(st.steadyUntil)
+	if periodKnown && periodStarted && !periodEnded {
 		return
 	}
 	// Compute the period again from all certificates.

@@ -20,13 +20,15 @@ import (
 func (st *Stage) ListOrders(changedHosts []model.HostKey) {
 	orders := &st.Orders
 	gateways := &st.placement.Gateways
-	// Orders come from Gateway listeners (gateways.Orders) and from Ingress hosts (orders.OfHosts). Ownership can be contested only if
-	// Gateways listen somewhere (gateways.Sites) and there is at least one order.
-	contested := len(gateways.Sites) > 0 && len(gateways.Orders)+len(orders.OfHosts) > 0
+	// Orders come from Gateway listeners and from Ingress hosts. Ownership can be contested only if Gateways are in use.
+	hasOrders := len(gateways.Orders) > 0 || len(orders.OfHosts) > 0
+	gatewaysListen := len(gateways.Sites) > 0
+	contested := gatewaysListen && hasOrders
 	// Keep the previous list unless the orders have changed (Stale) or an owner may have. Any changed host or Secret can change an
 	// owner if ownership is contested now, or was in the previous build.
-	inputsChanged := len(changedHosts)+len(st.Inputs.DirtySecrets) > 0
-	ownersMayDiffer := (contested || orders.Contested) && inputsChanged
+	inputsChanged := len(changedHosts) > 0 || len(st.Inputs.DirtySecrets) > 0
+	contestedNowOrBefore := contested || orders.Contested
+	ownersMayDiffer := contestedNowOrBefore && inputsChanged
 	if !orders.Stale && !ownersMayDiffer {
 		return
 	}
@@ -67,8 +69,13 @@ func (st *Stage) ListOrders(changedHosts []model.HostKey) {
 // provided that no certificate has been issued yet. It does not block an order from its own namespace, or from a Gateway to which its
 // namespace has attached a route for the hostname.
 func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []model.HostKey) *versions.Version {
-	// Nothing blocks a wildcard, a renewal, or the order of an Ingress (which has no listener) for a hostname that no route serves.
-	if order.Name.Wildcard() || st.Inputs.HasTLSSecret(claim.IssuedKey(order.Name)) || order.Listener == "" && len(routeHosts) == 0 {
+	isRenewal := st.Inputs.HasTLSSecret(claim.IssuedKey(order.Name))
+	if order.Name.Wildcard() || isRenewal {
+		return nil
+	}
+	// The order of an Ingress can be blocked only if a Gateway API route serves the hostname too.
+	fromGateway := order.Listener != ""
+	if !fromGateway && len(routeHosts) == 0 {
 		return nil
 	}
 	// Collect the candidates for the owner. The first is the oldest Ingress that has the hostname as a host, or else as an alias.
@@ -84,7 +91,7 @@ func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []mo
 	for _, key := range routeHosts {
 		for _, part := range st.rules.Hosts[key].Parts {
 			servingObjects = append(servingObjects, part.Version)
-			if order.Listener != "" && listeners[key.Listener].gateway == listeners[order.Listener].gateway {
+			if fromGateway && listeners[key.Listener].gateway == listeners[order.Listener].gateway {
 				consentingNamespaces[part.Version.Meta.Namespace] = true
 			}
 		}

@@ -15,9 +15,16 @@ import (
 	"headgate/gateway/model"
 )
 
-// A solver is the temporary Ingress that cert-manager creates to respond to an ACME HTTP-01 challenge. If a Gateway serves the
-// hostname, the challenge would never reach that Ingress. This file therefore copies the solver's route to the Gateway's HTTP
-// listeners. Each nameContest works on one hostname, c.name.
+// A solver is the temporary Ingress that cert-manager creates to respond to an ACME HTTP-01 challenge. This file lets solvers work for
+// hostnames that a Gateway serves.
+//
+// For example, an HTTPRoute serves shop.example.com, and cert-manager creates a solver for
+// shop.example.com/.well-known/acme-challenge/TOKEN. The challenge arrives at the Gateway and would never reach that Ingress, so
+// placeSolvers copies the solver's route to the Gateway's HTTP listeners. competingIngress keeps the solver from taking the whole
+// hostname away from the HTTPRoute.
+//
+// A nameContest decides whether Ingresses or Gateway listeners get one hostname, c.name. It finds the virtual hosts of Ingresses in
+// c.ingresses, under sharedHostKey, and those of Gateway API routes in c.rules.
 const (
 	challengePort = 80
 	// The copied routes do not count towards any namespace's quota, so their number is limited for each hostname.
@@ -35,7 +42,8 @@ func (c *nameContest) placeSolvers() {
 	// last and next hold the virtual hosts with solvers added, by listener, before and after this call.
 	last := c.solverHosts[c.name]
 	var next map[model.ListenerID]*model.Host
-	if _, hasSolver := c.ingresses.SolverNames[c.name]; hasSolver && c.names.gateways != nil {
+	_, hasSolver := c.ingresses.SolverNames[c.name]
+	if hasSolver && c.names.gateways != nil {
 		for _, port := range c.names.gateways.Ports {
 			// Challenges arrive on port 80. A router may forward that port to another one, so also accept a port that is shared with Ingresses,
 			// and a port on an address that the administrator has reserved for certain Gateways.
@@ -54,9 +62,12 @@ func (c *nameContest) placeSolvers() {
 		c.solverHosts[c.name] = next
 	}
 	// Put the changed hosts into the model. If an earlier stage has rebuilt one of these hosts, replace it by the copy with the solvers.
-	for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(last)), maps.Keys(next)) {
+	affectedListeners := slices.Collect(maps.Keys(last))
+	affectedListeners = slices.AppendSeq(affectedListeners, maps.Keys(next))
+	for _, id := range affectedListeners {
 		key := c.name.On(id)
-		if _, alreadyChanged := c.ChangedHosts[key]; alreadyChanged || last[id] != next[id] {
+		_, alreadyChanged := c.ChangedHosts[key]
+		if alreadyChanged || last[id] != next[id] {
 			c.ChangedHosts[key] = c.builtHost(key)
 		}
 	}
@@ -100,14 +111,18 @@ func (c *nameContest) solverRoute(e *core.Entry, path string) *model.Route {
 	for _, r := range c.ingresses.Hosts[sharedHostKey(c.name)].Host.Routes {
 		// use-regex on another Ingress of the host may have turned the path into a regex. Compare only the part after "/.well-known",
 		// because the dot may be escaped.
-		samePath := r.Match.Path.Value == path ||
-			r.Match.Path.Type == model.PathRegex && strings.Contains(r.Match.Path.Value, path[len("/.well-known"):])
-		// The route must come from this Ingress. Withdrawn means that only the last good version of the Ingress still has it.
-		if samePath && versions.KeyOfSource(r.Source) == e.Served.Key() && !r.Withdrawn && !slices.ContainsFunc(r.Inline, rewrites) {
-			exact := *r
-			exact.Match = model.Match{Path: model.PathMatch{Type: model.PathExact, Value: path}}
-			return &exact
+		matchesAsRegex := r.Match.Path.Type == model.PathRegex && strings.Contains(r.Match.Path.Value, path[len("/.well-known"):])
+		samePath := r.Match.Path.Value == path || matchesAsRegex
+		if !samePath || versions.KeyOfSource(r.Source) != e.Served.Key() {
+			continue
 		}
+		// A route is withdrawn if only the last good version of the Ingress still has it.
+		if r.Withdrawn || slices.ContainsFunc(r.Inline, rewrites) {
+			continue
+		}
+		exact := *r
+		exact.Match = model.Match{Path: model.PathMatch{Type: model.PathExact, Value: path}}
+		return &exact
 	}
 	return nil
 }
@@ -135,8 +150,8 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 	gateway := names.listeners[id].gateway
 	for _, port := range names.gateways.Ports {
 		other := c.listenerOn(port)
-		// Consider only the listener itself, and the TLS listeners of the same Gateway.
-		if other != id && (port.Scheme == model.HTTP || names.listeners[other].gateway != gateway) {
+		isTLSOfSameGateway := port.Scheme != model.HTTP && names.listeners[other].gateway == gateway
+		if other != id && !isTLSOfSameGateway {
 			continue
 		}
 		routes, host := c.servingRoutes(other)
@@ -161,8 +176,9 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 			}
 			return routes, host
 		}
-		if e := c.names.tlsRoutes[l4.RouteSlot{Listener: id, Name: cmp.Or(host, model.AnyServerName)}]; e != nil {
-			return []*versions.Version{e.Served}, host
+		slot := l4.RouteSlot{Listener: id, Name: cmp.Or(host, model.AnyServerName)}
+		if tlsRoute := c.names.tlsRoutes[slot]; tlsRoute != nil {
+			return []*versions.Version{tlsRoute.Served}, host
 		}
 	}
 	return nil, model.AnyHost
@@ -179,8 +195,9 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 	// no route matches, if the routes match only by wildcard while an Ingress is displaced, or if both sides are catch-alls.
 	routes, routePattern := c.servingRoutes(id)
 	displaced, alias := c.displacedIngress()
-	if routes == nil || routePattern != c.name && displaced != nil ||
-		routePattern == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil {
+	wildcardDisplacesIngress := routePattern != c.name && displaced != nil
+	bothAreCatchAlls := routePattern == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil
+	if routes == nil || wildcardDisplacesIngress || bothAreCatchAlls {
 		return oldest
 	}
 	oldestRoute := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })
@@ -201,6 +218,7 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 			return e.Served
 		}
 	}
+	// No Ingress competes, so reserve the hostname on this address for the listener.
 	c.reservations = append(c.reservations, reservation{port.Address, c.name, id, oldestRoute.Meta.Created})
 	return nil
 }
