@@ -37,8 +37,9 @@ const (
 )
 
 // services applies the TCP and UDP services that the daemon requests. It writes their forwarding rules to the kernel, and gives their
-// addresses to the speaker, the state machine that moves VIPs between hosts. None of this work runs in the goroutines of the speaker
-// or the heartbeats, so it cannot block a failover.
+// addresses to the speaker, the state machine that moves VIPs between hosts. For example, a LoadBalancer Service on 192.0.2.20:53
+// becomes nftables rules that forward the port to the pods, and a VIP 192.0.2.20 that the speaker adds to one of the hosts.
+// None of this work runs in the goroutines of the speaker or the heartbeats, so it cannot block a failover.
 type services struct {
 	p      *Process
 	log    *slog.Logger
@@ -53,10 +54,10 @@ type services struct {
 	blocked  atomic.Pointer[blockedServices]
 	counters atomic.Pointer[counters]
 
-	copyError     atomic.Value  // the error of the flow replication, as a string
+	copyError     atomic.Value  // holds a string
 	hasStaleFlows atomic.Bool   // some conntrack flows may no longer match their service
 	changed       chan struct{} // signals a new value of served; capacity 1
-	watching      chan struct{} // closed once host is set
+	watching      chan struct{} // closed once hostWatcher is set
 
 	mu               sync.Mutex       // guards the fields below
 	configured       bgpconfig.Plan   // from the key bgp in the configuration file
@@ -67,7 +68,7 @@ type services struct {
 	announced        *placement       // the addresses and groups that the speaker was last given
 	flushes          int              // how often another program has removed the rules
 	dupSupportErrors map[bool]error   // the cached result of nat.CheckDupSupport; the key is true for IPv4
-	ports            [2]uint16        // the source port range for addresses that several hosts serve at once (ECMP)
+	ports            [2]uint16        // for addresses that several hosts serve at once (ECMP)
 }
 
 // serviceState is the result of the last attempt to apply the services to the kernel.
@@ -77,9 +78,9 @@ type serviceState struct {
 	services   map[forward.Key]*forward.Service // the services as they were written to the kernel
 	// admitted holds the validated services, before direct server return was turned on or off for them.
 	admitted map[forward.Key]*forward.Service
-	faults   map[forward.Key]error // the validation error of each invalid service
-	err      error                 // set if the update as a whole has failed
-	flushes  int                   // the value of services.flushes at that time
+	faults   map[forward.Key]error
+	err      error // set if the update as a whole has failed
+	flushes  int   // the value of services.flushes at that time
 }
 
 // openServices creates p.services and applies the services that are stored on disk. Their rules must be in the kernel before the
@@ -119,8 +120,12 @@ func (s *services) Apply(ctx context.Context, desired forward.Desired) {
 		desired = s.controlPlane.AddTo(desired)
 	}
 	// Peering holds the BGP settings that the daemon has read from the cluster.
-	peeringChanged := s.desired == nil && !desired.Peering.Empty() || s.desired != nil && !s.desired.Peering.Equal(desired.Peering)
-	if s.desired = &desired; peeringChanged {
+	peeringChanged := !desired.Peering.Empty()
+	if s.desired != nil {
+		peeringChanged = !s.desired.Peering.Equal(desired.Peering)
+	}
+	s.desired = &desired
+	if peeringChanged {
 		s.updateBGPPlan()
 	}
 	s.reconcile(ctx, nil)
@@ -131,10 +136,11 @@ func (s *services) Apply(ctx context.Context, desired forward.Desired) {
 func (s *services) reconcile(ctx context.Context, placed *placement) {
 	old := s.served.Load()
 	next := &serviceState{placement: old.placement, desired: *s.desired, services: old.services, admitted: old.admitted, flushes: s.flushes}
-	if next.err = s.ensureOpen(); next.err == nil {
+	next.err = s.ensureOpen()
+	if next.err == nil {
 		if placed != nil {
 			next.placement = placed
-		} else if old.err != nil || old.desired.Empty() || !old.plan.Equal(s.plan()) || !maps.Equal(old.desired.Addresses, s.desired.Addresses) {
+		} else if !s.canReusePlacement(old) {
 			next.placement = s.placeAddresses()
 		}
 		// Validate the services, decide which of them can use direct server return, and write them to the kernel.
@@ -144,7 +150,8 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 		if next.placement != old.placement && old.err == nil {
 			s.checkObstacles(ctx, next, nil)
 		}
-		if next.err = s.install(ctx, next); next.err == nil {
+		next.err = s.install(ctx, next)
+		if next.err == nil {
 			s.direct.MarkInstalled()
 		}
 	} else if s.desired.Empty() {
@@ -168,6 +175,14 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 	}
 }
 
+// canReusePlacement reports whether the old state has placed the same addresses under the same BGP plan.
+func (s *services) canReusePlacement(old *serviceState) bool {
+	if old.err != nil || old.desired.Empty() {
+		return false
+	}
+	return old.plan.Equal(s.plan()) && maps.Equal(old.desired.Addresses, s.desired.Addresses)
+}
+
 // ensureOpen opens the nftables rules and the network watcher on first use, because a host without services needs neither.
 func (s *services) ensureOpen() (err error) {
 	if s.rules == nil {
@@ -176,7 +191,7 @@ func (s *services) ensureOpen() (err error) {
 		}
 		s.inheritDirect()
 		if s.copier != nil {
-			s.rules.LimitEvents() // Let the kernel skip the connection events that the copier would discard.
+			s.rules.LimitEvents() // Let the kernel skip the connection events that the replicator would discard.
 		}
 		_ = s.rules.SetPorts(s.ports[0], s.ports[1]) // cannot fail, because nothing is written before the first Apply
 	}
@@ -230,7 +245,11 @@ func (s *services) placeAddresses() *placement {
 	addresses := maps.Clone(s.desired.Addresses)
 	for _, g := range s.announced.groups {
 		for _, a := range g.Addresses {
-			if iface, wanted := addresses[a.IP]; wanted && iface == "" && s.localNetwork.networkOf(a.IP) < 0 {
+			iface, wanted := addresses[a.IP]
+			if !wanted || iface != "" {
+				continue // the address is being removed, or its interface is set explicitly
+			}
+			if inLocalSubnet := s.localNetwork.networkOf(a.IP) >= 0; !inLocalSubnet {
 				addresses[a.IP] = a.Interface
 			}
 		}
@@ -264,7 +283,8 @@ func (v *serviceState) admit(old *serviceState) {
 func (s *services) install(ctx context.Context, state *serviceState) error {
 	if state.placement != s.announced {
 		// The addresses have changed. Cover both the old and the new pool addresses with rules until the speaker has switched.
-		removed := slices.DeleteFunc(slices.Clone(s.announced.network.Pooled), func(a netip.Addr) bool { return state.vipOf[a] != "" })
+		isStillUsed := func(a netip.Addr) bool { return state.vipOf[a] != "" }
+		removed := slices.DeleteFunc(slices.Clone(s.announced.network.Pooled), isStillUsed)
 		oldAndNew := *state.network
 		oldAndNew.Pooled = slices.Concat(oldAndNew.Pooled, removed)
 		if err := s.rules.Apply(state.services, &oldAndNew); err != nil {
@@ -287,7 +307,8 @@ func (s *services) install(ctx context.Context, state *serviceState) error {
 // setSpeakerGroups prepares the interfaces of the failover groups, and passes the groups to the speaker.
 func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, removed []netip.Addr) error {
 	known := interfacesOf(s.announced.groups)
-	s.p.applySysctls(slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) }))
+	added := slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) })
+	s.p.applySysctls(added)
 	s.p.addOptionalHeartbeatLinks(groups)
 	if s.p.speaker == nil { // the host has no speaker, or the speaker will be started with these groups
 		return nil
@@ -376,11 +397,13 @@ func (s *services) checkTables(ctx context.Context) {
 func (s *services) checkNetwork(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	failed := s.served.Load().err != nil
-	if s.refreshNetwork() || failed || s.rules.SettingsChanged() {
+	failedBefore := s.served.Load().err != nil
+	networkChanged := s.refreshNetwork()
+	if networkChanged || failedBefore || s.rules.SettingsChanged() {
 		s.reconcile(ctx, s.placeAddresses())
 	}
-	if state := s.served.Load(); failed {
+	state := s.served.Load()
+	if failedBefore {
 		s.checkObstacles(ctx, state, state.err)
 	} else { // ignore a first failure, which may be caused by a firewall that is reloading
 		s.checkObstacles(ctx, state, nil)
@@ -410,7 +433,8 @@ func (v *serviceState) problems() []string {
 		}
 	}
 	slices.Sort(list)
-	if list = slices.Compact(list); len(list) > maxProblems {
+	list = slices.Compact(list)
+	if len(list) > maxProblems {
 		list = append(list[:maxProblems], "more services have faults: see 'headgate services'")
 	}
 	if v.err != nil {

@@ -42,7 +42,8 @@ func TestMain(m *testing.M) {
 
 func fixedTime() time.Time { return time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC) }
 
-// healthyStatus returns the status of a host that owns one of two VIPs and receives heartbeats from the other host.
+// healthyStatus returns the status of a host that owns one of two VIPs and receives heartbeats from the other host. edge1 took over
+// 192.0.2.10 a minute ago, when edge2 crashed. Able means that a host could serve the VIP, and Term grows with each new owner.
 func healthyStatus() vipclient.Status {
 	now := fixedTime()
 	s := vipclient.Status{
@@ -256,8 +257,14 @@ func TestCommands(t *testing.T) {
 	c := startTestProcess(t)
 	paths := vipclient.PathsOf(c)
 	s, err := vipclient.FetchStatus(t.Context(), paths)
-	if err != nil || s.Host != "edge1" || s.VIPs[0].Owner != "edge1" || s.Counts[len(s.Counts)-1].Count != 1 {
-		t.Errorf("%+v, %v", s, err)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s.Host != "edge1" || s.VIPs[0].Owner != "edge1" {
+		t.Errorf("want edge1 as both the host and the VIP's owner: %+v", s)
+	}
+	if last := s.Counts[len(s.Counts)-1]; last.Count != 1 {
+		t.Errorf("the last transition counter is %+v, want a count of 1", last)
 	}
 	for _, step := range []struct {
 		command string
@@ -291,8 +298,9 @@ func TestCommands(t *testing.T) {
 		t.Errorf("the drain marker file still exists: %v", err)
 	}
 	// While the process runs, its lock keeps out both a second process and Cleanup.
-	if _, err := openSocket(t.Context(), paths); !errors.Is(err, ErrRunning) ||
-		!strings.Contains(err.Error(), fmt.Sprintf("PID %d holds", os.Getpid())) {
+	_, err = openSocket(t.Context(), paths)
+	lockHolder := fmt.Sprintf("PID %d holds", os.Getpid())
+	if !errors.Is(err, ErrRunning) || !strings.Contains(err.Error(), lockHolder) {
 		t.Errorf("a second process: %v", err)
 	}
 	if _, err := Cleanup(c, slog.New(slog.DiscardHandler)); !errors.Is(err, ErrRunning) {
@@ -303,8 +311,8 @@ func TestCommands(t *testing.T) {
 func TestStatusAndCleanupWithoutARunningProcess(t *testing.T) {
 	c := config.Default()
 	c.RuntimeDir = t.TempDir()
-	if _, err := vipclient.FetchStatus(t.Context(), vipclient.PathsOf(c)); !errors.Is(err, vipclient.ErrUnreachable) ||
-		!strings.Contains(err.Error(), "'headgate vip run' does not run") {
+	_, err := vipclient.FetchStatus(t.Context(), vipclient.PathsOf(c))
+	if !errors.Is(err, vipclient.ErrUnreachable) || !strings.Contains(err.Error(), "'headgate vip run' does not run") {
 		t.Error(err)
 	}
 	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || !strings.Contains(text, "nothing to clean up") {
@@ -336,9 +344,9 @@ func TestCleanupKeepsVIPsThatNoOtherHostCanTake(t *testing.T) {
 // the arguments, so "first; rm" and "$(id)" arrive unchanged.
 func TestHooks(t *testing.T) {
 	dir := t.TempDir()
-	out := filepath.Join(dir, "told")
+	out := filepath.Join(dir, "calls")
 	script := filepath.Join(dir, "hook")
-	// the script must be executable
+	// Each run of the script appends one line to the file, with a "|" after every argument.
 	if err := os.WriteFile(script, []byte("#!/bin/sh\nprintf '%s|' \"$@\" >> "+out+"\necho >> "+out+"\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -398,6 +406,7 @@ func TestHooksThatFail(t *testing.T) {
 func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 	var log bytes.Buffer
 	finishedMarker := filepath.Join(t.TempDir(), "late")
+	// The shell receives the path of the marker as $0, and creates the marker only if the hook runs to its end.
 	h := newHooks([]string{"/bin/sh", "-c", "yes | head -c 1000000; sleep 100 & sleep 100; touch \"$0\"", finishedMarker},
 		slog.New(slog.NewTextHandler(&log, nil)))
 	h.grace = 300 * time.Millisecond
@@ -414,8 +423,14 @@ func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 		t.Error("the process waited for the hook")
 	}
 	text := log.String()
-	if strings.Count(text, "vip.notify failed") != 1 || strings.Count(text, "a change is not reported") != changes-1 || len(text) > 4096 {
-		t.Errorf("the log says:\n%.4096s", text)
+	if strings.Count(text, "vip.notify failed") != 1 {
+		t.Errorf("want one failed hook in the log:\n%.4096s", text)
+	}
+	if strings.Count(text, "a change is not reported") != changes-1 {
+		t.Errorf("want all changes but the first logged as undelivered:\n%.4096s", text)
+	}
+	if len(text) > 4096 {
+		t.Errorf("the log has %d bytes, want at most 4096", len(text))
 	}
 }
 

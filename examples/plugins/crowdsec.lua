@@ -5,13 +5,16 @@
 local LONGEST_LIFETIME = 31 * 24 * 3600
 local SECONDS_PER_UNIT = { h = 3600, m = 60, s = 1 }
 
--- Converts a duration such as "3h59m58.5s" or "-12s" to seconds.
+-- Converts a duration such as "3h59m58.5s" to seconds. A negative duration such as "-12s" gives 0.
 local function parse_duration(duration)
     local seconds = 0
     for amount, unit in duration:gmatch("([%d.]+)([^%d.]+)") do
         seconds = seconds + tonumber(amount) * (SECONDS_PER_UNIT[unit] or 0)
     end
-    return duration:sub(1, 1) == "-" and 0 or seconds
+    if duration:sub(1, 1) == "-" then
+        return 0
+    end
+    return seconds
 end
 
 -- Applies one decision from the list "new" or "deleted", and returns whether that succeeded.
@@ -20,7 +23,10 @@ end
 local function apply_decision(t, decision, list, poll_time)
     if list == "new" then
         local seconds = math.min(parse_duration(decision.duration), LONGEST_LIFETIME)
-        return seconds < 1 or t:set_network("bans", decision.value, poll_time, seconds)
+        if seconds < 1 then -- the ban has already expired
+            return true
+        end
+        return t:set_network("bans", decision.value, poll_time, seconds)
     elseif list == "deleted" and t:get_network("bans", decision.value) ~= poll_time then
         t:set_network("bans", decision.value, nil)
     end
@@ -28,7 +34,9 @@ local function apply_decision(t, decision, list, poll_time)
 end
 
 local function fetch_decisions(t, config, query)
-    local poll_time, skipped, reason = os.time(), 0, nil
+    local poll_time = os.time()
+    local skipped = 0
+    local reason
     local request = {
         path = "/v1/decisions/stream", query = query, timeout = 60,
         headers = { ["X-Api-Key"] = config.key, ["User-Agent"] = "headgate-bouncer/v1" },
@@ -80,8 +88,12 @@ return {
     end,
 
     access = function(r, config)
-        local status = r:match_network("bans") and 403
-            or config.failClosed and not r:get_shared("ready") and 503
+        local status
+        if r:match_network("bans") then
+            status = 403
+        elseif config.failClosed and not r:get_shared("ready") then
+            status = 503
+        end
         if status and not (config.allow and net.contains(config.allow, r.client)) then
             r:respond(status)
         end

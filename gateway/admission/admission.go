@@ -109,7 +109,9 @@ func (j *Validator) Sync(ctx context.Context, state State, now time.Time) {
 	j.builder.RefuseAddresses(state.OwnAddresses, state.APIServers, nil)
 	j.builder.RefusePorts(state.Served.RefusedPorts)
 	j.builder.ReportTakenUDP(state.Served.TakenUDP)
-	if result := j.builder.Build(state.Objects, now); j.checkNewRegexes(ctx, result, &Verdict{}) {
+	result := j.builder.Build(state.Objects, now)
+	needsRebuild := j.checkNewRegexes(ctx, result, &Verdict{})
+	if needsRebuild {
 		j.builder.Build(state.Objects, now)
 	}
 }
@@ -128,10 +130,11 @@ func (j *Validator) Review(ctx context.Context, state State, change Change, now 
 	after, verdict := j.trialBuild(ctx, state, change.Kind, key, change.New, now)
 	verdict.Built = after
 	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata())
-	verdict.Problems = diffProblems(
-		classify(append(relevantProblems(before, after, subject), j.pathTypeProblems(before, change.Old)...)),
-		classify(append(relevantProblems(after, before, subject), j.pathTypeProblems(after, change.New)...)), subject)
-	// A shadowed object belongs to another controller, which may be able to serve it, so it is never rejected.
+	problemsBefore := append(relevantProblems(before, after, subject), j.pathTypeProblems(before, change.Old)...)
+	problemsAfter := append(relevantProblems(after, before, subject), j.pathTypeProblems(after, change.New)...)
+	verdict.Problems = diffProblems(classify(problemsBefore), classify(problemsAfter), subject)
+	// A shadowed object belongs to another controller, and headgate only serves it alongside that controller.
+	// Such an object is never rejected, because the other controller may be able to serve it.
 	if after.IsShadowed(subject) {
 		for i := range verdict.Problems {
 			verdict.Problems[i].Warning = true
@@ -154,10 +157,13 @@ func (j *Validator) trialBuild(
 		objects = new(*objects)
 		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: j.withoutHistory(object)})
 		result = j.builder.Build(objects, now)
-		if j.checkNewRegexes(ctx, result, &verdict) {
+		needsRebuild := j.checkNewRegexes(ctx, result, &verdict)
+		if needsRebuild {
 			continue
 		}
-		if completed := j.fetchUnwatched(ctx, objects, state.Served, referencesOf(result, object), lookedUp); completed != nil {
+		refs := referencesOf(result, object)
+		completed := j.fetchUnwatched(ctx, objects, state.Served, refs, lookedUp)
+		if completed != nil {
 			objects = completed
 			continue
 		}
@@ -196,7 +202,8 @@ func (j *Validator) ReviewAll(ctx context.Context, s *snapshot.Snapshot, now tim
 	var result *compose.Result
 	for range maxRounds {
 		result = j.builder.Build(s, now)
-		if j.checkNewRegexes(ctx, result, &verdict) {
+		needsRebuild := j.checkNewRegexes(ctx, result, &verdict)
+		if needsRebuild {
 			continue
 		}
 		refused := j.testSettings(ctx, result.Model, &verdict)
@@ -255,11 +262,14 @@ func (j *Validator) fetchUnwatched(
 		kind, _ := snapshot.KindNamed(kindName)
 		for _, key := range keys {
 			_, isWatched := slices.BinarySearchFunc(watched, key, snapshot.Key.Compare)
-			// Skip an object that is watched, was already looked up, or is in the snapshot anyway. Stop looking up at the limit.
-			if isWatched || lookedUp[objectID{kindName, key}] || len(lookedUp) == maxLookups || kind.Find(s, key) != nil {
+			id := objectID{kindName, key}
+			if isWatched || lookedUp[id] || len(lookedUp) == maxLookups {
 				continue
 			}
-			lookedUp[objectID{kindName, key}] = true
+			if kind.Find(s, key) != nil { // already in the snapshot
+				continue
+			}
+			lookedUp[id] = true
 			if object := j.config.Lookup(ctx, kindName, key); object != nil {
 				s = new(*s)
 				kind.Patch(s, map[snapshot.Key]snapshot.Object{key: object})

@@ -36,9 +36,13 @@ func classify(problems []problem.Problem) []problem.Problem {
 		switch {
 		case p.Reason == problem.ConfigRejected: // A setting that nginx rejects is an error, even if the host can be served without it.
 			p.Warning = false
-		// Unreadable input, such as a broken YAML file, is no object of a validated kind, but must stay an error.
-		case isMissingDependency(*p), !slices.Contains(kinds, p.Object.Kind) && p.Reason != problem.UnreadableInput:
+		case isMissingDependency(*p):
 			p.Warning = true
+		case !slices.Contains(kinds, p.Object.Kind):
+			// Unreadable input, such as a broken YAML file, has none of the validated kinds either, but must stay an error.
+			if p.Reason != problem.UnreadableInput {
+				p.Warning = true
+			}
 		}
 	}
 	slices.SortFunc(problems, problem.Compare)
@@ -76,7 +80,8 @@ func relevantProblems(build, other *compose.Result, subject problem.Object) []pr
 		if !inBoth {
 			index, inBoth = slices.BinarySearchFunc(rest, *p, problem.Compare)
 		}
-		if rest = rest[index:]; inBoth {
+		rest = rest[index:]
+		if inBoth {
 			rest = rest[1:]
 		}
 		if !inBoth || isAbout(*p, subject) {
@@ -99,35 +104,44 @@ func diffProblems(before, after []problem.Problem, subject problem.Object) []pro
 	// Each old problem is matched with at most one current problem.
 	existedBefore := make([]bool, len(after))
 	matched := make([]bool, len(before))
-	for _, normalize := range []func(problem.Problem) problem.Problem{
-		func(p problem.Problem) problem.Problem { return p },
-		func(p problem.Problem) problem.Problem { p.Field = ""; return p },
-		func(p problem.Problem) problem.Problem {
-			return problem.Problem{Object: p.Object, Field: p.Field, Reason: p.Reason, Warning: p.Warning}
-		},
-	} {
+	exactly := func(p problem.Problem) problem.Problem { return p }
+	ignoringField := func(p problem.Problem) problem.Problem {
+		p.Field = ""
+		return p
+	}
+	ignoringMessage := func(p problem.Problem) problem.Problem {
+		return problem.Problem{Object: p.Object, Field: p.Field, Reason: p.Reason, Warning: p.Warning}
+	}
+	for _, normalize := range []func(problem.Problem) problem.Problem{exactly, ignoringField, ignoringMessage} {
 		identity := func(p problem.Problem) problem.Problem {
 			p.Object.UID = "" // each trial build gives the object another UID
 			return normalize(p)
 		}
-		unmatched := map[problem.Problem][]int{}
+		unmatched := map[problem.Problem][]int{} // the values are indexes into before
 		for i, p := range before {
 			if !matched[i] {
 				unmatched[identity(p)] = append(unmatched[identity(p)], i)
 			}
 		}
 		for i, p := range after {
-			if id := identity(p); !existedBefore[i] && len(unmatched[id]) > 0 {
+			id := identity(p)
+			candidates := unmatched[id]
+			if !existedBefore[i] && len(candidates) > 0 {
 				existedBefore[i] = true
-				matched[unmatched[id][0]] = true
-				unmatched[id] = unmatched[id][1:]
+				matched[candidates[0]] = true
+				unmatched[id] = candidates[1:]
 			}
 		}
 	}
 	var found []problem.Problem
 	for i, p := range after {
-		if isAbout(p, subject) || !existedBefore[i] {
-			p.Warning = p.Warning || existedBefore[i] || !isAbout(p, subject)
+		isOwn := isAbout(p, subject)
+		isNew := !existedBefore[i]
+		switch {
+		case isOwn && isNew:
+			found = append(found, p)
+		case isOwn || isNew:
+			p.Warning = true
 			found = append(found, p)
 		}
 	}
@@ -154,7 +168,8 @@ func (j *Validator) pathTypeProblems(build *compose.Result, object snapshot.Obje
 			continue
 		}
 		for k, p := range rule.HTTP.Paths {
-			if p.Path == "" || p.PathType == nil || *p.PathType == "ImplementationSpecific" || plainPath.MatchString(p.Path) {
+			hasStrictType := p.PathType != nil && *p.PathType != "ImplementationSpecific"
+			if !hasStrictType || p.Path == "" || plainPath.MatchString(p.Path) {
 				continue
 			}
 			problems = append(problems, problem.Problem{

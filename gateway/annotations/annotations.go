@@ -65,8 +65,8 @@ type Of[S any] struct {
 	Example string // a value that parses
 	Risk    Risk
 	Scope   Scope
-	// Guards marks an annotation that restricts access. If its value is invalid, the paths fail closed and return 503.
-	// For the annotations of a filter, it is derived from filter.Kind.Access.
+	// RestrictsAccess makes the paths fail closed and return 503 if the annotation's value is invalid. For the annotations of a filter,
+	// it is derived from filter.Kind.Access.
 	Guards bool
 	// Needs names another annotation that this one depends on. This annotation is ignored if the other one is missing,
 	// or if its own value is empty.
@@ -239,45 +239,60 @@ func (r *Reader) Knows(name string) bool { return r.known[name].Name != "" }
 func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 	values := r.defaults()
 	var faults []Fault
-	allValid := true
-	for fullName, value := range annotations {
-		// Skip the annotations that other packages parse: the "typed" replacements for nginx snippets (such as headgate.io/deny-paths),
-		// ignore-foreign-access-control and, on an Ingress, the annotations for ACME and for policies.
-		isIngress := r.headgateReader != nil
-		if r.isTyped(fullName) || fullName == snapshot.IgnoreForeign ||
-			isIngress && (fullName == claim.ACMEAnnotation || fullName == snapshot.PoliciesAnnotation) {
+	for fullName := range annotations {
+		if r.isParsedElsewhere(fullName) {
 			continue
 		}
-		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
-		if annotation, ok := r.known[name]; !ok || !hasPrefix {
-			// The annotation is unknown. That is a fault unless it belongs to another product.
-			if f, found := r.unknownFault(fullName, annotations); found {
-				faults = append(faults, f)
-				allValid = allValid && f.Kind != Invalid
-			}
-		} else if reason := r.ignoredReason(annotation, annotations); reason != "" && annotation.ImpliesRestriction &&
-			strings.TrimSpace(value) != "" {
-			// The author meant to restrict access, but the annotation that enables the check is missing, so fail closed.
-			faults, allValid = append(faults, Fault{Name: fullName, Kind: Invalid, FailsClosed: true, Message: fmt.Sprintf(
-				"annotation %s: %s is not set; add it, or remove this one to open the paths to everybody", fullName, annotation.Needs)}), false
-		} else if reason != "" {
-			faults = append(faults, Fault{Name: fullName, Kind: NoEffect, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason)})
-		} else if err := annotation.Parse(annotation.Trim(value), &values); err != nil {
-			f := r.handleParseError(annotation, err, annotations, &values)
-			faults = append(faults, f)
-			allValid = allValid && f.Kind != Invalid
-		} else if annotation.Skipped != nil && annotation.Skipped(&values) != "" {
-			// The value is a list, of which some entries were ignored.
-			faults = append(faults, Fault{
-				Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", fullName, annotation.Skipped(&values)),
-			})
+		if fault, hasFault := r.readAnnotation(fullName, annotations, &values); hasFault {
+			faults = append(faults, fault)
 		}
 	}
-	if allValid {
+	anyInvalid := slices.ContainsFunc(faults, func(f Fault) bool { return f.Kind == Invalid })
+	if !anyInvalid {
 		faults = append(faults, r.checkCombinations(annotations, &values, faults)...)
 	}
 	slices.SortStableFunc(faults, func(a, b Fault) int { return strings.Compare(a.Name, b.Name) })
 	return values, faults
+}
+
+// isParsedElsewhere reports whether Read must skip an annotation. That applies to the "typed" replacements for nginx snippets
+// (such as headgate.io/deny-paths), to ignore-foreign-access-control and, on an Ingress, to the annotations for ACME and for policies.
+func (r *Reader) isParsedElsewhere(fullName string) bool {
+	if r.isTyped(fullName) || fullName == snapshot.IgnoreForeign {
+		return true
+	}
+	if isIngress := r.headgateReader != nil; !isIngress {
+		return false
+	}
+	return fullName == claim.ACMEAnnotation || fullName == snapshot.PoliciesAnnotation
+}
+
+// readAnnotation parses one of an object's annotations into values.
+func (r *Reader) readAnnotation(fullName string, annotations map[string]string, values *Values) (fault Fault, hasFault bool) {
+	name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
+	annotation, isKnown := r.known[name]
+	if !isKnown || !hasPrefix {
+		// An unknown annotation is a fault unless it belongs to another product.
+		return r.unknownFault(fullName, annotations)
+	}
+	value := annotations[fullName]
+	if reason := r.ignoredReason(annotation, annotations); reason != "" {
+		if annotation.ImpliesRestriction && strings.TrimSpace(value) != "" {
+			// The author meant to restrict access, but the annotation that enables the check is missing, so fail closed.
+			message := fmt.Sprintf(
+				"annotation %s: %s is not set; add it, or remove this one to open the paths to everybody", fullName, annotation.Needs)
+			return Fault{Name: fullName, Kind: Invalid, FailsClosed: true, Message: message}, true
+		}
+		return Fault{Name: fullName, Kind: NoEffect, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason)}, true
+	}
+	if err := annotation.Parse(annotation.Trim(value), values); err != nil {
+		return r.handleParseError(annotation, err, annotations, values), true
+	}
+	if annotation.Skipped != nil && annotation.Skipped(values) != "" {
+		// The value is a list, of which some entries were ignored.
+		return Fault{Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %s", fullName, annotation.Skipped(values))}, true
+	}
+	return Fault{}, false
 }
 
 // ignoredReason explains why an annotation that depends on another one (see Needs) is ignored.
@@ -335,7 +350,11 @@ func (r *Reader) AccessFingerprint(annotations map[string]string) string {
 	var restrictions []string
 	for fullName, value := range annotations {
 		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
-		if hasPrefix && r.known[name].Guards && r.ignoredReason(r.known[name], annotations) == "" && !strings.HasSuffix(name, "-source-range") {
+		if !hasPrefix || !r.known[name].Guards {
+			continue
+		}
+		isIPList := strings.HasSuffix(name, "-source-range")
+		if !isIPList && r.ignoredReason(r.known[name], annotations) == "" {
 			restrictions = append(restrictions, name+strconv.Quote(value))
 		}
 	}

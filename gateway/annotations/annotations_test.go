@@ -14,11 +14,10 @@ import (
 	"headgate/gateway/model"
 )
 
+// The package "all" (gateway/filter/all) lists every Ingress annotation, including the annotations of filters such as CORS.
 func TestEveryAnnotationIsDocumentedAndParsesItsExample(t *testing.T) {
-	sorted := all.Annotations()
-	for listName, declared := range map[string][]annotations.Annotation{"Ingress": sorted, "OfService": annotations.OfService()} {
-		checkDeclarations(t, listName, declared)
-	}
+	checkDeclarations(t, "Ingress", all.Annotations())
+	checkDeclarations(t, "OfService", annotations.OfService())
 }
 
 func checkDeclarations(t *testing.T, listName string, declared []annotations.Annotation) {
@@ -26,7 +25,8 @@ func checkDeclarations(t *testing.T, listName string, declared []annotations.Ann
 	var names []string
 	for _, a := range declared {
 		names = append(names, a.Name)
-		if a.Doc == "" || a.Values == "" || a.Default == "" || a.Risk == "" || a.Scope == "" {
+		requiredDocs := []string{a.Doc, a.Values, a.Default, string(a.Risk), string(a.Scope)}
+		if slices.Contains(requiredDocs, "") {
 			t.Errorf("%s: documentation is missing: %+v", a.Name, a)
 		}
 		if err := a.Parse(a.Example, &annotations.Values{}); err != nil {
@@ -64,8 +64,12 @@ func TestRisks(t *testing.T) {
 			t.Errorf("risk of %s is %q, want %q", name, risks[name], want)
 		}
 	}
-	if r := all.NewReader(""); r.Knows("no-such-thing") || !r.Knows("enable-cors") {
-		t.Error("Knows is wrong")
+	reader := all.NewReader("") // "" selects the default prefix
+	if reader.Knows("no-such-thing") {
+		t.Error("the reader knows an annotation that does not exist")
+	}
+	if !reader.Knows("enable-cors") {
+		t.Error("the reader does not know enable-cors")
 	}
 }
 
@@ -106,9 +110,10 @@ func TestReadReportsInvalidAndUnknownAnnotations(t *testing.T) {
 	for _, f := range faults {
 		kinds[f.Name] = f.Kind
 		if len(f.Message) > 1000 || !strings.Contains(f.Message, strings.TrimPrefix(f.Name, "edge.example/")) {
-			t.Errorf("message %q", f.Message)
+			t.Errorf("message %q, want at most 1000 bytes that name the annotation", f.Message)
 		}
 	}
+	// An invalid ssl-redirect falls back to its default value, but an invalid use-regex does not.
 	want := map[string]annotations.FaultKind{
 		"edge.example/use-regex": annotations.Invalid, "edge.example/ssl-redirect": annotations.Defaulted,
 		"edge.example/rewrite_target": annotations.Unknown, "edge.example/USE-REGEX": annotations.Unknown,
@@ -130,7 +135,8 @@ func TestMisspelledNamesGetASuggestion(t *testing.T) {
 	} {
 		_, faults := r.Read(map[string]string{annotations.DefaultPrefix + "/" + misspelled: "1"})
 		_, after, found := strings.Cut(faults[0].Message, "did you mean "+annotations.DefaultPrefix+"/")
-		if found != (hint != "") || strings.TrimSuffix(after, "?") != hint {
+		wantHint := hint != ""
+		if found != wantHint || strings.TrimSuffix(after, "?") != hint {
 			t.Errorf("%s: %q, want the hint %q", misspelled, faults[0].Message, hint)
 		}
 	}
@@ -187,10 +193,14 @@ func FuzzParseRewriteTarget(f *testing.F) {
 		}
 		var rejoined strings.Builder
 		for i, p := range parts {
+			isGroup := p.Group > 0
+			isLiteral := p.Literal != ""
 			switch {
-			case p.Group > 9 || p.Group < 0 || (p.Group == 0) == (p.Literal == ""):
-				t.Errorf("%q: part %d is %+v", s, i, p)
-			case p.Group > 0:
+			case p.Group > 9 || p.Group < 0:
+				t.Errorf("%q: part %d is %+v, want a group from 1 to 9", s, i, p)
+			case isGroup == isLiteral:
+				t.Errorf("%q: part %d is %+v, want either a group or a literal", s, i, p)
+			case isGroup:
 				rejoined.WriteString("$" + string(rune('0'+p.Group)))
 			case i > 0 && parts[i-1].Group == 0:
 				t.Errorf("%q: two literals follow each other", s)
@@ -225,8 +235,10 @@ func FuzzRead(f *testing.F) {
 			if diff := cmp.Diff(annotations.Values{}, values); diff != "" && !capped {
 				t.Errorf("a refused annotation changed the values:\n%s", diff)
 			}
-			if isKnown := slices.Contains(known, name); isKnown == (faults[0].Kind == annotations.Unknown) {
-				t.Errorf("%q: kind %s although known is %v", name, faults[0].Kind, known)
+			wantUnknown := !slices.Contains(known, name)
+			gotUnknown := faults[0].Kind == annotations.Unknown
+			if gotUnknown != wantUnknown {
+				t.Errorf("%q: the fault has kind %s, want Unknown: %v", name, faults[0].Kind, wantUnknown)
 			}
 		}
 	})
