@@ -89,7 +89,8 @@ func (i Input) parseParameters(r *http.Request, target reflect.Value) error {
 			text = r.Header.Get(p.Name)
 		default:
 			known = append(known, p.Name)
-			if text = query.Get(p.Name); text == "" && query.Has(p.Name) && p.Type.Kind() == reflect.Bool {
+			text = query.Get(p.Name)
+			if p.Type.Kind() == reflect.Bool && query.Has(p.Name) && text == "" {
 				text = "true" // "?dryRun" means "?dryRun=true"
 			}
 		}
@@ -109,6 +110,7 @@ func (i Input) parseParameters(r *http.Request, target reflect.Value) error {
 func (p Parameter) set(field reflect.Value, text string) error {
 	switch {
 	case text == "":
+		return nil
 	case field.Kind() == reflect.String:
 		field.SetString(text)
 	case field.Kind() == reflect.Bool:
@@ -165,10 +167,20 @@ func (i Input) formatForAudit(target reflect.Value) string {
 			words = append(words, fmt.Sprintf("%s=%v", p.Name, value))
 		}
 	}
-	// Leave out a body that is empty or may hold secrets: a YAML manifest, or a type that is marked as Confidential.
-	if i.Body != nil && !i.Raw() && !i.Body.Implements(reflect.TypeFor[Confidential]()) && !target.FieldByName(bodyFieldName).IsZero() {
-		body, _ := json.Marshal(target.FieldByName(bodyFieldName).Interface()) // cannot fail, because the value was decoded from JSON
-		words = append(words, string(body))
+	if i.mayAuditBody() {
+		body := target.FieldByName(bodyFieldName)
+		if !body.IsZero() {
+			encoded, _ := json.Marshal(body.Interface()) // cannot fail, because the value was decoded from JSON
+			words = append(words, string(encoded))
+		}
 	}
 	return strings.Join(words, " ")
+}
+
+// mayAuditBody reports whether the operation has a body that cannot hold secrets. YAML manifests and Confidential types can hold them.
+func (i Input) mayAuditBody() bool {
+	if i.Body == nil || i.Raw() {
+		return false
+	}
+	return !i.Body.Implements(reflect.TypeFor[Confidential]())
 }

@@ -24,6 +24,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
+// These tests cover the daemon's status report: its JSON form, its Prometheus metrics, and the Unix socket (the admin socket) over
+// which commands fetch it.
 func TestMain(m *testing.M) {
 	flag.Parse()
 	goleak.VerifyTestMain(m)
@@ -53,7 +55,7 @@ func healthyStatus() Status {
 		LastReload: &Reload{
 			Time: testTime().Add(-90 * time.Minute), Reasons: []string{"new-profile"},
 		},
-		Passes: 77, Pushes: 40, Failures: 1,
+		Passes: 77, Pushes: 40, Failures: 1, // A pass is one run of the reconcile loop. A push sends its result to nginx.
 		Problems: []Problem{{
 			Kind: "Ingress", Namespace: "shop", Name: "web", Origin: "shop.yaml:12", Field: "spec.rules[0].host",
 			Reason: "HostConflict", Message: "the older Ingress shop/old has this host: remove one",
@@ -84,9 +86,10 @@ func brokenStatus() Status {
 	s.StateLog.Error = "no space left on device"
 	s.VIPProcess, s.StreamProcess = &Process{PID: 43, Version: "v1.2.2"}, &Process{Error: "it is not running"}
 	s.Health = Health{
-		Up: 5, Down: 3, Unknown: 1, AllDown: []string{"shop/web/80"}, Running: 2, LateMs: 1500, Succeeded: 100, Failed: 20, Void: 1,
+		Up: 5, Down: 3, Unknown: 1, AllDown: []string{"shop/web/80"}, Running: 2, LateMs: 1500, Succeeded: 100, Failed: 20, Void: 1, // results of health checks
 		WentDown: 4, CameUp: 1,
 	}
+	// Many objects have vanished at once, so the loss guard keeps serving them for a while.
 	s.LossGuard = LossGuard{
 		Held: &Held{
 			Since: testTime().Add(-time.Minute), Until: testTime().Add(9 * time.Minute), Why: "a watch broke off",
@@ -143,23 +146,23 @@ func TestDegraded(t *testing.T) {
 		change func(*Status)
 		want   string
 	}{
-		"nothing":  {func(*Status) {}, ""},
-		"problems": {func(s *Status) { s.Problems = append(s.Problems, Problem{}) }, ""},
-		"unsynced": {func(s *Status) { s.Source.Synced = false }, "the source has not been read completely yet"},
+		"no change":      {func(*Status) {}, ""},
+		"invalid object": {func(s *Status) { s.Problems = append(s.Problems, Problem{}) }, ""},
+		"unsynced":       {func(s *Status) { s.Source.Synced = false }, "the source has not been read completely yet"},
 		"no source": {
 			func(s *Status) { s.Source.Synced, s.Source.Healthy, s.Source.Error = false, false, "no such folder" },
 			"not been read completely yet: no such folder",
 		},
-		"unhealthy": {func(s *Status) { s.Source.Healthy = false }, "cannot be read since 2026-11-29T02:00:00Z: unknown"},
-		"last good": {func(s *Status) { s.LastKnownGood = true }, "last known good"},
-		"proxy":     {func(s *Status) { s.Proxy.Reachable = false }, "does not answer: unknown"},
-		"rival":     {func(s *Status) { s.RivalDaemon = "abc" }, "another daemon (abc)"},
-		"too large": {func(s *Status) { s.TooLarge = []string{"host/a", "host/b"} }, "2 objects are too large for the proxy, such as host/a"},
-		"pass":      {func(s *Status) { s.Error = "x" }, "retried: x"},
-		"not ready": {func(s *Status) { s.Ready = false }, "a complete state yet"},
-		"hung":      {func(s *Status) { s.Proxy.Workers[0].SeenMs = 16_000 }, "worker 8 hangs"},
-		"worker":    {func(s *Status) { s.Proxy.Workers[0].Errors = []string{"a", "b"} }, "worker 8 reports 2 errors"},
-		"processes": {func(s *Status) {
+		"unhealthy":     {func(s *Status) { s.Source.Healthy = false }, "cannot be read since 2026-11-29T02:00:00Z: unknown"},
+		"last good":     {func(s *Status) { s.LastKnownGood = true }, "last known good"},
+		"proxy is down": {func(s *Status) { s.Proxy.Reachable = false }, "does not answer: unknown"},
+		"second daemon": {func(s *Status) { s.RivalDaemon = "abc" }, "another daemon (abc)"},
+		"too large":     {func(s *Status) { s.TooLarge = []string{"host/a", "host/b"} }, "2 objects are too large for the proxy, such as host/a"},
+		"update failed": {func(s *Status) { s.Error = "x" }, "retried: x"},
+		"not ready":     {func(s *Status) { s.Ready = false }, "a complete state yet"},
+		"silent worker": {func(s *Status) { s.Proxy.Workers[0].SeenMs = 16_000 }, "worker 8 hangs"},
+		"worker errors": {func(s *Status) { s.Proxy.Workers[0].Errors = []string{"a", "b"} }, "worker 8 reports 2 errors"},
+		"same versions": {func(s *Status) {
 			s.BinaryVersion, s.VIPProcess, s.StreamProcess = s.Version, &Process{Version: s.Version}, &Process{Version: s.Version}
 		}, ""},
 		"new binary": {func(s *Status) { s.BinaryVersion = "v2" }, "the daemon is version v1.2.3, and this binary is v2"},
@@ -174,8 +177,14 @@ func TestDegraded(t *testing.T) {
 			s := healthyStatus()
 			c.change(&s)
 			messages := s.Degraded()
-			if c.want == "" && len(messages) > 0 || c.want != "" && (len(messages) != 1 || !strings.Contains(messages[0], c.want)) {
-				t.Errorf("degraded for %q, want %q", messages, c.want)
+			if c.want == "" {
+				if len(messages) > 0 {
+					t.Errorf("degraded for %q, want a healthy host", messages)
+				}
+				return
+			}
+			if len(messages) != 1 || !strings.Contains(messages[0], c.want) {
+				t.Errorf("degraded for %q, want one message with %q", messages, c.want)
 			}
 		})
 	}
@@ -186,8 +195,14 @@ func TestDegradedMessagesAreSanitized(t *testing.T) {
 	s := healthyStatus()
 	s.Error = "first\nMAINPID=1\x1b[31m" + strings.Repeat("é", 1000)
 	message := s.Degraded()[0]
-	if strings.ContainsAny(message, "\n\x1b") || len([]rune(message)) > 500 || !strings.Contains(message, "first; MAINPID=1 [31m") {
-		t.Errorf("degraded for %q", message)
+	if strings.ContainsAny(message, "\n\x1b") {
+		t.Errorf("the message %q contains a newline or an escape character", message)
+	}
+	if length := len([]rune(message)); length > 500 {
+		t.Errorf("the message has %d characters, want at most 500", length)
+	}
+	if want := "first; MAINPID=1 [31m"; !strings.Contains(message, want) {
+		t.Errorf("the message is %q, want it to contain %q", message, want)
 	}
 }
 
@@ -229,6 +244,8 @@ func TestFetchStatus(t *testing.T) {
 	}
 }
 
+// Call must work with a daemon of release 0.1, which serves the operation /explain only under the legacy path /v1/explain. The test's
+// handler echoes the request body, and rejects the body "bad" with an error of two lines.
 func TestCall(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "run")
 	socket, err := Open(t.Context(), dir)
@@ -248,32 +265,31 @@ func TestCall(t *testing.T) {
 	go func() {
 		ended <- socket.Serve(ctx, Handlers{Status: healthyStatus, Routes: map[string]http.Handler{"POST /v1/explain": explain}})
 	}()
-	// This daemon has only the old path, like one of release 0.1.
 	callExplain := func(dir, body string) (response string, err error) {
 		err = Call(t.Context(), dir, Request{Method: http.MethodPost, Path: "/explain", Body: body}, &response)
 		return response, err
 	}
 	if got, err := callExplain(dir, "good"); err != nil || got != "good" {
-		t.Errorf("%q, %v", got, err)
+		t.Errorf("got %q, %v; want the echoed body", got, err)
 	}
-	if err := Call(t.Context(), dir, Request{Method: http.MethodPost, Path: "/other", Alias: "/v1/explain", Body: "good"},
-		new(string)); err != nil {
+	withAlias := Request{Method: http.MethodPost, Path: "/other", Alias: "/v1/explain", Body: "good"} // Alias names the legacy path
+	if err := Call(t.Context(), dir, withAlias, new(string)); err != nil {
 		t.Errorf("by its alias: %v", err)
 	}
 	if _, err := callExplain(dir, "bad"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no; question") {
-		t.Error(err)
+		t.Errorf("got %v, want ErrRefused with the handler's error on one line", err)
 	}
 	cancel()
 	if err := errors.Join(<-ended, socket.Close()); err != nil {
 		t.Error(err)
 	}
 	if _, err := callExplain(dir, ""); !errors.Is(err, ErrUnreachable) {
-		t.Error(err)
+		t.Errorf("got %v after the daemon has stopped, want ErrUnreachable", err)
 	}
 	older := filepath.Join(t.TempDir(), "older")
 	serveSocket(t, older, healthyStatus)
 	if _, err := callExplain(older, ""); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "of a version without this command") {
-		t.Error(err)
+		t.Errorf("got %v from a daemon without the operation, want ErrRefused with a hint at its version", err)
 	}
 }
 
@@ -467,6 +483,8 @@ func TestCertificateSeriesAreBounded(t *testing.T) {
 	}
 }
 
+// FetchApplied reads an object that the proxy is serving. A "pointer" is the object's key, such as host/shop.example. The handler
+// echoes the URL. It rejects one pointer, which it only recognizes if the client has escaped it correctly.
 func TestFetchApplied(t *testing.T) {
 	dir := t.TempDir()
 	socket, err := Open(t.Context(), dir)
@@ -493,7 +511,7 @@ func TestFetchApplied(t *testing.T) {
 		}
 	})
 	if body, err := FetchApplied(t.Context(), dir, ""); err != nil || string(body) != "/v1/applied?pointer=" {
-		t.Errorf("%s, %v", body, err)
+		t.Errorf("got %s, %v; want the echoed URL", body, err)
 	}
 	if _, err := FetchApplied(t.Context(), dir, "host/a b&c"); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "busy; indeed") {
 		t.Errorf("a refusal: %v", err)

@@ -21,7 +21,8 @@ import (
 func (s Status) Assess() grade.Assessment {
 	assessment := grade.Healthy()
 	for _, c := range s.AllConditions() {
-		if c.GradeFact != "" { // Only the conditions that lower the grade have a fact.
+		// GradeFact is the code of a reason for a lower grade. It is empty if the condition does not affect the grade.
+		if c.GradeFact != "" {
 			assessment = assessment.With(grade.Fact(c.GradeFact), OneLine(c.GradeDetail))
 		}
 	}
@@ -32,7 +33,11 @@ func (s Status) Assess() grade.Assessment {
 // before Healthy changes. That is safe, because the process that manages VIPs has its own delay before it moves them.
 func (s Source) Failing() bool {
 	// A source that has fallen back to its previous kubeconfig reports an error about the new one, but still reads the cluster.
-	return (s.Error != "" || s.Synced && !s.Healthy) && !s.PreviousKubeconfig
+	if s.PreviousKubeconfig {
+		return false
+	}
+	failedAfterSync := s.Synced && !s.Healthy
+	return s.Error != "" || failedAfterSync
 }
 
 // overloaded reports whether a resource other than the disk, such as connections, is short. That can keep the proxy from accepting
@@ -41,8 +46,8 @@ func (s Status) overloaded() bool {
 	return slices.ContainsFunc(s.Resources, func(r Resource) bool { return r.Kind != "disk" && r.State != ResourceOK })
 }
 
-// fullDisk returns the disk of stateDir, and whether the proxy has to reject large uploads. The temporary files of requests do not count,
-// so that no client can lower the grade with uploads.
+// fullDisk returns the disk of the state directory, and whether it is so full that the proxy has to reject large uploads. The
+// temporary files of requests do not count, so that no client can lower the grade with uploads.
 func (s Status) fullDisk() (disk Resource, full bool) {
 	const fullPercent = 95
 	var temporary int64
@@ -54,7 +59,9 @@ func (s Status) fullDisk() (disk Resource, full bool) {
 			temporary = r.Used
 		}
 	}
-	return disk, disk.Limit > 0 && 100*(disk.Used-temporary) >= fullPercent*disk.Limit
+	permanent := disk.Used - temporary
+	full = disk.Limit > 0 && 100*permanent >= fullPercent*disk.Limit
+	return disk, full
 }
 
 // GradePath is the daemon's long-polling endpoint for the grade. The VIP process posts the last GradeReport that it received.

@@ -27,7 +27,8 @@ type cachedFile struct {
 func (f *staticFiles) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name := cmp.Or(strings.TrimPrefix(r.URL.Path, "/"), "index.html")
 	found, err := f.load(name)
-	if err != nil || r.Method != http.MethodGet && r.Method != http.MethodHead {
+	isRead := r.Method == http.MethodGet || r.Method == http.MethodHead
+	if err != nil || !isRead {
 		http.NotFound(w, r)
 		return
 	}
@@ -56,7 +57,8 @@ func (f *staticFiles) load(name string) (*cachedFile, error) {
 	compressor := gzip.NewWriter(&gzipped)
 	_, _ = compressor.Write(plain) // writing to a bytes.Buffer cannot fail
 	_ = compressor.Close()
-	entry := &cachedFile{plain: plain, gzipped: gzipped.Bytes(), etag: fmt.Sprintf(`W/"%.12x"`, sha256.Sum256(plain))}
+	etag := fmt.Sprintf(`W/"%.12x"`, sha256.Sum256(plain)) // a weak ETag from the first 12 bytes of the hash
+	entry := &cachedFile{plain: plain, gzipped: gzipped.Bytes(), etag: etag}
 	f.cache.Store(name, entry)
 	return entry, nil
 }

@@ -52,7 +52,9 @@ func (s *Site) Handler() http.Handler {
 		if r.ContentLength != 0 {
 			_ = control.SetReadDeadline(time.Now().Add(transferTimeout))
 		}
-		switch ownOrigin, requestOrigin := s.targetOrigin(r), r.Header.Get("Origin"); {
+		ownOrigin := s.targetOrigin(r)
+		requestOrigin := r.Header.Get("Origin")
+		switch {
 		case ownOrigin == "":
 			api.WriteError(w,
 				api.Errorf(http.StatusForbidden,
@@ -75,11 +77,17 @@ func crossOriginError() error {
 func (s *Site) targetOrigin(r *http.Request) string {
 	host := strings.ToLower(r.Host)
 	name := (&url.URL{Host: host}).Hostname()
-	if a, err := netip.ParseAddr(name); name == "localhost" || err == nil && a.IsLoopback() {
+	address, err := netip.ParseAddr(name)
+	isLoopbackIP := err == nil && address.IsLoopback()
+	if name == "localhost" || isLoopbackIP {
 		return "http://" + host
 	}
 	// The public hostname counts only over HTTPS, so refuse it if the reverse proxy reports plain HTTP.
-	if public, err := url.Parse(s.PublicURL()); err == nil && public.Hostname() == name && r.Header.Get("X-Forwarded-Proto") != "http" {
+	if r.Header.Get("X-Forwarded-Proto") == "http" {
+		return ""
+	}
+	public, err := url.Parse(s.PublicURL())
+	if err == nil && public.Hostname() == name {
 		return public.String()
 	}
 	return ""
@@ -111,10 +119,15 @@ func isFromOwnPage(r *http.Request) bool {
 // authenticate returns the caller for the first valid credential in the request, or an anonymous caller.
 // An invalid Authorization header is no error, because it may be meant for a proxy in front of the dashboard.
 func (s *Site) authenticate(r *http.Request) (api.Caller, auth.Kind) {
-	for _, presented := range []struct {
+	candidates := []struct {
 		kind   auth.Kind
 		secret string
-	}{{auth.Token, r.Header.Get("X-Headgate-Token")}, {auth.Token, auth.Bearer(r)}, {auth.Session, s.sessionSecret(r)}} {
+	}{
+		{auth.Token, r.Header.Get("X-Headgate-Token")},
+		{auth.Token, auth.Bearer(r)},
+		{auth.Session, s.sessionSecret(r)},
+	}
+	for _, presented := range candidates {
 		if c, ok := s.Keyring.Check(presented.kind, presented.secret); ok {
 			revoked := func() bool {
 				_, valid := s.Keyring.Check(presented.kind, presented.secret)

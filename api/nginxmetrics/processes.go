@@ -18,7 +18,11 @@ func (e exposition) addProcesses(proxy admin.Proxy) {
 	all, _ := procfs.AllProcs() // without /proc these metrics are left out
 	var count, resident, ticks float64
 	for _, p := range all {
-		if stat, err := p.Stat(); err == nil && (stat.PID == proxy.MasterPID || stat.PPID == proxy.MasterPID) {
+		stat, err := p.Stat()
+		if err != nil {
+			continue
+		}
+		if stat.PID == proxy.MasterPID || stat.PPID == proxy.MasterPID {
 			count++
 			resident += float64(stat.ResidentMemory())
 			// Add the user and system time of the process itself, and of its children that have exited.

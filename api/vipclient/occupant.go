@@ -19,11 +19,14 @@ func (s Status) EdgeHostAt(mac string) string {
 	return ""
 }
 
-// MissesHosts reports whether this host may have lost contact with some of the hosts in gossip.members.
+// MissesHosts reports whether this host may have lost contact with other edge hosts of its group. The hosts find each other by gossip.
 func (s Status) MissesHosts() bool {
-	dead := func(m speaker.MemberStatus) bool { return !m.Alive }
-	// That is the case in a group (Gossip is set) if gossip reports a fault, if no member is known, or if a member is down.
-	return s.Gossip != nil && (len(s.Gossip.Conditions) > 0 || len(s.Members) == 0 || slices.ContainsFunc(s.Members, dead))
+	if s.Gossip == nil { // This host is not in a group.
+		return false
+	}
+	hasGossipFault := len(s.Gossip.Conditions) > 0
+	hasDeadMember := slices.ContainsFunc(s.Members, func(m speaker.MemberStatus) bool { return !m.Alive })
+	return hasGossipFault || hasDeadMember || len(s.Members) == 0
 }
 
 // describeOccupant returns a message about an occupant: another machine that replies to ARP or NDP for one of our virtual IP addresses.

@@ -12,6 +12,9 @@ import (
 	"headgate/bench/figure"
 )
 
+// These tests cover the CPU benchmark, which loads two proxies with wrk and compares their CPU time per request. A "row" is one such
+// comparison, and a "site" is the set of hosts and backends that the proxies serve.
+//
 // wrk's output ends with "DONE requests errors p50 p99", with the latencies in microseconds.
 func TestParseWrkOutput(t *testing.T) {
 	for _, c := range []struct {
@@ -21,13 +24,20 @@ func TestParseWrkOutput(t *testing.T) {
 	}{
 		{"good", "Running 1s test\nDONE 12345 0 350 4210\n", loadResult{12345, 350 * time.Microsecond, 4210 * time.Microsecond}, ""},
 		{"failed requests", "DONE 10 3 1 1\n", loadResult{}, "3 of 10"},
-		{"nothing", "unable to connect\n", loadResult{}, "unable to connect"},
-		{"too little", "DONE 1 0\n", loadResult{}, "said nothing"},
+		{"no DONE line", "unable to connect\n", loadResult{}, "unable to connect"},
+		{"too few fields", "DONE 1 0\n", loadResult{}, "said nothing"},
 		{"no number", "DONE 1 0 x 2\n", loadResult{}, "invalid syntax"},
 	} {
 		got, err := parseWrkOutput(c.out)
-		if got != c.want || (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
-			t.Errorf("%s: %+v, %v", c.name, got, err)
+		if got != c.want {
+			t.Errorf("%s: got %+v, want %+v", c.name, got, c.want)
+		}
+		if c.wantErr == "" {
+			if err != nil {
+				t.Errorf("%s: unexpected error: %v", c.name, err)
+			}
+		} else if err == nil || !strings.Contains(err.Error(), c.wantErr) {
+			t.Errorf("%s: got the error %v, want %q", c.name, err, c.wantErr)
 		}
 	}
 }
@@ -60,8 +70,9 @@ func TestSiteGeneratesMatchingManifestsAndNginxConfig(t *testing.T) {
 			seen[s.endpointIP(u, i)] = true
 		}
 	}
-	if len(seen) != 1000 {
-		t.Errorf("%d addresses, want 1000", len(seen))
+	totalEndpoints := s.upstreams * s.endpoints
+	if len(seen) != totalEndpoints {
+		t.Errorf("%d addresses, want %d", len(seen), totalEndpoints)
 	}
 	text, err := s.manifests()
 	if err != nil {
@@ -75,19 +86,21 @@ func TestSiteGeneratesMatchingManifestsAndNginxConfig(t *testing.T) {
 	for _, item := range list.Items {
 		kinds[item.Kind]++
 	}
-	if kinds["Ingress"] != 250 || kinds["Service"] != 250 || kinds["EndpointSlice"] != 250 ||
-		kinds["IngressClass"] != 1 || kinds["Secret"] != 0 {
-		t.Errorf("manifests hold %v", kinds)
+	for kind, want := range map[string]int{"Ingress": 250, "Service": 250, "EndpointSlice": 250, "IngressClass": 1, "Secret": 0} {
+		if kinds[kind] != want {
+			t.Errorf("the manifests have %d objects of kind %s, want %d", kinds[kind], kind, want)
+		}
 	}
 	conf := s.nginxServers("127.0.0.1:1")
-	if servers, upstreams, peers := strings.Count(conf, "server_name "), strings.Count(conf, "upstream s"), strings.Count(conf,
-		"server 10.244."); servers != 250 || upstreams != 250 || peers != 1000 {
-		t.Errorf("static nginx has %d servers, %d upstreams, %d peers", servers, upstreams, peers)
+	for directive, want := range map[string]int{"server_name ": s.hosts, "upstream s": s.upstreams, "server 10.244.": totalEndpoints} {
+		if got := strings.Count(conf, directive); got != want {
+			t.Errorf("nginx.conf has %q %d times, want %d", directive, got, want)
+		}
 	}
 }
 
 // Other tools read the JSON summary, so its keys must stay stable. A row (one comparison of two proxies) that did not run is null.
-// In samples and counts, each pair is {base, candidate}.
+// In samples and counts, each pair is {base, candidate}. The summary reports candidate / base, which is 1 and 3 for the two samples.
 func TestResultKeys(t *testing.T) {
 	timed := rowResult{row: row{key: "static_1"}, samples: []sample{{{cpu: 10}, {cpu: 10}}, {{cpu: 10}, {cpu: 30}}}}
 	counted := rowResult{row: row{key: "static_1"}, counts: [][2]float64{{200, 300}}}
@@ -140,12 +153,20 @@ func TestOptionsSelectRows(t *testing.T) {
 		{options{features: true, only: "tracing"}, "tracing", "cors"},
 	} {
 		rows, err := c.plan.selectedRows()
-		keys := keysOf(rows)
-		missing := without(strings.Fields(c.has), keys)
-		if err != nil || len(missing) > 0 || len(without(keys, strings.Fields(c.lacks))) != len(keys) {
-			t.Errorf("%+v runs %q (%v), want %s and not %s", c.plan, keys, err, c.has, c.lacks)
+		if err != nil {
+			t.Errorf("%+v: %v", c.plan, err)
 		}
-		if len(slices.Compact(slices.Sorted(slices.Values(keys)))) != len(keys) {
+		keys := keysOf(rows)
+		if missing := without(strings.Fields(c.has), keys); len(missing) > 0 {
+			t.Errorf("%+v must also select %q", c.plan, missing)
+		}
+		for _, unwanted := range strings.Fields(c.lacks) {
+			if slices.Contains(keys, unwanted) {
+				t.Errorf("%+v must not select %s", c.plan, unwanted)
+			}
+		}
+		sorted := slices.Sorted(slices.Values(keys))
+		if len(slices.Compact(sorted)) != len(keys) {
 			t.Errorf("a key appears twice in %q", keys)
 		}
 	}
@@ -156,18 +177,21 @@ func TestOptionsSelectRows(t *testing.T) {
 
 // Three workers use 600, 390 and 10 ns for ten requests. The third worker did too little to count as busy.
 func TestCostOfSeveralWorkers(t *testing.T) {
-	got := costBetween(loadResult{requests: 10}, []time.Duration{100, 200, 300}, []time.Duration{700, 590, 310})
+	cpuBefore := []time.Duration{100, 200, 300}
+	cpuAfter := []time.Duration{700, 590, 310}
+	got := costBetween(loadResult{requests: 10}, cpuBefore, cpuAfter)
 	if got.cpu != 100 || got.busyWorkers != 2 {
 		t.Errorf("a request costs %d in %d busy workers, want 100 in 2", got.cpu, got.busyWorkers)
 	}
 }
 
-// If a row has a twin, its limit is the twin's CPU ratio plus its own budget: here 1.10 + 0.05.
+// A row can name another row, its twin, as its baseline. Its limit is then the twin's CPU ratio plus its own budget: here 1.10 + 0.05.
 func TestBudgetIsRelativeToTheTwinRow(t *testing.T) {
 	resultWithCPU := func(r row, cpu time.Duration) rowResult {
 		return rowResult{row: r, samples: []sample{{{cpu: 100}, {cpu: cpu}}}}
 	}
-	short, long := resultWithCPU(row{key: "short"}, 110), row{key: "long", twin: "short", budget: 0.05}
+	short := resultWithCPU(row{key: "short"}, 110)
+	long := row{key: "long", twin: "short", budget: 0.05}
 	for cpu, want := range map[time.Duration]string{115: "1.150", 116: "1.150 MISSED"} {
 		if got := resultWithCPU(long, cpu).budgetCell(options{}, []rowResult{short}); got != want {
 			t.Errorf("%d against 110: %q, want %q", cpu, got, want)
@@ -175,13 +199,18 @@ func TestBudgetIsRelativeToTheTwinRow(t *testing.T) {
 	}
 }
 
+// longValue is a template for long values in requests. fillInSerial makes it unique with the request's serial number.
 func TestLongValuesDifferOnlyNearTheEnd(t *testing.T) {
 	a, b := fillInSerial(longValue(), 1), fillInSerial(longValue(), 987654)
-	if len(a) != 200 || len(b) != 200 || a == b || a[:150] != b[:150] {
-		t.Errorf("the values are\n%s\n%s", a, b)
+	if len(a) != 200 || len(b) != 200 {
+		t.Fatalf("the values have %d and %d bytes, want 200", len(a), len(b))
+	}
+	if a == b || a[:150] != b[:150] {
+		t.Errorf("want values that differ only after byte 150, got\n%s\n%s", a, b)
 	}
 }
 
+// The first segment of a request's path identifies the kind of route.
 func TestTheMixedSiteUsesTwelveKindsOfRoutes(t *testing.T) {
 	sections := map[string]bool{}
 	for _, r := range mixedRow(nil).site.requests {
@@ -192,6 +221,7 @@ func TestTheMixedSiteUsesTwelveKindsOfRoutes(t *testing.T) {
 	}
 }
 
+// headgate's median of 200 is twice HAProxy's 100, which exceeds the allowed ratio of 1.5.
 func TestAScenarioReportsMediansAndMissedBudgets(t *testing.T) {
 	f := scenarioResults{budgets: map[string]float64{"cpu_haproxy": 1.5}, failed: 3}
 	for _, ours := range []time.Duration{100, 900, 200} {

@@ -54,6 +54,8 @@ func (h configuredHost) writeAcceptedCopy(text string) {
 	h.writeTo(assemble.AcceptedFile(h.stateDir), text)
 }
 
+// ForStart returns the configuration to start with, the reason why the file was rejected (fileErr), and an error if the process cannot
+// start at all. SharesAddresses is true if a virtual IP address (VIP) is configured. Only the accepted copy has a VIP in these tests.
 func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
 	for name, broken := range map[string]struct{ text, wantErr string }{
 		"an unknown key":        {withSource + withTypo, "acessLog"},
@@ -66,8 +68,11 @@ func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
 		h.writeConfig(broken.text)
 		for _, need := range []config.SourceRequirement{config.SourceRequired, config.SourceOptional} {
 			c, fileErr, err := configLoader(h.cmd).ForStart(need)
-			if err != nil || !c.SharesAddresses() || !strings.Contains(config.Explain(fileErr), broken.wantErr) {
-				t.Errorf("%s: has the VIP: %t; refused: %v; error: %v", name, c.SharesAddresses(), fileErr, err)
+			if err != nil || !c.SharesAddresses() {
+				t.Errorf("%s: want a start from the accepted copy; error: %v", name, err)
+			}
+			if !strings.Contains(config.Explain(fileErr), broken.wantErr) {
+				t.Errorf("%s: the file was rejected with %v, want %q", name, fileErr, broken.wantErr)
 			}
 		}
 	}
@@ -77,8 +82,12 @@ func TestAValidFileReplacesTheAcceptedConfiguration(t *testing.T) {
 	h := newConfiguredHost(t)
 	h.writeAcceptedCopy(withSource + withVIP)
 	h.writeConfig(withSource)
-	if c, fileErr, err := configLoader(h.cmd).ForStart(config.SourceRequired); err != nil || fileErr != nil || c.SharesAddresses() {
-		t.Errorf("has the VIP: %t; refused: %v; error: %v", c.SharesAddresses(), fileErr, err)
+	c, fileErr, err := configLoader(h.cmd).ForStart(config.SourceRequired)
+	if err != nil || fileErr != nil {
+		t.Fatalf("the valid file was rejected: %v; error: %v", fileErr, err)
+	}
+	if c.SharesAddresses() {
+		t.Error("the accepted copy was used instead of the valid file")
 	}
 }
 
@@ -88,8 +97,15 @@ func TestWithoutAnAcceptedConfigurationOnlyTheProxyStarts(t *testing.T) {
 	if _, _, err := configLoader(h.cmd).ForStart(config.SourceRequired); err == nil {
 		t.Error("the daemon starts")
 	}
-	if c, fileErr, err := configLoader(h.cmd).ForStartOrDefaults(); err != nil || fileErr == nil || c.StateDir != h.stateDir {
-		t.Errorf("the proxy gets stateDir %s; refused: %v; error: %v", c.StateDir, fileErr, err)
+	c, fileErr, err := configLoader(h.cmd).ForStartOrDefaults()
+	if err != nil {
+		t.Fatalf("the proxy does not start: %v", err)
+	}
+	if fileErr == nil {
+		t.Error("the typo was not reported")
+	}
+	if c.StateDir != h.stateDir {
+		t.Errorf("the proxy gets stateDir %s, want %s", c.StateDir, h.stateDir)
 	}
 }
 
@@ -98,8 +114,14 @@ func TestCommandsFindTheRunningProcessWithAnInvalidFile(t *testing.T) {
 	h.writeAcceptedCopy(withSource + withVIP)
 	h.writeConfig(withSource + withTypo)
 	c, err := runningConfig(h.cmd)
-	if err != nil || c.RuntimeDir != "/run/elsewhere" || !c.SharesAddresses() || !strings.Contains(h.errorOutput.String(), "acessLog") {
-		t.Errorf("runtimeDir %s; error: %v; printed: %s", c.RuntimeDir, err, h.errorOutput)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.RuntimeDir != "/run/elsewhere" || !c.SharesAddresses() {
+		t.Errorf("runtimeDir %s, has the VIP: %t; want the accepted copy", c.RuntimeDir, c.SharesAddresses())
+	}
+	if !strings.Contains(h.errorOutput.String(), "acessLog") {
+		t.Errorf("printed %q, want a warning about the typo", h.errorOutput)
 	}
 	if err := h.cmd.ParseFlags([]string{"--set", "maxBodySize=plenty"}); err != nil {
 		t.Fatal(err)
@@ -128,12 +150,22 @@ func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
 	expectFallback := func(address, hook, wantFault string) {
 		t.Helper()
 		for _, broken := range []string{withTypo, ""} {
-			writeAndSaveRootCopy(broken) // the unit runs save-config before each start
+			writeAndSaveRootCopy(broken) // systemd attempts this before each start; it must not replace a good copy
 			c, fault, _, err := loadVIPConfig(h.cmd)
-			got := slices.Concat(c.VIP.Addresses, []string{strings.Join(c.VIP.Notify, " ")})
-			reported := strings.Contains(fault, wantFault) && (fault == "") == (wantFault == "")
-			if err != nil || !slices.Equal(got, []string{address, hook}) || !reported {
-				t.Errorf("got %q, want %s and %q; fault: %q; error: %v", got, address, hook, fault, err)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !slices.Equal(c.VIP.Addresses, []string{address}) {
+				t.Errorf("got the addresses %q, want %s", c.VIP.Addresses, address)
+			}
+			if got := strings.Join(c.VIP.Notify, " "); got != hook {
+				t.Errorf("got the hook %q, want %q", got, hook)
+			}
+			if wantFault == "" && fault != "" {
+				t.Errorf("unexpected fault %q", fault)
+			}
+			if !strings.Contains(fault, wantFault) {
+				t.Errorf("got the fault %q, want it to name %s", fault, wantFault)
 			}
 		}
 	}

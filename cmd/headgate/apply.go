@@ -72,7 +72,8 @@ func (f *changeFlags) send(cmd *cobra.Command, request admin.Request, query url.
 // manifestPath returns the API path of a manifest. The name comes from the first argument or, without one, from the file name:
 // Shop.yaml becomes /manifests/shop. A plugin keeps its extension .lua.
 func manifestPath(args []string, file string) (string, error) {
-	name := strings.ToLower(strings.TrimSuffix(filepath.Base(file), filepath.Ext(file)))
+	stem := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
+	name := strings.ToLower(stem)
 	if len(args) > 0 {
 		name = args[0]
 	} else if file == "" || file == "-" || strings.HasPrefix(file, "/dev/") {
@@ -144,8 +145,11 @@ A file whose name ends in .lua is a plugin, and is stored under that name. Only 
 				return err
 			}
 			query := url.Values{}
-			// The content is a plugin if the file ends in .lua. For standard input, the NAME argument decides.
-			if filepath.Ext(file.String()) == pluginfile.Extension || file == "-" && filepath.Ext(path) == pluginfile.Extension {
+			extension := filepath.Ext(file.String())
+			if file == "-" { // Standard input has no file name, so the NAME argument decides.
+				extension = filepath.Ext(path)
+			}
+			if extension == pluginfile.Extension {
 				query.Set("plugin", "true")
 			}
 			return flags.send(cmd, admin.Request{Method: http.MethodPut, Path: path, Body: api.YAML(content)}, query)

@@ -90,17 +90,20 @@ func (f *backupFlags) run(cmd *cobra.Command) error {
 func (f *backupFlags) subject() (backup.Subject, error) {
 	s := backup.Subject{Version: version, Now: time.Now()}
 	var err error
-	if s.ConfigFile, err = filepath.Abs(f.config); err != nil {
+	s.ConfigFile, err = filepath.Abs(f.config)
+	if err != nil {
 		return s, fmt.Errorf("--config: %w", err)
 	}
-	if s.Config, err = assemble.DetectHost().Load(s.ConfigFile, nil, config.SourceOptional); err != nil {
+	s.Config, err = assemble.DetectHost().Load(s.ConfigFile, nil, config.SourceOptional)
+	if err != nil {
 		return s, fmt.Errorf("no backup was written, because no host could start from this configuration:\n%w", err)
 	}
 	for _, path := range f.include {
-		if path, err = filepath.Abs(path); err != nil {
+		absolute, err := filepath.Abs(path)
+		if err != nil {
 			return s, fmt.Errorf("--include: %w", err)
 		}
-		s.Include = append(s.Include, path)
+		s.Include = append(s.Include, absolute)
 	}
 	return s, nil
 }

@@ -191,16 +191,20 @@ func (f *bootstrapFlags) buildPlan(cmd *cobra.Command, c config.Config) (cluster
 
 func (f *bootstrapFlags) validate(cmd *cobra.Command, c config.Config, account rbac.Account) error {
 	server, err := url.Parse(f.server)
+	isHTTPS := err == nil && server.Scheme == "https"
+	isValidServer := isHTTPS && server.Host != "" && server.User == nil
+	needsCluster := f.out != "" || f.prune
+	hasKubeconfigFlags := f.server != "" || cmd.Flags().Changed("token-lifetime")
 	switch {
-	case f.server != "" && (err != nil || server.Scheme != "https" || server.Host == "" || server.User != nil):
+	case f.server != "" && !isValidServer:
 		return errors.New("--api-server: write the URL of the API server, such as https://10.0.0.1:6443")
 	case f.lifetime < minTokenLifetime:
 		return fmt.Errorf("--token-lifetime %s: write at least %s", f.lifetime, minTokenLifetime)
-	case f.print && (f.out != "" || f.prune):
+	case f.print && needsCluster:
 		return errors.New("--print does not contact the cluster: leave out --out and --prune")
 	case f.allNamespaces && len(c.Namespaces) > 0:
 		return errors.New("--all-namespaces contradicts --namespaces and the key namespaces: use only one of them")
-	case f.out == "" && (f.server != "" || cmd.Flags().Changed("token-lifetime")):
+	case f.out == "" && hasKubeconfigFlags:
 		return errors.New("--api-server and --token-lifetime describe the kubeconfig for the edge hosts: add --out FILE")
 	case cmd.Flags().Changed("hosts"):
 		return f.validateHosts(account)
@@ -218,8 +222,9 @@ func (f *bootstrapFlags) validateHosts(account rbac.Account) error {
 		return fmt.Errorf("--out: %s is a file, but --hosts writes a file for each host: name a folder", f.out)
 	}
 	for i, host := range f.hosts {
-		// Both the name and the name of the host's Secret must be valid in Kubernetes. The validator returns a list of errors.
-		if len(validation.IsDNS1123Subdomain(host))+len(validation.IsDNS1123Subdomain(clustersetup.HostSecret(account, host))) > 0 {
+		hostNameErrors := validation.IsDNS1123Subdomain(host)
+		secretNameErrors := validation.IsDNS1123Subdomain(clustersetup.HostSecret(account, host))
+		if len(hostNameErrors) > 0 || len(secretNameErrors) > 0 {
 			return fmt.Errorf("--hosts: %q is not a valid name: use lower-case letters, digits, '-' and '.', as in edge1", host)
 		}
 		if slices.Contains(f.hosts[:i], host) {
