@@ -25,11 +25,15 @@ func issuedRecord(t *testing.T, state replica.State) *replica.Record {
 	key, keyPEM := newKey()
 	template := &x509.Certificate{DNSNames: []string{"a.test"}, NotBefore: issuedAt, NotAfter: issuedAt.Add(90 * day)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	r, parseErr := replica.Parse((&replica.Record{Name: "a.test", State: state, Issued: replica.Issued{
+	if err != nil {
+		t.Fatal(err)
+	}
+	stored := &replica.Record{Name: "a.test", State: state, Issued: replica.Issued{
 		Number: issuedAt.Unix(), By: "a", CA: "https://ca.test", Key: keyPEM,
 		Chain: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
-	}}).Encode())
-	if err = errors.Join(err, parseErr); err != nil {
+	}}
+	r, err := replica.Parse(stored.Encode()) // this also parses the certificate
+	if err != nil {
 		t.Fatal(err)
 	}
 	return r
@@ -37,12 +41,13 @@ func issuedRecord(t *testing.T, state replica.State) *replica.Record {
 
 // Host b decides when to renew a certificate that host a has ordered. Each case checks the exact time at which it becomes due.
 func TestWhenACertificateIsDue(t *testing.T) {
-	certificateNumber := issuedAt.Unix() // RenewAt only applies if RenewFor is this number
+	const atOnce, neverDue = 0, -1
+	certificateNumber := issuedAt.Unix() // identifies the certificate; RenewAt and Forced only apply if RenewFor is this number
 	for _, c := range []struct {
 		name, ca     string // ca is the CA of host b, if it differs from the issuer
 		aIsReachable bool
 		state        replica.State
-		want         time.Duration // the certificate's age when it becomes due; 0 means at once, and -1 never
+		want         time.Duration // the certificate's age when it becomes due, or atOnce, or neverDue
 	}{
 		{name: "after two thirds of the lifetime", aIsReachable: true, want: 60 * day},
 		{name: "12 hours later if a is unreachable and may renew too", want: 60*day + 12*time.Hour},
@@ -68,29 +73,40 @@ func TestWhenACertificateIsDue(t *testing.T) {
 		},
 		{
 			name: "a new CA ends the backoff", ca: "staging", aIsReachable: true,
-			state: replica.State{RetryAt: issuedAt.Add(day), FailedCA: "https://ca.test"},
+			state: replica.State{RetryAt: issuedAt.Add(day), FailedCA: "https://ca.test"}, want: atOnce,
 		},
-		{name: "the order of an unreachable host is taken over", state: replica.State{RenewFor: certificateNumber, Forced: true, Ordering: "a"}},
-		{name: "never while a is ordering", aIsReachable: true, state: replica.State{Ordering: "a"}, want: -1},
+		{
+			name:  "the order of an unreachable host is taken over",
+			state: replica.State{RenewFor: certificateNumber, Forced: true, Ordering: "a"}, want: atOnce,
+		},
+		{name: "never while a is ordering", aIsReachable: true, state: replica.State{Ordering: "a"}, want: neverDue},
 	} {
-		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: struct{ Group }{}}
-		s := &scheduler{
-			Manager: &Manager{
-				cfg:   cfg,
-				group: &group{host: "b", startedAt: time.Now(), members: map[string]*member{"a": {reachable: c.aIsReachable, agrees: c.aIsReachable}}},
-			}, locks: map[string]seenLock{},
-		}
+		stubGroup := struct{ Group }{} // is never called; it only shows that host b is not alone
+		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: stubGroup}
+		hostA := &member{reachable: c.aIsReachable, agrees: c.aIsReachable}
+		groupOfB := &group{host: "b", startedAt: time.Now(), members: map[string]*member{"a": hostA}}
+		s := &scheduler{Manager: &Manager{cfg: cfg, group: groupOfB}, locks: map[string]seenLock{}}
 		r := issuedRecord(t, c.state)
-		r.State.Started, r.State.Writer = issuedAt, "a"
-		switch {
-		case c.want < 0 && s.isDue(r, issuedAt.Add(100*day)), c.want > 0 && s.isDue(r, issuedAt.Add(c.want-time.Second)):
+		r.State.Started = issuedAt
+		r.State.Writer = "a"
+		isDueAtAge := func(age time.Duration) bool { return s.isDue(r, issuedAt.Add(age)) }
+
+		if c.want == neverDue {
+			if isDueAtAge(100 * day) {
+				t.Errorf("%s: it must not be due, even after it has expired", c.name)
+			}
+			continue
+		}
+		if c.want != atOnce && isDueAtAge(c.want-time.Second) {
 			t.Errorf("%s: it is due too early", c.name)
-		case c.want >= 0 && !s.isDue(r, issuedAt.Add(c.want)):
+		}
+		if !isDueAtAge(c.want) {
 			t.Errorf("%s: it is not due", c.name)
 		}
 	}
 }
 
+// The first delay depends on the kind of error. It then grows fourfold with each failure, up to a limit.
 func TestRetryDelayAfterFailures(t *testing.T) {
 	caError := func(kind string, status int) failure { return failure{err: acme.Problem{Type: kind, Status: status}} }
 	leaf := issuedRecord(t, replica.State{}).Leaf()
@@ -102,11 +118,12 @@ func TestRetryDelayAfterFailures(t *testing.T) {
 	}{
 		{caError(acme.ProblemTypeConnection, 400), 1, 30 * day, time.Minute},
 		{caError(acme.ProblemTypeDNS, 400), 4, 30 * day, 64 * time.Minute},
-		{caError(acme.ProblemTypeDNS, 400), 1000, 30 * day, 6 * time.Hour},
-		{caError(acme.ProblemTypeDNS, 400), 1000, 4 * time.Hour, time.Hour},
+		{caError(acme.ProblemTypeDNS, 400), 1000, 30 * day, 6 * time.Hour},  // the limit
+		{caError(acme.ProblemTypeDNS, 400), 1000, 4 * time.Hour, time.Hour}, // a quarter of the remaining time
 		{caError(acme.ProblemTypeCAA, 403), 3, 30 * day, 16 * time.Hour},
 		{caError(acme.ProblemTypeServerInternal, 500), 1, 30 * day, 2 * time.Second},
 		{caError(acme.ProblemTypeRateLimited, 429), 1, 30 * day, time.Hour},
+		// The CA's Retry-After header applies even if the certificate expires earlier.
 		{failure{err: acme.Problem{Type: acme.ProblemTypeRateLimited}, retryAfter: 3 * day}, 1, time.Hour, 3 * day},
 	} {
 		if got := c.failure.retryDelay(c.failures, leaf, leaf.NotAfter.Add(-c.untilExpiry)); got != c.want {

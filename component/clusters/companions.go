@@ -48,7 +48,7 @@ type companions struct {
 	pending atomic.Pointer[component.Sync] // the newest result of the daemon's sync that has not been handled yet
 	wake    chan struct{}                  // signals that pending is set
 
-	// lastServices (by cluster) and backends are the inputs of the previous call of distribute, to detect changes.
+	// lastServices (by cluster) and lastBackends are the inputs of the previous call of distribute, to detect changes.
 	lastServices map[string][]*snapshot.Service
 	backends     sorted.List[*reach.Backend]
 
@@ -122,16 +122,18 @@ func (c *companions) distribute(ctx context.Context, run *component.Sync, runnin
 		}
 		c.lastServices[cluster.Name] = services
 		reconciler := c.reconcilers[cluster.Name]
-		// Keep things as they are if the backends' needs, the cluster's Services and its role as home are all unchanged.
-		if sameBackends && sorted.SameSlice(services, previousServices[cluster.Name]) &&
-			(reconciler == nil || reconciler.isHome == cluster.Home) {
+		sameServices := sorted.SameSlice(services, previousServices[cluster.Name])
+		sameRole := reconciler == nil || reconciler.isHome == cluster.Home
+		if sameBackends && sameServices && sameRole {
 			if reconciler != nil {
 				active[cluster.Name] = reconciler
 			}
 			continue // a changed endpoint must not cause a search through all Services
 		}
+		// The demands list the Services that have or need a companion. Qualifier is the cluster's name in backends: "" for the home.
 		demands := companion.DemandsOf(services, backends.Slice(), cluster.Qualifier())
-		if len(demands) == 0 || cluster.Home && c.host.Cluster == nil { // without an API server, no Service can be created
+		lacksAPIServer := cluster.Home && c.host.Cluster == nil // the routes come from files, so no Service can be created
+		if len(demands) == 0 || lacksAPIServer {
 			continue
 		}
 		if reconciler == nil {
@@ -189,7 +191,7 @@ func (c *companions) addProblems(result *compose.Result) *compose.Result {
 		if !c.host.CurrentConfig().Reach.Companions {
 			problems = append(problems, reconciler.stillNeeded(name, result.Backends.Slice())...)
 		}
-		refusals := reconciler.Refusals()
+		refusals := reconciler.Refusals() // why the API server rejected a companion, by Service
 		if len(refusals) == 0 {
 			continue
 		}

@@ -36,7 +36,7 @@ const saveInterval = 10 * time.Second
 type member struct {
 	name       string
 	kubeconfig string
-	identity   string // see identityOf
+	identity   string // see watchSettingsOf
 	folder     string // holds the cache file
 	log        *slog.Logger
 	source     *kubewatch.Source
@@ -141,8 +141,9 @@ func parseEndpoints(text []byte) (endpoints, error) {
 		return endpoints{}, err
 	}
 	// A null in the file would become a nil pointer, and crash the code that uses the objects.
-	if slices.Contains(s.Services, nil) || slices.Contains(s.Nodes, nil) ||
-		slices.Contains(s.CiliumNodes, nil) || slices.Contains(slices.Concat(s.BlockAffinities, s.BlockAffinitiesV3), nil) {
+	blockAffinities := slices.Concat(s.BlockAffinities, s.BlockAffinitiesV3) // Calico's pod subnets, in two API versions
+	hasNullNode := slices.Contains(s.Nodes, nil) || slices.Contains(s.CiliumNodes, nil)
+	if hasNullNode || slices.Contains(s.Services, nil) || slices.Contains(blockAffinities, nil) {
 		return endpoints{}, errors.New("a list of objects contains null")
 	}
 	return stored, nil
@@ -195,7 +196,8 @@ func (m *member) save() {
 		m.saveError.Store(nil)
 		return
 	}
-	if m.saveError.Swap(&err) == nil { // log only the first of consecutive failures
+	previousError := m.saveError.Swap(&err)
+	if previousError == nil { // log only the first of consecutive failures
 		m.log.Warn("cannot store the endpoints of the cluster", "err", err)
 	}
 	wakeup.Send(m.unsaved) // try again later
@@ -217,7 +219,7 @@ func (m *member) isStillReading() bool {
 // problems lists the cluster's problems, except connection errors, which health reports.
 func (m *member) problems() []string {
 	var problems []string
-	if held := m.guard.Condition().Report; !held.Since.IsZero() {
+	if held := m.guard.Condition().Report; !held.Since.IsZero() { // the guard is holding back deletions
 		problems = append(problems, held.String()+"; still serving the old endpoints; if they are really gone, run `headgate accept`")
 	}
 	for _, unread := range m.endpoints.Load().Objects.Unread { // the kinds of objects that could not be read

@@ -23,8 +23,9 @@ import (
 // allTraffic is 100, because a shift uses percentages as weights.
 const allTraffic = config.MaxClusterWeight
 
-// Shift changes the Kubernetes clusters' shares of the traffic on all gateway hosts of the group. Unless it is forced, it first checks
-// on every host that no Service would lose all its endpoints.
+// Shift changes the Kubernetes clusters' shares of the traffic on all gateway hosts of the group. For example, with the clusters blue
+// and green, green=10 leaves 90% to blue. A standby cluster gets traffic only for failover.
+// Unless the shift is forced, every host first checks that no Service would lose all its endpoints.
 func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 	err := m.Update(ctx, func(r *Record) error {
 		if err := shift.applyTo(r, m.state.Load().clusters); err != nil {
@@ -33,7 +34,9 @@ func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 		if shift.Force {
 			return nil
 		}
-		if why := cmp.Or(m.unknownNamespace(shift), m.whyCannotApply(*r), m.whyPartnersCannotApply(ctx, *r)); why != "" {
+		// Each check returns "" if it passes. The first objection is reported.
+		why := cmp.Or(m.unknownNamespace(shift), m.whyCannotApply(*r), m.whyPartnersCannotApply(ctx, *r))
+		if why != "" {
 			return api.Errorf(http.StatusConflict, "nothing was shifted (--force shifts anyway): %s", why)
 		}
 		return nil
@@ -46,7 +49,8 @@ func (m *Manager) Shift(ctx context.Context, shift Shift) (Overview, error) {
 
 // applyTo writes the new shares into the replicated record. A shift of all traffic also ends the shifts of single namespaces.
 func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
-	if err := s.validate(r.effectiveClusters(clusters, r.HomeAmong(clusters))); err != nil {
+	home := r.HomeAmong(clusters) // the cluster that defines the routes
+	if err := s.validate(r.effectiveClusters(clusters, home)); err != nil {
 		return err
 	}
 	var shares Shares
@@ -65,6 +69,7 @@ func (s Shift) applyTo(r *Record, clusters []config.Cluster) error {
 	default:
 		r.NamespaceShares[s.Namespace] = shares
 	}
+	// Shifted is the time of the last shift, or zero if only the configured weights apply.
 	r.Shifted = time.Time{}
 	if len(r.Shares)+len(r.NamespaceShares) > 0 {
 		r.Shifted = time.Now()
@@ -89,6 +94,8 @@ func (s Shift) validate(clusters []*snapshot.Cluster) error {
 	for i, name := range named {
 		at := slices.Index(known, name)
 		percent, hasPercent := s.Percent[name]
+		isStandby := !hasPercent
+		mayGetTraffic := percent > 0 || isStandby
 		switch {
 		case at < 0:
 			return fmt.Errorf("there is no cluster %q: the clusters are %s", name, strings.Join(known, ", "))
@@ -96,8 +103,7 @@ func (s Shift) validate(clusters []*snapshot.Cluster) error {
 			return fmt.Errorf("cluster %s is named twice: give it one share", name)
 		case percent < 0 || percent > allTraffic:
 			return fmt.Errorf("%s=%d is out of range: write a percentage from 0 to 100", name, percent)
-		// A cluster that is not configured for the namespace may only be given 0%. A name without a percentage is a standby.
-		case s.Namespace != "" && !clusters[at].Covers(s.Namespace) && (percent > 0 || !hasPercent):
+		case s.Namespace != "" && mayGetTraffic && !clusters[at].Covers(s.Namespace):
 			return fmt.Errorf("cluster %s may not serve namespace %s: add it to the cluster's namespaces in the configuration", name, s.Namespace)
 		}
 	}
@@ -112,7 +118,8 @@ func (s Shift) divide(before Shares) (Shares, error) {
 	weightOfOthers := 0
 	var others []string
 	for _, name := range slices.Sorted(maps.Keys(before)) {
-		switch percent, named := s.Percent[name]; {
+		percent, named := s.Percent[name]
+		switch {
 		case named:
 			shares[name] = weighted(percent)
 			rest -= percent
@@ -135,7 +142,8 @@ func (s Shift) divide(before Shares) (Shares, error) {
 	}
 	for i, name := range others { // the last cluster also gets the rounding remainder
 		part := rest * int(before[name].Weight) / weightOfOthers
-		if clustersLeft := len(others) - 1 - i; rest > 0 {
+		if rest > 0 {
+			clustersLeft := len(others) - 1 - i
 			part = min(max(part, 1), rest-clustersLeft) // give each at least 1%, because a cluster with 0 is not even used for failover
 		}
 		shares[name] = weighted(part)
@@ -152,9 +160,12 @@ func weighted(percent int) snapshot.Share {
 // unknownNamespace returns an error message if no routed Service is in the shift's namespace. A shift with a misspelt namespace would
 // otherwise seem to succeed.
 func (m *Manager) unknownNamespace(shift Shift) string {
+	if shift.Namespace == "" || shift.Reset {
+		return ""
+	}
 	run := m.lastSync.Load()
 	inNamespace := func(b *reach.Backend) bool { return b.Service.Namespace == shift.Namespace }
-	if shift.Namespace == "" || shift.Reset || run == nil || run.Result.Backends.ContainsFunc(inNamespace) {
+	if run == nil || run.Result.Backends.ContainsFunc(inNamespace) {
 		return ""
 	}
 	return "no Service of namespace " + shift.Namespace + " is served"
@@ -175,7 +186,8 @@ func (m *Manager) whyCannotApply(r Record) string {
 	case run == nil:
 		return "the daemon has not completed a sync run with the clusters yet (see `headgate status`)"
 	}
-	if lost := newCoverage(run).servicesLostWith(r.effectiveClusters(clusters, m.Home())); len(lost) > 0 {
+	proposed := r.effectiveClusters(clusters, m.Home())
+	if lost := newCoverage(run).servicesLostWith(proposed); len(lost) > 0 {
 		return "these Services would lose all their endpoints: " + firstFew(lost)
 	}
 	return ""
@@ -195,7 +207,8 @@ func firstFew(names []string) string {
 func (m *Manager) whyPartnersCannotApply(ctx context.Context, r Record) string {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
-	results, err := group.CallAll(ctx, m.channel, group.NewCall[response](m.channel, request{Record: r, Proposal: true}))
+	call := group.NewCall[response](m.channel, request{Record: r, Proposal: true}) // a proposal is only checked, and not stored
+	results, err := group.CallAll(ctx, m.channel, call)
 	if err != nil {
 		results = []group.Result[response]{{Host: wholeGroup, Err: err}}
 	}

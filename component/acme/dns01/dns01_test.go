@@ -23,8 +23,10 @@ const (
 	resolver  = "192.0.2.53"
 	primary   = "192.0.2.1"
 	secondary = "192.0.2.2"
-	never     = 1000 * time.Hour
 )
+
+// never is a delay that outlasts every test.
+const never = 1000 * time.Hour
 
 // fakeDNS simulates DNS for ACME's DNS-01 challenge. It acts as the resolver, as the two name servers of every zone, and as the
 // Provider that adds TXT records. Every name with two labels, such as example.com, is a zone.
@@ -41,8 +43,8 @@ type fakeDNS struct {
 	writable    string
 	removeError error
 
-	mu      sync.Mutex // guards dropped and records
-	records map[Record]time.Time
+	mu      sync.Mutex           // guards queriesToDrop and records
+	records map[Record]time.Time // the time at which each record was added
 }
 
 func (f *fakeDNS) Add(_ context.Context, r Record) error {
@@ -154,16 +156,17 @@ func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 		"a lame secondary":         {dns: &fakeDNS{lame: secondary}},
 		"port 53 is closed":        {dns: &fakeDNS{dropped: map[string]int{primary: always, secondary: always}}},
 		"a slow secondary":         {dns: &fakeDNS{delays: delays{secondary: time.Minute}}, wantWait: time.Minute},
-		"a provider of ten minutes": {
+		"a hook whose provider needs ten minutes": {
 			dns: &fakeDNS{delays: delays{primary: 10 * time.Minute, secondary: 10 * time.Minute}}, settings: withHook, wantWait: 10 * time.Minute,
 		},
 		"a slow secondary loses one query": {
 			dns: &fakeDNS{delays: delays{secondary: time.Minute}, dropped: map[string]int{secondary: 1}}, wantWait: time.Minute,
 		},
-		"a provider of 50 minutes, and the setting": {
+		"a provider needs 50 minutes, and the timeout is raised": {
 			dns: &fakeDNS{delays: delays{primary: 50 * time.Minute}}, wantWait: 50 * time.Minute,
 			settings: config.ACMEDNS{PropagationTimeout: config.Duration(time.Hour)},
 		},
+		// This host sees an internal view of the zone, so it waits for the whole default timeout.
 		"split horizon": {
 			dns: &fakeDNS{delays: delays{primary: never, secondary: never, resolver: never}}, wantWait: 3 * time.Minute,
 			wantWarning: "after 3m0s, the name server ns2.example.com. did not have the record",
@@ -184,15 +187,22 @@ func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
 					t.Errorf("the CA is asked after %s, want about %s", took, c.wantWait)
 				}
 				warning := solver.PropagationWarning()
-				if (warning == "") != (c.wantWarning == "") || !strings.Contains(warning, c.wantWarning) ||
-					!strings.Contains(log.String(), c.wantWarning) {
-					t.Errorf("the warning is %q, want %q; log: %s", warning, c.wantWarning, log)
+				if c.wantWarning == "" && warning != "" {
+					t.Errorf("unexpected warning %q", warning)
+				}
+				if !strings.Contains(warning, c.wantWarning) {
+					t.Errorf("the warning is %q, want %q", warning, c.wantWarning)
+				}
+				if !strings.Contains(log.String(), c.wantWarning) {
+					t.Errorf("the log lacks the warning %q: %s", c.wantWarning, log)
 				}
 			})
 		})
 	}
 }
 
+// The Solver follows a CNAME at the challenge name. If a wildcard CNAME leads to a name that the provider cannot write, the Solver
+// uses the challenge name itself.
 func TestWhereTheRecordIsWritten(t *testing.T) {
 	const challengeName = "_acme-challenge.shop.example.com."
 	type aliases = map[string]string
@@ -225,6 +235,7 @@ func TestWhereTheRecordIsWritten(t *testing.T) {
 
 func TestPresentFails(t *testing.T) {
 	const challengeName = "_acme-challenge.shop.example.com."
+	// The keys are parts of the expected errors. The values are the CNAME records.
 	for want, aliases := range map[string]map[string]string{
 		challengeName + " in the zone example.com.: NOTAUTH": {"*.example.com.": "home.dyndns.test."},
 		"more than 8 CNAME records":                          {challengeName: challengeName},
@@ -237,6 +248,7 @@ func TestPresentFails(t *testing.T) {
 	}
 }
 
+// A name and its wildcard share a TXT record, and wiki has a CNAME to that record. Only shop has a record of its own.
 func TestOrdersThatShareARecord(t *testing.T) {
 	f := &fakeDNS{aliases: map[string]string{"_acme-challenge.wiki.example.com.": "_acme-challenge.example.com."}}
 	solver, _ := f.solver(config.ACMEDNS{})

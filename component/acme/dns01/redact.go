@@ -37,25 +37,26 @@ func redact(output string, credentials []Variable) string {
 
 	// Mark the bytes first and replace them afterwards. A short value such as 60 may occur inside a token, and replacing it at once
 	// would leave pieces that no rule recognises.
-	labels := make([]string, len(output))
+	labels := make([]string, len(output)) // the label of each byte of output, or "" if the byte is not secret
 	mark := func(start, end int, label string) {
 		for i := start; i < end; i++ {
-			labels[i] = cmp.Or(labels[i], label)
+			labels[i] = cmp.Or(labels[i], label) // the first label wins
 		}
 	}
 	for _, form := range secrets {
 		for from := 0; strings.Contains(output[from:], form.Value); {
 			start := from + strings.Index(output[from:], form.Value)
 			from = start + len(form.Value)
-			// A short value is redacted only if no letter stands directly before or after it.
-			if len(form.Value) >= minLengthInWord || !isLetter(output, start-1) && !isLetter(output, from) {
+			touchesLetter := isLetter(output, start-1) || isLetter(output, from)
+			if len(form.Value) >= minLengthInWord || !touchesLetter {
 				mark(start, from, form.Name)
 			}
 		}
 	}
 	for _, at := range tokenLike.FindAllStringIndex(output, -1) {
-		if mayBeSecret(output[at[0]:at[1]], secrets) {
-			mark(at[0], at[1], "hidden")
+		start, end := at[0], at[1]
+		if mayBeSecret(output[start:end], secrets) {
+			mark(start, end, "hidden")
 		}
 	}
 	// Replace each run of marked bytes by the label of its first byte.
@@ -80,8 +81,10 @@ func spellings(value string) []string {
 		return nil
 	}
 	quoted, _ := json.Marshal(value) // a string cannot fail
-	// The plain value and two styles of JSON escaping. Then URL escaping, with "+" or "%20" for a space, in upper and lower case hex.
-	all := []string{value, string(quoted[1 : len(quoted)-1]), strings.NewReplacer(`\`, `\\`, `"`, `\"`, "/", `\/`).Replace(value)}
+	goJSON := string(quoted[1 : len(quoted)-1])
+	jsonWithEscapedSlashes := strings.NewReplacer(`\`, `\\`, `"`, `\"`, "/", `\/`).Replace(value)
+	all := []string{value, goJSON, jsonWithEscapedSlashes}
+	// URL escaping has "+" or "%20" for a space, and upper or lower case hex digits.
 	inQuery := url.QueryEscape(value)
 	for _, escaped := range []string{inQuery, strings.ReplaceAll(inQuery, "+", "%20")} {
 		all = append(all, escaped, percentEscape.ReplaceAllStringFunc(escaped, strings.ToLower))

@@ -13,6 +13,8 @@ import (
 	"headgate/internal/statefile"
 )
 
+// openStore loads one gateway host's copy of the ACME records. A record holds a certificate with its key (Issued), and the progress of
+// its orders (State). The hosts replicate records by merging each other's copies.
 func openStore(t *testing.T, dir, host string) *Store {
 	t.Helper()
 	s := New(dir, host, func() {})
@@ -40,8 +42,10 @@ func editRecord(t *testing.T, s *Store, change func(*Record)) *Record {
 func TestCopiesConverge(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
-		copies, lastIssued := make([]*Record, 3), int64(0)
+		copies := make([]*Record, 3) // nil while a host has no copy
+		var lastIssued int64
 		for step := range 20 {
+			// Host i either merges the copy of host j, or edits its own copy.
 			i, j := random.IntN(3), random.IntN(3)
 			if copies[j] != nil && random.IntN(2) == 0 {
 				copies[i] = merge(copies[i], copies[j])
@@ -51,7 +55,7 @@ func TestCopiesConverge(t *testing.T) {
 			if copies[i] != nil {
 				next = *copies[i]
 			}
-			// a random writer also covers hosts with the same name
+			// The writer's name is random, so the test also covers two hosts that were given the same name.
 			next.State = State{Version: next.State.Version + 1, Writer: fmt.Sprint(j), Failures: step}
 			if random.IntN(3) == 0 {
 				lastIssued++
@@ -94,23 +98,41 @@ func TestStore(t *testing.T) {
 		t.Fatal(err)
 	}
 	s = openStore(t, dir, "a")
-	if _, err := os.Stat(statefile.AsidePath(s.path("b.test"))); err != nil || len(s.All()) != 1 ||
-		s.Get("a.test").Digest() != written.Digest() {
-		t.Errorf("after a restart: %+v, %v", s.All(), err)
+	if _, err := os.Stat(statefile.AsidePath(s.path("b.test"))); err != nil {
+		t.Errorf("the damaged file was not set aside: %v", err)
+	}
+	if len(s.All()) != 1 || s.Get("a.test").Digest() != written.Digest() {
+		t.Errorf("after a restart, want only the record of a.test, got %+v", s.All())
 	}
 
-	// replace the folder with a file, so that even root cannot write
-	err := errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600))
-	if editRecord(t, s, func(r *Record) { r.State.Failures = 1 }); err != nil || s.Save() == nil || s.Get("a.test").State.Failures != 1 {
-		t.Errorf("a record that cannot be written is not kept and reported: %v", err)
+	// Replace the folder with a file, so that even root cannot write.
+	if err := errors.Join(os.RemoveAll(dir), os.WriteFile(dir, nil, 0o600)); err != nil {
+		t.Fatal(err)
 	}
-	if err := errors.Join(os.Remove(dir), s.Save()); err != nil || openStore(t, dir, "a").Get("a.test").State.Failures != 1 {
-		t.Errorf("it is not written later: %v", err)
+	editRecord(t, s, func(r *Record) { r.State.Failures = 1 })
+	if err := s.Save(); err == nil {
+		t.Error("Save does not report that the record cannot be written")
+	}
+	if s.Get("a.test").State.Failures != 1 {
+		t.Error("the edit that cannot be written is not kept in memory")
+	}
+	if err := errors.Join(os.Remove(dir), s.Save()); err != nil {
+		t.Fatal(err)
+	}
+	if openStore(t, dir, "a").Get("a.test").State.Failures != 1 {
+		t.Error("the edit is not written once the folder is writable again")
 	}
 
-	err = s.Expire(func(*Record) bool { return true })
-	if s.Merge(written); err != nil || len(s.All())+len(openStore(t, dir, "a").All()) > 0 {
-		t.Errorf("an expired record has come back: %v", err)
+	// Merging an old copy must not bring back an expired record.
+	if err := s.Expire(func(*Record) bool { return true }); err != nil {
+		t.Fatal(err)
+	}
+	s.Merge(written)
+	if len(s.All()) > 0 {
+		t.Error("an expired record is back in memory")
+	}
+	if len(openStore(t, dir, "a").All()) > 0 {
+		t.Error("an expired record is back on disk")
 	}
 }
 
@@ -132,9 +154,17 @@ func TestFailuresEndWithACertificate(t *testing.T) {
 	a, b := openStore(t, t.TempDir(), "a"), openStore(t, t.TempDir(), "b")
 	editRecord(t, a, func(r *Record) { r.Issued = Issued{Number: 1, Key: Key("key")} })
 	for range 3 {
-		editRecord(t, b, func(r *Record) { r.State.Failure, r.State.Ordering = "refused", "b" })
+		editRecord(t, b, func(r *Record) {
+			r.State.Failure = "refused"
+			r.State.Ordering = "b"
+		})
 	}
-	if r := a.Merge(b.Get("a.test")); r.State.Failure+r.State.Ordering != "" || b.Merge(r).Digest() != r.Digest() {
-		t.Errorf("after the partition: %+v", r.State)
+	mergedOnA := a.Merge(b.Get("a.test"))
+	if mergedOnA.State.Failure != "" || mergedOnA.State.Ordering != "" {
+		t.Errorf("want no failure and no running order after the partition, got %+v", mergedOnA.State)
+	}
+	mergedOnB := b.Merge(mergedOnA)
+	if mergedOnB.Digest() != mergedOnA.Digest() {
+		t.Errorf("the hosts disagree: %+v and %+v", mergedOnA.State, mergedOnB.State)
 	}
 }

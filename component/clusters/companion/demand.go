@@ -39,8 +39,11 @@ func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, qualifie
 	}
 	// Add the ports of this cluster's backends whose Service has or needs a companion.
 	for _, backend := range backends {
+		if backend.Cluster != qualifier {
+			continue
+		}
 		demand, exists := demands[backend.Service]
-		if backend.Cluster != qualifier || !exists && !backend.NeedsCompanion {
+		if !exists && !backend.NeedsCompanion {
 			continue
 		}
 		port := PortOf(int32(backend.Port), corev1.ProtocolTCP)
@@ -69,7 +72,10 @@ func DemandsOf(services []*snapshot.Service, backends []*reach.Backend, qualifie
 // SameDemands reports whether two lists of backends lead to the same demands, for example because only endpoints have changed.
 func SameDemands(old, next sorted.List[*reach.Backend]) bool {
 	for before, after := range old.Changes(next) {
-		if before == nil || after == nil || before.BackendSettings != after.BackendSettings || before.NeedsCompanion != after.NeedsCompanion {
+		if before == nil || after == nil { // a backend was added or removed
+			return false
+		}
+		if before.BackendSettings != after.BackendSettings || before.NeedsCompanion != after.NeedsCompanion {
 			return false
 		}
 	}

@@ -69,14 +69,16 @@ func (k *Coordinator) changeHome(ctx context.Context, r Request) (Change, error)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), ChangeTimeout) // the REST API's usual timeout is too short
 	defer cancel()
 
-	change := Change{From: nameOf(k.host.CurrentConfig(), k.wantedKubeconfig()), To: r.Cluster}
+	currentHome := nameOf(k.host.CurrentConfig(), k.wantedKubeconfig())
+	change := Change{From: currentHome, To: r.Cluster}
 	if change.From != change.To {
 		if err := k.compareAndCommit(ctx, r, &change); err != nil {
 			return Change{}, api.Errorf(http.StatusConflict, "the home is still %s: %v", change.From, err)
 		}
 	}
 	// Also wait if the cluster already was the home, so that repeating the command reports the hosts that still lag behind.
-	if change.Changed || change.From == change.To && !r.DryRun {
+	isRepeat := change.From == change.To && !r.DryRun
+	if change.Changed || isRepeat {
 		change.Pending = k.awaitHosts(ctx, readTimeout, func(response hostResponse) bool { return response.Home == r.Cluster })
 	}
 	return change, nil
@@ -110,12 +112,14 @@ func (k *Coordinator) compareAndCommit(ctx context.Context, r Request, change *C
 	}
 	change.Difference = &p.report
 	change.Losses = append(p.losses, k.unreadyHosts(ctx, r.Cluster)...)
-	if r.DryRun || len(change.Losses) > 0 && !r.Force {
+	refused := len(change.Losses) > 0 && !r.Force
+	if r.DryRun || refused {
 		return nil
 	}
 
 	// Store the handover on this host under a new version number. awaitHosts announces that number, which makes the other hosts fetch it.
-	p.handover.Number = group.NextVersion(k.layer.current.Load().Number, time.Now())
+	currentHandover := k.layer.current.Load()
+	p.handover.Number = group.NextVersion(currentHandover.Number, time.Now())
 	p.handover.To = r.Cluster
 	k.layer.current.Adopt(p.handover)
 	if err := k.layer.save(); err != nil {
@@ -177,11 +181,12 @@ func (k *Coordinator) awaitHosts(ctx context.Context, timeout time.Duration, don
 	deadline := time.After(timeout)
 	for {
 		var pending []string
-		results, err := k.callAll(ctx, hostRequest{})
+		results, err := k.callAll(ctx, hostRequest{}) // asks each host for its home and the number of its handover
 		if err != nil {
 			pending = append(pending, "the other hosts")
 		}
-		own := group.Result[hostResponse]{Host: k.host.Name, Response: hostResponse{Number: k.layer.current.Load().Number, Home: k.servedHome()}}
+		ownResponse := hostResponse{Number: k.layer.current.Load().Number, Home: k.servedHome()}
+		own := group.Result[hostResponse]{Host: k.host.Name, Response: ownResponse}
 		for _, r := range append(results, own) {
 			if r.Err != nil || !done(r.Response) {
 				pending = append(pending, r.Host)

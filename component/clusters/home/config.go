@@ -10,9 +10,11 @@ import (
 	"headgate/sync/source/kubewatch"
 )
 
-// EffectiveConfig returns c with the effective home, which is the Kubernetes cluster that defines the routes. The configuration file
-// names a home, but `headgate clusters home` can override it, and stores its choice in a record in the state folder. It needs no running
-// daemon. If the user may not read the record, it returns c unchanged.
+// EffectiveConfig returns c with the effective home, which is the Kubernetes cluster that defines the routes.
+// For example, the configuration file marks blue as the home, and c.Kubeconfig points to blue. `headgate clusters home green`
+// overrides this "configured home", and stores green as the "chosen home" in a record in the state folder. The effective home is then
+// green.
+// EffectiveConfig needs no running daemon. If the user may not read the record, it returns c unchanged.
 func EffectiveConfig(c config.Config) config.Config {
 	if len(c.Clusters) == 0 || c.Kubeconfig == "" { // there is only one cluster, or the routes do not come from a cluster
 		return c
@@ -48,9 +50,16 @@ func (k *Coordinator) CheckReload(file string, next config.Config) error {
 	if watched != homePath || server == "" {
 		server = serverOf(homePath)
 	}
-	key, message := reloadError(k.host.CurrentConfig(), &next, k.daemon.Clusters.Record(), func(kubeconfig string) bool {
-		return kubeconfig != "" && (absolute(kubeconfig) == homePath || server != "" && serverOf(kubeconfig) == server)
-	})
+	isHome := func(kubeconfig string) bool {
+		if kubeconfig == "" {
+			return false
+		}
+		if absolute(kubeconfig) == homePath {
+			return true
+		}
+		return server != "" && serverOf(kubeconfig) == server
+	}
+	key, message := reloadError(k.host.CurrentConfig(), &next, k.daemon.Clusters.Record(), isHome)
 	if message == "" {
 		return nil
 	}
@@ -61,15 +70,19 @@ func (k *Coordinator) CheckReload(file string, next config.Config) error {
 // reports whether a kubeconfig points to the current home.
 func reloadError(before, next *config.Config, record clusters.Record, isHome func(kubeconfig string) bool) (key, message string) {
 	chosen := record.Home
-	// The other hosts have chosen a home that this host's configuration lacked. Allow the reload that adds it, so that this host can
-	// follow. Forgotten == 0 shows that the cluster is not missing because it was removed here.
-	if record.Forgotten == 0 && clusterNamed(before, chosen) == nil && isHome(next.Kubeconfig) {
+	// The other hosts may have chosen a home that this host has never listed. Allow the reload that adds it, so that this host can follow.
+	removedOnThisHost := record.Forgotten != 0
+	neverListed := clusterNamed(before, chosen) == nil && !removedOnThisHost
+	if neverListed && isHome(next.Kubeconfig) {
 		return "", ""
 	}
-	// Allow the reload if the effective home stays the same. The file's own home must be that cluster, or be unchanged: it may go on
-	// naming the previous home while the command's choice overrides it.
-	if isHome(homeKubeconfig(next, chosen)) && (next.Kubeconfig == before.Kubeconfig || isHome(next.Kubeconfig)) {
-		return "", ""
+
+	nextEffectiveHome := homeKubeconfig(next, chosen)
+	if isHome(nextEffectiveHome) {
+		// The configured home may stay as it was, although the chosen home overrides it, or be updated to the effective home.
+		if next.Kubeconfig == before.Kubeconfig || isHome(next.Kubeconfig) {
+			return "", ""
+		}
 	}
 	// The reload would change the home. Choose the message that fits the mistake.
 	homePath := homeKubeconfig(before, chosen)

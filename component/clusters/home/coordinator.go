@@ -35,8 +35,8 @@ import (
 )
 
 const (
-	followPeriod   = time.Second
-	exchangePeriod = 5 * time.Second
+	followPeriod   = time.Second     // between two checks of which cluster is the home
+	exchangePeriod = 5 * time.Second // between two syncs of the handover with the other hosts
 )
 
 // Daemon holds the dependencies beyond component.Host. This component needs them because it redirects the daemon's main watch.
@@ -59,7 +59,7 @@ type Daemon struct {
 type Baseline struct {
 	// Ways says for each node how its pods are reached, for example directly or through a NodePort.
 	Ways *reach.Table
-	// Compare builds the objects of another cluster with the given ways to its nodes, and reports what would change in the proxy.
+	// Compare builds the objects of another cluster, given how its nodes are reached, and reports what would change in the proxy.
 	Compare func(ctx context.Context, objects *snapshot.Snapshot, ways *reach.Table) (diffreport.Report, *compose.Result, error)
 }
 
@@ -96,8 +96,9 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 	k.channel = h.Channel(topic)
 	k.layer = newLayer(h.Paths.Handover, k.log)
 	k.fallback = newFallback(fallbackConfig{
-		source:   d.Guarded,
-		file:     h.Paths.HomeCopy,
+		source: d.Guarded,
+		file:   h.Paths.HomeCopy,
+		// a copy is valid only for these
 		scope:    fmt.Sprint(copyFormat, h.Config.Namespaces, h.Config.Features(), h.Config.ConfigMaps()),
 		secrets:  assemble.Secrets(h.Config),
 		enabled:  func() bool { return len(h.CurrentConfig().Clusters) > 1 },
@@ -191,7 +192,7 @@ func (k *Coordinator) overwrittenHome(wanted string) string {
 func (k *Coordinator) follow(ctx context.Context) error {
 	var lastExchange time.Time
 	for {
-		// wanted and watched are paths of kubeconfigs. name is the name of the wanted home, or "" if the configuration lists no clusters.
+		// wanted and watched are paths of kubeconfigs.
 		wanted := k.wantedKubeconfig()
 		if lost := k.overwrittenHome(wanted); lost != "" {
 			if err := k.recordHome(ctx, lost); err != nil {
@@ -199,14 +200,17 @@ func (k *Coordinator) follow(ctx context.Context) error {
 			}
 			continue
 		}
-		name := nameOf(k.host.CurrentConfig(), wanted)
+		name := nameOf(k.host.CurrentConfig(), wanted) // "" if the configuration lists no clusters
 		watched, _ := k.daemon.Watch.Kubeconfig()
 		// A host that was down may learn of the new home before it has the handover. It must not switch yet, or it would assign new addresses.
-		lacksHandover := func() bool { return wanted != watched && name != "" && k.layer.current.Load().To != name }
+		switching := wanted != watched && name != ""
+		lacksHandover := func() bool { return switching && k.layer.current.Load().To != name }
 		needsPeriodicSync := name != "" || !k.layer.current.Load().empty()
-		// Sync the handover if another host has a newer one, if it is missing, or if the periodic sync is due.
+		syncIsDue := needsPeriodicSync && time.Since(lastExchange) >= exchangePeriod
+		outdated := k.behind.Swap(false)
+
 		var err error
-		if k.behind.Swap(false) || lacksHandover() || needsPeriodicSync && time.Since(lastExchange) >= exchangePeriod {
+		if outdated || lacksHandover() || syncIsDue {
 			err = k.syncHandover(ctx)
 			lastExchange = time.Now()
 		}
@@ -217,7 +221,7 @@ func (k *Coordinator) follow(ctx context.Context) error {
 		if err := k.layer.save(); err != nil {
 			return err
 		}
-		var nextCheck <-chan time.Time
+		var nextCheck <-chan time.Time // nil never fires
 		if name != "" {
 			nextCheck = tick.After(followPeriod)
 		} else if needsPeriodicSync {
