@@ -63,7 +63,8 @@ func importCertificate(cmd *cobra.Command, found certfiles.Found) (text.Import, 
 	}
 	body := acme.ImportRequest{Chain: string(found.Chain), Key: string(found.Key)}
 	result, err := callAPI[acme.ImportResult](cmd, admin.Request{Method: http.MethodPost, Path: "/acme/import", Body: body})
-	if refusal, isAPIError := errors.AsType[*api.Error](err); isAPIError && refusal.Status == http.StatusUnprocessableEntity {
+	refusal, isAPIError := errors.AsType[*api.Error](err)
+	if isAPIError && refusal.Status == http.StatusUnprocessableEntity {
 		item.Error = refusal.Message
 		return item, nil
 	}

@@ -30,7 +30,11 @@ have moved an address to this gateway or opened a firewall. Valid certificates a
 		Example: `  headgate certificates renew shop.example.com
   headgate certificates renew --all`,
 		Args: func(_ *cobra.Command, args []string) error {
-			if all && len(args) == 0 || !all && len(args) == 1 {
+			wantArgs := 1
+			if all {
+				wantArgs = 0
+			}
+			if len(args) == wantArgs {
 				return nil
 			}
 			return errors.New("write either one hostname or --all")
@@ -38,7 +42,8 @@ have moved an address to this gateway or opened a firewall. Valid certificates a
 		RunE: func(cmd *cobra.Command, args []string) error {
 			request := admin.Request{Method: http.MethodPost, Path: "/acme/renew", Body: body}
 			if !all {
-				request = admin.Request{Method: http.MethodPost, Path: "/acme/certificates/" + url.PathEscape(strings.ToLower(args[0])) + "/renew"}
+				hostname := strings.ToLower(args[0])
+				request = admin.Request{Method: http.MethodPost, Path: "/acme/certificates/" + url.PathEscape(hostname) + "/renew"}
 			}
 			return printCall(cmd, output, request, printDoneMessage)
 		},
@@ -69,4 +74,5 @@ the CA refuses the new account.` + certificateExitCodes,
 	return cmd
 }
 
+// printDoneMessage prints the daemon's confirmation as one line.
 func printDoneMessage(w io.Writer, d vipclient.Done) error { return linePrinter("%s", d.Message)(w) }

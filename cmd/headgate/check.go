@@ -69,6 +69,9 @@ func runCheck(cmd *cobra.Command, checks func(context.Context, doctor.Subject) d
 	if file == "" {
 		file = config.DefaultFile
 	}
-	// With several clusters, check the one from which the daemon really reads its routes, which may differ from the file.
-	return checks(cmd.Context(), doctor.Subject{Config: withActiveHome(cmd, c), File: file, Version: version, Host: doctor.LocalHost()}), nil
+	// With several clusters, the daemon reads its routes from the "home" cluster. Check the home that it really uses, which may
+	// differ from the one in the file.
+	c = withActiveHome(cmd, c)
+	subject := doctor.Subject{Config: c, File: file, Version: version, Host: doctor.LocalHost()}
+	return checks(cmd.Context(), subject), nil
 }

@@ -109,7 +109,8 @@ Exit codes:
 
 // parseShares adds arguments such as green=10 and blue=standby to a shift.
 func parseShares(args []string, shift *clusters.Shift) error {
-	if shift.Reset == (len(args) > 0) { // both or neither
+	hasShares := len(args) > 0
+	if shift.Reset == hasShares { // both or neither
 		return errors.New("write either shares such as green=10, or --reset")
 	}
 	shift.Percent = map[string]int{}
@@ -117,12 +118,13 @@ func parseShares(args []string, shift *clusters.Shift) error {
 	for _, arg := range args {
 		name, value, _ := strings.Cut(arg, "=")
 		percent, err := strconv.Atoi(strings.TrimSuffix(value, "%"))
+		isPercentage := err == nil && percent >= 0 && percent <= 100
 		switch {
 		case seen[name]:
 			return fmt.Errorf("cluster %q is named twice: give it one share", name)
 		case name != "" && value == "standby":
 			shift.Standby = append(shift.Standby, name)
-		case name == "" || err != nil || percent < 0 || percent > 100:
+		case name == "" || !isPercentage:
 			return fmt.Errorf("%q is not a share: write a whole percentage from 0 to 100 as in green=10, or blue=standby", arg)
 		default:
 			shift.Percent[name] = percent

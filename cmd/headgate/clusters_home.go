@@ -47,8 +47,9 @@ Exit codes:
 			if err := printResult(cmd.OutOrStdout(), output, change, text.HomeChange); err != nil {
 				return err
 			}
-			// Fail if some hosts have not switched yet, or if the change was not made and would lose something.
-			if len(change.Pending) > 0 || !change.Changed && len(change.Losses) > 0 {
+			someHostsLag := len(change.Pending) > 0
+			wouldLoseSomething := !change.Changed && len(change.Losses) > 0
+			if someHostsLag || wouldLoseSomething {
 				return &exitError{code: exitFailed}
 			}
 			return nil

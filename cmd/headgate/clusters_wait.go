@@ -79,7 +79,8 @@ func awaitClusterDrain(cmd *cobra.Command, timeout time.Duration, fetch func() (
 		if err != nil || isConfirmed || hasTimedOut {
 			return drain, err
 		}
-		if left := strings.Join(remainingTraffic(drain), "\n"); left != "" && left != printed {
+		left := strings.Join(remainingTraffic(drain), "\n")
+		if left != "" && left != printed {
 			fmt.Fprintln(cmd.ErrOrStderr(), left)
 			printed = left
 		}
@@ -102,5 +103,6 @@ func printClusterDrain(w io.Writer, drain clusters.Drain) error {
 	if drain.Drained {
 		return linePrinter("cluster %s has drained on all hosts", drain.Cluster)(w)
 	}
-	return linePrinter("cluster %s has not drained in time:\n  %s", drain.Cluster, strings.Join(remainingTraffic(drain), "\n  "))(w)
+	remaining := strings.Join(remainingTraffic(drain), "\n  ")
+	return linePrinter("cluster %s has not drained in time:\n  %s", drain.Cluster, remaining)(w)
 }

@@ -111,7 +111,8 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	}
 	// Show a progress bar, which overwrites its line if standard error is a terminal.
 	stderrFile, isFile := cmd.ErrOrStderr().(*os.File)
-	bar := text.Bar{W: cmd.ErrOrStderr(), Overwrite: isFile && term.IsTerminal(int(stderrFile.Fd()))}
+	isTerminal := isFile && term.IsTerminal(int(stderrFile.Fd()))
+	bar := text.Bar{W: cmd.ErrOrStderr(), Overwrite: isTerminal}
 	began := time.Now()
 	f.options.Progress = func(done, total int) { bar.Show(done, total, time.Since(began)) }
 	report, err := compare.Run(cmd.Context(), &f.plan, f.options)
@@ -140,7 +141,8 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 // parseOptions validates the flags other than the addresses and clusters, and stores their values in f.options and f.plan.
 func (f *compareFlags) parseOptions(files []string) (err error) {
 	options := &f.options
-	if options.Ignore, err = compare.ParseIgnore(f.ignore); err != nil {
+	options.Ignore, err = compare.ParseIgnore(f.ignore)
+	if err != nil {
 		return fmt.Errorf("--ignore: %w", err)
 	}
 	switch {
@@ -169,7 +171,8 @@ func (f *compareFlags) parseOptions(files []string) (err error) {
 	options.Header = http.Header{}
 	for _, header := range f.headers {
 		name, value, found := strings.Cut(header, ":")
-		if !found || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) || strings.EqualFold(name, "Host") {
+		isWellFormed := found && httpguts.ValidHeaderFieldName(name) && httpguts.ValidHeaderFieldValue(value)
+		if !isWellFormed || strings.EqualFold(name, "Host") {
 			return errors.New("--header: write 'Name: value'; for Host, use --host") // do not echo the value, which may be a secret
 		}
 		options.Header.Add(name, strings.TrimSpace(value))
@@ -187,7 +190,7 @@ func (f *compareFlags) planRequests(cmd *cobra.Command, c config.Config, files [
 	f.plan.AnnotationPrefix = c.AnnotationsPrefix
 	f.plan.AddObjects(objects)
 	if len(f.logs) == 0 {
-		f.plan.FromObjects()
+		f.plan.FromObjects() // derives one or more requests from each route
 	}
 	for _, name := range f.logs {
 		if err := f.readLog(cmd.InOrStdin(), name); err != nil {
@@ -196,7 +199,8 @@ func (f *compareFlags) planRequests(cmd *cobra.Command, c config.Config, files [
 	}
 	if f.plan.Len() == 0 {
 		const advice = "no request to send: give files with Ingresses or routes, --kubeconfig or --access-log, and check --host and --class"
-		return usageError(errors.New(strings.Join(append([]string{advice}, f.plan.Notes()...), "\n")))
+		lines := append([]string{advice}, f.plan.Notes()...)
+		return usageError(errors.New(strings.Join(lines, "\n")))
 	}
 	return nil
 }

@@ -40,7 +40,8 @@ func (g *grantFlags) grant() (auth.Grant, error) {
 	if !slices.Contains(g.kind.Roles(), g.role) {
 		return auth.Grant{}, usageError(fmt.Errorf("--role %q: write viewer or admin, or for a token also metrics", g.role))
 	}
-	if g.lifetime != 0 && (g.lifetime < time.Second || g.lifetime > maxLifetime) { // 0 is passed on as "not set".
+	outOfRange := g.lifetime < time.Second || g.lifetime > maxLifetime
+	if g.lifetime != 0 && outOfRange { // 0 is passed on as "not set".
 		return auth.Grant{}, usageError(fmt.Errorf("--valid-for %s: write a time from 1s to 87600h", g.lifetime))
 	}
 	return auth.Grant{Role: g.role, Seconds: int32(g.lifetime.Seconds())}, nil
@@ -48,7 +49,7 @@ func (g *grantFlags) grant() (auth.Grant, error) {
 
 func newDashboard() *cobra.Command {
 	output := textOutput
-	flags := grantFlags{auth.Session, api.Admin, auth.SessionLifetime}
+	flags := grantFlags{kind: auth.Session, role: api.Admin, lifetime: auth.SessionLifetime}
 	cmd := &cobra.Command{
 		Use:   "dashboard",
 		Short: "Print a one-time link to the dashboard of this host",
@@ -66,11 +67,13 @@ with dashboard.url.` + exitCodesOfCalls,
 				return err
 			}
 			host, _ := os.Hostname() // used only in the advice that is printed with the link
-			return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: "/links", Body: grant},
-				func(w io.Writer, l dashboard.Link) error {
-					// Only the URL goes to standard output, so that scripts can use it.
-					return errors.Join(linePrinter("%s", l.URL)(w), text.LinkAdvice(cmd.ErrOrStderr(), l, host))
-				})
+			printLink := func(w io.Writer, link dashboard.Link) error {
+				// Only the URL goes to standard output, so that scripts can use it.
+				urlErr := linePrinter("%s", link.URL)(w)
+				adviceErr := text.LinkAdvice(cmd.ErrOrStderr(), link, host)
+				return errors.Join(urlErr, adviceErr)
+			}
+			return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: "/links", Body: grant}, printLink)
 		},
 	}
 	flags.addTo(cmd, "`time` until the session ends")

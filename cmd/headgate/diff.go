@@ -48,8 +48,11 @@ Exit codes:
 			if err != nil {
 				return usageError(err)
 			}
-			if err := printResult(cmd.OutOrStdout(), output, report, text.Difference); err != nil || report.Empty() {
+			if err := printResult(cmd.OutOrStdout(), output, report, text.Difference); err != nil {
 				return err
+			}
+			if report.Empty() {
+				return nil
 			}
 			// Like diff(1), exit with 1 if there are differences.
 			return &exitError{code: exitFailed}

@@ -98,11 +98,12 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 		return explanation, err
 	}
 	// The lookup function is used only if the explanation of a TCP or UDP port depends on the address of its hostname.
-	explanation, err := explain.WithDNSLookup(f.request, explainRequest, func(name string) ([]netip.Addr, error) {
+	lookup := func(name string) ([]netip.Addr, error) {
 		ctx, cancel := context.WithTimeout(cmd.Context(), 5*time.Second)
 		defer cancel()
 		return net.DefaultResolver.LookupNetIP(ctx, "ip", name)
-	})
+	}
+	explanation, err := explain.WithDNSLookup(f.request, explainRequest, lookup)
 	if err != nil {
 		return explainError(err)
 	}

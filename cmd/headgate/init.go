@@ -95,25 +95,32 @@ func (f *setupFlags) pathInConfigDir(name string) (string, error) {
 	return filepath.Join(dir, name), nil
 }
 
-// prepareKubeconfig checks that the flags name at most one source of objects. It returns the path of the kubeconfig, or "" if no
-// cluster is read, and the content to write there, or nil if the file is already in place. Call it after the prompts.
-func (f *setupFlags) prepareKubeconfig() (path string, content []byte, err error) {
-	hasServerFlags := f.access != setup.ClusterAccess{}
-	sourceCount := 0
-	for _, isSet := range []bool{f.kubeconfig != "", hasServerFlags, len(f.manifests) > 0, f.standalone} {
+// sourceCount returns how many sources of Kubernetes objects the flags name.
+func (f *setupFlags) sourceCount() int {
+	count := 0
+	for _, isSet := range []bool{f.kubeconfig != "", f.hasServerFlags(), len(f.manifests) > 0, f.standalone} {
 		if isSet {
-			sourceCount++
+			count++
 		}
 	}
-	if sourceCount > 1 {
+	return count
+}
+
+func (f *setupFlags) hasServerFlags() bool { return f.access != setup.ClusterAccess{} }
+
+// prepareKubeconfig checks that the flags name at most one source of objects, and returns the kubeconfig to write. The path is "" if no
+// cluster is read. The content is nil if the file is already in place. Call it after the prompts.
+func (f *setupFlags) prepareKubeconfig() (path string, content []byte, err error) {
+	if f.sourceCount() > 1 {
 		return "", nil,
 			errors.New("there is one source only: give --kubeconfig, or --api-server with --token-file and --ca, or --manifests, or --standalone")
 	}
-	if path, err = f.pathInConfigDir("kubeconfig"); err != nil {
+	path, err = f.pathInConfigDir("kubeconfig")
+	if err != nil {
 		return "", nil, err
 	}
 	switch {
-	case hasServerFlags:
+	case f.hasServerFlags():
 		if f.access.Server == "" || f.access.TokenFile == "" || f.access.CA == "" {
 			return "", nil, errors.New("--api-server, --token-file and --ca belong together: give all three")
 		}
@@ -155,7 +162,8 @@ func (f *setupFlags) manifestDirs() ([]string, error) {
 // detectNetwork fills in --interface and --address if they are not set. neighbours lists addresses in the host's own network, such as
 // its virtual IP addresses (VIPs).
 func (f *setupFlags) detectNetwork(neighbours []string) error {
-	if len(neighbours) == 0 || f.iface != "" && f.address != "" {
+	bothSet := f.iface != "" && f.address != ""
+	if bothSet || len(neighbours) == 0 {
 		return nil
 	}
 	all, err := setup.Interfaces()
@@ -253,7 +261,9 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return usageError(err)
 	}
-	if err := f.detectNetwork(setup.InterfaceHints(setup.WithControlPlane(config.VIP{Addresses: f.vips}, controlPlane), bgp)); err != nil {
+	vips := setup.WithControlPlane(config.VIP{Addresses: f.vips}, controlPlane)
+	neighbours := setup.InterfaceHints(vips, bgp)
+	if err := f.detectNetwork(neighbours); err != nil {
 		return usageError(err)
 	}
 	// Collect all values, and build the configuration from them. Nothing is written before it is known to be valid.
@@ -267,10 +277,12 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	answers.ControlPlane = controlPlane
 	answers.Standalone = f.standalone
 	answers.ACMEEmail = f.acmeEmail
-	if answers.Manifests, err = f.manifestDirs(); err != nil {
+	answers.Manifests, err = f.manifestDirs()
+	if err != nil {
 		return usageError(err)
 	}
-	if answers.KeyFile, err = f.pathInConfigDir("gossip.key"); err != nil {
+	answers.KeyFile, err = f.pathInConfigDir("gossip.key")
+	if err != nil {
 		return usageError(err)
 	}
 	c, err := answers.BuildConfig()
@@ -321,7 +333,7 @@ func (f *initFlags) prompt(terminal *setup.Terminal, cmd *cobra.Command) error {
 
 // promptForKubeconfig asks for a kubeconfig, unless a flag already names a source of objects.
 func (f *setupFlags) promptForKubeconfig(ctx context.Context, terminal *setup.Terminal) error {
-	if f.kubeconfig != "" || f.access != (setup.ClusterAccess{}) || len(f.manifests) > 0 || f.standalone {
+	if f.sourceCount() > 0 {
 		return nil
 	}
 	defaultAnswer, err := f.pathInConfigDir("kubeconfig")
@@ -435,7 +447,8 @@ func printInitNextSteps(cmd *cobra.Command, c config.Config, file string) error 
 	if c.Kubeconfig == "" {
 		return nil
 	}
-	if _, err := cmd.OutOrStdout().Write(rbac.YAML(rbac.From(c), "headgate rbac")); err != nil {
+	manifest := rbac.YAML(rbac.From(c), "headgate rbac")
+	if _, err := cmd.OutOrStdout().Write(manifest); err != nil {
 		return failed(fmt.Errorf("print the roles: %w", err))
 	}
 	return nil
