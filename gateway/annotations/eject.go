@@ -21,7 +21,8 @@ const (
 	maxEjectStatuses = 32
 )
 
-// ejectFamily declares the Service annotations for passive health checks, which temporarily eject failing endpoints.
+// ejectFamily declares the Service annotations for passive health checks, which temporarily eject failing endpoints. v.balancing()
+// allocates v.Balancing on first use, so the checks that run after Parse can read the field directly.
 func ejectFamily() []Annotation {
 	return []Annotation{{
 		Name: "eject",

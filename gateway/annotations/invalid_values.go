@@ -22,8 +22,8 @@ func (e rangeError) Error() string {
 	return fmt.Sprintf("%s is out of range; write %s from %s to %s", problem.Quote(e.value), e.kind, e.low, e.high)
 }
 
-// Trim removes the whitespace around a value, as a Reader does before parsing. Booleans are not trimmed, so " true" is invalid,
-// as in ingress-nginx.
+// Trim removes the whitespace around a value, as a Reader does before parsing. Booleans are not trimmed, so " true" is invalid, as in
+// ingress-nginx. The receiver, Of[S], is the declaration of an annotation that is parsed into settings of type S.
 func (a Of[S]) Trim(value string) string {
 	if a.Values == BooleanValues {
 		return value
@@ -33,21 +33,26 @@ func (a Of[S]) Trim(value string) string {
 
 // handleParseError returns the fault for a value that could not be parsed. There are three outcomes:
 //   - A value above the maximum is replaced by the maximum, if the annotation has ClampToMax.
-//   - The default is used if the annotation is Lenient, empty or without effect, unless it restricts access (Guards).
+//   - The default is used if the annotation has DefaultIfInvalid, is empty or has no effect, unless it restricts access.
 //   - Otherwise the annotation is Invalid.
 func (r *Reader) handleParseError(a Annotation, err error, annotations map[string]string, into *Values) Fault {
 	fullName := r.prefix + a.Name
 	var outOfRange rangeError
-	if a.ClampToMax && errors.As(err, &outOfRange) && outOfRange.tooLarge && a.Parse(outOfRange.high, into) == nil {
-		return Fault{
-			Name: fullName, Kind: Defaulted, Message: fmt.Sprintf("annotation %s: %v; until then %s is used", fullName, err, outOfRange.high),
+	tooLarge := errors.As(err, &outOfRange) && outOfRange.tooLarge
+	if tooLarge && a.ClampToMax {
+		clampErr := a.Parse(outOfRange.high, into) // stores the maximum
+		if clampErr == nil {
+			message := fmt.Sprintf("annotation %s: %v; until then %s is used", fullName, err, outOfRange.high)
+			return Fault{Name: fullName, Kind: Defaulted, Message: message}
 		}
 	}
-	empty := a.Scope != Service && strings.TrimSpace(annotations[fullName]) == "" // manifest templates often produce empty values
+	// Templates for Ingress manifests often produce empty values.
+	empty := a.Scope != Service && strings.TrimSpace(annotations[fullName]) == ""
 	// The proxy-ssl-* annotations have no effect without proxy-ssl-secret.
 	unused := strings.HasPrefix(a.Name, "proxy-ssl-") && annotations[r.prefix+"proxy-ssl-secret"] == ""
 	fault := a.invalidFault(fullName, err)
-	if !a.Guards && (a.Lenient || empty || unused) {
+	mayUseDefault := a.Lenient || empty || unused
+	if mayUseDefault && !a.Guards {
 		fault.Kind = Defaulted
 		fault.Message += "; until then the default is used: " + a.Default
 	}

@@ -18,7 +18,8 @@ func (r *Reader) closestName(name string) string {
 	bestDistance := 1 + min(3, len(name)/3)
 	for candidate := range r.known {
 		d := spelling.Distance(name, candidate)
-		if d < bestDistance || (d == bestDistance && best != "" && candidate < best) {
+		winsTie := best != "" && d == bestDistance && candidate < best
+		if d < bestDistance || winsTie {
 			best = candidate
 			bestDistance = d
 		}
@@ -66,18 +67,27 @@ func (r *Reader) readers() []*Reader {
 // the prefix, or in one letter of the name, as in "auth-ur" for "auth-url". It returns "" if the correct annotation is also set.
 func (r *Reader) misspelledRestriction(fullName string, annotations map[string]string) string {
 	// The name starts after the last slash, or else after a dot or backslash that was typed instead of the slash.
-	nameStart := cmp.Or(strings.LastIndexByte(fullName, '/')+1, strings.LastIndexAny(fullName, `.\`)+1)
-	// Ignore a name that is far too long, an empty value, and a prefix that clearly belongs to another product.
-	if len(fullName) > 2*maxNameBytes || strings.TrimSpace(annotations[fullName]) == "" ||
-		!r.resemblesOwnPrefix(strings.ToLower(fullName[:nameStart])) {
+	afterSlash := strings.LastIndexByte(fullName, '/') + 1 // 0 if there is no slash
+	afterTypo := strings.LastIndexAny(fullName, `.\`) + 1
+	nameStart := cmp.Or(afterSlash, afterTypo)
+	// Ignore a name that is far too long, and an empty value.
+	if len(fullName) > 2*maxNameBytes || strings.TrimSpace(annotations[fullName]) == "" {
 		return ""
 	}
-	name := strings.ToLower(strings.ReplaceAll(strings.TrimSpace(fullName[nameStart:]), "_", "-"))
+	prefix := strings.ToLower(fullName[:nameStart])
+	if !r.resemblesOwnPrefix(prefix) { // the annotation belongs to another product
+		return ""
+	}
+	name := strings.TrimSpace(fullName[nameStart:])
+	name = strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 	for _, reader := range r.readers() {
 		intended := reader.closestName(name)
 		annotation := reader.known[intended]
-		// Count only annotations that restrict access (Guards) by themselves, without depending on another annotation (Needs).
-		if annotation.Guards && annotation.Needs == "" && spelling.Distance(name, intended) <= 1 && annotations[reader.prefix+intended] == "" {
+		// Count only annotations that restrict access by themselves, without needing another annotation.
+		if !annotation.Guards || annotation.Needs != "" {
+			continue
+		}
+		if spelling.Distance(name, intended) <= 1 && annotations[reader.prefix+intended] == "" {
 			return reader.prefix + intended
 		}
 	}
@@ -87,17 +97,26 @@ func (r *Reader) misspelledRestriction(fullName string, annotations map[string]s
 // resemblesOwnPrefix reports whether a prefix, including its slash, is correct, misspelled or missing. DefaultPrefix never counts as
 // a misspelling: if headgate is configured with another prefix, annotations with DefaultPrefix are meant for another controller.
 func (r *Reader) resemblesOwnPrefix(prefix string) bool {
-	// Objects other than Ingresses (no headgateReader) only accept the exact prefix.
-	if prefix == r.prefix || r.headgateReader == nil || prefix == DefaultPrefix+"/" {
-		return prefix == r.prefix
+	if prefix == r.prefix {
+		return true
+	}
+	// Objects other than Ingresses only accept the exact prefix.
+	isIngress := r.headgateReader != nil
+	if !isIngress || prefix == DefaultPrefix+"/" {
+		return false
 	}
 	has := func(word string) bool { return strings.Contains(prefix, word) }
 	isTypoOf := func(ours string) bool {
 		const maxTypos = 2
 		// Compare the lengths first, because that is cheaper than the edit distance.
-		return max(len(prefix)-len(ours), len(ours)-len(prefix)) <= maxTypos && spelling.Distance(prefix, ours) <= maxTypos
+		lengthDifference := max(len(prefix)-len(ours), len(ours)-len(prefix))
+		return lengthDifference <= maxTypos && spelling.Distance(prefix, ours) <= maxTypos
 	}
-	// The second case covers mangled forms of ingress-nginx's prefix, such as "nginx.kubernetes.io/".
-	return prefix == "" || has("nginx") && (has("ingress") || has("kubernetes") || has("k8s")) || isTypoOf(r.prefix) ||
-		isTypoOf(r.headgateReader.prefix)
+	// Recognize mangled forms of ingress-nginx's prefix, such as "nginx.kubernetes.io/".
+	if has("nginx") {
+		if has("ingress") || has("kubernetes") || has("k8s") {
+			return true
+		}
+	}
+	return prefix == "" || isTypoOf(r.prefix) || isTypoOf(r.headgateReader.prefix)
 }

@@ -26,10 +26,12 @@ func requiresProxySSLSecret(v *Values) string {
 }
 
 func requiresTLSBackend(v *Values) string {
-	if v.Proxying == nil || (v.Proxying.Protocol != model.ProtocolHTTPS && v.Proxying.Protocol != model.ProtocolGRPCS) {
-		return `the backend is not reached over TLS; write backend-protocol: "HTTPS" or "GRPCS"`
+	if v.Proxying != nil {
+		if protocol := v.Proxying.Protocol; protocol == model.ProtocolHTTPS || protocol == model.ProtocolGRPCS {
+			return ""
+		}
 	}
-	return ""
+	return `the backend is not reached over TLS; write backend-protocol: "HTTPS" or "GRPCS"`
 }
 
 // proxySSLFamily declares the Ingress annotations that configure TLS from the proxy to the endpoints.
@@ -52,11 +54,13 @@ func proxySSLFamily() []Annotation {
 				namespace = ""
 				name = value
 			}
-			if !IsObjectName(name) || (found && !IsObjectName(namespace)) {
+			invalidNamespace := found && !IsObjectName(namespace)
+			if invalidNamespace || !IsObjectName(name) {
 				// do not quote the value: a user may have pasted the private key
 				return errors.New("the value names no Secret; write namespace/name")
 			}
-			into.peerTLS().SecretNamespace, into.peerTLS().Secret = namespace, name
+			into.peerTLS().SecretNamespace = namespace
+			into.peerTLS().Secret = name
 			return nil
 		},
 		NoEffectReason: requiresTLSBackend,
@@ -153,10 +157,13 @@ func IsObjectName(s string) bool {
 		return false
 	}
 	for i := range len(s) {
-		c := s[i]
-		alphanumeric := (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9')
-		// "-" and "." are allowed too, but not as the first or last character.
-		if !alphanumeric && (i == 0 || i == len(s)-1 || (c != '-' && c != '.')) {
+		switch c := s[i]; {
+		case c >= 'a' && c <= 'z', c >= '0' && c <= '9': // allowed anywhere
+		case c == '-' || c == '.':
+			if i == 0 || i == len(s)-1 {
+				return false
+			}
+		default:
 			return false
 		}
 	}

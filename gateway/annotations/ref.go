@@ -7,16 +7,18 @@ import (
 	"headgate/gateway/claim"
 )
 
-// ConfigMapValues documents a Reference to a ConfigMap.
+// ConfigMapValues is the manual's description of the allowed values, for any annotation that names a ConfigMap.
 const ConfigMapValues = "name or namespace/name of a ConfigMap in the namespace of the Ingress, or of one in sharedConfigMaps"
 
 // ParseRef reads "name" or "namespace/name". The error does not quote the value, which may be the content of a Secret.
 func ParseRef(value string) (claim.Ref, error) {
 	namespace, name, hasNamespace := strings.Cut(strings.TrimSpace(value), "/")
 	if !hasNamespace {
-		namespace, name = "", namespace
+		name = namespace // without a slash, Cut returns the whole value first
+		namespace = ""
 	}
-	if !IsObjectName(name) || hasNamespace && !IsObjectName(namespace) {
+	invalidNamespace := hasNamespace && !IsObjectName(namespace)
+	if invalidNamespace || !IsObjectName(name) {
 		return claim.Ref{}, errors.New("the value is not the name of an object; write name or namespace/name")
 	}
 	return claim.Ref{Namespace: namespace, Name: name}, nil

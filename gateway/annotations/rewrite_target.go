@@ -53,9 +53,13 @@ func rewriteTarget() Annotation {
 var (
 	// namedVariable matches a variable such as $host, but not a capture group such as $1.
 	namedVariable = regexp.MustCompile(`\$\{?[a-z]`)
-	// The text after the host must begin with "/", so that a crafted link cannot extend the hostname and redirect to another site.
-	urlWithVariables = regexp.MustCompile(
-		`^(https?|\$scheme)://([A-Za-z0-9.-]|\$(host|http_host|server_name)\b)+(:[0-9]+)?((/|\$(request_)?uri\b)[^ #]*)?$`)
+	// urlWithVariables matches a URL such as "$scheme://www.$host:8443$request_uri". The text after the host must begin with "/",
+	// so that a crafted link cannot extend the hostname and redirect to another site.
+	urlWithVariables = regexp.MustCompile(`^(https?|\$scheme)://` +
+		`([A-Za-z0-9.-]|\$(host|http_host|server_name)\b)+` + // the hostname
+		`(:[0-9]+)?` + // the port
+		`((/|\$(request_)?uri\b)[^ #]*)?$`) // the path, which begins with "/", $uri or $request_uri
+	// queryVariable matches the variables that contain the query. A parsed template has braces around every variable.
 	queryVariable = regexp.MustCompile(`\$\{(request_uri|args|query_string)\}`)
 )
 
@@ -63,7 +67,7 @@ var (
 // Unlike nginx, it is not appended if a variable in the URL already contains the query.
 func parseRewriteURL(value string, into *Values) error {
 	value, dropsQuery := strings.CutSuffix(value, "?")
-	location, err := model.ParseTemplate(value, model.Captures()...)
+	location, err := model.ParseTemplate(value, model.Captures()...) // also allows $1 to $9
 	switch {
 	case err != nil:
 		return err
@@ -81,7 +85,8 @@ func parseRewriteURL(value string, into *Values) error {
 // The host must not contain a capture group, because the client could then choose the host.
 func cutOrigin(value string) (origin, path string, err error) {
 	scheme, rest, found := strings.Cut(value, "://")
-	if !found || (scheme != "http" && scheme != "https") {
+	isHTTP := scheme == "http" || scheme == "https"
+	if !found || !isHTTP {
 		return "", value, nil
 	}
 	host, path, found := strings.Cut(rest, "/")

@@ -30,8 +30,9 @@ func parseSeconds(value string, low, high time.Duration) (time.Duration, error) 
 	if errors.Is(err, strconv.ErrSyntax) {
 		return 0, fmt.Errorf("%s is not a time; write a number of seconds, or a number with its unit such as \"500ms\"", problem.Quote(value))
 	}
-	if err != nil || d < low || d > high {
-		return 0, rangeError{value, "a time", units.FormatDuration(low), units.FormatDuration(high), err != nil || d > high}
+	tooLarge := err != nil || d > high // any remaining error is an overflow
+	if tooLarge || d < low {
+		return 0, rangeError{value: value, kind: "a time", low: units.FormatDuration(low), high: units.FormatDuration(high), tooLarge: tooLarge}
 	}
 	return d, nil
 }
@@ -49,7 +50,7 @@ func parseDuration(value string) (time.Duration, error) {
 	return d, nil
 }
 
-// TimeValues documents the values of Seconds.
+// TimeValues describes for the manual which values a parser made by Seconds accepts.
 func TimeValues(low, high time.Duration) string {
 	return fmt.Sprintf("a number of seconds, or one with its unit, from %s to %s", units.FormatDuration(low), units.FormatDuration(high))
 }

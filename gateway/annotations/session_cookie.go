@@ -151,7 +151,8 @@ func CheckCookieName(value string) error {
 	for i := range len(value) {
 		c := value[i]
 		letter := c|0x20 >= 'a' && c|0x20 <= 'z' // setting bit 0x20 turns an ASCII letter into lower case
-		if !letter && (c < '0' || c > '9') && !strings.ContainsRune("!#%&'*+-.^_`~", rune(c)) {
+		digit := c >= '0' && c <= '9'
+		if !letter && !digit && !strings.ContainsRune("!#%&'*+-.^_`~", rune(c)) {
 			return fmt.Errorf("%s holds %q; write letters, digits, \"-\" and \"_\"", problem.Quote(value), value[i:i+1])
 		}
 	}
@@ -167,7 +168,9 @@ func checkCookiePath(value string) error {
 		return fmt.Errorf("the path has %d bytes; write at most %d", len(value), maxCookiePathBytes)
 	}
 	for i := range len(value) {
-		if c := value[i]; c <= ' ' || c > '~' || c == ';' || c == ',' {
+		c := value[i]
+		visibleASCII := c > ' ' && c <= '~'
+		if !visibleASCII || c == ';' || c == ',' {
 			return fmt.Errorf("%s holds %q, which a cookie cannot; write it percent-encoded", problem.Quote(value), value[i:i+1])
 		}
 	}
@@ -188,7 +191,9 @@ func parseExactHostName(value string) (model.HostName, error) {
 
 // cookieAgeParser returns the Parse function for a cookie's lifetime. It accepts only whole seconds, because cookies have no finer unit.
 func cookieAgeParser(set func(*Values, time.Duration)) func(string, *Values) error {
-	return Number(1, int(maxCookieAge/time.Second), func(v *Values, n int) { set(v, time.Duration(n)*time.Second) })
+	const maxSeconds = int(maxCookieAge / time.Second)
+	setSeconds := func(v *Values, seconds int) { set(v, time.Duration(seconds)*time.Second) }
+	return Number(1, maxSeconds, setSeconds)
 }
 
 func cookieAgeValues() string { return "seconds, " + NumberValues(1, int(maxCookieAge/time.Second)) }

@@ -32,8 +32,8 @@ func ParsedBy[S, T any](parse func(string) (T, error), set func(*S, T)) func(str
 
 // CheckMatchText checks a text or pattern that a part of the request is compared with.
 func CheckMatchText(value string) error {
-	control := func(r rune) bool { return r < ' ' || r == 0x7f }
-	if value == "" || len(value) > MaxMatchBytes || !utf8.ValidString(value) || strings.ContainsFunc(value, control) {
+	validLength := value != "" && len(value) <= MaxMatchBytes
+	if !validLength || !utf8.ValidString(value) || strings.ContainsFunc(value, isControl) {
 		return fmt.Errorf("the value is invalid; write one line of 1 to %d bytes", MaxMatchBytes)
 	}
 	return nil
@@ -59,7 +59,7 @@ func Template[S any](pattern *regexp.Regexp, expected string, set func(*S, model
 		if !pattern.MatchString(value) {
 			return fmt.Errorf("%s is not valid; write %s", problem.Quote(redact.URL(value)), expected)
 		}
-		t, err := model.ParseTemplate(value, model.Captures()...)
+		t, err := model.ParseTemplate(value, model.Captures()...) // also allows the path's capture groups, $1 to $9
 		if err == nil {
 			set(into, t)
 		}

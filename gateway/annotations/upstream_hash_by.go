@@ -137,7 +137,8 @@ func cutVariable(s string) (model.HashPart, string, error) {
 	rest := ""
 	if braced, ok := strings.CutPrefix(s, "{"); ok {
 		var closed bool
-		if name, rest, closed = strings.Cut(braced, "}"); !closed {
+		name, rest, closed = strings.Cut(braced, "}")
+		if !closed {
 			return model.HashPart{}, "", fmt.Errorf("%s lacks the closing brace; write ${name}", problem.Quote("$"+s))
 		}
 		if strings.IndexFunc(name, endsVariableName) >= 0 {
@@ -185,5 +186,10 @@ func hashPart(name string) (model.HashPart, bool) {
 }
 
 func endsVariableName(r rune) bool {
-	return r != '_' && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z')
+	switch {
+	case r == '_', r >= '0' && r <= '9', r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z':
+		return false
+	default:
+		return true
+	}
 }

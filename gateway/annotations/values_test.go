@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// TestValidAndInvalidValues checks that each annotation accepts valid values, including the ends of its range,
-// and rejects invalid values with a helpful error.
+// TestValidAndInvalidValues checks that each annotation accepts valid values, including the ends of its range, and rejects invalid
+// values with a helpful error. For example, "17m": "16m" means that the error for 17m must mention the maximum, 16m.
 func TestValidAndInvalidValues(t *testing.T) {
 	known := map[string]annotations.Annotation{}
 	for _, a := range all.Annotations() {
@@ -245,14 +245,17 @@ func FuzzParseHashBy(f *testing.F) {
 				t.Errorf("%q: part %d is empty", s, i)
 			}
 			if p.Kind == model.HashLiteral {
-				if i > 0 && parts[i-1].Kind == model.HashLiteral || strings.ContainsAny(p.Name, "$\n") {
-					t.Errorf("%q: literal %q", s, p.Name)
+				if i > 0 && parts[i-1].Kind == model.HashLiteral {
+					t.Errorf("%q: the literal %q follows another literal", s, p.Name)
+				}
+				if strings.ContainsAny(p.Name, "$\n") {
+					t.Errorf("%q: the literal %q contains a dollar sign or a newline", s, p.Name)
 				}
 				continue
 			}
 			hasVariable = true
 			if strings.Trim(strings.ToLower(p.Name), "abcdefghijklmnopqrstuvwxyz0123456789_-") != "" {
-				t.Errorf("%q: name %q", s, p.Name)
+				t.Errorf("%q: the variable name %q has an invalid character", s, p.Name)
 			}
 		}
 		if !hasVariable {
@@ -273,8 +276,8 @@ func TestParseNextUpstream(t *testing.T) {
 			t.Errorf("%q: %b, %v, %v; want %b", in, got, nonIdempotent, err, want)
 		}
 	}
-	if on, nonIdempotent, err := annotations.ParseNextUpstream("non_idempotent error"); on != model.RetryError ||
-		!nonIdempotent || err != nil {
+	on, nonIdempotent, err := annotations.ParseNextUpstream("non_idempotent error")
+	if on != model.RetryError || !nonIdempotent || err != nil {
 		t.Errorf("non_idempotent: %b, %v, %v", on, nonIdempotent, err)
 	}
 	for in, hint := range map[string]string{
@@ -308,27 +311,28 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 		faults map[string]annotations.FaultKind
 		hint   string // a text that each fault's message must contain
 	}{
-		"busy buffers of the default": {set{"proxy-busy-buffers-size": "12k"}, nil, ""},
-		"busy buffers above all but one": {
+		"busy size with default buffers": {set{"proxy-busy-buffers-size": "12k"}, nil, ""},
+		// nginx requires one buffer to stay free, so the busy size is limited to the total size of the other buffers.
+		"busy size too large": {
 			set{"proxy-busy-buffers-size": "97k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid},
 			"from 32k to 96k",
 		},
-		"busy buffers below one": {set{"proxy-buffer-size": "8k", "proxy-busy-buffers-size": "4k"}, nil, ""},
-		"too much memory": {
+		"busy size smaller than one buffer": {set{"proxy-buffer-size": "8k", "proxy-busy-buffers-size": "4k"}, nil, ""},
+		"too many buffers": {
 			set{"proxy-buffer-size": "64k", "proxy-buffers-number": "257"},
 			map[string]annotations.FaultKind{"proxy-buffers-number": annotations.Defaulted}, "256",
 		},
-		"as much memory as there may be": {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "256"}, nil, ""},
+		"maximum number of buffers": {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "256"}, nil, ""},
 		"cookie without affinity": {
 			set{"session-cookie-name": "x"}, map[string]annotations.FaultKind{"session-cookie-name": annotations.NoEffect}, "affinity",
 		},
 		"cookie with affinity": {set{"session-cookie-name": "x", "affinity": "cookie"}, nil, ""},
-		"conditional none without none": {
+		"conditional-samesite-none without SameSite=None": {
 			set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "true"},
 			map[string]annotations.FaultKind{"session-cookie-conditional-samesite-none": annotations.NoEffect}, "None",
 		},
-		"conditional none off without none": {set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "false"}, nil, ""},
-		"http version of gRPC": {
+		"conditional-samesite-none is off": {set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "false"}, nil, ""},
+		"HTTP version for a gRPC backend": {
 			set{"backend-protocol": "GRPC", "proxy-http-version": "1.0"},
 			map[string]annotations.FaultKind{"proxy-http-version": annotations.NoEffect},
 			"HTTP",
@@ -343,7 +347,7 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 		},
 		"secret with TLS": {set{"backend-protocol": "GRPCS", "proxy-ssl-secret": "x", "proxy-ssl-name": "y"}, nil, ""},
 		// An invalid affinity falls back to the default, which is no affinity. So the cookie's name has no effect.
-		"cookie beside a broken affinity": {
+		"cookie with an invalid affinity": {
 			set{"session-cookie-name": "x", "affinity": "ip"},
 			map[string]annotations.FaultKind{"affinity": annotations.Defaulted, "session-cookie-name": annotations.NoEffect}, "cookie",
 		},
@@ -382,7 +386,7 @@ func TestServiceReader(t *testing.T) {
 		t.Errorf("values (-want +got):\n%s", diff)
 	}
 	if len(faults) != 1 || faults[0].Kind != annotations.Unknown || !strings.Contains(faults[0].Message, "the Service is served without it") {
-		t.Errorf("faults %+v", faults)
+		t.Errorf("faults %+v, want one about the unknown annotation", faults)
 	}
 }
 
@@ -393,13 +397,16 @@ func TestServiceAnnotationOnAnIngress(t *testing.T) {
 	if diff := cmp.Diff(annotations.Values{}, values); diff != "" {
 		t.Errorf("values (-want +got):\n%s", diff)
 	}
-	if len(faults) != 1 || faults[0].Name != "headgate.io/eject" || faults[0].Kind != annotations.NoEffect ||
-		!strings.Contains(faults[0].Message, "on the Service") {
-		t.Errorf("faults %+v", faults)
+	if len(faults) != 1 || faults[0].Name != "headgate.io/eject" {
+		t.Fatalf("faults %+v, want one about headgate.io/eject", faults)
+	}
+	if faults[0].Kind != annotations.NoEffect || !strings.Contains(faults[0].Message, "on the Service") {
+		t.Errorf("fault %+v, want NoEffect and the advice to annotate the Service", faults[0])
 	}
 	// If the administrator configures headgate.io as the prefix for Ingresses, the same names are valid Ingress annotations.
-	if _, faults := all.NewReader("headgate.io").
-		Read(map[string]string{"headgate.io/load-balance": "ewma", "headgate.io/deny-paths": "/a"}); len(faults) > 0 {
+	in = map[string]string{"headgate.io/load-balance": "ewma", "headgate.io/deny-paths": "/a"}
+	_, faults = all.NewReader("headgate.io").Read(in)
+	if len(faults) > 0 {
 		t.Errorf("under a prefix of Ingresses: %+v", faults)
 	}
 }
