@@ -37,7 +37,8 @@ type closedHost struct {
 // the requests that would bypass a check.
 func (st *Stage) CloseGaps(changedHosts []model.HostKey) {
 	state := &st.Gaps
-	if !state.Changed && len(changedHosts)+len(st.ChangedHosts) == 0 {
+	hostsChanged := len(changedHosts) > 0 || len(st.ChangedHosts) > 0
+	if !state.Changed && !hostsChanged {
 		return
 	}
 	state.Changed = false
@@ -50,9 +51,10 @@ func (st *Stage) CloseGaps(changedHosts []model.HostKey) {
 	for _, conflicts := range state.Conflicts {
 		for _, conflict := range conflicts {
 			_, suspect := state.Suspects[conflict.Winner]
-			// conflict.Withdrawn means that only a last good version holds the hostname. conflict.Verified names a listener in the conflict
-			// that requires client certificates.
-			if !suspect && !conflict.Withdrawn && conflict.Verified == "" && !st.hasOwnChecks(conflict.Loser) {
+			wonByLastGoodVersion := conflict.Withdrawn
+			involvesClientCertificates := conflict.Verified != ""
+			alwaysCheck := suspect || wonByLastGoodVersion || involvesClientCertificates
+			if !alwaysCheck && !st.hasOwnChecks(conflict.Loser) {
 				continue // The loser protects nothing. This is the common case during a migration.
 			}
 			hostsToCheck[conflict.Winner] = append(hostsToCheck[conflict.Winner], conflict)
@@ -113,10 +115,15 @@ func (st *Stage) widerHosts(key model.HostKey) (hosts []*model.Host) {
 	_, parent, _ := strings.Cut(string(name), ".")
 	for pattern := range model.ServerNamePatterns(string(name)) {
 		wider := urlmatch.HostOfServerName(pattern)
-		// Skip the host itself. The wildcard of an Ingress (which has no listener) matches exactly one label. So its only wider hosts are
-		// the catch-all and, unless it is a wildcard itself, the wildcard of its parent domain.
-		if wider == name || listener == "" && wider != model.AnyHost && (name.Wildcard() || string(wider) != "*."+parent) {
+		if wider == name {
 			continue
+		}
+		// The wildcard of an Ingress (which has no listener) matches exactly one label. So the only wider hosts of a.b.example.com are
+		// *.b.example.com and the catch-all, and a wildcard has only the catch-all.
+		if listener == "" && wider != model.AnyHost {
+			if name.Wildcard() || string(wider) != "*."+parent {
+				continue
+			}
 		}
 		if host := st.builtHost(model.HostKey{Name: wider, Listener: listener, Class: key.Class}); host != nil {
 			hosts = append(hosts, host)
@@ -133,7 +140,8 @@ func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
 	})
 	key := host.Key()
 	// List every host that the result depends on. Lost holds the protected paths of Ingresses that are not served.
-	next := &closedHost{inputs: append(st.widerHosts(key), host, st.ingressHost(key).Lost), conflicts: slices.Compact(conflicts), host: host}
+	inputs := append(st.widerHosts(key), host, st.ingressHost(key).Lost)
+	next := &closedHost{inputs: inputs, conflicts: slices.Compact(conflicts), host: host}
 	for _, conflict := range next.conflicts {
 		next.inputs = append(next.inputs, st.builtHost(conflict.Winner), st.builtHost(conflict.Loser))
 		next.inputs = append(next.inputs, st.widerHostsOfLoser(conflict)...)
@@ -145,13 +153,18 @@ func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
 		served := protection.RulesOf(key, host.Routes)
 		// The baseline is the access control that the configuration gives to every route.
 		baseline := protection.Baseline{Checks: st.CommonChecksIn(key.Class), Policies: st.Options.PoliciesOf(string(key.Class))}
-		found := protection.FindGaps(served, st.hiddenRules(host, served, next.conflicts), baseline, st.Options.Listeners)
+		hidden := st.hiddenRules(host, served, next.conflicts)
+		found := protection.FindGaps(served, hidden, baseline, st.Options.Listeners)
 		next.host = st.withClosings(host, found)
 		next.gaps = found.Gaps
 	}
-	// Put the result into the model if an earlier stage has rebuilt the host, or if the result differs from what the model has: the
-	// original host if it was not checked before, and otherwise the previous result.
-	if _, rebuilt := st.ChangedHosts[key]; rebuilt || last == nil && next.host != host || last != nil && last.host != next.host {
+	// Put the result into the model if an earlier stage has rebuilt the host, or if the model has a different result.
+	hostInModel := host
+	if last != nil {
+		hostInModel = last.host
+	}
+	_, rebuilt := st.ChangedHosts[key]
+	if rebuilt || next.host != hostInModel {
 		st.ChangedHosts[key] = next.host
 	}
 	st.closedHosts[key] = next
@@ -161,7 +174,8 @@ func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
 // hiddenRules lists all rules whose requests a host may be getting.
 func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflicts []core.HostConflict) (all []protection.Hidden) {
 	// 1. Protected paths of Ingresses that are not served, because an older Ingress has the same path or their regex is invalid.
-	lost := protection.RulesOf(host.Key(), cmp.Or(st.ingressHost(host.Key()).Lost, &model.Host{}).Routes)
+	lostPaths := cmp.Or(st.ingressHost(host.Key()).Lost, &model.Host{})
+	lost := protection.RulesOf(host.Key(), lostPaths.Routes)
 	for i := range lost { // Add each lost rule separately, because several may have the same path.
 		if lost[i].Match.Vague { // The regex is invalid.
 			all = append(all, protection.InvalidRegex(lost[i].Route))
@@ -173,10 +187,13 @@ func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflic
 	isWithdrawn := func(r protection.Rule) bool { return r.Withdrawn }
 	if slices.ContainsFunc(served, isWithdrawn) {
 		rules := slices.DeleteFunc(slices.Clone(served), isWithdrawn)
-		wider := st.widerHosts(host.Key())
-		// On a Gateway listener, a request falls through all wider hosts. With Ingresses, only one host is tried.
-		for ; len(wider) > 0 && (host.Listener != "" || len(rules) == 0); wider = wider[1:] {
-			for _, r := range slices.DeleteFunc(protection.RulesOf(wider[0].Key(), wider[0].Routes), isWithdrawn) {
+		for _, wider := range st.widerHosts(host.Key()) {
+			// On a Gateway listener, a request falls through all wider hosts. With Ingresses, only the first host with rules is tried.
+			if host.Listener == "" && len(rules) > 0 {
+				break
+			}
+			widerRules := protection.RulesOf(wider.Key(), wider.Routes)
+			for _, r := range slices.DeleteFunc(widerRules, isWithdrawn) {
 				r.Index = len(served) // Rank it behind all rules of this host.
 				rules = append(rules, r)
 			}
@@ -306,7 +323,7 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 		switch {
 		case g.Served.Withdrawn:
 			objects = objects[:1] // Only the invalid object is at fault.
-			message = message + " by a rule of its last good version; fix its other problems; until then they get 503"
+			message += " by a rule of its last good version; fix its other problems; until then they get 503"
 		case g.Why == protection.ByWithdrawnHost:
 			message += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
 		case g.Why == protection.ByWholeSegments:
@@ -319,7 +336,7 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 			message += " and checks nothing; write the access control there, or take the path or host out of it; until then they get 503"
 		default:
 			reason = problem.ProtectionNotInForce
-			message = message + ", so that check is not in force; write it there, or take the path or host out of it"
+			message += ", so that check is not in force; write it there, or take the path or host out of it"
 		}
 		for _, v := range objects {
 			gapProblem := v.Problem(v.Object.RulesField(), reason, message)

@@ -28,7 +28,8 @@ const maxWarnedRules = 16
 // hostNames tracks which object gets each hostname on the ports that Gateways share with Ingresses or with each other.
 //
 // By default, the proxy prefers Ingresses, and then the most specific listener. That could let a new object take a hostname from an
-// older route. In that case the hostname is reserved: a table in model.Port tells the proxy to use the older route's listener.
+// older route. For example, an HTTPRoute serves shop.example.com, and another team later creates an Ingress for the same hostname. In
+// that case the hostname is reserved: the table model.Port.Kept tells the proxy to use the older route's listener.
 type hostNames struct {
 	// These are the inputs of the last assignment. stale is set when the assignment is out of date.
 	gateways  *model.Gateways
@@ -67,8 +68,9 @@ func (st *Stage) UpdateListeners() {
 	// A slot is one address and port, with the listeners on it.
 	for _, s := range st.placement.Gateways.Slots.ServedByProxy() {
 		for _, l := range s.Listeners {
-			owner := st.Inputs.Entries[claim.Key{Kind: l.Owner.Kind, Key: snapshot.Key{Namespace: l.Owner.Namespace, Name: l.Owner.Name}}]
-			owners[l.ID] = listenerOwner{l.Owner, l.Field, cmp.Or(owner, l.Gateway).Parsed.Meta.Created, l.Gateway.Parsed.Meta.Key}
+			ownerKey := claim.Key{Kind: l.Owner.Kind, Key: snapshot.Key{Namespace: l.Owner.Namespace, Name: l.Owner.Name}}
+			owner := cmp.Or(st.Inputs.Entries[ownerKey], l.Gateway)
+			owners[l.ID] = listenerOwner{Object: l.Owner, field: l.Field, created: owner.Parsed.Meta.Created, gateway: l.Gateway.Parsed.Meta.Key}
 		}
 	}
 	names := &st.names
@@ -106,7 +108,8 @@ func (st *Stage) UpdateTLSRoutes(routes map[l4.RouteSlot]*core.Entry) {
 func (st *Stage) AssignHostNames(hostsToAssign []model.HostKey) {
 	names := &st.names
 	// Usually there is nothing to do: no port is contested, and no Ingress is an ACME solver (one that responds to a challenge).
-	if len(names.contested)+len(st.ingresses.SolverNames)+len(st.solverHosts) == 0 && !names.stale {
+	hasSolvers := len(st.ingresses.SolverNames) > 0 || len(st.solverHosts) > 0
+	if len(names.contested) == 0 && !hasSolvers && !names.stale {
 		return
 	}
 	hostsToAssign = slices.AppendSeq(hostsToAssign, maps.Keys(st.ChangedHosts))
@@ -118,7 +121,8 @@ func (st *Stage) AssignHostNames(hostsToAssign []model.HostKey) {
 		}
 	}
 	// The wildcard of an Ingress (which has no listener) can compete for any hostname of a route, so revisit them all.
-	if names.stale || slices.ContainsFunc(hostsToAssign, func(k model.HostKey) bool { return k.Listener == "" && isWildcard(k) }) {
+	isIngressWildcard := func(k model.HostKey) bool { return k.Listener == "" && isWildcard(k) }
+	if names.stale || slices.ContainsFunc(hostsToAssign, isIngressWildcard) {
 		hostsToAssign = slices.AppendSeq(hostsToAssign, maps.Keys(st.rules.Hosts))
 		for name := range names.reservations {
 			hostsToAssign = append(hostsToAssign, model.HostKey{Name: name})
@@ -174,14 +178,18 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 	ingress, ingressHostName := c.ingressOn(port)
 	if ingress != nil {
 		// An Ingress that only responds to ACME challenges does not compete. If no other is left, the listener already has the hostname.
-		if ingress = c.competingIngress(port, id, ingress); ingress == nil {
+		ingress = c.competingIngress(port, id, ingress)
+		if ingress == nil {
 			return
 		}
 	}
 	// The proxy does not know the hostnames of TLSRoutes. If their listener has no hostname either, and shares its port with a catch-all
 	// Ingress, the proxy would choose that Ingress. Such a hostname must therefore be reserved.
-	hasCatchAll := c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil
-	mustReserve = mustReserve || port.Shared && id == port.Listeners[model.AnyHost] && hasCatchAll && c.tlsRoute(id) != nil
+	sharesPortWithCatchAll := port.Shared && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil
+	listenerHasNoHostname := id == port.Listeners[model.AnyHost]
+	if sharesPortWithCatchAll && listenerHasNoHostname && c.tlsRoute(id) != nil {
+		mustReserve = true
+	}
 	if ingress == nil && !mustReserve {
 		return
 	}
@@ -190,7 +198,8 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 		return
 	}
 	// denialReason is set if a delegation policy denies the hostname to the Ingress.
-	switch denialReason := c.policies.WithheldFrom(ingress, route, c.name.On(id)); {
+	denialReason := c.policies.WithheldFrom(ingress, route, c.name.On(id))
+	switch {
 	case ingress != nil && denialReason == "" && !route.Meta.Created.Before(ingress.Meta.Created):
 		// The Ingress wins.
 		c.warnRoutes(port, id, ingress)
@@ -227,7 +236,10 @@ func (c *nameContest) winsByLastGoodVersion(oldest *versions.Version, conflict c
 	}
 	winner := c.oldestRemaining(conflict.Winner)
 	loser := c.oldestRemaining(conflict.Loser)
-	return loser != nil && (winner == nil || loser.Parsed.Meta.Created.Before(winner.Parsed.Meta.Created))
+	if loser == nil {
+		return false
+	}
+	return winner == nil || loser.Parsed.Meta.Created.Before(winner.Parsed.Meta.Created)
 }
 
 // oldestRemaining returns the oldest object of a host whose newest version still has that host, or nil.
@@ -295,21 +307,26 @@ func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID,
 		}
 		// This listener takes over if it has a route for the hostname that is older than the current winner. It does not if that route is
 		// from the winner's own namespace, or is also the oldest route on the winner's listener.
-		if route, loser := c.oldestRoute(id), owners[winner]; route != nil && route.Meta.Created.Before(winnerCreated) &&
-			route.Meta.Namespace != loser.Namespace && route != c.oldestRoute(winner) {
-			c.problems = append(c.problems, problem.Problem{
-				Object: loser.Object, Field: loser.field + ".hostname", Reason: problem.HostConflict,
-				Message: c.conflictMessage(route, port), Warning: true,
-			})
-			conflict := core.HostConflict{
-				Winner: c.name.On(id), Loser: c.name.On(winner), Verified: cmp.Or(c.listenerIfMutualTLS(id), c.listenerIfMutualTLS(winner)),
-			}
-			conflict.Withdrawn = c.winsByLastGoodVersion(route, conflict)
-			c.conflicts = append(c.conflicts, conflict)
-			winner = id
-			winnerCreated = route.Meta.Created
-			mustReserve = true
+		route := c.oldestRoute(id)
+		if route == nil || !route.Meta.Created.Before(winnerCreated) {
+			continue
 		}
+		currentOwner := owners[winner]
+		if route.Meta.Namespace == currentOwner.Namespace || route == c.oldestRoute(winner) {
+			continue
+		}
+		displaced := winner
+		c.problems = append(c.problems, problem.Problem{
+			Object: currentOwner.Object, Field: currentOwner.field + ".hostname", Reason: problem.HostConflict,
+			Message: c.conflictMessage(route, port), Warning: true,
+		})
+		mutualTLSListener := cmp.Or(c.listenerIfMutualTLS(id), c.listenerIfMutualTLS(displaced))
+		conflict := core.HostConflict{Winner: c.name.On(id), Loser: c.name.On(displaced), Verified: mutualTLSListener}
+		conflict.Withdrawn = c.winsByLastGoodVersion(route, conflict)
+		c.conflicts = append(c.conflicts, conflict)
+		winner = id
+		winnerCreated = route.Meta.Created
+		mustReserve = true
 	}
 	return winner, mustReserve
 }
@@ -322,14 +339,15 @@ func (c *nameContest) ingressOn(port *model.Port) (*versions.Version, model.Host
 	if _, parent, found := strings.Cut(string(name), "."); found && c.ingresses.Hosts[sharedHostKey(name)] == nil {
 		name = model.HostName("*." + parent)
 	}
-	switch in := &c.Inputs; {
-	case !port.Shared || c.ingresses.Hosts[sharedHostKey(name)] == nil:
+	key := sharedHostKey(name)
+	if !port.Shared || c.ingresses.Hosts[key] == nil {
 		return nil, ""
-	case len(in.ByHost[sharedHostKey(name)]) > 0:
-		return in.ByHost[sharedHostKey(name)][0].Served, name
-	default: // The host exists only as an alias.
-		return in.ByAlias[sharedHostKey(name)][0].Entry.Served, name
 	}
+	if oldestFirst := c.Inputs.ByHost[key]; len(oldestFirst) > 0 {
+		return oldestFirst[0].Served, name
+	}
+	// The host exists only as an alias.
+	return c.Inputs.ByAlias[key][0].Entry.Served, name
 }
 
 // tlsRoute returns the TLSRoute on the listener that names exactly this hostname, or nil.

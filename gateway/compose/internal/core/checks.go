@@ -26,7 +26,7 @@ func (st *State) ChecksOfObject(v *versions.Version) string {
 	}
 	checks = v.Meta.Namespace + "/" + checks // The same Secret name means different credentials in another namespace.
 	if st.hasOnlyBans(v) {
-		return protection.Entry(checks, claim.Bans)
+		return protection.Entry(checks, claim.Bans) // Mark the checks as weak, because they only deny some clients.
 	}
 	return checks
 }
@@ -35,24 +35,33 @@ func (st *State) ChecksOfObject(v *versions.Version) string {
 // checks that admit only selected clients.
 func (st *State) hasOnlyBans(v *versions.Version) bool {
 	common := st.commonAccessIn(v.Class).restrictions
-	// A ban is an IP deny-list (OnlyDenyList), or a rule that refuses some paths, methods or user agents (BanGuards). The object needs at
-	// least one, and must have no access control that cannot be enforced (Withheld).
-	if v.Withheld != "" || !v.OnlyDenyList && v.BanGuards == "" {
+	// A ban is an IP deny-list, or a rule that refuses some paths, methods or user agents (BanGuards).
+	hasBan := v.OnlyDenyList || v.BanGuards != ""
+	hasUnenforceableCheck := v.Withheld != ""
+	if !hasBan || hasUnenforceableCheck {
 		return false
 	}
-	// Apart from its bans, it may have only the global IP list and the global checks. BanGuards is a substring of Guards, the fingerprint
-	// of all its checks other than the IP list.
-	hasAllowList := v.Clients != nil && !v.OnlyDenyList && (common.Clients == nil || v.Clients.ID != common.Clients.ID)
+	// The object may have no IP allow-list other than the global one.
+	if v.Clients != nil && !v.OnlyDenyList {
+		if common.Clients == nil || v.Clients.ID != common.Clients.ID {
+			return false
+		}
+	}
+	// Guards joins the fingerprints of all its checks other than the IP list. Without the bans, only the global checks may be left.
 	otherChecks := strings.Replace(v.Guards, v.BanGuards, "", 1)
-	return !hasAllowList && (otherChecks == "" || otherChecks == common.Guards || v.Guards == common.Guards)
+	return otherChecks == "" || otherChecks == common.Guards || v.Guards == common.Guards
 }
 
-// fingerprintChecks hashes an object's access checks (guards), its access control that cannot be enforced (withheld), and its IP list.
-func fingerprintChecks(guards, withheld string, clients *model.IPAllowList) string {
-	if guards+withheld == "" && clients == nil {
+// fingerprintChecks hashes all access control of an object. It returns "" if there is none.
+func fingerprintChecks(checks, unenforceableChecks string, ipList *model.IPAllowList) string {
+	if checks == "" && unenforceableChecks == "" && ipList == nil {
 		return ""
 	}
-	return HashOfTexts(guards, withheld, string(cmp.Or(clients, &model.IPAllowList{}).ID))
+	ipListID := ""
+	if ipList != nil {
+		ipListID = string(ipList.ID)
+	}
+	return HashOfTexts(checks, unenforceableChecks, ipListID)
 }
 
 // ChecksOfPath returns the string for all checks of a path (model.Route.Checks). Policies are identified by their full names, so they
@@ -61,18 +70,20 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 	return p.Filters.AttachedPolicies().Guards + st.checksWithoutPolicies(e, p)
 }
 
-// checksWithoutPolicies returns the checks of a path that do not come from policies. Derived is false for an Ingress, whose checks
-// apply to the whole object, and true for a Gateway API route, where each rule has its own.
+// checksWithoutPolicies returns the checks of a path that do not come from policies. The checks of an Ingress apply to the whole
+// object, whereas each rule of a Gateway API route has its own.
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
-	// Combine the fingerprint of the rule's own checks (Guards) with the description of any checks that cannot be enforced.
-	ruleChecks := p.Guards + p.Filters.UnenforceableReason
-	switch {
-	// An Ingress path gets the checks of its object if the path is invalid, has access control, or is subject to an IP list.
-	case !e.Served.Derived && (p.Broken != "" || e.Served.ProtectsItself(p) || e.Clients != nil):
-		return e.Checks
-	case !e.Served.Derived:
+	isIngress := !e.Served.Derived
+	if isIngress {
+		// The path gets the checks of its Ingress if it is invalid, has access control, or is subject to an IP list.
+		if p.Broken != "" || e.Served.ProtectsItself(p) || e.Clients != nil {
+			return e.Checks
+		}
 		return ""
-	case ruleChecks == "": // A rule without checks of its own has only the global ones.
+	}
+	// Combine the fingerprint of the rule's own checks with the description of any checks that cannot be enforced.
+	ruleChecks := p.Guards + p.Filters.UnenforceableReason
+	if ruleChecks == "" { // The rule has only the global checks.
 		return st.CommonChecks
 	}
 	return e.Served.Meta.Namespace + "/" + ruleChecks
@@ -133,7 +144,7 @@ type TrustedHeader struct {
 	IdentityHeader
 }
 
-// CountTrusted records which identity headers an object sends to which Services, replacing its previous entries in Inputs.Trusted.
+// CountTrusted records which identity headers an object sends to which Services, replacing its previous entries in Inputs.TrustedHeaders.
 func (in *Inputs) CountTrusted(e *Entry, headers map[TrustedHeader]struct{}) {
 	for t := range headers {
 		if in.Trusted[t.Service] == nil {

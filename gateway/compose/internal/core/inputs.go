@@ -13,7 +13,11 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Inputs holds the newest snapshot of the Kubernetes objects, indexes into it, and the "dirty" sets that say what must be rebuilt.
+// Inputs holds the newest snapshot of the Kubernetes objects, indexes into it, and the "dirty" sets that say what must be rebuilt. For
+// example, editing an Ingress for shop.example.com puts that host into DirtyHosts, so that unrelated hosts need no rebuild.
+//
+// An Entry has two versions of one object. Parsed is the version in the snapshot. Served is the version in effect, which is the last
+// good version if that replaces an invalid edit.
 type Inputs struct {
 	Last           *snapshot.Snapshot   // the snapshot that was read most recently
 	Entries        map[claim.Key]*Entry // the Ingresses, routes, Gateways and load balancers
@@ -49,7 +53,7 @@ type Inputs struct {
 	// Foreign holds the policies and filters of other gateway products.
 	Foreign *foreign.Objects
 
-	// WithPatterns holds the objects with regexes. ServingLastGood holds the objects of which an older version is served.
+	// WithRegexes holds the objects that contain a regex. ServingLastGood holds the objects of which an older version is served.
 	WithPatterns, ServingLastGood map[*Entry]struct{}
 	// WithStreams holds the objects that have TCP or UDP streams or request addresses, even if they belong to another controller.
 	WithStreams  map[*Entry]struct{}
@@ -145,12 +149,13 @@ func (in *Inputs) Forget(e *Entry) {
 	delete(in.ServingLastGood, e)
 }
 
-// Classify updates ServingLastGood and WithPatterns after the served version of an object has been chosen.
+// UpdateVersionIndexes updates ServingLastGood and WithRegexes after the served version of an object has been chosen.
 func (in *Inputs) Classify(e *Entry) {
 	// AsWritten returns the version as it was before its policies were attached.
 	servesLastGood := e.Served != nil && e.Served.AsWritten() != e.Parsed
 	collection.Mark(in.ServingLastGood, e, servesLastGood)
-	collection.Mark(in.WithPatterns, e, e.Parsed.HasPatterns() || (servesLastGood && e.Served.HasPatterns()))
+	lastGoodHasRegexes := servesLastGood && e.Served.HasPatterns()
+	collection.Mark(in.WithPatterns, e, e.Parsed.HasPatterns() || lastGoodHasRegexes)
 }
 
 // ReplaceEndpointSlice replaces one version of an EndpointSlice by another, in the index of its cluster. Either may be nil.
@@ -267,7 +272,7 @@ func newInputs() Inputs {
 	}
 }
 
-// AliasClaim is an Ingress's request for an additional hostname. Of is the host that the alias stands for.
+// AliasClaim is an Ingress's request for an additional hostname, such as www.example.com for the original host example.com.
 type AliasClaim struct {
 	claim.Alias
 	Entry *Entry

@@ -55,8 +55,11 @@ func (st *Stage) recordSolvers(key model.HostKey) {
 	hasSolver := func(e *core.Entry) bool {
 		return slices.ContainsFunc(e.Served.Host(key).Paths, urlmatch.IsSolver)
 	}
-	if name := key.Name; key.Class == "" { // Only hosts on the shared addresses can overlap with Gateways.
-		// HTTP-01 challenges exist only for exact hostnames, so ignore wildcards and the catch-all host.
-		collection.Mark(st.SolverNames, name, name != model.AnyHost && !name.Wildcard() && slices.ContainsFunc(st.Inputs.ByHost[key], hasSolver))
+	if key.Class != "" { // The host is on the dedicated addresses of an Ingress class, where it cannot overlap with a Gateway.
+		return
 	}
+	// HTTP-01 challenges exist only for exact hostnames, so ignore wildcards and the catch-all host.
+	isExactName := key.Name != model.AnyHost && !key.Name.Wildcard()
+	hostHasSolver := isExactName && slices.ContainsFunc(st.Inputs.ByHost[key], hasSolver)
+	collection.Mark(st.SolverNames, key.Name, hostHasSolver) // adds the name to the set, or removes it
 }

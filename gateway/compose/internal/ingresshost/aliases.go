@@ -25,27 +25,31 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 	var problems []problem.Problem
 	var conflicts []core.HostConflict
 	for _, alias := range st.Inputs.ByAlias[key] {
-		why := ""
+		if alias.Entry.Closed == core.NoRoomInState { // The Ingress exceeds its memory quota, which is reported elsewhere.
+			continue
+		}
+		why := "" // the reason for refusing the alias
 		switch {
-		case alias.Entry.Closed == core.NoRoomInState: // The Ingress exceeds its memory quota, which is reported elsewhere.
 		case key.Name == st.Options.Dashboard.Host && st.Options.Dashboard.Excludes(alias.Entry.Served):
 			why = "it is reserved for the dashboard of the gateway; write another name"
 		case len(ingressesWithRule) > 0:
 			why = fmt.Sprintf("%s has a rule for it; remove one of the two", ingressesWithRule[0].Served.Key())
 		case winner == nil:
-			if why = st.WhyAliasRefused(alias); why == "" {
+			why = st.WhyAliasRefused(alias)
+			if why == "" {
 				winner = &alias
 			}
-		// A younger request is no conflict if it means the same as the winner: the same original host (Of), and the same kind of alias.
+		// A younger request is no conflict if it means the same as the winner: the same original host, and the same kind of alias.
 		case winner.Of != alias.Of || winner.Redirect != alias.Redirect:
 			why = fmt.Sprintf("the older %s uses it for host %q; remove one of the two", winner.Entry.Served.Key(), winner.Of.Name)
 		}
-		if why != "" {
-			problems = append(problems, aliasConflict(alias, why))
+		if why == "" {
+			continue
 		}
+		problems = append(problems, aliasConflict(alias, why))
 		// If an Ingress with access checks loses its alias, the winner must be checked for bypassing them. That is unnecessary if the alias
 		// only redirects, or if the newest version of the Ingress has withdrawn it.
-		if why != "" && !alias.Redirect && !alias.Withdrawn && alias.Entry.Checks != "" {
+		if !alias.Redirect && !alias.Withdrawn && alias.Entry.Checks != "" {
 			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: alias.Of, By: alias.Entry.Served.Key()})
 		}
 	}
@@ -77,7 +81,8 @@ func (st *Stage) WhyAliasRefused(a core.AliasClaim) string {
 	var bytesOfOtherIngresses int64
 	for _, e := range entries {
 		if e != a.Entry {
-			bytesOfOtherIngresses += core.HostSize(e.Served, e.Served.Host(a.Of)).Served - core.EmptyHostBytes
+			hostBytes := core.HostSize(e.Served, e.Served.Host(a.Of)).Served
+			bytesOfOtherIngresses += hostBytes - core.EmptyHostBytes
 		}
 	}
 	if bytesOfOtherIngresses > core.AliasAllowance {

@@ -32,7 +32,10 @@ func (h *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 		}
 		if rootOwner == nil {
 			winner = e
-		} else if winner == nil || !reflect.DeepEqual(winner.Served.Root.Filters, e.Served.Root.Filters) {
+			continue
+		}
+		sameAsWinner := winner != nil && reflect.DeepEqual(winner.Served.Root.Filters, e.Served.Root.Filters)
+		if !sameAsWinner {
 			setting := e.Served.Object.Setting("app-root")
 			h.Problems = append(h.Problems, e.Served.Warning(setting.Field, problem.PathConflict, fmt.Sprintf(
 				"%s is ignored: \"/\" of host %q belongs to the older %s; set it there", setting.Title, h.Name, rootOwner.Served.Key())))
@@ -46,16 +49,20 @@ func (h *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	if slices.ContainsFunc(candidates, h.protectsOnlyRoot) {
 		root.Path = markAsHidingChecks(*root.Path)
 	}
-	// The redirect replaces any Exact path "/". byElement is standard Kubernetes matching, as opposed to matching by regex.
-	candidates = slices.DeleteFunc(candidates, func(c candidate) bool { return c.matching == byElement && c.Path.Exact && c.Value == "/" })
+	// The redirect replaces any Exact path "/".
+	candidates = slices.DeleteFunc(candidates, isExactRootCandidate)
 	return slices.Insert(candidates, 0, root)
+}
+
+// isExactRootCandidate reports whether c is the Exact path "/", and is matched in the standard Kubernetes way rather than as a regex.
+func isExactRootCandidate(c candidate) bool {
+	return c.matching == byElement && c.Path.Exact && c.Value == "/"
 }
 
 // protectsOnlyRoot reports whether a path has its own access control and matches only "/", so that the redirect hides it completely.
 func (h *ingressBuild) protectsOnlyRoot(c candidate) bool {
-	// Such a path is either the Exact path "/" or the regex "/$".
-	onlyRoot := c.matching == byElement && c.Path.Exact && c.Value == "/" || c.Path.Regex && strings.TrimPrefix(c.Value, "^") == "/$"
-	if !onlyRoot {
+	isRootOnlyRegex := c.Path.Regex && strings.TrimPrefix(c.Value, "^") == "/$"
+	if !isExactRootCandidate(c) && !isRootOnlyRegex {
 		return false
 	}
 	checks := h.ChecksOfPath(c.Entry, c.Path)
@@ -79,7 +86,11 @@ func olderOwnerOfRoot(candidates []candidate, e *core.Entry) *core.Entry {
 	appRoot.add(e)
 	for i := range candidates {
 		c := &candidates[i]
-		if !appRoot.appliesTo(c.Entry) && (c.Value == "/" || c.Path.Regex && urlmatch.LiteralPrefix(c.Value) == "/") {
+		if appRoot.appliesTo(c.Entry) {
+			continue
+		}
+		regexMayMatchRoot := c.Path.Regex && urlmatch.LiteralPrefix(c.Value) == "/"
+		if c.Value == "/" || regexMayMatchRoot {
 			return c.Entry
 		}
 	}

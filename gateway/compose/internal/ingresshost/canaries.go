@@ -34,6 +34,7 @@ type canaryKey struct {
 	exact, fallback bool // fallback is set for the default backend of the Ingress.
 }
 
+// canaryKey returns the key of a candidate, which is one path of one Ingress on the host. A prefix's trailing slash is ignored.
 func (c *candidate) canaryKey() canaryKey {
 	key := canaryKey{c.Version.Meta.Namespace, c.Path.Value, c.Path.Exact, c.Path.IsFallback()}
 	if !key.exact {
@@ -45,9 +46,9 @@ func (c *candidate) canaryKey() canaryKey {
 // isPublic reports whether the path's Ingress admits unknown clients: it has no access control, or only rate limits and deny-lists.
 func (c *candidate) isPublic() bool {
 	hasAllowList := c.Entry.Clients != nil && !c.Version.OnlyDenyList
-	// Guards stands for the checks from annotations, and PolicyGuards for those from policies. Selects is the strength of a check that
-	// admits only known clients.
-	return c.Version.Guards == "" && !hasAllowList && protection.StrengthOf(c.Version.PolicyGuards) < claim.Selects
+	hasAnnotationChecks := c.Version.Guards != ""
+	policyAdmitsOnlyKnownClients := protection.StrengthOf(c.Version.PolicyGuards) >= claim.Selects
+	return !hasAnnotationChecks && !hasAllowList && !policyAdmitsOnlyKnownClients
 }
 
 // matchCanaries indexes the host's canaries by path, and reports the canaries that match none of the served paths.
@@ -74,14 +75,16 @@ func (h *ingressBuild) matchCanaries(served []candidate) {
 
 func (h *ingressBuild) indexCanary(c candidate) {
 	key := c.canaryKey()
-	switch list := h.canaries[key]; {
-	case len(list) > 0 && list[len(list)-1].Entry == c.Entry: // The same Ingress lists the path twice.
-	case len(list) == maxCanaries:
-		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths,
-			fmt.Sprintf("the path has %d older canaries, so this one gets no requests; remove some", maxCanaries)).WithEffect(problem.LeftOut))
-	default:
-		h.canaries[key] = append(list, c)
+	list := h.canaries[key]
+	if len(list) > 0 && list[len(list)-1].Entry == c.Entry { // The same Ingress lists the path twice.
+		return
 	}
+	if len(list) == maxCanaries {
+		message := fmt.Sprintf("the path has %d older canaries, so this one gets no requests; remove some", maxCanaries)
+		h.Problems = append(h.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths, message).WithEffect(problem.LeftOut))
+		return
+	}
+	h.canaries[key] = append(list, c)
 }
 
 // reportUnmatchedCanaries reports each canary that has no main path.
@@ -153,9 +156,14 @@ func (h *ingressBuild) buildCanary(c, main *candidate, r *model.Route) (canary.C
 		return canary.Canary{}, false
 	}
 	service, port := h.canaryService(c)
+	if service == nil {
+		return canary.Canary{}, false
+	}
 	// If the Service leads into another namespace, the route must strip the identity headers that the backend trusts. Leave the canary
 	// out if that is not possible.
-	if service == nil || h.Withhold(&c.ClaimedPath, r, h.FindForgeableHeaders(r, service.Key)) != "" {
+	forgeableHeaders := h.FindForgeableHeaders(r, service.Key)
+	whyNotStripped := h.Withhold(&c.ClaimedPath, r, forgeableHeaders)
+	if whyNotStripped != "" {
 		return canary.Canary{}, false
 	}
 	// Choose how the canary's endpoints are balanced. A sticky cookie is limited to the main path, unless that path is a regex.
@@ -206,7 +214,8 @@ func (h *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) {
 // identifies the canary, so that a session stays with it.
 func canaryBalancing(c, main *candidate) *claim.Balancing {
 	b := *cmp.Or(c.Path.Settings.Balancing, &claim.Balancing{})
-	if inherited := main.Path.Settings.Balancing; sessionName(inherited) != "" && !c.Version.Canary.IgnoreSessions {
+	inherited := main.Path.Settings.Balancing
+	if sessionName(inherited) != "" && !c.Version.Canary.IgnoreSessions {
 		b.Affinity = true
 		b.Cookie = inherited.Cookie
 	}
@@ -216,7 +225,7 @@ func canaryBalancing(c, main *candidate) *claim.Balancing {
 	return &b
 }
 
-// sessionName is the name of the sticky cookie, or "" if there is none.
+// stickyCookieName returns "" if sticky sessions are off.
 func sessionName(b *claim.Balancing) string {
 	if b == nil || !b.Affinity {
 		return ""

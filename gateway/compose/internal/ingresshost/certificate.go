@@ -35,11 +35,11 @@ func (h *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	var winner tlsClaim
 	for _, e := range h.entries {
 		c, ok := h.findTLSSection(e.Served)
-		if ok {
-			h.tls.add(e)
+		if !ok {
+			continue
 		}
+		h.tls.add(e)
 		switch {
-		case !ok:
 		case winner.version == nil:
 			winner = c
 		case c.appliesExplicitly && c.secret() != winner.secret():
@@ -51,7 +51,8 @@ func (h *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	if winner.version == nil {
 		return h.borrowCertificate() // Try the TLS settings of a matching wildcard host, as ingress-nginx does.
 	}
-	if oldest := h.entries[0]; winner.section.Secret != "" && h.reliesOnDefault(oldest, winner) {
+	oldest := h.entries[0]
+	if winner.section.Secret != "" && h.reliesOnDefault(oldest, winner) {
 		h.Problems = append(h.Problems, winner.version.Warning(winner.version.Object.TLSFields(winner.section.Index).Whole,
 			problem.HostConflict, fmt.Sprintf(
 				"%s is older and serves host %q with the default certificate, which is valid for it, so Secret %s is not used; "+
@@ -83,7 +84,13 @@ func (st *Stage) defaultCovers(key model.HostKey) bool {
 // catch-all host gets the header too, although its hostnames are unknown. That is safe, because clients ignore the header if the
 // certificate is not valid (RFC 6797 section 8.1).
 func (st *Stage) defaultEnablesHSTS(host *model.Host) bool {
-	return host.Certificate == "" && (st.defaultCovers(host.Key()) || host.Name == model.AnyHost && st.defaultCertificates[host.Class] != nil)
+	if host.Certificate != "" {
+		return false
+	}
+	if st.defaultCovers(host.Key()) {
+		return true
+	}
+	return host.Name == model.AnyHost && st.defaultCertificates[host.Class] != nil
 }
 
 // warnOfCatchAllSecrets warns the Ingresses that try to set a certificate for a rule without a hostname. Only the administrator may
@@ -114,27 +121,30 @@ func (c tlsClaim) secret() snapshot.Key {
 // entry whose certificate is valid for it (as in ingress-nginx), an entry without hosts, or an entry with a matching wildcard.
 func (h *ingressBuild) findTLSSection(v *versions.Version) (tlsClaim, bool) {
 	if section := v.Listener.TLSForHost(h.Name); section != nil {
-		return tlsClaim{v, section, true}, true
+		return tlsClaim{version: v, section: section, appliesExplicitly: true}, true
 	}
-	for i := range v.Listener.TLS[:min(len(v.Listener.TLS), maxSectionsTried)] {
-		if c := (tlsClaim{v, &v.Listener.TLS[i], len(v.Listener.TLS[i].Hosts) == 0}); h.hasCertificateForHost(c) {
+	for i := range min(len(v.Listener.TLS), maxSectionsTried) {
+		section := &v.Listener.TLS[i]
+		c := tlsClaim{version: v, section: section, appliesExplicitly: len(section.Hosts) == 0}
+		if h.hasCertificateForHost(c) {
 			return c, true
 		}
 	}
 	// UnmatchedTLS holds the entries that list only hosts for which the Ingress has no rule.
-	for i := range v.Listener.UnmatchedTLS[:min(len(v.Listener.UnmatchedTLS), maxSectionsTried)] {
-		if c := (tlsClaim{v, &v.Listener.UnmatchedTLS[i], false}); h.hasCertificateForHost(c) {
+	for i := range min(len(v.Listener.UnmatchedTLS), maxSectionsTried) {
+		c := tlsClaim{version: v, section: &v.Listener.UnmatchedTLS[i]}
+		if h.hasCertificateForHost(c) {
 			return c, true
 		}
 	}
 	for i := range v.Listener.TLS {
 		if len(v.Listener.TLS[i].Hosts) == 0 {
-			return tlsClaim{v, &v.Listener.TLS[i], true}, true
+			return tlsClaim{version: v, section: &v.Listener.TLS[i], appliesExplicitly: true}, true
 		}
 	}
 	if wildcard, found := urlmatch.WildcardOf(h.Name); found {
 		if section := v.Listener.TLSForHost(wildcard); section != nil {
-			return tlsClaim{v, section, false}, true
+			return tlsClaim{version: v, section: section}, true
 		}
 	}
 	return tlsClaim{}, false
