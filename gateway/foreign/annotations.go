@@ -32,11 +32,16 @@ func (r *Reader) Read(object claim.Key, objectAnnotations map[string]string) []F
 	var findings []Finding
 	for name, value := range objectAnnotations {
 		f, found := r.classify(object.Kind, name, value)
-		if found && (object.Kind != "Ingress" || !r.hasEnforcedEquivalent(name, objectAnnotations)) {
-			f.On, f.Field = object, annotations.Field(name)
-			f.Annotation, f.Value = name, value
-			findings = append(findings, f)
+		if !found {
+			continue
 		}
+		if object.Kind == "Ingress" && r.hasEnforcedEquivalent(name, objectAnnotations) {
+			continue
+		}
+		f.On = object
+		f.Field = annotations.Field(name)
+		f.Annotation, f.Value = name, value
+		findings = append(findings, f)
 	}
 	return sortFindings(findings)
 }
@@ -84,19 +89,22 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		product := &r.products[i]
 		// The table of products lists ingress-nginx's annotations under their standard prefix, so translate a custom prefix.
 		canonicalName := name
-		shortName, implemented := strings.CutPrefix(name, r.prefix)
-		if implemented = implemented && product.Name == snapshot.IngressNginx; implemented {
+		shortName, hasOwnPrefix := strings.CutPrefix(name, r.prefix)
+		implemented := hasOwnPrefix && product.Name == snapshot.IngressNginx
+		if implemented {
 			canonicalName = product.Prefixes[0] + shortName
 		}
-		// A product has three lists. Snippets contain raw nginx configuration, Warnings limit exposure without checking clients
-		// (for example with a private load balancer), and Annotations restrict access.
-		isSnippet := product.Has(product.Snippets, canonicalName)
-		limitsExposure := product.Has(product.Warnings, canonicalName)
-		if !isSnippet && !limitsExposure && !product.Has(product.Annotations, canonicalName) {
+		isSnippet := product.Has(product.Snippets, canonicalName)          // raw nginx configuration
+		limitsExposure := product.Has(product.Warnings, canonicalName)     // for example, a private load balancer
+		restrictsAccess := product.Has(product.Annotations, canonicalName) // for example, a login
+		if !isSnippet && !limitsExposure && !restrictsAccess {
 			continue
 		}
-		// There is nothing to report if headgate enforces the annotation, or if its value restricts nothing.
-		if implemented && kind == "Ingress" || allowsEveryone(name, value) || limitsExposure && isPublic(value) {
+		enforced := implemented && kind == "Ingress"
+		if enforced || allowsEveryone(name, value) {
+			break
+		}
+		if limitsExposure && isPublic(value) {
 			break
 		}
 		f := Finding{Description: describeAnnotation(name, product.Name)}
@@ -116,7 +124,8 @@ func (r *Reader) hasEnforcedEquivalent(name string, objectAnnotations map[string
 	_, shortName, _ := strings.Cut(name, "/")
 	// Products have different names for an IP allow-list. Compare with headgate's current name, or else with its older name.
 	if isAllowlist(shortName) {
-		if shortName = "allowlist-source-range"; objectAnnotations[r.prefix+shortName] == "" {
+		shortName = "allowlist-source-range"
+		if objectAnnotations[r.prefix+shortName] == "" {
 			shortName = "whitelist-source-range"
 		}
 	}
@@ -146,9 +155,9 @@ func allowsEveryone(name, value string) bool {
 	case strings.HasSuffix(name, "/auth-type"):
 		return strings.EqualFold(value, "none")
 	}
-	// The remaining case is a boolean switch, recognized by its name, that is set to false.
-	return (strings.Contains(name, "/enable-") || strings.HasSuffix(name, "-enable") || strings.HasSuffix(name, "_user")) &&
-		strings.EqualFold(value, "false")
+	// A boolean switch is recognized by its name. The suffix "_user" is for Pomerium's allow_any_authenticated_user.
+	isSwitch := strings.Contains(name, "/enable-") || strings.HasSuffix(name, "-enable") || strings.HasSuffix(name, "_user")
+	return isSwitch && strings.EqualFold(value, "false")
 }
 
 // isPublic reports whether a value selects a public load balancer, or a Traefik entry point that is usually public, such as "web".
@@ -170,5 +179,9 @@ func asSnippet(name, value string) snippet.Ingress {
 // snippetRestrictsAccess reports whether nginx snippets restrict access, or contain something that would make the route fail closed.
 func snippetRestrictsAccess(in snippet.Ingress) bool {
 	result := new(snippet.Translator).Translate(in)
-	return result != nil && (result.Rules.Restricts || slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.Closes }))
+	if result == nil {
+		return false
+	}
+	failsClosed := slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.Closes })
+	return result.Rules.Restricts || failsClosed
 }

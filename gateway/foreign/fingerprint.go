@@ -115,7 +115,11 @@ func (o *Objects) Update(s *snapshot.Snapshot) (next *Objects, changed bool) {
 // The fingerprint of a middleware chain is a dot-separated list with one hash for the chain and one for each member. That lets Verify
 // reject a changed member but accept a deleted member. Members are deleted when the old product is uninstalled.
 func (o *Objects) Fingerprint(object string) string {
-	return cmp.Or(strings.Join(o.fingerprintParts(claim.ParseTarget(object).Object), "."), Unchecked)
+	parts := o.fingerprintParts(claim.ParseTarget(object).Object)
+	if len(parts) == 0 {
+		return Unchecked
+	}
+	return strings.Join(parts, ".")
 }
 
 // AnnotationFingerprint returns the fingerprint of an annotation. It includes the namespace, because the value may name a Secret, and
@@ -194,8 +198,9 @@ func (o *Objects) verifyObject(replaced claim.Replaced) string {
 	}
 	parts := o.fingerprintParts(replaced.Object)
 	confirmed := strings.Split(replaced.Fingerprint, ".")
+	memberCount := len(parts) - 1 // the first part is the hash of the chain itself
 	switch {
-	case len(parts) > maxChainMembers+1 && replaced.Object.Kind != snapshot.KindIngressRoute:
+	case memberCount > maxChainMembers && replaced.Object.Kind != snapshot.KindIngressRoute:
 		return fmt.Sprintf("%s has more than %d members; write fingerprint: %s for it in headgate.yaml", name, maxChainMembers, Unchecked)
 	case replaced.Fingerprint == "":
 		return fmt.Sprintf("the replacement of %s is not confirmed; write fingerprint: %s for it in headgate.yaml",
@@ -215,8 +220,9 @@ func (o *Objects) whyUnreadable(object claim.Key) string {
 		if !strings.HasPrefix(u.Kind, object.Kind+".") {
 			continue
 		}
-		// A denial by RBAC always counts. Another failure counts only if no earlier version of the object is known.
-		if u.Cause == snapshot.Forbidden || u.Cause == snapshot.Failed && o.byKey[object] == nil {
+		deniedByRBAC := u.Cause == snapshot.Forbidden
+		failedWithNoKnownVersion := u.Cause == snapshot.Failed && o.byKey[object] == nil
+		if deniedByRBAC || failedWithNoKnownVersion {
 			return u.Message
 		}
 	}

@@ -15,8 +15,10 @@ import (
 	"headgate/internal/sorted"
 )
 
-// `headgate migrate` converts objects of the old gateway ("originals") into routes for headgate ("copies").
-// It puts these annotations on each copy, so that headgate can detect later changes to the access rules of the originals.
+// `headgate migrate` converts objects of the old gateway ("originals") into routes for headgate ("copies"). This file detects later
+// changes to the access rules of the originals. For example, a Traefik Ingress is converted to an HTTPRoute, and its author then adds
+// a login to the Ingress. The HTTPRoute has no login, so it must reject all requests (fail closed).
+// The migration links each copy to its originals with these annotations.
 const (
 	// FromAnnotation names the original, as in "Ingress shop/wiki".
 	FromAnnotation = "migrate.headgate.io/from"
@@ -53,8 +55,11 @@ type unservedCheck struct {
 
 // HasSameEffect reports whether FailClosedRefs returns the same results for e and other.
 func (e Edits) HasSameEffect(other Edits) bool {
-	return maps.Equal(e.outdated, other.outdated) && reflect.DeepEqual(e.unserved, other.unserved) &&
-		(len(e.unserved) == 0 || maps.Equal(e.copies, other.copies))
+	if !maps.Equal(e.outdated, other.outdated) || !reflect.DeepEqual(e.unserved, other.unserved) {
+		return false
+	}
+	// FailClosedRefs needs the copies only to apply unserved checks.
+	return len(e.unserved) == 0 || maps.Equal(e.copies, other.copies)
 }
 
 // FailClosedRefs returns a placeholder policy reference that makes the object fail closed, or nil if no edit affects the object.
@@ -64,8 +69,8 @@ func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 		return []claim.PolicyRef{ref}
 	}
 	original, isCopy := e.copies[object.Key()]
-	// ListedClass is set for an adopted Ingress.
-	if object.ListedClass == "" && !isCopy {
+	isAdopted := object.ListedClass != ""
+	if !isAdopted && !isCopy {
 		return nil
 	}
 	for _, check := range e.unserved[object.Meta.Namespace] {
@@ -84,8 +89,10 @@ func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 // appliesToHost reports whether the check's hosts overlap with the host. Either side may be a wildcard such as "*.example.com".
 func (u unservedCheck) appliesToHost(host claim.Host) bool {
 	matches := func(pattern, name string) bool {
-		suffix, isWildcard := strings.CutPrefix(pattern, "*")
-		return pattern == name || isWildcard && strings.HasSuffix(name, suffix)
+		if suffix, isWildcard := strings.CutPrefix(pattern, "*"); isWildcard {
+			return strings.HasSuffix(name, suffix)
+		}
+		return pattern == name
 	}
 	return len(u.hosts) == 0 || slices.ContainsFunc(u.hosts, func(name string) bool {
 		return matches(name, string(host.Name)) || matches(string(host.Name), name)
@@ -128,7 +135,8 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 	for _, name := range routeKinds() {
 		kind, _ := snapshot.KindNamed(name)
 		for route := range kind.All(s) {
-			d.checkCopy(claim.Key{Kind: name, Key: route.Metadata().Key}, route.(snapshot.Route).Marked().Annotations)
+			key := claim.Key{Kind: name, Key: route.Metadata().Key}
+			d.checkCopy(key, route.(snapshot.Route).Marked().Annotations)
 		}
 	}
 	// Then find the rules that nothing covers: in the converted Ingresses and routes, and in Traefik's own objects.
@@ -154,7 +162,9 @@ func (f *editDetector) markCovered(r claim.Replaced) {
 		f.covered[r.Object] = map[string]bool{}
 	}
 	for hash := range strings.SplitSeq(r.Fingerprint, ".") {
-		f.covered[r.Object][hash] = hash != ""
+		if hash != "" {
+			f.covered[r.Object][hash] = true
+		}
 	}
 }
 
@@ -171,7 +181,9 @@ func (f *editDetector) checkCopy(route claim.Key, annotations map[string]string)
 	originals := claim.Fingerprints(annotations[OriginalsAnnotation]).List()
 	if len(originals) == 0 {
 		// A detached copy covers its original, whatever access rules the original has now.
-		if from := claim.ParseTarget(strings.Replace(annotations[FromAnnotation], " ", "/", 1)).Object; from.Namespace == route.Namespace {
+		originalName := strings.Replace(annotations[FromAnnotation], " ", "/", 1) // such as "Ingress/shop/wiki"
+		from := claim.ParseTarget(originalName).Object
+		if from.Namespace == route.Namespace {
 			f.markCovered(claim.Replaced{Object: from, Fingerprint: Unchecked})
 		}
 		return
@@ -215,12 +227,14 @@ func (f *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 		deleted.By = key // By names the deleted object
 		return deleted
 	}
-	// Every converted rule must still exist. Added rules are left to findUnserved. An Ingress of the default class has a second
+	// Every converted rule must still exist. Added rules are left to recordUnserved. An Ingress of the default class has a second
 	// valid hash, because the converted manifest may not have named that class.
 	current := map[string]bool{}
 	for _, rule := range rules {
 		current[rule.hash] = true
-		current[cmp.Or(rule.hashWithoutClass, rule.hash)] = true
+		if rule.hashWithoutClass != "" {
+			current[rule.hashWithoutClass] = true
+		}
 	}
 	for hash := range strings.SplitSeq(original.Fingerprint, ".") {
 		if !current[hash] {
@@ -247,7 +261,8 @@ func (f *editDetector) checkForeign(key claim.Key, object *snapshot.ForeignPolic
 	advice := fmt.Sprintf(`%s, or accept the risk with the annotation %s: "true" on %s`, convertAgain, snapshot.IgnoreForeign, key)
 	subject := problem.ObjectOf(key.Kind, &object.Meta)
 	subject.UID = "" // Suppress Kubernetes Events, because the object still belongs to the old gateway.
-	switch unserved := f.findUnserved(key, rules, advice); {
+	unserved := f.findUnserved(key, rules, advice)
+	switch {
 	case slices.ContainsFunc(unserved, func(r accessRule) bool { return r.mayReject }):
 		f.Problems = append(f.Problems, problem.New(subject, "spec", problem.ProtectionNotInForce, "headgate does not enforce its new access "+
 			"rules; the hosts that they concern fail closed in its namespace, but stay open in other namespaces; "+advice).AsWarning())

@@ -86,18 +86,23 @@ func CloseEntryPoints(findings []Finding) {
 func RemoveReplaced(findings []Finding, list string) []Finding {
 	names := strings.Fields(strings.ReplaceAll(list, ",", " "))
 	return slices.DeleteFunc(findings, func(f Finding) bool {
-		// A policy is listed under its own name. An annotation on a Service is listed as "Service/<name>".
-		return slices.Contains(names, f.Policy) || f.On.Kind == "Service" && f.Policy == "" && slices.Contains(names, "Service/"+f.On.Name)
+		isServiceAnnotation := f.On.Kind == "Service" && f.Policy == ""
+		if isServiceAnnotation {
+			return slices.Contains(names, "Service/"+f.On.Name)
+		}
+		return slices.Contains(names, f.Policy)
 	})
 }
 
 // FirstFailClosed returns the first finding that makes the named listener or rule fail closed, or nil.
 func FirstFailClosed(findings []Finding, section string) *Finding {
-	at := slices.IndexFunc(findings, func(f Finding) bool { return f.Effect == FailsClosed && (f.Section == "" || f.Section == section) })
-	if at < 0 {
-		return nil
+	for i := range findings {
+		appliesToSection := findings[i].Section == "" || findings[i].Section == section
+		if appliesToSection && findings[i].Effect == FailsClosed {
+			return new(findings[i])
+		}
 	}
-	return new(findings[at])
+	return nil
 }
 
 // Why returns a short explanation of why the finding makes requests fail.

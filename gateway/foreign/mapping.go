@@ -30,7 +30,8 @@ type Mapper struct {
 	Objects *Objects
 }
 
-// Place holds additional names by which the targets of an entry can select a finding's object.
+// TargetAliases holds additional names by which the targets of an entry can select a finding's object. For example, an entry that
+// targets a GatewayClass also covers the findings on each Gateway of that class.
 type Place struct {
 	// Sections lists other names of the listener or rule, besides Finding.Section.
 	Sections []string
@@ -88,15 +89,18 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, place Place) (
 		if needed.Annotation == "" {
 			return r.Object == needed.Object
 		}
-		return r.Annotation == needed.Annotation && (r.Fingerprint == needed.Fingerprint || r.Fingerprint == Unchecked)
+		valueConfirmed := r.Fingerprint == needed.Fingerprint || r.Fingerprint == Unchecked
+		return r.Annotation == needed.Annotation && valueConfirmed
 	}
 	for _, entry := range m.Entries {
-		switch {
-		case !slices.ContainsFunc(entry.Replaces, matches): // The entry replaces something else.
-		case covers(entry, f, place):
+		if !slices.ContainsFunc(entry.Replaces, matches) {
+			continue
+		}
+		if covers(entry, f, place) {
 			return nil, true
-		case entry.WhereNamed && !f.needsTarget():
-			// WhereNamed means that the entry's policy applies to every object that references the replaced item.
+		}
+		// WhereNamed means that the entry's policy applies to every object that references the replaced item.
+		if entry.WhereNamed && !f.needsTarget() {
 			refs = append(refs, entry.Ref())
 		}
 	}
@@ -115,8 +119,11 @@ func covers(entry edgepolicy.Default, f *Finding, place Place) bool {
 	}
 	// Otherwise a target must name the Gateway's class, or the finding's object: as a whole, or the affected listener or rule.
 	return slices.ContainsFunc(entry.Targets, func(t claim.Target) bool {
+		if t.Object == place.Class {
+			return true
+		}
 		coversSection := t.Section == "" || t.Section == f.Section || slices.Contains(place.Sections, t.Section)
-		return t.Object == place.Class || t.Object == f.On && coversSection
+		return t.Object == f.On && coversSection
 	})
 }
 

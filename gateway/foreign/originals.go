@@ -104,6 +104,7 @@ func (o *Objects) rulesOfIngressRoute(key claim.Key) (rules []accessRule) {
 }
 
 var (
+	// hostMatcher matches Host(`a.test`,`b.test`), and captures the list of names.
 	hostMatcher = regexp.MustCompile(`\bHost\(([^)]*)\)`)
 	// onlyPaths matches a group of alternatives such as (Path(`/a`) || PathPrefix(`/b`)).
 	onlyPaths = regexp.MustCompile(`\((Path\w*\([^()]*\)(\|\|)?)+\)`)
@@ -114,8 +115,9 @@ var (
 // hostsInMatch returns the hostnames in a Traefik rule such as Host(`a.test`) && Path(`/x`).
 // It returns nil if the rule might also match other hosts.
 func hostsInMatch(match string) (hosts []string) {
+	match = strings.Join(strings.Fields(match), "") // remove all whitespace
 	// Collapse the alternatives between paths first, so that their "||" does not split the rule below.
-	match = onlyPaths.ReplaceAllString(strings.Join(strings.Fields(match), ""), "Path()")
+	match = onlyPaths.ReplaceAllString(match, "Path()")
 	for alternative := range strings.SplitSeq(match, "||") {
 		matchers := hostMatcher.FindAllStringSubmatch(alternative, -1)
 		if matchers == nil || negatesHost.MatchString(alternative) {
@@ -217,8 +219,12 @@ func (o *Originals) checksOnObject(key claim.Key, marks snapshot.Marks) (checks 
 	}
 	for _, p := range o.policies[key.Namespace] {
 		for _, t := range p.Targets {
-			// A target without a kind matches every kind, and a target without a name selects objects by their labels.
-			if cmp.Or(t.Kind, key.Kind) == key.Kind && (t.Name == key.Name || t.Name == "" && t.Selects(marks.Labels)) {
+			// A target without a kind matches every kind.
+			if t.Kind != "" && t.Kind != key.Kind {
+				continue
+			}
+			selectedByLabels := t.Name == "" && t.Selects(marks.Labels)
+			if t.Name == key.Name || selectedByLabels {
 				checks.addCheck(p.Digest + "#" + t.Section)
 			}
 		}
@@ -228,7 +234,10 @@ func (o *Originals) checksOnObject(key claim.Key, marks snapshot.Marks) (checks 
 
 func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (rules []accessRule) {
 	checks := o.checksOnObject(key, snapshot.Marks{Annotations: ingress.Annotations})
-	class := *cmp.Or(ingress.Spec.IngressClassName, new(ingress.Annotations["kubernetes.io/ingress.class"]))
+	class := ingress.Annotations["kubernetes.io/ingress.class"]
+	if ingress.Spec.IngressClassName != nil {
+		class = *ingress.Spec.IngressClassName
+	}
 	isDefault := slices.ContainsFunc(o.all.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && c.Name == class })
 	// The Traefik entry points and TLS decide who can reach the Ingress, so they are part of the hash.
 	exposure := ingress.Annotations[traefikRouterPrefix+"entrypoints"] + " " + ingress.Annotations[traefikRouterPrefix+"tls"]

@@ -21,16 +21,18 @@ const (
 // Validate returns an error if the service cannot safely be turned into kernel rules.
 func (s *Service) Validate() error {
 	ip := s.Address.Addr()
+	usableIP := Routable(ip) || ip.IsUnspecified()
+	affinityInRange := s.Affinity >= time.Second && s.Affinity <= maxAffinity
 	switch {
 	case s.Transport != model.TCP && s.Transport != model.UDP:
 		return errors.New("the transport is neither tcp nor udp")
-	case s.Address.Port() == 0 || !Routable(ip) && !ip.IsUnspecified():
+	case s.Address.Port() == 0 || !usableIP:
 		return fmt.Errorf("the kernel cannot forward from %s: use a port on a routable unicast address", s.Address)
 	case len(s.Peers) > MaxPeers || len(s.Sources) > MaxSources:
 		return fmt.Errorf("the limits are %d endpoints and %d source ranges", MaxPeers, MaxSources)
 	case !s.sharesAreValid():
 		return fmt.Errorf("the limits are %d backends, each with a weight, and %d endpoints over all of them", maxShares, MaxPeers)
-	case s.Affinity != 0 && (s.Affinity < time.Second || s.Affinity > maxAffinity):
+	case s.Affinity != 0 && !affinityInRange:
 		return fmt.Errorf("the affinity of %s is not between 1s and %s", s.Affinity, maxAffinity)
 	case slices.ContainsFunc(s.Sources, func(p netip.Prefix) bool { return !p.IsValid() }) ||
 		!slices.Equal(s.Sources, disjointPrefixes(s.Sources, ip)):

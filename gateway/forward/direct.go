@@ -20,8 +20,8 @@ type Direct struct {
 	// ClusterIP is the Service's IPv4 cluster IP, or zero. It serves as a test: a node that answers ARP for it would also answer for the
 	// load balancer address, and so take that address from the edge hosts.
 	ClusterIP netip.Addr `json:"clusterIP,omitzero"`
-	// Controls maps each node to an endpoint on it: a pod or the NodePort. If the node fails a DSR probe, a normal connection to this
-	// endpoint shows whether the cause is DSR, or a NetworkPolicy that blocks the edge host.
+	// Controls maps each node to an endpoint on it (a pod or the NodePort) for a control experiment. If the node fails a DSR probe, a
+	// normal connection to this endpoint shows whether the cause is DSR, or a NetworkPolicy that blocks the edge host.
 	Controls map[netip.Addr]netip.AddrPort `json:"controls,omitempty"`
 	// HealthPort is the Service's healthCheckNodePort, or 0. Probes can use it even if the Service has no TCP port.
 	HealthPort uint16 `json:"healthPort,omitempty"`
@@ -68,7 +68,8 @@ func (d *Direct) validate(serviceIP netip.Addr) error {
 	}
 	for i, n := range d.Nodes {
 		ip := n.Address.Addr()
-		valid := Routable(ip) && ip.Is4() == serviceIP.Is4() && n.Address.Port() == 0 && n.Weight > 0
+		usableIP := Routable(ip) && ip.Is4() == serviceIP.Is4()
+		valid := usableIP && n.Address.Port() == 0 && n.Weight > 0
 		inOrder := i == 0 || d.Nodes[i-1].Address.Addr().Less(ip)
 		if !valid || !inOrder || i >= MaxPeers {
 			return errors.New("the nodes for direct return are not sorted, routable addresses of the service's family, each with a weight")

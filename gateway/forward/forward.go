@@ -64,13 +64,24 @@ type Peer struct {
 
 // Equal reports whether both services have the same settings and peers.
 func (s *Service) Equal(o *Service) bool {
-	return s == o || s.EqualExceptPeers(o) && slices.Equal(s.Peers, o.Peers) && slices.Equal(s.BypassedNodePorts, o.BypassedNodePorts) &&
-		slices.EqualFunc(s.Shares, o.Shares, func(a, b Share) bool { return a.Weight == b.Weight && slices.Equal(a.Peers, b.Peers) })
+	if s == o {
+		return true
+	}
+	if !s.EqualExceptPeers(o) {
+		return false
+	}
+	sameShare := func(a, b Share) bool { return a.Weight == b.Weight && slices.Equal(a.Peers, b.Peers) }
+	return slices.Equal(s.Peers, o.Peers) &&
+		slices.Equal(s.BypassedNodePorts, o.BypassedNodePorts) &&
+		slices.EqualFunc(s.Shares, o.Shares, sameShare)
 }
 
 // EqualExceptPeers reports whether both services are non-nil and equal, ignoring Peers, Shares and BypassedNodePorts.
 func (s *Service) EqualExceptPeers(o *Service) bool {
-	return s != nil && o != nil && s.Key == o.Key && s.Local == o.Local && s.Affinity == o.Affinity &&
+	if s == nil || o == nil {
+		return false
+	}
+	return s.Key == o.Key && s.Local == o.Local && s.Affinity == o.Affinity &&
 		s.Restricted == o.Restricted && slices.Equal(s.Sources, o.Sources) && s.Direct.Equal(o.Direct) && s.Masquerade == o.Masquerade
 }
 
@@ -119,10 +130,13 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 		// A local port needs kernel rules only to filter clients, or if its address can move between hosts.
 		// In the second case, the rules keep its connections alive during a planned move.
 		_, pooled := desired.Addresses[ip]
-		if service.Local && !pooled && !slices.Contains(vips, ip) && (!service.Restricted || ip.IsLoopback()) {
+		addressCanMove := pooled || slices.Contains(vips, ip)
+		filtersClients := service.Restricted && !ip.IsLoopback()
+		if service.Local && !addressCanMove && !filtersClients {
 			continue
 		}
-		if backends := stream.AllBackends(); !service.Local {
+		if !service.Local {
+			backends := stream.AllBackends()
 			service.setPeers(m, backends, MaxPeers)
 			nodePorts := m.BypassedNodePorts(stream)
 			service.BypassedNodePorts = nodePorts[:min(len(nodePorts), MaxPeers)]
@@ -141,7 +155,8 @@ func Plan(m *model.Model, vips ...netip.Addr) Desired {
 // draining peers, and as a last resort returns peers that fail their health checks.
 func usablePeers(all []model.Peer, serviceIP netip.Addr) []Peer {
 	peers := make([]Peer, 0, len(all))
-	for _, state := range []model.Peer{{}, {Draining: true}, {Down: true}, {Down: true, Draining: true}} {
+	statesByPreference := []model.Peer{{Down: false, Draining: false}, {Draining: true}, {Down: true}, {Down: true, Draining: true}}
+	for _, state := range statesByPreference {
 		for _, p := range all {
 			if p.Down == state.Down && p.Draining == state.Draining && p.Address.Addr().Is4() == serviceIP.Is4() {
 				peers = append(peers, Peer{p.Address, max(p.Weight, 1)})

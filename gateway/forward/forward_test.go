@@ -26,8 +26,14 @@ func TestPlanPrefersHealthyPeers(t *testing.T) {
 			Streams:   []*model.Stream{{Address: key.Address, Transport: key.Transport, Upstream: "b"}},
 			Upstreams: sorted.Of(&model.Upstream{ID: "a"}, &model.Upstream{ID: "b", Peers: peers[i:], ClientIP: time.Hour}),
 		}).Services[key]
-		if fmt.Sprint(s.Peers) != want || s.Affinity != time.Hour || s.Validate() != nil {
-			t.Errorf("got %+v (%v), want the peers %s", *s, s.Validate(), want)
+		if got := fmt.Sprint(s.Peers); got != want {
+			t.Errorf("round %d: got the peers and weights %s, want %s", i, got, want)
+		}
+		if s.Affinity != time.Hour {
+			t.Errorf("round %d: the affinity is %s, want the upstream's client IP affinity of 1h", i, s.Affinity)
+		}
+		if err := s.Validate(); err != nil {
+			t.Errorf("round %d: the service is invalid: %v", i, err)
 		}
 	}
 }
@@ -43,8 +49,11 @@ func TestPlanIncludesLocalPortsOnlyIfTheyNeedKernelRules(t *testing.T) {
 		{model.Stream{Address: addrPort("192.0.2.1:25")}, "false []"},
 		{model.Stream{Address: addrPort("192.0.2.2:25")}, ""},
 		{model.Stream{Address: addrPort("192.0.2.100:25")}, "false []"},
+		// The kernel cannot see a TLS server name, so it cannot check the ranges of this stream.
 		{model.Stream{Address: addrPort("0.0.0.0:443"), ServerName: "a", Sources: []netip.Prefix{}}, ""},
+		// An IPv6 range allows no client on an IPv4 port.
 		{model.Stream{Address: addrPort("0.0.0.0:25"), Sources: []netip.Prefix{prefix("::/0")}}, "true []"},
+		// The /8 range contains the /16 range.
 		{
 			model.Stream{Address: addrPort("0.0.0.0:25"), Sources: []netip.Prefix{prefix("10.1.0.0/16"), prefix("10.2.3.4/8")}}, "true [10.0.0.0/8]",
 		},
@@ -84,13 +93,18 @@ func TestValidateRejectsInvalidServices(t *testing.T) {
 // Ports 0 to 199 are in one namespace, and their hash tables exceed its limit of slots, so the last ports get fewer peers.
 // Port 200 is in another namespace, and keeps all 200 peers.
 func TestPlanBoundsTheSlotsOfANamespace(t *testing.T) {
-	m := &model.Model{Upstreams: sorted.Of(&model.Upstream{ID: "u"})}
+	upstream := &model.Upstream{ID: "u"}
 	for _, p := range serviceWithPeers(200).Peers {
-		m.Upstreams.Slice()[0].Peers = append(m.Upstreams.Slice()[0].Peers, model.Peer{Address: p.Address})
+		upstream.Peers = append(upstream.Peers, model.Peer{Address: p.Address})
 	}
+	m := &model.Model{Upstreams: sorted.Of(upstream)}
 	key := func(port int) Key { return Key{Address: addrPort(fmt.Sprint("192.0.2.1:", port))} }
 	for port := range 201 {
-		m.Streams = append(m.Streams, &model.Stream{Namespace: fmt.Sprint(port / 200), Address: key(port).Address, Upstream: "u"})
+		namespace := "large"
+		if port == 200 {
+			namespace = "small"
+		}
+		m.Streams = append(m.Streams, &model.Stream{Namespace: namespace, Address: key(port).Address, Upstream: "u"})
 	}
 	for port, want := range map[int]int{0: 200, 199: smallTablePeers, 200: 200} {
 		if got := len(Plan(m).Services[key(port)].Peers); got != want {
@@ -107,15 +121,19 @@ func serviceWithPeers(n int) *Service {
 	return s
 }
 
+// The kernel picks a peer from a hash table. Each peer's number of slots in that table must match its weight, apart from rounding.
 func TestSlotsFollowTheWeights(t *testing.T) {
 	for _, n := range []int{1, 2, 16, 17, 500} {
-		s, got := serviceWithPeers(n), map[netip.AddrPort]int{}
-		s.Peers[0].Weight = 2
+		s := serviceWithPeers(n)
+		s.Peers[0].Weight = 2 // all other peers have weight 1
+		totalWeight := n + 1
+		got := map[netip.AddrPort]int{}
 		for _, p := range s.Slots() {
 			got[p]++
 		}
 		for _, p := range s.Peers {
-			if want := s.SlotCount() * int(p.Weight) / (n + 1); got[p.Address] < want-1 || got[p.Address] > want+2 {
+			want := s.SlotCount() * int(p.Weight) / totalWeight
+			if got[p.Address] < want-1 || got[p.Address] > want+2 {
 				t.Errorf("%d peers: %v has %d slots, want %d", n, p, got[p.Address], want)
 			}
 		}
@@ -124,7 +142,8 @@ func TestSlotsFollowTheWeights(t *testing.T) {
 
 // Removing one of ten peers may change at most a fifth of the hash table. The checksum guards against changes to the algorithm.
 func TestSlotsAreStable(t *testing.T) {
-	before, moved := serviceWithPeers(10).Slots(), 0
+	before := serviceWithPeers(10).Slots()
+	moved := 0
 	for i, p := range serviceWithPeers(9).Slots() {
 		if p != before[i] {
 			moved++

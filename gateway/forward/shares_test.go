@@ -30,28 +30,47 @@ func TestSlotsAreDividedByBackendWeightNotByPodCount(t *testing.T) {
 		return Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: upstreams}).Services[key]
 	}
 	baseWeights := [4]uint32{69, 1, 10, 20}
-	// want is the number of slots that {are empty, lead to "a", lead to "b"}. The pods' ports, 1 and 2, serve as the index.
-	for weights, want := range map[[4]uint32][3]int{
-		baseWeights: {306, 704, 11}, {1_000_000, 1, 1, 1}: {2, 1018, 1}, {1, 1, 1, 1_000_000}: {1019, 1, 1},
+	const baseSlotsOfA = 704 // 69% of 1021
+	for _, c := range []struct {
+		weights [4]uint32
+		want    [3]int // the number of slots by port: 0 for an empty slot, 1 for "a", 2 for "b"
+	}{
+		{weights: baseWeights, want: [3]int{306, baseSlotsOfA, 11}},
+		{weights: [4]uint32{1_000_000, 1, 1, 1}, want: [3]int{2, 1018, 1}},
+		{weights: [4]uint32{1, 1, 1, 1_000_000}, want: [3]int{1019, 1, 1}},
 	} {
-		service, byPort := plan(100, weights), [3]int{}
+		service := plan(100, c.weights)
+		var slotsByPort [3]int
 		for _, peer := range service.Slots() {
-			byPort[peer.Port()]++
+			slotsByPort[peer.Port()]++
 		}
-		if byPort != want || service.Validate() != nil || service.Equal(plan(100, baseWeights)) != (weights == baseWeights) {
-			t.Errorf("weights %v: the slot counts [empty a b] are %v (%v), want %v", weights, byPort, service.Validate(), want)
+		if slotsByPort != c.want {
+			t.Errorf("weights %v: the slot counts [empty a b] are %v, want %v", c.weights, slotsByPort, c.want)
+		}
+		if err := service.Validate(); err != nil {
+			t.Errorf("weights %v: the service is invalid: %v", c.weights, err)
+		}
+		wantEqual := c.weights == baseWeights
+		if got := service.Equal(plan(100, baseWeights)); got != wantEqual {
+			t.Errorf("weights %v: comparing with the base weights gives Equal = %t, want %t", c.weights, got, wantEqual)
 		}
 	}
-	// Scaling "b" must not change the first 704 slots, which belong to "a".
+
+	// Scaling "b" must not change the first slots, which belong to "a".
 	service := plan(3, baseWeights)
-	if !slices.Equal(service.Slots()[:704], plan(100, baseWeights).Slots()[:704]) {
+	scaledUp := plan(100, baseWeights)
+	if !slices.Equal(service.Slots()[:baseSlotsOfA], scaledUp.Slots()[:baseSlotsOfA]) {
 		t.Error("pods of one backend have moved slots of another")
 	}
+
 	removed := service.Peers[0].Address
-	if service.Peers = service.Peers[1:]; slices.Contains(service.Slots(), removed) {
+	service.Peers = service.Peers[1:]
+	if slices.Contains(service.Slots(), removed) {
 		t.Error("a peer that was removed from Service.Peers still has slots")
 	}
-	if service.Shares[0].Weight = 0; service.Validate() == nil {
+
+	service.Shares[0].Weight = 0
+	if service.Validate() == nil {
 		t.Error("a share without weight is accepted")
 	}
 }
