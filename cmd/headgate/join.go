@@ -92,12 +92,14 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err := setup.CheckOverwrite(f.config, f.writeMode()); err != nil {
 		return failed(err)
 	}
-	if invitation.BGP, err = f.routers.ApplyTo(invitation.BGP); err != nil {
+	invitation.BGP, err = f.routers.ApplyTo(invitation.BGP) // the --bgp-* flags override the group's routers
+	if err != nil {
 		return usageError(err)
 	}
-	// These addresses lie in the host's own network, and so reveal which interface to use.
-	neighbours := setup.InterfaceHints(setup.WithControlPlane(config.VIP{Addresses: invitation.Addresses, Groups: invitation.Groups},
-		invitation.ControlPlane), invitation.BGP)
+	// The addresses of the VIPs and of the routers reveal which network interface to use.
+	vips := config.VIP{Addresses: invitation.Addresses, Groups: invitation.Groups}
+	allVIPs := setup.WithControlPlane(vips, invitation.ControlPlane)
+	neighbours := setup.InterfaceHints(allVIPs, invitation.BGP)
 	// Prompt for missing values, unless standard input has already been used for the join string.
 	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
 		t := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
@@ -121,8 +123,11 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err := f.writeFiles(cmd.ErrOrStderr(), c, kubeconfig); err != nil {
 		return failed(err)
 	}
-	if err := f.printNextSteps(cmd, c, invitation); err != nil || !f.start {
+	if err := f.printNextSteps(cmd, c, invitation); err != nil {
 		return err
+	}
+	if !f.start {
+		return nil
 	}
 	return startUnits(cmd)
 }
@@ -144,14 +149,17 @@ func (f *joinFlags) buildConfig(invitation setup.Join, neighbours []string) (c c
 		return c, nil, err
 	}
 	answers := setup.Answers{Interface: f.iface, OwnAddress: f.address, ACMEEmail: f.acmeEmail}
-	if answers.Kubeconfig, kubeconfig, err = f.prepareKubeconfig(); err != nil {
+	answers.Kubeconfig, kubeconfig, err = f.prepareKubeconfig()
+	if err != nil {
 		return c, nil, err
 	}
 	answers.Standalone = f.standalone
-	if answers.Manifests, err = f.manifestDirs(); err != nil {
+	answers.Manifests, err = f.manifestDirs()
+	if err != nil {
 		return c, nil, err
 	}
-	if answers.KeyFile, err = f.pathInConfigDir("gossip.key"); err != nil {
+	answers.KeyFile, err = f.pathInConfigDir("gossip.key")
+	if err != nil {
 		return c, nil, err
 	}
 	c, err = answers.BuildJoinConfig(invitation)
@@ -166,7 +174,7 @@ func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, invitati
 		steps = append(steps, "check this host: headgate doctor --config "+shell.Quote(f.config),
 			"start it: systemctl enable --now headgate && systemctl restart headgate-vip")
 	}
-	// Peers lists the hosts that the group's configuration names.
+	// Remind the user if the other hosts' configuration does not list this host yet.
 	if !slices.Contains(invitation.Peers, f.address) {
 		steps = append(steps, "add "+f.address+" to gossip.peers (or gossip.members) on the other hosts, "+
 			"so that each finds this one by itself, and restart headgate-vip there")

@@ -78,7 +78,9 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	// Unless the user has chosen the classes, also check the Ingresses of the class nginx.
-	c.TakeOverIngressNginx = c.TakeOverIngressNginx || !classIsConfigured(cmd)
+	if !classIsConfigured(cmd) {
+		c.TakeOverIngressNginx = true
+	}
 	files, err := lint.ReadFiles(cmd.InOrStdin(), args)
 	if err != nil {
 		return usageError(err)
@@ -101,8 +103,11 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 func classIsConfigured(cmd *cobra.Command) bool {
 	// Both errors are ignored, because loadConfig has already reported them.
 	file, _ := configLoader(cmd).Path()
-	sets, _ := cmd.Flags().GetStringArray("set")
-	return file != "" || cmd.Flags().Changed("ingress-class") || slices.ContainsFunc(sets, func(s string) bool {
-		return strings.HasPrefix(s, "takeOverIngressNginx=") || strings.HasPrefix(s, "ingressClass=")
+	overrides, _ := cmd.Flags().GetStringArray("set")
+	if file != "" || cmd.Flags().Changed("ingress-class") {
+		return true
+	}
+	return slices.ContainsFunc(overrides, func(override string) bool {
+		return strings.HasPrefix(override, "takeOverIngressNginx=") || strings.HasPrefix(override, "ingressClass=")
 	})
 }

@@ -81,6 +81,8 @@ Exit codes:
 	return cmd
 }
 
+// convertFlags holds the flags of `headgate migrate`. Capitalized fields, such as f.InPlace, belong to the embedded options of the
+// converter. run derives them from the raw flag values, such as f.inPlace.
 type convertFlags struct {
 	convert.Options
 	migrationFlags
@@ -108,18 +110,20 @@ func setUpConvertCommand(cmd *cobra.Command, sourceProducts []framework.Product)
 }
 
 func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
-	if cmd.HasSubCommands() && len(paths)+cmd.Flags().NFlag() == 0 { // a bare `headgate migrate`
+	isBareCommand := len(paths) == 0 && cmd.Flags().NFlag() == 0
+	if isBareCommand && cmd.HasSubCommands() {
 		return cmd.Help()
 	}
 	files, err := f.readFiles(cmd, paths)
 	if err != nil {
 		return usageError(err)
 	}
-	if f.InPlace, err = f.inPlace.parse(); err != nil {
+	f.InPlace, err = f.inPlace.parse()
+	if err != nil {
 		return usageError(err)
 	}
-	// Collect the input from the files, and then from the cluster. Template variables in the files become placeholders, and Restore turns
-	// them back in the output.
+	// Collect the input from the files, and then from the cluster. Read replaces template variables by placeholders, and returns the
+	// function that restores them in the output.
 	input := framework.NewInput(f.Products)
 	f.Restore = files.Read(input)
 	// Pass the flags --set and --accept on to the converter's options.
@@ -141,6 +145,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	} else if err != nil {
 		return usageError(err)
 	}
+	// Record the generated objects and the reasons why routes fail closed, so that a later run can recognize the user's edits.
 	f.generatedObjects = result.Objects
 	f.closingCauses = outputdir.ClosingCausesOf(result.Routes)
 	// Merge the user's edits of an earlier objects.yaml into the new one.
@@ -150,11 +155,13 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	if len(result.Secrets) > 0 {
 		written[outputdir.SecretsFile] = result.Secrets
 	}
-	// Exit with 1 unless the result is ready, which means that it needs no manual review.
-	if err := f.writeResults(cmd, result, result.Page(), written); err != nil || result.Ready() {
+	if err := f.writeResults(cmd, result, result.Page(), written); err != nil {
 		return err
 	}
-	return &exitError{code: exitFailed}
+	if !result.Ready() { // The result needs manual changes.
+		return &exitError{code: exitFailed}
+	}
+	return nil
 }
 
 // readCluster adds the objects of the cluster to the input. Secrets are fetched later, when the conversion needs them, and errors in
@@ -180,7 +187,8 @@ func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, 
 	kinds := framework.Kinds(f.Products)
 	// Record which version of each Gateway API kind the cluster serves.
 	for _, k := range kinds {
-		if served := cluster.VersionOf(k); k.Group == snapshot.GatewayGroup && served != "" {
+		served := cluster.VersionOf(k)
+		if k.Group == snapshot.GatewayGroup && served != "" {
 			input.Versions[k.Kind] = k.Group + "/" + served
 		}
 	}

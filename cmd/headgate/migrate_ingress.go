@@ -59,7 +59,8 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 		return err
 	}
 	f.Source = ingress.Source{AnnotationPrefix: c.AnnotationsPrefix, SSLRedirect: c.SSLRedirect}
-	if f.Gateway, err = parseGateway(f.gateway); err != nil {
+	f.Gateway, err = parseGateway(f.gateway)
+	if err != nil {
 		return usageError(err)
 	}
 	input := &snapshot.Snapshot{}
@@ -90,9 +91,12 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 	return f.translate(cmd.OutOrStdout(), input)
 }
 
-func parseGateway(text string) (key snapshot.Key, _ error) {
-	key.Namespace, key.Name, _ = strings.Cut(text, "/")
-	if len(validation.IsDNS1123Label(key.Namespace))+len(validation.IsDNS1123Label(key.Name)) > 0 {
+func parseGateway(text string) (snapshot.Key, error) {
+	namespace, name, _ := strings.Cut(text, "/")
+	key := snapshot.Key{Namespace: namespace, Name: name}
+	namespaceErrors := validation.IsDNS1123Label(namespace)
+	nameErrors := validation.IsDNS1123Label(name)
+	if len(namespaceErrors) > 0 || len(nameErrors) > 0 {
 		return key, fmt.Errorf("--gateway %q: write namespace/name, such as edge/public", text)
 	}
 	return key, nil
@@ -111,10 +115,13 @@ func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot)
 		}
 		return err
 	})
-	if err == nil && len(result.Closed)+len(result.Lost) > 0 {
+	if err != nil {
+		return err
+	}
+	if len(result.Closed) > 0 || len(result.Lost) > 0 {
 		return failed(fmt.Errorf("closed rules: %d, not translated: %d; the output lists them", len(result.Closed), len(result.Lost)))
 	}
-	return err
+	return nil
 }
 
 // readFileOrStdin reads a file, or standard input for "-". It also returns the name to use in messages.

@@ -78,8 +78,9 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	if err != nil {
 		return usageError(err)
 	}
-	// Derive the controller from Helm values only if no cluster is read, because the cluster has the real objects.
-	if releases := input.AddFiles(sources); f.kubeconfig == "" {
+	releases := input.AddFiles(sources)
+	// Derive the controller from the Helm releases only if no cluster is read, because the cluster has the real objects.
+	if f.kubeconfig == "" {
 		input.AddReleases(releases)
 	} else if err := f.readCluster(cmd.Context(), input); err != nil {
 		return err
@@ -89,11 +90,13 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 		return usageError(err)
 	}
 	files := map[string][]byte{"headgate.yaml": result.Config, "rbac.yaml": result.Roles}
-	// Exit with 1 unless the result is ready, which means that it needs no manual change.
-	if err := f.writeResults(cmd, result, result.Page(), files); err != nil || result.Ready() {
+	if err := f.writeResults(cmd, result, result.Page(), files); err != nil {
 		return err
 	}
-	return &exitError{code: exitFailed}
+	if !result.Ready() { // The result needs manual changes.
+		return &exitError{code: exitFailed}
+	}
+	return nil
 }
 
 // readCluster adds the objects of the cluster to the input. Its errors have an exit code.

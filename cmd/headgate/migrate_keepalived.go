@@ -97,11 +97,12 @@ func (i *keepalivedFlags) options() (keepalived.Options, error) {
 		o.Include = fileinput.ReadKeepalivedIncludes
 	}
 	for _, text := range i.members {
-		a, err := netip.ParseAddr(text)
-		if err != nil || a.Zone() != "" || a.Is4In6() || !a.IsGlobalUnicast() {
+		address, err := netip.ParseAddr(text)
+		isPlainUnicast := address.IsGlobalUnicast() && address.Zone() == "" && !address.Is4In6()
+		if err != nil || !isPlainUnicast {
 			return o, fmt.Errorf("--member %s: write a unicast address by which the others reach the host, such as 10.0.0.12", text)
 		}
-		o.Peers = append(o.Peers, a)
+		o.Peers = append(o.Peers, address)
 	}
 	return o, nil
 }

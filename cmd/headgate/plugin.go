@@ -98,13 +98,16 @@ Exit codes:
 				return daemon.WithListeners(ctx, c, version, use)
 			}
 			results, failures, err := plugintest.Run(cmd.Context(), c.Proxy, startGateway, suites)
-			if _, printErr := fmt.Fprint(cmd.OutOrStdout(), results); err == nil {
-				err = printErr
-			}
-			if err == nil && failures > 0 {
+			_, printErr := fmt.Fprint(cmd.OutOrStdout(), results)
+			switch {
+			case err != nil:
+				return failed(err)
+			case printErr != nil:
+				return failed(printErr)
+			case failures > 0:
 				return &exitError{code: exitFailed} // the results already say what has failed
 			}
-			return failed(err)
+			return nil
 		},
 	}
 	addConfigFlags(cmd)

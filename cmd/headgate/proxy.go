@@ -42,7 +42,7 @@ func proxyCommandAs(runAsUnit unit, cmd *cobra.Command, run func(*cobra.Command,
 			return err
 		}
 		defer proxy.Close()
-		return failed(run(cmd, proxy))
+		return failed(run(cmd, proxy)) // failed gives an error the exit code 1, and returns nil for nil
 	})
 	addConfigFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
 	return cmd
@@ -81,7 +81,8 @@ headgate.yaml is invalid, bootstrap uses the version that the daemon accepted la
 		Example: `  ExecStartPre=+/usr/bin/setpriv --reuid=headgate --regid=headgate --init-groups --inh-caps=+net_bind_service \
       --ambient-caps=+net_bind_service /usr/bin/headgate proxy bootstrap`,
 	}, func(cmd *cobra.Command, proxy *proxyunit.Proxy) error {
-		return proxy.Bootstrap(cmd.Context(), func() (config.Config, error) { return configLoader(cmd).LastAccepted(config.SourceOptional) })
+		loadLastAccepted := func() (config.Config, error) { return configLoader(cmd).LastAccepted(config.SourceOptional) }
+		return proxy.Bootstrap(cmd.Context(), loadLastAccepted)
 	})
 }
 

@@ -40,7 +40,8 @@ Exit codes:
 	upgradeUnit := withMainPIDUpdate(cmd.RunE)
 	// If the daemon runs nginx itself (proxy.mode managed), it must perform the upgrade. Otherwise nginx belongs to its systemd unit.
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if c, err := loadConfig(cmd, config.SourceOptional); err == nil && c.Proxy.Mode == config.Managed {
+		c, err := loadConfig(cmd, config.SourceOptional)
+		if err == nil && c.Proxy.Mode == config.Managed {
 			result, err := proxyupdate.Upgrade{Config: c, Force: force}.RunInDaemon(cmd.Context())
 			return failed(reportUpgrade(cmd, result, err))
 		}
@@ -62,10 +63,12 @@ func withMainPIDUpdate(upgrade runFunc) runFunc {
 			return err
 		}
 		after, afterErr := nginxproc.MainPID(cmd.Context(), assemble.ProxyUnit)
-		known := beforeErr == nil && afterErr == nil && before != 0
-		// Reload the unit only if systemd still tracks the old master, and that process is still running.
-		if !known || before != after || !isRunning(before) {
-			return nil // there is no unit, or systemd knows the new PID
+		if beforeErr != nil || afterErr != nil || before == 0 {
+			return nil // there is no running unit
+		}
+		tracksOldMaster := before == after && isRunning(before)
+		if !tracksOldMaster {
+			return nil
 		}
 		if err := nginxproc.ReloadUnit(cmd.Context(), assemble.ProxyUnit); err != nil {
 			cmd.PrintErrf("systemd follows the new nginx only when the old one has ended: %v\n", err)

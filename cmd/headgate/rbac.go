@@ -59,7 +59,9 @@ func (f *roleFlags) options(cmd *cobra.Command, c config.Config) (rbac.Options, 
 	options.GatewayAPI = options.GatewayAPI || f.gatewayAPI
 	options.GatewayServices = f.gatewayServices
 	namespace, name, found := strings.Cut(f.account, "/")
-	if !found || len(validation.IsDNS1123Label(namespace)) > 0 || len(validation.IsDNS1123Subdomain(name)) > 0 {
+	namespaceErrors := validation.IsDNS1123Label(namespace)
+	nameErrors := validation.IsDNS1123Subdomain(name)
+	if !found || len(namespaceErrors) > 0 || len(nameErrors) > 0 {
 		return options, fmt.Errorf("--service-account %q: write namespace/name, such as headgate-system/headgate", f.account)
 	}
 	options.Account = rbac.Account{Namespace: namespace, Name: name}

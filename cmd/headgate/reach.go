@@ -53,7 +53,8 @@ Exit codes:
 				return daemonCallError(err)
 			}
 			if len(args) == 1 {
-				if report = report.FilterByName(args[0]); len(report.Nodes)+len(report.Services) == 0 {
+				report = report.FilterByName(args[0])
+				if len(report.Nodes) == 0 && len(report.Services) == 0 {
 					return &exitError{exitFailed, fmt.Errorf("%q is neither a node nor a served Service: headgate reach lists them", args[0])}
 				}
 			}

@@ -42,7 +42,8 @@ Exit codes:
 				return err
 			}
 			if len(args) == 1 {
-				if list = list.FilterByName(args[0]); len(list.Services) == 0 {
+				list = list.FilterByName(args[0])
+				if len(list.Services) == 0 {
 					return failed(fmt.Errorf("%q has no TCP or UDP service: headgate services lists them", args[0]))
 				}
 			}

@@ -67,7 +67,7 @@ Exit codes:
 			if err != nil {
 				return &exitError{exitUnreachable, fmt.Errorf("ask the daemon: %w", err)}
 			}
-			// Normal completes and sorts the status for output. The exit code is 1 if there is any reason why the host is degraded.
+			// Normalized completes and sorts the status for output. The exit code is 1 if there is any reason why the host is degraded.
 			return printWithFaults(cmd, output, status.Normalized(), text.Status, len(status.Degraded()))
 		},
 	}
