@@ -41,7 +41,11 @@ func fromIngress(in *filter.Ingress) {
 		// Only an allow-list lets clients skip authentication. Merely not being on a deny-list is not enough.
 		if s := in.Values.SourceRanges; s != nil && (s.Allow != nil || s.Whitelist != nil) {
 			f.ByAddress = true
-			in.Guards += " of " + string(in.Clients.ID)
+			listID := "all" // in.Clients is nil if the list covers every address
+			if in.Clients != nil {
+				listID = string(in.Clients.ID)
+			}
+			in.Guards += " of " + listID
 		}
 	}
 	in.Add(f)

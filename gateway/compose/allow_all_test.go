@@ -26,3 +26,15 @@ func TestAnAllowListOfAllAddressesRemovesTheRateLimit(t *testing.T) {
 		}
 	}
 }
+
+// With "satisfy: any", clients on the IP allow-list need no password. A list of all addresses is represented as nil, which must not
+// stop the build of the other Ingresses.
+func TestSatisfyAnyWithAnAllowListOfAllAddresses(t *testing.T) {
+	builder := New(Options{Sources: []claim.Source{ingress.Source{IngressClass: "us"}}})
+	protected := newIngress("a/admin", 1, prefixPath, "/admin",
+		"auth-type", "basic", "auth-secret", "users", "satisfy", "any", "allowlist-source-range", "0.0.0.0/0,::/0")
+	result := buildIngresses(builder, protected, newIngress("a/other", 1, prefixPath, "/other"))
+	if got := servedBy(result, "/other"); got != "a/other" {
+		t.Errorf("/other is served by %s, want a/other", got)
+	}
+}
