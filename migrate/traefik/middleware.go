@@ -147,7 +147,7 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 		def = middlewareDefinition{o.Name, o.Namespace, o.Field, o.Get("spec")}
 		s = scope{installation: s.installation, namespace: o.Namespace}
 	}
-	id := s.name + " " + s.namespace + "/" + def.name
+	id := s.installation.namespace + "/" + s.name + " " + s.namespace + "/" + def.name
 	if slices.Contains(parentChains, id) {
 		refField.Close("the chain contains itself")
 		return []*step{{from: refField, restrictsAccess: true}}
