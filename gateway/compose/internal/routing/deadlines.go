@@ -15,15 +15,17 @@ const maxIdleTimeout = 24 * 24 * time.Hour
 func (h *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 	settings := c.Path.Settings
 	d := settings.Delivery
-	// NoIdleTimeout is set if only the rule's own deadlines, if any, may limit the wait for the backend.
-	if d == nil && !settings.NoIdleTimeout || r.RespondsItself() { // There is nothing to apply, or the route only redirects.
+	if r.RespondsItself() { // The route only redirects, so it has no backend.
 		return
 	}
-	// Raise nginx's idle timeouts, so that they do not end a request before its deadline: that of one try, or else of the whole request.
+	// NoIdleTimeout means that only the rule's own deadlines, if any, may limit the wait for the backend. Raise nginx's idle timeouts, so
+	// that they do not end a request earlier.
 	if settings.NoIdleTimeout {
 		idleTimeout := maxIdleTimeout
 		if d != nil {
-			idleTimeout = min(idleTimeout, cmp.Or(d.Try, d.Request, idleTimeout)+time.Second) // The extra second lets the deadline expire first.
+			// Prefer the deadline of one try to the deadline of the whole request. Each is zero if it is not set.
+			deadline := cmp.Or(d.Try, d.Request, maxIdleTimeout)
+			idleTimeout = min(maxIdleTimeout, deadline+time.Second) // The extra second lets the deadline expire first.
 		}
 		r.Timeouts.Send = max(r.Timeouts.Send, idleTimeout)
 		r.Timeouts.Read = max(r.Timeouts.Read, idleTimeout)
@@ -34,8 +36,8 @@ func (h *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 	}
 }
 
-// supervisedProfile returns the variant of an nginx profile for routes with a Delivery. The Delivery decides whether to retry a
-// response, so nginx itself may retry only errors and timeouts.
+// supervisedProfile adapts a profile (a set of nginx proxy directives) to routes with a Delivery. Such a route is "supervised": the
+// Delivery decides whether to retry a response, so nginx itself may retry only errors and timeouts.
 func supervisedProfile(p model.Profile) model.Profile {
 	const noResponse = model.RetryError | model.RetryTimeout
 	if p.RetryOn != 0 { // RetryOn is a bit set. 0 stands for the default, which is noResponse.
@@ -49,7 +51,7 @@ func supervisedProfile(p model.Profile) model.Profile {
 	return p
 }
 
-// supervisedProfiles returns that variant twice: for cleartext backends, and for TLS backends.
+// supervisedProfiles returns two supervised profiles: one for cleartext backends, and one for TLS backends.
 func supervisedProfiles(p model.Profile) []model.Profile {
 	secured := p
 	secured.Protocol = model.ProtocolHTTPS

@@ -23,6 +23,8 @@ import (
 
 // filterWorld implements filter.World, through which the filters of one path look up Secrets, ConfigMaps and Services. It records each
 // lookup as a dependency, so that the path is rebuilt when that object changes.
+// For example, the annotation "auth-secret: users" calls Secret. The ref argument is then "users", and the setting argument identifies
+// the annotation for error messages. If the Secret is unusable, env.Refuse records a problem, and the path fails closed.
 type filterWorld struct {
 	*Builder
 	claimedPath *ClaimedPath
@@ -59,9 +61,8 @@ func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content strin
 		return nil, w.env.Refuse(setting, problem.InvalidAnnotation, fmt.Sprintf(
 			"Secret %s is in another namespace; copy it into namespace %s and write its name", key, namespace))
 	}
-	// Rebuild the path when the Secret changes, and have the daemon fetch the Secret by name.
-	w.SeenSecrets = append(w.SeenSecrets, key)
-	w.PeerSecretKeys = append(w.PeerSecretKeys, key)
+	w.SeenSecrets = append(w.SeenSecrets, key)       // Rebuild the path when the Secret changes.
+	w.PeerSecretKeys = append(w.PeerSecretKeys, key) // Have the daemon fetch the Secret by name.
 	switch secret := w.Inputs.Secrets[key]; {
 	case secret == nil || secret.Type == core.TLSSecretType: // TLS Secrets are not accepted, because their number is not limited.
 		why := fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", problem.SecretName(key), content)
@@ -82,10 +83,11 @@ func (st *Stage) inUse(secret *snapshot.Secret) bool {
 func (w *filterWorld) ConfigMap(ref claim.Ref, setting claim.Setting) (*snapshot.ConfigMap, error) {
 	key := ref.In(w.claimedPath.Version.Meta.Namespace)
 	configMap, why, _ := w.findConfigMap(key)
-	if why == "" && (configMap.TooLarge || encodedSize(configMap.Data) > claim.MaxConfigMapBytes) {
-		why = fmt.Sprintf("it is too large; write at most %d bytes", claim.MaxConfigMapBytes)
-	}
 	if why != "" {
+		return nil, w.refuseConfigMap(key, setting, why)
+	}
+	if configMap.TooLarge || encodedSize(configMap.Data) > claim.MaxConfigMapBytes {
+		why = fmt.Sprintf("it is too large; write at most %d bytes", claim.MaxConfigMapBytes)
 		return nil, w.refuseConfigMap(key, setting, why)
 	}
 	return configMap, nil
@@ -127,7 +129,8 @@ func (w *filterWorld) OptionalConfigMap(ref claim.Ref, setting claim.Setting) (*
 	key := ref.In(w.claimedPath.Version.Meta.Namespace)
 	if _, why, allowed := w.findConfigMap(key); !allowed {
 		message := fmt.Sprintf("%s: ConfigMap %s cannot be used: %s", setting.Title, key, why)
-		w.Report(w.claimedPath.Version.Warning(setting.Field, problem.InvalidConfigMap, message).Until(problem.ServedWithout))
+		warning := w.claimedPath.Version.Warning(setting.Field, problem.InvalidConfigMap, message)
+		w.Report(warning.Until(problem.ServedWithout)) // Until adds to the message what happens until the problem is fixed.
 		return nil, nil
 	}
 	return w.ConfigMap(ref, setting)
@@ -154,7 +157,8 @@ func encodedSize(data map[string]string) int {
 	size := 0
 	for key, value := range data {
 		// A quote or a backslash needs one more byte. A tab, escaped as \u0009, needs five more.
-		size += len(`["",""],`) + len(key) + len(value) + strings.Count(value, `"`) + strings.Count(value, `\`) + 5*strings.Count(value, "\t")
+		escapeBytes := strings.Count(value, `"`) + strings.Count(value, `\`) + 5*strings.Count(value, "\t")
+		size += len(`["",""],`) + len(key) + len(value) + escapeBytes
 	}
 	return size
 }
@@ -180,10 +184,15 @@ func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id mod
 		return "", false
 	}
 	w.UsedUpstreams = append(w.UsedUpstreams, ref)
-	ownBackends := w.servicesBehind(snapshot.Key{Namespace: w.claimedPath.Version.Meta.Namespace, Name: w.claimedPath.Path.Backend.Service})
-	return ref.ID(), slices.ContainsFunc(w.servicesBehind(key), func(k snapshot.Key) bool {
-		return w.Inputs.Protected[k] > 0 || slices.Contains(ownBackends, k) || len(w.policiesOfService(k)) > 0
-	})
+	ownService := snapshot.Key{Namespace: w.claimedPath.Version.Meta.Namespace, Name: w.claimedPath.Path.Backend.Service}
+	ownBackends := w.servicesBehind(ownService)
+	for _, service := range w.servicesBehind(key) {
+		hasProtectedRoute := w.Inputs.Protected[service] > 0
+		if hasProtectedRoute || slices.Contains(ownBackends, service) || len(w.policiesOfService(service)) > 0 {
+			return ref.ID(), true
+		}
+	}
+	return ref.ID(), false
 }
 
 // Remote resolves a URL that a filter calls, such as an auth-url.
@@ -198,7 +207,9 @@ func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remot
 
 // Share registers a value that is sent to the proxy once for all routes. value is called only if the name is new.
 func (w *filterWorld) Share(name string, value func() any) {
-	collection.Store(&w.shared, name, cmp.Or(w.shared[name], w.sharedValues.Get(name)))
+	// w.shared has the values that this Builder has registered. w.sharedValues has the values of the whole gateway.
+	existing := cmp.Or(w.shared[name], w.sharedValues.Get(name))
+	collection.Store(&w.shared, name, existing)
 	if w.shared[name] == nil {
 		w.shared[name] = &model.Shared{Name: name, Value: value()}
 	}
@@ -219,7 +230,7 @@ func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
 	withBody := ingressProfile
 	withBody.BodyFilter = true
 	w.preloaded = []model.Profile{ingressProfile, withBody, httpRouteProfile}
-	return w.Inputs.Last.Plugin(name)
+	return w.Inputs.Last.Plugin(name) // Last is the newest snapshot of all objects.
 }
 
 // Provider returns the fetched state of an identity provider, or nil. The dependency is tracked like a Service, under a special key.
@@ -240,16 +251,21 @@ func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.Upstr
 	} else {
 		id, why = resolver.externalUpstream(url.Host)
 	}
-	// If there is neither an upstream nor an error, the host is this gateway. Own lets the upstream point to the gateway's addresses.
-	switch {
-	case id != "" || why != "":
-	case url.TLS:
-		id = resolver.useUpstream(upstream.Ref{
-			Service: snapshot.Key{Namespace: resolver.version.Meta.Namespace, Name: url.Host}, Port: url.Port, Variant: core.ByURL, Own: true,
-		})
-	default:
-		resolver.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL is this gateway", url.Host), "write https://")
+	if id != "" || why != "" {
+		return id, resolver.problems
 	}
+
+	// There is neither an upstream nor an error, which means that the URL's host is this gateway.
+	if !url.TLS {
+		resolver.fail(problem.AddressRefused, fmt.Sprintf("host %q of the URL is this gateway", url.Host), "write https://")
+		return "", resolver.problems
+	}
+	id = resolver.useUpstream(upstream.Ref{
+		Service: snapshot.Key{Namespace: resolver.version.Meta.Namespace, Name: url.Host},
+		Port:    url.Port,
+		Variant: core.ByURL, // Service.Name is the host of a URL.
+		Own:     true,       // The upstream may point to the gateway's own addresses.
+	})
 	return id, resolver.problems
 }
 
@@ -257,9 +273,12 @@ func (w *filterWorld) Server(url *claim.URL, setting claim.Setting) (model.Upstr
 // object serves that host, because the caller verifies the certificate.
 func (w *filterWorld) OwnListener(url *claim.URL) model.UpstreamID {
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, url: url}
+	if !url.TLS || !resolver.atGatewayPort() {
+		return ""
+	}
 	resolution := resolver.Inputs.Resolutions[url.Host]
-	// The URL must use HTTPS on a port of the gateway, and DNS must have responded that the name does not exist.
-	if !url.TLS || !resolver.atGatewayPort() || resolution == nil || !resolution.Unknown || len(resolution.Addresses) > 0 {
+	isUnknownToDNS := resolution != nil && resolution.Unknown && len(resolution.Addresses) == 0
+	if !isUnknownToDNS {
 		return ""
 	}
 	for _, listener := range resolver.Options.Listeners {
@@ -285,7 +304,8 @@ func (b *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, fou
 		return bound, true
 	}
 	for _, own := range b.Options.OwnAddresses {
-		if own.IsGlobalUnicast() && own.Is4() == bound.Is4() && b.Denied.Refuse(own) != reach.VIP {
+		isVirtualIP := b.Denied.Refuse(own) == reach.VIP // A virtual IP can move to another host.
+		if own.IsGlobalUnicast() && own.Is4() == bound.Is4() && !isVirtualIP {
 			return own, true
 		}
 	}
@@ -300,7 +320,8 @@ func (h *Builder) servicesBehind(key snapshot.Key) []snapshot.Key {
 		if s == nil || s.Type != snapshot.ServiceExternalName {
 			break
 		}
-		if key, _ = snapshot.ServiceOfName(s.ExternalHost()); key == (snapshot.Key{}) {
+		key, _ = snapshot.ServiceOfName(s.ExternalHost())
+		if key == (snapshot.Key{}) { // The name is not that of a Service.
 			break
 		}
 		keys = append(keys, key)

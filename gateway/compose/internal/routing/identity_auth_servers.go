@@ -19,6 +19,10 @@ import (
 // An identity header, such as X-User, tells a backend who is logged in. This file keeps forged identity headers out of the requests
 // that a route sends to authentication servers; identity_headers.go does the same for backends. An authentication request is a copy of
 // the client's request, so a route could name another team's application as its authentication server, and send it any identity.
+//
+// For example, the Service shop/app trusts X-User, because its own routes set that header after a login. A route in namespace blog
+// points its auth-url at an ExternalName Service that leads to shop/app. Unless a ReferenceGrant allows that, shop/app is the
+// "target" to protect, and X-User is withheld from it.
 
 // withholdFromAuthServers removes forgeable identity headers from all authentication requests of a route. It returns a reason if the
 // route must fail closed, and otherwise "".
@@ -58,7 +62,7 @@ func (h *Builder) withholdFromAuthURL(r *model.Route) {
 		return
 	}
 	forgeable := h.FindForgeableHeaders(r, service)
-	if forgeable.target == (snapshot.Key{}) { // The server is not reached across namespaces without a grant.
+	if forgeable.target == (snapshot.Key{}) { // There is no target to protect.
 		return
 	}
 
@@ -67,11 +71,12 @@ func (h *Builder) withholdFromAuthURL(r *model.Route) {
 	namesToRemove := slices.Concat(trusted, forgeable.fromRoute)
 	// Also check the {name, value} pairs that the route adds to the authentication request.
 	for _, header := range auth.External.Headers {
-		name := normalizeHeaderName(header[0])
+		writtenName, value := header[0], header[1]
+		name := normalizeHeaderName(writtenName)
 		// A constant value, without a variable, cannot be a verified identity.
-		isConstantIdentity := model.IsIdentityHeader(name) && header[1] != "" && !strings.Contains(header[1], "$")
+		isConstantIdentity := model.IsIdentityHeader(name) && value != "" && !strings.Contains(value, "$")
 		if isConstantIdentity || slices.Contains(trusted, name) {
-			namesToRemove = append(namesToRemove, strings.ToLower(header[0]))
+			namesToRemove = append(namesToRemove, strings.ToLower(writtenName))
 		}
 	}
 
@@ -108,7 +113,10 @@ func (h *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) strin
 		trusted := h.trustedNames(forgeable.target)
 		// Drop the headers that the target trusts, and the identity headers that the route sets, but keep the credentials.
 		allowed := slices.DeleteFunc(slices.Clone(check.Headers), func(name string) bool {
-			return !isCredentialHeader(name) && (slices.Contains(trusted, normalizeHeaderName(name)) || slices.Contains(forgeable.fromRoute, name))
+			if isCredentialHeader(name) {
+				return false
+			}
+			return slices.Contains(trusted, normalizeHeaderName(name)) || slices.Contains(forgeable.fromRoute, name)
 		})
 		if len(allowed) == 0 {
 			allowed = []string{"host"} // every server gets it, and an empty list would mean all headers
@@ -122,7 +130,8 @@ func (h *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) strin
 // withReplaced returns a copy of a list of filters, with f in place of the filter of its kind.
 func withReplaced(filters []model.Filter, f model.Filter) []model.Filter {
 	filters = slices.Clone(filters)
-	filters[slices.IndexFunc(filters, func(other model.Filter) bool { return other.Kind() == f.Kind() })] = f
+	i := slices.IndexFunc(filters, func(other model.Filter) bool { return other.Kind() == f.Kind() })
+	filters[i] = f
 	return filters
 }
 

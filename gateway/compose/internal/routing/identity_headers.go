@@ -31,7 +31,8 @@ import (
 // maxWithheldHeaders limits the headers to remove. Another namespace determines them, and must not be able to inflate this route.
 const maxWithheldHeaders = 64
 
-// IdentityHeadersOf lists the headers in which the filters pass the user's identity to the backend. The filters need not be resolved.
+// IdentityHeadersOf lists the headers in which the filters pass the user's identity to the backend. Each header comes with its source,
+// which is the policy or authentication server that provides the value. It also works before the filters' references are resolved.
 func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) {
 	add := func(source string, names ...string) {
 		for _, name := range names {
@@ -43,12 +44,13 @@ func IdentityHeadersOf[F model.Filter](filters []F) (all []core.IdentityHeader) 
 		case forward.Filter: // An EdgePolicy forwards claims, as {header, claim} pairs.
 			for _, entry := range f.List {
 				for _, header := range entry.Headers {
-					if header[1] != forward.NoClaim {
-						add(entry.Policy, header[0])
+					headerName, claimName := header[0], header[1]
+					if claimName != forward.NoClaim {
+						add(entry.Policy, headerName)
 					}
 				}
 			}
-		case basicauth.Filter: // auth-url copies headers from the server's response.
+		case basicauth.Filter: // This filter also implements auth-url, which copies headers from the server's response.
 			if server := f.External; server != nil && server.URL != nil {
 				add(fmt.Sprint(*server.URL), server.Copied...)
 			}
@@ -76,7 +78,7 @@ func (h *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) for
 		return forgeableHeaders{}
 	}
 	h.SeenServices = append(h.SeenServices, core.KeyOfTrust(target)) // Rebuild when the trusted headers change.
-	// trusted has each header together with its source, a policy or an authentication server. isTrusted has only the names.
+	// trustedBySource counts the objects that send the target each pair of header and source. isTrusted has only the header names.
 	trusted := h.Inputs.Trusted[target]
 	isTrusted := map[string]bool{}
 	for _, name := range h.trustedNames(target) {
@@ -97,11 +99,16 @@ func (h *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) for
 		name := normalizeHeaderName(rule.Name)
 		// With a check on the route, a variable may hold a verified identity, as in `proxy_set_header Remote-User $remote_user`.
 		mayBeVerified := r.Checks != "" && strings.Contains(string(rule.Value), "$")
-		if isTrusted[name] || model.IsIdentityHeader(name) && !mayBeVerified {
+		isUnverifiedIdentity := model.IsIdentityHeader(name) && !mayBeVerified
+		if isTrusted[name] || isUnverifiedIdentity {
 			fromRoute = append(fromRoute, strings.ToLower(rule.Name))
 		}
 	}
-	return forgeableHeaders{target, slices.Sorted(maps.Keys(fromClient)), collection.SortedUnique(fromRoute, strings.Compare)}
+	return forgeableHeaders{
+		target:     target,
+		fromClient: slices.Sorted(maps.Keys(fromClient)),
+		fromRoute:  collection.SortedUnique(fromRoute, strings.Compare),
+	}
 }
 
 // normalizeHeaderName returns a name as backends see it. Many do not distinguish X_User from X-User.
@@ -129,10 +136,14 @@ func (h *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
 	if r.RespondsItself() { // The route only redirects.
 		return why
 	}
-	why = cmp.Or(why, h.Withhold(c, r, h.FindForgeableHeaders(r, c.Version.ServiceOf(c.Path.Backend))))
-	if pages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List); pages.Service != "" {
+	backend := c.Version.ServiceOf(c.Path.Backend)
+	backendReason := h.Withhold(c, r, h.FindForgeableHeaders(r, backend))
+	why = cmp.Or(why, backendReason)
+
+	pages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List)
+	if pages.Service != "" {
 		// Error pages are often shared between namespaces. If their Service trusts no header, leave the headers in place for the real
-		// backend. onStandby means that there is no real backend, so that the Service of the error pages gets all requests.
+		// backend. If the real backend is missing (usesErrorBackend), the Service of the error pages gets all requests.
 		forgeable := h.FindForgeableHeaders(r, c.Version.ServiceOf(claim.Backend{Service: pages.Service}))
 		if c.onStandby || len(h.Inputs.Trusted[forgeable.target]) > 0 {
 			why = cmp.Or(why, h.Withhold(c, r, forgeable))
@@ -145,24 +156,32 @@ func (h *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
 // withholdFromMirrors drops a mirror that would get an identity header set by the route. The header cannot be removed for the mirror,
 // because requests are copied before the final header edits.
 func (h *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
-	mustLeaveOut := func(service snapshot.Key) bool {
+	// protectMirror makes the route remove the client's identity headers for a mirror. It returns false if the mirror must be dropped.
+	protectMirror := func(service snapshot.Key) bool {
 		forgeable := h.FindForgeableHeaders(r, service)
 		if len(forgeable.fromRoute) > 0 {
 			h.warnOfForgeries(c, forgeable, "requests are not mirrored to it")
-			return true
+			return false
 		}
-		return h.Withhold(c, r, forgeable) != ""
+		why := h.Withhold(c, r, forgeable)
+		return why == ""
 	}
 	mirrors, _ := model.FilterOf[mirror.Filter](r.Filters)
 	// An Ingress has a single mirror with a URL. A Gateway API route has a list of Services, Copies.
 	if mirrors.URL != nil {
-		if service, isService := h.upstreams.ServiceMeantBy(mirrors.URL.Host); isService && mustLeaveOut(service) {
+		service, isService := h.upstreams.ServiceMeantBy(mirrors.URL.Host)
+		if !isService {
+			return
+		}
+		isSafe := protectMirror(service)
+		if !isSafe {
 			r.Filters = withoutKind(r.Filters, mirrors.Kind())
 		}
 		return
 	}
 	kept := slices.DeleteFunc(slices.Clone(mirrors.Copies), func(target mirror.Copy) bool {
-		return mustLeaveOut(c.Version.ServiceOf(target.Callee.Backend))
+		isSafe := protectMirror(c.Version.ServiceOf(target.Callee.Backend))
+		return !isSafe
 	})
 	switch len(kept) {
 	case len(mirrors.Copies): // No mirror was dropped.
@@ -192,7 +211,9 @@ func (h *Builder) Withhold(c *ClaimedPath, r *model.Route, forgeable forgeableHe
 	}
 	// First removal: strip the client's values on arrival, merged into the route's filter for forwarded identities.
 	if len(forgeable.fromClient) > 0 {
-		onArrival := forward.Removing(filter.Origin{Policy: "Service " + forgeable.target.String()}, forgeable.fromClient).Behind(r.Filters)
+		origin := filter.Origin{Policy: "Service " + forgeable.target.String()}
+		removal := forward.Removing(origin, forgeable.fromClient)
+		onArrival := removal.Behind(r.Filters) // the route's existing forward filter, followed by the removal
 		r.Filters = append(withoutKind(r.Filters, onArrival.Kind()), onArrival)
 	}
 	// Second removal: append to the route's final header edits.

@@ -19,16 +19,18 @@ func (h *Builder) applySettings(r *model.Route, settings *claim.Settings) {
 	r.MustBuffer = settings.OwnBuffering && !r.Profile.Streams()
 }
 
-// applyProxySettings applies timeouts, retries, body limits and buffering to a route. It is called a second time if an EdgePolicy has
-// a "proxy" block.
+// applyProxySettings applies timeouts, retries, body limits and buffering to a route. Some of them go into the route's profile, which
+// is the set of nginx directives that it needs in nginx.conf. The function is called a second time if an EdgePolicy has a "proxy"
+// block.
 func (h *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
-	for _, t := range []struct {
-		to   *time.Duration
-		from time.Duration
-	}{{&r.Timeouts.Connect, settings.Connect}, {&r.Timeouts.Send, settings.Send}, {&r.Timeouts.Read, settings.Read}} {
-		if t.from > 0 {
-			*t.to = t.from
-		}
+	if settings.Connect > 0 {
+		r.Timeouts.Connect = settings.Connect
+	}
+	if settings.Send > 0 {
+		r.Timeouts.Send = settings.Send
+	}
+	if settings.Read > 0 {
+		r.Timeouts.Read = settings.Read
 	}
 	if settings.Tries > 0 {
 		r.Retry.Tries = settings.Tries
@@ -52,12 +54,16 @@ func (h *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 // bodyClass returns the body size limit that nginx itself enforces for a route.
 //
 // Each distinct value needs its own profile (a location in nginx.conf). Most limits are therefore rounded up to a shared class, and
-// can change without a reload. Lua enforces the exact limit, for a body of unknown length after nginx has read it. The exact limit is
-// used instead if the body is streamed to the backend, if a rejection would be retried, or if it is the configured default.
+// can change without a reload. For example, with a limit of 5 MiB, nginx enforces 16 MiB and Lua enforces 5 MiB. Lua can check a body
+// of unknown length only after nginx has read it.
 func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	limit := r.MaxBodyBytes
 	defaultLimit := st.Options.DefaultMaxBodyBytes
-	if st.isConfiguredBody(limit) || limit == 0 || r.Profile.Streams() || r.Profile.Supervised { // 0 means no limit.
+	if st.isConfiguredBody(limit) || limit == 0 { // 0 means no limit.
+		return model.ExactBody(limit)
+	}
+	// nginx must enforce the exact limit if it streams the body to the backend, or if Lua supervises retries and would retry a rejection.
+	if r.Profile.Streams() || r.Profile.Supervised {
 		return model.ExactBody(limit)
 	}
 	class := sharedBodyClass(limit)
@@ -84,7 +90,11 @@ func (st *Stage) isConfiguredBody(limit int64) bool {
 
 // bodyMinutes rounds a timeout up to one of a few values in minutes, because each value needs its own profile. 0 means the default.
 func bodyMinutes(timeout time.Duration) uint16 {
-	const hour, day, maxMinutes = 60, 24 * 60, 24 * 24 * 60
+	const (
+		hour       = 60
+		day        = 24 * hour
+		maxMinutes = 24 * day // about the longest timeout that nginx's timers support
+	)
 	if timeout <= time.Minute {
 		return 0
 	}
@@ -138,7 +148,8 @@ const (
 // applyBufferSettings applies nginx's proxy_buffer_size, proxy_buffers and proxy_busy_buffers_size. Sizes are in KiB.
 func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 	if settings.BufferSize > 0 {
-		profile.BufferSize = zeroIfDefault(model.Profile{BufferSize: settings.BufferSize}.BufferKiB(), model.DefaultBufferKiB)
+		requested := model.Profile{BufferSize: settings.BufferSize}
+		profile.BufferSize = zeroIfDefault(requested.BufferKiB(), model.DefaultBufferKiB)
 	}
 	if settings.Buffers > 0 {
 		profile.Buffers = zeroIfDefault(settings.Buffers, defaultBuffers)
@@ -167,7 +178,12 @@ func zeroIfDefault[T comparable](value, defaultValue T) T {
 // CookiePath percent-encodes a path for the Path attribute of a cookie. Browsers compare that attribute with the encoded request path.
 func CookiePath(path string) string {
 	isSafe := func(c byte) bool {
-		return c > ' ' && c <= '~' && c != ';' && c != ',' && c != '%' && c != '"' && c != '\\'
+		switch c {
+		case ';', ',', '%', '"', '\\':
+			return false
+		default:
+			return c > ' ' && c <= '~' // visible ASCII
+		}
 	}
 	i := 0
 	for i < len(path) && isSafe(path[i]) {

@@ -20,10 +20,10 @@ import (
 
 const singleBackendWeight = 1
 
-// ClaimedPath is one path of one object, from which a route is made.
+// ClaimedPath is one path of an Ingress or Gateway API route, such as /cart, from which the Builder makes a model.Route for the proxy.
 type ClaimedPath struct {
-	Entry   *core.Entry
-	Version *versions.Version
+	Entry   *core.Entry       // the state of the object, across its versions
+	Version *versions.Version // the version of the object that is served
 	Path    *claim.Path
 	Value   string // path of the route; without the slash at the end for a prefix
 	// onStandby is set if the backend does not exist, and the Service from the default-backend annotation replaces it.
@@ -34,7 +34,8 @@ type ClaimedPath struct {
 func (c *ClaimedPath) Fields() claim.PathFields { return c.Version.Object.PathFields(c.Path.Position) }
 
 // Route makes the route of one path. A path that cannot be served still gets a route, with the reason in Unavailable, so that its
-// requests fail instead of falling through to another path.
+// requests fail instead of falling through to another path. The steps that can fail return such a reason, or "" on success.
+// inline lists the HTTPS redirect and the rewrite, which the router applies without a filter.
 func (h *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.Inline) *model.Route {
 	route := &model.Route{
 		Match:        match,
@@ -46,7 +47,7 @@ func (h *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 		Profile:      h.DefaultProfile,
 		Checks:       h.ChecksOfPath(claimed.Entry, claimed.Path),
 		Policies:     claimed.Path.Filters.AttachedPolicies().Names,
-		Withdrawn:    claimed.Path.Withdrawn,
+		Withdrawn:    claimed.Path.Withdrawn, // The path exists only in the last good version of an object that is now invalid.
 		SkipsLogin:   claimed.Path.SkipsLogin(),
 		Source: model.Source{
 			Kind: claimed.Version.Kind, Namespace: claimed.Version.Meta.Namespace, Name: claimed.Version.Meta.Name,
@@ -57,11 +58,11 @@ func (h *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 		route.Source.Port = claimed.Path.Backend.Port()
 	}
 	h.applySettings(route, claimed.Path.Settings)
-	// Derived is true for Gateway API routes, and false for Ingresses. Unless FixedTimeout is set, the proxy extends the read timeout of
-	// a Gateway API route for streamed responses.
-	route.FixedTimeout = claimed.Version.Derived && h.hasCustomReadTimeout()
+	isGatewayAPI := claimed.Version.Derived
+	// Unless FixedTimeout is set, the proxy extends the read timeout of a Gateway API route for streamed responses.
+	route.FixedTimeout = isGatewayAPI && h.hasCustomReadTimeout()
 	// If the administrator has asked for request buffering on all Ingresses, the proxy must not fall back to streaming.
-	if h.Options.Defaults.ExplicitBuffering && !claimed.Version.Derived && !route.Profile.Streams() {
+	if h.Options.Defaults.ExplicitBuffering && !isGatewayAPI && !route.Profile.Streams() {
 		route.MustBuffer = true
 	}
 	// The route must fail if its whole object is blocked, or if its match cannot be run.
@@ -74,18 +75,26 @@ func (h *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 	}
 	// Find the backend. If there is none, a snippet such as "return 301" may still be able to respond.
 	ref, hasStickyCookie, backendError := h.resolveOrStandby(claimed)
-	if backendError != "" && closedReason == "" && h.respondWithoutBackend(claimed, route) {
-		return route
+	if backendError != "" && closedReason == "" {
+		finished := h.respondWithoutBackend(claimed, route)
+		if finished {
+			return route
+		}
 	}
 	backend := h.cachedBackend(ref)
 	if backendError == "" && !claimed.onStandby {
 		route.Source.Port = backend.port // Replace a port name by its number.
 	}
-	route.Unavailable = cmp.Or(closedReason, backendError, h.CheckForeignProtection(claimed, ref.Service))
+	protectionError := h.CheckForeignProtection(claimed, ref.Service)
+	route.Unavailable = cmp.Or(closedReason, backendError, protectionError)
 	if route.Unavailable == "" {
-		route.Unavailable = cmp.Or(h.setFastCGI(claimed, route), h.setBackendHost(claimed, route), h.setBackendTLS(claimed, route, ref))
+		fastCGIError := h.setFastCGI(claimed, route)
+		hostError := h.setBackendHost(claimed, route)
+		tlsError := h.setBackendTLS(claimed, route, ref)
+		route.Unavailable = cmp.Or(fastCGIError, hostError, tlsError)
 	}
-	if !h.finishRoute(claimed, route) {
+	isServed := h.finishRoute(claimed, route)
+	if !isServed {
 		return route
 	}
 	route.Backends = backend.backends
@@ -131,7 +140,10 @@ type sharedBackend struct {
 func (h *Builder) cachedBackend(ref upstream.Ref) sharedBackend {
 	s, known := h.backendCache[ref]
 	if !known {
-		s = sharedBackend{strconv.Itoa(int(ref.Port)), []model.Backend{{Upstream: ref.ID(), Weight: singleBackendWeight}}}
+		s = sharedBackend{
+			port:     strconv.Itoa(int(ref.Port)),
+			backends: []model.Backend{{Upstream: ref.ID(), Weight: singleBackendWeight}},
+		}
 		h.backendCache[ref] = s
 	}
 	return s
@@ -159,7 +171,9 @@ func (h *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, stri
 			why+"; the path returns 503"))
 		return upstream.Ref{}, false, why
 	}
-	choice := h.ChooseBalancing(WithWrittenPort(claimed.Path.Settings.Balancing, backend, port), service)
+	// A path that overrides the Service's load balancing gets a separate upstream, which Variant names.
+	overrides := WithWrittenPort(claimed.Path.Settings.Balancing, backend, port)
+	choice := h.ChooseBalancing(overrides, service)
 	return upstream.Ref{Service: key, Port: port, Variant: choice.Variant}, choice.Cookie, ""
 }
 
@@ -181,9 +195,13 @@ func (h *Builder) profileRejected(claimed *ClaimedPath, p model.Profile) string 
 // control from another product. Otherwise it returns "". Gateway API routes were already checked when they were translated.
 func (h *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key) string {
 	service := h.Inputs.Services[key]
-	// There is nothing to check unless the Service has annotations of another product (Foreign), or its manifest has an invalid edit
-	// (Draft) that may add some. Derived marks a Gateway API route.
-	if service == nil || len(service.Foreign) == 0 && service.Draft == nil || claimed.Version.Derived {
+	isGatewayAPI := claimed.Version.Derived
+	if service == nil || isGatewayAPI {
+		return ""
+	}
+	hasForeignAnnotations := len(service.Foreign) > 0
+	hasInvalidEdit := service.Draft != nil // An invalid edit of the Service's manifest may add such annotations.
+	if !hasForeignAnnotations && !hasInvalidEdit {
 		return ""
 	}
 	mapper := foreign.Mapper{Mappings: h.Options.Mappings, Objects: h.Inputs.Foreign}
@@ -197,7 +215,8 @@ func (h *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 	for _, f := range findings {
 		// Skip a problem that the previous call has just recorded.
 		p := f.Problem(claimed.Version.Claim, claimed.Fields().Whole)
-		if !slices.Contains(h.Problems[max(0, len(h.Problems)-len(findings)):], p) {
+		recentStart := max(0, len(h.Problems)-len(findings))
+		if !slices.Contains(h.Problems[recentStart:], p) {
 			h.Problems = append(h.Problems, p)
 		}
 	}

@@ -17,7 +17,10 @@ const grpcIdleTimeout = 24 * time.Hour
 // uploads are streamed to the backend instead of being buffered.
 func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 	settings := *p.Settings
-	proxying := *cmp.Or(p.Settings.Proxying, &claim.Proxying{})
+	var proxying claim.Proxying
+	if p.Settings.Proxying != nil {
+		proxying = *p.Settings.Proxying
+	}
 	settings.Proxying = &proxying
 	if p.GRPC {
 		proxying.Send = cmp.Or(proxying.Send, grpcIdleTimeout)
@@ -30,7 +33,8 @@ func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 		}
 	}
 	// Turn off request buffering, unless the protocol always streams (gRPC) or the rule needs the whole body.
-	if !(model.Profile{Protocol: proxying.Protocol}).Streams() && !needsWholeBody(p) {
+	alwaysStreams := model.Profile{Protocol: proxying.Protocol}.Streams()
+	if !alwaysStreams && !needsWholeBody(p) {
 		proxying.RequestBuffering = new(false)
 	}
 	proxying.MaxBody = cmp.Or(proxying.MaxBody, &st.Options.RuleMaxBodyBytes)
@@ -39,8 +43,12 @@ func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 
 // hasCustomReadTimeout reports whether the administrator has set upstreams.readTimeout.
 func (st *Stage) hasCustomReadTimeout() bool {
+	const defaultReadTimeout = time.Minute
+	if st.Options.Defaults.ExplicitReadTimeout {
+		return true
+	}
 	read := st.Options.Defaults.Timeouts.Read
-	return st.Options.Defaults.ExplicitReadTimeout || read != 0 && read != time.Minute
+	return read != 0 && read != defaultReadTimeout
 }
 
 // needsWholeBody reports whether a rule must buffer request bodies, because it retries requests or has a filter that reads the body.
@@ -58,7 +66,9 @@ func needsWholeBody(p *claim.Path) bool {
 // plainProfile returns the nginx proxy settings of a rule without filters or settings.
 func (st *Stage) plainProfile(m claim.Match) model.Profile {
 	r := &model.Route{Profile: st.DefaultProfile, Timeouts: st.Options.Defaults.Timeouts}
-	(&Builder{Stage: st}).applySettings(r, st.RuleDefaults(&claim.Path{Match: m, Filters: &claim.Filters{}, Settings: &claim.Settings{}}))
+	plainPath := &claim.Path{Match: m, Filters: &claim.Filters{}, Settings: &claim.Settings{}}
+	builder := &Builder{Stage: st}
+	builder.applySettings(r, st.RuleDefaults(plainPath))
 	return r.Profile
 }
 

@@ -16,15 +16,19 @@ import (
 
 // Part holds the routes that one HTTPRoute or GRPCRoute contributes to one hostname of a Gateway listener. Unlike Ingresses, these
 // objects never affect each other's routes, and thousands may share a host, so each is built separately.
+// For example, if the HTTPRoutes cart and search both name shop.example.com, that Host has two Parts. An edit of cart rebuilds only
+// cart's Part (buildParts), whose routes are then merged into the host's sorted list (mergeParts).
 type Part struct {
 	object  versions.ObjectName
 	host    model.HostKey
 	Version *versions.Version
 	routes  []rankedRoute // in the order of the object
 	cost    int64         // counts against the host's quota
-	// protected counts the routes with their own access control. withdrawn counts the routes that exist only in a last good version.
-	protected, withdrawn int
-	removed              bool // set once the part has left its host; reorder then drops its routes
+	// protected counts the routes with their own access control.
+	protected int
+	// withdrawn counts the routes that an invalid edit has deleted. They remain because the object's last good version is still served.
+	withdrawn int
+	removed   bool // set once the part has left its host; reorder then drops its routes
 }
 
 // Host merges the parts of all objects that share a hostname on a listener.
@@ -79,6 +83,7 @@ func (h *ruleBuild) buildObject(object versions.ObjectName, e *core.Entry) ([]*P
 	// This temporary host only collects the routes, so that Done can list the nginx profiles that they need.
 	all := &model.Host{}
 	parts := make([]*Part, 0, len(e.Served.Hosts))
+	// Each list holds one set of paths, and all the hosts that serve exactly these paths.
 	for _, list := range versions.RuleLists(e.Served.Hosts) {
 		for i, host := range list.Hosts {
 			if i > 0 && !h.dependsOnHost {
@@ -119,7 +124,9 @@ func (h *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, e 
 			if r.Withdrawn {
 				part.withdrawn++
 			}
-			part.routes = append(part.routes, rankedRoute{r, part, rankOf(&paths[0].Match), len(part.routes)})
+			rank := rankOf(&paths[0].Match)
+			indexInPart := len(part.routes)
+			part.routes = append(part.routes, rankedRoute{r, part, rank, indexInPart})
 		}
 		part.cost += ruleCost(routes, filterBytes)
 		paths = paths[variants:]
@@ -152,18 +159,18 @@ func (p *Part) copyForHost(host model.HostKey) *Part {
 
 func (r *Host) remove(part *Part) {
 	delete(r.Parts, part.object)
-	r.cost = r.cost - part.cost
-	r.Protected = r.Protected - part.protected
-	r.withdrawn = r.withdrawn - part.withdrawn
+	r.cost -= part.cost
+	r.Protected -= part.protected
+	r.withdrawn -= part.withdrawn
 	part.removed = true
 	r.markPending(part)
 }
 
 func (r *Host) add(part *Part) {
 	r.Parts[part.object] = part
-	r.cost = r.cost + part.cost
-	r.Protected = r.Protected + part.protected
-	r.withdrawn = r.withdrawn + part.withdrawn
+	r.cost += part.cost
+	r.Protected += part.protected
+	r.withdrawn += part.withdrawn
 	r.markPending(part)
 }
 
@@ -210,13 +217,19 @@ func (r *Host) reorder() {
 func (st *Stage) mergeParts(key model.HostKey) {
 	host := st.Hosts[key]
 	host.reorder()
-	// Flag the host if a route might hide a protected one, because it is withdrawn or has the same match. A later stage checks that.
-	collection.Mark(st.Gaps.Suspects, key,
-		host.withdrawn > 0 || host.Protected > 0 && protection.Duplicates(host.Routes, st.CommonChecks) != nil)
-	switch routes := st.enforceQuota(key, host); {
+	// Requests might bypass access control if the host has a withdrawn route, or if an earlier route has the same match as a protected
+	// route. Flag such a host, so that a later stage checks it.
+	needsCheck := host.withdrawn > 0
+	if !needsCheck && host.Protected > 0 {
+		needsCheck = protection.Duplicates(host.Routes, st.CommonChecks) != nil
+	}
+	collection.Mark(st.Gaps.Suspects, key, needsCheck)
+
+	routes := st.enforceQuota(key, host)
+	switch {
 	case len(host.Parts) == 0:
 		delete(st.Hosts, key)
-		st.ChangedHosts[key] = nil
+		st.ChangedHosts[key] = nil // nil tells the later stages that the host is deleted.
 	case host.Host == nil || !slices.Equal(host.Host.Routes, routes):
 		host.Host = &model.Host{Name: key.Name, Listener: key.Listener, Routes: routes}
 		st.ChangedHosts[key] = host.Host
@@ -228,5 +241,6 @@ func (r *Host) Oldest() *versions.Version {
 	if r == nil {
 		return nil
 	}
-	return slices.MinFunc(slices.Collect(maps.Values(r.Parts)), compareParts).Version
+	parts := slices.Collect(maps.Values(r.Parts))
+	return slices.MinFunc(parts, compareParts).Version
 }

@@ -26,10 +26,14 @@ const (
 func ruleCost(variants []*model.Route, filterBytes int) int64 {
 	m := variants[0].Match
 	// Large matches cost more. Count the bytes of the path, the other conditions (When), the filters and the excluded prefixes.
-	cost := len(variants) + (len(m.Path.Value)+len(m.When.String())+filterBytes+variants[0].Yields.Size())/bytesPerCost
-	// A regex is run separately if the match has further conditions, or if its syntax prevents combining it.
-	if m.Path.Type == model.PathRegex && (m.When != nil || !model.Joins(m.Path.Value)) {
-		cost += slowRegexCost
+	size := len(m.Path.Value) + len(m.When.String()) + filterBytes + variants[0].Yields.Size()
+	cost := len(variants) + size/bytesPerCost
+	if m.Path.Type == model.PathRegex {
+		// A regex is run separately if the match has further conditions, or if its syntax prevents combining it.
+		canCombine := m.When == nil && model.Joins(m.Path.Value)
+		if !canCombine {
+			cost += slowRegexCost
+		}
 	}
 	for _, v := range m.When.Values() { // header and query conditions
 		cost++
@@ -40,8 +44,9 @@ func ruleCost(variants []*model.Route, filterBytes int) int64 {
 	return int64(cost)
 }
 
-// enforceQuota returns the routes to serve on a host. If a namespace exceeds its fair share of the budget, each of its youngest
-// objects is replaced by a single route that returns 503.
+// enforceQuota returns the routes to serve on a host. Each HTTPRoute or GRPCRoute contributes one Part of these routes. If a namespace
+// exceeds its fair share of the budget, each of its youngest Parts is replaced by a single route that returns 503. For example, /api/a
+// and /api/b are replaced by one route for all paths that begin with /api/.
 func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 	overQuota, problems := st.partsOverQuota(key, host)
 	st.AllProblems.Set("rules", key.Text(), problems)
@@ -50,7 +55,8 @@ func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 	}
 	routes := make([]*model.Route, 0, len(host.Order))
 	for _, ranked := range host.Order {
-		switch part := ranked.Part; overQuota[part] {
+		part := ranked.Part
+		switch overQuota[part] {
 		case fairshare.Served: // This is the zero value, so it covers the parts that are not in the map.
 			routes = append(routes, ranked.route)
 		case fairshare.Closed:
@@ -60,7 +66,7 @@ func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 				Match:       model.Match{Path: model.PathMatch{Type: model.PathBeginning, Value: part.commonPrefix()}, Vague: true},
 				Unavailable: routing.NoRoomInHost, Checks: ranked.route.Checks, Profile: st.DefaultProfile, Source: part.Version.Source(),
 			})
-		case fairshare.Omitted:
+		case fairshare.Omitted: // The route is left out.
 		}
 	}
 	return routes
@@ -74,12 +80,14 @@ func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairsh
 	parts := slices.SortedFunc(maps.Values(host.Parts), compareParts)
 	items := make([]fairshare.Item, len(parts))
 	for i, p := range parts {
+		// ClosedSize is the cost of the single 503 route that would replace the part.
 		items[i] = fairshare.Item{Owner: p.Version.Meta.Namespace, Size: p.cost, ClosedSize: min(1, p.cost)}
 	}
 	overQuota := map[*Part]fairshare.Verdict{}
 	var problems []problem.Problem
 	for i, verdict := range fairshare.Divide(items, maxRuleCost) {
-		if v := parts[i].Version; verdict != fairshare.Served {
+		if verdict != fairshare.Served {
+			v := parts[i].Version
 			overQuota[parts[i]] = verdict
 			problems = append(problems, v.Problem(v.Object.RulesField(), problem.TooManyPaths, fmt.Sprintf(
 				"namespace %s has more matches or regular expressions on host %q than its share: write fewer, or use another host name; "+

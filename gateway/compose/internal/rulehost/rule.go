@@ -20,7 +20,9 @@ import (
 // maxRuleBytes limits the filters of all backends of a rule. Together with the match, they must fit into one record of the proxy's state.
 const maxRuleBytes = luastate.MaxValueBytes / 2
 
-// ruleBuild builds the routes of one HTTPRoute or GRPCRoute, one hostname at a time.
+// ruleBuild builds the routes of one HTTPRoute or GRPCRoute, one hostname at a time. Its input has one claim.Path, called a variant,
+// for each pair of match and backend. For example, a rule that splits /cart between two Services has two variants, and gets two
+// routes.
 type ruleBuild struct {
 	routing.Builder
 	stage         *Stage
@@ -39,19 +41,23 @@ func (h *ruleBuild) ServedName() model.HostName {
 func (h *ruleBuild) HasName(name model.HostName) bool {
 	// Find the first host with this name on any listener, by searching for a key that sorts before all of them.
 	at, _ := claim.FindHost(h.hosts, name.BeforeListeners())
-	return at < len(h.hosts) && h.hosts[at].Name == name && name == h.ServedName()
+	if at >= len(h.hosts) || h.hosts[at].Name != name {
+		return false
+	}
+	return name == h.ServedName()
 }
 
-// Finish gives a route with filters an nginx profile that is always loaded, so that it needs no reload. A route that verifies
-// passwords needs a separate profile.
+// Finish chooses the profile (the set of nginx directives) of a route with filters. It prefers a profile that is always in nginx.conf,
+// so that the route needs no reload. The result is the reason for a failure, which is always "" here.
 func (h *ruleBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	if len(r.Filters) > 0 {
 		r.Profile = routing.ForFilters(r.Profile)
-		// Profile.Filters marks the always-loaded profile, which cannot hash passwords.
-		r.Profile.Filters = !slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
+		hashesPasswords := slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
 			hasher, ok := f.(filter.Hasher)
 			return ok && hasher.HashesPasswords()
 		})
+		// Profile.Filters selects the always-loaded profile, which cannot hash passwords.
+		r.Profile.Filters = !hashesPasswords
 	}
 	return ""
 }
@@ -103,7 +109,8 @@ func (h *ruleBuild) buildVariantRoute(e *core.Entry, p claim.Path, match model.M
 		r.Clients = h.UseAllowList(h.Restrictions.Clients) // the global IP allow-list
 	} else {
 		// Gateway API demands 500 instead of 503 for an invalid backend, except with gRPC.
-		r.Invalid = !p.GRPC && (r.Invalid || p.Backend.Invalid != "")
+		isInvalid := r.Invalid || p.Backend.Invalid != ""
+		r.Invalid = isInvalid && !p.GRPC
 	}
 	return r
 }
@@ -113,6 +120,7 @@ func (h *ruleBuild) buildVariantRoute(e *core.Entry, p claim.Path, match model.M
 func (h *ruleBuild) buildMatch(v *versions.Version, p *claim.Path) (m model.Match, why string) {
 	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: p.Value}, When: p.When}
 	why = p.Unreadable // set if the match is already known to be invalid
+	// isUnusable validates a regex, and also keeps the first failure in why.
 	isUnusable := func(pattern string) bool {
 		verdict := h.validateRegex(v, p, pattern)
 		why = cmp.Or(why, verdict)
@@ -127,28 +135,33 @@ func (h *ruleBuild) buildMatch(v *versions.Version, p *claim.Path) (m model.Matc
 	switch {
 	case p.Exact:
 		m.Path.Type = model.PathExact
-	case !p.Regex:
-	case isUnusable(p.Value) || why != "": // Match by the regex's literal prefix instead.
-		m.Path = model.PathMatch{Type: model.PathBeginning, Value: urlmatch.IntendedPrefix(p.Value)}
-	default:
+	case p.Regex:
 		m.Path.Type = model.PathRegex
+		pathUnusable := isUnusable(p.Value)
+		if pathUnusable || why != "" { // Match by the regex's literal prefix instead.
+			m.Path = model.PathMatch{Type: model.PathBeginning, Value: urlmatch.IntendedPrefix(p.Value)}
+		}
 	}
-	m.Vague = why != ""
+	m.Vague = why != "" // Mark the match as a placeholder.
 	return m, why
 }
 
 // warnOfDroppedHeaders reports matches on headers that nginx drops before any rule sees them.
 func (h *ruleBuild) warnOfDroppedHeaders(v *versions.Version, p *claim.Path) {
 	settings := h.Options.Settings.HTTP
-	if p.When == nil || settings != nil && settings.InvalidHeaders { // No conditions, or nginx passes all headers.
+	passesAllHeaders := settings != nil && settings.InvalidHeaders
+	if p.When == nil || passesAllHeaders {
 		return
 	}
+	allowsUnderscores := settings != nil && settings.Underscores
 	for _, header := range p.When.Headers {
 		// Find the setting that would make nginx accept the header's name, or skip the header if nginx accepts it already.
-		setting := "headers.ignoreInvalid: false"
-		switch invalidChars := strings.Trim(header.Name, "abcdefghijklmnopqrstuvwxyz0123456789-_"); {
-		case invalidChars != "":
-		case strings.Contains(header.Name, "_") && (settings == nil || !settings.Underscores):
+		var setting string
+		hasInvalidChars := strings.Trim(header.Name, "abcdefghijklmnopqrstuvwxyz0123456789-_") != ""
+		switch {
+		case hasInvalidChars:
+			setting = "headers.ignoreInvalid: false"
+		case strings.Contains(header.Name, "_") && !allowsUnderscores:
 			setting = "headers.underscores: true"
 		default:
 			continue

@@ -45,7 +45,9 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	// SameEndpoints makes the proxy choose the same endpoints as ingress-nginx. That is impossible with hash subsets, because
 	// ingress-nginx forms them in the order of the EndpointSlices, which differs even between its own pods.
 	u := &merged.upstream
-	u.SameEndpoints = defaults.SameEndpoints && (u.Cookie != nil || len(u.Hash) > 0 && u.Subset == 0)
+	hashesWithoutSubsets := len(u.Hash) > 0 && u.Subset == 0
+	canMatchIngressNginx := u.Cookie != nil || hashesWithoutSubsets
+	u.SameEndpoints = defaults.SameEndpoints && canMatchIngressNginx
 	if !u.SameEndpoints {
 		u.Hash = addressAsText(u.Hash)
 	}
