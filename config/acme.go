@@ -126,10 +126,14 @@ func (a ACME) StorageNamespace() string {
 // validateACME checks the acme section. v.fail records an error for a configuration key.
 func (v *checker) validateACME(a ACME) {
 	// Require a bare address. The parser would also accept "Name <ops@example.com>".
-	if address, err := mail.ParseAddress(a.Email); a.Enabled() && (err != nil || address.Address != a.Email) {
+	address, err := mail.ParseAddress(a.Email)
+	isBareAddress := err == nil && address.Address == a.Email
+	if a.Enabled() && !isBareAddress {
 		v.fail("acme.email", "%q is not an email address: write one such as ops@example.com", a.Email)
 	}
-	if u, err := url.Parse(a.Directory()); err != nil || u.Scheme != "https" || u.Host == "" || u.User != nil {
+	directory, err := url.Parse(a.Directory())
+	isHTTPS := err == nil && directory.Scheme == "https" && directory.Host != ""
+	if !isHTTPS || directory.User != nil {
 		v.fail("acme.ca", "it is not a CA: write letsencrypt, staging, or the https URL of an ACME directory")
 	}
 	if !slices.Contains([]Challenge{HTTP01, TLSALPN01, DNS01}, a.Challenge) {
@@ -138,15 +142,14 @@ func (v *checker) validateACME(a ACME) {
 	if (a.EAB.KeyID == "") != (a.EAB.KeyFile == "") {
 		v.fail("acme.eab.keyID", "it goes together with acme.eab.keyFile: write both, or neither")
 	}
-	// Each entry is a configuration key and its value, which must be an absolute path.
-	for _, entry := range [][2]string{
+	for _, entry := range []struct{ key, path string }{
 		{"caFile", a.CAFile}, {"eab.keyFile", a.EAB.KeyFile}, {"dns.rfc2136.keyFile", a.DNS.RFC2136.KeyFile},
 		{"dns.cloudflareTokenFile", a.DNS.CloudflareTokenFile}, {"dns.hook", a.DNS.Hook},
 		{"dns.acmeSh.credentialsFile", a.DNS.AcmeSh.CredentialsFile}, {"dns.acmeSh.program", a.DNS.AcmeSh.Program},
 	} {
-		if entry[1] != "" && !filepath.IsAbs(entry[1]) {
+		if entry.path != "" && !filepath.IsAbs(entry.path) {
 			// The message does not quote the value, because the user may have pasted the secret instead of its path.
-			v.fail("acme."+entry[0], "it is not an absolute path: write one that begins with /etc/headgate/")
+			v.fail("acme."+entry.key, "it is not an absolute path: write one that begins with /etc/headgate/")
 		}
 	}
 	v.validateDomains("acme.domains", a.Domains, "")
@@ -167,9 +170,11 @@ func (v *checker) validateACME(a ACME) {
 
 // validateDomains requires valid host names in lower case. prefix is "*." if every name must be a wildcard, and "" if none may be.
 func (v *checker) validateDomains(key string, list []string, prefix string) {
+	wantWildcard := prefix != ""
 	for _, text := range list {
-		// The parser normalizes a name, so a different result means that the text was not in its canonical form.
-		if name, err := model.ParseHostName(text); err != nil || string(name) != text || text == "" || name.Wildcard() != (prefix != "") {
+		name, err := model.ParseHostName(text)
+		isCanonical := err == nil && string(name) == text // the parser normalizes a name
+		if text == "" || !isCanonical || name.Wildcard() != wantWildcard {
 			v.fail(key, "%q is not valid: write a name such as %sexample.com, in lower case", text, prefix)
 		}
 	}

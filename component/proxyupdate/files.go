@@ -41,9 +41,10 @@ func (c *fileComparer) compare(ctx context.Context, proxy luapush.State) (compar
 	found := comparison{masterPID: proxy.MasterPID, diskStamp: stampOf(c.paths)}
 	// Generation changes with nginx.conf, and Boot with a new start of nginx.
 	workers := proxy.Generation + "/" + proxy.Boot
-	// Skip the request if nothing was replaced last time, and neither the workers nor the files have changed since.
-	if c.paths != nil && workers == c.workers && found.diskStamp == c.last.diskStamp && len(c.last.replaced) == 0 {
-		return found, nil
+	comparedBefore := c.paths != nil
+	unchanged := workers == c.workers && found.diskStamp == c.last.diskStamp
+	if comparedBefore && unchanged && len(c.last.replaced) == 0 {
+		return found, nil // the proxy is still up to date
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -69,7 +70,9 @@ func replacedFiles(loaded luapush.LoadedFiles) []string {
 	}
 	for path, checksum := range loaded.LuaLibraries {
 		text, err := readSmallFile(path, 0)
-		if errors.Is(err, fs.ErrNotExist) || err == nil && crc32.ChecksumIEEE(text) != checksum {
+		removed := errors.Is(err, fs.ErrNotExist)
+		modified := err == nil && crc32.ChecksumIEEE(text) != checksum
+		if removed || modified {
 			paths = append(paths, path)
 		}
 	}

@@ -32,7 +32,7 @@ import (
 // Cluster is the connection to one cluster.
 type Cluster struct {
 	Watch     *kubewatch.Source
-	LossGuard *lossguard.Guard // holds back a listing in which suspiciously many objects have vanished
+	LossGuard *lossguard.Guard // holds back the cluster's list of objects (a listing) if suspiciously many have vanished
 }
 
 // Daemon is what the component needs besides the component.Host.
@@ -78,15 +78,20 @@ func New(h *component.Host, d Daemon) *Guard {
 // Component connects the Guard to the daemon.
 func (g *Guard) Component() component.Component {
 	c := component.Component{Name: "quarantine"}
-	// a command's temporary gateway, or a daemon that reads no cluster
-	if g.host.Private || g.host.Cluster == nil && len(g.host.Config.Clusters) == 0 {
+	isTemporaryGateway := g.host.Private // started by a command
+	readsNoCluster := g.host.Cluster == nil && len(g.host.Config.Clusters) == 0
+	if isTemporaryGateway || readsNoCluster {
 		return c
 	}
 	c.Tasks = []component.Task{{Start: g.load}, {Run: g.followClusters}, {Run: g.probeWhileUnconfirmed}}
 	c.Layer = g
 	c.AfterBuild = g.removeFromBuild
-	// Report the endpoints that were really removed from a build, or all quarantined endpoints before the first build.
-	c.Conditions = func() health.List { return Conditions(*cmp.Or(g.removed.Load(), g.quarantined.Load())) }
+	c.Conditions = func() health.List {
+		if removed := g.removed.Load(); removed != nil {
+			return Conditions(*removed)
+		}
+		return Conditions(*g.quarantined.Load()) // there has been no build yet
+	}
 	return c
 }
 
@@ -139,7 +144,7 @@ func (g *Guard) followClusters(ctx context.Context) error {
 			err := g.save(*current)
 			if err == nil {
 				saved = current
-			} else if lastError == nil { // a full disk must not stop the protection
+			} else if lastError == nil { // log only once, and go on: a full disk must not stop the protection
 				g.log.Warn("the list of quarantined endpoints cannot be saved", "err", err)
 			}
 			lastError = err
@@ -154,8 +159,9 @@ func (g *Guard) save(quarantined []Endpoint) error {
 	return statefile.Save(g.host.Paths.Quarantine, quarantined, 0o640)
 }
 
-// applyRules updates the quarantine from the probe results. A listing is withheld if the loss guard distrusts it, and the proxy keeps
-// its stored state. If such a listing shows that an address now belongs to another Service, that endpoint is quarantined at once.
+// applyRules updates the quarantine from the probe results, and from withheld listings.
+// A withheld listing is one that the loss guard distrusts, so the proxy keeps its stored endpoints. If the proxy sends shop's requests
+// to 10.244.1.7, and the listing gives that address to payroll, the endpoint is quarantined at once.
 func (g *Guard) applyRules(unconfirmed map[string]clusterState) {
 	var reassigned []Endpoint
 	for _, state := range unconfirmed {
@@ -201,7 +207,9 @@ func (g *Guard) unconfirmedClusters() map[string]clusterState {
 			unconfirmed[name] = clusterState{listing: listing, withheld: report.Withheld}
 		}
 		// A daemon that is still reading a working cluster for the first time has no reason to probe.
-		if _, isUnconfirmed := unconfirmed[name]; isUnconfirmed && (connection.Synced || connection.LastError != "") {
+		_, isUnconfirmed := unconfirmed[name]
+		isFirstRead := !connection.Synced && connection.LastError == ""
+		if isUnconfirmed && !isFirstRead {
 			wakeup.Send(g.probeNeeded)
 		}
 	}

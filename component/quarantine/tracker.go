@@ -14,7 +14,7 @@ const (
 	// silenceLimit is how long an endpoint must refuse connections to be quarantined. It is longer than the restart of a container, and
 	// shorter than the rebuild of a cluster.
 	silenceLimit = 30 * time.Second
-	// minFailures keeps a single lost probe from causing a quarantine on a large site, where one round of probes can exceed silenceLimit.
+	// minFailures keeps a single lost probe from causing a quarantine on a large site, where one round of probes can exceed maxDowntime.
 	minFailures = 2
 )
 
@@ -24,8 +24,8 @@ type Endpoint struct {
 	Address netip.AddrPort `json:"address"`
 }
 
-// clusterState describes an unconfirmed cluster: one that cannot be read, or whose latest listing lacks so many objects that the loss
-// guard keeps serving the old objects.
+// clusterState describes an unconfirmed cluster, whose served endpoints may be outdated. Either the cluster cannot be read, or so many
+// objects are missing from its latest LIST responses (the listing) that a safeguard, the loss guard, keeps serving the old objects.
 type clusterState struct {
 	unknownCA bool // the API server's certificate has an unknown issuer, which suggests a rebuild
 	// listing says who owns each address in the latest listing. It is nil while the cluster cannot be read.
@@ -62,7 +62,7 @@ func newTracker(quarantined []Endpoint) *tracker {
 
 // noteAccepted records a probe that has connected. That does not end a quarantine, because another pod may have responded.
 func (t *tracker) noteAccepted(now time.Time, e Endpoint) {
-	t.quarantineIfSilent(now, e) // the silence that ends now may have been long enough
+	t.quarantineIfSilent(now, e) // the downtime that ends now may have been long enough
 	t.histories[e] = history{lastAccepted: now}
 }
 
@@ -76,7 +76,10 @@ func (t *tracker) noteFailure(now time.Time, e Endpoint) {
 
 func (t *tracker) quarantineIfSilent(now time.Time, e Endpoint) {
 	h := t.histories[e]
-	if t.suspect[e.Cluster] && !h.vouchedFor && h.failures >= minFailures && now.Sub(h.lastAccepted) >= silenceLimit {
+	if !t.suspect[e.Cluster] || h.vouchedFor {
+		return
+	}
+	if h.failures >= minFailures && now.Sub(h.lastAccepted) >= silenceLimit {
 		t.quarantined[e] = true
 	}
 }
@@ -90,11 +93,15 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 		_, stays := unconfirmed[name]
 		return !stays
 	})
-	// An address in a listing that is in use is safe too. The loss guard removes it from the old objects, so only its current owner gets
-	// requests.
 	confirmed := func(e Endpoint) bool {
 		state, isUnconfirmed := unconfirmed[e.Cluster]
-		return !isUnconfirmed || !state.withheld && len(state.listing[e.Address]) > 0
+		if !isUnconfirmed {
+			return true
+		}
+		// While the listing is in use, the loss guard removes its addresses from the old objects. So a listed address gets only the
+		// requests of its current owner, and is safe.
+		isListed := len(state.listing[e.Address]) > 0
+		return isListed && !state.withheld
 	}
 	maps.DeleteFunc(t.histories, func(e Endpoint, _ history) bool { return confirmed(e) })
 	maps.DeleteFunc(t.quarantined, func(e Endpoint, _ bool) bool { return confirmed(e) })

@@ -28,12 +28,14 @@ type busiestEndpoint struct {
 	ports    int64
 }
 
+// sourcePorts reports how many of the ephemeral ports are used for the busiest endpoint, or nil if the port range is unknown.
 func (s *sample) sourcePorts() map[string]luapush.Usage {
-	portRange := readSysctl(s.proc, portRangeSysctl) // the first and the last ephemeral port
-	if portRange[1] == 0 {
+	portRange := readSysctl(s.proc, portRangeSysctl)
+	firstPort, lastPort := portRange[0], portRange[1]
+	if lastPort == 0 {
 		return nil
 	}
-	usage := luapush.Usage{Used: s.busiest.ports, Limit: portRange[1] - portRange[0] + 1}
+	usage := luapush.Usage{Used: s.busiest.ports, Limit: lastPort - firstPort + 1}
 	upstream := string(s.busiest.upstream)
 	if s.proxy.NoSourcePort != "" { // nginx has run out of ports for this upstream, even if the last scan missed the peak
 		upstream = s.proxy.NoSourcePort
@@ -56,9 +58,12 @@ func (m *monitor) scanSockets(ctx context.Context) error {
 		case <-tick.After(scanInterval):
 		}
 		start := time.Now()
-		if result := m.host.LoopStatus().Result; result != nil && start.After(due) {
-			m.busiest.Store(new(findBusiestEndpoint(ctx, procDir, result.Model.Upstreams.Slice())))
-			m.conntrackUsers.Store(new(m.scanConntrack(ctx, result.Model)))
+		result := m.host.LoopStatus().Result // the proxy's configuration; nil until it has been built
+		if result != nil && start.After(due) {
+			busiest := findBusiestEndpoint(ctx, procDir, result.Model.Upstreams.Slice())
+			m.busiest.Store(&busiest)
+			conntrackUsers := m.scanConntrack(ctx, result.Model)
+			m.conntrackUsers.Store(&conntrackUsers)
 			due = start.Add(pausePerScanTime * time.Since(start))
 		}
 	}
@@ -78,12 +83,19 @@ func (m *monitor) scanConntrack(ctx context.Context, served *model.Model) map[st
 
 func findBusiestEndpoint(ctx context.Context, proc string, upstreams []*model.Upstream) (busiest busiestEndpoint) {
 	portRange := readSysctl(proc, portRangeSysctl)
-	reuse := readSysctl(proc, "net/ipv4/tcp_tw_reuse")[0] // 1: ports in TIME_WAIT can be reused; 2: only on loopback
+	firstPort, lastPort := portRange[0], portRange[1]
+	const reuseAlways, reuseOnLoopback = 1, 2 // when ports in TIME_WAIT can be used again
+	reuse := readSysctl(proc, "net/ipv4/tcp_tw_reuse")[0]
 	ports := map[netip.AddrPort]int64{}
 	// Count the ephemeral ports that are tied up for each remote address.
 	count := func(local, remote netip.AddrPort, state string) {
-		reusable := state == stateTimeWait && (reuse == 1 || reuse == 2 && remote.Addr().IsLoopback())
-		if port := int64(local.Port()); port >= portRange[0] && port <= portRange[1] && !reusable {
+		if state == stateTimeWait {
+			reusedLocally := reuse == reuseOnLoopback && remote.Addr().IsLoopback()
+			if reuse == reuseAlways || reusedLocally {
+				return
+			}
+		}
+		if port := int64(local.Port()); port >= firstPort && port <= lastPort {
 			ports[remote]++
 		}
 	}

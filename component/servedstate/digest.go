@@ -60,21 +60,25 @@ func (d *digest) apply(cluster string, old, next *snapshot.Snapshot) {
 		}
 		kind.EachChange(old, next, func(key snapshot.Key, before, after snapshot.Object) {
 			bucket := hash(cluster, kind.Name, key) % served.Buckets
-			d.sums[bucket] += d.checksum(after) - d.checksum(before)
+			d.sums[bucket] += d.checksum(after) - d.checksum(before) // the checksum of nil is 0
 		})
 	}
 }
 
 // checksum is 0 for an object that other hosts need not have, such as a certificate from ACME or a Secret that is read on demand.
 func (d *digest) checksum(o snapshot.Object) uint32 {
-	if secret, isSecret := o.(*snapshot.Secret); o == nil || isSecret && secret.Type != "kubernetes.io/tls" {
+	if o == nil {
+		return 0
+	}
+	if secret, isSecret := o.(*snapshot.Secret); isSecret && secret.Type != "kubernetes.io/tls" {
 		return 0
 	}
 	meta := o.Metadata()
 	if meta.UID != "" { // an object from a cluster
 		return hash(meta.UID, meta.ResourceVersion, meta.Generation)
 	}
-	if !d.local || meta.Origin == "" { // only manifests (Origin is their file) count, and only if they are the source of the routes
+	isManifest := meta.Origin != "" // Origin is the file
+	if !isManifest || !d.local {    // manifests count only if they are the source of the routes
 		return 0
 	}
 	// A manifest has no version, so its content counts. Its file and the time at which it was first seen differ between hosts.

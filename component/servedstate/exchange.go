@@ -47,6 +47,7 @@ type partnerState struct {
 	retryAt  time.Time
 }
 
+// ownMessage returns this host's report. The tracker holds the reports of all hosts, and withTracker locks it.
 func (k *Monitor) ownMessage() (m group.Message[message]) {
 	k.withTracker(func(t *served.Tracker, now time.Time) {
 		m.Head = message{From: k.host.Name, Clock: t.Clock(now), Report: t.Report()}
@@ -76,8 +77,9 @@ func (k *Monitor) exchange(ctx context.Context) error {
 	partners := map[string]*partnerState{}
 	var listedAt time.Time
 	for {
-		// List the members in every round while some are still missing, and otherwise every membersInterval.
-		if k.host.InGroup() && (len(partners) < k.expected || time.Since(listedAt) >= membersInterval) {
+		partnersMissing := len(partners) < k.expected
+		listingIsDue := partnersMissing || time.Since(listedAt) >= membersInterval
+		if k.host.InGroup() && listingIsDue {
 			listedAt = time.Now()
 			k.updateMembers(ctx, partners)
 		}
@@ -120,8 +122,9 @@ func (k *Monitor) updateMembers(ctx context.Context, partners map[string]*partne
 func (k *Monitor) send(ctx context.Context, name string, partner *partnerState) {
 	defer partner.busy.Store(false)
 	request := k.ownMessage()
-	// Send nothing if the partner has recently received this very report, or during the backoff after a failure.
-	if request.Head.Report == partner.sent && time.Since(partner.sentAt) < repeatInterval || time.Now().Before(partner.retryAt) {
+	sentRecently := request.Head.Report == partner.sent && time.Since(partner.sentAt) < repeatInterval
+	inBackoff := time.Now().Before(partner.retryAt)
+	if sentRecently || inBackoff {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
@@ -129,10 +132,12 @@ func (k *Monitor) send(ctx context.Context, name string, partner *partnerState) 
 	response, err := group.SendMessage[message](ctx, k.host.Channel(topic), name, request)
 	if err != nil {
 		partner.failures++
-		// Pass no error to Backoff, which would pause very long for an older release. Such a host needs the report as soon as it is upgraded.
+		// Given ErrOlderRelease, Backoff would pause very long. Pass nil instead, because the partner needs the report as soon as it is
+		// upgraded.
 		partner.pause = group.Backoff(partner.pause, nil)
 		partner.retryAt = time.Now().Add(partner.pause)
 		if partner.failures >= checkAttempts || errors.Is(err, gossip.ErrOlderRelease) {
+			// No comparison is possible, so let a starting host take virtual IPs without it.
 			k.withTracker(func(t *served.Tracker, _ time.Time) { t.SkipCheck() })
 		}
 		return

@@ -52,15 +52,19 @@ func (Generation) String() string { return "[redacted]" }
 // GoString implements fmt.GoStringer.
 func (Generation) GoString() string { return "[redacted]" }
 
+// hostName matches a DNS name in lower case, of up to 253 characters.
 var hostName = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
 
 // CheckAddress returns an error unless address is a host:port that the API server could call.
 func CheckAddress(address string) error {
 	host, port, err := net.SplitHostPort(address)
-	number, _ := strconv.ParseUint(port, 10, 17) // an invalid port yields 0 or a number above 65535
-	ip := net.ParseIP(host)
-	// The port must be valid, and the host must be a specific IP address or a DNS name.
-	if err != nil || number == 0 || number > 65535 || ip.IsUnspecified() || ip == nil && !hostName.MatchString(host) {
+	number, portErr := strconv.ParseUint(port, 10, 16)
+	validPort := portErr == nil && number != 0
+	validHost := hostName.MatchString(host)
+	if ip := net.ParseIP(host); ip != nil {
+		validHost = !ip.IsUnspecified()
+	}
+	if err != nil || !validPort || !validHost {
 		return fmt.Errorf("%q is no address that the API server could call: write a VIP or its DNS name with the port, such as 192.0.2.10:9443",
 			address)
 	}
@@ -84,9 +88,9 @@ func ParseKeys(text []byte) (*Keys, error) {
 	if json.Unmarshal(text, k) != nil {
 		return nil, errors.New("it is not the JSON that headgate webhook install writes")
 	}
+	minPathLength := len("/" + rand.Text()) // a path that is shorter than a generated one could be guessed
 	for _, g := range k.generations() {
-		// A path must be at least as long as a generated path, or it could be guessed.
-		if _, _, err := g.parseCA(); err != nil || len(g.Path) < len("/"+rand.Text()) {
+		if _, _, err := g.parseCA(); err != nil || len(g.Path) < minPathLength {
 			return nil, errors.New("one of its CAs or paths is damaged")
 		}
 	}

@@ -93,10 +93,15 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 // them.
 func (s *Server) inScope(r *admissionv1.AdmissionRequest) (snapshot.Kind, bool) {
 	kind, _ := snapshot.KindNamed(r.Kind.Kind)
-	// It must create or update the object itself (not its status), be of a checked kind, and be in a watched namespace or be the probe.
-	return kind, (r.Operation == admissionv1.Create || r.Operation == admissionv1.Update) && r.SubResource == "" &&
-		slices.Contains(admission.Kinds(), kind.Name) && kind.Group == r.Kind.Group &&
-		(len(s.config.Namespaces) == 0 || slices.Contains(s.config.Namespaces, r.Namespace) || isProbe(r))
+	isWrite := r.Operation == admissionv1.Create || r.Operation == admissionv1.Update
+	if !isWrite || r.SubResource != "" { // the status is a subresource
+		return kind, false
+	}
+	if !slices.Contains(admission.Kinds(), kind.Name) || kind.Group != r.Kind.Group {
+		return kind, false
+	}
+	inWatchedNamespace := len(s.config.Namespaces) == 0 || slices.Contains(s.config.Namespaces, r.Namespace)
+	return kind, inWatchedNamespace || isProbe(r)
 }
 
 func isProbe(r *admissionv1.AdmissionRequest) bool {
@@ -119,7 +124,8 @@ func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admiss
 		return o, nil
 	}
 	c.Kind = kind
-	if c.New, err = decode(r.Object.Raw); err == nil && r.Operation == admissionv1.Update {
+	c.New, err = decode(r.Object.Raw)
+	if err == nil && r.Operation == admissionv1.Update {
 		c.Old, err = decode(r.OldObject.Raw)
 	}
 	return c, err
@@ -147,12 +153,15 @@ func describe(v admission.Verdict, kind, name string) (refusals, warnings []stri
 // describeChecks lists the access checks that policies apply to each path of the object, so that a dry run shows them to the author.
 // It hides which requests are exempt from another namespace's policy.
 func describeChecks(v admission.Verdict, kind string, key snapshot.Key) (lines []string) {
-	// v.Built is the configuration that would be served with the change. Select this object's routes that have a policy.
-	for _, path := range routecheck.CheckedPaths(v.Built, func(r *model.Route) bool {
-		return len(r.Policies) > 0 && r.Source.Name == key.Name && r.Source.Namespace == key.Namespace && r.Source.Kind == kind
-	}) {
+	isOwnRouteWithPolicy := func(r *model.Route) bool {
+		isOwn := r.Source.Name == key.Name && r.Source.Namespace == key.Namespace && r.Source.Kind == kind
+		return isOwn && len(r.Policies) > 0
+	}
+	// v.Built is the configuration that would be served with the change.
+	for _, path := range routecheck.CheckedPaths(v.Built, isOwnRouteWithPolicy) {
 		for i, c := range path.Checks {
-			if c.Except != "" && !strings.HasPrefix(c.Object, key.Namespace+"/") {
+			fromOtherNamespace := !strings.HasPrefix(c.Object, key.Namespace+"/")
+			if c.Except != "" && fromOtherNamespace {
 				path.Checks[i].Except = "some requests"
 			}
 		}

@@ -34,13 +34,14 @@ func must[T any](value T, err error) T {
 // host is the admission webhook of one gateway host, together with a fake cluster.
 type host struct {
 	*Server
-	world *composetest.World
+	world *composetest.World // the fake cluster; its method Spec adds an object from lines of YAML
 }
 
 func newHost(t *testing.T, c Config) *host {
 	h := &host{world: composetest.NewWorld()}
 	h.world.Spec("IngressClass us", "controller: headgate.io/ingress")
-	c.Secret, c.Log = snapshot.Key{Namespace: "system", Name: "keys"}, slog.New(slog.DiscardHandler)
+	c.Secret = snapshot.Key{Namespace: "system", Name: "keys"}
+	c.Log = slog.New(slog.DiscardHandler)
 	c.Objects = func() *snapshot.Snapshot { return h.world.Snapshot }
 	c.Addresses = func() (_, _ []netip.Addr) { return nil, nil }
 	if c.File == "" {
@@ -68,8 +69,8 @@ func (h *host) tryCall(k *Keys, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	if _, err := must(x509.ParseCertificate(certificate.Certificate[0])).
-		Verify(x509.VerifyOptions{Roots: roots, DNSName: "192.0.2.10", CurrentTime: now}); err != nil {
+	leaf := must(x509.ParseCertificate(certificate.Certificate[0]))
+	if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: "192.0.2.10", CurrentTime: now}); err != nil {
 		return err
 	}
 	if status, _ := h.post(*client.URL, ingressRequest(admissionv1.Delete, "")); status != http.StatusOK {
@@ -80,8 +81,8 @@ func (h *host) tryCall(k *Keys, now time.Time) error {
 
 func (h *host) post(url string, r *admissionv1.AdmissionRequest) (int, *admissionv1.AdmissionResponse) {
 	recorder := httptest.NewRecorder()
-	h.handleRequest(recorder,
-		httptest.NewRequest(http.MethodPost, url, bytes.NewReader(must(json.Marshal(admissionv1.AdmissionReview{Request: r})))))
+	body := must(json.Marshal(admissionv1.AdmissionReview{Request: r}))
+	h.handleRequest(recorder, httptest.NewRequest(http.MethodPost, url, bytes.NewReader(body)))
 	var review admissionv1.AdmissionReview
 	_ = json.Unmarshal(recorder.Body.Bytes(), &review) // not JSON after an error
 	return recorder.Code, review.Response
@@ -113,8 +114,11 @@ func TestHostsAndAPIServersMayBeOneRotationApart(t *testing.T) {
 		h.syncWithSecret(secretOf(&versions[hostVersion]))
 		for registered := range versions {
 			apart := max(hostVersion-registered, registered-hostVersion)
-			if err := h.tryCall(&versions[registered], now); (err == nil) != (apart <= 1) {
-				t.Errorf("the host has version %d and the API server %d: %v", hostVersion, registered, err)
+			err := h.tryCall(&versions[registered], now)
+			succeeded := err == nil
+			wantSuccess := apart <= 1
+			if succeeded != wantSuccess {
+				t.Errorf("the host has version %d and the API server %d: got %v, want success: %t", hostVersion, registered, err, wantSuccess)
 			}
 		}
 	}
@@ -133,19 +137,23 @@ func TestKeysOutlastARestartAndADamagedSecret(t *testing.T) {
 	if mode := must(os.Stat(first.config.File)).Mode(); mode != 0o600 {
 		t.Errorf("the keys have the mode %s", mode)
 	}
+	// Restart: a new host reads the same file.
 	h := newHost(t, Config{File: first.config.File})
 	h.keyring.restore()
 	_, response := h.post(keys.Current.Path, ingressRequest(admissionv1.Create, "whitelist-source-range"))
 	if !response.Allowed || len(response.Warnings) != 1 || !strings.HasSuffix(response.Warnings[0], errNotSynced.Error()) {
-		t.Errorf("before the first pass: %+v", response)
+		t.Errorf("before the first sync, want the object admitted with one warning, got %+v", response)
 	}
 	h.syncWithSecret(&snapshot.Secret{Data: snapshot.SecretData{SecretKey: []byte("{}")}})
 	if err := h.tryCall(keys, time.Now()); err != nil {
 		t.Errorf("with a damaged Secret: %v", err)
 	}
 	h.syncWithSecret(nil)
-	if _, err := os.Stat(h.config.File); err == nil || h.tryCall(keys, time.Now()) == nil {
-		t.Error("the keys outlast their Secret")
+	if _, err := os.Stat(h.config.File); err == nil {
+		t.Error("the key file outlasts the Secret")
+	}
+	if err := h.tryCall(keys, time.Now()); err == nil {
+		t.Error("the host still accepts calls after the Secret was deleted")
 	}
 }
 
@@ -156,9 +164,12 @@ func TestWhatIsNeverRefused(t *testing.T) {
 	h := newHost(t, Config{Namespaces: []string{"shop"}})
 	h.syncWithSecret(secretOf(keys))
 	const broken = "whitelist-source-range"
-	if _, response := h.post(keys.Current.Path, ingressRequest(admissionv1.Create, broken)); response.Allowed || response.UID != "1" ||
-		!strings.HasPrefix(response.Result.Message, "InvalidAnnotation: annotation ") {
-		t.Fatalf("%+v", response)
+	_, refusal := h.post(keys.Current.Path, ingressRequest(admissionv1.Create, broken))
+	if refusal.Allowed || !strings.HasPrefix(refusal.Result.Message, "InvalidAnnotation: annotation ") {
+		t.Fatalf("want a refusal because of the annotation, got %+v", refusal)
+	}
+	if refusal.UID != "1" {
+		t.Fatalf("want the UID of the request, got %q", refusal.UID)
 	}
 	for name, edit := range map[string]func(*admissionv1.AdmissionRequest){
 		"a delete":          func(r *admissionv1.AdmissionRequest) { r.Operation = admissionv1.Delete },
@@ -166,13 +177,20 @@ func TestWhatIsNeverRefused(t *testing.T) {
 		"another namespace": func(r *admissionv1.AdmissionRequest) { r.Namespace = "blog" },
 		"another group":     func(r *admissionv1.AdmissionRequest) { r.Kind.Group = "example.com" },
 		"another kind":      func(r *admissionv1.AdmissionRequest) { r.Kind.Kind = "Pod" },
-		"an old mistake":    func(r *admissionv1.AdmissionRequest) { r.Operation, r.OldObject = admissionv1.Update, r.Object },
-		"undecodable JSON":  func(r *admissionv1.AdmissionRequest) { r.Object.Raw = []byte(`{"spec": 1}`) },
+		"an update that keeps an old mistake": func(r *admissionv1.AdmissionRequest) {
+			r.Operation = admissionv1.Update
+			r.OldObject = r.Object
+		},
+		"undecodable JSON": func(r *admissionv1.AdmissionRequest) { r.Object.Raw = []byte(`{"spec": 1}`) },
 	} {
 		r := ingressRequest(admissionv1.Create, broken)
 		edit(r)
-		if _, response := h.post(keys.Current.Path, r); !response.Allowed || strings.Contains(strings.Join(response.Warnings, ""), "\n") {
-			t.Errorf("%s: %+v", name, response)
+		_, response := h.post(keys.Current.Path, r)
+		if !response.Allowed {
+			t.Errorf("%s is refused: %+v", name, response)
+		}
+		if strings.Contains(strings.Join(response.Warnings, ""), "\n") {
+			t.Errorf("%s: the API server would drop a warning with a line break: %q", name, response.Warnings)
 		}
 	}
 	for _, path := range []string{"/", "/validate", keys.Current.Path + "x", keys.Current.Path[:10]} {
@@ -192,10 +210,12 @@ func TestTheProbeIsAnsweredInAnyNamespace(t *testing.T) {
 	h := newHost(t, Config{Namespaces: []string{"shop"}})
 	h.syncWithSecret(secretOf(keys))
 	r := ingressRequest(admissionv1.Create, "whitelist-source-range")
-	r.Namespace, r.Name, r.DryRun = "default", ProbeName, new(true)
+	r.Namespace = "default"
+	r.Name = ProbeName
+	r.DryRun = new(true)
 	_, response := h.post("https://"+keys.Address+keys.Current.Path, r)
 	if !response.Allowed || len(response.Warnings) != 1 || response.Warnings[0] != ProbeResponse+keys.Address {
-		t.Errorf("%+v", response)
+		t.Errorf("want the probe admitted with a warning that names the address, got %+v", response)
 	}
 }
 
@@ -212,7 +232,11 @@ func TestADryRunListsTheChecks(t *testing.T) {
 	for _, c := range []struct {
 		policies, want string
 		dry            bool
-	}{{"platform/office, works", want, true}, {"platform/office, works", "", false}, {"", "", true}} {
+	}{
+		{policies: "platform/office, works", dry: true, want: want},
+		{policies: "platform/office, works", dry: false, want: ""},
+		{policies: "", dry: true, want: ""},
+	} {
 		r := ingressRequest(admissionv1.Create, "")
 		r.DryRun = &c.dry
 		r.Object.Raw = fmt.Appendf(nil, `{"metadata": {"name": "web", "annotations": {"headgate.io/policies": %q}},
@@ -225,8 +249,8 @@ func TestADryRunListsTheChecks(t *testing.T) {
 }
 
 func TestClientCertificates(t *testing.T) {
-	// The second set of keys only provides self-signed certificates for the test's clients.
-	keys, clients := must(NewKeys("127.0.0.1:9443", time.Now())), must(NewKeys("127.0.0.1:1", time.Now()))
+	keys := must(NewKeys("127.0.0.1:9443", time.Now()))
+	clients := must(NewKeys("127.0.0.1:1", time.Now())) // only provides self-signed certificates for the test's clients
 	h := newHost(t, Config{ClientCA: filepath.Join(t.TempDir(), "ca.crt")})
 	h.syncWithSecret(secretOf(keys))
 	l := must(tls.Listen("tcp", "127.0.0.1:0", &tls.Config{GetConfigForClient: h.tlsConfig}))
@@ -254,8 +278,14 @@ func TestClientCertificates(t *testing.T) {
 	if err := os.WriteFile(h.config.ClientCA, clients.Current.certificatePEM(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if right, wrong, none := admits(selfSigned(clients.Current)), admits(selfSigned(clients.Next)), admits(); !right || wrong || none {
-		t.Errorf("admitted with the right certificate: %t, with another: %t, without: %t", right, wrong, none)
+	if !admits(selfSigned(clients.Current)) {
+		t.Error("a caller with the trusted certificate is rejected")
+	}
+	if admits(selfSigned(clients.Next)) {
+		t.Error("a caller with another certificate is admitted")
+	}
+	if admits() {
+		t.Error("a caller without a certificate is admitted")
 	}
 }
 

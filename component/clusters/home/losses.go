@@ -29,9 +29,10 @@ type Loss struct {
 	Message string `json:"message"`
 }
 
-// comparison finds what the gateway serves with the present home, and would not serve with the next one.
+// comparison finds what the gateway serves with the present home, and would not serve with the next one. For example, it reports an
+// Ingress that was not copied to the new cluster, or that was copied without its password annotation.
 type comparison struct {
-	old, next gatewayState
+	old, next gatewayState // each has a cluster's objects, and the proxy configuration (result.Model) built from them
 	// validBefore and validAfter have the certificates that are usable and have not expired.
 	validBefore, validAfter map[model.CertificateID]bool
 	losses                  []Loss
@@ -93,13 +94,18 @@ func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
 	before := indexBy(oldHost.Routes, matchOf)
 	after := indexBy(nextHost.Routes, matchOf)
 	for _, old := range oldHost.Routes {
-		if match := matchOf(old); before[match] == old { // of several routes with the same match, only the first is served
-			c.compareRoute(fmt.Sprintf("%s %s of %s", oldHost.Key(), old.Match.Path.Value, ownerOf(old.Source)), old, after[match])
+		match := matchOf(old)
+		if before[match] != old {
+			continue // of several routes with the same match, only the first is served
 		}
+		name := fmt.Sprintf("%s %s of %s", oldHost.Key(), old.Match.Path.Value, ownerOf(old.Source))
+		c.compareRoute(name, old, after[match])
 	}
 	// A new, more specific route can take requests away from a check: for example, an open /admin/api below a protected /admin.
 	for _, added := range nextHost.Routes {
-		if before[matchOf(added)] != nil || added.Unavailable != "" {
+		existedBefore := before[matchOf(added)] != nil
+		onlyReturnsErrors := added.Unavailable != ""
+		if existedBefore || onlyReturnsErrors {
 			continue
 		}
 		if old := routeFor(oldHost, added.Match.Path.Value); old != nil && !keepsChecks(old, added) {
@@ -135,9 +141,13 @@ func (c *comparison) compareRoute(name string, old, next *model.Route) {
 // routeFor returns the first route without conditions that matches a path, or nil. It runs no regular expressions.
 func routeFor(host *model.Host, path string) *model.Route {
 	for _, r := range host.Routes {
+		if r.Match.When != nil { // it has conditions, for example on a header
+			continue
+		}
 		routePath := r.Match.Path
-		below := routePath.Type != model.PathExact && strings.HasPrefix(path+"/", strings.TrimSuffix(routePath.Value, "/")+"/")
-		if r.Match.When == nil && (below || routePath.Value == path) {
+		prefix := strings.TrimSuffix(routePath.Value, "/") + "/"
+		below := routePath.Type != model.PathExact && strings.HasPrefix(path+"/", prefix)
+		if below || routePath.Value == path {
 			return r
 		}
 	}
@@ -147,8 +157,9 @@ func routeFor(host *model.Host, path string) *model.Route {
 // keepsChecks reports whether next has all the access control of old, unchanged. There is no general way to tell whether a changed
 // check is weaker, so every change counts as a loss.
 func keepsChecks(old, next *model.Route) bool {
-	// Clients is the IP allow-list, and Closings are the conditions under which the route rejects requests.
-	if old.Clients != "" && old.Clients != next.Clients || len(next.Closings) < len(old.Closings) {
+	allowListChanged := old.Clients != "" && old.Clients != next.Clients
+	hasFewerRejectRules := len(next.Closings) < len(old.Closings)
+	if allowListChanged || hasFewerRejectRules {
 		return false
 	}
 	if old.Checks == "" {
@@ -168,14 +179,23 @@ func keepsChecks(old, next *model.Route) bool {
 
 // isCheck reports whether a filter is of a kind that controls access.
 func isCheck(f model.Filter) bool {
-	return slices.ContainsFunc(all.Kinds(), func(k filter.Kind) bool { return k.Access != filter.Open && k.Zero.Kind() == f.Kind() })
+	for _, kind := range all.Kinds() {
+		controlsAccess := kind.Access != filter.Open
+		if controlsAccess && kind.Zero.Kind() == f.Kind() { // Zero is an empty filter of this kind
+			return true
+		}
+	}
+	return false
 }
 
 // sameFilter compares two filters by the JSON that is sent to the proxy.
 func sameFilter(a, b model.Filter) bool {
 	first, firstErr := json.Marshal(a)
 	second, secondErr := json.Marshal(b)
-	return a.Kind() == b.Kind() && firstErr == nil && secondErr == nil && bytes.Equal(first, second)
+	if firstErr != nil || secondErr != nil {
+		return false
+	}
+	return a.Kind() == b.Kind() && bytes.Equal(first, second)
 }
 
 func listenersOf(s gatewayState) []*model.PortListener {
@@ -201,7 +221,8 @@ func (c *comparison) compareListeners() {
 func (c *comparison) compareListenerCertificates(old, next *model.PortListener) {
 	for _, certificate := range old.Certificates {
 		replaces := func(other model.NamedCertificate) bool {
-			return c.validAfter[other.ID] && (other.ID == certificate.ID || slices.Equal(other.Names, certificate.Names))
+			equivalent := other.ID == certificate.ID || slices.Equal(other.Names, certificate.Names)
+			return equivalent && c.validAfter[other.ID]
 		}
 		if c.validBefore[certificate.ID] && !slices.ContainsFunc(next.Certificates, replaces) {
 			c.addLoss("certificate", "listener %s would lose the certificate of Secret %s", old.ID, certificate.ID)
@@ -236,7 +257,7 @@ func (c *comparison) compareStreams() {
 			c.addLoss("route", "%s would disappear", name)
 		case next.Kind != old.Kind || next.Namespace != old.Namespace || next.Name != old.Name:
 			c.addLoss("conflict", "%s would go to %s %s/%s", name, next.Kind, next.Namespace, next.Name)
-		case old.Sources != nil && (next.Sources == nil || !slices.Equal(old.Sources, next.Sources)):
+		case !keepsSourceRanges(old, next):
 			c.addLoss("check", "the source ranges of %s would be removed or changed", name)
 		case len(next.Certificates) < len(old.Certificates):
 			c.addLoss("certificate", "%s would lose a certificate", name)
@@ -246,13 +267,24 @@ func (c *comparison) compareStreams() {
 	}
 }
 
+// keepsSourceRanges reports whether next has the IP allow-list of old, if old has any. A nil list allows all clients.
+func keepsSourceRanges(old, next *model.Stream) bool {
+	if old.Sources == nil {
+		return true
+	}
+	return next.Sources != nil && slices.Equal(old.Sources, next.Sources)
+}
+
 // compareAddresses reports each IP address that a Service or Gateway serves now, and would not be assigned in the new home.
 func (c *comparison) compareAddresses() {
+	// A lease records the addresses of one Service or Gateway.
 	leases := indexBy(c.next.result.Leases, func(l ipam.Lease) claim.Key { return l.Owner })
 	for _, old := range c.old.result.Leases {
 		kept := ipam.Addresses(leases[old.Owner].Assigned)
-		for _, address := range slices.DeleteFunc(ipam.Addresses(old.Served), func(a netip.Addr) bool { return slices.Contains(kept, a) }) {
-			c.addLoss("address", "%s would lose the address %s", old.Owner, address)
+		for _, address := range ipam.Addresses(old.Served) {
+			if !slices.Contains(kept, address) {
+				c.addLoss("address", "%s would lose the address %s", old.Owner, address)
+			}
 		}
 	}
 }
@@ -291,11 +323,12 @@ func servingPorts(s gatewayState) map[string]bool {
 
 func hasUsableEndpoint(u *model.Upstream) bool {
 	return u != nil && slices.ContainsFunc(u.Peers, func(p model.Peer) bool {
-		if u.Clusters == nil {
+		if u.Clusters == nil { // there is only one cluster
 			return !p.Down
 		}
 		share := u.Clusters.Shares[p.Cluster]
-		return !p.Down && (share.Weight > 0 || share.Standby)
+		clusterGetsTraffic := share.Weight > 0 || share.Standby
+		return !p.Down && clusterGetsTraffic
 	})
 }
 

@@ -20,14 +20,15 @@ import (
 // release rejects the copy instead of ignoring that field. readStoredHome must then convert the earlier formats.
 const copyFormat = "format 1"
 
-// versionOfRelease04 matches what release 0.4 wrote in place of copyFormat, such as "0.4.0+1628.ga82aa044fea0".
+// versionOfRelease04 matches what release 0.4 wrote in place of copyFormat, such as "0.4.0+1628.ga82aa044fea0". The match ends at the
+// "[" that begins the list of namespaces.
 var versionOfRelease04 = regexp.MustCompile(`^0\.4\.[^[]*`)
 
 // storedHome is an on-disk copy of the objects in the home, the Kubernetes cluster that defines the routes. The daemon uses the copy
 // if it starts while that cluster is down.
 type storedHome struct {
 	Scope string `json:"scope"` // the format, and which namespaces and kinds were read
-	// Rules is the rulesDigest of the proxy when the copy was written.
+	// RulesDigest is a hash of the proxy's routes and other rules at the time when the copy was written.
 	Rules   string             `json:"rules"`
 	ReadAt  time.Time          `json:"readAt"`
 	Objects *snapshot.Snapshot `json:"objects"`
@@ -50,13 +51,15 @@ func (s storedHome) write(path string) error {
 	for _, peer := range s.Objects.BGPPeers {
 		s.PeerPasswords = append(s.PeerPasswords, peer.Password)
 	}
-	s.Objects = new(*s.Objects)
+	s.Objects = new(*s.Objects) // a shallow copy, so that the caller's snapshot keeps its Secrets
 	s.Objects.Secrets = nil
 	text, err := json.Marshal(s)
 	if err != nil {
 		return err
 	}
-	return writePrivate(path, slices.Concat([]byte(`{"sha256":"`+digestOf(text)+`","home":`), text, []byte("}\n")))
+	// Write the JSON of checksummed directly, so that the file has exactly the bytes that were hashed.
+	opening := `{"sha256":"` + digestOf(text) + `","home":`
+	return writePrivate(path, slices.Concat([]byte(opening), text, []byte("}\n")))
 }
 
 // readStoredHome reads and verifies the copy. Its errors never quote the file, because it contains Secrets.
@@ -68,11 +71,17 @@ func readStoredHome(path string) (*storedHome, error) {
 	if err != nil {
 		return nil, err
 	}
+	errDamaged := fmt.Errorf("%s is damaged", path)
 	var file checksummed
+	if err := json.Unmarshal(text, &file); err != nil || digestOf(file.Home) != file.SHA256 {
+		return nil, errDamaged
+	}
 	var s storedHome
-	intact := json.Unmarshal(text, &file) == nil && digestOf(file.Home) == file.SHA256 && json.Unmarshal(file.Home, &s) == nil
-	if !intact || s.Objects == nil || len(s.PeerPasswords) != len(s.Objects.BGPPeers) {
-		return nil, fmt.Errorf("%s is damaged", path)
+	if err := json.Unmarshal(file.Home, &s); err != nil {
+		return nil, errDamaged
+	}
+	if s.Objects == nil || len(s.PeerPasswords) != len(s.Objects.BGPPeers) {
+		return nil, errDamaged
 	}
 	s.Scope = versionOfRelease04.ReplaceAllLiteralString(s.Scope, copyFormat)
 	for _, secret := range s.Secrets {
@@ -117,7 +126,11 @@ func sameRules(old, next *snapshot.Snapshot) bool {
 	// Faults lists unreadable inputs, and Classless says which Ingresses without a class are served. Both can change the routes.
 	same := slices.Equal(old.Faults, next.Faults) && old.Classless.Equal(next.Classless)
 	for _, kind := range snapshot.Kinds() {
-		if same && kind.Name != "EndpointSlice" && kind.Feature != snapshot.NodeAddresses && kind.Feature != snapshot.PodBlocks {
+		describesNodes := kind.Feature == snapshot.NodeAddresses || kind.Feature == snapshot.PodBlocks
+		if kind.Name == "EndpointSlice" || describesNodes {
+			continue
+		}
+		if same {
 			kind.EachChange(old, next, func(snapshot.Key, snapshot.Object, snapshot.Object) { same = false })
 		}
 	}
@@ -135,7 +148,8 @@ func withSecretsInUse(s gatewayState, configured []snapshot.Key) *snapshot.Snaps
 	}
 	// Also keep all TLS Secrets of the served Ingresses. A host name can have several certificates, but the model lists only the best.
 	for _, ingress := range s.objects.Ingresses {
-		if _, ours := slices.BinarySearchFunc(s.result.Served["Ingress"], ingress.Key, snapshot.Key.Compare); ours {
+		_, isServed := slices.BinarySearchFunc(s.result.Served["Ingress"], ingress.Key, snapshot.Key.Compare)
+		if isServed {
 			for _, tls := range ingress.Spec.TLS {
 				used[ingress.Namespace+"/"+tls.SecretName] = true
 			}
