@@ -7,6 +7,8 @@ import (
 	"unicode"
 )
 
+// translate converts the nginx snippets in an Ingress's annotations to headgate's rules. The result has a Finding for each directive
+// that it could not translate. A Finding with Remark set is only a warning about a directive that was translated.
 func translate(in Ingress) *Result { return new(Translator).Translate(in) }
 
 // outcome classifies a translation. "whole" means fully translated, "reported" means served without some directives, and "closed"
@@ -77,9 +79,13 @@ var outcomes = map[string]string{
 
 func TestRestrictionsFailClosed(t *testing.T) {
 	for text, want := range outcomes {
-		on, off := translate(Ingress{Configuration: text}), translate(Ingress{Configuration: text, SnippetsDisabled: true})
-		if got := outcome(on.Findings) + " " + outcome(off.Findings); got != want || off.Rules.Summary != nil {
-			t.Errorf("%q: got %s, want %s: %v", text, got, want, on.Findings)
+		enabled := translate(Ingress{Configuration: text})
+		disabled := translate(Ingress{Configuration: text, SnippetsDisabled: true})
+		if got := outcome(enabled.Findings) + " " + outcome(disabled.Findings); got != want {
+			t.Errorf("%q: got %s, want %s: %v", text, got, want, enabled.Findings)
+		}
+		if disabled.Rules.Summary != nil {
+			t.Errorf("%q: got the rules %v, want none while snippets are turned off", text, disabled.Rules.Summary)
 		}
 	}
 }
@@ -97,8 +103,14 @@ func TestBansOnForgeableHeadersAreReported(t *testing.T) {
 		`if ($http_remote_user) { expires off; }`:                                     "",
 	} {
 		found := translate(Ingress{Configuration: text}).Findings
-		if want == "" && len(found) > 0 ||
-			want != "" && (len(found) != 1 || !found[0].Remark || !strings.Contains(found[0].Message, want+", which clients can forge")) {
+		switch {
+		case want == "":
+			if len(found) > 0 {
+				t.Errorf("%s: got %v, want no warning", text, found)
+			}
+		case len(found) != 1 || !found[0].Remark:
+			t.Errorf("%s: got %v, want exactly one warning", text, found)
+		case !strings.Contains(found[0].Message, want+", which clients can forge"):
 			t.Errorf("%s: got %v, want a warning about %q", text, found, want)
 		}
 	}
@@ -118,22 +130,32 @@ func TestModSecurity(t *testing.T) {
 		"Include /own/rules.conf":             "closed closed",
 		"SecAuditEngine Off SecRuleEngine On": "closed closed",
 	} {
-		on, off := translate(Ingress{ModSecurity: text, Firewall: true}),
-			translate(Ingress{ModSecurity: text, Firewall: true, SnippetsDisabled: true})
-		if got := outcome(on.Findings) + " " + outcome(off.Findings); got != want || off.Engine != "" {
-			t.Errorf("%q: got %s, want %s: %v", text, got, want, on.Findings)
+		enabled := translate(Ingress{ModSecurity: text, Firewall: true})
+		disabled := translate(Ingress{ModSecurity: text, Firewall: true, SnippetsDisabled: true})
+		if got := outcome(enabled.Findings) + " " + outcome(disabled.Findings); got != want {
+			t.Errorf("%q: got %s, want %s: %v", text, got, want, enabled.Findings)
+		}
+		if disabled.Engine != "" {
+			t.Errorf("%q: SecRuleEngine is %q, want it unset while snippets are turned off", text, disabled.Engine)
 		}
 	}
 }
 
+// Directives lists the documented directives. A directive with "no effect" must be ignored silently. A "reported" directive must cause
+// one finding, which names the directive and repeats its documented difference from nginx.
 func TestUntranslatedDirectives(t *testing.T) {
 	for _, d := range Directives() {
 		name := strings.ReplaceAll(d.Name, "*", "x")
 		found := translate(Ingress{Server: name + " value;"}).Findings
-		if d.Support == "no effect" && found != nil ||
-			d.Support == "reported" && (len(found) != 1 || !strings.Contains(found[0].Message, name) ||
-				!strings.Contains(found[0].Message, d.Difference[1:len(d.Difference)-1])) {
-			t.Errorf("%+v: %v", d, found)
+		if d.Support == "no effect" && found != nil {
+			t.Errorf("%s: got %v, want no finding", name, found)
+		}
+		if d.Support != "reported" {
+			continue
+		}
+		difference := d.Difference[1 : len(d.Difference)-1] // without the capital letter and the full stop
+		if len(found) != 1 || !strings.Contains(found[0].Message, name) || !strings.Contains(found[0].Message, difference) {
+			t.Errorf("%s: got %v, want one finding with the name and %q", name, found, difference)
 		}
 	}
 }
@@ -152,6 +174,8 @@ func TestGlobal(t *testing.T) {
 	}
 }
 
+// A "typed" annotation does the job of a common snippet without nginx syntax. While snippets are turned off, the annotation
+// response-headers may set only the headers that the administrator allows.
 func TestTypedResponseHeadersNeedPermissionWithoutSnippets(t *testing.T) {
 	for value, want := range map[string]string{"x-a: 1": "whole", "X-B: 1": "reported"} {
 		r := translate(Ingress{
@@ -176,8 +200,11 @@ func FuzzTranslate(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		r := translate(Ingress{Configuration: "deny all;" + text})
-		if outcome(r.Findings) != "closed" && (!r.Rules.Restricts || r.Rules.Program.Paths.Access[0].Value != "deny") {
-			t.Errorf("%q opens the paths", text)
+		if outcome(r.Findings) != "closed" {
+			deniesFirst := r.Rules.Restricts && r.Rules.Program.Paths.Access[0].Value == "deny"
+			if !deniesFirst {
+				t.Errorf("%q opens the paths", text)
+			}
 		}
 		in := Ingress{Server: text, Configuration: text, ModSecurity: text, Annotations: map[string]string{}}
 		for _, a := range Typed() {
@@ -188,8 +215,9 @@ func FuzzTranslate(f *testing.F) {
 		for _, finding := range r.Findings {
 			messages = append(messages, finding.Message)
 		}
+		const maxMessageBytes = 1500
 		for _, line := range messages {
-			if len(line) > 1500 || strings.ContainsFunc(line, unicode.IsControl) {
+			if len(line) > maxMessageBytes || strings.ContainsFunc(line, unicode.IsControl) {
 				t.Errorf("%q gives %q", text, line)
 			}
 		}

@@ -11,11 +11,13 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file translates the map and geo blocks of nginx snippets. Both are lookup "tables" that define a variable.
+// This file translates the map and geo blocks of nginx snippets. Both are lookup "tables" that define a variable. For example, "map
+// $host $tier { default free; shop.test paid; }" defines $tier.
 const maxTables = 32
 
 // useTable translates the table for a variable at its first use, so that a route carries only the tables that it needs.
 func (x *translation) useTable(name string) error {
+	// tableErrors has an entry for every table that is already used. The entry is nil if the table is valid.
 	if err, done := x.tableErrors[name]; done {
 		return err
 	}
@@ -64,7 +66,8 @@ func (x *translation) readMap(d directive, t *model.Table) (err error) {
 		if err != nil {
 			return err
 		}
-		switch operator, text := cutOperator(row.Name); {
+		operator, text := cutOperator(row.Name)
+		switch {
 		case row.Name == "default":
 			t.Default = value
 		case operator == "":
@@ -80,6 +83,7 @@ func (x *translation) readMap(d directive, t *model.Table) (err error) {
 	return nil
 }
 
+// cutOperator splits off nginx's prefix for regular expressions: "~", or "~*" to ignore case.
 func cutOperator(word string) (operator, rest string) {
 	for _, operator := range []string{"~*", "~"} {
 		if rest, ok := strings.CutPrefix(word, operator); ok {
@@ -118,6 +122,7 @@ func mapRows(rows []directive) []directive {
 	return slices.Concat(leading, trailing, rest)
 }
 
+// readGeo translates "geo $name { NETWORK RESULT; … }", which looks up the client IP.
 func readGeo(d directive, t *model.Table) error {
 	if len(d.Args) > 1 && d.Args[0] != "$remote_addr" {
 		return errors.New("only the client's address can be looked up; write geo $name { … }")

@@ -15,9 +15,9 @@ import (
 const maxVariablesInValue = 32
 
 var (
-	variable    = regexp.MustCompile(`\$([1-9]|\{\w+\}|\w*)`)
-	oneVariable = regexp.MustCompile(`^\$[A-Za-z_]\w{0,127}$`)
-	namedGroup  = regexp.MustCompile(`\(\?P?[<'](\w+)[>']`)
+	variable    = regexp.MustCompile(`\$([1-9]|\{\w+\}|\w*)`)  // $1, ${name}, $name, or a lone $
+	oneVariable = regexp.MustCompile(`^\$[A-Za-z_]\w{0,127}$`) // $name and nothing else
+	namedGroup  = regexp.MustCompile(`\(\?P?[<'](\w+)[>']`)    // (?<name>, (?P<name> or (?'name'
 	// builtIn matches the variables that snippets may read in addition to model.TemplateVariables.
 	builtIn = regexp.MustCompile(`^([1-9]|(http|cookie|arg|sent_http|upstream_http|upstream_cookie)_\w{1,128}|` +
 		`auth_cookie|binary_remote_addr|connection_upgrade|content_(length|type)|document_uri|hostname|https|location_path|msec|` +
@@ -38,12 +38,19 @@ type definitions struct {
 	declared      map[string]bool          // the variables that snippets set
 	locationNames map[string]bool
 	tables, zones map[string]directive // map and geo blocks; limit_req_zone and limit_conn_zone
-	// tableErrors has an entry for each table that was read.
+	// tableErrors has an entry for each table that was read. The entry is nil if the table is valid.
 	tableErrors map[string]error
 }
 
 func newDefinitions() definitions {
-	return definitions{kindsByName(), map[string]bool{}, map[string]bool{}, map[string]directive{}, map[string]directive{}, map[string]error{}}
+	return definitions{
+		kinds:         kindsByName(),
+		declared:      map[string]bool{},
+		locationNames: map[string]bool{},
+		tables:        map[string]directive{},
+		zones:         map[string]directive{},
+		tableErrors:   map[string]error{},
+	}
 }
 
 func variableName(written string) string { return strings.ToLower(strings.Trim(written, "${}")) }
@@ -99,8 +106,9 @@ func (x *translation) settableName(written string) (string, error) {
 	if !oneVariable.MatchString(written) {
 		return "", errors.New("the first argument is not a variable; write $name")
 	}
-	// A snippet may not set the result of a table, a control variable, or a built-in variable that is not shadowable.
-	if _, isTable := x.tables[name]; isTable || controlVariables.MatchString(name) || isBuiltIn(name) && !shadowable.MatchString(name) {
+	_, isTable := x.tables[name]
+	isReadOnlyBuiltIn := isBuiltIn(name) && !shadowable.MatchString(name)
+	if isTable || isReadOnlyBuiltIn || controlVariables.MatchString(name) {
 		return "", fmt.Errorf(
 			"$%s belongs to the gateway; write another name, proxy_set_header for a header, or a canary Ingress for another backend", name)
 	}
@@ -128,11 +136,12 @@ func (x *translation) template(text string) (model.Template, error) {
 func (x *translation) useVariable(written string) error {
 	name := variableName(written)
 	_, isTable := x.tables[name]
+	shadowedByTable := isTable && shadowable.MatchString(name)
 	switch {
 	case name == "":
 		return errors.New(`a "$" has no name behind it; remove it`)
-	case isBuiltIn(name) && (!isTable || !shadowable.MatchString(name)):
-		// The built-in variable applies, because no table shadows it. Warn if it is a header that clients can forge.
+	case isBuiltIn(name) && !shadowedByTable:
+		// Warn if the variable is a header that clients can forge.
 		x.recordForgeableHeader(name)
 	case isTable:
 		return x.useTable(name)
@@ -147,7 +156,8 @@ func (x *translation) useVariable(written string) error {
 
 // pattern returns a regular expression with its flags, and records it so that nginx can validate it later. operator is "~" or "~*".
 func (x *translation) pattern(operator, text string) (string, error) {
-	if x.patternCount++; x.patternCount > maxPatterns || len(text) > model.MaxTemplateBytes {
+	x.patternCount++
+	if x.patternCount > maxPatterns || len(text) > model.MaxTemplateBytes {
 		return "", fmt.Errorf("the regular expressions are too many or too long; write at most %d of %d bytes",
 			maxPatterns, model.MaxTemplateBytes)
 	}

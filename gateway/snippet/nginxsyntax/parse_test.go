@@ -40,13 +40,16 @@ var cases = map[string]string{
 	`a \`:                    `line 1: directive "a" does not end`,
 	strings.Repeat("a{", 99): "line 1: blocks are nested too deeply",
 
+	// Braces inside Lua strings and Lua comments do not end the block.
 	"a_by_lua_block {{'}'} [=[}]]]=] --[[\n}]] -- }\n} b;": "'a_by_lua_block'{{'}'} [=[}]]]=] --[[\n}]] -- }\n}'b';",
 }
 
 func TestParse(t *testing.T) {
 	for text, want := range cases {
 		list, err := Parse(text)
-		if got := formatQuoted(list); got != want && (err == nil || !strings.HasPrefix(err.Error(), want)) {
+		got := formatQuoted(list)
+		failedAsExpected := err != nil && strings.HasPrefix(err.Error(), want)
+		if got != want && !failedAsExpected {
 			t.Errorf("%q: got %q, %v; want %q", text, got, err, want)
 		}
 	}
@@ -62,8 +65,10 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if again, err := Parse(formatQuoted(list)); err != nil || formatQuoted(again) != formatQuoted(list) {
-			t.Errorf("%q reads as %q, and that as %q, %v", text, formatQuoted(list), formatQuoted(again), err)
+		formatted := formatQuoted(list)
+		again, err := Parse(formatted)
+		if err != nil || formatQuoted(again) != formatted {
+			t.Errorf("%q was formatted as %q, which parses as %q with error %v", text, formatted, formatQuoted(again), err)
 		}
 	})
 }

@@ -60,14 +60,19 @@ func (g *gateway) adoptAddresses(adopted *Adopted) *claim.Addresses {
 	}
 	if g.gateway.Status.WrittenByHeadgate { // keep previously assigned addresses only if headgate wrote the status
 		out.Status = g.gateway.Status
-		out.Status.HasHostname = false // Named marks a status entry that is a hostname instead of an IP address.
+		out.Status.HasHostname = false
 	}
 	return out
 }
 
 // onlyShadowed reports whether all Gateways of a route are shadowed. The route has one binding for each of its parents.
 func (t *route) onlyShadowed() bool {
-	return len(t.bindings) > 0 && !slices.ContainsFunc(t.bindings, func(b binding) bool { return b.controller != NoController })
+	for _, b := range t.bindings {
+		if b.controller != NoController {
+			return false
+		}
+	}
+	return len(t.bindings) > 0
 }
 
 // configuredPolicies lists the EdgePolicies that headgate.yaml attaches to a whole object.
@@ -76,7 +81,10 @@ func (t *route) onlyShadowed() bool {
 // protection.
 func (l *lookup) configuredPolicies(object claim.Key, sections []string) []claim.PolicyRef {
 	return edgepolicy.Targeting(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
-		return t.Object == object && (t.Section == "" || !slices.Contains(sections, t.Section))
+		if t.Object != object {
+			return false
+		}
+		return t.Section == "" || !slices.Contains(sections, t.Section)
 	})
 }
 

@@ -28,10 +28,10 @@ type binding struct {
 	ref        gatewayv1.ParentReference // as written
 	gateway    *snapshot.Gateway
 	controller gatewayv1.GatewayController
-	// offered lists the listeners that accept the route. If there are none, unmatched says why.
+	// matched lists the listeners that accept the route. If there are none, matchFault says why.
 	offered   []attachment
 	unmatched *fault
-	// attached lists the offered listeners that remain after the size limits are applied. If there are none, refused says why.
+	// attached lists the matched listeners that remain after the size limits are applied. If there are none, attachFault says why.
 	attached   []attachment
 	refused    *fault
 	ruleFaults // the errors in the route's rules, as translated for this Gateway
@@ -62,7 +62,8 @@ func (r *reader) bindParents(rt *route) {
 	remainingHosts := maxHosts
 	newBinding := func(field string, ref gatewayv1.ParentReference, p *parent) binding {
 		b := binding{field: field, ref: ref, gateway: p.gateway, controller: p.controller}
-		if b.offered, b.unmatched = rt.matchListeners(&b, p, names); routeFault != nil && b.unmatched == nil {
+		b.offered, b.unmatched = rt.matchListeners(&b, p, names)
+		if routeFault != nil && b.unmatched == nil {
 			b.offered = nil
 			b.unmatched = routeFault
 		}
@@ -70,14 +71,17 @@ func (r *reader) bindParents(rt *route) {
 	}
 	// add records a binding, unless it is a duplicate or the status is full. All bindings share one budget of host names.
 	add := func(b binding) {
-		if len(rt.bindings) == maxParents || slices.ContainsFunc(rt.bindings, func(o binding) bool { return reflect.DeepEqual(o.ref, b.ref) }) {
+		hasSameRef := func(other binding) bool { return reflect.DeepEqual(other.ref, b.ref) }
+		if len(rt.bindings) == maxParents || slices.ContainsFunc(rt.bindings, hasSameRef) {
 			return
 		}
 		if countHosts(b.offered) > remainingHosts {
-			b.offered, b.unmatched = nil, newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
+			b.offered = nil
+			b.unmatched = newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
 				"listeners × host names of the route exceed %d; split it, or select listeners with sectionName", maxHosts))
 		}
-		rt.bindings, remainingHosts = append(rt.bindings, b), remainingHosts-countHosts(b.offered)
+		rt.bindings = append(rt.bindings, b)
+		remainingHosts -= countHosts(b.offered)
 	}
 	if len(rt.common.ParentRefs) > maxParents {
 		routeFault = newFault("spec.parentRefs", gatewayv1.RouteReasonUnsupportedValue,
@@ -99,11 +103,15 @@ func (r *reader) bindParents(rt *route) {
 	rt.lookup.dependOn(defaultGateways, snapshot.Key{}) // Translate the route again when the list of default Gateways changes.
 	for _, key := range r.defaults {
 		ref := refToGateway(key)
-		if p := r.parentOf(rt, field, ref); !slices.Contains(explicit, p) {
-			// A default Gateway that does not accept the route gets no binding, and so no entry in the route's status.
-			if b := newBinding(field, ref, p); b.unmatched == nil || b.unmatched == routeFault {
-				add(b)
-			}
+		p := r.parentOf(rt, field, ref)
+		if slices.Contains(explicit, p) {
+			continue
+		}
+		// A default Gateway that does not accept the route gets no binding, and so no entry in the route's status.
+		b := newBinding(field, ref, p)
+		listenersAccept := b.unmatched == nil || b.unmatched == routeFault
+		if listenersAccept {
+			add(b)
 		}
 	}
 	// rt.missing holds the error for the first parent that does not exist.
@@ -129,12 +137,17 @@ func ParentKey(namespace string, ref gatewayv1.ParentReference) claim.Key {
 // the route.
 func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference) *parent {
 	key := ParentKey(rt.meta.Namespace, ref)
-	if valueOr(ref.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || key.Kind != KindGateway && key.Kind != KindListenerSet {
+	isParentKind := key.Kind == KindGateway || key.Kind == KindListenerSet
+	if !isParentKind || valueOr(ref.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup {
 		return nil
 	}
 	rt.lookup.dependOn(key.Kind, key.Key)
-	exists := key.Kind == KindGateway && find(r.last.Gateways, key.Key) != nil ||
-		key.Kind == KindListenerSet && find(r.last.ListenerSets, key.Key) != nil
+	var exists bool
+	if key.Kind == KindGateway {
+		exists = find(r.last.Gateways, key.Key) != nil
+	} else {
+		exists = find(r.last.ListenerSets, key.Key) != nil
+	}
 	if !exists && rt.missing == nil {
 		rt.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent,
 			fmt.Sprintf("there is no %s; create it, or correct name and namespace", key))
@@ -153,10 +166,12 @@ func (t *route) matchListeners(b *binding, p *parent, names []model.HostName) ([
 		if valueOr(b.ref.SectionName, l.spec.Name) != l.spec.Name || valueOr(b.ref.Port, l.spec.Port) != l.spec.Port {
 			continue
 		}
-		if sectionMatched = true; !slices.Contains(l.kinds, t.kind) {
+		sectionMatched = true
+		if !slices.Contains(l.kinds, t.kind) {
 			continue
 		}
-		if kindAllowed = true; !t.lookup.admits(l.namespaces, t.meta) {
+		kindAllowed = true
+		if !t.lookup.admits(l.namespaces, t.meta) {
 			continue
 		}
 		namespaceAllowed = true
@@ -224,5 +239,8 @@ func intersectHostnames(listener model.HostName, names []model.HostName) []model
 // hostnameCovers reports whether wide matches every host that narrow matches. A wildcard matches one or more labels,
 // so "*.test" covers "a.b.test".
 func hostnameCovers(wide, narrow model.HostName) bool {
-	return wide == model.AnyHost || wide == narrow || wide.Wildcard() && strings.HasSuffix(string(narrow), string(wide[1:]))
+	if wide == model.AnyHost || wide == narrow {
+		return true
+	}
+	return wide.Wildcard() && strings.HasSuffix(string(narrow), string(wide[1:]))
 }

@@ -8,16 +8,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// policyBehindAliases returns the BackendTLSPolicy for a port of a Service, or nil. If the Service is an ExternalName for another
-// Service of the cluster, the policies along that chain count too. Within a namespace the first policy wins. The policy of a later
-// namespace replaces it, because the owner of a Service decides how its pods are contacted.
+// policyBehindAliases returns the BackendTLSPolicy for a port of a Service, or nil. An alias is an ExternalName Service that points to
+// another Service of the cluster. The policies along a chain of aliases count too.
+// For example, take the chain shop/a -> shop/b -> db/c. The policy of shop/a wins over the policy of shop/b, because it is the first
+// in its namespace. The policy of db/c replaces both, because the owner of a Service decides how its pods are contacted.
 func (c *routeContext) policyBehindAliases(key snapshot.Key, port *snapshot.ServicePort) *snapshot.BackendTLSPolicy {
 	var chosen *snapshot.BackendTLSPolicy
 	for range snapshot.MaxAliases + 1 {
 		// A policy for this port takes precedence over a policy for the whole Service.
 		policy := cmp.Or(c.oldestPolicy(key, port.Name), c.oldestPolicy(key, ""))
-		if policy != nil && (chosen == nil || chosen.Namespace != policy.Namespace) {
-			chosen = policy
+		if policy != nil {
+			firstInNamespace := chosen == nil || chosen.Namespace != policy.Namespace
+			if firstInNamespace {
+				chosen = policy
+			}
 		}
 		target := c.aliasTarget(c.service(key))
 		if target == nil {

@@ -53,8 +53,8 @@ func (b caBundle) caCertificates(maxBytes int) (certificates []byte, why string)
 	default:
 		text = []byte(b.configMap.Data["ca.crt"])
 	}
-	// ConfigMap.TooLarge means that the data was already dropped when the object was read.
-	if len(text) > maxBytes || len(text) == 0 && b.configMap != nil && b.configMap.TooLarge {
+	droppedWhenRead := len(text) == 0 && b.configMap != nil && b.configMap.TooLarge
+	if len(text) > maxBytes || droppedWhenRead {
 		return nil, fmt.Sprintf("it is too large; write at most %d KiB into all bundles of a policy", maxPolicyCABytes>>10)
 	}
 	certificates, err := pki.ParseLenientCABundle(text)
@@ -68,7 +68,8 @@ func (b caBundle) caCertificates(maxBytes int) (certificates []byte, why string)
 func joinBundles(bundles []caBundle) (joined []byte, firstFault *fault) {
 	for i, b := range bundles {
 		field := fmt.Sprintf("spec.validation.caCertificateRefs[%d]", i)
-		switch certificates, why := b.caCertificates(maxPolicyCABytes - len(joined)); {
+		certificates, why := b.caCertificates(maxPolicyCABytes - len(joined))
+		switch {
 		case b.unsupportedKind:
 			firstFault = cmp.Or(firstFault,
 				newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidKind, wrongKind(b.ref.Group, b.ref.Kind, "ConfigMap or Secret")))
@@ -92,6 +93,7 @@ func withClientCertificate(settings model.BackendTLS, secret *snapshot.Secret) *
 	if err != nil || len(secret.Data["tls.crt"]) > maxClientChainBytes {
 		return nil
 	}
-	settings.Certificate, settings.Key = pki.CertificatesPEM(pair.Chain), pki.KeyPEM(pair.Key)
+	settings.Certificate = pki.CertificatesPEM(pair.Chain)
+	settings.Key = pki.KeyPEM(pair.Key)
 	return model.NewBackendTLS(settings)
 }

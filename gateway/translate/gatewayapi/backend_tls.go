@@ -23,6 +23,7 @@ const (
 	maxURIBytes    = 253
 )
 
+// absoluteURI matches a scheme, a colon and printable ASCII, such as spiffe://cluster.local/ns/shop.
 var absoluteURI = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9+.-]*:[!-~]+$`)
 
 // parsedTLSPolicy is a parsed BackendTLSPolicy together with its CA bundles.
@@ -42,7 +43,7 @@ type policyClient struct {
 }
 
 // backendTLS returns the TLS settings for a backend, or nil if no BackendTLSPolicy applies.
-// A non-empty invalid says why the policy cannot be enforced. The backend must then get no requests.
+// A non-empty whyInvalid says why the policy cannot be enforced. The backend must then get no requests.
 func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.ServicePort) (_ *model.BackendTLS, invalid string) {
 	service := snapshot.Key{Namespace: backend.Namespace, Name: backend.Service}
 	// The search also follows ExternalName Services that point to other Services.
@@ -67,7 +68,8 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 		return parsed.tls, ""
 	}
 	// Objects are immutable, so a different pointer means that the Secret has changed and must be parsed again.
-	if secret := ctx.secret(secretKey); parsed.clients[secretKey].secret != secret {
+	secret := ctx.secret(secretKey)
+	if parsed.clients[secretKey].secret != secret {
 		parsed.clients[secretKey] = policyClient{secret, withClientCertificate(*parsed.tls, secret)}
 	}
 	if parsed.clients[secretKey].tls == nil {
@@ -90,7 +92,8 @@ func (l *lookup) oldestPolicy(service snapshot.Key, section string) *snapshot.Ba
 
 func targetsService(p *snapshot.BackendTLSPolicy, service snapshot.Key, section string) bool {
 	return slices.ContainsFunc(p.Spec.TargetRefs, func(ref gatewayv1.LocalPolicyTargetReferenceWithSectionName) bool {
-		return ref.Group == "" && ref.Kind == kindService && string(ref.Name) == service.Name && string(valueOr(ref.SectionName, "")) == section
+		isService := ref.Group == "" && ref.Kind == kindService
+		return isService && string(ref.Name) == service.Name && string(valueOr(ref.SectionName, "")) == section
 	})
 }
 
@@ -121,7 +124,8 @@ func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
 			"none of them can be used; until one can, the backends get no requests")
 	}
 	// If the policy was written as v1alpha2, use that version's field names in the messages.
-	parsed.refused, parsed.unresolved = withOriginalFieldNames(p, parsed.refused), withOriginalFieldNames(p, parsed.unresolved)
+	parsed.refused = withOriginalFieldNames(p, parsed.refused)
+	parsed.unresolved = withOriginalFieldNames(p, parsed.unresolved)
 	parsed.tls = model.NewBackendTLS(tls)
 	l.index.parsedTLSPolicies[p] = parsed
 	return parsed
@@ -135,13 +139,13 @@ func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.Bac
 	}
 	name, ok := parseCertificateName(string(validation.Hostname))
 	wellKnownCAs := valueOr(validation.WellKnownCACertificates, "")
+	hasExactlyOneCASource := (wellKnownCAs != "") != (len(validation.CACertificateRefs) > 0)
 	switch {
 	case !ok || strings.HasPrefix(name, "*"):
 		return refuse("hostname", problem.Quote(string(validation.Hostname))+" is not a host name; write a DNS name without a wildcard")
 	case wellKnownCAs != "" && wellKnownCAs != gatewayv1.WellKnownCACertificatesSystem:
 		return refuse("wellKnownCACertificates", problem.Quote(string(wellKnownCAs))+" is not supported; write System")
-	case (wellKnownCAs == "") == (len(validation.CACertificateRefs) == 0) || len(validation.CACertificateRefs) > maxPolicyCAs:
-		// Exactly one of the two sources of CAs must be set.
+	case !hasExactlyOneCASource || len(validation.CACertificateRefs) > maxPolicyCAs:
 		return refuse("caCertificateRefs", fmt.Sprintf("write either 1 to %d of them, or wellKnownCACertificates", maxPolicyCAs))
 	case len(validation.SubjectAltNames) > maxPolicyNames:
 		return refuse("subjectAltNames", fmt.Sprintf("there are too many; write at most %d", maxPolicyNames))
@@ -151,7 +155,8 @@ func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.Bac
 		tls.DNSNames = []string{name}
 	}
 	for i, san := range validation.SubjectAltNames {
-		switch name, ok := parseCertificateName(string(san.Hostname)); {
+		name, ok := parseCertificateName(string(san.Hostname))
+		switch {
 		case san.Type == gatewayv1.HostnameSubjectAltNameType && ok:
 			tls.DNSNames = append(tls.DNSNames, name)
 		case san.Type == gatewayv1.URISubjectAltNameType && len(san.URI) <= maxURIBytes && absoluteURI.MatchString(string(san.URI)):
@@ -169,7 +174,8 @@ func readValidation(validation *gatewayv1.BackendTLSPolicyValidation) (model.Bac
 func parseCertificateName(text string) (string, bool) {
 	name, err := model.ParseHostName(text)
 	_, parseAddrErr := netip.ParseAddr(text)
-	return string(name), err == nil && name != "" && parseAddrErr != nil
+	isIP := parseAddrErr == nil
+	return string(name), err == nil && name != "" && !isIP
 }
 
 // policyConditions returns the status conditions and the problems of a policy. The policy is accepted if it applies to at least one

@@ -31,12 +31,16 @@ func isCrossNamespace(p *snapshot.BackendTLSPolicy) bool {
 // Policies in any third namespace are ignored, so that they cannot break other tenants' traffic.
 func (c *routeContext) crossNamespacePolicy(service snapshot.Key, port string) *snapshot.BackendTLSPolicy {
 	for _, p := range c.backendTLSPolicies(service) {
-		// Consider only cross-namespace policies that target this port, or the whole Service ("").
-		if !isCrossNamespace(p) || !targetsService(p, service, port) && !targetsService(p, service, "") {
+		if !isCrossNamespace(p) {
+			continue
+		}
+		const wholeService = ""
+		if !targetsService(p, service, port) && !targetsService(p, service, wholeService) {
 			continue
 		}
 		// Record that the result depends on the Gateway's namespace, so it cannot be reused for every Gateway.
-		if c.dependsOnGatewayNamespace = true; p.Namespace == c.meta.Namespace || p.Namespace == c.gateway.Namespace {
+		c.dependsOnGatewayNamespace = true
+		if p.Namespace == c.meta.Namespace || p.Namespace == c.gateway.Namespace {
 			return p
 		}
 	}

@@ -29,8 +29,9 @@ func annotatedPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 func withDraftPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 	refs := annotatedPolicies(key, obj)
 	if draft := obj.Metadata().Draft; draft != nil {
-		return append(refs,
-			slices.DeleteFunc(annotatedPolicies(key, draft), func(ref claim.PolicyRef) bool { return slices.Contains(refs, ref) })...)
+		alreadyListed := func(ref claim.PolicyRef) bool { return slices.Contains(refs, ref) }
+		onlyInDraft := slices.DeleteFunc(annotatedPolicies(key, draft), alreadyListed)
+		return append(refs, onlyInDraft...)
 	}
 	return refs
 }
@@ -39,15 +40,14 @@ func withDraftPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 // The order is: the Gateway's policies, the ListenerSet's, and the listener's own.
 // Within the first two groups, policies from headgate.yaml come before policies from annotations.
 func (g *gateway) attachListenerPolicies(l *lookup) {
-	// Policies that target the GatewayClass come first.
-	g.claim.Policies = slices.Concat(l.configuredPolicies(classKey(g.gateway), nil), g.policiesFromConfig(l),
-		withDraftPolicies(g.key(), g.gateway))
+	classPolicies := l.configuredPolicies(classKey(g.gateway), nil)
+	g.claim.Policies = slices.Concat(classPolicies, g.policiesFromConfig(l), withDraftPolicies(g.key(), g.gateway))
 	// The members are the Gateway itself (g.parent) and its ListenerSets.
 	for _, member := range g.members {
 		refs := g.claim.Policies
 		if member != g.parent {
-			member.claim.Policies = slices.Concat(member.policiesFromConfig(l),
-				withDraftPolicies(member.key(), find(l.index.last.ListenerSets, member.key().Key)))
+			listenerSet := find(l.index.last.ListenerSets, member.key().Key)
+			member.claim.Policies = slices.Concat(member.policiesFromConfig(l), withDraftPolicies(member.key(), listenerSet))
 			refs = slices.Concat(refs, member.claim.Policies)
 		}
 		for _, lis := range member.listeners {

@@ -13,7 +13,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// history remembers earlier versions of routes. If an edit makes a route invalid, its last valid rules can then still be served.
+// history remembers earlier versions of routes. If an edit makes a route invalid, its last valid rules can then still be served. For
+// example, generation 1 of an HTTPRoute matches the regex "/api/.*", and generation 2 has the typo "/api/(.*". headgate keeps serving
+// generation 1, and reports the typo twice: as a fault, for the route's status conditions, and as a problem, for Events and headgate
+// status.
 type history struct {
 	// valid holds the newest fully valid version of each route. outdated holds the subset that a newer, invalid version has replaced.
 	valid, outdated map[claim.Key]snapshot.Object
@@ -55,8 +58,10 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 		return newest
 	}
 	lastValid := r.history.valid[key]
-	// Do not fall back if there is no earlier version, if the route was recreated, or if it is a non-HTTP route without backends.
-	if lastValid == nil || lastValid == rt.object || lastValid.Metadata().UID != rt.meta.UID || rt.paths == nil && lacksBackends(rt.backends) {
+	// A route with another UID was deleted and recreated, so it is not an earlier version.
+	hasEarlierVersion := lastValid != nil && lastValid != rt.object && lastValid.Metadata().UID == rt.meta.UID
+	isStreamWithoutBackends := rt.paths == nil && lacksBackends(rt.backends) // TCP, UDP and TLS routes have no paths.
+	if !hasEarlierVersion || isStreamWithoutBackends {
 		r.history.drop(key)
 		return newest
 	}
@@ -82,7 +87,7 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 // joinProblems merges the problems of the served version and the newest version.
 // If only one version has a problem, the message is extended to say which.
 func (f *fallback) joinProblems(served, newest []problem.Problem) []problem.Problem {
-	const inServed, inNewest = 1, 2
+	const inServed, inNewest = 1, 2 // bit flags
 	foundIn := map[problem.Problem]int{}
 	for _, p := range served {
 		foundIn[p] |= inServed

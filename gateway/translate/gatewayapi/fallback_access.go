@@ -14,35 +14,42 @@ type ruleAccess struct {
 	checksFingerprint string // "" if the rule has no access checks
 }
 
-// isSafeFallbackFor reports whether it is safe to keep serving t, the last valid version of a route, in place of a newer, invalid version.
-// It is not safe if the newer version adds access checks that t lacks, or if t would expose a rule that the author has removed.
+// isSafeFallbackFor reports whether it is safe to keep serving this route, the last valid version, in place of a newer, invalid
+// version. It is not safe if the newer version adds access checks, or if the old version would expose a rule that the author has
+// removed. For example, an edit adds a login to /admin and has a typo in another rule. The old version would serve /admin without the
+// login.
 func (t *route) isSafeFallbackFor(newer *route, faults []*fault) bool {
 	// An unknown field in the newer version might be an access check.
 	if checkUnknownAccessFields(newer.meta, sectionAccessFields, "") != "" {
 		return false
 	}
-	// If the newer version attaches EdgePolicies by annotation, t must have the same list.
+	// If the newer version attaches EdgePolicies by annotation, the old version must have the same list.
 	newPolicies := annotatedPolicies(t.key(), newer.object)
 	if newPolicies != nil && !slices.Equal(newPolicies, annotatedPolicies(t.key(), t.object)) {
 		return false
 	}
 	oldRules := accessOf(t.object)
 	newRules := accessOf(newer.object)
-	// Every new rule with access checks must already exist in t.
+	// Every new rule with access checks must already exist in the old version.
 	hasAccessChecks := false
 	for _, rule := range newRules {
 		if rule.checksFingerprint != "" {
-			if hasAccessChecks = true; !rule.isIn(oldRules) {
+			hasAccessChecks = true
+			if !rule.isIn(oldRules) {
 				return false
 			}
 		}
 	}
-	// A removed rule must not be served if the route has moved to other parents or host names. Nor may it be served if the route has
-	// access checks, because it could bypass them. In that second case, a rule that merely became invalid does not count as removed.
 	moved := !equality.Semantic.DeepEqual(t.common, newer.common) || !slices.Equal(t.hostnames, newer.hostnames)
 	invalid, _ := invalidRules(faults) // keyed by the rule's index
 	for i, rule := range oldRules {
-		if _, becameInvalid := invalid[i]; (moved || hasAccessChecks && !becameInvalid) && !rule.isIn(newRules) {
+		// A removed rule must not appear on the other parents or host names to which the route has moved.
+		if moved && !rule.isIn(newRules) {
+			return false
+		}
+		// A removed rule could bypass the checks of other rules. Here, a rule that merely became invalid does not count as removed.
+		_, becameInvalid := invalid[i]
+		if hasAccessChecks && !becameInvalid && !rule.isIn(newRules) {
 			return false
 		}
 	}
@@ -62,11 +69,11 @@ func accessOf(o snapshot.Object) []ruleAccess {
 	switch o := o.(type) {
 	case *snapshot.HTTPRoute:
 		for _, rule := range atLeastOne(o.Spec.Rules) {
-			rules = append(rules, ruleAccess{atLeastOne(rule.Matches), httpGuards(&rule)})
+			rules = append(rules, ruleAccess{matches: atLeastOne(rule.Matches), checksFingerprint: httpGuards(&rule)})
 		}
 	case *snapshot.GRPCRoute:
 		for _, rule := range o.Spec.Rules {
-			rules = append(rules, ruleAccess{atLeastOne(rule.Matches), grpcGuards(&rule)})
+			rules = append(rules, ruleAccess{matches: atLeastOne(rule.Matches), checksFingerprint: grpcGuards(&rule)})
 		}
 	default: // TCP, UDP and TLS routes have no matches, so each backend counts as a rule
 		for _, ref := range slices.Concat(routeOf(o).backends...) {

@@ -30,7 +30,11 @@ func servedPaths(r *compose.Result) string {
 	var paths []string
 	for _, h := range r.Model.Hosts {
 		for _, route := range h.Routes {
-			paths = append(paths, string(h.Name)+route.Match.Path.Value+strings.Repeat("!", min(1, len(route.Unavailable))))
+			path := string(h.Name) + route.Match.Path.Value
+			if len(route.Unavailable) > 0 {
+				path += "!"
+			}
+			paths = append(paths, path)
 		}
 	}
 	slices.Sort(paths)
@@ -47,34 +51,36 @@ func (s scene) expectServed(want string) {
 // Each case edits a route from before to after. If the edit is invalid, the last valid rules normally stay in service.
 // They must not if that could bypass a new or changed access check (a "guard"). The result must be the same after a restart.
 func TestWhenARouteFallsBack(t *testing.T) {
-	a, b, guarded, typo := regexRule("/a"), regexRule("/b"), regexRule("/a", authFilter), regexRule("/b(broken")
+	a, b := regexRule("/a"), regexRule("/b")
+	guarded := regexRule("/a", authFilter)
+	typo := regexRule("/b(broken")
 	for name, c := range map[string]struct{ before, after, want string }{
 		"rejected regex":    {rules(a), rules(typo), "/a"},
 		"unsupported value": {rules(a), rules(b, invalidRule), "/a"},
 		"incompatible filters": {
 			rules(a), rules(regexRule("/b", "{type: RequestRedirect, requestRedirect: {}}, {type: URLRewrite, urlRewrite: {}}")), "/a",
 		},
-		"never valid":           {rules(a, typo), rules(b, invalidRule), "/b /x!"},
-		"missing Service":       {rules(a), rules(strings.Replace(b, "app", "gone", 1)), "/b!"},
-		"ExtensionRef":          {rules(a), rules(regexRule("/a", extension), invalidRule), "/a! /x!"},
-		"unknown filter":        {rules(a), rules(regexRule("/a", "{type: Login}")), "/a!"},
-		"same guard":            {rules(guarded, b), rules(guarded, typo), "/a /b"},
-		"new guard":             {rules(a), rules(guarded, invalidRule), "/a /x!"},
-		"new guard of backend":  {rules(a), rules(strings.Replace(a, "80", "80, filters: ["+authFilter+"]", 1), invalidRule), "/a /x!"},
-		"changed guard":         {rules(guarded), rules(strings.Replace(guarded, "HTTP", "FTP", 1)), "/a!"},
-		"guard on other paths":  {rules(guarded), rules(regexRule("/b(broken", authFilter)), "/b!"},
-		"withdrawn exception":   {rules(b, guarded), rules(guarded, invalidRule), "/a /x!"},
-		"other host":            {"hostnames: [in], " + rules(a), "hostnames: [out], " + rules(a, typo), "out/a"},
-		"other host, less rule": {"hostnames: [in], " + rules(a, b), "hostnames: [out], " + rules(a, invalidRule), "out/a out/x!"},
+		"never valid":                  {rules(a, typo), rules(b, invalidRule), "/b /x!"},
+		"missing Service":              {rules(a), rules(strings.Replace(b, "app", "gone", 1)), "/b!"},
+		"ExtensionRef":                 {rules(a), rules(regexRule("/a", extension), invalidRule), "/a! /x!"},
+		"unknown filter":               {rules(a), rules(regexRule("/a", "{type: Login}")), "/a!"},
+		"same guard":                   {rules(guarded, b), rules(guarded, typo), "/a /b"},
+		"new guard":                    {rules(a), rules(guarded, invalidRule), "/a /x!"},
+		"new guard of backend":         {rules(a), rules(strings.Replace(a, "80", "80, filters: ["+authFilter+"]", 1), invalidRule), "/a /x!"},
+		"changed guard":                {rules(guarded), rules(strings.Replace(guarded, "HTTP", "FTP", 1)), "/a!"},
+		"guard on other paths":         {rules(guarded), rules(regexRule("/b(broken", authFilter)), "/b!"},
+		"open rule removed":            {rules(b, guarded), rules(guarded, invalidRule), "/a /x!"},
+		"other host":                   {"hostnames: [in], " + rules(a), "hostnames: [out], " + rules(a, typo), "out/a"},
+		"other host, one rule removed": {"hostnames: [in], " + rules(a, b), "hostnames: [out], " + rules(a, invalidRule), "out/a out/x!"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t)
 			s.putGateway(webListener)
-			s.Spec("HTTPRoute a/shop", toEdge, c.before)
+			s.Spec("HTTPRoute a/shop", toEdge, c.before) // toEdge is the parentRef to the Gateway "edge".
 			s.Build()
 			s.Spec("HTTPRoute a/shop", toEdge, c.after)
 			if got := servedPaths(s.FromScratch()); got != c.want {
-				t.Errorf("with new options %q is served, want %q", got, c.want)
+				t.Errorf("a build from scratch serves %q, want %q", got, c.want)
 			}
 			s.expectServed(c.want)
 			s.Restart()
@@ -84,17 +90,19 @@ func TestWhenARouteFallsBack(t *testing.T) {
 }
 
 // The fallback appears in the route's status and survives restarts. It ends when the route is deleted, or recreated with another UID.
-// In expected strings, "Type:Reason" is a True condition and "!Type:Reason" is a False condition.
+// s.expect checks the status. In "shop = Type:Reason", the route's condition is True, and with "!Type" it is False. "edge.web = 1 ok"
+// means that the listener web of the Gateway edge is healthy and has one attached route.
 func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
-	const good, bad = "{backendRefs: [{name: app, port: 80}]}",
-		"{matches: [{headers: [{name: a, type: RegularExpression, value: '(broken'}]}]}"
+	const good = "{backendRefs: [{name: app, port: 80}]}"
+	const bad = "{matches: [{headers: [{name: a, type: RegularExpression, value: '(broken'}]}]}"
 	for _, kind := range []string{"HTTPRoute", "GRPCRoute"} {
 		s := newScene(t)
 		s.putGateway(webListener)
 		edit := func(list ...string) *snapshot.Meta { return s.Spec(kind+" a/shop", toEdge, rules(list...)).Metadata() }
 		restartAndExpectSaved := func(want int) {
 			t.Helper()
-			if kept := s.Restart(); len(kept.HTTPRoutes)+len(kept.GRPCRoutes) != want {
+			kept := s.Restart()
+			if len(kept.HTTPRoutes)+len(kept.GRPCRoutes) != want {
 				t.Errorf("%+v is kept, want %d routes", kept, want)
 			}
 		}
@@ -105,11 +113,18 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 
 		edit(good, bad)
 		s.expect("shop = PartiallyInvalid:UnsupportedValue", "shop problems = spec.rules[1].matches[0]", "edge.web = 1 ok")
-		r, served := s.Build(), fmt.Sprintf("the last valid rules (generation %d) are served", valid.Generation)
+		r := s.Build()
+		served := fmt.Sprintf("the last valid rules (generation %d) are served", valid.Generation)
 		conditions := gatewayapi.StatusesOf(r.Report).Routes[kind][0].Status.Parents[0].Conditions
-		if conditions[0].ObservedGeneration != valid.Generation ||
-			!strings.HasPrefix(conditions[2].Message, "Fall Back: "+served+": spec.rules[1]") || !strings.HasSuffix(r.Problems[0].Message, served) {
-			t.Errorf("%+v\n%s", conditions, composetest.Problems(r))
+		accepted, partiallyInvalid := conditions[0], conditions[2]
+		if accepted.ObservedGeneration != valid.Generation {
+			t.Errorf("got %+v, want the valid generation %d", accepted, valid.Generation)
+		}
+		if want := "Fall Back: " + served + ": spec.rules[1]"; !strings.HasPrefix(partiallyInvalid.Message, want) {
+			t.Errorf("got %+v, want a message that starts with %q", partiallyInvalid, want)
+		}
+		if !strings.HasSuffix(r.Problems[0].Message, served) {
+			t.Errorf("want a problem that ends with %q, got:\n%s", served, composetest.Problems(r))
 		}
 		edit(bad)
 		s.expect("shop = Accepted:FallBack", "edge.web = 1 ok") // external-dns keeps the records of accepted routes only
@@ -125,7 +140,7 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 		edit(bad)
 		s.expectServed("/")
 		restartAndExpectSaved(1)
-		s.Put(kind+" a/shop", nil)
+		s.Put(kind+" a/shop", nil) // Delete the route.
 		s.expectServed("")
 		restartAndExpectSaved(0)
 	}
@@ -139,13 +154,17 @@ func TestRulesServeUntilANewRegexIsChecked(t *testing.T) {
 	b := compose.New(s.Options)
 	b.Build(s.Snapshot, composetest.Now())
 	s.Spec("HTTPRoute a/shop", toEdge, rules(regexRule("/a+")))
-	waiting, verdicts := b.Build(s.Snapshot, composetest.Now()), map[string]string{}
+	waiting := b.Build(s.Snapshot, composetest.Now())
+	verdicts := map[string]string{}
 	for _, pattern := range waiting.UnknownRegexes {
 		verdicts[pattern] = "" // an empty error means that the regex is valid
 	}
 	b.LearnRegexes(verdicts)
 	checked := b.Build(s.Snapshot, composetest.Now())
-	if servedPaths(waiting) != "/" || servedPaths(checked) != "/a+" || len(waiting.Problems) > 0 {
-		t.Errorf("%q is served, then %q\n%s", servedPaths(waiting), servedPaths(checked), composetest.Problems(waiting))
+	if got := servedPaths(waiting); got != "/" || len(waiting.Problems) > 0 {
+		t.Errorf("before the check, %q is served, want / and no problems\n%s", got, composetest.Problems(waiting))
+	}
+	if got := servedPaths(checked); got != "/a+" {
+		t.Errorf("after the check, %q is served, want /a+", got)
 	}
 }
