@@ -4,13 +4,18 @@ import "strings"
 
 // trustsProxies reports whether a trusted proxy in front of the gateway may supply the client's scheme, host or port.
 func (c conf) trustsProxies() bool {
-	return (c.settings.UseForwardedHeaders || c.proxyProtocol) && len(c.settings.TrustedProxies) > 0
+	readsForwardedValues := c.settings.UseForwardedHeaders || c.proxyProtocol
+	return readsForwardedValues && len(c.settings.TrustedProxies) > 0
 }
 
 // addressFromHeader reports whether the client IP comes from an HTTP header of a trusted proxy.
 func (c conf) addressFromHeader() bool {
-	// The PROXY protocol takes precedence over headers. RealIP trusts only the client IP header, while UseForwardedHeaders trusts them all.
-	return !c.proxyProtocol && (c.settings.UseForwardedHeaders || c.http.RealIP) && len(c.settings.TrustedProxies) > 0
+	if c.proxyProtocol { // the PROXY protocol takes precedence over headers
+		return false
+	}
+	// RealIP trusts only the client IP header, while UseForwardedHeaders trusts all X-Forwarded-* headers.
+	trustsHeader := c.settings.UseForwardedHeaders || c.http.RealIP
+	return trustsHeader && len(c.settings.TrustedProxies) > 0
 }
 
 func (c conf) addressFromForwardedFor() bool {
@@ -54,7 +59,7 @@ func (c conf) declareTrustedFlag(w *writer, address, variable literal) {
 	w.block(func() {
 		w.lines("default 0;")
 		for _, p := range c.settings.TrustedProxies {
-			w.directive("", prefix(p), literal("1"))
+			w.directive("", prefix(p), literal("1")) // an entry such as "10.0.0.0/8 1;"
 		}
 	}, "geo "+address+" "+variable)
 }

@@ -6,16 +6,25 @@ import (
 	"headgate/gateway/model"
 )
 
-// buffersOnDisk reports whether the nginx location of a profile (a set of proxy settings) may write responses to temporary files. A
-// negative MaxTempFile disables such files, Calls marks the requests that Lua filters send themselves, and nginx never buffers gRPC.
+// buffersOnDisk reports whether the nginx location of a profile (a set of proxy settings) may write responses to temporary files.
 func (p profile) buffersOnDisk() bool {
-	return p.Buffering && p.MaxTempFile >= 0 && !p.Calls && p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS
+	if p.Calls { // the location serves the requests that Lua filters send themselves
+		return false
+	}
+	if p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS { // nginx never buffers gRPC
+		return false
+	}
+	tempFilesEnabled := p.MaxTempFile >= 0
+	return p.Buffering && tempFilesEnabled
 }
 
 // reservesDiskForResponses reports whether some responses reserve disk space from the budget proxy.bodySpace.
 // The log phase is then needed to release that space.
 func (c conf) reservesDiskForResponses() bool {
-	return c.settings.BodySpaceBytes > 0 && (c.defaultProfile.buffersOnDisk() || slices.ContainsFunc(c.profiles, profile.buffersOnDisk))
+	if c.settings.BodySpaceBytes <= 0 {
+		return false
+	}
+	return c.defaultProfile.buffersOnDisk() || slices.ContainsFunc(c.profiles, profile.buffersOnDisk)
 }
 
 // bufferingCall returns the Lua call that reserves disk space for a response, or "" if the profile needs none.

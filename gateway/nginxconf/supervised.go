@@ -7,11 +7,14 @@ import (
 	"headgate/gateway/model"
 )
 
-// In a "supervised" profile (nginx location), Lua controls the retries and the TLS settings of each backend connection.
-// These constants are the number of keepalive pools for such TLS connections, and their longest idle time.
+// A profile is a set of proxy settings with its own nginx location. This file writes the extra configuration of "supervised" profiles,
+// in which Lua instead of nginx controls the retries and the TLS settings of each backend connection.
+
 // upstream/policy/pools.lua relies on both values.
 const (
-	dynamicTLSPools   = 32
+	// dynamicTLSPools is the number of keepalive pools for connections whose TLS settings come from Lua.
+	dynamicTLSPools = 32
+	// dynamicTLSMaxIdle is the longest idle time of a connection in those pools.
 	dynamicTLSMaxIdle = time.Minute
 )
 
@@ -29,6 +32,7 @@ func (p profile) writeBackendTLS(w *writer, module literal) {
 	}
 }
 
+// writeDynamicTLSPools writes one nginx upstream block for each keepalive pool: headgate_https_1, headgate_https_2 and so on.
 func (c conf) writeDynamicTLSPools(w *writer) {
 	if !slices.ContainsFunc(c.profiles, profile.hasDynamicTLS) {
 		return
@@ -44,10 +48,10 @@ func (c conf) writeDynamicTLSPools(w *writer) {
 	writePoolWithoutKeepalive(w, "headgate_grpcs_unkept", c.unavailableTLSSocket)
 }
 
-// retryLocation returns the name of the location that retries a request. The streaming copies of a location need no separate
-// retry location, because a streamed body is never sent again.
+// retryLocation returns the name of the location that retries a request. nginx.conf has extra copies of a location for streaming
+// uploads. These copies share the original's retry location, because a streamed body is never sent again.
 func (p profile) retryLocation() literal {
-	p.uploadCopy = ""
+	p.uploadCopy = "" // name the original location; p is a copy, so the caller is not affected
 	return p.location() + "_again"
 }
 
@@ -62,14 +66,17 @@ func writeRetryErrorPages(w *writer, p profile) {
 
 // writeRetryLocation writes the retry location of a supervised profile. It does not run the filters again, but keeps their variables.
 func (c conf) writeRetryLocation(w *writer, p profile) {
-	// Retries are run by a Lua filter, so the profile must have filters (Steps). A copy for uploads uses the original's retry location.
-	if !p.Supervised || !p.Steps || p.uploadCopy != "" {
+	runsLuaFilters := p.Steps
+	if !p.Supervised || !runsLuaFilters { // retries are run by a Lua filter
+		return
+	}
+	if p.uploadCopy != "" { // see retryLocation
 		return
 	}
 	w.block(func() {
 		w.lines("rewrite_by_lua_block { headgate.retry() }")
-		// The backoff before a retry may last for hours, so nginx should notice when the client leaves. With concurrency limits, however,
-		// that must not end the next attempt, so there only Lua watches the client.
+		// The backoff before a retry may last for hours, so nginx should abort the request when the client disconnects. The exception is a
+		// location for Services with concurrency limits: a disconnect must not abort the next attempt there, so only Lua watches the client.
 		if !p.limited {
 			w.lines("lua_check_client_abort on;")
 		}

@@ -36,9 +36,11 @@ const forbidden = "\"'\\;{}$`"
 
 func checkPathCharacters(s, forbiddenBytes string) error {
 	for i := range len(s) {
-		if c := s[i]; c < 0x20 || c == 0x7f {
+		c := s[i]
+		if c < 0x20 || c == 0x7f {
 			return fmt.Errorf("%q holds a control character; write a path of printable characters", s)
-		} else if strings.IndexByte(forbiddenBytes, c) >= 0 {
+		}
+		if strings.IndexByte(forbiddenBytes, c) >= 0 {
 			return fmt.Errorf("%q holds %q; write a path without any of %s", s, c, forbiddenBytes)
 		}
 	}
@@ -87,7 +89,10 @@ func (n name) appendTo(b []byte) []byte { return append(b, n...) }
 func parseName(s string) (name, error) {
 	for i := range len(s) {
 		c := s[i]
-		if (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && strings.IndexByte("_-.", c) < 0 {
+		switch {
+		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '_', c == '-', c == '.':
+			continue
+		default:
 			return "", fmt.Errorf("%q holds %q; write letters, digits, \"_\", \"-\" and \".\" only", s, c)
 		}
 	}

@@ -56,8 +56,9 @@ func (r certListRules) parse(data []byte) ([]*x509.Certificate, error) {
 	var list []*x509.Certificate
 	for _, block := range blocks {
 		c, err := x509.ParseCertificate(block.Bytes)
+		acceptedDespiteLabel := r.anyLabel && err == nil
 		switch {
-		case block.Type != certificateLabel && (!r.anyLabel || err != nil):
+		case block.Type != certificateLabel && !acceptedDespiteLabel:
 			return nil, fmt.Errorf("holds a PEM block %s; write only certificates there", textfile.Label(block))
 		case r.maxCount > 0 && len(list) == r.maxCount:
 			return nil, fmt.Errorf("holds more than %d certificates; write %s", r.maxCount, r.adviceIfTooLong)

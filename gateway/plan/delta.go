@@ -11,15 +11,15 @@ import (
 // Delta is an update of the configuration in nginx's shared dict. The dict holds bodies, which are JSON values stored under their hash,
 // and pointers, which map a name such as "host/shop.example" to a hash. Each list is sorted, so equal updates encode to equal bytes.
 type Delta struct {
-	// Add are bodies that the dict lacks, by hash.
+	// AddBodies lists the bodies that the dict lacks, sorted by hash.
 	Add []Body
-	// Set lists the pointers to write. Upstreams, certificates and settings come before the hosts and SNI names that reference them.
+	// SetPointers lists the pointers to write. Upstreams, certificates and settings come before the hosts and SNI names that reference them.
 	Set []Pointer
-	// Delete are pointers to remove after the commit, hosts and SNI names first.
+	// DeletePointers lists the pointers to remove after the new revision is committed. Hosts and SNI names come first.
 	Delete []string
-	// Drop are hashes of bodies that no pointer names any more.
+	// DeleteBodies lists the hashes of the bodies that no pointer references any more.
 	Drop []string
-	// TooLarge lists the pointers whose body exceeds luastate.MaxValueBytes. The proxy keeps their old bodies. Empty ignores this list.
+	// TooLarge lists the pointers whose body exceeds luastate.MaxValueBytes. The proxy keeps their old bodies, so they are no change.
 	TooLarge []string
 }
 
@@ -125,7 +125,8 @@ func rank(pointer string) int {
 	return 0
 }
 
-// Records writes the delta as the records of one push that commits revision.
+// Records converts the delta into the operations that are sent to nginx. It adds the new entries, then commits the revision number,
+// and only then deletes the old entries.
 func (d Delta) Records(revision uint64) []luastate.Record {
 	rs := make([]luastate.Record, 0, len(d.Add)+len(d.Set)+len(d.Delete)+len(d.Drop)+1)
 	for _, b := range d.Add {

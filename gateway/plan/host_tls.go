@@ -18,13 +18,15 @@ func ChangedHandshakes(applied, desired model.HostTLS) []model.TLSHost {
 	}
 	var changed []model.TLSHost
 	for _, h := range desired.Hosts {
-		// Server is a hash of the host's TLS settings, and Authority identifies its client CA.
-		if old, known := unmatched[h.Key()]; !known || old.Server != h.Server || old.Authority != h.Authority {
+		old, known := unmatched[h.Key()]
+		settingsChanged := old.Server != h.Server // Server is a hash of the host's TLS settings
+		clientCAChanged := old.Authority != h.Authority
+		if !known || settingsChanged || clientCAChanged {
 			changed = append(changed, h)
 		}
 		delete(unmatched, h.Key())
 	}
-	// The remaining hosts go back to the default handshake.
+	// The remaining hosts no longer have their own TLS settings. They go back to the defaults, so list them without settings and CA.
 	for _, h := range unmatched {
 		changed = append(changed, model.TLSHost{Name: h.Name, Class: h.Class, Source: h.Source})
 	}
@@ -35,13 +37,14 @@ func ChangedHandshakes(applied, desired model.HostTLS) []model.TLSHost {
 // WaitingHandshakes reports, for each changed host, whether it is still served while the reload is postponed.
 // A host that needs a client CA which the running nginx lacks fails closed with 503.
 func WaitingHandshakes(applied, desired model.HostTLS) []Waiting {
-	authorities := map[model.HostKey]string{}
+	loadedClientCAs := map[model.HostKey]string{}
 	for _, h := range applied.Hosts {
-		authorities[h.Key()] = h.Authority
+		loadedClientCAs[h.Key()] = h.Authority
 	}
 	var waiting []Waiting
 	for _, h := range ChangedHandshakes(applied, desired) {
-		waiting = append(waiting, Waiting{Source: h.Source, Host: h.Key(), Served: h.Authority == "" || h.Authority == authorities[h.Key()]})
+		needsNewCA := h.Authority != "" && h.Authority != loadedClientCAs[h.Key()]
+		waiting = append(waiting, Waiting{Source: h.Source, Host: h.Key(), Served: !needsNewCA})
 	}
 	return waiting
 }

@@ -23,32 +23,33 @@ const (
 	LuaVersion Reason = "lua-version"
 	// Listener: a listener was added, removed or changed, or the first host uses TLS passthrough.
 	Listener Reason = "listener"
-	// NewProfile: a route needs a combination of native directives that is not in nginx.conf, or the first Service has a concurrency limit.
+	// NewProfile: a route needs a profile (a location with its own proxy settings) that is not in nginx.conf, or the first Service has a
+	// concurrency limit.
 	NewProfile Reason = "new-profile"
-	// NewIdentity: TLS to peers needs a certificate, CA, name or setting that is not in nginx.conf.
+	// NewIdentity: TLS to backends needs a certificate, CA, name or setting that is not in nginx.conf.
 	NewIdentity Reason = "new-identity"
-	// HostTLS: the client authorities or the ciphers of a host changed.
+	// HostTLS: the client CAs or the ciphers of a host changed.
 	HostTLS Reason = "host-tls"
 	// LogPhase: the proxy must see the end of requests, to count them or for an upstream's balancing or health.
 	LogPhase Reason = "log-phase"
-	// GlobalSetting: a native directive of the whole proxy changed.
+	// GlobalSetting: an nginx directive that applies to the whole proxy changed.
 	GlobalSetting Reason = "global-setting"
 	// Resize: the pushed state needs a larger shared dict.
 	Resize Reason = "resize"
 )
 
-// Reasons lists all of them.
+// Reasons lists all reload reasons.
 func Reasons() []Reason {
 	return []Reason{FirstStart, LuaVersion, Listener, NewProfile, NewIdentity, HostTLS, LogPhase, GlobalSetting, Resize}
 }
 
-// Applied is what was observed of the proxy.
+// Applied is the observed state of the proxy (nginx).
 type Applied struct {
-	// Config is the configuration that a worker reported. Without a Generation nothing is known.
+	// Config is the configuration that an nginx worker reported. Config.Generation is empty if the configuration is unknown.
 	Config nginxconf.Config
 	// Pointers maps each name in the dict, such as "host/shop.example", to the hash of its JSON body.
 	Pointers map[string]string
-	// Bodies maps the hash of each body in the dict to its length in bytes; 0 where only the name is known.
+	// Bodies maps the hash of each body in the dict to its length in bytes, or to 0 if the length is unknown.
 	Bodies map[string]int
 	// Known is false when Pointers and Bodies may differ from what the dict holds.
 	Known bool
@@ -64,7 +65,7 @@ type Applied struct {
 	BootID string
 	// StateBytes is the capacity of the dict; 0 when unknown, or when there is none.
 	StateBytes int64
-	// MemoryRefused reports that the last push did not fit (507).
+	// MemoryRefused reports that the proxy rejected the last push with HTTP 507, because the dict was full.
 	MemoryRefused bool
 }
 
@@ -115,13 +116,16 @@ func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason
 	}
 	configUnknown := applied.Config.Generation == ""
 	add(FirstStart, configUnknown)
-	add(LuaVersion, applied.LuaBuild != "" && (applied.LuaBuild != desired.LuaBuild || applied.Schema != luastate.Schema))
+	if applied.LuaBuild != "" {
+		add(LuaVersion, applied.LuaBuild != desired.LuaBuild || applied.Schema != luastate.Schema)
+	}
 	if !configUnknown {
-		add(Listener, !slices.Equal(applied.Config.Listeners, desired.Config.Listeners) ||
-			desired.Config.Passthrough && !applied.Config.Passthrough)
+		listenersChanged := !slices.Equal(applied.Config.Listeners, desired.Config.Listeners)
+		firstPassthroughHost := desired.Config.Passthrough && !applied.Config.Passthrough
+		add(Listener, listenersChanged || firstPassthroughHost)
 		hasNewProfile, hasNewIdentity := newProfiles(applied.Config, desired.Config)
-		// Limited means that nginx.conf has the extra locations for Services with concurrency limits.
-		add(NewProfile, hasNewProfile || desired.Config.Limited && !applied.Config.Limited)
+		firstConcurrencyLimit := desired.Config.Limited && !applied.Config.Limited
+		add(NewProfile, hasNewProfile || firstConcurrencyLimit)
 		add(NewIdentity, hasNewIdentity)
 		add(HostTLS, len(ChangedHandshakes(applied.Config.HostTLS, desired.Config.HostTLS)) > 0)
 		// A log phase that is no longer needed stays until the next reload: it costs less than a reload.
@@ -144,7 +148,7 @@ func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
 	if maps.Equal(applied.Profiles, desired.Profiles) {
 		return false, false // a shortcut, because Profile.Name is expensive
 	}
-	knownIdentities := map[model.IdentityID]bool{"": true}
+	knownIdentities := map[model.IdentityID]bool{"": true} // "" stands for a profile without a TLS identity
 	identityByProfile := map[string]model.IdentityID{}
 	for _, p := range applied.ProfileList {
 		knownIdentities[p.Identity] = true
@@ -156,9 +160,11 @@ func newProfiles(applied, desired nginxconf.Config) (profile, identity bool) {
 		if appliedHash, ok := applied.Profiles[name]; ok && appliedHash == hash {
 			continue
 		}
-		hasNewIdentity := !knownIdentities[identityByProfile[name]]
-		identity = identity || hasNewIdentity
-		profile = profile || !hasNewIdentity
+		if knownIdentities[identityByProfile[name]] {
+			profile = true
+		} else {
+			identity = true
+		}
 	}
 	return profile, identity
 }

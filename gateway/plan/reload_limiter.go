@@ -33,9 +33,11 @@ type reloadRecord struct {
 // now.
 func (p *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now time.Time) time.Duration {
 	p.recentReloads = slices.DeleteFunc(p.recentReloads, func(c reloadRecord) bool { return now.Sub(c.at) >= reloadWindow })
-	// Reload at once if any of the namespaces occupies fewer slots than are free. It occupies at most as many slots as are draining.
+	// Reload at once if any of the namespaces occupies fewer slots than are free. Each draining generation takes one slot.
+	freeSlots := maxDraining - draining
 	for _, namespace := range namespaces {
-		if min(p.count(namespace), draining) < maxDraining-draining {
+		occupiedSlots := min(p.count(namespace), draining)
+		if occupiedSlots < freeSlots {
 			return 0
 		}
 	}
@@ -43,7 +45,8 @@ func (p *ReloadLimiter) Wait(namespaces []string, draining, maxDraining int, now
 	if len(p.recentReloads) == 0 {
 		return 0
 	}
-	return max(0, p.recentReloads[len(p.recentReloads)-1].at.Add(MaxReloadDelay).Sub(now))
+	lastReload := p.recentReloads[len(p.recentReloads)-1].at
+	return max(0, lastReload.Add(MaxReloadDelay).Sub(now))
 }
 
 func (p *ReloadLimiter) count(namespace string) int {
@@ -93,32 +96,14 @@ func Postpone(m, before *model.Model, isMissing func(model.Profile) bool) (*mode
 		h := next.Hosts[host]
 		// Copy the host before its first change, because m must not be modified.
 		if h == m.Hosts[host] {
-			changed := *h
-			changed.Routes = slices.Clone(h.Routes)
-			h = &changed
+			hostCopy := *h
+			hostCopy.Routes = slices.Clone(h.Routes)
+			h = &hostCopy
 			next.Hosts[host] = h
 		}
 		previous := previousRoute(before, h.Key(), r)
 		changed := *r
-		// Decide whether the old profile is safe to use. It must still be in nginx.conf, and must be able to run Lua filters (Steps), unless
-		// all of the route's filters are optional. Each of the following checks can only withdraw that permission.
-		served := previous != nil && !isMissing(previous.Profile) && (previous.Profile.Steps || model.AllOptional(r.Filters))
-		// A route that ModSecurity inspects needs the same firewall settings.
-		if _, inspected := model.FilterOf[inspection.Filter](r.Filters); served && inspected {
-			served = previous.Profile.Firewall == r.Profile.Firewall
-		}
-		if served && r.Profile.BodyFilter { // the filter may remove secrets from the response body
-			served = previous.Profile.BodyFilter
-		}
-		if served && (previous.Profile.Supervised || r.Profile.Supervised) { // Lua-controlled retries and TLS need a matching profile
-			served = previous.Profile.Supervised == r.Profile.Supervised && previous.Profile.Protocol == r.Profile.Protocol
-		}
-		// After a change of protocol, the route keeps its old backends (see below). If the Service has changed too, allow that only within
-		// the route's namespace, because a backend in another namespace may have lost its ReferenceGrant.
-		if served && previous.Profile.Protocol != r.Profile.Protocol && previous.Source.Service != r.Source.Service {
-			namespace, _ := previous.Source.ServiceName()
-			served = namespace == r.Source.Namespace
-		}
+		served := previous != nil && !isMissing(previous.Profile) && canUsePreviousProfile(r, previous)
 		if served {
 			changed.Profile = previous.Profile
 			changed.PeerHost = previous.PeerHost // the Host header for the backend only works with its profile
@@ -140,6 +125,34 @@ func Postpone(m, before *model.Model, isMissing func(model.Profile) bool) (*mode
 	return &next, waiting
 }
 
+// canUsePreviousProfile reports whether a route can safely be served with the profile of its previous version.
+func canUsePreviousProfile(route, previous *model.Route) bool {
+	old, wanted := &previous.Profile, &route.Profile
+	runsLuaFilters := old.Steps
+	if !runsLuaFilters && !model.AllOptional(route.Filters) {
+		return false
+	}
+	_, usesModSecurity := model.FilterOf[inspection.Filter](route.Filters)
+	if usesModSecurity && old.Firewall != wanted.Firewall {
+		return false
+	}
+	if wanted.BodyFilter && !old.BodyFilter { // the filter may remove secrets from the response body
+		return false
+	}
+	// In a supervised profile, Lua controls retries and backend TLS. That only works with a matching profile.
+	protocolChanged := old.Protocol != wanted.Protocol
+	if old.Supervised || wanted.Supervised {
+		return old.Supervised == wanted.Supervised && !protocolChanged
+	}
+	// After a change of protocol, Postpone keeps the old backends. If the Service has changed too, allow that only within
+	// the route's namespace, because a backend in another namespace may have lost its ReferenceGrant.
+	if protocolChanged && previous.Source.Service != route.Source.Service {
+		namespace, _ := previous.Source.ServiceName()
+		return namespace == route.Source.Namespace
+	}
+	return true
+}
+
 // previousRoute returns the route of the previous model for the same path of the same Ingress, or nil if that was not served.
 func previousRoute(before *model.Model, host model.HostKey, r *model.Route) *model.Route {
 	if before == nil {
@@ -150,10 +163,12 @@ func previousRoute(before *model.Model, host model.HostKey, r *model.Route) *mod
 			continue
 		}
 		for _, old := range h.Routes {
-			s := &old.Source
-			// The route must have the same match, the same position among its rule's weighted backends (Variant), and the same source object.
-			if old.Match.Equal(r.Match) && old.Variant.Number == r.Variant.Number &&
-				s.Kind == r.Source.Kind && s.Namespace == r.Source.Namespace && s.Name == r.Source.Name && old.Unavailable == "" {
+			sameObject := old.Source.Kind == r.Source.Kind && old.Source.Namespace == r.Source.Namespace && old.Source.Name == r.Source.Name
+			if !sameObject || old.Unavailable != "" {
+				continue
+			}
+			// Variant.Number is the route's position among the weighted backends of its rule.
+			if old.Match.Equal(r.Match) && old.Variant.Number == r.Variant.Number {
 				return old
 			}
 		}
@@ -167,7 +182,8 @@ func forEachRouteWithMissingProfile(m *model.Model, isMissing func(model.Profile
 	for i, h := range m.Hosts {
 		for k, r := range h.Routes {
 			if r.Profile != last {
-				last, missing = r.Profile, isMissing(r.Profile)
+				last = r.Profile
+				missing = isMissing(r.Profile)
 			}
 			if missing {
 				visit(i, k, r)

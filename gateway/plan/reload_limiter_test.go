@@ -16,14 +16,14 @@ func TestReloadLimiter(t *testing.T) {
 	now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	const slots = 8
 	var limiter ReloadLimiter
-	draining, reloads := 0, map[string]int{}
-	requestReload := func(names string) time.Duration {
-		asking := strings.Fields(names)
-		wait := limiter.Wait(asking, draining, slots, now)
+	draining := 0
+	reloads := map[string]int{} // by namespace
+	requestReload := func(namespaces ...string) time.Duration {
+		wait := limiter.Wait(namespaces, draining, slots, now)
 		if wait == 0 {
-			limiter.Record(asking, now)
+			limiter.Record(namespaces, now)
 			draining++
-			for _, name := range asking {
+			for _, name := range namespaces {
 				reloads[name]++
 			}
 		}
@@ -34,12 +34,12 @@ func TestReloadLimiter(t *testing.T) {
 		now = now.Add(time.Second)
 	}
 	if got := fmt.Sprint(reloads); got != "map[greedy:4]" {
-		t.Errorf("within seconds: %s", got)
+		t.Errorf("the reloads after 20 s are %s, want 4 (half of the slots)", got)
 	}
 	if wait := requestReload("greedy"); wait < 9*time.Minute || wait > MaxReloadDelay {
-		t.Errorf("waits for %v", wait)
+		t.Errorf("the fifth reload waits for %v, want almost 10 minutes", wait)
 	}
-	if wait := requestReload("greedy shop"); wait != 0 {
+	if wait := requestReload("greedy", "shop"); wait != 0 {
 		t.Errorf("another namespace waits for %v", wait)
 	}
 	for range 3600 {
@@ -48,7 +48,7 @@ func TestReloadLimiter(t *testing.T) {
 	}
 	// Four reloads at once, one together with "shop", and five or six within the hour.
 	if reloads["greedy"] > 4+1+6 || reloads["greedy"] < 4+1+5 {
-		t.Errorf("within an hour: %v", reloads)
+		t.Errorf("the reloads after an hour are %v, want 10 or 11 for greedy", reloads)
 	}
 	for range 20 {
 		draining = 1 // old workers exit quickly, because there are no long-lived connections
@@ -67,10 +67,11 @@ func TestPostpone(t *testing.T) {
 	standard, previous, fresh := model.Profile{}, model.Profile{Buffers: 8}, model.Profile{Buffers: 9}
 	https := model.Profile{Protocol: model.ProtocolHTTPS}
 	lacks := func(p model.Profile) bool { return p == fresh || p == https }
-	// MaxBodyBytes stands for any setting that needs no reload. It is 3 in the old model and 5 in the new model.
+	// MaxBodyBytes stands for any setting that needs no reload, and must therefore take effect at once.
+	bodyLimitByBackend := map[string]int64{"x": 1, "old": 3, "newer": 5}
 	route := func(path string, p model.Profile, backend string) *model.Route {
 		return &model.Route{
-			Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path}}, Profile: p, MaxBodyBytes: int64(len(backend)),
+			Match: model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path}}, Profile: p, MaxBodyBytes: bodyLimitByBackend[backend],
 			Backends: []model.Backend{{Upstream: model.UpstreamID(backend), Weight: 1}},
 			Source:   model.Source{Kind: "Ingress", Namespace: "n", Name: "i"},
 		}
@@ -90,31 +91,47 @@ func TestPostpone(t *testing.T) {
 	next, waiting := Postpone(m, before, lacks)
 	var got []string
 	for _, r := range next.Hosts[1].Routes {
-		got = append(got, fmt.Sprintf("%s %d %v %d %v", r.Match.Path.Value, r.Profile.Buffers, r.Backends, r.MaxBodyBytes, r.Unavailable != ""))
+		got = append(got, fmt.Sprintf("%s buffers=%d backends=%v maxBody=%d unavailable=%v",
+			r.Match.Path.Value, r.Profile.Buffers, r.Backends, r.MaxBodyBytes, r.Unavailable != ""))
 	}
-	want := "/tuned 8 [{newer 1}] 5 false; /secure 0 [{old 1}] 5 false; /fresh 0 [] 5 true; /usual 0 [{newer 1}] 5 false"
-	if strings.Join(got, "; ") != want || len(next.Profiles) != 1 || next.Hosts[0] != m.Hosts[0] {
-		t.Errorf("got  %s\nwant %s\n%+v", strings.Join(got, "; "), want, next.Profiles)
+	want := `/tuned buffers=8 backends=[{newer 1}] maxBody=5 unavailable=false
+/secure buffers=0 backends=[{old 1}] maxBody=5 unavailable=false
+/fresh buffers=0 backends=[] maxBody=5 unavailable=true
+/usual buffers=0 backends=[{newer 1}] maxBody=5 unavailable=false`
+	if routes := strings.Join(got, "\n"); routes != want {
+		t.Errorf("the routes are\n%s\nwant\n%s", routes, want)
 	}
+	if len(next.Profiles) != 1 {
+		t.Errorf("the profiles are %+v, want only the profile that nginx already has", next.Profiles)
+	}
+	if next.Hosts[0] != m.Hosts[0] {
+		t.Error("a.test was copied, although none of its routes has changed")
+	}
+	// The entries are for /tuned, /secure and /fresh. Each shows the Ingress, the host, and whether the route is served.
 	if fmt.Sprint(waiting) != "[{{Ingress n i  } h.test true} {{Ingress n i  } h.test true} {{Ingress n i  } h.test false}]" {
-		t.Errorf("the waiting routes are %v", waiting)
+		t.Errorf("the waiting routes are %v, want two served routes and one unavailable route", waiting)
 	}
 	if m.Hosts[1].Routes[0].Profile != fresh {
 		t.Error("the model was changed")
 	}
-	if next, _ = Postpone(m, nil, lacks); next.Hosts[1].Routes[0].Unavailable == "" {
+	next, _ = Postpone(m, nil, lacks)
+	if next.Hosts[1].Routes[0].Unavailable == "" {
 		t.Error("a route without a previous version is served")
 	}
 }
 
 // A route that newly needs Lua-controlled TLS to its backend must be unavailable until the reload, whatever its old profile was.
 func TestPostponedBackendTLSFailsClosed(t *testing.T) {
+	// Steps lets the profile run Lua filters, and Supervised lets Lua control the backend connection.
 	secured := model.Profile{Protocol: model.ProtocolHTTPS, Steps: true, Supervised: true}
 	newModel := func(p model.Profile) *model.Model {
 		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Profile: p, Filters: []model.Filter{delivery.Filter{}}}}}}}
 	}
 	for _, previous := range []model.Profile{
-		{}, {Steps: true}, {Steps: true, Supervised: true}, {Protocol: model.ProtocolHTTPS, Steps: true},
+		{},                              // plain HTTP
+		{Steps: true},                   // runs Lua filters
+		{Steps: true, Supervised: true}, // Lua also controls the backend connection, but over plain HTTP
+		{Protocol: model.ProtocolHTTPS, Steps: true}, // HTTPS, but with the TLS settings of nginx.conf
 	} {
 		next, _ := Postpone(newModel(secured), newModel(previous), func(p model.Profile) bool { return p == secured })
 		if next.Hosts[0].Routes[0].Unavailable == "" {
@@ -131,6 +148,6 @@ func TestPostponedBodyFilterFailsClosed(t *testing.T) {
 	wanted := model.Profile{Steps: true, BodyFilter: true}
 	next, _ := Postpone(newModel(wanted), newModel(model.Profile{Steps: true}), func(p model.Profile) bool { return p == wanted })
 	if next.Hosts[0].Routes[0].Unavailable == "" {
-		t.Error("it is served without its phase")
+		t.Error("the route is served without its body filter, want it unavailable")
 	}
 }

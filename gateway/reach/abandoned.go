@@ -35,13 +35,14 @@ func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) 
 		return
 	}
 	if len(n.removals) >= maxPerNode {
-		n.removals = n.removals[1:]
+		n.removals = n.removals[1:] // forget the oldest removal
 	}
 	n.removals = append(n.removals, removedEndpoint{e.Address, settings.NodePort, p.in.Now})
 }
 
-// findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them. It must run before updateFreeze: a
-// node behind a router is no longer probed once its last endpoint is gone, and updateFreeze then clears its lostSince.
+// findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them.
+// It must run before updateFreeze, which clears node.lostSince (the start of the outage) for nodes that are no longer probed.
+// That happens to a node behind a router as soon as its last endpoint is removed.
 func (p *Planner) findAbandoned() []netip.AddrPort {
 	for _, n := range p.nodeList {
 		for len(n.removals) > 0 && p.in.Now.Sub(n.removals[0].at) > removalRetention {
@@ -63,8 +64,16 @@ func (p *Planner) findAbandoned() []netip.AddrPort {
 
 // isSurelyDead reports whether a node has been unreachable for long enough, and the cause is not this host's own network.
 func (p *Planner) isSurelyDead(n *node) bool {
-	// The cause may be local if this host's link is down, or if most nodes were lost at the same moment (a "freeze").
-	return !n.lostSince.IsZero() && !n.linkDown && !p.isHeldByFreeze(n) && !p.waitingUntil(n.lostSince.Add(deadBeforeReset))
+	if n.lostSince.IsZero() {
+		return false
+	}
+	// The cause may be local if this host's link is down, or if most nodes were lost at the same moment. In the second case,
+	// the planner "freezes", which means that it does not act on the failed probes yet.
+	if n.linkDown || p.isHeldByFreeze(n) {
+		return false
+	}
+	resetAt := n.lostSince.Add(deadBeforeReset)
+	return !p.waitingUntil(resetAt)
 }
 
 // abandonRemovals marks the node's removed endpoints, and their NodePorts, as abandoned.
@@ -105,5 +114,6 @@ func (n *node) nodePortFor(endpoint netip.AddrPort, port uint16) netip.AddrPort 
 	if port == 0 {
 		return netip.AddrPort{}
 	}
-	return netip.AddrPortFrom(n.sites[familyOf(endpoint.Addr())].address, port)
+	nodeIP := n.sites[familyOf(endpoint.Addr())].address
+	return netip.AddrPortFrom(nodeIP, port)
 }

@@ -15,7 +15,7 @@ import (
 // comparing pointers detects changes.
 type Backend struct {
 	BackendSettings
-	// Endpoints have passed the deny-list, and are sorted by Endpoint.Compare.
+	// Endpoints excludes the addresses that the host's configuration denies, and is sorted by Endpoint.Compare.
 	Endpoints []Endpoint
 	// NeedsCompanion is set if this port can only be reached through a NodePort, but has none. A companion is an additional NodePort
 	// Service that headgate creates for the same pods.
@@ -27,13 +27,13 @@ type Backend struct {
 
 // BackendSettings are the settings of a Service that decide how one of its ports is reached.
 type BackendSettings struct {
-	Upstream   model.UpstreamID
-	Service    snapshot.Key // Service owns the pods. If Upstream names an ExternalName Service, this is its target.
-	Mode       model.ReachMode
-	NodePort   uint16 // 0 if the port has no NodePort
-	Local      bool   // externalTrafficPolicy: Local
-	PreferIPv6 bool   // IPv6 is the Service's primary IP family
-	UDP        bool   // probes use TCP, so a UDP port can at best respond with a reset
+	Upstream   model.UpstreamID // the Service port that routes reference, such as "shop/web/80"
+	Service    snapshot.Key     // Service owns the pods. If Upstream names an ExternalName Service, this is its target.
+	Mode       model.ReachMode  // whether to use pod IPs, NodePorts or either
+	NodePort   uint16           // 0 if the port has no NodePort
+	Local      bool             // externalTrafficPolicy: Local
+	PreferIPv6 bool             // IPv6 is the Service's primary IP family
+	UDP        bool             // probes use TCP, so a UDP port can at best respond with a reset
 	// Companion is set if NodePort and Local come from the companion Service.
 	Companion bool
 	Port      uint16 // the Service's port number
@@ -60,7 +60,14 @@ func (e Endpoint) Compare(o Endpoint) int {
 
 // Equal reports whether two backends, which may be nil, have the same content.
 func (b *Backend) Equal(o *Backend) bool {
-	return b == o || b != nil && o != nil && b.BackendSettings == o.BackendSettings && b.NeedsCompanion == o.NeedsCompanion &&
+	if b == o {
+		return true
+	}
+	if b == nil || o == nil {
+		return false
+	}
+	return b.BackendSettings == o.BackendSettings &&
+		b.NeedsCompanion == o.NeedsCompanion &&
 		b.HomeOnlyReason == o.HomeOnlyReason &&
 		slices.Equal(b.Endpoints, o.Endpoints)
 }
@@ -104,6 +111,7 @@ type nodeEndpoint struct {
 
 // updateBackends updates the endpoint lists of the nodes whose endpoints have changed.
 func (p *Planner) updateBackends(next sorted.List[*Backend]) {
+	// old is nil for an added backend, and current is nil for a removed backend.
 	for old, b := range p.backends.Changes(next) {
 		id := cmp.Or(b, old).ID()
 		var gone, added []Endpoint

@@ -7,18 +7,18 @@ import (
 	"time"
 )
 
-// probeCheck is the state of one reachability probe: it tests whether this host reaches one node's pods by one method, such as a route or a
-// NodePort. In each round, the prober opens TCP connections to a few targets. A single pod may be blocked by a NetworkPolicy, so the
-// targets rotate through a longer list of candidates until one accepts.
+// probeCheck is the state of one reachability probe: it tests whether this host reaches one node's pods by one method, such as a route
+// or a NodePort. A single pod may be blocked by a NetworkPolicy, so the probe tries other pods until one accepts. It uses three lists:
+//   - The candidates are all addresses that it may try, for example the 40 pods of a node.
+//   - The sample is the start of that list, for example 12 pods of different Services. It is tried without pauses.
+//   - The targets are the (at most 3) candidates to which the prober opens TCP connections in the current round.
 type probeCheck struct {
 	key        ProbeKey
 	candidates []netip.AddrPort // in the order in which they are tried
 	targets    []netip.AddrPort // shared with the prober, so never modified in place
 	stale      bool             // the candidates may have changed
-	// The first sampleSize candidates are the sample, which is tried without pauses while no target responds. failed lists the sample's
-	// candidates that have failed since the last accepted connection.
-	sampleSize int
-	failed     []netip.AddrPort
+	sampleSize int              // the sample is candidates[:sampleSize]
+	failed     []netip.AddrPort // the part of the sample that has failed since the last accepted connection
 	// connected is set once a target has accepted a connection. A reset proves less, because a firewall on the way may send it.
 	connected bool
 	// rejected is set by an ICMP rejection, and stays set until the probe succeeds. A node sends only one ICMP error per second, so most
@@ -53,7 +53,7 @@ func (c *probeCheck) hadOutcome(outcome Outcome) bool {
 // searching reports whether a failing probe may still succeed: a target has just accepted, or part of the sample is untried.
 func (c *probeCheck) searching() bool {
 	if c.accepted() {
-		return !c.result.Up
+		return !c.result.Up // the prober has not marked the probe as up yet
 	}
 	return len(c.failed) < c.sampleSize
 }
@@ -67,7 +67,9 @@ func intersect(list, others []netip.AddrPort) []netip.AddrPort {
 }
 
 func (p *Planner) stopCheck(c *probeCheck) {
-	p.targetsChanged = p.targetsChanged || c.active()
+	if c.active() {
+		p.targetsChanged = true
+	}
 	*c = probeCheck{stale: true}
 }
 
@@ -77,8 +79,10 @@ func (p *Planner) setCandidates(c *probeCheck, key ProbeKey, endpoints []nodeEnd
 		p.stopCheck(c)
 	}
 	// Probes use TCP, so use UDP endpoints only if there is no ready TCP endpoint.
-	c.udpOnly = !slices.ContainsFunc(endpoints, func(endpoint nodeEndpoint) bool { return !endpoint.settings.UDP && !endpoint.draining })
-	if isUDP := func(endpoint nodeEndpoint) bool { return endpoint.settings.UDP }; !c.udpOnly && slices.ContainsFunc(endpoints, isUDP) {
+	isUDP := func(endpoint nodeEndpoint) bool { return endpoint.settings.UDP }
+	isReadyTCP := func(endpoint nodeEndpoint) bool { return !endpoint.settings.UDP && !endpoint.draining }
+	c.udpOnly = !slices.ContainsFunc(endpoints, isReadyTCP)
+	if !c.udpOnly && slices.ContainsFunc(endpoints, isUDP) {
 		endpoints = slices.DeleteFunc(slices.Clone(endpoints), isUDP)
 	}
 	old := c.candidates
@@ -92,8 +96,11 @@ func (p *Planner) setCandidates(c *probeCheck, key ProbeKey, endpoints []nodeEnd
 	// Normally, keep the current targets. If they have been tried without a real success, prefer the new candidates, which may answer
 	// where the old ones did not, and have the prober run again at once.
 	preferred := intersect(c.targets, c.candidates)
-	if len(c.result.Attempts) > 0 && (!c.result.Up || !c.connected) {
-		preferred = append(intersect(c.acceptingTargets(), c.candidates), without(c.candidates, old)...)
+	succeeded := c.result.Up && c.connected
+	if len(c.result.Attempts) > 0 && !succeeded {
+		newCandidates := without(c.candidates, old)
+		preferred = intersect(c.acceptingTargets(), c.candidates)
+		preferred = append(preferred, newCandidates...)
 		p.recheck = append(p.recheck, key)
 	}
 	p.setTargets(c, append(preferred, c.candidates...))
@@ -123,12 +130,15 @@ func candidatesOf(endpoints []nodeEndpoint) (candidates []netip.AddrPort, sample
 			list = &onePerBackend
 		}
 		if len(*list) < maxPerNode {
-			*list, listed[endpoint.address], backends[endpoint.settings] = append(*list, endpoint.address), true, true
+			*list = append(*list, endpoint.address)
+			listed[endpoint.address] = true
+			backends[endpoint.settings] = true
 		}
 	}
 	// The sample covers all namespaces, and is filled with further backends up to sampledBackends.
-	return slices.Concat(onePerNamespace, onePerBackend, rest), max(len(onePerNamespace),
-		min(len(onePerNamespace)+len(onePerBackend), sampledBackends))
+	sample = min(len(onePerNamespace)+len(onePerBackend), sampledBackends)
+	sample = max(sample, len(onePerNamespace))
+	return slices.Concat(onePerNamespace, onePerBackend, rest), sample
 }
 
 // setTargets makes the first MaxProbeTargets distinct addresses of a list the check's targets.
@@ -140,7 +150,8 @@ func (p *Planner) setTargets(c *probeCheck, list []netip.AddrPort) {
 		}
 	}
 	// Probe a NodePort several times per round. A single failure means little, because kube-proxy may have chosen a pod on a dead node.
-	for len(targets) > 0 && len(targets) < MaxProbeTargets && strings.HasPrefix(c.key.Path, string(WayNodePort)) {
+	probesNodePort := strings.HasPrefix(c.key.Path, string(WayNodePort))
+	for probesNodePort && len(targets) > 0 && len(targets) < MaxProbeTargets {
 		targets = append(targets, targets[0])
 	}
 	if !slices.Equal(targets, c.targets) {
@@ -156,10 +167,15 @@ func (p *Planner) evaluateCheck(c *probeCheck) State {
 		return Pending
 	}
 	result, known := p.in.Probes[c.key]
-	if c.result = result; !known {
+	c.result = result
+	if !known {
 		return Pending
 	}
-	c.rejected = !result.Up && (c.rejected || c.hadOutcome(ProbeRejected))
+	if result.Up {
+		c.rejected = false
+	} else if c.hadOutcome(ProbeRejected) {
+		c.rejected = true
+	}
 	if c.accepted() {
 		c.connected = true
 		c.failed = nil
@@ -181,11 +197,14 @@ func (p *Planner) rotateTargets(c *probeCheck) {
 			c.failed = append(c.failed, a.Target)
 		}
 	}
+	isAttemptOn := func(a Attempt, target netip.AddrPort) bool { return a.Target == target }
+	if !slices.EqualFunc(c.result.Attempts, c.targets, isAttemptOn) {
+		return // the result is for earlier targets, so wait for the next round
+	}
 	switch {
-	case !slices.EqualFunc(c.result.Attempts, c.targets, func(a Attempt, target netip.AddrPort) bool { return a.Target == target }):
-		// The result is for earlier targets, so wait for the next round.
 	case c.searching():
-		p.setTargets(c, append(without(sample, c.failed), c.candidates...))
+		untried := without(sample, c.failed)
+		p.setTargets(c, append(untried, c.candidates...))
 		if c.result.Up && !c.connected { // resets count as success, so the prober would otherwise wait a whole interval
 			p.recheck = append(p.recheck, c.key)
 		}

@@ -39,41 +39,57 @@ type Peer struct {
 	ambiguous bool // another cluster may have a pod at this address, so it must never be used
 }
 
-// Choose picks the peers of a backend. Each pod is reached by its best address, or else by its node's NodePort. Peers that have not
-// been probed yet are used only while no ready peer is up.
+// Choose picks the peers of a backend (a Service port) from the probe results in the table. For example, a pod at 10.244.1.7:8080 is
+// used directly while the probes of its node's pods succeed. Otherwise its node's NodePort, such as 192.0.2.11:30080, replaces it.
+// Peers that have not been probed yet are used only while no ready peer is up. "Ready" means that the pod is not draining.
 func (t *Table) Choose(b *Backend) Choice {
 	peers := make([]Peer, len(b.Endpoints))
 	for i, e := range b.Endpoints {
 		peers[i] = t.peerFor(b, e)
 	}
 	peers = t.dedupeDualStack(b, peers)
-	// List the nodes that are alive, but have a ready pod that cannot be reached.
-	var choice Choice
-	for _, p := range peers {
-		if n := t.Nodes[p.Node]; p.State == Down && !p.Draining && (n == nil || !n.Dead) {
-			choice.Unreached = append(choice.Unreached, cmp.Or(p.Node, "(unknown)"))
-		}
-	}
-	slices.Sort(choice.Unreached)
-	choice.Unreached = slices.Compact(choice.Unreached)
-	// Unless externalTrafficPolicy is Local, another node's NodePort can forward to those pods. Add spare nodes if no peer works at all.
+	choice := Choice{Unreached: t.liveNodesWithUnreachablePods(peers)}
+	// Unless externalTrafficPolicy is Local, the NodePort of any other node forwards to the unreachable pods.
 	if len(choice.Unreached) > 0 && b.allowsNodePort() && !b.Local {
-		if t.bestReadyRank(peers) == Down.rank() {
+		noReadyPeerWorks := t.bestReadyRank(peers) == Down.rank()
+		if noReadyPeerWorks {
 			peers = append(peers, t.sparePeers(b)...)
 		}
-		if slices.ContainsFunc(peers, func(p Peer) bool { return p.Way == WayNodePort && p.State != Down && !p.Draining }) {
-			choice.Unreached = nil // with externalTrafficPolicy Cluster, any node forwards to all pods
+		isUsableNodePort := func(p Peer) bool { return p.Way == WayNodePort && p.State != Down && !p.Draining }
+		if slices.ContainsFunc(peers, isUsableNodePort) {
+			choice.Unreached = nil
 		}
 	}
 	choice.Rejected = slices.ContainsFunc(choice.Unreached, func(name string) bool { return t.Nodes[name] != nil && t.Nodes[name].Rejects })
+
 	// Unless all peers are down, drop the peers that are down, and keep only the best-ranked ready peers.
-	choice.AllDown = len(peers) > 0 && !slices.ContainsFunc(peers, func(p Peer) bool { return p.State != Down })
-	if !choice.AllDown {
+	anyUsable := slices.ContainsFunc(peers, func(p Peer) bool { return p.State != Down })
+	choice.AllDown = len(peers) > 0 && !anyUsable
+	if anyUsable {
 		best := t.bestReadyRank(peers)
-		peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.State == Down || !p.Draining && t.rank(p) < best })
+		peers = slices.DeleteFunc(peers, func(p Peer) bool {
+			outranked := !p.Draining && t.rank(p) < best
+			return p.State == Down || outranked
+		})
 	}
-	choice.Peers = mergeNodePorts(slices.DeleteFunc(peers, func(p Peer) bool { return p.ambiguous }))
+	peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.ambiguous })
+	choice.Peers = mergeNodePorts(peers)
 	return choice
+}
+
+// liveNodesWithUnreachablePods returns the sorted names of the nodes that are not known to be dead, but have a ready peer that is down.
+func (t *Table) liveNodesWithUnreachablePods(peers []Peer) []string {
+	var names []string
+	for _, p := range peers {
+		if p.State != Down || p.Draining {
+			continue
+		}
+		if n := t.Nodes[p.Node]; n == nil || !n.Dead {
+			names = append(names, cmp.Or(p.Node, "(unknown)"))
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 // podPeer returns the peer for reaching an endpoint at its pod IP. A pod on an unknown node gets WayDirect, which means that it is
@@ -90,15 +106,26 @@ func (t *Table) podPeer(b *Backend, e Endpoint) Peer {
 	return pod
 }
 
+// isPodUnlikelyToRespond predicts the result for a pod that has not been probed. podNode is nil if the pod's node is unknown.
+func (t *Table) isPodUnlikelyToRespond(pod Peer, podNode *NodeState) bool {
+	if podNode == nil {
+		return pod.Node != "" && t.AllProbesFail
+	}
+	if pod.State != Pending {
+		return false
+	}
+	// A cluster that joined after another cluster may have the same pod IPs.
+	return t.AllProbesFail || podNode.JoinedLater
+}
+
 // peerFor returns the peer for one endpoint: the pod itself if possible, and otherwise its node's NodePort.
 func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 	pod := t.podPeer(b, e)
+	if !b.allowsNodePort() {
+		return pod
+	}
 	n := t.Nodes[e.Node]
-	// A pod is unprobed if its probe is pending or its node is unknown. Such a pod is unlikely to answer if all other probes fail, or if
-	// its cluster joined after another cluster, which may have the same pod IPs.
-	podUnlikelyToAnswer := (t.AllProbesFail || n != nil && n.JoinedLater) && (pod.State == Pending || n == nil && e.Node != "")
-	// Use the pod IP if NodePorts are not allowed, or if pod IPs are wanted and this one looks usable.
-	if !b.allowsNodePort() || b.wantsPods() && pod.State != Down && !podUnlikelyToAnswer {
+	if b.wantsPods() && pod.State != Down && !t.isPodUnlikelyToRespond(pod, n) {
 		return pod
 	}
 	f := familyOf(e.Address.Addr())
@@ -115,11 +142,14 @@ func (t *Table) peerFor(b *Backend, e Endpoint) Peer {
 	}
 	nodePort := pod
 	nodePort.ambiguous = false
-	// With externalTrafficPolicy Local, the NodePort leads to this very pod. Record that for the two cases described at Peer.OnlyPod.
-	if b.Local && (b.Companion || n.Unproven) {
+	// With externalTrafficPolicy Local, the NodePort leads to this very pod.
+	bindsSessionsToPod := b.Companion || n.Unproven // see Peer.OnlyPod; Unproven marks overlapping pod networks
+	if b.Local && bindsSessionsToPod {
 		nodePort.OnlyPod = e.Address
 	}
-	nodePort.Address, nodePort.Way, nodePort.State = netip.AddrPortFrom(n.Addresses[f], b.NodePort), WayNodePort, n.NodePorts[f]
+	nodePort.Address = netip.AddrPortFrom(n.Addresses[f], b.NodePort)
+	nodePort.Way = WayNodePort
+	nodePort.State = n.NodePorts[f]
 	return nodePort
 }
 
@@ -133,7 +163,8 @@ func (t *Table) BypassedNodePort(b *Backend, pod Peer) (nodePort netip.AddrPort,
 	return nodePort, nodePort.IsValid()
 }
 
-// rank orders peers by state. The NodePort of a node that is not ready, or is excluded from load balancers, is only a second choice.
+// rank scores a peer by its state: Up is higher than Pending, and Pending is higher than Down. The NodePort of a node that is not
+// ready, or is excluded from load balancers, is only a second choice.
 func (t *Table) rank(p Peer) int {
 	if p.Way == WayNodePort && p.State == Up && t.Nodes[p.Node].AvoidNodePort {
 		return Pending.rank()
@@ -171,10 +202,11 @@ func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
 		}
 		preference4 := t.preference(out[i])
 		preference6 := t.preference(v6)
+		tied := preference4 == preference6
 		switch {
-		case preference4 == preference6 && preference4 <= preferenceDefaultRoute && v6.Way == WayDirect:
+		case tied && preference4 <= preferenceDefaultRoute && v6.Way == WayDirect:
 			out = append(out, v6) // it is unknown which family works, so keep both and rely on retries
-		case preference6 > preference4 || preference6 == preference4 && b.PreferIPv6:
+		case preference6 > preference4, tied && b.PreferIPv6:
 			out[i] = v6
 		}
 	}
@@ -192,8 +224,10 @@ const (
 	preferencePod
 )
 
+// preference scores one address of a dual-stack pod. Unlike rank, it also considers how the address is reached.
 func (t *Table) preference(p Peer) int {
 	a := p.Address.Addr()
+	isSpecificRoute := func(destination netip.Prefix) bool { return destination.Bits() > 0 && destination.Contains(a) }
 	switch {
 	case p.State == Down:
 		return preferenceDown
@@ -203,10 +237,9 @@ func (t *Table) preference(p Peer) int {
 		return preferencePendingNodePort
 	case p.State == Pending:
 		return preferencePendingPod
-	// A pod gets the top score if it was probed, is on loopback, or has a specific route. t.Routed lists the destinations of the host's
-	// routes.
-	case p.Way != WayDirect || a.IsLoopback() ||
-		slices.ContainsFunc(t.Routed, func(to netip.Prefix) bool { return to.Bits() > 0 && to.Contains(a) }):
+	case p.Way != WayDirect: // the pod's probe has succeeded
+		return preferencePod
+	case a.IsLoopback(), slices.ContainsFunc(t.Routed, isSpecificRoute): // t.Routed lists the destinations of the host's routes
 		return preferencePod
 	case contains(t.Routed, a): // only a default route leads there
 		return preferenceDefaultRoute
@@ -246,7 +279,8 @@ func mergeNodePorts(peers []Peer) []Peer {
 			continue
 		}
 		p.Pod = ""
-		switch i, listed := indexOf[p.Address]; {
+		i, listed := indexOf[p.Address]
+		switch {
 		case !listed:
 			indexOf[p.Address] = len(out)
 			out = append(out, p)

@@ -41,7 +41,10 @@ func clustersOf(s *snapshot.Snapshot) []*cluster {
 // sameNodes reports whether two snapshots have the same clusters, nodes and pod blocks.
 func sameNodes(a, b *snapshot.Snapshot) bool {
 	sameCluster := func(x, y *snapshot.Cluster) bool {
-		return x.Name == y.Name && x.Home == y.Home && (x.Home || sameNodes(x.Objects, y.Objects))
+		if x.Name != y.Name || x.Home != y.Home {
+			return false
+		}
+		return x.Home || sameNodes(x.Objects, y.Objects) // the home cluster's objects are in a and b themselves
 	}
 	// Cilium and Calico (block affinities) store the pod CIDRs in their own objects.
 	return slices.Equal(a.Nodes, b.Nodes) && slices.Equal(a.CiliumNodes, b.CiliumNodes) &&
@@ -86,8 +89,9 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 	}
 	p.podNetworks = map[string]PodNetwork{}
 	for i, c := range clusters {
-		if at := slices.IndexFunc(clusters[:i], c.mayOverlap); at >= 0 {
-			c.overlappingCluster = clusters[at].name
+		earlier := clusters[:i]
+		if at := slices.IndexFunc(earlier, c.mayOverlap); at >= 0 {
+			c.overlappingCluster = earlier[at].name
 			p.podNetworks[c.qualifier] = PodNetwork{Overlaps: c.overlappingCluster}
 		}
 	}
@@ -99,9 +103,9 @@ func (p *Planner) separateClusters(clusters []*cluster) {
 	}
 }
 
-// recordPodNetworks records the blocks that assignBlocks has accepted.
+// recordPodNetworks collects the final blocks of all nodes by cluster, after assignBlocks has validated them.
 func (p *Planner) recordPodNetworks() {
-	if p.podNetworks == nil {
+	if p.podNetworks == nil { // there is only one cluster
 		return
 	}
 	for _, n := range p.nodeList {
@@ -131,16 +135,22 @@ func (t *Table) isAmbiguous(b *Backend, pod Peer) bool {
 	case !a.IsGlobalUnicast():
 		return false
 	case n == nil: // the pod's node is unknown
-		// A pod IP is unsafe if its cluster may not own its pod network: it is not the home cluster (""), or the home cluster overlaps an
-		// earlier cluster. An endpoint without a node name may not be a pod, so it is unsafe only inside another cluster's blocks.
-		mayNotOwnAddresses := b.Cluster != "" || t.PodNetworks[""].Overlaps != ""
-		return mayNotOwnAddresses && pod.Node != "" || t.inOtherCluster(b.Cluster, a)
+		// Only the home cluster can be assumed to own its pod IPs, and only if it overlaps no earlier cluster.
+		const homeCluster = ""
+		ownsPodIPs := b.Cluster == homeCluster && t.PodNetworks[homeCluster].Overlaps == ""
+		isSurelyPod := pod.Node != "" // an endpoint without a node name may be any server
+		if isSurelyPod && !ownsPodIPs {
+			return true
+		}
+		return t.inOtherCluster(b.Cluster, a)
 	case slices.Contains(n.Addresses[:], a): // a pod in the host network
 		return false
 	case n.Unproven: // the pod networks overlap or did so earlier, so require a successful probe
-		return pod.Way == WayDirect || pod.State != Up // WayDirect is never probed
-	case len(t.PodNetworks) == 0, slices.ContainsFunc(n.Pods, func(s PrefixState) bool { return s.To.Contains(a) }):
-		// There is only one cluster, or the address is in a prefix that is known to belong to this node.
+		probeSucceeded := pod.Way != WayDirect && pod.State == Up // WayDirect (plain kernel routing) counts as up without a probe
+		return !probeSucceeded
+	case len(t.PodNetworks) == 0: // there is only one cluster
+		return false
+	case slices.ContainsFunc(n.Pods, func(s PrefixState) bool { return s.To.Contains(a) }): // the address belongs to this node
 		return false
 	}
 	// The address is outside its node's prefixes. Trust it only in the cluster that joined first, and only outside other clusters' blocks.
