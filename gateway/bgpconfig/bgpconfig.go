@@ -45,9 +45,14 @@ func (p Plan) Mode(a netip.Addr) Mode {
 	mode := ARP
 	for i := range p.Advertisements {
 		// An advertisement applies its mode (From) to the addresses in its Ranges.
-		if ad := &p.Advertisements[i]; mode != Owner && ad.From != ARPOwner && ad.Ranges.Contain(a) {
-			mode = ad.From
+		ad := &p.Advertisements[i]
+		if ad.From == ARPOwner || !ad.Ranges.Contain(a) {
+			continue
 		}
+		if ad.From == Owner {
+			return Owner
+		}
+		mode = ad.From
 	}
 	return mode
 }
@@ -66,13 +71,15 @@ func (p Plan) ReplacesARP() bool {
 // Merge combines two plans, giving priority to the peers of p. A peer of the other plan is dropped if p has a peer with the same name
 // or address, or if it is unnumbered and p has a peer on the same interface.
 func (p Plan) Merge(other Plan) Plan {
-	added := slices.DeleteFunc(slices.Clone(other.Peers), func(candidate Peer) bool {
-		return slices.ContainsFunc(p.Peers, func(own Peer) bool {
-			sameLink := candidate.Unnumbered() && own.Interface() == candidate.Interface()
-			return own.Name == candidate.Name || own.Address.Addr() == candidate.Address.Addr() || sameLink
-		})
-	})
+	added := slices.DeleteFunc(slices.Clone(other.Peers), p.hasPeerLike)
 	return Plan{Peers: slices.Concat(p.Peers, added), Advertisements: slices.Concat(p.Advertisements, other.Advertisements)}
+}
+
+func (p Plan) hasPeerLike(candidate Peer) bool {
+	return slices.ContainsFunc(p.Peers, func(own Peer) bool {
+		sameLink := candidate.Unnumbered() && own.Interface() == candidate.Interface()
+		return own.Name == candidate.Name || own.Address.Addr() == candidate.Address.Addr() || sameLink
+	})
 }
 
 // WithGracefulRestart returns a plan that asks all routers to keep this host's routes after its BGP process exits.

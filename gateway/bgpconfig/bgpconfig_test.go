@@ -27,7 +27,8 @@ func TestJoinSortsAndMergesRanges(t *testing.T) {
 }
 
 // Three advertisements overlap. The second is limited to the router "a", and the third announces aggregates from the host "edge1" only.
-// Where they overlap, the mode Owner wins over All, communities are merged, and the first MED wins.
+// Where they overlap, the mode Owner (one host announces) wins over All, communities are merged, and the first MED wins.
+// From is an advertisement's mode. Length4 and Length6 are the prefix lengths of its aggregates.
 func TestModesAndRoutes(t *testing.T) {
 	plan := Plan{Advertisements: []Advertisement{
 		{Ranges: parseRanges("192.0.2.1-192.0.2.1"), From: Owner, Attributes: Attributes{Communities: []Community{"2:2"}, MED: new(uint32(0))}},
@@ -54,7 +55,8 @@ func TestModesAndRoutes(t *testing.T) {
 		for prefix := range maps.Keys(routes) {
 			got = append(got, fmt.Sprint(prefix, " ", routes[prefix]))
 		}
-		if slices.Sort(got); strings.Join(got, ",") != c.want {
+		slices.Sort(got)
+		if strings.Join(got, ",") != c.want {
 			t.Errorf("%s to %s: %q, want %s", c.host, c.peer, got, c.want)
 		}
 	}
@@ -66,7 +68,9 @@ func TestParseCommunity(t *testing.T) {
 		"64512:0100": "64512:100", "no-export": "65535:65281", "large:4200000000:1:2": "4200000000:1:2", "1:2:3": "1:2:3",
 		"65536:1": "", "1": "", "large:1:2": "", "1:2:3:4": "", "1:-2": "", "": "", "1:2:4294967296": "",
 	} {
-		if got, err := ParseCommunity(text); got != want || (err == nil) != (want != "") {
+		got, err := ParseCommunity(text)
+		wantErr := want == ""
+		if got != want || (err != nil) != wantErr {
 			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
 		}
 	}
@@ -84,8 +88,14 @@ func TestARPOwnerAddsBGPToARP(t *testing.T) {
 	arpAndBGP := netip.MustParseAddr("192.0.2.1")
 	lastInRange := netip.MustParseAddr("192.0.2.9")
 	plan := Plan{Advertisements: []Advertisement{{Ranges: parseRanges("192.0.2.1-192.0.2.9"), From: ARPOwner, Length4: 28}}}
-	if plan.Mode(arpAndBGP) != ARP || !plan.AddsToARP(arpAndBGP) || plan.AddsToARP(lastInRange.Next()) || plan.ReplacesARP() {
-		t.Errorf("mode %q, adds to ARP: %t, replaces ARP: %t", plan.Mode(arpAndBGP), plan.AddsToARP(arpAndBGP), plan.ReplacesARP())
+	if plan.Mode(arpAndBGP) != ARP || !plan.AddsToARP(arpAndBGP) {
+		t.Errorf("mode %q, adds to ARP: %t; want both ARP and BGP", plan.Mode(arpAndBGP), plan.AddsToARP(arpAndBGP))
+	}
+	if plan.AddsToARP(lastInRange.Next()) {
+		t.Error("an address outside the range is announced by BGP")
+	}
+	if plan.ReplacesARP() {
+		t.Error("the plan replaces ARP, although it only uses ARPOwner")
 	}
 	// The owner announces the aggregate, and a host route with the community no-export (65535:65281).
 	const want = "map[192.0.2.0/28: 192.0.2.1/32:65535:65281]"
@@ -107,7 +117,13 @@ func TestConfiguredPeerReplacesUnnumberedOneOnItsInterface(t *testing.T) {
 		{Name: "right", Address: netip.AddrPortFrom(UnnumberedAddress("eth1"), DefaultPort)},
 	}}
 	peers := configured.Merge(fromCluster).Peers
-	if len(peers) != 2 || peers[0].Unnumbered() || peers[1].Name != "right" || !peers[1].Unnumbered() {
-		t.Errorf("peers: %+v", peers)
+	if len(peers) != 2 {
+		t.Fatalf("peers %+v, want tor and right", peers)
+	}
+	if peers[0].Unnumbered() {
+		t.Errorf("the first peer is %+v, want the configured peer with its address", peers[0])
+	}
+	if peers[1].Name != "right" || !peers[1].Unnumbered() {
+		t.Errorf("the second peer is %+v, want the unnumbered peer on eth1", peers[1])
 	}
 }

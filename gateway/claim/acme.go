@@ -14,7 +14,7 @@ import (
 // ACMEAnnotation asks for certificates for the hosts of an Ingress or the listeners of a Gateway.
 const ACMEAnnotation = snapshot.ServicePrefix + "acme"
 
-// ACMEField names that annotation in a problem.
+// ACMEField is the field path of ACMEAnnotation, for error messages.
 const ACMEField = "metadata.annotations[" + ACMEAnnotation + "]"
 
 // IssuedNamespace is a pseudo-namespace in which the certificates obtained through ACME appear as Secrets.
@@ -52,7 +52,8 @@ const (
 	ACMEIneffective
 )
 
-// ParseAnnotation reads an object's ACMEAnnotation. If the annotation can have no effect, it adds a warning to the object's claim c.
+// ParseAnnotation reads an object's ACMEAnnotation. If the annotation can have no effect, it adds a warning to c, which is the parsed
+// form of the object.
 func (a ACME) ParseAnnotation(c *Claim, annotations map[string]string) ACMEPreference {
 	text, present := annotations[ACMEAnnotation]
 	if !present {
@@ -77,7 +78,10 @@ func (a ACME) ParseAnnotation(c *Claim, annotations map[string]string) ACMEPrefe
 // AppliesByDefault reports whether a host gets a certificate without an annotation, because its namespace or domain is configured.
 func (a ACME) AppliesByDefault(namespace string, host model.HostName) bool {
 	// AnyHost stands for a rule without a hostname.
-	return a.On && host != model.AnyHost && (slices.Contains(a.Namespaces, namespace) || InAnyDomain(string(host), a.Domains))
+	if !a.On || host == model.AnyHost {
+		return false
+	}
+	return slices.Contains(a.Namespaces, namespace) || InAnyDomain(string(host), a.Domains)
 }
 
 // InAnyDomain reports whether a name equals one of the domains or is a subdomain of one of them.
@@ -89,7 +93,9 @@ func InAnyDomain(name string, domains []string) bool {
 func (a ACME) NameFor(host model.HostName) (name model.HostName, why string) {
 	for _, wildcard := range a.Wildcards {
 		// Use a configured wildcard if the host is that same wildcard, or an exact name that it covers.
-		if name = model.HostName(wildcard); name == host || !host.Wildcard() && name.Covers(string(host)) {
+		name = model.HostName(wildcard)
+		coversHost := !host.Wildcard() && name.Covers(string(host))
+		if name == host || coversHost {
 			return name, ""
 		}
 	}

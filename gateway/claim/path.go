@@ -7,7 +7,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// Host holds the paths that one object, such as an Ingress or an HTTPRoute, requests (claims) for a hostname.
+// Host holds the paths that one object, such as an Ingress or an HTTPRoute, requests (claims) for a hostname. For example, an Ingress
+// rule for shop.example.com with the paths /cart and /api becomes one Host with two Paths. The package gateway/compose later merges
+// the Hosts of all objects. If an edit makes an object invalid, it keeps serving the previous, "last good" version.
 type Host struct {
 	model.HostKey
 	Paths []Path
@@ -40,7 +42,7 @@ type Path struct {
 	Variant model.Variant
 	// Broken says why a rule of Gateway API cannot be served as it is written. Its requests get 500.
 	Broken string
-	// Guards is a fingerprint of the access control of a Gateway API rule, whether that access control is valid or not.
+	// AccessFingerprint identifies the access control of a Gateway API rule, whether that access control is valid or not.
 	Guards string
 	// Withdrawn is set by gateway/compose if the path exists only in the last good version of the object, and not in the newest version.
 	Withdrawn bool
@@ -77,7 +79,9 @@ func (m *Match) Plain() bool {
 	for i := range len(m.Value) {
 		c := m.Value[i]
 		letter := c|0x20 >= 'a' && c|0x20 <= 'z' // 0x20 makes a letter lower case
-		if !letter && (c < '0' || c > '9') && strings.IndexByte("/.-_~%,:;@&=!", c) < 0 {
+		digit := c >= '0' && c <= '9'
+		harmlessPunctuation := strings.IndexByte("/.-_~%,:;@&=!", c) >= 0
+		if !letter && !digit && !harmlessPunctuation {
 			return false
 		}
 	}

@@ -21,27 +21,28 @@ const (
 	Selects
 )
 
-// Protects reports whether a path has an access check. The Claim is the routing that one object, such as an Ingress, requests.
-// Any reference to a policy counts, because its content can change. Each field named Guards is a fingerprint of access checks,
-// and is empty if there are none.
+// Protects reports whether a path has an access check. The Claim is the routing that one object, such as an Ingress, requests. Any
+// reference to a policy counts, because its content can change.
+// A path, its policies and its object each have a fingerprint of their access checks, which is empty if there are none.
 func (c *Claim) Protects(p *Path) bool {
-	return len(c.Policies) > 0 || p.Filters.AttachedPolicies().Guards != "" || c.ProtectsItself(p)
+	policiesHaveChecks := p.Filters.AttachedPolicies().Guards != ""
+	return len(c.Policies) > 0 || policiesHaveChecks || c.ProtectsItself(p)
 }
 
 // ProtectsItself is like Protects, but ignores the policies of the whole object, of its Gateway and of the configuration.
 func (c *Claim) ProtectsItself(p *Path) bool {
-	f := p.Filters
-	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
-	switch {
-	case p.Guards != "" || f.UnenforceableReason != "" || c.Withheld != "" || c.Clients != nil:
-		// The rule has its own checks, or the path or object fails closed because its checks cannot be enforced, or the object has an
-		// IP allow-list (Clients).
+	ruleHasChecks := p.Guards != ""
+	failsClosed := p.Filters.UnenforceableReason != "" || c.Withheld != ""
+	restrictsClientIPs := c.Clients != nil
+	if ruleHasChecks || failsClosed || restrictsClientIPs {
 		return true
-	case !p.SkipsLogin():
+	}
+	if !p.SkipsLogin() {
 		return c.Guards != ""
 	}
 	// The path is exempt from the login, so only client certificates or another check can still protect it.
-	return c.Listener.ClientCertificates != nil || slices.ContainsFunc(f.Checks, applies)
+	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
+	return c.Listener.ClientCertificates != nil || slices.ContainsFunc(p.Filters.Checks, applies)
 }
 
 // SkipsLogin reports whether the path is exempt from the login of its object, as the path for ACME challenges is by default.
@@ -60,8 +61,13 @@ type Exempter interface {
 // ProtectsAny reports whether the claim asks for any check.
 func (c *Claim) ProtectsAny() bool {
 	return slices.ContainsFunc(c.Hosts, func(h Host) bool {
-		return len(h.Policies) > 0 || h.Fallback != nil && c.Protects(h.Fallback) ||
-			slices.ContainsFunc(h.Paths, func(p Path) bool { return c.Protects(&p) })
+		if len(h.Policies) > 0 {
+			return true
+		}
+		if h.Fallback != nil && c.Protects(h.Fallback) {
+			return true
+		}
+		return slices.ContainsFunc(h.Paths, func(p Path) bool { return c.Protects(&p) })
 	})
 }
 
@@ -74,8 +80,11 @@ type MatchKey struct {
 // KeyOf identifies a match across versions of the object. On an Ingress, a path without regex metacharacters keeps its key
 // even if an annotation turns it into a regex.
 func (c *Claim) KeyOf(p *Path) MatchKey {
-	// Derived is set for Gateway API routes, whose regexes always count as such. Plain means "without metacharacters".
-	key := MatchKey{p.Value, p.When.String(), p.Exact, p.Regex && (c.Derived || !p.Plain()), p.GRPC}
+	key := MatchKey{value: p.Value, when: p.When.String(), exact: p.Exact, grpc: p.GRPC}
+	if p.Regex {
+		isGatewayAPIRoute := c.Derived
+		key.regex = isGatewayAPIRoute || !p.Plain()
+	}
 	if !key.exact && !key.regex {
 		key.value = strings.TrimRight(p.Value, "/")
 	}
@@ -91,8 +100,8 @@ func (c *Claim) ByMatch(paths []Path) map[MatchKey]*Path {
 	return index
 }
 
-// WhyNoClientIP explains why checks of the client IP fail closed for an object whose Ingress class has trusted proxies that
-// headgate does not apply (LosesClientIP).
+// WhyNoClientIP returns the error message for an object whose client IP checks fail closed. That happens if the ConfigMap of its
+// Ingress class lists trusted proxies that headgate does not apply, so that headgate would see a proxy's IP instead of the client's.
 func (c *Claim) WhyNoClientIP() string {
 	return "access depends on the client IP, but the trusted proxies in the ConfigMap of class " + c.ListedClass + " are not in force; " +
 		"have the administrator write them into headgate.yaml, as the problem SharedSetting of that ConfigMap says"

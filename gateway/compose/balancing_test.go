@@ -19,7 +19,7 @@ import (
 // snapshotWithOneService returns a snapshot with the Service n/s and Ingresses that route to it. ingresses maps the name of each
 // Ingress to its annotations, without their prefix. An Ingress named "a" serves the path /a.
 func snapshotWithOneService(serviceAnnotations map[string]string, ingresses map[string]map[string]string) *snapshot.Snapshot {
-	class := "us"
+	class := "us" // the class and controller name that ourIngresses selects
 	s := &snapshot.Snapshot{
 		IngressClasses: []*snapshot.IngressClass{{Meta: snapshot.Meta{Key: snapshot.Key{Name: class}}, Controller: "us"}},
 		Services: []*snapshot.Service{{
@@ -72,12 +72,14 @@ func TestConfiguredDefaultsApplyUnlessOverridden(t *testing.T) {
 		},
 		Settings: model.Settings{DefaultProfile: model.Profile{RetryOn: model.RetryError, RetryNonIdempotent: true}},
 	}
-	m := New(options).Build(snapshotWithOneService(map[string]string{"headgate.io/eject-max-time": "30s"}, map[string]map[string]string{
+	serviceAnnotations := map[string]string{"headgate.io/eject-max-time": "30s"}
+	objects := snapshotWithOneService(serviceAnnotations, map[string]map[string]string{
 		"usual": nil,
 		"own": {
 			"load-balance": "round_robin", "proxy-next-upstream": "timeout", "proxy-next-upstream-timeout": "0", "proxy-connect-timeout": "1",
 		},
-	}), testNow).Model
+	})
+	m := New(options).Build(objects, testNow).Model
 
 	route, gotUpstream := routeAndUpstream(t, m, "usual")
 	wantUpstream := model.Upstream{
@@ -97,12 +99,18 @@ func TestConfiguredDefaultsApplyUnlessOverridden(t *testing.T) {
 	}
 
 	route, gotUpstream = routeAndUpstream(t, m, "own")
+	// An Ingress with its own balancing settings gets a separate upstream, whose name has a suffix after "#".
 	if gotUpstream.Algorithm != model.RoundRobin || !strings.HasPrefix(string(gotUpstream.ID), "n/s/80#") {
-		t.Errorf("upstream %+v", gotUpstream)
+		t.Errorf("upstream %+v, want a separate one with round robin", gotUpstream)
 	}
-	if route.Timeouts.Connect != time.Second || route.Retry != (model.Retry{Tries: 7}) || route.Profile.RetryOn != model.RetryTimeout ||
-		route.Profile.RetryNonIdempotent {
-		t.Errorf("route %+v", route)
+	if route.Timeouts.Connect != time.Second {
+		t.Errorf("connect timeout %s, want 1s", route.Timeouts.Connect)
+	}
+	if route.Retry != (model.Retry{Tries: 7}) {
+		t.Errorf("retry settings %+v, want only the configured 7 tries", route.Retry)
+	}
+	if route.Profile.RetryOn != model.RetryTimeout || route.Profile.RetryNonIdempotent {
+		t.Errorf("profile %+v, want retries only for idempotent requests that time out", route.Profile)
 	}
 }
 
@@ -114,16 +122,17 @@ func TestEjectTimes(t *testing.T) {
 		service   map[string]string
 		base, max time.Duration
 	}{
-		"nothing said":                      {nil, configuredBase, configuredMax},
-		"a longest below the configured":    {map[string]string{"headgate.io/eject-max-time": "2s"}, 2 * time.Second, 2 * time.Second},
-		"a first time above the configured": {map[string]string{"headgate.io/eject-time": "10m"}, 10 * time.Minute, 10 * time.Minute},
+		"no annotations":                {nil, configuredBase, configuredMax},
+		"Max below the configured Base": {map[string]string{"headgate.io/eject-max-time": "2s"}, 2 * time.Second, 2 * time.Second},
+		"Base above the configured Max": {map[string]string{"headgate.io/eject-time": "10m"}, 10 * time.Minute, 10 * time.Minute},
 		"both": {
 			map[string]string{"headgate.io/eject-time": "1s", "headgate.io/eject-max-time": "1s"}, time.Second, time.Second,
 		},
 	} {
 		options := Options{Sources: ourIngresses(), Defaults: Defaults{Ejection: model.Ejection{Base: configuredBase, Max: configuredMax}}}
-		_, gotUpstream := routeAndUpstream(t,
-			New(options).Build(snapshotWithOneService(c.service, map[string]map[string]string{"one": nil}), testNow).Model, "one")
+		objects := snapshotWithOneService(c.service, map[string]map[string]string{"one": nil})
+		m := New(options).Build(objects, testNow).Model
+		_, gotUpstream := routeAndUpstream(t, m, "one")
 		if gotUpstream.Ejection.Base != c.base || gotUpstream.Ejection.Max != c.max {
 			t.Errorf("%s: %s, at most %s; want %s, at most %s", name, gotUpstream.Ejection.Base, gotUpstream.Ejection.Max, c.base, c.max)
 		}
@@ -147,8 +156,15 @@ func TestUpstreamKeepsItsName(t *testing.T) {
 		return ids
 	}
 	first := names(nil, Defaults{})
-	if first[0] != "n/s/80" || first[1] != first[2] || first[1] == first[3] || first[1] == first[0] {
-		t.Errorf("names %q", first)
+	usual, one, two, three := first[0], first[1], first[2], first[3]
+	if usual != "n/s/80" {
+		t.Errorf("the upstream without annotations is named %q, want n/s/80", usual)
+	}
+	if one != two {
+		t.Errorf("equal balancing settings got the different upstreams %q and %q", one, two)
+	}
+	if one == three || one == usual {
+		t.Errorf("different balancing settings share an upstream: %q", first)
 	}
 	for _, other := range [][]model.UpstreamID{
 		names(map[string]string{"headgate.io/load-balance": "p2c"}, Defaults{}), names(nil, Defaults{Algorithm: model.Random}),
@@ -183,6 +199,7 @@ func TestBalancingJSONIncludesEveryField(t *testing.T) {
 	if err := json.Unmarshal(text, &fields); err != nil {
 		t.Fatal(err)
 	}
+	// The literal above sets 16 fields.
 	if got, want := len(fields), 16; got != want {
 		t.Errorf("%d fields in %s, want %d: a new field needs a value here", got, text, want)
 	}

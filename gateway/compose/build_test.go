@@ -48,6 +48,7 @@ func appIngress(key snapshot.Key, i int, pathFormat string) *snapshot.Ingress {
 		})
 	}
 	return &snapshot.Ingress{
+		// The modulus makes the order of creation differ from the order of the names.
 		Meta:        snapshot.Meta{Key: key, UID: "u-" + key.String(), Created: time.Unix(int64(i%977), 0)},
 		Annotations: map[string]string{"kubernetes.io/ingress.class": "headgate"},
 		Spec:        networkingv1.IngressSpec{Rules: []networkingv1.IngressRule{rule}},
@@ -113,8 +114,9 @@ func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 		t.Error("a host got a new pointer although none changed")
 	}
 	for i, u := range second.Model.Upstreams.Slice() {
-		if same := u == first.Model.Upstreams.Slice()[i]; same == (i == 7) {
-			t.Errorf("upstream %s: pointer stays: %v", u.ID, same)
+		changed := u != first.Model.Upstreams.Slice()[i]
+		if wantChanged := i == 7; changed != wantChanged {
+			t.Errorf("upstream %s: new pointer: %v, want %v", u.ID, changed, wantChanged)
 		}
 	}
 	if len(first.Model.Upstreams.Slice()[7].Peers) != 5 || len(second.Model.Upstreams.Slice()[7].Peers) != 2 {
@@ -127,8 +129,9 @@ func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 	again.Ingresses[5].Key = s.Ingresses[5].Key
 	third := b.Build(&again, composetest.Now())
 	for i, h := range third.Model.Hosts {
-		if same := h == second.Model.Hosts[i]; same == (i == 5) {
-			t.Errorf("host %s: pointer stays: %v", h.Name, same)
+		changed := h != second.Model.Hosts[i]
+		if wantChanged := i == 5; changed != wantChanged {
+			t.Errorf("host %s: new pointer: %v, want %v", h.Name, changed, wantChanged)
 		}
 	}
 }
@@ -136,6 +139,7 @@ func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 // If nginx rejects a profile (a set of proxy settings), all routes that use it become unavailable.
 func TestRejectProfile(t *testing.T) {
 	o := composetest.Defaults()
+	// Name each profile after its body size limit, so that all routes use the profile "16m".
 	o.ProfileName = func(p model.Profile) string { return string(p.BodyClass) }
 	o.DefaultMaxBodyBytes = 16 << 20
 	b := compose.New(o)
@@ -149,9 +153,11 @@ func TestRejectProfile(t *testing.T) {
 			t.Errorf("route %s is served with a rejected profile", route.Match.Path.Value)
 		}
 	}
-	if len(r.Problems) != 5 || r.Problems[0].Reason != problem.ConfigRejected ||
-		!strings.Contains(r.Problems[0].Message, `unknown directive "x"`) {
-		t.Errorf("problems %v", r.Problems)
+	if len(r.Problems) != 5 {
+		t.Fatalf("problems %v, want one for each of the five paths", r.Problems)
+	}
+	if p := r.Problems[0]; p.Reason != problem.ConfigRejected || !strings.Contains(p.Message, `unknown directive "x"`) {
+		t.Errorf("problem %v, want ConfigRejected with nginx's message", p)
 	}
 	if r.Model.Upstreams.Len() != 0 {
 		t.Errorf("upstreams that nobody uses: %v", r.Model.Upstreams.Slice())
@@ -164,6 +170,7 @@ func TestLastGoodOverRestart(t *testing.T) {
 	s := snapshotWithHosts(3)
 	b := compose.New(composetest.Defaults())
 	b.Build(s, composetest.Now())
+	// The state always has a list of the served Ingresses without a class. That list is empty in this test.
 	if kept := b.LastGood(); !kept.Equal(compose.PersistentState{Kept: snapshot.Kept{Classless: []snapshot.Key{}}}) {
 		t.Errorf("last good versions although none is broken: %v", kept)
 	}
@@ -225,13 +232,14 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	}
 	b := compose.New(composetest.Defaults())
 	good := buildWithRegexes(b, snapshotWith(service("u1", "p2c")+certificate))
+	// Identities are the client certificates for backend TLS, and PeerSecrets are the Secrets that they come from.
 	if len(good.Model.Identities) != 1 || good.Model.Upstreams.Slice()[0].Algorithm != model.PowerOfTwo {
 		t.Fatalf("identities %v, upstream %+v", good.Model.Identities, good.Model.Upstreams.Slice()[0])
 	}
 	if kept := b.LastGood(); len(kept.Services) != 0 || len(kept.PeerSecrets) != 1 {
-		t.Errorf("kept while all is well: %+v", kept)
+		t.Errorf("with valid objects, want only the Secret to be stored: %+v", kept)
 	}
-	broken := snapshotWith(service("u1", "best") + garbage)
+	broken := snapshotWith(service("u1", "best") + garbage) // "best" is not a valid algorithm
 	before := buildWithRegexes(b, broken)
 	kept := b.LastGood()
 	if again := b.LastGood(); !again.Equal(kept) {
@@ -250,11 +258,12 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 	}
 	restarted := compose.New(composetest.Defaults())
 	restarted.Restore(kept)
-	if r := buildWithRegexes(restarted,
-		snapshotWith(service("u2", "best")+certificate)); r.Model.Upstreams.Slice()[0].Algorithm == model.PowerOfTwo {
+	recreated := buildWithRegexes(restarted, snapshotWith(service("u2", "best")+certificate))
+	if recreated.Model.Upstreams.Slice()[0].Algorithm == model.PowerOfTwo {
 		t.Error("another Service of the name inherits the annotations of its predecessor")
 	}
-	if r := buildWithRegexes(restarted, &snapshot.Snapshot{}); len(restarted.LastGood().PeerSecrets) != 0 || len(r.PeerSecrets) != 0 {
+	r := buildWithRegexes(restarted, &snapshot.Snapshot{})
+	if len(restarted.LastGood().PeerSecrets) != 0 || len(r.PeerSecrets) != 0 {
 		t.Errorf("a Secret that nobody names is kept: %v", r.PeerSecrets)
 	}
 }
@@ -332,19 +341,19 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a]", backend: {service
 		t.Fatal(err)
 	}
 	b := compose.New(composetest.Defaults())
-	verdicts := map[string]string{"/[a]": ""}
+	verdicts := map[string]string{"/[a]": ""} // maps each pattern to its error; "" means valid
 	for i := range 20_000 {
 		verdicts[fmt.Sprintf("/[%d]", i)] = ""
 	}
 	b.LearnRegexes(verdicts)
 	if r := b.Build(s, composetest.Now()); len(r.UnknownRegexes) != 0 {
-		t.Errorf("a verdict in use was swept: %v", r.UnknownRegexes)
+		t.Errorf("a verdict in use was evicted: %v", r.UnknownRegexes)
 	}
 	next := appIngress(snapshot.Key{Namespace: "ns", Name: "j"}, 1, "/[%d]")
 	next.Annotations["nginx.ingress.kubernetes.io/use-regex"] = "true"
 	more := &snapshot.Snapshot{Ingresses: append(slices.Clone(s.Ingresses), next)}
 	if r := b.Build(more, composetest.Now()); len(r.UnknownRegexes) != 5 {
-		t.Errorf("unknown regexes %v, want the five whose verdicts were idle", r.UnknownRegexes)
+		t.Errorf("unknown regexes %v, want the five that were evicted while unused", r.UnknownRegexes)
 	}
 }
 
@@ -375,7 +384,12 @@ func BenchmarkOneIngress(b *testing.B) {
 	builder.Build(s, composetest.Now())
 	for n := 0; b.Loop(); n++ {
 		next := *s
-		next.Ingresses = withReplaced(s.Ingresses, 5_000, appIngress(s.Ingresses[5_000].Key, 5_000, []string{"/a/%d", "/b/%d"}[n%2]))
+		pathFormat := "/a/%d"
+		if n%2 == 1 {
+			pathFormat = "/b/%d"
+		}
+		changed := appIngress(s.Ingresses[5_000].Key, 5_000, pathFormat)
+		next.Ingresses = withReplaced(s.Ingresses, 5_000, changed)
 		builder.Build(&next, composetest.Now())
 	}
 }

@@ -140,7 +140,10 @@ func FuzzParseCertificate(f *testing.F) {
 	f.Add([]byte(nil), []byte(nil))
 	f.Fuzz(func(t *testing.T, crt, key []byte) {
 		c, err := certs.Parse(&snapshot.Secret{Type: core.TLSSecretType, Data: snapshot.SecretData{"tls.crt": crt, "tls.key": key}})
-		if err == nil && (len(c.Model.Chain) == 0 || len(c.Model.Key) == 0) {
+		if err != nil {
+			return
+		}
+		if len(c.Model.Chain) == 0 || len(c.Model.Key) == 0 {
 			t.Error("a certificate without chain or key was accepted")
 		}
 	})
@@ -150,13 +153,15 @@ func FuzzParseCertificate(f *testing.F) {
 func TestPEMInOtherTextEncodings(t *testing.T) {
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	clean := tlsSecret("c", key, time.Hour, time.Hour, "a.example")
-	leaf, private := string(clean.Data["tls.crt"]), string(clean.Data["tls.key"])
+	leaf := string(clean.Data["tls.crt"])
+	private := string(clean.Data["tls.key"])
 	issuer := &x509.Certificate{KeyUsage: x509.KeyUsageCRLSign, SubjectKeyId: []byte{1}}
 	der := must(x509.CreateRevocationList(rand.Reader, &x509.RevocationList{Number: big.NewInt(1)}, issuer, key))
 	crl := string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der}))
 	for name, encode := range map[string]func(string) string{
-		"BOM":    func(text string) string { return "\uFEFF" + text },
-		"CR":     func(text string) string { return strings.ReplaceAll(text, "\n", "\r") },
+		"BOM": func(text string) string { return "\uFEFF" + text },
+		"CR":  func(text string) string { return strings.ReplaceAll(text, "\n", "\r") },
+		// Big-endian UTF-16 has a byte order mark, and then a zero byte before each ASCII character.
 		"UTF-16": func(text string) string { return "\xfe\xff\x00" + strings.Join(strings.Split(text, ""), "\x00") },
 	} {
 		twoCertificates := []byte(encode(leaf) + encode(leaf))
@@ -173,6 +178,7 @@ func TestPEMInOtherTextEncodings(t *testing.T) {
 	if got, err := pki.ParseRevocationLists(der); err != nil || got != crl {
 		t.Errorf("a revocation list in DER: %v", err)
 	}
+	// Append a second certificate whose base64 text, which starts with "MI", is corrupted.
 	clean.Data["tls.crt"] = []byte(leaf + strings.Replace(leaf, "MI", "hunter2!", 1))
 	if _, err := certs.Parse(clean); err == nil || !strings.Contains(err.Error(), "damaged") {
 		t.Errorf("a damaged intermediate: %v", err)

@@ -47,19 +47,21 @@ func servedNames(r *compose.Result) string {
 // The API server writes the default class into each new Ingress. A cluster's Ingress without a class is therefore older than the
 // default class, and headgate serves it only if it served it before. An Ingress from a manifest file follows the default class.
 func TestTheDefaultClass(t *testing.T) {
-	ours, theirs := defaultIngressClass("edge", "headgate.io/ingress"), defaultIngressClass("other", "traefik.io/ingress-controller")
+	ours := defaultIngressClass("edge", "headgate.io/ingress")
+	theirs := defaultIngressClass("other", "traefik.io/ingress-controller")
 	younger := defaultIngressClass("edge2", "headgate.io/ingress")
 	younger.Created = time.Unix(1, 0)
 	old := snapshot.Key{Namespace: "shop", Name: "old"}
 	all := []*snapshot.Ingress{withoutClass("manifest", ""), withoutClass("old", "1"), withoutClass("older", "2")}
+	// The name of each case begins with whose IngressClass is marked as the default: headgate's ("ours"), another controller's, or none.
 	for name, c := range map[string]struct {
 		classes           []*snapshot.IngressClass
 		servedBefore      []snapshot.Key      // classless Ingresses that this host served before
 		sharedRecord      *snapshot.Classless // classless Ingresses that any edge host serves
-		watchWithoutClass bool
-		want              string // names of the served Ingresses
-		problems          int    // expected number of ClassMissing warnings
-		suggestedClass    string
+		watchWithoutClass bool                // the option to serve every Ingress without a class
+		want              string              // names of the served Ingresses
+		problems          int                 // expected number of ClassMissing warnings
+		suggestedClass    string              // the class that the warnings recommend; the youngest default class wins
 	}{
 		"ours": {classes: []*snapshot.IngressClass{ours}, want: "manifest"},
 		"ours, one served before": {
@@ -80,8 +82,8 @@ func TestTheDefaultClass(t *testing.T) {
 		"somebody else's": {
 			classes: []*snapshot.IngressClass{theirs}, servedBefore: []snapshot.Key{old}, sharedRecord: &snapshot.Classless{All: true},
 		},
-		"none":                          {servedBefore: []snapshot.Key{old}, want: "old", problems: 1, suggestedClass: "headgate"},
-		"somebody else's, all are ours": {classes: []*snapshot.IngressClass{theirs}, watchWithoutClass: true, want: "manifest old older"},
+		"none":                               {servedBefore: []snapshot.Key{old}, want: "old", problems: 1, suggestedClass: "headgate"},
+		"somebody else's, watchWithoutClass": {classes: []*snapshot.IngressClass{theirs}, watchWithoutClass: true, want: "manifest old older"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := composetest.Defaults()
@@ -151,11 +153,11 @@ func TestClasslessIngressStaysServed(t *testing.T) {
 	expectServed("with our class", "old", allClasses, withClass(old, "edge"))
 	restart()
 	expectServed("with our class after a restart", "old", allClasses, withClass(old, "edge"))
-	expectServed("our class was taken back", "old", allClasses, old)
+	expectServed("our class was removed", "old", allClasses, old)
 	restart()
-	expectServed("our class was taken back before a restart", "old", allClasses, old)
+	expectServed("our class was removed before a restart", "old", allClasses, old)
 	expectServed("with another class", "", allClasses, withClass(old, "other"))
-	expectServed("the other class was taken back", "", allClasses, old)
+	expectServed("the other class was removed", "", allClasses, old)
 	restart()
-	expectServed("the other class was taken back before a restart", "", allClasses, old)
+	expectServed("the other class was removed before a restart", "", allClasses, old)
 }

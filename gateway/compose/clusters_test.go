@@ -12,7 +12,8 @@ import (
 )
 
 // twoClusters is a fixture with the clusters blue and green, which each have one pod of the Service shop/web. Blue is the home
-// cluster, which defines the Ingresses. Green only contributes endpoints.
+// cluster, which defines the Ingresses. Green only contributes endpoints. A World holds the objects of one cluster: Spec and Apply
+// create an object from YAML, and Put with nil deletes it.
 type twoClusters struct {
 	t           *testing.T
 	blue, green *composetest.World
@@ -47,14 +48,14 @@ func setWebEndpoint(w *composetest.World, address string) {
 // address alone if only the home cluster takes part. It also checks that the incremental build equals a full build.
 func (c *twoClusters) expectEndpoints(want string) *compose.Result {
 	c.t.Helper()
-	c.blue.Snapshot = new(*c.blue.Snapshot)
+	c.blue.Snapshot = new(*c.blue.Snapshot) // modify a copy, because earlier builds still use the original
 	c.blue.Snapshot.Clusters = []*snapshot.Cluster{
 		{Name: "blue", Home: true, Share: snapshot.Share{Weight: 100 - c.share.Weight}},
 		{Name: "green", Objects: c.green.Snapshot, Share: c.share, Namespaces: c.namespaces},
 	}
 	r := c.blue.Build()
-	if fresh := c.blue.FromScratch(); !reflect.DeepEqual(r.Model.Upstreams, fresh.Model.Upstreams) ||
-		!reflect.DeepEqual(r.Backends, fresh.Backends) {
+	fresh := c.blue.FromScratch()
+	if !reflect.DeepEqual(r.Model.Upstreams, fresh.Model.Upstreams) || !reflect.DeepEqual(r.Backends, fresh.Backends) {
 		c.t.Fatal("the incremental build differs from one from scratch")
 	}
 	u := r.Model.UpstreamNamed("shop/web/80")
@@ -62,7 +63,8 @@ func (c *twoClusters) expectEndpoints(want string) *compose.Result {
 	for _, p := range u.Peers {
 		text := p.Address.String()
 		if u.Clusters != nil {
-			text += fmt.Sprintf(" %s=%d", u.Clusters.Shares[p.Cluster].Name, u.Clusters.Shares[p.Cluster].Weight)
+			share := u.Clusters.Shares[p.Cluster]
+			text += fmt.Sprintf(" %s=%d", share.Name, share.Weight)
 		}
 		got = append(got, text)
 	}
@@ -125,7 +127,7 @@ func TestServicesThatStayInTheHome(t *testing.T) {
 func TestAnotherClusterCannotAddDeniedAddresses(t *testing.T) {
 	c := newTwoClusters(t)
 	c.share.Weight = 50
-	setWebEndpoint(c.green, "224.0.0.1")
+	setWebEndpoint(c.green, "224.0.0.1") // a multicast address
 	r := c.expectEndpoints("10.1.0.1:80 blue=50")
 	if len(r.Problems) != 1 || r.Problems[0].Object.Kind != "Service" || !strings.Contains(r.Problems[0].Message, "in cluster green") {
 		t.Errorf("want one problem of the home's Service that names green, got %v", r.Problems)
@@ -139,16 +141,21 @@ func TestBackendUsesTheNodePortOfItsCompanionService(t *testing.T) {
 	for i, w := range []*composetest.World{c.blue, c.green} {
 		w.Apply("Service shop/headgate-np-web", `{metadata: {name: headgate-np-web, labels: {headgate.io/companion-of: web}},
   spec: {type: NodePort, externalTrafficPolicy: Local, ports: [{port: 80, nodePort: 31000}]}}`)
-		if b := c.expectEndpoints(blueAndGreen).Backends.Slice()[i]; !b.Companion || b.NodePort != 31000 || !b.Local {
+		// The result has one backend for each cluster, in the order of this loop.
+		b := c.expectEndpoints(blueAndGreen).Backends.Slice()[i]
+		if !b.Companion || b.NodePort != 31000 || !b.Local {
 			t.Errorf("the companion is not used: %+v", b.BackendSettings)
 		}
 		w.Put("Service shop/headgate-np-web", nil)
-		if b := c.expectEndpoints(blueAndGreen).Backends.Slice()[i]; b.NodePort != 0 {
+		b = c.expectEndpoints(blueAndGreen).Backends.Slice()[i]
+		if b.NodePort != 0 {
 			t.Errorf("the NodePort of a deleted companion is still used: %+v", b.BackendSettings)
 		}
 	}
 }
 
+// With several clusters, a sticky session cookie needs a secret key even in the default affinity mode, "balanced". Otherwise a client
+// could forge a cookie to reach a cluster that should get no traffic.
 func TestBalancedCookiesGetAKeyWithSeveralClusters(t *testing.T) {
 	c := newTwoClusters(t)
 	c.routeToWeb("sticky", "nginx.ingress.kubernetes.io/affinity: cookie")
