@@ -120,7 +120,14 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 		requests[i] = &request{Claim: c, previous: previous[c.Key()]}
 	}
 	// Each pass handles all objects before the next begins, so that a stronger right to an address wins regardless of age.
-	for _, pass := range []func(*request){a.keepCurrent, a.renewPrevious, a.assignExplicit, a.assignFormer, a.assign} {
+	passes := []func(*request){
+		a.keepCurrent,    // the address that the object already uses
+		a.renewPrevious,  // the address from the last allocation, which may not be in the status yet
+		a.assignExplicit, // the address that the object requests
+		a.assignFormer,   // the address that the object had before it was deleted and recreated
+		a.assign,         // any suitable address
+	}
+	for _, pass := range passes {
 		for _, r := range requests {
 			if !r.done {
 				pass(r)
@@ -129,14 +136,15 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 	}
 	var leases []Lease
 	for _, r := range requests {
-		switch {
-		case r.foreign:
-		case !in.ServesAtOnce(r.Claim):
-			// Keep serving the current addresses until the new assignment appears in the status.
-			leases = append(leases, Lease{r.Key(), r.assigned, r.held})
-		default:
-			leases = append(leases, Lease{r.Key(), r.assigned, r.assigned})
+		if r.foreign {
+			continue
 		}
+		lease := Lease{Owner: r.Key(), Assigned: r.assigned, Served: r.assigned}
+		if !in.ServesAtOnce(r.Claim) {
+			// Keep serving the current addresses until the new assignment appears in the status.
+			lease.Served = r.held
+		}
+		leases = append(leases, lease)
 	}
 	return leases, a.problems
 }
@@ -149,7 +157,7 @@ func (a *allocator) keepCurrent(r *request) {
 	if a.ServesAtOnce(r.Claim) && len(current) == 0 {
 		current = Addresses(r.previous.Served)
 	}
-	// Named means that the status has a hostname instead of an address, as the status of a cloud's load balancer does.
+	// A hostname in the status comes from another controller, such as a cloud's load balancer.
 	r.foreign = status.HasHostname
 	for _, address := range current {
 		held, ours := a.recognizeAddress(r, address)
@@ -188,13 +196,18 @@ func (a *allocator) keepCurrent(r *request) {
 // recognizeAddress adds the pool to an object's current address. It also reports whether headgate assigned the address, or could have.
 func (a *allocator) recognizeAddress(r *request, address netip.Addr) (model.ServiceAddress, bool) {
 	index := slices.Index(Addresses(r.previous.Served), address)
-	assignedByUs := index >= 0 || r.Addresses.Status.WrittenByHeadgate // Ours: headgate wrote the status
+	wasServed := index >= 0
+	assignedByUs := wasServed || r.Addresses.Status.WrittenByHeadgate
 	if pool := a.poolOf(address); pool != nil {
-		// Also adopt an address that another controller has assigned, if this object could have got it from the pool anyway.
-		return pool.serviceAddress(address), assignedByUs || a.Reserved[address] == "" && a.checkPoolAccess(pool, r) == nil
+		if assignedByUs {
+			return pool.serviceAddress(address), true
+		}
+		// Adopt an address that another controller has assigned, if this object could have got it from the pool anyway.
+		canAdopt := a.Reserved[address] == "" && a.checkPoolAccess(pool, r) == nil
+		return pool.serviceAddress(address), canAdopt
 	}
 	// The address is in no pool, for example because its pool was removed.
-	if index >= 0 {
+	if wasServed {
 		return r.previous.Served[index], true
 	}
 	return model.ServiceAddress{Address: address}, assignedByUs && address.IsGlobalUnicast()

@@ -35,7 +35,8 @@ func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
 		if i := slices.IndexFunc(spec.Wanted, func(w netip.Addr) bool { return snapshot.FamilyOf(w) == family }); i >= 0 {
 			wanted = spec.Wanted[i]
 		}
-		switch candidate, err := a.chooseForFamily(req, family, wanted); {
+		candidate, err := a.chooseForFamily(req, family, wanted)
+		switch {
 		case err == nil:
 			chosen = append(chosen, candidate)
 		case wanted.IsValid() || !spec.AnyFamily:
@@ -55,7 +56,8 @@ func (a *allocator) checkAddressLimit(chosen []model.ServiceAddress) error {
 	count := len(a.holders)
 	for _, candidate := range chosen {
 		if len(a.holders[candidate.Address]) == 0 {
-			if count++; count > MaxAddresses {
+			count++
+			if count > MaxAddresses {
 				return fmt.Errorf("the edge hosts can have %d addresses, and all are in use; share one with headgate.io/allow-shared-ip", MaxAddresses)
 			}
 		}
@@ -69,7 +71,8 @@ func (a *allocator) checkAddressLimit(chosen []model.ServiceAddress) error {
 func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted netip.Addr) (model.ServiceAddress, error) {
 	for _, held := range req.held {
 		inPool := req.Addresses.Pool == "" || req.Addresses.Pool == held.Pool
-		if snapshot.FamilyOf(held.Address) == family && inPool && (!wanted.IsValid() || wanted == held.Address) {
+		matchesRequest := !wanted.IsValid() || wanted == held.Address
+		if snapshot.FamilyOf(held.Address) == family && inPool && matchesRequest {
 			return held, nil
 		}
 	}
@@ -80,8 +83,13 @@ func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted
 	if err != nil {
 		return model.ServiceAddress{}, err
 	}
-	former := slices.DeleteFunc(slices.Clone(a.formerAddresses[req.Key()]), func(address netip.Addr) bool { return !a.isFree(address) })
-	for _, address := range slices.Concat(Addresses(req.previous.Assigned), a.shared[req.Addresses.SharingKey], former) {
+	preferred := slices.Concat(Addresses(req.previous.Assigned), a.shared[req.Addresses.SharingKey])
+	for _, released := range a.formerAddresses[req.Key()] {
+		if a.isFree(released) {
+			preferred = append(preferred, released)
+		}
+	}
+	for _, address := range preferred {
 		pool := a.poolOf(address)
 		if snapshot.FamilyOf(address) == family && slices.Contains(pools, pool) && a.checkAvailable(req, address) == nil {
 			return pool.serviceAddress(address), nil
@@ -109,7 +117,8 @@ func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Po
 	// Without a status to agree on, start the search at a hash of the name, so that the hosts independently make the same choice.
 	// An Applied object comes from `headgate apply`, and never has a status.
 	if a.ByHash || req.Meta.Applied() {
-		offset = uint64(crc32.ChecksumIEEE([]byte(cmp.Or(req.Addresses.SharingKey, req.Key().String()))))
+		name := cmp.Or(req.Addresses.SharingKey, req.Key().String())
+		offset = uint64(crc32.ChecksumIEEE([]byte(name)))
 	}
 	var names []string
 	for _, pool := range pools {
@@ -126,12 +135,15 @@ func (a *allocator) chooseFree(req *request, family snapshot.Family, pools []*Po
 // DNS records and firewall rules may still point at a released address. It returns the zero value if no address is free.
 func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.Addr) {
 	for address := range addresses {
+		if !a.isFree(address) {
+			continue
+		}
 		// freedSerials orders the released addresses: a lower serial means longer ago.
-		switch serial, wasUsed := a.freedSerials[address]; {
-		case !a.isFree(address):
-		case !wasUsed:
+		serial, wasUsed := a.freedSerials[address]
+		if !wasUsed {
 			return address
-		case !oldest.IsValid() || serial < a.freedSerials[oldest]:
+		}
+		if !oldest.IsValid() || serial < a.freedSerials[oldest] {
 			oldest = address
 		}
 	}
@@ -151,7 +163,9 @@ func (a *allocator) poolsFor(req *request, family snapshot.Family) ([]*Pool, err
 	for i := range a.Pools {
 		pool := &a.Pools[i]
 		// Use only the pool that the object names. If it names no pool, use all pools that assign automatically.
-		if !pool.hasFamily(family) || pool.Name != name && (name != "" || pool.Manual) {
+		automatic := name == "" && !pool.Manual
+		eligible := pool.Name == name || automatic
+		if !eligible || !pool.hasFamily(family) {
 			continue
 		}
 		if err := a.checkPoolAccess(pool, req); err != nil {
@@ -219,8 +233,10 @@ func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 
 // checkSharable returns an error if another object uses the address, unless both objects have the same sharing key.
 func (a *allocator) checkSharable(req *request, address netip.Addr) error {
+	key := req.Addresses.SharingKey
 	for _, other := range a.holders[address] {
-		if key := req.Addresses.SharingKey; other != req && (key == "" || key != other.Addresses.SharingKey) {
+		sharesKey := key != "" && key == other.Addresses.SharingKey
+		if other != req && !sharesKey {
 			return fmt.Errorf("%s belongs to %s; ask for another address, or give both the same headgate.io/allow-shared-ip", address, other.Key())
 		}
 	}

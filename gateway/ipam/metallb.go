@@ -43,7 +43,8 @@ func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) Meta
 	// incomplete, so that the previous settings stay active.
 	m.Peering.Incomplete = namespace != "" && slices.ContainsFunc(s.Unread, func(u snapshot.Unread) bool {
 		kind, _ := snapshot.KindNamed(u.Kind)
-		return u.Cause == snapshot.Failed && (kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.MetalLBBGP)
+		isMetalLBKind := kind.Feature == snapshot.MetalLBPools || kind.Feature == snapshot.MetalLBBGP
+		return isMetalLBKind && u.Cause == snapshot.Failed
 	})
 	m.objects = nil // Do not keep the snapshot in memory.
 	return m
@@ -51,12 +52,18 @@ func WithMetalLB(configured []Pool, s *snapshot.Snapshot, namespace string) Meta
 
 // Outdated reports whether m, which was computed from the old snapshot, must be recomputed for the next snapshot.
 func (m *MetalLB) Outdated(old, next *snapshot.Snapshot) bool {
-	return !slices.Equal(old.IPAddressPools, next.IPAddressPools) || !slices.Equal(old.L2Advertisements, next.L2Advertisements) ||
-		!slices.Equal(old.BGPPeers, next.BGPPeers) || !slices.Equal(old.BGPAdvertisements, next.BGPAdvertisements) ||
-		!slices.Equal(old.BFDProfiles, next.BFDProfiles) || !slices.Equal(old.Communities, next.Communities) ||
-		!slices.Equal(old.Unread, next.Unread) ||
-		old.SecretGrants != next.SecretGrants || // the namespaces whose Secrets headgate may read
-		slices.ContainsFunc(m.Secrets, func(key snapshot.Key) bool { return findSecret(old, key) != findSecret(next, key) })
+	sameObjects := slices.Equal(old.IPAddressPools, next.IPAddressPools) &&
+		slices.Equal(old.L2Advertisements, next.L2Advertisements) &&
+		slices.Equal(old.BGPPeers, next.BGPPeers) &&
+		slices.Equal(old.BGPAdvertisements, next.BGPAdvertisements) &&
+		slices.Equal(old.BFDProfiles, next.BFDProfiles) &&
+		slices.Equal(old.Communities, next.Communities)
+	sameReadAccess := slices.Equal(old.Unread, next.Unread) && old.SecretGrants == next.SecretGrants
+	if !sameObjects || !sameReadAccess {
+		return true
+	}
+	secretChanged := func(key snapshot.Key) bool { return findSecret(old, key) != findSecret(next, key) }
+	return slices.ContainsFunc(m.Secrets, secretChanged)
 }
 
 func (m *MetalLB) report(kind string, object *snapshot.Meta, reason problem.Reason, message string) {
@@ -99,7 +106,8 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 		pool.Selectors = nil
 		for _, allowed := range selectorsOrMatchAll(ipPool.ServiceSelectors) {
 			for _, announced := range advertised {
-				pool.Selectors = append(pool.Selectors, Selector(strings.TrimPrefix(allowed+","+announced, ",")))
+				both := strings.TrimPrefix(allowed+","+announced, ",") // allowed may be empty
+				pool.Selectors = append(pool.Selectors, Selector(both))
 			}
 		}
 	}
@@ -110,8 +118,13 @@ func (m *MetalLB) addPool(ipPool *snapshot.IPAddressPool) error {
 
 // selectsPool reports whether an advertisement applies to a pool. An empty selection matches all pools in the same namespace.
 func selectsPool(advertisement *snapshot.Meta, s snapshot.PoolSelection, pool *snapshot.IPAddressPool) bool {
-	return advertisement.Namespace == pool.Namespace &&
-		(len(s.Pools)+len(s.PoolSelectors) == 0 || slices.Contains(s.Pools, pool.Name) || anyMatches(Selectors(s.PoolSelectors), pool.Labels))
+	if advertisement.Namespace != pool.Namespace {
+		return false
+	}
+	if len(s.Pools) == 0 && len(s.PoolSelectors) == 0 {
+		return true
+	}
+	return slices.Contains(s.Pools, pool.Name) || anyMatches(Selectors(s.PoolSelectors), pool.Labels)
 }
 
 func convertIPAddressPool(ipPool *snapshot.IPAddressPool) (Pool, error) {

@@ -29,16 +29,21 @@ func (m *MetalLB) convertBGPAdvertisements(
 	})
 	// headgate announces address ranges, not Services, so all advertisements of a pool must have the same Service selectors.
 	// The first valid advertisement decides. Sort those without selectors, which match all Services, to the front.
-	slices.SortStableFunc(selecting, func(a, b *snapshot.BGPAdvertisement) int {
-		return cmp.Compare(min(1, len(a.ServiceSelectors)), min(1, len(b.ServiceSelectors)))
-	})
+	rank := func(a *snapshot.BGPAdvertisement) int {
+		if len(a.ServiceSelectors) == 0 {
+			return 0
+		}
+		return 1
+	}
+	slices.SortStableFunc(selecting, func(a, b *snapshot.BGPAdvertisement) int { return cmp.Compare(rank(a), rank(b)) })
 	for _, source := range selecting {
 		ad, err := m.convertAdvertisement(source, pool)
-		if converted != nil && !slices.Equal(serviceSelectors, selectorsOrMatchAll(source.ServiceSelectors)) {
+		ownSelectors := selectorsOrMatchAll(source.ServiceSelectors)
+		if converted != nil && !slices.Equal(serviceSelectors, ownSelectors) {
 			err = errors.New(
 				"spec.serviceSelectors differ from those of another BGPAdvertisement of the pool: give these Services a pool of their own")
 		}
-		if !selectsAll(selectorsOrMatchAll(source.ServiceSelectors), arpSelectors) {
+		if !selectsAll(ownSelectors, arpSelectors) {
 			err = errors.New("spec.serviceSelectors leave out Services of the pool's L2Advertisement, which would get routes, too: " +
 				"write the same selectors in both, or give these Services a pool of their own")
 		}
@@ -49,7 +54,8 @@ func (m *MetalLB) convertBGPAdvertisements(
 			m.report("BGPAdvertisement", &source.Meta, problem.InvalidBGP, fmt.Sprintf("it is not used for pool %s: %v", pool.Name, err))
 			continue
 		}
-		converted, serviceSelectors = append(converted, ad), selectorsOrMatchAll(source.ServiceSelectors)
+		converted = append(converted, ad)
+		serviceSelectors = ownSelectors
 	}
 	return converted, serviceSelectors
 }
@@ -61,8 +67,13 @@ func selectsAll(selectors, others []string) bool {
 }
 
 func (m *MetalLB) convertAdvertisement(source *snapshot.BGPAdvertisement, pool *Pool) (bgpconfig.Advertisement, error) {
-	ad := bgpconfig.Advertisement{
-		From: bgpconfig.All, Length4: *cmp.Or(source.Length4, new(32)), Length6: *cmp.Or(source.Length6, new(128)), Peers: source.Peers,
+	// All hosts announce the routes. By default, each route is for a single address: /32 or /128.
+	ad := bgpconfig.Advertisement{From: bgpconfig.All, Length4: 32, Length6: 128, Peers: source.Peers}
+	if source.Length4 != nil {
+		ad.Length4 = *source.Length4
+	}
+	if source.Length6 != nil {
+		ad.Length6 = *source.Length6
 	}
 	var ranges []bgpconfig.Range
 	for _, r := range pool.Ranges {
@@ -86,10 +97,11 @@ func (m *MetalLB) convertAdvertisement(source *snapshot.BGPAdvertisement, pool *
 	if len(source.Communities) > bgpconfig.MaxCommunities {
 		return ad, fmt.Errorf("spec.communities are too many: write at most %d", bgpconfig.MaxCommunities)
 	}
-	for i, text := range source.Communities {
+	for i, entry := range source.Communities {
+		text := entry
 		// The entry may be an alias that a Community object defines.
 		for _, aliases := range m.objects.Communities {
-			if value, found := aliases.Values[source.Communities[i]]; found && aliases.Namespace == source.Namespace {
+			if value, found := aliases.Values[entry]; found && aliases.Namespace == source.Namespace {
 				text = value
 			}
 		}
@@ -147,11 +159,14 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 	// MetalLB's native mode ignores ebgpMultiHop and connects over any number of hops, so a distant peer may lack that field.
 	// That mode has no BFD. Without BFD, multihop makes no difference for a directly connected router, so it is safe to enable.
 	mayBeDistant := source.BFDProfile == "" && !peer.Internal()
-	peer.Multihop = source.Interface == "" && (source.Multihop || mayBeDistant)
+	if source.Interface == "" {
+		peer.Multihop = source.Multihop || mayBeDistant
+	}
 	// OneFamily limits the session to the IP family of the router's address. An unnumbered peer, given by its interface, has none.
 	if source.OneFamily && source.Interface == "" {
 		peer.Families = []bgpconfig.Family{bgpconfig.FamilyOf(peer.Address.Addr())}
 	}
+	lacksPeerASN := peer.ASN == 0 && source.DynamicASN != "external"
 	switch {
 	case len(source.NodeSelectors) > 0 && !slices.Contains(source.NodeSelectors, ""):
 		return peer, errors.New("spec.nodeSelectors select nodes, not edge hosts: write the peer into bgp.peers of headgate.yaml, with hosts")
@@ -166,7 +181,7 @@ func convertPeer(source *snapshot.BGPPeer) (bgpconfig.Peer, error) {
 			problem.Quote(source.Address))
 	case !address.IsGlobalUnicast() && !address.IsLinkLocalUnicast(): // hosting providers put their routers into 169.254.0.0/16
 		return peer, fmt.Errorf("spec.peerAddress %s is not the address of a router: write one such as 192.0.2.1", problem.Quote(source.Address))
-	case peer.LocalASN == 0 || peer.ASN == 0 && source.DynamicASN != "external":
+	case peer.LocalASN == 0 || lacksPeerASN:
 		return peer, errors.New("an ASN is missing: write spec.myASN and spec.peerASN")
 	case peer.HoldTime < 3*time.Second || peer.HoldTime > math.MaxUint16*time.Second:
 		return peer, fmt.Errorf("spec.holdTime %s is out of range: write 3s to 65535s", peer.HoldTime)
@@ -184,8 +199,9 @@ func (m *MetalLB) resolveBFDProfile(source *snapshot.BGPPeer) (bgpconfig.BFD, er
 		return bgpconfig.BFD{}, fmt.Errorf("spec.bfdProfile: there is no BFDProfile %s: create it", problem.Quote(source.BFDProfile))
 	}
 	profile := m.objects.BFDProfiles[at]
-	if min(profile.Transmit, profile.Receive) < 10*time.Millisecond || max(profile.Transmit, profile.Receive) > time.Minute ||
-		profile.Multiplier < 2 || profile.Multiplier > 255 {
+	validInterval := func(d time.Duration) bool { return d >= 10*time.Millisecond && d <= time.Minute }
+	validMultiplier := profile.Multiplier >= 2 && profile.Multiplier <= 255
+	if !validInterval(profile.Transmit) || !validInterval(profile.Receive) || !validMultiplier {
 		return bgpconfig.BFD{}, fmt.Errorf("BFDProfile %s is out of range: write intervals of 10 to 60000, and a detectMultiplier of 2 to 255",
 			profile.Name)
 	}

@@ -19,6 +19,12 @@ func (in *Input) HasAutomaticPool(object *claim.Claim) bool {
 		a.namespaceLabels[object.Meta.Namespace] = in.Namespaces[index].Labels
 	}
 	return slices.ContainsFunc(in.Pools, func(p Pool) bool {
-		return !p.Manual && (!labelsKnown && len(p.NamespaceSelectors) > 0 || a.checkPoolAccess(&p, &request{Claim: object}) == nil)
+		if p.Manual {
+			return false
+		}
+		if !labelsKnown && len(p.NamespaceSelectors) > 0 {
+			return true
+		}
+		return a.checkPoolAccess(&p, &request{Claim: object}) == nil
 	})
 }

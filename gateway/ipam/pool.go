@@ -69,7 +69,11 @@ func (p *Pool) Size() uint64 {
 }
 
 func (p *Pool) avoids(a netip.Addr) bool {
-	return p.AvoidBuggyIPs && a.Is4() && (a.As4()[3] == 0 || a.As4()[3] == 255)
+	if !p.AvoidBuggyIPs || !a.Is4() {
+		return false
+	}
+	lastOctet := a.As4()[3]
+	return lastOctet == 0 || lastOctet == 255
 }
 
 func (p *Pool) hasFamily(family snapshot.Family) bool {
@@ -83,8 +87,13 @@ func (p *Pool) addresses(family snapshot.Family, offset uint64) iter.Seq[netip.A
 			if snapshot.FamilyOf(r.First) != family {
 				continue
 			}
-			for i, size := uint64(0), r.size(); i < size; i++ {
-				if a := r.addressAt((offset + i) % size); !p.avoids(a) && !yield(a) {
+			size := r.size()
+			for i := range size {
+				address := r.addressAt((offset + i) % size)
+				if p.avoids(address) {
+					continue
+				}
+				if !yield(address) {
 					return
 				}
 			}
@@ -95,8 +104,14 @@ func (p *Pool) addresses(family snapshot.Family, offset uint64) iter.Seq[netip.A
 // comparePools orders pools by priority. Among pools without a priority, restricted pools come first, as in MetalLB.
 func comparePools(a, b Pool) int {
 	rank := func(p *Pool) int {
-		// Without a priority, the rank is MaxInt-1 for a restricted pool and MaxInt for any other.
-		return cmp.Or(p.Priority, math.MaxInt-min(1, len(p.Namespaces)+len(p.NamespaceSelectors)+len(p.Selectors)))
+		if p.Priority != 0 {
+			return p.Priority
+		}
+		restricted := len(p.Namespaces) > 0 || len(p.NamespaceSelectors) > 0 || len(p.Selectors) > 0
+		if restricted {
+			return math.MaxInt - 1
+		}
+		return math.MaxInt
 	}
 	return cmp.Compare(rank(&a), rank(&b))
 }

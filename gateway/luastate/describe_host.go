@@ -18,11 +18,12 @@ func describeHost(object fields, refs References) []Part {
 	h := hostReader{
 		routes: read[[]fields](object, fieldRoutes), described: map[int]filter.Settings{}, seen: map[string]bool{}, references: refs,
 	}
-	h.parts = []Part{{Settings: filter.Settings{}.Add("Strict-Transport-Security", filter.OnOff(read[bool](object, fieldHSTS)), "off")}}
-	h.parts[0].Settings = filter.Settings(h.parts[0].Settings).Add("ssl-passthrough",
-		strconv.FormatBool(read[bool](object, fieldPassthrough)), "false")
-	// Exact and prefix paths are in two places: in the host itself, and in its "elder" object. The latter holds the paths that a regex
-	// can outrank, which happens if the literal start of the regex is longer than the path.
+	var hostSettings filter.Settings
+	hostSettings = hostSettings.Add("Strict-Transport-Security", filter.OnOff(read[bool](object, fieldHSTS)), "off")
+	hostSettings = hostSettings.Add("ssl-passthrough", strconv.FormatBool(read[bool](object, fieldPassthrough)), "false")
+	h.parts = []Part{{Settings: hostSettings}}
+	// Paths are in two places: in the host itself, and in a nested object for the paths that a regex outranks. For example, the regex
+	// "/api/v[12]" outranks the prefix "/api", because its literal start "/api/v" is longer.
 	elder := read[fields](object, fieldElder)
 	for _, paths := range []fields{object, elder} {
 		h.addPaths("exact", read[map[string]int](paths, fieldExact))
@@ -33,12 +34,16 @@ func describeHost(object fields, refs References) []Part {
 	for i, regex := range read[[][]json.RawMessage](object, fieldRegex) {
 		var pattern string
 		var routeNumber int
-		if len(regex) >= 2 && json.Unmarshal(regex[0], &pattern) == nil && json.Unmarshal(regex[1], &routeNumber) == nil {
-			h.addPath(Part{
-				Name:     "path regex " + pattern,
-				Settings: filter.Settings{}.Add("goes before prefixes shorter than", elementAt(literalPrefixes, i), ""), Ordered: true,
-			}, routeNumber)
+		if len(regex) < 2 {
+			continue
 		}
+		patternErr := json.Unmarshal(regex[0], &pattern)
+		numberErr := json.Unmarshal(regex[1], &routeNumber)
+		if patternErr != nil || numberErr != nil {
+			continue
+		}
+		precedence := filter.Settings{}.Add("goes before prefixes shorter than", elementAt(literalPrefixes, i), "")
+		h.addPath(Part{Name: "path regex " + pattern, Settings: precedence, Ordered: true}, routeNumber)
 	}
 	// "rest" is the route for requests that match no path. It never has a backend, so that setting is omitted.
 	if rest := read[fields](object, fieldRest); rest != nil {
@@ -122,11 +127,13 @@ func describeRoute(object fields, refs References) filter.Settings {
 	if profile == "" {
 		fallbackLimit = refs.MaxBody
 	}
-	settings = settings.Add("proxy-body-size", sizeText(readOr(object, fieldMaxBody, fallbackLimit)), sizeText(refs.DefaultBody))
+	bodyLimit := readOr(object, fieldMaxBody, fallbackLimit)
+	settings = settings.Add("proxy-body-size", sizeText(bodyLimit), sizeText(refs.DefaultBody))
 	if refs.Profile != nil {
 		settings = append(settings, refs.Profile(profile)...)
 	}
-	return settings.Add("from", fmt.Sprintf("%s %s/%s", elementAt(source, 0), elementAt(source, 1), elementAt(source, 2)), "")
+	kind, namespace, name := elementAt(source, 0), elementAt(source, 1), elementAt(source, 2)
+	return settings.Add("from", fmt.Sprintf("%s %s/%s", kind, namespace, name), "")
 }
 
 // describeBackend says where requests go. An upstream's name already contains the Service, so the Service gets its own setting only if
@@ -147,7 +154,8 @@ func describeBackend(object fields, source []string) filter.Settings {
 		value = "none (500)"
 	}
 	// A working route needs no backend if it redirects to another site ("origin") or one of its filters ("steps") responds.
-	if (object[fieldOrigin] != nil || object[fieldSteps] != nil) && !read[bool](object, fieldUnavailable) {
+	respondsItself := object[fieldOrigin] != nil || object[fieldSteps] != nil
+	if respondsItself && !read[bool](object, fieldUnavailable) {
 		value = "none (clients are redirected)"
 	}
 	service := elementAt(source, 3)
@@ -157,7 +165,8 @@ func describeBackend(object fields, source []string) filter.Settings {
 	return filter.Settings{}.Add("backend", value, "").Add("service", service, "")
 }
 
-// describeTimeoutsAndRetries decodes a route's comma-separated timeouts and retry limits. A missing value has its default.
+// describeTimeoutsAndRetries decodes a text such as "5000,60000,60000,3,0": the connect, send and read timeouts in milliseconds, the
+// number of tries, and the time limit for all tries (0 for none). A missing value has its default.
 func describeTimeoutsAndRetries(text string) filter.Settings {
 	values := []int64{defaultConnect.Milliseconds(), defaultSend.Milliseconds(), defaultRead.Milliseconds(), defaultTries, 0}
 	defaults := slices.Clone(values)

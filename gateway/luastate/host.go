@@ -26,8 +26,9 @@ const (
 // For a regex, literal is the length of its literal prefix (model.LiteralStart), and joins is 1 if it may be combined with other
 // regexes (model.Joins). Trailing zeros are omitted.
 //
-// Prefixes that a regex may outrank go into "elder": {"prefix", "lengths", "under": [model.PathMatch.Under of each regex]}.
-// An older worker that does not know "elder" responds with 404 for them, so it cannot expose a protected path.
+// A regex outranks a prefix if it is more specific, as "/api/v[12]" is for "/api". Such prefixes are stored apart, in "elder":
+// {"prefix", "lengths", "under": [the literal prefix of each regex]}. During an upgrade, an old nginx worker that does not know
+// "elder" responds with 404 for them, so it cannot expose a protected path.
 func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 	exact := map[string]int{}
 	prefix := map[string]int{}
@@ -76,7 +77,9 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 			encodeRoute(j.field(fieldRest), h.Rest, names)
 		}
 		j.field(fieldRoutes)
-		j.buf = append(append(append(j.buf, '['), routes.buf...), ']')
+		j.buf = append(j.buf, '[')
+		j.buf = append(j.buf, routes.buf...)
+		j.buf = append(j.buf, ']')
 	})
 	return j.buf
 }
@@ -152,11 +155,10 @@ type regex struct {
 // encodeRegex writes [pattern, route number, length of the literal prefix, 1 if it may be combined], without trailing zeros.
 func encodeRegex(j *jsonWriter, r regex) {
 	_, literalLength := model.LiteralStart(r.path.Value)
-	elementCount := 4
-	switch joins := model.Joins(r.path.Value); {
-	case !joins && literalLength == 0:
-		elementCount = 2
-	case !joins:
+	elementCount := 2
+	if model.Joins(r.path.Value) { // the regex may be combined with others
+		elementCount = 4
+	} else if literalLength != 0 {
 		elementCount = 3
 	}
 	j.array(elementCount, func(i int) {
@@ -205,9 +207,7 @@ func prefixLengths(prefix map[string]int) []int64 {
 //   - "stepped", for a route with filters ("steps"), because workers that know "guarded" may not know filters.
 func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 	j.object(func() {
-		// Nest the route if it is usable and has one of the features listed above.
-		if !isUnavailable(r) &&
-			(len(r.Filters) > 0 || r.Clients != "" || r.RespondsItself() || strings.Contains(r.PeerHost, model.HostOfRequest)) {
+		if !isUnavailable(r) && mustHideFromOldWorkers(r) {
 			j.trueField(fieldUnavailable)
 			wrapper := fieldGuarded
 			if len(r.Filters) > 0 {
@@ -220,9 +220,18 @@ func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 		} else {
 			encodeRouteFields(j, r, names)
 		}
-		encodeClosings(j, r.Closings)
+		encodeClosings(j, r.Closings) // requests that the route rejects because another rule protects them
 		encodeSource(j, r.Source)
 	})
+}
+
+// mustHideFromOldWorkers reports whether a route has one of the features for which encodeRoute nests its fields.
+func mustHideFromOldWorkers(r *model.Route) bool {
+	hasAllowList := r.Clients != ""
+	if hasAllowList || len(r.Filters) > 0 {
+		return true
+	}
+	return r.RespondsItself() || strings.Contains(r.PeerHost, model.HostOfRequest)
 }
 
 func encodeSource(j *jsonWriter, s model.Source) {
@@ -253,7 +262,8 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 	}
 	j.nonEmpty(fieldPool, r.Profile.Pool()) // the keepalive pool for backend connections
 	// nginx itself enforces the body size limit of the default profile, for every kind of body.
-	if r.MaxBodyBytes > 0 && (hasOwnProfile || r.MaxBodyBytes != names.defaultProfile.BodyClass.Bytes()) {
+	enforcedByNginx := !hasOwnProfile && r.MaxBodyBytes == names.defaultProfile.BodyClass.Bytes()
+	if r.MaxBodyBytes > 0 && !enforcedByNginx {
 		j.field(fieldMaxBody).number(r.MaxBodyBytes)
 	}
 	if r.CookiePath != "/" {
@@ -275,8 +285,14 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 // isUnavailable reports whether a route returns an error to everybody. That is the case if its object is invalid, if its profile lacks
 // the Lua phases (Steps) that run its filters, or if it needs a backend and has none with a positive weight.
 func isUnavailable(r *model.Route) bool {
-	return r.Unavailable != "" || len(r.Filters) > 0 && !r.Profile.Steps ||
-		!r.RespondsItself() && !slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
+	if r.Unavailable != "" {
+		return true
+	}
+	if len(r.Filters) > 0 && !r.Profile.Steps {
+		return true
+	}
+	hasBackend := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
+	return !hasBackend && !r.RespondsItself()
 }
 
 // profileNames caches the names of profiles, which are hashes. A profile is a set of proxy settings with its own nginx location.
@@ -351,9 +367,14 @@ func encodeInlineFilter(j *jsonWriter, f model.Inline) {
 // needsWholeConnectTimeout reports whether the balancer must not shorten the connect timeout (model.Upstream.Reconnect). That is the
 // case if nginx does not retry after a timeout, or if the timeout covers a TLS handshake, which a busy backend would have to restart.
 func needsWholeConnectTimeout(p *model.Profile) bool {
-	// RetryOn == 0 selects the default conditions, which include timeouts.
-	return p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS ||
-		p.RetryOn != 0 && (p.RetryOn&model.RetryTimeout == 0 || p.RetryOn&model.RetryNever != 0)
+	if p.Protocol == model.ProtocolHTTPS || p.Protocol == model.ProtocolGRPCS {
+		return true
+	}
+	if p.RetryOn == 0 { // the default conditions, which include timeouts
+		return false
+	}
+	retriesAfterTimeout := p.RetryOn&model.RetryTimeout != 0 && p.RetryOn&model.RetryNever == 0
+	return !retriesAfterTimeout
 }
 
 // balancerPolicy encodes a route's timeouts and retries as "connect,send,read,tries,total", or "" if all are defaults. Times are in
@@ -374,8 +395,9 @@ func balancerPolicy(r *model.Route) string {
 	send := milliseconds(r.Timeouts.Send, defaultSend)
 	read := milliseconds(r.Timeouts.Read, defaultRead)
 	fullConnectTimeout := needsWholeConnectTimeout(&r.Profile)
-	if !fullConnectTimeout && connect == defaultConnect.Milliseconds() && send == defaultSend.Milliseconds() &&
-		read == defaultRead.Milliseconds() && tries == defaultTries && r.Retry.Total <= 0 {
+	hasDefaultTimeouts := connect == defaultConnect.Milliseconds() && send == defaultSend.Milliseconds() && read == defaultRead.Milliseconds()
+	hasDefaultRetries := tries == defaultTries && r.Retry.Total <= 0
+	if hasDefaultTimeouts && hasDefaultRetries && !fullConnectTimeout {
 		return ""
 	}
 	total := int64(0)
