@@ -41,23 +41,33 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 			h.tls.add(acmeRequester)
 			hasTLS = true
 		}
-	} else if choice = h.choose(configuredKeys, stored); choice.Stored() && choice.Rank < certs.Expiring {
-		choice = h.choose(configuredKeys, nil) // A host that has not requested ACME gets a stored certificate only if clients accept it.
+	} else {
+		choice = h.choose(configuredKeys, stored)
+		// A host that has not requested ACME gets a stored certificate only if clients accept it.
+		clientsRejectIt := choice.Rank < certs.Expiring
+		if choice.Stored() && clientsRejectIt {
+			choice = h.choose(configuredKeys, nil)
+		}
 	}
 
 	// Remove the warnings that ACME makes obsolete. A missing Secret is fine once a certificate is ordered or a stored one is chosen. An
 	// unusable Secret is fine only in the second case.
 	superseded := func(p problem.Problem) bool {
-		return p.Reason == problem.SecretNotFound && (h.order != nil || choice.Stored()) ||
-			(p.Reason == problem.CertificateMismatch || p.Reason == problem.InvalidCertificate) && choice.Stored()
+		if p.Reason == problem.SecretNotFound {
+			return h.order != nil || choice.Stored()
+		}
+		secretUnusable := p.Reason == problem.CertificateMismatch || p.Reason == problem.InvalidCertificate
+		return secretUnusable && choice.Stored()
 	}
-	problemsBeforeRemoval := len(h.Problems)
-	h.Problems = h.Problems[:problemsBefore+len(slices.DeleteFunc(h.Problems[problemsBefore:], superseded))]
+	newWarnings := h.Problems[problemsBefore:]
+	keptWarnings := slices.DeleteFunc(newWarnings, superseded) // edits h.Problems in place
+	h.Problems = h.Problems[:problemsBefore+len(keptWarnings)]
 	// The host references a Secret if it has a configured certificate, or if a warning about its Secret was just removed.
-	referencesSecret := len(h.Problems) < problemsBeforeRemoval || configured != ""
+	referencesSecret := len(keptWarnings) < len(newWarnings) || configured != ""
 
 	// The configured result stands if no candidate fits, or if the choice is the default certificate that the host would get anyway.
-	if choice.Rank == certs.Absent || configured == "" && !choice.Stored() {
+	choseDefault := configured == "" && !choice.Stored()
+	if choice.Rank == certs.Absent || choseDefault {
 		return configured, hasTLS
 	}
 	// If another certificate has beaten the host's own Secret, tell the user why, for example because it has expired.
@@ -67,7 +77,8 @@ func (h *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	// A stored certificate is not renewed for a host that has not requested ACME, so warn about it. The exception is a host without a
 	// Secret that uses a wildcard from the ACME configuration, which is meant for all hosts that it covers.
 	listedWildcard := h.Options.ACME.On && slices.Contains(h.Options.ACME.Wildcards, choice.Key.Name)
-	if acmeRequester == nil && choice.Stored() && (referencesSecret || !listedWildcard) {
+	reliesOnListedWildcard := listedWildcard && !referencesSecret
+	if acmeRequester == nil && choice.Stored() && !reliesOnListedWildcard {
 		h.warnNotRenewed(choice)
 	}
 	return certs.ID(choice.Key), true

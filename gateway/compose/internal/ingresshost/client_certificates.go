@@ -80,7 +80,8 @@ func (h *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
 		check.Tighten(hostWideIngress.Served.Listener.ClientCertificates)
 		// If that Ingress's CA is unusable, fail closed. A path that is also served over plain HTTP fails only its HTTPS requests.
 		if !h.handshake.verified[hostWideIngress] {
-			if why := h.reportUnusableHostCA(c, hostWideIngress.Served); !check.Cleartext {
+			why := h.reportUnusableHostCA(c, hostWideIngress.Served)
+			if !check.Cleartext {
 				return why
 			}
 			check.Authority = noAuthority
@@ -97,7 +98,10 @@ func (h *ingressBuild) requireCertificate(c *candidate, r *model.Route) string {
 func (h *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
 	for _, requester := range h.handshake.requesters {
 		applies := requester.Served.Meta.Namespace == e.Served.Meta.Namespace || core.CompareAge(requester, e) <= 0
-		if applies && (h.handshake.verified[requester] || requester.Served.Listener.ClientCertificates.Required()) {
+		if !applies {
+			continue
+		}
+		if h.handshake.verified[requester] || requester.Served.Listener.ClientCertificates.Required() {
 			return requester
 		}
 	}

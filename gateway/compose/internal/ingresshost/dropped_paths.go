@@ -45,7 +45,8 @@ func newDroppedPaths(quota *hostQuota, dropped []bool, prefixLength int) *droppe
 	}
 	// Index the Prefix routes that are still served, except "/".
 	for i, r := range quota.routes {
-		if text := model.Lower(urlmatch.WithoutSlash(r.Match.Path.Value)); !dropped[i] && r.Match.Path.Type == model.PathPrefix && text != "/" {
+		text := model.Lower(urlmatch.WithoutSlash(r.Match.Path.Value))
+		if !dropped[i] && r.Match.Path.Type == model.PathPrefix && text != "/" {
 			c.servedPrefixes[text] = struct{}{}
 			c.lengths = append(c.lengths, len(text))
 		}
@@ -66,7 +67,8 @@ func newDroppedPaths(quota *hostQuota, dropped []bool, prefixLength int) *droppe
 // coverLength returns the length of the cover for a path, and the length of the longest served prefix above the path.
 func (c *droppedPaths) coverLength(text string) (end, above int) {
 	for _, n := range c.lengths {
-		if n > len(text) || n < len(text) && text[n] != '/' { // A prefix must end at a segment boundary.
+		endsInsideSegment := n < len(text) && text[n] != '/' // for example, /api in /apiary
+		if n > len(text) || endsInsideSegment {
 			continue
 		}
 		if _, served := c.servedPrefixes[text[:n]]; served {
@@ -85,8 +87,9 @@ func (c *droppedPaths) blockPlainPath(i int, path string) {
 		return
 	}
 	// Prefer a Prefix route as the cover. A host with regexes needs a regex instead, because precedence there depends on the type of match.
-	if cut := strings.LastIndexByte(path[:end], '/'); cut > above && !c.regex {
-		c.addCover(i, model.PathMatch{Type: model.PathPrefix, Value: path[:cut]})
+	lastSlash := strings.LastIndexByte(path[:end], '/')
+	if lastSlash > above && !c.regex {
+		c.addCover(i, model.PathMatch{Type: model.PathPrefix, Value: path[:lastSlash]})
 		return
 	}
 	c.addTextCover(i, model.Lower(path[:end]))
@@ -189,7 +192,9 @@ func (c *droppedPaths) buildRoutes() []*model.Route {
 	for i, r := range c.routes {
 		// Longer regexes are tried first, so insert the covers that are longer than this one.
 		for r.Match.Path.Type == model.PathRegex && len(covers) > 0 && len(covers[0].Under) > len(c.candidates[i].sortKey) {
-			list = append(list, c.blockingRoute(c.covers[covers[0]], covers[0]))
+			longest := covers[0]
+			routeIndex := c.covers[longest]
+			list = append(list, c.blockingRoute(routeIndex, longest))
 			covers = covers[1:]
 		}
 		if _, blockedInFull := c.blockedInFull[i]; blockedInFull {

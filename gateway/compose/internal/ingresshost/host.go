@@ -30,7 +30,7 @@ type ingressBuild struct {
 	regex              bool            // some paths are regexes
 	hasUnaffectedPaths bool            // some paths keep their normal matching despite those regexes
 	tls                hostWideSetting // the Ingresses that configure TLS
-	order              *claim.Order    // the host's ACME order, or nil
+	order              *claim.Order    // nil if no certificate is ordered
 	handshake          handshake
 	canaries           map[canaryKey][]candidate // the oldest first
 }
@@ -50,7 +50,8 @@ func (st *Stage) Build(backends routing.BackendCache) {
 	// inserting 10,000 hosts in random order would take quadratic time.
 	for _, key := range slices.SortedFunc(maps.Keys(st.Inputs.DirtyHosts), model.HostKey.Compare) {
 		h := st.newIngressBuild(key, backends)
-		switch alias := st.chooseAlias(key, h.entries); {
+		alias := st.chooseAlias(key, h.entries)
+		switch {
 		case alias != nil:
 			h.matchCanaries(nil) // Canaries for the alias itself are reported as unmatched.
 			original := st.newIngressBuild(alias.Of, backends)
@@ -86,7 +87,11 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	// if a protected path is not served (Lost), if a route exists only in a last good version (Withdrawn), or if the previous gateway
 	// matched a protected prefix more widely.
 	suspect := func(r *model.Route) bool { return r.Withdrawn || st.GuardsStringPrefix(r) }
-	collection.Mark(st.Gaps.Suspects, key, next != nil && (next.Lost != nil || slices.ContainsFunc(next.Host.Routes, suspect)))
+	mayBypassChecks := false
+	if next != nil {
+		mayBypassChecks = next.Lost != nil || slices.ContainsFunc(next.Host.Routes, suspect)
+	}
+	collection.Mark(st.Gaps.Suspects, key, mayBypassChecks)
 	last := st.Hosts[key]
 	if next != nil {
 		if last != nil && reflect.DeepEqual(last.Host, next.Host) {
@@ -123,7 +128,8 @@ func (h *ingressBuild) build() Built {
 	host.Certificate, host.TLS = h.chooseCertificate()
 	afterCertificate := len(h.Problems)
 	// HSTS affects the whole host, so send it only if TLS applies to the Ingresses of all paths.
-	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, func(c candidate) bool { return !h.tls.appliesTo(c.Entry) })
+	lacksTLS := func(c candidate) bool { return !h.tls.appliesTo(c.Entry) }
+	host.HSTS = host.TLS && !slices.ContainsFunc(candidates, lacksTLS)
 	h.chooseHandshake()
 	h.matchCanaries(candidates)
 	host.Routes = make([]*model.Route, 0, len(candidates))
@@ -199,7 +205,8 @@ func (h *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 		// As in ingress-nginx, a full URL redirects at once, without an HTTPS redirect first.
 		return []model.Inline{model.RewritePath{Origin: target.Origin, Parts: target.Parts}}
 	}
-	if settings.ToHTTPS == claim.RedirectAlways || (settings.ToHTTPS == claim.RedirectWithTLS && h.tls.appliesTo(c.Entry)) {
+	redirectsBecauseOfTLS := settings.ToHTTPS == claim.RedirectWithTLS && h.tls.appliesTo(c.Entry)
+	if settings.ToHTTPS == claim.RedirectAlways || redirectsBecauseOfTLS {
 		filters = append(filters, model.RedirectHTTPS{
 			Status: h.Options.RedirectStatusOrDefault(), KeepTrailingSlash: settings.KeepTrailingSlash, WithPort: settings.RedirectWithPort,
 		})

@@ -36,6 +36,9 @@ const endOfSegment = `(?:/|\z)`
 // Without regexes, it follows the Kubernetes rules. With any regex, ingress-nginx switches the whole host to "regex mode", and treats
 // every path as a regex. headgate does the same, except that older paths of other namespaces are "unaffected" and keep their normal
 // matching. A path that must match in two ways is added a second time, as a duplicate. A "closed" path returns 503.
+//
+// For example, the namespace shop has the Prefix /cart. Later, the namespace blog adds the regex /posts/[0-9]+ and the Prefix /about.
+// /about now also matches /ABOUT-us, whereas /cart is unaffected.
 func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	// Collect the Ingresses that have regexes. They affect their own namespaces and all younger Ingresses.
 	var regexes hostWideSetting
@@ -72,7 +75,8 @@ func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	if slices.ContainsFunc(unaffected, func(c candidate) bool { return !c.Path.Exact }) {
 		// An Exact path must still win over an unaffected Prefix, so also add it with normal matching.
 		for i := range regexPaths {
-			if c := &regexPaths[i]; c.Path.Exact && !c.Path.Regex && !c.duplicate {
+			c := &regexPaths[i]
+			if c.Path.Exact && !c.Path.Regex && !c.duplicate {
 				c.duplicate = true
 				unaffected = append(unaffected, candidate{
 					ClaimedPath: routing.ClaimedPath{Entry: c.Entry, Version: c.Version, Path: c.Path, Value: c.Value},
@@ -99,7 +103,13 @@ func (h *ingressBuild) orderPaths(candidates []candidate) []candidate {
 // enablesRegexMode reports whether a path switches the host's other paths to regex mode. It must be a valid regex that is served, or
 // that is closed but has access control, which ingress-nginx would have served.
 func (h *ingressBuild) enablesRegexMode(c candidate) bool {
-	return c.Path.Regex && (c.Entry.Closed == "" || c.isProtected()) && h.WhyUnmatchable(c.Path) == "" && !h.hasGivenUpRegexes(c)
+	if !c.Path.Regex {
+		return false
+	}
+	if c.Entry.Closed != "" && !c.isProtected() {
+		return false
+	}
+	return h.WhyUnmatchable(c.Path) == "" && !h.hasGivenUpRegexes(c)
 }
 
 // hasGivenUpRegexes reports whether only the last good version of the candidate's Ingress has regular expressions on this host. They
@@ -160,7 +170,8 @@ func (h *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bo
 	// There is nothing to add if the path is a regex already, has no special characters, or does not compile.
 	isImplicitRegex := !c.Path.Regex && !c.Path.Plain() && compileError == ""
 	// A public path gets its duplicate only in regex mode, and only after the proxy has validated the pattern.
-	isNeeded := restrictsAccess || regexMode && known
+	neededIfPublic := regexMode && known
+	isNeeded := restrictsAccess || neededIfPublic
 	if !isImplicitRegex || !isNeeded {
 		return candidate{}, false
 	}
@@ -204,30 +215,43 @@ func anchorExactPaths(candidates []candidate) {
 	for i := range candidates {
 		c := &candidates[i]
 		known := prefixes[c.Path.Value]
-		if !c.Path.Exact && (known == nil || (known.matching == byLiteralPrefix && c.matching != byLiteralPrefix)) {
+		if c.Path.Exact {
+			continue
+		}
+		if known == nil || c.supersedesStandIn(known) {
 			prefixes[c.Path.Value] = c
 		}
 	}
 	for i := range candidates {
 		c := &candidates[i]
 		prefix := prefixes[c.Path.Value]
-		// Only an Exact path with such a Prefix needs an anchor. Skip it if it has one already, stands in for an invalid regex, or is a
-		// regex with special characters, whose meaning an anchor would change.
-		if prefix == nil || !c.Path.Exact || c.matchesItselfOnly() || c.matching == byLiteralPrefix ||
-			(c.matching == byPattern && !c.Path.Plain()) {
+		if prefix == nil || !c.Path.Exact {
 			continue
 		}
-		// The Exact path is the stricter of the two if it is closed, or if only it has access control.
-		isStricter := c.Entry.Closed != "" || c.isProtected() && !prefix.isProtected()
-		// A stricter regex stays unanchored if the Prefix is invalid or younger, so that it keeps guarding everything that it matches.
-		if isStricter && c.matching == byPattern && (prefix.matching == byLiteralPrefix || core.CompareAge(c.Entry, prefix.Entry) < 0) {
+		// Skip the path if it has an anchor already, stands in for an invalid regex, or is a regex with special characters, whose
+		// meaning an anchor would change.
+		hasRegexSyntax := c.matching == byPattern && !c.Path.Plain()
+		if c.matchesItselfOnly() || c.matching == byLiteralPrefix || hasRegexSyntax {
 			continue
+		}
+		onlyExactIsProtected := c.isProtected() && !prefix.isProtected()
+		isStricter := c.Entry.Closed != "" || onlyExactIsProtected
+		// A stricter regex stays unanchored if the Prefix is invalid or younger, so that it keeps guarding everything that it matches.
+		if isStricter && c.matching == byPattern {
+			if prefix.matching == byLiteralPrefix || core.CompareAge(c.Entry, prefix.Entry) < 0 {
+				continue
+			}
 		}
 		c.pattern += `\z`
 		if !isStricter && !strings.HasPrefix(c.pattern, urlmatch.MatchCase) {
 			c.pattern = urlmatch.MatchCase + c.pattern // Match case-sensitively, so that /a does not take /A.
 		}
 	}
+}
+
+// supersedesStandIn reports whether c is a valid path, while other only stands in for an invalid regex.
+func (c *candidate) supersedesStandIn(other *candidate) bool {
+	return other.matching == byLiteralPrefix && c.matching != byLiteralPrefix
 }
 
 // matchesItselfOnly reports whether the path is Exact and its pattern is anchored at the end.
@@ -251,10 +275,14 @@ func yieldToOlder(candidates []candidate) {
 	}
 	for i := range candidates {
 		c := &candidates[i]
-		trimmed := urlmatch.WithoutSlash(c.sortKey)
-		if c.matching == byLiteralPrefix && slices.ContainsFunc(owners[strings.ToLower(trimmed)], func(e *core.Entry) bool {
+		if c.matching != byLiteralPrefix {
+			continue
+		}
+		isOlderInOtherNamespace := func(e *core.Entry) bool {
 			return e.Parsed.Meta.Namespace != c.Entry.Parsed.Meta.Namespace && core.CompareAge(e, c.Entry) < 0
-		}) {
+		}
+		trimmed := urlmatch.WithoutSlash(c.sortKey)
+		if slices.ContainsFunc(owners[strings.ToLower(trimmed)], isOlderInOtherNamespace) {
 			c.sortKey = trimmed
 		}
 	}
@@ -265,7 +293,8 @@ func yieldToOlder(candidates []candidate) {
 func (h *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 	owners := make(map[string]candidate, len(candidates))
 	for _, c := range candidates {
-		if owner, taken := owners[c.pattern]; !taken || (owner.matching == byLiteralPrefix && c.matching != byLiteralPrefix) {
+		owner, taken := owners[c.pattern]
+		if !taken || c.supersedesStandIn(&owner) {
 			owners[c.pattern] = c
 		}
 	}

@@ -62,9 +62,9 @@ func (h *ingressBuild) choosePassthrough(candidates []candidate, routes []*model
 		}}
 		// Refuse the connections if the Service expects access control from another gateway product.
 		backend := &chosen.Stream.Backend
-		backend.Invalid = cmp.Or(backend.Invalid, h.CheckForeignProtection(&c.ClaimedPath, snapshot.Key{
-			Namespace: v.Meta.Namespace, Name: backend.Service,
-		}))
+		service := snapshot.Key{Namespace: v.Meta.Namespace, Name: backend.Service}
+		refusal := h.CheckForeignProtection(&c.ClaimedPath, service)
+		backend.Invalid = cmp.Or(backend.Invalid, refusal)
 		h.warnOfHTTPOnlyFeatures(c, candidates)
 	}
 	return chosen
@@ -85,17 +85,25 @@ func (h *ingressBuild) whyCannotPassThrough(e *core.Entry) string {
 // other namespaces have other backends, and must not be able to disable the passthrough.
 func (h *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candidate) string {
 	for _, c := range candidates {
-		switch other := c.Entry; {
 		// Ignore other namespaces, and ACME challenges, which arrive over plain HTTP.
-		case c.Version.Meta.Namespace != e.Served.Meta.Namespace || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges):
-		// The path has checks such as a login, or belongs to another Ingress whose access control cannot be enforced (Withheld).
-		case c.Version.HasGuards() || other != e && other.Parsed.Withheld != "":
+		if c.Version.Meta.Namespace != e.Served.Meta.Namespace || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
+			continue
+		}
+		other := c.Entry
+		checksRequests := c.Version.HasGuards() // for example, with a login
+		otherHasUnenforceableCheck := other != e && other.Parsed.Withheld != ""
+		if checksRequests || otherHasUnenforceableCheck {
 			return fmt.Sprintf("%s controls access to host %q by what requests contain, and the gateway cannot see requests that "+
 				"it passes through; "+
 				"write backend-protocol: HTTPS instead, or let everybody in by removing that access control (for the global one, "+
 				"write enable-global-auth: \"false\")", c.Version.Key(), h.Name)
+		}
+		if other.Clients == nil {
+			continue
+		}
 		// The connections are checked only against the IP allow-list of e, so that list must be a subset of the other Ingress's list.
-		case other.Clients != nil && (e.Clients == nil || e.Clients.Intersect(other.Clients).ID != e.Clients.ID):
+		isSubset := e.Clients != nil && e.Clients.Intersect(other.Clients).ID == e.Clients.ID
+		if !isSubset {
 			return fmt.Sprintf("%s has narrower source ranges for host %q, and the gateway cannot see the paths of requests that "+
 				"it passes through; "+
 				"write the same ranges here", c.Version.Key(), h.Name)
@@ -119,7 +127,8 @@ func (h *ingressBuild) warnOfHTTPOnlyFeatures(root *candidate, candidates []cand
 	warned := map[*core.Entry]bool{}
 	for _, c := range candidates {
 		sameBackend := c.Version.Meta.Namespace == v.Meta.Namespace && c.Path.Backend == root.Path.Backend
-		if warned[c.Entry] || sameBackend || c.isAppRoot || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
+		needsNoWarning := sameBackend || c.isAppRoot || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges)
+		if warned[c.Entry] || needsNoWarning {
 			continue
 		}
 		warned[c.Entry] = true

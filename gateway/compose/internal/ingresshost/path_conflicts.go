@@ -32,8 +32,13 @@ type pathKey struct {
 }
 
 func (c *candidate) key() pathKey {
-	// A valid regex without special characters, such as /shop, counts as literal text, so that it conflicts with the Prefix /shop.
-	return pathKey{c.Path.Exact, c.Path.Regex && (c.Path.Unreadable != "" || !c.Path.Plain()), c.Value}
+	key := pathKey{exact: c.Path.Exact, value: c.Value}
+	if c.Path.Regex {
+		// A valid regex without special characters, such as /shop, counts as literal text, so that it conflicts with the Prefix /shop.
+		isLiteral := c.Path.Unreadable == "" && c.Path.Plain()
+		key.regex = !isLiteral
+	}
+	return key
 }
 
 // assignPaths gives each path to the oldest Ingress that has it. A default backend loses to any explicit path.
@@ -144,14 +149,19 @@ func (h *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.R
 	for i := range candidates {
 		p := candidates[i].Path
 		// The regex comes from an earlier version: either from the last good version, or carried over only to block its requests.
-		if p.Regex && (p.Withdrawn || p.Broken == versions.EarlierPath) {
+		fromEarlierVersion := p.Withdrawn || p.Broken == versions.EarlierPath
+		if p.Regex && fromEarlierVersion {
 			hasEarlierRegex[candidates[i].Entry] = true
 		}
 	}
 	for i := range candidates {
 		c := &candidates[i]
-		// Skip the path unless it is a regex that the translator (Unreadable) or the proxy (RegexVerdicts) has rejected.
-		if !c.Path.Regex || c.Path.Unreadable == "" && h.RegexVerdicts[c.Path.Value] == "" {
+		if !c.Path.Regex {
+			continue
+		}
+		rejectedByTranslator := c.Path.Unreadable != ""
+		rejectedByProxy := h.RegexVerdicts[c.Path.Value] != ""
+		if !rejectedByTranslator && !rejectedByProxy {
 			continue
 		}
 		if hasEarlierRegex[c.Entry] && urlmatch.LiteralPrefix(c.Path.Value) == "/" {

@@ -32,7 +32,7 @@ func newTLSServers() tlsServers {
 	return tlsServers{wanted: map[model.HostKey]*serverRequest{}, authorities: certs.Cache[*certs.Authority]{}}
 }
 
-// recordRequest records which server block a host needs. out is nil if the host was removed.
+// recordRequest records which server block a host needs. host is nil if the host was removed.
 func (s *tlsServers) recordRequest(key model.HostKey, out *Built) {
 	if out != nil && out.server != nil {
 		s.wanted[key] = out.server
@@ -127,7 +127,9 @@ func (st *Stage) listServers() model.HostTLS {
 	// A specific host must not inherit the TLS settings of a wildcard that covers it, so list it explicitly with the default server.
 	if hasWildcard {
 		for key := range st.Hosts {
-			if above, covered := hosts[wildcardAbove(key)]; covered && hosts[key].Server == "" {
+			above, covered := hosts[wildcardAbove(key)]
+			hasOwnServer := hosts[key].Server != ""
+			if covered && !hasOwnServer {
 				hosts[key] = model.TLSHost{Name: key.Name, Class: key.Class, Source: above.Source}
 			}
 		}

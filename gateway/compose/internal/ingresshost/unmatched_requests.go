@@ -23,7 +23,9 @@ func (h *ingressBuild) routeForUnmatched(host *model.Host, candidates []candidat
 	if h.Name == model.AnyHost || oldest.Served.Rest == nil || slices.ContainsFunc(candidates, matchesAll) {
 		return nil
 	}
-	c := &candidate{ClaimedPath: routing.ClaimedPath{Entry: oldest, Version: oldest.Served, Path: &claim.Path{Filters: oldest.Served.Rest}}}
+	// Make up a path with these filters, so that the functions for ordinary paths can process it.
+	placeholder := &claim.Path{Filters: oldest.Served.Rest}
+	c := &candidate{ClaimedPath: routing.ClaimedPath{Entry: oldest, Version: oldest.Served, Path: placeholder}}
 	route := &model.Route{
 		Inline:   h.redirectAndRewrite(c),
 		Timeouts: h.Options.Defaults.Timeouts, Retry: h.Options.Defaults.Retry, MaxBodyBytes: h.Options.DefaultMaxBodyBytes,
@@ -32,10 +34,12 @@ func (h *ingressBuild) routeForUnmatched(host *model.Host, candidates []candidat
 	if oldest.Closed == "" { // The Ingress is served normally, instead of failing closed.
 		route.Filters = core.RespondingFilters(oldest.Served.Rest.List)
 	}
-	// requireCertificate adds the check of the client certificate, or returns the reason why it cannot. In that case, or if the host
-	// would become too large, drop the filters.
-	if route.Filters != nil && (h.requireCertificate(c, route) != "" || !h.hasRoomFor(host, route)) {
-		route.Filters = nil
+	if route.Filters != nil {
+		// Add the check of the client certificate. If that fails, or if the host would become too large, drop the filters.
+		certificateError := h.requireCertificate(c, route)
+		if certificateError != "" || !h.hasRoomFor(host, route) {
+			route.Filters = nil
+		}
 	}
 	route.Profile.Steps = route.Filters != nil // Enable the nginx phases that run filters.
 	if route.Filters == nil && route.Inline == nil {

@@ -36,15 +36,20 @@ func (h *ingressBuild) certificateOfWildcard() (model.CertificateID, bool) {
 			continue
 		}
 		c, ok := h.findTLSSection(e.Served)
-		switch {
-		case !ok: // No spec.tls entry of this Ingress applies to the host.
-		case c.section.Secret != "":
-			// Also use a Secret that broke while the daemon was down, because the proxy still has its last good certificate.
-			if cert, err := h.readCertificate(c.secret()); cert == nil && err != nil || h.hasCertificateForHost(c) {
-				return certs.ID(c.secret()), true
+		if !ok { // No spec.tls entry of this Ingress applies to the host.
+			continue
+		}
+		if c.section.Secret == "" {
+			if h.stage.defaultCovers(h.key) {
+				return "", true
 			}
-		case h.stage.defaultCovers(h.key): // The entry names no Secret, and the default certificate fits.
-			return "", true
+			continue
+		}
+		// Also use a Secret that broke while the daemon was down, because the proxy still has its last good certificate.
+		cert, err := h.readCertificate(c.secret())
+		brokenSinceStart := cert == nil && err != nil
+		if brokenSinceStart || h.hasCertificateForHost(c) {
+			return certs.ID(c.secret()), true
 		}
 	}
 	return "", false
@@ -56,7 +61,8 @@ func (st *Stage) markBorrowers() {
 	in := &st.Inputs
 	defaultChanged := st.readDefaultCertificate("")
 	for _, class := range st.Options.Settings.Classes {
-		defaultChanged = st.readDefaultCertificate(class.Name) || defaultChanged
+		classChanged := st.readDefaultCertificate(class.Name)
+		defaultChanged = defaultChanged || classChanged
 	}
 	if !defaultChanged && len(in.DirtyWildcards) == 0 {
 		return
@@ -89,5 +95,11 @@ func (st *Stage) readDefaultCertificate(class model.ClassName) (changed bool) {
 
 // sameNames reports whether two certificates are valid for the same hostnames. Either may be nil.
 func sameNames(a, b *certs.Certificate) bool {
-	return a == b || a != nil && b != nil && a.IPOnly == b.IPOnly && slices.Equal(a.Names, b.Names)
+	if a == b {
+		return true
+	}
+	if a == nil || b == nil {
+		return false
+	}
+	return a.IPOnly == b.IPOnly && slices.Equal(a.Names, b.Names)
 }

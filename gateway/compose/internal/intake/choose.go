@@ -12,12 +12,24 @@ import (
 	"headgate/gateway/problem"
 )
 
-// chooseVersion decides whether an object is meant for this gateway (Entry.Ours), which version is served (Served), and whether its
-// paths must return 503 (Closed). It returns the object's problems, except for those that are found when its hosts are built.
+// This file decides which version of each object the gateway serves. The core.Entry of an object refers to three versions, which
+// are usually the same:
+//
+//   - Parsed is the current version, as the snapshot has it. It may be invalid.
+//   - Served is the version that handles requests.
+//   - Newest is the version whose access control must hold. It differs from Parsed only if there is a draft: a later edit of the
+//     manifest that could be read only in part.
+//
+// For example, an edit adds an invalid timeout to an Ingress. Parsed is then the edited Ingress, and Served stays the last good
+// version. If the edit also adds a login, the last good version would bypass it, so the Ingress fails closed: its paths return 503.
+
+// chooseVersion decides whether an object is meant for this gateway, which version is served, and whether it fails closed. It stores
+// the results in entry, and returns the object's problems, except for those that are found when its hosts are built.
 func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	id := entry.Parsed.ID()
 	// One hostname can be reserved for headgate's dashboard. Drop a last good version that used it before it was reserved.
-	if dashboard := st.Options.Dashboard; dashboard.Refuses(st.lastGood[id]) {
+	dashboard := st.Options.Dashboard
+	if dashboard.Refuses(st.lastGood[id]) {
 		delete(st.lastGood, id)
 	}
 	lastGood := st.lastGood[id]
@@ -28,11 +40,11 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	// Ask the reader of this kind whether the object is ours, for example by its class.
 	var problems []problem.Problem
 	entry.Ours, problems = st.readers[entry.Source].Owns(entry.Parsed.Claim, lastClaim)
-	if dashboard := st.Options.Dashboard; entry.Ours && dashboard.Refuses(entry.Parsed) {
+	if entry.Ours && dashboard.Refuses(entry.Parsed) {
 		entry.Ours = false
 		problems = append(problems, dashboard.Conflict(entry.Parsed))
 	}
-	// Reset the results of the previous evaluation. Clients is the IP allow-list, and Checks identifies all access control.
+	// Reset the results of the previous evaluation, including the IP allow-list and the fingerprint of the access checks.
 	newest := st.newestOf(entry)
 	entry.Served = nil
 	entry.Newest = newest
@@ -43,12 +55,15 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	if !entry.Ours {
 		delete(st.lastGood, id)
 		delete(st.lastRegexes, id)
-		if newest == entry.Parsed {
+		hasDraft := newest != entry.Parsed
+		if !hasDraft {
 			return problems
 		}
-		// An invalid edit moves the object to this gateway. Serve an empty version, so that its protected paths can fail closed.
+		// The draft moves the object to this gateway. Serve an empty version, so that the draft's protected paths can fail closed.
 		entry.Served = versions.New(&claim.Claim{Kind: newest.Kind, Meta: newest.Meta, Object: newest.Object, Derived: newest.Derived})
-		return slices.Concat(problems, st.policies.Attach(entry), st.enforceNewestProtection(entry))
+		policyProblems := st.policies.Attach(entry)
+		protectionProblems := st.enforceNewestProtection(entry)
+		return slices.Concat(problems, policyProblems, protectionProblems)
 	}
 	problems = append(problems, entry.Parsed.Problems...) // Copy them, because the loop below changes their messages.
 	problems = append(problems, st.regexProblems(entry.Parsed)...)
@@ -58,22 +73,28 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	if entry.Closed == "" {
 		entry.Closed = st.annotationRegexError(entry.Served)
 	}
-	// Tell the author of an invalid Ingress what is served until it is fixed. Gateway API objects (Derived) are left alone.
+	isGatewayAPIObject := entry.Served.Derived
+	if isGatewayAPIObject {
+		return problems
+	}
+	// Append to each error of an Ingress what happens until it is fixed, for example that the last good version is served.
 	for i, p := range problems {
-		invalidatesVersion := p.Reason == problem.InvalidRegex || p.Reason == problem.InvalidAnnotation && !p.Warning
-		if invalidatesVersion && !entry.Served.Derived {
-			problems[i] = p.Until(entry.Outcome())
+		isAnnotationError := p.Reason == problem.InvalidAnnotation && !p.Warning
+		if isAnnotationError || p.Reason == problem.InvalidRegex {
+			consequence := entry.Outcome()
+			problems[i] = p.Until(consequence)
 		}
 	}
 	return problems
 }
 
-// pickServed serves the newest version if it is valid. Otherwise it falls back to the last good version. If there is none, or if it
-// would admit clients that the newest version rejects, the object fails closed.
+// pickServed serves the current version if it is valid. Otherwise it falls back to the last good version. If there is none, or if it
+// would admit clients that the current version rejects, the object fails closed.
 func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 	id := entry.Parsed.ID()
-	// Withheld says why the object's access control cannot be enforced, and Invalid describes any other error.
-	switch why := cmp.Or(entry.Parsed.Withheld, entry.Parsed.Invalid); {
+	accessControlError := entry.Parsed.Withheld
+	why := cmp.Or(accessControlError, entry.Parsed.Invalid)
+	switch {
 	case entry.Parsed.Derived: // The Gateway API translator handles last good rules itself.
 		entry.Served = entry.Parsed
 	case why == "" && st.RegexesAccepted(entry.Parsed):
@@ -84,8 +105,9 @@ func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 		entry.Served = lastGood
 		entry.Clients = lastGood.Clients.Intersect(entry.Parsed.Clients) // A client must be on both IP allow-lists.
 	default:
-		// If the new version asks for access control, forget the last good version, which may admit clients that this one rejects.
-		if entry.Parsed.NamedGuards()+entry.Parsed.Withheld != "" {
+		asksForAccessControl := entry.Parsed.NamedGuards() != "" || accessControlError != ""
+		if asksForAccessControl {
+			// Forget the last good version, which may admit clients that the current version rejects.
 			delete(st.lastGood, id)
 		}
 		entry.Served = entry.Parsed
@@ -93,12 +115,14 @@ func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 	}
 }
 
-// newestOf returns the version whose access control counts. If the newest manifest has a mistake, that is the part that could be read.
+// draftOrCurrent returns the object's draft if it has one that is meant for this gateway, and otherwise the current version.
 func (st *Stage) newestOf(entry *core.Entry) *versions.Version {
-	if newest := entry.Parsed.NewestVersion; newest != nil && !st.Options.Dashboard.Refuses(newest) {
-		if ours, _ := st.readers[entry.Source].Owns(newest.Claim, nil); ours {
-			return newest
-		}
+	draft := entry.Parsed.NewestVersion
+	if draft == nil || st.Options.Dashboard.Refuses(draft) {
+		return entry.Parsed
+	}
+	if ours, _ := st.readers[entry.Source].Owns(draft.Claim, nil); ours {
+		return draft
 	}
 	return entry.Parsed
 }
@@ -117,8 +141,10 @@ func (st *Stage) ChooseVersions() {
 		in.CountProtected(entry, st.protectedServices(entry))
 		in.CountTrusted(entry, st.policies.TrustedHeaders(entry))
 		entry.ReapplyQuota()
-		if entry.Size.Served == 0 { // An object that needs no memory cannot exceed a quota.
-			st.applyQuotaDecision(entry, fairshare.Served)
+		needsNoMemory := entry.Size.Served == 0
+		if needsNoMemory {
+			const withinQuota = fairshare.Served
+			st.applyQuotaDecision(entry, withinQuota)
 		}
 		// Update the lists that tell the daemon whose status to write. A shadowed object is served, but another controller still owns it.
 		if entry.Ours != wasOurs {

@@ -13,9 +13,11 @@ import (
 // needs more than its fair share, the paths of its youngest objects return 503.
 func (st *Stage) LimitMemory() {
 	in := &st.Inputs
-	// There is nothing to do if no size has changed, or if all objects together fit into the share of one namespace and none is still
-	// blocked from before.
-	if !in.SizeChanged || in.TotalSize <= fairshare.MaxPerOwner(st.StateBytes) && in.OverQuota == 0 {
+	if !in.SizeChanged {
+		return
+	}
+	// There is nothing to do if all objects together fit into the share of one namespace, and none is still blocked from before.
+	if in.TotalSize <= fairshare.MaxPerOwner(st.StateBytes) && in.OverQuota == 0 {
 		return
 	}
 	in.SizeChanged = false

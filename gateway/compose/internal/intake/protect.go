@@ -15,21 +15,22 @@ import (
 
 // enforceNewestProtection makes sure that serving an older version never exposes a path that the newest version protects. If a last
 // good version is served, the paths that only the newest version protects are added to it as closed paths, which reject all requests.
+//
+// For example, an invalid edit adds /admin to an Ingress that requires a login. The last good version has no /admin, so a public "/"
+// of another Ingress would get those requests. Adding /admin as a closed path prevents that.
 func (st *Stage) enforceNewestProtection(e *core.Entry) []problem.Problem {
 	newest := e.Newest
 	e.Checks = cmp.Or(st.ChecksOfObject(newest), st.ChecksOfObject(e.Served))
 	if e.Served == newest {
-		// No older version is involved. But an Ingress (not Derived) with access control, enforceable or not, may have an unusable regex.
-		if !newest.Derived && (newest.HasGuards() || newest.Withheld != "") {
+		// No older version is involved. But an Ingress with access control, enforceable or not, may have an unusable regex.
+		isIngress := !newest.Derived
+		hasAccessControl := newest.HasGuards() || newest.Withheld != ""
+		if isIngress && hasAccessControl {
 			e.Served = st.withEarlierRegexPaths(newest)
 		}
 		return nil
 	}
-	var closed []claim.Path
-	if e.Served.StandsInFor(newest) { // The older version is a safe substitute.
-		e.Clients = e.Clients.Intersect(newest.Clients) // A client must be on both IP allow-lists.
-		e.Served, closed = e.Served.WithProtectionOf(newest)
-	} else {
+	if !e.Served.StandsInFor(newest) {
 		// The older version is not a safe substitute. Close its paths too, because the newest manifest could be read only in part, and some
 		// of its paths may be missing.
 		e.Served = newest.WithPathsOf(e.Served, anyPath)
@@ -37,6 +38,9 @@ func (st *Stage) enforceNewestProtection(e *core.Entry) []problem.Problem {
 		e.Clients = newest.Clients
 		return []problem.Problem{closedPathsProblem(e.Parsed, "its paths")}
 	}
+	e.Clients = e.Clients.Intersect(newest.Clients) // A client must be on both IP allow-lists.
+	served, closed := e.Served.WithProtectionOf(newest)
+	e.Served = served
 	if closed == nil {
 		return nil
 	}
