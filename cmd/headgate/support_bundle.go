@@ -96,7 +96,8 @@ func writeBundle(cmd *cobra.Command, path string, subject bundle.Subject) error 
 		return failed(fmt.Errorf("write the bundle: %w", err))
 	}
 	manifest, err := bundle.Write(cmd.Context(), f, subject)
-	if closeErr := f.Close(); err == nil {
+	closeErr := f.Close()
+	if err == nil {
 		err = closeErr
 	}
 	if err != nil {

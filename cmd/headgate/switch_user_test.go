@@ -22,17 +22,16 @@ func TestDaemonSwitchesToOwnerOfItsDirectories(t *testing.T) {
 		}
 		return dir
 	}
-	// The name of each case says who owns the two directories, or that a directory does not exist yet.
 	for name, tc := range map[string]struct {
 		runtimeDir, stateDir string
 		wantUID              int
 	}{
-		"root's":                  {dirOwnedBy(0), dirOwnedBy(0), 0},
-		"to be made":              {filepath.Join(dirOwnedBy(0), "run"), filepath.Join(dirOwnedBy(0), "state"), 0},
-		"another user's":          {dirOwnedBy(otherUID), dirOwnedBy(otherUID), otherUID},
-		"one is another user's":   {dirOwnedBy(0), dirOwnedBy(otherUID), 0},
-		"one of each":             {dirOwnedBy(otherUID), dirOwnedBy(otherUID + 1), 0},
-		"one, the other not made": {filepath.Join(dirOwnedBy(0), "run"), dirOwnedBy(otherUID), 0},
+		"root owns both":      {dirOwnedBy(0), dirOwnedBy(0), 0},
+		"neither exists":      {filepath.Join(dirOwnedBy(0), "run"), filepath.Join(dirOwnedBy(0), "state"), 0},
+		"one user owns both":  {dirOwnedBy(otherUID), dirOwnedBy(otherUID), otherUID},
+		"root owns one":       {dirOwnedBy(0), dirOwnedBy(otherUID), 0},
+		"two different users": {dirOwnedBy(otherUID), dirOwnedBy(otherUID + 1), 0},
+		"one does not exist":  {filepath.Join(dirOwnedBy(0), "run"), dirOwnedBy(otherUID), 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cmd := &cobra.Command{}
@@ -45,8 +44,15 @@ func TestDaemonSwitchesToOwnerOfItsDirectories(t *testing.T) {
 				t.Fatal(err)
 			}
 			target, switchesUser, err := daemonUnit().targetAccount(cmd)
-			if err != nil || switchesUser != (tc.wantUID != 0) || switchesUser && target.UID != tc.wantUID {
-				t.Errorf("user %d, %v, %v; want %d", target.UID, switchesUser, err, tc.wantUID)
+			if err != nil {
+				t.Fatal(err)
+			}
+			wantSwitch := tc.wantUID != 0
+			if switchesUser != wantSwitch {
+				t.Errorf("switches the user: %t, want %t", switchesUser, wantSwitch)
+			}
+			if switchesUser && target.UID != tc.wantUID {
+				t.Errorf("switches to user %d, want %d", target.UID, tc.wantUID)
 			}
 		})
 	}

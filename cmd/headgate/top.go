@@ -28,7 +28,7 @@ type top struct {
 	host              string // --host; "" shows the whole group
 	view              text.TopView
 	interval          time.Duration
-	routes            int // the maximum number of routes in a list
+	routes            int
 	servicesFetchedAt time.Time
 }
 
@@ -78,9 +78,9 @@ Exit codes:
 			if err != nil {
 				return daemonCallError(err)
 			}
-			screen, ok := cmd.OutOrStdout().(*os.File)
-			// Print only once if the user asks for that, or if the output is no terminal that can be redrawn.
-			if once || output != textOutput || !ok || !term.IsTerminal(int(screen.Fd())) || os.Getenv("TERM") == "dumb" {
+			screen, isFile := cmd.OutOrStdout().(*os.File)
+			canRedraw := isFile && term.IsTerminal(int(screen.Fd())) && os.Getenv("TERM") != "dumb"
+			if once || output != textOutput || !canRedraw {
 				return printResult(cmd.OutOrStdout(), output, current, t.view.Top)
 			}
 			return t.runLive(cmd.Context(), screen)
@@ -149,7 +149,8 @@ func (t *top) runLive(ctx context.Context, screen *os.File) error {
 func readTopKeys(in io.Reader, toggled chan<- struct{}, quit func()) {
 	const ctrlC, ctrlD = 3, 4
 	defer quit()
-	for key := make([]byte, 1); ; {
+	key := make([]byte, 1)
+	for {
 		if _, err := io.ReadFull(in, key); err != nil {
 			return
 		}
@@ -180,7 +181,8 @@ func (t *top) draw(ctx context.Context, screen *os.File) error {
 		return err
 	}
 	keys := strings.TrimSpace(t.view.Fit("q: quit  e: busiest or failing routes"))
-	// Go to the top left, write the page, erase the rest, and put the keys on the last row. Raw mode needs \r\n.
-	_, err = fmt.Fprintf(screen, "%s%s%s\x1b[%dH%s", home, strings.ReplaceAll(page.String(), "\n", eraseLine+"\r\n"), eraseBelow, height, keys)
+	body := strings.ReplaceAll(page.String(), "\n", eraseLine+"\r\n") // raw mode needs \r\n
+	cursorToLastRow := fmt.Sprintf("\x1b[%dH", height)
+	_, err = fmt.Fprint(screen, home+body+eraseBelow+cursorToLastRow+keys)
 	return err
 }

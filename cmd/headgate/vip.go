@@ -75,7 +75,8 @@ Exit codes:
 // configuration that the daemon accepted. The daemon has fewer privileges than the VIP process, so some keys of its copy are not
 // trusted. The message in fault names the keys that were ignored for this reason.
 func loadVIPConfig(cmd *cobra.Command) (c config.Config, fault string, fileErr, err error) {
-	if c, fileErr, err = configLoader(cmd).ForStart(config.SourceOptional); fileErr != nil {
+	c, fileErr, err = configLoader(cmd).ForStart(config.SourceOptional)
+	if fileErr != nil {
 		c, fault = configLoader(cmd).TrustedByVIP(c)
 	}
 	return c, fault, fileErr, err
@@ -116,10 +117,12 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 		next, _, _, err := loadVIPConfig(cmd)
 		return next, err
 	}
-	if err := process.Run(cmd.Context()); errors.Is(err, vipd.ErrStartOver) {
+	err = process.Run(cmd.Context())
+	if errors.Is(err, vipd.ErrStartOver) {
 		log.Info("the VIP process starts over", "reason", vipd.ErrStartOver)
 		return runVIP(cmd, nil)
-	} else if err != nil {
+	}
+	if err != nil {
 		return failed(err)
 	}
 	log.Info("the VIP process stopped")

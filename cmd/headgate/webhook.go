@@ -111,8 +111,10 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	if policy != "" && policy != webhooksetup.Ignore && policy != webhooksetup.Fail {
 		return usageError(fmt.Errorf("--failure-policy %q: write Ignore or Fail", f.policy))
 	}
-	if err := webhook.CheckAddress(f.address); f.address != "" && err != nil {
-		return usageError(fmt.Errorf("--address: %w", err))
+	if f.address != "" {
+		if err := webhook.CheckAddress(f.address); err != nil {
+			return usageError(fmt.Errorf("--address: %w", err))
+		}
 	}
 	if f.print {
 		return f.printRegistration(cmd, c, cmp.Or(policy, webhooksetup.Ignore))
@@ -130,12 +132,12 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	} else if err != nil {
 		return failed(err)
 	}
-	// The webhook is registered with initialPolicy first and tested. policy is the failure policy that it should end up with. Both
-	// default to the policy that is registered now.
+	// The webhook is registered with initialPolicy and tested, and then gets finalPolicy. Both default to the policy that is registered now.
 	initialPolicy := cluster.Policy()
 	address := cmp.Or(f.address, keys.Address)
 	policy = cmp.Or(policy, initialPolicy)
-	if policy == webhooksetup.Ignore || firstInstall || address != keys.Address { // new keys or a new address are still untested
+	isUntested := firstInstall || address != keys.Address
+	if isUntested || policy == webhooksetup.Ignore {
 		initialPolicy = webhooksetup.Ignore
 	}
 	keys.Address = address
@@ -156,8 +158,10 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 // its exit code.
 func (f *webhookFlags) newKeys(c config.Config) (*webhook.Keys, error) {
 	address := f.address
-	if listen, enabled := c.Webhook.Address(); address == "" && enabled {
-		if vips := assemble.BuildOptions(c).VIPs; listen.Addr().IsUnspecified() && len(vips) > 0 {
+	listen, enabled := c.Webhook.Address()
+	if address == "" && enabled {
+		vips := assemble.BuildOptions(c).VIPs
+		if listen.Addr().IsUnspecified() && len(vips) > 0 {
 			listen = netip.AddrPortFrom(vips[0], listen.Port())
 		}
 		address = listen.String()
@@ -199,15 +203,18 @@ func (f *webhookFlags) printStatus(cmd *cobra.Command, status webhooksetup.Statu
 	}
 	text := linePrinter("the webhook is registered at %s with failurePolicy %s; its CA is valid until %s\n%s",
 		status.Address, status.FailurePolicy, status.CAExpiry.Format(time.DateOnly), cmp.Or(status.Problem, "it answers the API server"))
-	if err := printAs(cmd.OutOrStdout(), f.output, status, text); err != nil || status.Problem == "" {
+	if err := printAs(cmd.OutOrStdout(), f.output, status, text); err != nil {
 		return err
 	}
-	return &exitError{code: exitFailed}
+	if status.Problem != "" {
+		return &exitError{code: exitFailed}
+	}
+	return nil
 }
 
 func newWebhookStatus() *cobra.Command {
 	f := &webhookFlags{}
-	return f.addProbeFlags(f.setUpCommand(&cobra.Command{
+	cmd := f.setUpCommand(&cobra.Command{
 		Use:   "status",
 		Short: "Show whether the API server reaches the webhook",
 		Long: `status shows the registration, and has the API server call the webhook by a dry run of an Ingress. That tests the VIP,
@@ -220,12 +227,13 @@ the firewall and the certificates together.` + webhookExitCodes,
 		}
 		status, err := cluster.Status(cmd.Context(), f.wait)
 		return f.printStatus(cmd, status, err)
-	}), 0)
+	})
+	return f.addProbeFlags(cmd, 0) // by default, status does not wait
 }
 
 func newWebhookRotate() *cobra.Command {
 	f := &webhookFlags{}
-	return f.addProbeFlags(f.setUpCommand(&cobra.Command{
+	cmd := f.setUpCommand(&cobra.Command{
 		Use:   "rotate",
 		Short: "Change the webhook's CA and secret path without a gap",
 		Long: `rotate moves on to the next CA and path, which hosts and API servers already accept. The former ones stay valid until
@@ -241,7 +249,8 @@ the next rotation. Serving certificates need no command: each host renews its ow
 		}
 		status, err := cluster.Status(cmd.Context(), f.wait)
 		return f.printStatus(cmd, status, err)
-	}), 15*time.Second)
+	})
+	return f.addProbeFlags(cmd, 15*time.Second)
 }
 
 func newWebhookUninstall() *cobra.Command {

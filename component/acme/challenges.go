@@ -27,7 +27,8 @@ import (
 )
 
 // challenges makes this host respond to the CA's HTTP-01 and TLS-ALPN-01 challenges. The CA may contact any gateway host, not only the
-// host that placed the order. So a challenge is stored in the record of its name, which is replicated to all hosts.
+// host that placed the order. So each domain name has a record with its current challenge, and the records are replicated to all
+// hosts.
 type challenges struct {
 	store     *replica.Store
 	setTokens func(context.Context, map[string]string) error
@@ -56,7 +57,9 @@ func (c *challenges) syncTokens(ctx context.Context) error {
 			tokens[r.Name+"/"+ch.Token] = ch.KeyAuthorization
 		}
 	}
-	if maps.Equal(tokens, c.sentTokens) && (len(tokens) == 0 || time.Since(c.sentAt) < time.Second) {
+	unchanged := maps.Equal(tokens, c.sentTokens)
+	resendIsDue := len(tokens) > 0 && time.Since(c.sentAt) >= time.Second
+	if unchanged && !resendIsDue {
 		return nil
 	}
 	if err := c.setTokens(ctx, tokens); err != nil {
@@ -91,10 +94,14 @@ func (s *sharedSolver) Present(ctx context.Context, c acme.Challenge) error {
 		return err
 	}
 	s.replicationErr = err
-	if s.cfg.Cluster != nil && s.cfg.Group == nil {
+	hasDirectChannel := s.cfg.Group != nil
+	sharesThroughCluster := s.cfg.Cluster != nil
+	if sharesThroughCluster && !hasDirectChannel {
 		retry.Sleep(ctx, time.Second) // without a direct channel, other hosts need a moment to see the record in its Kubernetes Secret
 	}
-	if err = s.challenges.syncTokens(ctx); err != nil && (s.cfg.Group != nil || s.cfg.Cluster != nil) {
+	mayHaveOtherHosts := hasDirectChannel || sharesThroughCluster
+	err = s.challenges.syncTokens(ctx)
+	if err != nil && mayHaveOtherHosts {
 		// The local proxy has failed, but there may be other hosts. Continue, because the CA may contact one of them.
 		s.replicationErr = fmt.Errorf("edge host %s has not taken the challenge: %w", s.cfg.Host, err)
 		return nil
@@ -170,8 +177,9 @@ func (c *challenges) serveHandshakes(ctx context.Context, listener *net.UnixList
 func receiveConnection(proxyConn *net.UnixConn) (client net.Conn, hello []byte) {
 	defer proxyConn.Close()
 	_ = proxyConn.SetDeadline(time.Now().Add(time.Second))
+	message := make([]byte, maxHelloBytes)
 	// There is room for one descriptor of 4 bytes. The kernel closes any further descriptors.
-	message, control := make([]byte, maxHelloBytes), make([]byte, unix.CmsgLen(4))
+	control := make([]byte, unix.CmsgLen(4))
 	n, controlBytes, _, _, err := proxyConn.ReadMsgUnix(message, control)
 	rights, _ := unix.ParseSocketControlMessage(control[:max(controlBytes, 0)])
 	if err != nil || len(rights) == 0 {
@@ -198,7 +206,8 @@ func (r replayConn) Read(into []byte) (int, error) { return r.reader.Read(into) 
 func (c *challenges) completeHandshake(ctx context.Context, client net.Conn, hello []byte) {
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	server := tls.Server(replayConn{client, io.MultiReader(bytes.NewReader(hello), client)}, &tls.Config{
+	conn := replayConn{Conn: client, reader: io.MultiReader(bytes.NewReader(hello), client)}
+	server := tls.Server(conn, &tls.Config{
 		NextProtos: []string{acmez.ACMETLS1Protocol},
 		GetCertificate: func(h *tls.ClientHelloInfo) (*tls.Certificate, error) {
 			name := strings.ToLower(h.ServerName)

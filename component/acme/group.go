@@ -17,9 +17,10 @@ import (
 	"headgate/internal/socket"
 )
 
-// This file coordinates ACME among the gateway hosts of a group (the members). Each host name has a record with its certificate and the
-// state of its order. A host pushes the records that it changes, and regularly compares digests with each member to fetch missed changes.
-// To avoid duplicate orders, only the leader orders. The leader is the first host, by name, among those that want the same certificates.
+// This file coordinates ACME among the gateway hosts of a group (the members). Each domain name has a record with its certificate and
+// the state of its order. A host pushes the records that it changes, and regularly compares digests with each member to fetch missed
+// changes. To avoid duplicate orders, only the leader orders. For example, if edge1 and edge2 want the same certificates, edge1 is the
+// leader because its name sorts first. If edge1 stops responding, edge2 takes over.
 
 // Group is the channel to the Managers of the other hosts.
 type Group = hostgroup.Channel
@@ -34,8 +35,8 @@ type request struct {
 }
 
 type groupResponse struct {
-	// Records is the digest of all records. Wants is the digest of the CA's URL and of the names that need a certificate. It is "" while
-	// the host cannot order.
+	// RecordsDigest covers all records. WantsDigest covers the CA's URL and the domain names that need a certificate. It is "" while the
+	// host cannot order.
 	Records string `json:"records,omitempty"`
 	Wants   string `json:"wants,omitempty"`
 	// List has pairs of record name and digest. It is empty after the last page.
@@ -85,7 +86,8 @@ func (m *Manager) handleRequest(ctx context.Context, req request) (resp groupRes
 			}
 		}
 	default:
-		resp.Records, resp.Wants = digestOf(m.store), m.wantsDigest()
+		resp.Records = digestOf(m.store)
+		resp.Wants = m.wantsDigest()
 	}
 	return resp
 }
@@ -98,7 +100,7 @@ func digestOf(store *replica.Store) string {
 	return filter.Hash(all)
 }
 
-// wantsDigest computes groupResponse.Wants.
+// wantsDigest computes groupResponse.WantsDigest.
 func (m *Manager) wantsDigest() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -111,7 +113,8 @@ func (m *Manager) wantsDigest() string {
 		all = append(all, " only renewals of"...)
 	}
 	for _, order := range m.wanted {
-		all = append(append(all, ' '), order.Name...)
+		all = append(all, ' ')
+		all = append(all, order.Name...)
 	}
 	return filter.Hash(all)
 }
@@ -166,13 +169,13 @@ type group struct {
 }
 
 type member struct {
-	// reachable is set if the member has responded within memberTimeout. agrees is set if it had the same Wants digest as this host in
+	// reachable is set if the member has responded within memberTimeout. agrees is set if it had the same WantsDigest as this host in
 	// the last poll.
 	reachable, agrees bool
 	lastResponse      time.Time
 	// lastAgreed is when agrees was last true, or when the member was first seen.
 	lastAgreed time.Time
-	// pulledDigests holds the Records digests of both hosts at the last pull. Another pull is pointless until one of them changes.
+	// pulledDigests holds the RecordsDigest of both hosts at the last pull. Another pull is pointless until one of them changes.
 	pulledDigests string
 }
 
@@ -183,7 +186,8 @@ func newGroup(cfg Config, store *replica.Store) *group {
 // call sends a request to one host. If the response contains a record, it is merged into the local store.
 func (g *group) call(ctx context.Context, host string, req request) (resp groupResponse, err error) {
 	text, _ := json.Marshal(req) // cannot fail for this type
-	if text, err = g.Call(ctx, host, text); err != nil {
+	text, err = g.Call(ctx, host, text)
+	if err != nil {
 		return resp, err
 	}
 	if json.Unmarshal(text, &resp) != nil {
@@ -220,12 +224,12 @@ func (g *group) push(ctx context.Context, r *replica.Record) error {
 	return err
 }
 
-// poll runs pollMember for all members. wants is this host's Wants digest.
+// poll runs pollMember for all members. wants is this host's WantsDigest.
 func (g *group) poll(ctx context.Context, wants string) error {
 	if g.Group == nil {
 		return nil
 	}
-	// Start from what applies if a member does not respond. pollMember overwrites it for each member that does.
+	// Assume that no member responds. pollMember corrects both fields for each member that does.
 	for _, m := range g.members {
 		m.reachable = time.Since(m.lastResponse) < memberTimeout
 		m.agrees = false
@@ -248,7 +252,8 @@ func (g *group) pollMember(ctx context.Context, host string, m *member, wants st
 	}
 	ownDigest := digestOf(g.store)
 	// Pull if the records differ, unless the last pull was for the same pair of digests.
-	if bothDigests := response.Records + ownDigest; response.Records != ownDigest && bothDigests != m.pulledDigests {
+	bothDigests := response.Records + ownDigest
+	if response.Records != ownDigest && bothDigests != m.pulledDigests {
 		if err := g.pull(ctx, host); err != nil {
 			return err
 		}
@@ -265,20 +270,30 @@ func (g *group) pollMember(ctx context.Context, host string, m *member, wants st
 
 // pull pages through a host's list of records, and fetches each record whose digest differs from the local copy.
 func (g *group) pull(ctx context.Context, host string) error {
-	for after := ""; ; {
+	const nameIndex, digestIndex = 0, 1 // within an entry of the list
+	after := ""
+	for {
 		page, err := g.call(ctx, host, request{ListAfter: &after})
-		// Stop at an empty page, or if the page's last name does not advance, which would loop forever.
-		if err != nil || len(page.List) == 0 || page.List[len(page.List)-1][0] <= after {
+		if err != nil {
 			return err
 		}
+		if len(page.List) == 0 {
+			return nil
+		}
+		lastName := page.List[len(page.List)-1][nameIndex]
+		if lastName <= after {
+			return nil // the list does not advance, so asking again would loop forever
+		}
 		for _, entry := range page.List {
-			after = entry[0] // an entry is [name, digest]
-			if g.store.Get(after).Digest() != entry[1] {
-				if _, err := g.call(ctx, host, request{Get: after}); err != nil {
-					return err
-				}
+			name := entry[nameIndex]
+			if g.store.Get(name).Digest() == entry[digestIndex] {
+				continue
+			}
+			if _, err := g.call(ctx, host, request{Get: name}); err != nil {
+				return err
 			}
 		}
+		after = lastName
 	}
 }
 
@@ -307,12 +322,18 @@ func (g *group) isLeader() bool {
 }
 
 // isGone reports whether a host was a member, and has left or is cut off.
-func (g *group) isGone(host string) bool { m := g.members[host]; return m != nil && !m.reachable }
+func (g *group) isGone(host string) bool {
+	m := g.members[host]
+	return m != nil && !m.reachable
+}
 
 // isReachable reports whether host is this host or a member that responds.
 func (g *group) isReachable(host string) bool {
+	if host == g.host {
+		return true
+	}
 	m := g.members[host]
-	return host == g.host || m != nil && m.reachable
+	return m != nil && m.reachable
 }
 
 // hasNewerCASetting is called when another host has used a different CA than this host would. age is the time since then. It reports
@@ -320,5 +341,7 @@ func (g *group) isReachable(host string) bool {
 // uses the same CA. The check keeps two hosts with different CAs from replacing each other's certificates forever.
 func (g *group) hasNewerCASetting(host string, age time.Duration) bool {
 	m := g.members[host]
-	return host == g.host || m != nil && m.agrees || age > time.Since(g.startedAt)
+	usesSameCANow := m != nil && m.agrees
+	startedSinceThen := age > time.Since(g.startedAt)
+	return host == g.host || usesSameCANow || startedSinceThen
 }

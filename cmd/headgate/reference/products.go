@@ -111,7 +111,8 @@ func renderProductsPage() string {
 		policyRows.WriteString(formatKindsRow(p.Name, p.Policies))
 		filterRows.WriteString(formatKindsRow(p.Name, p.Filters))
 	}
-	return fmt.Sprintf(strings.ReplaceAll(productsTemplate, "'", "`"), &annotationRows, &policyRows, &filterRows)
+	template := strings.ReplaceAll(productsTemplate, "'", "`")
+	return fmt.Sprintf(template, &annotationRows, &policyRows, &filterRows)
 }
 
 // formatKindsRow returns a table row with the Kubernetes kinds of one product, or "" if kinds is empty.

@@ -66,11 +66,12 @@ func writeCommandSection(b *strings.Builder, cmd *cobra.Command, common *pflag.F
 	commonNames := []string{}
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		// The first command that has one of the shared flags supplies its description for the whole page.
-		if common.Lookup(f.Name) == nil &&
-			slices.Contains([]string{"config", "log-format", "log-level", "output", "runtime-dir", "set", "state-dir"}, f.Name) {
+		isShared := slices.Contains([]string{"config", "log-format", "log-level", "output", "runtime-dir", "set", "state-dir"}, f.Name)
+		if isShared && common.Lookup(f.Name) == nil {
 			common.AddFlag(f)
 		}
-		if commonFlag := common.Lookup(f.Name); commonFlag != nil && commonFlag.Usage == f.Usage && commonFlag.DefValue == f.DefValue {
+		commonFlag := common.Lookup(f.Name)
+		if commonFlag != nil && commonFlag.Usage == f.Usage && commonFlag.DefValue == f.DefValue {
 			commonNames = append(commonNames, "`--"+f.Name+"`")
 		} else {
 			ownFlags.AddFlag(f)
@@ -174,7 +175,7 @@ func renderAnnotationsPage() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `# Annotations
 
-The annotations of ingress-nginx that headgate serves, under the prefix %s/ (or what annotationsPrefix names).
+The annotations of ingress-nginx that headgate serves, under the prefix %s (or what annotationsPrefix names).
 An *endpoint* is an address that a request is sent to: usually a pod.
 
 - For most invalid or empty values the default is used, with a warning. `+
@@ -193,15 +194,14 @@ An *endpoint* is an address that a request is sent to: usually a pod.
 
 | annotation | values | default | scope | risk | meaning |
 |---|---|---|---|---|---|
-`, "`"+annotations.DefaultPrefix)
+`, inlineCode(annotations.DefaultPrefix+"/"))
 	for _, a := range all.Annotations() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s |\n", a.Name, escapeCell(a.Values), escapeCell(a.Default), a.Scope, a.Risk,
 			escapeCell(a.Doc+" Example: `"+a.Example+"`."))
 	}
 	writeTypedAnnotations(&b)
 	writeServiceAnnotations(&b)
-	// Add the closing backtick after the prefix in the first sentence. The raw string above cannot contain it.
-	return strings.Replace(b.String(), annotations.DefaultPrefix+"/ (", annotations.DefaultPrefix+"/` (", 1)
+	return b.String()
 }
 
 func writeTypedAnnotations(b *strings.Builder) {

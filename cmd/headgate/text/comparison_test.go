@@ -21,11 +21,18 @@ func TestProgressBarInLogAndOnTerminal(t *testing.T) {
 	inLog.End()
 	onScreen.End()
 	const halfwayBar = "[===============               ] 100 of 200, 1m40s left"
-	if got := log.String(); strings.Count(got, "\n") != 11 || !strings.Contains(got, halfwayBar+"\n") || strings.Contains(got, eraseLine) {
-		t.Errorf("in a log:\n%s", got)
+	logged := log.String()
+	if strings.Count(logged, "\n") != 11 || !strings.Contains(logged, halfwayBar+"\n") {
+		t.Errorf("want 11 lines in the log, including the bar at 50%%, got:\n%s", logged)
 	}
-	if got := screen.String(); strings.Contains(got, "\n") || !strings.Contains(got, halfwayBar) ||
-		!strings.HasSuffix(got, "200 of 200"+eraseLine) {
-		t.Errorf("on a terminal: %q", got)
+	if strings.Contains(logged, eraseLine) {
+		t.Errorf("the log contains an escape sequence: %q", logged)
+	}
+	drawn := screen.String()
+	if strings.Contains(drawn, "\n") || !strings.Contains(drawn, halfwayBar) {
+		t.Errorf("want one line on the terminal, including the bar at 50%%, got %q", drawn)
+	}
+	if !strings.HasSuffix(drawn, "200 of 200"+eraseLine) {
+		t.Errorf("the finished bar was not erased: %q", drawn)
 	}
 }
