@@ -47,13 +47,21 @@ func TestACMEValidation(t *testing.T) {
 		`dns: {propagationTimeout: 61m}`:                             "acme.dns.propagationTimeout",
 	} {
 		_, err := Load(writeConfigFile(t, "acme: {email: ops@example.com, "+text+"}"), nil, SourceOptional)
-		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hidden")) {
+		if want == "" {
+			if err != nil {
+				t.Errorf("%s: unexpected error: %v", text, err)
+			}
+			continue
+		}
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", text, err, want)
+		} else if strings.Contains(err.Error(), "hidden") {
+			t.Errorf("%s: the error reveals the secret: %v", text, err)
 		}
 	}
-	if _, err := Load(writeConfigFile(t, `acme: {email: "Ops <ops@example.com>"}`), nil, SourceOptional); err == nil ||
-		!strings.Contains(err.Error(), "acme.email") {
-		t.Errorf("an address with a name: %v", err)
+	_, err := Load(writeConfigFile(t, `acme: {email: "Ops <ops@example.com>"}`), nil, SourceOptional)
+	if err == nil || !strings.Contains(err.Error(), "acme.email") {
+		t.Errorf("an address with a display name: got %v, want an error about acme.email", err)
 	}
 }
 

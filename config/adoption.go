@@ -40,8 +40,10 @@ func (c Config) Adopting() bool {
 func (c Config) ReadsForeignFilters() bool {
 	replaces := func(p DefaultPolicy) bool { return len(p.Replaces) > 0 }
 	needsFingerprints := func(class IngressClass) bool { return class.Shadow || slices.ContainsFunc(class.Policies, replaces) }
-	return c.FollowOldGateway || len(c.Gateways) > 0 ||
-		slices.ContainsFunc(c.Policies, replaces) || slices.ContainsFunc(c.IngressClasses, needsFingerprints)
+	if c.FollowOldGateway || len(c.Gateways) > 0 {
+		return true
+	}
+	return slices.ContainsFunc(c.Policies, replaces) || slices.ContainsFunc(c.IngressClasses, needsFingerprints)
 }
 
 var (
@@ -67,14 +69,15 @@ func (v *checker) validateGateways(c *Config) {
 			v.fail(key+".addresses", "the Gateway needs an address on the edge hosts: write one of vip.addresses, such as [192.0.2.20]")
 		}
 		for k, address := range g.Addresses {
-			switch addressKey := fmt.Sprintf("%s.addresses[%d]", key, k); {
-			case slices.ContainsFunc(c.IngressClasses, func(class IngressClass) bool { return slices.Contains(class.Addresses, address) }):
+			addressKey := fmt.Sprintf("%s.addresses[%d]", key, k)
+			classHasAddress := func(class IngressClass) bool { return slices.Contains(class.Addresses, address) }
+			hasAddressExclusively := func(other Gateway) bool { return other.Exclusive && slices.Contains(other.Addresses, address) }
+			switch {
+			case slices.ContainsFunc(c.IngressClasses, classHasAddress):
 				v.fail(addressKey, "%s belongs to an entry of ingressClasses: give the Gateway another address", address)
 			case g.Exclusive && c.Publishes(address):
 				v.fail(addressKey, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address", address)
-			case !g.Exclusive && slices.ContainsFunc(c.Gateways, func(o Gateway) bool {
-				return o.Exclusive && slices.Contains(o.Addresses, address)
-			}):
+			case !g.Exclusive && slices.ContainsFunc(c.Gateways, hasAddressExclusively):
 				v.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
 			case c.isOwnAddress(address): // valid
 			// Any other address would have to come from a load balancer pool. Such an address is only served once it is in the Gateway's
@@ -156,15 +159,17 @@ func (v *checker) validateReplacedObject(c *Config, key string, r Replaced) {
 	object := claim.ParseTarget(r.Object).Object
 	// A name with "@", such as auth@file, comes from a Traefik provider and has no namespace.
 	needsNamespace := object.Kind != "KongClusterPlugin" && !strings.Contains(object.Name, "@")
+	hasNamespace := object.Namespace != ""
+	isWatched := len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, object.Namespace) // an empty list means all namespaces
 	switch {
-	case !foreign.ValidObject(r.Object) || needsNamespace != (object.Namespace != ""):
+	case !foreign.ValidObject(r.Object) || needsNamespace != hasNamespace:
 		v.fail(key+".object", "%q does not name an object: write Kind/namespace/name, KongClusterPlugin/name, or Middleware/name@file",
 			r.Object)
 	case r.Fingerprint == foreign.Unchecked: // valid: the check is turned off
 	case !foreign.Readable(object):
 		v.fail(key+".object", "headgate cannot read %s, so it would not notice a change: correct the kind, or write fingerprint: %s",
 			r.Object, foreign.Unchecked)
-	case needsNamespace && len(c.Namespaces) > 0 && !slices.Contains(c.Namespaces, object.Namespace): // empty means all namespaces
+	case needsNamespace && !isWatched:
 		v.fail(key+".object", "the namespace of %s is not watched, so headgate would not notice a change: add it to namespaces, "+
 			"or write fingerprint: %s", r.Object, foreign.Unchecked)
 	}

@@ -15,7 +15,9 @@ import (
 func (v *checker) validateBGP(c *Config) {
 	b := &c.BGP
 	v.validateASN("bgp.asn", b.ASN)
-	if id := addrOrZero(b.RouterID); b.RouterID != "" && (!id.Is4() || id.IsUnspecified()) {
+	routerID := addrOrZero(b.RouterID)
+	validRouterID := routerID.Is4() && !routerID.IsUnspecified()
+	if b.RouterID != "" && !validRouterID {
 		v.fail("bgp.routerID", "%q is not a router ID: write an IPv4 address of this host, or remove the key", b.RouterID)
 	}
 	for i, p := range b.Peers {
@@ -30,8 +32,11 @@ func (v *checker) validateBGP(c *Config) {
 			// A peer without a list of hosts applies to every edge host.
 			sharesHost := len(p.Hosts) == 0 || len(earlier.Hosts) == 0 ||
 				slices.ContainsFunc(p.Hosts, func(h string) bool { return slices.Contains(earlier.Hosts, h) })
-			// On one host, two peers may have the same address only if their sessions have different sources.
-			if sharesHost && (earlier.name() == p.name() || earlier.address() == p.address() && earlier.Source == p.Source) {
+			if !sharesHost {
+				continue
+			}
+			sameSession := earlier.address() == p.address() && earlier.Source == p.Source
+			if sameSession || earlier.name() == p.name() {
 				v.fail(key, "bgp.peers[%d] has the same name or address: keep one, or give them different hosts", j)
 			}
 		}
@@ -41,8 +46,9 @@ func (v *checker) validateBGP(c *Config) {
 		v.validateBGPSelection(key, a, c)
 		v.validateBGPAttributes(key, a)
 		for j, earlier := range b.Advertisements[:i] {
-			sharesAddresses := slices.ContainsFunc(c.VIP.All(), func(g VIPGroup) bool { return a.selectsVIP(g) && earlier.selectsVIP(g) }) ||
-				slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return a.selectsPool(p) && earlier.selectsPool(p) })
+			sharesVIP := slices.ContainsFunc(c.VIP.All(), func(g VIPGroup) bool { return a.selectsVIP(g) && earlier.selectsVIP(g) })
+			sharesPool := slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return a.selectsPool(p) && earlier.selectsPool(p) })
+			sharesAddresses := sharesVIP || sharesPool
 			if sharesAddresses && a.mode() != earlier.mode() { // the mode is the key `from`: which hosts announce
 				v.fail(key+".from", "bgp.advertisements[%d] announces some of the same addresses from %s: write the same in both", j, earlier.mode())
 			}
@@ -50,7 +56,8 @@ func (v *checker) validateBGP(c *Config) {
 	}
 	// Peers and advertisements are only useful together. If MetalLB's objects are read from the cluster, the missing half may be defined
 	// there.
-	switch readsMetalLB := c.LoadBalancer.MetalLBNamespace != ""; {
+	readsMetalLB := c.LoadBalancer.MetalLBNamespace != ""
+	switch {
 	case len(b.Peers) > 0 && len(b.Advertisements) == 0 && !readsMetalLB:
 		v.fail("bgp.advertisements", "nothing is announced to the peers: write [{from: all}] for all VIPs and pools")
 	case len(b.Peers) == 0 && len(b.Advertisements) > 0 && !readsMetalLB:
@@ -71,10 +78,12 @@ func (v *checker) validateBGPPeer(key string, p BGPPeer) {
 		v.requireMatch(key+".name", p.Name, groupName, "a name: write letters, digits, '.', ':', '-' and '_', such as tor1")
 	}
 	address := p.address()
-	switch linkLocal := address.Is6() && address.IsLinkLocalUnicast(); {
+	linkLocal := address.Is6() && address.IsLinkLocalUnicast()
+	hasRoutingOptions := p.Multihop || p.Source != ""
+	switch {
 	case p.Interface != "" && p.Address != "":
 		v.fail(key+".interface", "the peer has both an address and an interface: keep the address, or only the interface for unnumbered BGP")
-	case p.Interface != "" && (p.Multihop || p.Source != ""):
+	case p.Interface != "" && hasRoutingOptions:
 		v.fail(key+".interface", "an unnumbered peer is reached directly, from a link-local address: remove multihop and source")
 	case p.Interface != "":
 		v.requireMatch(key+".interface", p.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
@@ -85,7 +94,9 @@ func (v *checker) validateBGPPeer(key string, p BGPPeer) {
 		v.fail(key+".address", "%q: a link-local IPv6 address needs an interface, and no other takes one: write one such as fe80::1%%eth0",
 			p.Address)
 	}
-	if source := addrOrZero(p.Source); p.Source != "" && (!source.IsValid() || source.IsUnspecified() || source.Is4() != address.Is4()) {
+	source := addrOrZero(p.Source)
+	validSource := source.IsValid() && !source.IsUnspecified() && source.Is4() == address.Is4()
+	if p.Source != "" && !validSource {
 		v.fail(key+".source", "%q is not an address of the peer's family: write one of this host, or remove the key", p.Source)
 	}
 	requireInRange(v, key+".port", p.Port, 0, 65535)
@@ -113,7 +124,8 @@ func (v *checker) validateBGPTimers(key string, p BGPPeer) {
 	if p.BFDMultiplier != 0 {
 		requireInRange(v, key+".bfdMultiplier", p.BFDMultiplier, 2, 255)
 	}
-	if !p.BFD && (p.BFDInterval != 0 || p.BFDMultiplier != 0) {
+	hasBFDTimers := p.BFDInterval != 0 || p.BFDMultiplier != 0
+	if hasBFDTimers && !p.BFD {
 		v.fail(key+".bfd", "the peer has timers for BFD, which is off: write bfd: true, or remove them")
 	}
 }
@@ -148,7 +160,7 @@ func (v *checker) validateBGPSelection(key string, a BGPAdvertisement, c *Config
 			v.fail(fmt.Sprintf("%s.pools[%d]", key, i), "%q is not a pool: write a name of loadBalancer.pools", name)
 		}
 	}
-	if a.selectsAll() && len(vips)+len(c.LoadBalancer.Pools) == 0 { // it names no VIPs and no pools
+	if a.selectsAll() && len(vips)+len(c.LoadBalancer.Pools) == 0 { // an advertisement that names no VIPs and no pools selects all
 		v.fail(key, "there is nothing to announce: write vip.addresses or loadBalancer.pools")
 	}
 	for i, name := range a.Peers {
@@ -166,7 +178,8 @@ func (v *checker) validateBGPSelection(key string, a BGPAdvertisement, c *Config
 	}
 	// An aggregate is one route for several addresses. If only their owner announces it, they must all belong to the same VIP.
 	aggregates := cmp.Or(a.AggregationLength, 32) < 32 || cmp.Or(a.AggregationLengthV6, 128) < 128
-	if aggregates && a.mode() == bgpconfig.Owner && (len(a.VIPs) != 1 || len(a.Pools) > 0) {
+	selectsOneVIP := len(a.VIPs) == 1 && len(a.Pools) == 0
+	if aggregates && a.mode() == bgpconfig.Owner && !selectsOneVIP {
 		v.fail(key+".from", "the addresses of an aggregate may have different owners: write from: all, or select one VIP and no pool")
 	}
 }

@@ -41,10 +41,15 @@ bgp:
 		}
 	}
 	edge1Peers, edge2Peers := plan.PeersOf("edge1"), plan.PeersOf("edge2")
-	if len(edge1Peers) != 1 || edge1Peers[0].LocalASN != 4200000000 ||
-		edge1Peers[0].BFD != (bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3}) ||
-		len(edge2Peers) != 1 || edge2Peers[0].LocalASN != 64513 || edge2Peers[0].Address.String() != "[fe80::1%eth0]:179" {
-		t.Errorf("peers: %+v, %+v", edge1Peers, edge2Peers)
+	if len(edge1Peers) != 1 || len(edge2Peers) != 1 {
+		t.Fatalf("want one peer for each host, got %+v and %+v", edge1Peers, edge2Peers)
+	}
+	defaultBFD := bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3}
+	if peer := edge1Peers[0]; peer.LocalASN != 4200000000 || peer.BFD != defaultBFD {
+		t.Errorf("edge1: want the ASN of the section and the default BFD timers, got %+v", peer)
+	}
+	if peer := edge2Peers[0]; peer.LocalASN != 64513 || peer.Address.String() != "[fe80::1%eth0]:179" {
+		t.Errorf("edge2: want the peer's localASN and the default port, got %+v", peer)
 	}
 	if got := plan.Advertisements[0].String(); got != "65535:65281 med=0" { // 65535:65281 is the community no-export
 		t.Errorf("attributes: %s", got)
@@ -66,8 +71,11 @@ bgp:
 		t.Fatal(err)
 	}
 	plan := c.BGPPlan()
-	if first := plan.Peers[0]; first.Name != "eth1" || !first.Unnumbered() || !first.HoldTimeIsDefault || plan.Peers[1].HoldTimeIsDefault {
-		t.Errorf("peers: %+v", plan.Peers)
+	if first := plan.Peers[0]; first.Name != "eth1" || !first.Unnumbered() {
+		t.Errorf("want an unnumbered peer that is named after its interface, got %+v", first)
+	}
+	if !plan.Peers[0].HoldTimeIsDefault || plan.Peers[1].HoldTimeIsDefault {
+		t.Errorf("want the default hold time only for the first peer, got %+v", plan.Peers)
 	}
 	if !plan.AddsToARP(netip.MustParseAddr("198.51.100.7")) {
 		t.Errorf("advertisements: %+v", plan.Advertisements)
@@ -89,7 +97,7 @@ func TestBGPMistakes(t *testing.T) {
 		"asn: 4294967296":                                     "bgp.asn",
 		"routerID: '::1'":                                     "bgp.routerID",
 		"advertisements: [{}]":                                "nobody hears",
-		peer("}, {address: 10.0.0.1, asn: 3"):                 "same name or address",
+		peer("}, {address: 10.0.0.1, asn: 3"):                 "same name or address", // the braces start a second peer
 		peer("source: '::1'"):                                 "bgp.peers[0].source",
 		peer("interface: eth0"):                               "both an address and an interface",
 		"asn: 1, peers: [{interface: 'eth 0'}]":               "bgp.peers[0].interface",

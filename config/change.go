@@ -16,18 +16,27 @@ func (c Config) HasSource() bool { return c.Standalone || c.Kubeconfig != "" || 
 func (c Config) Changes(next Config) []Key {
 	var changed []Key
 	for _, k := range Keys() {
-		// A key can change without a new value, if it is set to its default in one file and left out of the other. That matters in two cases:
-		//   - An ingress-nginx ConfigMap may set the reloadable keys that the file leaves out. Written lists the keys in the file, and is
-		//     nil without such a ConfigMap.
-		//   - A few keys have an implicit default with exceptions, which an explicit value removes (IsExplicitDefault).
-		presenceChanged := c.Written != nil && next.Written != nil && k.Change == ByReload &&
-			contains(c.Written, k.Name) != contains(next.Written, k.Name)
-		presenceChanged = presenceChanged || c.IsExplicitDefault(k.Name) != next.IsExplicitDefault(k.Name)
-		if presenceChanged || !reflect.DeepEqual(fieldByKey(&c, k.Name).Interface(), fieldByKey(&next, k.Name).Interface()) {
+		valueChanged := !reflect.DeepEqual(c.Value(k.Name), next.Value(k.Name))
+		if valueChanged || keyPresenceChanged(k, &c, &next) {
 			changed = append(changed, k)
 		}
 	}
 	return changed
+}
+
+// keyPresenceChanged reports whether a key is written in only one of two files, and that has an effect even with the default value.
+func keyPresenceChanged(k Key, old, next *Config) bool {
+	// A few keys have a default with exceptions. Writing the key removes the exceptions.
+	if old.IsExplicitDefault(k.Name) != next.IsExplicitDefault(k.Name) {
+		return true
+	}
+	// An ingress-nginx ConfigMap may set the reloadable keys that the file leaves out. Written lists the keys in the file, and is nil
+	// without such a ConfigMap.
+	bothUseConfigMap := old.Written != nil && next.Written != nil
+	if !bothUseConfigMap || k.Change != ByReload {
+		return false
+	}
+	return contains(old.Written, k.Name) != contains(next.Written, k.Name)
 }
 
 // Reloaded returns the configuration that the daemon uses after `headgate reload`. It has the values of next, except that keys which

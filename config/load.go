@@ -50,14 +50,17 @@ func (h Host) Load(file string, overrides []Override, need SourceRequirement) (C
 	}
 	// First check the file's structure. An error without a key concerns the whole file, such as a syntax error.
 	errs := l.checkFile(text)
-	if len(errs) > 0 && errs[0].Key == "" || l.hasDuplicate {
+	wholeFileInvalid := len(errs) > 0 && errs[0].Key == ""
+	if wholeFileInvalid || l.hasDuplicate {
 		return Config{}, joinFieldErrors(errs) // viper cannot read the file, so all its keys would seem to be missing
 	}
 	errs = append(errs, l.checkNames()...)
 	// Decode all sources over the defaults, and move the values of renamed keys to their new names.
 	c := h.defaults()
-	errs = append(errs, withoutFollowUpErrors(l.merge(text, &c), errs)...)
-	errs = append(errs, withoutFollowUpErrors(l.moveRenamed(&c), errs)...)
+	mergeErrs := l.merge(text, &c)
+	errs = append(errs, withoutFollowUpErrors(mergeErrs, errs)...)
+	renameErrs := l.moveRenamed(&c)
+	errs = append(errs, withoutFollowUpErrors(renameErrs, errs)...)
 	// Validate the values. Each error then gets the key's name as the user wrote it, and the place where it was set.
 	validationErrs := slices.Concat(validate(&c), h.checkSupported(&c), c.snippetErrors())
 	if need == SourceRequired {
@@ -67,7 +70,8 @@ func (h Host) Load(file string, overrides []Override, need SourceRequirement) (C
 		e.Key = l.asWritten(e.Key)
 		e.Place = l.originOf(e.Key)
 	}
-	if err := joinFieldErrors(append(errs, withoutFollowUpErrors(validationErrs, errs)...)); err != nil {
+	errs = append(errs, withoutFollowUpErrors(validationErrs, errs)...)
+	if err := joinFieldErrors(errs); err != nil {
 		return Config{}, err
 	}
 	// Remember which keys the administrator has set, because an ingress-nginx ConfigMap must not override them.
@@ -89,7 +93,7 @@ func withoutFollowUpErrors(errs, reported []*FieldError) []*FieldError {
 	if len(reported) == 0 {
 		return errs
 	}
-	keyPrefix := func(key string) string {
+	keyPrefix := func(key string) string { // "bgp.peers[0].asn" becomes "bgp.peers."
 		key, _, _ = strings.Cut(strings.ToLower(key), "[")
 		return key + "."
 	}
@@ -105,7 +109,7 @@ func withoutFollowUpErrors(errs, reported []*FieldError) []*FieldError {
 // loader holds the state of one Load. It tracks where each key was set, for error messages.
 type loader struct {
 	file      string
-	missing   bool // the default file does not exist
+	missing   bool
 	overrides []Override
 	lines     map[string]int // key, or key[index], in lower case → line of the file
 	// hasDuplicate is set if a key is written twice, which is invalid YAML.
@@ -122,7 +126,7 @@ func (l *loader) read() ([]byte, error) {
 	switch {
 	case err == nil:
 		text, err = textfile.Decode(text)
-		if undecoded := (*textfile.Error)(nil); errors.As(err, &undecoded) {
+		if undecoded, ok := errors.AsType[*textfile.Error](err); ok {
 			return nil, joinFieldErrors([]*FieldError{l.syntaxError(undecoded)})
 		}
 		return text, err
@@ -243,8 +247,9 @@ func (l *loader) originOf(key string) string {
 
 // checkSource checks that exactly one source of objects is set: kubeconfig, manifests or standalone.
 func (l *loader) checkSource(c *Config) []*FieldError {
+	hasSourceSettings := c.Kubeconfig != "" || len(c.Manifests) > 0 || len(c.Namespaces) > 0
 	switch {
-	case c.Standalone && (c.Kubeconfig != "" || len(c.Manifests)+len(c.Namespaces) > 0):
+	case c.Standalone && hasSourceSettings:
 		return []*FieldError{
 			{
 				Key: "standalone",

@@ -71,12 +71,11 @@ func (v *checker) validateMetrics(m *Metrics) {
 func (v *checker) validateRemoteMetrics(c *Config) {
 	const prefix = "metrics.remote."
 	remote := c.Metrics.Remote
-	// Each pair is a key and its value.
-	for _, file := range [][2]string{
+	for _, file := range []struct{ key, path string }{
 		{"certificateFile", remote.CertificateFile}, {"keyFile", remote.KeyFile}, {"clientCAFile", remote.ClientCAFile},
 	} {
-		if file[1] != "" {
-			v.requireMatch(prefix+file[0], file[1], safePath, "an absolute path: write one of letters, digits and / . _ + -")
+		if file.path != "" {
+			v.requireMatch(prefix+file.key, file.path, safePath, "an absolute path: write one of letters, digits and / . _ + -")
 		}
 	}
 	if (remote.CertificateFile == "") != (remote.KeyFile == "") {
@@ -104,9 +103,13 @@ func (c *Config) conflictsWithListener(address netip.AddrPort) bool {
 			others = append(others, other)
 		}
 	}
-	// FlowPort, on which hosts replicate connection state, counts on every address. Other listeners conflict if they have the same port,
-	// and the same address or a wildcard.
-	return int(address.Port()) == c.VIP.FlowPort || slices.ContainsFunc(others, func(other netip.AddrPort) bool {
-		return other.Port() == address.Port() && (other == address || other.Addr().IsUnspecified() || address.Addr().IsUnspecified())
+	if int(address.Port()) == c.VIP.FlowPort { // hosts replicate connection state on this port, so it is taken on every address
+		return true
+	}
+	return slices.ContainsFunc(others, func(other netip.AddrPort) bool {
+		if other.Port() != address.Port() {
+			return false
+		}
+		return other == address || other.Addr().IsUnspecified() || address.Addr().IsUnspecified()
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 )
 
+// Config.Paths lists the files and folders that the configuration names, each with its key and with the way in which it is used.
 func TestPaths(t *testing.T) {
 	c := Default()
 	c.ACME.DNS.Hook = "/usr/local/bin/dns-hook"
@@ -34,7 +35,7 @@ func TestPaths(t *testing.T) {
 func TestEveryKeyThatNamesAFileHasAPathKind(t *testing.T) {
 	notFiles := []string{"NoTLSRedirectLocations", "NoAuthLocations", "Skip", "ProxyCookiePath"} // these hold URL paths
 	suspiciousName := regexp.MustCompile(`(Files?|Dir|Folder|Paths?|Hooks?|Command|Script|Program)$`)
-	suspiciousValue := regexp.MustCompile(`(^|[\[ "])/\w`)
+	suspiciousValue := regexp.MustCompile(`(^|[\[ "])/\w`) // an absolute path, alone or in a list
 	suspiciousDescription := regexp.MustCompile(`absolute path|path of a file|search path|folder|program`)
 	known := []PathKind{InputPath, CommandPath, LogPath, InstalledPath, SearchPath, ManagedPath}
 	var check func(section reflect.Type)
@@ -45,14 +46,18 @@ func TestEveryKeyThatNamesAFileHasAPathKind(t *testing.T) {
 				element = element.Elem()
 			}
 			kind := pathKindOf(f)
-			looksLikeAPath := suspiciousName.MatchString(f.Name) || suspiciousValue.MatchString(f.Tag.Get("example")) ||
-				strings.HasPrefix(f.Tag.Get("default"), "/") || suspiciousDescription.MatchString(f.Tag.Get("values"))
+			valueLooksLikeAPath := suspiciousValue.MatchString(f.Tag.Get("example")) || strings.HasPrefix(f.Tag.Get("default"), "/")
+			looksLikeAPath := valueLooksLikeAPath || suspiciousName.MatchString(f.Name) || suspiciousDescription.MatchString(f.Tag.Get("values"))
+			holdsStrings := element.Kind() == reflect.String
+			needsKind := holdsStrings && looksLikeAPath && !slices.Contains(notFiles, f.Name)
 			switch {
-			case kind != "" && (!slices.Contains(known, kind) || element.Kind() != reflect.String):
-				t.Errorf("%s.%s has the PathKind %q, but the kind is unknown or the field holds no strings", section.Name(), f.Name, kind)
-			case isSection(element):
+			case kind != "" && !slices.Contains(known, kind):
+				t.Errorf("%s.%s has the unknown PathKind %q", section.Name(), f.Name, kind)
+			case kind != "" && !holdsStrings:
+				t.Errorf("%s.%s has the PathKind %q, but holds no strings", section.Name(), f.Name, kind)
+			case isSection(element): // a nested struct of the configuration
 				check(element)
-			case kind == "" && element.Kind() == reflect.String && looksLikeAPath && !slices.Contains(notFiles, f.Name):
+			case kind == "" && needsKind:
 				t.Errorf(`%s.%s seems to name a file: give it a tag such as path:"input", or add it to notFiles`, section.Name(), f.Name)
 			}
 		}

@@ -10,7 +10,8 @@ import (
 // IsSafeToShow reports whether a key can never contain a secret: it is a boolean or a number, or has the struct tag show:"plain".
 func IsSafeToShow(key string) bool {
 	v := reflect.ValueOf(Default().Value(key))
-	return v.Kind() == reflect.Bool || v.CanInt() || v.CanUint() || v.CanFloat() || keyNamed(key).show == "plain"
+	isNumber := v.CanInt() || v.CanUint() || v.CanFloat()
+	return isNumber || v.Kind() == reflect.Bool || keyNamed(key).show == "plain"
 }
 
 // RedactedValue returns the value of a key for display, with possible secrets replaced by hide. For a key that is tagged as a URL or a
@@ -34,8 +35,8 @@ func (c Config) RedactedValue(key string, hide redact.Hider) any {
 	shown := make([]string, list.Len())
 	for i := range shown {
 		shown[i] = fmt.Sprint(list.Index(i).Interface())
-		// These two keys are command lines. The program is not secret, but its arguments may be.
-		isProgram := i == 0 && (key == "vip.notify" || key == "vip.hook")
+		isCommandLine := key == "vip.notify" || key == "vip.hook"
+		isProgram := isCommandLine && i == 0 // the program is not secret, but its arguments may be
 		if !isProgram {
 			shown[i] = redactText(shown[i])
 		}

@@ -12,15 +12,16 @@ import (
 //   - otherwise a pointer to `headgate help keys`.
 func suggestKey(word string, candidates []string) string {
 	best := ""
-	bestDistance := len(word)/3 + 1
+	maxDistance := len(word)/3 + 1
+	bestDistance := maxDistance + 1
 	for _, candidate := range candidates {
 		if strings.EqualFold(candidate, word) || strings.EqualFold(lastSegment(candidate), lastSegment(word)) {
 			return ": write " + candidate
 		}
-		// The first match may be exactly at the limit. A later one must be closer, so that earlier candidates win ties.
-		if d := spelling.Distance(strings.ToLower(word), strings.ToLower(candidate)); d <= bestDistance && (best == "" || d < bestDistance) {
+		distance := spelling.Distance(strings.ToLower(word), strings.ToLower(candidate))
+		if distance < bestDistance { // earlier candidates win ties
 			best = candidate
-			bestDistance = d
+			bestDistance = distance
 		}
 	}
 	if best == "" {

@@ -69,6 +69,7 @@ type Tracing struct {
 }
 
 var (
+	// percentage matches 0% to 100%, with up to four decimals.
 	percentage = regexp.MustCompile(`^(100(\.0{1,4})?|[0-9]{1,2}(\.[0-9]{1,4})?)%$`)
 	// spanText matches 1 to 256 printable characters. The repetition is nested because compiling {1,256} would allocate 10 MB.
 	spanText = regexp.MustCompile(`^(\PC{1,16}){1,16}$`)
@@ -80,10 +81,11 @@ func (t Tracing) Sampling() model.Tracing {
 		return model.Tracing{}
 	}
 	percent, _ := strconv.ParseFloat(strings.TrimSuffix(t.Share, "%"), 64) // validate has checked it
+	perMillion := int(math.Round(percent * 10_000))                        // 1% is 10,000 per million
 	return model.Tracing{
 		Enabled: true, AllRoutes: t.AllRoutes, TrustIncoming: t.TrustIncoming, ParentBased: t.ParentBased,
-		PropagateUnsampled: t.PropagateUnsampled,
-		PerMillion:         int(math.Round(percent * 1e4)), Errors: t.Errors, Slow: time.Duration(t.Slow), MaxPerSecond: t.MaxPerSecond,
+		PropagateUnsampled: t.PropagateUnsampled, PerMillion: perMillion,
+		Errors: t.Errors, Slow: time.Duration(t.Slow), MaxPerSecond: t.MaxPerSecond,
 	}
 }
 
@@ -91,10 +93,9 @@ func (v *checker) validateTracing(t *Tracing) {
 	if t.Endpoint != "" {
 		v.validateTracingEndpoint(t.Endpoint)
 	}
-	// Each pair is a key and its value.
-	for _, file := range [][2]string{{"tracing.headersFile", t.HeadersFile}, {"tracing.caFile", t.CAFile}} {
-		if file[1] != "" {
-			v.requireMatch(file[0], file[1], safePath, "an absolute path: write one of letters, digits and / . _ + -")
+	for _, file := range []struct{ key, path string }{{"tracing.headersFile", t.HeadersFile}, {"tracing.caFile", t.CAFile}} {
+		if file.path != "" {
+			v.requireMatch(file.key, file.path, safePath, "an absolute path: write one of letters, digits and / . _ + -")
 		}
 	}
 	v.requireMatch("tracing.serviceName", t.ServiceName, spanText, "a name: write one line of at most 256 characters")
@@ -111,8 +112,9 @@ func (v *checker) validateTracing(t *Tracing) {
 func (v *checker) validateTracingEndpoint(endpoint string) {
 	const key = "tracing.endpoint"
 	u, err := url.Parse(endpoint)
+	isHTTP := func(scheme string) bool { return scheme == "http" || scheme == "https" }
 	switch {
-	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "":
+	case err != nil || !isHTTP(u.Scheme) || u.Hostname() == "":
 		v.fail(key, "the value is not an http or https URL: write that of an OTLP/HTTP receiver, such as http://127.0.0.1:4318")
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "":
 		v.fail(key, "the URL has a user, a query or a fragment: remove it, and write credentials into tracing.headersFile")

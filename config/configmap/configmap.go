@@ -1,7 +1,8 @@
 // Package configmap applies the settings of an ingress-nginx ConfigMap to headgate's configuration. A value in headgate.yaml ("the
 // file") always takes precedence. Keys lists all ConfigMap keys, each with the settings that it maps to, or with the reason why it has
 // no effect.
-// The daemon and the commands call Apply to get the effective configuration. The only I/O is storing the last good values.
+// If somebody edits proxy-body-size from "8m" to an invalid value, its last good value, 8m, stays in effect, and a problem is
+// reported. The daemon and the commands call Apply to get the effective configuration. The only I/O is storing the last good values.
 package configmap
 
 import (
@@ -24,8 +25,7 @@ type Result struct {
 	Problems []problem.Problem
 	// AppliedToClass is like Applied, for each Ingress class that has its own ConfigMap.
 	AppliedToClass map[string][]string
-	// UnknownConfigMap names a ConfigMap that is missing or unreadable, and has never been read. Unknown gives the reason.
-	// Config may then lack access restrictions.
+	// UnknownConfigMap names a ConfigMap that is missing or unreadable, and has never been read. Config may then lack access restrictions.
 	Unknown, UnknownConfigMap string
 
 	object problem.Object // the ConfigMap to which problems are attributed
@@ -64,7 +64,7 @@ func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) R
 func (r *applier) apply(configMap string, verify Verify) {
 	name, named := config.ParseKey(configMap)
 	if r.last.ConfigMap != name.String() { // the last good values belong to a different ConfigMap
-		r.last = Kept{servedWithout: r.last.servedWithout}
+		r.last = Kept{servedWithout: r.last.servedWithout} // keep only whether the host has served traffic without a ConfigMap
 	}
 	r.last.Classes = nil // applyClasses handles the values of the classes
 	r.Config = r.file
@@ -122,7 +122,7 @@ type applier struct {
 	Result
 	file     config.Config
 	snapshot *snapshot.Snapshot
-	last     Kept           // the last good values
+	last     Kept           // the result of the previous Apply
 	keys     map[string]Key // all known ConfigMap keys
 	// namedBy is the key of headgate.yaml that names the ConfigMap, for messages.
 	namedBy string
@@ -159,7 +159,8 @@ func (r *applier) withDraftRestrictions(found *snapshot.ConfigMap) map[string]st
 	}
 	data := maps.Collect(maps.All(found.Data))
 	for name, value := range draft.Data {
-		if (r.keys[name].restriction != unrestricted || isGlobalSnippet(name)) && strings.TrimSpace(value) != "" {
+		mayRestrictAccess := r.keys[name].restriction != unrestricted || isGlobalSnippet(name)
+		if mayRestrictAccess && strings.TrimSpace(value) != "" {
 			data[name] = value
 		}
 	}
@@ -220,9 +221,13 @@ func (r *applier) acceptEntry(name, value string) {
 	if err == nil {
 		err = key.validate(value)
 	}
-	// Treat a snippet that would make all paths fail closed as invalid, if there is a harmless previous version to use instead.
-	if last, found := r.last.Values[name]; err == nil && found && checkSnippetKeepsPathsOpen(name, last, r.last.Values) == nil {
-		err = checkSnippetKeepsPathsOpen(name, value, r.Kept.Values)
+	// A snippet of nginx configuration can make all paths fail closed. Treat it as invalid if a harmless previous version can replace it.
+	previous, hasPrevious := r.last.Values[name]
+	if err == nil && hasPrevious {
+		previousIsHarmless := checkSnippetKeepsPathsOpen(name, previous, r.last.Values) == nil
+		if previousIsHarmless {
+			err = checkSnippetKeepsPathsOpen(name, value, r.Kept.Values)
+		}
 	}
 	if err != nil {
 		r.substitute(key, value, err, key.validate)
@@ -237,10 +242,12 @@ func (r *applier) substitute(key Key, value string, err error, check func(string
 	delete(r.Kept.Values, key.Name)
 	meanwhile := "the default applies"
 	// Broken lists the access restrictions that had no good value. What was stored for them is a stopgap, and no last good value.
-	switch last, found := r.last.Values[key.Name]; {
+	last, found := r.last.Values[key.Name]
+	hasLastGood := found && !slices.Contains(r.last.Broken, key.Name)
+	switch {
 	case r.file.IsSetByAdmin(key.Settings[0]):
 		meanwhile = "nothing changes, because " + key.Settings[0] + " in headgate.yaml wins anyway"
-	case found && !slices.Contains(r.last.Broken, key.Name) && check(last) == nil:
+	case hasLastGood && check(last) == nil:
 		r.Kept.Values[key.Name] = last
 		meanwhile = "its last good value applies"
 	case isGlobalSnippet(key.Name) && key.validate(value) == nil: // only nginx rejects it; replaceRejectedValues puts it back
@@ -259,8 +266,11 @@ func (r *applier) substitute(key Key, value string, err error, check func(string
 // replaceRejectedValues handles values that only nginx can reject, such as an unknown cipher.
 // If nginx accepts the file but not the combined configuration, it adds the values one by one to find the faulty ones.
 func (r *applier) replaceRejectedValues(verify Verify) {
-	if verify(r.overlay(r.Kept)) == nil || verify(r.file) != nil {
+	if err := verify(r.overlay(r.Kept)); err == nil {
 		return
+	}
+	if err := verify(r.file); err != nil {
+		return // the ConfigMap is not the cause
 	}
 	requested := r.Kept.Values
 	r.Kept.Values = map[string]string{}
@@ -289,14 +299,17 @@ func isGlobalSnippet(key string) bool {
 
 // overlay returns the file's configuration, with the ConfigMap values applied to all settings that the file does not set.
 func (r *applier) overlay(k Kept) config.Config {
-	c, values := r.file, withImpliedDefaults(k.Values, r.file)
+	c := r.file
+	values := withImpliedDefaults(k.Values, r.file)
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		_ = r.keys[name].applyTo(&c, values, r.file.IsSetByAdmin) // the values were validated earlier
 	}
 	// Global authentication fails closed if one of its keys is invalid, provided that a URL is set or the URL itself is the invalid key.
 	for _, name := range k.Broken {
 		if key := r.keys[name]; key.restriction == authentication && !r.file.IsSetByAdmin(key.Settings[0]) {
-			c.GlobalAuth.Closed = c.GlobalAuth.Closed || c.GlobalAuth.URL != "" || name == globalAuthURL
+			if c.GlobalAuth.URL != "" || name == globalAuthURL {
+				c.GlobalAuth.Closed = true
+			}
 		}
 	}
 	return c
