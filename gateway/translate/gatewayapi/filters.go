@@ -22,7 +22,7 @@ const maxFilters = 16
 var noFilters = &claim.Filters{} //nolint:gochecknoglobals // never changed, and shared by most paths
 
 // httpFilters translates the HTTPRoute filters of a rule or a backend, for one match of the rule.
-// Results are cached by field path, except for rewrites and redirects, which depend on the matched path.
+// Results are cached by field path, such as "spec.rules[0].filters", except for rewrites and redirects, which depend on the matched path.
 func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteFilter, match claim.Match) *claim.Filters {
 	if cached := ctx.filters[field]; cached != nil {
 		return cached
@@ -78,8 +78,8 @@ func incompatibleFilters(filters []gatewayv1.HTTPRouteFilter) string {
 	}
 	seen := map[gatewayv1.HTTPRouteFilterType]bool{}
 	for _, f := range filters {
-		// Only mirrors, external authentication and extensions may appear more than once.
-		if seen[f.Type] && f.RequestMirror == nil && f.ExternalAuth == nil && f.ExtensionRef == nil {
+		repeatable := f.RequestMirror != nil || f.ExternalAuth != nil || f.ExtensionRef != nil
+		if seen[f.Type] && !repeatable {
 			return fmt.Sprintf("filter %.40q cannot be repeated; merge the two", f.Type)
 		}
 		seen[f.Type] = true
@@ -93,8 +93,10 @@ func incompatibleFilters(filters []gatewayv1.HTTPRouteFilter) string {
 // filterKindFor returns the headgate filter that implements a Gateway API filter type, or nil.
 func filterKindFor(name gatewayv1.HTTPRouteFilterType) *filter.Kind {
 	kinds := all.Kinds()
-	if at := slices.IndexFunc(kinds, func(k filter.Kind) bool { return k.GatewayAPI.Type == name && name != "" }); at >= 0 {
-		return &kinds[at]
+	for i := range kinds {
+		if name != "" && kinds[i].GatewayAPI.Type == name {
+			return &kinds[i]
+		}
 	}
 	return nil
 }
@@ -106,7 +108,8 @@ func (c *routeContext) readFilter(r *filter.Rule, f gatewayv1.HTTPRouteFilter) {
 		kind.GatewayAPI.Read(r, &f)
 	case f.Type == gatewayv1.HTTPRouteFilterExtensionRef:
 		// Reads wraps readExtension in a reader that extracts the filter's settings, like the readers of the other types.
-		filter.Reads(f.Type, c.readExtension).Read(r, &f)
+		extensionReader := filter.Reads(f.Type, c.readExtension)
+		extensionReader.Read(r, &f)
 	default:
 		r.Refuse(".type", "%.40q is not a known filter; write a type of Gateway API v1.6", f.Type)
 	}
@@ -125,7 +128,8 @@ func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectR
 	}
 	// Look for a mapping of the referenced object, for the whole route or for the current rule.
 	object := keyOf(string(ref.Kind), snapshot.Key{Namespace: c.meta.Namespace, Name: string(ref.Name)})
-	unmapped, replacements := c.replaceForeign([]foreign.Finding{{On: c.claim.Key(), Object: object}}, foreign.Place{Sections: c.sections})
+	finding := foreign.Finding{On: c.claim.Key(), Object: object}
+	unmapped, replacements := c.replaceForeign([]foreign.Finding{finding}, foreign.Place{Sections: c.sections})
 	if len(unmapped) == 0 {
 		r.Filters.Policies = replacements
 		return
@@ -176,7 +180,8 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 		if merger, is := f.(filter.Merger); is {
 			f = merger.Behind(first.List)
 		}
-		if at := slices.IndexFunc(both.List, func(other model.Filter) bool { return other.Kind() == f.Kind() }); at >= 0 {
+		hasSameKind := func(other model.Filter) bool { return other.Kind() == f.Kind() }
+		if at := slices.IndexFunc(both.List, hasSameKind); at >= 0 {
 			both.List[at] = f
 		} else {
 			both.List = append(both.List, f)

@@ -19,7 +19,8 @@ const maxForeignProblems = 16
 
 // foreignIndex finds the "foreign" settings of an object: policies and annotations that were written for other gateway products.
 // Each setting is a foreign.Finding. headgate does not enforce them. So if one restricts access, the affected routes are closed
-// (they reject all requests) until the user replaces the setting or accepts the risk.
+// (they reject all requests) until the user replaces the setting or accepts the risk. For example, an Envoy Gateway SecurityPolicy
+// that requires a JWT closes the HTTPRoute that it targets. In this file, "marks" are an object's labels and annotations.
 type foreignIndex struct {
 	annotations *foreign.Reader
 	ignore      bool // the administrator accepts that risk for all objects
@@ -35,7 +36,8 @@ func (x *index) updateForeignObjects(s *snapshot.Snapshot) {
 		return
 	}
 	var changed bool
-	if x.foreign.objects, changed = x.foreign.objects.Update(s); changed {
+	x.foreign.objects, changed = x.foreign.objects.Update(s)
+	if changed {
 		x.markChanged(foreignObjects, snapshot.Key{})
 	}
 }
@@ -81,9 +83,13 @@ func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels m
 		for p := range l.index.foreign.policies[snapshot.Key{Namespace: affected.Namespace, Name: wanted}] {
 			for _, t := range p.Targets {
 				// A target without a kind matches every kind except Services and GatewayClasses.
-				kindMatches := t.Kind == kind || t.Kind == "" && kind != kindService && kind != KindGatewayClass
-				if kindMatches && t.Name == wanted && cmp.Or(t.Namespace, affected.Namespace) == affected.Namespace &&
-					(t.Name != "" || t.Selects(labels)) {
+				matchesWithoutKind := t.Kind == "" && kind != kindService && kind != KindGatewayClass
+				kindMatches := t.Kind == kind || matchesWithoutKind
+				namespaceMatches := t.Namespace == "" || t.Namespace == affected.Namespace
+				if !kindMatches || !namespaceMatches || t.Name != wanted {
+					continue
+				}
+				if t.Name != "" || t.Selects(labels) {
 					findings = append(findings, foreign.OfPolicy(p, affected, t.Section))
 				}
 			}
@@ -99,8 +105,8 @@ func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels m
 func (l *lookup) collectForeignFindings(
 	affected, class claim.Key, marks snapshot.Marks, findings []foreign.Finding,
 ) (rest []foreign.Finding, replacements []claim.PolicyRef) {
-	findings = foreign.RemoveReplaced(append(findings, l.foreignPolicies(affected, affected.Kind, affected.Name, marks.Labels)...),
-		marks.Annotations[snapshot.Replaces])
+	findings = append(findings, l.foreignPolicies(affected, affected.Kind, affected.Name, marks.Labels)...)
+	findings = foreign.RemoveReplaced(findings, marks.Annotations[snapshot.Replaces])
 	findings, replacements = l.replaceForeign(findings, foreign.Place{Class: class})
 	if l.index.foreign.ignore || snapshot.IgnoresForeign(marks.Annotations) {
 		foreign.AcceptRisk(findings)
@@ -113,6 +119,7 @@ func (l *lookup) collectForeignFindings(
 	return findings, replacements
 }
 
+// reportForeign adds the findings to an object's problems. If field is "", each problem names its finding's own field.
 func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 	for _, f := range findings[:min(len(findings), maxForeignProblems)] {
 		c.Problems = append(c.Problems, f.Problem(c, cmp.Or(field, f.Field)))
@@ -141,9 +148,12 @@ func (g *gateway) readForeign(l *lookup) {
 			memberFindings, p.replacements = l.collectForeignFindings(p.key(), claim.Key{}, marks, read(p.key(), marks.Annotations))
 		}
 		for _, lis := range p.listeners {
-			lis.foreign = cmp.Or(foreign.FirstFailClosed(memberFindings, string(lis.spec.Name)), foreign.FirstFailClosed(gatewayFindings, ""))
+			onListener := foreign.FirstFailClosed(memberFindings, string(lis.spec.Name))
+			onWholeGateway := foreign.FirstFailClosed(gatewayFindings, "")
+			lis.foreign = cmp.Or(onListener, onWholeGateway)
 		}
-		reportForeign(p.claim, slices.DeleteFunc(slices.Clone(memberFindings), p.warnIfListenerMissing), "")
+		effective := slices.DeleteFunc(slices.Clone(memberFindings), p.warnIfListenerMissing)
+		reportForeign(p.claim, effective, "")
 	}
 }
 
@@ -266,7 +276,7 @@ func failClosedFilters(filters *claim.Filters, why string) *claim.Filters {
 		return filters
 	}
 	closed := *filters
-	// Invalid makes the requests fail. Unserved also records that the cause is access control that cannot be enforced.
+	// Invalid makes the requests fail. UnenforceableReason records that the cause is access control that cannot be enforced.
 	closed.Invalid = cmp.Or(closed.Invalid, why)
 	closed.UnenforceableReason = why
 	return &closed
@@ -277,7 +287,8 @@ func pathsOn(l *listener, paths []claim.Path) []claim.Path {
 	if l.foreign == nil {
 		return paths
 	}
-	paths, why := slices.Clone(paths), l.foreign.Why()
+	paths = slices.Clone(paths)
+	why := l.foreign.Why()
 	for i := range paths {
 		paths[i].Filters = failClosedFilters(paths[i].Filters, why)
 	}
@@ -301,8 +312,12 @@ func failClosedBackends(backends []claim.StreamBackend, why string) []claim.Stre
 func (b *binding) reportClosedListeners(c *claim.Claim) {
 	var last *foreign.Finding
 	for _, a := range b.attached {
+		f := a.listener.foreign
+		if f == nil {
+			continue
+		}
 		// Consecutive listeners often share one setting of their Gateway. Report it only once.
-		if f := a.listener.foreign; f != nil && (last == nil || *f != *last) {
+		if last == nil || *f != *last {
 			last = f
 			b.recordFailClosed(f, c)
 			c.Problems = append(c.Problems, f.Problem(c, b.field))

@@ -56,13 +56,15 @@ func foreignTestObjects() [][2]string {
 // putWithMetadata writes one of foreignTestObjects with the given metadata. An empty name writes all of them.
 func (s scene) putWithMetadata(name, metadata string) {
 	for _, o := range foreignTestObjects() {
-		if o[0] == name || name == "" {
-			s.Apply(o[0], "{metadata: {"+metadata+"}, spec: {"+o[1]+"}}")
+		objectName, spec := o[0], o[1]
+		if name == "" || name == objectName {
+			s.Apply(objectName, "{metadata: {"+metadata+"}, spec: {"+spec+"}}")
 		}
 	}
 }
 
-// closedRoutes lists the routes and paths that reach no backend.
+// closedRoutes lists the routes and paths that reach no backend. For example, "shop shop/admin" means the paths / and /admin of the
+// route shop.
 func closedRoutes(r *compose.Result) string {
 	var closed []string
 	for _, h := range r.Model.Hosts {
@@ -85,15 +87,20 @@ func closedRoutes(r *compose.Result) string {
 func (s scene) expectClosed(want string) *compose.Result {
 	s.t.Helper()
 	r := s.Build()
-	if got, again := closedRoutes(r), closedRoutes(s.FromScratch()); got != want || again != want {
+	got := closedRoutes(r)
+	again := closedRoutes(s.FromScratch())
+	if got != want || again != want {
 		s.t.Errorf("%q is closed, and from scratch %q, want %q\n%s", got, again, want, composetest.Problems(r))
 	}
 	reported := slices.ContainsFunc(r.Problems, func(p problem.Problem) bool {
-		return p.Reason == problem.ForeignAccessControl && !p.Warning || p.Reason == problem.PolicyNotFound
+		isForeignError := p.Reason == problem.ForeignAccessControl && !p.Warning
+		return isForeignError || p.Reason == problem.PolicyNotFound
 	})
 	for _, p := range r.Problems {
 		// A line of headgate status has 400 characters, of which the object and its field take up to 160.
-		if advice, _, _ := strings.Cut(p.Message, "; so does"); p.Reason == problem.ForeignAccessControl && len(advice) > 240 {
+		const maxAdviceLength = 400 - 160
+		advice, _, _ := strings.Cut(p.Message, "; so does")
+		if p.Reason == problem.ForeignAccessControl && len(advice) > maxAdviceLength {
 			s.t.Errorf("headgate status would cut the advice of %q", p.Message)
 		}
 	}
@@ -103,14 +110,18 @@ func (s scene) expectClosed(want string) *compose.Result {
 	return r
 }
 
-// All routes of the Gateway a/edge, and all routes that lead to the Service a/app.
-const allOfEdge, allOfApp = "blog extra rpc shop shop/admin tcp tls udp", "extra rpc shop shop/admin tcp tls udp"
+const (
+	allOfEdge = "blog extra rpc shop shop/admin tcp tls udp" // all routes of the Gateway a/edge
+	allOfApp  = "extra rpc shop shop/admin tcp tls udp"      // all routes that lead to the Service a/app
+)
 
+// Each case creates a policy, accepts its risk, withdraws that acceptance, and deletes the policy. "us" is headgate's GatewayClass.
 func TestForeignPolicies(t *testing.T) {
 	targetRef := func(kind, name string) string {
 		return fmt.Sprintf("targetRefs: [{group: %s, kind: %s, name: %s}]", snapshot.GatewayGroup, kind, name)
 	}
-	const jwt, shop = "jwt: {providers: []}, ", "shop shop/admin"
+	const jwt = "jwt: {providers: []}, "
+	const shop = "shop shop/admin"
 	for _, c := range []struct{ policy, spec, wantClosed, wantWarning string }{
 		{securityPolicy + "a/p", jwt + targetRef("HTTPRoute", "shop"), shop, ""},
 		{securityPolicy + "a/p", jwt + targetRef("HTTPRoute", "shop, sectionName: admin"), "shop/admin", ""},
@@ -135,6 +146,7 @@ func TestForeignPolicies(t *testing.T) {
 		{securityPolicy + "a/p", jwt + "targetSelectors: [{kind: Gateway}]", allOfEdge, ""},
 		{securityPolicy + "a/p", "jtw: {}, tragetRefs: {kind: httproute, name: shop}", shop, ""}, // misspelled on purpose
 		{securityPolicy + "a/p", "cors: {}, " + targetRef("HTTPRoute", "shop"), "", "has no effect"},
+		// A policy cannot close anything in another namespace.
 		{securityPolicy + "b/p", jwt + targetRef("Gateway", "edge, namespace: a"), "", ""},
 		{securityPolicy + "b/p", jwt + targetRef("GatewayClass", "us"), "", ""},
 		{securityPolicy + "a/p", jwt + targetRef("HTTPRoute", "shop, namespace: b"), "", ""},
@@ -160,7 +172,8 @@ func TestForeignPolicies(t *testing.T) {
 			s.putWithMetadata("HTTPRoute a/shop", "labels: {team: red}")
 			s.expectClosed("")
 			s.Spec(c.policy, c.spec)
-			if problems := string(composetest.Problems(s.expectClosed(c.wantClosed))); !strings.Contains(problems, c.wantWarning) {
+			result := s.expectClosed(c.wantClosed)
+			if problems := string(composetest.Problems(result)); !strings.Contains(problems, c.wantWarning) {
 				t.Errorf("no %q in %s", c.wantWarning, problems)
 			}
 			s.Apply(c.policy, "{metadata: {annotations: {"+acceptRisk+"}}, spec: {"+c.spec+"}}")
@@ -174,15 +187,15 @@ func TestForeignPolicies(t *testing.T) {
 }
 
 func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
-	const nginx, shop = "nginx.ingress.kubernetes.io/", "shop shop/admin"
-	// Each case is {object, its annotations, closed routes}.
-	for _, c := range [][3]string{
+	const nginx = "nginx.ingress.kubernetes.io/"
+	const shop = "shop shop/admin"
+	for _, c := range []struct{ object, annotations, wantClosed string }{
 		{"HTTPRoute a/shop", nginx + "whitelist-source-range: 198.51.100.0/24", shop},
 		{"HTTPRoute a/shop", nginx + "configuration-snippet: 'deny all;'", shop},
 		{"HTTPRoute a/shop", nginx + "configuration-snippet: 'add_header A b;'", ""},
 		{"HTTPRoute a/shop", nginx + "proxy-body-size: 1m", ""},
 		{"HTTPRoute a/shop", "headgate.io/deny-paths: /metrics", shop},
-		{"HTTPRoute a/shop", "headgate.io/policies: login, " + acceptRisk, shop},
+		{"HTTPRoute a/shop", "headgate.io/policies: login, " + acceptRisk, shop}, // The EdgePolicy "login" does not exist.
 		{"HTTPRoute a/shop", kongPlugins + ", " + acceptRisk, ""},
 		{"HTTPRoute a/shop", nginx + "enable-modsecurity: 'true'", shop},
 		{"HTTPRoute a/shop", nginx + "enable-modsecurity: 'false'", ""},
@@ -195,13 +208,13 @@ func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
 		{"Service a/app", kongPlugins, allOfApp},
 		{"Service a/app", kongPlugins + ", " + acceptRisk, ""},
 	} {
-		t.Run(c[0]+" "+c[1], func(t *testing.T) {
+		t.Run(c.object+" "+c.annotations, func(t *testing.T) {
 			s := newScene(t)
 			s.putWithMetadata("", "")
 			s.expectClosed("")
-			s.putWithMetadata(c[0], "annotations: {"+c[1]+"}")
-			s.expectClosed(c[2])
-			s.putWithMetadata(c[0], "")
+			s.putWithMetadata(c.object, "annotations: {"+c.annotations+"}")
+			s.expectClosed(c.wantClosed)
+			s.putWithMetadata(c.object, "")
 			s.expectClosed("")
 		})
 	}
@@ -221,8 +234,9 @@ func TestPrivateEntryPointsAreWarnings(t *testing.T) {
 		s := newScene(t)
 		s.putWithMetadata("", "")
 		s.putWithMetadata("Gateway a/edge", "annotations: {"+annotation+"}")
-		if problems := string(composetest.Problems(s.expectClosed(""))); strings.Contains(problems, "to keep it private") != warns {
-			t.Errorf("%s: %s", annotation, problems)
+		result := s.expectClosed("")
+		if problems := string(composetest.Problems(result)); strings.Contains(problems, "to keep it private") != warns {
+			t.Errorf("%s: want a warning: %t, got: %s", annotation, warns, problems)
 		}
 	}
 }
@@ -235,7 +249,7 @@ func TestWhoMayAcceptForeignAccessControl(t *testing.T) {
 	s.putWithMetadata("Gateway a/edge", "annotations: {"+kongPlugins+"}")
 	s.putWithMetadata("HTTPRoute a/shop", "annotations: {"+acceptRisk+"}")
 	s.expectClosed(allOfEdge)
-	s.expect("blog = !ResolvedRefs:ForeignAccessControl", "edge = ok")
+	s.expect("blog = !ResolvedRefs:ForeignAccessControl", "edge = ok") // "!" marks a status condition that is False.
 
 	s.putWithMetadata("TCPRoute a/tcp", "annotations: {headgate.io/policies: base}")
 	s.Options.Sources[1] = gatewayapi.Source{ControllerNames: []string{"headgate.io/ingress"}, IgnoreForeign: true}
@@ -249,9 +263,10 @@ func TestForeignAccessControlClosesLastValidRules(t *testing.T) {
 	s.Spec("HTTPRoute a/shop", toEdge, toApp)
 	s.expectServed("/")
 	s.Apply("HTTPRoute a/shop", "{metadata: {annotations: {"+kongPlugins+"}}, spec: {"+toEdge+", "+rules("{"+toBackend+"}", invalidRule)+"}}")
+	// Check before and after a restart. servedPaths marks a closed path with "!".
 	for range 2 {
 		if got := servedPaths(s.Build()); !slices.Contains(strings.Fields(got), "/!") {
-			t.Errorf("%q is served", got)
+			t.Errorf("%q is served, want / to be closed", got)
 		}
 		s.Restart()
 	}
@@ -314,8 +329,9 @@ func TestForeignAnnotationsOnIngresses(t *testing.T) {
 		t.Run(annotations, func(t *testing.T) {
 			s := start(t)
 			write(s, annotations)
-			if problems := string(composetest.Problems(s.expectClosed(want))); strings.Contains(problems, "unknown") {
-				t.Error(problems)
+			result := s.expectClosed(want)
+			if problems := string(composetest.Problems(result)); strings.Contains(problems, "unknown") {
+				t.Errorf("no annotation may be reported as unknown: %s", problems)
 			}
 		})
 	}

@@ -35,14 +35,18 @@ func corruptFields(rng *rand.Rand, v reflect.Value) {
 		}
 	case corrupt && rng.IntN(3) == 0:
 		v.SetZero()
-	case kind == reflect.Pointer && (corrupt || !v.IsNil()):
+	case kind == reflect.Pointer:
 		if corrupt {
 			v.Set(reflect.New(v.Type().Elem()))
 		}
-		corruptFields(rng, v.Elem())
+		if !v.IsNil() {
+			corruptFields(rng, v.Elem())
+		}
 	case kind == reflect.Slice:
 		if corrupt {
-			v.Set(reflect.Append(reflect.AppendSlice(v, v), reflect.Zero(v.Type().Elem())))
+			doubled := reflect.AppendSlice(v, v)
+			zeroElement := reflect.Zero(v.Type().Elem())
+			v.Set(reflect.Append(doubled, zeroElement))
 		}
 		for i := range v.Len() {
 			corruptFields(rng, v.Index(i))
@@ -52,13 +56,15 @@ func corruptFields(rng *rand.Rand, v reflect.Value) {
 			" \" $a ( ü A.Example :: 0.0.0.0 192.0.2.10 0s -1s 9999999h Host Secret Header Hostname CORS "+strings.Repeat("a", 5000), " ")
 		v.SetString(texts[rng.IntN(len(texts))])
 	case corrupt && v.CanInt():
-		v.SetInt([]int64{-1, 1, 80, 65536 + 80, math.MaxInt32, math.MinInt32}[rng.IntN(6)])
+		numbers := []int64{-1, 1, 80, 65536 + 80, math.MaxInt32, math.MinInt32}
+		v.SetInt(numbers[rng.IntN(len(numbers))])
 	}
 }
 
 // Manifest files are not validated against a CRD, so any field can be missing or out of range. Translating such objects must not panic,
 // must produce valid JSON for nginx, and must give short, well-formed error messages.
 func FuzzDamagedObjects(f *testing.F) {
+	// An edit is a pair of templates: an object's name and its YAML. The HTTPRoute is added four times, so that it is chosen more often.
 	edits := randomEdits()
 	for range 4 {
 		edits = append(edits, [2]string{
@@ -76,13 +82,17 @@ func FuzzDamagedObjects(f *testing.F) {
 	f.Add(uint64(0))
 	f.Add(uint64(5))
 	f.Fuzz(func(t *testing.T, seed uint64) {
-		s, rng := newScene(t), rand.New(rand.NewPCG(seed, 0))
-		if s.putGateway(webListener); seed%2 == 0 {
+		s := newScene(t)
+		rng := rand.New(rand.NewPCG(seed, 0))
+		s.putGateway(webListener)
+		if seed%2 == 0 {
 			s.Options.Addresses.Pools = nil
 		}
 		for range 100 {
 			edit := edits[rng.IntN(len(edits))]
-			if spec := reflect.ValueOf(s.Apply(choose(rng, edit[0]), choose(rng, edit[1]))).Elem().FieldByName("Spec"); spec.IsValid() {
+			name, manifest := choose(rng, edit[0]), choose(rng, edit[1])
+			object := s.Apply(name, manifest)
+			if spec := reflect.ValueOf(object).Elem().FieldByName("Spec"); spec.IsValid() {
 				corruptFields(rng, spec)
 			}
 			r := s.Build()
@@ -92,7 +102,9 @@ func FuzzDamagedObjects(f *testing.F) {
 				}
 			}
 			for _, p := range r.Problems {
-				if len(p.Message) > 2000 || strings.ContainsAny(p.Message, "\x00\n") || strings.Contains(p.Message, "%!") {
+				const maxMessageBytes = 2000
+				hasFormatError := strings.Contains(p.Message, "%!") // fmt writes this for a wrong verb or a missing argument.
+				if len(p.Message) > maxMessageBytes || strings.ContainsAny(p.Message, "\x00\n") || hasFormatError {
 					t.Fatalf("%s %s: %.300q", p.Object, p.Field, p.Message)
 				}
 			}
@@ -106,7 +118,10 @@ func TestImpossibleNamesAreQuotedAndNotWatched(t *testing.T) {
 	s.putGateway(`{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: b/cert}]}}`,
 		`tls: {frontend: {default: {validation: {caCertificateRefs: [{kind: ConfigMap, name: "\e[2J"}]}}}}`)
 	r := s.Build()
-	if text := string(composetest.Problems(r)); len(r.PeerSecrets)+len(r.ConfigMaps) > 0 || !strings.Contains(text, `a/"\x1b[2J"`) {
-		t.Errorf("watched: %q, %q\n%q", r.PeerSecrets, r.ConfigMaps, text)
+	if len(r.PeerSecrets)+len(r.ConfigMaps) > 0 {
+		t.Errorf("the Secrets %q and the ConfigMaps %q are watched, want none", r.PeerSecrets, r.ConfigMaps)
+	}
+	if text := string(composetest.Problems(r)); !strings.Contains(text, `a/"\x1b[2J"`) {
+		t.Errorf("the problems lack the escaped name: %q", text)
 	}
 }

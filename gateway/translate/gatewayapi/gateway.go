@@ -31,13 +31,19 @@ func (p *parent) key() claim.Key { return p.claim.Key() }
 // sameForRoutes reports whether two versions of a parent are equal in everything that affects routes.
 // If they are, the routes need not be translated again.
 func (p *parent) sameForRoutes(other *parent) bool {
+	if other == nil || p.controller != other.controller || p.gateway.Key != other.gateway.Key {
+		return false
+	}
+	if !reflect.DeepEqual(p.gateway.Spec.TLS, other.gateway.Spec.TLS) {
+		return false
+	}
 	// newestOf returns a Gateway's newest version, even if that has a mistake and is not served.
-	return other != nil && p.controller == other.controller && p.gateway.Key == other.gateway.Key &&
-		reflect.DeepEqual(p.gateway.Spec.TLS, other.gateway.Spec.TLS) &&
-		reflect.DeepEqual(newestOf(p.gateway).Spec.TLS, newestOf(other.gateway).Spec.TLS) &&
-		slices.EqualFunc(p.listeners, other.listeners, func(a, b *listener) bool {
-			return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.foreign, b.foreign) && slices.Equal(a.policies, b.policies)
-		})
+	if !reflect.DeepEqual(newestOf(p.gateway).Spec.TLS, newestOf(other.gateway).Spec.TLS) {
+		return false
+	}
+	return slices.EqualFunc(p.listeners, other.listeners, func(a, b *listener) bool {
+		return reflect.DeepEqual(a.spec, b.spec) && reflect.DeepEqual(a.foreign, b.foreign) && slices.Equal(a.policies, b.policies)
+	})
 }
 
 // gateway is a Gateway together with its ListenerSets.
@@ -45,7 +51,7 @@ type gateway struct {
 	*parent
 	// members lists the Gateway and then its ListenerSets, in order of precedence.
 	members []*parent
-	// unresolved is set if the client certificate for connections to backends cannot be used.
+	// clientCertFault is set if the client certificate for connections to backends cannot be used.
 	unresolved         *fault
 	requestedAddresses []addressRequest                           // the entries of spec.addresses
 	acme               claim.ACMEPreference                       // the ACME settings, which also apply to the ListenerSets
@@ -133,8 +139,9 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	// headgate serves the Gateways of its own classes, and the "adopted" Gateways that headgate.yaml lists.
 	adopted := r.findAdopted(key)
 	if adopted == nil && !r.controls(class) {
-		return nil, orphanWarning(KindGateway, &obj.Meta, newFault("spec.gatewayClassName", problem.ClassNotFound, fmt.Sprintf(
-			"headgate has no GatewayClass %s; create it with the controllerName %s", problem.Quote(className.Name), cmp.Or(r.ControllerNames...))))
+		message := fmt.Sprintf("headgate has no GatewayClass %s; create it with the controllerName %s",
+			problem.Quote(className.Name), cmp.Or(r.ControllerNames...))
+		return nil, orphanWarning(KindGateway, &obj.Meta, newFault("spec.gatewayClassName", problem.ClassNotFound, message))
 	}
 	gatewayClaim := newClaim(KindGateway, &obj.Meta)
 	gatewayClaim.Shadow = adopted != nil && adopted.Shadow // The other controller still writes the status.
@@ -150,8 +157,9 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 		g.refused = cmp.Or(g.refused, checkParameters(class, obj))
 	}
 	g.refused = cmp.Or(g.refused, checkListenerCount(obj.Spec.Listeners))
-	// If headgate has written addresses into the status, the Gateway is already in service. An invalid edit must not take it down.
-	if g.refused == nil || obj.Status.WrittenByHeadgate && len(obj.Status.Addresses) > 0 {
+	// An invalid edit must not take down a Gateway that is already in service.
+	inService := obj.Status.WrittenByHeadgate && len(obj.Status.Addresses) > 0
+	if g.refused == nil || inService {
 		gatewayClaim.Addresses = addresses
 		gatewayClaim.Gateway = &claim.Gateway{} // A non-nil value means that the Gateway is served.
 		if g.refused != nil {
@@ -210,9 +218,9 @@ func (g *gateway) readListenerSets(l *lookup) {
 		addProblems(g.claim, f)
 	}
 	listenersByNamespace := map[string]int{}
-	for _, set := range slices.SortedFunc(maps.Keys(l.index.listenerSets[g.gateway.Key]), func(a, b *snapshot.ListenerSet) int {
-		return byAge(&a.Meta, &b.Meta)
-	}) {
+	oldestFirst := func(a, b *snapshot.ListenerSet) int { return byAge(&a.Meta, &b.Meta) }
+	sets := slices.SortedFunc(maps.Keys(l.index.listenerSets[g.gateway.Key]), oldestFirst)
+	for _, set := range sets {
 		p := &parent{claim: newClaim(KindListenerSet, &set.Meta), gateway: g.gateway, controller: g.controller}
 		p.claim.Shadow = g.claim.Shadow
 		g.members = append(g.members, p)

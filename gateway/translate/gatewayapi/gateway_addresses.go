@@ -149,9 +149,10 @@ func (g *gateway) statusAddresses(placement *claim.Placement) []gatewayv1.Gatewa
 	for _, ip := range placement.Addresses {
 		list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.IPAddressType), Value: ip.String()})
 	}
+	// List a requested DNS name only if the Gateway is reachable: on its own addresses, or on those of the edge hosts (OnHosts).
+	reachable := len(placement.Addresses) > 0 || placement.OnHosts
 	for _, request := range g.requestedAddresses {
-		// List a requested DNS name only if the Gateway is reachable: on its own addresses, or on those of the edge hosts (OnHosts).
-		if request.name != "" && (len(placement.Addresses) > 0 || placement.OnHosts) {
+		if request.name != "" && reachable {
 			list = append(list, gatewayv1.GatewayStatusAddress{Type: new(gatewayv1.HostnameAddressType), Value: string(request.name)})
 		}
 	}
@@ -166,8 +167,10 @@ func (g *gateway) addressFault(placement *claim.Placement) *fault {
 		return newFault("", gatewayv1.GatewayReasonInvalid, "the Gateway is not accepted")
 	case placement.AddressError != "" && len(g.claim.Addresses.Wanted) > 0:
 		return newFault("spec.addresses", gatewayv1.GatewayReasonAddressNotUsable, placement.AddressError)
-	case placement.AddressError != "" || len(placement.Addresses) == 0 && !placement.OnHosts:
-		return newFault("", gatewayv1.GatewayReasonAddressNotAssigned, cmp.Or(placement.AddressError, "the Gateway has no address"))
+	case placement.AddressError != "":
+		return newFault("", gatewayv1.GatewayReasonAddressNotAssigned, placement.AddressError)
+	case len(placement.Addresses) == 0 && !placement.OnHosts:
+		return newFault("", gatewayv1.GatewayReasonAddressNotAssigned, "the Gateway has no address")
 	case placement.Pending:
 		return newFault("", gatewayv1.GatewayReasonPending, "the address is served once it stands in the status")
 	}

@@ -19,7 +19,8 @@ import (
 )
 
 // randomEdits returns pairs of {object name, YAML} templates. "<x|y>" stands for a random choice of x or y.
-// Choices can be nested or empty, and repeating an option makes it more likely.
+// Choices can be nested or empty, and repeating an option makes it more likely. For example, "Service <a|b>/app" is the Service app in
+// namespace a or b. The templates share a few short names, so that the objects often refer to each other or conflict.
 func randomEdits() [][2]string {
 	const (
 		host      = "<x.example|y.example|'*.example'>"
@@ -89,7 +90,7 @@ func randomEdits() [][2]string {
 		},
 		{"Secret <a|b>/users", "stringData: {auth: '<ann|bob>:{PLAIN}pw'}"},
 		{
-			"Secret @acme/<x|y|*>.example",
+			"Secret @acme/<x|y|*>.example", // a certificate that headgate has obtained by ACME
 			fmt.Sprintf("{type: kubernetes.io/tls, stringData: {tls.crt: %q, tls.key: %q}}",
 				wildcardCertificate().Data["tls.crt"], wildcardCertificate().Data["tls.key"]),
 		},
@@ -120,43 +121,55 @@ func choose(rng *rand.Rand, text string) string {
 // Random objects are created, changed and deleted. After each step, the incremental build must equal a build from scratch.
 // The four seeds also select different settings, such as manifest files, ACME and address pools.
 func TestIncrementalEqualsFromScratch(t *testing.T) {
-	edits, served := randomEdits(), 0
+	edits := randomEdits()
+	comparedHosts := 0
+	acmeBySeed := []claim.ACME{{On: true}, {On: true, Namespaces: []string{"b"}}, {On: true, Wildcards: []string{"*.example"}}, {}}
 	for seed := range uint64(4) {
-		s, rng := newScene(t), rand.New(rand.NewPCG(seed, 0))
-		s.Origin = []string{"", "site.yaml:1"}[seed%2]
+		s := newScene(t)
+		rng := rand.New(rand.NewPCG(seed, 0))
+		s.Origin = "" // The objects come from a cluster.
+		if seed%2 == 1 {
+			s.Origin = "site.yaml:1" // The objects come from a manifest file.
+		}
 		s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
-		s.UseACME([]claim.ACME{{On: true}, {On: true, Namespaces: []string{"b"}}, {On: true, Wildcards: []string{"*.example"}}, {}}[seed])
+		s.UseACME(acmeBySeed[seed])
 		if seed == 3 {
 			s.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "a", Name: "q"}, Namespaces: []string{"b"}}}
 		}
-		if seed%3 > 0 { // without pools, Gateways share the edge host's addresses with the Ingresses
+		if seed == 1 || seed == 2 { // without pools, Gateways share the edge host's addresses with the Ingresses
 			s.Options.Addresses.Pools = nil
 			s.Options.Listeners = append(s.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
 		}
 		for step := range 120 {
 			for range 1 + rng.IntN(3) {
-				if edit := edits[rng.IntN(len(edits))]; rng.IntN(6) == 0 {
-					s.Put(choose(rng, edit[0]), nil)
+				edit := edits[rng.IntN(len(edits))]
+				nameTemplate, yamlTemplate := edit[0], edit[1]
+				if rng.IntN(6) == 0 {
+					s.Put(choose(rng, nameTemplate), nil) // Delete the object.
 				} else {
-					s.Apply(choose(rng, edit[0]), choose(rng, edit[1]))
+					s.Apply(choose(rng, nameTemplate), choose(rng, yamlTemplate))
 				}
 			}
 			got, want := s.Build(), s.FromScratch()
-			served += len(got.Model.Hosts)
-			for part, both := range map[string][2]any{
-				"model": {string(composetest.Dump(got)), string(composetest.Dump(want))}, "listeners": {got.Model.Gateways, want.Model.Gateways},
-				"problems": {string(composetest.Problems(got)), string(composetest.Problems(want))}, "status": {got.Report, want.Report},
-				"policies": {got.Policies, want.Policies}, "shared": {slices.Concat(got.Model.Shared), slices.Concat(want.Model.Shared)},
+			comparedHosts += len(got.Model.Hosts)
+			for part, values := range map[string]struct{ got, want any }{
+				"model":         {string(composetest.Dump(got)), string(composetest.Dump(want))},
+				"listeners":     {got.Model.Gateways, want.Model.Gateways},
+				"problems":      {string(composetest.Problems(got)), string(composetest.Problems(want))},
+				"status":        {got.Report, want.Report},
+				"policies":      {got.Policies, want.Policies},
+				"shared":        {slices.Concat(got.Model.Shared), slices.Concat(want.Model.Shared)}, // Concat turns an empty list into nil.
 				"named objects": {fmt.Sprint(got.ConfigMaps, got.PeerSecrets), fmt.Sprint(want.ConfigMaps, want.PeerSecrets)},
 			} {
-				if !reflect.DeepEqual(both[0], both[1]) {
-					t.Fatalf("seed %d, step %d, %s:\n%+v\nfrom scratch:\n%+v", seed, step, part, both[0], both[1])
+				if !reflect.DeepEqual(values.got, values.want) {
+					t.Fatalf("seed %d, step %d, %s:\n%+v\nfrom scratch:\n%+v", seed, step, part, values.got, values.want)
 				}
 			}
 		}
 	}
-	if served < 400 {
-		t.Errorf("only %d hosts were compared", served)
+	// The test would prove little if most of its 480 builds were empty.
+	if comparedHosts < 400 {
+		t.Errorf("only %d hosts were compared", comparedHosts)
 	}
 }
 
@@ -184,8 +197,11 @@ func TestUnchangedResultsKeepTheirPointers(t *testing.T) {
 	edit(0, 1)
 	before, after := gatewayapi.StatusesOf(first.Report), gatewayapi.StatusesOf(s.Build().Report)
 	old, next := before.Routes["HTTPRoute"], after.Routes["HTTPRoute"]
-	if old[0] == next[0] || old[1] != next[1] || before.Gateways[0] != after.Gateways[0] {
-		t.Error("an edit must renew the status of its route, and no other")
+	if old[0] == next[0] {
+		t.Error("the edited route must get a new status")
+	}
+	if old[1] != next[1] || before.Gateways[0] != after.Gateways[0] {
+		t.Error("the other route and the Gateway must keep their statuses")
 	}
 	s.putGateway(webListener + ", {name: tcp, port: 25, protocol: TCP}")
 	if s.Build().Model.Hosts[1] != first.Model.Hosts[1] {

@@ -9,7 +9,9 @@ import (
 )
 
 // index holds the latest snapshot of the Kubernetes objects, together with reverse lookups and caches for it.
-// It also tracks which objects are stale, meaning that they must be translated again.
+// It also tracks which objects are stale, meaning that they must be translated again. stale.add marks one object. markChanged marks
+// all objects whose translation has read something: another object, or a lookup such as grantsIn (the ReferenceGrants of a namespace).
+// A relation maps a key to a set of values.
 type index struct {
 	dependencies
 	acme         claim.ACME // the settings for automatic certificates
@@ -83,7 +85,7 @@ func (x *index) applySnapshot(s *snapshot.Snapshot) {
 		clear(x.keyPairs)
 		return
 	}
-	// For other objects, markChanged marks as stale every object whose translation has read them.
+	// The following objects are only read by the translation of other objects.
 	eachChangedKey(kindService, last.Services, s.Services, x.markChanged)
 	snapshot.EachChange(last.Resolutions, s.Resolutions, keyOfResolution, func(key snapshot.Key, _, _ *snapshot.Resolution) {
 		x.markChanged(resolutionOf, key)
@@ -93,8 +95,9 @@ func (x *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChange(last.Secrets, s.Secrets, func(key snapshot.Key, old, next *snapshot.Secret) {
 		delete(x.keyPairs, key)
 		x.markChanged(kindSecret, key)
-		x.markChanged(listedSecret, key)                                           // for readers that use the Secret only if it is already loaded
-		if key.Namespace == claim.IssuedNamespace && (old == nil || next == nil) { // an ACME certificate was added or removed
+		x.markChanged(listedSecret, key) // for readers that use the Secret only if it is already loaded
+		addedOrRemoved := old == nil || next == nil
+		if key.Namespace == claim.IssuedNamespace && addedOrRemoved { // This namespace holds the ACME certificates.
 			x.markChanged(storedNames, snapshot.Key{})
 		}
 	})
@@ -122,8 +125,8 @@ func gatewayOfSet(set *snapshot.ListenerSet) (snapshot.Key, bool) {
 		return snapshot.Key{}, false
 	}
 	ref := set.Spec.ParentRef
-	return refKey(set.Namespace, ref.Namespace, ref.Name), valueOr(ref.Group, snapshot.GatewayGroup) == snapshot.GatewayGroup &&
-		valueOr(ref.Kind, KindGateway) == KindGateway
+	isGateway := valueOr(ref.Group, snapshot.GatewayGroup) == snapshot.GatewayGroup && valueOr(ref.Kind, KindGateway) == KindGateway
+	return refKey(set.Namespace, ref.Namespace, ref.Name), isGateway
 }
 
 func (x *index) updateReferenceGrant(key snapshot.Key, old, next *snapshot.ReferenceGrant) {

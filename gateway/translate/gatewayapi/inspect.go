@@ -40,7 +40,10 @@ func MayPrevent(s *snapshot.Snapshot, object claim.Key, field string, name model
 	}
 	if rt := findRoute(s, object); rt != nil {
 		// A problem inside a rule does not detach the route. Any other problem matters if the route is for this host name.
-		return !strings.HasPrefix(field, "spec.rules[") && (len(rt.hostnames) == 0 || slices.ContainsFunc(rt.hostnames, covers))
+		if strings.HasPrefix(field, "spec.rules[") {
+			return false
+		}
+		return len(rt.hostnames) == 0 || slices.ContainsFunc(rt.hostnames, covers)
 	}
 	var listeners []gatewayv1.Listener
 	if g := find(s.Gateways, object.Key); g != nil && object.Kind == KindGateway {
