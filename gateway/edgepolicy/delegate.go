@@ -69,7 +69,8 @@ func readDelegations(block *filter.Block, list []Delegation) {
 func (p *Policy) Delegations(host model.HostName) (found []*Delegation) {
 	var mostSpecific *Delegation
 	for i := range p.Delegate {
-		switch d := &p.Delegate[i]; {
+		d := &p.Delegate[i]
+		switch {
 		case coversHost(d.Host, string(host)):
 			if mostSpecific == nil || coversHost(mostSpecific.Host, d.Host) {
 				mostSpecific = d
@@ -87,7 +88,11 @@ func (p *Policy) Delegations(host model.HostName) (found []*Delegation) {
 // coversHost reports whether the pattern matches the name. An empty pattern matches all names. As in Gateway API, a wildcard stands
 // for any number of labels, so *.example.com covers a.b.example.com.
 func coversHost(pattern, name string) bool {
-	return pattern == "" || pattern == name || pattern[0] == '*' && strings.HasSuffix(name, pattern[1:])
+	if pattern == "" || pattern == name {
+		return true
+	}
+	suffix, isWildcard := strings.CutPrefix(pattern, "*")
+	return isWildcard && strings.HasSuffix(name, suffix)
 }
 
 // ForbiddenPath returns a path within the extent that the namespace may not serve, or "" if the whole extent is allowed.

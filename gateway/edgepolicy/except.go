@@ -41,18 +41,19 @@ func (p *Policy) readException(block *filter.Block, e Exception) {
 		block.At(".methods[%d]", i).CheckToken("", method)
 		e.Methods[i] = strings.ToUpper(method)
 	}
+	matchesEveryURL := e.Host == "" && e.Path == ""
 	switch {
 	case block.Invalid: // A mistake has already been reported.
 	case e.Methods != nil && len(e.Methods) == 0:
 		block.Refuse(".methods", "the list is empty; write methods such as [GET], or remove the field")
-	case e.Host == "" && e.Path == "" && e.Methods == nil && e.Clients == nil:
+	case matchesEveryURL && e.Methods == nil && e.Clients == nil:
 		block.Refuse("", `the entry would let every request through; write a host, methods, clients, or a path other than "/", `+
 			"which covers all paths")
 	}
 	converted := filter.Exception{Host: e.Host, Path: e.Path, Methods: e.Methods}
 	if networks := readExemptClients(block, e.Clients); networks != nil {
-		// An nginx worker of release 0.3 ignores From, and would exempt all clients. So the real methods go into From, and the outer list
-		// gets a method that no request has.
+		// The field From limits the exception to these client IPs. During an upgrade, an nginx worker of release 0.3 ignores From, and would
+		// exempt all clients. So the real methods go into From, and converted.Methods gets a method that no request has.
 		converted.Methods = []string{filter.NoMethod}
 		converted.From = &filter.ExemptClients{Addresses: networks.ID.Name(), Summary: clients.Summary(e.Clients), Methods: e.Methods}
 		p.ExemptNetworks = append(p.ExemptNetworks, networks)
@@ -102,7 +103,8 @@ func readPrefix(block *filter.Block, field, text string) string {
 	block.CheckMaxLength(field, len(text), maxPrefixLength)
 	clean := strings.TrimSuffix(text, "/")
 	// A normalized path is absolute, and has no "//" and no dot segments.
-	isNormalized := strings.HasPrefix(text, "/") && clean != "/" && (clean == "" || path.Clean(clean) == clean)
+	isClean := clean == "" || path.Clean(clean) == clean
+	isNormalized := strings.HasPrefix(text, "/") && text != "//" && isClean
 	hasSpecialCharacters := strings.ContainsAny(clean, `*?#%;\`) || strings.ContainsFunc(clean, unicode.IsControl)
 	if !isNormalized || hasSpecialCharacters {
 		block.Refuse(field,

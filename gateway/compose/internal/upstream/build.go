@@ -21,10 +21,10 @@ import (
 // get its traffic. Peers are usually pod endpoints, but can also be NodePorts, a cluster IP or external servers.
 type upstreamOutput struct {
 	ref              Ref
-	overrides        *claim.Balancing // the balancing settings that ref.Variant stands for
-	users            int              // hosts that send requests to it
+	overrides        *claim.Balancing // the route's own balancing settings, if they differ from the Service's
+	users            int              // the number of hosts that send requests to it
 	upstream         *model.Upstream
-	backends         []*reach.Backend // one for each cluster; none where the peers are not endpoints
+	backends         []*reach.Backend // the endpoints of each cluster, for planning how to reach them
 	dnsNames         []string         // DNS names to resolve
 	followedServices []snapshot.Key   // the Services that ExternalNames have led to, existing or not
 	peers            int              // the number of peers before the quota is applied
@@ -56,7 +56,7 @@ func (st *Stage) buildMarked() {
 			delete(st.upstreams, id)
 			st.upstreamsOfService.Remove(out.ref.Service, id)
 			st.AllProblems.Set("upstream", string(id), nil)
-			st.changedUpstreams[id.SortKey()] = nil
+			st.changedUpstreams[id.SortKey()] = nil // nil records a deletion.
 			st.replaceBackends(out, nil)
 			continue
 		}
@@ -72,14 +72,15 @@ func (st *Stage) buildMarked() {
 func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	u := &upstreamBuild{Stage: st, cluster: st.homeIndex(), service: st.serviceOf(out.ref), ref: out.ref, id: id}
 	u.followAliases() // Follows ExternalName Services to the Service that has the endpoints.
-	u.balancing = st.balancingOf(u.service, append(u.aliases, out.overrides)...)
+	overrides := slices.Concat(u.aliases, []*claim.Balancing{out.overrides})
+	u.balancing = st.balancingOf(u.service, overrides...)
 	u.collectPeers()
 	next := u.balancing.upstream
 	next.ID = id
 	next.Peers = u.sortedPeers()
 	next.Pods = u.pods
 	next.NodePorts = u.nodePorts
-	next.Reserve = u.viaClusterIP
+	next.Reserve = u.viaClusterIP // The endpoints are kept in reserve, in case the cluster IP fails.
 	next.Outside = u.hasExternalPeers
 	st.peerQuota.count(out, len(next.Peers))
 	u.limitPeers(&next)
@@ -97,6 +98,7 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	for _, key := range out.followedServices {
 		st.upstreamsOfService.Add(key, id)
 	}
+	// ByURL marks an upstream for a URL, such as an auth-url, instead of a Service.
 	if out.ref.Variant != core.ByURL { // Problems of a URL are reported on the objects that contain it.
 		st.AllProblems.Set("upstream", string(id), u.problems)
 	}
@@ -144,7 +146,7 @@ type upstreamBuild struct {
 
 func (u *upstreamBuild) collectPeers() {
 	switch {
-	case u.service == nil:
+	case u.service == nil: // A missing Service has no peers.
 	// One configured Service stands for headgate's own dashboard.
 	case u.ref.Service == u.Options.Dashboard.Service && u.ref.Variant != core.ByURL:
 		u.addDashboardPeer()
@@ -161,9 +163,10 @@ func (u *upstreamBuild) collectPeers() {
 
 // addHomePeers adds the peers in the home cluster, which is the primary or only cluster.
 func (u *upstreamBuild) addHomePeers() {
-	// Avoid the cluster IP if another cluster has the same pod network as the home cluster (""). It probably has the same cluster IPs
-	// too, and might get the traffic.
-	if u.usesClusterIP() && u.Ways.PodNetworks[""].Overlaps == "" {
+	// Avoid the cluster IP if another cluster has the same pod network as the home cluster. It probably has the same cluster IPs too, and
+	// might get the traffic.
+	const homeCluster = ""
+	if u.usesClusterIP() && u.Ways.PodNetworks[homeCluster].Overlaps == "" {
 		u.addClusterIP()
 	}
 	u.addEndpointSlices()
@@ -172,7 +175,10 @@ func (u *upstreamBuild) addHomePeers() {
 // usesClusterIP reports whether traffic goes to the cluster IP. The service-upstream setting applies only to HTTP, so a TCP or UDP
 // stream needs the mode "service".
 func (u *upstreamBuild) usesClusterIP() bool {
-	return u.balancing.useClusterIP && (!u.ref.isStream() || u.balancing.mode == model.ReachService)
+	if u.ref.isStream() && u.balancing.mode != model.ReachService {
+		return false
+	}
+	return u.balancing.useClusterIP
 }
 
 // addClusterIP adds the Service's cluster IP as a peer. The endpoints are used instead if there is no cluster IP, as in ingress-nginx,
@@ -228,7 +234,8 @@ func (u *upstreamBuild) addEndpointSlices() {
 				Effect: problem.LeftOut,
 			})
 		}
-		if at := slices.IndexFunc(slice.Endpoints, func(e snapshot.Endpoint) bool { return len(e.Addresses) > 1 }); at >= 0 {
+		hasSeveralAddresses := func(e snapshot.Endpoint) bool { return len(e.Addresses) > 1 }
+		if at := slices.IndexFunc(slice.Endpoints, hasSeveralAddresses); at >= 0 {
 			u.problems = append(u.problems, problem.Problem{
 				Object: problem.ObjectOf("EndpointSlice", &slice.Meta), Field: "endpoints", Reason: problem.UnusedAddress, Warning: true,
 				Message: fmt.Sprintf("of the addresses of one endpoint only the first is used, such as %s and not %s; "+
@@ -244,7 +251,11 @@ func (u *upstreamBuild) addEndpointSlices() {
 // apply`, slices from the cluster are ignored, so that tenants cannot add endpoints to it.
 func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 	all := u.cluster.slices[u.ref.Service]
-	if !u.ref.isAppliedService() || !slices.ContainsFunc(u.Inputs.EndpointSlices[u.ref.Service], (*snapshot.EndpointSlice).Applied) {
+	if !u.ref.isAppliedService() {
+		return all
+	}
+	hasAppliedSlice := slices.ContainsFunc(u.Inputs.EndpointSlices[u.ref.Service], (*snapshot.EndpointSlice).Applied)
+	if !hasAppliedSlice {
 		return all
 	}
 	return slices.DeleteFunc(slices.Clone(all), func(slice *snapshot.EndpointSlice) bool { return !slice.Applied() })
@@ -253,7 +264,8 @@ func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
 // addEndpoint adds an endpoint if it is ready, or terminating but still serving. As discovery/v1 specifies, only its first address counts.
 func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.Endpoint, port uint16, refused Refusals) {
 	// TCP and UDP streams also honour publishNotReadyAddresses.
-	ready := e.Ready || u.service.PublishNotReady && u.ref.isStream() && !e.Terminating
+	ignoreReadiness := u.service.PublishNotReady && u.ref.isStream() && !e.Terminating
+	ready := e.Ready || ignoreReadiness
 	draining := !ready && e.Serving && e.Terminating
 	if !ready && !draining {
 		return

@@ -26,7 +26,9 @@ func (st *Stage) homeIndex() clusterIndex {
 func (st *Stage) UpdateClusters(s *snapshot.Snapshot) {
 	last := st.Inputs.Last
 	// A change to the list of clusters, their traffic shares or their test clients can affect every upstream.
-	if !slices.EqualFunc(last.Clusters, s.Clusters, sameSettings) || !slices.Equal(last.ClusterTestNetworks, s.ClusterTestNetworks) {
+	sameClusters := slices.EqualFunc(last.Clusters, s.Clusters, sameSettings)
+	sameTestClients := slices.Equal(last.ClusterTestNetworks, s.ClusterTestNetworks)
+	if !sameClusters || !sameTestClients {
 		for id := range st.upstreams {
 			st.dirtyUpstreams[id] = struct{}{}
 		}
@@ -50,8 +52,11 @@ func (st *Stage) UpdateClusters(s *snapshot.Snapshot) {
 }
 
 func sameSettings(a, b *snapshot.Cluster) bool {
-	return a.Name == b.Name && a.Home == b.Home && a.Share == b.Share &&
-		slices.Equal(a.Namespaces, b.Namespaces) && maps.Equal(a.NamespaceShares, b.NamespaceShares)
+	if a.Name != b.Name || a.Home != b.Home {
+		return false
+	}
+	sameShares := a.Share == b.Share && maps.Equal(a.NamespaceShares, b.NamespaceShares)
+	return sameShares && slices.Equal(a.Namespaces, b.Namespaces)
 }
 
 func (st *Stage) updateIndex(index *clusterIndex, next *snapshot.Snapshot) {
@@ -81,15 +86,16 @@ func (st *Stage) MarkOriginals(changed ...*snapshot.Service) {
 // uses only the home cluster by default, so it is rebuilt when it gains its first caller or loses its last.
 func (st *Stage) CountCallers(refs []Ref, delta int) {
 	for _, ref := range refs {
-		if ref.Variant == core.ByURL {
+		if ref.Variant == core.ByURL { // The filter calls a URL, not a Service.
 			continue
 		}
 		before := st.callers[ref.Service]
-		st.callers[ref.Service] += delta
-		if before+delta == 0 {
+		after := before + delta
+		st.callers[ref.Service] = after
+		if after == 0 {
 			delete(st.callers, ref.Service)
 		}
-		if before == 0 || before+delta == 0 {
+		if before == 0 || after == 0 {
 			st.Inputs.DirtyEndpoints[ref.Service] = struct{}{}
 		}
 	}

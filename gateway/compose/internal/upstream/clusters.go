@@ -14,7 +14,8 @@ import (
 
 // This file builds an upstream from several clusters. The "home" cluster defines the routes, and the others only contribute endpoints
 // (peers). Each cluster gets its own upstreamBuild, called a part, which works as it would for a single cluster. The parts are then
-// merged.
+// merged. For example, if the clusters old and new have the weights 90 and 10, the upstream of shop/web lists the pods of both, and
+// the proxy sends a tenth of the requests to the pods in new.
 
 const clustersAnnotation = snapshot.ServicePrefix + "clusters"
 
@@ -34,10 +35,12 @@ func (u *upstreamBuild) coveringClusters() []*snapshot.Cluster {
 func (u *upstreamBuild) whyHomeOnly() string {
 	// Read the raw annotation, so that a typo in it, or in another annotation, does not undo an opt-out.
 	written, annotated := u.service.Annotations[clustersAnnotation]
+	serviceOptsOut := annotated && written != string(claim.AllClusters)
+	serviceOptsIn := annotated && written == string(claim.AllClusters)
 	switch {
-	case annotated && written != string(claim.AllClusters), u.balancing.clusters == claim.HomeCluster:
+	case serviceOptsOut || u.balancing.clusters == claim.HomeCluster:
 		return "it has the annotation " + clustersAnnotation + ": home"
-	case annotated, u.balancing.clusters == claim.AllClusters:
+	case serviceOptsIn || u.balancing.clusters == claim.AllClusters:
 		return ""
 	// Check both the Service that has the endpoints and the one that routes name. They differ if the latter is an ExternalName.
 	case u.callers[u.service.Key] > 0 || u.callers[u.upstreams[u.id].ref.Service] > 0:
@@ -90,6 +93,7 @@ func precedence(share model.ClusterShare) int {
 func (u *upstreamBuild) addHomePeersOnly(covering []*snapshot.Cluster, why string) {
 	for _, c := range covering {
 		if !c.Home {
+			// The prober gets its targets from u.backends, and the proxy from u.peers.
 			u.backends = append(u.backends, u.buildPart(c).backends...)
 		}
 	}
@@ -132,10 +136,13 @@ func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapsho
 	if !share.InUse() {
 		return
 	}
+	// Reconnect is the time after which the proxy abandons a slow connection attempt, or 0 if it never does.
 	u.balancing.upstream.Reconnect = max(u.balancing.upstream.Reconnect, part.balancing.upstream.Reconnect)
 	for _, p := range part.problems {
-		if name := part.cluster.qualifier; name != "" { // Events are written only in the home cluster, so report on its Service.
-			p = problem.New(problem.ObjectOf("Service", &u.service.Meta), "", p.Reason, "in cluster "+name+": "+p.Message).AsWarning()
+		// Events are written only in the home cluster, whose qualifier is "". Report the problems of other clusters on the home's Service.
+		if name := part.cluster.qualifier; name != "" {
+			homeService := problem.ObjectOf("Service", &u.service.Meta)
+			p = problem.New(homeService, "", p.Reason, "in cluster "+name+": "+p.Message).AsWarning()
 		}
 		u.problems = append(u.problems, p)
 	}
@@ -150,7 +157,8 @@ func commonCheck(parts []*upstreamBuild) *model.HealthCheck {
 			checks = append(checks, part.balancing.upstream.Check)
 		}
 	}
-	if checks = slices.CompactFunc(checks, func(a, b *model.HealthCheck) bool { return reflect.DeepEqual(a, b) }); len(checks) == 1 {
+	checks = slices.CompactFunc(checks, func(a, b *model.HealthCheck) bool { return reflect.DeepEqual(a, b) })
+	if len(checks) == 1 {
 		return checks[0]
 	}
 	return nil
@@ -165,7 +173,10 @@ func (st *Stage) ShiftedFromHome(id model.UpstreamID) bool {
 	for i, share := range out.upstream.Clusters.Shares {
 		_, isOtherCluster := st.otherClusters[share.Name]
 		hasPeers := slices.ContainsFunc(out.upstream.Peers, func(p model.Peer) bool { return int(p.Cluster) == i })
-		if inUse := precedence(share) > 0; isOtherCluster && inUse && hasPeers || !isOtherCluster && !inUse {
+		inUse := precedence(share) > 0
+		otherGetsTraffic := isOtherCluster && inUse && hasPeers
+		homeGetsNoTraffic := !isOtherCluster && !inUse
+		if otherGetsTraffic || homeGetsNoTraffic {
 			return true
 		}
 	}

@@ -22,20 +22,22 @@ func (st *Stage) ServiceMeantBy(name string) (snapshot.Key, bool) {
 }
 
 // followAliases follows ExternalName Services (aliases) that point to other Services of the cluster, because the edge host's DNS
-// cannot resolve such names. The upstream keeps its ID, and so counts towards the original namespace. If the target may not be used,
-// u.service becomes nil.
+// cannot resolve such names. For example, if blog/api has the externalName web.shop.svc, u.service becomes shop/web. The upstream
+// keeps its ID, and so counts towards the quota of blog. If the target may not be used, u.service becomes nil.
 func (u *upstreamBuild) followAliases() {
-	for u.service != nil && u.service.Type == snapshot.ServiceExternalName && u.ref.Variant != core.ByURL {
+	if u.ref.Variant == core.ByURL { // The upstream stands for a URL, not for a Service.
+		return
+	}
+	for u.service != nil && u.service.Type == snapshot.ServiceExternalName {
 		name := u.service.ExternalHost()
 		key, isService := u.ServiceMeantBy(name)
 		// Stop at a real external name. Never follow an alias to the Service of headgate's dashboard.
 		if !isService || key == u.Options.Dashboard.Service {
 			return
 		}
-		if !u.mayFollow(key) {
-			if _, certain := snapshot.ServiceOfName(name); !certain {
-				u.dnsNames = append(u.dnsNames, name) // Keep resolving an ambiguous name, because DNS may learn it later.
-			}
+		granted := u.mayFollow(key)
+		if !granted {
+			u.keepResolvingIfAmbiguous(name)
 			u.service = nil
 			return
 		}
@@ -44,9 +46,7 @@ func (u *upstreamBuild) followAliases() {
 		if target == nil {
 			return
 		}
-		if _, certain := snapshot.ServiceOfName(name); !certain {
-			u.dnsNames = append(u.dnsNames, name) // as above
-		}
+		u.keepResolvingIfAmbiguous(name)
 		port, reason, why := u.targetPort(target)
 		if why != "" {
 			u.reportExternalName(reason, why+"; until then its paths return 503")
@@ -61,7 +61,14 @@ func (u *upstreamBuild) followAliases() {
 	}
 }
 
-// mayFollow reports whether the alias may lead to a Service. If not, it reports the missing ReferenceGrant.
+// keepResolvingIfAmbiguous has the daemon keep resolving a name such as "web.shop", because DNS may learn that name later.
+func (u *upstreamBuild) keepResolvingIfAmbiguous(name string) {
+	if _, isCertainlyService := snapshot.ServiceOfName(name); !isCertainlyService {
+		u.dnsNames = append(u.dnsNames, name)
+	}
+}
+
+// checkAliasGrant returns true if the alias may lead to a Service. Otherwise it records a problem about the missing ReferenceGrant.
 func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
 	if !u.Options.RequireReferenceGrants {
 		return true
@@ -76,16 +83,18 @@ func (u *upstreamBuild) mayFollow(target snapshot.Key) bool {
 	return false
 }
 
-// targetPort returns the port of the Service that an alias points to, or the reason why that Service cannot be used.
+// targetPort returns the port of the Service that an alias points to. If that Service cannot be used, it returns the reason code and
+// the message of a problem. The reason code has no meaning if the message is "".
 func (u *upstreamBuild) targetPort(target *snapshot.Service) (uint16, problem.Reason, string) {
 	if len(u.aliases) == snapshot.MaxAliases {
 		return 0, problem.InvalidExternalName, fmt.Sprintf(
 			"more than %d Services of type ExternalName lead to one another; write the name of one that has endpoints", snapshot.MaxAliases)
 	}
 	// Refuse a target whose annotations expect access control from another gateway product, unless it accepts that risk.
-	if f := foreign.FirstFailClosed(foreign.OfService(target), ""); f != nil && !snapshot.IgnoresForeign(target.Annotations) {
+	unenforced := foreign.FirstFailClosed(foreign.OfService(target), "")
+	if unenforced != nil && !snapshot.IgnoresForeign(target.Annotations) {
 		return 0, problem.ClosedForProtection,
-			fmt.Sprintf(`%s; write another name, or accept that risk with %s: "true" there`, f.Why(), snapshot.IgnoreForeign)
+			fmt.Sprintf(`%s; write another name, or accept that risk with %s: "true" there`, unenforced.Why(), snapshot.IgnoreForeign)
 	}
 	port, why := findPortOrTarget(target, claim.Backend{PortNumber: u.externalPort()}, u.ref.protocol())
 	return port, problem.PortNotFound, why
@@ -109,8 +118,10 @@ func (u *upstreamBuild) addExternalNamePeers() {
 		return
 	}
 	host, err := model.ParseHostName(name)
-	if err == nil && (host == model.AnyHost || host.Wildcard()) {
-		err = fmt.Errorf("%w: %q names no single host; write a DNS name", model.ErrHostName, name)
+	if err == nil {
+		if host == model.AnyHost || host.Wildcard() {
+			err = fmt.Errorf("%w: %q names no single host; write a DNS name", model.ErrHostName, name)
+		}
 	}
 	if err != nil {
 		u.reportExternalName(problem.InvalidExternalName, err.Error()+"; its paths return 503")
@@ -134,8 +145,9 @@ func (u *upstreamBuild) addExternalNamePeers() {
 			message = fmt.Sprintf("%q does not resolve any more: %s; the last good addresses stay in use", name, resolution.Err)
 		}
 		u.reportExternalName(problem.UnresolvedExternalName, message)
-		if p := &u.problems[len(u.problems)-1]; len(resolution.Addresses) > 0 {
-			*p = p.AsWarning().WithEffect(problem.LastGood)
+		if len(resolution.Addresses) > 0 { // Requests still succeed, so downgrade the problem that was just added.
+			added := &u.problems[len(u.problems)-1]
+			*added = added.AsWarning().WithEffect(problem.LastGood)
 		}
 	}
 	u.addExternal(resolution.Addresses, port)
@@ -149,8 +161,12 @@ func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
 		}
 		// An upstream with ref.Own deliberately calls this gateway, so the deny-list does not apply to the gateway's addresses. If its name
 		// is an IP address, that is the address of a listener, which may be loopback.
-		isOwnGateway := u.ref.Own && (u.Denied.IsEdge(a) || u.ref.Service.Name == a.String())
-		if why := u.Denied.RefuseAt(netip.AddrPortFrom(a, port)); why != reach.Allowed && !isOwnGateway {
+		isOwnGateway := false
+		if u.ref.Own {
+			isOwnGateway = u.Denied.IsEdge(a) || u.ref.Service.Name == a.String()
+		}
+		why := u.Denied.RefuseAt(netip.AddrPortFrom(a, port))
+		if why != reach.Allowed && !isOwnGateway {
 			refused[a] = why
 			continue
 		}

@@ -27,7 +27,7 @@ func (c *Check) SortKey() sorted.Key { return c.Upstream.SortKey() }
 func (st *Stage) updateCheckList() {
 	for key, u := range st.changedUpstreams {
 		if u != nil && u.Check != nil {
-			st.checkList = st.checkList.With(&Check{u.ID, u.Peers, *u.Check})
+			st.checkList = st.checkList.With(&Check{Upstream: u.ID, Peers: u.Peers, Check: *u.Check})
 		} else {
 			st.checkList = st.checkList.Without(key)
 		}
@@ -122,7 +122,8 @@ func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer
 		if p.Way == reach.WayNodePort {
 			number = port.NodePort
 		}
-		if number == 0 || check.Port != 0 && check.Port != number {
+		differsFromOthers := check.Port != 0 && check.Port != number
+		if number == 0 || differsFromOthers {
 			return nil
 		}
 		check.Port = number

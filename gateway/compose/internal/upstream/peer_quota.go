@@ -35,16 +35,19 @@ func (p *peerQuota) count(out *upstreamOutput, peers int) {
 	}
 }
 
-// enforcePeerQuota applies the limit on the total number of peers. It divides the limit fairly between namespaces, and then between
-// the upstreams of each namespace. Every upstream keeps at least one peer.
+// enforcePeerQuota applies the limit on the total number of peers, st.TotalPeers. It divides the limit fairly between namespaces, and
+// then between the upstreams of each namespace. Every upstream keeps at least one peer.
 func (st *Stage) enforcePeerQuota() {
 	quota := &st.peerQuota
-	// There is nothing to do if the total is unchanged, or if it fits into the share of one namespace and no limit is left to lift.
-	if !quota.sumChanged || quota.sum <= fairshare.MaxPerOwner(st.TotalPeers) && len(quota.maxPerUpstream) == 0 {
+	if !quota.sumChanged {
+		return
+	}
+	// There is nothing to do if the total fits into the share of one namespace, and no earlier limit must be lifted.
+	if quota.sum <= fairshare.MaxPerOwner(st.TotalPeers) && len(quota.maxPerUpstream) == 0 {
 		return
 	}
 	quota.sumChanged = false
-	peerCounts := map[string][]int64{}
+	peerCounts := map[string][]int64{} // for each namespace, the number of peers in each of its upstreams
 	sums := map[string]int64{}
 	for _, out := range st.upstreams {
 		namespace := out.ref.Service.Namespace

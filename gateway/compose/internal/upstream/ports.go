@@ -30,7 +30,11 @@ func findPortOrTarget(service *snapshot.Service, b claim.Backend, protocol strin
 func FindPortOf(service *snapshot.Service, b claim.Backend, protocol string) (uint16, string) {
 	for i := range service.Ports {
 		p := &service.Ports[i]
-		if p.Protocol == protocol && p.Number != 0 && (p.Number == b.PortNumber || (b.PortName != "" && p.Name == b.PortName)) {
+		if p.Protocol != protocol || p.Number == 0 {
+			continue
+		}
+		matchesName := b.PortName != "" && p.Name == b.PortName
+		if matchesName || p.Number == b.PortNumber {
 			return p.Number, ""
 		}
 	}
@@ -46,6 +50,7 @@ func suggestPorts(service *snapshot.Service, protocol string) string {
 	for _, p := range service.Ports {
 		switch {
 		case p.Protocol != protocol:
+			continue
 		case p.Name == "":
 			ports = append(ports, fmt.Sprint(p.Number))
 		default:

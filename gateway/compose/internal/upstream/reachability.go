@@ -47,13 +47,14 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	backend := &reach.Backend{Endpoints: u.endpoints, BackendSettings: u.backendSettingsOf(port)}
 	// A companion is a NodePort Service that headgate creates for pods that it cannot reach. It is not needed if the mode "service" sends
 	// the traffic to the cluster IP.
-	backend.NeedsCompanion = u.Ways.NeedsCompanion(backend) && (!u.viaClusterIP || backend.Mode != model.ReachService)
+	wantsClusterIP := u.viaClusterIP && backend.Mode == model.ReachService
+	backend.NeedsCompanion = u.Ways.NeedsCompanion(backend) && !wantsClusterIP
 	u.backends = append(u.backends, backend)
 	choice := u.Ways.Choose(backend)
 	u.unreachable = choice.AllDown
 	u.peers = slices.Grow(u.peers, len(choice.Peers))
 	nodePortCount := 0
-	probed := false
+	probed := false // set if a peer is reached in a way that headgate must probe, such as an IP route through its node
 	for _, p := range choice.Peers {
 		if p.Way == reach.WayNodePort {
 			if u.Denied.RefuseAt(p.Address) == reach.Gateway { // The NodePort would lead back into this gateway.
@@ -79,14 +80,17 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	// Reconnect abandons a slow connection attempt early. Enable it where packets may get lost: on NodePorts, on probed routes, and on
 	// cluster IPs. Sticky sessions on probed routes do without it, because one lost SYN must not move a session.
 	sticky := settings.Cookie != nil || settings.ClientIP > 0 || len(settings.Hash) > 0
-	if nodePortCount > 0 || probed && !sticky || u.viaClusterIP && len(choice.Peers) > 0 {
+	probedWithoutSessions := probed && !sticky
+	clusterIPWithFallback := u.viaClusterIP && len(choice.Peers) > 0
+	if nodePortCount > 0 || probedWithoutSessions || clusterIPWithFallback {
 		settings.Reconnect = u.Options.Reconnect
 	}
 	if settings.Check != nil && u.ref.isUDP() {
 		settings.Check = u.checkOverTCP(*settings.Check, choice.Peers)
 	}
 	// If all peers are NodePorts, default to kube-proxy's health check, which says whether a node has a ready pod of the Service.
-	if settings.Check == nil && s.HealthCheckNodePort != 0 && nodePortCount > 0 && nodePortCount == len(u.distinctPeers()) {
+	canAskKubeProxy := s.HealthCheckNodePort != 0 && nodePortCount > 0
+	if settings.Check == nil && canAskKubeProxy && nodePortCount == len(u.distinctPeers()) {
 		settings.Check = &model.HealthCheck{
 			Protocol: model.ProtocolHTTP, Port: s.HealthCheckNodePort, Path: "/healthz", Interval: 2 * time.Second, Rise: 1, Fall: 2,
 		}

@@ -16,7 +16,7 @@ type LastGoodService struct {
 	Annotations map[string]string `json:"Annotations"`
 }
 
-// serviceAnnotations are the last good annotations of a Service.
+// lastGoodAnnotations holds the most recent valid annotations of a Service.
 type serviceAnnotations struct {
 	stored *LastGoodService  // the raw annotations, in the form that survives a restart
 	values *claim.Balancing  // the parsed annotations
@@ -25,7 +25,11 @@ type serviceAnnotations struct {
 
 // belongsTo reports whether the annotations belong to the Service with this UID, and not to an earlier Service with the same name.
 func (p *serviceAnnotations) belongsTo(uid string) bool {
-	return p != nil && (p.stored.UID == "" || uid == "" || p.stored.UID == uid)
+	if p == nil {
+		return false
+	}
+	uidUnknown := p.stored.UID == "" || uid == "" // A Service from a manifest file has no UID.
+	return uidUnknown || p.stored.UID == uid
 }
 
 // parseAnnotations parses the annotations of a Service. valid is false if any of them is invalid.
@@ -48,9 +52,10 @@ func (st *Stage) UpdateService(key snapshot.Key, service *snapshot.Service) {
 	last := st.lastServices[key]
 	switch {
 	case valid:
-		last = &serviceAnnotations{&LastGoodService{key, service.UID, service.Annotations}, values, service}
+		stored := &LastGoodService{Key: key, UID: service.UID, Annotations: service.Annotations}
+		last = &serviceAnnotations{stored: stored, values: values, source: service}
 		st.lastServices[key] = last
-	case !last.belongsTo(service.UID):
+	case !last.belongsTo(service.UID): // The annotations are invalid, and this Service has had no valid ones.
 		delete(st.lastServices, key)
 		last = nil
 	}
@@ -91,7 +96,7 @@ func (st *Stage) Kept() (kept []*LastGoodService) {
 	return kept
 }
 
-// Restore takes back what Kept returned before a restart.
+// Restore loads the last good annotations that Kept returned before the daemon restarted.
 func (st *Stage) Restore(kept []*LastGoodService) {
 	for _, service := range kept {
 		if values, valid, _ := st.parseAnnotations(service.Annotations); valid {

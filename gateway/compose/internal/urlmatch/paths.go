@@ -44,7 +44,13 @@ scan:
 }
 
 func isWordByte(c byte) bool {
-	return c|0x20 >= 'a' && c|0x20 <= 'z' || c >= '0' && c <= '9' || c == '_' || c >= 0x80 // c|0x20 converts a letter to lower case.
+	isLower := c >= 'a' && c <= 'z'
+	isUpper := c >= 'A' && c <= 'Z'
+	isDigit := c >= '0' && c <= '9'
+	if isLower || isUpper || isDigit {
+		return true
+	}
+	return c == '_' || c >= 0x80 // Bytes from 0x80 belong to non-ASCII characters.
 }
 
 // IntendedPrefix returns the prefix of all paths that a regex is apparently meant to match. It also works for an invalid regex. A
@@ -87,11 +93,16 @@ func ProvenPrefix(pattern string) string {
 	if parts[0].Op == syntax.OpBeginText && len(parts) > 1 {
 		parts = parts[1:]
 	}
-	parsed := string(parts[0].Rune)
+	first := parts[0]
+	ignoresCase := first.Flags&syntax.FoldCase != 0
+	if first.Op != syntax.OpLiteral || ignoresCase {
+		return "/"
+	}
+
+	// Return the shorter of the two prefixes if they agree.
+	parsed := string(first.Rune)
 	guessed := IntendedPrefix(pattern)
-	// That element must be a case-sensitive literal. Return the shorter of the two prefixes if they agree.
 	switch {
-	case parts[0].Op != syntax.OpLiteral || parts[0].Flags&syntax.FoldCase != 0:
 	case strings.HasPrefix(parsed, guessed):
 		return guessed
 	case strings.HasPrefix(guessed, parsed):

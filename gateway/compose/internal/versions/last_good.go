@@ -8,20 +8,38 @@ import (
 	"headgate/gateway/compose/internal/protection"
 )
 
+// When an edit makes an Ingress or route invalid, headgate keeps serving its last good version. This file makes sure that doing so never
+// bypasses access control that the edit has added. For example, with an HTTPRoute:
+//
+//	last good version   newest (invalid) version   what is served
+//	/shop               /shop                      /shop as before
+//	/admin              /admin with a login        /admin is "closed": it rejects all requests
+//	/old                (removed)                  /old as before, but marked as Withdrawn
+//
+// The mark lets a later stage check that the removed path does not capture requests that are meant for a protected path.
+//
+// A claim.Claim lists the hosts and paths of one version. Every field named Guards is a fingerprint of access checks, such as a login,
+// and is "" if there are none. IP allow-lists are not part of these fingerprints.
+
 // StandsInFor reports whether v can safely be served in place of a newer, invalid version: v must admit no request that the newer
-// version would reject. The caller intersects their IP allow-lists. "Guards" are the other access checks, such as a login. With
-// "satisfy: any", passing a guard bypasses the allow-list, so replacing the guards by an allow-list counts as a change.
+// version would reject. It looks only at settings of the whole object. The caller intersects the IP allow-lists of both versions.
 func (v *Version) StandsInFor(newer *Version) bool {
 	switch {
 	case v.ListedClass != newer.ListedClass: // The Ingress class differs; the old one may be public, or lack a policy.
 		return false
-	case newer.Withheld != "", // The newer version has access control that cannot be enforced.
-		newer.Redirects && !v.Redirects,        // The newer version redirects requests that v would pass to the backend.
-		v.Canary != nil && newer.Canary == nil: // A canary has no access control of its own.
+	case newer.Withheld != "": // The newer version has access control that cannot be enforced.
+		return false
+	case newer.Redirects && !v.Redirects: // The newer version redirects requests that v would pass to the backend.
+		return false
+	case v.Canary != nil && newer.Canary == nil: // A canary has no access control of its own.
 		return false
 	}
-	// The guards must be the same, unless the newer version has neither guards nor an IP allow-list.
-	return v.NamedGuards() == newer.NamedGuards() || newer.NamedGuards() == "" && newer.Clients == nil
+	if v.NamedGuards() == newer.NamedGuards() {
+		return true
+	}
+	// The checks differ, which is safe only if the newer version is public. Even an IP allow-list alone is unsafe, because with
+	// "satisfy: any", a client could bypass it by passing the old login.
+	return newer.NamedGuards() == "" && newer.Clients == nil
 }
 
 // WithProtectionOf returns the last good version v, adjusted to the access control of the newest version. Each path that only the
@@ -37,17 +55,22 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 	}
 	// Merge each old host with its newest version, which is empty if the host was removed.
 	merged := *v.Claim
-	merged.Newest = nil
+	merged.Newest = nil // Drop the copy's link to the invalid version, so that New does not build that version again.
 	merged.Hosts = make([]claim.Host, 0, len(v.Hosts))
 	for i := range v.Hosts {
-		merged.Hosts = append(merged.Hosts, merger.mergeHost(&v.Hosts[i], cmp.Or(merger.newest.Host(v.Hosts[i].HostKey), &claim.Host{})))
+		oldHost := &v.Hosts[i]
+		newHost := cmp.Or(merger.newest.Host(oldHost.HostKey), &claim.Host{})
+		merged.Hosts = append(merged.Hosts, merger.mergeHost(oldHost, newHost))
 	}
 	// Add the new hosts that have protected paths.
 	for i := range merger.newest.Hosts {
-		if newHost := &merger.newest.Hosts[i]; v.Host(newHost.HostKey) == nil {
-			if host := merger.mergeHost(&claim.Host{HostKey: newHost.HostKey}, newHost); host.Paths != nil || host.Fallback != nil {
-				merged.Hosts = append(merged.Hosts, host)
-			}
+		newHost := &merger.newest.Hosts[i]
+		if v.Host(newHost.HostKey) != nil {
+			continue
+		}
+		host := merger.mergeHost(&claim.Host{HostKey: newHost.HostKey}, newHost)
+		if host.Paths != nil || host.Fallback != nil {
+			merged.Hosts = append(merged.Hosts, host)
 		}
 	}
 	if !merger.changed {
@@ -60,7 +83,8 @@ func (v *Version) WithProtectionOf(newest *Version) (*Version, []claim.Path) {
 // versionMerger holds the state of WithProtectionOf.
 type versionMerger struct {
 	newest *claim.Claim
-	// lists caches the merged paths, because the hosts of a route share one list. The key is the address of each input's first element.
+	// mergedPaths caches the results of mergePaths, because the hosts of a route share one list of paths. The key holds the addresses of
+	// the first old path and the first new path.
 	lists   map[[2]*claim.Path][]claim.Path
 	closed  []claim.Path // the closed paths that were added
 	changed bool         // set if the result differs from the last good version
@@ -84,9 +108,9 @@ func (c *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 	if _, known := c.lists[key]; !known {
 		c.lists[key] = c.mergePaths(oldHost.Paths, newHost.Paths)
 	}
-	host := claim.Host{
-		HostKey: oldHost.HostKey, Paths: c.lists[key], Fallback: firstOrNil(c.mergePaths(asList(oldHost.Fallback), asList(newHost.Fallback))),
-	}
+	// Merge the default backend like a list of at most one path.
+	fallbacks := c.mergePaths(asList(oldHost.Fallback), asList(newHost.Fallback))
+	host := claim.Host{HostKey: oldHost.HostKey, Paths: c.lists[key], Fallback: firstOrNil(fallbacks)}
 	for _, alias := range oldHost.Aliases {
 		alias.Withdrawn = !slices.Contains(newHost.Aliases, alias)
 		host.Aliases = append(host.Aliases, alias)
@@ -104,6 +128,7 @@ func (c *versionMerger) mergeHost(oldHost, newHost *claim.Host) claim.Host {
 
 // mergePaths returns the old paths that are still safe to serve, followed by a closed path for each newly protected one.
 func (c *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []claim.Path) {
+	// Index both lists by the requests that each path matches. The newest claim computes the keys for both, so that they are comparable.
 	oldByMatch := c.newest.ByMatch(oldPaths)
 	newByMatch := c.newest.ByMatch(newPaths)
 	// oldLacksCheck reports whether the newest version protects its path p in a way that the old version does not.
@@ -117,18 +142,22 @@ func (c *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 		}
 		hasOtherChecks := p.Guards != "" && p.Guards != old.Guards
 		hasNewUnenforceableCheck := p.Filters.UnenforceableReason != "" && old.Filters.UnenforceableReason == ""
-		hasNewPolicy := !protection.Includes(old.Filters.AttachedPolicies().Guards, p.Filters.AttachedPolicies().Guards)
+		oldPolicies := old.Filters.AttachedPolicies()
+		newPolicies := p.Filters.AttachedPolicies()
+		hasNewPolicy := !protection.Includes(oldPolicies.Guards, newPolicies.Guards)
 		return hasOtherChecks || hasNewUnenforceableCheck || hasNewPolicy
 	}
 	var closed []claim.Path
 	for i := range newPaths {
-		// If several paths have the same match, consider only the one in the index.
-		if p := &newPaths[i]; newByMatch[c.newest.KeyOf(p)] == p && oldLacksCheck(p) {
+		p := &newPaths[i]
+		isFirstWithMatch := newByMatch[c.newest.KeyOf(p)] == p
+		if isFirstWithMatch && oldLacksCheck(p) {
 			closed = append(closed, closedPath(*p, UnservedVersion))
 		}
 	}
 	for _, p := range oldPaths {
-		switch next := newByMatch[c.newest.KeyOf(&p)]; {
+		next := newByMatch[c.newest.KeyOf(&p)] // the same path in the newest version
+		switch {
 		case next == nil, p.Regex && !next.Regex: // The path was removed, or is no longer a regex.
 			p.Withdrawn = true
 			c.changed = true
@@ -145,7 +174,9 @@ func (c *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 	return append(merged, closed...)
 }
 
-// closedPath returns a copy of a path that rejects all requests. It keeps only the match, the position, and the names of the checks.
+// closedPath returns a copy of a path that rejects all requests. It keeps only the match, the position, and the identity of the
+// checks. The policies, the backend and the rule each have their own field for the reason why they are unusable, and all three are set
+// to why.
 func closedPath(p claim.Path, why string) claim.Path {
 	filters := &claim.Filters{UnenforceableReason: p.Filters.UnenforceableReason}
 	if attached := p.Filters.Attached; attached != nil {
@@ -153,11 +184,14 @@ func closedPath(p claim.Path, why string) claim.Path {
 	}
 	return claim.Path{
 		Position: p.Position, Match: p.Match, Guards: p.Guards, Filters: filters, Settings: &claim.Settings{},
-		Backend: claim.Backend{Invalid: why}, Broken: why, DelegatedPrefixes: p.DelegatedPrefixes,
+		DelegatedPrefixes: p.DelegatedPrefixes,
+		Backend:           claim.Backend{Invalid: why},
+		Broken:            why, // the rule's reason
 	}
 }
 
-// WithPathsOf returns v with the wanted paths of an earlier version added as closed paths.
+// WithClosedPathsOf returns v plus a closed copy of each path that only an earlier version has, and that wanted selects. It is used if
+// some of v's protected paths may be unreadable. Their requests then fail, instead of falling through to a public route.
 func (v *Version) WithPathsOf(before *Version, wanted func(*claim.Path) bool) *Version {
 	if before.Canary != nil {
 		return v
@@ -197,5 +231,5 @@ func (v *Version) withClaim(c *claim.Claim) *Version {
 // UnservedVersion is the reason for closing a path that only an invalid version protects.
 const UnservedVersion = "the newest version of its object restricts access to it, and has a mistake"
 
-// EarlierPath is the reason for closing a path that WithPathsOf has added.
+// EarlierPath is the reason for closing a path that WithClosedPathsOf has added.
 const EarlierPath = "an earlier version of the object had the path"

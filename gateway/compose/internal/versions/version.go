@@ -25,9 +25,9 @@ type Version struct {
 	ImplicitRegexes []string
 	// NewestVersion is built from Claim.Newest, the readable part of a newer, invalid manifest. It is usually nil.
 	NewestVersion *Version
-	// If this is a copy with policies attached, Written is the original. PolicyGuards identifies the attached policies that restrict
-	// access or are unusable, and is "" if there are none.
-	Written      *Version
+	// Written is the version as its author wrote it. It is set only in a copy that has policies attached.
+	Written *Version
+	// PolicyGuards is a fingerprint of the attached policies that restrict access or are unusable. It is "" if there are none.
 	PolicyGuards string
 	// Delegators are the policies that restrict which hostnames an Ingress may use.
 	Delegators []*edgepolicy.Policy
@@ -58,23 +58,30 @@ func (v *Version) ServiceOf(b claim.Backend) snapshot.Key {
 	return snapshot.Key{Namespace: cmp.Or(b.Namespace, v.Meta.Namespace), Name: b.Service}
 }
 
-// HasRules reports whether the object is an HTTPRoute or GRPCRoute with hosts, as opposed to an Ingress.
+// HasRules reports whether the object is an HTTPRoute or GRPCRoute with hosts. Only their hosts name a listener; those of Ingresses do
+// not.
 func (v *Version) HasRules() bool { return len(v.Hosts) > 0 && v.Hosts[0].Listener != "" }
 
 // HasStreams reports whether the version, which may be nil, asks for TCP or UDP ports, or for addresses.
-func (v *Version) HasStreams() bool { return v != nil && (len(v.Streams) > 0 || v.Addresses != nil) }
+func (v *Version) HasStreams() bool {
+	if v == nil {
+		return false
+	}
+	return len(v.Streams) > 0 || v.Addresses != nil
+}
 
 // AsWritten returns the version as it was before its policies were attached.
 func (v *Version) AsWritten() *Version { return cmp.Or(v.Written, v) }
 
 // HasGuards reports whether an Ingress has access control that inspects requests, such as a login, either its own or from a policy.
-func (v *Version) HasGuards() bool { return v.Guards+v.PolicyGuards != "" }
+func (v *Version) HasGuards() bool { return v.Guards != "" || v.PolicyGuards != "" }
 
 // NamedGuards returns a string that identifies the object's own access checks and the policies that it references.
 func (v *Version) NamedGuards() string {
 	guards := v.Guards
 	for _, ref := range v.Policies {
-		// The policies have not been looked up, so assume that each has the highest strength.
+		// The policies have not been looked up, so assume the strictest kind of check (Selects), which admits only selected clients.
+		// ref.Invalid is the error of a malformed reference, and otherwise "".
 		guards += protection.Entry(ref.String()+ref.Invalid, claim.Selects)
 	}
 	return guards
@@ -132,8 +139,10 @@ func New(c *claim.Claim) *Version {
 	}
 	for i := range c.Hosts {
 		for j := range c.Hosts[i].Paths {
-			switch p := &c.Hosts[i].Paths[j]; {
-			case p.Unreadable != "" || p.Plain(): // Already known to be invalid, or certain to compile.
+			p := &c.Hosts[i].Paths[j]
+			switch {
+			case p.Unreadable != "" || p.Plain():
+				continue // The path is already known to be invalid, or has no special characters.
 			case p.Regex:
 				v.Regexes = append(v.Regexes, p.Value)
 			default:
