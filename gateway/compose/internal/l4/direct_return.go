@@ -119,19 +119,22 @@ func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 		s.problems = append(s.problems, e.Served.Warning(policyField, problem.NoDirectReturn, hiddenClient+oneSource+advice))
 	}
 	// proxied means that the TCP ports need a feature of the stream process, such as retries, so the kernel cannot forward them.
-	// LocalTraffic is externalTrafficPolicy: Local, and SendProxy is the version of the PROXY protocol, or 0.
-	switch proxied := hasPortOf(model.TCP) && options.NeedProcess(); {
-	case !service.LocalTraffic && options.DirectReturn == claim.Yes:
+	proxied := hasPortOf(model.TCP) && options.NeedProcess()
+	wantsClientIPs := service.LocalTraffic
+	sendsProxyProtocol := options.SendProxy != 0
+	offByDefault := options.DirectReturn == claim.Unset && !s.Options.DirectReturn
+	switch {
+	case !wantsClientIPs && options.DirectReturn == claim.Yes:
 		s.problems = append(s.problems, e.Served.Warning(annotations.Field(annotations.DirectReturn), problem.UnusedAnnotation,
 			"direct return needs "+policyField+": Local; write that, or remove the annotation"))
-	case !service.LocalTraffic: // The Service does not ask for client IPs.
-	case proxied && options.SendProxy == 0:
+	case !wantsClientIPs: // There is nothing to warn about.
+	case proxied && !sendsProxyProtocol:
 		warn("direct return cannot be combined with retries, the access log or the PROXY protocol: " +
 			"do without them, or set " + annotations.ProxyProtocol + ": v2")
 	case proxied && hasPortOf(model.UDP):
 		warn("the PROXY protocol names them only on TCP ports; move the UDP ports to a Service with direct return")
 	case proxied: // The PROXY protocol carries the client IP.
-	case options.DirectReturn == claim.No || options.DirectReturn == claim.Unset && !s.Options.DirectReturn:
+	case options.DirectReturn == claim.No || offByDefault:
 		warn("set " + annotations.DirectReturn + `: "true", or write Cluster to end this warning`)
 	default:
 		s.addRequests(directRequest{entry: e, service: service, explicit: options.DirectReturn == claim.Yes})
@@ -140,7 +143,8 @@ func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 	// DSR is not requested. If headgate has earlier written ipMode VIP into the status (status.Direct), drain the old DSR connections,
 	// unless the pods now expect the PROXY protocol. While ipMode is VIP, kube-proxy sends in-cluster clients straight to the pods,
 	// without a PROXY header.
-	if status := service.LoadBalancer.Status; status.WrittenByHeadgate && len(status.Direct) > 0 && options.SendProxy == 0 {
+	status := service.LoadBalancer.Status
+	if status.WrittenByHeadgate && len(status.Direct) > 0 && !sendsProxyProtocol {
 		s.addRequests(directRequest{entry: e, service: service, ending: true})
 	}
 }
@@ -152,8 +156,11 @@ func (s *streamBuild) addRequests(template directRequest) {
 		request := template
 		for _, c := range served.Streams {
 			stream := s.byKey[streamKey{address: netip.AddrPortFrom(a, c.Port), transport: c.Transport}]
-			// Skip a port that is not served, or that another object has won.
-			if stream != nil && stream.Kind == served.Kind && stream.Namespace == served.Meta.Namespace && stream.Name == served.Meta.Name {
+			if stream == nil { // The port is not served.
+				continue
+			}
+			// Skip a port that another object has won.
+			if stream.Kind == served.Kind && stream.Namespace == served.Meta.Namespace && stream.Name == served.Meta.Name {
 				request.streams = append(request.streams, stream)
 			}
 		}
@@ -225,7 +232,8 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 			out.drain(p)
 			continue
 		}
-		if at := slices.IndexFunc(p.sharers, func(k claim.Key) bool { return !possible[lease{k, p.address}] }); at >= 0 {
+		lacksDirectReturn := func(sharer claim.Key) bool { return !possible[lease{sharer, p.address}] }
+		if at := slices.IndexFunc(p.sharers, lacksDirectReturn); at >= 0 {
 			p.refuseSharing(p.sharers[at].String() + ", which has no direct return")
 		} else if slices.Contains(st.Options.VIPs, p.address) { // Ingresses are served on the configured VIPs.
 			p.refuseSharing("the proxy")
@@ -297,7 +305,8 @@ func (p *directPlan) refuseSharing(otherUser string) {
 // status shows that. While some hosts have not responded, ipMode stays as it is.
 func (d DirectReturn) addPlan(p directPlan) {
 	on := p.obstacle == "" && p.hasIPModeVIP()
-	if on || p.obstacle == "" && p.ready {
+	canStart := p.obstacle == "" && p.ready
+	if on || canStart {
 		d.Addresses[p.service.Key] = append(d.Addresses[p.service.Key], p.address)
 	} else {
 		d.drain(p)
@@ -349,7 +358,8 @@ func (st *Stage) planRequest(request *directRequest) directPlan {
 // clusterIPFor returns an IPv4 cluster IP to probe nodes with. It prefers the API server's Service, because all nodes have long known
 // that address, and one probe then covers all Services.
 func (st *Stage) clusterIPFor(request *directRequest) netip.Addr {
-	for _, s := range []*snapshot.Service{st.Inputs.Services[snapshot.Key{Namespace: "default", Name: "kubernetes"}], request.service} {
+	apiServer := st.Inputs.Services[snapshot.Key{Namespace: "default", Name: "kubernetes"}]
+	for _, s := range []*snapshot.Service{apiServer, request.service} {
 		if s == nil || request.address.Is6() {
 			continue
 		}
@@ -403,10 +413,11 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 		if control.IsValid() && len(controls) < forward.MaxControls {
 			controls[address] = control
 		}
-		state := st.upstreams.Ways.Nodes[e.Node] // the result of probing the node, or nil
+		nodeProbe := st.upstreams.Ways.Nodes[e.Node]
+		nodeIsDead := nodeProbe != nil && nodeProbe.Dead
 		pods = append(pods, model.Peer{
 			Address: netip.AddrPortFrom(address, 0), Draining: e.Draining,
-			Down: down[e.Address.Addr()] || down[address] || state != nil && state.Dead,
+			Down: down[e.Address.Addr()] || down[address] || nodeIsDead,
 		})
 	}
 	if len(pods) == 0 {
@@ -431,8 +442,10 @@ func (st *Stage) nodeAddress(node *snapshot.Node, e reach.Endpoint) (a netip.Add
 	}
 	for _, a := range slices.Concat(probed, node.InternalIPs, node.ExternalIPs) {
 		// The address must not be on the deny-list for backends. An API server's address is accepted, because its node can run pods too.
-		if why := st.Denied.Refuse(a); a.Is4() == e.Address.Addr().Is4() && forward.Routable(a) &&
-			(why == reach.Allowed || why == reach.APIServer) {
+		denial := st.Denied.Refuse(a)
+		permitted := denial == reach.Allowed || denial == reach.APIServer
+		sameFamily := a.Is4() == e.Address.Addr().Is4()
+		if permitted && sameFamily && forward.Routable(a) {
 			return a, ""
 		}
 	}

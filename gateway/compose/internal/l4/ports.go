@@ -66,7 +66,8 @@ func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stre
 	}
 	// Keep the VIPs that one of the listeners covers, or none if the hosts need the port on the VIPs too.
 	vips := slices.DeleteFunc(slices.Clone(s.Options.VIPs), func(vip netip.Addr) bool {
-		return s.Options.HostPorts[at].OnVIPs || !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return placement.Overlapping(a, vip) })
+		covered := slices.ContainsFunc(addresses, func(a netip.Addr) bool { return placement.Overlapping(a, vip) })
+		return s.Options.HostPorts[at].OnVIPs || !covered
 	})
 	if len(vips) == 0 {
 		s.report(entry, requested, problem.PortConflict,
@@ -81,11 +82,16 @@ func (s *streamBuild) portIsFree(entry *core.Entry, requested *claim.Stream, str
 	address := stream.Address.Addr()
 	// A LoadBalancer Service has either an address from a pool or a configured VIP. A ConfigMap entry is on a VIP if it belongs to an
 	// Ingress class with dedicated addresses.
-	onPoolAddress := requested.On == claim.OnAllocated && !slices.Contains(s.Options.VIPs, address)
+	fromService := requested.On == claim.OnAllocated
+	fromConfigMap := requested.On == claim.OnListeners
+	onPoolAddress := fromService && !slices.Contains(s.Options.VIPs, address)
+	serviceOnVIP := fromService && !onPoolAddress
+	configMapOnVIP := fromConfigMap && requested.Class != ""
+	onVIP := serviceOnVIP || configMapOnVIP
 	key := keyOfStream(stream)
-	onVIP := requested.On == claim.OnAllocated && !onPoolAddress || requested.On == claim.OnListeners && requested.Class != ""
 	if s.byKey[key] == nil && onVIP { // A stream on 0.0.0.0 or :: also occupies the configured VIPs, so look for one.
-		key.address = netip.AddrPortFrom(netip.PrefixFrom(address, 0).Masked().Addr(), requested.Port) // 0.0.0.0 or ::
+		unspecified := netip.PrefixFrom(address, 0).Masked().Addr() // Masking with /0 gives 0.0.0.0 or ::.
+		key.address = netip.AddrPortFrom(unspecified, requested.Port)
 	}
 	// 1. Conflicts with older streams.
 	if owner := s.byKey[key]; owner != nil {
@@ -100,21 +106,24 @@ func (s *streamBuild) portIsFree(entry *core.Entry, requested *claim.Stream, str
 		return false
 	}
 	// 2. Conflicts of Services and ConfigMap entries with the listeners of Gateways.
-	if owner := s.placement.Gateways.Slots.ListenerAt(stream, onPoolAddress); owner != "" &&
-		(requested.On == claim.OnAllocated || requested.On == claim.OnListeners) {
-		s.report(entry, requested, problem.PortConflict, "port %d/%s belongs to %s; write another port",
-			requested.Port, requested.Transport, owner)
-		return false
+	if fromService || fromConfigMap {
+		if owner := s.placement.Gateways.Slots.ListenerAt(stream, onPoolAddress); owner != "" {
+			s.report(entry, requested, problem.PortConflict, "port %d/%s belongs to %s; write another port",
+				requested.Port, requested.Transport, owner)
+			return false
+		}
 	}
 	// 3. Conflicts with the configured HTTP and HTTPS listeners. TLS passthrough shares their port by design. On a pool address, the
 	// kernel takes the packets before any listener sees them.
-	if requested.On == claim.OnHTTPS || onPoolAddress && stream.InKernel() {
+	bypassesListeners := onPoolAddress && stream.InKernel()
+	if requested.On == claim.OnHTTPS || bypassesListeners {
 		return true
 	}
 	for _, l := range s.Options.Listeners {
-		// Skip a listener on another port or address. A listener uses UDP only for HTTP/3.
-		if l.Address.Port() != requested.Port || !placement.Overlapping(l.Address.Addr(), address) ||
-			requested.Transport == model.UDP && !l.HTTP3 {
+		if l.Address.Port() != requested.Port || !placement.Overlapping(l.Address.Addr(), address) {
+			continue
+		}
+		if requested.Transport == model.UDP && !l.HTTP3 { // A listener uses UDP only for HTTP/3.
 			continue
 		}
 		advice := "write another port"
@@ -153,7 +162,9 @@ func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool 
 	if !stream.InKernel() && stream.ServerName == "" { // The stream process must open a listening socket for it.
 		used.sockets++
 	}
-	if used.streams <= maxStreams && used.sockets <= maxSockets && used.sourceRanges <= maxSourceRanges && used.serverNames <= maxServerNames {
+	portsFit := used.streams <= maxStreams && used.sockets <= maxSockets
+	listsFit := used.sourceRanges <= maxSourceRanges && used.serverNames <= maxServerNames
+	if portsFit && listsFit {
 		s.used[stream.Namespace] = used
 		return true
 	}

@@ -41,10 +41,11 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 	// Block the dashboard's hostname if a remaining wildcard of this route could get its connections on this listener.
 	if len(blockedNames) > 0 && len(allowed.ServerNames) > 0 && !s.isShadowed(listener, blockedNames[0]) {
 		// A stream without backends refuses the connections for the dashboard's hostname.
-		s.addRoute(entry, &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener},
-			listener, blockedNames)
+		refusing := &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener}
+		s.addRoute(entry, refusing, listener, blockedNames)
 	}
-	s.addRoute(entry, requested, listener, s.claimServerNames(entry, &allowed, listener))
+	ownedNames := s.claimServerNames(entry, &allowed, listener)
+	s.addRoute(entry, requested, listener, ownedNames)
 }
 
 // addRoute adds a stream for the given server names on each address of the listener. For TCP and UDP, names is [""].
@@ -78,7 +79,11 @@ func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, liste
 		if stream.InKernel() && !reachable(address) && slices.ContainsFunc(listener.Addresses, reachable) {
 			continue // the kernel does not translate between families
 		}
-		if s.overQuota != entry && s.canOpenSocket(entry, requested, &stream) && s.chargeQuota(entry, &stream) {
+		if s.overQuota == entry || !s.canOpenSocket(entry, requested, &stream) {
+			continue
+		}
+		withinQuota := s.chargeQuota(entry, &stream)
+		if withinQuota {
 			stream.Backends = s.assignUpstreams(&stream, backends)
 			s.add(&stream)
 		}
@@ -94,10 +99,14 @@ func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Strea
 	}
 	reported := false // Only the first conflict is reported.
 	for _, name := range wanted {
-		switch owner := s.routeSlots[RouteSlot{listener.ID, name}]; {
-		case s.isShadowed(listener, name):
+		if s.isShadowed(listener, name) {
+			continue
+		}
+		slot := RouteSlot{Listener: listener.ID, Name: name}
+		owner := s.routeSlots[slot]
+		switch {
 		case owner == nil:
-			s.routeSlots[RouteSlot{listener.ID, name}] = entry
+			s.routeSlots[slot] = entry
 			names = append(names, name)
 		case !reported:
 			reason := problem.PortConflict
@@ -181,8 +190,11 @@ func (s *streamBuild) assignUpstreams(stream *model.Stream, backends []routeBack
 // canOpenSocket returns false, and records a problem, if a TCP route needs a socket on a port that nginx listens on for all addresses.
 func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
 	// Only a plain TCP stream that the kernel does not forward needs a socket of its own.
-	if stream.InKernel() || stream.ServerName != "" || stream.Transport != model.TCP ||
-		!slices.ContainsFunc(s.placement.ModelListeners(), func(l model.Listener) bool { return l.Covers(stream.Address) }) {
+	if stream.InKernel() || stream.ServerName != "" || stream.Transport != model.TCP {
+		return true
+	}
+	occupiesPort := func(l model.Listener) bool { return l.Covers(stream.Address) }
+	if !slices.ContainsFunc(s.placement.ModelListeners(), occupiesPort) {
 		return true
 	}
 	s.report(entry, requested, problem.PortConflict, "the proxy listens on port %d of all addresses, so only the kernel can forward it; "+
@@ -199,8 +211,12 @@ func (s *streamBuild) excludeDashboardHost(
 ) (rest, refused []model.HostName) {
 	dashboard := s.Options.Dashboard
 	covers := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }
-	// There is nothing to do if the namespace may use the hostname, or if none of the route's names matches it.
-	if !dashboard.Excludes(entry.Served) || !slices.ContainsFunc(slices.Collect(model.ServerNamePatterns(string(dashboard.Host))), covers) {
+	if !dashboard.Excludes(entry.Served) { // The route's namespace may use the hostname.
+		return names, nil
+	}
+	// These patterns are the hostname itself and all wildcards that match it.
+	patterns := slices.Collect(model.ServerNamePatterns(string(dashboard.Host)))
+	if !slices.ContainsFunc(patterns, covers) {
 		return names, nil
 	}
 	if covers(dashboard.Host) {
@@ -209,10 +225,11 @@ func (s *streamBuild) excludeDashboardHost(
 	}
 	rest = slices.DeleteFunc(slices.Clone(names), func(name model.HostName) bool { return name == dashboard.Host })
 	// Look for a route of the dashboard's namespace that serves the hostname on this listener.
+	servesDashboard := func(stream claim.Stream) bool {
+		return stream.Listener == requested.Listener && slices.Contains(stream.ServerNames, dashboard.Host)
+	}
 	for other := range s.Inputs.WithStreams {
-		if other.Served != nil && !dashboard.Excludes(other.Served) && slices.ContainsFunc(other.Served.Streams, func(o claim.Stream) bool {
-			return o.Listener == requested.Listener && slices.Contains(o.ServerNames, dashboard.Host)
-		}) {
+		if other.Served != nil && !dashboard.Excludes(other.Served) && slices.ContainsFunc(other.Served.Streams, servesDashboard) {
 			return rest, nil
 		}
 	}

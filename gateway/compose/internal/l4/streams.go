@@ -27,10 +27,10 @@ type streamOutputs struct {
 
 type streamParts struct {
 	byKey          map[streamKey]*model.Stream
-	needsEndpoints map[streamKey]bool        // streams that listen only while they have endpoints
-	refs           map[upstream.Ref]struct{} // the upstreams in use
+	needsEndpoints map[streamKey]bool // streams that listen only while they have endpoints
+	refs           map[upstream.Ref]struct{}
 	services       map[snapshot.Key]struct{} // the Services that were looked up, even if they do not exist
-	direct         []*directRequest          // requests for direct server return
+	direct         []*directRequest
 }
 
 // streamKey identifies a stream. Two streams with the same key conflict.
@@ -66,11 +66,18 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	}
 	// Process the oldest object first, because the first one wins a port.
 	entries := slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge)
-	s := &streamBuild{Stage: st, leases: map[claim.Key][]model.ServiceAddress{}, used: map[string]streamUsage{}, streamParts: streamParts{
-		byKey: map[streamKey]*model.Stream{}, needsEndpoints: map[streamKey]bool{}, refs: map[upstream.Ref]struct{}{},
-		services: map[snapshot.Key]struct{}{},
-	}}
-	s.routeSlots = map[RouteSlot]*core.Entry{}
+	s := &streamBuild{
+		Stage:      st,
+		leases:     map[claim.Key][]model.ServiceAddress{},
+		used:       map[string]streamUsage{},
+		routeSlots: map[RouteSlot]*core.Entry{},
+		streamParts: streamParts{
+			byKey:          map[streamKey]*model.Stream{},
+			needsEndpoints: map[streamKey]bool{},
+			refs:           map[upstream.Ref]struct{}{},
+			services:       map[snapshot.Key]struct{}{},
+		},
+	}
 	for _, l := range st.placement.Leases {
 		s.leases[l.Owner] = l.Served
 	}
@@ -114,13 +121,15 @@ func (st *Stage) Streams() (open, closed []*model.Stream) {
 	out := &st.built
 	open = out.all
 	if len(out.needsEndpoints) > 0 {
-		open = slices.DeleteFunc(slices.Clone(open), func(s *model.Stream) bool {
-			waits := out.needsEndpoints[keyOfStream(s)] && (s.Upstream == "" || !st.upstreams.HasPeers(s.Upstream))
-			if waits {
+		open = make([]*model.Stream, 0, len(out.all))
+		for _, s := range out.all {
+			lacksEndpoints := func() bool { return s.Upstream == "" || !st.upstreams.HasPeers(s.Upstream) }
+			if out.needsEndpoints[keyOfStream(s)] && lacksEndpoints() {
 				closed = append(closed, s)
+			} else {
+				open = append(open, s)
 			}
-			return waits
-		})
+		}
 	}
 	if !slices.Equal(open, out.open) {
 		out.open = append([]*model.Stream(nil), open...)
@@ -145,14 +154,19 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 		stream.Address = address
 		// A port from the tcp-services or udp-services ConfigMap uses all addresses of the proxy's listeners. The kernel cannot translate
 		// between IP families, so skip an address whose family the Service lacks, and report it if no address is left.
-		if requested.On == claim.OnListeners && stream.InKernel() && service != nil && !hasFamily(service, address.Addr()) {
+		lacksFamily := service != nil && !hasFamily(service, address.Addr())
+		if requested.On == claim.OnListeners && stream.InKernel() && lacksFamily {
 			if !slices.ContainsFunc(addresses, func(a netip.AddrPort) bool { return hasFamily(service, a.Addr()) }) {
 				s.report(entry, requested, problem.InvalidBackend,
 					"Service %s has no address family in common with the listeners; add one to its spec.ipFamilies", service.Key)
 			}
 			continue
 		}
-		if !s.portIsFree(entry, requested, &stream) || !s.chargeQuota(entry, &stream) {
+		if !s.portIsFree(entry, requested, &stream) {
+			continue
+		}
+		withinQuota := s.chargeQuota(entry, &stream)
+		if !withinQuota {
 			continue
 		}
 		// A stream without an upstream keeps its port, but refuses connections.
@@ -182,7 +196,10 @@ func (s *streamBuild) add(stream *model.Stream) {
 
 // hasFamily reports whether a Service supports the IP family of an address. A Service that lists no families counts as IPv4.
 func hasFamily(service *snapshot.Service, a netip.Addr) bool {
-	return slices.Contains(service.Families, snapshot.FamilyOf(a)) || len(service.Families) == 0 && a.Is4()
+	if len(service.Families) == 0 {
+		return a.Is4()
+	}
+	return slices.Contains(service.Families, snapshot.FamilyOf(a))
 }
 
 // setOptions merges the options of the requested stream with those from the Service's annotations.
@@ -196,7 +213,8 @@ func (s *streamBuild) setOptions(stream *model.Stream, requested *claim.Stream, 
 	}
 	// Only the object that owns the port may declare that its clients send the PROXY protocol. For a Service, that means its own load
 	// balancer address (OnAllocated).
-	stream.AcceptProxy = requested.Options.AcceptProxy || serviceOptions.AcceptProxy && requested.On == claim.OnAllocated
+	declaredByService := serviceOptions.AcceptProxy && requested.On == claim.OnAllocated
+	stream.AcceptProxy = requested.Options.AcceptProxy || declaredByService
 	stream.SendProxy = cmp.Or(serviceOptions.SendProxy, requested.Options.SendProxy)
 	stream.Retry = requested.Options.Retry || serviceOptions.Retry
 	stream.AccessLog = requested.Options.AccessLog || serviceOptions.AccessLog
@@ -218,8 +236,8 @@ func (s *streamBuild) backendOf(entry *core.Entry, requested *claim.Stream) (*sn
 	}
 	// The Service asks for the PROXY protocol, but the annotations in effect are an older version without it. Refuse connections, because
 	// pods that expect a PROXY header would trust a forged one from the client.
-	if _, expected := service.Annotations[annotations.ProxyProtocol]; expected &&
-		s.upstreams.LacksProxyProtocol(service) && requested.Transport == model.TCP {
+	_, wantsProxyProtocol := service.Annotations[annotations.ProxyProtocol]
+	if wantsProxyProtocol && s.upstreams.LacksProxyProtocol(service) && requested.Transport == model.TCP {
 		s.report(entry, requested, problem.InvalidBackend,
 			"Service %s asks for the PROXY protocol, and has an invalid annotation; fix it"+meanwhile, key)
 		return service, 0

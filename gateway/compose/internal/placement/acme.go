@@ -61,9 +61,10 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 	g.routeOrders[l.ID] = routes
 	// Serve the hostnames of the oldest routes first, because the size of the list is limited.
 	list := routeCertificates{bytesLeft: maxOrderedBytes, listed: map[model.HostName]bool{}}
-	for _, host := range slices.SortedFunc(maps.Keys(routes), func(x, y model.HostName) int {
+	oldestFirst := slices.SortedFunc(maps.Keys(routes), func(x, y model.HostName) int {
 		return cmp.Or(routes[x].Meta.Created.Compare(routes[y].Meta.Created), cmp.Compare(x, y))
-	}) {
+	})
+	for _, host := range oldestFirst {
 		g.serveRouteHost(l, host, routes[host], &list)
 	}
 	l.Served.Certificates = append(list.certificates, l.Served.Certificates...)
@@ -84,7 +85,8 @@ func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bo
 		return true
 	}
 	r.listed[name] = true
-	r.bytesLeft -= len(cert.Model.ID) + len(name) + len(`{"certificate":"","algorithm":"Ed25519","names":[""],"only":true},`)
+	const jsonOverhead = len(`{"certificate":"","algorithm":"Ed25519","names":[""],"only":true},`)
+	r.bytesLeft -= len(cert.Model.ID) + len(name) + jsonOverhead
 	if r.bytesLeft < 0 {
 		return false
 	}
@@ -96,7 +98,8 @@ func (r *routeCertificates) add(name model.HostName, cert *certs.Certificate) bo
 
 // addPending serves the generated fallback certificate for a hostname whose order is pending, if the size limit allows it.
 func (r *routeCertificates) addPending(name model.HostName) {
-	if r.bytesLeft -= len(name) + len(`"",`); r.bytesLeft >= 0 {
+	r.bytesLeft -= len(name) + len(`"",`) // the size as an element of a JSON array
+	if r.bytesLeft >= 0 {
 		r.waiting = append(r.waiting, name)
 	}
 }
@@ -110,31 +113,38 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 	stored := g.Options.ACME.StoredFor(host)
 	var choice certs.Choice
 	// With an order, prefer the stored certificates. Without one, prefer the listener's Secrets, and explain why nothing is ordered.
-	if noOrderReason := g.orderForRoute(l, host, route); noOrderReason == "" {
+	noOrderReason := g.orderForRoute(l, host, route)
+	if noOrderReason == "" {
 		choice = g.chooseCertificate(host, stored, l.Certificates)
-		if choice.Certificate == nil && len(l.certificates) == 0 {
+		hasUsableSecret := len(l.certificates) > 0
+		if choice.Certificate == nil && !hasUsableSecret {
 			list.addPending(host)
 		}
-	} else if choice = g.chooseWithoutOrder(l, host, stored); choice.Stored() {
-		warn(problem.CertificateNotRenewed, choice.NotRenewedWarning(host)+": "+noOrderReason)
-	} else if len(l.offered) == 0 && !l.OnlyStored {
-		warn(problem.CertificateNotIssued, noOrderReason) // Warn only if the listener has no certificate of its own.
+	} else {
+		choice = g.chooseWithoutOrder(l, host, stored)
+		if choice.Stored() {
+			warn(problem.CertificateNotRenewed, choice.NotRenewedWarning(host)+": "+noOrderReason)
+		} else if len(l.offered) == 0 && !l.OnlyStored {
+			warn(problem.CertificateNotIssued, noOrderReason) // Warn only if the listener has no certificate of its own.
+		}
 	}
 	if choice.Certificate == nil {
 		return
 	}
-	// No entry is needed if the listener offers the chosen certificate anyway, and no wildcard entry can override it. That holds if no
-	// stored certificate matches the host, or if the choice itself is a valid stored certificate.
-	if slices.Contains(l.offered, choice.Key) && (!choice.AnyStored || choice.Stored() && choice.Rank == certs.Valid) {
+	// No entry is needed if the listener offers the chosen certificate anyway, and no entry for a stored wildcard can override it.
+	choseValidStored := choice.Stored() && choice.Rank == certs.Valid
+	wildcardMayOverride := choice.AnyStored && !choseValidStored
+	if slices.Contains(l.offered, choice.Key) && !wildcardMayOverride {
 		return
 	}
 	// A valid wildcard certificate gets one entry for all its hosts, which entries for single hosts override. OnlyStored is an exception,
 	// because there the wildcard entry would also displace the valid Secrets of other hosts.
 	name := host
-	if choice.Stored() && choice.Rank == certs.Valid && !l.OnlyStored {
+	if choseValidStored && !l.OnlyStored {
 		name = model.HostName(choice.Key.Name)
 	}
-	if !list.add(name, choice.Certificate) {
+	added := list.add(name, choice.Certificate)
+	if !added {
 		warn(problem.CertificateNotIssued,
 			fmt.Sprintf("%s has no room for the certificate of %s; give the name a listener of its own", l.ID.Describe(), name))
 	}

@@ -16,8 +16,8 @@ import (
 // MarkIfPoolsChanged schedules a new allocation of addresses if pools, namespaces or nodes have changed since the previous snapshot.
 func (st *Stage) MarkIfPoolsChanged(next *snapshot.Snapshot) {
 	old := st.Inputs.Last
-	if st.MetalLB.Outdated(old, next) || old.FreedAddresses != next.FreedAddresses ||
-		!sorted.EqualSlices(old.Namespaces, next.Namespaces) || !sorted.EqualSlices(old.Nodes, next.Nodes) {
+	poolsChanged := st.MetalLB.Outdated(old, next) || old.FreedAddresses != next.FreedAddresses
+	if poolsChanged || !sorted.EqualSlices(old.Namespaces, next.Namespaces) || !sorted.EqualSlices(old.Nodes, next.Nodes) {
 		st.Inputs.DirtyStreams = true // This flag also triggers AllocateAddresses.
 	}
 }
@@ -53,7 +53,8 @@ func (st *Stage) AllocateAddresses() {
 	// Use the history of freed addresses only if the hosts share it through the cluster. Otherwise their histories could differ, and they
 	// would assign different addresses.
 	if input.ByStatus {
-		st.Freed = st.Freed.Merge(ipam.ParseHistory(s.FreedAddresses)).Record(input.Previous, input.Claims)
+		sharedHistory := ipam.ParseHistory(s.FreedAddresses)
+		st.Freed = st.Freed.Merge(sharedHistory).Record(input.Previous, input.Claims)
 		input.History = st.Freed
 	}
 	leases, problems := ipam.Allocate(input)
@@ -65,7 +66,8 @@ func (st *Stage) AllocateAddresses() {
 	}
 	st.Leases = leases
 	st.MetalLB = metalLB
-	st.AllProblems.Set("addresses", "", append(st.applyLeases(leases, problems), metalLB.Problems...))
+	problems = st.applyLeases(leases, problems)
+	st.AllProblems.Set("addresses", "", append(problems, metalLB.Problems...))
 
 	// List the leased addresses that receive traffic, apart from the configured VIPs.
 	byAddress := map[netip.Addr]model.ServiceAddress{}

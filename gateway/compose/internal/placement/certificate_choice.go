@@ -24,8 +24,9 @@ func (g *gatewayBuild) chooseCertificate(host model.HostName, preferred, others 
 // would accept it.
 func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stored []snapshot.Key) certs.Choice {
 	choice := g.chooseCertificate(host, l.Certificates, stored)
-	// OnlyStored is set if the listener does not request ACME. Clients accept a certificate with the rank Expiring or better.
-	if l.OnlyStored && choice.Stored() && choice.Rank < certs.Expiring {
+	requestsACME := !l.OnlyStored
+	clientsAcceptIt := choice.Rank >= certs.Expiring
+	if choice.Stored() && !requestsACME && !clientsAcceptIt {
 		return g.chooseCertificate(host, l.Certificates, nil)
 	}
 	return choice
@@ -34,18 +35,20 @@ func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stor
 // chooseOffered returns the certificates that a Gateway listener offers: either one stored ACME certificate, or all its
 // certificateRefs. A listener that orders a certificate prefers the stored one.
 func (g *gatewayBuild) chooseOffered(l *Listener) []snapshot.Key {
+	if len(l.Stored) == 0 { // There are no candidates from ACME.
+		return g.sortBestFirst(l.Certificates)
+	}
+	ordersCertificate := l.Order != ""
 	var choice certs.Choice
-	switch {
-	case len(l.Stored) == 0: // There are no candidates from ACME.
-	case l.Order != "": // The listener orders a certificate.
+	if ordersCertificate {
 		choice = g.chooseCertificate(l.Host, l.Stored, l.Certificates)
-	default:
+	} else {
 		choice = g.chooseWithoutOrder(l, l.Host, l.Stored)
 	}
 	if !choice.Stored() {
 		return g.sortBestFirst(l.Certificates)
 	}
-	if l.Order == "" {
+	if !ordersCertificate {
 		g.problems = append(g.problems, problem.New(l.Owner, l.Field+".tls", problem.CertificateNotRenewed,
 			choice.NotRenewedWarning(l.Host)+"; have ACME order it, or name a Secret with a valid certificate").AsWarning())
 	}

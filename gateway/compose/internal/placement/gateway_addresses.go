@@ -41,18 +41,28 @@ func (st *Stage) chooseSite(e *core.Entry, input *ipam.Input) {
 	inStatus := request.Status.Addresses
 	leased := leasedTo(e.Parsed.Key(), input.Previous)
 	isHostAddress := func(a netip.Addr) bool {
-		return !slices.Contains(leased, a) && (st.isConfiguredAddress(a) || input.Reserved[a] == edgeHost)
+		if slices.Contains(leased, a) {
+			return false
+		}
+		return st.isConfiguredAddress(a) || input.Reserved[a] == edgeHost
 	}
 	// headgate may replace the status of a Gateway of its class, whoever wrote it. Pass on to the allocator only the addresses that can
 	// be leases: those that the Gateway has leased already, and those in a pool that do not belong to the edge hosts. A configured VIP or
 	// listener address is never a lease.
-	request.Status = snapshot.AddressStatus{WrittenByHeadgate: request.Status.WrittenByHeadgate,
-		Addresses: slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
-			inPool := slices.ContainsFunc(input.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
-			return st.isListenAddress(a) ||
-				!slices.Contains(leased, a) && (!inPool || st.isConfiguredAddress(a) || slices.Contains(st.Options.EdgeAddresses, a))
-		})}
-	hasLease := len(leased)+len(request.Status.Addresses) > 0
+	cannotBeLease := func(a netip.Addr) bool {
+		if st.isListenAddress(a) {
+			return true
+		}
+		if slices.Contains(leased, a) {
+			return false
+		}
+		inPool := slices.ContainsFunc(input.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
+		return !inPool || st.isConfiguredAddress(a) || slices.Contains(st.Options.EdgeAddresses, a)
+	}
+	possibleLeases := slices.DeleteFunc(slices.Clone(inStatus), cannotBeLease)
+	request.Status = snapshot.AddressStatus{WrittenByHeadgate: request.Status.WrittenByHeadgate, Addresses: possibleLeases}
+	hasLease := len(leased) > 0 || len(possibleLeases) > 0
+	wantsPoolAddress := slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isConfiguredAddress(a) })
 	switch {
 	case request.Unreadable && !hasLease: // The request is invalid, so the Gateway keeps the VIPs that it has.
 		s.served = slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
@@ -61,19 +71,21 @@ func (st *Stage) chooseSite(e *core.Entry, input *ipam.Input) {
 		s.Addresses = s.served
 		return
 	case request.Unreadable || request.Pool != "": // The allocator decides.
-	case len(request.Wanted) > 0 && !slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isConfiguredAddress(a) }):
+	case len(request.Wanted) > 0 && !wantsPoolAddress:
 		// All requested addresses belong to the edge hosts.
 		s.Addresses = request.Wanted
 		s.served = slices.Compact(slices.SortedFunc(slices.Values(request.Wanted), netip.Addr.Compare))
 		// A public address cannot be bound, because it may belong to a router. Listen on all configured addresses in that case.
 		s.onAllListeners = slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isListenAddress(a) })
 		return
-	case len(request.Wanted) == 0 && !hasLease && (slices.ContainsFunc(inStatus, isHostAddress) || !input.HasAutomaticPool(e.Parsed.Claim)):
+	case len(request.Wanted) == 0 && !hasLease:
 		// The Gateway requests no address. It uses the hosts' addresses if no pool assigns one automatically. If it uses them already, it
 		// stays there when a pool is added, because DNS may point to them.
-		s.OnHosts = true
-		s.onAllListeners = true
-		return
+		if slices.ContainsFunc(inStatus, isHostAddress) || !input.HasAutomaticPool(e.Parsed.Claim) {
+			s.OnHosts = true
+			s.onAllListeners = true
+			return
+		}
 	}
 	// In all other cases the Gateway gets its addresses from a pool. It must not mix them with addresses of the edge hosts.
 	s.pooled = true
@@ -97,8 +109,10 @@ func leasedTo(owner claim.Key, leases []ipam.Lease) []netip.Addr {
 
 // isListenAddress reports whether an address is a configured VIP or the address of a configured listener.
 func (st *Stage) isListenAddress(a netip.Addr) bool {
-	return slices.Contains(st.Options.VIPs, a) ||
-		!a.IsUnspecified() && slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Addr() == a })
+	if slices.Contains(st.Options.VIPs, a) {
+		return true
+	}
+	return !a.IsUnspecified() && slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Addr() == a })
 }
 
 // isConfiguredAddress also accepts the gateway's public addresses, which may belong to a router in front of it.
@@ -132,20 +146,23 @@ func completeRequest(request *claim.Addresses, namespace string) string {
 // applyLeases copies the allocated addresses and the allocation errors into the sites. It returns all problems about addresses.
 func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []problem.Problem {
 	for key, s := range st.Gateways.Sites {
-		if v := st.Inputs.Entries[key].Parsed; s.AddressError != "" {
+		if s.AddressError != "" {
+			v := st.Inputs.Entries[key].Parsed
 			problems = append(problems, v.Problem(v.Addresses.Field, problem.AllocationFailed, s.AddressError))
 		}
 	}
 	for _, l := range leases {
 		if s := st.Gateways.Sites[l.Owner]; s != nil {
-			s.Addresses, s.served = ipam.Addresses(l.Assigned), ipam.Addresses(l.Served)
+			s.Addresses = ipam.Addresses(l.Assigned)
+			s.served = ipam.Addresses(l.Served)
 			// An assigned address is not served until it appears in the Gateway's status.
 			s.Pending = slices.ContainsFunc(s.Addresses, func(a netip.Addr) bool { return !slices.Contains(s.served, a) })
 		}
 	}
 	for _, p := range problems {
 		s := st.Gateways.Sites[claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}]
-		if s != nil && (p.Reason == problem.AllocationFailed || p.Reason == problem.ForeignStatus) {
+		isAddressError := p.Reason == problem.AllocationFailed || p.Reason == problem.ForeignStatus
+		if s != nil && isAddressError {
 			s.AddressError = p.Message
 		}
 	}
@@ -167,9 +184,12 @@ func (st *Stage) addressesAt(s *site, port uint16) []netip.AddrPort {
 		if st.Options.Settings.Classes.At(a.Addr()) != "" || st.Options.IsExclusive(a.Addr()) { // The address is dedicated.
 			continue
 		}
-		// On a port that configured listeners use, take only the addresses of those listeners. Skip an address that is in the list already,
-		// or that 0.0.0.0 or :: in the list covers.
-		if (!isConfiguredPort || a == l.Address) && !slices.Contains(all, a) && !slices.Contains(all, model.AllAddresses(a)) {
+		// On a port that configured listeners use, take only the addresses of those listeners.
+		if isConfiguredPort && a != l.Address {
+			continue
+		}
+		// Skip an address that is in the list already, or that 0.0.0.0 or :: in the list covers.
+		if !slices.Contains(all, a) && !slices.Contains(all, model.AllAddresses(a)) {
 			all = append(all, a)
 		}
 	}
