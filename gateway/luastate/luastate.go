@@ -36,8 +36,8 @@ func Hash(body []byte) string { return filter.Hash(body) }
 // settings) at once, but each new Secret for backend TLS creates new profiles over time.
 const maxProfileNames = 10_000
 
-// Encoder encodes models incrementally. It caches the objects of the previous model by Go pointer, so an unchanged host, upstream or
-// certificate costs only one comparison. It is not safe for concurrent use.
+// Encoder encodes models incrementally. It recognizes the hosts, upstreams and certificates of the previous model by their memory
+// address, so each unchanged item costs only one comparison. It is not safe for concurrent use.
 type Encoder struct {
 	profiles *profileNames // cached names of the sets of proxy settings
 	// Each section caches one list of the model together with its encoded objects.
@@ -51,7 +51,7 @@ type Encoder struct {
 	logins       loginHosts       // hosts that may receive the session cookie of a login
 	loginNames   []model.HostName // hostnames on which the proxy hides that cookie from backends
 	loginDomains []model.HostName // the cookie domains that loginNames was computed from
-	copies       *checkCopies     // nil unless CopyChecks was called
+	copies       *checkCopies     // copies access checks into routes for old nginx workers; nil unless CopyChecks was called
 	last         State            // the result of the previous Encode
 }
 
@@ -66,7 +66,8 @@ func (e *Encoder) Encode(m *model.Model) State {
 	hostsChanged := !sorted.SameSlice(e.hosts.items, m.Hosts)
 	if e.profiles.defaultProfile != m.Settings.DefaultProfile {
 		// The encoding of every route depends on the default profile, so drop the cached hosts.
-		e.hosts, e.profiles = section[model.Host]{}, newProfileNames(m.Settings.DefaultProfile)
+		e.hosts = section[model.Host]{}
+		e.profiles = newProfileNames(m.Settings.DefaultProfile)
 		clear(e.pages)
 	}
 	if len(e.profiles.names) > maxProfileNames {
@@ -88,7 +89,10 @@ func (e *Encoder) Encode(m *model.Model) State {
 		// This is a Gateway API host. delta does not track pages, so the state must be rebuilt if the host has or had any.
 		hadPages := e.pages[h.Key()] != nil
 		o := rules.encodeHost(h)
-		delta.needsRebuild = delta.needsRebuild || hadPages || e.pages[h.Key()] != nil
+		hasPages := e.pages[h.Key()] != nil
+		if hadPages || hasPages {
+			delta.needsRebuild = true
+		}
 		return o
 	})
 	if hostsChanged || !slices.Equal(e.loginDomains, m.LoginDomains) {
@@ -101,7 +105,10 @@ func (e *Encoder) Encode(m *model.Model) State {
 	e.allowLists.encode(&delta, m.Clients, allowListBefore, allowListObject)
 	// WithTaskList adds one more shared value, which lists the tasks of all plugins.
 	e.shared.encode(&delta, plugins.WithTaskList(m.Shared), sharedBefore, sharedObject)
-	delta.needsRebuild = e.gateways.encode(m.Gateways, m.Settings.Classes) || delta.needsRebuild
+	gatewaysChanged := e.gateways.encode(m.Gateways, m.Settings.Classes)
+	if gatewaysChanged {
+		delta.needsRebuild = true
+	}
 	settings := newObject(settingsPointer, encodeSettings(m.Settings, e.loginNames))
 	if old := e.last.Find(settingsPointer); old == nil || old.Hash != settings.Hash {
 		delta.replaced = append(delta.replaced, replacement{old, settings})
@@ -141,13 +148,15 @@ func (e *Encoder) assembleState(settings *Object) State {
 // of objects that are also neighbours in previous, which is known to be sorted.
 func isStrictlySorted(all, previous []*Object) bool {
 	for i := 1; i < len(all); i++ {
-		// Advance previous to the position of all[i-1].
-		for len(previous) > 0 && previous[0] != all[i-1] && previous[0].Pointer <= all[i-1].Pointer {
+		left, right := all[i-1], all[i]
+		// Advance previous to the position of left.
+		for len(previous) > 0 && previous[0] != left && previous[0].Pointer <= left.Pointer {
 			previous = previous[1:]
 		}
-		if len(previous) > 1 && previous[0] == all[i-1] && previous[1] == all[i] {
+		wereNeighbours := len(previous) > 1 && previous[0] == left && previous[1] == right
+		if wereNeighbours {
 			previous = previous[1:]
-		} else if all[i-1].Pointer >= all[i].Pointer {
+		} else if left.Pointer >= right.Pointer {
 			return false
 		}
 	}

@@ -32,7 +32,9 @@ func newTestPeer(address string, weight uint16) model.Peer {
 	return model.Peer{Address: netip.MustParseAddrPort(address), Weight: weight}
 }
 
-// This test pins the exact JSON that nginx's Lua code receives for hosts, upstreams and global settings.
+// This test pins the exact JSON that nginx's Lua code receives for hosts, upstreams and global settings. In a host, each path maps to
+// an index into "routes", starting at 1. "lengths" lists the lengths of the prefixes, and "policy" holds a route's timeouts and
+// retries.
 func TestEncodedJSON(t *testing.T) {
 	const source = `"source":["Ingress","d","a","a","80"]`
 	tuned := newTestRoute(model.PathExact, "/x")
@@ -43,7 +45,8 @@ func TestEncodedJSON(t *testing.T) {
 	}
 	tuned.Timeouts = model.Timeouts{Connect: time.Second, Read: 90 * time.Second}
 	tuned.Retry = model.Retry{Tries: 2, Total: 1500 * time.Millisecond}
-	tuned.CookiePath, tuned.NoAccessLog = "/x", true
+	tuned.CookiePath = "/x"
+	tuned.NoAccessLog = true
 	tuned.MaxBodyBytes = 5 << 20
 	tuned.Profile = model.Profile{BodyClass: model.Body16M, Protocol: model.ProtocolHTTPS, Identity: "0123456789ab"}
 	broken := newTestRoute(model.PathExact, "/x")
@@ -64,7 +67,7 @@ func TestEncodedJSON(t *testing.T) {
 			&model.Host{Name: "a.test", Regex: true, Routes: []*model.Route{newTestRoute(model.PathRegex, `/a(/|$)"\`)}},
 			`{"name":"a.test","regex":[["/a(/|$)\"\\",1]],"routes":[{"backends":["d/a/80"],` + source + `}]}`,
 		},
-		"everything a route can say": {
+		"route with custom settings": {
 			&model.Host{Name: "", Routes: []*model.Route{tuned}},
 			`{"name":"","exact":{"/x":1},"routes":[{"backends":["d/a/80","d/b/80"],"weights":[1,3],"redirect":{"status":308,"keepSlash":true},` +
 				`"rewrite":["/new/",2],"policy":"1000,60000,90000,2,1500,1","profile":"` + tuned.Profile.Name() +
@@ -133,10 +136,10 @@ func TestEncodedJSON(t *testing.T) {
 	}
 	settings := model.Settings{RedirectPort: 8443, NoTLSRedirectPrefixes: []string{"/x"}, DefaultCertificate: "d/c"}
 	if got := string(encodeSettings(settings, nil)); got != `{"redirectPort":8443,"noTLSRedirect":["/x"],"defaultCertificate":"d/c"}` {
-		t.Error(got)
+		t.Errorf("got %s, want all three settings", got)
 	}
 	if got := string(encodeSettings(model.Settings{RedirectPort: 443}, nil)); got != `{}` {
-		t.Error(got)
+		t.Errorf("got %s, want {} for the default port", got)
 	}
 }
 
@@ -153,6 +156,8 @@ func TestJSONWriterEscapesControlsAndKeepsInvalidUTF8(t *testing.T) {
 	}
 }
 
+// testModel returns a model with the hosts h0.test, h1.test and so on, one upstream, and two certificates. The certificate d/kept has
+// no content: Keep tells nginx to keep the version that it already has.
 func testModel(hosts int) *model.Model {
 	m := &model.Model{Settings: model.Settings{RedirectPort: 443}}
 	for i := range hosts {
@@ -169,17 +174,23 @@ func testModel(hosts int) *model.Model {
 	return m
 }
 
+// Each part of a model becomes an object with a key (Pointer) and a hash. A host without a certificate gets no "sni/" object.
 func TestEncode(t *testing.T) {
 	m := testModel(2)
 	m.Hosts[1].Certificate = ""
 	var got []string
 	for _, o := range NewEncoder().Encode(m).Objects() {
 		got = append(got, o.Pointer)
-		if !o.Keep && (o.Hash != Hash(o.Body) || len(o.Hash) != 32) {
-			t.Errorf("%s: hash %q", o.Pointer, o.Hash)
+		wantKeep := o.Pointer == "cert/d/kept"
+		if o.Keep != wantKeep {
+			t.Errorf("%s: Keep is %t, want %t", o.Pointer, o.Keep, wantKeep)
 		}
-		if o.Keep != (o.Pointer == "cert/d/kept") || o.Keep != (o.Hash == "") {
-			t.Errorf("%s: %+v", o.Pointer, o.Keep)
+		if o.Keep {
+			if o.Hash != "" {
+				t.Errorf("%s: got the hash %q, want none", o.Pointer, o.Hash)
+			}
+		} else if o.Hash != Hash(o.Body) || len(o.Hash) != 32 {
+			t.Errorf("%s: got the hash %q, want the body's hash as 32 hex digits", o.Pointer, o.Hash)
 		}
 	}
 	want := []string{"cert/d/c", "cert/d/kept", "host/h0.test", "host/h1.test", "setting/global", "sni/h0.test", "upstream/d/a/80"}
@@ -193,7 +204,7 @@ func TestHasReferences(t *testing.T) {
 		"host/a": true, "host/": true, "sni/a": true, "upstream/host/sni": false, "cert/a": false, "setting/global": false,
 	} {
 		if HasReferences(pointer) != want {
-			t.Errorf("%s", pointer)
+			t.Errorf("HasReferences(%q) is not %t", pointer, want)
 		}
 	}
 }
@@ -243,6 +254,7 @@ func TestRedacted(t *testing.T) {
 	if !json.Valid([]byte(got)) {
 		t.Fatalf("no JSON: %s", got)
 	}
+	// The second text is "very secret" in base64.
 	for _, secret := range []string{"very secret", "dmVyeSBzZWNyZXQ=", "PRIVATE KEY"} {
 		if strings.Contains(got, secret) {
 			t.Errorf("holds %q", secret)
@@ -257,11 +269,17 @@ func TestRedacted(t *testing.T) {
 		ID: "d/s/80", Cookie: &model.Cookie{Name: "key", Persistent: true, Key: `a "very" {secret} key`, Path: "/"},
 	})}
 	got = string(Redacted(NewEncoder().Encode(sticky)))
-	if strings.Contains(got, "{secret}") || !strings.Contains(got, `"key": "sha256:`) || !strings.Contains(got, `"name": "key"`) {
-		t.Errorf("the key of a cookie: %s", got)
+	if strings.Contains(got, "{secret}") || !strings.Contains(got, `"key": "sha256:`) {
+		t.Errorf("the cookie's key must be replaced by its hash: %s", got)
 	}
+	if !strings.Contains(got, `"name": "key"`) {
+		t.Errorf("the cookie's name must stay visible: %s", got)
+	}
+
+	// Neither truncated JSON nor unexpected whitespace may reveal the key.
 	for _, body := range []string{`{"cookie":{"key":"very secret"`, `{"cookie": {"key": "very secret"}}`} {
-		if got := string(Redacted(NewState(&Object{Pointer: "upstream/x", Body: []byte(body)}))); strings.Contains(got, "secret") {
+		state := NewState(&Object{Pointer: "upstream/x", Body: []byte(body)})
+		if got := string(Redacted(state)); strings.Contains(got, "secret") {
 			t.Errorf("shows %s as %s", body, got)
 		}
 	}
@@ -321,6 +339,7 @@ func TestCachedEncoderMatchesFreshEncoder(t *testing.T) {
 			if want := NewEncoder().Encode(m); !reflect.DeepEqual(got, want) { // cmp.Diff would take seconds here
 				t.Fatalf("remembered (-fresh +remembered):\n%s", cmp.Diff(want.Objects(), got.Objects()))
 			}
+			// A State stores its objects in chunks, which it shares with the previous State if they are unchanged.
 			if again := e.Encode(m); !slices.Equal(again.chunks, got.chunks) {
 				t.Fatal("encoding the same model again did not reuse the chunks")
 			}

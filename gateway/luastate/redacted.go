@@ -15,8 +15,12 @@ import (
 	"headgate/gateway/redact"
 )
 
-// Redacted returns the state as indented JSON for comparisons. Equal states give equal bytes. Private keys are replaced by their SHA-256,
-// and every other string that redaction_rules.go does not allow is replaced by a redact.Digest.
+// This file removes secrets from the State, which is the configuration that nginx gets. Each object in it has a key (Pointer), a JSON
+// body, and the hash of that body. There are two levels: Redacted replaces each secret by its digest, so that states can still be
+// compared, and Concealed hides those digests too.
+//
+// Redacted returns the state as indented JSON, and equal states give equal bytes. Private keys are replaced by their SHA-256, and every
+// other string that redaction_rules.go does not allow is replaced by a redact.Digest.
 // A short secret can be guessed from its digest, so use Concealed for output that users see.
 func Redacted(s State) []byte {
 	return renderState(s, func(o *Object) Object {
@@ -53,7 +57,8 @@ func ConcealedPointer(pointer string, hide redact.Hider) string {
 	// A value that several routes share is named after its hash. ShowName is set if that hash cannot reveal a secret.
 	if shared := sharedTypeAt(pointer); shared != nil && !shared.ShowName {
 		// Routes reference the value by its full name, so digest the full name here too. Both places then show the same text.
-		return sharedPointer + shared.Prefix + hide(redact.Digest(strings.TrimPrefix(pointer, sharedPointer)))
+		fullName := strings.TrimPrefix(pointer, sharedPointer)
+		return sharedPointer + shared.Prefix + hide(redact.Digest(fullName))
 	}
 	// A page, which holds some of the rules of a large host, is also named after its hash.
 	if hash, isPage := strings.CutPrefix(pointer, pagePointer); isPage {
@@ -115,7 +120,8 @@ func (r *redactor) redactBody(pointer string, body []byte) []byte {
 	if json.Compact(&compact, body) != nil {
 		r.text(redact.Mark)
 	} else {
-		ruleForPointer(pointer)(r, compact.Bytes())
+		rule := ruleForPointer(pointer)
+		rule(r, compact.Bytes())
 	}
 	return r.buf
 }
@@ -134,13 +140,16 @@ func splitJSON(value []byte) [][]byte {
 		case c == '"':
 			inString = !inString
 		case inString:
+			continue
 		case c == '[' || c == '{':
 			depth++
 		case c == ']' || c == '}':
 			depth--
-		case depth == 0 && (c == ',' || c == ':'):
-			parts = append(parts, value[start:i])
-			start = i + 1
+		case c == ',' || c == ':':
+			if depth == 0 {
+				parts = append(parts, value[start:i])
+				start = i + 1
+			}
 		}
 	}
 	if start < len(value)-1 {
@@ -162,13 +171,17 @@ func (r *redactor) walk(value []byte, show func(string) string, ruleForField fun
 		r.array(len(elements), func(i int) { r.walk(elements[i], show, ruleForField) })
 	case '{':
 		r.object(func() {
-			// parts[0] is the field's name with its quotes, and parts[1] is its value.
 			for parts := splitJSON(value); len(parts) > 0; parts = parts[2:] {
-				if r.buf[len(r.buf)-1] != '{' {
+				quotedName, fieldValue := parts[0], parts[1]
+				isFirstField := r.buf[len(r.buf)-1] == '{'
+				if !isFirstField {
 					r.buf = append(r.buf, ',')
 				}
-				r.buf = append(append(r.buf, parts[0]...), ':')
-				ruleForField(string(parts[0][1:len(parts[0])-1]))(r, parts[1])
+				r.buf = append(r.buf, quotedName...)
+				r.buf = append(r.buf, ':')
+				name := string(quotedName[1 : len(quotedName)-1])
+				rule := ruleForField(name)
+				rule(r, fieldValue)
 			}
 		})
 	default:
@@ -215,7 +228,8 @@ func objectRule(plainFields string, others redactionRules) redactionRule {
 
 // hideWholeValue hides even the names and numbers in a value.
 func hideWholeValue(r *redactor, value []byte) {
-	r.text(r.hide(cmp.Or(textOf(value), string(value))))
+	text := cmp.Or(textOf(value), string(value)) // the content of a string, or else the raw JSON
+	r.text(r.hide(text))
 }
 
 func redactURLs(r *redactor, value []byte)        { r.walk(value, r.hide.URL, hideEveryField) }

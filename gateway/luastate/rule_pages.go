@@ -24,7 +24,8 @@ const (
 // IsPage reports whether a key belongs to a page. Describe shows pages as a part of their host.
 func IsPage(pointer string) bool { return strings.HasPrefix(pointer, pagePointer) }
 
-// page is a sequence of routes together with its encoding.
+// page is a sequence of routes together with its encoding. A rule usually is one route. A rule with weighted backends may be several
+// adjacent routes, called variants, which always stay on the same page.
 type page struct {
 	routes  []*model.Route
 	full    bool      // it would end here even if more routes followed
@@ -85,7 +86,8 @@ func (e ruleEncoding) encodeUnpaged(routes []*model.Route) *Object {
 		first = routes[0]
 	}
 	if p := e.unpaged[first]; p == nil || !slices.Equal(p.routes, routes) {
-		e.unpaged[first] = &page{routes: routes, objects: []*Object{newObject("", encodeRules(routes, e.names))}}
+		object := newObject("", encodeRules(routes, e.names))
+		e.unpaged[first] = &page{routes: routes, objects: []*Object{object}}
 	}
 	return e.unpaged[first].objects[0]
 }
@@ -107,9 +109,15 @@ func (p *page) isFirstPageOf(routes []*model.Route) bool {
 		return false
 	}
 	n := len(p.routes)
-	// routes must start with the page's routes, and the page must still end at the same place. It does if no routes are left, or if it is
-	// full and the next route starts a new rule instead of adding a backend to the page's last rule.
-	return n <= len(routes) && slices.Equal(p.routes, routes[:n]) && (n == len(routes) || p.full && !routes[n].Variant.Follows())
+	if n > len(routes) || !slices.Equal(p.routes, routes[:n]) {
+		return false
+	}
+	if n == len(routes) {
+		return true
+	}
+	// More routes follow. The page must not have room for them, and they must not add a backend to its last rule.
+	continuesLastRule := routes[n].Variant.Follows()
+	return p.full && !continuesLastRule
 }
 
 // cutPage returns the first page of routes. It never separates the variants of a rule, which are its routes for weighted backends.
@@ -119,8 +127,9 @@ func cutPage(routes []*model.Route) *page {
 	for n < len(routes) && !full {
 		r := routes[n]
 		n += variantCount(routes[n:])
-		// The rule's hash covers the name of its object, its path and its conditions (see averagePageRules).
-		full = n >= maxPageRoutes || crc32.ChecksumIEEE([]byte(r.Source.Name+r.Match.Path.Value+r.Match.When.String()))%averagePageRules == 0
+		ruleText := r.Source.Name + r.Match.Path.Value + r.Match.When.String() // the object's name, the path and the conditions
+		isBoundary := crc32.ChecksumIEEE([]byte(ruleText))%averagePageRules == 0
+		full = isBoundary || n >= maxPageRoutes
 	}
 	return &page{routes: slices.Clone(routes[:n]), full: full}
 }

@@ -18,8 +18,8 @@ type changes struct {
 // just shifted by an insertion and a deletion.
 const maxInPlaceChanges = 64
 
-// encode updates the cache to a new list, and records the differences in c. Items are compared by pointer. An unchanged item is not
-// encoded again, provided that the list is sorted by less.
+// encode updates the cache to a new list, and records the differences in delta. Items are compared by pointer. An unchanged item is
+// not encoded again, provided that the list is sorted by less.
 func (s *section[T]) encode(c *changes, items []*T, less func(a, b *T) bool, encode func(*T) *Object) {
 	if sorted.SameSlice(items, s.items) {
 		return
@@ -34,7 +34,8 @@ func (s *section[T]) encode(c *changes, items []*T, less func(a, b *T) bool, enc
 			}
 			for _, i := range indexes {
 				old := s.objects[i]
-				if s.objects[i] = moved[items[i]]; s.objects[i] == nil {
+				s.objects[i] = moved[items[i]]
+				if s.objects[i] == nil {
 					s.objects[i] = encode(items[i])
 				}
 				if old != s.objects[i] {

@@ -35,7 +35,8 @@ type State struct {
 // chunkLength is the number of objects in every chunk except the last.
 const chunkLength = 256
 
-// chunk holds consecutive objects of a State, and a small index of their hashes for RemoveUsedHashes.
+// chunk holds consecutive objects of a State. It also has a small index, so that RemoveUsedHashes need not look at every object. The
+// index assigns each hash to a bucket by its last digits. For example, a hash that ends in "a3f" is in bucket 0xa3f.
 type chunk struct {
 	objects []*Object
 	buckets [chunkLength]uint16 // buckets[i] is bucketOf(objects[i].Hash)
@@ -56,8 +57,11 @@ const bucketBits = 12
 
 // bucketOf parses the last three hex digits of a hash.
 func bucketOf(hash string) (bucket uint16) {
-	for _, digit := range []byte(hash[max(0, len(hash)-3):]) {
-		bucket = bucket<<4 + uint16(digit&15+digit>>6*9) // maps '0'-'9' to 0-9, and 'a'-'f' to 10-15
+	lastDigits := hash[max(0, len(hash)-3):]
+	for _, digit := range []byte(lastDigits) {
+		// The low four bits are 0-9 for '0'-'9', and 1-6 for 'a'-'f'. Only letters have bit 6 set, which adds the missing 9.
+		value := (digit & 15) + 9*(digit>>6)
+		bucket = bucket<<4 + uint16(value)
 	}
 	return bucket % (1 << bucketBits)
 }
@@ -135,9 +139,12 @@ func (s State) EachChange(next State, change func(old, next *Object)) {
 			before = before[1:]
 		}
 		var old *Object
-		if len(before) > 0 && (before[0] == o || before[0].Pointer == o.Pointer) {
-			old = before[0]
-			before = before[1:]
+		if len(before) > 0 {
+			samePointer := before[0] == o || before[0].Pointer == o.Pointer
+			if samePointer {
+				old = before[0]
+				before = before[1:]
+			}
 		}
 		if old != o {
 			change(old, o)
@@ -175,14 +182,17 @@ func (s State) RemoveUsedHashes(hashes map[string]struct{}) {
 type replacement struct{ old, next *Object }
 
 // replace returns a copy of the state with the replacements applied. ok is false if a replacement adds or removes a pointer,
-// or involves a skipped object. The caller must then build a new State.
+// or involves an object that is not pushed. The caller must then build a new State.
 func (s State) replace(list []replacement) (next State, ok bool) {
 	if len(list) == 0 {
 		return s, true
 	}
 	s.chunks = slices.Clone(s.chunks)
 	for _, c := range list {
-		if c.old == nil || c.next == nil || c.old.Pointer != c.next.Pointer || c.old.Kept() || c.next.Kept() {
+		if c.old == nil || c.next == nil || c.old.Pointer != c.next.Pointer {
+			return State{}, false
+		}
+		if c.old.Kept() || c.next.Kept() {
 			return State{}, false
 		}
 		chunkIndex, index, found := s.search(c.old.Pointer)
@@ -191,7 +201,8 @@ func (s State) replace(list []replacement) (next State, ok bool) {
 		}
 		// Copy the chunk before changing it, because older States share it.
 		changed := &chunk{objects: slices.Clone(s.chunks[chunkIndex].objects), buckets: s.chunks[chunkIndex].buckets}
-		changed.objects[index], changed.buckets[index] = c.next, bucketOf(c.next.Hash)
+		changed.objects[index] = c.next
+		changed.buckets[index] = bucketOf(c.next.Hash)
 		changed.markOccupied()
 		s.chunks[chunkIndex] = changed
 		s.dictBytes += c.next.dictBytes() - c.old.dictBytes()

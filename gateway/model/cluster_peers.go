@@ -35,7 +35,8 @@ func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
 	}
 	// Keep only the best-ranked peers of each cluster. p.Cluster is an index into Shares.
 	for _, p := range peers {
-		switch cluster := &clusters[p.Cluster]; {
+		cluster := &clusters[p.Cluster]
+		switch {
 		case len(cluster.Peers) == 0 || p.rank() == cluster.Peers[0].rank():
 			cluster.Peers = append(cluster.Peers, p)
 		case p.rank() < cluster.Peers[0].rank():
@@ -58,8 +59,13 @@ func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
 func servingClusters(clusters []ClusterPeers) []*ClusterPeers {
 	var serving []*ClusterPeers
 	for i := range clusters {
-		switch c := &clusters[i]; {
-		case len(c.Peers) == 0 || c.Weight == 0 && !c.Standby: // this cluster never gets new traffic
+		c := &clusters[i]
+		disabled := c.Weight == 0 && !c.Standby
+		if disabled || len(c.Peers) == 0 {
+			continue
+		}
+		// All peers of a cluster have the same rank here, so the first peer represents it.
+		switch {
 		case len(serving) == 0 || c.Peers[0].rank() == serving[0].Peers[0].rank():
 			serving = append(serving, c)
 		case c.Peers[0].rank() < serving[0].Peers[0].rank():

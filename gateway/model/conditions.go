@@ -47,7 +47,13 @@ func WholeRegex(pattern string) string {
 
 // Equal reports whether the conditions are the same. Either may be nil.
 func (c *Conditions) Equal(o *Conditions) bool {
-	return c == o || c != nil && o != nil && c.Method == o.Method && slices.Equal(c.Headers, o.Headers) && slices.Equal(c.Query, o.Query)
+	if c == o {
+		return true
+	}
+	if c == nil || o == nil {
+		return false
+	}
+	return c.Method == o.Method && slices.Equal(c.Headers, o.Headers) && slices.Equal(c.Query, o.Query)
 }
 
 // Values lists the conditions on headers and on the query. c may be nil.

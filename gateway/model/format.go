@@ -73,7 +73,8 @@ func ParseFormat(text string) (Format, error) {
 		if ours, found := renamed[name]; found {
 			return "${" + ours + "}"
 		}
-		if err == nil && !formatFamily.MatchString(name) && !slices.Contains(native, name) {
+		supported := formatFamily.MatchString(name) || slices.Contains(native, name)
+		if !supported && err == nil { // report only the first error
 			err = fmt.Errorf("%s is not a supported variable; write one that the page ingress-nginx-compatibility lists, "+
 				"or $literal_dollar for the sign", QuoteVariable(written))
 		}

@@ -25,7 +25,11 @@ type GlobalRules struct {
 
 // HasRequestRules reports whether a rule runs before the router. r may be nil.
 func (r *GlobalRules) HasRequestRules() bool {
-	return r != nil && (r.Clients != nil || len(r.UserAgents)+len(r.Referers)+len(r.Unlogged) > 0)
+	if r == nil {
+		return false
+	}
+	patternCount := len(r.UserAgents) + len(r.Referers) + len(r.Unlogged)
+	return r.Clients != nil || patternCount > 0
 }
 
 // HasResponseRules reports whether a rule changes the headers of responses. r may be nil.
@@ -52,7 +56,9 @@ func ParseTextPattern(text string) (TextPattern, error) {
 		return "", errors.New("the pattern contains a control character; write it on one line")
 	}
 	if regex, isRegex := TextPattern(text).Regex(); isRegex {
-		if _, err := regexp.Compile(pcreGroup.ReplaceAllString(regex, "(?:")); err != nil || regex == "" {
+		goRegex := pcreGroup.ReplaceAllString(regex, "(?:") // turn these groups into plain groups, so that Go can check the rest
+		_, err := regexp.Compile(goRegex)
+		if err != nil || regex == "" {
 			return "", fmt.Errorf("%.80q is not a regular expression; write one such as ~*badbot, without back references", text)
 		}
 	}

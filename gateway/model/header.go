@@ -23,7 +23,11 @@ func ParseHeader(name, value string) (Header, error) {
 		return Header{}, fmt.Errorf("%s is not a header name; write letters, digits, \"-\" and \"_\"", QuoteWord(name))
 	}
 	value = strings.TrimSpace(value)
-	if !utf8.ValidString(value) || strings.ContainsFunc(value, func(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }) {
+	isForbidden := func(r rune) bool {
+		isASCIIControl := r < ' ' || r == 0x7f
+		return isASCIIControl && r != '\t'
+	}
+	if !utf8.ValidString(value) || strings.ContainsFunc(value, isForbidden) {
 		return Header{}, fmt.Errorf("the value of header %s contains a control character; write plain text on one line", name)
 	}
 	return Header{name, value}, nil

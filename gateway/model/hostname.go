@@ -64,7 +64,9 @@ func checkHostLabel(label string) error {
 	}
 	for i := range len(label) {
 		c := label[i]
-		if c != '-' && (c < '0' || c > '9') && (c < 'a' || c > 'z') {
+		isDigit := c >= '0' && c <= '9'
+		isLetter := c >= 'a' && c <= 'z'
+		if !isDigit && !isLetter && c != '-' {
 			return fmt.Errorf("the label %q holds %q; write letters, digits and \"-\" only", label, label[i:i+1])
 		}
 	}
@@ -96,7 +98,8 @@ func (h HostName) Covers(name string) bool {
 		return true
 	case h.Wildcard():
 		first, rest, found := strings.Cut(name, ".")
-		return found && first != "" && first != "*" && rest == string(h[2:])
+		startsWithLabel := found && first != "" && first != "*"
+		return startsWithLabel && rest == strings.TrimPrefix(string(h), "*.")
 	}
 	return string(h) == name
 }
@@ -110,7 +113,12 @@ func (h HostName) String() string {
 }
 
 // sloppyHostName extracts a hostname from text that may also have a scheme, a port, a path, quotes or spaces.
-var sloppyHostName = regexp.MustCompile(`^[^\w*]*(?:\w+://)?((?:\*\.)?[\w.-]*\w)\.?(?::\d*)?(?:/.*)?[^\w*]*$`)
+var sloppyHostName = regexp.MustCompile(`^[^\w*]*` + // leading quotes or spaces
+	`(?:\w+://)?` + // scheme
+	`((?:\*\.)?[\w.-]*\w)\.?` + // the name, captured without a final dot
+	`(?::\d*)?` + // port
+	`(?:/.*)?` + // path
+	`[^\w*]*$`) // trailing quotes or spaces
 
 // GuessHostName guesses the intended name in a text that ParseHostName rejects, such as "https://shop.example/".
 // Use the result only to block requests (fail closed), never to serve them.
