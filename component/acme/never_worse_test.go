@@ -44,8 +44,8 @@ type site struct {
 	trusted, untrusted signer
 	// secrets has the certificate in each host's Secret, if the host references it.
 	secrets map[model.HostName]*x509.Certificate
-	// references says for which hosts the Ingress or Gateway names a Secret. granted is set while a ReferenceGrant lets the Gateways read
-	// their Secrets.
+	// referencesSecret says for which hosts the Ingress or Gateway names a Secret. The Gateways' Secrets are in another namespace, so the
+	// Gateways can read them only while hasReferenceGrant is set.
 	references map[model.HostName]bool
 	granted    bool
 	// hostnames holds the YAML of each listener's hostname field, or "" for a listener without that field.
@@ -66,6 +66,7 @@ func TestAServedCertificateNeverGetsWorse(t *testing.T) {
 			for _, host := range siteHosts {
 				before[host] = s.validCertificate(host)
 			}
+			// An event that is listed several times is drawn more often.
 			event := rapid.SampledFrom([]func(*rapid.T) []model.HostName{
 				s.changeSettings, s.changeSettings, s.order, s.order, s.order, s.passTime, s.passTime,
 				s.importCertificate, s.renewSecret, s.removeSecret, s.toggleGrant, s.editIngress, s.editGateways,
@@ -74,8 +75,10 @@ func TestAServedCertificateNeverGetsWorse(t *testing.T) {
 			s.build()
 			for _, host := range siteHosts {
 				stillValid := s.clientAccepts(before[host], host) && !slices.Contains(mayLoseCertificate, host)
-				hasSecret := s.clientAccepts(s.secrets[host], host) && (s.granted || host == ingressHost)
-				if (stillValid || hasSecret) && s.validCertificate(host) == nil {
+				mayReadSecret := s.granted || host == ingressHost
+				hasSecret := mayReadSecret && s.clientAccepts(s.secrets[host], host)
+				mustHaveCertificate := stillValid || hasSecret
+				if mustHaveCertificate && s.validCertificate(host) == nil {
 					t.Fatalf("%s has no valid certificate (it had one: %t, its Secret is valid: %t)\n%s%s",
 						host, stillValid, hasSecret, composetest.Dump(s.result), composetest.Problems(s.result))
 				}
@@ -115,8 +118,9 @@ func (s *site) applyGateway(t *rapid.T, host model.HostName) {
 	if s.references[host] {
 		fields = append(fields, fmt.Sprintf("tls: {certificateRefs: [{namespace: vault, name: %s}]}", host))
 	}
-	s.world.Apply("Gateway a/"+string(host), drawAnnotations(t)+
-		"spec: {gatewayClassName: us, listeners: [{"+strings.Join(append(fields, s.hostnames[host]), ", ")+"}]}")
+	fields = append(fields, s.hostnames[host])
+	spec := "spec: {gatewayClassName: us, listeners: [{" + strings.Join(fields, ", ") + "}]}" // "us" is headgate's class in the fixture
+	s.world.Apply("Gateway a/"+string(host), drawAnnotations(t)+spec)
 	s.world.Spec("HTTPRoute a/"+string(host),
 		fmt.Sprintf("parentRefs: [{name: %s}], hostnames: [%[1]s], rules: [{backendRefs: [{name: app, port: 80}]}]", host))
 }
@@ -151,8 +155,9 @@ func (s *site) changeSettings(t *rapid.T) []model.HostName {
 	s.world.UseACME(settings)
 	s.builder = compose.New(s.world.Options)
 
+	ca := rapid.SampledFrom([]string{"letsencrypt", "staging", "https://private.test"}).Draw(t, "acme.ca")
 	// The store keeps records in memory even if it cannot save them. So the test needs no folder, and copies the records to the new store.
-	next := loneHost(os.DevNull, rapid.SampledFrom([]string{"letsencrypt", "staging", "https://private.test"}).Draw(t, "acme.ca"), &s.now)
+	next := loneHost(os.DevNull, ca, &s.now)
 	if s.acmeHost != nil {
 		for _, r := range s.acmeHost.store.All() {
 			next.store.Merge(r)
@@ -177,7 +182,7 @@ func (s *site) order(t *rapid.T) []model.HostName {
 		if !s.acmeHost.isDue(s.acmeHost.store.Get(name), s.now) {
 			continue
 		}
-		var certificate ImportRequest
+		var certificate ImportRequest // stays empty if the order fails
 		if rapid.Bool().Draw(t, "the order of "+name+" succeeds") {
 			certificate = ca.issue(s.now, drawLifetime(t), name)
 		}
@@ -228,7 +233,8 @@ func (s *site) removeSecret(t *rapid.T) []model.HostName {
 }
 
 func (s *site) toggleGrant(*rapid.T) []model.HostName {
-	if s.granted = !s.granted; s.granted {
+	s.granted = !s.granted
+	if s.granted {
 		s.world.Spec("ReferenceGrant vault/gateways",
 			"from: [{group: gateway.networking.k8s.io, kind: Gateway, namespace: a}], to: [{group: '', kind: Secret}]")
 		return nil
@@ -237,6 +243,7 @@ func (s *site) toggleGrant(*rapid.T) []model.HostName {
 	return []model.HostName{listenerHost, routeHost}
 }
 
+// objects returns the Kubernetes objects together with the certificates from ACME.
 func (s *site) objects() *snapshot.Snapshot {
 	s.acmeHost.publish()
 	objects, _ := s.acmeHost.overlay.Over(s.world.Snapshot)
@@ -256,15 +263,21 @@ func (s *site) requireSameFromScratch(t *rapid.T) {
 
 // clientAccepts reports whether a TLS client would accept the certificate for the host now.
 func (s *site) clientAccepts(c *x509.Certificate, host model.HostName) bool {
-	return c != nil && c.Issuer.CommonName == "trusted" && !s.now.Before(c.NotBefore) && s.now.Before(c.NotAfter) &&
-		c.VerifyHostname(string(host)) == nil
+	if c == nil || c.Issuer.CommonName != "trusted" {
+		return false
+	}
+	if s.now.Before(c.NotBefore) || !s.now.Before(c.NotAfter) {
+		return false
+	}
+	return c.VerifyHostname(string(host)) == nil
 }
 
 // validCertificate returns the certificate that the proxy presents for a host, or nil unless a client accepts it.
 func (s *site) validCertificate(host model.HostName) *x509.Certificate {
 	id := s.servedID(host)
 	for _, c := range s.result.Model.Certificates {
-		if leaf, _ := x509.ParseCertificate(c.Chain[0]); c.ID == id && s.clientAccepts(leaf, host) {
+		leaf, _ := x509.ParseCertificate(c.Chain[0])
+		if c.ID == id && s.clientAccepts(leaf, host) {
 			return leaf
 		}
 	}

@@ -16,8 +16,9 @@ import (
 	"headgate/group/gossip"
 )
 
-// This file runs one ACME order. Each host name has a record that is replicated to all gateway hosts. A host locks the name by writing
-// its own name into the record's field State.Ordering, then talks to the CA, and finally stores the certificate or the failure.
+// This file runs one ACME order. Each domain name, such as shop.example.com, has a record that is replicated to all gateway hosts. The
+// host edge1 locks the record by setting State.Ordering to "edge1", then talks to the CA, and finally stores the certificate or the
+// failure.
 
 // orderTimeout limits the duration of an order, not counting the wait for a DNS-01 record.
 const orderTimeout = 5 * time.Minute
@@ -68,8 +69,10 @@ func (m *Manager) order(ctx context.Context, seen *replica.Record, namespace str
 		return
 	}
 	issued, failed := m.obtain(ctx, r)
-	// Record nothing if a shutdown has interrupted the order before it got a certificate (Number is 0), or if another host has taken it over.
-	if ctx.Err() != nil && issued.Number == 0 || errors.Is(failed.err, errLockedByOther) {
+	gotCertificate := issued.Number != 0
+	interrupted := ctx.Err() != nil && !gotCertificate
+	takenOver := errors.Is(failed.err, errLockedByOther)
+	if interrupted || takenOver { // Neither counts as a failure of the order.
 		return
 	}
 	m.storeOutcome(ctx, r.Name, issued, failed)
@@ -141,10 +144,12 @@ func (m *Manager) recordFailure(r *replica.Record, failed failure) {
 	state.EarliestRetry = now.Add(failed.retryAfter)
 	// CAs limit failed validations with a token bucket. Take a token from our copy of that bucket, and wait until it has another.
 	if failed.isValidationFailure() {
-		state.ValidationsFullAt = failedValidations().spend(state.ValidationsFullAt, now)
-		state.EarliestRetry = later(state.EarliestRetry, failedValidations().nextToken(state.ValidationsFullAt))
+		bucket := failedValidations()
+		state.ValidationsFullAt = bucket.spend(state.ValidationsFullAt, now)
+		state.EarliestRetry = later(state.EarliestRetry, bucket.nextToken(state.ValidationsFullAt))
 	}
-	state.RetryAt = later(now.Add(failed.retryDelay(state.Failures, r.Leaf(), now)), state.EarliestRetry)
+	backoff := failed.retryDelay(state.Failures, r.Leaf(), now)
+	state.RetryAt = later(now.Add(backoff), state.EarliestRetry)
 }
 
 // challengeFor returns the challenge type for a name. Wildcards, and the domains that are configured for it, use DNS-01.
@@ -187,14 +192,15 @@ func (m *Manager) obtain(ctx context.Context, r *replica.Record) (issued replica
 
 // attempt sends an order to the CA. It stores the error and the CA's retry hints in failed.
 func (m *Manager) attempt(ctx context.Context, r *replica.Record, solver acmez.Solver, failed *failure) replica.Issued {
-	// The HTTP transport finds these two in the context. It records Retry-After in hints, and cancels the context, with the CA's error as
-	// the cause, if the CA keeps a failed challenge open.
+	// Both calls attach state for the HTTP transport to the context. The transport records Retry-After in hints. If the CA keeps a failed
+	// challenge open, the transport cancels the context, with the CA's error as the cause.
 	ctx, hints := withRetryHints(ctx)
 	ctx, stop := withStallWatch(ctx, failed.challenge)
 	defer stop()
 	client := &acmez.Client{Client: m.ca.Client, ChallengeSolvers: map[string]acmez.Solver{string(failed.challenge): solver}}
 	issued, err := m.requestCertificate(ctx, client, r)
-	if stalled, ok := errors.AsType[acme.Problem](context.Cause(ctx)); ok && err != nil {
+	stalled, isStalled := errors.AsType[acme.Problem](context.Cause(ctx))
+	if isStalled && err != nil {
 		err = stalled
 	}
 	failed.err = err
@@ -220,7 +226,8 @@ func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, 
 	chains, err := client.ObtainCertificate(ctx, order)
 	// The CA may refuse the field Replaces, for example for a certificate of an earlier account, so retry at once without it. After any
 	// other error, the next attempt omits the field because State.Failure is set.
-	if failed := (failure{err: err}); order.Replaces != nil && failed.kind() == acme.ProblemTypeUnauthorized && !failed.isValidationFailure() {
+	failed := failure{err: err}
+	if order.Replaces != nil && failed.kind() == acme.ProblemTypeUnauthorized && !failed.isValidationFailure() {
 		order.Replaces = nil
 		chains, err = client.ObtainCertificate(ctx, order)
 	}

@@ -53,7 +53,7 @@ type candidate struct {
 // blocking other names.
 type lane struct {
 	prospect prospect
-	byDNS    bool // the order uses the DNS-01 challenge
+	byDNS    bool
 }
 
 // openOrder is an order that this host is working on.
@@ -82,7 +82,9 @@ func (s *scheduler) hasRoomFor(next openOrder) bool {
 			}
 		}
 	}
-	return open < maxOpenOrders && starting < maxOrders && namespaceOpen < maxOpenOrders/2 && namespaceStarting < maxOrders/2
+	laneHasRoom := open < maxOpenOrders && starting < maxOrders
+	namespaceHasRoom := namespaceOpen < maxOpenOrders/2 && namespaceStarting < maxOrders/2
+	return laneHasRoom && namespaceHasRoom
 }
 
 // startOrders goes through the candidates in sequence, and starts an order for each that the limits allow.
@@ -103,10 +105,16 @@ func (s *scheduler) startOrders(ctx context.Context, due []candidate) {
 
 // admit adds the order of a name to s.openOrders, and returns false instead if the order has to wait.
 func (s *scheduler) admit(c candidate) bool {
-	next := openOrder{lane{c.prospect, s.challengeFor(c.Name) == config.DNS01}, c.namespace, time.Now()}
+	next := openOrder{
+		lane:      lane{prospect: c.prospect, byDNS: s.challengeFor(c.Name) == config.DNS01},
+		namespace: c.namespace,
+		started:   time.Now(),
+	}
 	// example.com and *.example.com use the same TXT record, so they must not be ordered at the same time. The local lock on the record
 	// is not enough, because the other order may run on another host.
-	if twin := twinOf(c.Name); next.lane.byDNS && s.challengeFor(twin) == config.DNS01 && s.isBeingOrdered(s.store.Get(twin)) {
+	twin := twinOf(c.Name)
+	sharesTXTRecord := next.lane.byDNS && s.challengeFor(twin) == config.DNS01
+	if sharesTXTRecord && s.isBeingOrdered(s.store.Get(twin)) {
 		return false
 	}
 	now := s.ca.now()

@@ -84,6 +84,7 @@ func (s *scheduler) countOrders(now time.Time) namespaceQuota {
 	for _, r := range s.store.All() {
 		switch {
 		case !quota.includes(r):
+			continue
 		case r.Leaf() != nil: // the order has succeeded
 			countIn(quota.used, r.State.Namespace, likelyToSucceed)
 		default:
@@ -101,9 +102,13 @@ func (n namespaceQuota) includes(r *replica.Record) bool {
 // denyReason returns why the namespace may not order the name, or "" if it may. Counting all prospects together, a namespace gets at
 // most twice the limit.
 func (n namespaceQuota) denyReason(c candidate) string {
+	isRenewal := c.Leaf() != nil
+	if isRenewal || n.includes(c.Record) {
+		return ""
+	}
 	used := n.used[c.namespace]
-	// A renewal (the name has a certificate) and a name that is already counted are always allowed. Other names must be within both limits.
-	if c.Leaf() != nil || n.includes(c.Record) || used.atLeastAsGood(c.prospect) < n.limit && used.atLeastAsGood(failedBefore) < 2*n.limit {
+	total := used.atLeastAsGood(failedBefore) // the worst prospect, so this counts all names
+	if used.atLeastAsGood(c.prospect) < n.limit && total < 2*n.limit {
 		return ""
 	}
 	return fmt.Sprintf("namespace %s has ordered its %d new names of three hours; "+
@@ -128,7 +133,7 @@ type domainQuota struct {
 	isNew func(*replica.Record) bool
 	// fullAt estimates, from the stored certificates, when the CA's bucket for each domain will be full again.
 	fullAt map[string]time.Time
-	// issued counts the new certificates of the last week. ordered and orderedBy count the orders that are running or admitted.
+	// issued counts the new certificates of the last week. The other two maps count the orders that are running or admitted.
 	issued    map[domainAndNamespace]int
 	ordered   map[string]prospectCounts
 	orderedBy map[domainAndNamespace]prospectCounts
@@ -147,7 +152,8 @@ func registeredDomain(name string) string {
 // replacement of a staging certificate, counts. A quota must never make a trusted certificate expire.
 func (m *Manager) isNewToCA(r *replica.Record) bool {
 	staging := config.ACME{CA: "staging"}.Directory()
-	return r.Leaf() == nil || r.Issued.CA == staging && m.cfg.Directory() != staging
+	leavesStaging := r.Issued.CA == staging && m.cfg.Directory() != staging
+	return r.Leaf() == nil || leavesStaging
 }
 
 // countCertificates returns a quota that is filled with the running orders and the stored certificates of each domain.
@@ -205,7 +211,8 @@ func (d domainQuota) denyReason(c candidate) string {
 		who = "other namespaces have used all"
 	}
 	wildcard := "a wildcard"
-	if _, parent, _ := strings.Cut(c.Name, "."); c.Name != domain {
+	if c.Name != domain {
+		_, parent, _ := strings.Cut(c.Name, ".")
 		wildcard = "*." + parent
 	}
 	return fmt.Sprintf("%s of the %d new certificates that the CA issues for %s in a week (acme.certificatesPerDomain); "+

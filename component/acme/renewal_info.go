@@ -36,7 +36,8 @@ func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Rec
 	previousPolls := s.renewalPolls
 	s.renewalPolls = make(map[string]renewalPoll, len(current))
 	for _, r := range current {
-		if poll := previousPolls[r.Name]; poll.number == r.Issued.Number && time.Now().Before(poll.next) {
+		poll := previousPolls[r.Name]
+		if poll.number == r.Issued.Number && time.Now().Before(poll.next) {
 			s.renewalPolls[r.Name] = poll
 		} else if r.Issued.CA == s.cfg.Directory() && r.State.Ordering == "" {
 			due = append(due, r)
@@ -50,7 +51,9 @@ func (s *scheduler) fetchRenewalInfo(ctx context.Context, current []*replica.Rec
 		defer s.pollingARI.Store(false)
 		for _, r := range due {
 			if ctx.Err() == nil {
-				s.renewalPolls[r.Name] = renewalPoll{r.Issued.Number, time.Now().Add(s.updateRenewalTime(ctx, r))}
+				now := time.Now()
+				untilNextPoll := s.updateRenewalTime(ctx, r)
+				s.renewalPolls[r.Name] = renewalPoll{number: r.Issued.Number, next: now.Add(untilNextPoll)}
 			}
 		}
 	})
@@ -67,20 +70,26 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 	}
 	// Whatever the CA suggests, renew early enough to leave a tenth of the certificate's lifetime for retries.
 	leaf := polled.Leaf()
-	deadline := leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 10)
+	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+	deadline := leaf.NotAfter.Add(-lifetime / 10)
 	renewAt := info.SelectedTime
 	if renewAt.After(deadline) {
 		renewAt = deadline
 	}
 	_, _ = m.editRecord(ctx, polled.Name, func(r *replica.Record) error { // an unreachable host fetches the change later
 		state := &r.State
-		window := info.SuggestedWindow
-		alreadyInWindow := state.RenewAt.Equal(renewAt) || !state.RenewAt.Before(window.Start) && !state.RenewAt.After(window.End)
-		// Change nothing if the certificate has been replaced meanwhile or is being replaced. Also keep a renewal time for this certificate
-		// that the administrator has forced, or that already lies in the CA's window.
-		if r.Issued.Number != polled.Issued.Number || state.Ordering != "" ||
-			state.RenewFor == r.Issued.Number && (state.Forced || alreadyInWindow) {
+		wasReplaced := r.Issued.Number != polled.Issued.Number
+		isBeingReplaced := state.Ordering != ""
+		if wasReplaced || isBeingReplaced {
 			return errUnchanged
+		}
+		// If this certificate already has a renewal time, keep it if the administrator has forced it or if it suits the CA.
+		if state.RenewFor == r.Issued.Number {
+			window := info.SuggestedWindow
+			inWindow := !state.RenewAt.Before(window.Start) && !state.RenewAt.After(window.End)
+			if state.Forced || inWindow || state.RenewAt.Equal(renewAt) {
+				return errUnchanged
+			}
 		}
 		state.RenewAt = renewAt
 		state.RenewFor = r.Issued.Number // RenewAt applies only to this certificate

@@ -24,7 +24,10 @@ func isStagingCA(directory string) bool {
 // hasTrustedCertificate reports whether a record has a certificate that clients still accept.
 func hasTrustedCertificate(r *replica.Record, now time.Time) bool {
 	leaf := r.Leaf()
-	return leaf != nil && now.Before(leaf.NotAfter) && !isStagingCA(r.Issued.CA) && !pki.FromStaging(leaf)
+	if leaf == nil || !now.Before(leaf.NotAfter) {
+		return false
+	}
+	return !isStagingCA(r.Issued.CA) && !pki.FromStaging(leaf)
 }
 
 // isPubliclyTrusted reports whether a chain in PEM leads to one of the roots that this host trusts, which are usually those of browsers.
@@ -60,7 +63,8 @@ func (m *Manager) comesFromOtherCA(r *replica.Record) bool {
 // certificate expires or the setting acme.ca changes. This reuses the backoff fields: RetryAt only applies to the CA in FailedCA.
 func (m *Manager) storeCertificate(r *replica.Record, issued replica.Issued) {
 	switch {
-	case issued.Key == nil:
+	case issued.Key == nil: // the order has failed
+		return
 	case isStagingCA(issued.CA) && hasTrustedCertificate(r, m.ca.now()):
 		r.State.FailedCA = issued.CA
 		r.State.RetryAt = r.Leaf().NotAfter
@@ -78,7 +82,10 @@ const stagingNote = "the order at the staging CA has succeeded, but the trusted 
 // keptDespiteStaging reports whether stagingNote applies to a record.
 func (m *Manager) keptDespiteStaging(r *replica.Record) bool {
 	ca := m.cfg.Directory()
+	if !isStagingCA(ca) || !hasTrustedCertificate(r, m.ca.now()) {
+		return false
+	}
 	// Recognize the state that storeCertificate leaves behind: a backoff until the certificate expires, but no failure message.
-	return isStagingCA(ca) && r.State.FailedCA == ca && r.State.Failure == "" &&
-		hasTrustedCertificate(r, m.ca.now()) && r.State.RetryAt.Equal(r.Leaf().NotAfter)
+	backsOffUntilExpiry := r.State.FailedCA == ca && r.State.RetryAt.Equal(r.Leaf().NotAfter)
+	return backsOffUntilExpiry && r.State.Failure == ""
 }

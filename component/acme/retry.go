@@ -42,26 +42,29 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 		if settings.hash == "" { // compute this only when needed, because it reads file metadata
 			settings = s.currentSettings()
 		}
-		failedWith := r.State.FailedWith
+		failedWith := r.State.FailedWith // the settings and DNS addresses at the time of the failure
 		lookup, isKnown := s.addresses.latest(r.Name)
 		// The addresses can be compared only if the lookup is newer than the failed order, and if FailedWith is set. A host of release 0.3
 		// drops that field from the record.
 		canCompare := isKnown && failedWith.Settings != "" && lookup.at.After(r.State.Started)
-		var reason string
-		switch {
+		addressesChanged := lookup.addressHash != "" && lookup.addressHash != failedWith.Addresses
 		// The settings must be newer than the failure. Otherwise the failure came from another host with different settings, and the two
 		// hosts would keep retrying each other's failures.
-		case failedWith.Settings != settings.hash && now.Sub(r.State.Started) > time.Since(settings.since):
+		settingsAreNewer := time.Since(settings.since) < now.Sub(r.State.Started)
+		var reason string
+		switch {
+		case failedWith.Settings != settings.hash && settingsAreNewer:
 			reason = "the settings have changed"
 		case canCompare && lookup.pointsHere && !failedWith.PointedHere:
 			reason = "DNS now points at this gateway"
-		case canCompare && lookup.addressHash != "" && lookup.addressHash != failedWith.Addresses && count.guesses < maxGuesses:
+		case canCompare && addressesChanged && count.guesses < maxGuesses:
 			reason = "the name has other addresses in DNS"
 			count.guesses++
 		default:
 			continue
 		}
-		if at, ended := s.endBackoff(r); ended {
+		at, ended := s.endBackoff(r)
+		if ended {
 			count.all++
 			counts[r.Name] = count
 			s.cfg.Log.Info("a failed order is retried early", "name", r.Name, "reason", reason, "retryAt", at)

@@ -21,8 +21,8 @@ const (
 
 // scheduler decides when to order and renew ACME certificates. It runs in the goroutine of Manager.schedule.
 //
-// Each host name has a record with its certificate and its order state, which is replicated to all gateway hosts. Only the leader of
-// the group starts orders. It locks a name by writing its own name into the record's field State.Ordering.
+// Each domain name has a record with its certificate and its order state, which is replicated to all gateway hosts. Only one host, the
+// leader, starts orders. For example, the leader edge1 locks the record of shop.example.com by setting State.Ordering to "edge1".
 type scheduler struct {
 	*Manager
 	background *sync.WaitGroup     // the goroutines of orders, DNS lookups and ARI polls
@@ -33,7 +33,7 @@ type scheduler struct {
 
 	addresses    addressWatch            // the DNS addresses of the names that wait for a certificate
 	retriedEarly map[string]earlyRetries // how often each name's backoff was cut short
-	// retriesFullAt is the state of the token bucket scheduledRetries.
+	// retriesFullAt is when the token bucket that limits the retries of failed orders will be full again.
 	retriesFullAt time.Time
 
 	lastSync           time.Time
@@ -41,7 +41,7 @@ type scheduler struct {
 	skew               time.Duration // the last reported difference between this host's clock and the CA's
 }
 
-// seenLock tracks another host's lock, so that it can time out. started identifies the order, and since is when this host first saw it.
+// seenLock tracks another host's lock, so that it can time out. orderStarted identifies the order.
 type seenLock struct {
 	started, since time.Time
 }
@@ -53,11 +53,11 @@ func (s *scheduler) runRound(ctx context.Context) {
 	if time.Since(s.lastSync) >= pollPeriod {
 		s.syncRecords(ctx)
 	}
-	// The list of certificates is complete once the other hosts and the cluster have been read, or have had enough time.
-	restored := s.group.hasJoined() && (!errors.Is(s.checkRecordsLoaded(), errStarting) || time.Since(s.group.startedAt) > joinTimeout)
+	restored := s.hasRestoredRecords()
 	// Hand the certificates to the daemon at the end. This is deferred so that it runs after s.mu is released.
 	defer func() {
-		if s.publish(); restored {
+		s.publish()
+		if restored {
 			s.overlay.markRestored()
 		}
 	}()
@@ -106,6 +106,16 @@ func (s *scheduler) runRound(ctx context.Context) {
 	s.faults = faults
 }
 
+// hasRestoredRecords reports whether the list of certificates is complete after a start: the records of the other hosts and of the
+// cluster have been read, or the wait for them has timed out.
+func (s *scheduler) hasRestoredRecords() bool {
+	if !s.group.hasJoined() {
+		return false
+	}
+	stillLoading := errors.Is(s.checkRecordsLoaded(), errStarting)
+	return !stillLoading || time.Since(s.group.startedAt) > joinTimeout
+}
+
 // dropOwnLocks releases locks that this host took before a restart. Otherwise the other hosts would wait for them to time out.
 func (s *scheduler) dropOwnLocks() {
 	for _, r := range s.store.All() {
@@ -144,8 +154,15 @@ func (s *scheduler) syncRecords(ctx context.Context) {
 // isObsolete reports whether a record can be deleted: it is not an account, has no recent order and no pending retry, and its
 // certificate, if it has one, expired long ago.
 func isObsolete(r *replica.Record, now time.Time) bool {
-	return !strings.HasPrefix(r.Name, accountPrefix) && now.Sub(r.State.Started) > recordRetention && now.After(r.State.RetryAt) &&
-		(r.Leaf() == nil || now.Sub(r.Leaf().NotAfter) > recordRetention)
+	if strings.HasPrefix(r.Name, accountPrefix) {
+		return false
+	}
+	hasRecentOrder := now.Sub(r.State.Started) <= recordRetention
+	hasPendingRetry := !now.After(r.State.RetryAt)
+	if hasRecentOrder || hasPendingRetry {
+		return false
+	}
+	return r.Leaf() == nil || now.Sub(r.Leaf().NotAfter) > recordRetention
 }
 
 // findFaults lists this host's ACME problems for its status. An unreachable CA is not listed, because it affects all hosts alike, and
@@ -155,7 +172,9 @@ func (s *scheduler) findFaults() (faults []string) {
 	if s.cfg.Cluster != nil {
 		_, readErr = s.cfg.Cluster.ReadStatus()
 	}
-	for _, err := range []error{s.store.Save(), cmp.Or(readErr, s.writeErr), s.groupErr} { // this also writes the records to disk
+	clusterErr := cmp.Or(readErr, s.writeErr)
+	diskErr := s.store.Save() // writes the records to disk
+	for _, err := range []error{diskErr, clusterErr, s.groupErr} {
 		if err != nil {
 			faults = append(faults, err.Error())
 		}
@@ -176,7 +195,8 @@ func renewalTime(r *replica.Record) time.Time {
 		return r.State.RenewAt
 	}
 	leaf := r.Leaf()
-	return leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 3)
+	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+	return leaf.NotAfter.Add(-lifetime / 3)
 }
 
 const (
@@ -189,27 +209,41 @@ const (
 
 // isDue reports whether a name should be ordered now.
 func (s *scheduler) isDue(r *replica.Record, now time.Time) bool {
-	ca := s.cfg.Directory()
-	state := &r.State
-	leaf := r.Leaf()
-	orderedAt := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
-	switch {
-	// Wait during an order or a backoff. A backoff no longer applies once this host has switched to another CA. hasNewerCASetting checks
-	// that this host's choice of CA is newer than that of the host which wrote the record.
-	case s.isBeingOrdered(r), now.Before(state.RetryAt) &&
-		(state.FailedCA == ca || !s.group.hasNewerCASetting(state.Writer, now.Sub(state.Started))):
+	if s.isBeingOrdered(r) || s.isInBackoff(r, now) {
 		return false
-	// Order at once if there is no certificate, if a renewal was forced, or if this host has switched to another CA.
-	case leaf == nil, state.Forced && state.RenewFor == r.Issued.Number, s.comesFromOtherCA(r) &&
-		s.group.hasNewerCASetting(r.Issued.By, now.Sub(orderedAt)):
+	}
+	leaf := r.Leaf()
+	isForced := r.State.Forced && r.State.RenewFor == r.Issued.Number
+	if leaf == nil || isForced {
 		return true
+	}
+	orderedAt := time.Unix(r.Issued.Number, 0) // a certificate's number is roughly the Unix time of its order
+	if s.comesFromOtherCA(r) && s.group.hasNewerCASetting(r.Issued.By, now.Sub(orderedAt)) {
+		return true // this host has switched to another CA since the order
 	}
 	renewAt := renewalTime(r)
 	if s.isCutOffFrom(r.Issued.By) { // the host that ordered last may be renewing too, so wait to avoid a duplicate
-		renewAt = renewAt.Add(min(leaf.NotAfter.Sub(renewAt)/2, maxPartitionDelay))
+		timeLeft := leaf.NotAfter.Sub(renewAt)
+		renewAt = renewAt.Add(min(timeLeft/2, maxPartitionDelay))
 	}
-	// Renew at renewAt, but not before the certificate has reached minRenewalAge, or a quarter of its lifetime if that is shorter.
-	return !now.Before(renewAt) && !now.Before(orderedAt.Add(min(minRenewalAge, leaf.NotAfter.Sub(leaf.NotBefore)/4)))
+	if now.Before(renewAt) {
+		return false
+	}
+	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+	minAge := min(minRenewalAge, lifetime/4)
+	return now.Sub(orderedAt) >= minAge
+}
+
+// isInBackoff reports whether a name must still wait after a failed order. The wait ends early if the order failed at another CA,
+// and this host's choice of CA is newer than that of the host which wrote the record.
+func (s *scheduler) isInBackoff(r *replica.Record, now time.Time) bool {
+	if !now.Before(r.State.RetryAt) {
+		return false
+	}
+	if r.State.FailedCA == s.cfg.Directory() {
+		return true
+	}
+	return !s.group.hasNewerCASetting(r.State.Writer, now.Sub(r.State.Started))
 }
 
 // isCutOffFrom reports whether this host cannot currently exchange records with the given host.
