@@ -22,7 +22,7 @@ const teamPaths = "delegate: [{host: x.example, paths: {/blog: [a], /blog/pay: [
 	"'*.example', paths: {/: [a]}}]"
 
 // newDelegatedWorld returns a test cluster with the EdgePolicy p/paths, and a Gateway that references the given policies and admits
-// routes from all namespaces.
+// routes from all namespaces. w.Spec creates or replaces an object. toApp and appPort are YAML references to the Service "app".
 func newDelegatedWorld(t *testing.T, policies string) policyWorld {
 	w := newPolicyWorld(t)
 	const all = "allowedRoutes: {namespaces: {from: All}}"
@@ -55,6 +55,8 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 		{"HTTPRoute", "x.example", "{path: {value: /blog/pay/x}}", "/blog/pay/x"},
 		{"HTTPRoute", "x.example", "{path: {type: Exact, value: /blog/%70ay}}", "/blog/pay"},
 		{"HTTPRoute", "x.example", "{path: {value: /blog/%2e%2e/admin}}", "/admin"},
+		// A regex is judged by the directory that all its matches are certain to lie in. The first regex could also match /blog/pay. The
+		// others could leave /shop/, or use syntax that makes this hard to rule out, so they need the delegation of "/".
 		{"HTTPRoute", "x.example", regex("/blog/.*"), "/blog/pay"},
 		{"HTTPRoute", "x.example", regex("/shop.*"), "/"},
 		{"HTTPRoute", "x.example", regex("/shop/?x"), "/"},
@@ -72,7 +74,8 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 		w := newDelegatedWorld(t, "paths")
 		w.putTeamRoute(c.kind+" a/r", c.hosts, c.match)
 		r := w.Build()
-		route, problems := r.Model.Hosts[0].Routes[0], string(composetest.Problems(r))
+		route := r.Model.Hosts[0].Routes[0]
+		problems := string(composetest.Problems(r))
 		if c.deniedPath == "" {
 			if strings.Contains(problems+route.Unavailable, "delegate") {
 				t.Errorf("%s on %q is refused: %s", c.match, c.hosts, problems)
@@ -80,8 +83,11 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 			continue
 		}
 		want := `EdgePolicy p/paths does not delegate "` + c.deniedPath + `" of host "x.example" to namespace a`
-		if !route.Match.Vague || len(route.Backends) > 0 || !strings.Contains(problems, want+"; write a path below /blog or /pkg.Blog or /shop") {
-			t.Errorf("%s on %q: want %s, got %+v\n%s", c.match, c.hosts, want, route, problems)
+		if !strings.Contains(problems, want+"; write a path below /blog or /pkg.Blog or /shop") {
+			t.Errorf("%s on %q: want the problem %s, got\n%s", c.match, c.hosts, want, problems)
+		}
+		if !route.Match.Vague || len(route.Backends) > 0 {
+			t.Errorf("%s on %q: want only a placeholder route without backends, got %+v", c.match, c.hosts, route)
 		}
 	}
 }
@@ -92,8 +98,9 @@ func TestDelegationFollowsItsPolicy(t *testing.T) {
 	w.putTeamRoute("HTTPRoute p/owner", "x.example", "{path: {value: /blog/pay}}")
 	w.putTeamRoute("HTTPRoute a/r", "x.example", "{path: {value: /blog}}, {path: {value: /news}}")
 	r := w.expectRoutes("/blog", "/blog/pay", "/news closed")
-	if got := gatewayapi.StatusesOf(r.Report).Routes["HTTPRoute"][0].Status.Parents[0].Conditions[1]; got.Reason != "PathNotDelegated" {
-		t.Errorf("the route has %+v", got)
+	status := gatewayapi.StatusesOf(r.Report).Routes["HTTPRoute"][0].Status // of a/r
+	if got := status.Parents[0].Conditions[1]; got.Reason != "PathNotDelegated" {
+		t.Errorf("the route's second condition is %+v, want the reason PathNotDelegated", got)
 	}
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/news: [a]}}]")
 	w.expectRoutes("/blog closed", "/blog/pay", "/news")
@@ -114,8 +121,9 @@ func TestOnlyTheOwnerOfAllPathsTakesAWholeHost(t *testing.T) {
 	w.expectRoutes("/y")
 	w.expectProblems("an Ingress needs the whole host", "a TLSRoute needs the whole host")
 	w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/: [a]}}]")
-	if r := w.expectRoutes("/blog", "/y"); strings.Contains(string(composetest.Problems(r)), "delegate") {
-		t.Errorf("%s", composetest.Problems(r))
+	r := w.expectRoutes("/blog", "/y")
+	if problems := string(composetest.Problems(r)); strings.Contains(problems, "delegate") {
+		t.Errorf("want no problem about delegation, got\n%s", problems)
 	}
 }
 
@@ -130,8 +138,11 @@ func TestACMEChallengePathNeedsDelegation(t *testing.T) {
 		t.Helper()
 		var got []string
 		for _, host := range w.Build().Model.Hosts {
-			for i := 0; host.Listener != "" && i < len(host.Routes); i++ {
-				got = append(got, host.Routes[i].Match.Path.Value)
+			if host.Listener == "" { // the host belongs to Ingresses, not to the Gateway
+				continue
+			}
+			for _, route := range host.Routes {
+				got = append(got, route.Match.Path.Value)
 			}
 		}
 		if !reflect.DeepEqual(got, want) {
@@ -150,25 +161,30 @@ func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testin
 		name, headgateNamespace, ingressHost, ingressNamespace string
 		routeKeepsHost                                         bool
 	}{
-		{"a team", "p", "x.example", "a", true},
-		{"a wildcard of a team", "p", "'*.example'", "a", true},
-		{"a stranger", "p", "x.example", "b", true},
-		{"the namespace of the policy", "p", "x.example", "p", false},
-		{"anybody's Gateway", "headgate-system", "x.example", "a", false},
+		{"Ingress of a team", "p", "x.example", "a", true},
+		{"wildcard Ingress of a team", "p", "'*.example'", "a", true},
+		{"Ingress of a namespace without delegated paths", "p", "x.example", "b", true},
+		{"Ingress in the policy's namespace", "p", "x.example", "p", false},
+		{"Gateway outside headgate's namespace", "headgate-system", "x.example", "a", false},
 	} {
 		w := newDelegatedWorld(t, "paths")
-		// without a pool, the Gateway shares the address of Ingresses
-		w.Options.OwnNamespace, w.Options.Addresses.Pools = c.headgateNamespace, nil
+		w.Options.OwnNamespace = c.headgateNamespace
+		w.Options.Addresses.Pools = nil // without a pool, the Gateway shares the address of Ingresses
 		w.Spec("Ingress "+c.ingressNamespace+"/old", "ingressClassName: headgate",
 			"rules: [{host: "+c.ingressHost+", http: {paths: [{path: /, pathType: Prefix, backend: "+appPort+"}]}}]")
 		w.putTeamRoute("HTTPRoute pay/r", "x.example", "{path: {value: /blog/pay}}")
 		expectRouteKeepsHost := func(step string, want bool) {
 			t.Helper()
 			r := w.Build()
+			// A port lists the hostnames that the Gateway keeps although Ingresses share its address.
 			got := slices.ContainsFunc(r.Model.Gateways.Ports, func(p *model.Port) bool { return p.Kept["x.example"] != "" })
 			problems := string(composetest.Problems(r))
-			if got != want || want && c.ingressHost == "x.example" && !strings.Contains(problems, "an Ingress needs the whole host") {
-				t.Errorf("%s, %s: the route keeps its host: %t\n%s", c.name, step, got, problems)
+			if got != want {
+				t.Errorf("%s, %s: the route keeps its host: %t, want %t\n%s", c.name, step, got, want, problems)
+			}
+			wantProblem := want && c.ingressHost == "x.example"
+			if wantProblem && !strings.Contains(problems, "an Ingress needs the whole host") {
+				t.Errorf("%s, %s: no problem tells the Ingress why it is not served:\n%s", c.name, step, problems)
 			}
 		}
 		expectRouteKeepsHost("at first", c.routeKeepsHost)
@@ -177,6 +193,6 @@ func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testin
 		w.Spec("EdgePolicy p/paths", "delegate: [{host: x.example, paths: {/: [a, b, pay]}}]")
 		expectRouteKeepsHost("with all paths delegated", false)
 		w.Spec("EdgePolicy p/paths", teamPaths)
-		expectRouteKeepsHost("at last", c.routeKeepsHost)
+		expectRouteKeepsHost("with the original policy again", c.routeKeepsHost)
 	}
 }

@@ -81,14 +81,19 @@ func (w policyWorld) expectRoutes(want ...string) *compose.Result {
 				words = append(words, word)
 			}
 			slices.Sort(words)
-			got = append(got,
-				strings.TrimSpace(route.Match.Path.Value+" "+filter.Either(route.Unavailable != "", "closed", strings.Join(words, " "))))
+			description := strings.Join(words, " ")
+			if route.Unavailable != "" {
+				description = "closed"
+			}
+			got = append(got, strings.TrimSpace(route.Match.Path.Value+" "+description))
 		}
 	}
-	if slices.Sort(got); !slices.Equal(got, want) {
+	slices.Sort(got)
+	if !slices.Equal(got, want) {
 		w.t.Errorf("got %q, want %q\n%s", got, want, composetest.Problems(r))
 	}
-	if again := w.FromScratch(); !reflect.DeepEqual(r.Model.Hosts, again.Model.Hosts) || !reflect.DeepEqual(r.Policies, again.Policies) {
+	again := w.FromScratch()
+	if !reflect.DeepEqual(r.Model.Hosts, again.Model.Hosts) || !reflect.DeepEqual(r.Policies, again.Policies) {
 		w.t.Errorf("a build from scratch differs:\n%s\n%s", composetest.Dump(r), composetest.Dump(again))
 	}
 	return r
@@ -108,6 +113,7 @@ func (w policyWorld) expectProblems(texts ...string) {
 // only the most specific circuit breaker does.
 func TestAllChecksApplyAndTheMostSpecificBlockWins(t *testing.T) {
 	w := newPolicyWorld(t)
+	// The missing policy p/gone does no harm, because it applies only to other namespaces.
 	w.Options.Policies = []edgepolicy.Default{
 		{Policy: snapshot.Key{Namespace: "p", Name: "base"}}, {Policy: snapshot.Key{Namespace: "p", Name: "gone"}, Namespaces: []string{"b*"}},
 	}
@@ -126,6 +132,7 @@ func TestAllChecksApplyAndTheMostSpecificBlockWins(t *testing.T) {
 	for _, status := range r.Policies {
 		users = append(users, status.Users)
 	}
+	// These are the numbers of objects that use a/edge, a/route, a/rule and p/base.
 	if !slices.Equal(users, []int{2, 1, 1, 2}) {
 		t.Errorf("the policies have %v users", users)
 	}
@@ -139,7 +146,8 @@ func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 	expectClosed := func(reason string) {
 		t.Helper()
 		r := w.expectRoutes("/ closed", "/ingress closed")
-		if got := gatewayapi.StatusesOf(r.Report).Routes["HTTPRoute"][0].Status.Parents[0].Conditions[1]; got.Reason != reason {
+		status := gatewayapi.StatusesOf(r.Report).Routes["HTTPRoute"][0].Status
+		if got := status.Parents[0].Conditions[1]; got.Reason != reason {
 			t.Errorf("the route has %+v, want %s", got, reason)
 		}
 	}
@@ -153,10 +161,11 @@ func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 
 	w.Apply("Secret p/keys", someKeys)
 	before := w.expectRoutes("/ authenticate:p/login", "/ingress authenticate:p/login").Model.Shared
-	// Change the last digit of the API key. The shared list of keys must get a new name.
-	w.Apply("Secret p/keys", someKeys[:len(someKeys)-1]+"4}")
-	if after := w.Build().Model.Shared; len(before) != 1 || len(after) != 1 || before[0].Name == after[0].Name {
-		t.Errorf("the consumers were %v, and are %v", before, after)
+	// Append a digit to the API key. The shared list of keys must get a new name.
+	w.Apply("Secret p/keys", strings.TrimSuffix(someKeys, "}")+"4}")
+	after := w.Build().Model.Shared
+	if len(before) != 1 || len(after) != 1 || before[0].Name == after[0].Name {
+		t.Errorf("the lists of keys were %v and are %v, want one list with a new name", before, after)
 	}
 	// The authenticate block is misplaced outside spec.
 	w.Apply("EdgePolicy p/login", "{spec: {shareWith: [a]}, "+withKeys+"}")
@@ -170,7 +179,9 @@ func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 
 // After an invalid edit, the last good version of a policy is served only if the edit cannot have changed access control.
 func TestLastGoodVersionOfAPolicy(t *testing.T) {
-	const served, invalidBreaker = "/ breaker:a/p clients:a/p", "breaker: {pause: soon}"
+	const served = "/ breaker:a/p clients:a/p"
+	const invalidBreaker = "breaker: {pause: soon}"
+	// Each case maps the edited spec to the expected route. An "allow" inside breaker may be a check with wrong indentation.
 	for edit, want := range map[string]string{
 		officeOnly + ", " + invalidBreaker:                       served,
 		officeOnly + ", breaker: {pause: 1m, allow: [{}]}":       "/ closed",
@@ -203,26 +214,27 @@ func TestLastGoodVersionOfAPolicy(t *testing.T) {
 func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
 	const invalidAnnotation = "load-balance: fastest"
 	const invalidRule = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
-	// The columns are: the policy before the edit, the policy after it, and the expected route of the Ingress.
-	for _, c := range [][3]string{{"", "p", "closed"}, {"q", "p", "closed"}, {"p", "p", "clients:a/p"}, {"p", "", "clients:a/p"}} {
+	for _, c := range []struct{ policyBefore, policyAfter, wantRoute string }{
+		{"", "p", "closed"}, {"q", "p", "closed"}, {"p", "p", "clients:a/p"}, {"p", "", "clients:a/p"},
+	} {
 		w := newPolicyWorld(t)
 		w.Spec("EdgePolicy a/p", officeOnly)
 		w.Spec("EdgePolicy a/q", officeOnly)
-		w.putIngress("a/i", "/", c[0])
+		w.putIngress("a/i", "/", c.policyBefore)
 		w.Build()
-		w.putIngress("a/i", "/", c[1], invalidAnnotation)
-		w.expectRoutes("/ " + c[2])
+		w.putIngress("a/i", "/", c.policyAfter, invalidAnnotation)
+		w.expectRoutes("/ " + c.wantRoute)
 		w.Restart()
-		w.expectRoutes("/ " + c[2])
+		w.expectRoutes("/ " + c.wantRoute)
 
 		w.Put("Ingress a/i", nil)
 		w.putGateway("")
-		w.putWithPolicies("HTTPRoute a/r", c[0], "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
+		w.putWithPolicies("HTTPRoute a/r", c.policyBefore, "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
 		w.Build()
-		w.putWithPolicies("HTTPRoute a/r", c[1], "parentRefs: [{name: edge}], rules: [{"+toApp+"}, "+invalidRule+"]")
+		w.putWithPolicies("HTTPRoute a/r", c.policyAfter, "parentRefs: [{name: edge}], rules: [{"+toApp+"}, "+invalidRule+"]")
 		for _, route := range w.Build().Model.Hosts[0].Routes {
 			if !slices.Equal(route.Policies, []string{"a/p"}) {
-				t.Errorf("from %q to %q: %s has the policies %q", c[0], c[1], route.Match.Path.Value, route.Policies)
+				t.Errorf("from %q to %q: %s has the policies %q", c.policyBefore, c.policyAfter, route.Match.Path.Value, route.Policies)
 			}
 		}
 	}
@@ -277,7 +289,11 @@ func TestChecksBlockTCPAndPassthrough(t *testing.T) {
 	}{{"fast", "fast", true}, {"check", "", false}, {"", "check", false}, {"", "", true}, {"gone", "", false}} {
 		w.putGateway(c.gatewayPolicy)
 		w.putWithPolicies("TCPRoute a/tcp", c.routePolicy, "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
-		w.putIngress("a/i", "/", c.routePolicy+filter.Either(c.routePolicy == "", c.gatewayPolicy, ""), "ssl-passthrough: 'true'")
+		ingressPolicy := c.routePolicy
+		if ingressPolicy == "" {
+			ingressPolicy = c.gatewayPolicy
+		}
+		w.putIngress("a/i", "/", ingressPolicy, "ssl-passthrough: 'true'")
 		m := w.Build().Model
 		forwarded := slices.ContainsFunc(m.Streams, func(s *model.Stream) bool { return s.Name == "tcp" && s.Backends[0].Upstream != "" })
 		if forwarded != c.served || m.Hosts[0].Passthrough != c.served {
@@ -304,6 +320,7 @@ func TestPoliciesAmongOtherIngresses(t *testing.T) {
 	w.putIngress("a/main", "/", "fast")
 	w.expectRoutes("/ closed")
 
+	// A check on the path of ACME challenges would block the certificate authority, so a problem suggests an exception.
 	w.putIngress("a/canary", "/.well-known/acme-challenge/token", "check")
 	w.expectProblems("add {path: /.well-known/acme-challenge} to its except")
 }

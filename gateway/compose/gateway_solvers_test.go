@@ -40,6 +40,7 @@ func describeSolverPlacement(m *model.Model) string {
 		}
 	}
 	for _, port := range m.Gateways.Ports {
+		// The port lists the hostnames that the Gateway keeps although Ingresses share its address.
 		if port.Kept["shop.example"] != "" {
 			places = append(places, fmt.Sprint(port.Address.Port()))
 		}
@@ -51,67 +52,77 @@ func describeSolverPlacement(m *model.Model) string {
 // Gateway or of the route. The names of the cases describe the solver.
 func TestWhereASolverIsServed(t *testing.T) {
 	const challenge = "/.well-known/acme-challenge/t"
-	route := func(name, listener, host, match string) [2]string {
-		return [2]string{"HTTPRoute " + name, fmt.Sprintf("parentRefs: [{name: edge, namespace: edge, sectionName: %s}], hostnames: [%s], "+
+	type object struct{ name, spec string }
+	route := func(name, listener, host, match string) object {
+		return object{"HTTPRoute " + name, fmt.Sprintf("parentRefs: [{name: edge, namespace: edge, sectionName: %s}], hostnames: [%s], "+
 			"rules: [{matches: [{%s}], backendRefs: [{name: app, port: 80}]}]", listener, host, match)}
 	}
-	ingress := func(name, host, path, pathType string) [2]string {
-		return [2]string{"Ingress " + name, fmt.Sprintf("ingressClassName: headgate, rules: [{host: %q, http: {paths: [{path: %s, pathType: %s, "+
+	ingress := func(name, host, path, pathType string) object {
+		return object{"Ingress " + name, fmt.Sprintf("ingressClassName: headgate, rules: [{host: %q, http: {paths: [{path: %s, pathType: %s, "+
 			"backend: {service: {name: app, port: {number: 80}}}}]}}]", host, path, pathType)}
 	}
-	solver := func(namespace string) [2]string {
+	solver := func(namespace string) object {
 		return ingress(namespace+"/solver", "shop.example", challenge, "Exact")
 	}
-	plain, secure := route("shop/plain", "http", "shop.example", ""), route("shop/secure", "https", "shop.example", "")
+	plain := route("shop/plain", "http", "shop.example", "")
+	secure := route("shop/secure", "https", "shop.example", "")
+	wildcardIngress := ingress("shop/site", "*.example", "/", "Prefix")
 	for name, c := range map[string]struct {
-		objects      [][2]string // the name and spec of each object, oldest first
-		want         string      // see describeSolverPlacement
+		objects      []object // oldest first
+		want         string   // see describeSolverPlacement
 		wantConflict bool
 	}{
-		"of the route's namespace":   {[][2]string{plain, secure, solver("shop")}, "http exact, 80, 443", false},
-		"of the Gateway's namespace": {[][2]string{plain, solver("edge")}, "http exact, 80", false},
-		"of another namespace":       {[][2]string{plain, solver("other")}, "80", true},
-		"older than the route":       {[][2]string{solver("shop"), plain}, "http exact, 80", false},
-		"of an older cert-manager": {
-			[][2]string{plain, ingress("shop/solver", "shop.example", challenge, "ImplementationSpecific")}, "http exact, 80", false,
+		"in the route's namespace":   {[]object{plain, secure, solver("shop")}, "http exact, 80, 443", false},
+		"in the Gateway's namespace": {[]object{plain, solver("edge")}, "http exact, 80", false},
+		"in another namespace":       {[]object{plain, solver("other")}, "80", true},
+		"older than the route":       {[]object{solver("shop"), plain}, "http exact, 80", false},
+		"with the path type of an older cert-manager": {
+			[]object{plain, ingress("shop/solver", "shop.example", challenge, "ImplementationSpecific")}, "http exact, 80", false,
 		},
-		"beside a redirect for all": {[][2]string{route("edge/all", "http", "", ""), secure, solver("shop")}, "http exact, 80, 443", false},
-		"beside a wildcard":         {[][2]string{route("shop/wide", "http", "'*.example'", ""), solver("shop")}, "http exact, 80", false},
-		"of a less specific route":  {[][2]string{route("other/wide", "http", "'*.example'", ""), plain, solver("other")}, "80", true},
-		"for a path that a rule has": {
-			[][2]string{route("shop/own", "http", "shop.example", "path: {type: Exact, value: "+challenge+"}"), solver("edge")}, "80", false,
+		"beside an HTTP route for all hostnames": {
+			[]object{route("edge/all", "http", "", ""), secure, solver("shop")}, "http exact, 80, 443", false,
 		},
-		"without a token": {
-			[][2]string{plain, ingress("shop/solver", "shop.example", "/.well-known/acme-challenge", "Prefix")}, "80", true,
+		"beside a wildcard route": {[]object{route("shop/wide", "http", "'*.example'", ""), solver("shop")}, "http exact, 80", false},
+		"in the namespace of a less specific route": {
+			[]object{route("other/wide", "http", "'*.example'", ""), plain, solver("other")}, "80", true,
+		},
+		"for a path that a route already serves": {
+			[]object{route("shop/own", "http", "shop.example", "path: {type: Exact, value: "+challenge+"}"), solver("edge")}, "80", false,
+		},
+		"without a token in its path": {
+			[]object{plain, ingress("shop/solver", "shop.example", "/.well-known/acme-challenge", "Prefix")}, "80", true,
 		},
 		"beside another Ingress": {
-			[][2]string{plain, solver("shop"), ingress("shop/site", "shop.example", "/", "Prefix")}, "http exact, 80", true,
+			[]object{plain, solver("shop"), ingress("shop/site", "shop.example", "/", "Prefix")}, "http exact, 80", true,
 		},
-		"below a wildcard Ingress": {
-			[][2]string{route("shop/all", "http", "", ""), ingress("shop/site", "*.example", "/", "Prefix"), solver("shop")}, "http exact", false,
+		"beside a wildcard Ingress and a route for all hostnames": {
+			[]object{route("shop/all", "http", "", ""), wildcardIngress, solver("shop")}, "http exact", false,
 		},
-		"below an older wildcard": {[][2]string{ingress("shop/site", "*.example", "/", "Prefix"), plain, solver("shop")}, "http exact", true},
-		"below a younger wildcard": {
-			[][2]string{plain, ingress("shop/site", "*.example", "/", "Prefix"), solver("shop")}, "http exact, 80", false,
-		},
-		"without a route": {[][2]string{solver("edge")}, "", false},
+		"beside a wildcard Ingress older than the route":   {[]object{wildcardIngress, plain, solver("shop")}, "http exact", true},
+		"beside a wildcard Ingress younger than the route": {[]object{plain, wildcardIngress, solver("shop")}, "http exact, 80", false},
+		"without a route": {[]object{solver("edge")}, "", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := solverWorld()
 			for _, o := range c.objects {
-				w.Spec(o[0], o[1])
+				w.Spec(o.name, o.spec)
 				w.Build()
 			}
 			r := w.Build()
 			problems := string(composetest.Problems(r))
-			if got := describeSolverPlacement(r.Model); got != c.want || strings.Contains(problems, "HostConflict") != c.wantConflict {
+			if got := describeSolverPlacement(r.Model); got != c.want {
 				t.Errorf("got %q, want %q\n%s", got, c.want, problems)
+			}
+			if got := strings.Contains(problems, "HostConflict"); got != c.wantConflict {
+				t.Errorf("a conflict is reported: %t, want %t\n%s", got, c.wantConflict, problems)
 			}
 			// Delete the objects one by one, and compare each incremental build with a full build.
 			for _, o := range c.objects {
-				w.Put(o[0], nil)
-				if got, want := composetest.Dump(w.Build()), composetest.Dump(w.FromScratch()); string(got) != string(want) {
-					t.Errorf("without %s:\n%s\nfrom scratch:\n%s", o[0], got, want)
+				w.Put(o.name, nil)
+				got := composetest.Dump(w.Build())
+				want := composetest.Dump(w.FromScratch())
+				if string(got) != string(want) {
+					t.Errorf("without %s:\n%s\nfrom scratch:\n%s", o.name, got, want)
 				}
 			}
 		})
@@ -148,7 +159,8 @@ func TestSolverDoesNotExposeAProtectedAlias(t *testing.T) {
 		gatewayOwnsHost := strings.HasSuffix(describeSolverPlacement(m), "80")
 		for _, h := range m.Hosts {
 			for _, r := range h.Routes {
-				if r.Source.Name == "open" && gatewayOwnsHost && r.Unavailable == "" && r.Closings == nil {
+				servesAllRequests := r.Unavailable == "" && r.Closings == nil
+				if r.Source.Name == "open" && gatewayOwnsHost && servesAllRequests {
 					t.Errorf("%s gets the requests of the alias", name)
 				} else if r.Source.Name == "solver" && r.Unavailable != "" {
 					t.Errorf("beside %s, the solver is closed: %s", name, r.Unavailable)
@@ -156,7 +168,9 @@ func TestSolverDoesNotExposeAProtectedAlias(t *testing.T) {
 			}
 		}
 		w.Put("Ingress shop/site", nil)
-		if got, want := composetest.Dump(w.Build()), composetest.Dump(w.FromScratch()); string(got) != string(want) {
+		got := composetest.Dump(w.Build())
+		want := composetest.Dump(w.FromScratch())
+		if string(got) != string(want) {
 			t.Errorf("%s, without the alias:\n%s\nfrom scratch:\n%s", name, got, want)
 		}
 	}

@@ -30,6 +30,7 @@ func TestGoldens(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			// A case is a sequence of steps, and Run returns one result for each step. With nil, it does not shuffle the objects.
 			for i, r := range c.Run(nil) {
 				dir := c.Steps[i].Dir
 				compareOrUpdateGolden(t, c, dir+"model", composetest.Dump(r))
@@ -42,7 +43,8 @@ func TestGoldens(t *testing.T) {
 				}
 			}
 			for seed := range uint64(5) {
-				for i, r := range c.Run(rand.New(rand.NewPCG(seed, 1))) {
+				shuffler := rand.New(rand.NewPCG(seed, 1))
+				for i, r := range c.Run(shuffler) {
 					dir := c.Steps[i].Dir
 					if diff := cmp.Diff(string(c.File(dir+"model")), string(composetest.Dump(r))); diff != "" {
 						t.Errorf("%smodel depends on the order of objects (-want +got):\n%s", dir, diff)
@@ -79,12 +81,20 @@ func checkEffects(t *testing.T, problems []problem.Problem) {
 	t.Helper()
 	for _, p := range problems {
 		fails := p.Effect == problem.Refused || p.Effect == problem.NoBackend
-		wrongEffect := p.Warning && fails || !p.Warning && !fails && saysFailure.MatchString(p.Message)
-		if saysLastGood.MatchString(p.Message) {
-			wrongEffect = p.Effect != problem.LastGood
+		switch {
+		case saysLastGood.MatchString(p.Message):
+			if p.Effect != problem.LastGood {
+				t.Errorf("effect %q, want LastGood for %s", p.Effect, p)
+			}
+		case p.Warning:
+			if fails {
+				t.Errorf("effect %q, but a warning must not make requests fail: %s", p.Effect, p)
+			}
+		case saysFailure.MatchString(p.Message) && !fails:
+			t.Errorf("effect %q, want Refused or NoBackend for %s", p.Effect, p)
 		}
-		if wrongEffect || saysMissing.MatchString(p.Message) && p.Missing.IsZero() {
-			t.Errorf("effect %q and missing object %v do not fit %s", p.Effect, p.Missing, p)
+		if saysMissing.MatchString(p.Message) && p.Missing.IsZero() {
+			t.Errorf("the field Missing does not name the missing object of %s", p)
 		}
 	}
 }

@@ -16,7 +16,8 @@ import (
 
 // snapshotWithHealthCheck returns a Service with an active health check and three pods. The last pod is terminating.
 func snapshotWithHealthCheck() *snapshot.Snapshot {
-	class, kind := "c", networkingv1.PathTypePrefix
+	class := "c"
+	kind := networkingv1.PathTypePrefix
 	backend := networkingv1.IngressBackend{
 		Service: &networkingv1.IngressServiceBackend{Name: "s", Port: networkingv1.ServiceBackendPort{Number: 80}},
 	}
@@ -54,10 +55,14 @@ func TestHealthCheckResultsMarkEndpointsDown(t *testing.T) {
 	b := New(Options{Sources: ourIngresses()})
 	s := snapshotWithHealthCheck()
 	first := b.Build(s, testNow)
-	if first.Checks.Len() != 1 || len(first.Checks.Slice()[0].Peers) != 3 || first.Checks.Slice()[0].Check.Protocol != model.ProtocolTCP {
-		t.Fatalf("checks %+v", first.Checks.Slice())
+	if first.Checks.Len() != 1 {
+		t.Fatalf("health checks %+v, want one", first.Checks.Slice())
 	}
-	id := string(first.Checks.Slice()[0].Upstream)
+	target := first.Checks.Slice()[0]
+	if len(target.Peers) != 3 || target.Check.Protocol != model.ProtocolTCP {
+		t.Fatalf("health check %+v, want a TCP check of all three pods", target)
+	}
+	id := string(target.Upstream)
 	for _, c := range []struct {
 		name        string
 		verdicts    []snapshot.Verdict
@@ -86,7 +91,8 @@ func TestHealthCheckResultsMarkEndpointsDown(t *testing.T) {
 			t.Errorf("%s: down %q, want %q", c.name, got, c.wantDown)
 		}
 		warned := slices.ContainsFunc(result.Problems, func(p problem.Problem) bool {
-			return p.Reason == problem.AllPeersDown && p.Warning && p.Object.Kind == "Service" && p.Object.Name == "s"
+			isAboutService := p.Object.Kind == "Service" && p.Object.Name == "s"
+			return isAboutService && p.Reason == problem.AllPeersDown && p.Warning
 		})
 		if warned != c.wantWarning {
 			t.Errorf("%s: problems %+v", c.name, result.Problems)
@@ -99,10 +105,15 @@ func TestHealthCheckResultsMarkEndpointsDown(t *testing.T) {
 	unchecked := *s
 	plain := *s.Services[0]
 	plain.Annotations = nil
-	unchecked.Services, unchecked.Verdicts = []*snapshot.Service{&plain}, downVerdicts(id, "10.0.0.1")
+	unchecked.Services = []*snapshot.Service{&plain}
+	unchecked.Verdicts = downVerdicts(id, "10.0.0.1")
 	result := b.Build(&unchecked, testNow)
-	if result.Checks.Len() != 0 || slices.ContainsFunc(result.Model.Upstreams.Slice()[0].Peers, func(p model.Peer) bool { return p.Down }) {
-		t.Errorf("a verdict outlives its check: %+v", result.Model.Upstreams.Slice()[0])
+	if result.Checks.Len() != 0 {
+		t.Errorf("health checks %+v, want none", result.Checks.Slice())
+	}
+	endpoints := result.Model.Upstreams.Slice()[0].Peers
+	if slices.ContainsFunc(endpoints, func(p model.Peer) bool { return p.Down }) {
+		t.Errorf("an endpoint is still down after its health check was removed: %+v", endpoints)
 	}
 }
 

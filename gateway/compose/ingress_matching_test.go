@@ -33,16 +33,24 @@ func matchRoute(h *model.Host, path string) *model.Route {
 				return r
 			}
 		case model.PathPrefix:
-			if (path == trimmed || strings.HasPrefix(path, trimmed+"/")) && len(trimmed) > length {
-				longestPrefix, length = r, len(trimmed)
+			matches := path == trimmed || strings.HasPrefix(path, trimmed+"/")
+			if matches && len(trimmed) > length {
+				longestPrefix = r
+				length = len(trimmed)
 			}
 		case model.PathRegex:
 		}
 	}
 	for _, r := range h.Routes {
-		under := r.Match.Path.Under
-		beatsPrefix := longestPrefix == nil || (len(strings.TrimSuffix(under, "/")) > length && strings.HasPrefix(model.Lower(path)+"/", under))
-		if r.Match.Path.Type == model.PathRegex && beatsPrefix && regexp.MustCompile(`^(?i:`+r.Match.Path.Value+`)`).MatchString(path) {
+		if r.Match.Path.Type != model.PathRegex {
+			continue
+		}
+		literalPrefix := r.Match.Path.Under // such as "/api/" for the regex "/api/(.*)"
+		isMoreSpecific := len(strings.TrimSuffix(literalPrefix, "/")) > length && strings.HasPrefix(model.Lower(path)+"/", literalPrefix)
+		if longestPrefix != nil && !isMoreSpecific {
+			continue
+		}
+		if regexp.MustCompile(`^(?i:` + r.Match.Path.Value + `)`).MatchString(path) {
 			return r
 		}
 	}
@@ -122,7 +130,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 		ingresses []*snapshot.Ingress
 		want      map[string]string // request path -> result of servedBy
 	}{
-		"access control that is not served": {
+		"access control that cannot be enforced": {
 			[]*snapshot.Ingress{
 				site, newIngress("a/admin", 1, prefixPath, "/(admin|internal)(/|$)(.*)", "use-regex", "true", authURL, missingService),
 			},
@@ -136,7 +144,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin(/|$)(.*)", "use-regex", "true", "load-balance", "2")},
 			map[string]string{"/admin/users": "503", "/": "a/site"},
 		},
-		"another Ingress turns the host": {
+		"use-regex on another Ingress makes all paths of the host regexes": {
 			[]*snapshot.Ingress{
 				site, newIngress("a/admin", 8, prefixPath, "/admin", authURL, missingService),
 				newIngress("a/exact", 8, exactPath, "/secret", authURL, missingService),
@@ -156,7 +164,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 				"/v1/x": "a/v", "/": "a/site",
 			},
 		},
-		"a list beside the rewrite of another Ingress": {
+		"an IP allow-list beside the rewrite of another Ingress": {
 			[]*snapshot.Ingress{
 				newIngress("a/site", 9, prefixPath, "/(.*)", "rewrite-target", "/$1"),
 				newIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8"),
@@ -187,12 +195,12 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 			[]*snapshot.Ingress{site, newIngress("a/admin", 1, prefixPath, "/admin/(x|y", "use-regex", "true", authURL, missingService)},
 			map[string]string{"/admin/x": "503", "/Admin/": "503", "/": "a/site", "/adm": "a/site"},
 		},
-		"garbage of a stranger": {
+		"invalid regexes in another namespace": {
 			[]*snapshot.Ingress{site, newIngress("a/shop", 8, prefixPath, "/shop"), newIngress("b/x", 1, prefixPath, "/(", "use-regex", "true"),
 				newIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true")},
 			map[string]string{"/": "a/site", "/x": "a/site", "/shop/x": "a/shop", "/shop": "a/shop"},
 		},
-		"garbage of a stranger among regexes": {
+		"an invalid regex in another namespace, beside a valid regex": {
 			[]*snapshot.Ingress{
 				newIngress("a/shop", 8, prefixPath, "/shop", "use-regex", "true"), newIngress("b/y", 1, prefixPath, "/shop/(", "use-regex", "true"),
 				newIngress("a/site", 0, prefixPath, "/"),
@@ -214,7 +222,7 @@ func TestClosedRegexStaysClosed(t *testing.T) {
 // /admin.* has an IP allow-list and may be meant as a regex. Its requests must get 503 until the proxy has validated the pattern.
 func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
 	b := New(Options{Sources: ourIngresses()})
-	b.LearnRegexes(map[string]string{"/(.*)": ""})
+	b.LearnRegexes(map[string]string{"/(.*)": ""}) // "" means that the pattern is valid
 	r := b.Build(&snapshot.Snapshot{Ingresses: []*snapshot.Ingress{
 		newIngress("a/admin", 1, prefixPath, "/admin.*", "allowlist-source-range", "10.0.0.0/8"),
 		newIngress("a/site", 9, prefixPath, "/(.*)", "use-regex", "true"),
@@ -222,8 +230,11 @@ func TestSpecialCharactersWaitForTheProxy(t *testing.T) {
 		Services: []*snapshot.Service{
 			{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "a", Name: "s"}}, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}}},
 		}}, testNow)
-	if got := servedBy(r, "/admin/x") + " " + servedBy(r, "/x"); got != "503 a/site" || !slices.Contains(r.UnknownRegexes, "/admin.*") {
-		t.Errorf("GET /admin/x and /x: %s, want 503 a/site; the proxy is asked about %q", got, r.UnknownRegexes)
+	if got := servedBy(r, "/admin/x") + " " + servedBy(r, "/x"); got != "503 a/site" {
+		t.Errorf("GET /admin/x and /x: %s, want 503 a/site", got)
+	}
+	if !slices.Contains(r.UnknownRegexes, "/admin.*") {
+		t.Errorf("the proxy is asked to validate %q, want /admin.* among them", r.UnknownRegexes)
 	}
 }
 
@@ -252,7 +263,7 @@ func TestProtectedRegexStaysClosedAfterInvalidEdit(t *testing.T) {
 				}
 			}
 			check(b)
-			check(b.Renew(b.state.Options))
+			check(b.Renew(b.state.Options)) // Renew replaces the Builder, as a change of the configuration does
 			restarted := New(Options{Sources: ourIngresses()})
 			restarted.Restore(b.LastGood())
 			check(restarted)
@@ -304,8 +315,10 @@ func TestClosedIsNeverOpen(t *testing.T) {
 				{"use-regex", "true", "auth-url", "http://missing.a.svc/"}, {"use-regex", "true", "auth-url", "invalid"}, {"auth-url", "invalid"},
 				{"rewrite-target", "/$1", "load-balance", "2"},
 			}).Draw(t, "annotations")
-			list = append(list, newIngress(fmt.Sprintf("%s/i%d", pick(t, "namespace", "a", "a", "b"), i), rapid.IntRange(0, 3).Draw(t, "age"),
-				pick(t, "type", exactPath, prefixPath), pick(t, "path", paths...), annotations...))
+			name := fmt.Sprintf("%s/i%d", pick(t, "namespace", "a", "a", "b"), i)
+			age := rapid.IntRange(0, 3).Draw(t, "age")
+			pathType := pick(t, "type", exactPath, prefixPath)
+			list = append(list, newIngress(name, age, pathType, pick(t, "path", paths...), annotations...))
 		}
 		all := buildIngresses(New(Options{Sources: ourIngresses()}), list...)
 		for _, closed := range list {
@@ -337,25 +350,41 @@ func TestClosedIsNeverOpen(t *testing.T) {
 
 // hasPrecedence reports whether the documented order lets the open Ingress serve a request that the closed Ingress also matches.
 func hasPrecedence(open, closed *snapshot.Ingress, path string) bool {
-	openPath, closedPath := open.Spec.Rules[0].HTTP.Paths[0], closed.Spec.Rules[0].HTTP.Paths[0]
+	openPath := open.Spec.Rules[0].HTTP.Paths[0]
+	closedPath := closed.Spec.Rules[0].HTTP.Paths[0]
+	if *openPath.PathType == exactPath && strings.EqualFold(openPath.Path, path) {
+		return true
+	}
+	// The longer path wins. At equal length, the path that sorts last wins.
+	if len(openPath.Path) > len(closedPath.Path) {
+		return true
+	}
+	if len(openPath.Path) == len(closedPath.Path) && openPath.Path > closedPath.Path {
+		return true
+	}
+	// At equal age, the Ingress whose name sorts last counts as older.
 	older := cmp.Or(open.Created.Compare(closed.Created), closed.Compare(open.Key)) < 0
-	exactMatch := *openPath.PathType == exactPath && strings.EqualFold(openPath.Path, path)
-	longer := len(openPath.Path) > len(closedPath.Path) || (len(openPath.Path) == len(closedPath.Path) && openPath.Path > closedPath.Path)
+	if older && open.Namespace != closed.Namespace {
+		return true
+	}
 	// Of two equal paths the older wins, but an Exact path keeps only the requests that equal it.
-	winsSamePath := urlmatch.WithoutSlash(openPath.Path) == urlmatch.WithoutSlash(closedPath.Path) &&
-		(older || *closedPath.PathType == exactPath && !strings.EqualFold(closedPath.Path, path))
-	olderInOtherNamespace := older && open.Namespace != closed.Namespace
+	if urlmatch.WithoutSlash(openPath.Path) == urlmatch.WithoutSlash(closedPath.Path) {
+		missesExactPath := *closedPath.PathType == exactPath && !strings.EqualFold(closedPath.Path, path)
+		if older || missesExactPath {
+			return true
+		}
+	}
 	// A regex with unbalanced parentheses counts only with the length of its literal prefix.
-	beatsInvalidRegex := len(openPath.Path) >= len(urlmatch.LiteralPrefix(closedPath.Path)) &&
-		strings.Count(closedPath.Path, "(") > strings.Count(closedPath.Path, ")")
-	return exactMatch || longer || winsSamePath || olderInOtherNamespace || beatsInvalidRegex
+	isUnbalanced := strings.Count(closedPath.Path, "(") > strings.Count(closedPath.Path, ")")
+	return isUnbalanced && len(openPath.Path) >= len(urlmatch.LiteralPrefix(closedPath.Path))
 }
 
 // ownsPathInOtherNamespace reports whether an older Ingress of another namespace matches the path. No regex can take the path from it.
 func ownsPathInOtherNamespace(older, closed *snapshot.Ingress, path string) bool {
 	prefix := urlmatch.WithoutSlash(older.Spec.Rules[0].HTTP.Paths[0].Path)
-	return older.Namespace != closed.Namespace && claim.CompareAge(&claim.Claim{Meta: &older.Meta}, &claim.Claim{Meta: &closed.Meta}) < 0 &&
-		(prefix == "/" || strings.HasPrefix(strings.ToLower(path)+"/", strings.ToLower(prefix)+"/"))
+	isOlder := claim.CompareAge(&claim.Claim{Meta: &older.Meta}, &claim.Claim{Meta: &closed.Meta}) < 0
+	matches := prefix == "/" || strings.HasPrefix(strings.ToLower(path)+"/", strings.ToLower(prefix)+"/")
+	return older.Namespace != closed.Namespace && isOlder && matches
 }
 
 func describeIngresses(list []*snapshot.Ingress) string {

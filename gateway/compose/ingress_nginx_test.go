@@ -29,9 +29,8 @@ func newCompatWorld(t *testing.T) compatWorld {
 
 // putService creates a Service with one endpoint. Port 80 leads to the pod's port 8080, and port 81 to its port "ops" (9090).
 func (w compatWorld) putService(key, spec, address string) {
-	_, name, _ := strings.Cut(key, "/")
+	namespace, name, _ := strings.Cut(key, "/")
 	w.Spec("Service "+key, spec, "ports: [{name: web, port: 80, targetPort: 8080}, {name: admin, port: 81, targetPort: ops}]")
-	namespace, _, _ := strings.Cut(key, "/")
 	w.Apply("EndpointSlice "+key, fmt.Sprintf(`{metadata: {namespace: %s, labels: {kubernetes.io/service-name: %s}}, addressType: IPv4,
 		ports: [{name: web, port: 8080}, {name: admin, port: 9090}], endpoints: [{addresses: [%s]}]}`, namespace, name, address))
 }
@@ -44,10 +43,13 @@ func (w compatWorld) putIngress(key, host, path, backend, tls string, annotation
 	if port[0] > '9' { // The port starts with a letter.
 		field = "name"
 	}
+	allAnnotations := []string{"kubernetes.io/ingress.class: headgate"}
+	for _, annotation := range annotations {
+		allAnnotations = append(allAnnotations, "nginx.ingress.kubernetes.io/"+annotation)
+	}
 	w.Apply("Ingress "+key, fmt.Sprintf(`{metadata: {annotations: {%s}}, spec: {tls: [%s], rules: [{host: %q, http: {paths: [
 		{path: %q, pathType: Prefix, backend: {service: {name: %s, port: {%s: %s}}}}]}}]}}`,
-		strings.Join(append([]string{"kubernetes.io/ingress.class: headgate"}, annotations...), ", nginx.ingress.kubernetes.io/"), tls, host,
-		path, service, field, port))
+		strings.Join(allAnnotations, ", "), tls, host, path, service, field, port))
 }
 
 func (w compatWorld) putCertificate(key, secretType string, names ...string) {
@@ -94,7 +96,7 @@ func (w compatWorld) expectEndpoints(step, want string) {
 }
 
 func (w compatWorld) setDNSResult(resolution snapshot.Resolution) {
-	w.Snapshot = new(*w.Snapshot)
+	w.Snapshot = new(*w.Snapshot) // modify a copy, because earlier builds still use the original
 	w.Snapshot.Resolutions = []*snapshot.Resolution{&resolution}
 }
 
@@ -146,6 +148,7 @@ func TestExternalNamePointsToAClusterService(t *testing.T) {
 		w.expectEndpoints("it is a real server", "198.51.100.1:8080")
 	}
 
+	// This annotation suggests that Google's Identity-Aware Proxy protected the Service. headgate cannot enforce that, and fails closed.
 	alias("t/alias", "two.u.svc")
 	w.Apply("Service u/two", "{metadata: {annotations: {cloud.google.com/backend-config: iap}}, spec: {ports: [{name: web, port: 8080}]}}")
 	w.expectEndpoints("another product protects it", "ClosedForProtection")
@@ -156,13 +159,14 @@ func (w compatWorld) expectTLS(step string, name model.HostName, want string) {
 	w.t.Helper()
 	h := w.findHost(w.build(), name)
 	got := string(h.Certificate)
-	if len(h.Routes[0].Inline) > 0 {
+	if len(h.Routes[0].Inline) > 0 { // the only inline filter in these tests is the redirect to HTTPS
 		got += " redirect"
 	}
 	if h.HSTS {
 		got += " hsts"
 	}
-	if got = strings.TrimSpace(got); got != want {
+	got = strings.TrimSpace(got)
+	if got != want {
 		w.t.Errorf("%s: %s has %q, want %q", step, name, got, want)
 	}
 }
@@ -177,7 +181,7 @@ func TestCertificateOfTypeOpaque(t *testing.T) {
 	expectFetchedByName := func(want string) {
 		t.Helper()
 		if got := fmt.Sprint(w.build().CertificateSecrets); got != want {
-			t.Errorf("the source is to read %s by name, want %s", got, want)
+			t.Errorf("the Secrets fetched by name are %s, want %s", got, want)
 		}
 	}
 	expectFetchedByName("[edge/default t/cert]")
@@ -227,7 +231,7 @@ func TestMatchingDefaultCertificateEnablesHSTS(t *testing.T) {
 	w.putIngress("t/plain", "plain.a.test", "/", "web:80", "", "server-alias: alias.b.test")
 	w.putIngress("t/spare", "spare.a.test", "/", "web:80", "{hosts: [a.test]}")
 	w.putIngress("t/any", "", "/", "web:80", "")
-	w.expectTLS("there is none", "", "")
+	w.expectTLS("no default certificate", "", "")
 	w.putCertificate("edge/default", tlsType, "*.a.test")
 	w.expectTLS("no spec.tls", "plain.a.test", "hsts")
 	w.expectTLS("spec.tls for another host", "spare.a.test", "redirect hsts")
@@ -240,7 +244,8 @@ func TestMatchingDefaultCertificateEnablesHSTS(t *testing.T) {
 
 // Host.Rest is the route for requests that match no path. It inherits the redirects and rewrite rules of the host's oldest Ingress.
 func TestRouteForUnmatchedPaths(t *testing.T) {
-	const redirect, rewrite = "permanent-redirect: 'https://new.test/'", "configuration-snippet: 'rewrite ^/$ /app/ redirect;'"
+	const redirect = "permanent-redirect: 'https://new.test/'"
+	const rewrite = "configuration-snippet: 'rewrite ^/$ /app/ redirect;'"
 	for _, c := range []struct {
 		host, path  string
 		annotations []string
@@ -251,6 +256,7 @@ func TestRouteForUnmatchedPaths(t *testing.T) {
 		{"h.test", "/app", []string{redirect}, "redirect"},
 		{"h.test", "/app", []string{rewrite, "enable-cors: 'true'", "whitelist-source-range: 192.0.2.0/24"}, "rules"},
 		{"h.test", "/app", []string{"configuration-snippet: 'add_header A b;'"}, ""},
+		// the fake proxy rejects this regex
 		{"h.test", "/app", []string{"configuration-snippet: 'rewrite ^/broken /app/ redirect;'"}, ""},
 		{"h.test", "/", []string{redirect}, ""},
 		{"", "/app", []string{redirect}, ""},
@@ -267,19 +273,23 @@ func TestRouteForUnmatchedPaths(t *testing.T) {
 			for _, f := range rest.Filters {
 				got = append(got, f.Kind())
 			}
-			if rest.Backends != nil || rest.Source.Name != "oldest" || rest.Filters != nil && !slices.Contains(r.Model.Profiles, rest.Profile) {
-				t.Errorf("%v: %+v", c, rest)
+			if rest.Backends != nil || rest.Source.Name != "oldest" {
+				t.Errorf("%v: want a route of the oldest Ingress without backends, got %+v", c, rest)
+			}
+			if rest.Filters != nil && !slices.Contains(r.Model.Profiles, rest.Profile) {
+				t.Errorf("%v: the model lacks the route's proxy settings %+v", c, rest.Profile)
 			}
 		}
 		if strings.Join(got, " ") != c.want {
-			t.Errorf("%v: the rest has %q", c, got)
+			t.Errorf("%v: the route for unmatched paths has %q", c, got)
 		}
 	}
 }
 
 // A snippet responds to /key, which matches no Ingress path. That response must require the host's client certificates too.
 func TestRouteForUnmatchedPathsRequiresClientCertificates(t *testing.T) {
-	const fixedResponse, verify = `server-snippet: 'location = /key { return 200 a; }'`, "auth-tls-secret: t/ca"
+	const fixedResponse = `server-snippet: 'location = /key { return 200 a; }'`
+	const verify = "auth-tls-secret: t/ca"
 	w := newCompatWorld(t)
 	expectFilters := func(step, want string) {
 		t.Helper()
@@ -290,15 +300,15 @@ func TestRouteForUnmatchedPathsRequiresClientCertificates(t *testing.T) {
 			}
 		}
 		if strings.Join(got, " ") != want {
-			t.Errorf("%s: the rest has %q, want %q", step, got, want)
+			t.Errorf("%s: the route for unmatched paths has %q, want %q", step, got, want)
 		}
 	}
 	w.putIngress("t/oldest", "h.test", "/app", "web:80", "{hosts: [h.test]}", fixedResponse, verify)
-	expectFilters("without the authority", "")
+	expectFilters("the CA's Secret is missing", "")
 	ca := composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"ca.test"}})
 	ca.Data["ca.crt"] = ca.Data["tls.crt"]
 	w.Put("Secret t/ca", ca)
-	expectFilters("with it", "rules client_certificate")
+	expectFilters("the CA's Secret exists", "rules client_certificate")
 	w.putIngress("t/oldest", "h.test", "/app", "web:80", "{hosts: [h.test]}", fixedResponse)
 	expectFilters("no Ingress requires certificates", "rules")
 	w.putIngress("t/younger", "h.test", "/api", "web:80", "", verify)
@@ -319,8 +329,10 @@ func TestErrorPagesBehindAnExternalName(t *testing.T) {
 	}
 	expectGuarded := func(step string, want bool) {
 		t.Helper()
-		if f, _ := model.FilterOf[errorpages.Filter](w.findHost(w.build(), "h.test").Routes[0].Filters); f.Upstream == "" || f.Guarded != want {
-			t.Errorf("%s: %+v", step, f)
+		route := w.findHost(w.build(), "h.test").Routes[0]
+		f, _ := model.FilterOf[errorpages.Filter](route.Filters)
+		if f.Upstream == "" || f.Guarded != want {
+			t.Errorf("%s: got %+v, want error pages that are guarded: %t", step, f, want)
 		}
 	}
 	putSite("web:80", "alias")

@@ -21,7 +21,8 @@ import (
 // annotatedIngress returns an Ingress for <name>.example that was created in the given year. annotations alternates between names and
 // values.
 func annotatedIngress(namespace, name string, year int, annotations ...string) *snapshot.Ingress {
-	class, prefix := "us", networkingv1.PathTypePrefix
+	class := "us"
+	prefix := networkingv1.PathTypePrefix
 	in := &snapshot.Ingress{
 		Meta:        snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Created: time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)},
 		Annotations: map[string]string{},
@@ -75,12 +76,14 @@ func servedAndRejected(r *Result) (served, rejected string) {
 // served once a profile becomes free.
 func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	const size = "proxy-buffer-size"
-	a, b, c := annotatedIngress("n", "a", 2020, size, "64k"), annotatedIngress("n", "b", 2021, size, "96k"),
-		annotatedIngress("n", "c", 2022, size, "128k")
-	sameAsA, otherNamespace := annotatedIngress("n", "d", 2023, size, "64k"), annotatedIngress("m", "e", 2023, size, "128k")
-	// These settings do not count towards the limit.
-	bodySizeOnly, commonSettings := annotatedIngress("n", "f", 2023, "proxy-body-size", "8m"), annotatedIngress("n", "g", 2023,
-		"proxy-read-timeout", "9", size, "16k")
+	a := annotatedIngress("n", "a", 2020, size, "64k")
+	b := annotatedIngress("n", "b", 2021, size, "96k")
+	c := annotatedIngress("n", "c", 2022, size, "128k")
+	sameAsA := annotatedIngress("n", "d", 2023, size, "64k")
+	otherNamespace := annotatedIngress("m", "e", 2023, size, "128k")
+	// The settings of the next two Ingresses do not count towards the limit.
+	bodySizeOnly := annotatedIngress("n", "f", 2023, "proxy-body-size", "8m")
+	commonSettings := annotatedIngress("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
 	old := annotatedIngress("n", "z", 2010, size, "256k")
 	builder := New(Options{Sources: ourIngresses(), DefaultMaxBodyBytes: 1 << 20})
 	builder.state.NamespaceProfiles = 2
@@ -110,13 +113,13 @@ func TestTotalProfileLimitIsSharedFairly(t *testing.T) {
 	for i := range 5 {
 		all = append(all, annotatedIngress("n", fmt.Sprint("i", i), 2001+i, "proxy-buffer-size", fmt.Sprintf("%dk", 96+i)))
 	}
-	if served, rejected := servedAndRejected(builder.Build(snapshotWithIngresses(all...), testNow)); served != "i0 i1 i2 shop" ||
-		rejected != "i3 i4" {
-		t.Errorf("served %q, rejected %q", served, rejected)
+	r := builder.Build(snapshotWithIngresses(all...), testNow)
+	if served, rejected := servedAndRejected(r); served != "i0 i1 i2 shop" || rejected != "i3 i4" {
+		t.Errorf("served %q, rejected %q; want shop and the three oldest others to be served", served, rejected)
 	}
-	if served, rejected := servedAndRejected(builder.Build(snapshotWithIngresses(all[1:]...), testNow)); served != "i0 i1 i2 i3" ||
-		rejected != "i4" {
-		t.Errorf("alone: served %q, rejected %q", served, rejected)
+	r = builder.Build(snapshotWithIngresses(all[1:]...), testNow)
+	if served, rejected := servedAndRejected(r); served != "i0 i1 i2 i3" || rejected != "i4" {
+		t.Errorf("without shop: served %q, rejected %q; want the four oldest to be served", served, rejected)
 	}
 }
 
@@ -142,9 +145,11 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 	builder.state.NamespaceProfiles = 3
 	r := builder.Build(s, testNow)
 	served, rejected := servedAndRejected(r)
-	if len(strings.Fields(served)) != 3 || len(strings.Fields(rejected)) != 2 || len(r.Model.Identities) != 3 || len(r.Model.Profiles) != 3 {
-		t.Errorf("served %q, rejected %q, %d identities, %d profiles, want three of each; problems %v",
-			served, rejected, len(r.Model.Identities), len(r.Model.Profiles), r.Problems)
+	if len(strings.Fields(served)) != 3 || len(strings.Fields(rejected)) != 2 {
+		t.Errorf("served %q, rejected %q, want three served and two rejected paths; problems %v", served, rejected, r.Problems)
+	}
+	if len(r.Model.Identities) != 3 || len(r.Model.Profiles) != 3 {
+		t.Errorf("%d identities and %d profiles, want three of each", len(r.Model.Identities), len(r.Model.Profiles))
 	}
 }
 
@@ -153,16 +158,24 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 func TestManyProfilesCostLittle(t *testing.T) {
 	var all []*snapshot.Ingress
 	for i := range 3000 {
-		all = append(all, annotatedIngress("n", fmt.Sprintf("i%04d", i), 2020+i%3, "proxy-buffer-size", fmt.Sprintf("%dk", 33+i%900),
-			"proxy-buffers-number", fmt.Sprint(2+i/900)))
+		// Combine 900 buffer sizes with several buffer counts, so that every Ingress has its own profile.
+		size := fmt.Sprintf("%dk", 33+i%900)
+		count := fmt.Sprint(2 + i/900)
+		all = append(all, annotatedIngress("n", fmt.Sprintf("i%04d", i), 2020+i%3, "proxy-buffer-size", size, "proxy-buffers-number", count))
 	}
 	good := annotatedIngress("m", "good", 2026, "proxy-buffering", "on")
 	builder := New(Options{Sources: ourIngresses()})
 	r := builder.Build(snapshotWithIngresses(append(all, good)...), testNow)
 	served, rejected := servedAndRejected(r)
-	if n, m := len(strings.Fields(served)),
-		len(strings.Fields(rejected)); n != core.MaxProfiles+1 || m != len(all)-core.MaxProfiles || !strings.Contains(served, "good") {
-		t.Errorf("%d served, %d rejected", n, m)
+	// The namespace n gets its limit of MaxProfiles, and the Ingress in the namespace m adds one.
+	if got, want := len(strings.Fields(served)), core.MaxProfiles+1; got != want {
+		t.Errorf("%d Ingresses are served, want %d", got, want)
+	}
+	if got, want := len(strings.Fields(rejected)), len(all)-core.MaxProfiles; got != want {
+		t.Errorf("%d Ingresses are rejected, want %d", got, want)
+	}
+	if !strings.Contains(served, "good") {
+		t.Error("the Ingress of the other namespace is not served")
 	}
 	if n := len(r.Model.Profiles); n != core.MaxProfiles+1 {
 		t.Errorf("%d profiles", n)
@@ -172,18 +185,18 @@ func TestManyProfilesCostLittle(t *testing.T) {
 	}
 
 	countAllocations := func(ingresses []*snapshot.Ingress) (fullBuild, change float64) {
-		worlds := []*snapshot.Snapshot{
-			snapshotWithIngresses(append(slices.Clone(ingresses), good)...),
-			snapshotWithIngresses(append(slices.Clone(ingresses), annotatedIngress("m", "good", 2026))...),
-		}
+		edited := annotatedIngress("m", "good", 2026)
+		current := snapshotWithIngresses(append(slices.Clone(ingresses), good)...)
+		other := snapshotWithIngresses(append(slices.Clone(ingresses), edited)...)
 		// Unchanged objects must keep their pointers.
-		worlds[1].Services, worlds[1].IngressClasses = worlds[0].Services, worlds[0].IngressClasses
-		fullBuild = testing.AllocsPerRun(1, func() { New(builder.state.Options).Build(worlds[0], testNow) })
-		b, n := New(builder.state.Options), 0
-		b.Build(worlds[0], testNow)
+		other.Services = current.Services
+		other.IngressClasses = current.IngressClasses
+		fullBuild = testing.AllocsPerRun(1, func() { New(builder.state.Options).Build(current, testNow) })
+		incremental := New(builder.state.Options)
+		incremental.Build(current, testNow)
 		change = testing.AllocsPerRun(4, func() {
-			n++
-			b.Build(worlds[n%2], testNow)
+			current, other = other, current
+			incremental.Build(current, testNow)
 		})
 		return fullBuild, change
 	}
