@@ -24,7 +24,8 @@ func openDashboard(ctx context.Context, env *environment) *dashboard.Site {
 	configureTokens(site.Keyring, env.config.Dashboard.Tokens)
 	if _, err := site.Listener.Address(); err != nil && env.config.Dashboard.Listen != "" {
 		level := slog.LevelWarn
-		if env.config.Proxy.Mode == config.Managed { // Several daemons that manage their own nginx often share a host.
+		// Several daemons that manage their own nginx often share a host, so a busy port is normal.
+		if env.config.Proxy.Mode == config.Managed {
 			level = slog.LevelInfo
 		}
 		log.Log(ctx, level, "the dashboard is not served", "reason", err)
@@ -46,8 +47,9 @@ func listenForDashboard(ctx context.Context, c config.Config, log *slog.Logger) 
 		}
 	}
 	for _, other := range others {
-		// Port 0 picks a free port. Otherwise the port conflicts on the same address, or with a listener on all addresses.
-		if address.Port() != 0 && other.Port() == address.Port() && (other == address || other.Addr().IsUnspecified()) {
+		samePort := address.Port() != 0 && other.Port() == address.Port() // Port 0 picks a free port.
+		addressesOverlap := other == address || other.Addr().IsUnspecified()
+		if samePort && addressesOverlap {
 			return dashboard.Disabled(
 				"the configuration uses " + other.String() + " for something else: write another dashboard.listen and restart the daemon")
 		}

@@ -33,7 +33,8 @@ func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 			return nil
 		case <-tick.After(trafficEventInterval):
 		}
-		if loop := rp.syncer.loop.Status(); loop.Result != nil && loop.Objects != nil {
+		loop := rp.syncer.loop.Status() // the reconcile loop's last Kubernetes objects, and the configuration built from them
+		if loop.Result != nil && loop.Objects != nil {
 			rp.inputs.source.reportTraffic(ctx, symptoms.Events(&rp.telemetry.traffic, loop.Result, loop.Objects))
 		}
 	}
@@ -115,7 +116,8 @@ func (v endpointViews) Overview(ctx context.Context) (luapush.Overview, error) {
 	})
 	faults = faults[:min(len(faults), maxRoutes)]
 	for i, u := range overview.Upstreams {
-		if at := slices.IndexFunc(faults, func(s failure.Summary) bool { return symptoms.RouteUsesUpstream(s, u.Upstream) }); at >= 0 {
+		affectsUpstream := func(s failure.Summary) bool { return symptoms.RouteUsesUpstream(s, u.Upstream) }
+		if at := slices.IndexFunc(faults, affectsUpstream); at >= 0 {
 			overview.Upstreams[i].FailureReason = faults[at].Reason
 		}
 	}

@@ -55,8 +55,8 @@ func (rp *reporter) displayedGrade(s admin.Status, ofVIPProcess grade.Assessment
 	if !s.Proxy.Reachable {
 		a = a.With(grade.Proxy, "")
 	}
-	// The VIP process matters only if this host can have VIPs.
-	if p := s.VIPProcess; p != nil && p.Error != "" && rp.env.active.Load().config.SharesAddresses() {
+	vipProcessFails := s.VIPProcess != nil && s.VIPProcess.Error != ""
+	if vipProcessFails && rp.env.active.Load().config.SharesAddresses() { // That matters only if this host can have VIPs.
 		a = a.With(grade.Unheard, "its VIP process does not answer")
 	}
 	return a
@@ -91,10 +91,12 @@ func (rp *reporter) serveGrade(w http.ResponseWriter, r *http.Request) {
 func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (report admin.GradeReport) {
 	var last healthSample
 	var nextAssessment time.Time
-	for waited := false; ; waited = true {
+	for waited := false; ; waited = true { // waited is false only in the first round.
 		loop := rp.syncer.loop.Status()
 		servedSummary, finding := rp.components.servedSummary()
-		if sample := rp.sampleHealth(loop, finding); sample != last || !time.Now().Before(nextAssessment) {
+		sample := rp.sampleHealth(loop, finding)
+		assessmentIsDue := time.Since(nextAssessment) >= 0
+		if sample != last || assessmentIsDue {
 			last = sample
 			nextAssessment = time.Now().Add(gradeInterval - fastSampleInterval) // The margin allows for a slightly early tick.
 			s := rp.statusWithoutCertificates(loop)
@@ -112,14 +114,16 @@ func (rp *reporter) awaitGrade(ctx context.Context, known admin.GradeReport) (re
 		// In a busy cluster, the summary of served objects changes constantly. If nothing else has changed, report it only after one
 		// interval, so that the two processes do not spin.
 		report.Serves = known.Serves
-		if waited || !report.Equal(known) {
+		changedBesidesSummary := !report.Equal(known)
+		if waited || changedBesidesSummary {
 			report.Serves = servedSummary
 		}
 		if !report.Equal(known) {
 			return report
 		}
 		interval := sampleInterval
-		if !last.sourceFails && (last.starting || last.openingPorts) {
+		readySoon := last.starting || last.openingPorts
+		if readySoon && !last.sourceFails {
 			interval = fastSampleInterval
 		}
 		select {

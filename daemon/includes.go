@@ -22,14 +22,16 @@ func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapVa
 		return includedFiles{}
 	}
 	// Test with the effective settings: headgate.yaml plus the last known values of the ingress-nginx ConfigMap.
-	validator := ct.newIncludeValidator(configmap.Restore(ct.env.config, configMapValues).Config)
+	effective := configmap.Restore(ct.env.config, configMapValues).Config
+	validator := ct.newIncludeValidator(effective)
 	lastGood, err := includes.Load(ct.env.paths.Includes)
 	if err != nil {
 		ct.env.log.Warn("the last good versions of the nginx directives are lost", "err", err)
 	}
-	// A host is new if it has never sent anything to nginx. Without last good versions, the files on disk are the only record of the
-	// intended access control, so AcceptFirst reports each rejected file as missing.
-	if isNewHost := len(lastGood) == 0 && ct.plane.stateLog.Revision() == 0; isNewHost || err != nil {
+	lastGoodIsLost := err != nil
+	isNewHost := len(lastGood) == 0 && ct.plane.stateLog.Revision() == 0 // It has never sent anything to nginx.
+	if isNewHost || lastGoodIsLost {
+		// A rejected file may hold access control, and no earlier version can replace it. So AcceptFirst reports it as missing.
 		return ct.logIncluded(validator.AcceptFirst(ctx))
 	}
 	return ct.logIncluded(validator.Accept(ctx, lastGood))
@@ -39,7 +41,9 @@ func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapVa
 func (ct *configTranslator) loadIncludesForReload(ctx context.Context, next config.Config) includedFiles {
 	active := ct.env.active.Load()
 	// Take the settings of next that a reload can change, and add the last known values of the ingress-nginx ConfigMap.
-	validator := ct.newIncludeValidator(configmap.Restore(active.configMap.file.Reloaded(next), active.configMap.Kept).Config)
+	reloaded := active.configMap.file.Reloaded(next)
+	effective := configmap.Restore(reloaded, active.configMap.Kept).Config
+	validator := ct.newIncludeValidator(effective)
 	return ct.logIncluded(validator.Accept(ctx, active.included.LastGood))
 }
 

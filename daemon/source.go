@@ -194,7 +194,8 @@ func newClusterSource(c config.Config, version string, host *programmed.Host, lo
 func writePermissions(c config.Config) (permissions []kubewatch.Permission) {
 	for _, rule := range rbac.Rules(rbac.From(c)) {
 		for _, verb := range rule.Verbs {
-			if reads := verb == "get" || verb == "list" || verb == "watch"; !reads && !rule.Optional() {
+			isRead := verb == "get" || verb == "list" || verb == "watch"
+			if !isRead && !rule.Optional() {
 				permissions = append(permissions, kubewatch.Permission{
 					Verb: verb, Group: rule.Group, Resource: rule.Resource, Namespace: rule.Namespace, Name: rule.OnlyName(),
 				})

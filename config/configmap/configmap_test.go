@@ -108,16 +108,20 @@ func TestKeysReachTheirSettings(t *testing.T) {
 		otel-schedule-delay-millis|5000|tracing.interval|5s`
 	for line := range strings.Lines(table) {
 		row := strings.Split(strings.TrimSpace(line), "|")
-		key, setting, want := row[0], row[2], row[1]
+		key, value, setting := row[0], row[1], row[2]
+		want := value
 		if len(row) > 3 {
 			want = row[3]
 		}
 		values := data{collectorHost: "otel.test", otelSampler: "TraceIdRatioBased"} // some tracing keys have no effect without these two
 		before := applyData(values, Kept{}).Config
-		values[key] = row[1]
+		values[key] = value
 		result := applyData(values, Kept{})
-		if changes := before.Changes(result.Config); len(changes) != 1 || changes[0].Name != setting || result.Config.Text(setting) != want {
-			t.Errorf("%s: %s is %q, want %q; %d changes; %v", key, setting, result.Config.Text(setting), want, len(changes), result.Problems)
+		if changes := before.Changes(result.Config); len(changes) != 1 || changes[0].Name != setting {
+			t.Errorf("%s: want only %s to change, got %v; problems: %v", key, setting, changes, result.Problems)
+		}
+		if got := result.Config.Text(setting); got != want {
+			t.Errorf("%s: %s is %q, want %q; problems: %v", key, setting, got, want, result.Problems)
 		}
 	}
 }
@@ -182,7 +186,8 @@ func TestInvalidRestrictionWithoutLastGoodValueFailsClosed(t *testing.T) {
 		}
 		lastGood = result.Kept
 	}
-	if !applyData(data{globalAuthURL: "http://a.test/", "global-auth-snippet": "deny all;"}, Kept{}).Config.GlobalAuth.Closed {
+	result := applyData(data{globalAuthURL: "http://a.test/", "global-auth-snippet": "deny all;"}, Kept{})
+	if !result.Config.GlobalAuth.Closed {
 		t.Error("global authentication does not fail closed although its snippet is invalid")
 	}
 }
@@ -191,23 +196,35 @@ func TestInvalidRestrictionWithoutLastGoodValueFailsClosed(t *testing.T) {
 // must apply.
 func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 	c := baseConfig()
-	c.StateDir, c.Compat.IngressNginx.TCPServices = t.TempDir(), "edge/tcp"
+	c.StateDir = t.TempDir()
+	c.Compat.IngressNginx.TCPServices = "edge/tcp"
 	tcp := snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "tcp"}}
 	unreadable := snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Unreadable: "forbidden"},
 		&snapshot.ConfigMap{Meta: tcp, Unreadable: "forbidden"})
 	if Apply(c, unreadable, Kept{}, nil).Unknown == "" {
 		t.Error("a ConfigMap that was never read counts as known")
 	}
-	first := Apply(c, snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: data{"block-cidrs": "::1"}},
-		&snapshot.ConfigMap{Meta: tcp, Data: data{"25": "a/b:25"}}), Kept{}, nil)
+	readable := snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: data{"block-cidrs": "::1"}},
+		&snapshot.ConfigMap{Meta: tcp, Data: data{"25": "a/b:25"}})
+	first := Apply(c, readable, Kept{}, nil)
 	if err := first.Kept.Save(c.StateDir); err != nil {
 		t.Fatal(err)
 	}
 	kept, err := Load(c)
-	result := Apply(c, unreadable, Restore(c, kept).Kept, nil)
-	if err != nil || result.Unknown != "" || len(result.Config.Block.CIDRs) != 1 ||
-		result.Kept.Complete(unreadable).ConfigMap(tcp.Key).Data["25"] == "" {
-		t.Errorf("%v: %+v", err, result.Kept)
+	if err != nil {
+		t.Fatal(err)
+	}
+	restored := Restore(c, kept)
+	result := Apply(c, unreadable, restored.Kept, nil)
+	if result.Unknown != "" {
+		t.Errorf("the saved ConfigMap counts as unknown: %s", result.Unknown)
+	}
+	if len(result.Config.Block.CIDRs) != 1 {
+		t.Errorf("want the saved value of block-cidrs, got %v", result.Config.Block.CIDRs)
+	}
+	withSavedPorts := result.Kept.Complete(unreadable)
+	if withSavedPorts.ConfigMap(tcp.Key).Data["25"] == "" {
+		t.Errorf("the saved TCP port 25 is missing: %+v", result.Kept)
 	}
 	expectProblem(t, result, "its last values apply")
 	expectProblem(t, result, "its last ports are served")
@@ -225,23 +242,25 @@ func TestInvalidLogFormatAndHeaderValuesAreReported(t *testing.T) {
 		"$uri": "line breaks", "a\nB: c": "control character", "$ssl_client_s_dn": "another host",
 	} {
 		headers := &snapshot.ConfigMap{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "headers"}}, Data: data{"A": value}}
-		expectProblem(t,
-			Apply(baseConfig(), snapshotOf(headers, &snapshot.ConfigMap{Meta: configMapMeta, Data: data{proxySetHeaders: "edge/headers"}}),
-				Kept{}, nil), wantMessage)
+		settings := &snapshot.ConfigMap{Meta: configMapMeta, Data: data{proxySetHeaders: "edge/headers"}}
+		result := Apply(baseConfig(), snapshotOf(headers, settings), Kept{}, nil)
+		expectProblem(t, result, wantMessage)
 	}
 }
 
 // An unknown directive in a snippet is only reported. A snippet with a broken access rule is replaced by its last good version.
 // If there is none, the broken snippet stays in the configuration, where it makes all paths fail closed.
 func TestGlobalSnippets(t *testing.T) {
-	unknownDirective, brokenDeny := data{"server-snippet": "deny 192.0.2.1; no_such thing;"}, data{"server-snippet": "deny nobody;"}
+	unknownDirective := data{"server-snippet": "deny 192.0.2.1; no_such thing;"}
+	brokenDeny := data{"server-snippet": "deny nobody;"}
 	first := applyData(unknownDirective, Kept{})
 	expectProblem(t, first, "no_such")
 	expectProblem(t, applyData(brokenDeny, Kept{}), "deny")
 	if got := applyData(brokenDeny, Kept{}).Config.GlobalSnippets.Server; got != brokenDeny["server-snippet"] {
 		t.Errorf("the snippet that must close the paths became %q", got)
 	}
-	expectProblem(t, applyData(brokenDeny, applyData(data{"server-snippet": "deny 192.0.2.1;"}, Kept{}).Kept), "its last good value applies")
+	lastGood := applyData(data{"server-snippet": "deny 192.0.2.1;"}, Kept{}).Kept
+	expectProblem(t, applyData(brokenDeny, lastGood), "its last good value applies")
 }
 
 // The same rule applies when only nginx can detect the mistake, here an invalid regular expression. verify stands in for nginx.
@@ -253,7 +272,10 @@ func TestGlobalSnippetThatTheProxyRefuses(t *testing.T) {
 		}
 		return nil
 	}
-	for want, lastGood := range map[string]Kept{good: applyData(data{"server-snippet": good}, Kept{}).Kept, bad: {}} {
+	for want, lastGood := range map[string]Kept{
+		good: applyData(data{"server-snippet": good}, Kept{}).Kept,
+		bad:  {}, // without a last good version, the bad snippet stays
+	} {
 		result := Apply(baseConfig(), snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: data{"server-snippet": bad}}), lastGood, verify)
 		expectProblem(t, result, "the proxy does not accept it")
 		if got := result.Config.GlobalSnippets.Server; got != want {
@@ -265,7 +287,8 @@ func TestGlobalSnippetThatTheProxyRefuses(t *testing.T) {
 // As in ingress-nginx, use-forwarded-headers trusts every IPv4 client by default. That default must not apply if headgate.yaml
 // overrides the key.
 func TestOverriddenKeyDoesNotTrustAllClients(t *testing.T) {
-	values, c := data{"use-forwarded-headers": "true"}, baseConfig()
+	values := data{"use-forwarded-headers": "true"}
+	c := baseConfig()
 	expectProblem(t, applyData(values, Kept{}), "lets every IPv4 client choose")
 	c.Written = []string{"useForwardedHeaders"} // as if headgate.yaml set it explicitly
 	result := Apply(c, snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Data: values}), Kept{}, nil)

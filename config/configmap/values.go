@@ -40,8 +40,10 @@ func splitCommas(value string) []string {
 
 // unquote removes a pair of surrounding single or double quotes, as nginx does.
 func unquote(word string) string {
-	if n := len(word); n >= 2 && word[0] == word[n-1] && (word[0] == '"' || word[0] == '\'') {
-		return word[1 : n-1]
+	for _, quote := range []string{`"`, `'`} {
+		if len(word) >= 2 && strings.HasPrefix(word, quote) && strings.HasSuffix(word, quote) {
+			return word[1 : len(word)-1]
+		}
 	}
 	return word
 }
@@ -162,14 +164,19 @@ func toSize(value string, _ map[string]string) ([]string, error) {
 	if parts == nil {
 		return nil, fmt.Errorf(`%s is not a size; write a number of bytes, or one with k, m or g such as "8m"`, problem.Quote(value))
 	}
-	return []string{parts[1] + map[string]string{"": "B", "k": "KiB", "m": "MiB", "g": "GiB"}[parts[2]]}, nil
+	number, suffix := parts[1], parts[2]
+	units := map[string]string{"": "B", "k": "KiB", "m": "MiB", "g": "GiB"}
+	return []string{number + units[suffix]}, nil
 }
 
 // toDuration converts a plain number of seconds, or nginx's units d (days) and w (weeks). Other values, such as "2m", need no conversion.
 func toDuration(value string, _ map[string]string) ([]string, error) {
 	if parts := nginxTime.FindStringSubmatch(value); parts != nil {
 		n, _ := strconv.ParseInt(parts[1], 10, 64) // cannot fail for at most nine digits
-		value = fmt.Sprint(n*map[string]int64{"": 1, "d": 86400, "w": 7 * 86400}[parts[2]], "s")
+		const secondsPerDay = 24 * 60 * 60
+		secondsPerUnit := map[string]int64{"": 1, "d": secondsPerDay, "w": 7 * secondsPerDay}
+		unit := parts[2]
+		value = fmt.Sprintf("%ds", n*secondsPerUnit[unit])
 	}
 	return []string{value}, nil
 }
@@ -184,13 +191,15 @@ func toCountAndSize(value string, all map[string]string) ([]string, error) {
 	if len(parts) != 2 {
 		return nil, fmt.Errorf(`%s is not a number and a size; write for example "4 16k"`, problem.Quote(value))
 	}
-	bufferSize, err := toSize(parts[1], all)
-	return append(parts[:1], bufferSize...), err
+	count, size := parts[0], parts[1]
+	bufferSize, err := toSize(size, all)
+	return append([]string{count}, bufferSize...), err
 }
 
 // toCiphers returns a colon-separated list. Like OpenSSL, it also accepts commas and spaces as separators.
 func toCiphers(value string, _ map[string]string) ([]string, error) {
-	return []string{strings.Join(splitWords(strings.ReplaceAll(value, ":", " ")), ":")}, nil
+	ciphers := splitWords(strings.ReplaceAll(value, ":", " "))
+	return []string{strings.Join(ciphers, ":")}, nil
 }
 
 // toTLSProtocols converts a list of protocol versions, and drops the versions that OpenSSL no longer supports.
@@ -204,8 +213,8 @@ var (
 	// $status' '$request. stringBoundary matches the quotes between two such strings.
 	stringBoundary      = regexp.MustCompile(`'\s+'`)
 	lineBreak           = regexp.MustCompile(`\s*\n\s*`)
-	nginxVariable       = regexp.MustCompile(`\$(\{\w+\}|\w+)`)
-	unavailableVariable = regexp.MustCompile(`^((geoip2?|opentracing|datadog)_|request_body$)`)
+	nginxVariable       = regexp.MustCompile(`\$(\{\w+\}|\w+)`)                                 // $name or ${name}
+	unavailableVariable = regexp.MustCompile(`^((geoip2?|opentracing|datadog)_|request_body$)`) // such as geoip2_city
 )
 
 // toLogFormat joins an nginx log format into a single line.
@@ -263,8 +272,9 @@ var engineOrComment = regexp.MustCompile(`(?im)^\s*(?:SecRuleEngine\s+"?(\w+)"?|
 // toModSecurityBlock returns "true" if the last SecRuleEngine directive of a ModSecurity snippet is On, and "false" for any other mode.
 func toModSecurityBlock(value string, _ map[string]string) (blocks []string, _ error) {
 	for _, match := range engineOrComment.FindAllStringSubmatch(value, -1) {
-		if match[1] != "" {
-			blocks = []string{strconv.FormatBool(strings.EqualFold(match[1], "On"))}
+		if mode := match[1]; mode != "" {
+			engineIsOn := strings.EqualFold(mode, "On")
+			blocks = []string{strconv.FormatBool(engineIsOn)}
 		}
 	}
 	return blocks, nil
@@ -302,5 +312,8 @@ func toSamplingPercent(_ string, all map[string]string) ([]string, error) {
 	default:
 		return nil, fmt.Errorf("%s is not a sampler; write AlwaysOn, AlwaysOff or TraceIdRatioBased", problem.Quote(all[otelSampler]))
 	}
-	return []string{strings.TrimSuffix(strings.TrimRight(fmt.Sprintf("%.4f", 100*ratio), "0"), ".") + "%"}, nil
+	percent := fmt.Sprintf("%.4f", 100*ratio)
+	percent = strings.TrimRight(percent, "0")
+	percent = strings.TrimSuffix(percent, ".")
+	return []string{percent + "%"}, nil
 }

@@ -43,8 +43,8 @@ func (p *Process) openRouters() {
 		host: p.host, bgp: p.bgp, configured: configuredVIPs(p.config), alone: p.expectedMembers() == 0, changed: make(chan struct{}, 1),
 	}
 	// If this process dies, the addresses must outlast the draining of connections (KeepFlows) and a restart (longLifetime).
-	r.loopback = newLoopback(p.paths.Loopback, time.Duration(p.config.VIP.KeepFlows)+longLifetime, p.log.With("component", "addr"),
-		p.throttle.yield, r.signalChange)
+	addressLifetime := time.Duration(p.config.VIP.KeepFlows) + longLifetime
+	r.loopback = newLoopback(p.paths.Loopback, addressLifetime, p.log.With("component", "addr"), p.throttle.yield, r.signalChange)
 	r.resumed = r.loopback.existed()
 	r.kernelOnly.Store(new(map[netip.Addr]bool))
 	r.setPlan(p.config.BGPPlan())
@@ -133,13 +133,13 @@ func (r *routers) Path(a netip.Addr) speaker.Path {
 	withARP := plan.AddsToARP(a) // The address is announced by both ARP and BGP.
 	hosts := plan.Hosts(a)       // the hosts that may announce it; nil means all
 	reach := r.bgp.Reachability(a)
+	bfdFailed := reach == bgp.Doubtful // on all sessions for the address
+	onlyARPWorks := withARP && reach == bgp.Unreachable && len(plan.Peers) > 0
+	loopbackErrors := *r.loopback.failures.Load()
 	return speaker.Path{
-		WithARP: withARP,
-		// Other hosts are preferred if BFD has failed on all sessions for the address (Doubtful), or if it should also be
-		// announced by BGP but only ARP works.
-		Impeded: reach == bgp.Doubtful || reach == bgp.Unreachable && withARP && len(plan.Peers) > 0,
-		// This is the error from putting the address on the loopback interface, or "".
-		Refusal:    (*r.loopback.failures.Load())[a],
+		WithARP:    withARP,
+		Impeded:    bfdFailed || onlyARPWorks, // Other hosts are then preferred.
+		Refusal:    loopbackErrors[a],         // "" if the address could be added
 		Excluded:   hosts != nil && !slices.Contains(hosts, r.host),
 		Connected:  reach != bgp.Unreachable && !r.waiting.Load() && !r.isolated.Load(),
 		KernelOnly: (*r.kernelOnly.Load())[a],
@@ -150,13 +150,19 @@ func (r *routers) Path(a netip.Addr) speaker.Path {
 func (r *routers) setServices(state *serviceState) {
 	kernelOnly := map[netip.Addr]bool{}
 	for key, s := range state.services {
-		if a := key.Address.Addr(); state.modes[a].BGP() && !slices.Contains(state.network.VIPs, a) {
-			// One port that a local process serves is enough to make the entry false.
-			earlier, known := kernelOnly[a]
-			kernelOnly[a] = !s.Local && (earlier || !known)
+		address := key.Address.Addr()
+		if !state.modes[address].BGP() || slices.Contains(state.network.VIPs, address) {
+			continue
+		}
+		_, seen := kernelOnly[address]
+		if s.Local { // A local process serves this port.
+			kernelOnly[address] = false
+		} else if !seen {
+			kernelOnly[address] = true
 		}
 	}
-	if !maps.Equal(kernelOnly, *r.kernelOnly.Swap(&kernelOnly)) {
+	previous := *r.kernelOnly.Swap(&kernelOnly)
+	if !maps.Equal(kernelOnly, previous) {
 		r.signalChange()
 	}
 }

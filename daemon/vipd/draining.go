@@ -26,18 +26,18 @@ import (
 // The old owner keeps the address on its loopback interface, and the new owner forwards packets for which it has no socket.
 // Both steps happen before the address moves. If only the old owner's VIP process has crashed, its nginx gets crashGrace to finish.
 //
-// After several moves, several hosts may have connections. They form a ring, in which each host forwards to the next.
-// If no ring is possible, they form a chain, in which each host forwards to the previous owner.
+// After moves from A to B to C, all three hosts may have connections. They form a ring, in which each host forwards to the next, until
+// the packet finds its socket. If no ring is possible, they form a chain of previous owners: C forwards to B, and B to A.
 // The "speaker" is the state machine that moves the VIPs, and calls the drainer.
 type drainer struct {
-	throttle          func()         // yields the CPU between kernel updates
-	flows             *drain.Drainer // nil if draining is off
+	throttle          func()         // called between kernel updates
+	flows             *drain.Drainer // programs the kernel; nil if draining is off
 	keepDuration      time.Duration  // how long connections are kept after a move
 	log               *slog.Logger
 	configured        drainableVIPs                 // the VIPs from headgate.yaml
 	current           atomic.Pointer[drainableVIPs] // configured, plus the addresses of Services
 	interfacesChanged chan struct{}                 // signals that the interfaces in current have changed; capacity 1
-	unavailable       map[bool]string               // why draining is impossible; the key is true for IPv6
+	unavailable       map[bool]string               // by IP family, as in whyUnavailable[address.Is6()]
 	queue             chan forwardUpdate            // updates that run applies in the background
 	host              election.Host
 	addressesOf       func(host string) []netip.Addr // returns the addresses of another host
@@ -107,7 +107,9 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 	f, err := drain.New(drain.Config{StateFile: stateFile, Interfaces: c.OnLink().Interfaces(), Log: log, Yield: throttle})
 	if err != nil {
 		log.Warn("connections are cut by planned moves", "err", err)
-		d.unavailable[false], d.unavailable[true] = err.Error(), err.Error()
+		const ipv4, ipv6 = false, true
+		d.unavailable[ipv4] = err.Error()
+		d.unavailable[ipv6] = err.Error()
 		return d
 	}
 	d.flows = f
@@ -197,8 +199,10 @@ func (k *drainer) setHolders(vip string, holders []speaker.Holder) {
 	k.holders[vip] = holders
 	// If another host is taking over this host's VIP, onTransition is about to update the ring.
 	beingTakenOver := k.owns(vip) && slices.ContainsFunc(holders, func(h speaker.Holder) bool { return h.Owner })
-	// Otherwise update it here, provided that this host is a part of the ring.
-	if k.flows != nil && k.hasRing(vip) && !beingTakenOver && k.ownsOrDrains(vip) {
+	if beingTakenOver || k.flows == nil {
+		return
+	}
+	if k.hasRing(vip) && k.ownsOrDrains(vip) {
 		k.forwardToNextInRing(vip, k.applyAsync)
 	}
 }
@@ -213,7 +217,10 @@ func (k *drainer) ownsOrDrains(vip string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	all := k.addresses(vip)
-	return len(all) > 0 && (k.owned[vip] || k.flows.KeptUntil(all[0]).After(time.Now()))
+	if len(all) == 0 {
+		return false
+	}
+	return k.owned[vip] || k.flows.KeptUntil(all[0]).After(time.Now())
 }
 
 func (k *drainer) owns(vip string) bool {
@@ -227,12 +234,13 @@ func (k *drainer) owns(vip string) bool {
 func (k *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 	holders := k.holders[vip]
 	if next := speaker.Next(k.host, holders); next != "" {
-		k.forward(vip, next, drain.Ring{Hosts: len(holders) + 1, Copies: k.canSendCopies(vip), TakeoverID: k.takeoverIDs[vip]}, apply)
+		ring := drain.Ring{Hosts: len(holders) + 1, Copies: k.canSendCopies(vip), TakeoverID: k.takeoverIDs[vip]}
+		k.forward(vip, next, ring, apply)
 		return
 	}
 	if last := k.nextHops[vip]; last.to != "" {
 		delete(k.nextHops, vip)
-		last.ring.Copies = false // That host may have been the owner, which reported no handover; see canSendCopies.
+		last.ring.Copies = false // That host may still act as the owner, and would then reset the connection of a copied packet.
 		apply(forwardUpdate{
 			vip: vip, targets: k.addressesOf(string(last.to)), ring: last.ring, until: time.Now().Add(min(k.keepDuration, crashGrace)),
 		})
@@ -249,8 +257,10 @@ func (k *drainer) canSendCopies(vip string) bool {
 			owners++
 		}
 	}
-	// At most one host may act as the owner, including this host.
-	return owners == 0 || owners == 1 && !k.owns(vip)
+	if k.owns(vip) {
+		owners++
+	}
+	return owners <= 1
 }
 
 // forwardToCrashedOwner applies the update immediately if the VIP has no forwarding yet, which takes 0.5 ms per IP family.
@@ -383,7 +393,8 @@ func (k *drainer) status() []vipclient.Flow {
 	}
 	for _, f := range k.flows.Status() {
 		// In a ring, a host can have both roles at once. Show only "forwarding" for the owner, and only the other role for a former owner.
-		if owned[f.VIP] != (f.Role == drain.Forwarding) {
+		isForwarding := f.Role == drain.Forwarding
+		if owned[f.VIP] != isForwarding {
 			continue
 		}
 		flow := vipclient.Flow{VIP: f.VIP.String(), Role: f.Role.String(), Until: f.Until}

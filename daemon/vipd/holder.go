@@ -58,7 +58,8 @@ func (p *Process) holderOf(vip netip.Addr) string {
 		return ""
 	}
 	occupied := slices.ContainsFunc(v.Occupied, func(o speaker.Occupied) bool { return o.Address == address })
-	if string(v.Owner) == p.host && (v.State != speaker.Active || occupied || v.Unrouted) {
+	worksHere := v.State == speaker.Active && !occupied && !v.Unrouted
+	if string(v.Owner) == p.host && !worksHere {
 		return ""
 	}
 	return string(v.Owner)
@@ -67,7 +68,8 @@ func (p *Process) holderOf(vip netip.Addr) string {
 // handleHolderQuery is the remote side of serveHolder. It passes the request to the local daemon, if this host holds the VIP.
 func (p *Process) handleHolderQuery(ctx context.Context, text []byte) ([]byte, error) {
 	var request vipclient.HolderRequest
-	if json.Unmarshal(text, &request) != nil || p.holderOf(request.VIP) != p.host {
+	err := json.Unmarshal(text, &request)
+	if err != nil || p.holderOf(request.VIP) != p.host {
 		return nil, errors.New("that host has not taken it: see headgate vip status there")
 	}
 	code, response, err := socket.Call(ctx, socket.Request{
