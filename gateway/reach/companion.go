@@ -8,8 +8,8 @@ import "headgate/gateway/model"
 // An existing companion stays needed until a pod responds directly. So it is not deleted while the Service is scaled to zero or the
 // cluster is down.
 func (t *Table) NeedsCompanion(b *Backend) bool {
-	// No companion is needed if the Service has its own NodePort (not one from a companion), or if only pod IPs may be used.
-	if b.NodePort != 0 && !b.Companion || b.Mode == model.ReachPod {
+	hasOwnNodePort := b.NodePort != 0 && !b.Companion
+	if hasOwnNodePort || b.Mode == model.ReachPod { // ReachPod allows only pod IPs
 		return false
 	}
 	podReachable := false
@@ -18,13 +18,18 @@ func (t *Table) NeedsCompanion(b *Backend) bool {
 		if n == nil || n.Dead {
 			continue
 		}
-		pod := t.podPeer(b, e)
-		// A companion is needed if NodePorts are required, or if the pod is unreachable. But if the node actively rejects the connections,
-		// the cause is a NetworkPolicy, and a NodePort would not help.
-		if b.Mode == model.ReachNodePort || pod.State == Down && !n.Rejects {
+		if b.Mode == model.ReachNodePort { // only NodePorts are allowed
 			return true
 		}
-		podReachable = podReachable || pod.State == Up
+		pod := t.podPeer(b, e)
+		// If the node actively rejects the connections, the cause is a NetworkPolicy, and a NodePort would not help.
+		if pod.State == Down && !n.Rejects {
+			return true
+		}
+		if pod.State == Up {
+			podReachable = true
+		}
 	}
-	return b.Companion && !podReachable
+	hasCompanion := b.Companion
+	return hasCompanion && !podReachable
 }

@@ -79,7 +79,7 @@ func NewDenyList(c Config) *DenyList {
 	}
 }
 
-// RefuseAt says why requests must not be sent to a port of an address, or Allowed.
+// RefuseAt returns the reason why requests must not be sent to an address and port. It returns Allowed if there is no such reason.
 func (l *DenyList) RefuseAt(a netip.AddrPort) Reason {
 	if why := l.Refuse(a.Addr()); why != Allowed {
 		return why
@@ -104,10 +104,13 @@ func (l *DenyList) RefuseAt(a netip.AddrPort) Reason {
 // IsEdge reports whether clients reach the gateway at an address, on this host or another one.
 func (l *DenyList) IsEdge(a netip.Addr) bool {
 	a = normalizeAddr(a)
-	_, vip := l.vips[a]
-	_, own := l.own[a]
-	_, edge := l.edge[a]
-	return vip || edge || own && !a.IsLoopback()
+	_, isVIP := l.vips[a]
+	_, isOtherEdgeHost := l.edge[a]
+	if isVIP || isOtherEdgeHost {
+		return true
+	}
+	_, isThisHost := l.own[a]
+	return isThisHost && !a.IsLoopback()
 }
 
 // Refuse says why requests must not be sent to a, whatever the port, or Allowed. An IPv4-mapped or NAT64 address (RFC 6052 section
@@ -184,7 +187,8 @@ func normalizeAddr(a netip.Addr) netip.Addr { return a.WithZone("").Unmap() }
 // nat64 gives the IPv4 address inside 64:ff9b::/96.
 func nat64(a netip.Addr) (netip.Addr, bool) {
 	b := a.As16()
-	if !a.Is6() || [12]byte(b[:12]) != [12]byte{0x00, 0x64, 0xff, 0x9b} {
+	nat64Prefix := [12]byte{0x00, 0x64, 0xff, 0x9b}
+	if !a.Is6() || [12]byte(b[:12]) != nat64Prefix {
 		return netip.Addr{}, false
 	}
 	return netip.AddrFrom4([4]byte(b[12:])), true
@@ -194,6 +198,7 @@ func contains(prefixes []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
+// normalizePrefixes clears the host bits, and converts IPv4-mapped prefixes: ::ffff:10.0.0.0/104 becomes 10.0.0.0/8.
 func normalizePrefixes(in []netip.Prefix) []netip.Prefix {
 	var out []netip.Prefix
 	for _, p := range in {

@@ -10,7 +10,7 @@ import (
 // while endpoints depend on it, and then for the drain period, so that open connections can finish.
 type leftover struct {
 	route     Route
-	needed    bool      // whether it was needed at the last check
+	needed    bool
 	nextCheck time.Time // zero before the first check
 }
 
@@ -33,27 +33,31 @@ func (p *Planner) setRoutes(podPath *podPath, next []Route) {
 	p.needsAnotherRound = true // other nodes may be affected, so the planner must look at them again
 }
 
-// adoptInstalledRoutes takes over the routes that are installed when the daemon starts. Only the VIP process, which installs the routes,
-// knows all of them. So this is repeated until that process responds.
+// adoptInstalledRoutes turns the routes that are installed when the daemon starts into leftovers. Only the VIP process (headgate's
+// privileged network process), which installs the routes, knows all of them. So this is repeated until that process responds.
 func (p *Planner) adoptInstalledRoutes() {
 	if p.adopted {
 		return
 	}
-	p.adopted = p.in.Observed.UnavailableReason == "" // the VIP process has responded
+	vipProcessResponded := p.in.Observed.UnavailableReason == ""
+	p.adopted = vipProcessResponded
 	p.routesChanged = true
 	for to, state := range p.in.Observed.Routes {
-		// Adopt each route that no path owns. Until the VIP process responds, the list comes from the kernel, and only routes without a
-		// tunnel are adopted.
-		if p.routeOwners[to] == nil && (p.adopted || state.Route.isOnLink()) {
+		if p.routeOwners[to] != nil { // the plan already contains the route
+			continue
+		}
+		// Until the VIP process responds, the list comes from the kernel, and only routes without a tunnel are adopted.
+		if vipProcessResponded || state.Route.isOnLink() {
 			p.leftovers[to] = &leftover{route: state.Route}
 		}
 	}
-	if !p.adopted {
+	if !vipProcessResponded {
 		return
 	}
 	for _, n := range p.nodeList {
-		// Earlier probes may have succeeded through the adopted routes, and not through the host's own routes.
-		n.managedPath(ipv4).hostWorked, n.managedPath(ipv6).hostWorked = false, false
+		// Forget that the host's own routes seemed to work: those probes may have gone through the adopted routes.
+		n.managedPath(ipv4).hostWorked = false
+		n.managedPath(ipv6).hostWorked = false
 	}
 }
 
@@ -75,15 +79,17 @@ func (p *Planner) sweepLeftovers() {
 	needed := p.neededLeftovers(&due)
 	for to, l := range due.values {
 		isFirstCheck := l.nextCheck.IsZero()
-		// Also keep the route while the proxy may still use the peers of an earlier plan.
-		keep := needed[to] || !isFirstCheck && !p.in.Applied
+		// The proxy may still use the endpoints of an earlier plan, until it has applied the latest plan.
+		proxyIsBehind := !isFirstCheck && !p.in.Applied
+		keep := needed[to] || proxyIsBehind
 		// Remove a route only if it was unneeded at two consecutive checks, which are one drain period apart.
 		if !isFirstCheck && !keep && !l.needed {
 			delete(p.leftovers, to)
 			p.routesChanged = true
 			continue
 		}
-		l.needed, l.nextCheck = keep, p.in.Now.Add(p.in.Options.Drain)
+		l.needed = keep
+		l.nextCheck = p.in.Now.Add(p.in.Options.Drain)
 		p.waitingUntil(l.nextCheck) // schedules a new plan for that time
 	}
 }
@@ -91,8 +97,14 @@ func (p *Planner) sweepLeftovers() {
 // isHarmful reports whether a route is forbidden, or sends the packets for pods of one node to another.
 func (p *Planner) isHarmful(r Route) bool {
 	options := &p.in.Options
-	// The route is forbidden if routes are disabled, if it needs a tunnel and VXLAN is disabled, or if its destination or next hop is denied.
-	if !options.Routes || !r.isOnLink() && !options.VXLAN || p.guard.refuse(r.To) != "" || p.in.Deny.refuseNode(r.Via) != Allowed {
+	if !options.Routes { // headgate may add no routes at all
+		return true
+	}
+	needsTunnel := !r.isOnLink()
+	if needsTunnel && !options.VXLAN {
+		return true
+	}
+	if p.guard.refuse(r.To) != "" || p.in.Deny.refuseNode(r.Via) != Allowed { // the destination or the next hop is denied
 		return true
 	}
 	// A route to a node of an additional cluster must not divert the traffic to a server that the main cluster uses.
@@ -101,8 +113,10 @@ func (p *Planner) isHarmful(r Route) bool {
 	}
 	// The route is wrong if its pod CIDR now belongs to a node other than the next hop, and that node has endpoints in it.
 	_, owner := p.blocks.find(r.To)
-	return owner != nil && !slices.Contains(owner.addresses, r.Via) &&
-		slices.ContainsFunc(owner.endpoints, func(u nodeEndpoint) bool { return r.To.Contains(u.address.Addr()) })
+	if owner == nil || slices.Contains(owner.addresses, r.Via) {
+		return false
+	}
+	return slices.ContainsFunc(owner.endpoints, func(e nodeEndpoint) bool { return r.To.Contains(e.address.Addr()) })
 }
 
 // neededLeftovers returns the leftover routes that are still the only route to some endpoint. That is the case if the endpoint's Node is
@@ -110,12 +124,20 @@ func (p *Planner) isHarmful(r Route) bool {
 func (p *Planner) neededLeftovers(routes *prefixMap[*leftover]) map[netip.Prefix]bool {
 	needed := map[netip.Prefix]bool{}
 	for b := range p.backends.All() {
+		// A cluster whose pod network overlaps that of an earlier cluster is never reached by routes.
+		if p.podNetworks[b.Cluster].Overlaps != "" {
+			continue
+		}
 		for _, e := range b.Endpoints {
-			a := e.Address.Addr()
-			// Ignore the endpoints of a cluster whose pod network overlaps that of an earlier cluster, because they are never reached by routes.
-			if to, l := routes.find(singleIPPrefix(a)); l != nil && p.podNetworks[b.Cluster].Overlaps == "" {
-				n := p.nodes[e.Node]
-				needed[to] = needed[to] || n == nil || n.linkDown || !n.sites[familyOf(a)].route.Via.IsValid()
+			podIP := e.Address.Addr()
+			to, route := routes.find(singleIPPrefix(podIP))
+			if route == nil {
+				continue
+			}
+			n := p.nodes[e.Node]
+			hasNextHop := n != nil && n.sites[familyOf(podIP)].route.Via.IsValid()
+			if !hasNextHop || n.linkDown {
+				needed[to] = true
 			}
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 // This file decides which nodes are alive, from their ARP or NDP (neighbour) state and from probes. If most nodes are lost at once,
 // the fault is probably this host's. The planner then "freezes": it keeps the last good state of these nodes.
-//
+
 // lossWindow plus the probe interval is the longest time between the detections of two nodes that have failed at the same moment.
 const lossWindow = 5 * time.Second
 
@@ -29,12 +29,15 @@ func (p *Planner) addressesToWatch() []netip.Addr {
 		if n.object.Ready {
 			ready[n.cluster]++
 		}
-		// Watch a node that has, or recently had, endpoints. Also watch a ready node if it is dead, to notice its return, or if it is one of
-		// its cluster's reference nodes.
-		wanted := len(n.endpoints)+len(n.removals) > 0 || n.object.Ready && (n.dead || ready[n.cluster] <= referenceNodes)
+		hasOrHadEndpoints := len(n.endpoints) > 0 || len(n.removals) > 0
+		isExpectedBack := n.object.Ready && n.dead
+		isReference := n.object.Ready && ready[n.cluster] <= referenceNodes
+		if !hasOrHadEndpoints && !isExpectedBack && !isReference {
+			continue
+		}
 		for f := range families {
 			// Only an address on a directly connected network has a neighbour state.
-			if a := n.sites[f].neighbour; wanted && a.IsValid() {
+			if a := n.sites[f].neighbour; a.IsValid() {
 				list = append(list, a)
 			}
 		}
@@ -49,27 +52,34 @@ func (p *Planner) readNeighbours(n *node) {
 	alive := false
 	n.linkDown = false
 	for f := range families {
-		s := &n.sites[f]
+		s := &n.sites[f] // the node's address and next hop in this IP family
 		state := p.in.Observed.Neighbours[s.neighbour]
-		n.seenOnLink = n.seenOnLink || state == NeighbourAlive
+		if state == NeighbourAlive {
+			alive = true
+			n.seenOnLink = true
+		}
 		if state == NeighbourDead && !n.seenOnLink && p.answersProbes(n) {
 			state = NeighbourUnknown // the node works without ARP, so it is not really on this link
 		}
 		// The node has stopped being silent, so probe both paths to its pods again: over the host's own routes and over headgate's routes.
 		if n.silent[f] && state != NeighbourDead {
-			n.hostRoutedPath(f).state, n.managedPath(f).state = Pending, Pending
+			n.hostRoutedPath(f).state = Pending
+			n.managedPath(f).state = Pending
 		}
 		n.silent[f] = state == NeighbourDead
-		alive = alive || state == NeighbourAlive
-		n.linkDown = n.linkDown || s.hop.down // this host's own link towards the node
+		if s.hop.down { // this host's own link towards the node
+			n.linkDown = true
+		}
 	}
-	n.dead = !alive && (n.silent[ipv4] || n.silent[ipv6])
+	anySilent := n.silent[ipv4] || n.silent[ipv6]
+	n.dead = anySilent && !alive
 }
 
 // answersProbes reports whether a node's pods respond to probes without any route that headgate has added.
 func (p *Planner) answersProbes(n *node) bool {
 	for i := range n.paths {
-		if c := &n.paths[i].check; c.active() && !n.paths[i].useOwnRoutes && p.in.Probes[c.key].Up {
+		path := &n.paths[i]
+		if path.check.active() && !path.useOwnRoutes && p.in.Probes[path.check.key].Up {
 			return true
 		}
 	}
@@ -88,8 +98,8 @@ func (p *Planner) liveness(n *node) State {
 			return Up
 		}
 		for _, podPath := range []*podPath{n.hostRoutedPath(f), n.managedPath(f)} {
-			// A path counts as up only if it is really probed. A node that rejects connections is alive, too.
-			up = up || podPath.state == Up && podPath.check.active() || podPath.rejects()
+			probedUp := podPath.state == Up && podPath.check.active()
+			up = up || probedUp || podPath.rejects() // a node that rejects connections is alive, too
 			down = down || podPath.state == Down
 		}
 		if n.nodePortChecks[f].active() {
@@ -135,8 +145,9 @@ func (p *Planner) updateFreeze() {
 			}
 		}
 	}
-	// Do not freeze if some cluster has at least as many live nodes as lost nodes.
-	if lost == 0 || slices.Min(slices.Collect(maps.Values(lossMargin))) <= 0 || p.onePolicyExplainsLoss() {
+	margins := slices.Collect(maps.Values(lossMargin))
+	majorityLostInAllClusters := lost > 0 && slices.Min(margins) > 0
+	if !majorityLostInAllClusters || p.onePolicyExplainsLoss() {
 		p.freezeReason = ""
 		return
 	}
@@ -157,8 +168,9 @@ func (p *Planner) onePolicyExplainsLoss() bool {
 		if n.dead || n.linkDown { // a NetworkPolicy cannot cause these
 			return false
 		}
-		for _, u := range n.endpoints {
-			if namespaces[u.settings.namespace()] = true; len(namespaces) > 1 {
+		for _, endpoint := range n.endpoints {
+			namespaces[endpoint.settings.namespace()] = true
+			if len(namespaces) > 1 {
 				return false
 			}
 		}
@@ -176,8 +188,11 @@ func (s *NodeState) anyUp() bool {
 // isHeldByFreeze reports whether a lost node keeps its last good state because of a freeze.
 // A node that died before the mass failure does not.
 func (p *Planner) isHeldByFreeze(n *node) bool {
-	return p.freezeReason != "" && n.lastGood != nil && n.object.Ready &&
-		n.lostSince.After(p.frozenSince.Add(-lossWindow-p.in.Options.ProbeInterval))
+	if !p.Frozen() || n.lastGood == nil || !n.object.Ready {
+		return false
+	}
+	massFailureStart := p.frozenSince.Add(-lossWindow - p.in.Options.ProbeInterval)
+	return n.lostSince.After(massFailureStart)
 }
 
 // stateToPublish returns the state of a node that is published in the Table.
@@ -185,7 +200,7 @@ func (p *Planner) stateToPublish(n *node) *NodeState {
 	switch {
 	case p.isHeldByFreeze(n):
 		return n.lastGood
-	case n.linkDown && p.freezeReason == "": // treat a node behind a broken link as dead
+	case n.linkDown && !p.Frozen(): // treat a node behind a broken link as dead
 		return &NodeState{Dead: true, Unproven: n.state.Unproven, Addresses: n.state.Addresses, NodePorts: n.state.NodePorts}
 	}
 	return n.state
@@ -195,28 +210,39 @@ func (p *Planner) stateToPublish(n *node) *NodeState {
 func (p *Planner) unreachablePrefixes() []netip.Prefix {
 	var list []netip.Prefix
 	for _, n := range p.nodeList {
-		// Skip a node that has never worked and is not known to be dead, and a node whose state is frozen.
-		if n.lastGood == nil && !n.dead || p.isHeldByFreeze(n) {
+		neverWorkedOrDied := n.lastGood == nil && !n.dead
+		if neverWorkedOrDied || p.isHeldByFreeze(n) {
 			continue
 		}
 		for i := range n.paths {
-			podPath := &n.paths[i]
-			for k := range podPath.destinations {
-				d := &podPath.destinations[k]
-				// List the pod prefixes of a path that is down, except where a route to them is forbidden or could not be added. Single pod IPs
-				// outside the node's pod CIDRs can be numerous, so they are added only while the list is short.
-				if podPath.state == Down && d.refusalReason == "" && d.routeError == "" && (!d.outsideBlocks || len(list) < maxRoutes/2) {
-					list = append(list, d.to)
-				}
+			if n.paths[i].state == Down {
+				list = appendRoutablePodPrefixes(list, &n.paths[i])
 			}
 		}
 		// List the node's own address if it does not answer ARP or NDP, or if it is lost although this host's link is up.
+		lostWithLinkUp := !n.linkDown && !n.lostSince.IsZero()
 		for f, a := range n.state.Addresses {
-			if a.IsValid() && (n.silent[f] || !n.linkDown && !n.lostSince.IsZero()) {
+			unreachable := n.silent[f] || lostWithLinkUp
+			if a.IsValid() && unreachable {
 				list = append(list, singleIPPrefix(a))
 			}
 		}
 	}
 	slices.SortFunc(list, netip.Prefix.Compare)
+	return list
+}
+
+// appendRoutablePodPrefixes appends the pod prefixes of a path, except where a route to them is forbidden or could not be added.
+func appendRoutablePodPrefixes(list []netip.Prefix, path *podPath) []netip.Prefix {
+	for i := range path.destinations {
+		d := &path.destinations[i]
+		if d.refusalReason != "" || d.routeError != "" {
+			continue
+		}
+		// Single pod IPs outside the node's pod CIDRs can be numerous, so they are added only while the list is short.
+		if !d.outsideBlocks || len(list) < maxRoutes/2 {
+			list = append(list, d.to)
+		}
+	}
 	return list
 }

@@ -10,8 +10,13 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// node is the planner's state for a Kubernetes Node: how this host reaches the node's pods and NodePorts, and whether that works. A
-// "block" is a pod CIDR. Arrays of size families are indexed by IP family.
+// node is the planner's state for a Kubernetes Node: how this host reaches the node's pods and NodePorts, and whether that works.
+// For example, a node has the pod CIDR 10.244.1.0/24, and the pods 10.244.1.2 and 10.244.9.7:
+//   - Its only "block" is the pod CIDR.
+//   - Its "destinations", the prefixes that need an IP route, are that block and 10.244.9.7/32.
+//   - A "path" is a group of destinations that are routed and probed together.
+//
+// Arrays of size families are indexed by IP family.
 type node struct {
 	object       *snapshot.Node // outside the home cluster, its name has a cluster prefix, as in "green/n1"
 	addresses    []netip.Addr   // all addresses in the Node object
@@ -86,27 +91,32 @@ func (p *Planner) assignDestinations(n *node) {
 		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.settings.Upstream, b.settings.Upstream))
 	})
 	wasManaged, hadRoute := n.previousDestinations()
-	// next has the same layout as n.paths: index 2*f is the host-routed path of a family, and 2*f+1 is its managed path.
-	var next [len(n.paths)][]destination
+	var hostRouted, managed [families][]destination
 	for _, d := range p.buildDestinations(n) {
 		f := familyOf(d.to.Addr())
 		if d.hop.connected || d.hop.To == d.to { // the host already has a connected network or an exact route for it
-			next[2*f] = append(next[2*f], d)
+			hostRouted[f] = append(hostRouted[f], d)
 			continue
 		}
-		d.routePending = !wasManaged[d.to] // a new destination has no route yet
-		// Somebody has removed the host's route to these pods: either an exact route is gone, or only the default route is left. If the node
-		// is on a connected network, add headgate's route at once, instead of first probing the default route.
-		if hadRoute[d.to] && (d.routePending || d.hop.To.Bits() <= 0) && n.sites[f].route.isOnLink() {
+		newlyManaged := !wasManaged[d.to]
+		d.routePending = newlyManaged
+		// Detect that somebody has removed the host's route to these pods. If the node is on a connected network, add headgate's
+		// route at once, instead of first probing the default route.
+		exactRouteGone := hadRoute[d.to] && newlyManaged
+		onlyDefaultRouteLeft := hadRoute[d.to] && d.hop.To.Bits() <= 0
+		hostRouteRemoved := exactRouteGone || onlyDefaultRouteLeft
+		if hostRouteRemoved && n.sites[f].route.isOnLink() {
 			n.managedPath(f).useOwnRoutes = true
 		}
-		next[2*f+1] = append(next[2*f+1], d)
+		managed[f] = append(managed[f], d)
 	}
-	for i := range n.paths {
-		n.paths[i].destinations = next[i]
-		n.paths[i].check.stale = true
+	for f := range families {
+		n.hostRoutedPath(f).destinations = hostRouted[f]
+		n.managedPath(f).destinations = managed[f]
 	}
-	n.nodePortChecks[ipv4].stale, n.nodePortChecks[ipv6].stale = true, true
+	for _, check := range n.checks() {
+		check.stale = true
+	}
 }
 
 // previousDestinations returns the destinations of the managed paths, and the destinations to which the host had a non-default route.
@@ -115,7 +125,8 @@ func (n *node) previousDestinations() (managed, routed map[netip.Prefix]bool) {
 	routed = map[netip.Prefix]bool{}
 	for i := range n.paths {
 		for _, d := range n.paths[i].destinations {
-			managed[d.to], routed[d.to] = !n.paths[i].hostRouted, d.hop.To.Bits() > 0
+			managed[d.to] = !n.paths[i].hostRouted
+			routed[d.to] = d.hop.To.Bits() > 0
 		}
 	}
 	return managed, routed
@@ -137,14 +148,9 @@ func (p *Planner) buildDestinations(n *node) []destination {
 		_, d.hop = p.hops.find(to)
 		// The node's own blocks were validated earlier. Any other address comes from an EndpointSlice, so check that a route to it is safe.
 		if _, owner := p.blocks.find(to); owner != n {
-			d.outsideBlocks, d.blockOwner, d.refusalReason = true, owner, p.guard.refuse(to)
-			// A node of an additional cluster must not divert the traffic to a server that the home (main) cluster uses.
-			if d.refusalReason == "" && !n.cluster.isHome() {
-				d.refusalReason = p.hijackReason(to)
-			}
-			if d.refusalReason == "" && owner == nil && len(p.guard.podCIDRs) == 0 && !isPrivate(to.Addr()) {
-				d.refusalReason = "it is a public address in no node's block; list its network in reach.podCIDRs"
-			}
+			d.outsideBlocks = true
+			d.blockOwner = owner
+			d.refusalReason = p.refusalOutsideBlocks(n, to, owner)
 		}
 		index[to] = len(all)
 		all = append(all, d)
@@ -156,13 +162,32 @@ func (p *Planner) buildDestinations(n *node) []destination {
 		}
 	}
 	for _, endpoint := range n.endpoints {
-		// Beyond maxPerNode destinations, skip the endpoints that would need a route to a single IP.
-		if to := p.destinationOf(n, endpoint); to.IsValid() && (len(all) < maxPerNode || !to.IsSingleIP()) {
+		to := p.destinationOf(n, endpoint)
+		overLimit := to.IsSingleIP() && len(all) >= maxPerNode
+		if to.IsValid() && !overLimit {
 			d := add(to)
 			d.endpoints = append(d.endpoints, endpoint)
 		}
 	}
 	return all
+}
+
+// refusalOutsideBlocks returns why an address outside the blocks of n must not be routed to n, or "" if the route is safe.
+// blockOwner is the node whose block contains the address, or nil.
+func (p *Planner) refusalOutsideBlocks(n *node, to netip.Prefix, blockOwner *node) string {
+	if reason := p.guard.refuse(to); reason != "" {
+		return reason
+	}
+	// A node of an additional cluster must not divert the traffic to a server that the home (main) cluster uses.
+	if !n.cluster.isHome() {
+		if reason := p.hijackReason(to); reason != "" {
+			return reason
+		}
+	}
+	if blockOwner == nil && len(p.guard.podCIDRs) == 0 && !isPrivate(to.Addr()) {
+		return "it is a public address in no node's block; list its network in reach.podCIDRs"
+	}
+	return ""
 }
 
 // destinationOf returns the prefix by which an endpoint is routed, or the zero prefix if the endpoint is not in the pod network.
@@ -174,11 +199,15 @@ func (p *Planner) destinationOf(n *node, endpoint nodeEndpoint) netip.Prefix {
 	}
 	block, owner := p.blocks.find(singleIPPrefix(a))
 	switch {
-	// The address may belong to another cluster: it is in that cluster's block, or it is in no block and this cluster was not the first.
-	case owner == nil && n.cluster.joinedLater, owner != nil && owner.cluster != n.cluster:
+	case owner != nil && owner.cluster != n.cluster: // the address belongs to another cluster
 		return netip.Prefix{}
-	// A manually written endpoint outside the node's blocks is routed only if it is in no other node's block, and within reach.podCIDRs.
-	case owner != n && endpoint.byHand && (owner != nil || !contains(p.guard.podCIDRs, a)):
+	case owner == nil && n.cluster.joinedLater: // the address may belong to the cluster that joined first
+		return netip.Prefix{}
+	case owner != n && endpoint.byHand:
+		// A manually written endpoint is routed only if it is in no other node's block, and within reach.podCIDRs.
+		if owner == nil && contains(p.guard.podCIDRs, a) {
+			return singleIPPrefix(a)
+		}
 		return netip.Prefix{}
 	case owner != n:
 		return singleIPPrefix(a)
@@ -212,10 +241,14 @@ func (p *Planner) updateNode(n *node) {
 	for i := range n.paths {
 		podPath := &n.paths[i]
 		p.advancePath(n, podPath)
-		n.unproven = n.unproven && podPath.state != Up
-		next.Rejects = next.Rejects || podPath.rejects()
-		for i := range podPath.destinations {
-			d := &podPath.destinations[i]
+		if podPath.state == Up {
+			n.unproven = false
+		}
+		if podPath.rejects() {
+			next.Rejects = true
+		}
+		for k := range podPath.destinations {
+			d := &podPath.destinations[k]
 			next.Pods = append(next.Pods, PrefixState{d.to, podPath.way, podPath.stateOf(d)})
 		}
 	}
@@ -230,7 +263,8 @@ func (p *Planner) updateNode(n *node) {
 	slices.SortStableFunc(next.Pods, func(a, b PrefixState) int { return cmp.Compare(b.To.Bits(), a.To.Bits()) })
 	p.prefixBuffer = next.Pods
 	for f := range families {
-		next.Addresses[f], next.NodePorts[f] = n.sites[f].address, p.updateNodePort(n, f, &next)
+		next.NodePorts[f] = p.updateNodePort(n, f, &next)
+		next.Addresses[f] = n.sites[f].address
 	}
 	if !next.equal(n.state) {
 		n.state = new(next)
@@ -242,14 +276,16 @@ func (p *Planner) updateNode(n *node) {
 func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State {
 	nodeSite := &n.sites[f]
 	check := &n.nodePortChecks[f]
-	if !nodeSite.hop.usable() || n.dead || n.silent[f] || n.linkDown {
+	noRouteToNode := !nodeSite.hop.usable() || n.linkDown
+	if noRouteToNode || n.dead || n.silent[f] {
 		p.stopCheck(check)
 		return Down
 	}
-	// A spare node is also probed on the NodePorts of Services whose own nodes are unreachable (see findSpares).
+	// A spare node is also probed on the NodePorts of Services whose own nodes are unreachable (see updateSpares).
 	isSpare := len(p.sparePorts[f]) > 0 && slices.Contains(p.spares, n.object.Name)
 	// Choose the ports to probe again if their inputs may have changed.
-	if check.stale || isSpare || n.state == nil || !slices.Equal(nodeState.Pods, n.state.Pods) {
+	podStatesChanged := n.state == nil || !slices.Equal(nodeState.Pods, n.state.Pods)
+	if check.stale || isSpare || podStatesChanged {
 		endpoints := p.endpointsNeedingNodePort(n, f, nodeState)
 		if isSpare {
 			endpoints = append(endpoints, endpointsInCluster(n.cluster, p.sparePorts[f])...)
@@ -257,7 +293,8 @@ func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State 
 		for i, endpoint := range endpoints {
 			endpoints[i].address = netip.AddrPortFrom(nodeSite.address, endpoint.settings.NodePort)
 		}
-		p.setCandidates(check, ProbeKey{n.probeName, f == ipv6, string(WayNodePort) + " " + nodeSite.address.String()}, endpoints)
+		method := string(WayNodePort) + " " + nodeSite.address.String() // such as "nodeport 192.0.2.11"
+		p.setCandidates(check, ProbeKey{n.probeName, f == ipv6, method}, endpoints)
 		check.stale = isSpare // so that its candidates are updated when it is no longer a spare
 	}
 	state := p.evaluateCheck(check)
@@ -277,7 +314,9 @@ func (p *Planner) endpointsNeedingNodePort(n *node, f family, nodeState *NodeSta
 		}
 		way, state := nodeState.find(endpoint.address.Addr())
 		// If another cluster may have the same pod IPs, an IP is unsafe until a probe has succeeded. WayDirect is never probed.
-		unsafe := (nodeState.JoinedLater || nodeState.Unproven) && (way == WayDirect || state != Up)
+		mayOverlap := nodeState.JoinedLater || nodeState.Unproven
+		probeSucceeded := way != WayDirect && state == Up
+		unsafe := mayOverlap && !probeSucceeded
 		if state == Down || unsafe || !endpoint.settings.wantsPods() {
 			endpoints = append(endpoints, endpoint)
 		}
@@ -302,7 +341,8 @@ func (p *Planner) findSpares() bool {
 	sparesIn := map[*cluster]int{}
 	for _, n := range p.nodeList {
 		// The first healthy nodes of each cluster are its spares.
-		if sparesIn[n.cluster] < maxSpares && !n.state.AvoidNodePort && !n.dead && n.ignoreReason == "" {
+		healthy := !n.state.AvoidNodePort && !n.dead && n.ignoreReason == ""
+		if healthy && sparesIn[n.cluster] < maxSpares {
 			sparesIn[n.cluster]++
 			spares = append(spares, n.object.Name)
 		}
@@ -310,9 +350,11 @@ func (p *Planner) findSpares() bool {
 		// externalTrafficPolicy Local, because other nodes do not forward their traffic.
 		for f := range families {
 			hasPods := n.nodePortChecks[f].active() || len(n.managedPath(f).destinations)+len(n.hostRoutedPath(f).destinations) > 0
-			if hasPods && n.state.NodePorts[f] == Down && !n.dead && len(endpointsInCluster(n.cluster, ports[f])) < MaxProbeTargets {
-				ports[f] = append(ports[f],
-					slices.DeleteFunc(p.endpointsNeedingNodePort(n, f, n.state), func(endpoint nodeEndpoint) bool { return endpoint.settings.Local })...)
+			needsSpares := hasPods && n.state.NodePorts[f] == Down && !n.dead
+			if needsSpares && len(endpointsInCluster(n.cluster, ports[f])) < MaxProbeTargets {
+				endpoints := p.endpointsNeedingNodePort(n, f, n.state)
+				endpoints = slices.DeleteFunc(endpoints, func(endpoint nodeEndpoint) bool { return endpoint.settings.Local })
+				ports[f] = append(ports[f], endpoints...)
 			}
 		}
 	}

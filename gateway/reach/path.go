@@ -12,7 +12,8 @@ import (
 const (
 	// If adding routes did not help, the next attempt comes after trialIntervals probe intervals. The delay doubles with each attempt, at
 	// most maxDoublings times.
-	trialIntervals, maxDoublings = 3, 5
+	trialIntervals = 3
+	maxDoublings   = 5
 	// repairTime is how long a route may be missing from the kernel before its pods count as down. After a link flap, the route is
 	// restored within this time.
 	repairTime = 3 * time.Second
@@ -22,15 +23,18 @@ const (
 
 // podPath is the state machine that decides how this host reaches a group of pod addresses (destinations) on one node, in one IP family.
 // It first probes through the host's existing routes. If that fails, it adds headgate's "own" routes, either via the node or through
-// flannel's VXLAN. If these do not help either, it may remove them and try again later.
+// flannel's VXLAN. If these do not help either, it may remove them and try again later. Each such attempt is a "trial".
+//
+// For example, the probes of the pods in 10.244.1.0/24 time out over the default route (WayDefault). headgate then adds the route
+// "10.244.1.0/24 via 192.0.2.11", the node's address (WayRoute). The next probe succeeds, and the state becomes Up.
 type podPath struct {
 	family       family
 	hostRouted   bool // the host already has exact routes to the destinations, so headgate adds none
 	destinations []destination
 
-	useOwnRoutes bool
+	useOwnRoutes bool // headgate's routes are wanted; hasOwnRoutes tells whether they are really the current method
 	routes       []Route
-	// hostWorked is set once a probe has succeeded through the host's routes, and ownWorked once one has through headgate's routes.
+	// These flags are set once a probe has succeeded through the host's routes, or through headgate's routes.
 	hostWorked, ownWorked bool
 	failedTrials          int // how often headgate's routes did not help
 	nextTrial             time.Time
@@ -75,17 +79,22 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 		p.stopCheck(&path.check)
 		return
 	}
-	path.useOwnRoutes = path.useOwnRoutes || !path.hostRouted && p.needsRoutes(n, path)
+	if !path.useOwnRoutes && !path.hostRouted {
+		path.useOwnRoutes = p.needsRoutes(n, path)
+	}
 	p.updatePathRoutes(n, path)
 	// A silent node does not answer ARP or NDP. That is conclusive if it has answered before, or if headgate's routes are in use. Probing
 	// is also pointless without any route (WayNone).
 	silent := n.dead || n.silent[path.family]
-	if silent && (n.seenOnLink || path.useOwnRoutes) || path.way == WayNone {
+	silenceIsConclusive := n.seenOnLink || path.useOwnRoutes
+	surelyDown := silent && silenceIsConclusive
+	if surelyDown || path.way == WayNone {
 		p.stopCheck(&path.check)
 		path.state = Down
 		return
 	}
-	switch state := p.probePath(n, path); {
+	state := p.probePath(n, path)
+	switch {
 	case silent: // no ARP reply, but keep probing, because the node may not be on this link at all
 		path.state = Down
 	case state == Up:
@@ -95,7 +104,7 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 	// This is the path's first failure. The planner updates all nodes in several rounds, so postpone the decision to the next round, when
 	// the new probe results of the other nodes are known.
 	case state == Down && path.state == Pending && p.round == 0:
-		p.needsAnotherRound = true // requests another round
+		p.needsAnotherRound = true
 	case state == Down:
 		p.handleProbeFailure(n, path)
 	// There is nothing left to probe, so forget the earlier failure.
@@ -113,11 +122,15 @@ func (pa *podPath) hasOwnRoutes() bool { return pa.way == WayRoute || pa.way == 
 // canRoute reports whether headgate could add a route: the host has no exact route, the node has a next hop, the process that installs
 // routes is available, and at least one destination is allowed.
 func (p *Planner) canRoute(n *node, path *podPath) bool {
-	return !path.hostRouted && n.sites[path.family].route.Via.IsValid() && p.in.Observed.UnavailableReason == "" &&
-		slices.ContainsFunc(path.destinations, func(d destination) bool { return d.refusalReason == "" })
+	hasNextHop := n.sites[path.family].route.Via.IsValid()
+	canInstall := p.in.Observed.UnavailableReason == ""
+	if path.hostRouted || !hasNextHop || !canInstall {
+		return false
+	}
+	return slices.ContainsFunc(path.destinations, func(d destination) bool { return d.refusalReason == "" })
 }
 
-// needsRoutes reports whether it is clear without a probe that the host's own routes do not work.
+// needsRoutes reports whether it is clear without a probe that the host's existing routes do not work.
 func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 	for i := range path.destinations {
 		// A route is still installed from before a restart, or from before the Node was recreated.
@@ -134,12 +147,15 @@ func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 		if !d.hop.usable() || n.unproven {
 			return true
 		}
-		// The pod's address is in another node's pod CIDR. If headgate or the host routes that CIDR to that node, the pod needs its own route.
-		if d.blockOwner != nil && (d.blockOwner.managedPath(path.family).useOwnRoutes || slices.Contains(d.blockOwner.addresses, d.hop.Via)) {
+		if d.blockOwner == nil {
+			continue
+		}
+		// The pod's address is in another node's pod CIDR. If headgate or the host routes that CIDR to that node, the pod needs a /32 or /128.
+		if d.blockOwner.managedPath(path.family).useOwnRoutes || slices.Contains(d.blockOwner.addresses, d.hop.Via) {
 			return true
 		}
 	}
-	// If this path has no experience of its own yet, follow the other nodes behind the same host route.
+	// If neither kind of route has given a result for this path yet, go by the results of other nodes behind the same host route.
 	return path.failedTrials == 0 && !path.hostWorked && p.hostRouteStates[n.hostRouteKey(path)] == Down
 }
 
@@ -159,14 +175,20 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 	case hostHop.To.Bits() == 0:
 		way = WayDefault
 	}
-	changed := way != path.way
-	// A new method or next hop makes the earlier probe results meaningless.
-	if path.way = way; !path.hasOwnRoutes() {
+	methodChanged := way != path.way
+	path.way = way
+	if !path.hasOwnRoutes() {
 		via = Route{Via: hostHop.Via, Interface: hostHop.Interface}
 	}
-	path.check.stale = path.check.stale || changed || via != path.via
+	if methodChanged || via != path.via { // the earlier probe results are now meaningless
+		path.check.stale = true
+	}
 	path.via = via
-	// Collect the routes that are allowed, and record for each destination whether its route is installed.
+	p.updateDestinationRoutes(path)
+}
+
+// updateDestinationRoutes sets the allowed routes of a path, and records for each destination whether its route is installed.
+func (p *Planner) updateDestinationRoutes(path *podPath) {
 	routes := p.routeBuffer[:0]
 	installFailed := false
 	for i := range path.destinations {
@@ -174,10 +196,12 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 		routeError := ""
 		routePending := false
 		if path.hasOwnRoutes() {
-			if routeError = p.whyRouteIsForbidden(path, d); routeError == "" {
-				via.To = d.to
-				routes = append(routes, via)
-				routeError, routePending = p.installStatus(via)
+			routeError = p.whyRouteIsForbidden(path, d)
+			if routeError == "" {
+				route := path.via
+				route.To = d.to
+				routes = append(routes, route)
+				routeError, routePending = p.installStatus(route)
 				installFailed = installFailed || routeError != ""
 				// Hide a failed installation for repairTime, because the route may be restored by then.
 				if routeError != "" && p.repairing(path) {
@@ -186,7 +210,9 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 				}
 			}
 		}
-		path.check.stale = path.check.stale || routeError != d.routeError || routePending != d.routePending
+		if routeError != d.routeError || routePending != d.routePending {
+			path.check.stale = true
+		}
 		d.routeError = routeError
 		d.routePending = routePending
 	}
@@ -210,7 +236,8 @@ func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
 		return "another node has the same address"
 	}
 	// At the limit, refuse new routes to single pods, but keep existing routes, including those that are draining (leftovers).
-	if d.outsideBlocks && len(p.routeOwners)+len(p.leftovers) >= maxRoutes && p.routeOwners[d.to] == nil && p.leftovers[d.to] == nil {
+	atLimit := d.outsideBlocks && len(p.routeOwners)+len(p.leftovers) >= maxRoutes
+	if atLimit && p.routeOwners[d.to] == nil && p.leftovers[d.to] == nil {
 		return "this host has too many routes to single pods"
 	}
 	return ""
@@ -248,12 +275,16 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 		var endpoints []nodeEndpoint
 		// Until headgate's route has been tried, probe only addresses in the node's pod CIDRs. Any other address may be a server elsewhere,
 		// whose response would prove nothing.
-		inBlock := func(d destination) bool {
-			return !d.outsideBlocks && slices.ContainsFunc(d.endpoints, func(u nodeEndpoint) bool { return !u.draining })
+		isBlockWithReadyPod := func(d destination) bool {
+			return !d.outsideBlocks && slices.ContainsFunc(d.endpoints, func(e nodeEndpoint) bool { return !e.draining })
 		}
-		blocksOnly := !path.useOwnRoutes && path.failedTrials == 0 && p.canRoute(n, path) && slices.ContainsFunc(path.destinations, inBlock)
+		ownRoutesUntried := !path.useOwnRoutes && path.failedTrials == 0
+		blocksOnly := ownRoutesUntried && p.canRoute(n, path) && slices.ContainsFunc(path.destinations, isBlockWithReadyPod)
 		for _, d := range path.destinations {
-			if d.routeError == "" && !d.routePending && (!blocksOnly || !d.outsideBlocks) {
+			if blocksOnly && d.outsideBlocks {
+				continue
+			}
+			if d.routeError == "" && !d.routePending {
 				endpoints = append(endpoints, d.endpoints...)
 			}
 		}
@@ -262,32 +293,58 @@ func (p *Planner) probePath(n *node, path *podPath) State {
 		p.setCandidates(check, ProbeKey{n.probeName, path.family == ipv6, method}, endpoints)
 	}
 	state := p.evaluateCheck(check)
-	// A probe counts a TCP reset as success. But on a default route that has never worked, a firewall may have sent the reset, so require
-	// an accepted connection. UDP-only pods can only send resets, so those are distrusted only if adding a route is the likely fix.
-	if state == Up && !check.connected && path.way == WayDefault && !path.hostWorked &&
-		(!check.udpOnly || p.canRoute(n, path) && p.routeIsLikely(n, path)) {
+	onlyResets := state == Up && !check.connected // a probe counts a TCP reset as success
+	if onlyResets && p.distrustsResets(n, path) {
 		return Down
 	}
 	return state
+}
+
+// distrustsResets reports whether a firewall, instead of a pod, may have sent the TCP resets that a probe received.
+// That is suspected on a default route that has never worked.
+func (p *Planner) distrustsResets(n *node, path *podPath) bool {
+	if path.way != WayDefault || path.hostWorked {
+		return false
+	}
+	if path.check.udpOnly { // such pods can only send resets, so distrust them only if adding a route is the likely fix
+		return p.canRoute(n, path) && p.routeIsLikely(n, path)
+	}
+	return true
+}
+
+// shouldGiveUpOwnRoutes reports, after a failed probe, whether headgate's routes have never worked and are not worth keeping.
+func (p *Planner) shouldGiveUpOwnRoutes(n *node, path *podPath) bool {
+	if !path.hasOwnRoutes() || path.ownWorked {
+		return false
+	}
+	if path.way == WayVXLAN && !path.rejects() { // the tunnel gets no reply at all
+		return true
+	}
+	return p.hostRouteIsProven(n, path)
+}
+
+// hostRouteIsProven reports whether the host's existing route has worked for this node, or works for another node.
+func (p *Planner) hostRouteIsProven(n *node, path *podPath) bool {
+	return path.hostWorked || p.hostRouteStates[n.hostRouteKey(path)] == Up
 }
 
 // handleProbeFailure marks a path as down, and switches between the host's routes and headgate's routes if that may help.
 func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 	isFirstFailure := path.state != Down
 	path.state = Down
+	if path.check.searching() && !p.routeIsLikely(n, path) {
+		return // try the other pods first
+	}
 	switch {
-	case path.check.searching() && !p.routeIsLikely(n, path): // try the other pods first
 	// The host's routes have failed, so try headgate's. After a first failure, the path is not reported as down until that is done.
 	case !path.useOwnRoutes && p.canRoute(n, path) && !p.waitingUntil(path.nextTrial):
-		path.useOwnRoutes, p.needsAnotherRound = true, true
+		path.useOwnRoutes = true
+		p.needsAnotherRound = true
 		if isFirstFailure {
 			path.state = Pending
 		}
-	// headgate's routes have never worked. Give them up if the tunnel gets no reply at all, or if the host's route has worked for this
-	// node or works for another.
-	case path.hasOwnRoutes() && !path.ownWorked &&
-		(path.way == WayVXLAN && !path.rejects() || path.hostWorked || p.hostRouteStates[n.hostRouteKey(path)] == Up):
-		// The routes did not help, and would mask a recovery of the host's own route. They never carried a request, so remove them without
+	case p.shouldGiveUpOwnRoutes(n, path):
+		// The routes did not help, and would mask a recovery of the host's route. They never carried a request, so remove them without
 		// draining.
 		routes := path.routes
 		p.setRoutes(path, nil)
@@ -306,7 +363,7 @@ func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 // routeIsLikely reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is the
 // usual case: the node is on a connected network, and nothing suggests that the default route leads to pods.
 func (p *Planner) routeIsLikely(n *node, path *podPath) bool {
-	return path.way == WayDefault && n.sites[path.family].route.isOnLink() && !path.hostWorked && p.hostRouteStates[n.hostRouteKey(path)] != Up
+	return path.way == WayDefault && n.sites[path.family].route.isOnLink() && !p.hostRouteIsProven(n, path)
 }
 
 // hostRouteKey identifies one of the host's routes, as used for the pods of one cluster.
@@ -325,11 +382,13 @@ func (p *Planner) collectHostRouteStates() map[hostRouteKey]State {
 	evidence := map[hostRouteKey]State{}
 	for _, n := range p.nodeList {
 		for f := range families {
-			switch path := n.managedPath(f); {
-			case path.state != Up:
-			case !path.useOwnRoutes:
+			path := n.managedPath(f)
+			if path.state != Up {
+				continue
+			}
+			if !path.useOwnRoutes {
 				evidence[n.hostRouteKey(path)] = Up
-			case path.ownWorked && evidence[n.hostRouteKey(path)] == "":
+			} else if path.ownWorked && evidence[n.hostRouteKey(path)] != Up {
 				evidence[n.hostRouteKey(path)] = Down
 			}
 		}

@@ -14,14 +14,16 @@ import (
 
 // Options are the settings in the `reach` section of the configuration file.
 type Options struct {
-	Mode          model.ReachMode
-	Routes, VXLAN bool // headgate may add routes; it may use flannel's VXLAN for them
-	WatchNodes    bool // monitor the nodes by ARP and NDP
-	VXLANPort     uint16
-	PodCIDRs      []netip.Prefix // if set, routes must stay within these networks
+	Mode       model.ReachMode
+	Routes     bool // headgate may add IP routes to pods
+	VXLAN      bool // those routes may go through flannel's VXLAN
+	WatchNodes bool // monitor the nodes by ARP and NDP
+	VXLANPort  uint16
+	PodCIDRs   []netip.Prefix // if set, routes must stay within these networks
 	// Resolvers are name servers besides those of the host.
-	Resolvers            []netip.Addr
-	ProbeInterval, Drain time.Duration // Drain is how long an unneeded route is kept
+	Resolvers     []netip.Addr
+	ProbeInterval time.Duration
+	Drain         time.Duration // how long an unneeded route is kept
 	// SNAT and VIPs decide the source addresses from which Services are probed.
 	SNAT SNAT
 	VIPs []netip.Addr
@@ -85,7 +87,7 @@ type Planner struct {
 
 	podNetworks map[string]PodNetwork // see Table.PodNetworks
 
-	home        *cluster     // the cluster that defines the routes
+	home        *cluster     // the main cluster, whose Ingresses and Gateways are served
 	homeServers []netip.Addr // the home cluster's backends that are not pods, sorted
 	// otherNodes is true for the node addresses of clusters other than the home. It remembers a deleted node while a route leads to it.
 	otherNodes map[netip.Addr]bool
@@ -130,7 +132,8 @@ func (p *Planner) Plan(in Input) Plan {
 	p.recheck = nil
 	p.nextPlanAt = time.Time{}
 	// Bring the nodes, their endpoints and their pod prefixes up to date with the input.
-	if p.updateHomeServers(&previous) || in.topologyChanged(&previous) {
+	homeServersChanged := p.updateHomeServers(&previous)
+	if homeServersChanged || in.topologyChanged(&previous) {
 		p.updateTopology()
 	}
 	p.updateBackends(in.Backends)
@@ -163,15 +166,16 @@ func (in *Input) topologyChanged(old *Input) bool {
 
 // updateUntilStable updates all nodes repeatedly until nothing changes, because one node's result can affect the others.
 func (p *Planner) updateUntilStable() {
-	for p.round = range maxRounds {
+	for round := range maxRounds {
+		p.round = round
 		p.needsAnotherRound = false
 		for _, n := range p.nodeList {
 			p.updateNode(n)
 		}
 		before := p.hostRouteStates
 		p.hostRouteStates = p.collectHostRouteStates()
-		// findSpares reports whether the spares have changed
-		if !p.findSpares() && !p.needsAnotherRound && maps.Equal(before, p.hostRouteStates) {
+		sparesChanged := p.findSpares()
+		if !sparesChanged && !p.needsAnotherRound && maps.Equal(before, p.hostRouteStates) {
 			return
 		}
 	}
@@ -204,8 +208,10 @@ func (p *Planner) buildTable() *Table {
 		}
 		for i := range n.paths {
 			path := &n.paths[i]
-			anyProbeUp, anyProbeDown = anyProbeUp || path.state == Up && path.check.active(), anyProbeDown ||
-				path.state == Down && path.check.active()
+			if path.check.active() {
+				anyProbeUp = anyProbeUp || path.state == Up
+				anyProbeDown = anyProbeDown || path.state == Down
+			}
 		}
 	}
 	next := &Table{Spares: p.spares, AllProbesFail: anyProbeDown && !anyProbeUp, Routed: p.routed, PodNetworks: p.podNetworks}
@@ -222,6 +228,7 @@ func (p *Planner) buildTable() *Table {
 	return next
 }
 
+// buildDesired returns a copy of the kernel state to install, or nil while the routes from before the daemon's start are unknown.
 func (p *Planner) buildDesired() *Desired {
 	if !p.adopted {
 		return nil
@@ -273,7 +280,7 @@ func (p *Planner) problems() []Problem {
 	var problems []Problem
 	for _, n := range p.nodeList {
 		// Problems become Events in the home cluster, so skip the nodes of other clusters. They still appear in the report.
-		if n.cluster.qualifier != "" {
+		if n.cluster.qualifier != "" { // only the home cluster has no qualifier
 			continue
 		}
 		problems = append(problems, n.problems...)

@@ -25,6 +25,8 @@ import (
 //	13:30000*2  the NodePort 10.50.0.13:30000 with weight 2
 //
 // w.expectWay(node, method, text) checks the node's line in the report. w.drops selects the packets that a firewall drops.
+// w.replan only runs the planner. w.step also lets the network install the routes and run the probes, and w.settle repeats that until
+// the plan is stable. w.wait advances the clock. w.choice returns the endpoints chosen for w.web. The drain time is one minute.
 const (
 	twoRoutes    = "1.0/24>11 2.0/24>12"
 	allRoutes    = twoRoutes + " 3.0/24>13"
@@ -39,8 +41,9 @@ func TestADefaultRouteThatWorksIsEnough(t *testing.T) {
 	w.expectWay("n1", reach.WayDefault, "pods answer")
 	w.drops = podTraffic
 	w.expect("", allPods) // routes were tried, and did not help
-	w.drops, w.routerKnowsPods = noTraffic, false
-	w.wait(w.plan.Next.Sub(w.Now))
+	w.drops = noTraffic
+	w.routerKnowsPods = false
+	w.wait(w.plan.Next.Sub(w.Now)) // until the planner tries its routes again
 	w.expect(allRoutes, allPods)
 }
 
@@ -106,7 +109,8 @@ func TestARestartChangesNothing(t *testing.T) {
 			w.restart()
 			change(w)
 			for i := range 12 {
-				if w.Now = w.Now.Add(time.Hour); i == 6 {
+				w.Now = w.Now.Add(time.Hour)
+				if i == 6 { // halfway through, the VIP process (which installs the routes) is back
 					w.Observed.UnavailableReason = ""
 				}
 				w.step()
@@ -134,13 +138,15 @@ func TestStaleRoutes(t *testing.T) {
 // The VIP process installs the routes. While it is down, NodePorts are used.
 func TestWithoutTheVIPProcess(t *testing.T) {
 	w := newWorld(t)
-	w.Observed.UnavailableReason, w.web.NodePort = "gone", 30000
+	w.Observed.UnavailableReason = "gone"
+	w.web.NodePort = 30000
 	w.expect("", allNodePorts)
 	w.expectWay("n1", reach.WayNodePort, "headgate-vip")
 	w.Observed.UnavailableReason = ""
 	w.expect(allRoutes, allPods)
 }
 
+// Each CNI plugin publishes a node's pod CIDRs ("blocks") in its own place. A pod outside all known blocks gets a /32 route.
 func TestBlocksByCNI(t *testing.T) {
 	block := []netip.Prefix{cidr("10.244.7.0/26")}
 	for name, c := range map[string]struct {
@@ -175,7 +181,7 @@ func TestCalicoMigratesToItsV3CRDs(t *testing.T) {
 	w.cluster.BlockAffinitiesV3 = []*snapshot.BlockAffinity{block("n1", 1), block("n2", 7)} // some are copied, and one has moved since
 	w.expect(allRoutes+" 7.0/24>12", allPods)
 	if len(w.plan.Problems) > 0 {
-		t.Errorf("%+v", w.plan.Problems)
+		t.Errorf("want no problems, got %+v", w.plan.Problems)
 	}
 }
 
@@ -203,16 +209,21 @@ func TestABlockedPodNetwork(t *testing.T) {
 	w.settle()
 	w.drops = podTraffic
 	w.expect(allRoutes, allPods)
-	if c := w.choice(); !c.AllDown || len(c.Unreached) != 3 || len(w.plan.Desired.Unreachable) != 3 {
-		t.Errorf("without a NodePort: %+v, %+v", c, w.plan.Desired)
+	choice := w.choice()
+	if !choice.AllDown || len(choice.Unreached) != 3 {
+		t.Errorf("without a NodePort, want all three nodes unreached: %+v", choice)
+	}
+	if unreachable := w.plan.Desired.Unreachable; len(unreachable) != 3 {
+		t.Errorf("want the three pod CIDRs to be unreachable, got %v", unreachable)
 	}
 	w.web.NodePort = 30000
 	w.addPod("n3", ip("10.244.3.3"))
-	w.expect(allRoutes, allNodePorts+"*2")
+	w.expect(allRoutes, allNodePorts+"*2") // n3, the last in the list, now has two pods
 	w.expectWay("n1", reach.WayNodePort, "NetworkPolicy")
 	w.web.Mode = model.ReachPod
 	w.expect(allRoutes, allPods+" 3.3")
-	w.web.Mode, w.drops = model.ReachAuto, func(a netip.AddrPort) bool { return a.Addr() == ip("10.244.2.2") }
+	w.web.Mode = model.ReachAuto
+	w.drops = func(a netip.AddrPort) bool { return a.Addr() == ip("10.244.2.2") }
 	w.expect(allRoutes, "1.2 12:30000 3.2 3.3")
 }
 
@@ -230,9 +241,11 @@ func TestProbesMoveOnFromPodsThatAreDenied(t *testing.T) {
 
 func TestNodePorts(t *testing.T) {
 	w := newWorld(t)
-	w.Options.Mode, w.web.Mode, w.web.NodePort = model.ReachNodePort, model.ReachNodePort, 30000
+	w.Options.Mode = model.ReachNodePort
+	w.web.Mode = model.ReachNodePort
+	w.web.NodePort = 30000
 	w.expect("", allNodePorts)
-	w.changeNode(1, func(n *snapshot.Node) { n.Excluded = true })
+	w.changeNode(1, func(n *snapshot.Node) { n.Excluded = true }) // n1 is excluded from load balancers, so it is the last resort
 	w.removePods("n3")
 	w.expect("", "12:30000")
 	w.removePods("n2")
@@ -248,10 +261,11 @@ func TestNodePorts(t *testing.T) {
 // behindARouter returns a world in which the host is on another subnet than the nodes, and the cluster uses flannel's VXLAN.
 func behindARouter(t *testing.T) *world {
 	w := newWorld(t)
-	w.Host, w.web.NodePort = hostOnSubnet(60), 30000
+	w.Host = hostOnSubnet(60) // 10.60.0.2
+	w.web.NodePort = 30000
 	for i, n := range w.cluster.Nodes {
 		n.Flannel = &snapshot.FlannelNode{
-			Backend: "vxlan", IPv4: snapshot.FlannelEnd{PublicIP: n.InternalIPs[0], VNI: 1, MAC: [6]byte{0xa2, 5: byte(i)}},
+			Backend: "vxlan", IPv4: snapshot.FlannelEnd{PublicIP: n.InternalIPs[0], VNI: 1, MAC: [6]byte{0xa2, 0, 0, 0, 0, byte(i)}},
 		}
 	}
 	return w
@@ -265,8 +279,13 @@ func TestVXLAN(t *testing.T) {
 	w.drops = noTraffic
 	w.wait(30 * time.Second)
 	w.expect(allRoutes, allPods)
-	if r := w.plan.Desired.Routes[1]; r.Tunnel != (reach.Tunnel{VNI: 1, Port: 8472, MAC: "a2:00:00:00:00:01"}) || r.Source != ip("10.60.0.2") {
-		t.Errorf("%+v", r)
+	routeToN2 := w.plan.Desired.Routes[1]
+	wantTunnel := reach.Tunnel{VNI: 1, Port: 8472, MAC: "a2:00:00:00:00:01"}
+	if routeToN2.Tunnel != wantTunnel {
+		t.Errorf("the tunnel is %+v, want %+v", routeToN2.Tunnel, wantTunnel)
+	}
+	if routeToN2.Source != ip("10.60.0.2") {
+		t.Errorf("the route's source is %v, want the host's address", routeToN2.Source)
 	}
 	w.Options.VXLAN = false
 	w.expect("", allNodePorts)
@@ -277,7 +296,8 @@ func TestAnotherVXLANPortIsTriedAtOnce(t *testing.T) {
 	w.drops = podTraffic
 	w.expect("", allNodePorts)
 	w.expectWay("n1", reach.WayNodePort, "4789 on Talos")
-	w.drops, w.Options.VXLANPort = noTraffic, 4789
+	w.drops = noTraffic
+	w.Options.VXLANPort = 4789
 	w.expect(allRoutes, allPods)
 }
 
@@ -290,8 +310,11 @@ func TestAPolicyThatRejects(t *testing.T) {
 				t.Helper()
 				w.expect(allRoutes, allPods)
 				w.expectWay("n1", way, why)
-				if c := w.choice(); c.Rejected != rejected || c.AllDown != rejected || w.plan.Desired.LowerPriorityReason != "" {
-					t.Fatalf("%+v, %+v", c, w.plan.Desired)
+				if c := w.choice(); c.Rejected != rejected || c.AllDown != rejected {
+					t.Fatalf("want Rejected and AllDown to be %v: %+v", rejected, c)
+				}
+				if reason := w.plan.Desired.LowerPriorityReason; reason != "" {
+					t.Fatalf("the planner suspects its own host: %s", reason)
 				}
 			}
 			for range 2 { // from the start, and after the pods have answered
@@ -314,10 +337,13 @@ func TestDeathAndFreeze(t *testing.T) {
 			w := world(t)
 			// Add a second namespace, because the failure of a single namespace could be its NetworkPolicy and causes no freeze.
 			w.others = []*reach.Backend{{BackendSettings: reach.BackendSettings{Upstream: "blog/web/80"}, Endpoints: w.web.Endpoints}}
-			expect := func(peers, frozen string) {
+			expect := func(peers, wantLost string) {
 				t.Helper()
-				if w.expect(allRoutes, peers); strings.SplitN(w.plan.Desired.LowerPriorityReason, " ready", 2)[0] != frozen {
-					t.Fatalf("%q, want %q", w.plan.Desired.LowerPriorityReason, frozen)
+				w.expect(allRoutes, peers)
+				reason := w.plan.Desired.LowerPriorityReason
+				lost, _, _ := strings.Cut(reason, " ready")
+				if lost != wantLost {
+					t.Fatalf("the reason for the freeze is %q, want the node count %q", reason, wantLost)
 				}
 			}
 			expect(allPods, "")
@@ -342,11 +368,15 @@ func TestALinkFlapKeepsRoutesAndPeers(t *testing.T) {
 	w := newWorld(t)
 	w.web.NodePort = 30000
 	w.settle()
+	// The link goes down, and the host loses its routes.
 	w.Host = reach.Host{Networks: hostOnSubnet(50).Networks[:1]}
-	w.Host.Networks[0].Down, w.drops = true, podTraffic
+	w.Host.Networks[0].Down = true
+	w.drops = podTraffic
 	for i := range 10 {
-		if w.Now = w.Now.Add(time.Hour); i == 5 {
-			w.Host, w.drops = hostOnSubnet(50), noTraffic
+		w.Now = w.Now.Add(time.Hour)
+		if i == 5 { // halfway through, the host is back at 10.50.0.2
+			w.Host = hostOnSubnet(50)
+			w.drops = noTraffic
 		}
 		w.step()
 		w.expectNow(allRoutes, allPods)
@@ -355,7 +385,8 @@ func TestALinkFlapKeepsRoutesAndPeers(t *testing.T) {
 
 func TestADualStackPodIsOnePeer(t *testing.T) {
 	w := newWorld(t)
-	w.web.Endpoints, w.web.NodePort = nil, 30000
+	w.web.Endpoints = nil
+	w.web.NodePort = 30000
 	w.addPod("n1", ip("10.244.1.2"), ip("fd00:244:1::2"))
 	w.cluster.Nodes[0].PodCIDRs = append(w.cluster.Nodes[0].PodCIDRs, cidr("fd00:244:1::/64"))
 	const routes = allRoutes + " fd00:244:1::/64>fd00:50::11"
@@ -395,13 +426,15 @@ func TestRefusedBlocks(t *testing.T) {
 
 func TestEndpointsAndNodesCannotSteerTheHost(t *testing.T) {
 	w := newWorld(t)
-	w.addPod("n1", ip("10.53.0.53"), ip("192.0.2.1"))
+	w.addPod("n1", ip("10.53.0.53"), ip("192.0.2.1")) // the host's name server, and a public address
 	w.expect(allRoutes, allPods)
+	// n3 claims the host's own address, a loopback address or a link-local address. It gets neither a route nor NodePort traffic.
 	for _, own := range []netip.Addr{ip("10.50.0.2"), ip("127.0.0.1"), ip("169.254.0.1")} {
 		w = newWorld(t)
 		w.cluster.Nodes[2].InternalIPs = []netip.Addr{own}
 		w.expect(twoRoutes, allPods)
-		w.web.Mode, w.web.NodePort = model.ReachNodePort, 30000
+		w.web.Mode = model.ReachNodePort
+		w.web.NodePort = 30000
 		w.expect(twoRoutes, "11:30000 12:30000")
 	}
 }
@@ -410,7 +443,8 @@ func TestEndpointsAndNodesCannotSteerTheHost(t *testing.T) {
 func TestRandomHistories(t *testing.T) {
 	for seed := range uint64(120) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			r, w := rand.New(rand.NewPCG(seed, 0)), newWorld(t)
+			r := rand.New(rand.NewPCG(seed, 0))
+			w := newWorld(t)
 			if seed%2 == 1 {
 				w = behindARouter(t)
 			}
@@ -420,32 +454,50 @@ func TestRandomHistories(t *testing.T) {
 				events := []func(){
 					func() { w.addPod(node, ip("10.244.%d.%d", 1+r.IntN(4), 10+i)) },
 					func() { w.removePods(node) },
-					func() { w.deadNodes = append(w.deadNodes[:r.IntN(len(w.deadNodes)+1)], node) },
-					func() { w.cluster.Nodes = nodes[r.IntN(4):] },
+					func() { w.deadNodes = append(w.deadNodes[:r.IntN(len(w.deadNodes)+1)], node) }, // others may recover
+					func() { w.cluster.Nodes = nodes[r.IntN(4):] },                                  // the first 0 to 3 Nodes are deleted
 					func() { w.drops = podTraffic },
-					func() { w.drops, w.deadNodes = noTraffic, nil },
-					func() { w.web.NodePort, w.web.Mode = uint16(30000*r.IntN(2)), model.ReachModes()[r.IntN(3)] },
+					func() {
+						w.drops = noTraffic
+						w.deadNodes = nil
+					},
+					func() {
+						w.web.NodePort = uint16(30000 * r.IntN(2)) // 0 or 30000
+						w.web.Mode = model.ReachModes()[r.IntN(3)]
+					},
 					func() { w.Observed.UnavailableReason = []string{"", "gone"}[r.IntN(2)] },
 					func() { w.routerKnowsPods = !w.routerKnowsPods },
 					func() { w.Now = w.Now.Add(40 * time.Second) },
 					w.restart, w.step,
 				}
 				events[r.IntN(len(events))]()
-				if w.step(); len(w.choice().Peers) == 0 && len(w.web.Endpoints) > 0 {
+				w.step()
+				if len(w.choice().Peers) == 0 && len(w.web.Endpoints) > 0 {
 					t.Fatal("no peer is left")
 				}
-				w.planner.Report()
+				w.planner.Report() // must not panic
 			}
-			w.drops, w.deadNodes, w.cluster.Nodes, w.Observed.UnavailableReason, w.web.Mode = noTraffic, nil, nodes, "", model.ReachAuto
+			// End all faults.
+			w.drops = noTraffic
+			w.deadNodes = nil
+			w.cluster.Nodes = nodes
+			w.Observed.UnavailableReason = ""
+			w.web.Mode = model.ReachAuto
 			for range 4 {
 				w.wait(time.Hour)
 			}
-			peers, report := w.choice().Peers, w.planner.Report()
-			bad := func(p reach.Peer) bool {
-				return !podTraffic(p.Address) || p.State != reach.Up || !w.arrives(p.Node, p.Address)
+			peers := w.choice().Peers
+			if len(peers) != len(w.web.Endpoints) {
+				t.Errorf("want one peer for each of the %d pods, got %+v", len(w.web.Endpoints), peers)
 			}
-			if len(peers) != len(w.web.Endpoints) || slices.ContainsFunc(peers, bad) || len(report.Leftovers) > 0 || report.Frozen != "" {
-				t.Errorf("%+v\n%+v", peers, report)
+			for _, p := range peers {
+				if !podTraffic(p.Address) || p.State != reach.Up || !w.arrives(p.Node, p.Address) {
+					t.Errorf("want a reachable pod IP, got %+v", p)
+				}
+			}
+			report := w.planner.Report()
+			if len(report.Leftovers) > 0 || report.Frozen != "" {
+				t.Errorf("want no unneeded routes and no freeze: %+v", report)
 			}
 		})
 	}
