@@ -9,7 +9,7 @@ local outbox = require "headgate.telemetry.outbox"
 local plugin_code = require "headgate.filter.plugins.code"
 local push = require "headgate.control.push"
 local stall = require "headgate.control.stall"
-local state = require "headgate.control.status"
+local status_handlers = require "headgate.control.status"
 local upstreams = require "headgate.control.upstreams"
 local whole_number = require "headgate.control.whole_number"
 
@@ -96,12 +96,17 @@ function _M.new(deps)
     --- Validate a plugin by loading it, without installing it. The "verdict" in the response is the error, or "" if there is none.
     local function post_plugin()
         local plugin = deps.decode(read_body() or "")
-        if type(plugin) ~= "table" or type(plugin.name) ~= "string"
-            or type(plugin.source) ~= "string" or type(plugin.hooks) ~= "table" then
+        local is_table = type(plugin) == "table"
+        local has_name_and_source = is_table and type(plugin.name) == "string" and type(plugin.source) == "string"
+        if not has_name_and_source or type(plugin.hooks) ~= "table" then
             return send_error(400, "record", { message = "send name, source and hooks as JSON" })
         end
         local _, err = plugin_code.load(plugin)
-        return send_json(200, { verdict = err and err:sub(1, MAX_PLUGIN_ERROR_BYTES):gsub("%c", " ") or "" })
+        local verdict = ""
+        if err then
+            verdict = err:sub(1, MAX_PLUGIN_ERROR_BYTES):gsub("%c", " ") -- replaces control characters
+        end
+        return send_json(200, { verdict = verdict })
     end
 
     --- Measure the stalls of this worker's event loop for ?ms=N milliseconds.
@@ -128,14 +133,19 @@ function _M.new(deps)
 
     -- The handlers in other modules get the same helpers for requests and responses.
     local reply = { answer = send_json, refuse = send_error, body = read_body }
-    local get_state, get_keys = state.new(deps, reply)
+    local get_state, get_keys = status_handlers.new(deps, reply)
     local get_peers, get_metrics = upstreams.new(deps, reply)
     local handlers = {
-        ["GET /v1/state"] = get_state, ["PUT /v1/state"] = push.new(deps, reply),
-        ["GET /v1/keys"] = get_keys, ["GET /v1/echo"] = echo.new(deps),
-        ["POST /v1/regex"] = post_regex, ["GET /v1/peers"] = get_peers,
-        ["GET /v1/metrics"] = get_metrics, ["POST /v1/plugin"] = post_plugin,
-        ["GET /v1/stalls"] = get_stalls, ["PUT /v1/challenges"] = acme.handler(deps, reply),
+        ["GET /v1/state"] = get_state,
+        ["PUT /v1/state"] = push.new(deps, reply),
+        ["GET /v1/keys"] = get_keys,
+        ["GET /v1/echo"] = echo.new(deps),
+        ["POST /v1/regex"] = post_regex,
+        ["GET /v1/peers"] = get_peers,
+        ["GET /v1/metrics"] = get_metrics,
+        ["POST /v1/plugin"] = post_plugin,
+        ["GET /v1/stalls"] = get_stalls,
+        ["PUT /v1/challenges"] = acme.handler(deps, reply),
         ["GET /v1/resources"] = function() return send_json(200, deps.resources()) end,
         ["GET /v1/files"] = function() return send_json(200, loaded_files.report()) end,
         ["GET /v1/cluster"] = get_cluster,

@@ -61,7 +61,9 @@ end
 
 local function drop_body(self, hash)
     -- ttl() serves as an existence check that does not copy the body. A missing body leaves the checksum unchanged.
-    adjust_checksum(self, -1, "", self.dict:ttl("body/" .. hash) and hash)
+    if self.dict:ttl("body/" .. hash) then
+        adjust_checksum(self, -1, "", hash)
+    end
     self.dict:delete("body/" .. hash)
 end
 
@@ -132,7 +134,8 @@ end
 
 operations[record.REVISION] = function(self, _, value)
     local revision = find(value, DIGITS) and tonumber(value)
-    if not revision or self.committed or (self.revision and revision ~= self.revision) then
+    local is_other_revision = self.revision and revision ~= self.revision
+    if not revision or self.committed or is_other_revision then
         return nil, "record", "a commit of another revision, or a second one"
     end
     local ok, err = self.meta:safe_set("revision", revision)

@@ -16,8 +16,11 @@ local MODULUS = 2 ^ 32
 --- @treturn number|nil the checksum, if it is known
 function _M.read(dict, meta)
     local revision, sum = match(dict:get(KEY) or "", "^(%d+) (%d+)$")
-    -- A checksum that was stored for another revision is out of date.
-    return tonumber(revision) == (meta:get("revision") or 0) and tonumber(sum) or nil
+    local current_revision = meta:get("revision") or 0
+    if tonumber(revision) ~= current_revision then
+        return nil -- the checksum is missing, or was stored for another revision
+    end
+    return tonumber(sum)
 end
 
 --- Return the checksum and delete it. Call this before changing the dict, so that a crash cannot leave a wrong checksum behind.

@@ -31,17 +31,28 @@ end
 function _M.new(deps)
     local ngx, retired = deps.ngx, deps.retired
 
+    local function can_serve()
+        if deps.config.listeners == 0 then
+            return false
+        end
+        local revision = deps.meta:get("revision") or 0
+        return revision > 0 and not retired() and can_accept()
+    end
+
     return function()
         local socket = ngx.req.socket(true)
         if not socket then
             return ngx.exit(400)
         end
         socket:settimeout(IDLE_MS)
-        -- Send the 101 response first, and then each received byte. A proxy without listeners cannot serve traffic, so it
-        -- sends nothing. After an I/O error or a timeout, next_output is nil and the loop ends.
-        local next_output = deps.config.listeners ~= 0 and UPGRADE_RESPONSE
-        while next_output and (deps.meta:get("revision") or 0) > 0 and not retired() and can_accept() do
-            next_output = socket:send(next_output) and socket:receive(1)
+        -- Send the 101 response first, and then each received byte.
+        local next_output = UPGRADE_RESPONSE
+        while next_output and can_serve() do
+            local sent = socket:send(next_output)
+            if not sent then
+                break
+            end
+            next_output = socket:receive(1) -- nil after an I/O error or a timeout
         end
         return ngx.exit(ngx.OK)
     end

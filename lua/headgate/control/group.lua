@@ -30,33 +30,41 @@ function _M.new(deps, reply)
     local function put_records()
         -- ?hosts= is the number of hosts that currently share the rate limits. There are at least the sender and this host.
         local host_count = whole_number(ngx.req.get_uri_args().hosts) or 2
-        local quota_file, processed, failure = "", 0, nil
+        local quota_file = ""
+        local processed = 0
+        local failure
         -- An "origin" is the random ID under which a host reports its quota counts. merge() ignores this host's own counts.
         local own_origin = quotas and quotas:origin()
-        -- Each record has a text and two numbers, whose meaning depends on its kind:
-        --   RATE: text is the namespace; a is the usage to add to the rate limiter's bucket, in microseconds;
-        --     b is the bucket's capacity, in milliseconds
-        --   QUOTA: text is the quota file ("" repeats the previous file); a is one host's count; b is the end of the period
-        --   other kinds: text is the value (for a logout, its namespace); a is the TTL in seconds
-        for kind, key, text, a, b in records.each(reply.body() or "") do
-            if kind == records.RATE then
-                local store = deps.stores:open("rates", text)
-                rate.charge(store, key, { step = a, depth = b * 1000 }, deps.now(), host_count)
-            elseif kind == records.QUOTA and quotas then
-                quota_file = text ~= "" and text or quota_file
-                failure = quotas:merge(own_origin, quota_file, key, a, b, ngx.now()) or failure
+        -- Each record has a key, a text and two numbers, whose meaning depends on its kind.
+        for kind, key, text, number1, number2 in records.each(reply.body() or "") do
+            if kind == records.RATE then -- usage to add to a rate limiter's bucket
+                local namespace, usage_us, capacity_ms = text, number1, number2
+                local store = deps.stores:open("rates", namespace)
+                rate.charge(store, key, { step = usage_us, depth = capacity_ms * 1000 }, deps.now(), host_count)
+            elseif kind == records.QUOTA and quotas then -- one host's count of a quota
+                local count, period_end = number1, number2
+                if text ~= "" then -- an empty text repeats the previous record's file
+                    quota_file = text
+                end
+                local err = quotas:merge(own_origin, quota_file, key, count, period_end, ngx.now())
+                failure = err or failure
             elseif kind == records.TICKET_KEY then
-                tickets.store(dict, text, a)
-            elseif kind == records.LOGIN and text ~= "" and logout.is_key(key) then
-                -- A LOGIN record is either a logout or a refreshed session, depending on its key. This record is a logout.
-                deps.stores:open("logouts", text):set(key, true, a)
-            elseif kind == records.LOGIN and logout.is_key(key) then -- a logout from release 0.3, without a namespace
-                deps.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, a)
-                shared.headgate_logins:set(key, text, a) -- a fallback in case the store's share is full
+                local ticket_key, ttl_seconds = text, number1
+                tickets.store(dict, ticket_key, ttl_seconds)
+            elseif kind == records.LOGIN and logout.is_key(key) then -- a logout
+                local namespace, ttl_seconds = text, number1
+                if namespace ~= "" then
+                    deps.stores:open("logouts", namespace):set(key, true, ttl_seconds)
+                else -- release 0.3 sends no namespace
+                    deps.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, ttl_seconds)
+                    shared.headgate_logins:set(key, "", ttl_seconds) -- a fallback in case the store's share is full
+                end
             elseif kind == records.LOGIN then -- a refreshed session
-                shared.headgate_logins:set(key, text, a)
+                local session, ttl_seconds = text, number1
+                shared.headgate_logins:set(key, session, ttl_seconds)
             elseif kind == records.BINDING then -- session affinity: binds a client IP to an endpoint
-                client_address.bind(shared.headgate_clients, key, text, a, deps.now())
+                local endpoint, ttl_seconds = text, number1
+                client_address.bind(shared.headgate_clients, key, endpoint, ttl_seconds, deps.now())
             end
             processed = processed + 1
             if processed % RECORDS_PER_YIELD == 0 then
@@ -71,17 +79,25 @@ function _M.new(deps, reply)
 
     -- Send one page of records. The first line is "<origin> <next cursor>". Only the first page contains the ticket keys.
     local function get_records()
-        local args, out = ngx.req.get_uri_args(), buffer.new()
+        local args = ngx.req.get_uri_args()
+        local out = buffer.new()
         -- ?cursor= is empty for the first page. ?skip= lists the origins whose quota counts the caller does not need.
         local cursor, skip = tostring(args.cursor or ""), tostring(args.skip or "")
-        for key, seconds in pairs(cursor == "" and tickets.all(dict) or {}) do
-            if #out < PAGE_BYTES / 2 then -- leave room for the quota counts
-                records.put(out, records.TICKET_KEY, tickets.name_of(key), key, seconds, 0)
+        if cursor == "" then
+            for key, seconds in pairs(tickets.all(dict)) do
+                if #out < PAGE_BYTES / 2 then -- leave room for the quota counts
+                    records.put(out, records.TICKET_KEY, tickets.name_of(key), key, seconds, 0)
+                end
             end
         end
-        cursor = quotas and quotas:list(out, PAGE_BYTES, cursor, skip, ngx.now()) or ""
-        local body = (quotas and quotas:origin() or "") .. " " .. cursor .. "\n" .. out:get()
-        ngx.header["Content-Type"], ngx.header["Content-Length"] = "application/octet-stream", #body
+        local next_cursor, origin = "", ""
+        if quotas then
+            next_cursor = quotas:list(out, PAGE_BYTES, cursor, skip, ngx.now()) or ""
+            origin = quotas:origin() or ""
+        end
+        local body = origin .. " " .. next_cursor .. "\n" .. out:get()
+        ngx.header["Content-Type"] = "application/octet-stream"
+        ngx.header["Content-Length"] = #body
         ngx.print(body)
     end
 

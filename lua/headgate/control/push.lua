@@ -25,11 +25,14 @@ local STATUS_BY_ERROR = { record = 400, memory = 507, schema = 409 }
 function _M.read_push(header)
     local part, parts = match(header("X-Headgate-Part") or "1/1", "^(%d+)/(%d+)$")
     local base = header("X-Headgate-Base")
+    if base ~= "*" then
+        base = whole_number(base)
+    end
     local push = {
         schema = whole_number(header("X-Headgate-Schema")),
         pusher = match(header("X-Headgate-Pusher") or "", "^[%w_.-]+$"),
         revision = whole_number(header("X-Headgate-Revision")),
-        base = base == "*" and base or whole_number(base),
+        base = base,
         part = whole_number(part), parts = whole_number(parts),
     }
     for _, name in ipairs({ "schema", "pusher", "revision", "base", "part", "parts" }) do

@@ -17,7 +17,8 @@ function _M.new(meta, now)
 end
 
 local function format_entry(self, push, part)
-    return push.pusher .. " " .. push.revision .. " " .. part .. " " .. self.now() + TIMEOUT_SECONDS
+    local deadline = self.now() + TIMEOUT_SECONDS
+    return push.pusher .. " " .. push.revision .. " " .. part .. " " .. deadline
 end
 
 -- Return the sender ID, the revision and the last received part, or nothing if the lock is free or has expired.
@@ -50,7 +51,8 @@ function _M:take(push)
         return nil, "busy", pusher
     end
     -- The holder may restart with part 1 at any time. Any later part must directly follow the previous part of the same revision.
-    if push.part > 1 and (revision ~= push.revision or part ~= push.part - 1) then
+    local is_next_part = revision == push.revision and part == push.part - 1
+    if push.part > 1 and not is_next_part then
         return nil, "base", pusher
     end
     if not self.meta:safe_set(KEY, format_entry(self, push, push.part), TIMEOUT_SECONDS) then

@@ -33,13 +33,16 @@ end
 
 --- Remember that an object cannot be used.
 function _M:failed(pointer, err)
-    self.errors[pointer], self.expires_at[pointer] = err, nil
+    self.errors[pointer] = err
+    self.expires_at[pointer] = nil
 end
 
 --- Record a temporary error for an object that made one request fail. It never replaces a permanent error.
 function _M:request_failed(pointer, err)
-    if self.expires_at[pointer] or not self.errors[pointer] then
-        self.errors[pointer], self.expires_at[pointer] = err, self.now() + REQUEST_ERROR_SECONDS
+    local has_permanent_error = self.errors[pointer] and not self.expires_at[pointer]
+    if not has_permanent_error then
+        self.errors[pointer] = err
+        self.expires_at[pointer] = self.now() + REQUEST_ERROR_SECONDS
     end
 end
 
@@ -67,10 +70,14 @@ function _M:write()
         self.on_leave()
         self.on_leave = nil
     end
+    local failing_tasks
+    if not leaving and self.failing_tasks then
+        failing_tasks = self.failing_tasks
+    end
     return self.meta:safe_set("w/" .. self.pid, self.encode({
         pid = self.pid, generation = self.generation, revision = self.revision,
         at = self.now(), errors = errors,
-        leaving = leaving, failing_tasks = not leaving and self.failing_tasks or nil,
+        leaving = leaving, failing_tasks = failing_tasks,
     }))
 end
 

@@ -13,7 +13,7 @@ local TICKS_PER_COUNT = 5
 -- and the daemon enlarges the dict of the pushed state by itself.
 local DICTS = { "meta", "peers", "metrics", "traffic", "traces", "group" }
 -- Keys in the shared dict `meta`. The worker's ID is appended to the first key.
-local OPEN_FILES, DROPPED_LINES = "open files/", "dropped log lines"
+local OPEN_FILES_PREFIX, DROPPED_LINES_KEY = "open files/", "dropped log lines"
 
 -- Convert a worker's connection counts to the report's format. `users` maps each consumer of a resource to the amount that it uses.
 -- `refused` is true if load was recently shed because the resource ran out.
@@ -70,16 +70,16 @@ function _M.new(deps)
         ticks = ticks + 1
         if due and ngx.worker.id() then -- helper processes have no ID
             local open, limit = descriptors.count(yield)
-            meta:safe_set(OPEN_FILES .. ngx.worker.id(), open, 0, limit) -- the flags hold the limit
+            meta:safe_set(OPEN_FILES_PREFIX .. ngx.worker.id(), open, 0, limit) -- the flags hold the limit
         end
     end
 
     --- Count the lines that a log has lost.
     function self.dropped_lines(log, lines)
-        -- new() returns a function that adds to the Prometheus counter of this log.
-        filter_counters.new(ngx.shared.headgate_metrics, "log_lines_dropped_total", log)(lines)
-        meta:safe_add(DROPPED_LINES, 0)
-        meta:incr(DROPPED_LINES, lines)
+        local add_to_metric = filter_counters.new(ngx.shared.headgate_metrics, "log_lines_dropped_total", log)
+        add_to_metric(lines)
+        meta:safe_add(DROPPED_LINES_KEY, 0)
+        meta:incr(DROPPED_LINES_KEY, lines)
     end
 
     --- Break down a worker's file descriptors by consumer. Descriptors that belong to no counted connection get their own entry
@@ -96,7 +96,7 @@ function _M.new(deps)
     local function open_files()
         local highest
         for id = 0, ngx.worker.count() - 1 do
-            local open, limit = meta:get(OPEN_FILES .. id)
+            local open, limit = meta:get(OPEN_FILES_PREFIX .. id)
             if open and (not highest or open > highest.used) then
                 highest = { used = open, limit = limit, refused = open >= limit }
                 highest.users = descriptor_users(id, highest)
@@ -126,7 +126,7 @@ function _M.new(deps)
             },
             noSourcePort = upstream_without_ports(),
             diskFull = deps.bodies and deps.bodies:disk_is_full(),
-            droppedLogLines = meta:get(DROPPED_LINES),
+            droppedLogLines = meta:get(DROPPED_LINES_KEY),
         }
     end
 

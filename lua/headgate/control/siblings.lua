@@ -27,7 +27,8 @@ function _M.new(open)
             return true
         end
         local state, parent_pid = read_process_stat(open, pid)
-        return parent_pid == master_pid and state ~= "Z" and state ~= "X", true
+        local alive = parent_pid == master_pid and state ~= "Z" and state ~= "X"
+        return alive, true
     end
 end
 

@@ -14,7 +14,10 @@ local u32 = record.u32
 local _M = { MAGIC = "HGSTATE1", BATCH_MAGIC = "HGB1" }
 
 local HEADER_BYTES = 24
-local LAST_BATCH_FLAG = 1
+-- The 1-based positions of the fields in a batch header.
+local FLAGS_AT, LENGTH_AT, CRC_AT = 5, 17, 21
+local LAST_BATCH_FLAG = 1 -- the lowest bit of the flags
+local ENOENT = 2
 -- One record of 1 MiB, its header and the longest key.
 local MAX_PAYLOAD_BYTES = 1048576 + 7 + 65535
 
@@ -30,8 +33,7 @@ local function read_batch(file, crc32)
     if #header < HEADER_BYTES or sub(header, 1, 4) ~= _M.BATCH_MAGIC then
         return nil, "a batch header is damaged"
     end
-    -- The header's fields start at these 1-based offsets: flags 5, revision 9, length 17, crc 21.
-    local length = u32(header, 17)
+    local length = u32(header, LENGTH_AT)
     if length > MAX_PAYLOAD_BYTES then
         return nil, "a batch is too long"
     end
@@ -40,10 +42,10 @@ local function read_batch(file, crc32)
         return nil, "the last batch is cut short"
     end
     -- The CRC covers the flags, the revision, the length and the payload.
-    if crc32(sub(header, 5, 20) .. payload) ~= u32(header, 21) then
+    if crc32(sub(header, FLAGS_AT, CRC_AT - 1) .. payload) ~= u32(header, CRC_AT) then
         return nil, "a checksum is wrong"
     end
-    return { payload = payload, last = u32(header, 5) % 2 == LAST_BATCH_FLAG }
+    return { payload = payload, last = u32(header, FLAGS_AT) % 2 == LAST_BATCH_FLAG }
 end
 
 -- Check that the first record of a push states the format version ("schema") that this code reads.
@@ -95,7 +97,8 @@ local function replay_pushes(file, dicts, crc32)
             if not ok then
                 return pushes, message
             end
-            pushes, batches = pushes + 1, {}
+            pushes = pushes + 1
+            batches = {}
         end
     end
 end
@@ -113,8 +116,10 @@ function _M.load(deps)
     end
     local file, open_err, code = deps.open(deps.path, "rb")
     if not file then
-        -- A missing file (errno 2, ENOENT) is normal at the first start.
-        return { from = "empty", revision = 0, error = code ~= 2 and open_err or nil }
+        if code == ENOENT then -- a missing file is normal at the first start
+            return { from = "empty", revision = 0 }
+        end
+        return { from = "empty", revision = 0, error = open_err }
     end
     local pushes, err = 0, "not a state log"
     if file:read(#_M.MAGIC) == _M.MAGIC then

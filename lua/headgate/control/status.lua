@@ -35,13 +35,21 @@ function _M.new(deps, reply)
     -- so that the daemon can see that it hangs.
     local function is_listed(worker, now, is_alive)
         local alive, certain = is_alive(worker.pid)
+        if not alive then
+            return false
+        end
         -- `worker` is the worker's last report: `at` is the time when it was written, and `leaving` is true during shutdown.
-        return alive and (certain and not worker.leaving or now - worker.at <= report.KEEP_SECONDS)
+        if certain and not worker.leaving then
+            return true
+        end
+        return now - worker.at <= report.KEEP_SECONDS
     end
 
     -- Return the workers' reports, which are stored under "w/<pid>", as a JSON array. Delete obsolete reports.
     local function encode_workers()
-        local list, now, is_alive = {}, deps.now(), deps.siblings()
+        local list = {}
+        local now = deps.now()
+        local is_alive = deps.siblings()
         for _, key in ipairs(meta:get_keys(0)) do
             local worker = sub(key, 1, 2) == "w/" and deps.decode(meta:get(key) or "")
             if worker and is_listed(worker, now, is_alive) then
@@ -89,7 +97,10 @@ function _M.new(deps, reply)
             return key .. "\n"
         end
         local hash = KINDS[kind] and dict:get(key)
-        return hash and key .. " " .. hash .. "\n" or ""
+        if not hash then
+            return ""
+        end
+        return key .. " " .. hash .. "\n"
     end
 
     local function get_keys()

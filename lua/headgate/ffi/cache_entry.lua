@@ -25,7 +25,8 @@ end
 --- Return the memory address of the client's request, which handover.lua uses as the key of per-request state.
 -- In a subrequest that refreshes the cache in the background, the result is still the address of the client's request.
 function _M.owner()
-    local address = tonumber(cast(ADDRESS, cast(REQUEST, get_request()).connection.data))
+    local request = cast(REQUEST, get_request())
+    local address = tonumber(cast(ADDRESS, request.connection.data))
     return address
 end
 
@@ -42,17 +43,22 @@ end
 -- @tparam number stale_if_error for how many seconds the expired response may be served while the backend fails
 -- @tparam string|nil vary replaces the Vary header that nginx has recorded; at most 128 bytes
 function _M.keep(fresh_until, stale_while_updating, stale_if_error, vary)
-    -- nginx keeps a pointer to the Vary text, so the text must be copied into the request's memory pool.
-    local entry, vary_copy = current_entry(), vary and allocate(#vary)
-    -- Store nothing if the request has no cache entry, or if the allocation has failed.
-    if not entry or vary and not vary_copy then
+    local entry = current_entry()
+    if not entry then
         return
     end
     if vary then
+        -- nginx keeps a pointer to the Vary text, so the text must be copied into the request's memory pool.
+        local vary_copy = allocate(#vary)
+        if not vary_copy then
+            return
+        end
         ffi.copy(vary_copy, vary, #vary)
         entry.vary.data, entry.vary.len = vary_copy, #vary
     end
-    entry.valid_sec, entry.updating_sec, entry.error_sec = fresh_until, stale_while_updating, stale_if_error
+    entry.valid_sec = fresh_until
+    entry.updating_sec = stale_while_updating
+    entry.error_sec = stale_if_error
 end
 
 --- Make nginx forward the response as it arrives, without storing it. Call this in the header filter.

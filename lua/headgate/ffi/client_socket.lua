@@ -25,13 +25,19 @@ end
 -- @treturn string|nil nil if the address is unknown, or on a Unix socket
 function _M.destination()
     local socket, connection = current_socket()
-    -- Accept only IPv4 and IPv6 sockets. On a wildcard listener, the C call makes nginx look up the actual local address.
-    if socket and (socket.local_socklen == SOCKADDR_IN_BYTES or socket.local_socklen == SOCKADDR_IN6_BYTES)
-        and C.ngx_connection_local_sockaddr(connection, nil, 0) == 0 then
-        local bytes = ffi_string(socket.local_sockaddr, socket.local_socklen) -- the variable avoids a tail call
-        return bytes
+    if not socket then
+        return nil
     end
-    return nil
+    if socket.local_socklen ~= SOCKADDR_IN_BYTES and socket.local_socklen ~= SOCKADDR_IN6_BYTES then
+        return nil -- neither IPv4 nor IPv6
+    end
+    -- On a wildcard listener, this call makes nginx look up the actual local address.
+    local status = C.ngx_connection_local_sockaddr(connection, nil, 0)
+    if status ~= 0 then
+        return nil
+    end
+    local bytes = ffi_string(socket.local_sockaddr, socket.local_socklen) -- the variable avoids a tail call
+    return bytes
 end
 
 --- Make nginx close the connection after the current request. This backdates the connection, so that it exceeds

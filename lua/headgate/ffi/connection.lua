@@ -59,7 +59,8 @@ local ADDRESS_BYTES = 64
 local CONTEXT_BYTES = 32
 
 -- Output buffers for C calls, which are reused to avoid allocations.
-local address_buffer, context_length = new_array("char[?]", ADDRESS_BYTES), ffi.new("unsigned int[1]")
+local address_buffer = new_array("char[?]", ADDRESS_BYTES)
+local context_length = ffi.new("unsigned int[1]")
 
 local function current_connection()
     return ffi.cast("headgate_request *", get_request()).connection
@@ -120,7 +121,10 @@ end
 -- The connection must use TLS.
 local function session_getter(read)
     return function()
-        local session = fits.connection and C.ngx_ssl_get_session(current_connection()) or nil
+        if not fits.connection then
+            return nil
+        end
+        local session = C.ngx_ssl_get_session(current_connection())
         if session == nil then
             return nil
         end
@@ -155,10 +159,17 @@ function _M.verify_again(id, authorities)
     local connection = current_connection()
     -- Find nginx's TLS state, whose first field is OpenSSL's SSL object. In an nginx that is built with QUIC, ssl[0] is the
     -- QUIC stream (NULL except for HTTP/3) and ssl[1] is the TLS state. In other builds, ssl[0] is the TLS state.
-    local ssl_object = connection.ssl[(connection.ssl[0] == nil or ngx.var.server_protocol == "HTTP/3.0") and 1 or 0][0]
-    local session, store_context = C.SSL_get_session(ssl_object), C.X509_STORE_CTX_new()
-    local valid = store_context ~= nil and C.X509_STORE_CTX_init(store_context, nil,
-        C.SSL_SESSION_get0_peer(session), C.SSL_get_peer_cert_chain(ssl_object)) == 1
+    local is_quic_build = connection.ssl[0] == nil or ngx.var.server_protocol == "HTTP/3.0"
+    local tls_state = connection.ssl[is_quic_build and 1 or 0]
+    local ssl_object = tls_state[0]
+    local session = C.SSL_get_session(ssl_object)
+    local store_context = C.X509_STORE_CTX_new()
+    local valid = false
+    if store_context ~= nil then
+        local certificate = C.SSL_SESSION_get0_peer(session)
+        local intermediates = C.SSL_get_peer_cert_chain(ssl_object)
+        valid = C.X509_STORE_CTX_init(store_context, nil, certificate, intermediates) == 1
+    end
     if valid then
         C.X509_STORE_CTX_set0_trusted_stack(store_context, authorities)
         C.X509_STORE_CTX_set_flags(store_context, X509_V_FLAG_PARTIAL_CHAIN)
