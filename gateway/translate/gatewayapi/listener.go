@@ -37,7 +37,7 @@ type listener struct {
 	policies []claim.PolicyRef
 
 	field string // such as "spec.listeners[0]"
-	// port is the translated listener. It is nil if the listener is invalid or conflicts with another listener.
+	// translated is nil if the listener is invalid or conflicts with another listener.
 	port *claim.PortListener
 	// The errors for the conditions Accepted, ResolvedRefs, Conflicted and OverlappingTLSConfig.
 	refused, unresolved, conflict, overlap *fault
@@ -72,7 +72,8 @@ func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Li
 	}
 	for i, spec := range specs[:min(len(specs), maxListeners)] {
 		l := &listener{spec: spec, field: fmt.Sprintf("spec.listeners[%d]", i)}
-		if l.refused = l.validateIdentity(p.listeners); l.refused == nil {
+		l.refused = l.validateIdentity(p.listeners)
+		if l.refused == nil {
 			l.id = model.NewListenerID(parentClaim.Kind, parentClaim.Meta.Namespace, parentClaim.Meta.Name, string(spec.Name))
 			l.port = &claim.PortListener{
 				ID: l.id, Owner: problem.ObjectOf(parentClaim.Kind, parentClaim.Meta), Field: l.field, Port: uint16(spec.Port),
@@ -84,7 +85,9 @@ func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Li
 			// An unknown field might restrict access, so it makes the listener fail closed.
 			l.refused = cmp.Or(l.refused, g.checkUnknownListenerFields(p, l))
 			// A closed listener serves nothing, but keeps its host name, so that no less specific listener gets its requests.
-			l.port.Closed = l.port.Closed || l.refused != nil
+			if l.refused != nil {
+				l.port.Closed = true
+			}
 		}
 		p.listeners = append(p.listeners, l)
 	}
@@ -104,6 +107,7 @@ func (l *listener) reportUnresolved(c *claim.Claim, f *fault) {
 func (l *listener) validateIdentity(earlier []*listener) *fault {
 	spec := &l.spec
 	host, err := model.ParseHostName(string(valueOr(spec.Hostname, "")))
+	isTCPOrUDP := spec.Protocol == gatewayv1.TCPProtocolType || spec.Protocol == gatewayv1.UDPProtocolType
 	switch {
 	case len(validation.IsDNS1123Subdomain(string(spec.Name))) > 0:
 		return l.unsupported(".name", problem.Quote(string(spec.Name))+" is not a name; write lower-case letters, digits and dashes")
@@ -116,7 +120,7 @@ func (l *listener) validateIdentity(earlier []*listener) *fault {
 		return l.unsupported(".port", fmt.Sprintf("%d is not a port; write 1 to 65535", spec.Port))
 	case err != nil:
 		return l.unsupported(".hostname", err.Error())
-	case host != model.AnyHost && (spec.Protocol == gatewayv1.TCPProtocolType || spec.Protocol == gatewayv1.UDPProtocolType):
+	case host != model.AnyHost && isTCPOrUDP:
 		return l.unsupported(".hostname", string(spec.Protocol)+" carries no host name; leave it out")
 	}
 	l.host = host
@@ -135,11 +139,12 @@ func (l *listener) readAllowedRoutes(c *claim.Claim) {
 		l.kinds = possible
 	}
 	for i, k := range allowed.Kinds {
-		if kind := string(k.Kind); valueOr(k.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || !slices.Contains(possible, kind) {
-			l.reportUnresolved(c,
-				newFault(fmt.Sprintf("%s.allowedRoutes.kinds[%d]", l.field, i), gatewayv1.ListenerReasonInvalidRouteKinds, fmt.Sprintf(
-					"%s cannot attach to the protocol %s; write %s of group %s",
-					problem.Quote(kind), l.spec.Protocol, strings.Join(possible, " or "), snapshot.GatewayGroup)))
+		kind := string(k.Kind)
+		if valueOr(k.Group, snapshot.GatewayGroup) != snapshot.GatewayGroup || !slices.Contains(possible, kind) {
+			field := fmt.Sprintf("%s.allowedRoutes.kinds[%d]", l.field, i)
+			message := fmt.Sprintf("%s cannot attach to the protocol %s; write %s of group %s",
+				problem.Quote(kind), l.spec.Protocol, strings.Join(possible, " or "), snapshot.GatewayGroup)
+			l.reportUnresolved(c, newFault(field, gatewayv1.ListenerReasonInvalidRouteKinds, message))
 		} else if !slices.Contains(l.kinds, kind) {
 			l.kinds = append(l.kinds, kind)
 		}

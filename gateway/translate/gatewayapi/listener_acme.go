@@ -19,7 +19,7 @@ import (
 // Even a listener that orders nothing may use stored certificates, unless its Gateway opts out of ACME. So it keeps its
 // certificates when the annotation is removed, when its domain is removed from the configuration, or when ACME is turned off.
 //
-// preference comes from the Gateway's annotation. The results go into these fields of l.port:
+// preference comes from the Gateway's annotation. The results go into these fields of l.translated:
 //   - Order: the name to order a certificate for, or "".
 //   - OrdersForRoutes: each route's host name gets its own certificate.
 //   - OnlyListed: those orders are limited to the domains and namespaces that the administrator has listed.
@@ -31,8 +31,9 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 	if preference == claim.ACMERefused {
 		return false
 	}
-	// A listener may order if its Gateway asks for that, or by default if ACME is on and the listener names no Secret.
-	if mayOrder := preference == claim.ACMEWanted || preference == claim.ACMEUnset && hasNoSecrets && acme.On; !mayOrder {
+	ordersByDefault := preference == claim.ACMEUnset && hasNoSecrets && acme.On
+	mayOrder := preference == claim.ACMEWanted || ordersByDefault
+	if !mayOrder {
 		l.fallBackToStoredCertificates(objects)
 		return false
 	}
@@ -56,12 +57,14 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 
 // servesManyNames reports whether the routes of a listener can have host names that each need a certificate of their own.
 func (l *listener) servesManyNames() bool {
-	return l.spec.Protocol == gatewayv1.HTTPSProtocolType && (l.host == model.AnyHost || l.host.Wildcard())
+	hasWildcardHost := l.host == model.AnyHost || l.host.Wildcard()
+	return l.spec.Protocol == gatewayv1.HTTPSProtocolType && hasWildcardHost
 }
 
 // fallBackToStoredCertificates lets a listener that orders no certificates fall back to stored certificates, if there are any.
 func (l *listener) fallBackToStoredCertificates(objects *lookup) {
 	if l.servesManyNames() {
+		// Together with OnlyStored, this flag orders nothing. It only makes each route look for a stored certificate.
 		l.port.OrdersForRoutes = objects.hasStoredCertificateUnder(l.host)
 	} else {
 		l.addStoredCertificates(objects)
@@ -88,7 +91,7 @@ func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
 	return false
 }
 
-// addStoredCertificates adds the stored certificates for the listener's own host name to l.port.Stored.
+// addStoredCertificates adds the stored certificates for the listener's own host name to l.translated.Stored.
 func (l *listener) addStoredCertificates(objects *lookup) {
 	for _, key := range objects.index.acme.StoredFor(l.host) {
 		objects.dependOn(listedSecret, key)
@@ -112,7 +115,10 @@ func (l *listener) waitForACME(c *claim.Claim, field string) {
 // lacksCertificate reports whether an open listener may have no valid certificate for some clients. That happens while it waits for
 // ACME, or if it serves many names and only has the certificates that were stored earlier.
 func (l *listener) lacksCertificate() bool {
-	return l.waitsForACME || l.port.OnlyStored && l.port.OrdersForRoutes && len(l.port.Certificates) == 0
+	if l.waitsForACME {
+		return true
+	}
+	return l.port.OnlyStored && l.port.OrdersForRoutes && len(l.port.Certificates) == 0
 }
 
 // hasSecret reports whether any reference to a certificate resolves.

@@ -22,13 +22,21 @@ func (l *listener) keyFor(host model.HostName) listenerKey {
 	return listenerKey{udp: l.spec.Protocol == gatewayv1.UDPProtocolType, port: l.spec.Port, host: host}
 }
 
+func (l *listener) portKey() listenerKey { return l.keyFor("") }
+
 // conflictWith returns the conflict between two listeners, or nil. Listeners on the same port conflict if they have different protocols
 // or the same host name. HTTPS and TLS can share a port, because SNI tells them apart. otherName describes other in the message.
 func (l *listener) conflictWith(other *listener, otherName string) *fault {
+	if other == nil || other == l {
+		return nil
+	}
+	otherIsDisabled := other.port == nil
+	if otherIsDisabled || l.portKey() != other.portKey() {
+		return nil
+	}
+	bothUseTLS := l.usesTLS() && other.usesTLS()
 	switch {
-	case other == nil || other == l || other.port == nil || l.keyFor("") != other.keyFor(""):
-		return nil // There is no other enabled listener on the same port.
-	case l.spec.Protocol != other.spec.Protocol && (!l.usesTLS() || !other.usesTLS()):
+	case l.spec.Protocol != other.spec.Protocol && !bothUseTLS:
 		return newFault(l.field, gatewayv1.ListenerReasonProtocolConflict,
 			fmt.Sprintf("%s has port %d with the protocol %s; write another port", otherName, l.spec.Port, other.spec.Protocol))
 	case l.host == other.host:
@@ -48,7 +56,9 @@ func (g *gateway) resolveListenerConflicts() {
 	for _, p := range g.members {
 		// First drop the listeners that conflict with an earlier object, and then those that conflict within this object.
 		p.dropConflicted(func(l *listener) *fault {
-			return cmp.Or(l.conflictWith(ports[l.keyFor("")], earlier), l.conflictWith(hosts[l.keyFor(l.host)], earlier))
+			onSamePort := ports[l.portKey()]
+			withSameHost := hosts[l.keyFor(l.host)]
+			return cmp.Or(l.conflictWith(onSamePort, earlier), l.conflictWith(withSameHost, earlier))
 		})
 		p.dropConflicted(func(l *listener) *fault {
 			for _, other := range p.listeners {
@@ -60,13 +70,14 @@ func (g *gateway) resolveListenerConflicts() {
 		})
 		for _, l := range p.listeners {
 			if l.port != nil {
-				ports[l.keyFor("")], hosts[l.keyFor(l.host)] = l, l
+				ports[l.portKey()] = l
+				hosts[l.keyFor(l.host)] = l
 			}
 		}
 	}
 }
 
-// dropConflicted disables each conflicting listener by setting its port to nil. It takes two passes,
+// dropConflicted disables each conflicting listener by removing its translation. It takes two passes,
 // so that both sides of a conflict are found before either is disabled.
 func (p *parent) dropConflicted(conflict func(*listener) *fault) {
 	for _, l := range p.listeners {

@@ -48,7 +48,8 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	field := l.field + ".tls.certificateRefs"
 	// Without a usable Secret, a listener can rely on automatic certificates (ACME) alone. If it has ordered a certificate but
 	// none is stored yet, it has to wait.
-	if l.useACME(objects, c, acme) && !l.hasSecret(objects, c) {
+	coveredByACME := l.useACME(objects, c, acme)
+	if coveredByACME && !l.hasSecret(objects, c) {
 		if l.port.Order != "" && len(l.port.Stored) == 0 {
 			l.waitForACME(c, field)
 		}
@@ -61,7 +62,8 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	// OnlyStored means that the listener can use stored certificates, but orders no new ones.
 	needsSecrets := len(l.port.Stored) == 0 || l.port.OnlyStored
 	for i, ref := range tls.CertificateRefs {
-		switch key, f := objects.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalid); {
+		key, f := objects.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalid)
+		switch {
 		case f != nil && needsSecrets:
 			l.reportUnresolved(c, f)
 		case f == nil && !slices.Contains(l.port.Certificates, key):
@@ -92,11 +94,12 @@ func validationOf(g *snapshot.Gateway, port gatewayv1.PortNumber) (field string,
 
 // allowsInsecureFallback reports whether any port uses AllowInsecureFallback, which accepts clients without a valid certificate.
 func (g *gateway) allowsInsecureFallback() bool {
-	f := valueOr(valueOr(g.gateway.Spec.TLS, gatewayv1.GatewayTLSConfig{}).Frontend, gatewayv1.FrontendTLSConfig{})
+	tlsConfig := valueOr(g.gateway.Spec.TLS, gatewayv1.GatewayTLSConfig{})
+	frontend := valueOr(tlsConfig.Frontend, gatewayv1.FrontendTLSConfig{})
 	lenient := func(c gatewayv1.TLSConfig) bool {
 		return c.Validation != nil && c.Validation.Mode == gatewayv1.AllowInsecureFallback
 	}
-	return lenient(f.Default) || slices.ContainsFunc(f.PerPort, func(p gatewayv1.TLSPortConfig) bool { return lenient(p.TLS) })
+	return lenient(frontend.Default) || slices.ContainsFunc(frontend.PerPort, func(p gatewayv1.TLSPortConfig) bool { return lenient(p.TLS) })
 }
 
 // applyClientValidation applies the Gateway's spec.tls.frontend to a listener of the Gateway or of a ListenerSet.
@@ -157,7 +160,8 @@ func (g *gateway) readFrontend(objects *lookup, field string, settings *gatewayv
 func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectReference) (claim.Bundle, *fault) {
 	key := keyOf(string(ref.Kind), refKey(namespace, ref.Namespace, ref.Name))
 	bundle := claim.Bundle{From: key.String()}
-	if ref.Group != "" || key.Kind != kindConfigMap && key.Kind != kindSecret {
+	isSupportedKind := key.Kind == kindConfigMap || key.Kind == kindSecret
+	if ref.Group != "" || !isSupportedKind {
 		return bundle, newFault(field, gatewayv1.ListenerReasonInvalidCACertificateKind, wrongKind(ref.Group, ref.Kind, "ConfigMap or Secret"))
 	}
 	if why := l.lacksGrant(KindGateway, namespace, key.Kind, key.Key); why != "" {

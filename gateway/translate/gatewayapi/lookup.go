@@ -14,8 +14,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// lookup gives the translation of one object (the reader) access to other objects. It records each access as a dependency,
-// so that the reader is translated again when one of them changes. The methods return nil for a missing object.
+// lookup gives the translation of one object, the dependent, access to other objects. It records each access, so that the dependent is
+// translated again when one of them changes. For example, an HTTPRoute that has looked up a Service is translated again when that
+// Service changes. The methods return nil for a missing object.
 type lookup struct {
 	index  *index
 	reader claim.Key
@@ -27,6 +28,7 @@ func (x *index) newLookup(reader claim.Key) *lookup {
 	return &lookup{index: x, reader: reader}
 }
 
+// dependOn records a dependency. kind is a Kubernetes kind or a query, such as grantsIn (all ReferenceGrants of a namespace).
 func (l *lookup) dependOn(kind string, key snapshot.Key) { l.index.record(l.reader, keyOf(kind, key)) }
 
 func (l *lookup) service(key snapshot.Key) *snapshot.Service {
@@ -96,7 +98,9 @@ func wrongKind(group gatewayv1.Group, kind gatewayv1.Kind, wanted string) string
 // tlsSecret resolves a reference to a certificate Secret. All errors get invalidReason, except for a missing ReferenceGrant.
 func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObjectReference, invalidReason string) (snapshot.Key, *fault) {
 	key := refKey(from.Namespace, ref.Namespace, ref.Name)
-	if group, kind := valueOr(ref.Group, ""), valueOr(ref.Kind, kindSecret); group != "" || kind != kindSecret {
+	group := valueOr(ref.Group, "")
+	kind := valueOr(ref.Kind, kindSecret)
+	if group != "" || kind != kindSecret {
 		return key, newFault(field, invalidReason, wrongKind(group, kind, kindSecret))
 	}
 	if why := l.lacksGrant(from.Kind, from.Namespace, kindSecret, key); why != "" {
@@ -104,7 +108,11 @@ func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObj
 	}
 	l.dependOn(listedSecret, key) // Unlike l.secret, this does not ask the watcher for the Secret.
 	// Secrets of the TLS type are already in the snapshot. Only a Secret of another type has to be requested with l.secret.
-	if secret := find(l.index.last.Secrets, key); (secret == nil || secret.Type != string(corev1.SecretTypeTLS)) && l.secret(key) == nil {
+	secret := find(l.index.last.Secrets, key)
+	if secret == nil || secret.Type != string(corev1.SecretTypeTLS) {
+		secret = l.secret(key)
+	}
+	if secret == nil {
 		message := fmt.Sprintf("there is no Secret %s; create it with type kubernetes.io/tls", problem.SecretName(key))
 		// The Secret may exist in a namespace whose Secrets headgate is not allowed to read. Say so instead.
 		l.dependOn(unreadKinds, snapshot.Key{})
@@ -140,14 +148,17 @@ func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fau
 	if ref == nil {
 		return snapshot.Key{}, nil
 	}
-	const field, invalid = "spec.tls.backend.clientCertificateRef", string(gatewayv1.GatewayReasonInvalidClientCertificateRef)
+	const field = "spec.tls.backend.clientCertificateRef"
+	const invalid = string(gatewayv1.GatewayReasonInvalidClientCertificateRef)
 	key, f := l.tlsSecret(keyOf(KindGateway, g.Key), field, *ref, invalid)
 	if f != nil {
 		return key, f
 	}
 	// Parsing is slow, so its error is cached until the Secret changes.
 	if _, known := l.index.keyPairs[key]; !known {
-		_, l.index.keyPairs[key] = pki.ParseLenientPair(find(l.index.last.Secrets, key).Data)
+		secret := find(l.index.last.Secrets, key)
+		_, err := pki.ParseLenientPair(secret.Data)
+		l.index.keyPairs[key] = err
 	}
 	if err := l.index.keyPairs[key]; err != nil {
 		return key, newFault(field, invalid, fmt.Sprintf("Secret %s cannot be used; %v", key, err))

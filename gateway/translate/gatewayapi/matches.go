@@ -24,7 +24,7 @@ const (
 )
 
 var (
-	matchName   = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$")
+	matchName   = regexp.MustCompile("^[A-Za-z0-9!#$%&'*+.^_`|~-]{1,256}$") // an HTTP token, such as a header name
 	matchMethod = regexp.MustCompile(`^(GET|HEAD|POST|PUT|DELETE|CONNECT|OPTIONS|TRACE|PATCH)$`)
 )
 
@@ -45,19 +45,23 @@ func httpMatch(ctx *routeContext, field string, spec gatewayv1.HTTPRouteMatch) c
 	if spec.Path != nil {
 		m.readPath(valueOr(spec.Path.Type, gatewayv1.PathMatchPathPrefix), valueOr(spec.Path.Value, "/"))
 	}
-	if method := string(valueOr(spec.Method, "")); spec.Method == nil || matchMethod.MatchString(method) {
+	method := string(valueOr(spec.Method, ""))
+	if spec.Method == nil || matchMethod.MatchString(method) {
 		m.conditions.Method = method
 	} else {
 		m.reportInvalid("method", "%s is not a method; write one in upper case, such as GET", problem.Quote(method))
 	}
 	var headers, query []rawValueMatch
 	for _, h := range spec.Headers {
-		headers = append(headers, rawValueMatch{model.Lower(string(h.Name)), string(valueOr(h.Type, gatewayv1.HeaderMatchExact)), h.Value})
+		kind := valueOr(h.Type, gatewayv1.HeaderMatchExact)
+		headers = append(headers, rawValueMatch{name: model.Lower(string(h.Name)), kind: string(kind), value: h.Value})
 	}
 	for _, q := range spec.QueryParams {
-		query = append(query, rawValueMatch{string(q.Name), string(valueOr(q.Type, gatewayv1.QueryParamMatchExact)), q.Value})
+		kind := valueOr(q.Type, gatewayv1.QueryParamMatchExact)
+		query = append(query, rawValueMatch{name: string(q.Name), kind: string(kind), value: q.Value})
 	}
-	m.conditions.Headers, m.conditions.Query = m.readValues("headers", headers), m.readValues("queryParams", query)
+	m.conditions.Headers = m.readValues("headers", headers)
+	m.conditions.Query = m.readValues("queryParams", query)
 	return m.result()
 }
 
@@ -68,7 +72,8 @@ func grpcMatch(ctx *routeContext, field string, spec gatewayv1.GRPCRouteMatch) c
 	}
 	var headers []rawValueMatch
 	for _, h := range spec.Headers {
-		headers = append(headers, rawValueMatch{model.Lower(string(h.Name)), string(valueOr(h.Type, gatewayv1.GRPCHeaderMatchExact)), h.Value})
+		kind := valueOr(h.Type, gatewayv1.GRPCHeaderMatchExact)
+		headers = append(headers, rawValueMatch{name: model.Lower(string(h.Name)), kind: string(kind), value: h.Value})
 	}
 	m.conditions.Headers = m.readValues("headers", headers)
 	return m.result()
@@ -170,14 +175,16 @@ func segmentPattern(pattern string) string {
 	for i := 0; i < len(pattern); i++ {
 		switch c := pattern[i]; {
 		case c == '\\' && i+1 < len(pattern):
+			inner.WriteString(pattern[i : i+2]) // Copy the backslash and the escaped character.
 			i++
-			inner.WriteString(pattern[i-1 : i+1])
 		case c == '^' && !inClass:
 			inner.WriteString("(?<=/)")
 		case c == '$' && !inClass:
 			inner.WriteString("(?![^/])")
+		case c == '[' || c == ']':
+			inClass = c == '['
+			inner.WriteByte(c)
 		default:
-			inClass = c == '[' || inClass && c != ']'
 			inner.WriteByte(c)
 		}
 	}

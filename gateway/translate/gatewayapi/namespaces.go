@@ -46,12 +46,17 @@ func readNamespaces(field, ownNamespace string, from gatewayv1.FromNamespaces, s
 // they need no Namespace object, so their namespace is assumed to have only the standard name label.
 func (l *lookup) admits(f namespaceFilter, object *snapshot.Meta) bool {
 	if f.selector == nil {
-		return f.all || f.same != "" && f.same == object.Namespace
+		isSameNamespace := f.same != "" && f.same == object.Namespace
+		return f.all || isSameNamespace
 	}
 	key := snapshot.Key{Name: object.Namespace}
 	l.dependOn(kindNamespace, key)
 	if namespace := find(l.index.last.Namespaces, key); namespace != nil {
 		return f.selector.Matches(labels.Set(namespace.Labels))
 	}
-	return object.Origin != "" && !l.isKindUnreadable(kindNamespace) && f.selector.Matches(labels.Set{corev1.LabelMetadataName: key.Name})
+	fromManifestFile := object.Origin != ""
+	if !fromManifestFile || l.isKindUnreadable(kindNamespace) {
+		return false
+	}
+	return f.selector.Matches(labels.Set{corev1.LabelMetadataName: key.Name})
 }

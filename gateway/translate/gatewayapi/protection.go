@@ -1,5 +1,9 @@
 package gatewayapi
 
+// This file keeps a mistake in a manifest from leaving paths unprotected. For example, an edit adds a login to /admin, but also has
+// a syntax error. The old version, which has no login, stays in service. headgate therefore reads as much of the new manifest as it
+// can, which is called the draft, and rejects the requests for /admin.
+
 import (
 	"cmp"
 	"crypto/sha256"
@@ -39,8 +43,10 @@ func grpcGuards(rule *gatewayv1.GRPCRouteRule) string {
 // position is 0 for the filters of the rule itself, and n for the filters of its nth backend.
 func guardsOf(position int, filters []gatewayv1.HTTPRouteFilter) (guards string) {
 	for _, f := range filters {
-		// filter.Open marks a kind that checks nothing. The settings are tested too, in case the filter's type is wrong.
-		if kind := filterKindFor(f.Type); kind == nil || kind.Access != filter.Open || f.ExternalAuth != nil || f.ExtensionRef != nil {
+		kind := filterKindFor(f.Type)
+		typeMayRestrict := kind == nil || kind.Access != filter.Open
+		// Test the settings too, in case the filter's type is wrong.
+		if typeMayRestrict || f.ExternalAuth != nil || f.ExtensionRef != nil {
 			text, _ := json.Marshal(f) // cannot fail, because f was decoded from JSON
 			guards += fmt.Sprintf("%d:%.16x ", position, sha256.Sum256(text))
 		}
@@ -52,10 +58,11 @@ func guardsOf(position int, filters []gatewayv1.HTTPRouteFilter) (guards string)
 // mistake. It is never served and wins no conflicts. It only shows which paths the author wanted to protect, so that they can fail closed.
 // A route with an invalid host name is treated as its own draft.
 func (r *reader) readDraft(rt *route) *claim.Claim {
-	if rt.paths == nil { // A TCP, UDP or TLS route has no paths to protect.
+	if rt.isStreamRoute() { // A TCP, UDP or TLS route has no paths to protect.
 		return nil
 	}
-	if _, invalid := readHostnames(rt.hostnames); rt.meta.Draft == nil && invalid == nil {
+	_, hostnameFault := readHostnames(rt.hostnames)
+	if rt.meta.Draft == nil && hostnameFault == nil {
 		return nil
 	}
 	draft := routeOf(cmp.Or(rt.meta.Draft, rt.object))
@@ -90,9 +97,9 @@ func (t *route) guardVerifiedHosts(c *claim.Claim) {
 	verified := map[model.ListenerID]bool{}
 	for _, b := range t.bindings {
 		for _, a := range b.offered {
-			_, v := validationOf(newestOf(b.gateway), a.listener.spec.Port)
-			verified[a.listener.id] = v != nil && v.Mode != gatewayv1.AllowInsecureFallback &&
-				a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
+			_, settings := validationOf(newestOf(b.gateway), a.listener.spec.Port)
+			requiresCertificate := settings != nil && settings.Mode != gatewayv1.AllowInsecureFallback
+			verified[a.listener.id] = requiresCertificate && a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
 		}
 	}
 	// Hosts that share a list of paths also share its copy. The key is the address of the list's first element.
@@ -129,7 +136,8 @@ func listenersWithinDraft(g *snapshot.Gateway) []gatewayv1.Listener {
 		return g.Spec.Listeners
 	}
 	namespaces := func(l *gatewayv1.Listener) (gatewayv1.FromNamespaces, *metav1.LabelSelector) {
-		n := valueOr(valueOr(l.AllowedRoutes, gatewayv1.AllowedRoutes{}).Namespaces, gatewayv1.RouteNamespaces{})
+		allowed := valueOr(l.AllowedRoutes, gatewayv1.AllowedRoutes{})
+		n := valueOr(allowed.Namespaces, gatewayv1.RouteNamespaces{})
 		return valueOr(n.From, gatewayv1.NamespacesFromSame), n.Selector
 	}
 	listeners := g.Spec.DeepCopy().Listeners
@@ -139,8 +147,10 @@ func listenersWithinDraft(g *snapshot.Gateway) []gatewayv1.Listener {
 		if draftIndex < 0 || from == gatewayv1.NamespacesFromSame {
 			continue
 		}
-		switch draftFrom, draftSelector := namespaces(&draft.Spec.Listeners[draftIndex]); {
-		case draftFrom == gatewayv1.NamespacesFromSame, draftFrom == gatewayv1.NamespacesFromSelector && from == gatewayv1.NamespacesFromAll:
+		draftFrom, draftSelector := namespaces(&draft.Spec.Listeners[draftIndex])
+		draftAddsSelector := draftFrom == gatewayv1.NamespacesFromSelector && from == gatewayv1.NamespacesFromAll
+		switch {
+		case draftFrom == gatewayv1.NamespacesFromSame || draftAddsSelector:
 			// The draft is stricter, so use its setting.
 			listeners[i].AllowedRoutes.Namespaces = &gatewayv1.RouteNamespaces{From: &draftFrom, Selector: draftSelector}
 		case draftFrom == gatewayv1.NamespacesFromSelector && selector != nil && draftSelector != nil:

@@ -45,6 +45,9 @@ type pathReader func(*routeContext) []claim.Path
 
 func (t *route) key() claim.Key { return keyOf(t.kind, t.meta.Key) }
 
+// isStreamRoute reports whether this is a TLS, TCP or UDP route.
+func (t *route) isStreamRoute() bool { return t.paths == nil }
+
 // findRoute returns nil if the snapshot has no such route.
 func findRoute(s *snapshot.Snapshot, key claim.Key) *route {
 	switch key.Kind {
@@ -91,9 +94,15 @@ func routeOf(o snapshot.Object) *route {
 		rt.ruleCount = len(o.Spec.Rules)
 		rt.backends = streamRules(o.Spec.Rules)
 	case *snapshot.TCPRoute:
-		rt.kind, rt.common, rt.ruleCount, rt.backends = KindTCPRoute, &o.Spec.CommonRouteSpec, len(o.Spec.Rules), streamRules(o.Spec.Rules)
+		rt.kind = KindTCPRoute
+		rt.common = &o.Spec.CommonRouteSpec
+		rt.ruleCount = len(o.Spec.Rules)
+		rt.backends = streamRules(o.Spec.Rules)
 	case *snapshot.UDPRoute:
-		rt.kind, rt.common, rt.ruleCount, rt.backends = KindUDPRoute, &o.Spec.CommonRouteSpec, len(o.Spec.Rules), streamRules(o.Spec.Rules)
+		rt.kind = KindUDPRoute
+		rt.common = &o.Spec.CommonRouteSpec
+		rt.ruleCount = len(o.Spec.Rules)
+		rt.backends = streamRules(o.Spec.Rules)
 	}
 	return rt
 }
@@ -134,14 +143,16 @@ func (r *reader) reattach(key claim.Key) *route {
 		return nil
 	}
 	rt.lookup = l
+	rt.draft = r.readDraft(rt)
 	// A route that has never had a valid version (OnlyDraft) attaches to nothing.
-	if rt.draft = r.readDraft(rt); !rt.meta.OnlyDraft() {
+	if !rt.meta.OnlyDraft() {
 		r.bindParents(rt)
 	}
 	if len(rt.bindings) == 0 {
 		r.history.drop(key)
 		// The route serves nothing. Its claim can still carry a warning about a missing parent, and the paths that must fail closed.
-		r.publish(key, rt.unattachedClaim(orphanWarning(rt.kind, rt.meta, rt.missing)))
+		warning := orphanWarning(rt.kind, rt.meta, rt.missing)
+		r.publish(key, rt.unattachedClaim(warning))
 		return nil
 	}
 	r.routes[key] = rt
@@ -157,13 +168,14 @@ func (r *reader) translateRoute(rt *route) {
 	r.publish(rt.key(), c)
 }
 
-// buildClaim builds a claim from the parents of t and the rules of version, which is either t itself or an earlier version.
+// buildClaim builds a claim from this route's parents and the rules of version, which is the route itself or an earlier version.
 // It also returns the translated paths for one of the route's Gateways.
 func (t *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) {
 	t.uses = nil
 	c = newClaim(t.kind, t.meta)
+	c.Policies = annotatedPolicies(t.key(), version.object)
 	// The draft of a TLS, TCP or UDP route is not translated separately, so add its policies here.
-	if c.Policies = annotatedPolicies(t.key(), version.object); t.paths == nil {
+	if t.isStreamRoute() {
 		c.Policies = withDraftPolicies(t.key(), version.object)
 	}
 	// Add the policies that headgate.yaml attaches, directly or in place of another gateway product's access control.
@@ -205,7 +217,10 @@ func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
 	if t.dependsOnGatewayNamespace && t.gateway.Namespace != gateway.Namespace {
 		return false
 	}
-	return t.gateway == gateway || clientCertificateRef(t.gateway) == nil && clientCertificateRef(gateway) == nil
+	if t.gateway == gateway {
+		return true
+	}
+	return clientCertificateRef(t.gateway) == nil && clientCertificateRef(gateway) == nil
 }
 
 // readRules translates the rules of version for one Gateway. For a TLS, TCP or UDP route, it only prepares the context.
@@ -215,18 +230,18 @@ func (t *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Cl
 	ctx.foreign, _ = t.foreignOnRules(version) // buildClaim has already attached the replacement policies
 	ctx.ignoresForeign = snapshot.IgnoresForeign(marksOf(t.object).Annotations)
 	ctx.replaces = marksOf(t.object).Annotations[snapshot.Replaces]
-	if t.paths == nil {
+	if t.isStreamRoute() {
 		return &translation{routeContext: ctx}
 	}
 	return &translation{ctx, version.paths(ctx)}
 }
 
 // translateForGateway adds the route's hosts or streams on one Gateway to the claim.
-// rules is the translation for the previous Gateway, or nil.
-// It is reused where possible, and always if no listener attaches, so that maxRoutePaths also limits the work.
+// rules is the translation for the previous Gateway, or nil. The rules are translated again only if the result can differ and a
+// listener attaches. So a route that exceeds maxRoutePaths causes no further work.
 func (t *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, rules *translation) *translation {
 	gateway := bindings[0].gateway
-	if rules == nil || t.paths == nil {
+	if rules == nil || t.isStreamRoute() {
 		rules = t.readRules(version, gateway, c)
 	}
 	remainingPaths := maxRoutePaths
@@ -236,17 +251,19 @@ func (t *route) translateForGateway(bindings []*binding, version *route, c *clai
 	// Attach the listeners that each parent offers, as far as the budget of paths allows. A listener counts only once, even if
 	// several parentRefs select it.
 	var attachments []attachment
+	isAlreadyAttached := func(a attachment) bool {
+		return slices.ContainsFunc(attachments, func(known attachment) bool { return known.listener.id == a.listener.id })
+	}
 	for _, b := range bindings {
 		b.attached = b.offered
 		b.refused = b.unmatched
-		newAttachments := slices.DeleteFunc(slices.Clone(b.attached), func(a attachment) bool {
-			return slices.ContainsFunc(attachments, func(known attachment) bool { return known.listener.id == a.listener.id })
-		})
+		newAttachments := slices.DeleteFunc(slices.Clone(b.attached), isAlreadyAttached)
 		if needed := countHosts(newAttachments) * len(rules.paths); needed <= remainingPaths {
 			attachments = append(attachments, newAttachments...)
-			remainingPaths = remainingPaths - needed
+			remainingPaths -= needed
 		} else {
-			b.attached, b.refused = nil, newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
+			b.attached = nil
+			b.refused = newFault(b.field, gatewayv1.RouteReasonUnsupportedValue, fmt.Sprintf(
 				"listeners × host names × matches × backends of the route exceed %d; split it, or select listeners with sectionName", maxRoutePaths))
 		}
 		addProblems(c, b.refused)
@@ -255,7 +272,7 @@ func (t *route) translateForGateway(bindings []*binding, version *route, c *clai
 		rules = t.readRules(version, gateway, c)
 	}
 	// Add one stream for each listener, or one host for each listener and host name.
-	if t.paths == nil {
+	if t.isStreamRoute() {
 		c.Streams = append(c.Streams, routeStreams(rules.routeContext, version.backends, attachments)...)
 	} else {
 		for _, a := range attachments {

@@ -1,5 +1,8 @@
 package gatewayapi
 
+// This file computes the status of Gateways, ListenerSets and their listeners. A fault holds the reason and the message for one
+// condition, and nil means that all is well. cmp.Or picks the first fault that is set.
+
 import (
 	"cmp"
 	"fmt"
@@ -12,7 +15,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// conditionDefault is defined by GEP-3793.
+// conditionDefault marks a default Gateway, which accepts routes that do not name it (GEP-3793).
 const conditionDefault = "DefaultGateway"
 
 // gatewayOutcome holds the inputs that the statuses of a Gateway and of its ListenerSets share.
@@ -55,12 +58,16 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 	if placementErrors.NoAuthority {
 		verdict.refused = cmp.Or(verdict.refused, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, placementErrors.Authority))
 	}
-	// An unresolved reference makes the listener invalid only if it leaves the listener closed or without a certificate.
-	switch cause := cmp.Or(verdict.refused, verdict.unresolved); {
+	switch {
 	case verdict.conflict != nil:
 		verdict.invalid = verdict.conflict
-	case verdict.refused != nil || cause != nil && (l.port.Closed || placementErrors.Closed || l.lacksCertificate()):
-		verdict.invalid = newFault(cause.field, gatewayv1.ListenerReasonInvalid, cause.message)
+	case verdict.refused != nil:
+		verdict.invalid = newFault(verdict.refused.field, gatewayv1.ListenerReasonInvalid, verdict.refused.message)
+	case verdict.unresolved != nil:
+		// An unresolved reference makes the listener invalid only if it leaves the listener closed or without a certificate.
+		if l.port.Closed || placementErrors.Closed || l.lacksCertificate() {
+			verdict.invalid = newFault(verdict.unresolved.field, gatewayv1.ListenerReasonInvalid, verdict.unresolved.message)
+		}
 	}
 	return verdict
 }
@@ -101,9 +108,9 @@ func (o *gatewayOutcome) summarize(p *parent) listenerSummary {
 // pendingReason returns the reason why valid listeners are still pending, or nil.
 // A Gateway that cannot get a new address is not pending, because it keeps serving on its old address.
 func (o *gatewayOutcome) pendingReason() *fault {
-	// The Gateway serves if it has addresses that are not waiting to be written to the status (Pending). OnHosts means that it
-	// uses the addresses of the edge hosts.
-	if o.addressProblem == nil || !o.Pending && (o.OnHosts || len(o.Addresses) > 0) {
+	hasAddress := o.OnHosts || len(o.Addresses) > 0 // OnHosts means that the Gateway uses the addresses of the edge hosts.
+	serving := hasAddress && !o.Pending             // Pending addresses must first be written to the status.
+	if o.addressProblem == nil || serving {
 		return nil
 	}
 	return newFault("", gatewayv1.ListenerReasonPending, o.addressProblem.message)
@@ -121,7 +128,8 @@ func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placeme
 			continue
 		}
 		outcome := &gatewayOutcome{source: placements[key], Placement: valueOr(placements[key], claim.Placement{})}
-		outcome.addressProblem, cache.outcomes[key] = g.addressFault(&outcome.Placement), outcome
+		outcome.addressProblem = g.addressFault(&outcome.Placement)
+		cache.outcomes[key] = outcome
 		// The members are the Gateway itself (g.parent) and its ListenerSets.
 		for _, p := range g.members {
 			cache.staleParents[p.key()] = struct{}{}
@@ -187,7 +195,8 @@ func (b *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 		},
 	}
 	for _, l := range g.listeners {
-		s.Listeners, s.Status.Listeners = append(s.Listeners, l.spec), append(s.Status.Listeners, b.listenerStatus(meta, l, outcome))
+		s.Listeners = append(s.Listeners, l.spec)
+		s.Status.Listeners = append(s.Status.Listeners, b.listenerStatus(meta, l, outcome))
 	}
 	return s
 }
@@ -209,8 +218,9 @@ func (b *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSet
 		conditionTrueUnless(meta, gatewayv1.ListenerSetConditionProgrammed, cmp.Or(refused, outcome.pendingReason())),
 	}
 	for _, l := range p.listeners {
-		s.Listeners, s.Status.Listeners = append(s.Listeners, l.spec), append(s.Status.Listeners,
-			gatewayv1.ListenerEntryStatus(b.listenerStatus(meta, l, outcome)))
+		s.Listeners = append(s.Listeners, l.spec)
+		entry := gatewayv1.ListenerEntryStatus(b.listenerStatus(meta, l, outcome))
+		s.Status.Listeners = append(s.Status.Listeners, entry)
 	}
 	return s
 }

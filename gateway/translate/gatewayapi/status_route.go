@@ -1,5 +1,8 @@
 package gatewayapi
 
+// This file computes the status of routes. A route has one binding, and one status entry, for each of its parents.
+// A fault holds the reason and the message for one condition, and nil means that all is well.
+
 import (
 	"cmp"
 	"fmt"
@@ -30,8 +33,12 @@ func (b *statusCache) recordRouteProblems(problems []problem.Problem) {
 	unresolved := map[claim.Key][]*fault{}
 	for i := range problems {
 		p := &problems[i]
-		switch key := keyOf(p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}); {
-		case p.Warning || b.routes[p.Object.Kind] == nil: // ignore warnings, and objects that are not routes
+		isRoute := b.routes[p.Object.Kind] != nil
+		if p.Warning || !isRoute {
+			continue
+		}
+		key := keyOf(p.Object.Kind, snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name})
+		switch {
 		case slices.Contains(rejectionReasons, p.Reason):
 			rejected[key] = append(rejected[key], newFault(p.Field, gatewayv1.RouteReasonUnsupportedValue, p.Message))
 		case lacksPolicy(p):
@@ -68,7 +75,8 @@ func (r *reader) updateRouteStatuses() {
 		}
 		var status *Status[gatewayv1.RouteStatus]
 		if rt := r.routes[key]; rt != nil {
-			status = rt.status(cache.rejected[key], cmp.Or(cache.unresolved[key]...))
+			firstPolicyFault := cmp.Or(cache.unresolved[key]...)
+			status = rt.status(cache.rejected[key], firstPolicyFault)
 			for _, id := range status.On {
 				attachedDelta[id]++
 			}
@@ -77,11 +85,13 @@ func (r *reader) updateRouteStatuses() {
 	}
 	cache.staleRoutes = map[claim.Key]struct{}{} // clear() would keep the memory of the first build, when all routes are stale
 	for id, delta := range attachedDelta {
-		if cache.attached[id] += delta; cache.attached[id] == 0 {
+		cache.attached[id] += delta
+		if cache.attached[id] == 0 {
 			delete(cache.attached, id)
 		}
 		// The count is part of the status of the listener's Gateway or ListenerSet.
-		if owner, _ := id.Owner(); delta != 0 {
+		if delta != 0 {
+			owner, _ := id.Owner()
 			cache.staleParents[keyOf(owner.Kind, snapshot.Key{Namespace: owner.Namespace, Name: owner.Name})] = struct{}{}
 		}
 	}
@@ -95,7 +105,8 @@ func (t *route) status(rejected []*fault, policyFault *fault) *Status[gatewayv1.
 		refused, dropped := t.classifyRuleFaults(slices.Concat(b.invalid, rejected))
 		accepted := conditionTrueUnless(t.meta, gatewayv1.RouteConditionAccepted, cmp.Or(b.refused, refused))
 		// If the last valid version is served instead, report that, unless the parent or a later stage rejects the whole route.
-		if _, routeWideFault := invalidRules(rejected); t.fallback != nil && b.refused == nil && routeWideFault == nil {
+		_, routeWideFault := invalidRules(rejected)
+		if t.fallback != nil && b.refused == nil && routeWideFault == nil {
 			s.Fallback = t.fallback.served
 			accepted, dropped = t.fallbackConditions()
 		}
@@ -144,7 +155,8 @@ func (t *route) classifyRuleFaults(faults []*fault) (routeFault, partialFault *f
 // rules are served. The route stays accepted, because external-dns would otherwise delete its DNS records. If no new rule is valid,
 // the specification forbids PartiallyInvalid, so the Accepted condition carries the message.
 func (t *route) fallbackConditions() (accepted metav1.Condition, partialFault *fault) {
-	first, served := t.fallback.faults[0], t.fallback.served.Metadata()
+	first := t.fallback.faults[0]
+	served := t.fallback.served.Metadata()
 	message := fmt.Sprintf("Fall Back: %s: %s", t.fallback, first)
 	if routeFault, _ := t.classifyRuleFaults(t.fallback.faults); routeFault != nil {
 		return conditionTrue(served, gatewayv1.RouteConditionAccepted, newFault("", "FallBack", message)), nil
