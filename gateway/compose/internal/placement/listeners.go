@@ -35,10 +35,10 @@ type gatewayParts struct {
 	Slots      slots                             // the owner of each address and port
 	// seenSecrets are the Secrets that were looked up. servedSecrets are those whose certificates are in the model.
 	seenSecrets, servedSecrets map[snapshot.Key]struct{}
-	Kept                       map[snapshot.Key]*certs.LastGoodSecret // last good versions of invalid Secrets
+	Kept                       map[snapshot.Key]*certs.LastGoodSecret // only for the Secrets that are invalid now
 	bundles                    map[string]*clientBundle               // parsed client CAs, by PEM text
 	Refused                    map[netip.AddrPort]string              // ports that this host cannot open, and why
-	Forwarded, UDP             []netip.AddrPort                       // TCP and UDP ports on the hosts' own addresses
+	Forwarded, UDP             []netip.AddrPort                       // ports on the hosts' own addresses
 	Orders                     []ListenerOrder                        // ACME orders
 	routeOrders                routeOrders                            // the routes that those orders depend on
 }
@@ -49,7 +49,7 @@ type Listener struct {
 	Gateway   *core.Entry
 	Addresses []netip.AddrPort
 	pooled    bool // The addresses come from a pool.
-	// offered lists the listener's certificate Secrets, and certificates holds the ones that could be parsed.
+	// offered lists the listener's certificate Secrets, and usableCertificates holds the ones that could be parsed.
 	offered      []snapshot.Key
 	certificates []*model.Certificate
 	Served       *model.PortListener // the listener as it appears in the model
@@ -61,7 +61,7 @@ type gatewayBuild struct {
 	gatewayParts
 	leases    map[claim.Key][]model.ServiceAddress
 	clientCAs map[string]string // PEM by the ID of model.ClientAuthorities
-	shares    usageByNamespace  // quota usage
+	shares    usageByNamespace
 	problems  []problem.Problem
 }
 
@@ -83,8 +83,8 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 		return false
 	}
 	// DirtyStreams covers changes to Gateways, load balancers and addresses. The hostnames of routes matter only for ACME orders.
-	changed := in.DirtyStreams || hostTLS != out.hostTLS || collection.Intersect(in.DirtySecrets, out.seenSecrets) ||
-		st.routeNamesChanged(changedHosts) || out.Model == nil
+	settingsChanged := in.DirtyStreams || hostTLS != out.hostTLS || out.Model == nil
+	changed := settingsChanged || collection.Intersect(in.DirtySecrets, out.seenSecrets) || st.routeNamesChanged(changedHosts)
 	if !changed {
 		return false
 	}
@@ -163,11 +163,11 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 	for _, a := range l.Addresses {
 		g.checkPort(l, a, &faults)
 	}
-	// Each of these faults is a message, so the concatenation is empty if there is no conflict.
-	if faults.Port+faults.Protocol+faults.Host == "" {
-		faults.Port = g.chargeQuota(l)
+	hasPortFault := func() bool { return faults.Port != "" || faults.Protocol != "" || faults.Host != "" }
+	if !hasPortFault() {
+		faults.Port = g.chargeQuota(l) // an error message, or "" if the listener fits
 	}
-	if faults.Port+faults.Protocol+faults.Host != "" {
+	if hasPortFault() {
 		faults.Closed = true
 		return faults
 	}
@@ -231,10 +231,13 @@ func (g *gatewayBuild) assembleModel() {
 	}
 	out.Model = collection.ReuseIfEqual(out.Model, m)
 
-	// The ports that Gateways open on the hosts' addresses must not be used as backends. OpenedBy is "" for a configured listener.
+	// The ports that Gateways open on the hosts' addresses must not be used as backends.
 	var portNumbers []uint16
 	for _, l := range out.listeners {
-		if l.OpenedBy != "" && (l.Address.Addr().IsUnspecified() || g.isListenAddress(l.Address.Addr())) {
+		if l.OpenedBy == "" { // The listener comes from the configuration, not from a Gateway.
+			continue
+		}
+		if l.Address.Addr().IsUnspecified() || g.isListenAddress(l.Address.Addr()) {
 			portNumbers = append(portNumbers, l.Address.Port())
 		}
 	}
@@ -285,11 +288,12 @@ func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 	}
 	// A new socket follows the configured listeners. HTTP/2 is on unless one of them turns it off for HTTPS. The PROXY protocol is on if
 	// one of them expects it, except on a pool address.
-	anyListener := func(has func(model.Listener) bool) bool { return slices.ContainsFunc(g.Options.Listeners, has) }
+	http2Disabled := slices.ContainsFunc(g.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS && !l.HTTP2 })
+	proxyProtocolExpected := slices.ContainsFunc(g.Options.Listeners, func(l model.Listener) bool { return l.ProxyProtocol })
 	out.listeners = append(out.listeners, model.Listener{
 		Address: s.address, Scheme: s.scheme, OpenedBy: s.namespace,
-		HTTP2:         s.scheme == model.HTTP || !anyListener(func(l model.Listener) bool { return l.Scheme == model.HTTPS && !l.HTTP2 }),
-		ProxyProtocol: !s.pooled && anyListener(func(l model.Listener) bool { return l.ProxyProtocol }),
+		HTTP2:         s.scheme == model.HTTP || !http2Disabled,
+		ProxyProtocol: !s.pooled && proxyProtocolExpected,
 	})
 }
 
@@ -312,8 +316,11 @@ func (g *gatewayBuild) servesAnyAddress(l model.Listener, scheme model.Scheme) b
 	if scheme == model.HTTPS {
 		publicPort = g.Options.Settings.RedirectPort
 	}
-	return l.Scheme == scheme && !l.ProxyProtocol && (publicPort == 0 || publicPort == l.Address.Port()) &&
-		(scheme == model.HTTP || !g.Gateways.hostTLS)
+	hasOtherPublicPort := publicPort != 0 && publicPort != l.Address.Port()
+	if l.Scheme != scheme || l.ProxyProtocol || hasOtherPublicPort {
+		return false
+	}
+	return scheme == model.HTTP || !g.Gateways.hostTLS
 }
 
 // ModelListeners returns nginx's listening sockets: the configured ones, and those that Gateways need.

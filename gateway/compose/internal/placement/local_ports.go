@@ -17,12 +17,15 @@ func (g *gatewayBuild) checkLocalPort(l *Listener, a netip.AddrPort) string {
 	servedByNginx := schemeOf(l.Protocol) != ""
 	// Check only the sockets of nginx, and the TCP ports that are forwarded on the hosts' addresses. No other program uses an address
 	// from a pool, and checkUDP handles UDP.
-	if !servedByNginx && (l.pooled || l.Protocol != claim.ListenTCP) {
+	forwardsTCPOnHost := l.Protocol == claim.ListenTCP && !l.pooled
+	if !servedByNginx && !forwardsTCPOnHost {
 		return ""
 	}
 	// Reserve the ports of Kubernetes even if they are free now. The program may be restarting, and would then fail to start. The
 	// exception is a port on which the administrator has configured a listener.
-	if program := kubernetesProgram(l.Port); program != "" && g.configuredListenerIndex(a) < 0 && g.runsKubernetes() {
+	program := kubernetesProgram(l.Port)
+	hasConfiguredListener := g.configuredListenerIndex(a) >= 0
+	if program != "" && !hasConfiguredListener && g.runsKubernetes() {
 		return fmt.Sprintf("an edge host is a node of the cluster, and keeps port %d for %s; write another port", l.Port, program)
 	}
 	if !servedByNginx {
@@ -62,8 +65,10 @@ func kubernetesProgram(port uint16) string {
 // runsKubernetes reports whether this host has the address of a node or of the API server. VIPs do not count, because they move.
 func (st *Stage) runsKubernetes() bool {
 	isOwn := func(a netip.Addr) bool {
-		return a.IsLoopback() ||
-			slices.Contains(st.Options.OwnAddresses, a) && !slices.Contains(st.Options.VIPs, a) && a != st.Options.ControlPlane.VIP
+		if a.IsLoopback() {
+			return true
+		}
+		return slices.Contains(st.Options.OwnAddresses, a) && !slices.Contains(st.Options.VIPs, a) && a != st.Options.ControlPlane.VIP
 	}
 	return slices.ContainsFunc(st.Options.APIServers, isOwn) ||
 		slices.ContainsFunc(st.Inputs.Last.Nodes, func(n *snapshot.Node) bool { return slices.ContainsFunc(n.InternalIPs, isOwn) })

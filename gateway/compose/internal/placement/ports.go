@@ -134,9 +134,13 @@ func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 		for _, a := range g.addressesAt(&where, stream.Port) {
 			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr())
 			// A pool address can always be reserved. On the hosts' addresses, an older object or a configured listener keeps the port.
-			if dedicated || len(g.Slots.overlapping(a, stream.Transport, dedicated)) == 0 && g.configuredListenerIndex(a) < 0 {
-				g.Slots.getOrAdd(&slot{address: a, pooled: dedicated, owner: e.Served.Key().String()}, stream.Transport)
+			if !dedicated {
+				taken := len(g.Slots.overlapping(a, stream.Transport, dedicated)) > 0 || g.configuredListenerIndex(a) >= 0
+				if taken {
+					continue
+				}
 			}
+			g.Slots.getOrAdd(&slot{address: a, pooled: dedicated, owner: e.Served.Key().String()}, stream.Transport)
 		}
 	}
 }
@@ -155,30 +159,34 @@ func (st *Stage) configuredListenerIndex(a netip.AddrPort) int {
 func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.ListenerFaults) {
 	const advice = "write another %s, or give this Gateway an address of its own"
 	scheme := schemeOf(l.Protocol)
-	// The hosts reserve ports such as SSH, unless a configured listener has the port anyway. An nginx socket (scheme != "") always
-	// conflicts, because on any address it would keep sshd from listening on 0.0.0.0. Kernel forwarding conflicts only on the hosts' own
-	// addresses, and on a VIP if the port is reserved there too.
+	configuredIndex := g.configuredListenerIndex(a)
+	// The hosts reserve ports such as SSH, unless a configured listener has the port anyway.
 	hostPortIndex := slices.IndexFunc(g.Options.HostPorts, func(p core.HostPort) bool { return p.Port == l.Port })
-	if hostPortIndex >= 0 && g.configuredListenerIndex(a) < 0 &&
-		(scheme != "" || !l.pooled && (g.Options.HostPorts[hostPortIndex].OnVIPs || !slices.Contains(g.Options.VIPs, a.Addr()))) {
-		faults.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port",
-			l.Port, g.Options.HostPorts[hostPortIndex].Setting)
+	if hostPortIndex >= 0 && configuredIndex < 0 {
+		reserved := g.Options.HostPorts[hostPortIndex]
+		if g.conflictsWithHostPort(l, a.Addr(), reserved) {
+			faults.Port = fmt.Sprintf("the edge hosts need port %d themselves (%s); write another port", l.Port, reserved.Setting)
+		}
 	}
 	// A configured listener can share its port only with the same scheme. It leaves the UDP port free unless it serves HTTP/3.
-	if at := g.configuredListenerIndex(a); at >= 0 && !l.pooled {
-		if configured := g.Options.Listeners[at]; configured.Scheme != scheme && (l.Protocol != claim.ListenUDP || configured.HTTP3) {
+	if configuredIndex >= 0 && !l.pooled {
+		configured := g.Options.Listeners[configuredIndex]
+		sameTransport := l.Protocol != claim.ListenUDP || configured.HTTP3
+		if sameTransport && configured.Scheme != scheme {
 			faults.Port = fmt.Sprintf("the edge hosts serve %s on port %d (listeners.%s); "+advice, configured.Scheme, l.Port,
 				configured.Scheme, "port")
 		}
 	}
 	// Compare with the older objects on this port.
 	for _, s := range g.Slots.overlapping(a, l.transport(), l.pooled) {
-		switch other := s.Listeners[l.Host]; {
+		other := s.Listeners[l.Host]
+		eitherIsExclusive := g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())
+		switch {
 		case s.Listeners == nil: // A Service or a port map has it.
 			faults.Port = fmt.Sprintf("port %d belongs to the older %s; "+advice, l.Port, s.owner, "port")
 		case s.scheme != scheme || scheme == "": // Plain TCP and UDP ports cannot be shared at all.
 			faults.Protocol = fmt.Sprintf("port %d belongs to the older %s, and %s cannot share it; "+advice, l.Port, s.owner, l.Protocol, "port")
-		case s.address != a && (g.Options.IsExclusive(a.Addr()) || g.Options.IsExclusive(s.address.Addr())):
+		case s.address != a && eitherIsExclusive:
 			// No conflict: an exclusive address shares the socket, but has its own set of hostnames.
 		case other != nil:
 			faults.Host = fmt.Sprintf("%s on port %d belongs to the older %s; "+advice, l.Host, l.Port, other.title(), "hostname")
@@ -188,6 +196,19 @@ func (g *gatewayBuild) checkPort(l *Listener, a netip.AddrPort, faults *claim.Li
 	}
 }
 
+// conflictsWithHostPort reports whether a listener on this address would disturb the program for which the hosts reserve its port.
+func (g *gatewayBuild) conflictsWithHostPort(l *Listener, address netip.Addr, reserved core.HostPort) bool {
+	// An nginx socket always conflicts, because on any address it would keep sshd, for example, from listening on 0.0.0.0.
+	if schemeOf(l.Protocol) != "" {
+		return true
+	}
+	// Kernel forwarding conflicts only on the hosts' own addresses, and on a VIP if the port is reserved there too.
+	if l.pooled {
+		return false
+	}
+	return reserved.OnVIPs || !slices.Contains(g.Options.VIPs, address)
+}
+
 // Sharing returns the listeners that share l's port on the given address, by hostname.
 func (all slots) Sharing(l *Listener, a netip.Addr) map[model.HostName]*Listener {
 	return all[portNumber{l.Port, l.transport()}][a].Listeners
@@ -195,5 +216,8 @@ func (all slots) Sharing(l *Listener, a netip.Addr) map[model.HostName]*Listener
 
 // Overlapping reports whether sockets on two addresses would compete, as those on 0.0.0.0 and 192.0.2.1 do.
 func Overlapping(a, b netip.Addr) bool {
-	return a == b || a.Is4() == b.Is4() && (a.IsUnspecified() || b.IsUnspecified())
+	if a.Is4() != b.Is4() {
+		return false
+	}
+	return a == b || a.IsUnspecified() || b.IsUnspecified()
 }

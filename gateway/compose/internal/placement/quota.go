@@ -70,8 +70,9 @@ func (l *Listener) tlsBytes() map[string]int {
 
 // hasRoomFor reports whether the address's port and socket are either counted already, or still fit into the quota.
 func (s *listenerUsage) hasRoomFor(a netip.AddrPort, quotaFactor int) bool {
-	return (s.ports[a.Port()] || len(s.ports) < quotaFactor*maxListenerPorts) &&
-		(s.sockets[a] || len(s.sockets) < quotaFactor*maxListenerSockets)
+	portFits := s.ports[a.Port()] || len(s.ports) < quotaFactor*maxListenerPorts
+	socketFits := s.sockets[a] || len(s.sockets) < quotaFactor*maxListenerSockets
+	return portFits && socketFits
 }
 
 // chargeQuota counts a listener against the quota of its namespace. If it does not fit, it returns an error message.
@@ -91,21 +92,23 @@ func (g *gatewayBuild) chargeQuota(l *Listener) string {
 			maxListeners, maxListenerNameBytes>>10, maxListenerTLSBytes>>20)
 	}
 	for _, a := range l.Addresses {
-		switch {
-		case schemeOf(l.Protocol) == "" || g.configuredListenerIndex(a) >= 0: // nginx needs no new socket.
-		case !usage.hasRoomFor(a, 1) || !total.hasRoomFor(a, totalQuotaFactor):
+		servedByNginx := schemeOf(l.Protocol) != ""
+		hasConfiguredSocket := g.configuredListenerIndex(a) >= 0
+		if !servedByNginx || hasConfiguredSocket { // nginx needs no new socket.
+			continue
+		}
+		if !usage.hasRoomFor(a, 1) || !total.hasRoomFor(a, totalQuotaFactor) {
 			return fmt.Sprintf("a namespace may open %d ports for HTTP, HTTPS and TLS, %d if each counts once for each address, "+
 				"and all together %d times "+
 				"as many; write a port that is open already", maxListenerPorts, maxListenerSockets, totalQuotaFactor)
-		default:
-			usage.ports[l.Port] = true
-			usage.sockets[a] = true
-			total.ports[l.Port] = true
-			total.sockets[a] = true
 		}
+		usage.ports[l.Port] = true
+		usage.sockets[a] = true
+		total.ports[l.Port] = true
+		total.sockets[a] = true
 	}
-	usage.listeners = usage.listeners + 1
-	usage.nameBytes = usage.nameBytes + l.nameBytes()
+	usage.listeners++
+	usage.nameBytes += l.nameBytes()
 	usage.tlsBytes = tlsBytes
 	for id := range sizes {
 		usage.counted[id] = true

@@ -48,14 +48,18 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 		// still have the last good certificate.
 		l.Served.Certificates = append(l.Served.Certificates, named)
 	}
-	// Handle a listener that has no usable certificate.
+	if len(l.certificates) > 0 {
+		return
+	}
+	// The listener has no usable certificate.
+	hasCertificateSource := len(l.Certificates) > 0 || len(l.Stored) > 0 // certificateRefs, or earlier ACME orders
+	terminatesTLS := l.Protocol == claim.ListenHTTPS || hasCertificateSource
 	switch {
-	case len(l.certificates) > 0:
 	case l.Protocol == claim.ListenHTTPS && l.Order != "": // The ACME order is still pending.
 		l.Served.Waiting = []model.HostName{l.Host}
 	// The listener terminates TLS, and cannot expect ACME certificates for its routes. Its status says that it is closed. It stays in
 	// service only if a broken Secret is listed, because the proxy may still have that certificate.
-	case !l.OrdersForRoutes && (l.Protocol == claim.ListenHTTPS || len(l.Certificates)+len(l.Stored) > 0):
+	case terminatesTLS && !l.OrdersForRoutes:
 		faults.Closed = true
 		l.Served.Closed = l.Served.Closed || len(l.Served.Certificates) == 0
 	}
@@ -79,7 +83,7 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 		default:
 			texts = append(texts, parsed.ca)
 			hashes = append(hashes, parsed.hash)
-			size = size + len(parsed.ca)
+			size += len(parsed.ca)
 		}
 	}
 	if len(texts) == 0 {
@@ -126,7 +130,8 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 	// markOverlap marks each listener in candidates for which others contains a different listener.
 	markOverlap := func(candidates, others map[model.ListenerID]bool) {
 		for id := range candidates {
-			if len(others) > 1 || len(others) == 1 && !others[id] {
+			hasSingleDifferent := len(others) == 1 && !others[id]
+			if len(others) > 1 || hasSingleDifferent {
 				overlapping[id] = true
 			}
 		}

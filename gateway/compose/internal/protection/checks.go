@@ -64,9 +64,12 @@ func Includes(checks, wanted string) bool {
 
 // Satisfies reports whether a request that has passed checks has certainly passed wanted, too.
 func Satisfies(checks, wanted string) bool {
-	// Compare entry by entry only if wanted ends with the separator. A last entry without one, which stands for an object's own checks,
-	// requires the strings to be equal.
-	return checks == wanted || strings.HasSuffix(wanted, separator) && Includes(checks, wanted)
+	if checks == wanted {
+		return true
+	}
+	// In "shop/login;shop/1f3a…", the last entry has no separator, because it stands for an object's own checks. Only an equal string
+	// satisfies such a value. All others are compared entry by entry.
+	return strings.HasSuffix(wanted, separator) && Includes(checks, wanted)
 }
 
 // Baseline is the access control that the gateway's configuration gives to every route.

@@ -132,10 +132,11 @@ func (c *comparison) compare(hidden *Hidden) {
 			continue
 		}
 		for r := range c.reachedRoutes(served, protected, hidden, i) {
-			if isGap, mustReject := c.classifyGap(r, protected, hidden); mustReject {
+			isGap, mustReject := c.classifyGap(r, protected, hidden)
+			if mustReject {
 				closedBy[r] = append(closedBy[r], i)
 			} else if isGap {
-				c.Gaps = append(c.Gaps, Gap{r.Route, protected.Route, false, hidden.Why})
+				c.Gaps = append(c.Gaps, Gap{Served: r.Route, Protected: protected.Route, Why: hidden.Why})
 			}
 		}
 	}
@@ -156,22 +157,27 @@ func (c *comparison) reachedRoutes(served []Rule, protected *Rule, hidden *Hidde
 		isFirstOverlap := true
 		for k := range served {
 			r := &served[k]
-			// Skip a route that shares no request with the rule. Also skip a withdrawn route that comes after the rule, and so cannot hide it.
-			if !r.overlaps(protected) || hidden.Why == ByWithdrawn && protected.Index < r.Index && !canLoseToLaterRoutes {
+			// A withdrawn route that comes after the rule cannot hide it.
+			comesTooLate := hidden.Why == ByWithdrawn && protected.Index < r.Index && !canLoseToLaterRoutes
+			if comesTooLate || !r.overlaps(protected) {
 				continue
 			}
 			// This check is costly, so it runs only once an overlap has been found.
 			if isFirstOverlap {
 				isFirstOverlap = false
-				c.comparisons = c.comparisons + len(hidden.Before) + i
+				c.comparisons += len(hidden.Before) + i
 				// If an earlier rule would take all its requests anyway, the rule protects nothing.
 				if slices.ContainsFunc(hidden.Before, takesAll) || slices.ContainsFunc(hidden.Rules[:i], takesAll) {
 					return
 				}
 			}
+			if !yield(r) {
+				return
+			}
 			// Stop at the first rule that certainly takes all remaining requests.
 			lastVariant := k+1 == len(served) || !served[k+1].Variant.Follows()
-			if !yield(r) || lastVariant && !r.Match.Vague && r.Match.Path.Under == "" && r.covers(protected) {
+			beatsLaterRoutes := !r.Match.Vague && r.Match.Path.Under == ""
+			if lastVariant && beatsLaterRoutes && r.covers(protected) {
 				return
 			}
 		}
@@ -182,22 +188,24 @@ func (c *comparison) reachedRoutes(served []Rule, protected *Rule, hidden *Hidde
 func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (isGap, mustReject bool) {
 	why := hidden.Why
 	hasChecks := Satisfies(served.Checks, protected.Checks)
+	sameNamespace := served.Source.Namespace == protected.Source.Namespace
 	switch {
 	case len(served.Backends) == 0: // No request reaches a backend through this route.
 		return false, false
 	// The route gets the requests only because of a last good version. It must have all the checks, and must not be exempt from a login
 	// that the protected rule requires.
 	case served.Withdrawn || why == ByWithdrawnHost:
-		mustReject = !hasChecks || served.SkipsLogin && !protected.SkipsLogin
+		bypassesLogin := served.SkipsLogin && !protected.SkipsLogin
+		mustReject = !hasChecks || bypassesLogin
 		return mustReject, mustReject
 	case hasChecks:
 		return false, false
 	// Only a shorter path is a gap, because a longer one won in the old gateway too. Reject only within the same namespace.
 	case why == ByWholeSegments:
 		isGap = len(served.literalPrefix) < len(protected.literalPrefix)
-		return isGap, isGap && served.Source.Namespace == protected.Source.Namespace
+		return isGap, isGap && sameNamespace
 	case why == ByInvalidRegex: // this is a guess, so it must not affect another namespace
-		mustReject = served.Source.Namespace == protected.Source.Namespace && len(served.literalPrefix) <= hidden.regexLength
+		mustReject = sameNamespace && len(served.literalPrefix) <= hidden.regexLength
 		return mustReject, mustReject
 	case why == ByWithdrawn, // The route is not withdrawn, so it hides nothing.
 		protected.Checks == c.baseline.Checks,                    // The rule has only the global checks.
@@ -207,9 +215,11 @@ func (c *comparison) classifyGap(served, protected *Rule, hidden *Hidden) (isGap
 	}
 	// The gap is always reported. Its requests are rejected only if the route has won a conflict, has weaker checks, and can be reached
 	// without a client certificate. Both must be in one namespace, so that no tenant can block the routes of another.
-	isWeaker := c.baseline.Weaker(served.Route, protected.Route)
-	return true, why == ByConflict && isWeaker && len(c.uncheckedPorts(served, hidden)) > 0 &&
-		served.Source.Namespace == protected.Source.Namespace
+	if why != ByConflict || !sameNamespace {
+		return true, false
+	}
+	mustReject = c.baseline.Weaker(served.Route, protected.Route) && len(c.uncheckedPorts(served, hidden)) > 0
+	return true, mustReject
 }
 
 // uncheckedPorts returns the ports on which the winner of a conflict requires no client certificate, within hidden.Port. 0 means all
@@ -222,7 +232,8 @@ func (c *comparison) uncheckedPorts(r *Rule, hidden *Hidden) (ports []uint16) {
 	}
 	// The route verifies client certificates, so only plain HTTP listeners are unchecked, and only if the route allows cleartext.
 	for _, l := range c.listeners {
-		if check.Cleartext && l.Scheme == model.HTTP && cmp.Or(port, l.Address.Port()) == l.Address.Port() {
+		portMatches := port == 0 || port == l.Address.Port()
+		if check.Cleartext && l.Scheme == model.HTTP && portMatches {
 			ports = append(ports, l.Address.Port())
 		}
 	}
@@ -249,8 +260,11 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 	// variants, and rules that share no request with both sides.
 	for k := range hidden.Rules[:i] {
 		earlier := &hidden.Rules[k]
-		if _, closes := slices.BinarySearch(closingRules, k); closes || earlier.Withdrawn || earlier.Variant.Follows() ||
-			!earlier.overlaps(protected) || !earlier.overlaps(served) {
+		_, closesRouteToo := slices.BinarySearch(closingRules, k)
+		if closesRouteToo || earlier.Withdrawn || earlier.Variant.Follows() {
+			continue
+		}
+		if !earlier.overlaps(protected) || !earlier.overlaps(served) {
 			continue
 		}
 		// A stand-in rule never takes requests from another namespace.
@@ -262,14 +276,16 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 		}
 		rejection.Except = append(rejection.Except, earlier.match)
 	}
-	c.Gaps = append(c.Gaps, Gap{served.Route, protected.Route, true, hidden.Why})
-	// Add one copy of the rejection for each port. The loop assigns directly to rejection.Port.
-	for _, rejection.Port = range c.uncheckedPorts(served, hidden) {
+	c.Gaps = append(c.Gaps, Gap{Served: served.Route, Protected: protected.Route, Closed: true, Why: hidden.Why})
+	// Add one copy of the rejection for each port.
+	for _, port := range c.uncheckedPorts(served, hidden) {
+		rejection.Port = port
 		c.Closings[served.Route] = append(c.Closings[served.Route], rejection)
 	}
 	// Reject all requests of the route if the rejection has no limits and covers the route anyway, or if the list has become too large.
-	if rejection.Host == "" && rejection.Port == 0 && rejection.Except == nil && protected.covers(served) ||
-		closingsBytes(c.Closings[served.Route]) > maxClosingsBytes {
+	unlimited := rejection.Host == "" && rejection.Port == 0 && rejection.Except == nil
+	rejectsEverything := unlimited && protected.covers(served)
+	if rejectsEverything || closingsBytes(c.Closings[served.Route]) > maxClosingsBytes {
 		c.Whole[served.Route] = rejection.For
 	}
 }
@@ -294,9 +310,12 @@ func (c *comparison) closeForSkipped() {
 			protected = c.skipped[""]
 		}
 		// A route is at risk if it reaches a backend, and is withdrawn or weaker than the skipped rule.
-		if protected != nil && len(r.Backends) > 0 && (r.Withdrawn || c.baseline.Weaker(r.Route, protected.Route)) {
+		if protected == nil || len(r.Backends) == 0 {
+			continue
+		}
+		if r.Withdrawn || c.baseline.Weaker(r.Route, protected.Route) {
 			c.Whole[r.Route] = protected.Source
-			c.Gaps = append(c.Gaps, Gap{r.Route, protected.Route, true, ByConflict})
+			c.Gaps = append(c.Gaps, Gap{Served: r.Route, Protected: protected.Route, Closed: true, Why: ByConflict})
 		}
 	}
 }

@@ -57,27 +57,33 @@ func (r *Rule) overlaps(other *Rule) bool {
 	}
 	rest, begins := strings.CutPrefix(other.literalPrefix, r.literalPrefix)
 	switch {
-	case !begins || rest == "": // Unrelated prefixes never overlap, and equal ones may.
-		return begins
+	case !begins: // Unrelated prefixes never overlap.
+		return false
+	case rest == "": // The prefixes are equal.
+		return true
 	case r.hasType(model.PathPrefix):
 		return rest[0] == '/' // /a overlaps /a/b, but not /ab.
 	}
 	return !r.hasType(model.PathExact)
 }
 
-// covers reports whether r certainly matches every request that o matches.
+// covers reports whether r certainly matches every request that other matches.
 func (r *Rule) covers(other *Rule) bool {
 	ownPath := r.match.Path
 	otherPath := other.match.Path
+	otherIsPlainPath := other.hasType(model.PathPrefix) || other.hasType(model.PathExact)
 	switch {
 	case r.match.When != nil && !r.match.When.Equal(other.match.When): // r has other conditions, such as headers.
 		return false
-	// The paths are equal, or r matches every path, as the Prefix "/" and the regex "/" do.
-	case ownPath == otherPath, r.literal && r.literalPrefix == "", r.literal && r.hasType(model.PathRegex) && r.literalPrefix == "/":
+	case ownPath == otherPath:
+		return true
+	case r.literal && r.literalPrefix == "": // r matches every path, as the Prefix "/" does.
+		return true
+	case r.literal && r.hasType(model.PathRegex) && r.literalPrefix == "/": // The regex "/" also matches every path.
 		return true
 	case r.hasType(model.PathRegex):
 		return r.literal && strings.HasPrefix(other.literalPrefix, r.literalPrefix)
-	case r.hasType(model.PathPrefix) && (other.hasType(model.PathPrefix) || other.hasType(model.PathExact)):
+	case r.hasType(model.PathPrefix) && otherIsPlainPath:
 		return strings.HasPrefix(otherPath.Value+"/", strings.TrimRight(ownPath.Value, "/")+"/")
 	}
 	return false

@@ -22,8 +22,11 @@ import (
 func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref) string {
 	settings := c.Path.Settings.PeerTLS
 	speaksTLS := r.Profile.Protocol == model.ProtocolHTTPS || r.Profile.Protocol == model.ProtocolGRPCS
-	// Nothing applies to a cleartext backend. The settings also need a Secret, unless they are marked as valid without one.
-	if settings == nil || settings.Secret == "" && !settings.WithoutSecret || !speaksTLS {
+	if settings == nil || !speaksTLS {
+		return ""
+	}
+	// The settings apply only together with a Secret, unless they are marked as valid without one.
+	if settings.Secret == "" && !settings.WithoutSecret {
 		return ""
 	}
 	if settings.Secret == "" { // Without a Secret there is no CA to verify the backend with.
@@ -38,7 +41,8 @@ func (h *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 	h.PeerSecretKeys = append(h.PeerSecretKeys, key)
 	secret, err := h.certs.ReadBackendSecret(key)
 	// Verification needs a CA. If the Secret has lost its ca.crt, fall back to the last version that had one.
-	if settings.Verify && secret != secret.WithCA() {
+	lacksCA := secret != secret.WithCA()
+	if settings.Verify && lacksCA {
 		secret = secret.WithCA()
 		if err == nil {
 			err = fmt.Errorf("it has no ca.crt, which %s needs; write the authorities in PEM there",
@@ -75,8 +79,10 @@ func (h *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood
 
 // buildIdentity returns the identity for the given settings. Routes of a host with equal settings share one value.
 func (h *Builder) buildIdentity(settings *claim.PeerTLS, secret *certs.LastGoodSecret, ref upstream.Ref) *model.Identity {
+	const defaultVerifyDepth = 1
 	identity := &model.Identity{
-		Certificate: secret.Certificate, Key: model.Secret(secret.PrivateKey), Verify: settings.Verify, Depth: zeroIfDefault(settings.Depth, 1),
+		Certificate: secret.Certificate, Key: model.Secret(secret.PrivateKey),
+		Verify: settings.Verify, Depth: zeroIfDefault(settings.Depth, defaultVerifyDepth),
 		Name: settings.Name, ServerName: settings.ServerName, Protocols: settings.Protocols, Ciphers: settings.Ciphers,
 	}
 	if settings.Verify {

@@ -7,8 +7,12 @@ import (
 )
 
 // balancingChoice says how the paths of one Ingress or route balance requests to one Service.
+//
+// Normally, all routes to a Service's port share one upstream, with the Service's balancing settings. An Ingress can override these
+// settings with annotations, for example to get sticky sessions. It then needs a copy of the upstream with its own settings. Such a
+// copy is called a variant.
 type balancingChoice struct {
-	Variant string // names a separate upstream with the object's settings; "" means the Service's own upstream
+	Variant string // the name of the variant, or "" for the shared upstream
 	Cookie  bool   // there is a sticky cookie, whose Path attribute is the rule's path
 }
 
@@ -29,16 +33,18 @@ func (h *Builder) ChooseBalancing(overrides *claim.Balancing, service *snapshot.
 	}
 	c.Variant, c.Cookie = h.upstreams.VariantFor(service, overrides)
 	if c.Variant != "" {
-		collection.Store(&h.overlays, c.Variant, overrides) // The upstream stage needs the settings to build the variant.
+		collection.Store(&h.overlays, c.Variant, overrides) // Remember the overrides, so that a later stage can build the variant.
 	}
 	collection.Store(&h.choices, key, c)
 	return c
 }
 
-// WithWrittenPort records the backend's port in the sticky cookie's settings as the user wrote it, for example "http". It returns the
-// settings unchanged if the user wrote the Service's port number.
+// WithWrittenPort records the backend's port in the sticky cookie's settings as the user wrote it, for example "http" instead of 80.
+// The cookies of ingress-nginx depend on that spelling, so headgate needs it to stay compatible with them. The settings are returned
+// unchanged if the user wrote the Service's port number.
 func WithWrittenPort(overrides *claim.Balancing, backend claim.Backend, port uint16) *claim.Balancing {
-	if overrides == nil || !overrides.Affinity || backend.PortNumber == port { // Affinity means that there is a sticky cookie.
+	hasStickyCookie := overrides != nil && overrides.Affinity
+	if !hasStickyCookie || backend.PortNumber == port {
 		return overrides
 	}
 	named := *overrides
