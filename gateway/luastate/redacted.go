@@ -18,7 +18,7 @@ import (
 // This file removes secrets from the State, which is the configuration that nginx gets. Each object in it has a key (Pointer), a JSON
 // body, and the hash of that body. There are two levels: Redacted replaces each secret by its digest, so that states can still be
 // compared, and Concealed hides those digests too.
-//
+
 // Redacted returns the state as indented JSON, and equal states give equal bytes. Private keys are replaced by their SHA-256, and every
 // other string that redaction_rules.go does not allow is replaced by a redact.Digest.
 // A short secret can be guessed from its digest, so use Concealed for output that users see.
