@@ -24,14 +24,14 @@ func parseCIDRs(text string) []netip.Prefix {
 // Most addresses lie at the boundary of a network.
 func TestIPAllowListContains(t *testing.T) {
 	for name, c := range map[string]struct{ allow, deny, admitted, rejected string }{
-		"nobody is kept out": {"-", "-", "0.0.0.0 255.255.255.255 :: 2001:db8::1", ""},
-		"everybody by name":  {"0.0.0.0/0 ::/0", "-", "0.0.0.0 255.255.255.255 :: ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff", ""},
-		"one family":         {"0.0.0.0/0", "-", "1.2.3.4 ::ffff:1.2.3.4", "::1 2001:db8::1"},
-		"the other family":   {"::/0", "-", "::1", "1.2.3.4 ::ffff:1.2.3.4"},
-		"the ends": {
+		"nobody is kept out":     {"-", "-", "0.0.0.0 255.255.255.255 :: 2001:db8::1", ""},
+		"all allowed explicitly": {"0.0.0.0/0 ::/0", "-", "0.0.0.0 255.255.255.255 :: ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff", ""},
+		"only IPv4":              {"0.0.0.0/0", "-", "1.2.3.4 ::ffff:1.2.3.4", "::1 2001:db8::1"},
+		"only IPv6":              {"::/0", "-", "::1", "1.2.3.4 ::ffff:1.2.3.4"},
+		"first and last address of a network": {
 			"10.0.0.0/8 192.0.2.7/32", "-", "10.0.0.0 10.255.255.255 192.0.2.7", "9.255.255.255 11.0.0.0 192.0.2.6 192.0.2.8 ::a00:1",
 		},
-		"deny goes before": {
+		"deny overrides allow": {
 			"18.0.0.0/8", "18.1.0.0/16 56.0.0.0/8", "18.0.255.255 18.2.0.0 18.4.0.1", "18.1.0.0 18.1.255.255 10.10.10.10 56.0.0.1",
 		},
 		"deny alone": {"-", "18.1.0.0/16", "18.0.0.1 ::1", "18.1.2.3 ::ffff:18.1.2.3"},
@@ -57,8 +57,14 @@ func TestIPAllowListContains(t *testing.T) {
 				t.Errorf("%s: %s is let in by %+v", name, a, list)
 			}
 		}
-		if list != nil && (list.ID == "" || list.Contains(netip.Addr{})) {
-			t.Errorf("%s: an invalid address is let in, or there is no ID: %+v", name, list)
+		if list == nil { // nil allows everyone
+			continue
+		}
+		if list.ID == "" {
+			t.Errorf("%s: the list has no ID: %+v", name, list)
+		}
+		if list.Contains(netip.Addr{}) {
+			t.Errorf("%s: an invalid address is let in by %+v", name, list)
 		}
 	}
 }
@@ -73,12 +79,21 @@ func TestIPAllowListIDAndIntersect(t *testing.T) {
 		t.Error("two lists share an ID")
 	}
 	both := list.Intersect(model.NewIPAllowList(nil, parseCIDRs("10.1.0.0/16")))
-	if both.Contains(netip.MustParseAddr("10.1.0.1")) || !both.Contains(netip.MustParseAddr("10.2.0.1")) ||
-		both.Contains(netip.MustParseAddr("1.1.1.1")) {
-		t.Errorf("wrong intersection: %+v", both)
+	for address, want := range map[string]bool{
+		"10.2.0.1": true,
+		"10.1.0.1": false, // denied by the second list
+		"1.1.1.1":  false, // not allowed by the first list
+	} {
+		if got := both.Contains(netip.MustParseAddr(address)); got != want {
+			t.Errorf("the intersection contains %s: got %t, want %t", address, got, want)
+		}
 	}
+
 	var everybody *model.IPAllowList
-	if everybody.Intersect(list) != list || list.Intersect(nil) != list || !everybody.Contains(netip.MustParseAddr("1.1.1.1")) {
+	if everybody.Intersect(list) != list || list.Intersect(nil) != list {
+		t.Error("intersecting with nil must return the other list")
+	}
+	if !everybody.Contains(netip.MustParseAddr("1.1.1.1")) {
 		t.Error("nil does not let everybody in")
 	}
 }

@@ -42,8 +42,10 @@ func LiteralStart(pattern string) (text string, length int) {
 		if length+size < len(rest) {
 			next = rest[length+size]
 		}
-		if c >= 0x80 || next == '?' || next == '*' || next == '{' {
-			break // the character may be optional, or is not ASCII, whose case folding only PCRE knows
+		mayBeOptional := next == '?' || next == '*' || next == '{'
+		isASCII := c < 0x80 // only PCRE knows the case folding of other characters
+		if mayBeOptional || !isASCII {
+			break
 		}
 		b.WriteByte(c)
 		length += size
@@ -57,8 +59,9 @@ func LiteralStart(pattern string) (text string, length int) {
 	return Lower(b.String()), length + len(pattern) - len(rest) // the length includes caseSensitivePrefix
 }
 
-// Joins reports whether a pattern can safely be joined with others by "|". It must have no named groups or back references, whose meaning
-// would change, and no group with a {n} count, which compiles to a large size. The proxy rules out dozens of joined patterns in one match.
+// Joins reports whether a pattern can safely be joined with others by "|". Joining lets the proxy rule out dozens of patterns in one
+// match. The pattern must have no named groups or back references, whose meaning would change, and no group with a {n} count, which
+// compiles to a large size.
 func Joins(pattern string) bool {
 	rest, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
 	s := shapeOf(rest)
@@ -113,8 +116,14 @@ func shapeOf(pattern string) regexShape {
 
 // escapable reports whether a backslash followed by c means the literal c. That holds for all ASCII except letters and digits.
 func escapable(c byte) bool {
-	letter := 'a' <= c|0x20 && c|0x20 <= 'z' // bit 0x20 makes a letter lower case
-	return c < 0x80 && !letter && (c < '0' || c > '9')
+	return c < 0x80 && !isASCIILetterOrDigit(c)
+}
+
+func isASCIILetterOrDigit(c byte) bool {
+	isLower := 'a' <= c && c <= 'z'
+	isUpper := 'A' <= c && c <= 'Z'
+	isDigit := '0' <= c && c <= '9'
+	return isLower || isUpper || isDigit
 }
 
 // classLength returns the length of the character class, such as [a-z], at the start of s. It is 0 if the class is unterminated,
@@ -153,8 +162,9 @@ func groupKind(s string) (plain, named bool) {
 	switch {
 	case !special:
 		return true, false
-	case kind == "" || strings.IndexByte(":=!<>", kind[0]) < 0:
+	case kind == "" || strings.IndexByte(":=!<>", kind[0]) < 0: // not a non-capturing, lookaround, named or atomic group
 		return false, false
 	}
-	return true, kind[0] == '<' && !strings.HasPrefix(kind, "<=") && !strings.HasPrefix(kind, "<!")
+	isLookbehind := strings.HasPrefix(kind, "<=") || strings.HasPrefix(kind, "<!")
+	return true, kind[0] == '<' && !isLookbehind
 }

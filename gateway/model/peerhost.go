@@ -15,8 +15,11 @@ var ErrPeerHost = errors.New("not a valid Host header")
 // Every error wraps ErrPeerHost and suggests a fix.
 func ParsePeerHost(s string) (string, error) {
 	name, port, hasPort := strings.Cut(s, ":")
-	if n, err := strconv.ParseUint(port, 10, 16); hasPort && (err != nil || n == 0) {
-		return "", fmt.Errorf("%w: %.40q is not a port; write 1 to 65535 behind the \":\"", ErrPeerHost, port)
+	if hasPort {
+		number, err := strconv.ParseUint(port, 10, 16)
+		if err != nil || number == 0 {
+			return "", fmt.Errorf("%w: %.40q is not a port; write 1 to 65535 behind the \":\"", ErrPeerHost, port)
+		}
 	}
 	switch {
 	case name == "":
@@ -31,8 +34,8 @@ func ParsePeerHost(s string) (string, error) {
 	}
 	for i := range len(name) {
 		c := name[i]
-		// Setting bit 0x20 makes a letter lower case.
-		if c != '-' && c != '_' && c != '.' && (c < '0' || c > '9') && (c|0x20 < 'a' || c|0x20 > 'z') {
+		isSeparator := c == '-' || c == '_' || c == '.'
+		if !isSeparator && !isASCIILetterOrDigit(c) {
 			return "", fmt.Errorf("%w: %.80q holds %q; write letters, digits, \".\", \"-\" and \"_\" only", ErrPeerHost, s, name[i:i+1])
 		}
 	}

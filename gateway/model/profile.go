@@ -55,7 +55,8 @@ type Profile struct {
 	Calls bool `json:"Calls,omitzero"`
 	// Supervised leaves retries and backend TLS to the Lua filter "delivery". Without that filter, every TLS handshake fails.
 	Supervised bool `json:"Supervised,omitzero"`
-	// Filters marks a profile for routes with Gateway API filters. Those filters never hash passwords.
+	// Filters marks a profile for routes with Gateway API filters. Unlike basic authentication, those filters never hash passwords, so
+	// they need no thread pool.
 	Filters bool `json:"Filters,omitzero"`
 	// BodyFilter, with Steps, adds the phase in which filters see the body of a response.
 	BodyFilter bool `json:"BodyFilter,omitzero"`
@@ -157,12 +158,14 @@ type FastCGIParam struct {
 // so equal profiles share a name and every change gives a new name. It has only letters, digits and "_".
 func (p Profile) Name() string {
 	text := fmt.Appendf(nil, "%#v", p)
-	// Later fields count only if they are set, so that the names that older releases stored and pushed stay valid.
+	// Remove each field that was added after the first 15 from the text, unless it is set. Profiles that do not use the new fields
+	// then keep the names that older releases have stored.
 	const originalFields = 15
 	v := reflect.ValueOf(p)
 	for i := originalFields; i < v.NumField(); i++ {
 		if f := v.Field(i); f.IsZero() {
-			text = bytes.Replace(text, fmt.Appendf(nil, ", %s:%#v", v.Type().Field(i).Name, f.Interface()), nil, 1)
+			zeroField := fmt.Appendf(nil, ", %s:%#v", v.Type().Field(i).Name, f.Interface()) // such as ", Cache:false"
+			text = bytes.Replace(text, zeroField, nil, 1)
 		}
 	}
 	sum := sha256.Sum256(text)
@@ -211,6 +214,7 @@ func (c BodyClass) Bytes() int64 {
 	case Body256M:
 		return 256 << 20
 	case BodyUnlimited:
+		return 0
 	}
 	bytes, _ := strconv.ParseUint(string(c), 10, 63) // 0 unless it is a number
 	return int64(bytes)

@@ -32,8 +32,15 @@ func FuzzParseCiphers(f *testing.F) {
 	f.Add("HIGH;daemon on")
 	f.Fuzz(func(t *testing.T, s string) {
 		got, err := ParseCiphers(s)
-		if err == nil && (got != s || strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.-+!:@=") != "") {
-			t.Errorf("%q", s)
+		if err != nil {
+			return
+		}
+		if got != s {
+			t.Errorf("%q was changed to %q", s, got)
+		}
+		const harmless = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.-+!:@="
+		if strings.Trim(s, harmless) != "" {
+			t.Errorf("%q is accepted, although it contains an unsafe character", s)
 		}
 	})
 }
@@ -54,14 +61,15 @@ func TestParseFastCGIParam(t *testing.T) {
 		}
 	}
 	// Each pair of name and value must be rejected.
-	for _, c := range [][2]string{
+	for _, c := range []struct{ name, value string }{
 		{"", "x"}, {"a", "x"}, {"1A", "x"}, {"A B", "x"}, {"A;", "x"}, {strings.Repeat("A", 200), "x"},
 		{"A", "a$b"}, {"A", "$"}, {"A", "$http_authorization"}, {"A", "${uri"}, {"A", "/$uri$http_cookie"}, {"A", "a\nb"}, {"A", "a\x00"},
 		{"A", "a\x7f"}, {"A", "\xff"},
 		{"A", strings.Repeat("x", 5000)},
 	} {
-		if got, err := ParseFastCGIParam(c[0], c[1]); !errors.Is(err, ErrFastCGI) || got != (FastCGIParam{}) {
-			t.Errorf("%.20q=%.20q: %+v, %v", c[0], c[1], got, err)
+		got, err := ParseFastCGIParam(c.name, c.value)
+		if !errors.Is(err, ErrFastCGI) || got != (FastCGIParam{}) {
+			t.Errorf("%.20q=%.20q: got %+v, %v; want ErrFastCGI", c.name, c.value, got, err)
 		}
 	}
 	for in, good := range map[string]bool{"index.php": true, "": false, "a/b": false, "a b": false, "$x": false, "a;": false} {

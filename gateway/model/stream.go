@@ -67,11 +67,15 @@ func ServerNamePatterns(name string) iter.Seq[HostName] {
 	return func(yield func(HostName) bool) {
 		rest := asciiLower(name)
 		// A name that is too long matches nothing. Without a name, only AnyServerName matches.
-		if len(rest) > maxHostNameBytes || rest != "" && !yield(HostName(rest)) {
+		if len(rest) > maxHostNameBytes {
+			return
+		}
+		if rest != "" && !yield(HostName(rest)) {
 			return
 		}
 		for {
-			if _, rest, _ = strings.Cut(rest, "."); rest == "" {
+			_, rest, _ = strings.Cut(rest, ".") // drop the first label
+			if rest == "" {
 				yield(AnyServerName)
 				return
 			}
@@ -102,8 +106,17 @@ const (
 // InKernel reports whether the kernel alone can forward the stream. It cannot if a feature must inspect the connection,
 // or if the address is a loopback address.
 func (s *Stream) InKernel() bool {
-	return s.ServerName == "" && !s.AcceptProxy && s.SendProxy == 0 && !s.Retry && !s.AccessLog && !s.Address.Addr().IsLoopback() &&
-		!slices.ContainsFunc(s.Backends, func(b StreamBackend) bool { return b.SendProxy != 0 || b.Identity != "" })
+	if s.Address.Addr().IsLoopback() {
+		return false
+	}
+	if s.AcceptProxy || s.SendProxy != 0 {
+		return false
+	}
+	if s.ServerName != "" || s.Retry || s.AccessLog {
+		return false
+	}
+	needsProxyProtocolOrTLS := func(b StreamBackend) bool { return b.SendProxy != 0 || b.Identity != "" }
+	return !slices.ContainsFunc(s.Backends, needsProxyProtocolOrTLS)
 }
 
 // ServiceAddress is an IP address that was allocated from a pool. The edge hosts share it as a virtual IP (VIP).

@@ -60,8 +60,8 @@ func ParseTemplate(text string, extraVariables ...string) (Template, error) {
 	var err error
 	out := templateVariable.ReplaceAllStringFunc(text, func(written string) string {
 		name := strings.ToLower(strings.Trim(written, "${}"))
-		if err == nil && !namedVariable.MatchString(name) && !slices.Contains(TemplateVariables(), name) &&
-			!slices.Contains(extraVariables, name) {
+		supported := namedVariable.MatchString(name) || slices.Contains(TemplateVariables(), name) || slices.Contains(extraVariables, name)
+		if !supported && err == nil { // report only the first error
 			err = fmt.Errorf("%s is not a supported variable; write $http_NAME, $cookie_NAME, $arg_NAME or one of $%s",
 				QuoteVariable(written), strings.Join(TemplateVariables(), ", $"))
 		}

@@ -73,7 +73,8 @@ func GzipProxiedWords() []string {
 // HeaderVariable returns the nginx variable through which a snippet overrides a request header that nginx.conf sets.
 // It returns "" if nginx.conf does not set that header.
 func HeaderVariable(name string) string {
-	switch name = strings.ToLower(name); name {
+	name = strings.ToLower(name)
+	switch name {
 	case "host":
 		return "headgate_peer_host"
 	case "x-request-id", "x-real-ip", "x-forwarded-for", "x-forwarded-host", "x-forwarded-port", "x-forwarded-proto", "x-forwarded-scheme",

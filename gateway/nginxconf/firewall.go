@@ -22,7 +22,8 @@ func newFirewall(settings model.Firewall, module, rules string) (*firewall, erro
 		return nil, nil
 	}
 	// The module is always needed. The rule files are needed only for the OWASP Core Rule Set.
-	if module == "" || settings.CoreRules && rules == "" {
+	lacksRules := settings.CoreRules && rules == ""
+	if module == "" || lacksRules {
 		return nil, errors.New("ModSecurity or its rules are not installed")
 	}
 	var paths []path
@@ -39,7 +40,8 @@ func newFirewall(settings model.Firewall, module, rules string) (*firewall, erro
 	}
 	// The transaction ID is a template. Translate its request ID variables into the names that they have in our nginx.conf.
 	id, err := model.ParseTransactionID(string(settings.TransactionID))
-	f.transactionID = name(strings.NewReplacer("{request_id}", "{hg_id}", "{req_id}", "{headgate_request_id}").Replace(string(id)))
+	renameVariables := strings.NewReplacer("{request_id}", "{hg_id}", "{req_id}", "{headgate_request_id}")
+	f.transactionID = name(renameVariables.Replace(string(id)))
 	return f, err
 }
 
@@ -48,8 +50,13 @@ func (p profile) hasFirewall() bool { return p.firewall != nil }
 // loadFirewall loads the module only if a profile uses it, because its handlers slow down every request.
 func (c conf) loadFirewall(w *writer) {
 	// All profiles use the same module file, so take it from the first. Skip it if it is already loaded.
-	if at := slices.IndexFunc(c.profiles, profile.hasFirewall); at >= 0 && !slices.Contains(c.modules, c.profiles[at].firewall.module) {
-		w.directive("load_module", c.profiles[at].firewall.module)
+	first := slices.IndexFunc(c.profiles, profile.hasFirewall)
+	if first < 0 {
+		return
+	}
+	module := c.profiles[first].firewall.module
+	if !slices.Contains(c.modules, module) {
+		w.directive("load_module", module)
 	}
 }
 
@@ -73,8 +80,10 @@ func (c conf) writeFirewallRules(w *writer) {
 		w.lines("modsecurity_rules '" + rule + "';")
 	}
 	// Load the Core Rule Set if any profile wants it. enableFirewall removes it again in the other locations.
-	if at := slices.IndexFunc(c.profiles, func(p profile) bool { return p.hasFirewall() && p.Firewall.CoreRules }); at >= 0 {
-		includes := join{literal("'")} // one directive, so that the setup file's defaults apply to the rule files
+	wantsCoreRules := func(p profile) bool { return p.hasFirewall() && p.Firewall.CoreRules }
+	if at := slices.IndexFunc(c.profiles, wantsCoreRules); at >= 0 {
+		// Concatenate 'Include setup.conf\nInclude rules/*.conf\n'. It is one directive, so that the setup file's defaults apply to the rules.
+		includes := join{literal("'")}
 		for _, file := range c.profiles[at].firewall.rules {
 			includes = append(includes, literal("Include "), name(file.text), literal(`\n`)) // unquoted, so that globs are expanded
 		}

@@ -14,8 +14,11 @@ import (
 //   - The routes have no custom error page for 500, which takes precedence.
 func (c conf) needsFullDiskPage(p profile) bool {
 	const internalError = 500
-	return c.settings.BodySpaceBytes > 0 && p.BodyClass != model.Body1M && !p.Streams() &&
-		!p.InterceptErrors && !slices.Contains(p.errorStatuses(), internalError)
+	mayFillDisk := c.settings.BodySpaceBytes > 0 && p.BodyClass != model.Body1M && !p.Streams()
+	if !mayFillDisk {
+		return false
+	}
+	return !p.InterceptErrors && !slices.Contains(p.errorStatuses(), internalError)
 }
 
 func (c conf) writeFullDiskPage(w *writer, p profile) {

@@ -19,11 +19,13 @@ func (c conf) writeServers(w *writer) {
 			continue
 		}
 		groupKey := model.Listener{Address: netip.AddrPortFrom(netip.Addr{}, l.Address.Port()), Scheme: l.Scheme, HTTP2: l.HTTP2}
-		if _, known := groupIndex[groupKey]; !known {
-			groupIndex[groupKey] = len(groups)
+		index, known := groupIndex[groupKey]
+		if !known {
+			index = len(groups)
+			groupIndex[groupKey] = index
 			groups = append(groups, nil)
 		}
-		groups[groupIndex[groupKey]] = append(groups[groupIndex[groupKey]], l)
+		groups[index] = append(groups[index], l)
 	}
 	for _, group := range groups {
 		w.block(func() {
@@ -41,7 +43,11 @@ func (c conf) writeServers(w *writer) {
 // sharesSocket reports whether a listener of a Gateway or an Ingress class uses the socket of a wildcard listener on the same port.
 // Its listen directive must then have no socket options, because nginx would try to bind a second socket and fail.
 func (c conf) sharesSocket(l model.Listener) bool {
-	return (l.OpenedBy != "" || c.classOf(l) != "") && slices.ContainsFunc(c.listeners, func(other model.Listener) bool {
+	forGatewayOrClass := l.OpenedBy != "" || c.classOf(l) != ""
+	if !forGatewayOrClass {
+		return false
+	}
+	return slices.ContainsFunc(c.listeners, func(other model.Listener) bool {
 		return other.Address != l.Address && other.Covers(l.Address)
 	})
 }

@@ -40,7 +40,8 @@ func (c conf) writeHeaderFilter(w *writer, locationCalls literal) {
 	if c.settings.Rules.HasResponseRules() {
 		calls += "headgate.set_headers() "
 	}
-	if calls += locationCalls; calls != "" {
+	calls += locationCalls
+	if calls != "" {
 		w.lines("header_filter_by_lua_block { " + calls + "}")
 	}
 }
@@ -48,8 +49,13 @@ func (c conf) writeHeaderFilter(w *writer, locationCalls literal) {
 // formatsUse reports whether the custom log format or a globally configured header uses a variable that starts with prefix.
 func (c conf) formatsUse(prefix string) bool {
 	uses := func(h model.FormatHeader) bool { return h.Value.Uses(prefix) }
-	return c.hasAccessLog && c.http.LogFormat.Uses(prefix) || slices.ContainsFunc(c.http.RequestHeaders, uses) ||
-		c.settings.Rules != nil && slices.ContainsFunc(c.settings.Rules.ResponseHeaders, uses)
+	if c.hasAccessLog && c.http.LogFormat.Uses(prefix) {
+		return true
+	}
+	if slices.ContainsFunc(c.http.RequestHeaders, uses) {
+		return true
+	}
+	return c.settings.Rules != nil && slices.ContainsFunc(c.settings.Rules.ResponseHeaders, uses)
 }
 
 // declareFormatVariables declares the variables that exist only for the custom log format and for globally configured headers.
@@ -70,7 +76,7 @@ func (c conf) declareFormatVariables(w *writer) {
 	}
 	declare(`map ""`, "headgate_empty", `default "";`)
 	declare("geo", "headgate_dollar", `default "$";`) // unlike map, geo does not expand "$"
-	// Extract the trace ID and the span ID from the W3C traceparent header.
+	// Extract the trace ID and the span ID from the W3C traceparent header: "00-<32 digits of trace ID>-<16 digits of span ID>-01".
 	const traceparent = "map $http_traceparent"
 	declare(traceparent, "headgate_sent_trace", `"~^\w\w-(?<headgate_trace_digits>\w{32})-" $headgate_trace_digits;`)
 	declare(traceparent, "headgate_sent_span", `"~^\w\w-\w{32}-(?<headgate_span_digits>\w{16})-" $headgate_span_digits;`)
@@ -93,8 +99,9 @@ func (c conf) writeCustomLogFormat(w *writer) {
 	for rest := format; rest != ""; {
 		end := min(len(rest), maxPieceBytes)
 		// Unless this is the last piece, cut it before its last variable, which may be incomplete.
-		if variable := strings.LastIndexByte(rest[:end], '$'); end < len(rest) && variable > 0 {
-			end = variable
+		lastVariable := strings.LastIndexByte(rest[:end], '$')
+		if end < len(rest) && lastVariable > 0 {
+			end = lastVariable
 		}
 		values = append(values, quoted(rest[:end]))
 		rest = rest[end:]

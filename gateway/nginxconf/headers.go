@@ -4,7 +4,8 @@ import (
 	"slices"
 )
 
-// header is a request header that nginx sends to a backend (peer).
+// header is a request header that nginx sends to a backend (peer). Its value is any text that is safe to write into nginx.conf, such
+// as a literal (a constant of this package) or a number.
 type header struct {
 	name  name
 	value value
@@ -17,14 +18,17 @@ func (c conf) peerHeaders() []header { return c.withGlobalHeaders(c.standardHead
 func (c conf) standardHeaders() []header {
 	host := literal("$headgate_host")
 	scheme := literal("$scheme")
-	port := value(literal("$server_port"))
+	var port value = literal("$server_port")
 	switch {
 	case c.trustsProxies():
 		// These variables prefer the values that a trusted proxy has sent.
-		host, scheme, port = "$headgate_best_host", "$headgate_scheme", literal("$headgate_port")
+		host = "$headgate_best_host"
+		scheme = "$headgate_scheme"
+		port = literal("$headgate_port")
 	case c.listener != nil:
 		// We are inside the server block of one listener, so scheme and port are known. Constants save a lookup for each request.
-		scheme, port = schemeOf(c.listener.Scheme), c.clientPort(*c.listener)
+		scheme = schemeOf(c.listener.Scheme)
+		port = c.clientPort(*c.listener)
 	}
 	return []header{
 		{"Host", host},
@@ -56,11 +60,12 @@ func (c conf) peerHeadersOf(p profile) []header {
 // writeRequestHeaders writes the proxy_set_header directives for HTTP/1. If the standard headers are unchanged, it uses joinHeaders.
 func (c conf) writeRequestHeaders(w *writer, headers []header) {
 	standard := c.standardHeaders()
-	// Joining needs a constant scheme and port (see standardHeaders), and a list that starts with the unchanged standard headers.
-	canJoin := c.listener != nil && !c.trustsProxies() && len(headers) >= len(standard) && slices.Equal(headers[:len(standard)], standard)
+	constantSchemeAndPort := c.listener != nil && !c.trustsProxies()
+	canJoin := constantSchemeAndPort && len(headers) >= len(standard) && slices.Equal(headers[:len(standard)], standard)
 	headers = withUpgrade(headers)
 	if canJoin {
-		joinHeaders(headers[:len(standard)+2]) // plus Upgrade and Connection
+		standardCount := len(standard) + 2 // plus Upgrade and Connection
+		headers = append(joinHeaders(headers[:standardCount]), headers[standardCount:]...)
 	}
 	setHeaders(w, headers)
 }
@@ -76,18 +81,26 @@ func setHeaders(w *writer, headers []header) {
 	}
 }
 
-// joinHeaders is an optimization. It packs all standard headers into the value of Host, separated by "\r\n", because nginx spends as much
-// time on each header as Lua spends on all of them. Lua writes the variable headers into $hg_head (http/request_head.lua), and the
-// constant headers are appended here. The other directives stay with empty values, so that they still remove the client's headers.
-func joinHeaders(standard []header) {
-	const none = literal(`""`)
-	lines := join{literal(`"$hg_head`)}
+// joinHeaders is an optimization, because nginx spends as much time on each header as Lua spends on all of them.
+// It returns a list in which all standard headers are packed into the value of the first header, Host. In short:
+//
+//	proxy_set_header Host "$hg_head\r\nX-Forwarded-Port: 443\r\nX-Scheme: https";
+//	proxy_set_header X-Forwarded-Port "";
+//	proxy_set_header X-Scheme "";
+//
+// Lua fills $hg_head with the host and the headers that vary by request. The empty directives remove the client's own headers.
+func joinHeaders(standard []header) []header {
+	const empty = literal(`""`)
+	packed := "$hg_head"
+	joined := make([]header, len(standard))
 	for i, h := range standard {
-		// Append the header if its value is a constant, that is, neither empty nor an nginx variable.
-		if h.value != none && h.value.appendTo(nil)[0] != '$' {
-			lines = append(lines, literal(`\r\n`), h.name, literal(": "), h.value)
+		joined[i] = header{h.name, empty}
+		valueText := string(h.value.appendTo(nil)) // the value as it would appear in nginx.conf
+		isConstant := h.value != empty && !strings.HasPrefix(valueText, "$")
+		if isConstant {
+			packed += `\r\n` + string(h.name) + ": " + valueText
 		}
-		standard[i].value = none
 	}
-	standard[0].value = append(lines, literal(`"`))
+	joined[0].value = name(`"` + packed + `"`)
+	return joined
 }

@@ -57,15 +57,22 @@ func newHostTLS(m model.HostTLS, dir path, refused map[string]string) hostTLS {
 			continue
 		}
 		known[s.ID] = true
-		result.servers = append(result.servers, tlsServer{s, addFile(s.ID+".clients", s.CA), addFile(s.ID+".crl", s.CRL)})
+		caFile := addFile(s.ID+".clients", s.CA)
+		crlFile := addFile(s.ID+".crl", s.CRL)
+		result.servers = append(result.servers, tlsServer{TLSServer: s, ca: caFile, crl: crlFile})
 	}
 	// Assign each host to its server. verifiedHosts collects the assignments that affect client verification, to be hashed below.
 	var verifiedHosts []byte
 	for _, h := range m.Hosts {
+		if !known[h.Server] {
+			continue
+		}
+		// Skip a host with any value that is unsafe to write into nginx.conf.
 		host, err := model.ParseHostName(string(h.Name))
-		// Skip a host whose server is invalid, or whose name, class or CA ID (Authority, in hex) is unsafe to write into nginx.conf.
-		if !known[h.Server] || err != nil || host == model.AnyHost || !plainClass.MatchString(string(h.Class)) ||
-			strings.Trim(h.Authority, "0123456789abcdef") != "" {
+		validName := err == nil && host != model.AnyHost
+		validClass := plainClass.MatchString(string(h.Class))
+		validCAID := strings.Trim(h.Authority, "0123456789abcdef") == ""
+		if !validName || !validClass || !validCAID {
 			continue
 		}
 		server := serverKey{h.Server, h.Class}
@@ -97,7 +104,8 @@ func checkServer(s *model.TLSServer, dir path) error {
 	return err
 }
 
-// writeServerNames writes one directive for each host. A wildcard of nginx would match several labels, so it becomes a regex.
+// writeServerNames writes one directive for each host. A wildcard of nginx would match several labels, so "*.a.test" becomes the regex
+// "~^[^.]+[.]a[.]test$".
 func writeServerNames(w *writer, hosts []model.HostName) {
 	for _, h := range hosts {
 		if parent, wildcard := strings.CutPrefix(string(h), "*"); wildcard {
@@ -141,7 +149,9 @@ func (c conf) groupHTTPSListeners() [][]model.Listener {
 			continue
 		}
 		at := slices.IndexFunc(groups, func(g []model.Listener) bool {
-			return g[0].Address.Port() == l.Address.Port() && g[0].HTTP2 == l.HTTP2 && g[0].HTTP3 == l.HTTP3 && c.classOf(g[0]) == c.classOf(l)
+			first := g[0]
+			sameProtocols := first.HTTP2 == l.HTTP2 && first.HTTP3 == l.HTTP3
+			return sameProtocols && first.Address.Port() == l.Address.Port() && c.classOf(first) == c.classOf(l)
 		})
 		if at < 0 {
 			at = len(groups)

@@ -24,8 +24,9 @@ const (
 // Contexts lists all contexts, the outermost first.
 func Contexts() []Context { return []Context{MainContext, HTTPContext, ServerContext, LocationContext} }
 
-// Include is a file with the administrator's own nginx directives. nginx.conf includes a copy of the file, so that an edit takes effect
-// only after it has been tested.
+// Include is a file with the administrator's own nginx directives. Its folder selects the context: a file in the folder "server", for
+// example, is included in the server blocks. nginx.conf includes a copy of the file, so that an edit takes effect only after it has
+// been tested.
 type Include struct {
 	Context Context `json:"Context"`
 	// Name is the file name, without its folder.
@@ -131,15 +132,20 @@ func checkDirectives(context Context, directives []nginxsyntax.Directive) (err e
 			err = checkDirective(context, d)
 		}
 	})
+	if err != nil {
+		return err
+	}
 	for _, d := range directives {
-		if err == nil {
-			err = checkDirective(context, d)
+		if err := checkDirective(context, d); err != nil {
+			return err
 		}
-		if err == nil && (d.Name == "if" || d.Name == "limit_except") {
-			err = checkDirectives(context, d.Block)
+		if d.Name == "if" || d.Name == "limit_except" {
+			if err := checkDirectives(context, d.Block); err != nil {
+				return err
+			}
 		}
 	}
-	return err
+	return nil
 }
 
 func checkDirective(context Context, d nginxsyntax.Directive) error {

@@ -65,6 +65,7 @@ func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 				return
 			}
 			seen++
+			// A proxy_set_header in the included file stops inheritance, so the location must repeat headgate's own headers.
 			if hasDirective("proxy_pass") && !hasDirective("proxy_set_header") {
 				t.Errorf("%s: a header of the file would replace those of location %s", c.name, location.Args)
 			}
@@ -112,7 +113,13 @@ func TestReservedDirectives(t *testing.T) {
 		{LocationContext, "proxy_set_header A b; limit_except GET { deny all; }", ""},
 	} {
 		_, err := NewInclude(c.context, "a.conf", []byte(c.text))
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if c.want == "" {
+			if err != nil {
+				t.Errorf("%s in %s: %v, want no error", c.text, c.context, err)
+			}
+			continue
+		}
+		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s in %s: %v, want %q", c.text, c.context, err, c.want)
 		}
 	}
