@@ -16,6 +16,7 @@ import (
 // maxRefs is the maximum number of policies that one annotation may list.
 const maxRefs = 16
 
+// policyName matches "login" or "auth/login". Group 1 is the optional namespace, and group 2 is the name.
 var policyName = regexp.MustCompile(`^(?:([a-z0-9-]{1,63})/)?([a-z0-9][a-z0-9.-]{0,252})$`)
 
 // ParseRef parses a reference to an EdgePolicy, written as "name" or "namespace/name". referrer and field say where the text was found.
@@ -65,17 +66,20 @@ func MisplacedRef(referrer claim.Key, field string) claim.PolicyRef {
 
 // Misspelled reports whether an annotation name is probably a misspelling of snapshot.PoliciesAnnotation.
 func Misspelled(name string) bool {
-	const correct, maxTypos = snapshot.PoliciesAnnotation, 2
+	const correct = snapshot.PoliciesAnnotation
+	const maxTypos = 2
 	if name == correct || len(name) > 2*len(correct) {
 		return false
 	}
 	name = strings.ToLower(name)
 	// These are plausible guesses at the name, such as "headgate.io/policy", or the right name with the prefix of ingress-nginx.
-	if strings.HasPrefix(name, "headgate") && strings.Contains(name, "polic") || name == "nginx.ingress.kubernetes.io/policies" {
+	resemblesName := strings.HasPrefix(name, "headgate") && strings.Contains(name, "polic")
+	if resemblesName || name == "nginx.ingress.kubernetes.io/policies" {
 		return true
 	}
 	// Compare the lengths first, because that is cheaper than the edit distance.
-	return max(len(name)-len(correct), len(correct)-len(name)) <= maxTypos && spelling.Distance(name, correct) <= maxTypos
+	lengthDifference := max(len(name)-len(correct), len(correct)-len(name))
+	return lengthDifference <= maxTypos && spelling.Distance(name, correct) <= maxTypos
 }
 
 // Default is an entry of the list "policies" in headgate.yaml. It attaches a policy to objects that do not reference it themselves.
@@ -99,7 +103,10 @@ func (d Default) Ref() claim.PolicyRef {
 
 // AppliesIn reports whether the entry selects all Ingresses and routes in the namespace.
 func (d Default) AppliesIn(namespace string) bool {
-	return !d.WhereNamed && len(d.Targets) == 0 && (len(d.Namespaces) == 0 || matchesAny(d.Namespaces, namespace))
+	if d.WhereNamed || len(d.Targets) > 0 { // The entry selects individual objects.
+		return false
+	}
+	return len(d.Namespaces) == 0 || matchesAny(d.Namespaces, namespace)
 }
 
 // Targeting lists the policies of the entries that have a matching target.

@@ -16,8 +16,17 @@ func TestEveryReasonIsUniqueAndExplained(t *testing.T) {
 	validName := regexp.MustCompile(`^[a-z][a-z0-9-]+$`)
 	seen := map[Reason]bool{}
 	for _, d := range slices.Concat(Reasons(), HandshakeReasons()) {
-		if seen[d.Reason] || !validName.MatchString(string(d.Reason)) || d.Explanation == "" || !strings.HasSuffix(d.Advice, ".") {
-			t.Errorf("the entry is a duplicate or incomplete: %+v", d)
+		if seen[d.Reason] {
+			t.Errorf("%s is listed twice", d.Reason)
+		}
+		if !validName.MatchString(string(d.Reason)) {
+			t.Errorf("the name %q must match %s", d.Reason, validName)
+		}
+		if d.Explanation == "" {
+			t.Errorf("%s needs an explanation", d.Reason)
+		}
+		if !strings.HasSuffix(d.Advice, ".") {
+			t.Errorf("%s needs advice that ends with a full stop, got %q", d.Reason, d.Advice)
 		}
 		seen[d.Reason] = true
 	}

@@ -50,6 +50,9 @@ func SpecFields(t reflect.Type) (fields []SpecField) {
 //
 // It applies the struct tags that SpecField describes. A default is written as JSON, unless the field is a string.
 // A json.RawMessage, an interface, or a type with an UnmarshalJSON method accepts any value.
+//
+// A Block is a position in an EdgePolicy, such as spec.cache. b.At(".ttl") moves to spec.cache.ttl, and b.Refuse reports a mistake at
+// or below the position. b.Unknown records that some input was not understood, and so might have been meant as an access check.
 func (b *Block) Decode(field string, input, into any) bool {
 	b.At("%s", field).decode(input, reflect.ValueOf(into).Elem())
 	return !b.Invalid
@@ -85,10 +88,12 @@ func (b *Block) decode(input any, into reflect.Value) {
 		for i, element := range list {
 			b.At("[%d]", i).decode(element, into.Index(i))
 		}
-	// All other input goes through encoding/json, which stores a scalar of the right type and rejects everything else.
-	case decodeViaJSON(input, into) != nil:
-		b.Refuse("", "%s has the wrong type; write %s", describeInput(input), describeType(into.Type()))
-		b.Unknown = b.Unknown || isList || isMapping
+	default:
+		// All other input goes through encoding/json, which stores a scalar of the right type and rejects everything else.
+		if err := decodeViaJSON(input, into); err != nil {
+			b.Refuse("", "%s has the wrong type; write %s", describeInput(input), describeType(into.Type()))
+			b.Unknown = b.Unknown || isList || isMapping
+		}
 	}
 }
 
@@ -107,8 +112,9 @@ func (b *Block) decodeStruct(input map[string]any, into reflect.Value) {
 	b.RefuseUnknown(input, names)
 	for _, f := range fields {
 		value, set := input[f.Name]
+		isMissing := !set || value == ""
 		switch {
-		case f.Required && (!set || value == ""):
+		case f.Required && isMissing:
 			b.Refuse("."+f.Name, "the field is required; write %s", describeType(f.Type))
 		case set:
 			b.At(".%s", f.Name).decode(value, into.FieldByIndex(f.index))
@@ -143,9 +149,11 @@ func (b *Block) RefuseUnknown(input map[string]any, names []string) {
 		b.Unknown = true
 		advice := "write one of " + strings.Join(names, ", ")
 		bestDistance := 3 // suggest only names that are at most two edits away
+		// Compare only the start of a long key, to bound the work.
+		const maxComparedBytes = 64
+		keyStart := strings.ToLower(key[:min(len(key), maxComparedBytes)])
 		for _, name := range names {
-			// Compare only the start of a long key, to bound the work.
-			if d := spelling.Distance(strings.ToLower(key[:min(len(key), 64)]), strings.ToLower(name)); d < bestDistance {
+			if d := spelling.Distance(keyStart, strings.ToLower(name)); d < bestDistance {
 				advice = fmt.Sprintf("did you mean %q?", name)
 				bestDistance = d
 			}

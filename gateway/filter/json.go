@@ -50,25 +50,33 @@ func appendValue(buf []byte, v reflect.Value) []byte {
 
 func appendStruct(buf []byte, v reflect.Value) []byte {
 	buf = append(buf, '{')
-	// A large entry is pushed separately (see StoreIfLarge). Write only its name and the fields that belong to the reference.
+	// A large struct is pushed to the proxy separately, under a name (see StoreIfLarge). Here it becomes a reference such as
+	// {"stored":"NAME"}, followed only by the fields that are marked as inReference.
 	stored := storedName(v)
 	if stored != "" {
-		buf = AppendText(append(buf, `"stored":`...), stored)
+		buf = append(buf, `"stored":`...)
+		buf = AppendText(buf, stored)
 	}
 	for _, f := range Fields(v.Type()) {
 		if stored != "" && !f.inReference {
 			continue
 		}
 		value := v.FieldByIndex(f.index)
-		if f.omitZero && (value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0) {
-			continue
+		if f.omitZero {
+			isEmptySlice := value.Kind() == reflect.Slice && value.Len() == 0
+			if isEmptySlice || value.IsZero() {
+				continue
+			}
 		}
 		if buf[len(buf)-1] != '{' {
 			buf = append(buf, ',')
 		}
-		buf = append(AppendText(buf, f.Name), ':')
+		buf = AppendText(buf, f.Name)
+		buf = append(buf, ':')
 		if f.quoted {
-			buf = append(appendValue(append(buf, '"'), value), '"')
+			buf = append(buf, '"')
+			buf = appendValue(buf, value)
+			buf = append(buf, '"')
 		} else {
 			buf = appendValue(buf, value)
 		}
@@ -78,7 +86,7 @@ func appendStruct(buf []byte, v reflect.Value) []byte {
 
 // Field describes a struct field that Encode writes.
 type Field struct {
-	// Name and Show are from the tags "json" and "show".
+	// Name is from the tag "json". Show is from the tag "show", which says how the value may be displayed to users, such as "plain".
 	Name, Show string
 	Type       reflect.Type
 
@@ -96,7 +104,8 @@ func Fields(t reflect.Type) []Field {
 	}
 	var fields []Field
 	for _, f := range reflect.VisibleFields(t) {
-		if name, options, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" {
+		name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
+		if name != "" && name != "-" {
 			fields = append(fields, Field{
 				Name: name, Show: f.Tag.Get("show"), Type: f.Type, index: f.Index, inReference: f.Tag.Get("stored") == "no",
 				omitZero: strings.Contains(options, "omitzero"), quoted: strings.Contains(options, "string"),
@@ -115,14 +124,17 @@ func AppendText(buf []byte, s string) []byte {
 	for i := range len(s) {
 		switch c := s[i]; {
 		case c == '"' || c == '\\':
-			buf = append(append(buf, s[written:i]...), '\\', c)
+			buf = append(buf, s[written:i]...)
+			buf = append(buf, '\\', c)
 			written = i + 1
-		case c < 0x20 || c == 0x7f:
-			buf = append(append(buf, s[written:i]...), '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&0xf])
+		case c < 0x20 || c == 0x7f: // a control character
+			buf = append(buf, s[written:i]...)
+			buf = append(buf, '\\', 'u', '0', '0', hexDigits[c>>4], hexDigits[c&0xf])
 			written = i + 1
 		}
 	}
-	return append(append(buf, s[written:]...), '"')
+	buf = append(buf, s[written:]...)
+	return append(buf, '"')
 }
 
 // Hash returns an identifier for content: the first 128 bits of its SHA-256, as 32 hex digits.

@@ -20,11 +20,14 @@ func appendOrigins(found []Origin, v reflect.Value) []Origin {
 			found = appendOrigins(found, v.Index(i))
 		}
 	case kind == reflect.Struct:
-		if o, embeds := v.Interface().(interface{ origin() Origin }); embeds {
-			if n := len(found); o.origin().Policy != "" && (n == 0 || found[n-1].Policy != o.origin().Policy) {
-				return append(found, o.origin())
+		entry, embedsOrigin := v.Interface().(interface{ origin() Origin })
+		if embedsOrigin {
+			origin := entry.origin()
+			repeatsLast := len(found) > 0 && found[len(found)-1].Policy == origin.Policy
+			if origin.Policy == "" || repeatsLast {
+				return found
 			}
-			return found
+			return append(found, origin)
 		}
 		for _, f := range Fields(v.Type()) {
 			found = appendOrigins(found, v.FieldByIndex(f.index))
@@ -43,8 +46,10 @@ func (o Origin) Exceptions() string {
 		methods := exception.Methods
 		var from string
 		if exception.From != nil {
-			// An exception that is limited to client IPs keeps its methods in From, and has only the placeholder NoMethod outside.
-			methods = slices.DeleteFunc(slices.Concat(methods, exception.From.Methods), func(method string) bool { return method == NoMethod })
+			// From limits the exception to some client IPs. The real methods are then in From.Methods, and exception.Methods holds only
+			// the placeholder NoMethod.
+			methods = slices.Concat(methods, exception.From.Methods)
+			methods = slices.DeleteFunc(methods, func(method string) bool { return method == NoMethod })
 			from = "from " + exception.From.Summary
 		}
 		requests := strings.TrimSpace(strings.Join(methods, ",") + " " + exception.Host + exception.Path)

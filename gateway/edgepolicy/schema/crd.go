@@ -84,8 +84,10 @@ func writeProperties(b *strings.Builder, indent string, fields []filter.SpecFiel
 		b.WriteString(indent + "properties:\n")
 	}
 	for _, f := range fields {
-		doc := filter.AppendText(nil, description(f, func(value string) string { return value })) // a quoted string
-		fmt.Fprintf(b, "%[1]s  %[2]s:\n%[1]s    description: %[3]s\n", indent, f.Name, doc)
+		withoutMarkup := func(value string) string { return value }
+		quotedDoc := filter.AppendText(nil, description(f, withoutMarkup))
+		fmt.Fprintf(b, "%s  %s:\n", indent, f.Name)
+		fmt.Fprintf(b, "%s    description: %s\n", indent, quotedDoc)
 		writeType(b, indent+"    ", f.Type)
 	}
 }

@@ -30,8 +30,11 @@ func Page() []byte {
 	for _, f := range fieldsOfSpec() {
 		// A check is a block that can deny access. Each block is implemented by one kind of filter.
 		isCheck := slices.ContainsFunc(all.Kinds(), func(k filter.Kind) bool { return k.Policy.Name == f.Name && k.Access != filter.Open })
-		fmt.Fprintf(&b, "\n## %s\n\n%s\n\nType: %s.%s\n",
-			f.Name, markdownDescription(f), typeName(f.Type), filter.Either(isCheck, " It is a check.", ""))
+		checkNote := ""
+		if isCheck {
+			checkNote = " It is a check."
+		}
+		fmt.Fprintf(&b, "\n## %s\n\n%s\n\nType: %s.%s\n", f.Name, markdownDescription(f), typeName(f.Type), checkNote)
 		if table := tableRows("", f.Type); table != "" {
 			b.WriteString("\n| field | type | meaning |\n|---|---|---|\n" + table)
 		}
@@ -42,22 +45,27 @@ func Page() []byte {
 // markdownDescription returns a field's description, escaped for use in a Markdown table.
 func markdownDescription(f filter.SpecField) string {
 	f.Doc = strings.NewReplacer("*", `\*`, "<", `\<`).Replace(f.Doc)
-	return strings.ReplaceAll(description(f, func(value string) string { return "`" + value + "`" }), "|", `\|`)
+	asCode := func(value string) string { return "`" + value + "`" }
+	return strings.ReplaceAll(description(f, asCode), "|", `\|`)
 }
 
 // tableRows returns a Markdown table row for each field of a type, including nested fields.
 // In the path of a field, "[]" stands for a list element and "NAME" for a map key.
 func tableRows(path string, t reflect.Type) (table string) {
-	switch schemaType, t := openAPIType(t); {
+	schemaType, t := openAPIType(t)
+	switch {
 	case schemaType == arrayType:
-		// Either(condition, a, b) returns a or b. A list at the top level adds nothing to the path.
-		return tableRows(path+filter.Either(path == "", "", "[]"), t.Elem())
+		if path != "" { // A list at the top level adds nothing to the path.
+			path += "[]"
+		}
+		return tableRows(path, t.Elem())
 	case schemaType == objectType && t.Kind() == reflect.Map:
 		return tableRows(path+".NAME", t.Elem())
 	case schemaType == objectType:
 		for _, f := range filter.SpecFields(t) {
 			field := strings.TrimPrefix(path+"."+f.Name, ".")
-			table += fmt.Sprintf("| `%s` | %s | %s |\n", field, typeName(f.Type), markdownDescription(f)) + tableRows(field, f.Type)
+			table += fmt.Sprintf("| `%s` | %s | %s |\n", field, typeName(f.Type), markdownDescription(f))
+			table += tableRows(field, f.Type)
 		}
 	}
 	return table
@@ -66,7 +74,9 @@ func tableRows(path string, t reflect.Type) (table string) {
 // typeName returns the name of a type for users, such as "list of string". A type can choose its own name with a ValueName method.
 func typeName(t reflect.Type) string {
 	schemaType, t := openAPIType(t)
-	switch named, hasName := reflect.New(t).Interface().(interface{ ValueName() string }); {
+	sample := reflect.New(t).Interface()
+	named, hasName := sample.(interface{ ValueName() string })
+	switch {
 	case hasName:
 		return named.ValueName()
 	case schemaType == anyType:

@@ -37,7 +37,11 @@ func TestEveryFieldIsDocumented(t *testing.T) {
 			}
 			schemaType, goType := openAPIType(f.Type)
 			// Unwrap lists and maps to reach their element type.
-			for schemaType == arrayType || schemaType == objectType && goType.Kind() == reflect.Map {
+			for {
+				isMap := schemaType == objectType && goType.Kind() == reflect.Map
+				if schemaType != arrayType && !isMap {
+					break
+				}
 				schemaType, goType = openAPIType(goType.Elem())
 			}
 			if schemaType == objectType {
@@ -74,7 +78,8 @@ func TestCRDPreservesUnknownFieldsAndNulls(t *testing.T) {
 			return
 		}
 		prunesNull := !n.Nullable && path != "spec"
-		prunesUnknownFields := (n.Type == objectType || n.Type == anyType) && !n.Preserves && n.AdditionalProperties == nil
+		canHaveFields := n.Type == objectType || n.Type == anyType
+		prunesUnknownFields := canHaveFields && !n.Preserves && n.AdditionalProperties == nil
 		if prunesNull || prunesUnknownFields {
 			t.Errorf("the API server would prune values at %s: %+v", path, n)
 		}
@@ -85,7 +90,12 @@ func TestCRDPreservesUnknownFieldsAndNulls(t *testing.T) {
 		check(path+".NAME", n.AdditionalProperties)
 	}
 	root := crd.Spec.Versions[0].Schema.OpenAPIV3Schema
-	if check("spec", root.Properties["spec"]); !root.Preserves || len(root.Properties["spec"].Properties) != len(fieldsOfSpec()) {
-		t.Errorf("the top level prunes unknown fields, or spec lacks a field: %+v", root)
+	spec := root.Properties["spec"]
+	check("spec", spec)
+	if !root.Preserves {
+		t.Error("the top level must preserve unknown fields")
+	}
+	if got, want := len(spec.Properties), len(fieldsOfSpec()); got != want {
+		t.Errorf("spec has %d fields, want %d", got, want)
 	}
 }

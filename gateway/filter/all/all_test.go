@@ -30,7 +30,12 @@ return {
 			continue
 		}
 		want += fmt.Sprintf("    { name = %q, module = %q", kind.Name(), kind.Module)
-		want += filter.Either(kind.Access != filter.Open, ", check = true", "") + filter.Either(kind.Skippable, ", skippable = true", "")
+		if kind.Access != filter.Open { // The filter can deny access, which makes it a "check".
+			want += ", check = true"
+		}
+		if kind.Skippable {
+			want += ", skippable = true"
+		}
 		if kind.Ignored != nil {
 			want += ",\n        ignored = { \"" + strings.Join(kind.Ignored, `", "`) + `" }`
 		}
@@ -54,15 +59,21 @@ return {
 func TestEachKindFollowsTheConventions(t *testing.T) {
 	seen := map[string]bool{}
 	for _, kind := range Kinds() {
-		folder := path.Base(reflect.TypeOf(kind.Zero).PkgPath())
-		if seen[kind.Name()] || kind.Module != "" && !strings.HasPrefix(kind.Module, folder+".") {
-			t.Errorf("%s: the name is taken, or module %s is not in a folder %s", kind.Name(), kind.Module, folder)
+		folder := path.Base(reflect.TypeOf(kind.Zero).PkgPath()) // Zero is an empty value of the filter's type.
+		hasLua := kind.Module != ""
+		if seen[kind.Name()] {
+			t.Errorf("%s: another filter has the same name", kind.Name())
+		}
+		if hasLua && !strings.HasPrefix(kind.Module, folder+".") {
+			t.Errorf("%s: module %s must be in a folder %s", kind.Name(), kind.Module, folder)
 		}
 		seen[kind.Name()] = true
 		tests, _ := os.ReadFile(filepath.Join("..", folder, folder+"_test.go"))
-		if kind.Module != "" && !bytes.Contains(tests, []byte("filtertest.Pushes(")) ||
-			kind.Annotations != nil && !bytes.Contains(tests, []byte("filtertest.Hostile(")) {
-			t.Errorf("%s_test.go must call filtertest.Pushes, and filtertest.Hostile for its annotations", folder)
+		if hasLua && !bytes.Contains(tests, []byte("filtertest.Pushes(")) {
+			t.Errorf("%s_test.go must call filtertest.Pushes, to check the JSON that the proxy gets", folder)
+		}
+		if kind.Annotations != nil && !bytes.Contains(tests, []byte("filtertest.Hostile(")) {
+			t.Errorf("%s_test.go must call filtertest.Hostile, to try malicious annotation values", folder)
 		}
 	}
 }
@@ -80,7 +91,7 @@ func TestWhichAnnotationsFailClosed(t *testing.T) {
 		"permanent-redirect": false,
 	} {
 		if guards[name] != want {
-			t.Errorf("%s guards: %t, want %t", name, guards[name], want)
+			t.Errorf("%s fails closed: %t, want %t", name, guards[name], want)
 		}
 	}
 }
@@ -89,13 +100,15 @@ func TestWhichAnnotationsFailClosed(t *testing.T) {
 // a route's policy would replace the same check of its Gateway's policy.
 func TestChecksOfPoliciesAddUp(t *testing.T) {
 	for _, kind := range Kinds() {
-		if _, merges := kind.Zero.(filter.Merger); kind.Policy.Name != "" && kind.Access != filter.Open && !merges {
-			t.Errorf("the block %s is a check, and its filter has no method Behind", kind.Policy.Name)
-		}
-		if kind.Policy.Name == "" || kind.Access == filter.Open {
+		isPolicyCheck := kind.Policy.Name != "" && kind.Access != filter.Open
+		if !isPolicyCheck {
 			continue
 		}
-		// The proxy splits the list by who has attached each policy (Gateway, route, …), and would drop any other field.
+		if _, merges := kind.Zero.(filter.Merger); !merges {
+			t.Errorf("the block %s is a check, so its filter must implement filter.Merger", kind.Policy.Name)
+		}
+		// A check's JSON must be a single list, with one entry for each policy. The proxy splits that list by who has attached each
+		// policy (Gateway, route, …), and would drop any other field.
 		if !filter.IsPolicyCheck(kind.Zero) || string(filter.Encode(kind.Zero)) != `{"list":[]}` {
 			t.Errorf("the block %s is a check, so its filter must push only a field List whose entries embed filter.Origin", kind.Policy.Name)
 		}

@@ -28,7 +28,8 @@ func Kind() filter.Kind {
 		Shared: []filter.Shared{apikey.Shared(), provider.Shared()},
 		// The daemon keeps only those entries of Secrets that some filter may read.
 		ReadsKey: func(key string, value []byte) bool {
-			return apikey.MayBeKeys(value) || hmac.ReadsKey(key) || oidc.ReadsKey(key) || provider.ReadsKey(key)
+			isKnownKey := hmac.ReadsKey(key) || oidc.ReadsKey(key) || provider.ReadsKey(key)
+			return isKnownKey || apikey.MayBeKeys(value)
 		},
 	}
 }
@@ -46,19 +47,23 @@ type Entry struct {
 	Inheritors []string `json:"heirs,omitzero" show:"plain" stored:"no"`
 }
 
-// readBlock parses the block. Each element of its list must set exactly one method.
+// readBlock parses the block, such as [{jwt: …}, {apiKey: …}]. Each element of the list must set exactly one method.
 func readBlock(b *filter.Block, specs *[]Spec) {
 	b.CheckMaxLength("", len(*specs), maxMethods)
 	entry := Entry{Origin: b.Origin, Methods: make([]Method, len(*specs))}
 	for i := range *specs {
 		var knownMethods, setMethods []string
-		for _, method := range methodAdapters(&(*specs)[i], &entry.Methods[i]) {
+		spec := &(*specs)[i]
+		// There is an adapter for each type of method. It parses its own field of the spec, if that is set, into entry.Methods[i].
+		for _, method := range methodAdapters(spec, &entry.Methods[i]) {
 			knownMethods = append(knownMethods, method.name)
-			if method.read(b.At("[%d].%s", i, method.name)) {
+			isSet := method.read(b.At("[%d].%s", i, method.name))
+			if isSet {
 				setMethods = append(setMethods, method.name)
 			}
 		}
-		switch element := b.At("[%d]", i); {
+		element := b.At("[%d]", i)
+		switch {
 		case len(setMethods) == 0:
 			element.Refuse("", "the entry has no method; write one of %s", strings.Join(knownMethods, ", "))
 		case len(setMethods) > 1:
@@ -77,16 +82,18 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }
 
-// Resolve continues after an error, so that all Secrets are watched, and all problems are reported at once.
+// Resolve looks up the Secrets and servers that the methods reference. It continues after an error, so that all Secrets are watched,
+// and all problems are reported at once.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	var firstErr error
 	f.List = slices.Clone(f.List)
 	for i := range f.List {
 		methods := slices.Clone(f.List[i].Methods)
 		for j := range methods {
-			// There is an adapter for each type of method, and only the adapter of this method's type acts. The Spec is only for parsing.
+			// Only the adapter of this method's type acts. The Spec can be empty, because it is needed only for parsing.
 			for _, method := range methodAdapters(&Spec{}, &methods[j]) {
-				firstErr = cmp.Or(firstErr, method.resolve(env))
+				err := method.resolve(env)
+				firstErr = cmp.Or(firstErr, err)
 			}
 		}
 		f.List[i].Methods = methods
@@ -94,18 +101,23 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	return f, firstErr
 }
 
-// Fit implements filter.Fitter. It lets each policy without an authenticate block inherit the identity claims of the nearest
-// earlier policy that has one. A policy that is referenced twice provides its claims at both positions, but inherits only at
-// the first. Otherwise a route could choose which claims a policy of its Gateway sees.
+// Fit implements filter.Fitter. It lets each policy without an authenticate block inherit the identity claims of the nearest earlier
+// policy that has one. For example, if a Gateway's policy has the login, a route's policy can allow only the group "admins".
+// A policy that is referenced twice provides its claims at both positions, but inherits only at the first. Otherwise a route could
+// choose which claims a policy of its Gateway sees.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	f.List = slices.Clone(f.List)
 	var claimSource *Entry
 	// Mentions lists the path's policies from the most general to the most specific, once for each reference.
 	policies := env.Path.Filters.AttachedPolicies().Mentions
 	for position, name := range policies {
-		if i := slices.IndexFunc(f.List, func(e Entry) bool { return e.Policy == name }); i >= 0 {
-			claimSource = &f.List[i]
-		} else if claimSource != nil && slices.Index(policies, name) == position {
+		ownEntry := slices.IndexFunc(f.List, func(e Entry) bool { return e.Policy == name })
+		if ownEntry >= 0 {
+			claimSource = &f.List[ownEntry]
+			continue
+		}
+		isFirstMention := slices.Index(policies, name) == position
+		if claimSource != nil && isFirstMention {
 			claimSource.Inheritors = append(slices.Clip(claimSource.Inheritors), name)
 		}
 	}
@@ -122,11 +134,15 @@ func (f Filter) SessionCheck() (mode, message string) {
 	var messages []string
 	for _, e := range f.List {
 		for _, m := range e.Methods {
-			if m.OIDC == nil || !m.OIDC.Inputs.Discovered { // the discovery document decides whether a refresh token is requested
+			if m.OIDC == nil || !m.OIDC.Inputs.Discovered { // The mode is unknown until the provider's discovery document is fetched.
 				continue
 			}
 			ownMode, ownMessage := m.OIDC.SessionCheck()
-			mode = filter.Either(mode == "" || mode == ownMode, ownMode, "Mixed")
+			if mode == "" || mode == ownMode {
+				mode = ownMode
+			} else {
+				mode = "Mixed"
+			}
 			messages = append(messages, ownMessage)
 		}
 	}
@@ -148,6 +164,7 @@ func (f Filter) hasMethod(wanted func(Method) bool) bool {
 	return slices.ContainsFunc(f.List, func(e Entry) bool { return slices.ContainsFunc(e.Methods, wanted) })
 }
 
+// Describe lists the filter's settings for display to users.
 func (f Filter) Describe() (settings filter.Settings) {
 	for _, e := range f.List {
 		settings = settings.Derived("policies that read the claims of "+e.Policy, strings.Join(e.Inheritors, ", "))

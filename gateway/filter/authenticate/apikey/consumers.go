@@ -22,8 +22,11 @@ const (
 	minSafeKeyBytes = 16
 	maxKeyBytes     = 512
 
-	// recordBytes is the size of one key in a page, without its consumer's name: a record in base64, and the space after the name.
-	recordBytes = (sha256.Size+4)*4/3 + 1
+	// offsetBytes is the size of the offset that follows each digest in Consumers.Digests.
+	offsetBytes = 4
+	// recordBytes is the size of one key in a page, without its consumer's name: the digest and the offset in base64 (four characters for
+	// three bytes), and the space after the name.
+	recordBytes = (sha256.Size+offsetBytes)*4/3 + 1
 	// targetPageBytes is the maximum average size of a page. Pages are small because the workers reload a whole page when one key changes.
 	targetPageBytes = 256 << 10
 	maxPages        = 32
@@ -71,22 +74,27 @@ func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyReco
 	text, _ := textfile.Decode(value) // binary data is rejected below
 	before := len(records)
 	for line := range bytes.Lines(text) {
-		if line = bytes.TrimSpace(line); len(line) == 0 {
+		line = bytes.TrimSpace(line)
+		if len(line) == 0 {
 			continue
 		}
 		r := keyRecord{consumer: consumer}
-		if n := len(filter.HashPrefix); len(line) >= n && bytes.EqualFold(line[:n], []byte(filter.HashPrefix)) {
-			digits := line[n:]
+		const prefixLength = len(filter.HashPrefix)
+		isDigest := len(line) >= prefixLength && bytes.EqualFold(line[:prefixLength], []byte(filter.HashPrefix))
+		if isDigest {
+			digits := line[prefixLength:]
 			if len(digits) != 2*sha256.Size {
 				return records[:before], false, false
 			}
 			if _, err := hex.Decode(r.digest[:], digits); err != nil {
 				return records[:before], false, false
 			}
-		} else if len(line) > maxKeyBytes || slices.ContainsFunc(line, func(c byte) bool { return c <= ' ' || c > '~' }) {
-			// A plain key must not be too long, and must be printable ASCII without spaces.
-			return records[:before], false, false
 		} else {
+			// A plain key must be printable ASCII without spaces.
+			isForbidden := func(c byte) bool { return c <= ' ' || c > '~' }
+			if len(line) > maxKeyBytes || slices.ContainsFunc(line, isForbidden) {
+				return records[:before], false, false
+			}
 			r.digest = sha256.Sum256(line)
 			hasShortKey = hasShortKey || len(line) < minSafeKeyBytes
 		}
@@ -103,7 +111,8 @@ type affectedConsumers struct {
 }
 
 func (o *affectedConsumers) add(consumer string) {
-	if o.count++; o.count == 1 || consumer < o.first {
+	o.count++
+	if o.count == 1 || consumer < o.first {
 		o.first = consumer
 	}
 }
@@ -148,7 +157,8 @@ func readConsumers(data map[string][]byte) (parsed parsedSecret, err error) {
 	if len(records) == 0 && len(parsed.warnings) == 0 {
 		parsed.warnings = []string{"it has no API key, so it admits nobody; add a key for each consumer, with its API key as the value"}
 	}
-	if parsed.pages, err = paginate(records); err != nil {
+	parsed.pages, err = paginate(records)
+	if err != nil {
 		return parsedSecret{}, err
 	}
 	for _, page := range parsed.pages {
@@ -172,7 +182,9 @@ func isValidConsumerName(text string) bool {
 func removeAmbiguousKeys(sorted []keyRecord, ambiguous *affectedConsumers) []keyRecord {
 	kept := make([]keyRecord, 0, len(sorted))
 	for i, r := range sorted {
-		if i > 0 && sorted[i-1].digest == r.digest || i+1 < len(sorted) && sorted[i+1].digest == r.digest {
+		sameAsPrevious := i > 0 && sorted[i-1].digest == r.digest
+		sameAsNext := i+1 < len(sorted) && sorted[i+1].digest == r.digest
+		if sameAsPrevious || sameAsNext {
 			ambiguous.add(r.consumer)
 		} else {
 			kept = append(kept, r)
@@ -200,12 +212,16 @@ func paginate(sorted []keyRecord) ([]Consumers, error) {
 	names := make([][]byte, pageCount)
 	for _, r := range sorted {
 		i := int(r.digest[0]) % pageCount
-		digests[i] = binary.BigEndian.AppendUint32(append(digests[i], r.digest[:]...), uint32(len(names[i])))
-		names[i] = append(append(names[i], r.consumer...), ' ')
+		nameOffset := uint32(len(names[i]))
+		digests[i] = append(digests[i], r.digest[:]...)
+		digests[i] = binary.BigEndian.AppendUint32(digests[i], nameOffset)
+		names[i] = append(names[i], r.consumer...)
+		names[i] = append(names[i], ' ')
 	}
 	pages := make([]Consumers, pageCount)
 	for i := range pages {
-		pages[i] = Consumers{filter.Secret(base64.StdEncoding.EncodeToString(digests[i])), filter.Secret(names[i])}
+		encodedDigests := base64.StdEncoding.EncodeToString(digests[i])
+		pages[i] = Consumers{Digests: filter.Secret(encodedDigests), Names: filter.Secret(names[i])}
 		if len(pages[i].Digests)+len(pages[i].Names) > maxPageBytes {
 			return nil, tooMany
 		}

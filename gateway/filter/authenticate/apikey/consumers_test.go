@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// consumerOf returns the name of the consumer who owns an API key, or "". The first byte of the key's digest selects a page.
-// In that page, the digest is followed by the offset of the name.
+// consumerOf returns the name of the consumer (client) who owns an API key, or "". A parsed Secret is split into pages, and the first
+// byte of the key's digest selects one. In page.Digests, the digest is followed by the offset of the name in page.Names.
 func consumerOf(parsed parsedSecret, key string) string {
 	digest := sha256.Sum256([]byte(key))
 	page := parsed.pages[int(digest[0])%len(parsed.pages)]
@@ -21,11 +21,13 @@ func consumerOf(parsed parsedSecret, key string) string {
 	if at < 0 {
 		return ""
 	}
-	name, _, _ := strings.Cut(string(page.Names[binary.BigEndian.Uint32(records[at+sha256.Size:]):]), " ")
+	nameOffset := binary.BigEndian.Uint32(records[at+sha256.Size:])
+	name, _, _ := strings.Cut(string(page.Names[nameOffset:]), " ")
 	return name
 }
 
 func TestInvalidEntriesDoNotAffectOtherConsumers(t *testing.T) {
+	// Each entry of the Secret is a consumer. Each line of its value is a key, or the digest of a key.
 	parsed, err := readConsumers(map[string][]byte{
 		"ann":    []byte("\ufeffthe-first-key-of-ann\r\n\r\n  the-second-key-of-ann\nthe-first-key-of-ann"),
 		"bob":    fmt.Appendf(nil, "sha256:%X\n", sha256.Sum256([]byte("the-key-of-bob"))),
@@ -42,9 +44,20 @@ func TestInvalidEntriesDoNotAffectOtherConsumers(t *testing.T) {
 	}
 	// Each presented key maps to the expected consumer, or to "" if it must be rejected.
 	for key, want := range map[string]string{
-		"the-first-key-of-ann": "ann", "the-second-key-of-ann": "ann", "the-key-of-bob": "bob", "the-own-key-of-dan": "dan", "short": "fay",
-		"the-key-of-cid": "cid",
-		"":               "", "MIIBlTCCATugAwIBAgIU": "", "sha256:0123": "", "one-key-for-two-consumers": "", "the-key-of-a-wrong-name": "",
+		"the-first-key-of-ann":  "ann",
+		"the-second-key-of-ann": "ann",
+		"the-key-of-bob":        "bob",
+		"the-key-of-cid":        "cid",
+		"the-own-key-of-dan":    "dan",
+		"short":                 "fay",
+
+		"":                          "",
+		"MIIBlTCCATugAwIBAgIU":      "", // a line of the certificate
+		"sha256:0123":               "", // a truncated digest
+		"one-key-for-two-consumers": "",
+		"the-key-of-a-wrong-name":   "", // The consumer's name has a space.
+
+		// A digest must not work as a key.
 		fmt.Sprintf("sha256:%X", sha256.Sum256([]byte("the-key-of-bob"))): "",
 	} {
 		if got := consumerOf(parsed, key); got != want {
@@ -55,13 +68,20 @@ func TestInvalidEntriesDoNotAffectOtherConsumers(t *testing.T) {
 		`consumer "a b" and 2 more: the value is invalid`, `consumer "dan" and 1 more: a key that several`, `consumer "fay": a key is short`,
 	}
 	if !slices.EqualFunc(parsed.warnings, wantPrefixes, strings.HasPrefix) {
-		t.Errorf("%q", parsed.warnings)
+		t.Errorf("got the warnings %q, want them to begin with %q", parsed.warnings, wantPrefixes)
 	}
 }
 
 func TestASecretWithoutKeysAdmitsNobody(t *testing.T) {
-	if parsed, err := readConsumers(nil); err != nil || len(parsed.warnings) != 1 || consumerOf(parsed, "") != "" {
-		t.Errorf("%+v, %v", parsed, err)
+	parsed, err := readConsumers(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(parsed.warnings) != 1 {
+		t.Errorf("got the warnings %q, want exactly one", parsed.warnings)
+	}
+	if got := consumerOf(parsed, ""); got != "" {
+		t.Errorf("the empty key belongs to %q, want nobody", got)
 	}
 }
 
@@ -76,10 +96,16 @@ func TestAChangedKeyChangesFewPages(t *testing.T) {
 	}
 	data["consumer-7"] = []byte("the-new-key-of-seven")
 	after, _ := readConsumers(data)
+	// A page's name is a hash of its content. Only the page of the old key and the page of the new key may change.
 	changed := slices.DeleteFunc(slices.Clone(after.pageNames), func(name string) bool { return slices.Contains(before.pageNames, name) })
-	if len(changed) == 0 || len(changed) > 2 || consumerOf(after, "the-new-key-of-seven") != "consumer-7" ||
-		consumerOf(after, fmt.Sprintf("key-%020d", 7)) != "" {
-		t.Errorf("%d of %d pages have changed", len(changed), len(after.pageNames))
+	if len(changed) == 0 || len(changed) > 2 {
+		t.Errorf("%d of %d pages have changed, want 1 or 2", len(changed), len(after.pageNames))
+	}
+	if got := consumerOf(after, "the-new-key-of-seven"); got != "consumer-7" {
+		t.Errorf("the new key belongs to %q, want consumer-7", got)
+	}
+	if got := consumerOf(after, fmt.Sprintf("key-%020d", 7)); got != "" {
+		t.Errorf("the old key belongs to %q, want nobody", got)
 	}
 }
 

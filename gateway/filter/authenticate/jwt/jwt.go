@@ -12,13 +12,14 @@ import (
 )
 
 const (
-	maxAudiences, maxAudienceBytes = 16, 256
+	maxAudiences     = 16
+	maxAudienceBytes = 256
 
 	bearerHeader = "authorization"
 	cookiePrefix = "cookie:"
 )
 
-// Spec is the method as users write it.
+// Spec is the authentication method "jwt", as users write it in an EdgePolicy.
 type Spec struct {
 	Issuer    string   `json:"issuer" required:"true" doc:"The claim iss of the tokens, exactly. Without jwksURL and secret, the keys are found by OpenID discovery at this URL."`
 	Audiences []string `json:"audiences" doc:"The claim aud of a token must have one of these. It is required unless optionalClaims has aud."`
@@ -50,11 +51,12 @@ type Conf struct {
 
 // Read validates the spec, reports its problems to b, and returns the unresolved settings.
 func Read(b *filter.Block, spec *Spec) *Conf {
-	c := &Conf{Issuer: spec.Issuer, Audiences: spec.Audiences, Optional: slices.Compact(slices.Sorted(slices.Values(spec.Optional)))}
-	c.TrustEmail = spec.TrustEmail
+	optionalClaims := slices.Sorted(slices.Values(spec.Optional))
+	c := &Conf{Issuer: spec.Issuer, Audiences: spec.Audiences, Optional: slices.Compact(optionalClaims), TrustEmail: spec.TrustEmail}
 	c.Source = provider.Read(b, provider.Spec{Issuer: spec.Issuer, KeysURL: spec.KeysURL, Secret: spec.Secret, CA: spec.CA})
 	// The field may be left out only if aud is an optional claim. An explicitly empty list is always a mistake.
-	if len(spec.Audiences) == 0 && (spec.Audiences != nil || !slices.Contains(spec.Optional, "aud")) {
+	validlyOmitted := spec.Audiences == nil && slices.Contains(spec.Optional, "aud")
+	if len(spec.Audiences) == 0 && !validlyOmitted {
 		b.Refuse(".audiences", "the list is missing or empty, and tokens for other services must not pass; write the claim aud of the tokens")
 	}
 	b.CheckMaxLength(".audiences", len(spec.Audiences), maxAudiences)
@@ -63,7 +65,8 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 			b.Refuse(fmt.Sprintf(".audiences[%d]", i), "it has %d bytes; write 1 to %d", len(audience), maxAudienceBytes)
 		}
 	}
-	switch name, isCookie := strings.CutPrefix(spec.From, cookiePrefix); {
+	name, isCookie := strings.CutPrefix(spec.From, cookiePrefix)
+	switch {
 	case isCookie:
 		c.Cookie = name
 		b.CheckToken(".from", name)
@@ -84,13 +87,17 @@ func (c Conf) Resolve(env *filter.Env) (_ *Conf, err error) {
 	return &c, err
 }
 
-// Describe implements filter.Describer.
+// Describe lists the settings for display to users. Add takes a name, a value and the default value.
 func (c Conf) Describe() filter.Settings {
+	from := c.Header
+	if c.Cookie != "" {
+		from += cookiePrefix + c.Cookie
+	}
 	return filter.Settings{}.
 		Add("issuer", c.Issuer, "").
 		Add("audiences", strings.Join(c.Audiences, ", "), "").
 		Add("optionalClaims", strings.Join(c.Optional, ", "), "").
-		Add("from", c.Header+filter.Either(c.Cookie == "", "", cookiePrefix+c.Cookie), bearerHeader).
+		Add("from", from, bearerHeader).
 		Add("trustEmail", filter.OnOff(c.TrustEmail), "off").
 		Secret("keys", filter.HashPrefix+c.Provider)
 }

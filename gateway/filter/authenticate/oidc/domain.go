@@ -33,11 +33,12 @@ func parseCookieDomain(text string) (model.HostName, error) {
 	name := strings.ToLower(strings.TrimPrefix(text, "."))
 	domain, err := model.ParseHostName(name)
 	_, parseIPErr := netip.ParseAddr(name)
-	// Reject invalid names, the empty name (AnyHost), wildcards, IP addresses and long names.
-	if err != nil || domain == model.AnyHost || domain.Wildcard() || parseIPErr == nil || len(name) > maxDomainBytes {
+	isIPAddress := parseIPErr == nil
+	isSingleHost := err == nil && domain != model.AnyHost && !domain.Wildcard() // AnyHost is the empty name.
+	if !isSingleHost || isIPAddress || len(name) > maxDomainBytes {
 		return "", errors.New("is not a domain name")
 	}
-	// Browsers would drop the cookie, and users would be sent to the provider again and again.
+	// Browsers drop a cookie for a public suffix such as co.uk, so users would be sent to the login again and again.
 	if suffix, _ := publicsuffix.PublicSuffix(name); suffix == name {
 		return "", errors.New("is a public suffix, for which browsers accept no cookies")
 	}

@@ -83,7 +83,8 @@ func readOverrides(b *filter.Block, s *Spec) overrides {
 		recheckDeadline: b.Duration(".recheckDeadline", s.RecheckDeadline, time.Minute, maxLifetime),
 	}
 	checkParameters(b, s.Parameters)
-	if !filter.Or(s.OfflineAccess, true) && slices.Contains(s.Scopes, offlineScope) { // offlineAccess is explicitly false
+	offlineDisabled := s.OfflineAccess != nil && !*s.OfflineAccess
+	if offlineDisabled && slices.Contains(s.Scopes, offlineScope) {
 		b.Refuse(".offlineAccess", "it is false, but scopes lists offline_access; remove one of the two")
 	}
 	if o.recheckDeadline != 0 && o.recheckDeadline < o.recheckAfter {
@@ -143,10 +144,16 @@ func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints
 	if o.provider == "" {
 		entry = catalog.Recognize(issuer, endpoints.Token, endpoints.Keys)
 	}
-	// "Offline" means asking for a refresh token. By default, do so if the provider needs extra parameters for it, or if it needs
-	// the scope offline_access and its discovery document offers that scope (endpoints.Offline).
-	offlineByDefault := entry.Refresh == catalog.RefreshByParameters || entry.Refresh == catalog.RefreshByScope && endpoints.Offline
-	offline := filter.Or(o.offlineAccess, offlineByDefault)
+	// "Offline" means asking for a refresh token. Providers expect either extra parameters or the scope offline_access for that.
+	var offline bool
+	switch {
+	case o.offlineAccess != nil:
+		offline = *o.offlineAccess
+	case entry.Refresh == catalog.RefreshByParameters:
+		offline = true
+	case entry.Refresh == catalog.RefreshByScope:
+		offline = endpoints.Offline // set if the discovery document offers the scope
+	}
 	recheckAfter := cmp.Or(o.recheckAfter, entry.RecheckAfter, catalog.DefaultRecheckAfter)
 	if o.recheckDeadline != 0 {
 		recheckAfter = min(recheckAfter, o.recheckDeadline)
@@ -189,13 +196,17 @@ func (o overrides) buildFlow(issuer string, endpoints snapshot.ProviderEndpoints
 // scopeChoices lists the values of the scope parameter that a login tries, best first. Several combinations are needed, because
 // a provider does not say which scope it has rejected. Only scopes that headgate has added by itself are ever dropped.
 func (o overrides) scopeChoices(entry catalog.Entry, offline []string) (choices []string) {
-	required, optional := o.scopes, []string(nil)
+	required := o.scopes
+	var optional []string
 	if required == nil {
 		required = append([]string{"openid"}, entry.RequiredScopes()...)
 		optional = entry.OptionalScopes
 	}
-	for _, added := range [][]string{slices.Concat(optional, offline), optional, offline, nil} {
-		if choice := strings.Join(slices.Concat(required, added), " "); !slices.Contains(choices, choice) {
+	// Try the required scopes with both additions, then with each addition alone, and finally with neither.
+	additions := [][]string{slices.Concat(optional, offline), optional, offline, nil}
+	for _, added := range additions {
+		choice := strings.Join(slices.Concat(required, added), " ")
+		if !slices.Contains(choices, choice) {
 			choices = append(choices, choice)
 		}
 	}
@@ -218,8 +229,11 @@ func (o overrides) logout(fromCatalog *catalog.Logout, endpoints snapshot.Provid
 	if o.logoutURL != "" {
 		return &Logout{URL: o.logoutURL}
 	}
+	if fromCatalog == nil {
+		return nil
+	}
 	// Some providers offer the standard endpoint only in some setups. Use it if their discovery document has it.
-	if fromCatalog == nil || fromCatalog.PreferStandard && endpoints.EndSession != "" {
+	if fromCatalog.PreferStandard && endpoints.EndSession != "" {
 		return nil
 	}
 	authorization, err := url.Parse(endpoints.Authorization)
@@ -232,6 +246,8 @@ func (o overrides) logout(fromCatalog *catalog.Logout, endpoints snapshot.Provid
 
 func formatSeconds(n int64) string { return units.FormatDuration(time.Duration(n) * time.Second) }
 
+// describe lists the settings for display to users. Add takes a name, a value and the default value. Derived adds a value that follows
+// from other settings.
 func (f Flow) describe() filter.Settings {
 	logout := filter.Or(f.Logout, Logout{})
 	return filter.Settings{}.
@@ -252,7 +268,10 @@ func (f Flow) describe() filter.Settings {
 
 // SessionCheck says how a login finds out that the provider has deleted or blocked a user, and how long that can take.
 func (c Conf) SessionCheck() (mode, message string) {
-	maxUncheckedSeconds := min(cmp.Or(c.RecheckDeadlineSeconds, c.LifetimeSeconds), c.LifetimeSeconds)
+	maxUncheckedSeconds := c.LifetimeSeconds
+	if c.RecheckDeadlineSeconds != 0 {
+		maxUncheckedSeconds = min(c.RecheckDeadlineSeconds, c.LifetimeSeconds)
+	}
 	redirect := fmt.Sprintf("checked by a redirect at the first page load after %s, and other requests pass for up to %s",
 		formatSeconds(min(c.RecheckAfterSeconds, maxUncheckedSeconds)), formatSeconds(maxUncheckedSeconds))
 	if !c.ExpectsRefresh {
