@@ -22,7 +22,9 @@ import (
 	"headgate/vip/speaker"
 )
 
-// The addresses of Services fail over in groups, each of which counts as one virtual IP (VIP) in the election.
+// This file assigns each shared address to a network interface and to a failover group. The addresses of Services fail over in groups,
+// each of which counts as one virtual IP (VIP) in the election of an owner. For example, 192.0.2.17 and 192.0.2.25 are both in the
+// group ipv4-1, because their last bytes are equal modulo 8.
 // groupsPerFamily and groupName must never change, because hosts of all releases must form the same groups.
 const groupsPerFamily = 8
 
@@ -33,18 +35,20 @@ func groupName(a netip.Addr, plan bgpconfig.Plan) string {
 	if a.Is4() {
 		family = 4
 	}
-	name := fmt.Sprintf("ipv%d-%d", family, a.As16()[15]%groupsPerFamily)
+	lastByte := a.As16()[15]
+	name := fmt.Sprintf("ipv%d-%d", family, lastByte%groupsPerFamily)
 	switch plan.Mode(a) {
-	case bgpconfig.Owner:
+	case bgpconfig.Owner: // One host at a time announces the address by BGP.
 		name = "bgp-" + name
 	case bgpconfig.All: // All hosts serve these addresses, so one group is enough.
 		name = fmt.Sprintf("ecmp-ipv%d", family)
-	default:
+	default: // ARP
 		return vipclient.ServiceGroupPrefix + name
 	}
 	// A host announces either all addresses of a group or none, so each set of allowed hosts needs its own group.
 	if hosts := plan.Hosts(a); hosts != nil {
-		name += fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(strings.Join(hosts, " "))))
+		hostList := strings.Join(hosts, " ")
+		name += fmt.Sprintf("-%08x", crc32.ChecksumIEEE([]byte(hostList)))
 	}
 	return vipclient.ServiceGroupPrefix + name
 }
@@ -192,7 +196,8 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, host host
 func (s hostNetwork) interfaceOf(c config.Config, a netip.Addr, iface string) (string, error) {
 	if at := s.networkOf(a); at >= 0 {
 		// Within its subnet, the address must pass the same validation as a configured VIP.
-		if _, err := config.ParseVIP(netip.PrefixFrom(a, s.Networks[at].Prefix.Bits()).String()); err != nil {
+		withPrefixLength := netip.PrefixFrom(a, s.Networks[at].Prefix.Bits())
+		if _, err := config.ParseVIP(withPrefixLength.String()); err != nil {
 			return "", err
 		}
 		if iface == "" {
@@ -226,7 +231,7 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 		return fmt.Errorf("there are too many VIPs: configure at most %d, by joining addresses in vip.groups", speaker.MaxVIPs-2*groupsPerFamily)
 	default: // Create a group with its own election.
 		at = len(p.groups)
-		p.elected = p.elected + 1
+		p.elected++
 		group.Priority = uint8(c.Priority)
 		group.NoPreempt = c.NoPreempt
 		group.PreemptDelay = time.Duration(c.PreemptDelay)
@@ -268,7 +273,11 @@ func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
 	}
 	isForbidden := func(peer forward.Peer) bool {
 		ip := peer.Address.Addr()
-		return !forward.Routable(ip) || ip.Is4() != s.Address.Addr().Is4() || peer.Address.Port() == 0 || p.own[ip]
+		if !forward.Routable(ip) || peer.Address.Port() == 0 {
+			return true
+		}
+		otherFamily := ip.Is4() != s.Address.Addr().Is4()
+		return otherFamily || p.own[ip]
 	}
 	at := slices.IndexFunc(s.Peers, isForbidden)
 	if at < 0 {

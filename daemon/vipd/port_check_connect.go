@@ -39,10 +39,11 @@ const (
 // cannot be used as a port scanner.
 func (p *Process) handleConnectQuery(ctx context.Context, request []byte) ([]byte, error) {
 	var addresses []netip.AddrPort
-	if json.Unmarshal(request, &addresses) != nil || len(addresses) > batchSize {
+	if err := json.Unmarshal(request, &addresses); err != nil || len(addresses) > batchSize {
 		return nil, errors.New("it does not understand the question")
 	}
-	return json.Marshal(connectAll(ctx, addresses, p.portCheckTargets(ctx), p.throttle.yield))
+	outcomes := connectAll(ctx, addresses, p.portCheckTargets(ctx), p.throttle.yield)
+	return json.Marshal(outcomes)
 }
 
 // connectAll opens TCP connections to all addresses concurrently, closes them without sending data, and returns one outcome each.
@@ -90,14 +91,17 @@ func (t portTarget) connect(ctx context.Context, localNetworks []netip.Prefix) v
 			return skippedSourceNotAllowed
 		}
 		// A forwarded service refuses connections if it has no endpoints (peers), or if one of its weighted backends has none.
-		if !s.Local && (len(s.Peers) == 0 || slices.ContainsFunc(s.Shares, func(share forward.Share) bool { return len(share.Peers) == 0 })) {
+		hasEmptyBackend := slices.ContainsFunc(s.Shares, func(share forward.Share) bool { return len(share.Peers) == 0 })
+		lacksEndpoints := len(s.Peers) == 0 || hasEmptyBackend
+		if !s.Local && lacksEndpoints {
 			return skippedNoPods
 		}
 	}
 	outcome := dial(ctx, t.Address)
 	// A failure to reach a VIP through a router proves nothing about real clients, because routers often do not forward a packet back
-	// into the network that it came from. InProcess and InKernel are the two kinds of ports on a VIP.
-	if outcome.Failed() && (t.Use == vipclient.InProcess || t.Use == vipclient.InKernel) && !anyContains(localNetworks, t.Address.Addr()) {
+	// into the network that it came from.
+	isOnVIP := t.Use == vipclient.InProcess || t.Use == vipclient.InKernel
+	if outcome.Failed() && isOnVIP && !anyContains(localNetworks, t.Address.Addr()) {
 		return skippedBehindRouter
 	}
 	return outcome

@@ -44,8 +44,13 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			addresses = state.openVIPs()
 		}
 		for _, a := range addresses {
+			owner := owners[state.vipOf[a]]
+			if owner == "" || a.Is4() != addrPort.Addr().Is4() {
+				continue
+			}
 			t := portTarget{
-				vipclient.Target{Address: netip.AddrPortFrom(a, addrPort.Port()), Use: vipclient.InProcess, Host: owners[state.vipOf[a]]}, service,
+				Target:  vipclient.Target{Address: netip.AddrPortFrom(a, addrPort.Port()), Use: vipclient.InProcess, Host: owner},
+				service: service,
 			}
 			// A local service is served by a process such as nginx. The kernel forwards all others.
 			if service != nil && !service.Local {
@@ -53,7 +58,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 			}
 			// A service on a specific address takes precedence over a wildcard service on the same port.
 			existing := targets[t.Address].service
-			if t.Host != "" && a.Is4() == addrPort.Addr().Is4() && (existing == nil || existing.Address.Addr().IsUnspecified()) {
+			if existing == nil || existing.Address.Addr().IsUnspecified() {
 				targets[t.Address] = t
 			}
 		}
@@ -70,7 +75,8 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 	}
 	for key, s := range state.services {
 		// yield pauses this real-time process now and then, so that a long loop does not starve others.
-		if p.throttle.yield(); key.Transport == model.TCP {
+		p.throttle.yield()
+		if key.Transport == model.TCP {
 			addVIPPort(key.Address, s)
 		}
 	}
@@ -97,6 +103,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 // addHostTargets adds the ports on the fixed addresses of this host and the other live hosts: gossip, heartbeats, flow replication and
 // the wildcard listeners.
 func (p *Process) addHostTargets(targets map[netip.AddrPort]portTarget, group vipclient.Status, listeners []netip.AddrPort) {
+	// Each host's list has its gossip address first, and then its heartbeat address.
 	ports := map[string][]netip.AddrPort{p.host: {p.gossip.Address(), p.detector.Address()}}
 	for _, m := range group.Members {
 		if known := p.members.find(string(m.Host)); m.Alive && known.address.IsValid() {
@@ -147,7 +154,8 @@ func daemonTargets(c config.Config, self string, hosts map[string][]netip.Addr, 
 		}
 		if onVIP || listen.IsUnspecified() {
 			// Testing the host's fixed address shows whether the port will be open once the VIP fails over to this host.
-			add(self, hosts[self][0])
+			gossipIP := hosts[self][0]
+			add(self, gossipIP)
 		} else {
 			add(self, listen)
 		}

@@ -74,7 +74,7 @@ type Process struct {
 	routes           *noderoutes.Reconciler // the IP routes to pods
 	services         *services              // the kernel's TCP and UDP services
 	keys             *keys                  // the group's shared secrets
-	startOver        chan struct{}          // signals that the first VIP has been configured; capacity 1
+	startOver        chan struct{}          // capacity 1
 	speaker          *speaker.Speaker       // nil without VIPs; then only socket, routes and services exist
 	faults           []string               // wrong kernel settings that were found at startup
 
@@ -245,14 +245,23 @@ func (p *Process) openSpeaker() error {
 	if drained {
 		p.log.Info("this host is drained, as before the restart: 'headgate undrain' ends that")
 	}
-	// Groups are the addresses of Services, Impeded names the VIPs that this host cannot fully serve, and Grade is its health level.
 	p.speaker, err = speaker.New(speaker.Config{
-		Host: election.Host(p.host), VIPs: p.routers.configured, Groups: p.services.announced.groups, Impeded: p.services.blocked.Load().vips,
-		Grade: initialGrade(), ExpectedMembers: p.expectedMembers(), Draining: drained, Timing: speaker.Timing{LongLifetime: longLifetime},
+		Host: election.Host(p.host), ExpectedMembers: p.expectedMembers(), Draining: drained,
+		Timing: speaker.Timing{LongLifetime: longLifetime},
+
+		VIPs:        p.routers.configured,
+		Groups:      p.services.announced.groups,    // the addresses of Services
+		Impeded:     p.services.blocked.Load().vips, // the VIPs that this host cannot fully serve
+		Grade:       initialGrade(),                 // the host's health level
 		IgnoreGrade: !p.config.VIP.MoveByGrade,
-		Kernel:      p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.onTransition,
+
+		// The speaker's outputs.
+		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.onTransition,
+		// Connection draining.
 		KeepFlows: p.flows.drainDuration(), DrainDeadlines: p.flows.drainDeadlines(), OnHoldersChange: p.flows.setHolders,
+		// BGP.
 		Routers: p.routers, RoutersChanged: p.routers.changed, OnServersChange: p.onServersChanged, Resumed: p.routers.resumed,
+		// The events to which the speaker reacts.
 		MemberEvents: p.memberEvents, Conflicts: p.wire.conflicts, Health: p.health, KernelChanged: p.addresses.Changes(),
 	})
 	return err
@@ -317,7 +326,8 @@ func (p *Process) Run(ctx context.Context) error {
 	shutdown.StartStage(second, g, endThird, secondStage...)
 	shutdown.StartStage(third, g, func() {}, p.serveSocket, p.serveMetrics, p.govern)
 	err := g.Wait()
-	if closeErr := p.close(); err == nil {
+	closeErr := p.close()
+	if err == nil {
 		err = closeErr
 	}
 	if err != nil {

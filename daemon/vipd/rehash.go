@@ -77,8 +77,7 @@ func (r *rehash) setShares(s drain.Shares) {
 // ownerOfPort returns the host whose range contains a NAT source port.
 func (r *rehash) ownerOfPort(port uint16) string { return r.shares.Load().HostOfPort(port) }
 
-// run keeps the tunnel and the range of source ports up to date until ctx ends. plan.Routed lists the BGP addresses.
-// Without any, it only waits for a change.
+// run keeps the tunnel and the range of source ports up to date until ctx ends. Without BGP addresses, it only waits for a change.
 func (r *rehash) run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if r.tunnel != nil {
@@ -95,11 +94,12 @@ func (r *rehash) run(ctx context.Context) error {
 		if r.tunnel != nil {
 			r.tunnel.Set(plan)
 		}
-		if len(plan.Routed) > 0 {
+		hasBGPAddresses := len(plan.Routed) > 0
+		if hasBGPAddresses {
 			r.p.services.setPorts(r.sourcePortRange())
 			next = tick.After(time.Second)
 		}
-		if len(plan.Routed) > 0 && r.tunnel != nil {
+		if hasBGPAddresses && r.tunnel != nil {
 			if joinDeadline.IsZero() {
 				joinDeadline = time.Now().Add(joinTimeout)
 				g.Go(func() error { return r.watchTables(ctx) })
@@ -136,7 +136,8 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 	initializing := slices.ContainsFunc(r.p.speaker.Status().VIPs, func(v speaker.VIPStatus) bool {
 		return v.Mode.BGP() && v.State == speaker.Init
 	})
-	if (initializing || !r.prepared()) && time.Now().Before(deadline) {
+	ready := !initializing && r.prepared()
+	if !ready && time.Now().Before(deadline) {
 		return false
 	}
 	r.waiting.Store(false)
@@ -154,11 +155,13 @@ func (r *rehash) rejoined(since time.Time) bool {
 	s := r.status()
 	waited := time.Since(since)
 	// Waiting is pointless if there is no working tunnel, and it must not last forever.
-	if s == nil || s.Error != "" || len(s.Unreachable) > 0 || waited > joinTimeout {
+	tunnelWorks := s != nil && s.Error == "" && len(s.Unreachable) == 0
+	if !tunnelWorks || waited > joinTimeout {
 		return true
 	}
 	heartbeatWait := max(time.Second, time.Duration(r.p.config.VIP.Heartbeat)*time.Duration(r.p.config.VIP.Misses))
-	return r.prepared() && (s.Hosts > 1 || waited > heartbeatWait)
+	knowsOtherHosts := s.Hosts > 1 || waited > heartbeatWait
+	return r.prepared() && knowsOtherHosts
 }
 
 // plan returns the tunnel's input: the BGP addresses (Routed), those that all hosts announce at once (Spread), and the hosts.
@@ -179,8 +182,10 @@ func (r *rehash) plan() drain.Plan {
 // sourcePortRange returns this host's lowest and highest NAT source port. It returns zeros if the tunnel does not work, because a
 // pod's reply could then reach a host that cannot pass it on.
 func (r *rehash) sourcePortRange() [2]uint16 {
-	if !r.p.routers.alone && (r.tunnel == nil || len(r.problems()) > 0) {
-		return [2]uint16{}
+	if !r.p.routers.alone { // A single host needs no tunnel.
+		if r.tunnel == nil || len(r.problems()) > 0 {
+			return [2]uint16{}
+		}
 	}
 	shares := *r.shares.Load()
 	lowest, highest := shares.Ports(slices.Index(shares, r.p.host))
@@ -205,9 +210,10 @@ func (r *rehash) problems() (list []string) {
 		return []string{"connections are cut when routers move them to another host: " + s.Error}
 	}
 	for _, host := range s.Unreachable {
-		if slices.ContainsFunc(r.p.speaker.Status().VIPs, func(v speaker.VIPStatus) bool {
-			return slices.ContainsFunc(v.Servers, func(s speaker.Server) bool { return string(s.Host) == host })
-		}) {
+		servedByHost := func(v speaker.VIPStatus) bool {
+			return slices.ContainsFunc(v.Servers, func(server speaker.Server) bool { return string(server.Host) == host })
+		}
+		if slices.ContainsFunc(r.p.speaker.Status().VIPs, servedByHost) {
 			list = append(list,
 				fmt.Sprintf("the tunnel to %s does not answer, so connections are cut when routers move them: open UDP port %d between the hosts",
 					host, r.tunnel.Listen.Port()))
@@ -252,7 +258,8 @@ func (s *services) setPorts(ports [2]uint16) {
 	if s.ports == ports {
 		return
 	}
-	if s.ports = ports; s.rules == nil { // The ports are applied when the rules are created.
+	s.ports = ports
+	if s.rules == nil { // The ports are applied when the rules are created.
 		return
 	}
 	if err := s.rules.SetPorts(ports[0], ports[1]); err != nil {

@@ -43,7 +43,11 @@ func (p *Process) openRoutes() error {
 func proxyUsers() func(uid int) bool {
 	self := os.Geteuid()
 	proxy, found := users.Find("", users.Proxy)
-	return func(uid int) bool { return self == 0 || uid == self || found && uid == proxy.UID }
+	isRoot := self == 0
+	return func(uid int) bool {
+		isProxyUser := found && uid == proxy.UID
+		return isRoot || uid == self || isProxyUser
+	}
 }
 
 // edgeHosts returns the addresses of the gateway hosts, both discovered and configured.
@@ -98,8 +102,9 @@ func RemoveAll(c config.Config) (string, error) {
 	if err := removeAddresses(paths); err != nil {
 		return "", fmt.Errorf("remove the addresses: %w", err)
 	}
-	count, err := noderoutes.Remove()
-	if err = errors.Join(err, removeServices(paths)); err != nil {
+	count, routesErr := noderoutes.Remove()
+	servicesErr := removeServices(paths)
+	if err := errors.Join(routesErr, servicesErr); err != nil {
 		return "", err
 	}
 	if err := statefile.Remove(paths.Routes); err != nil {

@@ -66,8 +66,8 @@ func (s *services) deleteStaleFlows() error {
 		return err
 	}
 	defer table.Close()
-	// The mark 0 selects all flows, including those that headgate's rules did not create.
-	return table.DeleteFunc(0, func(f conntrack.Flow) bool {
+	const anyMark = 0 // selects all flows, including those that headgate's rules did not create
+	return table.DeleteFunc(anyMark, func(f conntrack.Flow) bool {
 		if !s.served.Load().isStale(f) {
 			return false
 		}
@@ -81,8 +81,8 @@ func (s *services) deleteStaleFlows() error {
 // isStale reports whether a flow must be deleted, so that its next packet is load-balanced again.
 // An established TCP connection stays with its pod as long as its service exists.
 //
-// f.Service is the destination that the client used, and f.Peer is the destination after NAT. v.own has the addresses of the
-// gateway hosts. A Local service is served by a process on this host, and is not forwarded.
+// f.Service is the destination that the client used, and f.Peer is the destination after NAT. A Local service is served by a process
+// on this host, and is not forwarded.
 func (v *serviceState) isStale(f conntrack.Flow) bool {
 	s := v.serviceOf(f)
 	switch {
@@ -91,26 +91,37 @@ func (v *serviceState) isStale(f conntrack.Flow) bool {
 	case !f.Marked:
 		// headgate's rules did not create this flow. A UDP flow that is older than its service would bypass the service for as long as the
 		// client keeps sending.
-		return s != nil && !s.Local && f.Protocol == unix.IPPROTO_UDP && f.Peer == f.Service && v.own[f.Service.Addr()] && !v.own[f.Client.Addr()]
+		if s == nil || s.Local || f.Protocol != unix.IPPROTO_UDP {
+			return false
+		}
+		bypassesNAT := f.Peer == f.Service
+		isInbound := v.own[f.Service.Addr()] && !v.own[f.Client.Addr()]
+		return bypassesNAT && isInbound
 	case s == nil: // The service has been removed.
-		// Its address may be gone too. Movable then still identifies the flow, because that address is also its NAT source.
+		// Its address may be gone too. Movable still recognizes such a flow, because it only tests whether the service address is also the
+		// NAT source.
 		return v.own[f.Service.Addr()] || f.Movable()
 	}
 	// Move UDP flows and unanswered connection attempts away from endpoints that were removed.
-	return (f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent) && !s.KeepsFlowsTo(f.Peer)
+	canRebalance := f.Protocol == unix.IPPROTO_UDP || f.State == conntrack.SynSent
+	return canRebalance && !s.KeepsFlowsTo(f.Peer)
 }
 
 // mayHaveStaleFlows reports whether the change from the old state can have made any flow stale.
 func (v *serviceState) mayHaveStaleFlows(old *serviceState) bool {
 	for key, before := range old.services {
 		s := v.services[key]
-		if s != before && (s == nil || s.Local != before.Local || losesEndpoints(before, s)) {
+		if s == before {
+			continue
+		}
+		if s == nil || s.Local != before.Local || losesEndpoints(before, s) {
 			return true
 		}
 	}
 	// Flows can also have bypassed the rules before a service was added, while another program had flushed the rules, or
 	// while the updates were failing.
-	return len(v.services) > len(old.services) || v.flushes != old.flushes || old.err != nil && v.err == nil
+	updatesRecovered := old.err != nil && v.err == nil
+	return len(v.services) > len(old.services) || v.flushes != old.flushes || updatesRecovered
 }
 
 // losesEndpoints reports whether flows may lead to an endpoint that next no longer allows. BypassedNodePorts get no new
@@ -170,7 +181,8 @@ func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 	status := s.p.speaker.Status()
 	for i := range status.VIPs {
 		if v := &status.VIPs[i]; v.Name == name {
-			justHandedOver := (v.Reason == speaker.HandedOver || v.Reason == speaker.ProxyNotReady) && status.Time.Sub(v.Since) < afterMove
+			wasPlannedMove := v.Reason == speaker.HandedOver || v.Reason == speaker.ProxyNotReady
+			justHandedOver := wasPlannedMove && status.Time.Sub(v.Since) < afterMove
 			return string(v.Owner), v.State == speaker.Active || justHandedOver
 		}
 	}

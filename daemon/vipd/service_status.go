@@ -25,6 +25,7 @@ func (s *services) status(group vipclient.Status) *vipclient.Services {
 	}
 	state := s.served.Load()
 	counters := s.counters.Load()
+	// Flushes counts how often another program has deleted the rules. Pinned counts the connections that use direct server return.
 	status := &vipclient.Services{
 		InKernel: state.countInKernel(), Addresses: len(state.network.Pooled), Totals: counters.totals, Flushes: state.flushes,
 		Pinned: s.direct.PinCount(), Problems: state.problems(),
@@ -94,7 +95,8 @@ func (s *services) Figures() (map[forward.Key]forward.Stats, error) {
 	all := map[forward.Key]forward.Stats{}
 	if len(state.services) > 0 && state.err == nil {
 		var err error
-		if all, err = nat.ReadServiceStats(s.p.throttle.yield); err == nil {
+		all, err = nat.ReadServiceStats(s.p.throttle.yield)
+		if err == nil {
 			err = errors.Join(s.countActive(state, all), s.countDirect(state, all))
 		}
 		if err != nil {
@@ -123,9 +125,12 @@ func (s *services) Figures() (map[forward.Key]forward.Stats, error) {
 // blockedHere returns an error if this host owns the service's address, and a kernel setting or a firewall blocks the service.
 func (s *services) blockedHere(state *serviceState, key forward.Key) error {
 	obstacle, blocked := s.blocked.Load().services[key]
-	for _, d := range s.counters.Load().firewalled {
-		if service := state.services[key]; service != nil && !service.Local && d.Family.Is4() == key.Address.Addr().Is4() {
-			obstacle.Message = d.String()
+	service := state.services[key]
+	forwardedByKernel := service != nil && !service.Local
+	for _, drop := range s.counters.Load().firewalled {
+		sameFamily := drop.Family.Is4() == key.Address.Addr().Is4()
+		if forwardedByKernel && sameFamily {
+			obstacle.Message = drop.String()
 			blocked = true
 		}
 	}
@@ -158,13 +163,15 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 		}
 		// A flow is Movable if another host could take it over. With BGP, a flow that is not movable counts even if another host
 		// owns the address.
-		isReplica := shared && owner != s.p.host && (flow.Movable() || !state.modes[flow.Service.Addr()].BGP())
+		mayBeReplicated := flow.Movable() || !state.modes[flow.Service.Addr()].BGP()
+		isReplica := shared && owner != s.p.host && mayBeReplicated
 		if isReplica {
 			return
 		}
 		stats := all[service.Key]
-		// Unprotected counts the connections that a failover would break.
-		if stats.AddActive(flow.Peer); !shared || !flow.Movable() {
+		stats.AddActive(flow.Peer)
+		survivesFailover := shared && flow.Movable()
+		if !survivesFailover {
 			stats.Unprotected++
 		}
 		all[service.Key] = stats
