@@ -40,9 +40,12 @@ type world struct {
 
 func newWorld() *world {
 	return &world{
-		map[snapshot.Key]*snapshot.Ingress{}, map[snapshot.Key]*snapshot.IngressClass{},
-		map[snapshot.Key]*snapshot.Service{}, map[snapshot.Key]*snapshot.EndpointSlice{},
-		map[snapshot.Key]*snapshot.Secret{}, map[snapshot.Key]*snapshot.Resolution{}, nil, nil,
+		ingresses:  map[snapshot.Key]*snapshot.Ingress{},
+		classes:    map[snapshot.Key]*snapshot.IngressClass{},
+		services:   map[snapshot.Key]*snapshot.Service{},
+		slices:     map[snapshot.Key]*snapshot.EndpointSlice{},
+		secrets:    map[snapshot.Key]*snapshot.Secret{},
+		dnsResults: map[snapshot.Key]*snapshot.Resolution{},
 	}
 }
 
@@ -62,6 +65,7 @@ func (w *world) snapshot() *snapshot.Snapshot {
 	}
 }
 
+// pick draws one of the values at random. Repeating a value makes it more likely. The label names the draw in failure reports.
 func pick[T any](t *rapid.T, label string, from ...T) T {
 	return rapid.SampledFrom(from).Draw(t, label)
 }
@@ -79,7 +83,7 @@ var (
 func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 	namespace := pick(t, "namespace", someNamespaces...)
 	remove := rapid.IntRange(0, 4).Draw(t, "remove") == 0
-	switch pick(t, "kind", "ingress", "ingress", "ingress", "class", "service", "slice", "secret", "answer", "classless") {
+	switch pick(t, "kind", "ingress", "ingress", "ingress", "class", "service", "slice", "secret", "dns", "classless") {
 	case "ingress":
 		key := snapshot.Key{Namespace: namespace, Name: pick(t, "name", "i", "j", "k")}
 		replaceOrDelete(w.ingresses, key, remove, func() *snapshot.Ingress { return randomIngress(t, key) })
@@ -111,7 +115,7 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 	case "classless":
 		w.classless = pick(t, "classless", nil, &snapshot.Classless{}, &snapshot.Classless{All: true},
 			&snapshot.Classless{Served: []snapshot.Key{{Namespace: "m", Name: "i"}, {Namespace: "n", Name: "i"}, {Namespace: "n", Name: "j"}}})
-	case "answer":
+	case "dns":
 		key := snapshot.Key{Name: pick(t, "name", "up.example", "down.example", "u.n.svc.example")}
 		replaceOrDelete(w.dnsResults, key, remove, func() *snapshot.Resolution {
 			if pick(t, "unknown", false, true) {
@@ -128,7 +132,7 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 
 // randomizeHealth imitates the health checker. It marks random endpoints as down, and keeps some of the earlier results.
 func (w *world) randomizeHealth(t *rapid.T, checks []*Check) {
-	if rapid.IntRange(0, 2).Draw(t, "judge") == 0 {
+	if rapid.IntRange(0, 2).Draw(t, "skipHealthChecks") == 0 {
 		return
 	}
 	verdicts := slices.DeleteFunc(slices.Clone(w.verdicts), func(snapshot.Verdict) bool { return rapid.Bool().Draw(t, "forget") })
@@ -165,7 +169,7 @@ func randomIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 	} else if rapid.Bool().Draw(t, "annotated") {
 		in.Annotations["kubernetes.io/ingress.class"] = "us"
 	}
-	for _, a := range rapid.SliceOfN(rapid.SampledFrom([][2]string{
+	someAnnotations := rapid.SampledFrom([]struct{ name, value string }{
 		{"use-regex", "true"}, {"use-regex", "false"}, {"rewrite-target", "/"}, {"rewrite-target", "/z$1"}, {"ssl-redirect", "false"},
 		{"force-ssl-redirect", "true"}, {"load-balance", "perhaps"}, {"unknown", "x"}, {"enable-cors", "true"},
 		{"server-alias", "b.example, c.example"}, {"server-alias", "www.a.example"}, {"from-to-www-redirect", "true"}, {"app-root", "/x"},
@@ -176,8 +180,9 @@ func randomIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 		{"backend-protocol", "FCGI"}, {"fastcgi-index", "i.php"}, {"backend-protocol", "HTTPS"}, {"proxy-ssl-secret", "c"},
 		{"proxy-ssl-secret", "d"},
 		{"proxy-ssl-secret", "n/c"}, {"proxy-ssl-verify", "on"}, {"ssl-passthrough", "true"}, {"ssl-passthrough", "true"},
-	}), 0, 4).Draw(t, "annotations") { // About one annotation in thirty is invalid.
-		in.Annotations["nginx.ingress.kubernetes.io/"+a[0]] = a[1]
+	}) // About one annotation in thirty is invalid.
+	for _, a := range rapid.SliceOfN(someAnnotations, 0, 4).Draw(t, "annotations") {
+		in.Annotations["nginx.ingress.kubernetes.io/"+a.name] = a.value
 	}
 	if value := pick(t, "acme", "", "", "true", "false"); value != "" {
 		in.Annotations[claim.ACMEAnnotation] = value
@@ -221,13 +226,14 @@ func randomService(t *rapid.T, key snapshot.Key) *snapshot.Service {
 		Meta: snapshot.Meta{Key: key}, Type: pick(t, "type", snapshot.ServiceClusterIP, snapshot.ServiceClusterIP, snapshot.ServiceExternalName),
 		Ports: []snapshot.ServicePort{{Name: pick(t, "portName", "", "web"), Number: 80, Protocol: "TCP"}},
 	}
-	for _, a := range rapid.SliceOfN(rapid.SampledFrom([][2]string{
+	someAnnotations := rapid.SampledFrom([]struct{ name, value string }{
 		{"health-check", "tcp"}, {"health-check", "tcp"}, {"load-balance", "ewma"}, {"max-requests", "7"}, {"eject", "perhaps"}, {"unknown", "x"},
-	}), 0, 2).Draw(t, "serviceAnnotations") {
+	})
+	for _, a := range rapid.SliceOfN(someAnnotations, 0, 2).Draw(t, "serviceAnnotations") {
 		if s.Annotations == nil {
 			s.Annotations = map[string]string{}
 		}
-		s.Annotations["headgate.io/"+a[0]] = a[1]
+		s.Annotations["headgate.io/"+a.name] = a.value
 	}
 	if pick(t, "clusterIP", true, false) {
 		s.ClusterIPs = []netip.Addr{netip.MustParseAddr("10.96.0.1")}
@@ -262,13 +268,15 @@ func randomEndpointSlice(t *rapid.T, key snapshot.Key) *snapshot.EndpointSlice {
 // The Builder's caches must never change its result. After each batch of random edits, the incremental build must equal a full build
 // by a new Builder that has inherited the same last good versions.
 func TestIncrementalEqualsFromScratch(t *testing.T) {
-	certificates, acme := testCertificates(), claim.ACME{On: true, Namespaces: []string{"m"}}
+	certificates := testCertificates()
+	acme := claim.ACME{On: true, Namespaces: []string{"m"}}
 	options := Options{
 		Sources:             []claim.Source{ingress.Source{IngressClass: "us", ControllerNames: []string{"us"}, SSLRedirect: true, ACME: acme}},
 		DefaultMaxBodyBytes: 1 << 20,
 		ACME:                acme,
 		Settings:            model.Settings{DefaultCertificate: "n/c"},
 		Listeners:           []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:443"), Scheme: model.HTTPS}},
+		// A profile is a set of nginx proxy settings. The empty profile is named "p", so that the test can reject it by that name.
 		ProfileName: func(p model.Profile) string {
 			if p == (model.Profile{}) {
 				return "p"
@@ -285,13 +293,13 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		b := New(options)
 		// Sometimes use tiny limits, so that the small cluster exceeds them.
 		b.state.Capacity = core.Capacity{
-			NamespaceProfiles: pick(t, "mostProfiles", 1, 2, core.MaxProfiles),
+			NamespaceProfiles: pick(t, "namespaceProfiles", 1, 2, core.MaxProfiles),
 			PolicyBytes:       b.state.PolicyBytes,
-			HostBytes:         pick(t, "hostRoom", b.state.HostBytes, 800, 300),
-			StateBytes:        pick(t, "stateRoom", b.state.StateBytes, 12_000, 6_000, 3_000),
-			TotalPeers:        pick(t, "peerRoom", b.state.TotalPeers, 5, 2),
-			SlowRegexes:       pick(t, "slowRoom", b.state.SlowRegexes, 0),
-			TotalProfiles:     pick(t, "profileRoom", b.state.TotalProfiles, 3, 1),
+			HostBytes:         pick(t, "hostBytes", b.state.HostBytes, 800, 300),
+			StateBytes:        pick(t, "stateBytes", b.state.StateBytes, 12_000, 6_000, 3_000),
+			TotalPeers:        pick(t, "totalPeers", b.state.TotalPeers, 5, 2),
+			SlowRegexes:       pick(t, "slowRegexes", b.state.SlowRegexes, 0),
+			TotalProfiles:     pick(t, "totalProfiles", b.state.TotalProfiles, 3, 1),
 		}
 		for range rapid.IntRange(1, 25).Draw(t, "steps") {
 			for range rapid.IntRange(0, 4).Draw(t, "edits") {
@@ -359,7 +367,7 @@ func profilesInUse(m *model.Model) []model.Profile {
 	used := map[string]model.Profile{}
 	for _, h := range m.Hosts {
 		routes := h.Routes
-		if h.Rest != nil {
+		if h.Rest != nil { // the route for requests that match no path
 			routes = append(slices.Clip(routes), h.Rest)
 		}
 		for _, r := range routes {

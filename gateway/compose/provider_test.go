@@ -18,26 +18,36 @@ import (
 func TestAPolicyFollowsItsProvider(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Spec("EdgePolicy a/api", `authenticate: [{jwt: {issuer: "https://id.example", audiences: [shop]}}]`)
+	// expectState builds, checks the provider's state, and returns the description of how the provider's keys are fetched.
 	expectState := func(want edgepolicy.ProviderState) *provider.Fetch {
 		t.Helper()
 		r := w.Build()
 		w.Snapshot = new(*w.Snapshot) // Copy the snapshot, because the Builder keeps the old one to detect changes.
-		if s := r.Policies[0]; s.Provider != want || s.Served == nil || len(r.Providers) != 1 || len(r.Model.Shared) > 0 {
-			t.Fatalf("status %+v, want state %d; providers %v; shared %v", s, want, r.Providers, r.Model.Shared)
+		if status := r.Policies[0]; status.Provider != want || status.Served == nil {
+			t.Fatalf("status %+v, want a served policy with the provider state %d", status, want)
+		}
+		if len(r.Providers) != 1 {
+			t.Fatalf("providers %v, want one", r.Providers)
+		}
+		if len(r.Model.Shared) > 0 {
+			t.Fatalf("nginx gets %v, although no route uses the policy", r.Model.Shared)
 		}
 		return r.Providers[0].Value.(provider.Provider).Fetch
 	}
-	id, keys := expectState(edgepolicy.ProviderPending).ID, []jwk.Key{{Type: "OKP"}}
-
-	w.Snapshot.Providers = []*snapshot.Provider{{ID: id, Keys: keys, Origins: []string{"https://keys.example:443"}}}
-	if server := expectState(edgepolicy.ProviderReady).Servers["https://keys.example:443"]; server.Upstream == "" {
-		t.Errorf("the server of the keys is %+v", server)
+	id := expectState(edgepolicy.ProviderPending).ID
+	// The keys have been fetched from a separate key server.
+	const keyServer = "https://keys.example:443"
+	keys := []jwk.Key{{Type: "OKP"}}
+	w.Snapshot.Providers = []*snapshot.Provider{{ID: id, Keys: keys, Origins: []string{keyServer}}}
+	server := expectState(edgepolicy.ProviderReady).Servers[keyServer]
+	if server.Upstream == "" {
+		t.Errorf("the key server has no upstream: %+v", server)
 	}
 	// The key server resolves to a multicast address, which must never be called.
 	w.Snapshot.Resolutions = []*snapshot.Resolution{{Name: "keys.example", Addresses: []netip.Addr{netip.MustParseAddr("224.0.0.1")}}}
-	if server := expectState(edgepolicy.ProviderReady).Servers["https://keys.example:443"]; server.Upstream != "" ||
-		server.RefusalReason == "" {
-		t.Errorf("with a refused address, the server of the keys is %+v", server)
+	server = expectState(edgepolicy.ProviderReady).Servers[keyServer]
+	if server.Upstream != "" || server.RefusalReason == "" {
+		t.Errorf("the key server is %+v, want a refusal instead of an upstream", server)
 	}
 	w.Snapshot.Providers = []*snapshot.Provider{{ID: id, Keys: keys, Err: "it is down"}}
 	expectState(edgepolicy.ProviderFailing)

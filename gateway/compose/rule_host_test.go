@@ -33,13 +33,16 @@ type routeFixture struct {
 
 func newRouteFixture(tb testing.TB) *routeFixture {
 	fixture := &routeFixture{tb: tb, options: composetest.Defaults()}
+	// Keep the first source, which reads Ingresses, and add a source for Gateway API.
 	fixture.options.Sources = append(fixture.options.Sources[:1], gatewayapi.Source{ControllerNames: []string{"test"}})
 	fixture.options.Listeners = []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}}
-	class, gateway := &snapshot.GatewayClass{Meta: routeMeta("", "headgate")}, &snapshot.Gateway{Meta: routeMeta("shop", "edge")}
+	class := &snapshot.GatewayClass{Meta: routeMeta("", "headgate")}
+	gateway := &snapshot.Gateway{Meta: routeMeta("shop", "edge")}
 	fixture.decode(`controllerName: test`, &class.Spec)
 	fixture.decode(`gatewayClassName: headgate, listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: `+
 		`{from: All}}}]`, &gateway.Spec)
-	fixture.snapshot.GatewayClasses, fixture.snapshot.Gateways = []*snapshot.GatewayClass{class}, []*snapshot.Gateway{gateway}
+	fixture.snapshot.GatewayClasses = []*snapshot.GatewayClass{class}
+	fixture.snapshot.Gateways = []*snapshot.Gateway{gateway}
 	for _, meta := range []snapshot.Meta{routeMeta("blog", "a"), routeMeta("blog", "b"), routeMeta("shop", "a"), routeMeta("shop", "b")} {
 		fixture.snapshot.Services = append(fixture.snapshot.Services, &snapshot.Service{
 			Meta: meta, Ports: []snapshot.ServicePort{{Number: 80, Protocol: "TCP"}},
@@ -93,34 +96,38 @@ func (b *routeFixture) build(builder *compose.Builder) *compose.Result {
 // The rules of a large host are sent to nginx in chunks, called pages. Changing one route must re-encode only a few pages, and the
 // result must equal a full build.
 func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
-	fixture, random := newRouteFixture(t), rand.New(rand.NewPCG(1, 2))
+	fixture := newRouteFixture(t)
+	random := rand.New(rand.NewPCG(1, 2))
 	change := func() {
 		backends := []string{
 			"{name: a, port: 80}", "{name: gone, port: 80}", "{name: a, port: 80}, {name: b, port: 80, weight: 3}",
 		}[random.IntN(3)]
-		fixture.put(fixture.newRoute("shop", fmt.Sprint("r", random.IntN(300)),
-			fmt.Sprintf(`rules: [{matches: [{path: {type: %s, value: /p%d}}], backendRefs: [%s]}]`,
-				[]string{"Exact", "PathPrefix", "RegularExpression"}[random.IntN(3)], random.IntN(150), backends)))
+		name := fmt.Sprint("r", random.IntN(300))
+		pathType := []string{"Exact", "PathPrefix", "RegularExpression"}[random.IntN(3)]
+		rules := fmt.Sprintf(`rules: [{matches: [{path: {type: %s, value: /p%d}}], backendRefs: [%s]}]`, pathType, random.IntN(150), backends)
+		fixture.put(fixture.newRoute("shop", name, rules))
 	}
 	for range 400 {
 		change()
 	}
-	builder, encoder := compose.New(fixture.options), luastate.NewEncoder()
+	builder := compose.New(fixture.options)
+	encoder := luastate.NewEncoder()
 	last := encoder.Encode(fixture.build(builder).Model)
 	for step := range 20 {
 		switch {
-		case step == 19:
+		case step == 19: // the last step deletes all routes
 			fixture.snapshot.HTTPRoutes = nil
 		case step%4 == 0:
 			fixture.snapshot.HTTPRoutes = fixture.snapshot.HTTPRoutes[1:]
 		default:
 			change()
 		}
-		got, want := fixture.build(builder), fixture.build(compose.New(fixture.options))
+		got := fixture.build(builder)
+		want := fixture.build(compose.New(fixture.options))
 		state := encoder.Encode(got.Model)
+		wantState := luastate.NewEncoder().Encode(want.Model)
 		same := func(x, y *luastate.Object) bool { return x.Pointer == y.Pointer && x.Hash == y.Hash }
-		if !slices.EqualFunc(state.Objects(), luastate.NewEncoder().Encode(want.Model).Objects(), same) ||
-			!slices.Equal(got.Problems, want.Problems) {
+		if !slices.EqualFunc(state.Objects(), wantState.Objects(), same) || !slices.Equal(got.Problems, want.Problems) {
 			t.Fatalf("step %d differs from a build from scratch:\n%s", step, cmp.Diff(string(composetest.Dump(want)), string(composetest.Dump(got))))
 		}
 		// At most 4+1 objects may be new: the host, the rule's old page, its new page (which may split in two), and the global settings.
@@ -139,18 +146,26 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 // that maps to the hash of an encoded body.
 func checkHostDecodes(t *testing.T, state luastate.State, hostIndex int, want *model.Host) {
 	t.Helper()
-	pointers, bodies := map[string]string{}, map[string][]byte{}
+	hashByPointer := map[string]string{}
+	bodyByHash := map[string][]byte{}
 	for _, o := range state.Objects() {
-		pointers[o.Pointer], bodies[o.Hash] = o.Hash, o.Body
+		hashByPointer[o.Pointer] = o.Hash
+		bodyByHash[o.Hash] = o.Body
 	}
-	got := luastate.Outline(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil }).Hosts[hostIndex]
-	if !slices.EqualFunc(got.Routes, want.Routes, func(x, y *model.Route) bool {
-		return x.Match.Equal(y.Match) && x.Variant == y.Variant && x.Source == y.Source && x.Invalid == y.Invalid
-	}) {
-		t.Error("the outline of the pages differs from the host")
+	readByHash := func(hash string) ([]byte, error) { return bodyByHash[hash], nil }
+	got := luastate.Outline(hashByPointer, readByHash).Hosts[hostIndex]
+	sameRoute := func(x, y *model.Route) bool {
+		sameOrigin := x.Source == y.Source && x.Variant == y.Variant
+		return sameOrigin && x.Match.Equal(y.Match) && x.Invalid == y.Invalid
 	}
-	body, pointer := func(pointer string) []byte { return bodies[pointers[pointer]] }, luastate.HostPointer(want)
-	if parts := luastate.Describe(pointer, body(pointer), luastate.References{Clients: body}); len(parts) != len(want.Routes) {
+	if !slices.EqualFunc(got.Routes, want.Routes, sameRoute) {
+		t.Error("the decoded routes differ from the routes of the host")
+	}
+	// Describe must return one description for each route. It loads the objects that the host references through the callback.
+	readByPointer := func(pointer string) []byte { return bodyByHash[hashByPointer[pointer]] }
+	hostPointer := luastate.HostPointer(want)
+	parts := luastate.Describe(hostPointer, readByPointer(hostPointer), luastate.References{Clients: readByPointer})
+	if len(parts) != len(want.Routes) {
 		t.Errorf("%d of %d routes are described", len(parts), len(want.Routes))
 	}
 }
@@ -171,10 +186,16 @@ func TestANamespaceGetsItsShareOfTheRulesOfAHost(t *testing.T) {
 		routeByName[route.Source.Name] = route
 	}
 	if routeByName["modest"].Unavailable != "" || routeByName["r00"].Unavailable != "" {
-		t.Error("a route within its share is closed")
+		t.Error("a route within its share rejects its requests")
 	}
-	if last := routeByName["r19"]; last.Unavailable == "" || !last.Match.Vague || last.Match.String() != "beginning /r19" {
-		t.Errorf("the youngest route is %+v", last)
+	youngest := routeByName["r19"]
+	if youngest.Unavailable == "" {
+		t.Errorf("the youngest route is still served: %+v", youngest)
+	}
+	// Its 64 matches are replaced by one placeholder, which covers every path that begins with /r19.
+	isPlaceholder := youngest.Match.Vague
+	if !isPlaceholder || youngest.Match.String() != "beginning /r19" {
+		t.Errorf("the youngest route matches %+v, want a placeholder for /r19", youngest.Match)
 	}
 	if !slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Object.Name == "r19" && p.Reason == problem.TooManyPaths }) {
 		t.Errorf("it is not reported: %v", r.Problems)
@@ -190,15 +211,30 @@ func TestGlobalRestrictionsApplyToHTTPRoutes(t *testing.T) {
 	source.AnnotationDefaults.Allow = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 	source.AnnotationDefaults.Values = map[string]string{"force-ssl-redirect": "true", "enable-modsecurity": "true"}
 	source.GlobalSnippets.Location = "deny 10.1.0.0/16;"
-	fixture.options.Sources[0], fixture.options.RuleMaxBodyBytes, fixture.options.Firewall.HasModule = source, 5<<20, true
+	fixture.options.Sources[0] = source
+	fixture.options.RuleMaxBodyBytes = 5 << 20
+	fixture.options.Firewall.HasModule = true
 	fixture.put(fixture.newRoute("shop", "web", `rules: [{backendRefs: [{name: a, port: 80}]}]`))
 	m := fixture.build(compose.New(fixture.options)).Model
 	r := m.Hosts[0].Routes[0]
-	_, auth := model.FilterOf[basicauth.Filter](r.Filters)
-	_, rules := model.FilterOf[snippet.Filter](r.Filters)
-	if !auth || !rules || !r.Profile.Firewall.Enabled || len(m.Clients) != 1 || r.Clients != m.Clients[0].ID ||
-		r.MaxBodyBytes != 5<<20 || len(r.Inline) > 0 {
-		t.Errorf("the route is %+v", r)
+	// Despite its name, this filter also carries external authentication (auth-url).
+	if _, found := model.FilterOf[basicauth.Filter](r.Filters); !found {
+		t.Errorf("the route has no authentication: %+v", r)
+	}
+	if _, found := model.FilterOf[snippet.Filter](r.Filters); !found {
+		t.Errorf("the route lacks the global snippet: %+v", r)
+	}
+	if !r.Profile.Firewall.Enabled {
+		t.Error("the route has no firewall")
+	}
+	if len(m.Clients) != 1 || r.Clients != m.Clients[0].ID {
+		t.Errorf("the route does not use the global IP allow-list: %+v", r)
+	}
+	if r.MaxBodyBytes != 5<<20 {
+		t.Errorf("the body limit is %d, want 5 MiB", r.MaxBodyBytes)
+	}
+	if len(r.Inline) > 0 {
+		t.Errorf("the route has the inline filters %+v, want no redirect to HTTPS", r.Inline)
 	}
 }
 

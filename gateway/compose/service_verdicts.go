@@ -42,9 +42,9 @@ func (r *Result) ServicePaths(vips []netip.Addr) []reach.ServicePath {
 	return paths
 }
 
-// sharedAddresses returns the VIPs or service addresses whose connections the kernel forwards for a TCP or UDP stream. The zero
-// address stands for connections from the host's own address. The result is empty with direct server return, where pods see the client
-// IP.
+// forwardedAddresses returns the VIPs or service addresses whose connections the kernel forwards for a TCP or UDP stream. The zero
+// address stands for connections from the host's own address. The result is empty with direct server return (r.Direct), where pods see
+// the client IP. For example, a stream on 0.0.0.0:53 yields the zero address and every IPv4 VIP.
 func (r *Result) sharedAddresses(s *model.Stream, vips []netip.Addr) []netip.Addr {
 	if r.Direct.Serves(forward.KeyOf(s)) {
 		return nil
@@ -56,7 +56,8 @@ func (r *Result) sharedAddresses(s *model.Stream, vips []netip.Addr) []netip.Add
 		return a.Address.Compare(b)
 	})
 	switch {
-	case !s.InKernel(), r.Direct.Masquerades(forward.KeyOf(s)): // Connections come from the host's own address only.
+	case !s.InKernel(), r.Direct.Masquerades(forward.KeyOf(s)):
+		return addresses // A process proxies the stream, or the kernel rewrites its source to the host's own address.
 	case isFromPool || slices.Contains(vips, address):
 		return []netip.Addr{address}
 	case address.IsUnspecified(): // The stream listens on all addresses, including each VIP of its IP family.

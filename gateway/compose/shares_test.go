@@ -37,7 +37,8 @@ func withHostAndPaths(in *snapshot.Ingress, host string, paths ...string) *snaps
 func longPaths(prefix string, count, length int) []string {
 	var paths []string
 	for i := range count {
-		paths = append(paths, fmt.Sprintf("%s%05d/%s", prefix, i, strings.Repeat("x", length-len(prefix)-6)))
+		start := fmt.Sprintf("%s%05d/", prefix, i)
+		paths = append(paths, start+strings.Repeat("x", length-len(start)))
 	}
 	return paths
 }
@@ -70,11 +71,12 @@ func objectsWithProblem(r *Result, reason problem.Reason) string {
 // misroutedTo returns the Ingress that wrongly gets the requests for a path, or "nothing" if no route matches. It returns "" if the
 // requests reach the path's own route or get 503.
 func misroutedTo(h *model.Host, path string) string {
+	const segmentEnd = `(?:/|\z)` // ends a path prefix that was converted to a regex
 	route := matchRoute(h, path)
 	switch {
 	case route == nil:
 		return "nothing"
-	case route.Unavailable != "" || model.Lower(strings.TrimSuffix(route.Match.Path.Value, "(?:/|\\z)")) == path:
+	case route.Unavailable != "" || model.Lower(strings.TrimSuffix(route.Match.Path.Value, segmentEnd)) == path:
 		return ""
 	}
 	return route.Source.Namespace + "/" + route.Source.Name
@@ -136,7 +138,7 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 			build := func(shop *snapshot.Ingress) (*Result, *model.Host) {
 				r := builder.Build(snapshotWithIngresses(append(slices.Clone(c.greedyIngresses), shop, site)...), testNow)
 				if len(r.UnknownRegexes) > 0 {
-					t.Fatalf("unknown: %q", r.UnknownRegexes[0])
+					t.Fatalf("the regex %q unexpectedly needs validation", r.UnknownRegexes[0])
 				}
 				checkHostRecord(t, r, host)
 				return r, r.Model.Hosts[0]
@@ -156,10 +158,10 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 				t.Errorf("the oldest path is not served: %+v", first)
 			}
 			if got := countServed(h, "n"); got < c.minServed {
-				t.Errorf("%d paths of the greedy are served, want %d or more", got, c.minServed)
+				t.Errorf("%d paths of the greedy namespace are served, want %d or more", got, c.minServed)
 			}
 			if reported := objectsWithProblem(r, problem.TooManyPaths); !strings.HasPrefix(reported, "n/") || strings.Contains(reported, "m/") {
-				t.Errorf("told %q", reported)
+				t.Errorf("TooManyPaths is reported for %q, want only the namespace n", reported)
 			}
 			// Changes must still take effect on the full host: a missing authentication Service makes /admin fail closed.
 			_, h = build(withHostAndPaths(annotatedIngress("m", "shop", 2026, "auth-url", "http://missing.a.svc/"), host, "/shop", "/admin"))
@@ -196,7 +198,8 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 	pattern := rapid.SampledFrom(append(slices.Clone(plain), "/[ab]+", "/a.*", "/(a|b)", "/s[a-z]+", "/(?i:a)", "(/|$)"))
 	rapid.Check(t, func(t *rapid.T) {
 		path := func(of *rapid.Generator[string]) string {
-			return "/" + strings.TrimPrefix(strings.Join(rapid.SliceOfN(of, 1, 4).Draw(t, "path"), ""), "/")
+			joined := strings.Join(rapid.SliceOfN(of, 1, 4).Draw(t, "path"), "")
+			return "/" + strings.TrimPrefix(joined, "/")
 		}
 		regexes := rapid.Bool().Draw(t, "regexes")
 		var all []*snapshot.Ingress
@@ -205,7 +208,8 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 			var annotations []string
 			elements := element
 			if regexes && rapid.Bool().Draw(t, "regex") {
-				annotations, elements = []string{"use-regex", "true"}, pattern
+				annotations = []string{"use-regex", "true"}
+				elements = pattern
 			}
 			if rapid.IntRange(0, 3).Draw(t, "closed") == 0 {
 				annotations = append(annotations, "auth-url", "http://missing.a.svc/")
@@ -250,15 +254,25 @@ func TestSlowRegexesAreLimited(t *testing.T) {
 		withHostAndPaths(annotatedIngress("m", "shop", 2026, "use-regex", "true"), "h.example", `/shop/(.)\1`),
 	)
 	r := buildAcceptingRegexes(builder, world)
-	slow, shop := 0, false
+	slow := 0
+	shopIsServed := false
 	for _, route := range r.Model.Hosts[0].Routes {
-		if !model.Joins(route.Match.Path.Value) {
-			slow++
-			shop = shop || route.Source.Namespace == "m" && route.Unavailable == ""
+		if model.Joins(route.Match.Path.Value) { // can be combined with other regexes
+			continue
+		}
+		slow++
+		if route.Source.Namespace == "m" && route.Unavailable == "" {
+			shopIsServed = true
 		}
 	}
-	if slow > core.MaxSlowRegexes || slow < core.MaxSlowRegexes/2 || !shop || objectsWithProblem(r, problem.TooManyPaths) == "" {
-		t.Errorf("%d are run one by one, the other namespace's is served: %v, told %q", slow, shop, objectsWithProblem(r, problem.TooManyPaths))
+	if slow > core.MaxSlowRegexes || slow < core.MaxSlowRegexes/2 {
+		t.Errorf("%d slow regexes, want %d to %d", slow, core.MaxSlowRegexes/2, core.MaxSlowRegexes)
+	}
+	if !shopIsServed {
+		t.Error("the slow regex of the other namespace is not served")
+	}
+	if objectsWithProblem(r, problem.TooManyPaths) == "" {
+		t.Error("no problem reports the dropped regexes")
 	}
 }
 
@@ -275,8 +289,8 @@ func TestOneNamespaceAloneGetsNearlyAll(t *testing.T) {
 	for _, h := range r.Model.Hosts {
 		served += countServed(h, "n")
 	}
-	if served != 65_000 || len(r.Problems) != 0 {
-		t.Errorf("%d paths are served, and %d problems told", served, len(r.Problems))
+	if served != 10_000*5+15_000 || len(r.Problems) != 0 {
+		t.Errorf("%d paths are served with %d problems, want all paths and no problem", served, len(r.Problems))
 	}
 	checkHostRecord(t, r, "large.example")
 }
@@ -292,14 +306,18 @@ func TestProxyMemoryIsSharedFairly(t *testing.T) {
 	r := builder.Build(snapshotWithIngresses(all...), testNow)
 	served, _ := servedAndRejected(r)
 	reported := objectsWithProblem(r, problem.TooManyPaths)
-	if !strings.Contains(served, "shop") || !strings.Contains(served, "i00") || strings.Contains(served, "i39") ||
-		!strings.Contains(reported, "n/i39") ||
-		len(strings.Fields(served))+len(strings.Fields(reported)) != len(all) {
-		t.Errorf("served %q, told %q", served, reported)
+	if !strings.Contains(served, "shop") || !strings.Contains(served, "i00") {
+		t.Errorf("served %q, want the oldest Ingress of each namespace among them", served)
+	}
+	if strings.Contains(served, "i39") || !strings.Contains(reported, "n/i39") {
+		t.Errorf("served %q, reported %q; want the youngest Ingress, i39, to be rejected", served, reported)
+	}
+	if len(strings.Fields(served))+len(strings.Fields(reported)) != len(all) {
+		t.Errorf("served %q, reported %q; want each Ingress in exactly one list", served, reported)
 	}
 	r = builder.Build(snapshotWithIngresses(all[:20]...), testNow)
 	if served, _ := servedAndRejected(r); len(strings.Fields(served)) != 20 || objectsWithProblem(r, problem.TooManyPaths) != "" {
-		t.Errorf("there is room again: served %q, told %q", served, objectsWithProblem(r, problem.TooManyPaths))
+		t.Errorf("there is room again: served %q, reported %q", served, objectsWithProblem(r, problem.TooManyPaths))
 	}
 }
 
@@ -318,6 +336,7 @@ func TestEndpointLimitIsSharedFairly(t *testing.T) {
 				Ports: []snapshot.EndpointPort{{Number: 8080, Protocol: "TCP"}},
 			}
 			for i := range count {
+				// Use long IPv6 addresses, which need the most space. The last three bytes number the endpoint.
 				bytes := netip.MustParseAddr("fd11:2222:3333:4444:5555:6666:7777:8888").As16()
 				bytes[13], bytes[14], bytes[15] = byte(0x10+i>>16), byte(i>>8), byte(i)
 				out.Endpoints = append(out.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{netip.AddrFrom16(bytes)}, Ready: true, Serving: true})
@@ -337,20 +356,26 @@ func TestEndpointLimitIsSharedFairly(t *testing.T) {
 	builder := New(Options{Sources: ourIngresses()})
 	builder.state.TotalPeers = 106
 	r := builder.Build(newSnapshot(50, "$host", "$request_uri", "$remote_addr", "$host$request_uri"), testNow)
-	got, reported := endpointCounts(r), objectsWithProblem(r, problem.TooManyEndpoints)
-	if got != "3 25 25 25 25" || reported != "n/s" && reported != "n/s n/s n/s n/s" {
-		t.Errorf("peers %s, told %q", got, reported)
+	// The namespace m keeps its 3 endpoints, and the four upstreams of n share the rest: (106 - 3) / 4, rounded down.
+	if got, want := endpointCounts(r), "3 25 25 25 25"; got != want {
+		t.Errorf("endpoint counts %s, want %s", got, want)
+	}
+	if reported := objectsWithProblem(r, problem.TooManyEndpoints); reported != "n/s" && reported != "n/s n/s n/s n/s" {
+		t.Errorf("reported %q, want the Service n/s once, or once for each upstream", reported)
 	}
 	r = builder.Build(newSnapshot(50, "$host", "$request_uri"), testNow)
 	if endpointCounts(r) != "3 50 50" || objectsWithProblem(r, problem.TooManyEndpoints) != "" {
-		t.Errorf("there is room again: peers %s, told %q", endpointCounts(r), objectsWithProblem(r, problem.TooManyEndpoints))
+		t.Errorf("there is room again: counts %s, reported %q", endpointCounts(r), objectsWithProblem(r, problem.TooManyEndpoints))
 	}
 	// A single huge upstream is truncated so that it fits into one record, but still fills most of it.
 	builder = New(Options{Sources: ourIngresses()})
 	r = builder.Build(newSnapshot(40_000, "$host"), testNow)
 	for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
-		if len(o.Body) > luastate.MaxValueBytes || strings.HasPrefix(o.Pointer, "upstream/n/") && len(o.Body) < luastate.MaxValueBytes*3/4 {
-			t.Errorf("%s has %d bytes", o.Pointer, len(o.Body))
+		if len(o.Body) > luastate.MaxValueBytes {
+			t.Errorf("%s has %d bytes, which exceeds the limit of a record", o.Pointer, len(o.Body))
+		}
+		if strings.HasPrefix(o.Pointer, "upstream/n/") && len(o.Body) < luastate.MaxValueBytes*3/4 {
+			t.Errorf("%s has %d bytes, want at least three quarters of the limit", o.Pointer, len(o.Body))
 		}
 	}
 }

@@ -32,7 +32,7 @@ func parseObjects(text []byte) (*objects, error) {
 			return nil, fmt.Errorf("document %d: %w", i+1, err)
 		}
 	}
-	o.Snapshot = *o.snapshot(nil)
+	o.Snapshot = *o.snapshot(nil) // sorts the lists
 	return o, nil
 }
 
@@ -61,18 +61,18 @@ func (o *objects) add(document []byte) error {
 	case "TestCertificate":
 		return decode(document, func(in *CertificateSpec) { o.Secrets = append(o.Secrets, Certificate(*in)) })
 	case "Resolution":
-		return decode(document, func(in *struct {
+		type resolutionDocument struct {
 			metav1.TypeMeta     `json:",inline"`
 			snapshot.Resolution `json:",inline"`
-		}) {
-			o.Resolutions = append(o.Resolutions, &in.Resolution)
-		})
+		}
+		return decode(document, func(in *resolutionDocument) { o.Resolutions = append(o.Resolutions, &in.Resolution) })
 	case "Fault":
-		return decode(document, func(in *struct {
+		type faultDocument struct {
 			metav1.TypeMeta `json:",inline"`
 			Origin, Message string
 			Warning         bool
-		}) {
+		}
+		return decode(document, func(in *faultDocument) {
 			o.Faults = append(o.Faults, snapshot.Fault{Origin: in.Origin, Message: in.Message, Warning: in.Warning})
 		})
 	}

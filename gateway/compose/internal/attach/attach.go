@@ -19,8 +19,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// attacher applies EdgePolicies to the paths and TCP or UDP streams of one version of an object, such as an Ingress or HTTPRoute. If a
-// policy cannot be applied, the path is "closed": it rejects all requests. See docs/design/policies.md.
+// attacher applies EdgePolicies to the paths and TCP or UDP streams of one version of an object, such as an Ingress or HTTPRoute. For
+// example, if a Gateway references a policy with an IP allow-list, and its HTTPRoute references a policy with a login, then each path
+// of the route gets both filters. Each such feature is a "block" of its policy.
+// If a policy cannot be applied, the path is "closed": it rejects all requests. See docs/design/policies.md.
 type attacher struct {
 	*Stage
 	version *versions.Version
@@ -30,17 +32,27 @@ type attacher struct {
 	backendPolicies map[snapshot.Key][]claim.PolicyRef
 	// These caches save memory: hosts that shared a list of paths or filters also share its copy. A list is identified by the address of
 	// its first element.
-	pathCache   map[[2]any][]claim.Path
-	filterCache map[[2]any]*claim.Filters
+	pathCache   map[pathCacheKey][]claim.Path
+	filterCache map[filterCacheKey]*claim.Filters
 
 	referencedPolicies []snapshot.Key
 	problems           []problem.Problem
-	// guards describes the access checks of the first path that has any. closedReason is set by the first path that is closed.
+	// accessFingerprint comes from the first path that has access checks, and closedReason from the first path that is closed.
 	guards, closedReason string
-	// delegatingPolicies are the policies that restrict the hostnames of an Ingress. noSolvers lists the hosts on which the object's
-	// namespace may not respond to ACME challenges. Both are copied into the new version.
+	// delegatingPolicies are the policies that restrict the hostnames of an Ingress. acmeDeniedHosts lists the hosts on which the
+	// object's namespace may not respond to ACME challenges. Both are copied into the new version.
 	delegatingPolicies []*edgepolicy.Policy
 	noSolvers          []model.HostKey
+}
+
+type pathCacheKey struct {
+	paths           *claim.Path
+	gatewayPolicies *claim.PolicyRef
+}
+
+type filterCacheKey struct {
+	filters         *claim.Filters
+	gatewayPolicies *claim.PolicyRef
 }
 
 // Attach replaces the served version and the newest version of an object by copies that have their policies applied. The two versions
@@ -52,8 +64,8 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 		entry.Served = served.version
 		policyKeys = served.referencedPolicies
 		problems = served.problems
-		// Derived is set for Gateway API objects. An Ingress is closed as a whole, because all its paths have the same policies.
-		if !entry.Served.Derived {
+		// An Ingress is closed as a whole, because all its paths have the same policies.
+		if isGatewayAPI := entry.Served.Derived; !isGatewayAPI {
 			entry.Closed = cmp.Or(entry.Closed, served.closedReason)
 		}
 	}
@@ -84,8 +96,10 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 	if defaults == nil && backendPolicies == nil && !v.ReferencesPolicies() {
 		return nil
 	}
-	a := &attacher{Stage: st, version: v, defaults: defaults, pathCache: map[[2]any][]claim.Path{}, filterCache: map[[2]any]*claim.Filters{}}
-	a.backendPolicies = backendPolicies
+	a := &attacher{
+		Stage: st, version: v, defaults: defaults, backendPolicies: backendPolicies,
+		pathCache: map[pathCacheKey][]claim.Path{}, filterCache: map[filterCacheKey]*claim.Filters{},
+	}
 	// Work on a copy of the claim, which lists the hosts, paths and streams that the object asks for.
 	claimCopy := *v.Claim
 	claimCopy.Hosts = slices.Clone(v.Hosts)
@@ -94,7 +108,8 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 		host := &claimCopy.Hosts[i]
 		host.Paths = a.attachToPaths(host.Paths, host.Policies)
 		if host.Fallback != nil {
-			host.Fallback = &a.attachToPaths([]claim.Path{*host.Fallback}, host.Policies)[0]
+			attached := a.attachToPaths([]claim.Path{*host.Fallback}, host.Policies)
+			host.Fallback = &attached[0]
 		}
 		a.warnOfLoginLoop(host)
 		// A policy can delegate hostnames and paths to certain namespaces. Enforce that per host for a Gateway API route, whose hosts have a
@@ -103,7 +118,7 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 			a.restrictRules(host)
 		}
 	}
-	if !v.HasRules() {
+	if !v.HasRules() { // not an HTTPRoute or GRPCRoute
 		claimCopy.Hosts = a.restrictIngress(claimCopy.Hosts)
 	}
 	for i := range claimCopy.Streams {
@@ -131,7 +146,7 @@ func sliceIdentity[T any](list []T) *T {
 
 // attachToPaths returns a copy of the paths with their policies applied.
 func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.PolicyRef) []claim.Path {
-	key := [2]any{sliceIdentity(original), sliceIdentity(gatewayPolicies)}
+	key := pathCacheKey{sliceIdentity(original), sliceIdentity(gatewayPolicies)}
 	if known, found := a.pathCache[key]; found {
 		return known
 	}
@@ -149,7 +164,7 @@ func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.
 
 // withPolicies returns a path's filters with the policies of the configuration, the Gateway, the object and the rule added.
 func (a *attacher) withPolicies(original *claim.Filters, gatewayPolicies []claim.PolicyRef) *claim.Filters {
-	key := [2]any{original, sliceIdentity(gatewayPolicies)}
+	key := filterCacheKey{original, sliceIdentity(gatewayPolicies)}
 	if a.filterCache[key] != nil {
 		return a.filterCache[key]
 	}
@@ -179,8 +194,9 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 		// Mentions has one entry per reference, whereas Policies and Names have one per policy.
 		out.Mentions = append(out.Mentions, ref.String())
 		firstReference := !slices.Contains(out.Policies, ref.Key)
-		// Guards is a fingerprint of the policies that restrict access. An unusable (nil) policy is included, because it might do so.
-		if firstReference && (policy == nil || policy.status.Served.HasChecks()) {
+		// Add each policy that restricts access to the fingerprint. An unusable (nil) policy is included, because it might do so.
+		mayRestrictAccess := policy == nil || policy.status.Served.HasChecks()
+		if firstReference && mayRestrictAccess {
 			out.Guards += protection.Entry(ref.String(), policy.strength())
 		}
 		// Do not list a reference that is malformed or names no policy.
@@ -191,7 +207,10 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 		out.Closed = cmp.Or(out.Closed, closedReason)
 		if policy != nil {
 			attached := edgepolicy.AttachedBy(ref, policy.blocks)
-			blocks = blocks.Add(slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.Check && !firstReference }))
+			if !firstReference {
+				attached = slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.Check })
+			}
+			blocks = blocks.Add(attached)
 		}
 	}
 	if out.Closed == "" {
@@ -274,7 +293,8 @@ func (a *attacher) reportProblem(ref claim.PolicyRef, reason problem.Reason, mes
 	a.problems = append(a.problems, p)
 }
 
-// outcome is what happens to the traffic of the object while one of its policies cannot be served.
+// outcome is what happens to the traffic of the object while one of its policies cannot be served. Problem.Until adds it to a
+// problem's message, to tell the user what happens until the problem is fixed.
 func (a *attacher) outcome() problem.Outcome {
 	switch {
 	case a.version.Canary != nil:
@@ -318,10 +338,17 @@ func (a *attacher) attachToStream(s *claim.Stream) {
 // are not exempt automatically; the policy must list the path in its "except" field.
 func (a *attacher) warnOfCheckedChallenge(path *claim.Path) {
 	for _, key := range path.Filters.AttachedPolicies().Policies {
-		if p := a.policies.byKey[key]; p != nil && p.status.Served != nil && p.status.Served.HasChecks() && !p.status.Served.Exempts(path.Value) {
-			a.problems = append(a.problems, a.version.Warning(a.version.Object.PathFields(path.Position).Whole, problem.DoubtfulInput, fmt.Sprintf(
-				"EdgePolicy %s also checks this ACME challenge, so the certificate may not be issued; add {path: %s} to its except",
-				key, strings.TrimSuffix(urlmatch.ACMEChallenges, "/"))))
+		policy := a.policies.byKey[key]
+		if policy == nil || policy.status.Served == nil {
+			continue
 		}
+		if served := policy.status.Served; !served.HasChecks() || served.Exempts(path.Value) {
+			continue
+		}
+		field := a.version.Object.PathFields(path.Position).Whole
+		message := fmt.Sprintf(
+			"EdgePolicy %s also checks this ACME challenge, so the certificate may not be issued; add {path: %s} to its except",
+			key, strings.TrimSuffix(urlmatch.ACMEChallenges, "/"))
+		a.problems = append(a.problems, a.version.Warning(field, problem.DoubtfulInput, message))
 	}
 }
