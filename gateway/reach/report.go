@@ -103,11 +103,18 @@ func (p *Planner) EachWay(visit func(node, family string, way Way, state State))
 	}
 }
 
-// isReported reports whether a path (a group of a node's pod prefixes) has a line in the report. A node has two paths per IP family.
-// If both are empty, but the node's NodePorts are probed, the path that is not host-routed gets the line for the NodePorts.
+// isReported reports whether a path (a group of a node's pod prefixes) has a line in the report. A node has two paths per IP family: a
+// "host-routed" path for the prefixes to which the host already has routes, and a path for the rest. If both are empty, but the node's
+// NodePorts are probed, the second path gets the line for the NodePorts.
 func (n *node) isReported(path *podPath) bool {
-	f := path.family
-	return len(path.destinations) > 0 || !path.hostRouted && len(n.hostRoutedPath(f).destinations) == 0 && n.nodePortChecks[f].active()
+	if len(path.destinations) > 0 {
+		return true
+	}
+	if path.hostRouted {
+		return false
+	}
+	otherPath := n.hostRoutedPath(path.family)
+	return len(otherPath.destinations) == 0 && n.nodePortChecks[path.family].active()
 }
 
 // effectiveWay returns the method that requests really use, and its state. This is the NodePort if the path to the pods is down.
@@ -120,7 +127,8 @@ func (n *node) effectiveWay(path *podPath) (Way, State) {
 		}
 	}
 	nodePortState := n.state.NodePorts[path.family]
-	if len(path.destinations) == 0 || state == Down && nodePortState != Down && n.nodePortChecks[path.family].active() {
+	fallsBackToNodePort := state == Down && nodePortState != Down && n.nodePortChecks[path.family].active()
+	if len(path.destinations) == 0 || fallsBackToNodePort {
 		return WayNodePort, nodePortState
 	}
 	return cmp.Or(path.way, WayNone), state
@@ -132,7 +140,9 @@ func (p *Planner) Report() Report {
 	// Note the kinds of objects that could not be read. Skip kinds that are not installed, and kinds that do not affect reachability:
 	// those of Gateway API, and the policies of other products.
 	for _, u := range p.in.Snapshot.Unread {
-		if kind, _ := snapshot.KindNamed(u.Kind); u.Cause != snapshot.NotInstalled && !kind.ForGateways() && !kind.Foreign() {
+		kind, _ := snapshot.KindNamed(u.Kind)
+		affectsReachability := !kind.ForGateways() && !kind.Foreign()
+		if u.Cause != snapshot.NotInstalled && affectsReachability {
 			r.Notes = append(r.Notes, u.Message)
 		}
 	}
@@ -194,20 +204,23 @@ func (p *Planner) describePath(n *node, path *podPath) NodeReport {
 		r.Pods = append(r.Pods, d.to)
 		if path.hasOwnRoutes() {
 			route := RouteState{Route: path.via, Error: d.routeError}
-			if route.Route.To = d.to; d.routeError == "" && !p.in.Observed.Installed(route.Route) {
+			route.Route.To = d.to
+			if d.routeError == "" && !p.in.Observed.Installed(route.Route) {
 				route.Error = cmp.Or(p.in.Observed.Routes[d.to].Error, "it is being added")
 			}
 			r.Routes = append(r.Routes, route)
 		}
 	}
 	// Append hints from the probes.
-	if n.nodePortChecks[path.family].active() && n.state.NodePorts[path.family] == Down {
+	podCheck := &path.check
+	nodePortCheck := &n.nodePortChecks[path.family]
+	if nodePortCheck.active() && n.state.NodePorts[path.family] == Down {
 		r.Why += "; its NodePorts accept no connection"
 	}
-	switch pods, ports := &path.check, &n.nodePortChecks[path.family]; {
-	case pods.rejected || pods.hadOutcome(ProbeRejected) || ports.rejected:
+	switch {
+	case podCheck.rejected || podCheck.hadOutcome(ProbeRejected) || nodePortCheck.rejected:
 		r.Why += "; a NetworkPolicy or a firewall rejects connections from this host"
-	case pods.hadOutcome(ProbeTimedOut) || ports.hadOutcome(ProbeTimedOut):
+	case podCheck.hadOutcome(ProbeTimedOut) || nodePortCheck.hadOutcome(ProbeTimedOut):
 		r.Why += "; a time-out can mean that a NetworkPolicy or a firewall drops connections from this host"
 	}
 	return r
@@ -225,11 +238,11 @@ func (p *Planner) explainState(n *node, path *podPath) string {
 		return "only its NodePorts are needed"
 	}
 	through := path.describeWay()
+	anyRoutable := slices.ContainsFunc(path.destinations, func(d destination) bool { return d.routeError == "" })
 	switch {
 	case path.way == WayNone:
 		return "this host has no route to the pods; " + p.whyNoRoute(n, path)
-	// every destination has a route error
-	case !slices.ContainsFunc(path.destinations, func(d destination) bool { return d.routeError == "" }):
+	case !anyRoutable:
 		return "no route is added: " + path.destinations[0].routeError
 	case path.state == Down && path.hasOwnRoutes():
 		return "pods do not answer through " + through
@@ -276,7 +289,7 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 			"reach.vxlanPort must be flannel's port, which is 8472 by default and 4789 on Talos", p.in.Options.VXLANPort)
 }
 
-// Describe says how the final peers of an upstream are reached.
+// Describe reports how each load-balancing target (peer) of an upstream is reached. b holds the upstream's pods in one cluster.
 func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	choice := t.Choose(b)
 	r := ServiceReport{Upstream: u.ID, Cluster: b.Cluster, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
@@ -289,15 +302,18 @@ func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	for _, peer := range choice.Peers {
 		chosen[peer.Address] = peer
 	}
+	severalClusters := u.Clusters != nil || b.Cluster != ""
 	for _, served := range u.Peers {
 		peer, found := chosen[served.Address]
-		if !found && (u.Clusters != nil || b.Cluster != "") { // a peer of another cluster
+		if !found && severalClusters { // a peer of another cluster
 			continue
 		}
 		if !found { // neither a pod nor a NodePort, so it is the ClusterIP
 			peer = Peer{Address: served.Address, Way: WayService, State: Up}
 		}
-		if peer.Weight, peer.Draining = served.Weight, served.Draining; served.Down {
+		peer.Weight = served.Weight
+		peer.Draining = served.Draining
+		if served.Down {
 			peer.State = Down
 		}
 		r.Peers = append(r.Peers, peer)
@@ -312,7 +328,7 @@ func (r *Report) AddVerdicts(verdicts []ServiceVerdict) {
 		byUpstream[v.Upstream] = append(byUpstream[v.Upstream], v)
 	}
 	for i := range r.Services {
-		if r.Services[i].Cluster == "" {
+		if r.Services[i].Cluster == "" { // verdicts are shown only for the home cluster
 			r.Services[i].Verdicts = byUpstream[r.Services[i].Upstream]
 		}
 	}
@@ -324,7 +340,9 @@ func (r Report) FilterByName(name string) Report {
 	services := []ServiceReport{}
 	for _, s := range r.Services {
 		// If name selects this Service, keep it together with all its nodes. Otherwise treat name as a node, and keep only the peers on it.
-		if id := string(s.Upstream); id == name || strings.Contains(name, "/") && strings.HasPrefix(id, name+"/") {
+		id := string(s.Upstream)
+		matchesWithoutPort := strings.Contains(name, "/") && strings.HasPrefix(id, name+"/")
+		if id == name || matchesWithoutPort {
 			for _, peer := range s.Peers {
 				nodes[peer.Node] = true
 			}
@@ -333,7 +351,8 @@ func (r Report) FilterByName(name string) Report {
 			}
 		} else {
 			s.Peers = slices.DeleteFunc(slices.Clone(s.Peers), func(p Peer) bool { return p.Node != name })
-			if s.Unreached = nil; len(s.Peers) == 0 {
+			s.Unreached = nil
+			if len(s.Peers) == 0 {
 				continue
 			}
 		}
@@ -349,5 +368,10 @@ func (r Report) FilterByName(name string) Report {
 func (p *Planner) CanRoute(node string, pod netip.Addr) bool {
 	n := p.nodes[node]
 	existing, _ := p.hops.find(singleIPPrefix(pod))
-	return n != nil && existing.Bits() <= 0 && n.sites[familyOf(pod)].route.Via.IsValid() && p.guard.refuse(singleIPPrefix(pod)) == ""
+	hasSpecificRoute := existing.Bits() > 0
+	if n == nil || hasSpecificRoute {
+		return false
+	}
+	hasNextHop := n.sites[familyOf(pod)].route.Via.IsValid()
+	return hasNextHop && p.guard.refuse(singleIPPrefix(pod)) == ""
 }

@@ -37,14 +37,17 @@ func (t *Table) Sample(b *Backend) []Peer {
 	var sample, sameNode []Peer
 	peers := t.Choose(b).Peers
 	for _, p := range peers {
-		// The first two cases skip the peer. Peers on a node that is already in the sample only fill up the sample at the end.
-		switch {
-		case !worthProbing(p):
-		case len(sample) > 0 && !sameKind(sample[0], p):
-		case !slices.ContainsFunc(sample, func(s Peer) bool { return s.Node == p.Node }):
+		if !worthProbing(p) {
+			continue
+		}
+		if len(sample) > 0 && !sameKind(sample[0], p) {
+			continue
+		}
+		nodeInSample := slices.ContainsFunc(sample, func(s Peer) bool { return s.Node == p.Node })
+		if !nodeInSample {
 			sample = append(sample, p)
-		case len(sameNode) < MaxProbeTargets:
-			sameNode = append(sameNode, p)
+		} else if len(sameNode) < MaxProbeTargets {
+			sameNode = append(sameNode, p) // only used to fill up the sample at the end
 		}
 		if len(sample) == MaxProbeTargets {
 			break
@@ -60,16 +63,22 @@ func worthProbing(p Peer) bool {
 	if p.Draining || p.Way == WayDirect { // with WayDirect, the path to the node is never probed
 		return false
 	}
-	return p.State == Up || p.State == Down && p.Way == WayRoute
+	if p.State == Down {
+		return p.Way == WayRoute
+	}
+	return p.State == Up
 }
 
 func sameKind(a, b Peer) bool {
-	return a.Address.Addr().Is4() == b.Address.Addr().Is4() && (a.Way == WayNodePort) == (b.Way == WayNodePort)
+	sameFamily := a.Address.Addr().Is4() == b.Address.Addr().Is4()
+	aIsNodePort := a.Way == WayNodePort
+	bIsNodePort := b.Way == WayNodePort
+	return sameFamily && aIsNodePort == bIsNodePort
 }
 
 // SNAT describes how the kernel chooses the source address of the connections that it forwards. vip/nat has the matching rules.
 type SNAT struct {
-	// Always means that the source is always the VIP (vip.snat: vip). Never means that it is the host's address (vip.snat: host).
+	// AlwaysVIP is the setting "vip.snat: vip". NeverVIP is "vip.snat: host", with which the source is the host's address.
 	Always, Never bool
 	// BGP is set if addresses outside the host's subnets are announced to routers.
 	BGP bool
@@ -90,8 +99,9 @@ func (s SNAT) Source(host Host, vip, hostAddress netip.Addr) (Source, bool) {
 		return Source{Address: hostAddress}, true
 	}
 	at := slices.IndexFunc(host.Networks, func(n Network) bool { return n.Prefix.Contains(vip) })
-	if at < 0 {
-		return Source{Address: hostAddress}, !s.Always && !s.BGP
+	if at < 0 { // the VIP is outside the host's subnets
+		vipMayBeSource := s.Always || s.BGP
+		return Source{Address: hostAddress}, !vipMayBeSource
 	}
 	// By default, the VIP is the source only if the traffic to the pods leaves through the VIP's own interface.
 	link := host.Networks[at].Interface

@@ -40,7 +40,7 @@ func (v ServiceVerdict) Failing() bool { return v.State == ServiceBlocked || v.S
 type ServiceRound struct {
 	Source Source
 	Sample []Peer
-	// Outcomes are the results for the Service's port. Controls are the results for ControlPort, and are empty if it was not probed.
+	// Outcomes are the results for the Service's port. ControlOutcomes is empty if ControlPort was not probed.
 	Outcomes, Controls []Outcome
 }
 
@@ -65,7 +65,7 @@ type ServiceMonitor struct {
 	// controlClosed is set if the control port was silent while the Service answered. A policy then admits only some ports, and silence
 	// on the control port proves nothing.
 	controlClosed bool
-	untilControl  int // rounds until the control port is probed again
+	untilControl  int
 }
 
 // Suspicious reports whether the last round failed, so that the next one should follow soon.
@@ -124,12 +124,14 @@ func (j *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
 		b.Service.Namespace, admittingRule(round.Source.Address, b))
 	const possibleCauses = "either they accept no more connections, or a NetworkPolicy or a firewall drops them"
 	j.Verdict.State = ServiceSilent
-	switch viaNodePort := round.Sample[0].Way == WayNodePort; {
+	viaNodePort := round.Sample[0].Way == WayNodePort
+	controlInconclusive := j.controlClosed && !j.rejected
+	switch {
 	case viaNodePort && !b.Local: // unless externalTrafficPolicy is Local, kube-proxy replaces the source address
 		j.Verdict.Advice = fmt.Sprintf("the pods do not answer through NodePort %d: %s; a NetworkPolicy in namespace %s needs an ipBlock "+
 			"for the addresses of the nodes and for their pod blocks, because the nodes replace the source address",
 			b.NodePort, possibleCauses, b.Service.Namespace)
-	case viaNodePort || j.controlClosed && !j.rejected: // the control port cannot tell the two causes apart
+	case viaNodePort || controlInconclusive: // the control port cannot tell the two causes apart
 		j.Verdict.Advice = fmt.Sprintf("the pods do not answer %s: %s; for a policy, %s", from, possibleCauses, rule)
 	default:
 		j.Verdict.State = ServiceBlocked

@@ -74,8 +74,15 @@ const (
 )
 
 func (s *NodeState) equal(o *NodeState) bool {
-	return o != nil && s.Dead == o.Dead && s.AvoidNodePort == o.AvoidNodePort && s.Rejects == o.Rejects && s.Addresses == o.Addresses &&
-		s.JoinedLater == o.JoinedLater && s.Unproven == o.Unproven && s.NodePorts == o.NodePorts && slices.Equal(s.Pods, o.Pods)
+	return o != nil &&
+		s.Dead == o.Dead &&
+		s.AvoidNodePort == o.AvoidNodePort &&
+		s.Rejects == o.Rejects &&
+		s.Addresses == o.Addresses &&
+		s.JoinedLater == o.JoinedLater &&
+		s.Unproven == o.Unproven &&
+		s.NodePorts == o.NodePorts &&
+		slices.Equal(s.Pods, o.Pods)
 }
 
 // find returns how a pod of this node is reached.
@@ -109,13 +116,18 @@ func (t *Table) Affects(old *Table) func(*Backend) bool {
 			}
 		}
 	}
-	blockedChanged := t.AllProbesFail != old.AllProbesFail
+	allProbesFailChanged := t.AllProbesFail != old.AllProbesFail
 	routesChanged := !slices.Equal(t.Routed, old.Routed)
 	sparesChanged := !slices.Equal(t.Spares, old.Spares) || slices.ContainsFunc(t.Spares, func(name string) bool { return changed[name] })
+	nodePortFallbackChanged := allProbesFailChanged || sparesChanged
 	return func(b *Backend) bool {
-		// AllProbesFail and the spares only matter to backends that may use NodePorts. The host's routes only matter for the choice between
-		// the IPv4 and the IPv6 address of a pod. Any backend is affected if the node of one of its endpoints has changed.
-		return (blockedChanged || sparesChanged) && b.allowsNodePort() || routesChanged && b.hasIPv6() ||
-			slices.ContainsFunc(b.Endpoints, func(e Endpoint) bool { return changed[e.Node] })
+		if nodePortFallbackChanged && b.allowsNodePort() {
+			return true
+		}
+		// The host's routes only matter for the choice between the IPv4 and the IPv6 address of a pod.
+		if routesChanged && b.hasIPv6() {
+			return true
+		}
+		return slices.ContainsFunc(b.Endpoints, func(e Endpoint) bool { return changed[e.Node] })
 	}
 }

@@ -12,11 +12,14 @@ import (
 )
 
 // This file works out the network topology: the address and next hop of each node, and its pod CIDRs ("blocks").
-//
+// For example, a node has the address 192.0.2.11 on the network of eth0, and the block 10.244.1.0/24. If the block is safe to route,
+// the planner may later add the route "10.244.1.0/24 via 192.0.2.11 dev eth0".
+
 // hop is an entry of the host's routing table that headgate did not add.
 type hop struct {
 	ForeignRoute
-	connected, down bool // it is a connected network; its link is down
+	connected bool // it is a directly connected network
+	down      bool // its link is down
 }
 
 func (h hop) usable() bool { return h.To.IsValid() && !h.Discards }
@@ -27,7 +30,8 @@ func hopsOf(h Host) prefixMap[hop] {
 	for _, down := range []bool{false, true} { // working links come first, so they win if two links lead to one network
 		for _, n := range h.Networks {
 			if n.Down == down {
-				hops.add(n.Prefix, hop{ForeignRoute{To: n.Prefix, Interface: n.Interface, Source: n.Source}, true, down})
+				route := ForeignRoute{To: n.Prefix, Interface: n.Interface, Source: n.Source}
+				hops.add(n.Prefix, hop{ForeignRoute: route, connected: true, down: down})
 			}
 		}
 	}
@@ -53,7 +57,8 @@ type site struct {
 
 // updateTopology finds the addresses and blocks of all nodes. It runs when a node, a block, the host or the options have changed.
 func (p *Planner) updateTopology() {
-	p.hops, p.blocks = hopsOf(p.in.Host), prefixMap[*node]{}
+	p.hops = hopsOf(p.in.Host)
+	p.blocks = prefixMap[*node]{}
 	clusters := clustersOf(p.in.Snapshot)
 	p.syncNodes(clusters)
 	for _, c := range clusters {
@@ -61,7 +66,10 @@ func (p *Planner) updateTopology() {
 	}
 	// With several clusters, resolve overlapping pod networks, and protect the home (main) cluster from the nodes of the others.
 	p.separateClusters(clusters)
-	p.home = clusters[max(0, slices.IndexFunc(clusters, (*cluster).isHome))]
+	p.home = clusters[0]
+	if at := slices.IndexFunc(clusters, (*cluster).isHome); at >= 0 {
+		p.home = clusters[at]
+	}
 	p.dropNodesInHomeBlocks()
 	p.updateOtherNodes()
 	for _, c := range clusters {
@@ -134,20 +142,22 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	case object.OVN != nil:
 		cniAddresses = object.OVN.Addresses
 	}
-	n.addresses = slices.DeleteFunc(slices.Concat(object.InternalIPs, cniAddresses, object.ExternalIPs),
-		func(a netip.Addr) bool { return !a.IsValid() })
+	n.addresses = slices.Concat(object.InternalIPs, cniAddresses, object.ExternalIPs)
+	n.addresses = slices.DeleteFunc(n.addresses, func(a netip.Addr) bool { return !a.IsValid() })
 	n.sites = [families]site{}
 	n.ignoreReason = "the node has no address"
 	var usable []netip.Addr
 	var refused string
 	for _, a := range n.addresses {
+		// Oversized blocks, such as 0.0.0.0/0, do not count here, because they are refused later.
+		inOwnBlock := slices.ContainsFunc(n.blocks, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) })
 		switch why := p.in.Deny.refuseNode(a); {
 		case why == Loopback || why == Own || slices.Contains(p.in.Host.Addresses, a):
 			n.ignoreReason = fmt.Sprintf("its address %s is one of this host", a)
 			return
 		case why != Allowed:
 			refused = fmt.Sprintf("its address %s is %s", a, why)
-		case slices.ContainsFunc(n.blocks, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) }):
+		case inOwnBlock:
 			n.ignoreReason = fmt.Sprintf("its address %s lies in its own pod block", a)
 		default:
 			usable = append(usable, a)
@@ -207,12 +217,17 @@ func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr
 	if !p.in.Options.VXLAN {
 		return Route{}, remote + ", and reach.vxlan is off"
 	}
-	end := [...]snapshot.FlannelEnd{object.Flannel.IPv4, object.Flannel.IPv6}[f]
+	end := object.Flannel.IPv4
+	if f == ipv6 {
+		end = object.Flannel.IPv6
+	}
 	_, h := p.hops.find(singleIPPrefix(end.PublicIP))
-	if end.VNI == 0 || !slices.Contains(allowed, end.PublicIP) || !h.usable() || !h.Source.IsValid() {
+	endIsValid := end.VNI != 0 && slices.Contains(allowed, end.PublicIP)
+	endIsRouted := h.usable() && h.Source.IsValid()
+	if !endIsValid || !endIsRouted {
 		return Route{}, remote + ", and flannel names no usable tunnel end"
 	}
-	mac := strings.ReplaceAll(fmt.Sprintf("% x", end.MAC), " ", ":")
+	mac := strings.ReplaceAll(fmt.Sprintf("% x", end.MAC), " ", ":") // such as "a2:00:00:00:00:01"
 	return Route{Via: end.PublicIP, Interface: h.Interface, Source: h.Source, Tunnel: Tunnel{end.VNI, p.in.Options.VXLANPort, mac}}, ""
 }
 
@@ -221,9 +236,12 @@ func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr
 func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 	networks := map[netip.Prefix]bool{}
 	for _, n := range p.nodeList {
+		if n.ignoreReason == "" { // this cannot be the host's own node, which pickNodeAddresses marks as ignored
+			continue
+		}
 		for _, block := range n.blocks {
-			// This host's own node is ignored, and its block contains the host's address on the connected network.
-			if _, h := p.hops.find(block); n.ignoreReason != "" && h.connected && block.Contains(h.Source) {
+			_, h := p.hops.find(block)
+			if h.connected && block.Contains(h.Source) { // h.Source is the host's address on that network
 				networks[h.To] = true
 			}
 		}
@@ -240,27 +258,41 @@ func (p *Planner) assignBlocks() {
 	for _, n := range byAge {
 		claimed := n.blocks
 		n.blocks = nil
+		if n.ignoreReason != "" { // an ignored node needs no routes
+			continue
+		}
 		for _, block := range claimed {
-			refusal := p.guard.refuse(block)
-			// A block of an additional cluster must not cover a server that the home cluster uses.
-			if refusal == "" && !n.cluster.isHome() {
-				refusal = p.hijackReason(block)
-			}
-			if outer, owner := p.blocks.find(block); refusal == "" && owner != nil && owner != n {
-				refusal = fmt.Sprintf("it lies in %s of the older node %s", outer, owner.object.Name)
-			}
-			switch _, h := p.hops.find(block); {
-			// Drop the block silently if no route is needed: the node is ignored, or this host is already connected to the pod network.
-			case n.ignoreReason != "", refusal != "" && podNetworks[h.To]:
-			case refusal == "":
+			refusal := p.whyBlockIsRefused(n, block)
+			if refusal == "" {
 				n.blocks = append(n.blocks, block)
 				p.blocks.add(block, n)
-			// Report the refusal, unless routes are disabled or the host already has its own route to exactly this block. A connected network
-			// or a default route does not count as such a route.
-			case p.in.Options.Routes && (h.To != block || h.connected || block.Bits() == 0):
+				continue
+			}
+			// Report the refusal only if headgate would otherwise add a route.
+			_, h := p.hops.find(block)
+			connectedToPodNetwork := podNetworks[h.To]
+			hasExactRoute := h.To == block && !h.connected && block.Bits() != 0 // a default route does not count
+			if p.in.Options.Routes && !connectedToPodNetwork && !hasExactRoute {
 				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block",
 					block, n.blocksFrom, refusal))
 			}
 		}
 	}
+}
+
+// whyBlockIsRefused returns the reason why a block must not be routed to a node, or "" if the route is safe.
+func (p *Planner) whyBlockIsRefused(n *node, block netip.Prefix) string {
+	if reason := p.guard.refuse(block); reason != "" {
+		return reason
+	}
+	// A block of an additional cluster must not cover a server that the home cluster uses.
+	if !n.cluster.isHome() {
+		if reason := p.hijackReason(block); reason != "" {
+			return reason
+		}
+	}
+	if outer, owner := p.blocks.find(block); owner != nil && owner != n {
+		return fmt.Sprintf("it lies in %s of the older node %s", outer, owner.object.Name)
+	}
+	return ""
 }

@@ -27,21 +27,18 @@ func cidr(format string, args ...any) netip.Prefix {
 // and the Service `web` with one pod on each node.
 type world struct {
 	reach.Input
-	t       *testing.T
-	planner *reach.Planner
-	plan    reach.Plan
-	cluster snapshot.Snapshot
-	web     reach.Backend
-	others  []*reach.Backend
-	// routerKnowsPods makes pods reachable by the default route. deadNodes lists node names. drops selects the packets that a firewall drops.
-	routerKnowsPods bool
-	deadNodes       []string
-	drops           func(netip.AddrPort) bool
-	// rejects selects the packets that a NetworkPolicy rejects with an ICMP error.
-	rejects func(netip.AddrPort) bool
-	// noARP lists addresses that do not respond to ARP or NDP. externalServer is reachable by the default route.
-	noARP          []netip.Addr
-	externalServer netip.Addr
+	t               *testing.T
+	planner         *reach.Planner
+	plan            reach.Plan
+	cluster         snapshot.Snapshot
+	web             reach.Backend
+	others          []*reach.Backend          // further Services
+	routerKnowsPods bool                      // pods are reachable by the default route
+	deadNodes       []string                  // by name
+	drops           func(netip.AddrPort) bool // selects the packets that a firewall drops
+	rejects         func(netip.AddrPort) bool // selects the packets that a NetworkPolicy rejects with an ICMP error
+	noARP           []netip.Addr              // these addresses do not respond to ARP or NDP
+	externalServer  netip.Addr                // a server outside the cluster, which is reachable by the default route
 }
 
 func newWorld(t *testing.T) *world {
@@ -64,7 +61,7 @@ func newWorld(t *testing.T) *world {
 // The following functions are packet filters for world.drops and world.rejects.
 func noTraffic(netip.AddrPort) bool    { return false }
 func allTraffic(netip.AddrPort) bool   { return true }
-func podTraffic(a netip.AddrPort) bool { return a.Port() == 80 }
+func podTraffic(a netip.AddrPort) bool { return a.Port() == 80 } // all pods listen on port 80, and no NodePort does
 
 // hostOnSubnet returns a host in 10.<subnet>.0.0/16. The nodes are in subnet 50.
 func hostOnSubnet(subnet int) reach.Host {
@@ -86,6 +83,7 @@ func numberedNode(i int) *snapshot.Node {
 	}
 }
 
+// changeNode replaces node n<i> by a changed copy, because the planner detects changes by comparing pointers.
 func (w *world) changeNode(i int, change func(*snapshot.Node)) {
 	w.cluster.Nodes[i-1] = new(*w.cluster.Nodes[i-1])
 	change(w.cluster.Nodes[i-1])
@@ -128,7 +126,8 @@ func (w *world) nodeAt(a netip.Addr) string {
 
 // step carries out the last plan by installing its routes and running its probes, and then plans again.
 func (w *world) step() {
-	if d := w.plan.Desired; d != nil && w.Observed.UnavailableReason == "" {
+	canInstallRoutes := w.Observed.UnavailableReason == ""
+	if d := w.plan.Desired; d != nil && canInstallRoutes {
 		w.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
 		for _, r := range d.Routes {
 			w.Observed.Routes[r.To] = reach.RouteState{Route: r}
@@ -137,7 +136,8 @@ func (w *world) step() {
 			w.t.Fatalf("a destination has two routes: %v", d.Routes)
 		}
 		for _, a := range d.Watch {
-			if w.Observed.Neighbours[a] = reach.NeighbourAlive; slices.Contains(w.deadNodes, w.nodeAt(a)) || slices.Contains(w.noARP, a) {
+			w.Observed.Neighbours[a] = reach.NeighbourAlive
+			if slices.Contains(w.deadNodes, w.nodeAt(a)) || slices.Contains(w.noARP, a) {
 				w.Observed.Neighbours[a] = reach.NeighbourDead
 			}
 		}
@@ -149,14 +149,18 @@ func (w *world) step() {
 		}
 		var p reach.Probe
 		for _, target := range targets {
-			outcome := reach.ProbeTimedOut
-			if arrives := w.arrives(key.Node, target); arrives && w.rejects(target) {
+			var outcome reach.Outcome
+			switch {
+			case !w.arrives(key.Node, target):
+				outcome = reach.ProbeTimedOut
+			case w.rejects(target):
 				outcome = reach.ProbeRejected
-			} else if arrives {
-				outcome, p.Up = reach.ProbeConnected, true
-				if w.web.UDP {
-					outcome = reach.ProbeRefused
-				}
+			case w.web.UDP: // probes use TCP, so the pod sends a reset, which counts as success
+				outcome = reach.ProbeRefused
+				p.Up = true
+			default:
+				outcome = reach.ProbeConnected
+				p.Up = true
 			}
 			p.Attempts = append(p.Attempts, reach.Attempt{Target: target, Outcome: outcome})
 		}
@@ -171,10 +175,13 @@ func (w *world) arrives(node string, to netip.AddrPort) bool {
 	for _, s := range w.Observed.Routes {
 		routes = append(routes, reach.ForeignRoute{To: s.Route.To, Via: s.Route.Via})
 	}
-	bits, arrives := 0, w.routerKnowsPods || to.Addr() == w.externalServer || w.nodeAt(to.Addr()) == node
+	// Start with the result for a packet that matches no specific route.
+	arrives := w.routerKnowsPods || to.Addr() == w.externalServer || w.nodeAt(to.Addr()) == node
+	longestMatch := 0
 	for _, r := range routes {
-		if r.To.Contains(to.Addr()) && r.To.Bits() > bits {
-			bits, arrives = r.To.Bits(), w.nodeAt(r.Via) == node
+		if r.To.Contains(to.Addr()) && r.To.Bits() > longestMatch {
+			longestMatch = r.To.Bits()
+			arrives = w.nodeAt(r.Via) == node
 		}
 	}
 	return arrives && !w.drops(to) && !slices.Contains(w.deadNodes, node)
@@ -187,7 +194,8 @@ func (w *world) settle() {
 		w.step()
 	}
 	table, routes := w.plan.Table, w.routes()
-	if w.step(); w.plan.Table != table || w.routes() != routes || w.plan.Waiting {
+	w.step()
+	if w.plan.Table != table || w.routes() != routes || w.plan.Waiting {
 		w.t.Fatalf("the plans do not come to rest: %+v", w.planner.Report())
 	}
 }
@@ -198,7 +206,10 @@ func (w *world) wait(d time.Duration) {
 	w.settle()
 }
 
-func (w *world) restart() { w.planner, w.plan = reach.NewPlanner(), reach.Plan{} }
+func (w *world) restart() {
+	w.planner = reach.NewPlanner()
+	w.plan = reach.Plan{}
+}
 
 // routes lists the installed routes. For example, "1.0/24>11" is a route to 10.244.1.0/24 via 10.50.0.11.
 func (w *world) routes() string {

@@ -54,7 +54,11 @@ func fromBlockAffinity(in *rawBlockAffinity) *BlockAffinity {
 	blocks := parsePrefixes([]string{spec.CIDR})
 	confirmed := spec.State == "confirmed" || spec.State == ""
 	deleted := spec.Deleted == "true" || spec.Deleted == any(true)
-	if !confirmed || deleted || spec.Type == "virtual" || spec.Node == "" || len(blocks) == 0 {
+	heldByNode := spec.Type != "virtual" && spec.Node != ""
+	if !confirmed || deleted || !heldByNode {
+		return nil
+	}
+	if len(blocks) == 0 { // the CIDR is malformed
 		return nil
 	}
 	// Drop the resource version, so that edits of other fields do not count as changes. intern lets equal names share their memory.

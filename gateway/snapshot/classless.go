@@ -37,8 +37,8 @@ func FromLease(in *coordinationv1.Lease, now time.Time) *Classless {
 		return &Classless{All: renewed != nil && now.Sub(renewed.Time) < maxLeaseAge}
 	}
 	c := &Classless{}
-	for name := range strings.FieldsSeq(text) {
-		if namespace, name, ok := strings.Cut(name, "/"); ok {
+	for entry := range strings.FieldsSeq(text) {
+		if namespace, name, ok := strings.Cut(entry, "/"); ok {
 			c.Served = append(c.Served, Key{Namespace: namespace, Name: name})
 		}
 	}
@@ -79,5 +79,8 @@ func (c *Classless) Equal(o *Classless) bool {
 	if c == nil || o == nil {
 		return c == o
 	}
-	return c == o || (c.All == o.All && slices.Equal(c.Served, o.Served))
+	if c == o {
+		return true
+	}
+	return c.All == o.All && slices.Equal(c.Served, o.Served)
 }

@@ -11,23 +11,23 @@ import (
 )
 
 // The gateway hosts record in an annotation of their Lease which Ingresses without a class they serve. A recently renewed Lease
-// without that annotation belongs to an older release, which serves all of them. The last case has a malformed annotation.
+// without that annotation belongs to an older release, which serves all of them.
 func TestFromLease(t *testing.T) {
 	now := time.Date(2026, 11, 29, 12, 0, 0, 0, time.UTC)
 	web, api := Key{"shop", "web"}, Key{"shop", "api"}
 	for name, c := range map[string]struct {
 		annotations map[string]string
-		renewed     time.Duration // the time since the Lease was renewed
+		renewed     time.Duration
 		want        Classless
 		hasWeb      bool
 	}{
-		"a former release runs":     {renewed: time.Second, want: Classless{All: true}, hasWeb: true},
-		"a former release ran once": {renewed: 48 * time.Hour},
-		"none":                      {renewed: time.Second, annotations: map[string]string{ClasslessAnnotation: ""}},
-		"some": {
+		"an older release holds the Lease":  {renewed: time.Second, want: Classless{All: true}, hasWeb: true},
+		"an older release stopped long ago": {renewed: 48 * time.Hour},
+		"empty annotation":                  {renewed: time.Second, annotations: map[string]string{ClasslessAnnotation: ""}},
+		"two Ingresses": {
 			annotations: map[string]string{ClasslessAnnotation: "shop/web shop/api"}, want: Classless{Served: []Key{api, web}}, hasWeb: true,
 		},
-		"what nobody of us has noted": {
+		"malformed annotation": { // "web" has no namespace and is skipped; "/" becomes an empty key
 			annotations: map[string]string{ClasslessAnnotation: "web /  shop/api\n"}, want: Classless{Served: []Key{{}, api}},
 		},
 	} {
@@ -35,8 +35,11 @@ func TestFromLease(t *testing.T) {
 			lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: c.annotations}}
 			lease.Spec.RenewTime = &metav1.MicroTime{Time: now.Add(-c.renewed)}
 			got := FromLease(lease, now)
-			if !got.Equal(&c.want) || got.Has(web) != c.hasWeb {
-				t.Errorf("got %+v, has web %v; want %+v", got, got.Has(web), c.want)
+			if !got.Equal(&c.want) {
+				t.Errorf("got %+v, want %+v", got, c.want)
+			}
+			if got.Has(web) != c.hasWeb {
+				t.Errorf("Has(shop/web) = %v, want %v", got.Has(web), c.hasWeb)
 			}
 		})
 	}
@@ -44,8 +47,15 @@ func TestFromLease(t *testing.T) {
 		t.Error("a Lease that was never held was attributed to an older release")
 	}
 	var none *Classless
-	if none.Has(web) || !none.Equal(nil) || none.Equal(&Classless{}) || (&Classless{}).Equal(none) {
-		t.Error("a nil record must contain nothing, and must differ from an empty record")
+	if none.Has(web) {
+		t.Error("a nil record must contain nothing")
+	}
+	if !none.Equal(nil) {
+		t.Error("a nil record must equal nil")
+	}
+	empty := &Classless{}
+	if none.Equal(empty) || empty.Equal(none) {
+		t.Error("a nil record must differ from an empty record")
 	}
 }
 
@@ -57,13 +67,18 @@ func TestClasslessTextRoundTrip(t *testing.T) {
 	}
 	for _, n := range []int{0, 1, 2, len(keys)} {
 		text, omitted := ClasslessText(keys[:n])
-		if len(text) > maxClasslessBytes || (omitted > 0) != (n == len(keys)) {
-			t.Errorf("%d keys: %d bytes, %d left", n, len(text), omitted)
+		if len(text) > maxClasslessBytes {
+			t.Errorf("%d keys: %d bytes, want at most %d", n, len(text), maxClasslessBytes)
 		}
-		got := FromLease(&coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{ClasslessAnnotation: text}}},
-			time.Time{})
+		truncated := omitted > 0
+		wantTruncated := n == len(keys)
+		if truncated != wantTruncated {
+			t.Errorf("%d keys: %d were omitted, want omissions only from the full list", n, omitted)
+		}
+		lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{ClasslessAnnotation: text}}}
+		got := FromLease(lease, time.Time{})
 		if !slices.Equal(got.Served, keys[:n-omitted]) {
-			t.Errorf("%d keys: %d are read again", n, len(got.Served))
+			t.Errorf("%d keys: %d were read back, want the first %d", n, len(got.Served), n-omitted)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func FromIngress(in *networkingv1.Ingress) *Ingress {
 	return &Ingress{
 		Meta:        fromMeta(&in.ObjectMeta),
 		Annotations: copyAnnotations(in.Annotations),
-		PolicyLabel: in.Labels[PoliciesAnnotation] != "", // a mistake: the policies belong in an annotation
+		PolicyLabel: in.Labels[PoliciesAnnotation] != "", // detects a user who wrote the policies annotation as a label
 		Spec:        copyIngressSpec(&in.Spec),
 		Published:   copyPublished(in.Status.LoadBalancer.Ingress),
 	}
@@ -196,7 +196,10 @@ func copyPaths(
 }
 
 func sameService(a, b *networkingv1.IngressBackend) bool {
-	return a.Resource == nil && b.Resource == nil && a.Service != nil && b.Service != nil && *a.Service == *b.Service
+	if a.Resource != nil || b.Resource != nil {
+		return false
+	}
+	return a.Service != nil && b.Service != nil && *a.Service == *b.Service
 }
 
 func copyBackend(in *networkingv1.IngressBackend) *networkingv1.IngressBackend {
@@ -245,7 +248,7 @@ func fromSessionAffinity(in *corev1.ServiceSpec) time.Duration {
 	if in.SessionAffinity != corev1.ServiceAffinityClientIP {
 		return 0
 	}
-	const day = 86400
+	const day = 86400 // one day
 	if c := in.SessionAffinityConfig; c != nil && c.ClientIP != nil {
 		if s := valueOrZero(c.ClientIP.TimeoutSeconds); s > 0 && s <= day {
 			return time.Duration(s) * time.Second

@@ -71,9 +71,13 @@ status: {loadBalancer: {ingress: [{ip: 192.0.2.1, ports: [{port: 80, protocol: T
 	*src.Spec.Rules[0].HTTP.Paths[0].PathType = "changed"
 	src.Annotations["a"] = "changed"
 	src.Status.LoadBalancer.Ingress[0].Ports[0].Port = 1
-	if text := fmt.Sprintf("%+v %+v", got, got.Spec.Rules[0].HTTP.Paths[1].Backend.Resource) +
-		string(*got.Spec.Rules[0].HTTP.Paths[0].PathType); strings.Contains(text, "changed") || got.Published[0].Ports[0].Port != 80 {
+	paths := got.Spec.Rules[0].HTTP.Paths
+	text := fmt.Sprintf("%+v %+v %s", got, paths[1].Backend.Resource, *paths[0].PathType)
+	if strings.Contains(text, "changed") {
 		t.Errorf("the copy shares memory with its source: %s", text)
+	}
+	if port := got.Published[0].Ports[0].Port; port != 80 {
+		t.Errorf("the copy shares its status with its source: the port is %d, want 80", port)
 	}
 }
 
@@ -102,6 +106,7 @@ func TestFromService(t *testing.T) {
 			Type: snapshot.ServiceNodePort, ClusterIPs: []netip.Addr{netip.MustParseAddr("10.0.0.2")},
 		},
 		`{metadata: {name: s}, spec: {clusterIP: None, clusterIPs: [None], type: ClusterIP}}`: {Type: snapshot.ServiceClusterIP},
+		// Ports that are out of range become 0.
 		`{metadata: {name: s}, spec: {type: LoadBalancer, ports: [{port: 70000}, {port: -1}]}}`: {
 			Type: snapshot.ServiceLoadBalancer, LoadBalancer: &snapshot.LoadBalancer{},
 			Ports: []snapshot.ServicePort{{Protocol: "TCP"}, {Protocol: "TCP"}},
@@ -114,9 +119,11 @@ func TestFromService(t *testing.T) {
 		`{metadata: {name: s}, spec: {type: ExternalName, externalName: up.example.}}`: {
 			Type: snapshot.ServiceExternalName, ExternalName: "up.example.",
 		},
+		// Only annotations with the prefix "headgate.io/" are kept.
 		`{metadata: {name: s, annotations: {headgate.io/load-balance: p2c, headgate.io.evil/x: "1", other: x}}, spec: {sessionAffinity: None}}`: {
 			Type: snapshot.ServiceClusterIP, Annotations: map[string]string{"headgate.io/load-balance": "p2c"},
 		},
+		// A missing or invalid affinity timeout becomes Kubernetes' default of three hours.
 		`{metadata: {name: s}, spec: {sessionAffinity: ClientIP}}`: {Type: snapshot.ServiceClusterIP, ClientIPAffinity: 3 * time.Hour},
 		`{metadata: {name: s}, spec: {sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 60}}}}`: {
 			Type: snapshot.ServiceClusterIP, ClientIPAffinity: time.Minute,
@@ -152,13 +159,14 @@ endpoints:
 		Meta:    snapshot.Meta{Key: snapshot.Key{Namespace: "ns", Name: "s-1"}},
 		Service: snapshot.Key{Namespace: "ns", Name: "s"},
 		Ports:   []snapshot.EndpointPort{{Name: "web", Number: 8080, Protocol: "TCP"}, {Protocol: "TCP"}},
+		// A missing ready or serving condition counts as true.
 		Endpoints: []snapshot.Endpoint{
 			{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}, Ready: true, Serving: true, Node: "node", Zone: "z", Pod: "p"},
 			{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.2")}, Serving: true, Terminating: true},
 			{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.3")}, Serving: true},
 			{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.4")}, Ready: true},
 			{Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.5")}, Serving: true, Terminating: true},
-			{Ready: true, Serving: true},
+			{Ready: true, Serving: true}, // the first address is invalid, so all addresses are dropped
 			{Ready: true, Serving: true},
 		},
 	}
@@ -176,8 +184,14 @@ func TestFromSecret(t *testing.T) {
 		Data: map[string][]byte{"tls.crt": []byte("old"), "tls.key": []byte("hunter2")}, StringData: map[string]string{"tls.crt": "new"},
 	}
 	got := snapshot.FromSecret(src)
-	if got.Type != "kubernetes.io/tls" || string(got.Data["tls.crt"]) != "new" || string(got.Data["tls.key"]) != "hunter2" {
-		t.Error("type or data are wrong")
+	if got.Type != "kubernetes.io/tls" {
+		t.Errorf("the type is %q, want kubernetes.io/tls", got.Type)
+	}
+	if string(got.Data["tls.crt"]) != "new" {
+		t.Error("tls.crt must come from stringData")
+	}
+	if string(got.Data["tls.key"]) != "hunter2" {
+		t.Error("tls.key must come from data")
 	}
 	if string(src.Data["tls.crt"]) != "old" {
 		t.Error("the source was changed")
