@@ -91,16 +91,17 @@ func setHeaders(w *writer, headers []header) {
 // Lua fills $hg_head with the host and the headers that vary by request. The empty directives remove the client's own headers.
 func joinHeaders(standard []header) []header {
 	const empty = literal(`""`)
-	packed := "$hg_head"
+	const quote = literal(`"`)
+	packed := join{literal("$hg_head")} // a join concatenates its parts
 	joined := make([]header, len(standard))
 	for i, h := range standard {
 		joined[i] = header{h.name, empty}
-		valueText := string(h.value.appendTo(nil)) // the value as it would appear in nginx.conf
-		isConstant := h.value != empty && !strings.HasPrefix(valueText, "$")
-		if isConstant {
-			packed += `\r\n` + string(h.name) + ": " + valueText
+		valueText := h.value.appendTo(nil) // the value as it would appear in nginx.conf
+		isVariable := valueText[0] == '$'
+		if h.value != empty && !isVariable {
+			packed = append(packed, literal(`\r\n`), h.name, literal(": "), h.value)
 		}
 	}
-	joined[0].value = name(`"` + packed + `"`)
+	joined[0].value = join{quote, packed, quote}
 	return joined
 }
