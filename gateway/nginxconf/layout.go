@@ -159,7 +159,7 @@ type conf struct {
 	pidFile, tempDir                             path
 	controlSocket, unavailableSocket             path
 	unavailableHTTP2Socket, unavailableTLSSocket path
-	explainHTTPSocket, explainHTTPSSocket        path
+	explainHTTPSocket, explainHTTPSSocket        path // accept the simulated requests of `headgate explain`
 	explainedSocket, retrySocket, callsSocket    path
 	errorLog, accessLog, stateLog                path
 	errorQueue                                   path
@@ -208,19 +208,24 @@ func (l Layout) check(m *model.Model) (conf, error) {
 	setPath("TempDir", l.TempDir, &c.tempDir)
 	setPath("LuaDir", l.LuaDir, &c.luaDir)
 	setPath("ControlSocket", l.ControlSocket, &c.controlSocket)
-	// This list has the same order as l.Sockets, without its first entry, the control socket.
-	for i, to := range []*path{
-		&c.unavailableSocket, &c.unavailableHTTP2Socket, &c.unavailableTLSSocket, &c.explainHTTPSocket, &c.explainHTTPSSocket,
-		&c.explainedSocket, &c.retrySocket, &c.callsSocket,
-	} {
-		setPath("ControlSocket", l.Sockets()[i+1], to)
+	setSocket := func(fileName string, to *path) {
+		setPath("ControlSocket", filepath.Join(filepath.Dir(l.ControlSocket), fileName), to)
 	}
+	setSocket(unavailableSocket, &c.unavailableSocket)
+	setSocket(unavailableHTTP2Socket, &c.unavailableHTTP2Socket)
+	setSocket(unavailableTLSSocket, &c.unavailableTLSSocket)
+	setPath("ControlSocket", l.ExplainSocket(model.HTTP), &c.explainHTTPSocket)
+	setPath("ControlSocket", l.ExplainSocket(model.HTTPS), &c.explainHTTPSSocket)
+	setSocket(explainedSocket, &c.explainedSocket)
+	setSocket(retrySocket, &c.retrySocket)
+	setSocket(callsSocket, &c.callsSocket)
 	c.logsToStderr = l.ErrorLog == "stderr"
 	if !c.logsToStderr {
 		setPath("ErrorLog", l.ErrorLog, &c.errorLog)
 	}
 	c.hasAccessLog = setOptionalPath("AccessLog", l.AccessLog, &c.accessLog)
-	if c.accessLogFormat = l.AccessLogFormat; c.accessLogFormat != AccessLogCombined && c.accessLogFormat != AccessLogJSON {
+	c.accessLogFormat = l.AccessLogFormat
+	if c.accessLogFormat != AccessLogCombined && c.accessLogFormat != AccessLogJSON {
 		errs = append(errs, fmt.Errorf("%w: AccessLogFormat: %q; write json, or nothing for ingress-nginx's", ErrLayout, l.AccessLogFormat))
 	}
 	c.hasStateLog = setOptionalPath("StateLog", l.StateLog, &c.stateLog)

@@ -80,17 +80,21 @@ func Render(m *model.Model, l Layout) (Config, error) {
 	})
 	// Validate the profiles and the per-host TLS settings. Invalid entries are skipped and recorded in refused.
 	resolver := newProfileResolver(m, l, c.tlsDir)
-	if c.defaultProfile, err = resolver.resolve(m.Settings.DefaultProfile); err != nil {
+	c.defaultProfile, err = resolver.resolve(m.Settings.DefaultProfile)
+	if err != nil {
 		return Config{}, fmt.Errorf("rendering nginx.conf: the default profile: %w", err)
 	}
 	var refused map[string]string
 	c.profiles, refused = collectProfiles(m, l.KeepProfiles, resolver)
 	c.hostTLS = newHostTLS(m.HostTLS, c.tlsDir, refused)
 	// Decide which optional parts the file needs. The Keep fields of the layout retain a part that the running nginx already has.
-	c.logPhase = m.LogPhase() || l.KeepLogPhase || c.usesCache() || c.reservesDiskForResponses() || c.hasAccessLog
+	responsesUseDisk := c.usesCache() || c.reservesDiskForResponses()
+	needsLogPhase := m.LogPhase() || responsesUseDisk || c.hasAccessLog
+	c.logPhase = needsLogPhase || l.KeepLogPhase
 	c.hasConcurrencyLimits = l.KeepLimited || m.Upstreams.ContainsFunc(hasLimits)
-	// This enables the ClientHello hook, which TLS passthrough, some Gateway listeners and ACME's TLS-ALPN-01 challenge need.
-	c.passthrough = usesPassthrough(m) || needsClientHelloPhase(m.Gateways) || l.KeepPassthrough || m.Settings.ACMEByTLS
+	// The support for passthrough is a hook on the TLS ClientHello. Some Gateway listeners and ACME's TLS-ALPN-01 challenge need it too.
+	needsClientHello := usesPassthrough(m) || needsClientHelloPhase(m.Gateways) || m.Settings.ACMEByTLS
+	c.passthrough = needsClientHello || l.KeepPassthrough
 
 	// The file contains its own hash. So render it with a placeholder, hash it, and then replace the placeholder.
 	text := c.renderFile(generationMark)

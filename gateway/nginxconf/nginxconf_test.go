@@ -60,36 +60,41 @@ type goldenCase struct {
 
 func goldenCases() []goldenCase {
 	standard := []model.Listener{httpListener("0.0.0.0:80"), httpListener("[::]:80"), httpsListener("0.0.0.0:443"), httpsListener("[::]:443")}
+	onlyHTTP := []model.Listener{httpListener("0.0.0.0:80")}
+	onlyHTTPS := []model.Listener{httpsListener("0.0.0.0:443")}
 	trusting := testSettings()
 	trusting.UseForwardedHeaders = true
 	trusting.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.1.2.3/8"), netip.MustParsePrefix("2001:db8::/32")}
 	tuned := testSettings()
-	tuned.WorkerProcesses, tuned.HSTS = 4, model.HSTS{Enabled: true, MaxAge: time.Hour, Preload: true}
+	tuned.WorkerProcesses = 4
+	tuned.HSTS = model.HSTS{Enabled: true, MaxAge: time.Hour, Preload: true}
 	tuned.DefaultProfile = model.Profile{Buffering: true, BodyClass: model.Body16M}
 	plain := testSettings()
 	plain.HSTS.Enabled = false
 	counted := testSettings()
 	counted.RequestMetrics, counted.StrictAnswers = true, true
 	return []goldenCase{
-		{name: goldenconf.Base, model: model.Model{Settings: testSettings(), Listeners: standard[:1]}},
+		{name: goldenconf.Base, model: model.Model{Settings: testSettings(), Listeners: onlyHTTP}},
 		{name: "protocols", model: protocolModel(testSettings()), layout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
 		{name: "protocols-forwarded", model: protocolModel(trusting), layout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
 		{name: "buffers", model: bufferModel()},
-		{name: "metrics-and-json-log", model: model.Model{Settings: counted, Listeners: standard[2:3]}, layout: func(l *Layout) {
+		{name: "metrics-and-json-log", model: model.Model{Settings: counted, Listeners: onlyHTTPS}, layout: func(l *Layout) {
 			l.AccessLog, l.AccessLogFormat = "/var/log/headgate/access.log", AccessLogJSON
 		}},
 		{name: "http-only", model: model.Model{Settings: plain, Listeners: []model.Listener{httpListener("127.0.0.1:8080")}}},
 		{name: "standard", model: model.Model{Settings: testSettings(), Listeners: standard}},
-		{name: "http2-directive", model: model.Model{Settings: testSettings(), Listeners: standard[2:3]}, layout: func(l *Layout) {
-			l.HTTP2Directive, l.Modules = true, nil
+		{name: "http2-directive", model: model.Model{Settings: testSettings(), Listeners: onlyHTTPS}, layout: func(l *Layout) {
+			l.HTTP2Directive = true
+			l.Modules = nil
 		}},
 		{
 			name: "http3", model: model.Model{Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443", "[::]:8443")},
 			layout: func(l *Layout) {
-				l.HTTP2Directive, l.HTTP3, l.Modules = true, true, nil
+				l.HTTP2Directive, l.HTTP3 = true, true
+				l.Modules = nil
 			},
 		},
-		{name: "forwarded", model: model.Model{Settings: trusting, Listeners: standard[:1]}},
+		{name: "forwarded", model: model.Model{Settings: trusting, Listeners: onlyHTTP}},
 		{
 			name: "profiles",
 			model: model.Model{Settings: tuned, Listeners: []model.Listener{httpListener("0.0.0.0:80")}, Hosts: []*model.Host{{
@@ -101,9 +106,11 @@ func goldenCases() []goldenCase {
 			}}},
 		},
 		{
-			name: "whole-layout", model: model.Model{Settings: testSettings(), Listeners: standard[:1]},
+			name: "whole-layout", model: model.Model{Settings: testSettings(), Listeners: onlyHTTP},
 			layout: func(l *Layout) {
-				l.User, l.Group, l.Daemon, l.OpenFiles = "www-data", "headgate", true, 65536
+				l.User, l.Group = "www-data", "headgate"
+				l.Daemon = true
+				l.OpenFiles = 65536
 				l.ErrorLog, l.AccessLog = "/var/log/headgate/error.log", "/var/log/headgate/access.log"
 				l.StateLog = "/var/lib/headgate/state.log"
 				l.LuaPath, l.LuaCPath = "/usr/share/lua/5.1/?.lua;/usr/share/lua/5.1/?/init.lua", "/usr/lib/x86_64-linux-gnu/lua/5.1/?.so"
@@ -204,6 +211,7 @@ func TestGolden(t *testing.T) {
 			if err != nil || !bytes.Equal(again.Text, config.Text) {
 				t.Errorf("the order of the listeners changes the text (%v)", err)
 			}
+			// The generation is a hash of the file, by which a worker reports which configuration it runs.
 			if bytes.Count(config.Text, []byte(config.Generation)) != 1 {
 				t.Errorf("the generation %s does not appear exactly once in the text", config.Generation)
 			}
@@ -289,33 +297,36 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 			l.LuaDir, l.LuaBuild = "/run/headgate/lua/f", "f"
 		}},
 		"a larger state": {text: true, change: func(m *model.Model, _ *Layout) { m.Settings.StateMemoryBytes *= 2 }},
+		// By default, an upstream ejects failing endpoints, which needs Lua code in nginx's log phase.
 		"an upstream that needs the log phase": {text: true, change: func(m *model.Model, _ *Layout) {
 			m.Upstreams = sorted.Of(&model.Upstream{})
 		}},
 		"a log phase that is kept": {text: true, change: func(_ *model.Model, l *Layout) { l.KeepLogPhase = true }},
-		"an upstream that does not": {change: func(m *model.Model, _ *Layout) {
+		"an upstream without ejection": {change: func(m *model.Model, _ *Layout) {
 			m.Upstreams = sorted.Of(&model.Upstream{Ejection: model.Ejection{Off: true}})
 		}},
-		"counting": {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.RequestMetrics = true }},
+		"request metrics": {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.RequestMetrics = true }},
 		"HSTS": {
-			text: true, globals: true,
-			change: func(m *model.Model, _ *Layout) { m.Settings.HSTS.Preload = true; m.Listeners[0].Scheme = model.HTTPS }, listeners: true,
+			text: true, globals: true, listeners: true,
+			change: func(m *model.Model, _ *Layout) {
+				m.Settings.HSTS.Preload = true
+				m.Listeners[0].Scheme = model.HTTPS
+			},
 		},
 		"more workers":    {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.WorkerProcesses = 7 }},
 		"another log":     {text: true, globals: true, change: func(_ *model.Model, l *Layout) { l.AccessLog = "/var/log/a" }},
 		"default profile": {text: true, globals: true, change: func(m *model.Model, _ *Layout) { m.Settings.DefaultProfile.Buffering = true }},
 	} {
 		got := render(c.change)
-		// Each pair is {has changed, should have changed}.
-		for what, changed := range map[string][2]bool{
+		for field, changed := range map[string]struct{ got, want bool }{
 			"Listeners":  {!slices.Equal(got.Listeners, baseline.Listeners), c.listeners},
 			"Profiles":   {!cmp.Equal(got.Profiles, baseline.Profiles), c.profiles},
 			"Globals":    {got.Globals != baseline.Globals, c.globals},
 			"Text":       {!bytes.Equal(got.Text, baseline.Text), c.text},
 			"Generation": {got.Generation != baseline.Generation, c.text},
 		} {
-			if changed[0] != changed[1] {
-				t.Errorf("%s: %s changed: %v, want %v", name, what, changed[0], changed[1])
+			if changed.got != changed.want {
+				t.Errorf("%s: %s changed: %v, want %v", name, field, changed.got, changed.want)
 			}
 		}
 	}
@@ -327,9 +338,9 @@ func TestLogPhase(t *testing.T) {
 		change func(*Layout)
 		want   bool
 	}{
-		"nobody needs it": {func(*Layout) {}, false},
-		"it is kept":      {func(l *Layout) { l.KeepLogPhase = true }, true},
-		"an upstream's":   {func(*Layout) { m.Upstreams = sorted.Of(&model.Upstream{}) }, true},
+		"nobody needs it":          {func(*Layout) {}, false},
+		"the running nginx has it": {func(l *Layout) { l.KeepLogPhase = true }, true},
+		"an upstream needs it":     {func(*Layout) { m.Upstreams = sorted.Of(&model.Upstream{}) }, true},
 	} {
 		m.Upstreams = sorted.List[*model.Upstream]{}
 		l := testLayout()
@@ -360,21 +371,21 @@ func TestRefusedProfiles(t *testing.T) {
 		identity *model.Identity
 		fastcgi  *model.FastCGI
 		noDir    bool
-		want     string
+		want     string // a part of the reason for the refusal; "" if the profile is valid
 	}{
-		"good":                {profile: https, identity: good},
-		"missing identity":    {profile: https, want: "is missing"},
-		"no folder":           {profile: https, identity: good, noDir: true, want: "no folder"},
-		"a wildcard name":     {profile: https, identity: with(func(i *model.Identity) { i.Name = "*.test" }), want: "name"},
-		"a name that is none": {profile: https, identity: with(func(i *model.Identity) { i.Name = "a b" }), want: "name"},
-		"ciphers":             {profile: https, identity: with(func(i *model.Identity) { i.Ciphers = "A;B" }), want: "cipher"},
-		"a version":           {profile: https, identity: with(func(i *model.Identity) { i.Protocols = []string{"SSLv3"} }), want: "TLSv1.2"},
-		"an ID": {
+		"good":             {profile: https, identity: good},
+		"missing identity": {profile: https, want: "is missing"},
+		"no folder":        {profile: https, identity: good, noDir: true, want: "no folder"},
+		"a wildcard name":  {profile: https, identity: with(func(i *model.Identity) { i.Name = "*.test" }), want: "name"},
+		"an invalid name":  {profile: https, identity: with(func(i *model.Identity) { i.Name = "a b" }), want: "name"},
+		"ciphers":          {profile: https, identity: with(func(i *model.Identity) { i.Ciphers = "A;B" }), want: "cipher"},
+		"old TLS version":  {profile: https, identity: with(func(i *model.Identity) { i.Protocols = []string{"SSLv3"} }), want: "TLSv1.2"},
+		"an ID that is not a hash": {
 			profile: model.Profile{Protocol: model.ProtocolGRPCS, Identity: "../x"}, identity: with(func(i *model.Identity) { i.ID = "../x" }),
 			want: "hash",
 		},
 		"missing parameters": {profile: fcgi, want: "are missing"},
-		"a parameter": {
+		"an unknown variable in a parameter": {
 			profile: fcgi, fastcgi: &model.FastCGI{ID: "0123456789ab", Params: []model.FastCGIParam{{Name: "A", Value: "$x"}}}, want: "variable",
 		},
 		"TCP":         {profile: model.Profile{Protocol: model.ProtocolTCP}, want: "tcp"},
@@ -397,14 +408,28 @@ func TestRefusedProfiles(t *testing.T) {
 				t.Fatal(err)
 			}
 			why, refused := config.Refused[c.profile.Name()]
-			if refused != (c.want != "") || !strings.Contains(why, c.want) || (len(config.Profiles) == 0) != refused {
-				t.Errorf("refused %v, profiles %v", config.Refused, config.Profiles)
+			wantRefused := c.want != ""
+			if refused != wantRefused || !strings.Contains(why, c.want) {
+				t.Errorf("refused %v, want the reason %q", config.Refused, c.want)
 			}
-			l.KeepProfiles, l.KeepIdentities, l.KeepFastCGI = []model.Profile{c.profile}, m.Identities, m.FastCGI
+			if omitted := len(config.Profiles) == 0; omitted != wantRefused {
+				t.Errorf("the profile is omitted: %t, want %t", omitted, wantRefused)
+			}
+
+			// Move the profile and its settings from the model to the running configuration.
+			l.KeepProfiles = []model.Profile{c.profile}
+			l.KeepIdentities = m.Identities
+			l.KeepFastCGI = m.FastCGI
 			m.Hosts, m.Identities, m.FastCGI = nil, nil, nil
 			kept, err := Render(m, l)
-			if err != nil || len(kept.Refused) != 0 || (len(kept.Profiles) == 0) != refused {
-				t.Errorf("kept: refused %v, profiles %v, %v", kept.Refused, kept.Profiles, err)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if len(kept.Refused) != 0 {
+				t.Errorf("a kept profile must never be reported, got %v", kept.Refused)
+			}
+			if omitted := len(kept.Profiles) == 0; omitted != wantRefused {
+				t.Errorf("the kept profile is omitted: %t, want %t", omitted, wantRefused)
 			}
 		})
 	}
@@ -434,7 +459,7 @@ func TestFilesOfIdentities(t *testing.T) {
 		t.Errorf("files %v", paths)
 	}
 	if len(config.Identities) != 3 || len(config.FastCGI) != 1 {
-		t.Errorf("%d identities, %d sets of parameters", len(config.Identities), len(config.FastCGI))
+		t.Errorf("%d identities, %d sets of parameters; want the 3 and 1 of protocolModel", len(config.Identities), len(config.FastCGI))
 	}
 }
 
@@ -481,7 +506,7 @@ func TestLayoutIsChecked(t *testing.T) {
 			c.change(&l)
 			_, err := Render(&model.Model{Settings: testSettings(), Listeners: []model.Listener{httpsListener("0.0.0.0:443")}}, l)
 			if !errors.Is(err, ErrLayout) || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("%v", err)
+				t.Errorf("got %v, want ErrLayout with %q", err, c.want)
 			}
 		})
 	}
@@ -545,13 +570,19 @@ func TestListenersOfOlderProxies(t *testing.T) {
 			t.Fatal(err)
 		}
 		text := string(got.Text)
-		if !slices.Equal(got.Listeners, c.want) || strings.Count(text, "http2 on;") != c.directives ||
-			strings.Contains(text, " quic") != c.http3 {
-			t.Errorf("%+v: listeners %q, %d times http2 on", c, got.Listeners, strings.Count(text, "http2 on;"))
+		if !slices.Equal(got.Listeners, c.want) {
+			t.Errorf("%+v: got the listeners %q", c, got.Listeners)
+		}
+		if count := strings.Count(text, "http2 on;"); count != c.directives {
+			t.Errorf("%+v: http2 on appears %d times", c, count)
+		}
+		if hasQUIC := strings.Contains(text, " quic"); hasQUIC != c.http3 {
+			t.Errorf("%+v: listens for QUIC: %t", c, hasQUIC)
 		}
 	}
 }
 
+// A profile with Steps runs Lua filters, which may hash passwords in a thread pool. nginx may have been built without threads.
 func TestThreadPoolOnlyWithThreadsAndSteps(t *testing.T) {
 	for _, c := range []struct{ threads, steps bool }{{true, true}, {true, false}, {false, true}} {
 		l := testLayout()
@@ -560,8 +591,12 @@ func TestThreadPoolOnlyWithThreadsAndSteps(t *testing.T) {
 			Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443"), Profiles: []model.Profile{{Buffering: true, Steps: c.steps}},
 		}
 		got, err := Render(m, l)
-		if has := strings.Contains(string(got.Text), "thread_pool"); err != nil || has != (c.threads && c.steps) {
-			t.Errorf("%+v: thread_pool: %t, error %v", c, has, err)
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := c.threads && c.steps
+		if has := strings.Contains(string(got.Text), "thread_pool"); has != want {
+			t.Errorf("%+v: thread_pool: %t, want %t", c, has, want)
 		}
 	}
 }

@@ -17,9 +17,9 @@ type profile struct {
 	identity *identity // nil: no client certificate, and peers are not verified
 	fastcgi  fastcgi
 	firewall *firewall // nil: requests are not inspected
-	limited  bool      // this is the copy for upstreams with concurrency limits
-
-	// These are set in a copy for uploads: its kind, and the name of the original profile.
+	// Some requests use a copy of the location with slightly different directives. The following fields are set only in such a copy.
+	limited bool // the copy is for upstreams with concurrency limits
+	// A copy for uploads has a kind, and the name of the original profile.
 	uploadCopy uploadCopy
 	copyOf     string
 }
@@ -192,9 +192,13 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 // setsOwnHeaders reports whether the profile's location sets request headers itself, and so inherits none from the server.
 // Lua must then remove the headers that only trusted proxies may send (forwarding.lua).
 func (p profile) setsOwnHeaders() bool {
-	// PeerHost overrides the Host header, and Steps means that the routes have Lua filters. gRPC and FastCGI have their own directives.
-	return p.PeerHost || p.Steps || p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS ||
-		p.Protocol == model.ProtocolFastCGI
+	// gRPC and FastCGI have their own directives.
+	if p.Protocol == model.ProtocolGRPC || p.Protocol == model.ProtocolGRPCS || p.Protocol == model.ProtocolFastCGI {
+		return true
+	}
+	overridesHost := p.PeerHost
+	hasLuaFilters := p.Steps
+	return overridesHost || hasLuaFilters
 }
 
 // pool returns the name of the profile's upstream block. A dedicated pool is a constant, which saves nginx a lookup per request.
@@ -252,13 +256,17 @@ func writeResponseBuffers(w *writer, module literal, p profile) {
 		w.directive(module+"_buffer_size", join{sizeKiB, literal("k")})
 		w.directive(module+"_buffers", count, join{sizeKiB, literal("k")})
 	}
-	// nginx's default busy size is two buffers.
-	busyKiB := cmp.Or(number(p.BusyBuffers), 2*sizeKiB)
-	if busyKiB = min(max(busyKiB, sizeKiB), (count-1)*sizeKiB); busyKiB != 2*sizeKiB {
+	defaultBusyKiB := 2 * sizeKiB // nginx's default
+	busyKiB := cmp.Or(number(p.BusyBuffers), defaultBusyKiB)
+	busyKiB = max(busyKiB, sizeKiB)
+	busyKiB = min(busyKiB, (count-1)*sizeKiB)
+	if busyKiB != defaultBusyKiB {
 		w.directive(module+"_busy_buffers_size", join{busyKiB, literal("k")})
 	}
 	if p.buffersOnDisk() {
-		tempFileMiB := max(cmp.Or(number(p.MaxTempFile), defaultTempMiB), (2*sizeKiB+kibPerMiB-1)/kibPerMiB) // at least two buffers, rounded up
+		twoBuffersMiB := (2*sizeKiB + kibPerMiB - 1) / kibPerMiB // rounded up
+		tempFileMiB := cmp.Or(number(p.MaxTempFile), defaultTempMiB)
+		tempFileMiB = max(tempFileMiB, twoBuffersMiB)
 		w.directive(module+"_max_temp_file_size", join{tempFileMiB, literal("m")})
 	} else if p.MaxTempFile < 0 || module != "proxy" { // a negative size disables temporary files
 		w.lines(module + "_max_temp_file_size 0;")
@@ -283,7 +291,8 @@ func writeRetryConditions(w *writer, module literal, p profile) {
 		{model.Retry504, "http_504", false}, {model.Retry403, "http_403", true}, {model.Retry404, "http_404", true},
 		{model.Retry429, "http_429", true},
 	} {
-		if retryOn&c.bit != 0 && (c.worksWithFastCGI || module != "fastcgi") {
+		supported := c.worksWithFastCGI || module != "fastcgi"
+		if supported && retryOn&c.bit != 0 {
 			conditions = append(conditions, c.word)
 		}
 	}
@@ -427,7 +436,8 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 		if h.name == "X-Forwarded-Port" {
 			writeDefaultParam("SERVER_PORT", h.value)
 		}
-		writeDefaultParam(name("HTTP_"+strings.ReplaceAll(strings.ToUpper(string(h.name)), "-", "_")), h.value, literal("if_not_empty"))
+		suffix := strings.ReplaceAll(strings.ToUpper(string(h.name)), "-", "_") // "X-Real-IP" becomes "X_REAL_IP"
+		writeDefaultParam(name("HTTP_"+suffix), h.value, literal("if_not_empty"))
 	}
 	for _, each := range p.fastcgi.params {
 		w.directive("fastcgi_param", each.name, each.value)
