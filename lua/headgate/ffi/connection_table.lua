@@ -1,9 +1,11 @@
 --- Reads an nginx worker's connection table, so that overload protection knows which Services and clients use the connections.
 --
--- A request is assigned to an account, which is a number that stands for a Service. The number is
--- stored in the log structure of the request's connection. nginx shares that structure with every
--- connection that it opens for the request, so those belong to the same account, and nothing has
--- to be cleaned up when the request ends. See docs/design/overload.md.
+-- When overload protection lets a request in ("admits" it), it assigns the request to an account, which is a number that stands for a
+-- Service. The number is stored in the log structure of the request's connection. nginx shares that structure with every connection
+-- that it opens for the request, so those belong to the same account, and nothing has to be cleaned up when the request ends. See
+-- docs/design/overload.md.
+--
+-- Account 7 is stored as log.account = -7. That field is really a timestamp of nginx, in which a negative value is harmless.
 --
 -- This function is also copied to the Lua state of reclaim.lua, so it has no upvalues and no ngx.
 -- @param shape the layout of the table in this nginx build, which is measured when the worker starts:
@@ -77,7 +79,10 @@ return function(shape, trusted)
         if C.headgate_inet_pton(AF_INET, text, bytes) == 1 then
             return ffi.string(bytes, 4)
         end
-        return C.headgate_inet_pton(AF_INET6, text, bytes) == 1 and ffi.string(bytes, 16) or ""
+        if C.headgate_inet_pton(AF_INET6, text, bytes) == 1 then
+            return ffi.string(bytes, 16)
+        end
+        return ""
     end
 
     -- Report whether a binary address has the same first `bits` bits as a binary network address.
@@ -110,7 +115,8 @@ return function(shape, trusted)
     --- Each HTTP/3 stream takes a slot, and a client keeps about five control streams open even
     -- while it is idle. nginx frees them when it closes that client to make room.
     local function is_stream_of_idle_client(c)
-        -- In an nginx with QUIC, ssl[0] points to the stream, whose parent is the client's QUIC connection.
+        -- An nginx with QUIC has its pointer to the QUIC stream at the position that we declare as ssl[0], just before the TLS state.
+        -- The stream's parent is the client's QUIC connection.
         local stream = cast(QUIC_STREAM, c.ssl[0])
         if c.type ~= SOCK_STREAM or stream == nil or stream.connection ~= c then
             return false
@@ -162,7 +168,7 @@ return function(shape, trusted)
         local number = -tonumber(log.account)
         local account = accounts[number]
         if not account then
-            account = { total = 0, waiting = 0, clients = {} }
+            account = { total = 0, waiting = 0, clients = {} } -- `waiting` counts connections without a response yet
             accounts[number] = account
         end
         -- For HTTP/2, this is the fake connection that nginx creates for the request's stream.
@@ -175,7 +181,8 @@ return function(shape, trusted)
         end
     end
 
-    --- Add the slow connections of one client IP to the census. A connection is slow if it waits for the client and uses no backend.
+    --- Add the slow connections of one client IP to the census. A connection is slow if its request has not fully arrived and it uses
+    -- no backend.
     local function add_slow_client(census, ip, slots)
         local excessive = #slots > slow_per_client and not _M.is_trusted(ip)
         if excessive then
@@ -206,13 +213,14 @@ return function(shape, trusted)
             accounts = {}, slow_clients = {}, excess = {}, incomplete = {}, pooled = {},
             idle_streams = 0,
         }
-        -- First pass: classify every slot, and set aside the connections that are waiting for their client.
+        -- First pass: classify every slot, and set aside the connections whose request has not fully arrived.
         local has_backend = {} -- the key is log.connection, the serial number of the client's connection
         local maybe_slow = {}
         for slot = 0, slot_count - 1 do
             local kind = kind_of(slot)
             if kind == "backend" then
-                has_backend[tonumber(connection_at(slot).log.connection)] = true
+                local client_serial = tonumber(connection_at(slot).log.connection)
+                has_backend[client_serial] = true
                 add_to_account(census.accounts, slot)
             elseif kind == "client" then
                 add_to_account(census.accounts, slot)
@@ -220,11 +228,11 @@ return function(shape, trusted)
                 table.insert(census.pooled, slot)
             elseif kind == "idle stream" then
                 census.idle_streams = census.idle_streams + 1
-            elseif kind then
+            elseif kind then -- "incomplete" or "receiving"
                 table.insert(maybe_slow, slot)
             end
         end
-        -- Second pass: a waiting connection with a backend counts towards its Service. Group the others by client IP.
+        -- Second pass: if such a connection already has a backend, it counts towards its Service. Group the others by client IP.
         local by_ip = {}
         for _, slot in ipairs(maybe_slow) do
             local c = connection_at(slot)

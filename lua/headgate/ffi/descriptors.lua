@@ -39,7 +39,8 @@ local function table_size()
         -- EMFILE means that all descriptors are in use, so the limit itself is the bound.
         return errno == EMFILE and C.headgate_fd_limit() or nil
     end
-    local size = tonumber((file:read("*a") or ""):match("FDSize:%s*(%d+)"))
+    local status = file:read("*a") or ""
+    local size = tonumber(status:match("FDSize:%s*(%d+)"))
     file:close()
     return size and math.min(size, C.headgate_fd_limit())
 end
@@ -69,7 +70,9 @@ function _M.count(yield)
         end
         for i = 0, count - 1 do
             -- poll returns POLLNVAL for a number that is not an open descriptor.
-            open = open + (probes[i].returned == POLLNVAL and 0 or 1)
+            if probes[i].returned ~= POLLNVAL then
+                open = open + 1
+            end
         end
     end
     return open, C.headgate_fd_limit()
@@ -106,10 +109,12 @@ end
 function _M.log_pipes()
     local found = {}
     for fd = FIRST_AFTER_STDERR, (table_size() or 0) - 1 do
-        -- F_GETPIPE_SZ succeeds only on a pipe.
-        if C.headgate_fd_control(fd, F_GETPIPE_SZ, 0) > 0
-            and bit.band(C.headgate_fd_control(fd, F_GETFL, 0), O_APPEND) ~= 0 then
-            found[#found + 1] = fd
+        local is_pipe = C.headgate_fd_control(fd, F_GETPIPE_SZ, 0) > 0
+        if is_pipe then
+            local flags = C.headgate_fd_control(fd, F_GETFL, 0)
+            if bit.band(flags, O_APPEND) ~= 0 then
+                found[#found + 1] = fd
+            end
         end
     end
     return found
@@ -121,7 +126,11 @@ end
 function _M.divert(fd)
     local pipe = C.headgate_fd_control(fd, F_DUPFD_CLOEXEC, FIRST_AFTER_STDERR)
     local file = C.headgate_fd_in_memory("headgate-log", MFD_CLOEXEC_WITH_SEALING)
-    if pipe < 0 or file < 0 or C.headgate_fd_replace(file, fd, O_CLOEXEC) < 0 then
+    local replaced = false
+    if pipe >= 0 and file >= 0 then
+        replaced = C.headgate_fd_replace(file, fd, O_CLOEXEC) >= 0
+    end
+    if not replaced then
         _M.close(pipe)
         _M.close(file)
         return nil

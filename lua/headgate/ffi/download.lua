@@ -22,15 +22,22 @@ int headgate_reconnect(int fd, const void *address, uint32_t length) __asm__("co
 local REQUEST = ffi.typeof("headgate_request *")
 -- Linux constants. BYTES_RECEIVED is the index of tcpi_bytes_received when struct tcp_info is read as 64-bit words.
 local IPPROTO_TCP, TCP_INFO, BYTES_RECEIVED = 6, 11, 16
-local tcp_info, length = new_array("uint64_t[?]", BYTES_RECEIVED + 1), ffi.new("uint32_t[1]")
+local tcp_info = new_array("uint64_t[?]", BYTES_RECEIVED + 1)
+local length = ffi.new("uint32_t[1]")
 local NO_ADDRESS = ffi.new("char[16]")
 
 -- Return the total bytes that the kernel has received on the backend connection, or nil if nginx has released the connection.
 local function received_bytes(peer)
+    if peer.connection == nil then
+        return nil
+    end
     length[0] = ffi.sizeof(tcp_info)
-    return peer.connection ~= nil
-        and C.headgate_socket_option(peer.connection.fd, IPPROTO_TCP, TCP_INFO, tcp_info, length) == 0
-        and tonumber(tcp_info[BYTES_RECEIVED]) or nil
+    local status = C.headgate_socket_option(peer.connection.fd, IPPROTO_TCP, TCP_INFO, tcp_info, length)
+    if status ~= 0 then
+        return nil
+    end
+    local bytes = tonumber(tcp_info[BYTES_RECEIVED]) -- the variable avoids a tail call, which LuaJIT cannot compile
+    return bytes
 end
 
 --- Watch the response of a request. The result must be dropped when that request ends.

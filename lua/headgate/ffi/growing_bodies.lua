@@ -24,7 +24,8 @@ local WRITE_ONLY, PATH_MAX = 1, 4096
 
 --- Find the descriptor of a temporary file, which nginx has already unlinked. The name of the file is a unique number.
 local function find_descriptor(path)
-    local suffix, link = path:match("/%d+$") .. " (deleted)", new_array("char[?]", PATH_MAX)
+    local suffix = path:match("/%d+$") .. " (deleted)"
+    local link = new_array("char[?]", PATH_MAX)
     for fd = 0, C.headgate_max_open_files() - 1 do
         local n = C.headgate_readlink("/proc/self/fd/" .. fd, link, PATH_MAX)
         if n > 0 and ffi.string(link, n):sub(-#suffix) == suffix then
@@ -52,7 +53,9 @@ end
 --   calls has_room(bytes, complete), and stops the upload if the result is false.
 function _M.new(deps)
     -- `watched` has one entry per upload. Its key is a C integer, `ended_at`, that becomes non-zero when the request ends.
-    local ngx, watched, is_polling = deps.ngx, {}, false
+    local watched = {}
+    local is_polling = false
+    local ngx = deps.ngx
 
     -- Stop the upload if it has grown beyond the allowed space. variable.of() reads an nginx variable of any request.
     local function check_body(body)
@@ -62,9 +65,13 @@ function _M.new(deps)
             return
         end
         body.bytes = bytes
-        -- $upstream_addr is set once nginx contacts the backend, which means that the body is complete.
         local file = variable.of(r, "request_body_file")
-        if file and not body.has_room(bytes, variable.of(r, "upstream_addr") ~= nil) then
+        if not file then
+            return
+        end
+        -- $upstream_addr is set once nginx contacts the backend, which means that the body is complete.
+        local is_complete = variable.of(r, "upstream_addr") ~= nil
+        if not body.has_room(bytes, is_complete) then
             local fd = find_descriptor(file)
             if fd then
                 redirect_to_dev_full(fd)
@@ -91,7 +98,10 @@ function _M.new(deps)
     return function(has_room)
         local request = deps.get_request()
         -- The flags in `fits` say whether our C declarations match the running nginx. If they do not, the body is not watched.
-        local cleanup = fits.cleanup and fits.variable and C.ngx_http_cleanup_add(request, 0) or nil
+        if not fits.cleanup or not fits.variable then
+            return
+        end
+        local cleanup = C.ngx_http_cleanup_add(request, 0)
         if cleanup == nil then
             return
         end
@@ -99,9 +109,12 @@ function _M.new(deps)
         -- timestamp into `ended_at` before it frees the request, no matter how the request ends.
         local ended_at = ffi.new("int64_t[1]")
         watched[ended_at] = { request = request, has_room = has_room }
-        cleanup.handler, cleanup.data = ffi.cast("void *", C.headgate_store_time), ended_at
-        -- Start the polling loop, unless it is already running.
-        is_polling = is_polling or deps.later(0, poll_bodies) ~= nil
+        cleanup.handler = ffi.cast("void *", C.headgate_store_time)
+        cleanup.data = ended_at
+        if not is_polling then
+            local timer = deps.later(0, poll_bodies)
+            is_polling = timer ~= nil
+        end
     end
 end
 

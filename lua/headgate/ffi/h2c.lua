@@ -57,19 +57,23 @@ local has_active_counter = pcall(function() return C.h2c_active end) -- only wit
 local function can_restart(c)
     -- layout.socket() returns the fields of a connection whose offset depends on the nginx build.
     local socket = layout.socket(c)
-    -- The ssl fields are NULL without TLS. The second line checks the assumptions of clone_connection(): both addresses have
-    -- the same length, and there is only one log. nginx allocates cycle.files only for event methods other than epoll.
-    return socket.requests == 1 and c.type == SOCK_STREAM and c.ssl[0] == nil and c.ssl[1] == nil
-        and socket.local_socklen == c.socklen and c.pool.log == c.log and c.read.log == c.log
-        and C.ngx_cycle.files == nil
+    local has_tls = c.ssl[0] ~= nil or c.ssl[1] ~= nil
+    if socket.requests ~= 1 or c.type ~= SOCK_STREAM or has_tls then
+        return false
+    end
+    -- clone_connection() relies on the first two of these conditions.
+    local same_address_length = socket.local_socklen == c.socklen
+    local has_one_log = c.pool.log == c.log and c.read.log == c.log
+    local uses_epoll = C.ngx_cycle.files == nil -- nginx allocates `files` only for other event methods
+    return same_address_length and has_one_log and uses_epoll
 end
 
 --- Return all bytes that nginx has read, starting at the request line. Returns nil if that line is not in the connection's buffer.
 local function consumed_bytes(c)
     -- The value of $request points to the request line inside nginx's read buffer.
     local name = ffi.new("headgate_name", #"request", "request")
-    local line = C.ngx_http_get_variable(get_request(), name,
-        C.ngx_hash_key(name.text, name.length)).data
+    local hash = C.ngx_hash_key(name.text, name.length)
+    local line = C.ngx_http_get_variable(get_request(), name, hash).data
     local buffer = layout.socket(c).buffer
     if line >= buffer.start and line < buffer.last then
         return ffi.string(line, buffer.last - line)
@@ -113,8 +117,10 @@ local function clone_connection(old, fd)
     end
     -- Copy the log and the addresses into the new pool, because the old pool is freed with the old connection.
     local log = copy(old.log, ffi.sizeof("headgate_log"))
-    c.pool, c.log, pool.log, c.read.log, c.write.log = pool, log, log, log, log
-    c.io, c.type = old.io, old.type
+    c.pool = pool
+    c.log, pool.log, c.read.log, c.write.log = log, log, log, log
+    c.io = old.io
+    c.type = old.type
     c.sockaddr, c.socklen = copy(old.sockaddr, old.socklen), old.socklen
     local address = old.addr_text
     c.addr_text.data, c.addr_text.len = copy(address.data, address.len), address.len
@@ -161,16 +167,22 @@ function _M.restart(prefix, sleep)
     if not supported or not layout.fits.h2c or not can_restart(old) then
         return "this build of nginx is not supported; install nginx 1.25.1 or newer"
     end
-    local bytes, pair = consumed_bytes(old), ffi.new("int[2]")
+    local bytes = consumed_bytes(old)
     if not bytes then
         return nil -- the client filled the first buffer with empty lines before the request line
-    elseif C.h2c_socketpair(AF_UNIX, SOCK_STREAM + SOCK_NONBLOCK, 0, pair) ~= 0 then
+    end
+    local pair = ffi.new("int[2]")
+    if C.h2c_socketpair(AF_UNIX, SOCK_STREAM + SOCK_NONBLOCK, 0, pair) ~= 0 then
         return "too many open files"
     end
     local nginx_end, lua_end = pair[0], pair[1]
     -- Write the consumed bytes into one end of the socket pair, and create the new connection on the other end.
     bytes = prefix .. bytes
-    local new = C.h2c_write(lua_end, bytes, #bytes) == #bytes and clone_connection(old, nginx_end)
+    local written = C.h2c_write(lua_end, bytes, #bytes)
+    local new
+    if written == #bytes then
+        new = clone_connection(old, nginx_end)
+    end
     if not new then
         C.h2c_close(nginx_end)
         C.h2c_close(lua_end)

@@ -28,7 +28,7 @@ size_t SSL_client_hello_get0_ciphers(void *ssl, const unsigned char **out);
 local SSL_CTRL_SET_READ_AHEAD = 41
 local CLIENT_HELLO = 1
 -- The sizes of the first fields of a ClientHello (RFC 8446 sections 4 and 4.1.2).
-local HEADER, VERSION, RANDOM = 4, 2, 32
+local HEADER_BYTES, VERSION_BYTES, RANDOM_BYTES = 4, 2, 32
 local MAX_ADDRESS_TEXT = 128
 
 -- A reusable output argument for OpenSSL's getters.
@@ -46,13 +46,21 @@ function _M.current()
     end
     -- The Lua module runs this phase on a fake connection, in which only a few fields are set. Check that they look as expected.
     local c = ffi.cast("headgate_request *", get_request()).connection
-    if c.fd ~= -1 or c.pool == nil or c.sockaddr ~= nil or c.proxy_protocol ~= nil
-        or c.addr_text.len == 0 or c.addr_text.len > MAX_ADDRESS_TEXT then
+    if c.fd ~= -1 or c.sockaddr ~= nil or c.proxy_protocol ~= nil then
+        return nil
+    end
+    if c.pool == nil or c.addr_text.len == 0 or c.addr_text.len > MAX_ADDRESS_TEXT then
         return nil
     end
     -- The pointer to nginx's TLS state comes one word later in an nginx that is built with QUIC. The state begins with the SSL object.
-    local ssl = c.ssl[0] ~= nil and c.ssl[0] or c.ssl[1]
-    return ssl ~= nil and ssl[0] or nil
+    local tls_state = c.ssl[0]
+    if tls_state == nil then
+        tls_state = c.ssl[1]
+    end
+    if tls_state == nil then
+        return nil
+    end
+    return tls_state[0]
 end
 
 --- @treturn number|nil the descriptor of the client's socket; nil for QUIC
@@ -79,19 +87,20 @@ function _M.client_hello(ssl)
     end
     -- OpenSSL has no getter for the whole message. Save the random bytes, to verify below that we have found its start.
     C.SSL_client_hello_get0_random(ssl, out)
-    local random = ffi_string(out[0], RANDOM)
+    local random = ffi_string(out[0], RANDOM_BYTES)
     local session_id_length = tonumber(C.SSL_client_hello_get0_session_id(ssl, out))
-    if C.SSL_client_hello_isv2(ssl) ~= 0 or C.SSL_client_hello_get0_ciphers(ssl, out) == 0 then
+    local cipher_bytes = C.SSL_client_hello_get0_ciphers(ssl, out) -- out[0] now points to the cipher list
+    if C.SSL_client_hello_isv2(ssl) ~= 0 or cipher_bytes == 0 then
         return nil, "the ClientHello is invalid"
     end
     -- OpenSSL's cipher list points into the message, so step back over the preceding fields to find its start.
     -- The 1 and the 2 are the length prefixes of the session ID and of the cipher list.
-    local message = out[0] - (HEADER + VERSION + RANDOM + 1 + session_id_length + 2)
-    if message[0] ~= CLIENT_HELLO or ffi_string(message + HEADER + VERSION, RANDOM) ~= random then
+    local message = out[0] - (HEADER_BYTES + VERSION_BYTES + RANDOM_BYTES + 1 + session_id_length + 2)
+    if message[0] ~= CLIENT_HELLO or ffi_string(message + HEADER_BYTES + VERSION_BYTES, RANDOM_BYTES) ~= random then
         return nil, "this TLS library does not keep the ClientHello"
     end
     -- Bytes 1 to 3 of the header hold the length of the message body.
-    return ffi_string(message, HEADER + message[1] * 65536 + message[2] * 256 + message[3])
+    return ffi_string(message, HEADER_BYTES + message[1] * 65536 + message[2] * 256 + message[3])
 end
 
 --- @treturn string " <source IP> <destination IP> <source port> <destination port>" of the PROXY header, or "" without a header

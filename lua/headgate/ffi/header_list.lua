@@ -6,7 +6,8 @@ local ffi = require "ffi"
 
 local new_array = require "headgate.ffi.array"
 
-local cast, floor, WORDS = ffi.cast, math.floor, ffi.typeof("const int *")
+local cast, floor = ffi.cast, math.floor
+local WORDS = ffi.typeof("const int *")
 local BYTES = ffi.typeof("unsigned char *") -- not const, because a span (a pointer with a length) cannot hold that
 
 local _M = {}
@@ -25,8 +26,9 @@ pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 --   find(name)      returns the first value of a header or nil, and how often the header was sent
 function _M.new(deps)
     local get_request, C = deps.get_request, deps.nginx
-    -- All requests reuse the array `headers`, which grows on demand. nginx requires the output argument `truncated`, but we ignore it.
-    local capacity, truncated = 64, ffi.new("int[1]")
+    local truncated = ffi.new("int[1]") -- nginx requires this output argument, but we ignore it
+    -- All requests reuse the array `headers`, which grows on demand.
+    local capacity = 64
     local headers = new_array("ngx_http_lua_ffi_table_elt_t[?]", capacity)
     local words_per_header = ffi.sizeof("ngx_http_lua_ffi_table_elt_t") / ffi.sizeof("int")
 
@@ -52,7 +54,8 @@ function _M.new(deps)
         -- A match that is not the first word of an entry is something else, such as the length of a value, so search on.
         -- One more search is enough, because the result may be a false positive.
         if found ~= nil and (found - first) % words_per_header ~= 0 then
-            found = C.wmemchr(found + 1, #name, header_count * words_per_header - (found + 1 - first))
+            local words_left = header_count * words_per_header - (found + 1 - first)
+            found = C.wmemchr(found + 1, #name, words_left)
         end
         return found ~= nil
     end
@@ -69,7 +72,8 @@ function _M.new(deps)
         local i = floor(word / words_per_header)
         -- The match counts only if it is the first word of entry i, which is the length of the name, and if the name is equal too.
         if word == i * words_per_header and C.memcmp(headers[i].key.data, name, #name) == 0 then
-            first, count = first or i, count + 1
+            first = first or i
+            count = count + 1
         end
         return search(name, header_count, i + 1, first, count)
     end
@@ -79,8 +83,12 @@ function _M.new(deps)
     local function find(name, make_value)
         local _, header_count = list()
         local first, count = search(name, header_count, 0, nil, 0)
-        local value = first and headers[first].value
-        return value and (make_value or ffi.string)(cast(BYTES, value.data), value.len), count
+        if not first then
+            return nil, count
+        end
+        local value = headers[first].value
+        make_value = make_value or ffi.string
+        return make_value(cast(BYTES, value.data), value.len), count
     end
 
     return { list = list, may_have = may_have, find = find }

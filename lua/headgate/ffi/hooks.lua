@@ -62,7 +62,8 @@ return function(interface, exports)
     local FIRST_WORD, LAST_WORD = 80, 160
     local ADDRESS, WORDS, PROTOCOL = ffi.typeof("uintptr_t"), ffi.typeof("void **"),
         ffi.typeof("protocol *")
-    local EVENT_SIZE, timers = ffi.sizeof("event"), C.ngx_event_timer_rbtree
+    local EVENT_SIZE = ffi.sizeof("event")
+    local timers = C.ngx_event_timer_rbtree
 
     -- A watch is our state for one request. The key is the request's address. A watch has these fields:
     --   event                           the nginx event of the deadline timer
@@ -120,7 +121,10 @@ return function(interface, exports)
         assert(cleanup ~= nil, "out of memory")
         local event = cast("event *", cleanup.data)
         ffi.fill(event, EVENT_SIZE)
-        event.data, event.handler, event.log, cleanup.handler = r, on_deadline, r.connection.log, on_request_end
+        event.data = r
+        event.handler = on_deadline
+        event.log = r.connection.log
+        cleanup.handler = on_request_end
         watches[address_of(r)] = { event = event, codes = "" }
         return watches[address_of(r)]
     end
@@ -132,7 +136,8 @@ return function(interface, exports)
     local function intercept(watch, name)
         local original = watch.protocol[name]
         if original ~= wrappers[name] then
-            watch[name], watch.protocol[name] = original, wrappers[name]
+            watch[name] = original
+            watch.protocol[name] = wrappers[name]
         end
     end
 
@@ -147,20 +152,22 @@ return function(interface, exports)
     -- Let nginx parse the response header, and then drop the response if its status is unwanted.
     wrappers.process_header = callback("handler", ERROR, function(r)
         local watch = watches[address_of(r)]
-        local result, protocol = watch.process_header(r), watch.protocol
+        local result = watch.process_header(r)
+        local protocol = watch.protocol
         intercept(watch, "process_header")
         if result == EARLY_HINTS then
             protocol.state.status = 0 -- otherwise nginx would keep the interim status 103 as the status of the try
         end
         local status = tonumber(protocol.state.status)
-        local unwanted = watch.drop_server_errors and SERVER_ERRORS[status]
-            or watch.codes:find(" " .. status .. " ", 1, true)
+        local is_unwanted_error = watch.drop_server_errors and SERVER_ERRORS[status]
+        local unwanted = is_unwanted_error or watch.codes:find(" " .. status .. " ", 1, true)
         -- If the peer has no address, the try is over and nginx is parsing a stale response from the cache.
         if result ~= OK or not unwanted or r.upstream.peer.address[0] == 0 then
             return result
         end
         -- Pretend that the header is invalid, so that nginx treats the try as failed. Record the header's arrival time for the log.
-        watch.dropped, protocol.state.header_time = status, C.ngx_current_msec - protocol.start_time
+        watch.dropped = status
+        protocol.state.header_time = C.ngx_current_msec - protocol.start_time
         return INVALID_HEADER
     end)
 
@@ -195,11 +202,14 @@ return function(interface, exports)
     -- TLS settings, and do not resume a session.
     local apply_tls_settings = callback("intptr_t (*)(peer *, void *)", ERROR, function(peer)
         local c = peer.connection
-        -- c.data is the request. nginx's TLS state is in ssl[0], or in ssl[1] in a build with QUIC, and begins with the SSL object.
-        local watch, ssl = watches[address_of(c.data)], (c.ssl[0] ~= nil and c.ssl[0] or c.ssl[1])[0]
-        if C.SSL_set_SSL_CTX(ssl, watch.context) == nil
-            or watch.server_name and C.SSL_ctrl(ssl, SET_SERVER_NAME, 0, watch.server_name) ~= 1
-        then
+        local watch = watches[address_of(c.data)] -- c.data is the request
+        -- nginx's TLS state is in ssl[0], or in ssl[1] in a build with QUIC, and begins with the SSL object.
+        local tls_state = c.ssl[0] ~= nil and c.ssl[0] or c.ssl[1]
+        local ssl = tls_state[0]
+        if C.SSL_set_SSL_CTX(ssl, watch.context) == nil then
+            return ERROR
+        end
+        if watch.server_name and C.SSL_ctrl(ssl, SET_SERVER_NAME, 0, watch.server_name) ~= 1 then
             return ERROR
         end
         C.SSL_set_verify(ssl, watch.names and VERIFY_PEER or VERIFY_NONE, nil)
@@ -210,9 +220,14 @@ return function(interface, exports)
     -- (RFC 9525 section 6.3). A wildcard in the policy covers any number of labels.
     local function same_host(presented, wanted)
         if wanted:sub(1, 2) == "*." then
-            return #presented >= #wanted and presented:sub(1 - #wanted) == wanted:sub(2)
+            local suffix = wanted:sub(2) -- such as ".example.com"
+            return #presented > #suffix and presented:sub(-#suffix) == suffix
         end
-        return presented == wanted or presented == "*" .. (wanted:match("^[^.]+(%..+)$") or wanted)
+        if presented == wanted then
+            return true
+        end
+        local after_first_label = wanted:match("^[^.]+(%..+)$") or wanted
+        return presented == "*" .. after_first_label
     end
 
     local function hex(byte) return ("%02x"):format(byte:byte()) end
@@ -225,9 +240,15 @@ return function(interface, exports)
         local value = name.value
         local presented = ffi.string(C.ASN1_STRING_get0_data(value), C.ASN1_STRING_length(value))
         for kind, wanted in names:gmatch("(%u+):(%S+)") do
-            if kind == "URI" and name.type == URI and presented == wanted
-                or kind == "IP" and name.type == IP and presented:gsub(".", hex) == wanted
-                or kind == "DNS" and name.type == DNS and same_host(presented:lower(), wanted) then
+            local matches = false
+            if kind == "URI" and name.type == URI then
+                matches = presented == wanted
+            elseif kind == "IP" and name.type == IP then
+                matches = presented:gsub(".", hex) == wanted
+            elseif kind == "DNS" and name.type == DNS then
+                matches = same_host(presented:lower(), wanted)
+            end
+            if matches then
                 return true
             end
         end
@@ -235,7 +256,8 @@ return function(interface, exports)
     end
 
     local function has_name(certificate, names)
-        local alt_names, found = C.X509_get_ext_d2i(certificate, SUBJECT_ALT_NAME, nil, nil), false
+        local alt_names = C.X509_get_ext_d2i(certificate, SUBJECT_ALT_NAME, nil, nil)
+        local found = false
         for i = 0, C.OPENSSL_sk_num(alt_names) - 1 do
             found = found or is_wanted(C.OPENSSL_sk_value(alt_names, i), names)
         end
@@ -279,25 +301,33 @@ return function(interface, exports)
     exports.begin_try = callback(
         "bool (*)(request *, double, const char *, void *, const char *, const char *)", false,
         function(r, ms, codes, context, server_name, names)
-            local log, u = r.connection.log, r.upstream
+            local log = r.connection.log
+            local upstream = r.upstream
+            if upstream == nil then
+                return false
+            end
             -- Verify the memory layout: the log pointer must appear where we expect it. In the peer, that is one of two
             -- words, depending on the nginx version.
-            if u == nil or u.peer.rest[0] ~= log and u.peer.rest[1] ~= log
-                or r.connection.read.log ~= log then
+            local peer_has_log = upstream.peer.rest[0] == log or upstream.peer.rest[1] == log
+            if not peer_has_log or r.connection.read.log ~= log then
                 return false
             end
             local watch = watches[address_of(r)] or new_watch(r)
             local event = watch.event
             cancel_timer(event)
             if ms > 0 then
-                event.flags, event.timer.key = TIMER_SET, C.ngx_current_msec + ms
+                event.flags = TIMER_SET
+                event.timer.key = C.ngx_current_msec + ms
                 C.ngx_rbtree_insert(timers, event.timer)
             end
             if context ~= nil then
-                watch.context, watch.server_name = context, string_or_nil(server_name)
-                watch.names, r.upstream.peer.set_session = string_or_nil(names), apply_tls_settings
+                watch.context = context
+                watch.server_name = string_or_nil(server_name)
+                watch.names = string_or_nil(names)
+                upstream.peer.set_session = apply_tls_settings
             end
-            watch.codes, watch.dropped = string_or_nil(codes) or "", nil
+            watch.codes = string_or_nil(codes) or ""
+            watch.dropped = nil
             return codes == nil or intercept_statuses(r, watch)
         end)
 

@@ -52,7 +52,8 @@ _M.fits = {
 _M.table_shape = ffi.new("headgate_table_shape")
 
 -- The two offsets are in words. They are false until the checks have found them.
-local fits, socket_offset, entry_offset = _M.fits, false, false
+local socket_offset, entry_offset = false, false
+local fits = _M.fits
 
 --- @return the headgate_cache_entry fields of a request's entry in the response cache; false if it has no entry
 function _M.cache_entry(r)
@@ -67,21 +68,32 @@ end
 -- Let nginx parse PROXY_HEADER, and check that the address lengths and the ports appear in the declared fields.
 local function reads_proxy_header(c)
     local from = cast("const char *", PROXY_HEADER)
-    if c.proxy_protocol ~= nil or C.ngx_proxy_protocol_read(c, from, from + #PROXY_HEADER) == nil
-        or c.proxy_protocol == nil then
+    if c.proxy_protocol ~= nil then
+        return false
+    end
+    local header_end = C.ngx_proxy_protocol_read(c, from, from + #PROXY_HEADER)
+    if header_end == nil or c.proxy_protocol == nil then
         return false
     end
     local parsed = c.proxy_protocol
-    return parsed.src.len == 9 and parsed.dst.len == 10 and parsed.src_port == 333 and parsed.dst_port == 4444
+    local addresses_fit = parsed.src.len == #"192.0.2.1" and parsed.dst.len == #"192.0.2.22"
+    return addresses_fit and parsed.src_port == 333 and parsed.dst_port == 4444
 end
 
 -- Check the request and connection structures, and find socket_offset.
 local function check_connection(r)
-    local c = r.signature == SIGNATURE and r.connection
-    -- The fake connection must point back to the request, have no socket, and share the request's memory pool. In an nginx
-    -- without the cache, that pool comes one field earlier, where we declare `states`. `c == nil` tests for a NULL pointer.
-    if not c or c == nil or c.data ~= r or c.fd ~= -1
-        or c.pool == nil or c.pool ~= r.pool and c.pool ~= r.states then
+    if r.signature ~= SIGNATURE then
+        return false
+    end
+    -- The fake connection must point back to the request, and have no socket.
+    local c = r.connection
+    if c == nil or c.data ~= r or c.fd ~= -1 then
+        return false
+    end
+    -- It must share the request's memory pool. In an nginx without the cache, that pool comes one field earlier, where we
+    -- declare `states`.
+    local shares_pool = c.pool == r.pool or c.pool == r.states
+    if c.pool == nil or not shares_pool then
         return false
     end
     for _, offset in ipairs({ WITHOUT_QUIC, WITH_QUIC }) do
@@ -98,8 +110,12 @@ end
 -- Let nginx add two cleanup handlers, with 0 and 8 bytes of data, and check their fields and the link between them.
 local function check_cleanup(r)
     local first, second = C.ngx_http_cleanup_add(r, 0), C.ngx_http_cleanup_add(r, 8)
-    return first ~= nil and first.handler == nil and first.data == nil
-        and second ~= nil and second.handler == nil and second.data ~= nil and second.next == first
+    if first == nil or second == nil then
+        return false
+    end
+    local first_fits = first.handler == nil and first.data == nil
+    local second_fits = second.handler == nil and second.data ~= nil
+    return first_fits and second_fits and second.next == first
 end
 
 -- Check the event structure on three samples: the connection's read and write events, and the pending timer at the root
@@ -107,16 +123,24 @@ end
 local function events_fit(c)
     local node = C.ngx_event_timer_rbtree.root
     local timer = cast(EVENT, node - ffi.offsetof("headgate_event", "timer"))
-    return c.read.data == c and c.read.index == INVALID_INDEX
-        and band(c.read.flags, C.HEADGATE_WRITE) == 0 and band(c.write.flags, C.HEADGATE_WRITE) ~= 0
-        and band(timer.flags, C.HEADGATE_TIMER_SET + C.HEADGATE_TIMED_OUT) == C.HEADGATE_TIMER_SET
-        and timer.handler ~= nil and timer.log == C.ngx_cycle.log
+    if c.read.data ~= c or c.read.index ~= INVALID_INDEX then
+        return false
+    end
+    if band(c.read.flags, C.HEADGATE_WRITE) ~= 0 or band(c.write.flags, C.HEADGATE_WRITE) == 0 then
+        return false
+    end
+    local timer_is_pending = band(timer.flags, C.HEADGATE_TIMER_SET + C.HEADGATE_TIMED_OUT) == C.HEADGATE_TIMER_SET
+    return timer_is_pending and timer.handler ~= nil and timer.log == C.ngx_cycle.log
 end
 
 --- Let nginx create an upstream structure, and check the position of the log pointer in its peer. The fields after that pointer
 -- are set only in a real request, so hooks.lua and response_buffering.lua verify them at each use.
 local function peer_fits(r)
-    if r.upstream ~= nil or C.ngx_http_upstream_create(r) ~= 0 or r.upstream == nil then
+    if r.upstream ~= nil then
+        return false
+    end
+    local status = C.ngx_http_upstream_create(r)
+    if status ~= 0 or r.upstream == nil then
         return false
     end
     -- `rest` holds the words after the declared fields. The log is the first or the second word, depending on the nginx version.
@@ -126,36 +150,48 @@ end
 
 -- Check the structures that are used for proxying. The fake request has contacted no backend, so it must have no `states`.
 local function check_upstream(r)
-    return fits.connection and fits.cleanup and r.pool == r.connection.pool and r.states == nil
-        and events_fit(r.connection) and peer_fits(r)
+    if not fits.connection or not fits.cleanup then
+        return false
+    end
+    if r.pool ~= r.connection.pool or r.states ~= nil then
+        return false
+    end
+    return events_fit(r.connection) and peer_fits(r)
 end
 
 --- Let nginx create a cache entry, fill it with marker values, and check that they appear in the header of the cache file.
 -- Nothing else uses this entry, so it is safe to write to it once the fields around the timestamps are verified.
 local function check_cache(r)
     -- The cache also needs nginx's handlers of response headers, which find_handlers() locates.
-    if not fits.upstream or not unbuffered.find_handlers(C.ngx_cycle.conf) or r.cache ~= nil
-        or C.ngx_http_file_cache_new(r) ~= 0 or r.cache == nil then
+    if not fits.upstream or not unbuffered.find_handlers(C.ngx_cycle.conf) or r.cache ~= nil then
+        return false
+    end
+    local status = C.ngx_http_file_cache_new(r)
+    if status ~= 0 or r.cache == nil then
         return false
     end
     C.ngx_http_file_cache_create_key(r)
     for offset = 0, MAX_ENTRY_OFFSET do
-        local entry, file = cast(ENTRY, r.cache + offset), ffi.new("uint64_t[512]")
+        local entry = cast(ENTRY, r.cache + offset)
+        local file = ffi.new("uint64_t[512]")
         -- At the right offset, we see both keys, and header_start is the size of a file header with an empty key line.
         if ffi.string(entry.key, #EMPTY_KEYS) == EMPTY_KEYS
             and entry.header_start == ffi.sizeof("headgate_cache_head") + #"\nKEY: \n" then
             local head = cast(HEAD, file)
             local function write_header() return C.ngx_http_file_cache_set_header(r, file) == 0 end
             entry.valid_sec, entry.updating_sec, entry.error_sec, entry.date = 1, 2, 3, 4
-            if not write_header() or head.valid_sec ~= 1 or head.updating_sec ~= 2
-                or head.error_sec ~= 3 or head.date ~= 4 then
+            local written = write_header()
+            local lifetimes_fit = head.valid_sec == 1 and head.updating_sec == 2 and head.error_sec == 3
+            if not written or not lifetimes_fit or head.date ~= 4 then
                 return false
             end
             -- The timestamps fit. Accept the offset if the two text fields also reach the file header.
-            entry.etag.data, entry.etag.len, entry.vary.data, entry.vary.len = "tag", 3, "name", 4
-            entry_offset = write_header() and ffi.string(head.etag) == "tag"
-                and ffi.string(head.vary) == "name" and offset
-            return entry_offset ~= false
+            entry.etag.data, entry.etag.len = "tag", 3
+            entry.vary.data, entry.vary.len = "name", 4
+            written = write_header()
+            local texts_fit = written and ffi.string(head.etag) == "tag" and ffi.string(head.vary) == "name"
+            entry_offset = texts_fit and offset
+            return texts_fit
         end
     end
     return false
@@ -182,19 +218,22 @@ end
 -- Then let nginx create a pool and an empty buffer, and check their fields.
 local function check_h2c(r)
     local cycle = C.ngx_cycle
-    if not fits.variable or socket_offset ~= WITHOUT_QUIC or not events_fit(r.connection)
-        or cycle.log ~= cycle.new_log or find_table(r.connection) ~= cycle then
+    if not fits.variable or socket_offset ~= WITHOUT_QUIC or not events_fit(r.connection) then
+        return false
+    end
+    if cycle.log ~= cycle.new_log or find_table(r.connection) ~= cycle then
         return false
     end
     local pool = C.headgate_create_pool(1024, cycle.log)
     if pool == nil then
         return false
     end
-    local b = C.ngx_create_temp_buf(pool, 8)
-    local as_declared = pool.current == pool and pool.log == cycle.log
-        and b ~= nil and b.start ~= nil and b.pos == b.start and b.last == b.start
+    local buffer = C.ngx_create_temp_buf(pool, 8)
+    local pool_fits = pool.current == pool and pool.log == cycle.log
+    local is_allocated = buffer ~= nil and buffer.start ~= nil
+    local buffer_fits = is_allocated and buffer.pos == buffer.start and buffer.last == buffer.start
     C.headgate_destroy_pool(pool)
-    return as_declared
+    return pool_fits and buffer_fits
 end
 
 --- Measure the connection table. The position of the fake connection in the table gives the size of a slot. Then nginx
@@ -223,7 +262,9 @@ local function check_overload(r)
     _M.table_shape.reusable_flag = flag
     -- The Lua module marks its fake connections as broken.
     local has_error_flag = band(flags_before, C.HEADGATE_SOCKET_ERROR) ~= 0
-    return counted and has_error_flag and flag ~= 0 and connection_bytes % ffi.sizeof(WORDS) == 0
+    local found_flag = counted and flag ~= 0
+    local is_aligned = connection_bytes % ffi.sizeof(WORDS) == 0
+    return found_flag and has_error_flag and is_aligned
 end
 
 -- The checks run in this order, because later groups depend on earlier groups. `without` tells the user the consequence of
@@ -267,7 +308,8 @@ local GROUPS = {
 -- @tparam number version of nginx, as in ngx.config
 -- @treturn table maps the name of each mismatched group to a message for the user
 function _M.check(request, version)
-    local r, mismatches = cast(REQUEST, request), {}
+    local r = cast(REQUEST, request)
+    local mismatches = {}
     for _, group in ipairs(GROUPS) do
         if version < (group.before or math.huge) then
             local ok, result = pcall(group.check, r) -- it fails where nginx lacks a symbol

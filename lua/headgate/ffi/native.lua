@@ -49,13 +49,16 @@ function _M.loader(define, structure, ...)
     local loaded, failure
 
     local function load()
-        local state, code, exports = C.luaL_newstate(), string.dump(define), ffi.new(structure)
+        local state = C.luaL_newstate()
+        local code = string.dump(define)
+        local exports = ffi.new(structure)
         assert(state ~= nil, "out of memory")
         C.luaL_openlibs(state)
         -- Push define and its arguments onto the new state's stack: the C declarations, the struct's address and the helpers.
         assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
         C.lua_pushstring(state, structures .. INTERFACE)
-        C.lua_pushnumber(state, tonumber(ffi.cast("uintptr_t", ffi.cast("void *", exports))))
+        local exports_address = ffi.cast("uintptr_t", ffi.cast("void *", exports))
+        C.lua_pushnumber(state, tonumber(exports_address))
         for _, helper in ipairs(helpers) do
             code = string.dump(helper)
             assert(C.luaL_loadbuffer(state, code, #code, structure) == 0, "out of memory")
@@ -69,7 +72,9 @@ function _M.loader(define, structure, ...)
 
     return function()
         -- Load only once. After a failure, every call raises the same error.
-        loaded = loaded or not failure and load()
+        if not loaded and not failure then
+            loaded = load()
+        end
         if not loaded then
             error("this build of nginx is not supported: " .. failure, 0)
         end
