@@ -176,7 +176,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	g.attachListenerPolicies(objects)
 	g.resolveListenerConflicts()
 	g.findOverlaps()
-	// Collect the problems and the usable listeners. lis.port is nil for an invalid or conflicting listener.
+	// Collect the problems and the usable listeners. lis.translated is nil for an invalid or conflicting listener.
 	for _, p := range g.members {
 		addProblems(p.claim, p.refused)
 		for _, lis := range p.listeners {
