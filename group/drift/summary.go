@@ -75,19 +75,28 @@ type bucketID struct {
 // If the versions differ, it yields that too, and skips the part State, because releases may encode the same state differently.
 func (s summary) mismatches(other summary) iter.Seq2[bucketID, [2]string] {
 	return func(yield func(bucketID, [2]string) bool) {
-		if s.Version != other.Version && !yield(bucketID{Part: Version}, [2]string{s.Version, other.Version}) {
-			return
+		versionsDiffer := s.Version != other.Version
+		if versionsDiffer {
+			if !yield(bucketID{Part: Version}, [2]string{s.Version, other.Version}) {
+				return
+			}
 		}
 		for part, ours := range s.Sums {
 			theirs := other.Sums[part]
-			// different lengths: the other host does not know this part
-			if len(theirs) != len(ours) || part == State && s.Version != other.Version {
+			if len(theirs) != len(ours) { // The other host does not know this part.
+				continue
+			}
+			if part == State && versionsDiffer {
 				continue
 			}
 			for bucket := range bucketCount {
-				a := ours[bucket*sumBytes:][:sumBytes]
-				b := theirs[bucket*sumBytes:][:sumBytes]
-				if !slices.Equal(a, b) && !yield(bucketID{part, bucket}, [2]string{string(a), string(b)}) {
+				start := bucket * sumBytes
+				ourSum := ours[start : start+sumBytes]
+				theirSum := theirs[start : start+sumBytes]
+				if slices.Equal(ourSum, theirSum) {
+					continue
+				}
+				if !yield(bucketID{part, bucket}, [2]string{string(ourSum), string(theirSum)}) {
 					return
 				}
 			}
@@ -112,7 +121,8 @@ func (f Facts) listBucket(id bucketID) listing {
 		if bucketOf(name) != id.Bucket {
 			continue
 		}
-		if bytes += len(name) + len(`"":4294967295,`); bytes > maxListBytes { // the JSON around each name, at its longest
+		bytes += len(name) + len(`"":4294967295,`) // the JSON around each name, at its longest
+		if bytes > maxListBytes {
 			l.Truncated = true
 			break
 		}
@@ -124,7 +134,10 @@ func (f Facts) listBucket(id bucketID) listing {
 // differingNames returns the items that differ, or that only one side has. An item that is missing from a truncated listing is ignored.
 func (l listing) differingNames(other listing) (names []string) {
 	for name, ours := range l.Checksums {
-		if theirs, found := other.Checksums[name]; found && theirs != ours || !found && !other.Truncated {
+		theirs, found := other.Checksums[name]
+		differs := found && theirs != ours
+		missing := !found && !other.Truncated
+		if differs || missing {
 			names = append(names, name)
 		}
 	}

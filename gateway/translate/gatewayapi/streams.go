@@ -13,7 +13,10 @@ import (
 )
 
 // These are the limits of the CRDs. They are checked here too, because manifest files do not pass through an API server.
-const maxStreamBackends, maxStreamWeight = 16, 1_000_000
+const (
+	maxStreamBackends = 16
+	maxStreamWeight   = 1_000_000
+)
 
 // routeStreams translates a TCPRoute, UDPRoute or TLSRoute into one stream (a layer 4 forwarding rule) for each attached listener.
 // A route without a usable backend still occupies its port or server names, and rejects connections.
@@ -31,8 +34,9 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments
 		if a.mayEncrypt() {
 			stream.Backends = secured
 		}
+		stream.Backends = failClosedBackends(stream.Backends, closedReason)
 		// The listener may have an access rule of another product too.
-		if stream.Backends = failClosedBackends(stream.Backends, closedReason); a.listener.foreign != nil {
+		if a.listener.foreign != nil {
 			stream.Backends = failClosedBackends(stream.Backends, a.listener.foreign.Why())
 		}
 		switch ctx.kind {
@@ -57,7 +61,8 @@ func routeStreams(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachments
 // mayEncrypt reports whether a BackendTLSPolicy applies on the listener. Passthrough traffic is already TLS, and is not encrypted again.
 func (a attachment) mayEncrypt() bool {
 	l := a.listener
-	return l.spec.Protocol == gatewayv1.TCPProtocolType || l.spec.Protocol == gatewayv1.TLSProtocolType && !l.isPassthrough()
+	terminatesTLS := l.spec.Protocol == gatewayv1.TLSProtocolType && !l.isPassthrough()
+	return l.spec.Protocol == gatewayv1.TCPProtocolType || terminatesTLS
 }
 
 // lacksBackends reports whether a route has no backends. The specification then requires rejecting connections,
@@ -90,16 +95,17 @@ func streamBackends(ctx *routeContext, rules [][]gatewayv1.BackendRef, attachmen
 		if weight == 0 {
 			continue
 		}
-		// A nil port marks an unusable backend. That includes a Service with access control for another gateway product.
-		if port != nil {
-			if backend.Invalid = ctx.foreignOnBackend(field, backend); backend.Invalid != "" {
-				port = nil
-			}
+		usable := port != nil
+		if usable {
+			// A Service with access control for another gateway product must get no connections.
+			backend.Invalid = ctx.foreignOnBackend(field, backend)
+			usable = backend.Invalid == ""
 		}
 		b := claim.StreamBackend{Backend: backend, Field: field, Weight: uint32(weight)}
 		plain = append(plain, b)
-		if port != nil && slices.ContainsFunc(attachments, attachment.mayEncrypt) {
-			if b.TLS, b.Invalid = backendTLS(ctx, backend, port); b.Invalid != "" {
+		if usable && slices.ContainsFunc(attachments, attachment.mayEncrypt) {
+			b.TLS, b.Invalid = backendTLS(ctx, backend, port)
+			if b.Invalid != "" {
 				ctx.warn(field, b.Invalid+"; its share of the connections is refused")
 			}
 		}

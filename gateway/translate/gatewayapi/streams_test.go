@@ -1,5 +1,12 @@
 package gatewayapi_test
 
+// These tests cover TCPRoutes, UDPRoutes and TLSRoutes. toEdge attaches a route to the Gateway "edge", and toApp sends it to the
+// Service "app". s.Put with nil deletes an object. s.expect checks the status:
+//
+//	"db = ok"                   the route db is healthy; otherwise its conditions are listed, with "!" for False
+//	"db problems = spec.rules"  the fields in which db has problems
+//	"edge.tcp = 2 ok"           the listener tcp is healthy and has two attached routes
+
 import (
 	"fmt"
 	"net/netip"
@@ -42,6 +49,7 @@ func TestTheOldestRouteHasThePort(t *testing.T) {
 	s.Spec("TCPRoute a/new", toEdge, toApp)
 	s.Spec("UDPRoute a/dns", toEdge, "rules: [{backendRefs: [{name: app, port: 53}]}]")
 	const dns = "53 dns a/app/53#udp4=1"
+	// a/app has the weights 5+1. The missing Service (2) and b/app, which lacks a ReferenceGrant (1), are rejected.
 	s.expectStreams("53 old a/app/80#tcp4=6 =3", dns)
 	s.expect("new = ok", "new problems = spec.parentRefs", "edge.tcp = 2 ok")
 	s.putReferenceGrant("b/all", "TCPRoute", "a", "kind: Service")
@@ -92,7 +100,9 @@ func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 	}
 	s.putGateway(strings.Join(listeners, ","))
 	for _, route := range []string{"a/p", "a/q", "a/r", "a/last", "a/over", "b/other"} {
-		s.Spec("TLSRoute "+route, toEdge, toApp, "hostnames: ["+strings.ReplaceAll(strings.Join(names, ","), "ZONE", route[2:])+"]")
+		_, routeName, _ := strings.Cut(route, "/")
+		hostnames := strings.ReplaceAll(strings.Join(names, ","), "ZONE", routeName)
+		s.Spec("TLSRoute "+route, toEdge, toApp, "hostnames: ["+hostnames+"]")
 	}
 	s.expect("last problems =", "over problems = spec.rules", "other problems =")
 }
@@ -100,15 +110,16 @@ func TestServerNamesOfANamespaceAreBounded(t *testing.T) {
 // Another program already uses the listener's UDP port on the host's own addresses. The listener still works on a virtual IP (VIP),
 // so it is fully available, partly available or unavailable depending on its addresses.
 func TestUDPPortInUseByAnotherProgram(t *testing.T) {
-	const unavailable, inPart = "!Accepted:PortUnavailable !Programmed:Invalid", "Accepted:PortUnavailable"
+	const unavailable = "!Accepted:PortUnavailable !Programmed:Invalid"
+	const partlyAvailable = "Accepted:PortUnavailable"
 	for name, c := range map[string]struct {
 		vip, requestedAddress string
 		inPart                bool
 		want                  string
 	}{
 		"no VIP":                 {want: unavailable},
-		"one address of several": {inPart: true, want: inPart},
-		"beside a VIP":           {vip: "198.51.100.1", want: inPart},
+		"one address of several": {inPart: true, want: partlyAvailable},
+		"beside a VIP":           {vip: "198.51.100.1", want: partlyAvailable},
 		"VIP of another family":  {vip: "2001:db8::1", want: unavailable},
 		"only on a VIP":          {vip: "198.51.100.1", requestedAddress: "{value: 198.51.100.1}", want: "ok"},
 		"address of a pool":      {requestedAddress: "{value: 192.0.2.10}", want: "ok"},
@@ -130,9 +141,17 @@ func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 			s.ReportTakenUDP(taken)
 			s.expect("edge.udp = 1 "+c.want, "edge.tcp = 0 ok")
 			s.expectStreams("53 dns a/app/53#udp4=1")
-			if p := s.FromScratch().Problems; c.want == "ok" && len(p) > 0 ||
-				c.want != "ok" && (len(p) != 1 || p[0].Field != "spec.listeners[1].port" || p[0].Warning != (c.want == inPart)) {
-				t.Errorf("problems: %+v", p)
+			problems := s.FromScratch().Problems
+			wantWarning := c.want == partlyAvailable
+			switch {
+			case c.want == "ok":
+				if len(problems) > 0 {
+					t.Errorf("got %+v, want no problems", problems)
+				}
+			case len(problems) != 1 || problems[0].Field != "spec.listeners[1].port":
+				t.Errorf("got %+v, want one problem with the port of the UDP listener", problems)
+			case problems[0].Warning != wantWarning:
+				t.Errorf("got %+v, want Warning to be %t", problems[0], wantWarning)
 			}
 			s.ReportTakenUDP(nil)
 			s.expect("edge.udp = 1 ok", "edge problems =")
@@ -144,9 +163,12 @@ func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 // the route has fallen back to its last valid version.
 func TestWhenAStreamRouteFallsBack(t *testing.T) {
 	const (
-		app, other, negative = "{name: app, port: PORT}", "{name: other, port: PORT}", "{name: other, port: PORT, weight: -1}"
-		moved                = "parentRefs: [{name: edge, sectionName: KIND}], "
-		partly, refused      = "PartiallyInvalid:UnsupportedValue", "!Accepted:UnsupportedValue"
+		app      = "{name: app, port: PORT}"
+		other    = "{name: other, port: PORT}"
+		negative = "{name: other, port: PORT, weight: -1}"
+		moved    = "parentRefs: [{name: edge, sectionName: KIND}], "
+		partly   = "PartiallyInvalid:UnsupportedValue"
+		refused  = "!Accepted:UnsupportedValue"
 	)
 	rule := func(backends ...string) string { return "{backendRefs: [" + strings.Join(backends, ", ") + "]}" }
 	for name, c := range map[string]struct {
@@ -167,7 +189,8 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 	} {
 		for kind, port := range map[string]string{"tcp": "80", "udp": "53", "tls": "80"} {
 			t.Run(name+"/"+kind, func(t *testing.T) {
-				s, route := newScene(t), strings.ToUpper(kind)+"Route"
+				s := newScene(t)
+				route := strings.ToUpper(kind) + "Route"
 				s.Spec("Service a/other", "ports: [{name: tcp, port: 80}, {name: udp, port: 53, protocol: UDP}]")
 				s.putGateway("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}, {name: tls, port: 443, protocol: TLS, " +
 					"tls: {mode: Passthrough}}")
@@ -185,20 +208,28 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 						service, _, _ := strings.Cut(strings.TrimPrefix(string(b.Upstream), "a/"), "/")
 						served += service
 					}
-					problems, fallsBack := string(composetest.Problems(r)), c.wantService == "app"
-					if served != c.wantService || strings.Contains(problems, "meanwhile the last valid rules") != fallsBack ||
-						fallsBack && strings.Contains(problems, "refused") {
+					problems := string(composetest.Problems(r))
+					if served != c.wantService {
 						t.Errorf("%s %q is served, want %q\n%s", when, served, c.wantService, problems)
+					}
+					fallsBack := c.wantService == "app"
+					if strings.Contains(problems, "meanwhile the last valid rules") != fallsBack {
+						t.Errorf("%s: want the problems to mention a fallback: %t\n%s", when, fallsBack, problems)
+					}
+					if fallsBack && strings.Contains(problems, "refused") {
+						t.Errorf("%s: the problems must not say that connections are refused\n%s", when, problems)
 					}
 					s.expect("db = " + c.wantConditions)
 				}
 				check("at first", s.Build())
-				check("with new options", s.FromScratch())
+				check("from scratch", s.FromScratch())
 				s.Restart()
 				check("after a restart", s.Build())
 				s.Put(route+" a/db", nil)
 				s.Build()
-				if kept := s.Restart(); !kept.Kept.Equal(snapshot.Kept{Classless: kept.Classless}) {
+				// No route may be saved any more. Classless is about Ingresses, so it is ignored.
+				kept := s.Restart()
+				if !kept.Kept.Equal(snapshot.Kept{Classless: kept.Classless}) {
 					t.Errorf("%+v outlives its route", kept)
 				}
 			})

@@ -18,7 +18,8 @@ import (
 var (
 	// TooManyUnknown is the placeholder that is listed if an object has too many unknown fields to find them all.
 	objectAccessFields = regexp.MustCompile(`^(` + snapshot.TooManyUnknown + `|spec\.filters)$`)
-	// sectionAccessFields matches within one listener or rule. Gateway API 1.1 to 1.3 had client validation in tls.frontendValidation.
+	// sectionAccessFields matches within one listener or rule, for example spec.rules[0].matches[1].sourceIP. Gateway API 1.1 to 1.3 had
+	// client validation in tls.frontendValidation.
 	sectionAccessFields = regexp.MustCompile(
 		`^spec\.(listeners|rules)\[\d+\]\.((backendRefs\[\d+\]\.)?filters|matches|allowedRoutes|tls\.frontendValidation)\b`)
 	frontendTLSFields      = regexp.MustCompile(`^spec\.tls\.frontend\.`)
@@ -42,7 +43,8 @@ func checkUnknownAccessFields(meta *snapshot.Meta, pattern *regexp.Regexp, prefi
 		if field == snapshot.TooManyUnknown {
 			return "the spec has too many unknown fields to check whether one restricts access"
 		}
-		if objectAccessFields.MatchString(field) || strings.HasPrefix(field, prefix) && pattern.MatchString(field) {
+		matchesPattern := strings.HasPrefix(field, prefix) && pattern.MatchString(field)
+		if matchesPattern || objectAccessFields.MatchString(field) {
 			return fmt.Sprintf("headgate does not support the field %.200q, which may restrict access", field)
 		}
 	}

@@ -1,4 +1,3 @@
-package ingress
 
 import (
 	"fmt"
@@ -29,12 +28,16 @@ type classes struct {
 func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
 	c := classes{ours: make(map[string]bool, len(list))}
 	for _, class := range list {
-		ours := slices.Contains(r.ControllerNames, class.Controller) ||
-			(r.TakeOver && class.Controller == nginxController) || r.findListedClass(class.Name) != nil
+		takenOver := r.TakeOver && class.Controller == nginxController
+		ours := slices.Contains(r.ControllerNames, class.Controller) || takenOver || r.findListedClass(class.Name) != nil
 		c.ours[class.Name] = ours
-		c.hasDefault = c.hasDefault || class.Default
+		if !class.Default {
+			continue
+		}
+		c.hasDefault = true
 		// If several classes are marked as default, the API server picks the newest, and then the first by name.
-		if ours && class.Default && (c.defaultClass == nil || class.Created.After(c.defaultClass.Created)) {
+		isNewest := c.defaultClass == nil || class.Created.After(c.defaultClass.Created)
+		if ours && isNewest {
 			c.defaultClass = class
 		}
 	}
@@ -73,14 +76,17 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	}
 	// The Ingress has no class. Serve it if the configuration asks for that, globally or for a listed class, or if it comes
 	// from `headgate apply`.
-	if class := r.classOfClassless(); r.WatchWithoutClass || c.Meta.Applied() || class != nil && class.WithoutClass {
+	class := r.classOfClassless()
+	listedClassTakesIt := class != nil && class.WithoutClass
+	if r.WatchWithoutClass || listedClassTakesIt || c.Meta.Applied() {
 		return true, nil
 	}
 	return r.ownsByDefault(c, lastGood)
 }
 
 func hasClass(in *snapshot.Ingress) bool {
-	return (in.Spec.IngressClassName != nil && *in.Spec.IngressClassName != "") || in.Annotations[annotations.IngressClass] != ""
+	hasClassName := in.Spec.IngressClassName != nil && *in.Spec.IngressClassName != ""
+	return hasClassName || in.Annotations[annotations.IngressClass] != ""
 }
 
 // ownsByDefault decides whether the default IngressClass makes headgate serve an Ingress that has no class.
@@ -101,7 +107,8 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 		r.classless.add(c.Meta.Key)
 		return true, nil
 	case lastGood == nil && !r.classless.has(c.Meta.Key) && !r.last.Classless.Has(c.Meta.Key):
-		return false, nil // no edge host has served it before
+		// The Ingress is neither in this host's record (r.classless) nor in the record that all edge hosts share.
+		return false, nil
 	}
 	r.classless.add(c.Meta.Key)
 	return true, []problem.Problem{c.Warning("spec.ingressClassName", problem.ClassMissing, fmt.Sprintf(
@@ -122,14 +129,19 @@ func (r *reader) defaultWasDeleted() bool {
 			return false
 		}
 	}
-	return !r.classes.hasDefault && (missing(r.IngressClass) || r.TakeOver && missing(nginxClass))
+	if r.classes.hasDefault {
+		return false
+	}
+	takenOverClassMissing := r.TakeOver && missing(nginxClass)
+	return missing(r.IngressClass) || takenOverClassMissing
 }
 
 // servedWithoutClass reports whether this or another edge host has served the Ingress because of a default class.
 func (r *reader) servedWithoutClass(key snapshot.Key) bool {
 	// The edge hosts share this record. All means that an older release, which lists no Ingresses, claims all of them.
 	shared := r.last.Classless
-	return r.classless.has(key) || shared.Has(key) && !shared.All
+	listedByAnyHost := shared.Has(key) && !shared.All
+	return r.classless.has(key) || listedByAnyHost
 }
 
 // classlessSet is the set of Ingresses that headgate serves although they have no class.

@@ -99,13 +99,16 @@ func (r *reader) classOfClassless() *listedClass {
 func (r *reader) rereadClassless(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) {
 	for _, src := range s.Ingresses {
 		// The draft, which is a newer version with a mistake, is parsed too, so its class also counts.
-		if draft, has := src.Draft.(*snapshot.Ingress); !hasClass(src) || has && !hasClass(draft) {
+		draft, hasDraft := src.Draft.(*snapshot.Ingress)
+		draftIsClassless := hasDraft && !hasClass(draft)
+		if !hasClass(src) || draftIsClassless {
 			change(claim.Key{Kind: Kind, Key: src.Key}, r.parseWithDraft(src))
 		}
 	}
 }
 
-// testsClientIP matches nginx snippets that depend on the client IP, such as "allow 10.0.0.0/8;".
+// testsClientIP matches nginx snippets that depend on the client IP: allow or deny with an address, such as "allow 10.0.0.0/8;", the
+// variable $remote_addr, or a geo block.
 var testsClientIP = regexp.MustCompile(`\b(allow|deny)\s+["']?[0-9a-fA-F]*[.:]|remote_addr|\bgeo\s`)
 
 // requireClientIP makes an Ingress fail closed if it restricts access by client IP, but its class only sees the address of a proxy.
@@ -116,8 +119,9 @@ func (in *parser) requireClientIP() {
 	own := in.snippetsOf()
 	global := in.reader.GlobalSnippets
 	snippets := []string{own.Server, own.Configuration, global.HTTP, global.Server, global.Location}
-	// The restriction is either an IP allow-list (in.Clients), or a snippet that restricts access and mentions the client IP.
-	if in.Clients != nil || in.snippets != nil && in.snippets.Rules.Restricts && slices.ContainsFunc(snippets, testsClientIP.MatchString) {
+	hasIPAllowList := in.Clients != nil
+	snippetChecksIP := in.snippets != nil && in.snippets.Rules.Restricts && slices.ContainsFunc(snippets, testsClientIP.MatchString)
+	if hasIPAllowList || snippetChecksIP {
 		in.Withheld = cmp.Or(in.Withheld, in.WhyNoClientIP()) // Withheld is the reason why all paths fail closed.
 		in.addProblem(in.Problem(in.Object.RulesField(), problem.ClosedForProtection, in.WhyNoClientIP()).Until(problem.PathsClosed))
 	}

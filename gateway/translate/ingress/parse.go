@@ -76,13 +76,14 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	}
 	// If there has never been a good version (OnlyDraft), the claim stays empty and invalid.
 	c := r.newParser(src).Claim
-	if c.Invalid = "its manifest has a mistake"; !src.OnlyDraft() {
+	c.Invalid = "its manifest has a mistake"
+	if !src.OnlyDraft() {
 		c = r.parse(src)
 	}
 	if !hasClass(draft) { // the mistake may have removed the class, so copy it from the served version
 		draft = new(*draft)
 		draft.Spec.IngressClassName = src.Spec.IngressClassName
-		draft.Annotations = maps.Collect(maps.All(draft.Annotations))
+		draft.Annotations = maps.Collect(maps.All(draft.Annotations)) // Unlike maps.Clone, this copy is never nil.
 		draft.Annotations[annotations.IngressClass] = src.Annotations[annotations.IngressClass]
 	}
 	c.Newest = r.parse(draft)
@@ -106,7 +107,9 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 				in.Withheld = cmp.Or(in.Withheld, f.Message)
 			}
 			name := strings.TrimPrefix(f.Name, reader.Prefix())
-			in.perhapsRegex = in.perhapsRegex || name == useRegex || name == rewriteTarget
+			if name == useRegex || name == rewriteTarget {
+				in.perhapsRegex = true
+			}
 		case annotations.Unknown, annotations.NoEffect, annotations.Defaulted: // an unknown name, no effect, or a bad value with a default
 			if !edgepolicy.Misspelled(f.Name) { // a misspelled policy annotation fails closed and is reported elsewhere
 				in.addProblem(in.Warning(field, f.Kind.Reason(), f.Message))

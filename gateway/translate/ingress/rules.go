@@ -25,8 +25,9 @@ func (in *parser) readRules() {
 		name, err := model.ParseHostName(rule.Host)
 		if err != nil {
 			field := fmt.Sprintf("spec.rules[%d].host", i)
-			guessed := false
-			if name, guessed = model.GuessHostName(rule.Host); !guessed || !in.restrictsAccess() {
+			var guessed bool
+			name, guessed = model.GuessHostName(rule.Host) // for example, shop.example from "https://shop.example/"
+			if !guessed || !in.restrictsAccess() {
 				in.addProblem(in.Problem(field, problem.InvalidHost, err.Error()+"; the rule is not served"))
 				continue
 			}
@@ -43,8 +44,10 @@ func (in *parser) readRules() {
 		first := len(host.Paths)
 		in.readPaths(i, rule.HTTP, host)
 		// If the host was only guessed, make the paths of this rule return 503.
-		for k := first; err != nil && k < len(host.Paths); k++ {
-			host.Paths[k].Backend.Invalid = "the host of its rule is invalid"
+		if err != nil {
+			for k := first; k < len(host.Paths); k++ {
+				host.Paths[k].Backend.Invalid = "the host of its rule is invalid"
+			}
 		}
 	}
 	slices.SortFunc(in.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
@@ -113,7 +116,8 @@ func (in *parser) isRegexPath(m *claim.Match) bool {
 		return true
 	}
 	target := in.values.RewriteTarget.Text
-	return in.values.UseRegex || in.values.RewriteURL != "" || (target != "" && target != m.Value)
+	rewritesPath := target != "" && target != m.Value
+	return in.values.UseRegex || in.values.RewriteURL != "" || rewritesPath
 }
 
 func (in *parser) readBackend(p *claim.Path, src *networkingv1.IngressBackend) {

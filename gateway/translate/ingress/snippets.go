@@ -23,7 +23,8 @@ import (
 // headgate never pastes it into nginx.conf, but translates it into settings and rules.
 // The result also carries the "typed" annotations, which are headgate's structured replacements for common snippets.
 func (in *parser) snippetsOf() snippet.Ingress {
-	all, prefix := ingressOf(in.Claim).Annotations, in.reader.annotations.Prefix()
+	all := ingressOf(in.Claim).Annotations
+	prefix := in.reader.annotations.Prefix()
 	return snippet.Ingress{
 		Server: all[prefix+snippet.Server], Configuration: all[prefix+snippet.Configuration], ModSecurity: all[prefix+snippet.ModSecurity],
 		Annotations: all,
@@ -33,11 +34,14 @@ func (in *parser) snippetsOf() snippet.Ingress {
 // restrictsBySnippet reports whether the Ingress's snippets may restrict access. It is used for canaries, whose snippets are not applied.
 func (in *parser) restrictsBySnippet() bool {
 	result := new(snippet.Translator).Translate(in.snippetsOf())
-	return result != nil && (result.Rules.Restricts || slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.Closes }))
+	if result == nil {
+		return false
+	}
+	return result.Rules.Restricts || slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.Closes })
 }
 
-// translateSnippets translates the snippets. Directives that equal an annotation are merged into in.values.
-// The remaining rules are kept in in.snippets, for addSnippets.
+// translateSnippets translates the snippets. Directives that equal an annotation, such as proxy_read_timeout, are merged into the
+// annotations' values. The remaining rules, such as "if ($arg_debug) { return 403; }", are kept for addSnippets.
 func (in *parser) translateSnippets() {
 	if in.isCanary {
 		return
@@ -48,15 +52,19 @@ func (in *parser) translateSnippets() {
 	src.SnippetsDisabled = in.reader.IgnoreSnippets
 	src.AllowedHeaders = in.reader.TypedResponseHeaders
 	src.Paths = in.literalPaths()
-	src.GRPC = values.Proxying != nil && (values.Proxying.Protocol == model.ProtocolGRPC || values.Proxying.Protocol == model.ProtocolGRPCS)
+	if values.Proxying != nil {
+		src.GRPC = values.Proxying.Protocol == model.ProtocolGRPC || values.Proxying.Protocol == model.ProtocolGRPCS
+	}
 	authServer := forwardauth.ServerOf(values)
 	src.HasAuthURL = authServer != nil
 	// A sign-in URL counts as an error page, because it replaces the response 401.
-	src.ErrorPages = annotations.Get[errorpages.Filter](values).Statuses != "" || src.HasAuthURL && authServer.SignIn != ""
+	hasSignInURL := authServer != nil && authServer.SignIn != ""
+	src.ErrorPages = annotations.Get[errorpages.Filter](values).Statuses != "" || hasSignInURL
 	src.HasAllowlist = in.hasAnnotation("allowlist-source-range") || in.hasAnnotation("whitelist-source-range")
 	src.HasProxySSLSecret = values.PeerTLS != nil && values.PeerTLS.Secret != ""
 	src.Firewall = annotations.Get[model.Firewall](values).Enabled
-	if in.snippets = in.reader.snippets.Translate(src); in.snippets == nil {
+	in.snippets = in.reader.snippets.Translate(src)
+	if in.snippets == nil {
 		return
 	}
 	for _, f := range in.snippets.Findings {
@@ -83,12 +91,16 @@ func (in *parser) hasAnnotation(name string) bool {
 // literalPaths lists the paths of an Ingress that has snippets. It returns nil if the list would be incomplete,
 // because the Ingress has a default backend or a path that may be a regular expression.
 func (in *parser) literalPaths() []string {
-	if !in.hasAnnotation(snippet.Server) && !in.hasAnnotation(snippet.Configuration) || in.src.Spec.DefaultBackend != nil {
+	hasSnippets := in.hasAnnotation(snippet.Server) || in.hasAnnotation(snippet.Configuration)
+	if !hasSnippets || in.src.Spec.DefaultBackend != nil {
 		return nil
 	}
 	var paths []string
 	for _, rule := range in.src.Spec.Rules {
-		for i := 0; rule.HTTP != nil && i < len(rule.HTTP.Paths); i++ {
+		if rule.HTTP == nil {
+			continue
+		}
+		for i := range rule.HTTP.Paths {
 			m := claim.Match{Value: rule.HTTP.Paths[i].Path}
 			if !m.Plain() { // The path may be a regular expression.
 				return nil
@@ -156,7 +168,8 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 		return
 	}
 	// Unlike the annotations, the proxy_ssl_* directives take effect even without proxy-ssl-secret.
-	if backendTLS := in.values.PeerTLS; strings.HasPrefix(setting.Annotation, "proxy-ssl-") {
+	if strings.HasPrefix(setting.Annotation, "proxy-ssl-") {
+		backendTLS := in.values.PeerTLS
 		backendTLS.WithoutSecret = true
 		backendTLS.NameOfHost = backendTLS.NameOfHost || usesRuleHost
 	}
@@ -174,13 +187,14 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 // Otherwise the value is returned unchanged.
 func (in *parser) resolveBackendServerName(value string) (name string, usesRuleHost bool) {
 	rules := in.src.Spec.Rules
-	usesRuleHost = len(rules) > 0 &&
-		slices.Contains([]string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}, value)
-	for _, rule := range rules {
-		usesRuleHost = usesRuleHost && rule.Host != "" && rule.Host[0] != '*'
-	}
-	if !usesRuleHost {
+	hostVariables := []string{"$host", "$http_host", "$best_http_host", "$server_name", "$ssl_server_name"}
+	if len(rules) == 0 || !slices.Contains(hostVariables, value) {
 		return value, false
+	}
+	for _, rule := range rules {
+		if rule.Host == "" || rule.Host[0] == '*' {
+			return value, false
+		}
 	}
 	return rules[0].Host, true
 }
@@ -188,8 +202,11 @@ func (in *parser) resolveBackendServerName(value string) (name string, usesRuleH
 // addSnippets adds the filter that runs the snippets' rules. Call it after all other filters have been added.
 func (in *parser) addSnippets() {
 	snippets := in.snippets
+	if snippets == nil {
+		return
+	}
 	// Snippets that have produced no rule need no filter.
-	if snippets == nil || len(snippets.Rules.Summary) == 0 && !snippets.Rules.Routes {
+	if len(snippets.Rules.Summary) == 0 && !snippets.Rules.Routes {
 		return
 	}
 	// The configured statuses for exceeded limits apply unless a snippet sets its own.
@@ -201,11 +218,17 @@ func (in *parser) addSnippets() {
 	if snippets.HostWide {
 		f.HostWideField = annotations.Field(in.annotationName(snippet.Server))
 	}
-	if filter.Add(in.filters, f); f.Restricts {
+	filter.Add(in.filters, f)
+	if f.Restricts {
 		in.filters.Checks = append(in.filters.Checks, f)
 	}
 	// The rules also count as an access check if they can bypass other checks, by sending a response or through "satisfy any".
-	if snippets.Rules.Restricts || in.Guards != "" && (snippets.Rules.Routes || basicauth.SatisfiesAny(&in.values)) {
+	isAccessCheck := snippets.Rules.Restricts
+	hasOtherChecks := in.Guards != ""
+	if !isAccessCheck && hasOtherChecks {
+		isAccessCheck = snippets.Rules.Routes || basicauth.SatisfiesAny(&in.values)
+	}
+	if isAccessCheck {
 		guard := " rules " + f.ID
 		in.Guards += guard
 		// Rules that only block some paths, methods or user agents are recorded separately, because they are no substitute for a login.
@@ -221,7 +244,8 @@ func (in *parser) addSnippets() {
 		}
 		in.Patterns = append(in.Patterns, pattern)
 	}
-	// With auth-url, keep the headers of the authentication response that auth_request_set reads, and count their memory.
+	// With auth-url, keep the headers of the authentication response that auth_request_set reads, and count their memory. One filter
+	// holds both basic and external authentication.
 	if auth, _ := model.FilterOf[basicauth.Filter](in.filters.List); auth.External != nil {
 		auth.External.Kept = snippets.AuthHeaders
 		in.filters.Bytes += len(filter.Encode(snippets.AuthHeaders))

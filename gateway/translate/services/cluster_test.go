@@ -96,12 +96,13 @@ func (c *cluster) restart() {
 func (c *cluster) apply(kindName, name, metadata, body string) {
 	c.t.Helper()
 	kind, _ := snapshot.KindNamed(kindName)
-	key, api := keyOf(name), kind.New()
-	if err := yaml.UnmarshalStrict(fmt.Appendf(nil, "{metadata: {namespace: %q, name: %q, %s}, %s}",
-		key.Namespace, key.Name, metadata, body), api); err != nil {
+	key := keyOf(name)
+	api := kind.New()
+	manifest := fmt.Appendf(nil, "{metadata: {namespace: %q, name: %q, %s}, %s}", key.Namespace, key.Name, metadata, body)
+	if err := yaml.UnmarshalStrict(manifest, api); err != nil {
 		c.t.Fatalf("%v", err)
 	}
-	o, err := kind.Trim(api)
+	o, err := kind.Trim(api) // Convert the API object to headgate's smaller form.
 	if err != nil {
 		c.t.Fatalf("%v", err)
 	}
@@ -109,8 +110,11 @@ func (c *cluster) apply(kindName, name, metadata, body string) {
 	o.Metadata().Created = time.Unix(c.clock, 0)
 	if old := kind.Find(&c.objects, key); old != nil {
 		o.Metadata().Created = old.Metadata().Created
-		if s, ok := old.(*snapshot.Service); ok && s.LoadBalancer != nil && o.(*snapshot.Service).LoadBalancer != nil {
-			o.(*snapshot.Service).LoadBalancer.Status = s.LoadBalancer.Status
+		if oldService, ok := old.(*snapshot.Service); ok {
+			newService := o.(*snapshot.Service)
+			if oldService.LoadBalancer != nil && newService.LoadBalancer != nil {
+				newService.LoadBalancer.Status = oldService.LoadBalancer.Status
+			}
 		}
 	}
 	c.set(kindName, name, o)
@@ -159,9 +163,12 @@ func (c *cluster) build() *compose.Result { return c.builder.Build(new(c.objects
 // settle builds and writes statuses until nothing changes.
 func (c *cluster) settle() *compose.Result {
 	for range 10 {
-		r, written := c.build(), false
+		r := c.build()
+		written := false
 		for _, l := range r.Leases {
-			written = c.writeAssignedAddresses(l) || written
+			if c.writeAssignedAddresses(l) {
+				written = true
+			}
 		}
 		if !written {
 			return r
@@ -178,7 +185,9 @@ func (c *cluster) expect(streams string, problems ...string) *model.Model {
 	r := c.settle()
 	var list []string
 	for _, s := range r.Model.Streams {
-		text := strings.TrimSuffix(fmt.Sprintf("%s %s/%s", s.Name, strings.TrimPrefix(s.Address.String(), "192.0.2"), s.Transport), "/tcp")
+		shortAddress := strings.TrimPrefix(s.Address.String(), "192.0.2")
+		text := fmt.Sprintf("%s %s/%s", s.Name, shortAddress, s.Transport)
+		text = strings.TrimSuffix(text, "/tcp")
 		if s.Upstream == "" {
 			text += " refused"
 		}

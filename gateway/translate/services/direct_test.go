@@ -38,9 +38,12 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 		c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: verdict})
 		c.expect("x .1:25", problems...)
 		d := c.build().Direct
-		if c.expectPrinted(d.Addresses[keyOf("x")], wantVIPModeAddresses); d.Ports[smtp].On != wantDirect ||
-			(d.Obstacles[smtp] == "") != wantDirect {
-			t.Fatalf("with %+v: %+v, %q", verdict, d.Ports[smtp], d.Obstacles[smtp])
+		c.expectPrinted(d.Addresses[keyOf("x")], wantVIPModeAddresses)
+		if d.Ports[smtp].On != wantDirect {
+			t.Fatalf("with %+v: got %+v, want On to be %t", verdict, d.Ports[smtp], wantDirect)
+		}
+		if unobstructed := d.Obstacles[smtp] == ""; unobstructed != wantDirect {
+			t.Fatalf("with %+v: the obstacle is %q, want one exactly when direct return is off", verdict, d.Obstacles[smtp])
 		}
 	}
 	expectAfterVerdict(forward.Verdict{}, "[]", false)
@@ -49,7 +52,7 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", true)
 	expectAfterVerdict(forward.Verdict{}, "[192.0.2.1]", true)
 	expectAfterVerdict(forward.Verdict{Obstacle: "of a subnet"}, "[]", false, "192.0.2.1 is served without direct return, because of a subnet")
-	// Each node is weighted by its number of ready pods. Terminating pods count only if no pod is ready.
+	// Each node is printed as {address weight}, and is weighted by its number of ready pods. Terminating pods count only if no pod is ready.
 	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1} {10.0.0.2:0 2}]")
 
 	const terminating = "conditions: {ready: false, serving: true, terminating: true}"
@@ -82,8 +85,10 @@ func newDirectService(t *testing.T) *cluster {
 // statusVIP is a status whose address has ipMode VIP.
 var statusVIP = snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct: addresses("192.0.2.1"), WrittenByHeadgate: true}
 
+// First one node fails its probes and is left out. Then the whole port falls back from DSR to NAT (masquerading).
 func TestFailingNodesAreReported(t *testing.T) {
 	c := newDirectService(t)
+	// Each node maps to one of its pods, for a control probe.
 	c.expectPrinted(c.build().Direct.Ports[smtp].Controls, "map[10.0.0.1:10.1.0.1:25 10.0.0.2:10.1.0.2:25]")
 
 	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true, LeftOut: addresses("10.0.0.2"), Fault: "it is silent"}})
@@ -102,6 +107,7 @@ func TestFailingNodesAreReported(t *testing.T) {
 	}
 }
 
+// Each case ends DSR for another reason. While the open DSR connections drain, new connections use NAT (masquerading).
 func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 	for _, test := range []struct {
 		name, annotations, spec, obstacle string
@@ -119,8 +125,12 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 			expect := func(when string, drains bool) {
 				t.Helper()
 				d := c.build().Direct
-				if kept := len(d.Addresses[keyOf("x")]) == 1; kept != drains || d.Masquerades(smtp) != drains || d.Serves(smtp) {
+				keepsVIPMode := len(d.Addresses[keyOf("x")]) == 1
+				if keepsVIPMode != drains || d.Masquerades(smtp) != drains {
 					t.Errorf("%s: want draining to be %t, got %+v", when, drains, d)
+				}
+				if d.Serves(smtp) {
+					t.Errorf("%s: want no direct return for new connections, got %+v", when, d)
 				}
 			}
 			if test.obstacle == "" {
@@ -136,7 +146,8 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 
 func TestDirectReturnOnASharedAddress(t *testing.T) {
 	c := newDirectLAN(t)
-	const shared, other = "headgate.io/allow-shared-ip: k", ", ports: [{port: 26}]"
+	const shared = "headgate.io/allow-shared-ip: k"
+	const other = ", ports: [{port: 26}]"
 	c.applyLoadBalancer("x", shared, localPolicy)
 	c.applyLoadBalancer("z", shared, localPolicy+other)
 	c.expect("x .1:25, z .1:26")
@@ -148,14 +159,13 @@ func TestDirectReturnOnASharedAddress(t *testing.T) {
 
 func TestDirectReturnIsRefused(t *testing.T) {
 	c := newDirectLAN(t)
-	// Each case is {annotations, spec, expected problem}.
-	for _, try := range [][3]string{
+	for _, test := range []struct{ annotations, spec, wantProblem string }{
 		{"headgate.io/direct-return: 'false'", localPolicy, "pods do not see the addresses of clients"},
 		{"headgate.io/direct-return: 'true'", "", "direct return needs spec.externalTrafficPolicy: Local"},
 		{"headgate.io/access-log: 'true'", localPolicy, "cannot be combined"},
 	} {
-		c.applyLoadBalancer("x", try[0], try[1])
-		c.expect("x .1:25", try[2])
+		c.applyLoadBalancer("x", test.annotations, test.spec)
+		c.expect("x .1:25", test.wantProblem)
 		c.expectPrinted(len(c.build().Direct.Ports), "0")
 	}
 }

@@ -57,7 +57,8 @@ func (r *serviceReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim
 // Owns reports whether headgate is responsible for the Service's loadBalancerClass.
 func (r *serviceReader) Owns(c, _ *claim.Claim) (bool, []problem.Problem) {
 	class := c.Object.(object).class
-	return class == r.Class || class == "" && r.WithoutClass, nil
+	servedWithoutClass := class == "" && r.WithoutClass
+	return class == r.Class || servedWithoutClass, nil
 }
 
 func (*serviceReader) Keep([]*claim.Claim, *snapshot.Kept)  {}
@@ -75,10 +76,10 @@ func (object) Setting(string) claim.Setting               { return claim.Setting
 func claimOf(s *snapshot.Service) *claim.Claim {
 	lb := s.LoadBalancer
 	c := &claim.Claim{
-		Kind: Kind, Meta: &s.Meta, Object: object{"Services", "spec.ports", lb.Class},
+		Kind: Kind, Meta: &s.Meta, Object: object{plural: "Services", portsField: "spec.ports", class: lb.Class},
 		Addresses: &claim.Addresses{Labels: lb.Labels, Status: lb.Status, AnyFamily: !lb.RequireDualStack},
 	}
-	// Ours means that headgate wrote the addresses in the status. If the Service has no class, that may have been another installation.
+	// If the Service has no class, another installation of headgate may have written its status, so the status does not count as ours.
 	c.Addresses.Status.WrittenByHeadgate = lb.Status.WrittenByHeadgate && lb.Class != ""
 	readAddressRequest(c, s)
 	c.Addresses.Families = dropOptionalFamily(familiesOf(s, c.Addresses.Wanted), lb, c.Addresses.Wanted)
@@ -93,9 +94,8 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 		field := fmt.Sprintf("spec.ports[%d]", i)
 		transport := model.Transport(strings.ToLower(port.Protocol))
 		if transport != model.TCP && transport != model.UDP {
-			c.Problems = append(c.Problems,
-				c.Problem(field, problem.Unsupported, fmt.Sprintf("port %d is not served, because its protocol is %s; write TCP or UDP",
-					port.Number, problem.Quote(port.Protocol))).WithEffect(problem.LeftOut))
+			message := fmt.Sprintf("port %d is not served, because its protocol is %s; write TCP or UDP", port.Number, problem.Quote(port.Protocol))
+			c.Problems = append(c.Problems, c.Problem(field, problem.Unsupported, message).WithEffect(problem.LeftOut))
 			continue
 		}
 		c.Streams = append(c.Streams, claim.Stream{
@@ -127,8 +127,8 @@ func dropOptionalFamily(families []snapshot.Family, lb *snapshot.LoadBalancer, w
 		return families
 	}
 	assignedFamily := snapshot.FamilyOf(lb.Status.Addresses[0])
-	if !slices.Contains(families, assignedFamily) ||
-		slices.ContainsFunc(wanted, func(a netip.Addr) bool { return snapshot.FamilyOf(a) != assignedFamily }) {
+	wantsOtherFamily := slices.ContainsFunc(wanted, func(a netip.Addr) bool { return snapshot.FamilyOf(a) != assignedFamily })
+	if wantsOtherFamily || !slices.Contains(families, assignedFamily) {
 		return families
 	}
 	return []snapshot.Family{assignedFamily}
@@ -156,7 +156,8 @@ func readAddressRequest(c *claim.Claim, s *snapshot.Service) {
 		return
 	}
 	const field = "spec.loadBalancerIP"
-	switch wanted, err := annotations.ParseLoadBalancerIPs(s.LoadBalancer.IP); {
+	wanted, err := annotations.ParseLoadBalancerIPs(s.LoadBalancer.IP)
+	switch {
 	case err != nil:
 		fail(field, err)
 	case len(request.Wanted) == 0:
@@ -190,10 +191,12 @@ func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
 		return
 	}
 	allowed := []netip.Prefix{}
-	for i, text := range texts {
+	reported := false
+	for _, text := range texts {
 		if p, err := netip.ParsePrefix(strings.TrimSpace(text)); err == nil {
 			allowed = append(allowed, p)
-		} else if len(allowed) == i { // report only the first invalid range
+		} else if !reported { // report only the first invalid range
+			reported = true
 			c.Problems = append(c.Problems, c.Problem(field, problem.InvalidSourceRange,
 				problem.Quote(text)+" is not a CIDR; write one such as 192.0.2.0/24; until then only clients in the valid ranges may connect"))
 		}
