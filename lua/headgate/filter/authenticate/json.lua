@@ -32,8 +32,14 @@ end
 --- @treturn table|nil the parsed object without its nulls; nil if the text is not a JSON object
 function _M.object(text)
     -- Reject NUL bytes, because cjson would stop there and ignore the rest of the text.
-    local object = text:find("^%s*{") and not text:find("\0", 1, true) and cjson.decode(text)
-    return object and remove_nulls(object) or nil
+    if not text:find("^%s*{") or text:find("\0", 1, true) then
+        return nil
+    end
+    local object = cjson.decode(text)
+    if not object then
+        return nil
+    end
+    return remove_nulls(object)
 end
 
 return _M

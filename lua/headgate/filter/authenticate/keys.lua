@@ -21,9 +21,16 @@ int EVP_DigestVerify(void *context, const char *signature, size_t n, const char 
 ]])
 
 -- The Go code that parses JWKs has the same limits.
-local MAX_KEYS, MIN_RSA_BYTES, MAX_RSA_BYTES = 32, 256, 1024
+local MAX_KEYS = 32
+local MIN_RSA_BYTES, MAX_RSA_BYTES = 256, 1024
+
+local MIN_HMAC_SECRET_BYTES = 32
+local ED25519_KEY_BYTES, ED25519_SIGNATURE_BYTES = 32, 64
+
 -- OpenSSL's constants for RSA_pkey_ctx_ctrl. They select PSS padding with a salt that is as long as the digest.
-local ANY_OPERATION, SET_PADDING, SET_SALT_LENGTH, PSS, DIGEST_LENGTH = -1, 0x1001, 0x1002, 6, -1
+local ANY_OPERATION = -1
+local SET_PADDING, PSS = 0x1001, 6
+local SET_SALT_LENGTH, DIGEST_LENGTH = 0x1002, -1
 -- ASN.1 tags.
 local SEQUENCE, INTEGER, BIT_STRING, OBJECT_ID = 0x30, 2, 3, 6
 
@@ -40,7 +47,9 @@ for bits, curve in pairs({ [256] = "P-256", [384] = "P-384", [512] = "P-521" }) 
 end
 
 -- The DER-encoded object identifiers of the key types. Each curve below has its coordinate size and its object identifier.
-local RSA_ID, EC_ID, ED25519_ID = "\42\134\72\134\247\13\1\1\1", "\42\134\72\206\61\2\1", "+ep" -- "+ep" is the bytes 43, 101, 112
+local RSA_ID = "\42\134\72\134\247\13\1\1\1"
+local EC_ID = "\42\134\72\206\61\2\1"
+local ED25519_ID = "\43\101\112"
 local CURVES = {
     ["P-256"] = { bytes = 32, id = "\42\134\72\206\61\3\1\7" },
     ["P-384"] = { bytes = 48, id = "\43\129\4\0\34" },
@@ -51,8 +60,14 @@ local CURVES = {
 local function der_element(tag, content)
     local n = #content
     -- A length below 128 takes one byte. Larger lengths start with 0x81 or 0x82, which announce one or two length bytes.
-    local length = n < 0x80 and char(n) or n < 0x100 and char(0x81, n)
-        or char(0x82, math.floor(n / 0x100), n % 0x100)
+    local length
+    if n < 0x80 then
+        length = char(n)
+    elseif n < 0x100 then
+        length = char(0x81, n)
+    else
+        length = char(0x82, math.floor(n / 0x100), n % 0x100)
+    end
     return char(tag) .. length .. content
 end
 
@@ -63,14 +78,18 @@ end
 -- DER integers are signed, so a value whose top bit is set needs a leading zero byte.
 local function der_integer(bytes)
     bytes = strip_leading_zeros(bytes)
-    -- The number zero is now an empty string. `or 0x80` gives it a zero byte too.
-    return der_element(INTEGER, (bytes:byte() or 0x80) >= 0x80 and "\0" .. bytes or bytes)
+    -- The number zero is now an empty string, so it needs a zero byte too.
+    if bytes == "" or bytes:byte() >= 0x80 then
+        bytes = "\0" .. bytes
+    end
+    return der_element(INTEGER, bytes)
 end
 
 --- Encode a SubjectPublicKeyInfo (RFC 5280 section 4.1).
 local function public_key(id, parameters, bytes)
-    return der_element(SEQUENCE,
-        der_element(SEQUENCE, der_element(OBJECT_ID, id) .. parameters) .. der_element(BIT_STRING, "\0" .. bytes))
+    local algorithm = der_element(SEQUENCE, der_element(OBJECT_ID, id) .. parameters)
+    local key_bits = der_element(BIT_STRING, "\0" .. bytes) -- "\0" says that no bits are unused
+    return der_element(SEQUENCE, algorithm .. key_bits)
 end
 
 -- Decode a base64url field of a JWK, ignoring any padding. Return "" if the field is missing or invalid.
@@ -82,11 +101,15 @@ end
 local ENCODERS = {}
 
 function ENCODERS.RSA(jwk)
-    local n, e = strip_leading_zeros(decode_field(jwk.n)), strip_leading_zeros(decode_field(jwk.e))
-    -- Require a modulus n of 2048 to 8192 bits, and an exponent e that is greater than 1 and fits into 32 bits.
-    if #n >= MIN_RSA_BYTES and #n <= MAX_RSA_BYTES and #e <= 4 and e ~= "" and e ~= "\1" then
+    local modulus = strip_leading_zeros(decode_field(jwk.n))
+    local exponent = strip_leading_zeros(decode_field(jwk.e))
+    local modulus_valid = #modulus >= MIN_RSA_BYTES and #modulus <= MAX_RSA_BYTES
+    -- The exponent must fit into 32 bits, and be greater than 1.
+    local exponent_valid = #exponent <= 4 and exponent ~= "" and exponent ~= "\1"
+    if modulus_valid and exponent_valid then
+        local numbers = der_element(SEQUENCE, der_integer(modulus) .. der_integer(exponent))
         -- "\5\0" is the ASN.1 NULL.
-        return public_key(RSA_ID, "\5\0", der_element(SEQUENCE, der_integer(n) .. der_integer(e))), #n
+        return public_key(RSA_ID, "\5\0", numbers), #modulus
     end
 end
 
@@ -100,8 +123,8 @@ end
 
 function ENCODERS.OKP(jwk)
     local x = decode_field(jwk.x)
-    if jwk.crv == "Ed25519" and #x == 32 then
-        return public_key(ED25519_ID, "", x), 64
+    if jwk.crv == "Ed25519" and #x == ED25519_KEY_BYTES then
+        return public_key(ED25519_ID, "", x), ED25519_SIGNATURE_BYTES
     end
 end
 
@@ -111,7 +134,9 @@ local function is_signature_key(jwk)
     for _, operation in ipairs(type(jwk.key_ops) == "table" and jwk.key_ops or {}) do
         may_verify = may_verify or operation == "verify"
     end
-    return may_verify and (jwk.use or "sig") == "sig" and (jwk.alg == nil or ALGORITHMS[jwk.alg])
+    local is_for_signatures = (jwk.use or "sig") == "sig"
+    local algorithm_supported = jwk.alg == nil or ALGORITHMS[jwk.alg]
+    return may_verify and is_for_signatures and algorithm_supported
 end
 
 -- Parse one JWK, or return nil if it is unusable. The type "oct" is an HMAC secret, which must have at least 32 bytes.
@@ -126,7 +151,11 @@ local function read_key(jwk)
         key.der, key.signature_bytes = ENCODERS[key.kty](jwk)
         key.crv = key.kty ~= "RSA" and jwk.crv or nil
     end
-    return (key.der or #(key.secret or "") >= 32) and key or nil
+    local has_usable_secret = key.secret and #key.secret >= MIN_HMAC_SECRET_BYTES
+    if key.der or has_usable_secret then
+        return key
+    end
+    return nil
 end
 
 -- Parse a list of JWKs, and return up to MAX_KEYS usable keys for which accept(key) is true.
@@ -134,7 +163,9 @@ local function read_all(jwks, accept)
     local keys = {}
     for _, jwk in ipairs(type(jwks) == "table" and jwks or {}) do
         local key = #keys < MAX_KEYS and read_key(jwk)
-        keys[#keys + 1] = key and accept(key) and key or nil
+        if key and accept(key) then
+            keys[#keys + 1] = key
+        end
     end
     return keys
 end
@@ -157,10 +188,11 @@ end
 --- Report whether a key matches the algorithm and key ID in a token's header. header.alg must be a supported algorithm.
 function _M.fits(key, header)
     local algorithm = ALGORITHMS[header.alg]
-    return algorithm.kty == key.kty and algorithm.crv == key.crv
-        -- The key's algorithm and the key IDs are optional, and are compared only if they are present.
-        and (key.alg == nil or key.alg == header.alg)
-        and (key.kid == nil or header.kid == nil or key.kid == header.kid)
+    local type_matches = algorithm.kty == key.kty and algorithm.crv == key.crv
+    -- The key's algorithm and the key IDs are optional, and are compared only if they are present.
+    local algorithm_matches = key.alg == nil or key.alg == header.alg
+    local id_matches = key.kid == nil or header.kid == nil or key.kid == header.kid
+    return type_matches and algorithm_matches and id_matches
 end
 
 -- Reusable storage for OpenSSL's pointer-to-pointer arguments. EVP_DigestVerifyInit fills key_context, and set_rsa_option reads it.
@@ -192,9 +224,15 @@ local function verify_public(key, algorithm, text, signature)
     local context = C.EVP_MD_CTX_new()
     -- Each step must succeed: load the key, initialize the context, select PSS padding if needed, and verify.
     local valid = context ~= nil and load_key(key)
-        and C.EVP_DigestVerifyInit(context, key_context, digest, nil, key.loaded) == 1
-        and (not algorithm.pss or set_rsa_option(SET_PADDING, PSS) and set_rsa_option(SET_SALT_LENGTH, DIGEST_LENGTH))
-        and C.EVP_DigestVerify(context, signature, #signature, text, #text) == 1
+    if valid then
+        valid = C.EVP_DigestVerifyInit(context, key_context, digest, nil, key.loaded) == 1
+    end
+    if valid and algorithm.pss then
+        valid = set_rsa_option(SET_PADDING, PSS) and set_rsa_option(SET_SALT_LENGTH, DIGEST_LENGTH)
+    end
+    if valid then
+        valid = C.EVP_DigestVerify(context, signature, #signature, text, #text) == 1
+    end
     C.EVP_MD_CTX_free(context)
     C.ERR_clear_error() -- otherwise nginx reports the error for the client's TLS connection
     return valid

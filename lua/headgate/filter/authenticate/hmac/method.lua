@@ -11,7 +11,8 @@ local MAX_BODY = 32 * 1024 * 1024
 
 --- Compute the HMAC of the body with every configured key, and compare each with every signature that was sent.
 -- @tparam table signed the parsed signature headers: signatures, and the prefix that is signed before the body
--- @treturn boolean|nil whether a signature is valid; or nil and an HTTP status if the body cannot be read
+-- @treturn boolean|nil whether a signature is valid; nil if the body cannot be read
+-- @treturn number|false the HTTP status if the body cannot be read
 local function verify(conf, signed, r)
     local macs = {}
     for i, key in ipairs(conf.decoded_keys) do
@@ -32,11 +33,15 @@ local function verify(conf, signed, r)
             valid = crypto.equal(expected, signature) or valid
         end
     end
-    return body_read and valid, not body_read and status
+    if not body_read then
+        return body_read, status
+    end
+    return valid, false
 end
 
 function _M.new()
-    local ngx, hooks = ngx, {}
+    local ngx = ngx
+    local hooks = {}
 
     function hooks.build(conf)
         conf.parse = styles[conf.style] or error("unknown style of signature", 0)
@@ -53,9 +58,11 @@ function _M.new()
         local signed = conf.parse(r)
         if signed == nil then
             return nil
-        elseif not signed or not signed.signatures[1]
-            or signed.time and math.abs(ngx.time() - signed.time) > conf.maxAge then
-            -- The header is malformed, has no usable signature, or has a timestamp more than maxAge seconds away from now.
+        end
+        if not signed or not signed.signatures[1] then -- the header is malformed, or has no usable signature
+            return nil, 401
+        end
+        if signed.time and math.abs(ngx.time() - signed.time) > conf.maxAge then
             return nil, 401
         end
         local valid, status = verify(conf, signed, r)
@@ -69,7 +76,10 @@ function _M.new()
     -- Return the status and the WWW-Authenticate challenge for a rejected request. `status` comes from `identify`.
     function hooks.refuse(conf, _, status)
         status = status or 401
-        return status, status == 401 and 'HMAC style="' .. conf.style .. '"' or nil
+        if status == 401 then
+            return status, 'HMAC style="' .. conf.style .. '"'
+        end
+        return status, nil
     end
 
     return hooks

@@ -10,6 +10,8 @@ local _M = {}
 
 -- While a sender rotates its secret, it sends one signature for each secret.
 local MAX_SIGNATURES = 8
+local SHA256_HEX_DIGITS = 64
+local MAX_TIMESTAMP_DIGITS = 12
 
 local function from_hex(digits)
     return (digits:gsub("..", function(pair) return string.char(tonumber(pair, 16)) end))
@@ -18,18 +20,27 @@ end
 -- Return the value of a header; nil if it is missing; false if it was sent more than once.
 local function single_header(r, name)
     local value, count = credentials.read(r, name)
-    return value and count == 1 and value
+    if value and count ~= 1 then
+        return false
+    end
+    return value
 end
 
 local function parse_time(digits)
-    return digits and #digits <= 12 and digits:find("^%d+$") and tonumber(digits)
+    if digits and #digits <= MAX_TIMESTAMP_DIGITS and digits:find("^%d+$") then
+        return tonumber(digits)
+    end
+    return nil
 end
 
 -- Decode the first MAX_SIGNATURES valid matches of a pattern.
 local function find_signatures(text, pattern, decode)
     local signatures = {}
     for encoded in text:gmatch(pattern) do
-        signatures[#signatures + 1] = #signatures < MAX_SIGNATURES and decode(encoded) or nil
+        local signature = #signatures < MAX_SIGNATURES and decode(encoded)
+        if signature then
+            signatures[#signatures + 1] = signature
+        end
     end
     return signatures
 end
@@ -37,9 +48,12 @@ end
 --- X-Hub-Signature-256: sha256=HEX
 function _M.github(r)
     local header = single_header(r, "x-hub-signature-256")
-    local digits = header and #header == #"sha256=" + 64 and header:match("^sha256=(%x+)$")
+    if not header then
+        return header -- nil or false
+    end
+    local digits = #header == #"sha256=" + SHA256_HEX_DIGITS and header:match("^sha256=(%x+)$")
     if not digits then
-        return header and false -- nil if the header is missing, false if it is malformed
+        return false
     end
     return { signatures = { from_hex(digits) }, prefix = "" }
 end
@@ -53,9 +67,12 @@ function _M.stripe(r)
     -- With a leading comma, the patterns below also match the first field.
     header = "," .. header
     local time = header:match(",t=([^,]*)")
-    local signatures = find_signatures(header, ",v1=(" .. ("%x"):rep(64) .. ")", from_hex)
-    return parse_time(time) and { signatures = signatures, prefix = time .. ".", time = parse_time(time) }
-        or false
+    local seconds = parse_time(time)
+    if not seconds then
+        return false
+    end
+    local signatures = find_signatures(header, ",v1=(" .. ("%x"):rep(SHA256_HEX_DIGITS) .. ")", from_hex)
+    return { signatures = signatures, prefix = time .. ".", time = seconds }
 end
 
 --- Webhook-Signature: v1,BASE64 v1,BASE64, together with Webhook-Id and Webhook-Timestamp.

@@ -11,23 +11,25 @@ local _M = { title = "a JSON Web Token" }
 
 -- Each worker caches verified tokens. The TTL limits how long a token is still accepted after the worker has learned that its signing
 -- key was withdrawn. The cache holds about 4,000 tokens of 800 bytes.
-local CACHE_TTL, CACHE_BYTES = 60, 8 * 1024 * 1024
+local CACHE_TTL = 60
+local CACHE_BYTES = 8 * 1024 * 1024
 -- The cache key uses only the last 24 characters of the token. On a hit, the whole token is compared.
 local SUFFIX_START = -24
 -- The cache normally drops its entries when the configuration version changes. Passing a constant version turns that off. This is safe
 -- because the cache key already includes the version of the signing keys.
 local FIXED_VERSION = 0
 local CHALLENGE = 'Bearer realm="headgate"'
-local RETRY_AFTER = { [429] = 1, [503] = 5 }
+local RETRY_AFTER = { [429] = 1, [503] = 5 } -- seconds, by HTTP status
 local SENT_TWICE = { status = 401, why = "the request has more than one token" }
 
 --- @treturn string|nil the value of the first cookie of this name
 -- @treturn number how many there are
 local function find_cookie(header, name)
     local first, count = nil, 0
-    for pair in (header or ""):gmatch("[^; \t][^;]*") do
+    for pair in (header or ""):gmatch("[^; \t][^;]*") do -- each "name=value", without leading blanks
         if pair:sub(1, #name + 1) == name .. "=" then
-            first, count = first or pair:sub(#name + 2), count + 1
+            first = first or pair:sub(#name + 2)
+            count = count + 1
         end
     end
     return first, count
@@ -45,9 +47,11 @@ local function read_token(conf, r)
 end
 
 function _M.new(pdk)
-    local ngx, providers = ngx, provider.new(pdk)
+    local ngx = ngx
+    local providers = provider.new(pdk)
     local cache = memory.new(pdk.now, CACHE_BYTES)
-    -- `early` allows the router's fast path. `remembers` declares that requests with the same token get the same claims table.
+    -- `early` says that this method may run on the router's fast path. `remembers` declares that requests with the same token get the
+    -- same claims table.
     local hooks = { early = function() return true end, remembers = true }
 
     -- Prepare the configuration once. conf.header or conf.cookie names the place of the token, and entry.policy names the EdgePolicy.

@@ -31,10 +31,13 @@ describe("the cookies of a login", function()
         for part in (header .. ";"):gmatch("([^;]*);") do
             local cookie = part:match("^[ \t]*(.-)[ \t]*$")
             local name, value = cookie:match("^([^=]*)=(.*)$")
-            values[#values + 1] = name == NAME and #values < 4 and value or nil
-            if cookie ~= "" and not cookie:find("^headgate%-session%-")
-                and not cookie:find("^__Secure%-headgate%-session%-")
-                and not cookie:find("^__Host%-headgate%-session%-") then
+            if name == NAME and #values < 4 then
+                values[#values + 1] = value
+            end
+            local is_session_cookie = cookie:find("^headgate%-session%-")
+                or cookie:find("^__Secure%-headgate%-session%-")
+                or cookie:find("^__Host%-headgate%-session%-")
+            if cookie ~= "" and not is_session_cookie then
                 others[#others + 1] = cookie
             end
         end
@@ -58,7 +61,7 @@ describe("the cookies of a login", function()
             end
             found = found + #values
         end
-        assert.is_true(found > 1000)
+        assert.is_true(found > 1000) -- the random headers must contain the cookie often enough to test something
     end)
 
     it("decrypt only with the same key and purpose", function()
@@ -77,7 +80,9 @@ describe("the cookies of a login", function()
             local new = pick({ "", "A", "=", "AAAA", "_", string.char(math.random(0, 255)) })
             -- Insert `new`, or let it replace one character or the whole rest.
             local changed = sealed:sub(1, from - 1) .. new .. sealed:sub(from + pick({ 0, 1, 999 }))
-            if (seal.open(KEY, "use", changed) ~= nil) ~= (changed == sealed) then
+            local decrypts = seal.open(KEY, "use", changed) ~= nil
+            local is_unchanged = changed == sealed
+            if decrypts ~= is_unchanged then
                 error(("seed %d: %q for %q"):format(SEED, changed, sealed))
             end
         end
@@ -89,10 +94,14 @@ describe("a session", function()
         policy = "a/b", id = "1", provider = "p", clientID = "edge", clientSecret = "s",
         secret = KEY, lifetime = 3600,
     }
-    sessions.prepare(CONF, 8192)
-    -- The state of the fake provider. responses[endpoint] is { status, body }, or nil for a timeout. sent[endpoint] is the last
-    -- request to it. id_token[1] holds the claims of the ID token, and `r` is the client's request.
-    local now, responses, sent, id_token, provider, r, real_ngx
+    local MAX_HEADER_BYTES = 8192
+    sessions.prepare(CONF, MAX_HEADER_BYTES)
+    -- In a session, `token` is the refresh token.
+    local now, provider, real_ngx
+    local responses -- the fake provider's response for each endpoint, or nil for a timeout
+    local sent -- the last request to each endpoint
+    local id_token -- the claims of the ID token
+    local r -- the client's request
 
     local function noop() end
     local function unchanged(text) return text end
@@ -103,11 +112,11 @@ describe("a session", function()
         deps.dict.add, deps.dict.set = deps.dict.safe_add, deps.dict.safe_set
         deps.providers = {
             get = function() return provider end,
-            verify = function() return unpack(id_token) end,
+            verify = function() return id_token end,
             call = function(endpoint, _, request)
                 sent[endpoint] = request
                 local response = responses[endpoint]
-                return response and { status = response[1], body = cjson.encode(response[2]) }, "timeout"
+                return response and { status = response.status, body = cjson.encode(response.body) }, "timeout"
             end,
         }
         deps.client = clients.new(deps)
@@ -115,23 +124,30 @@ describe("a session", function()
         return deps.client, refreshes.new(deps)
     end
 
+    local function new_refresher(proxy_name)
+        local _, refresher = new_proxy(proxy_name)
+        return refresher
+    end
+
     -- Log in on the proxy "one" with the nonce "n". Returns the session, or nil and a failure.
     local function login()
-        return new_proxy("one").session(CONF, provider, r, responses.token[2],
+        return new_proxy("one").session(CONF, provider, r, responses.token.body,
             { id = "id", began = now, nonce = "n" })
     end
 
     before_each(function()
-        now, sent, real_ngx = 1000, {}, _G.ngx
+        now = 1000
+        sent = {}
+        real_ngx = _G.ngx
         _G.ngx = {
             now = function() return now end, log = noop, escape_uri = unchanged, encode_base64 = unchanged,
         }
         provider = { authorizationURL = "u", token = "token", jwks = "jwks", userinfo = "userinfo" }
-        id_token = { { sub = "ann", iss = "i", nonce = "n", exp = 1, role = "admin" } }
+        id_token = { sub = "ann", iss = "i", nonce = "n", exp = 1, role = "admin" }
         responses = {
-            jwks = { 200, { keys = {} } },
-            userinfo = { 200, { sub = "ann", groups = { "g" }, role = "x" } },
-            token = { 200, { access_token = "a", id_token = "t", refresh_token = "r1" } },
+            jwks = { status = 200, body = { keys = {} } },
+            userinfo = { status = 200, body = { sub = "ann", groups = { "g" }, role = "x" } },
+            token = { status = 200, body = { access_token = "a", id_token = "t", refresh_token = "r1" } },
         }
         r = {
             get = unchanged, scheme = function() return "https" end, after_filters = noop,
@@ -152,7 +168,8 @@ describe("a session", function()
     end)
 
     it("keeps all digits of a long number", function()
-        id_token[1].id, id_token[1].org = 1234567890123456, { ids = { 7, -123456789012345 } }
+        id_token.id = 1234567890123456
+        id_token.org = { ids = { 7, -123456789012345 } }
         local sealed = sessions.seal(CONF, r, login())
         local claims = seal.open(KEY, sessions.associated_data(CONF, r, "session"), sealed).claims
         assert.equal("1234567890123456", text_of(claims.id))
@@ -160,10 +177,10 @@ describe("a session", function()
     end)
 
     it("ignores userinfo for another user, and email_verified for another address", function()
-        id_token[1].email = "boss@a.test"
-        responses.userinfo[2] = { sub = "ann", email = "ann@a.test", email_verified = true }
+        id_token.email = "boss@a.test"
+        responses.userinfo.body = { sub = "ann", email = "ann@a.test", email_verified = true }
         assert.is_nil(login().claims.email_verified)
-        responses.userinfo[2] = { sub = "bob", groups = { "g" } }
+        responses.userinfo.body = { sub = "bob", groups = { "g" } }
         assert.is_nil(login().claims.groups)
     end)
 
@@ -172,20 +189,22 @@ describe("a session", function()
         ["another client"] = { sub = "ann", nonce = "n", azp = "x" }, ["no user"] = { nonce = "n" },
     }) do
         it("does not begin with an ID token that has " .. name, function()
-            id_token = { claims }
+            id_token = claims
             assert.is_nil((login()))
         end)
     end
 
     it("begins while userinfo is down only if the ID token has all required claims", function()
         responses.userinfo = nil
-        assert.is_true(select(2, login()).temporary)
-        id_token[1].groups = { "g" }
+        local _, failure = login()
+        assert.is_true(failure.temporary)
+        id_token.groups = { "g" }
         assert.is_table((login()))
     end)
 
     it("is refreshed first by the proxy that made it, and never without a token", function()
-        local session, own, other = login(), select(2, new_proxy("one")), select(2, new_proxy("two"))
+        local session = login()
+        local own, other = new_refresher("one"), new_refresher("two")
         -- The login is at time 1000. Its own proxy refreshes after 75% of the 300 s interval.
         assert.same({ 1225, 1300 }, { own.due(session), other.due(session) })
         session.token = nil
@@ -195,12 +214,14 @@ describe("a session", function()
     -- Advance the clock until the session is due on every proxy, and refresh it.
     local function renew(session, refresh)
         now = session.late
-        return (refresh or select(2, new_proxy("one"))).renew(CONF, r, session)
+        refresh = refresh or new_refresher("one")
+        return refresh.renew(CONF, r, session)
     end
 
     it("is refreshed once for all requests with its cookie", function()
-        local session, refresh = login(), select(2, new_proxy("one"))
-        responses.token[2].refresh_token = "r2"
+        local session = login()
+        local refresh = new_refresher("one")
+        responses.token.body.refresh_token = "r2"
         assert.equal("r2", renew(session, refresh).token)
         sent = {}
         assert.equal("r2", renew(session, refresh).token)
@@ -209,7 +230,8 @@ describe("a session", function()
 
     it("loses the claims that userinfo has dropped, also without a new ID token", function()
         local session = login()
-        responses.token[2], responses.userinfo[2] = { access_token = "a" }, { sub = "ann" }
+        responses.token.body = { access_token = "a" }
+        responses.userinfo.body = { sub = "ann" }
         session = renew(session)
         assert.same({ sub = "ann", iss = "i", role = "admin" }, session.claims)
         assert.equal("r1", session.token)
@@ -217,17 +239,18 @@ describe("a session", function()
 
     it("ends if the provider refuses it, or names another user", function()
         local session = login()
-        id_token[1].sub = "bob"
+        id_token.sub = "bob"
         assert.is_nil(renew(session))
-        responses.token = { 400, { error = "invalid_grant" } }
+        responses.token = { status = 400, body = { error = "invalid_grant" } }
         assert.is_nil(renew(session))
     end)
 
     it("survives a provider outage, and keeps an already rotated refresh token", function()
         local session = login()
-        responses.token[2].refresh_token, responses.userinfo = "r2", { 502, {} }
+        responses.token.body.refresh_token = "r2"
+        responses.userinfo = { status = 502, body = {} }
         assert.equal("r2", renew(session).token)
-        responses.token = { 503, {} }
+        responses.token = { status = 503, body = {} }
         assert.same({ "g" }, renew(session).claims.groups)
     end)
 

@@ -35,7 +35,10 @@ local BASIC, POST = "client_secret_basic", "client_secret_post"
 function _M.form(fields)
     local parts = {}
     for _, field in ipairs(fields) do
-        parts[#parts + 1] = field[2] and field[1] .. "=" .. ngx.escape_uri(field[2]) or nil
+        local name, value = field[1], field[2]
+        if value then
+            parts[#parts + 1] = name .. "=" .. ngx.escape_uri(value)
+        end
     end
     return table.concat(parts, "&")
 end
@@ -43,14 +46,18 @@ end
 --- Add fields to a URL of the provider, which may have a query.
 -- @tparam string|nil query more fields, already encoded
 function _M.url(base, fields, query)
-    return base .. (base:find("?", 1, true) and "&" or "?") .. _M.form(fields)
-        .. (query and "&" .. query or "")
+    local separator = base:find("?", 1, true) and "&" or "?"
+    local extra_fields = query and "&" .. query or ""
+    return base .. separator .. _M.form(fields) .. extra_fields
 end
 
 --- Sanitize an error code from the provider.
 -- @treturn string a code that is safe to display
 function _M.code(text)
-    return type(text) == "string" and #text <= 64 and text:match("^[%w_.-]+$") or "unknown_error"
+    if type(text) == "string" and #text <= 64 and text:match("^[%w_.-]+$") then
+        return text
+    end
+    return "unknown_error"
 end
 
 local function contains(list, wanted)
@@ -63,7 +70,10 @@ local function contains(list, wanted)
 end
 
 local function non_empty_string(value)
-    return type(value) == "string" and value ~= "" and value or nil
+    if type(value) == "string" and value ~= "" then
+        return value
+    end
+    return nil
 end
 
 --- Make a POST that is authenticated as the client (RFC 6749 section 2.3.1).
@@ -85,11 +95,17 @@ end
 -- @treturn string|nil the fallback method, if the provider may accept it as well
 local function auth_methods(conf, provider)
     local supported = provider.authMethods -- nil if discovery does not list the methods
-    -- Use only POST if the client has no secret, or if the provider supports POST but not BASIC.
-    if not conf.clientSecret or contains(supported, POST) and not contains(supported, BASIC) then
+    if not conf.clientSecret then
         return POST
     end
-    return BASIC, (not supported or contains(supported, POST)) and POST or nil
+    local supports_post = contains(supported, POST)
+    if supports_post and not contains(supported, BASIC) then
+        return POST
+    end
+    if supports_post or not supported then
+        return BASIC, POST
+    end
+    return BASIC, nil
 end
 
 --- Has the provider refused the client's credentials?
@@ -143,7 +159,10 @@ function _M.new(deps)
             dict:set(down_key, failure ~= nil)
             dict:set(probed_key, true, failure and DOWN_SECONDS or UP_SECONDS)
         end
-        return not dict:get(down_key) and provider or nil
+        if dict:get(down_key) then
+            return nil
+        end
+        return provider
     end
 
     --- Call an endpoint with the client's credentials. Discovery lists all authentication methods that the provider supports, but does
@@ -180,7 +199,11 @@ function _M.new(deps)
             return tokens
         end
         -- A 401 without an error code means that the client's credentials are wrong.
-        local code = _M.code(tokens.error or response.status == 401 and "invalid_client")
+        local code = tokens.error
+        if not code and response.status == 401 then
+            code = "invalid_client"
+        end
+        code = _M.code(code)
         return nil, {
             code = code, description = tokens.error_description,
             why = ("the token endpoint of the provider answers %d %s"):format(response.status, code),
@@ -190,7 +213,9 @@ function _M.new(deps)
     --- Schedule the next refresh of a session. This proxy refreshes it at `due`, and other proxies at `late`.
     function self.schedule(session, seconds)
         local now = ngx.now()
-        session.proxy, session.due, session.late = deps.proxy, now + seconds * EARLY_REFRESH, now + seconds
+        session.proxy = deps.proxy
+        session.due = now + seconds * EARLY_REFRESH
+        session.late = now + seconds
         return session
     end
 
@@ -215,8 +240,10 @@ function _M.new(deps)
             domain = previous.domain, -- the cookie's domain, or nil if it is for one host
         }
         local seconds = seconds_until_check(conf, session, tokens)
-        -- user.retry means that the userinfo call has failed.
-        self.schedule(session, user.retry and math.min(seconds, RETRY_SECONDS) or seconds)
+        if user.retry then -- the userinfo call has failed
+            seconds = math.min(seconds, RETRY_SECONDS)
+        end
+        self.schedule(session, seconds)
         -- Add the tokens that the policy forwards to the backend, and return the session.
         return forwarded_tokens.keep(conf, session, tokens, previous)
     end

@@ -31,7 +31,10 @@ function _M.name(spec, r)
     if r:scheme() ~= "https" then
         return spec.name
     end
-    return (spec.path == "/" and not spec.domain and "__Host-" or "__Secure-") .. spec.name
+    if spec.path == "/" and not spec.domain then
+        return "__Host-" .. spec.name
+    end
+    return "__Secure-" .. spec.name
 end
 
 -- Return the client's Cookie header. r.sent_cookies holds the original if session cookies were already removed from the request.
@@ -77,9 +80,10 @@ end
 
 --- Add a Set-Cookie header after all other filters have run, so that the route's rewriting of backend cookies does not affect it.
 local function add_set_cookie(spec, r, name, value, max_age)
+    local domain = spec.domain and "; Domain=" .. spec.domain or ""
+    local secure = r:scheme() == "https" and "; Secure" or ""
     local cookie = ("%s=%s; Path=%s%s; Max-Age=%d; HttpOnly; SameSite=Lax%s"):format(
-        name, value, spec.path, spec.domain and "; Domain=" .. spec.domain or "",
-        math.ceil(max_age), r:scheme() == "https" and "; Secure" or "")
+        name, value, spec.path, domain, math.ceil(max_age), secure)
     r:after_filters(function() r.response.add("Set-Cookie", cookie) end)
 end
 
@@ -110,7 +114,8 @@ function _M.next_attempt_id(dict, r)
     local counter = "oidc attempts " .. ngx.crc32_long(client) % ATTEMPT_COUNTERS
     -- Start a new counter at a value derived from the clock, so that two gateway hosts rarely hand out the same ID.
     local start = math.floor(ngx.now() * 1000) % ATTEMPT_SLOTS
-    return tostring((dict:incr(counter, 1, start) or start) % ATTEMPT_SLOTS)
+    local count = dict:incr(counter, 1, start) or start
+    return tostring(count % ATTEMPT_SLOTS)
 end
 
 return _M

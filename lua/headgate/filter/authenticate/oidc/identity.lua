@@ -42,7 +42,8 @@ end
 -- @treturn table the claims from the ID token, which only a new ID token can update
 -- @treturn table the claims from the access token and from userinfo
 local function split_claims(session)
-    local from_id_token, others = { sub = session.claims.sub, iss = session.claims.iss }, {}
+    local from_id_token = { sub = session.claims.sub, iss = session.claims.iss }
+    local others = {}
     for name, value in pairs(session.claims) do
         if session.info[name] then
             others[name] = value
@@ -112,7 +113,9 @@ function _M.new(providers)
             return nil, { why = "the ID token has the nonce of another login" }
         elseif token_claims.azp and token_claims.azp ~= conf.clientID then -- azp is the "authorized party"
             return nil, { why = "the ID token was issued to another client" }
-        elseif type(token_claims.sub) ~= "string" or expected.claims and token_claims.sub ~= expected.claims.sub then
+        end
+        local user_changed = expected.claims and token_claims.sub ~= expected.claims.sub
+        if type(token_claims.sub) ~= "string" or user_changed then
             return nil, { why = "the ID token names no user, or another one than before" }
         end
         local claims = {}
@@ -129,9 +132,12 @@ function _M.new(providers)
     local function add_access_token_claims(conf, provider, r, token, user)
         local token_claims = providers.verify(provider, token, nil, r,
             { failures = conf.failures, optional = OPTIONAL_IN_ACCESS_TOKEN })
-        -- Ignore a token that is not a valid JWT, or that names another client or another user.
-        if not token_claims or token_claims.azp and token_claims.azp ~= conf.clientID
-            or token_claims.sub and token_claims.sub ~= user.claims.sub then
+        if not token_claims then -- the token is not a valid JWT
+            return
+        end
+        local names_other_client = token_claims.azp and token_claims.azp ~= conf.clientID
+        local names_other_user = token_claims.sub and token_claims.sub ~= user.claims.sub
+        if names_other_client or names_other_user then
             return
         end
         local wanted = {}
@@ -198,7 +204,8 @@ function _M.new(providers)
     -- @tparam table previous the old session, if any, plus `nonce` if the tokens came from a browser redirect
     -- @return the user; or nil and a failure
     function self.read(conf, provider, r, tokens, previous)
-        local user, failure = { info = {} }, nil
+        local user = { info = {} }
+        local failure
         if not previous.nonce and not tokens.id_token then -- a refresh response may omit the ID token
             user.claims = split_claims(previous) -- keep the claims of the old ID token
         else
@@ -214,7 +221,10 @@ function _M.new(providers)
         if provider.userinfo and not tokens.access_token:find("[^!-~]") then
             failure = add_userinfo(conf, provider, r, tokens.access_token, user, previous)
         end
-        return not failure and user or nil, failure
+        if failure then
+            return nil, failure
+        end
+        return user, nil
     end
 
     return self

@@ -62,7 +62,10 @@ local function return_target(r)
     if #target > MAX_TARGET then
         target = target:match("^[^?]*")
     end
-    return #target <= MAX_TARGET and target:sub(1, 1) == "/" and target or "/"
+    if #target > MAX_TARGET or target:sub(1, 1) ~= "/" then
+        return "/"
+    end
+    return target
 end
 
 --- Sanitize the provider's error description for the log. It is never shown to the user, because anybody can put any text into a
@@ -71,17 +74,29 @@ local function quote_for_log(description)
     if type(description) ~= "string" then
         return ""
     end
-    return ' (the provider says "' .. description:sub(1, 300):gsub('[^ !#-~]', "?") .. '")'
+    -- Replace double quotes, and every byte that is not printable ASCII.
+    local sanitized = description:sub(1, 300):gsub('[^ !#-~]', "?")
+    return ' (the provider says "' .. sanitized .. '")'
 end
 
 --- The scopes that an attempt requests.
 local function scopes_of(conf, provider, attempt)
-    -- Prefer the attempt's fallback scopes, then the configured scopes. The default is for the daemon of release 0.3, which pushes no
-    -- scopes unless the policy lists them. provider.offline means that the provider supports offline_access.
-    local scopes = attempt.fallback and (conf.fallbackScopes or {})[attempt.fallback] or conf.scopes
-        or "openid email profile" .. (provider.offline and " offline_access" or "")
-    if attempt.recheck then -- offline access may need consent, which prompt=none forbids
-        return ((scopes .. " "):gsub(" offline_access ", " "):sub(1, -2))
+    local scopes = conf.scopes
+    if attempt.fallback and conf.fallbackScopes then
+        scopes = conf.fallbackScopes[attempt.fallback] or scopes
+    end
+    -- The daemon of release 0.3 pushes no scopes unless the policy lists them.
+    if not scopes then
+        scopes = "openid email profile"
+        if provider.offline then
+            scopes = scopes .. " offline_access"
+        end
+    end
+    if attempt.recheck then
+        -- Remove offline_access, because it may need consent, which prompt=none forbids. The temporary space at the end lets the
+        -- pattern match the last scope too.
+        local remaining = (scopes .. " "):gsub(" offline_access ", " ")
+        return remaining:sub(1, -2)
     end
     return scopes
 end
@@ -91,7 +106,10 @@ end
 local function next_fallback(conf, attempt, args)
     local refused = args.error == "invalid_scope" or args.error_description == "invalid_scope"
     local index = (attempt.fallback or 0) + 1
-    return refused and conf.fallbackScopes and conf.fallbackScopes[index] and index or nil
+    if refused and conf.fallbackScopes and conf.fallbackScopes[index] then
+        return index
+    end
+    return nil
 end
 
 --- Give the browser a changed session.
@@ -142,7 +160,8 @@ function _M.new(deps)
             fallback = options.fallback,
         }
         -- `parameters` are extra query parameters for the provider. conf.loginHint names the claim that identifies the user's account.
-        local prompt, login_hint, parameters = nil, nil, conf.parameters
+        local parameters = conf.parameters
+        local prompt, login_hint
         if options.session then
             prompt = "none"
             login_hint = conf.loginHint and claims.text(options.session.claims[conf.loginHint])
@@ -190,8 +209,10 @@ function _M.new(deps)
         -- Only failures that the client has caused carry a status. All others are the operator's concern, and are logged as errors.
         ngx.log(failure.status and ngx.INFO or ngx.ERR, "policy ", conf.policy,
             ": a login has failed: ", why, quote_for_log(failure.description))
-        return page.show(r, failure.status or failure.temporary and 503 or 502, FAILURE_TITLE,
-            why:gsub("^%l", string.upper) .. ".", { "Try again", origin .. attempt.target })
+        local default_status = failure.temporary and 503 or 502
+        local sentence = why:gsub("^%l", string.upper) .. "."
+        local link = { "Try again", origin .. attempt.target }
+        return page.show(r, failure.status or default_status, FAILURE_TITLE, sentence, link)
     end
 
     --- Validate the callback's query arguments, and exchange the authorization code for tokens.
@@ -266,7 +287,9 @@ function _M.new(deps)
             ": a session is not confirmed: ", failure.why, quote_for_log(failure.description))
         if session and failure.temporary then
             session.asked = nil -- no recheck is in progress any more
-            if update_cookie(conf, r, client.schedule(session, POSTPONE_SECONDS)) then
+            local postponed = client.schedule(session, POSTPONE_SECONDS)
+            local cookie_updated = update_cookie(conf, r, postponed)
+            if cookie_updated then
                 return page.redirect(r, page.origin(r) .. attempt.target)
             end
         elseif session then
@@ -328,7 +351,8 @@ function _M.new(deps)
 
     --- Handle the callback of an attempt, after checking that it comes from the browser that started the attempt.
     local function resume_attempt(conf, r, attempt, args)
-        local cookie, same_browser = attempt_cookie(attempt), false
+        local cookie = attempt_cookie(attempt)
+        local same_browser = false
         for _, value in ipairs(cookies.sent(cookie, r)) do
             same_browser = same_browser or crypto.equal(value, attempt.browser)
         end
