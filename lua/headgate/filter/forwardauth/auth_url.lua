@@ -19,7 +19,8 @@ local concat, gsub, lower = table.concat, string.gsub, string.lower
 
 local _M = {}
 
-local FAILED, EMPTY = { status = 500 }, {}
+local FAILED = { status = 500 }
+local EMPTY = {}
 -- The values of these variables are already URL-encoded.
 local ENCODED = {
     args = true, best_http_host = true, escaped_request_uri = true, host = true, http_host = true,
@@ -31,8 +32,10 @@ local function escape_for_url(value, name)
     if ENCODED[name] then
         return value
     end
-    -- $uri is a decoded path and needs full encoding. Other values only lose the characters that would change the URL's structure.
-    return encode(value, name == "uri" and "[^%w/._~-]" or "[%c #&;?]")
+    if name == "uri" then -- $uri is a decoded path, and needs full encoding
+        return encode(value, "[^%w/._~-]")
+    end
+    return encode(value, "[%c #&;?]") -- only the characters that would change the URL's structure
 end
 
 -- Vouch Proxy sends the three VOUCH_HEADERS with a 401, and its sign-in URL uses them as variables. Return a reader for the i-th.
@@ -57,7 +60,9 @@ local function needed_headers(conf)
     for _, list in ipairs({ conf.copied, conf.kept }) do
         for _, name in ipairs(list) do
             -- A configured name may have "_" for "-", so accept both spellings.
-            names[lower(name)], names[(gsub(lower(name), "_", "-"))] = true, true
+            local dashed = gsub(lower(name), "_", "-")
+            names[lower(name)] = true
+            names[dashed] = true
         end
     end
     return http.wanted(ALWAYS_READ, names, conf.cache and cache.READS)
@@ -68,11 +73,13 @@ end
 function _M.build(conf, verified)
     conf.through = verified
     conf.write_target = template.writer(conf.target, escape_for_url, ENCODED)
-    conf.wanted = not conf.relays and needed_headers(conf) or nil -- the response headers to parse; nil means all
+    if not conf.relays then -- a relayed rejection needs all headers
+        conf.wanted = needed_headers(conf) -- the response headers to parse
+    end
     conf.fill_sign_in = conf.signIn and template.compile(conf.signIn, VOUCH_VARIABLES, escape_for_url)
     conf.write_key = conf.cache and cache.key_writer(conf.cache, conf.write_target)
     conf.sent = subrequest.prepare(conf.headers, not conf.upstream) -- the compiled headers of the subrequest
-    local keepalive = conf.keepalive
+    local keepalive = conf.keepalive -- { pool size, requests per connection, idle milliseconds }
     conf.pool = keepalive and { size = keepalive[1], requests = keepalive[2], seconds = keepalive[3] / 1000 }
     -- `dashed` has the names of `copied` in lower case, with "-" for "_".
     conf.dashed = {}
@@ -91,13 +98,15 @@ local function result_of(conf, response)
         result.kept[name] = values and concat(values, ", ")
     end
     if response.status < 300 then
-        result.status, result.copied = 200, {}
+        result.status = 200
+        result.copied = {}
         for i, name in ipairs(conf.copied) do
             local values = headers[lower(name)] or headers[conf.dashed[i]]
             result.copied[i] = values and concat(values, ", ") or ""
         end
     elseif response.status == 401 then
-        result.challenges, result.vouch = headers["www-authenticate"], {}
+        result.challenges = headers["www-authenticate"]
+        result.vouch = {}
         for i, name in ipairs(VOUCH_HEADERS) do
             result.vouch[i] = headers[name] and headers[name][1] or ""
         end
@@ -134,7 +143,8 @@ function _M.new(pdk)
             wanted = conf.wanted,
             max_answer = conf.relays and http.MAX_ANSWER, -- the size limit for a response body that is passed on
         }
-        local id, err = conf.upstream, nil
+        local id = conf.upstream
+        local err
         if not id then
             -- Find the gateway's own route for the URL, in this ingress class, and call its backend directly.
             id, err = pdk.builtin.own_route(name, request, r, conf.class)
@@ -159,7 +169,8 @@ function _M.new(pdk)
         local response, err = pdk.call(upstream, request)
         local status = response and response.status or 0
         -- 2xx, 401 and 403 are decisions, and with conf.relays so is any status below 500. Everything else is a server failure.
-        if status >= (conf.relays and 500 or 300) and status ~= 401 and status ~= 403 then
+        local lowest_failure = conf.relays and 500 or 300
+        if status >= lowest_failure and status ~= 401 and status ~= 403 then
             return nil, "it answered " .. status .. " instead of 2xx, 401 or 403"
         end
         return response, err
@@ -167,8 +178,12 @@ function _M.new(pdk)
 
     local function check(conf, r)
         -- The cache key is a keyed hash of the text that write_key puts into the buffer. There is no key if the request is uncacheable.
-        local key = conf.write_key and conf.write_key(scratch:reset(), r) and pdk.sign(scratch)
-        local result = key and results:get(key, r.stamp)
+        local key, result
+        local cacheable = conf.write_key and conf.write_key(scratch:reset(), r)
+        if cacheable then
+            key = pdk.sign(scratch)
+            result = key and results:get(key, r.stamp) -- r.stamp is the configuration's version
+        end
         if result then
             return result
         end
@@ -178,7 +193,9 @@ function _M.new(pdk)
             return FAILED
         end
         result = result_of(conf, response)
-        result.refusal = conf.relays and response.status >= 300 and response or nil
+        if conf.relays and response.status >= 300 then
+            result.refusal = response
+        end
         if key then
             results:set(key, result, cache.lifetime(conf.cache.times, response))
         end

@@ -69,39 +69,41 @@ local function write_fixed_parts(out, r)
     write_text(out, client_cert_fingerprint(r))
 end
 
--- Scratch tables for write_headers. They link repeated headers: last[name] is the position of the last header with a name, and
--- earlier[position] is the position of the previous header with that name.
-local names, last, earlier = {}, {}, {}
+-- Scratch tables for write_headers. They link the positions of repeated headers. For example, the headers a, b, a give last_position.a
+-- = 3 and previous_position[3] = 1.
+local names, last_position, previous_position = {}, {}, {}
 
 --- Write the headers sorted by name, because some clients shuffle them. `headers` is a C array of n entries that is indexed from 0,
 -- while the positions in the scratch tables count from 1.
 local function write_headers(out, headers, n)
     clear(names)
-    clear(last)
+    clear(last_position)
     for i = 0, n - 1 do
         local name = ffi.string(headers[i].key.data, headers[i].key.len)
         if not IGNORED_HEADERS[name] then
             names[#names + 1] = name
-            earlier[i + 1] = last[name] or 0
-            last[name] = i + 1
+            previous_position[i + 1] = last_position[name] or 0
+            last_position[name] = i + 1
         end
     end
     sort(names)
     -- A repeated header is in `names` several times. Each visit writes one value, going from the last to the first.
     for _, name in ipairs(names) do
-        local position = last[name]
+        local position = last_position[name]
         local value = headers[position - 1].value
         write_text(out, name)
         out:putcdata(value.data, value.len):put(":", value.len)
-        last[name] = earlier[position]
+        last_position[name] = previous_position[position]
     end
 end
 
 --- Report whether an nginx variable can identify the user, like $cookie_session and unlike $uri or $remote_addr.
 local function identifies_user(name)
-    return name == "remote_user" or find(name, "^cookie_") or find(name, "^arg_")
-        or find(name, "^http_") and name ~= "http_host"
-        or find(name, "^ssl_client_") and name ~= "ssl_client_verify"
+    if name == "http_host" or name == "ssl_client_verify" then
+        return false
+    end
+    local is_request_field = find(name, "^http_") or find(name, "^cookie_") or find(name, "^arg_")
+    return is_request_field or name == "remote_user" or find(name, "^ssl_client_")
 end
 
 --- Return a function that writes a request's cache key. Requests share a key only if they have the same credentials; the template can
@@ -117,11 +119,15 @@ function _M.key_writer(settings, write_target)
     local parts, is_credential = {}, {}
     for name in gmatch(settings.key, "%${([%w_]+)}") do
         parts[#parts + 1] = template.writer("${" .. name .. "}")
-        is_credential[#parts] = identifies_user(name) or nil
+        if identifies_user(name) then
+            is_credential[#parts] = true
+        end
     end
     -- If the template has no credential, every request is cacheable, but only for its own URL.
     local anonymous = next(is_credential) == nil
-    parts[#parts + 1] = anonymous and template.writer("${request_uri}") or nil
+    if anonymous then
+        parts[#parts + 1] = template.writer("${request_uri}")
+    end
     return function(out, r)
         local cacheable = anonymous
         out:put(settings.scope, " ")
@@ -133,12 +139,14 @@ function _M.key_writer(settings, write_target)
             from = #out
             parts[i](out, r)
             -- One credential that is not empty makes the request cacheable.
-            cacheable = cacheable or is_credential[i] and #out > from or false
+            if is_credential[i] and #out > from then
+                cacheable = true
+            end
             end_part(out, from)
         end
         write_headers(out, r.header_list())
-        -- write_headers has left an entry in `last` for each header that it wrote.
-        return cacheable and not last["headgate-cluster"]
+        -- write_headers has left an entry in last_position for each header that it wrote.
+        return cacheable and not last_position["headgate-cluster"]
     end
 end
 
@@ -149,8 +157,10 @@ end
 function _M.lifetime(times, response)
     local headers = response.headers
     local control = lower(concat(headers["cache-control"] or EMPTY, ","))
-    if headers["set-cookie"] or find(control, "no%-cache") or find(control, "no%-store")
-        or find(control, "private") then
+    if headers["set-cookie"] then
+        return 0
+    end
+    if find(control, "no%-cache") or find(control, "no%-store") or find(control, "private") then
         return 0
     end
     -- The cache stores no variants, so it tolerates only these two names in Vary.
@@ -161,8 +171,9 @@ function _M.lifetime(times, response)
     end
     local max_age = match(control, "s%-maxage=(%d+)") or match(control, "max%-age=(%d+)")
     for _, time in ipairs(times) do
-        if time[1] == response.status or time[1] == 0 then
-            return min(time[2] / 1000, tonumber(max_age) or math.huge)
+        local status, milliseconds = time[1], time[2]
+        if status == response.status or status == 0 then
+            return min(milliseconds / 1000, tonumber(max_age) or math.huge)
         end
     end
     return 0

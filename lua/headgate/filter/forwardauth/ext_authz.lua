@@ -21,6 +21,7 @@ local target = require "headgate.pdk.target"
 local _M = {}
 
 local EMPTY = {}
+local ACTION, NAME, VALUE = 1, 2, 3 -- the positions in an edit
 -- These limits apply to all servers of one request together. They bound the CPU time, because each edit scans all headers and may copy
 -- one.
 local MAX_EDITS, MAX_EDIT_BYTES = 256, 64 * 1024
@@ -32,28 +33,32 @@ end
 
 --- Report whether a server may make an edit. It may not change headers that control framing or routing.
 local function is_allowed_edit(edit)
-    local key = edit[2]:lower()
-    return key:find("^[%w!#$%%&'*+.^_`|~-]+$") and not http.head.NOT_PASSED[key] -- a valid header name
-        and key ~= "cdn-loop"
+    local key = edit[NAME]:lower()
+    local is_valid_name = key:find("^[%w!#$%%&'*+.^_`|~-]+$")
+    return is_valid_name and not http.head.NOT_PASSED[key] and key ~= "cdn-loop"
 end
 
 --- Raise an error if the edits exceed the limits, or if a value could inject another header.
 -- @tparam table used the request's running totals of edits and bytes
 local function validate_edits(edits, used)
     for _, edit in ipairs(edits) do
-        used.edits, used.bytes = used.edits + 1, used.bytes + #edit[2] + #edit[3]
+        used.edits = used.edits + 1
+        used.bytes = used.bytes + #edit[NAME] + #edit[VALUE]
         must(used.edits <= MAX_EDITS and used.bytes <= MAX_EDIT_BYTES,
             "it changes more than 256 headers or 64 KiB")
-        must(not edit[3]:find("[%z\r\n]"), "the value of a header has a line break or NUL")
+        must(not edit[VALUE]:find("[%z\r\n]"), "the value of a header has a line break or NUL")
     end
 end
 
 --- Return the edits that copy the headers of a server's rejection to the client's response. This function may raise an error.
 function _M.relayed(response)
-    local all, edits = over_http.result(nil, response).response, {}
+    local all = over_http.result(nil, response).response
+    local edits = {}
     validate_edits(all, { edits = 0, bytes = 0 })
     for _, edit in ipairs(all) do
-        edits[#edits + 1] = is_allowed_edit(edit) and edit or nil
+        if is_allowed_edit(edit) then
+            edits[#edits + 1] = edit
+        end
     end
     return edits
 end
@@ -61,7 +66,8 @@ end
 --- Return the request's headers for the server. Headers that describe the original request, such as X-Forwarded-Host, are trusted by
 -- the server. So their values come only from the gateway or the route's header edits, never from the client.
 local function sanitized_headers(check, r)
-    local all, get = headers.all(r), r.get
+    local get = r.get -- reads an nginx variable
+    local all = headers.all(r)
     local overrides = { host = r:authority(), ["x-forwarded-host"] = r:authority() }
     for _, name in ipairs(http.DESCRIBING) do -- the headers that describe the original request
         overrides[name] = false -- false removes the header
@@ -73,9 +79,13 @@ local function sanitized_headers(check, r)
     -- The route's own edits of these headers take precedence.
     for i = 1, check.after do
         local edit = r.route.steps.request_headers.edits[i]
-        local key = edit[2]:lower()
+        local key = edit[NAME]:lower()
         if overrides[key] ~= nil then
-            overrides[key] = edit[1] ~= "remove" and edit[3]
+            if edit[ACTION] == "remove" then
+                overrides[key] = false
+            else
+                overrides[key] = edit[VALUE]
+            end
         end
     end
     for name, value in pairs(overrides) do
@@ -102,12 +112,15 @@ end
 local function change_query(r, changes)
     local kept = {}
     for pair in (r.get("args") or ""):gmatch("[^&]+") do
-        if changes[ngx.unescape_uri(pair:match("^[^=]*"))] == nil then
+        local name = ngx.unescape_uri(pair:match("^[^=]*"))
+        if changes[name] == nil then
             kept[#kept + 1] = pair
         end
     end
     for name, value in pairs(changes) do
-        kept[#kept + 1] = value and ngx.escape_uri(name) .. "=" .. ngx.escape_uri(value) or nil
+        if value then
+            kept[#kept + 1] = ngx.escape_uri(name) .. "=" .. ngx.escape_uri(value)
+        end
     end
     ngx.req.set_uri_args(table.concat(kept, "&"))
 end
@@ -141,7 +154,8 @@ function _M.new(pdk)
         -- Only a server outside the cluster could lead back to a gateway, so only such a server gets CDN-Loop.
         subrequest.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
         local request = http.request(check.to, subrequest.method, subrequest.target, subrequest.headers)
-        request.body, request.repeatable = subrequest.body, true -- repeatable: safe to send again despite a body
+        request.body = subrequest.body
+        request.repeatable = true -- safe to send again despite a body
         r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
         local response = must(pdk.call(upstream, request))
         -- Calls with HTTP/2 or verified TLS go through nginx (request.through), which never retries a POST. So retry once here.
@@ -157,8 +171,8 @@ function _M.new(pdk)
     local function apply_request_changes(r, result)
         for _, edit in ipairs(result.request) do
             -- The server may not overwrite a header in which an earlier policy has put a verified identity.
-            if is_allowed_edit(edit) and not credentials.holds_identity(r, edit[2]:lower()) then
-                headers.change(r, edit[1], edit[2], edit[3])
+            if is_allowed_edit(edit) and not credentials.holds_identity(r, edit[NAME]:lower()) then
+                headers.change(r, edit[ACTION], edit[NAME], edit[VALUE])
             end
         end
         if result.query then
@@ -183,7 +197,9 @@ function _M.new(pdk)
             return r:answer(500, "auth-unavailable")
         end
         for _, edit in ipairs(result.response) do
-            r.ext_authz[#r.ext_authz + 1] = is_allowed_edit(edit) and edit or nil
+            if is_allowed_edit(edit) then
+                r.ext_authz[#r.ext_authz + 1] = edit
+            end
         end
         if not result.admitted then
             return r:respond(result.status, auth_reason(result.status), result.body or "")

@@ -27,7 +27,8 @@ end
 
 --- Encode an AttributeContext.Peer: address (1) > socket_address (1) > address (2) and port_value (3).
 local function encode_peer(address, port)
-    return field(1, field(1, field(2, address) .. field(3, tonumber(port or ""))))
+    local socket_address = field(2, address) .. field(3, tonumber(port or ""))
+    return field(1, field(1, socket_address))
 end
 
 --- Encode an AttributeContext.HttpRequest: id (1), method (2), headers (3), path (4), host (5), scheme (6), size (9), protocol (10),
@@ -36,12 +37,19 @@ local function encode_http_request(r, original)
     local get = r.get
     -- Servers reject strings that are not valid UTF-8. Like Envoy, replace the bytes by "!".
     local function text(number, value)
-        return field(number, is_utf8(value) and value or value:gsub("[\128-\255]", "!"))
+        if not is_utf8(value) then
+            value = value:gsub("[\128-\255]", "!")
+        end
+        return field(number, value)
     end
-    local headers, host, body = original.headers, original.headers.host or "", original.body
+    local headers, body = original.headers, original.body
+    local host = headers.host or ""
     -- Like Envoy, send the HTTP/2 pseudo-headers instead of Host.
-    headers.host, headers[":authority"], headers[":scheme"] = nil, host, r:scheme()
-    headers[":method"], headers[":path"] = original.method, original.target
+    headers.host = nil
+    headers[":authority"] = host
+    headers[":scheme"] = r:scheme()
+    headers[":method"] = original.method
+    headers[":path"] = original.target
     local parts = {
         text(1, get("headgate_request_id")), field(2, original.method), text(4, original.target),
         text(5, host), field(6, r:scheme()), field(9, r.body_length()),
@@ -58,9 +66,11 @@ end
 -- Build the CheckRequest for the client's request, whose method, target, headers and body are in `original`. Its AttributeContext has
 -- source (1), destination (2) and request (4).
 function _M.request(check, r, original)
-    local get, began = r.get, ngx.req.start_time()
+    local get = r.get -- reads an nginx variable
+    local began = ngx.req.start_time()
+    local milliseconds = floor(began % 1 * 1000)
     -- A Timestamp has seconds (1) and nanos (2). The Request message has time (1) and http (2).
-    local time = field(1, floor(began)) .. field(2, floor(began % 1 * 1000) * 1e6)
+    local time = field(1, floor(began)) .. field(2, milliseconds * 1e6)
     local attributes = field(1, encode_peer(get("remote_addr"), get("remote_port")))
         .. field(2, encode_peer(get("server_addr"), get("server_port")))
         .. field(4, field(1, time) .. field(2, encode_http_request(r, original)))
@@ -80,9 +90,12 @@ local function edits_of(options)
     for i, text in ipairs(options or EMPTY) do
         local option = read(text)
         local header = read(option[1])
-        -- `append` is a BoolValue, whose field 1 holds the value. Cookies are always added, so that they replace no other cookie.
-        local adds = read(option[2])[1] == 1 or header[1]:lower() == "set-cookie"
-        edits[i] = { adds and "add" or "set", header[1], header[2] or header[3] or "" }
+        local name = header[1]
+        local value = header[2] or header[3] or ""
+        local append = read(option[2])[1] == 1 -- a BoolValue, whose field 1 holds the value
+        -- Cookies are always added, so that they replace no other cookie.
+        local adds = append or name:lower() == "set-cookie"
+        edits[i] = { adds and "add" or "set", name, value }
     end
     return edits
 end
@@ -96,7 +109,9 @@ local function decode_ok_response(text)
         table.insert(result.request, { "remove", name, "" })
     end
     -- result.query maps a parameter's name to its new value, or to false to remove it. A QueryParameter has key (1) and value (2).
-    result.query = (lists[7] or lists[8]) and {}
+    if lists[7] or lists[8] then
+        result.query = {}
+    end
     for _, pair in ipairs(lists[7] or EMPTY) do
         local parameter = read(pair)
         result.query[parameter[1]] = parameter[2] or ""
@@ -116,20 +131,22 @@ function _M.result(_, reply)
     -- Strip the 5-byte prefix. Framing the message again must give the same bytes, which proves that the body is exactly one complete,
     -- uncompressed message.
     local message = reply.body and reply.body:sub(6)
-    if reply.status ~= 200 or code ~= "0" or not message or frame(message) ~= reply.body then
+    local call_succeeded = reply.status == 200 and code == "0"
+    if not call_succeeded or not message or frame(message) ~= reply.body then
         error("no CheckResponse: HTTP " .. reply.status .. ", grpc-status " .. (code or "none"), 0)
     end
     local response = read(message)
-    -- The request is allowed if the status has the code (1) 0, which means OK and may be omitted, and there is no denied_response.
-    if (read(response[1])[1] or 0) == 0 and not response[2] then
-        return decode_ok_response(response[3])
+    local denied_response, ok_response = response[2], response[3]
+    local result_code = read(response[1])[1] or 0 -- the code (1) of the status; 0 means OK, and may be omitted
+    if result_code == 0 and not denied_response then
+        return decode_ok_response(ok_response)
     end
-    local denied, lists = read(response[2])
+    local denied, lists = read(denied_response)
     local status = read(denied[1])[1] or 0 -- the code (1) of the HttpStatus
-    return {
-        status = status >= 200 and status < 600 and status or 403,
-        response = edits_of(lists[2]), body = denied[3],
-    }
+    if status < 200 or status >= 600 then
+        status = 403
+    end
+    return { status = status, response = edits_of(lists[2]), body = denied[3] }
 end
 
 return _M

@@ -14,7 +14,8 @@ local NOT_COPIED = {
 
 -- Turn a copy of the client's request into the request for the server.
 function _M.request(check, _, request)
-    request.target, request.body = (check.prefix or "") .. request.target, request.body or ""
+    request.target = (check.prefix or "") .. request.target
+    request.body = request.body or ""
     return request
 end
 
@@ -24,15 +25,18 @@ local function allowed_result(check, headers)
     local edits = {}
     -- The backend trusts these headers, so remove the client's value even if the server sends none.
     for i, name in ipairs(check.copied) do
-        edits[i] = { headers[name] and "set" or "remove", name, joined(name, headers[name]) or "" }
+        local action = headers[name] and "set" or "remove"
+        edits[i] = { action, name, joined(name, headers[name]) or "" }
     end
+    local copies_all = #check.copied == 0
     for name, values in pairs(headers) do
-        if not check.copied[1] and not NOT_COPIED[name] then
+        if copies_all and not NOT_COPIED[name] then
             edits[#edits + 1] = { "set", name, joined(name, values) }
         end
     end
     -- In this header, the server lists further request headers to remove.
-    for name in (joined(REMOVE_HEADER, headers[REMOVE_HEADER]) or ""):gmatch("[^%s,]+") do
+    local to_remove = joined(REMOVE_HEADER, headers[REMOVE_HEADER]) or ""
+    for name in to_remove:gmatch("[^%s,]+") do
         edits[#edits + 1] = { "remove", name, "" }
     end
     -- `request` holds the edits for the backend request, and `response` the edits for the client's response.
@@ -42,7 +46,8 @@ end
 -- Interpret the server's response. A 5xx raises an error. Any other rejection is passed on to the client, but a 2xx other than 200
 -- becomes 403.
 function _M.result(check, response)
-    local status, edits = response.status, {}
+    local status = response.status
+    local edits = {}
     if status == 200 then
         return allowed_result(check, response.headers)
     elseif status >= 500 then

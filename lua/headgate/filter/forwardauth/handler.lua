@@ -30,13 +30,17 @@ end
 
 --- Describe the check for `headgate explain`. The server is not called, and the request continues as if it had passed.
 local function explain(conf, r, server)
-    local external, optional = conf.external, conf.any and conf.password -- optional: a password alone is enough
+    local external = conf.external
+    local password_suffices = conf.any and conf.password
     local upstream, err = server.locate(external, r)
     if not upstream then
         r:note("auth-url cannot be asked: " .. err)
-        return not optional and r:answer(500, "auth-unavailable")
+        if password_suffices then
+            return false
+        end
+        return r:answer(500, "auth-unavailable")
     end
-    r:note((optional and "failing that, " or "") .. "the authentication server "
+    r:note((password_suffices and "failing that, " or "") .. "the authentication server "
         .. (external.host or "on this host") .. " must admit the request; explain does not ask it")
     if external.signIn then
         local page = external.fill_sign_in(r):match("^[^?]*") -- the query may hold a token
@@ -51,21 +55,24 @@ local function authenticate(conf, r, server)
     -- Without a password result, assume 500, so that a missing result never counts as a success.
     local status = r.password_status or 500
     -- The server matters only after a wrong password with "satisfy: any", or after a correct password with "satisfy: all".
-    if conf.password and status ~= (conf.any and 401 or 200) then
+    local undecided_status = conf.any and 401 or 200
+    if conf.password and status ~= undecided_status then
         return status, { r.password_challenge }
     end
     -- Call server.check. During the call, with_disclosed restores the hidden credential headers that this server may see.
     local result = credentials.with_disclosed(r, CHECK_ID, server.check, conf.external)
     r.auth = result
     -- Both checks have rejected the client. Respond with 401 and all challenges, so that the browser asks for a password.
-    if status == 401 and (result.status == 401 or result.status == 403) then
+    local server_rejected = result.status == 401 or result.status == 403
+    if status == 401 and server_rejected then
         return 401, { r.password_challenge, unpack(result.challenges or EMPTY) }
     end
     return result.status, result.challenges
 end
 
 function _M.new(pdk)
-    local ngx, server = ngx, auth_url.new(pdk)
+    local ngx = ngx
+    local server = auth_url.new(pdk)
     local hooks = {}
 
     function hooks.build(conf, route, owner)
@@ -91,7 +98,7 @@ function _M.new(pdk)
         for i, name in ipairs(conf.external.dashed) do
             if not credentials.holds_identity(r, name) then -- keep an identity that an EdgePolicy has set
                 ngx.req.clear_header(name)
-                if (values[i] or "") ~= "" then
+                if values[i] and values[i] ~= "" then
                     ngx.req.set_header(conf.external.copied[i], values[i])
                 end
             end
@@ -118,7 +125,10 @@ function _M.new(pdk)
     -- Pass the server's cookies on to the client. Error responses get them only with alwaysCookie.
     function hooks.header(conf, r)
         local cookies = r.auth and r.auth.cookies
-        if cookies and (conf.external.alwaysCookie or ngx.status < 400) then
+        if not cookies then
+            return
+        end
+        if conf.external.alwaysCookie or ngx.status < 400 then
             r.response.add("Set-Cookie", cookies)
         end
     end

@@ -12,8 +12,10 @@ local MINUS_ONE = ("\255"):rep(9) .. "\1" -- the encoding of -1, which is also t
 
 -- Encode an integer in groups of 7 bits, lowest first. The top bit of each byte says that another byte follows.
 local function varint(n)
-    if n < 128 then
-        return n < 0 and MINUS_ONE or char(n)
+    if n < 0 then
+        return MINUS_ONE
+    elseif n < 128 then
+        return char(n)
     end
     return char(n % 128 + 128) .. varint(floor(n / 128))
 end
@@ -25,7 +27,10 @@ function _M.field(number, value)
     if type(value) == "number" then
         return varint(number * 8 + VARINT) .. varint(value)
     end
-    return value and varint(number * 8 + BYTES) .. varint(#value) .. value or ""
+    if not value then
+        return ""
+    end
+    return varint(number * 8 + BYTES) .. varint(#value) .. value
 end
 
 -- Decode the varint at `pos`, and return its value and the position after it.
@@ -33,7 +38,7 @@ local function read_varint(text, pos)
     local n = 0
     for i = 0, #MINUS_ONE - 1 do
         local b = assert(byte(text, pos + i), "the message ends too early")
-        n = n + b % 128 * 128 ^ i
+        n = n + (b % 128) * 128 ^ i
         if b < 128 then
             return n, pos + i + 1
         end
@@ -46,7 +51,8 @@ end
 -- @treturn table the last value of each field, by number
 -- @treturn table the list of all values of each field, by number
 function _M.read(text)
-    local last, all, pos = {}, {}, 1
+    local last, all = {}, {}
+    local pos = 1
     while text and pos <= #text do
         local tag, value, size
         tag, pos = read_varint(text, pos)
@@ -59,9 +65,11 @@ function _M.read(text)
                 size, pos = read_varint(text, pos)
             end
             assert(size and pos + size - 1 <= #text, "a field is broken")
-            value, pos = sub(text, pos, pos + size - 1), pos + size
+            value = sub(text, pos, pos + size - 1)
+            pos = pos + size
         end
-        last[number], all[number] = value, all[number] or {}
+        last[number] = value
+        all[number] = all[number] or {}
         assert(#all[number] < MAX_REPEATS, "a field is repeated too often")
         table.insert(all[number], value)
     end

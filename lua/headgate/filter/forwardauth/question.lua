@@ -6,7 +6,8 @@ local http = require "headgate.pdk.http"
 local template = require "headgate.pdk.template"
 
 -- `head` builds the head of one HTTP request at a time: call begin, add the headers, and call finish.
-local head, huge, lower = http.head, math.huge, string.lower
+local head = http.head
+local huge, lower = math.huge, string.lower
 
 local _M = {}
 
@@ -16,7 +17,10 @@ for name in ([[
     x-request-id x-sent-from x-original-url x-original-uri x-original-method x-auth-request-redirect
     x-scheme x-real-ip x-forwarded-for x-forwarded-host cdn-loop
     x-forwarded-proto x-forwarded-scheme x-forwarded-port x-headgate-call
-]] .. table.concat(http.DESCRIBING, " ")):gmatch("%S+") do
+]]):gmatch("%S+") do
+    REPLACED[name] = true
+end
+for _, name in ipairs(http.DESCRIBING) do
     REPLACED[name] = true
 end
 -- Conditional headers refer to the backend's resource. They are dropped, because the server could respond with 304, 412 or 416.
@@ -24,7 +28,7 @@ local CONDITIONS = {
     ["if-match"] = true, ["if-none-match"] = true, ["if-modified-since"] = true,
     ["if-unmodified-since"] = true, ["if-range"] = true, range = true,
 }
--- the union; NOT_PASSED has the headers that are never forwarded
+-- DROPPED is the union of these sets. NOT_PASSED has the headers that are never forwarded.
 local DROPPED = head.names(head.NOT_PASSED, REPLACED, CONDITIONS)
 
 -- All requests share these buffers, which is safe because no function here yields.
@@ -40,15 +44,16 @@ function _M.prepare(headers, to_backend)
         custom[lower(pair[1])] = pair
     end
     local prepared = { custom = custom, to_backend = to_backend, dropped = DROPPED }
-    if headers[1] then -- a custom header also replaces the client's
+    if #headers > 0 then -- a custom header also replaces the client's
         prepared.dropped = head.names(head.NOT_PASSED, REPLACED, CONDITIONS, custom)
     end
     -- The array part of `prepared` lists the custom headers other than Host, each with a function that writes its value to a buffer.
     for key, pair in pairs(custom) do
-        if pair[2] ~= "" and key == "host" then
-            prepared.host = template.compile(pair[2])
-        elseif pair[2] ~= "" then
-            prepared[#prepared + 1] = { name = pair[1], write = template.writer(pair[2]) }
+        local name, value = pair[1], pair[2]
+        if value ~= "" and key == "host" then
+            prepared.host = template.compile(value)
+        elseif value ~= "" then
+            prepared[#prepared + 1] = { name = name, write = template.writer(value) }
         end
     end
     return prepared
@@ -70,7 +75,9 @@ end
 --- Add the headers that describe the client's request. A loop over templates would take twice as long, because LuaJIT compiles a
 -- separate trace for each kind of template.
 local function add_default_headers(prepared, r)
-    local custom, scheme, host, client = prepared.custom, r:scheme(), r:authority(), r.get("remote_addr")
+    local custom = prepared.custom
+    local scheme, host = r:scheme(), r:authority()
+    local client = r.get("remote_addr")
     read_variable(r, "request_uri", uri_buffer)
     add_default(custom, "X-Sent-From", "nginx-ingress-controller")
     add_default(custom, "X-Original-URL", value_buffer:reset():put(scheme, "://", host, uri_buffer))

@@ -10,12 +10,18 @@ function _M.new()
     function hooks.build(conf)
         local names = {}
         for i, header in ipairs(conf.set) do
-            names[i] = header[1]
-            header.value = header[2] ~= "" and header[2] or nil
-            conf.hsts = conf.hsts or header[1]:lower() == "strict-transport-security" -- whether the route sets HSTS itself
+            local name, value = header[1], header[2]
+            names[i] = name
+            if value ~= "" then -- otherwise header.value stays nil, which removes the header
+                header.value = value
+            end
+            conf.hsts = conf.hsts or name:lower() == "strict-transport-security" -- whether the route sets HSTS itself
         end
-        conf.note = conf.edits and "response headers: " .. conf.summary
-            or "the response gets the headers " .. table.concat(names, ", ")
+        if conf.edits then
+            conf.note = "response headers: " .. conf.summary
+        else
+            conf.note = "the response gets the headers " .. table.concat(names, ", ")
+        end
     end
 
     function hooks.first(conf, r)
@@ -27,7 +33,9 @@ function _M.new()
             r.response.edit(conf.edits)
         end
         for i = 1, #conf.set do
-            ngx.header[conf.set[i][1]] = conf.set[i].value
+            local header = conf.set[i]
+            local name = header[1]
+            ngx.header[name] = header.value
         end
         if conf.hsts then
             r:replace_hsts() -- keeps nginx from adding its own HSTS header too

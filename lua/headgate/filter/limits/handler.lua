@@ -27,7 +27,8 @@ local function client_network(address, bits)
         return sub(address, -4)
     end
     -- Keep the whole bytes of the prefix, and zero the low bits of the next byte. The "6" marks the result as IPv6.
-    local whole_bytes, block_size = math.floor(bits / 8), 2 ^ (8 - bits % 8)
+    local whole_bytes = math.floor(bits / 8)
+    local block_size = 2 ^ (8 - bits % 8) -- 16 for a /60, which drops 4 bits
     local last = byte(address, whole_bytes + 1) or 0
     return "6" .. sub(address, 1, whole_bytes) .. char(last - last % block_size)
 end
@@ -60,13 +61,17 @@ end
 local function save_header_values(r, limit, remaining, seconds)
     local least = r.limits_left
     -- If two limits have equally many requests left, report the one that resets later.
-    if not least or remaining < least or remaining == least and seconds > r.limits_reset then
-        r.limits_max, r.limits_left, r.limits_reset = limit.requests, remaining, seconds
+    local wins_tie = remaining == least and seconds > r.limits_reset
+    if not least or remaining < least or wins_tie then
+        r.limits_max = limit.requests
+        r.limits_left = remaining
+        r.limits_reset = seconds
     end
 end
 
 function _M.new(pdk)
-    local ngx, rates, quotas = ngx, rate.new(pdk), quota.new(pdk)
+    local ngx = ngx
+    local rates, quotas = rate.new(pdk), quota.new(pdk)
 
     --- Count a request against limits[n] and all later limits. If any of them rejects it, all counts are undone.
     -- @treturn number|nil the seconds for Retry-After if the request is rejected
@@ -76,12 +81,12 @@ function _M.new(pdk)
             return nil
         end
         local client_claims = limit.needs_claims and r:claims_of(limit)
-        -- Skip the limit if the policy's `except` matches, or if the client lacks the limit's claims. A dry run (r.explaining) has no
-        -- claims and counts nothing.
-        if r:exempt(limit) or limit.claims_match and not r.explaining and not limit.claims_match(client_claims) then
+        if r:exempt(limit) then -- the policy's `except` matches
             return count_request(limits, n + 1, r)
-        elseif r.explaining then
+        elseif r.explaining then -- a dry run has no claims, and counts nothing
             explain(limit, r)
+            return count_request(limits, n + 1, r)
+        elseif limit.claims_match and not limit.claims_match(client_claims) then
             return count_request(limits, n + 1, r)
         end
         local client, kind = client_key(limit, r, client_claims)
@@ -90,7 +95,9 @@ function _M.new(pdk)
         local remaining, seconds = limit.counter.take(limit, key, kind)
         if not remaining then
             limit.count_rejection()
-            r.limits_max, r.limits_left, r.limits_reset = limit.requests, 0, max(1, seconds)
+            r.limits_max = limit.requests
+            r.limits_left = 0
+            r.limits_reset = max(1, seconds)
             return r.limits_reset
         end
         local retry_after = count_request(limits, n + 1, r)
@@ -123,7 +130,11 @@ function _M.new(pdk)
             limit.needs_claims = limit.claims_match or limit.by ~= "address"
             -- Check rates before quotas, so that a flood is rejected before it reaches the quota files.
             local list = limit.needs_claims and conf.by_identity or conf.by_address
-            table.insert(list, limit.counter == rates and 1 or #list + 1, limit)
+            if limit.counter == rates then
+                table.insert(list, 1, limit)
+            else
+                table.insert(list, limit)
+            end
         end
     end
 

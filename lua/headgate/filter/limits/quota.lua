@@ -20,9 +20,11 @@ end
 
 --- Create the counter. `pdk` provides the proxy's services to filters.
 function _M.new(pdk)
-    local ngx, files = ngx, pdk.builtin.quota_files
-    -- `files` is nil if the proxy has no state directory, and `group` is nil on a single host.
-    local self, next_log_time, group = {}, 0, files and pdk.group
+    local ngx = ngx
+    local files = pdk.builtin.quota_files -- nil if the proxy has no state directory
+    local group = files and pdk.group -- nil on a single host
+    local next_log_time = 0
+    local self = {}
 
     --- Return the file name and the current period of a limit.
     -- @tparam string kind "addresses" or "identities". They use separate files, because an attacker with many IP addresses must not
@@ -48,11 +50,14 @@ function _M.new(pdk)
     local function add_in_memory(store, quota, key, change, stored, now)
         key = key .. quota.ends
         local count = store:incr(key, change, 0, quota.ends - now + 1) -- a new counter starts at 0, and expires after the period
-        -- Undo a change that makes the count negative or exceeds the quota.
-        if count and (count < 0 or change > 0 and stored + count > quota.requests) then
-            store:incr(key, -change)
+        if not count then
+            return quota.requests
         end
-        return count and stored + count - change or quota.requests
+        local exceeds_quota = change > 0 and stored + count > quota.requests
+        if count < 0 or exceeds_quota then
+            store:incr(key, -change) -- undo the change
+        end
+        return stored + count - change
     end
 
     -- Add `change` (1 or -1) to a client's count. Return the count of all hosts before the change, and the seconds until the period ends.
@@ -60,10 +65,15 @@ function _M.new(pdk)
         local now = ngx.now()
         local quota = current_period(limit, kind, now)
         -- These initial values remain only if there are no files.
-        local count, err, evicted = 0, "the proxy has no state directory", false
+        local count = 0
+        local err = "the proxy has no state directory"
+        local evicted = false
         -- This host may use only the part of the quota that the other hosts have not used. files:add never counts past quota.requests.
+        local on_other_hosts = 0
         local group_key = limit.group and group and group.quotas:key(key, quota.ends)
-        local on_other_hosts = group_key and group.quotas:others(quota.file, group_key, quota.ends, now) or 0
+        if group_key then
+            on_other_hosts = group.quotas:others(quota.file, group_key, quota.ends, now) or 0
+        end
         quota.requests = limit.requests - on_other_hosts
         if files then
             count, err, evicted = files:add(quota, key, change, now)
@@ -80,7 +90,8 @@ function _M.new(pdk)
             count = add_in_memory(limit.store, quota, key, change, count, now)
         end
         -- Send this host's new count to the other hosts, unless the request was rejected and so changed nothing.
-        if group_key and (change < 0 or count < quota.requests) then
+        local count_changed = change < 0 or count < quota.requests
+        if group_key and count_changed then
             group:quota(quota.file, group_key, count + change, quota.ends)
         end
         return count + on_other_hosts, ceil(quota.ends - now)
@@ -89,7 +100,10 @@ function _M.new(pdk)
     -- Count a request. Return the remaining requests, or false if the quota is used up; and the seconds until the quota resets.
     function self.take(limit, key, kind)
         local used, seconds = change_count(limit, key, kind, 1)
-        return used < limit.requests and limit.requests - used - 1, seconds
+        if used >= limit.requests then
+            return false, seconds
+        end
+        return limit.requests - used - 1, seconds
     end
 
     -- Undo take, because another limit has rejected the request.

@@ -17,10 +17,11 @@ function _M.new(pdk)
     -- @treturn number the seconds until the bucket is full again; after a rejection, until the next request is allowed
     function self.take(limit, key)
         local requests, seconds = limit.requests, _M.SECONDS[limit.per]
-        -- Create the bucket at its first use. The third argument is the burst beyond the first request. With limit.group, all gateway
-        -- hosts share the bucket.
-        limit.bucket = limit.bucket
-            or rate.bucket(requests, seconds, requests - 1, limit.group and pdk.group)
+        if not limit.bucket then
+            local burst = requests - 1 -- in addition to the first request
+            local sharing_hosts = limit.group and pdk.group -- with limit.group, all gateway hosts share the bucket
+            limit.bucket = rate.bucket(requests, seconds, burst, sharing_hosts)
+        end
         -- `used` is the number of tokens that were missing from the bucket before this request. It can be fractional.
         local allowed, used = rate.take(limit.store, key, limit.bucket, pdk.now())
         if not allowed then
@@ -29,8 +30,9 @@ function _M.new(pdk)
             local excess = (used or requests) + 1 - requests
             return false, ceil(excess * seconds / requests - EPSILON)
         end
-        return floor(requests - 1 - used + EPSILON),
-            ceil((used + 1) * seconds / requests - EPSILON)
+        local remaining = floor(requests - 1 - used + EPSILON)
+        local seconds_until_full = ceil((used + 1) * seconds / requests - EPSILON)
+        return remaining, seconds_until_full
     end
 
     -- Undo take, because another limit has rejected the request.

@@ -38,11 +38,18 @@ local DROPPED = head.names(head.NOT_PASSED, {
 -- @treturn function release(namespace, bytes)
 local function new_budget()
     -- `copies` and `sizes` hold the count and the bytes for each namespace.
-    local copies, sizes, all_copies, all_bytes = {}, {}, 0, 0
+    local copies, sizes = {}, {}
+    local all_copies, all_bytes = 0, 0
     local function add(namespace, n, bytes)
-        all_copies, all_bytes = all_copies + n, all_bytes + bytes
-        n, bytes = (copies[namespace] or 0) + n, (sizes[namespace] or 0) + bytes
-        copies[namespace], sizes[namespace] = n > 0 and n or nil, n > 0 and bytes or nil
+        all_copies = all_copies + n
+        all_bytes = all_bytes + bytes
+        local count = (copies[namespace] or 0) + n
+        if count > 0 then
+            copies[namespace] = count
+            sizes[namespace] = (sizes[namespace] or 0) + bytes
+        else
+            copies[namespace], sizes[namespace] = nil, nil
+        end
     end
     local function take(namespace, bytes)
         -- Counting the namespace's own usage twice limits it to half of the capacity that the other namespaces leave.
@@ -72,7 +79,8 @@ function _M.new(pdk)
         conf.lost = conf.lost + 1
         if pdk.now() >= conf.next_log then
             ngx.log(ngx.WARN, "mirror ", conf.upstream, ": ", conf.lost, " copies lost: ", err)
-            conf.lost, conf.next_log = 0, pdk.now() + LOG_SECONDS
+            conf.lost = 0
+            conf.next_log = pdk.now() + LOG_SECONDS
         end
     end
 
@@ -81,10 +89,12 @@ function _M.new(pdk)
         local conf = copy.conf
         local ok, response, err = pcall(pdk.call, copy.upstream, copy)
         release(conf.namespace, copy.length or 0)
-        -- A copy is lost if the call returned an error, raised one (then in `response`), or was relayed by nginx (copy.through), which
-        -- responded with 502.
-        finish_copy(conf, copy, ok and err or not ok and response
-            or copy.through and response.status == 502 and "nginx cannot pass them on")
+        if not ok then
+            err = response -- the error that pcall has caught
+        elseif not err and copy.through and response.status == 502 then -- `through`: nginx has relayed the copy
+            err = "nginx cannot pass them on"
+        end
+        finish_copy(conf, copy, err)
     end
 
     local pool = senders.new({
@@ -119,7 +129,8 @@ function _M.new(pdk)
             return
         end
         local file = assert(io.open(path, "rb"))
-        copy.file, copy.length = file, file:seek("end")
+        copy.file = file
+        copy.length = file:seek("end")
         file:seek("set")
         copy.body = function() return file:read(CHUNK) end
     end
@@ -172,11 +183,13 @@ function _M.new(pdk)
         end
         local length = conf.body and r.body_length() or 0 -- conf.body says whether to mirror the body; -1 means an unknown length
         -- Do not wait for the end of a stream, because its client may expect a response before it finishes the body.
-        copy.streamed = r:streams() and (length < 0 or length > READ_AHEAD)
+        local may_be_large = length < 0 or length > READ_AHEAD
+        copy.streamed = r:streams() and may_be_large
         if length ~= 0 and not copy.streamed then
             local ok, err = pcall(attach_body, copy)
             -- Do not mirror a body above the route's limit, because the original request will be rejected too.
-            if not ok or copy.length > (r.route.maxBody or copy.length) then
+            local too_large = ok and r.route.maxBody and copy.length > r.route.maxBody
+            if not ok or too_large then
                 return finish_copy(conf, copy, err)
             end
         end
@@ -197,7 +210,8 @@ function _M.new(pdk)
                 r:note("a copy of the request goes to " .. mirror.upstream .. " ("
                     .. (share and share[1] .. " in " .. share[2] or "mirror-target") .. ")")
             elseif not share or pdk.random() * share[2] < share[1] then
-                waits = send_to(mirror, r) or waits
+                local waits_for_body = send_to(mirror, r)
+                waits = waits or waits_for_body
             end
         end
         if waits then
@@ -215,7 +229,8 @@ function _M.new(pdk)
         r.mirror = nil
         for conf, copy in pairs(waiting) do
             if copy.streamed then
-                copy.body, copy.length = get("request_body") or "", r.body_length()
+                copy.body = get("request_body") or ""
+                copy.length = r.body_length()
             end
             if not get("upstream_addr") then -- no backend was contacted, so drop the copy silently
                 finish_copy(conf, copy)
@@ -228,11 +243,14 @@ function _M.new(pdk)
     end
 
     local function build(conf)
-        -- Treat a single mirror as a list of one.
-        conf.write_target, conf.copies = template.writer(conf.target), conf.copies or { conf }
+        conf.write_target = template.writer(conf.target)
+        conf.copies = conf.copies or { conf } -- treat a single mirror as a list of one
         for _, mirror in ipairs(conf.copies) do
             mirror.upstream = mirror.upstream or mirror.to.upstream
-            mirror.namespace, mirror.body, mirror.lost, mirror.next_log = conf.namespace, conf.body, 0, 0
+            mirror.namespace = conf.namespace
+            mirror.body = conf.body
+            mirror.lost = 0
+            mirror.next_log = 0
         end
     end
 
