@@ -39,7 +39,11 @@ func fromIngress(in *filter.Ingress) {
 	if f.Any {
 		in.Guards += " any"
 		// Only an allow-list lets clients skip authentication. Merely not being on a deny-list is not enough.
-		if s := in.Values.SourceRanges; s != nil && (s.Allow != nil || s.Whitelist != nil) {
+		hasAllowList := false
+		if ranges := in.Values.SourceRanges; ranges != nil {
+			hasAllowList = ranges.Allow != nil || ranges.Whitelist != nil
+		}
+		if hasAllowList {
 			f.ByAddress = true
 			listID := "all" // in.Clients is nil if the list covers every address
 			if in.Clients != nil {
@@ -56,7 +60,8 @@ func declareAnnotations() []annotations.Annotation {
 	types := []string{"basic", "digest"}
 	formats := []string{"auth-file", "auth-map"}
 	modes := []string{"all", "any"}
-	return slices.Concat(annotations.Family(Password{}, []annotations.Of[Password]{{
+	// A family is a group of annotations that are parsed into one value. The first argument is the default of that value.
+	passwordFamily := annotations.Family(Password{}, []annotations.Of[Password]{{
 		Name: authTypeName,
 		Doc: "Asks clients for the name and password of a user in auth-secret; others get 401. " +
 			"The backend does not get the header Authorization.",
@@ -87,14 +92,17 @@ func declareAnnotations() []annotations.Annotation {
 		Values: fmt.Sprintf("text of at most %d bytes", maxRealmBytes), Default: "empty", Example: "Staff only",
 		Risk: annotations.Medium, Needs: authTypeName,
 		Parse: annotations.ParsedBy(ParseRealm, func(v *Password, realm string) { v.Realm = realm }),
-	}}), annotations.Family(false, []annotations.Of[satisfyAny]{{
+	}})
+	satisfyFamily := annotations.Family(false, []annotations.Of[satisfyAny]{{
 		Name: "satisfy",
 		Doc: "Whether a request must pass all of the lists of client addresses, auth-type and auth-url, " +
 			"or any one of them. With any, clients in " +
 			"allowlist-source-range need not sign in, and all others may, including those in denylist-source-range.",
-		Values: annotations.WordValues(modes), Default: "all", Example: "any", Risk: annotations.Low, Lenient: true,
-		Parse: annotations.Word(modes, func(v *satisfyAny, word string) { *v = word == "any" }),
-	}}))
+		Values: annotations.WordValues(modes), Default: "all", Example: "any", Risk: annotations.Low,
+		Lenient: true, // An invalid value means the default and a warning.
+		Parse:   annotations.Word(modes, func(v *satisfyAny, word string) { *v = word == "any" }),
+	}})
+	return slices.Concat(passwordFamily, satisfyFamily)
 }
 
 // ParseRealm checks the realm of a Password.

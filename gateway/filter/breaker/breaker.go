@@ -11,7 +11,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// Kind describes the filter.
+// Kind describes the filter. filter.Open means that it is no access check, and has nothing to do with an open breaker.
 func Kind() filter.Kind {
 	return filter.Kind{
 		Zero: Filter{}, Access: filter.Open, Module: "breaker.handler", Skippable: true, Policy: filter.ReadsBlock("breaker", readBlock),
@@ -41,15 +41,17 @@ type Filter struct {
 }
 
 const (
-	maxWindow, maxPause = 5 * time.Minute, time.Hour
-	maxMinRequests      = 1_000_000
+	maxWindow      = 5 * time.Minute
+	maxPause       = time.Hour
+	maxMinRequests = 1_000_000
 )
 
 // readBlock validates the block, and adds its filter to b.
 func readBlock(b *filter.Block, spec *Spec) {
 	digits, isPercentage := strings.CutSuffix(spec.Failures, "%")
 	percent, err := strconv.Atoi(digits)
-	if !isPercentage || err != nil || percent < 1 || percent > 100 {
+	inRange := percent >= 1 && percent <= 100
+	if !isPercentage || err != nil || !inRange {
 		b.Refuse(".failures", "%s is not a share; write a whole number from 1%% to 100%%", problem.Quote(spec.Failures))
 	}
 	if spec.MinRequests < 1 || spec.MinRequests > maxMinRequests {
@@ -73,6 +75,7 @@ func (Filter) Kind() string { return "breaker" }
 // Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
+// Describe lists the settings for display to users. Add takes a name, a value and the default value.
 func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add("breaker", "of "+f.Policy, "").

@@ -11,17 +11,21 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// Each case is a cache block in YAML, with the JSON that the proxy receives.
+// Each case is the cache block of the EdgePolicy shop/p in YAML, with the JSON that the proxy receives.
 func TestPushedJSON(t *testing.T) {
+	const (
+		fullYAML = "{ttl: 5m, stale: 1h, keyHeaders: [X-B, Accept-Language, x-b], ignoreCookies: [_ga*], version: 2}"
+		fullJSON = `{"policy":"shop/p","ttl":300,"stale":3600,"staleIfError":3600,` +
+			`"keyHeaders":["accept-language","x-b"],"ignoreCookies":["_ga*"],"version":2}`
+	)
 	for text, want := range map[string]string{
-		"{}": `{"policy":"shop/p"}`,
-		"{ttl: 5m, stale: 1h, keyHeaders: [X-B, Accept-Language, x-b], ignoreCookies: [_ga*], " +
-			"version: 2}": `{"policy":"shop/p","ttl":300,"stale":3600,` +
-			`"staleIfError":3600,"keyHeaders":["accept-language","x-b"],"ignoreCookies":["_ga*"],"version":2}`,
+		"{}":                            `{"policy":"shop/p"}`,
+		fullYAML:                        fullJSON,
 		"{stale: 1m, staleIfError: 0s}": `{"policy":"shop/p","stale":60}`,
 		"{ttl: 1m, disabled: true}":     "",
 	} {
-		filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), text), want)
+		got := new(blocktest.World).Pushed(t, Kind(), text)
+		filtertest.Pushes(t, got, want) // Compares the two JSON texts.
 	}
 }
 
@@ -45,7 +49,8 @@ func fitToRoute(t *testing.T, route model.Route, isGRPCRoute bool) (filter.Filte
 	t.Helper()
 	w := new(blocktest.World)
 	env := w.Env()
-	env.Route, env.Path = &route, &claim.Path{Match: claim.Match{GRPC: isGRPCRoute}}
+	env.Route = &route
+	env.Path = &claim.Path{Match: claim.Match{GRPC: isGRPCRoute}}
 	f, err := Filter{Policy: "shop/p"}.Fit(env)
 	if err != nil {
 		t.Fatal(err)
@@ -53,6 +58,8 @@ func fitToRoute(t *testing.T, route model.Route, isGRPCRoute bool) (filter.Filte
 	return f, route.Profile, blocktest.Texts(w.Problems)
 }
 
+// nginx caches only buffered responses, so the filter turns buffering on. If the route was unbuffered, it gets no temporary files
+// (MaxTempFile: -1). A small buffer of 4 KiB is reset to the default, and a large one of 64 KiB is kept.
 func TestFitEnablesCachingAndBuffering(t *testing.T) {
 	for before, want := range map[model.Profile]model.Profile{
 		{}:                               {Cache: true, Buffering: true, MaxTempFile: -1},
@@ -61,8 +68,15 @@ func TestFitEnablesCachingAndBuffering(t *testing.T) {
 			Protocol: model.ProtocolHTTPS, BufferSize: 64, Cache: true, Buffering: true, MaxTempFile: -1,
 		},
 	} {
-		if f, got, _ := fitToRoute(t, model.Route{Profile: before}, false); f == nil || got != want || f.(Filter).Buffered != before.Buffering {
-			t.Errorf("%+v: %v with the profile %+v", before, f, got)
+		f, got, _ := fitToRoute(t, model.Route{Profile: before}, false)
+		if f == nil {
+			t.Fatalf("%+v: the filter was dropped", before)
+		}
+		if got != want {
+			t.Errorf("%+v: got the profile %+v, want %+v", before, got, want)
+		}
+		if f.(Filter).Buffered != before.Buffering {
+			t.Errorf("%+v: Buffered must record whether the route was buffered before", before)
 		}
 	}
 }
@@ -71,8 +85,13 @@ func TestFitEnablesCachingAndBuffering(t *testing.T) {
 func TestFitLeavesOutOtherProtocols(t *testing.T) {
 	for _, grpcRoute := range []bool{false, true} {
 		f, p, problems := fitToRoute(t, model.Route{Profile: model.Profile{Protocol: model.ProtocolGRPC}}, grpcRoute)
-		if f != nil || p.Cache || strings.Contains(problems, "has no effect") == grpcRoute {
-			t.Errorf("GRPCRoute %t: %v, %+v, %s", grpcRoute, f, p, problems)
+		if f != nil || p.Cache {
+			t.Errorf("GRPCRoute %t: got the filter %v and the profile %+v, want no caching", grpcRoute, f, p)
+		}
+		warned := strings.Contains(problems, "has no effect")
+		wantWarning := !grpcRoute
+		if warned != wantWarning {
+			t.Errorf("GRPCRoute %t: got the problems %q, want a warning: %t", grpcRoute, problems, wantWarning)
 		}
 	}
 }
@@ -82,9 +101,9 @@ func TestRulesWithDifferentConditionsGetDifferentCacheKeys(t *testing.T) {
 	for _, value := range []string{"1", "2"} {
 		when := &model.Conditions{Headers: []model.ValueMatch{{Name: "x-version", Type: model.ValueExact, Value: value}}}
 		f, _, _ := fitToRoute(t, model.Route{Match: model.Match{When: when}}, false)
-		seen[f.(Filter).Match] = true
+		seen[f.(Filter).Match] = true // Match is the part of the cache key that identifies the conditions.
 	}
 	if len(seen) != 2 || seen[""] {
-		t.Errorf("%v", seen)
+		t.Errorf("got %v, want two different keys that are not empty", seen)
 	}
 }

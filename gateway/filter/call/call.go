@@ -34,7 +34,7 @@ type Target struct {
 	Upstream model.UpstreamID `json:"upstream" show:"plain"`
 	Profile  string           `json:"profile,omitzero" show:"plain"` // names the nginx location that forwards the call
 	HTTP2    *bool            `json:"http2,omitzero"`
-	// TLS is the name of a shared delivery.TLS.
+	// TLS is the name under which the backend's TLS settings are pushed to the proxy.
 	TLS string `json:"tls,omitzero" show:"plain"`
 }
 
@@ -54,13 +54,18 @@ func (c *Call) ApplyEarlierFilters(before []model.Filter) {
 
 // Resolve looks up the backend, and stores its upstream, protocol and TLS settings in To.
 func (c *Call) Resolve(env *filter.Env) (err error) {
-	if c.To.Upstream, err = env.Backend(c.Callee); err != nil {
+	c.To.Upstream, err = env.Backend(c.Callee)
+	if err != nil {
 		return err
 	}
 	settings := c.Callee.Settings
-	protocol := filter.Or(settings.Proxying, claim.Proxying{}).Protocol
+	var protocol model.Protocol
+	if settings.Proxying != nil {
+		protocol = settings.Proxying.Protocol
+	}
 	http2 := c.Callee.HTTP2 || protocol == model.ProtocolGRPC || protocol == model.ProtocolGRPCS
-	c.To.TLS = delivery.ShareTLS(env, filter.Or(settings.Delivery, model.Delivery{}).TLS)
+	backendTLS := filter.Or(settings.Delivery, model.Delivery{}).TLS // nil for a cleartext backend
+	c.To.TLS = delivery.ShareTLS(env, backendTLS)
 	// nginx speaks HTTP/2 to backends only through its gRPC module, so the gRPC protocols stand for any HTTP/2.
 	switch {
 	case http2 && c.To.TLS != "":
@@ -116,17 +121,25 @@ func Profiles() []model.Profile {
 func profile(p model.Protocol) model.Profile {
 	const headerBufferKiB = 32 // authentication servers answer with large cookies and tokens
 	return model.Profile{
+		Calls:    true, // The location serves the calls of filters, not the requests of clients.
+		Protocol: p,
 		// Supervised lets Lua code apply the TLS settings, which cleartext HTTP/2 does not need.
-		Calls: true, Protocol: p, Supervised: p != model.ProtocolGRPC, RequestUnbuffered: true, BodyClass: model.BodyUnlimited,
-		BufferSize: headerBufferKiB,
+		Supervised:        p != model.ProtocolGRPC,
+		RequestUnbuffered: true,
+		BodyClass:         model.BodyUnlimited,
+		BufferSize:        headerBufferKiB,
 	}
 }
 
 // Describe lists the call's settings, each prefixed with the filter's name.
 func (c Call) Describe(name string) filter.Settings {
+	httpVersion := "HTTP/1.1"
+	if c.To.HTTP2 != nil && *c.To.HTTP2 {
+		httpVersion = "HTTP/2"
+	}
 	return filter.Settings{}.
 		Add(name+".backendRef", string(c.To.Upstream), "").
-		Derived(name+" speaks", filter.Either(filter.Or(c.To.HTTP2, false), "HTTP/2", "HTTP/1.1")).
+		Derived(name+" speaks", httpVersion).
 		Derived(name+" has BackendTLSPolicy", cmp.Or(c.To.TLS, "none")).
 		Derived(name+" follows header changes", filter.Number(c.After, "0")).
 		Derived(name+" gets path", c.Path.String())

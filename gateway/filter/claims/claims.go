@@ -22,8 +22,8 @@ const (
 )
 
 var (
-	validName    = regexp.MustCompile(`^[!-~]{1,128}$`)
-	emailPattern = regexp.MustCompile(`^(\*|[^@*\s]+)@[^@*\s]+$`)
+	validName    = regexp.MustCompile(`^[!-~]{1,128}$`)           // printable ASCII without spaces
+	emailPattern = regexp.MustCompile(`^(\*|[^@*\s]+)@[^@*\s]+$`) // ann@example.com or *@example.com
 )
 
 // CheckName checks the name of a claim.
@@ -76,12 +76,14 @@ func checkValues(b *filter.Block, name string, values []string) {
 	}
 	b.CheckMaxLength("", len(values), maxValues)
 	for _, value := range values {
-		switch err := CheckValue(value); {
+		err := CheckValue(value)
+		isScopeClaim := name == "scope" || name == "scp"
+		switch {
 		case err != nil:
 			b.Refuse("", "%v", err)
 		case name == "email" && !emailPattern.MatchString(value):
 			b.Refuse("", `%s is not an email address; write one such as "ann@example.com", or "*@example.com" for a domain`, problem.Quote(value))
-		case (name == "scope" || name == "scp") && strings.Contains(value, " "):
+		case isScopeClaim && strings.Contains(value, " "):
 			b.Refuse("", "%s is more than one scope; write each as an element of the list, of which one suffices", problem.Quote(value))
 		case name != "email" && strings.Contains(value, "*"):
 			b.Warn("", problem.Quote(value)+" is compared as it is written: * is a wildcard only in an email address")
@@ -93,8 +95,9 @@ func checkValues(b *filter.Block, name string, values []string) {
 func (c Conditions) String() string {
 	var texts []string
 	for _, condition := range c {
-		// The first element is the claim's name, so the first separator becomes a colon.
-		texts = append(texts, strings.Replace(strings.Join(condition, " or "), " or ", ": ", 1))
+		text := strings.Join(condition, " or ")       // "groups or a or b"
+		text = strings.Replace(text, " or ", ": ", 1) // "groups: a or b"
+		texts = append(texts, text)
 	}
 	return strings.Join(texts, "; ")
 }

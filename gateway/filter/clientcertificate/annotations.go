@@ -15,7 +15,10 @@ import (
 	"headgate/gateway/redact"
 )
 
-const secretAnnotation, matchCNAnnotation = "auth-tls-secret", "auth-tls-match-cn"
+const (
+	secretAnnotation  = "auth-tls-secret"
+	matchCNAnnotation = "auth-tls-match-cn"
+)
 
 // fromIngress makes the Ingress's hosts request client certificates in the TLS handshake, if auth-tls-secret is set.
 func fromIngress(in *filter.Ingress) {
@@ -26,7 +29,9 @@ func fromIngress(in *filter.Ingress) {
 	config.Verify = cmp.Or(config.Verify, model.VerifyAlways)
 	config.Depth = max(config.Depth, 1)
 	off := config.Verify == model.VerifyNothing
-	if _, hasMatchCN := in.Written(matchCNAnnotation); hasMatchCN && (config.Subject == "" || off) {
+	_, hasMatchCN := in.Written(matchCNAnnotation)
+	cannotMatchSubject := config.Subject == "" || off
+	if hasMatchCN && cannotMatchSubject {
 		// auth-tls-match-cn is invalid or cannot match, so it is unknown who should be admitted. Require a certificate without
 		// naming a CA, so that the host's other paths fail closed too.
 		config = claim.ClientCertificates{Verify: model.VerifyAlways}
@@ -46,7 +51,8 @@ func fromIngress(in *filter.Ingress) {
 
 type settings = claim.ClientCertificates
 
-// declareAnnotations declares the annotations for client certificates (mutual TLS).
+// declareAnnotations declares the annotations for client certificates (mutual TLS). An invalid value of a Lenient annotation only
+// causes a warning, and the default applies. If Incomplete returns true, the Ingress's paths fail closed.
 func declareAnnotations() []annotations.Annotation {
 	words := []string{"on", "optional", "optional_no_ca", "off"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
@@ -62,7 +68,7 @@ func declareAnnotations() []annotations.Annotation {
 		Doc: `"on" answers 400 without a valid certificate. "optional" also admits clients without any, and "optional_no_ca" also those ` +
 			`whose issuer is unknown: the backend must then check ssl-client-verify. "off" asks for none.`,
 		Values: annotations.WordValues(words), Default: "on", Example: "optional", Risk: annotations.Medium, Scope: annotations.Host,
-		Lenient: true, NoEffectReason: missingCAReason, // the default is the strictest value
+		Lenient: true, NoEffectReason: missingCAReason, // Falling back is safe, because the default is the strictest value.
 		// An explicit "on" without a CA shows that access was meant to be restricted, so the paths fail closed.
 		Incomplete: func(v *settings) bool {
 			return v.Verify == model.VerifyAlways && missingCAReason(v) != ""
@@ -125,6 +131,7 @@ func checkSubjectPattern(value string) error {
 	return nil
 }
 
+// errorPageURL matches an http or https URL, or an absolute path. It excludes "$", which would begin an nginx variable.
 var errorPageURL = regexp.MustCompile(`^(https?://[A-Za-z0-9]|/)[A-Za-z0-9._~:/?#@!&'()*+,;=%-]*$`)
 
 func checkErrorPage(value string) error {

@@ -13,16 +13,18 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushedJSON checks the JSON that the proxy receives for a clients block.
+// TestPushedJSON checks the JSON that the proxy receives for the clients block of an EdgePolicy, which allows or denies client IPs and
+// countries. The networks are pushed separately, under a name that contains their ID.
 func TestPushedJSON(t *testing.T) {
 	var w blocktest.World
 	allowed := model.NewIPAllowList([]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::1/128")}, nil)
-	filtertest.Pushes(t, w.Pushed(t, Kind(), `{allow: [DE, 192.0.2.0/24, "NO", DE, "2001:db8::1"], deny: [AT]}`), fmt.Sprintf(
-		`{"list":[{"policy":"shop/p","allow":{"addresses":"clients-%s","countries":"DE NO","summary":"192.0.2.0/24 `+
-			`2001:db8::1"},"deny":{"countries":"AT"}}]}`, allowed.ID))
+	got := w.Pushed(t, Kind(), `{allow: [DE, 192.0.2.0/24, "NO", DE, "2001:db8::1"], deny: [AT]}`)
+	wantAllow := fmt.Sprintf(`{"addresses":"clients-%s","countries":"DE NO","summary":"192.0.2.0/24 2001:db8::1"}`, allowed.ID)
+	filtertest.Pushes(t, got, `{"list":[{"policy":"shop/p","allow":`+wantAllow+`,"deny":{"countries":"AT"}}]}`)
+
 	// Networks that cover every address become "all" instead of a named list.
-	filtertest.Pushes(t, w.Pushed(t, Kind(), `{deny: [0.0.0.0/0, "::/0"]}`),
-		`{"list":[{"policy":"shop/p","deny":{"all":true,"summary":"0.0.0.0/0 ::/0"}}]}`)
+	got = w.Pushed(t, Kind(), `{deny: [0.0.0.0/0, "::/0"]}`)
+	filtertest.Pushes(t, got, `{"list":[{"policy":"shop/p","deny":{"all":true,"summary":"0.0.0.0/0 ::/0"}}]}`)
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error. YAML reads an unquoted NO as false.
@@ -48,9 +50,14 @@ func TestOnlyCountriesNeedTheGeoIPDatabase(t *testing.T) {
 		var w blocktest.World
 		env := w.Env()
 		env.NoCountriesReason = "there is no database"
-		_, err := blocktest.Read(t, Kind(), text).Filters[0].(filter.Resolver).Resolve(env)
-		if (err != nil) != wantErr || wantErr && w.Problems[0].Reason != problem.GeoIPUnavailable {
-			t.Errorf("%s: %v, with the problems %v", text, err, w.Problems)
+		unresolved := blocktest.Read(t, Kind(), text).Filters[0].(filter.Resolver)
+		_, err := unresolved.Resolve(env)
+		if (err != nil) != wantErr {
+			t.Errorf("%s: got the error %v, want an error: %t", text, err, wantErr)
+			continue
+		}
+		if wantErr && w.Problems[0].Reason != problem.GeoIPUnavailable {
+			t.Errorf("%s: got the problems %v, want GeoIPUnavailable", text, w.Problems)
 		}
 	}
 }

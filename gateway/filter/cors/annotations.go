@@ -24,7 +24,7 @@ type settings struct {
 const (
 	defaultMethods = "GET, PUT, POST, DELETE, PATCH, OPTIONS"
 	defaultHeaders = "DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,Authorization"
-	defaultMaxAge  = 1728000
+	defaultMaxAge  = 1728000 // 20 days, in seconds
 	maxListBytes   = 4096
 )
 
@@ -38,13 +38,15 @@ func fromIngress(in *filter.Ingress) {
 	f := s.Filter
 	f.Origins = s.Origins.Entries
 	// Skipped is the warning about invalid entries, so an empty list without it means that the annotation is not set.
-	if unset := len(f.Origins) == 0 && s.Origins.Skipped == ""; unset || slices.Contains(f.Origins, "*") {
+	unset := len(f.Origins) == 0 && s.Origins.Skipped == ""
+	if unset || slices.Contains(f.Origins, "*") {
 		f.Origins = []string{"*"}
 	}
 	in.Add(f)
 }
 
 var (
+	// originForm matches "*", "null", or an origin such as https://*.example.org:8443, whose wildcard and port are optional.
 	originForm = regexp.MustCompile(`^(\*|null|[a-z][a-z0-9+.-]{0,31}://(\*\.)?[a-z0-9.-]{1,253}(:[0-9]{1,5})?)$`)
 	methodList = regexp.MustCompile(`^[A-Za-z][A-Za-z, ]*$`)
 	headerList = regexp.MustCompile(`^\w[\w, -]*$`)

@@ -20,7 +20,7 @@ func TestPushedJSON(t *testing.T) {
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
-	const names = `[\w\s\pZ,-]+`
+	const names = `[\w\s\pZ,-]+` // words, hyphens, commas and any Unicode spaces
 	grammars := map[string]string{
 		"enable-cors":            filtertest.Boolean,
 		"cors-allow-origin":      filtertest.Anything,
@@ -38,18 +38,24 @@ func TestHostileValues(t *testing.T) {
 // cors-allow-origin skips invalid entries instead of rejecting the value. FuzzOrigins checks that the remaining entries
 // contain only harmless characters, and that an invalid value never results in "*".
 func FuzzOrigins(f *testing.F) {
+	// In each injection attempt, %s is the place for an ordinary value.
 	for _, pattern := range filtertest.HostileValues() {
 		f.Add(strings.ReplaceAll(pattern, "%s", "https://a.test,b.test"))
 	}
-	harmless, blank := regexp.MustCompile(`^[a-z0-9*+./:-]{1,300}$`), regexp.MustCompile(`^[\s\v\x85\pZ,]*$`)
-	reader := annotations.NewReader("x", declareAnnotations())
+	harmless := regexp.MustCompile(`^[a-z0-9*+./:-]{1,300}$`)
+	blank := regexp.MustCompile(`^[\s\v\x85\pZ,]*$`)           // only commas and any kind of white space
+	reader := annotations.NewReader("x", declareAnnotations()) // "x" is the prefix of the annotations.
 	f.Fuzz(func(t *testing.T, value string) {
 		values, _ := reader.Read(map[string]string{"x/enable-cors": "true", "x/cors-allow-origin": value})
 		in := &filter.Ingress{Values: &values, Filters: &claim.Filters{}}
 		fromIngress(in)
+		mayAllowAll := strings.Contains(value, "*") || blank.MatchString(value) // A blank value means the default, "*".
 		for _, entry := range in.Filters.List[0].(Filter).Origins {
-			if !harmless.MatchString(entry) || entry == "*" && !strings.Contains(value, "*") && !blank.MatchString(value) {
-				t.Errorf("%.60q gives the origin %q", value, entry)
+			if !harmless.MatchString(entry) {
+				t.Errorf("%.60q gives the unsafe origin %q", value, entry)
+			}
+			if entry == "*" && !mayAllowAll {
+				t.Errorf("%.60q allows all origins", value)
 			}
 		}
 	})

@@ -31,7 +31,7 @@ const (
 )
 
 var (
-	// scopePattern matches a valid OAuth scope (RFC 6749 section 3.3).
+	// scopePattern matches a valid OAuth scope: printable ASCII without spaces, double quotes or backslashes (RFC 6749 section 3.3).
 	scopePattern = regexp.MustCompile(`^[!#-\[\]-~]{1,256}$`)
 	printable    = regexp.MustCompile(`^[ -~]*$`)
 )
@@ -101,9 +101,13 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 	if spec.AfterLogout != "" && !isWebURL(spec.AfterLogout) {
 		b.Refuse(".afterLogout", "%s is not a valid URL; write one such as https://example.com/goodbye", problem.Quote(spec.AfterLogout))
 	}
+	lifetime := b.Duration(".lifetime", spec.Lifetime, time.Minute, maxLifetime)
+	if lifetime == 0 {
+		lifetime = defaultLifetime
+	}
 	return &Conf{
 		Issuer: spec.Issuer, TrustEmail: spec.TrustEmail, AfterLogout: spec.AfterLogout,
-		LifetimeSeconds: int64(cmp.Or(b.Duration(".lifetime", spec.Lifetime, time.Minute, maxLifetime), defaultLifetime) / time.Second),
+		LifetimeSeconds: int64(lifetime / time.Second),
 		CookieDomain:    readCookieDomain(b, spec.CookieDomain),
 		ForwardTokens:   readTokenHeaders(b.At(".forwardTokens"), spec.ForwardTokens),
 		Inputs: ResolveInputs{
@@ -116,9 +120,14 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 
 // isWebURL reports whether text is an absolute http or https URL of printable ASCII, without credentials or spaces.
 func isWebURL(text string) bool {
+	if len(text) > maxTextBytes || !printable.MatchString(text) || strings.Contains(text, " ") {
+		return false
+	}
 	u, err := url.Parse(text)
-	return err == nil && (u.Scheme == "https" || u.Scheme == "http") && u.Host != "" && u.User == nil &&
-		len(text) <= maxTextBytes && printable.MatchString(text) && !strings.Contains(text, " ")
+	if err != nil || u.Host == "" || u.User != nil {
+		return false
+	}
+	return u.Scheme == "https" || u.Scheme == "http"
 }
 
 // ReadsKey reports whether an entry of a Secret is one that the method reads.
@@ -143,11 +152,14 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	// Derive the encryption key from cookieKey, or else from the client secret.
 	mac := hmac.New(sha256.New, []byte(cmp.Or(cookieKey, clientSecret)))
 	mac.Write([]byte("headgate login cookies"))
-	id := sha256.Sum256([]byte(c.Inputs.policy + "\n" + c.Issuer + "\n" + clientID))
-
-	c.ID, c.ClientID, c.ClientSecret = fmt.Sprintf("%x", id[:6]), clientID, filter.Secret(clientSecret)
 	c.Key = filter.Secret(base64.RawURLEncoding.EncodeToString(mac.Sum(nil)))
-	if c.Provider, err = c.Inputs.provider.Resolve(env); err != nil {
+
+	id := sha256.Sum256([]byte(c.Inputs.policy + "\n" + c.Issuer + "\n" + clientID))
+	c.ID = fmt.Sprintf("%x", id[:6]) // 12 hex digits keep the cookies' names short.
+	c.ClientID = clientID
+	c.ClientSecret = filter.Secret(clientSecret)
+	c.Provider, err = c.Inputs.provider.Resolve(env)
+	if err != nil {
 		return nil, err
 	}
 	endpoints := c.Inputs.provider.Endpoints(env)

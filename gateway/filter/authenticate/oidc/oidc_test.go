@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/filter/blocktest"
 )
 
+// longSecret has exactly the minimum length for a secret that protects cookies, so longSecret[1:] is too short.
 const longSecret = "0123456789abcdef0123456789abcdef"
 
 // oidcBlock returns the YAML of an authenticate block with one valid oidc method and the given extra fields.
@@ -28,6 +29,7 @@ func resolveWithSecret(t *testing.T, fields string, secret map[string]string) (*
 }
 
 func TestInvalidFieldsAreRejected(t *testing.T) {
+	// Each case is an invalid block, with a part of the expected error message.
 	for text, want := range map[string]string{
 		`[{oidc: {issuer: "http://id.test", secret: sso}}]`:         "[0].oidc.issuer",
 		`[{oidc: {issuer: "https://id.test"}}]`:                     "secret",
@@ -51,12 +53,23 @@ func TestInvalidFieldsAreRejected(t *testing.T) {
 func TestDefaultsAndNormalization(t *testing.T) {
 	secret := map[string]string{"clientID": "edge\n", "clientSecret": longSecret + "\n"}
 	conf, _ := resolveWithSecret(t, "", secret)
-	if conf.ClientID != "edge" || conf.ClientSecret != longSecret || conf.Scopes != "openid email profile" || conf.LifetimeSeconds != 12*3600 {
-		t.Errorf("the defaults are %+v", conf)
+	if conf.ClientID != "edge" || conf.ClientSecret != longSecret {
+		t.Errorf("got the credentials %q and %q, want both without the line break", conf.ClientID, string(conf.ClientSecret))
 	}
-	if conf, _ := resolveWithSecret(t, "scopes: [groups, openid, groups], lifetime: 7d", secret); conf.Scopes != "openid groups" ||
-		conf.LifetimeSeconds != 7*86400 {
-		t.Errorf("%+v", conf)
+	if want := "openid email profile"; conf.Scopes != want {
+		t.Errorf("the default scopes are %q, want %q", conf.Scopes, want)
+	}
+	const secondsPerHour = 3600
+	if conf.LifetimeSeconds != 12*secondsPerHour {
+		t.Errorf("the default lifetime is %d s, want 12 hours", conf.LifetimeSeconds)
+	}
+
+	conf, _ = resolveWithSecret(t, "scopes: [groups, openid, groups], lifetime: 7d", secret)
+	if conf.Scopes != "openid groups" {
+		t.Errorf("the scopes are %q, want openid first and no duplicates", conf.Scopes)
+	}
+	if conf.LifetimeSeconds != 7*24*secondsPerHour {
+		t.Errorf("the lifetime is %d s, want 7 days", conf.LifetimeSeconds)
 	}
 }
 
@@ -70,8 +83,11 @@ func TestCookieKeyIsIndependentOfTheClientSecret(t *testing.T) {
 		}
 		return string(conf.Key)
 	}
-	if key(longSecret, "") == key(longSecret+"2", "") || key("short", longSecret) != key("", longSecret) {
-		t.Error("the key depends on the wrong entry")
+	if key(longSecret, "") == key(longSecret+"2", "") {
+		t.Error("without a cookieKey, the key must change with clientSecret")
+	}
+	if key("short", longSecret) != key("", longSecret) {
+		t.Error("with a cookieKey, the key must not depend on clientSecret")
 	}
 }
 
@@ -85,8 +101,11 @@ func TestInvalidSecretsFailClosed(t *testing.T) {
 		"is not one line":         {"clientID": "edge", "clientSecret": longSecret + "\r\nA: b"},
 	} {
 		conf, problems := resolveWithSecret(t, "", secret)
-		if conf != nil || !strings.Contains(problems, want) || strings.Contains(problems, longSecret[1:]) {
-			t.Errorf("%q, want %q", problems, want)
+		if conf != nil || !strings.Contains(problems, want) {
+			t.Errorf("got the problems %q, want a rejection with %q", problems, want)
+		}
+		if strings.Contains(problems, longSecret[1:]) {
+			t.Errorf("the message reveals the secret: %q", problems)
 		}
 	}
 }

@@ -22,11 +22,13 @@ type Spec struct {
 	Issuer, KeysURL, Secret, CA string
 	// InternalURL names the server that gets the requests for the issuer's origin. It is "" if DNS is to find that server.
 	InternalURL string
-	// Login asks for the endpoints of a login.
+	// Login is set for oidc, which needs the provider's authorization and token endpoints as well as its keys.
 	Login bool
 }
 
 // Source says where an issuer's keys come from: a Secret, a JWKS URL, or OpenID discovery.
+// This package does no I/O. Resolve describes the necessary requests in a Fetch, which the daemon then runs in the background. When
+// the result changes, Resolve is called again, and copies the keys and endpoints into the Provider that is pushed to the proxy.
 type Source struct {
 	spec      Spec
 	namespace string
@@ -37,9 +39,9 @@ type Source struct {
 // Read validates the spec, and reports its problems to b.
 func Read(b *filter.Block, spec Spec) Source {
 	keysField := ".issuer"
+	hasUnprintable := strings.ContainsFunc(spec.Issuer, func(r rune) bool { return !unicode.IsPrint(r) })
 	switch {
-	case spec.Issuer == "" || len(spec.Issuer) > maxIssuerBytes ||
-		strings.ContainsFunc(spec.Issuer, func(r rune) bool { return !unicode.IsPrint(r) }):
+	case spec.Issuer == "" || len(spec.Issuer) > maxIssuerBytes || hasUnprintable:
 		b.Refuse(".issuer", "it is empty, too long or not printable; write the claim iss of the tokens, such as https://id.example.com")
 	case spec.Secret != "":
 		keysField = ".secret"
@@ -53,7 +55,11 @@ func Read(b *filter.Block, spec Spec) Source {
 		}
 	default:
 		if _, err := ParseURL(spec.Issuer); err != nil {
-			b.Refuse(keysField, "%v%s", err, filter.Either(spec.Login, "", "; an issuer without discovery needs jwksURL or secret"))
+			advice := ""
+			if !spec.Login {
+				advice = "; an issuer without discovery needs jwksURL or secret"
+			}
+			b.Refuse(keysField, "%v%s", err, advice)
 		} else if strings.Contains(spec.Issuer, "?") || strings.Contains(spec.Issuer, "/.well-known/") {
 			b.Refuse(keysField, "write the claim iss of the tokens, without a query and without /.well-known/openid-configuration")
 		}
@@ -82,7 +88,7 @@ func (s Source) Resolve(env *filter.Env) (string, error) {
 	return p.share(env), nil
 }
 
-// Endpoints returns what discovery has found. They are empty until the first fetch has succeeded.
+// Endpoints returns the endpoints from the provider's discovery document. They are empty until the first fetch has succeeded.
 func (s Source) Endpoints(env *filter.Env) snapshot.ProviderEndpoints {
 	return filter.Or(env.Provider(s.id()), snapshot.Provider{}).Endpoints
 }
@@ -111,7 +117,8 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 
 	// Resolve the server of the first request. Its problems are only warnings as long as earlier keys are available.
 	initialURL, _ := ParseURL(cmp.Or(s.spec.KeysURL, s.spec.Issuer)) // Read has checked it
-	for _, serverProblem := range s.addInitialServer(r, initialURL, fetched) {
+	serverProblems := s.addInitialServer(r, initialURL, fetched)
+	for _, serverProblem := range serverProblems {
 		serverProblem.Warning = serverProblem.Warning || fetched.Keys != nil
 		env.Report(serverProblem)
 	}
@@ -124,19 +131,26 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	// Copy the fetched data.
 	endpoints := fetched.Endpoints
 	p.Pending = fetched.Pending()
-	p.Keys, p.JWKS = fetched.Keys, r.endpoint(cmp.Or(endpoints.Keys, s.spec.KeysURL))
-	// The time since which the keys are in use keeps the ID from repeating if the provider returns to earlier keys.
-	p.KeysID = filter.Hash(filter.Append(fmt.Append(nil, id, fetched.KeysSince), p.Keys))
+	p.Keys = fetched.Keys
+	p.JWKS = r.endpoint(cmp.Or(endpoints.Keys, s.spec.KeysURL))
+	// Also hash the time at which the keys came into use, so that KeysID does not repeat if the provider returns to earlier keys.
+	hashed := fmt.Append(nil, id, fetched.KeysSince)
+	hashed = filter.Append(hashed, p.Keys)
+	p.KeysID = filter.Hash(hashed)
 	p.AuthorizationURL = endpoints.Authorization
 	p.EndSessionURL = endpoints.EndSession
 	p.AuthMethods = endpoints.AuthMethods
 	p.Offline = endpoints.Offline
-	p.Token, p.UserInfo, p.Revocation = r.endpoint(endpoints.Token), r.endpoint(endpoints.UserInfo), r.endpoint(endpoints.Revocation)
+	p.Token = r.endpoint(endpoints.Token)
+	p.UserInfo = r.endpoint(endpoints.UserInfo)
+	p.Revocation = r.endpoint(endpoints.Revocation)
 
 	// Warn if the last fetch has failed, or if the token endpoint is on a server that must not be contacted.
 	reason := fetched.Err
-	if token, err := ParseURL(endpoints.Token); reason == "" && err == nil && p.Token == nil {
-		reason = "its token_endpoint cannot be used: " + p.Fetch.Servers[token.Origin()].RefusalReason
+	tokenURL, parseErr := ParseURL(endpoints.Token)
+	tokenServerRefused := parseErr == nil && p.Token == nil
+	if reason == "" && tokenServerRefused {
+		reason = "its token_endpoint cannot be used: " + p.Fetch.Servers[tokenURL.Origin()].RefusalReason
 	}
 	if reason != "" {
 		meanwhile := filter.Either(fetched.Keys == nil, "requests that depend on it get 503", "its last good keys stay in use")
@@ -158,7 +172,8 @@ func (r resolver) addServer(u URL) []problem.Problem {
 	if _, known := r.fetch.Servers[u.Origin()]; known {
 		return nil
 	}
-	id, problems := r.env.Server(new(r.fetch.ServerOf(u)), r.setting)
+	serverURL := r.fetch.ServerOf(u)
+	id, problems := r.env.Server(&serverURL, r.setting)
 	server := Server{Upstream: id}
 	for _, p := range problems {
 		if !p.Warning {
@@ -169,7 +184,7 @@ func (r resolver) addServer(u URL) []problem.Problem {
 	return problems
 }
 
-// endpoint returns nil for "", and for a URL that may not be called.
+// resolveEndpoint converts a URL to the form in which the proxy calls it. It returns nil for "", and for a URL that may not be called.
 func (r resolver) endpoint(text string) *Endpoint {
 	u, err := ParseURL(text)
 	if err != nil {

@@ -26,10 +26,9 @@ type URL struct {
 // Errors never quote the path or query, which may contain a secret.
 func ParseURL(text string) (URL, error) {
 	u, err := url.Parse(text)
-	// Accept only an absolute http or https URL of printable ASCII, without credentials or a fragment. A "$" in the host would be
-	// read as a variable below.
-	if err != nil || len(text) > maxURLBytes || u.User != nil || strings.Contains(u.Host, "$") || u.Host == "" ||
-		u.Scheme != "https" && u.Scheme != "http" || strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' || r == '#' }) {
+	isForbidden := func(r rune) bool { return r <= ' ' || r > '~' || r == '#' }
+	isPlainText := len(text) <= maxURLBytes && !strings.ContainsFunc(text, isForbidden)
+	if err != nil || !isPlainText || !hasPlainWebOrigin(u) {
 		return URL{},
 			errors.New("it is not a valid URL; write https://, a host, and optionally a port and a path, without spaces, credentials or a fragment")
 	}
@@ -44,6 +43,16 @@ func ParseURL(text string) (URL, error) {
 	return URL{Server: *server, Authority: u.Host, Target: u.RequestURI()}, nil
 }
 
+// hasPlainWebOrigin reports whether u is an absolute http or https URL without credentials. It also rejects a "$" in the host, which
+// annotations.ParseRemoteURL would read as an nginx variable.
+func hasPlainWebOrigin(u *url.URL) bool {
+	if u.Scheme != "https" && u.Scheme != "http" {
+		return false
+	}
+	return u.User == nil && u.Host != "" && !strings.Contains(u.Host, "$")
+}
+
+// isLoopbackOrService reports whether host is a loopback address, or a name such as keycloak.auth.svc.
 func isLoopbackOrService(host string) bool {
 	if address, err := netip.ParseAddr(host); err == nil {
 		return address.IsLoopback()

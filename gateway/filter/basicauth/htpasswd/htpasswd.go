@@ -24,12 +24,12 @@ const maxBytes = 256 << 10
 var (
 	// basicHash matches the supported hashes. In the pattern, "@" stands for one character of crypt's base64 alphabet.
 	basicHash = regexp.MustCompile(strings.ReplaceAll(`^(`+
-		`\$2[abxy]\$(0[4-9]|1[0-4])\$@{53}|`+ // bcrypt
+		`\$2[abxy]\$(0[4-9]|1[0-4])\$@{53}|`+ // bcrypt with a cost of 4 to 14
 		`\$(apr1|1)\$[^$]{0,8}\$@{22}|`+ // MD5
-		`\$[56]\$(rounds=([1-9][0-9]{3,5}|1000000)\$)?[^$=]{0,16}\$(@{43}|@{86})|`+ // SHA-256 and SHA-512
+		`\$[56]\$(rounds=([1-9][0-9]{3,5}|1000000)\$)?[^$=]{0,16}\$(@{43}|@{86})|`+ // SHA-2 with up to 1,000,000 rounds
 		`\$y\$j9T\$@{1,86}\$@{43}|`+ // yescrypt with its default cost
 		`@{13}|`+ // DES
-		`\{S?SHA\}[A-Za-z0-9+/]{27,120}={0,2}|`+
+		`\{S?SHA\}[A-Za-z0-9+/]{27,120}={0,2}|`+ // SHA-1, with or without a salt
 		`\{PLAIN\}.{1,256})$`, "@", `[./A-Za-z0-9]`))
 	// digestHash matches "realm:MD5 in hex".
 	digestHash = regexp.MustCompile(`^(.{0,256}):([0-9A-Fa-f]{32})$`)
@@ -39,7 +39,7 @@ var (
 type Format struct {
 	// Map means that each key of the Secret is a user, whose value is the hash. Otherwise the entry Key has a line for each user.
 	Map bool
-	// Key is "" for FileKey.
+	// Key names the entry of the Secret that holds the file. If it is "", FileKey is used.
 	Key string
 	// Digest means that entries have the form "user:realm:hash". Only the users of Realm are read.
 	Digest bool
@@ -60,7 +60,8 @@ func IsFile(value []byte) bool {
 		return false
 	}
 	for line := range strings.Lines(decode(value)) {
-		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+		line = strings.TrimSpace(line)
+		if line != "" && line[0] != '#' {
 			_, hash := Format{}.parseLine(line)
 			return strings.ContainsAny(hash, "${") // all hashes but DES start with one of these
 		}
@@ -100,7 +101,8 @@ func Read(data map[string][]byte, f Format) (map[string]string, error) {
 	}
 	hashes := map[string]string{}
 	for i, line := range lines {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		name, hash := f.parseLine(line)
@@ -115,7 +117,8 @@ func Read(data map[string][]byte, f Format) (map[string]string, error) {
 	// Now drop the invalid entries, and the users of other realms.
 	maps.DeleteFunc(hashes, func(name, hash string) bool {
 		_, realm, _ := strings.Cut(name, ":")
-		return hash == "" || f.Digest && realm != f.Realm
+		inOtherRealm := f.Digest && realm != f.Realm
+		return hash == "" || inOtherRealm
 	})
 	if len(hashes) == 0 && err == nil {
 		err = fmt.Errorf("it has no user who could sign in; %s", f.advice())
@@ -151,17 +154,23 @@ func (f Format) lines(data map[string][]byte) ([]string, error) {
 // parseLine parses one line. The hash is "" if the line is invalid.
 func (f Format) parseLine(line string) (name, hash string) {
 	name, rest, _ := strings.Cut(line, ":")
-	if name == "" || !utf8.ValidString(line) || strings.ContainsFunc(line, unicode.IsControl) || strings.Contains(line, textfile.BOM) {
+	hasInvalidText := !utf8.ValidString(line) || strings.ContainsFunc(line, unicode.IsControl) || strings.Contains(line, textfile.BOM)
+	if name == "" || hasInvalidText {
 		return name, ""
 	}
 	if f.Digest {
-		if parts := digestHash.FindStringSubmatch(rest); parts != nil {
-			return name + ":" + parts[1], strings.ToLower(parts[2])
+		parts := digestHash.FindStringSubmatch(rest)
+		if parts == nil {
+			return name, ""
 		}
-	} else if hash, _, _ = strings.Cut(rest, ":"); basicHash.MatchString(hash) { // a comment may follow
-		return name, hash
+		realm, digest := parts[1], parts[2]
+		return name + ":" + realm, strings.ToLower(digest)
 	}
-	return name, ""
+	hash, _, _ = strings.Cut(rest, ":") // A comment may follow.
+	if !basicHash.MatchString(hash) {
+		return name, ""
+	}
+	return name, hash
 }
 
 // explainInvalidLine says why a line is invalid.

@@ -7,6 +7,8 @@ import (
 	"unicode"
 )
 
+// Each case is the value of a Secret's key "auth", usually an htpasswd file. With Format.Map, the key itself is the user's name. The
+// hashes are made up, and only have the right lengths. The limits are a bcrypt cost of 14, and 1,000,000 rounds of SHA-2.
 func TestRead(t *testing.T) {
 	bcrypt := func(cost string) string { return "$2y$" + cost + "$" + strings.Repeat("a", 53) }
 	utf16LE := func(text string) string { return strings.Join(strings.Split(text, ""), "\x00") + "\x00" }
@@ -41,8 +43,15 @@ func TestRead(t *testing.T) {
 		},
 	} {
 		got, err := Read(map[string][]byte{FileKey: []byte(c.file)}, c.format)
-		if !maps.Equal(got, c.want) || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
-			t.Errorf("%s: %v, %v; want %v, %q", name, got, err, c.want, c.err)
+		if !maps.Equal(got, c.want) {
+			t.Errorf("%s: got the users %v, want %v", name, got, c.want)
+		}
+		if c.err == "" {
+			if err != nil {
+				t.Errorf("%s: unexpected error: %v", name, err)
+			}
+		} else if err == nil || !strings.Contains(err.Error(), c.err) {
+			t.Errorf("%s: got the error %v, want one that contains %q", name, err, c.err)
 		}
 	}
 }
