@@ -34,7 +34,8 @@ local function split_parts(parts)
         local list = lists.query or lists.path
         local question_mark = type(part) == "string" and find(part, "?", 1, true)
         if type(part) == "number" then
-            list[#list + 1], list[#list + 2] = part, ""
+            list[#list + 1] = part
+            list[#list + 1] = "" -- the literal that follows the group
         elseif question_mark and not lists.query then
             add_literal(list, sub(part, 1, question_mark - 1))
             lists.query = { sub(part, question_mark + 1) }
@@ -43,8 +44,10 @@ local function split_parts(parts)
         end
     end
     -- Percent-encode control characters and spaces in the query's literals, which are the odd entries.
-    for i = 1, lists.query and #lists.query or 0, 2 do
-        lists.query[i] = encode(lists.query[i], "[%c ]")
+    if lists.query then
+        for i = 1, #lists.query, 2 do
+            lists.query[i] = encode(lists.query[i], "[%c ]")
+        end
     end
     return lists
 end
@@ -65,7 +68,8 @@ local path_out, query_out = buffer.new(), buffer.new()
 
 -- Append the captured group whose number is list[i], and the literal after it.
 local function put_group(list, i, captures)
-    put(path_out, captures and captures[list[i]] or ""):put(list[i + 1])
+    local group = captures and captures[list[i]] or ""
+    put(path_out, group):put(list[i + 1])
 end
 
 --- The path of a rewrite.
@@ -74,7 +78,8 @@ end
 function _M.path(parts, captures)
     local list = cached_split(parts).path
     path_out:reset():put("/", list[1])
-    if list[2] then -- one group needs no loop, which LuaJIT would compile badly
+    -- The first group is handled outside the loop. A rewrite with one group then runs no loop, which LuaJIT would compile badly.
+    if list[2] then
         put_group(list, 2, captures)
     end
     for i = 4, #list, 2 do
@@ -127,7 +132,7 @@ end
 
 --- Like join_texts, but returns a Lua string.
 function _M.join_query(query, args)
-    local joined = tostring(_M.join_texts(query, args))
+    local joined = tostring(_M.join_texts(query, args)) -- the variable avoids a tail call, which hinders the JIT compiler
     return joined
 end
 

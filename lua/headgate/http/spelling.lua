@@ -30,7 +30,10 @@ end
 --- Has the client encoded a reserved character in the path of a target?
 local function encodes_reserved(target)
     local at = target:find("%", 1, true)
-    local path_end = at and (target:find("?", 1, true) or #target)
+    if not at then
+        return false
+    end
+    local path_end = target:find("?", 1, true) or #target
     while at and at < path_end do
         if IS_RESERVED[decode_at(target, at)] then
             return true
@@ -50,7 +53,10 @@ local function read_spellings(target, path)
         return nil
     end
     -- Decode the path byte by byte. is_lossy becomes true once a reserved character turns out to be encoded.
-    local bytes, spellings, is_lossy, i, n = {}, {}, false, 1, 0
+    local bytes, spellings = {}, {}
+    local is_lossy = false
+    local i = 1 -- the position in raw
+    local n = 0 -- the number of decoded bytes
     while i <= #raw do
         local c = sub(raw, i, i)
         local spelling = escape(c)
@@ -59,9 +65,13 @@ local function read_spellings(target, path)
             if not code then
                 return nil
             end
-            c, spelling, i = char(code), sub(raw, i, i + 2), i + 2
+            c = char(code)
+            spelling = sub(raw, i, i + 2)
+            i = i + 2
             is_lossy = is_lossy or find(c, RESERVED) ~= nil
-            c = c == "/" and ENCODED_SLASH or c
+            if c == "/" then
+                c = ENCODED_SLASH
+            end
         end
         i = i + 1
         if c ~= "/" or bytes[n] ~= "/" then -- nginx merges slashes

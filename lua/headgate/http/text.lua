@@ -47,12 +47,18 @@ end
 
 --- Add a trailing slash to a path, or remove the one that it has.
 function _M.toggle_trailing_slash(path)
-    return #path > 1 and byte(path, -1) == SLASH and sub(path, 1, -2) or path .. "/"
+    if #path > 1 and byte(path, -1) == SLASH then
+        return (sub(path, 1, -2))
+    end
+    return path .. "/"
 end
 
 --- Convert a binary IPv4-mapped IPv6 address to its four IPv4 bytes. Other addresses are returned unchanged.
 function _M.unmapped(address)
-    return #address == 16 and sub(address, 1, 12) == IPV4_IN_IPV6 and sub(address, 13) or address
+    if #address == 16 and sub(address, 1, 12) == IPV4_IN_IPV6 then
+        return (sub(address, 13))
+    end
+    return address
 end
 
 return _M

@@ -31,14 +31,16 @@ _M.SECONDS = 0.5
 -- Constants from the Linux headers fcntl.h, unistd.h, sys/file.h and linux/falloc.h.
 local READ_WRITE, CLOSE_ON_EXEC = 2, 0x80000
 local SEEK_END, SEEK_DATA = 2, 3
-local LOCK_EXCLUSIVE_NONBLOCKING = bit.bor(2, 4)
-local PUNCH_KEEPING_SIZE = bit.bor(1, 2)
+local LOCK_EXCLUSIVE_NONBLOCKING = bit.bor(2, 4) -- LOCK_EX | LOCK_NB
+local PUNCH_KEEPING_SIZE = bit.bor(1, 2) -- FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE
 local CHUNK_BYTES = 64 * 1024
 local CHUNKS_PER_POLL = 160
 
--- The fields of nginx's messages about requests, in their order (ngx_http_log_error_handler).
+local HOST_FIELD = '", host: "'
+-- The labels in nginx's messages about requests, in their order (ngx_http_log_error_handler).
+-- Each label but the first begins with the closing quote of the previous value.
 local FIELDS = {
-    ', request: "', '", subrequest: "', '", upstream: "', '", host: "', '", referrer: "',
+    ', request: "', '", subrequest: "', '", upstream: "', HOST_FIELD, '", referrer: "',
 }
 -- nginx logs this for each upload that does not fit into memory. Nobody can act on it.
 local NOISE = " is buffered to a temporary file "
@@ -52,6 +54,14 @@ local function without_query(text)
     return path .. (match(rest, " HTTP/[%d.]+$") or "")
 end
 
+local function clean_value(label, value)
+    if label == HOST_FIELD then
+        -- A valid hostname contains no quote, so any text after a quote was forged by the client.
+        return match(value, '^[^"?]*')
+    end
+    return without_query(value)
+end
+
 --- Remove the query strings from a log message. For example, 'request: "GET /a?token=1 HTTP/1.1"' becomes 'request: "GET /a HTTP/1.1"'.
 -- @tparam string line
 -- @treturn string|nil nil if the message is dropped
@@ -59,30 +69,28 @@ function _M.clean(line)
     if find(line, NOISE, 1, true) then
         return nil
     end
-    local from, to = find(line, FIELDS[1], 1, true)
-    if not from then
+    local label = FIELDS[1]
+    local _, label_end = find(line, label, 1, true)
+    if not label_end then
         return line
     end
-    -- `field` is the label of the current field, and `to` is the position at which that label ends.
-    local parts, n, field = { sub(line, 1, to) }, 1, FIELDS[1]
-    -- Each iteration looks for the next field and cleans the value before it. The extra iteration handles the last value.
-    for i = 2, #FIELDS + 1 do
-        local next_from, next_to
-        if i <= #FIELDS then
-            next_from, next_to = find(line, FIELDS[i], to + 1, true)
+    local parts = { sub(line, 1, label_end) }
+    -- Each iteration looks for the next label, and cleans the value before it.
+    for i = 2, #FIELDS do
+        local next_start, next_end = find(line, FIELDS[i], label_end + 1, true)
+        if next_start then
+            local value = sub(line, label_end + 1, next_start - 1)
+            parts[#parts + 1] = clean_value(label, value) .. FIELDS[i]
+            label = FIELDS[i]
+            label_end = next_end
         end
-        if next_from or i > #FIELDS then
-            local value = sub(line, to + 1, next_from and next_from - 1 or nil)
-            -- Each label begins with the closing quote of the previous value. The last value has its own quote, unless nginx has
-            -- truncated the line. Set that quote aside, and put it back below.
-            local has_closing_quote = not next_from and sub(value, -1) == '"'
-            value = has_closing_quote and sub(value, 1, -2) or value
-            -- FIELDS[4] is the host. A valid hostname contains no quote, so any text after a quote was forged by the client.
-            value = field == FIELDS[4] and match(value, '^[^"?]*') or without_query(value)
-            n = n + 1
-            parts[n] = value .. (next_from and FIELDS[i] or has_closing_quote and '"' or "")
-            field, to = FIELDS[i], next_to
-        end
+    end
+    -- The last value ends with a quote, unless nginx has truncated the line.
+    local last_value = sub(line, label_end + 1)
+    if sub(last_value, -1) == '"' then
+        parts[#parts + 1] = clean_value(label, sub(last_value, 1, -2)) .. '"'
+    else
+        parts[#parts + 1] = clean_value(label, last_value)
     end
     return concat(parts)
 end
@@ -104,12 +112,16 @@ end
 -- @treturn number the number of bytes consumed
 local function copy_lines(self, text, backlog)
     -- The empty capture () yields the position of the last line feed.
-    local consumed = match(text, "^.*()\n") or #text == CHUNK_BYTES and #text or 0
-    if consumed == 0 then
-        return 0
+    local consumed = match(text, "^.*()\n")
+    if not consumed then
+        if #text < CHUNK_BYTES then
+            return 0
+        end
+        consumed = CHUNK_BYTES
     end
+    local complete_lines = gsub(sub(text, 1, consumed), "^%z+", "")
     local lines, n = {}, 0
-    for line in string.gmatch(gsub(sub(text, 1, consumed), "^%z+", ""), "[^\n]+") do
+    for line in string.gmatch(complete_lines, "[^\n]+") do
         local clean = self.verbatim and line or _M.clean(line)
         if clean then
             n = n + 1
@@ -131,7 +143,8 @@ local function drain(self, fd)
         end
         local n = tonumber(C.pread(fd, self.buffer, CHUNK_BYTES, offset))
         local text = n > 0 and ffi.string(self.buffer, n) or ""
-        local consumed = copy_lines(self, text, tonumber(C.lseek(fd, 0, SEEK_END) - offset))
+        local backlog = tonumber(C.lseek(fd, 0, SEEK_END) - offset)
+        local consumed = copy_lines(self, text, backlog)
         if consumed == 0 then
             return true
         end
@@ -150,9 +163,13 @@ function _M:drain()
         return
     end
     local size = tonumber(C.lseek(fd, 0, SEEK_END))
-    -- During a reload, another worker may hold the lock.
-    if size ~= self.drained_size and C.flock(fd, LOCK_EXCLUSIVE_NONBLOCKING) == 0 then
-        self.drained_size = drain(self, fd) and size or -1
+    if size ~= self.drained_size then
+        -- During a reload, another worker may hold the lock.
+        local has_lock = C.flock(fd, LOCK_EXCLUSIVE_NONBLOCKING) == 0
+        if has_lock then
+            local is_empty = drain(self, fd)
+            self.drained_size = is_empty and size or -1
+        end
     end
     C.close(fd)
 end

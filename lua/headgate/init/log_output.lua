@@ -11,7 +11,8 @@ local STDERR = 2
 -- Up to this size, a write to a pipe is atomic. The lines of several workers then do not mix.
 local ATOMIC_BYTES = 4096
 -- A reader that accepts no data for about one second is considered stalled.
-local RETRY_SECONDS, RETRIES = 0.01, 100
+local RETRY_SECONDS = 0.01
+local RETRIES = 100
 -- If a queue holds more than this, lines are dropped without waiting for the reader. That limits the queue's memory.
 local MAX_BACKLOG_BYTES = 4 * 1024 * 1024
 
@@ -37,7 +38,7 @@ function _M.writer(deps)
                 retries = retries + 1
                 deps.sleep(RETRY_SECONDS)
             else
-                local _, lines = text:sub(from):gsub("\n", "")
+                local _, lines = text:sub(from):gsub("\n", "") -- counts the remaining lines
                 return deps.dropped(lines)
             end
         end

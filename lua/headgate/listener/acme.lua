@@ -12,8 +12,9 @@ local MAX_TOKEN_BYTES = 256
 -- All tokens are stored under this shared dict key as one JSON object, because there are few and they are replaced together.
 -- The object maps "<hostname>/<token>" to the response body.
 local TOKENS_KEY = "acme"
--- The type of the ALPN extension, and its encoded value if the only protocol is acme-tls/1 (RFC 8737).
-local ALPN_EXTENSION, ACME_PROTOCOL_LIST = 16, "\0\11\10acme-tls/1"
+local ALPN_EXTENSION = 16
+-- The extension's value if the only protocol is acme-tls/1 (RFC 8737): the list's length (11), the name's length (10) and the name.
+local ACME_PROTOCOL_LIST = "\0\11\10acme-tls/1"
 
 --- Create the handler of PUT /v1/challenges, with which the daemon replaces the tokens.
 -- @tparam table deps meta (the shared dict) and decode (the JSON decoder)
@@ -45,7 +46,7 @@ end
 function _M.around(route, deps)
     local ngx, get = deps.ngx, deps.get
 
-    -- Return the response body for a challenge path. Return nil or false if the token is unknown or must not be served here.
+    -- Return the response body for a challenge path, or nil if the token is unknown or must not be served here.
     local function find_key_authorization(path)
         if #path > #PREFIX + MAX_TOKEN_BYTES or tostring(path:sub(1, #PREFIX)) ~= PREFIX then
             return nil
@@ -54,7 +55,10 @@ function _M.around(route, deps)
         local name = get("host") or ""
         -- The substring starts at the last slash of the prefix, so the key is "<hostname>/<token>".
         local key_authorization = tokens[name .. tostring(path:sub(#PREFIX))]
-        return key_authorization and not deps.withheld(name) and key_authorization
+        if not key_authorization or deps.withheld(name) then
+            return nil
+        end
+        return key_authorization
     end
 
     return function(scheme)
@@ -64,7 +68,8 @@ function _M.around(route, deps)
         if not key_authorization then
             return route(scheme)
         end
-        ngx.header["Content-Type"], ngx.header["Content-Length"] = "text/plain", #key_authorization
+        ngx.header["Content-Type"] = "text/plain"
+        ngx.header["Content-Length"] = #key_authorization
         ngx.print(key_authorization)
         return ngx.exit(ngx.HTTP_OK)
     end
@@ -78,9 +83,11 @@ function _M.before_hello(next_handler, hand_over, withheld)
     local clienthello = require "ngx.ssl.clienthello"
     local extension = clienthello.get_client_hello_ext
     return function()
-        if extension(ALPN_EXTENSION) == ACME_PROTOCOL_LIST
-            and not withheld(normalize_name(clienthello.get_client_hello_server_name())) then
-            return hand_over("acme")
+        if extension(ALPN_EXTENSION) == ACME_PROTOCOL_LIST then
+            local name = normalize_name(clienthello.get_client_hello_server_name())
+            if not withheld(name) then
+                return hand_over("acme")
+            end
         end
         return next_handler()
     end

@@ -57,13 +57,17 @@ function _M.new(deps)
             return nil
         end
         local cached = cache:get(id)
+        local last_good -- the cache entry, if some version could be parsed
+        if cached and cached.chain then
+            last_good = cached
+        end
         if cached and cached.version == version then
-            return cached.chain and cached
+            return last_good
         end
         local pem = deps.certificates:read(id)
         if not pem then
             -- It was deleted just now.
-            return cached and cached.chain and cached
+            return last_good
         end
         local chain, chain_err = ssl.parse_pem_cert(pem.chain)
         local key, key_err
@@ -76,7 +80,7 @@ function _M.new(deps)
             cached = cached or {}
             cached.version = version
             cache:set(id, cached)
-            return cached.chain and cached
+            return last_good
         end
         cached = { version = version, chain = chain, key = key }
         cache:set(id, cached)
@@ -93,8 +97,8 @@ function _M.new(deps)
 
     local function find_host_certificate(name, suffix, stamp)
         -- Ignore names that could match internal keys: a leading "*" would match a wildcard host, and a slash could select another class.
-        if name and #name <= MAX_NAME_BYTES and not find(name, "^%*") and name ~= ""
-            and not find(name, "/", 1, true) then
+        local has_valid_length = name and name ~= "" and #name <= MAX_NAME_BYTES
+        if has_valid_length and not find(name, "^%*") and not find(name, "/", 1, true) then
             name = normalize_name(name)
             local found, host_exists = lookup_host(name, suffix, stamp)
             if host_exists then
@@ -130,11 +134,17 @@ function _M.new(deps)
     local function is_known(name, port)
         local suffix = class_suffix(port and port.class)
         name = normalize_name(name)
-        return name ~= ""
-            and (deps.has_host(name, suffix) or deps.has_host((gsub(name, "^[^.]+", "*")), suffix))
+        if name == "" then
+            return false
+        end
+        if deps.has_host(name, suffix) then
+            return true
+        end
+        local wildcard = gsub(name, "^[^.]+", "*") -- "a.example" becomes "*.example"
+        return (deps.has_host(wildcard, suffix))
     end
 
-    return function(port)
+    local function set_certificate(port)
         local stamp = deps.state:stamp()
         local settings = deps.settings:get("global", stamp)
         if settings and settings.rejectUnknown and not is_known(ssl.server_name(), port) then
@@ -154,7 +164,9 @@ function _M.new(deps)
         if not ok then
             deps.log("certificate for ", ssl.server_name(), ": ", err)
         end
-    end, get_parsed
+    end
+
+    return set_certificate, get_parsed
 end
 
 return _M

@@ -15,9 +15,9 @@ local function proxy_header(var)
     if client == "" then
         return "PROXY UNKNOWN\r\n"
     end
-    return ("PROXY %s %s %s %s %s\r\n"):format(client:find(":", 1, true) and "TCP6" or "TCP4",
-        client, var.proxy_protocol_server_addr, var.proxy_protocol_port,
-        var.proxy_protocol_server_port)
+    local family = client:find(":", 1, true) and "TCP6" or "TCP4"
+    return ("PROXY %s %s %s %s %s\r\n"):format(
+        family, client, var.proxy_protocol_server_addr, var.proxy_protocol_port, var.proxy_protocol_server_port)
 end
 
 --- @tparam table deps
@@ -32,9 +32,11 @@ function _M.new(deps)
 
     local function handle_bad_request()
         -- The preface can only be the first request of a connection that does not speak HTTP/2 yet.
-        if var.connection_requests == "1" and (var.request or ""):sub(1, #PREFACE_START) == PREFACE_START
-            and (var.http2 or "") == "" then
-            return ngx.exec("@headgate_h2c")
+        if var.connection_requests == "1" then
+            local request_start = (var.request or ""):sub(1, #PREFACE_START)
+            if request_start == PREFACE_START and (var.http2 or "") == "" then
+                return ngx.exec("@headgate_h2c")
+            end
         end
         return ngx.exit(BAD_REQUEST)
     end
@@ -49,7 +51,8 @@ function _M.new(deps)
 
     local function switch_to_h2c(proxy_protocol)
         local _ = var.server_addr -- makes nginx look up the local address while it still has the socket
-        local err = connection.restart(proxy_protocol and proxy_header(var) or "", ngx.sleep)
+        local header = proxy_protocol and proxy_header(var) or ""
+        local err = connection.restart(header, ngx.sleep)
         -- Log at most once a second.
         if err and last_logged_at ~= ngx.time() then
             last_logged_at = ngx.time()

@@ -42,7 +42,8 @@ local group = core.group -- replicates state to the other edge hosts, or nil
 
 --- Count a connection to the upstream `id` that found no free source port, for the metrics and for `headgate status`.
 local function report_port_error(id)
-    filter_counters.new(ngx.shared.headgate_metrics, "source_port_errors_total", id)() -- the second call increments it
+    local increment = filter_counters.new(ngx.shared.headgate_metrics, "source_port_errors_total", id)
+    increment()
     tally(core.meta, "source port errors")
     core.meta:safe_set("source port error at", ngx.time())
     core.meta:safe_set("source port error upstream", id)
@@ -79,7 +80,8 @@ local activity = cluster_activity.new({
     dict = ngx.shared.headgate_peers, now = monotonic_now, worker = ngx.worker,
     idle_sockets = proxied_requests.list_pooled,
     count = function(cluster, amount)
-        filter_counters.new(ngx.shared.headgate_metrics, "cluster_requests_total", cluster)(amount)
+        local add = filter_counters.new(ngx.shared.headgate_metrics, "cluster_requests_total", cluster)
+        add(amount)
     end,
 })
 

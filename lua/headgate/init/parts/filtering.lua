@@ -41,15 +41,17 @@ local response_cache = balancing.cache
 local re = routing.re
 local router = routing.router
 
--- `space` is the total disk space, and `most` is the default limit for one body. `ends` says whether Lua runs at the end of every
--- request, which is needed to release the space. `free` returns the free space of the disk.
-local body_space = config.body_space and bodies.new({
-    space = config.body_space, most = config.body_most, counters = counters,
-    place = handover.place,
-    watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request, later = later }),
-    ends = config.log_phase, meta = core.meta, file_limit = descriptors.limit,
-    free = function() return bodies.free(config.body_folder) end,
-}) or nil
+local body_space -- stays nil if disk space is not limited
+if config.body_space then
+    body_space = bodies.new({
+        space = config.body_space, -- the total disk space
+        most = config.body_most, -- the default limit for one body
+        ends = config.log_phase, -- whether Lua runs at the end of every request, which is needed to release the space
+        watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request, later = later }),
+        free = function() return bodies.free(config.body_folder) end, -- the free space of the disk
+        counters = counters, place = handover.place, meta = core.meta, file_limit = descriptors.limit,
+    })
+end
 
 -- Everything that the PDK needs. odd_headers is true if nginx accepts header names such as X_User.
 local pdk_deps = {
@@ -84,12 +86,13 @@ pdk_deps.builtin = {
     -- The two cookie functions tell to which canary or upstream a sticky cookie belongs.
     cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for, cache = response_cache,
 }
--- Runs the filters of each request's route. `kinds` holds all types of filter, and `unknown` is the header filter for
--- requests that have no filters.
+local filter_kinds = filters.load(pdk.new(pdk_deps))
+
+-- Runs the filters of each request's route.
 local filter_runner = filters.new({
     place = handover.place, state = state, report = worker_report, exit = ngx.exit,
-    kinds = filters.load(pdk.new(pdk_deps)), metatable = filter_request.metatable(pdk_deps),
-    unknown = response_cache and response_cache.header, odd_headers = config.odd_headers,
+    kinds = filter_kinds, metatable = filter_request.metatable(pdk_deps), odd_headers = config.odd_headers,
+    unknown = response_cache and response_cache.header, -- handles the response headers of requests that have no filters
 })
 
 return {

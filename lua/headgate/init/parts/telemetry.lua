@@ -21,13 +21,13 @@ local tracing = require "headgate.telemetry.tracing"
 local traffic = require "headgate.telemetry.traffic"
 
 local ngx = ngx
-local dict = core.dict
+local dict = core.dict -- the shared dict that holds the configuration
 local monotonic_now = core.now
 local yield = core.yield
-local state = core.state
+local state = core.state -- this worker's view of the configuration; stamp() identifies its version
 local variables = core.variables
 local get_variable = core.get
-local handover = core.handover
+local handover = core.handover -- holds the routing result of the current request
 local headers = core.headers
 local peer_registry = balancing.peers
 local hosts = routing.hosts
@@ -72,10 +72,12 @@ local function has_route(label)
         return dict:get("upstream/" .. id) ~= nil
     end
     -- The route may belong to an ordinary Ingress, to an Ingress class with its own addresses, or to a Gateway.
-    local host = hosts:peek(metrics.host_of(label), state:stamp())
-    return host ~= nil and metrics.has_label(host, label)
-        or exists_in_class(metrics.host_of(label), label)
-        or exists_on_listener(metrics.host_of(label), label)
+    local hostname = metrics.host_of(label)
+    local host = hosts:peek(hostname, state:stamp())
+    if host ~= nil and metrics.has_label(host, label) then
+        return true
+    end
+    return exists_in_class(hostname, label) or exists_on_listener(hostname, label)
 end
 
 local request_metrics = metrics.new({

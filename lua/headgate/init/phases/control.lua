@@ -11,15 +11,15 @@ local resources = require "headgate.init.parts.resources"
 local siblings = require "headgate.control.siblings"
 
 local ngx = ngx
-local dict = core.dict
-local meta = core.meta
+local dict = core.dict -- the shared dict that holds the configuration
+local meta = core.meta -- the shared dict for bookkeeping
 local monotonic_now = core.now
 local yield = core.yield
-local state = core.state
+local state = core.state -- this worker's view of the configuration
 local get_variable = core.get
 local retired = core.retired
-local group = core.group
-local peer_registry = balancing.peers
+local group = core.group -- replicates state to the other edge hosts, or nil
+local peer_registry = balancing.peers -- the runtime state of all endpoints
 local upstreams = balancing.upstreams
 
 local _M = {}

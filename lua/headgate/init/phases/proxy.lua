@@ -41,13 +41,18 @@ _M.retry = retries.retry
 -- retries a request by itself after a keepalive connection was dropped.
 _M.balance_retry = spare_try.balance
 
+-- Gateway API routes are not retried after a read timeout, unless the administrator has configured the retries.
+local timeout_is_final
+if not config.custom_retries then
+    timeout_is_final = handover.is_gateway_route
+end
+
 --- The balancer_by_lua handler, which picks an endpoint.
 _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get_variable, handover = handover, state = state,
     upstreams = upstreams, spare = spare_try, policy_tries = retries, used_keepalive = was_connection_reused,
     claim = response_cache and response_cache.claim, -- returns the upstream of a request that goes through the cache
-    -- Gateway API routes are not retried after a read timeout, unless the administrator has configured the retries.
-    timeout_is_final = not config.custom_retries and handover.is_gateway_route or nil,
+    timeout_is_final = timeout_is_final,
 })
 if tracer then
     _M.balance = tracer.timed(_M.balance)
@@ -63,7 +68,8 @@ function _M.log(has_reason)
     end
     local reason
     -- Look for a failure reason only if the request may have failed. Even a 200 has failed if its response was cut short.
-    if status >= 400 or status < 200 or has_reason or not is_surely_complete() then
+    local is_error_status = status >= 400 or status < 200
+    if is_error_status or has_reason or not is_surely_complete() then
         reason = failures.finish(status, has_reason)
     end
     if config.metrics then
@@ -89,7 +95,8 @@ _M.end_steps = filters.log
 
 --- The body_filter_by_lua handler of routes whose filters process the response body.
 function _M.filter_body()
-    return filters.body() and ngx.ERROR or nil
+    local must_abort = filters.body()
+    return must_abort and ngx.ERROR or nil
 end
 
 --- The server_rewrite_by_lua and log_by_lua handlers of the internal server that forwards the proxy's own HTTP requests.
@@ -117,7 +124,8 @@ end
 
 --- The header_filter_by_lua handler of routes whose responses may be buffered on disk. It limits the size of the temporary file.
 function _M.limit_buffering()
-    if not response_buffering.limit_file(reserve_response, core.variables.whole) then
+    local is_supported = response_buffering.limit_file(reserve_response, core.variables.whole)
+    if not is_supported then
         core.report:failed("nginx/buffering", "this build of nginx has other structures than "
             .. "headgate knows, so buffered responses can exceed proxy.bodySpace: upgrade headgate")
     end
@@ -127,7 +135,8 @@ end
 function _M.log_steps()
     -- If no feature needs the full log handler, only run the cleanups. Filters record a failure in $headgate_reason.
     if config.log_phase then
-        _M.log(core.variables.filled("headgate_reason"))
+        local has_reason = core.variables.filled("headgate_reason")
+        _M.log(has_reason)
     else
         cleanups.finish()
     end

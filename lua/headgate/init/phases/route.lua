@@ -33,7 +33,7 @@ local ngx = ngx
 local meta = core.meta
 local worker_report = core.report
 local counters = core.counters
-local state = core.state
+local state = core.state -- the configuration that the daemon has pushed; stamp() identifies its version
 local settings = core.settings
 local client_lists = core.client_lists
 local variables = core.variables
@@ -112,6 +112,7 @@ local function new_route_handler(deps)
             ngx = ngx, get = get_variable, re_find = find_or_refuse, sent = deps.sent,
         }),
     })
+    -- Handles the routes that have filters or an IP allow-list.
     local guarded_routes = guarded.new(context, {
         filters = filters, backend = backend_selector, ambiguity = ambiguity_check,
         clients = deps.clients, plain_steps = deps.plain_steps,
@@ -125,9 +126,7 @@ local function new_route_handler(deps)
     return regex_timer.timed(global_rules.around(route, global_rule_deps, deps.refused))
 end
 
---- The server_rewrite_by_lua handler for client traffic. It takes the scheme: "http", "https", or "forwarded" behind a trusted proxy.
--- The wrapper ends HTTP/1 keepalive in a worker that a reload has replaced.
-_M.route = last_request.around(new_route_handler({
+local route_client_request = new_route_handler({
     router = by_listener(router), hang_up = connection.hang_up, shedding = overload.shedding,
     upstreams = upstreams, clients = client_lists, handover = request_handover,
     peers = peer_registry, metrics = config.metrics and metrics or nil, bodies = body_space,
@@ -137,7 +136,11 @@ _M.route = last_request.around(new_route_handler({
         config = config, get = get_variable, bodies = body_space, defer = core.cleanups.defer,
     }),
     head = not config.trusts and request_head.new(variables, headers.list),
-}), { get = get_variable, counters = counters, load = config.load })
+})
+
+--- The server_rewrite_by_lua handler for client traffic. It takes the scheme: "http", "https", or "forwarded" behind a trusted proxy.
+-- The wrapper ends HTTP/1 keepalive in a worker that a reload has replaced.
+_M.route = last_request.around(route_client_request, { get = get_variable, counters = counters, load = config.load })
 
 -- Serve ACME HTTP-01 tokens before routing, unless the hostname belongs to another Ingress class than the local address.
 if config.acme then

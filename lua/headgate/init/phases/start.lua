@@ -20,8 +20,8 @@ local siblings = require "headgate.control.siblings"
 local telemetry = require "headgate.init.parts.telemetry"
 
 local ngx = ngx
-local dict = core.dict
-local meta = core.meta
+local dict = core.dict -- the shared dict that holds the configuration
+local meta = core.meta -- the shared dict for bookkeeping
 local monotonic_now = core.now
 local yield = core.yield
 local worker_report = core.report
@@ -53,6 +53,28 @@ local function upstream_exists(id)
     return false
 end
 
+--- Clean up the counters of dead workers and the shared stores, unless another worker has done so within the last second.
+-- It is harmless if two workers run this at the same time.
+local function clean_shared_memory()
+    -- The key holds a monotonic time instead of a TTL, because TTLs follow the wall clock.
+    local now = monotonic_now()
+    local last_cleanup = peers_dict:get("reaped")
+    if last_cleanup and now - last_cleanup < 1 then
+        return
+    end
+    local recorded = peers_dict:safe_set("reaped", now)
+    if not recorded then
+        return
+    end
+    counters:reap(worker_report.pid, siblings.new(io.open))
+    core.stores:sweep()
+    -- After an upgrade, import the OpenID Connect logouts that release 0.3 has recorded.
+    local is_first_time = ngx.shared.headgate_store_index:safe_add("logouts are inherited", true)
+    if is_first_time then
+        logout.inherit(ngx.shared.headgate_logins, core.stores)
+    end
+end
+
 --- Do the background work that is due once a second.
 local function tick()
     gc_tuner:tick()
@@ -66,21 +88,10 @@ local function tick()
     end
     -- config.load grows with each reload. Publish it, so that older workers can tell that they have been replaced.
     load_number.claim(meta, config.load)
-    -- Drop deleted objects from this worker's caches. state:sweep() returns true only after a deletion, and only then must the
-    -- balancer look for deleted upstreams.
-    peer_registry:sweep(state:sweep() and upstream_exists or nil, state.yield)
-    local now = monotonic_now()
-    local last_cleanup = peers_dict:get("reaped")
-    -- Once a second, one worker cleans up the counters of dead workers and the shared stores. It is harmless if two workers do so.
-    -- The key holds a monotonic time instead of a TTL, because TTLs follow the wall clock.
-    if (not last_cleanup or now - last_cleanup >= 1) and peers_dict:safe_set("reaped", now) then
-        counters:reap(worker_report.pid, siblings.new(io.open))
-        core.stores:sweep()
-        -- After an upgrade, import the logouts that release 0.3 has recorded. safe_add ensures that this happens only once.
-        if ngx.shared.headgate_store_index:safe_add("logouts are inherited", true) then
-            logout.inherit(ngx.shared.headgate_logins, core.stores)
-        end
-    end
+    -- Drop deleted objects from this worker's caches. Only after a deletion must the balancer look for deleted upstreams.
+    local saw_deletion = state:sweep()
+    peer_registry:sweep(saw_deletion and upstream_exists or nil, state.yield)
+    clean_shared_memory()
 end
 
 --- Verify that nginx's private C structs have the layout that our FFI code expects. A feature that depends on a mismatched
@@ -112,7 +123,8 @@ function _M.start()
     -- siblings.new returns a function that tells which workers are alive, so that the slots of dead workers are freed.
     load_number.claim(meta, config.load)
     counters:set_load(config.load)
-    if not counters:claim(worker_report.pid, siblings.new(io.open)) then
+    local has_slot = counters:claim(worker_report.pid, siblings.new(io.open))
+    if not has_slot then
         ngx.log(ngx.WARN, "there are too many workers: this one counts its requests for itself")
     end
     gc_tuner:start()
