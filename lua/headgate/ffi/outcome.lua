@@ -56,13 +56,19 @@ local length_word, writer_word, pipe_word
 --- @return the current request, if nginx has tried to send it to an endpoint
 local function proxied_request()
     local r = cast(REQUEST, get_request())
-    return fits.upstream and r.upstream ~= nil and r.states ~= nil and r.states.count > 0 and r
+    if not fits.upstream or r.upstream == nil then
+        return false
+    end
+    if r.states == nil or r.states.count == 0 then
+        return false
+    end
+    return r
 end
 
 -- Report whether the memory looks like an in-memory ngx_buf_t: its four pointers are in order, and its file position is 0.
 local function is_read_buffer(buffer)
-    return buffer.start ~= nil and buffer.start <= buffer.pos and buffer.pos <= buffer.last
-        and buffer.last <= buffer.limit and buffer.file[0] == 0
+    local is_ordered = buffer.start <= buffer.pos and buffer.pos <= buffer.last and buffer.last <= buffer.limit
+    return buffer.start ~= nil and is_ordered and buffer.file[0] == 0
 end
 
 --- Locate the count of the bytes that the endpoint has yet to send. It follows the read buffer.
@@ -96,7 +102,7 @@ local function find_writer(r)
     return writer_word
 end
 
---- Locate the pipe of a buffered response. It is the first pointer after the peer's log.
+--- Locate the "pipe", which is the structure through which nginx copies a buffered response. It is the first pointer after the log field.
 local function find_pipe(r)
     local words = cast(POINTERS, r.upstream)
     local log = words[FIRST_LOG] == r.connection.log and FIRST_LOG or LAST_LOG
@@ -121,8 +127,10 @@ end
 local function closed_connection(r)
     local writer = writer_of(r)
     local connection = writer and writer.connection
-    return connection ~= nil and connection.fd == -1 and connection.log == r.connection.log
-        and connection or nil
+    if connection ~= nil and connection.fd == -1 and connection.log == r.connection.log then
+        return connection
+    end
+    return nil
 end
 
 local function timed_out(connection)
@@ -148,10 +156,14 @@ local function pipe_is_incomplete(r)
     if pipe.pool ~= r.pool then
         pipe = cast(PIPE, words + PIPE_FLAGS_WITHOUT_THREADS)
     end
-    -- The response is incomplete if the pipe is not done and still expects bytes. The exception is a response without a
-    -- length, for which the endpoint's close is the normal end.
-    return pipe.pool == r.pool and band(pipe.flags, PIPE_DONE) == 0 and pipe.length ~= 0
-        and not (pipe.length == UNTIL_CLOSED and band(pipe.flags, PIPE_EOF) ~= 0)
+    if pipe.pool ~= r.pool then
+        return false -- neither offset is right
+    end
+    if band(pipe.flags, PIPE_DONE) ~= 0 or pipe.length == 0 then
+        return false -- all bytes have arrived
+    end
+    local ended_by_normal_close = pipe.length == UNTIL_CLOSED and band(pipe.flags, PIPE_EOF) ~= 0
+    return not ended_by_normal_close
 end
 
 --- The quick test that every request runs. If it returns false, is_incomplete() has to decide.
@@ -161,9 +173,11 @@ function _M.is_surely_complete()
     end
     local r = cast(REQUEST, get_request())
     local upstream = cast(NUMBERS, r.upstream)
-    -- Either no endpoint was involved, or no bytes are missing and writing to the client has not timed out.
-    return upstream == nil
-        or upstream[length_word] == 0 and band(r.connection.write.flags, TIMED_OUT) == 0
+    if upstream == nil then
+        return true -- no endpoint was involved
+    end
+    local missing_bytes = upstream[length_word]
+    return missing_bytes == 0 and band(r.connection.write.flags, TIMED_OUT) == 0
 end
 
 --- Has the response ended early?
@@ -192,7 +206,10 @@ end
 function _M.never_connected()
     local r = proxied_request()
     local writer = r and writer_of(r)
-    return writer and writer.connection == nil or false
+    if not writer then
+        return false
+    end
+    return writer.connection == nil
 end
 
 --- Report whether a try that sent nothing reached the TLS handshake. If the handshake fails, nginx sets the eof flag.
@@ -200,21 +217,32 @@ end
 function _M.began_tls()
     local r = proxied_request()
     local connection = r and closed_connection(r)
-    return connection and (band(connection.read.flags, C.HEADGATE_EOF) ~= 0
-        or has_tls and connection.io.recv == ssl_recv) or false
+    if not connection then
+        return false
+    end
+    if band(connection.read.flags, C.HEADGATE_EOF) ~= 0 then
+        return true
+    end
+    return has_tls and connection.io.recv == ssl_recv
 end
 
 --- Have the response headers filled the whole read buffer?
 function _M.response_buffer_is_full()
     local r = proxied_request()
     local word = r and (length_word or find_length(r))
-    local buffer = word and cast(BUFFER, cast(POINTERS, r.upstream) + word - BUFFER_WORDS)
-    return buffer and buffer.start ~= nil and buffer.last == buffer.limit or false
+    if not word then
+        return false
+    end
+    local buffer = cast(BUFFER, cast(POINTERS, r.upstream) + word - BUFFER_WORDS)
+    return buffer.start ~= nil and buffer.last == buffer.limit
 end
 
 --- Have the request headers filled the last buffer that nginx allows them? Only for HTTP/1.
 function _M.request_buffer_is_full()
-    local buffer = fits.upstream and cast(REQUEST, get_request()).header_in or nil
+    if not fits.upstream then
+        return false
+    end
+    local buffer = cast(REQUEST, get_request()).header_in
     return buffer ~= nil and buffer.start ~= nil and buffer.pos == buffer.limit
 end
 

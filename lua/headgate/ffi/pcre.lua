@@ -55,8 +55,8 @@ end
 local function new_pcre2_matcher(C, callout)
     local context = C.pcre2_match_context_create_8(nil)
     C.pcre2_set_callout_8(context, callout, nil)
-    C.pcre2_jit_stack_assign_8(context, nil,
-        C.pcre2_jit_stack_create_8(_M.STACK_BYTES, _M.STACK_BYTES, nil))
+    local stack = C.pcre2_jit_stack_create_8(_M.STACK_BYTES, _M.STACK_BYTES, nil)
+    C.pcre2_jit_stack_assign_8(context, nil, stack)
     return function(regex, data, length)
         local match_data = C.pcre2_match_data_create_8(regex.ncaptures + 1, nil)
         local count = C.pcre2_match_8(regex.regex, data, length, 0, 0, match_data, context)
@@ -79,19 +79,23 @@ end
 --   watch(regex, data, length)  is like run, but go_on can abort it
 function _M.new(deps)
     local C, should_continue = deps.nginx, deps.go_on
-    local is_pcre2 = tonumber(ffi.string(C.ngx_http_lua_ffi_pcre_version()):match("^%d+")) >= 10 -- PCRE2's versions start at 10
+    local version = ffi.string(C.ngx_http_lua_ffi_pcre_version())
+    local is_pcre2 = tonumber(version:match("^%d+")) >= 10 -- PCRE2's versions start at 10
     local callout = ffi.cast("headgate_callout", function() return should_continue() and 0 or STOPPED end)
     local message = new_array("unsigned char[?]", ERROR_BYTES)
-    local self = { watch = (is_pcre2 and new_pcre2_matcher or new_pcre_matcher)(C, callout) }
+    local new_matcher = is_pcre2 and new_pcre2_matcher or new_pcre_matcher
+    local self = { watch = new_matcher(C, callout) }
     jit.off(self.watch) -- C may not call back into Lua from compiled code
 
     function self.compile(pattern, options)
         local bits = 0
         for letter, value in pairs(is_pcre2 and PCRE2_OPTIONS or PCRE_OPTIONS) do
-            bits = find(options, letter, 1, true) and bor(bits, value) or bits
+            if find(options, letter, 1, true) then
+                bits = bor(bits, value)
+            end
         end
-        local regex = C.ngx_http_lua_ffi_compile_regex(pattern, #pattern,
-            find(options, "j", 1, true) and JIT or 0, bits, message, ERROR_BYTES)
+        local module_flags = find(options, "j", 1, true) and JIT or 0
+        local regex = C.ngx_http_lua_ffi_compile_regex(pattern, #pattern, module_flags, bits, message, ERROR_BYTES)
         if regex == nil then
             return nil, ffi.string(message)
         end

@@ -12,7 +12,10 @@ local _M = {}
 local REQUEST, NUMBER = ffi.typeof("headgate_request *"), ffi.typeof("uintptr_t")
 -- Bits in the flags of ngx_peer_connection_t. The offset of the flags depends on the nginx version. We recognize them
 -- because their log_error bits always hold NGX_ERROR_ERR, and because their value is too small to be a pointer.
-local CACHED, LOG_ERROR, ERROR_ERR, SMALLEST_POINTER = 0x01, 0x30, 0x10, 4096
+local CACHED = 0x01
+local LOG_ERROR_MASK = 0x30
+local ERROR_ERR = 0x10
+local SMALLEST_POINTER = 4096
 
 --- Report whether the previous attempt used a keepalive connection. Call this in the balancer phase of a retry.
 -- @treturn boolean|nil nil if our C declarations do not match the running nginx
@@ -23,14 +26,18 @@ function _M.used_keepalive()
     end
     -- `rest` holds the last words of ngx_peer_connection_t. Its log pointer is the first or the second, depending on the version.
     local rest, log = r.upstream.peer.rest, r.connection.log
-    local log_index = rest[0] == log and 0 or rest[1] == log and 1
-    if not log_index then
+    local log_index
+    if rest[0] == log then
+        log_index = 0
+    elseif rest[1] == log then
+        log_index = 1
+    else
         return nil
     end
     -- The flags are one word after the log, or three words in newer versions, which insert the fields hint and sid.
     for word = log_index + 1, log_index + 3, 2 do
         local flags = tonumber(cast(NUMBER, rest[word]))
-        if flags < SMALLEST_POINTER and band(flags, LOG_ERROR) == ERROR_ERR then
+        if flags < SMALLEST_POINTER and band(flags, LOG_ERROR_MASK) == ERROR_ERR then
             return band(flags, CACHED) ~= 0
         end
     end

@@ -61,8 +61,10 @@ local function connection_of(node)
     local event = cast(EVENT, cast(BYTES, node) - TIMER_OFFSET)
     local connection = cast(CONNECTION, event.data)
     -- Other timers keep something else in event.data. A real connection points back to the event.
-    if cast(INTEGER, connection) < SMALLEST_POINTER
-        or connection.read ~= event and connection.write ~= event then
+    if cast(INTEGER, connection) < SMALLEST_POINTER then
+        return nil
+    end
+    if connection.read ~= event and connection.write ~= event then
         return nil
     end
     return connection
@@ -97,7 +99,10 @@ local function collect(describe, argument, from, limit)
             remaining = remaining - 1
             previous_deadline = deadline
             local connection = connection_of(stack[depth])
-            found[#found + 1] = connection and describe(connection, argument)
+            local description = connection and describe(connection, argument)
+            if description then
+                found[#found + 1] = description
+            end
             stack[depth] = stack[depth].right
         elseif tonumber(stack[depth].key) < from then -- this node and its left subtree are too early
             stack[depth] = stack[depth].right
@@ -119,8 +124,13 @@ end
 local function owner_of(connection, wanted)
     local request = connection.data
     local address = tonumber(cast(INTEGER, request))
-    return wanted[address] and request.signature == REQUEST_SIGNATURE and request.upstream ~= nil
-        and request.upstream.peer.connection == connection and address or nil
+    if not wanted[address] or request.signature ~= REQUEST_SIGNATURE then
+        return nil
+    end
+    if request.upstream == nil or request.upstream.peer.connection ~= connection then
+        return nil
+    end
+    return address
 end
 
 --- List the requests that are waiting for a backend. Every such wait has a timeout, so we find them in nginx's timer tree.
@@ -131,7 +141,7 @@ end
 -- @treturn table the addresses of the requests; a request that waits both to read and to write is listed twice
 -- @treturn number|nil the next value of `from`, if the limit has cut the list short
 function _M.list(wanted, from, limit)
-    if not (fits.upstream and fits.variable) or next(wanted) == nil then
+    if not fits.upstream or not fits.variable or next(wanted) == nil then
         return {}
     end
     return collect(owner_of, wanted, from, limit)
@@ -139,13 +149,17 @@ end
 
 local function describe_idle(connection, idle_flag)
     local socket = layout.socket(connection)
-    -- Skip, in this order: clients; connections in use; pooled sockets of Lua code (cosockets), which have no requests;
-    -- TLS connections; and connections whose idle timeout is not running or has already passed.
-    if connection.io.listening ~= nil or band(socket.flags, idle_flag) == 0 or socket.requests == 0
-        or connection.ssl[0] ~= nil or connection.ssl[1] ~= nil
-        or band(connection.read.flags, C.HEADGATE_TIMER_SET) == 0
-        or connection.read.timer.key <= C.ngx_current_msec then
-        return nil
+    if connection.io.listening ~= nil or band(socket.flags, idle_flag) == 0 then
+        return nil -- a client, or a connection in use
+    end
+    if socket.requests == 0 then
+        return nil -- a pooled socket of Lua code (a cosocket)
+    end
+    if connection.ssl[0] ~= nil or connection.ssl[1] ~= nil then
+        return nil -- a TLS connection
+    end
+    if band(connection.read.flags, C.HEADGATE_TIMER_SET) == 0 or connection.read.timer.key <= C.ngx_current_msec then
+        return nil -- the idle timeout is not running, or has already passed
     end
     return {
         connection = connection, id = tonumber(socket.number) .. "/" .. tonumber(socket.requests),
@@ -187,9 +201,15 @@ local function describe_pooled(connection, idle_flag)
     local length = ffi.new("uint32_t[1]", SOCKADDR_BYTES)
     local remote = _M.remote_address(connection)
     -- Cut the IP address out of the sockaddr_in or sockaddr_in6.
-    local ip = #remote == SOCKADDR_IN_BYTES and remote:sub(5, 8)
-        or #remote == SOCKADDR_IN6_BYTES and remote:sub(9, 24)
-    if not ip or C.headgate_local_name(connection.fd, local_address, length) ~= 0 then
+    local ip
+    if #remote == SOCKADDR_IN_BYTES then
+        ip = remote:sub(5, 8)
+    elseif #remote == SOCKADDR_IN6_BYTES then
+        ip = remote:sub(9, 24)
+    else
+        return nil
+    end
+    if C.headgate_local_name(connection.fd, local_address, length) ~= 0 then
         return nil
     end
     local digits = ("%02x"):rep(#ip):format(ip:byte(1, -1))
@@ -221,9 +241,13 @@ end
 
 --- Has nginx seen the client close its connection, or reset its stream of HTTP/2 or HTTP/3?
 function _M.client_has_left(client)
-    return band(client.read.flags, C.HEADGATE_PENDING_EOF) ~= 0
-        or fits.overload and band(layout.socket(client).flags, C.HEADGATE_SOCKET_ERROR) ~= 0
-        or band(client.write.flags, C.HEADGATE_EVENT_ERROR) ~= 0
+    if band(client.read.flags, C.HEADGATE_PENDING_EOF) ~= 0 then
+        return true
+    end
+    if fits.overload and band(layout.socket(client).flags, C.HEADGATE_SOCKET_ERROR) ~= 0 then
+        return true
+    end
+    return band(client.write.flags, C.HEADGATE_EVENT_ERROR) ~= 0
 end
 
 --- Report whether nginx is still reading a response although the client has left. WebSockets do not count, because nginx
@@ -254,8 +278,11 @@ end
 function _M.variable(request, name)
     local hash = C.ngx_hash_key(name, #name)
     local value = C.ngx_http_get_variable(request, ffi.new("headgate_name", #name, name), hash)
-    return value ~= nil and band(value.bits, VALUE_NOT_FOUND) == 0
-        and ffi.string(value.data, band(value.bits, VALUE_LENGTH)) or nil
+    if value == nil or band(value.bits, VALUE_NOT_FOUND) ~= 0 then
+        return nil
+    end
+    local text = ffi.string(value.data, band(value.bits, VALUE_LENGTH))
+    return text
 end
 
 --- When the read from the peer times out, in milliseconds of nginx's clock.
@@ -270,7 +297,9 @@ local function change_read_timeout(request, ms, choose)
     -- With a rate limit, the same timer also ends the pauses between reads.
     local state = band(event.flags, C.HEADGATE_TIMER_SET + C.HEADGATE_DELAYED)
     if state == C.HEADGATE_TIMER_SET then
-        move_deadline(event, choose(tonumber(event.timer.key), tonumber(C.ngx_current_msec) + ms))
+        local current = tonumber(event.timer.key)
+        local proposed = tonumber(C.ngx_current_msec) + ms
+        move_deadline(event, choose(current, proposed))
     end
 end
 

@@ -18,11 +18,12 @@ function _M.reader(deps)
     local LIST = ffi.typeof("ngx_http_lua_ffi_table_elt_t *")
     local BYTES = ffi.typeof("unsigned char *")
     local ENTRY_BYTES = ffi.sizeof("ngx_http_lua_ffi_table_elt_t")
-    -- All calls reuse the scratch buffer. nginx requires the output argument `truncated`, but we ignore it.
-    local scratch, truncated = buffer.new(), ffi.new("int[1]")
+    local scratch = buffer.new() -- reused by all calls
+    local truncated = ffi.new("int[1]") -- nginx requires this output argument, but we ignore it
 
     return function(wanted)
-        local request, values = get_request(), {}
+        local request = get_request()
+        local values = {}
         -- The 0 means no limit on the number of parameters. With a limit, a client could hide a parameter behind many others.
         local max_count = C.ngx_http_lua_ffi_req_get_uri_args_count(request, 0, truncated)
         if max_count <= 0 then
@@ -31,7 +32,8 @@ function _M.reader(deps)
         local length = tonumber(C.ngx_http_lua_ffi_req_get_querystring_len(request))
         -- The scratch memory holds the array of parameters, followed by the decoded query to which they point.
         local memory = scratch:reserve(max_count * ENTRY_BYTES + length)
-        local list, decoded = ffi.cast(LIST, memory), memory + max_count * ENTRY_BYTES
+        local list = ffi.cast(LIST, memory)
+        local decoded = memory + max_count * ENTRY_BYTES
         local count = C.ngx_http_lua_ffi_req_get_uri_args(request, decoded, list, max_count)
         -- Iterate backwards, so that the first value of a repeated name wins.
         for i = count - 1, 0, -1 do
@@ -39,9 +41,14 @@ function _M.reader(deps)
             local name = span.of(ffi.cast(BYTES, key.data), key.len)
             -- span.of() returns a Lua string for fewer than span.LONG bytes, and a span otherwise. A span cannot be a table key,
             -- so a long name is stored under the equal string `wanted`. A parameter without a value gets "".
-            if key.len < span.LONG or name == wanted then
-                values[key.len < span.LONG and name or wanted] =
-                    value.len > 0 and span.of(ffi.cast(BYTES, value.data), value.len) or ""
+            local is_short = key.len < span.LONG
+            if is_short or name == wanted then
+                local table_key = is_short and name or wanted
+                if value.len > 0 then
+                    values[table_key] = span.of(ffi.cast(BYTES, value.data), value.len)
+                else
+                    values[table_key] = ""
+                end
             end
         end
         return values

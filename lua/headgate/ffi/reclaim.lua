@@ -162,8 +162,11 @@ return function(interface, exports, open_table, open_reserve)
 
     --- Close a connection that was just accepted, if its client IP has replaced too many already.
     local function limit_reconnects(c)
-        if c == nil or c.fd == -1 or has_tls(c) or not has_timer(c.read) then
-            return -- nginx has accepted nothing, or is already working on the connection
+        if c == nil or c.fd == -1 then
+            return -- nginx has accepted nothing
+        end
+        if has_tls(c) or not has_timer(c.read) then
+            return -- nginx is already working on the connection
         end
         if (closed_tls[connections.ip_of(c)] or 0) > connections.limit * REPLACED_TLS_SHARE then
             count_closed(c)
@@ -216,10 +219,13 @@ return function(interface, exports, open_table, open_reserve)
         calls_since_listing = calls_since_listing + 1
         local may_search = #candidates > 0 or calls_since_listing > connections.limit / 256
         local first = candidates[next_candidate]
-        local lifetime = first and first.kind == "receiving" and RECEIVING_LIFETIME_MS
-            or CANDIDATES_LIFETIME_MS
-        -- Scan if the candidates are used up, or if the list is too old.
-        if may_search and not first or C.ngx_current_msec - listed_at > lifetime then
+        local lifetime = CANDIDATES_LIFETIME_MS
+        if first and first.kind == "receiving" then
+            lifetime = RECEIVING_LIFETIME_MS
+        end
+        local needs_more = may_search and not first
+        local list_has_expired = C.ngx_current_msec - listed_at > lifetime
+        if needs_more or list_has_expired then
             list_candidates()
         end
         local target = flooded and flood_start_at or start_at
@@ -287,10 +293,10 @@ return function(interface, exports, open_table, open_reserve)
         local hook = cast("void (*)(headgate_event *)", on_accept)
         for slot = 0, connections.slots - 1 do
             local c = connections.at(slot)
-            -- A listener is recognized by its accept handler. adopt() returns true for the control socket.
-            if c.fd ~= -1 and cast("void *", c.read.handler) == cast("void *", C.ngx_event_accept)
-            then
-                c.read.handler = reserve.adopt(c) and on_control_accept or hook
+            local is_listener = c.fd ~= -1 and cast("void *", c.read.handler) == cast("void *", C.ngx_event_accept)
+            if is_listener then
+                local is_control_socket = reserve.adopt(c)
+                c.read.handler = is_control_socket and on_control_accept or hook
             end
         end
         return start_at

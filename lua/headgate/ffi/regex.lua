@@ -11,8 +11,11 @@ local function group(subject, regex, count, n)
     if n > regex.ncaptures then
         return nil
     end
+    if n >= count then
+        return false
+    end
     -- `captures` has a 0-based start offset and an end offset for each group. The start is -1 for an unused group.
-    local from = n < count and regex.captures[2 * n] or -1
+    local from = regex.captures[2 * n]
     return from >= 0 and subject:sub(from + 1, regex.captures[2 * n + 1])
 end
 
@@ -20,7 +23,9 @@ end
 local function add_names(groups, regex)
     for i = 0, regex.name_count - 1 do
         local entry = regex.name_table + i * regex.name_entry_size
-        groups[ffi.string(entry + 2)] = groups[entry[0] * 256 + entry[1]]
+        local number = entry[0] * 256 + entry[1]
+        local name = ffi.string(entry + 2)
+        groups[name] = groups[number]
     end
 end
 

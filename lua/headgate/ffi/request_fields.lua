@@ -15,25 +15,41 @@ local SIGNED = ffi.typeof("intptr_t")
 
 --- @treturn number|nil $bytes_sent
 function _M.bytes_sent()
-    return fits.connection and tonumber(cast(REQUEST, get_request()).connection.sent) or nil
+    if not fits.connection then
+        return nil
+    end
+    local request = cast(REQUEST, get_request())
+    local bytes = tonumber(request.connection.sent) -- the variable avoids a tail call, which LuaJIT cannot compile
+    return bytes
 end
 
 --- @treturn number|nil $upstream_response_time in seconds; nil unless nginx has made and finished exactly one attempt to the backend
 function _M.response_time()
+    if not fits.upstream then
+        return nil
+    end
     -- `states` is nginx's array with one entry per attempt. The response time is -1 while an attempt is running.
-    local tries = fits.upstream and cast(REQUEST, get_request()).states or nil
+    local tries = cast(REQUEST, get_request()).states
     if tries == nil or tries.count ~= 1 then
         return nil
     end
-    local ms = tonumber(cast(SIGNED, cast(TRY, tries.first).response_time))
+    local attempt = cast(TRY, tries.first)
+    local ms = tonumber(cast(SIGNED, attempt.response_time))
     return ms >= 0 and ms / 1000 or nil
 end
 
 --- Allocate memory from the request's pool. nginx frees it when the request ends.
 -- @treturn cdata|nil
 function _M.allocate(bytes)
-    local memory = fits.upstream and C.ngx_pnalloc(cast(REQUEST, get_request()).pool, bytes) or nil
-    return memory ~= nil and memory or nil -- converts a NULL pointer to nil
+    if not fits.upstream then
+        return nil
+    end
+    local request = cast(REQUEST, get_request())
+    local memory = C.ngx_pnalloc(request.pool, bytes)
+    if memory == nil then -- a NULL pointer equals nil, but the caller would see it as true
+        return nil
+    end
+    return memory
 end
 
 return _M

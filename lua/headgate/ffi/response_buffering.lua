@@ -29,7 +29,9 @@ local function find_settings(r)
     local words = cast(WORDS, r.upstream)
     if not is_writer(r, words, connection_word) then
         for offset = FIRST_WORD, LAST_WORD do
-            connection_word = is_writer(r, words, offset) and offset or connection_word
+            if is_writer(r, words, offset) then
+                connection_word = offset
+            end
         end
     end
     return is_writer(r, words, connection_word) and cast(SETTINGS, words[connection_word + 3])
@@ -39,9 +41,11 @@ end
 local function is_plausible(settings)
     -- configured_file_size is the value from nginx.conf, and file_size is the effective value that we overwrite.
     local configured = settings.configured_file_size
-    return settings.buffer_size == settings.buffers.size and settings.buffers.count >= 2
-        and settings.busy_size >= settings.buffer_size
-        and configured > 0 and configured % MIB == 0 and settings.file_size <= configured
+    local buffers_are_valid = settings.buffer_size == settings.buffers.size and settings.buffers.count >= 2
+    if not buffers_are_valid or settings.busy_size < settings.buffer_size then
+        return false
+    end
+    return configured > 0 and configured % MIB == 0 and settings.file_size <= configured
 end
 
 --- Call this in the header filter of every response of a location that may buffer to disk.

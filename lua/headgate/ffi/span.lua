@@ -65,22 +65,32 @@ local joined = buffer.new()
 
 --- Concatenate two or three texts. The result lasts until the next call.
 function _M.join(a, b, c)
-    return from_buffer(put(put(put(joined:reset(), a), b), c or ""))
+    joined:reset()
+    put(joined, a)
+    put(joined, b)
+    put(joined, c or "")
+    return from_buffer(joined)
 end
 
 -- The methods of a span take the same 1-based or negative positions as the string methods, and convert them to 0-based offsets.
 local methods = {}
 
 function methods:byte(i)
-    i = i < 0 and self.length + i or i - 1
-    return i >= 0 and i < self.length and self.data[i] or nil
+    local offset = i < 0 and self.length + i or i - 1
+    if offset >= 0 and offset < self.length then
+        return self.data[offset]
+    end
+    return nil
 end
 
 function methods:sub(i, j)
     local length = self.length
     j = j or length
-    i, j = max(i < 0 and length + i or i - 1, 0), min(j < 0 and length + j + 1 or j, length)
-    return i < j and from_bytes(self.data + i, j - i) or ""
+    local start = i < 0 and length + i or i - 1
+    local stop = j < 0 and length + j + 1 or j -- exclusive
+    start = max(start, 0)
+    stop = min(stop, length)
+    return start < stop and from_bytes(self.data + start, stop - start) or ""
 end
 
 --- Works like string.find(text, wanted, init, true). init must be at least 1.
@@ -89,12 +99,14 @@ function methods:find(wanted, init, plain)
         error("a span takes no patterns", 2)
     end
     local data, length = self.data, self.length
-    -- `found` is false if init is past the end, and a NULL pointer if there is no match. In LuaJIT, NULL is truthy but equals nil.
-    local found = init <= length and C.memchr(data + (init - 1), byte(wanted), length - init + 1)
-    if found and found ~= nil and #wanted > 1 then -- memchr, which is much faster than memmem, found the first byte
+    if init > length then
+        return nil
+    end
+    local found = C.memchr(data + (init - 1), byte(wanted), length - init + 1)
+    if found ~= nil and #wanted > 1 then -- memchr, which is much faster than memmem, found the first byte
         found = C.memmem(found, length - (cast(BYTES, found) - data), wanted, #wanted)
     end
-    if not found or found == nil then
+    if found == nil then
         return nil
     end
     local before = tonumber(cast(BYTES, found) - data)
@@ -109,7 +121,10 @@ function methods:lower()
     local to = lowered:reset():reserve(length)
     for i = 0, length - 1 do
         local c = data[i]
-        to[i] = c >= UPPER_A and c <= UPPER_Z and c + TO_LOWER or c
+        if c >= UPPER_A and c <= UPPER_Z then
+            c = c + TO_LOWER
+        end
+        to[i] = c
     end
     return from_bytes(to, length)
 end
@@ -142,7 +157,8 @@ end
 -- Caches a trie of the long keys of each table that look_up() has searched for a span. The first level of the trie branches on
 -- the key's length. Further levels branch on successive 127-byte pieces, which are cheap strings, until only one key is left.
 local long_keys = setmetatable({}, { __mode = "k" })
-local PIECE_BYTES, NONE = LONG - 1, {}
+local PIECE_BYTES = LONG - 1
+local EMPTY_TRIE = {} -- the shared trie of all tables without long keys
 
 local function piece(text, position)
     local part = text:sub(position, position + PIECE_BYTES - 1)
@@ -169,7 +185,7 @@ local function build_trie(index)
             insert(keys, #key, key, 1)
         end
     end
-    long_keys[index] = next(keys) and keys or NONE
+    long_keys[index] = next(keys) and keys or EMPTY_TRIE
     return keys
 end
 
@@ -178,9 +194,12 @@ function _M.look_up(index, text)
     if type(text) == "string" then
         return index[text]
     end
-    local node, position = (long_keys[index] or build_trie(index))[text.length], 1
+    local trie = long_keys[index] or build_trie(index)
+    local node = trie[text.length]
+    local position = 1
     while type(node) == "table" do
-        node, position = node[piece(text, position)], position + PIECE_BYTES
+        node = node[piece(text, position)]
+        position = position + PIECE_BYTES
     end
     -- The walk may have reached a leaf without seeing all pieces, so compare the whole key.
     return node and text == node and index[node] or nil

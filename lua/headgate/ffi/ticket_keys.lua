@@ -34,6 +34,7 @@ local function callbacks(interface, exports)
     ]])
     -- A ticket key consists of a name, an AES key and an HMAC key.
     local NAME_BYTES, KEY_BYTES, IV_BYTES = 16, 32, 16
+    local TICKET_KEY_BYTES = NAME_BYTES + 2 * KEY_BYTES
     -- The return values of OpenSSL's ticket key callback.
     local FAILED, UNKNOWN, ENCRYPTED, DECRYPTED_AND_RENEW = -1, 0, 1, 2
     local encryption_key, by_name
@@ -43,7 +44,7 @@ local function callbacks(interface, exports)
     exports.set = function(keys, bytes)
         by_name = {}
         -- Iterate backwards, so that the first key ends up as the encryption key.
-        for at = bytes - NAME_BYTES - 2 * KEY_BYTES, 0, -NAME_BYTES - 2 * KEY_BYTES do
+        for at = bytes - TICKET_KEY_BYTES, 0, -TICKET_KEY_BYTES do
             encryption_key = {
                 name = ffi.string(keys + at, NAME_BYTES), aes = ffi.string(keys + at + NAME_BYTES, KEY_BYTES),
                 hmac = ffi.string(keys + at + NAME_BYTES + KEY_BYTES, KEY_BYTES),
@@ -59,12 +60,16 @@ local function callbacks(interface, exports)
             if not key then
                 return UNKNOWN
             elseif encrypt == 1 then
+                -- A new ticket needs the key's name and a random IV.
                 ffi.copy(name, key.name, NAME_BYTES)
+                if C.RAND_bytes(iv, IV_BYTES) ~= 1 then
+                    return FAILED
+                end
             end
-            -- A new ticket needs a random IV. In both directions, initialize the cipher and the HMAC with the chosen key.
-            if encrypt == 1 and C.RAND_bytes(iv, IV_BYTES) ~= 1
-                or C.EVP_CipherInit_ex(cipher, C.EVP_aes_256_cbc(), nil, key.aes, iv, encrypt) ~= 1
-                or C.HMAC_Init_ex(hmac, key.hmac, KEY_BYTES, C.EVP_sha256(), nil) ~= 1 then
+            if C.EVP_CipherInit_ex(cipher, C.EVP_aes_256_cbc(), nil, key.aes, iv, encrypt) ~= 1 then
+                return FAILED
+            end
+            if C.HMAC_Init_ex(hmac, key.hmac, KEY_BYTES, C.EVP_sha256(), nil) ~= 1 then
                 return FAILED
             end
             return encrypt == 1 and ENCRYPTED or DECRYPTED_AND_RENEW

@@ -64,7 +64,9 @@ function _M.find_handlers(settings)
     end
     -- This is nginx's conf_ctx[http.index]->main_conf[upstream.ctx_index], the main settings of the upstream module.
     -- They begin with the hash table of header handlers.
-    local handlers = ffi.cast("void ****", settings)[http.index][0][upstream.ctx_index]
+    local http_context = ffi.cast("void ****", settings)[http.index]
+    local main_conf = http_context[0]
+    local handlers = main_conf[upstream.ctx_index]
     return find_handler(handlers, HEADERS[1]) and find_handler(handlers, HEADERS[2])
 end
 
