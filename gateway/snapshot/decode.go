@@ -20,7 +20,7 @@ func (p FieldPaths) List() []string {
 	return strings.Split(string(p), "\n")
 }
 
-// TooManyUnknown is listed among the unknown fields of an object that has too many to find them all.
+// TooManyUnknown is the last entry among the unknown fields of an object that has too many to list. It stands for the whole spec.
 const TooManyUnknown = "spec"
 
 const (
@@ -75,13 +75,17 @@ func (k Kind) DecodeFromCluster(raw []byte) (Object, error) {
 	return object, err
 }
 
-// decodeInto decodes raw into api. For a Gateway API kind, it also returns the paths of the unknown fields in the spec.
+// decodeInto decodes raw into apiObject. For a Gateway API kind, it also returns the paths of the unknown fields in the spec.
 func (k Kind) decodeInto(raw []byte, api any) (unknown []string, err error) {
 	if k.Group != GatewayGroup { // the Go types of other custom resources have only the fields that headgate reads
 		return nil, json.Unmarshal(raw, api)
 	}
-	if wrongFields, err := DecodeStrictly(raw, api); err != nil || len(wrongFields) == 0 {
+	wrongFields, err := DecodeStrictly(raw, api)
+	if err != nil {
 		return nil, err
+	}
+	if len(wrongFields) == 0 {
+		return nil, nil
 	}
 	return k.unknownInSpec(raw)
 }
@@ -122,16 +126,22 @@ func (k Kind) unknownInSpec(raw []byte) ([]string, error) {
 // hasNoFilters reports whether the value of a `filters` field is empty. Helm charts write such values, for example {} or {requests: []}.
 func hasNoFilters(value any) bool {
 	isEmptyList := func(value any) bool {
+		if value == nil {
+			return true
+		}
 		list, isList := value.([]any)
-		return value == nil || isList && len(list) == 0
+		return isList && len(list) == 0
 	}
 	phases, isMapping := value.(map[string]any)
+	if !isMapping {
+		return isEmptyList(value)
+	}
 	for _, filters := range phases {
 		if !isEmptyList(filters) {
 			return false
 		}
 	}
-	return isMapping || isEmptyList(value)
+	return true
 }
 
 // removeFields deletes the selected fields at any depth of a decoded JSON value.
@@ -143,7 +153,8 @@ func removeFields(value any, path string, selected func(path string, value any) 
 		}
 	case map[string]any:
 		for name, inner := range value {
-			if innerPath := strings.TrimPrefix(path+"."+name, "."); selected(innerPath, inner) {
+			innerPath := strings.TrimPrefix(path+"."+name, ".")
+			if selected(innerPath, inner) {
 				delete(value, name)
 			} else {
 				removeFields(inner, innerPath, selected)

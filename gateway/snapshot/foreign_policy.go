@@ -14,7 +14,7 @@ import (
 
 // A "foreign" policy belongs to another gateway product, such as an Istio AuthorizationPolicy. headgate cannot enforce it, so it reads
 // such policies in order to fail closed on the routes that they protect.
-//
+
 // IgnoreForeign is the annotation by which the author of an object accepts that foreign access control is not enforced.
 const IgnoreForeign = ServicePrefix + "ignore-foreign-access-control"
 
@@ -38,11 +38,11 @@ type ForeignPolicy struct {
 	Targets   []PolicyTarget `json:"Targets"`
 	// Digest is a hash of its access rules, without its targets.
 	Digest string `json:"Digest,omitempty"`
-	// Members are the Middlewares of a chain, as they are written: a namespace may be missing.
+	// Members lists the Middlewares of a Traefik chain, as they are written: a namespace may be missing.
 	Members []Key `json:"Members,omitempty"`
-	// AdmitsAll is set for a Middleware that only changes the prefix or the scheme of a request.
+	// AdmitsAll is set for a Traefik Middleware that only changes the prefix or the scheme of a request.
 	AdmitsAll bool `json:"AdmitsAll,omitempty"`
-	// Routers are the routes of an IngressRoute.
+	// Routers are the routes of a Traefik IngressRoute.
 	Routers []ForeignRouter `json:"Routers,omitempty"`
 }
 
@@ -75,17 +75,22 @@ func (k Kind) BareName() string { return strings.TrimSuffix(k.Name, "."+k.Group)
 // not the group of another project: Linkerd has an AuthorizationPolicy, too.
 func ForeignKind(apiVersion, name string) (Kind, bool) {
 	group, _, _ := strings.Cut(apiVersion, "/")
+	// A group without a dot, or the group of Gateway API, is a mistake that points to no project.
+	namesProject := strings.Contains(group, ".") && group != GatewayGroup
 	kinds := slices.DeleteFunc(foreignKinds(), func(k Kind) bool {
-		labels := strings.Split(k.Group, ".")
-		// The second to last label of a group names the project, such as "istio" in security.istio.io.
-		otherProject := strings.Contains(group, ".") && group != GatewayGroup && !strings.Contains(strings.ToLower(group), labels[len(labels)-2])
+		parts := strings.Split(k.Group, ".")
+		project := parts[len(parts)-2] // such as "istio" in security.istio.io
+		otherProject := namesProject && !strings.Contains(strings.ToLower(group), project)
 		return otherProject || !strings.EqualFold(k.BareName(), name)
 	})
 	if len(kinds) == 0 {
 		return Kind{}, false
 	}
-	// Prefer the kind with exactly this group. Without one, IndexFunc returns -1, and the first candidate is used.
-	return kinds[max(0, slices.IndexFunc(kinds, func(k Kind) bool { return k.Group == group }))], true
+	// Prefer the kind with exactly this group.
+	if at := slices.IndexFunc(kinds, func(k Kind) bool { return k.Group == group }); at >= 0 {
+		return kinds[at], true
+	}
+	return kinds[0], true
 }
 
 func foreignKinds() []Kind {
@@ -94,6 +99,7 @@ func foreignKinds() []Kind {
 		for _, p := range product.Policies {
 			kind := p.asKind(func(in rawPolicy) *ForeignPolicy { return p.readPolicy(product.Name, in) })
 			kind.Feature = ForeignPolicies
+			// Why becomes a comment in the generated RBAC role.
 			kind.Why = "With " + product.Name + ": routes under such a policy are not served as if they had none."
 			kinds = append(kinds, kind)
 		}
@@ -101,7 +107,8 @@ func foreignKinds() []Kind {
 	return kinds
 }
 
-// asKind returns a Kind without Feature and Why, whose objects are kept in Snapshot.ForeignPolicies.
+// asKind returns the Kind by which sources watch and store these policies. read summarizes one object for Snapshot.ForeignPolicies.
+// The caller must set the Kind's Feature and Why.
 func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 	group, version, _ := strings.Cut(k.APIVersion, "/")
 	name := k.Kind + "." + group
@@ -112,7 +119,8 @@ func (k PolicyKind) asKind(read func(rawPolicy) *ForeignPolicy) Kind {
 	return Kind{Name: name, Group: group, Version: version, Resource: k.Resource, Namespaced: !k.clusterWide, Custom: true, List: list}
 }
 
-// foreignList is one entry of Snapshot.ForeignPolicies.
+// foreignList gives access to one entry of the map Snapshot.ForeignPolicies. The embedded typedList converts raw objects with its
+// function convert, and finds their list in a Snapshot with its function field.
 type foreignList struct {
 	typedList[rawPolicy, ForeignPolicy, *ForeignPolicy]
 	name string
@@ -147,12 +155,16 @@ func (k PolicyKind) readPolicy(product string, in rawPolicy) *ForeignPolicy {
 	out := &ForeignPolicy{Meta: specMeta(&meta), Product: product, Kind: k.Kind, Ignored: IgnoresForeign(meta.Annotations)}
 	spec := map[string]any{}
 	for _, field := range slices.Sorted(maps.Keys(in)) {
-		switch inner, isMapping := in[field].(map[string]any); {
-		case slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, field): // not part of the spec
-		case isMapping && (strings.EqualFold(field, "spec") || in["spec"] == nil && !namesTargets(field, inner)):
-			// This is the spec. If no field is called "spec", any mapping that lists no targets is taken for a misspelt spec.
+		if slices.Contains([]string{"apiVersion", "kind", "metadata", "status"}, field) {
+			continue
+		}
+		inner, isMapping := in[field].(map[string]any)
+		switch {
+		case isMapping && strings.EqualFold(field, "spec"):
 			maps.Copy(spec, inner)
-		default: // indented too little
+		case isMapping && in["spec"] == nil && !namesTargets(field, inner): // a misspelt spec, such as "sepc"
+			maps.Copy(spec, inner)
+		default: // a field of the spec that is indented too little
 			spec[field] = in[field]
 		}
 	}
@@ -210,7 +222,10 @@ func asList(value any) []any {
 
 // namesTargets reports whether a field lists targets, like targetRefs. It also inspects the value, because the name may be misspelt.
 func namesTargets(field string, value any) bool {
-	return strings.HasPrefix(strings.ToLower(field), "target") || slices.ContainsFunc(asList(value), func(entry any) bool {
+	if strings.HasPrefix(strings.ToLower(field), "target") {
+		return true
+	}
+	return slices.ContainsFunc(asList(value), func(entry any) bool {
 		fields, _ := entry.(map[string]any)
 		kind, _ := fields["kind"].(string)
 		return targetKind(kind) != ""
@@ -220,6 +235,7 @@ func namesTargets(field string, value any) bool {
 // targetKind returns the right spelling of a kind of Gateway API that policies attach to, or "".
 func targetKind(written string) string {
 	for _, kind := range []string{"GatewayClass", "Gateway", "ListenerSet", "HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute"} {
+		// experimental kinds start with X, as in XListenerSet
 		if strings.EqualFold(written, kind) || strings.EqualFold(written, "X"+kind) {
 			return kind
 		}
@@ -235,15 +251,17 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	}
 	ref := decodeLeniently[struct{ Group, Kind, Namespace, Name, SectionName string }](entry)
 	t := PolicyTarget{Kind: targetKind(ref.Kind), Namespace: ref.Namespace, Name: ref.Name, Section: ref.SectionName}
+	inGatewayAPIGroup := strings.HasPrefix(ref.Group, "gateway.net") // tolerates a typo in the rest of the group
 	// onIngresses and onServices tell whether the product enforces this kind of policy on such targets.
-	switch ofGatewayAPI := strings.HasPrefix(ref.Group, "gateway.net"); {
+	switch {
 	case strings.EqualFold(ref.Kind, "Ingress") && k.onIngresses:
 		t.Kind = "Ingress"
 	case ref.Kind == "Service" && k.onServices:
 		t.Kind = ref.Kind
 		t.Section = ""
-	case t.Kind == "" && ref.Kind != "" && !ofGatewayAPI, ref.Group == "networking.istio.io":
-		// The target is of a kind outside Gateway API, or it is Istio's own kind named Gateway.
+	case t.Kind == "" && ref.Kind != "" && !inGatewayAPIGroup: // a kind outside Gateway API
+		return t, false
+	case ref.Group == "networking.istio.io": // Istio has its own kind named Gateway
 		return t, false
 	}
 	if t.Name != "" {
@@ -253,6 +271,11 @@ func (k PolicyKind) parseTarget(field string, entry any) (PolicyTarget, bool) {
 	if selector, err := metav1.LabelSelectorAsSelector(&written); err == nil {
 		t.Selector = selector.String()
 	}
-	// An entry without a name is a selector if it has label conditions, or if the field has a name like targetSelectors.
-	return t, cmp.Or(t.Kind, t.Selector) != "" && (strings.Contains(strings.ToLower(field), "sel") || written.Size() > 0)
+	if t.Kind == "" && t.Selector == "" {
+		return t, false
+	}
+	// An entry without a name counts only if it is a selector.
+	inSelectorField := strings.Contains(strings.ToLower(field), "sel") // such as targetSelectors
+	hasLabelConditions := written.Size() > 0
+	return t, inSelectorField || hasLabelConditions
 }

@@ -28,9 +28,16 @@ type Kept struct {
 // Equal reports whether k and o hold the same objects. It compares pointers, not contents.
 func (k Kept) Equal(o Kept) bool {
 	// For Classless, nil (never recorded) differs from an empty list.
-	return (k.Classless == nil) == (o.Classless == nil) && sorted.EqualSlices(k.Classless, o.Classless) &&
+	if (k.Classless == nil) != (o.Classless == nil) {
+		return false
+	}
+	return sorted.EqualSlices(k.Classless, o.Classless) &&
 		slices.Equal(k.Ingresses, o.Ingresses) &&
-		slices.Equal(k.PortMaps, o.PortMaps) && slices.Equal(k.HTTPRoutes, o.HTTPRoutes) && slices.Equal(k.GRPCRoutes, o.GRPCRoutes) &&
-		slices.Equal(k.TLSRoutes, o.TLSRoutes) && slices.Equal(k.TCPRoutes, o.TCPRoutes) && slices.Equal(k.UDPRoutes, o.UDPRoutes) &&
+		slices.Equal(k.PortMaps, o.PortMaps) &&
+		slices.Equal(k.HTTPRoutes, o.HTTPRoutes) &&
+		slices.Equal(k.GRPCRoutes, o.GRPCRoutes) &&
+		slices.Equal(k.TLSRoutes, o.TLSRoutes) &&
+		slices.Equal(k.TCPRoutes, o.TCPRoutes) &&
+		slices.Equal(k.UDPRoutes, o.UDPRoutes) &&
 		slices.Equal(k.EdgePolicies, o.EdgePolicies)
 }

@@ -88,17 +88,20 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 	}
 	maps.DeleteFunc(out.Annotations, func(name, _ string) bool {
 		prefixes := []string{MetalLBPrefix, OldMetalLBPrefix, ciliumPrefix, oldCiliumPrefix}
-		return name != SourceRangesAnnotation && !slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(name, p) })
+		hasKnownPrefix := slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(name, p) })
+		return name != SourceRangesAnnotation && !hasKnownPrefix
 	})
 	for _, entry := range in.Status.LoadBalancer.Ingress {
-		if a, err := netip.ParseAddr(entry.IP); err == nil {
-			out.Status.Addresses = append(out.Status.Addresses, a.Unmap().WithZone(""))
-			out.Status.LacksModes = entry.IPMode == nil
-			if valueOrZero(entry.IPMode) != corev1.LoadBalancerIPModeProxy {
-				out.Status.Direct = append(out.Status.Direct, a.Unmap().WithZone(""))
-			}
-		} else {
+		address, err := netip.ParseAddr(entry.IP)
+		if err != nil {
 			out.Status.HasHostname = true
+			continue
+		}
+		address = address.Unmap().WithZone("")
+		out.Status.Addresses = append(out.Status.Addresses, address)
+		out.Status.LacksModes = entry.IPMode == nil
+		if valueOrZero(entry.IPMode) != corev1.LoadBalancerIPModeProxy {
+			out.Status.Direct = append(out.Status.Direct, address)
 		}
 	}
 	out.Status.WrittenByHeadgate = wroteStatus(in.ManagedFields, "ingress")

@@ -20,7 +20,7 @@ type BGPPeer struct {
 	DynamicASN string        `json:"DynamicASN"` // "internal" or "external", as an alternative to ASN
 	HoldTime   time.Duration `json:"HoldTime"`
 	Multihop   bool          `json:"Multihop"`
-	OneFamily  bool          `json:"OneFamily"` // spec.disableMP: no multiprotocol BGP
+	OneFamily  bool          `json:"OneFamily"` // spec.disableMP
 	BFDProfile string        `json:"BFDProfile"`
 	// Password holds spec.password under PasswordKey. PasswordSecret names a Secret of the peer's namespace.
 	Password       SecretData `json:"-"`
@@ -57,8 +57,11 @@ type BFDProfile struct {
 
 // NewBFDProfile creates a profile from intervals in milliseconds. An argument of 0 selects MetalLB's default.
 func NewBFDProfile(meta Meta, transmit, receive, multiplier uint32) *BFDProfile {
-	interval := func(ms uint32) time.Duration { return time.Duration(cmp.Or(ms, 300)) * time.Millisecond }
-	return &BFDProfile{Meta: meta, Transmit: interval(transmit), Receive: interval(receive), Multiplier: cmp.Or(multiplier, 3)}
+	const defaultIntervalMillis, defaultMultiplier = 300, 3
+	interval := func(ms uint32) time.Duration {
+		return time.Duration(cmp.Or(ms, defaultIntervalMillis)) * time.Millisecond
+	}
+	return &BFDProfile{Meta: meta, Transmit: interval(transmit), Receive: interval(receive), Multiplier: cmp.Or(multiplier, defaultMultiplier)}
 }
 
 // Community is a metallb.io/v1beta1 Community: names for BGP communities.
@@ -98,6 +101,7 @@ func metalLBKinds() []Kind {
 	return kinds
 }
 
+// rawBGPPeer, like the other raw types, has the fields of the custom resource that headgate reads.
 type rawBGPPeer struct {
 	metav1.ObjectMeta `json:"metadata"`
 	Spec              struct {

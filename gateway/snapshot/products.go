@@ -16,8 +16,8 @@ type Product struct {
 	Annotations []string
 	// Snippets lists the annotations that contain nginx directives, which may or may not restrict access.
 	Snippets []string
-	// Warnings lists the annotations that limit exposure without checking clients: they select an entry point or a private load balancer,
-	// or they redirect.
+	// ExposureAnnotations lists the annotations that limit exposure without checking clients, and therefore only cause a warning. They
+	// select an entry point or a private load balancer, or they redirect.
 	Warnings []string
 	// ServiceAnnotations lists the annotations that restrict access when they are set on a backend's Service.
 	ServiceAnnotations []string
@@ -104,8 +104,12 @@ func ingressControllers() []Product {
 }
 
 func gatewayControllers() []Product {
-	const envoy, istio, kgateway, fabric = "gateway.envoyproxy.io/v1alpha1", "security.istio.io/v1", "gateway.kgateway.dev/v1alpha1",
-		"gateway.nginx.org/v1alpha1"
+	const (
+		envoy    = "gateway.envoyproxy.io/v1alpha1"
+		istio    = "security.istio.io/v1"
+		kgateway = "gateway.kgateway.dev/v1alpha1"
+		fabric   = "gateway.nginx.org/v1alpha1"
+	)
 	kind := func(apiVersion, name, resource string, restricts func(map[string]any) bool) PolicyKind {
 		return PolicyKind{APIVersion: apiVersion, Kind: name, Resource: resource, restricts: restricts}
 	}
@@ -202,20 +206,36 @@ func hasFieldsOtherThan(harmless string) func(map[string]any) bool {
 func mentions(words string) func(map[string]any) bool {
 	return func(spec map[string]any) bool {
 		raw, err := json.Marshal(spec)
+		if err != nil {
+			return true // fail closed
+		}
 		text := strings.ToLower(string(raw))
-		return err != nil || slices.ContainsFunc(strings.Fields(words), func(word string) bool { return strings.Contains(text, word) })
+		return slices.ContainsFunc(strings.Fields(words), func(word string) bool { return strings.Contains(text, word) })
 	}
 }
 
 // Has reports whether an annotation is in one of the product's lists, under one of its prefixes.
 func (p *Product) Has(list []string, annotation string) bool {
-	return slices.ContainsFunc(p.Prefixes, func(prefix string) bool {
+	for _, prefix := range p.Prefixes {
 		name, found := strings.CutPrefix(annotation, prefix)
-		return found && slices.ContainsFunc(list, func(known string) bool {
-			start, isWildcard := strings.CutSuffix(known, "*")
-			return name == known || isWildcard && strings.HasPrefix(name, start)
-		})
-	})
+		if !found {
+			continue
+		}
+		for _, pattern := range list {
+			if matchesAnnotationPattern(pattern, name) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// matchesAnnotationPattern compares a name with a pattern such as "plugins" or "headers.*".
+func matchesAnnotationPattern(pattern, name string) bool {
+	if start, isWildcard := strings.CutSuffix(pattern, "*"); isWildcard {
+		return strings.HasPrefix(name, start)
+	}
+	return name == pattern
 }
 
 // foreignAnnotations returns the annotations of a Service with which other products restrict access.

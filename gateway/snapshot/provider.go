@@ -17,7 +17,7 @@ type Provider struct {
 	Err     string   `json:"Err"`
 }
 
-// ProviderEndpoints are the URLs from OpenID Connect Discovery (section 3). Keys is the JWKS URL after following redirects.
+// ProviderEndpoints are the URLs from OpenID Connect Discovery (section 3). JWKS is the final URL, after following redirects.
 type ProviderEndpoints struct {
 	Keys          string `json:"Keys"`
 	Authorization string `json:"Authorization"`
@@ -26,11 +26,15 @@ type ProviderEndpoints struct {
 	Revocation    string `json:"Revocation"`
 	EndSession    string `json:"EndSession"`
 
-	// AuthMethods lists the client authentication methods of the token endpoint. Offline is set if the provider supports the scope
-	// offline_access.
+	// AuthMethods lists the client authentication methods of the token endpoint.
 	AuthMethods []string `json:"AuthMethods"`
 	Offline     bool     `json:"Offline"`
 }
 
 // Pending reports whether the first fetch has not ended yet. p may be nil.
-func (p *Provider) Pending() bool { return p == nil || p.Keys == nil && p.Err == "" }
+func (p *Provider) Pending() bool {
+	if p == nil {
+		return true
+	}
+	return p.Keys == nil && p.Err == ""
+}

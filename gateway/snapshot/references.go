@@ -14,10 +14,19 @@ const MaxAliases = 8
 // The result is certain if the name ends in ".svc" or ".svc.cluster.local". A name such as "web.shop" could also be a public one.
 func ServiceOfName(host string) (key Key, certain bool) {
 	labels := strings.SplitN(host, ".", 4) // name, namespace, "svc", and the whole domain
-	if len(labels) < 2 || len(labels) > 2 && labels[2] != "svc" {
+	if len(labels) < 2 {
 		return Key{}, false
 	}
-	return Key{Namespace: labels[1], Name: labels[0]}, len(labels) == 3 || len(labels) == 4 && labels[3] == "cluster.local"
+	key = Key{Namespace: labels[1], Name: labels[0]}
+	switch {
+	case len(labels) == 2: // web.shop
+		return key, false
+	case labels[2] != "svc": // www.example.com
+		return Key{}, false
+	case len(labels) == 3: // web.shop.svc
+		return key, true
+	}
+	return key, labels[3] == "cluster.local"
 }
 
 // ServiceForDNSName returns the key of the Service that a DNS name refers to. The Service need not exist, and resolution may be nil. An
@@ -25,8 +34,12 @@ func ServiceOfName(host string) (key Key, certain bool) {
 // hijacks a real server such as auth.eu.svc.example.com.
 func ServiceForDNSName(name string, resolution *Resolution) (Key, bool) {
 	key, certain := ServiceOfName(name)
+	if certain {
+		return key, true
+	}
+	looksLikeService := key != Key{}
 	notInDNS := resolution != nil && resolution.Unknown && len(resolution.Addresses) == 0
-	return key, certain || key != Key{} && notInDNS
+	return key, looksLikeService && notInDNS
 }
 
 // ExternalHost returns spec.externalName in the form in which it is resolved: in lower case and without a final dot.
@@ -42,7 +55,11 @@ func (g *ReferenceGrant) Permits(r Referrer, toKind, toName string) bool {
 	from := gatewayv1.ReferenceGrantFrom{
 		Group: gatewayv1.Group(r.Group), Kind: gatewayv1.Kind(r.Kind), Namespace: gatewayv1.Namespace(r.Namespace),
 	}
-	return slices.Contains(g.Spec.From, from) && slices.ContainsFunc(g.Spec.To, func(to gatewayv1.ReferenceGrantTo) bool {
-		return to.Group == "" && string(to.Kind) == toKind && (to.Name == nil || string(*to.Name) == toName)
+	if !slices.Contains(g.Spec.From, from) {
+		return false
+	}
+	return slices.ContainsFunc(g.Spec.To, func(to gatewayv1.ReferenceGrantTo) bool {
+		nameMatches := to.Name == nil || string(*to.Name) == toName // without a name, the grant covers all objects of the kind
+		return to.Group == "" && string(to.Kind) == toKind && nameMatches
 	})
 }

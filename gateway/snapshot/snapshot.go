@@ -147,8 +147,8 @@ type Meta struct {
 	// UnknownFields are the fields in the spec of a Gateway API object that the cluster's CRDs have, and headgate does not know.
 	UnknownFields FieldPaths `json:"UnknownFields,omitempty"`
 	// Draft is set while the object's manifest is invalid. It holds the parts of the invalid version that could be parsed. It is never
-	// served, and is only used to decide which routes must fail closed. The object itself is the last good version, or the draft if there
-	// is none.
+	// served, and is only used to decide which routes must fail closed. For example, an edit adds a login to an Ingress, but has a typo:
+	// the Snapshot then has the last good Ingress, and its Draft has the login. Without a good version, the object is its own draft.
 	Draft Object `json:"-"`
 }
 
@@ -212,7 +212,7 @@ type Service struct {
 	CompanionOf string `json:"CompanionOf,omitempty"`
 	// ClientIPAffinity is the timeout of spec.sessionAffinity: ClientIP; 0 for None.
 	ClientIPAffinity time.Duration `json:"ClientIP"`
-	// Annotations are those under "headgate.io/": how the service is balanced and checked.
+	// Annotations holds the annotations with the prefix "headgate.io/", which configure load balancing and health checks.
 	Annotations map[string]string `json:"Annotations"`
 	// Foreign are the annotations by which other products restrict access to it.
 	Foreign map[string]string `json:"Foreign,omitempty"`
@@ -221,8 +221,13 @@ type Service struct {
 // PortWithTarget returns the first port whose targetPort has the number or the name, or nil.
 func (s *Service) PortWithTarget(number uint16, name, protocol string) *ServicePort {
 	for i, p := range s.Ports {
+		if p.Protocol != protocol || p.Number == 0 { // 0 is an invalid port
+			continue
+		}
 		// Either number or name is set. The unset one must not match a port whose target is unset too.
-		if p.Protocol == protocol && p.Number != 0 && (number != 0 && p.TargetNumber == number || name != "" && p.TargetName == name) {
+		numberMatches := number != 0 && p.TargetNumber == number
+		nameMatches := name != "" && p.TargetName == name
+		if numberMatches || nameMatches {
 			return &s.Ports[i]
 		}
 	}

@@ -14,15 +14,17 @@ import (
 )
 
 // This file translates the access control directives of nginx snippets: allow, deny, limit_except, internal, limit_req and limit_conn.
-// Each method adds its rule to b.scope, and a line to the summary that `headgate explain` shows.
+// The receiver b is the nginx block that is being translated. Each method adds its rule to b.scope, the data that the proxy's Lua code
+// interprets, and adds a line to the summary that `headgate explain` shows.
 const (
 	// The number of limits in one block. The proxy has that many counters (lua/headgate/filter/snippet/access.lua).
 	maxLimits = 4
 	maxCount  = 1_000_000 // the largest rate, burst or number of connections
 )
 
-// addressRule parses an address, a network or "all" into a range. The bounds are strings that Lua can compare: "4" or "6", followed by
-// the address in hex. So the range from "" to "z" contains every address.
+// addressRule parses an address, a network or "all" into a range. value is the result for addresses in the range, such as "deny".
+// The bounds are strings that Lua can compare: "4" or "6", followed by the address in hex. For example, 192.0.2.0/24 is the range from
+// "4c0000200" to "4c00002ff". So the range from "" to "z" contains every address.
 func addressRule(text, value string) (model.AddressRule, error) {
 	if text == "all" {
 		return model.AddressRule{Last: "z", Value: value}, nil
@@ -52,8 +54,9 @@ func (b block) allowOrDeny(d directive) error {
 	if err != nil {
 		return err
 	}
-	// The Ingress also has an allow-list annotation, and the directive is outside of any location. A remark is only a warning.
-	if b.in.HasAllowlist && b.level <= inPaths {
+	// A remark is only a warning. It is due here if the Ingress also has an allow-list annotation.
+	outsideLocations := b.level <= inPaths
+	if b.in.HasAllowlist && outsideLocations {
 		return remark("as in ingress-nginx it has no effect, because allowlist-source-range decides first; " +
 			"write the address there or in denylist-source-range")
 	}
@@ -89,7 +92,9 @@ func (b block) limitExcept(d directive) (err error) {
 	}
 	// Translate the nested allow and deny rules into a temporary scope. They apply to all methods that are not listed.
 	var others model.Scope
-	b.inner(inLimitExcept, &others, "methods other than "+strings.Join(b.scope.Methods, ", ")).translateAll(d.Block)
+	label := "methods other than " + strings.Join(b.scope.Methods, ", ")
+	nested := b.inner(inLimitExcept, &others, label)
+	nested.translateAll(d.Block)
 	b.scope.OtherMethods = others.Access
 	return nil
 }
@@ -110,7 +115,8 @@ func parseNumber(text string, lowest, highest int) (int, error) {
 
 // limitOf looks up the zone that a limit_req or limit_conn names, and returns a limit with that zone's key.
 func (b block) limitOf(d directive, name string) (limit model.Limit, zone directive, err error) {
-	if zone = b.zones[name]; zone.Name != d.Name+"_zone" {
+	zone = b.zones[name]
+	if zone.Name != d.Name+"_zone" { // limit_req needs a limit_req_zone, and limit_conn needs a limit_conn_zone
 		return limit, zone, fmt.Errorf("zone %.40q is not defined; write the annotation limit-rps or limit-connections, or add %s_zone",
 			name, d.Name)
 	}
@@ -121,8 +127,11 @@ func (b block) limitOf(d directive, name string) (limit model.Limit, zone direct
 	keyIndex := slices.IndexFunc(zone.Args, func(arg string) bool {
 		return !strings.HasPrefix(arg, "zone=") && !strings.HasPrefix(arg, "rate=")
 	})
+	if keyIndex < 0 {
+		keyIndex = 0
+	}
 	limit.Zone = name
-	limit.Key, err = b.template(zone.Args[max(keyIndex, 0)])
+	limit.Key, err = b.template(zone.Args[keyIndex]) // validates the key's variables
 	return limit, zone, err
 }
 
@@ -135,14 +144,22 @@ func (b block) limitReq(d directive) error {
 		return err
 	}
 	count, unit, _ := strings.Cut(option(zone.Args, "rate"), "r/")
-	limit.Seconds = map[string]int{"s": 1, "m": 60}[unit]
-	if limit.Seconds == 0 || slices.ContainsFunc(d.Args, func(arg string) bool { return !rateOption.MatchString(arg) }) {
+	switch unit {
+	case "s":
+		limit.Seconds = 1
+	case "m":
+		limit.Seconds = 60
+	}
+	hasUnknownOption := slices.ContainsFunc(d.Args, func(arg string) bool { return !rateOption.MatchString(arg) })
+	if limit.Seconds == 0 || hasUnknownOption {
 		return errors.New("an option is wrong; write zone=, burst=, and nodelay or delay=, and in the zone a rate such as rate=10r/s")
 	}
+	burst := cmp.Or(option(d.Args, "burst"), "0")
+	undelayed := cmp.Or(option(d.Args, "delay"), "0") // in nginx, delay=N means that the first N excess requests are not delayed
 	var errs [3]error
 	limit.Requests, errs[0] = parseNumber(count, 1, maxCount)
-	limit.Burst, errs[1] = parseNumber(cmp.Or(option(d.Args, "burst"), "0"), 0, maxCount)
-	limit.Undelayed, errs[2] = parseNumber(cmp.Or(option(d.Args, "delay"), "0"), 0, maxCount)
+	limit.Burst, errs[1] = parseNumber(burst, 0, maxCount)
+	limit.Undelayed, errs[2] = parseNumber(undelayed, 0, maxCount)
 	if err := cmp.Or(errs[:]...); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}

@@ -14,15 +14,27 @@ import (
 )
 
 // This file translates the directives of nginx snippets that control the flow of a request, such as set, if, return, rewrite and
-// error_page, into actions that the proxy's Lua code interprets. b.summarize describes each for `headgate explain`.
-const statusMovedPermanently, statusFound, firstErrorStatus, statusNotFound = 301, 302, 400, 404
+// error_page, into actions that the proxy's Lua code interprets. For example, "return 301 /new;" becomes an action with the verb
+// DoRedirect, the status 301 and the value "/new".
+//
+// The receiver b is the nginx block that is being translated, and b.scope collects its rules. b.template validates and normalizes the
+// variables in a value, and b.summarize describes an action for `headgate explain`.
+const (
+	statusMovedPermanently = 301
+	statusFound            = 302
+	firstErrorStatus       = 400
+	statusNotFound         = 404
+)
 
 var absoluteURL = regexp.MustCompile(`^(https?://|\$scheme)`)
 
 // addAction appends an action to the block, and records whether the snippet can affect routing.
 func (b block) addAction(action model.Action) {
 	b.scope.Actions = append(b.scope.Actions, action)
-	b.Rules.Routes = b.Rules.Routes || action.Verb != model.DoSet && action.Verb != model.DoIf
+	affectsRouting := action.Verb != model.DoSet && action.Verb != model.DoIf
+	if affectsRouting {
+		b.Rules.Routes = true
+	}
 }
 
 func (b block) set(d directive) error {
@@ -30,7 +42,7 @@ func (b block) set(d directive) error {
 	if err != nil {
 		return err
 	}
-	// template validates and normalizes the variables in a value. set_escape_uri may have one argument, which is then also the value.
+	// The value is the last argument. In "set_escape_uri $a;", that is the variable itself.
 	value, err := b.template(d.Args[len(d.Args)-1])
 	if err != nil {
 		return err
@@ -49,7 +61,9 @@ func (b block) breakDirective(directive) error {
 // parseStatus refuses the statuses that nginx uses internally for errors in TLS and request headers.
 func parseStatus(text string) (int, error) {
 	n, err := strconv.Atoi(text)
-	if err != nil || n < 200 || n > 599 || n >= 494 && n <= 497 {
+	inRange := n >= 200 && n <= 599
+	usedByNginx := n >= 494 && n <= 497
+	if err != nil || !inRange || usedByNginx {
 		return 0, fmt.Errorf("%.20q is not a usable status; write one from 200 to 599", text)
 	}
 	return n, nil
@@ -67,7 +81,8 @@ func (b block) returnDirective(d directive) (err error) {
 	if action.Status, err = parseStatus(args[0]); err != nil {
 		return err
 	}
-	if action.Value, err = b.template(strings.Join(args[1:], "")); err != nil {
+	bodyOrURL := strings.Join(args[1:], "") // the second argument is optional
+	if action.Value, err = b.template(bodyOrURL); err != nil {
 		return err
 	}
 	if isRedirect(action.Status) && action.Value != "" {
@@ -118,7 +133,8 @@ func (b block) rewrite(d directive) error {
 	if absoluteURL.MatchString(target) {
 		action.Status = statusFound
 	}
-	switch flag := strings.Join(d.Args[2:], ""); flag {
+	flag := strings.Join(d.Args[2:], "") // "" if there is no third argument
+	switch flag {
 	case "", "last", "break":
 		action.Stop = flag
 	case "redirect":
@@ -126,8 +142,10 @@ func (b block) rewrite(d directive) error {
 	case "permanent":
 		action.Status = statusMovedPermanently
 	default:
-		// headgate's own annotations (typed sources) may also give a redirect status as the flag.
-		if action.Status, _ = strconv.Atoi(flag); !b.src.typed || !isRedirect(action.Status) {
+		// headgate's own annotations may also give a redirect status, such as 308, as the flag.
+		fromOwnAnnotation := b.src.typed
+		action.Status, _ = strconv.Atoi(flag)
+		if !fromOwnAnnotation || !isRedirect(action.Status) {
 			return fmt.Errorf("%.20q is not a flag; write last, break, redirect or permanent", flag)
 		}
 	}
@@ -147,29 +165,39 @@ func (b block) rewrite(d directive) error {
 	return nil
 }
 
-// nonSecretVariable matches the variables that are never compared with a secret. In all other conditions, the summary hides the operand.
+// nonSecretVariable matches the variables that are never compared with a secret.
 var nonSecretVariable = regexp.MustCompile(
 	`^\$(host|http_host|scheme|uri|request_method|remote_addr|http_x_forwarded_proto|http_origin|http_user_agent)$`)
 
+// operandMayBeSecret reports whether the summary must hide the value with which a condition compares a variable.
+func operandMayBeSecret(variable, operand string) bool {
+	if variable == "$request_uri" {
+		return strings.Contains(operand, "=") // a query parameter
+	}
+	return !nonSecretVariable.MatchString(variable)
+}
+
+// ifDirective translates a block such as "if ($host = old.example) { return 404; }".
 func (b block) ifDirective(d directive) error {
 	words := withoutParentheses(d.Args)
 	action, err := b.parseCondition(words)
 	if err != nil {
 		return err
 	}
-	// The words are now only used for the summary. Hide an operand that may be secret. For $request_uri, that is
-	// an operand with a query parameter.
-	if len(words) == 3 && !nonSecretVariable.MatchString(words[0]) && (words[0] != "$request_uri" || strings.Contains(words[2], "=")) {
+	// From here on, the words (variable, operator and operand) are only used for the summary.
+	if len(words) == 3 && operandMayBeSecret(words[0], words[2]) {
 		words[2] = "(hidden)"
 	}
 	// A condition that blocks a raw URI is also tested against the normalized path, so that encoding cannot evade it.
 	action.Normalized = action.Value == "${request_uri}" && slices.ContainsFunc(d.Block, restricts)
-	b.inner(inIf, action.Then, "if "+strings.Join(words, " ")).translateAll(d.Block)
+	body := b.inner(inIf, action.Then, "if "+strings.Join(words, " "))
+	body.translateAll(d.Block)
 	b.addAction(action)
 	// At the server level, an "if" may change headers or the backend's path only if it also sends the response.
 	thenScope := action.Then
-	if b.level == inServer && len(thenScope.Add)+len(thenScope.Set)+len(thenScope.Input)+len(thenScope.Expires)+len(thenScope.Target) > 0 &&
-		!slices.ContainsFunc(d.Block, named("return")) {
+	changesHeadersOrPath := len(thenScope.Add)+len(thenScope.Set)+len(thenScope.Input)+len(thenScope.Expires)+len(thenScope.Target) > 0
+	sendsResponse := slices.ContainsFunc(d.Block, named("return"))
+	if b.level == inServer && changesHeadersOrPath && !sendsResponse {
 		return errors.New(`in server-snippet it can change headers only together with "return"; move it to configuration-snippet`)
 	}
 	return nil
@@ -195,17 +223,21 @@ func withoutParentheses(args []string) []string {
 	return words
 }
 
+// parseCondition parses either one variable, or a variable, an operator and an operand.
 func (b block) parseCondition(words []string) (action model.Action, err error) {
 	errUnsupported := errors.New("the condition is not supported; write ($variable), or compare one variable with =, !=, ~, ~*, !~ or !~*")
-	if len(words) != 1 && len(words) != 3 || !oneVariable.MatchString(words[0]) {
+	validLength := len(words) == 1 || len(words) == 3
+	if !validLength || !oneVariable.MatchString(words[0]) {
 		return action, errUnsupported
 	}
 	action = model.Action{Verb: model.DoIf, Then: &model.Scope{}}
-	if action.Value, err = b.template(words[0]); err != nil || len(words) == 1 {
+	action.Value, err = b.template(words[0])
+	if err != nil || len(words) == 1 {
 		return action, err
 	}
-	var operator string
-	switch operator, action.Negated = strings.CutPrefix(words[1], "!"); operator {
+	operator, negated := strings.CutPrefix(words[1], "!")
+	action.Negated = negated
+	switch operator {
 	case "=":
 		action.Equals = new(model.Template)
 		*action.Equals, err = b.template(words[2])
@@ -223,9 +255,12 @@ func (b block) errorPage(d directive) (err error) {
 	statuses := d.Args[:len(d.Args)-1]
 	target := d.Args[len(d.Args)-1]
 	// An optional "=200" before the target replaces the response's status. A bare "=" means that the page's own status is used.
-	if status, replaced := strings.CutPrefix(statuses[len(statuses)-1], "="); replaced && len(statuses) > 1 {
-		if statuses, rule.UsePageStatus = statuses[:len(statuses)-1], status == ""; !rule.UsePageStatus {
-			if rule.Status, err = parseStatus(status); err != nil {
+	newStatus, replacesStatus := strings.CutPrefix(statuses[len(statuses)-1], "=")
+	if replacesStatus && len(statuses) > 1 {
+		statuses = statuses[:len(statuses)-1]
+		rule.UsePageStatus = newStatus == ""
+		if newStatus != "" {
+			if rule.Status, err = parseStatus(newStatus); err != nil {
 				return err
 			}
 		}
@@ -254,13 +289,20 @@ var ownBackend = regexp.MustCompile(`^https?://upstream_balancer([/$].*)?$`)
 
 func (b block) proxyPass(d directive) (err error) {
 	parts := ownBackend.FindStringSubmatch(d.Args[0])
-	// Accept only the route's own backend. A path after it (parts[1]) must contain a variable.
-	if parts == nil || parts[1] != "" && !strings.Contains(parts[1], "$") {
-		return errors.New("a snippet cannot choose a backend; write a path of the Ingress for that Service, or for one of type ExternalName")
+	errOtherBackend := errors.New(
+		"a snippet cannot choose a backend; write a path of the Ingress for that Service, or for one of type ExternalName")
+	if parts == nil {
+		return errOtherBackend
 	}
-	if b.scope.Target, err = b.template(parts[1]); b.scope.Target != "" {
-		b.Rules.Routes = true
-		b.summarize("ask the backend for %s", withoutQuery(parts[1]))
+	// A path after the backend's name must contain a variable, as in "http://upstream_balancer/v2$request_uri".
+	path := parts[1]
+	if path != "" && !strings.Contains(path, "$") {
+		return errOtherBackend
+	}
+	b.scope.Target, err = b.template(path)
+	if b.scope.Target != "" {
+		b.Rules.Routes = true // the snippet affects routing
+		b.summarize("ask the backend for %s", withoutQuery(path))
 	}
 	return err
 }
