@@ -32,8 +32,11 @@ function _M.new(deps)
             return false
         end
         path = tostring(path)
-        -- Route the request as usual if it is for another path, or if the catch-all host serves /healthz itself.
-        if path ~= PATH and path ~= PATH .. "/" or host and has_rule(deps.router, host, path) then
+    if path ~= PATH and path ~= PATH .. "/" then
+        return false
+    end
+    -- Route the request as usual if the catch-all host serves /healthz itself.
+    if host and has_rule(deps.router, host, path) then
             return false
         end
         if deps.note then

@@ -71,7 +71,10 @@ function _M.new(config, upstreams)
         end
         -- nginx checks Content-Length only in "location /", so a body that is too large goes there.
         local too_large = config.default_body_limit > 0 and length > config.default_body_limit
-        return not too_large and "@headgate_limited" or nil
+        if too_large then
+            return nil
+        end
+        return "@headgate_limited"
     end
 
     --- @treturn string|nil the pool for a request whose connection must not be kept
@@ -79,7 +82,10 @@ function _M.new(config, upstreams)
         if not route.pool then
             return "limited_http"
         end
-        return find(route.pool, "_https", 1, true) and "limited_https" or nil
+        if find(route.pool, "_https", 1, true) then
+            return "limited_https"
+        end
+        return nil
     end
 
     return self

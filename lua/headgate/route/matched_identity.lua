@@ -20,7 +20,8 @@ local function forwarded_header(route, variable)
     for _, policy in ipairs(forward and forward.list or NONE) do
         for _, header in ipairs(policy.headers) do
             local name = header[1]:lower()
-            if header[2] ~= NO_CLAIM and header_variable(name) == variable then
+            local token_claim = header[2]
+            if token_claim ~= NO_CLAIM and header_variable(name) == variable then
                 return name
             end
         end

@@ -62,7 +62,9 @@ end
 
 local function find_and_cache_host(self, listener, name, stamp)
     if self.stamp ~= stamp or self.count >= MAX_NAMES then
-        self.names, self.count, self.stamp = {}, 0, stamp
+        self.names = {}
+        self.count = 0
+        self.stamp = stamp
     end
     if #name > MAX_NAME_BYTES then
         -- The name is too long to be a hostname, but a wildcard can still match its end. Do not cache it.
@@ -75,7 +77,9 @@ local function find_and_cache_host(self, listener, name, stamp)
     end
     if host then
         local names = self.names[listener] or {}
-        self.names[listener], names[name], self.count = names, host, self.count + 1
+        names[name] = host
+        self.names[listener] = names
+        self.count = self.count + 1
     end
     return host, broken
 end
@@ -109,7 +113,10 @@ local function first_matching(self, host, position)
         return position
     end
     local same_path = host.same_path and host.same_path[position]
-    for i = 1, same_path and #same_path or 0 do
+    if not same_path then
+        return nil
+    end
+    for i = 1, #same_path do
         holds = host[same_path[i]].holds
         if not holds or holds(self) then
             return same_path[i]
@@ -123,8 +130,10 @@ local function match_prefix(self, host, path)
     local path_length, lengths = #path, host.lengths
     for i = 1, #lengths do
         local prefix_length = lengths[i]
-        if prefix_length == path_length or prefix_length < path_length and path:byte(prefix_length + 1) == SLASH then
-            local position = first_matching(self, host, look_up(host.prefix, path:sub(1, prefix_length)))
+        local slash_follows = prefix_length < path_length and path:byte(prefix_length + 1) == SLASH
+        if slash_follows or prefix_length == path_length then
+            local first_position = look_up(host.prefix, path:sub(1, prefix_length))
+            local position = first_matching(self, host, first_position)
             if position then
                 return position
             end
@@ -139,17 +148,26 @@ local function match_regex(self, host, path, best)
     local list, index = host.regex, host.index
     local search = index and regexes.begin(index, path)
     for i = 1, #list do
-        local candidate = not index and i or regexes.next(search, path, self.path_find, REGEX_OPTIONS)
+        local candidate = i
+        if index then
+            candidate = regexes.next(search, path, self.path_find, REGEX_OPTIONS)
+        end
         local regex = candidate and list[candidate]
-        if not regex or best and regex[2] > best then
+        if not regex then
             break
         end
-        local found, _, err = self.path_find(path, regex[1], REGEX_OPTIONS)
-        self.failure = self.failure or err
-        local holds = host[regex[2]].holds
-        -- An error also ends the search. The caller discards the result, because self.failure is set.
-        if err or found and (not holds or holds(self)) then
-            return regex[2]
+        local pattern, position = regex[1], regex[2]
+        if best and position > best then
+            break
+        end
+        local found, _, err = self.path_find(path, pattern, REGEX_OPTIONS)
+        if err then
+            self.failure = self.failure or err
+            return position -- the caller discards the result, because self.failure is set
+        end
+        local holds = host[position].holds
+        if found and (not holds or holds(self)) then
+            return position
         end
     end
     return best
@@ -158,8 +176,13 @@ end
 --- Report whether a rule without a regex matches a path. Unlike "prefix", the type "beginning" may end in the middle of a segment.
 local function covers(rule, path)
     local n = #rule.path
-    return path:sub(1, n) == rule.path and (n == #path or rule.type == "beginning"
-        or rule.type == "prefix" and path:byte(n + 1) == SLASH)
+    if path:sub(1, n) ~= rule.path then
+        return false
+    end
+    if n == #path or rule.type == "beginning" then
+        return true
+    end
+    return rule.type == "prefix" and path:byte(n + 1) == SLASH
 end
 _M.covers = covers
 
@@ -174,9 +197,11 @@ local function find_placeholder(self, host, path, winner, position)
         if position and placeholders[i] > position then
             break
         end
-        if (not winner or winner.namespace == rule.namespace) and covers(rule, path)
-            and (not rule.holds or rule.holds(self)) then
-            return rule
+        local may_override = not winner or winner.namespace == rule.namespace
+        if may_override and covers(rule, path) then
+            if not rule.holds or rule.holds(self) then
+                return rule
+            end
         end
     end
     return nil
@@ -193,7 +218,10 @@ end
 local function best_position(self, host, path)
     local position = host.exact and first_matching(self, host, look_up(host.exact, path))
     if not position then
-        position = host.prefix and match_prefix(self, host, path) or first_matching(self, host, host.root)
+        position = host.prefix and match_prefix(self, host, path)
+        if not position then
+            position = first_matching(self, host, host.root)
+        end
         if host.regex then
             position = match_regex(self, host, path, position)
         end
@@ -207,7 +235,8 @@ local BROKEN_HOST_ERROR = "the rules of a less specific host name cannot be read
 local function find_matching_prefix(prefixes, path)
     for i = 1, #prefixes do
         local n = #prefixes[i]
-        if (n == #path or path:byte(n + 1) == SLASH) and path:sub(1, n) == prefixes[i] then
+        local ends_segment = n == #path or path:byte(n + 1) == SLASH
+        if ends_segment and path:sub(1, n) == prefixes[i] then
             return prefixes[i]
         end
     end
@@ -224,11 +253,14 @@ local function delegated_rule(self, host, path, rule)
         local position = best_position(self, wider_host, path)
         local found = position and wider_host[position]
         -- Accept a rule of another namespace, unless it is a prefix that is shorter than the delegated path.
-        if found and found.namespace ~= rule.namespace
-            and (found.type ~= "prefix" or #found.path >= #prefix) then
+        local too_short = found and found.type == "prefix" and #found.path < #prefix
+        if found and found.namespace ~= rule.namespace and not too_short then
             -- That rule may in turn be overridden by a further delegation, or by a placeholder.
-            return found.delegated_paths and delegated_rule(self, wider_host, path, found)
-                or wider_host.placeholders and find_placeholder(self, wider_host, path, found, position) or found
+            local override = found.delegated_paths and delegated_rule(self, wider_host, path, found)
+            if not override and wider_host.placeholders then
+                override = find_placeholder(self, wider_host, path, found, position)
+            end
+            return override or found
         end
         wider_host, broken = next_wider_host(self, wider_host)
     end
@@ -247,15 +279,18 @@ local function find_rule(self, host, path)
         if broken then
             self.failure = BROKEN_HOST_ERROR
         end
-        rule = wider_host and (wider_host.paths.exact and find_filter_path_rule(wider_host, path)
-            or find_rule(self, wider_host, path))
+        if wider_host then
+            local filter_rule = wider_host.paths.exact and find_filter_path_rule(wider_host, path)
+            rule = filter_rule or find_rule(self, wider_host, path)
+        end
     elseif rule.delegated_paths then
         local delegated = delegated_rule(self, host, path, rule)
         if delegated then
             return delegated
         end
     end
-    return host.placeholders and find_placeholder(self, host, path, rule, position) or rule
+    local placeholder = host.placeholders and find_placeholder(self, host, path, rule, position)
+    return placeholder or rule
 end
 
 --- Find the rule for a path of the current request.
@@ -292,10 +327,13 @@ function _M:match(host, path)
     if not rule then
         return nil, nil, err
     end
-    -- A rule has either one route, or several weighted routes (variants). Among variants, an existing sticky session decides
-    -- (rule.persistent). Otherwise the choice is random, by the cumulative weights in rule.bounds.
-    return rule.route or rule.persistent and self.sessions.variant(rule.variants)
-        or split.pick(rule.variants, rule.bounds, self.random)
+    if rule.route then
+        return rule.route
+    end
+    -- The rule has several weighted routes (variants). An existing sticky session decides.
+    -- Otherwise the choice is random, by the cumulative weights in rule.bounds.
+    local sticky_route = rule.persistent and self.sessions.variant(rule.variants)
+    return sticky_route or split.pick(rule.variants, rule.bounds, self.random)
 end
 
 return _M

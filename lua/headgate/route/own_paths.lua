@@ -7,13 +7,16 @@ local ipairs, pairs = ipairs, pairs
 local _M = {}
 
 local NONE = {}
--- A pseudo access check that no other route has. It ensures that an ambiguous URL is rejected if it could mean an own path.
+-- An ambiguous URL is rejected if it could also mean a route with a check that the request has not passed. This pseudo check, which no
+-- other route has, therefore rejects every ambiguous URL that could mean an own path.
 local CHECKS = { own = true }
 
 -- The filters that can have own paths.
 local FILTERS = {}
 for _, filter in ipairs(filter_list) do
-    FILTERS[#FILTERS + 1] = filter.handler.paths and filter or nil
+    if filter.handler.paths then
+        FILTERS[#FILTERS + 1] = filter
+    end
 end
 
 -- Append the own paths of a route's filters (route.steps) to `found`. The list is created on first use, because it is rarely needed.
@@ -35,9 +38,13 @@ local function search_routes(entries)
     local found
     for _, entry in ipairs(entries) do
         -- An entry is a Gateway API rule with several weighted routes (variants), a rule with one route, or itself a route.
-        for i = 1, entry.variants and #entry.variants or 1 do
-            local route = entry.variants and entry.variants[i] or entry.route or entry
-            found = route.steps and collect_own_paths(found, route) or found
+        local route_count = entry.variants and #entry.variants or 1
+        for i = 1, route_count do
+            local variant = entry.variants and entry.variants[i]
+            local route = variant or entry.route or entry
+            if route.steps then
+                found = collect_own_paths(found, route)
+            end
         end
     end
     return found or NONE
@@ -67,9 +74,11 @@ end
 -- Register the own paths as exact paths. host.paths.exact maps a path to the key under which the host table holds its route.
 local function add_paths(host, found)
     local paths = copy(host.paths) -- several hosts may share this table
-    host.paths, paths.exact = paths, copy(paths.exact)
+    paths.exact = copy(paths.exact)
+    host.paths = paths
     for _, owner in ipairs(found) do
-        local route_key, route = "own " .. owner.filter, owner.route
+        local route_key = "own " .. owner.filter
+        local route = owner.route
         host[route_key] = host[route_key] or {
             -- Any value in `unavailable` takes requests off the router's fast path, which would forward them to a backend.
             unavailable = "own", checks = CHECKS, own = owner.filter, routes = {},

@@ -21,14 +21,17 @@ local function why_unusable(route, r, path)
     -- route.steps holds the route's filters. If the Service is missing, the error_pages filter sends requests to the default backend,
     -- whose 200 must not count as successful authentication.
     local pages = (route.steps or NONE).error_pages or NONE
-    if route.unavailable == true or pages.missing or not (route.backend or route.backends) then
+    local has_backend = route.backend or route.backends
+    if route.unavailable == true or pages.missing or not has_backend then
         return "has no backend"
     end
     for name, conf in pairs(route.steps or NONE) do
         local skippable = SKIPPABLE[name]
         -- A function also gets the filter's settings on the client's route, to see whether the client has passed the same check.
-        if skippable ~= true and not (skippable and skippable(conf, r.route.steps[name], path, r))
-        then
+        if skippable and skippable ~= true then
+            skippable = skippable(conf, r.route.steps[name], path, r)
+        end
+        if not skippable then
             return "has the step " .. name .. " itself"
         end
     end
@@ -56,27 +59,36 @@ end
 -- @treturn[2] string error
 function _M.find(deps, name, request, r, class)
     local ngx = deps.ngx
-    local path, args = match(request.target, "^/?([^?]*)%??(.*)")
+    local path, args = match(request.target, "^/?([^?]*)%??(.*)") -- "/a/b?c=d" gives "a/b" and "c=d"
     -- Decode the path. "+" is escaped first, because unescape_uri would turn it into a space.
     path = "/" .. ngx.unescape_uri((gsub(path, "%+", "%%2B")))
     if find(path .. "/", "/../", 1, true) then
         return nil, "its path contains .."
     end
     class = class or r.host.class
-    local host = deps.router:in_class(class ~= "" and class or nil):host(name, r.stamp)
+    if class == "" then
+        class = nil
+    end
+    local host = deps.router:in_class(class):host(name, r.stamp)
     local route, captures
     -- Use the catch-all host (name "") only for the client's own hostname. Its backend may respond with 200 to everything.
     if host and (host.name ~= "" or name == r.get("host")) then
         route, captures = deps.router:match(host, path)
     end
-    local reason = not route and "does not exist" or why_unusable(route, r, path)
+    if not route then
+        return nil, "it leads to a route of this gateway that does not exist"
+    end
+    local reason = why_unusable(route, r, path)
     if reason then
         return nil, "it leads to a route of this gateway that " .. reason
     end
     if route.rewrite then
         local new_path, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
         query = rewrite.join_query(query or "", args)
-        request.target = gsub(new_path, "[^/]+", ngx.escape_uri) .. (query == "" and "" or "?" .. query)
+        request.target = gsub(new_path, "[^/]+", ngx.escape_uri) -- escapes each segment
+        if query ~= "" then
+            request.target = request.target .. "?" .. query
+        end
     end
     if route.peerHost then -- the Host header that is configured for the backend
         request.host = gsub(route.peerHost, "%$host", function() return name end)

@@ -29,7 +29,8 @@ end
 -- @treturn table list of { owner, conf, of_policy }
 local function split_by_owner(name, conf, route)
     -- Settings that do not come from policies have a single owner.
-    if not (conf.list and conf.list[1] and conf.list[1].policy) then
+    local from_policies = conf.list and conf.list[1] and conf.list[1].policy
+    if not from_policies then
         local owner = ANNOTATION_FILTERS[name] and owner_of_annotations(route) or access.ROUTE
         return { { owner = owner, conf = conf } }
     end
@@ -115,12 +116,17 @@ function _M.build(kinds, route, odd_headers)
         if filter.of_policy then
             add_exceptions(plan, filter.conf.list)
         end
-        filter.conf = hooks.build and hooks.build(filter.conf, route, filter.owner) or filter.conf
+        if hooks.build then
+            filter.conf = hooks.build(filter.conf, route, filter.owner) or filter.conf
+        end
         -- With "satisfy: any", either the allow-list or authentication is enough, so the filter checks the list itself.
         if filter.conf.judges_clients then
             allow_list_owner = nil
         end
-        plan.early = plan.early and hooks.early and hooks.early(filter.conf) or false
+        if plan.early then
+            local can_run_early = hooks.early and hooks.early(filter.conf)
+            plan.early = can_run_early or false
+        end
         for _, name in ipairs(HOOKS) do
             if hooks[name] then
                 -- chain returns a function(r) that calls the earlier hooks and then this hook, until a hook returns true.

@@ -6,7 +6,10 @@ local _M = {}
 
 --- Report whether a backend connection pool uses TLS. The pool names come from model.Profile.Pool in Go.
 local function speaks_tls(pool)
-    return pool ~= nil and (find(pool, "https", 1, true) or find(pool, "grpcs", 1, true)) ~= nil
+    if pool == nil then
+        return false
+    end
+    return find(pool, "https", 1, true) ~= nil or find(pool, "grpcs", 1, true) ~= nil
 end
 
 --- Wrap the function that builds a host. In an old worker, the new host keeps its version from before the reload in `before`.

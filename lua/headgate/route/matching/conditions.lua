@@ -17,7 +17,8 @@ _M.REGEX_OPTIONS = "ajo"
 -- span.of avoids copying a long value out of nginx's memory.
 local function read_variable(matcher, variable)
     if matcher.header ~= variable then
-        matcher.header, matcher.value = variable, matcher.get(variable, span.of) or false
+        matcher.value = matcher.get(variable, span.of) or false
+        matcher.header = variable
     end
     return matcher.value
 end
@@ -65,7 +66,15 @@ end
 
 --- Combine two tests with AND; a may be nil. We nest closures instead of keeping a list, because LuaJIT compiles short loops badly.
 local function both(a, b)
-    return a and function(matcher) return a(matcher) and b(matcher) or false end or b
+    if not a then
+        return b
+    end
+    return function(matcher)
+        if not a(matcher) then
+            return false
+        end
+        return b(matcher) or false
+    end
 end
 
 --- @tparam table rule from the daemon. A header or query condition is { name, kind, value as the user wrote it }.
@@ -74,18 +83,22 @@ end
 function _M.compile(rule)
     local holds = rule.method and condition(read_variable, "request_method", "=", rule.method)
     for _, header_match in ipairs(rule.headers or NONE) do
+        local name, kind = header_match[1], header_match[2]
+        local wanted = header_match[4] or header_match[3]
         -- HTTP/3 has no Host header.
-        local variable = header_match[1] == "host" and "headgate_host" or header_variable(header_match[1])
+        local variable = name == "host" and "headgate_host" or header_variable(name)
         local read = variable == "http_cookie" and read_cookies or read_variable
-        holds = both(holds, condition(read, variable, header_match[2], header_match[4] or header_match[3]))
+        holds = both(holds, condition(read, variable, kind, wanted))
     end
     for _, query_match in ipairs(rule.query or NONE) do
-        holds = both(holds, condition(read_parameter, query_match[1], query_match[2], query_match[4] or query_match[3]))
+        local name, kind = query_match[1], query_match[2]
+        local wanted = query_match[4] or query_match[3]
+        holds = both(holds, condition(read_parameter, name, kind, wanted))
     end
     return holds
 end
 
---- The conditions of a pushed rule, as model.Conditions.String writes them.
+--- Describe the conditions of a rule as text, such as "method GET, header version=2".
 function _M.describe(rule)
     local parts = { rule.method and "method " .. rule.method }
     for _, header_match in ipairs(rule.headers or NONE) do

@@ -46,7 +46,8 @@ end
 function _M.for_large_body(route)
     if not route.large then
         local large = copy(route)
-        large.profile, route.large = route.large_profile, large
+        large.profile = route.large_profile
+        route.large = large
     end
     return route.large
 end
@@ -55,7 +56,8 @@ end
 -- we hide it, so that all other requests avoid the internal redirect.
 local function hide_body_profile(route)
     if route.inline then
-        route.large_profile, route.profile = route.profile, nil
+        route.large_profile = route.profile
+        route.profile = nil
         route = copy(route) -- the copy is half the size, which saves CPU cache misses
     end
     return route
@@ -76,7 +78,8 @@ local function build_rule(rule, variants, namespace)
     local built = {
         type = rule.type, path = rule.path, namespace = namespace, route = variants[1],
     }
-    built.holds, built.is_placeholder = conditions.compile(rule), rule.vague
+    built.is_placeholder = rule.vague
+    built.holds = conditions.compile(rule)
     if rule.yields then -- the paths below this rule that a policy delegates to other namespaces
         built.delegated_paths = rule.yields
     end
@@ -84,11 +87,15 @@ local function build_rule(rule, variants, namespace)
         built.regex = rule.regex
     end
     if rule.weights then
-        built.route, built.variants = nil, variants
+        built.variants = variants
+        built.route = nil
         built.bounds = split.bounds(#variants, rule.weights) -- cumulative weights
         -- The rule is persistent if any of its routes has sticky sessions.
         for _, variant in ipairs(variants) do
-            built.persistent = built.persistent or sessions.of(variant) and true or nil
+            if sessions.of(variant) then
+                built.persistent = true
+                break
+            end
         end
     end
     return built
@@ -96,10 +103,11 @@ end
 
 local function build_page(deps, host, decoded)
     local routes, page = {}, {}
+    local for_explain = deps.whole
     for i, pushed in ipairs(decoded.routes) do
         stored_checks.resolve(deps, pushed) -- fills in large access checks, which the daemon pushes separately
         local route = deps.route(host.name, pushed)
-        routes[i] = deps.whole and route or hide_body_profile(route)
+        routes[i] = for_explain and route or hide_body_profile(route)
     end
     for i, rule in ipairs(decoded.rules) do
         local variants = {}
@@ -107,10 +115,11 @@ local function build_page(deps, host, decoded)
         for k, route_number in ipairs(rule.to) do
             local route = routes[route_number] or error("a rule names a route that is missing", 0)
             matched_identity.mark(route, rule) -- notes whether the rule matches on an identity header, which clients could forge
-            variants[k] = deps.whole and with_rule(route, host, rule) or route
+            variants[k] = for_explain and with_rule(route, host, rule) or route
         end
-        -- A route's source is { kind, namespace, name, ... }.
-        page[i] = build_rule(rule, variants, decoded.routes[rule.to[1]].source[2])
+        local first_route = decoded.routes[rule.to[1]]
+        local namespace = first_route.source[2] -- a source is { kind, namespace, name, ... }
+        page[i] = build_rule(rule, variants, namespace)
     end
     return page
 end
@@ -183,8 +192,8 @@ end
 local function same_paths(a, b)
     for i, rule in ipairs(a) do
         local other = b[i] or NONE
-        if rule.path ~= other.path or rule.type ~= other.type or rule.is_placeholder ~= other.is_placeholder
-            or rule.regex then
+        local same_entry = rule.path == other.path and rule.type == other.type and rule.is_placeholder == other.is_placeholder
+        if rule.regex or not same_entry then
             return false
         end
     end
@@ -194,8 +203,9 @@ end
 --- Reuse the indexes of the previous version if no path has moved, as after most changes. For a large host, rebuilding them
 -- takes milliseconds. Returns false if they must be rebuilt.
 local function reuse_indexes(host, previous)
-    local pages, previous_pages = host.pages, previous and previous.pages or NONE
-    if #pages ~= #previous_pages or previous_pages == NONE then
+    local pages = host.pages
+    local previous_pages = previous and previous.pages
+    if not previous_pages or #pages ~= #previous_pages then
         return false
     end
     for i, page in ipairs(pages) do
@@ -223,7 +233,10 @@ local function build_pages(deps, host, hashes, previous_pages)
         pages[i] = previous_pages[hash] or deps.dict:get("body/" .. hash) or error("a page is missing", 0)
     end
     for i, hash in ipairs(hashes) do
-        pages[i] = previous_pages[hash] or build_page(deps, host, assert(deps.decode(pages[i])))
+        if not previous_pages[hash] then
+            local decoded = assert(deps.decode(pages[i])) -- so far, pages[i] is JSON text
+            pages[i] = build_page(deps, host, decoded)
+        end
         pages[hash] = pages[i]
     end
     return pages
@@ -259,12 +272,15 @@ function _M.builder(deps)
         if decoded.pages then
             host.pages = build_pages(deps, host, decoded.pages, previous and previous.pages or NONE)
         end
-        if not (host.pages and reuse_indexes(host, previous)) then
+        local reused = host.pages and reuse_indexes(host, previous)
+        if not reused then
             build_indexes(host, host.pages or { build_page(deps, host, decoded) })
         end
         -- Most hosts send every request to one route. host.single_route is a shortcut to that route, which saves two table lookups.
-        host.single_route = host.root == 1 and not host[1].holds and not host[1].delegated_paths and host[1].route
-            or nil
+        local first_rule = host[1]
+        if host.root == 1 and not first_rule.holds and not first_rule.delegated_paths then
+            host.single_route = first_rule.route
+        end
         return host
     end)
 end
@@ -288,7 +304,8 @@ end
 function _M.label_finder(deps)
     return function(name, wanted)
         -- A label's lines are host, object, Service and port. Objects other than Ingresses add their kind as a fifth line.
-        if match(wanted, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$") then
+        local has_four_lines = match(wanted, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$")
+        if has_four_lines then
             return false -- the label belongs to an Ingress
         end
         local stamp = deps.state:stamp()

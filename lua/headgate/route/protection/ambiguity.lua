@@ -38,7 +38,9 @@ local function get_check_sets(host)
         for _, entry in ipairs(host) do
             for _, route in ipairs(entry.variants or { entry.route or entry }) do
                 local set = checks.of(route)
-                sets[set] = next(set) and true
+                if next(set) then
+                    sets[set] = true
+                end
             end
         end
         host.checks = next(sets) and sets or NONE
@@ -54,11 +56,13 @@ end
 
 -- Write the reason for a rejection. A source is { kind, namespace, name }. Unprintable bytes of the path are escaped.
 local function describe_rejection(reading, route)
-    local source, name = route.source or route.made_by, reading.name or reading.host.name
-    return format('a backend may read the request as one for "%s" of host "%s", which %s%s',
-        gsub(reading.path, "[^!-~]", escape), name == "" and "*" or name,
-        route.unavailable == true and "is closed" or "has a check that this request does not pass",
-        source and format(" (%s %s/%s)", source[1], source[2], source[3]) or "")
+    local source = route.source or route.made_by
+    local name = reading.name or reading.host.name
+    local shown_path = gsub(reading.path, "[^!-~]", escape)
+    local shown_name = name == "" and "*" or name
+    local obstacle = route.unavailable == true and "is closed" or "has a check that this request does not pass"
+    local object = source and format(" (%s %s/%s)", source[1], source[2], source[3]) or ""
+    return format('a backend may read the request as one for "%s" of host "%s", which %s%s', shown_path, shown_name, obstacle, object)
 end
 
 --- @tparam table deps
@@ -72,9 +76,12 @@ function _M.new(deps)
 
     --- Could any path of a host refuse a request that has passed the checks of a route?
     local function has_stricter_path(host, route)
-        -- Two shortcuts: the host has no other route and no deny prefix, or it is an Ingress host that is known to have no checks.
-        if host.single_route == route and not route.closings
-            or host.checks == NONE and not host.listener then
+        -- Shortcut: the host has no other route and no deny prefix.
+        if host.single_route == route and not route.closings then
+            return false
+        end
+        -- Shortcut: this Ingress host is known to have no checks.
+        if host.checks == NONE and not host.listener then
             return false
         end
         local passed = checks.of(route)
@@ -93,19 +100,25 @@ function _M.new(deps)
     --- Would a route refuse a reading because of its path?
     -- @treturn table|nil the route that rejects the reading
     local function find_ban(r, route, reading, captures)
-        -- Test the deny prefixes. Then ask the filters, with a made-up request for the reading, whose field `served` is the real request.
-        return router:closing(route, reading.path, reading)
-            or route.steps and deps.filters.refuses({
-                host = reading.host, route = route, path = reading.path, captures = captures,
-                listener = r.listener, stamp = r.stamp, phase = r.phase,
-                served = r, loose = reading.loose,
-            }) and route
+        local deny_prefix_route = router:closing(route, reading.path, reading)
+        if deny_prefix_route then
+            return deny_prefix_route
+        end
+        -- Ask the filters, with a made-up request for the reading, whose field `served` is the real request.
+        local refused = route.steps and deps.filters.refuses({
+            host = reading.host, route = route, path = reading.path, captures = captures,
+            listener = r.listener, stamp = r.stamp, phase = r.phase,
+            served = r, loose = reading.loose,
+        })
+        return refused and route
     end
 
     --- Find a route of the rule that would reject this reading, or that needs a check which the request has not passed.
     -- If the rule splits traffic, a closed route counts only if all of the rule's routes are closed.
     local function find_blocking_route(r, rule, reading)
-        local passed, closed_route, has_open_route = checks.of(r.route), nil, false
+        local passed = checks.of(r.route)
+        local closed_route
+        local has_open_route = false
         for _, route in ipairs(rule.variants or { rule.route }) do
             local required = checks.of(route)
             if route.unavailable == true then
@@ -128,7 +141,10 @@ function _M.new(deps)
     -- @tparam boolean is_routed_path true if the router used this reading, so that its checks run anyway
     local function check_reading(r, reading, is_routed_path)
         local rule, err = router:rule(reading.host, reading.path)
-        local loose_rules = not find_loose_rules and NONE or find_loose_rules(reading.host, reading.path, rule)
+        local loose_rules = NONE
+        if find_loose_rules then
+            loose_rules = find_loose_rules(reading.host, reading.path, rule)
+        end
         if err or not loose_rules then
             return UNDECIDED
         end
@@ -162,9 +178,12 @@ function _M.new(deps)
                 -- Match again with each "%" replaced by a byte that no rule contains. A different result means that the rule has the
                 -- escape.
                 local rule_without_escapes = router:rule(host, (gsub(path, "%%", "\1"))) or NONE
-                local reason = err and UNDECIDED
-                    or rule and (rule.route or rule) ~= (rule_without_escapes.route or rule_without_escapes)
-                    and check_reading(r, { host = host, path = path, name = name })
+                if err then
+                    return UNDECIDED
+                end
+                local other_match = rule_without_escapes.route or rule_without_escapes
+                local rule_has_escape = rule and (rule.route or rule) ~= other_match
+                local reason = rule_has_escape and check_reading(r, { host = host, path = path, name = name })
                 if reason then
                     return reason
                 end
@@ -189,8 +208,11 @@ function _M.new(deps)
                 return reason
             end
         end
-        return readings.has_text_escapes(target:match("^[^?]*"))
-            and check_raw_readings(r, host, target, name) or nil
+        local without_query = target:match("^[^?]*")
+        if not readings.has_text_escapes(without_query) then
+            return nil
+        end
+        return check_raw_readings(r, host, target, name) or nil
     end
 
     --- Check each reading of an unusual hostname, such as "a@b.example".
@@ -206,9 +228,11 @@ function _M.new(deps)
             local host, broken, refusal = router:host(other, r.stamp)
             if not reason and (broken or refusal) then
                 reason = format('a backend may read the host name as "%s", which is refused', other)
-            elseif not reason then
-                reason = host and (check_all_readings(r, host, target, other)
-                    or joined_target and check_all_readings(r, host, joined_target, other))
+            elseif not reason and host then
+                reason = check_all_readings(r, host, target, other)
+                if not reason and joined_target then
+                    reason = check_all_readings(r, host, joined_target, other)
+                end
             end
         end
         return reason
@@ -217,12 +241,12 @@ function _M.new(deps)
     --- Reject ".." in a rewritten path. The rules describe paths before the rewrite, so we cannot tell where it leads.
     local function check_rewrite(r)
         local route, snippet, path = r.route, r.snippet, r.path
+        local has_rewrite_filter = route.steps and route.steps.rewrite
+        local rewritten_by_snippet = snippet and (snippet.internal or snippet.scope.target)
         -- The annotation rewrite-target is applied later, so compute its result here, unless a snippet overrides it (r.keeps_path).
-        -- Otherwise, go on only if the route has a rewrite filter, or a snippet has rewritten the path (internal) or sets the target.
         if route.rewrite and not r.keeps_path then
             path = rewrite.build(route.rewrite, r.captures, escape)
-        elseif not (route.steps or NONE).rewrite
-            and not (snippet and (snippet.internal or snippet.scope.target)) then
+        elseif not has_rewrite_filter and not rewritten_by_snippet then
             return nil
         end
         if readings.has_parent_segment(path) and has_stricter_path(r.host, route) then -- some reading has the segment ".."
@@ -241,9 +265,12 @@ function _M.new(deps)
             return true
         end
         local other, broken, refusal = router:host(name, stamp)
+        if broken or refusal then
+            return broken or refusal
+        end
         -- Another name of the same host matters only with deny prefixes, because they can depend on the hostname.
-        return broken or refusal
-            or other and (other ~= host or route.closings) and has_stricter_path(other, route)
+        local may_differ = other ~= host or route.closings
+        return other and may_differ and has_stricter_path(other, route)
     end
 
     --- Check all readings of a request, and store any reason to reject it in r.ambiguity. Call this before the filters run.
@@ -259,25 +286,34 @@ function _M.new(deps)
         local name, target = get("host") or "", get("request_uri")
         -- In two cases, the backend gets the normalized path instead of the client's target: after an internal redirect, and after
         -- request.lua has resolved the dot segments for a Gateway API host.
-        if r.phase.ngx.req.is_internal()
-            or r.host.listener and not r.host.single_route and has_dot_segments(target, r.path) then
+        local is_normalized = r.phase.ngx.req.is_internal()
+        if not is_normalized and r.host.listener and not r.host.single_route then
+            is_normalized = has_dot_segments(target, r.path)
+        end
+        if is_normalized then
             target = escape(r.path) -- as nginx will write it
         end
         r.judged = true -- tells filters.lua to call refusal()
         r.ambiguity = check_all_readings(r, r.host, target)
-            or not readings.is_plain_name(name) and check_hostnames(r, name, target)
+        if not r.ambiguity then
+            r.ambiguity = not readings.is_plain_name(name) and check_hostnames(r, name, target)
+        end
         return r
     end
 
     --- Return the reason why the request must not reach a backend. Call this after self.judge() and after the filters.
     -- @treturn string|nil
     function self.refusal(r)
-        return r.ambiguity
-            -- A snippet has rewritten the path to r.rerouted, which has its own readings. The paths of error pages are trusted.
-            or r.rerouted and not r.is_page and check_all_readings(r, r.host, escape(r.rerouted))
-            -- The snippet filter has set r.evades if it has examined another reading.
-            or r.evades and r:evades() and "a backend may read the path as one that a snippet limits or rewrites"
-            or check_rewrite(r)
+        local reason = r.ambiguity
+        -- A snippet has rewritten the path to r.rerouted, which has its own readings. The paths of error pages are trusted.
+        if not reason and r.rerouted and not r.is_page then
+            reason = check_all_readings(r, r.host, escape(r.rerouted))
+        end
+        -- The snippet filter has set r.evades if it has examined another reading.
+        if not reason and r.evades and r:evades() then
+            reason = "a backend may read the path as one that a snippet limits or rewrites"
+        end
+        return reason or check_rewrite(r)
     end
 
     return self

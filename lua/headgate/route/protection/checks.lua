@@ -30,7 +30,9 @@ local function serialize(value, ignored)
     end
     local parts = {}
     for key, inner in pairs(value) do
-        parts[#parts + 1] = not ignored[key] and key .. "=" .. serialize(inner, ignored) or nil
+        if not ignored[key] then
+            parts[#parts + 1] = key .. "=" .. serialize(inner, ignored)
+        end
     end
     sort(parts)
     return "{" .. concat(parts, ",") .. "}"
@@ -56,7 +58,8 @@ local function new_describer(filter)
 end
 
 -- Maps the name of a filter to its describing functions. An unknown filter counts as one check that consists of all its settings.
-local DESCRIBERS, UNKNOWN_FILTER_DESCRIBERS = {}, { function(conf) return serialize(conf, NONE) end }
+local DESCRIBERS = {}
+local UNKNOWN_FILTER_DESCRIBERS = { function(conf) return serialize(conf, NONE) end }
 for _, filter in ipairs(filter_list) do
     DESCRIBERS[filter.name] = DESCRIBERS[filter.name] or {}
     if filter.check then -- filters that are no access checks keep an empty list
@@ -77,8 +80,11 @@ local function describe_checks(name, conf, route)
     -- With "satisfy any", passing one alternative is enough, so all alternatives together form a single check.
     local snippet = route.steps.rules or NONE
     -- Add the alternatives that admit a client by its IP address, including the allow and deny rules of a snippet.
-    texts.byAddress, texts.clients = conf.byAddress, route.clients
-    texts.lists = snippet.restricts and snippet.id or nil
+    texts.byAddress = conf.byAddress
+    texts.clients = route.clients
+    if snippet.restricts then
+        texts.lists = snippet.id
+    end
     return { serialize(texts, NONE) }
 end
 
@@ -88,7 +94,9 @@ local shared_sets = setmetatable({}, { __mode = "v" })
 --- Make the set for a pushed route. Its filters must not have been prepared yet.
 -- @treturn table|nil nil if it has no check
 function _M.build(route)
-    local filters, set, descriptions = route.steps or NONE, {}, {}
+    local filters = route.steps or NONE
+    local set = {}
+    local descriptions = {}
     for name, conf in pairs(filters) do
         for _, check in ipairs(describe_checks(name, conf, route)) do
             descriptions[#descriptions + 1] = name .. " " .. check
@@ -120,7 +128,10 @@ end
 
 --- Return the set of a route. A closed route, which rejects all requests, has a check that no request can pass.
 function _M.of(route)
-    return route.unavailable == true and CLOSED or route.checks or NONE
+    if route.unavailable == true then
+        return CLOSED
+    end
+    return route.checks or NONE
 end
 
 --- Does a set have bans, which cover() leaves out?

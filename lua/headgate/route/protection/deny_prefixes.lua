@@ -49,7 +49,8 @@ end
 --- Return the port to which the client connected. On a Unix socket ($server_addr starts with "u"), a PROXY header supplies it.
 local function port_of(get)
     local unix = byte(get("server_addr") or "") == UNIX
-    return tonumber(get(unix and "proxy_protocol_server_port" or "server_port") or "")
+    local variable = unix and "proxy_protocol_server_port" or "server_port"
+    return tonumber(get(variable) or "")
 end
 
 -- Match while ignoring letter case and a trailing slash.
@@ -64,15 +65,29 @@ end
 
 -- A wildcard such as "*.example.com" matches every name that ends in ".example.com".
 local function matches_hostname(wanted, name)
-    return name == wanted or byte(wanted) == STAR and sub(name, 1 - #wanted) == sub(wanted, 2)
+    if byte(wanted) ~= STAR then
+        return name == wanted
+    end
+    local suffix = sub(wanted, 2)
+    return name == wanted or sub(name, -#suffix) == suffix
 end
 
 local function applies(matcher, deny_prefix, path, reading)
     local match = reading.loose and matches_loosely or matches
     -- A deny prefix may be limited to one port or hostname. If the request's port is unknown, it applies (fail closed).
-    if deny_prefix.port and (port_of(matcher.get) or deny_prefix.port) ~= deny_prefix.port
-        or deny_prefix.host and not matches_hostname(deny_prefix.host, reading.name or matcher.get("host") or "")
-        or not match(matcher, deny_prefix, path) then
+    if deny_prefix.port then
+        local port = port_of(matcher.get)
+        if port and port ~= deny_prefix.port then
+            return false
+        end
+    end
+    if deny_prefix.host then
+        local name = reading.name or matcher.get("host") or ""
+        if not matches_hostname(deny_prefix.host, name) then
+            return false
+        end
+    end
+    if not match(matcher, deny_prefix, path) then
         return false
     end
     for _, except in ipairs(deny_prefix.except) do
