@@ -43,7 +43,8 @@ local function build_request(endpoint, r, options)
     local request = http.request(endpoint.to, options.method, endpoint.target, headers)
     -- Use a new connection. A pooled connection may have been closed, and the request cannot be retried, because an authorization code
     -- or a refresh token is valid only once.
-    request.body, request.keepalive = options.body, nil
+    request.keepalive = nil
+    request.body = options.body
     request.timeout = options.timeout or request.timeout
     r:permit(request, "own_request") -- pdk.call sends only requests with a declared purpose
     return upstream, request
@@ -52,8 +53,9 @@ end
 --- @tparam table pdk the services that the proxy offers to filters (plugin development kit)
 -- @treturn table an object with the functions get, verify and call
 function _M.new(pdk)
+    local ngx = ngx
     -- `providers` looks up pushed providers by name. `key_cache` fetches newer signing keys when a provider rotates them.
-    local ngx, providers = ngx, pdk.setting(parse_provider)
+    local providers = pdk.setting(parse_provider)
     local key_cache = rotation.new({
         ngx = ngx, dict = ngx.shared.headgate_verdicts, now = pdk.now, call = pdk.call,
         prepare = build_request, later = pdk.later,
@@ -92,7 +94,8 @@ function _M.new(pdk)
         -- client controls a whole /64.
         local client = "jwt " .. store.namespace .. " " .. provider.keysID
             .. unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
-        if not count_failure(store, client) then
+        local within_limit = count_failure(store, client)
+        if not within_limit then
             return "too many invalid tokens came from this address", 429
         end
         -- That call only tested the limit, so undo it. Real failures are counted below.

@@ -19,16 +19,21 @@ local keys = require "headgate.filter.authenticate.keys"
 
 local _M = {}
 
--- All in seconds. Keys older than MAX_AGE are refetched even if no token has an unknown key. A request that waits for a fetch checks
--- for its end every POLL_INTERVAL.
-local MIN_FETCH_INTERVAL, TIMEOUT, MAX_AGE, POLL_INTERVAL = 10, 5, 600, 0.02
+-- All times are in seconds.
+local MIN_FETCH_INTERVAL = 10
+local TIMEOUT = 5
+local MAX_AGE = 600 -- older keys are refetched even if no token has an unknown key
+local POLL_INTERVAL = 0.02 -- how often a waiting request checks whether the fetch has ended
 local REQUEST = { method = "GET", timeout = TIMEOUT }
 
 -- Return the usable public keys of a JWKS document, or nil if it has none.
 local function parse_jwks(body)
     local set = body and json.object(body)
     local list = set and keys.published(set.keys)
-    return list and list[1] and list or nil
+    if list and #list > 0 then
+        return list
+    end
+    return nil
 end
 
 --- @tparam table deps
@@ -52,8 +57,10 @@ function _M.new(deps)
             dict:set("keys " .. provider.keysID, response.body)
             dict:set("keys at " .. provider.keysID, now())
         elseif not exiting then
-            ngx.log(ngx.WARN, "the keys of ", provider.issuer, " were not fetched: ",
-                err or response.status == 200 and "none is usable" or "status " .. response.status)
+            if not err then
+                err = response.status == 200 and "none is usable" or "status " .. response.status
+            end
+            ngx.log(ngx.WARN, "the keys of ", provider.issuer, " were not fetched: ", err)
         end
         dict:delete("keys running " .. provider.keysID)
     end
@@ -63,9 +70,11 @@ function _M.new(deps)
         local running_key = "keys running " .. provider.keysID
         local upstream, request = deps.prepare(provider.jwks, r, REQUEST)
         -- dict:add fails if the entry exists, so only one worker starts a fetch in each interval.
-        if upstream and dict:add("keys asked " .. provider.keysID, true, MIN_FETCH_INTERVAL) then
+        local may_fetch = upstream and dict:add("keys asked " .. provider.keysID, true, MIN_FETCH_INTERVAL)
+        if may_fetch then
             dict:set(running_key, true, TIMEOUT)
-            if not deps.later(0, fetch, provider, upstream, request) then
+            local timer_started = deps.later(0, fetch, provider, upstream, request)
+            if not timer_started then
                 dict:delete(running_key)
             end
         end
@@ -74,9 +83,13 @@ function _M.new(deps)
     -- Update this worker's keys (provider.usable) if the shared dict has the result of a newer fetch.
     local function load_shared_keys(provider)
         local fetched_at = dict:get("keys at " .. provider.keysID)
-        local list = fetched_at and fetched_at ~= provider.fetched and parse_jwks(dict:get("keys " .. provider.keysID))
+        if not fetched_at or fetched_at == provider.fetched then
+            return
+        end
+        local list = parse_jwks(dict:get("keys " .. provider.keysID))
         if list then
-            provider.usable, provider.fetched = list, fetched_at
+            provider.usable = list
+            provider.fetched = fetched_at
         end
     end
 
@@ -87,7 +100,8 @@ function _M.new(deps)
         if provider.jwks then
             load_shared_keys(provider)
             provider.first_used = provider.first_used or now()
-            if now() - (provider.fetched or provider.first_used) > MAX_AGE and not r.explaining then
+            local age = now() - (provider.fetched or provider.first_used)
+            if age > MAX_AGE and not r.explaining then
                 start_fetch(provider, r)
             end
         end
@@ -98,7 +112,8 @@ function _M.new(deps)
     function self.renewed(provider, r)
         if provider.jwks and not r.explaining then
             start_fetch(provider, r)
-            local running_key, deadline = "keys running " .. provider.keysID, now() + TIMEOUT
+            local running_key = "keys running " .. provider.keysID
+            local deadline = now() + TIMEOUT
             -- Sleep before the first check: another worker may have started the fetch but not yet set running_key.
             repeat
                 ngx.sleep(POLL_INTERVAL)

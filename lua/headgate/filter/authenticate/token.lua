@@ -29,8 +29,9 @@ function _M.parse(text)
     local signature = second_dot and base64url.decode(text:sub(second_dot + 1))
     local header = signature and decode_segment(text:sub(1, first_dot - 1))
     local claims = header and decode_segment(text:sub(first_dot + 1, second_dot - 1))
-    -- The key ID (kid) is optional, but must be a string if it is present.
-    if not claims or header.kid ~= nil and type(header.kid) ~= "string" then
+    if not claims then
+        return nil, MALFORMED
+    elseif header.kid ~= nil and type(header.kid) ~= "string" then -- the key ID (kid) is optional
         return nil, MALFORMED
     elseif not keys.knows(header.alg) then
         return nil, "the algorithm of the token is not supported"
@@ -74,17 +75,20 @@ function _M.refusal(claims, issuer, audiences, now, optional)
     -- The standard claims are iss (issuer), aud (audience), exp (expiry), nbf (not before) and sub (subject). An optional aud or exp
     -- is still validated if the token has it.
     local aud, exp, sub = claims.aud, claims.exp, claims.sub
+    local skip_audience = optional.aud and aud == nil
+    local skip_expiry = optional.exp and exp == nil
+    local has_subject = type(sub) == "string" and sub ~= ""
     if claims.iss ~= issuer then
         return _M.OTHER_ISSUER
-    elseif audiences and not has_audience(aud, audiences) and not (optional.aud and aud == nil) then
+    elseif audiences and not has_audience(aud, audiences) and not skip_audience then
         return "the token is for another audience"
-    elseif not is_time(exp) and not (optional.exp and exp == nil) then
+    elseif not is_time(exp) and not skip_expiry then
         return "the token has no expiry"
     elseif exp and now >= exp then
         return "the token has expired"
     elseif claims.nbf ~= nil and not (is_time(claims.nbf) and claims.nbf <= now + LEEWAY) then
         return "the token is not valid yet"
-    elseif (type(sub) ~= "string" or sub == "") and not optional.sub then
+    elseif not has_subject and not optional.sub then
         return "the token has no subject"
     end
     return nil

@@ -32,14 +32,16 @@ local MAX_HEADER_BYTES = 2048
 -- or 401 and a challenge; or 500 or 503.
 function _M.new(deps)
     local ngx, get, sign = deps.ngx, deps.get, deps.sign
-    local worker_cache, header_buffer = memory.new(deps.now), buffer.new()
+    local worker_cache = memory.new(deps.now)
+    local header_buffer = buffer.new()
 
     -- Return the user and the password from "Basic BASE64", or nil. NUL bytes are rejected, because the C hash function would stop there.
     local function parse_header(header)
-        if lower(sub(header, 1, 6)) ~= "basic " then
+        if lower(sub(header, 1, #"basic ")) ~= "basic " then
             return nil
         end
-        local text = ngx.decode_base64(match(header, "%S+", 7) or "")
+        local encoded = match(header, "%S+", #"basic " + 1)
+        local text = ngx.decode_base64(encoded or "")
         if not text or find(text, "\0", 1, true) then
             return nil
         end

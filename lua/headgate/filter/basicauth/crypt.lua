@@ -23,7 +23,8 @@ function _M.hash(password, stored)
     local pool = C.ngx_create_pool(POOL_BYTES, silent_log)
     assert(pool ~= nil, "no memory")
     local out = ffi.new("const char *[1]")
-    local hash = C.ngx_crypt(pool, password, stored, out) == 0 and ffi.string(out[0]) or ""
+    local status = C.ngx_crypt(pool, password, stored, out)
+    local hash = status == 0 and ffi.string(out[0]) or ""
     C.ngx_destroy_pool(pool)
     return hash
 end

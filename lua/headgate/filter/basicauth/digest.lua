@@ -12,6 +12,7 @@ local NONCE_SECONDS = 300
 
 --- Read a quoted string whose content starts at `from`. Return the unescaped content and the position after the closing quote.
 local function read_quoted(header, from)
+    -- Find the closing quote, and skip each backslash together with the character that it escapes.
     local pos = find(header, '["\\]', from)
     while pos and sub(header, pos, pos) == "\\" do
         pos = find(header, '["\\]', pos + 2)
@@ -21,12 +22,16 @@ local function read_quoted(header, from)
     end
 end
 
---- Read the parameters of an Authorization header.
+--- Read the parameters of an Authorization header, such as: Digest username="ann", qop=auth
 -- @treturn table the values by lower-case name; empty if the header is invalid
 function _M.parse(header)
-    local fields, pos = {}, 8 -- 8 is the position after "Digest "
-    while lower(sub(header, 1, 7)) == "digest " and pos <= #header do
-        -- The empty capture () yields the position after the match.
+    local fields = {}
+    if lower(sub(header, 1, #"digest ")) ~= "digest " then
+        return fields
+    end
+    local pos = #"digest " + 1
+    while pos <= #header do
+        -- Match the next ", name=". The empty capture () yields the position after the match, where the value starts.
         local name, from = match(header, "^[ ,]*([%w*-]+) *= *()", pos)
         if not name then
             return {}
@@ -72,9 +77,15 @@ function _M.new(deps)
     -- Verify the client's response (RFC 7616 section 3.4.1). ha1 is the stored MD5 of "user:realm:password".
     local function knows_password(params, conf, users)
         local ha1 = params.username and users[params.username .. ":" .. conf.realm]
-        -- Require a known user, all parameters of qop=auth, a nonce count of 8 hex digits, and the URI of this very request.
-        if not (ha1 and params.nonce and params.cnonce and params.response and params.qop == "auth"
-            and find(params.nc or "", "^%x%x%x%x%x%x%x%x$") and params.uri == get("request_uri")) then
+        if not ha1 or params.qop ~= "auth" then
+            return false
+        end
+        if not params.nonce or not params.cnonce or not params.response then
+            return false
+        end
+        -- Require a nonce count of 8 hex digits, and the URI of this very request.
+        local valid_count = find(params.nc or "", "^%x%x%x%x%x%x%x%x$")
+        if not valid_count or params.uri ~= get("request_uri") then
             return false
         end
         local ha2 = ngx.md5(get("request_method") .. ":" .. params.uri)
@@ -90,8 +101,12 @@ function _M.new(deps)
         -- Test the nonce with ttl, because get would mark it as recently used. A full dict then evicts a nonce before the records of
         -- its used counts, so no request can be replayed.
         local key = nonce_key(params.nonce)
-        if (dict:ttl(key) or 0) > 0 and dict:add(key .. params.nc, true, NONCE_SECONDS) then
-            return 200
+        local seconds_left = dict:ttl(key) or 0
+        if seconds_left > 0 then
+            local is_first_use = dict:add(key .. params.nc, true, NONCE_SECONDS)
+            if is_first_use then
+                return 200
+            end
         end
         return 401, new_challenge(conf) .. ", stale=true"
     end

@@ -13,7 +13,8 @@ local function build(conf)
 end
 
 function _M.new(pdk)
-    local ngx, check = ngx, passwords.checker(pdk)
+    local ngx = ngx
+    local check = passwords.checker(pdk)
 
     -- Check the request `r`, and return true if a response was sent. The Authorization header is removed, so the backend never sees
     -- the password.

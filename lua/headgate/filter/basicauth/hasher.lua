@@ -48,7 +48,9 @@ end
 local function has_room(queue, client)
     local client_jobs = 0
     for _, job in ipairs(queue) do
-        client_jobs = client_jobs + (job.client == client and 1 or 0)
+        if job.client == client then
+            client_jobs = client_jobs + 1
+        end
     end
     return #queue < MAX_PER_NAMESPACE and client_jobs < MAX_PER_CLIENT
 end
@@ -60,14 +62,18 @@ local function enqueue(self, job)
         return nil
     end
     local is_idle = not self.turns[1]
-    if is_idle and not self.spawn(function() run_jobs(self) end) then
-        return nil
+    if is_idle then
+        local timer_started = self.spawn(function() run_jobs(self) end)
+        if not timer_started then
+            return nil
+        end
     end
     if not queue[1] then
         self.queues[job.namespace] = queue
         insert(self.turns, job.namespace)
     end
-    job.done, job.waiting = self.semaphore.new(), 0
+    job.done = self.semaphore.new()
+    job.waiting = 0
     insert(queue, job)
     self.jobs[job.key] = job
     return job

@@ -35,11 +35,18 @@ end
 --- Report whether the user really asked to log out. A cross-site request, an image or a prefetch must not end a session.
 local function is_user_initiated(r)
     local site = r.get("http_sec_fetch_site")
-    -- Accept a request from this site or from the address bar ("none") that is no prefetch (Sec-Purpose). It must be a POST, or a GET
-    -- for anything but an image.
-    return (not site or site == "same-origin" or site == "none") and not r.get("http_sec_purpose")
-        and (r.get("request_method") == "POST" or r.get("request_method") == "GET"
-            and (r.get("http_sec_fetch_dest") or "document") ~= "image")
+    -- The request must come from this site, or from the address bar ("none").
+    if site and site ~= "same-origin" and site ~= "none" then
+        return false
+    end
+    if r.get("http_sec_purpose") then -- a prefetch
+        return false
+    end
+    local method = r.get("request_method")
+    if method == "GET" then
+        return r.get("http_sec_fetch_dest") ~= "image"
+    end
+    return method == "POST"
 end
 
 --- Return the URL at which the browser ends its session with the provider.
@@ -51,17 +58,20 @@ local function provider_logout_url(conf, provider, r, id_token)
         -- returnParameter is the query parameter for the URL to come back to. If the provider requires that URL (needsReturn), it
         -- defaults to the root of this host.
         local origin = custom.needsReturn and page.origin(r)
+        local root_url = origin and origin .. "/"
         return clients.url(custom.url, {
             { "client_id", conf.clientID },
-            { custom.returnParameter, conf.afterLogout or origin and origin .. "/" },
+            { custom.returnParameter, conf.afterLogout or root_url },
         })
     elseif custom then
         return custom.url
+    elseif not provider.endSessionURL then
+        return conf.afterLogout
     end
-    return provider.endSessionURL and clients.url(provider.endSessionURL, {
+    return clients.url(provider.endSessionURL, {
         { "client_id", conf.clientID }, { "id_token_hint", id_token },
         { "post_logout_redirect_uri", conf.afterLogout },
-    }) or conf.afterLogout
+    })
 end
 
 --- @tparam table deps
@@ -132,7 +142,10 @@ function _M.new(deps)
         local url, provider_down
         for _, conf in ipairs(confs) do
             local next_url = log_out(conf, r)
-            url, provider_down = url or next_url, provider_down or next_url == false
+            url = url or next_url
+            if next_url == false then
+                provider_down = true
+            end
         end
         -- A script cannot follow a redirect to the provider.
         if url and not page.is_subresource(r) then

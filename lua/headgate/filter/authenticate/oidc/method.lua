@@ -36,7 +36,8 @@ local KEY_LENGTH = 16
 local function prepare_conf(pdk, conf, entry)
     conf.failures = pdk.store("rates", entry.policy) -- shared counters that rate-limit failed logins
     conf.logouts = pdk.store("logouts", entry.policy) -- the shared list of sessions that were logged out
-    conf.policy, conf.secret = entry.policy, assert(base64url.decode(conf.key))
+    conf.policy = entry.policy
+    conf.secret = assert(base64url.decode(conf.key))
     sessions.prepare(conf, pdk.max_header_bytes)
     conf.scope = conf.key .. conf.id .. conf.policy -- identifies this configuration in the cache
     -- The end of the cookie's name. A short string is faster to search for, and open_session checks the full name.
@@ -90,7 +91,9 @@ function _M.new(pdk)
     end
     deps.client = clients.new(deps)
     deps.logout = logouts.new(deps)
-    local login, logout, refresh = logins.new(deps), deps.logout, refreshes.new(deps)
+    local login = logins.new(deps)
+    local logout = deps.logout
+    local refresh = refreshes.new(deps)
     local cache = memory.new(pdk.now)
     -- The last cache hit of withhold_sessions, which identify reuses. It is not stored in the request, because one more field would
     -- enlarge every request table.
@@ -111,22 +114,29 @@ function _M.new(pdk)
             return nil
         end
         -- A session with a refresh token is renewed when it is due. `current` becomes nil if the provider has ended it.
-        local current, old_deadline = session, session.late
+        local current = session
+        local old_deadline = session.late
         if ngx.now() >= refresh.due(session) then
             current = refresh.renew(conf, r, session)
         end
         -- Prepare the tokens that are forwarded to the backend. If the session lacks one of them, the user must log in again.
-        if not current or not tokens.offer(conf, current) then
+        local tokens_ready = current and tokens.offer(conf, current)
+        if not tokens_ready then
             return nil
         elseif current.late ~= old_deadline then
             -- The session was refreshed. Do not cache it, so that every request with the old cookie gets the new one.
             return claims_of(conf, current)
         end
-        local header, claims = tostring(r.sent_cookies), claims_of(conf, current)
+        local header = tostring(r.sent_cookies)
+        local claims = claims_of(conf, current)
         local now = ngx.now()
         -- The cache entry must expire before the session ends or needs its next refresh.
-        local seconds = min(CACHE_TTL, session.began + conf.lifetime - now,
-            refresh.due(session) > now and refresh.due(session) - now or OVERDUE_CACHE_TTL)
+        local until_end = session.began + conf.lifetime - now
+        local until_refresh = refresh.due(session) - now
+        if until_refresh <= 0 then
+            until_refresh = OVERDUE_CACHE_TTL
+        end
+        local seconds = min(CACHE_TTL, until_end, until_refresh)
         cache:set(key, r.stamp, {
             header = header, other_cookies = cookies.without_sessions(header), claims = claims,
             scope = conf.scope, host = r.get("host"), scheme = r:scheme(),
@@ -138,9 +148,11 @@ function _M.new(pdk)
     --- Report whether a cached session is valid for this request. The configuration, host and scheme must be the same, and a page load
     -- must not skip a recheck that is due.
     local function cache_entry_applies(cached, conf, r)
-        return cached.scope == conf.scope and cached.host == r.get("host")
-            and cached.scheme == r:scheme()
-            and not (cached.recheck_due and recheck.is_page_load(r))
+        if cached.scope ~= conf.scope or cached.host ~= r.get("host") or cached.scheme ~= r:scheme() then
+            return false
+        end
+        local must_recheck = cached.recheck_due and recheck.is_page_load(r)
+        return not must_recheck
     end
 
     -- Return the same results as open_session, but try the cache first. withhold_sessions has already run for this request.

@@ -32,9 +32,10 @@ end
 function _M.of_token_endpoint(response, err)
     local status = response and response.status
     local body = response and json.object(response.body or "")
-    -- The provider is up if it sends a rejection, or a 200 with a JSON object.
-    if status == 400 or status == 401 or status == 200 and body
-        or status == 403 and body and type(body.error) == "string" then
+    local succeeded = status == 200 and body
+    local is_oauth_403 = status == 403 and body and type(body.error) == "string"
+    local rejected = status == 400 or status == 401 or is_oauth_403
+    if succeeded or rejected then
         return nil
     end
     return outage_failure("token endpoint", response, err)
@@ -42,7 +43,8 @@ end
 
 --- Some providers always reject certain access tokens at the userinfo endpoint, so a 4xx other than 408 and 429 is not an outage.
 function _M.of_userinfo(response, err)
-    if response and response.status < 500 and response.status ~= 408 and response.status ~= 429 then
+    local timed_out_or_throttled = response and (response.status == 408 or response.status == 429)
+    if response and response.status < 500 and not timed_out_or_throttled then
         return nil
     end
     return outage_failure("userinfo endpoint", response, err)

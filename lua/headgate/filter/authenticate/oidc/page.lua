@@ -60,7 +60,11 @@ function _M.show(r, status, title, text, link)
     r.response.set("Cache-Control", "no-store")
     r.response.set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
     r.response.set("Referrer-Policy", "no-referrer") -- the URL may contain an authorization code
-    local anchor = link and ('<p><a href="%s">%s</a></p>'):format(escape(link[2]), link[1]) or ""
+    local anchor = ""
+    if link then
+        local label, url = link[1], link[2]
+        anchor = ('<p><a href="%s">%s</a></p>'):format(escape(url), label)
+    end
     -- auth_reason maps the status to a failure reason for the logs.
     return r:respond(status, auth_reason(status), PAGE:format(title, title, escape(text), anchor),
         "text/html; charset=utf-8")

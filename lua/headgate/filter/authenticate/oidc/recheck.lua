@@ -21,8 +21,8 @@ local RETURN_SECONDS = 60
 function _M.is_page_load(r)
     local destination = r.get("http_sec_fetch_dest")
     -- A page load that a service worker forwards may have the destination "empty". Sec-Purpose marks a prefetch.
-    return (not destination or destination == "document" or destination == "empty")
-        and page.is_navigation(r) and not r.get("http_sec_purpose")
+    local may_be_top_level = not destination or destination == "document" or destination == "empty"
+    return may_be_top_level and page.is_navigation(r) and not r.get("http_sec_purpose")
 end
 
 --- Report whether the session's next page load must be redirected for a recheck.

@@ -14,7 +14,8 @@ local _M = {}
 -- has ended, or the refresh has failed temporarily.
 local BUSY, ENDED, POSTPONED = 1, 2, 3
 -- The lock lasts longer than all HTTP calls of one refresh can take.
-local LOCK_SECONDS, POLL_SECONDS = 60, 0.02
+local LOCK_SECONDS = 60
+local POLL_SECONDS = 0.02
 -- How long the result is kept. The response with the new cookie may be slow or lost, so the browser may keep sending the old cookie.
 local RESULT_SECONDS = 120
 local RETRY_SECONDS = 10
@@ -50,8 +51,11 @@ function _M.new(deps)
             renewed, failure = client.session(conf, provider, r, tokens, session)
         end
         if renewed then
-            -- End the session if it no longer fits into its cookie, in which case sealing returns nil.
-            return sessions.seal(conf, r, renewed) and renewed or ENDED
+            local fits_into_cookie = sessions.seal(conf, r, renewed)
+            if not fits_into_cookie then
+                return ENDED
+            end
+            return renewed
         end
         -- invalid_grant is routine: the refresh token has expired or was revoked.
         ngx.log(failure.code == "invalid_grant" and ngx.INFO or ngx.ERR, "policy ", conf.policy,
@@ -74,7 +78,8 @@ function _M.new(deps)
         local stored = dict:get(key)
         -- If nobody has started this refresh and the provider is up, take the lock and refresh. dict:add succeeds for only one request.
         local provider = not stored and client.reach(conf, r)
-        if provider and dict:add(key, BUSY, LOCK_SECONDS) then
+        local has_lock = provider and dict:add(key, BUSY, LOCK_SECONDS)
+        if has_lock then
             local unlock = deps.defer(function()
                 if dict:get(key) == BUSY then -- the request has ended without a result
                     dict:delete(key)
@@ -82,7 +87,8 @@ function _M.new(deps)
             end)
             local result = refresh_at_provider(conf, provider, r, session)
             local sealed = type(result) == "table" and seal.close(conf.secret, associated_data, result)
-            dict:set(key, sealed or result, result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS)
+            local ttl = result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS
+            dict:set(key, sealed or result, ttl)
             unlock()
             if sealed and deps.group then
                 deps.group:copy("LOGIN", key, sealed, RESULT_SECONDS) -- "LOGIN" is the message type
@@ -116,7 +122,8 @@ function _M.new(deps)
             elseif result == POSTPONED then
                 break
             end
-            session, changed = result, true
+            session = result
+            changed = true
             if ngx.now() < self.due(session) then
                 break
             end

@@ -56,9 +56,13 @@ end
 --- Return the jars that are valid on the request's host, in order of preference.
 local function jars_for_host(conf, r)
     local domain = conf.cookieDomain
-    -- The host must be the domain itself or one of its subdomains.
-    if domain and ("." .. (r.get("host") or "")):sub(-#domain - 1) == "." .. domain then
-        return { conf.domain_jar, conf.host_jar }
+    if domain then
+        -- The host must be the domain itself or one of its subdomains.
+        local dotted_host = "." .. (r.get("host") or "")
+        local suffix = "." .. domain
+        if dotted_host:sub(-#suffix) == suffix then
+            return { conf.domain_jar, conf.host_jar }
+        end
     end
     return { conf.host_jar }
 end
@@ -70,7 +74,12 @@ end
 --- Return the associated data for the encryption. It binds a sealed value to one purpose, policy, provider, OAuth client, scheme and host.
 -- @tparam string|nil domain bind the value to this domain instead of the request's host
 function _M.associated_data(conf, r, purpose, domain)
-    local scope = domain and "domain " .. domain or r.get("host") or ""
+    local scope
+    if domain then
+        scope = "domain " .. domain
+    else
+        scope = r.get("host") or ""
+    end
     return table.concat({ purpose, conf.policy, conf.id, r:scheme(), scope }, "\n")
 end
 
@@ -104,7 +113,9 @@ function _M.named(conf, r)
     local used = {}
     -- Visit the host's routes that have a login. route.claims_from has an entry for each policy that authenticates on the route.
     for _, route in ipairs(r:routes_with_paths("authenticate")) do
-        for name, values in pairs(route.claims_from[conf.policy] and claims.named(route) or EMPTY) do
+        local shares_session = route.claims_from[conf.policy]
+        local used_by_route = shares_session and claims.named(route)
+        for name, values in pairs(used_by_route or EMPTY) do
             if values == true or used[name] == true then
                 used[name] = true
             else
@@ -139,7 +150,9 @@ function _M.seal(conf, r, session)
     stringify_large_numbers(session.claims)
     local value = seal.close(conf.secret, associated_data, session) -- encrypt
     if #value > TRIM_ABOVE_BYTES and not session.domain then
-        local kept, info = claims.keep(session.claims, _M.named(conf, r)), {}
+        local used_claims = _M.named(conf, r)
+        local kept = claims.keep(session.claims, used_claims)
+        local info = {}
         for name in pairs(kept) do -- a nested claim "a.b" has the same origin as its object "a"
             info[name] = session.info[claims.outermost(session.claims, name)]
         end
@@ -193,7 +206,8 @@ function _M.send_hint(conf, r, session, value, id_token)
     local hint = seal.close(conf.secret, _M.associated_data(conf, r, "hint", session.domain), { id_token })
     local in_session = (session.tokens or EMPTY).idToken
     -- Send no hint if the session already contains the ID token, or if both cookies together would make the Cookie header too long.
-    if in_session or #hint > math.min(conf.capacity, conf.capacity + HINT_EXTRA_BYTES - #value) then
+    local room_beside_session = conf.capacity + HINT_EXTRA_BYTES - #value
+    if in_session or #hint > conf.capacity or #hint > room_beside_session then
         return cookies.set(cookie, r, "", 0) -- delete any hint from an earlier login
     end
     cookies.set(cookie, r, hint, conf.lifetime)
@@ -204,7 +218,10 @@ end
 function _M.read_hint(conf, r, session)
     local hint = open_first(conf, r, "hint", function() return true end) -- a hint has no expiry to check
     -- Prefer the session's own copy. The hint is a list whose only element is the token.
-    return session and session.tokens and session.tokens.idToken or hint and hint[1]
+    if session and session.tokens and session.tokens.idToken then
+        return session.tokens.idToken
+    end
+    return hint and hint[1]
 end
 
 return _M

@@ -66,7 +66,10 @@ function _M.offer(conf, session)
         end
         -- RFC 6749 allows no control characters in a token, and one could end the header.
         token = token:gsub("%c", "")
-        headers[name] = name:lower() == "authorization" and "Bearer " .. token or token
+        if name:lower() == "authorization" then
+            token = "Bearer " .. token
+        end
+        headers[name] = token
     end
     headers_by_claims[session.claims] = headers
     return true
@@ -86,7 +89,8 @@ function _M.declare(conf, route)
     end
     credentials.declare_handover(route, function(r)
         local claims = r[conf.policy] -- set only if this policy has authenticated the request
-        for name, value in pairs(claims and headers_by_claims[claims] or EMPTY) do
+        local headers = claims and headers_by_claims[claims]
+        for name, value in pairs(headers or EMPTY) do
             ngx.req.set_header(name, value)
         end
     end)
