@@ -11,8 +11,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file translates the map and geo blocks of nginx snippets. Both are lookup "tables" that define a variable. For example, "map
-// $host $tier { default free; shop.test paid; }" defines $tier.
+// This file translates the map and geo blocks of nginx snippets. Both are lookup "tables" that define a variable.
+// For example, "map $host $tier { default free; shop.test paid; }" defines $tier.
+
 const maxTables = 32
 
 // useTable translates the table for a variable at its first use, so that a route carries only the tables that it needs.

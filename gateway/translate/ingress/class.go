@@ -1,3 +1,4 @@
+package ingress
 
 import (
 	"fmt"
