@@ -34,28 +34,38 @@ func TestAdminClientFetchesStatusAndRotatesKey(t *testing.T) {
 	socket := serveAdmin(t, a.Handler())
 	status, err := FetchStatus(t.Context(), socket)
 	if err != nil || len(status.Members) != 2 {
-		t.Fatalf("%+v, %v", status, err)
+		t.Fatalf("got %+v, %v; want two members", status, err)
 	}
 	other := status.Members[1]
-	if status.Host != "a" || !strings.HasPrefix(status.Address, "127.0.0.1:") || other.Name != "b" || !other.Address.Addr().IsLoopback() ||
-		status.Keys[0] != secret.ID() {
-		t.Errorf("%+v", status)
+	if status.Host != "a" || !strings.HasPrefix(status.Address, "127.0.0.1:") {
+		t.Errorf("got %+v, want host a on 127.0.0.1", status)
+	}
+	if other.Name != "b" || !other.Address.Addr().IsLoopback() {
+		t.Errorf("the other member is %+v, want b on a loopback address", other)
+	}
+	if status.Keys[0] != secret.ID() {
+		t.Errorf("the keys are %v, want %s first", status.Keys, secret.ID())
 	}
 	rotation, err := RequestRotation(t.Context(), socket)
 	if err != nil || !rotation.Finished || len(rotation.Hosts) != 2 {
-		t.Fatalf("%+v, %v", rotation, err)
+		t.Fatalf("got %+v, %v; want a finished rotation on both hosts", rotation, err)
 	}
 	// The next rotation must fail, because b cannot write its keyring file.
 	b.cfg.Keyring = "/nowhere/keyring" // no data race: b reads this field only during a rotation
 	rotation, err = RequestRotation(t.Context(), socket)
-	if !errors.Is(err, ErrRotation) || len(rotation.Hosts) != 1 || strings.Count(err.Error(), ErrRotation.Error()) != 1 {
-		t.Fatalf("%+v, %v", rotation, err)
+	if !errors.Is(err, ErrRotation) || len(rotation.Hosts) != 1 {
+		t.Fatalf("got %+v, %v; want ErrRotation and the result of one host", rotation, err)
 	}
-	if o := rotation.Hosts[0]; o.OK || o.Host != "b" || !strings.HasPrefix(o.Message, "add: write the keyring") {
-		t.Errorf("%+v", o)
+	if strings.Count(err.Error(), ErrRotation.Error()) != 1 {
+		t.Fatalf("the error %q must contain %q exactly once", err, ErrRotation)
 	}
-	if rotation, err = RequestFinishRotation(t.Context(), socket); err != nil || !rotation.Finished {
-		t.Errorf("%+v, %v", rotation, err)
+	result := rotation.Hosts[0]
+	if result.OK || result.Host != "b" || !strings.HasPrefix(result.Message, "add: write the keyring") {
+		t.Errorf("got %+v, want b to fail at writing its keyring", result)
+	}
+	rotation, err = RequestFinishRotation(t.Context(), socket)
+	if err != nil || !rotation.Finished {
+		t.Errorf("got %+v, %v; want a finished rotation", rotation, err)
 	}
 }
 

@@ -98,8 +98,8 @@ func losesClash(ours, theirs clashParty) bool {
 	if ours.refused != theirs.refused {
 		return ours.refused
 	}
-	if d := ours.age - theirs.age; d > clashTieWindow || d < -clashTieWindow {
-		return d < 0
+	if (ours.age - theirs.age).Abs() > clashTieWindow {
+		return ours.age < theirs.age
 	}
 	return ours.instance < theirs.instance
 }
@@ -129,14 +129,18 @@ func (g *Gossip) watchClash(ctx context.Context) {
 // It ends the clash if the response comes from another name or from this process itself, or after repeated failures.
 func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
 	them, response, err := g.introduce(ctx, address)
+	if ctx.Err() != nil {
+		return
+	}
+	authenticated := err == nil && them.Verdict == welcome
 	switch {
-	case ctx.Err() != nil:
-	// authenticated, our name, but another process
-	case err == nil && them.Verdict == welcome && them.Host == g.cfg.Host && response.Instance != g.instance:
+	case authenticated && them.Host == g.cfg.Host && response.Instance != g.instance: // Another process has our name.
 		g.decideClash(clashParty{
 			address: address, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refused: response.Refused,
 		})
-	case err == nil && them.Host != g.cfg.Host || err == nil && response.Instance == g.instance:
+	case err == nil && them.Host != g.cfg.Host: // The address belongs to a host with another name.
+		g.endClash(address)
+	case err == nil && response.Instance == g.instance: // The address leads back to this process.
 		g.endClash(address)
 	default: // no response, or one that is not authenticated
 		g.mu.Lock()

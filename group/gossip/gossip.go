@@ -96,6 +96,7 @@ func (c Config) withDefaults() Config {
 }
 
 func (c Config) validate() error {
+	hasSecretSource := len(c.Secrets) > 0 || c.Keyring != ""
 	switch {
 	case !validName(c.Cluster):
 		return fmt.Errorf("group %q: write 1 to %d letters, digits, '.', '-' or '_'", c.Cluster, maxNameLength)
@@ -103,7 +104,7 @@ func (c Config) validate() error {
 		return fmt.Errorf("host %q: write 1 to %d letters, digits, '.', '-' or '_'", c.Host, maxNameLength)
 	case !c.Bind.IsValid():
 		return errors.New("bind: write an address and a port, such as 10.0.0.1:7946")
-	case len(c.Secrets) == 0 && c.Keyring == "" || slices.ContainsFunc(c.Secrets, Secret.IsZero):
+	case !hasSecretSource || slices.ContainsFunc(c.Secrets, Secret.IsZero):
 		return errors.New("no secret: write one with 'headgate gossip genkey'")
 	case len(c.Secrets) > maxSecrets:
 		return fmt.Errorf("%d secrets: at most %d", len(c.Secrets), maxSecrets)
@@ -142,7 +143,8 @@ func splitPeer(text string, port uint16) (string, uint16, error) {
 		host = name
 		port = uint16(n)
 	}
-	if host == "" || len(host) > 253 || strings.ContainsAny(host, " /:[]\t\n") {
+	const maxDNSNameLength = 253
+	if host == "" || len(host) > maxDNSNameLength || strings.ContainsAny(host, " /:[]\t\n") {
 		return "", 0, fmt.Errorf("member %q: write an address or a DNS name, with or without a port", text)
 	}
 	return host, port, nil
@@ -185,7 +187,7 @@ type Gossip struct {
 
 	mu      sync.Mutex // guards the fields below
 	members map[string]Member
-	links   map[string]*link // one for each member
+	links   map[string]*link // the state of the TLS connection to each member
 	clash   clash            // set while another process has this host's name
 }
 
@@ -228,7 +230,8 @@ func (g *Gossip) open() error {
 	for _, s := range secrets {
 		accepted = append(accepted, s.Key(gossipLabel))
 	}
-	if g.keys, err = memberlist.NewKeyring(accepted, accepted[0]); err != nil {
+	g.keys, err = memberlist.NewKeyring(accepted, accepted[0])
+	if err != nil {
 		return fmt.Errorf("keyring: %w", err)
 	}
 	logger := newMemberlistLogger(g.cfg.Log, g.conditions.record)
@@ -247,7 +250,8 @@ func (g *Gossip) open() error {
 	g.channel = startChannelServer(g)
 	// The transport passes TLS connections and those in the legacy protocol to these handlers, and all other traffic to memberlist.
 	t.start(g.conditions.record, g.channel.handshake, g.serveLegacy)
-	if g.list, err = memberlist.Create(conf); err != nil {
+	g.list, err = memberlist.Create(conf)
+	if err != nil {
 		g.channel.stop()
 		return errors.Join(err, t.Shutdown())
 	}
@@ -261,13 +265,16 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.Name = g.cfg.Host
 	conf.Label = g.cfg.Cluster
 	conf.Transport = t
-	conf.BindAddr, conf.BindPort = g.cfg.Bind.Addr().String(), t.GetAutoBindPort()
+	conf.BindAddr = g.cfg.Bind.Addr().String()
+	conf.BindPort = t.GetAutoBindPort()
 	conf.Keyring = g.keys
 	conf.EnableCompression = false
 	conf.TCPTimeout = controlTimeout
 	conf.PushPullInterval = 15 * time.Second
-	conf.GossipInterval = conf.ProbeInterval // Equal intervals save wake-ups of an idle process. spread speeds up urgent updates.
-	conf.SuspicionMult = 2                   // 3 would wait for confirmations that three hosts cannot give
+	// Equal intervals save wake-ups of an idle process. Urgent updates are sent faster by Gossip.spread.
+	conf.GossipInterval = conf.ProbeInterval
+	// With a multiplier of 3, memberlist would wait for more confirmations of a failure than three hosts can give.
+	conf.SuspicionMult = 2
 	conf.AwarenessMaxMultiplier = 2
 	conf.DeadNodeReclaimTime = time.Second
 	conf.UDPBufferSize = min(maxPacketBytes, g.cfg.MTU-packetHeaderBytes)
@@ -294,7 +301,9 @@ func (g *Gossip) advertisedAddress(ctx context.Context, t *transport) (netip.Add
 			continue // cannot happen, because the configuration was validated
 		}
 		// Connecting a UDP socket sends no packet, but reveals the source address of the route to the peer.
-		conn, err := (&net.Dialer{Timeout: lookupTimeout}).DialContext(ctx, "udp", net.JoinHostPort(host, strconv.Itoa(int(peerPort))))
+		dialer := net.Dialer{Timeout: lookupTimeout}
+		peerAddress := net.JoinHostPort(host, strconv.Itoa(int(peerPort)))
+		conn, err := dialer.DialContext(ctx, "udp", peerAddress)
 		if err != nil {
 			continue
 		}

@@ -106,7 +106,12 @@ func (r *testHost) hasCondition(k Kind, text string) bool {
 func waitForMembers(t *testing.T, names string, hosts ...*testHost) {
 	t.Helper()
 	netns.Eventually(t, waitTimeout, "members "+names, func() bool {
-		return !slices.ContainsFunc(hosts, func(h *testHost) bool { return h.memberNames() != names })
+		for _, h := range hosts {
+			if h.memberNames() != names {
+				return false
+			}
+		}
+		return true
 	})
 }
 
@@ -126,8 +131,11 @@ func TestHostsFindEachOtherAndTheirMetadata(t *testing.T) {
 			copy(meta, "changed later") // SetMeta must have made its own copy
 			want := bytes.Repeat([]byte{0xfe}, MaxMeta)
 			netns.Eventually(t, waitTimeout, "c knows the metadata of b", func() bool { return bytes.Equal(c.Members()[1].Meta, want) })
-			if err := b.SetMeta(make([]byte, MaxMeta+1)); err == nil || MaxMeta+metaHeaderBytes >= 200 {
-				t.Errorf("%d bytes of metadata: %v", MaxMeta+1, err)
+			if err := b.SetMeta(make([]byte, MaxMeta+1)); err == nil {
+				t.Errorf("%d bytes of metadata are accepted, want an error", MaxMeta+1)
+			}
+			if total := MaxMeta + metaHeaderBytes; total >= 200 {
+				t.Errorf("the metadata with its header has %d bytes, want less than the documented 200", total)
 			}
 			b.stop()
 			waitForMembers(t, "a c", a, c)
@@ -153,6 +161,7 @@ func TestLateOrRestartedPeerIsJoined(t *testing.T) {
 	waitForMembers(t, "a", a)
 	b = startHost(t, hostSpec{"b", secret, bindToPeerAddress})
 	waitForMembers(t, "a b", a, b)
+	// The peer was absent twice. Only the start and the end of an absence may be logged, not every retry.
 	if n := strings.Count(a.log.String(), "condition=Unreachable"); n > 4 {
 		t.Errorf("%d lines about one absent peer:\n%s", n, a.log)
 	}
@@ -163,7 +172,8 @@ func TestLateOrRestartedPeerIsJoined(t *testing.T) {
 func TestFailedJoinIsNotReportedIfPeerHasJoined(t *testing.T) {
 	address := reserveAddress(t)
 	a := startHost(t, hostSpec{name: "a", secret: NewSecret()})
-	(&delegate{g: a.Gossip}).NotifyJoin(&memberlist.Node{Name: "b", Addr: address.Addr().AsSlice(), Port: address.Port()})
+	events := &delegate{g: a.Gossip} // receives memberlist's events
+	events.NotifyJoin(&memberlist.Node{Name: "b", Addr: address.Addr().AsSlice(), Port: address.Port()})
 	a.join(t.Context(), address)
 	if faults := a.Status().Conditions; len(faults) > 0 {
 		t.Errorf("faults of a member: %+v", faults)
@@ -326,6 +336,7 @@ func TestForeignMemberlistTrafficIsReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
+		// Send memberlist's header with the group name, followed by zeros that cannot be decrypted.
 		packet := append([]byte{labelByte, byte(len(b.cfg.Cluster))}, b.cfg.Cluster...)
 		if _, err := conn.Write(append(packet, make([]byte, 60)...)); err != nil {
 			t.Fatal(err)
@@ -352,7 +363,7 @@ func TestNewcomerWithDuplicateNameRefusesToServe(t *testing.T) {
 			a := startHost(t, hostSpec{name: "a", secret: secret})
 			b := startHost(t, hostSpec{name: "b", secret: secret}, a)
 			waitForMembers(t, "a b", a, b)
-			a.started = a.started.Add(-time.Hour) // make a clearly older; no other goroutine reads the field yet
+			a.started = a.started.Add(-time.Hour) // Host "a" must be clearly older. No other goroutine reads the field yet.
 			firstContact := a
 			if !direct {
 				firstContact = b
@@ -413,12 +424,19 @@ func TestKeyRotationDoesNotInterruptGossip(t *testing.T) {
 	c := startHost(t, hostSpec{"c", secret, recordKeys("c")}, a, b)
 	waitForMembers(t, "a b c", a, b, c)
 	rotation, err := b.RotateKey(t.Context())
-	if err != nil || !rotation.Used || !rotation.Finished || rotation.Old != secret.ID() || len(rotation.Hosts) != 3 {
-		t.Fatalf("%+v, %v", rotation, err)
+	if err != nil || !rotation.Used || !rotation.Finished {
+		t.Fatalf("got %+v, %v; want the new key in use and the rotation finished", rotation, err)
+	}
+	if rotation.Old != secret.ID() || len(rotation.Hosts) != 3 {
+		t.Fatalf("got %+v, want the key %s to be replaced on three hosts", rotation, secret.ID())
 	}
 	for _, h := range []*testHost{a, b, c} {
-		if got := h.Status(); len(got.Keys) != 1 || got.Keys[0] != rotation.New || len(got.Retired) != 1 || got.Retired[0].ID != rotation.Old {
-			t.Errorf("%s: keys %v, retired %v", h.cfg.Host, got.Keys, got.Retired)
+		status := h.Status()
+		if len(status.Keys) != 1 || status.Keys[0] != rotation.New {
+			t.Errorf("%s has the keys %v, want only %s", h.cfg.Host, status.Keys, rotation.New)
+		}
+		if len(status.Retired) != 1 || status.Retired[0].ID != rotation.Old {
+			t.Errorf("%s has retired %v, want only %s", h.cfg.Host, status.Retired, rotation.Old)
 		}
 		// The key in use comes first. The new key is accepted, then used, and finally the old key is retired.
 		want := []string{rotation.Old, rotation.Old + "," + rotation.New, rotation.New + "," + rotation.Old, rotation.New}
@@ -449,7 +467,10 @@ func TestHostsThatMissAKeyRotation(t *testing.T) {
 	secret := NewSecret()
 	folder := t.TempDir()
 	address := reserveAddress(t)
-	keepKeyringAndAddress := func(c *Config) { c.Keyring, c.Bind = filepath.Join(folder, "keyring"), address }
+	keepKeyringAndAddress := func(c *Config) {
+		c.Keyring = filepath.Join(folder, "keyring")
+		c.Bind = address
+	}
 	absentAddress := address.String()
 	a := startHost(t, hostSpec{"a", secret, func(c *Config) { c.Peers = []string{absentAddress} }})
 	b := startHost(t, hostSpec{name: "b", secret: secret}, a)
@@ -479,7 +500,7 @@ func TestHostsThatMissAKeyRotation(t *testing.T) {
 	late := startHost(t, hostSpec{name: "late", secret: secret}) // has no peers, so it never receives the new key
 	finished, err := a.FinishRotation(t.Context())
 	if err != nil || !finished.Finished {
-		t.Fatalf("%+v, %v", finished, err)
+		t.Fatalf("got %+v, %v; want a finished rotation", finished, err)
 	}
 	late.stop()
 	late = startHost(t, hostSpec{name: "late", secret: secret}, a)
@@ -524,9 +545,11 @@ func TestARotationThatAMemberRefusesChangesNothing(t *testing.T) {
 	waitForMembers(t, "a b", a, b)
 	b.cfg.Keyring = filepath.Join(folder, "keyring") // the folder does not exist, which simulates a disk failure
 	rotation, err := a.RotateKey(t.Context())
-	if !errors.Is(err, ErrRotation) || rotation.Used || len(rotation.Hosts) != 1 || rotation.Hosts[0].OK ||
-		!strings.Contains(rotation.Hosts[0].Message, "write the keyring") {
-		t.Fatalf("%+v, %v", rotation, err)
+	if !errors.Is(err, ErrRotation) || rotation.Used {
+		t.Fatalf("got %+v, %v; want ErrRotation and the new key unused", rotation, err)
+	}
+	if len(rotation.Hosts) != 1 || rotation.Hosts[0].OK || !strings.Contains(rotation.Hosts[0].Message, "write the keyring") {
+		t.Fatalf("got %+v, want one host that failed to write its keyring", rotation.Hosts)
 	}
 	for _, h := range []*testHost{a, b} {
 		if got := h.Status(); len(got.Keys) != 1 || got.Keys[0] != secret.ID() {
@@ -569,12 +592,12 @@ func TestAdminEndpoints(t *testing.T) {
 	var s Status
 	expectResponse("GET", StatusPath, 200, &s)
 	if s.Host != "a" || len(s.Members) != 1 || len(s.Keys) != 1 {
-		t.Errorf("status %+v", s)
+		t.Errorf("status %+v, want host a with one member and one key", s)
 	}
 	var r Reply
 	expectResponse("POST", RotatePath, 200, &r)
 	if r.Old != s.Keys[0] || !r.Finished || r.Error != "" {
-		t.Errorf("rotation %+v", r)
+		t.Errorf("rotation %+v, want the first key to be replaced without an error", r)
 	}
 	expectResponse("POST", FinishPath, 200, &r)
 	expectResponse("GET", RotatePath, 405, nil)

@@ -41,7 +41,7 @@ func TestSecretEncodingAndDerivedValues(t *testing.T) {
 		t.Fatalf("the parsed secret differs from the original; error: %v", err)
 	}
 	if s.ID() == NewSecret().ID() || len(s.ID()) != 8 {
-		t.Errorf("ID %s", s.ID())
+		t.Errorf("ID %s, want 8 characters that differ between secrets", s.ID())
 	}
 	if string(s.Key("gossip")) == string(s.Key("heartbeat")) || len(s.Key("gossip")) != 32 {
 		t.Error("want a different 32-byte key for each label")
@@ -86,10 +86,11 @@ func TestSecretFilePermissions(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := ReadSecretFile(path)
-		switch {
-		case wantAccepted && (err != nil || len(got) != 1 || got[0] != s):
-			t.Errorf("mode %04o: %d secrets, %v", mode, len(got), err)
-		case !wantAccepted && (err == nil || !strings.Contains(err.Error(), "chmod 0640 "+path)):
+		if wantAccepted {
+			if err != nil || len(got) != 1 || got[0] != s {
+				t.Errorf("mode %04o: %d secrets, %v; want the written secret", mode, len(got), err)
+			}
+		} else if err == nil || !strings.Contains(err.Error(), "chmod 0640 "+path) {
 			t.Errorf("mode %04o: error %v does not say what to run", mode, err)
 		}
 	}
@@ -102,6 +103,10 @@ func TestSecretFilePermissions(t *testing.T) {
 // former key, "turn N" for the version of the keyring, and "seed IDS" for the configured secrets that it started from.
 func TestInvalidKeyringsAreRejected(t *testing.T) {
 	good := NewSecret().Reveal()
+	fiveSecrets := good
+	for range 4 {
+		fiveSecrets += "\n" + NewSecret().Reveal()
+	}
 	for text, want := range map[string]string{
 		"":                                     "no secret",
 		"# only a comment\n":                   "no secret",
@@ -110,8 +115,7 @@ func TestInvalidKeyringsAreRejected(t *testing.T) {
 		good + "\nretired 12345678 yesterday":  "line 2: no time",
 		good + "\nturn -1":                     "line 2: no number after turn",
 		good + "\nretired xyz 2026-01-01T0:0Z": "line 2: neither",
-		strings.Join([]string{good, NewSecret().Reveal(), NewSecret().Reveal(), NewSecret().Reveal(), NewSecret().Reveal()},
-			"\n"): "5 secrets: at most 4",
+		fiveSecrets:                            "5 secrets: at most 4",
 	} {
 		_, err := parseKeyring(text)
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -187,8 +191,11 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 	}
 	third := NewSecret()
 	k := startWith(third)
-	if len(k.Secrets) != 2 || k.Secrets[0] != third || k.Secrets[1] != second || k.Turn != 2 {
-		t.Errorf("a secret changed by hand: %d secrets, turn %d; want it in front of the one before, turn 2", len(k.Secrets), k.Turn)
+	if len(k.Secrets) != 2 || k.Secrets[0] != third || k.Secrets[1] != second {
+		t.Errorf("after a manual change, the secrets are %s, want the new one and then the previous one", joinSecretIDs(k.Secrets))
+	}
+	if k.Turn != 2 {
+		t.Errorf("after a manual change, the keyring version is %d, want 2", k.Turn)
 	}
 	if again := startWith(third); again.Turn != 2 {
 		t.Errorf("a restart with the same secret changed the keyring version to %d", again.Turn)
@@ -212,9 +219,13 @@ func TestTheKeyringFileAndTheConfiguredSecret(t *testing.T) {
 func TestTheKeyringOfTheFirstRelease(t *testing.T) {
 	dir := t.TempDir()
 	secretPath, keyringPath := filepath.Join(dir, "gossip.key"), filepath.Join(dir, "gossip.keyring")
-	if err := errors.Join(os.CopyFS(dir, os.DirFS("testdata/first-release")), os.Chmod(secretPath, 0o600),
-		os.Chmod(keyringPath, 0o600)); err != nil {
+	if err := os.CopyFS(dir, os.DirFS("testdata/first-release")); err != nil {
 		t.Fatal(err)
+	}
+	for _, path := range []string{secretPath, keyringPath} {
+		if err := os.Chmod(path, 0o600); err != nil {
+			t.Fatal(err)
+		}
 	}
 	configured, err := ReadSecretFile(secretPath)
 	if err != nil {
@@ -224,7 +235,11 @@ func TestTheKeyringOfTheFirstRelease(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, retired := k.retiredAt("bfedfa2b"); !retired || k.Turn != 1 || joinSecretIDs(k.Secrets) != "9efa711d,9e685967" {
-		t.Errorf("secrets %s, turn %d, retired %v", joinSecretIDs(k.Secrets), k.Turn, k.Retired)
+	if _, retired := k.retiredAt("bfedfa2b"); !retired {
+		t.Errorf("the retired keys are %v, want bfedfa2b among them", k.Retired)
+	}
+	const wantIDs = "9efa711d,9e685967"
+	if got := joinSecretIDs(k.Secrets); got != wantIDs || k.Turn != 1 {
+		t.Errorf("got the secrets %s in version %d, want %s in version 1", got, k.Turn, wantIDs)
 	}
 }
