@@ -15,7 +15,8 @@ local stores = require "spec.support.stores"
 local tasks = require "headgate.filter.plugins.tasks"
 local view = require "headgate.filter.plugins.view"
 
--- Compile a plugin under the file name p.lua. Returns its hooks, or nil and an error.
+-- Plugins are user-written Lua hooks that run in a sandbox. budget.run(false, f) calls f with a CPU budget, which a debug hook enforces.
+-- load_plugin compiles a plugin under the file name p.lua. It returns the hooks, or nil and an error.
 local function load_plugin(source, hooks)
     return code.load({ name = "p", source = source, hooks = hooks or { "access" } })
 end
@@ -25,7 +26,10 @@ local function failure_of(text)
     local plugin = assert(load_plugin("return { access = function()\n" .. text .. "\nend }"))
     local ok, why = budget.run(false, plugin.access)
     assert.is_nil(debug.gethook())
-    return not ok and why or nil
+    if ok then
+        return nil
+    end
+    return why
 end
 
 local function sorted_keys(t)
@@ -42,10 +46,14 @@ describe("plugins", function()
     it("keep their interface, and the reference documents all of it", function()
         run_filter({}) -- installs a fake ngx
         local _, methods, fields = view.metatable({})
-        local globals, names = library.new(), {}
-        for _, name in ipairs(sorted_keys(globals)) do
-            local inner = type(globals[name]) == "table" and sorted_keys(globals[name])
-            names[#names + 1] = inner and name .. "(" .. table.concat(inner, " ") .. ")" or name
+        local globals = library.new()
+        local names = {} -- such as "assert" for a function, and "os(date time)" for a library
+        for i, name in ipairs(sorted_keys(globals)) do
+            if type(globals[name]) == "table" then
+                names[i] = name .. "(" .. table.concat(sorted_keys(globals[name]), " ") .. ")"
+            else
+                names[i] = name
+            end
         end
         assert.equal("add_response_header arg body call cookie count each_item each_line "
             .. "get_network get_shared header headers log match_network respond response_header "
@@ -65,7 +73,7 @@ describe("plugins", function()
         local page = file:read("*a")
         file:close()
         for name in pairs(methods) do
-            assert.truthy(page:find("`[rt]:" .. name .. "%("), name)
+            assert.truthy(page:find("`[rt]:" .. name .. "%("), name) -- r is a request, and t a background task
         end
         for name in pairs(fields) do
             assert.truthy(page:find("`r." .. name .. "`", 1, true), name)
@@ -76,12 +84,17 @@ describe("plugins", function()
     end)
 
     it("are refused with file and line", function()
-        assert.matches("^p.lua:2: invalid escape", select(2, load_plugin('\nreturn "\\d"')))
-        assert.matches("^p.lua:1: there is no global require", select(2, load_plugin('require "ffi"')))
-        assert.matches("^p.lua:1: x is not declared", select(2, load_plugin("x = 1")))
-        assert.matches("^p.lua:1: it runs too long", select(2, load_plugin("while true do end")))
-        assert.matches("hook log is not a function", select(2, load_plugin("return {log=1}", { "log" })))
-        assert.is_nil((load_plugin(string.dump(function() end))))
+        local function load_error(source, hooks)
+            local _, err = load_plugin(source, hooks)
+            return err
+        end
+        assert.matches("^p.lua:2: invalid escape", load_error('\nreturn "\\d"'))
+        assert.matches("^p.lua:1: there is no global require", load_error('require "ffi"'))
+        assert.matches("^p.lua:1: x is not declared", load_error("x = 1"))
+        assert.matches("^p.lua:1: it runs too long", load_error("while true do end"))
+        assert.matches("hook log is not a function", load_error("return {log=1}", { "log" }))
+        local bytecode = string.dump(function() end)
+        assert.is_nil((load_plugin(bytecode)))
     end)
 
     it("cannot run for ever", function()
@@ -124,15 +137,19 @@ describe("plugins", function()
         -- `calls` has the plugin's HTTP calls.
         local function send_request(text, entry, options)
             entry, options = entry or {}, options or {}
-            entry.policy, entry.name, entry.hooks = "n/p", "p", { "access" }
-            entry.code, entry.use = "code", "use"
+            entry.policy = "n/p"
+            entry.name = "p"
+            entry.hooks = { "access" }
+            -- These are names in options.objects: the plugin's code, and its configuration.
+            entry.code = "code"
+            entry.use = "use"
             options.objects = {
                 code = text and assert(load_plugin("return { access = function(r, config) " .. text
                     .. " end }")),
                 use = { config = cjson.decode('{"name": "X-A"}'), endpoints = {
                     url = { to = { upstream = "up" }, host = "h", target = "/base/?k=1" },
                 } },
-                up = { count = 1 },
+                up = { count = 1 }, -- an upstream with one endpoint
             }
             return run_filter({ plugins = { list = { entry } } }, options)
         end
@@ -141,7 +158,9 @@ describe("plugins", function()
             local result = send_request("r:set_header(config.name, 7)")
             assert.same({ "7", "main" }, { result.sent["x-a"], result.backend })
             result = send_request("pcall(r.respond, r, 403) r:set_header('X-A', 1)")
-            assert.same({ 403 }, { result.status, result.sent["x-a"], result.backend })
+            assert.equal(403, result.status)
+            assert.is_nil(result.sent["x-a"], "the plugin must end at r:respond, even within pcall")
+            assert.is_nil(result.backend)
         end)
 
         it("fail the request, unless they are optional or it is exempt", function()
@@ -156,7 +175,8 @@ describe("plugins", function()
                 "net.contains('10.0.0.0/33', r.client)",
             }) do
                 local result = send_request(text)
-                assert.same({ 500 }, { result.status, result.backend }, text)
+                assert.equal(500, result.status, text)
+                assert.is_nil(result.backend, text)
                 assert.equal("main", send_request(text, { optional = true }).backend, text)
             end
             assert.equal("main", send_request("error('x')", { except = { { path = "/a" } } }).backend)
@@ -168,12 +188,16 @@ describe("plugins", function()
                 .. "config.kept = r"
             assert.equal(500, send_request(source, nil, { requests = 2 }).status)
 
-            local state, meanwhile = { hook = "access" }, nil
-            budget.run(true, budget.wait, state, function() meanwhile = state.hook end)
-            assert.same({ false, "access" }, { meanwhile, state.hook })
+            -- A request object works only while state.hook is set. So it must be cleared while the plugin waits and other requests run.
+            local state = { hook = "access" }
+            local hook_while_waiting
+            budget.run(true, budget.wait, state, function() hook_while_waiting = state.hook end)
+            assert.is_false(hook_while_waiting)
+            assert.equal("access", state.hook)
         end)
 
         it("get one result from a method that succeeds", function()
+            -- A second result, even nil, would break table.insert.
             local result = send_request("local t = {} table.insert(t, r:body()) r:set_header('X-A', #t)")
             assert.equal("1", result.sent["x-a"])
             assert.is_nil(failure_of("assert(json.decode(nil, 'an error') == nil)"))
@@ -213,7 +237,8 @@ describe("plugins", function()
             for _ = 1, 200 do
                 local bytes = {}
                 for i = 1, 6 do
-                    bytes[i] = "\\" .. ("%03d"):format(alphabet[math.random(#alphabet)]:byte())
+                    local character = alphabet[math.random(#alphabet)]
+                    bytes[i] = ("\\%03d"):format(character:byte()) -- as an escape in Lua source
                 end
                 local result = send_request(([[local s = "%s" r:call("url", { method = "GET" .. s,
                     path = "/" .. s, query = s, headers = { A = s } })]]):format(
@@ -242,7 +267,10 @@ describe("lossless JSON of plugins", function()
     it("keeps the order of keys, and adds new ones behind them", function()
         local document = lossless.decode('{"z":1.50,"gone":1,"a":1.50,"z":2.50,"list":[1]}')
         assert.equal(2.5, document.z)
-        document.gone, document.a, document.c, document.b = nil, 2, lossless.array(), {}
+        document.gone = nil
+        document.a = 2
+        document.c = lossless.array()
+        document.b = {}
         table.remove(document.list)
         assert.equal('{"z":2.50,"a":2,"list":[],"b":{},"c":[]}', lossless.encode(document))
     end)
@@ -371,7 +399,10 @@ describe("shared values of plugins", function()
     end)
 
     it("count long texts against their own small capacity", function()
-        local writer, stored, text = worker(), 0, ("x"):rep(21)
+        local writer = worker()
+        local stored = 0
+        local text = ("x"):rep(21) -- up to 20 bytes count as short
+        -- Each key first gets a number, so the text must also move it to the other store.
         while writer:set("key" .. stored, 1, 10) and writer:set("key" .. stored, text, 10) do
             stored = stored + 1
         end
@@ -465,7 +496,10 @@ describe("tasks of plugins", function()
     end
 
     before_each(function()
-        now, timers, objects, runs, logged, worker_id, exiting = 0, {}, {}, {}, {}, 0, false
+        timers, objects, runs, logged = {}, {}, {}, {}
+        now = 0
+        worker_id = 0
+        exiting = false
         store = stores.new({ now = function() return now end }):open("plugins", "a")
         _G.ngx = {
             worker = {
@@ -480,8 +514,8 @@ describe("tasks of plugins", function()
     end)
 
     it("run in one worker, as often as they ask, also across a reload", function()
-        set_tasks({ policy = "a/p", code = "return 20" })
-        worker_id = 1
+        set_tasks({ policy = "a/p", code = "return 20" }) -- a task returns the seconds until its next run
+        worker_id = 1 -- only worker 0 runs tasks
         advance(5, new_worker(), finish_timers)
         assert.equal(0, #runs)
         worker_id = 0
@@ -493,6 +527,7 @@ describe("tasks of plugins", function()
     end)
 
     it("are retried after an error", function()
+        -- Each task's code maps to a part of its error. An interval of 0 is out of range, and the error names the maximum.
         for text, why in pairs({
             ["error('down')"] = "down", ["while true do end"] = "too long", ["return 0"] = "86400",
         }) do
@@ -533,12 +568,13 @@ describe("tasks of plugins", function()
     it("go on after their worker has died or retired", function()
         set_tasks({ policy = "a/p", code = "" })
         advance(30, new_worker())
-        timers = {}
+        timers = {} -- the worker dies while its task runs
         local successor = new_worker()
         advance(5, successor)
-        assert.equal(0, #timers)
+        assert.equal(0, #timers) -- the successor first waits for the dead worker
         advance(5, successor)
         assert.equal(1, #timers)
+        -- A worker that exits properly lets its successor start at once.
         exiting = true
         finish_timers()
         exiting = false

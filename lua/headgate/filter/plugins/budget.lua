@@ -7,7 +7,9 @@ local clock, gethook, getinfo, sethook = os.clock, debug.gethook, debug.getinfo,
 local _M = {}
 
 -- The budget is a million instructions. CPU time is limited too, because a single instruction may copy a long string.
-local TICK_INSTRUCTIONS, MAX_TICKS, MAX_SECONDS = 1000, 1000, 0.1
+local TICK_INSTRUCTIONS = 1000
+local MAX_TICKS = 1000
+local MAX_SECONDS = 0.1
 
 --- The chunk name of a plugin begins with this character, and the names of headgate's own files begin with "@". This identifies a
 -- plugin's stack frames.
@@ -34,7 +36,8 @@ end
 
 -- The debug hook. It runs every TICK_INSTRUCTIONS instructions, and stops the plugin once the budget is used up.
 local function tick()
-    ticks, began = ticks + 1, began or clock()
+    ticks = ticks + 1
+    began = began or clock()
     if ticks <= MAX_TICKS and clock() - began <= MAX_SECONDS then
         return
     end
@@ -50,13 +53,16 @@ end
 --- Report whether a plugin must not catch an error. This includes stack overflows: on a full stack, tick() fails before it counts, so a
 -- plugin that caught them could run forever.
 local function is_uncatchable(err)
-    return getmetatable(err) == Stop
-        or type(err) == "string" and err:find("stack overflow", 1, true)
+    if getmetatable(err) == Stop then
+        return true
+    end
+    return type(err) == "string" and err:find("stack overflow", 1, true)
 end
 
 local function rethrow_uncatchable(ok, ...)
-    if not ok and is_uncatchable((...)) then
-        error((...), 0)
+    local err = ...
+    if not ok and is_uncatchable(err) then
+        error(err, 0)
     end
     return ok, ...
 end
@@ -69,7 +75,8 @@ end
 --- Report whether the plugin can yield. It cannot if a C function such as string.gsub is on the stack, but nginx would still try to
 -- resume it.
 local function may_yield()
-    local level, frame = 2, getinfo(2, "fS")
+    local level = 2
+    local frame = getinfo(level, "fS")
     while frame and frame.func ~= _M.run do
         if frame.what == "C" and frame.func ~= pcall then
             return false
@@ -90,7 +97,8 @@ function _M.wait(state, f, ...)
         _M.blame("it cannot wait within a function of the library, such as string.gsub")
     end
     -- Save the tick count, because other requests' plugins overwrite it during the wait. A plugin that cannot loop has no debug hook.
-    local is_counting, saved_ticks = gethook() == tick, ticks
+    local is_counting = gethook() == tick
+    local saved_ticks = ticks
     if is_counting then
         sethook()
     end
@@ -99,7 +107,8 @@ function _M.wait(state, f, ...)
     local ok, result, err = pcall(f, ...)
     state.hook = plugin_function
     if is_counting then
-        ticks, began = saved_ticks, nil -- the time limit starts again
+        ticks = saved_ticks
+        began = nil -- the time limit starts again
         sethook(tick, "", TICK_INSTRUCTIONS)
     end
     if not ok then

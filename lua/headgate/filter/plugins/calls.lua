@@ -50,8 +50,9 @@ local function validate_options(options)
     end
     local path = options.path or ""
     -- The path must not escape from the configured URL. So reject ".." segments, also if they are percent-encoded or followed by ";".
-    if path:find("^[^/]") or path:find("?", 1, true)
-        or (path:lower():gsub("%%2e", "."):gsub("%%2f", "/") .. "/"):find("/%.%.[/;]") then
+    local decoded = path:lower():gsub("%%2e", "."):gsub("%%2f", "/")
+    local has_parent_segment = (decoded .. "/"):find("/%.%.[/;]")
+    if path:find("^[^/]") or path:find("?", 1, true) or has_parent_segment then
         return "path must begin with /, and have neither ? nor .. in it"
     end
 end
@@ -62,7 +63,10 @@ local function target_of(endpoint, options)
     if options.path then
         path = path:gsub("/$", "") .. options.path
     end
-    query = query .. (query ~= "" and options.query and "&" or "") .. (options.query or "")
+    if options.query then
+        local separator = query == "" and "" or "&"
+        query = query .. separator .. options.query
+    end
     return query == "" and path or path .. "?" .. query
 end
 
@@ -93,7 +97,11 @@ local function item_runner(pdk, state, f)
         state.hook = "task" -- budget.wait has cleared it
         local ok, why = budget.run(false, f, item, name) -- false: always enforce the budget
         state.hook = false
-        state.item_error = not ok and why or nil
+        if ok then
+            state.item_error = nil
+        else
+            state.item_error = why
+        end
         return state.item_error
     end
 end
@@ -103,16 +111,20 @@ end
 --   send(state, url, options): sends a request in the background
 --   each_item, each_line(state, url, options, f): call f for each JSON item or line of the response
 function _M.new(pdk)
-    -- in_flight and by_namespace count the running background requests.
-    local ngx, in_flight, by_namespace = ngx, 0, {}
+    local ngx = ngx
+    local in_flight = 0 -- the number of running background requests
+    local by_namespace = {} -- the same number for each namespace
     local self = {}
 
     --- @return the upstream and the request, or nil and an error
     local function build_request(state, url, options)
-        local r, endpoint = state.r, state.use.endpoints[url]
+        local r = state.r
+        local endpoint = state.use.endpoints[url]
+        if not endpoint then
+            budget.blame("the URL is not a value of type url in the configuration")
+        end
         options = options or {}
-        local problem = not endpoint and "the URL is not a value of type url in the configuration"
-            or validate_options(options)
+        local problem = validate_options(options)
         if problem then
             budget.blame(problem)
         end
@@ -124,18 +136,22 @@ function _M.new(pdk)
         local upstream = r:upstream(endpoint.to.upstream)
         -- The value for the CDN-Loop header. It is empty if the request is already in a loop.
         local cdn_loop = state.hook == "task" and "headgate" or r.get("hg_loop")
-        if not upstream or cdn_loop == "" then
-            return nil, upstream and "it leads back to the gateway" or "it has no endpoints"
+        if not upstream then
+            return nil, "it has no endpoints"
+        elseif cdn_loop == "" then
+            return nil, "it leads back to the gateway"
         end
         local fields = {}
         for name, value in pairs(options.headers or {}) do
             fields[name:lower()] = value
         end
-        -- Only a server outside the cluster gets the CDN-Loop header.
-        fields.host, fields["cdn-loop"] = endpoint.host, upstream.outside and cdn_loop or nil
-        local method = options.method or options.body and "POST" or "GET"
+        fields.host = endpoint.host
+        fields["cdn-loop"] = upstream.outside and cdn_loop or nil -- only for a server outside the cluster
+        local default_method = options.body and "POST" or "GET"
+        local method = options.method or default_method
         local request = http.request(endpoint.to, method, target_of(endpoint, options), fields)
-        request.body, request.timeout = options.body, options.timeout or DEFAULT_TIMEOUT
+        request.body = options.body
+        request.timeout = options.timeout or DEFAULT_TIMEOUT
         r:permit(request, "own_request") -- pdk.call sends only requests with a declared purpose
         return upstream, request
     end
@@ -178,12 +194,16 @@ function _M.new(pdk)
             if not upstream then
                 return nil, request
             end
-            local splitter, failure = new_splitter(item_runner(pdk, state, f), decode_json), nil
+            local splitter = new_splitter(item_runner(pdk, state, f), decode_json)
+            local failure
             request.max_answer = math.huge -- the timeout ends an endless response
             -- The sink receives the body in chunks, and returns whether to continue. splitter.feed returns an error message or nil.
             function request.sink(chunk, response)
-                failure = response.status < 300 and splitter.feed(chunk)
-                return response.status < 300 and not failure
+                if response.status >= 300 then
+                    return false
+                end
+                failure = splitter.feed(chunk)
+                return not failure
             end
             local response, err = send_and_wait(state, upstream, request)
             if not response or failure then
@@ -199,21 +219,27 @@ function _M.new(pdk)
             if state.item_error then
                 budget.stop(state.item_error)
             end
-            return not failure or nil, failure or nil -- true, or nil and the error
+            if failure then
+                return nil, failure
+            end
+            return true, nil
         end
     end
 
-    self.each_item, self.each_line = streaming_method(splitters.json_items), streaming_method(splitters.lines)
+    self.each_item = streaming_method(splitters.json_items)
+    self.each_line = streaming_method(splitters.lines)
 
     -- The timer callback that sends a background request, and then frees its slot.
     local function deliver(_, namespace, title, upstream, request)
         local ok, response, err = pcall(pdk.call, upstream, request)
         local held = by_namespace[namespace] - 1
-        in_flight, by_namespace[namespace] = in_flight - 1, held > 0 and held or nil
+        by_namespace[namespace] = held > 0 and held or nil
+        in_flight = in_flight - 1
+        if not ok then
+            err = response -- the error that pcall has caught
+        end
         if not ok or not response or response.status >= 400 then
-            ngx.log(ngx.WARN, title, ": r:send has failed: ",
-                -- If pdk.call has raised an error, `response` holds its message.
-                not ok and response or err or "the answer is " .. response.status)
+            ngx.log(ngx.WARN, title, ": r:send has failed: ", err or ("the answer is " .. response.status))
         end
     end
 
@@ -230,7 +256,8 @@ function _M.new(pdk)
         if not ok then
             return nil, err
         end
-        in_flight, by_namespace[namespace] = in_flight + 1, held + 1
+        in_flight = in_flight + 1
+        by_namespace[namespace] = held + 1
         return true
     end
 

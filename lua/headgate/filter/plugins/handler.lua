@@ -37,9 +37,15 @@ local function send_response(r, response)
     if not response.body and response.status >= 400 and not NO_PAGE[response.status] then
         return r:answer(response.status, "plugin-denied")
     end
-    return r:respond(response.status, "plugin-denied",
-        not NO_BODY[response.status] and response.body or "",
-        not response.typed and "text/plain; charset=utf-8" or nil) -- typed: the plugin has set Content-Type
+    local body = response.body or ""
+    if NO_BODY[response.status] then
+        body = ""
+    end
+    local content_type
+    if not response.typed then -- the plugin has set no Content-Type
+        content_type = "text/plain; charset=utf-8"
+    end
+    return r:respond(response.status, "plugin-denied", body, content_type)
 end
 
 --- Return a function that calls step(entry, r) for each entry until one returns true. Chained closures replace a loop, because LuaJIT
@@ -47,14 +53,16 @@ end
 local function chain_steps(entries, step)
     local all = function() return false end
     for i = #entries, 1, -1 do
-        local entry, rest = entries[i], i < #entries and all
-        all = function(r) return step(entry, r) or rest and rest(r) end
+        local entry = entries[i]
+        local rest = i < #entries and all -- the chain of the later entries; false for the last entry
+        all = function(r) return step(entry, r) or (rest and rest(r)) end
     end
     return all
 end
 
 function _M.new(pdk)
-    local ngx, view_mt = ngx, view.metatable(pdk)
+    local ngx = ngx
+    local view_mt = view.metatable(pdk)
     -- These look up the code and the configurations that the daemon has pushed, by name and configuration version (r.stamp).
     local codes, uses = pdk.setting(code.load), pdk.setting(build_use)
     local hooks = {}
@@ -114,8 +122,8 @@ function _M.new(pdk)
         end
         -- The view reads state.hook to decide which of its methods are allowed. A `finite` plugin has no loops, and needs no CPU budget.
         state.hook = name
-        local ok, result = budget.run(loaded.finite, loaded[name], setmetatable({ state }, view_mt),
-            state.use.config, chunk, last)
+        local request_view = setmetatable({ state }, view_mt)
+        local ok, result = budget.run(loaded.finite, loaded[name], request_view, state.use.config, chunk, last)
         state.hook = false
         if not ok then
             return handle_failure(state, result)
@@ -147,8 +155,8 @@ function _M.new(pdk)
             return true
         end
         -- The body hook runs only for a backend's response (r.forwarded) that has a body, unless the plugin has called skip_body.
-        state.edits_body = entry.has.body and r.forwarded and not state.off and not state.skips_body
-            and not NO_BODY[ngx.status]
+        local wants_body = entry.has.body and not state.off and not state.skips_body
+        state.edits_body = wants_body and r.forwarded and not NO_BODY[ngx.status]
         if state.edits_body then
             -- The bytes may change, so the length and ranges no longer apply, and the ETag becomes weak.
             local etag = ngx.header["ETag"]
@@ -190,9 +198,12 @@ function _M.new(pdk)
             for _, name in ipairs(entry.hooks) do
                 has[name] = true
             end
-            entry.has, entry.late = has, has.header or has.body or has.log
+            entry.has = has
+            entry.late = has.header or has.body or has.log
             prepare_entry(entry)
-            late[#late + 1] = entry.late and entry or nil
+            if entry.late then
+                late[#late + 1] = entry
+            end
         end
         -- `early` allows the router's fast path, which runs no response hooks.
         return {

@@ -23,7 +23,8 @@ end
 --- Wrap a function so that its `count` (1 or 2) arguments must be strings. Other types would be unsafe to pass to C.
 local function strings_only(name, count, f)
     return function(a, b)
-        if type(a) ~= "string" or count == 2 and type(b) ~= "string" then
+        local second_is_invalid = count == 2 and type(b) ~= "string"
+        if type(a) ~= "string" or second_is_invalid then
             error(name .. " takes " .. (count == 2 and "two strings" or "a string"), 2)
         end
         return f(a, b)

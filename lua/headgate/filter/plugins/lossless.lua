@@ -47,17 +47,20 @@ end
 --- @return a Lua number, or a big number if that would lose digits; nil if the text is no number
 -- @treturn string|nil the text, if number_text() would spell the Lua number differently
 local function to_number(text)
-    local whole, fraction, exponent = text:match("^%-?(%d+)(%.?%d*)(.*)$")
+    local whole, fraction, exponent = text:match("^%-?(%d+)(%.?%d*)(.*)$") -- "-1.50e3" gives "1", ".50" and "e3"
     -- JSON forbids leading zeros ("01"), a dot without digits ("1."), and any suffix but an exponent.
-    if not whole or find(whole, "^0.") or fraction == "."
-        or exponent ~= "" and not find(exponent, "^[eE][+-]?%d+$") then
+    if not whole or find(whole, "^0.") or fraction == "." then
+        return nil
+    end
+    if exponent ~= "" and not find(exponent, "^[eE][+-]?%d+$") then
         return nil
     end
     local number = tonumber(text)
     if number and number_text(number) == text then
         return number
-    elseif #whole + #fraction <= SAFE_DIGITS and #exponent <= #"e-99" and number
-        and math.abs(number) < math.huge then
+    end
+    local is_short = #whole + #fraction <= SAFE_DIGITS and #exponent <= #"e-99"
+    if is_short and number and math.abs(number) < math.huge then
         -- The number is short enough for a double, and only its spelling differs, as in "1.50" or "1e3".
         return number, text
     end
@@ -83,11 +86,13 @@ local function next_token(text, pos)
 end
 
 local function read_string(text, pos)
-    local stop, escaped = pos + 1, false
+    local stop = pos + 1
+    local escaped = false
     while byte(text, stop) ~= QUOTE do
         local c = byte(text, stop) or fail_expecting("the end of the string", stop)
         if c == BACKSLASH then
-            escaped, stop = true, stop + 1 -- skip the escaped character
+            escaped = true
+            stop = stop + 1 -- skip the escaped character
         end
         stop = stop + 1
     end
@@ -95,7 +100,10 @@ local function read_string(text, pos)
         return sub(text, pos + 1, stop - 1), stop + 1
     end
     local decoded = cjson.decode(sub(text, pos, stop))
-    return decoded or fail_expecting("a string with valid escapes", pos), stop + 1
+    if not decoded then
+        fail_expecting("a string with valid escapes", pos)
+    end
+    return decoded, stop + 1
 end
 
 --- Read true, false, null or a number. The third result is the number's spelling, as in to_number().
@@ -128,7 +136,9 @@ end
 
 --- Read an array or an object, starting at its opening bracket.
 local function read_members(text, pos, depth, shape, closing)
-    local members, count, c = {}, 0, nil
+    local members = {}
+    local count = 0
+    local c -- the byte after the latest member
     shapes[members] = shape
     if depth > MAX_DEPTH then
         fail_expecting("less nesting", pos)
@@ -138,8 +148,8 @@ local function read_members(text, pos, depth, shape, closing)
         return members, first_pos + 1
     end
     while c ~= closing do
-        -- Step over the opening bracket or the comma.
-        count, pos = count + 1, pos + 1
+        count = count + 1
+        pos = pos + 1 -- step over the opening bracket or the comma
         local key = count -- an array's key is the index
         local spelling
         if shape.keys then
@@ -196,7 +206,8 @@ local function keys_of(object, shape)
     local keys, listed, added = {}, {}, {}
     for _, key in ipairs(shape.keys or EMPTY) do
         if not listed[key] and rawget(object, key) ~= nil then
-            listed[key], keys[#keys + 1] = true, key
+            listed[key] = true
+            keys[#keys + 1] = key
         end
     end
     for key in next, object do
@@ -222,7 +233,10 @@ local function array_length(members, shape)
         end
     end
     -- An empty table is an object, unless it was decoded or marked as an array.
-    return (count > 0 or shape.array) and count or nil
+    if count == 0 and not shape.array then
+        return nil
+    end
+    return count
 end
 
 local write_value
@@ -232,12 +246,15 @@ local function write_members(out, members, depth)
         error("the table is nested too deeply, or contains itself", 0)
     end
     local shape = shapes[members] or EMPTY
-    local spellings, length = shape.spellings or EMPTY, array_length(members, shape)
+    local spellings = shape.spellings or EMPTY
+    local length = array_length(members, shape)
     local keys = not length and keys_of(members, shape) -- false for an array
     out:put(keys and "{" or "[")
     for i = 1, length or #keys do
         local key = keys and keys[i] or i
-        out:put(i > 1 and "," or "", keys and quoted(key) .. ":" or "")
+        local separator = i > 1 and "," or ""
+        local label = keys and (quoted(key) .. ":") or ""
+        out:put(separator, label)
         write_value(out, rawget(members, key), depth + 1, spellings[key])
     end
     out:put(keys and "}" or "]")
@@ -249,7 +266,11 @@ function write_value(out, value, depth, spelling)
         out:put(quoted(value))
     elseif kind == "number" and value - value == 0 then -- excludes NaN and infinity
         -- Reuse the original spelling only if the plugin has not changed the number.
-        out:put(spelling and tonumber(spelling) == value and spelling or number_text(value))
+        if spelling and tonumber(spelling) == value then
+            out:put(spelling)
+        else
+            out:put(number_text(value))
+        end
     elseif kind == "boolean" then
         out:put(tostring(value))
     elseif value == nil or value == cjson.null then

@@ -27,9 +27,10 @@ local function parse_ip(text)
         return nil
     elseif ffi.C.headgate_plugin_parse_ip(AF_INET, text, address_buffer) == 1 then
         return ffi.string(address_buffer, 4)
+    elseif ffi.C.headgate_plugin_parse_ip(AF_INET6, text, address_buffer) == 1 then
+        return (ffi.string(address_buffer, 16))
     end
-    return ffi.C.headgate_plugin_parse_ip(AF_INET6, text, address_buffer) == 1 and ffi.string(address_buffer, 16)
-        or nil
+    return nil
 end
 
 --- @treturn string|nil the bytes of an address, 4 for IPv4 however it is written; nil if invalid
@@ -47,8 +48,13 @@ function _M.parse_network(text)
     end
     local slash = text:find("/", 1, true)
     local address = parse_ip(slash and sub(text, 1, slash - 1) or text)
-    -- Without a slash, the prefix covers the whole address.
-    local bits = address and (not slash and #address * 8 or tonumber(text:match("^/(%d+)$", slash)))
+    if not address then
+        return nil
+    end
+    local bits = #address * 8
+    if slash then
+        bits = tonumber(text:match("^/(%d+)$", slash))
+    end
     if not bits or bits > #address * 8 then
         return nil
     elseif bits >= MAPPING_BITS and #unmap_ipv4(address) < #address then

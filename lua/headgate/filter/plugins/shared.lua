@@ -19,7 +19,8 @@ _M.MAX_STRING_BYTES = 3900
 local MAX_SMALL_STRING_BYTES = 20
 -- Markers outlive the networks that need them.
 local MARKER_SECONDS = _M.MAX_TTL + 60
-local HASH_BYTES, MAX_CACHED_SETS = 12, 100
+local HASH_BYTES = 12
+local MAX_CACHED_SETS = 100
 local ADDRESS_SIZES = { 4, 16 }
 
 --- Return a short key prefix that is unique to this plugin and policy.
@@ -42,15 +43,20 @@ function _M.new(pdk, entry)
 end
 
 local function store_for(self, value)
-    return type(value) == "string" and #value > MAX_SMALL_STRING_BYTES and self.texts or self.small
+    if type(value) == "string" and #value > MAX_SMALL_STRING_BYTES then
+        return self.texts
+    end
+    return self.small
 end
 
 --- Store a value, or delete it if it is nil. If its size moves it to the other store, delete the old entry first. Both stores use the
 -- same dict, so self.small can read and delete any key.
 local function put(self, key, value, seconds)
     local old = self.small:get(key)
-    if old ~= nil and (value == nil or store_for(self, old) ~= store_for(self, value)) then
-        self.small:delete(key)
+    if old ~= nil then
+        if value == nil or store_for(self, old) ~= store_for(self, value) then
+            self.small:delete(key)
+        end
     end
     if value == nil then
         return true
@@ -148,7 +154,12 @@ end
 --- @return the value of exactly this network, or nil
 function _M:get_network(name, network)
     local address, bits = networks.parse_network(network)
-    return address and self.small:get(network_key(network_set(self, name), address, bits))
+    if not address then
+        return nil
+    end
+    local set = network_set(self, name)
+    local value = self.small:get(network_key(set, address, bits))
+    return value
 end
 
 --- @tparam string|nil address a binary IP address
@@ -159,10 +170,14 @@ function _M:match_network(name, address)
     if not version or not address then
         return nil
     elseif version ~= set.version then
-        set.version, set.lengths = version, read_lengths(self, set)
+        set.lengths = read_lengths(self, set)
+        set.version = version
     end
     local lengths = set.lengths[#address]
-    for i = 1, lengths and #lengths or 0 do
+    if not lengths then
+        return nil
+    end
+    for i = 1, #lengths do
         local value = self.small:get(network_key(set, address, lengths[i]))
         if value ~= nil then
             return value
