@@ -79,7 +79,9 @@ function _M.open(deps)
     local var, get_request, C = deps.var, deps.get_request, deps.nginx
     -- `names` caches a headgate_name for each variable. Its keys also keep alive the strings to which those structs point.
     -- Below, `name_text` is a variable's name as a Lua string, and `name` is its struct.
-    local names, count, use_ffi = {}, 0, true
+    local names = {}
+    local cached_count = 0
+    local use_ffi = true
 
     local function read_value(name)
         local value
@@ -96,10 +98,14 @@ function _M.open(deps)
     -- Index 0 is $headgate_rate_after, a constant, so reading it to find the start of the array has no side effect.
     local function index_of(name)
         local value = read_value(name)
-        local first = value ~= nil and value == read_value(name)
-            and C.ngx_http_get_flushed_variable(get_request(), 0)
-        -- The pointer difference is the index. `first` may be false, or a NULL pointer, which is truthy but equals nil.
-        return first and first ~= nil and value - first or -1
+        if value == nil or value ~= read_value(name) then
+            return -1
+        end
+        local array_start = C.ngx_http_get_flushed_variable(get_request(), 0)
+        if array_start == nil then
+            return -1
+        end
+        return value - array_start
     end
 
     local function value_of(name)
@@ -117,15 +123,21 @@ function _M.open(deps)
 
     -- Create and cache the struct for a variable's name, and run the self-test. A full cache is emptied.
     local function cache_name(name_text)
-        count = count % MAX_CACHED_NAMES + 1
-        if count == 1 then
+        if cached_count == MAX_CACHED_NAMES then
             clear_table(names)
+            cached_count = 0
         end
+        cached_count = cached_count + 1
         local name = ffi.new("headgate_name")
-        name.length, name.text, name.hash = #name_text, name_text, C.ngx_hash_key(name_text, #name_text)
-        name.index, names[name_text] = -1, name
+        name.length = #name_text
+        name.text = name_text
+        name.hash = C.ngx_hash_key(name_text, #name_text)
+        name.index = -1
+        names[name_text] = name
         -- Try three times, because other workers may change a counter such as $connections_active between the two reads.
-        use_ffi = use_ffi and (matches_ngx_var(name_text, name) or matches_ngx_var(name_text, name) or matches_ngx_var(name_text, name))
+        if use_ffi then
+            use_ffi = matches_ngx_var(name_text, name) or matches_ngx_var(name_text, name) or matches_ngx_var(name_text, name)
+        end
         name.index = use_ffi and index_of(name) or -1
         return name
     end
@@ -204,7 +216,8 @@ function _M.open(deps)
         local request_uri = names.request_uri or cache_name("request_uri")
         local length = #value
         -- Writing directly requires that both variables are indexed, and memory for the value. Otherwise use ngx.var.
-        local data = use_ffi and name.index >= 0 and request_uri.index >= 0 and deps.allocate(length)
+        local both_indexed = use_ffi and name.index >= 0 and request_uri.index >= 0
+        local data = both_indexed and deps.allocate(length)
         if not data then
             var[name_text] = tostring(value)
             return
@@ -212,7 +225,8 @@ function _M.open(deps)
         local slot = read_value(request_uri) + (name.index - request_uri.index)
         if not once or band(slot.bits, VALID) == 0 then
             ffi.copy(data, value, length)
-            slot.bits, slot.data = VALID + length, data
+            slot.bits = VALID + length
+            slot.data = data
         end
     end
 

@@ -26,15 +26,15 @@ describe("allow", function()
     end)
 
     it("does not match a method rule if the request has a method override", function()
-        -- The override is sent in a header or in the query. The inner table maps the expected status to the rule.
+        -- The override is sent in a header or in the query, so the test sets each of these nginx variables in turn.
         for _, name in ipairs({ "http_x_http_method_override", "args" }) do
-            for want, rule in pairs({
-                [403] = { methods = { "POST" } }, [200] = { clients = { all = true } },
-            }) do
-                local result = run_filter({ allow = { list = { policy(rule) } } },
-                    { var = { request_method = "POST", [name] = "_method=DELETE" } })
-                assert.equal(want, result.backend and 200 or result.status, name)
+            local function status_with(rule)
+                local request = { var = { request_method = "POST", [name] = "_method=DELETE" } }
+                local result = run_filter({ allow = { list = { policy(rule) } } }, request)
+                return result.backend and 200 or result.status
             end
+            assert.equal(403, status_with({ methods = { "POST" } }), name)
+            assert.equal(200, status_with({ clients = { all = true } }), name)
         end
     end)
 
@@ -53,8 +53,9 @@ describe("allow", function()
         -- policies that use the claims of auth_policy.
         local function fingerprint(auth_policy)
             local policies = { { policy = auth_policy, heirs = { "a/p" } } }
-            return allow.checks({ list = { policy() } },
-                { steps = { authenticate = { list = policies } } }, function() return "" end)
+            local route = { steps = { authenticate = { list = policies } } }
+            local function serialize_entry() return "" end -- the rules are equal, so only the source of the claims can differ
+            return allow.checks({ list = { policy() } }, route, serialize_entry)
         end
         assert.are_not.equal(fingerprint("a/one"), fingerprint("a/other"))
     end)

@@ -17,7 +17,11 @@ local _M = {}
 -- `authenticate` block uses the claims of an outer policy, such as the Gateway's. The outer policy lists it under `heirs`.
 local function claims_source(entry, route)
     -- route.steps holds the configuration of each filter of the route, by filter name.
-    for _, auth_entry in ipairs(route.steps.authenticate and route.steps.authenticate.list or {}) do
+    local authenticate = route.steps.authenticate
+    if not authenticate then
+        return ""
+    end
+    for _, auth_entry in ipairs(authenticate.list or {}) do
         for _, heir in ipairs(auth_entry.heirs or {}) do
             if heir == entry.policy then
                 return auth_entry.policy
@@ -78,7 +82,10 @@ local function rejection_status(entry, i, status, r)
         return nil
     end
     -- Once a rule could not be evaluated, the status stays 503, because that rule might have allowed the request.
-    return rejection_status(entry, i + 1, matched == nil and 503 or status, r)
+    if matched == nil then
+        status = 503
+    end
+    return rejection_status(entry, i + 1, status, r)
 end
 
 --- Record why no rule matches, and send the error response. A browser with an OIDC session gets a page that names the signed-in user,
@@ -89,13 +96,14 @@ local function reject(verdicts, entry, status, r)
     -- `verdicts` records the rejection in the metrics and the logs.
     verdicts.refused(r, entry.policy, "allow", reason, reasons.of(entry, r),
         user.name(r:claims_of(entry)))
-    -- r.intercepts is the set of statuses that have a custom error page. The authenticate filter sets route.show_forbidden, a function
-    -- that returns true if it has sent its page.
-    local show_page = status == 403 and not (r.intercepts and r.intercepts[403])
-        and r.route.show_forbidden
-    -- Otherwise send the standard error page. The second argument is the failure reason for the logs.
-    return show_page and show_page(r)
-        or r:answer(status, status == 403 and "forbidden" or "not-loaded")
+    if status ~= 403 then
+        return r:answer(status, "not-loaded") -- sends the standard error page, and logs this reason
+    end
+    local has_custom_error_page = r.intercepts and r.intercepts[403]
+    -- The authenticate filter sets route.show_forbidden, a function that returns true if it has sent its page.
+    local show_page = not has_custom_error_page and r.route.show_forbidden
+    local page_was_sent = show_page and show_page(r)
+    return page_was_sent or r:answer(403, "forbidden")
 end
 
 -- Return a function that runs previous_checks and then checks one more policy. That function returns true if it has sent a response.

@@ -8,13 +8,15 @@ local run_filter = require "spec.support.filter"
 --- Build a page (one shard of the API key table) in which each consumer has the key "key-NAME". A record is the SHA-256 of the key,
 -- followed by the big-endian offset of the consumer's name in a space-separated list.
 local function build_page(names)
-    local records, name_list = {}, ""
+    local records = {}
+    local name_list = ""
     for i, name in ipairs(names) do
         local offset = ffi.string(ffi.new("int32_t[1]", bit.bswap(#name_list)), 4)
-        records[i], name_list = crypto.digest("sha256", "key-" .. name) .. offset, name_list .. name .. " "
+        records[i] = crypto.digest("sha256", "key-" .. name) .. offset
+        name_list = name_list .. name .. " "
     end
     table.sort(records)
-    _G.ngx = { decode_base64 = function(bytes) return bytes end }
+    _G.ngx = { decode_base64 = function(bytes) return bytes end } -- the test passes raw bytes instead of base64
     return consumers.build({ digests = table.concat(records), names = name_list })
 end
 
@@ -39,10 +41,12 @@ describe("consumers", function()
         local names = {}
         for n = 0, 40 do
             local built = build_page(names)
-            for i = 1, n + 1 do
+            for i = 1, n do
                 assert.equal(names[i], consumers.find(built, crypto.digest("sha256", "key-c" .. i)))
             end
-            names[n + 1] = "c" .. n + 1
+            local next_name = "c" .. (n + 1)
+            assert.is_nil(consumers.find(built, crypto.digest("sha256", "key-" .. next_name)))
+            names[n + 1] = next_name
         end
     end)
 end)
@@ -72,7 +76,8 @@ describe("authenticate", function()
         assert.same({ ["x-user"] = "bob" },
             (send_request(policy_with_two_methods(), { ["x-key"] = "key-bob", authorization = "bearer  key-bob" })))
         local status, result = send_request(policy_with_two_methods(), { ["x-key"] = "key-bob" })
-        assert.same({ 401, {} }, { status, result.sent })
+        assert.equal(401, status, "bob is a guest, so his key is not valid in X-Key")
+        assert.same({}, result.sent)
     end)
 
     it("needs all policies, unless one exempts the request", function()
@@ -87,7 +92,8 @@ describe("authenticate", function()
         assert.equal(401, (send_request(two_policies(), { ["x-guest"] = "key-bob" })))
         assert.same({ ["x-user"] = "ann" },
             (send_request(two_policies(), { ["x-guest"] = "key-bob", ["x-key"] = "key-ann" })))
-        -- The request is exempt from a/p, so X-User stays unset. It must not fall back to the user of a/outer.
+        -- The request's default path is /a, so it is exempt from the policy a/p, and X-User stays unset. It must not fall back to the
+        -- user of a/outer.
         assert.same({}, (send_request(two_policies({ { path = "/a" } }), { ["x-guest"] = "key-bob" })))
     end)
 
@@ -96,7 +102,7 @@ describe("authenticate", function()
             api_key("X-Key", "missing"), api_key("X-Key", "staff"),
         } } }, { ["x-key"] = "key-bob" })))
         assert.error_matches(function()
-            send_request({ { policy = "a/p", methods = { { later = {} } } } }, {})
+            send_request({ { policy = "a/p", methods = { { future_method = {} } } } }, {})
         end, "unknown method")
     end)
 

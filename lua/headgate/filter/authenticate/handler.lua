@@ -39,7 +39,9 @@ end
 local function append_oidc_configs(list, conf)
     for _, entry in ipairs(conf.list) do
         for _, method in ipairs(entry.methods) do
-            list[#list + 1] = method.oidc -- nil for other methods, which appends nothing
+            if method.oidc then
+                list[#list + 1] = method.oidc
+            end
         end
     end
     return list
@@ -48,7 +50,11 @@ end
 --- Return the paths that this filter serves itself. An OIDC login needs its callback path on the host, even if the route does not cover
 -- that path.
 function _M.paths(conf)
-    return append_oidc_configs({}, conf)[1] and METHODS.oidc.paths
+    local oidc_configs = append_oidc_configs({}, conf)
+    if #oidc_configs == 0 then
+        return nil
+    end
+    return METHODS.oidc.paths
 end
 
 --- Combine two functions into one that stops at the first true result. This replaces a loop, because LuaJIT compiles short loops badly.
@@ -64,7 +70,10 @@ end
 -- @treturn string|nil nil if the claims have no subject
 local function identity_key(authenticator, claims)
     local iss, sub = text_of(claims.iss) or "", text_of(claims.sub) or ""
-    local key = sub ~= "" and authenticator.key_prefix .. #iss .. ":" .. iss .. #sub .. ":" .. sub or nil
+    local key
+    if sub ~= "" then
+        key = authenticator.key_prefix .. #iss .. ":" .. iss .. #sub .. ":" .. sub
+    end
     if authenticator.key_cache then
         authenticator.key_cache[claims] = key
     end
@@ -88,10 +97,12 @@ end
 --- Store the identity that one policy has established. It goes directly into the request table, which has spare slots, to avoid an
 -- allocation. A client without a subject gets a unique identity that no other request shares.
 local function record_identity(entry, authenticator, claims, r)
-    local key = authenticator.key_cache and authenticator.key_cache[claims] or identity_key(authenticator, claims)
+    local cached_key = authenticator.key_cache and authenticator.key_cache[claims]
+    local key = cached_key or identity_key(authenticator, claims)
     if not key then
         -- r.unnamed tells the response cache that it cannot store responses for this user.
-        r.unnamed, key = true, authenticator.key_prefix .. "\0" .. authenticator.unique_id()
+        r.unnamed = true
+        key = authenticator.key_prefix .. "\0" .. authenticator.unique_id()
     end
     -- Later filters read the claims of one policy under its name, and the claims of the most specific policy in r.claims. r.identity
     -- concatenates the keys of all policies.
@@ -105,9 +116,14 @@ end
 
 --- Append a string, or a list of strings, and skip duplicates. The list also serves as the set of its own values.
 local function append_unique(list, values)
-    for _, text in ipairs(type(values) == "table" and values or { values }) do
-        list[#list + 1] = not list[text] and text or nil
-        list[text] = true
+    if type(values) ~= "table" then
+        values = { values }
+    end
+    for _, text in ipairs(values) do
+        if not list[text] then
+            list[#list + 1] = text
+            list[text] = true
+        end
     end
 end
 
@@ -154,7 +170,9 @@ local function reject(entry, failures, r)
     for _, authenticator in ipairs(entry.authenticators) do
         local method_status, challenge, wait = authenticator.hooks.refuse(authenticator.conf, r, failures[authenticator])
         if method_status > status then
-            status, challenges, retry_after = method_status, {}, wait
+            status = method_status
+            challenges = {}
+            retry_after = wait
         end
         if method_status == status then
             append_unique(challenges, challenge)
@@ -165,9 +183,11 @@ local function reject(entry, failures, r)
     entry.authenticators[1].verdicts.refused(r, entry.policy, "authenticate", reason, detail)
     -- Let a method send the response itself, for example a redirect to its login page.
     for _, authenticator in ipairs(entry.authenticators) do
-        if authenticator.hooks.sign_in and not other_method_failed(failures, authenticator)
-            and authenticator.hooks.sign_in(authenticator.conf, r, failures[authenticator]) then
-            return true
+        if authenticator.hooks.sign_in and not other_method_failed(failures, authenticator) then
+            local has_responded = authenticator.hooks.sign_in(authenticator.conf, r, failures[authenticator])
+            if has_responded then
+                return true
+            end
         end
     end
     for _, challenge in ipairs(challenges) do
@@ -216,7 +236,10 @@ end
 -- itself; it stays true only if every method supports that.
 local function add_optional_hooks(conf, authenticator)
     local hooks, method_conf = authenticator.hooks, authenticator.conf
-    conf.early = conf.early and hooks.early and hooks.early(method_conf) or false
+    if conf.early then
+        local method_is_early = hooks.early and hooks.early(method_conf)
+        conf.early = method_is_early or false
+    end
     if hooks.header then
         conf.header = chain(conf.header, function(r) hooks.header(method_conf, r) end)
     end
@@ -283,7 +306,8 @@ function _M.new(pdk)
                     offer_forbidden_page(route, entry, authenticators[i])
                 end
             end
-            entry.authenticators, route.claims_from[entry.policy] = authenticators, entry.policy
+            entry.authenticators = authenticators
+            route.claims_from[entry.policy] = entry.policy
             -- Heirs are policies without an `authenticate` block that use this policy's claims.
             for _, heir in ipairs(entry.heirs or EMPTY) do
                 route.claims_from[heir] = entry.policy

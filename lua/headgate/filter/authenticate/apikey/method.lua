@@ -8,7 +8,9 @@ local crypto = require "headgate.pdk.crypto"
 local _M = { title = "an API key" }
 
 local MAX_CACHED = 4096
-local NO_KEY, BEARER, SPACE = "", "bearer ", string.byte(" ")
+local NO_KEY = ""
+local BEARER = "bearer "
+local SPACE = string.byte(" ")
 
 -- The most recent digest is cached, so a route with several Secrets hashes a request's key only once.
 local last_request, last_header, last_value, last_digest
@@ -21,13 +23,21 @@ local function key_digest(conf, r)
         local key = value
         if key and conf.bearer then
             -- Strip the "Bearer " prefix and any further spaces. A header with another scheme carries no API key.
-            key = key:sub(1, #BEARER):lower() == BEARER and key:sub(#BEARER + 1)
-            key = key and key:byte() == SPACE and key:match("^ +(.*)") or key
+            if key:sub(1, #BEARER):lower() == BEARER then
+                key = key:sub(#BEARER + 1)
+                if key:byte() == SPACE then
+                    key = key:match("^ +(.*)")
+                end
+            else
+                key = nil
+            end
         end
         if count > 1 then
             last_digest = false
+        elseif not key or key == "" then
+            last_digest = NO_KEY
         else
-            last_digest = key and key ~= "" and crypto.digest("sha256", key) or NO_KEY
+            last_digest = crypto.digest("sha256", key) or NO_KEY
         end
         last_request = r
         last_header = conf.key
@@ -46,7 +56,8 @@ function _M.new(pdk)
 
     -- Find and cache the claims for a digest, or return nil and a status. The keys are sharded into pages by the digest's first byte.
     local function look_up(conf, digest, r)
-        local page = pages:get(conf.pages[digest:byte() % #conf.pages + 1], r.stamp)
+        local page_index = digest:byte() % #conf.pages + 1
+        local page = pages:get(conf.pages[page_index], r.stamp)
         local name = page and consumers.find(page, digest)
         if not name then
             -- 401 means that the key is unknown, and 503 that the page has not been loaded.
@@ -54,11 +65,15 @@ function _M.new(pdk)
         end
         -- Start with an empty cache if it is full or outdated.
         if count == MAX_CACHED or r.stamp ~= cache_stamp then
-            cache, count, cache_stamp = {}, 0, r.stamp
+            cache = {}
+            count = 0
+            cache_stamp = r.stamp
         end
         local claims = clone(conf.template)
-        claims.sub, cache[conf] = name, cache[conf] or {}
-        cache[conf][digest], count = claims, count + 1
+        claims.sub = name
+        cache[conf] = cache[conf] or {}
+        cache[conf][digest] = claims
+        count = count + 1
         return claims
     end
 
@@ -111,7 +126,10 @@ function _M.new(pdk)
 
     -- Return the status and the WWW-Authenticate challenge for a rejected request. `status` comes from `identify`.
     function hooks.refuse(conf, _, status)
-        return status or 401, status ~= 503 and conf.challenge or nil
+        if status == 503 then
+            return status, nil
+        end
+        return status or 401, conf.challenge
     end
 
     return hooks

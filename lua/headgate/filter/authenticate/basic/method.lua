@@ -10,7 +10,10 @@ local _M = { title = "a password" }
 local function restore_password(conf, policy, r)
     -- The client's identity claims are stored under the policy's name. Their issuer shows which method has produced them.
     local claims = r[policy]
-    local header = claims and claims.iss == conf.issuer and credentials.withheld(r, "authorization")
+    if not claims or claims.iss ~= conf.issuer then
+        return
+    end
+    local header = credentials.withheld(r, "authorization")
     -- Forwarding is forbidden if another check of the route keeps the same header from the backend.
     if header and credentials.may_forward(r.route, "authorization", policy) then
         ngx.req.set_header("Authorization", header)
@@ -24,14 +27,18 @@ function _M.new(pdk)
 
     function hooks.build(conf, route, entry, owner)
         passwords.build(conf)
-        -- entry.policy is "namespace/name", and made_by[2] is the namespace of the route's object.
-        local same_namespace = entry.policy:match("^[^/]*") == route.made_by[2]
+        local policy_namespace = entry.policy:match("^[^/]*") -- entry.policy is "namespace/name"
+        local route_namespace = route.made_by[2] -- made_by identifies the route's Kubernetes object
+        local same_namespace = policy_namespace == route_namespace
 
         -- Report whether the Authorization header belongs to this policy and must be withheld. The header is left for the backend if
         -- the policy does not know the user, or if the route is in the policy's namespace and the path is exempt.
         local function recognizes(r)
             local user = r.get("remote_user") -- the user name that nginx has parsed from the header
-            if not user or same_namespace and r:exempt(entry) then
+            if not user then
+                return false
+            end
+            if same_namespace and r:exempt(entry) then
                 return false
             end
             -- `users` maps names to password hashes. If it is not loaded, withhold the header to be safe.
@@ -69,7 +76,10 @@ function _M.new(pdk)
     -- Return the status and the WWW-Authenticate challenge for a rejected request. `status` comes from `identify`.
     function hooks.refuse(conf, _, status)
         status = status or 401
-        return status, status == 401 and "Basic realm=" .. conf.quoted_realm or nil
+        if status ~= 401 then
+            return status, nil
+        end
+        return status, "Basic realm=" .. conf.quoted_realm
     end
 
     return hooks

@@ -20,7 +20,10 @@ local function split_commas(text)
     local list = {}
     for element in text:gmatch("[^,]+") do
         -- Trim whitespace. The second pattern handles an element of one character.
-        list[#list + 1] = element:match("%S.*%S") or element:match("%S")
+        local trimmed = element:match("%S.*%S") or element:match("%S")
+        if trimmed then
+            list[#list + 1] = trimmed
+        end
     end
     return list
 end
@@ -43,7 +46,8 @@ end
 local AMBIGUOUS_PATH = { status = 400 }
 
 function _M.new(pdk)
-    local ngx, server = ngx, auth_url.new(pdk)
+    local ngx = ngx
+    local server = auth_url.new(pdk)
     local hooks = {}
 
     function hooks.build(conf, _, entry)
@@ -62,9 +66,13 @@ function _M.new(pdk)
         r:pin_host()
         -- `relays` means that the server's rejections are passed on to the client. Such a server expects a normalized path, and might
         -- allow /public/../admin by its prefix. So reject paths with dot segments.
-        -- Otherwise call server.check. During the call, with_disclosed restores the hidden credential headers that this server may see.
-        local result = conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri"))
-            and AMBIGUOUS_PATH or credentials.with_disclosed(r, conf.policy, server.check, conf.server)
+        local result
+        if conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri")) then
+            result = AMBIGUOUS_PATH
+        else
+            -- Call server.check. During the call, with_disclosed restores the hidden credential headers that this server may see.
+            result = credentials.with_disclosed(r, conf.policy, server.check, conf.server)
+        end
         r.external = r.external or {}
         r.external[conf] = result
         if result.status == 200 then
