@@ -49,7 +49,7 @@ type Filter struct {
 
 	// Service is the value of the annotation default-backend. If it is "", the setting errorBackend serves the pages.
 	Service string        `json:"-"`
-	Setting claim.Setting `json:"-"`
+	Setting claim.Setting `json:"-"` // identifies that annotation in error messages
 	// GatewayErrorsOnly replaces only errors that the gateway generates, and passes the backend's error responses through.
 	GatewayErrorsOnly bool `json:"-"`
 }
@@ -59,8 +59,8 @@ func (Filter) Kind() string { return "error_pages" }
 // Optional lets the route be served without this filter until nginx has been reloaded for it.
 func (Filter) Optional() bool { return true }
 
-// Resolve finds the Service for the pages, and enables error pages in the route's profile.
-// It never fails: if that Service is missing, the path is still served.
+// Resolve finds the Service for the pages, and enables error pages in the route's profile (its set of nginx settings). It returns nil
+// if the route needs no filter. It never fails: if that Service is missing, the path is still served.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	route := env.Route
 	service := snapshot.Key{Namespace: env.Claim.Meta.Namespace, Name: f.Service}
@@ -82,13 +82,17 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 		f.Upstream, f.Guarded = env.FirstPort(service, env.Claim.Object.Setting(statusesAnnotation))
 	}
 	// The pages may also come from the route's own Service, which denied requests must not reach either.
-	f.Guarded = f.Guarded || f.Upstream != "" && service == snapshot.Key{Namespace: route.Source.Namespace, Name: route.Source.Service}
-	// The profile is the route's set of nginx settings. InterceptErrors makes nginx replace the backend's errors too.
+	ownService := snapshot.Key{Namespace: route.Source.Namespace, Name: route.Source.Service}
+	if f.Upstream != "" && service == ownService {
+		f.Guarded = true
+	}
+	// InterceptErrors makes nginx replace the backend's errors too.
 	route.Profile.ErrorPages = f.Statuses
 	route.Profile.InterceptErrors = f.Statuses != "" && !f.GatewayErrorsOnly
 	return f, nil
 }
 
+// Describe lists the settings for display to users. Add takes a name, a value and the default value.
 func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add(statusesAnnotation, string(f.Statuses), "").
@@ -104,6 +108,7 @@ func fromIngress(in *filter.Ingress) {
 	}
 }
 
+// declareAnnotations declares the filter's annotations. All are Lenient: an invalid value only causes a warning, and the default applies.
 func declareAnnotations() []annotations.Annotation {
 	return annotations.Family(Filter{}, []annotations.Of[Filter]{{
 		Name: statusesAnnotation,

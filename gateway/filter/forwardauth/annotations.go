@@ -19,7 +19,8 @@ const (
 	defaultCacheTimes = "200 202 401 5m"
 )
 
-// settings holds the parsed values of auth-url and the related annotations.
+// settings holds the parsed values of auth-url and the related annotations. With auth-url, the proxy asks an external authentication
+// server whether to admit each request.
 type settings struct {
 	Server
 	RedirectParam   string         // auth-signin-redirect-param
@@ -45,7 +46,8 @@ func Proofs() []filter.Proof {
 func FromIngress(in *filter.Ingress) *Server {
 	s := ServerOf(in.Values)
 	setting := in.Setting(authURLName)
-	if s == nil && in.GlobalAuth != nil && !annotations.Get[settings](in.Values).NoGlobal {
+	optedOut := annotations.Get[settings](in.Values).NoGlobal
+	if s == nil && in.GlobalAuth != nil && !optedOut {
 		s = ServerOf(in.GlobalAuth)
 		setting = claim.Setting{Title: "setting globalAuth.url"}
 		in.Guards += " global" // Guards is a fingerprint of the Ingress's access checks
@@ -56,7 +58,9 @@ func FromIngress(in *filter.Ingress) *Server {
 	if s == nil {
 		return nil
 	}
-	s.URLSetting, s.HeadersSetting = setting, in.Setting("auth-proxy-set-headers")
+	// Record where the values were written, for later error messages.
+	s.URLSetting = setting
+	s.HeadersSetting = in.Setting("auth-proxy-set-headers")
 	// Account for the memory that the URL and the ConfigMap with headers take in the proxy.
 	in.Filters.Bytes += filter.URLBytes
 	if s.HeadersFrom.Name != "" {
@@ -72,7 +76,9 @@ func ServerOf(v *annotations.Values) *Server {
 		return nil
 	}
 	s := parsed.Server
-	s.TLS, s.Target, s.SignIn = s.URL.TLS, s.URL.Target, withReturnAddress(s.SignIn, parsed.RedirectParam)
+	s.TLS = s.URL.TLS
+	s.Target = s.URL.Target
+	s.SignIn = withReturnAddress(s.SignIn, parsed.RedirectParam)
 	if parsed.RequestRedirect != "" {
 		s.Headers = append([][2]string{{"X-Auth-Request-Redirect", string(parsed.RequestRedirect)}}, s.Headers...)
 	}
@@ -88,9 +94,11 @@ func ServerOf(v *annotations.Values) *Server {
 	return &s
 }
 
-// Annotations declares auth-url and the related annotations.
+// Annotations declares auth-url and the related annotations. An invalid value of a Lenient annotation only causes a warning, and the
+// default applies.
 func Annotations() []annotations.Annotation {
-	const maxIdleConnections, maxRequests = 1024, 1_000_000
+	const maxIdleConnections = 1024
+	const maxRequests = 1_000_000
 	methods := []string{"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"}
 	list := []annotations.Of[settings]{{
 		Name: "auth-method", Doc: "The method of the request to auth-url.",
@@ -181,7 +189,7 @@ func Annotations() []annotations.Annotation {
 		list[i].Needs = authURLName // each of them is ignored without auth-url
 	}
 	defaults := settings{Server: defaultServer(), RedirectParam: returnParam}
-	return annotations.Family(defaults, append(list, []annotations.Of[settings]{{
+	independent := []annotations.Of[settings]{{
 		Name: authURLName,
 		Doc: "Asks this server about each request, with the client's headers and without the body. 2xx admits the request, " +
 			"401 and 403 go to the client, " +
@@ -193,5 +201,6 @@ func Annotations() []annotations.Annotation {
 		Name: "enable-global-auth", Doc: "Whether the setting globalAuth applies to the paths. An Ingress with auth-url uses that instead.",
 		Values: annotations.BooleanValues, Default: "true", Example: "false", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.Boolean(func(v *settings, on bool) { v.NoGlobal = !on }),
-	}}...))
+	}}
+	return annotations.Family(defaults, append(list, independent...))
 }

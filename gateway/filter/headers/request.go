@@ -26,10 +26,10 @@ func RequestKind() filter.Kind {
 	}
 }
 
-// Request is the filter that changes the headers of the request to the backend. To edit a header that nginx sets from
-// a variable (see model.HeaderVariable), the route's profile must also have Tuning.Headers.
+// Request is the filter that changes the headers of the request to the backend. nginx itself sets a few headers (see
+// model.HeaderVariable). To edit one of them, the route's nginx settings must also have Tuning.Headers.
 type Request struct {
-	Edits
+	Edits // the changes from Gateway API's RequestHeaderModifier, in its field List
 	// Set holds [name, template] pairs from annotations. A template may refer to the path's capture groups, such as $1.
 	Set [][2]string `json:"set" show:"headers"`
 	// Connection is the value of the Connection header, except in upgrade requests. If it is "", the header is not sent.
@@ -56,13 +56,18 @@ func (f Request) Describe() filter.Settings {
 }
 
 func requestFromRule(r *filter.Rule, h *gatewayv1.HTTPHeaderFilter) {
-	edits := readEdits(r, h, "cdn-loop", "expect", "proxy")
+	forbiddenHeaders := []string{"cdn-loop", "expect", "proxy"}
+	edits := readEdits(r, h, forbiddenHeaders...)
 	for _, edit := range edits {
 		action := edit[0]
 		name := edit[1]
 		value := edit[2]
+		if !strings.EqualFold(name, "host") {
+			continue
+		}
 		// Host may only be set, and only to a valid host. It can be neither added nor removed.
-		if _, err := model.ParsePeerHost(value); strings.EqualFold(name, "host") && (err != nil || action != Set) {
+		_, err := model.ParsePeerHost(value)
+		if err != nil || action != Set {
 			r.Refuse("."+action, "a request needs exactly one valid Host; set it to a host name")
 		}
 	}
@@ -81,6 +86,7 @@ func requestFromIngress(in *filter.Ingress) {
 	}
 }
 
+// plainWord matches text that has no spaces and does not begin with "~".
 var plainWord = regexp.MustCompile(`^[^ ~][^ ]*$`)
 
 func requestAnnotations() []annotations.Annotation {
@@ -97,7 +103,8 @@ func requestAnnotations() []annotations.Annotation {
 		Values: annotations.WordValues(connections), Default: "none", Example: "keep-alive", Risk: annotations.Low, Lenient: true,
 		Parse: annotations.WordOfAnyCase(connections, func(v *Request, word string) { v.Connection = word }),
 	}})
-	// x-forwarded-prefix depends on an annotation outside this family, so its check is added here, where it can see all values.
+	// list[0], x-forwarded-prefix, depends on rewrite-target, which is not parsed into Request. Its check is therefore added here, where
+	// it can see the values of all annotations.
 	list[0].NoEffectReason = annotations.NoEffectIf("rewrite-target is not set", func(v *annotations.Values) bool {
 		return v.RewriteTarget.Text == ""
 	})

@@ -75,16 +75,23 @@ func (f Filter) Behind(before []model.Filter) filter.Filter {
 // Resolve looks up the mirrors' backends. It never fails: an unusable mirror is omitted, and the route is still served.
 func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	f.Namespace = env.Claim.Meta.Namespace
-	if f.URL != nil && f.resolveURL(env) || f.resolveCopies(env) {
-		return f, nil
+	usable := false
+	if f.URL != nil {
+		usable = f.resolveURL(env)
 	}
-	return nil, nil
+	if !usable {
+		usable = f.resolveCopies(env)
+	}
+	if !usable {
+		return nil, nil
+	}
+	return f, nil
 }
 
 func (f *Filter) resolveCopies(env *filter.Env) (usable bool) {
 	var copies []Copy
 	for _, c := range f.Copies {
-		if c.Resolve(env) == nil {
+		if err := c.Resolve(env); err == nil {
 			copies = append(copies, c)
 		}
 	}
@@ -123,10 +130,12 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 	return true
 }
 
+// Describe lists the settings for display to users. Add takes a name, a value and the default value.
 func (f Filter) Describe() (s filter.Settings) {
 	for i, c := range f.Copies {
 		name := fmt.Sprintf("requestMirror[%d]", i)
-		s = append(s, c.Describe(name)...).Add(name+".fraction", fmt.Sprintf("%d/%d", c.Share[0], c.Share[1]), "100/100")
+		s = append(s, c.Describe(name)...)
+		s = s.Add(name+".fraction", fmt.Sprintf("%d/%d", c.Share[0], c.Share[1]), "100/100")
 	}
 	return s.Add("mirror-target", string(f.Upstream)+" "+string(f.Target), " ").
 		Add("TLS to the mirror", filter.OnOff(f.TLS), "off").
@@ -141,19 +150,25 @@ func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 	numerator := filter.Or(m.Percent, wholePercent)
 	denominator := int32(wholePercent)
 	if m.Fraction != nil {
-		numerator, denominator = m.Fraction.Numerator, filter.Or(m.Fraction.Denominator, wholePercent)
+		numerator = m.Fraction.Numerator
+		denominator = filter.Or(m.Fraction.Denominator, wholePercent)
 	}
-	if m.Fraction != nil && m.Percent != nil || numerator < 0 || denominator < max(1, numerator) {
+	hasBothForms := m.Fraction != nil && m.Percent != nil
+	inRange := denominator > 0 && numerator >= 0 && numerator <= denominator
+	if hasBothForms || !inRange {
 		r.Refuse("", "the share of mirrored requests is invalid; write either percent, from 0 to 100, or a fraction from 0 to 1")
 	}
-	if to := call.FromRule(r, m.BackendRef); to.Callee.Backend.Invalid == "" && numerator > 0 {
-		r.Add(Filter{Body: true, Copies: []Copy{{to, [2]int32{numerator, denominator}}}})
+	to := call.FromRule(r, m.BackendRef)
+	if to.Callee.Backend.Invalid == "" && numerator > 0 {
+		mirrored := Copy{Call: to, Share: [2]int32{numerator, denominator}}
+		r.Add(Filter{Body: true, Copies: []Copy{mirrored}})
 	}
 }
 
 func fromIngress(in *filter.Ingress) {
 	if f := annotations.Get[Filter](in.Values); f.URL != nil {
-		f.Target, f.Setting = cmp.Or(f.URL.Target, "${request_uri}"), in.Setting("mirror-target")
+		f.Target = cmp.Or(f.URL.Target, "${request_uri}")
+		f.Setting = in.Setting("mirror-target")
 		in.Add(f)
 		in.Filters.Bytes += filter.URLBytes // the memory that the URL takes in the proxy
 	}

@@ -25,14 +25,20 @@ func schemaTypes() map[string]string {
 	}
 }
 
-// CheckField validates the declaration of a field in a plugin's schema, including its nested fields and its default.
+// CheckField validates the declaration of a field in a Lua plugin's configuration schema, including its nested fields and its default.
+// An example is { type = "list", items = { type = "string" } }.
 func CheckField(field *snapshot.PluginField) error {
-	switch {
-	case field == nil || schemaTypes()[field.Type] == "":
+	if field == nil || schemaTypes()[field.Type] == "" {
 		return fmt.Errorf("write a type: %s", strings.Join(slices.Sorted(maps.Keys(schemaTypes())), ", "))
-	case (field.Items != nil) != (field.Type == "list" || field.Type == "map"):
+	}
+	hasItems := field.Items != nil
+	needsItems := field.Type == "list" || field.Type == "map"
+	hasFields := field.Fields != nil
+	needsFields := field.Type == "object"
+	switch {
+	case hasItems != needsItems:
 		return errors.New(`the types list and map need items, such as items = { type = "string" }, and no other type has them`)
-	case (field.Fields != nil) != (field.Type == "object"):
+	case hasFields != needsFields:
 		return errors.New("the type object needs fields, and no other type has them")
 	case field.Pattern != "" && field.Type != "string" && field.Type != "url":
 		return errors.New("only the types string and url have a pattern")
@@ -120,15 +126,24 @@ func (lookUp validator) validateObject(b *filter.Block, fields map[string]*snaps
 func hasType(kind string, value any) bool {
 	switch v := value.(type) {
 	case string:
-		return kind == "string" || kind == "url" || kind == "secret" || kind == "network" && isNetwork(v)
+		if kind == "network" {
+			return isNetwork(v)
+		}
+		return kind == "string" || kind == "url" || kind == "secret"
 	case float64:
-		return kind == "number" || kind == "integer" && v == math.Trunc(v)
+		if kind == "integer" {
+			return v == math.Trunc(v)
+		}
+		return kind == "number"
 	case bool:
 		return kind == "boolean"
 	case []any:
 		return kind == "list"
 	case map[string]any:
-		return kind == "map" || kind == "object" || kind == "list" && len(v) == 0 // Lua encodes an empty list as {}
+		if kind == "list" {
+			return len(v) == 0 // Lua encodes an empty list as {}
+		}
+		return kind == "map" || kind == "object"
 	}
 	return false
 }
@@ -151,8 +166,11 @@ func checkConstraints(b *filter.Block, field *snapshot.PluginField, value any) {
 		subject = "it is"
 	case string:
 		size = float64(len(v))
-		if anchored, err := regexp.Compile("^(?:" + field.Pattern + ")$"); field.Pattern != "" && (err != nil || !anchored.MatchString(v)) {
-			b.Refuse("", "the plugin takes only what matches %s", field.Pattern)
+		if field.Pattern != "" {
+			anchored, err := regexp.Compile("^(?:" + field.Pattern + ")$")
+			if err != nil || !anchored.MatchString(v) {
+				b.Refuse("", "the plugin takes only what matches %s", field.Pattern)
+			}
 		}
 	case []any:
 		size = float64(len(v))

@@ -25,6 +25,7 @@ const (
 	maxEndpoints   = 16
 )
 
+// secretKey matches the name of a Secret and one of its keys, such as "webhook/token".
 var secretKey = regexp.MustCompile(`^[a-z0-9][-a-z0-9.]{0,252}/[-\w.]{1,253}$`)
 
 // Use is one policy's configuration for a plugin, as it is pushed to the proxy.
@@ -43,11 +44,19 @@ type Endpoint struct {
 	To     call.Target   `json:"to"` // the upstream and TLS settings
 }
 
+// Describe lists the settings for display to users. Of the configuration, which may hold secrets, it gives only a hash.
 func (u Use) Describe() filter.Settings {
-	s := filter.Settings{}.Secret("config", filter.HashPrefix+filter.Hash(filter.Encode(u)))
+	configHash := filter.Hash(filter.Encode(u))
+	s := filter.Settings{}.Secret("config", filter.HashPrefix+configHash)
 	for i, e := range u.Endpoints {
-		s = s.Add(fmt.Sprintf("URL %d", i+1), filter.Either(e.To.TLS == "", "http://", "https://")+e.Host, "").
-			Derived(fmt.Sprintf("URL %d is reached by", i+1), strings.TrimSpace(fmt.Sprint(e.To.Upstream, " ", e.To.Profile, " ", e.To.TLS)))
+		name := fmt.Sprintf("URL %d", i+1)
+		scheme := "http://"
+		if e.To.TLS != "" {
+			scheme = "https://"
+		}
+		reachedBy := fmt.Sprint(e.To.Upstream, " ", e.To.Profile, " ", e.To.TLS)
+		s = s.Add(name, scheme+e.Host, "")
+		s = s.Derived(name+" is reached by", strings.TrimSpace(reachedBy))
 	}
 	return s
 }
@@ -65,7 +74,8 @@ type useBuilder struct {
 // and returns an error if a referenced object is unusable. schema may be nil.
 func buildUse(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, spec *Spec) (Use, error) {
 	c := useBuilder{env: env}
-	if c.ca, c.err = call.Authorities(env, b.Ref(spec.CA), b.Setting(".ca")); c.err != nil {
+	c.ca, c.err = call.Authorities(env, b.Ref(spec.CA), b.Setting(".ca"))
+	if c.err != nil {
 		return Use{}, c.err
 	}
 	config := spec.Config
@@ -102,15 +112,18 @@ func (c *useBuilder) readSecret(b *filter.Block, text string) string {
 		return ""
 	}
 	secret, err := c.env.Secret(b.Ref(name), b.Setting(""), "the key "+key)
-	if err == nil && (len(secret.Data[key]) == 0 || len(secret.Data[key]) > maxSecretBytes || !utf8.Valid(secret.Data[key])) {
-		err = c.env.Refuse(b.Setting(""), problem.InvalidSecret,
-			fmt.Sprintf("Secret %s has no valid key %s; write a text of 1 to %d bytes", secret.Key, key, maxSecretBytes))
-	}
 	if err != nil {
 		c.err = cmp.Or(c.err, err)
 		return ""
 	}
-	return string(secret.Data[key])
+	value := secret.Data[key]
+	if len(value) == 0 || len(value) > maxSecretBytes || !utf8.Valid(value) {
+		err = c.env.Refuse(b.Setting(""), problem.InvalidSecret,
+			fmt.Sprintf("Secret %s has no valid key %s; write a text of 1 to %d bytes", secret.Key, key, maxSecretBytes))
+		c.err = cmp.Or(c.err, err)
+		return ""
+	}
+	return string(value)
 }
 
 func (c *useBuilder) addEndpoint(b *filter.Block, text string) {
@@ -141,11 +154,14 @@ func (c *useBuilder) addEndpoint(b *filter.Block, text string) {
 	})
 }
 
+// parseURL returns the whole URL, and separately its server (the scheme, host and port).
 func parseURL(text string) (*url.URL, *claim.URL, error) {
 	parsed, err := url.Parse(text)
 	// Accept only an absolute URL of printable ASCII, without credentials or a fragment. A "$" in the host would be read as a variable.
-	if err != nil || len(text) > maxURLBytes || parsed.User != nil || parsed.Host == "" || strings.Contains(parsed.Host, "$") ||
-		strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' || r == '#' }) {
+	isForbidden := func(r rune) bool { return r <= ' ' || r > '~' || r == '#' }
+	isPlainText := len(text) <= maxURLBytes && !strings.ContainsFunc(text, isForbidden)
+	hasPlainHost := err == nil && parsed.Host != "" && !strings.Contains(parsed.Host, "$")
+	if !isPlainText || !hasPlainHost || parsed.User != nil {
 		return nil, nil,
 			errors.New("it is not a valid URL; write http:// or https://, a host, and optionally a port, a path and a query, without credentials")
 	}

@@ -36,16 +36,18 @@ type Filter struct {
 
 // The allowed ranges, which match the annotations.
 const (
-	kib                  = 1 << 10
-	minHeader, maxHeader = 32 * kib, 1 << 20
-	maxBody              = 1 << 40
-	maxIdle              = 24 * 24 * time.Hour
+	kib       = 1 << 10
+	minHeader = 32 * kib
+	maxHeader = 1024 * kib
+	maxBody   = 1 << 40             // 1 TiB
+	maxIdle   = 24 * 24 * time.Hour // about the longest timeout that nginx's timers support
 )
 
 func readBlock(b *filter.Block, spec *Spec) {
 	idle := b.Duration(".idleTimeout", spec.IdleTimeout, time.Second, maxIdle)
 	header := b.Size(".headerBuffer", spec.HeaderBuffer, minHeader, maxHeader)
-	p := claim.Proxying{Send: idle, Read: idle, RequestBuffering: spec.BufferRequests, BufferSize: uint16((header + kib - 1) / kib)}
+	headerKiB := uint16((header + kib - 1) / kib) // rounded up
+	p := claim.Proxying{Send: idle, Read: idle, RequestBuffering: spec.BufferRequests, BufferSize: headerKiB}
 	if spec.MaxBodySize != "" {
 		p.MaxBody = new(b.Size(".maxBodySize", spec.MaxBodySize, 0, maxBody))
 	}
@@ -57,11 +59,13 @@ func (Filter) Kind() string { return "proxy" }
 // Describe returns nothing, because the settings are shown as part of the route.
 func (Filter) Describe() filter.Settings { return nil }
 
-// Fit applies the policy's settings, except those that the Ingress or route object sets itself.
+// Fit applies the policy's settings to a route through env.Tune. It leaves out those that the Ingress or route object sets itself.
 func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
-	switch p := f.Settings; {
-	case env.Route.RespondsItself(): // there is no backend
-	case !env.Claim.Derived: // an Ingress
+	p := f.Settings
+	isIngress := !env.Claim.Derived
+	switch {
+	case env.Route.RespondsItself(): // There is no backend, so the settings do not apply.
+	case isIngress:
 		env.Tune(mergeWithAnnotations(p, env.Path.Settings))
 	default: // a Gateway API route
 		if !env.Route.Profile.RequestUnbuffered {
@@ -73,7 +77,8 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 		env.Route.FixedTimeout = env.Route.FixedTimeout || p.Read > 0
 	}
 	// If the user has asked for buffering, a body that does not fit on the disk is rejected instead of streamed.
-	if buffering := f.Settings.RequestBuffering; buffering != nil && *buffering && !env.Route.Profile.Streams() {
+	wantsBuffering := f.Settings.RequestBuffering != nil && *f.Settings.RequestBuffering
+	if wantsBuffering && !env.Route.Profile.Streams() {
 		env.Route.MustBuffer = true
 	}
 	return nil, nil // there is no filter to push
@@ -101,7 +106,10 @@ func recordExplicitAnnotations(in *filter.Ingress) {
 	if in.Settings.Proxying == nil {
 		return
 	}
-	isSet := func(name string) bool { _, set := in.Written(name); return set }
+	isSet := func(name string) bool {
+		_, set := in.Written(name)
+		return set
+	}
 	in.Settings.OwnBuffering = isSet("proxy-request-buffering")
 	in.Settings.OwnBuffers = isSet("proxy-buffer-size") || isSet("proxy-buffers-number") || isSet("proxy-busy-buffers-size")
 }

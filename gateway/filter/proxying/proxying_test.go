@@ -21,7 +21,8 @@ func (w *recordingWorld) Tune(p *claim.Proxying) { w.applied = *p }
 
 // A policy that sets every field is applied to different routes. Explicit annotations take precedence over it, but defaults do not.
 func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
-	f := blocktest.Read(t, Kind(), `{maxBodySize: "0", idleTimeout: 1h, bufferRequests: false, headerBuffer: 64KiB}`).Filters[0].(Filter)
+	block := blocktest.Read(t, Kind(), `{maxBodySize: "0", idleTimeout: 1h, bufferRequests: false, headerBuffer: 64KiB}`)
+	f := block.Filters[0].(Filter)
 	fromPolicy := claim.Proxying{MaxBody: new(int64(0)), Send: time.Hour, Read: time.Hour, RequestBuffering: new(false), BufferSize: 64}
 	fromObject := &claim.Proxying{MaxBody: new(int64(5)), Read: time.Second, RequestBuffering: new(true), BufferSize: 40}
 	policyWithoutBuffering := fromPolicy
@@ -32,7 +33,10 @@ func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
 		want                              claim.Proxying
 	}{
 		"a plain Ingress": {want: fromPolicy},
+		// The administrator's defaults for all Ingresses lose to the policy.
 		"ingressDefaults": {settings: claim.Settings{Proxying: &claim.Proxying{RequestBuffering: new(true), BufferSize: 40}}, want: fromPolicy},
+		// OwnBuffering and OwnBuffers say that the Ingress itself has set RequestBuffering and BufferSize. The filter then passes zero for
+		// both, which keeps the route's values. Only Send comes from the policy.
 		"annotations": {
 			settings: claim.Settings{Proxying: fromObject, OwnBuffering: true, OwnBuffers: true},
 			want:     claim.Proxying{MaxBody: fromObject.MaxBody, Send: time.Hour, Read: time.Second},
@@ -40,6 +44,7 @@ func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
 		"the defaults of a rule": {
 			isGatewayAPIRule: true, streamsRequests: true, settings: claim.Settings{Proxying: fromObject}, want: fromPolicy,
 		},
+		// A Gateway API rule buffers requests only if it must, for example to retry them. The policy must not turn that off.
 		"a rule that needs the whole body": {isGatewayAPIRule: true, want: policyWithoutBuffering},
 	} {
 		w := &recordingWorld{}
@@ -47,8 +52,11 @@ func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
 			World: w, Claim: &claim.Claim{Derived: c.isGatewayAPIRule}, Path: &claim.Path{Settings: &c.settings},
 			Route: &model.Route{Profile: model.Profile{RequestUnbuffered: c.streamsRequests}},
 		})
-		if pushed != nil || err != nil || !reflect.DeepEqual(w.applied, c.want) {
-			t.Errorf("%s: %+v, %v, %v; want %+v", name, w.applied, pushed, err, c.want)
+		if pushed != nil || err != nil {
+			t.Errorf("%s: Fit returned %v, %v; want no filter for the proxy, and no error", name, pushed, err)
+		}
+		if !reflect.DeepEqual(w.applied, c.want) {
+			t.Errorf("%s: applied %+v, want %+v", name, w.applied, c.want)
 		}
 	}
 }

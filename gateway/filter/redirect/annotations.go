@@ -28,11 +28,12 @@ func fromIngress(in *filter.Ingress) {
 	case v.RewriteURL != "": // rewrite-target is a URL with variables
 		in.Add(Filter{Status: movedTemporarily, To: v.RewriteURL})
 	}
-	// in.Redirects keeps an older version without the redirect from being served after an invalid edit. So compute it from the raw
-	// annotations, valid or not. A rewrite-target with an Origin is a redirect too.
+	// A redirect hides the backend. So after an invalid edit, in.Redirects prevents a fallback to an older version of the Ingress that
+	// has no redirect. It must therefore come from the raw annotations, valid or not.
 	permanent, _ := in.Written("permanent-redirect")
 	temporal, _ := in.Written("temporal-redirect")
-	in.Redirects = permanent != "" || temporal != "" || v.RewriteURL != "" || v.RewriteTarget.Origin != ""
+	rewritesToURL := v.RewriteURL != "" || v.RewriteTarget.Origin != "" // A rewrite-target such as https://example.com/ redirects too.
+	in.Redirects = permanent != "" || temporal != "" || rewritesToURL
 	if s.AppRoot != "" {
 		in.Root = &claim.Path{
 			Match: claim.Match{Value: "/", Exact: true}, Filters: &claim.Filters{}, Settings: in.Settings,
@@ -43,10 +44,12 @@ func fromIngress(in *filter.Ingress) {
 }
 
 var (
+	// redirectTarget matches a path, or a URL that begins with http://, https:// or $scheme://. It allows no spaces.
 	redirectTarget = regexp.MustCompile(`^((https?|\$scheme)://[^/ ]|/)[^ ]*$`)
 	pathBelowRoot  = regexp.MustCompile(`^/[^ ]+$`)
 )
 
+// declareAnnotations declares the redirect annotations. An invalid value of a Lenient annotation only causes a warning.
 func declareAnnotations() []annotations.Annotation {
 	const (
 		target    = "a URL that begins with http:// or https://, or a path, without spaces"

@@ -34,14 +34,17 @@ type Filter struct {
 	ContentType string `json:"contentType" show:"plain"`
 }
 
+// mediaType matches a type with optional parameters, such as "text/html; charset=utf-8".
 var mediaType = regexp.MustCompile(`^[\w.+-]{1,64}/[\w.+-]{1,64}(;[ -~]{1,128})?$`)
 
 func readBlock(b *filter.Block, spec *Spec) {
 	const maxBodyBytes = 4 << 10
-	switch status := spec.Status; {
+	status := spec.Status
+	forbidsBody := status == 204 || status == 304
+	switch {
 	case status < 200 || status > 599:
 		b.Refuse(".status", "%d is out of range; write from 200 to 599", status)
-	case (status == 204 || status == 304) && spec.Body != "":
+	case forbidsBody && spec.Body != "":
 		b.Refuse(".body", "the status %d has no body; remove the field, or write another status", status)
 	}
 	b.CheckMaxLength(".body", len(spec.Body), maxBodyBytes)

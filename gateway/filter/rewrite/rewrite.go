@@ -41,15 +41,19 @@ type Path struct {
 
 // String describes the rewrite, such as "/new/ in place of /old/". It returns "" for nil.
 func (p *Path) String() string {
-	if p != nil && p.Prefix != nil {
-		return p.To + "/ in place of " + *p.Prefix + "/"
+	if p == nil {
+		return ""
 	}
-	return filter.Or(p, Path{}).To
+	if p.Prefix == nil {
+		return p.To
+	}
+	return p.To + "/ in place of " + *p.Prefix + "/"
 }
 
 func fromRule(r *filter.Rule, u *gatewayv1.HTTPURLRewriteFilter) {
 	if host := ReadHost(r, u.Hostname); host != "" {
-		r.Add(headers.Request{Edits: headers.NewEdits([]headers.Edit{{headers.Set, "Host", string(host)}})})
+		setHost := headers.Edit{headers.Set, "Host", string(host)}
+		r.Add(headers.Request{Edits: headers.NewEdits([]headers.Edit{setHost})})
 	}
 	if path := ReadModifier(r, u.Path); path != nil {
 		r.Add(Filter{*path})
@@ -59,8 +63,12 @@ func fromRule(r *filter.Rule, u *gatewayv1.HTTPURLRewriteFilter) {
 // ReadHost validates the field hostname of a rewrite or redirect filter, and returns it in lower case.
 func ReadHost(r *filter.Rule, hostname *gatewayv1.PreciseHostname) model.HostName {
 	text := string(filter.Or(hostname, ""))
+	if text == "" {
+		return ""
+	}
 	// ParsePeerHost validates a Host header. A port, a wildcard or a variable is not allowed here.
-	if _, err := model.ParsePeerHost(text); text != "" && (err != nil || strings.ContainsAny(text, ":*$")) {
+	_, err := model.ParsePeerHost(text)
+	if err != nil || strings.ContainsAny(text, ":*$") {
 		r.Refuse(".hostname", "%.80q is not a host name; write one like shop.example, without wildcard or port", text)
 	}
 	return model.HostName(strings.ToLower(text))
@@ -68,11 +76,15 @@ func ReadHost(r *filter.Rule, hostname *gatewayv1.PreciseHostname) model.HostNam
 
 // ReadModifier validates the field path of a rewrite or redirect filter. It returns nil if the field is missing or has the wrong form.
 func ReadModifier(r *filter.Rule, p *gatewayv1.HTTPPathModifier) *Path {
+	if p == nil {
+		return nil
+	}
+	replacesFullPath := p.Type == gatewayv1.FullPathHTTPPathModifier && p.ReplaceFullPath != nil && p.ReplacePrefixMatch == nil
+	replacesPrefix := p.Type == gatewayv1.PrefixMatchHTTPPathModifier && p.ReplacePrefixMatch != nil && p.ReplaceFullPath == nil
 	switch {
-	case p == nil:
-	case p.Type == gatewayv1.FullPathHTTPPathModifier && p.ReplaceFullPath != nil && p.ReplacePrefixMatch == nil:
+	case replacesFullPath:
 		return &Path{To: ReadPath(r, ".path.replaceFullPath", *p.ReplaceFullPath)}
-	case p.Type != gatewayv1.PrefixMatchHTTPPathModifier || p.ReplacePrefixMatch == nil || p.ReplaceFullPath != nil:
+	case !replacesPrefix:
 		r.Refuse(".path", "write type ReplaceFullPath with replaceFullPath, or type ReplacePrefixMatch with replacePrefixMatch")
 	case r.Match.Exact || r.Match.Regex:
 		r.Refuse(".path.type", "ReplacePrefixMatch needs a match of type PathPrefix; change the match, or write ReplaceFullPath")
@@ -104,6 +116,7 @@ func Encode(text string) string {
 		if len(found) > 1 && found[0] == '%' {
 			return found
 		}
-		return "%" + strings.ReplaceAll(fmt.Sprintf("% X", found), " ", "%") // "% X" prints the bytes as "C3 A9"
+		hexBytes := fmt.Sprintf("% X", found) // "é" becomes "C3 A9".
+		return "%" + strings.ReplaceAll(hexBytes, " ", "%")
 	})
 }
