@@ -48,6 +48,7 @@ type attacher struct {
 type pathCacheKey struct {
 	paths           *claim.Path
 	gatewayPolicies *claim.PolicyRef
+	delegations     string // set instead of gatewayPolicies for paths that were restricted by delegation
 }
 
 type filterCacheKey struct {
@@ -146,7 +147,7 @@ func sliceIdentity[T any](list []T) *T {
 
 // attachToPaths returns a copy of the paths with their policies applied.
 func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.PolicyRef) []claim.Path {
-	key := pathCacheKey{sliceIdentity(original), sliceIdentity(gatewayPolicies)}
+	key := pathCacheKey{paths: sliceIdentity(original), gatewayPolicies: sliceIdentity(gatewayPolicies)}
 	if known, found := a.pathCache[key]; found {
 		return known
 	}

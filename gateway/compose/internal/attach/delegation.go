@@ -57,7 +57,7 @@ func (a *attacher) restrictRules(host *claim.Host) {
 	for _, d := range delegations {
 		delegationsKey.WriteString(d.Policy.String() + " " + d.Host + " ")
 	}
-	key := [2]any{sliceIdentity(host.Paths), delegationsKey.String()}
+	key := pathCacheKey{paths: sliceIdentity(host.Paths), delegations: delegationsKey.String()}
 	if a.pathCache[key] == nil {
 		paths := slices.Clone(host.Paths)
 		for i := range paths {
