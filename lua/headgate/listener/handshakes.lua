@@ -32,7 +32,8 @@ end
 --   2. The listener's own certificates that cover the name.
 --   3. All of the listener's own certificates.
 local function select_certificates(certificates, name)
-    local covering, listener_certificates, wildcard = {}, {}, wildcard_of(name)
+    local covering, listener_certificates = {}, {}
+    local wildcard = wildcard_of(name)
     local assigned_to_wildcard
     for _, candidate in ipairs(certificates) do
         for _, covered_name in ipairs(candidate.names) do
@@ -48,7 +49,12 @@ local function select_certificates(certificates, name)
             listener_certificates[#listener_certificates + 1] = candidate
         end
     end
-    return assigned_to_wildcard and { assigned_to_wildcard } or covering[1] and covering or listener_certificates
+    if assigned_to_wildcard then
+        return { assigned_to_wildcard }
+    elseif #covering > 0 then
+        return covering
+    end
+    return listener_certificates
 end
 
 --- Report whether a name waits for its first certificate from ACME. Its handshake then goes on with
@@ -89,13 +95,17 @@ function _M.new(deps)
             return nil
         end
         local address, number, explaining = connection.destination()
-        local port, name = listeners:port(address, number), normalize_name(server_name())
-        if port and port.class then
+        local port = listeners:port(address, number)
+        local name = normalize_name(server_name())
+        if not port then
+            return nil
+        elseif port.class then
             return port
         end
-        local listener = port and port.tls and listeners:choose(port, name)
+        local listener = port.tls and listeners:choose(port, name)
         -- On a shared port, leave the handshake to the Ingresses if no listener has the name, or if the client sent no SNI.
-        if not port or port.shared and (not listener or name == "") then
+        local names_listener = listener and name ~= ""
+        if port.shared and not names_listener then
             return nil
         end
         return port, listener, name, explaining
@@ -106,9 +116,15 @@ function _M.new(deps)
         local set_by_algorithm = {}
         for _, candidate in ipairs(select_certificates(listener.certificates, name)) do
             local found = not set_by_algorithm[candidate.algorithm] and deps.parsed(candidate.certificate, deps.state:stamp())
-            -- Before setting the first certificate, remove the certificate from nginx.conf.
-            if found and (next(set_by_algorithm) or ssl.clear_certs()) then
-                set_by_algorithm[candidate.algorithm] = ssl.set_cert(found.chain) and ssl.set_priv_key(found.key)
+            if found then
+                local ok = true
+                local is_first = next(set_by_algorithm) == nil
+                if is_first then
+                    ok = ssl.clear_certs() -- removes the certificate of nginx.conf
+                end
+                if ok then
+                    set_by_algorithm[candidate.algorithm] = ssl.set_cert(found.chain) and ssl.set_priv_key(found.key)
+                end
             end
         end
         return next(set_by_algorithm) ~= nil
@@ -122,8 +138,10 @@ function _M.new(deps)
     local function certificate(ingress_handler)
         return function()
             local port, listener, name, explaining = find_listener(ssl.server_name)
-            local has_certificate = listener and not listener.closed
-                and (set_certificates(listener, name) or awaits_acme_certificate(listener, name))
+            local has_certificate = false
+            if listener and not listener.closed then
+                has_certificate = set_certificates(listener, name) or awaits_acme_certificate(listener, name)
+            end
             -- `headgate explain` must be able to ask about any listener, so its handshake is never rejected.
             if explaining then
                 return
@@ -131,33 +149,38 @@ function _M.new(deps)
             -- The ClientHello handler has labelled the TLS session with the listener's client CAs. If the configuration has changed since,
             -- reject the handshake: a session must never be labelled with other CAs than the ones that verified it.
             local client_cas = has_certificate and listener.authorities or nil
-            if (client_cas or deps.sees_hellos) and connection.authorities() ~= client_cas then
+            local must_check_label = client_cas or deps.sees_hellos
+            if must_check_label and connection.authorities() ~= client_cas then
                 return deps.reject("client-ca-unavailable")
             elseif not port or port.class then
                 return ingress_handler(port)
             elseif not has_certificate then
                 return deps.reject(listener and "no-certificate" or "no-tls-listener")
-            elseif client_cas and not request_client_certificate(listener) then
+            elseif not client_cas then
+                return
+            end
+            local requested = request_client_certificate(listener)
+            if not requested then
                 return deps.reject("client-ca-unavailable")
-            elseif client_cas and not listener.optional then
-                connection.require_valid_certificate() -- require a valid client certificate
-            elseif client_cas then
+            elseif listener.optional then
                 connection.tolerate() -- also accept clients without a valid certificate
+            else
+                connection.require_valid_certificate()
             end
         end
     end
 
-    --- @tparam function hand_over function(listener ID), passes the connection to the stream process
+    --- @tparam function hand_over function(listener ID), passes the connection to the stream process. The empty ID closes the connection.
     local function hello(ingress_handler, hand_over)
         local server_name = require("ngx.ssl.clienthello").get_client_hello_server_name
         return function()
             local port, listener = find_listener(server_name)
             if not port or port.class then
                 return ingress_handler(port)
-            elseif listener and listener.stream or not listener and port.stream then
-                -- The stream process serves this listener. If the listener is invalid, or no listener on a stream port has the name,
-                -- the empty ID closes the connection.
-                return hand_over(listener and not listener.closed and listener.id or "")
+            elseif listener and listener.stream then
+                return hand_over(not listener.closed and listener.id or "")
+            elseif not listener and port.stream then
+                return hand_over("")
             end
             connection.keep() -- this connection stays in nginx
             if listener and listener.authorities then

@@ -16,9 +16,13 @@ local _M = {}
 function _M.around(phase, deps)
     local get, counters, own_load_number = deps.get, deps.counters, deps.load
     return function(scheme)
-        -- HTTP/2 and HTTP/3 do not need this, because they close gracefully with GOAWAY.
-        if counters:load() > own_load_number and (get("server_protocol") or ""):sub(1, 7) == "HTTP/1." then
-            client_socket.end_keepalive()
+        local is_replaced = counters:load() > own_load_number
+        if is_replaced then
+            -- HTTP/2 and HTTP/3 do not need this, because they close gracefully with GOAWAY.
+            local protocol = get("server_protocol") or ""
+            if protocol:sub(1, #"HTTP/1.") == "HTTP/1." then
+                client_socket.end_keepalive()
+            end
         end
         return phase(scheme)
     end

@@ -35,7 +35,8 @@ end
 local function build_port(decoded)
     local listeners = decoded.listeners
     -- Fast path: if the port's only listener has no hostname, every request goes to that listener.
-    if not decoded.shared and next(listeners) == "" and next(listeners, "") == nil then
+    local has_only_catch_all = next(listeners) == "" and next(listeners, "") == nil
+    if has_only_catch_all and not decoded.shared then
         decoded.only = listeners[""]
     end
     return decoded
@@ -89,8 +90,10 @@ function _M.new(deps)
         for _, address in ipairs(decoded.addresses) do
             gateway_addresses[address] = true
         end
+        local numbers = index_ports({}, ports_in_nginx_conf)
+        index_ports(numbers, decoded.ports)
         return {
-            own = gateway_addresses, numbers = index_ports(index_ports({}, ports_in_nginx_conf), decoded.ports),
+            own = gateway_addresses, numbers = numbers,
             classes = decoded.classes, class_ports = index_classes(decoded.classes),
         }
     end
@@ -111,7 +114,9 @@ end
 -- Call the methods that take no stamp only after this has returned a true value.
 function _M:in_use(stamp)
     if self.stamp ~= stamp then
-        self.stamp, self.index = stamp, self.indexes:get("ports", stamp) or self.fallback_index
+        local index = self.indexes:get("ports", stamp) or self.fallback_index
+        self.stamp = stamp
+        self.index = index
         self.cache, self.cache_size = {}, 0
     end
     return self.index
@@ -143,7 +148,10 @@ function _M:port(address, number)
         end
         name = addresses and addresses[wildcard_address(address)]
     end
-    return name and (self.ports:get(name, self.stamp) or CLOSED)
+    if not name then
+        return nil
+    end
+    return self.ports:get(name, self.stamp) or CLOSED
 end
 
 -- Count a new cache entry. A full cache is emptied, because clients can send any number of different hostnames.
@@ -171,11 +179,13 @@ function _M:port_at(destination, find_port)
     return port
 end
 
---- Try a name, and then the wildcards that cover it, the longest first.
+--- Call try for a name and its wildcards, such as "a.shop.test", "*.shop.test" and "*.test". Return its first true result.
 local function most_specific(name, try)
-    local found, dot = try(name), find(name, ".", 2, true)
+    local found = try(name)
+    local dot = find(name, ".", 2, true)
     while dot and not found do
-        found, dot = try("*" .. sub(name, dot)), find(name, ".", dot + 1, true)
+        found = try("*" .. sub(name, dot))
+        dot = find(name, ".", dot + 1, true)
     end
     return found
 end
@@ -193,8 +203,12 @@ local function find_conflict_winner(self, port, name)
     local wildcard = gsub(name, "^[^.]+%.", "*.")
     local nearest = most_specific(name, function(candidate)
         -- The wildcard of an Ingress covers only one label, whereas the wildcard of a listener covers any number.
-        local ingress = port.shared and (candidate == name or candidate == wildcard) and self.has_host(candidate)
-        return (port.kept[candidate] or port.listeners[candidate] or ingress) and candidate
+        local could_be_ingress_host = candidate == name or candidate == wildcard
+        local has_ingress = port.shared and could_be_ingress_host and self.has_host(candidate)
+        if port.kept[candidate] or port.listeners[candidate] or has_ingress then
+            return candidate
+        end
+        return nil
     end)
     return port.kept[nearest or ""]
 end
@@ -206,29 +220,40 @@ local function find_listener_id(self, port, name)
     if winner then
         return winner
     end
-    local has_name, catch_all = name ~= "", port.listeners[""]
+    local has_name = name ~= ""
     if has_name and port.shared and is_ingress_host(self, name) then
         return nil
     end
     local id = has_name and most_specific(name, function(candidate) return port.listeners[candidate] end)
-    -- The result is final, unless it is the catch-all listener and a catch-all Ingress competes with it.
-    if id or not catch_all or not port.shared or not self.has_host("") then
-        return id or catch_all
+    if id then
+        return id
+    end
+    local catch_all = port.listeners[""]
+    local competes_with_ingress = catch_all and port.shared and self.has_host("")
+    if not competes_with_ingress then
+        return catch_all
     end
     -- Both an Ingress and a listener are catch-alls. The listener gets only the hostnames for which it has a route.
-    return has_name and most_specific(name, function(candidate) return self.has_host(candidate .. "/" .. catch_all) end)
-        and catch_all
+    local has_route = has_name and most_specific(name, function(candidate) return self.has_host(candidate .. "/" .. catch_all) end)
+    return has_route and catch_all
 end
 
 local function find_and_cache_listener(self, port, name)
     reserve_cache_slot(self)
     -- A name with a leading "*" or a slash could match an internal key, so treat it as no name.
-    local id = find_listener_id(self, port, (byte(name) == STAR or find(name, "/", 1, true)) and "" or name)
-    -- If the listener's object is missing, fail closed: a listener that is marked `closed` rejects all traffic.
-    local listener = id and (self.listeners:get("listener/" .. id, self.stamp)
-        or { id = id, closed = true }) or false
+    local safe_name = name
+    if byte(name) == STAR or find(name, "/", 1, true) then
+        safe_name = ""
+    end
+    local id = find_listener_id(self, port, safe_name)
+    local listener = false
+    if id then
+        -- If the listener's object is missing, fail closed: a listener that is marked `closed` rejects all traffic.
+        listener = self.listeners:get("listener/" .. id, self.stamp) or { id = id, closed = true }
+    end
     local listeners_by_name = self.cache[port] or {}
-    self.cache[port], listeners_by_name[name] = listeners_by_name, listener
+    listeners_by_name[name] = listener
+    self.cache[port] = listeners_by_name
     return listener
 end
 
@@ -292,9 +317,12 @@ function _M:withholds(port, name, stamp)
     for _, class in ipairs(self:classes(stamp)) do
         if self.has_host(name .. class_suffix(class.name)) then
             -- The name is also served here if an ordinary Ingress has it, or if a listener of this port covers it.
-            local served_here = (not port or port.shared) and self.has_host(name)
-                or port and self:choose(port, name)
-            return not served_here
+            local serves_ingresses = not port or port.shared
+            if serves_ingresses and self.has_host(name) then
+                return false
+            end
+            local listener = port and self:choose(port, name)
+            return not listener
         end
     end
     return false

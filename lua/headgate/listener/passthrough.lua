@@ -9,7 +9,8 @@ local char, sub = string.char, string.sub
 local _M = {}
 
 -- The type and version bytes of a TLS handshake record, and the maximum record size (RFC 8446 section 5.1).
-local HANDSHAKE_RECORD, MAX_RECORD = "\22\3\1", 16384
+local HANDSHAKE_RECORD = "\22\3\1"
+local MAX_RECORD = 16384
 -- The recipient of a connection is either a hostname, or this prefix followed by the ID of a Gateway listener.
 local LISTENER_PREFIX = "@"
 
@@ -36,7 +37,8 @@ end
 local function new_connection_sender(deps)
     local handshake = require "headgate.ffi.handshake"
     local descriptor = require "headgate.listener.descriptor"
-    local ngx, last_logged_at = deps.ngx, 0
+    local ngx = deps.ngx
+    local last_logged_at = 0
 
     --- @treturn string|nil the error message
     local function hand_over(ssl, recipient)
@@ -111,7 +113,8 @@ function _M.new(deps)
         if name:find("/", 1, true) then -- with a slash, the name could match the internal key of another class's host
             name = ""
         end
-        local host = deps.router:in_class(port and port.class):host(name, deps.state:stamp())
+        local router = deps.router:in_class(port and port.class)
+        local host = router:host(name, deps.state:stamp())
         -- may_pass_through stops a wildcard host from taking over the dashboard's hostname.
         if host and host.paths.passthrough and may_pass_through(deps.reserved, name, host) then
             return send_connection(host.id or host.name)

@@ -13,11 +13,15 @@ local MAX_BYTES = 48 * 1024
 local IDS_KEY, COUNT_KEY, VERSION_KEY = "preload/ids", "preload/count", "preload/version"
 
 local function certificate_id_of(object_key)
-    return object_key:sub(1, #"cert/") == "cert/" and object_key:sub(#"cert/" + 1) or nil
+    if object_key:sub(1, #"cert/") ~= "cert/" then
+        return nil
+    end
+    return object_key:sub(#"cert/" + 1)
 end
 
 local function store(meta, ids, count_change)
-    if meta:safe_set(IDS_KEY, ids) then
+    local stored = meta:safe_set(IDS_KEY, ids)
+    if stored then
         meta:safe_set(COUNT_KEY, (meta:get(COUNT_KEY) or 0) + count_change)
     end
 end
@@ -54,9 +58,9 @@ end
 
 --- Build the list from the state dict if it is missing, which happens after an upgrade from release 0.4. The master process calls this.
 function _M.ensure(meta, state)
-    -- safe_add succeeds only if the key does not exist yet. get_keys(0) returns all keys.
-    if meta:safe_add(VERSION_KEY, 0) then
-        for _, key in ipairs(state:get_keys(0)) do
+    local was_missing = meta:safe_add(VERSION_KEY, 0)
+    if was_missing then
+        for _, key in ipairs(state:get_keys(0)) do -- 0 means no limit
             _M.add(meta, key)
         end
     end

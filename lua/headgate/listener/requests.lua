@@ -59,14 +59,15 @@ function _M.router(deps)
 
     -- If the listener requires a client certificate, it must be valid for the listener's current CAs, which may have changed.
     local function client_certificate_ok(listener)
-        local is_required = listener and listener.authorities and not listener.optional and not deps.unverified
-        if not is_required then
+        local is_required = listener and listener.authorities and not listener.optional
+        if not is_required or deps.unverified then
             return true
         end
-        -- connection.authorities() identifies the CAs that were used in the handshake.
-        return get("ssl_client_verify") == "SUCCESS"
-            and (connection.authorities() == listener.authorities
-                or connection.verify_again(listener.authorities, listeners:authorities_of(listener)))
+        if get("ssl_client_verify") ~= "SUCCESS" then
+            return false
+        end
+        local has_same_cas_as_handshake = connection.authorities() == listener.authorities
+        return has_same_cas_as_handshake or connection.verify_again(listener.authorities, listeners:authorities_of(listener))
     end
 
     --- Check that the TLS handshake matches the listener that the Host header selects. If not, return a status and a reason.
@@ -88,7 +89,10 @@ function _M.router(deps)
         end
     end
 
-    -- Return four values: the host, true if the host exists but could not be loaded, and the two extra values described above.
+    --- @treturn table|nil the host
+    -- @treturn boolean|nil true if the host exists but could not be loaded
+    -- @treturn number|nil the status with which to reject the request
+    -- @treturn table|string|nil the listener, or the reason why there is no host
     local function host(_, name, stamp)
         local port = listeners:in_use(stamp) and listeners:port_at(destination(), find_port)
         if not port then
@@ -116,6 +120,7 @@ function _M.router(deps)
         return found, broken, nil, listener
     end
 
+    -- Only host() is replaced. All other fields are read from and written to the wrapped router.
     return setmetatable({ host = host, match = router.match }, {
         __index = router, __newindex = router,
     })

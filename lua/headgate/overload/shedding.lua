@@ -57,7 +57,10 @@ local function new_reference_usage(census, accounts, measure)
         end
     end
     return function(namespace)
-        return largest_namespace and namespace ~= largest_namespace and namespaces[largest_namespace] or largest_service
+        if largest_namespace and namespace ~= largest_namespace then
+            return namespaces[largest_namespace]
+        end
+        return largest_service
     end
 end
 
@@ -103,7 +106,8 @@ function _M.new(deps)
 
     --- Return how many connections one Service may hold. There is no limit until the load reaches `threshold` (a share, such as 0.75).
     -- At the threshold, the allowance equals the usage of the largest user, so only that user is refused.
-    -- It then falls quadratically, to a single connection at CEILING.
+    -- It then falls quadratically, to a single connection at CEILING. For example, with a limit of 1000 and a largest user of 400,
+    -- the allowance for waiting requests is 400 at a load of 750, 100 at 825, and 1 at 900.
     local function allowance(load, threshold, largest)
         if load < threshold * limit then
             return math.huge
@@ -147,7 +151,8 @@ function _M.new(deps)
         else
             -- The request only fits if the requests that were admitted since the census have ended, so count again.
             -- If there were many, do not accept a cached census of any age.
-            recent_census(census.added > limit / 256 and 0 or MIN_CENSUS_SECONDS)
+            local many_were_admitted = census.added > limit / 256
+            recent_census(many_were_admitted and 0 or MIN_CENSUS_SECONDS)
         end
         return fits(account_id, census.added, census.added_to[account_id] or 0)
     end

@@ -37,7 +37,10 @@ local function largest_users(census)
         end
     end
     table.sort(users, function(a, b)
-        return a.used > b.used or a.used == b.used and a.name < b.name
+        if a.used ~= b.used then
+            return a.used > b.used
+        end
+        return a.name < b.name
     end)
     return { unpack(users, 1, math.min(#users, MAX_USERS)) }
 end

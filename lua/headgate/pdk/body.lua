@@ -13,15 +13,21 @@ local function read_file(ngx, path, max_bytes, on_chunk)
         ngx.log(ngx.ERR, "cannot read the body of the request: ", err)
         return nil, 500
     end
-    local size, bytes_read, chunks = file:seek("end"), 0, 0
+    local size = file:seek("end")
+    if size > max_bytes then
+        file:close()
+        return nil, 413
+    end
     file:seek("set")
-    while size <= max_bytes and bytes_read < size do
+    local bytes_read, chunks = 0, 0
+    while bytes_read < size do
         local chunk = file:read(CHUNK_BYTES)
         if not chunk then
             break
         end
         on_chunk(chunk)
-        bytes_read, chunks = bytes_read + #chunk, chunks + 1
+        bytes_read = bytes_read + #chunk
+        chunks = chunks + 1
         if chunks % CHUNKS_PER_YIELD == 0 then
             ngx.sleep(0.001)
         end
@@ -30,21 +36,27 @@ local function read_file(ngx, path, max_bytes, on_chunk)
     if bytes_read == size then
         return true
     end
-    return nil, size > max_bytes and 413 or 500
+    return nil, 500
 end
 
 --- Call on_chunk for each chunk of the body. This function yields.
 -- @treturn[1] true
 -- @return[2] nil, and the HTTP status with which to reject the request, such as 413 for a body over max_bytes
 function _M.each(r, max_bytes, on_chunk)
-    local ngx, length = r.phase.ngx, r.body_length() -- the length is -1 if unknown
+    local ngx = r.phase.ngx
+    local length = r.body_length() -- the length is -1 if unknown
     if length > max_bytes then
         return nil, 413
-    elseif length ~= 0 and not r:reserve_body(length) then
-        return nil, 507 -- no disk space for the body
+    end
+    if length ~= 0 then
+        local has_disk_space = r:reserve_body(length)
+        if not has_disk_space then
+            return nil, 507
+        end
     end
     -- lua-nginx-module 0.10.26 raises an error for HTTP/2 requests without Content-Length. That is harmless if there is no body.
-    if not pcall(ngx.req.read_body) then
+    local was_read = pcall(ngx.req.read_body)
+    if not was_read then
         return length == 0 or nil, 411 -- callers ignore the status if the first result is true
     end
     local path = ngx.req.get_body_file()

@@ -55,6 +55,7 @@ function _M.outermost(claims, name)
     return outer or name
 end
 
+-- Returns true if the email address is verified, false if it is marked as unverified, and nil if the claims do not say.
 local is_email_verified = user.email_verified
 _M.verified = is_email_verified
 
@@ -65,12 +66,17 @@ local sets = setmetatable({}, WEAK_KEYS)
 local unions = setmetatable({}, WEAK_KEYS)
 
 --- Return the values of a condition as a set. Email addresses are converted to lower case.
--- @tparam table list the name of a claim, followed by its values
+-- @tparam table list the name of a claim, followed by its values, such as { "groups", "admin", "ops" }
 local function set_of(list)
     if not sets[list] then
+        local claim_name = list[1]
         local set = {}
         for i = 2, #list do
-            set[list[1] == "email" and lower(list[i]) or list[i]] = true
+            local value = list[i]
+            if claim_name == "email" then
+                value = lower(value)
+            end
+            set[value] = true
         end
         sets[list] = set
     end
@@ -95,17 +101,17 @@ end
 -- @tparam table|nil values the set of values that the route checks for, or nil if it needs the whole claim
 local function record_needed_claim(route, name, values)
     -- route.named_claims maps each claim to a set of values, or to true if the whole claim is needed.
-    local named = route.named_claims or {}
-    route.named_claims = named
-    if not values or named[name] == true then
-        named[name] = true
+    local needed = route.named_claims or {}
+    route.named_claims = needed
+    if not values or needed[name] == true then
+        needed[name] = true
         return
     end
-    if not named[name] then
-        named[name] = values -- routes share this set, so it is never changed
+    if not needed[name] then
+        needed[name] = values -- routes share this set, so it is never changed
         return
     end
-    named[name] = union(named[name], values)
+    needed[name] = union(needed[name], values)
 end
 
 local function escape(character)
@@ -121,9 +127,14 @@ local function format_claim(value)
     local texts = {}
     for _, element in ipairs(value) do
         local text = text_of(element)
-        texts[#texts + 1] = text and gsub(gsub(gsub(text, ",", escape), "^ ", escape), " $", escape)
+        if text then
+            text = gsub(text, ",", escape)
+            text = gsub(text, "^ ", escape)
+            text = gsub(text, " $", escape)
+            texts[#texts + 1] = text
+        end
     end
-    return texts[1] and concat(texts, ",")
+    return texts[1] and concat(texts, ",") -- nil for an empty list
 end
 
 --- Return function(claims), which returns the named claim as a string, or nil.
@@ -131,7 +142,10 @@ end
 function _M.reader(name, route)
     record_needed_claim(route, name)
     return function(claims)
-        if not claims or name == "email" and is_email_verified(claims) == false then
+        if not claims then
+            return nil
+        end
+        if name == "email" and is_email_verified(claims) == false then
             return nil
         end
         local text = format_claim((find_claim(claims, name)))
@@ -141,9 +155,16 @@ end
 
 -- Report whether the verified email address is in the set `wanted`, which may contain patterns such as "*@example.com".
 local function email_matches(wanted, claims)
-    local address = is_email_verified(claims) and type(claims.email) == "string" and lower(claims.email)
-    local domain = address and match(address, "^[^@]+(@[^@]+)$")
-    return domain and (wanted[address] or wanted["*" .. domain]) or false
+    -- This is stricter than reader(): an address grants access only if it is known to be verified.
+    if not is_email_verified(claims) or type(claims.email) ~= "string" then
+        return false
+    end
+    local address = lower(claims.email)
+    local domain = match(address, "^[^@]+(@[^@]+)$") -- such as "@example.com"
+    if not domain then
+        return false
+    end
+    return wanted[address] or wanted["*" .. domain] or false
 end
 
 --- An object can stand for the list of its keys. Zitadel sends roles that way, each with an object
@@ -162,7 +183,8 @@ end
 
 --- @tparam table value a list or an object
 local function elements_of(value)
-    return value[1] == nil and keys_of(value) or value
+    local is_object = value[1] == nil
+    return is_object and keys_of(value) or value
 end
 
 local function value_matches(wanted, value, name)
@@ -213,16 +235,19 @@ function _M.named(route)
     return route.named_claims or NONE
 end
 
---- Return a reduced copy of the claims, with the claims that identify the user and the claims in `named`, a result of named().
+--- Return a reduced copy of the claims, with the claims that identify the user and the claims in `needed`, a result of named().
 -- Lists keep only the values that the route checks for.
-function _M.keep(claims, named)
+function _M.keep(claims, needed)
     local kept = { sub = claims.sub, iss = claims.iss }
-    for name, wanted in pairs(named) do
+    for name, wanted in pairs(needed) do
         local value = find_claim(claims, name)
         if wanted ~= true and type(value) == "table" then
             local list = {}
             for _, element in ipairs(elements_of(value)) do
-                list[#list + 1] = wanted[text_of(element)] and text_of(element) or nil
+                local text = text_of(element)
+                if wanted[text] then
+                    list[#list + 1] = text
+                end
             end
             value = list
         end

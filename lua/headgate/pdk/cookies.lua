@@ -35,7 +35,8 @@ end
 
 --- Return the values of the cookies with exactly this name, up to MAX_VALUES.
 function _M.values(header, name)
-    local name_prefix, values = name .. "=", nil
+    local name_prefix = name .. "="
+    local values -- allocated at the first match
     for cookie in _M.each(header or "") do
         if sub(cookie, 1, #name_prefix) == name_prefix then
             values = values or {}
@@ -54,8 +55,9 @@ function _M.without_sessions(header)
     for cookie in _M.each(header) do
         -- Find where the name continues after an optional prefix. "()" captures a position.
         local name_start = cookie:match("^__Host%-()") or cookie:match("^__Secure%-()") or 1
-        if sub(cookie, name_start, name_start + #_M.SESSION - 1) ~= _M.SESSION
-            or find(cookie, PERSISTENCE) then
+        local has_session_prefix = sub(cookie, name_start, name_start + #_M.SESSION - 1) == _M.SESSION
+        local is_login_session = has_session_prefix and not find(cookie, PERSISTENCE)
+        if not is_login_session then
             kept[#kept + 1] = cookie
         end
     end

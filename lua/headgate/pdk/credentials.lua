@@ -74,8 +74,10 @@ local function withheld(r, name)
     local value = r.withheld and r.withheld[name]
     if type(value) == "table" then
         return value[1], #value
+    elseif value then
+        return value, 1
     end
-    return value or nil, value and 1 or 0
+    return nil, 0
 end
 _M.withheld = withheld
 
@@ -139,7 +141,10 @@ function _M.with_disclosed(r, id, callback, conf)
     for _, name in ipairs(restored) do -- also after an error, which may lead to an error page
         ngx.req.clear_header(name)
     end
-    return ok and result or error(result, 0)
+    if not ok or not result then
+        error(result, 0)
+    end
+    return result
 end
 
 --- Read the Cookie header before its sessions are removed. $http_cookie is of no use here: nginx
