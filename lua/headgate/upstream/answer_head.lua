@@ -4,17 +4,20 @@ local ffi = require "ffi"
 local call_head = require "headgate.upstream.call_head"
 
 local C, ffi_string = ffi.C, ffi.string
-local contains_name, lower, max, tonumber = call_head.among, string.lower, math.max, tonumber
+local contains_name = call_head.among
+local lower, max, tonumber = string.lower, math.max, tonumber
 
 local _M = {}
 
+-- pcall ignores the error if another module has already declared the function.
 pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
 pcall(ffi.cdef, "size_t strspn(const char *text, const char *accepted);")
 pcall(ffi.cdef, "const uint8_t *memmem(const void *text, size_t n, const void *wanted, size_t m);")
 
 local CR, LF, SPACE, COLON, ZERO = ("\r\n :0"):byte(1, 5)
+local DIGITS = "0123456789"
 -- NOT_IN_NAME lists the characters that end a header name: control characters, the space and the colon.
-local DIGITS, NOT_IN_NAME = "0123456789", call_head.CONTROLS .. " :"
+local NOT_IN_NAME = call_head.CONTROLS .. " :"
 local KEEPALIVE_BY_VERSION = { ["HTTP/1.0 "] = false, ["HTTP/1.1 "] = true }
 local VERSION_BYTES = #"HTTP/1.1 "
 local FRAMING_HEADERS = { connection = true, ["content-length"] = true, ["transfer-encoding"] = true }
@@ -43,7 +46,10 @@ end
 --- @treturn number|nil the length of a line without its CRLF; nil if it contains a NUL, a bare CR or a bare LF
 local function line_length(line)
     local n = tonumber(C.strcspn(line, "\r\n"))
-    return line[n] == CR and line[n + 1] == LF and n or nil
+    if line[n] == CR and line[n + 1] == LF then
+        return n
+    end
+    return nil
 end
 
 -- Parse a status line of n bytes, such as "HTTP/1.1 200 OK". Returns nil if it is invalid.
@@ -51,9 +57,16 @@ local function parse_status(line, n)
     if n < VERSION_BYTES + 3 then
         return nil
     end
-    local persistent, code = KEEPALIVE_BY_VERSION[ffi_string(line, VERSION_BYTES)], line + VERSION_BYTES
-    -- The version must be known, and the status code must be exactly three digits, followed by a space or the end of the line.
-    if persistent == nil or C.strspn(code, DIGITS) ~= 3 or code[3] ~= SPACE and code[3] ~= CR then
+    local persistent = KEEPALIVE_BY_VERSION[ffi_string(line, VERSION_BYTES)]
+    if persistent == nil then -- an unknown version
+        return nil
+    end
+    -- The status code must be exactly three digits, followed by a space or the end of the line.
+    local code = line + VERSION_BYTES
+    if C.strspn(code, DIGITS) ~= 3 then
+        return nil
+    end
+    if code[3] ~= SPACE and code[3] ~= CR then
         return nil
     end
     local status = (code[0] - ZERO) * 100 + (code[1] - ZERO) * 10 + code[2] - ZERO
@@ -64,7 +77,8 @@ end
 local function store_header(headers, line, colon, line_bytes)
     local name = lower(ffi_string(line, colon))
     local from = colon + 1 + tonumber(C.strspn(line + colon + 1, " \t"))
-    local values, value = headers[name], ffi_string(line + from, line_bytes - from)
+    local value = ffi_string(line + from, line_bytes - from)
+    local values = headers[name]
     if values then
         values[#values + 1] = value
     else
@@ -104,8 +118,12 @@ end
 --- @treturn number|nil the Content-Length of a response, if it has exactly one that is valid
 function _M.content_length(response)
     local values = response.headers["content-length"]
-    local text = values and not values[2] and values[1]
-    return text and C.strspn(text, DIGITS) == #text and tonumber(text) or nil
+    if not values or #values ~= 1 then
+        return nil
+    end
+    local text = values[1]
+    local has_only_digits = C.strspn(text, DIGITS) == #text
+    return has_only_digits and tonumber(text) or nil
 end
 
 return _M

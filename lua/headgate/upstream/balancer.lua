@@ -47,7 +47,8 @@ local ALGORITHMS = {
 local POOLS = 64
 local POOL_NAME_LENGTHS = 8
 -- A pool's name starts with two digits and an underscore, as in "07_http".
-local SHARD_DIGITS, UNDERSCORE = 2, byte("_")
+local POOL_NUMBER_DIGITS = 2
+local UNDERSCORE = byte("_")
 local DEFAULT_POLICY = { tries = 3 }
 -- NGX_BUSY from ngx_core.h. The ngx API has no constant for it.
 local BUSY = -3
@@ -122,7 +123,7 @@ function _M.pool(upstream, profile_pool)
     end
     local name = pools[profile_pool]
     if not name then
-        name = sub(upstream.pool, 1, SHARD_DIGITS) .. profile_pool
+        name = sub(upstream.pool, 1, POOL_NUMBER_DIGITS) .. profile_pool
         pools[profile_pool] = name
     end
     return name
@@ -131,7 +132,11 @@ end
 --- Return the status that the client really gets. nginx reports 502 whenever the balancer gives up, even after a timeout. The suffix of
 -- the mark tells the real status: for example, "t-" stands for 504.
 function _M.real_status(get, status)
-    return status == BAD_GATEWAY and STATUS_BY_SUFFIX[get("headgate_peer"):match("%w*%-$")] or status
+    if status ~= BAD_GATEWAY then
+        return status
+    end
+    local suffix = get("headgate_peer"):match("%w*%-$")
+    return STATUS_BY_SUFFIX[suffix] or status
 end
 
 local function new_picker(algorithm, peers, previous, opts)
@@ -177,12 +182,15 @@ function _M.builder(deps)
         local runtime = deps.peers:runtime(name, config)
         local opts = algorithm_options(deps, config)
         -- The new pickers inherit the state of the old ones, unless the algorithm has changed or the upstream spanned several clusters.
-        local reusable = previous and previous.kind == kind and not previous.clusters and previous or {}
+        local inherits = previous and previous.kind == kind and not previous.clusters
+        local reusable = inherits and previous or {}
+        local ready_picker
+        if not config.clusters then -- With several clusters, clusters.attach() sets upstream.ready below.
+            ready_picker = new_picker(algorithm, runtime.ready, reusable.ready, opts)
+        end
         local upstream = setmetatable({
             runtime = runtime,
-            -- With several clusters, clusters.attach() sets this field below.
-            ready = not config.clusters and new_picker(algorithm, runtime.ready, reusable.ready, opts)
-                or nil,
+            ready = ready_picker,
             count = #runtime.ready + #runtime.draining,
             pool = previous and previous.pool or next_pool(),
         }, upstream_mt)
@@ -220,7 +228,11 @@ end
 
 local function pick_in_order(upstream, ctx)
     local ready, draining = upstream.ready, upstream.draining
-    return ready and ready:pick(ctx) or draining and draining:pick(ctx) or nil
+    local peer = ready and ready:pick(ctx)
+    if not peer and draining then
+        peer = draining:pick(ctx)
+    end
+    return peer or nil
 end
 
 --- Pick a peer by the algorithm. Draining peers are used when no ready peer is left. Blocked peers, such as ejected ones, are
@@ -322,10 +334,14 @@ end
 -- @treturn string|nil the address of the last try
 -- @treturn number the number of tries
 function _M.parse_tried_addresses(upstream_addr)
-    local tried, last, n = {}, nil, 0
+    local tried = {}
+    local n = 0
+    local last
     for address in gmatch(upstream_addr or "", "[^%s,]+") do
         if address ~= ":" then
-            tried[address], last, n = true, address, n + 1
+            tried[address] = true
+            last = address
+            n = n + 1
         end
     end
     return tried, last, n
@@ -375,8 +391,11 @@ end
 -- second try, does not forbid shortening, and has no timeout that is already as short.
 local function short_connect_timeout(upstream, policy)
     local short_timeout = upstream.reconnect
-    return short_timeout and policy.tries > 1 and not policy.full_connect_timeout
-        and short_timeout < min(policy.connect or DEFAULT_CONNECT_SECONDS, policy.total or huge) and short_timeout
+    if not short_timeout or policy.tries <= 1 or policy.full_connect_timeout then
+        return false
+    end
+    local normal_timeout = min(policy.connect or DEFAULT_CONNECT_SECONDS, policy.total or huge)
+    return short_timeout < normal_timeout and short_timeout
 end
 
 --- Create the handler of the balancer phase. nginx calls it before each try.
@@ -458,12 +477,13 @@ function _M.new(deps)
             api.set_timeouts(short_timeout or policy.connect, policy.send, policy.read)
         end
         -- Grant one more try at a time. If no try is left, nginx passes the peer's response to the client. If a granted retry is
-        -- refused later, only the status of that response is preserved. A second try is granted in these cases:
-        --   - The budget allows it, the policy allows it, and there is another peer.
-        --   - The budget allows it, and this nginx would not repeat a dropped try by itself.
-        --   - The connect timeout was shortened.
-        if runtime:began() and (policy.tries > 1 and upstream.count > 1 or not spare.given)
-            or short_timeout then
+        -- refused later, only the status of that response is preserved.
+        local budget_allows_retry = runtime:began()
+        local may_try_other_peer = policy.tries > 1 and upstream.count > 1
+        -- Without a spare try, nginx would not repeat a dropped try by itself.
+        local wants_second_try = may_try_other_peer or not spare.given
+        -- A shortened connect timeout always needs a second try.
+        if (budget_allows_retry and wants_second_try) or short_timeout then
             api.set_more_tries(1)
         end
         return use_peer(runtime, peer)
@@ -473,17 +493,23 @@ function _M.new(deps)
     -- The peer had then closed or forgotten that connection, which says nothing about the peer's health.
     local function was_dropped(failure, status)
         local earlier_drops = (ngx.ctx.headgate_dropped or NO_DROPPED_TRIES).tries
-        -- A dropped try is a connection error (502) with 0 bytes received. The pattern extracts the last try's byte count.
-        if failure ~= "failed" or status ~= BAD_GATEWAY or earlier_drops >= MAX_DROPPED_TRIES
-            or (get("upstream_bytes_received") or ""):match("(%d+)%D*$") ~= "0" then
+        local is_connection_error = failure == "failed" and status == BAD_GATEWAY
+        if not is_connection_error or earlier_drops >= MAX_DROPPED_TRIES then
+            return false
+        end
+        local last_bytes_received = (get("upstream_bytes_received") or ""):match("(%d+)%D*$")
+        if last_bytes_received ~= "0" then
             return false
         end
         local was_reused = deps.used_keepalive()
         if was_reused == nil then
             -- Reuse is unknown, so assume it if the try had a connection (its connect time is not "-"). Guess only once per request,
             -- and only if this nginx does not grant the extra try by itself.
-            return earlier_drops == 0 and not spare.given
-                and (get("upstream_connect_time") or ""):match("([%d.-]+)[%s,:]*$") ~= "-"
+            if earlier_drops > 0 or spare.given then
+                return false
+            end
+            local last_connect_time = (get("upstream_connect_time") or ""):match("([%d.-]+)[%s,:]*$")
+            return last_connect_time ~= "-"
         end
         return was_reused
     end
@@ -491,9 +517,12 @@ function _M.new(deps)
     --- Repeat a try that failed on a dropped connection. It does not count as a try, against the retry budget, or as a peer's failure.
     local function repeat_dropped(upstream, tried, last_address, mark)
         local runtime = upstream.runtime
-        -- A route with one try forbids other peers, so mark every address as tried except the last one.
-        ctx.tried = policy_of(runtime).tries > 1 and tried
-            or setmetatable({ [last_address] = false }, ALL_TRIED)
+        if policy_of(runtime).tries > 1 then
+            ctx.tried = tried
+        else
+            -- A route with one try forbids other peers, so mark every address as tried except the last one.
+            ctx.tried = setmetatable({ [last_address] = false }, ALL_TRIED)
+        end
         ctx.key = nil
         local peer = acquire_peer(upstream, ctx)
         if not peer then
@@ -511,16 +540,21 @@ function _M.new(deps)
         return use_peer(runtime, peer, mark)
     end
 
-    -- Handle a failed try: pick the next peer, or give up.
+    -- Handle a failed try: pick the next peer, or give up. Not every try counts against the policy. For example, a request meets a
+    -- dropped connection, then a refused connection, and then a read timeout. It has used only one of its tries.
     --   failure       "failed" or "next", from ngx.balancer.get_last_failure()
     --   last_dropped  the result of was_dropped()
     --   must_give_up  true if the backend policy forbids another try
     local function retry(upstream, failure, status, last_dropped, must_give_up)
-        local runtime, tried, last_address, tries = upstream.runtime, _M.parse_tried_addresses(get("upstream_addr"))
+        local runtime = upstream.runtime
+        local tried, last_address, tries = _M.parse_tried_addresses(get("upstream_addr"))
         local dropped = ngx.ctx.headgate_dropped or NO_DROPPED_TRIES
         -- Record the failure, which may eject the peer. For a dropped try, pass no address, because the peer is not at fault.
-        local mark = runtime:failed(not last_dropped and last_address or nil, status,
-            get("upstream_header_time"), get("headgate_peer") or "")
+        local blamed_address
+        if not last_dropped then
+            blamed_address = last_address
+        end
+        local mark = runtime:failed(blamed_address, status, get("upstream_header_time"), get("headgate_peer") or "")
         if must_give_up then
             return refuse(mark, status)
         end
@@ -529,8 +563,9 @@ function _M.new(deps)
         local unsent, last_unsent = _M.count_unsent_tries(get("upstream_bytes_sent"))
         -- Some requests must not be repeated after a read timeout. The pod has the request and may still be working on it, unless the
         -- pod is known to be gone.
-        if status == GATEWAY_TIMEOUT and not last_unsent and deps.timeout_is_final
-            and deps.timeout_is_final() and not runtime:has_left(last_address) then
+        local was_read_timeout = status == GATEWAY_TIMEOUT and not last_unsent
+        local must_not_repeat = was_read_timeout and deps.timeout_is_final and deps.timeout_is_final()
+        if must_not_repeat and not runtime:has_left(last_address) then
             return refuse(mark, status)
         end
         if last_dropped and not out_of_time then
@@ -540,7 +575,9 @@ function _M.new(deps)
             -- A dropped connection is no reason to leave a session's peer, or a cluster. So the last peer does not count as tried. If
             -- all tries so far were dropped, no peer does.
             if upstream.affinity then
-                tried = tries > dropped.tries + 1 and tried or {}
+                if tries <= dropped.tries + 1 then
+                    tried = {}
+                end
                 tried[last_address] = nil
             end
             return repeat_dropped(upstream, tried, last_address, mark)
@@ -549,28 +586,34 @@ function _M.new(deps)
         -- so that no try is discounted twice.
         unsent = unsent - dropped.unsent
         -- Connection attempts that ended at the short connect timeout do not count as tries.
-        local short_timeout, early_timeouts, last_was_early = short_connect_timeout(upstream, policy), 0, false
+        local short_timeout = short_connect_timeout(upstream, policy)
+        local early_timeouts, last_was_early = 0, false
         if short_timeout then
             early_timeouts, last_was_early = _M.unanswered(get("upstream_status"), get("upstream_connect_time"))
             -- Only the first RECONNECTS of them are exempt.
-            early_timeouts, last_was_early = min(early_timeouts, RECONNECTS), last_was_early and early_timeouts <= RECONNECTS
+            if early_timeouts > RECONNECTS then
+                early_timeouts = RECONNECTS
+                last_was_early = false
+            end
             unsent = max(0, unsent - early_timeouts)
         end
         -- A refused connection put no load on a peer and sent nothing, so it counts neither as a
         -- try nor against the budget. In a rollout, half of the peers may refuse before their
         -- removal is pushed.
         unsent = min(unsent, FREE_TRIES)
-        local is_free = last_was_early or last_unsent and status == BAD_GATEWAY and unsent < FREE_TRIES
+        local is_free_refusal = last_unsent and status == BAD_GATEWAY and unsent < FREE_TRIES
+        local is_free = last_was_early or is_free_refusal
         local counted_tries = tries - early_timeouts - dropped.tries
         local peer_removed = upstream.reconnect and runtime:has_left(last_address)
         -- first_try() asks for one more try regardless of the policy if the timeout is short, or if nginx grants no extra try for a
         -- dropped connection. Other kinds of failure must not use that try, so check the policy's limit here.
-        if not last_was_early and (short_timeout or not spare.given) then
+        local got_extra_try = short_timeout or not spare.given
+        -- With "next", the response's status caused the retry, and nginx has already discarded that response.
+        -- The retry must then go ahead, so that the client gets a response.
+        if got_extra_try and not last_was_early and failure ~= "next" then
             local earlier_unsent = last_unsent and unsent - 1 or unsent
-            -- With "next", the response's status caused the retry, and nginx has already discarded that response.
-            -- The retry must then go ahead, so that the client gets a response.
             local none_untried = counted_tries >= upstream.count and not peer_removed
-            if failure ~= "next" and (none_untried or counted_tries - earlier_unsent >= policy.tries) then
+            if none_untried or counted_tries - earlier_unsent >= policy.tries then
                 return refuse(mark, status)
             end
         end
@@ -594,26 +637,39 @@ function _M.new(deps)
         -- Decide whether yet another try may follow this one. Even the last untried peer may need a further try, because it may be a
         -- NodePort that passes the connection to a dead pod.
         local may_reconnect = short_timeout and early_timeouts < RECONNECTS and failure ~= "next"
-        -- After an early timeout, another try is allowed. Otherwise the policy must have a try left, and one of these must hold:
-        --   - An untried peer remains, and the budget promises a retry. After a free retry, its earlier promise is still unused.
-        --   - The request may reconnect, and the upstream has several peers.
-        local allow_more = last_was_early and failure ~= "next"
-            or counted_tries - unsent + 1 < policy.tries
-            and (counted_tries + 1 < upstream.count and (is_free or runtime:may_retry())
-                or may_reconnect and upstream.count > 1)
+        local policy_has_try_left = counted_tries - unsent + 1 < policy.tries
+        local allow_more = last_was_early and failure ~= "next" -- An early timeout always allows another try.
+        if not allow_more and policy_has_try_left then
+            local untried_peer_remains = counted_tries + 1 < upstream.count
+            if untried_peer_remains then
+                -- After a free retry, the budget's earlier promise is still unused.
+                allow_more = is_free or runtime:may_retry()
+            end
+            if may_reconnect and upstream.count > 1 then
+                allow_more = true
+            end
+        end
         if allow_more then
             api.set_more_tries(1)
         end
         if short_timeout then
             -- Keep the short timeout only while another try can follow. The last try gets the full connect timeout.
-            api.set_timeouts(allow_more and early_timeouts < RECONNECTS and short_timeout or policy.connect or DEFAULT_CONNECT_SECONDS)
+            if allow_more and early_timeouts < RECONNECTS then
+                api.set_timeouts(short_timeout)
+            else
+                api.set_timeouts(policy.connect or DEFAULT_CONNECT_SECONDS)
+            end
         end
         return use_peer(runtime, peer, mark)
     end
 
     return function()
         -- If no peer is set, nginx uses the pool's fallback server, which responds with 503.
-        local id = routed_upstream() or deps.claim and deps.claim() or ""
+        local id = routed_upstream()
+        if not id and deps.claim then
+            id = deps.claim()
+        end
+        id = id or ""
         -- If the upstream was deleted after the request was routed, last() still returns its final version.
         local upstream = upstreams:get(id, state:stamp()) or upstreams:last(id)
         if not upstream or upstream.count == 0 then

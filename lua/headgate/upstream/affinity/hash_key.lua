@@ -47,15 +47,22 @@ function _M:read()
     local get, variables, has_key = self.get, self.variables, self.always
     -- A key that consists of one variable needs no concatenation.
     if self.count == 1 and variables[1] then
-        local value = get(variables[1], span.of)
-        return value and #value > 0 and value or has_key and "" or nil
+        local value = get(variables[1], span.of) -- span.of avoids copying the value into a string
+        if value and #value > 0 then
+            return value
+        end
+        return self.always and "" or nil
     end
     key_buffer:reset()
     for i = 1, self.count do
-        -- Each part is either a variable or a literal. For a literal, `value` is nil.
-        local value = variables[i] and (get(variables[i], span.of) or "")
-        has_key = has_key or value and #value > 0
-        span.put(key_buffer, value or self.literals[i])
+        local value
+        if variables[i] then
+            value = get(variables[i], span.of) or ""
+            has_key = has_key or #value > 0
+        else
+            value = self.literals[i]
+        end
+        span.put(key_buffer, value)
     end
     return has_key and span.from(key_buffer) or nil
 end

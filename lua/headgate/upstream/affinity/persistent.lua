@@ -19,14 +19,15 @@ local mt = { __index = _M }
 --   ngx              the ngx API (hmac_sha1, encode_base64 and md5)
 -- @treturn table with pick(upstream, ctx, pick_by_algorithm)
 function _M.new(options)
-    local ngx, secret, previous = options.ngx, options.cookie.key or options.id, options.previous
+    local ngx, previous = options.ngx, options.previous
+    local secret = options.cookie.key or options.id
     local backend = options.jar:backend() -- ingress-nginx's name for the upstream
+    -- A directory caches the hashes, so keep the previous one unless the secret has changed.
+    local reusable_directory = previous and previous.secret == secret and previous.directory
     return setmetatable({
         kind = options.kind, jar = options.jar, key = options.key, change_on_failure = options.cookie.changeOnFailure,
         secret = secret, ready = options.ready, draining = options.draining,
-        -- A directory caches the hashes, so keep the previous one unless the secret has changed.
-        directory = previous and previous.secret == secret and previous.directory
-            or directory.new(function(address) return directory.hash(ngx, secret, address) end),
+        directory = reusable_directory or directory.new(function(address) return directory.hash(ngx, secret, address) end),
         -- The names that ingress-nginx gives to the peers.
         ingress_nginx_directory = previous and previous.ingress_nginx_directory
             or directory.new(function(address) return ngx.md5(backend .. address) end),
@@ -53,9 +54,11 @@ end
 --- Send the cookie that binds the client to a peer.
 function _M:bind(peer)
     -- jar.compatible is true if new cookies must also work with ingress-nginx.
-    local peer_directory = self.jar.compatible and self.ingress_nginx_directory or self.directory
+    local compatible = self.jar.compatible
+    local peer_directory = compatible and self.ingress_nginx_directory or self.directory
     peer_directory:peers(self) -- brings peer_directory.names up to date
-    self.jar:send(self.jar.compatible and peer_directory.names[peer.address] or peer_directory:name(peer))
+    local ingress_nginx_name = compatible and peer_directory.names[peer.address]
+    self.jar:send(ingress_nginx_name or peer_directory:name(peer))
 end
 
 --- Return the session's peer if it is available, or else pick another peer.
@@ -70,7 +73,11 @@ function _M:pick_for(bound_peer, upstream, ctx, pick_by_algorithm)
     end
     local peer = hashed.pick(self, upstream, ctx, pick_by_algorithm)
     -- An existing session is only moved with changeOnFailure, and never because its peer is merely at its concurrency limit.
-    if peer and (not bound_peer or self.change_on_failure and not bound_peer.full) then
+    local may_bind = true
+    if bound_peer then
+        may_bind = self.change_on_failure and not bound_peer.full
+    end
+    if peer and may_bind then
         self:bind(peer)
     end
     return peer

@@ -10,6 +10,9 @@ return function(peer, tried)
     if tried and tried[peer.address] then
         return false
     end
+    if not peer.blocked then
+        return true
+    end
     -- peer.silence is the stage of a peer that was ejected for not responding to probes: first PAUSED, and later HUNG.
-    return not peer.blocked or peer.silence == PAUSED and not peer.down and not peer.full
+    return peer.silence == PAUSED and not peer.down and not peer.full
 end

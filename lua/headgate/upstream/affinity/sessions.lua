@@ -44,17 +44,21 @@ function _M.new(deps)
     --- @treturn string|nil the name of the peer in the request's token, if that is valid
     function self.read(session)
         -- Work out once which nginx variable holds the token.
-        session.variable = session.variable
-            or session.header and header_variable(session.name) or "cookie_" .. session.name
-        local token = (deps.get(session.variable, without_copy) or ""):sub(1, MAX_TOKEN_BYTES)
-        local signed, name, start, signature = match(token, "^(([%w_-]+)%.(%d+))%.(.+)$")
-        local lifetime = session.lifetimeMs
-        -- A valid token has the right signature and has not expired.
-        if signed and signature == hash(session, signed)
-            and not (lifetime and ngx.now() * 1000 - tonumber(start) >= lifetime) then
-            return name
+        if not session.variable then
+            session.variable = session.header and header_variable(session.name) or "cookie_" .. session.name
         end
-        return nil
+        local value = deps.get(session.variable, without_copy) or ""
+        local token = value:sub(1, MAX_TOKEN_BYTES)
+        -- `signed` is the part "<peer>.<start time>".
+        local signed, name, start_ms, signature = match(token, "^(([%w_-]+)%.(%d+))%.(.+)$")
+        if not signed or signature ~= hash(session, signed) then
+            return nil
+        end
+        local lifetime_ms = session.lifetimeMs
+        if lifetime_ms and ngx.now() * 1000 - tonumber(start_ms) >= lifetime_ms then
+            return nil
+        end
+        return name
     end
 
     --- Return the peer with a name from a token, or nil. `runtime` is the upstream's state, with the lists of its peers.
@@ -72,10 +76,12 @@ function _M.new(deps)
         end
         local cookies = ngx.header["Set-Cookie"]
         -- nginx returns nil, a string or a list, depending on how many cookies the response already sets.
-        cookies = type(cookies) == "table" and cookies or { cookies }
-        cookies[#cookies + 1] = session.name .. "=" .. token .. "; Path=/"
-            .. (session.permanent and "; Max-Age=" .. math.ceil(session.lifetimeMs / 1000) or "")
-            .. (scheme == "https" and "; Secure" or "") .. "; HttpOnly; SameSite=Lax"
+        if type(cookies) ~= "table" then
+            cookies = { cookies }
+        end
+        local max_age = session.permanent and "; Max-Age=" .. math.ceil(session.lifetimeMs / 1000) or ""
+        local secure = scheme == "https" and "; Secure" or ""
+        cookies[#cookies + 1] = session.name .. "=" .. token .. "; Path=/" .. max_age .. secure .. "; HttpOnly; SameSite=Lax"
         ngx.header["Set-Cookie"] = cookies
     end
 

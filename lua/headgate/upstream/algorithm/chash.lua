@@ -30,8 +30,8 @@ end
 -- Return the peer for the request's key ctx.key, or nil if no peer is available.
 function _M:pick(ctx)
     local key, subset = ctx.key, self.subset
-    -- If the subset contains all peers, hashing is unnecessary.
-    if not key or subset > 1 and subset == #self.peers then
+    local subset_has_all_peers = subset > 1 and subset == #self.peers
+    if not key or subset_has_all_peers then
         return self.random_picker:pick(ctx)
     end
     if subset > 1 then

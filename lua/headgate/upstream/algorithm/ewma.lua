@@ -29,7 +29,8 @@ local function mean(self, peers, now)
     for _, peer in ipairs(peers) do
         local value = self.averages[peer.address]
         if value then
-            sum, count = sum + decayed(value, self.updated_at[peer.address], now), count + 1
+            sum = sum + decayed(value, self.updated_at[peer.address], now)
+            count = count + 1
         end
     end
     return count > 0 and sum / count or 0
@@ -46,20 +47,23 @@ function _M.new(peers, previous, options)
         slowest = previous and previous.slowest or 0,
         slowest_at = previous and previous.slowest_at or 0,
     }
-    local now, total_weight = options.now(), 0
+    local now = options.now()
+    local total_weight = 0
     local previous_averages = previous and previous.averages or {}
     for _, peer in ipairs(peers) do
         local address = peer.address
         total_weight = total_weight + peer.weight
         if previous_averages[address] then
-            self.averages[address], self.updated_at[address] = previous_averages[address], previous.updated_at[address]
+            self.averages[address] = previous_averages[address]
+            self.updated_at[address] = previous.updated_at[address]
         end
     end
     self.mean_weight = total_weight / #peers
     local initial_average = mean(self, peers, now)
     for _, peer in ipairs(peers) do
         if not self.averages[peer.address] then
-            self.averages[peer.address], self.updated_at[peer.address] = initial_average, now
+            self.averages[peer.address] = initial_average
+            self.updated_at[peer.address] = now
         end
     end
     return setmetatable(self, mt)

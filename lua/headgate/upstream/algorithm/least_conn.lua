@@ -52,7 +52,7 @@ local function pick_unweighted(self, ctx, width)
     for _ = 1, width do
         index = index % n + 1
         local score = load_score(self, peers[index], ctx)
-        if score and not (min_score and score >= min_score) then
+        if score and (not min_score or score < min_score) then
             best, min_score, best_index = peers[index], score, index
         end
     end
@@ -65,18 +65,22 @@ end
 
 -- Scan the next `width` peers. Among those with the lowest score, choose by smooth weighted round robin.
 local function pick_weighted(self, ctx, width)
-    local peers, n, from, scores = self.peers, #self.peers, self.last, self.scores
+    local peers, scores = self.peers, self.scores
+    local n = #peers
+    local from = self.last -- The window begins after this index, and wraps around.
     -- First pass: compute the scores, and find the lowest.
     local min_score
     for i = 1, width do
         local score = load_score(self, peers[(from + i - 1) % n + 1], ctx) or false
         scores[i] = score
-        if score and not (min_score and score >= min_score) then
+        if score and (not min_score or score < min_score) then
             min_score = score
         end
     end
     -- Second pass: each peer with that score adds its weight to its balance. The highest balance wins, and pays the sum of the weights.
-    local balances, total, best = self.balances, 0, nil
+    local balances = self.balances
+    local total = 0
+    local best
     for i = 1, width do
         if min_score and scores[i] == min_score then
             local peer = peers[(from + i - 1) % n + 1]
@@ -89,7 +93,9 @@ local function pick_weighted(self, ctx, width)
     end
     if best then
         balances[best.address] = balances[best.address] - total
-        self.last = width == n and from or from + width -- the window only moves if it does not cover all peers
+        if width < n then -- the window only moves if it does not cover all peers
+            self.last = from + width
+        end
     end
     return best
 end
@@ -104,8 +110,14 @@ end
 function _M:pick(ctx)
     local n = #self.peers
     self.saw_slow_start = false
-    -- If no peer in the window is available, scan all peers.
-    local best = n > WINDOW and scan(self, ctx, WINDOW) or scan(self, ctx, n)
+    local best
+    if n > WINDOW then
+        best = scan(self, ctx, WINDOW)
+    end
+    -- If there are few peers, or no peer in the window is available, scan all peers.
+    if not best then
+        best = scan(self, ctx, n)
+    end
     if self.saw_slow_start then
         -- Under light load a peer in slow start never wins, so it gets its share by a random draw.
         local drawn = self.random_picker:pick(ctx)

@@ -17,7 +17,9 @@ local MIN_SHARE = 0.001
 
 function _M.new(peers, _, options)
     local self = { peers = peers, count = #peers, random = options.random }
-    local weighted, sum, sums = false, 0, {}
+    local weighted = false
+    local sum = 0
+    local sums = {} -- the cumulative weights: 5, 1, 1 gives 5, 6, 7
     for i, peer in ipairs(peers) do
         weighted = weighted or peer.weight ~= peers[1].weight
         sum = sum + peer.weight
@@ -59,7 +61,8 @@ local function draw_by_scan(self, ctx, excluded)
             total = total + effective_weight(peer)
         end
     end
-    local ticket, last = self.random() * total, nil
+    local ticket = self.random() * total
+    local last
     for i = 1, self.count do
         local peer = peers[i]
         if peer ~= excluded and eligible(peer, ctx) then
@@ -79,12 +82,19 @@ end
 function _M:pick(ctx, excluded)
     local peers, sums, random = self.peers, self.sums, self.random
     for _ = 1, MAX_DRAWS do
-        local index = sums and search_cumulative(sums, random() * sums[self.count]) or random(self.count)
+        local index
+        if sums then
+            index = search_cumulative(sums, random() * sums[self.count])
+        else
+            index = random(self.count)
+        end
         local peer = peers[index]
         local share = peer.share
-        -- A peer in slow start is accepted only with the probability `share`.
-        if peer ~= excluded and eligible(peer, ctx) and (not share or random() < share) then
-            return peer
+        if peer ~= excluded and eligible(peer, ctx) then
+            -- A peer in slow start is accepted only with the probability `share`.
+            if not share or random() < share then
+                return peer
+            end
         end
     end
     return draw_by_scan(self, ctx, excluded)

@@ -12,7 +12,8 @@ local mt = { __index = _M }
 -- Smooth round robin scans all peers for each request. An upstream with more weighted peers than this uses weighted random instead.
 local MAX_WEIGHTED = 256
 -- Instances inherit these defaults, which saves memory in the common case without weights.
-_M.random, _M.weighted = math.random, false
+_M.random = math.random
+_M.weighted = false
 
 --- Find where the round continues in a new list: after the last picked peer or, if that is gone,
 -- after the nearest remaining one before it. Peers keep their order.
@@ -32,9 +33,11 @@ end
 
 --- Create the algorithm for a list of peers. `previous` is the instance that this one replaces, or nil.
 function _M.new(peers, previous, options)
-    local weighted, total = false, 0
+    local weighted = false -- whether the peers' weights differ
+    local total = 0
     for _, peer in ipairs(peers) do
-        weighted, total = weighted or peer.weight ~= peers[1].weight, total + peer.weight
+        weighted = weighted or peer.weight ~= peers[1].weight
+        total = total + peer.weight
     end
     local self = {
         peers = peers,
@@ -47,8 +50,13 @@ function _M.new(peers, previous, options)
     if weighted then
         local previous_balances = previous and previous.balances or {}
         -- Scale the balances: if the total weight falls from 100 to 10, a debt of 50 becomes 5.
-        local scale = previous and previous.total and total / previous.total or 0
-        self.weighted, self.total, self.balances = true, total, {}
+        local scale = 0
+        if previous and previous.total then
+            scale = total / previous.total
+        end
+        self.weighted = true
+        self.total = total
+        self.balances = {}
         for _, peer in ipairs(peers) do
             self.balances[peer.address] = (previous_balances[peer.address] or 0) * scale
         end
@@ -67,15 +75,19 @@ local function pick_unweighted(self, ctx, ignore_slow_start)
         index = index % n + 1
         local peer = peers[index]
         local share = peer.share
-        if eligible(peer, ctx) and (ignore_slow_start or not share or random() < share) then
-            self.last = index
-            return peer
+        if eligible(peer, ctx) then
+            if ignore_slow_start or not share or random() < share then
+                self.last = index
+                return peer
+            end
         end
     end
 end
 
 local function pick_weighted(self, ctx)
-    local peers, balances, total, best = self.peers, self.balances, 0, nil
+    local peers, balances = self.peers, self.balances
+    local total = 0
+    local best
     for i = 1, #peers do
         local peer = peers[i]
         if eligible(peer, ctx) then
