@@ -32,11 +32,11 @@ function _M.new(deps)
             return false
         end
         path = tostring(path)
-    if path ~= PATH and path ~= PATH .. "/" then
-        return false
-    end
-    -- Route the request as usual if the catch-all host serves /healthz itself.
-    if host and has_rule(deps.router, host, path) then
+        if path ~= PATH and path ~= PATH .. "/" then
+            return false
+        end
+        -- Route the request as usual if the catch-all host serves /healthz itself.
+        if host and has_rule(deps.router, host, path) then
             return false
         end
         if deps.note then
