@@ -22,7 +22,8 @@ end
 
 -- `pdk` provides the proxy's services to filters. pdk.setting gives access to data that the daemon has pushed.
 local function new_checker(pdk)
-    local ngx, user_lists = ngx, pdk.setting(parse_users)
+    local ngx = ngx
+    local user_lists = pdk.setting(parse_users)
     local deps = {
         ngx = ngx, get = pdk.get, store = pdk.store, sign = pdk.sign, now = pdk.now,
         dict = ngx.shared.headgate_verdicts, -- holds Digest nonces; a client whose nonce was evicted just gets another
@@ -39,7 +40,10 @@ local function new_checker(pdk)
         if not users then
             return 503 -- the user list is not loaded, so fail closed
         end
-        return (conf.digest and check_digest or check_basic)(conf, users, r)
+        if conf.digest then
+            return check_digest(conf, users, r)
+        end
+        return check_basic(conf, users, r)
     end
     return check, users_of
 end

@@ -24,11 +24,23 @@ describe("breaker", function()
     -- @tparam number|nil status the backend's status; nil if no endpoint was contacted, as for a cache hit
     -- @treturn number|string|nil the status, or "wait N" if the breaker rejected the request with Retry-After: N
     local function finish_request(r, status)
-        pdk.var.upstream_status = r.forwarded and status and "502, " .. status or nil
-        _G.ngx.status, _G.ngx.header = r.forwarded and status or 503, {}
+        local backend_responds = r.forwarded and status
+        if backend_responds then
+            pdk.var.upstream_status = "502, " .. status
+            _G.ngx.status = status
+        else
+            pdk.var.upstream_status = nil
+            _G.ngx.status = 503
+        end
+        _G.ngx.header = {}
         hooks.header(conf, r)
         hooks.log(conf, r)
-        return r.forwarded and status or _G.ngx.header["Retry-After"] and "wait " .. r.breaker_wait
+        if backend_responds then
+            return status
+        elseif _G.ngx.header["Retry-After"] then
+            return "wait " .. r.breaker_wait
+        end
+        return nil
     end
 
     -- Send one request for each given backend status, and return the results that the client sees.
@@ -41,6 +53,7 @@ describe("breaker", function()
     end
 
     it("opens for one backend once minRequests and the failure percentage are reached", function()
+        -- Only 5xx counts as a failure. With the 504, three of six requests have failed, which is 50%.
         assert.same({ 500, 404, 200, 200, 502, 504, "wait 30" },
             send_requests(500, 404, 200, 200, 502, 504, 200))
         assert.equal(200, finish_request(start_request("other"), 200))
@@ -51,8 +64,8 @@ describe("breaker", function()
         local hangs = false
         pdk.builtin.hang_detector = { is_hung = function() return hangs end }
         local function abort_requests()
-            for _ = 1, 4 do
-                _G.ngx.status = 499
+            for _ = 1, conf.minRequests do
+                _G.ngx.status = 499 -- nginx's status for a client that has closed the connection
                 hooks.log(conf, start_request())
             end
         end
@@ -65,9 +78,9 @@ describe("breaker", function()
 
     it("forgets failures that are older than the window", function()
         send_requests(500, 500, 500)
-        pdk.time = pdk.time + 12
+        pdk.time = pdk.time + 12 -- beyond the 10 s window, which moves in steps of 2 s
         assert.same({ 500, 500, 500 }, send_requests(500, 500, 500))
-        pdk.time = pdk.time + 10
+        pdk.time = pdk.time + 10 -- still within the window
         assert.same({ 500, "wait 30" }, send_requests(500, 200))
     end)
 

@@ -17,13 +17,18 @@ local NO_UPSTREAM = "breaker is open"
 local CLIENT_CLOSED, SERVER_ERROR, UNAVAILABLE = 499, 500, 503
 -- The sliding window consists of BUCKETS time buckets. Each bucket packs two counters into one number, so one atomic increment updates
 -- both: requests + failures * FAILURE_UNIT.
-local BUCKETS, FAILURE_UNIT = 5, 2 ^ 27
+local BUCKETS = 5
+local FAILURE_UNIT = 2 ^ 27
 -- An open breaker that gets no request for this long is forgotten.
 local IDLE_SECONDS = 86400
 
 -- Return the ID of the request's upstream. r.backend is set if one was chosen for this request; otherwise the route names it.
 local function backend_of(r)
-    return r.backend or r.route.backend or r.route.backends and r.route.backends[1]
+    local id = r.backend or r.route.backend
+    if id then
+        return id
+    end
+    return r.route.backends and r.route.backends[1]
 end
 
 function _M.new(pdk)
@@ -51,19 +56,24 @@ function _M.new(pdk)
         local requests, failures = 0, 0
         for n = bucket - BUCKETS, bucket do
             local packed = conf.store:get(circuit.key .. n) or 0
-            requests, failures = requests + packed % FAILURE_UNIT, failures + floor(packed / FAILURE_UNIT)
+            requests = requests + packed % FAILURE_UNIT
+            failures = failures + floor(packed / FAILURE_UNIT)
         end
         return requests >= conf.minRequests and failures * 100 >= requests * conf.percent
     end
 
     local function count_request(conf, circuit, failed)
         local bucket = floor(pdk.now() / conf.bucket_seconds)
+        local increment = failed and FAILURE_UNIT + 1 or 1
         -- A new bucket starts at 0, and expires after it has left the window.
-        conf.store:incr(circuit.key .. bucket, failed and FAILURE_UNIT + 1 or 1, 0,
-            conf.bucket_seconds * (BUCKETS + 2))
+        local ttl = conf.bucket_seconds * (BUCKETS + 2)
+        conf.store:incr(circuit.key .. bucket, increment, 0, ttl)
+        if not failed or not too_many_failed(conf, circuit, bucket) then
+            return
+        end
         -- Open the circuit. `add` fails if it is already open, so only one worker reports the change.
-        if failed and too_many_failed(conf, circuit, bucket)
-            and conf.store:add(circuit.open_key, pdk.now(), IDLE_SECONDS) then
+        local opened = conf.store:add(circuit.open_key, pdk.now(), IDLE_SECONDS)
+        if opened then
             circuit.count_opening()
             ngx.log(ngx.WARN, "the breaker of policy ", conf.policy, " opens for ", circuit.id)
         end
@@ -92,7 +102,8 @@ function _M.new(pdk)
 
     function hooks.build(conf)
         conf.store = pdk.store("breakers", conf.policy)
-        conf.circuits, conf.pause = {}, conf.pauseMs / 1000
+        conf.circuits = {}
+        conf.pause = conf.pauseMs / 1000
         conf.bucket_seconds = conf.windowMs / 1000 / BUCKETS
     end
 
@@ -104,7 +115,9 @@ function _M.new(pdk)
         local pause_ends = opened_at and opened_at + conf.pause -- not stored, so a changed pause applies at once
         if r.explaining then -- a dry run by `headgate explain`
             r:note("policy " .. conf.policy .. ": the breaker is " .. (pause_ends and "open" or "closed"))
-            r.backend = pause_ends and pause_ends > pdk.now() and NO_UPSTREAM or r.backend
+            if pause_ends and pause_ends > pdk.now() then
+                r.backend = NO_UPSTREAM
+            end
             r.no_backend_reason = r.backend == NO_UPSTREAM and "breaker-open" or nil
             return
         end
@@ -160,8 +173,8 @@ function _M.new(pdk)
     -- A client that gives up counts as a failure only if a probe has found the endpoint hung.
     -- Otherwise any client could open the breaker by aborting its requests.
     function hooks.log(conf, r)
-        if not r.breaker_counted and ngx.status == CLIENT_CLOSED and reached_backend(r)
-            and pdk.builtin.hang_detector:is_hung(r.breaker.id, pdk.get) then
+        local client_gave_up = not r.breaker_counted and ngx.status == CLIENT_CLOSED
+        if client_gave_up and reached_backend(r) and pdk.builtin.hang_detector:is_hung(r.breaker.id, pdk.get) then
             record_result(conf, r, true)
         end
         end_trial(conf, r)

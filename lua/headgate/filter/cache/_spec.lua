@@ -7,13 +7,15 @@ local store = require "headgate.filter.cache.store"
 local zones = require "headgate.filter.cache.zones"
 
 describe("freshness", function()
-    local NOW, POLICY = 1000000, { ttl = 300, stale = 60, staleIfError = 600 }
+    local NOW = 1000000
+    local POLICY = { ttl = 300, stale = 60, staleIfError = 600 }
 
     --- Return { seconds of freshness left, stale-while-revalidate, stale-if-error }, or nil if the response is not stored.
     -- response.control is Cache-Control, `coding` is Content-Encoding, and `accepted` is the request's Accept-Encoding. Pass {} as
     -- conf for a policy without defaults.
     local function lifetimes(response, conf)
-        response.status, response.age = response.status or 200, response.age or 0
+        response.status = response.status or 200
+        response.age = response.age or 0
         local fresh_until, updating, failing = freshness.of(conf or POLICY, response, NOW)
         return fresh_until and { fresh_until - NOW, updating, failing }
     end
@@ -40,6 +42,7 @@ describe("freshness", function()
             lifetimes({ control = "max-age=10,stale-while-revalidate=1, stale-if-error=2" }))
         assert.same({ 10, 0, 0 }, lifetimes({ control = "max-age=10, must-revalidate" }))
         assert.same({ 20, 0, 0 }, lifetimes({ expires = NOW + 20, date = NOW - 50 }, {}))
+        -- A revalidated response gets its whole lifetime again: the 70 seconds from Date to Expires.
         assert.same({ 70, 0, 0 },
             lifetimes({ expires = NOW + 20, date = NOW - 50, revalidated = true }, {}))
     end)
@@ -47,7 +50,7 @@ describe("freshness", function()
     it("stores an already stale response only if it can be revalidated", function()
         for _, control in ipairs({ "no-cache", "max-age=0", "max-age=x", "no-cache,max-age=9" }) do
             assert.is_nil(lifetimes({ control = control }))
-            assert.same({ -1, 0, 0 }, lifetimes({ control = control, validator = "x" }))
+            assert.same({ -1, 0, 0 }, lifetimes({ control = control, validator = "x" })) -- -1 means stale; a validator is an ETag
         end
         assert.is_nil(lifetimes({ expires = 0 }))
     end)
@@ -56,7 +59,8 @@ describe("freshness", function()
         for _, response in ipairs({
             { control = "max-age=9, Private" }, { control = 'x=", no-store, y="' },
             { cookie = "a=b" }, { vary = "Accept, *" }, { vary = "X-Forwarded-For" },
-            { vary = ("x"):rep(129) }, { coding = "gzip", accepted = "br, gzip" },
+            { vary = ("x"):rep(129) }, -- one byte more than nginx can store
+            { coding = "gzip", accepted = "br, gzip" }, -- compressed without Vary
         }) do
             assert.is_nil(lifetimes(response))
         end
@@ -131,6 +135,8 @@ describe("location", function()
 end)
 
 describe("store", function()
+    local MIB, GIB = 2 ^ 20, 2 ^ 30
+    local RESERVE_IN_USE = -1
     --- Report whether a cacheable response is stored.
     -- @tparam number|nil length its Content-Length
     -- @tparam number spare the free bytes beyond the disk's reserve; negative if the reserve is in use
@@ -141,7 +147,7 @@ describe("store", function()
             ngx = { status = 200, header = {}, time = os.time }, now = os.time,
             get = function(name) return ({ upstream_http_content_length = length })[name] end,
             cache = {
-                space = 2 ^ 32, free = function() return spare, available end,
+                space = 4 * GIB, free = function() return spare, available end,
                 watch = function() return true end, keep = function() kept = true end,
             },
         }).answered({ variant = "a", conf = { ttl = 60, stale = 0, staleIfError = 0 } }, "MISS")
@@ -149,15 +155,16 @@ describe("store", function()
     end
 
     it("lets only small responses use the disk's reserve", function()
-        assert.is_true(is_stored(2 ^ 21, 2 ^ 22, 2 ^ 30))
-        assert.is_false(is_stored(2 ^ 21, -1, 2 ^ 30))
-        assert.is_true(is_stored(10, -1, 2 ^ 30))
-        assert.is_true(is_stored(nil, -1, 2 ^ 30))
+        -- A response is small if it has at most 1 MiB.
+        assert.is_true(is_stored(2 * MIB, 4 * MIB, GIB))
+        assert.is_false(is_stored(2 * MIB, RESERVE_IN_USE, GIB))
+        assert.is_true(is_stored(10, RESERVE_IN_USE, GIB))
+        assert.is_true(is_stored(nil, RESERVE_IN_USE, GIB))
     end)
 
     it("stores nothing on a full disk", function()
-        assert.is_false(is_stored(10, -1, 0))
-        assert.is_false(is_stored(nil, -1, 0))
+        assert.is_false(is_stored(10, RESERVE_IN_USE, 0))
+        assert.is_false(is_stored(nil, RESERVE_IN_USE, 0))
     end)
 end)
 
@@ -166,6 +173,7 @@ describe("zones", function()
     local URLS = 2048
     local dict, now
 
+    -- An arbitrary string hash that stands in for CRC-32.
     local function hash(name)
         local sum = 7
         for i = 1, #name do
@@ -183,7 +191,11 @@ describe("zones", function()
         local urls, count = {}, 0
         for url = 1, URLS do
             local zone = zone_map:of(namespace, url)
-            count, urls[zone] = count + (urls[zone] and 0 or 1), (urls[zone] or 0) + 1
+            if not urls[zone] then
+                urls[zone] = 0
+                count = count + 1
+            end
+            urls[zone] = urls[zone] + 1
         end
         return urls, count
     end
@@ -198,20 +210,23 @@ describe("zones", function()
     end
 
     before_each(function()
-        dict, now = fixture.dict(), 5
+        now = 5
+        dict = fixture.dict()
         dict.set = dict.safe_set
     end)
 
     it("gives each namespace an equal number of zones of its own, in each worker", function()
         for _, count in ipairs({ 1, 2, 5, 64 }) do
-            local zone_map, other, owners = add_namespaces(count), new_worker(), {}
+            local zone_map = add_namespaces(count)
+            local other_worker = new_worker()
+            local owners = {}
             for i = 1, count do
                 local urls, zone_count = distribute_urls(zone_map, "team" .. i)
                 assert.is_true(math.abs(zone_count - zones.COUNT / count) < 1)
-                assert.same(urls, (distribute_urls(other, "team" .. i)))
+                assert.same(urls, (distribute_urls(other_worker, "team" .. i)))
                 for zone, n in pairs(urls) do
                     assert.is_nil(owners[zone])
-                    assert.is_true(n < 1.5 * URLS / zone_count)
+                    assert.is_true(n < 1.5 * URLS / zone_count) -- no zone gets 50% more URLs than the average
                     owners[zone] = i
                 end
             end
@@ -219,7 +234,8 @@ describe("zones", function()
     end)
 
     it("lets more namespaces than zones share them", function()
-        assert.equal(1, select(2, distribute_urls(add_namespaces(100), "team99")))
+        local _, zone_count = distribute_urls(add_namespaces(100), "team99")
+        assert.equal(1, zone_count)
     end)
 
     it("does not move a URL if its namespace still owns the URL's zone", function()
@@ -228,18 +244,20 @@ describe("zones", function()
             before[url] = zone_map:of("team1", url)
         end
         add_namespaces(2)
-        now = now + 1
+        now = now + 1 -- a worker notices new namespaces after one second
         local kept, count = distribute_urls(zone_map, "team1")
-        assert.equal(32, count)
+        assert.equal(zones.COUNT / 2, count)
         for url = 1, URLS do
-            assert.equal(kept[before[url]] or false,
-                zone_map:of("team1", url) == before[url] and kept[before[url]])
+            local still_owns_zone = kept[before[url]] ~= nil
+            local url_stayed = zone_map:of("team1", url) == before[url]
+            assert.equal(still_owns_zone, url_stayed)
         end
     end)
 
     it("reassigns the zones of a namespace that has been idle for a day", function()
         local zone_map = add_namespaces(2)
         now = now + 86400
-        assert.equal(zones.COUNT, select(2, distribute_urls(zone_map, "team1")))
+        local _, zone_count = distribute_urls(zone_map, "team1")
+        assert.equal(zones.COUNT, zone_count)
     end)
 end)

@@ -36,7 +36,7 @@ local function parse_cache_control(control)
     local found = {}
     -- Unquote numbers, and drop all other quoted values, so that their content is not mistaken for directives.
     control = gsub(control, '"(.-)"', function(quoted) return match(quoted, "^%d+$") or "" end)
-    for name, value in gmatch(control, "([^,;%s=]+)=?([^,;%s]*)") do
+    for name, value in gmatch(control, "([^,;%s=]+)=?([^,;%s]*)") do -- "name" or "name=value"
         found[name] = found[name] or parse_seconds(value) or 0
     end
     return found
@@ -45,7 +45,8 @@ end
 --- Report whether nginx can tell the variants of a response apart. For example, a response that was compressed because of the client's
 -- Accept-Encoding must list that header in Vary.
 local function varies_safely(response)
-    local vary, varies_on_encoding = lower(response.vary or ""), false
+    local vary = lower(response.vary or "")
+    local varies_on_encoding = false
     for name in gmatch(vary, "[^, ]+") do
         if UNSAFE_VARY[name] or find(name, "\t", 1, true) then -- nginx takes a tab for part of a name
             return false
@@ -67,7 +68,10 @@ local function explicit_lifetime(control, response, now)
     -- Count Expires from the time at which the response was generated: its Date, or now minus its Age if that is later. A revalidated
     -- response gets its whole original lifetime again.
     local date = response.date or now
-    return response.expires - (response.revalidated and date or max(date, now - response.age))
+    if response.revalidated then
+        return response.expires - date
+    end
+    return response.expires - max(date, now - response.age)
 end
 
 --- Report whether the policy's ttl applies. It does not apply to a 404 for HEAD, because that client is usually about to create the
@@ -90,33 +94,48 @@ end
 -- @return[2] nil if the response must not be stored
 function _M.of(conf, response, now)
     local text = lower(response.control or "")
+    if response.cookie or #text > MAX_CONTROL_BYTES then
+        return nil
+    end
     -- Search for "private" and "no-store" as plain text, so that they also count in a malformed header.
-    if response.cookie or #text > MAX_CONTROL_BYTES or find(text, "private", 1, true)
-        or find(text, "no-store", 1, true) or not varies_safely(response) then
+    if find(text, "private", 1, true) or find(text, "no-store", 1, true) or not varies_safely(response) then
         return nil
     end
     -- With no-cache, the response may be stored, but must be revalidated before each use.
-    local control, reusable = parse_cache_control(text), not find(text, "no-cache", 1, true)
+    local reusable = not find(text, "no-cache", 1, true)
+    local control = parse_cache_control(text)
     local lifetime = explicit_lifetime(control, response, now)
     -- The Age header shortens only a lifetime that the backend has set, not the policy's ttl.
     local age = lifetime and response.age or 0
-    lifetime = reusable and (lifetime or gets_default_ttl(response) and conf.ttl) or 0
+    if not reusable then
+        lifetime = 0
+    elseif not lifetime then
+        lifetime = gets_default_ttl(response) and conf.ttl or 0
+    end
     -- Find out how long the response may be served stale. Its own directives win. The policy's defaults apply only if it has a lifetime.
     local stale_updating, stale_on_error = 0, 0
     if reusable and not control["must-revalidate"] and not control["proxy-revalidate"] then
-        stale_updating = control["stale-while-revalidate"] or lifetime > 0 and conf.stale or 0
-        stale_on_error = control["stale-if-error"] or lifetime > 0 and conf.staleIfError or 0
+        if lifetime > 0 then
+            stale_updating = conf.stale or 0
+            stale_on_error = conf.staleIfError or 0
+        end
+        stale_updating = control["stale-while-revalidate"] or stale_updating
+        stale_on_error = control["stale-if-error"] or stale_on_error
     end
     local remaining = lifetime - age
     -- A response that is already too stale to serve is only worth storing if it can be revalidated: it must be a 200 with a validator
     -- and with explicit caching headers.
-    if remaining <= 0 and remaining + max(stale_updating, stale_on_error) <= 0
-        and not (response.validator and response.status == 200 and (response.control or response.expires))
-    then
+    local too_stale = remaining <= 0 and remaining + max(stale_updating, stale_on_error) <= 0
+    local has_caching_headers = response.control or response.expires
+    local can_revalidate = response.status == 200 and response.validator and has_caching_headers
+    if too_stale and not can_revalidate then
         return nil
     end
     -- nginx treats the last second as still fresh, so subtract one for a stale response. The time 0 would mean "do not store".
-    return max(1, now + (remaining > 0 and remaining or remaining - 1)), stale_updating, stale_on_error
+    if remaining <= 0 then
+        remaining = remaining - 1
+    end
+    return max(1, now + remaining), stale_updating, stale_on_error
 end
 
 return _M

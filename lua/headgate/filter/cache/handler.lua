@@ -57,13 +57,20 @@ local function new_batched_counter(later)
     return function(counter)
         pending[counter] = (pending[counter] or 0) + 1
         -- Schedule a flush in one second, unless one is scheduled. If no timer can be started, flush at once.
-        scheduled = scheduled or later(1, flush) or flush()
+        if not scheduled then
+            scheduled = later(1, flush)
+            if not scheduled then
+                flush()
+            end
+        end
     end
 end
 
 function _M.new(pdk)
+    local ngx, get = ngx, pdk.get
+    local dict = ngx.shared.headgate_cache
     -- `cache` wraps nginx's cache. cache.works() is false if this nginx build has an unexpected memory layout.
-    local ngx, get, cache, dict = ngx, pdk.get, pdk.builtin.cache, ngx.shared.headgate_cache
+    local cache = pdk.builtin.cache
     if not cache then -- the cache is disabled in nginx.conf, so no route can use this filter
         return {}
     end
@@ -71,7 +78,8 @@ function _M.new(pdk)
     local zone_map = zones.new({ dict = dict, now = pdk.now, crc32 = cache.crc32 }) -- assigns nginx's cache zones to namespaces
     -- `entries` decides which responses are stored, and tracks invalidated URLs.
     local entries = store.new({ ngx = ngx, get = get, now = pdk.now, dict = dict, cache = cache })
-    local hooks, count = {}, new_batched_counter(pdk.later)
+    local count = new_batched_counter(pdk.later)
+    local hooks = {}
 
     -- Runs when nginx has refreshed a stale entry in the background. If the backend has responded, decide whether to store the result.
     local function on_background_update(lookup)
@@ -114,21 +122,26 @@ function _M.new(pdk)
     local function start_lookup(conf, r, lookup)
         -- The key is built in three steps: locate adds the URL and returns its hash, complete adds the headers and the user, and
         -- finish adds the URL's generation, a number that changes with each invalidation.
-        local method, hash = get("request_method"), keys.locate(r)
-        lookup.url, lookup.only = url_key(conf.namespace, hash), r.cache_only
+        local hash = keys.locate(r)
+        lookup.url = url_key(conf.namespace, hash)
+        lookup.only = r.cache_only
+        local method = get("request_method")
         if method ~= "GET" and method ~= "HEAD" then
             lookup.unsafe = not SAFE_METHODS[method]
             return false
         end
         -- A request with a body bypasses the cache. So does a request that was rewritten to this route (r.restarted), because the
         -- first route's changes are unknown.
-        local variant = r.body_length() == 0 and not r.restarted and cache.works()
-            and keys.complete(conf, r, cache.backend(), lookup.before)
+        if r.body_length() ~= 0 or r.restarted or not cache.works() then
+            return false
+        end
+        local variant = keys.complete(conf, r, cache.backend(), lookup.before)
         if not variant then
             return false
         end
         -- The variant is "" if the key depends on nothing but the URL and the route.
-        lookup.variant, lookup.replaced = variant == "" and lookup.url or variant, r.intercepts
+        lookup.variant = variant == "" and lookup.url or variant
+        lookup.replaced = r.intercepts
         local use_cache, generation = entries.admits(lookup)
         if use_cache then
             cache.begin(lookup, zone_map:of(conf.namespace, hash), keys.finish(generation))
@@ -142,7 +155,9 @@ function _M.new(pdk)
             return r:note("answers to GET and HEAD may come from the cache (policy " .. conf.policy
                 .. "), unless the request has cookies, credentials or a signature that no "
                 .. "check has verified")
-        elseif not start_lookup(conf, r, r.cache) then
+        end
+        local uses_cache = start_lookup(conf, r, r.cache)
+        if not uses_cache then
             -- Turn proxy_cache off explicitly, because an earlier route of this request may have turned it on.
             ngx.var.hg_cache = "off"
             return r.cache_only and r:answer(UNAVAILABLE, r.no_backend_reason, r.retry_after)
@@ -174,16 +189,19 @@ function _M.new(pdk)
     --- Handle the response of a backend. nginx needs buffering to store it. Any other response is
     -- passed on as it would be without a cache, so that streams are not held back.
     local function handle_backend_response(conf, r, cache_status)
-        local lookup, stored = r.cache, false
+        local lookup = r.cache
+        local stored = false
         -- Examine the response if nginx has looked it up. Also examine it if a cacheable request has bypassed the cache (no
         -- lookup.id), because a storable response ends that bypass.
-        if lookup.variant and (cache_status or not lookup.id) then
+        local looked_up_or_bypassed = cache_status or not lookup.id
+        if lookup.variant and looked_up_or_bypassed then
             stored = entries.answered(lookup, cache_status)
         elseif lookup.unsafe and ngx.status < FIRST_ERROR then
             invalidate_written(conf, r)
         end
         -- Turn buffering off, unless the route asks for it (conf.buffered) or the response is written to or read from the cache.
-        if not stored and not conf.buffered and cache_status ~= "REVALIDATED" and cache.works() then
+        local needs_buffering = stored or conf.buffered or cache_status == "REVALIDATED"
+        if not needs_buffering and cache.works() then
             cache.stream()
         end
     end
@@ -208,7 +226,9 @@ function _M.new(pdk)
             handle_backend_response(conf, r, cache_status)
         end
         -- If nginx reports no status, count an attempted lookup as a miss, and any other request as a bypass.
-        cache_status = cache_status or lookup.id and "MISS" or "BYPASS"
+        if not cache_status then
+            cache_status = lookup.id and "MISS" or "BYPASS"
+        end
         ngx.header["X-Cache-Status"] = cache_status
         count(conf.count[cache_status])
     end

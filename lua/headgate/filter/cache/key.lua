@@ -66,7 +66,9 @@ local SECRET_WORDS = {
 }
 -- The classes are cached by header name. Clients choose the names, so that cache must be bounded.
 local MAX_CACHED_NAMES, MAX_NAME_BYTES = 1024, 127
-local ANY_LENGTH, MAX_KEY_BYTES, DIGEST_BYTES = 2 ^ 28, 1024, 16
+local ANY_LENGTH = 2 ^ 28 -- a length limit that no variable reaches
+local MAX_KEY_BYTES = 1024
+local DIGEST_BYTES = 16
 local EMPTY = {}
 
 local class_cache, class_count = {}, 0
@@ -86,9 +88,13 @@ local function classify(name, reserved)
     local dashed = gsub(name, "_", "-")
     local class = CLASSES[dashed]
     for _, word in ipairs(SECRET_WORDS) do
-        class = class or find(dashed, word, 1, true) and CREDENTIAL
+        if not class and find(dashed, word, 1, true) then
+            class = CREDENTIAL
+        end
     end
-    class = class or reserved(dashed) and not is_client_ip_header(dashed) and FORWARDED
+    if not class and reserved(dashed) and not is_client_ip_header(dashed) then
+        class = FORWARDED
+    end
     -- Empty the cache after every MAX_CACHED_NAMES names.
     class_count = class_count % MAX_CACHED_NAMES + 1
     if class_count == 1 then
@@ -107,20 +113,25 @@ end
 function _M.prepare(conf, route, digest)
     local filters = route.steps
     conf.keyed = set_of(concat(conf.keyHeaders or EMPTY, " "))
-    -- `ignored` and `prefixes` hold the exact names and the "prefix*" patterns of ignoreCookies. `credentials` is the set of headers
-    -- from which the route's authentication reads tokens.
-    conf.ignored, conf.prefixes, conf.credentials = {}, {}, route.credentials or EMPTY
+    conf.credentials = route.credentials or EMPTY -- the headers from which the route's authentication reads tokens
+    conf.ignored = {} -- the exact names in ignoreCookies
+    conf.prefixes = {} -- its patterns, such as "_ga*", without the "*"
     for _, name in ipairs(conf.ignoreCookies or EMPTY) do
         conf.ignored[name] = true
-        conf.prefixes[#conf.prefixes + 1] = match(name, "^(.*)%*$") -- nil, which appends nothing, if there is no "*"
+        local prefix = match(name, "^(.*)%*$")
+        if prefix then
+            conf.prefixes[#conf.prefixes + 1] = prefix
+        end
     end
     for name in pairs(filters) do
         conf.compares = conf.compares or not NEUTRAL_FILTERS[name]
     end
     conf.rewrites = conf.compares or route.rewrite ~= nil
-    conf.asks_server = filters.ext_authz or filters.auth and filters.auth.external
+    local forward_auth = filters.auth and filters.auth.external
+    conf.asks_server = filters.ext_authz or forward_auth
     conf.has_users = filters.auth and filters.auth.password
-    conf.digest, conf.digests = digest, {}
+    conf.digest = digest
+    conf.digests = {} -- caches the results of route_digest by backend
     -- A change to any of these values gives the route new keys. `match` is a hash of the route's match conditions, peerHost is the
     -- Host header for the backend, and made_by is the kind, namespace and name of the route's object.
     conf.route = concat({
@@ -165,9 +176,11 @@ local function put_changes(out, before, after, include_all)
     local added, names = {}, {}
     for _, side in ipairs({ before, after }) do
         for name in pairs(side) do
-            if not added[name] and not VOLATILE[name]
-                and (include_all or joined_value(name, before[name]) ~= joined_value(name, after[name])) then
-                added[name], names[#names + 1] = true, name
+            if not added[name] and not VOLATILE[name] then
+                if include_all or joined_value(name, before[name]) ~= joined_value(name, after[name]) then
+                    added[name] = true
+                    names[#names + 1] = name
+                end
             end
         end
     end
@@ -192,7 +205,9 @@ function _M.new(pdk, crc32)
 
     -- Start a new key with the scheme and host. r.append adds an nginx variable to a buffer without creating a Lua string.
     local function put_origin(r)
-        r.append(key:reset():put(r:scheme(), "\n"), "headgate_host", ANY_LENGTH)
+        key:reset()
+        key:put(r:scheme(), "\n")
+        r.append(key, "headgate_host", ANY_LENGTH)
         return key:put("\n")
     end
 
@@ -235,21 +250,26 @@ function _M.new(pdk, crc32)
             local value = list[i].value
             local name = ffi.string(list[i].key.data, math.min(list[i].key.len, MAX_NAME_BYTES))
             local keyed = conf.keyed[name] -- listed in the policy's keyHeaders
-            local class = conf.credentials[name] and CREDENTIAL or class_cache[name]
-                or classify(name, pdk.reserved)
+            local class = CREDENTIAL
+            if not conf.credentials[name] then
+                class = class_cache[name] or classify(name, pdk.reserved)
+            end
+            local belongs_in_key = keyed or class ~= ORDINARY
             if class >= FORBIDDEN then -- FORBIDDEN or CLUSTER
                 -- Requests that test a specific cluster must not share responses with normal requests.
                 if class == FORBIDDEN or keyed or pdk.builtin.tests_cluster() then
                     return false
                 end
-            elseif class == RANGE or class == CONDITION then
-                ranged, conditional = ranged or class == RANGE, conditional or class == CONDITION
+            elseif class == RANGE then
+                ranged = true
+            elseif class == CONDITION then
+                conditional = true
             elseif class == COOKIE and not keyed then
                 -- With external authentication, put_user has already added all cookies to the key.
                 if not external_auth and not ignores_cookies(conf, ffi.string(value.data, value.len)) then
                     return false
                 end
-            elseif (keyed or class ~= ORDINARY) and not covered[name] then
+            elseif belongs_in_key and not covered[name] then
                 if class == CREDENTIAL and not keyed and not authenticated then
                     return false
                 end
@@ -266,8 +286,13 @@ function _M.new(pdk, crc32)
     --- A signature in the query bypasses the cache. A credential in the query does too, unless the user is authenticated.
     local function allows_query(conf, before, authenticated)
         local kind = query.kind(key:ref(), #key - 1) -- so far, the key is the URL
-        return kind == query.PLAIN
-            or kind == query.CREDENTIAL and (authenticated or conf.has_users and before.authorization)
+        if kind ~= query.CREDENTIAL then
+            return kind == query.PLAIN
+        end
+        if authenticated then
+            return true
+        end
+        return conf.has_users and before.authorization -- the client has sent the route's password
     end
 
     --- Append everything besides the URL that the response may depend on.
@@ -281,7 +306,8 @@ function _M.new(pdk, crc32)
             return nil
         end
         key:put(conf.digests[backend] or route_digest(conf, backend), r.host.id or "", "\n")
-        local common_length, covered = #key, EMPTY
+        local common_length = #key
+        local covered = EMPTY -- the headers that put_user has already added
         secret:reset()
         -- Behind a trusted proxy, the host and port that the backend is told may come from that proxy's headers.
         if r.listener == "forwarded" then
@@ -302,7 +328,11 @@ function _M.new(pdk, crc32)
             -- A user without a subject (r.unnamed) cannot be recognized again, so the request bypasses the cache.
             covered = not r.unnamed and put_user(conf, r, before, external_auth)
         end
-        if not covered or not put_headers(conf, r, covered, authenticated, external_auth) then
+        if not covered then
+            return nil
+        end
+        local cacheable = put_headers(conf, r, covered, authenticated, external_auth)
+        if not cacheable then
             return nil
         end
         if #secret > 0 then
@@ -316,7 +346,10 @@ function _M.new(pdk, crc32)
     function self.finish(generation)
         key:put("\n", generation or "")
         -- Hash the whole key if it is too long, or if it is specific to a user, because the query may then contain a credential.
-        return #secret == 0 and #key <= MAX_KEY_BYTES and key or pdk.sign(key)
+        if #secret > 0 or #key > MAX_KEY_BYTES then
+            return pdk.sign(key)
+        end
+        return key
     end
 
     return self

@@ -6,7 +6,10 @@ local DEFAULT_PORTS = { [":80"] = true, [":443"] = true }
 
 local function normalize_authority(authority)
     local port = authority:match(":%d+$")
-    return (DEFAULT_PORTS[port] and authority:sub(1, -#port - 1) or authority):lower()
+    if DEFAULT_PORTS[port] then
+        authority = authority:sub(1, #authority - #port)
+    end
+    return authority:lower()
 end
 
 --- Remove "." and ".." from a path (RFC 3986, section 5.2.4).

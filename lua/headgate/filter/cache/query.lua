@@ -16,7 +16,8 @@ _M.PLAIN, _M.CREDENTIAL, _M.SIGNATURE = 0, 1, 2
 
 -- The patterns match the end of a name in lower case, so "api_key" counts and "keyword" does not.
 -- S3, Google Cloud Storage and CloudFront use a "signature", Azure and Swift a "sig", nginx's
--- secure_link "expires", Akamai "hdnts" or "hdnea", and Cloudflare "verify".
+-- secure_link "expires", Akamai "hdnts" or "hdnea", and Cloudflare "verify". "%f[%w]" matches the start of a word, so "url_sign"
+-- counts and "design" does not.
 local SIGNATURES = {
     "signature$", "%f[%w]sig$", "%f[%w]sign$", "hmac$", "expires$", "expiry$", "^exp$", "^hdnts$",
     "^hdnea$", "^verify$",
@@ -52,9 +53,14 @@ local function classify(raw_name)
         kinds, cached_count = {}, 0
     end
     cached_count = cached_count + 1
-    kinds[raw_name] = matches_any(name, SIGNATURES) and _M.SIGNATURE
-        or matches_any(name, CREDENTIALS) and _M.CREDENTIAL or _M.PLAIN
-    return kinds[raw_name]
+    local kind = _M.PLAIN
+    if matches_any(name, SIGNATURES) then
+        kind = _M.SIGNATURE
+    elseif matches_any(name, CREDENTIALS) then
+        kind = _M.CREDENTIAL
+    end
+    kinds[raw_name] = kind
+    return kind
 end
 
 --- @return a pointer to the first occurrence of `byte` between the pointers `from` and `to`; `to` if there is none
@@ -72,7 +78,8 @@ function _M.kind(url, length)
     if separator == nil then
         return _M.PLAIN
     end
-    local strictest, url_end = _M.PLAIN, url + length
+    local strictest = _M.PLAIN
+    local url_end = url + length
     -- Visit each NAME=VALUE pair. `separator` points to the "?" or "&" before the pair.
     repeat
         local start = separator + 1

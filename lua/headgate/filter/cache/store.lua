@@ -51,7 +51,9 @@ end
 function _M.new(deps)
     local ngx, get, dict, cache = deps.ngx, deps.get, deps.dict, deps.cache
     -- A response of known length may take a quarter of a zone. A download of unknown length is aborted at four times a zone's size.
-    local max_entry_bytes, max_download_bytes = cache.space / ZONES / 4, cache.space / ZONES * 4
+    local zone_bytes = cache.space / ZONES
+    local max_entry_bytes = zone_bytes / 4
+    local max_download_bytes = zone_bytes * 4
     -- The variants that this worker sends past the cache. The zeros in the calls below are the configuration version and the value's
     -- size, which this set does not need.
     local bypassed = memory.new(deps.now)
@@ -73,14 +75,19 @@ function _M.new(deps)
         -- The end of a ban is stored in the flags of the dict entry.
         local generation, banned_until = dict:get(lookup.url)
         local banned = banned_until and banned_until > ngx.time()
-        -- Without a backend, always try the cache. Otherwise use it unless the URL is banned or the variant is being bypassed.
-        return lookup.only or not banned and not bypassed:get(lookup.variant, 0), generation
+        if lookup.only then -- without a backend, always try the cache
+            return true, generation
+        end
+        local use_cache = not banned and not bypassed:get(lookup.variant, 0)
+        return use_cache, generation
     end
 
     -- Called while a response of unknown length is downloaded. If it gets too large, ban its URL, and return false to abort it.
     local function may_grow(lookup, bytes)
-        if bytes <= max_download_bytes and (bytes <= SMALL_BYTES or cache.free() > 0) then
-            return true
+        if bytes <= max_download_bytes then
+            if bytes <= SMALL_BYTES or cache.free() > 0 then
+                return true
+            end
         end
         -- Store a new generation that never expires (0), with the end of the ban as its flags.
         dict:set(lookup.url, floor(ngx.now() * 1000), 0, ngx.time() + BAN_SECONDS)
@@ -122,18 +129,25 @@ function _M.new(deps)
         if free_bytes < MIN_FREE_BYTES then
             return false
         elseif length then
-            return length <= max_entry_bytes and (length <= SMALL_BYTES or above_reserve > length)
+            local disk_has_room = length <= SMALL_BYTES or above_reserve > length
+            return length <= max_entry_bytes and disk_has_room
         end
         -- Without a length, store anything but a live stream, which might never end.
-        return not is_stream((get("upstream_http_content_type") or ""):lower())
-            and (get("upstream_http_x_accel_buffering") or ""):lower() ~= "no"
+        local content_type = get("upstream_http_content_type") or ""
+        if is_stream(content_type:lower()) then
+            return false
+        end
+        local buffering = get("upstream_http_x_accel_buffering") or ""
+        return buffering:lower() ~= "no"
     end
 
     --- Return the response's status before nginx turned it into a 304 for a conditional request.
     local function original_status(revalidated)
         local status = ngx.status
-        local generated_by_nginx = status == NOT_MODIFIED
-            and (revalidated or not match(get("upstream_status") or "", "304$"))
+        if status ~= NOT_MODIFIED then
+            return status
+        end
+        local generated_by_nginx = revalidated or not match(get("upstream_status") or "", "304$")
         return generated_by_nginx and OK or status
     end
 
@@ -157,11 +171,18 @@ function _M.new(deps)
         local length = tonumber(get("upstream_http_content_length"))
         local fresh_until, stale_updating, stale_on_error = freshness.of(lookup.conf, response, ngx.time())
         -- A response is storable if its headers allow that, it fits, and no error page replaces it.
-        if fresh_until and has_space_for(length) and not (lookup.replaced and lookup.replaced[status]) then
+        local gets_error_page = lookup.replaced and lookup.replaced[status]
+        if fresh_until and has_space_for(length) and not gets_error_page then
             if not cache_status then
                 bypass_for(lookup, 0) -- the response is cacheable again, so end the bypass
-            elseif length or revalidated or cache.watch(lookup, may_grow) then
-                -- Tell nginx to store the response. If its length is unknown, cache.watch now checks its size periodically.
+                return
+            end
+            local size_is_limited = length or revalidated
+            if not size_is_limited then
+                size_is_limited = cache.watch(lookup, may_grow) -- check the size periodically during the download
+            end
+            if size_is_limited then
+                -- Tell nginx to store the response.
                 cache.keep(fresh_until, stale_updating, stale_on_error, response.vary)
                 return true
             end

@@ -10,7 +10,9 @@ local mt = { __index = _M }
 _M.COUNT = 64
 -- Every namespace and every URL tries the zones in its own "preference order", which its hash selects. An order consists of a first
 -- zone and an odd step. COUNT is a power of two, so any odd step visits all zones. ORDERS is the number of different orders.
-local COUNT, ORDERS = _M.COUNT, _M.COUNT * _M.COUNT / 2
+-- For example, the first zone 5 and the step 3 give the order 5, 8, 11, and so on.
+local COUNT = _M.COUNT
+local ORDERS = COUNT * COUNT / 2
 -- Zone names are padded with up to 31 underscores, exactly as in nginx.conf.
 local NAME_LENGTHS = 32
 -- The dict key of the list, whose entries are "NAMESPACE=TIME". It cannot collide with the keys of URLs, which are longer.
@@ -35,12 +37,15 @@ local function assign_zones(names, crc32)
     -- Take enough turns to hand out every zone, and to give every namespace at least one.
     for turn = 0, math.max(COUNT, #names) - 1 do
         local name = names[turn % #names + 1]
-        local hash, i = crc32(name), 0
+        local hash = crc32(name)
+        local i = 0
         while free > 0 and taken[preferred_zone(hash, i)] do
             i = i + 1
         end
         local zone = preferred_zone(hash, i)
-        sets[name][zone], taken[zone], free = true, true, free - 1
+        sets[name][zone] = true
+        taken[zone] = true
+        free = free - 1
     end
     return sets
 end
@@ -62,7 +67,8 @@ end
 --- Read the shared list, add or renew the namespace, and recompute the assignment. If two workers write at the same time, one update is
 -- lost, and that worker repeats it a second later.
 local function sync_namespaces(self, namespace, now)
-    local text, used, names = self.dict:get(LIST_KEY) or "", {}, {}
+    local text = self.dict:get(LIST_KEY) or ""
+    local used, names = {}, {}
     self.read = now
     -- There is nothing to do if the list is unchanged and the namespace's entry is fresh. A namespace without an entry gets the time
     -- -RENEW_AFTER, which makes it due for renewal.
@@ -70,11 +76,16 @@ local function sync_namespaces(self, namespace, now)
         return
     end
     -- Parse the list, and drop the expired entries.
-    for name, renewed_at in gmatch(text, "(%S+)=(%d+)") do
-        used[name] = now - tonumber(renewed_at) < EXPIRE_AFTER and tonumber(renewed_at) or nil
+    for name, digits in gmatch(text, "(%S+)=(%d+)") do
+        local renewed_at = tonumber(digits)
+        if now - renewed_at < EXPIRE_AFTER then
+            used[name] = renewed_at
+        end
     end
     local must_renew = now - (used[namespace] or -RENEW_AFTER) >= RENEW_AFTER
-    used[namespace] = must_renew and floor(now) or used[namespace]
+    if must_renew then
+        used[namespace] = floor(now)
+    end
     for name in pairs(used) do
         names[#names + 1] = name
     end
@@ -88,7 +99,10 @@ local function sync_namespaces(self, namespace, now)
         text = table.concat(entries, " ")
         self.dict:set(LIST_KEY, text)
     end
-    self.text, self.used, self.sets, self.chosen = text, used, assign_zones(names, self.crc32), {}
+    self.text = text
+    self.used = used
+    self.sets = assign_zones(names, self.crc32)
+    self.chosen = {}
 end
 
 -- Find the first zone in a URL's preference order that belongs to the namespace, and cache its name.
@@ -112,8 +126,10 @@ function _M:of(namespace, hash)
     if now - self.read >= 1 or now - (self.used[namespace] or -RENEW_AFTER) >= RENEW_AFTER then
         sync_namespaces(self, namespace, now)
     end
-    local chosen, order = self.chosen[namespace], hash % ORDERS
-    return chosen and chosen[order] or choose_zone(self, namespace, order)
+    local order = hash % ORDERS
+    local chosen = self.chosen[namespace]
+    local cached_zone = chosen and chosen[order]
+    return cached_zone or choose_zone(self, namespace, order)
 end
 
 return _M
