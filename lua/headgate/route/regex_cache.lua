@@ -7,7 +7,8 @@ local _M = {}
 -- An entry is evicted if it goes unused for a whole period. A period ends after at least PERIOD_MS, and only when enough new
 -- patterns were compiled, both in number and as a share of the patterns in use. So a stable configuration never compiles twice.
 local PERIOD_MS = 60000
-local MIN_NEW_PATTERNS, MIN_NEW_SHARE = 16, 1 / 8
+local MIN_NEW_PATTERNS = 16
+local MIN_NEW_SHARE = 1 / 8
 
 --- @tparam function compile compile(pattern, options) returns the value to cache
 -- @tparam function clock returns the time in milliseconds
@@ -15,26 +16,32 @@ local MIN_NEW_PATTERNS, MIN_NEW_SHARE = 16, 1 / 8
 function _M.new(compile, clock)
     -- The entries of the current and of the previous period, keyed by options and then by pattern.
     local recent, older = {}, {}
-    local period_start, used_count, compiled_count = clock(), 0, 0
+    local period_start = clock()
+    local used_count, compiled_count = 0, 0
 
     local function add(pattern, options)
         local entry = older[options] and older[options][pattern]
         if not entry then
-            entry, compiled_count = compile(pattern, options), compiled_count + 1
-            if compiled_count >= max(MIN_NEW_PATTERNS, used_count * MIN_NEW_SHARE) and clock() - period_start >= PERIOD_MS then
+            entry = compile(pattern, options)
+            compiled_count = compiled_count + 1
+            local enough_new_patterns = compiled_count >= max(MIN_NEW_PATTERNS, used_count * MIN_NEW_SHARE)
+            if enough_new_patterns and clock() - period_start >= PERIOD_MS then
                 -- Start a new period. This drops the entries that are only in `older`.
                 older, recent = recent, {}
-                period_start, used_count, compiled_count = clock(), 0, 0
+                period_start = clock()
+                used_count, compiled_count = 0, 0
             end
         end
         recent[options] = recent[options] or {}
-        recent[options][pattern], used_count = entry, used_count + 1
+        recent[options][pattern] = entry
+        used_count = used_count + 1
         return entry
     end
 
     return function(pattern, options)
         local entries = recent[options]
-        return entries and entries[pattern] or add(pattern, options)
+        local cached = entries and entries[pattern]
+        return cached or add(pattern, options)
     end
 end
 

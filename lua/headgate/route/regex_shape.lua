@@ -13,17 +13,29 @@ local CALLOUT = "(?C)"
 -- When a repeat backtracks, it retries the following items at each byte. So we insert a callout after at most this many plain items.
 local MAX_PLAIN_ITEMS = 64
 
--- Lua patterns for the start of a group: lookahead or atomic, lookbehind, named, non-capturing, and plain.
-local GROUP_OPENINGS = { "^%(%?[=!>]", "^%(%?<[=!]", "^%(%?P?<[%w_]+>", "^%(%?[-ims]*:", "^(%()[^?*]" }
--- A back reference may scan the whole subject, as a repeat does.
-local REFERENCE = "^\\[1-9]%f[%D]"
--- Lua patterns for one item: an ordinary character, an escape such as \d, escaped punctuation, \xHH, flags such as (?i),
--- a literal "{", and a back reference.
-local ITEMS = {
-    "^[^\\[({*+?]", "^\\[AbBdDfhHnrsStvVwWzZ]", "^\\%W", "^\\x%x%x", "^%(%?[-ims]+%)",
-    "^({)[^%s%d,]", REFERENCE,
+-- The following lists hold Lua patterns that recognize pieces of PCRE syntax.
+local GROUP_OPENINGS = {
+    "^%(%?[=!>]", -- lookahead or atomic: (?= (?! (?>
+    "^%(%?<[=!]", -- lookbehind: (?<= (?<!
+    "^%(%?P?<[%w_]+>", -- named: (?<name>
+    "^%(%?[-ims]*:", -- non-capturing: (?: (?i:
+    "^(%()[^?*]", -- a plain "("
 }
-local QUANTIFIERS = { "^[*+?][+?]?", "^{%d+,?%d*}[+?]?" }
+-- A back reference, such as \1, may scan the whole subject, as a repeat does.
+local REFERENCE = "^\\[1-9]%f[%D]"
+local ITEMS = {
+    "^[^\\[({*+?]", -- an ordinary character, ")" or "|"
+    "^\\[AbBdDfhHnrsStvVwWzZ]", -- an escape such as \d
+    "^\\%W", -- escaped punctuation, such as \.
+    "^\\x%x%x", -- a byte such as \x2f
+    "^%(%?[-ims]+%)", -- flags such as (?i)
+    "^({)[^%s%d,]", -- a literal "{"
+    REFERENCE,
+}
+local QUANTIFIERS = {
+    "^[*+?][+?]?", -- such as * or +?
+    "^{%d+,?%d*}[+?]?", -- such as {2,5}
+}
 
 local function match_any(forms, pattern, position)
     for i = 1, #forms do
@@ -42,51 +54,72 @@ local function character_class(pattern, from)
     while position do
         -- Go to the next "]", "\" or "[". `special` is a POSIX class such as "[:alpha:]", or else the two bytes found there.
         position = find(pattern, "[]\\[]", position)
-        local special = position and (match(pattern, "^%[:%^?%l+:%]", position) or sub(pattern, position, position + 1))
-        -- Give up if the class never ends, or at \Q, \E, \c, \p, \P, or a "[:", "[." or "[=" that is no POSIX class.
-        if not position or find(special, "^\\[QEcpP]") or find(special, "^%[[:.=]$") then
+        if not position then
+            return nil -- the class never ends
+        end
+        local posix_class = match(pattern, "^%[:%^?%l+:%]", position)
+        local special = posix_class or sub(pattern, position, position + 1)
+        -- Give up at \Q, \E, \c, \p, \P, or a "[:", "[." or "[=" that is no POSIX class.
+        if find(special, "^\\[QEcpP]") or find(special, "^%[[:.=]$") then
             return nil
         elseif find(special, "^%]") then
             return sub(pattern, from, position)
         end
-        -- Skip a whole escape or POSIX class, or else the literal "[".
-        position = position + ((find(special, "^\\") or #special > 2) and #special or 1)
+        local is_escape = find(special, "^\\")
+        if is_escape or posix_class then
+            position = position + #special
+        else
+            position = position + 1 -- a literal "["
+        end
     end
     return nil
 end
 
 --- @tparam string pattern
 -- @treturn table|nil nil if the pattern has unsupported syntax; otherwise these fields:
---   watched   the same pattern with a callout wherever matching can branch
+--   watched   the same pattern with a callout wherever matching can branch; "/a.*" becomes "(?C)/a(?C).*"
 --   repeats   the highest number of repeats in one top-level alternative
 --   anchored  true if the pattern begins with "^" and has only one top-level alternative
 function _M.of(pattern)
-    -- depth is the nesting of groups. since_callout counts the plain items after the last callout.
-    local parts, position, depth, since_callout = { CALLOUT }, 1, 0, 0
+    local parts = { CALLOUT }
+    local position = 1
+    local depth = 0 -- the nesting of groups
+    local since_callout = 0 -- the number of plain items after the last callout
+    local repeats, max_repeats = 0, 0
     -- A "^" that is followed by a quantifier does not count as an anchor.
-    local repeats, max_repeats, anchored = 0, 0, find(pattern, "^%^[^*+?{]") ~= nil
+    local anchored = find(pattern, "^%^[^*+?{]") ~= nil
     while position <= #pattern do
         local opening = match_any(GROUP_OPENINGS, pattern, position)
         local item = opening or character_class(pattern, position) or match_any(ITEMS, pattern, position)
         if not item then
             return nil
         end
-        local quantifier = not opening and match_any(QUANTIFIERS, pattern, position + #item) or ""
+        local quantifier = ""
+        if not opening then
+            quantifier = match_any(QUANTIFIERS, pattern, position + #item) or ""
+        end
         position = position + #item + #quantifier
         local may_scan_subject = find(quantifier, "^[*+{]") or find(item, REFERENCE)
-        repeats = repeats + (may_scan_subject and 1 or 0)
+        if may_scan_subject then
+            repeats = repeats + 1
+        end
         max_repeats = max(max_repeats, repeats)
         if opening then
-            item, depth, since_callout = opening .. CALLOUT, depth + 1, 0
+            item = opening .. CALLOUT
+            depth = depth + 1
+            since_callout = 0
         elseif item == ")" then
-            depth, since_callout = depth - 1, MAX_PLAIN_ITEMS -- forces a callout before the next item
+            depth = depth - 1
+            since_callout = MAX_PLAIN_ITEMS -- forces a callout before the next item
         elseif item == "|" then
             since_callout = 0
             if depth == 0 then
-                repeats, anchored = 0, false
+                repeats = 0
+                anchored = false
             end
         elseif may_scan_subject or quantifier ~= "" or since_callout >= MAX_PLAIN_ITEMS then
-            item, since_callout = CALLOUT .. item, 0
+            item = CALLOUT .. item
+            since_callout = 0
         else
             since_callout = since_callout + 1
         end

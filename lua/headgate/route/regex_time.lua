@@ -23,16 +23,20 @@ local ERRORS = {
     [pcre.MATCH_LIMIT] = TOO_MANY_STEPS, [pcre.MATCH_LIMIT_2] = TOO_MANY_STEPS,
 }
 
--- The longest subject of an unwatched match, and the number of bytes that such a match may compare (3 ms at 2 ns per byte).
-local SHORT_SUBJECT, MAX_COMPARED_BYTES = 256, 1500000
+-- The longest subject of an unwatched match.
+local SHORT_SUBJECT = 256
+-- The number of bytes that an unwatched match may compare: 3 ms at 2 ns per byte.
+local MAX_COMPARED_BYTES = 1500000
 -- Without its JIT, PCRE recurses on the worker's stack.
 local RECURSION_LIMIT = "(*LIMIT_RECURSION=4000)"
 
 --- Compute the match limit, which PCRE applies per starting position. In one step, each repeat may scan the whole subject.
 -- shape.repeats is the number of repeats. An anchored pattern, or the option "a", has only one starting position.
 local function match_limit(pattern, options, shape)
-    local starts = (shape.anchored or find(options, "a", 1, true)) and 1 or SHORT_SUBJECT
-    return floor(MAX_COMPARED_BYTES / (starts * ((shape.repeats + 1) * SHORT_SUBJECT + #pattern)))
+    local anchored = shape.anchored or find(options, "a", 1, true)
+    local starts = anchored and 1 or SHORT_SUBJECT
+    local bytes_per_step = (shape.repeats + 1) * SHORT_SUBJECT + #pattern
+    return floor(MAX_COMPARED_BYTES / (starts * bytes_per_step))
 end
 
 --- @tparam table deps
@@ -46,7 +50,9 @@ end
 --   timed(phase)                    wraps the first phase of a request, so that each request starts with a full budget
 --   restart()                       resets the budget of the current request
 function _M.new(deps)
-    local data_of, request_key, wall, cpu = deps.data, deps.place, deps.clocks.wall, deps.clocks.cpu
+    local data_of = deps.data
+    local request_key = deps.place
+    local wall, cpu = deps.clocks.wall, deps.clocks.cpu
     -- We track only the request that last ran a regex. If it yields and another request runs a regex, its budget starts again.
     local current_request, elapsed, cpu_used = 0, 0, 0
     -- The last readings of the clocks.
@@ -62,11 +68,14 @@ function _M.new(deps)
     --- Count the time since the last reading.
     local function add_elapsed(now)
         local was_measuring_cpu = elapsed >= CPU_CLOCK_AFTER_MS
-        elapsed, wall_read = elapsed + now - wall_read, now
+        elapsed = elapsed + now - wall_read
+        wall_read = now
         if elapsed >= CPU_CLOCK_AFTER_MS then
             local before = cpu_read
             cpu_read = cpu()
-            cpu_used = cpu_used + (was_measuring_cpu and cpu_read - before or 0)
+            if was_measuring_cpu then
+                cpu_used = cpu_used + (cpu_read - before)
+            end
         end
     end
 
@@ -94,9 +103,12 @@ function _M.new(deps)
     local function compile_watched(entry, pattern, options)
         if not entry.watched and not entry.err then
             local shape = shape_of(pattern)
-            -- shape.watched has callouts only where they are needed. Without it, the option "C" puts a callout before every item.
-            entry.watched, entry.err = engine.compile(
-                RECURSION_LIMIT .. (shape and shape.watched or pattern), shape and options or options .. "C")
+            if shape then
+                pattern = shape.watched -- has callouts only where they are needed
+            else
+                options = options .. "C" -- puts a callout before every item
+            end
+            entry.watched, entry.err = engine.compile(RECURSION_LIMIT .. pattern, options)
         end
         return entry.watched
     end
@@ -113,7 +125,8 @@ function _M.new(deps)
     function self.run(subject, pattern, options)
         local key = request_key()
         if current_request ~= key then
-            current_request, elapsed, cpu_used = key, 0, 0
+            current_request = key
+            elapsed, cpu_used = 0, 0
         elseif cpu_used >= MAX_CPU_MS then
             return nil, TOO_SLOW
         end

@@ -20,9 +20,10 @@ local JOINED_BYTES = 4000
 --- Return the literal prefix of a regex, unescaped and in lower case.
 -- @tparam table regex { pattern, route, length of the literal prefix within the pattern, 1 if the regex may be joined }
 local function literal_prefix(regex)
-    local prefix = sub(regex[1], 1, regex[3] or 0)
-    -- Remove a leading "(?-i)", and then the backslashes of escaped characters.
-    prefix = gsub(gsub(prefix, "^%(%?%-i%)", ""), "\\(.)", "%1")
+    local pattern, literal_length = regex[1], regex[3]
+    local prefix = sub(pattern, 1, literal_length or 0)
+    prefix = gsub(prefix, "^%(%?%-i%)", "") -- remove a leading "(?-i)"
+    prefix = gsub(prefix, "\\(.)", "%1") -- remove the backslashes of escaped characters
     return sub(lower(prefix), 1, MAX_PREFIX_BYTES)
 end
 
@@ -39,14 +40,16 @@ local function join_patterns(regexes, list)
     end
     for i, position in ipairs(list) do
         local regex = regexes[position]
-        if regex[4] ~= 1 then -- this regex may not be joined
+        local pattern = regex[1]
+        local joinable = regex[4] == 1
+        if not joinable then
             finish_group(i)
         else
-            if #parts == _M.JOINED or bytes + #regex[1] > JOINED_BYTES then
+            if #parts == _M.JOINED or bytes + #pattern > JOINED_BYTES then
                 finish_group(i)
             end
-            parts[#parts + 1] = "(?:" .. regex[1] .. ")"
-            bytes = bytes + #regex[1]
+            parts[#parts + 1] = "(?:" .. pattern .. ")"
+            bytes = bytes + #pattern
         end
     end
     finish_group(#list + 1)
@@ -87,16 +90,19 @@ local lists, cursors = {}, {}
 --- Start a search for a path. Then call next() until it returns nil.
 -- @treturn number the number of candidate lists, which next() needs
 function _M.begin(index, path)
-    local list_count, length, lengths = 0, #path, index.lengths
+    local list_count = 0
+    local path_length = #path
+    local lengths = index.lengths
     local prefix = lower(path:sub(1, MAX_PREFIX_BYTES))
     for i = 1, #lengths do
-        if lengths[i] > length then
+        if lengths[i] > path_length then
             break
         end
         local list = index.positions[sub(prefix, 1, lengths[i])]
         if list then
             list_count = list_count + 1
-            lists[list_count], cursors[list_count] = list, 1
+            lists[list_count] = list
+            cursors[list_count] = 1
         end
     end
     return list_count

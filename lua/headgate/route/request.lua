@@ -43,8 +43,12 @@ local function same_host(name, header)
     if not header then
         return false
     end
-    local plain = gsub(lower(header), ":%d*$", "")
-    return plain == name or gsub(plain, "%.$", "") == name
+    local without_port = gsub(lower(header), ":%d*$", "")
+    if without_port == name then
+        return true
+    end
+    local without_final_dot = gsub(without_port, "%.$", "")
+    return without_final_dot == name
 end
 
 --- Create the request handler.
@@ -116,7 +120,9 @@ function _M.new(context, deps)
         -- No host is known before the daemon's first push. Also test the stamp, because that push may have arrived after the lookup.
         if broken or stamp == 0 or state:committed() == 0 then
             return respond(503, "not-loaded")
-        elseif listener or not serve_health_check() then
+        end
+        local responded = not listener and serve_health_check()
+        if not responded then
             return respond(404, "unknown-host")
         end
     end
@@ -197,8 +203,8 @@ function _M.new(context, deps)
         -- Make sure that the backend interprets the URL as the router did. For example, a backend that does not resolve dot segments
         -- would serve "/admin/../open" from /admin, although the request skipped the checks of /admin. So we send the resolved path.
         -- This applies to Gateway API hosts (host.listener), unless all their requests take the same route anyway (host.single_route).
-        if not is_plain_path and host.listener and not host.single_route
-            and has_dot_segments(get("request_uri", span.of), path) then
+        local may_need_resolving = not is_plain_path and host.listener and not host.single_route
+        if may_need_resolving and has_dot_segments(get("request_uri", span.of), path) then
             span.store(path, set_uri, get, "uri") -- like set_uri(path), but avoids copying the path into a Lua string
         end
         -- The search for other interpretations of the URL is expensive, so it runs in only two cases:
@@ -206,17 +212,25 @@ function _M.new(context, deps)
         --   2. The path is suspicious, and another path of the host needs other checks than this route (ambiguity.possible).
         --      If the route may rewrite with regex captures, any ".." is suspicious, because it could become a whole segment.
         local maybe_ambiguous = host.name ~= name and not is_plain_name(name)
-            or (not is_plain_path or loose_paths or route.capturing and path:find("..", 1, true))
-            and ambiguity.possible(host, route)
+        if not maybe_ambiguous then
+            local suspicious_path = not is_plain_path or loose_paths
+            if not suspicious_path and route.capturing then
+                suspicious_path = path:find("..", 1, true)
+            end
+            maybe_ambiguous = suspicious_path and ambiguity.possible(host, route)
+        end
         if scheme == "forwarded" and get("http_x_forwarded_host") then
             check_forwarded_host(host, route, stamp)
         end
 
+        if route.redirect and scheme ~= "https" then
+            local redirected = redirect_to_https(route.redirect, name, path, scheme, stamp)
+            if redirected then
+                return
+            end
+        end
         -- Pass the request on. route.unavailable is set not only for closed routes, but for every route with a check or a filter.
-        if route.redirect and scheme ~= "https"
-            and redirect_to_https(route.redirect, name, path, scheme, stamp) then
-            return
-        elseif route.unavailable or maybe_ambiguous or host.has_login then
+        if route.unavailable or maybe_ambiguous or host.has_login then
             return guarded(host, route, captures, path, scheme, stamp, maybe_ambiguous)
         end
         return forward(host, route, captures, path, scheme, stamp)

@@ -49,7 +49,8 @@ function _M.new(deps)
             ngx.header["Retry-After"] = retry_after
         end
         -- r.intercepts is the set of statuses for which the route has custom error pages.
-        if not body or r and r.intercepts and r.intercepts[status] then
+        local has_custom_page = r and r.intercepts and r.intercepts[status]
+        if not body or has_custom_page then
             return ngx.exit(status) -- nginx's own page, or error_page
         end
         return respond(ngx, status, body, "text/plain; charset=utf-8")
@@ -59,7 +60,8 @@ function _M.new(deps)
     -- @treturn boolean true if a response was sent
     local function reject_unavailable(r, reason, retry_after)
         if r and r.cache and not r.explaining then -- a dry run by `headgate explain` does not use the cache
-            r.cache_only, r.retry_after = true, retry_after
+            r.retry_after = retry_after
+            r.cache_only = true
             r.no_backend_reason = reason
             return false
         end
@@ -71,7 +73,10 @@ function _M.new(deps)
     -- @treturn boolean true if a response was sent
     local function redirect_to_https(rule, name, path, scheme, stamp)
         -- The scheme "forwarded" means that a trusted proxy may be in front. $headgate_scheme then has the client's scheme.
-        if (scheme == "forwarded" and get("headgate_scheme") or scheme) ~= "http" then
+        if scheme == "forwarded" then
+            scheme = get("headgate_scheme")
+        end
+        if scheme ~= "http" then
             return false
         end
         local settings = deps.settings:get("global", stamp) or {}
@@ -96,7 +101,11 @@ function _M.new(deps)
         query = rewrite.join_query(query or "", get("args"))
         -- Build the path with the percent-encoding that the client has used.
         local new_path = spelling.write(route.rewrite, captures, get("request_uri"), path, deps.re_find)
-        send_redirect(route.origin .. new_path .. (query == "" and "" or "?" .. query), 302)
+        local location = route.origin .. new_path
+        if query ~= "" then
+            location = location .. "?" .. query
+        end
+        send_redirect(location, 302)
     end
 
     return {

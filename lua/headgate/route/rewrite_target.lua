@@ -48,7 +48,9 @@ function _M.new(deps)
             return nil
         end
         local args = get("args") or ""
-        encoded_target = encoded_target .. (args == "" and "" or "?" .. args)
+        if args ~= "" then
+            encoded_target = encoded_target .. "?" .. args
+        end
         if deps.sent then
             deps.sent(encoded_target)
         end

@@ -2,13 +2,6 @@
 -- and delegates Gateway API hosts to matching.lua.
 --
 -- For the host, it tries the exact name, the wildcard for one label, and then the catch-all host "". For the path, it tries an exact
--- match, the longest prefix, and then the regexes in order. Paths that are older than a host's regexes ("elder" in the JSON) keep
--- their requests, unless a regex has a longer literal prefix. User input is only compared or compiled as a regex, never run as code.
---
--- Builds virtual hosts from the daemon's JSON, and finds the route of a request. This module matches Ingress hosts itself,
--- and delegates Gateway API hosts to matching.lua.
---
--- For the host, it tries the exact name, the wildcard for one label, and then the catch-all host "". For the path, it tries an exact
 -- match, the longest prefix, and then the regexes in order. User input is only compared or compiled as a regex, never run as code.
 --
 -- A host is an array of routes. host.paths leads from a path to a position in that array:
@@ -17,7 +10,7 @@
 --   regex          a list of { pattern, position }
 --   index          for many regexes, an index that skips those that cannot match (regexes.lua)
 --   elder          exact, prefix and lengths for the paths that are older than the host's regexes. They keep their requests, unless
---                  a regex has a longer literal prefix. elder.under lists the literal prefix of each regex.
+--                  a regex has a longer literal prefix: "/api/v[12]" outranks "/api". elder.under lists each regex's literal prefix.
 --   rules          set on a Gateway API host
 --
 -- A request's path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
@@ -40,6 +33,7 @@ local mt = { __index = _M }
 
 local NONE = {}
 local SLASH = byte("/")
+local STAR = byte("*")
 -- Clients control the hostnames, so the cache of lookups needs limits.
 local MAX_NAMES = 4096
 local MAX_NAME_BYTES = 253
@@ -61,12 +55,14 @@ local function unwrap_route(pushed)
         pushed.capturing = pushed.rewrite and true -- the route needs the captures of its regex
         return pushed
     end
-    guarded.source, guarded.unavailable = pushed.source, "guarded"
+    guarded.unavailable = "guarded"
+    guarded.source = pushed.source
     guarded.capturing = (guarded.rewrite or guarded.steps) and true
     guarded.made_by = guarded.steps and pushed.source -- filters need to know their object, and compact_route drops `source`
     if guarded.steps and guarded.redirect then
         -- Some filters run before the redirect, so filters.lua sends it.
-        guarded.to_https, guarded.redirect = guarded.redirect, nil
+        guarded.to_https = guarded.redirect
+        guarded.redirect = nil
     end
     return guarded
 end
@@ -91,7 +87,8 @@ local function compact_route(name, decoded)
     local backends = decoded.backends or NONE
     local route = { label = metrics.label(name, decoded.source), backend = backends[1] }
     if #backends > 1 then
-        route.backend, route.backends = nil, backends
+        route.backends = backends
+        route.backend = nil
     end
     for _, field in ipairs(FIELDS) do
         if decoded[field] ~= nil then
@@ -119,7 +116,10 @@ function _M.build_whole_route(_, pushed)
 end
 
 local function routes_equal(a, b)
-    if a.label ~= b.label or a.backend ~= b.backend or a.backends or b.backends then
+    if a.backends or b.backends then
+        return false -- routes with several backends are never merged
+    end
+    if a.label ~= b.label or a.backend ~= b.backend then
         return false
     end
     for i = 1, #FIELDS do
@@ -203,13 +203,14 @@ local function sharing_key(decoded)
         return nil
     end
     -- The letters stand for the fallback route's Redirect, Exact paths, Prefixes, and Strict-Transport-Security.
-    local parts, redirect = {}, rest.redirect
+    local parts = {}
+    local redirect = rest.redirect
     if redirect then
         parts[1] = "R" .. redirect.status .. (redirect.keepSlash and "/" or "") .. (redirect.withPort and ":" or "")
     end
     for kind, paths in pairs({ E = decoded.exact, P = decoded.prefix }) do
         for path, position in pairs(paths) do
-            parts[#parts + 1] = kind .. position .. ":" .. #path .. ":" .. path
+            parts[#parts + 1] = kind .. position .. ":" .. #path .. ":" .. path -- such as "P1:4:/api"
             if #parts > MAX_SHARED_PATHS then
                 return nil
             end
@@ -221,7 +222,8 @@ end
 
 local function shared_paths(decoded)
     local key = sharing_key(decoded)
-    local paths = key and known_paths[key] or build_paths(decoded, _M.build_route)
+    local known = key and known_paths[key]
+    local paths = known or build_paths(decoded, _M.build_route)
     if key then
         known_paths[key] = paths
     end
@@ -231,7 +233,8 @@ end
 --- Build a host from its decoded JSON. The result is an array of routes with the fields name and paths.
 function _M.build_host(decoded)
     local host = { name = decoded.name, paths = NONE }
-    renumber(decoded, add_routes(host, decoded))
+    local positions = add_routes(host, decoded)
+    renumber(decoded, positions)
     host.paths = shared_paths(decoded)
     return host
 end
@@ -283,7 +286,9 @@ end
 -- Cache the host of a name. The cache has two generations: when `young` is full, it replaces `old`.
 local function cache_host(self, name, found)
     if self.count >= MAX_NAMES then
-        self.old, self.young, self.count = self.young, {}, 0
+        self.old = self.young
+        self.young = {}
+        self.count = 0
     end
     if not self.young[name] then
         self.count = self.count + 1
@@ -298,7 +303,7 @@ end
 -- @return[2] nil, true if the host exists but could not be loaded
 -- @return[3] nil when there is none
 function _M:host(name, stamp)
-    if #name > MAX_NAME_BYTES or byte(name) == 42 then -- 42 is "*"; a client must not select a wildcard host by its literal name
+    if #name > MAX_NAME_BYTES or byte(name) == STAR then -- a client must not select a wildcard host by its literal name
         return self.hosts:get("", stamp)
     end
     -- held() finds exact names in the collection's own cache. Caching them here too would allocate a table for
@@ -402,8 +407,15 @@ local function outranks_prefix(literal, length, path)
     if byte(literal, n) == SLASH then
         n = n - 1
     end
+    if n <= length then
+        return false
+    end
     -- For example, the literal "/api/" matches "/api/users", and also "/api" without the slash.
-    return n > length and path:sub(1, #literal) == (#path == n and sub(literal, 1, n) or literal)
+    local expected = literal
+    if #path == n then
+        expected = sub(literal, 1, n)
+    end
+    return path:sub(1, #literal) == expected
 end
 
 --- Run the regexes of a host that may match, in their order.
@@ -416,7 +428,10 @@ local function match_regex(self, host, path, older_prefix_length)
     local literal_prefixes = older_prefix_length and paths.elder.under
     local lower_path = literal_prefixes and path:lower()
     for i = 1, #paths.regex do -- numeric, as in match_prefix()
-        local position = not index and i or regexes.next(search, path, self.re_find, REGEX_OPTIONS)
+        local position = i
+        if index then
+            position = regexes.next(search, path, self.re_find, REGEX_OPTIONS)
+        end
         if not position then
             return nil
         end
@@ -433,10 +448,11 @@ end
 --- Match on a host whose older paths take precedence over regexes.
 local function match_older(self, host, path)
     local elder = host.paths.elder
-    local position, length = elder.exact and look_up(elder.exact, path), nil
+    local position = elder.exact and look_up(elder.exact, path)
     if position then
         return host[position]
     end
+    local length
     if elder.lengths then
         position, length = match_prefix(elder, path)
     end
@@ -458,7 +474,9 @@ end
 function _M:match(host, path)
     local paths = host.paths
     local position = paths.exact and look_up(paths.exact, path)
-        or paths.lengths and match_prefix(paths, path)
+    if not position and paths.lengths then
+        position = match_prefix(paths, path)
+    end
     if position then
         return host[position]
     end
@@ -489,12 +507,17 @@ function _M:rule(host, path)
         return self.rules:rule(host, path)
     end
     local route, captures, err, regex = self:match(host, path)
-    local exact = look_up(paths.exact or NONE, path)
-        or look_up((paths.elder or NONE).exact or NONE, path)
-    return route and {
-        type = regex and "regex" or exact and "exact" or "prefix",
-        regex = regex, route = route, captures = captures,
-    }, err
+    if not route then
+        return nil, err
+    end
+    local elder = paths.elder or NONE
+    local rule_type = "prefix"
+    if regex then
+        rule_type = "regex"
+    elseif look_up(paths.exact or NONE, path) or look_up(elder.exact or NONE, path) then
+        rule_type = "exact"
+    end
+    return { type = rule_type, regex = regex, route = route, captures = captures }, err
 end
 
 --- List the hosts whose rules may serve a request for a host, in their order.

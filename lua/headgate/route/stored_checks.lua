@@ -12,7 +12,10 @@ local function load_setting(deps, name)
     if not stored then
         -- The dict maps a setting's name to the hash of its JSON, and that hash to the JSON itself.
         local hash = deps.dict:get("setting/" .. name)
-        local body = hash and deps.dict:get("body/" .. hash) or error("a policy is missing", 0)
+        local body = hash and deps.dict:get("body/" .. hash)
+        if not body then
+            error("a policy is missing", 0)
+        end
         stored = assert(deps.decode(body))
         decoded_by_name[name] = stored
     end
@@ -42,8 +45,9 @@ local function resolve_list(deps, list)
         if name then
             local stored = load_setting(deps, name)
             counts[name] = (counts[name] or 0) + 1
+            local check = copy(stored.list[counts[name]])
             -- The metatable only holds a reference to the setting, which keeps it in the weak cache.
-            list[i] = setmetatable(copy(stored.list[counts[name]]), { keeps_alive = stored })
+            list[i] = setmetatable(check, { keeps_alive = stored })
             for key, value in pairs(reference) do
                 list[i][key] = value
             end

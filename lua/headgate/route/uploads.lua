@@ -22,7 +22,10 @@ local HTTP3_BUDGET = 512 * MIB
 _M.DEFAULT_PROFILE = "headgate"
 
 local function window_for(length)
-    return length > 0 and length < WINDOW and length or WINDOW
+    if length > 0 and length < WINDOW then
+        return length
+    end
+    return WINDOW
 end
 
 --- @tparam table deps
@@ -41,14 +44,17 @@ function _M.new(deps)
 
     --- Report whether a body is large enough for a wide window. The log phase is required, because it releases the reservation.
     local function needs_window(protocol, length)
-        return (length < 0 or length > SMALL_BODY_BYTES) and config.log_phase
-            and get("server_protocol") == protocol
+        local may_be_large = length < 0 or length > SMALL_BODY_BYTES
+        return may_be_large and config.log_phase and get("server_protocol") == protocol
     end
 
-    local function gets_wide_window(route, profile, length)
+    --- Reserve memory for a wide window, if the location has a wide copy and the request needs it. Returns true on success.
+    local function reserve_wide_window(route, profile, length)
+        if not config.wide_copies[profile] or not needs_window("HTTP/2.0", length) then
+            return false
+        end
         local reserve = length > 0 and reserve_sized or reserve_unsized
-        return config.wide_copies[profile] and needs_window("HTTP/2.0", length)
-            and reserve(namespace_of(route), window_for(length))
+        return reserve(namespace_of(route), window_for(length))
     end
 
     --- @treturn string|nil the suffix of the copy; nil for the route's usual location
@@ -56,15 +62,17 @@ function _M.new(deps)
         local profile = route.profile or _M.DEFAULT_PROFILE
         -- This location already streams every body, so only the window is left to choose.
         if config.streaming[profile] then
-            return gets_wide_window(route, profile, length) and "_wide" or nil
+            local reserved = reserve_wide_window(route, profile, length)
+            return reserved and "_wide" or nil
         end
         -- Buffer the body as usual if it is small or of unknown length, if the user has asked for buffering, if the location has no
         -- streaming copy, or if the body fits on the disk.
-        if length <= SMALL_BODY_BYTES or route.mustBuffer or not config.streamed_copies[profile]
-            or bodies:fits(host.name, length, route.maxBody, route.profile, route) then
+        local may_stream = length > SMALL_BODY_BYTES and not route.mustBuffer and config.streamed_copies[profile]
+        if not may_stream or bodies:fits(host.name, length, route.maxBody, route.profile, route) then
             return nil
         end
-        return gets_wide_window(route, profile, length) and "_wide" or "_streamed"
+        local reserved = reserve_wide_window(route, profile, length)
+        return reserved and "_wide" or "_streamed"
     end
 
     --- @treturn boolean false if the worker has no memory left for this streamed body
@@ -73,8 +81,10 @@ function _M.new(deps)
             return true
         end
         -- Over HTTP/3, a GET seems to have a body until the end of its stream has arrived.
-        return length < 0 and get("request_method") == "GET"
-            or reserve_http3(namespace_of(route), window_for(length))
+        if length < 0 and get("request_method") == "GET" then
+            return true
+        end
+        return reserve_http3(namespace_of(route), window_for(length))
     end
 
     return self

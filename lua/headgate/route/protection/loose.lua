@@ -18,7 +18,8 @@ local function find_keys_ignoring_case(index, lower_path)
         local keys = {}
         for key in pairs(index) do
             local list = keys[lower(key)] or {}
-            keys[lower(key)], list[#list + 1] = list, key
+            list[#list + 1] = key
+            keys[lower(key)] = list
         end
         lowercase_keys[index] = keys
     end
@@ -29,14 +30,18 @@ end
 -- For example, with a rule for "/admin", the path "/ADMIN/x" yields "/admin/x".
 -- @treturn boolean|nil true if one of these rules has no further conditions, so that less specific rules cannot win
 local function add_spellings(host, path, results)
-    local lower_path, has_unconditional_rule = lower(path), false
+    local lower_path = lower(path)
+    local has_unconditional_rule = false
     -- Add the keys of an index that equal the first `length` bytes of the path. An index maps a path to its rule's position in the host.
     local function add(index, length)
-        for _, key in ipairs(find_keys_ignoring_case(index or NONE, sub(lower_path, 1, length))) do
+        local keys = find_keys_ignoring_case(index or NONE, sub(lower_path, 1, length))
+        for _, key in ipairs(keys) do
             results[#results + 1] = key .. sub(path, length + 1)
             local rule = host[index[key]]
             -- A rule may still lose if it has conditions such as headers (holds), or has delegated some paths to other namespaces.
-            has_unconditional_rule = has_unconditional_rule or not (rule.holds or rule.delegated_paths)
+            if not rule.holds and not rule.delegated_paths then
+                has_unconditional_rule = true
+            end
         end
     end
     -- host.placeholders lists the positions of the placeholders for invalid rules.
@@ -46,12 +51,17 @@ local function add_spellings(host, path, results)
             results[#results + 1] = key .. sub(path, #key + 1)
         end
     end
-    -- A Gateway API host (paths.rules) holds its indexes itself. An Ingress host has them in `paths`, and has separate indexes for
-    -- the paths that are older than its regexes (elder). `lengths` lists the lengths of the prefixes, the longest first.
-    for _, paths in ipairs(host.paths.rules and { host } or { host.paths, host.paths.elder }) do
+    local index_sets
+    if host.paths.rules then -- a Gateway API host holds its indexes itself
+        index_sets = { host }
+    else -- an Ingress host has a second set (elder) for the paths that a regex can outrank
+        index_sets = { host.paths, host.paths.elder }
+    end
+    for _, paths in ipairs(index_sets) do
         add(paths.exact, #path)
-        for _, length in ipairs(paths.lengths or NONE) do
-            if not has_unconditional_rule and (length == #path or byte(path, length + 1) == SLASH) then
+        for _, length in ipairs(paths.lengths or NONE) do -- the lengths of the prefixes, the longest first
+            local ends_segment = length == #path or byte(path, length + 1) == SLASH
+            if ends_segment and not has_unconditional_rule then
                 add(paths.prefix, length)
             end
         end
@@ -59,12 +69,12 @@ local function add_spellings(host, path, results)
     return has_unconditional_rule
 end
 
---- Make the pattern of a path disregard letter case.
+--- Make the regex of a path ignore letter case, by replacing "(?-i)" with "(?i)".
 function _M.caseless(pattern)
     return (gsub(pattern, "%(%?%-i%)", "(?i)"))
 end
 
-local function caseless(run)
+local function ignoring_case(run)
     return function(subject, pattern, options)
         return run(subject, _M.caseless(pattern), options)
     end
@@ -74,8 +84,8 @@ end
 -- @treturn function find(host, path, strict_rule) returns the list of loosely matching rules, or nil if a regex fails.
 --   strict_rule is the rule that matches the path as the client sent it.
 function _M.new(router)
-    local re_find = caseless(router.re_find)
-    local caseless_router = router:with_regexes(re_find, caseless(router.re_match))
+    local re_find = ignoring_case(router.re_find)
+    local caseless_router = router:with_regexes(re_find, ignoring_case(router.re_match))
 
     local function spellings(host, path)
         local results = { path }
@@ -91,10 +101,16 @@ function _M.new(router)
     --- Report whether a rule matches only after the trailing slash was added or removed. A rule that matches both forms
     -- is irrelevant, because it has already lost to strict_rule.
     local function matches_only_toggled(rule, path, strict_rule)
-        -- An exact rule matches only one form. A regex counts if no exact rule has won, and it does not match the original path.
+        if rule.type == "exact" then
+            return true -- an exact rule matches only one form
+        end
+        local exact_rule_has_won = strict_rule and strict_rule.type == "exact"
+        if rule.type ~= "regex" or exact_rule_has_won then
+            return false
+        end
         -- The options mean: anchored, ignore case, use the JIT, compile once.
-        return rule.type == "exact" or rule.type == "regex" and (strict_rule or NONE).type ~= "exact"
-            and not re_find(path, rule.regex[1], "aijo")
+        local matches_original = re_find(path, rule.regex[1], "aijo")
+        return not matches_original
     end
 
     return function(host, path, strict_rule)

@@ -8,7 +8,8 @@ local _M = {}
 --- Only routes that were built for `headgate explain` have a source. For other routes, we parse the metrics label.
 local function namespace_of(route)
     -- A source is { kind, namespace, name }. A label starts like "shop.example.com\nshop/web", where "shop" is the namespace.
-    return route.source and route.source[2] or match(route.label or "", "\n([^/\n]*)/")
+    local namespace = route.source and route.source[2]
+    return namespace or match(route.label or "", "\n([^/\n]*)/")
 end
 
 --- @tparam table router
