@@ -21,24 +21,31 @@ local PUNCTUATION = {
 
 --- Split a text into lines, without their "\n" or "\r\n".
 function _M.lines(emit)
-    local self, unfinished = {}, "" -- `unfinished` is the start of a line that continues in the next chunk
+    local self = {}
+    local unfinished = "" -- the start of a line that continues in the next chunk
 
     function self.feed(chunk)
-        local text, start = unfinished .. chunk, 1
+        local text = unfinished .. chunk
+        local start = 1
         local stop = find(text, "\n", #unfinished + 1, true)
         while stop do
-            local err = emit((sub(text, start, stop - 1):gsub("\r$", "")))
+            local line = sub(text, start, stop - 1):gsub("\r$", "")
+            local err = emit(line)
             if err then
                 return err
             end
-            start, stop = stop + 1, find(text, "\n", stop + 1, true)
+            start = stop + 1
+            stop = find(text, "\n", start, true)
         end
         unfinished = sub(text, start)
         return #unfinished > MAX_ITEM_BYTES and TOO_LONG or nil
     end
 
     function self.finish()
-        return unfinished ~= "" and self.feed("\n") or nil -- emit a last line that has no line break
+        if unfinished == "" then
+            return nil
+        end
+        return self.feed("\n") -- emit a last line that has no line break
     end
 
     return self
@@ -66,16 +73,19 @@ end
 -- array, or else each member that is an array: {"new": [1, 2]} gives (1, "new") and (2, "new").
 -- @tparam function decode decodes JSON, and returns nil if it is invalid
 function _M.json_items(emit, decode)
-    local self, scan = {}, { in_string = false, escaped = false }
-    -- `depth` is the current nesting of brackets. list_depth is the depth of the list that is being split, or nil outside of a list.
-    -- `ended` is true after the document's last bracket.
-    local depth, list_depth, list_name, ended = 0, nil, nil, false
+    local self = {}
+    local scan = { in_string = false, escaped = false }
+    local depth = 0 -- the current nesting of brackets
+    local list_depth -- the depth of the list that is being split, or nil outside of a list
+    local list_name
+    local ended = false -- true after the document's last bracket
     -- The text that has not been handled yet. It ends with the current chunk.
     local pending = buffer.new()
 
     --- Consume and return the pending text before position `pos` of the current chunk. The punctuation at `pos` is discarded.
     local function consume(chunk, pos)
-        local text = pending:get(#pending - (#chunk - pos) - 1)
+        local bytes_after = #chunk - pos
+        local text = pending:get(#pending - bytes_after - 1)
         pending:skip(1)
         return text
     end
@@ -83,13 +93,16 @@ function _M.json_items(emit, decode)
     --- Decode and emit comma-separated items. Decoding them in one batch is cheaper than creating a string for each.
     local function emit_all(text)
         local items = decode("[" .. text .. "]")
-        for _, item in ipairs(items or {}) do
+        if not items then
+            return INVALID
+        end
+        for _, item in ipairs(items) do
             local err = emit(item, list_name)
             if err then
                 return err
             end
         end
-        return not items and INVALID or nil
+        return nil
     end
 
     local function open_bracket(chunk, pos)
@@ -98,10 +111,16 @@ function _M.json_items(emit, decode)
         if depth == 1 then
             -- The document begins. Only whitespace may come before it, and there may be only one document.
             list_depth = is_array and 1 or nil
-            return (ended or find(consume(chunk, pos), "%S")) and INVALID or nil
+            if ended then
+                return INVALID
+            end
+            local before = consume(chunk, pos)
+            return find(before, "%S") and INVALID or nil
         elseif depth == 2 and is_array and not list_depth then
             -- A member of the top-level object is a list. The pending text is its key, as in `"new":`.
-            list_depth, list_name = 2, decode(consume(chunk, pos):match("^(.*):%s*$") or "")
+            local quoted_key = consume(chunk, pos):match("^(.*):%s*$")
+            list_name = decode(quoted_key or "")
+            list_depth = 2
             return type(list_name) ~= "string" and INVALID or nil
         end
     end
@@ -122,14 +141,17 @@ function _M.json_items(emit, decode)
     function self.feed(chunk)
         pending:put(chunk)
         -- last_comma is the last comma between two items of the current list. All items before it are complete.
-        local pos, last_comma, err = next_punctuation(scan, chunk, 1), nil, nil
+        local last_comma, err
+        local pos = next_punctuation(scan, chunk, 1)
         while pos and not err do
             local c = byte(chunk, pos)
             if c == OPEN_ARRAY or c == OPEN_OBJECT then
                 err = open_bracket(chunk, pos)
             elseif c ~= COMMA then
                 err = close_bracket(chunk, pos)
-                last_comma = list_depth and last_comma -- forget it if the list has ended
+                if not list_depth then -- the list has ended
+                    last_comma = nil
+                end
             elseif depth == list_depth then
                 last_comma = pos
             elseif depth == 1 then
@@ -138,14 +160,22 @@ function _M.json_items(emit, decode)
             pos = next_punctuation(scan, chunk, pos + 1)
         end
         -- Emit the complete items. The unfinished item stays pending until the next chunk.
-        err = err or last_comma and emit_all(consume(chunk, last_comma))
-        return err or #pending > MAX_ITEM_BYTES and TOO_LONG or nil
+        if last_comma and not err then
+            err = emit_all(consume(chunk, last_comma))
+        end
+        if not err and #pending > MAX_ITEM_BYTES then
+            return TOO_LONG
+        end
+        return err
     end
 
     --- A bare null is accepted too, because Go programs encode an empty list that way.
     function self.finish()
-        local is_complete = find(pending:tostring(), ended and "^%s*$" or "^%s*null%s*$")
-        return not (is_complete and depth == 0) and INVALID or nil
+        local allowed_rest = ended and "^%s*$" or "^%s*null%s*$"
+        if depth ~= 0 or not find(pending:tostring(), allowed_rest) then
+            return INVALID
+        end
+        return nil
     end
 
     return self

@@ -29,7 +29,8 @@ function _M.new(pdk, deps)
     -- data once. `lists` gives the names of all tasks, and `entries` gives each task.
     local lists = pdk.setting(function(list) return list.names end)
     local entries = pdk.setting(function(entry, name)
-        entry.due_key, entry.namespace = "due " .. name, entry.policy:match("^[^/]*")
+        entry.due_key = "due " .. name
+        entry.namespace = entry.policy:match("^[^/]*")
         deps.prepare(entry)
         return entry
     end)
@@ -45,8 +46,8 @@ function _M.new(pdk, deps)
         -- A task has no request, so pdk.background() stands in for it. budget.run calls the task under a CPU limit, unless it cannot
         -- loop (`finite`).
         local state = { r = pdk.background(), entry = entry, use = entry.used, hook = "task" }
-        local ok, result = budget.run(entry.loaded.finite, entry.loaded.task,
-            setmetatable({ state }, deps.view_mt), entry.used.config)
+        local api = setmetatable({ state }, deps.view_mt)
+        local ok, result = budget.run(entry.loaded.finite, entry.loaded.task, api, entry.used.config)
         state.hook = false -- the API object is invalid from now on
         if not ok then
             return nil, result
@@ -81,18 +82,28 @@ function _M.new(pdk, deps)
     local function has_room(namespace)
         local total, in_namespace = 0, 0
         for _, entry in pairs(running) do
-            total, in_namespace = total + 1, in_namespace + (entry.namespace == namespace and 1 or 0)
+            total = total + 1
+            if entry.namespace == namespace then
+                in_namespace = in_namespace + 1
+            end
         end
         return in_namespace < MAX_RUNNING - total
     end
 
     local function start_if_due(entry, r)
-        if running[entry.title] or (entry.store:get(entry.due_key) or 0) > pdk.now() then
+        if running[entry.title] then
             return
         end
-        -- Start a timer if a slot is free and the plugin is loaded or can be loaded. Otherwise try again in a second.
-        if has_room(entry.namespace) and (entry.used or deps.load(entry, r))
-            and pdk.later(0, run_task, entry) then
+        local due_at = entry.store:get(entry.due_key) or 0
+        if due_at > pdk.now() or not has_room(entry.namespace) then
+            return
+        end
+        local is_loaded = entry.used or deps.load(entry, r)
+        if not is_loaded then
+            return -- the scheduler tries again in a second
+        end
+        local timer_started = pdk.later(0, run_task, entry)
+        if timer_started then
             running[entry.title] = entry
         end
     end

@@ -30,7 +30,6 @@ local function set_of(words)
     return set
 end
 
--- By default, a method is allowed in all hooks of a request.
 local REQUEST_HOOKS = "access header body log"
 local ALL_HOOKS = REQUEST_HOOKS .. " task"
 local TASK_FIELDS = set_of "policy ctx"
@@ -61,7 +60,8 @@ local function header_key(name)
         if name_count == MAX_CACHED_NAMES then
             names, name_count = {}, 0
         end
-        names[name], name_count = { key = name:lower() }, name_count + 1
+        names[name] = { key = name:lower() }
+        name_count = name_count + 1
     end
     return names[name].key
 end
@@ -77,8 +77,8 @@ local function checked_value(name, value, fixed)
 end
 
 local function check_status(status)
-    must(type(status) == "number" and status % 1 == 0 and status >= 200 and status <= 599,
-        "the status is not a number from 200 to 599")
+    local is_integer = type(status) == "number" and status % 1 == 0
+    must(is_integer and status >= 200 and status <= 599, "the status is not a number from 200 to 599")
 end
 
 local function deep_copy(value)
@@ -114,7 +114,8 @@ end
 
 --- Other requests and checks share the claims, so each use of a plugin gets its own copy.
 function FIELDS.claims(state)
-    local claims, copies = state.r:claims_of(state.entry), state.use.claims
+    local claims = state.r:claims_of(state.entry)
+    local copies = state.use.claims
     if claims and not copies[claims] then
         copies[claims] = deep_copy(claims)
     end
@@ -133,16 +134,21 @@ end
 -- plugin's CPU limit while the body arrives.
 local function read_body(state)
     if state.body == nil then
-        state.body = state.r.body_length() == 0 and ""
-            or budget.wait(state, whole_body, state.r, MAX_BODY) or false
+        if state.r.body_length() == 0 then
+            state.body = ""
+        else
+            state.body = budget.wait(state, whole_body, state.r, MAX_BODY) or false
+        end
     end
-    return state.body or nil, not state.body and "the body is larger than 1 MiB, or unreadable" or nil
+    if not state.body then
+        return nil, "the body is larger than 1 MiB, or unreadable"
+    end
+    return state.body
 end
 
--- The add_ functions register the API. In register_method(name, hooks, f), `hooks` lists where the method is allowed; nil means
--- REQUEST_HOOKS.
+-- The add_ functions register the API. In register_method(name, hooks, f), `hooks` lists where the method is allowed.
 local function add_request_getters(register_method)
-    register_method("header", nil, function(state, name)
+    register_method("header", REQUEST_HOOKS, function(state, name)
         local key = header_key(name)
         local value, count = state.r:header(key)
         if not value then
@@ -159,27 +165,29 @@ local function add_request_getters(register_method)
         return value
     end)
 
-    register_method("headers", nil, function(state)
+    register_method("headers", REQUEST_HOOKS, function(state)
         local all, keys = {}, {}
         for key, values in pairs((ngx.req.get_headers(0))) do
-            -- The names are collected only on a route with a response cache. They are sorted, so that the cache key is stable.
-            all[key], keys[#keys + 1] = headers.joined(key, values), state.r.cache and key
+            all[key] = headers.joined(key, values)
+            if state.r.cache then -- the route has a response cache
+                keys[#keys + 1] = key
+            end
         end
-        table.sort(keys)
+        table.sort(keys) -- so that the cache key is stable
         for _, key in ipairs(keys) do
             add_to_cache_key(state, key)
         end
         return all
     end)
 
-    register_method("arg", nil, function(_, name)
+    register_method("arg", REQUEST_HOOKS, function(_, name)
         local value = ngx.req.get_uri_args(0)[name]
         -- nginx returns a list for a repeated parameter, and true for a parameter without "=".
         value = type(value) == "table" and value[1] or value
         return value == true and "" or value
     end)
 
-    register_method("cookie", nil, function(state, name)
+    register_method("cookie", REQUEST_HOOKS, function(state, name)
         must(type(name) == "string", "the name of the cookie is not a string")
         local value = cookies.values(state.r.get("http_cookie"), name)[1]
         if value then
@@ -227,7 +235,8 @@ local function add_request_setters(register_method, pdk)
             budget.wait(state, ngx.req.read_body)
         end
         ngx.req.set_body_data(body)
-        state.body, state.replaces_body = body, true
+        state.body = body
+        state.replaces_body = true
         state.r.needs_profile = true -- leave the router's fast path
     end)
 
@@ -267,8 +276,9 @@ local function add_response_methods(register_method)
 
     register_method("set_status", "header", function(_, status)
         check_status(status)
-        must(ngx.status >= 200 and ngx.status ~= 204 and ngx.status ~= 304 and status ~= 204
-            and status ~= 304, "a status that has no body can neither be set nor replaced")
+        local old_has_body = ngx.status >= 200 and ngx.status ~= 204 and ngx.status ~= 304
+        local new_has_body = status ~= 204 and status ~= 304
+        must(old_has_body and new_has_body, "a status that has no body can neither be set nor replaced")
         ngx.status = status
     end)
 
@@ -338,7 +348,11 @@ local function add_services(register_method, pdk)
     register_method("count", ALL_HOOKS, function(state, key, amount, seconds)
         must(type(key) == "string", "the key is not a string")
         -- The prefix separates the counters of different plugins and policies. Long keys are hashed.
-        key = state.entry.title .. (#key > MAX_KEY_BYTES and "#" .. pdk.sign(key) or ":" .. key)
+        if #key > MAX_KEY_BYTES then
+            key = state.entry.title .. "#" .. pdk.sign(key)
+        else
+            key = state.entry.title .. ":" .. key
+        end
         local counters = state.entry.store
         if amount == nil then
             return counters:get(key) or 0
@@ -360,7 +374,7 @@ end
 -- @tparam table hooks the set of hooks in which the method may be called
 local function wrap_method(name, hooks, f)
     return function(view, a, b, c, d)
-        local state = type(view) == "table" and view[1]
+        local state = type(view) == "table" and view[1] -- a view is { state }
         if type(state) ~= "table" then
             error(("write r:%s with a colon"):format(name), 2)
         elseif not hooks[state.hook] then
@@ -382,7 +396,7 @@ end
 function _M.metatable(pdk)
     local methods = {}
     local function register_method(name, hooks, f)
-        methods[name] = wrap_method(name, set_of(hooks or REQUEST_HOOKS), f)
+        methods[name] = wrap_method(name, set_of(hooks), f)
     end
     add_request_getters(register_method)
     add_request_setters(register_method, pdk)

@@ -35,16 +35,17 @@ function _M.new(pdk)
     local in_flight = pdk.in_flight() -- counts concurrent requests across all workers
 
     local function build(conf, route)
-        -- The counters are stored under the route's Kubernetes namespace, made_by[2].
-        conf.rates = pdk.store("rates", route.made_by[2])
-        conf.requests = pdk.store("requests", route.made_by[2])
+        local namespace = route.made_by[2] -- made_by is the route's Kubernetes object: { kind, namespace, name }
+        conf.rates = pdk.store("rates", namespace)
+        conf.requests = pdk.store("requests", namespace)
         conf.second = new_bucket(conf, conf.perSecond, 1, pdk.group)
         conf.minute = new_bucket(conf, conf.perMinute, 60, pdk.group)
     end
 
     --- A request that one bucket refuses does not count in the other.
     local function within_rates(conf, client)
-        local second, minute, now = conf.second, conf.minute, pdk.now()
+        local second, minute = conf.second, conf.minute
+        local now = pdk.now()
         if second and not rate.take(conf.rates, second.prefix .. client, second, now) then
             return false
         end
@@ -75,9 +76,11 @@ function _M.new(pdk)
         if not within_rates(conf, client) then
             return r:answer(conf.rateStatus or 503, "rate-limited")
         end
-        if conf.inFlight
-            and not in_flight:enter(conf.requests, conf.zone .. " " .. client, conf.inFlight) then
-            return r:answer(conf.inFlightStatus or 503, "connection-limited")
+        if conf.inFlight then
+            local admitted = in_flight:enter(conf.requests, conf.zone .. " " .. client, conf.inFlight)
+            if not admitted then
+                return r:answer(conf.inFlightStatus or 503, "connection-limited")
+            end
         end
     end
 

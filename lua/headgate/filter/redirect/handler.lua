@@ -13,7 +13,7 @@ local _M = {}
 local DEFAULT_PORTS = { http = "80", https = "443" }
 
 function _M.new(pdk)
-    local get = pdk.get
+    local get = pdk.get -- reads an nginx variable
     local hooks = {}
 
     function hooks.build(conf)
@@ -32,8 +32,8 @@ function _M.new(pdk)
     --- Return the port to which the client has connected: the listener's port, or the port of a trusted proxy in front of it.
     local function client_port(r)
         -- `headgate explain` simulates a connection, and passes its port in the PROXY protocol.
-        local port = r.explaining and get("proxy_protocol_server_port")
-            or get("headgate_sent_x_forwarded_port")
+        local simulated_port = r.explaining and get("proxy_protocol_server_port")
+        local port = simulated_port or get("headgate_sent_x_forwarded_port")
         return match(port or "", "^%d+")
     end
 
@@ -41,12 +41,16 @@ function _M.new(pdk)
     -- redirect to another host.
     function hooks.choose(conf, r)
         local change = conf.url
-        local scheme, host = change.scheme or r:scheme(), change.host or host_name(r:authority())
+        local scheme = change.scheme or r:scheme()
+        local host = change.host or host_name(r:authority())
         if not host then
             return r:answer(400, "bad-request")
         end
         -- Without a configured port, keep the client's port. If the redirect sets the scheme, use that scheme's default port instead.
-        local port = change.port or not change.scheme and client_port(r)
+        local port = change.port
+        if not port and not change.scheme then
+            port = client_port(r)
+        end
         if port and port ~= DEFAULT_PORTS[scheme] then
             host = host .. ":" .. port
         end
@@ -60,8 +64,12 @@ function _M.new(pdk)
         if conf.url then
             return
         end
-        local location = conf.host and url_with_host(r, conf.host)
-            or url.location(r, conf.target(r), conf.relative) -- makes a path absolute, unless conf.relative is set
+        local location
+        if conf.host then
+            location = url_with_host(r, conf.host)
+        else
+            location = url.location(r, conf.target(r), conf.relative) -- makes a path absolute, unless conf.relative is set
+        end
         return r:redirect(location, conf.status)
     end
 

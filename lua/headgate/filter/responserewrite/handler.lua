@@ -14,7 +14,10 @@ end
 --- @treturn string|nil the rewritten text; nil if the text does not start with the rule's prefix
 local function replace_prefix(rule, r, text)
     local from = rule.from(r)
-    return sub(text, 1, #from) == from and rule.to(r) .. sub(text, #from + 1) or nil
+    if sub(text, 1, #from) ~= from then
+        return nil
+    end
+    return rule.to(r) .. sub(text, #from + 1)
 end
 
 --- Rewrite a cookie's path. The replacement may add cookie attributes, as in "/; Secure", so the rest of the path is inserted before them.
@@ -30,16 +33,24 @@ end
 -- Replace a cookie's domain if it equals the rule's, or else return nil. A leading dot is ignored in the comparison, and is kept.
 local function replace_domain(rule, r, text)
     local dot, domain = match(text, "^(%.?)(.-)%s*$")
-    return lower(domain) == lower(match(rule.from(r), "^%.?(.*)"))
-        and dot .. match(rule.to(r), "^%.?(.*)") or nil
+    local from = match(rule.from(r), "^%.?(.*)")
+    if lower(domain) ~= lower(from) then
+        return nil
+    end
+    local to = match(rule.to(r), "^%.?(.*)")
+    return dot .. to
 end
 
 local function rewrite_cookie(conf, r, cookie)
-    -- Visit each "; Name=value" attribute. `head` is the text up to the value. A false or nil result leaves the attribute unchanged.
+    -- Visit each "; Name=value" attribute. `head` is the text up to the value. A nil result leaves the attribute unchanged.
     return (gsub(cookie, "(;%s*(%a+)%s*=%s*)([^;]*)", function(head, name, value)
         name = lower(name)
-        local new = name == "path" and conf.path and replace_path(conf.path, r, value)
-            or name == "domain" and conf.domain and replace_domain(conf.domain, r, value)
+        local new
+        if name == "path" and conf.path then
+            new = replace_path(conf.path, r, value)
+        elseif name == "domain" and conf.domain then
+            new = replace_domain(conf.domain, r, value)
+        end
         return new and head .. new
     end))
 end

@@ -2,7 +2,7 @@
 -- snippets into a program (model.Program in Go), which Lua interprets.
 --
 -- A `scope` is a block of that program. program.paths is the scope for the Ingress's own paths, and r.snippet.scope is the scope that
--- the request `r` has ended up in. r.route.made_by[2] is the route's Kubernetes namespace. A scope has these optional fields:
+-- the request `r` has ended up in. A scope has these optional fields:
 --   access        its allow/deny list
 --   methods       the set of methods that limit_except names
 --   otherMethods  the allow/deny list for all other methods
@@ -17,6 +17,7 @@ local concat, max, min = table.concat, math.max, math.min
 local _M = {}
 
 local EMPTY = {}
+local NAMESPACE = 2 -- its position in route.made_by, which names the route's Kubernetes object
 local FORBIDDEN, UNAVAILABLE = 403, 503
 -- A request can count against this many limit_conn rules: four in program.paths, and four in a location block.
 local MAX_CONN_LIMITS = 8
@@ -24,8 +25,10 @@ local MAX_DELAY_SECONDS = 60
 
 --- Return the allow/deny list of the scope's limit_except block, if it applies to the request's method.
 function _M.for_method(r, scope)
-    return scope.methods and not scope.methods[r.get("request_method")]
-        and scope.otherMethods or nil
+    if scope.methods and not scope.methods[r.get("request_method")] then
+        return scope.otherMethods
+    end
+    return nil
 end
 
 --- Respond with 403 if an allow/deny list denies the client.
@@ -45,7 +48,8 @@ function _M.check(conf, r)
             return true
         end
     end
-    local paths, auth = conf.program.paths, r.route.steps.auth
+    local paths = conf.program.paths
+    local auth = r.route.steps.auth
     local list = _M.for_method(r, paths) or paths.access
     if list and auth and auth.any then -- the route's authentication has "satisfy: any"
         r.address_allowed = match_client_ip(r, list) == "allow"
@@ -66,16 +70,19 @@ function _M.limits(pdk)
 
     --- Return the counter key for a limit. Return false if the limit's key is empty, or if the request was already counted in its zone.
     local function key_of(r, limit, seen_zones)
-        local value = not seen_zones[limit.zone] and limit.key(r) or ""
+        if seen_zones[limit.zone] then
+            return false
+        end
+        local value = limit.key(r) or ""
         -- The key may refer to a header that the proxy has removed. If so, r.snippet.claimed has the client's values, so try again
         -- with them.
-        if value == "" and r.snippet.claimed and not seen_zones[limit.zone] then
+        if value == "" and r.snippet.claimed then
             value = original_headers.call(r, limit.key)
         end
         seen_zones[limit.zone] = true
         -- The rate is part of the key, so that rules with different rates do not share a counter.
         local per_second = limit.seconds and limit.requests / limit.seconds or 0
-        return value ~= "" and ngx.md5(concat({ r.route.made_by[2], limit.zone, per_second, value }, " "))
+        return value ~= "" and ngx.md5(concat({ r.route.made_by[NAMESPACE], limit.zone, per_second, value }, " "))
     end
 
     --- Count a request against a limit_req rule. The burst is capped, so that no request is delayed by more than MAX_DELAY_SECONDS.
@@ -84,23 +91,29 @@ function _M.limits(pdk)
         local max_burst = limit.undelayed + MAX_DELAY_SECONDS * limit.requests / limit.seconds
         limit.bucket = limit.bucket
             or rate.bucket(limit.requests, limit.seconds, min(limit.burst, max_burst))
-        limit.store = limit.store or pdk.store("rates", r.route.made_by[2])
+        limit.store = limit.store or pdk.store("rates", r.route.made_by[NAMESPACE])
         local allowed, queued = rate.take(limit.store, key, limit.bucket, pdk.now())
+        if not allowed then
+            return nil
+        end
         -- `queued` requests are ahead of this one. The delay is negative, which means none, within the undelayed part of the burst.
-        return allowed and (queued - limit.undelayed) * limit.seconds / limit.requests or nil
+        return (queued - limit.undelayed) * limit.seconds / limit.requests
     end
 
     -- Apply the limits of one scope. Return true if the request was rejected.
     local function enforce_limits(r, scope, seen_zones)
-        local state, wait = r.snippet, 0
+        local state = r.snippet
+        local wait = 0
         -- limit_req: reject the request, or delay it by the longest time that any rule demands.
         for _, limit in ipairs(scope.rates or EMPTY) do
             local key = key_of(r, limit, seen_zones)
-            local seconds = not key and 0 or take(r, key, limit)
-            if not seconds then
-                return r:answer(scope.rateStatus or UNAVAILABLE, "rate-limited")
+            if key then
+                local seconds = take(r, key, limit)
+                if not seconds then
+                    return r:answer(scope.rateStatus or UNAVAILABLE, "rate-limited")
+                end
+                wait = max(wait, seconds)
             end
-            wait = max(wait, seconds)
         end
         if wait >= 0.001 then
             ngx.sleep(wait)
@@ -110,8 +123,9 @@ function _M.limits(pdk)
         for _, limit in ipairs(scope.inFlight or EMPTY) do
             local key = key_of(r, limit, seen_zones)
             state.counted = (state.counted or 0) + 1
-            limit.store = limit.store or pdk.store("requests", r.route.made_by[2])
-            if key and not counters[state.counted]:enter(limit.store, key, limit.requests) then
+            limit.store = limit.store or pdk.store("requests", r.route.made_by[NAMESPACE])
+            local admitted = not key or counters[state.counted]:enter(limit.store, key, limit.requests)
+            if not admitted then
                 return r:answer(scope.inFlightStatus or UNAVAILABLE, "connection-limited")
             end
         end
@@ -120,7 +134,8 @@ function _M.limits(pdk)
     local function limit(conf, r)
         local scope = r.snippet.scope
         -- A location's own limits apply in addition to the limits of program.paths. `headgate explain` (r.explaining) counts nothing.
-        if (scope.rates or scope.inFlight) and not r.explaining then
+        local has_limits = scope.rates or scope.inFlight
+        if has_limits and not r.explaining then
             local seen_zones = {}
             return enforce_limits(r, scope, seen_zones) or enforce_limits(r, conf.program.paths, seen_zones)
         end

@@ -3,7 +3,8 @@
 --
 -- r.snippet is the state of the request `r`: its variables (values), regex captures (groups), current scope, and the allow/deny lists
 -- to check later (lists). If the proxy has removed headers that the snippet reads, r.snippet.claimed has a second set of variables
--- with the values that the client sent. original_headers.call(r, f, action) runs f with that second set.
+-- with the values that the client sent. original_headers.call(r, f, action) runs f with that second set. For example, if a policy
+-- hides X-Api-Key, $http_x_api_key is empty in the first set, but has the key in the second, so a rule can still block a revoked key.
 --
 -- An action has a `verb`, and some of these fields:
 --   value(r)           expands its main argument
@@ -49,19 +50,28 @@ local function evaluate(r, action, value)
     elseif action.equals then
         local other = action.equals(r)
         -- r.alike exists only in dry runs. It compares paths without regard to letter case and a trailing slash.
-        result = value == other or r.alike and r.alike(value, other) or false
+        result = value == other
+        if not result and r.alike then
+            result = r.alike(value, other) or false
+        end
     else
         result = value ~= "" and value ~= "0"
     end
-    return result == not action.negated
+    if action.negated then
+        return not result
+    end
+    return result
 end
 
 -- Evaluate a condition on the raw URL again with the normalized path, so that an encoding such as /%61dmin cannot evade it.
 local function evaluate_normalized(r, action, raw)
     local path = r.snippet.asked -- the normalized path before any rewrite
-    -- Try it with the query. Try a regex without the query too, so that appending "?x" cannot evade a pattern that ends in "$".
-    return evaluate(r, action, path .. (match(raw, "%?.*") or ""))
-        or action.pattern and not action.negated and evaluate(r, action, path)
+    local query = match(raw, "%?.*") or ""
+    if evaluate(r, action, path .. query) then
+        return true
+    end
+    -- Try a regex without the query too, so that appending "?x" cannot evade a pattern that ends in "$".
+    return action.pattern and not action.negated and evaluate(r, action, path)
 end
 
 -- The handlers by action type. They return the same results as _M.run.
@@ -69,10 +79,18 @@ local handlers = {}
 
 local function test_condition(r, action)
     local value = action.value(r)
+    if evaluate(r, action, value) then
+        return true
+    end
     -- Conditions that block requests get a second test, so that another spelling cannot evade them: with the normalized path
     -- (action.normalized), or with the hostname without its port (action.bans_host).
-    return evaluate(r, action, value) or action.normalized and evaluate_normalized(r, action, value)
-        or action.bans_host and evaluate(r, action, r.get("host")) or false
+    if action.normalized and evaluate_normalized(r, action, value) then
+        return true
+    end
+    if action.bans_host then
+        return evaluate(r, action, r.get("host"))
+    end
+    return false
 end
 
 local function assign(r, action)
@@ -82,7 +100,10 @@ end
 
 local function enter_scope(r, scope)
     local state = r.snippet
-    state.scope, state.lists[#state.lists + 1] = scope, scope.own_access
+    state.scope = scope
+    if scope.own_access then
+        state.lists[#state.lists + 1] = scope.own_access
+    end
     return _M.run(r, scope)
 end
 
@@ -91,9 +112,12 @@ end
 local function effect_of(scope)
     for _, action in ipairs(scope.actions or EMPTY) do
         if action.verb ~= "set" then
-            -- The first other action decides. It responds if it has a status, except that a rewrite is certain to match only with "^".
-            return action.status and (action.verb ~= "rewrite" or action.pattern == "^")
-                and "answers" or "reroutes"
+            -- The first other action decides. A rewrite is certain to match only with "^".
+            local always_applies = action.verb ~= "rewrite" or action.pattern == "^"
+            if action.status and always_applies then
+                return "answers"
+            end
+            return "reroutes"
         end
     end
 end
@@ -102,7 +126,8 @@ end
 -- claimed.doubted means that one of them may be forged, and claimed.secret that one is a credential. Neither kind may influence
 -- routing, so such a request is rejected.
 local function run_ambiguous_if(r, scope, matches_original)
-    local state, claimed, block_effect = r.snippet, r.snippet.claimed, effect_of(scope)
+    local state, claimed = r.snippet, r.snippet.claimed
+    local block_effect = effect_of(scope)
     if block_effect == "reroutes" and claimed.doubted then
         r:note("a rule depends on a header that only trusted proxies may send")
         return r:answer(FORBIDDEN, "forbidden")
@@ -111,7 +136,10 @@ local function run_ambiguous_if(r, scope, matches_original)
         return r:answer(FORBIDDEN, "forbidden")
     elseif block_effect then
         -- Follow the headers that the client really sent. If they may be forged, run the block if either result asks for it.
-        return (matches_original or claimed.doubted) and enter_scope(r, scope) or nil
+        if matches_original or claimed.doubted then
+            return enter_scope(r, scope)
+        end
+        return nil
     elseif not matches_original then
         -- The block only sets variables, and applies only without the removed headers. Leave the second set of variables unchanged.
         state.claimed = nil
@@ -124,7 +152,9 @@ local function run_ambiguous_if(r, scope, matches_original)
         return nil
     end
     -- The block only sets variables, and applies only with the removed headers. Change only the second set of variables.
-    state.lists[#state.lists + 1] = scope.own_access
+    if scope.own_access then
+        state.lists[#state.lists + 1] = scope.own_access
+    end
     for _, action in ipairs(scope.actions or EMPTY) do
         if action.name ~= "args" then -- $args would leak the value into the real query
             original_headers.call(r, assign, action)
@@ -163,20 +193,23 @@ end
 
 -- The directive `return` with a status that is not a redirect.
 function handlers.answer(r, action)
-    local state, status, body = r.snippet, action.status, action.value(r)
+    local state = r.snippet
+    local status, body = action.status, action.value(r)
     -- `headgate explain` needs a response, so it gets a 403 instead of a closed connection.
     if status == CLOSE_CONNECTION and body == "" and r.explaining then
         r:note("a rule closes the connection without an answer (444)")
         return r:answer(FORBIDDEN, "fixed-response")
     end
     r:note("a rule returns " .. status)
-    -- An error without a text gets the standard error page, and 204 and 304 have no body.
-    if status >= 400 and body == "" or status == NO_CONTENT or status == NOT_MODIFIED then
+    local needs_error_page = status >= 400 and body == ""
+    local has_no_body = status == NO_CONTENT or status == NOT_MODIFIED
+    if needs_error_page or has_no_body then
         return r:answer(status, "fixed-response")
     end
+    local extension = match(r.path, "%.(%w+)$") or ""
+    local content_type = CONTENT_TYPES[lower(extension)] or state.scope.contentType or "text/html"
     -- If this response is an error page, state.status and r.reason hold the status and the failure reason to report.
-    return r:respond(state.status or status, r.reason or "fixed-response", body,
-        CONTENT_TYPES[lower(match(r.path, "%.(%w+)$") or "")] or state.scope.contentType or "text/html")
+    return r:respond(state.status or status, r.reason or "fixed-response", body, content_type)
 end
 
 function handlers.rewrite(r, action)
@@ -186,13 +219,14 @@ function handlers.rewrite(r, action)
         return nil
     end
     local path = action.value(r)
-    local query = join_query(action.query and encode(action.query(r), _M.UNSAFE) or "",
-        not action.dropQuery and r.get("args"))
+    local new_query = action.query and encode(action.query(r), _M.UNSAFE) or ""
+    local old_query = not action.dropQuery and r.get("args")
+    local query = join_query(new_query, old_query)
     if action.status then
         return _M.redirect(r, query == "" and path or path .. "?" .. query, action.status)
     end
-    -- `moved` requests a new route lookup, and `internal` permits locations that are marked as internal.
-    state.moved, state.internal = true, true
+    state.moved = true -- requests a new route lookup
+    state.internal = true -- permits locations that are marked as internal
     r:set_path(sub(path, 1, 1) == "/" and path or "/" .. path)
     r:set_query(query)
     return action.stop

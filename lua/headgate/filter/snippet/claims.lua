@@ -30,8 +30,8 @@ function _M.begin(r, program, has_trusted_proxies)
         claimed.values[name] = value
         claimed.secret = claimed.secret or is_credential
         -- A value may be forged if only the gateway may set the header (it has an identity_setter), or if only trusted proxies may.
-        claimed.doubted = claimed.doubted or credentials.identity_setter(r.route, header) ~= nil
-            or has_trusted_proxies and not is_credential
+        local only_for_proxies = has_trusted_proxies and not is_credential
+        claimed.doubted = claimed.doubted or credentials.identity_setter(r.route, header) ~= nil or only_for_proxies
     end
 
     for header, value in pairs(r.removed or EMPTY) do
@@ -53,10 +53,15 @@ end
 function _M.call(r, f, argument)
     local state, claimed = r.snippet, r.snippet.claimed
     local values, groups = state.values, state.groups
-    state.values, state.groups = claimed.values, claimed.groups or groups
+    state.values = claimed.values
+    state.groups = claimed.groups or groups
     local result = f(r, argument)
     -- Keep separate captures only if they differ from the ordinary ones.
-    claimed.groups = state.groups ~= groups and state.groups or nil
+    if state.groups == groups then
+        claimed.groups = nil
+    else
+        claimed.groups = state.groups
+    end
     state.values, state.groups = values, groups
     return result
 end

@@ -40,8 +40,10 @@ local function match_paths_loosely(r, path_values)
     end }
     -- The interpreter calls r.alike, if it exists, when two strings are not exactly equal.
     function r.alike(value, other)
-        return path_values[value] and (lower(value) == lower(other)
-            or lower(toggle_slash(value)) == lower(other))
+        if not path_values[value] then
+            return false
+        end
+        return lower(value) == lower(other) or lower(toggle_slash(value)) == lower(other)
     end
 end
 
@@ -49,11 +51,13 @@ end
 local function disable_side_effects(r)
     local get = r.get
     local query = match(get("request_uri"), "%?.*") or ""
-    local target = text.encode(r.path, "[^!-~]") .. query
+    local target = text.encode(r.path, "[^!-~]") .. query -- percent-encode all but visible ASCII
     -- Make nginx's path variables show the alternative path.
     local overrides = { uri = r.path, document_uri = r.path, request_uri = target }
     r.answer, r.respond, r.redirect, r.fail = refuse, refuse, refuse, refuse
-    r.restart, r.set_path, r.set_query = return_true, set_path, noop
+    r.restart = return_true
+    r.set_path = set_path
+    r.set_query = noop
     r.get = function(name) return overrides[name] or get(name) end
     if r.loose then -- set if letter case and a trailing slash are to be ignored
         match_paths_loosely(r, { [r.path] = true, [target] = true })
@@ -76,8 +80,8 @@ end
 
 --- Report whether the real request escapes a rule that applies to an alternative path: a rewrite, for example to a login page, or a limit.
 local function evades(r)
-    -- An alternative path would be rewritten (r.diverts), but the real path was not (`internal` is unset).
-    if r.diverts and not (r.snippet or EMPTY).internal then
+    local real_was_rewritten = r.snippet and r.snippet.internal
+    if r.diverts and not real_was_rewritten then -- r.diverts: an alternative path would be rewritten
         return true
     end
     -- An alternative path would count in a zone (r.zones) in which the real request does not.
@@ -97,32 +101,40 @@ end
 -- @tparam boolean has_trusted_proxies whether the gateway trusts any proxy's forwarding headers
 -- @treturn boolean true if the snippet would respond itself instead of passing the request on
 function _M.refuses(run_program, conf, r, has_trusted_proxies)
-    local real, path = r.served, r.path
+    local real = r.served
+    local path = r.path
     disable_side_effects(r)
     -- Give the dry run the real request's context.
     r.carried = real.carried -- the snippet's state from before a rewrite to this route
     r.removed = real.removed -- forged headers that the proxy has removed
     r.withheld = real.withheld -- credentials that the proxy has removed
-    r.client_certificate = (real.route.steps or EMPTY).client_certificate
-        and (r.get("ssl_client_verify") or "NONE") ~= "NONE"
-    -- Start with a fresh interpreter state: no variables, no allow/deny lists, no bytes read (`copied`), and the alternative path as
-    -- the requested path (`asked`).
+    local asks_for_certificate = real.route.steps and real.route.steps.client_certificate
+    r.client_certificate = asks_for_certificate and (r.get("ssl_client_verify") or "NONE") ~= "NONE"
+
+    -- Start with a fresh interpreter state.
     r.snippet = {
-        scope = conf.program.paths, values = {}, lists = {}, copied = 0, asked = r.path,
+        scope = conf.program.paths,
+        values = {}, -- the variables
+        lists = {}, -- the allow/deny lists to check
+        copied = 0, -- the bytes read so far
+        asked = r.path, -- the requested path
         internal = real.carried ~= nil,
     }
-    for name, value in pairs((real.carried or EMPTY).values or EMPTY) do
+    local carried_values = real.carried and real.carried.values
+    for name, value in pairs(carried_values or EMPTY) do
         r.snippet.values[name] = value
     end
     original_headers.begin(r, conf.program, has_trusted_proxies) -- lets rules see the removed headers
     -- Run the actions and the allow/deny lists. If the alternative path passes both, note the limits that it would then meet.
-    if not run_program(conf, r) and not access.check(conf, r) then
+    local stopped = run_program(conf, r) or access.check(conf, r)
+    if not stopped then
         real.zones = real.zones or {}
         for zone in pairs(limit_zones(r)) do
             real.zones[zone] = true
         end
     end
-    real.diverts, real.evades = real.diverts or r.path ~= path, evades
+    real.diverts = real.diverts or r.path ~= path
+    real.evades = evades
     return r.refused == true
 end
 

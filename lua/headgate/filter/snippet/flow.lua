@@ -20,6 +20,7 @@ local find, match, sub = string.find, string.match, string.sub
 local _M = {}
 
 local EMPTY = {}
+local NAMESPACE, NAME = 2, 3 -- the positions in route.made_by and route.source
 local FOUND, BAD_REQUEST, NOT_FOUND, SERVER_ERROR = 302, 400, 404, 500
 local REDIRECTS = { [301] = true, [302] = true, [303] = true, [307] = true, [308] = true }
 -- The most lookups for one request. nginx has the same limit.
@@ -41,7 +42,8 @@ local function enter_scope(r, scope)
     local outcome = actions.run(r, scope)
     if outcome == "break" then
         -- `break` makes the path final: there is no new lookup, and the annotation rewrite-target no longer applies.
-        state.moved, r.keeps_path = false, true
+        state.moved = false
+        r.keeps_path = true
     end
     return outcome
 end
@@ -50,14 +52,16 @@ end
 -- rule in another location. The header rules come from the first match.
 -- @return true if a response was sent; otherwise the scope whose header rules apply, or nil
 local function enter_locations(conf, r)
-    local state, chosen = r.snippet, nil
+    local state = r.snippet
+    local chosen
     local function matches(path, pattern)
         local groups = variables.match(r, path, pattern)
         state.groups = groups or state.groups
         return groups
     end
     for location in scopes.locations(conf, r.path, matches, r.loose) do -- r.loose: ignore case and a trailing slash
-        if enter_scope(r, location) == true then
+        local outcome = enter_scope(r, location)
+        if outcome == true then
             return true
         elseif state.moved then
             return nil
@@ -69,7 +73,10 @@ local function enter_locations(conf, r)
             return access.refused(r, list or location.access)
                 or not_found(r, "the location of this path has no backend")
         end
-        chosen, state.lists[#state.lists + 1] = chosen or state.scope, list
+        chosen = chosen or state.scope
+        if list then
+            state.lists[#state.lists + 1] = list
+        end
     end
     return chosen
 end
@@ -77,8 +84,10 @@ end
 --- Run the locations and program.paths for the current path. r.snippet.moved stays set if the path must be looked up again.
 local function run_path(conf, r)
     local state, program = r.snippet, conf.program
-    local chosen = (program.server.locations or program.paths.locations)
-        and enter_locations(conf, r)
+    local chosen
+    if program.server.locations or program.paths.locations then
+        chosen = enter_locations(conf, r)
+    end
     if chosen == true or state.moved then
         return chosen
     end
@@ -97,7 +106,7 @@ end
 local function owner(route)
     local source = route.made_by or route.source
     if source then
-        return source[2], source[3]
+        return source[NAMESPACE], source[NAME]
     end
     -- Simple routes keep only a label to save memory. Its second line is "namespace/name".
     return match(route.label, "\n([^/\n]*)/([^\n]*)")
@@ -110,14 +119,15 @@ local function restart(r, route)
         return r:answer(BAD_REQUEST, "bad-request")
     end
     local _, name = owner(route)
+    local carried_state = name == r.route.made_by[NAME] and r.snippet or nil
     -- The path is decoded, so escape "%" and "?" to keep the router from interpreting them again.
-    return r:restart(encode(r.path, "[%%?]"), name == r.route.made_by[3] and r.snippet or nil)
+    return r:restart(encode(r.path, "[%%?]"), carried_state)
 end
 
 --- Return the route for a path, or nil if it belongs to another namespace.
 local function find_own_route(r, path)
     local route, captures = r:find_route(path)
-    if route and owner(route) == r.route.made_by[2] then
+    if route and owner(route) == r.route.made_by[NAMESPACE] then
         return route, captures
     end
 end
@@ -128,8 +138,11 @@ function _M.route(conf, r)
     state.scope = server
     -- The server's actions run only once: skip them if a rewrite has brought the request from another route (r.carried). As in nginx,
     -- they do run again for an error page.
-    if (not r.carried or r.is_page) and actions.run(r, server) == true then
-        return true
+    if not r.carried or r.is_page then
+        local outcome = actions.run(r, server)
+        if outcome == true then
+            return true
+        end
     end
     for _ = 1, MAX_LOOKUPS do
         if state.moved then
@@ -137,7 +150,8 @@ function _M.route(conf, r)
             state.moved = false
             if route == r.route then
                 -- The route stays the same. r.rerouted makes the router check the new path for ambiguity.
-                r.captures, r.rerouted = captures, r.path
+                r.rerouted = r.path
+                r.captures = captures
             elseif route then
                 return restart(r, route)
             else
@@ -155,36 +169,56 @@ end
 
 -- Serve the error page at r.path. A route of the same object handles it as a new request. For another route, only its backend is used.
 local function fetch_page(r)
-    local route, state = find_own_route(r, r.path), r.snippet
+    local state = r.snippet
+    local route = find_own_route(r, r.path)
     if not route then
         return false
     end
-    if select(2, owner(route)) == r.route.made_by[3] then
-        state.page, state.internal, state.lists, state.moved = true, true, {}, false
+    local _, name = owner(route)
+    if name == r.route.made_by[NAME] then
+        state.page = true
+        state.internal = true
+        state.moved = false
+        state.lists = {}
         ngx.req.set_header("Authorization", state.authorization) -- basicauth has removed it
         return restart(r, route)
     end
     local args = r.get("args") or ""
-    -- The other route must be open, speak plain HTTP (no special `pool`), rewrite nothing, and have a single backend. Then discard the
-    -- request body, and let that backend respond.
-    state.diverted = not route.unavailable and not route.pool and not route.rewrite
-        and route.backend and pcall(ngx.req.discard_body) and r:divert({
-            id = route.backend,
-            target = encode(r.path, "[^%w/._~-]") .. (args == "" and "" or "?" .. args),
-        })
+    -- The other route must be open, speak plain HTTP (no special `pool`), rewrite nothing, and have a single backend.
+    local is_plain = not route.unavailable and not route.pool and not route.rewrite
+    state.diverted = false
+    if not is_plain or not route.backend then
+        return false
+    end
+    local body_discarded = pcall(ngx.req.discard_body)
+    if body_discarded then
+        local query = args == "" and "" or "?" .. args
+        state.diverted = r:divert({ id = route.backend, target = encode(r.path, "[^%w/._~-]") .. query })
+    end
     return state.diverted
 end
 
 --- Apply an error_page rule, whose target is a named location, a URL or a path.
 -- @treturn boolean|nil true if an error page is served
 function _M.page(conf, r, rule)
-    local state, target = r.snippet, rule.value(r)
-    -- Choose the status for the client: the rule's ("error_page 404 =200"), the page's own ("=", rule.ofPage), or the original error's.
-    state.status = rule.status or not rule.ofPage and r.status or nil
+    local state = r.snippet
+    local target = rule.value(r)
+    -- Choose the status for the client.
+    if rule.status then -- as in "error_page 404 =200"
+        state.status = rule.status
+    elseif rule.ofPage then -- "=" keeps the page's own status
+        state.status = nil
+    else
+        state.status = r.status or nil -- the original error
+    end
     if sub(target, 1, 1) == "@" then
         state.internal = true
         -- A named location either responds itself, or rewrites the path to a page.
-        return enter_scope(r, conf.program.named[target] or EMPTY) == true or state.moved and fetch_page(r)
+        local outcome = enter_scope(r, conf.program.named[target] or EMPTY)
+        if outcome == true then
+            return true
+        end
+        return state.moved and fetch_page(r)
     elseif sub(target, 1, 1) ~= "/" then
         return actions.redirect(r, target, REDIRECTS[rule.status] and rule.status or FOUND)
     end
