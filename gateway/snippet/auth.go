@@ -23,10 +23,13 @@ func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 			continue
 		}
 		if d.Name != "proxy_set_header" || len(d.Args) != 2 || d.HasBlock {
+			const knownDirective = false
 			return nil, fmt.Errorf("%s cannot be translated; write only proxy_set_header with a name, a value and a semicolon",
-				describeDirective(d, false))
+				describeDirective(d, knownDirective))
 		}
-		header, err := model.ParseTemplateHeader(d.Args[0], strings.ReplaceAll(d.Args[1], "$proxy_add_x_forwarded_for", "$remote_addr"))
+		// Send the client IP in place of nginx's extended X-Forwarded-For list.
+		value := strings.ReplaceAll(d.Args[1], "$proxy_add_x_forwarded_for", "$remote_addr")
+		header, err := model.ParseTemplateHeader(d.Args[0], value)
 		if err != nil {
 			return nil, err
 		}
@@ -38,10 +41,13 @@ func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 // ineffectiveInAuth reports whether a directive of an auth-snippet can be ignored. It either repeats a default, or it is
 // auth_request_set, which has no effect there.
 func ineffectiveInAuth(d directive) bool {
-	switch d.Name + " " + strings.Join(d.Args, " ") {
-	case "proxy_set_header Content-Length ", "proxy_pass_request_body off", "access_log off", "proxy_ssl_verify off",
-		"proxy_ssl_server_name on":
-		return !d.HasBlock
+	if d.HasBlock {
+		return false
 	}
-	return d.Name == "auth_request_set" && len(d.Args) == 2 && !d.HasBlock
+	switch d.Name + " " + strings.Join(d.Args, " ") {
+	case "proxy_set_header Content-Length ", // the last argument is the empty value ""
+		"proxy_pass_request_body off", "access_log off", "proxy_ssl_verify off", "proxy_ssl_server_name on":
+		return true
+	}
+	return d.Name == "auth_request_set" && len(d.Args) == 2
 }

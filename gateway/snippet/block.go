@@ -26,8 +26,9 @@ const (
 	anywhere = inBlocks | inIf
 )
 
-// block translates the directives of one block of an nginx snippet, such as a location or an if, into a model.Scope. A "typed" source
-// is a headgate.io annotation that was converted into directives.
+// block translates the directives of one block of an nginx snippet, such as a location or an if, into a model.Scope: the rules that
+// the proxy's Lua code interprets. For example, "location /admin { deny all; }" adds a Location whose Scope has one access rule.
+// A "typed" source is a headgate.io annotation that was converted into directives.
 type block struct {
 	// the state of the whole translation: the Ingress (in), the current snippet (src), the supported directives (kinds) and the results
 	*translation
@@ -52,7 +53,8 @@ func (b block) translateAll(list []directive) {
 // describeDirective names a directive in an error message. A single unknown word is not quoted, because it may be the rest of a secret that
 // contains ";".
 func describeDirective(d directive, known bool) string { //nolint:revive // flag-parameter: a property of the directive
-	if !known && len(d.Args) == 0 && !d.HasBlock && d.Lua == "" {
+	isSingleWord := len(d.Args) == 0 && !d.HasBlock && d.Lua == ""
+	if !known && isSingleWord {
 		return "a directive without arguments"
 	}
 	return fmt.Sprintf("directive %.40q", d.Name)
@@ -66,10 +68,20 @@ func (b block) recordFailure(d directive, err error) {
 	}
 	// Other snippets may depend on a directive that sets variables, the client IP or the path.
 	affectsOtherSnippets := strings.HasPrefix(d.Name, "set") || strings.HasPrefix(d.Name, "real_ip") || d.Name == "if" || d.Name == "rewrite"
-	// Dropping the directive must not let any additional client in. In the administrator's global snippet, a harmless error is
-	// enough. Elsewhere, the directive must also neither contain other directives nor restrict access.
-	dispensable := errors.As(err, new(harmlessError)) && (b.src.global || b.standsAlone(d) && !restricts(d))
-	b.failures = append(b.failures, failure{b.src, err, affectsOtherSnippets, dispensable})
+	b.failures = append(b.failures, failure{
+		src: b.src, err: err, affectsOtherSnippets: affectsOtherSnippets, dispensable: b.canDropDirective(d, err),
+	})
+}
+
+// canDropDirective reports whether dropping a directive that failed with err cannot let any additional client in.
+func (b block) canDropDirective(d directive, err error) bool {
+	if !errors.As(err, new(harmlessError)) {
+		return false
+	}
+	if b.src.global { // in the administrator's snippet, a harmless error is enough
+		return true
+	}
+	return b.standsAlone(d) && !restricts(d)
 }
 
 // standsAlone reports whether dropping this directive drops no other. It could contain others in its block, or in its arguments after
@@ -91,13 +103,14 @@ func (b block) translate(d directive) error {
 		return nil
 	}
 	spec, known := b.kinds[d.Name]
-	// A directive needs a block exactly if its usage text ends with "}".
-	switch {
-	case !known:
+	if !known {
 		return explainUnsupported(d)
+	}
+	needsBlock := strings.HasSuffix(spec.usage, "}")
+	switch {
 	case spec.levels&b.level == 0:
 		return errors.New("it is not valid in this place; move it to the top level of configuration-snippet")
-	case len(d.Args) < spec.minArgs || len(d.Args) > spec.maxArgs || d.HasBlock != strings.HasSuffix(spec.usage, "}"):
+	case len(d.Args) < spec.minArgs || len(d.Args) > spec.maxArgs || d.HasBlock != needsBlock:
 		return fmt.Errorf(`its arguments are wrong, or a ";" is missing; write %s %s`, d.Name, spec.usage)
 	}
 	b.currentDirective = d
@@ -114,12 +127,14 @@ func (b block) summaryLine(text string) string {
 	if b.src.global {
 		name = "global " + name
 	}
+	line := fmt.Sprintf("%s: %.120s%.160s", name, b.within, text)
+	// Replace line breaks and other unprintable characters by spaces.
 	return strings.Map(func(r rune) rune {
 		if unicode.IsPrint(r) {
 			return r
 		}
 		return ' '
-	}, fmt.Sprintf("%s: %.120s%.160s", name, b.within, text))
+	}, line)
 }
 
 // location translates a location block, and decides whether its requests go to the backend (Location.Proxies).
@@ -136,17 +151,21 @@ func (b block) location(d directive) error {
 		inner.within = b.within
 	}
 	inner.translateAll(d.Block)
-	b.Rules.Routes = true
+	b.Rules.Routes = true // the snippet affects routing
 	// If part of a location cannot be translated, its requests go to the backend, as if the location did not exist.
 	incomplete := slices.ContainsFunc(b.failures[failuresBefore:], func(f failure) bool { return !errors.As(f.err, new(remark)) })
-	// A named location ("@") never proxies, and neither does a location that responds to every request itself.
-	loc.Proxies = loc.Match != "@" && !respondsToAll(d.Block) && (incomplete || slices.ContainsFunc(d.Block, expectsBackend))
-	// The gateway has no files, so "try_files ... =403" always responds with its final status. For other directives, the status is 0.
+	wantsBackend := incomplete || slices.ContainsFunc(d.Block, expectsBackend)
+	isNamed := loc.Match == "@" // as in "location @fallback"
+	loc.Proxies = wantsBackend && !isNamed && !respondsToAll(d.Block)
+	// The gateway has no files, so "try_files ... =403" always responds with its final status.
 	for _, child := range d.Block {
 		status := statusWithoutFiles(child)
-		loc.Proxies = loc.Proxies && status == 0
-		// 404 needs no action: a location without a backend responds with 404 anyway, after its allow and deny rules.
-		if status != 0 && (status != statusNotFound || loc.Match == "@") {
+		if status == 0 { // any other directive
+			continue
+		}
+		loc.Proxies = false
+		// 404 needs no action: an ordinary location without a backend responds with 404 anyway, after its allow and deny rules.
+		if status != statusNotFound || isNamed {
 			inner.addAction(model.Action{Verb: model.DoAnswer, Status: status})
 		}
 	}
@@ -166,23 +185,32 @@ func named(name string) func(directive) bool { return func(d directive) bool { r
 
 // respondsToAll reports whether a location responds to every request itself, with "return" or "deny all".
 func respondsToAll(list []directive) bool {
+	if slices.ContainsFunc(list, named("return")) {
+		return true
+	}
 	deniesAll := func(d directive) bool { return d.Name == "deny" && slices.Contains(d.Args, "all") }
-	return slices.ContainsFunc(list, named("return")) || slices.ContainsFunc(list, deniesAll) && !slices.ContainsFunc(list, named("allow"))
+	return slices.ContainsFunc(list, deniesAll) && !slices.ContainsFunc(list, named("allow"))
 }
 
 // expectsBackend reports whether a directive would be pointless in a location that answers 404.
 func expectsBackend(d directive) bool {
-	return !slices.Contains(
-		[]string{"location", "access_log", "log_not_found", "internal", "rewrite", "set", "break", "default_type", "error_page"}, d.Name)
+	usefulWithoutBackend := []string{
+		"location", "access_log", "log_not_found", "internal", "rewrite", "set", "break", "default_type", "error_page",
+	}
+	return !slices.Contains(usefulWithoutBackend, d.Name)
 }
 
 // isOutsideIngress reports whether a location's path is outside of all paths of the Ingress.
 func (b block) isOutsideIngress(loc model.Location) bool {
 	// Regex, named and internal locations cannot be compared with the paths, so they never count as outside.
-	return loc.Match != "~" && loc.Match != "@" && !loc.Internal && b.in.Paths != nil &&
-		!slices.ContainsFunc(b.in.Paths, func(own string) bool {
-			return strings.HasPrefix(loc.Path, strings.TrimSuffix(own, "/"))
-		})
+	if loc.Match == "~" || loc.Match == "@" || loc.Internal {
+		return false
+	}
+	if b.in.Paths == nil { // a path of the Ingress is a regular expression
+		return false
+	}
+	coversLocation := func(path string) bool { return strings.HasPrefix(loc.Path, strings.TrimSuffix(path, "/")) }
+	return !slices.ContainsFunc(b.in.Paths, coversLocation)
 }
 
 func (b block) parseLocationMatch(args []string) (loc model.Location, err error) {
@@ -206,7 +234,7 @@ func (b block) parseLocationMatch(args []string) (loc model.Location, err error)
 		if !strings.HasPrefix(loc.Path, "/") {
 			err = errors.New(`the path can never match; begin it with "/", or write "~" before a regular expression`)
 		}
-	case "@":
+	case "@": // a named location needs no check
 	default:
 		err = fmt.Errorf("%.20q is not a modifier; write =, ^~, ~ or ~*", loc.Match)
 	}

@@ -9,7 +9,7 @@ import (
 
 // This file decides what happens if part of an nginx snippet cannot be translated. If the snippet may restrict access, its paths fail
 // closed with 503. Otherwise they are served without that part. Both cases are reported as a Finding.
-//
+
 // harmlessError is the error of a directive that cannot affect access control, so the paths do not fail closed.
 type harmlessError string
 
@@ -41,20 +41,22 @@ func (x *translation) reportFailures() {
 	for _, failed := range x.failures {
 		src := failed.src
 		f := Finding{Source: src.name, Global: src.global, Message: failed.err.Error(), Cause: failed.err.Error()}
+		affectsOtherRestriction := failed.affectsOtherSnippets && x.Rules.Restricts
+		mayAffectAccess := src.restricts || affectsOtherRestriction
 		switch {
 		case errors.As(failed.err, new(remark)):
 			f.Remark = true
 		case src.typed: // a headgate.io annotation, not a snippet
-			f.Invalid = true
+			f.Invalid = true // the last good version of the Ingress is served instead
 			f.Closes = src.restricts
-		case !failed.dispensable && (src.restricts || failed.affectsOtherSnippets && x.Rules.Restricts):
-			// The lost directive may have mattered for access control: either in its own snippet, or in another that depends on it.
+		case mayAffectAccess && !failed.dispensable:
 			f.Closes = true
-			f.Message = f.Message + failClosedSuffix
+			f.Message += failClosedSuffix
 		default:
 			f.Message += servedWithoutSuffix
 		}
-		if len(x.Findings) < maxFindings || f.Invalid || f.Closes && !reportedFailClosed {
+		firstToFailClosed := f.Closes && !reportedFailClosed
+		if len(x.Findings) < maxFindings || f.Invalid || firstToFailClosed {
 			x.Findings = append(x.Findings, f)
 			reportedFailClosed = reportedFailClosed || f.Closes
 		}
@@ -79,10 +81,15 @@ func (x *translation) ignoreSnippet(s source) bool {
 
 var (
 	// accessDirective matches the names of directives that restrict access, including directives of modules that headgate does not know.
-	accessDirective = regexp.MustCompile(`(?i)^(deny|internal|include|limit_(except|req|conn)|more_clear_input_headers|valid_referers|` +
-		`ssl_(verify_client|client_certificate|crl|reject_handshake)|(proxy|grpc)_ssl_verify|js_(access|content)|perl|Sec(Rule|Action)|` +
-		`modsecurity(_rules.*)?|(auth_|secure_link|app_protect|(access|rewrite|server_rewrite|content)_by_lua).*|.*(waf|jwt|oidc).*)$`)
-	// routingCondition matches conditions on the requested resource, as opposed to the client.
+	accessDirective = regexp.MustCompile(`(?i)^(` +
+		`deny|internal|include|limit_(except|req|conn)|more_clear_input_headers|valid_referers|` +
+		`ssl_(verify_client|client_certificate|crl|reject_handshake)|(proxy|grpc)_ssl_verify|` + // certificate checks
+		`js_(access|content)|perl|` + // scripts
+		`Sec(Rule|Action)|modsecurity(_rules.*)?|` + // ModSecurity
+		`(auth_|secure_link|app_protect|(access|rewrite|server_rewrite|content)_by_lua).*|` + // prefixes, as in auth_basic
+		`.*(waf|jwt|oidc).*` + // any name with one of these words
+		`)$`)
+	// routingCondition matches conditions on the kind of request, such as "($host = a.example)", as opposed to the client's identity.
 	routingCondition = regexp.MustCompile(
 		`^[( ]*\$(host|http_host|server_name|server_port|scheme|https|uri|request_uri|request_method|is_args|` +
 			`http_x_forwarded_(proto|port|host)|http_accept\w*|http_origin|http_user_agent)\b`)
@@ -93,19 +100,24 @@ var (
 // restricts reports whether a directive may reject some clients. It must also work for invalid directives.
 func restricts(d directive) bool {
 	switch {
-	case d.Name == "server" || d.Name == "map" || d.Name == "geo" || passesSplitCookie(d):
+	case d.Name == "server", d.Name == "map", d.Name == "geo", passesSplitCookie(d):
 		return false
 	case strings.EqualFold(d.Name, "return"):
 		// A return restricts access unless it is clearly a success or a redirect.
 		return len(d.Args) == 0 || !harmlessReturn.MatchString(d.Args[0]) || swallowedDirective(d) != ""
 	case d.Name == "if" && !routingCondition.MatchString(strings.Join(d.Args, " ")) && slices.ContainsFunc(d.Block, diverts):
 		return true // It diverts only certain clients, for example to a login page.
+	case swallowedDirective(d) != "": // a missing semicolon hides an access rule
+		return true
+	case strings.Contains(d.Lua, "ngx.exit"): // Lua code can end the request
+		return true
 	}
-	// What remains: an access directive that is not turned off, an access rule hidden by a missing semicolon, Lua code that
-	// can end the request, or a block that contains any of these.
-	return accessDirective.MatchString(strings.TrimFunc(d.Name, notASCII)) && !slices.Equal(d.Args, []string{"off"}) ||
-		swallowedDirective(d) != "" ||
-		strings.Contains(d.Lua, "ngx.exit") || slices.ContainsFunc(d.Block, restricts)
+	name := strings.TrimFunc(d.Name, notASCII)
+	turnedOff := slices.Equal(d.Args, []string{"off"})
+	if accessDirective.MatchString(name) && !turnedOff {
+		return true
+	}
+	return slices.ContainsFunc(d.Block, restricts)
 }
 
 // notASCII finds invisible or typographic characters that were pasted in around a name.
@@ -114,9 +126,13 @@ func notASCII(r rune) bool { return r <= ' ' || r > '~' }
 // diverts reports whether a directive keeps a request from its normal destination. "return 204" does not count, because it is
 // the usual response to a CORS preflight.
 func diverts(d directive) bool {
-	return d.Name == "rewrite" || d.Name == "return" && !slices.Contains(d.Args, "204")
+	if d.Name == "return" {
+		return !slices.Contains(d.Args, "204")
+	}
+	return d.Name == "rewrite"
 }
 
+// swallowedName matches the access directives that swallowedDirective looks for among the arguments of another directive.
 var swallowedName = regexp.MustCompile(`^(deny|return|limit_(except|req|conn)|auth_(basic|request)|access_by_lua\w*|include)$`)
 
 // swallowedDirective detects a missing semicolon that has turned an access rule into arguments, as in "add_header A b deny all;". It
@@ -126,20 +142,34 @@ func swallowedDirective(d directive) string {
 		return ""
 	}
 	for i, arg := range d.Args {
-		// The word counts as a directive if a block or an argument follows it, except for the "always" of add_header.
 		// "internal" has no arguments, so it counts if it comes after a header's name and value.
-		if swallowedName.MatchString(arg) && (d.HasBlock || i+1 < len(d.Args) && d.Args[i+1] != "always") || arg == "internal" && i >= 2 {
+		if arg == "internal" && i >= 2 {
+			return arg
+		}
+		// Another word counts as a directive if a block or an argument follows it, except for the "always" of add_header.
+		argumentFollows := i+1 < len(d.Args) && d.Args[i+1] != "always"
+		looksLikeDirective := d.HasBlock || argumentFollows
+		if looksLikeDirective && swallowedName.MatchString(arg) {
 			return arg
 		}
 	}
 	return ""
 }
 
+// splitCookie matches one or more Lua statements of this form, after all whitespace has been removed:
+//
+//	if ngx.var.part_1 ~= "" then
+//	  ngx.header["Set-Cookie"] = "session_1=" .. ngx.var.part_1 .. ngx.var.auth_cookie:match("(; .*)")
+//	end
 var splitCookie = regexp.MustCompile(
 	`^(ifngx\.var\.\w+~=""thenngx\.header\["Set-Cookie"\]="[\w-]+="\.\.ngx\.var\.\w+\.\.ngx\.var\.auth_cookie:match\("\(;\.\*\)"\)end)+$`)
 
 // passesSplitCookie recognizes the Lua code that oauth2-proxy's documentation recommends for session cookies that are split into
 // parts. It can be ignored, because headgate passes on all cookies from auth-url anyway.
 func passesSplitCookie(d directive) bool {
-	return d.Name == "access_by_lua_block" && splitCookie.MatchString(strings.Join(strings.Fields(d.Lua), ""))
+	if d.Name != "access_by_lua_block" {
+		return false
+	}
+	withoutSpaces := strings.Join(strings.Fields(d.Lua), "")
+	return splitCookie.MatchString(withoutSpaces)
 }

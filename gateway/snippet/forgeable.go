@@ -12,6 +12,7 @@ import (
 
 // recordForgeableHeader records a warning if the current directive of a snippet bases a condition or a limit on a header such as
 // X-Forwarded-For. Only proxies should send such headers, but conditions and limits see the client's own value, which may be forged.
+// variable is an nginx variable that the directive reads, such as "http_x_forwarded_for".
 func (x *translation) recordForgeableHeader(variable string) {
 	name, isHeader := strings.CutPrefix(variable, "http_")
 	if !isHeader || !slices.Contains([]string{"if", "set", "set_escape_uri", "limit_req", "limit_conn"}, x.currentDirective.Name) {
@@ -19,7 +20,9 @@ func (x *translation) recordForgeableHeader(variable string) {
 	}
 	name = textproto.CanonicalMIMEHeaderKey(strings.ReplaceAll(name, "_", "-"))
 	// Warn once for each header, and only about the headers with which proxies describe a client or its request.
-	if _, noted := x.forgeable[name]; noted || !model.IsForwardingHeader(name) && name != "X-Forwarded-Host" {
+	_, alreadyRecorded := x.forgeable[name]
+	isProxyHeader := model.IsForwardingHeader(name) || name == "X-Forwarded-Host"
+	if alreadyRecorded || !isProxyHeader {
 		return
 	}
 	if x.forgeable == nil {

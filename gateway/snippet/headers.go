@@ -13,23 +13,33 @@ import (
 )
 
 // This file translates the directives of nginx snippets that change headers, cookies and response bodies. Each method adds a rule to
-// b.scope, and a line to the summary that `headgate explain` shows.
+// b.scope, and a line to the summary that `headgate explain` shows. b is the nginx block that is being translated.
+//
+// Request headers have two lists of rules. scope.Input edits the client's headers before authentication, as more_set_input_headers
+// does. scope.Send edits the headers that go to the backend, as proxy_set_header does.
 var (
 	lineBreak = regexp.MustCompile(`\s*[\r\n]\s*`)
 	// reservedHeader matches the headers that only the gateway may set, because they delimit messages or prevent request loops.
 	reservedHeader = regexp.MustCompile(`(?i)^(connection|content[-_]length|transfer[-_]encoding|upgrade|expect|keep-alive|cdn-loop|proxy)$`)
 	// redundantHeader matches the arguments of a proxy_set_header that only repeats a header that the gateway sends anyway.
-	redundantHeader = regexp.MustCompile(
-		`(?i)^((upgrade|connection) .*|(proxy|expect|keep-alive) |(host|x-forwarded-host) \$(host|http_host|best_http_host)|` +
-			`x-(real-ip|forwarded-for) \$remote_addr|x-forwarded-for \$proxy_add_x_forwarded_for|x-request-id \$req_id|` +
-			`x-(forwarded-proto|forwarded-scheme|scheme) \$(pass_access_)?scheme|x-forwarded-port ` +
-			`\$(server|pass)_port|content-length \$content_length)$`)
+	redundantHeader = regexp.MustCompile(`(?i)^(` +
+		`(upgrade|connection) .*|` + // with any value
+		`(proxy|expect|keep-alive) |` + // with an empty value
+		`(host|x-forwarded-host) \$(host|http_host|best_http_host)|` +
+		`x-(real-ip|forwarded-for) \$remote_addr|` +
+		`x-forwarded-for \$proxy_add_x_forwarded_for|` +
+		`x-request-id \$req_id|` +
+		`x-(forwarded-proto|forwarded-scheme|scheme) \$(pass_access_)?scheme|` +
+		`x-forwarded-port \$(server|pass)_port|` +
+		`content-length \$content_length` +
+		`)$`)
 )
 
 // headerRule validates a header's name and value. If only the variables in the value are invalid, it returns both an error
 // and a rule that has the name.
 func (b block) headerRule(name, value string) (model.HeaderRule, error) {
-	if b.headerCount++; b.headerCount > maxHeaders {
+	b.headerCount++
+	if b.headerCount > maxHeaders {
 		return model.HeaderRule{}, fmt.Errorf("too many headers are changed; write at most %d", maxHeaders)
 	}
 	h, err := model.ParseHeader(name, lineBreak.ReplaceAllString(value, " "))
@@ -46,8 +56,9 @@ func (b block) headerRule(name, value string) (model.HeaderRule, error) {
 // addRequestRule appends a rule for a request header to list. If nginx.conf sets that header from a variable, as for Host, the rule goes to
 // scope.Send instead. The summary omits the value, which may be a token.
 func (b block) addRequestRule(list *[]model.HeaderRule, rule model.HeaderRule) {
-	// A removal from scope.Input, which edits the client's headers before authentication, stays there.
-	if rule.Variable = model.HeaderVariable(rule.Name); rule.Variable != "" && (rule.Value != "" || list == &b.scope.Send) {
+	rule.Variable = model.HeaderVariable(rule.Name)
+	removesInputHeader := rule.Value == "" && list != &b.scope.Send // this must still happen before authentication
+	if rule.Variable != "" && !removesInputHeader {
 		list = &b.scope.Send
 		b.Tuning.Headers = true // makes nginx.conf read these headers from the variables
 	}
@@ -62,16 +73,26 @@ func (b block) addRequestRule(list *[]model.HeaderRule, rule model.HeaderRule) {
 func (b block) proxySetHeader(d directive) error {
 	// In a snippet (unlike in a typed headgate.io annotation), skip a header that the gateway sends anyway. Also skip the
 	// directive for the other protocol, such as proxy_set_header for a gRPC backend.
-	if !b.src.typed && (redundantHeader.MatchString(strings.Join(d.Args, " ")) || b.in.GRPC != (d.Name == "grpc_set_header")) {
-		return nil
+	if !b.src.typed {
+		forGRPC := d.Name == "grpc_set_header"
+		redundant := redundantHeader.MatchString(strings.Join(d.Args, " "))
+		if redundant || forGRPC != b.in.GRPC {
+			return nil
+		}
 	}
-	// The directive is at the http or server level. A remark is only a warning.
-	if b.level < inPaths {
+	atHTTPOrServerLevel := b.level < inPaths
+	if atHTTPOrServerLevel { // a remark is only a warning
 		return remark("as in ingress-nginx it has no effect here; move it to configuration-snippet")
 	}
 	rule, err := b.headerRule(d.Args[0], d.Args[1])
+	if err == nil {
+		b.addRequestRule(&b.scope.Send, rule)
+		return nil
+	}
 	// If only the value is invalid, add the rule anyway. It then removes the header, so the backend cannot get the client's value instead.
-	if err == nil || rule.Name != "" && model.HeaderVariable(rule.Name) == "" {
+	// That is unnecessary for a header that nginx.conf sets from a variable.
+	onlyValueInvalid := rule.Name != ""
+	if onlyValueInvalid && model.HeaderVariable(rule.Name) == "" {
 		b.addRequestRule(&b.scope.Send, rule)
 	}
 	return err
@@ -101,10 +122,12 @@ func (b block) addHeader(d directive) error {
 // displayHeader formats a header for the summary, without its value if that may be a secret.
 func displayHeader(rule model.HeaderRule) string {
 	// The value may be a secret if redaction would change it.
-	if value := string(rule.Value); redact.Hider(redact.Blank).Value(rule.Name, value) != value {
+	value := string(rule.Value)
+	redacted := redact.Hider(redact.Blank).Value(rule.Name, value)
+	if redacted != value {
 		return rule.Name
 	}
-	return rule.Name + ": " + string(rule.Value)
+	return rule.Name + ": " + value
 }
 
 // parseHeadersMoreOptions reads the options of the module headers-more, and returns the other arguments.
@@ -131,14 +154,16 @@ func parseHeadersMoreOptions(args []string) (options model.HeaderRule, lines []s
 			lines = append(lines, arg)
 		}
 	}
-	// Limit the number of statuses and types, and the total length of the types.
-	if len(options.Statuses)+len(options.Types) > maxListItems || len(strings.Join(options.Types, "")) > 8*maxListItems {
+	const maxTypeBytes = 8 * maxListItems
+	itemCount := len(options.Statuses) + len(options.Types)
+	typeBytes := len(strings.Join(options.Types, ""))
+	if itemCount > maxListItems || typeBytes > maxTypeBytes {
 		err = errors.New("the options are too long; write fewer statuses or types")
 	}
 	return options, lines, err
 }
 
-// headerLine ends the name at a colon or a space, as headers-more does.
+// headerLine splits "X-A: b" or "X-A b" into the name and the value, as headers-more does.
 var headerLine = regexp.MustCompile(`(?s)^([^\s:]*)\s*:?\s*(.*)$`)
 
 // moreHeaders translates more_set_headers, more_clear_headers and their variants for input (request) headers.
@@ -152,7 +177,7 @@ func (b block) moreHeaders(d directive) error {
 		name := parts[1]
 		value := parts[2]
 		if strings.EqualFold(name, "Content-Length") && value == "0" {
-			continue
+			continue // unnecessary, as in addHeader
 		}
 		// A removal may end in a wildcard, as in "X-Debug-*". Validate the name without the "*", but keep it in the rule.
 		if strings.HasPrefix(d.Name, "more_clear") || value == "" {
@@ -196,7 +221,8 @@ func (b block) hideHeader(d directive) error {
 func (b block) passHeader(d directive) error {
 	if name := strings.ToLower(d.Args[0]); name == "server" || name == "date" || strings.HasPrefix(name, "x-accel-") {
 		// Copy the backend's header to the response, as more_set_headers would.
-		return b.moreHeaders(directive{Args: []string{d.Args[0] + ": $upstream_http_" + strings.ReplaceAll(name, "-", "_")}})
+		variable := "$upstream_http_" + strings.ReplaceAll(name, "-", "_")
+		return b.moreHeaders(directive{Args: []string{d.Args[0] + ": " + variable}})
 	}
 	return nil
 }
@@ -208,10 +234,12 @@ func (b block) expires(d directive) (err error) {
 			return err
 		}
 	}
-	if b.scope.Expires, err = b.template(value); err == nil {
-		b.summarize("cache time: %s", value)
+	b.scope.Expires, err = b.template(value)
+	if err != nil {
+		return err
 	}
-	return err
+	b.summarize("cache time: %s", value)
+	return nil
 }
 
 func (b block) defaultType(d directive) error {
@@ -244,11 +272,13 @@ func (b block) cookieFlags(d directive) (err error) {
 	if operator == "" {
 		name = "^" + regexp.QuoteMeta(name) + "$"
 	}
-	if rule.Pattern, err = b.pattern("~*", name); err == nil {
-		b.scope.Cookies = append(b.scope.Cookies, rule)
-		b.summarize("cookie flags: %s", strings.Join(d.Args, " "))
+	rule.Pattern, err = b.pattern("~*", name)
+	if err != nil {
+		return err
 	}
-	return err
+	b.scope.Cookies = append(b.scope.Cookies, rule)
+	b.summarize("cookie flags: %s", strings.Join(d.Args, " "))
+	return nil
 }
 
 func (b block) subFilter(d directive) error {
@@ -262,12 +292,14 @@ func (b block) subFilter(d directive) error {
 		return fmt.Errorf("the texts to replace are too many or too long; write at most %d, of 1 to %d bytes",
 			model.MaxReplacements, maxSearchBytes)
 	}
-	b.scope.Replace, b.Tuning.Replace = append(b.scope.Replace, [2]model.Template{from, to}), true
+	b.scope.Replace = append(b.scope.Replace, [2]model.Template{from, to})
+	b.Tuning.Replace = true
 	b.summarize("replace %q in the response body", d.Args[0])
 	return nil
 }
 
 func (b block) subFilterTypes(d directive) error {
-	b.scope.ReplaceTypes = append(b.scope.ReplaceTypes, strings.Fields(strings.ToLower(strings.Join(d.Args, " ")))...)
+	contentTypes := strings.ToLower(strings.Join(d.Args, " "))
+	b.scope.ReplaceTypes = append(b.scope.ReplaceTypes, strings.Fields(contentTypes)...)
 	return nil
 }

@@ -14,11 +14,17 @@ import (
 const maxSkippedRules = 200
 
 var (
+	// ruleIDs matches one ID or a range, such as "942100" or "100-199".
 	ruleIDs = regexp.MustCompile(`^([1-9]\d{0,8})(?:-([1-9]\d{0,8}))?$`)
-	// passingRule matches the actions that only log or relax the checks, and blockingRule the actions that can block a request.
-	passingRule  = regexp.MustCompile(`["',]\s*(pass|allow|ctl:rule(remove\w+|engine=(off|detectiononly)))\b`)
+
+	// The next three patterns find an action in a rule's quoted, comma-separated list, such as "id:1,phase:1,deny".
+
+	// passingRule matches the actions that only log or relax the checks.
+	passingRule = regexp.MustCompile(`["',]\s*(pass|allow|ctl:rule(remove\w+|engine=(off|detectiononly)))\b`)
+	// blockingRule matches the actions that can block a request, directly or by raising its anomaly score.
 	blockingRule = regexp.MustCompile(`["',]\s*(deny|drop|block|redirect|proxy|ctl:ruleengine=on)\b|anomaly_score\w*=\+`)
-	chainedRule  = regexp.MustCompile(`["',]\s*chain\b`)
+	// chainedRule matches the action that makes the next SecRule a part of this rule.
+	chainedRule = regexp.MustCompile(`["',]\s*chain\b`)
 	// engineOption matches the directives that configure the engine instead of defining a rule.
 	engineOption = regexp.MustCompile(
 		`^sec(audit|debug|status|request|response|pcre|tmp|data|upload|argument|unicode|collection|marker|ruleremove|ruleupdatetarget)`)
@@ -28,21 +34,25 @@ var (
 // Continued lines and chained rules become one directive.
 func parseModSecurity(text string) []directive {
 	var list []directive
-	// continued is set after a line that ends in a backslash, and chained after a rule with the action "chain".
-	continued, chained := false, false
+	afterBackslash := false // the previous line ended in a backslash
+	afterChain := false     // the previous rule has the action "chain"
 	for i, line := range strings.Split(text, "\n") {
-		line, continues := strings.CutSuffix(strings.TrimSpace(line), `\`)
+		line, endsInBackslash := strings.CutSuffix(strings.TrimSpace(line), `\`)
 		words := strings.Fields(strings.ToLower(line))
 		if len(words) == 0 || line[0] == '#' {
 			continue
 		}
-		if continued || chained && words[0] == "secrule" {
-			list[len(list)-1].Args = append(list[len(list)-1].Args, words...)
+		extendsChain := afterChain && words[0] == "secrule"
+		if afterBackslash || extendsChain {
+			previous := &list[len(list)-1]
+			previous.Args = append(previous.Args, words...)
 		} else {
 			list = append(list, directive{Name: strings.Fields(line)[0], Args: words[1:], Line: i + 1})
 		}
 		// A continued line inherits "chain" from the start of its rule. The added comma lets the pattern match at the start of a line.
-		continued, chained = continues, continued && chained || chainedRule.MatchString(","+line)
+		inheritsChain := afterBackslash && afterChain
+		afterChain = inheritsChain || chainedRule.MatchString(","+line)
+		afterBackslash = endsInBackslash
 	}
 	return list
 }
@@ -67,24 +77,41 @@ func (x *translation) readModSecurity() {
 		}
 	}
 	// Protection is lost only if the engine would block requests, and a line that is not harmless could not be translated.
-	x.src.restricts = x.Engine != "off" && x.Engine != "detectiononly" &&
-		slices.ContainsFunc(x.failures, func(f failure) bool { return !errors.As(f.err, new(harmlessError)) })
-	// If the administrator has turned snippets off, even "SecRuleEngine On" is lost, so it also makes the paths fail closed.
+	engineBlocks := x.Engine != "off" && x.Engine != "detectiononly"
+	isSerious := func(f failure) bool { return !errors.As(f.err, new(harmlessError)) }
+	x.src.restricts = engineBlocks && slices.ContainsFunc(x.failures, isSerious)
+
+	modSecurityEnabled := x.in.Firewall
 	if x.in.SnippetsDisabled {
-		x.ignoreSnippet(source{name: ModSecurity, restricts: x.src.restricts || x.Engine == "on" && x.in.Firewall})
+		// Even "SecRuleEngine On" is lost now, so it also makes the paths fail closed.
+		turnsEngineOn := modSecurityEnabled && x.Engine == "on"
+		x.ignoreSnippet(source{name: ModSecurity, restricts: x.src.restricts || turnsEngineOn})
 	} else {
-		if !x.in.Firewall && x.Engine != "off" {
+		if !modSecurityEnabled && x.Engine != "off" {
 			x.failures = append(x.failures, failure{src: x.src, err: remark(`ModSecurity is off; add the annotation enable-modsecurity: "true"`)})
 		}
 		x.reportFailures()
 	}
 	// If snippets or ModSecurity are turned off, undo the translation.
-	if x.in.SnippetsDisabled || !x.in.Firewall {
+	if x.in.SnippetsDisabled || !modSecurityEnabled {
 		x.Engine = ""
 		x.CoreRules = false
 		x.Tuning.SkippedRules = ""
 		x.Rules.Summary = x.Rules.Summary[:summaryLen]
 	}
+}
+
+// repeatsModSecurityDefault reports whether a lower-case directive only repeats one of the gateway's own settings.
+func repeatsModSecurityDefault(name, value string) bool {
+	switch name {
+	case "include":
+		return value == "/etc/nginx/modsecurity/modsecurity.conf"
+	case "secrequestbodyaccess":
+		return value == "on"
+	case "secauditengine", "secresponsebodyaccess", "secstatusengine":
+		return value == "off"
+	}
+	return false
 }
 
 // secDirective translates one ModSecurity directive. A harmlessError is reported, but the paths are still served.
@@ -102,9 +129,8 @@ func (b block) secDirective(d directive) error {
 	case name == "include" && value == "/etc/nginx/owasp-modsecurity-crs/nginx-modsecurity.conf":
 		b.CoreRules = true
 		b.summarize("OWASP Core Rule Set: on")
-	case name == "include" && value == "/etc/nginx/modsecurity/modsecurity.conf", name == "secrequestbodyaccess" && value == "on",
-		value == "off" && slices.Contains([]string{"secauditengine", "secresponsebodyaccess", "secstatusengine"}, name):
-		// These lines only repeat the gateway's own settings.
+	case repeatsModSecurityDefault(name, value):
+		return nil
 	case blockingRule.MatchString(text) || slices.Contains(d.Args, "secruleengine"):
 		// The rule can block requests, or a missing line break has turned SecRuleEngine into an argument.
 		return errors.New(customRulesAdvice)
@@ -128,7 +154,9 @@ func (b block) skipRules(words []string) error {
 		if strings.Count(b.Tuning.SkippedRules, " ") == maxSkippedRules {
 			return harmlessError(fmt.Sprintf("there are too many IDs; write at most %d, or ranges", maxSkippedRules))
 		}
-		b.Tuning.SkippedRules += ids[1] + "-" + cmp.Or(ids[2], ids[1]) + " "
+		first := ids[1]
+		last := cmp.Or(ids[2], first)
+		b.Tuning.SkippedRules += first + "-" + last + " "
 	}
 	b.summarize("skip rules %s", strings.Join(words, " "))
 	return nil

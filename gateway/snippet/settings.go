@@ -16,6 +16,7 @@ import (
 // harmlessError is reported to the user, but the route is still served.
 const day = 24 * time.Hour
 
+// timePart matches a number with its unit, such as the "1h" of "1h30m". Only the last number may lack a unit.
 var timePart = regexp.MustCompile(`^(\d{1,10})(ms|[smhdwMy]|$) *`)
 
 // parseTime parses a duration in nginx's syntax, such as "90" or "1h30m".
@@ -29,11 +30,13 @@ func parseTime(text string) (time.Duration, error) {
 	for rest := text; timePart.MatchString(rest); {
 		part := timePart.FindStringSubmatch(rest)
 		n, _ := strconv.ParseInt(part[1], 10, 64)
-		if time.Duration(n) > (maxDuration-total)/units[part[2]] {
+		unit := units[part[2]]
+		if time.Duration(n) > (maxDuration-total)/unit { // too long; the division avoids an overflow
 			break
 		}
-		total += time.Duration(n) * units[part[2]]
-		if rest = rest[len(part[0]):]; rest == "" {
+		total += time.Duration(n) * unit
+		rest = rest[len(part[0]):]
+		if rest == "" {
 			return total, nil
 		}
 	}
@@ -72,6 +75,7 @@ var flagsInPath = regexp.MustCompile(`^/ /(; *[\w=]+){1,3};?$`)
 // sameAsAnnotation describes directives that are equivalent to an annotation. title names the setting in the summary.
 func sameAsAnnotation(names, annotation, title string) directiveKind {
 	return directiveKind{
+		// The fields are: names, usage, fewest and most arguments, allowed nginx contexts, documentation, and the translation.
 		names, "VALUE", 1, maxListItems, anywhere, "As the annotation " + annotation + ", which takes precedence.",
 		routeWide(func(b block, d directive) error {
 			value := strings.Join(d.Args, " ")
@@ -84,14 +88,20 @@ func sameAsAnnotation(names, annotation, title string) directiveKind {
 				value = duration.String()
 			case annotation == "proxy-next-upstream" && value != "off":
 				// Always retry after errors and timeouts, in addition to the listed conditions.
-				value = strings.Join(slices.Compact(slices.Sorted(strings.FieldsSeq("error timeout "+value))), " ")
+				conditions := strings.Fields("error timeout " + value)
+				slices.Sort(conditions)
+				value = strings.Join(slices.Compact(conditions), " ")
 			case annotation == "proxy-ssl-verify" && value == "off":
 				return nil // This is the default.
-			case annotation == "proxy-ssl-verify" && (!b.in.HasProxySSLSecret || value != "on"):
-				return errors.New(`it needs "on" and certificate authorities; name their Secret in the annotation proxy-ssl-secret`)
+			case annotation == "proxy-ssl-verify":
+				if value != "on" || !b.in.HasProxySSLSecret {
+					return errors.New(`it needs "on" and certificate authorities; name their Secret in the annotation proxy-ssl-secret`)
+				}
 			case annotation == "proxy-cookie-path" && flagsInPath.MatchString(value):
 				// Translate the idiom as proxy_cookie_flags for all cookies: "/ /; Secure" becomes "~ Secure".
-				return b.cookieFlags(directive{Args: strings.Fields("~" + strings.ReplaceAll(strings.TrimPrefix(value, "/ /"), ";", " "))})
+				flags := strings.TrimPrefix(value, "/ /")
+				args := "~" + strings.ReplaceAll(flags, ";", " ")
+				return b.cookieFlags(directive{Args: strings.Fields(args)})
 			case annotation == "satisfy" && value != "any" && value != "all":
 				return errors.New("the value is wrong; write any or all")
 			}
@@ -133,11 +143,14 @@ func (b block) accessLog(d directive) error {
 // toggle returns the translation function for a directive whose value is on or off.
 func toggle(title string, set func(block, model.Toggle)) translateFunc {
 	return func(b block, d directive) error {
-		value := map[string]model.Toggle{"on": model.ToggleOn, "off": model.ToggleOff}[strings.ToLower(d.Args[0])]
-		if value == 0 {
+		switch strings.ToLower(d.Args[0]) {
+		case "on":
+			set(b, model.ToggleOn)
+		case "off":
+			set(b, model.ToggleOff)
+		default:
 			return harmlessError("the value is wrong; write on or off")
 		}
-		set(b, value)
 		b.summarize("%s: %s", title, d.Args[0])
 		return nil
 	}
@@ -154,7 +167,8 @@ func (b block) clientTimeout(d directive) error {
 		target = &b.Tuning.SendSeconds
 		title = "send time-out"
 	}
-	*target = uint32(min(max(duration, time.Second), day) / time.Second)
+	duration = min(max(duration, time.Second), day)
+	*target = uint32(duration / time.Second)
 	b.summarize("%s: %ds", title, *target)
 	return nil
 }
@@ -171,14 +185,15 @@ func (b block) gzipLevel(d directive) error {
 func (b block) gzipMinLength(d directive) error {
 	digits, kib := strings.CutSuffix(strings.ToLower(d.Args[0]), "k")
 	n, err := parseNumber(digits, 0, maxCount)
+	if err != nil {
+		return err
+	}
 	if kib {
-		n <<= 10
+		n *= 1024
 	}
-	if err == nil {
-		b.Tuning.GzipMinBytes = uint32(max(n, 1)) // 0 would mean "not set"
-		b.summarize("smallest compressed response: %d bytes", n)
-	}
-	return err
+	b.Tuning.GzipMinBytes = uint32(max(n, 1)) // 0 would mean "not set"
+	b.summarize("smallest compressed response: %d bytes", n)
+	return nil
 }
 
 // gzipWords translates gzip_types and gzip_proxied. Both are stored as a bit set over a fixed list of known words.
@@ -187,7 +202,9 @@ func (b block) gzipWords(d directive) (err error) {
 	words := model.GzipTypeWords()
 	title := "compressed types"
 	if d.Name == "gzip_proxied" {
-		bitSet, words, title = &b.Tuning.GzipProxied, model.GzipProxiedWords(), "compression for proxies"
+		bitSet = &b.Tuning.GzipProxied
+		words = model.GzipProxiedWords()
+		title = "compression for proxies"
 	}
 	for _, arg := range d.Args {
 		if at := slices.Index(words, strings.ToLower(arg)); at >= 0 {

@@ -1,6 +1,7 @@
 // Package snippet translates the nginx configuration snippets in ingress-nginx's annotations into rules (model.Rules) and settings, so
 // that no user text gets into nginx.conf. It also translates the "typed" annotations under headgate.io/, which replace common
-// snippets.
+// snippets. For example, "deny 192.0.2.1; proxy_read_timeout 90s;" becomes an access rule that the proxy's Lua code checks, and a
+// Setting that acts like the annotation proxy-read-timeout.
 //
 // It reports the directives that it cannot translate, and decides whether the paths must then fail closed. It does no I/O, and
 // gateway/translate/ingress calls it.
@@ -45,9 +46,13 @@ type Ingress struct {
 	AllowedHeaders   []string
 	// Paths lists the paths of the Ingress, or is nil if any of them is a regular expression.
 	Paths []string
-	// These flags describe the other annotations: a gRPC backend, auth-url, an IP allow-list, custom error pages, proxy-ssl-secret and
-	// enable-modsecurity.
-	GRPC, HasAuthURL, HasAllowlist, ErrorPages, HasProxySSLSecret, Firewall bool
+	// These flags describe the other annotations of the Ingress.
+	GRPC              bool // the backend speaks gRPC
+	HasAuthURL        bool
+	HasAllowlist      bool // it has an IP allow-list
+	ErrorPages        bool // it has custom error pages
+	HasProxySSLSecret bool
+	Firewall          bool // enable-modsecurity is set
 }
 
 // Finding reports a part of a snippet that is not served as written.
@@ -57,10 +62,10 @@ type Finding struct {
 	Global  bool
 	Message string
 	// Cause is Message without the part that says what is served meanwhile.
-	Cause string
-	// Closes means that the paths must respond with 503. Invalid means that the last good version of the Ingress should be served. Remark
-	// means that this is only a warning.
-	Closes, Invalid, Remark bool
+	Cause   string
+	Closes  bool // the paths must fail closed with 503
+	Invalid bool // the last good version of the Ingress should be served
+	Remark  bool // this is only a warning
 }
 
 // Setting is a directive that is equivalent to an annotation.
@@ -83,7 +88,8 @@ type Result struct {
 	Rules    model.Rules
 	Tuning   model.Tuning // proxy settings that have no equivalent annotation, such as compression
 	Settings []Setting
-	// Statuses lists the statuses that have an error_page. Intercept is proxy_intercept_errors: whether the backend's errors get these pages.
+	// ErrorPageStatuses lists the statuses that have an error_page. Intercept is proxy_intercept_errors: whether the backend's errors get
+	// these pages.
 	Statuses  []int
 	Intercept model.Toggle
 	// AuthHeaders lists the headers of the auth-url response that auth_request_set reads.
@@ -111,7 +117,8 @@ func (g Global) Check() []Finding { return NewTranslator(g).translate(Ingress{},
 
 // Patterns lists the regular expressions that every Ingress gets. Only the proxy can check them.
 func (g Global) Patterns() []string {
-	return slices.Sorted(maps.Keys(NewTranslator(g).translate(Ingress{}, nil).Patterns))
+	result := NewTranslator(g).translate(Ingress{}, nil)
+	return slices.Sorted(maps.Keys(result.Patterns))
 }
 
 // StreamAdvice says what to write instead of a stream-snippet.
@@ -125,18 +132,20 @@ type Translator struct {
 
 // NewTranslator parses the snippets that all Ingresses share.
 func NewTranslator(g Global) *Translator {
-	return &Translator{slices.DeleteFunc([]source{
+	sources := []source{
 		parse("http-snippet", g.HTTP, inHTTP).asGlobal(),
 		parse(Server, g.Server, inServer).asGlobal(),
 		parse("location-snippet", g.Location, inPaths).asGlobal(),
-	}, source.empty)}
+	}
+	return &Translator{global: slices.DeleteFunc(sources, source.empty)}
 }
 
 // Translate translates one Ingress, and returns nil if there is nothing to translate. Findings in global snippets are included only if
 // they make the paths fail closed.
 func (t *Translator) Translate(in Ingress) *Result {
 	own := typedSources(in)
-	if len(own)+len(t.global)+len(in.Server)+len(in.Configuration)+len(in.ModSecurity) == 0 {
+	hasSnippet := in.Server != "" || in.Configuration != "" || in.ModSecurity != ""
+	if !hasSnippet && len(own) == 0 && len(t.global) == 0 {
 		return nil
 	}
 	own = append(own, parse(Server, in.Server, inServer), parse(Configuration, in.Configuration, inPaths))
@@ -147,12 +156,13 @@ func (t *Translator) Translate(in Ingress) *Result {
 
 // source is one snippet or typed annotation.
 type source struct {
-	name          string
-	global, typed bool  // global: written by the administrator; typed: a headgate.io annotation
-	level         level // the nginx context: http, server, or the Ingress's paths
-	list          []directive
-	err           error // the syntax error, if any
-	restricts     bool  // it may restrict access
+	name      string
+	global    bool  // it was written by the administrator
+	typed     bool  // it is a headgate.io annotation
+	level     level // the nginx context: http, server, or the Ingress's paths
+	list      []directive
+	err       error // the syntax error, if any
+	restricts bool  // it may restrict access
 }
 
 type directive = nginxsyntax.Directive
@@ -214,7 +224,7 @@ func (t *Translator) translate(in Ingress, own []source) *Result {
 	x.Rules.Program = x.program
 	x.Patterns = map[string]string{}
 	if in.SnippetsDisabled {
-		own = slices.DeleteFunc(own, x.ignoreSnippet)
+		own = slices.DeleteFunc(own, x.ignoreSnippet) // also reports each ignored snippet
 	}
 	// Order the sources from the outermost nginx context inwards. Collect all definitions first, because a directive may use a
 	// variable that a later snippet defines.
@@ -230,7 +240,9 @@ func (t *Translator) translate(in Ingress, own []source) *Result {
 	x.reportFailures()
 	x.readModSecurity()
 	if more := len(x.Rules.Summary) - maxSummary; more > 0 {
-		x.Rules.Summary = append(x.Rules.Summary[:maxSummary:maxSummary], fmt.Sprintf("and %d more", more))
+		shown := slices.Clip(x.Rules.Summary[:maxSummary])
+		shown = append(shown, fmt.Sprintf("and %d more", more))
+		x.Rules.Summary = shown
 	}
 	return &x.Result
 }
@@ -241,12 +253,26 @@ func (x *translation) translateSource(s *source) {
 		x.failures = append(x.failures, failure{src: s, err: s.err})
 	}
 	scopes := map[level]*model.Scope{inHTTP: &x.program.HTTP, inServer: &x.program.Server, inPaths: &x.program.Paths}
-	block{translation: x, level: s.level, scope: scopes[s.level]}.translateAll(s.list)
-	x.Rules.Restricts = x.Rules.Restricts || s.restricts
-	// Does the Ingress itself restrict access outside of any location, and therefore on all of its paths?
-	restrictsAllPaths := !s.global && slices.ContainsFunc(s.list, func(d directive) bool { return d.Name != "location" && restricts(d) })
-	x.Rules.Everywhere = x.Rules.Everywhere || restrictsAllPaths
+	topLevel := block{translation: x, level: s.level, scope: scopes[s.level]}
+	topLevel.translateAll(s.list)
+
+	if s.restricts {
+		x.Rules.Restricts = true
+	}
+	if s.global { // the remaining flags describe only the Ingress's own rules
+		return
+	}
+	if s.restricts && s.name == Server {
+		x.HostWide = true
+	}
+	// A restriction outside of any location applies to all paths of the Ingress.
+	restrictsAllPaths := slices.ContainsFunc(s.list, func(d directive) bool { return d.Name != "location" && restricts(d) })
+	if !restrictsAllPaths {
+		return
+	}
+	x.Rules.Everywhere = true
 	// Among the typed annotations, only require-headers selects clients. The others block things such as methods or paths.
-	x.MaySelectClients = x.MaySelectClients || restrictsAllPaths && (!s.typed || s.name == TypedPrefix+"require-headers")
-	x.HostWide = x.HostWide || s.restricts && s.name == Server && !s.global
+	if !s.typed || s.name == TypedPrefix+"require-headers" {
+		x.MaySelectClients = true
+	}
 }
