@@ -25,7 +25,8 @@ func TestModulesRequireOnlyLowerLayers(t *testing.T) {
 		"telemetry", "http", "shared", "ffi",
 	}
 	for _, f := range embeddedFiles() {
-		layer := slices.Index(order, strings.Split(f.name, "/")[1])
+		folder := strings.Split(f.name, "/")[1] // "pdk" in headgate/pdk/rate.lua
+		layer := slices.Index(order, folder)
 		if layer < 0 {
 			t.Errorf("%s is in none of %v", f.name, order)
 		}
@@ -53,8 +54,10 @@ func TestFiltersAreSelfContained(t *testing.T) {
 		if !inFilters || !inFolder {
 			continue
 		}
+		allowedFilters := []string{name, mayAlsoRequire[path.Dir(relativePath)]}
 		for _, module := range requiredModules(f) {
-			if module[0] != "pdk" && (module[0] != "filter" || module[1] != name && module[1] != mayAlsoRequire[path.Dir(relativePath)]) {
+			isAllowedFilter := module[0] == "filter" && slices.Contains(allowedFilters, module[1])
+			if module[0] != "pdk" && !isAllowedFilter {
 				t.Errorf("%s requires %s; a filter may require only its own folder and pdk/", f.name, strings.Join(module, "."))
 			}
 		}

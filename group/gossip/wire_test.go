@@ -45,7 +45,8 @@ func FuzzFrames(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := bytes.NewReader(b)
 		for {
-			if _, err := readFrame(r); err != nil && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || r.Len() == 0) {
+			_, err := readFrame(r)
+			if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 				return
 			}
 			if r.Len() == 0 {
@@ -71,7 +72,9 @@ func FuzzLabel(f *testing.F) {
 
 // A sealed message must be rejected if it is modified, replayed in another exchange, or reflected back to its sender.
 func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
-	secret, serverRandom, clientRandom := NewSecret(), bytes.Repeat([]byte{1}, randomBytes), bytes.Repeat([]byte{2}, randomBytes)
+	secret := NewSecret()
+	serverRandom := bytes.Repeat([]byte{1}, randomBytes)
+	clientRandom := bytes.Repeat([]byte{2}, randomBytes)
 	seal := newSealer(secret, serverRandom, clientRandom)
 	g := greeting{Cluster: "c", Host: "h", KeyID: secret.ID()}
 	sealed, err := seal.seal(fromClient, g, request{Op: opRetire, ID: "x"})
@@ -94,9 +97,9 @@ func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
 		message   envelope
 	}{
 		"another name":       {seal, fromClient, renamed},
-		"cut":                {seal, fromClient, truncated},
-		"one bit":            {seal, fromClient, bitFlipped},
-		"the other way":      {seal, fromServer, good},
+		"truncated":          {seal, fromClient, truncated},
+		"one flipped bit":    {seal, fromClient, bitFlipped},
+		"reflected":          {seal, fromServer, good},
 		"another exchange":   {newSealer(secret, clientRandom, clientRandom), fromClient, good},
 		"another secret":     {newSealer(NewSecret(), serverRandom, clientRandom), fromClient, good},
 		"nothing was sealed": {seal, fromClient, envelope{Greeting: g}},
@@ -150,8 +153,10 @@ func TestMemberlistLogLinesBecomeConditions(t *testing.T) {
 // are only seconds apart, and whether or not they have refused before.
 func TestExactlyOneProcessLosesNameClash(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		a := clashParty{instance: rapid.Uint64().Draw(t, "a"), age: time.Duration(rapid.Int64Range(0, 1e12).Draw(t, "ageA"))}
-		b := clashParty{instance: rapid.Uint64().Draw(t, "b"), age: a.age + time.Duration(rapid.Int64Range(-5e9, 5e9).Draw(t, "difference"))}
+		age := time.Duration(rapid.Int64Range(0, int64(1000*time.Second)).Draw(t, "ageA"))
+		difference := time.Duration(rapid.Int64Range(int64(-5*time.Second), int64(5*time.Second)).Draw(t, "difference"))
+		a := clashParty{instance: rapid.Uint64().Draw(t, "a"), age: age}
+		b := clashParty{instance: rapid.Uint64().Draw(t, "b"), age: age + difference}
 		a.refused, b.refused = rapid.Bool().Draw(t, "refusedA"), rapid.Bool().Draw(t, "refusedB")
 		if a.instance == b.instance {
 			t.Skip("one process")
@@ -182,7 +187,8 @@ func TestSplitPeer(t *testing.T) {
 		"": "!", "edge:0": "!", "edge:99999": "!", "edge:x": "!", "a b": "!", "http://edge": "!", "10.0.0.2:0": "!",
 	} {
 		host, port, err := splitPeer(text, 7946)
-		got := host + " " + netip.AddrPortFrom(netip.IPv4Unspecified(), port).String()[len("0.0.0.0:"):]
+		_, portText, _ := strings.Cut(netip.AddrPortFrom(netip.IPv4Unspecified(), port).String(), ":")
+		got := host + " " + portText
 		if err != nil {
 			got = "!"
 		}

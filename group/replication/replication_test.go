@@ -70,7 +70,8 @@ func (n *network) withLock(f func()) {
 }
 
 func (h *host) Members(context.Context) ([]string, error) {
-	return slices.DeleteFunc(slices.Collect(maps.Keys(h.net.hosts)), func(name string) bool { return name == h.name }), nil
+	names := slices.Collect(maps.Keys(h.net.hosts))
+	return slices.DeleteFunc(names, func(name string) bool { return name == h.name }), nil
 }
 
 func (h *host) Call(_ context.Context, to string, text []byte) (_ []byte, err error) {
@@ -89,7 +90,8 @@ func (h *host) Call(_ context.Context, to string, text []byte) (_ []byte, err er
 	return w.Body.Bytes(), nil
 }
 
-// recordUsage queues a record, as the proxy does when a client uses a limit. A rate record stays valid for 60 seconds.
+// recordUsage queues a record, as the proxy does when a client uses a limit. A record has two numbers: the amount used, and a time.
+// For a rate, that is how long the record stays valid, here 60,000 ms.
 func (h *host) recordUsage(k recordKind, key string, amount uint32) {
 	h.net.withLock(func() {
 		h.queue = (&record{kind: k, key: key, a: amount, b: 60_000}).appendTo(h.queue)
@@ -112,17 +114,26 @@ func (h *host) TakeRecords(context.Context) (records []byte, _ uint64, _ error) 
 func (h *host) PutRecords(_ context.Context, records []byte, _ int) error {
 	h.net.withLock(func() {
 		for _, r := range parseRecords(records) {
-			h.received[r.key] = map[recordKind]uint32{kindRate: h.received[r.key] + r.a, kindQuota: max(h.received[r.key], r.a)}[r.kind]
+			switch r.kind {
+			case kindRate:
+				h.received[r.key] += r.a
+			case kindQuota:
+				h.received[r.key] = max(h.received[r.key], r.a)
+			default: // these tests send no other kinds
+			}
 		}
 	})
 	return nil
 }
 
+// ListRecords returns the page of local quotas that follows the key in cursor. It stops 100 bytes before a message is full.
 func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (records []byte, origin, next string, _ error) {
 	h.net.withLock(func() {
 		for _, key := range slices.Sorted(maps.Keys(h.localQuotas)) {
 			if key > cursor && len(records) < group.MaxBodyBytes-100 {
-				records, next = (&record{kindQuota, key, "", h.localQuotas[key], 1}).appendTo(records), key
+				quota := &record{kind: kindQuota, key: key, a: h.localQuotas[key], b: 1}
+				records = quota.appendTo(records)
+				next = key
 			}
 		}
 	})
@@ -161,7 +172,8 @@ func TestTheFirstCountOfAnIdleHostArrivesWithinARound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)
 		n.hosts["0"].recordUsage(kindRate, "client", 1)
-		if n.advance(shortestRound); n.hosts["1"].receivedCount("client") != 1 {
+		n.advance(shortestRound)
+		if n.hosts["1"].receivedCount("client") != 1 {
 			t.Error("the count has not reached the other host")
 		}
 	})
@@ -177,14 +189,26 @@ func TestAPartitionLosesRatesButNoQuotas(t *testing.T) {
 		a.recordUsage(kindRate, "rate", 5)
 		a.recordUsage(kindQuota, "quota", 7)
 		n.advance(time.Minute)
-		if got := a.Statistics().Behind; b.receivedCount("rate") != 5 || !maps.Equal(got, map[string]string{c.name: "cut off"}) {
-			t.Errorf("b knows of %d requests, and a says %v", b.receivedCount("rate"), got)
+		if got := b.receivedCount("rate"); got != 5 {
+			t.Errorf("b knows of %d requests, want 5", got)
+		}
+		if got := a.Statistics().Behind; !maps.Equal(got, map[string]string{c.name: "cut off"}) {
+			t.Errorf("a reports %v as lagging, want only c", got)
 		}
 		n.withLock(func() { clear(n.faults) })
 		n.advance(11 * time.Second)
-		if c.receivedCount("rate") != 0 || c.receivedCount("quota") != 7 || b.receivedCount("rate") != 5 || len(a.Statistics().Behind) > 0 ||
-			n.advance(time.Minute) > 0 {
-			t.Errorf("b knows %v, c %v, and a says %+v", b.received, c.received, a.Statistics())
+		if c.receivedCount("rate") != 0 || c.receivedCount("quota") != 7 {
+			t.Errorf("c has received %v, want only the quota of 7", c.received)
+		}
+		if got := b.receivedCount("rate"); got != 5 {
+			t.Errorf("b knows of %d requests after the partition, want still 5", got)
+		}
+		if got := a.Statistics().Behind; len(got) > 0 {
+			t.Errorf("a still reports %v as lagging", got)
+		}
+		messages := n.advance(time.Minute)
+		if messages > 0 {
+			t.Errorf("the group still sends %d messages, want it idle", messages)
 		}
 	})
 }
@@ -218,12 +242,17 @@ func TestQueueOverflowPrioritizesHeavyClientsAndRecoversQuotas(t *testing.T) {
 			}
 		}
 		a.recordUsage(kindRate, "heavy", 1000)
-		if n.advance(shortestRound); b.receivedCount("heavy") != 1000 {
+		n.advance(shortestRound)
+		if b.receivedCount("heavy") != 1000 {
 			t.Error("the first message lacks the heaviest client")
 		}
 		n.advance(10 * time.Second)
-		if last := fmt.Sprintf("%08d", maxPending+999); b.receivedCount(last) != 1 || a.Statistics().DroppedRecords != 1000 {
-			t.Errorf("the last quota is %d after %+v", b.receivedCount(last), a.Statistics())
+		lastKey := fmt.Sprintf("%08d", maxPending+999)
+		if got := b.receivedCount(lastKey); got != 1 {
+			t.Errorf("the last quota is %d, want 1", got)
+		}
+		if got := a.Statistics().DroppedRecords; got != 1000 {
+			t.Errorf("a has dropped %d records, want 1000", got)
 		}
 	})
 }

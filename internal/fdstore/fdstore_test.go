@@ -19,9 +19,9 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// The test plays the role of systemd: it receives the carriers (the sockets that hold the stored descriptors) from Put, and passes
-// them back.
-// Every descriptor must return under its original key. test/system/boot tests with the real systemd.
+// Package fdstore parks file descriptors with systemd during a restart. It queues them in Unix sockets, called carriers, and gives
+// systemd only the carriers. This test plays the role of systemd: it receives the carriers from Put, and passes them back. Every
+// descriptor must return under its original key. test/system/boot tests with the real systemd.
 func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "notify")
 	t.Setenv(socketVariable, path)
@@ -50,7 +50,7 @@ func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	var pipeEnds [2]int
 	must(t, unix.Pipe2(pipeEnds[:], unix.O_CLOEXEC))
 	stored := map[int]int{}
-	for key := -2; key < 3*fdsPerMessage; key++ {
+	for key := -2; key < 3*fdsPerMessage; key++ { // includes negative keys, and needs several messages
 		stored[key] = pipeEnds[key&1]
 	}
 	must(t, Put(stored))
@@ -62,8 +62,13 @@ func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	expectNotification("FDSTOREREMOVE=1")
 	for key := range stored {
 		fd, found := taken[key]
-		if flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0); !found || err != nil || flags&unix.O_ACCMODE != key&1 {
-			t.Fatalf("key %d: found %t, flags %#x, %v", key, found, flags, err)
+		if !found {
+			t.Fatalf("key %d is missing", key)
+		}
+		flags, err := unix.FcntlInt(uintptr(fd), unix.F_GETFL, 0)
+		must(t, err)
+		if mode := flags & unix.O_ACCMODE; mode != key&1 {
+			t.Fatalf("key %d has the access mode %d, want %d", key, mode, key&1)
 		}
 	}
 }
@@ -82,7 +87,13 @@ func TestFullCarrierReturnsUnsentKeys(t *testing.T) {
 	closeAll(pair[1:])
 	must(t, drainCarrier(pair[0], taken))
 	closeAll(append(slices.Collect(maps.Values(taken)), pair[0]))
-	if len(taken) == 0 || len(rest) == 0 || rest[0] != len(taken) || len(taken)+len(rest) != len(stored) {
+	if len(taken) == 0 || len(rest) == 0 {
+		t.Fatalf("%d descriptors were sent and %d were not, want some of each", len(taken), len(rest))
+	}
+	if rest[0] != len(taken) { // the keys count from 0, and are sent in order
+		t.Errorf("the first unsent key is %d, want %d", rest[0], len(taken))
+	}
+	if len(taken)+len(rest) != len(stored) {
 		t.Errorf("of %d descriptors, %d have arrived and %d are left", len(stored), len(taken), len(rest))
 	}
 }

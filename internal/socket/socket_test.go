@@ -43,7 +43,7 @@ func (p socketPaths) serve(t *testing.T, h http.HandlerFunc) (stop func()) {
 	return func() {
 		t.Helper()
 		cancel()
-		if err := errors.Join(<-ended, s.Close(), s.Close()); err != nil {
+		if err := errors.Join(<-ended, s.Close(), s.Close()); err != nil { // a second Close must be harmless
 			t.Error(err)
 		}
 	}
@@ -65,7 +65,7 @@ func TestOnlyOneProcessCanOpenTheSocket(t *testing.T) {
 	}
 	stop := p.serve(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })
 	if status, body, err := p.get(t, "/"); err != nil || status != http.StatusOK || body != "hello" {
-		t.Errorf("%d %q %v", status, body, err)
+		t.Errorf("got %d %q, %v; want 200 hello", status, body, err)
 	}
 	if info, err := os.Stat(p.socket); err != nil || info.Mode().Perm() != 0o660 {
 		t.Errorf("socket %v, %v; want 0660", info.Mode(), err)
@@ -75,7 +75,8 @@ func TestOnlyOneProcessCanOpenTheSocket(t *testing.T) {
 		t.Errorf("held by %q, want %s", got, ownPID)
 	}
 	var held *HeldError
-	if _, err := Open(t.Context(), p.socket, p.lock); !errors.As(err, &held) || held.PID != ownPID || held.Lock != p.lock {
+	_, err := Open(t.Context(), p.socket, p.lock)
+	if !errors.As(err, &held) || held.PID != ownPID || held.Lock != p.lock {
 		t.Errorf("a second Open returned %v, want a HeldError", err)
 	}
 	if _, _, err := p.get(t, "/"); err != nil {
@@ -88,8 +89,9 @@ func TestOnlyOneProcessCanOpenTheSocket(t *testing.T) {
 	if got := Holder(p.lock); got != "" {
 		t.Errorf("after the end: held by %q", got)
 	}
-	// The socket can be opened again. The trailing () stops the server.
-	p.serve(t, http.NotFound)()
+	// The socket can be opened again.
+	stop = p.serve(t, http.NotFound)
+	stop()
 }
 
 // The socket file and the lock file of a killed process must not block the next process.
@@ -104,13 +106,14 @@ func TestOpenReplacesStaleFiles(t *testing.T) {
 	if err := os.WriteFile(p.lock, []byte("999999999999\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	// DescribeError returns its second argument if no process listens on the socket.
 	if _, _, err := p.get(t, "/"); err == nil || DescribeError(err, "nobody") != "nobody" {
 		t.Errorf("a dead socket: %v", err)
 	}
 	stop := p.serve(t, http.NotFound)
 	defer stop()
 	if status, _, err := p.get(t, "/"); err != nil || status != http.StatusNotFound {
-		t.Errorf("%d, %v", status, err)
+		t.Errorf("got %d, %v; want 404 from the new server", status, err)
 	}
 	if text, err := os.ReadFile(p.lock); err != nil || string(text) != fmt.Sprintln(os.Getpid()) {
 		t.Errorf("the lock says %q, %v", text, err)
@@ -141,7 +144,7 @@ func TestShutdownHasAGracePeriod(t *testing.T) {
 			<-time.After(50 * time.Millisecond)
 			_, _ = io.WriteString(w, "done")
 		}, "done, answered true"},
-		{"one without end", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, ", answered false"},
+		{"an endless request", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, ", answered false"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := newSocketPaths(t)
@@ -166,7 +169,7 @@ func TestShutdownHasAGracePeriod(t *testing.T) {
 
 func TestResponses(t *testing.T) {
 	p := newSocketPaths(t)
-	defer p.serve(t, func(w http.ResponseWriter, r *http.Request) {
+	stop := p.serve(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case "/json":
 			WriteJSON(w, http.StatusConflict, map[string]string{"query": r.URL.RawQuery})
@@ -175,16 +178,17 @@ func TestResponses(t *testing.T) {
 		case "/large":
 			_, _ = io.WriteString(w, strings.Repeat("x", 1000))
 		}
-	})()
+	})
+	defer stop()
 	if status, body, err := p.get(t, "/json?a=b%20c"); err != nil || status != http.StatusConflict ||
 		body != "{\n  \"query\": \"a=b%20c\"\n}\n" {
-		t.Errorf("%d %q %v", status, body, err)
+		t.Errorf("got %d %q, %v; want 409 with indented JSON", status, body, err)
 	}
 	if status, _, err := p.get(t, "/wrong"); err != nil || status != http.StatusInternalServerError {
-		t.Errorf("%d %v", status, err)
+		t.Errorf("got %d, %v; want 500", status, err)
 	}
 	if _, body, err := p.get(t, "/large"); err != nil || len(body) != 100 {
-		t.Errorf("%d bytes, %v", len(body), err)
+		t.Errorf("got %d bytes, %v; want the body cut at 100 bytes", len(body), err)
 	}
 	if _, _, err := Call(t.Context(), Request{Socket: p.socket, Method: "no method", Path: "/"}); err == nil {
 		t.Error("an invalid method was accepted")
@@ -214,7 +218,10 @@ func TestAcquireLockWaitsForASharedLock(t *testing.T) {
 	path := newSocketPaths(t).lock
 	synctest.Test(t, func(t *testing.T) {
 		probe, err := os.Create(path)
-		if err = errors.Join(err, unix.Flock(int(probe.Fd()), unix.LOCK_SH)); err != nil {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := unix.Flock(int(probe.Fd()), unix.LOCK_SH); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := AcquireLock(path); !errors.As(err, new(*HeldError)) {

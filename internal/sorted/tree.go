@@ -32,7 +32,10 @@ func (n *node[E]) count() int {
 
 // isAbove reports whether n belongs nearer to the root than other.
 func (n *node[E]) isAbove(other *node[E]) bool {
-	return n.priority > other.priority || n.priority == other.priority && n.key().compare(other.key()) < 0
+	if n.priority != other.priority {
+		return n.priority > other.priority
+	}
+	return n.key().compare(other.key()) < 0
 }
 
 // withChildren returns n itself if it has these children, or else a copy.
@@ -40,7 +43,8 @@ func (n *node[E]) withChildren(left, right *node[E]) *node[E] {
 	if left == n.left && right == n.right {
 		return n
 	}
-	return &node[E]{n.element, left, right, n.priority, uint32(left.count() + 1 + right.count())}
+	size := left.count() + 1 + right.count()
+	return &node[E]{element: n.element, left: left, right: right, priority: n.priority, size: uint32(size)}
 }
 
 // buildTree builds a tree from single nodes that are sorted by key.
@@ -104,10 +108,14 @@ func union[E Element](old, added *node[E]) *node[E] {
 
 // walk yields the elements in order. It returns false as soon as yield does.
 func (n *node[E]) walk(yield func(E) bool) bool {
-	return n == nil || n.left.walk(yield) && yield(n.element) && n.right.walk(yield)
+	if n == nil {
+		return true
+	}
+	return n.left.walk(yield) && yield(n.element) && n.right.walk(yield)
 }
 
-// diff implements List.Changes. It returns false as soon as yield does.
+// diff yields the differences between two trees, in the order of their keys: (old, none) for a removed element, (none, next) for an
+// added element, and (old, next) for a changed element. It returns false as soon as yield does.
 func diff[E Element](old, next *node[E], yield func(old, next E) bool) bool {
 	var none E
 	switch {
@@ -121,7 +129,11 @@ func diff[E Element](old, next *node[E], yield func(old, next E) bool) bool {
 		return diff(before, next.left, yield) && yield(none, next.element) && diff(after, next.right, yield)
 	}
 	// Both roots have the same key.
-	return diff(old.left, next.left, yield) &&
-		(old.element == next.element || yield(old.element, next.element)) &&
-		diff(old.right, next.right, yield)
+	if !diff(old.left, next.left, yield) {
+		return false
+	}
+	if old.element != next.element && !yield(old.element, next.element) {
+		return false
+	}
+	return diff(old.right, next.right, yield)
 }

@@ -20,6 +20,7 @@ func TestAMissingFileIsAnEmptyState(t *testing.T) {
 	}
 }
 
+// Both Read and Load fail for a damaged file. Load also renames it to NAME.refused.
 func TestOnlyLoadSetsADamagedFileAside(t *testing.T) {
 	const damaged = `[1, "two"]` // its first element decodes
 	path := filepath.Join(t.TempDir(), "state")
@@ -27,10 +28,10 @@ func TestOnlyLoadSetsADamagedFileAside(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := Read(path, JSON[[]int]); got != nil || err == nil || !strings.Contains(err.Error(), path) {
-		t.Errorf("Read: %v, %v", got, err)
+		t.Errorf("Read returned %v, %v; want no value and an error that names the file", got, err)
 	}
 	if got, err := Load(path, JSON[[]int]); got != nil || err == nil || !strings.Contains(err.Error(), path+".refused") {
-		t.Errorf("Load: %v, %v", got, err)
+		t.Errorf("Load returned %v, %v; want no value and an error that names the renamed file", got, err)
 	}
 	if text, err := os.ReadFile(path + ".refused"); string(text) != damaged {
 		t.Errorf("set aside: %q, %v", text, err)
@@ -42,7 +43,8 @@ func TestOnlyLoadSetsADamagedFileAside(t *testing.T) {
 
 // Save applies the umask to a new file, and WriteExact ignores it. Saving over an existing file keeps that file's mode.
 func TestModes(t *testing.T) {
-	defer syscall.Umask(syscall.Umask(0o077))
+	previousUmask := syscall.Umask(0o077)
+	defer syscall.Umask(previousUmask)
 	plain, exact := filepath.Join(t.TempDir(), "plain"), filepath.Join(t.TempDir(), "exact")
 	if err := errors.Join(Save(plain, 1, 0o640), WriteExact(exact, nil, 0o640), Save(exact, 1, 0o600)); err != nil {
 		t.Fatal(err)

@@ -29,7 +29,8 @@ func (e *Error) Error() string { return fmt.Sprintf("line %d: %s", e.Line, e.Rea
 // If the data is binary or damaged, Decode returns an *Error together with its best attempt. The result may share memory with data.
 func Decode(data []byte) ([]byte, error) {
 	// Fast path: valid UTF-8 without NUL bytes, CRs or BOMs needs no conversion.
-	if bytes.IndexByte(data, 0) < 0 && bytes.IndexByte(data, '\r') < 0 && !bytes.Contains(data, []byte(BOM)) && utf8.Valid(data) {
+	needsCleanup := bytes.IndexByte(data, 0) >= 0 || bytes.IndexByte(data, '\r') >= 0 || bytes.Contains(data, []byte(BOM))
+	if !needsCleanup && utf8.Valid(data) {
 		return data, nil
 	}
 	text := make([]byte, 0, len(data))
@@ -37,16 +38,19 @@ func Decode(data []byte) ([]byte, error) {
 	afterCR := false
 	for len(data) > 0 {
 		var line []byte
-		if order = detectUTF16(data, order); order == nil {
+		order = detectUTF16(data, order)
+		if order == nil {
 			line, data = cutLine(data)
 		} else {
 			line, data = cutUTF16Line(data, order)
 		}
 		// In UTF-16, the LF of a CRLF arrives as a separate line. Skip it, because the CR has already become an LF.
-		if !afterCR || order == nil || line[0] != '\n' {
+		completesCRLF := afterCR && order != nil && line[0] == '\n'
+		if !completesCRLF {
 			text = appendWithoutBOM(text, line)
 		}
-		if afterCR = line[len(line)-1] == '\r'; afterCR {
+		afterCR = line[len(line)-1] == '\r'
+		if afterCR {
 			text[len(text)-1] = '\n'
 		}
 	}
@@ -74,13 +78,17 @@ func detectUTF16(data []byte, previous binary.ByteOrder) binary.ByteOrder {
 	case start[0] == 0 && isASCII(start[1]) && start[2] == 0 && isASCII(start[3]):
 		return binary.BigEndian
 	// A UTF-8 BOM, or nothing but ASCII, rules UTF-16 out.
-	case bytes.HasPrefix(start, []byte(BOM)), !slices.ContainsFunc(start, func(c byte) bool { return !isASCII(c) }):
+	case bytes.HasPrefix(start, []byte(BOM)), isAllASCII(start):
 		return nil
 	}
 	return previous
 }
 
 func isASCII(c byte) bool { return c > 0 && c < utf8.RuneSelf }
+
+func isAllASCII(data []byte) bool {
+	return !slices.ContainsFunc(data, func(c byte) bool { return !isASCII(c) })
+}
 
 // cutLine splits data after the first CR or LF. It drops the LF of a CRLF, which could be mistaken for the start of a UTF-16 line.
 func cutLine(data []byte) (line, rest []byte) {
@@ -99,7 +107,8 @@ func cutLine(data []byte) (line, rest []byte) {
 func cutUTF16Line(data []byte, order binary.ByteOrder) (line, rest []byte) {
 	for len(data) >= 2 {
 		r := rune(order.Uint16(data))
-		if data = data[2:]; utf16.IsSurrogate(r) && len(data) >= 2 {
+		data = data[2:]
+		if utf16.IsSurrogate(r) && len(data) >= 2 {
 			if pair := utf16.DecodeRune(r, rune(order.Uint16(data))); pair != utf8.RuneError {
 				r = pair
 				data = data[2:]
@@ -108,7 +117,8 @@ func cutUTF16Line(data []byte, order binary.ByteOrder) (line, rest []byte) {
 		if utf16.IsSurrogate(r) { // half of a surrogate pair
 			r = 0
 		}
-		if line = utf8.AppendRune(line, r); r == '\r' || r == '\n' {
+		line = utf8.AppendRune(line, r)
+		if r == '\r' || r == '\n' {
 			return line, data
 		}
 	}
