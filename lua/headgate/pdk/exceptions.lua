@@ -21,12 +21,16 @@ local STAR = byte("*")
 
 local function is_at_or_below(path, prefix)
     local length = #prefix
-    return path:sub(1, length) == prefix and (#path == length or path:byte(length + 1) == SLASH)
+    if path:sub(1, length) ~= prefix then
+        return false
+    end
+    return #path == length or path:byte(length + 1) == SLASH
 end
 
 --- Report whether a rewrite could cause path traversal. It can turn two dots anywhere in the path into a ".." segment.
 local function may_traverse(route, path)
-    return (route.rewrite or route.steps.rewrite or route.steps.rules) and find(path, "..", 1, true)
+    local may_rewrite = route.rewrite or route.steps.rewrite or route.steps.rules
+    return may_rewrite and find(path, "..", 1, true)
 end
 
 --- Report whether the path is under the exempt prefix, both as the client sent it and after snippets have changed it.
@@ -53,15 +57,19 @@ local function covers_host(wanted, r)
         return name == wanted
     end
     -- A wildcard such as "*.example.com" matches by suffix. Refuse names such as "a@b.example.com", which backends may read differently.
-    return sub(name, 1 - #wanted) == sub(wanted, 2) and readings.is_plain_name(name)
+    local suffix = sub(wanted, 2)
+    return sub(name, -#suffix) == suffix and readings.is_plain_name(name)
 end
 
 --- Report whether a backend could find the parameter _method in a query string. All frameworks percent-decode the names. PHP also
 -- drops leading spaces and reads "." as "_", and some frameworks accept "_method[]" or "[_method]".
 -- @param query a string, a string-like span (span.lua), or nil
 local function has_method_parameter(query)
+    if not query then
+        return false
+    end
     -- Fast path: without percent-encoding, the word "method" would have to appear literally.
-    if not query or not query:find("%", 1, true) and not query:lower():find("method", 1, true) then
+    if not query:find("%", 1, true) and not query:lower():find("method", 1, true) then
         return false
     end
     for name in tostring(query):gmatch("([^&;=]*)[^&;]*") do
@@ -76,10 +84,14 @@ end
 --- Report whether the request has a method override, which could make the backend treat a GET as a DELETE, for example.
 function _M.overrides_method(r)
     local get = r.get
-    return get("http_x_http_method_override") or get("http_x_http_method")
-        or get("http_x_method_override") or has_method_parameter(get("args", span.of))
-        -- A snippet may have replaced the query, and may still send the original one.
-        or r.route.steps.rules and has_method_parameter(get("request_uri"):match("%?(.*)"))
+    local header = get("http_x_http_method_override") or get("http_x_http_method") or get("http_x_method_override")
+    if header then
+        return header
+    elseif has_method_parameter(get("args", span.of)) then
+        return true
+    end
+    -- A snippet may have replaced the query, and may still send the original one.
+    return r.route.steps.rules and has_method_parameter(get("request_uri"):match("%?(.*)"))
 end
 
 local function covers_method(methods, r)
@@ -97,25 +109,33 @@ end
 local function applies(exception, r)
     local from = exception.from
     local methods = (from or exception).methods
-    return (not methods or covers_method(methods, r))
-        and (not exception.host or covers_host(exception.host, r))
-        and (not from or r:client_in(from.addresses) == true)
+    if methods and not covers_method(methods, r) then
+        return false
+    end
+    if exception.host and not covers_host(exception.host, r) then
+        return false
+    end
+    return not from or r:client_in(from.addresses) == true
 end
 _M.applies = applies
 
 --- Report whether the request would be exempt if it had the given decoded path.
 local function is_exempt_path(entry, r, path)
     for _, exception in ipairs(entry.except) do
-        if applies(exception, r) and (not exception.path
-            or is_at_or_below(path, exception.path) and not readings.has_parent_segment(path)) then
-            return true
+        if applies(exception, r) then
+            if not exception.path then
+                return true
+            elseif is_at_or_below(path, exception.path) and not readings.has_parent_segment(path) then
+                return true
+            end
         end
     end
     return false
 end
 _M.lists_path = is_exempt_path
 
---- Report whether a target is protected: some request path that is not exempt may lead to the same target on the same upstream.
+--- Report whether a target is protected: some request path that is not exempt may lead to the same target on the same upstream. For
+-- example, if the exempt /public/admin is rewritten to /admin, it reaches the same target as the protected /admin.
 function _M.is_checked_target(entry, r, upstream, target)
     if is_exempt_path(entry, r, target) then
         return false
@@ -163,7 +183,8 @@ function _M.planned_target(r)
         return targets.decoded_path(targets.of(r, route.steps.rewrite.path)), true
     elseif route.rewrite and not route.origin and not r.keeps_path then
         -- The annotation rewrite-target applies, because it is no redirect (origin) and no snippet overrides it (keeps_path).
-        return (tostring(rewrite.path(route.rewrite, r.captures)):gsub("//+", "/")), true
+        local rewritten = tostring(rewrite.path(route.rewrite, r.captures))
+        return (rewritten:gsub("//+", "/")), true
     end
     return tostring(r.path)
 end
@@ -190,11 +211,15 @@ end
 function _M.find(entry, r)
     local lost_by_rewrite
     for _, exception in ipairs(entry.except) do
-        if applies(exception, r) and (not exception.path or covers_path(exception.path, r)) then
-            if not exception.path or covers_target(entry, r) then
+        if applies(exception, r) then
+            if not exception.path then
                 return exception
+            elseif covers_path(exception.path, r) then
+                if covers_target(entry, r) then
+                    return exception
+                end
+                lost_by_rewrite = true
             end
-            lost_by_rewrite = true
         end
     end
     return nil, lost_by_rewrite

@@ -77,14 +77,20 @@ end
 --- Change a request header. "add" appends the value to any existing value.
 -- @tparam string action "set", "add" or "remove"
 function _M.change(r, action, name, value)
-    local ngx, key = r.phase.ngx, lower(name)
+    local ngx = r.phase.ngx
+    local key = lower(name)
     local variable = VARIABLES[key]
     if action == "remove" then
         value = nil
     elseif action == "add" then
         local before = variable and r.get(variable)
-            or _M.joined(key, rawget(ngx.req.get_headers(0), key))
-        value = (before or "") == "" and value or _M.joined(key, { before, value })
+        if not before then
+            local client_values = rawget(ngx.req.get_headers(0), key)
+            before = _M.joined(key, client_values)
+        end
+        if before and before ~= "" then
+            value = _M.joined(key, { before, value })
+        end
     end
     if variable then
         ngx.var[variable] = value or ""

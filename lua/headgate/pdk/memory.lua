@@ -6,7 +6,8 @@ local _M = {}
 local mt = { __index = _M }
 
 -- Each entry is charged ENTRY_BYTES on top of its value's size, so the default size allows at most 4,096 entries.
-local MAX_BYTES, ENTRY_BYTES = 1024 * 1024, 256
+local ENTRY_BYTES = 256
+local MAX_BYTES = 1024 * 1024
 
 --- @tparam function now returns monotonic seconds
 -- @tparam number|nil max_bytes the capacity; the default is MAX_BYTES
@@ -34,9 +35,12 @@ function _M:set(key, stamp, value, seconds, bytes)
     if stamp ~= self.stamp or self.bytes + bytes > self.max_bytes then
         clear(self.values)
         clear(self.expiries)
-        self.stamp, self.bytes = stamp, 0
+        self.stamp = stamp
+        self.bytes = 0
     end
-    self.values[key], self.expiries[key], self.bytes = value, self.now() + seconds, self.bytes + bytes
+    self.values[key] = value
+    self.expiries[key] = self.now() + seconds
+    self.bytes = self.bytes + bytes
 end
 
 return _M

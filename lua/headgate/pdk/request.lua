@@ -28,7 +28,8 @@ local function add_read_methods(request, deps)
     -- value.
     function request:authority()
         -- $host has no port. $headgate_host is the Host header, with the port if the client has sent one.
-        local name, sent_host = self.get("host") or "", self.get("headgate_host") or ""
+        local name = self.get("host") or ""
+        local sent_host = self.get("headgate_host") or ""
         if name == sent_host or name == "" then
             return sent_host
         end
@@ -64,9 +65,17 @@ local function add_read_methods(request, deps)
     -- Report whether the client matches a list of addresses and countries. Return nil if that cannot be determined.
     function request:client_among(list)
         -- list.all matches every client, list.addresses names an address list, and list.countries is a string such as "DE FR".
-        local found = list.all or list.addresses ~= nil and self:client_in(list.addresses)
-        if found ~= false or not list.countries then -- a match, or nil for a missing address list, is final
-            return found
+        if list.all then
+            return true
+        end
+        if list.addresses ~= nil then
+            local found = self:client_in(list.addresses)
+            if found ~= false then -- a match, or nil for a missing address list, is final
+                return found
+            end
+        end
+        if not list.countries then
+            return false
         end
         local country = self:country()
         return country and list.countries:find(country, 1, true) ~= nil
@@ -104,7 +113,8 @@ local function add_read_methods(request, deps)
         -- The address counts if the route's allow-list is meant for this (conf.byAddress), or a snippet's `allow` rule has matched
         -- (address_allowed). The result is cached in self.by_address.
         if conf.any and self.by_address == nil then
-            self.by_address = (conf.byAddress or self.address_allowed) and self:admitted() or false
+            local address_counts = conf.byAddress or self.address_allowed
+            self.by_address = address_counts and self:admitted() or false
             if self.by_address then
                 self:note("the client's address is allowed, so it need not sign in (satisfy: any)")
             end
@@ -115,7 +125,10 @@ local function add_read_methods(request, deps)
     -- Return an upstream for pdk.call, or nil if it has no endpoints.
     function request:upstream(id)
         local upstream = deps.upstreams:get(id, self.stamp)
-        return upstream and upstream.count > 0 and upstream or nil
+        if upstream and upstream.count > 0 then
+            return upstream
+        end
+        return nil
     end
 
     -- Return the route and the regex captures for another path on the same host, unless that path is closed (blocked).
@@ -180,7 +193,8 @@ local function add_modify_methods(request, deps)
         if err then
             self:fail("regex-failed", "the regular expression of the path cannot be run: " .. err)
         elseif captures then
-            self.captures, captures[rewrite.PATTERN] = captures, pattern
+            captures[rewrite.PATTERN] = pattern
+            self.captures = captures
         end
         return captures ~= nil
     end
@@ -226,7 +240,8 @@ end
 
 --- Except for fail(), the methods that end the request return true. So a hook can write `return r:answer(403, "forbidden")`.
 local function add_response_methods(request, deps)
-    local ngx, send_redirect = deps.ngx, redirect.sender(deps)
+    local ngx = deps.ngx
+    local send_redirect = redirect.sender(deps)
 
     -- Respond with the route's error page.
     function request:answer(status, reason, retry_after)
@@ -316,7 +331,8 @@ end
 --   settle_reason: determines why the request has failed
 function _M.metatable(deps)
     local request = { get = deps.get, body_length = deps.body, re = deps.re, response = deps.response }
-    request.append, request.header_list = deps.append, deps.header_list
+    request.append = deps.append
+    request.header_list = deps.header_list
     request.find_header = deps.find_header
     request.odd_headers = deps.odd_headers -- for pdk/headers.lua
     add_read_methods(request, deps)

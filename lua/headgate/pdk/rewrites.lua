@@ -13,13 +13,17 @@ local NONE = {}
 --- The text that all matches of a regular expression begin with. A single "." counts as a dot,
 -- because authors rarely escape it in paths such as /robots.txt.
 local function literal_prefix(pattern)
-    -- Remove escapes, character classes and groups. If a "|" remains, the alternatives need not have a common prefix.
-    local top_level = pattern:gsub("\\.", ""):gsub("%[.-%]", ""):gsub("%b()", "")
+    local top_level = pattern:gsub("\\.", "") -- remove escaped characters
+    top_level = top_level:gsub("%[.-%]", "") -- remove character classes
+    top_level = top_level:gsub("%b()", "") -- remove groups
+    -- If a "|" remains, the alternatives need not have a common prefix.
     if top_level:find("|", 1, true) then
         return ""
     end
-    -- Remove a leading "(?i)" or "(?-i)" and "^", and unescape punctuation. Then take everything up to the first special character.
-    local plain = pattern:gsub("^%(%?%-?i%)", ""):gsub("^%^", ""):gsub("\\([./_-])", "%1")
+    local plain = pattern:gsub("^%(%?%-?i%)", "") -- remove a leading "(?i)" or "(?-i)"
+    plain = plain:gsub("^%^", "") -- remove a leading "^"
+    plain = plain:gsub("\\([./_-])", "%1") -- unescape punctuation
+    -- Take everything up to the first special character. For "/apis?/", prefix is "/apis" and following is "?".
     local prefix, following = plain:match("^([^\\^$*+?()[{]*)(.?)")
     -- A quantifier applies to the last character, so that character is not certain.
     return following:find("[*+?{]") and prefix:sub(1, -2) or prefix
@@ -46,7 +50,8 @@ local function rewritten_prefix(route)
             break
         end
     end
-    return (literal:match("^[^?]*"):gsub("//+", "/")), true
+    local without_query = literal:match("^[^?]*")
+    return (without_query:gsub("//+", "/")), true
 end
 
 --- Return the Service of an upstream ID, for example "shop/web" for "shop/web/80#hash".
@@ -112,8 +117,11 @@ local function mappings_of(host)
         local from = kind == "regex" and literal_prefix(path) or path
         local to, whole = rewritten_prefix(route)
         -- `whole` is true if `to` is the entire target, not just its prefix. Without a rewrite, a rule maps its path to itself.
+        if not to then
+            whole = kind == "exact"
+        end
         local mapping = {
-            from = from, to = (to or from):lower(), whole = whole or not to and kind == "exact",
+            from = from, to = (to or from):lower(), whole = whole or false,
             rewrites = to ~= nil, policies = policies_with_exceptions(route), closed = route.unavailable == true,
         }
         for _, upstream in ipairs(upstreams_of(route)) do
@@ -129,12 +137,15 @@ end
 --- @treturn string|nil the path that a mapping turns into the target
 local function invert(mapping, target)
     local to = mapping.to
-    if target:sub(1, #to):lower() ~= to or mapping.whole and #target > #to then
+    if target:sub(1, #to):lower() ~= to then
+        return nil
+    elseif mapping.whole and #target > #to then
         return nil
     elseif not mapping.rewrites then
         return target
     end
-    return ((mapping.from .. "/" .. target:sub(#to + 1)):gsub("//+", "/"))
+    local path = mapping.from .. "/" .. target:sub(#to + 1)
+    return (path:gsub("//+", "/"))
 end
 
 --- List the paths that lead to a target through rules with a policy, or through closed rules.
@@ -145,7 +156,8 @@ function _M.sources(hosts, policy, upstream, target)
     local sources = {}
     for _, host in ipairs(hosts) do
         for _, mapping in ipairs(mappings_of(host)[_M.service_of(upstream)] or NONE) do
-            local path = (mapping.policies[policy] or mapping.closed) and invert(mapping, target)
+            local is_protected = mapping.policies[policy] or mapping.closed
+            local path = is_protected and invert(mapping, target)
             if path then
                 sources[#sources + 1] = { path = path, prefix = mapping.from }
             end

@@ -20,7 +20,8 @@ local KEEP_WHOLE_PATH = { to = "", prefix = "" }
 -- The percent-encoding of each byte that clients may send unescaped, but that must be escaped for the backend. Other bytes map to false.
 local ESCAPES = {}
 for code = 0, 255 do
-    ESCAPES[code] = find(char(code), "[%c \\\128-\255]") and escape(char(code)) or false
+    local must_escape = find(char(code), "[%c \\\128-\255]") -- control characters, space, backslash and non-ASCII bytes
+    ESCAPES[code] = must_escape and escape(char(code)) or false
 end
 
 local function unhex(digits)
@@ -66,7 +67,10 @@ function _M.has_dot_segments(target, path)
         return false -- both paths have the same length, so no segment was removed
     end
     -- Decode the raw path byte by byte. Any difference from the normalized path means that a segment was removed.
-    local raw, position, decoded_length, previous_byte = path_of(target), 1, 0, 0
+    local raw = path_of(target)
+    local position = 1
+    local decoded_length = 0
+    local previous_byte = 0
     while position <= #raw do
         local decoded_byte, next_position = decode_at(raw, position)
         if decoded_byte ~= SLASH or previous_byte ~= SLASH then -- nginx merges slashes
@@ -75,14 +79,16 @@ function _M.has_dot_segments(target, path)
                 return true
             end
         end
-        position, previous_byte = next_position, decoded_byte
+        position = next_position
+        previous_byte = decoded_byte
     end
     return decoded_length ~= #path
 end
 
 --- Return the rest of the raw path after a number of decoded bytes and any slashes that follow them.
 local function skip_decoded_bytes(raw, bytes_to_skip)
-    local position, previous_byte = 1, 0
+    local position = 1
+    local previous_byte = 0
     while position <= #raw do
         local decoded_byte, next_position = decode_at(raw, position)
         if bytes_to_skip <= 0 and decoded_byte ~= SLASH then
@@ -91,7 +97,8 @@ local function skip_decoded_bytes(raw, bytes_to_skip)
         if decoded_byte ~= SLASH or previous_byte ~= SLASH then
             bytes_to_skip = bytes_to_skip - 1
         end
-        position, previous_byte = next_position, decoded_byte
+        position = next_position
+        previous_byte = decoded_byte
     end
     -- The local variable avoids a tail call, which hinders LuaJIT's compiler.
     local rest = raw:sub(position)
@@ -118,11 +125,19 @@ local function append_remainder(out, raw, path, n)
     end
     -- If the raw path has dot segments, it cannot be kept, so encode the normalized path instead. The same goes for "/..;", which
     -- Java servlet containers treat as "/..". Its semicolon is escaped.
-    if path:find(";", 1, true) and path:find("/..;", 1, true) or _M.has_dot_segments(raw, path) then
-        out:put((gsub(escape(tostring(path:sub(n + 1))), "/%.%.;", "/..%%3B")))
+    local has_servlet_traversal = path:find(";", 1, true) and path:find("/..;", 1, true) -- the first search is a cheap filter
+    if has_servlet_traversal or _M.has_dot_segments(raw, path) then
+        local encoded = escape(tostring(path:sub(n + 1)))
+        encoded = gsub(encoded, "/%.%.;", "/..%%3B")
+        out:put(encoded)
+        return
+    end
+    -- Keep the client's encoding.
+    out:put("/")
+    if raw == path then -- nothing was encoded, so the rest starts right after the prefix and its slash
+        append_escaped(out, raw:sub(n + 2))
     else
-        -- Keep the client's encoding. If nothing was encoded, the rest simply starts after the prefix and its slash.
-        append_escaped(out:put("/"), raw == path and raw:sub(n + 2) or skip_decoded_bytes(raw, n))
+        append_escaped(out, skip_decoded_bytes(raw, n))
     end
 end
 
@@ -146,7 +161,8 @@ function _M.text(r, change, query)
     end
     query = query or get("args", span.of)
     if query and #query > 0 then
-        put(out:put("?"), query)
+        out:put("?")
+        put(out, query)
     end
     return span.from(out)
 end
@@ -163,14 +179,18 @@ local send_buffer = buffer.new()
 -- so that variable must already be set.
 function _M.send(r, target)
     if find(r.route.pool or "", "grpc", 1, true) then -- grpc_pass takes no target
-        -- nginx would not encode the ";" again.
-        local path = gsub(decode(match(tostring(target), "^[^?]*")), "/%.%.;", "/..%%3B")
-        ngx.req.set_uri(path, false, true)
+        local encoded_path = match(tostring(target), "^[^?]*")
+        -- Keep the ";" of "/..;" escaped, because nginx would not encode it again.
+        local path = gsub(decode(encoded_path), "/%.%.;", "/..%%3B")
+        ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path
     elseif r.explaining then
         ngx.var.headgate_target = tostring(target) -- `headgate explain` has a fake backend, and only records the target
     else
         local pool = text_before(r.get("hg_pool", span.of), "/")
-        r.phase.set("hg_pool", put(put(send_buffer:reset(), pool), target))
+        send_buffer:reset()
+        put(send_buffer, pool)
+        put(send_buffer, target)
+        r.phase.set("hg_pool", send_buffer)
     end
 end
 

@@ -33,8 +33,10 @@ local COMPUTED = {
 
 --- A policy may have removed the Authorization header to hide the password. The user name is not secret, so read it from the saved header.
 function COMPUTED.remote_user(r)
-    local encoded = (withheld(r, "authorization") or ""):match("^[Bb][Aa][Ss][Ii][Cc] +(%S+)")
-    local user = encoded and (r.phase.ngx.decode_base64(encoded) or ""):match("^([^:]*):")
+    local authorization = withheld(r, "authorization") or ""
+    local encoded = authorization:match("^[Bb][Aa][Ss][Ii][Cc] +(%S+)")
+    local user_and_password = encoded and r.phase.ngx.decode_base64(encoded)
+    local user = user_and_password and user_and_password:match("^([^:]*):")
     return user or r.get("remote_user")
 end
 
@@ -46,7 +48,8 @@ end
 -- Expose the client certificate only if this route has verified it (filter/clientcertificate/handler.lua).
 -- The TLS handshake may have been for another host, which trusts other CAs.
 for _, part in ipairs({ "fingerprint", "i_dn", "s_dn", "serial", "verify" }) do
-    local read, default_value = nginx_variable_reader("ssl_client_" .. part), part == "verify" and "NONE" or ""
+    local read = nginx_variable_reader("ssl_client_" .. part)
+    local default_value = part == "verify" and "NONE" or ""
     COMPUTED["ssl_client_" .. part] = function(r) return r.client_certificate and read(r) or default_value end
 end
 
@@ -55,7 +58,8 @@ function _M.reader(name)
     return COMPUTED[name] or nginx_variable_reader(RENAMED[name] or name)
 end
 
---- Iterate over a template as pairs of a literal text and the name of the variable that follows it. The last name is "".
+--- Iterate over a template as pairs of a literal text and the name of the variable that follows it. For example, "a${host}b" yields
+-- ("a", "host") and ("b", "").
 local function parts_of(text)
     return gmatch(text .. "${}", "([^$]*)%${([%w_]*)}")
 end
@@ -89,7 +93,10 @@ function _M.writer(text, escape, verbatim)
             writers[#writers + 1] = variable_writer(name, escaped and escape)
         end
     end
-    return #writers == 1 and writers[1] or function(out, r)
+    if #writers == 1 then
+        return writers[1]
+    end
+    return function(out, r)
         for i = 1, #writers do
             writers[i](out, r)
         end
@@ -106,7 +113,8 @@ function _M.compile(text, extra_variables, escape)
     for literal, name in parts_of(text) do
         parts[#parts + 1] = literal
         if name ~= "" then
-            parts[#parts + 1], names[#names + 1] = "", name
+            parts[#parts + 1] = "" -- a placeholder for the variable's value
+            names[#names + 1] = name
             readers[#names] = extra_variables and extra_variables[name] or _M.reader(name)
         end
     end

@@ -8,8 +8,9 @@ local _M = {}
 
 local SLASH = byte("/")
 -- CAPTURES provides the regex capture groups as the variables ${1} to ${9}.
+local CAPTURES = {}
 -- DECODED is the set of variables that nginx has decoded, which must be percent-encoded for use in a URL.
-local CAPTURES, DECODED = {}, { uri = true, remote_user = true }
+local DECODED = { uri = true, remote_user = true }
 for group = 1, 9 do
     DECODED[tostring(group)] = true
     CAPTURES[tostring(group)] = function(r)

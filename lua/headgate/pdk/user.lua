@@ -9,8 +9,10 @@ local MAX_NAME = 256
 local function text_of(value)
     if type(value) == "number" then
         return format("%.0f", value)
+    elseif type(value) == "string" and value ~= "" then
+        return (value:sub(1, MAX_NAME))
     end
-    return type(value) == "string" and value ~= "" and value:sub(1, MAX_NAME) or nil
+    return nil
 end
 
 local function percent_encode(character)
@@ -35,7 +37,8 @@ function _M.name(claims)
     if not claims then
         return nil
     end
-    local name = _M.email_verified(claims) and text_of(claims.email) or text_of(claims.sub)
+    local verified_email = _M.email_verified(claims) and text_of(claims.email)
+    local name = verified_email or text_of(claims.sub)
     return name and (gsub(name, "[%c %%]", percent_encode))
 end
 

@@ -50,7 +50,9 @@ local function add_hooks(step, filters, name)
     for _, filter in ipairs(filters) do
         local hook = filter.owner == step.owner and filter.hooks[name]
         if hook then
-            hook = name == "limit" and limit_once(filter, step.position) or hook
+            if name == "limit" then
+                hook = limit_once(filter, step.position)
+            end
             -- chain returns a function that calls the earlier hooks and then this hook, until a hook responds.
             step.run = chain(step.run, hook, filter.conf)
         end
@@ -94,7 +96,9 @@ function _M.decide_exemption(entry, r)
         r.exemptions = r.exemptions or {}
         r.exemptions[entry.policy] = exception
         -- For an exemption by path, record the path that the backend will receive. The first such exemption sets it.
-        r.exempt_path = r.exempt_path or exception.path and exceptions.planned_target(r)
+        if exception.path and not r.exempt_path then
+            r.exempt_path = exceptions.planned_target(r)
+        end
         if exception.host then
             -- The exemption is only for this hostname, so X-Forwarded-Host must not name another host of this gateway.
             r:pin_host()
@@ -114,7 +118,8 @@ local function run_from(step, r, last_owner)
     if step.owner > last_owner then
         return false
     end
-    if step.run(r) then
+    local has_responded = step.run(r)
+    if has_responded then
         return true
     end
     return run_from(step.next, r, last_owner)

@@ -130,8 +130,10 @@ function _M.new(context, deps)
     function self.forward(host, route, captures, path, scheme, stamp, r)
         local length = body_length() -- -1 if unknown
         -- Bodies up to route.inline bytes can be served from "location /". Larger bodies need the route's own location.
-        if length ~= 0 and route.inline and (length < 0 or length > route.inline) then
-            route = for_large_body(route)
+        if length ~= 0 and route.inline then
+            if length < 0 or length > route.inline then
+                route = for_large_body(route)
+            end
         end
         if route.maxBody and length > route.maxBody then
             -- Reject it as nginx does: do not ask for the body, and close the connection after the response.
@@ -139,8 +141,8 @@ function _M.new(context, deps)
         end
 
         -- Find the upstream: a filter's choice, the route's only backend, or a weighted random choice among several backends.
-        local upstream_id = r and r.backend or route.backend
-            or split.pick(route.backends, route.bounds, deps.random)
+        local filter_choice = r and r.backend
+        local upstream_id = filter_choice or route.backend or split.pick(route.backends, route.bounds, deps.random)
         local upstream = upstreams:get(upstream_id, stamp)
         -- Since the route was matched, the daemon may have given it another upstream and deleted the old upstream.
         if not upstream and r then
@@ -154,15 +156,22 @@ function _M.new(context, deps)
         end
         if not upstream then
             return respond(503, r and r.no_backend_reason or "route-closed", nil, r)
-        elseif upstream.count == 0 and reject_unavailable(r, "no-endpoints") then
-            return
+        elseif upstream.count == 0 then
+            local rejected = reject_unavailable(r, "no-endpoints")
+            if rejected then
+                return
+            end
         end
 
         -- Apply the limits of the gateway and of the upstream.
-        if has_room and not has_room(upstream_id) and reject_unavailable(r, "overloaded", OVERLOAD_RETRY) then
-            return
+        if has_room and not has_room(upstream_id) then
+            local rejected = reject_unavailable(r, "overloaded", OVERLOAD_RETRY)
+            if rejected then
+                return
+            end
         end
-        if upstream.outside and not count_hop() then
+        local is_looping = upstream.outside and not count_hop()
+        if is_looping then
             return respond(508, "loop-detected", nil, r)
         end
         -- uploads.lua may choose a copy of the route's nginx location that streams the body instead of buffering it.
@@ -173,16 +182,22 @@ function _M.new(context, deps)
             end
             -- A streamed body counts towards the limit on concurrent uploads. A buffered body needs disk space.
             local streamed = location_copy or config.streaming[route.profile or ""]
-            if streamed and uploads and not uploads.admit_streamed(route, length) then
-                return respond(503, "overloaded", OVERLOAD_RETRY, r)
-            elseif not streamed and bodies
-                and not bodies:enter(host.name, length, route.maxBody, route.profile, route) then
-                return respond(507, "no-body-space", BODY_RETRY_AFTER, r)
+            if streamed then
+                local admitted = not uploads or uploads.admit_streamed(route, length)
+                if not admitted then
+                    return respond(503, "overloaded", OVERLOAD_RETRY, r)
+                end
+            elseif bodies then
+                local reserved = bodies:enter(host.name, length, route.maxBody, route.profile, route)
+                if not reserved then
+                    return respond(507, "no-body-space", BODY_RETRY_AFTER, r)
+                end
             end
         end
         if peers and not (r and r.cache_only) then
             local ok, retry_after = wait_for_admission(upstream)
-            if not ok and reject_unavailable(r, "backend-busy", retry_after) then
+            local rejected = not ok and reject_unavailable(r, "backend-busy", retry_after)
+            if rejected then
                 return
             elseif route.rewrite and upstream.runtime.bounded then
                 release_unless_dispatched(upstream_id)
@@ -190,22 +205,25 @@ function _M.new(context, deps)
         end
 
         -- Write the request. With filters, guarded.lua and filters.lua take care of the headers.
-        -- r.keeps_path is set if a configuration snippet has already decided the path.
-        local target = route.rewrite and not (r and r.keeps_path)
-            and rewrite_target(route, captures, path) or nil
+        local snippet_has_set_path = r and r.keeps_path
+        local target
+        if route.rewrite and not snippet_has_set_path then
+            target = rewrite_target(route, captures, path) or nil
+        end
         local single_use = is_single_use(upstream.runtime)
         local closes = single_use and announce_close(r)
-        -- A "usual" request has no header that needs extra work, such as Upgrade; see request_head.lua.
-        local usual = r and r.usual
+        -- This is true if no header needs extra work, as Upgrade does; see request_head.lua.
+        local has_plain_headers = r and r.usual
         if not r then
-            -- Remove forwarding headers that the client may have forged. The argument is true if nginx.conf already clears the
-            -- well-known headers. It does not behind a trusted proxy (scheme "forwarded"), or in the profiles in own_headers.
-            usual = remove_forged(scheme ~= "forwarded" and not own_headers[route.profile or ""])
+            -- Remove forwarding headers that the client may have forged. nginx.conf already clears the well-known headers, except
+            -- behind a trusted proxy (scheme "forwarded") and in the profiles in own_headers.
+            local cleared_by_nginx = scheme ~= "forwarded" and not own_headers[route.profile or ""]
+            has_plain_headers = remove_forged(cleared_by_nginx)
             set_request_id()
-            write_head(not closes and usual)
+            write_head(not closes and has_plain_headers)
         end
         -- Count a protocol upgrade, such as a WebSocket, but only when the request is dispatched for the first time.
-        if metrics and not usual and not handover.upstream() then
+        if metrics and not has_plain_headers and not handover.upstream() then
             metrics:opened()
         end
         if length < 0 and route.maxBody then
@@ -216,7 +234,7 @@ function _M.new(context, deps)
         if host.listener then
             -- If the user has set a timeout, only event streams are extended. Otherwise, all responses without a Content-Length are.
             handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
-            if not usual and (get("headgate_upgrade") or "") ~= "" then
+            if not has_plain_headers and (get("headgate_upgrade") or "") ~= "" then
                 policy = TUNNEL_POLICY_PREFIX .. (policy or "")
             end
         end
@@ -227,7 +245,11 @@ function _M.new(context, deps)
     -- @treturn boolean false if that upstream cannot take the request
     function self.divert(r, upstream_id, target)
         local upstream = upstreams:get(upstream_id, state:stamp())
-        if not upstream or upstream.count == 0 or upstream.outside and not count_hop() then
+        if not upstream or upstream.count == 0 then
+            return false
+        end
+        local is_looping = upstream.outside and not count_hop()
+        if is_looping then
             return false
         end
         -- If the request has already been sent to a backend, end that attempt and release its slot.
