@@ -16,7 +16,7 @@ import (
 // ErrRunning reports that another daemon holds the runtime directory.
 var ErrRunning = errors.New("another headgate runs on this runtime directory")
 
-// TopicPath, followed by a topic name, is the URL path at which the daemon receives messages from the daemons of other hosts.
+// TopicPath plus a topic name is the URL path at which the daemon receives messages from the daemons of other hosts.
 // The local VIP process (headgate-vip), which connects the hosts, delivers them.
 const TopicPath = "/v1/topic/"
 

@@ -146,9 +146,9 @@ func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 		return "GRPCRoute"
 	}
 	for _, p := range handler.service.h2c {
-		t.AppProtocol(handler.router.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c")
+		t.AppProtocol(handler.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c")
 		if t.http1Ports[p] { // Another router speaks HTTP/1 to the same port.
-			handler.router.from.Differs(
+			handler.from.Differs(
 				"all routes to port %d of Service %s speak HTTP/2, because it has one appProtocol; give the Service a second port for this rule",
 				p.port, p.Key)
 		}

@@ -17,7 +17,7 @@ import (
 // field to the migration report, and Close also makes the rule reject all requests.
 func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], scheme string) {
 	handler := claim.Target
-	routeRule := &framework.Rule{From: []framework.Field{handler.router.from}}
+	routeRule := &framework.Rule{From: []framework.Field{handler.from}}
 	routeRule.BackendRefs = handler.service.backends
 	routeRule.Filters = slices.Clone(handler.service.mirrors)
 	routeRule.SessionPersistence = handler.service.session
@@ -29,10 +29,10 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 				clients[key] = toCIDRs(commaList(list))
 			}
 		}
-		t.connectionIPChecks = append(t.connectionIPChecks, handler.router.from.Get("match"))
-		handler.router.from.Get("match").Differs("clients that ClientIP does not match get 403, and no other route")
+		t.connectionIPChecks = append(t.connectionIPChecks, handler.from.Get("match"))
+		handler.from.Get("match").Differs("clients that ClientIP does not match get 403, and no other route")
 		routeRule.Policies = append(routeRule.Policies,
-			t.Policy(handler.router.from, handler.source.Name+"-clients", framework.Map{"clients": clients}))
+			t.Policy(handler.from, handler.source.Name+"-clients", framework.Map{"clients": clients}))
 	}
 	// A "headers" middleware can limit the hostnames. Traefik returns 500 for other hosts, and so does a rule without backends.
 	for _, middleware := range handler.steps {
@@ -40,9 +40,9 @@ func (t *translation) addRule(route *framework.Route, claim rule.Claim[target], 
 		case middleware.allowsHosts(claim.Host.Name):
 		case claim.Host.IsExact():
 			routeRule.BackendRefs, routeRule.Filters = nil, nil
-			handler.router.from.Note("%s gets 500 as before, because allowedHosts of a middleware does not list it", claim.Host.Name)
+			handler.from.Note("%s gets 500 as before, because allowedHosts of a middleware does not list it", claim.Host.Name)
 		default:
-			handler.router.from.Close("allowedHosts of its middleware does not list the host")
+			handler.from.Close("allowedHosts of its middleware does not list the host")
 		}
 	}
 	replacesPrefix := applySteps(routeRule, handler.steps, branch{claim.Match, handler.effect}, scheme)

@@ -145,6 +145,6 @@ func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 	return filters
 }
 
-// An alias copies its whole host, including the paths of other Ingresses. AliasAllowance limits the memory for those paths, and fits
+// AliasAllowance limits the memory for the paths of other Ingresses, which an alias copies along with its host. It fits
 // about a hundred. It counts towards the size of the Ingress that requests the alias.
 const AliasAllowance = 64 << 10
