@@ -155,9 +155,10 @@ end
 -- If the dict is full, the account's approximate count is used.
 local function spend_minimum(self)
     local account = self.account
-    -- tally() increments this second's key, which expires after 2 seconds. It returns nil if the dict is full.
-    local used = tally(self.deps.dict, "retry/" .. self.id .. "/" .. account.second, 2)
-        or account.min_used + 1
+    local key = "retry/" .. self.id .. "/" .. account.second
+    local ttl_seconds = 2
+    -- tally() increments the key. It returns nil if the dict is full.
+    local used = tally(self.deps.dict, key, ttl_seconds) or account.min_used + 1
     account.min_used = used
     return used <= self.minimum
 end

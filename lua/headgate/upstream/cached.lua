@@ -62,7 +62,9 @@ function _M.new(deps)
     function self.begin(lookup, zone, key)
         deps.set("hg_cache", zone)
         deps.set("hg_cache_key", key)
-        lookup.id, lookup.withheld, lookups[request_key()] = handover.upstream(), true, lookup
+        lookup.id = handover.upstream()
+        lookup.withheld = true
+        lookups[request_key()] = lookup
         handover.give(nil)
     end
 
@@ -79,7 +81,8 @@ function _M.new(deps)
     function self.claim()
         -- entry.owner() returns the key of the client's request, even when it is called in a background update.
         local parent_key = layout_matches.cache and entry.owner()
-        local lookup, current_key = lookups[parent_key], request_key()
+        local lookup = lookups[parent_key]
+        local current_key = request_key()
         if not lookup then
             return nil
         end
@@ -94,7 +97,10 @@ function _M.new(deps)
             lookup.update_key = current_key
             deps.tries.lend(parent_key, current_key)
         end
-        return not lookup.only and lookup.id or nil
+        if lookup.only then
+            return nil
+        end
+        return lookup.id or nil
     end
 
     --- If a server error was discarded in favour of a cached response, put its status back into $upstream_status.
@@ -123,16 +129,25 @@ function _M.new(deps)
                 watched.download:abort()
             end
         end
-        timer_pending = not premature and next(downloads) and deps.later(WATCH_SECONDS, check_downloads)
+        timer_pending = false
+        if not premature and next(downloads) then
+            timer_pending = deps.later(WATCH_SECONDS, check_downloads)
+        end
     end
 
     --- Watch the download of the current response, and abort it when allows(lookup, bytes so far) returns false.
     -- Call this in the header filter.
     -- @treturn boolean false if the download cannot be watched
     function self.watch(lookup, allows)
-        timer_pending = timer_pending or deps.later(WATCH_SECONDS, check_downloads)
-        downloads[lookup] = timer_pending and { download = download.current(), allows = allows } or nil
-        return downloads[lookup] ~= nil
+        if not timer_pending then
+            timer_pending = deps.later(WATCH_SECONDS, check_downloads)
+        end
+        if not timer_pending then -- the timer could not be started
+            downloads[lookup] = nil
+            return false
+        end
+        downloads[lookup] = { download = download.current(), allows = allows }
+        return true
     end
 
     --- Clean up at the end of the current request.

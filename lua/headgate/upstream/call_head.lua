@@ -18,7 +18,8 @@ pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
 
 --- The longest string that LuaJIT hashes whole.
 _M.PIECE = 127
-local PIECE, SLASH = _M.PIECE, ("/"):byte()
+local PIECE = _M.PIECE
+local SLASH = ("/"):byte()
 
 --- The control characters, except NUL, at which strcspn stops anyway.
 _M.CONTROLS = "\127"
@@ -49,8 +50,9 @@ local function end_field(start, kind)
     -- again with the field encoded.
     if C.strcspn(out:ref() + start, kind.stops) ~= length then
         local text = out:get()
-        out:put(sub(text, 1, start), encode(sub(text, start + 1, start + length), kind.class),
-            kind.ending)
+        local before = sub(text, 1, start)
+        local field = sub(text, start + 1, start + length)
+        out:put(before, encode(field, kind.class), kind.ending)
     end
 end
 
@@ -61,7 +63,8 @@ function _M.names(...)
     local set = {}
     for _, names in ipairs({ ... }) do
         for name in pairs(names) do
-            set[name], set[#name] = true, true
+            set[name] = true
+            set[#name] = true
         end
     end
     return set
@@ -90,7 +93,8 @@ function _M.begin(method, target, host)
     local start = #out
     -- Copy the target to a buffer, so that its first byte can be read whatever its type. The space covers an empty target.
     target_copy:reset():put(target, " ")
-    out:put(target_copy:ref()[0] == SLASH and "" or "/", target)
+    local has_leading_slash = target_copy:ref()[0] == SLASH
+    out:put(has_leading_slash and "" or "/", target)
     end_field(start, WORD)
     out:put("HTTP/1.1\r\n")
     _M.add("Host", host)

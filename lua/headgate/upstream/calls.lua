@@ -36,7 +36,8 @@ function _M.request(backend, method, target, headers)
     for name, values in pairs(headers) do
         -- Leave out the hop-by-hop headers (NOT_PASSED), and a forged header for the internal server.
         if not head.NOT_PASSED[name] and name ~= CALL_HEADER then
-            for _, value in ipairs(type(values) == "table" and values or { values }) do
+            local value_list = type(values) == "table" and values or { values }
+            for _, value in ipairs(value_list) do
                 head.add(name, value)
             end
         end
@@ -69,13 +70,20 @@ function _M.server(deps)
     local function route()
         handover.forget() -- clears any values that an earlier request at the same memory address has left
         -- The header has the form "profile,h2,TLS settings,upstream ID". The second and third part may be empty.
-        local profile, version, tls, id =
-            (get("http_x_headgate_call") or ""):match("^(.-),(.-),(.-),(.+)$")
+        local header = get("http_x_headgate_call") or ""
+        local profile, version, tls, id = header:match("^(.-),(.-),(.-),(.+)$")
         local upstream = deps.profiles[profile] and deps.upstreams:get(id, deps.state:stamp())
-        -- Choose the keepalive pool. A call without TLS settings only comes here for HTTP/2, so it uses the upstream's gRPC pool.
-        -- Otherwise secure() applies the TLS settings and returns their pool, or nil if they are unusable.
-        local pool_name = upstream and (tls == "" and pool(upstream, "_grpc")
-            or deps.policy_tries.secure(tls, upstream, version == "h2"))
+        if not upstream then
+            return ngx.exit(503)
+        end
+        local pool_name
+        if tls == "" then
+            -- A call without TLS settings only comes here for HTTP/2, so it uses the upstream's keepalive pool for gRPC.
+            pool_name = pool(upstream, "_grpc")
+        else
+            -- secure() applies the TLS settings and returns their pool, or nil if they are unusable.
+            pool_name = deps.policy_tries.secure(tls, upstream, version == "h2")
+        end
         if not pool_name then
             return ngx.exit(503)
         end

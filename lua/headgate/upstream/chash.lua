@@ -68,11 +68,14 @@ end
 
 --- Return a function(peer) that gives the peer's number of points on the ring, in proportion to its weight.
 local function point_counter(peers)
-    local divisor, largest, sum, equal = 0, 0, 0, true
+    local divisor, largest, sum = 0, 0, 0
+    local equal = true
     for i = 1, #peers do
         local weight = peers[i].weight
-        divisor, largest = greatest_divisor(weight, divisor), max(largest, weight)
-        sum, equal = sum + weight, equal and weight == peers[1].weight
+        divisor = greatest_divisor(weight, divisor)
+        largest = max(largest, weight)
+        sum = sum + weight
+        equal = equal and weight == peers[1].weight
     end
     if equal then
         return function() return POINTS end
@@ -112,9 +115,11 @@ local function sort_slots(self)
     for i = 1, self.count - 1 do
         local point, owner = points[i], owners[i]
         local k = i - 1
-        -- Break ties by address, so that the result does not depend on the order of the peers.
-        while k >= 0 and (points[k] > point or points[k] == point
-            and peers[owners[k]].address > peers[owner].address) do
+        while k >= 0 and points[k] >= point do
+            -- Break ties by address, so that the result does not depend on the order of the peers.
+            if points[k] == point and peers[owners[k]].address <= peers[owner].address then
+                break
+            end
             points[k + 1], owners[k + 1] = points[k], owners[k]
             k = k - 1
         end
@@ -125,7 +130,8 @@ end
 --- Build the ring with a bucket sort. self.points holds the sorted positions, and self.owners the index of each point's peer.
 -- For fast lookups, the ring is divided into equal slots, and self.starts holds the index of each slot's first point.
 local function build_ring(self, hash)
-    local peers, points_of = self.peers, self.ketama and ketama_points or point_counter(self.peers)
+    local peers = self.peers
+    local points_of = self.ketama and ketama_points or point_counter(peers)
     local count = 0
     for i = 1, #peers do
         count = count + points_of(peers[i])
@@ -136,7 +142,8 @@ local function build_ring(self, hash)
         slots = slots * 2
     end
     -- First pass: compute the position of every point, and count the points of slot s in starts[s + 1].
-    local positions, point_index = new_array("uint32_t[?]", count), 0
+    local positions = new_array("uint32_t[?]", count)
+    local point_index = 0
     local starts = new_array("int32_t[?]", slots + 1)
     for i = 1, #peers do
         -- If the peer is a NodePort with one pod behind it, `pod` is that pod's address, and the peer takes the pod's place on the ring.
@@ -146,9 +153,14 @@ local function build_ring(self, hash)
         local point = 0
         for j = 1, points_of(peers[i]) do
             -- ketama derives each point from the previous one. Otherwise, the j-th point comes from the address's two hashes.
-            point = self.ketama and ketama.point(first, point)
-                or ring_position(mix(tobit(first + multiply(step, j))))
-            positions[point_index], point_index = point, point_index + 1
+            if self.ketama then
+                point = ketama.point(first, point)
+            else
+                local combined = tobit(first + multiply(step, j))
+                point = ring_position(mix(combined))
+            end
+            positions[point_index] = point
+            point_index = point_index + 1
             local slot = floor(point / RING_SIZE * slots) + 1
             starts[slot] = starts[slot] + 1
         end
@@ -161,14 +173,17 @@ local function build_ring(self, hash)
     self.points, self.owners = new_array("uint32_t[?]", count), new_array("int32_t[?]", count)
     -- Second pass: put each point at the next free index of its slot.
     local next_free = new_array("int32_t[?]", slots)
-    ffi.copy(next_free, starts, slots * 4)
+    ffi.copy(next_free, starts, slots * 4) -- an int32_t has 4 bytes
     point_index = 0
     for i = 1, #peers do
         for _ = 1, points_of(peers[i]) do
             local point = positions[point_index]
             local slot = floor(point / RING_SIZE * slots)
-            self.points[next_free[slot]], self.owners[next_free[slot]] = point, i
-            next_free[slot], point_index = next_free[slot] + 1, point_index + 1
+            local index = next_free[slot]
+            self.points[index] = point
+            self.owners[index] = i
+            next_free[slot] = index + 1
+            point_index = point_index + 1
         end
     end
     sort_slots(self)
@@ -191,7 +206,8 @@ function _M.new(peers, previous, hash, as_ketama, sticky)
         chosen = {}, round = 0,
     }, mt)
     for i = 1, #peers do
-        self.weights[i], self.chosen[i] = peers[i].weight, 0
+        self.weights[i] = peers[i].weight
+        self.chosen[i] = 0
         self.pods[i] = peers[i].pod
     end
     if has_same_peers(self, previous) then
@@ -225,7 +241,8 @@ local function probes(self, key_hash)
         return key_hash, 0, 1
     end
     local first = mix(key_hash)
-    return ring_position(first), ring_position(mix(tobit(first + GOLDEN))), PROBES
+    local step = mix(tobit(first + GOLDEN))
+    return ring_position(first), ring_position(step), PROBES
 end
 
 local function forward(position, step)
@@ -235,7 +252,8 @@ end
 
 --- Return the index of the peer that gets a key if all peers are available.
 local function closest_peer(self, key_hash)
-    local points, best, min_distance = self.points, 0, RING_SIZE
+    local points = self.points
+    local best, min_distance = 0, RING_SIZE
     local position, step, probe_count = probes(self, key_hash)
     for _ = 1, probe_count do
         local i = next_point(self, position)
@@ -254,13 +272,20 @@ local function is_admitted(self, peer_index, key_hash, ctx, ignore_slow_start)
     local peer = self.peers[peer_index]
     -- A peer is eligible if this request has not tried it and it is not blocked, for example by an ejection. A resumable peer may be
     -- blocked by a short hang, but still keeps its sticky sessions.
-    local available = eligible(peer, ctx) or self.sticky and resumable(peer, ctx.tried)
+    local available = eligible(peer, ctx)
+    if not available and self.sticky then
+        available = resumable(peer, ctx.tried)
+    end
     if self.chosen[peer_index] == self.round or not available then
         return false
     end
     local share = peer.share
+    if ignore_slow_start or not share then
+        return true
+    end
     -- Hashing the key with the peer's seed selects a stable subset of the keys, which grows with the share.
-    return ignore_slow_start or not share or ring_position(mix(bxor(key_hash, self.seeds[peer_index]))) < share * RING_SIZE
+    local seeded_hash = mix(bxor(key_hash, self.seeds[peer_index]))
+    return ring_position(seeded_hash) < share * RING_SIZE
 end
 
 --- Like closest_peer, but skip the peers that is_admitted rejects. Returns nil if it rejects all of them.
@@ -270,7 +295,8 @@ local function closest_admitted_peer(self, key_hash, ctx, ignore_slow_start)
     local position, step, probe_count = probes(self, key_hash)
     for _ = 1, probe_count do
         -- Walk along the ring to the first point of an admitted peer, at most once around.
-        local i, points_left = next_point(self, position), count
+        local i = next_point(self, position)
+        local points_left = count
         while points_left > 0 and not is_admitted(self, owners[i], key_hash, ctx, ignore_slow_start) do
             i, points_left = i + 1, points_left - 1
             if i == count then
@@ -322,7 +348,8 @@ end
 -- @treturn table|nil peer; nil when no peer is available
 function _M:ranked(key, ctx, rank)
     self.round = self.round + 1
-    local key_hash, last = self.hash(key), nil
+    local key_hash = self.hash(key)
+    local last
     for _ = 1, min(rank, #self.peers) do
         local peer_index = choose_peer(self, key_hash, ctx)
         if not peer_index then

@@ -50,7 +50,8 @@ end
 -- @tparam userdata input an empty string.buffer. Afterwards it holds the bytes that were read beyond the head.
 -- @return the response, or nil and an error
 local function read_head(call, input)
-    local bytes_read, searched, is_first_response = 0, 0, true
+    local bytes_read, searched = 0, 0
+    local is_first_response = true
     while true do
         -- If new bytes have arrived, search them for the end of the head. `length` is only set once the head is complete.
         local length = #input > searched and answer_head.length(input, searched)
@@ -67,18 +68,20 @@ local function read_head(call, input)
                 response.persistent = response.persistent and is_first_response
                 return response
             end
-            searched, is_first_response = 0, false
+            searched = 0
+            is_first_response = false
         elseif bytes_read >= MAX_HEAD then
             return nil, "the headers of the answer are larger than 64 KiB"
         elseif not update_timeout(call) then
             return nil, "timeout"
         else
-            local chunk, err = call.socket:receiveany(bytes_read < SHORT_READ_BYTES and SHORT_STRING_BYTES
-                or MAX_HEAD - bytes_read)
+            local max_bytes = bytes_read < SHORT_READ_BYTES and SHORT_STRING_BYTES or MAX_HEAD - bytes_read
+            local chunk, err = call.socket:receiveany(max_bytes)
             if not chunk then
                 return nil, err
             end
-            bytes_read, searched = bytes_read + #chunk, #input
+            bytes_read = bytes_read + #chunk
+            searched = #input
             input:put(chunk)
         end
     end
@@ -87,7 +90,11 @@ end
 -- response.persistent is true if the HTTP version allows keepalive. "Connection: close" overrides it.
 local function allows_keepalive(response)
     local options = response.headers.connection
-    return response.persistent and not (options and find(lower(concat(options)), "close", 1, true))
+    if not response.persistent then
+        return false
+    end
+    local asks_to_close = options and find(lower(concat(options)), "close", 1, true)
+    return not asks_to_close
 end
 
 local function read_body(call, response, body_start)
@@ -102,7 +109,8 @@ end
 -- @treturn boolean whether the response is complete and no extra bytes were read after it.
 --   setkeepalive() itself rejects a socket that still has unread data.
 local function drain_body(call, response, input)
-    local chunked, bytes_read = response.headers["transfer-encoding"], #input
+    local chunked = response.headers["transfer-encoding"]
+    local bytes_read = #input
     if call.request.method == "HEAD" or response.status == 204 or response.status == 304 then
         return bytes_read == 0 and not chunked
     end
@@ -128,7 +136,10 @@ end
 -- Return the headers Content-Length and Connection, where they are needed, and the empty line that ends the head.
 local function end_of_head(request)
     local ending = request.keepalive and "\r\n" or "Connection: close\r\n\r\n"
-    local length = request.length or request.body and #request.body
+    local length = request.length
+    if not length and request.body then
+        length = #request.body
+    end
     if length or NEEDS_LENGTH[request.method] then
         ending = format("Content-Length: %d\r\n%s", length or 0, ending)
     end
@@ -148,7 +159,10 @@ local function write_request(call)
     local body, pieces = request.body, request.head
     local is_streamed = type(body) == "function"
     local n = #pieces -- append to the list, because sending a nested table costs 25 % more
-    pieces[n + 1], pieces[n + 2] = end_of_head(request), not is_streamed and body or nil
+    pieces[n + 1] = end_of_head(request)
+    if body and not is_streamed then
+        pieces[n + 2] = body
+    end
     local ok, err = send(call, pieces)
     pieces[n + 1], pieces[n + 2] = nil, nil -- the request may be sent again
     if ok and is_streamed then
@@ -166,10 +180,12 @@ end
 -- @tparam number reuse_count how many earlier requests have used the connection
 local function exchange(call, reuse_count)
     local socket, request = call.socket, call.request
-    local ok, err, keepalive = true, nil, request.keepalive
+    local keepalive = request.keepalive
+    local ok, err = true, nil
     if request.tls and reuse_count == 0 then
         -- Like nginx's proxy_pass, this does not verify the certificate. The pattern leaves out SNI if the host is an IP address.
-        ok, err = socket:sslhandshake(false, match(request.host, "^[%d.-]*%a[%w.-]*"), false)
+        local server_name = match(request.host, "^[%d.-]*%a[%w.-]*")
+        ok, err = socket:sslhandshake(false, server_name, false)
     end
     if ok then
         ok, err = write_request(call)
@@ -180,10 +196,18 @@ local function exchange(call, reuse_count)
     end
     local input = table.remove(spare_buffers) or buffer.new()
     local response, reason = read_head(call, input)
-    local reusable = response and keepalive and reuse_count + 1 < keepalive.requests and allows_keepalive(response)
-    -- Read the body only if the caller wants it, or to make the connection reusable.
-    local fully_read = response and (reusable or request.max_answer) and drain_body(call, response, input)
-    if not (reusable and fully_read and socket:setkeepalive(keepalive.seconds * 1000, keepalive.size)) then
+    local pooled = false
+    if response then
+        local reusable = keepalive and reuse_count + 1 < keepalive.requests and allows_keepalive(response)
+        -- Read the body only if the caller wants it, or to make the connection reusable.
+        if reusable or request.max_answer then
+            local fully_read = drain_body(call, response, input)
+            if reusable and fully_read then
+                pooled = socket:setkeepalive(keepalive.seconds * 1000, keepalive.size)
+            end
+        end
+    end
+    if not pooled then
         socket:close()
     end
     -- Keep the buffer for another call, unless it has grown large. reserve(0) returns its capacity.
@@ -208,7 +232,8 @@ local destinations = setmetatable({}, { __mode = "k" })
 -- @treturn table address, port and pool; it also serves as the options of connect
 local function destination(peer, request)
     local size = request.keepalive and request.keepalive.size or 0
-    local name, target = request.tls and request.host or "", destinations[peer]
+    local name = request.tls and request.host or ""
+    local target = destinations[peer]
     if not target or target.size ~= size or target.name ~= name then
         local address, port = match(peer.address, "^(.*):(%d+)$")
         target = {
@@ -252,9 +277,11 @@ local function try_one_peer(deps, call, upstream)
     if not peer then
         return nil, nil, false
     end
-    local socket, target = new_socket(deps, call), destination(peer, call.request)
+    local socket = new_socket(deps, call)
+    local target = destination(peer, call.request)
     local connected, reason = socket:connect(target.address, target.port, target)
-    local reuse_count, response = connected and socket:getreusedtimes() or 0, nil
+    local reuse_count = connected and socket:getreusedtimes() or 0
+    local response
     if connected then
         response, reason = exchange(call, reuse_count)
     else
@@ -267,11 +294,13 @@ local function try_one_peer(deps, call, upstream)
     end
     -- The peer may have closed a keepalive connection just now, which is not a failed try.
     if reuse_count == 0 then
-        call.tries, call.tried = call.tries + 1, call.tried or {}
+        call.tries = call.tries + 1
+        call.tried = call.tried or {}
         call.tried[peer.address] = true
     end
     -- Without a connection nothing was sent, so any request can be repeated.
-    local may_retry = (not connected or may_repeat(call.request, reason)) and call.tries < TRIES and call.now() < call.deadline
+    local repeatable = not connected or may_repeat(call.request, reason)
+    local may_retry = repeatable and call.tries < TRIES and call.now() < call.deadline
     return nil, peer.address .. ": " .. reason, may_retry
 end
 
@@ -311,7 +340,10 @@ function _M.new(deps)
             response, reason, may_retry = try_one_peer(deps, call, upstream)
             err = reason or err -- if no peer was left to try, keep the previous error
         end
-        return response, not response and (err or "it has no endpoints") or nil
+        if response then
+            return response, nil
+        end
+        return nil, err or "it has no endpoints"
     end
 end
 

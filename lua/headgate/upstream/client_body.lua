@@ -17,11 +17,13 @@ local LONGEST_LINE = 256 * 1024
 --   pass(n, consume)  passes the next n bytes to consume(piece). Returns false if the input ends early or consume returns false.
 --   left()            returns the number of buffered bytes that have not been read
 local function new_reader(text, read_more)
-    local position, reader = 1, {}
+    local reader = {}
+    local position = 1 -- the index of the first unread byte in `text`
     local function fill()
         local piece = read_more()
         if piece then
-            text, position = sub(text, position) .. piece, 1
+            text = sub(text, position) .. piece
+            position = 1
         end
         return piece
     end
@@ -34,9 +36,11 @@ local function new_reader(text, read_more)
     end
     function reader.pass(n, consume)
         while n > 0 do
-            -- Refill the buffer if it is empty, and take up to n bytes from it.
-            local piece = (reader.left() > 0 or fill()) and next_bytes(min(n, reader.left()))
-            if not piece or not consume(piece) then
+            if reader.left() == 0 and not fill() then
+                return false
+            end
+            local piece = next_bytes(min(n, reader.left()))
+            if not consume(piece) then
                 return false
             end
             n = n - #piece
@@ -58,7 +62,9 @@ end
 --- @treturn boolean whether the body is complete
 local function read_chunked(reader, consume, trailers)
     while true do
-        local size = tonumber(match(reader.line() or "", "^%x+") or "", 16)
+        -- A chunk is a line with its size in hexadecimal, then its data, and then a CRLF.
+        local size_line = reader.line() or ""
+        local size = tonumber(match(size_line, "^%x+") or "", 16)
         if size == 0 then
             break
         end
@@ -86,7 +92,8 @@ end
 --   With a sink, response.body is "" if the body was complete.
 -- @treturn boolean whether the response is complete and no extra bytes follow it, so that the connection can be reused
 function _M.read(response, text, receive, max_bytes, sink)
-    local bytes_read, err = #text, nil
+    local bytes_read = #text
+    local err
     local reader = new_reader(text, function()
         local piece
         if bytes_read <= max_bytes then

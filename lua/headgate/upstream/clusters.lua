@@ -110,7 +110,8 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
         kept_any_session = previous_state.kept_any_session,
     }, mt)
     -- Each cluster has its own instances of the algorithm. They inherit their state, unless the kind of algorithm has changed.
-    local previous_clusters = previous and previous.kind == upstream.kind and previous_state.by_name or {}
+    local same_algorithm = previous and previous.kind == upstream.kind
+    local previous_clusters = same_algorithm and previous_state.by_name or {}
     for _, cluster in ipairs(upstream.runtime.clusters) do
         local old = previous_clusters[cluster.name] or {}
         cluster.ready_algorithm = new_algorithm(cluster.ready, old.ready_algorithm)
@@ -119,7 +120,9 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
         cluster.earlier_rings = old.rings or old.earlier_rings
         old.earlier_rings = nil -- old rings refer to older clusters through their peers, and would keep them all in memory
         self.by_name[cluster.name] = cluster
-        self.peers_in_use = self.peers_in_use + (cluster.in_use and cluster.size or 0)
+        if cluster.in_use then
+            self.peers_in_use = self.peers_in_use + cluster.size
+        end
     end
     -- `choice` chooses the cluster and the peer for a new client. `sticky` first checks whether the client has a session.
     self.choice = choice.new(upstream, previous_state.choice, deps)

@@ -96,20 +96,28 @@ end
 --   or has failed only this request
 local function resume_session(self, ctx)
     local key, is_ingress_nginx_format = self.jar:read()
-    local tagged_cluster = key and self.by_tag[key:sub(1, TAG_LENGTH)]
-    local cluster = tagged_cluster or key and self.untagged_cluster
-    -- The session is unusable if its cluster is unknown or empty, or if the request must use another cluster.
-    if not cluster or cluster.size == 0 or ctx.cluster and ctx.cluster ~= cluster then
+    if not key then
+        return nil
+    end
+    local tagged_cluster = self.by_tag[key:sub(1, TAG_LENGTH)]
+    local cluster = tagged_cluster or self.untagged_cluster
+    local must_use_other_cluster = ctx.cluster and ctx.cluster ~= cluster
+    if not cluster or cluster.size == 0 or must_use_other_cluster then
         return nil
     end
     local ring = ring_of(cluster, self.crc32, is_ingress_nginx_format)
     local owner = ring:owner(key)
     local failed = not resumable(owner, ctx.tried) and not owner.full
-    local keep_cookie = owner.full or resumable(owner) and not self.change_on_failure
+    local keep_cookie = owner.full
+    if not keep_cookie then
+        keep_cookie = resumable(owner) and not self.change_on_failure
+    end
     -- Normally another peer of the same cluster stands in for a failed one. The cluster is chosen anew instead with changeOnFailure,
     -- if the cluster has weight 0, or if several tries of this request have already failed in it.
-    if failed and (self.change_on_failure or not cluster.in_use or self.choice:suspects(cluster, ctx)) then
-        return nil, keep_cookie
+    if failed then
+        if self.change_on_failure or not cluster.in_use or self.choice:suspects(cluster, ctx) then
+            return nil, keep_cookie
+        end
     end
     local peer = ring:pick_for_session(key, ctx)
     if peer == owner and not tagged_cluster then

@@ -1,6 +1,7 @@
 --- For an upstream in several clusters, chooses the cluster for each try of a request, and lets that cluster's load-balancing
 -- algorithm pick the peer (endpoint). Each cluster gets a rank from its health and from the request's failed tries, and the clusters
--- with the lowest rank share the traffic by weight.
+-- with the lowest rank share the traffic by weight. For example, east has the weight 90 and west has 10. Both have rank 0 for a first
+-- try, so east gets 90 %. After a failed try in east, its rank is 1 for that request, so the retry goes to west.
 --
 -- This module has the same interface as an algorithm. ctx.tried is the set of addresses that have failed this request.
 -- ctx.cluster, if set, is the only cluster that may be used. ctx.key is the text to hash, if any. ctx.any is true in the balancer's
@@ -75,7 +76,8 @@ function _M.new(upstream, previous, deps)
 end
 
 local function failed_tries(self, cluster, tried)
-    local known, count = peers_by_address(self.runtime), 0
+    local known = peers_by_address(self.runtime)
+    local count = 0
     for address, failed in pairs(tried) do
         if failed and known[address] and known[address].cluster == cluster then
             count = count + 1
@@ -99,8 +101,11 @@ local function rank_of(self, cluster, tried)
     if not cluster.healthy then
         return UNHEALTHY_RANK + failures
     end
-    -- The 0.5 ranks a standby just ahead of a cluster with SUSPECT_AFTER failures.
-    return cluster.standby and failures + SUSPECT_AFTER - 0.5 or failures
+    if cluster.standby then
+        -- The 0.5 ranks a standby just ahead of a cluster with SUSPECT_AFTER failures.
+        return failures + SUSPECT_AFTER - 0.5
+    end
+    return failures
 end
 
 --- Weighted rendezvous hashing: all hosts agree, and a shift of 10 % moves 10 % of the keys.
@@ -113,7 +118,8 @@ local function index_by_hash(self, rank, hash)
             local mixed = (hash * 0x100000000ULL + self.seeds[i]) * MULTIPLIER
             mixed = bxor(mixed, rshift(mixed, 32)) * MULTIPLIER
             mixed = bxor(mixed, rshift(mixed, 32)) * MULTIPLIER
-            local score = self.weights[i] / -log(tonumber(rshift(mixed, 11)) / 2 ^ 53)
+            local u = tonumber(rshift(mixed, 11)) / 2 ^ 53
+            local score = self.weights[i] / -log(u)
             if score > highest then
                 best, highest = i, score
             end
@@ -172,7 +178,9 @@ function _M:search(ctx, key, pick_in)
     local rank, total = best_rank(self)
     while rank < huge do
         local i = key and index_by_hash(self, rank, self.crc32(key))
-            or index_by_weight(self, rank, next_position(self, ctx) * total)
+        if not i then
+            i = index_by_weight(self, rank, next_position(self, ctx) * total)
+        end
         local peer = pick_in(clusters[i], ctx, key)
         if peer then
             return peer
@@ -188,21 +196,29 @@ local function pick_draining(cluster, ctx)
 end
 
 local function pick_ready(cluster, ctx)
-    return cluster.ready_algorithm and cluster.ready_algorithm:pick(ctx)
-        or cluster.reserve and pick_draining(cluster, ctx)
+    local peer = cluster.ready_algorithm and cluster.ready_algorithm:pick(ctx)
+    if peer then
+        return peer
+    end
+    return cluster.reserve and pick_draining(cluster, ctx)
 end
 
 --- Report whether the request has tried all healthy peers, and should try them again. A connection to a NodePort can fail by chance,
 -- when it is passed to a dead pod. A second connection to a healthy NodePort is then better than a first one to a dead cluster.
 local function should_reconnect(self, ctx)
+    if not ctx.any or not self.reconnects or not ctx.tried then
+        return false
+    end
     -- A metatable means that the route forbids other peers (repeat_dropped in balancer.lua).
-    return ctx.any and self.reconnects and ctx.tried and not getmetatable(ctx.tried)
+    return not getmetatable(ctx.tried)
 end
 
 function _M:pick(ctx)
-    -- To reconnect, search with a fresh context, in which no peer counts as tried and ejected peers are not allowed.
-    local peer = should_reconnect(self, ctx)
-        and self:search({ key = ctx.key, cluster = ctx.cluster }, ctx.key, pick_ready)
+    local peer
+    if should_reconnect(self, ctx) then
+        -- Search with a fresh context, in which no peer counts as tried and ejected peers are not allowed.
+        peer = self:search({ key = ctx.key, cluster = ctx.cluster }, ctx.key, pick_ready)
+    end
     -- Draining peers are only used if no cluster has a ready peer.
     return peer or self:search(ctx, ctx.key, pick_ready) or self:search(ctx, ctx.key, pick_draining)
 end
